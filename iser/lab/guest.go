@@ -26,6 +26,9 @@ type Options struct {
 	Forward []int
 	// Disk is a second disk, /dev/vdb in the guest, as qemu names one: a file or the URI of a server. Flushes reach it.
 	Disk string
+	// Packages lists Debian packages to add to the guest, with their dependencies. They are
+	// unpacked only: their maintainer scripts do not run.
+	Packages []string
 	// Terminal gives the guest's console /dev/hvc0 this process's standard input and output.
 	Terminal bool
 }
@@ -76,6 +79,12 @@ func Boot(ctx context.Context, o Options) (*Guest, error) {
 	if err != nil {
 		return nil, err
 	}
+	var packages string
+	if len(o.Packages) > 0 {
+		if packages, err = BuildPackages(ctx, o.Packages); err != nil {
+			return nil, err
+		}
+	}
 	dir, err := os.MkdirTemp("", "isergate-lab-") // short: a socket's path is limited
 	if err != nil {
 		return nil, fmt.Errorf("lab: %w", err)
@@ -84,7 +93,7 @@ func Boot(ctx context.Context, o Options) (*Guest, error) {
 		dir: dir, forward: make(map[int]string), ready: make(chan struct{}), gone: make(chan struct{}),
 		commands: make(map[int]*Command),
 	}
-	if err := g.start(o, from); err != nil {
+	if err := g.start(o, from, packages); err != nil {
 		_ = os.RemoveAll(dir)
 		return nil, fmt.Errorf("lab: %w", err)
 	}
@@ -98,6 +107,12 @@ func Boot(ctx context.Context, o Options) (*Guest, error) {
 	if err == nil {
 		_, err = g.Run(ctx, "cat >/lab/lib.sh <<'end of the library'\n"+library+"\nend of the library\n")
 	}
+	if err == nil && packages != "" {
+		var out string
+		if out, err = g.Run(ctx, mountPackages); err != nil {
+			err = fmt.Errorf("mounting packages: %w: %s", err, out)
+		}
+	}
 	if err != nil {
 		err = fmt.Errorf("lab: booting: %w; its console:\n%s", err, g.Console())
 		g.Close()
@@ -107,7 +122,7 @@ func Boot(ctx context.Context, o Options) (*Guest, error) {
 }
 
 // start runs qemu, which connects to us: whichever ends, the other learns of it.
-func (g *Guest) start(o Options, from string) error {
+func (g *Guest) start(o Options, from, packages string) error {
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(g.dir, "port"), Net: "unix"})
 	if err != nil {
 		return err
@@ -137,6 +152,9 @@ func (g *Guest) start(o Options, from string) error {
 	}
 	if o.Disk != "" {
 		args = append(args, "-drive", "file="+o.Disk+",format=raw,if=virtio,cache=writeback")
+	}
+	if packages != "" {
+		args = append(args, "-drive", "file="+packages+",format=raw,if=virtio,readonly=on")
 	}
 	if o.Terminal {
 		args = append(args, "-chardev", "stdio,id=tty,signal=off", "-device", "virtconsole,chardev=tty")
