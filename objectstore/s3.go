@@ -23,6 +23,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go/logging"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/objectstore/internal/credcache"
 )
 
 // defaultRegion signs requests to stores that have no regions.
@@ -38,6 +40,7 @@ type s3Bucket struct {
 	putOpts   []func(*s3.Options)
 	single    bool // Options.SingleWriter
 
+	credentials   *credcache.Cache
 	noBatchDelete atomic.Bool // the store has no DeleteObjects
 	checksums     atomic.Int32
 	closed        context.Context
@@ -76,7 +79,8 @@ func openS3(ctx context.Context, loc Location, o Options) (Bucket, error) {
 	if loc.Prefix != "" {
 		b.root = loc.Prefix + "/"
 	}
-	cfg.Credentials = &chain{cfg.Credentials}
+	b.credentials = newCredentials(b.closed, load, o)
+	cfg.Credentials = b.credentials
 	cfg.Logger = sdkLogger{o.Logger}
 	b.client = s3.NewFromConfig(cfg, func(c *s3.Options) {
 		c.HTTPClient = newHTTPClient(b.transport, o)
@@ -110,20 +114,6 @@ func openS3(ctx context.Context, loc Location, o Options) (Bucket, error) {
 	return b, nil
 }
 
-// chain marks failures of the credential chain, which come without an HTTP status of S3.
-type chain struct{ aws.CredentialsProvider }
-
-func (c *chain) Retrieve(ctx context.Context) (aws.Credentials, error) {
-	if c.CredentialsProvider == nil {
-		return aws.Credentials{}, fmt.Errorf("%w: no credentials", ErrDenied)
-	}
-	got, err := c.CredentialsProvider.Retrieve(ctx)
-	if err != nil && ctx.Err() == nil {
-		err = fmt.Errorf("%w: no credentials: %w", ErrDenied, err)
-	}
-	return got, err
-}
-
 // sdkLogger carries what the SDK remarks, all of it of use only while debugging.
 type sdkLogger struct{ *slog.Logger }
 
@@ -151,6 +141,9 @@ func (b *s3Bucket) s3Error(ctx context.Context, op Op, key string, err error) er
 		return err
 	}
 	sentinel := sentinelOf(err)
+	if sentinel == ErrDenied && Answered(err) {
+		b.credentials.Denied()
+	}
 	if context.Cause(ctx) == ErrClosed {
 		sentinel = ErrClosed
 	}

@@ -1,0 +1,56 @@
+package objectstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
+
+	"github.com/isergate/isergate/objectstore/internal/credcache"
+)
+
+// ReloadCredentials resolves the AWS credential chain again for a bucket returned by Open. On an
+// error the previous credentials stay in use. It does nothing for other kinds of bucket.
+func ReloadCredentials(ctx context.Context, b Bucket) error {
+	if s, ok := b.(*s3Bucket); ok {
+		return s.credentials.Reload(ctx)
+	}
+	return nil
+}
+
+// newCredentials returns a cache over the credential chain that load describes. Each fetch builds
+// the chain again, because the SDK reads the shared files only while it builds one.
+func newCredentials(lifetime context.Context, load []func(*config.LoadOptions) error, o Options) *credcache.Cache {
+	// The SDK detaches requests for credentials from their context, so the client needs its own
+	// timeout. A sixth of the total leaves room for the SDK's three attempts and their backoff.
+	client := awshttp.NewBuildableClient().WithTimeout(o.ResponseHeaderTimeout / 6).
+		WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = true })
+	load = append(slices.Clone(load), config.WithHTTPClient(client), config.WithLogger(sdkLogger{o.Logger}))
+	resolve := func(ctx context.Context) (aws.Credentials, error) {
+		cfg, err := config.LoadDefaultConfig(ctx, load...)
+		if err != nil {
+			return aws.Credentials{}, err
+		}
+		if cfg.Credentials == nil {
+			return aws.Credentials{}, errors.New("no provider is configured")
+		}
+		return cfg.Credentials.Retrieve(ctx)
+	}
+	return credcache.New(o.Logger, func() (aws.Credentials, error) {
+		ctx, cancel := context.WithTimeout(lifetime, o.ResponseHeaderTimeout)
+		defer cancel()
+		got, err := resolve(ctx)
+		if err == nil {
+			return got, nil
+		}
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			err = fmt.Errorf("the credential provider did not answer within %v", o.ResponseHeaderTimeout)
+		}
+		return got, fmt.Errorf("%w: no credentials: %w", ErrDenied, err)
+	})
+}
