@@ -28,6 +28,10 @@ func (v *Volume) attach(ctx context.Context) error {
 	}
 	bucket := v.cfg.Bucket
 	v.mu.RUnlock()
+	tail, err := volumelog.TailLength(ctx, bucket, v.id, v.e.opt.CheckpointObjects)
+	if err != nil {
+		return err
+	}
 	t := v.takeOver()
 	t.holds = want.Holds
 	w, state, err := volumelog.Attach(ctx, bucket, v.id, want, t.replay())
@@ -37,7 +41,7 @@ func (v *Volume) attach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.finish(w, state)
+	t.finish(w, state, tail)
 	return nil
 }
 
@@ -49,6 +53,9 @@ type takeOver struct {
 	holds uint64    // the last LSN that the node had when the epoch began: what the bucket has above it is another write
 	recs  []pending // of the journal, while they are not in the destage queue
 	base  homeMeta  // where the loaded checkpoint stands
+
+	loading bool   // this takeOver has emptied the map
+	missing uint64 // entries of the checkpoint that are not in the map yet
 }
 
 func (v *Volume) takeOver() *takeOver { return &takeOver{v: v, holds: math.MaxUint64} }
@@ -99,16 +106,18 @@ func (t *takeOver) reset(m *volumelog.Manifest) error {
 	if m == nil && v.home.at.LSN == 0 && !v.home.at.Loading {
 		return nil // empty on both sides
 	}
+	v.beginReload()
 	if err := v.home.Reset(); err != nil {
 		return err
 	}
-	t.base = homeMeta{Size: v.home.at.Size}
+	t.base, t.loading, t.missing = homeMeta{Size: v.home.at.Size}, true, 0
 	if m != nil {
+		t.missing = m.Entries
 		t.base = homeMeta{Position: m.Position, LSN: LSN(m.LSN), Time: m.Time, Size: int64(m.SizeBytes)}
 		v.ownedBy(m.Writer.Node, m.Position.Epoch, m.Generation)
 	}
 	v.destage.objectBytes.Store(0)
-	return v.saveLoading(v.ctx, 0)
+	return v.saveLoading(v.ctx, v.home.at.Size)
 }
 
 // saveLoading says of an empty home map, also on disk, that it is incomplete. What else is known of the volume is kept with it: it may be all that remembers that writes were lost.
@@ -125,7 +134,11 @@ func (t *takeOver) entry(en volumelog.Entry) error {
 		return err
 	}
 	t.v.destage.objectBytes.Add(int64(payloadOf(&x)))
-	return t.v.home.Insert(x)
+	if err := t.v.home.Insert(x); err != nil {
+		return err
+	}
+	t.missing--
+	return nil
 }
 
 func (t *takeOver) apply(h *volumelog.Header) error {
@@ -165,21 +178,22 @@ func (v *Volume) ownedBy(node uuid.UUID, epoch, generation uint64) {
 	}
 }
 
-// loaded ends the loading of a checkpoint. The caller holds apply.
+// loaded ends the loading of a checkpoint if its last entry is in the map. The caller holds apply.
 func (t *takeOver) loaded() {
-	if t.v.home.at.Loading {
+	if t.v.home.at.Loading && t.loading && t.missing == 0 {
 		t.v.setHome(t.base)
 	}
 }
 
-// finish starts destage where the bucket ends.
-func (t *takeOver) finish(w *volumelog.Writer, state volumelog.State) {
+// finish starts destage where the bucket ends, tail objects after its newest checkpoint.
+func (t *takeOver) finish(w *volumelog.Writer, state volumelog.State, tail int) {
 	v, d := t.v, &t.v.destage
 	d.apply.Lock()
 	defer d.apply.Unlock()
 	t.loaded()
 	v.passed(LSN(state.LSN), state.Time, state.Position) // a checkpoint may be all that was replayed
 	d.writer, d.nextSeq, d.size = w, state.Position.Seq, v.home.at.Size
+	d.objects = tail
 }
 
 // clearHome empties a home map of which nothing is known.
@@ -198,6 +212,7 @@ func (v *Volume) clearHome() error {
 func (v *Volume) setHome(at homeMeta) {
 	v.mu.Lock()
 	v.home.at = at
+	v.endReloadLocked()
 	v.mu.Unlock()
 }
 
@@ -313,7 +328,7 @@ func (e *Engine) Restore(ctx context.Context, cfg VolumeConfig) (*Volume, Restor
 	if err != nil {
 		return nil, none, err
 	}
-	t.finish(w, state)
+	t.finish(w, state, state.Objects)
 	v.mu.Lock()
 	v.generation = state.Generation
 	v.cfg.BlockSize = int32(state.Attributes.BlockSize)

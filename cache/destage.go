@@ -354,13 +354,13 @@ func (v *Volume) moveHome() error {
 		}
 		last := head.recs[len(head.recs)-1]
 		d.objectBytes.Add(head.bytes)
+		// Queued before the watermark moves, so that a drain finds it.
+		if d.objects++; d.objects >= v.e.opt.CheckpointObjects {
+			d.objects = 0
+			v.e.space.wantBucketCheckpoint(v)
+		}
 		v.passed(LSN(last.rec.LSN), time.Unix(0, last.rec.Time), volumelog.Position{Epoch: d.writer.Epoch(), Seq: head.seq + 1})
 		d.flights = d.flights[1:]
-		d.objects++
-	}
-	if d.objects >= v.e.opt.CheckpointObjects {
-		d.objects = 0
-		v.e.space.wantBucketCheckpoint(v)
 	}
 	return nil
 }
@@ -385,6 +385,7 @@ func (v *Volume) passed(lsn LSN, at time.Time, pos volumelog.Position) {
 		}
 	}
 	v.home.at.Position, v.home.at.LSN, v.home.at.Time = pos, lsn, at
+	v.endReloadLocked()
 	v.mu.Unlock()
 	d.drained.Add(charge)
 	v.budget.release(charge)

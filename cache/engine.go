@@ -285,6 +285,7 @@ func (e *Engine) Drain(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrKept, err)
 	}
+	e.space.awaitCheckpoints(ctx)
 	return nil
 }
 

@@ -180,7 +180,12 @@ func (p *patience) end() {
 
 func (v *Volume) read(p *patience, b *Borrowed, off, n int64) error {
 	start, sectors := uint64(off)/sectorBytes, uint64(n)/sectorBytes
-	if err := v.plan(b, start, sectors); err != nil {
+	err := v.withCompleteMap(p, func() error {
+		b.unpin()
+		b.dirty, b.plan = b.dirty[:0], b.plan[:0]
+		return v.plan(b, start, sectors)
+	})
+	if err != nil {
 		return err
 	}
 	if v.replicated {
@@ -395,11 +400,6 @@ func repeat(bufs [][]byte, pattern []byte, phase uint64) {
 			b, at = b[n:], (at+n)%len(pattern)
 		}
 	}
-}
-
-func (v *Volume) unreadable(x *extent.Extent, err error) error {
-	v.event("error", "unreadable", fmt.Sprintf("%d sectors at sector %d (LSN %d): %v", x.Sectors, x.Start, x.LSN, err))
-	return fmt.Errorf("%w: %w", ErrUnreadable, err)
 }
 
 // runFrames is how many adjacent frames one request reads at most: 1 MiB.
@@ -673,7 +673,13 @@ func (v *Volume) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, 
 		}
 		return m == mapped
 	}
-	_, err = v.mappedIn(pos, end-pos, note)
+	p := patience{ctx: ctx, limit: v.e.opt.CommandWait}
+	defer p.end()
+	err = v.withCompleteMap(&p, func() error {
+		first, run = true, 0
+		_, err := v.mappedIn(pos, end-pos, note)
+		return err
+	})
 	return mapped, int64(run) * sectorBytes, err
 }
 

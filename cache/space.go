@@ -38,7 +38,7 @@ type homeMeta struct {
 type space struct {
 	e    *Engine
 	kick chan struct{} // buffered
-	ckpt chan *Volume  // volumes whose bucket checkpoint is due
+	ckpt chan func()   // queue of bucket checkpoints
 	done chan struct{} // closed when the loops have ended
 
 	mu      sync.Mutex // guards trouble
@@ -46,7 +46,7 @@ type space struct {
 }
 
 func newSpace(e *Engine) *space {
-	return &space{e: e, kick: make(chan struct{}, 1), ckpt: make(chan *Volume, 1024), done: make(chan struct{})}
+	return &space{e: e, kick: make(chan struct{}, 1), ckpt: make(chan func(), 1024), done: make(chan struct{})}
 }
 
 func (s *space) wake() {
@@ -58,9 +58,29 @@ func (s *space) wake() {
 
 // wantBucketCheckpoint asks for one; when too many are due it comes with a later object.
 func (s *space) wantBucketCheckpoint(v *Volume) {
+	write := func() {
+		if err := v.checkpointBucket(v.ctx); err != nil && v.ctx.Err() == nil {
+			v.log.Warn("checkpoint in the bucket failed; the next one makes up for it", "err", err)
+		}
+	}
 	select {
-	case s.ckpt <- v:
+	case s.ckpt <- write:
 	default:
+	}
+}
+
+// awaitCheckpoints waits for the queued bucket checkpoints, which a shutdown would cancel. No data
+// depends on them, so it gives up silently, after CommandWait at the latest.
+func (s *space) awaitCheckpoints(ctx context.Context) {
+	ctx, done := context.WithTimeout(ctx, s.e.opt.CommandWait)
+	defer done()
+	select {
+	case s.ckpt <- done:
+	default:
+	}
+	select {
+	case <-ctx.Done():
+	case <-s.done:
 	}
 }
 
@@ -155,10 +175,8 @@ func (s *space) checkpoints(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case v := <-s.ckpt:
-			if err := v.checkpointBucket(v.ctx); err != nil && v.ctx.Err() == nil {
-				v.log.Warn("checkpoint in the bucket failed; the next one makes up for it", "err", err)
-			}
+		case job := <-s.ckpt:
+			job()
 		}
 	}
 }

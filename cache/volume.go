@@ -76,6 +76,8 @@ type home struct {
 	*homemap.Map
 	at    homeMeta // what the map in memory holds
 	saved homeMeta // what its last checkpoint holds
+
+	reload atomic.Pointer[reload] // the latest one; nil if there was none
 }
 
 // outage is why a volume is not served.

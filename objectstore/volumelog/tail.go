@@ -1,0 +1,36 @@
+package volumelog
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// TailLength counts the log objects that follow the newest checkpoint, up to limit. A restore has
+// to read the header of each.
+func TailLength(ctx context.Context, b objectstore.Bucket, id uuid.UUID, limit int) (int, error) {
+	b = steady(b)
+	checkpoints, err := listCheckpoints(ctx, b, id, Position{})
+	if err != nil {
+		return 0, err
+	}
+	after, n := "", 0
+	if len(checkpoints) > 0 {
+		after = justBefore(id, checkpoints[len(checkpoints)-1])
+	}
+	for n < limit {
+		page := min(limit-n, listMax)
+		infos, err := b.List(ctx, logPrefix(id), after, page)
+		if err != nil {
+			return 0, about("list", logPrefix(id), err)
+		}
+		n += len(infos)
+		if len(infos) < page {
+			break
+		}
+		after = infos[page-1].Key
+	}
+	return n, nil
+}
