@@ -82,7 +82,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.StringVar(&parts, "parts", "targets,store,transports,replicas", "`parts` of the run: targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
-	flags.StringVar(&markdownFile, "markdown", "", "write the report for the README to this `file`, - for standard output; in a file that exists, what is between \"<!-- bench begin -->\" and \"<!-- bench end -->\", \"<!-- bench transports begin -->\" and \"<!-- bench transports end -->\", and \"<!-- bench replicas begin -->\" and \"<!-- bench replicas end -->\", is replaced")
+	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/performance.md to this `file`, - for standard output; in a file that exists, what is between \"<!-- bench begin -->\" and \"<!-- bench end -->\", \"<!-- bench transports begin -->\" and \"<!-- bench transports end -->\", and \"<!-- bench replicas begin -->\" and \"<!-- bench replicas end -->\", is replaced")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return err

@@ -375,7 +375,7 @@ func (r *Report) about() []string {
 	return append(lines, r.Notes...)
 }
 
-// section is a part of the report with a place of its own in the README, between two marks.
+// section is a part of the report with a place of its own in docs/performance.md, between two marks.
 type section struct {
 	begin, end string
 	tables     []table
@@ -421,7 +421,7 @@ func (r *Report) text(w io.Writer) error {
 	return nil
 }
 
-// markdown returns the section for the README, marks included.
+// markdown returns the section for docs/performance.md, marks included.
 func (s section) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n", s.begin)
@@ -442,7 +442,7 @@ func (s section) markdown() string {
 	return b.String()
 }
 
-// markdown returns the report for the README.
+// markdown returns the report for docs/performance.md.
 func (r *Report) markdown() string {
 	var b strings.Builder
 	for _, s := range r.sections() {

@@ -343,16 +343,16 @@ func FuzzPortal(f *testing.F) {
 	})
 }
 
-// The README lists every key, and with the defaults that are in force.
-func TestReadmeListsTheDefaults(t *testing.T) {
-	readme, err := os.ReadFile("../../README.md")
+// The manual lists every key with its real default.
+func TestManualListsTheDefaults(t *testing.T) {
+	page, err := os.ReadFile("../../docs/configuration.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(readme), "\n```yaml\n")
+	_, rest, _ := strings.Cut(string(page), "\n```yaml\n")
 	block, _, found := strings.Cut(rest, "\n```\n")
 	if !found {
-		t.Fatal("no configuration in the README")
+		t.Fatal("no configuration in docs/configuration.md")
 	}
 	t.Chdir(t.TempDir())
 	got, lines, faults := Parse([]byte(block))
@@ -364,12 +364,12 @@ func TestReadmeListsTheDefaults(t *testing.T) {
 		t.Fatal(faults)
 	}
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("README %+v\nin force %+v", got, want)
+		t.Errorf("documented %+v\nin force %+v", got, want)
 	}
 	_, all, _ := Parse([]byte(full))
 	for key := range all {
 		if lines[key] == 0 {
-			t.Errorf("%s is not in the README", key)
+			t.Errorf("%s is not in docs/configuration.md", key)
 		}
 	}
 }
