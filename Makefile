@@ -47,16 +47,16 @@ $(STATICCHECK):
 # Everything, real initiators and S3 servers included; lint has vetted it. A missing one is a failure here. The kernel's initiator, in one guest after all else, would take half of the time: it goes beside the rest, of which cmd/isergate takes longest and is first.
 unit:
 	export ISERGATE_REQUIRE_ALL=1
-	go test -count=1 -vet=off -timeout 20m -run '^TestLinux$$' ./cmd/isergate &
+	go test -count=1 -vet=off -timeout 20m -run '^TestLinux$$' ./cmd/isergate/internal/e2e &
 	linux=$$!
-	go test -count=1 -vet=off -timeout 20m -skip '^TestLinux$$' ./cmd/isergate ./... || failed=true
+	go test -count=1 -vet=off -timeout 20m -skip '^TestLinux$$' ./cmd/isergate/internal/e2e ./... || failed=true
 	wait $$linux
 	[ -z "$${failed-}" ]
 
 # The same under the race detector, without the slowest servers, the long runs, and the measurements.
 race:
 	packages=$$(go list ./... | grep -v /cmd/isergate-bench)
-	CGO_ENABLED=1 go test -count=1 -vet=off -race -short -timeout 20m -p $$(($$(nproc) + 1)) ./cmd/isergate $$packages # which waits most of its time
+	CGO_ENABLED=1 go test -count=1 -vet=off -race -short -timeout 20m -p $$(($$(nproc) + 1)) ./cmd/isergate/internal/e2e $$packages # which waits most of its time
 
 # The guest's 10.0.2.2:3260 is this machine's 127.0.0.1:3260, where the gateway listens.
 lab: build
@@ -73,7 +73,7 @@ lab: build
 	go run ./iser/lab/cmd shell
 
 lab-test: install
-	ISERGATE_REQUIRE_ALL=1 ISERGATE_LONG=1 go test -count=1 -v -timeout 60m -run 'TestLinux|TestGuest|TestKernelAlone' ./cmd/isergate ./iser/lab
+	ISERGATE_REQUIRE_ALL=1 ISERGATE_LONG=1 go test -count=1 -v -timeout 60m -run 'TestLinux|TestGuest|TestKernelAlone' ./cmd/isergate/internal/e2e ./iser/lab
 
 fuzz:
 	.ci/fuzz

@@ -1,0 +1,56 @@
+package e2e
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/initiator/oracle"
+)
+
+// The owner of a volume is killed under load, again and again: another node serves it, with everything that was acknowledged at quorum, and the initiator notices a pause and nothing else. At the end the whole cluster is lost, and another
+// one restores the volume from the bucket.
+func TestOwnerKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("its times mean little under the race detector; TestNemesis kills owners there")
+	}
+	t.Parallel()
+	rounds, rng := crashRounds(t, 1)
+	c := newCluster(t, 3)
+	for i, g := range c.all { // a slow machine keeps the contract from being met for a while
+		c.until(fmt.Sprintf("node %d, which may stand by, has nothing to complain of", i+1), func() bool {
+			var s api.Status
+			g.json(&s, "status")
+			return len(s.ContractUnmet) == 0
+		})
+	}
+	h := newHistory(t, rng)
+	var acked uint64
+	var pause time.Duration
+	for range rounds {
+		g := c.owner("crash")
+		l := c.through(h, rng, g.kill)
+		if c.owner("crash") == g {
+			t.Fatal("a dead node serves the volume")
+		}
+		if err := h.Rebase(judge(t, c.opener(), h, oracle.KeepAcked)); err != nil {
+			t.Fatal(err)
+		}
+		acked, pause = acked+l.Acknowledged, max(pause, l.pause)
+		g.start()
+		c.inSync("crash", 3)
+	}
+	t.Logf("campaign: %d owners killed: %d acknowledged operations checked, 0 lost, none failed; the longest time without one was %v", rounds, acked, pause.Round(time.Millisecond))
+
+	g := c.living()
+	g.run("volume", "wait", "crash", "--level", "object")
+	for _, g := range c.all {
+		g.kill()
+	}
+	c = startNodes(t, g.bucket(), 1, nil)
+	c.all[0].run("volume", "restore", "--from", g.bucket(), "--volume", "crash")
+	c.all[0].run("target", "create", crashTarget)
+	c.all[0].run("lun", "map", crashTarget, "crash")
+	c.owner("crash").verify(h, 0, oracle.KeepAcked)
+}

@@ -1,0 +1,138 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"testing"
+	"time"
+)
+
+// repoRoot is the top of the source tree, relative to this package.
+const repoRoot = "../../../.."
+
+// The program's documented exit codes.
+const (
+	exitOK     = 0
+	exitFailed = 1
+	exitUsage  = 2
+)
+
+// binary is the program under test.
+var binary string
+
+func TestMain(m *testing.M) { os.Exit(testMain(m)) }
+
+func testMain(m *testing.M) int {
+	dir, err := os.MkdirTemp("", "isergate-test-")
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	defer os.RemoveAll(dir)
+	if err := os.Chmod(dir, 0o755); err != nil { // another user runs it too
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	binary = filepath.Join(dir, "isergate")
+	if err := installBinary(binary, raceEnabled); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	// Where the programs of system administrators are, which an ordinary user's PATH has not.
+	if err := os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	// Most tests wait, for the guest, for servers to start, for outages: twice as many at once as there are processors.
+	flag.Parse()
+	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue {
+		if err := n.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return 1
+		}
+	}
+	return m.Run()
+}
+
+// installBinary puts the program under test at path: a copy of $ISERGATE_BINARY if that is set,
+// otherwise a build of this tree.
+func installBinary(path string, race bool) error {
+	if from := os.Getenv("ISERGATE_BINARY"); from != "" {
+		program, err := os.ReadFile(from)
+		if err != nil {
+			return fmt.Errorf("ISERGATE_BINARY must be the absolute path of a program: %w", err)
+		}
+		return os.WriteFile(path, program, 0o755)
+	}
+	build := exec.Command("go", "build", "-ldflags=-w", fmt.Sprint("-race=", race), "-o", path, repoRoot+"/cmd/isergate")
+	if !race {
+		build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	}
+	if out, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("go build: %w\n%s", err, out)
+	}
+	return nil
+}
+
+// stageBinary puts a statically linked isergate into dir, for the guest to run.
+func stageBinary(t *testing.T, dir string) {
+	t.Helper()
+	if err := installBinary(filepath.Join(dir, "isergate"), false); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// need skips the test without a program, or fails it when everything is required.
+func need(t *testing.T, programs ...string) {
+	t.Helper()
+	for _, p := range programs {
+		if _, err := exec.LookPath(p); err == nil {
+			continue
+		}
+		if os.Getenv("ISERGATE_REQUIRE_ALL") == "1" {
+			t.Fatalf("%s is not installed, and ISERGATE_REQUIRE_ALL=1 asks for it", p)
+		}
+		t.Skipf("%s is not installed: run .ci/install", p)
+	}
+}
+
+// result is how a command ended.
+type result struct {
+	code           int
+	stdout, stderr string
+}
+
+// execute runs a program to its end, with a bound on its time.
+func execute(t *testing.T, env []string, program string, args ...string) result {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // some move a GiB
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = append(os.Environ(), env...)
+	var stdout, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	err := cmd.Run()
+	var exit *exec.ExitError
+	if err != nil && !errors.As(err, &exit) || ctx.Err() != nil {
+		t.Fatalf("%s %q: %v %v\n%s", program, args, err, ctx.Err(), stderr.String())
+	}
+	return result{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}
+}
+
+// must runs a client program, which has to succeed.
+func must(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	r := execute(t, nil, program, args...)
+	if r.code != 0 {
+		t.Fatalf("%s %q: exit %d\n%s%s", program, args, r.code, r.stdout, r.stderr)
+	}
+	return r.stdout
+}

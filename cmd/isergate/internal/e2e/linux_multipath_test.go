@@ -1,0 +1,78 @@
+package e2e
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/iser/lab"
+	"github.com/isergate/isergate/iser/lab/labtest"
+)
+
+// multipathConf is what the README says /etc/multipath.conf needs.
+func multipathConf(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile(repoRoot + "/README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf := regexp.MustCompile(`(?s)    devices \{\n.*?\n    \}\n`).Find(text)
+	if conf == nil {
+		t.Fatal("the README has no devices section")
+	}
+	return string(conf)
+}
+
+// A file system on Linux's dm-multipath, over all nodes of a cluster, stays mounted, and what fio writes there is right, while one owner after the other is killed. With ISERGATE_LONG=1.
+func TestLinuxMultipath(t *testing.T) {
+	if !long() {
+		t.Skip("a guest for one check")
+	}
+	t.Parallel()
+	guest := labtest.Boot(t, lab.Options{})
+	c := newCluster(t, 3)
+	var portals []string
+	for _, g := range c.all {
+		portals = append(portals, labtest.Portal(t, g.portal))
+	}
+	l := &linux{guest, t, c.all[0]}
+	script := func(s string) string {
+		return strings.ReplaceAll(l.script("tcp", "portals='"+strings.Join(portals, " ")+"'\nmultipath=/dev/mapper/mpatha\n"+s), linuxTarget, crashTarget)
+	}
+	guest.Run("rnic; initiator")
+	t.Log(guest.Run(script(`
+modprobe -a dm-multipath dm-service-time scsi_dh_alua
+cat >/etc/multipath.conf <<'END'
+defaults {
+	user_friendly_names yes
+	find_multipaths no
+}
+` + multipathConf(t) + `END
+/lib/systemd/systemd-udevd --daemon 2>/dev/null
+multipathd
+for portal in $portals; do enter node.conn[0].timeo.noop_out_interval=1 node.conn[0].timeo.noop_out_timeout=2 node.session.timeo.replacement_timeout=5; done
+until_true 60 [ -e $multipath ]
+until_true 60 eval "[ \$(multipath -ll | grep -c 'active ready') = 3 ]"
+multipath -ll
+mkfs.ext4 -q -F $multipath
+mkdir -p /mnt/x
+mount -o errors=panic $multipath /mnt/x
+`)))
+	fio := guest.Start(script("verified /mnt/x --rw=randrw --bs=16k --size=6m --iodepth=8 --name=x --time_based --runtime=90"))
+	writes := func() {
+		owner := c.owner("crash")
+		before := owner.show("crash").Watermarks.Acked.LSN
+		c.until("it writes", func() bool { return c.living().show("crash").Watermarks.Acked.LSN > before+100 })
+	}
+	writes()
+	for range 3 {
+		owner := c.owner("crash")
+		owner.kill()
+		writes()
+		owner.start()
+		c.inSync("crash", 3)
+	}
+	t.Log(fio.Wait())
+	t.Log(guest.Run(script("multipath -ll; touch /mnt/x/writable; umount /mnt/x; fsck.ext4 -fn $multipath; ! dmesg | grep -i 'I/O error.*dm-\\|Buffer I/O\\|EXT4-fs error'")))
+}
