@@ -1,11 +1,12 @@
 # make build   the binary, bin/isergate
 # make test    installs what the tests need (Debian, Ubuntu), then runs all of them
 # make lint    formatting, go.mod, vet, staticcheck, and whether .ci/mutants still fits the code
+# make docs    regenerates docs/cli.md from the help text
 # make soak    power cuts, kill -9, faults of disks and of the object store, longer
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make lab-test the kernel's initiator against the gateway over TCP and iSER, every check
 # make fuzz    each fuzz target for FUZZTIME=2m
-# make bench   figures beside a peer and the raw limits, in about nine minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown README.md"
+# make bench   figures beside a peer and the raw limits, in about nine minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/performance.md"
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
@@ -17,7 +18,7 @@ STATICCHECK := $(CACHE)/staticcheck-$(shell sed -n 's|^require honnef.co/go/tool
 export CGO_ENABLED := 0
 export GOFLAGS := -trimpath $(GOFLAGS)
 
-.PHONY: build test lint unit race fuzz install bench bench-quick soak lab lab-test
+.PHONY: build docs test lint unit race fuzz install bench bench-quick soak lab lab-test
 
 build:
 	go build -o bin/isergate ./cmd/isergate
@@ -29,6 +30,9 @@ test:
 	$(MAKE) --no-print-directory build
 	$(MAKE) --no-print-directory unit
 	$(MAKE) --no-print-directory race
+
+docs:
+	go test -count=1 -vet=off ./cmd/isergate -run TestReferenceIsCurrent -update-reference
 
 install:
 	.ci/install

@@ -19,7 +19,7 @@ const (
 	devVolume = "dev"
 )
 
-// TestDevCluster: the README's command makes a cluster, goes on with what it has, and says which node does not belong to it.
+// TestDevCluster: dev-cluster makes a cluster, goes on with what it has, and says which node does not belong to it.
 func TestDevCluster(t *testing.T) {
 	t.Parallel()
 	a, b := t.TempDir(), t.TempDir()

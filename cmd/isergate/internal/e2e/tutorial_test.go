@@ -24,21 +24,21 @@ func fenced(text, language string) (blocks []string) {
 	}
 }
 
-// The README's walk-through runs as it is pasted; only the port is another one, which others may hold.
-func TestReadmeWalkthrough(t *testing.T) {
+// The tutorial's commands run as written, apart from the build step and the port.
+func TestTutorial(t *testing.T) {
 	t.Parallel()
 	need(t, "bash", "iscsi-inq", "qemu-img", "qemu-io")
-	text, err := os.ReadFile(repoRoot + "/README.md")
+	text, err := os.ReadFile(repoRoot + "/docs/getting-started.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	blocks := fenced(string(text), "sh")
 	if len(blocks) < 6 || !strings.Contains(blocks[0], "go build") {
-		t.Fatalf("the walk-through has %d blocks and begins with %q", len(blocks), blocks[0])
+		t.Fatalf("the tutorial has %d blocks and begins with %q", len(blocks), blocks[0])
 	}
 	script := strings.ReplaceAll(strings.Join(blocks[1:], "\n"), "127.0.0.1:3260", freeAddress(t))
 
-	dir, err := os.MkdirTemp("", "isergate-readme-")
+	dir, err := os.MkdirTemp("", "isergate-tutorial-")
 	if err != nil {
 		t.Fatal(err)
 	}
