@@ -4,9 +4,7 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
-	"errors"
 	"fmt"
-	"net"
 	"reflect"
 	"slices"
 	"time"
@@ -53,8 +51,15 @@ func (m *Member) RotateAuthority(ctx context.Context) error {
 		return err
 	}
 	return m.Update(ctx, func(s *meta.State) error {
-		if len(s.Authorities) != 1 {
-			return fmt.Errorf("%w: the operator issues certificates, or the authority changes already", meta.ErrRefused)
+		switch {
+		case len(s.Authorities) == 0:
+			return fmt.Errorf("%w: the cluster uses certificates from an external authority", meta.ErrRefused)
+		case len(s.Authorities) > 1:
+			return fmt.Errorf("%w: a rotation is in progress; it completes when every node is online or removed", meta.ErrRefused)
+		}
+		// Authorities are ordered by creation time, and the old one may stem from a clock that was ahead.
+		if old := s.Authorities[0].Created; !a.Created.After(old) {
+			a.Created = old.Add(time.Second)
 		}
 		meta.Put(&s.Authorities, a)
 		return nil
@@ -125,6 +130,7 @@ func (m *Member) keepCredentials() {
 		s, err := m.Watch(ctx, index)
 		if _, led := m.leader(); err == nil {
 			index = s.Index
+			m.unreachable.Store(nil)
 			err = m.learn(knownFrom(s))
 		} else if err = nil; !led {
 			err = m.askAround()
@@ -187,6 +193,7 @@ func (m *Member) use(id *identity.Identity) error {
 	c, err := credentials(&m.opt, id)
 	if err == nil {
 		m.endpoint.Use(c)
+		m.expiry.Store(c.Certificate.Leaf.NotAfter.Unix())
 	}
 	return err
 }
@@ -202,36 +209,6 @@ func credentials(o *Options, id *identity.Identity) (*identity.Credentials, erro
 	return c, err
 }
 
-// askAround asks other members where everybody is, and tells them where this node is. A node that was away may not know the leader, and a leader cannot reach
-// one that has moved.
-func (m *Member) askAround() error {
-	ctx, cancel := context.WithTimeout(m.life, 4*m.opt.Heartbeat)
-	defer cancel()
-	answered, refused := false, false
-	for _, p := range m.identity().Peers {
-		if p.ID == m.node {
-			continue
-		}
-		var k known
-		err := m.post(ctx, p.ID, "/peers", []byte(m.opt.Advertise), &k)
-		var said *net.OpError
-		refused = refused || errors.As(err, &said) && said.Op == "remote error" // an alert of TLS: the other end has looked at this node's certificate, or at the group
-		if err != nil || len(k.Peers) == 0 {
-			continue
-		}
-		answered = true
-		if err := m.learn(k); err != nil {
-			return err
-		}
-	}
-	if refused = refused && !answered; refused && !m.refused.Swap(true) {
-		m.opt.Logger.Error("the other nodes refuse this one: it was removed from the cluster, or that was recovered without it")
-	} else if answered {
-		m.refused.Store(false)
-	}
-	return nil
-}
-
 // moved records the address of a node that has said it.
 func (m *Member) moved(ctx context.Context, node uuid.UUID, address string) error {
 	if n := m.State().Node(node); n == nil || n.Address == address {
@@ -245,22 +222,54 @@ func (m *Member) moved(ctx context.Context, node uuid.UUID, address string) erro
 	})
 }
 
-// renewCertificate issues a new certificate to this node when a third of the old one's time is left, or another authority's turn has come.
-func (m *Member) renewCertificate(s *meta.State) error {
-	a, id := issuer(s), *m.identity()
-	if a == nil || s.Index < id.Index {
-		return nil
+// prepareCertificate renews the certificate, if due, before the node first contacts its peers.
+// Raft applies no log entry without quorum, and quorum needs a valid certificate, so the authority
+// is read straight from the local log.
+func (m *Member) prepareCertificate() {
+	if m.opt.Operator != nil {
+		return
 	}
+	left, err := Inspect(m.opt.Dir)
+	if err == nil {
+		m.logged = left.State.Authorities
+		err = m.renewCertificate(m.State())
+	}
+	if err != nil {
+		m.opt.Logger.Warn("cannot check whether the node certificate needs renewal", "err", err)
+	}
+}
+
+// renewCertificate reissues this node's certificate when it is not valid now, when two thirds of
+// its lifetime have passed, or when a new authority has taken over.
+func (m *Member) renewCertificate(s *meta.State) error {
+	id := *m.identity()
 	leaf, err := x509.ParseCertificate(id.Chain[0])
 	if err != nil {
 		return err
 	}
-	if time.Until(leaf.NotAfter) > identity.NodeValidity/3 && identity.Fingerprint(id.Chain[len(id.Chain)-1]) == a.Fingerprint {
+	current := identity.Fingerprint(id.Chain[len(id.Chain)-1])
+	a := issuer(s)
+	if a == nil || s.Index < id.Index {
+		// The state is stale. Peers trust this node's current authority until the node reports another.
+		a = nil
+		for _, x := range slices.Concat(s.Authorities, m.logged) {
+			if x.Fingerprint == current {
+				a = x
+			}
+		}
+	}
+	now := time.Now()
+	valid := !now.Before(leaf.NotBefore) && now.Before(leaf.NotAfter)
+	switch {
+	case a == nil && !valid:
+		return fmt.Errorf("the node certificate is valid only from %s to %s, and the local log has no authority to reissue it: check the clock, or leave the cluster and join again",
+			leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
+	case a == nil, valid && leaf.NotAfter.Sub(now) > identity.NodeValidity/3 && a.Fingerprint == current:
 		return nil
 	}
 	if id.Chain, err = issue(a, id.Secret, id.Name, leaf.PublicKey); err != nil {
 		return err
 	}
-	m.opt.Logger.Info("this node has a new certificate", "authority", a.Fingerprint)
+	m.opt.Logger.Info("node certificate reissued", "authority", a.Fingerprint, "was_valid", valid)
 	return m.adopt(&id)
 }

@@ -44,6 +44,11 @@ type Member struct {
 	stuck   atomic.Bool // the disk did not let Raft end
 	refused atomic.Bool // all others that answer refuse this node
 
+	logged      []*meta.Authority      // the authorities in the local log when the member was opened
+	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
+	unreachable atomic.Pointer[string] // see Status.Unreachable; nil while a leader is known
+	peersLogged time.Time              // when unreachable was last logged; owned by keepCredentials
+
 	published atomic.Pointer[published]
 	lease     atomic.Pointer[Lease]
 	engine    atomic.Pointer[engine] // nil while Raft does not run
@@ -96,6 +101,8 @@ func Open(o Options) (*Member, error) {
 		return nil, fmt.Errorf("cluster: %w", err)
 	}
 	m.endpoint = link.Listen(socket, shown, m.opt.Logger, o.dial)
+	m.expiry.Store(shown.Certificate.Leaf.NotAfter.Unix())
+	m.prepareCertificate()
 	err = m.listen()
 	var e *engine
 	var store store
@@ -248,6 +255,11 @@ type Status struct {
 	Leader uuid.UUID // zero if none is known
 	Index  uint64    // of the state
 	Lease  Lease
+	// Unreachable lists the peer addresses that the node tried in vain, each with the reason. It is
+	// empty while a leader is known.
+	Unreachable string
+	// CertificateExpiry is when the certificate that the node presents to its peers expires.
+	CertificateExpiry time.Time
 }
 
 // Status returns how the member is now.
@@ -263,5 +275,9 @@ func (m *Member) Status() Status {
 		s.Health, s.Err = Removed, ErrNoMember
 	}
 	s.Leader, _ = m.leader()
+	if peers := m.unreachable.Load(); peers != nil && s.Leader == uuid.Nil {
+		s.Unreachable = *peers
+	}
+	s.CertificateExpiry = time.Unix(m.expiry.Load(), 0)
 	return s
 }

@@ -108,12 +108,20 @@ func Fingerprint(der []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
+// anchor returns an authority's certificate without its start date. The authority is trusted
+// because it is pinned, and one created while the clock was ahead must not lock every node out.
+func anchor(c *x509.Certificate) *x509.Certificate {
+	undated := *c
+	undated.NotBefore = time.Time{}
+	return &undated
+}
+
 // Under returns nil if a chain of certificates is good and ends with the authority of that fingerprint.
 func Under(chain []*x509.Certificate, fingerprint string) error {
 	roots, between := x509.NewCertPool(), x509.NewCertPool()
 	for _, c := range chain[1:] {
 		if Fingerprint(c.Raw) == fingerprint {
-			roots.AddCert(c)
+			roots.AddCert(anchor(c))
 		} else {
 			between.AddCert(c)
 		}

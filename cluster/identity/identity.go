@@ -120,7 +120,7 @@ func (id *Identity) Credentials() (*Credentials, error) {
 		if err != nil {
 			return nil, fmt.Errorf("identity: authority: %w", err)
 		}
-		c.Roots.AddCert(root)
+		c.Roots.AddCert(anchor(root))
 	}
 	return c, nil
 }
