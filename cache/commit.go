@@ -21,6 +21,7 @@ func (e *Engine) Synced(batch []*journal.Entry) {
 			continue
 		}
 		if o.note != nil && o.note.Standing != nil {
+			o.v.resetHistory(o.note.Standing)
 			o.v.stood(o, now)
 			batch = batch[1:]
 			continue
@@ -49,7 +50,9 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 			continue // not a write
 		}
 		last = LSN(rec.LSN)
-		if !v.replicated {
+		if v.replicated {
+			v.history.add(rec)
+		} else {
 			v.unsynced.pop(last)
 		}
 		switch {

@@ -61,6 +61,7 @@ type Volume struct {
 	endTerm    context.CancelFunc // guarded by mu; may be called again
 	standing   Standing           // guarded by mu: the newest that the journal has
 	lastOwner  uuid.UUID          // guarded by mu: node that began the newest epoch
+	history    history            // guarded by mu
 
 	lost atomic.Bool // acknowledged writes were lost and no flush has said so yet
 
@@ -354,15 +355,30 @@ func (v *Volume) Flush(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err // the loss is reported to who hears of it
 	}
+	if err := v.ReportLoss(ctx); err != nil {
+		return err
+	}
+	// What the journal has is readable before its writer has been answered.
+	return v.reach(ctx, v.policy.Load().Flush, max(v.acked.get().LSN, v.local.get().LSN))
+}
+
+// ReportLoss returns ErrLostWrites, once, after acknowledged writes were lost. The caller must fail
+// a command with it. Flush calls it.
+func (v *Volume) ReportLoss(ctx context.Context) error {
+	if !v.lost.Load() || v.serving() != nil {
+		return nil
+	}
+	if err := ctx.Err(); err != nil {
+		return err // an aborted command reports nothing
+	}
 	if v.lost.CompareAndSwap(true, false) {
-		v.event("warning", "lost_writes_reported", "a flush was failed to report the loss")
+		v.event("warning", "lost_writes_reported", "a flush or write was failed to report the loss")
 		if err := v.logReported(ctx); err != nil {
 			v.log.Warn("that a loss was reported is not durable; it is reported again after a restart", "err", err)
 		}
 		return ErrLostWrites
 	}
-	// What the journal has is readable before its writer has been answered.
-	return v.reach(ctx, v.policy.Load().Flush, max(v.acked.get().LSN, v.local.get().LSN))
+	return nil
 }
 
 // reach waits until lsn is at level, or for as long as the policy allows: then it

@@ -390,7 +390,7 @@ func (l *Landing) Commit(ctx context.Context, fua bool) error {
 	if err != nil {
 		return err
 	}
-	return o.finish(ctx, due, lsn)
+	return o.finishWrite(ctx, due, lsn, fua)
 }
 
 // Range is a range of bytes of a volume.
@@ -414,8 +414,12 @@ func (v *Volume) Deallocate(ctx context.Context, ranges []Range, fua bool) error
 			l, err = o.place(journal.Record{Kind: journal.KindZero, Offset: uint64(r.Off), Length: uint64(r.Len)}, due, i == len(ranges)-1)
 		}
 		if err != nil {
-			if last != nil {
-				_ = last.settle() // no outcome is open when the command ends, with the first error
+			if last == nil {
+				return notTaken(err)
+			}
+			_ = last.settle() // no outcome is open when the command ends, with the first error
+			if errors.Is(err, ErrNotTaken) {
+				return ErrStandby // the earlier ranges were taken
 			}
 			return err
 		}
@@ -426,6 +430,9 @@ func (v *Volume) Deallocate(ctx context.Context, ranges []Range, fua bool) error
 	}
 	if last == nil {
 		return nil
+	}
+	if len(ranges) == 1 {
+		return last.finishWrite(ctx, due, lsn, fua)
 	}
 	return last.finish(ctx, due, lsn)
 }
@@ -445,14 +452,14 @@ func (v *Volume) WriteSame(ctx context.Context, r Range, block []byte, fua bool)
 	due := v.Due(fua)
 	o, err := v.reserve(ctx, int64(len(block)))
 	if err != nil {
-		return err
+		return notTaken(err)
 	}
 	copy(o.mem.bufs[0], block)
 	lsn, err := o.submitLast(journal.Record{Kind: journal.KindSame, Offset: uint64(r.Off), Length: uint64(r.Len), PayloadBytes: uint32(len(block))}, due)
 	if err != nil {
 		return err
 	}
-	return o.finish(ctx, due, lsn)
+	return o.finishWrite(ctx, due, lsn, fua)
 }
 
 // logNote journals n and waits for the sync. Notes draw on the journal's own reserve:

@@ -79,3 +79,10 @@ func (r *Replicator) Retire(ctx context.Context) {
 		}
 	}
 }
+
+// HandingOver reports whether Append refuses writes because the volume is moving to another node.
+func (v *Volume) HandingOver() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.heir != uuid.Nil
+}
