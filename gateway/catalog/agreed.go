@@ -112,7 +112,7 @@ func (a *Agreed) read(s *meta.State) State {
 	for _, v := range s.Volumes {
 		entry := Volume{
 			ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
-			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created,
+			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
 		}
 		if v.Deleting != nil {
 			entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
@@ -167,6 +167,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 			meta.Delete(&s.Volumes, v.ID)
 		}
 	}
+	writeNotices(s, next.Volumes)
 	for _, t := range next.Targets {
 		n := meta.Target{Name: t.Name}
 		was := s.Target(t.Name)

@@ -82,6 +82,8 @@ type Volume struct {
 	// Deleting is set from the moment a deletion was decided until the node has let
 	// go of the volume, so that a restart goes on with it.
 	Deleting *Deletion `json:"deleting,omitempty"`
+	// CacheNotice is nil unless the write cache was enabled after it had been off.
+	CacheNotice *CacheNotice `json:"cache_notice,omitempty"`
 }
 
 // Deletion of a volume that is under way.

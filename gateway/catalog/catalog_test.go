@@ -96,7 +96,7 @@ func TestRoundTripAndEveryPrefixFails(t *testing.T) {
 	if _, err := Decode(append(bytes.Clone(text), '\n')); !errors.Is(err, ErrCorrupt) {
 		t.Fatal("trailing text was accepted")
 	}
-	newer := bytes.Replace(text, []byte("isergate-catalog 2 "), []byte("isergate-catalog 3 "), 1)
+	newer := bytes.Replace(text, []byte("isergate-catalog 2 "), []byte("isergate-catalog 99 "), 1)
 	if _, err := Decode(newer); !errors.Is(err, ErrVersion) {
 		t.Fatalf("newer version: %v", err)
 	}

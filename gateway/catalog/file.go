@@ -24,11 +24,13 @@ import (
 //
 // version, length and crc32c are decimal, decimal and eight hexadecimal digits; the
 // checksum (Castagnoli) covers "version SP length LF" and the JSON. The version says what a program
-// must know to read the JSON: 2 if there are reservations, which others would not enforce, else 1. A program refuses a version that it does not know. Nothing follows.
+// must know to read the JSON: 3 if a volume has a cache notice, else 2 if there are reservations,
+// else 1. Older programs would enforce neither. A program refuses a version that it does not know. Nothing follows.
 const (
 	magic          = "isergate-catalog"
 	version        = 1
 	withReserved   = 2
+	withNotices    = 3
 	maxFile        = 64 << 20
 	maxHeader      = 128
 	fileName       = "catalog"
@@ -45,6 +47,11 @@ func checksum(version, length int, body []byte) uint32 {
 }
 
 func versionOf(s State) int {
+	for i := range s.Volumes {
+		if s.Volumes[i].CacheNotice != nil {
+			return withNotices
+		}
+	}
 	if len(s.Reservations) > 0 {
 		return withReserved
 	}
@@ -82,8 +89,8 @@ func Decode(text []byte) (State, error) {
 	if err != nil {
 		return corrupt("version %q", fields[1])
 	}
-	if number != version && number != withReserved {
-		return State{}, fmt.Errorf("%w: %d, this program knows %d and %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withReserved)
+	if number < version || number > withNotices {
+		return State{}, fmt.Errorf("%w: %d, this program knows %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withNotices)
 	}
 	if len(fields) != 4 {
 		return corrupt("header has %d fields", len(fields))
@@ -106,7 +113,7 @@ func Decode(text []byte) (State, error) {
 		return corrupt("text after the document")
 	}
 	if versionOf(s) != number {
-		return corrupt("version %d has %d volumes with reservations", number, len(s.Reservations))
+		return corrupt("the header says version %d, but the content is version %d", number, versionOf(s))
 	}
 	if err := s.Check(); err != nil {
 		return corrupt("%v", err)
