@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/gateway/forward"
 	"github.com/isergate/isergate/iser/scsi"
@@ -18,7 +19,7 @@ import (
 type shared struct{ v *volume }
 
 var (
-	_ scsi.Elsewhere = shared{}
+	_ scsi.Failover  = shared{}
 	_ forward.Volume = shared{}
 )
 
@@ -28,7 +29,22 @@ func (s shared) ID() uuid.UUID { return s.v.id }
 // Away implements scsi.Elsewhere. A node without a lease does not know whether the volume is still its own.
 func (s shared) Away() bool {
 	m := s.v.node.member
-	return !s.v.owned() && (m.owner(s.v.id) != m.ID() || !m.Lease().Holds(time.Now()))
+	return s.standingBy() || !s.v.owned() && (m.owner(s.v.id) != m.ID() || !m.Lease().Holds(time.Now()))
+}
+
+// standingBy reports whether this node does not serve the volume now, although its replica has
+// not failed.
+func (s shared) standingBy() bool {
+	engine := s.v.engine.Load()
+	if engine == nil {
+		s.v.mu.Lock()
+		defer s.v.mu.Unlock()
+		return s.v.openErr == nil
+	}
+	if err := engine.Serving(); err != nil {
+		return errors.Is(err, cache.ErrStandby)
+	}
+	return !s.v.owned()
 }
 
 // Place implements forward.Volume. A node forwards for an epoch when its initiators have been told of it.
@@ -43,6 +59,9 @@ func (s shared) Place() (forward.Place, error) {
 		return forward.Place{}, scsi.ErrNotReady
 	}
 	if c.Owner == m.ID() {
+		if r := s.v.replica.Load(); s.standingBy() || r != nil && r.HandingOver() {
+			return forward.Place{}, scsi.ErrTransition
+		}
 		return forward.Place{}, scsi.ErrHere
 	}
 	if l := state.Lease(c.Owner); l == nil || l.Expired || c.Epoch != s.v.epoch.Load() {
@@ -72,6 +91,40 @@ func (s shared) Forward(ctx context.Context, n scsi.Nexus, told func() bool, cmd
 	return res, err
 }
 
+// Hold implements scsi.Failover.
+func (s shared) Hold(ctx context.Context) { s.v.node.member.forwarder.Hold(ctx, s) }
+
+// Confirm implements scsi.Failover.
+func (s shared) Confirm(ctx context.Context, n scsi.Nexus, cause error) error {
+	return s.v.node.member.forwarder.Confirm(ctx, s, n, cause)
+}
+
+// LastLSN implements forward.Log.
+func (s shared) LastLSN() cache.LSN {
+	if engine := s.v.engine.Load(); engine != nil {
+		return engine.LastLSN()
+	}
+	return 0
+}
+
+// Outcome implements forward.Log.
+func (s shared) Outcome(ctx context.Context, n scsi.Nexus, a cache.Attempt) (cache.Outcome, error) {
+	engine := s.v.engine.Load()
+	if engine == nil {
+		return cache.OutcomeUnknown, cache.ErrStandby
+	}
+	a.FUA = a.FUA || s.v.writeCache.WriteThrough(n)
+	return engine.Outcome(ctx, a)
+}
+
+// logOf implements forward.Logs.
+func (n *Node) logOf(id uuid.UUID) forward.Log {
+	if v := n.volume(id); v != nil {
+		return shared{v}
+	}
+	return nil
+}
+
 // Reset implements scsi.Elsewhere.
 func (s shared) Reset(ctx context.Context, issuer scsi.Nexus) error {
 	return s.v.node.member.forwarder.Reset(ctx, s, issuer, false)
@@ -95,7 +148,7 @@ func (m *membership) dialForCommands(ctx context.Context, node uuid.UUID) (net.C
 
 // unitOf returns the logical unit of a volume if this node serves it in that epoch, else nil.
 func (n *Node) unitOf(id uuid.UUID, epoch uint64) *scsi.LogicalUnit {
-	if v := n.volume(id); v != nil && v.owned() && v.epoch.Load() == epoch {
+	if v := n.volume(id); v != nil && v.owned() && !(shared{v}).standingBy() && v.epoch.Load() == epoch {
 		return v.unit
 	}
 	return nil

@@ -83,6 +83,9 @@ var scsiErrors = []struct{ from, to error }{
 // toSCSI is the function of that name, for who knows the volume: while this node is to serve it and does not yet, initiators wait. Without a lease it does not know
 // who is to serve it: they look elsewhere.
 func (v *volume) toSCSI(err error) error {
+	if errors.Is(err, cache.ErrNotTaken) {
+		err = fmt.Errorf("%w: %w", scsi.ErrNotWritten, err)
+	}
 	if errors.Is(err, cache.ErrStandby) && v.node.member != nil && v.node.member.owner(v.id) == v.node.member.ID() && v.node.member.Lease().Holds(time.Now()) {
 		return fmt.Errorf("%w: %w", scsi.ErrTransition, err)
 	}
@@ -122,6 +125,16 @@ func (m medium) announce(ctx context.Context, fua bool) {
 	}
 }
 
+// reportLoss fails the first write at the flush level after acknowledged writes were lost: an
+// initiator that relies on WCE=0 or FUA may never send a flush. Deallocation does not report the
+// loss, because Linux hides failed discards and zeroing from applications.
+func (m medium) reportLoss(ctx context.Context, fua bool) error {
+	if v := m.v.engine.Load(); v != nil && v.Due(fua) == v.Due(true) {
+		return v.ReportLoss(ctx)
+	}
+	return nil
+}
+
 // landing is a cache.Landing with SCSI's errors and the volume's counters.
 type landing struct {
 	*cache.Landing
@@ -144,11 +157,15 @@ func (l *landing) end() landing {
 // Commit implements scsi.Landing.
 func (l *landing) Commit(ctx context.Context, fua bool) error {
 	was := l.end()
-	medium{was.v}.announce(ctx, fua)
-	err := was.v.toSCSI(was.Landing.Commit(ctx, fua))
-	if errors.Is(err, cache.ErrNotTaken) {
-		err = fmt.Errorf("%w: %w", scsi.ErrNotWritten, err)
+	m := medium{was.v}
+	m.announce(ctx, fua)
+	err := m.reportLoss(ctx, fua)
+	if err == nil {
+		err = was.Landing.Commit(ctx, fua)
+	} else {
+		was.Landing.Abort()
 	}
+	err = was.v.toSCSI(err)
 	was.v.stats.done(opWrite, was.bytes, was.began, err)
 	return err
 }
@@ -220,7 +237,10 @@ func (m medium) WriteSame(ctx context.Context, e scsi.Extent, block []byte, fua 
 	off, n := m.bytes(e)
 	m.announce(ctx, fua)
 	began := time.Now()
-	err = m.v.toSCSI(v.WriteSame(ctx, cache.Range{Off: off, Len: n}, block, fua))
+	if err = m.reportLoss(ctx, fua); err == nil {
+		err = v.WriteSame(ctx, cache.Range{Off: off, Len: n}, block, fua)
+	}
+	err = m.v.toSCSI(err)
 	m.v.stats.done(opWriteSame, n, began, err)
 	return err
 }

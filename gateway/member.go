@@ -81,8 +81,9 @@ func (n *Node) enterCluster() error {
 		return err
 	}
 	m.replicator = replicator.New(m.Member, data, replicator.Options{Logger: n.log.WithGroup("replication")})
-	m.forwarder = forward.New(forward.Options{Dial: m.dialForCommands, Patience: n.cfg.Cache.CommandWait / 2, Logger: n.log.WithGroup("forwarding")})
+	m.forwarder = forward.New(forward.Options{Dial: m.dialForCommands, Patience: n.cfg.Cache.CommandWait / 2, Logs: n.logOf, Logger: n.log.WithGroup("forwarding")})
 	m.executor = forward.NewOwner(n.unitOf, n.log.WithGroup("forwarding"))
+	m.executor.Logs = n.logOf
 	n.background.Go(n.executeForwarded)
 	n.own, n.catalog = n.catalog, agreed{catalog.NewAgreed(m.Member, n.log), n}
 	return nil
@@ -360,6 +361,7 @@ func (n *Node) settleVolume(ctx context.Context, s *meta.State, state *catalog.S
 		// What initiators of this node have changed since counts too: state may be older.
 		v.unit.LoadReservations(func() reservation.State { return reserved(n.catalog.State()) })
 	}
+	v.writeCache.Reconcile(entry)
 	if v.epoch.Load() != c.Epoch {
 		v.unit.Moved() // before any command of the new epoch
 		v.epoch.Store(c.Epoch)

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cluster/replicator"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/writecache"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -34,6 +35,7 @@ type volume struct {
 	owner     uuid.UUID                         // guarded by Node.admin: that this node has seen last
 	// forgetting is set once the engine was told to drop the volume: what the bucket is to keep is there.
 	forgetting atomic.Bool
+	writeCache *writecache.Tracker
 
 	mu      sync.Mutex // guards openErr
 	openErr error      // why engine is nil
@@ -43,6 +45,7 @@ type volume struct {
 func (n *Node) newVolume(entry catalog.Volume) (*volume, error) {
 	v := &volume{node: n, id: entry.ID, name: entry.Name, blockSize: entry.BlockSize, stats: n.stats.of(entry.Name)}
 	v.size.Store(entry.SizeBytes)
+	v.writeCache = writecache.New(n.catalog, &entry)
 	var err error
 	var elsewhere scsi.Elsewhere
 	if n.member != nil {
@@ -52,6 +55,7 @@ func (n *Node) newVolume(entry catalog.Volume) (*volume, error) {
 		Medium:       medium{v},
 		Identity:     scsi.Identity{UUID: entry.ID, Serial: entry.ID.String()},
 		Reservations: v,
+		CacheTracker: v.writeCache,
 		PortGroups:   n.portGroups(entry.ID),
 		Elsewhere:    elsewhere,
 		Logger:       n.log.With("volume", entry.Name),

@@ -328,14 +328,18 @@ func (n *Node) ChangeVolume(ctx context.Context, name string, r api.ChangeVolume
 // policy before the volume does, and of a stronger one after.
 func (n *Node) putPolicy(engine *cache.Volume, old, changed catalog.Volume) error {
 	record := func() error {
-		_, err := n.catalog.Update(func(s *catalog.State) error {
+		state, err := n.catalog.Update(func(s *catalog.State) error {
 			entry := s.VolumeByID(changed.ID)
 			if entry == nil {
 				return conflict("volume %s was deleted meanwhile", changed.Name)
 			}
-			entry.Policy, entry.DirtyBudget, entry.WriteThrough = changed.Policy, changed.DirtyBudget, changed.WriteThrough
+			entry.SetPolicy(changed.Policy, changed.WriteThrough)
+			entry.DirtyBudget = changed.DirtyBudget
 			return nil
 		})
+		if v := n.volume(changed.ID); v != nil {
+			v.writeCache.Reconcile(state.VolumeByID(v.id))
+		}
 		return err
 	}
 	apply := func() error { return engine.SetPolicy(changed.Policy, changed.DirtyBudget, changed.WriteThrough) }

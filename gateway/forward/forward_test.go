@@ -18,6 +18,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/iser/scsi/scsitest"
 )
@@ -217,7 +218,10 @@ type status struct {
 
 func (s status) String() string { return fmt.Sprintf("%02X %s", uint8(s.Status), s.sense) }
 
-var good = status{}
+var (
+	good    = status{}
+	unknown = status{scsi.CheckCondition, "0B/00/00"}
+)
 
 // once runs a command.
 func (p *path) once(ctx context.Context, data scsi.Data, cdb ...byte) status {
@@ -381,11 +385,11 @@ func testAbort(t *testing.T, how string) {
 		}()
 	case "cut":
 		f.cut()
-		want = status{Status: scsi.Busy}
+		want = unknown
 	case "moved": // the owner is cut off, and another epoch says what became of the write
 		v[0].move(f.nodes[2])
 		f.cut()
-		if e := <-ended; e.Status != scsi.Busy {
+		if e := <-ended; e.status != unknown {
 			t.Errorf("it ends with %v", e)
 		}
 		close(h.open)
@@ -401,7 +405,7 @@ func testAbort(t *testing.T, how string) {
 		default:
 		}
 		v[0].move(f.nodes[2])
-		if e := <-ended; e.Status != scsi.Busy {
+		if e := <-ended; e.status != unknown {
 			t.Errorf("it ends with %v", e)
 		}
 		close(h.open)
@@ -428,7 +432,7 @@ func testAbort(t *testing.T, how string) {
 	}
 }
 
-// Connections break all the time under writers that do what initiators may do with a write that ended with BUSY: repeat it, or write something else, by this path or another. What was written last is there.
+// Connections break all the time under writers that do what initiators may do with a write that ended with BUSY or ABORTED COMMAND: repeat it, or write something else, by this path or another. What was written last is there.
 func TestBrokenConnections(t *testing.T) {
 	f := newFarm(t, 3)
 	const workers, blocks = 8, 160 // above two chunks
@@ -472,7 +476,7 @@ func TestBrokenConnections(t *testing.T) {
 					if s == good {
 						break
 					}
-					if s.Status != scsi.Busy {
+					if s.Status != scsi.Busy && s != unknown {
 						t.Errorf("a write ends with %v", s)
 						return
 					}
@@ -676,7 +680,7 @@ func testReserveOvertakes(t *testing.T) {
 		}
 		close(open)
 		s := <-ended
-		for s.Status == scsi.Busy {
+		for s.Status == scsi.Busy || s == unknown {
 			s = tur()
 		}
 		if cut {
@@ -792,6 +796,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	whole := append(r.append(nil), "data"...)
 	f.Add(whole)
+	f.Add(appendQuery(nil, r.unit, cache.Attempt{Epoch: 4, After: 9, LBA: 8, Blocks: 1, Sum: 7, FUA: true}))
 	for n := range whole {
 		if _, _, err := decodeRequest(whole[:n]); !errors.Is(err, errGarbage) {
 			f.Errorf("%d of %d bytes are taken for a command", n, len(whole))
@@ -801,6 +806,9 @@ func FuzzDecode(f *testing.F) {
 		r, out, err := decodeRequest(b)
 		if err == nil && !bytes.Equal(append(r.append(nil), out...), b) && b[unitBytes+len(r.nexus.InitiatorName)+len(r.nexus.TargetName)+17] == 0 {
 			t.Errorf("% x became %+v", b, r)
+		}
+		if u, a, err := decodeQuery(b); err == nil && !bytes.Equal(appendQuery(nil, u, a), b) {
+			t.Errorf("% x became %+v", b, a)
 		}
 		_, _, _ = decodeResult(header{}, b)
 		var h header

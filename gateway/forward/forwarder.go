@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/zeebo/xxh3"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -42,6 +44,8 @@ type Options struct {
 	// Patience is for how long a command waits for an owner.
 	Patience time.Duration
 	Logger   *slog.Logger
+	// Logs tells what became of an interrupted write when this node is the next owner. It may be nil.
+	Logs Logs
 }
 
 const (
@@ -73,6 +77,8 @@ type Forwarder struct {
 	mu     sync.Mutex
 	peers  map[uuid.UUID]*peer   // guarded by mu
 	shares map[scsi.Nexus]*share // of the chunks, while somebody has some; guarded by mu
+
+	positions map[uuid.UUID]position // the newest that owners have reported, by volume; guarded by mu
 }
 
 // share is what one nexus has of the chunks.
@@ -104,6 +110,7 @@ func (f *Forwarder) leaveShare(n scsi.Nexus, s *share) {
 // New returns a Forwarder. It connects to a node when there is a command for it.
 func New(o Options) *Forwarder {
 	f := &Forwarder{opt: o, chunks: make(chan []byte, buffers), peers: make(map[uuid.UUID]*peer), shares: make(map[scsi.Nexus]*share)}
+	f.positions = make(map[uuid.UUID]position)
 	for range buffers {
 		f.chunks <- nil
 	}
@@ -131,8 +138,10 @@ func (f *Forwarder) Execute(ctx context.Context, v Volume, n scsi.Nexus, told fu
 		}
 	}
 	c := call{f: f, nexus: n, data: cmd.Data, head: header{kind: command}}
+	c.sum.Reset()
+	c.sending(early)
 	res, err := f.perform(ctx, v, &c, func(epoch uint64) []byte {
-		r.epoch = epoch
+		r.epoch, c.after = epoch, f.reached(r.volume, position{epoch: epoch})
 		c.head.flag = told() || c.head.flag
 		return append(r.append(make([]byte, 0, maxFields+len(early))), early...)
 	})
@@ -140,15 +149,7 @@ func (f *Forwarder) Execute(ctx context.Context, v Volume, n scsi.Nexus, told fu
 		err = scsi.ErrBusy
 	}
 	if errors.Is(err, errLost) {
-		const compareAndWrite, reserveOut = 0x89, 0x5F
-		switch cmd.CDB[0] { // repeated, they would answer something else than the first time
-		case compareAndWrite:
-			err = fmt.Errorf("%w: %w", scsi.ErrUnmet, err)
-		case reserveOut:
-			err = &scsi.SenseError{Key: scsi.AbortedCommand, Err: err}
-		default:
-			err = fmt.Errorf("%w: %w", scsi.ErrBusy, err)
-		}
+		return f.answerLost(ctx, v, &c, &r, early)
 	}
 	return res, err
 }
@@ -190,10 +191,14 @@ func (f *Forwarder) perform(ctx context.Context, v Volume, c *call, payload func
 			out := f.peer(at.Node).conn.Load()
 			if out == nil {
 				err = errUnreached
+			} else if c.head.kind == query && !out.canQuery {
+				return scsi.Result{}, errors.ErrUnsupported
 			} else if err = ctx.Err(); err != nil { // asked last: this process may have stood still since the command came
 				return scsi.Result{}, err
 			} else if res, err = out.do(ctx, c, payload(at.Epoch)); errors.Is(err, errLost) {
 				f.settle(ctx, v, out, at.Epoch)
+			} else if err == nil {
+				f.reached(v.ID(), position{at.Epoch, c.last})
 			}
 			if !errors.Is(err, errRefused) {
 				return res, err
@@ -210,9 +215,7 @@ func (f *Forwarder) perform(ctx context.Context, v Volume, c *call, payload func
 			}
 			return scsi.Result{}, err
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !sleep(ctx, pause) {
 			return scsi.Result{}, ctx.Err()
 		}
 	}
@@ -301,6 +304,8 @@ type outgoing struct {
 	over    chan struct{} // closed when nothing is read any more
 	settled chan struct{} // closed when the owner has said that all of it has ended
 
+	canQuery bool // set before the connection is used
+
 	mu    sync.Mutex // guards what follows
 	calls map[uint32]*call
 	last  uint32
@@ -311,6 +316,7 @@ func (out *outgoing) awaitReady() error {
 	for {
 		h, err := out.next()
 		if err != nil || h.kind == ready {
+			out.canQuery = h.count&canQuery != 0
 			return err
 		}
 		if h.kind != ping {
@@ -336,8 +342,19 @@ type call struct {
 	head   header
 	events chan event
 
+	after cache.LSN   // the owner's last LSN as known when the command was sent
+	last  cache.LSN   // the owner's last LSN as reported with the result
+	sent  int64       // bytes of data-out
+	sum   xxh3.Hasher // of them
+
 	mu   sync.Mutex
 	into []byte // where data-in that was taken is to go; guarded by mu
+}
+
+// sending accounts for the next bytes of data-out.
+func (c *call) sending(b []byte) {
+	c.sent += int64(len(b))
+	_, _ = c.sum.Write(b) // never fails
 }
 
 // event is what an owner says about a command: want, offer, data or result.
@@ -501,6 +518,7 @@ func (m *mover) move(ctx context.Context, e event) {
 			}
 			b := m.buffer[:min(end-off, chunk)]
 			if m.failed = m.call.data.Receive(ctx, [][]byte{b}, off); m.failed == nil {
+				m.call.sending(b)
 				m.tell(header{kind: data}, b)
 			}
 			m.release()
@@ -530,6 +548,7 @@ func (m *mover) finish(ctx context.Context, e event) (scsi.Result, error) {
 	if e.flag {
 		return scsi.Result{}, errRefused
 	}
+	m.call.last = cache.LSN(e.offset)
 	res, in, err := decodeResult(e.header, e.payload)
 	if err == nil {
 		err = m.failed

@@ -16,6 +16,10 @@ import (
 
 // Owner executes what other nodes forward.
 type Owner struct {
+	// Logs lets the owner tell other nodes what became of their interrupted writes. It may be nil,
+	// and must be set before Serve is called.
+	Logs Logs
+
 	// unit returns the logical unit of a volume if this node serves it in that epoch, else nil.
 	unit func(volume uuid.UUID, epoch uint64) *scsi.LogicalUnit
 	log  *slog.Logger
@@ -42,7 +46,11 @@ func (o *Owner) Serve(c net.Conn, peer uuid.UUID) {
 		before.end()
 		<-before.done
 	}
-	err := in.send(header{kind: ready})
+	hello := header{kind: ready}
+	if o.Logs != nil {
+		hello.count = canQuery
+	}
+	err := in.send(hello)
 	for err == nil {
 		err = in.read()
 	}
@@ -111,13 +119,16 @@ func (in *incoming) read() error {
 		return err
 	}
 	switch h.kind {
-	case command, reset, lost:
+	case command, query, reset, lost:
 		b := make([]byte, h.length)
 		if _, err := io.ReadFull(in.r, b); err != nil {
 			return err
 		}
 		if h.kind == command {
 			return in.command(h, b)
+		}
+		if h.kind == query {
+			return in.query(h, b)
 		}
 		f := fields{b: b}
 		u := f.unit()
@@ -156,14 +167,14 @@ func (in *incoming) read() error {
 }
 
 // begin adds a task. It fails if there are too many, or one with its number.
-func (in *incoming) begin(h header, epoch uint64) (*task, error) {
-	t := &task{in: in, id: h.task, taken: make(chan struct{}, 1), landed: make(chan struct{}, 1)}
+func (in *incoming) begin(h header, u unit) (*task, error) {
+	t := &task{in: in, id: h.task, log: in.owner.Logs.of(u.volume), taken: make(chan struct{}, 1), landed: make(chan struct{}, 1)}
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.tasks[h.task] != nil || len(in.tasks) >= maxTasks {
 		return nil, fmt.Errorf("%w: task %d", errGarbage, h.task)
 	}
-	t.ctx, t.cancel = context.WithCancel(cache.InEpoch(in.ctx, epoch))
+	t.ctx, t.cancel = context.WithCancel(cache.InEpoch(in.ctx, u.epoch))
 	in.tasks[h.task] = t
 	return t, nil
 }
@@ -178,7 +189,7 @@ func (in *incoming) command(h header, b []byte) error {
 	if u == nil {
 		return in.send(header{kind: result, flag: true, task: h.task})
 	}
-	t, err := in.begin(h, r.epoch)
+	t, err := in.begin(h, r.unit)
 	if err != nil {
 		return err
 	}
@@ -199,7 +210,7 @@ func (in *incoming) reset(h header, r unit) error {
 	if u == nil {
 		return in.send(header{kind: result, flag: true, task: h.task})
 	}
-	t, err := in.begin(h, r.epoch)
+	t, err := in.begin(h, r)
 	if err != nil {
 		return err
 	}
@@ -225,6 +236,9 @@ type task struct {
 	cancel context.CancelFunc
 	cmd    scsi.Command
 
+	log     Log  // of the volume; may be nil
+	refused bool // nothing was done: the forwarder is to ask again
+
 	out   int64  // bytes that the initiator sends
 	want  int64  // bytes that it expects
 	early []byte // all of the data-out, if it came with the command
@@ -243,7 +257,11 @@ func (t *task) end(res scsi.Result) {
 	t.in.mu.Lock()
 	delete(t.in.tasks, t.id)
 	t.in.mu.Unlock()
-	if t.in.send(header{kind: result, task: t.id, count: uint32(res.Status)}, appendResult(nil, &res), t.reply) != nil {
+	h := header{kind: result, flag: t.refused, task: t.id, count: uint32(res.Status)}
+	if t.log != nil {
+		h.offset = uint64(t.log.LastLSN())
+	}
+	if t.in.send(h, appendResult(nil, &res), t.reply) != nil {
 		t.in.end()
 	}
 }

@@ -24,23 +24,30 @@ import (
 //	unit    0 volume | 16 epoch u64 | 24 ISID | 30 portal group u16 | 32 length of the initiator's name u16 | 34 length of the target's u16 | 36 the names
 //	command unit | data-out expected u64 | data-in expected u64 | attribute u8 | zero u8 | length of the CDB u16 | CDB | data-out
 //	result  data-out asked for u64 | data-in u64 | length of the sense data u8 | sense data | data-in
+//	query   unit | epoch u64 | LSN u64 | after u64 | LBA u64 | blocks u64 | sum u64 | flags u8 (1 FUA, 2 zero)
+//
+// A query is a cache.Attempt. It is sent only to an owner that announced canQuery.
 const Protocol = "scsi-1"
 
 type kind uint8
 
 const (
 	ping    kind = 0 // says nothing, so that the other end hears something
-	ready   kind = 1 // owner: commands of earlier connections have ended
+	ready   kind = 1 // owner: commands of earlier connections have ended. Count has its capabilities
 	command kind = 2 // flag: told, see scsi.Elsewhere. Behind it all of the data-out, or none
 	want    kind = 3 // owner: data-out, count bytes from offset on
 	offer   kind = 4 // owner: data-in, count bytes from offset on
 	take    kind = 5 // forwarder: has room for what was offered
 	data    kind = 6
 	abort   kind = 7  // forwarder: the result is wanted soon
-	result  kind = 8  // flag: refused, nothing was done. Count is the status
+	result  kind = 8  // flag: refused, nothing was done. Count is the status, offset the volume's last LSN or 0
 	reset   kind = 9  // forwarder: LOGICAL UNIT RESET, with flag CLEAR TASK SET. The payload is a unit
 	lost    kind = 10 // forwarder: the nexus has ended. The payload is a unit
+	query   kind = 11 // forwarder: what became of a write? The status of the result is a cache.Outcome
 )
+
+// canQuery is the capability of an owner that understands query frames.
+const canQuery = 1
 
 const (
 	headerBytes = 24
@@ -95,6 +102,8 @@ func (k kind) longest() uint32 {
 		return chunk
 	case result:
 		return 17 + maxSense + inline
+	case query:
+		return unitBytes + maxNames + attemptBytes
 	case reset, lost:
 		return unitBytes + maxNames
 	}
@@ -104,7 +113,7 @@ func (k kind) longest() uint32 {
 func (h *header) get(b []byte) error {
 	le := binary.LittleEndian
 	*h = header{kind(b[0]), b[1] == 1, le.Uint32(b[4:]), le.Uint32(b[8:]), le.Uint32(b[12:]), le.Uint64(b[16:])}
-	if b[1] > 1 || h.kind > lost || h.length > h.kind.longest() {
+	if b[1] > 1 || h.kind > query || h.length > h.kind.longest() {
 		return fmt.Errorf("%w: frame %d with %d bytes", errGarbage, b[0], h.length)
 	}
 	return nil

@@ -12,13 +12,15 @@ import (
 // Bounds of the repetitions that the LUN's methods do by themselves.
 const (
 	maxUnitAttentions = 16 // in a row
+	maxAborts         = 5
 	firstBackoff      = time.Millisecond
 	maxBackoff        = 200 * time.Millisecond
 )
 
 // LUN is a logical unit of a session: block commands as methods. They repeat a command that
 // meets a unit attention, and one that meets BUSY or TASK SET FULL after a pause, until
-// ctx ends; any other status is a StatusError. Methods may be called concurrently.
+// ctx ends. After a plain ABORTED COMMAND they repeat an idempotent command a few times. Any other
+// status is a StatusError. Methods may be called concurrently.
 type LUN struct {
 	s      *Session
 	paths  *Multipath // if set, it knows the session
@@ -115,7 +117,7 @@ func (l *LUN) Do(ctx context.Context, cdb, out, in []byte) (Response, error) {
 }
 
 func (l *LUN) on(ctx context.Context, s *Session, cdb, out, in []byte) (Response, error) {
-	attentions, pause := 0, firstBackoff
+	attentions, aborts, pause := 0, 0, firstBackoff
 	for {
 		rsp, err := s.Execute(ctx, l.number, cdb, out, in)
 		if err != nil {
@@ -132,6 +134,8 @@ func (l *LUN) on(ctx context.Context, s *Session, cdb, out, in []byte) (Response
 		switch {
 		case status.Status == CheckCondition && status.Sense.Key == KeyUnitAttention && !status.Sense.Deferred && attentions < maxUnitAttentions:
 			attentions++
+		case status.Status == CheckCondition && status.Sense.Is(KeyAbortedCommand, 0, 0) && !once(cdb) && aborts < maxAborts:
+			aborts++
 		case status.Status == Busy || status.Status == TaskSetFull:
 			l.busy.Add(1)
 			if e := sleep(ctx, pause); e != nil {

@@ -67,11 +67,11 @@ func (c *call) forward(ctx context.Context, e Elsewhere) (res Result, here bool)
 	res, err := e.Forward(ctx, c.nexus, told, c.cmd)
 	switch {
 	case err == nil:
-		return res, false
+		return c.attentionForBusy(ctx, res), false
 	case errors.Is(err, ErrHere), quiet && ctx.Err() == nil: // an INQUIRY is answered by whom it reaches
 		return Result{}, true
 	}
-	return c.failErr(ctx, err), false
+	return c.attentionForBusy(ctx, c.failErr(ctx, err)), false
 }
 
 // moving reports whether err says that the unit is on its way to another node, to an initiator that leaves it to the nodes where that is.

@@ -82,7 +82,7 @@ func TestMoving(t *testing.T) {
 		}
 		return nil
 	}
-	r.want(rw(0x2A, 0, 3, 1), fill(512, 1), 0, "busy")
+	r.want(rw(0x2A, 0, 3, 1), fill(512, 1), 0, "0B/00/00")
 	r.want(caw, fill(1024, 0), 0, "03/0C/02")
 	res := r.u.Execute(t.Context(), r.a, &scsi.Command{CDB: rw(0x2A, 0, 3, 1), Data: scsitest.NewData(fill(512, 1), 0), Route: scsi.ThisNode})
 	if got := ending(res); got != "02/04/0B" {
@@ -91,6 +91,7 @@ func TestMoving(t *testing.T) {
 	m.Before = func(context.Context, scsitest.Op, scsi.Extent) error {
 		return fmt.Errorf("%w: %w", scsi.ErrNotWritten, scsi.ErrStandby)
 	}
+	r.want(rw(0x2A, 0, 3, 1), fill(512, 1), 0, "busy")
 	r.want(caw, fill(1024, 0), 0, "busy")
 
 	m.Before = nil

@@ -12,6 +12,13 @@ var (
 	// ErrBusy: back-pressure lasted longer than a command may wait. Status BUSY; the
 	// initiator tries again.
 	ErrBusy = errors.New("scsi: medium is busy")
+	// ErrOutcomeUnknown: the command may have taken effect, and cannot do so later. ABORTED
+	// COMMAND (0B/00/00).
+	ErrOutcomeUnknown = errors.New("scsi: outcome of the command is unknown")
+	// ErrPartlyWritten: a change of owner interrupted a write longer than MaxLanding, and some of
+	// its pieces may be written. COMMANDS CLEARED BY DEVICE SERVER (06/2F/02), which QEMU retries,
+	// unlike ABORTED COMMAND.
+	ErrPartlyWritten = errors.New("scsi: write was interrupted between its pieces")
 	// ErrSpace: the dirty budget is used up and the policy says error. DATA PROTECT,
 	// SPACE ALLOCATION FAILED WRITE PROTECT (07/27/07).
 	ErrSpace = errors.New("scsi: no space for writes")
@@ -20,8 +27,8 @@ var (
 	ErrUnmet = errors.New("scsi: persistence level not reached")
 	// ErrLostWrites: acknowledged writes were lost since the last flush (the
 	// generation grew). HARDWARE ERROR, WRITE ERROR - AUTO REALLOCATION FAILED
-	// (04/0C/02), which no initiator repeats: a medium returns it from one Flush (or
-	// FUA command) for each such event.
+	// (04/0C/02), which no initiator repeats: a medium returns it from one Flush, or one
+	// write at the flush level, for each such event.
 	ErrLostWrites = errors.New("scsi: acknowledged writes were lost")
 	// ErrUnreadable: the data is damaged or its object is missing. MEDIUM ERROR,
 	// UNRECOVERED READ ERROR (03/11/00).
@@ -34,7 +41,7 @@ var (
 	ErrNotReady = errors.New("scsi: not ready")
 	// ErrStandby: another path leads to the volume. NOT READY, TARGET PORT IN STANDBY STATE (02/04/0B).
 	ErrStandby = errors.New("scsi: volume is served on another path")
-	// ErrNotWritten comes with ErrStandby or ErrTransition from a Commit that has changed nothing and never will.
+	// ErrNotWritten comes with ErrStandby or ErrTransition from a write that has changed nothing and never will.
 	ErrNotWritten = errors.New("scsi: nothing was written")
 	// ErrTransition: this path is about to lead to the volume. NOT READY, ASYMMETRIC ACCESS STATE TRANSITION (02/04/0A): initiators wait for it.
 	ErrTransition = errors.New("scsi: volume is about to be served on this path")

@@ -16,6 +16,7 @@ func (c *call) failErr(ctx context.Context, err error) Result {
 	}
 	if c.moving(err) {
 		if c.cdb[0] != opReserveOut {
+			c.moved = true
 			return Result{Status: Busy}
 		}
 		err = ErrTransition // repeated, it would answer something else than the first time
@@ -39,6 +40,10 @@ func faultOf(err error) (f fault, known bool) {
 		return newFault(s.Key, s.ASC, s.ASCQ), true
 	}
 	switch {
+	case errors.Is(err, ErrOutcomeUnknown):
+		return faultAborted, true
+	case errors.Is(err, ErrPartlyWritten):
+		return newFault(UnitAttention, 0x2F, 0x02), true
 	case errors.Is(err, ErrSpace):
 		return newFault(DataProtect, 0x27, 0x07), true
 	case errors.Is(err, ErrUnmet):

@@ -99,7 +99,7 @@ func modeSense6(ctx context.Context, c *call) Result {
 	out[3] = byte(len(desc))
 	out = append(append(out, desc...), pages...)
 	out[0] = byte(len(out) - 1)
-	return c.reply(ctx, out, int64(c.cdb[4]))
+	return c.replyModePages(ctx, out, len(out)-len(pages), int64(c.cdb[4]))
 }
 
 func modeSense10(ctx context.Context, c *call) Result {
@@ -117,7 +117,23 @@ func modeSense10(ctx context.Context, c *call) Result {
 	out[7] = byte(len(desc))
 	out = append(append(out, desc...), pages...)
 	binary.BigEndian.PutUint16(out, uint16(len(out)-2))
-	return c.reply(ctx, out, int64(binary.BigEndian.Uint16(c.cdb[7:])))
+	return c.replyModePages(ctx, out, len(out)-len(pages), int64(binary.BigEndian.Uint16(c.cdb[7:])))
+}
+
+// replyModePages sends mode data whose pages begin at offset first, and notes if the current WCE
+// bit is among the bytes that the initiator receives.
+func (c *call) replyModePages(ctx context.Context, data []byte, first int, alloc int64) Result {
+	res := c.reply(ctx, data, alloc)
+	if current := c.cdb[2]>>6 == 0; !current || res.Status != Good {
+		return res
+	}
+	received := int(min(res.DataIn, c.cmd.Data.InLength()))
+	for at := first; at+2 < received; at += 2 + int(data[at+1]) {
+		if data[at] == modeCaching {
+			return c.toldWriteCache(ctx, res, data[at+2]&cachingWCE != 0)
+		}
+	}
+	return res
 }
 
 // modePages renders the pages that byte 2 and 3 of a MODE SENSE ask for.
@@ -286,6 +302,9 @@ func (c *call) modeSelect(ctx context.Context, list []byte, header, descLen int,
 	u.dSense, u.swp = state.descriptor, state.protect
 	u.raiseLocked(uaModeChanged, &c.nexus)
 	u.mu.Unlock()
+	if state.writeCache != old.writeCache {
+		return c.toldWriteCache(ctx, Result{}, state.writeCache)
+	}
 	return Result{}
 }
 

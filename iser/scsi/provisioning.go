@@ -28,9 +28,9 @@ func unmap(ctx context.Context, c *call) Result {
 		if err := c.unit.locks.acquire(ctx, &c.lock, first, end, false); err != nil {
 			return c.failErr(ctx, err)
 		}
-		err := c.medium().Deallocate(ctx, c.extents, false)
+		err := c.medium().Deallocate(ctx, c.extents, c.writeThrough())
 		c.unit.locks.release(&c.lock)
-		if err != nil {
+		if err = c.confirm(ctx, err); err != nil {
 			res = c.failErr(ctx, err)
 		}
 	}
@@ -117,13 +117,13 @@ func (c *call) writeSame(ctx context.Context, lba, blocks uint64, noDataOut bool
 	e := Extent{LBA: lba, Blocks: blocks}
 	if block == nil || c.cdb[1]&b1UNMAP != 0 || isZero(block) {
 		c.extents = append(c.extents[:0], e)
-		err = c.medium().Deallocate(ctx, c.extents, false)
+		err = c.medium().Deallocate(ctx, c.extents, c.writeThrough())
 	} else {
-		err = c.medium().WriteSame(ctx, e, block, false)
+		err = c.medium().WriteSame(ctx, e, block, c.writeThrough())
 	}
 	c.unit.locks.release(&c.lock)
 	var res Result
-	if err != nil {
+	if err = c.confirm(ctx, err); err != nil {
 		res = c.failErr(ctx, err)
 	}
 	res.DataOut = total

@@ -158,7 +158,7 @@ func (c *call) write(ctx context.Context, lba, blocks uint64, fua bool) Result {
 			return Result{}, err
 		}
 		defer c.unit.locks.release(&c.lock)
-		return Result{}, landing.Commit(ctx, fua)
+		return Result{}, c.commit(ctx, landing, fua)
 	})
 }
 
@@ -192,6 +192,9 @@ func (c *call) writePieces(ctx context.Context, lba, blocks uint64, take func(Ex
 			res, err = take(e, landing)
 		}
 		if err != nil {
+			if e.LBA != lba && c.moving(err) {
+				c.moved, err = true, ErrPartlyWritten
+			}
 			res = c.failErr(ctx, err)
 		}
 		if res.Status != Good {

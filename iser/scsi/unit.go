@@ -55,6 +55,10 @@ type Options struct {
 	// Reservations keeps persistent reservations. Without it they end with the unit, and initiators that ask for more are refused.
 	Reservations ReservationKeeper
 
+	// CacheTracker protects initiators that have not noticed that the write cache was enabled.
+	// Nil: all initiators are expected to follow the current WCE bit.
+	CacheTracker CacheTracker
+
 	// MaxTransfer is the most that one read or write may move, in blocks; 0 means
 	// DefaultMaxTransfer.
 	MaxTransfer uint32
@@ -217,6 +221,7 @@ type call struct {
 	descriptor bool // sense data format
 	protected  bool // a write is refused
 	softWP     bool // the reason is SWP
+	moved      bool // the command met a change of owner
 	lock       rangeLock
 	geometry   Geometry
 
@@ -293,7 +298,12 @@ func (u *LogicalUnit) dispatch(ctx context.Context, c *call) Result {
 		return c.fail(faultNoMedium)
 	}
 	c.geometry = u.opt.Medium.Geometry()
-	return op.run(ctx, c)
+	c.moved = false
+	res := op.run(ctx, c)
+	if c.moved {
+		return c.hold(ctx, res)
+	}
+	return res
 }
 
 func (c *call) medium() Medium { return c.unit.opt.Medium }

@@ -168,11 +168,14 @@ func (c *call) writeVerify(ctx context.Context, lba, blocks uint64) Result {
 			return Result{}, err
 		}
 		defer c.unit.locks.release(&c.lock)
-		if err := landing.Commit(ctx, true); err != nil {
+		if err := c.commit(ctx, landing, true); err != nil {
 			return Result{}, err
 		}
 		stored := sha256.New()
 		if err := c.readBack(ctx, e, stored); err != nil {
+			if c.moving(err) {
+				err = ErrOutcomeUnknown // written, but not verified
+			}
 			return Result{}, err
 		}
 		if check == bytchkAll && !bytes.Equal(stored.Sum(nil), sent) {
