@@ -45,6 +45,11 @@ type State struct {
 	Checkpoint *Manifest
 	// Damaged lists checkpoints that could not be used; the log replaced them.
 	Damaged []Damage
+	Cut     Cut // objects that were left out because they follow a hole
+
+	// The losses that RestoreOptions.AllowLoss accepted.
+	Truncated error    // why the log was not read to its end
+	Missing   []Damage // objects that the checkpoint refers to; their blocks are unreadable
 }
 
 // Attach makes the caller the writer of the volume's log in epoch want.Epoch. It closes every
@@ -87,7 +92,10 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 	if err := want.Attributes.Validate(); err != nil {
 		return nil, err
 	}
-	w := &walker{b: steady(b), id: id, replay: replay, maxEpoch: want.Epoch, maxGeneration: want.Generation}
+	w := &walker{b: steady(b), id: id, replay: replay, maxEpoch: want.Epoch, maxGeneration: want.Generation, holds: want.Holds}
+	if err := w.checkTombstone(ctx); err != nil {
+		return nil, err
+	}
 	if err := w.start(ctx, want.From, want.FromLSN); err != nil {
 		return nil, unstop(err)
 	}
@@ -101,51 +109,6 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 		return nil, fmt.Errorf("%w: the bucket holds LSN %d, this node %d", ErrAhead, w.lsn, want.Holds)
 	}
 	return w, nil
-}
-
-// Restore takes the volume over from its bucket alone: it reads all that the
-// bucket holds into replay, chooses an epoch above all that are there and the next multiple of LineageStride as generation, and opens it.
-// ErrNoVolume: the bucket holds nothing of it. ErrFenced: another owner checkpoints
-// meanwhile; a new call takes it over again. Other errors are those of Attach.
-func Restore(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Identity, replay Replay) (*Writer, State, error) {
-	if id == uuid.Nil || writer.Nonce == uuid.Nil {
-		return nil, State{}, invalidf("no volume or no writer identity")
-	}
-	w := &walker{b: steady(b), id: id, replay: replay, maxGeneration: math.MaxUint64 - 1}
-	highest, err := w.highestEpoch(ctx)
-	if err != nil {
-		return nil, State{}, err
-	}
-	if highest == 0 {
-		return nil, State{}, fmt.Errorf("%w: %v", ErrNoVolume, id)
-	}
-	if highest >= math.MaxUint64-2 {
-		return nil, State{}, corruptf("epoch %d in the bucket for volume %v", highest, id)
-	}
-	w.newest = Position{}
-	w.maxEpoch = highest + 1
-	if err := w.start(ctx, Position{}, 0); err != nil {
-		return nil, State{}, unstop(err)
-	}
-	for {
-		if err := w.walk(ctx, w.maxEpoch, w.fencer(writer, 0, Attributes{})); err != nil {
-			return nil, State{}, unstop(err)
-		}
-		if w.attributes == (Attributes{}) {
-			return nil, State{}, fmt.Errorf("%w: %v has fences only", ErrNoVolume, id)
-		}
-		generation, err := nextLineage(w.generation)
-		if err != nil {
-			return nil, State{}, err
-		}
-		wr, state, err := w.open(ctx, b, w.maxEpoch, generation, writer, w.attributes)
-		if !errors.Is(err, ErrEpochTaken) && !errors.Is(err, ErrFenced) && !errors.Is(err, ErrSuperseded) {
-			return wr, state, err
-		}
-		// Taken: close that one too and take the next.
-		w.feed.forget()
-		w.maxEpoch++
-	}
 }
 
 // LineageStride is the distance of the generations that Restore takes. An owner that cannot reach the bucket may have raised its generation
@@ -209,6 +172,10 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 			return nil, State{}, fmt.Errorf("volumelog: open epoch %d: %w", epoch, err)
 		}
 	}
+	// The key may have been free only because a purge deleted its object.
+	if err := w.checkTombstone(ctx); err != nil {
+		return nil, State{}, err
+	}
 	state := w.state(epoch, generation)
 	if state.Attributes == (Attributes{}) {
 		state.Attributes = attributes
@@ -220,7 +187,7 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 func (w *walker) state(epoch, generation uint64) State {
 	return State{
 		Epoch: epoch, Generation: generation, Position: Position{epoch, 1}, LSN: w.lsn, Time: w.time,
-		Attributes: w.attributes, Objects: w.objects, Fences: w.fences, Checkpoint: w.loaded, Damaged: w.damaged,
+		Attributes: w.attributes, Objects: w.objects, Fences: w.fences, Checkpoint: w.loaded, Damaged: w.damaged, Cut: w.cut,
 	}
 }
 

@@ -11,6 +11,8 @@
 //	volumes/<uuid>/log/<epoch>/<seq>                          one object of the log
 //	volumes/<uuid>/checkpoint/<epoch>/<seq>                   a checkpoint's manifest, put last
 //	volumes/<uuid>/checkpoint-part/<epoch>/<seq>/<attempt>/<n>  its entries
+//	volumes/<uuid>/settings/<epoch>/<revision>                the owner's Settings; the last one counts
+//	volumes/<uuid>/tombstone                                  the volume was purged
 //
 // uuid is in its usual lower-case form, epoch and seq are 16 lower-case hex digits, n is 8,
 // so that the order of keys is the order of numbers. attempt is a random UUID: a
@@ -131,4 +133,14 @@
 //	        44   2  length of that object's header, in units of 4096 bytes
 //	        46   1  kind: 1 data, 2 zero, 3 same
 //	        47   1  length of the repeated block, in units of 512 bytes
+//
+// # Settings and tombstone
+//
+// A tombstone is also stored in the log, at seq 0 of the epoch after the last.
+//
+//	 0   8  magic "ISERGSET" or "ISERGDEL"
+//	 8   4  version, 2
+//	12   4  length of the object in bytes, 416 to 4096
+//	16   4  CRC32C of bytes 0..15 and 20..length
+//	20      a JSON object, padded with spaces; readers ignore unknown fields
 package volumelog

@@ -37,11 +37,22 @@ var (
 	ErrUnsupported = errors.New("volumelog: compression or encryption not supported")
 	// ErrNoVolume: the bucket has no such volume.
 	ErrNoVolume = errors.New("volumelog: no such volume in the bucket")
+	// ErrPurged means that the volume has a tombstone. It also Is ErrNoVolume and ErrFenced.
+	ErrPurged error = purgedError{}
+	// ErrNotOwner means that a purge was refused because another owner has taken the volume over.
+	ErrNotOwner = errors.New("volumelog: the volume belongs to a newer owner")
+	// ErrPurgeIncomplete means that a purge failed after it may have become irrevocable.
+	ErrPurgeIncomplete = errors.New("volumelog: purge incomplete")
 	// ErrAmbiguous: several volumes in the bucket have the name.
 	ErrAmbiguous = errors.New("volumelog: the name is not unique in the bucket")
 	// ErrInvalid: an argument is out of range.
 	ErrInvalid = errors.New("volumelog: invalid argument")
 )
+
+type purgedError struct{}
+
+func (purgedError) Error() string        { return "volumelog: the volume was purged" }
+func (purgedError) Is(target error) bool { return target == ErrNoVolume || target == ErrFenced }
 
 // ErrShort says that a header is longer than the bytes that were given.
 type ErrShort struct {

@@ -28,6 +28,10 @@ type VolumeInfo struct {
 	// Unreachable counts objects of the log that are not part of it: put behind a fence, or
 	// behind a missing number (under way, or left by a writer that stopped).
 	Unreachable int
+	// Cut describes the objects that a restore would leave out because they follow a hole.
+	Cut Cut
+	// Settings are the newest that an owner recorded; nil if there are none.
+	Settings *SettingsRecord
 	// Damaged lists objects that are not what they should be, as far as they were read.
 	Damaged []Damage
 	// Err says why the log could not be read to its end; the numbers are those of what precedes.
@@ -54,7 +58,7 @@ func List(ctx context.Context, b objectstore.Bucket, verify bool) ([]VolumeInfo,
 	for _, id := range ids {
 		info, err := Inspect(ctx, b, id, verify)
 		if errors.Is(err, ErrNoVolume) {
-			continue // purged meanwhile
+			continue // purged
 		}
 		if err != nil {
 			return nil, err
@@ -125,7 +129,11 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: !verify}
 	fences := make(map[uint64]uint64)
 	w.onFence = func(p Position) { fences[p.Epoch] = p.Seq }
-	err := w.start(ctx, Position{}, 0)
+	w.referenced = map[Position]bool{}
+	err := w.checkTombstone(ctx)
+	if err == nil {
+		err = w.start(ctx, Position{}, 0)
+	}
 	if err == nil {
 		err = w.walk(ctx, math.MaxUint64, nil)
 	}
@@ -134,14 +142,33 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 			return v, err
 		}
 		v.Err = err
+		if err := w.cutHere(ctx); err != nil {
+			return v, err
+		}
 	}
 	v.Attributes, v.Generation, v.LSN, v.Written, v.Time = w.attributes, w.generation, w.lsn, w.written, w.time
-	v.Damaged = w.damaged
+	missing, err := w.missingData(ctx)
+	if err != nil {
+		return v, err
+	}
+	v.Damaged, v.Cut = append(w.damaged, missing...), w.cut
+	if v.Settings, err = newestSettings(ctx, b, id, ""); unreadable(err) || errors.Is(err, ErrVersion) {
+		v.Damaged = append(v.Damaged, Damage{settingsPrefix(id), err})
+	} else if err != nil {
+		return v, err
+	}
 	if w.loaded != nil {
 		v.Checkpoint = w.loaded.Position
 	}
 	if v.Epoch, err = w.highestEpoch(ctx); err != nil {
 		return v, err
+	}
+	if v.Err != nil { // the walk may have stopped short of a tombstone, or of the volume's name
+		if h, err := w.lastOwner(ctx, v.Epoch); errors.Is(err, ErrPurged) {
+			return v, err
+		} else if h != nil && v.Name == "" {
+			v.Attributes = h.Attributes
+		}
 	}
 	if err := v.count(ctx, b, fences, verify); err != nil {
 		return v, err
@@ -234,41 +261,4 @@ func verifyObjectOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p
 		return 0, corruptf("%s holds object %v of volume %v", key, h.Position(), h.Volume)
 	}
 	return h.Kind, nil
-}
-
-// Purge deletes every object of the volume and returns their number. The caller
-// sees to it that nobody serves the volume: a put that is still under way may leave an object, which Exists shows
-// and another Purge removes. A purge that was cut short is finished by calling it again; what it left does
-// not read as a volume that is whole.
-func Purge(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (int, error) {
-	b, n := steady(b), 0
-	// The log goes last and from its start: without a checkpoint, and with its first object
-	// missing, no reader takes the rest for a volume.
-	for _, prefix := range []string{checkpointPrefix(id), partPrefix(id), volumePrefix(id)} {
-		for {
-			infos, err := b.List(ctx, prefix, "", listMax)
-			if err != nil {
-				return n, about("list", prefix, err)
-			}
-			if len(infos) == 0 {
-				break
-			}
-			keys := make([]string, len(infos))
-			for i, info := range infos {
-				keys[i] = info.Key
-			}
-			// The first one by itself: of many keys the store may delete any.
-			if err := b.Delete(ctx, keys[0]); err != nil {
-				return n, about("delete", keys[0], err)
-			}
-			n++
-			if len(keys) > 1 {
-				if err := b.Delete(ctx, keys[1:]...); err != nil {
-					return n, fmt.Errorf("volumelog: delete below %s: %w", prefix, err)
-				}
-				n += len(keys) - 1
-			}
-		}
-	}
-	return n, nil
 }

@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +45,7 @@ type walker struct {
 	maxGeneration uint64 // more than this is ErrSuperseded
 	skipEntries   bool   // do not read checkpoints' parts
 	until         uint64 // the LSN to stop at: nothing above it is handed out; 0 means no limit
+	holds         uint64 // Want.Holds; 0 for a caller without a journal
 
 	pos        Position // next object to read
 	lsn        uint64   // reached
@@ -64,6 +66,8 @@ type walker struct {
 	objects, fences int
 	loaded          *Manifest
 	damaged         []Damage
+	cut             Cut
+	referenced      map[Position]bool // objects that the loaded checkpoint needs; nil: not tracked
 	onFence         func(Position)
 }
 
@@ -214,7 +218,11 @@ func (w *walker) loadFrom(ctx context.Context, p Position) error {
 		}
 	}
 	if !w.skipEntries {
+		clear(w.referenced)
 		err := ReadCheckpoint(ctx, w.b, m, func(e Entry) error {
+			if w.referenced != nil && e.Kind != ExtentZero {
+				w.referenced[Position{e.Location.Epoch, e.Location.Seq}] = true
+			}
 			if w.replay.Entry == nil {
 				return nil
 			}
@@ -283,13 +291,20 @@ func (w *walker) walk(ctx context.Context, end uint64, fence func(context.Contex
 			return err
 		}
 		if w.pos.Before(w.newest) {
-			if err := w.gap(ctx, "object %v is missing", w.pos); err != nil {
+			if err := w.gap(ctx, "object %s is missing", LogKey(w.id, w.pos)); err != nil {
 				return err
 			}
 			continue
 		}
 		if lost, err := w.openLost(ctx); err != nil || lost {
 			return err
+		}
+		if w.until == 0 { // a follower does not decide where the log ends
+			if retry, err := w.checkHole(ctx); err != nil {
+				return err
+			} else if retry {
+				continue
+			}
 		}
 		if fence != nil {
 			h, err := fence(ctx)
@@ -326,7 +341,7 @@ func (w *walker) openLost(ctx context.Context) (bool, error) {
 	_, err := readHeader(ctx, w.b, w.id, w.pos, -1)
 	w.feed.forget()
 	if errors.Is(err, objectstore.ErrNotFound) {
-		return true, w.gapError("object %v, which opens the epoch, is missing", w.pos)
+		return true, w.gapError("object %s, which opens the epoch, is missing", LogKey(w.id, w.pos))
 	}
 	return false, err
 }
@@ -349,7 +364,7 @@ func (w *walker) atEnd(ctx context.Context) (bool, error) {
 	case !errors.Is(err, objectstore.ErrNotFound):
 		return false, err
 	case later != 0 || w.pos.Before(w.newest):
-		return false, w.gap(ctx, "object %v is missing, epoch %d follows", w.pos, later)
+		return false, w.gap(ctx, "object %s is missing, epoch %d follows", LogKey(w.id, w.pos), later)
 	}
 	return true, nil
 }
@@ -386,6 +401,9 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 				return stop(err)
 			}
 		}
+	}
+	if w.cut.At == w.pos {
+		w.cut = Cut{} // the upload arrived after all
 	}
 	w.lsn, w.time = h.LastLSN, h.Time
 	w.pos.Seq++
@@ -583,6 +601,13 @@ func readHeaderOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p P
 	got, err := b.GetRange(ctx, key, 0, buf)
 	if err != nil {
 		return nil, about("read", key, err)
+	}
+	if bytes.HasPrefix(buf[:got], []byte(magicTombstone)) {
+		var t tombstone
+		if err := decodeRecord(buf[:got], magicTombstone, &t); err != nil {
+			return nil, fmt.Errorf("%s: %w", key, err)
+		}
+		return nil, t.err(id, key)
 	}
 	h, err := DecodeHeader(buf[:got])
 	if short, ok := err.(ErrShort); ok && got == len(buf) && short.Need > got {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -20,6 +21,7 @@ type Writer struct {
 	epoch      uint64
 	generation uint64
 	writer     Identity
+	revision   atomic.Uint64 // of the last settings record sent
 
 	mu         sync.Mutex // guards the rest
 	attributes Attributes

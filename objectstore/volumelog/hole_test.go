@@ -1,0 +1,143 @@
+package volumelog
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/uuid"
+)
+
+// Each shape writes a volume and returns its last owner. The tests then remove object 1/2.
+var holeShapes = map[string]func(*testing.T, *owner) *owner{
+	"last epoch": func(_ *testing.T, a *owner) *owner { a.puts(60); return a },
+	"recorded bound": func(t *testing.T, a *owner) *owner {
+		a.record(t, Settings{UploadAhead: 2})
+		a.puts(5)
+		return a
+	},
+	"earlier epoch": func(t *testing.T, a *owner) *owner {
+		a.puts(2)
+		c, _ := restore(t, a.b, a.id, "a")
+		c.puts(1)
+		return c
+	},
+}
+
+func wantGapAt(t *testing.T, err error, key string) {
+	t.Helper()
+	if !errors.Is(err, ErrGap) || !strings.Contains(err.Error(), key) {
+		t.Fatalf("got %v, want a gap at %s", err, key)
+	}
+}
+
+func TestHoleIsRefusedBeforeFencing(t *testing.T) {
+	for name, shape := range holeShapes {
+		t.Run(name, func(t *testing.T) {
+			b, id := newMemBucket(), uuid.New()
+			a, _ := attach(t, b, id, want(1, 1, 0), "a")
+			all, key := shape(t, a).img.tags(), LogKey(id, Position{1, 2})
+			body, puts := b.body(key), b.count("put")
+			b.set(key, nil)
+			info, err := Inspect(ctx, b, id, true)
+			if err != nil || info.Cut.Objects == 0 {
+				t.Fatalf("%+v, %v", info, err)
+			}
+			wantGapAt(t, info.Err, key)
+			_, _, err = Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{})
+			wantGapAt(t, err, key)
+			_, err = CloseOlder(ctx, b, id, want(3, LineageStride, math.MaxUint64), Replay{})
+			wantGapAt(t, err, key)
+			if b.count("put") != puts {
+				t.Fatal("a refusal wrote to the bucket")
+			}
+			b.set(key, body)
+			d, _ := restore(t, b, id, "d")
+			wantTags(t, d, all)
+		})
+	}
+}
+
+func TestHoleWithAllowLoss(t *testing.T) {
+	for name, shape := range holeShapes {
+		t.Run(name, func(t *testing.T) {
+			b, id := newMemBucket(), uuid.New()
+			a, _ := attach(t, b, id, want(1, 1, 0), "a")
+			old, key := shape(t, a), LogKey(id, Position{1, 2})
+			body := b.body(key)
+			b.set(key, nil)
+			var d *owner
+			for range 2 { // the first attempt crashes before its checkpoint
+				_, _, err := Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{})
+				wantGapAt(t, err, key)
+				img := newImage(t, b, id)
+				w, state, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), img.replay(), RestoreOptions{AllowLoss: true})
+				if err != nil || state.Cut.Objects == 0 || state.Generation <= old.generation {
+					t.Fatalf("%+v, %v", state, err)
+				}
+				wantGapAt(t, state.Truncated, key)
+				d = &owner{w, img, "d"}
+			}
+			d.checkpoint()
+			d.puts(1)
+			p, lsn, _ := old.Stored()
+			wantErr(t, old.put(p.Seq, lsn+1, lsn+1), ErrFenced)
+			b.set(key, body) // too late to count
+			e, _ := restore(t, b, id, "e")
+			wantTags(t, e, "ad")
+		})
+	}
+}
+
+func TestHoleWithinBoundIsReported(t *testing.T) {
+	for _, ahead := range []int{2, DefaultUploadAhead, 64} {
+		b, id := newMemBucket(), uuid.New()
+		a, _ := attach(t, b, id, want(1, 1, 0), "a")
+		if ahead != DefaultUploadAhead {
+			a.record(t, Settings{UploadAhead: uint64(ahead)})
+		}
+		a.puts(2 + ahead)
+		cut := Cut{Position{1, 2}, ahead}
+		b.set(LogKey(id, cut.At), nil)
+		if info, err := Inspect(ctx, b, id, true); err != nil || info.Err != nil || info.Cut != cut {
+			t.Fatalf("%+v, %v", info, err)
+		}
+		d, state := restore(t, b, id, "d")
+		if wantTags(t, d, "a"); state.Cut != cut {
+			t.Fatalf("%+v", state)
+		}
+		next := uint64(3 + ahead)
+		wantErr(t, a.put(next, next, next), ErrFenced)
+	}
+}
+
+// A writer without a bound may leave any hole. Its successor refills it from the journal.
+func TestHoleCoveredByJournal(t *testing.T) {
+	b, id := newMemBucket(), uuid.New()
+	a, _ := attach(t, b, id, want(1, 1, 0), "a")
+	a.puts(60)
+	b.set(LogKey(id, Position{1, 2}), nil)
+	if _, state := attach(t, b, id, want(2, 1, 60), "c"); state.LSN != 1 {
+		t.Fatalf("%+v", state)
+	}
+}
+
+func TestHoleBeforeCheckpoint(t *testing.T) {
+	b, id, _, _ := twoOwners(t)
+	key := LogKey(id, Position{1, 2})
+	b.set(key, nil)
+	before := b.keys("")
+	if info, err := Inspect(ctx, b, id, true); err != nil || len(info.Damaged) != 1 || info.Damaged[0].Key != key {
+		t.Fatalf("%+v, %v", info, err)
+	}
+	_, _, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{CheckData: true})
+	if wantGapAt(t, err, key); !slices.Equal(before, b.keys("")) {
+		t.Fatal("a refusal wrote to the bucket")
+	}
+	_, state, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{CheckData: true, AllowLoss: true})
+	if err != nil || state.LSN != 5 || len(state.Missing) != 1 {
+		t.Fatalf("%+v, %v", state, err)
+	}
+}

@@ -1,0 +1,241 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// Owner is a caller's claim to a volume.
+type Owner struct {
+	// Nodes is the caller's node, followed by the other members of its cluster.
+	Nodes []uuid.UUID
+	// Epoch and Generation are those of the caller's copy, or zero if it has no current copy.
+	Epoch, Generation uint64
+	// Since is the epoch at which the caller got the volume, or zero if unknown. Without a
+	// Generation, it exposes a later restore by a former member.
+	Since uint64
+}
+
+// tombstone records who purged a volume.
+type tombstone struct {
+	Volume uuid.UUID `json:"volume"`
+	Node   uuid.UUID `json:"node"`
+	Time   time.Time `json:"time"`
+}
+
+func tombstoneKey(id uuid.UUID) string { return volumePrefix(id) + "tombstone" }
+
+// err returns what a reader of volume id makes of a tombstone found at key.
+func (t *tombstone) err(id uuid.UUID, key string) error {
+	if t.Volume != id {
+		return corruptf("%s holds a tombstone of volume %v", key, t.Volume)
+	}
+	return fmt.Errorf("%w by node %v at %s", ErrPurged, t.Node, t.Time.Format(time.RFC3339))
+}
+
+// checkTombstone returns ErrPurged if a purge may have deleted objects of the volume.
+func (w *walker) checkTombstone(ctx context.Context) error {
+	var t tombstone
+	key := tombstoneKey(w.id)
+	if err := readRecord(ctx, w.b, key, magicTombstone, &t); errors.Is(err, objectstore.ErrNotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return t.err(w.id, key)
+}
+
+// checkPurged is checkTombstone that also finds a purge which has only begun.
+func (w *walker) checkPurged(ctx context.Context, highest uint64) error {
+	if err := w.checkTombstone(ctx); err != nil || highest == 0 {
+		return err
+	}
+	if _, err := readHeader(ctx, w.b, w.id, Position{Epoch: highest}, -1); !unreadable(err) {
+		return err
+	}
+	return nil
+}
+
+// purger is one attempt to purge a volume.
+type purger struct {
+	walker
+	owner Owner
+	body  []byte // the tombstone
+	last  uint64 // the epoch that still needs a fence; 0 if none does
+}
+
+// BeginPurge irrevocably marks the volume as purged, and deletes nothing. It lets a caller settle
+// ownership before it discards its own copy. The errors are those of PurgeOwned, which must follow.
+func BeginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner Owner) error {
+	_, err := beginPurge(ctx, b, id, owner)
+	return err
+}
+
+// PurgeOwned deletes the volume's objects and returns their number. Only fences and tombstones
+// remain, so that no former owner can write again. Of a purge and a concurrent restore, at most
+// one succeeds. It is idempotent, and any caller may finish a purge that has begun.
+//
+// After ErrPurgeIncomplete the caller must not serve the volume again, and should retry. After any
+// other error, such as ErrNotOwner, this call has changed nothing.
+func PurgeOwned(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner Owner) (n int, err error) {
+	p, err := beginPurge(ctx, b, id, owner)
+	if err != nil {
+		return 0, err
+	}
+	if err = p.fence(ctx); err == nil {
+		n, err = deleteObjects(ctx, p.b, id, p.keeps)
+	}
+	if err != nil {
+		return n, fmt.Errorf("%w: %w", ErrPurgeIncomplete, err)
+	}
+	return n, nil
+}
+
+// beginPurge puts the tombstone where the next epoch would be opened. Every later owner must
+// take that same key, so the store's put-if-absent decides between them.
+func beginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner Owner) (*purger, error) {
+	if id == uuid.Nil || len(owner.Nodes) == 0 {
+		return nil, invalidf("purge needs a volume and a node")
+	}
+	body, err := encodeRecord(magicTombstone, tombstone{id, owner.Nodes[0], time.Now().UTC()})
+	if err != nil {
+		return nil, err
+	}
+	p := &purger{walker: walker{b: steady(b), id: id}, owner: owner, body: body}
+	if err := p.checkTombstone(ctx); errors.Is(err, ErrPurged) {
+		return p, nil
+	} else if err != nil {
+		return nil, err
+	}
+	if p.last, err = p.highestEpoch(ctx); err != nil {
+		return nil, err
+	}
+	for sent := false; p.last < math.MaxUint64-2; p.last++ {
+		err := p.checkOwner(ctx)
+		if err == nil {
+			sent = true
+			err = putOnce(ctx, p.b, LogKey(id, Position{Epoch: p.last + 1}), body)
+		}
+		switch {
+		case err == nil:
+			return p, nil
+		case errors.Is(err, ErrPurged): // by an earlier attempt
+			p.last--
+			return p, nil
+		case errors.Is(err, errTaken):
+		case sent && !errors.Is(err, ErrNotOwner):
+			return nil, fmt.Errorf("%w: %w", ErrPurgeIncomplete, err)
+		default:
+			return nil, err
+		}
+	}
+	return nil, corruptf("epoch %d in the bucket for volume %v", p.last, id)
+}
+
+// checkOwner returns ErrNotOwner unless the last writer up to epoch p.last is the caller or one of
+// its predecessors.
+func (p *purger) checkOwner(ctx context.Context) error {
+	h, err := p.lastOwner(ctx, p.last)
+	if h == nil {
+		return err
+	}
+	o := p.owner
+	owns := slices.Contains(o.Nodes, h.Writer.Node)
+	switch {
+	case o.Generation != 0:
+		owns = h.Generation <= o.Generation && (owns || h.Epoch < o.Epoch)
+	case owns && o.Since != 0 && h.Generation >= LineageStride:
+		first, err := p.lastOwner(ctx, min(o.Since, h.Epoch))
+		if err != nil {
+			return err
+		}
+		owns = first != nil && first.Generation/LineageStride == h.Generation/LineageStride
+	}
+	if !owns {
+		return fmt.Errorf("%w (node %v, epoch %d, generation %d)", ErrNotOwner, h.Writer.Node, h.Epoch, h.Generation)
+	}
+	return nil
+}
+
+// fence stops the last writer, then puts the tombstone that readers find without the log.
+func (p *purger) fence(ctx context.Context) error {
+	if p.last != 0 {
+		by := NewIdentity(p.owner.Nodes[0])
+		hole, err := p.fenceEnd(ctx, p.last, by)
+		if err == nil && !hole.IsZero() {
+			err = p.fenceFrom(ctx, hole, by)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := putOnce(ctx, p.b, tombstoneKey(p.id), p.body); !errors.Is(err, errTaken) {
+		return err
+	}
+	return nil
+}
+
+// keeps reports whether an object is a fence or a tombstone.
+func (p *purger) keeps(ctx context.Context, info objectstore.Info) (bool, error) {
+	pos, inLog := parsePosition(strings.TrimPrefix(info.Key, logPrefix(p.id)))
+	if !inLog || info.Size > HeaderBlock {
+		return info.Key == tombstoneKey(p.id), nil
+	}
+	h, err := readHeader(ctx, p.b, p.id, pos, -1)
+	switch {
+	case errors.Is(err, ErrPurged):
+		return true, nil
+	case unreadable(err):
+		return false, nil
+	}
+	return err == nil && h.Kind == KindFence, err
+}
+
+// Purge deletes every object of the volume, including fences and tombstones, and returns their
+// number. The caller must ensure that nobody serves the volume. If interrupted, call it again.
+//
+// Deprecated: Purge cannot tell whether another site has restored the volume. Use PurgeOwned.
+func Purge(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (int, error) {
+	return deleteObjects(ctx, steady(b), id, func(context.Context, objectstore.Info) (bool, error) { return false, nil })
+}
+
+// deleteObjects deletes the checkpoints first and then the log from its start, so that the
+// remainder never reads as a shorter volume.
+func deleteObjects(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keep func(context.Context, objectstore.Info) (bool, error)) (n int, err error) {
+	deletePage := func(page []objectstore.Info) error {
+		var keys []string
+		for _, info := range page {
+			if kept, err := keep(ctx, info); err != nil {
+				return err
+			} else if !kept {
+				keys = append(keys, info.Key)
+			}
+		}
+		// The first key goes alone: a failed batch may delete any subset.
+		for batch := 1; len(keys) > 0; batch = len(keys) {
+			if err := b.Delete(ctx, keys[:batch]...); err != nil {
+				return about("delete", keys[0], err)
+			}
+			n, keys = n+batch, keys[batch:]
+		}
+		return nil
+	}
+	for _, prefix := range []string{checkpointPrefix(id), volumePrefix(id)} {
+		for before := -1; before != n; { // a late upload may land behind the listing
+			before = n
+			if err := eachPage(ctx, b, prefix, "", deletePage); err != nil {
+				return n, err
+			}
+		}
+	}
+	return n, nil
+}

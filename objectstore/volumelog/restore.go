@@ -1,0 +1,131 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// RestoreOptions configures RestoreWith.
+type RestoreOptions struct {
+	// CheckData also looks for missing objects that the checkpoint refers to.
+	CheckData bool
+	// AllowLoss restores a damaged volume up to the first unreadable log object, instead of
+	// failing. If State.Truncated is then set, the caller must write a checkpoint at
+	// State.Position before it serves the volume: readers cannot reach the new epoch otherwise.
+	AllowLoss bool
+}
+
+// Restore is RestoreWith with the default options.
+func Restore(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Identity, replay Replay) (*Writer, State, error) {
+	return RestoreWith(ctx, b, id, writer, replay, RestoreOptions{})
+}
+
+// RestoreWith takes the volume over from its bucket alone. It replays the log, and opens an epoch
+// above all existing ones with the next multiple of LineageStride as its generation.
+//
+// Damage is reported before the current owner is fenced, with an error that Is
+// objectstore.ErrCorrupt. ErrNoVolume means that the bucket does not hold the volume. ErrFenced
+// means that another owner wrote a checkpoint meanwhile; the caller may retry. Other errors are
+// those of Attach.
+func RestoreWith(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Identity, replay Replay, o RestoreOptions) (*Writer, State, error) {
+	if id == uuid.Nil || writer.Nonce == uuid.Nil {
+		return nil, State{}, invalidf("no volume or no writer identity")
+	}
+	r := &restorer{walker: walker{b: steady(b), id: id, replay: replay, maxGeneration: math.MaxUint64 - 1}, options: o, by: writer}
+	if err := r.prepare(ctx); err != nil {
+		return nil, State{}, unstop(err)
+	}
+	for {
+		if err := r.closeEpochs(ctx); err != nil {
+			return nil, State{}, unstop(err)
+		}
+		if r.attributes == (Attributes{}) {
+			return nil, State{}, fmt.Errorf("%w: %v has fences only", ErrNoVolume, id)
+		}
+		generation, err := nextLineage(r.generation)
+		if err != nil {
+			return nil, State{}, err
+		}
+		w, state, err := r.open(ctx, b, r.maxEpoch, generation, writer, r.attributes)
+		taken := errors.Is(err, ErrEpochTaken) || errors.Is(err, ErrFenced) || errors.Is(err, ErrSuperseded)
+		if !taken || errors.Is(err, ErrPurged) {
+			state.Truncated, state.Missing = r.truncated, r.missing
+			return w, state, err
+		}
+		// Close that epoch too and take the next.
+		r.feed.forget()
+		r.maxEpoch++
+	}
+}
+
+// restorer is one attempt to restore a volume. Its maxEpoch is the epoch to open.
+type restorer struct {
+	walker
+	options   RestoreOptions
+	by        Identity
+	truncated error
+	missing   []Damage
+}
+
+// prepare chooses the epoch and loads the checkpoint. It writes nothing.
+func (r *restorer) prepare(ctx context.Context) error {
+	highest, err := r.highestEpoch(ctx)
+	if err == nil {
+		err = r.checkPurged(ctx, highest)
+	}
+	switch {
+	case err != nil:
+		return err
+	case highest == 0:
+		return fmt.Errorf("%w: %v", ErrNoVolume, r.id)
+	case highest >= math.MaxUint64-2:
+		return corruptf("epoch %d in the bucket for volume %v", highest, r.id)
+	}
+	r.newest, r.maxEpoch = Position{}, highest+1
+	if r.options.CheckData {
+		r.referenced = map[Position]bool{}
+	}
+	if err := r.load(ctx); err != nil {
+		return err
+	}
+	if r.missing, err = r.missingData(ctx); len(r.missing) > 0 && !r.options.AllowLoss {
+		return fmt.Errorf("%w (%d missing in total)", r.missing[0].Err, len(r.missing))
+	}
+	return err
+}
+
+// closeEpochs replays the log and fences every epoch below maxEpoch.
+func (r *restorer) closeEpochs(ctx context.Context) error {
+	if r.truncated == nil {
+		err := r.walk(ctx, r.maxEpoch, r.fencer(r.by, 0, Attributes{}))
+		if err == nil && r.cut.Objects > 0 {
+			// If the object was lost rather than late, its writer is already past our fence.
+			_, err = r.fenceEnd(ctx, r.cut.At.Epoch, r.by)
+			return err
+		}
+		if !r.options.AllowLoss || !errors.Is(err, objectstore.ErrCorrupt) || r.attributes == (Attributes{}) {
+			return err
+		}
+		r.truncated = err
+		if err := r.cutHere(ctx); err != nil {
+			return err
+		}
+	}
+	// The hole gets no fence: later epochs would not join it, and copying the lost object back
+	// would overwrite it. The caller's checkpoint bridges the abandoned part of the log instead.
+	last, err := r.lastOwner(ctx, r.maxEpoch-1)
+	if err != nil && !unreadable(err) {
+		return err
+	}
+	if last != nil {
+		r.generation = max(r.generation, last.Generation)
+	}
+	_, err = r.fenceEnd(ctx, r.maxEpoch-1, r.by)
+	return err
+}
