@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -273,98 +272,18 @@ func (v *Volume) loadHome(ctx context.Context, r *replayed) error {
 // whole reports whether the journal holds the volume from its first write on.
 func (r *replayed) whole() bool { return r.seen && r.first <= 1 }
 
-// RestoreReport says what a restore brought back.
-type RestoreReport struct {
-	LSN        LSN       `json:"lsn"`  // of the last write that is there
-	Time       time.Time `json:"time"` // when that write was acknowledged or journaled
-	Epoch      uint64    `json:"epoch"`
-	Generation uint64    `json:"generation"`
-	Objects    int       `json:"objects"` // log objects replayed, beyond the checkpoint
-	Name       string    `json:"name"`
-	SizeBytes  int64     `json:"size_bytes"`
-	BlockSize  int32     `json:"block_size"`
-	Gap        string    `json:"gap"` // what is or may be missing, in words
-}
-
-// Restore takes a volume over from its bucket alone, and serves it: what the bucket holds is a prefix
-// of the volume's writes. Whoever owned it before is fenced. Of cfg, name, size and block size may be
-// zero; they are then as the bucket says, and the report has them.
-func (e *Engine) Restore(ctx context.Context, cfg VolumeConfig) (*Volume, RestoreReport, error) {
-	var none RestoreReport
-	if e.found(cfg.ID).needed() {
-		return nil, none, fmt.Errorf("volume %s is in this node's journal: open it or forget it first", cfg.ID)
-	}
-	shell := cfg
-	if shell.BlockSize == 0 {
-		shell.BlockSize = 4096
-	}
-	if shell.SizeBytes == 0 {
-		shell.SizeBytes = minVolumeBytes
-	}
-	v, err := e.newVolume(shell)
-	if err != nil {
-		return nil, none, err
-	}
-	if err := e.register(v); err != nil {
-		return nil, none, err
-	}
-	ok := false
-	defer func() {
-		if !ok {
-			v.discard()
-		}
-	}()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(v.ctx, cancel)()
-	if err := v.openHome(); err != nil {
-		return nil, none, err
-	}
-	if err := v.clearHome(); err != nil {
-		return nil, none, err
-	}
-	t := v.takeOver()
-	w, state, err := volumelog.Restore(ctx, cfg.Bucket, cfg.ID, volumelog.NewIdentity(e.opt.Node), t.replay())
-	if err != nil {
-		return nil, none, err
-	}
-	t.finish(w, state, state.Objects)
-	v.mu.Lock()
-	v.generation = state.Generation
-	v.cfg.BlockSize = int32(state.Attributes.BlockSize)
-	if v.cfg.Name == "" {
-		v.cfg.Name = state.Attributes.Name
-	}
-	v.cfg.SizeBytes = max(cfg.SizeBytes, int64(state.Attributes.SizeBytes))
-	v.size.Store(v.cfg.SizeBytes)
-	v.home.at.Size = int64(state.Attributes.SizeBytes)
-	v.destage.size = v.home.at.Size
-	cfg = v.cfg
-	v.mu.Unlock()
-	if err := cfg.Validate(); err != nil {
-		return nil, none, fmt.Errorf("the bucket's description of the volume: %w", err)
-	}
-	if err := v.adopt(&replayed{}); err != nil {
-		return nil, none, err
-	}
-	if err := v.begin(ctx, state.Epoch); err != nil {
-		return nil, none, err
-	}
-	ok = true
-	return v, RestoreReport{
-		LSN: LSN(state.LSN), Time: state.Time, Epoch: state.Epoch, Generation: state.Generation, Objects: state.Objects,
-		Name: cfg.Name, SizeBytes: cfg.SizeBytes, BlockSize: cfg.BlockSize,
-		Gap: fmt.Sprintf("everything up to LSN %d is here; writes that were acknowledged above it, at memory or local, had not reached the object store and are not", state.LSN),
-	}, nil
-}
-
 // Forget drops a volume from this node: nothing of it is served, destaged or replayed any more. With
-// purge its objects are deleted too. It may be repeated after a failure.
+// purge its objects are deleted too, unless a newer owner has them (volumelog.ErrNotOwner).
+// It may be repeated after a failure.
 func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Bucket, purge bool) error {
 	e.mu.Lock()
 	v := e.volumes[id]
 	e.mu.Unlock()
+	owner := volumelog.Owner{Nodes: []uuid.UUID{e.opt.Node}}
 	if v != nil {
+		if s := v.Status(); s.State != StateOpening {
+			owner.Epoch, owner.Generation = s.Epoch, s.Generation
+		}
 		v.close()
 		v.epochNow() // waits for who has v.mu: what is submitted comes before the note
 		select {
@@ -392,14 +311,18 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 	e.reads.DropVolume(id)
 	e.space.wake()
 	if purge {
-		_, err := volumelog.Purge(ctx, bucket, id)
+		_, err := volumelog.PurgeOwned(ctx, bucket, id, owner)
 		return err
 	}
 	return nil
 }
 
 // checkpointBucket writes the home map as it is at the object watermark to the bucket.
-func (v *Volume) checkpointBucket(ctx context.Context) error {
+func (v *Volume) checkpointBucket(ctx context.Context) error { return v.checkpointFrom(ctx, 2) }
+
+// checkpointFrom is checkpointBucket for an epoch that has at least the given number of objects,
+// counting the one that opened it.
+func (v *Volume) checkpointFrom(ctx context.Context, objects uint64) error {
 	d := &v.destage
 	d.checkpoint.Lock()
 	defer d.checkpoint.Unlock()
@@ -421,7 +344,7 @@ func (v *Volume) checkpointBucket(ctx context.Context) error {
 		return err
 	}
 	defer snap.Close()
-	if w == nil || at.Loading || at.Position.Epoch != w.Epoch() || at.Position.Seq < 2 {
+	if w == nil || at.Loading || at.Position.Epoch != w.Epoch() || at.Position.Seq < objects {
 		return nil // nothing of this epoch is in the bucket yet
 	}
 	errStop := errors.New("stopped")

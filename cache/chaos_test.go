@@ -376,7 +376,11 @@ func (c *chaos) restore(h *chaosVolume) {
 			return
 		case errors.Is(err, volumelog.ErrNoVolume) && h.claimed == 0 && h.atObject == 0: // it never reached the bucket
 			h.writes = nil
-			if err := c.e.Forget(t.Context(), h.cfg.ID, h.cfg.Bucket, true); err != nil {
+			if err := c.e.Forget(t.Context(), h.cfg.ID, nil, false); err != nil {
+				continue
+			}
+			//lint:ignore SA1019 the UUID is used again, so no tombstone may remain
+			if _, err := volumelog.Purge(t.Context(), h.cfg.Bucket, h.cfg.ID); err != nil {
 				continue
 			}
 			if h.v, err = c.e.Create(t.Context(), h.cfg); err == nil {

@@ -44,6 +44,8 @@ type destager struct {
 	head    uint64        // guarded by mu: the sequence number of the first flight that is not in the bucket
 	changed chan struct{} // guarded by mu: closed, and made anew, when failing ends or head moves
 
+	settings settingsState // guarded by mu
+
 	kick  chan struct{} // buffered: there may be something to do
 	idle  chan struct{} // closed when the loop has ended, or never will begin
 	ended sync.Once     // closes idle
@@ -195,6 +197,7 @@ func (v *Volume) run(ctx context.Context) {
 
 func (v *Volume) destageLoop(ctx context.Context) {
 	d := &v.destage
+	defer d.changes() // for awaitDestage
 	var flying sync.WaitGroup
 	defer flying.Wait()
 	slots := make(chan struct{}, v.e.opt.DestageParallel)
@@ -221,6 +224,9 @@ func (v *Volume) destageLoop(ctx context.Context) {
 			}
 			recs, wait = d.cut(v.e.opt.MaxObjectBytes, v.e.opt.MaxObjectAge, v.pressed(), v.replicated)
 		}
+		if v.syncSettings(ctx) != nil {
+			return
+		}
 		if recs == nil {
 			if wait == 0 {
 				wait = time.Hour
@@ -232,6 +238,9 @@ func (v *Volume) destageLoop(ctx context.Context) {
 			case <-timer.C:
 			}
 			continue
+		}
+		if v.awaitDestage(ctx, func() bool { return d.nextSeq <= d.head+v.e.uploadAhead() }) != nil {
+			return
 		}
 		select {
 		case slots <- struct{}{}:
@@ -257,6 +266,27 @@ func (v *Volume) destageLoop(ctx context.Context) {
 			}
 			v.landed(ctx, f)
 		}()
+	}
+}
+
+// awaitDestage waits until done, which runs under destager.mu, returns true. It fails once this
+// node no longer serves the volume.
+func (v *Volume) awaitDestage(ctx context.Context, done func() bool) error {
+	for d := &v.destage; ; {
+		d.mu.Lock()
+		ok, changed := done(), d.changed
+		d.mu.Unlock()
+		if ok {
+			return nil
+		}
+		if o := v.down.Load(); o != nil && o.state != StateOpening {
+			return o.err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 }
 

@@ -616,9 +616,7 @@ func TestForget(t *testing.T) {
 	if err := e.Forget(t.Context(), v.ID(), w.bucket, true); err != nil {
 		t.Fatal(err)
 	}
-	if left, err := w.bucket.List(t.Context(), "", "", 10); err != nil || len(left) != 0 {
-		t.Fatalf("after the purge: %v, %v", left, err)
-	}
+	wantPurged(t, w.bucket, v.ID())
 	closeEngine(t, e)
 }
 

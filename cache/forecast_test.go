@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -24,7 +25,7 @@ type slowBucket struct {
 func (s *slowBucket) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	time.Sleep(s.takes)
 	err := s.Bucket.PutIfAbsent(ctx, key, body)
-	if err == nil {
+	if err == nil && !strings.Contains(key, "/settings/") {
 		s.mu.Lock()
 		s.keys = append(s.keys, key)
 		s.mu.Unlock()

@@ -382,9 +382,7 @@ func TestPurgeDuringCheckpoint(t *testing.T) {
 		}
 		close(gate)
 		synctest.Wait()
-		if left, err := w.bucket.List(t.Context(), "", "", 10); err != nil || len(left) != 0 {
-			t.Fatalf("after the purge: %v, %v", left, err)
-		}
+		wantPurged(t, w.bucket, cfg.ID)
 		closeEngine(t, e)
 	})
 }

@@ -2,8 +2,11 @@ package cache
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/isergate/isergate/objectstore"
 )
 
 // Level is a persistence level: where an acknowledged write lives. Levels are
@@ -122,11 +125,37 @@ func (p Policy) Validate(clustered bool) error {
 
 // Sentence is the contract in plain words.
 func (p Policy) Sentence() string {
+	return p.sentence("is in the object store, and survives the loss of the whole gateway")
+}
+
+// SentenceFor is Sentence for a volume in the given bucket. It promises less if the bucket would
+// be lost with the gateway whose data directory is dataDir.
+func (p Policy) SentenceFor(bucketURL, dataDir string) string {
+	switch l, err := objectstore.ParseURL(bucketURL); {
+	case err == nil && l.Scheme == "mem":
+		return p.sentence("is in the bucket") + " The bucket is in memory: whatever the policy, the volume's data is lost when the gateway stops."
+	case err == nil && l.Scheme == "file" && inside(l.Dir, dataDir):
+		return p.sentence("is in a bucket inside the data directory, and survives a crash or power loss but not the loss of that directory")
+	}
+	return p.Sentence()
+}
+
+// inside reports whether path lies in dir. It does not access path, which may be on a hung mount.
+func inside(path, dir string) bool {
+	under := func(dir string, err error) bool {
+		rel, relErr := filepath.Rel(dir, path)
+		return err == nil && relErr == nil && filepath.IsLocal(rel)
+	}
+	dir, err := filepath.Abs(dir)
+	return under(dir, err) || under(filepath.EvalSymlinks(dir))
+}
+
+func (p Policy) sentence(object string) string {
 	where := map[Level]string{
 		Memory: "is in this node's memory, and survives nothing but a network interruption",
 		Local:  "is synced to this node's journal, and survives a crash or power loss of the node",
 		Quorum: "is synced to the journal of every in-sync node, and survives the loss of any minority of nodes",
-		Object: "is in the object store, and survives the loss of the whole gateway",
+		Object: object,
 	}
 	unmet := map[OnUnmet]string{
 		Block:   "While a level cannot be reached, the commands that need it wait.",

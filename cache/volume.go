@@ -244,6 +244,9 @@ func (v *Volume) setPolicy(p Policy, dirtyBudget int64, writeThrough bool) (was 
 	if err := cfg.Validate(); err != nil {
 		return 0, err
 	}
+	if p != v.cfg.Policy {
+		v.destage.policyChanged()
+	}
 	v.cfg = cfg
 	eff := p.Effective(writeThrough)
 	old := v.policy.Swap(&eff)
@@ -286,6 +289,9 @@ func (v *Volume) Wait(ctx context.Context, level Level) error {
 	lsn := v.acked.get().LSN
 	if level == Object {
 		v.destage.urge(lsn)
+		if err := v.awaitSettings(ctx); err != nil {
+			return err
+		}
 	}
 	if m := v.markOf(level); m != nil {
 		v.hurry(lsn)
@@ -309,7 +315,10 @@ func (v *Volume) Retire(ctx context.Context) (undo func(), err error) {
 	undo = func() { v.down.CompareAndSwap(o, nil) }
 	v.destage.urge(last)
 	v.hurry(last)
-	if err = v.object.wait(ctx, last); err != nil {
+	if err = v.object.wait(ctx, last); err == nil {
+		err = v.awaitSettings(ctx)
+	}
+	if err != nil {
 		undo()
 	}
 	return undo, err

@@ -20,8 +20,8 @@ type Owner struct {
 	Nodes []uuid.UUID
 	// Epoch and Generation are those of the caller's copy, or zero if it has no current copy.
 	Epoch, Generation uint64
-	// Since is the epoch at which the caller got the volume, or zero if unknown. Without a
-	// Generation, it exposes a later restore by a former member.
+	// Since is the epoch at which the caller got the volume, or zero if unknown. A restore after
+	// that epoch voids the claim, even one by a former member.
 	Since uint64
 }
 
@@ -150,10 +150,10 @@ func (p *purger) checkOwner(ctx context.Context) error {
 	}
 	o := p.owner
 	owns := slices.Contains(o.Nodes, h.Writer.Node)
-	switch {
-	case o.Generation != 0:
+	if o.Generation != 0 {
 		owns = h.Generation <= o.Generation && (owns || h.Epoch < o.Epoch)
-	case owns && o.Since != 0 && h.Generation >= LineageStride:
+	}
+	if owns && o.Since != 0 && h.Generation >= LineageStride {
 		first, err := p.lastOwner(ctx, min(o.Since, h.Epoch))
 		if err != nil {
 			return err

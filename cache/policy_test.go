@@ -1,0 +1,22 @@
+package cache
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestSentenceForLocalBuckets(t *testing.T) {
+	dir, link := t.TempDir(), t.TempDir()+"/link"
+	if err := os.Symlink(dir, link); err != nil {
+		t.Fatal(err)
+	}
+	for url, survives := range map[string]bool{
+		"mem:": false, "file://" + dir + "/bucket": false, "file://" + link + "/bucket": false,
+		"file://" + dir + "-bucket": true, "s3://bucket": true,
+	} {
+		if s := (Policy{Ack: Local, Flush: Object}).SentenceFor(url, link); strings.Contains(s, "whole gateway") != survives {
+			t.Errorf("%s: %s", url, s)
+		}
+	}
+}

@@ -1,0 +1,160 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// RestoreOptions configures Engine.RestoreWith.
+type RestoreOptions struct {
+	// AllowLoss restores what is readable of a volume with missing or corrupt objects.
+	AllowLoss bool
+	// Clustered means that the caller hands the volume to Replicate next, so that a stored policy
+	// may keep the quorum level.
+	Clustered bool
+}
+
+// RestoreReport says what a restore brought back.
+type RestoreReport struct {
+	LSN        LSN       `json:"lsn"`  // of the last write that is there
+	Time       time.Time `json:"time"` // when that write was acknowledged or journaled
+	Epoch      uint64    `json:"epoch"`
+	Generation uint64    `json:"generation"`
+	Objects    int       `json:"objects"` // log objects replayed, beyond the checkpoint
+	Name       string    `json:"name"`
+	SizeBytes  int64     `json:"size_bytes"`
+	BlockSize  int32     `json:"block_size"`
+	Gap        string    `json:"gap"` // what is or may be missing, in words
+
+	Policy        Policy `json:"policy,omitzero"` // for the caller to keep
+	PolicyWarning string `json:"policy_warning"`  // why Policy may differ from the previous one
+	BeyondCut     int    `json:"beyond_cut"`      // objects left out because they follow a hole
+	Loss          string `json:"loss"`            // what was left out or is unreadable; empty if nothing
+}
+
+// Restore takes a volume over from its bucket alone, and serves it: what the bucket holds is a prefix
+// of the volume's writes. Whoever owned it before is fenced. Of cfg, name, size, block size and policy may be
+// zero; they are then as the bucket says, and the report has them.
+func (e *Engine) Restore(ctx context.Context, cfg VolumeConfig) (*Volume, RestoreReport, error) {
+	return e.RestoreWith(ctx, cfg, RestoreOptions{})
+}
+
+// RestoreWith is Restore with options. A damaged volume is refused, before its owner is fenced,
+// with an error that Is objectstore.ErrCorrupt.
+func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOptions) (*Volume, RestoreReport, error) {
+	var none RestoreReport
+	if e.found(cfg.ID).needed() {
+		return nil, none, fmt.Errorf("volume %s is in this node's journal: open it or forget it first", cfg.ID)
+	}
+	policy, warning := cfg.Policy, ""
+	if policy == (Policy{}) && cfg.Bucket != nil {
+		var err error
+		if policy, warning, err = storedPolicy(ctx, cfg, o.Clustered); err != nil {
+			return nil, none, err
+		}
+		if cfg.Policy = policy; o.Clustered {
+			cfg.Policy = DefaultPolicy // until Replicate; nothing is written meanwhile
+		}
+	}
+	shell := cfg
+	if shell.BlockSize == 0 {
+		shell.BlockSize = 4096
+	}
+	if shell.SizeBytes == 0 {
+		shell.SizeBytes = minVolumeBytes
+	}
+	v, err := e.newVolume(shell)
+	if err != nil {
+		return nil, none, err
+	}
+	if err := e.register(v); err != nil {
+		return nil, none, err
+	}
+	ok := false
+	defer func() {
+		if !ok {
+			v.discard()
+		}
+	}()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(v.ctx, cancel)()
+	if err := v.openHome(); err != nil {
+		return nil, none, err
+	}
+	if err := v.clearHome(); err != nil {
+		return nil, none, err
+	}
+	t := v.takeOver()
+	w, state, err := volumelog.RestoreWith(ctx, cfg.Bucket, cfg.ID, volumelog.NewIdentity(e.opt.Node), t.replay(),
+		volumelog.RestoreOptions{CheckData: true, AllowLoss: o.AllowLoss})
+	if err != nil {
+		return nil, none, err
+	}
+	t.finish(w, state, state.Objects)
+	v.mu.Lock()
+	v.generation = state.Generation
+	v.cfg.BlockSize = int32(state.Attributes.BlockSize)
+	if v.cfg.Name == "" {
+		v.cfg.Name = state.Attributes.Name
+	}
+	v.cfg.SizeBytes = max(cfg.SizeBytes, int64(state.Attributes.SizeBytes))
+	v.size.Store(v.cfg.SizeBytes)
+	v.home.at.Size = int64(state.Attributes.SizeBytes)
+	v.destage.size = v.home.at.Size
+	cfg = v.cfg
+	v.mu.Unlock()
+	if err := cfg.Validate(); err != nil {
+		return nil, none, fmt.Errorf("the bucket's description of the volume: %w", err)
+	}
+	if err := v.adopt(&replayed{}); err != nil {
+		return nil, none, err
+	}
+	v.destage.head = v.destage.nextSeq
+	// The previous owner is already fenced, so go on after a failure where the destage loop can retry.
+	if err := v.putSettings(ctx, policy, 0); err != nil && policy != cfg.Policy {
+		return nil, none, err
+	}
+	if err := v.begin(ctx, state.Epoch); err != nil {
+		return nil, none, err
+	}
+	ok = true
+	if state.Truncated != nil {
+		if err := v.checkpointFrom(ctx, 1); err != nil {
+			return nil, none, errors.Join(err, e.Forget(context.WithoutCancel(ctx), v.id, nil, false))
+		}
+	}
+	loss := describeLoss(v.id, state)
+	gap := loss
+	if gap == "" {
+		gap = fmt.Sprintf("everything up to LSN %d is here; writes that were acknowledged above it, at memory or local, had not reached the object store and are not", state.LSN)
+	}
+	return v, RestoreReport{
+		LSN: LSN(state.LSN), Time: state.Time, Epoch: state.Epoch, Generation: state.Generation, Objects: state.Objects,
+		Name: cfg.Name, SizeBytes: cfg.SizeBytes, BlockSize: cfg.BlockSize,
+		Gap: gap, Policy: policy, PolicyWarning: warning, BeyondCut: state.Cut.Objects, Loss: loss,
+	}, nil
+}
+
+// describeLoss says what a restore left out; it is empty if the whole log was used.
+func describeLoss(id uuid.UUID, s volumelog.State) string {
+	var parts []string
+	switch {
+	case s.Truncated != nil:
+		parts = append(parts, fmt.Sprintf("writes after LSN %d were discarded (objects beyond the cut: %d): %v", s.LSN, s.Cut.Objects, s.Truncated))
+	case s.Cut.Objects > 0:
+		parts = append(parts, fmt.Sprintf("the log ends at missing object %s (objects beyond the cut: %d); this is normal after a crash during uploads, but means lost writes if the bucket is an incomplete copy",
+			volumelog.LogKey(id, s.Cut.At), s.Cut.Objects))
+	}
+	if len(s.Missing) > 0 {
+		parts = append(parts, fmt.Sprintf("blocks in missing objects are unreadable until overwritten (%d missing, first %s)", len(s.Missing), s.Missing[0].Key))
+	}
+	return strings.Join(parts, "; ")
+}

@@ -1,0 +1,113 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// wantPurged checks that only fences and tombstones of a volume remain.
+func wantPurged(t *testing.T, b objectstore.Bucket, id uuid.UUID) {
+	t.Helper()
+	left, err := b.List(t.Context(), "", "", 1000)
+	if err != nil || len(left) == 0 || !strings.HasSuffix(left[len(left)-1].Key, "/tombstone") {
+		t.Fatalf("after the purge: %v, %v", left, err)
+	}
+	for _, o := range left[:len(left)-1] {
+		var p volumelog.Position
+		if _, err := fmt.Sscanf(o.Key, "volumes/"+id.String()+"/log/%x/%x", &p.Epoch, &p.Seq); err != nil {
+			t.Fatalf("%s remains", o.Key)
+		}
+		if h, err := volumelog.ReadHeader(t.Context(), b, id, p); !errors.Is(err, volumelog.ErrPurged) && (err != nil || h.Kind != volumelog.KindFence) {
+			t.Fatalf("%s remains: %v", o.Key, err)
+		}
+	}
+}
+
+// restoreOnNewEngine restores a volume with the policy that its bucket holds.
+func restoreOnNewEngine(t *testing.T, b objectstore.Bucket, id uuid.UUID) (*Engine, *Volume, RestoreReport) {
+	t.Helper()
+	e := newWorld().open(t)
+	v, report, err := e.Restore(t.Context(), VolumeConfig{ID: id, Bucket: b})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e, v, report
+}
+
+func TestRestoreAfterStuckUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		cfg, bucket := w.config("a", 1), faulty.Wrap(w.bucket)
+		stuck := volumelog.LogKey(cfg.ID, volumelog.Position{Epoch: 1, Seq: 2})
+		bucket.Add(faulty.Fault{Op: objectstore.OpPut, Prefix: stuck, Action: faulty.Hang})
+		cfg.Bucket = bucket
+		e := w.open(t)
+		v := create(t, e, cfg)
+		for i := range int64(60) {
+			put(t, v, i*4096, 4096, 1)
+			time.Sleep(10 * time.Millisecond) // fake time: one object per write
+		}
+		closeEngine(t, e)
+		e, _, report := restoreOnNewEngine(t, w.bucket, cfg.ID)
+		defer closeEngine(t, e)
+		if report.LSN != 1 || report.BeyondCut != 2*e.opt.DestageParallel || !strings.Contains(report.Loss, stuck) {
+			t.Errorf("%+v", report)
+		}
+	})
+}
+
+func TestRestorePolicyChangedDuringOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		e := w.open(t)
+		defer closeEngine(t, e)
+		v := create(t, e, w.config("a", 1))
+		synctest.Wait()
+		// outage checks that the barrier holds until the bucket is back and has the change.
+		outage := func(v *Volume, change func()) {
+			w.setFault(func(op string) error {
+				if op == "put" {
+					return objectstore.ErrUnknown
+				}
+				return nil
+			})
+			change()
+			barrier := func(ctx context.Context) error { return v.Wait(ctx, Object) }
+			if waitFor(t.Context(), time.Minute, barrier) == nil {
+				t.Error("the barrier passed during the outage")
+			}
+			w.setFault(nil)
+			if err := waitFor(t.Context(), time.Minute, barrier); err != nil {
+				t.Error(err)
+			}
+		}
+		set := func(p Policy) {
+			if err := v.SetPolicy(p, 0, false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		want := Policy{Ack: Local, Flush: Object, OnUnmet: Error}
+		outage(v, func() { set(want) })
+		for range 2 {
+			e, restored, report := restoreOnNewEngine(t, gateBucket{w.bucket, w}, v.id)
+			if restored.Status().Config.Policy != want || report.Policy != want || report.PolicyWarning != "" {
+				t.Errorf("%+v", report)
+			}
+			outage(restored, func() { put(t, restored, 0, 4096, 1) }) // its first upload fails
+			closeEngine(t, e)
+			set(DefaultPolicy) // on the fenced owner
+			synctest.Wait()
+		}
+	})
+}

@@ -1,0 +1,114 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// settingsState tracks the volume's settings record in the bucket. destager.mu guards it.
+type settingsState struct {
+	changes uint64 // policy changes since the volume was opened
+	stored  uint64 // how many of them the record reflects
+	epoch   uint64 // of the record
+}
+
+// uploadAhead is how many objects may be uploaded beyond the first one that is not stored. A
+// restore relies on it to tell a lost object from an interrupted upload. The factor keeps the
+// other connections busy during one slow request.
+func (e *Engine) uploadAhead() uint64 { return 2 * uint64(e.opt.DestageParallel) }
+
+// policyChanged asks the destage loop to record the policy.
+func (d *destager) policyChanged() {
+	d.mu.Lock()
+	d.settings.changes++
+	d.mu.Unlock()
+	d.wake()
+}
+
+// syncSettings records the settings if the epoch is new or the policy has changed. The destage
+// loop calls it before each upload, so the bucket never holds a write without its policy.
+func (v *Volume) syncSettings(ctx context.Context) error {
+	d := &v.destage
+	d.mu.Lock()
+	s := d.settings
+	d.mu.Unlock()
+	if d.writer == nil || s.epoch == d.writer.Epoch() && s.stored == s.changes {
+		return nil
+	}
+	return v.retry(ctx, func(ctx context.Context) error {
+		v.mu.RLock()
+		d.mu.Lock()
+		policy, changes := v.cfg.Policy, d.settings.changes
+		d.mu.Unlock()
+		v.mu.RUnlock()
+		return v.putSettings(ctx, policy, changes)
+	})
+}
+
+func (v *Volume) putSettings(ctx context.Context, p Policy, changes uint64) error {
+	d := &v.destage
+	err := d.writer.PutSettings(ctx, volumelog.Settings{
+		Ack: p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), UploadAhead: v.e.uploadAhead(),
+	})
+	if err != nil {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.settings.stored, d.settings.epoch = changes, d.writer.Epoch()
+	d.changeLocked()
+	return nil
+}
+
+// awaitSettings waits until the bucket has every policy change.
+func (v *Volume) awaitSettings(ctx context.Context) error {
+	s := &v.destage.settings
+	return v.awaitDestage(ctx, func() bool { return s.stored == s.changes })
+}
+
+// storedPolicy returns the policy for a volume that is being restored, and a warning if that may
+// differ from the policy it had.
+func storedPolicy(ctx context.Context, cfg VolumeConfig, clustered bool) (p Policy, warning string, err error) {
+	fallback := DefaultPolicy
+	if clustered {
+		fallback = ClusterPolicy
+	}
+	levels := func(p Policy) string { return fmt.Sprintf("ack=%s flush=%s", p.Ack, p.Flush) }
+	unknown := func(why any) (Policy, string, error) {
+		return fallback, fmt.Sprintf("the previous policy is unknown (%v); using the default, %s", why, levels(fallback)), nil
+	}
+	r, err := volumelog.ReadSettings(ctx, cfg.Bucket, cfg.ID)
+	switch {
+	case errors.Is(err, objectstore.ErrCorrupt), errors.Is(err, volumelog.ErrVersion):
+		return unknown(err)
+	case err != nil:
+		return p, "", err
+	case r == nil:
+		return unknown("the bucket has no record of it")
+	}
+	err = errors.Join(p.Ack.UnmarshalText([]byte(r.Ack)), p.Flush.UnmarshalText([]byte(r.Flush)), p.OnUnmet.UnmarshalText([]byte(r.OnUnmet)))
+	if err == nil {
+		err = p.Validate(true)
+	}
+	if err != nil {
+		return unknown(err)
+	}
+	was := p
+	for _, level := range []*Level{&p.Ack, &p.Flush} {
+		if *level == Quorum && !clustered {
+			*level = Local
+		}
+	}
+	switch {
+	case p != was:
+		warning = fmt.Sprintf("the previous policy, %s, needs a cluster; using the weaker %s", levels(was), levels(p))
+	case r.Outdated:
+		warning = fmt.Sprintf("the last owner did not record its policy; using %s, recorded at %s", levels(p), r.Time.Format(time.RFC3339))
+	}
+	return p, warning, nil
+}
