@@ -122,7 +122,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		}
 	}
 	e.reads, err = readcache.Open(readcache.Options{
-		FS: opt.FS, Path: filepath.Join(opt.Dir, "readcache"), Bytes: max(opt.ReadCacheBytes, 0), MemoryBytes: opt.ReadCacheMemoryBytes,
+		FS: opt.FS, Path: filepath.Join(opt.ReadCacheDir, "readcache"), Bytes: max(opt.ReadCacheBytes, 0), MemoryBytes: opt.ReadCacheMemoryBytes,
 		Registerer: opt.Registerer, Logger: opt.Logger,
 		OnMediaFailure: func(err error) {
 			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache goes on in memory alone: " + err.Error()})
@@ -132,7 +132,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		return nil, err
 	}
 	e.journal, err = journal.Open(journal.Options{
-		FS: opt.FS, Dir: filepath.Join(opt.Dir, "journal"), SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
+		FS: opt.FS, Dir: filepath.Join(opt.JournalDir, "journal"), SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
 		Sink: e, Registerer: opt.Registerer, Logger: opt.Logger, KeepFree: journalKeepsFree, KeepBytes: e.arena.Size() / 2,
 	}, e.replay)
 	if err != nil {

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -18,6 +19,10 @@ type Options struct {
 	Dir  string    // the engine's directory; it is made if missing. The caller holds a lock on it
 	FS   vfs.FS    // default: the operating system's
 	Node uuid.UUID // the writer identity that objects carry; required
+
+	// JournalDir and ReadCacheDir take the place of Dir for the directory "journal" and the file
+	// "readcache". The caller locks them, and makes sure that their disks are mounted.
+	JournalDir, ReadCacheDir string
 
 	JournalBytes         int64 // default 4 GiB; at least four segments
 	SegmentBytes         int64 // default 64 MiB
@@ -67,6 +72,7 @@ func (o *Options) EnsureDefaults() {
 			*p = v
 		}
 	}
+	o.JournalDir, o.ReadCacheDir = cmp.Or(o.JournalDir, o.Dir), cmp.Or(o.ReadCacheDir, o.Dir)
 	def(&o.JournalBytes, 4<<30)
 	def(&o.SegmentBytes, 64<<20)
 	def(&o.ArenaBytes, 256<<20)

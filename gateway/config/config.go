@@ -132,6 +132,9 @@ type Cache struct {
 	DestageParallel int           `yaml:"destage_parallel"`
 	UnmetAfter      time.Duration `yaml:"unmet_after"`
 	CommandWait     time.Duration `yaml:"command_wait"`
+	// JournalDir and ReadCacheDir are existing directories on other disks; empty: the data directory.
+	JournalDir   string `yaml:"journal_dir"`
+	ReadCacheDir string `yaml:"read_cache_dir"`
 }
 
 // Transports of a Portal.
@@ -409,6 +412,16 @@ func (c *Config) Complete() (faults []Fault) {
 		c.DataDir = DefaultDataDir
 	}
 	absolute(&c.DataDir, "data_dir")
+	separate := func(dir *string, key string) {
+		absolute(dir, key)
+		if *dir == c.DataDir {
+			*dir = ""
+		} else if reserved := filepath.Join(c.DataDir, "journal"); strings.HasPrefix(*dir+"/", reserved+"/") {
+			fault(key, "%s is reserved: name another directory, or leave the key out", reserved)
+		}
+	}
+	separate(&c.Cache.JournalDir, "cache.journal_dir")
+	separate(&c.Cache.ReadCacheDir, "cache.read_cache_dir")
 	if c.Bucket.URL == "" {
 		c.Bucket.URL = (&url.URL{Scheme: "file", Path: filepath.ToSlash(filepath.Join(c.DataDir, "bucket"))}).String()
 	}

@@ -1,0 +1,144 @@
+// Package disks guards a journal and a read cache that are kept outside the data directory.
+//
+// An unmounted disk looks like an empty directory, and a node that started a new journal there
+// would serve old data in place of acknowledged writes. Two files prevent that:
+//
+//	JOURNAL_DIR/owner   the node's UUID and a newline
+//	DATA_DIR/journal    the same line, then JOURNAL_DIR and a newline
+//
+// The second file takes the name of the default journal directory. So no version of the gateway
+// can start a journal there, even one that does not know cache.journal_dir.
+package disks
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/gateway/config"
+)
+
+const (
+	journalName = "journal"
+	ownerName   = "owner"
+	maxRecord   = 8 << 10
+)
+
+// Check returns an error if a configured directory is missing, or if the node's journal is not
+// where the configuration says. It changes nothing.
+func Check(fsys vfs.FS, c *config.Config) error {
+	return errors.Join(checkJournal(fsys, c), checkDir(fsys, "cache.read_cache_dir", c.Cache.ReadCacheDir))
+}
+
+func checkDir(fsys vfs.FS, key, dir string) error {
+	if dir == "" {
+		return nil
+	}
+	switch info, err := fsys.Stat(dir); {
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("%s: %s does not exist: mount its disk, or create the directory if the disk is new", key, dir)
+	case err != nil:
+		return fmt.Errorf("%s: %w", key, err)
+	case !info.Dir:
+		return fmt.Errorf("%s: %s is not a directory", key, dir)
+	}
+	return nil
+}
+
+func checkJournal(fsys vfs.FS, c *config.Config) error {
+	dir := c.Cache.JournalDir
+	if err := checkDir(fsys, "cache.journal_dir", dir); err != nil {
+		return err
+	}
+	local, external := filepath.Join(c.DataDir, journalName), filepath.Join(dir, journalName)
+	info, err := fsys.Stat(local)
+	switch {
+	case dir == "" && (err != nil || info.Dir):
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		if exists(fsys, filepath.Join(c.DataDir, "maps")) && !exists(fsys, external) {
+			return fmt.Errorf("cache.journal_dir: this node has run before, but %s holds no journal: mount its disk. "+
+				"If the journal is lost for good, create the empty directory %s", dir, external)
+		}
+		return nil
+	case err != nil:
+		return fmt.Errorf("data directory: %w", err)
+	case info.Dir:
+		return fmt.Errorf("cache.journal_dir: the journal is still in the data directory: stop the gateway and move %s to %s", local, external)
+	}
+
+	node, recorded, err := readRecord(fsys, local)
+	if err != nil {
+		return err
+	}
+	if dir == "" {
+		return fmt.Errorf("this node's journal is in %s: set cache.journal_dir to it, or replace the file %s with the directory %s",
+			recorded, local, filepath.Join(recorded, journalName))
+	}
+	owner, _, err := readRecord(fsys, filepath.Join(dir, ownerName))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("cache.journal_dir: %s does not hold this node's journal, last seen in %s: mount its disk. "+
+			"If the disk is lost for good, remove the file %s and create the empty directory %s; this discards writes that only the journal held",
+			dir, recorded, local, external)
+	case err == nil && owner != node:
+		return foreign(dir, owner)
+	}
+	return err
+}
+
+// Claim runs Check and binds the journal directory to a node, durably. It must succeed before the
+// journal is opened, and may be repeated after a crash at any point.
+func Claim(fsys vfs.FS, c *config.Config, node uuid.UUID) error {
+	if err := Check(fsys, c); err != nil {
+		return err
+	}
+	if c.Cache.ReadCacheDir != "" {
+		old := filepath.Join(c.DataDir, "readcache")
+		if info, err := fsys.Stat(old); err == nil && !info.Dir {
+			_ = fsys.Remove(old) // it only wastes space
+		}
+	}
+	dir := c.Cache.JournalDir
+	if dir == "" {
+		return nil
+	}
+	ownerFile, local := filepath.Join(dir, ownerName), filepath.Join(c.DataDir, journalName)
+	owner, _, err := readRecord(fsys, ownerFile)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = vfs.WriteFile(fsys, ownerFile, fmt.Appendln(nil, node), 0o600)
+	case err == nil && owner != node.String():
+		return foreign(dir, owner)
+	case err == nil: // a killed process may have written it without a sync
+		err = fsys.SyncDir(dir)
+	}
+	if err != nil {
+		return fmt.Errorf("cache.journal_dir: %w", err)
+	}
+	if _, recorded, _ := readRecord(fsys, local); recorded == dir {
+		return fsys.SyncDir(c.DataDir)
+	}
+	return vfs.WriteFile(fsys, local, fmt.Appendf(nil, "%s\n%s\n", node, dir), 0o600)
+}
+
+func foreign(dir, owner string) error {
+	return fmt.Errorf("cache.journal_dir: %s belongs to another node, %q: check that the right disks are mounted there and at data_dir, "+
+		"or give this node a directory of its own", dir, owner)
+}
+
+func readRecord(fsys vfs.FS, name string) (node, dir string, err error) {
+	text, err := vfs.ReadFile(fsys, name, maxRecord)
+	node, dir, _ = strings.Cut(strings.TrimSuffix(string(text), "\n"), "\n")
+	return node, dir, err
+}
+
+func exists(fsys vfs.FS, name string) bool {
+	_, err := fsys.Stat(name)
+	return err == nil
+}
