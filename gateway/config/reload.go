@@ -1,0 +1,29 @@
+package config
+
+import "reflect"
+
+// Reloaded returns c with those values of next that a running node can change: the log level, the
+// destage limits, and the paths of the API's certificate and token. Both must be complete.
+func (c Config) Reloaded(next Config) Config {
+	c.Log.Level, c.Destage = next.Log.Level, next.Destage
+	if next.API.Listen != "" { // a listener that was removed needs its files until the restart
+		c.API.TLSCert, c.API.TLSKey, c.API.TokenFile = next.API.TLSCert, next.API.TLSKey, next.API.TokenFile
+	}
+	return c
+}
+
+// Diff returns the keys whose values differ between a and b, such as "cache.journal".
+func Diff(a, b Config) []string { return diff("", reflect.ValueOf(a), reflect.ValueOf(b)) }
+
+func diff(prefix string, a, b reflect.Value) (keys []string) {
+	for i := range a.NumField() {
+		switch name := a.Type().Field(i).Tag.Get("yaml"); {
+		case name == "" || name == "-":
+		case a.Field(i).Kind() == reflect.Struct:
+			keys = append(keys, diff(prefix+name+".", a.Field(i), b.Field(i))...)
+		case !reflect.DeepEqual(a.Field(i).Interface(), b.Field(i).Interface()):
+			keys = append(keys, prefix+name)
+		}
+	}
+	return keys
+}
