@@ -92,6 +92,7 @@ type cli struct {
 	stdout, stderr io.Writer
 
 	api       string
+	apiGiven  func() bool // by a flag or the environment
 	tokenFile string
 	caFile    string
 	output    string
@@ -144,7 +145,7 @@ func (c *cli) connect() (*api.Client, error) {
 		}
 		token = strings.TrimSpace(string(text))
 	}
-	return api.NewClient(c.api, api.ClientOptions{Token: token, CAFile: c.caFile})
+	return api.NewClient(c.address(), api.ClientOptions{Token: token, CAFile: c.caFile})
 }
 
 // command is the whole command line.
@@ -155,7 +156,8 @@ func (c *cli) command() *cobra.Command {
 		Long: `isergate serves volumes as iSCSI and iSER LUNs. Writes land in a crash-safe journal on local
 disks and go on, in order, to an S3 bucket, from which a volume can be restored alone.
 
-"isergate serve" is the gateway; the other commands talk to a running one.`,
+"isergate serve" is the gateway; the other commands talk to a running one: the one that
+--api names, else the one in ./isergate-data, else the installed service.`,
 		Version:       programVersion(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -167,12 +169,14 @@ disks and go on, in order, to an S3 bucket, from which a volume can be restored 
 	}
 	flags := root.PersistentFlags()
 	flags.StringVar(&c.api, "api", address, "address of the gateway's API: unix:PATH or https://HOST:PORT (environment: ISERGATE_API)")
+	c.apiGiven = func() bool { return flags.Changed("api") || os.Getenv("ISERGATE_API") != "" }
 	flags.StringVar(&c.tokenFile, "token-file", "", "file with the API's token, for https (environment: ISERGATE_TOKEN)")
 	flags.StringVar(&c.caFile, "api-ca", "", "file with certificates to trust, for https")
 	flags.StringVar(&c.output, "output", "table", "table or json")
 	root.AddCommand(
 		c.serve(), c.status(), c.volume(), c.target(), c.lun(), c.acl(), c.session(), c.events(), c.bucket(), c.drain(), c.cluster(), c.devCluster(), c.bench(), c.decode(), c.version(),
 	)
+	root.AddCommand(c.config(), c.doctor())
 	c.completions(root)
 	root.InitDefaultCompletionCmd()
 	for _, cmd := range root.Commands() {

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+)
+
+func (c *cli) config() *cobra.Command {
+	return group("config", "Manage the configuration", c.configCheck())
+}
+
+func (c *cli) configCheck() *cobra.Command {
+	return &cobra.Command{
+		Use: "check FILE", Short: "Validate a configuration file", Args: cobra.ExactArgs(1),
+		Long: `Validate a configuration file and the API certificate and token that it names. Every error is
+reported, and the exit status is then 2. To check the disks and the bucket, use "isergate doctor".`,
+		RunE: c.does(func(_ context.Context, args []string) error {
+			if args[0] == "" {
+				return api.Errorf(api.CodeInvalid, "the file name is empty")
+			}
+			_, err := config.Load(args[0], config.Flags{})
+			if err != nil {
+				return api.Errorf(api.CodeInvalid, "%w", err)
+			}
+			return c.print(struct {
+				Valid bool `json:"valid"`
+			}{true}, func(w io.Writer) { fmt.Fprintf(w, "%s is valid.\n", args[0]) })
+		}),
+	}
+}

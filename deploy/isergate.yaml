@@ -1,0 +1,58 @@
+# isergate configuration. Commented values are examples; configuration.md in the manual
+# (/usr/share/doc/isergate) lists every key and its default.
+#
+# Validate with "isergate config check /etc/isergate/isergate.yaml". Keys marked (reload) take
+# effect on "systemctl reload isergate"; the others need a restart.
+#
+# The service may write only below /var/lib/isergate. Add any other directory named here to
+# ReadWritePaths= with "systemctl edit isergate".
+
+# Journal, maps, read cache, catalogue and API socket. The default sizes need about 9 GiB.
+data_dir: /var/lib/isergate
+
+bucket:
+  # Where new volumes are stored. Set this before creating a volume: the default is a directory
+  # in data_dir, which is lost with this machine. S3 keys go in /etc/isergate/credentials.
+  #url: s3://my-bucket/isergate?region=eu-central-1
+
+# Where initiators connect, over TCP or iSER. Use 0.0.0.0:3260 to accept other machines.
+# Each initiator also needs an ACL entry: see "isergate acl add --help".
+portals:
+  - 127.0.0.1:3260
+
+# Total memory of the process.
+#memory: 1GiB
+
+cache:
+  # The journal is allocated in full at the first start. Its disk sets the write latency.
+  #journal: 4GiB
+  #journal_dir: /mnt/nvme/isergate
+  #read_cache: 4GiB
+  #read_cache_dir: /mnt/ssd/isergate
+
+# Upload bandwidth over all volumes (reload).
+destage:
+  #rate: 100MiB/s
+  #windows:
+  #  - mon-fri 08:00-18:00 20MiB/s
+
+log:
+  # debug, info, warn or error (reload).
+  #level: info
+
+# /metrics, /healthz and /readyz, without TLS or a token.
+metrics:
+  #listen: 127.0.0.1:9260
+
+# Remote administration. The local socket needs none of this.
+api:
+  #listen: 0.0.0.0:8443
+  # The key and the token must belong to user isergate, with mode 0600 (reload).
+  #tls_cert: /etc/isergate/api.crt
+  #tls_key: /etc/isergate/api.key
+  #token_file: /etc/isergate/api.token
+
+# Needed before "isergate cluster init" or "isergate cluster join".
+cluster:
+  #listen: 192.0.2.11:3360
+  #zone: rack-1

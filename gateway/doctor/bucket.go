@@ -1,0 +1,56 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// checkBucket probes the bucket, and returns how far the store's clock is ahead if it could tell.
+func checkBucket(ctx context.Context, c config.Bucket) (f Finding, skew time.Duration) {
+	switch location, _ := objectstore.ParseURL(c.URL); location.Scheme {
+	case "mem":
+		return Finding{"bucket", Warning, "mem: loses all data when the gateway stops", "set bucket.url to an S3 bucket"}, 0
+	case "file":
+		// A probe would initialize an empty mount point, or leave files that the gateway cannot use.
+		var stat unix.Stat_t
+		if entries, err := os.ReadDir(location.Dir); errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0 {
+			return Finding{"bucket", Warning, location.Dir + " is missing or empty", "mount its disk, unless the gateway has never run"}, 0
+		} else if unix.Stat(location.Dir, &stat) == nil && int(stat.Uid) != os.Geteuid() {
+			return Finding{"bucket", Skipped, location.Dir + " belongs to another user", "run as the gateway's user to probe it"}, 0
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	start := time.Now()
+	found, err := probe(ctx, c.URL, false)
+	single := c.SingleWriter && errors.Is(err, objectstore.ErrNoConditionalPut)
+	if single {
+		found, err = probe(ctx, c.URL, true)
+	}
+	switch {
+	case err != nil:
+		return Finding{"bucket", Failed, err.Error(), strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)}, 0
+	case single:
+		return Finding{"bucket", Warning, c.URL + " has no conditional writes", "make sure that no other gateway can write to it"}, found.Clock
+	}
+	return Finding{"bucket", OK, fmt.Sprintf("%s: probe passed in %v", c.URL, time.Since(start).Round(time.Millisecond)), ""}, found.Clock
+}
+
+func probe(ctx context.Context, url string, singleWriter bool) (objectstore.Capabilities, error) {
+	b, err := objectstore.Open(ctx, url, objectstore.Options{SingleWriter: singleWriter})
+	if err != nil {
+		return objectstore.Capabilities{}, err
+	}
+	defer b.Close()
+	return objectstore.Probe(ctx, objectstore.WithRetry(b, objectstore.RetryOptions{Budget: time.Second}))
+}

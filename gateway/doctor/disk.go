@@ -1,0 +1,150 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/disks"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+const (
+	syncSamples = 50
+	slowSync    = 10 * time.Millisecond
+	// reserve is what the journal leaves free for the maps. Below minFree the maps stop growing,
+	// and journal space is no longer reclaimed.
+	reserve = 768 * units.MiB
+	minFree = 512 * units.MiB
+)
+
+func checkDisks(ctx context.Context, c *config.Config) []Finding {
+	if err := disks.Check(vfs.OS(), c); err != nil {
+		return []Finding{{"disks", Failed, err.Error(), "correct this before starting the gateway"}}
+	}
+	journal := cmp.Or(c.Cache.JournalDir, c.DataDir)
+	done := make(chan []Finding, 1)
+	go func() { done <- append(checkSpace(c), checkSync(existingParent(journal))) }() // a hung disk cannot be interrupted
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	select {
+	case found := <-done:
+		return found
+	case <-ctx.Done():
+		return []Finding{{"disks", Failed, fmt.Sprintf("no answer within %v", Timeout), "look for I/O errors in the kernel log"}}
+	}
+}
+
+// existingParent returns dir, or the directory in which it would be created.
+func existingParent(dir string) string {
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && dir != filepath.Dir(dir) {
+		return existingParent(filepath.Dir(dir))
+	}
+	return dir
+}
+
+// checkSpace compares each file system's free space with what the cache has yet to allocate there.
+func checkSpace(c *config.Config) (found []Finding) {
+	journal, reads := cmp.Or(c.Cache.JournalDir, c.DataDir), cmp.Or(c.Cache.ReadCacheDir, c.DataDir)
+	growth := map[uint64]units.Size{}
+	growth[device(journal)] += max(0, c.Cache.Journal-used(filepath.Join(journal, "journal")))
+	growth[device(reads)] += max(0, c.Cache.ReadCache-used(filepath.Join(reads, "readcache")))
+	seen := map[uint64]bool{}
+	for _, dir := range []string{c.DataDir, journal, reads} {
+		dev := device(dir)
+		if seen[dev] {
+			continue
+		}
+		seen[dev] = true
+		bytes, err := vfs.OS().Free(existingParent(dir))
+		free, need := units.Size(bytes), growth[dev]+reserve
+		f := Finding{"disk space", OK, fmt.Sprintf("%s: %s free, %s needed", dir, free.Human(), need.Human()), ""}
+		switch {
+		case err != nil:
+			f.Result, f.Detail, f.Remedy = Failed, err.Error(), "run as root or as the gateway's user"
+		case dir == c.DataDir && free < minFree:
+			f.Result, f.Remedy = Failed, "free some space: writes stop once the journal is full"
+		case free < need:
+			f.Result, f.Remedy = Warning, "free some space, or lower cache.journal or cache.read_cache"
+		}
+		found = append(found, f)
+	}
+	if c.Cache.JournalDir != "" && device(journal) == device(c.DataDir) {
+		found = append(found, Finding{"disks", Warning, "cache.journal_dir is on the same file system as data_dir", "check that its disk is mounted"})
+	}
+	return found
+}
+
+func device(dir string) uint64 {
+	var stat unix.Stat_t
+	_ = unix.Stat(existingParent(dir), &stat) // the caller's next use of dir reports the error
+	return stat.Dev
+}
+
+// used returns the size of a file, or of the readable files in a directory.
+func used(path string) (size units.Size) {
+	_ = filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && !info.IsDir() {
+			size += units.Size(info.Size())
+		}
+		return nil
+	})
+	return size
+}
+
+func checkSync(dir string) Finding {
+	var stat unix.Statfs_t
+	if unix.Statfs(dir, &stat) == nil && stat.Type == unix.TMPFS_MAGIC {
+		return Finding{"disk sync", Warning, dir + " is in memory: a reboot loses the journal", "put data_dir and cache.journal_dir on disks"}
+	}
+	times, err := timeSyncs(dir)
+	if err != nil {
+		return Finding{"disk sync", Failed, err.Error(), "run as root or as the gateway's user, and check that the disk is writable"}
+	}
+	return judgeSyncs(dir, times)
+}
+
+func judgeSyncs(dir string, times []time.Duration) Finding {
+	slices.Sort(times)
+	median := times[len(times)/2]
+	f := Finding{"disk sync", OK, fmt.Sprintf("%s: median %v, maximum %v", dir, median, slices.Max(times)), ""}
+	if median > slowSync {
+		f.Result, f.Remedy = Warning, "every durable write waits this long: set cache.journal_dir to an SSD with power-loss protection"
+	}
+	return f
+}
+
+// timeSyncs overwrites and syncs a 4 KiB block, as the journal does, for up to a second.
+func timeSyncs(dir string) (times []time.Duration, err error) {
+	f, err := os.CreateTemp(dir, ".doctor-")
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, err
+	}
+	block := make([]byte, 4096)
+	for begin := time.Now(); len(times) < 2 || len(times) <= syncSamples && time.Since(begin) < time.Second; {
+		block[0]++
+		start := time.Now()
+		if _, err := f.WriteAt(block, 0); err != nil {
+			return nil, err
+		}
+		if err := unix.Fdatasync(int(f.Fd())); err != nil {
+			return nil, fmt.Errorf("sync in %s: %w", dir, err)
+		}
+		times = append(times, time.Since(start).Round(time.Microsecond))
+	}
+	return times[1:], nil // the first write allocates the block
+}

@@ -1,0 +1,102 @@
+package doctor
+
+import (
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// expect asserts that one of the findings has the result and mentions the text.
+func expect(t *testing.T, result Result, text string, found ...Finding) {
+	t.Helper()
+	if !slices.ContainsFunc(found, func(f Finding) bool {
+		return f.Result == result && strings.Contains(f.Detail+f.Remedy, text) && (f.Remedy == "") == (result == OK)
+	}) {
+		t.Errorf("want %s with %q, got %q", result, text, found)
+	}
+}
+
+func TestRunBeforeFirstStartCreatesNothing(t *testing.T) {
+	dir := t.TempDir()
+	c := config.Config{DataDir: filepath.Join(dir, "d"), Cache: config.Cache{ReadCache: 64 * units.TiB}}
+	if faults := c.Complete(); faults != nil {
+		t.Fatal(faults)
+	}
+	found := Run(t.Context(), &c)
+	expect(t, Skipped, "not running", found...)
+	expect(t, Warning, "missing or empty", found...)
+	expect(t, Warning, "cache.read_cache", found...)
+	c.Cache.JournalDir = filepath.Join(dir, "unmounted")
+	expect(t, Failed, "mount its disk", Run(t.Context(), &c)...)
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("left %v, %v", left, err)
+	}
+}
+
+func TestDeniedBucket(t *testing.T) {
+	store := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
+	defer store.Close()
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Setenv("AWS_ACCESS_KEY_ID", "key")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+	f, _ := checkBucket(t.Context(), config.Bucket{URL: "s3://bucket?endpoint=" + store.URL})
+	expect(t, Failed, "403", f)
+}
+
+func TestThresholds(t *testing.T) {
+	expect(t, OK, "median 1ms, maximum 1s", judgeSyncs("/d", []time.Duration{time.Second, 0, time.Millisecond}))
+	expect(t, Warning, "SSD", judgeSyncs("/d", []time.Duration{time.Second, 0, 11 * time.Millisecond}))
+	expect(t, OK, "", checkClock(true, 2*time.Second))
+	expect(t, Warning, "by 5m", checkClock(true, -5*time.Minute))
+	expect(t, Warning, "chrony", checkClock(false, 0))
+}
+
+func TestPeers(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	cluster := api.Cluster{Nodes: []api.ClusterNode{{Address: l.Addr().String()}}}
+	expect(t, OK, "connected", checkPeers(t.Context(), cluster)...)
+	l.Close()
+	expect(t, Failed, l.Addr().String(), checkPeers(t.Context(), cluster)...)
+}
+
+func TestProblems(t *testing.T) {
+	var (
+		s   api.Status
+		c   api.Cluster
+		v   api.Volume
+		now = time.Now()
+	)
+	for want, change := range map[string]func(){
+		"is starting":           func() { s.State = "starting" },
+		"unreachable: 503":      func() { s.Bucket.Error = "503" },
+		"no quorum":             func() { c.Error = "no quorum" },
+		"is down":               func() { c.Nodes[0].Alive = false },
+		"state fenced":          func() { v.State = "fenced" },
+		"contract not met":      func() { v.ContractMet = false },
+		"v: bucket unreachable": func() { v.BucketDownSince = &now },
+		"destage failing":       func() { v.DestageFailing = &now },
+		"writes throttled":      func() { v.WritersSlowed = true },
+		"out of sync":           func() { v.Replicas[0].InSync = false },
+	} {
+		s, c = api.Status{State: api.Serving}, api.Cluster{Nodes: []api.ClusterNode{{Alive: true}}}
+		v = api.Volume{Name: "v", State: "available", ContractMet: true, Replicas: []api.Replica{{InSync: true}}}
+		if found := problems(s, c, []api.Volume{v}); found != nil {
+			t.Fatalf("a healthy gateway: %q", found)
+		}
+		change()
+		expect(t, Failed, want, problems(s, c, []api.Volume{v})...)
+	}
+}
