@@ -28,6 +28,17 @@ const (
 	devBytes  = 1 << 30
 )
 
+// devClusterPorts is the distance from a node's portal to its cluster port.
+const devClusterPorts = 100
+
+// devConfig is the initial configuration of all nodes. The default cache would take 8 GiB each.
+const devConfig = `# Shared by the nodes of "isergate dev-cluster". Edits are kept.
+memory: 512MiB
+cache:
+  journal: 256MiB
+  read_cache: 64MiB
+`
+
 func (c *cli) devCluster() *cobra.Command {
 	var nodes, port int
 	var dir, bucket string
@@ -40,10 +51,13 @@ in the directory, and the next run goes on with it.`,
 	cmd.Flags().IntVar(&nodes, "nodes", 3, "how many nodes, 1 to 9")
 	cmd.Flags().StringVar(&dir, "dir", "isergate-cluster", "where the nodes keep their data")
 	cmd.Flags().StringVar(&bucket, "bucket", "", "home of the volumes (default: a directory in --dir)")
-	cmd.Flags().IntVar(&port, "port", 3260, "the first portal; the others, and the ports between the nodes, follow")
+	cmd.Flags().IntVar(&port, "port", 3260, "first port: portals use PORT, PORT+1, …, and cluster traffic uses PORT+100, PORT+101, …")
 	cmd.RunE = c.does(func(ctx context.Context, _ []string) error {
 		if nodes < 1 || nodes > 9 {
 			return api.Errorf(api.CodeInvalid, "--nodes %d: use 1 to 9", nodes)
+		}
+		if highest := 65536 - devClusterPorts - nodes; port < 1 || port > highest {
+			return api.Errorf(api.CodeInvalid, "--port %d: use 1 to %d", port, highest)
 		}
 		root, err := filepath.Abs(dir)
 		if err != nil {
@@ -75,11 +89,14 @@ type devNodes struct {
 }
 
 func (d *devNodes) dataDir(i int) string { return filepath.Join(d.dir, fmt.Sprintf("node%d", i+1)) }
+func (d *devNodes) configFile() string   { return filepath.Join(d.dir, "dev-cluster.yaml") }
 func (d *devNodes) socket(i int) string {
 	return "unix:" + filepath.Join(d.dataDir(i), config.SocketName)
 }
-func (d *devNodes) portal(i int) string    { return fmt.Sprintf("127.0.0.1:%d", d.port+i) }
-func (d *devNodes) clusterAt(i int) string { return fmt.Sprintf("127.0.0.1:%d", d.port+100+i) }
+func (d *devNodes) portal(i int) string { return fmt.Sprintf("127.0.0.1:%d", d.port+i) }
+func (d *devNodes) clusterAt(i int) string {
+	return fmt.Sprintf("127.0.0.1:%d", d.port+devClusterPorts+i)
+}
 
 // startAgain is after what time a node that was killed comes back: there is something to see meanwhile.
 const startAgain = 30 * time.Second
@@ -92,6 +109,14 @@ func (d *devNodes) run(ctx context.Context) error {
 	program, err := os.Executable()
 	if err != nil {
 		return err
+	}
+	if !exists(d.configFile()) {
+		if err := os.MkdirAll(d.dir, 0o700); err != nil {
+			return err
+		}
+		if err := os.WriteFile(d.configFile(), []byte(devConfig), 0o600); err != nil {
+			return err
+		}
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer d.running.Wait()
@@ -139,7 +164,7 @@ func (d *devNodes) serve(ctx context.Context, program string, i int) error {
 	defer log.Close()
 	runtime.LockOSThread() // Pdeathsig is about the thread
 	defer runtime.UnlockOSThread()
-	cmd := exec.CommandContext(ctx, program, "serve", "--data-dir", d.dataDir(i), "--bucket", d.bucket, "--portal", d.portal(i), "--cluster-listen", d.clusterAt(i), "--open")
+	cmd := exec.CommandContext(ctx, program, "serve", "--config", d.configFile(), "--data-dir", d.dataDir(i), "--bucket", d.bucket, "--portal", d.portal(i), "--cluster-listen", d.clusterAt(i), "--open")
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM} // Ctrl-C reaches this process alone, which stops them in order
@@ -263,7 +288,7 @@ func (d *devNodes) explain() {
 	w := d.c.stdout
 	fmt.Fprintf(w, "\nA cluster of %d serves volume %s as LUN 0 of %s.\n\n", d.n, devVolume, devTarget)
 	for i := range d.n {
-		fmt.Fprintf(w, "  node %d, %s   portal %s   --api %s\n", i+1, d.ids[i], d.portal(i), d.socket(i))
+		fmt.Fprintf(w, "  node %d, %s   portal %s   cluster %s   --api %s\n", i+1, d.ids[i], d.portal(i), d.clusterAt(i), d.socket(i))
 	}
 	fmt.Fprintf(w, `
 Commands to paste, from another terminal:

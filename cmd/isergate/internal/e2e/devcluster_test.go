@@ -71,6 +71,15 @@ func TestDevCluster(t *testing.T) {
 		if code != exitOK {
 			t.Fatalf("exit %d:\n%s", code, text)
 		}
+		var portal, cluster int
+		_, ports, _ := strings.Cut(text, "portal ")
+		if _, err := fmt.Sscanf(ports, "127.0.0.1:%d cluster 127.0.0.1:%d", &portal, &cluster); err != nil || cluster != portal+100 {
+			t.Errorf("the ports are not shown: %v\n%s", err, text)
+		}
+	}
+	var mib int
+	if _, err := fmt.Sscan(must(t, "du", "-sm", a), &mib); err != nil || mib > 640 {
+		t.Errorf("two nodes take %d MiB: %v", mib, err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
