@@ -1,0 +1,42 @@
+# Read by deploy/dist. "tree" is the content of the tarball, and "package" is this directory.
+name: isergate
+arch: ${ARCH}
+version: ${PACKAGE_VERSION}
+version_schema: none
+section: admin
+priority: optional
+maintainer: ${MAINTAINER}
+license: Apache-2.0
+description: |-
+  iSCSI and iSER storage gateway backed by S3
+  isergate serves block volumes over iSCSI and iSER. Writes go to a crash-safe
+  journal on local disks, optionally replicated across a cluster, and are
+  uploaded in order to an S3-compatible bucket.
+depends: [systemd]
+recommends: [ca-certificates]
+scripts:
+  postinstall: package/postinstall
+  preremove: package/preremove
+  postremove: package/postremove
+umask: 0o022
+contents:
+  - {src: tree/isergate, dst: /usr/bin/isergate}
+  - {dst: /etc/isergate, type: dir}
+  - {src: tree/deploy/isergate.yaml, dst: /etc/isergate/isergate.yaml, type: config|noreplace}
+  - {src: tree/deploy/systemd/isergate.service, dst: /usr/lib/systemd/system/isergate.service}
+  - {src: tree/deploy/systemd/isergate.sysusers, dst: /usr/lib/sysusers.d/isergate.conf}
+  - {src: tree/man/*, dst: /usr/share/man/man1/}
+  - {src: tree/completions/isergate.bash, dst: /usr/share/bash-completion/completions/isergate}
+  - {src: tree/completions/isergate.fish, dst: /usr/share/fish/vendor_completions.d/isergate.fish}
+  - {src: tree/completions/isergate.zsh, dst: /usr/share/zsh/vendor-completions/_isergate, packager: deb}
+  - {src: tree/completions/isergate.zsh, dst: /usr/share/zsh/site-functions/_isergate, packager: rpm}
+  - {src: tree/docs, dst: /usr/share/doc/isergate, type: tree}
+  - {src: tree/deploy, dst: /usr/share/doc/isergate/examples, type: tree}
+  - {src: tree/THIRD-PARTY-LICENSES, dst: /usr/share/doc/isergate/THIRD-PARTY-LICENSES}
+  - {src: tree/CHANGELOG.md, dst: /usr/share/doc/isergate/CHANGELOG.md}
+  - {src: tree/LICENSE, dst: /usr/share/licenses/isergate/LICENSE, type: license, packager: rpm}
+  - {src: changelog.gz, dst: /usr/share/doc/isergate/changelog.gz, packager: deb}
+  - {src: package/copyright, dst: /usr/share/doc/isergate/copyright, packager: deb}
+  - {src: package/lintian-overrides, dst: /usr/share/lintian/overrides/isergate, packager: deb}
+rpm:
+  buildhost: localhost
