@@ -127,9 +127,9 @@ func (v *Volume) sum(ctx context.Context, off, n int64) (uint64, error) {
 // historyRecords bounds a history to 256 KiB.
 const historyRecords = 8192
 
-// history remembers where the newest records of a replica's log wrote, also after they were
+// logHistory remembers where the newest records of a replica's log wrote, also after they were
 // destaged. It is kept in memory only.
-type history struct {
+type logHistory struct {
 	ring   []pastRecord // grows to historyRecords
 	oldest int          // index in ring
 	last   LSN          // of the newest record; the others precede it without a gap
@@ -140,9 +140,9 @@ type pastRecord struct {
 	kind               journal.Kind
 }
 
-func (h *history) add(rec *journal.Record) {
+func (h *logHistory) add(rec *journal.Record) {
 	if LSN(rec.LSN) != h.last+1 {
-		*h = history{}
+		*h = logHistory{}
 	}
 	h.last = LSN(rec.LSN)
 	r := pastRecord{rec.Epoch, rec.Offset, rec.Length, rec.Kind}
@@ -159,12 +159,12 @@ func (v *Volume) resetHistory(s *Standing) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if s.Incarnation != v.standing.Incarnation || s.End != v.history.last {
-		v.history = history{}
+		v.history = logHistory{}
 	}
 }
 
 // outcome searches for the attempt's record, newest first.
-func (h *history) outcome(a Attempt, blockSize uint64) Outcome {
+func (h *logHistory) outcome(a Attempt, blockSize uint64) Outcome {
 	off, length := a.LBA*blockSize, a.Blocks*blockSize
 	if a.LSN != 0 {
 		a.After = a.LSN - 1

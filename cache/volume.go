@@ -61,7 +61,7 @@ type Volume struct {
 	endTerm    context.CancelFunc // guarded by mu; may be called again
 	standing   Standing           // guarded by mu: the newest that the journal has
 	lastOwner  uuid.UUID          // guarded by mu: node that began the newest epoch
-	history    history            // guarded by mu
+	history    logHistory         // guarded by mu
 
 	lost atomic.Bool // acknowledged writes were lost and no flush has said so yet
 
