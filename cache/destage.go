@@ -60,6 +60,7 @@ type destager struct {
 	nextSeq  uint64
 	size     int64 // of the volume, as of the last record that was cut
 
+	uploads    pausable   // runs all background work on the bucket
 	checkpoint sync.Mutex // held while a checkpoint is written to the bucket
 
 	apply   sync.Mutex // orders everything that changes the home map

@@ -29,7 +29,7 @@ func (v *Volume) insist(ctx context.Context, f *flight, try func(ctx context.Con
 		if err != nil {
 			return err
 		}
-		err = try(ctx, turn)
+		err = v.destage.uploads.do(ctx, func(ctx context.Context) error { return try(ctx, turn) })
 		if err != nil && ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -59,7 +59,7 @@ func (s *space) wake() {
 // wantBucketCheckpoint asks for one; when too many are due it comes with a later object.
 func (s *space) wantBucketCheckpoint(v *Volume) {
 	write := func() {
-		if err := v.checkpointBucket(v.ctx); err != nil && v.ctx.Err() == nil {
+		if err := v.destage.uploads.do(v.ctx, v.checkpointBucket); err != nil && v.ctx.Err() == nil {
 			v.log.Warn("checkpoint in the bucket failed; the next one makes up for it", "err", err)
 		}
 	}

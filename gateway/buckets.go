@@ -28,8 +28,9 @@ type buckets struct {
 	// one may be down, and nothing is served meanwhile.
 	probeFor time.Duration
 
-	mu       sync.Mutex // guards attached
+	mu       sync.Mutex // guards attached and failed
 	attached map[string]*attachment
+	failed   map[string]*trouble // why the last attempt to attach failed
 }
 
 // attachment is one bucket. Its fields but ready, health and outage may be read once ready is closed.
@@ -58,7 +59,7 @@ func newBuckets(c config.Bucket, store func() catalog.Store, metrics *objectstor
 	}
 	return &buckets{
 		config: c, main: location.String(), metrics: metrics, catalog: store, log: log, openURL: objectstore.Open, probeFor: 2 * time.Second,
-		attached: map[string]*attachment{},
+		attached: map[string]*attachment{}, failed: map[string]*trouble{},
 	}, nil
 }
 
@@ -83,6 +84,13 @@ func (b *buckets) open(ctx context.Context, url string) (objectstore.Bucket, err
 			a.err = fmt.Errorf("bucket %s cannot be used: %w", key, err)
 			b.mu.Lock()
 			delete(b.attached, key)
+			if ctx.Err() == nil {
+				since := time.Now()
+				if before := b.failed[key]; before != nil {
+					since = before.since
+				}
+				b.failed[key] = &trouble{err: err, since: since}
+			}
 			b.mu.Unlock()
 		}
 		close(a.ready)
@@ -211,10 +219,10 @@ func (b *buckets) trouble(url string) *trouble {
 		return nil
 	}
 	b.mu.Lock()
-	a := b.attached[location.String()]
+	a, failed := b.attached[location.String()], b.failed[location.String()]
 	b.mu.Unlock()
 	if a == nil {
-		return nil
+		return failed
 	}
 	return a.health.now()
 }

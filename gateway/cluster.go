@@ -41,6 +41,7 @@ func (n *Node) Cluster(context.Context) (api.Cluster, error) {
 	status, s := n.member.Status(), n.member.State()
 	out.Member = true
 	out.Health, out.Error = partIn(status)
+	out.PeersUnreachable, out.CertificateExpiry, out.RotatingAuthority = status.Unreachable, utc(status.CertificateExpiry), len(s.Authorities) > 1
 	owned := s.Owned()
 	for _, x := range n.member.Nodes() {
 		node := api.ClusterNode{
@@ -220,6 +221,20 @@ func (n *Node) TransferLeadership(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, decideWithin)
 	defer cancel()
 	return decided(n.member.Transfer(ctx, node))
+}
+
+// RotateAuthority implements api.AuthorityService.
+func (n *Node) RotateAuthority(ctx context.Context) error {
+	if err := n.inCluster(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	defer cancel()
+	if err := n.member.RotateAuthority(ctx); err != nil {
+		return decided(err)
+	}
+	n.event("info", "authority_rotation_started", uuid.Nil, "the cluster is switching to a new certificate authority")
+	return nil
 }
 
 // decided translates an error of the cluster.

@@ -160,9 +160,9 @@ func (n *Node) watchBuckets(ctx context.Context) {
 // probeTroubled asks the buckets that did not answer and of which nobody asked anything since: an idle node
 // would not learn that an outage is over.
 func (n *Node) probeTroubled(ctx context.Context, now time.Time) {
-	for _, a := range n.buckets.all() {
+	for url, a := range n.buckets.all() {
 		t := a.health.now()
-		if t == nil || now.Sub(t.last) < outageProbe {
+		if t == nil || now.Sub(t.last) < outageProbe || !n.buckets.used(url) {
 			continue
 		}
 		select {
@@ -193,7 +193,7 @@ func (n *Node) announceOutages(now time.Time) {
 	for url, a := range n.buckets.all() {
 		o, t := &a.outage, a.health.now()
 		switch {
-		case t != nil && !o.announced && now.Sub(t.since) >= outageAfter:
+		case t != nil && !o.announced && now.Sub(t.since) >= outageAfter && n.buckets.used(url):
 			*o = outage{announced: true, since: t.since}
 			names, id := n.volumesOf(url)
 			does := "does not answer"

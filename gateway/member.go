@@ -166,6 +166,9 @@ func (n *Node) followCluster(ctx context.Context) {
 		if m.Lease().From.IsZero() {
 			continue // the log may be going through old times, in which a volume was not here
 		}
+		if !m.entered.Load() {
+			n.checkBucketURLs(ctx)
+		}
 		s = m.State()
 		if !slices.Equal(s.Volumes, was.Volumes) || !slices.Equal(s.Configurations, was.Configurations) || !slices.Equal(s.Targets, was.Targets) || !slices.Equal(s.Reservations, was.Reservations) || !slices.Equal(s.Nodes, was.Nodes) ||
 			slices.ContainsFunc(n.all(), func(v *volume) bool { return n.replaces(s, v) }) {
@@ -217,6 +220,7 @@ func (n *Node) settle(ctx context.Context, s *meta.State) {
 	if now := n.member.State(); now.Index > s.Index { // the caller may have waited
 		s = now
 	}
+	n.routes.Apply() // before any volume is served in a new epoch
 	state := n.catalog.State()
 	for _, entry := range state.Volumes {
 		v := n.volume(entry.ID)
@@ -876,7 +880,7 @@ func (n *Node) deleteShared(ctx context.Context, name string, r api.DeleteVolume
 		return conflict("volume %s is not open yet", entry.Name)
 	}
 	engine, err := v.served()
-	undo := func() {}
+	before, undo := n.describe(v, &state), func() {}
 	if err == nil && !r.Purge && !r.Lost {
 		undo, err = engine.Retire(ctx)
 	}
@@ -899,6 +903,9 @@ func (n *Node) deleteShared(ctx context.Context, name string, r api.DeleteVolume
 		}
 	}
 	kept := "its bucket keeps it"
+	if r.Lost {
+		kept += "; discarded " + before.Discarded()
+	}
 	if r.Purge {
 		bucket, err := n.buckets.open(ctx, entry.Bucket)
 		if err == nil {

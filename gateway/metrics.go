@@ -21,7 +21,9 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 var (
 	descBuild      = desc("build_info", "Version of the program; always 1.", "version", "goversion")
 	descUp         = desc("serving", "1 while the node takes commands.")
-	descBucketUp   = desc("object_store_up", "1 while the bucket of new volumes answers.")
+	descBucketUp   = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable.")
+	descEachBucket = desc("bucket_up", "1 while a bucket is reachable from this node.", "bucket")
+	descExpiry     = desc("cluster_certificate_expiry_timestamp_seconds", "When this node's cluster certificate expires, in Unix time.")
 	descWatermark  = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
 	descObjectAge  = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
 	descMet        = desc("volume_contract_met", "1 while the persistence contract holds.", "volume")
@@ -55,7 +57,7 @@ var volumeStates = []string{
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descBuild, descUp, descBucketUp, descWatermark, descObjectAge, descMet, descState, descSize, descObject,
+		descBuild, descUp, descBucketUp, descEachBucket, descExpiry, descWatermark, descObjectAge, descMet, descState, descSize, descObject,
 		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
 		descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descNodes,
 	} {
@@ -74,12 +76,16 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	gauge(descUp, boolean(!c.n.stopping.Load() && !c.n.expelled()))
-	gauge(descBucketUp, boolean(c.n.buckets.trouble(c.n.buckets.main) == nil))
+	state, allUp := c.n.catalog.State(), true
+	for _, b := range c.n.buckets.inUse(state) {
+		gauge(descEachBucket, boolean(b.Since == nil), b.URL)
+		allUp = allUp && b.Since == nil
+	}
+	gauge(descBucketUp, boolean(allUp))
 	gauge(descLimit, float64(c.n.destageRate()))
 	if c.n.member != nil {
 		c.cluster(gauge)
 	}
-	state := c.n.catalog.State()
 	for _, v := range c.n.all() {
 		s := c.n.describe(v, &state)
 		for _, w := range []struct {
@@ -128,6 +134,7 @@ func (c *collector) cluster(gauge func(d *prometheus.Desc, value float64, labels
 	m := c.n.member
 	status, s := m.Status(), m.State()
 	gauge(descLeader, boolean(status.Leader != uuid.Nil))
+	gauge(descExpiry, float64(status.CertificateExpiry.Unix()))
 	gauge(descTerm, float64(s.Term))
 	gauge(descApplied, float64(s.Index))
 	if from := status.Lease.From; !from.IsZero() {

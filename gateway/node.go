@@ -24,6 +24,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -49,6 +50,7 @@ type Options struct {
 
 // Node is one running gateway.
 type Node struct {
+	id      uuid.UUID
 	cfg     config.Config
 	version string
 	log     *slog.Logger
@@ -60,6 +62,7 @@ type Node struct {
 	member   *membership   // nil: the node is in no cluster
 	again    chan struct{} // closed when the node has to be started anew
 	buckets  *buckets
+	routes   *repoint.Routes
 	engine   *cache.Engine
 	events   *eventLog
 	registry *prometheus.Registry
@@ -121,6 +124,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	if n.catalog, err = catalog.OpenFile(n.cfg.DataDir); err != nil {
 		return nil, err
 	}
+	n.id = n.catalog.State().Node
 	n.registry.MustRegister(n.events.counter, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &collector{n})
 	n.stats = newStatsVecs(n.registry)
@@ -142,6 +146,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	if member {
 		err = n.enterCluster()
 	} else {
+		n.checkBucketURLs(ctx)
 		err = n.openVolumes(ctx)
 	}
 	if err != nil {
@@ -186,6 +191,7 @@ func (n *Node) knowBuckets() error {
 		return err
 	}
 	n.buckets, err = newBuckets(n.cfg.Bucket, func() catalog.Store { return n.catalog }, metrics, n.log)
+	n.routes = &repoint.Routes{State: func() catalog.State { return n.catalog.State() }, Open: n.buckets.open}
 	return err
 }
 
@@ -310,7 +316,7 @@ func (n *Node) Status(context.Context) (api.Status, error) {
 		State: api.Serving, Version: n.version, Node: state.Node.String(), Member: n.member != nil, Started: n.started.UTC(), DataDir: n.cfg.DataDir,
 		Bucket:  api.Bucket{URL: n.buckets.main, SingleWriter: single, Conditional: conditional},
 		Portals: n.front.portals.list, Open: n.cfg.Open, OpenTargets: []string{}, VolumeStates: map[string]int{}, ContractUnmet: []string{}, WritersSlowed: []string{}, BucketUnreachable: []string{},
-		Sessions: n.front.sessionsOf(""),
+		Sessions: n.front.sessionsOf(""), Buckets: n.buckets.inUse(state),
 	}
 	if t := n.buckets.trouble(n.buckets.main); t != nil {
 		out.Bucket.Error, out.Bucket.Since = t.err.Error(), utc(t.since)
@@ -322,7 +328,7 @@ func (n *Node) Status(context.Context) (api.Status, error) {
 	}
 	if n.member != nil {
 		if health, trouble := partIn(n.member.Status()); trouble != "" {
-			out.Cluster = health
+			out.Cluster, out.PeersUnreachable = health, n.member.Status().Unreachable
 		}
 		if n.member.informed() != nil {
 			out.State = "starting"

@@ -45,6 +45,9 @@ func (n *Node) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.Rest
 		return api.Restored{}, err
 	}
 	defer n.unreserve(name)
+	if bucket, err = n.routes.Of(ctx, found.ID, location.String()); err != nil {
+		return api.Restored{}, api.Errorf(api.CodeUnavailable, "%w", err)
+	}
 
 	opened, report, err := n.engine.Restore(ctx, cache.VolumeConfig{
 		ID: found.ID, Name: name, Policy: cache.DefaultPolicy, Bucket: bucket,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -174,7 +175,7 @@ func (n *Node) MapLUN(_ context.Context, target string, r api.MapLUN) (api.LUN, 
 }
 
 // UnmapLUN implements api.Service.
-func (n *Node) UnmapLUN(_ context.Context, target string, number uint16) error {
+func (n *Node) UnmapLUN(ctx context.Context, target string, number uint16) error {
 	_, err := n.change(func(s *catalog.State) error {
 		t, err := findTarget(s, target)
 		if err != nil {
@@ -186,7 +187,38 @@ func (n *Node) UnmapLUN(_ context.Context, target string, number uint16) error {
 		t.LUNs = slices.DeleteFunc(t.LUNs, func(l catalog.LUN) bool { return l.Number == number })
 		return nil
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	if names, _ := n.Initiators(ctx, target); len(names) > 0 {
+		n.event("warning", "lun_unmapped_in_use", uuid.Nil, fmt.Sprintf("LUN %d of %s was unmapped while initiators were logged in: %s", number, target, strings.Join(names, ", ")))
+	}
+	return nil
+}
+
+// Initiators implements api.InitiatorService.
+func (n *Node) Initiators(ctx context.Context, target string) ([]string, error) {
+	state := n.catalog.State()
+	t, err := findTarget(&state, target)
+	if err != nil {
+		return nil, err
+	}
+	sessions := n.front.sessions()
+	for _, peer := range n.peers() {
+		asking, cancel := context.WithTimeout(ctx, 2*time.Second)
+		theirs, _ := peer.Sessions(asking) // an unreachable node is left out
+		cancel()
+		peer.Close()
+		sessions = append(sessions, theirs...)
+	}
+	names := []string{}
+	for _, s := range sessions {
+		if s.Target == t.Name {
+			names = append(names, s.Initiator)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }
 
 // AddACL implements api.Service.

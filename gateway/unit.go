@@ -68,7 +68,7 @@ func (n *Node) newVolume(entry catalog.Volume) (*volume, error) {
 
 // config returns what the engine opens the volume with.
 func (n *Node) config(ctx context.Context, entry catalog.Volume) (cache.VolumeConfig, error) {
-	bucket, err := n.buckets.open(ctx, entry.Bucket)
+	bucket, err := n.routes.Of(ctx, entry.ID, entry.Bucket)
 	if err != nil {
 		return cache.VolumeConfig{}, err
 	}
@@ -85,6 +85,12 @@ func (n *Node) openVolume(ctx context.Context, entry catalog.Volume) (*volume, e
 	if err != nil {
 		return nil, err
 	}
+	n.openEngine(ctx, v, entry)
+	return v, nil
+}
+
+// openEngine opens a volume in the engine, or records why that failed.
+func (n *Node) openEngine(ctx context.Context, v *volume, entry catalog.Volume) {
 	config, err := n.config(ctx, entry)
 	if err == nil {
 		var opened *cache.Volume
@@ -100,7 +106,6 @@ func (n *Node) openVolume(ctx context.Context, entry catalog.Volume) (*volume, e
 		n.log.Error("volume is not served", "volume", entry.Name, "uuid", entry.ID, "err", err)
 		n.event("error", "volume_not_opened", entry.ID, err.Error())
 	}
-	return v, nil
 }
 
 // serve connects the volume with the engine's.

@@ -485,7 +485,8 @@ func (n *Node) finishDelete(ctx context.Context, v *volume, purge, lost bool) (f
 		return again, api.Errorf(api.CodeUnavailable, "volume %s was not deleted: %w", v.name, err)
 	}
 	v.forgetting.Store(true)
-	was := v.status()
+	state := n.catalog.State()
+	was, before := v.status(), n.describe(v, &state)
 	if err := n.engine.Forget(ctx, v.id, bucket, purge); err != nil {
 		return true, fmt.Errorf("volume %s is not deleted yet: %w: delete it again", v.name, err)
 	}
@@ -504,6 +505,8 @@ func (n *Node) finishDelete(ctx context.Context, v *volume, purge, lost bool) (f
 		kept = "its objects are deleted from the bucket"
 	} else if was.State == cache.StateFenced && was.DirtyBytes > 0 {
 		kept = fmt.Sprintf("its bucket keeps what its newer owner has; %s that only this node's journal held are lost", units.Size(was.DirtyBytes).Human())
+	} else if lost {
+		kept += "; discarded " + before.Discarded()
 	}
 	n.event("info", "volume_deleted", v.id, fmt.Sprintf("volume %s was deleted, %s", v.name, kept))
 	return true, nil

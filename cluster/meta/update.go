@@ -49,6 +49,11 @@ func (s *State) Diff(next *State) (*Update, error) {
 			u.Owned = append(u.Owned, Owned{e.Key, c.Epoch})
 		}
 	}
+	for _, e := range u.Volumes { // a new owner may already have uploaded to the old bucket
+		if was, is := s.Volume(e.Key), next.Volume(e.Key); was != nil && is != nil && was.Bucket != is.Bucket {
+			u.Owned = append(u.Owned, Owned{e.Key, s.Configuration(e.Key).Epoch})
+		}
+	}
 	if len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings) == 0 {
 		return nil, nil
 	}

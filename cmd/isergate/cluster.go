@@ -135,12 +135,28 @@ func (c *cli) cluster() *cobra.Command {
 		drain,
 		change("undrain NODE", "Have a node take volumes again", "up", "Node %s takes volumes again."),
 		change("remove NODE", "Remove a node for ever", "gone", "Node %s is removed."),
-		transfer, c.clusterRecover(), c.clusterLeave())
+		transfer, c.clusterRotateAuthority(), c.clusterRecover(), c.clusterLeave())
 	g.Long = `Nodes that hold volumes together, so that one may fail.
 
 Start each gateway with --cluster-listen ADDR:PORT and the same --bucket. On the first: "isergate cluster init", and
 "isergate cluster token" for each other one; there: "isergate cluster join TOKEN".`
 	return g
+}
+
+func (c *cli) clusterRotateAuthority() *cobra.Command {
+	return &cobra.Command{
+		Use: "rotate-authority", Short: "Replace the cluster's certificate authority and all node certificates", Args: cobra.NoArgs,
+		Long: `Replace the cluster's certificate authority and all node certificates, without interrupting service.
+
+The old authority is dropped once every node has a new certificate, so a node that is down delays
+completion until it returns or is removed. Join tokens issued earlier stop working.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			if err := node.RotateAuthority(ctx); err != nil {
+				return err
+			}
+			return c.done("Rotation started; \"isergate cluster list\" shows it until it is complete.")
+		}),
+	}
 }
 
 // warnOtherBucket says that what is made at a node goes elsewhere than what the cluster has, which is hardly meant.
@@ -252,5 +268,11 @@ func printCluster(w io.Writer, s api.Cluster) {
 	}
 	if s.Error != "" {
 		fmt.Fprintf(w, "This node's part in the cluster: %s: %s\n", s.Health, s.Error)
+	}
+	if s.PeersUnreachable != "" {
+		fmt.Fprintln(w, "Unreachable peers:", s.PeersUnreachable)
+	}
+	if s.RotatingAuthority {
+		fmt.Fprintln(w, "Certificate authority rotation in progress; it completes when every node is online or removed.")
 	}
 }

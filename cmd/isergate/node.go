@@ -86,6 +86,9 @@ func (c *cli) awaitServing(ctx context.Context, node *api.Client, wait time.Dura
 			err = api.Errorf(api.CodeUnavailable, "the gateway serves nothing: it is in no cluster any more: see \"isergate cluster list\"")
 		default:
 			err = api.Errorf(api.CodeUnavailable, "the gateway is %s", s.State)
+			if s.PeersUnreachable != "" {
+				err = fmt.Errorf("%w: no quorum; unreachable peers: %s", err, s.PeersUnreachable)
+			}
 		}
 		if err == nil || api.CodeOf(err) != api.CodeUnavailable || time.Now().After(deadline) {
 			return s, err
@@ -137,6 +140,9 @@ func printStatus(w io.Writer, s api.Status) {
 		state += "; its part in the cluster: " + s.Cluster + `: see "isergate cluster list"`
 	}
 	row(w, "State", state)
+	if s.PeersUnreachable != "" {
+		row(w, "Unreachable peers", s.PeersUnreachable)
+	}
 	row(w, "Version", s.Version)
 	row(w, "Node", s.Node)
 	row(w, "Started", when(&s.Started))
@@ -145,6 +151,7 @@ func printStatus(w io.Writer, s api.Status) {
 	if s.Bucket.Error != "" {
 		row(w, "Bucket error", s.Bucket.Error)
 	}
+	printOtherBuckets(w, s.Buckets)
 	row(w, "Portals", list(addresses))
 	access := "by ACL entry"
 	if s.Open {
@@ -336,7 +343,7 @@ func (c *cli) bucket() *cobra.Command {
 		}),
 	}
 	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum")
-	return group("bucket", "Buckets", cmd)
+	return group("bucket", "Buckets", cmd, c.bucketRepoint())
 }
 
 // inspected says how far an inspection is.

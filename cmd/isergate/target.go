@@ -103,6 +103,9 @@ func (c *cli) lun() *cobra.Command {
 			if err := node.UnmapLUN(ctx, args[0], uint16(number)); err != nil {
 				return err
 			}
+			if names, _ := node.Initiators(ctx, args[0]); len(names) > 0 {
+				c.warn("LUN %d may be in use: I/O to it now fails for the logged-in initiators %s; \"isergate lun map\" restores it", number, list(names))
+			}
 			return c.done("LUN %d of %s is unmapped.", number, args[0])
 		}),
 	}

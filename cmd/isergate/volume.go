@@ -265,6 +265,9 @@ that is fenced, what is not in the bucket ("dirty" in volume show) is lost: the 
 			if err != nil {
 				return err
 			}
+			if lost && !purge && v.State != "fenced" {
+				return c.done("%s Discarded %s.", deleted(args[0], v, purge), v.Discarded())
+			}
 			return c.done("%s", deleted(args[0], v, purge))
 		}),
 	}

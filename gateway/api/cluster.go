@@ -23,12 +23,23 @@ type ClusterService interface {
 	TransferLeadership(ctx context.Context, node string) error
 }
 
+// AuthorityService is implemented by a Service whose cluster has its own certificate authority.
+type AuthorityService interface {
+	// RotateAuthority starts replacing the authority and every node certificate.
+	// Cluster.RotatingAuthority is true until that is complete.
+	RotateAuthority(ctx context.Context) error
+}
+
 // Cluster describes a cluster.
 type Cluster struct {
 	Member bool          `json:"member"`           // false: the node serves alone
 	Health string        `json:"health,omitempty"` // of the node's part: working, stalled, failed or removed
 	Error  string        `json:"error,omitempty"`
 	Nodes  []ClusterNode `json:"nodes"`
+
+	PeersUnreachable  string     `json:"peers_unreachable,omitempty"`  // as in Status
+	CertificateExpiry *time.Time `json:"certificate_expiry,omitempty"` // of this node
+	RotatingAuthority bool       `json:"rotating_authority,omitempty"`
 }
 
 // ClusterNode is one node of a cluster.
@@ -100,6 +111,11 @@ func (c *Client) TransferLeadership(ctx context.Context, node string) error {
 	return only(call[struct{}](ctx, c, http.MethodPost, nodePath(node)+"/lead", nil))
 }
 
+// RotateAuthority implements AuthorityService.
+func (c *Client) RotateAuthority(ctx context.Context) error {
+	return only(call[struct{}](ctx, c, http.MethodPost, "/v1/cluster/authority/rotate", nil))
+}
+
 // cluster routes the calls that are about the cluster.
 func (s *server) cluster(handle func(pattern string, f func(*http.Request) (any, error))) {
 	handle("GET /v1/cluster", func(r *http.Request) (any, error) { return s.service.Cluster(r.Context()) })
@@ -109,6 +125,9 @@ func (s *server) cluster(handle func(pattern string, f func(*http.Request) (any,
 			return struct{}{}, s.service.JoinCluster(ctx, j)
 		})
 	})
+	if a, ok := s.service.(AuthorityService); ok {
+		handle("POST /v1/cluster/authority/rotate", func(r *http.Request) (any, error) { return struct{}{}, a.RotateAuthority(r.Context()) })
+	}
 	handle("POST /v1/cluster/tokens", func(r *http.Request) (any, error) { return decoded(r, s.service.NewToken) })
 	handle("PATCH /v1/cluster/nodes/{node}", func(r *http.Request) (any, error) {
 		return named(r, "node", func(ctx context.Context, node string, c ChangeNode) (struct{}, error) {

@@ -73,6 +73,10 @@ type Status struct {
 	Destage  DestageLimit `json:"destage"`
 	Sessions int          `json:"sessions"`
 	Events   []Event      `json:"events"` // the latest StatusEvents, newest last
+	// Buckets are the configured bucket and every other one that holds volumes.
+	Buckets []BucketUse `json:"buckets"`
+	// PeersUnreachable lists the addresses that a node without a leader tried, each with the reason.
+	PeersUnreachable string `json:"peers_unreachable,omitempty"`
 }
 
 // Forecast says how a backlog goes on, if writers go on as they did over the last minutes. A number is null if it cannot be

@@ -1,0 +1,64 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"time"
+)
+
+// BucketService is implemented by a Service that can switch volumes to another bucket.
+type BucketService interface {
+	// RepointBucket switches every volume of one bucket to a verified copy of it. Writes that are
+	// not uploaded yet go to the copy. After an error it may be repeated.
+	RepointBucket(ctx context.Context, r RepointBucket) (Repointed, error)
+	// RepointStep performs one step of RepointBucket on this node. Nodes call it on each other.
+	RepointStep(ctx context.Context, volume string, r RepointStep) (Repointed, error)
+}
+
+// RepointBucket asks to switch volumes from one bucket URL to another.
+type RepointBucket struct {
+	From   string `json:"from"`
+	To     string `json:"to"`
+	Verify bool   `json:"verify"` // read all data in the copy, not only headers and sizes
+}
+
+// RepointStep is one step of a RepointBucket request for one volume.
+type RepointStep struct {
+	RepointBucket
+	Step string `json:"step"` // prepare, probe or switch
+}
+
+// Repointed is the result of RepointBucket.
+type Repointed struct {
+	Bucket        string   `json:"bucket"` // the new URL in canonical form
+	Volumes       []string `json:"volumes"`
+	ObjectsCopied int      `json:"objects_copied"` // uploaded to the old bucket after the copy was made
+	BacklogBytes  int64    `json:"backlog_bytes"`  // not yet uploaded at the switch
+}
+
+// BucketUse describes a bucket that holds volumes or is configured for new ones.
+type BucketUse struct {
+	URL        string     `json:"url"`
+	Configured bool       `json:"configured"` // new volumes are created in it
+	Volumes    []string   `json:"volumes"`
+	Error      string     `json:"error,omitempty"`      // why it is unreachable from this node
+	Since      *time.Time `json:"down_since,omitempty"` // nil while it is reachable
+}
+
+// RepointBucket implements BucketService.
+func (c *Client) RepointBucket(ctx context.Context, r RepointBucket) (Repointed, error) {
+	return call[Repointed](ctx, c, http.MethodPost, "/v1/buckets/repoint", r)
+}
+
+// RepointStep implements BucketService.
+func (c *Client) RepointStep(ctx context.Context, volume string, r RepointStep) (Repointed, error) {
+	return call[Repointed](ctx, c, http.MethodPost, volumePath(volume)+"/repoint", r)
+}
+
+// buckets routes the calls of a BucketService.
+func (s *server) buckets(handle func(pattern string, f func(*http.Request) (any, error))) {
+	if b, ok := s.service.(BucketService); ok {
+		handle("POST /v1/buckets/repoint", func(r *http.Request) (any, error) { return decoded(r, b.RepointBucket) })
+		handle("POST /v1/volumes/{name}/repoint", func(r *http.Request) (any, error) { return named(r, "name", b.RepointStep) })
+	}
+}

@@ -1,0 +1,158 @@
+package repoint
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+var errChanged = api.Errorf(api.CodeConflict, "the volume changed owner or state during the command: retry")
+
+// move is one node's work on one volume.
+type move struct {
+	*Service
+	request api.RepointBucket
+	id      uuid.UUID
+	term    uint64
+	engine  *cache.Volume      // nil if the volume is not open
+	from    objectstore.Bucket // nil if unreachable
+	to      objectstore.Bucket
+	result  api.Repointed
+}
+
+func (m *move) run(ctx context.Context, step string) error {
+	if step == stepProbe {
+		found, err := volumelog.Exists(ctx, m.to, m.id)
+		if err == nil && !found && m.uploaded().LSN > 0 {
+			err = fmt.Errorf("%w: this node does not see the volume there; all nodes must share the bucket", volumelog.ErrBadCopy)
+		}
+		return err
+	}
+	state := m.Catalog.State()
+	if !m.unchanged(&state) {
+		return errChanged
+	}
+	if m.engine != nil && m.engine.Status().State == cache.StateFenced {
+		return api.Errorf(api.CodeConflict, "the volume is fenced by a newer owner: delete it here first")
+	}
+	m.findOldBucket(ctx)
+
+	// Do the slow part while uploads still run.
+	u, depth := m.uploaded(), volumelog.DepthHeaders
+	u.Ahead = nil
+	if m.request.Verify {
+		depth = volumelog.DepthPayloads
+	}
+	until := volumelog.Position{Epoch: max(u.Position.Epoch, 1), Seq: u.Position.Seq}
+	if err := m.verify(ctx, u, until, depth); err != nil || step == stepPrepare {
+		return err
+	}
+
+	resume := func() {}
+	if m.engine != nil {
+		var err error
+		if resume, err = m.engine.PauseUploads(); err != nil {
+			return err
+		}
+		m.result.BacklogBytes = m.engine.Status().DirtyBytes
+	}
+	err := m.verify(ctx, m.uploaded(), volumelog.Position{}, volumelog.DepthTail)
+	if err == nil {
+		err = m.commit()
+	}
+	if errors.Is(err, catalog.ErrUncertain) {
+		m.Go(func(ctx context.Context) { m.resolve(ctx, resume) })
+		return fmt.Errorf("%w; uploads stay paused until the outcome is known", err)
+	}
+	resume()
+	if err == nil {
+		m.result.Volumes = []string{state.VolumeByID(m.id).Name}
+	}
+	return err
+}
+
+func (m *move) uploaded() volumelog.Uploaded {
+	if m.engine == nil {
+		return volumelog.Uploaded{}
+	}
+	return m.engine.Uploaded()
+}
+
+// unchanged reports whether this node still owns the volume as it did when the step began.
+func (m *move) unchanged(s *catalog.State) bool {
+	owner, term := m.Owner(m.id)
+	return movable(s.VolumeByID(m.id), m.request.From) && owner == s.Node && term == m.term && m.Engine(m.id) == m.engine
+}
+
+// findOldBucket sets from if the old bucket is reachable and holds the volume.
+func (m *move) findOldBucket(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, oldBucketTimeout)
+	defer cancel()
+	if from, err := m.Routes.Open(ctx, m.request.From); err == nil {
+		if found, _ := volumelog.Exists(ctx, from, m.id); found {
+			m.from = from
+		}
+	}
+}
+
+// verify catches the copy up from the old bucket, if that is reachable, and checks it.
+func (m *move) verify(ctx context.Context, u volumelog.Uploaded, until volumelog.Position, depth volumelog.Depth) error {
+	found, err := volumelog.Exists(ctx, m.to, m.id)
+	if err != nil {
+		return err
+	}
+	if m.from != nil && (found || u.Blank()) { // a mistyped URL must not receive the whole volume
+		copied, err := volumelog.CatchUp(ctx, m.from, m.to, m.id, until)
+		m.result.ObjectsCopied += copied
+		if err != nil {
+			return err
+		}
+	}
+	err = volumelog.CheckCopy(ctx, m.to, m.id, u, depth)
+	if errors.Is(err, volumelog.ErrBadCopy) {
+		return fmt.Errorf("%w; check the URL, or copy the bucket again", err)
+	}
+	return err
+}
+
+// commit records the new URL and applies it. It is idempotent.
+func (m *move) commit() error {
+	_, err := m.Catalog.Update(func(s *catalog.State) error {
+		v := s.VolumeByID(m.id)
+		if !m.unchanged(s) && (v == nil || v.Bucket != m.request.To) {
+			return errChanged
+		}
+		v.Bucket = m.request.To
+		return nil
+	})
+	m.Routes.Apply()
+	if err == nil {
+		m.Event("info", "bucket_repointed", m.id, fmt.Sprintf("bucket changed from %s to %s", m.request.From, m.request.To))
+	}
+	return err
+}
+
+// resolve repeats a commit of unknown outcome until it has a definite one. Until then an upload to
+// either bucket could end up in the wrong one.
+func (m *move) resolve(ctx context.Context, resume func()) {
+	for {
+		if err := m.commit(); err == nil || errors.Is(err, errChanged) {
+			resume()
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Second):
+		}
+	}
+}

@@ -1,0 +1,163 @@
+// Package repoint switches running volumes from one bucket to a copy of it.
+//
+// The catalogue names each volume's bucket, and every node follows it (Routes). Only a volume's
+// owner changes that entry. It pauses uploads, verifies that the copy holds everything it has
+// uploaded, commits the new URL within its ownership term, and resumes. So no upload counts as done
+// that is missing from the bucket in the catalogue, wherever a crash or failover interrupts.
+package repoint
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// The values of api.RepointStep.Step.
+const (
+	stepPrepare = "prepare" // the owner catches the copy up and verifies it
+	stepProbe   = "probe"   // another node checks that it sees the copy
+	stepSwitch  = "switch"  // the owner verifies again with uploads paused, and commits
+)
+
+// oldBucketTimeout is how long the old bucket may take to respond before it counts as unreachable.
+const oldBucketTimeout = 5 * time.Second
+
+// Service implements api.BucketService for one node, alone or in a cluster.
+type Service struct {
+	Catalog catalog.Store
+	Routes  *Routes
+	// Engine returns the open volume, or nil if it could not be opened.
+	Engine func(volume uuid.UUID) *cache.Volume
+	// Owner returns the node that owns a volume, and a number that changes with each new owner.
+	Owner func(volume uuid.UUID) (node uuid.UUID, term uint64)
+	// Peers returns new clients for the other nodes that are online.
+	Peers func() map[uuid.UUID]*api.Client
+	Event func(severity, kind string, volume uuid.UUID, text string)
+	// Go runs f in the background; its context ends when the node stops.
+	Go func(f func(context.Context))
+}
+
+// RepointBucket implements api.BucketService. It switches no volume before all are verified.
+func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.Repointed, error) {
+	if err := normalize(&r); err != nil {
+		return api.Repointed{}, err
+	}
+	state := s.Catalog.State()
+	var volumes []catalog.Volume
+	for _, v := range state.Volumes {
+		if movable(&v, r.From) {
+			volumes = append(volumes, v)
+		}
+	}
+	if len(volumes) == 0 {
+		return api.Repointed{}, api.Errorf(api.CodeNotFound, "no volume uses bucket %s: \"isergate status\" lists the buckets in use", r.From)
+	}
+	nodes := map[uuid.UUID]api.BucketService{state.Node: s}
+	for id, peer := range s.Peers() {
+		defer peer.Close()
+		nodes[id] = peer
+	}
+	out := api.Repointed{Bucket: r.To}
+	run := func(node uuid.UUID, v catalog.Volume, step string) error {
+		var done api.Repointed
+		var err error = api.Errorf(api.CodeUnavailable, "the owner is offline")
+		if at := nodes[node]; at != nil {
+			done, err = at.RepointStep(ctx, v.ID.String(), api.RepointStep{RepointBucket: r, Step: step})
+		}
+		out.ObjectsCopied += done.ObjectsCopied
+		out.BacklogBytes += done.BacklogBytes
+		out.Volumes = append(out.Volumes, done.Volumes...)
+		if err == nil {
+			return nil
+		}
+		if api.CodeOf(err) == api.CodeNotFound { // RepointStep never returns it: the route is unknown
+			err = api.Errorf(api.CodeConflict, "its version cannot repoint: upgrade every node first")
+		}
+		if node != state.Node {
+			err = fmt.Errorf("node %s: %w", node, err)
+		}
+		if len(out.Volumes) > 0 {
+			err = fmt.Errorf("%w (already switched: %s; repeat the command for the rest)", err, strings.Join(out.Volumes, ", "))
+		}
+		return fmt.Errorf("cannot repoint volume %s to %s: %w", v.Name, r.To, err)
+	}
+	for _, v := range volumes {
+		owner, _ := s.Owner(v.ID)
+		err := run(owner, v, stepPrepare)
+		for node := range nodes {
+			if err == nil && node != owner {
+				err = run(node, v, stepProbe)
+			}
+		}
+		if err != nil {
+			return out, err
+		}
+	}
+	r.Verify = false
+	for _, v := range volumes {
+		owner, _ := s.Owner(v.ID)
+		if err := run(owner, v, stepSwitch); err != nil {
+			return out, err
+		}
+	}
+	return out, nil
+}
+
+// movable reports whether v uses the bucket and is not being purged from it.
+func movable(v *catalog.Volume, bucket string) bool {
+	return v != nil && v.Bucket == bucket && (v.Deleting == nil || !v.Deleting.Purge)
+}
+
+// normalize validates both URLs and puts them in canonical form.
+func normalize(r *api.RepointBucket) error {
+	from, err := objectstore.ParseURL(r.From)
+	if err != nil {
+		return api.Errorf(api.CodeInvalid, "--from: %w", err)
+	}
+	to, err := objectstore.ParseURL(r.To)
+	switch {
+	case err != nil:
+		return api.Errorf(api.CodeInvalid, "--to: %w", err)
+	case from == to:
+		return api.Errorf(api.CodeInvalid, "--from and --to name the same bucket")
+	case to.Scheme == "mem":
+		return api.Errorf(api.CodeInvalid, "--to: a mem: bucket loses its contents when the gateway stops")
+	case to.Scheme == "file" && !objectstore.HasBucket(to.Dir):
+		return api.Errorf(api.CodeConflict, "no bucket at %s: copy or mount it first", to)
+	}
+	r.From, r.To = from.String(), to.String()
+	return nil
+}
+
+// RepointStep implements api.BucketService. The volume is named by UUID.
+func (s *Service) RepointStep(ctx context.Context, volume string, r api.RepointStep) (api.Repointed, error) {
+	id, err := uuid.Parse(volume)
+	if err != nil || r.Step != stepPrepare && r.Step != stepProbe && r.Step != stepSwitch {
+		return api.Repointed{}, api.Errorf(api.CodeInvalid, "invalid volume UUID %q or step %q", volume, r.Step)
+	}
+	if err := normalize(&r.RepointBucket); err != nil {
+		return api.Repointed{}, err
+	}
+	m := &move{Service: s, request: r.RepointBucket, id: id, engine: s.Engine(id), result: api.Repointed{Bucket: r.To}}
+	_, m.term = s.Owner(id)
+	if m.to, err = s.Routes.Open(ctx, r.To); err == nil {
+		err = m.run(ctx, r.Step)
+	}
+	switch {
+	case errors.Is(err, volumelog.ErrBadCopy), errors.Is(err, cache.ErrPaused):
+		err = api.Errorf(api.CodeConflict, "%w", err)
+	case err != nil && api.CodeOf(err) == api.CodeInternal:
+		err = api.Errorf(api.CodeUnavailable, "%w", err)
+	}
+	return m.result, err
+}

@@ -1,0 +1,250 @@
+package volumelog
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// ErrBadCopy means that a bucket cannot replace the one that a volume uses: it lacks objects, or
+// holds a different history of the volume.
+var ErrBadCopy = errors.New("unusable copy")
+
+func badCopyf(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", ErrBadCopy, fmt.Errorf(format, args...))
+}
+
+// Uploaded is what the owner of a volume knows to be in its bucket. The zero value claims nothing
+// but that the volume exists.
+type Uploaded struct {
+	Position Position  // every object before it is stored
+	LSN      uint64    // the last one before Position
+	Time     time.Time // of LSN
+
+	// Epoch and Generation are the owner's, or zero if it does not serve the volume.
+	Epoch, Generation uint64
+	Writer            Identity   // that opened Epoch; zero if it is not open yet
+	Holds             uint64     // the last LSN before Epoch; it matters until Epoch is open
+	Ahead             []Position // objects behind Position that were stored out of order
+}
+
+// Uploaded returns what the writer has stored.
+func (w *Writer) Uploaded() Uploaded {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	u := Uploaded{Position: Position{w.epoch, w.next}, LSN: w.lsn, Time: w.time, Epoch: w.epoch, Generation: w.generation, Writer: w.writer}
+	for seq, s := range w.sent {
+		if s.stored {
+			u.Ahead = append(u.Ahead, Position{w.epoch, seq})
+		}
+	}
+	return u
+}
+
+// Blank reports whether the volume is known to have no write in its bucket.
+func (u Uploaded) Blank() bool { return u.Epoch != 0 && u.LSN == 0 }
+
+// Depth says how much of a copy CheckCopy reads.
+type Depth int
+
+// Each depth includes those before it.
+const (
+	DepthTail     Depth = iota // the headers of the log behind the newest checkpoint
+	DepthHeaders               // the checkpoint, and header and size of each object that it refers to
+	DepthPayloads              // every byte of all those objects
+)
+
+// CheckCopy verifies that b holds the history of a volume that its owner has uploaded, all of it,
+// and nothing from a newer owner. It changes nothing. The error Is ErrBadCopy, or is the store's.
+func CheckCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
+	err := checkCopy(ctx, steady(b), id, u, depth)
+	if errors.Is(err, objectstore.ErrCorrupt) || errors.Is(err, objectstore.ErrNotFound) {
+		return badCopyf("%w", err)
+	}
+	return err
+}
+
+func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
+	newest, err := Newest(ctx, b, id)
+	switch {
+	case err != nil:
+		return err
+	case newest == nil && u.Blank() && u.Position.IsZero():
+		return nil
+	case newest == nil:
+		return badCopyf("no objects under %s", logPrefix(id))
+	case u.Epoch == 0:
+	case newest.Epoch > u.Epoch, newest.Generation > u.Generation, newest.Epoch == u.Epoch && u.Writer != Identity{} && newest.Writer != u.Writer:
+		return badCopyf("node %s has taken the volume over in epoch %d", newest.Writer.Node, newest.Epoch)
+	}
+
+	needed := map[Position]bool{}
+	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: depth == DepthTail}
+	w.replay = Replay{
+		Reset: func(*Manifest) error {
+			clear(needed)
+			return nil
+		},
+		Entry: func(e Entry) error {
+			if e.Kind != ExtentZero {
+				needed[e.Location.Position()] = true
+			}
+			return nil
+		},
+		Apply: func(h *Header) error {
+			if depth == DepthPayloads {
+				needed[h.Position()] = true
+			}
+			return nil
+		},
+	}
+	if err = w.start(ctx, Position{}, 0); err == nil {
+		err = w.walk(ctx, math.MaxUint64, nil)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("at %s: %w", LogKey(id, w.pos), err)
+	case w.pos.Before(u.Position):
+		return badCopyf("%s is missing: the log ends at LSN %d, and LSN %d has been uploaded", LogKey(id, w.pos), w.lsn, u.LSN)
+	case u.Epoch != 0 && w.pos.Epoch > u.Epoch:
+		return badCopyf("another node has fenced epoch %d", u.Epoch)
+	case u.Epoch != 0 && w.written < u.Epoch && u.Writer == Identity{} && w.lsn > u.Holds:
+		return badCopyf("it holds a different history, up to LSN %d", w.lsn)
+	}
+	if u.Position.Seq > 0 {
+		last := Position{u.Position.Epoch, u.Position.Seq - 1}
+		h, err := readHeader(ctx, b, id, last, -1)
+		if err != nil {
+			return err
+		}
+		if h.Kind == KindFence || h.LastLSN != u.LSN || h.Kind == KindData && !h.Time.Equal(u.Time) {
+			return badCopyf("it holds a different history: %s is not the object that was uploaded", LogKey(id, last))
+		}
+	}
+	for _, p := range u.Ahead {
+		needed[p] = true
+	}
+	return checkObjects(ctx, b, id, slices.Collect(maps.Keys(needed)), depth)
+}
+
+// checkObjects returns the error of one of the objects that are missing or damaged.
+func checkObjects(ctx context.Context, b objectstore.Bucket, id uuid.UUID, all []Position, depth Depth) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var workers sync.WaitGroup
+	for share := range slices.Chunk(all, len(all)/fetchWindow+1) {
+		workers.Go(func() {
+			for _, p := range share {
+				info, err := b.Head(ctx, LogKey(id, p))
+				if err == nil && depth == DepthPayloads {
+					_, err = verifyObject(ctx, b, id, p)
+				} else if err == nil {
+					_, err = readHeader(ctx, b, id, p, info.Size)
+				}
+				if err != nil {
+					fail(err)
+					return
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return context.Cause(ctx)
+}
+
+// CatchUp extends the copy of a volume in to with the log objects that from has received since the
+// copy was made, and returns how many objects it copied. It stops before until. A zero until means
+// that nothing writes to from: then it copies to the end, and checkpoints and other metadata too.
+//
+// It fills no holes, and leaves a copy alone whose last object is not in from: that is a different
+// history. CheckCopy reports both.
+func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, until Position) (copied int, err error) {
+	from, to = steady(from), steady(to)
+	logs, last, present := logPrefix(id), "", map[string]bool{}
+	err = eachKey(ctx, to, volumePrefix(id), func(o objectstore.Info) {
+		if strings.HasPrefix(o.Key, logs) {
+			last = o.Key
+		} else {
+			present[o.Key] = true
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	if last != "" {
+		if same, err := sameObject(ctx, from, to, last); !same {
+			return 0, err
+		}
+	}
+	var tail, metadata []objectstore.Info // in key order, a checkpoint's parts precede its manifest
+	err = eachKey(ctx, from, volumePrefix(id), func(o objectstore.Info) {
+		switch inLog := strings.HasPrefix(o.Key, logs); {
+		case inLog && o.Key > last && (until.IsZero() || o.Key < LogKey(id, until)):
+			tail = append(tail, o)
+		case !inLog && until.IsZero() && !present[o.Key]:
+			metadata = append(metadata, o)
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	for _, o := range append(tail, metadata...) { // in order, so that an interruption leaves no hole
+		var body []byte
+		err := certain(func() (err error) {
+			if body, err = from.Get(ctx, o.Key, o.Size); err == nil && strings.HasPrefix(o.Key, logs) {
+				_, err = VerifyObject(body)
+			}
+			return err
+		})
+		if err == nil {
+			err = putOnce(ctx, to, o.Key, body)
+		}
+		if err != nil {
+			return copied, about("copy", o.Key, err)
+		}
+		copied++
+	}
+	return copied, nil
+}
+
+// sameObject compares a log object in two buckets by its first block, which holds the writer's
+// nonce and a checksum over the whole object.
+func sameObject(ctx context.Context, a, b objectstore.Bucket, key string) (bool, error) {
+	x, y := make([]byte, HeaderBlock), make([]byte, HeaderBlock)
+	_, err := a.GetRange(ctx, key, 0, x)
+	if err == nil {
+		_, err = b.GetRange(ctx, key, 0, y)
+	}
+	if errors.Is(err, objectstore.ErrNotFound) {
+		return false, nil
+	}
+	return err == nil && bytes.Equal(x, y), err
+}
+
+// eachKey visits the objects under prefix in key order.
+func eachKey(ctx context.Context, b objectstore.Bucket, prefix string, visit func(objectstore.Info)) error {
+	for after := ""; ; {
+		page, err := b.List(ctx, prefix, after, listMax)
+		if err != nil {
+			return about("list", prefix, err)
+		}
+		for _, o := range page {
+			after = o.Key
+			visit(o)
+		}
+		if len(page) < listMax {
+			return nil
+		}
+	}
+}
