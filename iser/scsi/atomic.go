@@ -80,7 +80,7 @@ func compareAndWrite(ctx context.Context, c *call) Result {
 		landing.Abort()
 		res = c.miscompare(diff)
 	default:
-		if err := c.commit(ctx, landing, c.cdb[1]&b1FUA != 0); err != nil {
+		if err := c.commit(ctx, landing, wantsFUA(c.cdb)); err != nil {
 			if errors.Is(err, ErrBusy) || errors.Is(err, ErrOutcomeUnknown) {
 				// The blocks are changed, and not at the level due in time. Repeated, the command would
 				// miscompare: BUSY would have the initiator take its own write for another's.
@@ -119,7 +119,7 @@ func orWrite(ctx context.Context, c *call) Result {
 			}
 		}
 		b.Release()
-		return Result{}, c.commit(ctx, landing, c.cdb[1]&b1FUA != 0)
+		return Result{}, c.commit(ctx, landing, wantsFUA(c.cdb))
 	})
 }
 

@@ -143,15 +143,11 @@ func (u *LogicalUnit) preventedLocked() bool {
 // preventAllow is PREVENT ALLOW MEDIUM REMOVAL (SBC-3, 5.12). The prevention of a nexus
 // ends with the nexus or a reset.
 func preventAllow(_ context.Context, c *call) Result {
-	prevent := c.cdb[4] & 0x03
-	if prevent > 1 {
-		return c.fail(invalidCDB(4, 1))
-	}
 	u := c.unit
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if s := u.nexuses[c.nexus]; s != nil {
-		s.prevents = prevent == 1
+		s.prevents = c.cdb[4]&0x01 != 0 // bit 1, for a medium changer, is obsolete
 	}
 	return Result{}
 }

@@ -41,7 +41,7 @@ func EffectOf(command, out []byte) Effect {
 	case 0x0A: // WRITE(6)
 		e.Kind = EffectWrite
 	case 0x2A, 0xAA, 0x8A: // WRITE
-		e.Kind, e.FUA = EffectWrite, cdb[1]&b1FUA != 0
+		e.Kind, e.FUA = EffectWrite, wantsFUA(cdb)
 	case 0x2E, 0xAE, 0x8E: // WRITE AND VERIFY
 		e.Kind, e.FUA = EffectWrite, true
 	case 0x8B: // ORWRITE

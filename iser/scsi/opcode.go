@@ -34,8 +34,8 @@ type operation struct {
 	flags  opFlags
 	// usage is the CDB usage data of REPORT SUPPORTED OPERATION CODES: one byte for
 	// each byte of the CDB, with a one for each bit that is looked at. Its length is
-	// that of the CDB. Bits of byte 1 outside it are refused: those change what a
-	// command does. Other unused bits are ignored.
+	// that of the CDB. Bits of byte 1 outside it are refused unless they are tolerated:
+	// that byte modifies what a command does. Other unused bits are ignored.
 	usage []byte
 	run   func(context.Context, *call) Result
 }
@@ -76,7 +76,7 @@ func (o *operation) checkCDB(cdb []byte) (fault, bool) {
 	if len(cdb) < len(o.usage) {
 		return invalidCDB(len(cdb), -1), false
 	}
-	known := o.usage[1]
+	known := o.usage[1] | o.tolerated()
 	if o.hasSA {
 		known |= serviceActionMask
 	}
@@ -88,6 +88,44 @@ func (o *operation) checkCDB(cdb []byte) (fault, bool) {
 	}
 	return fault{}, true
 }
+
+// tolerated returns the obsolete and advisory bits of byte 1, which initiators may set although
+// the unit does not report them as supported.
+func (o *operation) tolerated() byte {
+	const (
+		lun    = 0xE0 // SCSI-2; Linux sets it until it knows the target's SCSI level
+		relAdr = 0x01 // meaningless without linked commands; a duration hint in 16-byte CDBs
+		hint   = 0x04 // RARC of READ, EBP of WRITE
+		ppc    = 0x02
+		llbaa  = 0x10
+	)
+	switch o.opcode {
+	// In these commands the LUN bits now ask for protection information.
+	case 0x28, 0xA8, 0x88, 0x2A, 0xAA, 0x8A: // READ, WRITE
+		return hint | b1FUANV | relAdr
+	case 0x89, 0x8B: // COMPARE AND WRITE, ORWRITE
+		return b1FUANV
+	case 0x2E, 0xAE, 0x8E, 0x2F, 0xAF, 0x8F: // WRITE AND VERIFY, VERIFY
+		return relAdr
+	case 0x41, 0x93: // WRITE SAME: PBDATA and LBDATA would change the data
+		return 0
+
+	case 0x25, 0x34, 0x90, 0x35, 0x91: // READ CAPACITY(10), PRE-FETCH, SYNCHRONIZE CACHE
+		return lun | relAdr
+	case 0x1A: // MODE SENSE(6)
+		return lun | llbaa
+	case 0x4D: // LOG SENSE
+		return lun | ppc
+	}
+	if o.usage[1]&lun != 0 { // SEND DIAGNOSTIC and REPORT TARGET PORT GROUPS have a field there
+		return 0
+	}
+	return lun
+}
+
+// wantsFUA reports whether a write asks for the flush level. The obsolete FUA_NV asks for a
+// non-volatile cache, which the ack level may not be.
+func wantsFUA(cdb []byte) bool { return cdb[1]&(b1FUA|b1FUANV) != 0 }
 
 const (
 	serviceActionMask = 0x1F
@@ -165,6 +203,7 @@ func usage16(op, b1 byte) []byte {
 const (
 	b1DPO   = 0x10
 	b1FUA   = 0x08
+	b1FUANV = 0x02
 	b1UNMAP = 0x08 // WRITE SAME
 	b1NDOB  = 0x01 // WRITE SAME(16)
 	b1IMMED = 0x02 // SYNCHRONIZE CACHE, PRE-FETCH

@@ -69,17 +69,17 @@ func write6(ctx context.Context, c *call) Result {
 
 func write10(ctx context.Context, c *call) Result {
 	lba, n := lbaCount10(c.cdb)
-	return c.write(ctx, lba, n, c.cdb[1]&b1FUA != 0)
+	return c.write(ctx, lba, n, wantsFUA(c.cdb))
 }
 
 func write12(ctx context.Context, c *call) Result {
 	lba, n := lbaCount12(c.cdb)
-	return c.write(ctx, lba, n, c.cdb[1]&b1FUA != 0)
+	return c.write(ctx, lba, n, wantsFUA(c.cdb))
 }
 
 func write16(ctx context.Context, c *call) Result {
 	lba, n := lbaCount16(c.cdb)
-	return c.write(ctx, lba, n, c.cdb[1]&b1FUA != 0)
+	return c.write(ctx, lba, n, wantsFUA(c.cdb))
 }
 
 // inRange reports whether blocks from lba on lie within the capacity.
