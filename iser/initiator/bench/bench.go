@@ -234,6 +234,10 @@ func OpenLUN(o initiator.Options, lun uint16) func(ctx context.Context) (*Opened
 			closeUnit()
 			return nil, err
 		}
+		// A target may withhold its write cache from an initiator that has not read the caching
+		// page. Other targets have no such page.
+		const cachingPage = 0x08
+		_, _ = l.ModeSense(ctx, cachingPage, 0)
 		var mu sync.Mutex
 		var buffers [][]byte // guarded by mu
 		return &Opened{
