@@ -5,6 +5,7 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -219,8 +220,9 @@ func TestPurgeGoesOn(t *testing.T) {
 	if bucket, err = n.buckets.open(ctx, cfg.Bucket.URL); err != nil {
 		t.Fatal(err)
 	}
-	if l := list(); len(l) > 0 {
-		t.Errorf("%d objects are left", len(l))
+	if l := list(); len(l) == 0 || !strings.HasSuffix(l[len(l)-1].Key, "/tombstone") ||
+		slices.ContainsFunc(l, func(o objectstore.Info) bool { return o.Size > volumelog.HeaderBlock }) {
+		t.Errorf("want only fences and tombstones, got %v", l)
 	}
 }
 

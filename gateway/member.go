@@ -28,7 +28,6 @@ import (
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/iser/scsi/reservation"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // membership is a node's part in its cluster.
@@ -616,6 +615,11 @@ func (n *Node) lost(name string) bool {
 
 // deleteLost takes a volume off the catalogue that no living node has. What its bucket has of it stays there, unless it is purged.
 func (n *Node) deleteLost(ctx context.Context, name string, purge bool) error {
+	if purge {
+		if err := n.purgeShared(ctx, name); err != nil {
+			return err
+		}
+	}
 	var entry catalog.Volume
 	_, err := n.catalog.Update(func(s *catalog.State) error {
 		v, err := find(s, name)
@@ -633,14 +637,7 @@ func (n *Node) deleteLost(ctx context.Context, name string, purge bool) error {
 		return err
 	}
 	n.event("error", "volume_deleted", entry.ID, fmt.Sprintf("volume %s was deleted, and no living node had all of it: its bucket has what had been destaged", entry.Name))
-	if !purge {
-		return nil
-	}
-	bucket, err := n.buckets.open(ctx, entry.Bucket)
-	if err == nil {
-		_, err = volumelog.Purge(ctx, bucket, entry.ID)
-	}
-	return err
+	return nil
 }
 
 // WaitVolume implements api.Service.
@@ -837,22 +834,6 @@ const agreedWithin = 15 * time.Second
 
 // deleteShared deletes a volume that several nodes hold. This one owns it.
 func (n *Node) deleteShared(ctx context.Context, name string, r api.DeleteVolume) error {
-	var entry catalog.Volume
-	mark := func(d *catalog.Deletion) error {
-		_, err := n.catalog.Update(func(s *catalog.State) error {
-			v, err := find(s, name)
-			if err != nil {
-				return err
-			}
-			if at := s.MappedAt(v.ID); len(at) > 0 && d != nil {
-				return conflict("volume %s is mapped: isergate lun unmap %s %d", v.Name, at[0].Target, at[0].LUN)
-			}
-			v.Deleting = d
-			entry = *v
-			return nil
-		})
-		return err
-	}
 	n.admin.Lock()
 	state := n.catalog.State()
 	of, err := find(&state, name)
@@ -869,23 +850,31 @@ func (n *Node) deleteShared(ctx context.Context, name string, r api.DeleteVolume
 		defer n.endDelete(of.ID)
 	}
 	n.admin.Unlock()
-	if err == nil {
-		err = mark(&catalog.Deletion{Purge: r.Purge})
-	}
 	if err != nil {
 		return err
 	}
+	entry := *of
+	r.Purge = r.Purge || !r.Lost && entry.Deleting != nil && entry.Deleting.Purge
 	v := n.volume(entry.ID)
 	if v == nil {
 		return conflict("volume %s is not open yet", entry.Name)
+	}
+	if r.Purge {
+		err = n.purgeShared(ctx, name)
+	} else {
+		_, err = n.markShared(name, &catalog.Deletion{})
+	}
+	if err != nil {
+		return err
 	}
 	engine, err := v.served()
 	before, undo := n.describe(v, &state), func() {}
 	if err == nil && !r.Purge && !r.Lost {
 		undo, err = engine.Retire(ctx)
 	}
-	if err != nil {
-		return errors.Join(api.Errorf(api.CodeUnavailable, "volume %s was not deleted, because not all of it is in its bucket: %w: try again when the bucket answers, or delete it with --purge", entry.Name, err), mark(nil))
+	if err != nil && !r.Purge {
+		_, unmark := n.markShared(name, nil)
+		return errors.Join(api.Errorf(api.CodeUnavailable, "volume %s was not deleted, because not all of it is in its bucket: %w: try again when the bucket answers, or delete it with --lost", entry.Name, err), unmark)
 	}
 	_, err = n.catalog.Update(func(s *catalog.State) error {
 		s.Volumes = slices.DeleteFunc(s.Volumes, func(e catalog.Volume) bool { return e.ID == entry.ID })
@@ -907,11 +896,7 @@ func (n *Node) deleteShared(ctx context.Context, name string, r api.DeleteVolume
 		kept += "; discarded " + before.Discarded()
 	}
 	if r.Purge {
-		bucket, err := n.buckets.open(ctx, entry.Bucket)
-		if err == nil {
-			_, err = volumelog.Purge(ctx, bucket, entry.ID)
-		}
-		if err != nil {
+		if err := n.purge(ctx, entry); err != nil { // uploads that were in flight
 			return api.Errorf(api.CodeUnavailable, "volume %s is deleted, but not all of its objects are: %w: delete what is below volumes/%s in %s", entry.Name, err, entry.ID, entry.Bucket)
 		}
 		kept = "its objects are deleted from the bucket"

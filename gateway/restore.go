@@ -49,14 +49,16 @@ func (n *Node) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.Rest
 		return api.Restored{}, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
 
-	opened, report, err := n.engine.Restore(ctx, cache.VolumeConfig{
-		ID: found.ID, Name: name, Policy: cache.DefaultPolicy, Bucket: bucket,
-	})
+	opened, report, err := n.engine.RestoreWith(ctx, cache.VolumeConfig{ID: found.ID, Name: name, Bucket: bucket},
+		cache.RestoreOptions{AllowLoss: r.AllowLoss, Clustered: n.member != nil})
+	if errors.Is(err, objectstore.ErrCorrupt) && !r.AllowLoss {
+		err = fmt.Errorf("%w: put an intact copy of the object back and retry, or restore what is readable with --allow-loss", err)
+	}
 	if err != nil {
 		return api.Restored{}, fmt.Errorf("volume %s was not restored: %w", name, err)
 	}
 	entry := catalog.Volume{
-		ID: found.ID, Name: name, SizeBytes: report.SizeBytes, BlockSize: report.BlockSize, Policy: cache.DefaultPolicy,
+		ID: found.ID, Name: name, SizeBytes: report.SizeBytes, BlockSize: report.BlockSize, Policy: report.Policy,
 		Bucket: location.String(), Created: time.Now().UTC(),
 	}
 	if n.member != nil {
@@ -76,17 +78,13 @@ func (n *Node) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.Rest
 	}
 	n.restored(entry, report)
 	state := n.catalog.State()
-	return api.Restored{
-		Volume: n.describe(v, &state), LSN: uint64(report.LSN), Time: report.Time.UTC(), Epoch: report.Epoch,
-		Generation: report.Generation, Objects: report.Objects, Gap: report.Gap,
-	}, nil
+	return apiRestored(n.describe(v, &state), report), nil
 }
 
 // share has the cluster serve a volume that this node has restored.
 func (n *Node) share(ctx context.Context, entry catalog.Volume, report cache.RestoreReport) (api.Restored, error) {
 	epoch, err := n.engine.Detach(ctx, entry.ID)
 	if err == nil {
-		entry.Policy = cache.ClusterPolicy
 		err = n.catalog.(agreed).Import(catalog.State{Volumes: []catalog.Volume{entry}}, map[uuid.UUID]uint64{entry.ID: epoch})
 	}
 	if errors.Is(err, catalog.ErrUncertain) { // the cluster may count on what this node has
@@ -97,15 +95,23 @@ func (n *Node) share(ctx context.Context, entry catalog.Volume, report cache.Res
 	}
 	n.restored(entry, report)
 	v, err := n.awaitServed(ctx, entry.Name)
+	return apiRestored(v, report), err
+}
+
+func apiRestored(v api.Volume, r cache.RestoreReport) api.Restored {
 	return api.Restored{
-		Volume: v, LSN: uint64(report.LSN), Time: report.Time.UTC(), Epoch: report.Epoch, Generation: report.Generation, Objects: report.Objects, Gap: report.Gap,
-	}, err
+		Volume: v, LSN: uint64(r.LSN), Time: r.Time.UTC(), Epoch: r.Epoch, Generation: r.Generation, Objects: r.Objects,
+		Gap: r.Gap, BeyondCut: r.BeyondCut, Loss: r.Loss, PolicyWarning: r.PolicyWarning,
+	}
 }
 
 func (n *Node) restored(entry catalog.Volume, report cache.RestoreReport) {
 	text := fmt.Sprintf("volume %s was restored at LSN %d of %s, generation %d", entry.Name, report.LSN, report.Time.UTC().Format(time.RFC3339), report.Generation)
 	if report.Gap != "" {
 		text += ": " + report.Gap
+	}
+	if report.PolicyWarning != "" {
+		text += "; " + report.PolicyWarning
 	}
 	n.event("warning", "volume_restored", entry.ID, text)
 }
@@ -133,6 +139,8 @@ func findInBucket(ctx context.Context, bucket objectstore.Bucket, name string) (
 	switch {
 	case err == nil:
 		return found, nil
+	case errors.Is(err, volumelog.ErrPurged):
+		return found, notFound("cannot restore %s: %w", name, err)
 	case errors.Is(err, volumelog.ErrNoVolume):
 		return found, notFound("there is no volume %q in %s: see \"isergate bucket inspect %s\"", name, bucket.URL(), bucket.URL())
 	case errors.Is(err, volumelog.ErrAmbiguous):
@@ -215,6 +223,12 @@ func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar
 		}
 		for _, d := range v.Damaged {
 			b.Damaged = append(b.Damaged, fmt.Sprintf("%s: %v", d.Key, d.Err))
+		}
+		if v.Cut.Objects > 0 {
+			b.CutAt, b.BeyondCut = volumelog.LogKey(v.ID, v.Cut.At), v.Cut.Objects
+		}
+		if s := v.Settings; s != nil {
+			b.Policy = &api.Policy{Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet}
 		}
 		if v.Err != nil {
 			b.Error = v.Err.Error()

@@ -177,7 +177,7 @@ func (n *Node) describe(v *volume, state *catalog.State) api.Volume {
 	out := api.Volume{
 		Name: entry.Name, UUID: entry.ID.String(), SizeBytes: v.size.Load(), BlockSize: entry.BlockSize,
 		Policy:       api.Policy{Ack: entry.Policy.Ack.String(), Flush: entry.Policy.Flush.String(), OnUnmet: entry.Policy.OnUnmet.String()},
-		WriteThrough: entry.WriteThrough, Contract: entry.Policy.Effective(entry.WriteThrough).Sentence(),
+		WriteThrough: entry.WriteThrough, Contract: entry.Policy.Effective(entry.WriteThrough).SentenceFor(entry.Bucket, n.cfg.DataDir),
 		ContractMet: s.ContractMet, State: string(s.State), Reason: s.Reason, Epoch: s.Epoch, Generation: s.Generation,
 		Watermarks: api.Watermarks{
 			Acked: apiWatermark(s.Watermarks.Acked), Local: apiWatermark(s.Watermarks.Local),

@@ -318,7 +318,7 @@ func (n *Node) ChangeVolume(ctx context.Context, name string, r api.ChangeVolume
 	state := n.catalog.State()
 	if policy != entry.Policy {
 		v.unit.RaiseUnitAttention(ascModeParameters, ascqModeParameters, nil)
-		n.event("info", "policy_changed", v.id, fmt.Sprintf("volume %s: %s", v.name, policy.Sentence()))
+		n.event("info", "policy_changed", v.id, fmt.Sprintf("volume %s: %s", v.name, policy.SentenceFor(entry.Bucket, n.cfg.DataDir)))
 	}
 	return n.describe(v, &state), nil
 }
@@ -479,10 +479,10 @@ func (n *Node) finishDelete(ctx context.Context, v *volume, purge, lost bool) (f
 	}
 	bucket, err := n.bucketOf(ctx, v)
 	if err == nil && purge {
-		err = n.ownsObjects(ctx, v, bucket)
+		err = volumelog.BeginPurge(ctx, bucket, v.id, n.claim(v.id))
 	}
 	if err != nil && purge {
-		return again, api.Errorf(api.CodeUnavailable, "volume %s was not deleted: %w", v.name, err)
+		return purgeFailure(v.name, err, again)
 	}
 	v.forgetting.Store(true)
 	state := n.catalog.State()
@@ -510,21 +510,6 @@ func (n *Node) finishDelete(ctx context.Context, v *volume, purge, lost bool) (f
 	}
 	n.event("info", "volume_deleted", v.id, fmt.Sprintf("volume %s was deleted, %s", v.name, kept))
 	return true, nil
-}
-
-// ownsObjects returns an error if a newer owner has objects of a volume in its bucket: they are not this node's to delete.
-func (n *Node) ownsObjects(ctx context.Context, v *volume, bucket objectstore.Bucket) error {
-	newest, err := volumelog.Newest(ctx, bucket, v.id)
-	if errors.Is(err, objectstore.ErrNotFound) { // a purge was interrupted
-		return nil
-	}
-	if err != nil || newest == nil || newest.Writer.Node == n.catalog.State().Node {
-		return err
-	}
-	if s := v.status(); s.State == cache.StateFenced || newest.Epoch >= s.Epoch || newest.Generation > s.Generation {
-		return errors.New("its objects belong to a newer owner: delete it here without --purge")
-	}
-	return nil
 }
 
 // bucketOf returns the bucket that is a volume's home.

@@ -335,6 +335,11 @@ func (c *cli) bucket() *cobra.Command {
 				return err
 			}
 			for _, v := range volumes {
+				if v.BeyondCut > 0 {
+					c.warn("volume %s: the readable log ends at %s; a restore would leave out %s beyond it", v.UUID, v.CutAt, units.Count(int64(v.BeyondCut), "object"))
+				}
+			}
+			for _, v := range volumes {
 				if v.Error != "" || len(v.Damaged) > 0 {
 					return fmt.Errorf("volume %s (%s) is damaged: %s", v.Name, v.UUID, strings.Join(append(v.Damaged, v.Error), "; "))
 				}
@@ -357,6 +362,8 @@ func printBucket(w io.Writer, volumes []api.BucketVolume) {
 		state := "ok"
 		if v.Error != "" || len(v.Damaged) > 0 {
 			state = "damaged"
+		} else if v.BeyondCut > 0 {
+			state = "incomplete"
 		}
 		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), state)
 	}

@@ -368,8 +368,10 @@ func (c *cli) volumeRestore() *cobra.Command {
 	var r api.RestoreVolume
 	cmd := &cobra.Command{
 		Use: "restore --from URL --volume UUID|NAME", Short: "Take a volume over from its bucket alone", Args: cobra.NoArgs,
-		Long: `Take a volume over from its bucket alone. Whoever served it before is fenced off. The volume has the default
-persistence policy and is not mapped; the report says up to which write it is whole.`,
+		Long: `Take a volume over from its bucket alone. Whoever served it before is fenced off. The volume keeps its
+persistence policy and is not mapped. The report names the last write recovered.
+
+If objects are missing, the restore names the first one and fails without fencing anyone, unless --allow-loss is given.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			began := time.Now()
 			stop := c.progress(func() string {
@@ -383,12 +385,19 @@ persistence policy and is not mapped; the report says up to which write it is wh
 			if err != nil {
 				return err
 			}
+			if restored.Loss != "" {
+				c.warn("%s", restored.Loss)
+			}
+			if restored.PolicyWarning != "" {
+				c.warn("%s: change it with \"isergate volume set %s\"", restored.PolicyWarning, restored.Volume.Name)
+			}
 			return c.print(restored, func(w io.Writer) { printRestored(w, restored) })
 		}),
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&r.From, "from", "", "bucket URL")
 	flags.StringVar(&r.Volume, "volume", "", "UUID or name of the volume")
+	flags.BoolVar(&r.AllowLoss, "allow-loss", false, "restore despite missing or corrupt objects, discarding the writes after a hole in the log")
 	flags.StringVar(&r.As, "as", "", "new name (default: as it was)")
 	for _, name := range []string{"from", "volume"} {
 		if err := cmd.MarkFlagRequired(name); err != nil {
@@ -404,5 +413,6 @@ func printRestored(w io.Writer, r api.Restored) {
 	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", r.Epoch, r.Generation))
 	row(w, "Objects read", r.Objects)
 	row(w, "Gap", dash(r.Gap))
+	row(w, "Policy", policyOf(r.Volume))
 	row(w, "Contract", r.Volume.Contract)
 }

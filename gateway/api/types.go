@@ -283,6 +283,8 @@ type RestoreVolume struct {
 	From   string `json:"from"`   // bucket URL
 	Volume string `json:"volume"` // UUID or name
 	As     string `json:"as"`     // new name; empty: as it was
+	// AllowLoss restores what is readable of a volume with missing or corrupt objects.
+	AllowLoss bool `json:"allow_loss,omitempty"`
 }
 
 // Restored says what a restore reached.
@@ -294,6 +296,10 @@ type Restored struct {
 	Generation uint64    `json:"generation"`
 	Objects    int       `json:"objects"`
 	Gap        string    `json:"gap"`
+
+	BeyondCut     int    `json:"beyond_cut"`               // objects left out because they follow a hole
+	Loss          string `json:"loss,omitempty"`           // what was left out or is unreadable
+	PolicyWarning string `json:"policy_warning,omitempty"` // why the policy may differ from the previous one
 }
 
 // Target describes a target.
@@ -371,4 +377,8 @@ type BucketVolume struct {
 	Unreachable int        `json:"unreachable"` // objects that are not part of the log
 	Damaged     []string   `json:"damaged"`
 	Error       string     `json:"error,omitempty"` // why the log could not be read to its end
+
+	CutAt     string  `json:"cut_at,omitempty"` // key of the hole at which the readable log ends
+	BeyondCut int     `json:"beyond_cut"`       // objects after it, which a restore leaves out
+	Policy    *Policy `json:"policy,omitempty"` // nil if none is recorded
 }
