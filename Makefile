@@ -1,10 +1,11 @@
 # make build   the binary, bin/isergate
+# make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", in dist/
 # make test    installs what the tests need (Debian, Ubuntu), then runs all of them
 # make lint    formatting, go.mod, vet, staticcheck, and whether .ci/mutants still fits the code
 # make docs    regenerates docs/cli.md from the help text
 # make soak    power cuts, kill -9, faults of disks and of the object store, longer
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
-# make lab-test the kernel's initiator against the gateway over TCP and iSER, every check
+# make lab-test the kernel's initiator against the gateway over TCP and iSER, every check; the packages
 # make fuzz    each fuzz target for FUZZTIME=2m
 # make bench   figures beside a peer and the raw limits, in about nine minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/performance.md"
 SHELL := /bin/bash
@@ -18,10 +19,14 @@ STATICCHECK := $(CACHE)/staticcheck-$(shell sed -n 's|^require honnef.co/go/tool
 export CGO_ENABLED := 0
 export GOFLAGS := -trimpath $(GOFLAGS)
 
-.PHONY: build docs test lint unit race fuzz install bench bench-quick soak lab lab-test
+.PHONY: build dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
 
 build:
 	go build -o bin/isergate ./cmd/isergate
+
+dist:
+	rm -rf dist
+	deploy/dist
 
 # One step after another, each with its output: the first that fails ends the run.
 test:
@@ -77,7 +82,7 @@ lab: build
 	go run ./iser/lab/cmd shell
 
 lab-test: install
-	ISERGATE_REQUIRE_ALL=1 ISERGATE_LONG=1 go test -count=1 -v -timeout 60m -run 'TestLinux|TestGuest|TestKernelAlone' ./cmd/isergate/internal/e2e ./iser/lab
+	ISERGATE_REQUIRE_ALL=1 ISERGATE_LONG=1 go test -count=1 -v -timeout 60m -run 'TestLinux|TestDist|TestGuest|TestKernelAlone' ./cmd/isergate/internal/e2e ./iser/lab
 
 fuzz:
 	.ci/fuzz

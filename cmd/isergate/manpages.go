@@ -7,7 +7,9 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"regexp"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 )
 
@@ -17,6 +19,7 @@ func init() {
 	_ = os.Unsetenv("ISERGATE_API") // it would appear as the default of --api
 	dir, root := os.Args[1], new(cli).command()
 	root.DisableAutoGenTag = true
+	fenceTables(root)
 	header := &doc.GenManHeader{Section: "1", Source: "isergate " + programVersion(), Manual: "isergate manual"}
 	completion := filepath.Join(dir, "completions", "isergate")
 	if err := errors.Join(
@@ -28,4 +31,16 @@ func init() {
 		log.Fatal(err)
 	}
 	os.Exit(exitOK)
+}
+
+var indentedLines = regexp.MustCompile(`(?m)(^ +.*\n)+`)
+
+// fenceTables keeps the layout of indented help text, which the generator reads as Markdown.
+func fenceTables(cmd *cobra.Command) {
+	if cmd.Long != "" {
+		cmd.Long = indentedLines.ReplaceAllString(cmd.Long+"\n", "\n```\n${0}```\n\n")
+	}
+	for _, sub := range cmd.Commands() {
+		fenceTables(sub)
+	}
 }
