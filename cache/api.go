@@ -58,6 +58,8 @@ type Status struct {
 	WritersSlowedSince time.Time
 	// DestageFailingSince is when destage failed first since it last worked; zero while it works.
 	DestageFailingSince time.Time
+	// BucketDamage says what is known to be missing or corrupt in the bucket; empty if nothing is.
+	BucketDamage string
 }
 
 // Event is something an operator wants to know of later.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -31,9 +32,13 @@ func (v *Volume) attach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := v.loadMarkers(ctx); err != nil {
+		return err
+	}
 	t := v.takeOver()
 	t.holds = want.Holds
 	w, state, err := volumelog.Attach(ctx, bucket, v.id, want, t.replay())
+	v.noteAttach(state, err)
 	if errors.Is(err, volumelog.ErrAhead) {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
@@ -62,7 +67,7 @@ func (v *Volume) takeOver() *takeOver { return &takeOver{v: v, holds: math.MaxUi
 // agrees returns an error if what the bucket holds up to lsn, of an epoch and before, cannot be what the journal holds under the same LSNs. A write
 // is put in its own epoch or a later one. Where the bucket has another one in its place, the data directory was set back, and the volume
 // went on from there: neither of the two may pass for the other.
-func (t *takeOver) agrees(lsn, epoch uint64) error {
+func (t *takeOver) agrees(lsn, epoch uint64, at time.Time) error {
 	const advice = "this node's data directory was set back; restore the volume from its bucket"
 	if lsn > t.holds {
 		return fmt.Errorf("%w: the bucket holds LSN %d, this node %d when it began: %w: %s", ErrDamaged, lsn, t.holds, volumelog.ErrAhead, advice)
@@ -73,6 +78,10 @@ func (t *takeOver) agrees(lsn, epoch uint64) error {
 	differs := func(rec *journal.Record) error {
 		if rec.Epoch > epoch {
 			return fmt.Errorf("%w: LSN %d was written in epoch %d, and the bucket has it from epoch %d: %s", ErrDamaged, rec.LSN, rec.Epoch, epoch, advice)
+		}
+		// An object carries the time of its last record. Replicas stamp records with their own clocks.
+		if rec.LSN == lsn && !t.v.replicated && rec.Time != at.UnixNano() {
+			return fmt.Errorf("%w: the journal and the bucket hold different writes as LSN %d: %s", ErrDamaged, lsn, advice)
 		}
 		return nil
 	}
@@ -96,7 +105,7 @@ func (t *takeOver) replay() volumelog.Replay {
 func (t *takeOver) reset(m *volumelog.Manifest) error {
 	v := t.v
 	if m != nil {
-		if err := t.agrees(m.LSN, m.Position.Epoch); err != nil {
+		if err := t.agrees(m.LSN, m.Position.Epoch, m.Time); err != nil {
 			return err
 		}
 	}
@@ -142,7 +151,7 @@ func (t *takeOver) entry(en volumelog.Entry) error {
 
 func (t *takeOver) apply(h *volumelog.Header) error {
 	v := t.v
-	if err := t.agrees(h.LastLSN, h.Epoch); err != nil {
+	if err := t.agrees(h.LastLSN, h.Epoch, h.Time); err != nil {
 		return err
 	}
 	xs := make([]extent.Extent, len(h.Extents))
@@ -256,6 +265,7 @@ func (v *Volume) loadHome(ctx context.Context, r *replayed) error {
 	t := v.takeOver()
 	t.recs = r.recs
 	state, err := volumelog.CloseOlder(ctx, bucket, v.id, want, t.replay())
+	v.noteAttach(state, err)
 	if err != nil {
 		return err
 	}
@@ -299,6 +309,9 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 		}
 	}
 	if err := e.store.Drop(id); err != nil {
+		return err
+	}
+	if err := e.saveDamage(id, &damageState{}); err != nil {
 		return err
 	}
 	if err := e.logForgotten(ctx, id); err != nil {

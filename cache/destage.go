@@ -201,6 +201,7 @@ func (v *Volume) destageLoop(ctx context.Context) {
 	defer d.changes() // for awaitDestage
 	var flying sync.WaitGroup
 	defer flying.Wait()
+	defer v.watchDamage(ctx)()
 	slots := make(chan struct{}, v.e.opt.DestageParallel)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()

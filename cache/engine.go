@@ -237,6 +237,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	}
 	v := &Volume{e: e, id: cfg.ID, cfg: cfg, log: e.log.With("volume", cfg.Name, "uuid", cfg.ID), dirty: extent.NewMap(), replicated: cfg.replicated}
 	v.ctx, v.cancel = context.WithCancel(e.ctx)
+	v.loadDamage()
 	v.size.Store(cfg.SizeBytes)
 	eff := cfg.Policy.Effective(cfg.WriteThrough)
 	v.policy.Store(&eff)
@@ -299,7 +300,11 @@ func (e *Engine) Close(ctx context.Context) error {
 	}
 	e.closed = true
 	e.mu.Unlock()
+	var served []*Volume
 	for _, v := range e.all() {
+		if v.serving() == nil {
+			served = append(served, v)
+		}
 		v.close()
 	}
 	e.cancel()
@@ -314,6 +319,9 @@ func (e *Engine) Close(ctx context.Context) error {
 	var errs []error
 	if err := e.markClean(ctx); err != nil { // the last record: all that was submitted comes before it
 		errs = append(errs, err)
+	}
+	for _, v := range served {
+		v.saveJournalEnd(ctx)
 	}
 	errs = append(errs, e.release())
 	return errors.Join(errs...)

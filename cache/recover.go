@@ -63,7 +63,7 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 	}
 	switch {
 	case n.Forget:
-		*r = replayed{forgotten: true}
+		*r = replayed{forgotten: true, lost: n.Superseded, lostKnown: n.Superseded}
 		return nil
 	case n.Reported && rec.LSN == 0:
 		r.lost, r.lostKnown = false, true
@@ -90,6 +90,9 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 	r.open = true
 	r.segs = noted(r.segs, loc.Segment, &rec)
 	if rec.Kind == journal.KindFence {
+		if lsn > r.last {
+			r.recs = nil // the journal was stale, and the volume went on from the end of the bucket
+		}
 		r.epoch, r.generation, r.last = rec.Epoch, rec.Offset, max(r.last, lsn)
 		r.lost, r.lostKnown = rec.Flags&flagLost != 0, true
 		return nil
@@ -224,20 +227,26 @@ func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 	if err := v.openHome(); err != nil {
 		return nil, err
 	}
-	meta, known := v.home.saved, v.home.saved.Epoch != 0 && !v.home.saved.Loading
+	meta, known := v.home.saved, v.home.saved.Epoch != 0 && !v.home.saved.Loading && !r.forgotten
 	v.grow(meta.Size)
 	v.generation = max(1, meta.Generation, r.generation)
+	// The map is kept as evidence of a wrong journal until reconcileJournal has acted on it.
+	olderJournal := known && r.olderThan(meta)
 	if known && r.behind(meta.LSN) {
 		v.event("warning", "home_map_old", fmt.Sprintf("the home map ends at LSN %d and the journal begins behind it: the map is older", meta.LSN))
 		known = false
 	}
+	otherJournal := (known || olderJournal) && meta.Incarnation != e.journal.Incarnation()
 	lost := ""
 	switch {
-	case !known && !r.seen && !r.forgotten && e.journal.Segments()[0].Generation == 1:
+	case !known && !r.seen && !r.forgotten:
 		lost = "neither home map nor journal is the one that this volume was written with: what was acknowledged and had not reached the object store is lost"
-	case known && meta.Incarnation != e.journal.Incarnation():
+	case otherJournal:
 		lost = fmt.Sprintf("the journal is not the one that this volume was written with: what was acknowledged after LSN %d and had not reached the object store is lost", meta.LSN)
 		known = false // the bucket knows better than the map how far it got
+	case olderJournal:
+		lost = fmt.Sprintf("the journal ends at LSN %d and is older than the home map: later writes that were not uploaded are lost", r.last)
+		known = false
 	case (r.open || !r.seen && !e.clean) && cfg.Policy.Effective(cfg.WriteThrough).Ack == Memory:
 		lost = fmt.Sprintf("the node stopped without closing the journal: writes after LSN %d that were acknowledged at memory and not flushed may be lost", max(r.last, meta.LSN))
 	}
@@ -256,19 +265,13 @@ func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 		// What the journal holds counts as acknowledged from now on: a barrier waits for it.
 		v.local.advance(r.last, time.Now())
 		v.acked.advance(r.last, time.Now())
-		if lost != "" && r.seen { // the next start may come before the map is whole, and believes the journal
-			v.mu.Lock()
-			v.epoch, v.next = r.epoch, r.last
-			v.mu.Unlock()
-			var o *op
-			if err := e.extended(func() (err error) { o, err = v.fence(); return err }); err != nil {
-				return v, v.notBegun(err)
-			}
-			if err := o.fenced(ctx); err != nil {
+		// The next start may come before the map is whole, and believes the journal.
+		if lost != "" && r.seen && !olderJournal && !otherJournal {
+			if err := v.journalLoss(ctx, r); err != nil {
 				return v, v.notBegun(err)
 			}
 		}
-		go v.rebuild(r)
+		go v.rebuild(r, lost != "")
 		return v, nil
 	}
 	if err := v.adopt(r); err != nil {
@@ -384,6 +387,7 @@ func (v *Volume) begin(ctx context.Context, epoch uint64) error {
 	v.mu.Lock()
 	v.epoch = epoch
 	v.destage.began = v.next
+	generation := v.generation
 	v.mu.Unlock()
 	var o *op
 	err := v.e.extended(func() (err error) { o, err = v.fence(); return err })
@@ -393,7 +397,7 @@ func (v *Volume) begin(ctx context.Context, epoch uint64) error {
 	if err == nil {
 		// From here on an absent home map means a lost one, and another journal a lost journal.
 		v.destage.apply.Lock()
-		if v.home.saved.Epoch == 0 || v.home.saved.Loading || v.home.saved.Incarnation != v.e.journal.Incarnation() {
+		if !v.home.saved.fits(v.e.journal.Incarnation()) || v.home.saved.Generation != generation {
 			err = v.saveHome(ctx)
 		}
 		v.destage.apply.Unlock()
@@ -443,14 +447,17 @@ func (v *Volume) floorSize() {
 }
 
 // rebuild makes the home map anew from the bucket, then opens the volume.
-func (v *Volume) rebuild(r *replayed) {
+func (v *Volume) rebuild(r *replayed, lost bool) {
 	ctx := v.ctx
 	fail := func(err error) {
 		v.stop(StateFailed, err)
 		v.destage.end()
 	}
 	v.event("warning", "home_map_rebuild", "the home map is being rebuilt from the bucket")
-	err := v.retry(ctx, func(ctx context.Context) error { return v.loadHome(ctx, r) })
+	r, err := v.reconcileJournal(ctx, r, lost)
+	if err == nil {
+		err = v.retry(ctx, func(ctx context.Context) error { return v.loadHome(ctx, r) })
+	}
 	if err == nil {
 		err = v.adopt(r)
 	}

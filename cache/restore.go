@@ -92,12 +92,16 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	if err := v.clearHome(); err != nil {
 		return nil, none, err
 	}
+	if err := v.loadMarkers(ctx); err != nil {
+		return nil, none, err
+	}
 	t := v.takeOver()
 	w, state, err := volumelog.RestoreWith(ctx, cfg.Bucket, cfg.ID, volumelog.NewIdentity(e.opt.Node), t.replay(),
 		volumelog.RestoreOptions{CheckData: true, AllowLoss: o.AllowLoss})
 	if err != nil {
 		return nil, none, err
 	}
+	v.noteAttach(state, nil)
 	t.finish(w, state, state.Objects)
 	v.mu.Lock()
 	v.generation = state.Generation

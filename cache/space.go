@@ -29,9 +29,10 @@ type homeMeta struct {
 	Size        int64              `json:"size"`       // of the volume as of that LSN, in bytes
 	Incarnation uuid.UUID          `json:"incarnation"`
 	ObjectBytes int64              `json:"object_bytes"`
-	Loading     bool               `json:"loading,omitempty"` // the map is incomplete: a checkpoint is being loaded
-	Lost        bool               `json:"lost,omitempty"`    // acknowledged writes were lost, and no flush has said so yet
-	Owner       uuid.UUID          `json:"owner,omitzero"`    // node that began the newest epoch of a volume that several hold
+	Loading     bool               `json:"loading,omitempty"`   // the map is incomplete: a checkpoint is being loaded
+	Lost        bool               `json:"lost,omitempty"`      // acknowledged writes were lost, and no flush has said so yet
+	Owner       uuid.UUID          `json:"owner,omitzero"`      // node that began the newest epoch of a volume that several hold
+	Journaled   LSN                `json:"journaled,omitempty"` // the journal had synced up to here
 }
 
 // space is the engine's background work on journal space and checkpoints.
@@ -341,7 +342,7 @@ func (v *Volume) saveHome(ctx context.Context) error {
 	v.mu.RUnlock()
 	meta.Incarnation = v.e.journal.Incarnation()
 	meta.ObjectBytes = v.destage.objectBytes.Load()
-	meta.Lost = v.lost.Load()
+	meta.Lost, meta.Journaled = v.lost.Load(), v.local.get().LSN
 	b, err := json.Marshal(meta)
 	if err != nil {
 		return err

@@ -65,6 +65,7 @@ type Volume struct {
 
 	lost atomic.Bool // acknowledged writes were lost and no flush has said so yet
 
+	damage  damage
 	destage destager
 	segs    segments
 
@@ -194,9 +195,15 @@ func (v *Volume) Status() Status {
 	if o == nil {
 		s.WritersSlowedSince = v.budget.slowedAt(now)
 	}
+	damage := v.damage.state.Load()
+	if o == nil || o.state != StateStandby { // only the owner keeps it up to date
+		s.BucketDamage = damage.summary
+	}
 	switch {
 	case o != nil:
 		s.State, s.Reason, s.ContractMet = o.state, o.err.Error(), false
+	case s.BucketDamage != "":
+		s.State, s.Reason, s.ContractMet = StateDegraded, damage.err().Error(), false
 	case !s.ContractMet:
 		s.State, s.Reason = StateDegraded, outOfReach(level, v.obstacle(level, s.LastObjectError))
 	default:
@@ -278,7 +285,8 @@ func (v *Volume) Resize(ctx context.Context, size int64) error {
 }
 
 // Wait is the persistence barrier: it returns once everything acknowledged before the
-// call is at level. It waits until ctx ends, whatever the policy says.
+// call is at level. It waits until ctx ends, whatever the policy says. At level object it returns
+// ErrBucketDamaged while the bucket is known to lack data of the volume.
 func (v *Volume) Wait(ctx context.Context, level Level) error {
 	if err := v.reachable(level); err != nil {
 		return err
@@ -288,10 +296,7 @@ func (v *Volume) Wait(ctx context.Context, level Level) error {
 	}
 	lsn := v.acked.get().LSN
 	if level == Object {
-		v.destage.urge(lsn)
-		if err := v.awaitSettings(ctx); err != nil {
-			return err
-		}
+		return v.awaitIntact(ctx, lsn)
 	}
 	if m := v.markOf(level); m != nil {
 		v.hurry(lsn)
@@ -313,12 +318,7 @@ func (v *Volume) Retire(ctx context.Context) (undo func(), err error) {
 		return func() {}, v.Wait(ctx, Object)
 	}
 	undo = func() { v.down.CompareAndSwap(o, nil) }
-	v.destage.urge(last)
-	v.hurry(last)
-	if err = v.object.wait(ctx, last); err == nil {
-		err = v.awaitSettings(ctx)
-	}
-	if err != nil {
+	if err = v.awaitIntact(ctx, last); err != nil {
 		undo()
 	}
 	return undo, err

@@ -34,6 +34,8 @@ type note struct {
 
 	Unopened []uuid.UUID `json:"unopened,omitempty"` // with Clean: volumes that the engine had not opened, and the one before did not close
 
+	Superseded bool `json:"superseded,omitempty"` // with Forget: the records were set aside, which a flush must report
+
 	Reported bool `json:"reported,omitempty"` // a flush has reported that writes were lost; takes an LSN if several nodes hold the volume
 	Barrier  bool `json:"barrier,omitempty"`  // means nothing but that what comes before is synced; takes no LSN
 }

@@ -1,0 +1,341 @@
+package cache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	// Known damage is rechecked at intervals that double from recheckFirst to recheckMax.
+	recheckFirst = 5 * time.Second
+	recheckMax   = 5 * time.Minute
+	// A recheck stops reading once it has confirmed this many objects as still damaged.
+	recheckObjects = 16
+	// verifyParallel is how many objects Verify reads at a time.
+	verifyParallel = 4
+)
+
+// Verification is the result of Verify.
+type Verification struct {
+	Objects int             // data objects checked
+	Damaged []DamagedObject // in order of key
+}
+
+// DamagedObject is a missing or corrupt object that holds live data.
+type DamagedObject struct {
+	Key        string
+	Bytes      int64 // of live data in the object
+	Start, End int64 // byte range of the volume within which that data lies
+	Accepted   bool  // an operator has accepted the loss
+}
+
+// Verify reads every object that the volume needs from its bucket and updates the known damage.
+// Damage to checkpoints, and to objects without live data, is repaired with a new checkpoint. Only
+// the owner can verify. The error is ErrBucketDamaged only if the damage stops all uploads.
+func (v *Volume) Verify(ctx context.Context) (result Verification, err error) {
+	err = v.inWatcher(ctx, func(ctx context.Context) error {
+		live, err := v.liveObjects(ctx)
+		if err != nil {
+			return err
+		}
+		bad, err := v.findDamaged(ctx, live)
+		if err != nil {
+			return err
+		}
+		v.noteDamaged(bad)
+		if err := v.verifyLog(ctx); err != nil {
+			return err
+		}
+		result.Objects = len(live)
+		result.Damaged, err = v.reconcileDamage(ctx, func(o damagedData) (bool, error) {
+			_, checked := live[o.Position]
+			_, damaged := bad[o.Position]
+			return checked && !damaged, nil
+		})
+		return err
+	})
+	return result, err
+}
+
+// AcceptLoss stops reporting the objects now known to be damaged, returns them, and writes a
+// checkpoint so that the rest of the volume can be restored. It changes no data: reads of the lost
+// blocks fail until they are overwritten or the object is put back.
+func (v *Volume) AcceptLoss(ctx context.Context) (lost []DamagedObject, err error) {
+	err = v.inWatcher(ctx, func(ctx context.Context) (err error) {
+		lost, err = v.reconcileDamage(ctx, func(o damagedData) (bool, error) { return v.intact(ctx, o.Position) })
+		lost = slices.DeleteFunc(lost, func(o DamagedObject) bool { return o.Accepted })
+		if err != nil || len(lost) == 0 {
+			return err
+		}
+		if err := v.checkpointPastDamage(ctx); err != nil {
+			return err
+		}
+		accepted, bytes := map[volumelog.Position]bool{}, int64(0)
+		for i, o := range lost {
+			p := v.damage.state.Load().Objects[o.Key].Position
+			if err := volumelog.MarkUnreadable(ctx, v.bucket(), v.id, p, true); err != nil {
+				return err
+			}
+			accepted[p], lost[i].Accepted = true, true
+			bytes += o.Bytes
+		}
+		v.event("warning", "bucket_loss_accepted", fmt.Sprintf(
+			"an operator accepted the loss of up to %d bytes; damaged objects: %d, first %s", bytes, len(lost), lost[0].Key))
+		v.noteDamaged(accepted)
+		return nil
+	})
+	return lost, err
+}
+
+// watchDamage starts the owner's goroutine that rechecks known damage and runs verifications.
+func (v *Volume) watchDamage(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for wait := recheckFirst; ; {
+			var again <-chan time.Time
+			if v.damage.state.Load().summary != "" {
+				again = time.After(wait)
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case request := <-v.damage.requests:
+				request(ctx)
+				continue
+			case <-v.damage.kick:
+				wait = recheckFirst
+			case <-again:
+				wait = min(2*wait, recheckMax)
+			}
+			if err := v.recheckDamage(ctx); err != nil && ctx.Err() == nil {
+				v.log.Warn("cannot recheck bucket damage; will retry", "err", err)
+			}
+		}
+	})
+	return func() { cancel(); watcher.Wait() }
+}
+
+// inWatcher runs f in the watcher's goroutine, so that it ends with this node's ownership.
+func (v *Volume) inWatcher(ctx context.Context, f func(context.Context) error) error {
+	done := make(chan error, 1)
+	request := func(owned context.Context) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(owned, cancel)()
+		done <- f(ctx)
+	}
+	for {
+		if s := v.damage.state.Load(); s.Attach != "" {
+			return s.err()
+		}
+		if err := v.serving(); err != nil {
+			return err
+		}
+		select {
+		case v.damage.requests <- request:
+			if err := <-done; err != nil {
+				return cmp.Or(v.serving(), err)
+			}
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second): // the watcher is busy, or has ended
+		}
+	}
+}
+
+// recheckDamage clears known damage that was repaired or no longer matters.
+func (v *Volume) recheckDamage(ctx context.Context) error {
+	if s := v.damage.state.Load(); s.summary == "" || s.Attach != "" {
+		return nil // attach retries by itself
+	}
+	confirmed := 0
+	_, err := v.reconcileDamage(ctx, func(o damagedData) (bool, error) {
+		if o.Accepted || confirmed == recheckObjects {
+			return false, nil
+		}
+		ok, err := v.intact(ctx, o.Position)
+		if !ok {
+			confirmed++
+		}
+		return ok, err
+	})
+	return err
+}
+
+// reconcileDamage forgets the known objects that are repaired or hold no live data. It marks the
+// others in the bucket and returns them.
+func (v *Volume) reconcileDamage(ctx context.Context, repaired func(damagedData) (bool, error)) ([]DamagedObject, error) {
+	known := v.damage.state.Load()
+	if known.empty() {
+		return nil, nil
+	}
+	marked, err := volumelog.ListUnreadable(ctx, v.bucket(), v.id)
+	if err != nil {
+		return nil, err
+	}
+	live, err := v.liveObjects(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var remaining []DamagedObject
+	var cleared []string
+	checkpoint, unaccepted := known.Log != "", false
+	for _, key := range slices.Sorted(maps.Keys(known.Objects)) {
+		o := known.Objects[key]
+		data, needed := live[o.Position]
+		if !needed {
+			cleared, checkpoint = append(cleared, key), true // a restore may still need its header
+			continue
+		}
+		if ok, err := repaired(o); err != nil {
+			return nil, err
+		} else if ok {
+			cleared = append(cleared, key)
+			continue
+		}
+		if _, ok := marked[o.Position]; !ok {
+			if err := volumelog.MarkUnreadable(ctx, v.bucket(), v.id, o.Position, o.Accepted); err != nil {
+				v.log.Warn("cannot mark a damaged object in the bucket; will retry", "key", key, "err", err)
+			}
+		}
+		data.Key, data.Accepted = key, o.Accepted
+		remaining, unaccepted = append(remaining, data), unaccepted || !o.Accepted
+	}
+	// A checkpoint would let a restore pass over lost data, which is for the operator to decide.
+	if checkpoint && !unaccepted {
+		if err := v.checkpointPastDamage(ctx); err != nil {
+			return nil, err
+		}
+	}
+	for _, key := range cleared {
+		if err := volumelog.UnmarkUnreadable(ctx, v.bucket(), v.id, known.Objects[key].Position); err != nil {
+			v.log.Warn("cannot delete the marker of a repaired object", "key", key, "err", err)
+		}
+	}
+	v.updateDamage(func(s *damageState) {
+		for _, key := range cleared {
+			delete(s.Objects, key)
+		}
+		if checkpoint && unaccepted {
+			s.Log = cmp.Or(s.Log, "the log has a gap, and no checkpoint follows it yet")
+		}
+	})
+	return remaining, nil
+}
+
+// checkpointPastDamage writes a checkpoint at a new position, so that a restore needs neither the
+// log so far nor older checkpoints. A note of the unchanged size advances the position.
+func (v *Volume) checkpointPastDamage(ctx context.Context) error {
+	if err := v.logNote(ctx, note{Size: v.size.Load()}); err != nil {
+		return err
+	}
+	if err := v.awaitUpload(ctx, v.acked.get().LSN); err != nil {
+		return err
+	}
+	if err := v.destage.uploads.do(ctx, v.checkpointBucket); err != nil {
+		return err
+	}
+	v.updateDamage(func(s *damageState) { s.Log = "" })
+	return nil
+}
+
+// liveObjects returns the objects that the home map refers to, with the extent of their live data.
+func (v *Volume) liveObjects(ctx context.Context) (map[volumelog.Position]DamagedObject, error) {
+	snap, err := v.completeSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer snap.Close()
+	live := map[volumelog.Position]DamagedObject{}
+	err = snap.Walk(func(x extent.Extent) error {
+		o, seen := live[objectOf(&x)]
+		if !seen {
+			o.Start = int64(x.Start) * sectorBytes
+		}
+		o.Bytes, o.End = o.Bytes+int64(x.Sectors)*sectorBytes, int64(x.End())*sectorBytes
+		live[objectOf(&x)] = o
+		return ctx.Err()
+	})
+	return live, err
+}
+
+func (v *Volume) completeSnapshot(ctx context.Context) (*homemap.Snapshot, error) {
+	v.destage.apply.Lock()
+	defer v.destage.apply.Unlock()
+	if v.home.reload.Load().running() {
+		return nil, ErrOpening
+	}
+	if err := v.saveHome(ctx); err != nil {
+		return nil, err
+	}
+	return v.home.Snapshot()
+}
+
+// intact reads one data object. An error means that the bucket gave no answer.
+func (v *Volume) intact(ctx context.Context, p volumelog.Position) (bool, error) {
+	err := volumelog.VerifyData(ctx, v.bucket(), v.id, p)
+	if errors.Is(err, objectstore.ErrCorrupt) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// findDamaged reads the objects and returns the damaged ones, in the form that noteDamaged takes.
+func (v *Volume) findDamaged(ctx context.Context, objects map[volumelog.Position]DamagedObject) (map[volumelog.Position]bool, error) {
+	bad := map[volumelog.Position]bool{}
+	for batch := range slices.Chunk(slices.Collect(maps.Keys(objects)), verifyParallel) {
+		var ok [verifyParallel]bool
+		var errs [verifyParallel]error
+		var reads sync.WaitGroup
+		for i, p := range batch {
+			reads.Go(func() { ok[i], errs[i] = v.intact(ctx, p) })
+		}
+		reads.Wait()
+		for i, p := range batch {
+			if errs[i] != nil {
+				v.noteDamaged(bad)
+				return nil, errs[i]
+			}
+			if !ok[i] {
+				bad[p] = false
+			}
+		}
+	}
+	return bad, nil
+}
+
+// verifyLog reads the newest checkpoint and the headers after it, as a restore would.
+func (v *Volume) verifyLog(ctx context.Context) error {
+	var state volumelog.State
+	var err error
+	for range 3 { // a checkpoint written meanwhile also causes ErrNotReached
+		state, err = volumelog.Follow(ctx, v.bucket(), v.id, volumelog.Position{}, 0, uint64(v.homeAt().LSN), volumelog.Replay{})
+		if !errors.Is(err, volumelog.ErrNotReached) {
+			break
+		}
+	}
+	found := ""
+	switch {
+	case errors.Is(err, objectstore.ErrCorrupt), errors.Is(err, volumelog.ErrNotReached):
+		found = err.Error()
+	case err != nil:
+		return err
+	case len(state.Damaged) > 0:
+		found = state.Damaged[0].Err.Error()
+	}
+	v.updateDamage(func(s *damageState) { s.Log = found })
+	return nil
+}

@@ -1,0 +1,78 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// An owner that finds a data object missing or corrupt leaves a marker for later owners:
+//
+//	volumes/<uuid>/unreadable/<epoch>/<seq>            the object is damaged
+//	volumes/<uuid>/unreadable/<epoch>/<seq>.accepted   an operator has accepted its loss
+//
+// Only the key counts. Markers are not part of the log, and its readers ignore them.
+
+const acceptedSuffix = ".accepted"
+
+func unreadablePrefix(id uuid.UUID) string { return volumePrefix(id) + "unreadable/" }
+
+// MarkUnreadable puts a marker for the object at p. It may be repeated.
+func MarkUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position, accepted bool) error {
+	key := unreadablePrefix(id) + p.path()
+	if accepted {
+		key += acceptedSuffix
+	}
+	err := steady(b).PutIfAbsent(ctx, key, []byte(LogKey(id, p)+"\n"))
+	if err != nil && !errors.Is(err, objectstore.ErrExists) {
+		return about("put", key, err)
+	}
+	return nil
+}
+
+// UnmarkUnreadable deletes the markers of the object at p, if it has any.
+func UnmarkUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) error {
+	key := unreadablePrefix(id) + p.path()
+	if err := steady(b).Delete(ctx, key, key+acceptedSuffix); err != nil {
+		return about("delete", key, err)
+	}
+	return nil
+}
+
+// ListUnreadable returns the marked objects, and for each whether its loss was accepted.
+func ListUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (map[Position]bool, error) {
+	marked := map[Position]bool{}
+	prefix, after := unreadablePrefix(id), ""
+	for {
+		infos, err := steady(b).List(ctx, prefix, after, listMax)
+		if err != nil {
+			return nil, about("list", prefix, err)
+		}
+		for _, info := range infos {
+			after = info.Key
+			name, accepted := strings.CutSuffix(strings.TrimPrefix(info.Key, prefix), acceptedSuffix)
+			if p, ok := parsePosition(name); ok {
+				marked[p] = marked[p] || accepted
+			}
+		}
+		if len(infos) < listMax {
+			return marked, nil
+		}
+	}
+}
+
+// VerifyData reads the whole data object at p. The error Is objectstore.ErrCorrupt if the object is
+// missing or damaged.
+func VerifyData(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) error {
+	return certain(func() error {
+		kind, err := verifyObjectOnce(ctx, steady(b), id, p)
+		if err == nil && kind != KindData {
+			return corruptf("%s is missing", LogKey(id, p))
+		}
+		return err
+	})
+}
