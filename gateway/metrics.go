@@ -27,6 +27,7 @@ var (
 	descWatermark  = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
 	descObjectAge  = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
 	descMet        = desc("volume_contract_met", "1 while the persistence contract holds.", "volume")
+	descDamaged    = desc("volume_bucket_damaged", "1 while an object that the volume needs is known to be missing or corrupt.", "volume")
 	descState      = desc("volume_state", "1 for the state that a volume is in, 0 for the others.", "volume", "state")
 	descSize       = desc("volume_size_bytes", "Size of a volume.", "volume")
 	descObject     = desc("volume_object_bytes", "Bytes in the bucket that a volume refers to.", "volume")
@@ -57,7 +58,7 @@ var volumeStates = []string{
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descBuild, descUp, descBucketUp, descEachBucket, descExpiry, descWatermark, descObjectAge, descMet, descState, descSize, descObject,
+		descBuild, descUp, descBucketUp, descEachBucket, descExpiry, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
 		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
 		descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descNodes,
 	} {
@@ -104,6 +105,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		gauge(descObjectAge, age, s.Name)
 		if c.n.answersFor(v) {
 			gauge(descMet, boolean(s.ContractMet), s.Name)
+			gauge(descDamaged, boolean(s.BucketDamage != ""), s.Name)
 		}
 		for _, state := range volumeStates {
 			gauge(descState, boolean(s.State == state), s.Name, state)

@@ -349,6 +349,9 @@ func (n *Node) Status(context.Context) (api.Status, error) {
 		if !s.ContractMet && n.answersFor(v) {
 			out.ContractUnmet = append(out.ContractUnmet, s.Name)
 		}
+		if s.BucketDamage != "" {
+			out.BucketDamaged = append(out.BucketDamaged, s.Name)
+		}
 		if s.WritersSlowed {
 			out.WritersSlowed = append(out.WritersSlowed, s.Name)
 		}
@@ -358,6 +361,7 @@ func (n *Node) Status(context.Context) (api.Status, error) {
 	}
 	out.Forecast, out.Destage = worst(volumes), n.destageLimit()
 	slices.Sort(out.ContractUnmet)
+	slices.Sort(out.BucketDamaged)
 	slices.Sort(out.WritersSlowed)
 	slices.Sort(out.BucketUnreachable)
 	events := n.events.all()

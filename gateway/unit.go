@@ -192,7 +192,7 @@ func (n *Node) describe(v *volume, state *catalog.State) api.Volume {
 	if !s.OldestDirty.IsZero() {
 		out.OldestDirty = &s.OldestDirty
 	}
-	out.Forecast = apiForecast(s.Forecast)
+	out.Forecast, out.BucketDamage = apiForecast(s.Forecast), s.BucketDamage
 	if !s.DestageFailingSince.IsZero() {
 		out.DestageFailing = utc(s.DestageFailingSince)
 	}

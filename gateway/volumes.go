@@ -551,6 +551,9 @@ func (n *Node) WaitVolume(ctx context.Context, name string, r api.WaitVolume) (a
 	if err == nil {
 		return n.describe(v, &state), nil
 	}
+	if errors.Is(err, cache.ErrBucketDamaged) {
+		return api.Volume{}, conflict("volume %s: %w: see \"isergate volume verify %s\"", v.name, err, v.name)
+	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		d := n.describe(v, &state)
 		why := ""

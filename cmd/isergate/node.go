@@ -152,6 +152,9 @@ func printStatus(w io.Writer, s api.Status) {
 		row(w, "Bucket error", s.Bucket.Error)
 	}
 	printOtherBuckets(w, s.Buckets)
+	if len(s.BucketDamaged) > 0 {
+		row(w, "Bucket damaged", list(s.BucketDamaged)+`: see "isergate volume verify"`)
+	}
 	row(w, "Portals", list(addresses))
 	access := "by ACL entry"
 	if s.Open {
@@ -321,7 +324,8 @@ func (c *cli) drain() *cobra.Command {
 
 func (c *cli) bucket() *cobra.Command {
 	var verify bool
-	cmd := &cobra.Command{
+	var cmd *cobra.Command
+	cmd = &cobra.Command{
 		Use: "inspect URL", Short: "List the volumes of a bucket, without a gateway and without changing anything", Args: cobra.ExactArgs(1),
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			var read gateway.ReadSoFar
@@ -333,6 +337,9 @@ func (c *cli) bucket() *cobra.Command {
 			}
 			if err := c.print(volumes, func(w io.Writer) { printBucket(w, volumes) }); err != nil {
 				return err
+			}
+			if verify {
+				c.reportDamage(ctx, cmd, args[0], volumes)
 			}
 			for _, v := range volumes {
 				if v.BeyondCut > 0 {
@@ -347,7 +354,7 @@ func (c *cli) bucket() *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum")
+	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum; report damage to the gateway named by --api or ISERGATE_API")
 	return group("bucket", "Buckets", cmd, c.bucketRepoint())
 }
 

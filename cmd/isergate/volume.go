@@ -15,7 +15,7 @@ import (
 
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeDelete(),
-		c.volumeSet(), c.volumeWait(), c.volumeUnreserve(), c.volumeRestore())
+		c.volumeSet(), c.volumeWait(), c.volumeVerify(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore())
 }
 
 // policyFlags are the flags of a persistence policy.
@@ -189,6 +189,9 @@ func printVolume(w io.Writer, v api.Volume) {
 	row(w, "In the bucket", fmt.Sprintf("%s, %s", size(v.ObjectBytes), v.Bucket))
 	if v.LastObjectError != "" && !strings.Contains(v.Reason, v.LastObjectError) {
 		row(w, "Last bucket error", v.LastObjectError)
+	}
+	if !strings.Contains(v.Reason, v.BucketDamage) {
+		row(w, "Bucket damaged", v.BucketDamage)
 	}
 	row(w, "Mapped at", mappings(v))
 	printReservations(w, v.Reservations)

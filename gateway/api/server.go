@@ -79,6 +79,7 @@ func Handler(o Options) http.Handler {
 	handle("GET /v1/events", func(r *http.Request) (any, error) { return s.service.Events(r.Context(), r.URL.Query().Get("volume")) })
 	handle("POST /v1/drain", func(r *http.Request) (any, error) { return struct{}{}, s.service.Drain(r.Context()) })
 	s.cluster(handle)
+	s.verification(handle)
 	s.buckets(handle)
 	s.initiators(handle)
 	handle("/", func(r *http.Request) (any, error) {

@@ -67,6 +67,7 @@ type Status struct {
 	WritersSlowed []string       `json:"writers_slowed"` // the volumes whose dirty budget is nearly used up
 	// BucketUnreachable are the volumes whose bucket does not answer now.
 	BucketUnreachable []string `json:"bucket_unreachable"`
+	BucketDamaged     []string `json:"bucket_damaged,omitempty"` // volumes with missing or corrupt objects
 	DirtyBytes        int64    `json:"dirty_bytes"`
 	// Forecast is that of the volume which is worst off, each number by itself.
 	Forecast Forecast     `json:"forecast"`
@@ -188,6 +189,7 @@ type Volume struct {
 	WritersSlowedSince *time.Time `json:"writers_slowed_since,omitempty"`
 	ObjectBytes        int64      `json:"object_bytes"`
 	LastObjectError    string     `json:"last_object_error,omitempty"`
+	BucketDamage       string     `json:"bucket_damage,omitempty"`         // what is known to be missing or corrupt
 	DestageFailing     *time.Time `json:"destage_failing_since,omitempty"` // since when destage fails; nil: it does not
 	BucketDownSince    *time.Time `json:"bucket_down_since,omitempty"`     // since when its bucket does not answer; nil: it answers
 	Bucket             string     `json:"bucket"`

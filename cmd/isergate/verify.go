@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore"
+)
+
+func (c *cli) volumeVerify() *cobra.Command {
+	return &cobra.Command{
+		Use: "verify NAME", Short: "Check every object that a volume needs from its bucket", Args: cobra.ExactArgs(1),
+		Long: `Read every object that the volume needs and list those that are missing or corrupt. The volume
+stays online. The exit code is 1 if there is damage whose loss has not been accepted.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			result, err := node.VerifyVolume(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			err = c.print(result, func(w io.Writer) {
+				printDamaged(w, result.Damaged)
+				fmt.Fprintf(w, "Checked %s: %d damaged.\n", units.Count(int64(result.Objects), "object"), len(result.Damaged))
+			})
+			if err == nil && slices.ContainsFunc(result.Damaged, func(o api.DamagedObject) bool { return !o.Accepted }) {
+				err = fmt.Errorf("bucket damaged: put the objects back, overwrite their data, or run \"isergate volume accept-loss %s\"", args[0])
+			}
+			return err
+		}),
+	}
+}
+
+func (c *cli) volumeAcceptLoss() *cobra.Command {
+	return &cobra.Command{
+		Use: "accept-loss NAME", Short: "Accept the loss of a volume's damaged objects", Args: cobra.ExactArgs(1),
+		Long: `Stop reporting the objects now known to be missing or corrupt. No data is changed: reads of lost
+blocks fail until they are overwritten, and until then a restore may need --allow-loss. Run
+"isergate volume verify" first to find all damage.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			lost, err := node.AcceptLoss(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			return c.print(lost, func(w io.Writer) {
+				printDamaged(w, lost)
+				fmt.Fprintf(w, "Accepted the loss of %s.\n", units.Count(int64(len(lost)), "object"))
+			})
+		}),
+	}
+}
+
+func printDamaged(w io.Writer, objects []api.DamagedObject) {
+	if len(objects) > 0 {
+		row(w, "OBJECT", "LIVE DATA", "WITHIN BYTES", "LOSS ACCEPTED")
+	}
+	for _, o := range objects {
+		row(w, o.Key, size(o.Bytes), fmt.Sprintf("%d-%d", o.Start, o.End-1), yes(o.Accepted))
+	}
+}
+
+// reportDamage has the gateway verify the volumes that an inspection of its bucket found damaged.
+// An inspection needs no gateway, so only one that the user has named is contacted.
+func (c *cli) reportDamage(ctx context.Context, cmd *cobra.Command, url string, volumes []api.BucketVolume) {
+	location, err := objectstore.ParseURL(url)
+	if err != nil || !cmd.Flags().Changed("api") && os.Getenv("ISERGATE_API") == "" {
+		return
+	}
+	node, err := c.connect()
+	if err != nil {
+		return
+	}
+	defer node.Close()
+	for _, v := range volumes {
+		if v.Error == "" && len(v.Damaged) == 0 {
+			continue
+		}
+		if served, err := node.Volume(ctx, v.UUID); err != nil || served.Bucket != location.String() {
+			continue
+		}
+		if _, err := node.VerifyVolume(ctx, v.UUID); err != nil {
+			c.warn("%v", err)
+		}
+	}
+}
