@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -61,16 +62,26 @@ func (c *cli) version() *cobra.Command {
 
 func (c *cli) status() *cobra.Command {
 	var wait time.Duration
+	var check bool
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show the gateway; exit 0 when it serves", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			if check { // a gateway that hangs must fail the check
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, wait+doctor.Timeout)
+				defer cancel()
+			}
 			s, err := c.awaitServing(ctx, node, wait)
 			if err != nil {
 				return err
 			}
-			return c.print(s, func(w io.Writer) { printStatus(w, s) })
+			if err := c.print(s, func(w io.Writer) { printStatus(w, s) }); err != nil || !check {
+				return err
+			}
+			return checkStatus(ctx, node, s)
 		}),
 	}
+	cmd.Flags().BoolVar(&check, "check", false, "exit 1 if a bucket, volume, replica or cluster node needs attention")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long until the gateway serves")
 	return cmd
 }
