@@ -21,6 +21,7 @@ func (v *Volume) PauseUploads() (resume func(), err error) {
 	}
 	return sync.OnceFunc(func() {
 		v.outlet.note(nil, true, time.Time{}) // end the backoff: the bucket may be another one now
+		v.destage.policyChanged()             // a copy may lack the latest settings
 		v.destage.uploads.resume()
 	}), nil
 }

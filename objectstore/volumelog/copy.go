@@ -69,13 +69,17 @@ const (
 // and nothing from a newer owner. It changes nothing. The error Is ErrBadCopy, or is the store's.
 func CheckCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
 	err := checkCopy(ctx, steady(b), id, u, depth)
-	if errors.Is(err, objectstore.ErrCorrupt) || errors.Is(err, objectstore.ErrNotFound) {
+	if errors.Is(err, objectstore.ErrCorrupt) || errors.Is(err, objectstore.ErrNotFound) || errors.Is(err, ErrPurged) {
 		return badCopyf("%w", err)
 	}
 	return err
 }
 
 func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
+	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: depth == DepthTail}
+	if err := w.checkTombstone(ctx); err != nil {
+		return err
+	}
 	newest, err := Newest(ctx, b, id)
 	switch {
 	case err != nil:
@@ -90,7 +94,6 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 	}
 
 	needed := map[Position]bool{}
-	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: depth == DepthTail}
 	w.replay = Replay{
 		Reset: func(*Manifest) error {
 			clear(needed)
@@ -153,7 +156,7 @@ func checkObjects(ctx context.Context, b objectstore.Bucket, id uuid.UUID, all [
 					_, err = readHeader(ctx, b, id, p, info.Size)
 				}
 				if err != nil {
-					fail(err)
+					fail(about("check", LogKey(id, p), err))
 					return
 				}
 			}
@@ -203,7 +206,7 @@ func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, unt
 		var body []byte
 		err := certain(func() (err error) {
 			if body, err = from.Get(ctx, o.Key, o.Size); err == nil && strings.HasPrefix(o.Key, logs) {
-				_, err = VerifyObject(body)
+				_, err = VerifyObject(slices.Clone(body)) // it unpacks the frames in place
 			}
 			return err
 		})
@@ -234,17 +237,10 @@ func sameObject(ctx context.Context, a, b objectstore.Bucket, key string) (bool,
 
 // eachKey visits the objects under prefix in key order.
 func eachKey(ctx context.Context, b objectstore.Bucket, prefix string, visit func(objectstore.Info)) error {
-	for after := ""; ; {
-		page, err := b.List(ctx, prefix, after, listMax)
-		if err != nil {
-			return about("list", prefix, err)
-		}
+	return eachPage(ctx, b, prefix, "", func(page []objectstore.Info) error {
 		for _, o := range page {
-			after = o.Key
 			visit(o)
 		}
-		if len(page) < listMax {
-			return nil
-		}
-	}
+		return nil
+	})
 }

@@ -1,0 +1,163 @@
+package repoint
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+var request = api.RepointBucket{From: "s3://old", To: "s3://new"}
+
+// rig is a real engine with one volume, and a complete copy of its bucket. Both buckets are in memory.
+type rig struct {
+	*testing.T
+	catalog.Store
+	service      *Service
+	id           uuid.UUID
+	volume       *cache.Volume
+	old, copied  *hanging
+	term         atomic.Uint64
+	beforeCommit func() error
+}
+
+// hanging is a bucket whose uploads can be made to hang.
+type hanging struct {
+	objectstore.Bucket
+	hangs atomic.Bool
+}
+
+func (h *hanging) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	if h.hangs.Load() {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return h.Bucket.PutIfAbsent(ctx, key, body)
+}
+
+func (r *rig) Update(change func(*catalog.State) error) (catalog.State, error) {
+	if err := r.beforeCommit(); err != nil {
+		return r.State(), err
+	}
+	return r.Store.Update(change)
+}
+
+func (r *rig) must(err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+func newRig(t *testing.T) *rig {
+	r := &rig{T: t, id: uuid.New(), old: &hanging{Bucket: objectstore.NewMem()}, copied: &hanging{Bucket: objectstore.NewMem()}}
+	r.beforeCommit = func() error { return nil }
+	var err error
+	r.Store, err = catalog.OpenFile(t.TempDir())
+	r.must(err)
+	state, err := r.Update(func(s *catalog.State) error {
+		s.Volumes = []catalog.Volume{{ID: r.id, Name: "v", SizeBytes: 1 << 20, BlockSize: 512, Policy: cache.DefaultPolicy, Bucket: request.From}}
+		return nil
+	})
+	r.must(err)
+	buckets := map[string]objectstore.Bucket{request.From: r.old, request.To: r.copied}
+	r.service = &Service{
+		Catalog: r,
+		Routes:  &Routes{State: r.State, Open: func(_ context.Context, url string) (objectstore.Bucket, error) { return buckets[url], nil }},
+		Engine:  func(uuid.UUID) *cache.Volume { return r.volume },
+		Owner:   func(uuid.UUID) (uuid.UUID, uint64) { return state.Node, r.term.Load() },
+		Peers:   func() map[uuid.UUID]*api.Client { return nil },
+		Event:   func(string, string, uuid.UUID, string) {},
+		Go:      func(f func(context.Context)) { go f(t.Context()) },
+	}
+	engine, err := cache.Open(t.Context(), cache.Options{
+		Dir: "/cache", FS: vfs.NewMem(), HomeStore: homemap.NewMem(), Node: state.Node, Logger: slog.New(slog.DiscardHandler),
+		SegmentBytes: 1 << 20, JournalBytes: 4 << 20, ArenaBytes: 4 << 20, ReadCacheBytes: -1, ReadCacheMemoryBytes: 4 << 20,
+	})
+	r.must(err)
+	t.Cleanup(func() { r.must(errors.Join(engine.Close(context.Background()), r.Close())) })
+	route, err := r.service.Routes.Of(t.Context(), r.id, request.From)
+	r.must(err)
+	r.volume, err = engine.Create(t.Context(), cache.VolumeConfig{ID: r.id, Name: "v", SizeBytes: 1 << 20, BlockSize: 512, Policy: cache.DefaultPolicy, Bucket: route})
+	r.must(err)
+	r.must(r.upload())
+	_, err = volumelog.CatchUp(t.Context(), r.old, r.copied, r.id, volumelog.Position{})
+	r.must(err)
+	return r
+}
+
+// upload adds a record to the volume's log and waits a minute for it to reach the bucket.
+func (r *rig) upload() error {
+	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+	defer cancel()
+	r.must(r.volume.Resize(ctx, r.volume.Status().Config.SizeBytes+512))
+	return r.volume.Wait(ctx, cache.Object)
+}
+
+// wantHome requires that uploads work, and that b has all of them.
+func (r *rig) wantHome(b objectstore.Bucket) {
+	r.Helper()
+	r.must(r.upload())
+	r.must(volumelog.CheckCopy(r.Context(), b, r.id, r.volume.Uploaded(), volumelog.DepthPayloads))
+}
+
+func TestHungUploadIsRepeatedInTheNewBucket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.old.hangs.Store(true)
+		if r.upload() == nil {
+			t.Fatal("the upload did not hang")
+		}
+		_, err := r.service.RepointBucket(t.Context(), request)
+		r.must(err)
+		r.wantHome(r.copied)
+	})
+}
+
+func TestFailoverBeforeTheCommitKeepsTheOldBucket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.beforeCommit = func() error {
+			r.term.Add(1)
+			return nil
+		}
+		if _, err := r.service.RepointBucket(t.Context(), request); !errors.Is(err, errChanged) {
+			t.Fatal(err)
+		}
+		r.wantHome(r.old)
+	})
+}
+
+func TestUncertainCommitHoldsUploads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		var decided atomic.Bool
+		r.beforeCommit = func() error {
+			if decided.Load() {
+				return nil
+			}
+			return catalog.ErrUncertain
+		}
+		if _, err := r.service.RepointBucket(t.Context(), request); !errors.Is(err, catalog.ErrUncertain) {
+			t.Fatal(err)
+		}
+		if r.upload() == nil {
+			t.Fatal("an upload completed while the volume's bucket was undecided")
+		}
+		decided.Store(true)
+		r.wantHome(r.copied)
+	})
+}
