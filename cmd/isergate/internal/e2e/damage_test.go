@@ -121,7 +121,7 @@ func TestWrongCatalogueKeepsDirtyData(t *testing.T) {
 	beforeCreate := catalogue(g)
 	g.run("volume", "create", "crash", "--size", "16MiB", "--target", crashTarget)
 	beforeResize := catalogue(g)
-	g.run("volume", "resize", "crash", "--size", "32MiB")
+	g.run("volume", "resize", "crash", "32MiB")
 	g.blockIO("write -P 7 20M 4k")
 	current := catalogue(g)
 	restartWith := func(content []byte) {
@@ -154,4 +154,42 @@ func TestWrongCatalogueKeepsDirtyData(t *testing.T) {
 		g.blockIO("read -P 7 20M 4k", "write 0 4k", "flush")
 	}
 	g.run("drain")
+}
+
+// The owner starts once without its journal, and then with it again.
+func TestReturningJournalInCluster(t *testing.T) {
+	t.Parallel()
+	if os.Getenv("ISERGATE_LONG") == "" {
+		t.Skip("set ISERGATE_LONG=1")
+	}
+	need(t, "qemu-io")
+	c := newCluster(t, 3)
+	c.vote(c.all...)
+	g := c.owner("crash")
+	rename := func(from, to string) {
+		if err := os.Rename(filepath.Join(g.data(), from), filepath.Join(g.data(), to)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	g.blockIO("write -P 2 0 8k")
+	g.stop()
+	rename("journal", "original")
+	g.start()
+	c.owner("crash").blockIO("write -P 3 0 4k")
+	c.inSync("crash", 3)
+	g.stop()
+	rename("journal", "substitute")
+	rename("original", "journal")
+	g.start()
+	c.until("the node owns the volume again", func() bool {
+		c.owner("crash").blockIO("write 1M 4k")
+		c.inSync("crash", 3)
+		owner := c.owner("crash")
+		if owner != g {
+			owner.stop()
+			owner.start()
+		}
+		return owner == g
+	})
+	g.blockIO("read -P 3 0 4k", "read -P 2 4k 4k", "flush")
 }
