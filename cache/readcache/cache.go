@@ -1,7 +1,6 @@
-// Package readcache keeps chunks of immutable objects close: in memory, and on local
-// media behind it. Keys are never reused for other bytes, so there is nothing to
-// invalidate. What is on the media is found through an index in memory only: after a
-// restart the cache is cold. DESIGN.md states the invariants.
+// Package readcache keeps data from the object store on the node. A Cache holds chunks of immutable
+// objects in memory. Its Disk holds volume data on local storage, survives restarts, and is verified
+// on every read. DESIGN.md states the invariants.
 package readcache
 
 import (
@@ -11,6 +10,7 @@ import (
 	"hash/maphash"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -57,7 +57,8 @@ type Options struct {
 	// read included; 0 means 64 MiB, and 4 MiB is the least.
 	MemoryBytes int64
 	// Bytes of local media to use; 0 means none. The index takes about 140 bytes of
-	// memory per chunk on media, beside MemoryBytes.
+	// memory per chunk on media, beside MemoryBytes. These chunks do not survive a restart:
+	// for a persistent cache, leave Bytes 0 and call OpenDisk.
 	Bytes int64
 	// FS and Path name the file on the local media. It is truncated.
 	FS   vfs.FS
@@ -162,6 +163,7 @@ type Cache struct {
 	claims  *semaphore.Weighted // frames that may be reserved
 	claim   int64
 	media   *media // nil: none
+	disk    atomic.Pointer[Disk]
 	memory  []byte
 	poison  bool // overwrite frames that become free (tests)
 
@@ -231,7 +233,7 @@ func Open(o Options) (*Cache, error) {
 }
 
 func (c *Cache) mediaFailed(err error) {
-	c.o.Logger.Error("read cache works without its local media", "path", c.o.Path, "err", err)
+	c.o.Logger.Error("read cache works without its local media", "err", err)
 	c.stats.mediaUp.Set(0)
 	if c.o.OnMediaFailure != nil {
 		c.running.Go(func() { c.o.OnMediaFailure(err) })
@@ -477,6 +479,9 @@ func (c *Cache) Put(key Key, data []byte) bool {
 	return true
 }
 
+// CountMisses adds n chunks that the caller fetched itself to the metric of misses.
+func (c *Cache) CountMisses(n int) { c.stats.misses.Add(float64(n)) }
+
 // DropVolume forgets all chunks of a volume.
 func (c *Cache) DropVolume(volume uuid.UUID) {
 	c.mu.Lock()
@@ -516,6 +521,9 @@ func (c *Cache) Close() error {
 		c.dropLocked(&c.frames[s])
 	}
 	c.mu.Unlock()
+	if d := c.disk.Load(); d != nil {
+		d.close()
+	}
 	c.running.Wait()
 	var err error
 	if c.media != nil {

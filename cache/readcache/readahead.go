@@ -15,6 +15,8 @@ const (
 	readaheadStreams = 16        // readers that are told apart
 	readaheadStart   = 256 << 10 // bytes ahead of a reader when it is first believed
 	readaheadSlack   = 256 << 10 // how far reads of one reader may be out of order
+	readaheadDepth   = 8         // the same in reads, if that is more
+	readaheadIdle    = 256       // reads by others after which a reader counts as finished
 	readaheadProof   = 2         // reads in a row that make a reader
 )
 
@@ -27,6 +29,16 @@ type stream struct {
 	used   uint64 // for replacement; 0: free
 }
 
+// Streams returns the number of active sequential readers.
+func (r *Readahead) Streams() (n int) {
+	for i := range r.streams {
+		if s := &r.streams[i]; s.hits >= readaheadProof && r.uses-s.used < readaheadIdle {
+			n++
+		}
+	}
+	return n
+}
+
 // Access notes a read of n bytes (> 0) at off, and returns the range to prefetch: n bytes
 // from off on, 0 if none. The caller clips it to the volume.
 func (r *Readahead) Access(off, n int64) (from, count int64) {
@@ -36,11 +48,12 @@ func (r *Readahead) Access(off, n int64) (from, count int64) {
 	}
 	r.uses++
 	end := off + n
+	slack := max(readaheadSlack, readaheadDepth*n)
 	var s *stream
 	oldest := &r.streams[0]
 	for i := range r.streams {
 		t := &r.streams[i]
-		if t.used != 0 && off >= t.next-readaheadSlack && off <= t.next+readaheadSlack && (t.hits >= readaheadProof || off == t.next) {
+		if t.used != 0 && off >= t.next-slack && off <= t.next+slack && (t.hits >= readaheadProof || off == t.next) {
 			s = t
 			break
 		}

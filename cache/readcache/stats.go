@@ -34,6 +34,9 @@ func (s *stats) init(c *Cache, r prometheus.Registerer) {
 		gauge("memory_bytes", "Memory of the chunks in the cache.", func() int64 { return int64(len(c.frames)-len(c.free)) * ChunkSize }),
 		gauge("pinned_bytes", "Memory of chunks that are referenced.", func() int64 { return int64(c.pinned) * ChunkSize }),
 		gauge("media_bytes", "Local media that holds chunks.", func() int64 {
+			if d := c.disk.Load(); d != nil {
+				return d.Usage().Used
+			}
 			if c.media == nil {
 				return 0
 			}

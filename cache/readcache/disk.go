@@ -1,0 +1,216 @@
+package readcache
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/zeebo/xxh3"
+
+	"github.com/isergate/isergate/cache/vfs"
+)
+
+// LineSectors is the length of a line in 512-byte sectors. A line is an aligned 64 KiB range of a
+// volume, and the unit in which a Disk allocates and evicts.
+const LineSectors = 128
+
+// The data file is a sequence of groups. A group has the seals of 64 slots (see seal), followed by
+// the data of those slots.
+const (
+	sectorBytes  = 512
+	blockSectors = 8
+	lineBytes    = LineSectors * sectorBytes
+	sealBytes    = 8
+	lineSeals    = LineSectors * sealBytes
+	groupSlots   = 64
+	groupSeals   = groupSlots * lineSeals
+	groupBytes   = groupSeals + groupSlots*lineBytes
+)
+
+// slotsIn returns the number of slots in a data file of the given size.
+func slotsIn(size int64) int64 {
+	size = max(size, 0)
+	return min(size/groupBytes*groupSlots+max(size%groupBytes-groupSeals, 0)/lineBytes, 1<<31)
+}
+
+// offsets returns where the data and the seal of a volume's sector are, given the slot of its line.
+func offsets(slot uint32, sector uint64) (data, seal int64) {
+	group := int64(slot-1) / groupSlots * groupBytes
+	at := int64(slot-1)%groupSlots*LineSectors + int64(sector%LineSectors)
+	return group + groupSeals + at*sectorBytes, group + at*sealBytes
+}
+
+// fileBytes returns the size of a data file with n slots.
+func fileBytes(n uint32) int64 {
+	if n == 0 {
+		return 0
+	}
+	last, _ := offsets(n, 0)
+	return last + lineBytes
+}
+
+// Disk is the persistent tier of the read cache. It stores volume data by address, and returns a
+// sector only if it is intact and has the version that the reader asks for. I/O errors are never
+// returned: they cause misses. All methods may be called concurrently.
+type Disk struct {
+	c               *Cache
+	fs              vfs.FS
+	path            string
+	maxSlots        uint32
+	file, indexFile vfs.File
+
+	up       atomic.Bool // changed under mu; the index must not be searched once it is false
+	unsynced atomic.Bool
+	// writes counts, by slot modulo its length, the writes that began and those that ended. Readers
+	// use it to tell a concurrent write from corruption.
+	writes  [256]atomic.Uint32
+	wake    chan struct{} // buffered: the writer has work
+	stop    chan struct{}
+	running sync.WaitGroup
+
+	// Owned by the writer.
+	scratch [pageBytes]byte
+	fullAt  time.Time // when the file system last had no room for the file to grow
+
+	mu        sync.Mutex // guards what follows and the volumes; never held across I/O
+	index     index
+	byTag     map[uint64]*DiskVolume
+	pinned    int64         // lines reserved by pinned volumes
+	queue     batch         // waits for the writer
+	queued    uint64        // updates ever queued
+	applied   uint64        // updates ever completed
+	busySince time.Time     // when the writer began its batch; zero while it is idle
+	progress  chan struct{} // closed and replaced when the writer begins or ends a batch
+}
+
+// OpenDisk opens the persistent tier in the files path and path.index, with at most size bytes in
+// the first. It shares the cache's metrics, ReserveBytes and OnMediaFailure, and is closed with the
+// cache. If size is 0 or the files are unusable, the Disk stores nothing. Call it at most once.
+func (c *Cache) OpenDisk(fs vfs.FS, path string, size int64) *Disk {
+	d := &Disk{
+		c: c, fs: fs, path: path, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]*DiskVolume{},
+		wake: make(chan struct{}, 1), stop: make(chan struct{}), progress: make(chan struct{}),
+	}
+	defer c.disk.Store(d)
+	if d.maxSlots == 0 {
+		return d
+	}
+	if err := d.open(size); err != nil {
+		c.mediaFailed(fmt.Errorf("open %s: %w", path, err))
+		return d
+	}
+	d.up.Store(true)
+	c.stats.mediaUp.Set(1)
+	d.running.Go(d.writeLoop)
+	d.running.Go(d.syncLoop)
+	return d
+}
+
+func (d *Disk) open(size int64) error {
+	dir := filepath.Dir(d.path)
+	if err := d.fs.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	f, err := d.fs.OpenFile(d.path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	d.file = f
+	if f, err = d.fs.OpenFile(d.path+".index", os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+		return err
+	}
+	d.indexFile = f
+	found, err := d.file.Size()
+	if err != nil {
+		return err
+	}
+	// Either file may have been deleted, or the configured size reduced.
+	slots := uint32(slotsIn(min(found, size)))
+	pages := (int64(slots) + pageEntries - 1) / pageEntries
+	err = errors.Join(d.file.Truncate(fileBytes(slots)), d.indexFile.Truncate(pages*pageBytes), d.fs.SyncDir(dir))
+	if err != nil {
+		return err
+	}
+	if err := d.index.init(size); err != nil {
+		return err
+	}
+	d.index.grow(slots)
+	d.loadIndex()
+	return nil
+}
+
+// fail stops the use of the disk until the next start.
+func (d *Disk) fail(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.up.Swap(false) {
+		d.c.mediaFailed(fmt.Errorf("write %s: %w", d.path, err))
+		d.signalLocked()
+	}
+}
+
+// close writes what is queued and makes the files durable.
+func (d *Disk) close() {
+	close(d.stop)
+	d.running.Wait()
+	d.sync()
+	d.mu.Lock()
+	d.up.Store(false)
+	d.index.release()
+	d.signalLocked()
+	d.mu.Unlock()
+	for _, f := range []vfs.File{d.file, d.indexFile} {
+		if f != nil {
+			_ = f.Close() // at worst, cached data is lost
+		}
+	}
+}
+
+// Up reports whether the disk is in use.
+func (d *Disk) Up() bool { return d.up.Load() }
+
+// DiskUsage describes the space of a Disk in bytes. It is zero for a disk that is not in use.
+type DiskUsage struct {
+	Capacity int64
+	Used     int64 // by lines that hold any data
+	Pinned   int64 // reserved by pinned volumes
+	Hot      int64 // used by lines that scans cannot evict
+}
+
+// Usage returns the current usage.
+func (d *Disk) Usage() DiskUsage {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.Up() {
+		return DiskUsage{}
+	}
+	x := &d.index
+	return DiskUsage{
+		Capacity: int64(d.maxSlots) * lineBytes,
+		Used:     int64(x.slots-x.lists[listFree].n) * lineBytes,
+		Pinned:   d.pinned * lineBytes,
+		Hot:      int64(x.lists[listProtected].n+x.lists[listPinned].n) * lineBytes,
+	}
+}
+
+// Volume returns the part of the disk that caches a volume.
+func (d *Disk) Volume(id uuid.UUID) *DiskVolume {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.volumeLocked(xxh3.Hash(id[:]))
+}
+
+func (d *Disk) volumeLocked(tag uint64) *DiskVolume {
+	v := d.byTag[tag]
+	if v == nil {
+		v = &DiskVolume{d: d, tag: tag, number: uint32(len(d.index.volumes))}
+		d.byTag[tag] = v
+		d.index.volumes = append(d.index.volumes, v)
+	}
+	return v
+}

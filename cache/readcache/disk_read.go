@@ -1,0 +1,112 @@
+package readcache
+
+import (
+	"sync"
+
+	"github.com/zeebo/xxh3"
+)
+
+// Piece is a whole number of sectors, at least one, that lie in one line and have one version.
+type Piece struct {
+	Sector uint64 // address in the volume
+	// Version identifies the content. A sector of a volume must never have two different contents
+	// under one version, not even across restarts. Version 0 is never stored.
+	Version uint64
+	Data    []byte
+	Found   bool // set by Read and Verify
+}
+
+func (p *Piece) end() uint64 { return p.Sector + uint64(len(p.Data))/sectorBytes }
+
+// contentBits is the number of low bits of a seal that depend on the content. The others depend
+// only on the identity, which tells an outdated sector from a corrupt one.
+const contentBits = 48
+
+// seal binds the content of a sector to its volume, address and version. It is not a CRC: sectors
+// that end with their own CRC would all have the same one.
+func (v *DiskVolume) seal(version, sector uint64, data []byte) uint64 {
+	return mix(mix(mix(version)^v.tag)+sector) ^ xxh3.Hash(data[:sectorBytes])>>(64-contentBits)
+}
+
+var sealBuffers = sync.Pool{New: func() any { return new([lineSeals]byte) }}
+
+// Read fills the pieces that are on the disk and sets their Found. The Data of the others is
+// undefined afterwards. Pieces that are adjacent in a line and in one buffer are read together.
+func (v *DiskVolume) Read(pieces []Piece) { v.read(pieces, true) }
+
+// Verify is Read without an effect on eviction or on the count of hits.
+func (v *DiskVolume) Verify(pieces []Piece) { v.read(pieces, false) }
+
+func (v *DiskVolume) read(pieces []Piece, use bool) {
+	for len(pieces) > 0 && v.d.Up() {
+		n, data := 1, pieces[0].Data
+		for ; n < len(pieces); n++ {
+			p, spare := &pieces[n], data[len(data):cap(data)]
+			if p.Sector != pieces[n-1].end() || p.Sector%LineSectors == 0 || len(spare) < len(p.Data) || &spare[0] != &p.Data[0] {
+				break
+			}
+			data = data[:len(data)+len(p.Data)]
+		}
+		v.readAdjacent(pieces[:n], data, use)
+		pieces = pieces[n:]
+	}
+}
+
+// readAdjacent reads pieces whose buffers make up data. It does not lock the slot: if the writer
+// reuses it meanwhile, the seals do not match.
+func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
+	d, from, to := v.d, pieces[0].Sector, pieces[len(pieces)-1].end()
+	line := from / LineSectors
+	d.mu.Lock()
+	s := v.findLocked(from)
+	if s == 0 || d.index.entries[s].blocks&overlapMask(line, from, to) == 0 {
+		d.mu.Unlock()
+		return
+	}
+	if use {
+		d.index.touch(s, blockMask(line, from, to))
+	}
+	d.mu.Unlock()
+
+	buf := sealBuffers.Get().(*[lineSeals]byte)
+	defer sealBuffers.Put(buf)
+	seals := buf[:(to-from)*sealBytes]
+	dataAt, sealsAt := offsets(s, from)
+	writes := d.writesOf(s).Load()
+	_, err := d.file.ReadAt(seals, sealsAt)
+	if err == nil {
+		_, err = d.file.ReadAt(data, dataAt)
+	}
+	if err != nil {
+		d.c.stats.mediaErrors.Inc()
+		d.c.o.Logger.Warn("read cache: disk read failed", "path", d.path, "offset", dataAt, "err", err)
+		v.forget(from, to)
+		return
+	}
+	hit := false
+	for i := range pieces {
+		p := &pieces[i]
+		var diff uint64
+		for sector, end := p.Sector, p.end(); sector < end; sector++ {
+			at := sector - from
+			diff |= le.Uint64(seals[at*sealBytes:]) ^ v.seal(p.Version, sector, data[at*sectorBytes:])
+		}
+		p.Found = diff == 0
+		hit = hit || p.Found
+		if !p.Found && diff>>contentBits == 0 && writes%2 == 0 && writes == d.writesOf(s).Load() {
+			d.c.stats.corrupt.Inc()
+			d.c.o.Logger.Warn("read cache: checksum mismatch on disk", "path", d.path, "offset", dataAt)
+			v.forget(p.Sector, p.end())
+		}
+	}
+	if hit && use {
+		d.c.stats.mediaHits.Inc()
+	}
+}
+
+// forget removes the blocks that have a sector in [from, to) from the index.
+func (v *DiskVolume) forget(from, to uint64) {
+	v.eachLine(from, to, func(s uint32, e *entry) {
+		v.d.index.setBlocks(s, e.blocks&^overlapMask(uint64(e.line), from, to))
+	})
+}

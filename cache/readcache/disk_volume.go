@@ -1,0 +1,179 @@
+package readcache
+
+import (
+	"math"
+	"path/filepath"
+)
+
+// DiskVolume is one volume's part of a Disk. All methods may be called concurrently.
+type DiskVolume struct {
+	d      *Disk
+	tag    uint64
+	number uint32
+
+	// Guarded by d.mu.
+	blocks int64 // that hold data
+	pinned int64 // lines reserved
+}
+
+// ResidentBytes returns how much of the volume is on the disk, counted in 4 KiB blocks.
+func (v *DiskVolume) ResidentBytes() int64 {
+	v.d.mu.Lock()
+	defer v.d.mu.Unlock()
+	if !v.d.Up() {
+		return 0
+	}
+	return v.blocks * blockSectors * sectorBytes
+}
+
+// findLocked returns the slot of the line that holds a sector, or 0.
+func (v *DiskVolume) findLocked(sector uint64) uint32 {
+	if !v.d.Up() {
+		return 0
+	}
+	return v.d.index.find(v.number, uint32(sector/LineSectors))
+}
+
+// blockMask returns the blocks of a line whose first sector is in [from, to). Both count from the
+// start of the volume.
+func blockMask(line, from, to uint64) uint16 {
+	below := func(sector uint64) uint16 {
+		n := min(max(sector, line*LineSectors)-line*LineSectors, LineSectors)
+		return 1<<((n+blockSectors-1)/blockSectors) - 1
+	}
+	return below(to) &^ below(from)
+}
+
+// overlapMask returns the blocks of a line that have any sector in [from, to).
+func overlapMask(line, from, to uint64) uint16 { return blockMask(line, from-from%blockSectors, to) }
+
+// Contains reports whether the index lists data for all n sectors from start on. It does no I/O, so
+// a Read may still miss.
+func (v *DiskVolume) Contains(start, n uint64) bool {
+	v.d.mu.Lock()
+	defer v.d.mu.Unlock()
+	for line := start / LineSectors; line*LineSectors < start+n; line++ {
+		s := v.findLocked(line * LineSectors)
+		if s == 0 || overlapMask(line, start, start+n)&^v.d.index.entries[s].blocks != 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// scanStep is the number of slots or lines that a long operation visits per hold of the lock.
+const scanStep = 4096
+
+// eachSlot calls visit, with the lock held, for the volume's slots in [from, to). It reports
+// whether later slots may belong to the volume.
+func (v *DiskVolume) eachSlot(from, to uint32, visit func(s uint32, e *entry)) (more bool) {
+	x := &v.d.index
+	for more = true; more && from < to; {
+		v.d.mu.Lock()
+		for end := min(from+scanStep, to, x.slots+1); from < end; from++ {
+			if e := &x.entries[from]; e.volume == v.number && e.list != listFree {
+				visit(from, e)
+			}
+		}
+		more = from <= x.slots && v.blocks > 0
+		v.d.mu.Unlock()
+	}
+	return more
+}
+
+// eachLine calls visit, with the lock held, for the cached lines with a sector in [from, to).
+func (v *DiskVolume) eachLine(from, to uint64, visit func(s uint32, e *entry)) {
+	line, end := from/LineSectors, (to+LineSectors-1)/LineSectors
+	if end-line > uint64(v.d.maxSlots) {
+		v.eachSlot(1, math.MaxUint32, func(s uint32, e *entry) {
+			if uint64(e.line) >= line && uint64(e.line) < end {
+				visit(s, e)
+			}
+		})
+		return
+	}
+	for line < end {
+		v.d.mu.Lock()
+		for stop := min(line+scanStep, end); line < stop; line++ {
+			if s := v.findLocked(line * LineSectors); s != 0 {
+				visit(s, &v.d.index.entries[s])
+			}
+		}
+		v.d.mu.Unlock()
+	}
+}
+
+// Drop frees all lines of the volume. Queued writes still take effect.
+func (v *DiskVolume) Drop() {
+	v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.setBlocks(s, 0) })
+	v.d.wakeWriter()
+}
+
+// Protect makes the cached lines among n sectors from start on part of the hot set.
+func (v *DiskVolume) Protect(start, n uint64) {
+	v.eachLine(start, start+n, func(s uint32, _ *entry) { v.d.index.protect(s) })
+}
+
+// HotLines returns the numbers of the volume's hot lines in one part of the disk (4 GiB), and the
+// cursor of the next part. The first cursor is 0, and so is the one after the last part.
+func (v *DiskVolume) HotLines(cursor uint32) (lines []uint32, next uint32) {
+	const part = 1 << 16
+	cursor = min(cursor, v.d.maxSlots)
+	if v.eachSlot(cursor+1, cursor+1+part, func(_ uint32, e *entry) {
+		if e.list != listProbation {
+			lines = append(lines, e.line)
+		}
+	}) {
+		next = cursor + part
+	}
+	return lines, next
+}
+
+// PinLimit returns how many bytes all pinned volumes together may reserve: nine tenths of the size
+// that the disk can reach on its file system.
+func (d *Disk) PinLimit() int64 {
+	if !d.Up() {
+		return 0
+	}
+	slots := int64(d.maxSlots)
+	if free, err := d.fs.Free(filepath.Dir(d.path)); err == nil {
+		d.mu.Lock()
+		slots = min(slots, int64(d.index.slots)+slotsIn(free-d.c.o.ReserveBytes))
+		d.mu.Unlock()
+	}
+	return slots * 9 / 10 * lineBytes
+}
+
+// Pinned returns the bytes that the volume has reserved.
+func (v *DiskVolume) Pinned() int64 {
+	v.d.mu.Lock()
+	defer v.d.mu.Unlock()
+	return v.pinned * lineBytes
+}
+
+// Pin reserves size bytes for the volume and exempts its lines from eviction. Size 0 unpins it.
+// The caller keeps the total within PinLimit.
+func (v *DiskVolume) Pin(size int64) {
+	d, lines := v.d, (size+lineBytes-1)/lineBytes
+	d.mu.Lock()
+	was := v.pinned
+	v.pinned, d.pinned = lines, d.pinned+lines-was
+	d.mu.Unlock()
+	if was > 0 && lines == 0 {
+		v.eachSlot(1, math.MaxUint32, func(s uint32, e *entry) {
+			if e.list == listPinned {
+				d.index.move(s, listProbation)
+			}
+		})
+	}
+}
+
+// Grow raises the reservation of a pinned volume to size bytes.
+func (v *DiskVolume) Grow(size int64) {
+	d, lines := v.d, (size+lineBytes-1)/lineBytes
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if v.pinned > 0 && lines > v.pinned {
+		v.pinned, d.pinned = lines, d.pinned+lines-v.pinned
+	}
+}

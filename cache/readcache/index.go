@@ -1,0 +1,233 @@
+package readcache
+
+import (
+	"fmt"
+	"math/bits"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// index maps lines to slots of the data file and chooses which line to evict. Its arrays lie
+// outside the Go heap. Slots count from 1, so zeroed memory is an empty index. Disk.mu guards it.
+type index struct {
+	memory  []byte
+	entries []entry  // by slot
+	buckets []uint32 // first slot of each hash chain
+	ghosts  []uint32 // fingerprints of lines that were read and then evicted from probation
+	slots   uint32   // slots that the data file has now
+	lists   [listCount]list
+	volumes []*DiskVolume // by entry.volume
+
+	changed   []uint32 // pages of the index file that need writing
+	isChanged []bool   // by page
+}
+
+type entry struct {
+	volume, line uint32
+	chain        uint32 // next slot in the hash chain
+	older, newer uint32
+	blocks       uint16 // 4 KiB blocks that hold data
+	read         uint16 // blocks that have been read
+	reuse        uint8  // repeated reads, up to maxFreq
+	list         uint8
+}
+
+// Every slot is in one of these lists.
+const (
+	listFree      = iota
+	listProbation // new lines; scans and bulk writes get no further
+	listProtected // lines that were read repeatedly
+	listPinned
+	listCount
+)
+
+type list struct{ oldest, newest, n uint32 }
+
+const entryBytes = int(unsafe.Sizeof(entry{}))
+
+// IndexBytes returns the memory, outside the Go heap, that indexes a Disk of the given size.
+func IndexBytes(diskBytes int64) int64 { return (slotsIn(diskBytes) + 1) * int64(entryBytes+4+4) }
+
+func (x *index) init(diskBytes int64) (err error) {
+	size := IndexBytes(diskBytes)
+	x.memory, err = unix.Mmap(-1, 0, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
+	if err != nil {
+		return fmt.Errorf("allocate %d bytes for the index: %w", size, err)
+	}
+	_ = unix.Madvise(x.memory, unix.MADV_HUGEPAGE) // only an optimization
+	n := int(slotsIn(diskBytes)) + 1
+	x.entries = unsafe.Slice((*entry)(unsafe.Pointer(&x.memory[0])), n)
+	words := unsafe.Slice((*uint32)(unsafe.Pointer(&x.memory[n*entryBytes])), 2*n)
+	x.buckets, x.ghosts = words[:n], words[n:]
+	x.isChanged = make([]bool, n/pageEntries+1)
+	return nil
+}
+
+// release frees the arrays and leaves an index without slots.
+func (x *index) release() {
+	if x.memory != nil {
+		_ = unix.Munmap(x.memory) // fails only for memory that is not mapped
+	}
+	*x = index{volumes: x.volumes}
+}
+
+// mix is a bijection in which every input bit affects every output bit (SplitMix64's finalizer).
+func mix(h uint64) uint64 {
+	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
+	h = (h ^ h>>27) * 0x94d049bb133111eb
+	return h ^ h>>31
+}
+
+// hash returns a line's position in buckets and ghosts, and its fingerprint.
+func (x *index) hash(volume, line uint32) (at, fingerprint uint32) {
+	h := mix(uint64(volume)<<32 | uint64(line))
+	return uint32(h >> 32 * uint64(len(x.buckets)) >> 32), uint32(h) | 1
+}
+
+// find returns the slot of a line, or 0.
+func (x *index) find(volume, line uint32) uint32 {
+	at, _ := x.hash(volume, line)
+	s := x.buckets[at]
+	for s != 0 && (x.entries[s].line != line || x.entries[s].volume != volume) {
+		s = x.entries[s].chain
+	}
+	return s
+}
+
+func (x *index) push(s uint32, to uint8) {
+	e, l := &x.entries[s], &x.lists[to]
+	e.list, e.older, e.newer = to, l.newest, 0
+	if l.newest != 0 {
+		x.entries[l.newest].newer = s
+	} else {
+		l.oldest = s
+	}
+	l.newest = s
+	l.n++
+}
+
+// move makes s the newest slot of a list.
+func (x *index) move(s uint32, to uint8) {
+	e := &x.entries[s]
+	l := &x.lists[e.list]
+	if e.older != 0 {
+		x.entries[e.older].newer = e.newer
+	} else {
+		l.oldest = e.newer
+	}
+	if e.newer != 0 {
+		x.entries[e.newer].older = e.older
+	} else {
+		l.newest = e.older
+	}
+	l.n--
+	if e.list != to {
+		x.markChanged(s)
+	}
+	x.push(s, to)
+}
+
+func (x *index) markChanged(s uint32) {
+	if page := (s - 1) / pageEntries; !x.isChanged[page] {
+		x.isChanged[page] = true
+		x.changed = append(x.changed, page)
+	}
+}
+
+// grow adds free slots until there are n.
+func (x *index) grow(n uint32) {
+	for x.slots < n {
+		x.slots++
+		x.push(x.slots, listFree)
+	}
+}
+
+// assign gives the free slot s to a line. The caller then sets its blocks.
+func (x *index) assign(s, volume, line uint32, to uint8) {
+	at, _ := x.hash(volume, line)
+	e := &x.entries[s]
+	e.volume, e.line, e.read, e.reuse = volume, line, 0, 0
+	e.chain, x.buckets[at] = x.buckets[at], s
+	x.move(s, to)
+}
+
+// setBlocks records which blocks of an assigned slot hold data. With none, the slot becomes free.
+func (x *index) setBlocks(s uint32, blocks uint16) {
+	e := &x.entries[s]
+	if blocks != e.blocks {
+		x.volumes[e.volume].blocks += int64(bits.OnesCount16(blocks) - bits.OnesCount16(e.blocks))
+		e.blocks = blocks
+		x.markChanged(s)
+	}
+	if blocks != 0 {
+		return
+	}
+	at, _ := x.hash(e.volume, e.line)
+	link := &x.buckets[at]
+	for *link != s {
+		link = &x.entries[*link].chain
+	}
+	*link = e.chain
+	x.move(s, listFree)
+}
+
+// touch records a read. Only a block that is read again counts as reuse, so a scan never does,
+// whatever the size and order of its reads.
+func (x *index) touch(s uint32, blocks uint16) {
+	e := &x.entries[s]
+	if e.read&blocks != 0 && e.reuse < maxFreq {
+		if e.reuse++; e.list == listProbation {
+			x.move(s, listProtected)
+		}
+	}
+	e.read |= blocks
+}
+
+// protect treats a line as if it had been read repeatedly.
+func (x *index) protect(s uint32) {
+	if e := &x.entries[s]; e.list != listPinned {
+		e.reuse = maxFreq
+		x.move(s, listProtected)
+	}
+}
+
+// wasEvicted reports whether a line was read and then evicted from probation recently.
+func (x *index) wasEvicted(volume, line uint32) bool {
+	at, fingerprint := x.hash(volume, line)
+	return x.ghosts[at] == fingerprint
+}
+
+// probationTarget is the length below which eviction spares the probation list.
+func (x *index) probationTarget() uint32 { return (x.slots - x.lists[listPinned].n) / 10 }
+
+// maxSecondChances bounds the time for which one eviction holds the lock.
+const maxSecondChances = 4096
+
+// evict frees one slot, unless all are pinned.
+func (x *index) evict() {
+	for chances := 0; ; {
+		s := x.lists[listProtected].oldest
+		if s == 0 || x.lists[listProbation].n > x.probationTarget() {
+			s = x.lists[listProbation].oldest
+		}
+		if s == 0 {
+			return
+		}
+		switch e := &x.entries[s]; {
+		case x.volumes[e.volume].pinned > 0:
+			x.move(s, listPinned)
+		case e.reuse > 0 && chances < maxSecondChances:
+			e.reuse--
+			chances++
+			x.move(s, listProtected)
+		default:
+			if e.list == listProbation && e.read != 0 {
+				at, fingerprint := x.hash(e.volume, e.line)
+				x.ghosts[at] = fingerprint
+			}
+			x.setBlocks(s, 0)
+			return
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package readcache
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/zeebo/xxh3"
+)
+
+// The index file lists the slots in order, 31 to a sector. It is updated in place and is only a
+// hint: a wrong entry leads to data that fails verification. All numbers are little-endian.
+//
+//	sector: 0   31 entries
+//	        496 magic and version, "ISERGRC1"
+//	        504 XXH3 of bytes 0 to 503, plus the number of the first slot
+//	entry:  0   XXH3 of the volume's UUID
+//	        8   line number
+//	        12  bit mask of the 4 KiB blocks that hold data; 0 for a free slot
+//	        14  1 if the line is protected
+//	        15  reserved
+const (
+	indexMagic    = "ISERGRC1"
+	recordBytes   = 16
+	sectorEntries = 31
+	magicOffset   = sectorEntries * recordBytes
+	sumOffset     = magicOffset + len(indexMagic)
+
+	pageBytes   = 4096 // the unit of writing
+	pageEntries = pageBytes / sectorBytes * sectorEntries
+)
+
+var le = binary.LittleEndian
+
+func indexSum(sector []byte, first uint32) uint64 {
+	return xxh3.Hash(sector[:sumOffset]) + uint64(first)
+}
+
+func (x *index) encodeSector(sector []byte, first uint32) {
+	clear(sector)
+	for s := first; s < first+sectorEntries && s <= x.slots; s++ {
+		e, record := &x.entries[s], sector[(s-first)*recordBytes:]
+		if e.list == listFree {
+			continue
+		}
+		le.PutUint64(record, x.volumes[e.volume].tag)
+		le.PutUint32(record[8:], e.line)
+		le.PutUint16(record[12:], e.blocks)
+		if e.list != listProbation {
+			record[14] = 1
+		}
+	}
+	copy(sector[magicOffset:], indexMagic)
+	le.PutUint64(sector[sumOffset:], indexSum(sector, first))
+}
+
+// decodeSector loads entries into free slots. It ignores a damaged sector or an unknown version.
+func (d *Disk) decodeSector(sector []byte, first uint32) {
+	if string(sector[magicOffset:sumOffset]) != indexMagic || le.Uint64(sector[sumOffset:]) != indexSum(sector, first) {
+		return
+	}
+	x := &d.index
+	var v *DiskVolume
+	for s := first; s < first+sectorEntries && s <= x.slots; s++ {
+		record := sector[(s-first)*recordBytes:]
+		tag, line, blocks := le.Uint64(record), le.Uint32(record[8:]), le.Uint16(record[12:])
+		if blocks == 0 {
+			continue
+		}
+		if v == nil || v.tag != tag {
+			v = d.volumeLocked(tag)
+		}
+		if x.find(v.number, line) != 0 {
+			continue // the line moved, and a crash preserved both entries
+		}
+		x.assign(s, v.number, line, listProbation+record[14]&1)
+		x.setBlocks(s, blocks)
+	}
+}
+
+// loadIndex reads the index file. Slots whose entries cannot be read stay free.
+func (d *Disk) loadIndex() {
+	x := &d.index
+	sectors := min(x.slots/sectorEntries+1, 2048)
+	buf := make([]byte, sectors*sectorBytes)
+	for at := uint32(0); at*sectorEntries < x.slots; at += sectors {
+		n, _ := d.indexFile.ReadAt(buf, int64(at)*sectorBytes)
+		for i := range uint32(n / sectorBytes) {
+			d.decodeSector(buf[i*sectorBytes:][:sectorBytes], (at+i)*sectorEntries+1)
+		}
+	}
+	x.changed = nil
+	clear(x.isChanged)
+}
+
+// saveIndex writes the pages that changed. Only the writer calls it.
+func (d *Disk) saveIndex() error {
+	x := &d.index
+	d.mu.Lock()
+	pages := x.changed
+	x.changed = nil
+	d.mu.Unlock()
+	slices.Sort(pages)
+	for _, page := range pages {
+		d.mu.Lock()
+		x.isChanged[page] = false
+		for i := range uint32(pageBytes / sectorBytes) {
+			x.encodeSector(d.scratch[i*sectorBytes:][:sectorBytes], page*pageEntries+i*sectorEntries+1)
+		}
+		d.mu.Unlock()
+		if _, err := d.indexFile.WriteAt(d.scratch[:], int64(page)*pageBytes); err != nil {
+			return err
+		}
+		d.unsynced.Store(true)
+	}
+	return nil
+}
