@@ -23,7 +23,7 @@ func TestAllocs(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection empties pools
 	open := func(ack Level, age time.Duration) (*Engine, *Volume) {
 		e, err := Open(t.Context(), Options{
-			Dir: t.TempDir(), Node: testNode, HomeStore: homemap.NewMem(), ReadCacheBytes: -1,
+			Dir: t.TempDir(), Node: testNode, HomeStore: homemap.NewMem(), ReadCacheBytes: 64 << 20,
 			JournalBytes: 128 << 20, SegmentBytes: 32 << 20, DirtyBudget: 96 << 20,
 			ArenaBytes: 32 << 20, MaxObjectBytes: 64 << 20, MaxObjectAge: age, Logger: slog.New(slog.DiscardHandler),
 		})

@@ -115,6 +115,7 @@ func (t *takeOver) reset(m *volumelog.Manifest) error {
 		return nil // empty on both sides
 	}
 	v.beginReload()
+	v.resetTier(m)
 	if err := v.home.Reset(); err != nil {
 		return err
 	}
@@ -161,6 +162,7 @@ func (t *takeOver) apply(h *volumelog.Header) error {
 			return err
 		}
 	}
+	v.admitFollowed(v.ctx, h, xs)
 	v.destage.apply.Lock()
 	defer v.destage.apply.Unlock()
 	t.loaded()
@@ -214,6 +216,7 @@ func (v *Volume) clearHome() error {
 	v.mu.RUnlock()
 	v.setHome(homeMeta{Size: size}) // what the journal knows of comes with its records
 	v.destage.objectBytes.Store(0)
+	v.resetTier(nil)
 	return v.home.Reset()
 }
 
@@ -321,7 +324,7 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 	delete(e.volumes, id)
 	delete(e.replayed, id)
 	e.mu.Unlock()
-	e.reads.DropVolume(id)
+	e.dropCached(ctx, id)
 	e.space.wake()
 	if purge {
 		_, err := volumelog.PurgeOwned(ctx, bucket, id, owner)

@@ -179,7 +179,7 @@ func (c *chaos) open(w *world) *Engine {
 	if w == c.w {
 		o.HomeStore = chaosStore{o.HomeStore, c}
 	}
-	o.ArenaBytes = 1 << 20
+	o.ArenaBytes, o.ReadCacheBytes = 1<<20, 1<<20
 	o.UnmetAfter, o.CommandWait = time.Second, 3*time.Second
 	o.DirtyBudget = 512 << 10
 	if c.small {

@@ -140,6 +140,7 @@ func (e *Engine) Failed(batch []*journal.Entry, cause error) {
 
 // grow publishes a new size.
 func (v *Volume) grow(size int64) {
+	v.tier.disk.Grow(size)
 	for {
 		now := v.size.Load()
 		if size <= now || v.size.CompareAndSwap(now, size) {

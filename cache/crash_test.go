@@ -279,7 +279,7 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		count.fault("home maps lost", 1)
 		w.store = homemap.NewMem() // the home maps are gone; the bucket and the journal have it all
 	}
-	e := w.open(t)
+	e := w.openWithReadCache(t, rng, count)
 	vs := make([]*Volume, len(hs))
 	for i, h := range hs {
 		h.cfg.Bucket = gateBucket{w.bucket, w}

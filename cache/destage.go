@@ -329,6 +329,9 @@ func (v *Volume) put(ctx context.Context, f *flight, turn bool) error {
 		return err
 	}
 	f.layout, f.bytes = layout, int64(len(body))
+	h := v.destage.writer.Header(f.seq)
+	v.tier.lineage.learn(h.Epoch, h.Writer)
+	v.admitObject(ctx, layout.extents, body)
 	return nil
 }
 

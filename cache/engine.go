@@ -32,6 +32,7 @@ type Engine struct {
 	store     homemap.Store
 	mapCache  *homemap.PageCache
 	reads     *readcache.Cache
+	tier      tier
 	zeros     []byte // what unwritten blocks are read from; read-only
 	space     *space
 
@@ -122,8 +123,8 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		}
 	}
 	e.reads, err = readcache.Open(readcache.Options{
-		FS: opt.FS, Path: filepath.Join(opt.ReadCacheDir, "readcache"), Bytes: max(opt.ReadCacheBytes, 0), MemoryBytes: opt.ReadCacheMemoryBytes,
-		Registerer: opt.Registerer, Logger: opt.Logger,
+		MemoryBytes: opt.ReadCacheMemoryBytes,
+		Registerer:  opt.Registerer, Logger: opt.Logger,
 		OnMediaFailure: func(err error) {
 			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache goes on in memory alone: " + err.Error()})
 		},
@@ -131,6 +132,8 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
+	e.tier.disk = e.reads.OpenDisk(opt.FS, filepath.Join(opt.ReadCacheDir, "readcache"), opt.ReadCacheBytes)
+	e.tier.builders, e.rooms.opt = newBuilders(2), &e.opt
 	e.journal, err = journal.Open(journal.Options{
 		FS: opt.FS, Dir: filepath.Join(opt.JournalDir, "journal"), SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
 		Sink: e, Registerer: opt.Registerer, Logger: opt.Logger, KeepFree: journalKeepsFree, KeepBytes: e.arena.Size() / 2,
@@ -239,6 +242,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	v.ctx, v.cancel = context.WithCancel(e.ctx)
 	v.loadDamage()
 	v.size.Store(cfg.SizeBytes)
+	v.tier.disk, v.tier.admitting = e.tier.disk.Volume(cfg.ID), make(chan struct{}, 1)
 	eff := cfg.Policy.Effective(cfg.WriteThrough)
 	v.policy.Store(&eff)
 	v.down.Store(&outage{StateOpening, ErrOpening})
@@ -330,6 +334,7 @@ func (e *Engine) Close(ctx context.Context) error {
 // release closes what is open.
 func (e *Engine) release() error {
 	e.cancel()
+	e.tier.stop()
 	var errs []error
 	if e.journal != nil {
 		errs = append(errs, e.journal.Close())

@@ -115,8 +115,8 @@ func TestLentFramesStay(t *testing.T) {
 		return b
 	}
 	lent := read(0)
-	if len(lent.chunks) == 0 {
-		t.Fatal("nothing is lent from the cache")
+	if len(lent.parts) == 0 {
+		t.Fatal("nothing was read through the cache")
 	}
 	for range 2 {
 		for off := int64(piece); off < 12<<20; off += piece {

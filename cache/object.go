@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,35 +31,13 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, *lay
 			m.Insert(v.extentOf(p.rec, p.loc, bs))
 		}
 	}
-	var list []extent.Extent
-	payload := 0
-	for x := range m.Walk() {
-		list = append(list, x)
-		payload += payloadOf(&x)
-	}
-	if err := b.Reset(len(list), payload); err != nil {
-		return nil, nil, err
-	}
+	list := slices.Collect(m.Walk())
 	h := v.destage.writer.Header(f.seq)
-	b.Name(h.Volume, h.Position())
-	b.pieces, b.into = b.pieces[:0], b.into[:0]
-	for i := range list {
-		if err := v.appendExtent(b, &list[i]); err != nil {
-			return nil, nil, err
-		}
-	}
-	g.Filled = b.Filled
-	err := g.Read(v.e.journal, b.pieces)
-	g.Filled = nil
-	clear(b.pieces)
-	if err != nil {
-		return nil, nil, err
-	}
 	attrs.SizeBytes = uint64(f.sizeAt)
 	first, last := f.recs[0], f.recs[len(f.recs)-1]
 	h.Attributes = attrs
 	h.FirstLSN, h.LastLSN, h.Time = first.rec.LSN, last.rec.LSN, time.Unix(0, last.rec.Time)
-	body, err := b.Finish(&h)
+	body, err := v.assemble(b, g, &h, list)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -69,6 +48,32 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, *lay
 		}
 	}
 	return body, l, nil
+}
+
+// assemble makes the object with the header h from extents in the journal, and completes h.
+func (v *Volume) assemble(b *builder, g *journal.Gatherer, h *volumelog.Header, list []extent.Extent) ([]byte, error) {
+	payload := 0
+	for i := range list {
+		payload += payloadOf(&list[i])
+	}
+	if err := b.Reset(len(list), payload); err != nil {
+		return nil, err
+	}
+	b.Name(h.Volume, h.Position())
+	b.pieces, b.into = b.pieces[:0], b.into[:0]
+	for i := range list {
+		if err := v.appendExtent(b, &list[i]); err != nil {
+			return nil, err
+		}
+	}
+	g.Filled = b.Filled
+	err := g.Read(v.e.journal, b.pieces)
+	g.Filled = nil
+	clear(b.pieces)
+	if err != nil {
+		return nil, err
+	}
+	return b.Finish(h)
 }
 
 func payloadOf(x *extent.Extent) int {

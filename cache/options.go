@@ -35,6 +35,7 @@ type Options struct {
 	MaxObjectBytes    int64         // payload that closes an object; default 8 MiB
 	MaxObjectAge      time.Duration // age that closes an object; default 5 s
 	DestageParallel   int           // PUTs in flight per volume; default 8
+	BucketRequests    int           // requests that each bucket runs at a time; read-ahead leaves a quarter free; default 32
 	CheckpointObjects int           // objects between two checkpoints in the bucket; default 256
 
 	// DestageRate returns how many bytes per second all volumes together may put to their buckets now; 0 is no limit. It is asked often,
@@ -86,6 +87,9 @@ func (o *Options) EnsureDefaults() {
 	}
 	if o.DestageParallel == 0 {
 		o.DestageParallel = 8
+	}
+	if o.BucketRequests == 0 {
+		o.BucketRequests = 32
 	}
 	if o.CheckpointObjects == 0 {
 		o.CheckpointObjects = 256

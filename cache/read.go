@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/isergate/isergate/cache/extent"
@@ -14,7 +11,6 @@ import (
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // The path of a read: the dirty map first; what it does not have, the home map; what
@@ -24,27 +20,22 @@ import (
 
 // Borrowed is memory lent to a reader until Release.
 type Borrowed struct {
-	e      *Engine
-	bufs   [][]byte
-	mem    [][]byte // of the read arena, all that this read may copy into
-	piece  int      // of mem: those before it are used
-	used   int      // bytes of that piece
-	chunks []readcache.Ref
-	claim  int // chunks that are reserved
-	most   int // chunks that may be held
-	room   *room
-	share  int64 // of room
-	wait   budgetWaiter
+	e     *Engine
+	bufs  [][]byte
+	mem   [][]byte // of the read arena, all that this read may copy into
+	piece int      // of mem: those before it are used
+	used  int      // bytes of that piece
+	room  *room
+	share int64 // of room
+	wait  budgetWaiter
 
 	// While the read is going on.
 	dirty, plan []extent.Extent
-	pinned      []uint64   // segments of the journal
-	held        []*payload // one for each extent of plan that is in memory only, in order
+	pinned      []uint64          // segments of the journal
+	held        []*payload        // one for each extent of plan that is in memory only, in order
+	parts       []extent.Extent   // of the extents of plan that are in the bucket
+	pieces      []readcache.Piece // one for each part
 }
-
-// lendBytes is the least that is lent out of a cached frame; less is copied, so that a read of many small
-// extents does not hold a frame for each.
-const lendBytes = volumelog.FramePayload / 2
 
 // Buffers hold the bytes read, in order. They must not be written to.
 func (b *Borrowed) Buffers() [][]byte { return b.bufs }
@@ -55,25 +46,25 @@ func (b *Borrowed) Release() {
 	if e == nil {
 		panic("cache: a Borrowed is released twice")
 	}
-	if b.mem != nil {
-		e.readArena.Free(b.mem)
-	}
-	for _, c := range b.chunks {
-		c.Release()
-	}
-	if b.claim > 0 {
-		e.reads.Unreserve(b.claim)
-	}
+	b.freeMemory()
 	if b.share > 0 {
 		b.room.budget.release(b.share)
 	}
-	clear(b.bufs)
-	clear(b.chunks)
 	*b = Borrowed{
-		wait: b.wait, bufs: b.bufs[:0], chunks: b.chunks[:0],
+		wait: b.wait, bufs: b.bufs, parts: b.parts, pieces: b.pieces,
 		dirty: b.dirty[:0], plan: b.plan[:0], pinned: b.pinned[:0], held: b.held[:0],
 	}
 	e.loans.Put(b)
+}
+
+func (b *Borrowed) freeMemory() {
+	if b.mem != nil {
+		b.e.readArena.Free(b.mem)
+	}
+	clear(b.bufs)
+	clear(b.pieces)
+	b.mem, b.piece, b.used = nil, 0, 0
+	b.bufs, b.parts, b.pieces = b.bufs[:0], b.parts[:0], b.pieces[:0]
 }
 
 // unpin lets go of what the read was made from.
@@ -110,9 +101,6 @@ func (b *Borrowed) take(n int64) [][]byte {
 	}
 	return b.bufs[from:]
 }
-
-// lookups recycles the slices that extents are looked up into.
-var lookups = sync.Pool{New: func() any { s := make([]extent.Extent, 0, 64); return &s }}
 
 // Read returns n bytes at off, both multiples of the block size. The result must be
 // released. ErrRange, ErrUnreadable for damage, ErrBusy when the object store does not
@@ -193,15 +181,42 @@ func (v *Volume) read(p *patience, b *Borrowed, off, n int64) error {
 			return err
 		}
 	}
+	if err := v.layOut(p, b, start, sectors); err != nil || len(b.parts) == 0 {
+		return err
+	}
+	v.readAhead(off, n) // before waiting: the next reads of a reader with many in flight are there already
+	hit, missed := v.readCached(b)
+	v.tier.hits.Add(hit)
+	if missed == 0 {
+		return nil
+	}
+	v.tier.misses.Add(missed)
+
+	// Only a read that waits for the bucket takes a share of its room, so hits go on in an outage.
+	share := v.e.shareOf(b.copiedBytes())
+	if v.room.budget.tryAcquire(share) {
+		b.room, b.share = v.room, share
+		return v.readBucket(p, b)
+	}
+	b.freeMemory()
+	if err := v.room.budget.acquire(p.ctx, &b.wait, p.deadline(), share); err != nil {
+		return err
+	}
+	b.room, b.share = v.room, share
+	if err := v.layOut(p, b, start, sectors); err != nil {
+		return err
+	}
+	v.readCached(b)
+	return v.readBucket(p, b)
+}
+
+// layOut makes the buffers of a planned read and fills them, except for b.parts.
+func (v *Volume) layOut(p *patience, b *Borrowed, start, sectors uint64) error {
 	if err := v.provide(p, b); err != nil {
 		return err
 	}
-	if b.claim > 0 {
-		v.bring(b.plan, false)
-		v.readAhead(start, sectors) // before waiting: the next reads of a reader with many in flight are there already
-	}
 	pos, held := start, b.held
-	for i := range b.plan {
+	for i := 0; i < len(b.plan); i++ {
 		x := &b.plan[i]
 		b.zeros(int64(x.Start-pos) * sectorBytes)
 		var err error
@@ -214,12 +229,12 @@ func (v *Volume) read(p *patience, b *Borrowed, off, n int64) error {
 		case x.Loc.Epoch == 0:
 			err = v.readJournal(b, x)
 		default:
-			err = v.readObject(p, b, x)
+			i += v.addParts(b, b.plan[i:]) - 1
 		}
 		if err != nil {
 			return err
 		}
-		pos = x.End()
+		pos = b.plan[i].End()
 	}
 	b.zeros(int64(start+sectors-pos) * sectorBytes)
 	return nil
@@ -276,52 +291,24 @@ func (v *Volume) homeDamaged(cause error) error {
 	return err
 }
 
-// provide gets the memory that the plan needs: first, if the bucket may be asked, a share of what its readers may hold, then of
-// the arena, then of the read cache, each all at once, so that readers never wait for each other in a circle.
-func (v *Volume) provide(p *patience, b *Borrowed) (err error) {
-	var copied, object int64
-	chunks := false
+// copiedBytes returns the memory that the plan needs.
+func (b *Borrowed) copiedBytes() (n int64) {
 	for i := range b.plan {
-		x := &b.plan[i]
-		n := int64(x.Sectors) * sectorBytes
-		switch {
-		case x.Kind == extent.Zero:
-		case x.Loc.Epoch == 0:
-			copied += n
-		case x.Kind == extent.Same:
-			copied, chunks = copied+n, true
-		default:
-			object, chunks = object+n, true
+		if x := &b.plan[i]; x.Kind != extent.Zero {
+			n += int64(x.Sectors) * sectorBytes
 		}
 	}
-	reserve := min(int(object/lendBytes)+2, v.e.reads.MaxReserve())
-	if chunks {
-		n := v.e.shareOf(copied+object, reserve)
-		if !v.room.budget.tryAcquire(n) {
-			if err := v.room.budget.acquire(p.ctx, &b.wait, p.deadline(), n); err != nil {
-				return err
-			}
-		}
-		b.room, b.share = v.room, n
-	}
-	// How much of an object's extents is copied is not known yet; at most all of it.
-	if n := copied + object; n > 0 {
+	return n
+}
+
+// provide gets the plan's memory all at once, so that readers never wait for each other in a circle.
+func (v *Volume) provide(p *patience, b *Borrowed) (err error) {
+	if n := b.copiedBytes(); n > 0 {
 		if b.mem = v.e.readArena.TryAlloc(n); b.mem == nil {
-			if b.mem, err = v.e.readArena.Alloc(p.context(), n); err != nil {
-				return err
-			}
+			b.mem, err = v.e.readArena.Alloc(p.context(), n)
 		}
 	}
-	if chunks {
-		if !v.e.reads.TryReserve(reserve) {
-			if err := v.e.reads.Reserve(p.context(), reserve); err != nil {
-				return err
-			}
-		}
-		b.claim = reserve
-		b.most = reserve - 1 // and one in passing
-	}
-	return nil
+	return err
 }
 
 // lookupDirty returns in b what the dirty map has of the range, and pins or holds where it is.
@@ -399,250 +386,6 @@ func repeat(bufs [][]byte, pattern []byte, phase uint64) {
 			n := copy(b, pattern[at:])
 			b, at = b[n:], (at+n)%len(pattern)
 		}
-	}
-}
-
-// runFrames is how many adjacent frames one request reads at most: 1 MiB.
-const runFrames = 16
-
-// run is a number of adjacent frames that one request reads, whichever of them is needed first.
-type run struct {
-	v     *Volume
-	loc   volumelog.Location
-	from  uint32        // the first frame
-	n     int           // frames
-	ready chan struct{} // closed when n and left are set
-	begun atomic.Bool
-	done  chan struct{} // closed when wire, got and err are set
-	wire  *[]byte       // of the pool, until every frame was taken from it
-	got   int           // bytes of wire
-	err   error
-	left  atomic.Int32 // frames that were not taken yet
-}
-
-// wires are what runs are read into: by their length, short and long ones.
-var wires = [2]sync.Pool{
-	{New: func() any { b := make([]byte, runShort*volumelog.FrameBytes); return &b }},
-	{New: func() any { b := make([]byte, runFrames*volumelog.FrameBytes); return &b }},
-}
-
-// runShort is how many frames a short run has at most.
-const runShort = 4
-
-func (r *run) pool() *sync.Pool {
-	if r.n <= runShort {
-		return &wires[0]
-	}
-	return &wires[1]
-}
-
-// bring starts to read the frames of data extents that are not at hand, those that are adjacent in an
-// object with one request, and leaves out what is alone if alone is false. It does not wait: frame joins what
-// is under way.
-func (v *Volume) bring(list []extent.Extent, alone bool) {
-	var r struct { // the run that is being put together
-		loc  volumelog.Location
-		from uint32
-		n    int
-	}
-	start := func() {
-		if r.n > 1 || (r.n == 1 && alone) {
-			v.startRun(r.loc, r.from, r.n)
-		}
-		r.n = 0
-	}
-	for i := range list {
-		x := &list[i]
-		if x.Kind != extent.Data || x.Loc.Epoch == 0 {
-			continue
-		}
-		loc := volumelog.Location{Epoch: uint64(x.Loc.Epoch), Seq: x.Loc.Ref, HeaderBlocks: x.Loc.Header}
-		last := (x.Loc.Sector + uint32(x.Sectors) - 1) / frameSectors
-		for f := x.Loc.Sector / frameSectors; f <= last; f++ {
-			same := r.n > 0 && r.loc == loc
-			if same && f >= r.from && f < r.from+uint32(r.n) {
-				continue // it is in the run already
-			}
-			if !same || f != r.from+uint32(r.n) || r.n == runFrames {
-				start()
-			}
-			if v.e.reads.Contains(v.frameKey(loc, f)) {
-				start()
-				continue
-			}
-			if r.n == 0 {
-				r.loc, r.from = loc, f
-			}
-			r.n++
-		}
-	}
-	start()
-}
-
-// startRun starts to read those of n frames from one on that nobody brings already, and for which there is room.
-func (v *Volume) startRun(loc volumelog.Location, from uint32, n int) {
-	for end := from + uint32(n); from < end; from++ {
-		r := &run{v: v, loc: loc, from: from, ready: make(chan struct{}), done: make(chan struct{})}
-		for ; from < end && v.e.reads.Prefetch(v.ctx, v.frameKey(loc, from), r.fetch(from)); from++ {
-			r.n++
-		}
-		r.left.Store(int32(r.n))
-		close(r.ready)
-	}
-}
-
-// fetch reads frame f of the run. When the run as a whole cannot be read, or the frame is damaged, the frame is read by itself.
-func (r *run) fetch(f uint32) func(context.Context, []byte) (int, error) {
-	return func(ctx context.Context, into []byte) (int, error) {
-		<-r.ready
-		if r.begun.CompareAndSwap(false, true) {
-			r.wire = r.pool().Get().(*[]byte)
-			off, length := volumelog.FrameSpan(r.loc, int(r.from), r.n)
-			r.got, r.err = r.v.bucket().GetRange(ctx, volumelog.LogKey(r.v.id, r.loc.Position()), off, (*r.wire)[:length])
-			if r.err == nil {
-				r.v.outlet.note(nil, false, time.Time{}) // the bucket answers
-			}
-			close(r.done)
-		}
-		select {
-		case <-r.done:
-		case <-ctx.Done():
-			return 0, ctx.Err()
-		}
-		n := 0
-		if off := int(f-r.from) * volumelog.FrameBytes; r.err == nil && off < r.got {
-			got, err := volumelog.VerifyFrames(r.v.id, r.loc, int(f), (*r.wire)[off:min(off+volumelog.FrameBytes, r.got)])
-			if err == nil {
-				n = copy(into, got)
-			}
-		}
-		if r.left.Add(-1) == 0 {
-			r.pool().Put(r.wire)
-		}
-		if n > 0 {
-			return n, nil
-		}
-		loc := r.loc
-		loc.Sector = f * frameSectors
-		return r.v.fetch(loc)(ctx, into)
-	}
-}
-
-func (v *Volume) frameKey(loc volumelog.Location, frame uint32) readcache.Key {
-	return readcache.Key{Volume: v.id, Epoch: loc.Epoch, Seq: loc.Seq, Chunk: frame, Home: v.room.number}
-}
-
-// readAhead brings what a sequential reader will ask for next into the read cache.
-func (v *Volume) readAhead(start, sectors uint64) {
-	v.aheadMu.Lock()
-	from, n := v.ahead.Access(int64(start)*sectorBytes, int64(sectors)*sectorBytes)
-	v.aheadMu.Unlock()
-	n = min(n, v.size.Load()-from)
-	if n <= 0 {
-		return
-	}
-	go func() {
-		list := lookups.Get().(*[]extent.Extent)
-		defer lookups.Put(list)
-		found, err := v.home.Lookup(uint64(from)/sectorBytes, uint64(n)/sectorBytes, (*list)[:0])
-		*list = found
-		if err != nil {
-			return // whoever reads it for real meets the error again
-		}
-		v.bring(found, true)
-	}()
-}
-
-// frameSectors is the unit in which objects are read, verified and cached.
-const frameSectors = volumelog.FramePayload / sectorBytes
-
-func (v *Volume) readObject(p *patience, b *Borrowed, x *extent.Extent) error {
-	if x.Kind == extent.Same {
-		ref, data, err := v.frame(p, x, x.Loc.Sector)
-		if err != nil {
-			return err
-		}
-		defer ref.Release()
-		size := int(x.Loc.Block) * sectorBytes
-		if len(data) < size {
-			return v.unreadable(x, errShortObject)
-		}
-		repeat(b.take(int64(x.Sectors)*sectorBytes), data[:size], x.Phase())
-		return nil
-	}
-	for sector, left := x.Loc.Sector, x.Sectors; left > 0; {
-		ref, data, err := v.frame(p, x, sector)
-		if err != nil {
-			return err
-		}
-		n := min(left, uint64(len(data))/sectorBytes)
-		if n == 0 {
-			ref.Release()
-			return v.unreadable(x, errShortObject)
-		}
-		data = data[:n*sectorBytes]
-		if len(data) >= lendBytes && len(b.chunks) < b.most {
-			b.chunks = append(b.chunks, ref)
-			b.bufs = append(b.bufs, data)
-		} else {
-			for _, into := range b.take(int64(len(data))) {
-				data = data[copy(into, data):]
-			}
-			ref.Release()
-		}
-		sector, left = sector+uint32(n), left-n
-	}
-	return nil
-}
-
-var errShortObject = errors.New("the object ends before the extent does")
-
-// frame returns the frame of x's object that holds a payload sector, and its bytes from
-// that sector on. It tries again while the store does not answer, until p ends.
-func (v *Volume) frame(p *patience, x *extent.Extent, sector uint32) (readcache.Ref, []byte, error) {
-	loc := volumelog.Location{Epoch: uint64(x.Loc.Epoch), Seq: x.Loc.Ref, HeaderBlocks: x.Loc.Header, Sector: sector}
-	key := v.frameKey(loc, sector/frameSectors)
-	for wait := 50 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
-		ref, err := v.e.reads.Hit(key), error(nil)
-		if ref == nil {
-			ref, err = v.e.reads.Get(p.context(), key, v.fetch(loc))
-		}
-		if err == nil {
-			data := ref.Bytes()
-			if skip := int(sector%frameSectors) * sectorBytes; skip < len(data) {
-				return ref, data[skip:], nil
-			}
-			ref.Release()
-			return nil, nil, v.unreadable(x, errShortObject)
-		}
-		ctx := p.context()
-		if ctx.Err() != nil {
-			return nil, nil, ctx.Err()
-		}
-		if errors.Is(err, objectstore.ErrNotFound) || errors.Is(err, objectstore.ErrCorrupt) {
-			return nil, nil, v.unreadable(x, err)
-		}
-		select {
-		case <-ctx.Done():
-			return nil, nil, ctx.Err()
-		case <-time.After(wait/2 + rand.N(wait)):
-		}
-	}
-}
-
-// frames are what fetch reads into: a frame is a little longer on the wire than in the cache.
-var frames = sync.Pool{New: func() any { return new([volumelog.FrameBytes]byte) }}
-
-// fetch reads one frame from the bucket.
-func (v *Volume) fetch(loc volumelog.Location) func(context.Context, []byte) (int, error) {
-	return func(ctx context.Context, into []byte) (int, error) {
-		wire := frames.Get().(*[volumelog.FrameBytes]byte)
-		defer frames.Put(wire)
-		got, err := volumelog.ReadFrames(ctx, v.bucket(), v.id, loc, int(loc.Sector/frameSectors), 1, wire[:])
-		if err == nil {
-			v.outlet.note(nil, false, time.Time{}) // the bucket answers
-		}
-		return copy(into, got), err
 	}
 }
 

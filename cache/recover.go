@@ -305,6 +305,7 @@ func (v *Volume) openHome() error {
 		}
 	}
 	v.home.at = v.home.saved
+	v.tier.lineage.load(v.home.saved)
 	v.destage.objectBytes.Store(v.home.at.ObjectBytes)
 	return nil
 }

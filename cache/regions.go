@@ -27,5 +27,5 @@ var zeroMemory = sync.OnceValues(func() ([]byte, error) {
 // read-only: a device may read it and not write it. They stay mapped until Close is called, and after it for as long as a
 // Landing or Borrowed is not given back; registrations end before Close.
 func (e *Engine) Regions() [][]byte {
-	return [][]byte{e.arena.Region(), e.readArena.Region(), e.reads.Region(), e.zeros}
+	return [][]byte{e.arena.Region(), e.readArena.Region(), e.zeros}
 }

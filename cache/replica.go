@@ -462,6 +462,7 @@ func (v *Volume) dropBehind(lsn LSN) {
 		v.insertDirty(&p)
 	}
 	v.budget.release(charge)
+	v.refill() // the data that these records hid may not be cached
 }
 
 func (v *Volume) insertDirty(p *pending) {

@@ -33,6 +33,7 @@ type homeMeta struct {
 	Lost        bool               `json:"lost,omitempty"`      // acknowledged writes were lost, and no flush has said so yet
 	Owner       uuid.UUID          `json:"owner,omitzero"`      // node that began the newest epoch of a volume that several hold
 	Journaled   LSN                `json:"journaled,omitempty"` // the journal had synced up to here
+	Lineage     []epochWriter      `json:"lineage,omitempty"`   // identifies the versions in the read cache
 }
 
 // space is the engine's background work on journal space and checkpoints.
@@ -342,6 +343,7 @@ func (v *Volume) saveHome(ctx context.Context) error {
 	v.mu.RUnlock()
 	meta.Incarnation = v.e.journal.Incarnation()
 	meta.ObjectBytes = v.destage.objectBytes.Load()
+	meta.Lineage = v.tier.lineage.save()
 	meta.Lost, meta.Journaled = v.lost.Load(), v.local.get().LSN
 	b, err := json.Marshal(meta)
 	if err != nil {

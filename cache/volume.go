@@ -15,7 +15,6 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
-	"github.com/isergate/isergate/cache/readcache"
 )
 
 // Volume is one volume that this node owns. All methods may be called concurrently.
@@ -69,8 +68,7 @@ type Volume struct {
 	destage destager
 	segs    segments
 
-	aheadMu sync.Mutex
-	ahead   readcache.Readahead // guarded by aheadMu
+	tier volumeTier
 }
 
 // home is the home map and where it stands; destage.apply guards the changes.
@@ -280,6 +278,9 @@ func (v *Volume) Resize(ctx context.Context, size int64) error {
 	}
 	if size == now {
 		return nil
+	}
+	if err := v.checkPinnedResize(size); err != nil {
+		return err
 	}
 	return v.logNote(ctx, note{Size: size})
 }

@@ -136,7 +136,7 @@ func (m *machine) boot(f *fleet) {
 	e, err := cache.Open(context.Background(), cache.Options{
 		Dir: "/cache", FS: vfs.Through(m.power.disk, m.power.do), HomeStore: mapStore{m.power.store, m.power}, Node: m.seat.id,
 		SegmentBytes: 1 << 20, JournalBytes: 8 << 20, ArenaBytes: 8 << 20, MapMemoryBytes: 1 << 20,
-		ReadCacheBytes: -1, ReadCacheMemoryBytes: 4 << 20, DirtyBudget: 4 << 20,
+		ReadCacheBytes: 2 << 20, ReadCacheMemoryBytes: 4 << 20, DirtyBudget: 4 << 20,
 		MaxObjectBytes: 64 << 10, MaxObjectAge: 20 * time.Millisecond, DestageParallel: 2, CheckpointObjects: 5,
 		UnmetAfter: 5 * time.Second, CommandWait: 10 * time.Second,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", m.i),

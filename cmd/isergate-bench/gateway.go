@@ -96,10 +96,16 @@ func (g *gateway) start(ctx context.Context) error {
 	})
 }
 
-// restart stops the process in good order and starts it again. Its read cache is empty then.
+// restart stops the process in good order and starts it again with an empty read cache.
 func (g *gateway) restart(ctx context.Context) error {
+	if err := g.client.Drain(ctx); err != nil { // or the journal would refill the cache
+		return err
+	}
 	g.client.Close()
 	if err := g.process.stop(stopPatience); err != nil {
+		return err
+	}
+	if err := os.Remove(filepath.Join(g.dir, "data", "readcache")); err != nil {
 		return err
 	}
 	return g.start(ctx)

@@ -102,6 +102,7 @@ func Claim(fsys vfs.FS, c *config.Config, node uuid.UUID) error {
 		old := filepath.Join(c.DataDir, "readcache")
 		if info, err := fsys.Stat(old); err == nil && !info.Dir {
 			_ = fsys.Remove(old) // it only wastes space
+			_ = fsys.Remove(old + ".index")
 		}
 	}
 	dir := c.Cache.JournalDir

@@ -1,0 +1,92 @@
+package cache
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/isergate/isergate/cache/extent"
+)
+
+const minReadAhead = 4 << 20
+
+// readAhead fetches what a sequential reader will ask for next.
+func (v *Volume) readAhead(off, n int64) {
+	t := &v.tier
+	// Fetched data must not be evicted before it is read. In a full cache, new data gets a tenth.
+	space := v.e.opt.ReadCacheMemoryBytes / 16
+	if v.e.tier.disk.Up() {
+		space = max(space, v.e.tier.streams.space.Load())
+	}
+	t.aheadMu.Lock()
+	t.ahead.Max = min(space, v.room.fetcher.window.Load())
+	from, n := t.ahead.Access(off, n)
+	t.aheadMu.Unlock()
+	n = min(n, v.size.Load()-from)
+	start, sectors := uint64(from)/sectorBytes, uint64(n)/sectorBytes
+	if n <= 0 || t.disk.Contains(start, sectors) || v.outlet.closed() != nil {
+		return
+	}
+	v.e.tier.spawn(func() {
+		t.aheadMu.Lock()
+		streams := t.ahead.Streams()
+		t.aheadMu.Unlock()
+		v.e.tier.streams.update(v, streams)
+		if list, err := v.lookupClean(start, sectors); err == nil { // the reader will see the error
+			v.load(v.ctx, v.uncached(list), ahead)
+		}
+	})
+}
+
+// uncached returns the parts of list that the disk's index does not have.
+func (v *Volume) uncached(list []extent.Extent) (parts []extent.Extent) {
+	for x := range partsOf(list...) {
+		if !v.tier.disk.Contains(x.Start, x.Sectors) {
+			parts = append(parts, x)
+		}
+	}
+	return parts
+}
+
+// load starts to bring parts into the cache.
+func (v *Volume) load(ctx context.Context, parts []extent.Extent, pri priority) *request {
+	var wants []want
+	for i := range parts {
+		if !v.fromMemory(ctx, &parts[i], nil, pri) {
+			wants = append(wants, want{part: parts[i]})
+		}
+	}
+	return v.room.fetcher.submit(v, wants, pri)
+}
+
+// streamCount divides the disk space for read-ahead among the sequential readers of all volumes.
+type streamCount struct {
+	space atomic.Int64 // bytes for each
+
+	mu      sync.Mutex // guards volumes
+	volumes map[*Volume]volumeStreams
+}
+
+type volumeStreams struct {
+	n    int
+	seen time.Time
+}
+
+// update records that v, which has n sequential readers, reads ahead.
+func (c *streamCount) update(v *Volume, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.volumes == nil {
+		c.volumes = map[*Volume]volumeStreams{}
+	}
+	c.volumes[v] = volumeStreams{n, time.Now()}
+	maps.DeleteFunc(c.volumes, func(_ *Volume, s volumeStreams) bool { return time.Since(s.seen) > readAheadExpiry })
+	total := 0
+	for _, s := range c.volumes {
+		total += s.n
+	}
+	usage := v.e.tier.disk.Usage()
+	c.space.Store((usage.Capacity - usage.Pinned) / 16 / int64(max(total, 1)))
+}
