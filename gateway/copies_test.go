@@ -8,12 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/uuid"
-
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
-	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/member"
 )
 
 // rot changes a byte wherever the files below dir have the pattern.
@@ -55,17 +53,17 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 	t.Parallel()
 	nodes, configs := startCluster(t, 3)
 	created := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 64 << 20, BlockSize: 4096, Ack: "quorum"})
-	id := created.id
+	id := created.ID
 	owner := func() int {
 		for i, n := range nodes {
-			if v := n.volume(id); n.member.owner(id) == n.member.ID() && v != nil && v.status().State == cache.StateAvailable {
+			if v := n.volume(id); ownerOf(n, id) == n.member.Raft.ID() && v != nil && v.Status().State == cache.StateAvailable {
 				return i
 			}
 		}
 		return -1
 	}
 	complete := func() bool {
-		c := nodes[0].member.State().Configuration(id)
+		c := nodes[0].member.Raft.State().Configuration(id)
 		return len(c.InSync) == len(nodes) && owner() >= 0
 	}
 	until(t, "all nodes have the volume", complete)
@@ -75,7 +73,7 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := owner()
-	m := medium{nodes[first].volume(id)}
+	m := nodes[first].volume(id).Medium()
 	want := bytes.Repeat([]byte("what the others have "), 4096/20)[:4096]
 	writeBlocks(t, m, 0, want)
 	for lba := uint64(1); lba < 24<<8; lba += 64 { // the first one is in no memory any more
@@ -89,7 +87,7 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 	}
 
 	until(t, "another node serves the volume", func() bool { o := owner(); return o >= 0 && o != first })
-	if got := readBlocks(t, medium{nodes[owner()].volume(id)}, 0, 1); !bytes.Equal(got, want) {
+	if got := readBlocks(t, nodes[owner()].volume(id).Medium(), 0, 1); !bytes.Equal(got, want) {
 		t.Error("what was acknowledged is gone")
 	}
 	until(t, "all nodes have the volume again", complete)
@@ -99,43 +97,15 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 func TestDamagedCopyOfAnIdleVolume(t *testing.T) {
 	t.Parallel()
 	nodes, _ := startCluster(t, 3)
-	id := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 8 << 20, Ack: "quorum"}).id
-	until(t, "all nodes have the volume", func() bool { return len(nodes[0].member.State().Configuration(id).InSync) == 3 })
-	replica := nodes[slices.IndexFunc(nodes, func(n *Node) bool { return n.member.owner(id) != n.member.ID() })]
+	id := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 8 << 20, Ack: "quorum"}).ID
+	until(t, "all nodes have the volume", func() bool { return len(nodes[0].member.Raft.State().Configuration(id).InSync) == 3 })
+	replica := nodes[slices.IndexFunc(nodes, func(n *Node) bool { return ownerOf(n, id) != n.member.Raft.ID() })]
 	v := replica.volume(id)
-	until(t, "it is open", func() bool { return v.engine.Load() != nil })
-	v.gate.Load().Halt(homemap.ErrDamaged) // as when a page is not what was written
-	until(t, "the damaged copy is given up", func() bool { engine := v.engine.Load(); return engine == nil || !engine.Spoiled() })
+	until(t, "it is open", func() bool { return v.Engine() != nil })
+	member.EngineReplica(v).Halt(homemap.ErrDamaged) // as when a page is not what was written
+	until(t, "the damaged copy is given up", func() bool { engine := v.Engine(); return engine == nil || !engine.Spoiled() })
 	until(t, "all nodes have the volume again", func() bool {
-		engine := v.engine.Load()
-		return engine != nil && !engine.Spoiled() && len(nodes[0].member.State().Configuration(id).InSync) == 3
+		engine := v.Engine()
+		return engine != nil && !engine.Spoiled() && len(nodes[0].member.Raft.State().Configuration(id).InSync) == 3
 	})
-}
-
-// A copy that others may have to fall back on is not given up, however damaged it is.
-func TestSpares(t *testing.T) {
-	v, a, b, c := uuid.New(), uuid.New(), uuid.New(), uuid.New()
-	in := func(nodes ...uuid.UUID) (all []meta.Member) {
-		for _, n := range nodes {
-			all = append(all, meta.Member{Node: n})
-		}
-		return all
-	}
-	for name, x := range map[string]struct {
-		inSync  []meta.Member
-		expired bool
-		want    bool
-	}{
-		"another serves it":               {in(a, c), false, true},
-		"it counts as in sync":            {in(a, b), false, false},
-		"nobody serves it at this moment": {in(a, c), true, false},
-	} {
-		s := &meta.State{Configurations: []*meta.Configuration{{Volume: v, Owner: a, InSync: x.inSync}}, Leases: []*meta.Lease{{Node: a, Expired: x.expired}}}
-		if got := spares(s, v, b); got != x.want {
-			t.Errorf("%s: %t", name, got)
-		}
-	}
-	if spares(&meta.State{}, v, b) {
-		t.Error("the cluster does not know the volume")
-	}
 }

@@ -41,7 +41,7 @@ func (n *Node) ensureDemo(ctx context.Context) error {
 // addresses that are really served. self is how this program is called, and client its
 // flags to reach this node.
 func (n *Node) PrintDemo(w io.Writer, self, client string) error {
-	portal := n.front.addresses()[0]
+	portal := n.front.Addresses()[0]
 	host, port, err := net.SplitHostPort(portal)
 	if err != nil {
 		return err

@@ -2,16 +2,10 @@ package gateway
 
 import (
 	"fmt"
-	"log/slog"
-	"os"
-	"path/filepath"
-	"runtime"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 )
 
@@ -33,7 +27,7 @@ func TestEventsAreKept(t *testing.T) {
 		t.Errorf("%+v", events)
 	}
 	for i := range api.KeptEvents - 1 {
-		n.event("info", "drained", uuid.Nil, fmt.Sprint(i))
+		n.events.Emit("info", "drained", uuid.Nil, fmt.Sprint(i))
 	}
 	events := list("")
 	if len(events) != api.KeptEvents || events[0].Type != "volume_created" || events[len(events)-1].Text != fmt.Sprint(api.KeptEvents-2) {
@@ -45,53 +39,9 @@ func TestEventsAreKept(t *testing.T) {
 	if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{}); err != nil {
 		t.Fatal(err)
 	}
-	if events := list(v.id.String()); len(events) != 1 || events[0].Type != "volume_deleted" || events[0].Volume != v.id.String() {
+	if events := list(v.ID.String()); len(events) != 1 || events[0].Type != "volume_deleted" || events[0].Volume != v.ID.String() {
 		t.Errorf("%+v", events)
 	}
 	_, err := n.Events(ctx, "v")
 	wantCode(t, err, api.CodeNotFound, `no volume "v"`)
-}
-
-// Events outlive the process, however many there were, and one that was torn is alone.
-func TestEventsOutliveTheProcess(t *testing.T) {
-	dir := t.TempDir()
-	next, given := 0, make([]string, 0, 3*api.KeptEvents)
-	for round, count := range []int{1, api.KeptEvents - 2, 2, 3 * api.KeptEvents / 2, 0, 1} {
-		l := newEventLog()
-		l.keepIn(dir, slog.New(slog.DiscardHandler))
-		kept := l.all()
-		if want := given[max(0, len(given)-api.KeptEvents):]; len(kept) != len(want) {
-			t.Fatalf("round %d: %d events are kept, want %d", round, len(kept), len(want))
-		} else {
-			for i, e := range kept {
-				if e.Text != want[i] || e.Type != "drained" || e.Volume != (uuid.UUID{7}) || e.Time.IsZero() {
-					t.Fatalf("round %d: %+v, want %s", round, e, want[i])
-				}
-			}
-		}
-		for range count {
-			text := fmt.Sprintf("%d\nof \u00fc", next)
-			next++
-			given = append(given, text)
-			for len(l.unwritten) == cap(l.unwritten) { // a disk takes longer than a loop
-				runtime.Gosched()
-			}
-			l.add(cache.Event{Time: time.Now(), Severity: "info", Type: "drained", Volume: uuid.UUID{7}, Text: text})
-		}
-		if err := l.close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		l.add(cache.Event{Severity: "info", Type: "drained", Text: "after the end"})
-		f, err := os.OpenFile(filepath.Join(dir, "events"), os.O_WRONLY|os.O_APPEND, 0)
-		if err == nil {
-			_, err = f.WriteString("\n{\"Time\":\"2026-")
-		}
-		if err != nil || f.Close() != nil {
-			t.Fatal(err)
-		}
-	}
-	files, err := filepath.Glob(filepath.Join(dir, "*"))
-	if err != nil || len(files) != 2 {
-		t.Errorf("%q, %v", files, err)
-	}
 }

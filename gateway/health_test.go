@@ -1,15 +1,12 @@
 package gateway
 
 import (
-	"context"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/objectstore"
 )
 
 // An outage of a bucket under a node that only reads: metric, status, one event and one line at its begin and
@@ -23,7 +20,7 @@ func TestBucketOutageIsAnnounced(t *testing.T) {
 		t.Fatal(err)
 	}
 	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
-	bucket, err := n.buckets.open(t.Context(), cfg.Bucket.URL)
+	bucket, err := n.buckets.Open(t.Context(), cfg.Bucket.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +55,7 @@ func TestBucketOutageIsAnnounced(t *testing.T) {
 		}
 	}
 	later := time.Now().Add(time.Hour)
-	n.announceOutages(later)
+	n.buckets.AnnounceOutages(later)
 	check(false, 0, 0)
 
 	if err := os.Rename(dir, dir+".away"); err != nil {
@@ -67,46 +64,20 @@ func TestBucketOutageIsAnnounced(t *testing.T) {
 	if _, err := bucket.Get(t.Context(), "x", 1); err == nil {
 		t.Fatal("a bucket that is gone answers")
 	}
-	n.announceOutages(later)
-	n.announceOutages(later.Add(time.Minute))
+	n.buckets.AnnounceOutages(later)
+	n.buckets.AnnounceOutages(later.Add(time.Minute))
 	check(true, 1, 0)
 
-	n.probeTroubled(t.Context(), later) // it is still away
-	n.announceOutages(later.Add(2 * time.Minute))
+	n.buckets.ProbeTroubled(t.Context(), later) // it is still away
+	n.buckets.AnnounceOutages(later.Add(2 * time.Minute))
 	check(true, 1, 0)
 
 	if err := os.Rename(dir+".away", dir); err != nil {
 		t.Fatal(err)
 	}
-	n.probeTroubled(t.Context(), later)
-	n.announceOutages(later.Add(3 * time.Minute))
-	n.announceOutages(later.Add(4 * time.Minute))
-	n.announceOutages(later.Add(5 * time.Minute))
+	n.buckets.ProbeTroubled(t.Context(), later)
+	n.buckets.AnnounceOutages(later.Add(3 * time.Minute))
+	n.buckets.AnnounceOutages(later.Add(4 * time.Minute))
+	n.buckets.AnnounceOutages(later.Add(5 * time.Minute))
 	check(false, 1, 1)
-}
-
-// A store that refuses puts and answers gets is in trouble, and one that was unreachable is not any more once it answers anything.
-func TestTroubleOfOneKindOfRequest(t *testing.T) {
-	var h bucketHealth
-	full, gone := fmt.Errorf("put: %w", objectstore.ErrFull), fmt.Errorf("dial: %w", objectstore.ErrTransient)
-	check := func(want error) {
-		t.Helper()
-		if got := h.now(); (got == nil) != (want == nil) || got != nil && got.err != want {
-			t.Errorf("%+v, want %v", got, want)
-		}
-	}
-	check(nil)
-	_ = h.note(objectstore.OpPut, full)
-	_ = h.note(objectstore.OpGet, objectstore.ErrNotFound)
-	check(full)
-	_ = h.note(objectstore.OpGet, gone)
-	_ = h.note(objectstore.OpList, context.Canceled)
-	check(full) // it has lasted longer
-	_ = h.note(objectstore.OpPut, nil)
-	check(nil)
-	_ = h.note(objectstore.OpPut, full)
-	_ = h.note(objectstore.OpGet, nil)
-	h.by[objectstore.OpPut] = trouble{op: objectstore.OpPut, err: full, since: time.Now().Add(-time.Hour), last: time.Now().Add(-time.Minute)}
-	_ = h.note(objectstore.OpGet, nil)
-	check(nil) // nobody puts any more
 }

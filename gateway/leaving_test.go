@@ -7,6 +7,8 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/member"
 )
 
 // A node can be stopped while it lets go of its replicas.
@@ -17,35 +19,34 @@ func TestStopWhileDraining(t *testing.T) {
 		createVolume(t, a, api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: 1 << 20})
 	}
 	until(t, "all volumes are in sync", func() bool {
-		for _, c := range a.member.State().Configurations {
+		for _, c := range a.member.Raft.State().Configurations {
 			if len(c.InSync) != 2 {
 				return false
 			}
 		}
 		return true
 	})
-	if err := a.ChangeNode(t.Context(), b.member.ID().String(), api.ChangeNode{State: "draining"}); err != nil {
+	if err := a.ChangeNode(t.Context(), b.member.Raft.ID().String(), api.ChangeNode{State: "draining"}); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "a replica leaves", func() bool { // the first of six: this node is about to let go of it, or has just done so
-		s := b.member.State()
-		for _, v := range b.all() {
-			if !b.member.holds(s, v.id) {
+		for _, v := range b.volumes.Load().All() {
+			if !v.Copy.Wanted() {
 				return true
 			}
 		}
 		return false
 	})
-	for _, v := range b.all() {
-		if v.engine.Load() != nil {
+	for _, v := range b.volumes.Load().All() {
+		if v.Engine() != nil {
 			continue
 		}
 		state := b.catalog.State()
-		if d := b.describe(v, &state); d.State != string(cache.StateStandby) || d.Reason == "" || d.Forecast.FullInSeconds != nil {
+		if d := v.Describe(&state); d.State != string(cache.StateStandby) || d.Reason == "" || d.Forecast.FullInSeconds != nil {
 			t.Errorf("a volume that is not here any more: %+v", d)
 		}
 	}
-	b.cancel() // as Stop does it, when all volumes have other owners
+	b.volumes.Load().Stop() // as Stop does it, when all volumes have other owners
 	stopNode(t, b)
 }
 
@@ -55,18 +56,18 @@ func TestRemovedNodeSaysSo(t *testing.T) {
 	nodes, _ := startCluster(t, 2)
 	a, b := nodes[0], nodes[1]
 	ctx := t.Context()
-	if err := a.ChangeNode(ctx, b.member.ID().String(), api.ChangeNode{State: "gone"}); err != nil {
+	if err := a.ChangeNode(ctx, b.member.Raft.ID().String(), api.ChangeNode{State: "gone"}); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "it knows that it was removed", b.expelled)
-	_, volumes := b.service().Volumes(ctx)
-	_, volume := b.service().Volume(ctx, "v")
-	_, target := b.service().CreateTarget(ctx, api.CreateTarget{Name: "iqn.2026-11.com.example:t"})
+	until(t, "it knows that it was removed", b.member.Expelled)
+	_, volumes := admin.Routed{Service: b.service}.Volumes(ctx)
+	_, volume := admin.Routed{Service: b.service}.Volume(ctx, "v")
+	_, target := admin.Routed{Service: b.service}.CreateTarget(ctx, api.CreateTarget{Name: "iqn.2026-11.com.example:t"})
 	_, token := b.NewToken(ctx, api.NewToken{})
 	for what, err := range map[string]error{
 		"volumes": volumes, "volume": volume, "a new target": target, "a token": token, "a new cluster": b.InitCluster(ctx),
 	} {
-		if !errors.Is(err, errExpelled) {
+		if !errors.Is(err, member.ErrExpelled) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

@@ -13,22 +13,23 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // ends waits until a volume is out of service for one of these reasons.
-func ends(t *testing.T, v *volume, states ...cache.State) cache.State {
+func ends(t *testing.T, v *volume.Volume, states ...cache.State) cache.State {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		for _, s := range states {
-			if v.status().State == s {
+			if v.Status().State == s {
 				return s
 			}
 		}
 	}
-	t.Fatalf("the volume is %s", v.status().State)
+	t.Fatalf("the volume is %s", v.Status().State)
 	return ""
 }
 
@@ -39,18 +40,18 @@ func TestDeleteWithAWriteUnderWay(t *testing.T) {
 	n := startNode(t, cfg)
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096, Target: iqn})
-	writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 	if _, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"}); err != nil {
 		t.Fatal(err)
 	}
-	l, err := medium{v}.Reserve(ctx, scsi.Extent{LBA: 9, Blocks: 1})
+	l, err := v.Medium().Reserve(ctx, scsi.Extent{LBA: 9, Blocks: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Rename(dir, dir+".away"); err != nil {
 		t.Fatal(err)
 	}
-	writeBlocks(t, medium{v}, 1, make([]byte, 4096))
+	writeBlocks(t, v.Medium(), 1, make([]byte, 4096))
 	if err := n.UnmapLUN(ctx, iqn, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +69,7 @@ func TestDeleteWithAWriteUnderWay(t *testing.T) {
 	if _, err := n.RestoreVolume(ctx, api.RestoreVolume{From: cfg.Bucket.URL, Volume: "v"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := readBlocks(t, medium{n.volume(v.id)}, 9, 1); acknowledged && got[0] != 7 {
+	if got := readBlocks(t, n.volume(v.ID).Medium(), 9, 1); acknowledged && got[0] != 7 {
 		t.Error("an acknowledged write is gone")
 	}
 }
@@ -79,7 +80,7 @@ func TestSetBackVolumeIsRestored(t *testing.T) {
 	n := startNode(t, cfg)
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
-	writeBlocks(t, medium{v}, 0, make([]byte, 64<<10))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 64<<10))
 	stopNode(t, n)
 	run := func(args ...string) {
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
@@ -89,7 +90,7 @@ func TestSetBackVolumeIsRestored(t *testing.T) {
 	run("cp", "-a", cfg.DataDir, cfg.DataDir+".old")
 	n = startNode(t, cfg)
 	want := bytes.Repeat([]byte{7}, 64<<10)
-	writeBlocks(t, medium{n.volume(v.id)}, 0, want)
+	writeBlocks(t, n.volume(v.ID).Medium(), 0, want)
 	if err := n.Drain(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -97,14 +98,14 @@ func TestSetBackVolumeIsRestored(t *testing.T) {
 	run("rm", "-rf", cfg.DataDir)
 	run("mv", cfg.DataDir+".old", cfg.DataDir)
 	n = startNode(t, cfg)
-	lost := ends(t, n.volume(v.id), cache.StateFailed, cache.StateFenced) == cache.StateFailed
+	lost := ends(t, n.volume(v.ID), cache.StateFailed, cache.StateFenced) == cache.StateFailed
 	if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{Lost: lost}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.RestoreVolume(ctx, api.RestoreVolume{From: cfg.Bucket.URL, Volume: "v"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := readBlocks(t, medium{n.volume(v.id)}, 0, 16); !bytes.Equal(got, want) {
+	if got := readBlocks(t, n.volume(v.ID).Medium(), 0, 16); !bytes.Equal(got, want) {
 		t.Error("the bucket's writes are gone")
 	}
 }
@@ -117,7 +118,7 @@ func TestPurgeByAnOldOwner(t *testing.T) {
 		n, other := startNode(t, first), startNode(t, second)
 		ctx := t.Context()
 		v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
-		writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+		writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 		if _, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"}); err != nil {
 			t.Fatal(err)
 		}
@@ -125,17 +126,17 @@ func TestPurgeByAnOldOwner(t *testing.T) {
 			t.Fatal(err)
 		}
 		if notices {
-			writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+			writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 			ends(t, v, cache.StateFenced)
 		}
 		if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}); err == nil || !strings.Contains(err.Error(), "newer owner") {
 			t.Errorf("purged by who does not own it: %v", err)
 		}
-		bucket, err := other.buckets.open(ctx, first.Bucket.URL)
+		bucket, err := other.buckets.Open(ctx, first.Bucket.URL)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if newest, err := volumelog.Newest(ctx, bucket, v.id); err != nil || newest == nil {
+		if newest, err := volumelog.Newest(ctx, bucket, v.ID); err != nil || newest == nil {
 			t.Errorf("the new owner's objects are gone: %v", err)
 		}
 	}
@@ -153,9 +154,9 @@ func TestLostAfterARestart(t *testing.T) {
 	if err := os.Rename(dir, dir+".away"); err != nil {
 		t.Fatal(err)
 	}
-	writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 	if _, err := n.catalog.Update(func(s *catalog.State) error { // beginDelete, and then the process dies
-		s.VolumeByID(v.id).Deleting = &catalog.Deletion{}
+		s.VolumeByID(v.ID).Deleting = &catalog.Deletion{}
 		return nil
 	}); err != nil {
 		t.Fatal(err)
@@ -177,26 +178,26 @@ func TestPurgeGoesOn(t *testing.T) {
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
 	for range 3 {
-		writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+		writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 		if _, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	bucket, err := n.buckets.open(ctx, cfg.Bucket.URL)
+	bucket, err := n.buckets.Open(ctx, cfg.Bucket.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.catalog.Update(func(s *catalog.State) error {
-		s.VolumeByID(v.id).Deleting = &catalog.Deletion{Purge: true}
+		s.VolumeByID(v.ID).Deleting = &catalog.Deletion{Purge: true}
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.engine.Forget(ctx, v.id, bucket, false); err != nil {
+	if err := n.engine.Forget(ctx, v.ID, bucket, false); err != nil {
 		t.Fatal(err)
 	}
 	list := func() []objectstore.Info {
-		l, err := bucket.List(ctx, "volumes/"+v.id.String()+"/", "", 1000)
+		l, err := bucket.List(ctx, "volumes/"+v.ID.String()+"/", "", 1000)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -211,13 +212,13 @@ func TestPurgeGoesOn(t *testing.T) {
 	}
 	stopNode(t, n)
 	n = startNode(t, cfg)
-	n.background.Wait() // until the purge has ended
+	awaitDeletions(t, n)
 	state := n.catalog.State()
-	if e := state.VolumeByID(v.id); e != nil {
-		t.Errorf("the volume is still there: deleting %v, %s: %s", e.Deleting, n.volume(v.id).status().State, n.volume(v.id).status().Reason)
+	if e := state.VolumeByID(v.ID); e != nil {
+		t.Errorf("the volume is still there: deleting %v, %s: %s", e.Deleting, n.volume(v.ID).Status().State, n.volume(v.ID).Status().Reason)
 		t.Errorf("purged again: %v", n.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}))
 	}
-	if bucket, err = n.buckets.open(ctx, cfg.Bucket.URL); err != nil {
+	if bucket, err = n.buckets.Open(ctx, cfg.Bucket.URL); err != nil {
 		t.Fatal(err)
 	}
 	if l := list(); len(l) == 0 || !strings.HasSuffix(l[len(l)-1].Key, "/tombstone") ||
@@ -232,7 +233,7 @@ func TestSetBackVolumeIsPurged(t *testing.T) {
 	n := startNode(t, cfg)
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
-	writeBlocks(t, medium{v}, 0, make([]byte, 64<<10))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 64<<10))
 	stopNode(t, n)
 	run := func(args ...string) {
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
@@ -242,7 +243,7 @@ func TestSetBackVolumeIsPurged(t *testing.T) {
 	run("cp", "-a", cfg.DataDir, cfg.DataDir+".old")
 	for range 2 {
 		n = startNode(t, cfg)
-		writeBlocks(t, medium{n.volume(v.id)}, 0, make([]byte, 64<<10))
+		writeBlocks(t, n.volume(v.ID).Medium(), 0, make([]byte, 64<<10))
 		if err := n.Drain(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -251,7 +252,7 @@ func TestSetBackVolumeIsPurged(t *testing.T) {
 	run("rm", "-rf", cfg.DataDir)
 	run("mv", cfg.DataDir+".old", cfg.DataDir)
 	n = startNode(t, cfg)
-	t.Log(ends(t, n.volume(v.id), cache.StateFailed, cache.StateFenced))
+	t.Log(ends(t, n.volume(v.ID), cache.StateFailed, cache.StateFenced))
 	if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}); err != nil {
 		t.Error(err)
 	}
@@ -264,24 +265,24 @@ func TestPurgeAfterAnInterruptedDeletion(t *testing.T) {
 	n, other := startNode(t, first), startNode(t, second)
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
-	writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 	if _, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := other.RestoreVolume(ctx, api.RestoreVolume{From: first.Bucket.URL, Volume: "v"}); err != nil {
 		t.Fatal(err)
 	}
-	writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 	ends(t, v, cache.StateFenced)
 	gone, cancel := context.WithCancel(ctx)
 	cancel()
 	t.Log("without purge, client gone:", n.DeleteVolume(gone, "v", api.DeleteVolume{}))
 	t.Log("--purge:", n.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}))
-	bucket, err := other.buckets.open(ctx, first.Bucket.URL)
+	bucket, err := other.buckets.Open(ctx, first.Bucket.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if newest, err := volumelog.Newest(ctx, bucket, v.id); err != nil || newest == nil {
+	if newest, err := volumelog.Newest(ctx, bucket, v.ID); err != nil || newest == nil {
 		t.Errorf("the new owner's objects are gone: %v", err)
 	}
 }
@@ -294,7 +295,7 @@ func TestPurgeAfterAStart(t *testing.T) {
 	n, other := startNode(t, first), startNode(t, second)
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
-	writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 	if _, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"}); err != nil {
 		t.Fatal(err)
 	}
@@ -310,14 +311,14 @@ func TestPurgeAfterAStart(t *testing.T) {
 	if err := os.Rename(dir+".away", dir); err != nil {
 		t.Fatal(err)
 	}
-	s := n.volume(v.id).status()
+	s := n.volume(v.ID).Status()
 	t.Log(s.State, s.Epoch)
 	t.Log("--purge:", n.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}))
-	bucket, err := other.buckets.open(ctx, first.Bucket.URL)
+	bucket, err := other.buckets.Open(ctx, first.Bucket.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
-	newest, err := volumelog.Newest(ctx, bucket, v.id)
+	newest, err := volumelog.Newest(ctx, bucket, v.ID)
 	if err != nil || newest == nil {
 		t.Errorf("the new owner's objects are gone: %v", err)
 	} else {
@@ -332,17 +333,17 @@ func TestPurgeIsNotTakenBack(t *testing.T) {
 	n := startNode(t, cfg)
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
-	writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 	if _, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.catalog.Update(func(s *catalog.State) error {
-		s.VolumeByID(v.id).Deleting = &catalog.Deletion{Purge: true}
+		s.VolumeByID(v.ID).Deleting = &catalog.Deletion{Purge: true}
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.engine.Forget(ctx, v.id, nil, false); err != nil { // and then Purge fails
+	if err := n.engine.Forget(ctx, v.ID, nil, false); err != nil { // and then Purge fails
 		t.Fatal(err)
 	}
 	if err := os.Rename(dir, dir+".away"); err != nil {
@@ -350,9 +351,12 @@ func TestPurgeIsNotTakenBack(t *testing.T) {
 	}
 	stopNode(t, n)
 	n = startNode(t, cfg)
-	n.background.Wait() // until the bucket is given up for now
+	until(t, "the purge fails for now", func() bool {
+		d, _ := n.Volume(ctx, "v")
+		return d.State != "deleting" || strings.Contains(d.Reason, "not deleted yet")
+	})
 	state := n.catalog.State()
-	if e := state.VolumeByID(v.id); e == nil || e.Deleting == nil {
+	if e := state.VolumeByID(v.ID); e == nil || e.Deleting == nil {
 		t.Errorf("the mark is gone: listed %v", e != nil)
 	}
 	if err := os.Rename(dir+".away", dir); err != nil {
@@ -360,9 +364,9 @@ func TestPurgeIsNotTakenBack(t *testing.T) {
 	}
 	stopNode(t, n)
 	n = startNode(t, cfg)
-	n.background.Wait()
+	awaitDeletions(t, n)
 	state = n.catalog.State()
-	if e := state.VolumeByID(v.id); e != nil {
-		t.Errorf("a volume whose purge had begun is back: %s %s", n.volume(v.id).status().State, n.volume(v.id).status().Reason)
+	if e := state.VolumeByID(v.ID); e != nil {
+		t.Errorf("a volume whose purge had begun is back: %s %s", n.volume(v.ID).Status().State, n.volume(v.ID).Status().Reason)
 	}
 }

@@ -2,39 +2,16 @@ package gateway
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
-	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
-// Each error of the engine that an initiator can meet has its sense data. An error that
-// the table does not know stays what it is, and so do those of the context.
-func TestToSCSI(t *testing.T) {
-	for from, to := range map[error]error{
-		cache.ErrBusy: scsi.ErrBusy, cache.ErrBudget: scsi.ErrSpace, cache.ErrUnmet: scsi.ErrUnmet, cache.ErrLostWrites: scsi.ErrLostWrites,
-		cache.ErrUnreadable: scsi.ErrUnreadable, cache.ErrJournal: scsi.ErrWrite, cache.ErrFenced: scsi.ErrNotReady,
-		cache.ErrOpening: scsi.ErrStarting, cache.ErrDamaged: scsi.ErrNotReady, cache.ErrClosed: scsi.ErrNotReady,
-	} {
-		err := toSCSI(fmt.Errorf("context: %w", from))
-		if !errors.Is(err, to) || !errors.Is(err, from) {
-			t.Errorf("%v became %v", from, err)
-		}
-	}
-	for _, same := range []error{nil, context.Canceled, context.DeadlineExceeded, cache.ErrRange, errors.New("x")} {
-		if err := toSCSI(same); err != same {
-			t.Errorf("%v became %v", same, err)
-		}
-	}
-}
-
-func writeBlocks(t *testing.T, m medium, lba uint64, data []byte) {
+func writeBlocks(t *testing.T, m scsi.Medium, lba uint64, data []byte) {
 	t.Helper()
 	g := m.Geometry()
 	l, err := m.Reserve(t.Context(), scsi.Extent{LBA: lba, Blocks: uint64(len(data)) / uint64(g.BlockSize)})
@@ -49,7 +26,7 @@ func writeBlocks(t *testing.T, m medium, lba uint64, data []byte) {
 	}
 }
 
-func readBlocks(t *testing.T, m medium, lba, blocks uint64) []byte {
+func readBlocks(t *testing.T, m scsi.Medium, lba, blocks uint64) []byte {
 	t.Helper()
 	b, err := m.Read(t.Context(), scsi.Extent{LBA: lba, Blocks: blocks})
 	if err != nil {
@@ -64,9 +41,9 @@ func TestMediumGeometryAndData(t *testing.T) {
 		t.Run(fmt.Sprint(block), func(t *testing.T) {
 			n := startNode(t, testConfig(t))
 			v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 4 << 20, BlockSize: block})
-			m := medium{v}
+			m := v.Medium()
 			g := m.Geometry()
-			if g.BlockSize != uint32(block) || g.Blocks*uint64(g.BlockSize) != 4<<20 || g.PhysicalSize != 4096 || g.OptimalBlocks*g.BlockSize != optimalBytes {
+			if g.BlockSize != uint32(block) || g.Blocks*uint64(g.BlockSize) != 4<<20 || g.PhysicalSize != 4096 || g.OptimalBlocks*g.BlockSize != 1<<20 {
 				t.Fatalf("%+v", g)
 			}
 			data := bytes.Repeat([]byte("isergate"), int(4*block)/8)
@@ -115,7 +92,7 @@ func TestSmallestCacheTakesTheLargestPiece(t *testing.T) {
 	if faults := c.Complete(); faults != nil {
 		t.Fatal(faults)
 	}
-	m := medium{createVolume(t, startNode(t, c), api.CreateVolume{Name: "v", SizeBytes: 64 << 20, BlockSize: 4096})}
+	m := createVolume(t, startNode(t, c), api.CreateVolume{Name: "v", SizeBytes: 64 << 20, BlockSize: 4096}).Medium()
 	for i := range uint64(16) {
 		writeBlocks(t, m, i*scsi.MaxLanding/4096, bytes.Repeat([]byte{byte(i + 1)}, scsi.MaxLanding))
 	}
@@ -126,22 +103,22 @@ func TestWriteCacheSwitchIsDurable(t *testing.T) {
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Ack: "memory", Flush: "local"})
-	if c := (medium{v}).Contract(); !c.WriteCache() {
+	if c := v.Medium().Contract(); !c.WriteCache() {
 		t.Fatalf("%+v", c)
 	}
-	if err := (medium{v}).SetWriteCache(t.Context(), false); err != nil {
+	if err := v.Medium().SetWriteCache(t.Context(), false); err != nil {
 		t.Fatal(err)
 	}
 	stopNode(t, n)
 	n = startNode(t, cfg)
-	v = n.volume(v.id)
-	if c := (medium{v}).Contract(); c.WriteCache() || c.Ack != scsi.LevelLocal {
+	v = n.volume(v.ID)
+	if c := v.Medium().Contract(); c.WriteCache() || c.Ack != scsi.LevelLocal {
 		t.Fatalf("%+v", c)
 	}
-	if err := (medium{v}).SetWriteCache(t.Context(), true); err != nil {
+	if err := v.Medium().SetWriteCache(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
-	if c := (medium{v}).Contract(); !c.WriteCache() || c.Ack != scsi.LevelMemory {
+	if c := v.Medium().Contract(); !c.WriteCache() || c.Ack != scsi.LevelMemory {
 		t.Fatalf("%+v", c)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/iser/scsi"
@@ -55,10 +57,15 @@ func startCluster(t *testing.T, members int) (nodes []*Node, configs []config.Co
 		}
 		stopNode(t, n)
 		n = startNode(t, c)
-		until(t, "a new member hears of the cluster", func() bool { return n.member.informed() == nil })
+		until(t, "a new member hears of the cluster", func() bool { return n.member.Ready() == nil })
 		nodes, configs = append(nodes, n), append(configs, c)
 	}
 	return nodes, configs
+}
+
+func ownerOf(n *Node, id uuid.UUID) uuid.UUID {
+	owner, _ := n.member.Owner(id)
+	return owner
 }
 
 func until(t *testing.T, what string, is func() bool) {
@@ -101,7 +108,9 @@ func TestPathWithoutLease(t *testing.T) {
 	n = startNode(t, c)
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
 	state := func() scsi.AccessState {
-		groups := n.portGroups(v.id)(scsi.Nexus{})
+		var paths scsi.Options
+		v.Copy.Paths(&paths)
+		groups := paths.PortGroups(scsi.Nexus{})
 		if len(groups) != 1 {
 			t.Fatalf("%d groups: %+v", len(groups), groups)
 		}
@@ -111,10 +120,10 @@ func TestPathWithoutLease(t *testing.T) {
 		t.Errorf("the owner's path is in state %v", s)
 	}
 	// As if it were cut off: its lease runs out, and it does not hear that the others have noticed.
-	if err := n.member.Member.Close(); err != nil {
+	if err := n.member.Raft.Close(); err != nil {
 		t.Fatal(err)
 	}
-	for n.member.Lease().Holds(time.Now()) {
+	for n.member.Raft.Lease().Holds(time.Now()) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	if is, err := n.Status(t.Context()); err != nil || is.Cluster != "cut off" {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore"
 )
 
 // A directory bucket whose file system is not mounted at a start: its volumes are served, nothing is put into the
@@ -34,12 +35,12 @@ func TestBucketDirectoryIsMissing(t *testing.T) {
 
 			n = startNode(t, cfg)
 			data := bytes.Repeat([]byte("0123456789abcdef"), 256)
-			writeBlocks(t, medium{n.volume(v.id)}, 3, data)
+			writeBlocks(t, n.volume(v.ID).Medium(), 3, data)
 			s, err := n.Status(t.Context())
 			if err != nil || !strings.Contains(s.Bucket.Error, "missing or empty") {
 				t.Errorf("status %+v, %v", s.Bucket, err)
 			}
-			if !isMissing(dir) {
+			if objectstore.HasBucket(dir) {
 				t.Error("a bucket was made in its place")
 			}
 			if err := os.RemoveAll(dir); err != nil {
@@ -78,7 +79,7 @@ func TestNoBucketIsMadeByReading(t *testing.T) {
 		wantCode(t, err, api.CodeNotFound, "there is no bucket")
 		_, err = InspectBucket(t.Context(), "file://"+dir, false, new(ReadSoFar))
 		wantCode(t, err, api.CodeNotFound, "there is no bucket")
-		if !isMissing(dir) {
+		if objectstore.HasBucket(dir) {
 			t.Errorf("%s was made a bucket", dir)
 		}
 	}

@@ -13,20 +13,22 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/host"
+	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/iscsi"
-	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -76,13 +78,23 @@ func stopNode(t *testing.T, n *Node) {
 	}
 }
 
-func createVolume(t *testing.T, n *Node, r api.CreateVolume) *volume {
+func createVolume(t *testing.T, n *Node, r api.CreateVolume) *volume.Volume {
 	t.Helper()
 	if _, err := n.CreateVolume(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
 	state := n.catalog.State()
 	return n.volume(state.Volume(r.Name).ID)
+}
+
+func (n *Node) volume(id uuid.UUID) *volume.Volume { return n.volumes.Load().Get(id) }
+
+// awaitDeletions waits until no volume is marked for deletion.
+func awaitDeletions(t *testing.T, n *Node) {
+	t.Helper()
+	until(t, "deletions end", func() bool {
+		return !slices.ContainsFunc(n.catalog.State().Volumes, func(v catalog.Volume) bool { return v.Deleting != nil })
+	})
 }
 
 func wantCode(t *testing.T, err error, code api.Code, text string) {
@@ -188,7 +200,7 @@ func TestDeleteRestorePurge(t *testing.T) {
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
 	data := bytes.Repeat([]byte("0123456789abcdef"), 4096)
-	writeBlocks(t, medium{v}, 3, data)
+	writeBlocks(t, v.Medium(), 3, data)
 	if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{}); err != nil {
 		t.Fatal(err)
 	}
@@ -209,15 +221,15 @@ func TestDeleteRestorePurge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if restored.LSN != 1 || restored.Generation != volumelog.LineageStride || restored.Epoch <= 1 || restored.Volume.Name != "w" || restored.Volume.UUID != v.id.String() || restored.Volume.BlockSize != 4096 {
+	if restored.LSN != 1 || restored.Generation != volumelog.LineageStride || restored.Epoch <= 1 || restored.Volume.Name != "w" || restored.Volume.UUID != v.ID.String() || restored.Volume.BlockSize != 4096 {
 		t.Fatalf("%+v", restored)
 	}
-	_, err = n.RestoreVolume(ctx, api.RestoreVolume{From: cfg.Bucket.URL, Volume: v.id.String()})
+	_, err = n.RestoreVolume(ctx, api.RestoreVolume{From: cfg.Bucket.URL, Volume: v.ID.String()})
 	wantCode(t, err, api.CodeConflict, "already")
 	stopNode(t, n)
 
 	n = startNode(t, cfg)
-	if got := readBlocks(t, medium{n.volume(v.id)}, 3, 16); !bytes.Equal(got, data) {
+	if got := readBlocks(t, n.volume(v.ID).Medium(), 3, 16); !bytes.Equal(got, data) {
 		t.Fatal("the restored volume does not hold what was written")
 	}
 	if err := n.DeleteVolume(ctx, "w", api.DeleteVolume{Purge: true}); err != nil {
@@ -236,31 +248,31 @@ func TestFencedVolume(t *testing.T) {
 	ctx := t.Context()
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096, Target: iqn})
 	data := make([]byte, 64<<10)
-	writeBlocks(t, medium{v}, 0, data)
+	writeBlocks(t, v.Medium(), 0, data)
 	if _, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := other.RestoreVolume(ctx, api.RestoreVolume{From: first.Bucket.URL, Volume: "v"}); err != nil {
 		t.Fatal(err)
 	}
-	writeBlocks(t, medium{v}, 16, data)
+	writeBlocks(t, v.Medium(), 16, data)
 	err := n.Drain(ctx)
 	wantCode(t, err, api.CodeUnavailable, "volume v: ")
-	if strings.Contains(err.Error(), "volume "+v.id.String()+":") || !strings.Contains(err.Error(), "isergate volume show v") {
+	if strings.Contains(err.Error(), "volume "+v.ID.String()+":") || !strings.Contains(err.Error(), "isergate volume show v") {
 		t.Errorf("drain: %v", err)
 	}
 	_, err = n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"})
 	if err == nil || !strings.Contains(err.Error(), "isergate volume show v") {
 		t.Errorf("wait: %v", err)
 	}
-	steps := []string{"isergate lun unmap " + iqn + " 0; isergate volume delete v)", "loses what only this node's journal holds", "isergate volume restore --from '" + first.Bucket.URL + "' --volume " + v.id.String()}
+	steps := []string{"isergate lun unmap " + iqn + " 0; isergate volume delete v)", "loses what only this node's journal holds", "isergate volume restore --from '" + first.Bucket.URL + "' --volume " + v.ID.String()}
 	d, err := n.Volume(ctx, "v")
 	if err != nil || d.State != "fenced" || d.DirtyBytes == 0 {
 		t.Fatalf("%+v, %v", d, err)
 	}
 	events := func(kind string) string { // the event comes behind what it tells of
 		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
-			for _, e := range n.events.all() {
+			for _, e := range n.events.All() {
 				if e.Type == kind {
 					return e.Text
 				}
@@ -285,7 +297,7 @@ func TestFencedVolume(t *testing.T) {
 	if text := events("volume_deleted"); !strings.Contains(text, "only this node's journal held are lost") {
 		t.Errorf("event: %s", text)
 	}
-	if _, err := n.RestoreVolume(ctx, api.RestoreVolume{From: first.Bucket.URL, Volume: v.id.String()}); err != nil {
+	if _, err := n.RestoreVolume(ctx, api.RestoreVolume{From: first.Bucket.URL, Volume: v.ID.String()}); err != nil {
 		t.Error(err)
 	}
 }
@@ -296,7 +308,7 @@ func TestDeletionIsResumed(t *testing.T) {
 		cfg := testConfig(t)
 		n := startNode(t, cfg)
 		v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20})
-		writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+		writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 		if _, err := n.catalog.Update(func(s *catalog.State) error {
 			s.Volumes[0].Deleting = &catalog.Deletion{Purge: purge}
 			return nil
@@ -305,7 +317,7 @@ func TestDeletionIsResumed(t *testing.T) {
 		}
 		stopNode(t, n)
 		n = startNode(t, cfg)
-		n.background.Wait()
+		awaitDeletions(t, n)
 		if s := n.catalog.State(); len(s.Volumes) != 0 {
 			t.Fatalf("purge %v: %+v", purge, s.Volumes)
 		}
@@ -511,9 +523,9 @@ func TestSupervisor(t *testing.T) {
 	if err := <-stopped; err != nil {
 		t.Fatal(err)
 	}
-	if s := newSupervisor(func(k string) string {
+	if s := host.NewSupervisor(func(k string) string {
 		return map[string]string{"NOTIFY_SOCKET": "x", "WATCHDOG_USEC": "1", "WATCHDOG_PID": "1"}[k]
-	}); s.watchdog != 0 {
+	}); s.Watchdog != 0 {
 		t.Error("the watchdog of another process was taken")
 	}
 }
@@ -521,7 +533,7 @@ func TestSupervisor(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	n := startNode(t, testConfig(t))
 	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20})
-	writeBlocks(t, medium{v}, 0, make([]byte, 4096))
+	writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 	families, err := n.registry.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -581,103 +593,6 @@ func TestPprof(t *testing.T) {
 	}
 }
 
-// store is a bucket as a test wants it.
-type store struct {
-	objectstore.Bucket
-	down, careless, garbling *bool
-}
-
-func (s store) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
-	body, err := s.Bucket.Get(ctx, key, limit)
-	if *s.garbling && len(body) > 0 {
-		body[0] ^= 1
-	}
-	return body, err
-}
-
-var errDown = errors.New("no route to host")
-
-func (s store) PutIfAbsent(ctx context.Context, key string, body []byte) error {
-	if *s.down {
-		return errDown
-	}
-	if *s.careless {
-		if err := s.Delete(ctx, key); err != nil {
-			return err
-		}
-	}
-	return s.Bucket.PutIfAbsent(ctx, key, body)
-}
-
-func (s store) Close() error { return nil } // several nodes of a test share it
-
-// A store is examined before it is used, and one that was examined may be down later.
-func TestAttachRules(t *testing.T) {
-	var down, careless, garbling bool
-	mem := objectstore.NewMem()
-	catalogue, err := catalog.OpenFile(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	attach := func(single bool) (*buckets, error) {
-		b, err := newBuckets(config.Bucket{URL: "s3://bucket/prefix", SingleWriter: single, Requests: 4},
-			func() catalog.Store { return catalogue }, mustMetrics(t), slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		b.probeFor = 20 * time.Millisecond
-		b.openURL = func(_ context.Context, _ string, o objectstore.Options) (objectstore.Bucket, error) {
-			return store{mem, &down, &careless, &garbling}, nil
-		}
-		_, err = b.open(t.Context(), "s3://bucket/prefix")
-		return b, err
-	}
-	down = true
-	if _, err := attach(false); err == nil {
-		t.Fatal("a store that was never examined was taken unseen")
-	}
-	down, garbling = false, true
-	if _, err := attach(false); !errors.Is(err, objectstore.ErrCorrupt) {
-		t.Fatal("a store that changes bytes was taken:", err)
-	}
-	garbling, careless = false, true
-	if _, err := attach(false); !errors.Is(err, objectstore.ErrNoConditionalPut) || !strings.Contains(err.Error(), "single_writer") {
-		t.Fatal(err)
-	}
-	b, err := attach(true)
-	if conditional, single := b.describe(); err != nil || conditional != "ignored" || !single {
-		t.Fatalf("%s, %v, %v", conditional, single, err)
-	}
-	down = true
-	if _, err := attach(false); !errors.Is(err, objectstore.ErrNoConditionalPut) {
-		t.Fatal("a store known to ignore conditions was taken because it was down:", err)
-	}
-	if b, err = attach(true); err != nil {
-		t.Fatal(err)
-	}
-	if _, single := b.describe(); !single {
-		t.Fatal("a store known to ignore conditions is used as if it honoured them")
-	}
-	down, careless = false, false
-	if b, err = attach(true); err != nil {
-		t.Fatal(err)
-	}
-	if conditional, single := b.describe(); conditional != "honoured" || single {
-		t.Fatalf("%s, %v", conditional, single)
-	}
-	down = true
-	if b, err = attach(false); err != nil {
-		t.Fatal("an outage keeps a known store from being attached:", err)
-	}
-	down, garbling = false, true
-	if _, err = attach(false); err != nil {
-		t.Fatal("damage on the way keeps a known store from being attached:", err)
-	}
-	if conditional, _ := b.describe(); conditional != "honoured" {
-		t.Fatal(conditional)
-	}
-}
-
 // Volumes in the catalogue that cannot be opened do not keep the others from being served.
 func TestAVolumeThatDoesNotOpen(t *testing.T) {
 	cfg := testConfig(t)
@@ -685,7 +600,7 @@ func TestAVolumeThatDoesNotOpen(t *testing.T) {
 	createVolume(t, n, api.CreateVolume{Name: "good", SizeBytes: 8 << 20, Target: iqn})
 	bad := createVolume(t, n, api.CreateVolume{Name: "bad", SizeBytes: 8 << 20, Target: iqn})
 	if _, err := n.catalog.Update(func(s *catalog.State) error {
-		s.VolumeByID(bad.id).Bucket = "file:///dev/null/nothing"
+		s.VolumeByID(bad.ID).Bucket = "file:///dev/null/nothing"
 		return nil
 	}); err != nil {
 		t.Fatal(err)
@@ -705,13 +620,4 @@ func TestAVolumeThatDoesNotOpen(t *testing.T) {
 	if err != nil || len(status.ContractUnmet) != 1 || status.ContractUnmet[0] != "bad" {
 		t.Fatalf("%+v, %v", status, err)
 	}
-}
-
-func mustMetrics(t *testing.T) *objectstore.Metrics {
-	t.Helper()
-	m, err := objectstore.NewMetrics(prometheus.NewRegistry())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return m
 }

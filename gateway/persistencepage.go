@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -55,7 +56,7 @@ func isText(input []byte) bool {
 
 func describePage(p scsi.Persistence) PersistencePage {
 	mark := func(w scsi.Watermark) api.Watermark {
-		return apiWatermark(cache.Watermark{LSN: cache.LSN(w.LSN), Time: w.Time})
+		return volume.APIWatermark(cache.Watermark{LSN: cache.LSN(w.LSN), Time: w.Time})
 	}
 	return PersistencePage{
 		Policy:     api.Policy{Ack: cache.Level(p.Ack).String(), Flush: cache.Level(p.Flush).String(), OnUnmet: cache.OnUnmet(p.OnUnmet).String()},

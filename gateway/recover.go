@@ -18,7 +18,11 @@ import (
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/replicator"
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -82,7 +86,7 @@ type RecoveredVolume struct {
 
 // openStopped returns a node of a cluster of which nothing runs, to look at what it holds. Call releaseStopped.
 func openStopped(o Options) (*Node, error) {
-	n := &Node{cfg: o.Config, log: o.Logger, events: newEventLog(), registry: prometheus.NewRegistry()}
+	n := &Node{cfg: o.Config, log: o.Logger, events: events.New(o.Logger), registry: prometheus.NewRegistry()}
 	if err := ownDir(n.cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -91,15 +95,15 @@ func openStopped(o Options) (*Node, error) {
 		return nil, err
 	}
 	if !member {
-		return nil, conflict("%s is not the data directory of a node of a cluster: name the one that the gateway is started with by --data-dir or --config", n.cfg.DataDir)
+		return nil, api.Errorf(api.CodeConflict, "%s is not the data directory of a node of a cluster: name the one that the gateway is started with by --data-dir or --config", n.cfg.DataDir)
 	}
-	if n.lock, err = lockDir(n.cfg.DataDir); errors.Is(err, ErrLocked) {
-		return nil, conflict("the gateway runs: %w", err)
+	if n.lock, err = host.LockDir(n.cfg.DataDir); errors.Is(err, ErrLocked) {
+		return nil, api.Errorf(api.CodeConflict, "the gateway runs: %w", err)
 	} else if err != nil {
 		return nil, err
 	}
 	if n.catalog, err = catalog.OpenFile(n.cfg.DataDir); err != nil {
-		return nil, errors.Join(err, n.lock.release())
+		return nil, errors.Join(err, n.lock.Release())
 	}
 	return n, nil
 }
@@ -108,15 +112,15 @@ func openStopped(o Options) (*Node, error) {
 func ownDir(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil {
-		return notFound("data directory: %w", err)
+		return api.Errorf(api.CodeNotFound, "data directory: %w", err)
 	}
 	if s, ok := info.Sys().(*syscall.Stat_t); ok && int(s.Uid) != os.Geteuid() {
-		return conflict("%s belongs to the user with the ID %d: run this command as that user, like the gateway", dir, s.Uid)
+		return api.Errorf(api.CodeConflict, "%s belongs to the user with the ID %d: run this command as that user, like the gateway", dir, s.Uid)
 	}
 	return nil
 }
 
-func (n *Node) releaseStopped() error { return errors.Join(n.catalog.Close(), n.lock.release()) }
+func (n *Node) releaseStopped() error { return errors.Join(n.catalog.Close(), n.lock.Release()) }
 
 // ReadRemains returns what a node of a cluster holds. Its gateway does not run, and nothing is changed.
 func ReadRemains(ctx context.Context, o Options) (r Remains, err error) {
@@ -140,7 +144,7 @@ func (n *Node) remains(ctx context.Context, left *cluster.Remains) (Remains, err
 	}
 	own, held, err := cache.Inspect(ctx, n.engineOptions(), ids)
 	if errors.Is(err, journal.ErrGeometry) {
-		return r, conflict("the gateway has another configuration: name it by --config: %w", err)
+		return r, api.Errorf(api.CodeConflict, "the gateway has another configuration: name it by --config: %w", err)
 	}
 	if err != nil {
 		return r, err
@@ -192,14 +196,14 @@ func RecoverCluster(ctx context.Context, o Options, others []Remains, do bool) (
 			}
 		}
 	}
-	buckets := map[string]objectstore.Bucket{}
+	opened := map[string]objectstore.Bucket{}
 	defer func() {
-		for _, b := range buckets {
+		for _, b := range opened {
 			err = errors.Join(err, b.Close())
 		}
 	}()
 	for _, v := range s.Volumes {
-		there, err := stored(ctx, buckets, v)
+		there, err := stored(ctx, opened, v)
 		if err != nil {
 			return out, err
 		}
@@ -227,18 +231,18 @@ func awaited(s *meta.State, x *meta.Node) bool {
 // mayRecover refuses to recover a cluster that goes on by itself, or goes on better elsewhere.
 func mayRecover(ctx context.Context, left *cluster.Remains, others []Remains) error {
 	if x := left.State.Node(left.Node); x == nil || x.State == meta.Gone {
-		return conflict("this node was removed from its cluster: recover that on another one")
+		return api.Errorf(api.CodeConflict, "this node was removed from its cluster: recover that on another one")
 	}
 	here := []uuid.UUID{left.Node}
 	for _, r := range others {
 		x := left.State.Node(r.Node)
 		switch {
 		case x == nil || x.State == meta.Gone:
-			return conflict("node %s is not of the same cluster as this one, or was removed from it", r.Node)
+			return api.Errorf(api.CodeConflict, "node %s is not of the same cluster as this one, or was removed from it", r.Node)
 		case slices.Contains(here, r.Node):
-			return invalid("node %s is named twice, or is this one: name each other node that is left once", r.Node)
+			return api.Errorf(api.CodeInvalid, "node %s is named twice, or is this one: name each other node that is left once", r.Node)
 		case r.Term > left.Term || r.Term == left.Term && r.Index > left.Index:
-			return conflict("node %s at %s knows more of what the cluster has agreed on: recover it there, with the file of this node", r.Node, x.Address)
+			return api.Errorf(api.CodeConflict, "node %s at %s knows more of what the cluster has agreed on: recover it there, with the file of this node", r.Node, x.Address)
 		}
 		here = append(here, r.Node)
 	}
@@ -250,7 +254,7 @@ func mayRecover(ctx context.Context, left *cluster.Remains, others []Remains) er
 	}
 	waits := slices.ContainsFunc(left.State.Configurations, func(c *meta.Configuration) bool { return c.Recovered }) // for a node that did not come back after an earlier recovery
 	if votes > len(left.Voters)/2 && !waits {
-		return conflict("%d of %d nodes that vote are left, which is a majority: nothing has to be recovered, start their gateways", votes, len(left.Voters))
+		return api.Errorf(api.CodeConflict, "%d of %d nodes that vote are left, which is a majority: nothing has to be recovered, start their gateways", votes, len(left.Voters))
 	}
 	return noneRuns(ctx, left)
 }
@@ -272,7 +276,7 @@ func noneRuns(ctx context.Context, left *cluster.Remains) error {
 				return
 			}
 			_ = c.Close()
-			answers <- conflict("node %s still runs at %s: if it can stay with others that make a majority, start those; else stop it, and bring its file (\"isergate cluster recover --save FILE\" there)", x.ID, x.Address)
+			answers <- api.Errorf(api.CodeConflict, "node %s still runs at %s: if it can stay with others that make a majority, start those; else stop it, and bring its file (\"isergate cluster recover --save FILE\" there)", x.ID, x.Address)
 		}()
 	}
 	var errs []error
@@ -283,15 +287,15 @@ func noneRuns(ctx context.Context, left *cluster.Remains) error {
 }
 
 // stored returns what a volume's bucket tells, as far as it can be read; the zero value if it holds nothing of it. Buckets that were opened are kept.
-func stored(ctx context.Context, buckets map[string]objectstore.Bucket, v *meta.Volume) (volumelog.VolumeInfo, error) {
+func stored(ctx context.Context, opened map[string]objectstore.Bucket, v *meta.Volume) (volumelog.VolumeInfo, error) {
 	fail := func(err error) (volumelog.VolumeInfo, error) {
-		return volumelog.VolumeInfo{}, fmt.Errorf("volume %s: it has to be known how far its bucket is, and that does not say: %w", v.Name, advised(err))
+		return volumelog.VolumeInfo{}, fmt.Errorf("volume %s: it has to be known how far its bucket is, and that does not say: %w", v.Name, buckets.Advised(err))
 	}
-	b := buckets[v.Bucket]
+	b := opened[v.Bucket]
 	if b == nil {
 		location, err := objectstore.ParseURL(v.Bucket)
 		if err == nil {
-			err = bucketThere(location)
+			err = buckets.CheckExists(location)
 		}
 		if err == nil {
 			b, err = objectstore.Open(ctx, v.Bucket, objectstore.Options{})
@@ -299,7 +303,7 @@ func stored(ctx context.Context, buckets map[string]objectstore.Bucket, v *meta.
 		if err != nil {
 			return fail(err)
 		}
-		buckets[v.Bucket] = b
+		opened[v.Bucket] = b
 	}
 	x, err := volumelog.Inspect(ctx, b, v.ID, false)
 	if errors.Is(err, volumelog.ErrNoVolume) {
@@ -365,7 +369,7 @@ func LeaveCluster(o Options) (kept string, err error) {
 	defer func() { err = errors.Join(err, n.releaseStopped()) }()
 	left, err := cluster.Inspect(n.clusterDir())
 	if err == nil && len(left.Voters) == 1 && left.Voters[0] == left.Node { // if its log cannot be read nobody knows
-		return "", conflict("this node is all that there is of its cluster, and would forget its volumes: if they are not wanted, delete %s", n.cfg.DataDir)
+		return "", api.Errorf(api.CodeConflict, "this node is all that there is of its cluster, and would forget its volumes: if they are not wanted, delete %s", n.cfg.DataDir)
 	}
 	return cluster.Leave(n.clusterDir())
 }

@@ -24,11 +24,7 @@ func TestKeptReservations(t *testing.T) {
 	}
 	for _, aptpl := range []byte{1, 0, 1} {
 		unit := func() *scsi.LogicalUnit {
-			v, _, err := n.volumeByName("v")
-			if err != nil {
-				t.Fatal(err)
-			}
-			return v.unit
+			return n.volumes.Load().All()[0].Unit
 		}
 		nexus := scsi.Nexus{InitiatorName: initiator, TargetName: iqn, PortalGroup: 1}
 		unit().NexusEstablished(nexus)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/admin"
 )
 
 // minToken is the least length of the API's token, in bytes.
@@ -66,7 +67,7 @@ func startServers(n *Node, secured tcpAPI) (_ *servers, err error) {
 			_ = s.close()
 		}
 	}()
-	options := api.Options{Service: n.service(), Metrics: n.Metrics(), Logger: n.log}
+	options := api.Options{Service: admin.Routed{Service: n.service}, Metrics: n.Metrics(), Logger: n.log}
 	start := func(listener net.Listener, handler http.Handler) {
 		server := api.NewHTTPServer(handler, n.log)
 		server.BaseContext = func(net.Listener) context.Context { return ctx }
@@ -85,7 +86,7 @@ func startServers(n *Node, secured tcpAPI) (_ *servers, err error) {
 	start(listener, api.Handler(options))
 
 	if n.member != nil {
-		start(n.member.calls, api.Handler(api.Options{Service: n, Logger: n.log}))
+		start(n.member.Calls(), api.Handler(api.Options{Service: n, Logger: n.log}))
 	}
 	if n.cfg.API.Listen != "" {
 		options.Token = secured.token

@@ -59,7 +59,7 @@ func TestStopWithDeafInitiators(t *testing.T) {
 	for name, iser := range map[string]*client.ISER{"tcp": nil, "iser": {}} {
 		var deaf *deafConn
 		s, err := client.Dial(t.Context(), client.Options{
-			Portal: n.front.portals.list[0].Listen, InitiatorName: initiator + "." + name, TargetName: target, ISER: iser, QueueDepth: reads,
+			Portal: n.front.Portals()[0].Listen, InitiatorName: initiator + "." + name, TargetName: target, ISER: iser, QueueDepth: reads,
 			DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 				c, err := new(net.Dialer).DialContext(ctx, network, address)
 				if err != nil {
@@ -97,7 +97,7 @@ func TestStopWithDeafInitiators(t *testing.T) {
 	defer tick.Stop()
 	for deadline := time.Now().Add(time.Minute); still < 200; still++ {
 		now, commands := 0, uint64(0)
-		for _, s := range n.front.sessions() {
+		for _, s := range n.front.Sessions() {
 			now += s.Running
 			commands += s.Commands
 		}

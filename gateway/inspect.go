@@ -1,0 +1,93 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// ReadSoFar counts what was read of a bucket.
+type ReadSoFar struct {
+	Reads, Bytes atomic.Int64
+}
+
+// counted is a bucket that counts what is read of it.
+type counted struct {
+	objectstore.Bucket
+	read *ReadSoFar
+}
+
+// Get implements objectstore.Bucket.
+func (c counted) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
+	body, err := c.Bucket.Get(ctx, key, limit)
+	c.add(len(body), err)
+	return body, err
+}
+
+// GetRange implements objectstore.Bucket.
+func (c counted) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
+	n, err := c.Bucket.GetRange(ctx, key, off, into)
+	c.add(n, err)
+	return n, err
+}
+
+func (c counted) add(n int, err error) {
+	if err == nil {
+		c.read.Reads.Add(1)
+		c.read.Bytes.Add(int64(n))
+	}
+}
+
+// InspectBucket describes the volumes of a bucket from what is in it, and changes nothing. With
+// verify it reads every object whole and checks every checksum. What it reads is counted in read as it goes.
+func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar) ([]api.BucketVolume, error) {
+	location, err := objectstore.ParseURL(url)
+	if err != nil {
+		return nil, api.Errorf(api.CodeInvalid, "%w", err)
+	}
+	if err := buckets.CheckExists(location); err != nil {
+		return nil, err
+	}
+	raw, err := objectstore.Open(ctx, url, objectstore.Options{})
+	if err != nil {
+		return nil, api.Errorf(api.CodeUnavailable, "bucket %s cannot be used: %w", location, buckets.Advised(err))
+	}
+	defer raw.Close()
+	list, err := volumelog.List(ctx, counted{raw, read}, verify)
+	if err != nil {
+		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
+	}
+	out := []api.BucketVolume{}
+	for _, v := range list {
+		b := api.BucketVolume{
+			Name: v.Name, UUID: v.ID.String(), SizeBytes: int64(v.SizeBytes), BlockSize: int32(v.BlockSize), Epoch: v.Epoch,
+			Generation: v.Generation, LSN: v.LSN, Objects: v.Objects, Bytes: v.Bytes, Unreachable: v.Unreachable, Damaged: []string{},
+		}
+		if !v.Time.IsZero() {
+			at := v.Time.UTC()
+			b.Time = &at
+		}
+		if !v.Checkpoint.IsZero() {
+			b.Checkpoint = v.Checkpoint.String()
+		}
+		for _, d := range v.Damaged {
+			b.Damaged = append(b.Damaged, fmt.Sprintf("%s: %v", d.Key, d.Err))
+		}
+		if v.Cut.Objects > 0 {
+			b.CutAt, b.BeyondCut = volumelog.LogKey(v.ID, v.Cut.At), v.Cut.Objects
+		}
+		if s := v.Settings; s != nil {
+			b.Policy = &api.Policy{Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet}
+		}
+		if v.Err != nil {
+			b.Error = v.Err.Error()
+		}
+		out = append(out, b)
+	}
+	return out, nil
+}

@@ -1,0 +1,227 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/member"
+)
+
+func (a *Service) inCluster() error {
+	switch {
+	case a.opt.Member == nil:
+		return conflict("this node is in no cluster: begin one with \"isergate cluster init\", or join one with \"isergate cluster join TOKEN\"")
+	case a.opt.Member.Expelled():
+		return member.ErrExpelled
+	}
+	return nil
+}
+
+// Cluster implements api.Service.
+func (a *Service) Cluster(context.Context) (api.Cluster, error) {
+	out := api.Cluster{Nodes: []api.ClusterNode{}}
+	if a.opt.Member == nil {
+		return out, nil
+	}
+	status, s := a.opt.Member.Raft.Status(), a.opt.Member.Raft.State()
+	out.Member = true
+	out.Health, out.Error = member.Health(status)
+	out.PeersUnreachable, out.CertificateExpiry, out.RotatingAuthority = status.Unreachable, new(status.CertificateExpiry.UTC()), len(s.Authorities) > 1
+	owned := s.Owned()
+	for _, x := range a.opt.Member.Raft.Nodes() {
+		node := api.ClusterNode{
+			ID: x.ID.String(), Address: x.Address, Zone: x.Zone, State: string(x.State), Self: x.ID == a.opt.Member.Raft.ID(), Leader: x.Leader, Voter: x.Voter,
+			Alive: x.Lease != nil && !x.Lease.Expired, Owns: owned[x.ID], Portals: []string{},
+		}
+		for _, c := range s.Configurations {
+			if slices.Contains(c.Replicas, x.ID) {
+				node.Copies++
+			}
+		}
+		for _, p := range x.Portals {
+			node.Portals = append(node.Portals, p.Address)
+		}
+		out.Nodes = append(out.Nodes, node)
+	}
+	return out, nil
+}
+
+// mayEnter refuses a node that is a member already, or that others would not reach.
+func (a *Service) mayEnter() error {
+	select {
+	case <-a.opt.Again:
+		return conflict("this node is about to start anew as a member of a cluster")
+	default:
+	}
+	switch {
+	case a.opt.Member != nil && a.opt.Member.Expelled():
+		return member.ErrExpelled
+	case a.opt.Member != nil:
+		return conflict("this node is a member of a cluster already")
+	case a.opt.Config.Cluster.Listen == "":
+		return conflict("other nodes do not reach this one: start the gateway with --cluster-listen ADDR:PORT, or cluster.listen in the configuration")
+	case a.opt.Config.Demo:
+		return conflict("a gateway that was started with --demo is for this machine only: start it without")
+	}
+	l, err := net.Listen("tcp", a.opt.Config.Cluster.Listen)
+	if err != nil { // the start anew would fail, of a node that is a member by then
+		return conflict("other nodes would not reach this one: %w: start the gateway with an address of this machine that is free (--cluster-listen ADDR:PORT)", err)
+	}
+	return l.Close()
+}
+
+// InitCluster implements api.Service.
+func (a *Service) InitCluster(context.Context) error {
+	a.entering.Lock()
+	defer a.entering.Unlock()
+	if err := a.mayEnter(); err != nil {
+		return err
+	}
+	if err := cluster.Init(a.opt.Cluster, a.opt.Catalog.State().Node); err != nil {
+		return invalid("%w", err)
+	}
+	a.opt.Events.Emit("info", "cluster_begun", uuid.Nil, "this node is the first of a cluster")
+	close(a.opt.Again)
+	return nil
+}
+
+// JoinCluster implements api.Service.
+func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
+	a.entering.Lock()
+	defer a.entering.Unlock()
+	if err := a.mayEnter(); err != nil {
+		return err
+	}
+	state := a.opt.Catalog.State()
+	if len(state.Volumes)+len(state.Targets) > 0 {
+		return conflict("this node serves volumes or targets of its own, which the cluster does not know: delete them, or join with another data directory")
+	}
+	err := cluster.Join(ctx, a.opt.Cluster, state.Node, strings.TrimSpace(r.Token))
+	switch {
+	case errors.Is(err, meta.ErrRefused):
+		return conflict("the cluster refuses this node: %w", err)
+	case errors.Is(err, cluster.ErrUnavailable):
+		return api.Errorf(api.CodeUnavailable, "no node of the cluster answers: %w", err)
+	case err != nil:
+		return invalid("%w", err)
+	}
+	a.opt.Events.Emit("info", "cluster_joined", uuid.Nil, "this node has joined a cluster")
+	close(a.opt.Again)
+	return nil
+}
+
+// decideWithin bounds how long a person waits for a majority to decide: a leader may have to be elected first.
+const decideWithin = 15 * time.Second
+
+// tokenValid is for how long a token is good if nothing else is said.
+const tokenValid = time.Hour
+
+// NewToken implements api.Service.
+func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, error) {
+	if err := a.inCluster(); err != nil {
+		return api.Token{}, err
+	}
+	valid := tokenValid
+	if r.ValidSeconds != 0 {
+		valid = time.Duration(r.ValidSeconds * float64(time.Second))
+	}
+	if valid < time.Second || valid > 30*24*time.Hour {
+		return api.Token{}, invalid("a token is good for a second to 30 days, not for %s", valid)
+	}
+	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	defer cancel()
+	expires := time.Now().Add(valid).UTC()
+	text, err := a.opt.Member.Raft.NewToken(ctx, valid, r.Reusable)
+	if err != nil {
+		return api.Token{}, member.Explain(err)
+	}
+	return api.Token{Token: text, Expires: expires}, nil
+}
+
+// findNode returns the node that a person means: by its identity, or the first digits of it, or its address.
+func (a *Service) findNode(name string) (uuid.UUID, error) {
+	var found []uuid.UUID
+	for _, x := range a.opt.Member.Raft.Nodes() {
+		if x.Address == name || name != "" && strings.HasPrefix(x.ID.String(), strings.ToLower(name)) {
+			found = append(found, x.ID)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return uuid.Nil, notFound("there is no node %q: see \"isergate cluster list\"", name)
+	case 1:
+		return found[0], nil
+	}
+	return uuid.Nil, conflict("%d nodes begin with %q: write more of it", len(found), name)
+}
+
+// ChangeNode implements api.Service.
+func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode) error {
+	if err := a.inCluster(); err != nil {
+		return err
+	}
+	node, err := a.findNode(name)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	defer cancel()
+	switch meta.NodeState(r.State) {
+	case meta.Draining:
+		err = a.opt.Member.Raft.Drain(ctx, node, true)
+	case meta.Up:
+		err = a.opt.Member.Raft.Drain(ctx, node, false)
+	case meta.Gone:
+		s := a.opt.Member.Raft.State()
+		for _, v := range s.Volumes {
+			if slices.Contains(v.Placement, node) || slices.Contains(s.Configuration(v.ID).Replicas, node) {
+				return conflict("node %s is to hold volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; where no other node can take it, one has to join before", node, v.Name)
+			}
+		}
+		err = a.opt.Member.Raft.Remove(ctx, node)
+	default:
+		return invalid("%q is no state: use draining, up or gone", r.State)
+	}
+	if err == nil {
+		a.opt.Events.Emit("info", "node_"+r.State, uuid.Nil, fmt.Sprintf("node %s is %s", node, r.State))
+	}
+	return member.Explain(err)
+}
+
+// TransferLeadership implements api.Service.
+func (a *Service) TransferLeadership(ctx context.Context, name string) error {
+	if err := a.inCluster(); err != nil {
+		return err
+	}
+	node, err := a.findNode(name)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	defer cancel()
+	return member.Explain(a.opt.Member.Raft.Transfer(ctx, node))
+}
+
+// RotateAuthority implements api.AuthorityService.
+func (a *Service) RotateAuthority(ctx context.Context) error {
+	if err := a.inCluster(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	defer cancel()
+	if err := a.opt.Member.Raft.RotateAuthority(ctx); err != nil {
+		return member.Explain(err)
+	}
+	a.opt.Events.Emit("info", "authority_rotation_started", uuid.Nil, "the cluster is switching to a new certificate authority")
+	return nil
+}

@@ -1,0 +1,125 @@
+package admin
+
+import (
+	"runtime"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+// collector reads the state of a node when it is asked to.
+type collector struct{ *Service }
+
+// Collector returns the metrics of a node and its volumes.
+func Collector(a *Service) prometheus.Collector { return collector{a} }
+
+func desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("isergate_"+name, help, labels, nil)
+}
+
+var (
+	descBuild      = desc("build_info", "Version of the program; always 1.", "version", "goversion")
+	descUp         = desc("serving", "1 while the node takes commands.")
+	descBucketUp   = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable.")
+	descEachBucket = desc("bucket_up", "1 while a bucket is reachable from this node.", "bucket")
+	descWatermark  = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
+	descObjectAge  = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
+	descMet        = desc("volume_contract_met", "1 while the persistence contract holds.", "volume")
+	descDamaged    = desc("volume_bucket_damaged", "1 while an object that the volume needs is known to be missing or corrupt.", "volume")
+	descState      = desc("volume_state", "1 for the state that a volume is in, 0 for the others.", "volume", "state")
+	descSize       = desc("volume_size_bytes", "Size of a volume.", "volume")
+	descObject     = desc("volume_object_bytes", "Bytes in the bucket that a volume refers to.", "volume")
+	descDirty      = desc("cache_dirty_bytes", "Bytes acknowledged and not in the bucket.", "volume")
+	descDirtyLimit = desc("cache_dirty_limit_bytes", "Dirty budget.", "volume")
+	descSlowed     = desc("volume_writers_slowed", "1 while writers are slowed because the dirty budget is nearly used up.", "volume")
+	descWriteRate  = desc("volume_write_bytes_per_second", "What writers add to what is dirty, on average over the last minutes; not there while it is unknown.", "volume")
+	descDrainRate  = desc("volume_destage_bytes_per_second", "What destage takes away, on average over the last minutes; not there while it is unknown.", "volume")
+	descFullIn     = desc("volume_budget_full_seconds", "Time until writers wait for room, at the rates of the last minutes; not there while that is never or unknown.", "volume")
+	descDrainedIn  = desc("volume_drained_seconds", "Time until everything is in the bucket, at the rates of the last minutes; not there while that is never or unknown.", "volume")
+	descLimit      = desc("destage_limit_bytes_per_second", "How fast all volumes together may be destaged now; 0 is no limit.")
+	descEpoch      = desc("volume_epoch", "The owner's term on a volume.", "volume")
+	descGeneration = desc("volume_generation", "Lineage; it grows when acknowledged writes were lost.", "volume")
+)
+
+var volumeStates = []string{
+	string(cache.StateOpening), string(cache.StateAvailable), string(cache.StateDegraded), string(cache.StateStandby), string(cache.StateFenced),
+	string(cache.StateFailed), string(cache.StateClosed), volume.StateDeleting,
+}
+
+// Describe implements prometheus.Collector.
+func (a collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{
+		descBuild, descUp, descBucketUp, descEachBucket, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
+		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
+	} {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (a collector) Collect(out chan<- prometheus.Metric) {
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	gauge(descBuild, 1, a.opt.Version, runtime.Version())
+	gauge(descUp, boolean(a.opt.Frontend.Accepting()))
+	state, allUp := a.opt.Catalog.State(), true
+	for _, b := range a.opt.Buckets.InUse(state) {
+		gauge(descEachBucket, boolean(b.Since == nil), b.URL)
+		allUp = allUp && b.Since == nil
+	}
+	gauge(descBucketUp, boolean(allUp))
+	gauge(descLimit, float64(a.destageLimit().BytesPerSecond))
+	for _, v := range a.opt.Volumes.All() {
+		s := v.Describe(&state)
+		for _, w := range []struct {
+			stage string
+			lsn   uint64
+		}{
+			{"acked", s.Watermarks.Acked.LSN}, {"local", s.Watermarks.Local.LSN},
+			{"quorum", s.Watermarks.Quorum.LSN}, {"object", s.Watermarks.Object.LSN},
+		} {
+			gauge(descWatermark, float64(w.lsn), s.Name, w.stage)
+		}
+		age := 0.0
+		if s.OldestDirty != nil {
+			age = max(0, time.Since(*s.OldestDirty).Seconds())
+		}
+		gauge(descObjectAge, age, s.Name)
+		if v.Copy.Assigned() {
+			gauge(descMet, boolean(s.ContractMet), s.Name)
+			gauge(descDamaged, boolean(s.BucketDamage != ""), s.Name)
+		}
+		for _, state := range volumeStates {
+			gauge(descState, boolean(s.State == state), s.Name, state)
+		}
+		gauge(descSize, float64(s.SizeBytes), s.Name)
+		gauge(descObject, float64(s.ObjectBytes), s.Name)
+		gauge(descDirty, float64(s.DirtyBytes), s.Name)
+		gauge(descDirtyLimit, float64(s.DirtyBudgetBytes), s.Name)
+		gauge(descSlowed, boolean(s.WritersSlowed), s.Name)
+		for _, m := range []struct {
+			desc  *prometheus.Desc
+			value *float64
+		}{
+			{descWriteRate, s.Forecast.WriteBytesPerSecond}, {descDrainRate, s.Forecast.DestageBytesPerSecond},
+			{descFullIn, s.Forecast.FullInSeconds}, {descDrainedIn, s.Forecast.DrainedInSeconds},
+		} {
+			if m.value != nil {
+				gauge(m.desc, *m.value, s.Name)
+			}
+		}
+		gauge(descEpoch, float64(s.Epoch), s.Name)
+		gauge(descGeneration, float64(s.Generation), s.Name)
+	}
+}
+
+func boolean(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,94 @@
+// Package admin implements the verbs of the API. A verb validates its request, records the intent
+// in the catalogue, and waits for the reconciler in package volume.
+package admin
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/gateway/internal/frontend"
+	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/repoint"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+// Topology is the nodes that serve a catalogue. Callers close the clients that it returns.
+type Topology interface {
+	// Ready returns an error while this node's view of the others may be arbitrarily old.
+	Ready() error
+	// Owner returns the owner of a volume, and a number that changes with each new owner.
+	Owner(volume uuid.UUID) (node uuid.UUID, term uint64)
+	// Client returns the API of another node.
+	Client(node uuid.UUID) *api.Client
+	// Peers returns the APIs of the other nodes that are online.
+	Peers() map[uuid.UUID]*api.Client
+	// Describe adds the node's membership to its status.
+	Describe(*api.Status)
+}
+
+// Standalone returns the Topology of a node that is in no cluster.
+func Standalone(node uuid.UUID) Topology { return standalone{node} }
+
+type standalone struct{ node uuid.UUID }
+
+func (standalone) Ready() error                          { return nil }
+func (s standalone) Owner(uuid.UUID) (uuid.UUID, uint64) { return s.node, 0 }
+func (standalone) Client(uuid.UUID) *api.Client          { return nil }
+func (standalone) Peers() map[uuid.UUID]*api.Client      { return nil }
+func (standalone) Describe(*api.Status)                  {}
+
+// Options of a Service.
+type Options struct {
+	Config    *config.Config
+	Version   string
+	Started   time.Time
+	Catalog   catalog.Store
+	Ownership volume.Ownership
+	Topology  Topology
+	Volumes   *volume.Set
+	Engine    *cache.Engine
+	Buckets   *buckets.Set
+	Repoint   *repoint.Service
+	Frontend  *frontend.Frontend
+	Events    *events.Log
+	Logger    *slog.Logger
+
+	// Only the cluster verbs use these.
+	Member  *member.Member  // nil on a standalone node
+	Cluster cluster.Options // to found or join a cluster with
+	Again   chan struct{}   // closed to have the node restarted as a member
+}
+
+// Service answers for this node alone; see Routed. gateway.Node embeds it, so its exported methods
+// are public API.
+type Service struct {
+	opt      Options
+	entering sync.Mutex // one "cluster init" or "cluster join" at a time
+}
+
+var _ api.Service = (*Service)(nil)
+
+// New returns the service of a node.
+func New(o Options) *Service { return &Service{opt: o} }
+
+func invalid(format string, args ...any) error {
+	return api.Errorf(api.CodeInvalid, format, args...)
+}
+
+func notFound(format string, args ...any) error {
+	return api.Errorf(api.CodeNotFound, format, args...)
+}
+
+func conflict(format string, args ...any) error {
+	return api.Errorf(api.CodeConflict, format, args...)
+}

@@ -1,0 +1,96 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// Status implements api.Service.
+func (a *Service) Status(context.Context) (api.Status, error) {
+	state := a.opt.Catalog.State()
+	conditional, single := a.opt.Buckets.Describe()
+	out := api.Status{
+		State: api.Serving, Version: a.opt.Version, Node: state.Node.String(), Started: a.opt.Started.UTC(), DataDir: a.opt.Config.DataDir,
+		Bucket:  api.Bucket{URL: a.opt.Buckets.Main, SingleWriter: single, Conditional: conditional},
+		Portals: a.opt.Frontend.Portals(), Open: a.opt.Config.Open, OpenTargets: []string{}, VolumeStates: map[string]int{}, ContractUnmet: []string{}, WritersSlowed: []string{}, BucketUnreachable: []string{},
+		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.InUse(state),
+	}
+	out.Bucket.Since, out.Bucket.Error = a.opt.Buckets.Outage(a.opt.Buckets.Main)
+	for _, t := range state.Targets {
+		if !a.opt.Config.Open && a.opt.Frontend.Open(t.Name) {
+			out.OpenTargets = append(out.OpenTargets, t.Name)
+		}
+	}
+	a.opt.Topology.Describe(&out)
+	if a.opt.Frontend.Stopping() {
+		out.State = "stopping"
+	}
+	var volumes []api.Volume
+	for _, v := range a.opt.Volumes.All() {
+		s := v.Describe(&state)
+		volumes = append(volumes, s)
+		out.VolumeStates[s.State]++
+		out.DirtyBytes += s.DirtyBytes
+		if !s.ContractMet && v.Copy.Assigned() {
+			out.ContractUnmet = append(out.ContractUnmet, s.Name)
+		}
+		if s.BucketDamage != "" {
+			out.BucketDamaged = append(out.BucketDamaged, s.Name)
+		}
+		if s.WritersSlowed {
+			out.WritersSlowed = append(out.WritersSlowed, s.Name)
+		}
+		if s.BucketDownSince != nil {
+			out.BucketUnreachable = append(out.BucketUnreachable, s.Name)
+		}
+	}
+	out.Forecast, out.Destage = worst(volumes), a.destageLimit()
+	slices.Sort(out.ContractUnmet)
+	slices.Sort(out.BucketDamaged)
+	slices.Sort(out.WritersSlowed)
+	slices.Sort(out.BucketUnreachable)
+	events := a.opt.Events.All()
+	out.Events = apiEvents(events[max(0, len(events)-api.StatusEvents):], &state)
+	return out, nil
+}
+
+// Sessions implements api.Service.
+func (a *Service) Sessions(context.Context) ([]api.Session, error) {
+	return a.opt.Frontend.Sessions(), nil
+}
+
+// Events implements api.Service.
+func (a *Service) Events(_ context.Context, volume string) ([]api.Event, error) {
+	state, events := a.opt.Catalog.State(), a.opt.Events.All()
+	if volume == "" {
+		return apiEvents(events, &state), nil
+	}
+	id, err := uuid.Parse(volume) // of one that is gone, maybe
+	if entry, missing := find(&state, volume); missing == nil {
+		id = entry.ID
+	} else if err != nil {
+		return nil, missing
+	}
+	return apiEvents(slices.DeleteFunc(events, func(e cache.Event) bool { return e.Volume != id }), &state), nil
+}
+
+// apiEvents are events as the API tells them.
+func apiEvents(events []cache.Event, state *catalog.State) []api.Event {
+	out := make([]api.Event, 0, len(events))
+	for _, e := range events {
+		event := api.Event{Time: e.Time.UTC(), Severity: e.Severity, Type: e.Type, Text: e.Text}
+		if entry := state.VolumeByID(e.Volume); entry != nil {
+			event.Volume = entry.Name
+		} else if e.Volume != uuid.Nil {
+			event.Volume = e.Volume.String()
+		}
+		out = append(out, event)
+	}
+	return out
+}

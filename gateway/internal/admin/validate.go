@@ -1,0 +1,112 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// newEntry makes the catalogue entry that a request describes.
+func (a *Service) newEntry(r api.CreateVolume) (catalog.Volume, error) {
+	var faults []string
+	fault := func(err error) {
+		if err != nil {
+			faults = append(faults, err.Error())
+		}
+	}
+	fault(catalog.CheckVolumeName(r.Name))
+	if r.BlockSize == 0 {
+		r.BlockSize = 512
+	}
+	if r.BlockSize != 512 && r.BlockSize != 4096 {
+		fault(fmt.Errorf("block size %d is neither 512 nor 4096", r.BlockSize))
+		fault(checkSize(r.SizeBytes, 1))
+	} else {
+		fault(checkSize(r.SizeBytes, r.BlockSize))
+	}
+	policy := cache.DefaultPolicy
+	if a.opt.Ownership.Replicated() {
+		policy = cache.ClusterPolicy
+	}
+	fault(a.changePolicy(&policy, nonEmpty(r.Ack), nonEmpty(r.Flush), nonEmpty(r.OnUnmet)))
+	fault(a.checkBudget(r.DirtyBudgetBytes))
+	if r.Target != "" {
+		_, err := catalog.CheckName(r.Target)
+		fault(err)
+	}
+	if r.LUN != nil {
+		fault(checkLUN(*r.LUN))
+	}
+	if faults != nil {
+		return catalog.Volume{}, invalid("%s", strings.Join(faults, "; "))
+	}
+	return catalog.Volume{
+		ID: uuid.New(), Name: r.Name, SizeBytes: r.SizeBytes, BlockSize: r.BlockSize, Policy: policy,
+		DirtyBudget: r.DirtyBudgetBytes, Bucket: a.opt.Buckets.Main, Created: time.Now().UTC(),
+	}, nil
+}
+
+func nonEmpty(s string) *string {
+	if s == "" {
+		return nil
+	}
+	return &s
+}
+
+func checkSize(size int64, block int32) error {
+	if size < catalog.MinVolumeBytes || size > catalog.MaxVolumeBytes {
+		return fmt.Errorf("size %s is outside 1MiB to 64TiB", units.Size(size))
+	}
+	if size%int64(block) != 0 {
+		return fmt.Errorf("size %s is not a multiple of the block size %d", units.Size(size), block)
+	}
+	return nil
+}
+
+func (a *Service) checkBudget(bytes int64) error {
+	if most := int64(a.opt.Config.Cache.Journal); bytes != 0 && (bytes < cache.MinDirtyBudget || bytes > most) {
+		return fmt.Errorf("dirty budget %s is outside %s to the journal's %s", units.Size(bytes), units.Size(cache.MinDirtyBudget), units.Size(most))
+	}
+	return nil
+}
+
+// changePolicy sets what is given. A higher ack takes flush along if that is not given; nothing else
+// follows by itself, and nothing is ever lowered unasked.
+func (a *Service) changePolicy(p *cache.Policy, ack, flush, onUnmet *string) error {
+	var errs []error
+	set := func(text *string, level *cache.Level) {
+		if text == nil {
+			return
+		}
+		parsed, err := cache.ParseLevel(*text)
+		if err != nil {
+			errs = append(errs, err)
+			return
+		}
+		*level = parsed
+	}
+	set(ack, &p.Ack)
+	set(flush, &p.Flush)
+	if onUnmet != nil {
+		parsed, err := cache.ParseOnUnmet(*onUnmet)
+		if err != nil {
+			errs = append(errs, err)
+		}
+		p.OnUnmet = parsed
+	}
+	if errs != nil {
+		return errors.Join(errs...)
+	}
+	if p.Flush < p.Ack && flush == nil {
+		p.Flush = p.Ack
+	}
+	return p.Validate(a.opt.Ownership.Replicated())
+}

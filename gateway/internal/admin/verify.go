@@ -1,0 +1,60 @@
+package admin
+
+import (
+	"context"
+	"errors"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+var _, _ api.Verifier = (*Service)(nil), Routed{}
+
+// VerifyVolume implements api.Verifier.
+func (a *Service) VerifyVolume(ctx context.Context, name string) (api.Verification, error) {
+	var result cache.Verification
+	err := a.checkDamage(name, "verify", func(v *cache.Volume) (err error) {
+		result, err = v.Verify(ctx)
+		return err
+	})
+	return api.Verification{Objects: result.Objects, Damaged: volume.APIDamaged(result.Damaged)}, err
+}
+
+// AcceptLoss implements api.Verifier.
+func (a *Service) AcceptLoss(ctx context.Context, name string) ([]api.DamagedObject, error) {
+	var lost []cache.DamagedObject
+	err := a.checkDamage(name, "accept the loss in", func(v *cache.Volume) (err error) {
+		lost, err = v.AcceptLoss(ctx)
+		return err
+	})
+	return volume.APIDamaged(lost), err
+}
+
+// checkDamage calls f with the named volume, and explains its error.
+func (a *Service) checkDamage(name, action string, f func(*cache.Volume) error) error {
+	v, err := a.volumeByName(name)
+	if err != nil {
+		return err
+	}
+	engine, err := v.Served()
+	if err != nil {
+		return err
+	}
+	if err := f(engine); errors.Is(err, cache.ErrBucketDamaged) {
+		return conflict("cannot %s volume %s: %w: put the object back, or delete the volume with --lost and restore it with --allow-loss", action, v.Name(), err)
+	} else if err != nil {
+		return api.Errorf(api.CodeUnavailable, "cannot %s volume %s: %w", action, v.Name(), err)
+	}
+	return nil
+}
+
+// VerifyVolume implements api.Verifier.
+func (r Routed) VerifyVolume(ctx context.Context, name string) (api.Verification, error) {
+	return ask(r, name, func(s api.Service) (api.Verification, error) { return s.(api.Verifier).VerifyVolume(ctx, name) })
+}
+
+// AcceptLoss implements api.Verifier.
+func (r Routed) AcceptLoss(ctx context.Context, name string) ([]api.DamagedObject, error) {
+	return ask(r, name, func(s api.Service) ([]api.DamagedObject, error) { return s.(api.Verifier).AcceptLoss(ctx, name) })
+}

@@ -1,0 +1,195 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+// find returns the entry of a volume by name, or by UUID.
+func find(s *catalog.State, name string) (*catalog.Volume, error) {
+	entry := s.Volume(name)
+	if entry == nil {
+		if id, err := uuid.Parse(name); err == nil {
+			entry = s.VolumeByID(id)
+		}
+	}
+	if entry == nil {
+		return nil, notFound("there is no volume %q: see \"isergate volume list\"", name)
+	}
+	return entry, nil
+}
+
+// lookup returns a volume by name or UUID.
+func (a *Service) lookup(name string) (*volume.Volume, error) {
+	state := a.opt.Catalog.State()
+	entry, err := find(&state, name)
+	if err != nil {
+		return nil, err
+	}
+	if a.opt.Volumes.Get(entry.ID) == nil {
+		a.opt.Volumes.Reconcile() // another node has just listed it
+	}
+	if v := a.opt.Volumes.Get(entry.ID); v != nil {
+		return v, nil
+	}
+	return nil, conflict("volume %s is not open yet", entry.Name)
+}
+
+// volumeByName is lookup for verbs that refuse a volume that is being deleted.
+func (a *Service) volumeByName(name string) (*volume.Volume, error) {
+	v, err := a.lookup(name)
+	if err == nil && v.Entry().Deleting != nil {
+		return nil, conflict("volume %s is being deleted", v.Name())
+	}
+	return v, err
+}
+
+func (a *Service) describe(v *volume.Volume) api.Volume {
+	state := a.opt.Catalog.State()
+	return v.Describe(&state)
+}
+
+// Volumes implements api.Service.
+func (a *Service) Volumes(context.Context) ([]api.Volume, error) {
+	state := a.opt.Catalog.State()
+	out := []api.Volume{}
+	for _, v := range a.opt.Volumes.All() {
+		out = append(out, v.Describe(&state))
+	}
+	slices.SortFunc(out, func(a, b api.Volume) int { return strings.Compare(a.Name, b.Name) })
+	return out, nil
+}
+
+// Volume implements api.Service.
+func (a *Service) Volume(_ context.Context, name string) (api.Volume, error) {
+	v, err := a.lookup(name)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	return a.describe(v), nil
+}
+
+// CreateVolume implements api.Service.
+func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Volume, error) {
+	entry, err := a.newEntry(r)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	if _, err := a.opt.Buckets.Open(ctx, entry.Bucket); err != nil {
+		return api.Volume{}, api.Errorf(api.CodeUnavailable, "%w", err)
+	}
+	a.opt.Buckets.Ask(ctx, entry.Bucket) // so that the reply says whether it is reachable
+	if err := a.opt.Volumes.Create(entry, func(s *catalog.State) error { return addMapping(s, entry.ID, r.Target, r.LUN) }); err != nil {
+		return api.Volume{}, err
+	}
+	return a.awaitServed(ctx, entry.ID)
+}
+
+// addMapping maps a volume at a target, if one is named. A missing target is created.
+func addMapping(s *catalog.State, id uuid.UUID, target string, lun *int) error {
+	if target == "" {
+		if lun != nil {
+			return invalid("a LUN needs a target: name it with --target")
+		}
+		return nil
+	}
+	target, err := catalog.CheckName(target)
+	if err != nil {
+		return invalid("%w", err)
+	}
+	if s.Target(target) == nil {
+		if err := addTarget(s, target); err != nil {
+			return err
+		}
+	}
+	_, err = mapLUN(s, target, id, lun)
+	return err
+}
+
+// serveTimeout bounds the wait for a new volume to be served with its contract met.
+const serveTimeout = 15 * time.Second
+
+// awaitServed waits until a new volume is served, and describes it. After serveTimeout it describes
+// the volume as it is then.
+func (a *Service) awaitServed(ctx context.Context, id uuid.UUID) (api.Volume, error) {
+	for deadline := time.Now().Add(serveTimeout); ; {
+		changed := a.opt.Volumes.Changed()
+		v, err := Routed{a}.Volume(ctx, id.String())
+		switch state := cache.State(v.State); {
+		case state == cache.StateFailed, state == cache.StateFenced:
+			return v, fmt.Errorf("volume %s is listed but not served: %s", v.Name, v.Reason)
+		case state == cache.StateAvailable && v.ContractMet, time.Now().After(deadline), ctx.Err() != nil:
+			return v, err
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-time.After(time.Second): // a remote owner's progress is not signalled
+		}
+	}
+}
+
+// ChangeVolume implements api.Service. An invalid request changes nothing.
+func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVolume) (api.Volume, error) {
+	v, err := a.volumeByName(name)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	change := func(entry *catalog.Volume) error {
+		err := a.changePolicy(&entry.Policy, r.Ack, r.Flush, r.OnUnmet)
+		if err == nil && r.DirtyBudgetBytes != nil {
+			entry.DirtyBudget = *r.DirtyBudgetBytes
+			err = a.checkBudget(entry.DirtyBudget)
+		}
+		if err == nil && r.SizeBytes != nil {
+			err = checkSize(*r.SizeBytes, entry.BlockSize)
+		}
+		if err != nil {
+			return invalid("%w", err)
+		}
+		return nil
+	}
+	draft := *v.Entry()
+	err = change(&draft)
+	if err == nil && r.SizeBytes != nil {
+		err = v.Resize(ctx, *r.SizeBytes)
+	}
+	if err == nil && (r.Ack != nil || r.Flush != nil || r.OnUnmet != nil || r.DirtyBudgetBytes != nil) {
+		err = v.ChangePolicy(change)
+	}
+	if err != nil {
+		return api.Volume{}, err
+	}
+	return a.describe(v), nil
+}
+
+// DeleteVolume implements api.Service.
+func (a *Service) DeleteVolume(ctx context.Context, name string, r api.DeleteVolume) error {
+	v, err := a.lookup(name)
+	if err != nil {
+		return err
+	}
+	if v.Copy.Orphaned() && !r.Lost {
+		return api.Errorf(api.CodeUnavailable, "cannot delete volume %s: no in-sync replica is online: bring one back, or discard its dirty data with --lost and restore the volume from its bucket", v.Name())
+	}
+	return v.Delete(ctx, r)
+}
+
+// ClearReservations implements api.Service.
+func (a *Service) ClearReservations(ctx context.Context, name string) (api.Reservations, error) {
+	v, err := a.volumeByName(name)
+	if err != nil {
+		return api.Reservations{}, err
+	}
+	return v.ClearReservations(ctx)
+}

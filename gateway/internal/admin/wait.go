@@ -1,0 +1,96 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// defaultWait bounds a persistence barrier that names no time.
+const defaultWait = time.Minute
+
+// WaitVolume implements api.Service.
+func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume) (api.Volume, error) {
+	level, err := cache.ParseLevel(r.Level)
+	if err != nil {
+		return api.Volume{}, invalid("%w", err)
+	}
+	if level == cache.Quorum && !a.opt.Ownership.Replicated() {
+		return api.Volume{}, invalid("level quorum needs a cluster, and this node has none: use local or object")
+	}
+	timeout := defaultWait
+	if r.TimeoutSeconds < 0 || r.TimeoutSeconds > 7*24*3600 {
+		return api.Volume{}, invalid("a time of %g seconds is outside 0 to a week", r.TimeoutSeconds)
+	} else if r.TimeoutSeconds > 0 {
+		timeout = time.Duration(r.TimeoutSeconds * float64(time.Second))
+	}
+	v, err := a.volumeByName(name)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	engine, err := v.Served()
+	if err != nil {
+		return api.Volume{}, err
+	}
+	waiting, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err = engine.Wait(waiting, level)
+	if err == nil && level == cache.Object {
+		a.opt.Buckets.Ask(waiting, v.Entry().Bucket) // if nothing was dirty, nobody asked it
+	}
+	state := a.opt.Catalog.State()
+	if err == nil {
+		return v.Describe(&state), nil
+	}
+	if errors.Is(err, cache.ErrBucketDamaged) {
+		return api.Volume{}, conflict("volume %s: %w: see \"isergate volume verify %s\"", v.Name(), err, v.Name())
+	}
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		d := v.Describe(&state)
+		why := ""
+		if limited := a.limited(); d.LastObjectError != "" {
+			why = ": " + d.LastObjectError
+		} else if limited != "" && level == cache.Object {
+			why = ": " + limited
+		}
+		return api.Volume{}, api.Errorf(api.CodeTimeout, "volume %s did not reach level %s in %s, %s are missing%s", v.Name(), level, timeout, units.Size(d.DirtyBytes).Human(), why)
+	}
+	return api.Volume{}, fmt.Errorf("volume %s: %w%s", v.Name(), err, fencedHint(v))
+}
+
+// fencedHint says where it is said how a volume that is fenced is taken back; it is empty for others.
+func fencedHint(v *volume.Volume) string {
+	if v.Status().State != cache.StateFenced {
+		return ""
+	}
+	return fmt.Sprintf("; how to take volume %s back: isergate volume show %s", v.Name(), v.Name())
+}
+
+// Drain implements api.Service.
+func (a *Service) Drain(ctx context.Context) error {
+	if err := a.opt.Engine.Drain(ctx); errors.Is(err, cache.ErrKept) {
+		return api.Errorf(api.CodeUnavailable, "everything acknowledged is in the buckets, but the journal still holds it too: %w", err)
+	} else if err != nil {
+		hints := ""
+		for _, v := range a.opt.Volumes.All() {
+			hints += fencedHint(v)
+		}
+		return api.Errorf(api.CodeUnavailable, "not everything is in the buckets: %w%s", err, hints)
+	}
+	var asked sync.WaitGroup
+	for _, b := range a.opt.Buckets.InUse(a.opt.Catalog.State()) { // if nothing was dirty, nobody asked them
+		asked.Go(func() { a.opt.Buckets.Ask(ctx, b.URL) })
+	}
+	asked.Wait()
+	a.opt.Events.Emit("info", "drained", uuid.Nil, "everything acknowledged is in the buckets")
+	return nil
+}

@@ -1,0 +1,55 @@
+package buckets
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// InUse describes the configured bucket, and after it every other one that holds volumes.
+func (b *Set) InUse(state catalog.State) []api.BucketUse {
+	all := []api.BucketUse{{URL: b.Main, Configured: true, Volumes: []string{}}}
+	for _, v := range state.Volumes {
+		i := slices.IndexFunc(all, func(u api.BucketUse) bool { return u.URL == v.Bucket })
+		if i < 0 {
+			i, all = len(all), append(all, api.BucketUse{URL: v.Bucket})
+		}
+		all[i].Volumes = append(all[i].Volumes, v.Name)
+	}
+	for i := range all {
+		if t := b.trouble(all[i].URL); t != nil {
+			all[i].Error, all[i].Since = t.err.Error(), new(t.since.UTC())
+		}
+	}
+	return all
+}
+
+// used reports whether a bucket is the configured one or holds volumes.
+func (b *Set) used(url string) bool {
+	return url == b.Main || slices.ContainsFunc(b.catalog().State().Volumes, func(v catalog.Volume) bool { return v.Bucket == url })
+}
+
+// Outage returns since when a bucket has been unreachable, and why; nil if it is reachable.
+func (b *Set) Outage(url string) (since *time.Time, reason string) {
+	if t := b.trouble(url); t != nil {
+		return new(t.since.UTC()), t.err.Error()
+	}
+	return nil, ""
+}
+
+// WarnOfMismatch raises an event for each bucket that holds volumes and is not the configured one.
+func (b *Set) WarnOfMismatch() {
+	for _, other := range b.InUse(b.catalog().State())[1:] {
+		names, id := b.volumesOf(other.URL)
+		b.events.Emit("warning", "bucket_mismatch", id, fmt.Sprintf(
+			"the configured bucket is %s, but these volumes use %s: %s; if the bucket has moved, run: isergate bucket repoint --from %s --to %s",
+			b.Main, other.URL, names, Quote(other.URL), Quote(b.Main)))
+	}
+}
+
+// Quote returns a URL as one word of a shell command.
+func Quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

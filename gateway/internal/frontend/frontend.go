@@ -1,0 +1,123 @@
+// Package frontend serves the portals of a node, and controls which initiators may log in.
+package frontend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/isergate/isergate/cache/arena"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/portal"
+)
+
+// logoutTimeout bounds the end of all sessions at a stop: commands that wait for a level
+// longer than this are aborted, unacknowledged.
+const logoutTimeout = 10 * time.Second
+
+// Paths describes this node as one of the paths to its targets.
+type Paths interface {
+	// PortalGroup waits for the tag of this node's portal group; false means that ctx ended.
+	PortalGroup(context.Context) (uint16, bool)
+	// BestGroup returns the portal group to redirect logins to, or 0 for this one.
+	BestGroup(*catalog.Target) uint16
+	// Expelled reports whether initiators must use other nodes.
+	Expelled() bool
+}
+
+// SinglePath implements Paths for a standalone node.
+type SinglePath struct{}
+
+// PortalGroup implements Paths.
+func (SinglePath) PortalGroup(context.Context) (uint16, bool) { return 1, true }
+
+// BestGroup implements Paths.
+func (SinglePath) BestGroup(*catalog.Target) uint16 { return 0 }
+
+// Expelled implements Paths.
+func (SinglePath) Expelled() bool { return false }
+
+// Options of a Frontend.
+type Options struct {
+	Config *config.Config
+	// Open reports whether every initiator may log in to a target.
+	Open  func(target string) bool
+	Paths Paths
+	// PausedSince is iscsi.Options.Lapsed; nil if initiators have no other path.
+	PausedSince func(time.Time) bool
+	Regions     [][]byte // memory of the engine, to register for RDMA
+	Registerer  prometheus.Registerer
+	Logger      *slog.Logger
+}
+
+// Frontend is the iSCSI and iSER side of a node.
+type Frontend struct {
+	Server *iscsi.Server
+	Open   func(target string) bool
+
+	paths    Paths
+	log      *slog.Logger
+	portals  portals
+	stopping atomic.Bool
+
+	mu       sync.RWMutex // guards what follows
+	targets  map[string]*target
+	revoking map[*revocation]bool
+}
+
+// New returns a frontend that does not listen yet. Close it even after an error.
+func New(o Options) (*Frontend, error) {
+	f := &Frontend{Open: o.Open, paths: o.Paths, log: o.Logger, targets: map[string]*target{}, revoking: map[*revocation]bool{}}
+	var err error
+	if f.Server, err = iscsi.NewServer(iscsi.Options{Backend: f, Lapsed: o.PausedSince, Registerer: o.Registerer, Logger: o.Logger}); err != nil {
+		return f, err
+	}
+	f.portals.metrics = portal.NewMetrics(o.Registerer)
+	if !slices.ContainsFunc(o.Config.Portals, func(p config.Portal) bool { return p.Transport != config.TransportTCP }) {
+		return f, nil
+	}
+	if f.portals.memory, err = arena.New(int64(o.Config.ISER.Memory)); err != nil {
+		return f, fmt.Errorf("iser.memory: %w", err)
+	}
+	f.portals.iser, err = portal.NewISER(portal.ISEROptions{
+		Regions: o.Regions, Memory: f.portals.memory, NoCRC: o.Config.ISER.NoCRC, Registerer: o.Registerer, Logger: o.Logger,
+	})
+	return f, err
+}
+
+// StopLogins refuses new logins. Existing sessions continue until Close.
+func (f *Frontend) StopLogins() { f.stopping.Store(true) }
+
+// Stopping reports whether StopLogins was called.
+func (f *Frontend) Stopping() bool { return f.stopping.Load() }
+
+// Accepting reports whether initiators can log in.
+func (f *Frontend) Accepting() bool { return !f.Stopping() && !f.paths.Expelled() }
+
+// Close takes no more commands and returns when those under way have ended, or with ctx: then it fails. Unless it failed no connection touches
+// memory of the engine any more; what one still has is not given back to the system (arena.Close).
+func (f *Frontend) Close(ctx context.Context) error {
+	var errs []error
+	if f.Server != nil {
+		logout, cancel := context.WithTimeout(ctx, logoutTimeout)
+		defer cancel()
+		errs = append(errs, f.Server.Shutdown(logout))
+	}
+	f.portals.running.Wait()
+	if f.portals.iser != nil {
+		errs = append(errs, f.portals.iser.Close(ctx))
+	}
+	if f.portals.memory != nil {
+		errs = append(errs, f.portals.memory.Close())
+	}
+	return errors.Join(errs...)
+}

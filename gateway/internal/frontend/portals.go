@@ -1,0 +1,120 @@
+package frontend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+
+	"github.com/isergate/isergate/cache/arena"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/portal"
+)
+
+// portals are the listeners of a front.
+type portals struct {
+	running sync.WaitGroup
+	list    []api.Portal // in the order of the configuration
+	metrics *portal.Metrics
+
+	// What iSER stands on; nil if no portal serves it.
+	iser   *portal.ISER
+	memory *arena.Arena
+}
+
+// Listen serves the portals. Either all of them are served, or none and an error.
+func (f *Frontend) Listen(ctx context.Context, list []config.Portal) (err error) {
+	var listeners []iscsi.Listener
+	defer func() {
+		if err != nil {
+			for _, l := range listeners {
+				_ = l.Close()
+			}
+		}
+	}()
+	for _, p := range list {
+		transport, err := portal.ParseTransport(p.Transport)
+		if err != nil {
+			return fmt.Errorf("portal %s: %w", p.Listen, err)
+		}
+		nl, err := listenPortal(p)
+		if err != nil {
+			return err
+		}
+		l, err := portal.Serve(nl, portal.Options{Transport: transport, ISER: f.portals.iser, Metrics: f.portals.metrics, Logger: f.log})
+		if err != nil {
+			_ = nl.Close()
+			return fmt.Errorf("portal %s: %w", p.Listen, err)
+		}
+		listeners = append(listeners, l)
+		f.portals.list = append(f.portals.list, api.Portal{Listen: l.Addr().String(), Advertise: p.Advertise, Transport: p.Transport, Redirect: p.Redirect})
+	}
+	for i, l := range listeners {
+		f.portals.running.Go(func() {
+			group, ok := f.paths.PortalGroup(ctx)
+			if !ok {
+				_ = l.Close()
+				return
+			}
+			if err := f.Server.Serve(l, iscsi.Portal{Advertise: list[i].Advertise, Group: group, Redirect: list[i].Redirect != ""}); err != nil && !f.stopping.Load() {
+				f.log.Error("a portal failed", "portal", list[i].Listen, "err", err)
+			}
+		})
+	}
+	return nil
+}
+
+// listenPortal listens at the address of a portal.
+func listenPortal(p config.Portal) (net.Listener, error) {
+	l, err := net.Listen("tcp", p.Listen)
+	if err == nil {
+		return l, nil
+	}
+	advice := "choose another address with --portal"
+	if errors.Is(err, syscall.EADDRINUSE) {
+		advice = "stop what listens there (another iSCSI target?), or " + advice
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		err = op.Err // the rest of it names the address once more
+	}
+	return nil, fmt.Errorf("portal %s: %w: %s", p.Listen, err, advice)
+}
+
+// CheckPortals finds out whether all portals can be listened on. For a node that has no data directory yet: it is to make
+// none, and no journal, if it then could not serve. Where there is one, who holds it is the better thing to say.
+func CheckPortals(dir string, list []config.Portal) error {
+	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var errs []error
+	for _, p := range list {
+		l, err := listenPortal(p)
+		if err == nil {
+			err = l.Close()
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// Addresses are where initiators can connect to, as they are advertised.
+func (f *Frontend) Addresses() []string {
+	var out []string
+	for _, p := range f.portals.list {
+		if p.Advertise != "" {
+			out = append(out, p.Advertise)
+		} else {
+			out = append(out, p.Listen)
+		}
+	}
+	return out
+}
+
+// Portals describes the portals, in the order of the configuration.
+func (f *Frontend) Portals() []api.Portal { return f.portals.list }

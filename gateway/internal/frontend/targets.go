@@ -1,0 +1,109 @@
+package frontend
+
+import (
+	"context"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/scsi"
+)
+
+// target is a target that is in force.
+type target struct {
+	entry     catalog.Target
+	inventory *scsi.Inventory
+}
+
+var _ iscsi.Backend = (*Frontend)(nil)
+
+// Authorize implements iscsi.Backend.
+func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.Access, error) {
+	if !f.Accepting() {
+		return iscsi.Access{}, iscsi.ErrUnavailable
+	}
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if name == "" { // discovery: what it lists is what the initiator may use
+		return iscsi.Access{}, nil
+	}
+	t := f.targets[name]
+	if t == nil {
+		return iscsi.Access{}, iscsi.ErrNotFound
+	}
+	access := iscsi.Access{Units: t.inventory, Group: f.paths.BestGroup(&t.entry)}
+	acl := t.entry.ACL(initiator)
+	switch {
+	case acl != nil && acl.CHAP != nil:
+		access.CHAP = &iscsi.CHAP{
+			User: acl.CHAP.User, Secret: acl.CHAP.Secret,
+			MutualUser: acl.CHAP.MutualUser, MutualSecret: acl.CHAP.MutualSecret,
+		}
+	case acl == nil && !f.Open(name):
+		return iscsi.Access{}, iscsi.ErrForbidden
+	}
+	return access, nil
+}
+
+// Targets implements iscsi.Backend.
+func (f *Frontend) Targets(_ context.Context, initiator string) []string {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	var names []string
+	for name, t := range f.targets {
+		if t.entry.ACL(initiator) != nil || f.Open(name) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Publish applies the targets of a catalogue. Initiators learn of a changed LUN map by a unit
+// attention, and those that lose access are logged out.
+func (f *Frontend) Publish(state catalog.State, unitOf func(uuid.UUID) *scsi.LogicalUnit) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	removed := f.targets
+	f.targets = make(map[string]*target, len(state.Targets))
+	for _, entry := range state.Targets {
+		t := removed[entry.Name]
+		if t == nil {
+			t = &target{inventory: scsi.NewInventory()}
+		}
+		delete(removed, entry.Name)
+		f.revokeLocked(&t.entry, &entry)
+		t.entry, f.targets[entry.Name] = entry, t
+		f.remapLocked(t, entry.LUNs, unitOf)
+	}
+	for _, t := range removed {
+		f.revokeLocked(&t.entry, nil)
+		f.remapLocked(t, nil, unitOf)
+	}
+}
+
+// remapLocked makes an inventory hold exactly the given LUNs.
+func (f *Frontend) remapLocked(t *target, want []catalog.LUN, unitOf func(uuid.UUID) *scsi.LogicalUnit) {
+	units := map[uint16]*scsi.LogicalUnit{}
+	for _, lun := range want {
+		if unit := unitOf(lun.Volume); unit != nil {
+			units[lun.Number] = unit
+		}
+	}
+	for _, lun := range t.inventory.LUNs() {
+		if units[lun.Number] == lun.Unit {
+			delete(units, lun.Number)
+			continue
+		}
+		if err := t.inventory.Unmap(lun.Number); err != nil {
+			f.log.Error("LUN was not unmapped", "target", t.entry.Name, "lun", lun.Number, "err", err)
+		}
+	}
+	for number, unit := range units {
+		if err := t.inventory.Map(number, unit); err != nil {
+			f.log.Error("LUN was not mapped", "target", t.entry.Name, "lun", number, "err", err)
+		}
+	}
+}

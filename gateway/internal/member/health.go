@@ -1,0 +1,72 @@
+package member
+
+import (
+	"errors"
+	"time"
+
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// ErrExpelled is returned by a node that was removed from its cluster.
+var ErrExpelled error = api.Errorf(api.CodeConflict, "this node is in no cluster any more: see \"isergate cluster list\"")
+
+// Expelled reports whether the cluster has removed or refuses this node.
+func (m *Member) Expelled() bool {
+	health := m.Raft.Status().Health
+	return health == cluster.Removed || health == cluster.Refused
+}
+
+// Ready returns an error while this node's view of the cluster may be arbitrarily old.
+func (m *Member) Ready() error {
+	switch {
+	case m.Expelled():
+		return ErrExpelled
+	case !m.ready.Load():
+		return api.Errorf(api.CodeUnavailable, "this node has not heard of the other nodes of its cluster since it was started: see \"isergate cluster list\"")
+	}
+	return nil
+}
+
+// Describe adds the node's membership to its status.
+func (m *Member) Describe(out *api.Status) {
+	out.Member = true
+	status := m.Raft.Status()
+	if health, advice := Health(status); advice != "" {
+		out.Cluster, out.PeersUnreachable = health, status.Unreachable
+	}
+	switch {
+	case m.Expelled():
+		out.State = api.Expelled
+	case !m.ready.Load():
+		out.State = "starting"
+	}
+}
+
+// Health says how a node's part in its cluster is, and what to do if it has none.
+func Health(status cluster.Status) (health, trouble string) {
+	const anew = "start the gateway with a new --data-dir, and join"
+	switch {
+	case status.Health == cluster.Removed:
+		return string(status.Health), "it was removed from the cluster for ever: to use this machine again, " + anew
+	case status.Health == cluster.Refused:
+		return string(status.Health), "the other nodes do not take it for one of theirs. If it was removed while it was away, " + anew + ". If they were recovered without it, see \"isergate cluster leave --help\""
+	case status.Err != nil:
+		return string(status.Health), status.Err.Error()
+	case !status.Lease.Holds(time.Now()):
+		return "cut off", "it does not hear of a majority of the nodes: nothing can be changed, and it serves no volume; the list may be old. If a majority is lost for good, see \"isergate cluster recover --help\""
+	}
+	return string(status.Health), ""
+}
+
+// Explain translates an error of the cluster.
+func Explain(err error) error {
+	switch {
+	case errors.Is(err, meta.ErrRefused):
+		return api.Errorf(api.CodeConflict, "%w", err)
+	case errors.Is(err, cluster.ErrUnavailable), errors.Is(err, cluster.ErrUncertain):
+		return api.Errorf(api.CodeUnavailable, "%w: a majority of the nodes has to run, see \"isergate cluster list\"", err)
+	}
+	return err
+}

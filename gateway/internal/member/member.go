@@ -1,0 +1,153 @@
+// Package member is a node's part in a cluster: volume ownership by Raft, ALUA port groups,
+// command forwarding and pause detection.
+package member
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/link"
+	"github.com/isergate/isergate/cluster/replicator"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/forward"
+	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/iser/iscsi"
+)
+
+const (
+	// retireTimeout bounds the handover of volumes before a stop.
+	retireTimeout = 5 * time.Second
+	// resignTimeout bounds giving up the lease, which cannot succeed without quorum.
+	resignTimeout = 2 * time.Second
+)
+
+// Options of a Member.
+type Options struct {
+	Cluster cluster.Options
+	// Standalone is the node's own catalogue. Its contents are moved to the cluster.
+	Standalone  catalog.Store
+	Engine      *cache.Engine
+	CommandWait time.Duration
+	Events      *events.Log
+	Logger      *slog.Logger
+}
+
+// Member is a running member of a cluster.
+type Member struct {
+	Raft *cluster.Member
+
+	opt        Options
+	log        *slog.Logger
+	catalog    *catalog.Agreed
+	replicator *replicator.Replicator
+	calls      *link.Stream // admin calls between nodes
+	commands   *link.Stream // forwarded SCSI commands
+	forwarder  *forward.Forwarder
+	executor   *forward.Owner
+	volumes    *volume.Set // set by Run
+	pauses     *pauseDetector
+	background sync.WaitGroup
+
+	current atomic.Bool // the Raft state is recent, and includes the standalone volumes
+	ready   atomic.Bool // and it has been applied
+}
+
+// Open connects the node to its cluster. Nothing is served before Run.
+func Open(o Options) (*Member, error) {
+	if o.Cluster.Listen == "" {
+		return nil, errors.New("this node is a cluster member: start it with --cluster-listen ADDR:PORT, or set cluster.listen in the configuration")
+	}
+	raft, err := cluster.Open(o.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	m := &Member{Raft: raft, opt: o, log: o.Logger, catalog: catalog.NewAgreed(raft, o.Logger), pauses: newPauseDetector()}
+	data, err := raft.Stream(replicator.Protocol)
+	if err == nil {
+		m.calls, err = raft.Stream("admin")
+	}
+	if err == nil {
+		m.commands, err = raft.Stream(forward.Protocol)
+	}
+	if err != nil {
+		return nil, errors.Join(err, raft.Close())
+	}
+	m.replicator = replicator.New(raft, data, replicator.Options{Logger: m.log.WithGroup("replication")})
+	m.forwarder = forward.New(forward.Options{Dial: m.dialForCommands, Patience: o.CommandWait / 2, Logs: m.logOf, Logger: m.log.WithGroup("forwarding")})
+	m.executor = forward.NewOwner(m.unitOf, m.log.WithGroup("forwarding"))
+	m.executor.Logs = m.logOf
+	m.background.Go(m.pauses.run)
+	return m, nil
+}
+
+// Run starts applying committed cluster state to the volumes and the iSCSI server, until ctx ends.
+// prepare is called once, when the state is current and before any volume is opened.
+func (m *Member) Run(ctx context.Context, volumes *volume.Set, server *iscsi.Server, prepare func(context.Context)) {
+	m.volumes = volumes
+	m.background.Go(m.executeForwarded)
+	m.background.Go(func() { m.follow(ctx, server, prepare) })
+	m.background.Go(func() { m.watchSessions(ctx, server) })
+}
+
+// Retire hands volumes and leadership to other nodes, as far as they can take them.
+func (m *Member) Retire(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, retireTimeout)
+	defer cancel()
+	m.replicator.Retire(ctx)
+	if m.Raft.Status().Leader == m.Raft.ID() && len(m.Raft.Nodes()) > 1 {
+		_ = m.Raft.Transfer(ctx, uuid.Nil) // they elect one in any case
+	}
+}
+
+// Close disconnects the node and puts its volumes on standby. The context of Run must have ended.
+func (m *Member) Close() error {
+	m.forwarder.Close()
+	_ = m.replicator.Stop() // its Close may wait for the journal's disk, so the lease is given up first
+	ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
+	defer cancel()
+	m.Raft.Resign(ctx)
+	err := errors.Join(m.replicator.Close(), m.Raft.Close())
+	close(m.pauses.stop)
+	m.background.Wait()
+	return err
+}
+
+// Calls accepts the admin calls of other nodes.
+func (m *Member) Calls() net.Listener { return m.calls }
+
+// Client returns the API of another node. The caller closes it.
+func (m *Member) Client(node uuid.UUID) *api.Client {
+	return api.NewClientOver("node "+node.String(), func(ctx context.Context) (net.Conn, error) { return m.calls.Dial(ctx, node) })
+}
+
+// Peers returns clients for the other nodes that are online. The caller closes them.
+func (m *Member) Peers() map[uuid.UUID]*api.Client {
+	peers := map[uuid.UUID]*api.Client{}
+	for _, l := range m.Raft.State().Leases {
+		if l.Node != m.Raft.ID() && !l.Expired {
+			peers[l.Node] = m.Client(l.Node)
+		}
+	}
+	return peers
+}
+
+// Owner returns the owner of a volume and its epoch, or zeros if there is no such volume.
+func (m *Member) Owner(id uuid.UUID) (node uuid.UUID, epoch uint64) {
+	if c := m.Raft.State().Configuration(id); c != nil {
+		return c.Owner, c.Epoch
+	}
+	return uuid.Nil, 0
+}
+
+func (m *Member) leased() bool { return m.Raft.Lease().Holds(time.Now()) }

@@ -1,0 +1,78 @@
+package member
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+func desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("isergate_"+name, help, labels, nil)
+}
+
+var (
+	descInSync  = desc("volume_copies_in_sync", "Nodes of a cluster that have everything of a volume that was acknowledged at quorum; its owner says so.", "volume")
+	descWanted  = desc("volume_copies_wanted", "Nodes of a cluster that shall have a volume; its owner says so.", "volume")
+	descLeader  = desc("cluster_has_leader", "1 while this node knows who leads its cluster.")
+	descTerm    = desc("cluster_term", "Raft's term: it grows with each election.")
+	descApplied = desc("cluster_applied_index", "The newest entry of the cluster's log that this node has taken in.")
+	descHeard   = desc("cluster_last_contact_seconds", "For how long this node has not heard of a majority of its cluster; not there if it has not since its start.")
+	descNodes   = desc("cluster_nodes", "Nodes of the cluster, as this one knows them: up, joining, draining, or away.", "state")
+	descExpiry  = desc("cluster_certificate_expiry_timestamp_seconds", "When this node's cluster certificate expires, in Unix time.")
+)
+
+type collector struct{ m *cluster.Member }
+
+// Collector returns the metrics of the node's membership.
+func (m *Member) Collector() prometheus.Collector { return collector{m.Raft} }
+
+// Describe implements prometheus.Collector.
+func (collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descNodes, descExpiry} {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(out chan<- prometheus.Metric) {
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	m := c.m
+	status, s := m.Status(), m.State()
+	hasLeader := 0.0
+	if status.Leader != uuid.Nil {
+		hasLeader = 1
+	}
+	gauge(descLeader, hasLeader)
+	gauge(descExpiry, float64(status.CertificateExpiry.Unix()))
+	gauge(descTerm, float64(s.Term))
+	gauge(descApplied, float64(s.Index))
+	if from := status.Lease.From; !from.IsZero() {
+		gauge(descHeard, max(0, time.Since(from).Seconds()))
+	}
+	const away = "away"
+	nodes := map[string]int{string(meta.Up): 0, string(meta.Joining): 0, string(meta.Draining): 0, away: 0}
+	for _, x := range s.Nodes {
+		switch l := s.Lease(x.ID); {
+		case x.State == meta.Gone:
+		case l == nil || l.Expired:
+			nodes[away]++
+		default:
+			nodes[string(x.State)]++
+		}
+	}
+	for state, count := range nodes {
+		gauge(descNodes, float64(count), state)
+	}
+	for _, v := range s.Volumes {
+		if config := s.Configuration(v.ID); config.Owner == m.ID() {
+			gauge(descInSync, float64(len(config.InSync)), v.Name)
+			gauge(descWanted, float64(copiesWanted(s, v)), v.Name)
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package member
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/iser/iscsi"
+)
+
+var _ volume.Ownership = (*Member)(nil)
+
+// Catalog returns the catalogue of the cluster.
+func (m *Member) Catalog() catalog.Store { return store{m.catalog, m} }
+
+// store adds advice to the errors of the cluster's catalogue.
+type store struct {
+	*catalog.Agreed
+	m *Member
+}
+
+func (s store) Update(change func(*catalog.State) error) (catalog.State, error) {
+	if s.m.Expelled() {
+		return s.State(), ErrExpelled
+	}
+	state, err := s.Agreed.Update(change)
+	return state, Explain(err)
+}
+
+// View implements volume.Ownership. The catalogue is read last, so its reservations are at least
+// as new as the epochs that Apply releases.
+func (m *Member) View() volume.View {
+	current := m.current.Load()
+	s := m.Raft.State()
+	state := m.catalog.State()
+	return volume.View{Catalog: state, Current: current, Apply: func(v *volume.Volume) { replicaOf(v).apply(s, &state) }}
+}
+
+// Bind implements volume.Ownership.
+func (m *Member) Bind(v *volume.Volume) volume.Copy { return &replica{m: m, v: v} }
+
+// Replicated implements volume.Ownership.
+func (*Member) Replicated() bool { return true }
+
+// Create implements volume.Ownership.
+func (m *Member) Create(_ uuid.UUID, add func(*catalog.State) error) error {
+	_, err := m.Catalog().Update(add)
+	return err
+}
+
+// Import implements volume.Ownership.
+func (m *Member) Import(entry catalog.Volume, epoch uint64) error {
+	return Explain(m.catalog.Import(catalog.State{Volumes: []catalog.Volume{entry}}, map[uuid.UUID]uint64{entry.ID: epoch}))
+}
+
+// Remove implements volume.Ownership. A node that misses the removal drops its copy in dropStale.
+func (m *Member) Remove(_ uuid.UUID, remove func(*catalog.State) error) error {
+	_, err := m.Catalog().Update(remove)
+	return err
+}
+
+// follow applies committed cluster state until ctx ends.
+func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(context.Context)) {
+	if err := m.importStandalone(ctx); err != nil {
+		if ctx.Err() == nil {
+			m.log.Error("cannot move this node's standalone volumes to the cluster", "err", err)
+		}
+		return
+	}
+	was := new(meta.State)
+	for index := uint64(0); ; {
+		s, err := m.Raft.Watch(ctx, index)
+		if err != nil {
+			return
+		}
+		index = s.Index
+		if m.Raft.Lease().From.IsZero() {
+			continue // the log may still be replaying old entries
+		}
+		if !m.current.Load() {
+			prepare(ctx)
+			m.current.Store(true)
+		}
+		s = m.Raft.State()
+		if differs(s, was) || slices.ContainsFunc(m.volumes.All(), func(v *volume.Volume) bool { return replicaOf(v).replaceable(s) }) {
+			m.volumes.Reconcile()
+			server.SetOthers(otherPortals(s, m.Raft.ID()))
+			m.dropStale(ctx)
+		}
+		m.ready.Store(true)
+		was = s
+	}
+}
+
+// differs ignores lease renewals, which are most entries of the log.
+func differs(a, b *meta.State) bool {
+	return !slices.Equal(a.Volumes, b.Volumes) || !slices.Equal(a.Configurations, b.Configurations) ||
+		!slices.Equal(a.Targets, b.Targets) || !slices.Equal(a.Reservations, b.Reservations) ||
+		!slices.Equal(a.Nodes, b.Nodes) || !slices.Equal(a.Settings, b.Settings)
+}
+
+// importStandalone moves what the node served before "cluster init" to the cluster's catalogue.
+func (m *Member) importStandalone(ctx context.Context) error {
+	own := m.opt.Standalone.State()
+	if len(own.Volumes)+len(own.Targets) == 0 {
+		return nil
+	}
+	epochs := map[uuid.UUID]uint64{}
+	for _, v := range own.Volumes {
+		epoch, err := m.opt.Engine.Epoch(v.ID)
+		if err != nil {
+			return err
+		}
+		epochs[v.ID] = epoch
+	}
+	for {
+		err := m.catalog.Import(own, epochs)
+		if err == nil {
+			break
+		}
+		m.log.Warn("the cluster does not serve this node's volumes yet", "err", err)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+	_, err := m.opt.Standalone.Update(func(s *catalog.State) error {
+		s.Volumes, s.Targets, s.Buckets, s.Reservations = nil, nil, nil, nil
+		return nil
+	})
+	return err
+}
+
+// dropStale discards journal data of volumes that were moved or deleted while the node was down.
+func (m *Member) dropStale(ctx context.Context) {
+	for _, id := range m.opt.Engine.Orphans() {
+		if holds(m.Raft.State(), id, m.Raft.ID()) {
+			continue // it is about to be opened
+		}
+		if err := m.opt.Engine.Forget(ctx, id, nil, false); err != nil {
+			m.log.Error("cannot free the journal space of a volume that has left this node", "uuid", id, "err", err)
+		}
+	}
+}

@@ -1,0 +1,62 @@
+package member
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/isergate/isergate/cluster"
+)
+
+const (
+	pulseEvery = 250 * time.Millisecond
+	// longSilence is for how long a node may say nothing before initiators may have gone on by another one: the most impatient wait for 3 s. It is less than the time after which other nodes end its commands
+	// (forward/DESIGN.md, F7).
+	longSilence = 2500 * time.Millisecond
+)
+
+// pauseDetector notices that the process, or its machine, did not run for a while. What lies in its sockets then may be from initiators that have gone on by other nodes, and have written something newer.
+type pauseDetector struct {
+	beat    atomic.Pointer[cluster.Lease] // of the time when it ran last; it goes by the same clocks as the node's lease
+	resumed atomic.Pointer[time.Time]     // when it ran again after the last long silence; nil: there was none
+	stop    chan struct{}
+}
+
+func newPauseDetector() *pauseDetector {
+	p := &pauseDetector{stop: make(chan struct{})}
+	p.beat.Store(&cluster.Lease{From: time.Now(), Length: longSilence})
+	return p
+}
+
+// run has it beat until stop is closed.
+func (p *pauseDetector) run() {
+	t := time.NewTicker(pulseEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C:
+			p.at(time.Now())
+		case <-p.stop:
+			return
+		}
+	}
+}
+
+// at tells that the process runs.
+func (p *pauseDetector) at(now time.Time) {
+	if !p.beat.Load().Holds(now) {
+		p.resumed.Store(&now) // before the beat, so that lapsed sees one or the other
+	}
+	p.beat.Store(&cluster.Lease{From: now, Length: longSilence})
+}
+
+// lapsed reports whether there was a long silence after a time, as of now.
+func (p *pauseDetector) lapsed(since, now time.Time) bool {
+	if !p.beat.Load().Holds(now) { // it has just ended, and nobody has told yet
+		return true
+	}
+	r := p.resumed.Load()
+	return r != nil && !since.After(*r)
+}
+
+// PausedSince reports whether the process was suspended for long after that time.
+func (m *Member) PausedSince(t time.Time) bool { return m.pauses.lapsed(t, time.Now()) }

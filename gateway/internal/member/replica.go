@@ -1,0 +1,197 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/cluster/replication"
+	"github.com/isergate/isergate/cluster/replicator"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/iser/scsi/reservation"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+var errCorrupt = errors.New("this node's replica of the volume is corrupt")
+
+// replica implements volume.Copy for a volume of the cluster, whether or not this node holds data.
+type replica struct {
+	m *Member
+	v *volume.Volume
+
+	stream atomic.Pointer[replicator.Volume] // nil unless the volume is open here
+	gate   atomic.Pointer[gate]              // nil until it is first opened
+	epoch  atomic.Uint64                     // of the newest configuration applied
+	owner  uuid.UUID                         // likewise; only apply uses it
+}
+
+func replicaOf(v *volume.Volume) *replica { return v.Copy.(*replica) }
+
+// EngineReplica returns the engine's side of an open replica, where tests inject faults.
+func EngineReplica(v *volume.Volume) *cache.Replica { return replicaOf(v).gate.Load().Replica }
+
+// apply loads the reservations, and only then lets the replica serve in the epoch of s.
+func (r *replica) apply(s *meta.State, state *catalog.State) {
+	v := r.v
+	c := s.Configuration(v.ID)
+	if c == nil {
+		return // the catalogue is newer than s
+	}
+	if !volume.Reserved(state, v.ID).Equal(v.Unit.Reservations()) {
+		v.Unit.LoadReservations(func() reservation.State {
+			latest := r.m.catalog.State() // initiators of this node may have changed them since
+			return volume.Reserved(&latest, v.ID)
+		})
+	}
+	if r.epoch.Load() != c.Epoch {
+		v.Unit.Moved() // before any command of the new epoch
+		r.epoch.Store(c.Epoch)
+	}
+	if g := r.gate.Load(); g != nil {
+		g.release(c.Epoch)
+	}
+	if r.owner != uuid.Nil && r.owner != c.Owner && c.Owner == r.m.Raft.ID() {
+		severity, from := takenFrom(s, r.owner)
+		r.m.opt.Events.Emit(severity, "volume_taken_over", v.ID, fmt.Sprintf("this node serves volume %s from now on, in place of node %s", v.Name(), from))
+	}
+	r.owner = c.Owner
+}
+
+func (r *replica) Wanted() bool {
+	s := r.m.Raft.State()
+	return holds(s, r.v.ID, r.m.Raft.ID()) && !r.replaceable(s)
+}
+
+// replaceable reports whether this copy is corrupt and the cluster can do without it.
+func (r *replica) replaceable(s *meta.State) bool {
+	engine := r.v.Engine()
+	return engine != nil && engine.Spoiled() && r.m.leased() && spares(s, r.v.ID, r.m.Raft.ID())
+}
+
+func (r *replica) Open(ctx context.Context, config cache.VolumeConfig) (*cache.Volume, error) {
+	return r.m.opt.Engine.Replicate(ctx, config, func(local *cache.Replica, held cache.Held) cache.Replicator {
+		g := &gate{Replica: local, recovered: func() bool {
+			c := r.configuration()
+			return c != nil && c.Recovered
+		}}
+		r.gate.Store(g)
+		g.release(r.epoch.Load()) // later epochs find the gate
+		stream := r.m.replicator.Open(r.v.ID, g, held)
+		r.stream.Store(stream)
+		return stream
+	})
+}
+
+func (r *replica) Drop(ctx context.Context) error {
+	engine := r.v.Engine()
+	if engine == nil {
+		return nil // dropStale frees what the journal holds of unopened volumes
+	}
+	replacing := engine.Spoiled() && holds(r.m.Raft.State(), r.v.ID, r.m.Raft.ID())
+	if stream := r.stream.Swap(nil); stream != nil {
+		if replacing {
+			stream.Fail(errCorrupt) // the owner must not take this copy back into the in-sync set
+		}
+		stream.Close()
+	}
+	if err := r.m.opt.Engine.Forget(ctx, r.v.ID, nil, false); err != nil {
+		return err
+	}
+	if replacing {
+		r.m.opt.Events.Emit("warning", "replica_replaced", r.v.ID, fmt.Sprintf("this node's replica of volume %s was corrupt, and is rebuilt from the other nodes", r.v.Name()))
+	} else {
+		r.m.log.Info("replica removed from this node", "volume", r.v.Name(), "uuid", r.v.ID)
+	}
+	return nil
+}
+
+func (r *replica) Fail(ctx context.Context, err error) {
+	if stream := r.stream.Load(); stream != nil {
+		stream.Fail(err)
+		return
+	}
+	s := r.m.Raft.State()
+	if c := s.Configuration(r.v.ID); c != nil && c.Owner == r.m.Raft.ID() {
+		if next := s.Successor(c, s.Owned()); next != uuid.Nil {
+			_ = r.m.Raft.TakeOver(ctx, meta.Move{Volume: r.v.ID, Version: c.Version, Owner: next}) // the next failed open retries
+		}
+	}
+}
+
+func (r *replica) configuration() *meta.Configuration { return r.m.Raft.State().Configuration(r.v.ID) }
+
+func (r *replica) Assigned() bool {
+	c := r.configuration()
+	return c != nil && c.Owner == r.m.Raft.ID()
+}
+
+func (r *replica) Leased() bool { return r.m.leased() }
+
+func (r *replica) Owned(ctx context.Context) bool {
+	epoch, forwarded := cache.EpochOf(ctx)
+	return r.serving() && (!forwarded || r.epoch.Load() == epoch)
+}
+
+func (r *replica) serving() bool {
+	stream := r.stream.Load()
+	return stream != nil && stream.Current() == nil
+}
+
+func (r *replica) Orphaned() bool {
+	s := r.m.Raft.State()
+	c := s.Configuration(r.v.ID)
+	return c != nil && r.m.leased() && !slices.ContainsFunc(c.InSync, func(m meta.Member) bool { return online(s, m.Node) })
+}
+
+func (r *replica) Claim(o *volumelog.Owner) {
+	s := r.m.Raft.State()
+	for _, node := range s.Nodes {
+		o.Nodes = append(o.Nodes, node.ID)
+	}
+	if v := s.Volume(r.v.ID); v != nil {
+		o.Since = v.FirstEpoch
+	}
+}
+
+func (r *replica) Paths(o *scsi.Options) {
+	o.PortGroups = func(scsi.Nexus) []scsi.PortGroup { return r.m.portGroups(r.v.ID) }
+	o.Elsewhere = remote{r}
+}
+
+func (r *replica) Describe(out *api.Volume) {
+	s, self := r.m.Raft.State(), r.m.Raft.ID()
+	c, d := s.Configuration(r.v.ID), s.Volume(r.v.ID)
+	if c == nil || d == nil {
+		return
+	}
+	out.Owner = c.Owner.String()
+	have, wanted := len(c.InSync), copiesWanted(s, d)
+	if c.Owner == self && d.Policy.Effective(d.WriteThrough).Flush >= cache.Quorum && have < wanted/2+1 {
+		out.ContractMet, out.Reason = false, fmt.Sprintf("%d of %d copies are in sync: dirty data does not survive the loss of this node", have, wanted)
+	}
+	var progress []replication.Progress
+	if stream := r.stream.Load(); stream != nil {
+		progress = stream.Progress()
+	}
+	for _, node := range c.Replicas {
+		x := api.Replica{Node: node.String(), InSync: inSync(c, node)}
+		for _, p := range progress {
+			if uuid.UUID(p.Node) == node {
+				x.LSN = uint64(p.Synced)
+			}
+		}
+		if node == self {
+			x.LSN = out.Watermarks.Local.LSN
+		}
+		out.Replicas = append(out.Replicas, x)
+	}
+}

@@ -1,0 +1,145 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// addEntry lists a volume, unless its name or UUID is taken.
+func addEntry(s *catalog.State, entry catalog.Volume) error {
+	if other := s.VolumeByID(entry.ID); other != nil {
+		return api.Errorf(api.CodeConflict, "volume %s already exists here as %q: unmap and delete it first", entry.ID, other.Name)
+	}
+	if s.Volume(entry.Name) != nil {
+		return errNameTaken(entry.Name)
+	}
+	if len(s.Volumes) >= catalog.MaxVolumes {
+		return api.Errorf(api.CodeConflict, "the limit of %d volumes is reached", catalog.MaxVolumes)
+	}
+	s.Volumes = append(s.Volumes, entry)
+	return nil
+}
+
+func errNameTaken(name string) error {
+	return api.Errorf(api.CodeConflict, "volume %q already exists: choose another name", name)
+}
+
+// reserve keeps other requests on this node from taking the entry's name or UUID until release.
+func (s *Set) reserve(entry catalog.Volume) (release func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, name := range s.adding {
+		if id == entry.ID {
+			return nil, api.Errorf(api.CodeConflict, "volume %s is already being restored", id)
+		}
+		if name == entry.Name {
+			return nil, errNameTaken(name)
+		}
+	}
+	s.adding[entry.ID] = entry.Name
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.adding, entry.ID)
+	}, nil
+}
+
+// Create lists a new volume, in one commit with the changes of also. The reconciler then opens it.
+func (s *Set) Create(entry catalog.Volume, also func(*catalog.State) error) error {
+	release, err := s.reserve(entry)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if err := s.opt.Ownership.Create(entry.ID, func(state *catalog.State) error {
+		if err := addEntry(state, entry); err != nil {
+			return err
+		}
+		return also(state)
+	}); err != nil {
+		return err
+	}
+	reached("create: listed")
+	s.opt.Events.Emit("info", "volume_created", entry.ID, fmt.Sprintf("volume %s of %s was created", entry.Name, units.Size(entry.SizeBytes)))
+	s.Reconcile()
+	return nil
+}
+
+// Restore fences a volume's former owner, loads its map from the bucket, and lists it. The
+// reconciler then opens it. Size, block size and policy come from the bucket. A restore that is
+// interrupted before the commit leaves the volume whole in the bucket, and can be repeated.
+func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool) (report cache.RestoreReport, err error) {
+	release, err := s.reserve(entry)
+	if err != nil {
+		return report, err
+	}
+	defer release()
+	if err := s.admit(ctx, entry); err != nil {
+		return report, err
+	}
+	config, err := s.config(ctx, &entry)
+	if err != nil {
+		return report, api.Errorf(api.CodeUnavailable, "%w", err)
+	}
+	engine := s.opt.Engine
+	_, report, err = engine.RestoreWith(ctx, config, cache.RestoreOptions{AllowLoss: allowLoss, Clustered: s.opt.Ownership.Replicated()})
+	if errors.Is(err, objectstore.ErrCorrupt) && !allowLoss {
+		err = fmt.Errorf("%w: put an intact copy of the object back and retry, or restore what is readable with --allow-loss", err)
+	}
+	if err != nil {
+		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
+	}
+	reached("restore: loaded")
+	entry.SizeBytes, entry.BlockSize, entry.Policy = report.SizeBytes, report.BlockSize, report.Policy
+	epoch, err := engine.Detach(ctx, entry.ID)
+	if err == nil {
+		reached("restore: detached")
+		err = s.opt.Ownership.Import(entry, epoch)
+	}
+	if errors.Is(err, catalog.ErrUncertain) { // it may be listed, and need the loaded map
+		return report, err
+	}
+	if err != nil {
+		return report, errors.Join(err, engine.Forget(context.WithoutCancel(ctx), entry.ID, nil, false))
+	}
+	reached("restore: listed")
+	s.announceRestore(entry, report)
+	s.Reconcile()
+	return report, nil
+}
+
+// admit refuses a restore that could not be committed, before anything is fenced. It waits until
+// an earlier copy of the volume has been dropped.
+func (s *Set) admit(ctx context.Context, entry catalog.Volume) error {
+	if err := s.Refresh(); err != nil {
+		return err
+	}
+	draft := s.opt.Catalog.State()
+	if err := addEntry(&draft, entry); err != nil {
+		return err
+	}
+	return s.await(ctx, func() bool {
+		s.mu.RLock()
+		defer s.mu.RUnlock()
+		return s.leaving[entry.ID] == nil
+	})
+}
+
+func (s *Set) announceRestore(entry catalog.Volume, report cache.RestoreReport) {
+	text := fmt.Sprintf("volume %s was restored at LSN %d of %s, generation %d", entry.Name, report.LSN, report.Time.UTC().Format(time.RFC3339), report.Generation)
+	if report.Gap != "" {
+		text += ": " + report.Gap
+	}
+	if report.PolicyWarning != "" {
+		text += "; " + report.PolicyWarning
+	}
+	s.opt.Events.Emit("warning", "volume_restored", entry.ID, text)
+}

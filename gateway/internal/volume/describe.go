@@ -1,0 +1,122 @@
+package volume
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+)
+
+// StateDeleting is the state of a volume of which the node is letting go.
+const StateDeleting = "deleting"
+
+// Describe is the API's view of a volume.
+func (v *Volume) Describe(state *catalog.State) api.Volume {
+	entry, s := state.VolumeByID(v.ID), v.Status()
+	if entry == nil { // it was deleted a moment ago
+		entry = v.Entry()
+	}
+	out := api.Volume{
+		Name: entry.Name, UUID: entry.ID.String(), SizeBytes: v.size.Load(), BlockSize: entry.BlockSize,
+		Policy:       api.Policy{Ack: entry.Policy.Ack.String(), Flush: entry.Policy.Flush.String(), OnUnmet: entry.Policy.OnUnmet.String()},
+		WriteThrough: entry.WriteThrough, Contract: entry.Policy.Effective(entry.WriteThrough).SentenceFor(entry.Bucket, v.set.opt.DataDir),
+		ContractMet: s.ContractMet, State: string(s.State), Reason: s.Reason, Epoch: s.Epoch, Generation: s.Generation,
+		Watermarks: api.Watermarks{
+			Acked: APIWatermark(s.Watermarks.Acked), Local: APIWatermark(s.Watermarks.Local),
+			Quorum: APIWatermark(s.Watermarks.Quorum), Object: APIWatermark(s.Watermarks.Object),
+		},
+		DirtyBytes: s.DirtyBytes, DirtyBudgetBytes: s.DirtyBudgetBytes, ObjectBytes: s.ObjectBytes, LastObjectError: s.LastObjectError,
+		Bucket: entry.Bucket, Created: entry.Created, Mappings: []api.Mapping{}, Reservations: describeReservations(v.Unit.Reservations()),
+	}
+	if since, reason := v.set.opt.Buckets.Outage(entry.Bucket); since != nil { // newer than what destage gave up on
+		out.LastObjectError, out.BucketDownSince = reason, since
+	}
+	if !s.OldestDirty.IsZero() {
+		out.OldestDirty = &s.OldestDirty
+	}
+	out.Forecast, out.BucketDamage = APIForecast(s.Forecast), s.BucketDamage
+	if !s.DestageFailingSince.IsZero() {
+		out.DestageFailing = utc(s.DestageFailingSince)
+	}
+	if !s.WritersSlowedSince.IsZero() {
+		out.WritersSlowed, out.WritersSlowedSince = true, utc(s.WritersSlowedSince)
+	}
+	if s.State == cache.StateFenced {
+		out.Reason += ": " + takeBack(state, entry)
+	}
+	if entry.Deleting != nil {
+		out.State = StateDeleting
+		v.mu.Lock()
+		if v.deleteErr != nil {
+			out.Reason = v.deleteErr.Error()
+		}
+		v.mu.Unlock()
+	}
+	v.Copy.Describe(&out)
+	for _, m := range state.MappedAt(v.ID) {
+		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN})
+	}
+	return out
+}
+
+// takeBack says how a volume that is fenced here is taken back.
+func takeBack(s *catalog.State, entry *catalog.Volume) string {
+	var b strings.Builder
+	b.WriteString("unmap and delete it here first")
+	separator := " ("
+	for _, m := range s.MappedAt(entry.ID) {
+		fmt.Fprintf(&b, "%sisergate lun unmap %s %d", separator, m.Target, m.LUN)
+		separator = "; "
+	}
+	fmt.Fprintf(&b, "%sisergate volume delete %s), which loses what only this node's journal holds, then: isergate volume restore --from %s --volume %s",
+		separator, entry.Name, buckets.Quote(entry.Bucket), entry.ID)
+	return b.String()
+}
+
+// APIWatermark is a watermark as the API shows it.
+func APIWatermark(w cache.Watermark) api.Watermark {
+	out := api.Watermark{LSN: uint64(w.LSN)}
+	if !w.Time.IsZero() {
+		out.Time = utc(w.Time)
+	}
+	return out
+}
+
+func utc(at time.Time) *time.Time {
+	at = at.UTC()
+	return &at
+}
+
+// APIForecast is a forecast as the API tells it.
+func APIForecast(f cache.Forecast) api.Forecast {
+	rate := func(r float64) *float64 {
+		if r == cache.Unknown {
+			return nil
+		}
+		return &r
+	}
+	in := func(d time.Duration) *float64 {
+		if d == cache.Unknown {
+			return nil
+		}
+		s := d.Seconds()
+		return &s
+	}
+	return api.Forecast{
+		RPOSeconds: f.RPO.Seconds(), WriteBytesPerSecond: rate(f.WriteRate), DestageBytesPerSecond: rate(f.DestageRate),
+		FullInSeconds: in(f.FullIn), DrainedInSeconds: in(f.DrainedIn),
+	}
+}
+
+// APIDamaged lists damaged objects for the API.
+func APIDamaged(objects []cache.DamagedObject) []api.DamagedObject {
+	out := make([]api.DamagedObject, len(objects))
+	for i, o := range objects {
+		out[i] = api.DamagedObject(o)
+	}
+	return out
+}

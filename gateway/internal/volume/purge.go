@@ -1,0 +1,64 @@
+package volume
+
+import (
+	"context"
+	"errors"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// purge is the only place where the gateway deletes a volume's objects. The bucket decides whether
+// this site still owns them before the local copy is dropped.
+func (v *Volume) purge(ctx context.Context) error {
+	// A node that was cut off may still see a mark that has been cleared since.
+	if err := v.set.Refresh(); err != nil {
+		return err
+	}
+	if !v.purging() || v.unlisted.Load() {
+		return errors.New("the purge was cancelled or finished on another node")
+	}
+	bucket, err := v.set.opt.Buckets.Open(ctx, v.Entry().Bucket)
+	if err != nil {
+		return err
+	}
+	claim := v.claim()
+	if err := volumelog.BeginPurge(ctx, bucket, v.ID, claim); err != nil {
+		return err
+	}
+	v.tombstoned = true
+	reached("purge: tombstoned")
+	if err := v.drop(ctx); err != nil { // ends this node's uploads
+		return err
+	}
+	if _, err := volumelog.PurgeOwned(ctx, bucket, v.ID, claim); err != nil {
+		return err
+	}
+	reached("purge: objects deleted")
+	return nil
+}
+
+// claim returns this site's claim to the objects. Only the owner's copy is known to be current.
+func (v *Volume) claim() volumelog.Owner {
+	o := volumelog.Owner{Nodes: []uuid.UUID{v.set.opt.Catalog.State().Node}}
+	v.Copy.Claim(&o)
+	if s := v.Status(); v.Copy.Assigned() && s.State != cache.StateOpening && s.State != cache.StateStandby {
+		o.Epoch, o.Generation = s.Epoch, s.Generation
+	}
+	return o
+}
+
+// purgeFailure explains a failed purge, and reports whether the deletion is to be given up.
+func (v *Volume) purgeFailure(d *deletion, err error) (abort bool, _ error) {
+	switch {
+	case errors.Is(err, volumelog.ErrNotOwner) && !v.tombstoned:
+		return true, api.Errorf(api.CodeUnavailable, "volume %s was not deleted: %w: delete it here with --lost and without --purge", v.Name(), err)
+	case d.begun || v.tombstoned || errors.Is(err, volumelog.ErrPurgeIncomplete):
+		return false, api.Errorf(api.CodeUnavailable, "volume %s is not deleted yet: %w: the gateway keeps retrying; to abandon its objects, delete it with --lost and without --purge", v.Name(), err)
+	}
+	return true, api.Errorf(api.CodeUnavailable, "volume %s was not deleted: %w", v.Name(), buckets.Advised(err))
+}

@@ -1,0 +1,227 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// A failed step is retried after a pause that doubles within these bounds.
+const (
+	minRetry = 100 * time.Millisecond
+	maxRetry = 10 * time.Second
+)
+
+// yieldEvery limits how fast a volume that no node can open is passed from node to node.
+const yieldEvery = 2 * time.Second
+
+// Update commits a change of the catalogue and applies it.
+func (s *Set) Update(change func(*catalog.State) error) (catalog.State, error) {
+	state, err := s.opt.Catalog.Update(change)
+	if err == nil {
+		s.Reconcile()
+	}
+	return state, err
+}
+
+// Refresh applies every change that any node committed before the call. It needs quorum.
+func (s *Set) Refresh() error {
+	unchanged := errors.New("unchanged")
+	if _, err := s.opt.Catalog.Update(func(*catalog.State) error { return unchanged }); !errors.Is(err, unchanged) {
+		return err
+	}
+	s.Reconcile()
+	return nil
+}
+
+// Reconcile applies the committed state. Settings, reservations and LUN maps are in force when it
+// returns. Opening, deleting and dropping may wait for a bucket, so each volume has a worker for them.
+func (s *Set) Reconcile() {
+	s.reconciling.Lock()
+	defer s.reconciling.Unlock()
+	view := s.opt.Ownership.View()
+	if view.Current {
+		s.opt.Routes.Apply() // before any volume is served in a new epoch
+		s.unlist(&view.Catalog)
+		for _, entry := range view.Catalog.Volumes {
+			v := s.Get(entry.ID)
+			if v == nil {
+				s.list(entry, view.Apply)
+				continue
+			}
+			v.setEntry(entry)
+			v.applySettings()
+			view.Apply(v)
+			v.wake()
+		}
+	}
+	s.opt.Publish(view.Catalog, s.unit)
+	s.notify()
+}
+
+// list adds a volume and starts its worker.
+func (s *Set) list(entry catalog.Volume, apply func(*Volume)) {
+	v, err := s.newVolume(entry)
+	if err != nil {
+		s.opt.Logger.Error("volume is not served", "volume", entry.Name, "err", err)
+		return
+	}
+	apply(v)
+	s.mu.Lock()
+	s.volumes[v.ID] = v
+	previous := s.leaving[v.ID]
+	s.mu.Unlock()
+	s.Go(func(ctx context.Context) {
+		if previous == nil || s.await(ctx, previous.dropped.Load) == nil {
+			v.work(ctx)
+		}
+	})
+}
+
+// unlist has the workers drop the volumes that the catalogue no longer lists.
+func (s *Set) unlist(state *catalog.State) {
+	listed := make(map[uuid.UUID]bool, len(state.Volumes))
+	for i := range state.Volumes {
+		listed[state.Volumes[i].ID] = true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, v := range s.volumes {
+		if listed[id] {
+			continue
+		}
+		delete(s.volumes, id)
+		s.leaving[id] = v
+		s.stats.forget(v.Name())
+		v.unlisted.Store(true)
+		v.wake()
+	}
+}
+
+func (v *Volume) wake() {
+	select {
+	case v.kick <- struct{}{}:
+	default:
+	}
+}
+
+// work reconciles one volume until it is dropped or ctx ends.
+func (v *Volume) work(ctx context.Context) {
+	for pause, last := minRetry, ""; ; {
+		err := v.step(ctx)
+		v.set.notify()
+		if v.dropped.Load() || ctx.Err() != nil {
+			return
+		}
+		var retry <-chan time.Time
+		if err == nil {
+			pause, last = minRetry, ""
+		} else {
+			if err.Error() != last {
+				v.set.opt.Logger.Error("volume does not match the catalogue yet; retrying", "volume", v.Name(), "uuid", v.ID, "err", err)
+			}
+			retry, pause, last = time.After(pause), min(2*pause, maxRetry), err.Error()
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-v.kick:
+		case <-retry:
+		}
+	}
+}
+
+// step does what the committed state asks of this node next.
+func (v *Volume) step(ctx context.Context) (err error) {
+	if v.unlisted.Load() {
+		return v.leave(ctx)
+	}
+	switch open, wanted := v.Engine() != nil, v.Copy.Wanted(); {
+	case wanted && !open && !v.tombstoned:
+		err = v.open(ctx)
+		v.set.notify()
+		if err != nil && time.Since(v.yielded) > yieldEvery {
+			v.yielded = time.Now()
+			v.Copy.Fail(ctx, err)
+		}
+	case open && (!wanted || v.dropping):
+		if err = v.drop(ctx); err == nil {
+			v.wake() // a damaged copy is replaced by a new one
+		}
+	}
+	if d := v.nextDeletion(ctx); d != nil {
+		return v.runDeletion(d)
+	}
+	return err
+}
+
+// open has the engine hold the volume. A volume that fails to open stays listed with the reason.
+func (v *Volume) open(ctx context.Context) error {
+	config, err := v.set.config(ctx, v.Entry())
+	if err == nil {
+		opened, failed := v.Copy.Open(ctx, config)
+		if err = failed; opened != nil {
+			reached("opened")
+			v.grow(opened.Status().Config.SizeBytes)
+			v.engine.Store(opened)
+			v.set.reconciling.Lock()
+			v.applySettings() // they may have changed meanwhile
+			v.set.reconciling.Unlock()
+		}
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if err != nil && v.openErr == nil && ctx.Err() == nil {
+		v.set.opt.Events.Emit("error", "volume_not_opened", v.ID, err.Error())
+	}
+	v.opened, v.openErr = true, err
+	return err
+}
+
+// Reopen has the worker retry a failed open now, and waits for the attempt.
+func (v *Volume) Reopen(ctx context.Context) error {
+	v.mu.Lock()
+	v.opened = v.Engine() != nil
+	v.mu.Unlock()
+	v.wake()
+	return v.set.await(ctx, v.attempted)
+}
+
+// attempted reports whether the worker has tried to open the volume, or has no reason to.
+func (v *Volume) attempted() bool {
+	v.mu.Lock()
+	opened := v.opened
+	v.mu.Unlock()
+	return opened || v.unlisted.Load() || !v.Copy.Wanted()
+}
+
+// drop discards this node's copy. Once begun it has to finish, even if the copy is wanted again.
+func (v *Volume) drop(ctx context.Context) error {
+	v.dropping = true
+	if err := v.Copy.Drop(ctx); err != nil {
+		return err
+	}
+	reached("dropped")
+	v.dropping = false
+	v.engine.Store(nil)
+	return nil
+}
+
+// leave is the last step of a volume that is no longer listed.
+func (v *Volume) leave(ctx context.Context) error {
+	if err := v.drop(ctx); err != nil {
+		return err
+	}
+	s := v.set
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.leaving[v.ID] == v {
+		delete(s.leaving, v.ID)
+	}
+	v.dropped.Store(true)
+	return nil
+}

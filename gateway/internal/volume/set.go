@@ -1,0 +1,189 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/gateway/internal/repoint"
+	"github.com/isergate/isergate/iser/scsi"
+)
+
+var errStopping = api.Errorf(api.CodeUnavailable, "the gateway is stopping; unfinished work resumes at its next start")
+
+// Options of a Set.
+type Options struct {
+	Catalog   catalog.Store
+	Ownership Ownership
+	Engine    *cache.Engine
+	Buckets   *buckets.Set
+	Routes    *repoint.Routes
+	DataDir   string
+	// Publish presents a catalogue's targets and logical units to initiators.
+	Publish    func(catalog.State, func(uuid.UUID) *scsi.LogicalUnit)
+	Events     *events.Log
+	Registerer prometheus.Registerer
+	Logger     *slog.Logger
+}
+
+// Set is the volumes of a node.
+//
+// Lock order: reconciling, Volume.settings, then mu or Volume.mu.
+type Set struct {
+	opt   Options
+	stats *statsVecs
+
+	ctx     context.Context // of the workers
+	cancel  context.CancelFunc
+	workers sync.WaitGroup
+
+	reconciling sync.Mutex // one Reconcile at a time
+
+	mu      sync.RWMutex // guards what follows
+	volumes map[uuid.UUID]*Volume
+	leaving map[uuid.UUID]*Volume // no longer listed, and not dropped yet
+	adding  map[uuid.UUID]string  // names of volumes that are being created or restored
+	changed chan struct{}
+}
+
+// NewSet returns an empty set; Start fills it.
+func NewSet(o Options) *Set {
+	s := &Set{
+		opt: o, stats: newStatsVecs(o.Registerer), changed: make(chan struct{}),
+		volumes: map[uuid.UUID]*Volume{}, leaving: map[uuid.UUID]*Volume{}, adding: map[uuid.UUID]string{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// Start applies the catalogue, and returns when each volume is open or has failed to open.
+func (s *Set) Start(ctx context.Context) error {
+	s.Reconcile()
+	for _, v := range s.All() {
+		if err := s.await(ctx, v.attempted); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Stop interrupts the reconciler. Unfinished work resumes at the next start.
+func (s *Set) Stop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cancel()
+}
+
+// Wait returns when the work that Stop interrupted has ended.
+func (s *Set) Wait() { s.workers.Wait() }
+
+// Go runs f in the background, unless the set is stopped. Its context ends at Stop.
+func (s *Set) Go(f func(context.Context)) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.ctx.Err() == nil {
+		s.workers.Go(func() { f(s.ctx) })
+	}
+}
+
+// Get returns a volume, or nil.
+func (s *Set) Get(id uuid.UUID) *Volume {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.volumes[id]
+}
+
+// All returns the volumes in no order.
+func (s *Set) All() []*Volume {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return slices.Collect(maps.Values(s.volumes))
+}
+
+// Engine returns the engine's volume, or nil if it is not open on this node.
+func (s *Set) Engine(id uuid.UUID) *cache.Volume {
+	if v := s.Get(id); v != nil {
+		return v.Engine()
+	}
+	return nil
+}
+
+func (s *Set) unit(id uuid.UUID) *scsi.LogicalUnit {
+	if v := s.Get(id); v != nil {
+		return v.Unit
+	}
+	return nil
+}
+
+// Changed returns a channel that is closed when the reconciler next makes progress.
+func (s *Set) Changed() <-chan struct{} {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.changed
+}
+
+func (s *Set) notify() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// await waits for the reconciler until done reports true.
+func (s *Set) await(ctx context.Context, done func() bool) error {
+	for changed := s.Changed(); !done(); changed = s.Changed() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.ctx.Done():
+			return errStopping
+		}
+	}
+	return nil
+}
+
+// OnServing tells the set that the engine has begun to serve a volume. It does not block.
+func (s *Set) OnServing(id uuid.UUID) {
+	if v := s.Get(id); v != nil {
+		v.wake()
+	}
+}
+
+// OnEvent records an event of the engine and acts on it. It does not block.
+func (s *Set) OnEvent(e cache.Event) {
+	v := s.Get(e.Volume)
+	if v == nil {
+		s.opt.Events.Add(e)
+		return
+	}
+	if e.Type == "volume_fenced" {
+		state := s.opt.Catalog.State()
+		e.Text += ": " + takeBack(&state, v.Entry())
+	}
+	if v.purging() && (e.Type == "volume_fenced" || e.Type == "volume_failed" || e.Type == "writes_lost") {
+		return // the purge has fenced it, or deleted its data
+	}
+	s.opt.Events.Add(e)
+	switch e.Type {
+	case "volume_failed":
+		s.Go(func(ctx context.Context) {
+			if engine := v.Engine(); engine == nil || engine.Status().State == cache.StateFailed { // not replaced yet
+				v.Copy.Fail(ctx, errors.New(e.Text))
+			}
+		})
+	case "contract_degraded", "contract_met":
+		v.contractChanged()
+	}
+}

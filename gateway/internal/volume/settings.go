@@ -1,0 +1,175 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/iser/scsi"
+)
+
+// The unit attention MODE PARAMETERS CHANGED (SPC-4, 7.5).
+const ascModeParameters, ascqModeParameters = 0x2A, 0x01
+
+// contractChanged tells initiators to read the persistence contract again.
+func (v *Volume) contractChanged() {
+	v.Unit.RaiseUnitAttention(ascModeParameters, ascqModeParameters, nil)
+}
+
+// policy is the effective policy by the catalogue.
+func (v *Volume) policy() cache.Policy {
+	entry := v.Entry()
+	return entry.Policy.Effective(entry.WriteThrough)
+}
+
+// edit turns a change of the volume's entry into a change of the catalogue.
+func (v *Volume) edit(change func(*catalog.Volume)) func(*catalog.State) error {
+	return func(s *catalog.State) error {
+		entry := s.VolumeByID(v.ID)
+		if entry == nil {
+			return v.errDeleted()
+		}
+		change(entry)
+		return nil
+	}
+}
+
+func (v *Volume) errDeleted() error {
+	return api.Errorf(api.CodeConflict, "volume %s was deleted meanwhile", v.Name())
+}
+
+// latest returns the volume's entry in the newest catalogue, or nil.
+func (v *Volume) latest() *catalog.Volume {
+	state := v.set.opt.Catalog.State()
+	return state.VolumeByID(v.ID)
+}
+
+// applySettings gives the engine the catalogue's policy, unless a change is in progress.
+func (v *Volume) applySettings() {
+	engine := v.Engine()
+	if engine == nil || matches(engine, v.Entry()) || !v.settings.TryLock() {
+		return
+	}
+	defer v.settings.Unlock()
+	entry := v.latest() // Entry may predate a change that has just ended
+	if entry == nil || matches(engine, entry) {
+		return
+	}
+	v.WriteCache.Reconcile(entry)
+	if err := engine.SetPolicy(entry.Policy, entry.DirtyBudget, entry.WriteThrough); err != nil {
+		v.set.opt.Logger.Error("cannot apply the volume's policy on this node", "volume", entry.Name, "err", err)
+	}
+	v.contractChanged()
+}
+
+func matches(engine *cache.Volume, entry *catalog.Volume) bool {
+	now := engine.Status().Config
+	return now.Policy == entry.Policy && now.DirtyBudget == entry.DirtyBudget && now.WriteThrough == entry.WriteThrough
+}
+
+// ChangePolicy stores and applies the Policy, DirtyBudget and WriteThrough that change sets.
+func (v *Volume) ChangePolicy(change func(*catalog.Volume) error) error {
+	engine, err := v.Served()
+	if err != nil {
+		return err
+	}
+	defer v.set.Reconcile()
+	v.settings.Lock()
+	defer v.settings.Unlock()
+	old := v.latest()
+	if old == nil {
+		return v.errDeleted()
+	}
+	changed := *old
+	if err := change(&changed); err != nil {
+		return err
+	}
+	if err := v.putPolicy(engine, old, &changed); err != nil {
+		return err
+	}
+	if changed.Policy != old.Policy {
+		v.contractChanged()
+		v.set.opt.Events.Emit("info", "policy_changed", v.ID, fmt.Sprintf("volume %s: %s", old.Name, changed.Policy.SentenceFor(old.Bucket, v.set.opt.DataDir)))
+	}
+	return nil
+}
+
+// putPolicy stores a weaker policy before it applies it, and a stronger one after. An unclean
+// stop is judged by the catalogue, which must admit a loss for as long as one is possible.
+func (v *Volume) putPolicy(engine *cache.Volume, old, changed *catalog.Volume) error {
+	store := func() error {
+		state, err := v.set.opt.Catalog.Update(v.edit(func(entry *catalog.Volume) {
+			entry.SetPolicy(changed.Policy, changed.WriteThrough)
+			entry.DirtyBudget = changed.DirtyBudget
+		}))
+		v.WriteCache.Reconcile(state.VolumeByID(v.ID))
+		return err
+	}
+	apply := func() error { return engine.SetPolicy(changed.Policy, changed.DirtyBudget, changed.WriteThrough) }
+	if changed.Policy.Effective(changed.WriteThrough).Ack < old.Policy.Effective(old.WriteThrough).Ack {
+		if err := store(); err != nil {
+			return err
+		}
+		if err := apply(); err != nil {
+			return fmt.Errorf("volume %s: the policy is stored but not applied yet: %w", old.Name, err)
+		}
+		return nil
+	}
+	err := apply()
+	if err == nil {
+		err = store()
+	}
+	if err != nil {
+		return fmt.Errorf("cannot change the policy of volume %s: %w", old.Name, err)
+	}
+	return nil
+}
+
+// setWriteCache is an initiator's MODE SELECT of WCE. It is durable when it returns.
+func (v *Volume) setWriteCache(enabled bool) error {
+	if v.Engine() == nil || v.unlisted.Load() {
+		return scsi.ErrNotReady
+	}
+	err := v.ChangePolicy(func(entry *catalog.Volume) error {
+		entry.WriteThrough = !enabled
+		return nil
+	})
+	if err == nil {
+		v.set.opt.Logger.Info("write cache switched by initiator", "volume", v.Name(), "enabled", enabled)
+	}
+	return err
+}
+
+// Resize grows the volume: first in the engine's log, then in the catalogue and for initiators.
+func (v *Volume) Resize(ctx context.Context, size int64) error {
+	engine, err := v.Served()
+	if err != nil {
+		return err
+	}
+	switch now := v.size.Load(); {
+	case size < now:
+		return api.Errorf(api.CodeInvalid, "volume %s has %s: a volume only grows, because its end may hold data", v.Name(), units.Size(now))
+	case size == now:
+		return nil
+	}
+	if err := engine.Resize(ctx, size); err != nil {
+		return fmt.Errorf("cannot resize volume %s: %w", v.Name(), err)
+	}
+	if _, err := v.set.Update(v.edit(func(entry *catalog.Volume) { entry.SizeBytes = max(entry.SizeBytes, size) })); err != nil {
+		return err
+	}
+	v.set.opt.Events.Emit("info", "volume_resized", v.ID, fmt.Sprintf("volume %s was resized to %s", v.Name(), units.Size(size)))
+	return nil
+}
+
+// grow presents a larger size to initiators.
+func (v *Volume) grow(size int64) {
+	for now := v.size.Load(); size > now; now = v.size.Load() {
+		if v.size.CompareAndSwap(now, size) {
+			v.Unit.CapacityChanged()
+		}
+	}
+}

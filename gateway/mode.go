@@ -1,0 +1,83 @@
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/frontend"
+	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+// mode is everything that differs between a standalone node and a cluster member. Start chooses it
+// once.
+type mode struct {
+	ownership   volume.Ownership
+	topology    admin.Topology
+	paths       frontend.Paths
+	pausedSince func(time.Time) bool
+	start       func(context.Context) error // starts the reconciler
+}
+
+// openMode opens the engine, and joins the cluster if the data directory belongs to one.
+func (n *Node) openMode(ctx context.Context) (mode, error) {
+	switch isMember, err := cluster.IsMember(n.clusterDir()); {
+	case err != nil:
+		return mode{}, err
+	case isMember:
+		return n.openMember(ctx)
+	}
+	return n.openStandalone(ctx)
+}
+
+func (n *Node) openStandalone(ctx context.Context) (m mode, err error) {
+	if _, err := n.buckets.Open(ctx, n.cfg.Bucket.URL); err != nil { // fail before a journal is allocated
+		return m, err
+	}
+	if n.engine, err = cache.Open(ctx, n.engineOptions()); err != nil {
+		return m, err
+	}
+	local, err := volume.NewLocal(ctx, n.cfg.DataDir, n.catalog, n.engine, n.events)
+	return mode{
+		ownership: local, topology: admin.Standalone(n.catalog.State().Node), paths: frontend.SinglePath{},
+		start: func(ctx context.Context) error {
+			n.checkBucketURLs(ctx)
+			return n.volumes.Load().Start(ctx)
+		},
+	}, err
+}
+
+// openMember attaches no bucket: recording the result of its probe needs quorum.
+func (n *Node) openMember(ctx context.Context) (m mode, err error) {
+	if n.engine, err = cache.Open(ctx, n.engineOptions()); err != nil {
+		return m, err
+	}
+	if n.member, err = member.Open(member.Options{
+		Cluster: n.memberOptions(), Standalone: n.catalog, Engine: n.engine,
+		CommandWait: n.cfg.Cache.CommandWait, Events: n.events, Logger: n.log,
+	}); err != nil {
+		return m, err
+	}
+	n.catalog = n.member.Catalog()
+	n.registry.MustRegister(n.member.Collector())
+	return mode{
+		ownership: n.member, topology: n.member, paths: n.member, pausedSince: n.member.PausedSince,
+		start: func(context.Context) error {
+			n.volumes.Load().Reconcile() // publishes the targets; volumes follow once there is quorum
+			n.member.Run(n.ctx, n.volumes.Load(), n.front.Server, n.checkBucketURLs)
+			return nil
+		},
+	}, nil
+}
+
+// checkBucketURLs follows a moved data directory, and warns of volumes outside the configured
+// bucket. It runs once, before volumes are opened.
+func (n *Node) checkBucketURLs(ctx context.Context) {
+	if err := n.repoint.FollowDataDir(ctx, n.cfg.DataDir, n.member != nil); err != nil {
+		n.log.Error("cannot check whether the data directory has moved", "err", err)
+	}
+	n.buckets.WarnOfMismatch()
+}

@@ -1,0 +1,57 @@
+package gateway
+
+import (
+	"cmp"
+	"path/filepath"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+func (n *Node) engineOptions() cache.Options {
+	c := n.cfg.Cache
+	return cache.Options{
+		Dir: n.cfg.DataDir, Node: n.catalog.State().Node,
+		JournalBytes: int64(c.Journal), SegmentBytes: int64(c.Segment), ArenaBytes: int64(c.Arena),
+		MapMemoryBytes: int64(c.MapMemory), ReadCacheBytes: int64(c.ReadCache), ReadCacheMemoryBytes: int64(c.ReadCacheMemory),
+		DirtyBudget: int64(c.DirtyBudget), MaxObjectBytes: int64(c.Object), MaxObjectAge: c.ObjectAge,
+		DestageParallel: c.DestageParallel, DestageRate: n.destageRate, UnmetAfter: c.UnmetAfter, CommandWait: c.CommandWait,
+		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
+	}
+}
+
+// destageRate is what the schedule says now, in bytes per second; 0 is no limit.
+func (n *Node) destageRate() int64 { return int64(n.cfg.Destage.At(time.Now()).Rate) }
+
+// clusterDir is where a node keeps what it has of its cluster.
+func (n *Node) clusterDir() string { return filepath.Join(n.cfg.DataDir, "cluster") }
+
+func (n *Node) memberOptions() cluster.Options {
+	c := n.cfg.Cluster
+	o := cluster.Options{
+		Dir: n.clusterDir(), Listen: c.Listen, Advertise: c.Advertise, Zone: c.Zone, Journal: n.engine.JournalIncarnation(), Stalled: n.engine.JournalStalled, Logger: n.log.WithGroup("cluster"),
+	}
+	for _, p := range n.cfg.Portals {
+		if p.Redirect != "" {
+			continue // it is no path of its own
+		}
+		o.Portals = append(o.Portals, meta.Portal{Address: p.Reachable(cmp.Or(c.Advertise, c.Listen)), Transport: p.Transport})
+	}
+	return o
+}
+
+// open reports whether every initiator may log in to a target.
+func (n *Node) open(target string) bool {
+	return n.cfg.Open || n.cfg.Demo && target == DemoTarget
+}
+
+// onEvent connects the engine with the volumes, which are created after it.
+func (n *Node) onEvent(e cache.Event) {
+	if volumes := n.volumes.Load(); volumes != nil {
+		volumes.OnEvent(e)
+	} else {
+		n.events.Add(e)
+	}
+}
