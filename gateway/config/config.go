@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
 )
@@ -478,11 +479,13 @@ func (c *Config) Complete() (faults []Fault) {
 	whole := max(c.Memory, leastMemory) // of shares; less is one fault, and not one of each
 	complete(&c.ISER.Memory, "iser.memory", whole/8, 16*units.MiB, units.TiB, fault)
 	c.Cache.complete(c.Demo, whole, fault)
-	if least := c.Memory - c.Heap() + c.Cache.MapMemory + max(c.Cache.Arena/2, 4*c.Cache.Object) + otherMemory; !given {
+	index := c.Cache.indexMemory()
+	rest := otherMemory - min(index, otherMemory/2) // a small index needs no larger setting
+	if least := c.Memory - c.Heap() + c.Cache.MapMemory + max(c.Cache.Arena/2, 4*c.Cache.Object) + rest; !given {
 		c.Memory = max(c.Memory, least) // the parts say what it is
 	} else if c.Memory < least && c.Memory >= leastMemory {
-		fault("memory", "%s does not hold its parts: cache.arena %s and half of it, cache.map_memory %s, cache.read_cache_memory %s, iser.memory %s, and %s for the rest: give at least %s, or less to them",
-			c.Memory, c.Cache.Arena, c.Cache.MapMemory, c.Cache.ReadCacheMemory, c.ISER.Memory, otherMemory, least)
+		fault("memory", "%s does not hold its parts: cache.arena %s and half of it, cache.map_memory %s, cache.read_cache_memory %s, iser.memory %s, %s for the index of cache.read_cache, and %s for the rest: give at least %s, or less to them",
+			c.Memory, c.Cache.Arena, c.Cache.MapMemory, c.Cache.ReadCacheMemory, c.ISER.Memory, index, rest, least)
 	}
 	c.Destage.complete(fault)
 	return faults
@@ -581,9 +584,15 @@ const leastMemory = 512 * units.MiB
 // otherMemory is what is left at least of Memory beside the parts that have a size: the store of the maps, connections, garbage.
 const otherMemory = 128 * units.MiB
 
-// Heap is what Memory leaves to the Go runtime: all but the memory that initiators' data passes through, which lies outside of its heap.
+// Heap is what Memory leaves to the Go runtime: all but the data buffers and the read cache's index,
+// which lie outside its heap.
 func (c *Config) Heap() units.Size {
-	return c.Memory - c.Cache.Arena - c.Cache.ReadCacheMemory - c.ISER.Memory
+	return c.Memory - c.Cache.Arena - c.Cache.ReadCacheMemory - c.ISER.Memory - c.Cache.indexMemory()
+}
+
+// indexMemory is the size of the read cache's index in whole MiB.
+func (c *Cache) indexMemory() units.Size {
+	return units.Size(readcache.IndexBytes(int64(c.ReadCache))) / units.MiB * units.MiB
 }
 
 func (c *Cache) complete(demo bool, memory units.Size, fault faultFunc) {

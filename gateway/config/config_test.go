@@ -259,6 +259,9 @@ func TestDerivedValuesHaveNoFaults(t *testing.T) {
 		"cache: {map_memory: 600MiB, arena: 2GiB}":       0, // which are the whole, then
 		"memory: 2GiB\ncache: {arena: 768MiB}":           0,
 		"memory: 1GiB\ncache: {map_memory: 600MiB}":      1, // the parts are more than the whole
+		"memory: 1GiB\ncache: {read_cache: 2TB}":         1, // its index does not fit
+		"memory: 5GiB\ncache: {read_cache: 2TB}":         0,
+		"cache: {read_cache: 2TB}":                       0,
 		"memory: 128MiB":                                 1,
 		"memory: 16MiB":                                  1,
 		"cache: {journal: 1GiB, dirty_budget: 16777215}": 1,
