@@ -95,6 +95,8 @@ func (e *Engine) Replicate(ctx context.Context, cfg VolumeConfig, start func(*Re
 	v.lost.Store(r.lostKnown && r.lost || !r.lostKnown && was.Lost)
 	if r.owner != uuid.Nil {
 		v.lastOwner = r.owner
+	} else if r.seen && r.standing == nil { // this node held it alone, whoever wrote its objects
+		v.lastOwner = e.opt.Node
 	}
 	v.segs.list = r.segs
 	if err := e.register(v); err != nil {

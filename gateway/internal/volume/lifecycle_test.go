@@ -123,6 +123,8 @@ func TestLifecycleRestore(t *testing.T) {
 		n, origin := site[0], newSite(t, 1, site[0].bucket)[0]
 		for name, step := range steps(site, "restore: loaded", "restore: detached", "restore: listed", "opened") {
 			origin.fill(name)
+			_, err := origin.ChangeVolume(t.Context(), name, api.ChangeVolume{Ack: new("object")})
+			check(t, err)
 			origin.flush(name)
 			n.awaitOpen()
 			n.crashAt(step, func() error { return n.restore(name) })
@@ -135,10 +137,15 @@ func TestLifecycleRestore(t *testing.T) {
 			n.verify(name)
 			n.write(name)
 			n.flush(name)
-			if v := n.healthy(name); v.Policy.OnUnmet != "error" {
+			if v := n.healthy(name); v.Policy != (api.Policy{Ack: "object", Flush: "object", OnUnmet: "error"}) {
 				t.Errorf("%s: policy %+v", step, v.Policy)
 			}
 		}
+		// At ack=local a failover reports lost writes. A restore is no failover.
+		origin.fill("local")
+		origin.flush("local")
+		check(t, n.restore("local"))
+		n.write("local")
 	})
 }
 
