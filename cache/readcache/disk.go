@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/zeebo/xxh3"
+	"golang.org/x/time/rate"
 
 	"github.com/isergate/isergate/cache/vfs"
 )
@@ -68,10 +69,11 @@ type Disk struct {
 	unsynced atomic.Bool
 	// writes counts, by slot modulo its length, the writes that began and those that ended. Readers
 	// use it to tell a concurrent write from corruption.
-	writes  [256]atomic.Uint32
-	wake    chan struct{} // buffered: the writer has work
-	stop    chan struct{}
-	running sync.WaitGroup
+	writes   [256]atomic.Uint32
+	wake     chan struct{} // buffered: the writer has work
+	stop     chan struct{}
+	running  sync.WaitGroup
+	warnings rate.Sometimes
 
 	// Owned by the writer.
 	scratch [pageBytes]byte
@@ -95,6 +97,7 @@ func (c *Cache) OpenDisk(fs vfs.FS, path string, size int64) *Disk {
 	d := &Disk{
 		c: c, fs: fs, path: path, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]*DiskVolume{},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), progress: make(chan struct{}),
+		warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
 	defer c.disk.Store(d)
 	if d.maxSlots == 0 {

@@ -1,6 +1,7 @@
 package readcache
 
 import (
+	"errors"
 	"sync"
 
 	"github.com/zeebo/xxh3"
@@ -79,7 +80,7 @@ func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
 	}
 	if err != nil {
 		d.c.stats.mediaErrors.Inc()
-		d.c.o.Logger.Warn("read cache: disk read failed", "path", d.path, "offset", dataAt, "err", err)
+		d.warn(dataAt, err)
 		v.forget(from, to)
 		return
 	}
@@ -95,13 +96,21 @@ func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
 		hit = hit || p.Found
 		if !p.Found && diff>>contentBits == 0 && writes%2 == 0 && writes == d.writesOf(s).Load() {
 			d.c.stats.corrupt.Inc()
-			d.c.o.Logger.Warn("read cache: checksum mismatch on disk", "path", d.path, "offset", dataAt)
+			d.warn(dataAt, errChecksum)
 			v.forget(p.Sector, p.end())
 		}
 	}
 	if hit && use {
 		d.c.stats.mediaHits.Inc()
 	}
+}
+
+var errChecksum = errors.New("checksum mismatch")
+
+func (d *Disk) warn(offset int64, err error) {
+	d.warnings.Do(func() {
+		d.c.o.Logger.Warn("read cache: damaged data is fetched again", "path", d.path, "offset", offset, "err", err)
+	})
 }
 
 // forget removes the blocks that have a sector in [from, to) from the index.
