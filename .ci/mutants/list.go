@@ -239,6 +239,27 @@ var mutants = []mutant{
 		test: test{pkg: "./cache/readcache", run: "TestDamagedMedia"},
 	},
 	{
+		name: "the disk tier ignores corruption",
+		file: "cache/readcache/disk_read.go",
+		from: "p.Found = diff == 0",
+		to:   "p.Found = diff>>contentBits == 0",
+		test: engineCrash,
+	},
+	{
+		name: "the disk tier serves an abandoned history",
+		file: "cache/tier_lineage.go",
+		from: "PutUint64(id[:], l.writers[i].Nonce)",
+		to:   "PutUint64(id[:], 0)",
+		test: engine("TestCacheOfAnAbandonedHistoryMisses"),
+	},
+	{
+		name: "a replica caches writes that were never committed",
+		file: "cache/tier_admit.go",
+		from: "h.FramesCRC != want.FramesCRC || ",
+		to:   "",
+		test: engine("TestDivergentJournalIsNotCached"),
+	},
+	{
 		name: "records of the maps from another version are accepted",
 		file: "cache/homemap/meta.go",
 		from: "case le.Uint16(rec[4:]) != metaVersion:",
