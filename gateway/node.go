@@ -22,6 +22,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/disks"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/host"
@@ -53,12 +54,14 @@ type service = admin.Service
 type Node struct {
 	*service
 
-	cfg     config.Config
-	version string
-	log     *slog.Logger
-	started time.Time
+	cfg      config.Config                 // at the start
+	reloaded atomic.Pointer[config.Config] // see current
+	version  string
+	log      *slog.Logger
+	started  time.Time
 
 	lock     *host.DirLock
+	disks    disks.Locks
 	catalog  catalog.Store
 	member   *member.Member // nil on a standalone node
 	buckets  *buckets.Set
@@ -94,6 +97,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 			_ = n.Stop(context.WithoutCancel(ctx))
 		}
 	}()
+	defer n.super.Starting()()
 	tcpAPI, err := readTCP(n.cfg.API)
 	if err != nil {
 		return nil, err
@@ -119,7 +123,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	if err := n.front.Listen(n.ctx, n.cfg.Portals); err != nil {
 		return nil, err
 	}
-	if n.servers, err = startServers(n, tcpAPI); err != nil {
+	if n.servers, err = startServers(n, mode.topology, tcpAPI); err != nil {
 		return nil, err
 	}
 	n.served = true
@@ -151,6 +155,9 @@ func (n *Node) openDataDir() (err error) {
 	if n.catalog, err = catalog.OpenFile(n.cfg.DataDir); err != nil {
 		return err
 	}
+	if n.disks, err = disks.Open(&n.cfg, n.catalog.State().Node); err != nil {
+		return err
+	}
 	metrics, err := objectstore.NewMetrics(n.registry)
 	if err != nil {
 		return err
@@ -178,7 +185,7 @@ func (n *Node) wire(m mode) (err error) {
 		Peers: m.topology.Peers, Event: n.events.Emit, Go: volumes.Go,
 	}
 	n.service = admin.New(admin.Options{
-		Config: &n.cfg, Version: n.version, Started: n.started, Catalog: n.catalog,
+		Config: &n.cfg, Destage: n.destage, Version: n.version, Started: n.started, Catalog: n.catalog,
 		Ownership: m.ownership, Topology: m.topology, Volumes: volumes, Engine: n.engine,
 		Buckets: n.buckets, Repoint: n.repoint, Frontend: n.front, Events: n.events, Logger: n.log,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again,
@@ -207,7 +214,12 @@ func (n *Node) Stop(ctx context.Context) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
-	_ = n.super.Notify("STOPPING=1")
+	select {
+	case <-n.again: // the process goes on, and after STOPPING=1 systemd would kill it
+		_ = n.super.Notify("WATCHDOG=1")
+	default:
+		_ = n.super.Notify("STOPPING=1")
+	}
 	var errs []error
 	if n.front != nil {
 		n.front.StopLogins()
@@ -242,7 +254,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	if n.catalog != nil {
 		errs = append(errs, n.catalog.Close())
 	}
-	errs = append(errs, n.events.Close(ctx))
+	errs = append(errs, n.events.Close(ctx), n.disks.Close())
 	if n.lock != nil {
 		errs = append(errs, n.lock.Release())
 	}

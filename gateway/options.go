@@ -13,7 +13,7 @@ import (
 func (n *Node) engineOptions() cache.Options {
 	c := n.cfg.Cache
 	return cache.Options{
-		Dir: n.cfg.DataDir, Node: n.catalog.State().Node,
+		Dir: n.cfg.DataDir, JournalDir: c.JournalDir, ReadCacheDir: c.ReadCacheDir, Node: n.catalog.State().Node,
 		JournalBytes: int64(c.Journal), SegmentBytes: int64(c.Segment), ArenaBytes: int64(c.Arena),
 		MapMemoryBytes: int64(c.MapMemory), ReadCacheBytes: int64(c.ReadCache), ReadCacheMemoryBytes: int64(c.ReadCacheMemory),
 		DirtyBudget: int64(c.DirtyBudget), MaxObjectBytes: int64(c.Object), MaxObjectAge: c.ObjectAge,
@@ -23,7 +23,7 @@ func (n *Node) engineOptions() cache.Options {
 }
 
 // destageRate is what the schedule says now, in bytes per second; 0 is no limit.
-func (n *Node) destageRate() int64 { return int64(n.cfg.Destage.At(time.Now()).Rate) }
+func (n *Node) destageRate() int64 { return int64(n.destage().At(time.Now()).Rate) }
 
 // clusterDir is where a node keeps what it has of its cluster.
 func (n *Node) clusterDir() string { return filepath.Join(n.cfg.DataDir, "cluster") }

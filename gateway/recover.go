@@ -21,6 +21,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/disks"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/objectstore"
@@ -142,6 +143,11 @@ func (n *Node) remains(ctx context.Context, left *cluster.Remains) (Remains, err
 	for _, v := range left.State.Volumes {
 		ids = append(ids, v.ID)
 	}
+	locks, err := disks.Open(&n.cfg, n.catalog.State().Node)
+	if err != nil {
+		return r, err
+	}
+	defer locks.Close()
 	own, held, err := cache.Inspect(ctx, n.engineOptions(), ids)
 	if errors.Is(err, journal.ErrGeometry) {
 		return r, api.Errorf(api.CodeConflict, "the gateway has another configuration: name it by --config: %w", err)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -33,6 +34,29 @@ type servers struct {
 	list    []*http.Server
 	cancel  context.CancelFunc // ends the calls under way
 	socket  string
+	options api.Options
+	remote  atomic.Pointer[remoteAPI]
+}
+
+// remoteAPI is what a reload replaces of the API on TCP.
+type remoteAPI struct {
+	handler http.Handler
+	cert    tls.Certificate
+}
+
+// secure sets the token for later requests on TCP, and the certificate for later connections.
+func (s *servers) secure(with tcpAPI) {
+	options := s.options
+	options.Token = with.token
+	s.remote.Store(&remoteAPI{api.Handler(options), with.cert})
+}
+
+func (s *servers) serveRemote(w http.ResponseWriter, r *http.Request) {
+	s.remote.Load().handler.ServeHTTP(w, r)
+}
+
+func (s *servers) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return &s.remote.Load().cert, nil
 }
 
 func metricsHandler(registry *prometheus.Registry) http.Handler {
@@ -59,7 +83,7 @@ func readTCP(c config.API) (tcpAPI, error) {
 }
 
 // startServers serves what the configuration asks for.
-func startServers(n *Node, secured tcpAPI) (_ *servers, err error) {
+func startServers(n *Node, topology admin.Topology, secured tcpAPI) (_ *servers, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &servers{cancel: cancel, socket: n.cfg.API.Socket}
 	defer func() {
@@ -67,7 +91,7 @@ func startServers(n *Node, secured tcpAPI) (_ *servers, err error) {
 			_ = s.close()
 		}
 	}()
-	options := api.Options{Service: admin.Routed{Service: n.service}, Metrics: n.Metrics(), Logger: n.log}
+	s.options = api.Options{Service: admin.Routed{Service: n.service}, Metrics: n.Metrics(), Logger: n.log}
 	start := func(listener net.Listener, handler http.Handler) {
 		server := api.NewHTTPServer(handler, n.log)
 		server.BaseContext = func(net.Listener) context.Context { return ctx }
@@ -83,18 +107,19 @@ func startServers(n *Node, secured tcpAPI) (_ *servers, err error) {
 	if err != nil {
 		return nil, err
 	}
-	start(listener, api.Handler(options))
+	start(listener, n.withProbes(topology, api.Handler(s.options)))
 
 	if n.member != nil {
 		start(n.member.Calls(), api.Handler(api.Options{Service: n, Logger: n.log}))
 	}
 	if n.cfg.API.Listen != "" {
-		options.Token = secured.token
+		s.secure(secured)
 		listener, err := net.Listen("tcp", n.cfg.API.Listen)
 		if err != nil {
 			return nil, fmt.Errorf("api.listen: %w", err)
 		}
-		start(tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{secured.cert}, MinVersion: tls.VersionTLS12}), api.Handler(options))
+		listener = tls.NewListener(listener, &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12})
+		start(listener, n.withProbes(topology, http.HandlerFunc(s.serveRemote)))
 		n.log.Info("API on TCP", "address", listener.Addr().String())
 	}
 	if n.cfg.Metrics.Listen != "" {
@@ -104,7 +129,7 @@ func startServers(n *Node, secured tcpAPI) (_ *servers, err error) {
 		}
 		mux := http.NewServeMux()
 		mux.Handle("GET /metrics", n.Metrics())
-		start(listener, mux)
+		start(listener, n.withProbes(topology, mux))
 		n.log.Info("metrics", "address", listener.Addr().String())
 	}
 	if n.cfg.Debug.Pprof != "" {

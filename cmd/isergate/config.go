@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 )
@@ -24,7 +25,10 @@ reported, and the exit status is then 2. To check the disks and the bucket, use 
 			if args[0] == "" {
 				return api.Errorf(api.CodeInvalid, "the file name is empty")
 			}
-			_, err := config.Load(args[0], config.Flags{})
+			settings, err := config.Load(args[0], config.Flags{})
+			if err == nil {
+				err = gateway.CheckConfig(settings)
+			}
 			if err != nil {
 				return api.Errorf(api.CodeInvalid, "%w", err)
 			}

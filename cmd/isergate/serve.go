@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"runtime/debug"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,7 +34,7 @@ func (c *cli) serve() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run the gateway",
-		Long: `Run the gateway until SIGINT or SIGTERM.
+		Long: `Run the gateway until SIGINT or SIGTERM. SIGHUP reloads the configuration.
 
 Without a configuration it keeps its data and an embedded bucket in ./isergate-data and
 listens on 127.0.0.1:3260. Flags override the configuration file. The first signal stops it in good
@@ -71,19 +73,22 @@ kernel's: iscsiadm -I iser). transport=tcp or transport=iser keeps a portal to o
 		if flags.Changed("open") {
 			f.Open = &open
 		}
-		settings, err := config.Load(file, f)
+		load := func() (config.Config, error) { return config.Load(file, f) }
+		settings, err := load()
 		if err != nil {
 			return api.Errorf(api.CodeInvalid, "%w", err)
 		}
-		return c.serveNode(ctx, settings)
+		return c.serveNode(ctx, settings, load)
 	})
 	return cmd
 }
 
-// serveNode runs a node until ctx ends.
-func (c *cli) serveNode(ctx context.Context, settings config.Config) error {
+// serveNode runs a node until ctx ends, and reloads its configuration on SIGHUP.
+func (c *cli) serveNode(ctx context.Context, settings config.Config, load func() (config.Config, error)) error {
+	hangups := make(chan os.Signal, 1) // one that arrives during a start is handled after it
+	signal.Notify(hangups, syscall.SIGHUP)
 	go calmMonitor(ctx, 10*time.Second)
-	var level slog.Level
+	level := new(slog.LevelVar)
 	if err := level.UnmarshalText([]byte(settings.Log.Level)); err != nil {
 		return err
 	}
@@ -108,13 +113,19 @@ func (c *cli) serveNode(ctx context.Context, settings config.Config) error {
 				log.Warn("the demo's commands could not be printed", "err", err)
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return node.Stop(context.Background())
-		case <-node.Again(): // it has become a member of a cluster
-			if err := node.Stop(context.Background()); err != nil {
-				return err
+		for running := true; running; {
+			select {
+			case <-hangups:
+				settings, _ = node.Reload(ctx, load) // the node reports an error as an event
+				_ = level.UnmarshalText([]byte(settings.Log.Level))
+			case <-ctx.Done():
+				return node.Stop(context.Background())
+			case <-node.Again(): // it has become a member of a cluster
+				running = false
 			}
+		}
+		if err := node.Stop(context.Background()); err != nil {
+			return err
 		}
 	}
 }

@@ -38,7 +38,7 @@ const Timeout = 15 * time.Second
 func Run(ctx context.Context, c *config.Config) []Finding {
 	gateway := checkGateway(ctx, c.API.Socket)
 	bucket, skew := checkBucket(ctx, c.Bucket)
-	return slices.Concat(checkDisks(ctx, c), []Finding{bucket, checkClock(clockSynchronized(), skew)}, gateway)
+	return slices.Concat(checkLimits(c), checkDisks(ctx, c), []Finding{bucket, checkClock(clockSynchronized(), skew)}, gateway)
 }
 
 func checkGateway(ctx context.Context, socket string) []Finding {

@@ -54,6 +54,12 @@ func TestDeniedBucket(t *testing.T) {
 }
 
 func TestThresholds(t *testing.T) {
+	c := &config.Config{DataDir: "/d"}
+	c.Complete()
+	expect(t, Failed, "LimitNOFILE", judgeLimits(c, "it", 100, units.GiB)...)
+	expect(t, Warning, "LimitNOFILE", judgeLimits(c, "it", 1024, units.GiB)...)
+	expect(t, OK, "may open", judgeLimits(c, "it", 65536, units.GiB)...)
+	expect(t, Warning, "MemoryMax", judgeLimits(c, "it", 65536, 512*units.MiB)...)
 	expect(t, OK, "median 1ms, maximum 1s", judgeSyncs("/d", []time.Duration{time.Second, 0, time.Millisecond}))
 	expect(t, Warning, "SSD", judgeSyncs("/d", []time.Duration{time.Second, 0, 11 * time.Millisecond}))
 	expect(t, OK, "", checkClock(true, 2*time.Second))
@@ -87,6 +93,7 @@ func TestProblems(t *testing.T) {
 		"state fenced":          func() { v.State = "fenced" },
 		"contract not met":      func() { v.ContractMet = false },
 		"v: bucket unreachable": func() { v.BucketDownSince = &now },
+		"damaged":               func() { v.BucketDamage = "object missing" },
 		"destage failing":       func() { v.DestageFailing = &now },
 		"writes throttled":      func() { v.WritersSlowed = true },
 		"out of sync":           func() { v.Replicas[0].InSync = false },

@@ -65,6 +65,9 @@ func volumeProblems(v api.Volume) (wrong []string) {
 	} else if v.DestageFailing != nil {
 		wrong = append(wrong, "destage failing")
 	}
+	if v.BucketDamage != "" {
+		wrong = append(wrong, "bucket copy damaged")
+	}
 	if v.WritersSlowed {
 		wrong = append(wrong, "writes throttled")
 	}

@@ -40,17 +40,17 @@ func worst(volumes []api.Volume) api.Forecast {
 
 // destageLimit is the same, for people.
 func (a *Service) destageLimit() api.DestageLimit {
-	limit := a.opt.Config.Destage.At(time.Now())
+	limit := a.opt.Destage().At(time.Now())
 	out := api.DestageLimit{BytesPerSecond: int64(limit.Rate), Window: limit.Window}
-	if len(a.opt.Config.Destage.Windows) > 0 {
-		out.Until, out.TimeZone = &limit.Until, a.opt.Config.Destage.TimeZone
+	if len(a.opt.Destage().Windows) > 0 {
+		out.Until, out.TimeZone = &limit.Until, a.opt.Destage().TimeZone
 	}
 	return out
 }
 
 // limited says that destage is slow because it has to be, if it has to.
 func (a *Service) limited() string {
-	limit := a.opt.Config.Destage.At(time.Now())
+	limit := a.opt.Destage().At(time.Now())
 	switch {
 	case limit.Rate == 0:
 		return ""

@@ -50,6 +50,7 @@ func (standalone) Describe(*api.Status)                  {}
 // Options of a Service.
 type Options struct {
 	Config    *config.Config
+	Destage   func() *config.Destage // in force now: a reload changes it
 	Version   string
 	Started   time.Time
 	Catalog   catalog.Store

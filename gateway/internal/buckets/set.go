@@ -42,6 +42,7 @@ type Set struct {
 type attachment struct {
 	ready        chan struct{}
 	bucket       objectstore.Bucket
+	raw          objectstore.Bucket // as opened, without wrappers
 	seen         objectstore.Bucket // the same without limit
 	conditional  string             // what the store does with conditional writes
 	singleWriter bool               // it is used without them
@@ -135,7 +136,7 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 	}
 	a.conditional = conditional
 	seen := watched{objectstore.WithMetrics(raw, b.metrics), &a.health}
-	a.seen = seen
+	a.raw, a.seen = raw, seen
 	a.bucket = objectstore.WithLimit(seen, b.config.Requests) // who works on a volume tries again
 	return nil
 }

@@ -27,15 +27,15 @@ import (
 // the first hundred tables of the maps, which hold some 400 MiB.
 const otherFiles = 256
 
-// neededFiles is how many files a node opens, but for the connections beyond the first.
-func neededFiles(c *config.Config) uint64 {
+// NeededFiles is how many files a node opens, but for the connections beyond the first.
+func NeededFiles(c *config.Config) uint64 {
 	return 2*uint64(c.Cache.Journal/c.Cache.Segment) + uint64(c.Bucket.Requests) + otherFiles
 }
 
 // CheckFiles refuses a limit of open files under which the journal could not be used in full. The Go runtime has raised the soft limit
 // to the hard one already.
 func CheckFiles(c *config.Config, limit uint64) error {
-	if need := neededFiles(c); limit < need {
+	if need := NeededFiles(c); limit < need {
 		return fmt.Errorf("the process may open %d files and needs %d, more for many initiators: 2 for each of the %d segments of the journal (cache.journal), %d for requests to the bucket (bucket.requests) and %d others: "+
 			"raise its hard limit of open files (shell: ulimit -n, systemd: LimitNOFILE=, containers: --ulimit nofile=)",
 			limit, need, c.Cache.Journal/c.Cache.Segment, c.Bucket.Requests, otherFiles)
@@ -102,9 +102,9 @@ func announceFiles(log *events.Log, w *fileWatch, err error, now time.Time) {
 
 // memoryLimit is what the process may have of memory in bytes, and who says so: its control groups, of version 1 or 2, or the machine, which has total.
 // root is the file system.
-func memoryLimit(root fs.FS, total int64) (limit int64, by string) {
+func memoryLimit(root fs.FS, process string, total int64) (limit int64, by string) {
 	limit, by = total, "the machine"
-	text, err := fs.ReadFile(root, "proc/self/cgroup")
+	text, err := fs.ReadFile(root, path.Join("proc", process, "cgroup"))
 	if err != nil {
 		return limit, by
 	}
@@ -137,6 +137,12 @@ func memoryLimit(root fs.FS, total int64) (limit int64, by string) {
 	return limit, by
 }
 
+// MemoryLimit returns how much memory a process may use.
+func MemoryLimit(pid int) units.Size {
+	limit, _ := memoryLimit(os.DirFS("/"), strconv.Itoa(pid), machineMemory())
+	return units.Size(limit)
+}
+
 // machineMemory is the memory of the machine in bytes.
 func machineMemory() int64 {
 	var info unix.Sysinfo_t
@@ -148,7 +154,7 @@ func machineMemory() int64 {
 
 // CheckMemory raises an event if the process may use less memory than is configured.
 func CheckMemory(log *events.Log, configured units.Size) {
-	limit, by := memoryLimit(os.DirFS("/"), machineMemory())
+	limit, by := memoryLimit(os.DirFS("/"), "self", machineMemory())
 	warnOfMemory(log, configured, limit, by)
 }
 

@@ -94,7 +94,7 @@ func TestMemoryLimit(t *testing.T) {
 		for path, text := range c.files {
 			root[path] = &fstest.MapFile{Data: []byte(text)}
 		}
-		if limit, by := memoryLimit(root, total); limit != c.limit || by != c.by {
+		if limit, by := memoryLimit(root, "self", total); limit != c.limit || by != c.by {
 			t.Errorf("%s: %d by %s, want %d by %s", name, limit, by, c.limit, c.by)
 		}
 	}

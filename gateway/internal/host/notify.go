@@ -70,3 +70,32 @@ func (s Supervisor) KeepAlive(ctx context.Context, alive func() bool) {
 		}
 	}
 }
+
+// extendEvery is how often a start asks for more time, and extendBy for how much.
+const (
+	extendEvery = 10 * time.Second
+	extendBy    = time.Minute
+)
+
+// Starting extends the start timeout until done is called: killing a long journal replay would only
+// restart it. It also feeds the watchdog, which stays armed when a node restarts within its process.
+func (s Supervisor) Starting() (done func()) {
+	every := extendEvery
+	if s.Watchdog > 0 {
+		every = min(every, s.Watchdog/3)
+	}
+	message := fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nWATCHDOG=1", extendBy.Microseconds())
+	_ = s.Notify(message)
+	stop := make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-stop:
+				return
+			case <-time.After(every):
+				_ = s.Notify(message)
+			}
+		}
+	}()
+	return func() { stop <- struct{}{} }
+}
