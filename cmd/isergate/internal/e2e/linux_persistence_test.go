@@ -247,6 +247,7 @@ fi`)
 			}
 		})
 	}
+	t.Run("without flushes", func(t *testing.T) { linuxWithoutFlushes(t, guest.On(t)) })
 }
 
 // decodes has sg3-utils read both pages of a volume, in each of its forms, and decode read them.

@@ -127,7 +127,7 @@ type registers struct {
 
 const (
 	registerCount   = 6
-	registerClients = 5
+	registerClients = 6
 )
 
 // newRegisters makes a volume beside the one that the oracle writes to.
@@ -234,7 +234,7 @@ type registerUnit interface {
 // byAnyNode reports whether a client uses any node, which forwards its commands to the one that serves the volume.
 func byAnyNode(client int) bool { return client%2 == 1 }
 
-// once is a path that repeats nothing but what ended with a unit attention: a write that ended with BUSY may have taken effect.
+// once is a path that repeats no command.
 type once struct {
 	s   *initiator.Session
 	lun uint16
@@ -244,15 +244,11 @@ func (o once) do(ctx context.Context, op byte, lba uint64, out, in []byte) error
 	cdb := make([]byte, 16)
 	cdb[0], cdb[13] = op, 1
 	bigendian.BigEndian.PutUint64(cdb[2:], lba)
-	for {
-		r, err := o.s.Execute(ctx, o.lun, cdb, out, in)
-		if err == nil {
-			err = r.Err()
-		}
-		if status, ok := errors.AsType[*initiator.StatusError](err); !ok || status.Sense.Key != initiator.KeyUnitAttention {
-			return err
-		}
+	r, err := o.s.Execute(ctx, o.lun, cdb, out, in)
+	if err != nil {
+		return err
 	}
+	return r.Err()
 }
 
 func (o once) Read(ctx context.Context, lba uint64, p []byte) error {
@@ -296,7 +292,7 @@ func (r *registers) client(ctx context.Context, i int, value uint64, rng *rand.R
 	var single once
 	open := func() (registerUnit, error) {
 		if !byAnyNode(i) {
-			return m.Session().OpenLUN(ctx, r.lun) // repeats nothing whose connection broke
+			return once{m.Session(), r.lun}, nil
 		}
 		if single.s != nil {
 			single.s.Kill()
@@ -354,6 +350,10 @@ func (r *registers) client(ctx context.Context, i int, value uint64, rng *rand.R
 		}
 		done := time.Since(began)
 		if err != nil {
+			if notAccepted(err) {
+				err = nil
+				continue // its value is never written again, so a read of it fails the check
+			}
 			if in.op == registerRead {
 				continue
 			}
@@ -361,6 +361,12 @@ func (r *registers) client(ctx context.Context, i int, value uint64, rng *rand.R
 		}
 		all = append(all, porcupine.Operation{ClientId: i, Input: in, Call: int64(call), Output: out, Return: int64(done)})
 	}
+}
+
+// notAccepted reports whether a command ended with a status that promises that it had no effect.
+func notAccepted(err error) bool {
+	s, ok := errors.AsType[*initiator.StatusError](err)
+	return ok && (s.Status == initiator.Busy || s.Status == initiator.TaskSetFull || s.Sense.Key == initiator.KeyUnitAttention)
 }
 
 // fillRegister makes the block that holds a value.
@@ -389,6 +395,7 @@ func TestRegisterModel(t *testing.T) {
 	}{
 		{"what was there", []porcupine.Operation{read(7, 0, 1)}, true},
 		{"nothing was there", []porcupine.Operation{read(0, 0, 1)}, false},
+		{"a write that was answered BUSY", []porcupine.Operation{read(7, 0, 1), read(8, 2, 3)}, false},
 		{"a stale read", []porcupine.Operation{write(8, 0, 1), read(7, 2, 3)}, false},
 		{"a read during a write", []porcupine.Operation{write(8, 0, 3), read(7, 1, 2)}, true},
 		{"a write that takes effect late", []porcupine.Operation{write(8, 0, math.MaxInt64), read(7, 1, 2), read(8, 3, 4)}, true},
