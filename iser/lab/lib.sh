@@ -71,12 +71,11 @@ logout() { timeout 120 iscsiadm -m node -I "$(interface "$1")" -p "$2" -T "$3" -
 
 # sessions TRANSPORT TARGET: the names of the kernel's sessions, session1 and so on.
 sessions() {
-	local session host driver
+	local session name driver # builtins only: each new process is slow under emulation
 	for session in /sys/class/iscsi_session/session*; do
-		[ "$(cat "$session/targetname" 2>/dev/null)" = "$2" ] || continue
-		host=$(readlink -f "$session/device/..")
-		driver=$(cat "$host"/scsi_host/host*/proc_name)
-		case $1:$driver in tcp:iscsi_tcp | iser:iscsi_iser) basename "$session" ;; esac
+		read -r name 2>/dev/null <"$session/targetname" && [ "$name" = "$2" ] || continue
+		read -r driver <"$session"/device/../scsi_host/host*/proc_name || continue
+		case $1:$driver in tcp:iscsi_tcp | iser:iscsi_iser) echo "${session##*/}" ;; esac
 	done
 }
 
@@ -86,7 +85,7 @@ disk() {
 	for session in $(sessions "$1" "$2"); do
 		for device in /sys/class/iscsi_session/"$session"/device/target*/*:"${3:-0}"/block/*; do
 			[ -e "$device" ] || continue
-			echo "/dev/$(basename "$device")"
+			echo "/dev/${device##*/}"
 			return
 		done
 	done
