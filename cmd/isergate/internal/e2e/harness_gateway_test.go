@@ -1,8 +1,12 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,16 +21,17 @@ import (
 
 // gatewayProcess is one running gateway with a directory of its own.
 type gatewayProcess struct {
-	t      *testing.T
-	dir    string // holds data and bucket
-	args   []string
-	env    []string
-	within []string // a command that runs it
-	home   string   // URL of the bucket
-	cmd    *exec.Cmd
-	log    *os.File
-	exited chan error
-	portal string
+	t       *testing.T
+	dir     string // holds data and bucket
+	program string // runs the gateway and its commands
+	args    []string
+	env     []string
+	within  []string // a command that runs it
+	home    string   // URL of the bucket
+	cmd     *exec.Cmd
+	log     *os.File
+	exited  chan error
+	portal  string
 }
 
 // smallCache keeps test machines from being filled.
@@ -63,14 +68,18 @@ func newGatewayOn(t *testing.T, home, settings string, args ...string) *gatewayP
 	if home == "" {
 		home = "file://" + dir + "/bucket"
 	}
-	g := &gatewayProcess{t: t, dir: dir, home: home}
+	g := &gatewayProcess{t: t, program: binary, dir: dir, home: home}
 	g.args = append([]string{"serve", "--config", file, "--data-dir", g.data(), "--bucket", g.bucket(), "--portal", "127.0.0.1:0"}, args...)
 	t.Cleanup(func() {
 		if g.cmd != nil {
 			g.kill()
 		}
+		text, _ := os.ReadFile(filepath.Join(dir, "log"))
+		// A killed process cannot report a race through its exit code.
+		if _, report, found := strings.Cut(string(text), "WARNING: DATA RACE"); found {
+			t.Errorf("data race in the gateway:%.8000s", report)
+		}
 		if t.Failed() {
-			text, _ := os.ReadFile(filepath.Join(dir, "log"))
 			t.Logf("log of the gateway:\n%s", digest(string(text)))
 		}
 	})
@@ -107,7 +116,7 @@ func (g *gatewayProcess) launch() {
 	if g.log, err = os.OpenFile(filepath.Join(g.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600); err != nil {
 		g.t.Fatal(err)
 	}
-	command := append(append(slices.Clone(g.within), binary), g.args...)
+	command := append(append(slices.Clone(g.within), g.program), g.args...)
 	g.cmd = exec.Command(command[0], command[1:]...)
 	g.cmd.Env = append(os.Environ(), g.env...)
 	g.cmd.Stdout, g.cmd.Stderr = g.log, g.log
@@ -147,7 +156,7 @@ func (g *gatewayProcess) stop() int {
 // try runs a command against the gateway.
 func (g *gatewayProcess) try(args ...string) result {
 	g.t.Helper()
-	return execute(g.t, g.env, binary, append(args, "--api", g.api())...)
+	return execute(g.t, g.env, g.program, append(args, "--api", g.api())...)
 }
 
 // run is try for a command that has to succeed.
@@ -176,6 +185,28 @@ func (g *gatewayProcess) fails(code int, text string, args ...string) {
 	if r.code != code || !strings.Contains(r.stderr, text) || strings.Count(r.stderr, "\n") != 1 {
 		g.t.Errorf("isergate %q: exit %d, want %d with one line that holds %q:\n%s", args, r.code, code, text, r.stderr)
 	}
+}
+
+// callAPI sends one request to the gateway's API socket.
+func (g *gatewayProcess) callAPI(method, path, body string) (status int, reply string) {
+	g.t.Helper()
+	req, err := http.NewRequest(method, "http://node"+path, strings.NewReader(body))
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", strings.TrimPrefix(g.api(), "unix:"))
+	}}}
+	resp, err := client.Do(req)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	return resp.StatusCode, string(text)
 }
 
 // url is the URL of a LUN as libiscsi and QEMU take it.

@@ -2,13 +2,11 @@ package e2e
 
 import (
 	"bytes"
-	"context"
 	wire "encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -52,19 +50,8 @@ func (g *gatewayProcess) options(tr transport, name, target string) initiator.Op
 // metric returns the value of a metric, with its labels as they are printed.
 func (g *gatewayProcess) metric(name string) string {
 	g.t.Helper()
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", strings.TrimPrefix(g.api(), "unix:"))
-	}}}
-	resp, err := client.Get("http://node/metrics")
-	if err != nil {
-		g.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		g.t.Fatal(err)
-	}
-	for line := range strings.Lines(string(text)) {
+	_, text := g.callAPI("GET", "/metrics", "")
+	for line := range strings.Lines(text) {
 		if value, ok := strings.CutPrefix(line, name+" "); ok {
 			return strings.TrimSpace(value)
 		}
