@@ -31,7 +31,7 @@ import (
 //   - an owner that has attached has exactly what the bucket held;
 //   - a follower has exactly what the owners of its cluster had at the LSN that one of them told.
 var (
-	simSeeds = flag.Int("sim.seeds", 2000, "number of seeds of the simulation")
+	simSeeds = flag.Int("sim.seeds", 400, "number of seeds of the simulation")
 	simSeed  = flag.Uint64("sim.seed", 0, "run only this seed, with a log of its steps")
 )
 

@@ -17,6 +17,7 @@ import (
 )
 
 func TestBenchUsage(t *testing.T) {
+	t.Parallel()
 	const lun, secret = "iscsi://127.0.0.1:1/iqn.x/0", "untold-secret"
 	for _, c := range []struct {
 		args []string
@@ -125,6 +126,7 @@ func benchJSON(t *testing.T, env []string, code int, args ...string) (r bench.Re
 
 // Every pattern against the gateway.
 func TestBench(t *testing.T) {
+	t.Parallel()
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
 	g.run("volume", "create", "w", "--size", "64MiB", "--block-size", "4096", "--target", target)
@@ -168,6 +170,7 @@ func TestBench(t *testing.T) {
 
 // Messages say what to do.
 func TestBenchHints(t *testing.T) {
+	t.Parallel()
 	for tr, other := range map[string]string{"tcp": "iser", "iser": "iscsi"} {
 		g := newGateway(t, "--open")
 		g.args[slices.Index(g.args, "127.0.0.1:0")] += ",transport=" + tr
@@ -195,6 +198,7 @@ func TestBenchHints(t *testing.T) {
 
 // A LUN with a file system is not overwritten by mistake.
 func TestBenchProtectsFileSystems(t *testing.T) {
+	t.Parallel()
 	need(t, "mkfs.ext4", "qemu-img")
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
@@ -213,6 +217,7 @@ func TestBenchProtectsFileSystems(t *testing.T) {
 }
 
 func TestBenchCHAP(t *testing.T) {
+	t.Parallel()
 	g := newGateway(t).start()
 	g.run("volume", "create", "v", "--size", "16MiB", "--target", target)
 	secrets := map[string]string{"s": "a very long secret", "m": "another long secret"}
@@ -239,6 +244,7 @@ func TestBenchCHAP(t *testing.T) {
 
 // The gateway dies under a run: the result tells what failed.
 func TestBenchLosesTheTarget(t *testing.T) {
+	t.Parallel()
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
 	for i, rw := range []string{"randread", "verify", "randread", "verify"} {
@@ -273,6 +279,7 @@ func TestBenchLosesTheTarget(t *testing.T) {
 
 // The LUN is taken away under a run: it ends, and says why.
 func TestBenchLosesTheLUN(t *testing.T) {
+	t.Parallel()
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
 	cmd := exec.CommandContext(t.Context(), binary, "bench", g.url(target, 0), "--rw", "randread", "--time", "10m")
@@ -292,6 +299,7 @@ func TestBenchLosesTheLUN(t *testing.T) {
 
 // An interrupt ends a run in good order, with the result so far.
 func TestBenchInterrupted(t *testing.T) {
+	t.Parallel()
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
 	cmd := exec.CommandContext(t.Context(), binary, "bench", g.url(target, 0), "--rw", "randrw", "--time", "10m", "--output", "json")
@@ -313,6 +321,7 @@ func TestBenchInterrupted(t *testing.T) {
 
 // On a terminal a line tells what goes on, and is gone at the end.
 func TestBenchProgress(t *testing.T) {
+	t.Parallel()
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
 	terminal, end := newTerminal(t)

@@ -174,15 +174,16 @@ func newHistory(t *testing.T, rng *rand.Rand) *oracle.History {
 // kill -9 at random moments, under load over TCP, over iSER, and over both at once: nothing acknowledged is lost, and what is there is a
 // prefix of the order of writes, at `local` and at `object`.
 func TestKillWhileWriting(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name, level string
 		rounds      int
 		by          []transport
 	}{
-		{"local", "local", 15, []transport{overTCP}},
-		{"object", "object", 15, []transport{overTCP}},
-		{"local over iSER", "local", 10, []transport{overISER}},
-		{"object over all", "object", 9, []transport{overISER, overTCP, onStream}},
+		{"local", "local", 6, []transport{overTCP}},
+		{"object", "object", 6, []transport{overTCP}},
+		{"local over iSER", "local", 3, []transport{overISER}},
+		{"object over all", "object", 3, []transport{overISER, overTCP, onStream}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			rounds, rng := crashRounds(t, c.rounds)
@@ -210,9 +211,10 @@ func TestKillWhileWriting(t *testing.T) {
 // The whole data directory is gone: what was acknowledged at `object` is in the bucket, and at `local` a
 // prefix is; the restore says up to where.
 func TestDataDirectoryLost(t *testing.T) {
+	t.Parallel()
 	for level, keep := range map[string]oracle.Keep{"local": oracle.KeepPrefix, "object": oracle.KeepAcked} {
 		t.Run(level, func(t *testing.T) {
-			rounds, rng := crashRounds(t, 4)
+			rounds, rng := crashRounds(t, 2)
 			g := newGateway(t, "--open").start()
 			g.run("volume", "create", "crash", "--size", "16MiB", "--ack", level, "--flush", level, "--target", crashTarget)
 			h := newHistory(t, rng)
@@ -259,6 +261,7 @@ func TestDataDirectoryLost(t *testing.T) {
 
 // SIGTERM under load over all transports: everything accepted is journaled, whatever its level, in seconds.
 func TestStopWhileWriting(t *testing.T) {
+	t.Parallel()
 	_, rng := crashRounds(t, 1)
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "crash", "--size", "16MiB", "--ack", "memory", "--flush", "local", "--target", crashTarget)

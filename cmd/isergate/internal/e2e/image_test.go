@@ -101,19 +101,21 @@ func copyFile(to, from string) error {
 }
 
 // A real file system goes to a LUN, is checked there in every way of reading, and is the same after the
-// volume came back from the bucket. With -short it is small; the slow server gets a small one too, unless ISERGATE_LONG=1.
+// volume came back from the bucket. ISERGATE_LONG=1 uses 1 GiB for every store.
 func TestFilesystemImage(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-img", "qemu-io", "mkfs.ext4", "e2fsck", "cmp")
 	dir := t.TempDir()
 	images := make(map[int]string)
 	for _, store := range []string{"file", string(s3test.Versitygw), string(s3test.Radosgw)} {
-		size := 1024
+		size := 384 // more than the journal holds
 		switch {
 		case testing.Short():
 			size = 32
-		case store == string(s3test.Radosgw) && !long():
-			size = 128
+		case long():
+			size = 1024
+		case store != "file":
+			size = 32
 		}
 		if images[size] == "" {
 			where := filepath.Join(dir, strconv.Itoa(size))

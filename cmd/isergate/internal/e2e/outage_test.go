@@ -140,7 +140,7 @@ func TestOutage(t *testing.T) {
 	if exact { // the backlog drains in a fifth of the outage
 		settings += fmt.Sprintf("destage:\n  rate: %dKiB/s\n", int64(rate*1.6/0.2)>>10)
 	}
-	settings = strings.Replace(settings, "journal: 256MiB", "journal: 2GiB", 1)
+	settings = strings.Replace(settings, "journal: 256MiB", fmt.Sprintf("journal: %dMiB", min(2048, 32*budget>>20)), 1)
 	settings = strings.Replace(settings, "unmet_after: 2s", "unmet_after: 10s", 1) // a disk that does not answer for so long fails the writers
 	g, proxy := newFaultyGateway(t, server, settings, "outage", 1)
 	g.start()
