@@ -1,10 +1,13 @@
-// The linter, pinned in a module of its own so that its dependencies stay out of
+// The linter and apidiff, pinned in a separate module so that their dependencies stay out of
 // the gateway's.
 module github.com/isergate/isergate/ci/tools
 
 go 1.26.0
 
-require honnef.co/go/tools v0.8.2
+require (
+	golang.org/x/exp v0.0.0-20261009195045-ca0d7ba23607
+	honnef.co/go/tools v0.8.2
+)
 
 require (
 	github.com/BurntSushi/toml v1.4.1-0.20240526193622-a339e1f7089c // indirect

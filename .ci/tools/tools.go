@@ -1,6 +1,9 @@
 //go:build tools
 
-// Package tools pins the linter.
+// Package tools pins the linter and the Go API checker.
 package tools
 
-import _ "honnef.co/go/tools/cmd/staticcheck"
+import (
+	_ "golang.org/x/exp/cmd/apidiff"
+	_ "honnef.co/go/tools/cmd/staticcheck"
+)
