@@ -48,6 +48,9 @@ type Options struct {
 	// HomeStore replaces the embedded key-value store of the home maps; tests use it.
 	HomeStore homemap.Store
 
+	// OnServing is called when a replica begins to serve its volume. It must not block, and may be nil.
+	OnServing func(uuid.UUID)
+
 	Events     func(Event)           // called without locks held, by several goroutines at once; must not block; default: none
 	Registerer prometheus.Registerer // default: none
 	Logger     *slog.Logger          // default: slog.Default()

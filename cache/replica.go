@@ -563,6 +563,9 @@ func (v *Volume) lead(r *role) {
 	if !v.takeOffice(r) {
 		return
 	}
+	if f := v.e.opt.OnServing; f != nil {
+		f(v.id)
+	}
 	v.destageLoop(r.ctx)
 	d.apply.Lock()
 	d.writer, d.flights = nil, nil

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
@@ -18,6 +20,7 @@ func (n *Node) engineOptions() cache.Options {
 		MapMemoryBytes: int64(c.MapMemory), ReadCacheBytes: int64(c.ReadCache), ReadCacheMemoryBytes: int64(c.ReadCacheMemory),
 		DirtyBudget: int64(c.DirtyBudget), MaxObjectBytes: int64(c.Object), MaxObjectAge: c.ObjectAge,
 		DestageParallel: c.DestageParallel, DestageRate: n.destageRate, UnmetAfter: c.UnmetAfter, CommandWait: c.CommandWait,
+		BucketRequests: n.cfg.Bucket.Requests, OnServing: func(id uuid.UUID) { n.volumes.Load().OnServing(id) },
 		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
 	}
 }

@@ -1,0 +1,63 @@
+package e2e
+
+import (
+	"os"
+	"slices"
+	"testing"
+)
+
+// readWithoutMisses checks the first 8 MiB of the volume, which must come from the cache's disk.
+func (g *gatewayProcess) readWithoutMisses(when string) {
+	g.t.Helper()
+	const hits, misses = `isergate_readcache_hits_total{tier="media"}`, "isergate_readcache_misses_total"
+	hit, missed := g.metric(hits), g.metric(misses)
+	g.blockIO("read -P 5 0 8M")
+	if g.metric(hits) == hit || g.metric(misses) != missed {
+		g.t.Errorf("%s: hits went from %s to %s, misses from %s to %s", when, hit, g.metric(hits), missed, g.metric(misses))
+	}
+}
+
+func TestReadCacheSurvivesTheProcess(t *testing.T) {
+	t.Parallel()
+	need(t, "qemu-io")
+	g := newGateway(t, "--open").start()
+	g.run("volume", "create", "crash", "--size", "16MiB", "--target", crashTarget)
+	g.blockIO("write -P 5 0 8M")
+	g.run("drain")
+	g.kill()
+	g.start().readWithoutMisses("after kill -9")
+	g.stop()
+	g.start().readWithoutMisses("after a restart")
+}
+
+func TestReplicasFetchTheHotSet(t *testing.T) {
+	t.Parallel()
+	if os.Getenv("ISERGATE_LONG") == "" {
+		t.Skip("set ISERGATE_LONG=1")
+	}
+	need(t, "qemu-io")
+	c := newCluster(t, 3)
+	c.vote(c.all...)
+	owner := c.owner("crash")
+	owner.blockIO("write -P 5 0 8M")
+	owner.run("drain")
+	owner.blockIO("read 0 8M", "read 0 8M")
+	const cached = "isergate_readcache_media_bytes"
+	replicas := slices.DeleteFunc(slices.Clone(c.all), func(g *gatewayProcess) bool { return g == owner })
+	warm := func(g *gatewayProcess) {
+		c.until("a replica is warm", func() bool { return g.metric(cached) == owner.metric(cached) })
+	}
+	for _, g := range replicas {
+		warm(g) // from its journal
+		g.run("drain")
+		g.stop()
+		g.lose("readcache")
+		g.start()
+		c.inSync("crash", 3)
+		warm(g) // from the bucket
+		t.Logf("the replica fetched %s frames", g.metric("isergate_readcache_misses_total"))
+	}
+	owner.kill()
+	replicas[0].blockIO("read 15M 4k") // waits for the failover
+	c.owner("crash").readWithoutMisses("after a failover")
+}
