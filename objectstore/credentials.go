@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
 
@@ -53,4 +56,24 @@ func newCredentials(lifetime context.Context, load []func(*config.LoadOptions) e
 		}
 		return got, fmt.Errorf("%w: no credentials: %w", ErrDenied, err)
 	})
+}
+
+// rotatingSigner replaces the SDK's signer when the secret changes. That signer caches its signing
+// key by access key ID, so it would ignore a new secret for the same ID until midnight UTC.
+type rotatingSigner struct {
+	mu     sync.Mutex // guards both
+	secret string
+	signer *v4.Signer
+}
+
+// SignHTTP implements s3.HTTPSignerV4.
+func (s *rotatingSigner) SignHTTP(ctx context.Context, c aws.Credentials, r *http.Request, payloadHash, service, region string, at time.Time, options ...func(*v4.SignerOptions)) error {
+	s.mu.Lock()
+	if s.signer == nil || s.secret != c.SecretAccessKey {
+		s.secret = c.SecretAccessKey
+		s.signer = v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true })
+	}
+	signer := s.signer
+	s.mu.Unlock()
+	return signer.SignHTTP(ctx, c, r, payloadHash, service, region, at, options...)
 }

@@ -84,6 +84,7 @@ func openS3(ctx context.Context, loc Location, o Options) (Bucket, error) {
 	cfg.Logger = sdkLogger{o.Logger}
 	b.client = s3.NewFromConfig(cfg, func(c *s3.Options) {
 		c.HTTPClient = newHTTPClient(b.transport, o)
+		c.HTTPSignerV4 = new(rotatingSigner)
 		c.Retryer = aws.NopRetryer{} // WithRetry retries, and knows which outcomes are unknown
 		c.UsePathStyle = loc.PathStyle
 		if loc.Endpoint != "" {
