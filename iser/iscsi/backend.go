@@ -47,12 +47,21 @@ type Access struct {
 
 // Backend decides who gets in, and to what. Methods may be called concurrently. They
 // are called before authentication and must not allocate anything for the caller.
+// The names that they receive are normalized: see NormalizeName.
 type Backend interface {
 	// Authorize looks up what initiator may do at target. An empty target asks about a discovery session.
 	// The grant is used only after the initiator proved itself as Access.CHAP demands.
 	Authorize(ctx context.Context, initiator, target string) (Access, error)
 	// Targets lists the names of the targets that initiator may log in to.
 	Targets(ctx context.Context, initiator string) []string
+}
+
+// CredentialSource is an optional interface of a Backend. It serves logins that use CHAP although
+// Access.CHAP is nil: the initiator offers no other method, or Options.RequireDiscoveryCHAP is set.
+type CredentialSource interface {
+	// Credentials lists the initiator's credentials at all targets, in a stable order. Any one of
+	// them authenticates such a login.
+	Credentials(ctx context.Context, initiator string) []CHAP
 }
 
 // LogicalUnits is the inventory of one initiator at one target; *scsi.Inventory is one. Methods may be called

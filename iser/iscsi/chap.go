@@ -3,7 +3,9 @@ package iscsi
 import (
 	"crypto/md5"
 	"crypto/rand"
+	"crypto/sha1"
 	"crypto/sha256"
+	"crypto/sha3"
 	"crypto/subtle"
 	"errors"
 	"fmt"
@@ -17,8 +19,10 @@ type CHAPAlgorithm uint8
 
 // The algorithms that the target implements. MD5 is mandatory (RFC 7143, 12.1.3).
 const (
-	CHAPMD5    CHAPAlgorithm = 5
-	CHAPSHA256 CHAPAlgorithm = 7
+	CHAPMD5     CHAPAlgorithm = 5
+	CHAPSHA1    CHAPAlgorithm = 6
+	CHAPSHA256  CHAPAlgorithm = 7
+	CHAPSHA3256 CHAPAlgorithm = 8
 )
 
 // MinSecretLength is the shortest CHAP secret in bytes: 96 bits, below which RFC 7143, 9.2.1 demands IPsec.
@@ -51,7 +55,9 @@ func (a CHAPAlgorithm) size() int {
 	switch a {
 	case CHAPMD5:
 		return md5.Size
-	case CHAPSHA256:
+	case CHAPSHA1:
+		return sha1.Size
+	case CHAPSHA256, CHAPSHA3256:
 		return sha256.Size
 	}
 	return 0
@@ -66,6 +72,12 @@ func (a CHAPAlgorithm) response(id byte, secret, challenge []byte) []byte {
 	switch a {
 	case CHAPMD5:
 		sum := md5.Sum(msg)
+		return sum[:]
+	case CHAPSHA1:
+		sum := sha1.Sum(msg)
+		return sum[:]
+	case CHAPSHA3256:
+		sum := sha3.Sum256(msg)
 		return sum[:]
 	case CHAPSHA256:
 		sum := sha256.Sum256(msg)
@@ -113,13 +125,14 @@ func (c *challenges) withdraw(challenge []byte) {
 
 // chapExchange is one CHAP authentication, target side. It is pure apart from the challenge book.
 type chapExchange struct {
-	creds     *CHAP
-	allowed   []CHAPAlgorithm
-	book      *challenges
-	algorithm CHAPAlgorithm // 0 before the choice
-	id        byte
-	challenge []byte
-	done      bool
+	creds      *CHAP // if nil, the response selects one of the candidates
+	candidates func() []CHAP
+	allowed    []CHAPAlgorithm
+	book       *challenges
+	algorithm  CHAPAlgorithm // 0 before the choice
+	id         byte
+	challenge  []byte
+	done       bool
 }
 
 // step answers the keys of one request. The result is the answer, or the status with which the login fails.
@@ -163,10 +176,10 @@ func (x *chapExchange) verify(in pdu.Pairs) (pdu.Pairs, pdu.LoginStatus) {
 	if err != nil {
 		return nil, pdu.LoginInitiatorError
 	}
-	want := x.algorithm.response(x.id, x.creds.Secret, x.challenge)
-	nameOK := subtle.ConstantTimeCompare([]byte(name), []byte(x.creds.User))
-	responseOK := subtle.ConstantTimeCompare(got, want)
-	if nameOK&responseOK != 1 {
+	if x.creds == nil {
+		x.creds = x.findCandidate(name, got)
+	}
+	if x.creds == nil || !x.matches(x.creds, name, got) {
 		return nil, pdu.LoginAuthFailure
 	}
 
@@ -196,6 +209,25 @@ func (x *chapExchange) verify(in pdu.Pairs) (pdu.Pairs, pdu.LoginStatus) {
 	}
 	x.finish()
 	return pdu.Pairs{{Key: "CHAP_N", Value: x.creds.MutualUser}, {Key: "CHAP_R", Value: pdu.FormatHex(answer)}}, pdu.LoginSuccess
+}
+
+// matches reports whether the initiator's name and response were made from c.
+func (x *chapExchange) matches(c *CHAP, name string, response []byte) bool {
+	nameOK := subtle.ConstantTimeCompare([]byte(name), []byte(c.User))
+	responseOK := subtle.ConstantTimeCompare(response, x.algorithm.response(x.id, c.Secret, x.challenge))
+	return nameOK&responseOK == 1
+}
+
+// findCandidate returns matching credentials, preferably with a mutual secret, or nil.
+func (x *chapExchange) findCandidate(name string, response []byte) (found *CHAP) {
+	list := x.candidates()
+	for i := range list {
+		c := &list[i]
+		if c.Validate() == nil && x.matches(c, name, response) && (found == nil || len(found.MutualSecret) == 0) {
+			found = c
+		}
+	}
+	return found
 }
 
 func (x *chapExchange) finish() {

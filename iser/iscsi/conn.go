@@ -203,7 +203,11 @@ func (c *conn) login() bool {
 	log := c.log // without the names, which c.log tells once there is a session
 	failed := func(result string, attrs ...any) {
 		c.srv.metrics.logins.WithLabelValues(result).Inc()
-		c.srv.logs.failed.log(log, slog.LevelInfo, "login failed", append([]any{"result", result, "initiator", m.initiator, "target", m.target}, attrs...)...)
+		to, level := &c.srv.logs.failed, slog.LevelInfo
+		if m.status == pdu.LoginOutOfResources || m.status == pdu.LoginTooManyConnections {
+			to, level = &c.srv.logs.limit, slog.LevelWarn
+		}
+		to.log(log, level, "login failed", append([]any{"result", result, "initiator", m.initiator, "target", m.target}, attrs...)...)
 	}
 	fail := func(result string, attrs ...any) bool {
 		failed(result, attrs...)

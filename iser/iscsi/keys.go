@@ -106,6 +106,7 @@ type offer struct {
 	message       bool // login runs in messages: RDMAExtensions, or a discovery session
 	unsolicited   bool // unsolicited Data-Out over iSER
 	required      bool // a normal session without RDMAExtensions is refused
+	solicitedOnly bool // there is no memory for immediate data or unsolicited Data-Out
 }
 
 // A keyRule evaluates one key that the initiator sent: it changes p and returns the answer, "" for none.
@@ -193,12 +194,12 @@ var keyRules = map[string]keyRule{
 	})},
 	"InitialR2T": {login: true, leading: true, normalOnly: true, apply: boolean(func(n *negotiation, v bool) string {
 		// OR. Over iSER small writes are immediate data, and large ones one RDMA Read (ISER-R13).
-		n.p.InitialR2T = v || n.p.RDMAExtensions && !n.offer.unsolicited
+		n.p.InitialR2T = v || n.offer.solicitedOnly || n.p.RDMAExtensions && !n.offer.unsolicited
 		return pdu.FormatBool(n.p.InitialR2T)
 	})},
 	"ImmediateData": {login: true, leading: true, normalOnly: true, apply: boolean(func(n *negotiation, v bool) string {
-		n.p.ImmediateData = v
-		return pdu.FormatBool(v)
+		n.p.ImmediateData = v && !n.offer.solicitedOnly
+		return pdu.FormatBool(n.p.ImmediateData)
 	})},
 	"MaxRecvDataSegmentLength": {login: true, fullFeature: true, apply: number(512, maxLength, func(n *negotiation, v uint64) string {
 		n.p.InitiatorMaxRecvDataSegmentLength = uint32(v)

@@ -26,6 +26,9 @@ type loginConfig struct {
 	session func(k sessionKey, tsih uint16) (s *session, matches bool)
 	// better is where to send an initiator whose target another portal group serves best; empty: it may stay.
 	better func(group uint16) string
+	// ration fits an offer to the memory for unsolicited data. It may be nil.
+	ration        func(*offer) (release func())
+	discoveryCHAP bool // discovery sessions must authenticate
 }
 
 // loginMachine is the target's side of one login (RFC 7143, 6.3): a Login Request goes in, a Login Response comes out. It has
@@ -51,6 +54,7 @@ type loginMachine struct {
 	chapUser          string
 	tagSent           bool
 	n                 negotiation
+	releaseOffer      func() // nil until the offer is rationed
 
 	status    pdu.LoginStatus
 	reason    string // why it failed, for logs and metrics
@@ -68,7 +72,12 @@ func newLogin(ctx context.Context, cfg loginConfig) *loginMachine {
 }
 
 // close gives back what the login holds outside of itself.
-func (m *loginMachine) close() { m.chap.close() }
+func (m *loginMachine) close() {
+	m.chap.close()
+	if m.releaseOffer != nil {
+		m.releaseOffer()
+	}
+}
 
 // step takes one Login Request with its data segment, and returns the response with its. If the
 // status of the response is not success, the connection is to be closed after it.
@@ -103,7 +112,10 @@ func (m *loginMachine) step(h *pdu.Header, data []byte) (pdu.LoginResponse, []by
 		return m.fail(pdu.LoginInitiatorError, err.Error())
 	}
 	for _, kv := range pairs {
-		if m.keys[kv.Key] {
+		if kv.Key == "SessionType" && m.named && !m.keys[kv.Key] {
+			return m.fail(pdu.LoginInitiatorError, "SessionType after the first request")
+		}
+		if m.keys[kv.Key] && !repeatable(kv.Key) {
 			return m.fail(pdu.LoginInitiatorError, "a key is negotiated twice: "+kv.Key)
 		}
 		if len(m.keys) >= maxLoginKeys {
@@ -144,8 +156,6 @@ func (m *loginMachine) exchange(in pdu.Pairs) (out pdu.Pairs, status pdu.LoginSt
 			return nil, status, why
 		}
 		m.named = true
-	} else if _, late := in.Get("SessionType"); late {
-		return nil, pdu.LoginInitiatorError, "SessionType after the first request"
 	}
 	if !m.tagSent && m.target != "" {
 		m.tagSent = true
@@ -160,7 +170,7 @@ func (m *loginMachine) exchange(in pdu.Pairs) (out pdu.Pairs, status pdu.LoginSt
 	for _, kv := range in {
 		switch kv.Key {
 		case "InitiatorName", "TargetName", "SessionType":
-			if value, _ := m.declared(kv.Key); value != kv.Value {
+			if !m.unchanged(kv) {
 				return nil, pdu.LoginInitiatorError, kv.Key + " changed during login"
 			}
 		case "InitiatorAlias":
@@ -188,9 +198,10 @@ func (m *loginMachine) exchange(in pdu.Pairs) (out pdu.Pairs, status pdu.LoginSt
 		if len(security) > 0 {
 			return nil, pdu.LoginInitiatorError, "a security key outside of its stage"
 		}
-		if m.access.CHAP != nil && !m.authenticated {
+		if m.needsCHAP() && !m.authenticated {
 			return nil, pdu.LoginAuthFailure, "authentication was skipped"
 		}
+		m.rationOffer(operational)
 	}
 	answers, ok := m.n.evaluate(operational)
 	if !ok {
@@ -205,28 +216,56 @@ func (m *loginMachine) exchange(in pdu.Pairs) (out pdu.Pairs, status pdu.LoginSt
 	return out, pdu.LoginSuccess, ""
 }
 
-func (m *loginMachine) declared(key string) (string, bool) {
-	switch key {
-	case "InitiatorName":
-		return m.initiator, true
-	case "TargetName":
-		return m.target, true
-	case "SessionType":
-		if m.discovery {
-			return "Discovery", true
-		}
-		return "Normal", true
+// repeatable reports whether a key may be declared again in a later request. libiscsi repeats these
+// keys in the operational stage after the target chose AuthMethod=None.
+func repeatable(key string) bool {
+	return key == "InitiatorName" || key == "InitiatorAlias" || key == "TargetName" || key == "SessionType"
+}
+
+// unchanged reports whether a name or the session type is the one that was authorized.
+func (m *loginMachine) unchanged(kv pdu.Pair) bool {
+	switch {
+	case kv.Key == "InitiatorName":
+		return NormalizeName(kv.Value) == m.initiator
+	case kv.Key == "TargetName":
+		return NormalizeName(kv.Value) == m.target
+	case m.discovery:
+		return kv.Value == "Discovery"
 	}
-	return "", false
+	return kv.Value == "Normal"
+}
+
+// rationOffer fits the offer of a new TCP session to the available memory, before the first
+// operational keys are answered. iSER keeps unsolicited data in its own buffers.
+func (m *loginMachine) rationOffer(in pdu.Pairs) {
+	rdma, _ := in.Get("RDMAExtensions")
+	iser := m.cfg.offer.message || m.n.p.RDMAExtensions || m.cfg.offer.rdma && rdma == "Yes"
+	if m.cfg.ration != nil && m.releaseOffer == nil && m.n.leading && !m.discovery && !iser {
+		m.releaseOffer = m.cfg.ration(&m.n.offer)
+	}
+}
+
+// needsCHAP reports whether the login must complete CHAP, because it is required or was chosen.
+func (m *loginMachine) needsCHAP() bool {
+	return m.access.CHAP != nil || m.discovery && m.cfg.discoveryCHAP || m.chap != nil
+}
+
+// credentials lists what the initiator may authenticate with when Access.CHAP is nil.
+func (m *loginMachine) credentials() []CHAP {
+	if source, ok := m.cfg.backend.(CredentialSource); ok {
+		return source.Credentials(m.ctx, m.initiator)
+	}
+	return nil
 }
 
 // identify evaluates who asks for what: the keys of the first complete text (ISCSI-3).
 func (m *loginMachine) identify(in pdu.Pairs) (pdu.LoginStatus, string) {
-	var ok bool
-	if m.initiator, ok = in.Get("InitiatorName"); !ok {
+	name, ok := in.Get("InitiatorName")
+	if !ok {
 		return pdu.LoginMissingParameter, "InitiatorName is missing"
 	}
-	if err := CheckName(m.initiator); err != nil {
+	var err error
+	if m.initiator, err = ParseName(name); err != nil {
 		return pdu.LoginInitiatorError, err.Error()
 	}
 	switch kind, has := in.Get("SessionType"); {
@@ -235,8 +274,8 @@ func (m *loginMachine) identify(in pdu.Pairs) (pdu.LoginStatus, string) {
 	case has && kind != "Normal":
 		return pdu.LoginUnsupportedType, "unknown SessionType"
 	}
-	if m.target, ok = in.Get("TargetName"); ok {
-		if err := CheckName(m.target); err != nil {
+	if name, ok = in.Get("TargetName"); ok && (name != "" || !m.discovery) {
+		if m.target, err = ParseName(name); err != nil {
 			return pdu.LoginNotFound, err.Error()
 		}
 	} else if !m.discovery {
@@ -254,7 +293,6 @@ func (m *loginMachine) identify(in pdu.Pairs) (pdu.LoginStatus, string) {
 		m.n.p.RDMAExtensions = s.params.RDMAExtensions // inherited, not negotiated again (ISER-5)
 	}
 
-	var err error
 	target := m.target
 	if m.discovery {
 		target = ""
@@ -300,7 +338,7 @@ func (m *loginMachine) key() sessionKey {
 func (m *loginMachine) authenticate(in pdu.Pairs) (out pdu.Pairs, status pdu.LoginStatus, why string) {
 	if methods, has := in.Get("AuthMethod"); has {
 		want := "None"
-		if m.access.CHAP != nil {
+		if m.needsCHAP() || choose(methods, want) != want {
 			want = "CHAP"
 		}
 		if choose(methods, want) != want {
@@ -308,7 +346,7 @@ func (m *loginMachine) authenticate(in pdu.Pairs) (out pdu.Pairs, status pdu.Log
 		}
 		out.Add("AuthMethod", want)
 		if want == "CHAP" {
-			m.chap = &chapExchange{creds: m.access.CHAP, allowed: m.cfg.algorithms, book: m.cfg.book}
+			m.chap = &chapExchange{creds: m.access.CHAP, candidates: m.credentials, allowed: m.cfg.algorithms, book: m.cfg.book}
 		}
 		in = without(in, "AuthMethod")
 	}
@@ -319,12 +357,15 @@ func (m *loginMachine) authenticate(in pdu.Pairs) (out pdu.Pairs, status pdu.Log
 		return nil, pdu.LoginInitiatorError, "a CHAP key without AuthMethod=CHAP"
 	}
 	answers, status := m.chap.step(in)
+	if status == pdu.LoginAuthFailure && m.chap.challenge != nil && m.chap.creds == nil {
+		return nil, status, "CHAP: the user name and secret match none of the initiator's ACL entries"
+	}
 	if status != pdu.LoginSuccess {
 		return nil, status, "CHAP: " + status.String()
 	}
 	if m.chap.done {
 		m.authenticated = true
-		m.chapUser = m.access.CHAP.User
+		m.chapUser = m.chap.creds.User
 		if m.joins != nil && m.joins.chapUser != m.chapUser {
 			return nil, pdu.LoginAuthFailure, "another CHAP user than the session's"
 		}
@@ -347,14 +388,14 @@ func (m *loginMachine) mayLeave(req *pdu.LoginRequest) bool {
 	if !req.Transit {
 		return false
 	}
-	return m.stage != pdu.StageSecurity || m.access.CHAP == nil || m.authenticated
+	return m.stage != pdu.StageSecurity || !m.needsCHAP() || m.authenticated
 }
 
 // respond builds the response to req: the next piece of the answer, and the stage transition if this is the last piece.
 func (m *loginMachine) respond(req *pdu.LoginRequest, text []byte, leave bool) (pdu.LoginResponse, []byte) {
 	m.pending = append(m.pending, text...)
 	r := m.response()
-	if req.Transit && req.CSG == pdu.StageSecurity && !leave && !req.Continue && m.access.CHAP != nil && m.chap == nil {
+	if req.Transit && req.CSG == pdu.StageSecurity && !leave && !req.Continue && m.needsCHAP() && m.chap == nil {
 		return m.fail(pdu.LoginAuthFailure, "authentication was skipped")
 	}
 	piece := m.pending

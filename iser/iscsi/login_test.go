@@ -201,6 +201,18 @@ func TestLogin(t *testing.T) {
 			join: func(sessionKey, uint16) (*session, bool) { return &session{params: defaults()}, true },
 			script: []exchange{{transit: true, csg: op, nsg: ffp, keys: names("InitialR2T=No", "HeaderDigest=CRC32C"), change: func(r *pdu.LoginRequest) { r.TSIH = 9 }, transited: true,
 				want: []string{"TargetPortalGroupTag=1", "TargetAlias=disk", "InitialR2T=Reject", "HeaderDigest=CRC32C", "*"}}}},
+		{name: "names are repeated after AuthMethod=None", done: true, script: []exchange{
+			{transit: true, csg: sec, nsg: op, keys: names("SessionType=Normal", "InitiatorAlias=a", "AuthMethod=CHAP,None"), transited: true},
+			{transit: true, csg: op, nsg: ffp, keys: names("SessionType=Normal", "InitiatorAlias=a"), transited: true}}},
+		{name: "InitiatorName changes", script: []exchange{{csg: op, keys: names()},
+			{csg: op, keys: []string{"InitiatorName=" + testInitiator + "2"}, status: pdu.LoginInitiatorError}}},
+		{name: "TargetName changes", script: []exchange{{csg: op, keys: names()},
+			{csg: op, keys: []string{"TargetName=" + testTarget + "2"}, status: pdu.LoginInitiatorError}}},
+		{name: "SessionType changes", script: []exchange{{csg: op, keys: names("SessionType=Discovery")},
+			{csg: op, keys: []string{"SessionType=Normal"}, status: pdu.LoginInitiatorError}}},
+		{name: "optional CHAP must be completed once chosen", script: []exchange{
+			{transit: true, csg: sec, nsg: ffp, keys: names("AuthMethod=CHAP")},
+			{transit: true, csg: sec, nsg: ffp}}},
 		{name: "ISCSI-95 name", script: []exchange{{csg: op, keys: []string{"InitiatorName=Joe", "TargetName=" + testTarget}, status: pdu.LoginInitiatorError}}},
 	}
 	for _, tt := range tests {
@@ -542,7 +554,7 @@ func FuzzLoginText(f *testing.F) {
 					t.Fatalf("response %+v with %d bytes", r, len(out))
 				}
 			}
-			if m.done && (CheckName(m.initiator) != nil || b.chap != nil && !m.authenticated) {
+			if name, err := ParseName(m.initiator); m.done && (err != nil || name != m.initiator || b.chap != nil && !m.authenticated) {
 				t.Fatalf("logged in as %q", m.initiator)
 			}
 			m.close()

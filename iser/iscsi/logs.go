@@ -20,7 +20,7 @@ const (
 )
 
 // logs bound the lines that initiators cause, each kind for itself.
-type logs struct{ begin, failed, end, manage boundedLog }
+type logs struct{ begin, failed, end, manage, limit, staging boundedLog }
 
 func newLogs(r prometheus.Registerer) *logs {
 	unlogged := prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -33,6 +33,8 @@ func newLogs(r prometheus.Registerer) *logs {
 	l.failed.init(unlogged, "failed login")
 	l.end.init(unlogged, "connection end")
 	l.manage.init(unlogged, "task management")
+	l.limit.init(unlogged, "limit")
+	l.staging.init(unlogged, "reduced offer")
 	return l
 }
 

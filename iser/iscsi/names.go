@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/isergate/isergate/iser/internal/iscsiname"
 )
 
 // MaxNameLength is the longest iSCSI name in bytes (RFC 7143, 4.2.7.1).
@@ -14,8 +16,31 @@ const MaxNameLength = 223
 // ErrName means that a string is not an iSCSI name.
 var ErrName = errors.New("iscsi: not an iSCSI name")
 
+// NormalizeName returns the form in which iSCSI names are stored and compared: lower case, with
+// spaces and commas percent-encoded. It is idempotent and does not validate.
+func NormalizeName(name string) string { return iscsiname.Normalize(name) }
+
+// ParseName validates a name as a host may send it, and returns it normalized. Hosts build their
+// names from arbitrary host and guest names, so unlike CheckName it accepts any printable text
+// after iqn., eui. or naa. Errors wrap ErrName.
+func ParseName(name string) (string, error) {
+	normal := NormalizeName(name)
+	var why string
+	switch kind, rest, _ := strings.Cut(normal, "."); {
+	case len(normal) > MaxNameLength:
+		why = "it is longer than 223 bytes"
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }):
+		why = "it is not printable UTF-8"
+	case rest == "" || kind != "iqn" && kind != "eui" && kind != "naa":
+		why = "it must be iqn., eui. or naa. followed by an identifier"
+	default:
+		return normal, nil
+	}
+	return "", fmt.Errorf("%w: %q: %s", ErrName, clip(name), why)
+}
+
 // CheckName returns an error that Is ErrName and says why, unless name is an iSCSI name in its normal form (RFC 7143, 4.2.7 and RFC 3722):
-// iqn.yyyy-mm.domain[:string], eui. and 16, or naa. and 16 or 32 hexadecimal digits. Names are compared byte by byte.
+// iqn.yyyy-mm.domain[:string], eui. and 16, or naa. and 16 or 32 hexadecimal digits. Logins use the more lenient ParseName.
 func CheckName(name string) error {
 	bad := func(why string) error { return fmt.Errorf("%w: %q: %s", ErrName, clip(name), why) }
 	if name == "" {

@@ -15,8 +15,8 @@ type Options struct {
 
 	// QueueDepth is the command window of a session: how many commands an initiator may have in progress. Default 128, at most 4096.
 	QueueDepth int
-	// StagingBytes bounds the memory for unsolicited data of all sessions. A session whose FirstBurstLength times queue depth does not
-	// fit gets a smaller window. Default 256 MiB.
+	// StagingBytes bounds the memory for unsolicited data of all sessions. As it fills up, new sessions are offered less unsolicited
+	// data, and finally none. A session that still does not fit gets a smaller window. Default 256 MiB.
 	StagingBytes int64
 	// MaxConnections is offered for a session. Default 4.
 	MaxConnections int
@@ -34,8 +34,10 @@ type Options struct {
 	// UnsolicitedData lets initiators send unsolicited Data-Out over iSER. Default: InitialR2T=Yes, what is not immediate is fetched.
 	UnsolicitedData bool
 
-	// Algorithms are the CHAP algorithms that are accepted. Default: SHA-256 and MD5; the initiator's order decides.
+	// Algorithms are the CHAP algorithms that are accepted. Default: all; the initiator's order decides.
 	Algorithms []CHAPAlgorithm
+	// RequireDiscoveryCHAP refuses discovery sessions that do not authenticate. See CredentialSource.
+	RequireDiscoveryCHAP bool
 
 	// LoginTimeout bounds the login phase. Default 15 s.
 	LoginTimeout time.Duration
@@ -86,7 +88,7 @@ func (o *Options) ensureDefaults() {
 		o.StagingBytes = 256 << 20
 	}
 	if o.Algorithms == nil {
-		o.Algorithms = []CHAPAlgorithm{CHAPSHA256, CHAPMD5}
+		o.Algorithms = []CHAPAlgorithm{CHAPSHA3256, CHAPSHA256, CHAPSHA1, CHAPMD5}
 	}
 	dur(&o.LoginTimeout, 15*time.Second)
 	dur(&o.PingInterval, 10*time.Second)

@@ -59,6 +59,7 @@ type Server struct {
 	tsihs     map[uint16]*session
 	lastTSIH  uint16
 	staged    int64 // bytes reserved of StagingBytes
+	offered   int64 // bytes of StagingBytes that logins in progress may still reserve
 	discovery int   // discovery sessions
 	conns     map[*conn]struct{}
 	logins    map[*conn]string // connections that have not logged in, by address
@@ -169,6 +170,10 @@ func (s *Server) accept(dm Datamover, p *Portal) {
 	s.mu.Unlock()
 	if limit != "" {
 		s.metrics.refused.WithLabelValues(limit).Inc()
+		if limit != "shutdown" {
+			s.logs.limit.log(c.log, slog.LevelWarn, "connection refused: too many logins in progress",
+				"limit", s.opt.MaxLogins, "limit_per_address", s.opt.MaxLoginsPerAddress)
+		}
 		dm.Close(false)
 		return
 	}
@@ -216,6 +221,7 @@ func (s *Server) offer(t Traits) offer {
 func (s *Server) loginConfig(c *conn) loginConfig {
 	return loginConfig{
 		backend: s.opt.Backend, offer: s.offer(c.dm.Traits()), algorithms: s.opt.Algorithms, book: &s.book, group: c.portal.group(),
+		discoveryCHAP: s.opt.RequireDiscoveryCHAP, ration: s.rationStaging,
 		session: func(k sessionKey, tsih uint16) (*session, bool) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -318,11 +324,11 @@ func (s *Server) enter(ses *session, least int) (old *session, status pdu.LoginS
 	}
 	old = s.sessions[ses.key]
 	if old == nil && len(s.sessions) >= s.opt.MaxSessions {
-		return nil, pdu.LoginOutOfResources, "too many sessions"
+		return nil, pdu.LoginOutOfResources, fmt.Sprintf("too many sessions: the limit is %d", s.opt.MaxSessions)
 	}
 	if ses.key.discovery && s.discovery >= max(s.opt.MaxSessions/4, 1) {
 		// They need no authorization: they must not take the place of those that do.
-		return nil, pdu.LoginOutOfResources, "too many discovery sessions"
+		return nil, pdu.LoginOutOfResources, fmt.Sprintf("too many discovery sessions: the limit is %d", s.discovery)
 	}
 	if !s.windowLocked(ses, least) {
 		return nil, pdu.LoginOutOfResources, "no memory for unsolicited data"
@@ -400,8 +406,7 @@ func (s *Server) windowLocked(ses *session, least int) bool {
 	if first == 0 || ses.params.RDMAExtensions { // then it stays in the receives of the Datamover, which provides for the window
 		return true
 	}
-	// Immediate commands are outside of the window, and each connection may hold one command more that is about to be dropped.
-	extra := int64(ses.params.MaxConnections) * (maxImmediate + 1)
+	extra := stagingSlots(ses.params.MaxConnections)
 	room := (s.opt.StagingBytes-s.staged)/first - extra
 	if room < int64(least) {
 		return false
@@ -517,11 +522,13 @@ func (s *Server) Kick(ctx context.Context, tsih uint16) error {
 // DropTarget ends all sessions of a target, as Kick does, and returns when they are gone, or with ctx. Whoever
 // takes access away calls it after the Backend refuses new logins.
 func (s *Server) DropTarget(ctx context.Context, target string) error {
+	target = NormalizeName(target)
 	return s.dropAll(ctx, func(k sessionKey) bool { return k.target == target && !k.discovery })
 }
 
 // DropInitiator ends all sessions that an initiator has with a target.
 func (s *Server) DropInitiator(ctx context.Context, initiator, target string) error {
+	initiator, target = NormalizeName(initiator), NormalizeName(target)
 	return s.dropAll(ctx, func(k sessionKey) bool { return k.target == target && k.initiator == initiator && !k.discovery })
 }
 

@@ -136,6 +136,7 @@ func (c *conn) negotiate(in pdu.Pairs) ([]byte, bool) {
 // sendTargets answers SendTargets (RFC 7143, Appendix C). What the initiator may not see does not exist.
 func (c *conn) sendTargets(out []byte, value string) []byte {
 	var names []string
+	wanted, err := ParseName(value)
 	switch {
 	case value == "All":
 		// RFC 7143 allows All in a discovery session only. Initiators ask for it in normal
@@ -150,15 +151,15 @@ func (c *conn) sendTargets(out []byte, value string) []byte {
 		}
 	case value == "" && !c.s.key.discovery:
 		names = []string{c.s.key.target}
-	case CheckName(value) != nil:
+	case err != nil:
 		return pdu.AppendPair(out, "SendTargets", pdu.ValueReject)
 	case !c.s.key.discovery:
-		if value != c.s.key.target {
+		if wanted != c.s.key.target {
 			return pdu.AppendPair(out, "SendTargets", pdu.ValueReject)
 		}
-		names = []string{value}
+		names = []string{wanted}
 	default:
-		names = keep(c.srv.opt.Backend.Targets(c.srv.ctx, c.s.key.initiator), value)
+		names = keep(c.srv.opt.Backend.Targets(c.srv.ctx, c.s.key.initiator), wanted)
 	}
 	addresses := c.srv.addresses(c)
 	for _, name := range names {
@@ -172,7 +173,7 @@ func (c *conn) sendTargets(out []byte, value string) []byte {
 
 func keep(names []string, name string) []string {
 	for _, n := range names {
-		if n == name {
+		if NormalizeName(n) == name {
 			return []string{name}
 		}
 	}

@@ -229,6 +229,10 @@ func (l *Listener) run() {
 			continue
 		}
 		if !l.enter(nc) {
+			if l.ctx.Err() == nil {
+				l.log(nc, slog.LevelWarn, "connection refused: too many logins in progress",
+					"limit", l.opt.MaxPending, "limit_per_address", l.opt.MaxPendingPerAddress)
+			}
 			l.opt.Metrics.first.WithLabelValues(firstRefused).Inc()
 			nc.Close()
 			continue

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/isergate/isergate/iser/internal/iscsiname"
 	"github.com/isergate/isergate/iser/scsi/reservation"
 )
 
@@ -20,7 +21,7 @@ type ReservationKeeper interface {
 
 // port names a nexus for ever.
 func (n Nexus) port() reservation.Nexus {
-	return reservation.Nexus{Initiator: reservation.PortName(n.InitiatorName, n.ISID), Target: n.TargetName, Port: n.PortalGroup}
+	return reservation.Nexus{Initiator: reservation.PortName(iscsiname.Normalize(n.InitiatorName), n.ISID), Target: n.TargetName, Port: n.PortalGroup}
 }
 
 // Reservations returns the persistent reservations in force. The value is shared: it must not be written to.
@@ -35,7 +36,27 @@ func (u *LogicalUnit) Reservations() reservation.State {
 func (u *LogicalUnit) LoadReservations(kept func() reservation.State) {
 	u.persistMu.Lock()
 	defer u.persistMu.Unlock()
-	u.enforce(kept(), nil)
+	u.enforce(normalizeRegistrants(kept()), nil)
+}
+
+// normalizeRegistrants returns s with normalized initiator names. The first release stored eui. and
+// naa. names as hosts sent them. If a port registered under two spellings, the holder is kept.
+func normalizeRegistrants(s reservation.State) reservation.State {
+	stored := s.Registrants
+	s.Registrants = nil
+	index := make(map[reservation.Nexus]int, len(stored))
+	for _, r := range stored {
+		if name, isid, ok := reservation.SplitPortName(r.Initiator); ok {
+			r.Initiator = reservation.PortName(iscsiname.Normalize(name), isid)
+		}
+		if i, seen := index[r.Nexus]; !seen {
+			index[r.Nexus] = len(s.Registrants)
+			s.Registrants = append(s.Registrants, r)
+		} else if r.Holder {
+			s.Registrants[i] = r
+		}
+	}
+	return s
 }
 
 // ClearReservations removes the persistent reservation and all registrations, as PERSISTENT RESERVE OUT with CLEAR does, for an operator
@@ -138,6 +159,9 @@ func (c *call) reserveOut(ctx context.Context, r reservation.Request) Result {
 	})
 	if errors.Is(err, reservation.ErrConflict) {
 		return Result{Status: ReservationConflict}
+	}
+	if errors.Is(err, reservation.ErrFull) {
+		u.opt.Logger.Warn("registration refused: too many registrants", "initiator", c.nexus.InitiatorName, "limit", reservation.MaxRegistrants)
 	}
 	for _, known := range reservationFaults {
 		if errors.Is(err, known.err) {
@@ -244,7 +268,7 @@ func decodeTransportID(b []byte) (string, bool) {
 	}
 	text, _, ended := strings.Cut(string(b[4:][:length]), "\x00")
 	name, isid, ok := reservation.SplitPortName(text)
-	return reservation.PortName(strings.ToLower(name), isid), ok && ended
+	return reservation.PortName(iscsiname.Normalize(name), isid), ok && ended
 }
 
 func appendTransportID(b []byte, port string) []byte {

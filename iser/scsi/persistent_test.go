@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -458,4 +459,24 @@ func TestPreemptAndAbort(t *testing.T) {
 			r.want(tur, nil, 0, "06/2A/05")
 		})
 	}
+}
+
+// A reservation that was stored under a name with capitals still belongs to its host.
+func TestStoredRegistrantsAreNormalized(t *testing.T) {
+	r := newRig(t, scsitest.NewMedium(64, 512))
+	port := func(name string) reservation.Nexus {
+		return reservation.Nexus{Initiator: reservation.PortName(name, r.a.ISID), Target: r.a.TargetName, Port: r.a.PortalGroup}
+	}
+	r.u.LoadReservations(func() reservation.State {
+		return reservation.State{Type: reservation.ExclusiveAccess, Registrants: []reservation.Registrant{
+			{Nexus: port(r.a.InitiatorName), Key: 1},
+			{Nexus: port(strings.ToUpper(r.a.InitiatorName)), Key: 2, Holder: true},
+		}}
+	})
+	if err := r.u.Reservations().Check(); err != nil {
+		t.Error(err)
+	}
+	r.wantOn(r.a, rw(0x2A, 0, 0, 1), fill(512, 1), 0, "good")
+	r.wantOn(r.b, rw(0x2A, 0, 0, 1), fill(512, 1), 0, "conflict")
+	r.reserveOut(r.a, reservation.Release, reservation.ExclusiveAccess, 2, 0, "good")
 }
