@@ -100,7 +100,7 @@ type Node struct {
 	Portals []Portal  `json:"portals"` // for initiators
 	Group   uint16    `json:"group"`   // tag of its portal group, from 1; given by the state machine
 	State   NodeState `json:"state"`
-	Knows   uint8     `json:"knows"` // the newest version of commands that its program knows
+	Knows   uint8     `json:"knows"` // the feature level of its program: see Level
 }
 
 func (n *Node) key() uuid.UUID           { return n.ID }

@@ -146,6 +146,9 @@ func (a *Agreed) read(s *meta.State) State {
 
 // write brings a draft to what next says. A volume that it does not have yet gets a place, and an epoch above those in epochs.
 func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) error {
+	if err := checkUpgraded(s, func() State { return a.read(s) }, next); err != nil {
+		return err
+	}
 	for _, v := range next.Volumes {
 		n := meta.Volume{ID: v.ID, FirstEpoch: epochs[v.ID] + 1}
 		if was := s.Volume(v.ID); was != nil {
@@ -168,7 +171,9 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		}
 	}
 	writeNotices(s, next.Volumes)
+	kept := make(map[string]bool, len(next.Targets))
 	for _, t := range next.Targets {
+		kept[t.Name] = true
 		n := meta.Target{Name: t.Name}
 		was := s.Target(t.Name)
 		if was != nil {
@@ -187,7 +192,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		meta.Put(&s.Targets, &n)
 	}
 	for _, t := range slices.Clone(s.Targets) {
-		if next.Target(t.Name) == nil {
+		if !kept[t.Name] {
 			meta.Delete(&s.Targets, t.Name)
 		}
 	}

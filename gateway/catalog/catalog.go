@@ -21,7 +21,8 @@ import (
 // Limits of a catalogue.
 const (
 	MaxVolumes       = 4096
-	MaxTargets       = 1024
+	TargetLimit      = MaxVolumes
+	MaxTargets       = 1024 // replaces TargetLimit while a cluster has a node of the first release
 	MaxACLsPerTarget = 1024
 	MaxLUN           = 255
 	MinVolumeBytes   = 1 << 20
@@ -285,12 +286,24 @@ func CheckVolumeName(name string) error {
 	return nil
 }
 
-// CheckName returns an iSCSI name in the form in which names are compared (RFC 7143, 4.2.7: lower
-// case), or what is wrong with it.
+const nameExample = "iqn.2026-11.com.example:name"
+
+// CheckName validates a target name and returns it normalized. Target names appear in URLs and
+// device paths, so they must follow RFC 3722, except for capitals and underscores.
 func CheckName(name string) (string, error) {
-	name = strings.ToLower(name)
-	if err := iscsi.CheckName(name); err != nil {
-		return "", fmt.Errorf("%w; an example is iqn.2026-11.com.example:name", err)
+	normal, err := CheckInitiatorName(name)
+	if err == nil && iscsi.CheckName(strings.ReplaceAll(normal, "_", "x")) != nil {
+		return "", fmt.Errorf(`%w: %q: use iqn.YYYY-MM. followed by letters, digits and "-.:_", as in %s, `+
+			"or eui. with 16 or naa. with 16 or 32 hexadecimal digits", iscsi.ErrName, name, nameExample)
+	}
+	return normal, err
+}
+
+// CheckInitiatorName accepts every name that can log in, and returns it normalized.
+func CheckInitiatorName(name string) (string, error) {
+	name, err := iscsi.ParseName(name)
+	if err != nil {
+		return "", fmt.Errorf("%w; an example is %s", err, nameExample)
 	}
 	return name, nil
 }
@@ -330,8 +343,8 @@ func (s *State) Check() error {
 	if len(s.Volumes) > MaxVolumes {
 		fault("more than %d volumes", MaxVolumes)
 	}
-	if len(s.Targets) > MaxTargets {
-		fault("more than %d targets", MaxTargets)
+	if len(s.Targets) > TargetLimit {
+		fault("more than %d targets", TargetLimit)
 	}
 	names, ids := map[string]bool{}, map[uuid.UUID]bool{}
 	for _, v := range s.Volumes {
@@ -406,7 +419,7 @@ func (t *Target) check(volumes map[uuid.UUID]bool) error {
 	}
 	initiators := map[string]bool{}
 	for _, acl := range t.ACLs {
-		if name, err := CheckName(acl.Initiator); err != nil || name != acl.Initiator || initiators[name] {
+		if name, err := CheckInitiatorName(acl.Initiator); err != nil || name != acl.Initiator || initiators[name] {
 			return fmt.Errorf("ACL entry %q is there twice or no iSCSI name in lower case", acl.Initiator)
 		}
 		initiators[acl.Initiator] = true

@@ -48,6 +48,7 @@ type Config struct {
 	Metrics Metrics    `yaml:"metrics"`
 	Log     Log        `yaml:"log"`
 	Debug   Debug      `yaml:"debug"`
+	ISCSI   ISCSI      `yaml:"iscsi"`
 	ISER    ISER       `yaml:"iser"`
 	Cache   Cache      `yaml:"cache"`
 	Destage Destage    `yaml:"destage"`
@@ -488,6 +489,7 @@ func (c *Config) Complete() (faults []Fault) {
 			c.Memory, c.Cache.Arena, c.Cache.MapMemory, c.Cache.ReadCacheMemory, c.ISER.Memory, index, rest, least)
 	}
 	c.Destage.complete(fault)
+	c.ISCSI.complete(fault)
 	return faults
 }
 

@@ -12,11 +12,12 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/iser/iscsi"
 )
 
 // findTarget returns the entry of a target.
 func findTarget(s *catalog.State, name string) (*catalog.Target, error) {
-	if t := s.Target(strings.ToLower(name)); t != nil {
+	if t := s.Target(iscsi.NormalizeName(name)); t != nil {
 		return t, nil
 	}
 	return nil, notFound("there is no target %q: see \"isergate target list\", or make it with \"isergate target create\"", name)
@@ -27,8 +28,8 @@ func addTarget(s *catalog.State, name string) error {
 	if s.Target(name) != nil {
 		return conflict("there is a target %s already", name)
 	}
-	if len(s.Targets) >= catalog.MaxTargets {
-		return conflict("there are %d targets already, which is the most", catalog.MaxTargets)
+	if len(s.Targets) >= catalog.TargetLimit {
+		return conflict("the limit of %d targets is reached: delete one, or map the volume at an existing target", catalog.TargetLimit)
 	}
 	s.Targets = append(s.Targets, catalog.Target{Name: name})
 	return nil
@@ -74,8 +75,8 @@ func mapLUN(s *catalog.State, target string, id uuid.UUID, number *int) (catalog
 }
 
 // describeTarget is the API's view of a target.
-func (a *Service) describeTarget(s *catalog.State, t *catalog.Target) api.Target {
-	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, ACLs: []api.ACL{}, Open: a.opt.Frontend.Open(t.Name), Sessions: a.opt.Frontend.SessionsOf(t.Name)}
+func (a *Service) describeTarget(s *catalog.State, t *catalog.Target, sessions int) api.Target {
+	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, ACLs: []api.ACL{}, Open: a.opt.Frontend.Open(t.Name), Sessions: sessions}
 	for _, lun := range t.LUNs {
 		out.LUNs = append(out.LUNs, describeLUN(s, lun))
 	}
@@ -104,9 +105,10 @@ func describeACL(acl catalog.ACL) api.ACL {
 // Targets implements api.Service.
 func (a *Service) Targets(context.Context) ([]api.Target, error) {
 	state := a.opt.Catalog.State()
+	sessions := a.opt.Frontend.SessionCounts()
 	out := []api.Target{}
 	for i := range state.Targets {
-		out = append(out, a.describeTarget(&state, &state.Targets[i]))
+		out = append(out, a.describeTarget(&state, &state.Targets[i], sessions[state.Targets[i].Name]))
 	}
 	slices.SortFunc(out, func(a, b api.Target) int { return strings.Compare(a.Name, b.Name) })
 	return out, nil
@@ -122,7 +124,7 @@ func (a *Service) CreateTarget(_ context.Context, r api.CreateTarget) (api.Targe
 	if err != nil {
 		return api.Target{}, err
 	}
-	return a.describeTarget(&state, state.Target(name)), nil
+	return a.describeTarget(&state, state.Target(name), 0), nil
 }
 
 // DeleteTarget implements api.Service.
@@ -211,7 +213,7 @@ func (a *Service) Initiators(ctx context.Context, target string) ([]string, erro
 
 // AddACL implements api.Service.
 func (a *Service) AddACL(_ context.Context, target string, r api.AddACL) (api.ACL, error) {
-	initiator, err := catalog.CheckName(r.Initiator)
+	initiator, err := catalog.CheckInitiatorName(r.Initiator)
 	if err != nil {
 		return api.ACL{}, invalid("%w", err)
 	}
@@ -250,7 +252,7 @@ func (a *Service) AddACL(_ context.Context, target string, r api.AddACL) (api.AC
 
 // RemoveACL implements api.Service.
 func (a *Service) RemoveACL(_ context.Context, target, initiator string) error {
-	initiator = strings.ToLower(initiator)
+	initiator = iscsi.NormalizeName(initiator)
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
 		t, err := findTarget(s, target)
 		if err != nil {

@@ -24,6 +24,10 @@ import (
 // longer than this are aborted, unacknowledged.
 const logoutTimeout = 10 * time.Second
 
+// minStaging is the smallest budget for unsolicited data. Sessions reserve their worst case of it,
+// but allocate only for writes in flight.
+const minStaging = 256 << 20
+
 // Paths describes this node as one of the paths to its targets.
 type Paths interface {
 	// PortalGroup waits for the tag of this node's portal group; false means that ctx ended.
@@ -64,10 +68,11 @@ type Frontend struct {
 	Server *iscsi.Server
 	Open   func(target string) bool
 
-	paths    Paths
-	log      *slog.Logger
-	portals  portals
-	stopping atomic.Bool
+	paths     Paths
+	maxLogins int
+	log       *slog.Logger
+	portals   portals
+	stopping  atomic.Bool
 
 	mu       sync.RWMutex // guards what follows
 	targets  map[string]*target
@@ -77,8 +82,14 @@ type Frontend struct {
 // New returns a frontend that does not listen yet. Close it even after an error.
 func New(o Options) (*Frontend, error) {
 	f := &Frontend{Open: o.Open, paths: o.Paths, log: o.Logger, targets: map[string]*target{}, revoking: map[*revocation]bool{}}
+	f.maxLogins = o.Config.ISCSI.MaxLogins
 	var err error
-	if f.Server, err = iscsi.NewServer(iscsi.Options{Backend: f, Lapsed: o.PausedSince, Registerer: o.Registerer, Logger: o.Logger}); err != nil {
+	if f.Server, err = iscsi.NewServer(iscsi.Options{
+		Backend: f, RequireDiscoveryCHAP: o.Config.ISCSI.RequireDiscoveryCHAP,
+		MaxSessions: o.Config.ISCSI.MaxSessions, MaxLogins: f.maxLogins, MaxLoginsPerAddress: f.maxLogins / 2,
+		StagingBytes: max(int64(o.Config.Memory)/4, minStaging),
+		Lapsed:       o.PausedSince, Registerer: o.Registerer, Logger: o.Logger,
+	}); err != nil {
 		return f, err
 	}
 	f.portals.metrics = portal.NewMetrics(o.Registerer)

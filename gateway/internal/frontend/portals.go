@@ -47,7 +47,10 @@ func (f *Frontend) Listen(ctx context.Context, list []config.Portal) (err error)
 		if err != nil {
 			return err
 		}
-		l, err := portal.Serve(nl, portal.Options{Transport: transport, ISER: f.portals.iser, Metrics: f.portals.metrics, Logger: f.log})
+		l, err := portal.Serve(nl, portal.Options{
+			Transport: transport, ISER: f.portals.iser, Metrics: f.portals.metrics, Logger: f.log,
+			MaxPending: f.maxLogins, MaxPendingPerAddress: f.maxLogins / 2,
+		})
 		if err != nil {
 			_ = nl.Close()
 			return fmt.Errorf("portal %s: %w", p.Listen, err)

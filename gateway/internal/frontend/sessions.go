@@ -45,6 +45,17 @@ func (f *Frontend) SessionsOf(target string) (count int) {
 	return count
 }
 
+// SessionCounts counts the normal sessions of each target.
+func (f *Frontend) SessionCounts() map[string]int {
+	counts := map[string]int{}
+	for _, s := range f.Server.Sessions() {
+		if !s.Discovery {
+			counts[s.Target]++
+		}
+	}
+	return counts
+}
+
 // revocation ends the sessions of an initiator whose ACL entry was removed or changed.
 type revocation struct {
 	done chan struct{}

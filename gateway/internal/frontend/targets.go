@@ -2,6 +2,7 @@ package frontend
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/google/uuid"
@@ -17,7 +18,10 @@ type target struct {
 	inventory *scsi.Inventory
 }
 
-var _ iscsi.Backend = (*Frontend)(nil)
+var (
+	_ iscsi.Backend          = (*Frontend)(nil)
+	_ iscsi.CredentialSource = (*Frontend)(nil)
+)
 
 // Authorize implements iscsi.Backend.
 func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.Access, error) {
@@ -37,14 +41,27 @@ func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.A
 	acl := t.entry.ACL(initiator)
 	switch {
 	case acl != nil && acl.CHAP != nil:
-		access.CHAP = &iscsi.CHAP{
-			User: acl.CHAP.User, Secret: acl.CHAP.Secret,
-			MutualUser: acl.CHAP.MutualUser, MutualSecret: acl.CHAP.MutualSecret,
-		}
+		access.CHAP = credentials(acl.CHAP)
 	case acl == nil && !f.Open(name):
 		return iscsi.Access{}, iscsi.ErrForbidden
 	}
 	return access, nil
+}
+
+func credentials(c *catalog.CHAP) *iscsi.CHAP {
+	return &iscsi.CHAP{User: c.User, Secret: c.Secret, MutualUser: c.MutualUser, MutualSecret: c.MutualSecret}
+}
+
+// Credentials implements iscsi.CredentialSource.
+func (f *Frontend) Credentials(_ context.Context, initiator string) (list []iscsi.CHAP) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	for _, name := range slices.Sorted(maps.Keys(f.targets)) {
+		if acl := f.targets[name].entry.ACL(initiator); acl != nil && acl.CHAP != nil {
+			list = append(list, *credentials(acl.CHAP))
+		}
+	}
+	return list
 }
 
 // Targets implements iscsi.Backend.

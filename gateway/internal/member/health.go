@@ -7,6 +7,7 @@ import (
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 // ErrExpelled is returned by a node that was removed from its cluster.
@@ -63,7 +64,7 @@ func Health(status cluster.Status) (health, trouble string) {
 // Explain translates an error of the cluster.
 func Explain(err error) error {
 	switch {
-	case errors.Is(err, meta.ErrRefused):
+	case errors.Is(err, meta.ErrRefused), errors.Is(err, catalog.ErrUpgrade):
 		return api.Errorf(api.CodeConflict, "%w", err)
 	case errors.Is(err, cluster.ErrUnavailable), errors.Is(err, cluster.ErrUncertain):
 		return api.Errorf(api.CodeUnavailable, "%w: a majority of the nodes has to run, see \"isergate cluster list\"", err)

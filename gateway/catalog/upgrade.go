@@ -1,0 +1,45 @@
+package catalog
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/iser/iscsi"
+)
+
+// ErrUpgrade is returned for a change that some node of the cluster is too old to accept.
+var ErrUpgrade = errors.New("cluster upgrade is incomplete")
+
+// extension describes the first thing in the targets that the first release refuses, or is empty.
+func (s *State) extension() string {
+	if len(s.Targets) > MaxTargets {
+		return fmt.Sprintf("more than %d targets", MaxTargets)
+	}
+	for _, t := range s.Targets {
+		if iscsi.CheckName(t.Name) != nil {
+			return fmt.Sprintf("the name %q", t.Name)
+		}
+		for _, acl := range t.ACLs {
+			if iscsi.CheckName(acl.Initiator) != nil {
+				return fmt.Sprintf("the name %q", acl.Initiator)
+			}
+		}
+	}
+	return ""
+}
+
+// checkUpgraded refuses to introduce an extension while a node of the first release remains. Such a
+// node validates the whole catalogue, so it would fail all its later changes, reservations included.
+// If one joined after the extension, changes stay possible, so that the extension can be removed.
+func checkUpgraded(s *meta.State, current func() State, next *State) error {
+	old := s.NodesBelow(meta.LevelExtendedTargets)
+	if len(old) == 0 {
+		return nil
+	}
+	if was, what := current(), next.extension(); what != "" && was.extension() == "" {
+		return fmt.Errorf("%w: older nodes do not accept %s: upgrade or remove %s first", ErrUpgrade, what, strings.Join(old, ", "))
+	}
+	return nil
+}
