@@ -37,6 +37,10 @@ log:
   format: json
 debug:
   pprof: 127.0.0.1:6060
+iscsi:
+  require_discovery_chap: true
+  max_sessions: 100
+  max_logins: 10
 iser:
   memory: 64MiB
   no_crc: true
@@ -90,6 +94,7 @@ func TestLoadFull(t *testing.T) {
 		Metrics: Metrics{"127.0.0.1:9464"},
 		Log:     Log{"debug", "json"},
 		Debug:   Debug{"127.0.0.1:6060"},
+		ISCSI:   ISCSI{true, 100, 10},
 		ISER:    ISER{64 * units.MiB, true},
 		Cache: Cache{8 * units.GiB, 32 * units.MiB, 64 * units.MiB, 128 * units.MiB, 100e9, 256 * units.MiB, units.GiB, 4 * units.MiB,
 			500 * time.Millisecond, 4, 5 * time.Second, 15 * time.Second, "/mnt/nvme", "/mnt/ssd"},

@@ -306,10 +306,11 @@ type outgoing struct {
 
 	canQuery bool // set before the connection is used
 
-	mu    sync.Mutex // guards what follows
-	calls map[uint32]*call
-	last  uint32
-	ended bool
+	mu      sync.Mutex // guards what follows
+	calls   map[uint32]*call
+	last    uint32
+	ended   bool
+	wasFull bool // maxTasks was reached, and that was logged
 }
 
 func (out *outgoing) awaitReady() error {
@@ -367,6 +368,10 @@ type event struct {
 func (out *outgoing) begin(c *call) bool {
 	out.mu.Lock()
 	defer out.mu.Unlock()
+	if len(out.calls) >= maxTasks && !out.wasFull {
+		out.wasFull = true
+		c.f.opt.Logger.Warn("too many forwarded commands: further ones wait; prefer paths to the owner", "limit", maxTasks)
+	}
 	if out.ended || len(out.calls) >= maxTasks {
 		return false
 	}

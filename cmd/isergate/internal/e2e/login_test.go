@@ -240,3 +240,28 @@ func TestLoginAtTheTargetLimit(t *testing.T) {
 		t.Errorf("%d targets listed, %d discovered: %v", len(listed), len(found), err)
 	}
 }
+
+// A node of the first release could change nothing if the catalogue held a name that it rejects.
+func TestRollingUpgradeDefersNewNames(t *testing.T) {
+	released := os.Getenv("ISERGATE_RELEASED_BINARY")
+	if released == "" {
+		t.Skip("needs ISERGATE_RELEASED_BINARY: run .ci/soak upgrade")
+	}
+	t.Parallel()
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.program = released })
+	first, last := c.all[0], c.all[2]
+	first.run("target", "create", target)
+	for _, g := range c.all {
+		g.stop()
+		g.program = binary
+		g.start()
+		if g == last {
+			break
+		}
+		c.until("the name is refused", func() bool {
+			return strings.Contains(g.try("acl", "add", target, host+"_1").stderr, "upgrade is incomplete")
+		})
+		c.until("the old node makes a change", func() bool { return last.try("acl", "add", target, host).code == exitOK })
+	}
+	c.until("the name is accepted", func() bool { return first.try("acl", "add", target, host+"_1").code == exitOK })
+}
