@@ -69,7 +69,7 @@ const (
 // and nothing from a newer owner. It changes nothing. The error Is ErrBadCopy, or is the store's.
 func CheckCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
 	err := checkCopy(ctx, steady(b), id, u, depth)
-	if errors.Is(err, objectstore.ErrCorrupt) || errors.Is(err, objectstore.ErrNotFound) || errors.Is(err, ErrPurged) {
+	if unreadable(err) || errors.Is(err, ErrPurged) {
 		return badCopyf("%w", err)
 	}
 	return err
@@ -138,6 +138,11 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 	for _, p := range u.Ahead {
 		needed[p] = true
 	}
+	marked, err := ListUnreadable(ctx, b, id)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(needed, func(p Position, _ bool) bool { return marked[p] }) // accepted losses
 	return checkObjects(ctx, b, id, slices.Collect(maps.Keys(needed)), depth)
 }
 
@@ -229,7 +234,7 @@ func sameObject(ctx context.Context, a, b objectstore.Bucket, key string) (bool,
 	if err == nil {
 		_, err = b.GetRange(ctx, key, 0, y)
 	}
-	if errors.Is(err, objectstore.ErrNotFound) {
+	if unreadable(err) {
 		return false, nil
 	}
 	return err == nil && bytes.Equal(x, y), err

@@ -43,6 +43,10 @@ func TestCheckCopy(t *testing.T) {
 		"truncated":                  {func(c *memBucket) { c.objs[key(2)] = c.objs[key(2)][:HeaderBlock+1] }, DepthHeaders, key(2)},
 		"flipped bit":                {func(c *memBucket) { c.objs[key(5)][HeaderBlock] ^= 1 }, DepthPayloads, key(5)},
 		"restored elsewhere":         {func(c *memBucket) { restore(t, c, id, "b") }, DepthTail, "taken the volume over"},
+		"accepted loss": {func(c *memBucket) {
+			delete(c.objs, key(2))
+			wantErr(t, MarkUnreadable(t.Context(), c, id, Position{1, 2}, true), nil)
+		}, DepthHeaders, ""},
 		"another writer": {func(c *memBucket) {
 			clear(c.objs)
 			other, _ := attach(t, c, id, want(1, 1, 0), "b")
