@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -121,8 +123,7 @@ func (v *Volume) journalLoss(ctx context.Context, r *replayed) error {
 func (v *Volume) setAside(ctx context.Context, r *replayed) error {
 	text := fmt.Sprintf("the journal is of generation %d, and the volume has been served without it since: it is not replayed", r.generation)
 	if len(r.recs) > 0 {
-		name := fmt.Sprintf("%s-%s-%d-%d", v.id, v.e.journal.Incarnation(), r.generation, r.last)
-		dir := filepath.Join(v.e.opt.Dir, "superseded", name)
+		dir := v.e.asideDir(v.id, r)
 		if err := v.e.exportRecords(ctx, dir, r.recs); err != nil {
 			return fmt.Errorf("%s, and its writes cannot be saved in %s: %w: correct that and restart", text, dir, err)
 		}
@@ -138,6 +139,11 @@ func (v *Volume) setAside(ctx context.Context, r *replayed) error {
 	v.object.suspend(ErrLostWrites) // fails the barriers that wait for these records
 	v.object.resume()
 	return nil
+}
+
+// asideDir is where a volume's records are saved when they are set aside.
+func (e *Engine) asideDir(id uuid.UUID, r *replayed) string {
+	return filepath.Join(e.opt.Dir, "superseded", fmt.Sprintf("%s-%s-%d-%d", id, e.journal.Incarnation(), r.generation, r.last))
 }
 
 // exportRecords writes the payloads of recs to dir/data, and a line for each to dir/index.

@@ -286,6 +286,40 @@ func TestSupersededJournalWithHigherGeneration(t *testing.T) {
 	})
 }
 
+// The journal is swapped for one from which the same volume was once deleted.
+func TestJournalThatForgotTheVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := eras(t)["current"]
+		deleted := combine(t, w, w, w)
+		deleted.run(t, func(v *Volume, _ *eventTrail) { succeed(t, v.e.Forget(t.Context(), v.id, nil, false)) })
+		combine(t, deleted, w, w).run(t, func(v *Volume, events *eventTrail) {
+			if got := firstBlocks(t, v); got != "543" || events.text("writes_lost") == "" {
+				t.Errorf("reads %s, and reports %q", got, events.text("writes_lost"))
+			}
+			wantLoss(t, v)
+		})
+	})
+}
+
+func TestRestoreOverOrphanedRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := eras(t)["current"]
+		e, events := w.openLazy(t, testNode)
+		defer closeEngine(t, e)
+		if _, _, err := e.Restore(t.Context(), w.config("a", 1)); err == nil || !strings.Contains(err.Error(), "--allow-loss") {
+			t.Fatal(err)
+		}
+		v, _, err := e.RestoreWith(t.Context(), w.config("a", 1), RestoreOptions{AllowLoss: true})
+		succeed(t, err)
+		_, dir, _ := strings.Cut(events.text("journal_superseded"), "saved in ")
+		saved, err := vfs.ReadFile(w.disk, dir+"/data", 1<<20)
+		succeed(t, err)
+		if got := firstBlocks(t, v); got != "543" || !bytes.Contains(saved, bytes.Repeat([]byte{6}, 4096)) {
+			t.Errorf("reads %s, or the last write was not saved", got)
+		}
+	})
+}
+
 func TestRebuildDoesNotTakeVolumeFromNewOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := eras(t)["current"]

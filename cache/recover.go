@@ -227,7 +227,10 @@ func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 	if err := v.openHome(); err != nil {
 		return nil, err
 	}
-	meta, known := v.home.saved, v.home.saved.Epoch != 0 && !v.home.saved.Loading && !r.forgotten
+	// Forget drops the map first, so a map beside a journal that has forgotten the volume shows the
+	// journal to be the wrong one, unless its records were set aside.
+	setAside := r.forgotten && r.lost
+	meta, known := v.home.saved, v.home.saved.Epoch != 0 && !v.home.saved.Loading && !setAside
 	v.grow(meta.Size)
 	v.generation = max(1, meta.Generation, r.generation)
 	// The map is kept as evidence of a wrong journal until reconcileJournal has acted on it.

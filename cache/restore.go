@@ -14,7 +14,8 @@ import (
 
 // RestoreOptions configures Engine.RestoreWith.
 type RestoreOptions struct {
-	// AllowLoss restores what is readable of a volume with missing or corrupt objects.
+	// AllowLoss restores what is readable of a volume with missing or corrupt objects, and sets
+	// aside records of the volume that are left in the journal.
 	AllowLoss bool
 	// Clustered means that the caller hands the volume to Replicate next, so that a stored policy
 	// may keep the quorum level.
@@ -50,8 +51,8 @@ func (e *Engine) Restore(ctx context.Context, cfg VolumeConfig) (*Volume, Restor
 // with an error that Is objectstore.ErrCorrupt.
 func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOptions) (*Volume, RestoreReport, error) {
 	var none RestoreReport
-	if e.found(cfg.ID).needed() {
-		return nil, none, fmt.Errorf("volume %s is in this node's journal: open it or forget it first", cfg.ID)
+	if err := e.clearOrphan(ctx, cfg.ID, o.AllowLoss); err != nil {
+		return nil, none, err
 	}
 	policy, warning := cfg.Policy, ""
 	if policy == (Policy{}) && cfg.Bucket != nil {
@@ -145,6 +146,28 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 		Name: cfg.Name, SizeBytes: cfg.SizeBytes, BlockSize: cfg.BlockSize,
 		Gap: gap, Policy: policy, PolicyWarning: warning, BeyondCut: state.Cut.Objects, Loss: loss,
 	}, nil
+}
+
+// clearOrphan makes way for the restore of a volume whose records are in the journal although it
+// is not open, as after a lost catalogue or a swapped disk. They may be newer than the bucket.
+func (e *Engine) clearOrphan(ctx context.Context, id uuid.UUID, allowLoss bool) error {
+	r := e.found(id)
+	if !r.needed() {
+		return nil
+	}
+	if !allowLoss {
+		return fmt.Errorf("volume %s is in this node's journal, with writes that the bucket may lack: "+
+			"put back the catalogue that belongs to this journal, or restore with --allow-loss to set them aside", id)
+	}
+	dir := e.asideDir(id, r)
+	if err := e.exportRecords(ctx, dir, r.recs); err != nil {
+		return fmt.Errorf("cannot save the journal's writes in %s: %w", dir, err)
+	}
+	e.opt.Events(Event{
+		Time: time.Now(), Severity: "error", Type: "journal_superseded", Volume: id,
+		Text: fmt.Sprintf("a restore replaces the journal's writes up to LSN %d; they are saved in %s", r.last, dir),
+	})
+	return e.Forget(ctx, id, nil, false)
 }
 
 // describeLoss says what a restore left out; it is empty if the whole log was used.
