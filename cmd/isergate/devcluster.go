@@ -110,6 +110,11 @@ func (d *devNodes) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Nodes that all change their addresses at once cannot find each other.
+	portFile, port := filepath.Join(d.dir, "port"), fmt.Sprint(d.port)
+	if before, _ := os.ReadFile(portFile); d.n > 1 && len(before) > 0 && string(before) != port {
+		return api.Errorf(api.CodeConflict, "the cluster in %s uses --port %s: give that port, or use another --dir", d.dir, before)
+	}
 	if !exists(d.configFile()) {
 		if err := os.MkdirAll(d.dir, 0o700); err != nil {
 			return err
@@ -148,6 +153,9 @@ func (d *devNodes) run(ctx context.Context) error {
 		if cause := context.Cause(ctx); cause != nil {
 			return cause
 		}
+		return err
+	}
+	if err := os.WriteFile(portFile, []byte(port), 0o600); err != nil {
 		return err
 	}
 	d.explain()

@@ -23,6 +23,7 @@ const (
 func TestDevCluster(t *testing.T) {
 	t.Parallel()
 	a, b := t.TempDir(), t.TempDir()
+	port := fmt.Sprint(freePort(t, 1, 100, 101))
 	// run starts the nodes, lets a person do something once they serve, and returns what was printed, with the exit code.
 	run := func(dir string, nodes int, serving func()) (string, int) {
 		t.Helper()
@@ -31,7 +32,7 @@ func TestDevCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer out.Close()
-		cmd := exec.CommandContext(t.Context(), binary, "dev-cluster", "--nodes", fmt.Sprint(nodes), "--dir", dir, "--port", fmt.Sprint(freePort(t, 1, 100, 101)))
+		cmd := exec.CommandContext(t.Context(), binary, "dev-cluster", "--nodes", fmt.Sprint(nodes), "--dir", dir, "--port", port)
 		cmd.Stdout, cmd.Stderr = out, out
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 		if err := cmd.Start(); err != nil {
@@ -90,6 +91,7 @@ func TestDevCluster(t *testing.T) {
 	if r := execute(t, nil, binary, "dev-cluster", "--nodes", "1", "--dir", t.TempDir(), "--port", taken); r.code != exitFailed || !strings.Contains(r.stderr, "address already in use") {
 		t.Errorf("the port is taken: exit %d\n%s", r.code, r.stderr)
 	}
+	mentions(t, execute(t, nil, binary, "dev-cluster", "--nodes", "2", "--dir", a, "--port", taken).stderr, "uses --port "+port)
 	if text, code := run(b, 1, func() {}); code != exitOK {
 		t.Fatalf("exit %d:\n%s", code, text)
 	}
