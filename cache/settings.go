@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,9 +13,10 @@ import (
 
 // settingsState tracks the volume's settings record in the bucket. destager.mu guards it.
 type settingsState struct {
-	changes uint64 // policy changes since the volume was opened
+	changes uint64 // changes of policy or name since the volume was opened
 	stored  uint64 // how many of them the record reflects
 	epoch   uint64 // of the record
+	name    string // set by SetName; empty: the name that the volume was opened with
 }
 
 // uploadAhead is how many objects may be uploaded beyond the first one that is not stored. A
@@ -28,6 +30,25 @@ func (d *destager) policyChanged() {
 	d.settings.changes++
 	d.mu.Unlock()
 	d.wake()
+}
+
+// SetName renames the volume in its bucket; Wait(Object) covers it. Status and object headers keep
+// the old name until the volume is reopened, because a retried upload must send the same bytes.
+func (v *Volume) SetName(name string) {
+	if d := &v.destage; name != v.name() {
+		d.mu.Lock()
+		d.settings.name = name
+		d.mu.Unlock()
+		d.policyChanged()
+	}
+}
+
+func (v *Volume) name() string {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	v.destage.mu.Lock()
+	defer v.destage.mu.Unlock()
+	return cmp.Or(v.destage.settings.name, v.cfg.Name)
 }
 
 // syncSettings records the settings if the epoch is new or the policy has changed. The destage
@@ -53,7 +74,8 @@ func (v *Volume) syncSettings(ctx context.Context) error {
 func (v *Volume) putSettings(ctx context.Context, p Policy, changes uint64) error {
 	d := &v.destage
 	err := d.writer.PutSettings(ctx, volumelog.Settings{
-		Ack: p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), UploadAhead: v.e.uploadAhead(),
+		Name: v.name(),
+		Ack:  p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), UploadAhead: v.e.uploadAhead(),
 	})
 	if err != nil {
 		return err

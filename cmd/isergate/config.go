@@ -13,7 +13,7 @@ import (
 )
 
 func (c *cli) config() *cobra.Command {
-	return group("config", "Manage the configuration", c.configCheck())
+	return group("config", "Manage the configuration", c.configCheck(), c.configExport(), c.configImport())
 }
 
 func (c *cli) configCheck() *cobra.Command {

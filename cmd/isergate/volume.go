@@ -14,7 +14,7 @@ import (
 )
 
 func (c *cli) volume() *cobra.Command {
-	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeDelete(),
+	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeDelete(),
 		c.volumeSet(), c.volumeWait(), c.volumeVerify(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore())
 }
 
@@ -367,55 +367,15 @@ func (c *cli) volumeWait() *cobra.Command {
 	return cmd
 }
 
-func (c *cli) volumeRestore() *cobra.Command {
-	var r api.RestoreVolume
-	cmd := &cobra.Command{
-		Use: "restore --from URL --volume UUID|NAME", Short: "Take a volume over from its bucket alone", Args: cobra.NoArgs,
-		Long: `Take a volume over from its bucket alone. Whoever served it before is fenced off. The volume keeps its
-persistence policy and is not mapped. The report names the last write recovered.
-
-If objects are missing, the restore names the first one and fails without fencing anyone, unless --allow-loss is given.`,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			began := time.Now()
-			stop := c.progress(func() string {
-				if passed := time.Since(began).Round(5 * time.Second); passed >= 5*time.Second {
-					return fmt.Sprintf("restore: reading the log of %s, for %s", r.Volume, passed)
-				}
-				return "restore: reading the log of " + r.Volume
-			})
-			restored, err := node.RestoreVolume(ctx, r)
-			stop()
+func (c *cli) volumeRename() *cobra.Command {
+	return &cobra.Command{
+		Use: "rename NAME NEW-NAME", Short: "Rename a volume; initiators are not affected", Args: cobra.ExactArgs(2),
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			v, err := node.RenameVolume(ctx, args[0], api.RenameVolume{Name: args[1]})
 			if err != nil {
 				return err
 			}
-			if restored.Loss != "" {
-				c.warn("%s", restored.Loss)
-			}
-			if restored.PolicyWarning != "" {
-				c.warn("%s: change it with \"isergate volume set %s\"", restored.PolicyWarning, restored.Volume.Name)
-			}
-			return c.print(restored, func(w io.Writer) { printRestored(w, restored) })
+			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is now named %s.\n", args[0], v.Name) })
 		}),
 	}
-	flags := cmd.Flags()
-	flags.StringVar(&r.From, "from", "", "bucket URL")
-	flags.StringVar(&r.Volume, "volume", "", "UUID or name of the volume")
-	flags.BoolVar(&r.AllowLoss, "allow-loss", false, "restore despite missing or corrupt objects, discarding the writes after a hole in the log")
-	flags.StringVar(&r.As, "as", "", "new name (default: as it was)")
-	for _, name := range []string{"from", "volume"} {
-		if err := cmd.MarkFlagRequired(name); err != nil {
-			panic(err) // the flags are defined above
-		}
-	}
-	return cmd
-}
-
-func printRestored(w io.Writer, r api.Restored) {
-	row(w, "Volume", fmt.Sprintf("%s (%s), %s", r.Volume.Name, r.Volume.UUID, size(r.Volume.SizeBytes)))
-	row(w, "Restored to", fmt.Sprintf("LSN %d, %s", r.LSN, strings.TrimSuffix(when(&r.Time), "-")))
-	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", r.Epoch, r.Generation))
-	row(w, "Objects read", r.Objects)
-	row(w, "Gap", dash(r.Gap))
-	row(w, "Policy", policyOf(r.Volume))
-	row(w, "Contract", r.Volume.Contract)
 }

@@ -82,6 +82,8 @@ func Handler(o Options) http.Handler {
 	s.verification(handle)
 	s.buckets(handle)
 	s.initiators(handle)
+	s.renaming(handle)
+	s.site(handle)
 	handle("/", func(r *http.Request) (any, error) {
 		return nil, Errorf(CodeNotFound, "no such call: %s %s", r.Method, r.URL.Path)
 	})
@@ -128,7 +130,11 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, f func(r *http.Re
 func (s *server) receive(w http.ResponseWriter, r *http.Request) error {
 	control := http.NewResponseController(w)
 	timed := control.SetReadDeadline(time.Now().Add(bodyTimeout)) == nil // a recorder of a test has none
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	limit := int64(maxBody)
+	if r.URL.Path == importPath {
+		limit += MaxExportBytes
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if timed && err == nil {
 		err = control.SetReadDeadline(time.Time{})
 	}
@@ -136,7 +142,7 @@ func (s *server) receive(w http.ResponseWriter, r *http.Request) error {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return Errorf(CodeInvalid, "the request is larger than %d bytes", maxBody)
+		return Errorf(CodeInvalid, "the request is larger than %d bytes", limit)
 	case err != nil:
 		return Errorf(CodeInvalid, "the request did not arrive: %w", err)
 	}

@@ -170,6 +170,9 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 			v.Attributes = h.Attributes
 		}
 	}
+	if s := v.Settings; s != nil && s.Name != "" && s.Epoch >= v.Written {
+		v.Name = s.Name
+	}
 	if err := v.count(ctx, b, fences, verify); err != nil {
 		return v, err
 	}

@@ -16,6 +16,8 @@ const DefaultUploadAhead = 32
 
 // Settings is the configuration that a volume's owner keeps beside the log for a later restore.
 type Settings struct {
+	// Name replaces the name in the object headers, which follows a rename only later.
+	Name string `json:"name,omitempty"`
 	// The persistence policy. This package does not interpret it.
 	Ack     string `json:"ack"`
 	Flush   string `json:"flush"`

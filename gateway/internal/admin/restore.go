@@ -1,8 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/isergate/isergate/cache"
@@ -16,16 +19,9 @@ import (
 // RestoreVolume implements api.Service: it takes a volume over from its bucket, with a
 // new epoch above all that the bucket knows and a new generation.
 func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.Restored, error) {
-	location, err := objectstore.ParseURL(r.From)
+	bucket, url, err := a.openSource(ctx, r.From)
 	if err != nil {
-		return api.Restored{}, invalid("--from: %w", err)
-	}
-	if err := buckets.CheckExists(location); err != nil {
 		return api.Restored{}, err
-	}
-	bucket, err := a.opt.Buckets.Open(ctx, r.From)
-	if err != nil {
-		return api.Restored{}, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
 	found, err := findInBucket(ctx, bucket, r.Volume)
 	if err != nil {
@@ -38,7 +34,7 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	if err := catalog.CheckVolumeName(name); err != nil {
 		return api.Restored{}, invalid("%w: choose one with --as", err)
 	}
-	entry := catalog.Volume{ID: found.ID, Name: name, Bucket: location.String(), Created: time.Now().UTC()}
+	entry := catalog.Volume{ID: found.ID, Name: name, Bucket: url, Created: time.Now().UTC()}
 	report, err := a.opt.Volumes.Restore(ctx, entry, r.AllowLoss)
 	if err != nil {
 		return api.Restored{}, err
@@ -68,4 +64,57 @@ func findInBucket(ctx context.Context, bucket objectstore.Bucket, name string) (
 		return found, conflict("%w: name it by its UUID", err)
 	}
 	return found, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
+}
+
+// openSource opens an existing bucket to restore from, and returns its canonical URL.
+func (a *Service) openSource(ctx context.Context, from string) (objectstore.Bucket, string, error) {
+	location, err := objectstore.ParseURL(from)
+	if err != nil {
+		return nil, "", invalid("--from: %w", err)
+	}
+	if err := buckets.CheckExists(location); err != nil {
+		return nil, "", err
+	}
+	bucket, err := a.opt.Buckets.Open(ctx, from)
+	if err != nil {
+		return nil, "", api.Errorf(api.CodeUnavailable, "%w", err)
+	}
+	return bucket, location.String(), nil
+}
+
+// Restorable implements api.SiteService. Of volumes that share a name, such as a deleted one and
+// its successor, the one used last keeps it. The others get the start of their UUID appended.
+func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVolume, error) {
+	bucket, url, err := a.openSource(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	found, err := volumelog.List(ctx, bucket, false)
+	if err != nil {
+		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
+	}
+	if len(found) == 0 {
+		return nil, notFound("no volumes in %s: check the URL and its prefix", url)
+	}
+	slices.SortFunc(found, func(x, y volumelog.VolumeInfo) int { return lastUsed(y).Compare(lastUsed(x)) })
+	state, out := a.opt.Catalog.State(), []api.RestoreVolume{}
+	for _, v := range found {
+		if state.VolumeByID(v.ID) != nil {
+			continue
+		}
+		name := cmp.Or(v.Name, "unnamed")
+		if state.Volume(name) != nil {
+			name = fmt.Sprintf("%.55s-%.8s", name, v.ID)
+		}
+		state.Volumes = append(state.Volumes, catalog.Volume{ID: v.ID, Name: name})
+		out = append(out, api.RestoreVolume{From: url, Volume: v.ID.String(), As: name})
+	}
+	return out, nil
+}
+
+func lastUsed(v volumelog.VolumeInfo) time.Time {
+	if v.Settings != nil && v.Settings.Time.After(v.Time) {
+		return v.Settings.Time
+	}
+	return v.Time
 }

@@ -67,6 +67,15 @@ func (r Routed) Targets(ctx context.Context) ([]api.Target, error) {
 	return r.Service.Targets(ctx)
 }
 
+// RenameVolume implements api.Renamer.
+func (r Routed) RenameVolume(ctx context.Context, name string, to api.RenameVolume) (api.Volume, error) {
+	v, err := ask(r, name, func(s api.Service) (api.Volume, error) { return s.(api.Renamer).RenameVolume(ctx, name, to) })
+	if err == nil {
+		_ = r.opt.Volumes.Refresh() // so that this node knows the new name; the rename stands either way
+	}
+	return v, err
+}
+
 // DeleteVolume implements api.Service. With no in-sync replica online, this node acts for the owner.
 func (r Routed) DeleteVolume(ctx context.Context, name string, d api.DeleteVolume) error {
 	_, err := ask(r, name, func(s api.Service) (struct{}, error) { return struct{}{}, s.DeleteVolume(ctx, name, d) })

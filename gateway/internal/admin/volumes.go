@@ -173,6 +173,21 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	return a.describe(v), nil
 }
 
+// RenameVolume implements api.Renamer.
+func (a *Service) RenameVolume(_ context.Context, name string, r api.RenameVolume) (api.Volume, error) {
+	if err := catalog.CheckVolumeName(r.Name); err != nil {
+		return api.Volume{}, invalid("%w", err)
+	}
+	v, err := a.volumeByName(name)
+	if err == nil {
+		err = v.Rename(r.Name)
+	}
+	if err != nil {
+		return api.Volume{}, err
+	}
+	return a.describe(v), nil
+}
+
 // DeleteVolume implements api.Service.
 func (a *Service) DeleteVolume(ctx context.Context, name string, r api.DeleteVolume) error {
 	v, err := a.lookup(name)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
@@ -47,10 +49,14 @@ func (v *Volume) latest() *catalog.Volume {
 	return state.VolumeByID(v.ID)
 }
 
-// applySettings gives the engine the catalogue's policy, unless a change is in progress.
+// applySettings gives the engine the catalogue's name and policy, unless a change is in progress.
 func (v *Volume) applySettings() {
 	engine := v.Engine()
-	if engine == nil || matches(engine, v.Entry()) || !v.settings.TryLock() {
+	if engine == nil {
+		return
+	}
+	engine.SetName(v.Name())
+	if matches(engine, v.Entry()) || !v.settings.TryLock() {
 		return
 	}
 	defer v.settings.Unlock()
@@ -141,6 +147,29 @@ func (v *Volume) setWriteCache(enabled bool) error {
 		v.set.opt.Logger.Info("write cache switched by initiator", "volume", v.Name(), "enabled", enabled)
 	}
 	return err
+}
+
+// Rename changes the volume's name.
+func (v *Volume) Rename(name string) error {
+	old := v.Name()
+	if name == old {
+		return nil
+	}
+	release, err := v.set.reserve(catalog.Volume{ID: uuid.New(), Name: name})
+	if err != nil {
+		return err
+	}
+	defer release()
+	if _, err := v.set.Update(func(s *catalog.State) error {
+		if s.Volume(name) != nil {
+			return errNameTaken(name)
+		}
+		return v.edit(func(entry *catalog.Volume) { entry.Name = name })(s)
+	}); err != nil {
+		return err
+	}
+	v.set.opt.Events.Emit("info", "volume_renamed", v.ID, fmt.Sprintf("volume %s was renamed to %s", old, name))
+	return nil
 }
 
 // Resize grows the volume: first in the engine's log, then in the catalogue and for initiators.

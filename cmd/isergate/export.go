@@ -1,0 +1,159 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+func (c *cli) configExport() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "export [FILE]", Short: "Save targets, LUN maps, ACLs and volume policies as JSON", Args: cobra.MaximumNArgs(1),
+		Long: `Save targets, LUN maps, ACLs and volume policies to FILE, or to standard output. CHAP secrets are
+included only with --passphrase-file, which encrypts them. Keep the export outside the site.`,
+	}
+	passphraseFile := cmd.Flags().String("passphrase-file", "", "file with a passphrase of at least 12 bytes")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		passphrase, err := readSecret("--passphrase-file", *passphraseFile)
+		if err != nil {
+			return err
+		}
+		export, err := node.ExportConfig(ctx, api.ExportConfig{Passphrase: passphrase})
+		if err != nil {
+			return err
+		}
+		toFile := len(args) > 0 && args[0] != "-"
+		if toFile {
+			if err := checkReplaceable(args[0], export); err != nil {
+				return err
+			}
+		}
+		if export.Secrets == nil && slices.ContainsFunc(export.Targets, usesCHAP) {
+			c.warn("CHAP secrets are not included: export them with --passphrase-file")
+		}
+		text, err := json.MarshalIndent(export, "", "  ")
+		if err != nil {
+			return err
+		}
+		if text = append(text, '\n'); !toFile {
+			_, err = c.stdout.Write(text)
+			return err
+		}
+		if err := replaceFile(args[0], text); err != nil {
+			return err
+		}
+		return c.done("Exported %s and %s to %s.", units.Count(len(export.Volumes), "volume"), units.Count(len(export.Targets), "target"), args[0])
+	})
+	return cmd
+}
+
+func usesCHAP(t api.ExportedTarget) bool {
+	return slices.ContainsFunc(t.ACLs, func(a api.ACL) bool { return a.CHAPUser != "" })
+}
+
+// checkReplaceable protects other files, and the only export of a lost site from an "export"
+// that was meant as "import".
+func checkReplaceable(path string, next api.Export) error {
+	info, err := os.Stat(path)
+	if err != nil || info.Mode().IsRegular() && info.Size() == 0 {
+		return nil // writing reports any error
+	}
+	var old api.Export
+	if info.Mode().IsRegular() {
+		old, _ = readExport(path)
+	}
+	switch {
+	case old.Version == 0:
+		return api.Errorf(api.CodeConflict, "%s exists and is not an export: choose another file", path)
+	case len(old.Targets) > 0 && len(next.Targets) == 0:
+		return api.Errorf(api.CodeConflict, "%s has targets and this site has none: use \"isergate config import\", or choose another file", path)
+	case old.Secrets != nil && next.Secrets == nil && slices.ContainsFunc(next.Targets, usesCHAP):
+		return api.Errorf(api.CodeConflict, "%s has CHAP secrets: add --passphrase-file, or choose another file", path)
+	}
+	return nil
+}
+
+// replaceFile writes a file with mode 0600. A failure leaves the old file intact.
+func replaceFile(path string, text []byte) error {
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	_, err = f.Write(text)
+	if err := cmp.Or(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), path)
+}
+
+func (c *cli) configImport() *cobra.Command {
+	var r api.ImportConfig
+	cmd := &cobra.Command{
+		Use: "import FILE", Short: "Add the targets, LUN maps, ACLs and policies of an export", Args: cobra.ExactArgs(1),
+		Long: `Add what a file from "isergate config export" has and this site lacks. Restore the volumes first.
+An import removes nothing, weakens no policy and replaces no ACL entry, so it can be repeated.`,
+	}
+	passphraseFile := cmd.Flags().String("passphrase-file", "", "file with the passphrase of the export")
+	cmd.Flags().BoolVar(&r.SkipMissing, "skip-missing", false, "leave out absent volumes, and ACL entries whose CHAP secret is unavailable")
+	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "list the changes without making them")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
+		if r.Passphrase, err = readSecret("--passphrase-file", *passphraseFile); err != nil {
+			return err
+		}
+		if r.Export, err = readExport(args[0]); err != nil {
+			return api.Errorf(api.CodeInvalid, "cannot read %s as a file from \"isergate config export\": %w", args[0], err)
+		}
+		done, err := node.ImportConfig(ctx, r)
+		if err != nil {
+			return err
+		}
+		for _, text := range done.Warnings {
+			c.warn("%s", text)
+		}
+		return c.print(done, func(w io.Writer) {
+			for _, text := range done.Changes {
+				fmt.Fprintln(w, text)
+			}
+			verb := "Made"
+			if r.DryRun {
+				verb = "Would make"
+			}
+			fmt.Fprintf(w, "%s %s.\n", verb, units.Count(len(done.Changes), "change"))
+		})
+	})
+	return cmd
+}
+
+func readExport(path string) (export api.Export, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return export, err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, api.MaxExportBytes+1))
+	if err != nil {
+		return export, err
+	}
+	if len(text) > api.MaxExportBytes {
+		return export, fmt.Errorf("it is larger than %s", size(api.MaxExportBytes))
+	}
+	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(text, []byte("\ufeff"))))
+	decoder.DisallowUnknownFields() // a misspelt "chap_user" must not open a target
+	if err = decoder.Decode(&export); err == nil && decoder.More() {
+		err = errors.New("it has text after the first document")
+	}
+	return export, err
+}

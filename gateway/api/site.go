@@ -1,0 +1,91 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+)
+
+// MaxExportBytes bounds an Export in JSON.
+const MaxExportBytes = 16 << 20
+
+const importPath = "/v1/config/import"
+
+// SiteService is implemented by a Service that can rebuild a lost site.
+type SiteService interface {
+	// ExportConfig returns the targets, LUN maps, ACLs and volume settings.
+	ExportConfig(ctx context.Context, r ExportConfig) (Export, error)
+	// ImportConfig adds what an export has and the site lacks. It removes nothing, weakens no
+	// policy, and can be repeated.
+	ImportConfig(ctx context.Context, r ImportConfig) (Imported, error)
+	// Restorable returns a restore request for each volume of a bucket that the site lacks.
+	Restorable(ctx context.Context, bucket string) ([]RestoreVolume, error)
+}
+
+// ExportConfig asks for an Export.
+type ExportConfig struct {
+	Passphrase []byte `json:"passphrase"` // encrypts the CHAP secrets; empty: they are left out
+}
+
+// Export is the configuration of a site.
+type Export struct {
+	Version int              `json:"isergate_export"` // of this format
+	Volumes []ExportedVolume `json:"volumes"`
+	Targets []ExportedTarget `json:"targets"`
+	Secrets []byte           `json:"encrypted_secrets,omitempty"`
+}
+
+// ExportedVolume is the settings of a volume. The UUID identifies it; the name is for readers.
+type ExportedVolume struct {
+	UUID             string `json:"uuid"`
+	Name             string `json:"name"`
+	Policy           Policy `json:"policy"`
+	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
+}
+
+// ExportedTarget is a target with its LUN map and ACL.
+type ExportedTarget struct {
+	Name string `json:"name"`
+	LUNs []LUN  `json:"luns"`
+	ACLs []ACL  `json:"acls"`
+}
+
+// ImportConfig asks to apply an Export.
+type ImportConfig struct {
+	Export     Export `json:"export"`
+	Passphrase []byte `json:"passphrase"`
+	// SkipMissing leaves out absent volumes and ACL entries without their secret, instead of failing.
+	SkipMissing bool `json:"skip_missing"`
+	DryRun      bool `json:"dry_run"`
+}
+
+// Imported says what an import changed, and where the site still differs from the export.
+type Imported struct {
+	Changes  []string `json:"changes"`
+	Warnings []string `json:"warnings"`
+}
+
+func (s *server) site(handle func(string, func(*http.Request) (any, error))) {
+	site, ok := s.service.(SiteService)
+	if !ok {
+		return
+	}
+	handle("POST /v1/config/export", func(r *http.Request) (any, error) { return decoded(r, site.ExportConfig) })
+	handle("POST "+importPath, func(r *http.Request) (any, error) { return decoded(r, site.ImportConfig) })
+	handle("GET /v1/restore", func(r *http.Request) (any, error) { return site.Restorable(r.Context(), r.URL.Query().Get("from")) })
+}
+
+// ExportConfig implements SiteService.
+func (c *Client) ExportConfig(ctx context.Context, r ExportConfig) (Export, error) {
+	return call[Export](ctx, c, http.MethodPost, "/v1/config/export", r)
+}
+
+// ImportConfig implements SiteService.
+func (c *Client) ImportConfig(ctx context.Context, r ImportConfig) (Imported, error) {
+	return call[Imported](ctx, c, http.MethodPost, importPath, r)
+}
+
+// Restorable implements SiteService.
+func (c *Client) Restorable(ctx context.Context, bucket string) ([]RestoreVolume, error) {
+	return call[[]RestoreVolume](ctx, c, http.MethodGet, "/v1/restore?from="+url.QueryEscape(bucket), nil)
+}

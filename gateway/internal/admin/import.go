@@ -1,0 +1,217 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// ImportConfig implements api.SiteService. Everything is validated first. Policies are applied
+// before the LUNs appear, and all targets change in one commit.
+func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none api.Imported, _ error) {
+	if r.Export.Version != exportVersion {
+		return none, invalid("unsupported export version %d: this gateway reads version %d, as written by \"isergate config export\"", r.Export.Version, exportVersion)
+	}
+	known, err := unseal(r.Export.Secrets, r.Passphrase)
+	if err != nil {
+		return none, err
+	}
+	if err := a.opt.Volumes.Refresh(); err != nil {
+		return none, err
+	}
+	plan, draft := newMerge(r, known), a.opt.Catalog.State()
+	changes, err := a.planSettings(plan, &draft)
+	if err == nil {
+		err = plan.targets(&draft)
+	}
+	if err != nil {
+		return none, fmt.Errorf("nothing was imported: %w", err)
+	}
+	if r.DryRun {
+		return plan.Imported, nil
+	}
+	for id, change := range changes {
+		if _, err = (Routed{a}).ChangeVolume(ctx, id.String(), change); err != nil {
+			break
+		}
+	}
+	if err == nil {
+		_, err = a.opt.Volumes.Update(newMerge(r, known).targets)
+	}
+	if err != nil {
+		return none, fmt.Errorf("the import is incomplete and can be repeated: %w", err)
+	}
+	a.opt.Events.Emit("info", "config_imported", uuid.Nil, "an imported configuration made "+units.Count(len(plan.Changes), "change"))
+	return plan.Imported, nil
+}
+
+// merge adds an export to a catalogue, and keeps a report.
+type merge struct {
+	api.Imported
+	request api.ImportConfig
+	secrets secrets
+}
+
+func newMerge(r api.ImportConfig, known secrets) *merge {
+	return &merge{api.Imported{Changes: []string{}, Warnings: []string{}}, r, known}
+}
+
+func (m *merge) change(format string, args ...any) {
+	m.Changes = append(m.Changes, fmt.Sprintf(format, args...))
+}
+
+func (m *merge) warn(format string, args ...any) {
+	m.Warnings = append(m.Warnings, fmt.Sprintf(format, args...))
+}
+
+// missing fails, or warns if the request skips what is missing.
+func (m *merge) missing(what, remedy string) error {
+	if !m.request.SkipMissing {
+		return conflict("%s: %s, or leave it out with --skip-missing", what, remedy)
+	}
+	if text := "skipped: " + what; !slices.Contains(m.Warnings, text) {
+		m.Warnings = append(m.Warnings, text)
+	}
+	return nil
+}
+
+// volume returns nil and no error for a volume that is skipped.
+func (m *merge) volume(s *catalog.State, id, name string) (*catalog.Volume, error) {
+	parsed, err := uuid.Parse(id)
+	if err != nil {
+		return nil, invalid("volume %q has the invalid UUID %q", name, id)
+	}
+	if v := s.VolumeByID(parsed); v != nil && v.Deleting == nil {
+		return v, nil
+	}
+	return nil, m.missing(fmt.Sprintf("volume %q (%s) does not exist here", name, parsed), `run "isergate volume restore --all" first`)
+}
+
+// planSettings returns the changes that give the volumes their exported settings. An export may be
+// older than the policy that a restore brought back, so it never weakens one.
+func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.ChangeVolume, error) {
+	changes := map[uuid.UUID]api.ChangeVolume{}
+	for _, x := range m.request.Export.Volumes {
+		v, err := m.volume(s, x.UUID, x.Name)
+		if err != nil {
+			return nil, err
+		} else if v == nil {
+			continue
+		}
+		want, err := parsePolicy(x.Policy)
+		if err != nil {
+			return nil, invalid("volume %s: %w", v.Name, err)
+		}
+		var change api.ChangeVolume
+		flags := fmt.Sprintf("--ack %s --flush %s --on-unmet %s", want.Ack, want.Flush, want.OnUnmet)
+		switch has := v.Policy; {
+		case want == has:
+		case want.Validate(a.opt.Ownership.Replicated()) != nil:
+			m.warn("volume %s keeps ack=%s flush=%s: its exported policy needs a cluster", v.Name, has.Ack, has.Flush)
+		case want.Ack < has.Ack, want.Flush < has.Flush, want.OnUnmet == cache.Degrade && has.OnUnmet != cache.Degrade:
+			m.warn("volume %s keeps its stronger policy; to weaken it, run: isergate volume set %s %s", v.Name, v.Name, flags)
+		default:
+			change.Ack, change.Flush, change.OnUnmet = &x.Policy.Ack, &x.Policy.Flush, &x.Policy.OnUnmet
+			m.change("volume set %s %s", v.Name, flags)
+		}
+		if err := a.checkBudget(x.DirtyBudgetBytes); err != nil {
+			m.warn("volume %s keeps its dirty budget: %v", v.Name, err)
+		} else if x.DirtyBudgetBytes != v.DirtyBudget {
+			change.DirtyBudgetBytes = &x.DirtyBudgetBytes
+			m.change("volume set %s --dirty-budget %s", v.Name, units.Size(x.DirtyBudgetBytes))
+		}
+		if change != (api.ChangeVolume{}) {
+			changes[v.ID] = change
+		}
+	}
+	return changes, nil
+}
+
+func parsePolicy(text api.Policy) (p cache.Policy, err error) {
+	err = errors.Join(p.Ack.UnmarshalText([]byte(text.Ack)), p.Flush.UnmarshalText([]byte(text.Flush)), p.OnUnmet.UnmarshalText([]byte(text.OnUnmet)))
+	return p, cmp.Or(err, p.Validate(true))
+}
+
+// targets adds the missing targets, LUNs and ACL entries.
+func (m *merge) targets(s *catalog.State) error {
+	for _, x := range m.request.Export.Targets {
+		name, err := catalog.CheckName(x.Name)
+		if err != nil {
+			return invalid("%w", err)
+		}
+		if s.Target(name) == nil {
+			if err := addTarget(s, name); err != nil {
+				return err
+			}
+			m.change("target create %s", name)
+		}
+		for _, lun := range x.LUNs {
+			if err := m.lun(s, s.Target(name), lun); err != nil {
+				return err
+			}
+		}
+		for _, acl := range x.ACLs {
+			if err := m.acl(s.Target(name), acl); err != nil {
+				return err
+			}
+		}
+	}
+	if err := s.Check(); err != nil {
+		return invalid("%w", err)
+	}
+	return nil
+}
+
+func (m *merge) lun(s *catalog.State, t *catalog.Target, x api.LUN) error {
+	v, err := m.volume(s, x.UUID, x.Volume)
+	if v == nil {
+		return err
+	}
+	if has := t.LUN(x.Number); has != nil && has.Volume == v.ID {
+		return nil
+	} else if has != nil {
+		return conflict("LUN %d of %s is volume %s here, and %s in the export: unmap it, or edit the export", x.Number, t.Name, s.VolumeByID(has.Volume).Name, v.Name)
+	}
+	if _, err := mapLUN(s, t.Name, v.ID, new(int(x.Number))); err != nil {
+		return fmt.Errorf("volume %s: %w", v.Name, err)
+	}
+	m.change("lun map %s %s --lun %d", t.Name, v.Name, x.Number)
+	return nil
+}
+
+// acl never replaces an entry, and never adds one with less authentication than it had.
+func (m *merge) acl(t *catalog.Target, x api.ACL) error {
+	initiator, err := catalog.CheckInitiatorName(x.Initiator)
+	if err != nil {
+		return invalid("%w", err)
+	}
+	chap := m.secrets[secretKey(t.Name, initiator)]
+	switch has := t.ACL(initiator); {
+	case has != nil:
+		if describeACL(*has).CHAPUser != x.CHAPUser || chap != nil && !reflect.DeepEqual(chap, has.CHAP) {
+			m.warn("%s keeps its credentials at %s, which differ from the export", initiator, t.Name)
+		}
+		return nil
+	case chap == nil && (x.CHAPUser != "" || x.MutualUser != ""):
+		remedy := `the export does not contain it: add the entry with "isergate acl add"`
+		if len(m.request.Export.Secrets) > 0 && m.secrets == nil {
+			remedy = "decrypt it with --passphrase-file"
+		}
+		return m.missing(fmt.Sprintf("the ACL entry of %s at %s needs a CHAP secret", initiator, t.Name), remedy)
+	case len(t.ACLs) >= catalog.MaxACLsPerTarget:
+		return conflict("target %s has reached the limit of %d ACL entries", t.Name, catalog.MaxACLsPerTarget)
+	}
+	t.ACLs = append(t.ACLs, catalog.ACL{Initiator: initiator, CHAP: chap})
+	m.change("acl add %s %s", t.Name, initiator)
+	return nil
+}
