@@ -143,7 +143,7 @@ func (v *Volume) setAside(ctx context.Context, r *replayed) error {
 
 // asideDir is where a volume's records are saved when they are set aside.
 func (e *Engine) asideDir(id uuid.UUID, r *replayed) string {
-	return filepath.Join(e.opt.Dir, "superseded", fmt.Sprintf("%s-%s-%d-%d", id, e.journal.Incarnation(), r.generation, r.last))
+	return filepath.Join(e.opt.Dir, "superseded", fmt.Sprintf("%s-%s-%d-%d", id, uuid.UUID(e.journal.Incarnation()), r.generation, r.last))
 }
 
 // exportRecords writes the payloads of recs to dir/data, and a line for each to dir/index.

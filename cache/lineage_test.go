@@ -312,6 +312,9 @@ func TestRestoreOverOrphanedRecords(t *testing.T) {
 		v, _, err := e.RestoreWith(t.Context(), w.config("a", 1), RestoreOptions{AllowLoss: true})
 		succeed(t, err)
 		_, dir, _ := strings.Cut(events.text("journal_superseded"), "saved in ")
+		if !strings.Contains(dir, uuid.UUID(e.JournalIncarnation()).String()) {
+			t.Errorf("%q does not name the journal in printable form", dir)
+		}
 		saved, err := vfs.ReadFile(w.disk, dir+"/data", 1<<20)
 		succeed(t, err)
 		if got := firstBlocks(t, v); got != "543" || !bytes.Contains(saved, bytes.Repeat([]byte{6}, 4096)) {
