@@ -4,7 +4,7 @@ package meta
 // Node.Knows at every start. The first release is level 1. Unlike Version, raising the level does
 // not change how commands are encoded.
 const (
-	// LevelExtendedTargets adds iSCSI names outside RFC 3722, and more than 1,024 targets.
+	// LevelExtendedTargets adds iSCSI names outside RFC 3722, CHAP rotation, and more than 1,024 targets.
 	LevelExtendedTargets = 2
 	// Level is the feature level of this program.
 	Level = LevelExtendedTargets

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 func (c *cli) target() *cobra.Command {
@@ -164,7 +165,7 @@ func (c *cli) acl() *cobra.Command {
 			return c.done("%s may not log in to %s any more.", args[1], args[0])
 		}),
 	}
-	return group("acl", "Which initiators may log in", add, list, remove)
+	return group("acl", "Which initiators may log in", add, list, c.aclRotate(), remove)
 }
 
 func (c *cli) printACLs(targets []api.Target, only []string) error {
@@ -173,8 +174,12 @@ func (c *cli) printACLs(targets []api.Target, only []string) error {
 		api.ACL
 	}
 	entries, found := []entry{}, len(only) == 0
+	var wanted string
+	if len(only) > 0 {
+		wanted, _ = catalog.CheckName(only[0]) // an invalid name matches no target
+	}
 	for _, t := range targets {
-		if len(only) > 0 && t.Name != only[0] {
+		if len(only) > 0 && t.Name != wanted {
 			continue
 		}
 		found = true
@@ -188,6 +193,9 @@ func (c *cli) printACLs(targets []api.Target, only []string) error {
 	return c.print(entries, func(w io.Writer) {
 		row(w, "TARGET", "INITIATOR", "CHAP USER", "MUTUAL USER")
 		for _, e := range entries {
+			if e.Rotating {
+				e.CHAPUser += " (rotating)"
+			}
 			row(w, e.Target, e.Initiator, dash(e.CHAPUser), dash(e.MutualUser))
 		}
 	})

@@ -82,6 +82,7 @@ func Handler(o Options) http.Handler {
 	s.verification(handle)
 	s.buckets(handle)
 	s.initiators(handle)
+	s.chapRotation(handle)
 	s.renaming(handle)
 	s.site(handle)
 	handle("/", func(r *http.Request) (any, error) {

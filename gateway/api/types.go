@@ -325,6 +325,8 @@ type ACL struct {
 	Initiator  string `json:"initiator"`
 	CHAPUser   string `json:"chap_user,omitempty"`
 	MutualUser string `json:"mutual_user,omitempty"`
+	// Rotating reports that the previous CHAP secret is still accepted.
+	Rotating bool `json:"rotating,omitempty"`
 	// Replaced is the entry that AddACL replaced; nil: there was none.
 	Replaced *ACL `json:"replaced,omitempty"`
 }

@@ -125,7 +125,7 @@ func (a *Agreed) read(s *meta.State) State {
 			entry.LUNs = append(entry.LUNs, LUN{Number: l.Number, Volume: l.Volume})
 		}
 		for _, acl := range t.ACLs {
-			entry.ACLs = append(entry.ACLs, ACL{Initiator: acl.Initiator, CHAP: a.unseal(t.Name, &acl)})
+			entry.ACLs = append(entry.ACLs, ACL{Initiator: acl.Initiator, CHAP: a.unseal(t.Name, &acl), Previous: a.readPrevious(s, t.Name, &acl)})
 		}
 		out.Targets = append(out.Targets, entry)
 	}
@@ -195,6 +195,9 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		if !kept[t.Name] {
 			meta.Delete(&s.Targets, t.Name)
 		}
+	}
+	if err := a.writePrevious(s, next.Targets); err != nil {
+		return err
 	}
 	for _, b := range next.Buckets {
 		n := meta.Bucket{URL: b.URL, Conditional: b.Conditional, Examined: b.Examined}

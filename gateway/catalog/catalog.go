@@ -109,6 +109,8 @@ type LUN struct {
 type ACL struct {
 	Initiator string `json:"initiator"`
 	CHAP      *CHAP  `json:"chap,omitempty"` // nil: no authentication is asked for
+	// Previous is also accepted while the secrets are being rotated.
+	Previous *CHAP `json:"previous,omitempty"`
 }
 
 // CHAP are the credentials of one initiator. The mutual pair is empty for
@@ -166,12 +168,8 @@ func (s State) Clone() State {
 		s.Targets[i].LUNs = slices.Clone(s.Targets[i].LUNs)
 		s.Targets[i].ACLs = slices.Clone(s.Targets[i].ACLs)
 		for j := range s.Targets[i].ACLs {
-			if c := s.Targets[i].ACLs[j].CHAP; c != nil {
-				chap := *c
-				chap.Secret = slices.Clone(c.Secret)
-				chap.MutualSecret = slices.Clone(c.MutualSecret)
-				s.Targets[i].ACLs[j].CHAP = &chap
-			}
+			acl := &s.Targets[i].ACLs[j]
+			acl.CHAP, acl.Previous = acl.CHAP.clone(), acl.Previous.clone()
 		}
 	}
 	return s
@@ -423,6 +421,9 @@ func (t *Target) check(volumes map[uuid.UUID]bool) error {
 			return fmt.Errorf("ACL entry %q is there twice or no iSCSI name in lower case", acl.Initiator)
 		}
 		initiators[acl.Initiator] = true
+		if acl.Previous != nil && (acl.CHAP == nil || acl.Previous.Check() != nil) {
+			return fmt.Errorf("ACL entry %s has invalid previous credentials", acl.Initiator)
+		}
 		if acl.CHAP != nil {
 			if err := acl.CHAP.Check(); err != nil {
 				return fmt.Errorf("ACL entry %s: %w", acl.Initiator, err)

@@ -24,7 +24,8 @@ import (
 //
 // version, length and crc32c are decimal, decimal and eight hexadecimal digits; the
 // checksum (Castagnoli) covers "version SP length LF" and the JSON. The version says what a program
-// must know to read the JSON: 4 if the first release refuses its names or number of targets, else 3
+// must know to read the JSON: 5 during a CHAP rotation,
+// else 4 if the first release refuses its names or number of targets, else 3
 // if a volume has a cache notice, else 2 if there are reservations, else 1.
 // A program refuses a version that it does not know. Nothing follows.
 const (
@@ -33,6 +34,7 @@ const (
 	withReserved   = 2
 	withNotices    = 3
 	withExtensions = 4
+	withRotation   = 5
 	maxFile        = 64 << 20
 	maxHeader      = 128
 	fileName       = "catalog"
@@ -49,6 +51,9 @@ func checksum(version, length int, body []byte) uint32 {
 }
 
 func versionOf(s State) int {
+	if s.rotating() {
+		return withRotation
+	}
 	if s.extension() != "" {
 		return withExtensions
 	}
@@ -94,8 +99,8 @@ func Decode(text []byte) (State, error) {
 	if err != nil {
 		return corrupt("version %q", fields[1])
 	}
-	if number < version || number > withExtensions {
-		return State{}, fmt.Errorf("%w: %d, this program knows %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withExtensions)
+	if number < version || number > withRotation {
+		return State{}, fmt.Errorf("%w: %d, this program knows %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withRotation)
 	}
 	if len(fields) != 4 {
 		return corrupt("header has %d fields", len(fields))

@@ -33,12 +33,19 @@ func (s *State) extension() string {
 // checkUpgraded refuses to introduce an extension while a node of the first release remains. Such a
 // node validates the whole catalogue, so it would fail all its later changes, reservations included.
 // If one joined after the extension, changes stay possible, so that the extension can be removed.
+// A CHAP rotation is refused too: such a node would reject the previous secret.
 func checkUpgraded(s *meta.State, current func() State, next *State) error {
 	old := s.NodesBelow(meta.LevelExtendedTargets)
 	if len(old) == 0 {
 		return nil
 	}
-	if was, what := current(), next.extension(); what != "" && was.extension() == "" {
+	var what string
+	if was := current(); next.rotating() && !was.rotating() {
+		what = "two CHAP secrets at once"
+	} else if was.extension() == "" {
+		what = next.extension()
+	}
+	if what != "" {
 		return fmt.Errorf("%w: older nodes do not accept %s: upgrade or remove %s first", ErrUpgrade, what, strings.Join(old, ", "))
 	}
 	return nil

@@ -65,11 +65,16 @@ func writeNotices(s *meta.State, volumes []Volume) {
 			want[noticePrefix+v.ID.String()] = string(text)
 		}
 	}
+	replaceSettings(s, noticePrefix, want)
+}
+
+// replaceSettings makes want, which it consumes, the only settings whose names have the prefix.
+func replaceSettings(s *meta.State, prefix string, want map[string]string) {
 	for _, was := range slices.Clone(s.Settings) {
 		if text, ok := want[was.Name]; ok {
 			meta.Put(&s.Settings, &meta.Setting{Revised: was.Revised, Name: was.Name, Value: text})
 			delete(want, was.Name)
-		} else if strings.HasPrefix(was.Name, noticePrefix) {
+		} else if strings.HasPrefix(was.Name, prefix) {
 			meta.Delete(&s.Settings, was.Name)
 		}
 	}

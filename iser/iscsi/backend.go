@@ -36,6 +36,8 @@ type CHAP struct {
 type Access struct {
 	// CHAP is nil if no authentication is required.
 	CHAP *CHAP
+	// PreviousCHAP is accepted in place of CHAP while a secret is being rotated. It may be nil.
+	PreviousCHAP *CHAP
 	// Alias is sent as TargetAlias if it is not empty.
 	Alias string
 	// Group is the portal group by which the target is served best; 0: any.

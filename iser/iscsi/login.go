@@ -250,8 +250,13 @@ func (m *loginMachine) needsCHAP() bool {
 	return m.access.CHAP != nil || m.discovery && m.cfg.discoveryCHAP || m.chap != nil
 }
 
-// credentials lists what the initiator may authenticate with when Access.CHAP is nil.
+// credentials lists what the initiator may authenticate with.
 func (m *loginMachine) credentials() []CHAP {
+	if a := m.access; a.CHAP != nil && a.PreviousCHAP != nil {
+		return []CHAP{*a.CHAP, *a.PreviousCHAP}
+	} else if a.CHAP != nil {
+		return []CHAP{*a.CHAP}
+	}
 	if source, ok := m.cfg.backend.(CredentialSource); ok {
 		return source.Credentials(m.ctx, m.initiator)
 	}
@@ -346,7 +351,7 @@ func (m *loginMachine) authenticate(in pdu.Pairs) (out pdu.Pairs, status pdu.Log
 		}
 		out.Add("AuthMethod", want)
 		if want == "CHAP" {
-			m.chap = &chapExchange{creds: m.access.CHAP, candidates: m.credentials, allowed: m.cfg.algorithms, book: m.cfg.book}
+			m.chap = &chapExchange{candidates: m.credentials, allowed: m.cfg.algorithms, book: m.cfg.book}
 		}
 		in = without(in, "AuthMethod")
 	}
@@ -358,7 +363,7 @@ func (m *loginMachine) authenticate(in pdu.Pairs) (out pdu.Pairs, status pdu.Log
 	}
 	answers, status := m.chap.step(in)
 	if status == pdu.LoginAuthFailure && m.chap.challenge != nil && m.chap.creds == nil {
-		return nil, status, "CHAP: the user name and secret match none of the initiator's ACL entries"
+		return nil, status, "CHAP: the user name or secret does not match the ACL"
 	}
 	if status != pdu.LoginSuccess {
 		return nil, status, "CHAP: " + status.String()

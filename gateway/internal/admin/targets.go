@@ -95,7 +95,7 @@ func describeLUN(s *catalog.State, lun catalog.LUN) api.LUN {
 }
 
 func describeACL(acl catalog.ACL) api.ACL {
-	out := api.ACL{Initiator: acl.Initiator}
+	out := api.ACL{Initiator: acl.Initiator, Rotating: acl.Previous != nil}
 	if acl.CHAP != nil {
 		out.CHAPUser, out.MutualUser = acl.CHAP.User, acl.CHAP.MutualUser
 	}

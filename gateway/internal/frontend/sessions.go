@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -69,12 +68,17 @@ func (f *Frontend) revokeLocked(was, next *catalog.Target) {
 		if next != nil {
 			now = next.ACL(acl.Initiator)
 		}
-		if now == nil && !f.Open(was.Name) || now != nil && !reflect.DeepEqual(now.CHAP, acl.CHAP) {
+		if now == nil && !f.Open(was.Name) || now != nil && !stillAccepts(now, acl.CHAP) {
 			r := &revocation{done: make(chan struct{})}
 			f.revoking[r] = true
 			go f.revoke(r, acl.Initiator, was.Name)
 		}
 	}
+}
+
+// stillAccepts reports whether an entry kept the credentials, or is rotating away from them.
+func stillAccepts(acl *catalog.ACL, c *catalog.CHAP) bool {
+	return c.Equal(acl.CHAP) || c != nil && c.Equal(acl.Previous)
 }
 
 func (f *Frontend) revoke(r *revocation, initiator, target string) {

@@ -41,7 +41,7 @@ func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.A
 	acl := t.entry.ACL(initiator)
 	switch {
 	case acl != nil && acl.CHAP != nil:
-		access.CHAP = credentials(acl.CHAP)
+		access.CHAP, access.PreviousCHAP = credentials(acl.CHAP), credentials(acl.Previous)
 	case acl == nil && !f.Open(name):
 		return iscsi.Access{}, iscsi.ErrForbidden
 	}
@@ -49,6 +49,9 @@ func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.A
 }
 
 func credentials(c *catalog.CHAP) *iscsi.CHAP {
+	if c == nil {
+		return nil
+	}
 	return &iscsi.CHAP{User: c.User, Secret: c.Secret, MutualUser: c.MutualUser, MutualSecret: c.MutualSecret}
 }
 
@@ -59,6 +62,9 @@ func (f *Frontend) Credentials(_ context.Context, initiator string) (list []iscs
 	for _, name := range slices.Sorted(maps.Keys(f.targets)) {
 		if acl := f.targets[name].entry.ACL(initiator); acl != nil && acl.CHAP != nil {
 			list = append(list, *credentials(acl.CHAP))
+			if acl.Previous != nil {
+				list = append(list, *credentials(acl.Previous))
+			}
 		}
 	}
 	return list

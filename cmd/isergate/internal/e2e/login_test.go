@@ -19,14 +19,20 @@ import (
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 )
 
-// addCHAP adds an ACL entry with the CHAP user "u".
-func (g *gatewayProcess) addCHAP(target, name, secret string) {
+// secretFile returns the path of a file that holds secret.
+func (g *gatewayProcess) secretFile(secret string) string {
 	g.t.Helper()
-	file := filepath.Join(g.dir, "secret")
+	file := filepath.Join(g.dir, secret)
 	if err := os.WriteFile(file, []byte(secret), 0o600); err != nil {
 		g.t.Fatal(err)
 	}
-	g.run("acl", "add", target, name, "--chap-user", "u", "--chap-secret-file", file)
+	return file
+}
+
+// addCHAP adds an ACL entry with the CHAP user "u".
+func (g *gatewayProcess) addCHAP(target, name, secret string) {
+	g.t.Helper()
+	g.run("acl", "add", target, name, "--chap-user", "u", "--chap-secret-file", g.secretFile(secret))
 }
 
 func refusedWith(err error, status pdu.LoginStatus) bool {
@@ -251,6 +257,7 @@ func TestRollingUpgradeDefersNewNames(t *testing.T) {
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.program = released })
 	first, last := c.all[0], c.all[2]
 	first.run("target", "create", target)
+	first.addCHAP(target, host+"2", "the-first-secret")
 	for _, g := range c.all {
 		g.stop()
 		g.program = binary
@@ -261,6 +268,7 @@ func TestRollingUpgradeDefersNewNames(t *testing.T) {
 		c.until("the name is refused", func() bool {
 			return strings.Contains(g.try("acl", "add", target, host+"_1").stderr, "upgrade is incomplete")
 		})
+		g.fails(exitFailed, "upgrade is incomplete", "acl", "rotate", target, host+"2", "--chap-secret-file", g.secretFile("the-second-secret"))
 		c.until("the old node makes a change", func() bool { return last.try("acl", "add", target, host).code == exitOK })
 	}
 	c.until("the name is accepted", func() bool { return first.try("acl", "add", target, host+"_1").code == exitOK })
