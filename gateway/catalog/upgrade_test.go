@@ -10,6 +10,21 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 )
 
+func TestRepointWaitsForTheUpgrade(t *testing.T) {
+	next, old := sample(), &meta.Node{State: meta.Up, Knows: 1}
+	s := &meta.State{
+		Nodes:   []*meta.Node{old, {State: meta.Up, Knows: meta.Level}},
+		Volumes: []*meta.Volume{{ID: next.Volumes[0].ID, Bucket: "s3://previous"}},
+	}
+	if err := checkUpgraded(s, sample, &next); !errors.Is(err, ErrUpgrade) {
+		t.Errorf("with an old node: %v", err)
+	}
+	old.Knows = meta.Level
+	if err := checkUpgraded(s, sample, &next); err != nil {
+		t.Errorf("after the upgrade: %v", err)
+	}
+}
+
 func TestExtensionsWaitForTheUpgrade(t *testing.T) {
 	for name, extend := range map[string]func(*State){
 		"target name":    func(s *State) { s.Targets[0].Name += "_1" },

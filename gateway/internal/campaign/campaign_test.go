@@ -1,0 +1,195 @@
+// Package campaign runs seeded sequences of operator actions and accidents against gateways in this
+// process. It uses only what an operator has: the admin API, iSCSI and the file system.
+//
+// After every action each site must serve the right data, or refuse or report a loss with the cause.
+// A refusal or loss that no earlier action explains is a failure too. A sequence ends by restoring
+// every bucket on an empty gateway. The seed fixes the random choices, not the gateways' timing.
+package campaign
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+const (
+	actionsPerSequence = 10
+	clusterEvery       = 40 // seeds 1, 41, 81 and so on have a site of three nodes
+	concurrency        = 12 // sequences mostly wait
+	timeout            = time.Minute
+)
+
+// TestOperatorActions runs the seeds that ISERGATE_SEEDS names: a count, or a range such as 7-7.
+func TestOperatorActions(t *testing.T) {
+	usual := "12"
+	if testing.Short() {
+		usual = "2-5" // no cluster
+	}
+	from, to, isRange := strings.Cut(cmp.Or(os.Getenv("ISERGATE_SEEDS"), usual), "-")
+	if !isRange {
+		from, to = "1", from
+	}
+	first, _ := strconv.ParseUint(from, 10, 64)
+	last, _ := strconv.ParseUint(to, 10, 64)
+	if first == 0 || last < first {
+		t.Fatal("invalid ISERGATE_SEEDS: use a count, or a range such as 101-200")
+	}
+	total := newTally(t, fmt.Sprintf("seeds %d to %d", first, last))
+	run, wait := subtests(t)
+	defer wait()
+	for seed := first; seed <= last; seed++ {
+		run(fmt.Sprint("seed=", seed), func(t *testing.T) { runSequence(t, seed, total) })
+	}
+}
+
+// subtests returns a function that starts subtests, more at a time than -parallel would allow.
+func subtests(t *testing.T) (run func(string, func(*testing.T)), wait func()) {
+	slots := make(chan struct{}, concurrency)
+	var running sync.WaitGroup
+	return func(name string, f func(*testing.T)) {
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			t.Run(name, f)
+		})
+	}, running.Wait
+}
+
+// tally counts actions and outcomes over all sequences.
+type tally struct {
+	mu     sync.Mutex
+	counts map[string]int
+}
+
+// newTally returns a tally that is logged when the test ends.
+func newTally(t *testing.T, title string) *tally {
+	total := &tally{counts: map[string]int{}}
+	t.Cleanup(func() {
+		report := "campaign: " + title
+		for _, what := range slices.Sorted(maps.Keys(total.counts)) {
+			report += fmt.Sprintf("\n%6d %s", total.counts[what], what)
+		}
+		t.Log(report)
+	})
+	return total
+}
+
+// sequence is the world of one seed: one volume, two sites, and the buckets they have used.
+type sequence struct {
+	*testing.T
+	rng     *rand.Rand
+	dir     string
+	paths   int
+	total   *tally
+	trace   trace
+	sites   [2]*site
+	buckets []*bucket
+	written []content // every state of the volume is a prefix of one of these
+}
+
+func newSequence(t *testing.T, seed uint64, total *tally) *sequence {
+	q := &sequence{T: t, rng: rand.New(rand.NewPCG(seed, 0)), dir: scratchDir(t), total: total}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("actions and warnings:\n%s", &q.trace)
+		}
+	})
+	return q
+}
+
+func runSequence(t *testing.T, seed uint64, total *tally) {
+	nodes := 1
+	if seed%clusterEvery == 1 {
+		nodes = 3
+	}
+	q := newSequence(t, seed, total)
+	home := &bucket{dir: q.newPath("bucket")}
+	q.buckets = []*bucket{home}
+	q.sites = [2]*site{q.newSite("A", nodes, home), q.newSite("B", 1, home)}
+	q.sites[0].note(fmt.Sprintf("sequence on %d node(s)", nodes))
+	q.sites[0].create()
+
+	for done := 0; done < actionsPerSequence && slices.ContainsFunc(q.buckets, (*bucket).live); {
+		if !pick(q, actions...)(pick(q, q.sites[:]...)) {
+			continue
+		}
+		done++
+		for _, s := range q.sites {
+			if s.check(); s.holds && q.rng.IntN(3) > 0 {
+				s.write(1 + q.rng.IntN(3))
+			}
+		}
+	}
+
+	for _, s := range q.sites {
+		s.check()
+		s.barrier()
+		s.stop()
+	}
+	for _, b := range q.buckets {
+		if b.live() {
+			s := q.newSite("final", 1, b)
+			s.restore(b)
+			s.stop()
+		}
+	}
+}
+
+func pick[T any](q *sequence, from ...T) T { return from[q.rng.IntN(len(from))] }
+
+func (q *sequence) must(err error) {
+	q.Helper()
+	if err != nil {
+		q.Fatal(err)
+	}
+}
+
+// eventually polls until f succeeds, and fails the sequence with its last error after the timeout.
+func (q *sequence) eventually(f func() error) {
+	q.Helper()
+	deadline := time.Now().Add(timeout)
+	for pause := time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
+		err := f()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			q.Fatal(err)
+		}
+		time.Sleep(pause)
+	}
+}
+
+// note records an action or outcome.
+func (s *site) note(what string, detail ...any) {
+	fmt.Fprintln(&s.trace, append([]any{"==", s.name, what}, detail...)...)
+	s.total.mu.Lock()
+	defer s.total.mu.Unlock()
+	s.total.counts[what]++
+}
+
+// trace interleaves the actions of a sequence with the logs of its gateways.
+type trace struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (t *trace) Write(p []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.text.Write(p)
+}
+
+func (t *trace) String() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.text.String()
+}
