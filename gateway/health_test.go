@@ -12,6 +12,7 @@ import (
 // An outage of a bucket under a node that only reads: metric, status, one event and one line at its begin and
 // at its end; the contract, which is about writes, is met all the time.
 func TestBucketOutageIsAnnounced(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	dir := strings.TrimPrefix(cfg.Bucket.URL, "file://")
 	var log syncBuffer

@@ -13,6 +13,7 @@ import (
 
 // A node can be stopped while it lets go of its replicas.
 func TestStopWhileDraining(t *testing.T) {
+	t.Parallel()
 	nodes, _ := startCluster(t, 2)
 	a, b := nodes[0], nodes[1]
 	for i := range 6 {

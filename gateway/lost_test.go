@@ -35,6 +35,7 @@ func ends(t *testing.T, v *volume.Volume, states ...cache.State) cache.State {
 
 // A write that was on its way when its LUN was unmapped is in the bucket, or was never acknowledged, however long the deletion takes.
 func TestDeleteWithAWriteUnderWay(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	dir := strings.TrimPrefix(cfg.Bucket.URL, "file://")
 	n := startNode(t, cfg)
@@ -76,6 +77,7 @@ func TestDeleteWithAWriteUnderWay(t *testing.T) {
 
 // A data directory that was set back does not know all that the bucket has: the volume goes on there, on the same node.
 func TestSetBackVolumeIsRestored(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
 	ctx := t.Context()
@@ -112,6 +114,7 @@ func TestSetBackVolumeIsRestored(t *testing.T) {
 
 // A node that another one took a volume over from does not delete the other's objects, whether it has noticed or not.
 func TestPurgeByAnOldOwner(t *testing.T) {
+	t.Parallel()
 	for _, notices := range []bool{false, true} {
 		first, second := testConfig(t), testConfig(t)
 		second.Bucket = first.Bucket
@@ -144,6 +147,7 @@ func TestPurgeByAnOldOwner(t *testing.T) {
 
 // The node was killed while a deletion waited for a bucket that will never be back.
 func TestLostAfterARestart(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	dir := strings.TrimPrefix(cfg.Bucket.URL, "file://")
 	n := startNode(t, cfg)
@@ -173,6 +177,7 @@ func TestLostAfterARestart(t *testing.T) {
 
 // A purge was under way when the process was killed: the first object of the log is gone, the others are there.
 func TestPurgeGoesOn(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
 	ctx := t.Context()
@@ -229,6 +234,7 @@ func TestPurgeGoesOn(t *testing.T) {
 
 // As TestSetBackVolumeIsRestored, but the volume is to go with all that it has. No other node ever had it.
 func TestSetBackVolumeIsPurged(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
 	ctx := t.Context()
@@ -260,6 +266,7 @@ func TestSetBackVolumeIsPurged(t *testing.T) {
 
 // A fenced volume: a deletion without purge is interrupted in Forget; then --purge.
 func TestPurgeAfterAnInterruptedDeletion(t *testing.T) {
+	t.Parallel()
 	first, second := testConfig(t), testConfig(t)
 	second.Bucket = first.Bucket
 	n, other := startNode(t, first), startNode(t, second)
@@ -289,6 +296,7 @@ func TestPurgeAfterAnInterruptedDeletion(t *testing.T) {
 
 // The old owner starts again while the bucket is away: its epoch is as high as the new owner's.
 func TestPurgeAfterAStart(t *testing.T) {
+	t.Parallel()
 	first, second := testConfig(t), testConfig(t)
 	second.Bucket = first.Bucket
 	dir := strings.TrimPrefix(first.Bucket.URL, "file://")
@@ -328,6 +336,7 @@ func TestPurgeAfterAStart(t *testing.T) {
 
 // A purge has forgotten the volume and met a bucket that is away. The node is restarted before that is back.
 func TestPurgeIsNotTakenBack(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	dir := strings.TrimPrefix(cfg.Bucket.URL, "file://")
 	n := startNode(t, cfg)

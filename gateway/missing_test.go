@@ -16,6 +16,7 @@ import (
 // A directory bucket whose file system is not mounted at a start: its volumes are served, nothing is put into the
 // directory below the mount, and destaging goes on when it is back.
 func TestBucketDirectoryIsMissing(t *testing.T) {
+	t.Parallel()
 	for name, leave := range map[string]func(dir string) error{
 		"missing": func(string) error { return nil },
 		"empty":   func(dir string) error { return os.Mkdir(dir, 0o700) },
@@ -58,6 +59,7 @@ func TestBucketDirectoryIsMissing(t *testing.T) {
 
 // Why a directory will not do as a bucket is said once: where it is, and what is wrong there.
 func TestDirectoryThatIsNoBucket(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	dir := strings.TrimPrefix(cfg.Bucket.URL, "file://")
 	if err := os.WriteFile(dir, nil, 0o600); err != nil {
@@ -71,6 +73,7 @@ func TestDirectoryThatIsNoBucket(t *testing.T) {
 
 // What only reads a bucket makes none.
 func TestNoBucketIsMadeByReading(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
 	missing, empty := filepath.Join(t.TempDir(), "none"), t.TempDir()
@@ -87,6 +90,7 @@ func TestNoBucketIsMadeByReading(t *testing.T) {
 
 // The files of the API on TCP are read, and all faults of them reported, before anything is made.
 func TestFilesOfTheAPIAreReadFirst(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	cfg.API.Listen, cfg.API.TLSCert, cfg.API.TLSKey, cfg.API.TokenFile = "127.0.0.1:0", "/none/cert", "/none/key", "/none/token"
 	var log syncBuffer

@@ -49,6 +49,7 @@ func (c *deafConn) stopReading() {
 
 // Initiators that asked for more than they read do not keep a node from stopping in order, and in time, over either transport.
 func TestStopWithDeafInitiators(t *testing.T) {
+	t.Parallel()
 	const target, reads = "iqn.2026-11.com.example:deaf", 64
 	config := testConfig(t)
 	config.Open = true
