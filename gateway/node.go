@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
@@ -152,6 +153,9 @@ func (n *Node) openDataDir() (err error) {
 	}
 	n.events.Open(n.cfg.DataDir)
 	host.CheckMemory(n.events, n.cfg.Memory)
+	if text := n.cfg.MemoryWarning(); text != "" {
+		n.events.Emit("warning", "memory_setting_low", uuid.Nil, text)
+	}
 	if n.catalog, err = catalog.OpenFile(n.cfg.DataDir); err != nil {
 		return err
 	}

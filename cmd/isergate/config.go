@@ -32,6 +32,9 @@ reported, and the exit status is then 2. To check the disks and the bucket, use 
 			if err != nil {
 				return api.Errorf(api.CodeInvalid, "%w", err)
 			}
+			if text := settings.MemoryWarning(); text != "" {
+				c.warn("%s", text)
+			}
 			return c.print(struct {
 				Valid bool `json:"valid"`
 			}{true}, func(w io.Writer) { fmt.Fprintf(w, "%s is valid.\n", args[0]) })

@@ -480,13 +480,11 @@ func (c *Config) Complete() (faults []Fault) {
 	whole := max(c.Memory, leastMemory) // of shares; less is one fault, and not one of each
 	complete(&c.ISER.Memory, "iser.memory", whole/8, 16*units.MiB, units.TiB, fault)
 	c.Cache.complete(c.Demo, whole, fault)
-	index := c.Cache.indexMemory()
-	rest := otherMemory - min(index, otherMemory/2) // a small index needs no larger setting
-	if least := c.Memory - c.Heap() + c.Cache.MapMemory + max(c.Cache.Arena/2, 4*c.Cache.Object) + rest; !given {
-		c.Memory = max(c.Memory, least) // the parts say what it is
+	if least := c.partsMemory(); !given {
+		c.Memory = max(c.Memory, c.neededMemory()) // the parts say what it is
 	} else if c.Memory < least && c.Memory >= leastMemory {
-		fault("memory", "%s does not hold its parts: cache.arena %s and half of it, cache.map_memory %s, cache.read_cache_memory %s, iser.memory %s, %s for the index of cache.read_cache, and %s for the rest: give at least %s, or less to them",
-			c.Memory, c.Cache.Arena, c.Cache.MapMemory, c.Cache.ReadCacheMemory, c.ISER.Memory, index, rest, least)
+		fault("memory", "%s does not hold its parts: cache.arena %s and half of it, cache.map_memory %s, cache.read_cache_memory %s, iser.memory %s, and %s for the rest: give at least %s, or less to them",
+			c.Memory, c.Cache.Arena, c.Cache.MapMemory, c.Cache.ReadCacheMemory, c.ISER.Memory, otherMemory, least)
 	}
 	c.Destage.complete(fault)
 	c.ISCSI.complete(fault)
@@ -589,7 +587,27 @@ const otherMemory = 128 * units.MiB
 // Heap is what Memory leaves to the Go runtime: all but the data buffers and the read cache's index,
 // which lie outside its heap.
 func (c *Config) Heap() units.Size {
-	return c.Memory - c.Cache.Arena - c.Cache.ReadCacheMemory - c.ISER.Memory - c.Cache.indexMemory()
+	return max(c.Memory, c.neededMemory()) - c.Cache.Arena - c.Cache.ReadCacheMemory - c.ISER.Memory - c.Cache.indexMemory()
+}
+
+// partsMemory is the smallest valid Memory.
+func (c *Config) partsMemory() units.Size {
+	return c.Cache.Arena + max(c.Cache.Arena/2, 4*c.Cache.Object) + c.Cache.MapMemory + c.Cache.ReadCacheMemory + c.ISER.Memory + otherMemory
+}
+
+// neededMemory adds the read cache's index, of which a small one comes out of otherMemory.
+func (c *Config) neededMemory() units.Size {
+	return c.partsMemory() + max(0, c.Cache.indexMemory()-otherMemory/2)
+}
+
+// MemoryWarning is empty unless the read cache's index makes the process exceed Memory. That is no
+// fault, because the first release accepted such a configuration.
+func (c *Config) MemoryWarning() string {
+	if c.neededMemory() <= c.Memory {
+		return ""
+	}
+	return fmt.Sprintf("memory is %s, but the gateway may use %s, because the read cache's index takes %s: raise memory or lower cache.read_cache",
+		c.Memory, c.neededMemory(), c.Cache.indexMemory())
 }
 
 // indexMemory is the size of the read cache's index in whole MiB.

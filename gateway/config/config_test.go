@@ -264,7 +264,7 @@ func TestDerivedValuesHaveNoFaults(t *testing.T) {
 		"cache: {map_memory: 600MiB, arena: 2GiB}":       0, // which are the whole, then
 		"memory: 2GiB\ncache: {arena: 768MiB}":           0,
 		"memory: 1GiB\ncache: {map_memory: 600MiB}":      1, // the parts are more than the whole
-		"memory: 1GiB\ncache: {read_cache: 2TB}":         1, // its index does not fit
+		"memory: 1GiB\ncache: {read_cache: 2TB}":         0, // only a warning
 		"memory: 5GiB\ncache: {read_cache: 2TB}":         0,
 		"cache: {read_cache: 2TB}":                       0,
 		"memory: 128MiB":                                 1,
@@ -380,6 +380,16 @@ func TestManualListsTheDefaults(t *testing.T) {
 	for key := range all {
 		if lines[key] == 0 {
 			t.Errorf("%s is not in docs/configuration.md", key)
+		}
+	}
+}
+
+func TestLargeIndexWarns(t *testing.T) {
+	for memory, warns := range map[units.Size]bool{0: false, units.GiB: true, 5 * units.GiB: false} {
+		c := Config{Demo: true, Memory: memory, Cache: Cache{ReadCache: 2 * units.TiB}}
+		c.Complete()
+		if (c.MemoryWarning() != "") != warns || c.Heap() < c.Cache.MapMemory {
+			t.Errorf("memory %s: heap %s, warning %q", memory, c.Heap(), c.MemoryWarning())
 		}
 	}
 }
