@@ -15,7 +15,7 @@ import (
 
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeDelete(),
-		c.volumeSet(), c.volumeWait(), c.volumeVerify(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore())
+		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeVerify(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore())
 }
 
 // policyFlags are the flags of a persistence policy.
@@ -193,6 +193,7 @@ func printVolume(w io.Writer, v api.Volume) {
 	if !strings.Contains(v.Reason, v.BucketDamage) {
 		row(w, "Bucket damaged", v.BucketDamage)
 	}
+	printCache(w, v)
 	row(w, "Mapped at", mappings(v))
 	printReservations(w, v.Reservations)
 }
@@ -304,12 +305,13 @@ func (c *cli) volumeProgress(ctx context.Context, node *api.Client, what, name s
 func (c *cli) volumeSet() *cobra.Command {
 	var policy policyFlags
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Change a volume's persistence policy while it is used", Args: cobra.ExactArgs(1),
+		Use: "set NAME", Short: "Change a volume's persistence policy or cache mode while it is used", Args: cobra.ExactArgs(1),
 		Long: `Change a volume's persistence policy while it is used. What is not given stays as it is, except that a higher
 --ack takes flush along. Initiators learn of it by a unit attention.`,
 	}
 	policy.add(cmd, true)
-	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget")
+	mode := cmd.Flags().String("cache", "", "pinned keeps the whole volume in the read cache; auto allows eviction")
+	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget", "cache")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		given := func(name string, value *string) *string {
 			if cmd.Flags().Changed(name) {
@@ -322,12 +324,19 @@ func (c *cli) volumeSet() *cobra.Command {
 			n := int64(policy.budget.Size)
 			r.DirtyBudgetBytes = &n
 		}
+		r.Cache = given("cache", mode)
 		v, err := node.ChangeVolume(ctx, args[0], r)
 		if err != nil {
 			return err
 		}
 		return c.print(v, func(w io.Writer) {
 			fmt.Fprintf(w, "Volume %s has %s, and a dirty budget of %s.\n%s\n", v.Name, policyOf(v), size(v.DirtyBudgetBytes), v.Contract)
+			switch *mode {
+			case api.CachePinned:
+				fmt.Fprintf(w, "It is pinned, and loads in the background. To wait for that: isergate volume prefetch %s\n", v.Name)
+			case api.CacheAuto:
+				fmt.Fprintln(w, "It is not pinned.")
+			}
 		})
 	})
 	return cmd

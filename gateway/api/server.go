@@ -80,6 +80,7 @@ func Handler(o Options) http.Handler {
 	handle("POST /v1/drain", func(r *http.Request) (any, error) { return struct{}{}, s.service.Drain(r.Context()) })
 	s.cluster(handle)
 	s.verification(handle)
+	s.caching(handle)
 	s.buckets(handle)
 	s.initiators(handle)
 	s.chapRotation(handle)

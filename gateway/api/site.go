@@ -41,6 +41,7 @@ type ExportedVolume struct {
 	Name             string `json:"name"`
 	Policy           Policy `json:"policy"`
 	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
+	Pinned           bool   `json:"pinned,omitempty"`
 }
 
 // ExportedTarget is a target with its LUN map and ACL.

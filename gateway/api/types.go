@@ -199,6 +199,7 @@ type Volume struct {
 	Mappings           []Mapping  `json:"mappings"`
 	// Reservations are nil while no initiator is registered.
 	Reservations *Reservations `json:"reservations,omitempty"`
+	Cache        VolumeCache   `json:"cache,omitzero"`
 }
 
 // Reservations are the persistent reservations of a volume: what initiators have agreed on by PERSISTENT RESERVE OUT.
@@ -265,6 +266,7 @@ type ChangeVolume struct {
 	Flush            *string `json:"flush"`
 	OnUnmet          *string `json:"on_unmet"`
 	DirtyBudgetBytes *int64  `json:"dirty_budget_bytes"`
+	Cache            *string `json:"cache,omitempty"` // CacheAuto or CachePinned
 }
 
 // DeleteVolume says how a volume is deleted.

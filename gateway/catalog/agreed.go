@@ -113,6 +113,7 @@ func (a *Agreed) read(s *meta.State) State {
 		entry := Volume{
 			ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
 			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
+			Pinned: readPinned(s, v),
 		}
 		if v.Deleting != nil {
 			entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
@@ -171,6 +172,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		}
 	}
 	writeNotices(s, next.Volumes)
+	writePinned(s, next.Volumes)
 	kept := make(map[string]bool, len(next.Targets))
 	for _, t := range next.Targets {
 		kept[t.Name] = true

@@ -85,6 +85,8 @@ type Volume struct {
 	Deleting *Deletion `json:"deleting,omitempty"`
 	// CacheNotice is nil unless the write cache was enabled after it had been off.
 	CacheNotice *CacheNotice `json:"cache_notice,omitempty"`
+	// Pinned keeps the whole volume in the read cache of each node that holds it.
+	Pinned bool `json:"pinned,omitempty"`
 }
 
 // Deletion of a volume that is under way.

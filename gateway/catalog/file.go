@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,7 +25,7 @@ import (
 //
 // version, length and crc32c are decimal, decimal and eight hexadecimal digits; the
 // checksum (Castagnoli) covers "version SP length LF" and the JSON. The version says what a program
-// must know to read the JSON: 5 during a CHAP rotation,
+// must know to read the JSON: 6 if a volume is pinned, else 5 during a CHAP rotation,
 // else 4 if the first release refuses its names or number of targets, else 3
 // if a volume has a cache notice, else 2 if there are reservations, else 1.
 // A program refuses a version that it does not know. Nothing follows.
@@ -35,6 +36,7 @@ const (
 	withNotices    = 3
 	withExtensions = 4
 	withRotation   = 5
+	withPins       = 6
 	maxFile        = 64 << 20
 	maxHeader      = 128
 	fileName       = "catalog"
@@ -51,6 +53,9 @@ func checksum(version, length int, body []byte) uint32 {
 }
 
 func versionOf(s State) int {
+	if slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.Pinned }) {
+		return withPins
+	}
 	if s.rotating() {
 		return withRotation
 	}
@@ -99,8 +104,8 @@ func Decode(text []byte) (State, error) {
 	if err != nil {
 		return corrupt("version %q", fields[1])
 	}
-	if number < version || number > withRotation {
-		return State{}, fmt.Errorf("%w: %d, this program knows %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withRotation)
+	if number < version || number > withPins {
+		return State{}, fmt.Errorf("%w: %d, this program knows %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withPins)
 	}
 	if len(fields) != 4 {
 		return corrupt("header has %d fields", len(fields))

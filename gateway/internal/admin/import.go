@@ -38,6 +38,7 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 		return none, fmt.Errorf("nothing was imported: %w", err)
 	}
 	if r.DryRun {
+		a.importPins(ctx, plan)
 		return plan.Imported, nil
 	}
 	for id, change := range changes {
@@ -51,8 +52,22 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 	if err != nil {
 		return none, fmt.Errorf("the import is incomplete and can be repeated: %w", err)
 	}
+	a.importPins(ctx, plan)
 	a.opt.Events.Emit("info", "config_imported", uuid.Nil, "an imported configuration made "+units.Count(len(plan.Changes), "change"))
 	return plan.Imported, nil
+}
+
+// importPins only warns of a volume that does not fit: a recovery site may have a smaller cache.
+func (a *Service) importPins(ctx context.Context, m *merge) {
+	for _, v := range m.pins {
+		if !m.request.DryRun {
+			if _, err := (Routed{a}).ChangeVolume(ctx, v.ID.String(), api.ChangeVolume{Cache: new(api.CachePinned)}); err != nil {
+				m.warn("%v", err)
+				continue
+			}
+		}
+		m.change("volume set %s --cache pinned", v.Name)
+	}
 }
 
 // merge adds an export to a catalogue, and keeps a report.
@@ -60,10 +75,11 @@ type merge struct {
 	api.Imported
 	request api.ImportConfig
 	secrets secrets
+	pins    []*catalog.Volume // to be pinned
 }
 
 func newMerge(r api.ImportConfig, known secrets) *merge {
-	return &merge{api.Imported{Changes: []string{}, Warnings: []string{}}, r, known}
+	return &merge{api.Imported{Changes: []string{}, Warnings: []string{}}, r, known, nil}
 }
 
 func (m *merge) change(format string, args ...any) {
@@ -129,6 +145,9 @@ func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.Ch
 		} else if x.DirtyBudgetBytes != v.DirtyBudget {
 			change.DirtyBudgetBytes = &x.DirtyBudgetBytes
 			m.change("volume set %s --dirty-budget %s", v.Name, units.Size(x.DirtyBudgetBytes))
+		}
+		if x.Pinned && !v.Pinned {
+			m.pins = append(m.pins, v)
 		}
 		if change != (api.ChangeVolume{}) {
 			changes[v.ID] = change

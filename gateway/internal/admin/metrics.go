@@ -40,6 +40,10 @@ var (
 	descFullIn     = desc("volume_budget_full_seconds", "Time until writers wait for room, at the rates of the last minutes; not there while that is never or unknown.", "volume")
 	descDrainedIn  = desc("volume_drained_seconds", "Time until everything is in the bucket, at the rates of the last minutes; not there while that is never or unknown.", "volume")
 	descLimit      = desc("destage_limit_bytes_per_second", "How fast all volumes together may be destaged now; 0 is no limit.")
+	descResident   = desc("volume_cache_resident_bytes", "Space that a volume takes in this node's read cache.", "volume")
+	descHits       = desc("volume_cache_hit_bytes_total", "Bytes of destaged data read from the cache.", "volume")
+	descMisses     = desc("volume_cache_miss_bytes_total", "Bytes read that had to come from the bucket.", "volume")
+	descPinned     = desc("volume_cache_pinned", "For a pinned volume: 1 while this node has room for it, else 0.", "volume")
 	descEpoch      = desc("volume_epoch", "The owner's term on a volume.", "volume")
 	descGeneration = desc("volume_generation", "Lineage; it grows when acknowledged writes were lost.", "volume")
 )
@@ -54,6 +58,7 @@ func (a collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descBuild, descUp, descBucketUp, descEachBucket, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
 		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
+		descResident, descHits, descMisses, descPinned,
 	} {
 		out <- d
 	}
@@ -111,6 +116,12 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 			if m.value != nil {
 				gauge(m.desc, *m.value, s.Name)
 			}
+		}
+		gauge(descResident, float64(s.Cache.ResidentBytes), s.Name)
+		out <- prometheus.MustNewConstMetric(descHits, prometheus.CounterValue, float64(s.Cache.HitBytes), s.Name)
+		out <- prometheus.MustNewConstMetric(descMisses, prometheus.CounterValue, float64(s.Cache.MissBytes), s.Name)
+		if engine := v.Engine(); engine != nil && v.Entry().Pinned {
+			gauge(descPinned, boolean(engine.CacheStatus().Pinned && s.Cache.PinError == ""), s.Name)
 		}
 		gauge(descEpoch, float64(s.Epoch), s.Name)
 		gauge(descGeneration, float64(s.Generation), s.Name)

@@ -161,6 +161,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	}
 	draft := *v.Entry()
 	err = change(&draft)
+	if err == nil {
+		err = a.changeCache(ctx, v, r)
+	}
 	if err == nil && r.SizeBytes != nil {
 		err = v.Resize(ctx, *r.SizeBytes)
 	}

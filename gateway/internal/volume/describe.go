@@ -56,6 +56,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		}
 		v.mu.Unlock()
 	}
+	out.Cache = v.describeCache(entry)
 	v.Copy.Describe(&out)
 	for _, m := range state.MappedAt(v.ID) {
 		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN})

@@ -156,7 +156,7 @@ func (v *Volume) step(ctx context.Context) (err error) {
 	if d := v.nextDeletion(ctx); d != nil {
 		return v.runDeletion(d)
 	}
-	return err
+	return errors.Join(err, v.applyPin())
 }
 
 // open has the engine hold the volume. A volume that fails to open stays listed with the reason.
@@ -168,6 +168,7 @@ func (v *Volume) open(ctx context.Context) error {
 			reached("opened")
 			v.grow(opened.Status().Config.SizeBytes)
 			v.engine.Store(opened)
+			_ = v.applyPin() // before the node serves; step retries a failure
 			v.set.reconciling.Lock()
 			v.applySettings() // they may have changed meanwhile
 			v.set.reconciling.Unlock()

@@ -36,9 +36,11 @@ type Volume struct {
 	// Only the worker uses these.
 	dropping   bool      // a drop has begun and not finished
 	tombstoned bool      // the bucket marks the volume as purged
+	pinFailed  bool      // and was reported
 	yielded    time.Time // when it last asked another node to take over
 
 	settings sync.Mutex // held while the engine and the catalogue may disagree on a setting
+	pinning  sync.Mutex // the same for Pinned
 
 	mu        sync.Mutex // guards what follows
 	opened    bool       // the worker has tried to open the volume

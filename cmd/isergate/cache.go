@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func (c *cli) volumePrefetch() *cobra.Command {
+	var noWait, cancel bool
+	cmd := &cobra.Command{
+		Use: "prefetch NAME", Short: "Load a volume into the read cache", Args: cobra.ExactArgs(1),
+		Long: `Load a volume into its owner's read cache, and show the progress. The prefetch continues if this
+command is interrupted. The data may be evicted later, unless the volume is pinned with
+"isergate volume set NAME --cache pinned".`,
+	}
+	cmd.Flags().BoolVar(&noWait, "no-wait", false, `return at once; "volume show" reports the progress`)
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop a running prefetch")
+	cmd.MarkFlagsMutuallyExclusive("no-wait", "cancel")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		request := node.StartPrefetch
+		if cancel {
+			request = node.CancelPrefetch
+		}
+		v, err := request(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		if !noWait && !cancel {
+			if v, err = c.awaitPrefetch(ctx, node, v); err != nil {
+				return fmt.Errorf("prefetch of volume %s: %w", args[0], err)
+			}
+		}
+		return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Prefetch of volume %s: %s.\n", v.Name, prefetchState(v)) })
+	})
+	return cmd
+}
+
+// awaitPrefetch follows a prefetch to its end.
+func (c *cli) awaitPrefetch(ctx context.Context, node *api.Client, started api.Volume) (v api.Volume, err error) {
+	defer c.progress(func() string {
+		if v, err := node.Volume(ctx, started.UUID); err == nil {
+			return "prefetch: " + prefetchState(v)
+		}
+		return ""
+	})()
+	for v = started; err == nil; v, err = node.Volume(ctx, started.UUID) {
+		switch p := v.Cache.Prefetch; {
+		case p == nil || v.Owner != started.Owner:
+			return v, errors.New("interrupted by a restart or failover: run the command again")
+		case p.Error != "":
+			return v, errors.New(p.Error)
+		case !p.Running:
+			return v, nil
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	return v, err
+}
+
+func prefetchState(v api.Volume) string {
+	p := v.Cache.Prefetch
+	switch {
+	case p == nil:
+		return "not running"
+	case p.Error != "":
+		return p.Error
+	case !p.Running:
+		return fmt.Sprintf("complete, %s cached, %s of it fetched", size(p.DoneBytes), size(p.FetchedBytes))
+	case p.TotalBytes == 0:
+		return "started"
+	}
+	text := fmt.Sprintf("%s of %s (%d%%)", size(p.DoneBytes), size(p.TotalBytes), 100*p.DoneBytes/p.TotalBytes)
+	if v.BucketDownSince != nil {
+		text += ", bucket unreachable"
+	}
+	return text
+}
+
+func printCache(w io.Writer, v api.Volume) {
+	c := v.Cache
+	if c.Mode == "" { // the owner runs an older release
+		return
+	}
+	text := fmt.Sprintf("%s, %s resident", c.Mode, size(c.ResidentBytes))
+	if c.HitRatio != nil {
+		text += fmt.Sprintf(", hit ratio %.1f%% of %s read", *c.HitRatio*100, size(c.HitBytes+c.MissBytes))
+	}
+	row(w, "Read cache", text)
+	if c.PinError != "" {
+		row(w, "Pin failed", c.PinError)
+	}
+	if c.Prefetch != nil {
+		row(w, "Prefetch", prefetchState(v))
+	}
+}
