@@ -95,6 +95,17 @@ var diskFaults = []diskFault{
 	{name: "bit rot in the journal", reads: true, away: true, says: journalDamaged, inject: func(c *diskCampaign) string { return c.rot(inJournal, 1+c.rng.IntN(3)) }},
 	{name: "bit rot in the maps", reads: true, inject: func(c *diskCampaign) string { return c.rot(inMaps, 4) }},
 	{name: "bit rot in the read cache", passes: true, reads: true, inject: func(c *diskCampaign) string { return c.rot(inReadCache, 8) }},
+	{name: "bit rot in the index of the read cache", reads: true, inject: func(c *diskCampaign) string {
+		c.kill() // only a start reads the index
+		where := c.rot(inReadCache+".index", 4)
+		if err := c.tryStart(); err != nil {
+			c.t.Fatal(err)
+		}
+		return where
+	}},
+	{name: "dropped writes of the read cache", passes: true, reads: true, inject: func(c *diskCampaign) string {
+		return c.spoil(&diskRule{kinds: []uint16{nbdWrite}, within: c.spans(inReadCache + "*"), times: 8, deed: drop})
+	}},
 	{name: "bit rot in the catalogue", passes: true, inject: func(c *diskCampaign) string { return c.rot(inCatalog, 1) }},
 	{name: "misdirected reads", reads: true, away: true, inject: func(c *diskCampaign) string {
 		c.forget()
