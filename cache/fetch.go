@@ -46,7 +46,7 @@ var errNotCached = errors.New("the read cache's disk has failed or stalled")
 // a GET among all who want its frames, and keeps part of the bucket's requests for demand reads.
 type fetcher struct {
 	requests int          // the bucket's limit
-	memory   int64        // bytes of buffers for background fetches; demand fetches get half as much
+	memory   int64        // bytes of buffers for background fetches; demand fetches get a third as much
 	window   atomic.Int64 // bytes of read-ahead that cover the bucket's latency
 
 	mu       sync.Mutex // guards what follows, and all fetches and requests
@@ -114,7 +114,7 @@ type request struct {
 }
 
 func (f *fetcher) init(opt *Options) {
-	f.requests, f.memory = opt.BucketRequests, min(opt.ReadCacheMemoryBytes/2, 64<<20)
+	f.requests, f.memory = opt.BucketRequests, min(opt.ReadCacheMemoryBytes/4*3, 96<<20)
 	f.byFrame = map[frameID]*fetch{}
 	f.timing.limit = min(16<<20, f.memory)
 	f.window.Store(minReadAhead)
@@ -273,7 +273,7 @@ func (f *fetcher) hasRoomLocked(g *fetch) bool {
 	case used == 0:
 		return true
 	case g.pri == demand:
-		return f.gets[0] < f.requests && used+wireBytes(g.n) <= f.memory/2
+		return f.gets[0] < f.requests && used+wireBytes(g.n) <= f.memory/3
 	}
 	return f.gets[0]+f.gets[1] < f.requests*3/4 && used+wireBytes(g.n) <= f.timing.limit
 }

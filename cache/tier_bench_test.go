@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"bytes"
 	"context"
 	"math/rand/v2"
 	"sync"
@@ -65,7 +66,7 @@ func BenchmarkCacheHit(b *testing.B) {
 func BenchmarkColdSequentialRead(b *testing.B) {
 	const size, requests = 1 << 30, 32
 	bucket := &distantBucket{Bucket: objectstore.NewMem()}
-	bucket.setDelay(func(_ int64, bytes int) time.Duration { return roundTrip + time.Duration(bytes)*time.Second/90e6 })
+	bucket.setDelay(func(_ int64, n int) time.Duration { return roundTrip + time.Duration(n)*time.Second/90e6 })
 	v := cachedVolume(b, size, 0, objectstore.WithLimit(bucket, requests))
 	b.Run("volume", func(b *testing.B) {
 		b.SetBytes(size)
@@ -80,11 +81,12 @@ func BenchmarkColdSequentialRead(b *testing.B) {
 	for name, n := range map[string]int{"raw-1MiB": 1 << 20, "raw-4MiB": 4 << 20} {
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(size)
+			bufs := bytes.Repeat([]byte{1}, requests*n)
 			for b.Loop() {
 				var readers sync.WaitGroup
 				for i := range uint64(requests) {
 					readers.Go(func() {
-						key, buf := volumelog.LogKey(v.id, volumelog.Position{Epoch: 1, Seq: i + 1}), make([]byte, n)
+						key, buf := volumelog.LogKey(v.id, volumelog.Position{Epoch: 1, Seq: i + 1}), bufs[int(i)*n:][:n]
 						for range size / requests / n {
 							if _, err := bucket.GetRange(b.Context(), key, volumelog.HeaderBlock, buf); err != nil {
 								b.Error(err)

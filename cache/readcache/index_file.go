@@ -60,20 +60,34 @@ func (d *Disk) decodeSector(sector []byte, first uint32) {
 	}
 	x := &d.index
 	var v *DiskVolume
-	for s := first; s < first+sectorEntries && s <= x.slots; s++ {
-		record := sector[(s-first)*recordBytes:]
-		tag, line, blocks := le.Uint64(record), le.Uint32(record[8:]), le.Uint16(record[12:])
-		if blocks == 0 {
+	var entries [sectorEntries]entry
+	var chains [sectorEntries]uint32
+	for i := range entries {
+		e, record := &entries[i], sector[i*recordBytes:]
+		if le.Uint16(record[12:]) == 0 || first+uint32(i) > x.slots {
 			continue
 		}
-		if v == nil || v.tag != tag {
+		if tag := le.Uint64(record); v == nil || v.tag != tag {
 			v = d.volumeLocked(tag)
 		}
-		if x.find(v.number, line) != 0 {
-			continue // the line moved, and a crash preserved both entries
+		e.volume, e.line, e.blocks, e.list = v.number, le.Uint32(record[8:]), le.Uint16(record[12:]), listProbation+record[14]&1
+		chains[i], _ = x.hash(e.volume, e.line)
+	}
+	// Loading is bound by memory latency. Walking all hash chains in step first overlaps the waits.
+	for i, at := range chains {
+		chains[i] = x.buckets[at]
+	}
+	for range 3 {
+		for i, s := range chains {
+			chains[i] = x.entries[s].chain
 		}
-		x.assign(s, v.number, line, listProbation+record[14]&1)
-		x.setBlocks(s, blocks)
+	}
+	for i, e := range entries {
+		// A line is listed twice if it moved and a crash preserved both entries.
+		if e.blocks != 0 && x.find(e.volume, e.line) == 0 {
+			x.assign(first+uint32(i), e.volume, e.line, e.list)
+			x.setBlocks(first+uint32(i), e.blocks)
+		}
 	}
 }
 
