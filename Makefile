@@ -8,7 +8,7 @@
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make lab-test the kernel's initiator against the gateway over TCP and iSER, every check; the packages
 # make fuzz    each fuzz target for FUZZTIME=2m
-# make bench   figures beside a peer and the raw limits, in about nine minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/performance.md"
+# make bench   figures beside a peer and the raw limits, in about half an hour: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/performance.md"
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
@@ -76,6 +76,6 @@ soak: install
 bench: build
 	go run ./cmd/isergate-bench $(BENCHFLAGS)
 
-# Less than a minute, for whoever changed something: says what broke, not how fast it is.
+# About two minutes, for whoever changed something: says what broke, not how fast it is.
 bench-quick: build
 	go run ./cmd/isergate-bench -quick $(BENCHFLAGS)

@@ -155,6 +155,7 @@ func (g *gateway) create(ctx context.Context, name string, size int64, ack strin
 		return nil, err
 	}
 	return &target{
+		url:  fmt.Sprintf("iscsi://%s/%s/%d", g.portal, targetName, v.Mappings[0].LUN),
 		name: ours, cpu: func() (time.Duration, error) { return cpu(g.process.cmd.Process.Pid) },
 		open: func(ctx context.Context) (*bench.Opened, error) {
 			return bench.OpenLUN(initiator.Options{Portal: g.portal, InitiatorName: initiatorName, TargetName: targetName}, v.Mappings[0].LUN)(ctx)

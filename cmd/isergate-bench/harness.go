@@ -22,11 +22,13 @@ type Options struct {
 	Isergate string        `json:"-"` // the binary
 	Dir      string        `json:"-"` // where the data of all targets goes, in a directory that is removed again
 	Rounds   int           `json:"rounds"`
-	Time     time.Duration `json:"time_ns"`       // of one measurement, after a quarter of it to warm up
-	Size     int64         `json:"size_bytes"`    // of each LUN of the first part
-	Journal  int64         `json:"journal_bytes"` // of a gateway
-	Destage  int64         `json:"destage_bytes"` // written, destaged and read cold in each round; at least 16 objects
-	NoTgt    bool          `json:"-"`             // leave the peer out
+	Time     time.Duration `json:"time_ns"`         // of one measurement, after a quarter of it to warm up
+	Size     int64         `json:"size_bytes"`      // of each LUN of the first part
+	Journal  int64         `json:"journal_bytes"`   // of a gateway
+	Destage  int64         `json:"destage_bytes"`   // written, destaged and read cold in each round; at least 16 objects
+	TierSize int64         `json:"tier_size_bytes"` // replaces Size in the tier part
+	TierTime time.Duration `json:"tier_time_ns"`    // replaces Time there
+	NoTgt    bool          `json:"-"`               // leave the peer out
 	Parts    Parts         `json:"parts"`
 	Profile  string        `json:"profile,omitempty"`
 	Cases    string        `json:"cases,omitempty"` // regular expression; empty: all
@@ -35,6 +37,7 @@ type Options struct {
 
 // Parts are what a run consists of. No part means all of them.
 type Parts struct {
+	Tier       bool `json:"tier"`       // isergate, tgt and s3backer with a distant S3 server
 	Targets    bool `json:"targets"`    // isergate, tgt and the bare append and fdatasync loop
 	Store      bool `json:"store"`      // destaging and cold reads
 	Transports bool `json:"transports"` // iSER and iSCSI/TCP
@@ -60,7 +63,7 @@ type load struct {
 	depth   int
 }
 
-func (l load) writes() bool { return l.pattern == bench.RandWrite || l.pattern == bench.Write }
+func (l load) writes() bool { return l.pattern.Writes() }
 
 // loads of the first part, in order.
 func loads() []load {
@@ -96,6 +99,7 @@ const (
 // target is something that is measured. cpu is the CPU time that its process has used; settle returns when nothing of what
 // was written is left to do.
 type target struct {
+	url     string // as libiscsi takes it
 	name    string
 	cpu     func() (time.Duration, error)
 	open    func(ctx context.Context) (*bench.Opened, error)
@@ -160,7 +164,12 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}()
 	h.report.Machine.Isergate = output(o.Isergate, "version")
 	if o.Parts == (Parts{}) {
-		o.Parts = Parts{Targets: true, Store: true, Transports: true, Replicas: true}
+		o.Parts = Parts{Tier: true, Targets: true, Store: true, Transports: true, Replicas: true}
+	}
+	for round := 0; o.Parts.Tier && round < o.Rounds; round++ {
+		if err := h.tierRound(ctx, round); err != nil {
+			return nil, err
+		}
 	}
 	var store *store
 	var transports *transports

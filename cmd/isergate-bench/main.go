@@ -1,7 +1,8 @@
 // Command isergate-bench measures isergate beside a peer and beside what disk and object store can do at most, all in one
 // run on one machine. It is a developer's program; "make bench" runs it.
 //
-// Five kinds of figures, each with the ratio to isergate in the same round:
+// Six kinds of figures, each with the ratio to isergate in the same round:
+//   - tgt and s3backer, with an S3 server 30 ms away: cached, skewed and cold loads;
 //   - Debian's tgt with a file as LUN, over loopback iSCSI with the same client: small random and large sequential operations, one
 //     and 32 in flight, writes both durable and not;
 //   - a bare append and fdatasync loop with as many writers;
@@ -65,6 +66,7 @@ var errUsage = errors.New("wrong command line")
 func command(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o := Options{Progress: stderr}
 	size, journal, destage := 256*units.MiB, 4*units.GiB, 512*units.MiB
+	tierSize := units.GiB
 	var quick bool
 	var parts string
 	var jsonFile, markdownFile string
@@ -77,12 +79,14 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.TextVar(&size, "size", size, "`bytes` of a LUN")
 	flags.TextVar(&journal, "journal", journal, "`bytes` of isergate's journal")
 	flags.TextVar(&destage, "destage", destage, "`bytes` that are destaged and read cold in each round")
-	flags.BoolVar(&quick, "quick", false, "a run of less than a minute, to see whether anything broke")
+	flags.TextVar(&tierSize, "tier-size", tierSize, "`bytes` of a LUN in the tier part")
+	flags.DurationVar(&o.TierTime, "tier-time", 10*time.Second, "length of one measurement in the tier part")
+	flags.BoolVar(&quick, "quick", false, "a run of about two minutes, to see whether anything broke")
 	flags.StringVar(&o.Cases, "cases", "", "measure only what matches this regular `expression`, such as \"random read depth=32\"")
-	flags.StringVar(&parts, "parts", "targets,store,transports,replicas", "`parts` of the run: targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one)")
+	flags.StringVar(&parts, "parts", "tier,targets,store,transports,replicas", "`parts` of the run: tier (an S3 server 30 ms away), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
-	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/performance.md to this `file`, - for standard output; in a file that exists, what is between \"<!-- bench begin -->\" and \"<!-- bench end -->\", \"<!-- bench transports begin -->\" and \"<!-- bench transports end -->\", and \"<!-- bench replicas begin -->\" and \"<!-- bench replicas end -->\", is replaced")
+	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return err
@@ -97,6 +101,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 			apply func()
 		}{
 			{"rounds", func() { o.Rounds = 1 }}, {"time", func() { o.Time = 300 * time.Millisecond }}, {"size", func() { size = 64 * units.MiB }},
+			{"tier-size", func() { tierSize = 64 * units.MiB }}, {"tier-time", func() { o.TierTime = 300 * time.Millisecond }},
 			{"journal", func() { journal = 512 * units.MiB }}, {"destage", func() { destage = 192 * units.MiB }},
 		} {
 			if !given[f.name] {
@@ -104,6 +109,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 			}
 		}
 	}
+	o.TierSize = int64(tierSize)
 	o.Size, o.Journal, o.Destage = int64(size), int64(journal), int64(destage)
 	if err := errors.Join(o.validate(), o.Parts.parse(parts), extra(flags.Args())); err != nil {
 		fmt.Fprintln(stderr, err)
@@ -143,6 +149,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 func (p *Parts) parse(text string) error {
 	for name := range strings.SplitSeq(text, ",") {
 		switch name {
+		case "tier":
+			p.Tier = true
 		case "targets":
 			p.Targets = true
 		case "store":
@@ -152,7 +160,7 @@ func (p *Parts) parse(text string) error {
 		case "replicas":
 			p.Replicas = true
 		default:
-			return fmt.Errorf("-parts %s: %q is none of targets, store, transports and replicas", text, name)
+			return fmt.Errorf("-parts %s: %q is none of tier, targets, store, transports and replicas", text, name)
 		}
 	}
 	return nil
@@ -185,6 +193,12 @@ func (o *Options) validate() error {
 	}
 	if o.Size < 16<<20 || o.Size%fillBlock != 0 {
 		errs = append(errs, fmt.Errorf("-size must be a multiple of %d KiB, at least 16 MiB", fillBlock>>10))
+	}
+	if o.TierSize < 16<<20 || o.TierSize%(1<<20) != 0 {
+		errs = append(errs, errors.New("-tier-size must be a multiple of 1 MiB, at least 16 MiB"))
+	}
+	if o.TierTime < 50*time.Millisecond || o.TierTime > time.Hour {
+		errs = append(errs, fmt.Errorf("-tier-time %v is outside 50ms to 1h", o.TierTime))
 	}
 	if o.Journal < 256<<20 {
 		errs = append(errs, errors.New("-journal is less than 256 MiB"))

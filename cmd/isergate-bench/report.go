@@ -41,6 +41,7 @@ type Sample struct {
 	MBPerSecond float64 `json:"mb_per_second"`
 	P50         float64 `json:"p50_us"` // 0: not measured
 	P99         float64 `json:"p99_us"`
+	HitRatio    float64 `json:"hit_ratio,omitempty"` // of isergate's read cache
 	// CPU of the target's process while the load was on.
 	CPUPerOp float64 `json:"cpu_us_per_operation"`
 	CPUPerGB float64 `json:"cpu_s_per_gb"`
@@ -155,6 +156,7 @@ func (s *Series) median(n int) Sample {
 		MBPerSecond:     of(func(s *Sample) float64 { return s.MBPerSecond }),
 		P50:             of(func(s *Sample) float64 { return s.P50 }),
 		P99:             of(func(s *Sample) float64 { return s.P99 }),
+		HitRatio:        of(func(s *Sample) float64 { return s.HitRatio }),
 		CPUPerOp:        of(func(s *Sample) float64 { return s.CPUPerOp }),
 		CPUPerGB:        of(func(s *Sample) float64 { return s.CPUPerGB }),
 		CPUPerOpSettled: of(func(s *Sample) float64 { return s.CPUPerOpSettled }),
@@ -177,7 +179,7 @@ func (r *Report) complete() {
 	r.Transports, r.Replicas = r.carried(), r.replicated()
 	r.Comparisons = nil
 	for _, other := range r.Measurements {
-		if other.Target == ours {
+		if other.Target == ours || other.Class == classTier {
 			continue
 		}
 		classes := []string{other.Class}
@@ -354,7 +356,7 @@ func (r *Report) about() []string {
 	lines := append(r.where(),
 		fmt.Sprintf("Medians of %d round(s), %v for each load, all targets in turn in each round; client and targets share the machine, over loopback. "+
 			"A ratio is isergate's figure divided by the other's: the median of the ratios in each round, which on a busy machine is not the ratio of the medians. "+
-			"CPU is that of the target's process. LUNs of %d MiB: tgt has them in the page cache, isergate what is read in its read cache, 128 MiB of it in memory and the rest in a file.", o.Rounds, o.Time, o.Size>>20),
+			"CPU is that of the target's process. LUNs of %d MiB: tgt has them in the page cache, and isergate in its read cache file, which is in the page cache too.", o.Rounds, o.Time, o.Size>>20),
 		"isergate: default configuration, bucket in a directory on the same disk; it destages while it is measured. "+
 			"Volatile is ack=memory, durable ack=local. \"CPU once destaged\" includes all of the destaging. "+
 			"\"Nothing destaged\" is ack=local while the object store does not answer.",
@@ -385,7 +387,10 @@ type section struct {
 // sections returns what was measured.
 func (r *Report) sections() []section {
 	var out []section
-	if t := r.tables(); len(t) > 0 || len(r.Transports)+len(r.Replicas) == 0 {
+	if t := r.tierTables(); len(t) > 0 {
+		out = append(out, section{"<!-- bench tier begin -->", "<!-- bench tier end -->", t, r.aboutTier()})
+	}
+	if t := r.tables(); len(t) > 0 || len(out)+len(r.Transports)+len(r.Replicas) == 0 {
 		out = append(out, section{"<!-- bench begin -->", "<!-- bench end -->", t, r.about()})
 	}
 	if len(r.Transports) > 0 {

@@ -34,7 +34,7 @@ const (
 // classStream is the class of a bare stream, which has neither a volume nor a CRC.
 const classStream = "-"
 
-// memoryBytes is the size of the volume in memory: it fits in the read cache's memory.
+// memoryBytes is the size of the volume in memory: it fits in the read cache.
 const memoryBytes = 64 << 20
 
 // transportLoads are measured over both transports.
