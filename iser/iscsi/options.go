@@ -34,7 +34,7 @@ type Options struct {
 	// UnsolicitedData lets initiators send unsolicited Data-Out over iSER. Default: InitialR2T=Yes, what is not immediate is fetched.
 	UnsolicitedData bool
 
-	// Algorithms are the CHAP algorithms that are accepted. Default: all; the initiator's order decides.
+	// Algorithms are the CHAP algorithms that are accepted. Default: SHA-256 and MD5; the initiator's order decides.
 	Algorithms []CHAPAlgorithm
 	// RequireDiscoveryCHAP refuses discovery sessions that do not authenticate. See CredentialSource.
 	RequireDiscoveryCHAP bool
@@ -88,7 +88,7 @@ func (o *Options) ensureDefaults() {
 		o.StagingBytes = 256 << 20
 	}
 	if o.Algorithms == nil {
-		o.Algorithms = []CHAPAlgorithm{CHAPSHA3256, CHAPSHA256, CHAPSHA1, CHAPMD5}
+		o.Algorithms = []CHAPAlgorithm{CHAPSHA256, CHAPMD5}
 	}
 	dur(&o.LoginTimeout, 15*time.Second)
 	dur(&o.PingInterval, 10*time.Second)

@@ -86,6 +86,7 @@ func New(o Options) (*Frontend, error) {
 	var err error
 	if f.Server, err = iscsi.NewServer(iscsi.Options{
 		Backend: f, RequireDiscoveryCHAP: o.Config.ISCSI.RequireDiscoveryCHAP,
+		Algorithms:  []iscsi.CHAPAlgorithm{iscsi.CHAPSHA3256, iscsi.CHAPSHA256, iscsi.CHAPSHA1, iscsi.CHAPMD5},
 		MaxSessions: o.Config.ISCSI.MaxSessions, MaxLogins: f.maxLogins, MaxLoginsPerAddress: f.maxLogins / 2,
 		StagingBytes: max(int64(o.Config.Memory)/4, minStaging),
 		Lapsed:       o.PausedSince, Registerer: o.Registerer, Logger: o.Logger,

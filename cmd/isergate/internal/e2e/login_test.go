@@ -111,7 +111,7 @@ func TestLoginWithOneSecret(t *testing.T) {
 			} {
 				o := initiator.Options{Portal: g.portal, InitiatorName: host, TargetName: c.target}
 				if c.secret != "" {
-					o.CHAP = &initiator.CHAP{User: "u", Secret: c.secret}
+					o.CHAP = &initiator.CHAP{User: "u", Secret: c.secret, Algorithms: []initiator.CHAPAlgorithm{initiator.CHAPSHA1}}
 				}
 				var s *initiator.Session
 				var err error
