@@ -40,6 +40,7 @@ until_true 60 disk tcp $target 1`)
 	}
 
 	write("at first", "conv=fsync", "write through", good)
+	g.run("volume", "wait", "v", "--level", "object")
 	g.kill()
 	if err := os.RemoveAll(filepath.Join(g.data(), "journal")); err != nil {
 		t.Fatal(err)

@@ -16,6 +16,8 @@ import (
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
+const cdbFUA = 0x08
+
 // handOver has the owner of the test's volume pass it to another node.
 func (c *nodes) handOver(owner *gatewayProcess) {
 	c.t.Helper()
@@ -26,7 +28,8 @@ func (c *nodes) handOver(owner *gatewayProcess) {
 }
 
 // A write that is replicated but not yet answered when its owner goes ends with GOOD. The writes
-// here stay unanswered because their initiator was last told WCE=0 and the bucket is unreachable.
+// here stay unanswered because they wait for an unreachable bucket: the first has FUA set, and the
+// second comes from an initiator that was last told WCE=0, before the failover.
 func TestInterruptedWrite(t *testing.T) {
 	t.Parallel()
 	c, ctx := newCluster(t, 3), t.Context()
@@ -43,7 +46,10 @@ func TestInterruptedWrite(t *testing.T) {
 	owner.run("volume", "set", "crash", "--flush", "object")
 	told(informed, true)
 
-	for i, fault := range []func(*gatewayProcess){c.handOver, (*gatewayProcess).kill} {
+	for i, fault := range []struct {
+		do    func(*gatewayProcess)
+		flags byte
+	}{{(*gatewayProcess).kill, cdbFUA}, {c.handOver, 0}} {
 		if owner = c.owner("crash"); owner == via {
 			c.handOver(owner)
 			owner = c.owner("crash")
@@ -58,7 +64,7 @@ func TestInterruptedWrite(t *testing.T) {
 			t.Fatalf("an initiator that knows of the write cache needs no bucket: %v", err)
 		}
 		ended := make(chan string, 1)
-		go func() { ended <- witness{t, stale}.ends(writeCDB(0), block) }()
+		go func() { ended <- witness{t, stale}.ends(writeCDB(fault.flags), block) }()
 		c.until("the write is readable", func() bool { return informed.Read(ctx, 8, got) == nil && bytes.Equal(got, block) })
 		if err := informed.Write(ctx, 64, block, false); err != nil { // replicated after the other
 			t.Fatal(err)
@@ -66,10 +72,14 @@ func TestInterruptedWrite(t *testing.T) {
 		if len(ended) > 0 {
 			t.Fatalf("a write with WCE=0 ended with %s before it reached the bucket", <-ended)
 		}
-		fault(owner)
+		fault.do(owner)
 		restore()
 		if end := <-ended; end != "good" {
 			t.Errorf("fault %d: a write that took effect ended with %s", i, end)
+		}
+		if owner.cmd == nil {
+			owner.start()
+			c.inSync("crash", 3)
 		}
 	}
 }
@@ -167,14 +177,16 @@ func TestFUAWriteReportsLoss(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "v", "--size", "1MiB", "--flush", "object", "--target", crashTarget)
+	if err := g.lun("iqn.2026-11.com.example:a").Write(t.Context(), 0, make([]byte, 4096), true); err != nil {
+		t.Fatal(err)
+	}
 	g.kill()
 	if err := os.RemoveAll(filepath.Join(g.data(), "journal")); err != nil {
 		t.Fatal(err)
 	}
 	w := witness{t, g.start().lun("iqn.2026-11.com.example:a")}
-	const fua = 0x08
 	block := make([]byte, 4096)
-	got := []string{w.ends(writeCDB(0), block), w.ends(writeCDB(fua), block), w.ends(writeCDB(fua), block), w.ends(flushCDB, nil)}
+	got := []string{w.ends(writeCDB(0), block), w.ends(writeCDB(cdbFUA), block), w.ends(writeCDB(cdbFUA), block), w.ends(flushCDB, nil)}
 	if want := []string{"good", "04/0c/02", "good", "good"}; !slices.Equal(got, want) {
 		t.Errorf("a write, two FUA writes and a flush ended with %q, want %q", got, want)
 	}
@@ -188,14 +200,12 @@ func TestForwardingWithRelease(t *testing.T) {
 	}
 	t.Parallel()
 	_, rng := crashRounds(t, 1)
-	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) {
-		g.within = []string{"sh", "-c", `shift; exec "$0" "$@"`, release}
-	})
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.program = release })
 	c.create()
 	h := newHistory(t, rng)
 	upgraded := c.all[0]
 	upgraded.stop()
-	upgraded.within = nil
+	upgraded.program = binary
 	upgraded.start()
 	c.inSync("crash", 3)
 	for _, via := range []*gatewayProcess{c.all[1], upgraded} {
