@@ -34,7 +34,7 @@ func (l Level) String() string {
 // ParseLevel is the inverse of String.
 func ParseLevel(s string) (Level, error) {
 	for l, name := range levelNames {
-		if name == s {
+		if strings.EqualFold(name, s) {
 			return l, nil
 		}
 	}
@@ -70,7 +70,7 @@ func (u OnUnmet) String() string {
 // ParseOnUnmet is the inverse of String.
 func ParseOnUnmet(s string) (OnUnmet, error) {
 	for u, name := range onUnmetNames {
-		if name == s {
+		if strings.EqualFold(name, s) {
 			return u, nil
 		}
 	}

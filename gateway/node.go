@@ -153,6 +153,7 @@ func (n *Node) openDataDir() (err error) {
 	}
 	n.events.Open(n.cfg.DataDir)
 	host.CheckMemory(n.events, n.cfg.Memory)
+	n.warnOf(&n.cfg)
 	if text := n.cfg.MemoryWarning(); text != "" {
 		n.events.Emit("warning", "memory_setting_low", uuid.Nil, text)
 	}

@@ -38,6 +38,7 @@ func (n *Node) Reload(ctx context.Context, load func() (config.Config, error)) (
 	if err != nil {
 		return failed(err)
 	}
+	n.warnOf(&wanted)
 	n.reloaded.Store(&now)
 	n.servers.secure(secured)
 
@@ -68,3 +69,9 @@ func (n *Node) current() *config.Config {
 }
 
 func (n *Node) destage() *config.Destage { return &n.current().Destage }
+
+func (n *Node) warnOf(c *config.Config) {
+	for _, text := range c.Warnings() {
+		n.events.Emit("warning", "config_warning", uuid.Nil, text)
+	}
+}

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -22,6 +23,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/textfile"
 )
 
 // minToken is the least length of the API's token, in bytes.
@@ -75,7 +77,7 @@ func readTCP(c config.API) (tcpAPI, error) {
 		return tcpAPI{}, nil
 	}
 	token, tokenErr := readToken(c.TokenFile)
-	cert, err := tls.LoadX509KeyPair(c.TLSCert, c.TLSKey)
+	cert, err := readKeyPair(c.TLSCert, c.TLSKey)
 	if err != nil {
 		err = fmt.Errorf("api.tls_cert and api.tls_key: %w", err)
 	}
@@ -191,6 +193,15 @@ func listenSocket(path string) (net.Listener, error) {
 	return listener, nil
 }
 
+func readKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, certErr := textfile.Read(certFile)
+	key, keyErr := textfile.Read(keyFile)
+	if err := cmp.Or(certErr, keyErr); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
+}
+
 // readToken reads the token from a file that nobody else may read.
 func readToken(path string) (string, error) {
 	info, err := os.Stat(path)
@@ -200,7 +211,7 @@ func readToken(path string) (string, error) {
 	if info.Mode().Perm()&0o077 != 0 {
 		return "", fmt.Errorf("api.token_file: others may read %s: chmod 600 %s", path, path)
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return "", fmt.Errorf("api.token_file: %w", err)
 	}

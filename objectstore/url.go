@@ -50,6 +50,9 @@ func parseURL(raw string) (Location, []error) {
 	if raw == "" {
 		return Location{}, []error{errors.New("is empty; " + accepted)}
 	}
+	if strings.HasPrefix(raw, "/") && !strings.HasPrefix(raw, "//") { // an absolute path
+		raw = (&url.URL{Scheme: "file", Path: raw}).String()
+	}
 	u, err := url.Parse(raw)
 	if err != nil {
 		// The parser's text quotes pieces of the input.

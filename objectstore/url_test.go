@@ -14,6 +14,7 @@ func TestParseURL(t *testing.T) {
 		{"mem:", Location{Scheme: "mem"}},
 		{"file:///var/lib/bucket", Location{Scheme: "file", Dir: "/var/lib/bucket"}},
 		{"file:///var//lib/../bucket/", Location{Scheme: "file", Dir: "/var/bucket"}},
+		{"/with space?", Location{Scheme: "file", Dir: "/with space?"}},
 		{"file:///with%20space%3f", Location{Scheme: "file", Dir: "/with space?"}},
 		{"s3://bucket", Location{Scheme: "s3", Bucket: "bucket"}},
 		{"s3://bucket/", Location{Scheme: "s3", Bucket: "bucket"}},
@@ -40,7 +41,7 @@ func TestParseURLFaults(t *testing.T) {
 		want []string // parts of the message
 	}{
 		{"", []string{"is empty", "file:///absolute/directory", "mem:"}},
-		{"/var/lib", []string{"has no scheme", "accepted are"}},
+		{"var/lib", []string{"has no scheme", "accepted are"}},
 		{"gs://bucket", []string{`scheme "gs" is unknown`, "accepted are"}},
 		{"%zz", []string{"is not a URL", "accepted are"}},
 		{"mem:x", []string{"nothing behind the colon"}},

@@ -97,7 +97,7 @@ func (c *cli) bench() *cobra.Command {
 	flags.Var(&f.block, "bs", "bytes of an operation; with verify the most")
 	flags.IntVar(&f.depth, "depth", 16, "operations in flight in each session")
 	flags.IntVar(&f.sessions, "sessions", 1, "sessions, each with a connection of its own")
-	flags.DurationVar(&f.length, "time", 10*time.Second, "length of the run")
+	flags.Var(newDuration(&f.length, 10*time.Second), "time", "length of the run")
 	flags.Var(&f.offset, "offset", "where the range begins (default 0)")
 	flags.Var(&f.extent, "size", "length of the range (default: to the end; with verify at most 256MiB)")
 	flags.Uint64Var(&f.seed, "seed", 0, "seed of places and data (default: a random one, which is printed)")

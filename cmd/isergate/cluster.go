@@ -67,9 +67,9 @@ func (c *cli) cluster() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				token = strings.TrimSpace(string(text))
+				token = string(text)
 			}
-			return node.JoinCluster(ctx, api.JoinCluster{Token: token})
+			return node.JoinCluster(ctx, api.JoinCluster{Token: cleanToken([]byte(token))})
 		}),
 	}
 	var valid time.Duration
@@ -84,7 +84,7 @@ func (c *cli) cluster() *cobra.Command {
 			return c.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
 		}),
 	}
-	token.Flags().DurationVar(&valid, "valid", time.Hour, "for how long")
+	token.Flags().Var(newDuration(&valid, time.Hour), "valid", "for how long")
 	token.Flags().BoolVar(&reusable, "reusable", false, "let any number of nodes in, not one")
 	list := &cobra.Command{
 		Use: "list", Short: "List the nodes", Args: cobra.NoArgs,
@@ -121,7 +121,7 @@ func (c *cli) cluster() *cobra.Command {
 			return c.done("Node %[1]s holds no volume any more. For good: isergate cluster remove %[1]s", args[0])
 		}),
 	}
-	drain.Flags().DurationVar(&wait, "wait", 0, "wait up to this long until it holds none, and show how far it is")
+	drain.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long until it holds none, and show how far it is")
 	transfer := &cobra.Command{
 		Use: "transfer NODE", Short: "Have a node lead the cluster", Args: cobra.ExactArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {

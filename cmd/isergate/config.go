@@ -32,6 +32,9 @@ reported, and the exit status is then 2. To check the disks and the bucket, use 
 			if err != nil {
 				return api.Errorf(api.CodeInvalid, "%w", err)
 			}
+			for _, text := range settings.Warnings() {
+				c.warn("%s", text)
+			}
 			if text := settings.MemoryWarning(); text != "" {
 				c.warn("%s", text)
 			}

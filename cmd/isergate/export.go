@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/textfile"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -26,7 +27,7 @@ included only with --passphrase-file, which encrypts them. Keep the export outsi
 	}
 	passphraseFile := cmd.Flags().String("passphrase-file", "", "file with a passphrase of at least 12 bytes")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		passphrase, err := readSecret("--passphrase-file", *passphraseFile)
+		passphrase, err := c.readSecret("--passphrase-file", *passphraseFile)
 		if err != nil {
 			return err
 		}
@@ -110,7 +111,7 @@ An import removes nothing, weakens no policy and replaces no ACL entry, so it ca
 	cmd.Flags().BoolVar(&r.SkipMissing, "skip-missing", false, "leave out absent volumes, and ACL entries whose CHAP secret is unavailable")
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "list the changes without making them")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
-		if r.Passphrase, err = readSecret("--passphrase-file", *passphraseFile); err != nil {
+		if r.Passphrase, err = c.readSecret("--passphrase-file", *passphraseFile); err != nil {
 			return err
 		}
 		if r.Export, err = readExport(args[0]); err != nil {
@@ -138,19 +139,11 @@ An import removes nothing, weakens no policy and replaces no ACL entry, so it ca
 }
 
 func readExport(path string) (export api.Export, err error) {
-	f, err := os.Open(path)
+	text, err := textfile.ReadLimit(path, api.MaxExportBytes)
 	if err != nil {
 		return export, err
 	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, api.MaxExportBytes+1))
-	if err != nil {
-		return export, err
-	}
-	if len(text) > api.MaxExportBytes {
-		return export, fmt.Errorf("it is larger than %s", size(api.MaxExportBytes))
-	}
-	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(text, []byte("\ufeff"))))
+	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // a misspelt "chap_user" must not open a target
 	if err = decoder.Decode(&export); err == nil && decoder.More() {
 		err = errors.New("it has text after the first document")

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/textfile"
 )
 
 // Exit codes.
@@ -137,15 +138,15 @@ func (c *cli) asks(f func(ctx context.Context, node *api.Client, args []string) 
 
 // connect makes the client that the flags and the environment describe.
 func (c *cli) connect() (*api.Client, error) {
-	token := os.Getenv("ISERGATE_TOKEN")
+	token := []byte(os.Getenv("ISERGATE_TOKEN"))
 	if c.tokenFile != "" {
-		text, err := os.ReadFile(c.tokenFile)
+		text, err := textfile.Read(c.tokenFile)
 		if err != nil {
 			return nil, api.Errorf(api.CodeInvalid, "--token-file: %w", err)
 		}
-		token = strings.TrimSpace(string(text))
+		token = text
 	}
-	return api.NewClient(c.address(), api.ClientOptions{Token: token, CAFile: c.caFile})
+	return api.NewClient(c.address(), api.ClientOptions{Token: cleanToken(token), CAFile: c.caFile})
 }
 
 // command is the whole command line.

@@ -82,7 +82,7 @@ func (c *cli) status() *cobra.Command {
 		}),
 	}
 	cmd.Flags().BoolVar(&check, "check", false, "exit 1 if a bucket, volume, replica or cluster node needs attention")
-	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long until the gateway serves")
+	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long until the gateway serves")
 	return cmd
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/isergate/isergate/gateway/config"
 )
@@ -43,7 +44,7 @@ func packagedSocket(text []byte) string {
 	if filepath.IsAbs(socket) {
 		return socket
 	}
-	return filepath.Join(packagedHome, socket)
+	return filepath.Join(packagedHome, strings.TrimPrefix(socket, "~/"))
 }
 
 func exists(path string) bool {

@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/textfile"
 )
 
 // stoppedNode adds the flags that name a gateway which does not run, and returns what reads them.
@@ -66,7 +67,7 @@ recover on. The others then leave the old cluster ("isergate cluster leave"), an
 		}
 		others := make([]gateway.Remains, len(args))
 		for i, name := range args {
-			text, err := os.ReadFile(name)
+			text, err := textfile.ReadLimit(name, 64<<20)
 			if err == nil {
 				err = json.Unmarshal(text, &others[i])
 			}

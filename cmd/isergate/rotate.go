@@ -24,10 +24,10 @@ you run the command again with --finish. Before that, make sure that the host re
 	cmd.MarkFlagsMutuallyExclusive("mutual-secret-file", "finish")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
 		var r api.RotateCHAP
-		if r.CHAPSecret, err = readSecret("--chap-secret-file", *secretFile); err != nil {
+		if r.CHAPSecret, err = c.readSecret("--chap-secret-file", *secretFile); err != nil {
 			return err
 		}
-		if r.MutualSecret, err = readSecret("--mutual-secret-file", *mutualFile); err != nil {
+		if r.MutualSecret, err = c.readSecret("--mutual-secret-file", *mutualFile); err != nil {
 			return err
 		}
 		var entry api.ACL

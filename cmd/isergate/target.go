@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -125,10 +123,10 @@ func (c *cli) acl() *cobra.Command {
 			}
 			r := api.AddACL{Initiator: args[1], CHAPUser: user, MutualUser: mutualUser}
 			var err error
-			if r.CHAPSecret, err = readSecret("--chap-secret-file", secretFile); err != nil {
+			if r.CHAPSecret, err = c.readSecret("--chap-secret-file", secretFile); err != nil {
 				return err
 			}
-			if r.MutualSecret, err = readSecret("--mutual-secret-file", mutualSecretFile); err != nil {
+			if r.MutualSecret, err = c.readSecret("--mutual-secret-file", mutualSecretFile); err != nil {
 				return err
 			}
 			entry, err := node.AddACL(ctx, args[0], r)
@@ -222,20 +220,4 @@ func proof(a api.ACL) string {
 		return " with CHAP"
 	}
 	return " without authentication"
-}
-
-// readSecret reads a secret from a file, less one line end.
-func readSecret(flag, path string) ([]byte, error) {
-	if path == "" {
-		return nil, nil
-	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, api.Errorf(api.CodeInvalid, "%s: %w", flag, err)
-	}
-	text = bytes.TrimSuffix(bytes.TrimSuffix(text, []byte("\n")), []byte("\r"))
-	if bytes.ContainsAny(text, "\r\n\x00") {
-		return nil, api.Errorf(api.CodeInvalid, "%s: %s is not one line of text", flag, path)
-	}
-	return text, nil
 }

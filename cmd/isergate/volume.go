@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"strings"
 	"time"
 
@@ -39,27 +40,16 @@ func (p *policyFlags) add(cmd *cobra.Command, changes bool) {
 	flags.Var(&p.budget, "dirty-budget", "most bytes that may be acknowledged and not in the bucket; 0: as the configuration says, else a quarter of the journal")
 }
 
-// sizeFlag is a size on the command line, with no default to print.
-type sizeFlag struct{ units.Size }
-
-// String implements the flag value interface.
-func (s *sizeFlag) String() string {
-	if s.Size == 0 {
-		return ""
-	}
-	return s.Size.String()
-}
-
 func (c *cli) volumeCreate() *cobra.Command {
 	var (
 		policy policyFlags
 		bytes  sizeFlag
-		block  int32
+		block  = blockFlag(512)
 		target string
 	)
 	cmd := &cobra.Command{Use: "create NAME --size SIZE", Short: "Create a volume", Args: cobra.ExactArgs(1)}
 	cmd.Flags().Var(&bytes, "size", "1MiB to 64TiB, thin; for example 10GiB")
-	cmd.Flags().Int32Var(&block, "block-size", 512, "logical block size, 512 or 4096")
+	cmd.Flags().Var(&block, "block-size", "logical block `SIZE`: 512 or 4K")
 	cmd.Flags().StringVar(&target, "target", "", "map it at this target, which is created if it is not there")
 	policy.add(cmd, false)
 	number := lunFlag(cmd)
@@ -68,12 +58,13 @@ func (c *cli) volumeCreate() *cobra.Command {
 	}
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		v, err := node.CreateVolume(ctx, api.CreateVolume{
-			Name: args[0], SizeBytes: int64(bytes.Size), BlockSize: block, Ack: policy.ack, Flush: policy.flush, OnUnmet: policy.onUnmet,
+			Name: args[0], SizeBytes: wholeBlocks(int64(bytes.Size), int32(block)), BlockSize: int32(block), Ack: policy.ack, Flush: policy.flush, OnUnmet: policy.onUnmet,
 			DirtyBudgetBytes: int64(policy.budget.Size), Target: target, LUN: number(),
 		})
 		if err != nil {
 			return err
 		}
+		c.noteRounding(int64(bytes.Size), v)
 		if v.BucketDownSince != nil {
 			c.warn("the bucket of volume %s does not answer at present, and what is written stays in this node's journal until it does: see \"isergate status\"", v.Name)
 		}
@@ -235,17 +226,25 @@ reserved. Those that are there learn of it, and have to register anew: a cluster
 
 func (c *cli) volumeResize() *cobra.Command {
 	return &cobra.Command{
-		Use: "resize NAME SIZE", Short: "Grow a volume while it is used", Args: cobra.ExactArgs(2),
+		Use: "resize NAME [+]SIZE", Short: "Grow a volume online, to SIZE or by +SIZE", Args: cobra.ExactArgs(2),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			bytes, err := units.ParseSize(args[1])
+			text, relative := strings.CutPrefix(args[1], "+")
+			bytes, err := units.ParseSizeUp(text)
 			if err != nil {
 				return api.Errorf(api.CodeInvalid, "%w", err)
 			}
-			n := int64(bytes)
-			v, err := node.ChangeVolume(ctx, args[0], api.ChangeVolume{SizeBytes: &n})
+			v, err := node.Volume(ctx, args[0])
 			if err != nil {
 				return err
 			}
+			asked := int64(bytes)
+			if relative {
+				asked += min(v.SizeBytes, math.MaxInt64-asked)
+			}
+			if v, err = node.ChangeVolume(ctx, v.UUID, api.ChangeVolume{SizeBytes: new(wholeBlocks(asked, v.BlockSize))}); err != nil {
+				return err
+			}
+			c.noteRounding(asked, v)
 			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s has %s.\n", v.Name, size(v.SizeBytes)) })
 		}),
 	}
@@ -352,7 +351,7 @@ func (c *cli) volumeWait() *cobra.Command {
 				return api.Errorf(api.CodeInvalid, "--timeout %s: use a time above zero", timeout)
 			}
 			stop := func() {}
-			if level == "object" {
+			if level = strings.ToLower(level); level == "object" {
 				stop = c.volumeProgress(ctx, node, "wait", args[0])
 			}
 			v, err := node.WaitVolume(ctx, args[0], api.WaitVolume{Level: level, TimeoutSeconds: timeout.Seconds()})
@@ -369,7 +368,7 @@ func (c *cli) volumeWait() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&level, "level", "", "local, quorum or object")
-	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "give up after this long, with exit code 1")
+	cmd.Flags().Var(newDuration(&timeout, time.Minute), "timeout", "give up after this long, with exit code 1")
 	if err := cmd.MarkFlagRequired("level"); err != nil {
 		panic(err) // the flag is defined above
 	}

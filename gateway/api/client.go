@@ -13,11 +13,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	pathpkg "path"
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/isergate/isergate/gateway/textfile"
 )
 
 // maxResponse bounds an answer, in bytes.
@@ -57,7 +58,7 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if o.CAFile != "" {
-		text, err := os.ReadFile(o.CAFile)
+		text, err := textfile.ReadLimit(o.CAFile, maxResponse)
 		if err != nil {
 			return nil, Errorf(CodeInvalid, "certificates to trust: %w", err)
 		}

@@ -9,13 +9,13 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/gateway/textfile"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
 )
@@ -53,7 +53,12 @@ type Config struct {
 	Cache   Cache      `yaml:"cache"`
 	Destage Destage    `yaml:"destage"`
 	Cluster Cluster    `yaml:"cluster"`
+
+	warnings []string `yaml:"-"`
 }
+
+// Warnings lists what is valid in a loaded configuration but probably not intended.
+func (c *Config) Warnings() []string { return c.warnings }
 
 // Cluster is how the other nodes of a cluster reach this one. A gateway that is in none does not need it.
 type Cluster struct {
@@ -139,132 +144,6 @@ type Cache struct {
 	ReadCacheDir string `yaml:"read_cache_dir"`
 }
 
-// Transports of a Portal.
-const (
-	TransportAuto = "auto" // both
-	TransportTCP  = "tcp"  // iSCSI over TCP
-	TransportISER = "iser" // iSER
-)
-
-// Portal is one address at which initiators connect.
-type Portal struct {
-	Listen string // ADDR:PORT
-	// Advertise is what discovery tells initiators, HOST:PORT; empty: the address
-	// that the initiator itself connected to.
-	Advertise string
-	// Transport is what is served there: TransportAuto, TransportTCP or TransportISER.
-	Transport string
-	// Redirect is RedirectOwner if initiators that log in are sent to the node that serves the target's volumes.
-	Redirect string
-}
-
-// RedirectOwner is the value of redirect.
-const RedirectOwner = "owner"
-
-// PortalSyntax is what ParsePortal reads.
-const PortalSyntax = "ADDR:PORT[,advertise=HOST:PORT][,transport=auto|tcp|iser][,redirect=owner]"
-
-// ParsePortal reads PortalSyntax. ADDR is an IP address, in brackets for IPv6, or empty for all.
-func ParsePortal(text string) (Portal, error) {
-	parts := strings.Split(text, ",")
-	p := Portal{Listen: parts[0]}
-	host, _, err := splitHostPort(p.Listen)
-	if err != nil {
-		return Portal{}, fmt.Errorf("portal %q: %w", text, err)
-	}
-	if host != "" && net.ParseIP(strings.Trim(host, "[]")) == nil {
-		return Portal{}, fmt.Errorf("portal %q: %q is no IP address: listen on an address of this machine, and advertise a name with advertise=NAME:PORT", text, host)
-	}
-	for _, part := range parts[1:] {
-		key, value, _ := strings.Cut(part, "=")
-		var field *string
-		switch key {
-		case "advertise":
-			host, port, err := splitHostPort(value)
-			if err != nil {
-				return Portal{}, fmt.Errorf("portal %q: advertise: %w", text, err)
-			}
-			if host == "" || port == "0" || strings.ContainsAny(host, " \t\x00") {
-				return Portal{}, fmt.Errorf("portal %q: advertise needs a host and a port that initiators can connect to", text)
-			}
-			field = &p.Advertise
-		case "transport":
-			if value != TransportAuto && value != TransportTCP && value != TransportISER {
-				return Portal{}, fmt.Errorf("portal %q: %q is no transport: use auto, tcp or iser", text, value)
-			}
-			field = &p.Transport
-		case "redirect":
-			if value != RedirectOwner {
-				return Portal{}, fmt.Errorf("portal %q: initiators can be redirected to the owner only: redirect=owner", text)
-			}
-			field = &p.Redirect
-		default:
-			return Portal{}, fmt.Errorf("portal %q: only advertise=HOST:PORT, transport=auto|tcp|iser and redirect=owner may follow the address", text)
-		}
-		if *field != "" {
-			return Portal{}, fmt.Errorf("portal %q: %s is there twice", text, key)
-		}
-		*field = value
-	}
-	return p, nil
-}
-
-func splitHostPort(text string) (host, port string, err error) {
-	host, port, err = net.SplitHostPort(text)
-	if err != nil {
-		return "", "", fmt.Errorf("%q is not ADDR:PORT", text)
-	}
-	if n := len(port); n == 0 || n > 5 || strings.Trim(port, "0123456789") != "" {
-		return "", "", fmt.Errorf("%q is no port number", port)
-	}
-	var number int
-	if _, err := fmt.Sscanf(port, "%d", &number); err != nil || number > 65535 {
-		return "", "", fmt.Errorf("%q is no port number", port)
-	}
-	return host, port, nil
-}
-
-// Loopback reports whether the portal can be reached from this machine only.
-func (p Portal) Loopback() bool { return loopback(p.Listen) }
-
-func loopback(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(host)
-	return ip != nil && ip.IsLoopback()
-}
-
-// Reachable is where other machines find the portal: as advertised, or as it listens, or, if that is all addresses, at the host of near, which is HOST:PORT.
-func (p Portal) Reachable(near string) string {
-	if p.Advertise != "" {
-		return p.Advertise
-	}
-	host, port, err := net.SplitHostPort(p.Listen)
-	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
-		if other, _, err := net.SplitHostPort(near); err == nil {
-			return net.JoinHostPort(other, port)
-		}
-	}
-	return p.Listen
-}
-
-// String is the inverse of ParsePortal.
-func (p Portal) String() string {
-	text := p.Listen
-	if p.Advertise != "" {
-		text += ",advertise=" + p.Advertise
-	}
-	if p.Transport != "" {
-		text += ",transport=" + p.Transport
-	}
-	if p.Redirect != "" {
-		text += ",redirect=" + p.Redirect
-	}
-	return text
-}
-
 // Flags are the values given on the command line; nil fields were not given.
 type Flags struct {
 	DataDir   *string
@@ -288,11 +167,14 @@ func Load(path string, flags Flags) (Config, error) {
 		inFile []Fault
 	)
 	if path != "" {
-		text, err := os.ReadFile(path)
+		text, err := textfile.Read(path)
 		if err != nil {
 			return Config{}, fmt.Errorf("configuration file: %w", err)
 		}
 		c, lines, inFile = Parse(text)
+		if len(lines) == 0 {
+			c.warnings = append(c.warnings, fmt.Sprintf("configuration file %s is empty: the defaults apply", path))
+		}
 	}
 	faults = append(faults, c.apply(flags)...)
 	given := flags.given()
@@ -402,7 +284,10 @@ func (c *Config) Complete() (faults []Fault) {
 		if *path == "" {
 			return
 		}
-		full, err := filepath.Abs(*path)
+		full, err := c.expandHome(*path, key)
+		if err == nil {
+			full, err = filepath.Abs(full)
+		}
 		if err != nil {
 			fault(key, "%v", err)
 			return
@@ -425,7 +310,11 @@ func (c *Config) Complete() (faults []Fault) {
 	separate(&c.Cache.JournalDir, "cache.journal_dir")
 	separate(&c.Cache.ReadCacheDir, "cache.read_cache_dir")
 	if c.Bucket.URL == "" {
-		c.Bucket.URL = (&url.URL{Scheme: "file", Path: filepath.ToSlash(filepath.Join(c.DataDir, "bucket"))}).String()
+		c.Bucket.URL = filepath.Join(c.DataDir, "bucket")
+	}
+	if strings.HasPrefix(c.Bucket.URL, "/") && !strings.HasPrefix(c.Bucket.URL, "//") || strings.HasPrefix(c.Bucket.URL, "~/") {
+		absolute(&c.Bucket.URL, "bucket.url")
+		c.Bucket.URL = (&url.URL{Scheme: "file", Path: c.Bucket.URL}).String()
 	}
 	c.completeBucket(fault)
 
@@ -469,7 +358,7 @@ func (c *Config) Complete() (faults []Fault) {
 	if err := level.UnmarshalText([]byte(c.Log.Level)); err != nil {
 		fault("log.level", "%q is no level: use debug, info, warn or error", c.Log.Level)
 	}
-	if c.Log.Format == "" {
+	if c.Log.Format = strings.ToLower(c.Log.Format); c.Log.Format == "" {
 		c.Log.Format = "text"
 	}
 	if c.Log.Format != "text" && c.Log.Format != "json" {
@@ -636,6 +525,7 @@ func (c *Cache) complete(demo bool, memory units.Size, fault faultFunc) {
 	for _, s := range sizes {
 		complete(s.value, s.key, s.usual, s.least, s.most, fault)
 	}
+	c.Segment = (c.Segment + 4095) &^ 4095 // whole journal blocks
 	if c.Journal < 4*c.Segment {
 		fault("cache.journal", "%s is less than four segments of %s: make the journal larger or cache.segment smaller", c.Journal, c.Segment)
 	}

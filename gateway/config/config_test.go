@@ -214,7 +214,7 @@ iser: {memory: 1MiB}
 		path + ":14: api.listen: needs a file with the token that clients present, set by api.token_file",
 		path + ":16: debug.pprof: 0.0.0.0:6060 is not a loopback address",
 		path + ":18: cache.journal: \"10 bananas\" is no size",
-		path + ":19: cache.object_age: \"5\" is no duration",
+		path + ":19: cache.object_age: invalid duration \"5\"",
 		path + ":20: cache.destage_parallel: 1000 is outside",
 		path + ":21: cache: is already set in line 17",
 		path + ":22: iser.memory: 1MiB is outside 16MiB",

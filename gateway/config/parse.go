@@ -7,6 +7,7 @@ import (
 	"io"
 	"reflect"
 	"regexp"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -33,7 +34,10 @@ func Parse(text []byte) (Config, map[string]int, []Fault) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	var document yaml.Node
 	if err := decoder.Decode(&document); err != nil {
-		if !errors.Is(err, io.EOF) { // an empty file configures nothing
+		if errors.Is(err, io.EOF) { // an empty file configures nothing
+			return c, p.lines, nil
+		}
+		if p.faults = explain(text); p.faults == nil {
 			p.syntax(err)
 		}
 		return c, p.lines, p.faults
@@ -44,14 +48,21 @@ func Parse(text []byte) (Config, map[string]int, []Fault) {
 	if document.Kind == yaml.DocumentNode && len(document.Content) == 1 {
 		p.value("", document.Content[0], reflect.ValueOf(&c).Elem())
 	}
+	for _, cause := range explain(text) { // valid YAML that does not mean what it seems to
+		if i := slices.IndexFunc(p.faults, func(f Fault) bool { return f.Line == cause.Line }); i >= 0 {
+			p.faults[i] = cause
+		}
+	}
+	c.warnings = p.warnings
 	sort.SliceStable(p.faults, func(i, j int) bool { return p.faults[i].Line < p.faults[j].Line })
 	return c, p.lines, p.faults
 }
 
 // parser walks the YAML tree and the configuration's type side by side.
 type parser struct {
-	lines  map[string]int
-	faults []Fault
+	lines    map[string]int
+	faults   []Fault
+	warnings []string
 }
 
 func (p *parser) fault(key string, line int, format string, args ...any) {
@@ -90,6 +101,7 @@ func (p *parser) value(key string, node *yaml.Node, into reflect.Value) {
 	case into.Type() == portalsType:
 		items(p, key, node, into, PortalSyntax, ParsePortal)
 	case into.Type() == windowsType:
+		p.warnOfBits(key, node)
 		items(p, key, node, into, WindowSyntax, ParseWindow)
 	case into.Kind() == reflect.Struct:
 		p.mapping(key, node, into)
@@ -163,10 +175,21 @@ func items[T any](p *parser, key string, node *yaml.Node, into reflect.Value, sy
 	into.Set(reflect.ValueOf(all))
 }
 
+// warnOfBits warns of a rate, alone or in a list of windows, that may be meant as bits.
+func (p *parser) warnOfBits(key string, node *yaml.Node) {
+	for _, n := range append([]*yaml.Node{node}, node.Content...) {
+		if m := ambiguousRate.FindStringSubmatch(n.Value); m != nil {
+			p.warnings = append(p.warnings, fmt.Sprintf("%s, line %d: %s is read as bytes per second: write %[4]sB/s for bytes, or %[4]sbit/s for bits", key, n.Line, m[0], m[1]))
+		}
+	}
+}
+
+var booleans = map[string]bool{"true": true, "yes": true, "on": true, "false": false, "no": false, "off": false}
+
 func (p *parser) scalar(key string, node *yaml.Node, into reflect.Value) {
 	switch into.Type() {
 	case sizeType:
-		size, err := units.ParseSize(node.Value)
+		size, err := units.ParseSizeUp(node.Value)
 		if err != nil {
 			p.fault(key, node.Line, "%v", err)
 			return
@@ -174,6 +197,7 @@ func (p *parser) scalar(key string, node *yaml.Node, into reflect.Value) {
 		into.SetInt(int64(size))
 		return
 	case rateType:
+		p.warnOfBits(key, node)
 		rate, err := ParseRate(node.Value)
 		if err != nil {
 			p.fault(key, node.Line, "%v", err)
@@ -182,9 +206,9 @@ func (p *parser) scalar(key string, node *yaml.Node, into reflect.Value) {
 		into.SetInt(int64(rate))
 		return
 	case durationType:
-		duration, err := time.ParseDuration(node.Value)
+		duration, err := units.ParseDuration(node.Value)
 		if err != nil {
-			p.fault(key, node.Line, "%q is no duration: write for example 500ms, 10s or 1h", node.Value)
+			p.fault(key, node.Line, "%v", err)
 			return
 		}
 		into.SetInt(int64(duration))
@@ -194,11 +218,12 @@ func (p *parser) scalar(key string, node *yaml.Node, into reflect.Value) {
 	case reflect.String:
 		into.SetString(node.Value)
 	case reflect.Bool:
-		if node.Tag != "!!bool" {
+		value, ok := booleans[strings.ToLower(node.Value)]
+		if !ok {
 			p.fault(key, node.Line, "%q is neither true nor false", node.Value)
 			return
 		}
-		into.SetBool(strings.EqualFold(node.Value, "true"))
+		into.SetBool(value)
 	case reflect.Int:
 		number, err := strconv.Atoi(node.Value)
 		if err != nil {

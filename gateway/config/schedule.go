@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 	_ "time/tzdata" // for machines that have none
@@ -31,15 +32,25 @@ const minRate = Rate(64 * units.KiB)
 // RateSyntax is what ParseRate reads.
 const RateSyntax = "SIZE/s, or unlimited"
 
-// ParseRate reads RateSyntax.
+var (
+	bitRate = regexp.MustCompile(`^(.*?)(?:(?i:bits?/s)|bps)$`)
+	// ambiguousRate looks like bits, and has always been read as bytes.
+	ambiguousRate = regexp.MustCompile(`([0-9.]+ ?[kKmMgG])b/s`)
+)
+
+// ParseRate reads RateSyntax, or bits per second as in 100Mbit/s and 1Gbps.
 func ParseRate(text string) (Rate, error) {
-	if text == "unlimited" || text == "0" {
+	if strings.EqualFold(text, "unlimited") || text == "0" {
 		return 0, nil
 	}
 	number, ok := strings.CutSuffix(text, "/s")
-	size, err := units.ParseSize(number)
+	size, err := units.ParseSizeUp(number)
+	if bits := bitRate.FindStringSubmatch(text); bits != nil {
+		size, err = units.ParseSizeUp(bits[1] + "B")
+		size, ok = size/8, true
+	}
 	if !ok || err != nil {
-		return 0, fmt.Errorf("%q is no rate: write for example 50MiB/s, or unlimited", text)
+		return 0, fmt.Errorf("%q is no rate: write for example 50MiB/s, 400Mbit/s or unlimited", text)
 	}
 	if r := Rate(size); r >= minRate {
 		return r, nil

@@ -22,17 +22,25 @@ const (
 
 var factors = map[string]int64{
 	"": 1, "b": 1,
-	"k": 1 << 10, "kib": 1 << 10, "kb": 1e3,
-	"m": 1 << 20, "mib": 1 << 20, "mb": 1e6,
-	"g": 1 << 30, "gib": 1 << 30, "gb": 1e9,
-	"t": 1 << 40, "tib": 1 << 40, "tb": 1e12,
-	"p": 1 << 50, "pib": 1 << 50, "pb": 1e15,
+	"k": 1 << 10, "ki": 1 << 10, "kib": 1 << 10, "kb": 1e3,
+	"m": 1 << 20, "mi": 1 << 20, "mib": 1 << 20, "mb": 1e6,
+	"g": 1 << 30, "gi": 1 << 30, "gib": 1 << 30, "gb": 1e9,
+	"t": 1 << 40, "ti": 1 << 40, "tib": 1 << 40, "tb": 1e12,
+	"p": 1 << 50, "pi": 1 << 50, "pib": 1 << 50, "pb": 1e15,
 }
 
 // ParseSize reads a size: a decimal number, with a fraction if the result is whole
-// bytes, and a unit in any case. KiB, MiB, GiB, TiB and PiB, and K, M, G, T and P for
-// short, are powers of 1024; kB, MB, GB, TB and PB are powers of 1000; no unit is bytes.
-func ParseSize(s string) (Size, error) {
+// bytes, and a unit in any case. KiB, MiB, GiB, TiB and PiB, also written as Ki or K and
+// so on, are powers of 1024; kB, MB, GB, TB and PB are powers of 1000; no unit is bytes.
+func ParseSize(s string) (Size, error) { return parseSize(s, false) }
+
+// ParseSizeUp is ParseSize, but rounds a fraction of a byte up, as in 1.1G.
+func ParseSizeUp(s string) (Size, error) { return parseSize(s, true) }
+
+func parseSize(s string, roundUp bool) (Size, error) {
+	if strings.Contains(s, ",") {
+		return 0, fmt.Errorf("invalid size %q: use a decimal point and no separators, as in 1.5G", s)
+	}
 	text := strings.TrimSpace(s)
 	end := 0
 	for end < len(text) && (text[end] == '.' || text[end] >= '0' && text[end] <= '9') {
@@ -48,6 +56,10 @@ func ParseSize(s string) (Size, error) {
 		return 0, fmt.Errorf("%q is no size: %q is not a number", s, number)
 	}
 	value.Mul(value, new(big.Rat).SetInt64(factor))
+	if roundUp && !value.IsInt() {
+		floor := new(big.Int).Quo(value.Num(), value.Denom())
+		value.SetInt(floor.Add(floor, big.NewInt(1)))
+	}
 	if !value.IsInt() {
 		return 0, fmt.Errorf("%q is not a whole number of bytes", s)
 	}

@@ -1,0 +1,31 @@
+package units
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestParseDuration(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"0": 0, "1h30m": 90 * time.Minute, "1d": 24 * time.Hour, "5min": 5 * time.Minute, "1.5 Days": 36 * time.Hour, "1w 2h": 170 * time.Hour,
+	} {
+		if got, err := ParseDuration(text); got != want || err != nil {
+			t.Errorf("%q: %v, %v", text, got, err)
+		}
+	}
+	for text, hint := range map[string]string{"30": "30s or 30min", "": "5min", "1M": "5min", "1h30": "5min", "1y": "5min", "99999w": "5min", "1..d": "5min"} {
+		if _, err := ParseDuration(text); err == nil || !strings.Contains(err.Error(), hint) {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func FuzzParseDuration(f *testing.F) {
+	f.Add("1d 5min")
+	f.Fuzz(func(t *testing.T, text string) {
+		if d, err := ParseDuration(text); err == nil && d < 0 && !strings.Contains(text, "-") {
+			t.Errorf("%q overflows to %v", text, d)
+		}
+	})
+}
