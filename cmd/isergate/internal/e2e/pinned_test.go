@@ -107,7 +107,6 @@ func TestPinnedReplicas(t *testing.T) {
 	need(t, "qemu-io")
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.setReadCache("128MiB") })
 	c.create()
-	c.vote(c.all...)
 	owner := c.owner("crash")
 	replica := c.all[(slices.Index(c.all, owner)+1)%3]
 	await := func(metric, want string) {
@@ -218,7 +217,7 @@ sleep 5`)
 	work()
 	l.run("tcp", "umount /mnt/pinned; e2fsck -f -n $(disk $transport $target)")
 	v := g.show("one")
-	t.Logf("%d rounds; since the restart: %+v", rounds, v.Cache)
+	t.Logf("%d rounds; %d MiB of hits since the restart", rounds, v.Cache.HitBytes>>20)
 	if v.BucketDownSince == nil || v.DirtyBytes == 0 || v.Cache.HitBytes < 8<<20 || v.Cache.MissBytes != 0 {
 		t.Errorf("at the end of the outage: %+v", v)
 	}

@@ -11,7 +11,11 @@ func (g *gatewayProcess) readWithoutMisses(when string) {
 	g.t.Helper()
 	const hits, misses = `isergate_readcache_hits_total{tier="media"}`, "isergate_readcache_misses_total"
 	hit, missed := g.metric(hits), g.metric(misses)
+	before := g.show("crash").Cache
 	g.blockIO("read -P 5 0 8M")
+	if c := g.show("crash").Cache; c.HitBytes-before.HitBytes < 8<<20 || c.MissBytes != before.MissBytes {
+		g.t.Errorf("%s: the volume's counters went from %+v to %+v", when, before, c)
+	}
 	if g.metric(hits) == hit || g.metric(misses) != missed {
 		g.t.Errorf("%s: hits went from %s to %s, misses from %s to %s", when, hit, g.metric(hits), missed, g.metric(misses))
 	}
