@@ -64,6 +64,7 @@ func TestSyntaxErrorsNameTheirCause(t *testing.T) {
 		"open: true\r\nbucket:\r\n  url: mem:\r\n": ":3: a value that ends",
 		"memory: “1G”":                             ":1: the line has typographic quotes",
 		"open: true\nmemory=1G\n":                  ":2: a key needs a colon",
+		"```yaml\nopen: true\n```\n":               ":1: the line is a Markdown",
 		"memory: 1,5G":                             "use a decimal point",
 		"cache: {object_age: 30}":                  "30s",
 	} {

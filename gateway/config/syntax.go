@@ -13,6 +13,7 @@ var mistakes = []struct {
 	{regexp.MustCompile(`^ *\t`), "a tab is used for indentation: use spaces"},
 	{regexp.MustCompile(`[\x{a0}\x{2007}\x{202f}]`), "the line has a non-breaking space, often from a web page: replace it with a plain space"},
 	{regexp.MustCompile(`[\x{200b}\x{2060}]`), "the line has an invisible zero-width character: retype it"},
+	{regexp.MustCompile("^```"), "the line is a Markdown code fence: remove it"},
 	{regexp.MustCompile(`[“”‘’]`), `the line has typographic quotes: use plain ones (")`},
 	{regexp.MustCompile(`[\s\[,](\[[0-9a-fA-F.]*:[0-9a-fA-F.]*:[0-9a-fA-F:.]*\](:\d+)?)`), `an IPv6 address needs quotes: write "$1"`},
 	{regexp.MustCompile(`\w: +(\w+:)\s*($|[,}])`), `a value that ends with a colon needs quotes: write "$1"`},
