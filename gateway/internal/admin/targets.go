@@ -212,7 +212,7 @@ func (a *Service) Initiators(ctx context.Context, target string) ([]string, erro
 }
 
 // AddACL implements api.Service.
-func (a *Service) AddACL(_ context.Context, target string, r api.AddACL) (api.ACL, error) {
+func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.ACL, error) {
 	initiator, err := catalog.CheckInitiatorName(r.Initiator)
 	if err != nil {
 		return api.ACL{}, invalid("%w", err)
@@ -244,7 +244,11 @@ func (a *Service) AddACL(_ context.Context, target string, r api.AddACL) (api.AC
 	if err != nil {
 		return api.ACL{}, err
 	}
-	if err := a.opt.Frontend.AwaitRevoked(); err != nil {
+	err = a.opt.Frontend.AwaitRevoked()
+	if err == nil && added.Replaced != nil { // even by an equal entry, which the reconciler does not notice
+		err = a.opt.Frontend.Server.DropInitiator(ctx, initiator, iscsi.NormalizeName(target))
+	}
+	if err != nil {
 		return api.ACL{}, fmt.Errorf("the entry is in force, but sessions from before have not ended: %w", err)
 	}
 	return added, nil
