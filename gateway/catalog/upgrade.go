@@ -45,6 +45,13 @@ func checkUpgraded(s *meta.State, current func() State, next *State) error {
 	} else if was.extension() == "" {
 		what = next.extension()
 	}
+	// An older node that is only partitioned would return and upload to the previous bucket. A sole
+	// member is this program, even if it has not recorded its level yet.
+	for _, v := range next.Volumes {
+		if was := s.Volume(v.ID); was != nil && was.Bucket != v.Bucket && len(s.Nodes) > 1 {
+			what = "a change of bucket"
+		}
+	}
 	if what != "" {
 		return fmt.Errorf("%w: older nodes do not accept %s: upgrade or remove %s first", ErrUpgrade, what, strings.Join(old, ", "))
 	}
