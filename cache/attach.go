@@ -68,9 +68,9 @@ func (v *Volume) takeOver() *takeOver { return &takeOver{v: v, holds: math.MaxUi
 // is put in its own epoch or a later one. Where the bucket has another one in its place, the data directory was set back, and the volume
 // went on from there: neither of the two may pass for the other.
 func (t *takeOver) agrees(lsn, epoch uint64, at time.Time) error {
-	const advice = "this node's data directory was set back; restore the volume from its bucket"
+	const advice = "this node's data directory was rolled back; restore the volume from its bucket"
 	if lsn > t.holds {
-		return fmt.Errorf("%w: the bucket holds LSN %d, this node %d when it began: %w: %s", ErrDamaged, lsn, t.holds, volumelog.ErrAhead, advice)
+		return fmt.Errorf("%w: the bucket holds LSN %d, but this node started at %d: %w: %s", ErrDamaged, lsn, t.holds, volumelog.ErrAhead, advice)
 	}
 	d := &t.v.destage
 	d.mu.Lock()
@@ -236,7 +236,7 @@ func (v *Volume) loadHome(ctx context.Context, r *replayed) error {
 		return err
 	}
 	if newest == nil && !r.whole() {
-		return fmt.Errorf("%w: the bucket holds nothing of the volume, and the journal not all of it: is it the right bucket?", ErrDamaged)
+		return fmt.Errorf("%w: the volume is not in the bucket, and the journal holds only part of it: is it the right bucket?", ErrDamaged)
 	}
 	v.mu.Lock()
 	v.epoch = r.epoch + 1

@@ -112,7 +112,7 @@ func (v *Volume) noted(n *note, epoch uint64) {
 // Failed is called when the device refused the batch: nothing of it is acknowledged, and the
 // node serves none of its volumes any more. Whether the records are there after a restart is unknown.
 func (e *Engine) Failed(batch []*journal.Entry, cause error) {
-	err := fmt.Errorf("%w: %w: replace the device or free it of errors, then restart", ErrJournal, cause)
+	err := fmt.Errorf("%w: %w: repair or replace the device, then restart", ErrJournal, cause)
 	for _, v := range e.all() {
 		v.stop(StateFailed, err)
 	}

@@ -95,19 +95,19 @@ func (v *Volume) hopeless(err error) error {
 		v.standBy(fmt.Errorf("%w: %w", ErrStandby, err))
 		return err
 	case errors.Is(err, volumelog.ErrFenced), errors.Is(err, volumelog.ErrSuperseded), errors.Is(err, volumelog.ErrEpochTaken):
-		err = fmt.Errorf("%w: %w: nothing more is acknowledged here; restore the volume to take it back", ErrFenced, err)
+		err = fmt.Errorf("%w: %w: this node no longer acknowledges writes; restore the volume to take it back", ErrFenced, err)
 		v.stop(StateFenced, err)
 		return err
 	case errors.Is(err, homemap.ErrDamaged):
 		return v.homeDamaged(err)
 	case errors.Is(err, journal.ErrCorrupt):
-		err = fmt.Errorf("%w: %w: nothing more is destaged; look for device errors in the system log, stop the gateway and put an intact copy in the place of the file, or move the journal's directory away: "+
-			"every volume then comes back from its bucket, without what was not in it yet", ErrDamaged, err)
+		err = fmt.Errorf("%w: %w: destage has stopped; look for device errors in the system log, then stop the gateway and replace the file with an intact "+
+			"copy, or move the journal's directory away, which reopens every volume from its bucket and loses dirty data", ErrDamaged, err)
 		v.stop(StateFailed, err)
 		return err
 	case errors.Is(err, ErrDamaged), errors.Is(err, volumelog.ErrInvalid), errors.Is(err, volumelog.ErrConflict),
 		errors.Is(err, volumelog.ErrVersion), errors.Is(err, volumelog.ErrUnsupported):
-		err = fmt.Errorf("%w: %w: nothing more is destaged", ErrDamaged, err)
+		err = fmt.Errorf("%w: %w: destage has stopped", ErrDamaged, err)
 		v.stop(StateFailed, err)
 		return err
 	}
@@ -162,7 +162,7 @@ func (v *Volume) destageFails(err error) {
 	since := t.since
 	v.mu.Unlock()
 	if tell {
-		v.event("warning", "destage_failing", fmt.Sprintf("destage of this volume fails since %s: %v: %s", since.UTC().Format(time.RFC3339), err, objectstore.Advice(err)))
+		v.event("warning", "destage_failing", fmt.Sprintf("destage has been failing since %s: %v: %s", since.UTC().Format(time.RFC3339), err, objectstore.Advice(err)))
 	}
 }
 
@@ -179,7 +179,7 @@ func (v *Volume) destageWorks() {
 	}
 	v.destage.mu.Unlock()
 	if !t.at.IsZero() {
-		v.event("info", "destage_works", fmt.Sprintf("destage of this volume goes on; it did not from %s for %s", t.since.UTC().Format(time.RFC3339), time.Since(t.since).Round(time.Second)))
+		v.event("info", "destage_works", fmt.Sprintf("destage resumed; the outage began at %s and lasted %s", t.since.UTC().Format(time.RFC3339), time.Since(t.since).Round(time.Second)))
 	}
 }
 

@@ -126,7 +126,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		MemoryBytes: opt.ReadCacheMemoryBytes,
 		Registerer:  opt.Registerer, Logger: opt.Logger,
 		OnMediaFailure: func(err error) {
-			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache goes on in memory alone: " + err.Error()})
+			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache now uses memory only: " + err.Error()})
 		},
 	})
 	if err != nil {

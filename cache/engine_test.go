@@ -729,7 +729,7 @@ func TestJournalStalls(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { held <- tryPut(ctx, v, 4096, 4096, 2, false) }()
 		time.Sleep(30 * time.Second) // it says so without another write that would be refused
-		if s := v.Status(); s.ContractMet || !strings.Contains(s.Reason, "the journal's device has not answered for 30s") {
+		if s := v.Status(); s.ContractMet || !strings.Contains(s.Reason, "the journal device has been unresponsive for 30s") {
 			t.Fatalf("while the only write is held: %+v", s)
 		}
 		time.Sleep(30 * time.Second)
@@ -744,7 +744,7 @@ func TestJournalStalls(t *testing.T) {
 			t.Fatalf("a new write: %v", err)
 		}
 		wantBytes(t, v, 0, 4096, 1)
-		if s := v.Status(); s.ContractMet || !strings.Contains(s.Reason, "the journal's device has not answered for 1m") {
+		if s := v.Status(); s.ContractMet || !strings.Contains(s.Reason, "the journal device has been unresponsive for 1m") {
 			t.Fatalf("the contract is not met while the journal stalls, and why: %+v", s)
 		}
 		close(stalled)

@@ -13,7 +13,7 @@ var (
 	ErrBusy = errors.New("cache: busy")
 	// ErrBudget: the dirty budget is used up, under on-unmet=error. Reads and
 	// overwriting go on once destage has made room.
-	ErrBudget = errors.New("cache: dirty budget used up")
+	ErrBudget = errors.New("cache: dirty budget exhausted")
 	// ErrUnmet: the level due was not reached in time, under on-unmet=error. The write
 	// may take effect later.
 	ErrUnmet = errors.New("cache: persistence level not reached")
@@ -37,7 +37,7 @@ var (
 	// ErrStandby: another node of the cluster serves the volume, or none does at the moment. A command may be tried again there; a write may have taken effect.
 	ErrStandby = errors.New("cache: volume is not served by this node")
 	// ErrNotTaken is an ErrStandby of a write that has changed nothing and never will.
-	ErrNotTaken = fmt.Errorf("%w: the write was not taken", ErrStandby)
+	ErrNotTaken = fmt.Errorf("%w: the write was not accepted", ErrStandby)
 	// ErrGone: the journal does not have a record any more.
 	ErrGone = errors.New("cache: record is not in the journal any more")
 	// ErrClosed: the volume or the engine was closed.

@@ -155,7 +155,7 @@ func (v *Volume) sample(now time.Time) (failing bool) {
 	write := f.write.rate()
 	v.mu.Unlock()
 	if level > told {
-		v.event(thresholds[level-1].severity, "budget_fills", fmt.Sprintf("%d of %d MiB of the dirty budget are used, and writers add %.3g MiB/s: in %s there is no room for writes, and they wait: the bucket has to take more, or the budget to be larger",
+		v.event(thresholds[level-1].severity, "budget_fills", fmt.Sprintf("%d of %d MiB of the dirty budget are used, and writers add %.3g MiB/s: writes will block in %s: increase the upload rate or the budget",
 			used>>20, limit>>20, write/(1<<20), full.Round(time.Second)))
 	}
 	return failing
@@ -221,9 +221,9 @@ func (v *Volume) tellSlowed(now time.Time) {
 	}
 	used, limit, _ := v.budget.usage()
 	if since.IsZero() {
-		v.event("info", "writers_not_slowed", fmt.Sprintf("writers go at full speed again, after %s; %d of %d MiB of the dirty budget are used", now.Sub(before).Round(time.Second), used>>20, limit>>20))
+		v.event("info", "writers_not_slowed", fmt.Sprintf("write throttling ended after %s; %d of %d MiB of the dirty budget are used", now.Sub(before).Round(time.Second), used>>20, limit>>20))
 		return
 	}
-	v.event("warning", "writers_slowed", fmt.Sprintf("%d of %d MiB of the dirty budget are used: from %.0f %% on a write is slowed, by up to %s, and one that does not fit waits: the bucket has to take more, or the budget to be larger",
+	v.event("warning", "writers_slowed", fmt.Sprintf("%d of %d MiB of the dirty budget are used: above %.0f %% each write is delayed by up to %s, and at the limit writes block: increase the upload rate or the budget",
 		used>>20, limit>>20, rampStart*100, rampMax))
 }

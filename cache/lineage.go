@@ -55,7 +55,7 @@ func (v *Volume) judgeJournal(ctx context.Context, r *replayed, m homeMeta) (ver
 		}
 		foreignMap := m.Epoch != 0 && m.Incarnation != v.e.journal.Incarnation()
 		if newest.Writer.Node != v.e.opt.Node && (stored.Generation > max(1, r.generation, m.Generation) || foreignMap && opened != 0) {
-			return verdict{}, fmt.Errorf("%w: node %s has it in generation %d", volumelog.ErrSuperseded, newest.Writer.Node, stored.Generation)
+			return verdict{}, fmt.Errorf("%w: node %s holds the volume in generation %d", volumelog.ErrSuperseded, newest.Writer.Node, stored.Generation)
 		}
 	}
 	end := LSN(stored.LSN)

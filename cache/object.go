@@ -129,7 +129,7 @@ func homeExtent(loc volumelog.Location, x volumelog.Extent) (extent.Extent, erro
 		y.Loc.Ref, y.Loc.Epoch, y.Loc.Header, y.Loc.Sector = loc.Seq, uint32(loc.Epoch), loc.HeaderBlocks, loc.Sector
 	}
 	if err := y.Validate(); err != nil || loc.Epoch > 1<<32-1 {
-		return extent.Extent{}, fmt.Errorf("object %d/%d names an extent that no volume has: %w: %w", loc.Epoch, loc.Seq, ErrDamaged, err)
+		return extent.Extent{}, fmt.Errorf("object %d/%d contains an invalid extent: %w: %w", loc.Epoch, loc.Seq, ErrDamaged, err)
 	}
 	return y, nil
 }

@@ -69,7 +69,7 @@ func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
 type heard struct{ error }
 
 // Error implements error.
-func (h heard) Error() string { return "the bucket does not answer others either: " + h.error.Error() }
+func (h heard) Error() string { return "bucket unreachable for other requests too: " + h.error.Error() }
 
 // Unwrap returns what the other request ended with.
 func (h heard) Unwrap() error { return h.error }

@@ -38,7 +38,7 @@ func ParseLevel(s string) (Level, error) {
 			return l, nil
 		}
 	}
-	return 0, fmt.Errorf("%q is no persistence level: use memory, local, quorum or object", s)
+	return 0, fmt.Errorf("invalid persistence level %q: use memory, local, quorum or object", s)
 }
 
 // MarshalText implements encoding.TextMarshaler.
@@ -74,7 +74,7 @@ func ParseOnUnmet(s string) (OnUnmet, error) {
 			return u, nil
 		}
 	}
-	return 0, fmt.Errorf("%q is no on-unmet rule: use block, error or degrade", s)
+	return 0, fmt.Errorf("invalid on-unmet rule %q: use block, error or degrade", s)
 }
 
 // MarshalText implements encoding.TextMarshaler.
@@ -112,7 +112,7 @@ func (p Policy) Validate(clustered bool) error {
 		}
 	}
 	if p.Flush < p.Ack {
-		faults = append(faults, fmt.Sprintf("flush=%s is weaker than ack=%s: a flush may not promise less than a write", p.Flush, p.Ack))
+		faults = append(faults, fmt.Sprintf("flush=%s is weaker than ack=%s: the flush level must be at least the ack level", p.Flush, p.Ack))
 	}
 	if _, ok := onUnmetNames[p.OnUnmet]; !ok {
 		faults = append(faults, "on-unmet is not block, error or degrade")
@@ -158,9 +158,9 @@ func (p Policy) sentence(object string) string {
 		Object: object,
 	}
 	unmet := map[OnUnmet]string{
-		Block:   "While a level cannot be reached, the commands that need it wait.",
-		Error:   "While a level cannot be reached, the commands that need it fail, each after it has waited (cache.unmet_after, 10 s by default).",
-		Degrade: "While a level cannot be reached, the commands that need it are answered at the level that is reached, and the volume says so; the first has waited before (cache.unmet_after, 10 s by default).",
+		Block:   "If a level is unavailable, commands that need it wait.",
+		Error:   "If a level is unavailable, commands that need it fail after a timeout (cache.unmet_after, 10 s by default).",
+		Degrade: "If a level is unavailable, commands that need it complete at the available level after an initial timeout (cache.unmet_after, 10 s by default), and the volume reports its contract as not met.",
 	}
 	s := "A write is acknowledged when it " + where[p.Ack] + "."
 	if p.Flush != p.Ack {

@@ -129,7 +129,7 @@ func (v *Volume) Read(ctx context.Context, off, n int64) (*Borrowed, error) {
 	}
 	b.Release()
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		return nil, fmt.Errorf("no answer in %s: %w", v.e.opt.CommandWait, ErrBusy)
+		return nil, fmt.Errorf("timed out after %s: %w", v.e.opt.CommandWait, ErrBusy)
 	}
 	return nil, err
 }
@@ -282,10 +282,10 @@ func (v *Volume) plan(b *Borrowed, start, sectors uint64) (err error) {
 // homeDamaged takes the volume out of service, and sees to it that the next start makes the
 // home map anew from the bucket.
 func (v *Volume) homeDamaged(cause error) error {
-	err := fmt.Errorf("%w: %w: restart the gateway, the home map is then rebuilt from the bucket", ErrDamaged, cause)
+	err := fmt.Errorf("%w: %w: restart the gateway to rebuild the home map from the bucket", ErrDamaged, cause)
 	if v.stop(StateFailed, err) {
 		if err := v.e.store.Drop(v.id); err != nil {
-			v.log.Error("damaged home map not dropped", "err", err)
+			v.log.Error("cannot delete the damaged home map", "err", err)
 		}
 	}
 	return err

@@ -236,16 +236,16 @@ func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 	// The map is kept as evidence of a wrong journal until reconcileJournal has acted on it.
 	olderJournal := known && r.olderThan(meta)
 	if known && r.behind(meta.LSN) {
-		v.event("warning", "home_map_old", fmt.Sprintf("the home map ends at LSN %d and the journal begins behind it: the map is older", meta.LSN))
+		v.event("warning", "home_map_old", fmt.Sprintf("the home map ends at LSN %d and the journal begins after it: the map is older", meta.LSN))
 		known = false
 	}
 	otherJournal := (known || olderJournal) && meta.Incarnation != e.journal.Incarnation()
 	lost := ""
 	switch {
 	case !known && !r.seen && !r.forgotten:
-		lost = "neither home map nor journal is the one that this volume was written with: what was acknowledged and had not reached the object store is lost"
+		lost = "the home map and the journal were both replaced: acknowledged writes that were not uploaded are lost"
 	case otherJournal:
-		lost = fmt.Sprintf("the journal is not the one that this volume was written with: what was acknowledged after LSN %d and had not reached the object store is lost", meta.LSN)
+		lost = fmt.Sprintf("the journal was replaced: acknowledged writes after LSN %d that were not uploaded are lost", meta.LSN)
 		known = false // the bucket knows better than the map how far it got
 	case olderJournal:
 		lost = fmt.Sprintf("the journal ends at LSN %d and is older than the home map: later writes that were not uploaded are lost", r.last)
@@ -318,7 +318,7 @@ func (v *Volume) openHome() error {
 func (v *Volume) adopt(r *replayed) error {
 	at := v.home.at.LSN
 	if r.behind(at) {
-		return fmt.Errorf("the journal begins behind LSN %d, where the object store ends, and goes on to %d: %w: what lies between is missing; restore the volume from its bucket", at, r.last, ErrDamaged)
+		return fmt.Errorf("the journal begins after LSN %d, where the object store ends, and continues to %d: %w: the writes in between are missing; restore the volume from its bucket", at, r.last, ErrDamaged)
 	}
 	v.hold(r)
 	return nil
@@ -423,7 +423,7 @@ func (v *Volume) begin(ctx context.Context, epoch uint64) error {
 
 // notBegun takes a volume out of service whose epoch could not be begun.
 func (v *Volume) notBegun(err error) error {
-	v.stop(StateFailed, fmt.Errorf("epoch %d of volume %s not begun: %w", v.epochNow(), v.id, err))
+	v.stop(StateFailed, fmt.Errorf("cannot start epoch %d of volume %s: %w", v.epochNow(), v.id, err))
 	v.destage.end()
 	return err
 }
@@ -473,7 +473,7 @@ func (v *Volume) rebuild(r *replayed, lost bool) {
 	if err := v.begin(ctx, v.epoch); err != nil {
 		return
 	}
-	v.event("info", "home_map_rebuilt", fmt.Sprintf("the home map holds LSN %d again", lsn))
+	v.event("info", "home_map_rebuilt", fmt.Sprintf("the home map was rebuilt up to LSN %d", lsn))
 }
 
 // close ends the volume's work. Who waits is told; what was submitted is still journaled.

@@ -553,7 +553,7 @@ func (v *Volume) lead(r *role) {
 			return
 		}
 		if at := v.homeAt().LSN; at < first {
-			v.stop(StateFailed, fmt.Errorf("%w: the bucket ends at LSN %d, and the journal begins behind %d", ErrDamaged, at, first))
+			v.stop(StateFailed, fmt.Errorf("%w: the bucket ends at LSN %d, and the journal begins after %d", ErrDamaged, at, first))
 			return
 		}
 		d.mu.Lock()
@@ -605,7 +605,7 @@ func (v *Volume) follow(ctx context.Context) {
 					load.loaded(at, epoch)
 					continue
 				}
-				err = fmt.Errorf("the bucket ends at LSN %d, and has to have %d: %w", at, load.lsn, ErrDamaged)
+				err = fmt.Errorf("the bucket ends at LSN %d, but LSN %d is required: %w", at, load.lsn, ErrDamaged)
 				v.log.Warn("a replica cannot be loaded yet", "err", err)
 			}
 			d.mu.Lock()

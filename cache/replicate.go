@@ -139,7 +139,7 @@ func Inspect(ctx context.Context, opt Options, ids []uuid.UUID) (journal uuid.UU
 	for _, id := range ids {
 		x, err := e.remnant(id)
 		if errors.Is(err, ErrDamaged) {
-			e.log.Error("what the journal holds of a volume is of no use", "uuid", id, "err", err)
+			e.log.Error("the volume's journal records are unusable", "uuid", id, "err", err)
 			continue
 		}
 		if err != nil {
@@ -235,7 +235,7 @@ func (e *Engine) Detach(ctx context.Context, id uuid.UUID) (epoch uint64, err er
 	}
 	at := v.homeAt().LSN
 	if last := v.local.get().LSN; last != at {
-		return 0, fmt.Errorf("volume %s was written to until LSN %d, and its bucket has %d: %w", id, last, at, ErrBusy)
+		return 0, fmt.Errorf("volume %s has writes up to LSN %d, but its bucket ends at %d: %w", id, last, at, ErrBusy)
 	}
 	v.mu.RLock()
 	r := &replayed{seen: true, last: at, epoch: v.epoch, generation: v.generation, lost: v.lost.Load(), lostKnown: true, segs: v.segs.list}

@@ -117,7 +117,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	cfg = v.cfg
 	v.mu.Unlock()
 	if err := cfg.Validate(); err != nil {
-		return nil, none, fmt.Errorf("the bucket's description of the volume: %w", err)
+		return nil, none, fmt.Errorf("volume metadata in the bucket: %w", err)
 	}
 	if err := v.adopt(&replayed{}); err != nil {
 		return nil, none, err
@@ -139,7 +139,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	loss := describeLoss(v.id, state)
 	gap := loss
 	if gap == "" {
-		gap = fmt.Sprintf("everything up to LSN %d is here; writes that were acknowledged above it, at memory or local, had not reached the object store and are not", state.LSN)
+		gap = fmt.Sprintf("all writes up to LSN %d were restored; any later writes acknowledged at memory or local were not uploaded and are lost", state.LSN)
 	}
 	return v, RestoreReport{
 		LSN: LSN(state.LSN), Time: state.Time, Epoch: state.Epoch, Generation: state.Generation, Objects: state.Objects,

@@ -62,7 +62,7 @@ func (s *space) wake() {
 func (s *space) wantBucketCheckpoint(v *Volume) {
 	write := func() {
 		if err := v.destage.uploads.do(v.ctx, v.checkpointBucket); err != nil && v.ctx.Err() == nil {
-			v.log.Warn("checkpoint in the bucket failed; the next one makes up for it", "err", err)
+			v.log.Warn("bucket checkpoint failed; the next checkpoint will cover it", "err", err)
 		}
 	}
 	select {
@@ -99,9 +99,9 @@ func (s *space) told(err error) {
 	switch {
 	case now != "" && before == "":
 		s.e.opt.Events(Event{Time: time.Now(), Severity: "error", Type: "journal_not_reclaimed",
-			Text: now + "; it is tried again, and writes wait when the journal is full"})
+			Text: now + "; retrying, and writes will block if the journal fills"})
 	case now == "" && before != "":
-		s.e.opt.Events(Event{Time: time.Now(), Severity: "info", Type: "journal_reclaimed", Text: "journal space is given back again"})
+		s.e.opt.Events(Event{Time: time.Now(), Severity: "info", Type: "journal_reclaimed", Text: "journal space reclamation resumed"})
 	}
 }
 
@@ -245,7 +245,7 @@ func (v *Volume) pins() error {
 	return fmt.Errorf("volume %s is %s, and %w: delete it here, or restore it from its bucket", v.Status().Config.Name, o.state, errPinned)
 }
 
-var errPinned = errors.New("what only this node has of it takes the room of other volumes in the journal")
+var errPinned = errors.New("its dirty data occupies journal space that other volumes need")
 
 // extended calls submit, and once more in a larger journal if there was no room: what says where volumes stand comes before anything else can be released.
 func (e *Engine) extended(submit func() error) error {

@@ -224,7 +224,7 @@ func (v *Volume) SetPolicy(p Policy, dirtyBudget int64, writeThrough bool) error
 	if v.replicated && now >= Quorum && v.policy.Load().OnUnmet != Degrade && v.quorum.get().LSN < v.acked.get().LSN && v.serving() == nil {
 		// The next owner judges by the policy what may have been lost.
 		if err := waitFor(v.ctx, v.e.opt.CommandWait, func(ctx context.Context) error { return v.Wait(ctx, Quorum) }); err != nil {
-			return fmt.Errorf("the policy is in force, and what was acknowledged before is not at quorum yet: %w", err)
+			return fmt.Errorf("the policy is applied, but earlier writes have not reached quorum yet: %w", err)
 		}
 	}
 	if old != Memory || now == Memory {
@@ -234,7 +234,7 @@ func (v *Volume) SetPolicy(p Policy, dirtyBudget int64, writeThrough bool) error
 		return v.e.logOwn(ctx, v.id, note{Barrier: true}) // what was submitted before comes before it
 	})
 	if err != nil {
-		return fmt.Errorf("the policy is in force, and what was acknowledged at memory before is not journaled yet: %w", err)
+		return fmt.Errorf("the policy is applied, but earlier writes acknowledged at memory are not journaled yet: %w", err)
 	}
 	return nil
 }
@@ -270,7 +270,7 @@ func (v *Volume) Resize(ctx context.Context, size int64) error {
 	v.mu.RUnlock()
 	now := v.size.Load()
 	if size < now {
-		return fmt.Errorf("volume %s is %d bytes, a volume never shrinks: %w", cfg.Name, now, ErrRange)
+		return fmt.Errorf("volume %s is %d bytes and cannot shrink: %w", cfg.Name, now, ErrRange)
 	}
 	cfg.SizeBytes = size
 	if err := cfg.Validate(); err != nil {
@@ -337,7 +337,7 @@ func (v *Volume) reachable(l Level) error {
 	case l == Quorum && !v.replicated:
 		return fmt.Errorf("level quorum needs a cluster, and this node has none: use local or object")
 	case l < Memory || l > Object:
-		return fmt.Errorf("%s is no persistence level", l)
+		return fmt.Errorf("invalid persistence level %s", l)
 	}
 	return nil
 }
@@ -384,7 +384,7 @@ func (v *Volume) ReportLoss(ctx context.Context) error {
 	if v.lost.CompareAndSwap(true, false) {
 		v.event("warning", "lost_writes_reported", "a flush or write was failed to report the loss")
 		if err := v.logReported(ctx); err != nil {
-			v.log.Warn("that a loss was reported is not durable; it is reported again after a restart", "err", err)
+			v.log.Warn("cannot record that the loss was reported; it will be reported again after a restart", "err", err)
 		}
 		return ErrLostWrites
 	}
@@ -456,10 +456,10 @@ func (v *Volume) isDegraded(lsn LSN) bool {
 // level below `object` does not need the store, but room.
 func (v *Volume) obstacle(level Level, objectErr string) string {
 	if stalled := v.e.journal.Stalled(); stalled > v.e.opt.UnmetAfter/2 {
-		return fmt.Sprintf("the journal's device has not answered for %s", stalled.Round(100*time.Millisecond))
+		return fmt.Sprintf("the journal device has been unresponsive for %s", stalled.Round(100*time.Millisecond))
 	}
 	if level < Object && objectErr != "" {
-		objectErr = "there is no room for more writes, in the dirty budget or the journal, while destage fails: " + objectErr
+		objectErr = "the dirty budget or the journal is full, and destage is failing: " + objectErr
 	}
 	return cmp.Or(objectErr, v.e.space.why())
 }
@@ -468,11 +468,11 @@ func (v *Volume) obstacle(level Level, objectErr string) string {
 func outOfReach(level Level, reason string) string {
 	switch {
 	case reason != "":
-		return fmt.Sprintf("level %s is out of reach: %s", level, reason)
+		return fmt.Sprintf("level %s is unavailable: %s", level, reason)
 	case level == Object:
-		return "level object is out of reach: the object store has not answered yet"
+		return "level object is unavailable: the object store has not responded yet"
 	}
-	return fmt.Sprintf("level %s is out of reach: the journal's device does not answer, or there is no room for more writes", level)
+	return fmt.Sprintf("level %s is unavailable: the journal device is unresponsive, or the dirty budget or the journal is full", level)
 }
 
 // contractUnmet notes, and announces once, that a level is out of reach.
@@ -550,6 +550,6 @@ func (v *Volume) contractReached() {
 	}
 	v.mu.Unlock()
 	if met {
-		v.event("info", "contract_met", fmt.Sprintf("the contract holds again; it did not for %s", time.Since(since).Round(time.Millisecond)))
+		v.event("info", "contract_met", fmt.Sprintf("the persistence contract is met again after %s", time.Since(since).Round(time.Millisecond)))
 	}
 }

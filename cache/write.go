@@ -94,7 +94,7 @@ func (v *Volume) reserve(ctx context.Context, payload int64) (*op, error) {
 	}
 	if stalled := v.e.journal.Stalled(); stalled > v.e.opt.UnmetAfter {
 		v.contractUnmet(Local, v.local.get().LSN, false)
-		return nil, fmt.Errorf("the journal's device has not answered for %s: %w", stalled.Round(time.Second), ErrBusy)
+		return nil, fmt.Errorf("the journal device has been unresponsive for %s: %w", stalled.Round(time.Second), ErrBusy)
 	}
 	o := v.newOp()
 	o.charge, o.space, o.class, o.office = chargeOf(payload), payload, v.class(), office

@@ -60,7 +60,7 @@ func (m *Member) listen() (err error) {
 			err = ErrNoMember
 		}
 		if err != nil || c.By != peer(r) {
-			http.Error(w, fmt.Sprintf("this is no command of yours: %v", err), http.StatusBadRequest)
+			http.Error(w, fmt.Sprintf("command not permitted for this node: %v", err), http.StatusBadRequest)
 			return
 		}
 		reply(w, m.decide(r.Context(), text))
@@ -169,7 +169,7 @@ func (m *Member) yield(ctx context.Context, text []byte) answer {
 		return x.Suffrage == raft.Voter && string(x.Address) != m.node.String() && (to == uuid.Nil || string(x.Address) == to.String())
 	})
 	if i < 0 {
-		return answer{Refusal: "cluster: refused: the node has no vote, or no other node has one"}
+		return answer{Refusal: "cluster: refused: the node is not a voter, or is the only voter"}
 	}
 	ask := e.raft.LeadershipTransfer
 	if to != uuid.Nil {

@@ -121,13 +121,13 @@ func (e *engine) watch() {
 		case <-tick.C:
 		}
 		if busy := e.disk.busy(); busy > e.m.opt.StallAfter { // a leader cannot hand over: Raft waits for the disk
-			e.end(Stalled, fmt.Errorf("cluster: the disk of the log has not answered for %v", busy.Round(time.Millisecond)))
+			e.end(Stalled, fmt.Errorf("cluster: the Raft log disk has been unresponsive for %v", busy.Round(time.Millisecond)))
 			return
 		}
 		if leader, _ := e.raft.LeaderWithID(); leader == "" || e.raft.State() != raft.Candidate {
 			torn = 0
 		} else if torn++; torn == 10 {
-			e.end(Stalled, errors.New("cluster: a candidate that holds to a leader: Raft starts again"))
+			e.end(Stalled, errors.New("cluster: the candidate still follows a leader: restarting Raft"))
 			return
 		}
 	}

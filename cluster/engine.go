@@ -36,7 +36,7 @@ func logPath(dir string, server uuid.UUID) string {
 func openStore(o Options, server uuid.UUID) (store, error) {
 	s, err := raftlog.Open(logPath(o.Dir, server))
 	if err != nil {
-		return nil, fmt.Errorf("%w; this node can join again: \"isergate cluster leave\" says how", err)
+		return nil, fmt.Errorf("%w; to rejoin, see \"isergate cluster leave\"", err)
 	}
 	if o.disk != nil {
 		return o.disk(s), nil
@@ -114,7 +114,7 @@ func (m *Member) start(s store) (*engine, error) {
 	})
 	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, snaps, transport); err != nil {
 		transport.Close()
-		return nil, fmt.Errorf("cluster: %s: %w; this node can join again: \"isergate cluster leave\" says how", serverDir(m.opt.Dir, server), errors.Join(err, e.halted))
+		return nil, fmt.Errorf("cluster: %s: %w; to rejoin, see \"isergate cluster leave\"", serverDir(m.opt.Dir, server), errors.Join(err, e.halted))
 	}
 	e.running.Store(true)
 	e.ctx, e.cancel = context.WithCancel(m.life)
@@ -127,7 +127,7 @@ func (m *Member) start(s store) (*engine, error) {
 func newRaft(c *raft.Config, f raft.FSM, d *disk, snaps raft.SnapshotStore, t raft.Transport) (r *raft.Raft, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("the log and the snapshots do not fit: %v", p)
+			err = fmt.Errorf("the log and the snapshots are inconsistent: %v", p)
 		}
 	}()
 	return raft.NewRaft(c, f, d, d, snaps, t)
@@ -258,7 +258,7 @@ func (e *engine) Restore(r io.ReadCloser) error {
 // still remembers where it ended, refuses what comes after the snapshot, and would be sent the snapshot for ever (hashicorp/raft issue 697).
 func (e *engine) emptied(last uint64) {
 	if last > e.restored {
-		e.end(Stalled, fmt.Errorf("entries up to %d gave way to a snapshot up to %d: Raft starts again", last, e.restored))
+		e.end(Stalled, fmt.Errorf("entries up to %d were replaced by a snapshot up to %d: restarting Raft", last, e.restored))
 	}
 }
 

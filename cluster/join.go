@@ -193,7 +193,7 @@ func apply(ctx context.Context, address, authority string, certificate *tls.Cert
 	}
 	var in admission
 	if err := json.Unmarshal(text, &in); err != nil || in.Group == uuid.Nil {
-		return nil, fmt.Errorf("cluster: %s: the answer makes no sense: %w", address, err)
+		return nil, fmt.Errorf("cluster: %s: invalid response: %w", address, err)
 	}
 	return &in, nil
 }
@@ -204,19 +204,19 @@ func (m *Member) admit(w http.ResponseWriter, r *http.Request) {
 	case m.joins <- struct{}{}:
 		defer func() { <-m.joins }()
 	default:
-		http.Error(w, "too many nodes want to join at once", http.StatusServiceUnavailable)
+		http.Error(w, "too many concurrent join requests", http.StatusServiceUnavailable)
 		return
 	}
 	var a application
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&a); err != nil {
-		http.Error(w, "this is no application", http.StatusBadRequest)
+		http.Error(w, "invalid join request", http.StatusBadRequest)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 20*m.opt.Heartbeat)
 	defer cancel()
 	in, err := m.let(ctx, &a, r.Context().Value(peerKey{}).(*link.Conn).ConnectionState().PeerCertificates)
 	m.joinLog.Do(func() {
-		m.opt.Logger.Info("a node wants to join", "applicant", a.Node, "address", a.Address, "remote", r.RemoteAddr, "err", err)
+		m.opt.Logger.Info("join request", "applicant", a.Node, "address", a.Address, "remote", r.RemoteAddr, "err", err)
 	})
 	switch {
 	case errors.Is(err, meta.ErrRefused):
@@ -239,21 +239,21 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 		known := s.Token(a.Token)
 		if known == nil || !(&identity.Token{Secret: a.Secret}).Matches(known.Hash) || time.Now().After(known.Expires) ||
 			known.UsedBy != uuid.Nil && known.UsedBy != a.Node && !known.Reusable {
-			return refuse("the token is unknown, used or too old: make a new one")
+			return refuse("the token is unknown, used or expired: create a new one")
 		}
 		if a.Node == uuid.Nil || a.Server == uuid.Nil || a.Address == "" {
-			return refuse("a part of the application is missing")
+			return refuse("incomplete join request")
 		}
 		n = meta.Node{ID: a.Node, Name: a.Node.String(), State: meta.Joining}
 		if len(s.Authorities) == 0 {
 			if len(shown) == 0 || len(shown[0].DNSNames) == 0 {
-				return refuse("the operator issues this cluster's certificates, and the node has shown none")
+				return refuse("the cluster uses an external certificate authority, and the node presented no certificate")
 			}
 			n.Name = shown[0].DNSNames[0]
 		} else {
 			request, err := x509.ParseCertificateRequest(a.Request)
 			if err != nil || request.CheckSignature() != nil {
-				return refuse("the node has not shown that it has a key")
+				return refuse("the node did not prove possession of its key")
 			}
 			public = request.PublicKey
 			if n.Key, err = identity.KeyHash(public); err != nil {
@@ -262,7 +262,7 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 		}
 		if was := s.Node(a.Node); was != nil {
 			if !bytes.Equal(was.Key, n.Key) || was.Name != n.Name || was.State == meta.Gone {
-				return refuse("there is or was another node %s", a.Node)
+				return refuse("node identity %s is or was used by another node", a.Node)
 			}
 			n = *was
 		}
@@ -301,7 +301,7 @@ func (m *Member) placed(ctx context.Context, a *application) error {
 		select {
 		case <-time.After(m.opt.Heartbeat / 8):
 		case <-ctx.Done():
-			return fmt.Errorf("%w: the node has no place in Raft yet", ErrUnavailable)
+			return fmt.Errorf("%w: the node is not a Raft member yet", ErrUnavailable)
 		}
 	}
 }

@@ -58,13 +58,13 @@ func TestTokens(t *testing.T) {
 			t.Errorf("%s as a token: %v", what, err)
 		}
 	}
-	// Whoever answers at the address does not belong to the authority that the token names: it does not get to see the token's secret.
+	// Whoever answers at the address was not issued by authority that the token names: it does not get to see the token's secret.
 	stolen, err := identity.ParseToken(many)
 	f.must(err)
 	stolen.Authority = strings.Repeat("0", 64)
 	text, err := stolen.Text()
 	f.must(err)
-	if err := Join(f.ctx, e.opt, uuid.Nil, text); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "does not belong to the authority") {
+	if err := Join(f.ctx, e.opt, uuid.Nil, text); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "was not issued by authority") {
 		t.Errorf("another authority: %v", err)
 	}
 	// A guess of the secret.
@@ -177,7 +177,7 @@ func TestStreamsAndDrain(t *testing.T) {
 	other := without(f.nodes, leader)[0].member
 	forged, err := (&meta.Command{ID: uuid.New(), By: leader.member.ID(), Renew: &meta.Renew{Length: time.Second}}).Encode()
 	f.must(err)
-	if err := other.post(f.ctx, leader.member.ID(), "/command", forged, new(answer)); err == nil || !strings.Contains(err.Error(), "no command of yours") {
+	if err := other.post(f.ctx, leader.member.ID(), "/command", forged, new(answer)); err == nil || !strings.Contains(err.Error(), "command not permitted") {
 		t.Errorf("a command in another's name: %v", err)
 	}
 

@@ -82,7 +82,7 @@ func (m *Member) endLease() {
 	m.lease.Store(&Lease{From: m.Lease().From})
 	for l := m.State().Lease(m.node); l != nil && !l.Expired; l = m.State().Lease(m.node) {
 		err := m.run(m.life, &meta.Command{Expire: &meta.Expire{Node: m.node, Revision: l.Revision}})
-		m.opt.Logger.Debug("the lease was given up", "err", err)
+		m.opt.Logger.Debug("the lease was released", "err", err)
 		if !errors.Is(err, meta.ErrConflict) {
 			break
 		}
@@ -92,7 +92,7 @@ func (m *Member) endLease() {
 }
 
 // errStalled: Raft does not run on this node.
-var errStalled = errors.New("cluster: the node takes no part in Raft")
+var errStalled = errors.New("cluster: the node is not participating in Raft")
 
 // answered waits until the node's disks have answered what they had been asked. Without that the others would take note of a renewal, and wait longer for the end of a lease that is of no use to this node.
 func (m *Member) answered() error {
@@ -149,7 +149,7 @@ func (m *Member) describe() error {
 		return nil
 	})
 	if err != nil && !errors.Is(err, context.Canceled) {
-		m.opt.Logger.Warn("what this node says of itself was not recorded", "err", err)
+		m.opt.Logger.Warn("cannot record this node's details in the cluster", "err", err)
 	}
 	return err
 }

@@ -21,7 +21,7 @@ import (
 // Errors of a Member, besides those of package meta.
 var (
 	// ErrUnavailable: no leader could be asked in time. Nothing was done.
-	ErrUnavailable = errors.New("cluster: no leader answers")
+	ErrUnavailable = errors.New("cluster: no leader is reachable")
 	// ErrUncertain: it was not learned in time whether the change was made. The state tells, later.
 	ErrUncertain = errors.New("cluster: the outcome is not known")
 	// ErrNoMember: the directory is not, or not any more, that of a member.
@@ -139,7 +139,7 @@ func (m *Member) supervise(e *engine, s store) {
 		case <-m.life.Done():
 		case end = <-e.ends:
 			m.trouble.Store(&trouble{end.health, end.err})
-			m.opt.Logger.Error("this node takes no part in the cluster", "state", end.health, "err", end.err)
+			m.opt.Logger.Error("this node stopped participating in the cluster", "state", end.health, "err", end.err)
 		}
 		m.engine.Store(nil)
 		if !e.stopUntil(m.life) {
@@ -157,12 +157,12 @@ func (m *Member) supervise(e *engine, s store) {
 		var err error
 		if e, err = m.start(s); err != nil {
 			m.trouble.Store(&trouble{Failed, err})
-			m.opt.Logger.Error("this node takes no part in the cluster", "state", Failed, "err", err)
+			m.opt.Logger.Error("this node stopped participating in the cluster", "state", Failed, "err", err)
 			<-m.life.Done()
 			return
 		}
 		m.trouble.Store(nil)
-		m.opt.Logger.Info("this node takes part in the cluster again")
+		m.opt.Logger.Info("this node resumed participating in the cluster")
 	}
 }
 
@@ -175,7 +175,7 @@ func (m *Member) Close() error {
 	})
 	m.done.Wait()
 	if m.stuck.Load() {
-		return errors.New("cluster: the disk of the log does not answer: it is still open")
+		return errors.New("cluster: cannot close the Raft log: its disk is unresponsive")
 	}
 	return nil
 }

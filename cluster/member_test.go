@@ -573,7 +573,7 @@ func TestLogBehindSnapshot(t *testing.T) {
 	f.must(others[0].set("x", "last"))
 	f.until("the node has caught up", func() bool { return leader.member.State().Setting("x") == "last" })
 	// What the snapshot holds is seen before Raft has gone through with it.
-	f.until("Raft starts again, unless its issue 697 is solved", func() bool { return strings.Contains(f.log.String(), "gave way to a snapshot") })
+	f.until("Raft starts again, unless its issue 697 is solved", func() bool { return strings.Contains(f.log.String(), "were replaced by a snapshot") })
 	f.settled(f.nodes...)
 }
 

@@ -83,7 +83,7 @@ func (o Options) Validate() error {
 	bad(o.Dir == "", "no directory")
 	for _, a := range []string{o.Listen, o.Advertise} {
 		host, port, err := net.SplitHostPort(a)
-		bad(err != nil || port == "", "%q is no host:port", a)
+		bad(err != nil || port == "", "invalid address %q: use host:port", a)
 		if a == o.Advertise && err == nil {
 			ip := net.ParseIP(host)
 			bad(host == "" || ip != nil && ip.IsUnspecified() || port == "0", "other nodes cannot connect to %q: advertise a name or an address of this machine", a)

@@ -41,7 +41,7 @@ func (m *Member) askAround() error {
 	}
 	m.reportUnreachable(strings.Join(unreachable, ", "))
 	if refused = refused && !answered; refused && !m.refused.Swap(true) {
-		m.opt.Logger.Error("the other nodes refuse this one: it was removed from the cluster, or that was recovered without it")
+		m.opt.Logger.Error("peers reject this node: it was removed from the cluster, or the cluster was recovered without it")
 	} else if answered {
 		m.refused.Store(false)
 	}

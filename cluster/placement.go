@@ -193,7 +193,7 @@ func begin(s *meta.State, v *meta.Volume, self uuid.UUID) error {
 		}
 	}
 	if owner == nil {
-		return fmt.Errorf("%w: no node is up and holds a lease: nobody can begin volume %s", meta.ErrRefused, v.Name)
+		return fmt.Errorf("%w: no online node holds a lease: cannot create volume %s", meta.ErrRefused, v.Name)
 	}
 	v.Placement = []uuid.UUID{owner.ID}
 	for _, x := range all.choose(s, v, &meta.Configuration{Owner: owner.ID}) {

@@ -46,7 +46,7 @@ func (m *Member) leader() (uuid.UUID, bool) {
 // ask gets an answer from the leader, which may change, be lost and be found again meanwhile. It asks until there is one or the context ends (ErrUnavailable). Unsure
 // says that what was asked for may have been done before the answer, or without one.
 func (m *Member) ask(ctx context.Context, path string, body []byte, here func(context.Context, []byte) answer) (got *answer, unsure bool, err error) {
-	why := "none is known"
+	why := "leader unknown"
 	for {
 		if n := m.State().Node(m.node); n != nil && n.State == meta.Gone {
 			return nil, unsure, ErrNoMember
@@ -121,7 +121,7 @@ func (m *Member) run(ctx context.Context, c *meta.Command) error {
 func (m *Member) decide(ctx context.Context, text []byte) answer {
 	e := m.engine.Load()
 	if e == nil {
-		return answer{Later: "Raft does not run"}
+		return answer{Later: "Raft is not running"}
 	}
 	var f raft.ApplyFuture
 	err := await(ctx, func() raft.Future { f = e.raft.Apply(text, m.opt.Heartbeat); return f })
@@ -160,7 +160,7 @@ func (m *Member) Current(ctx context.Context) (*meta.State, error) {
 func (m *Member) readIndex(ctx context.Context, _ []byte) answer {
 	e := m.engine.Load()
 	if e == nil {
-		return answer{Later: "Raft does not run"}
+		return answer{Later: "Raft is not running"}
 	}
 	term := e.raft.CurrentTerm()
 	if m.State().Term != term {

@@ -65,7 +65,7 @@ func Init(o Options, node uuid.UUID) error {
 	}
 	o.ensureDefaults()
 	if identity.Exists(o.Dir) {
-		return fmt.Errorf("cluster: %s belongs to a member already: remove it to start anew", o.Dir)
+		return fmt.Errorf("cluster: %s belongs to a member already: remove it to start over", o.Dir)
 	}
 	if node == uuid.Nil {
 		node = uuid.New()

@@ -171,7 +171,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 			if c.Expire != nil {
 				m.opt.Logger.Warn("a node's lease has expired", "of_node", c.Expire.Node, "err", err)
 			} else {
-				m.opt.Logger.Warn("volumes get new owners", "volumes", len(c.TakeOver.Moves), "err", err)
+				m.opt.Logger.Warn("assigning new volume owners", "volumes", len(c.TakeOver.Moves), "err", err)
 			}
 			if err == nil { // what follows from it is not to wait
 				next.Reset(0)
@@ -189,13 +189,13 @@ func (e *engine) steward(ctx context.Context, w steward) {
 			attempt, cancel := context.WithTimeout(ctx, 4*m.opt.Heartbeat) // leases do not wait for it
 			err := await(attempt, func() raft.Future { return e.change(how, x) })
 			cancel()
-			m.opt.Logger.Info("membership of Raft", "step", how.String(), "server", x.ID, "of_node", x.Address, "err", err)
+			m.opt.Logger.Info("Raft membership change", "step", how.String(), "server", x.ID, "of_node", x.Address, "err", err)
 		}
 		if now.Sub(balanced) >= m.opt.Heartbeat { // it looks at all volumes
 			balanced = now
 			if c := b.look(now, s, seen); c != nil {
 				err := m.run(ctx, c)
-				m.opt.Logger.Info("volumes are to move", "replicas", c.Update != nil, "err", err)
+				m.opt.Logger.Info("moving volumes", "replicas", c.Update != nil, "err", err)
 			}
 		}
 	}

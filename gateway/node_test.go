@@ -160,18 +160,18 @@ func TestRefusals(t *testing.T) {
 		text string
 	}{
 		{create(api.CreateVolume{Name: "v", SizeBytes: 1 << 20}), api.CodeConflict, "another name"},
-		{create(api.CreateVolume{Name: "a/b", SizeBytes: 5, BlockSize: 7}), api.CodeInvalid, "no volume name"},
+		{create(api.CreateVolume{Name: "a/b", SizeBytes: 5, BlockSize: 7}), api.CodeInvalid, "invalid volume name"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1<<20 + 512, BlockSize: 4096}), api.CodeInvalid, "multiple"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 65 << 40}), api.CodeInvalid, "outside"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Ack: "quorum"}), api.CodeInvalid, "needs a cluster"},
-		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Ack: "disk"}), api.CodeInvalid, "no persistence level"},
+		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Ack: "disk"}), api.CodeInvalid, "invalid persistence level"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Ack: "object", Flush: "local"}), api.CodeInvalid, "weaker"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, OnUnmet: "panic"}), api.CodeInvalid, "on-unmet"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, DirtyBudgetBytes: 1 << 40}), api.CodeInvalid, "dirty budget"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, LUN: pointer(1)}), api.CodeInvalid, "--target"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Target: "nonsense"}), api.CodeInvalid, "iSCSI name"},
-		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Target: iqn, LUN: pointer(0)}), api.CodeConflict, "taken"},
-		{change(api.ChangeVolume{SizeBytes: pointer(int64(4 << 20))}), api.CodeInvalid, "only grows"},
+		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Target: iqn, LUN: pointer(0)}), api.CodeConflict, "is in use"},
+		{change(api.ChangeVolume{SizeBytes: pointer(int64(4 << 20))}), api.CodeInvalid, "cannot shrink"},
 		{change(api.ChangeVolume{Flush: pointer("memory")}), api.CodeInvalid, "weaker"},
 		{change(api.ChangeVolume{Ack: pointer("quorum")}), api.CodeInvalid, "needs a cluster"},
 		{lun(api.MapLUN{Volume: "v"}), api.CodeConflict, "already"},
@@ -265,7 +265,7 @@ func TestFencedVolume(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "isergate volume show v") {
 		t.Errorf("wait: %v", err)
 	}
-	steps := []string{"isergate lun unmap " + iqn + " 0; isergate volume delete v)", "loses what only this node's journal holds", "isergate volume restore --from '" + first.Bucket.URL + "' --volume " + v.ID.String()}
+	steps := []string{"isergate lun unmap " + iqn + " 0; isergate volume delete v)", "discards this node's dirty data", "isergate volume restore --from '" + first.Bucket.URL + "' --volume " + v.ID.String()}
 	d, err := n.Volume(ctx, "v")
 	if err != nil || d.State != "fenced" || d.DirtyBytes == 0 {
 		t.Fatalf("%+v, %v", d, err)
@@ -469,7 +469,7 @@ func TestBusyAddressesAreNamed(t *testing.T) {
 	if err := os.WriteFile(cfg.API.Socket, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryNode(t, cfg, io.Discard); err == nil || !strings.Contains(err.Error(), "something else") {
+	if _, err := tryNode(t, cfg, io.Discard); err == nil || !strings.Contains(err.Error(), "is not a socket") {
 		t.Fatal(err)
 	}
 	// A socket that a crash left behind is replaced.

@@ -26,7 +26,7 @@ type PersistencePage struct {
 }
 
 // ErrNoDump is in the error of ReadPersistencePage if the input is empty, or text without bytes in hexadecimal.
-var ErrNoDump = errors.New("neither bytes nor a dump in hexadecimal")
+var ErrNoDump = errors.New("neither raw bytes nor a hex dump")
 
 // ReadPersistencePage decodes one of the two pages, told apart by their headers, from its bytes or from a dump of them in hexadecimal: of
 // sg_logs and sg_vpd (-H, -HH), hexdump -C, xxd, od -tx1, or digits alone. An error Is scsi.ErrNotPersistence, scsi.ErrBadPersistence

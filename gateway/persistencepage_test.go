@@ -85,7 +85,7 @@ func TestReadPersistencePage(t *testing.T) {
 		{"00 83", scsi.ErrNotPersistence, "begins with 00 83"},
 		{"\x00\x83", scsi.ErrNotPersistence, "begins with 00 83"},
 		{"\x7fELF", scsi.ErrNotPersistence, "begins with 7f 45"},
-		{"\x00\xc0\x00\x5c\x02", scsi.ErrBadPersistence, "cut off, 5 bytes of 96"},
+		{"\x00\xc0\x00\x5c\x02", scsi.ErrBadPersistence, "truncated, 5 bytes of 96"},
 	} {
 		if _, err := ReadPersistencePage([]byte(c.input)); !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%q: %v, not %q", c.input, err, c.says)

@@ -96,10 +96,10 @@ func openStopped(o Options) (*Node, error) {
 		return nil, err
 	}
 	if !member {
-		return nil, api.Errorf(api.CodeConflict, "%s is not the data directory of a node of a cluster: name the one that the gateway is started with by --data-dir or --config", n.cfg.DataDir)
+		return nil, api.Errorf(api.CodeConflict, "%s is not the data directory of a cluster node: specify the gateway's --data-dir or --config", n.cfg.DataDir)
 	}
 	if n.lock, err = host.LockDir(n.cfg.DataDir); errors.Is(err, ErrLocked) {
-		return nil, api.Errorf(api.CodeConflict, "the gateway runs: %w", err)
+		return nil, api.Errorf(api.CodeConflict, "the gateway is running: %w", err)
 	} else if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func (n *Node) remains(ctx context.Context, left *cluster.Remains) (Remains, err
 	defer locks.Close()
 	own, held, err := cache.Inspect(ctx, n.engineOptions(), ids)
 	if errors.Is(err, journal.ErrGeometry) {
-		return r, api.Errorf(api.CodeConflict, "the gateway has another configuration: name it by --config: %w", err)
+		return r, api.Errorf(api.CodeConflict, "the gateway uses a different configuration: specify it with --config: %w", err)
 	}
 	if err != nil {
 		return r, err
@@ -237,18 +237,18 @@ func awaited(s *meta.State, x *meta.Node) bool {
 // mayRecover refuses to recover a cluster that goes on by itself, or goes on better elsewhere.
 func mayRecover(ctx context.Context, left *cluster.Remains, others []Remains) error {
 	if x := left.State.Node(left.Node); x == nil || x.State == meta.Gone {
-		return api.Errorf(api.CodeConflict, "this node was removed from its cluster: recover that on another one")
+		return api.Errorf(api.CodeConflict, "this node was removed from its cluster: run the recovery on another node")
 	}
 	here := []uuid.UUID{left.Node}
 	for _, r := range others {
 		x := left.State.Node(r.Node)
 		switch {
 		case x == nil || x.State == meta.Gone:
-			return api.Errorf(api.CodeConflict, "node %s is not of the same cluster as this one, or was removed from it", r.Node)
+			return api.Errorf(api.CodeConflict, "node %s is not a member of this cluster, or was removed from it", r.Node)
 		case slices.Contains(here, r.Node):
-			return api.Errorf(api.CodeInvalid, "node %s is named twice, or is this one: name each other node that is left once", r.Node)
+			return api.Errorf(api.CodeInvalid, "node %s is named twice, or is this node: pass one file for each other surviving node", r.Node)
 		case r.Term > left.Term || r.Term == left.Term && r.Index > left.Index:
-			return api.Errorf(api.CodeConflict, "node %s at %s knows more of what the cluster has agreed on: recover it there, with the file of this node", r.Node, x.Address)
+			return api.Errorf(api.CodeConflict, "node %s at %s has newer cluster state: run the recovery there, with this node's file", r.Node, x.Address)
 		}
 		here = append(here, r.Node)
 	}
@@ -260,7 +260,7 @@ func mayRecover(ctx context.Context, left *cluster.Remains, others []Remains) er
 	}
 	waits := slices.ContainsFunc(left.State.Configurations, func(c *meta.Configuration) bool { return c.Recovered }) // for a node that did not come back after an earlier recovery
 	if votes > len(left.Voters)/2 && !waits {
-		return api.Errorf(api.CodeConflict, "%d of %d nodes that vote are left, which is a majority: nothing has to be recovered, start their gateways", votes, len(left.Voters))
+		return api.Errorf(api.CodeConflict, "%d of %d voters survive, which is a majority: no recovery is needed; start their gateways", votes, len(left.Voters))
 	}
 	return noneRuns(ctx, left)
 }
@@ -282,7 +282,7 @@ func noneRuns(ctx context.Context, left *cluster.Remains) error {
 				return
 			}
 			_ = c.Close()
-			answers <- api.Errorf(api.CodeConflict, "node %s still runs at %s: if it can stay with others that make a majority, start those; else stop it, and bring its file (\"isergate cluster recover --save FILE\" there)", x.ID, x.Address)
+			answers <- api.Errorf(api.CodeConflict, "node %s is still running at %s: if it can form a quorum with other nodes, start them; otherwise stop it and pass its file (\"isergate cluster recover --save FILE\" there)", x.ID, x.Address)
 		}()
 	}
 	var errs []error
@@ -295,7 +295,7 @@ func noneRuns(ctx context.Context, left *cluster.Remains) error {
 // stored returns what a volume's bucket tells, as far as it can be read; the zero value if it holds nothing of it. Buckets that were opened are kept.
 func stored(ctx context.Context, opened map[string]objectstore.Bucket, v *meta.Volume) (volumelog.VolumeInfo, error) {
 	fail := func(err error) (volumelog.VolumeInfo, error) {
-		return volumelog.VolumeInfo{}, fmt.Errorf("volume %s: it has to be known how far its bucket is, and that does not say: %w", v.Name, buckets.Advised(err))
+		return volumelog.VolumeInfo{}, fmt.Errorf("volume %s: cannot determine the last write in its bucket: %w", v.Name, buckets.Advised(err))
 	}
 	b := opened[v.Bucket]
 	if b == nil {
@@ -344,13 +344,13 @@ func inherit(all []Remains, c *meta.Configuration, lost []uuid.UUID, there *volu
 	}
 	switch {
 	case there.Err != nil:
-		out.Waits = fmt.Sprintf("The bucket has more than can be read, so it is not known whether the newest copy has all of that: %v. Mend it, with a newer isergate if that has written there, and recover the cluster again.", there.Err)
+		out.Waits = fmt.Sprintf("Part of the bucket is unreadable, so the newest replica may be behind it: %v. Repair the bucket, or use a newer isergate if one wrote to it, and repeat the recovery.", there.Err)
 	case best == nil || best.LSN < there.LSN:
-		out.Waits = "No copy that is as new as the bucket is left. When the cluster serves: isergate lun unmap, volume delete --lost, volume restore."
+		out.Waits = "All surviving replicas are older than the bucket. Once the cluster is serving, run: isergate lun unmap, volume delete --lost, volume restore."
 	case best.Epoch < there.Written:
 		// The two are the same up to where that owner's epoch began, and nothing that is left tells where that is.
-		out.Waits = fmt.Sprintf("The newest copy ends in epoch %d, and a later owner, of epoch %d, has written to the bucket: they may differ. Bring back a lost node if you can. "+
-			"\"volume delete --lost\" and \"volume restore\" would give up what only the copy has: all its writes behind those in the bucket.", best.Epoch, there.Written)
+		out.Waits = fmt.Sprintf("The newest replica ends in epoch %d, and a later owner, of epoch %d, has written to the bucket: they may differ. Bring back a lost node if "+
+			"you can. \"volume delete --lost\" and \"volume restore\" would discard the replica's writes that are not in the bucket.", best.Epoch, there.Written)
 	default: // only what is committed is in the bucket, and an epoch begins with all that was committed before it
 		return heir, out
 	}
@@ -375,7 +375,7 @@ func LeaveCluster(o Options) (kept string, err error) {
 	defer func() { err = errors.Join(err, n.releaseStopped()) }()
 	left, err := cluster.Inspect(n.clusterDir())
 	if err == nil && len(left.Voters) == 1 && left.Voters[0] == left.Node { // if its log cannot be read nobody knows
-		return "", api.Errorf(api.CodeConflict, "this node is all that there is of its cluster, and would forget its volumes: if they are not wanted, delete %s", n.cfg.DataDir)
+		return "", api.Errorf(api.CodeConflict, "this node is the only member of its cluster, and leaving would discard its volumes: if they are not needed, delete %s", n.cfg.DataDir)
 	}
 	return cluster.Leave(n.clusterDir())
 }

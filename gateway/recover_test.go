@@ -17,7 +17,7 @@ import (
 
 // A volume goes on with the copy whose last write is of the newest epoch, and of that the last one, if that is known to have all that the bucket has. It is not given up for lost while a copy is further than the bucket.
 func TestHeirs(t *testing.T) {
-	const goesOn, restore, unclear = "", "volume delete --lost, volume restore", "would give up what only the copy has"
+	const goesOn, restore, unclear = "", "volume delete --lost, volume restore", "would discard the replica's writes"
 	a, b, lost, other := uuid.New(), uuid.New(), uuid.New(), uuid.New()
 	for _, c := range []struct {
 		name   string
@@ -88,7 +88,7 @@ func TestHeirOfDamagedBucket(t *testing.T) {
 	left, lost := uuid.New(), uuid.New()
 	all := []Remains{{Node: left, Copies: []Copy{{Volume: v.ID, Epoch: 3, LSN: 10}}}}
 	heir, shown := inherit(all, &meta.Configuration{Volume: v.ID, Owner: left}, []uuid.UUID{lost}, &there)
-	if heir.Node != lost || shown.Node != left || !strings.Contains(shown.Waits, "more than can be read") {
+	if heir.Node != lost || shown.Node != left || !strings.Contains(shown.Waits, "bucket is unreadable") {
 		t.Errorf("%+v, shown as %+v", heir, shown)
 	}
 }
@@ -133,10 +133,10 @@ func TestMayRecover(t *testing.T) {
 	}{
 		{"one of three voters", "", nil},
 		{"one that does not vote beside it", "", []Remains{file(nodes[3], 3, 100)}},
-		{"two of three", "2 of 3 nodes that vote are left", []Remains{file(nodes[1], 2, 200)}},
-		{"another one knows more", "recover it there", []Remains{file(nodes[3], 3, 101)}},
+		{"two of three", "2 of 3 voters survive", []Remains{file(nodes[1], 2, 200)}},
+		{"another one knows more", "run the recovery there", []Remains{file(nodes[3], 3, 101)}},
 		{"itself", "named twice", []Remains{file(nodes[0], 3, 100)}},
-		{"a stranger", "not of the same cluster", []Remains{file(uuid.New(), 3, 100)}},
+		{"a stranger", "not a member of this cluster", []Remains{file(uuid.New(), 3, 100)}},
 	} {
 		err := mayRecover(t.Context(), left, c.others)
 		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
@@ -150,7 +150,7 @@ func TestMayRecover(t *testing.T) {
 	runs := *s.Node(nodes[1])
 	runs.Address = socket.Addr().String()
 	meta.Put(&s.Nodes, &runs)
-	if err := mayRecover(t.Context(), left, nil); api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), "still runs") {
+	if err := mayRecover(t.Context(), left, nil); api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), "is still running") {
 		t.Errorf("another node listens: %v", err)
 	}
 }

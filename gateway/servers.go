@@ -178,7 +178,7 @@ func listenSocket(path string) (net.Listener, error) {
 		return nil, fmt.Errorf("API socket %s is in use by another process: stop it, or set api.socket", path)
 	} else if errors.Is(err, unix.ECONNREFUSED) {
 		if info, err := os.Lstat(path); err != nil || info.Mode().Type() != fs.ModeSocket {
-			return nil, fmt.Errorf("API socket %s: there is something else at this path: remove it, or set api.socket", path)
+			return nil, fmt.Errorf("API socket %s: the path exists and is not a socket: remove it, or set api.socket", path)
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, fmt.Errorf("API socket: %w", err)

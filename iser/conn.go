@@ -241,9 +241,9 @@ func (c *Conn) Close(graceful bool) error {
 
 // Why a connection is ended on this side.
 var (
-	errBacklog   = errors.New("iser: the initiator does not take what it is sent")
+	errBacklog   = errors.New("iser: the initiator is not receiving data")
 	errStalled   = errors.New("iser: the initiator does not answer RDMA Reads")
-	errNoReads   = errors.New("iser: the initiator serves no RDMA Reads, and a write needs one")
+	errNoReads   = errors.New("iser: the initiator does not support RDMA Reads, and a write needs one")
 	errSendQueue = errors.New("iser: completion queue lost")
 )
 

@@ -146,7 +146,7 @@ const (
 )
 
 // errPrivateData: private data is not an iSER CM header.
-var errPrivateData = errors.New("iser: private data is no iSER header")
+var errPrivateData = errors.New("iser: private data is not an iSER header")
 
 // peerFlags reads the flags in a peer's private data. What is missing supports nothing. Some transports pad it with zeros.
 func peerFlags(private []byte) (byte, error) {

@@ -272,7 +272,7 @@ func (t *Target) enter(bytes int64, login bool) error {
 func (t *Target) promiseLocked(bytes int64, login bool) error {
 	capacity := int64(len(t.opt.Memory.Region()))
 	if t.used+bytes > capacity || login && t.login+bytes > capacity/4 {
-		return fmt.Errorf("%w: memory of iSER connections: %d of %d bytes are taken", iscsi.ErrResources, t.used, capacity)
+		return fmt.Errorf("%w: memory of iSER connections: %d of %d bytes are in use", iscsi.ErrResources, t.used, capacity)
 	}
 	t.used += bytes
 	if login {

@@ -261,11 +261,11 @@ func Advice(err error) string {
 	case errors.Is(err, ErrNoBucket):
 		return "The bucket does not exist: create it, or correct its name or endpoint in the bucket URL."
 	case errors.Is(err, ErrNoConditionalPut):
-		return "The store cannot keep two writers apart: use a store that honours If-None-Match, or declare single-writer in the configuration if no other gateway can ever use this bucket."
+		return "The store cannot fence concurrent writers: use a store that honours If-None-Match, or declare single-writer in the configuration if no other gateway can ever use this bucket."
 	case errors.Is(err, ErrClosed):
 		return "The bucket was closed by this process: nothing to do."
 	case errors.Is(err, ErrTooLarge):
-		return "The object is larger than this version expects or the store takes: check that the prefix belongs to this gateway alone."
+		return "The object is larger than this version expects or the store accepts: check that the prefix belongs to this gateway alone."
 	case errors.Is(err, context.Canceled):
 		return "The request was cancelled: nothing to do."
 	}
@@ -277,9 +277,9 @@ func Advice(err error) string {
 	case ClassNotFound:
 		return "The object is not in the bucket: check the prefix in the bucket URL."
 	case ClassDenied:
-		return "The store refused the credentials or their rights: check the AWS credential chain (environment, profile, role) and the policy for GetObject, PutObject, DeleteObject and ListBucket; the gateway keeps trying."
+		return "The store refused the credentials or denied permission: check the AWS credential chain (environment, profile, role) and the policy for GetObject, PutObject, DeleteObject and ListBucket; the gateway keeps trying."
 	case ClassCorrupt:
-		return "The store returned bytes that are not what was written: check its disks, and restore the object from a replica or a version."
+		return "The store returned corrupt data: check its disks, and restore the object from a replica or a version."
 	case ClassFull:
 		return "The store is out of space or quota: add space or raise the quota; the gateway keeps trying."
 	case ClassWrongRegion:

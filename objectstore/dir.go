@@ -145,7 +145,7 @@ func (d *Dir) initialize() error {
 		switch e.Name() {
 		case "lost+found", dirObjects, dirTemp, dirFormatFile:
 		default:
-			return fmt.Errorf("%w: it holds other files (%.60q) and is no bucket; name an empty or new directory", ErrInvalid, e.Name())
+			return fmt.Errorf("%w: it holds other files (%.60q) and is not a bucket; name an empty or new directory", ErrInvalid, e.Name())
 		}
 	}
 	for _, name := range []string{dirObjects, dirTemp} {
@@ -343,7 +343,7 @@ func (d *Dir) ensureNamed(key string) error {
 }
 
 func poisonedError(cause error) error {
-	return fmt.Errorf("a directory of the bucket could not be synced before; restart the gateway when its disk is sound: %w", cause)
+	return fmt.Errorf("a directory of the bucket could not be synced before; restart the gateway when its disk is repaired: %w", cause)
 }
 
 // syncParent is syncDir; what a directory lost when its sync failed no later sync makes durable, so nothing is put any more. A directory that was
@@ -434,7 +434,7 @@ func (o *dirObject) readTrailer(key string) error {
 	}
 	length, ok := dirPayloadSize(info.Size())
 	if !ok || !info.Mode().IsRegular() {
-		return fmt.Errorf("%w: no object has a file of %d bytes", ErrCorrupt, info.Size())
+		return fmt.Errorf("%w: invalid object file size of %d bytes", ErrCorrupt, info.Size())
 	}
 	trailer := make([]byte, info.Size()-length)
 	if _, err := o.ReadAt(trailer, length); err != nil {
@@ -483,7 +483,7 @@ func (o *dirObject) read(into []byte, off int64) (int, error) {
 // shortFile turns an unexpected end into corruption: objects never change.
 func shortFile(err error) error {
 	if errors.Is(err, io.EOF) {
-		return fmt.Errorf("%w: the file was cut", ErrCorrupt)
+		return fmt.Errorf("%w: the file was truncated", ErrCorrupt)
 	}
 	return err
 }
@@ -510,7 +510,7 @@ func (d *Dir) Head(ctx context.Context, key string) (Info, error) {
 func dirInfo(op Op, key string, file fs.FileInfo) (Info, error) {
 	length, ok := dirPayloadSize(file.Size())
 	if !ok || !file.Mode().IsRegular() {
-		return Info{}, fail(op, key, ErrCorrupt, fmt.Errorf("no object has a file of %d bytes", file.Size()))
+		return Info{}, fail(op, key, ErrCorrupt, fmt.Errorf("invalid object file size of %d bytes", file.Size()))
 	}
 	return Info{Key: key, Size: length, Modified: file.ModTime()}, nil
 }

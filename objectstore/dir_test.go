@@ -387,7 +387,7 @@ func TestDirOpen(t *testing.T) {
 	}
 	for path, want := range map[string]string{
 		filepath.Join(dir, "photo.jpg"):      "objectstore: open directory: invalid request: it is not a directory",
-		dir:                                  "objectstore: open directory: invalid request: it holds other files (\"photo.jpg\") and is no bucket; name an empty or new directory",
+		dir:                                  "objectstore: open directory: invalid request: it holds other files (\"photo.jpg\") and is not a bucket; name an empty or new directory",
 		dir + "/" + strings.Repeat("x", 300): "objectstore: open directory: invalid request: stat: file name too long",
 	} {
 		if _, err := OpenDir(path); err == nil || err.Error() != want {

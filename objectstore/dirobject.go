@@ -89,7 +89,7 @@ var errDirVersion = errors.New("written in another version of the format")
 func decodeDirTrailer(key string, fileSize int64, trailer []byte) (length int64, table []byte, err error) {
 	length, ok := dirPayloadSize(fileSize)
 	if !ok || int64(len(trailer)) != fileSize-length {
-		return 0, nil, fmt.Errorf("%w: no object has a file of %d bytes", ErrCorrupt, fileSize)
+		return 0, nil, fmt.Errorf("%w: invalid object file size of %d bytes", ErrCorrupt, fileSize)
 	}
 	table, footer := trailer[:len(trailer)-dirFooterSize], trailer[len(trailer)-dirFooterSize:]
 	if string(footer[:4]) != dirMagic {

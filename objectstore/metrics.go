@@ -24,11 +24,11 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	m := &Metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "isergate_object_requests_total",
-			Help: "Object store requests that ended, by operation and class of the result.",
+			Help: "Completed object store requests, by operation and result class.",
 		}, []string{"op", "class"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "isergate_object_request_duration_seconds",
-			Help:    "Time from the start to the end of an object store request.",
+			Help:    "Duration of object store requests.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 17), // 1 ms to 65 s
 		}, []string{"op"}),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -168,7 +168,7 @@ func (p *prober) ranges(ctx context.Context, keys []string) error {
 			return err
 		}
 		if !bytes.Equal(into[:n], want) {
-			return fmt.Errorf("%w: a ranged get of %d bytes at %d brought other bytes", ErrUnsupported, r.n, r.off)
+			return fmt.Errorf("%w: a ranged get of %d bytes at %d returned wrong data", ErrUnsupported, r.n, r.off)
 		}
 	}
 	p.caps.RangedGet = true
@@ -187,7 +187,7 @@ func (p *prober) list(ctx context.Context, keys []string) error {
 			got = append(got, info.Key)
 		}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
-			return fmt.Errorf("%w: a listing from %q on brought %q instead of %q", ErrUnsupported, startAfter, got, want)
+			return fmt.Errorf("%w: a listing from %q returned %q instead of %q", ErrUnsupported, startAfter, got, want)
 		}
 		return nil
 	}
@@ -212,7 +212,7 @@ func (p *prober) clock(ctx context.Context, keys []string) error {
 		return err
 	}
 	if info.Size != int64(len(p.second)) {
-		return fmt.Errorf("%w: %s has %d bytes, written were %d", ErrCorrupt, keys[1], info.Size, len(p.second))
+		return fmt.Errorf("%w: %s has %d bytes, but %d were written", ErrCorrupt, keys[1], info.Size, len(p.second))
 	}
 	p.caps.Clock = time.Until(info.Modified).Round(time.Second)
 	return nil

@@ -119,7 +119,7 @@ func openS3(ctx context.Context, loc Location, o Options) (Bucket, error) {
 type sdkLogger struct{ *slog.Logger }
 
 func (l sdkLogger) Logf(c logging.Classification, format string, args ...any) {
-	l.Debug("AWS SDK remark", "class", string(c), "text", fmt.Sprintf(format, args...))
+	l.Debug("AWS SDK message", "class", string(c), "text", fmt.Sprintf(format, args...))
 }
 
 // begin bounds ctx by the life of the bucket.
@@ -327,7 +327,7 @@ func rangeLength(out *s3.GetObjectOutput, off int64, want int) (int, error) {
 		return 0, fmt.Errorf("%w: asked for %d bytes at %d, got Content-Range %.60q and %d bytes", ErrCorrupt, want, off, *out.ContentRange, length)
 	}
 	if whole, err := strconv.ParseInt(total, 10, 64); err == nil && n < int64(want) && last+1 < whole {
-		return 0, fmt.Errorf("%w: asked for %d bytes at %d, got %d of an object that goes on to %d", ErrTransient, want, off, n, whole)
+		return 0, fmt.Errorf("%w: asked for %d bytes at %d, got %d of an object that extends to %d", ErrTransient, want, off, n, whole)
 	}
 	return int(n), nil
 }
@@ -402,7 +402,7 @@ func (b *s3Bucket) List(ctx context.Context, prefix, startAfter string, max int)
 			break
 		}
 		if aws.ToString(page.NextContinuationToken) == "" {
-			return nil, fail(OpList, prefix, ErrUnsupported, errors.New("the store cut a listing without a continuation token"))
+			return nil, fail(OpList, prefix, ErrUnsupported, errors.New("the store truncated a listing without a continuation token"))
 		}
 		in.ContinuationToken = page.NextContinuationToken
 	}

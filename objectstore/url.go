@@ -25,12 +25,12 @@ type Location struct {
 }
 
 // accepted is the end of every message about a URL that is not understood.
-const accepted = `accepted are mem:, file:///absolute/directory, and s3://bucket/prefix?endpoint=https://host:port&region=name&path_style=true (all after "?" optional)`
+const accepted = `valid forms are mem:, file:///absolute/directory, and s3://bucket/prefix?endpoint=https://host:port&region=name&path_style=true (all after "?" optional)`
 
 var (
 	bucketName  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]$`)
 	regionName  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,62}$`)
-	errUserinfo = errors.New("credentials do not belong into a bucket URL: give them by the environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY), a profile, a role or credential_process")
+	errUserinfo = errors.New("credentials are not allowed in a bucket URL: use the environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY), a profile, a role or credential_process")
 )
 
 // maxPrefix leaves room for MaxKeyLen within the 1024 bytes that S3 allows.
@@ -81,7 +81,7 @@ func parseURL(raw string) (Location, []error) {
 		return loc, append(faults, f...)
 	case "mem":
 		if u.Opaque != "" || u.Host != "" || u.Path != "" || u.RawQuery != "" {
-			faults = append(faults, errors.New(`mem: takes nothing behind the colon`))
+			faults = append(faults, errors.New(`mem: takes nothing after the colon`))
 		}
 		return Location{Scheme: "mem"}, faults
 	case "":
@@ -93,7 +93,7 @@ func parseURL(raw string) (Location, []error) {
 func parseFile(u *url.URL) (Location, []error) {
 	var faults []error
 	if u.Host != "" || u.Opaque != "" || !strings.HasPrefix(u.Path, "/") {
-		faults = append(faults, errors.New("a file URL has three slashes and an absolute path: file:///var/lib/bucket"))
+		faults = append(faults, errors.New("a file URL needs three slashes and an absolute path: file:///var/lib/bucket"))
 	}
 	if u.RawQuery != "" {
 		faults = append(faults, errors.New("a file URL takes no parameters"))
@@ -151,16 +151,16 @@ func parseS3(u *url.URL) (Location, []error) {
 			loc.Endpoint = endpoint
 		case "region":
 			if !regionName.MatchString(v) {
-				bad("region is not letters, digits and hyphens")
+				bad("region must contain only letters, digits and hyphens")
 			}
 			loc.Region = v
 		case "path_style":
 			pathStyle = v
 			if v != "true" && v != "false" {
-				bad("path_style is true or false")
+				bad("path_style must be true or false")
 			}
 		default:
-			bad("parameter %q is unknown; there are endpoint, region and path_style (credentials come from the AWS credential chain)", name)
+			bad("parameter %q is unknown; valid parameters are endpoint, region and path_style (credentials come from the AWS credential chain)", name)
 		}
 	}
 	// Clones rarely have DNS for bucket.host; AWS wants it.

@@ -41,10 +41,10 @@ func TestParseURLFaults(t *testing.T) {
 		want []string // parts of the message
 	}{
 		{"", []string{"is empty", "file:///absolute/directory", "mem:"}},
-		{"var/lib", []string{"has no scheme", "accepted are"}},
-		{"gs://bucket", []string{`scheme "gs" is unknown`, "accepted are"}},
-		{"%zz", []string{"is not a URL", "accepted are"}},
-		{"mem:x", []string{"nothing behind the colon"}},
+		{"var/lib", []string{"has no scheme", "valid forms are"}},
+		{"gs://bucket", []string{`scheme "gs" is unknown`, "valid forms are"}},
+		{"%zz", []string{"is not a URL", "valid forms are"}},
+		{"mem:x", []string{"nothing after the colon"}},
 		{"file://var/lib", []string{"three slashes"}},
 		{"file:var", []string{"three slashes"}},
 		{"file:///", []string{"root directory"}},
@@ -56,13 +56,13 @@ func TestParseURLFaults(t *testing.T) {
 		{"s3://bucket/../x", []string{"part that is ."}},
 		{
 			"s3://a:b@!?endpoint=ftp://x&region=e%20u&path_style=maybe&secret_key=hush&region=y#f",
-			[]string{"credentials do not belong", "3 to 63", "neither https", `"region" is given 2 times`, "region is not letters", "true or false", `"secret_key" is unknown`, "fragment"},
+			[]string{"credentials are not allowed", "3 to 63", "neither https", `"region" is given 2 times`, "region must contain only letters", "true or false", `"secret_key" is unknown`, "fragment"},
 		},
-		{"s3://bucket?endpoint=https://u:hush@h", []string{"endpoint: credentials do not belong"}},
+		{"s3://bucket?endpoint=https://u:hush@h", []string{"endpoint: credentials are not allowed"}},
 		{"s3://bucket?endpoint=https://", []string{"has no host"}},
 		{"s3://bucket?endpoint=https://h:99999", []string{"port"}},
 		{"s3://bucket?endpoint=https://h?x", []string{"parameters"}},
-		{"s3://KEY:hush/more@bucket", []string{"credentials do not belong"}},
+		{"s3://KEY:hush/more@bucket", []string{"credentials are not allowed"}},
 		{"s3://bucket?endpoint=%zz", []string{"name=value"}},
 	} {
 		_, err := ParseURL(c.in)

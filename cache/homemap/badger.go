@@ -196,7 +196,7 @@ func (s *Badger) reopen() error {
 	}
 	if s.db != nil {
 		if err := s.db.Close(); err != nil {
-			s.o.Logger.Warn("home map store did not close well; it is verified and opened again", "dir", s.dir, "err", err)
+			s.o.Logger.Warn("home map store did not close cleanly; verifying and reopening it", "dir", s.dir, "err", err)
 		}
 		s.db = nil
 	}
@@ -204,7 +204,7 @@ func (s *Badger) reopen() error {
 		return err
 	}
 	s.stopped.Store(false)
-	s.o.Logger.Warn("home map store could not open a file; it works again", "dir", s.dir)
+	s.o.Logger.Warn("home map store recovered from a failure to open a file", "dir", s.dir)
 	return nil
 }
 
@@ -601,7 +601,7 @@ func (s *Badger) failLocked(what string, err error) error {
 		s.stopped.Store(true)
 		return errStopped
 	}
-	s.failed = fmt.Errorf("homemap: %s %s failed; restart the gateway when its disk is sound: %w", what, s.dir, err)
+	s.failed = fmt.Errorf("homemap: %s %s failed; restart the gateway when its disk is repaired: %w", what, s.dir, err)
 	return s.failed
 }
 

@@ -67,8 +67,8 @@ func NewPageCache(o CacheOptions) *PageCache {
 			return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "isergate", Subsystem: "homemap", Name: name, Help: help}, f)
 		}
 		o.Registerer.MustRegister(c.hits, c.misses, c.evictions, c.spills,
-			gauge("page_cache_bytes", "Memory that cached map pages take.", func() float64 { return float64(c.used.Load()) }),
-			gauge("page_cache_dirty_bytes", "Memory of map pages that the store does not have yet.", func() float64 { return float64(c.dirty.Load()) }),
+			gauge("page_cache_bytes", "Memory used by cached map pages.", func() float64 { return float64(c.used.Load()) }),
+			gauge("page_cache_dirty_bytes", "Memory used by dirty map pages.", func() float64 { return float64(c.dirty.Load()) }),
 			gauge("page_cache_limit_bytes", "Budget for cached map pages.", func() float64 { return float64(c.limit) }))
 	}
 	return c

@@ -322,7 +322,7 @@ func (j *Journal) beginSegment() error {
 	j.mu.Lock()
 	if len(j.free) == 0 {
 		j.mu.Unlock()
-		return fmt.Errorf("%w, although space was promised", errNoSegment) // breaks the invariant of space
+		return fmt.Errorf("%w, although space was reserved", errNoSegment) // breaks the invariant of space
 	}
 	old, s := j.live[len(j.live)-1], j.free[0]
 	j.free = append(j.free[:0], j.free[1:]...)

@@ -25,7 +25,7 @@ func (j *Journal) createSlot(slot int) (*segment, error) {
 		return nil, err
 	}
 	if short := j.opts.SegmentBytes + j.opts.KeepFree - free; short > 0 {
-		return nil, fmt.Errorf("journal: %w: %d MiB are free in %s, a segment has %d MiB, and %d MiB are left to others: free at least %d MiB more",
+		return nil, fmt.Errorf("journal: %w: %d MiB are free in %s, a segment has %d MiB, and %d MiB are reserved for other uses: free at least %d MiB more",
 			syscall.ENOSPC, free>>20, j.opts.Dir, j.opts.SegmentBytes>>20, j.opts.KeepFree>>20, (short+1<<20-1)>>20)
 	}
 	path := j.slotPath(slot)
@@ -132,7 +132,7 @@ func (j *Journal) Extend() error {
 	}
 	if len(j.slots) == before {
 		j.target = target
-		return fmt.Errorf("%w, and %s has no room for another segment of %d MiB: free some", ErrFull, j.opts.Dir, j.opts.SegmentBytes>>20)
+		return fmt.Errorf("%w, and %s has no room for another segment of %d MiB: free some space", ErrFull, j.opts.Dir, j.opts.SegmentBytes>>20)
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (j *Journal) makeSegments() {
 				j.opts.Logger.Warn("no room for another journal segment; the journal stays smaller", "segments", slot, "wanted", wanted, "err", err)
 			}
 		default:
-			j.fail(fmt.Errorf("make segment: %w", err))
+			j.fail(fmt.Errorf("create segment: %w", err))
 		}
 		return
 	}

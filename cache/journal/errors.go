@@ -23,7 +23,7 @@ var (
 	// *CorruptError is one.
 	ErrCorrupt = errors.New("journal: damaged")
 	// ErrVersion is returned by Open for a journal that another version of the program wrote.
-	ErrVersion = errors.New("journal: format of another version of the program")
+	ErrVersion = errors.New("journal: unsupported format version")
 	// ErrGeometry is returned by Open when the segments on the device have another size than Options.SegmentBytes.
 	ErrGeometry = errors.New("journal: segment size differs")
 	// ErrActive is returned by Release for the segment that is being written.
@@ -47,6 +47,6 @@ func (e *CorruptError) Error() string {
 func (e *CorruptError) Is(target error) bool { return target == ErrCorrupt }
 
 // advice ends the message of an Open that refuses.
-const advice = "; nothing was changed: copy the directory, look for device errors in the system log, " +
-	"and restore the file from a copy, or move the directory away and reopen the volumes from the bucket, " +
-	"which loses what was acknowledged and not yet in it"
+const advice = "; nothing was changed: copy the directory, look for device errors in the system log, and " +
+	"restore the file from a copy, or move the directory away and reopen the volumes from the " +
+	"bucket, which loses acknowledged writes not yet uploaded"

@@ -82,7 +82,7 @@ func (h *segmentHeader) decode(b []byte) error {
 		return errBadSegment
 	}
 	if v := le.Uint32(b[8:]); v != segmentVersion {
-		return fmt.Errorf("%w: segment version %d, this program knows %d", ErrVersion, v, segmentVersion)
+		return fmt.Errorf("%w: segment version %d, this program supports %d", ErrVersion, v, segmentVersion)
 	}
 	copy(h.incarnation[:], b[16:32])
 	h.generation = le.Uint64(b[32:])
@@ -224,7 +224,7 @@ func decodeBatch(region []byte) (h batchHeader, err error) {
 	h.payloadBlocks = le.Uint32(region[72:])
 	h.prevCRC = le.Uint32(region[76:])
 	if v := le.Uint16(region[8:]); v != batchVersion {
-		return h, fmt.Errorf("%w: batch version %d, this program knows %d", ErrVersion, v, batchVersion)
+		return h, fmt.Errorf("%w: batch version %d, this program supports %d", ErrVersion, v, batchVersion)
 	}
 	if h.tail == 0 || h.tail > h.generation || h.number == 0 || h.block == 0 || h.block+h.blocks() < h.block ||
 		headerBlocks(h.records, h.payloadBlocks) != n {

@@ -204,7 +204,7 @@ func (j *Journal) fail(cause error) {
 	defer j.mu.Unlock()
 	if j.failed == nil {
 		j.failed = fmt.Errorf("%w: %w", ErrFailed, cause)
-		j.opts.Logger.Error("journal device failed; nothing more is accepted until the process restarts", "err", cause)
+		j.opts.Logger.Error("journal device failed; writes are refused until the process restarts", "err", cause)
 	}
 	j.stopLocked()
 	j.space.failWaiters(j.failed)

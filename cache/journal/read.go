@@ -135,7 +135,7 @@ func (j *Journal) readAgain(s *segment, block uint32, b []byte) bool {
 	for range rereads {
 		if n, err := s.out.ReadAt(p, int64(block)*BlockSize); n == BlockSize && err == nil && sumOf(p) == s.sums[block] {
 			copy(b, p)
-			j.opts.Logger.Warn("a block of the journal was read wrong, and right when it was read again: look for device errors in the system log",
+			j.opts.Logger.Warn("a journal block was corrupt on the first read and intact on retry: look for device errors in the system log",
 				"path", s.path, "block", block)
 			return true
 		}

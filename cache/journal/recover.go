@@ -161,7 +161,7 @@ func (r *recovery) readHeader(s *segment) error {
 	case errors.Is(herr, ErrVersion):
 		return fmt.Errorf("%s: %w", s.path, herr)
 	case herr == nil && h.segmentBytes != uint64(j.opts.SegmentBytes):
-		return fmt.Errorf("%w: %s has segments of %d bytes, configured are %d; empty the journal before changing it",
+		return fmt.Errorf("%w: %s has segments of %d bytes, but %d are configured; empty the journal before changing it",
 			ErrGeometry, j.opts.Dir, h.segmentBytes, j.opts.SegmentBytes)
 	case size != j.opts.SegmentBytes:
 		return &CorruptError{Path: s.path, Segment: h.generation,
@@ -426,7 +426,7 @@ func (r *recovery) rewriteHeader(s *segment) error {
 	}
 	_, err = s.out.WriteAt(b, 0)
 	if err != nil && s.out != s.file && noDirect(err) {
-		j.opts.Logger.Info("the file system of the journal does not write around the page cache, which would be faster", "dir", j.opts.Dir, "err", err)
+		j.opts.Logger.Info("the journal's file system does not support direct I/O; using slower buffered writes", "dir", j.opts.Dir, "err", err)
 		j.cached = true
 		for _, s := range j.slots {
 			if s.out != s.file {
@@ -461,7 +461,7 @@ func (r *recovery) complete(fresh bool) error {
 	for len(j.slots) < 2 {
 		s, err := j.createSlot(len(j.slots))
 		if err != nil {
-			return fmt.Errorf("journal: make the first segments: %w", err)
+			return fmt.Errorf("journal: create the first segments: %w", err)
 		}
 		j.slots = append(j.slots, s)
 	}

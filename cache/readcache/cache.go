@@ -233,7 +233,7 @@ func Open(o Options) (*Cache, error) {
 }
 
 func (c *Cache) mediaFailed(err error) {
-	c.o.Logger.Error("read cache works without its local media", "err", err)
+	c.o.Logger.Error("read cache disk unavailable; using memory only", "err", err)
 	c.stats.mediaUp.Set(0)
 	if c.o.OnMediaFailure != nil {
 		c.running.Go(func() { c.o.OnMediaFailure(err) })

@@ -190,7 +190,7 @@ func (m *media) write(f *frame) {
 			m.c.mu.Lock()
 			m.limit = m.next
 			m.c.mu.Unlock()
-			m.c.o.Logger.Warn("read cache grows no further: its file system is nearly full", "path", m.c.o.Path, "bytes", int64(m.next)*ChunkSize)
+			m.c.o.Logger.Warn("read cache cannot grow: its file system is nearly full", "path", m.c.o.Path, "bytes", int64(m.next)*ChunkSize)
 		}
 	}
 	m.c.mu.Lock()

@@ -127,7 +127,7 @@ func Under(chain []*x509.Certificate, fingerprint string) error {
 		}
 	}
 	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between}); err != nil {
-		return fmt.Errorf("identity: it does not belong to the authority %.16s: %w", fingerprint, err)
+		return fmt.Errorf("identity: the certificate was not issued by authority %.16s: %w", fingerprint, err)
 	}
 	return nil
 }

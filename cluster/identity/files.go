@@ -31,7 +31,7 @@ func (f *Files) Load() (c *Credentials, name string, err error) {
 	}
 	leaf := certificate.Leaf
 	if len(leaf.DNSNames) == 0 {
-		return nil, "", fmt.Errorf("identity: %s: it has no DNS name, by which other nodes would know this one", f.Certificate)
+		return nil, "", fmt.Errorf("identity: %s: the certificate has no DNS name to identify this node to its peers", f.Certificate)
 	}
 	between := x509.NewCertPool()
 	for _, der := range certificate.Certificate[1:] {

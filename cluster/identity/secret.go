@@ -17,7 +17,7 @@ import (
 type Secret []byte
 
 // ErrSeal: the bytes were sealed for another place, with another secret, or not at all.
-var ErrSeal = errors.New("identity: sealed bytes do not open")
+var ErrSeal = errors.New("identity: cannot decrypt sealed data")
 
 // NewSecret makes a secret.
 func NewSecret() Secret {

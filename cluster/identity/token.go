@@ -24,7 +24,7 @@ type Token struct {
 const tokenPrefix = "isergate-join-1-"
 
 // ErrToken: the text is no token, or not all of one.
-var ErrToken = errors.New("identity: this is no join token, or a part of it is missing")
+var ErrToken = errors.New("identity: invalid or truncated join token")
 
 // NewToken makes a token.
 func NewToken(authority string, addresses []string) *Token {

@@ -338,7 +338,7 @@ func connect(ctx context.Context, dial func(ctx context.Context, network, addres
 	}
 	t := tls.Client(c, config)
 	if err = t.HandshakeContext(ctx); err == nil && t.ConnectionState().NegotiatedProtocol == "" {
-		err = errors.New("it speaks no protocol of ours")
+		err = errors.New("no supported protocol")
 	}
 	if err != nil {
 		c.Close()

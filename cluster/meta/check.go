@@ -71,18 +71,18 @@ func (s *State) checkVolumes() error {
 			return refused("volume %s has no identity, or no configuration", v.Name)
 		}
 		if v.Name == "" || names[v.Name] {
-			return refused("there is a volume %q already, or it has no name", v.Name)
+			return refused("volume name %q is a duplicate or empty", v.Name)
 		}
 		names[v.Name] = true
 		if !slices.Contains([]int{0, 1, 3, 5}, v.Copies) {
-			return refused("volume %s is to have %d replicas: it is 1, 3 or 5, or 0 for the default", v.Name, v.Copies)
+			return refused("volume %s cannot have %d replicas: use 1, 3 or 5, or 0 for the default", v.Name, v.Copies)
 		}
 		if len(v.Placement) == 0 {
-			return refused("volume %s is to be nowhere", v.Name)
+			return refused("volume %s has no placement", v.Name)
 		}
 		for j, n := range v.Placement {
 			if slices.Index(v.Placement, n) != j || !s.there(n) {
-				return refused("volume %s is to be on node %s, which is there twice, gone or unknown", v.Name, n)
+				return refused("volume %s is placed on node %s, which is listed twice, removed or unknown", v.Name, n)
 			}
 		}
 		for _, n := range c.Replicas {
@@ -105,14 +105,14 @@ func (s *State) checkTargets() error {
 		numbers := make(map[uint16]bool, len(t.LUNs))
 		for _, l := range t.LUNs {
 			if numbers[l.Number] || s.Volume(l.Volume) == nil {
-				return refused("LUN %d of target %s is there twice, or maps volume %s, which does not exist", l.Number, t.Name, l.Volume)
+				return refused("LUN %d of target %s is listed twice, or maps volume %s, which does not exist", l.Number, t.Name, l.Volume)
 			}
 			numbers[l.Number] = true
 		}
 		initiators := make(map[string]bool, len(t.ACLs))
 		for _, a := range t.ACLs {
 			if a.Initiator == "" || initiators[a.Initiator] {
-				return refused("initiator %q is there twice at target %s, or has no name", a.Initiator, t.Name)
+				return refused("initiator %q is listed twice at target %s, or has no name", a.Initiator, t.Name)
 			}
 			initiators[a.Initiator] = true
 		}

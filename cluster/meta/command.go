@@ -60,7 +60,7 @@ func (c *Command) Encode() ([]byte, error) {
 		return nil, fmt.Errorf("cluster: command: %w", err)
 	}
 	if len(body) >= MaxCommand {
-		return nil, refused("a change of %d bytes is larger than %d: make it in parts", len(body), MaxCommand)
+		return nil, refused("a change of %d bytes is larger than %d: split it", len(body), MaxCommand)
 	}
 	text := append([]byte{Version}, body...)
 	if _, err := Decode(text); err != nil { // it would stop every node
@@ -108,7 +108,7 @@ const MaxLease = time.Minute
 func (s *State) renew(by uuid.UUID, r *Renew, index uint64) error {
 	n := s.Node(by)
 	if n == nil || n.State == Gone {
-		return refused("node %s is not of this cluster", by)
+		return refused("node %s is not a member of this cluster", by)
 	}
 	if r.Length <= 0 || r.Length > MaxLease {
 		return refused("a lease of %v", r.Length)

@@ -76,7 +76,7 @@ func (s *State) reconfigure(by uuid.UUID, r *Reconfigure) error {
 		case m.Incarnation == uuid.Nil || l == nil || l.Expired:
 			return refused("node %s has no incarnation or no lease", m.Node)
 		case !slices.Contains(next.Replicas, m.Node) && !slices.Contains(v.Placement, m.Node):
-			return refused("node %s is not to have volume %s", m.Node, r.Volume)
+			return refused("node %s is not assigned volume %s", m.Node, r.Volume)
 		}
 		m.Journal = l.Journal
 		if !slices.Contains(next.Replicas, m.Node) {
@@ -119,10 +119,10 @@ func (c *Configuration) check() error {
 		return refused("the owner %s is not in sync", c.Owner)
 	}
 	if c.Wanted != uuid.Nil && (c.Wanted == c.Owner || c.member(c.Wanted) < 0) {
-		return refused("the node %s is to be the owner, and is it or is not in sync", c.Wanted)
+		return refused("node %s cannot become the owner: it already is, or is not in sync", c.Wanted)
 	}
 	if len(c.InSync) < majority(len(c.Replicas)) {
-		return refused("%d of %d replicas in sync are no majority", len(c.InSync), len(c.Replicas))
+		return refused("%d of %d replicas in sync are not a majority", len(c.InSync), len(c.Replicas))
 	}
 	return nil
 }

@@ -100,9 +100,9 @@ func (s *State) nodeEdited(was, is *Node) error {
 	case is == nil:
 		return refused("node %s cannot be forgotten: it is set to %q", was.ID, Gone)
 	case was != nil && was.State == Gone && (is.State != Gone || is.Server != uuid.Nil):
-		return refused("node %s is gone: the machine can join as a new one", was.ID)
+		return refused("node %s was removed: the machine can join as a new node", was.ID)
 	case was != nil && (was.Group != is.Group || string(was.Key) != string(is.Key)):
-		return refused("node %s keeps its key and its portal group", was.ID)
+		return refused("node %s cannot change its key or portal group", was.ID)
 	}
 	if was == nil { // the record came with the command: it is nobody else's yet
 		is.Group = s.freeGroup()
@@ -135,7 +135,7 @@ func (s *State) volumeEdited(was, is *Volume) error {
 		Delete(&s.Reservations, was.ID)
 		return nil
 	case was != nil && was.FirstEpoch != is.FirstEpoch:
-		return refused("volume %s keeps its first epoch", is.Name)
+		return refused("volume %s cannot change its first epoch", is.Name)
 	case was != nil:
 		return nil
 	case is.FirstEpoch == 0 || len(is.Placement) == 0:
@@ -144,7 +144,7 @@ func (s *State) volumeEdited(was, is *Volume) error {
 	owner := is.Placement[0]
 	l := s.Lease(owner)
 	if l == nil || l.Expired {
-		return refused("node %s cannot begin volume %s: it has no lease", owner, is.Name)
+		return refused("node %s cannot create volume %s: it has no lease", owner, is.Name)
 	}
 	Put(&s.Configurations, &Configuration{Volume: is.ID, Version: 1, Epoch: is.FirstEpoch, Owner: owner,
 		InSync: []Member{{Node: owner, Incarnation: l.Journal, Journal: l.Journal}}, Replicas: slices.Clone(is.Placement[:1])})

@@ -363,7 +363,7 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(value) != 8 {
-		return 0, fmt.Errorf("%w: %q is no number", ErrDamaged, key)
+		return 0, fmt.Errorf("%w: %q is not a number", ErrDamaged, key)
 	}
 	return binary.BigEndian.Uint64(value), nil
 }

@@ -72,7 +72,7 @@ func (n *Node) connect() {
 		n.load.phase, n.out.Load = loading, owner.Base
 		return
 	case at < n.committed:
-		n.halt("epoch %d of node %v goes on from LSN %d, and %d was committed", r.hello.Epoch, r.hello.From, at, n.committed)
+		n.halt("epoch %d of node %v continues from LSN %d, and %d was committed", r.hello.Epoch, r.hello.From, at, n.committed)
 		return
 	case at < log.End():
 		log.cut(at)

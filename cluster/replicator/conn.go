@@ -29,7 +29,7 @@ const (
 	crowdRecords = 64
 )
 
-var errSilent = errors.New("replicator: nothing is heard of the other node, or there is no room for what it sends")
+var errSilent = errors.New("replicator: the peer timed out, or there is no space for its records")
 
 // conn is a connection to another node, for all volumes. Who dialled it speaks as an owner, and the other one answers. One goroutine reads, one writes.
 type conn struct {
@@ -112,9 +112,9 @@ func (c *conn) run(up func()) {
 	switch {
 	case c.r.ctx.Err() != nil:
 	case errors.Is(c.over, errGarbage):
-		c.r.log.Error("a connection for replication has ended: the other node sends what it should not", "peer", c.peer, "err", c.over)
+		c.r.log.Error("replication connection closed: protocol violation by the peer", "peer", c.peer, "err", c.over)
 	default:
-		c.r.log.Info("a connection for replication has ended", "peer", c.peer, "err", c.over)
+		c.r.log.Info("replication connection closed", "peer", c.peer, "err", c.over)
 	}
 }
 

@@ -286,7 +286,7 @@ func (r *Replicator) keep(ctx context.Context, p *peer) {
 			if errors.Is(err, syscall.ECONNREFUSED) && !p.gone.Swap(true) {
 				r.wake()
 			}
-			r.log.Debug("a node is not reached", "peer", p.id, "err", err)
+			r.log.Debug("peer unreachable", "peer", p.id, "err", err)
 		}
 		if time.Since(began) > maxPause {
 			pause = minPause

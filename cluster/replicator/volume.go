@@ -492,7 +492,7 @@ func (v *Volume) news(m *replication.Message) bool {
 func (v *Volume) refuse(err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.r.log.Warn("a record of another node's is not taken", "volume", v.id, "err", err)
+	v.r.log.Warn("replicated record rejected", "volume", v.id, "err", err)
 	v.askAt = v.now + 5*v.r.opt.Protocol.AskAgain
 }
 
@@ -670,7 +670,7 @@ func (v *Volume) sendChanges() {
 		}
 		cancel()
 		if err != nil {
-			v.r.log.Debug("a change of a volume's configuration was not made", "volume", v.id, "version", c.Version, "err", err)
+			v.r.log.Debug("cannot change the volume's replica configuration", "volume", v.id, "version", c.Version, "err", err)
 		}
 	}
 }

@@ -38,7 +38,7 @@ const (
 )
 
 // errGarbage: no program of ours sends that.
-var errGarbage = errors.New("replicator: not understood")
+var errGarbage = errors.New("replicator: protocol error")
 
 // putHeader writes the header of a frame. What m has of no use for its kind is left out.
 func putHeader(b []byte, volume uuid.UUID, m *replication.Message, count int) {

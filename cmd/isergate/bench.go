@@ -26,42 +26,42 @@ import (
 // benchInitiator is the name that bench logs in with.
 const benchInitiator = "iqn.2026-11.io.isergate:bench"
 
-const benchHelp = `Put load on a logical unit of any iSCSI or iSER target and measure it. URL is one of
+const benchHelp = `Benchmark a logical unit of any iSCSI or iSER target. URL is one of
   iscsi://[USER:SECRET@]HOST[:PORT]/TARGET[/LUN][?OPTION=VALUE&...]   iSCSI over TCP
   iser://[USER:SECRET@]HOST[:PORT]/TARGET[/LUN][?OPTION=VALUE&...]    iSER over a software RNIC (iWARP on TCP)
 with port 3260 and LUN 0 unless they are given. Options of both are initial-r2t and immediate-data (yes or no), first-burst
 and max-burst (bytes); of iscsi digests (none, prefer, required); of iser crc (on, off), mpa (1, 2), peer-to-peer and
 hello (yes, no), login (message, stream) and delay (such as 500ms, before the first message). In a cluster any node's
-portal will do: the load follows the unit.
+portal works: the benchmark follows redirects.
 
 --rw is one of
-  read, write          one sequential stream, shared by all that is in flight
-  randread, randwrite  random places
-  randrw               random places, 70 % reads
-  verify               fills the range with blocks that name themselves, then writes and reads random
-                       runs of up to --bs bytes and judges each read, then reads and judges the whole
-                       range (--size, 256MiB if it is not given): a block that is lost, wrong or in the
+  read, write          one sequential stream, shared by all operations in flight
+  randread, randwrite  random offsets
+  randrw               random offsets, 70 % reads
+  verify               fills the range with self-identifying blocks, then writes and reads random
+                       runs of up to --bs bytes and checks each read, then reads and checks the whole
+                       range (--size, 256MiB if it is not given): a block that is lost, corrupt or in the
                        wrong place ends the run with exit code 1
 
-A unit that has a partition table, a file system or something like it is not written to without --force.
+A unit that has a partition table, a file system or similar data is not written to without --force.
 
 CHAP credentials are in the URL, where other users of the machine may see them, or in environment variables, those of
-libiscsi: LIBISCSI_CHAP_USERNAME, LIBISCSI_CHAP_PASSWORD and, for the target to prove itself, LIBISCSI_CHAP_TARGET_USERNAME,
+libiscsi: LIBISCSI_CHAP_USERNAME, LIBISCSI_CHAP_PASSWORD and, for mutual CHAP, LIBISCSI_CHAP_TARGET_USERNAME,
 LIBISCSI_CHAP_TARGET_PASSWORD.
 
-What the target answers with BUSY is repeated. An operation that has not ended 10 s after --time is given up; the
-login and the look at what the unit holds may take 30 s each. What the target refuses 100 times in a row, with a
+Commands that return BUSY are retried. An operation still in flight 10 s after --time is abandoned; the
+login and the check for existing data may take 30 s each. A series of 100 consecutive failures, with a
 check condition or any other status but BUSY, ends the run.
 
-Exit code 0: the run is over, and no operation failed. 1: one did or was given up, none ended, a block is lost or wrong,
+Exit code 0: no operation failed. 1: an operation failed or was abandoned, none completed, a block is lost or corrupt,
 the run was interrupted, or it could not begin (no connection, the login refused, no such LUN, a file system on it).
-2: the command line or the URL is wrong, or asks for what the unit does not have. The result is printed with 0, and with 1
+2: the command line or the URL is invalid, or does not fit the unit. The result is printed with 0, and with 1
 if the run had begun.
 
 With --output json the result is one object. Times are nanoseconds, sizes bytes, MB 10^6 bytes; fields may be
-added, but none goes or changes:
+added, but are never removed or changed:
   url, transport (tcp or iser), crc (true if CRCs were asked for), rw, block_size, depth, sessions, offset, size, seed
-  operations, bytes, flushes, errors, first_error (only if there was one), unfinished (given up), busy (answers BUSY)
+  operations, bytes, flushes, errors, first_error (only if there was one), unfinished (abandoned), busy (BUSY responses)
   elapsed_ns, iops, mb_per_s, latency {min_ns, mean_ns, p50_ns, p90_ns, p99_ns, p999_ns, max_ns}
   cpu_ns, cpu_ns_per_op: of this process, user and system
   verify (only with verify) {blocks_filled, writes, reads, checks, blocks_checked, complete, violations,
@@ -84,7 +84,7 @@ type benchFlags struct {
 func (c *cli) bench() *cobra.Command {
 	f := benchFlags{block: 4 * units.KiB}
 	cmd := &cobra.Command{
-		Use: "bench URL", Short: "Measure a logical unit over iSCSI or iSER, or verify what it keeps", Long: benchHelp, Args: cobra.ExactArgs(1),
+		Use: "bench URL", Short: "Benchmark or verify a logical unit over iSCSI or iSER", Long: benchHelp, Args: cobra.ExactArgs(1),
 		Example: `  isergate bench iscsi://127.0.0.1:3260/iqn.2026-11.io.isergate:demo/0 --rw randread --bs 4KiB --depth 32
   isergate bench iser://127.0.0.1:3260/iqn.2026-11.io.isergate:demo/0 --rw verify --time 1m --output json`,
 	}
@@ -94,16 +94,16 @@ func (c *cli) bench() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.rw, "rw", string(bench.RandRead), "read, write, randread, randwrite, randrw or verify")
-	flags.Var(&f.block, "bs", "bytes of an operation; with verify the most")
+	flags.Var(&f.block, "bs", "bytes per operation; with verify, the maximum")
 	flags.IntVar(&f.depth, "depth", 16, "operations in flight in each session")
-	flags.IntVar(&f.sessions, "sessions", 1, "sessions, each with a connection of its own")
-	flags.Var(newDuration(&f.length, 10*time.Second), "time", "length of the run")
-	flags.Var(&f.offset, "offset", "where the range begins (default 0)")
+	flags.IntVar(&f.sessions, "sessions", 1, "number of sessions, each with its own connection")
+	flags.Var(newDuration(&f.length, 10*time.Second), "time", "duration of the run")
+	flags.Var(&f.offset, "offset", "start of the range (default 0)")
 	flags.Var(&f.extent, "size", "length of the range (default: to the end; with verify at most 256MiB)")
-	flags.Uint64Var(&f.seed, "seed", 0, "seed of places and data (default: a random one, which is printed)")
-	flags.BoolVar(&f.fua, "fua", false, "writes with FUA: they end at the volume's flush level")
-	flags.BoolVar(&f.force, "force", false, "write even over a partition table or a file system")
-	flags.StringVar(&f.crc, "crc", "", "on or off: CRC32C of all that is sent; header and data digests with iscsi (default off), MPA CRC with iser (default on; a target that asks for it gets it)")
+	flags.Uint64Var(&f.seed, "seed", 0, "seed for offsets and data (default: a random one, which is printed)")
+	flags.BoolVar(&f.fua, "fua", false, "set FUA on writes, so that they complete at the volume's flush level")
+	flags.BoolVar(&f.force, "force", false, "overwrite an existing partition table or file system")
+	flags.StringVar(&f.crc, "crc", "", "on or off: CRC32C of all traffic; header and data digests with iscsi (default off), MPA CRC with iser (default on; always on if the target requires it)")
 	flags.StringVar(&f.initiator, "initiator", benchInitiator, "initiator name to log in with")
 	for name, words := range map[string][]string{"rw": patterns, "crc": {"on", "off"}} {
 		if err := cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp)); err != nil {
@@ -118,13 +118,13 @@ func (c *cli) bench() *cobra.Command {
 			return api.Errorf(api.CodeInvalid, "--rw %s: use one of %v", f.rw, patterns)
 		}
 		if f.depth < 1 || f.sessions < 1 {
-			return api.Errorf(api.CodeInvalid, "--depth %d --sessions %d: both are at least 1", f.depth, f.sessions)
+			return api.Errorf(api.CodeInvalid, "--depth %d --sessions %d: both must be at least 1", f.depth, f.sessions)
 		}
 		if f.block <= 0 {
 			return api.Errorf(api.CodeInvalid, "--bs %v: use a size above 0", f.block)
 		}
 		if f.fua && !bench.Pattern(f.rw).Writes() {
-			return api.Errorf(api.CodeInvalid, "--fua with --rw %s: it is for writes", f.rw)
+			return api.Errorf(api.CodeInvalid, "--fua with --rw %s: FUA applies only to writes", f.rw)
 		}
 		if f.length <= 0 {
 			return api.Errorf(api.CodeInvalid, "--time %v: use a time above 0", f.length)
@@ -255,7 +255,7 @@ func benchError(address string, lun uint16, f benchFlags, err error) error {
 		return fmt.Errorf("%s: %s", address, strings.TrimPrefix(err.Error(), "bench: "))
 	}
 	if errors.Is(err, bench.ErrInUse) {
-		return fmt.Errorf("%s: %w: --force writes over it", address, err)
+		return fmt.Errorf("%s: %w: use --force to overwrite it", address, err)
 	}
 	var refused *initiator.LoginError
 	if errors.As(err, &refused) {
@@ -263,9 +263,9 @@ func benchError(address string, lun uint16, f benchFlags, err error) error {
 		case loginInitiatorError:
 			return fmt.Errorf("%s: %w: is the initiator's name right, and does the portal serve more than iSER (else use iser://)? The target's log has the reason", address, err)
 		case loginOutOfResources:
-			return fmt.Errorf("%s: %w: the target has no room for the session: end others, use less --depth or --sessions, or give it more memory (isergate: iser.memory)", address, err)
+			return fmt.Errorf("%s: %w: the target has no room for the session: close other sessions, lower --depth or --sessions, or give it more memory (isergate: iser.memory)", address, err)
 		case loginNotAuthenticated:
-			return fmt.Errorf("%s: %w: CHAP credentials are missing or wrong, or the target asks for none: \"isergate acl list\" says which entries have some", address, err)
+			return fmt.Errorf("%s: %w: CHAP credentials are missing or wrong, or the target asks for none: \"isergate acl list\" shows which entries use CHAP", address, err)
 		case loginForbidden:
 			return fmt.Errorf(`%s: %w: initiator %s may not log in: see "isergate acl add", or use --initiator`, address, err, f.initiator)
 		case loginNotFound:
@@ -276,7 +276,7 @@ func benchError(address string, lun uint16, f benchFlags, err error) error {
 		return fmt.Errorf("%s: %w: the portal may serve iSCSI over TCP only: use iscsi://", address, err)
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		return fmt.Errorf("%s: %w: nothing listens there: does the gateway run, and is it the port of a portal?", address, err)
+		return fmt.Errorf("%s: %w: check that the gateway is running and that this is a portal's port", address, err)
 	}
 	return fmt.Errorf("%s: %w%s", address, err, unitHint(lun, err))
 }
@@ -302,12 +302,12 @@ func isBusy(err error) bool {
 // verdict is the error of a run whose result was printed.
 func verdict(ctx context.Context, r *bench.Result, lun uint16) error {
 	if v := r.Verification; v != nil && v.Violations > 0 {
-		errs := []error{fmt.Errorf("lost or wrong: %s", units.Count(v.Violations, "block"))}
+		errs := []error{fmt.Errorf("lost or corrupt: %s", units.Count(v.Violations, "block"))}
 		for _, d := range v.Details {
 			errs = append(errs, errors.New(d))
 		}
 		if strings.Contains(errors.Join(errs...).Error(), oracle.Foreign.String()) {
-			errs = append(errs, errors.New("a foreign block is what somebody else wrote meanwhile, or another run: is this initiator the only one?"))
+			errs = append(errs, errors.New("a foreign block was written by another initiator or run: check that nothing else uses the LUN"))
 		}
 		return errors.Join(errs...)
 	}
@@ -323,9 +323,9 @@ func verdict(ctx context.Context, r *bench.Result, lun uint16) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case r.Unfinished > 0:
-		return fmt.Errorf("%s did not end within %v after --time%s", units.Count(r.Unfinished, "operation"), bench.DefaultGrace, busy)
+		return fmt.Errorf("%s did not complete within %v after --time%s", units.Count(r.Unfinished, "operation"), bench.DefaultGrace, busy)
 	case r.Operations == 0:
-		return fmt.Errorf("no operation was done: --time is too short%s", busy)
+		return fmt.Errorf("no operation completed: --time is too short%s", busy)
 	}
 	return nil
 }
@@ -340,23 +340,23 @@ func printBench(w io.Writer, r benchResult) {
 	if r.Sessions > 1 {
 		sessions = fmt.Sprintf(" in each of %d sessions", r.Sessions)
 	}
-	row(w, "LOAD", fmt.Sprintf("%s of %s, %d in flight%s, %s from %s on", r.Pattern, size(int64(r.BlockSize)), r.Depth, sessions, size(int64(r.Size)), size(int64(r.Offset))))
+	row(w, "LOAD", fmt.Sprintf("%s of %s, %d in flight%s, %s at offset %s", r.Pattern, size(int64(r.BlockSize)), r.Depth, sessions, size(int64(r.Size)), size(int64(r.Offset))))
 	row(w, "RUN", fmt.Sprintf("%.1f s over %s, CRC %s, seed %d", r.Elapsed.Seconds(), r.Transport, crc, r.Seed))
 	row(w, "IOPS", fmt.Sprintf("%.0f", r.IOPS))
 	row(w, "THROUGHPUT", fmt.Sprintf("%.1f MB/s", r.MBps))
 	l := r.Latency
 	row(w, "LATENCY", fmt.Sprintf("p50 %v  p90 %v  p99 %v  p99.9 %v  max %v", brief(l.P50), brief(l.P90), brief(l.P99), brief(l.P999), brief(l.Max)))
-	row(w, "CPU", fmt.Sprintf("%v per operation, of this process", brief(time.Duration(r.CPUPerOp))))
+	row(w, "CPU", fmt.Sprintf("%v per operation in this process", brief(time.Duration(r.CPUPerOp))))
 	row(w, "ERRORS", r.Errors)
 	if r.Unfinished > 0 {
-		row(w, "UNFINISHED", units.Count(r.Unfinished, "operation")+", given up")
+		row(w, "UNFINISHED", units.Count(r.Unfinished, "operation")+", abandoned")
 	}
 	if r.Busy > 0 {
 		row(w, "BUSY", "the target answered BUSY "+units.Count(r.Busy, "time"))
 	}
 	if v := r.Verification; v != nil {
-		row(w, "VERIFIED", fmt.Sprintf("%s filled, %s, %s judged, whole range judged %s", units.Count(v.BlocksFilled, "block"), units.Count(v.Writes, "write"), units.Count(v.Reads, "read"), units.Count(v.Checks, "time")))
-		found := units.Count(v.Violations, "block") + " lost or wrong"
+		row(w, "VERIFIED", fmt.Sprintf("%s filled, %s, %s checked, whole range checked %s", units.Count(v.BlocksFilled, "block"), units.Count(v.Writes, "write"), units.Count(v.Reads, "read"), units.Count(v.Checks, "time")))
+		found := units.Count(v.Violations, "block") + " lost or corrupt"
 		if !v.Complete && v.Violations == 0 {
 			found += "; not finished"
 		}

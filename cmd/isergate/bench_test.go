@@ -19,7 +19,7 @@ func TestBenchVerdict(t *testing.T) {
 	}{
 		{bench.Result{}, "no operation"},
 		{bench.Result{Busy: 5}, "BUSY 5 times"},
-		{bench.Result{Operations: 9, Unfinished: 4, Busy: 5}, "4 operations did not end within 10s after --time; the target answered BUSY 5 times"},
+		{bench.Result{Operations: 9, Unfinished: 4, Busy: 5}, "4 operations did not complete within 10s after --time; the target answered BUSY 5 times"},
 		{bench.Result{Operations: 9, Errors: 100, FirstError: gone.Error(), Permanent: gone}, "the target has no LUN 3"},
 		{bench.Result{Operations: 9, Errors: 100, FirstError: away.Error(), Permanent: away}, "ended early, because the target refused 100 operations in a row: 100 of 109 operations failed"},
 		{bench.Result{Operations: 9, Errors: 100, FirstError: away.Error(), Permanent: away}, `LUN 3 is not ready: see "isergate volume list"`},

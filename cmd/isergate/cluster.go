@@ -29,7 +29,7 @@ func (c *cli) cluster() *cobra.Command {
 				}
 			}
 			if time.Now().After(end) {
-				return s, api.Errorf(api.CodeTimeout, "the node is a member, and does not take part yet: see \"isergate cluster list\" and the gateway's log")
+				return s, api.Errorf(api.CodeTimeout, "the node is a member but is not active yet: see \"isergate cluster list\" and the gateway's log")
 			}
 			select {
 			case <-ctx.Done():
@@ -55,11 +55,11 @@ func (c *cli) cluster() *cobra.Command {
 		})
 	}
 	begin := &cobra.Command{
-		Use: "init", Short: "Make this gateway the first node of a new cluster; what it serves goes on", Args: cobra.NoArgs,
-		RunE: enter("The cluster has begun. For each other node: isergate cluster token", func(ctx context.Context, node *api.Client, _ []string) error { return node.InitCluster(ctx) }),
+		Use: "init", Short: "Create a cluster with this gateway as its first node, keeping its volumes", Args: cobra.NoArgs,
+		RunE: enter("Cluster created. For each additional node, run: isergate cluster token", func(ctx context.Context, node *api.Client, _ []string) error { return node.InitCluster(ctx) }),
 	}
 	join := &cobra.Command{
-		Use: "join TOKEN|-", Short: "Make this gateway a node of the cluster that has issued the token (-: read it from standard input)", Args: cobra.ExactArgs(1),
+		Use: "join TOKEN|-", Short: "Join the cluster that issued the token (- reads the token from standard input)", Args: cobra.ExactArgs(1),
 		RunE: enter("This node has joined.", func(ctx context.Context, node *api.Client, args []string) error {
 			token := args[0]
 			if token == "-" {
@@ -75,7 +75,7 @@ func (c *cli) cluster() *cobra.Command {
 	var valid time.Duration
 	var reusable bool
 	token := &cobra.Command{
-		Use: "token", Short: "Print a token with which a node can join", Args: cobra.NoArgs,
+		Use: "token", Short: "Print a join token", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			t, err := node.NewToken(ctx, api.NewToken{ValidSeconds: valid.Seconds(), Reusable: reusable})
 			if err != nil {
@@ -84,8 +84,8 @@ func (c *cli) cluster() *cobra.Command {
 			return c.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
 		}),
 	}
-	token.Flags().Var(newDuration(&valid, time.Hour), "valid", "for how long")
-	token.Flags().BoolVar(&reusable, "reusable", false, "let any number of nodes in, not one")
+	token.Flags().Var(newDuration(&valid, time.Hour), "valid", "lifetime of the token")
+	token.Flags().BoolVar(&reusable, "reusable", false, "allow any number of nodes to join with the token")
 	list := &cobra.Command{
 		Use: "list", Short: "List the nodes", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
@@ -106,40 +106,40 @@ func (c *cli) cluster() *cobra.Command {
 	}
 	var wait time.Duration
 	drain := &cobra.Command{
-		Use: "drain NODE", Short: "Have a node give up its volumes", Args: cobra.ExactArgs(1),
+		Use: "drain NODE", Short: "Move all volumes off a node", Args: cobra.ExactArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if err := node.ChangeNode(ctx, args[0], api.ChangeNode{State: "draining"}); err != nil {
 				return err
 			}
 			c.warnFewer(ctx, node)
 			if wait == 0 {
-				return c.done("Node %s gives up its volumes: see \"isergate cluster list\".", args[0])
+				return c.done("Node %s is draining: see \"isergate cluster list\".", args[0])
 			}
 			if err := c.awaitDrained(ctx, node, args[0], wait); err != nil {
 				return err
 			}
-			return c.done("Node %[1]s holds no volume any more. For good: isergate cluster remove %[1]s", args[0])
+			return c.done("Node %[1]s is drained. To remove it permanently: isergate cluster remove %[1]s", args[0])
 		}),
 	}
-	drain.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long until it holds none, and show how far it is")
+	drain.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the drain to finish, showing progress")
 	transfer := &cobra.Command{
-		Use: "transfer NODE", Short: "Have a node lead the cluster", Args: cobra.ExactArgs(1),
+		Use: "transfer NODE", Short: "Transfer cluster leadership to a node", Args: cobra.ExactArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if err := node.TransferLeadership(ctx, args[0]); err != nil {
 				return err
 			}
-			return c.done("Node %s leads.", args[0])
+			return c.done("Node %s is the leader.", args[0])
 		}),
 	}
-	g := group("cluster", "Nodes that hold volumes together, so that one may fail", begin, token, join, list,
+	g := group("cluster", "Manage a cluster that replicates volumes across nodes", begin, token, join, list,
 		drain,
-		change("undrain NODE", "Have a node take volumes again", "up", "Node %s takes volumes again."),
-		change("remove NODE", "Remove a node for ever", "gone", "Node %s is removed."),
+		change("undrain NODE", "Allow a drained node to hold volumes again", "up", "Node %s accepts volumes again."),
+		change("remove NODE", "Remove a node permanently", "gone", "Node %s is removed."),
 		transfer, c.clusterRotateAuthority(), c.clusterRecover(), c.clusterLeave())
-	g.Long = `Nodes that hold volumes together, so that one may fail.
+	g.Long = `Manage a cluster that replicates volumes across nodes.
 
-Start each gateway with --cluster-listen ADDR:PORT and the same --bucket. On the first: "isergate cluster init", and
-"isergate cluster token" for each other one; there: "isergate cluster join TOKEN".`
+Start each gateway with --cluster-listen ADDR:PORT and the same --bucket. On the first, run "isergate cluster init", then
+"isergate cluster token" for each additional node. On that node, run "isergate cluster join TOKEN".`
 	return g
 }
 
@@ -166,7 +166,7 @@ func (c *cli) warnOtherBucket(ctx context.Context, node *api.Client) {
 	if err != nil || failed != nil || len(volumes) == 0 || slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Bucket == s.Bucket.URL }) {
 		return
 	}
-	c.warn("volumes that are made at this node will be in %s, and those of the cluster are in %s: start all nodes with the same --bucket", s.Bucket.URL, volumes[0].Bucket)
+	c.warn("volumes created on this node will use %s, but the cluster's volumes use %s: start all nodes with the same --bucket", s.Bucket.URL, volumes[0].Bucket)
 }
 
 // awaitDrained waits until a node, as findNode of package gateway knows it, holds no volume.
@@ -194,11 +194,11 @@ func (c *cli) awaitDrained(ctx context.Context, node *api.Client, name string, w
 		}
 		select {
 		case <-ctx.Done():
-			text := "it is not known what it holds"
+			text := "the node's volumes are unknown"
 			if last := left.Load(); last != nil {
 				text = *last
 			}
-			return api.Errorf(api.CodeTimeout, "%s: it goes on, see \"isergate cluster list\"", text)
+			return api.Errorf(api.CodeTimeout, "%s: the drain continues; see \"isergate cluster list\"", text)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
@@ -226,9 +226,9 @@ func (c *cli) warnFewer(ctx context.Context, node *api.Client) {
 	switch {
 	case len(fewer) == 0:
 	case takers == 0:
-		c.warn("no node can take volumes now: the last copies stay where they are, of %s", list(fewer))
+		c.warn("no node can accept volumes now: the last replicas stay in place for %s", list(fewer))
 	default:
-		c.warn("only %s can hold volumes now: there will be no more copies than that of %s", units.Count(int64(takers), "node"), list(fewer))
+		c.warn("only %s can hold volumes now, which limits the replica count of %s", units.Count(int64(takers), "node"), list(fewer))
 	}
 }
 
@@ -242,7 +242,7 @@ func served(ctx context.Context, node *api.Client) bool {
 
 func printCluster(w io.Writer, s api.Cluster) {
 	if !s.Member {
-		fmt.Fprintln(w, "This node is in no cluster.")
+		fmt.Fprintln(w, "This node is not in a cluster.")
 		return
 	}
 	row(w, "NODE", "ADDRESS", "ZONE", "STATE", "ROLE", "SERVES", "HOLDS", "PORTALS")
@@ -267,7 +267,7 @@ func printCluster(w io.Writer, s api.Cluster) {
 		row(w, id, n.Address, dash(n.Zone), state, role, n.Owns, n.Copies, list(n.Portals))
 	}
 	if s.Error != "" {
-		fmt.Fprintf(w, "This node's part in the cluster: %s: %s\n", s.Health, s.Error)
+		fmt.Fprintf(w, "Cluster membership: %s: %s\n", s.Health, s.Error)
 	}
 	if s.PeersUnreachable != "" {
 		fmt.Fprintln(w, "Unreachable peers:", s.PeersUnreachable)

@@ -18,11 +18,11 @@ const pageLimit = 1 << 20
 
 func (c *cli) decode() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "decode [FILE]", Short: "Decode what a LUN says about persistence: VPD page C0h, log page 36h", Args: cobra.MaximumNArgs(1),
-		Long: `Decode what a LUN says about persistence: policy, write cache, epoch, generation and watermarks.
+		Use: "decode [FILE]", Short: "Decode a LUN's persistence pages: VPD page C0h, log page 36h", Args: cobra.MaximumNArgs(1),
+		Long: `Decode a LUN's persistence pages: policy, write cache, epoch, generation and watermarks.
 
-The page is read from a file, or from standard input without one or with "-": its bytes, or a dump in hexadecimal. No
-gateway is asked. On an initiator with sg3-utils:
+The page is read from a file, or from standard input without one or with "-": raw bytes or a hex dump. No
+gateway is needed. On an initiator with sg3-utils:
 
     sg_vpd --page=0xc0 --raw /dev/sdX | isergate decode
     sg_logs --page=0x36 -H /dev/sdX | isergate decode

@@ -43,14 +43,14 @@ func (c *cli) devCluster() *cobra.Command {
 	var nodes, port int
 	var dir, bucket string
 	cmd := &cobra.Command{
-		Use: "dev-cluster", Short: "Run a cluster of several nodes on this machine, to try it", Args: cobra.NoArgs,
-		Long: `Run a cluster of several nodes on this machine, to try it: a process for each, which Ctrl-C stops. Kill one, and see the
-others go on; it is started again after a while. Portals are open to every process of this machine. What was written stays
-in the directory, and the next run goes on with it.`,
+		Use: "dev-cluster", Short: "Run a trial cluster on this machine", Args: cobra.NoArgs,
+		Long: `Run a trial cluster on this machine, with one process per node. Ctrl-C stops all nodes. Kill a node to watch a
+failover; it is restarted after a delay. Portals are open to every local process. Data stays in the directory
+and is reused by the next run.`,
 	}
-	cmd.Flags().IntVar(&nodes, "nodes", 3, "how many nodes, 1 to 9")
-	cmd.Flags().StringVar(&dir, "dir", "isergate-cluster", "where the nodes keep their data")
-	cmd.Flags().StringVar(&bucket, "bucket", "", "home of the volumes (default: a directory in --dir)")
+	cmd.Flags().IntVar(&nodes, "nodes", 3, "number of nodes, 1 to 9")
+	cmd.Flags().StringVar(&dir, "dir", "isergate-cluster", "directory for the nodes' data")
+	cmd.Flags().StringVar(&bucket, "bucket", "", "bucket for the volumes (default: a directory in --dir)")
 	cmd.Flags().IntVar(&port, "port", 3260, "first port: portals use PORT, PORT+1, …, and cluster traffic uses PORT+100, PORT+101, …")
 	cmd.RunE = c.does(func(ctx context.Context, _ []string) error {
 		if nodes < 1 || nodes > 9 {
@@ -136,12 +136,12 @@ func (d *devNodes) run(ctx context.Context) error {
 				if ctx.Err() != nil {
 					return
 				}
-				err = fmt.Errorf("node %d has ended: %w: see %s.log", i+1, err, d.dataDir(i))
+				err = fmt.Errorf("node %d exited: %w: see %s.log", i+1, err, d.dataDir(i))
 				if !d.explained.Load() {
 					stop(err)
 					return
 				}
-				d.c.warn("%w. It is started again in %s", err, startAgain)
+				d.c.warn("%w. Restarting it in %s", err, startAgain)
 				select {
 				case <-ctx.Done():
 				case <-time.After(startAgain):
@@ -260,7 +260,7 @@ func (d *devNodes) started(ctx context.Context, i int, node, first *api.Client) 
 		}
 		switch {
 		case stranger || s.Health == "removed":
-			return s, fmt.Errorf("node %d is no member of this cluster, or not any more: delete %s, and it joins anew, or use another --dir", i+1, d.dataDir(i))
+			return s, fmt.Errorf("node %d is not a member of this cluster: delete %s so that it rejoins, or use another --dir", i+1, d.dataDir(i))
 		case s.Health == "refused":
 			return s, fmt.Errorf("node %d, in %s: %s", i+1, d.dataDir(i), s.Error)
 		case err == nil && failed == nil:
@@ -268,7 +268,7 @@ func (d *devNodes) started(ctx context.Context, i int, node, first *api.Client) 
 		case ctx.Err() != nil:
 			return s, ctx.Err()
 		case time.Now().After(deadline):
-			return s, fmt.Errorf("node %d does not serve: %w: see %s.log", i+1, errors.Join(err, failed), d.dataDir(i))
+			return s, fmt.Errorf("node %d is not ready: %w: see %s.log", i+1, errors.Join(err, failed), d.dataDir(i))
 		}
 	}
 }
@@ -305,6 +305,6 @@ Commands to paste, from another terminal:
   %[2]s cluster list
   %[2]s volume show %[3]s
 
-Ctrl-C stops all nodes; what was written stays in %[4]s.
+Ctrl-C stops all nodes; the data stays in %[4]s.
 `, d.socket(0), self(), devVolume, d.dir)
 }

@@ -153,11 +153,11 @@ func (c *cli) connect() (*api.Client, error) {
 func (c *cli) command() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "isergate",
-		Short: "A storage gateway: iSCSI and iSER LUNs from a crash-safe write-back cache whose home is an S3 bucket",
+		Short: "A storage gateway: iSCSI and iSER LUNs from a crash-safe write-back cache backed by an S3 bucket",
 		Long: `isergate serves volumes as iSCSI and iSER LUNs. Writes land in a crash-safe journal on local
-disks and go on, in order, to an S3 bucket, from which a volume can be restored alone.
+disks and are uploaded in order to an S3 bucket. A volume can be restored from the bucket alone.
 
-"isergate serve" is the gateway; the other commands talk to a running one: the one that
+"isergate serve" runs the gateway; the other commands talk to a running one: the one that
 --api names, else the one in ./isergate-data, else the installed service.`,
 		Version:       programVersion(),
 		SilenceErrors: true,

@@ -64,7 +64,7 @@ func (c *cli) status() *cobra.Command {
 	var wait time.Duration
 	var check bool
 	cmd := &cobra.Command{
-		Use: "status", Short: "Show the gateway; exit 0 when it serves", Args: cobra.NoArgs,
+		Use: "status", Short: "Show the gateway's status; exit 0 if it is serving", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			if check { // a gateway that hangs must fail the check
 				var cancel context.CancelFunc
@@ -82,7 +82,7 @@ func (c *cli) status() *cobra.Command {
 		}),
 	}
 	cmd.Flags().BoolVar(&check, "check", false, "exit 1 if a bucket, volume, replica or cluster node needs attention")
-	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long until the gateway serves")
+	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the gateway to start serving")
 	return cmd
 }
 
@@ -94,7 +94,7 @@ func (c *cli) awaitServing(ctx context.Context, node *api.Client, wait time.Dura
 		switch {
 		case err != nil || s.State == api.Serving:
 		case s.State == api.Expelled:
-			err = api.Errorf(api.CodeUnavailable, "the gateway serves nothing: it is in no cluster any more: see \"isergate cluster list\"")
+			err = api.Errorf(api.CodeUnavailable, "the gateway is not serving: it is no longer a cluster member: see \"isergate cluster list\"")
 		default:
 			err = api.Errorf(api.CodeUnavailable, "the gateway is %s", s.State)
 			if s.PeersUnreachable != "" {
@@ -145,10 +145,10 @@ func printStatus(w io.Writer, s api.Status) {
 	}
 	state := s.State
 	if s.Bucket.Since != nil {
-		state += "; the bucket does not answer since " + when(s.Bucket.Since)
+		state += "; bucket unreachable since " + when(s.Bucket.Since)
 	}
 	if s.Cluster != "" {
-		state += "; its part in the cluster: " + s.Cluster + `: see "isergate cluster list"`
+		state += "; cluster membership: " + s.Cluster + `: see "isergate cluster list"`
 	}
 	row(w, "State", state)
 	if s.PeersUnreachable != "" {
@@ -176,18 +176,18 @@ func printStatus(w io.Writer, s api.Status) {
 	row(w, "Access", access)
 	volumes := fmt.Sprintf("%d (%s)", total, list(states))
 	if len(s.BucketUnreachable) > 0 {
-		volumes += fmt.Sprintf("; the bucket does not answer of %s: reads that are not cached wait, the dirty backlog grows", strings.Join(s.BucketUnreachable, ", "))
+		volumes += fmt.Sprintf("; bucket unreachable for %s: uncached reads wait, and the dirty backlog grows", strings.Join(s.BucketUnreachable, ", "))
 	}
 	row(w, "Volumes", volumes)
 	row(w, "Contract", contract)
 	dirty := size(s.DirtyBytes)
 	if len(s.WritersSlowed) > 0 {
-		dirty += "; WRITERS ARE SLOWED of " + strings.Join(s.WritersSlowed, ", ") + ": the dirty budget is nearly used up"
+		dirty += "; WRITES THROTTLED on " + strings.Join(s.WritersSlowed, ", ") + ": the dirty budget is nearly exhausted"
 	}
 	row(w, "Dirty", dirty)
 	who := "this node"
 	if s.Member {
-		who = "every copy"
+		who = "every replica"
 	}
 	row(w, "Forecast", forecast(s.Forecast, who))
 	row(w, "Destage limit", destageLimit(s.Destage))
@@ -200,7 +200,7 @@ func printStatus(w io.Writer, s api.Status) {
 		row(w, head, eventLine(e))
 	}
 	if len(s.Events) > 0 {
-		row(w, "", `all that are kept: "isergate events"`)
+		row(w, "", `full list: "isergate events"`)
 	}
 }
 
@@ -210,8 +210,8 @@ func eventLine(e api.Event) string {
 
 func (c *cli) events() *cobra.Command {
 	return &cobra.Command{
-		Use: "events [VOLUME]", Short: "List what happened, newest last; of one volume, if it is named", Args: cobra.MaximumNArgs(1),
-		Long: fmt.Sprintf(`List what happened, newest last. The gateway keeps the latest %d events. A volume is named by its name or UUID; one that is gone, by its UUID.`, api.KeptEvents),
+		Use: "events [VOLUME]", Short: "List events, newest last, optionally for one volume", Args: cobra.MaximumNArgs(1),
+		Long: fmt.Sprintf(`List events, newest last. The gateway keeps the latest %d events. Select a volume by name or UUID, or a deleted volume by UUID.`, api.KeptEvents),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			events, err := node.Events(ctx, strings.Join(args, ""))
 			if err != nil {
@@ -230,7 +230,7 @@ func (c *cli) events() *cobra.Command {
 func forecast(f api.Forecast, who string) string {
 	text := fmt.Sprintf("a loss of %s would lose the last %s", who, duration(&f.RPOSeconds))
 	if f.RPOSeconds == 0 {
-		text = "everything acknowledged is in the bucket"
+		text = "all acknowledged writes are in the bucket"
 	}
 	switch {
 	case f.FullInSeconds != nil:
@@ -238,7 +238,7 @@ func forecast(f api.Forecast, who string) string {
 	case f.DrainedInSeconds != nil && f.RPOSeconds > 0:
 		text += fmt.Sprintf("; drained in %s at this rate", duration(f.DrainedInSeconds))
 	case f.WriteBytesPerSecond == nil:
-		text += "; how it goes on is not known yet"
+		text += "; no estimate yet"
 	}
 	if f.WriteBytesPerSecond != nil && f.DestageBytesPerSecond != nil {
 		text += fmt.Sprintf(" (written %s/s, destaged %s/s)", size(int64(*f.WriteBytesPerSecond)), size(int64(*f.DestageBytesPerSecond)))
@@ -279,7 +279,7 @@ func destageLimit(l api.DestageLimit) string {
 }
 
 func (c *cli) session() *cobra.Command {
-	return group("session", "Initiators that are logged in", &cobra.Command{
+	return group("session", "Inspect initiator sessions", &cobra.Command{
 		Use: "list", Short: "List sessions", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			sessions, err := node.Sessions(ctx)
@@ -302,7 +302,7 @@ func (c *cli) session() *cobra.Command {
 
 func (c *cli) drain() *cobra.Command {
 	return &cobra.Command{
-		Use: "drain", Short: "Bring everything acknowledged to the bucket, and wait for it", Args: cobra.NoArgs,
+		Use: "drain", Short: "Upload all acknowledged writes to the bucket and wait for completion", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			stop := c.progress(func() string {
 				s, err := node.Status(ctx)
@@ -314,7 +314,7 @@ func (c *cli) drain() *cobra.Command {
 					text += "; destage is limited to " + destageLimit(s.Destage)
 				}
 				if s.Bucket.Error != "" {
-					text += "; the bucket does not answer: see \"isergate status\""
+					text += "; bucket unreachable: see \"isergate status\""
 				}
 				return text
 			})
@@ -324,11 +324,11 @@ func (c *cli) drain() *cobra.Command {
 				return err
 			}
 			if s, err := node.Status(ctx); err == nil && (s.Bucket.Error != "" || len(s.BucketUnreachable) > 0) {
-				c.warn("the bucket does not answer at present: see \"isergate status\"")
+				c.warn("bucket unreachable: see \"isergate status\"")
 			}
 			return c.print(struct {
 				Drained bool `json:"drained"`
-			}{true}, func(w io.Writer) { fmt.Fprintln(w, "Everything acknowledged is in the bucket.") })
+			}{true}, func(w io.Writer) { fmt.Fprintln(w, "All acknowledged writes are in the bucket.") })
 		}),
 	}
 }

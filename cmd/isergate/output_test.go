@@ -59,8 +59,8 @@ func TestDeletionTellsLoss(t *testing.T) {
 		{api.Volume{State: "available"}, false, "Volume v deleted; the bucket keeps it."},
 		{api.Volume{State: "available", DirtyBytes: 4096}, false, "Volume v deleted; the bucket keeps it."}, // they were brought there first
 		{api.Volume{State: "fenced"}, false, "Volume v deleted; the bucket keeps it."},
-		{api.Volume{State: "fenced", DirtyBytes: 4096}, false, "Volume v deleted here; the bucket keeps it as its newer owner has it. 4 KiB that only this node's journal held are lost."},
-		{api.Volume{State: "fenced", DirtyBytes: 4096}, true, "Volume v deleted, its objects too."},
+		{api.Volume{State: "fenced", DirtyBytes: 4096}, false, "Volume v deleted here; the bucket keeps the newer owner's data. 4 KiB that only this node's journal held are lost."},
+		{api.Volume{State: "fenced", DirtyBytes: 4096}, true, "Volume v deleted and its objects purged."},
 	} {
 		if text := deleted("v", c.v, c.purge); text != c.text {
 			t.Errorf("%q, want %q", text, c.text)
@@ -81,12 +81,12 @@ func TestInspectionTellsProgress(t *testing.T) {
 func TestForecastInWords(t *testing.T) {
 	p := func(x float64) *float64 { return &x }
 	for want, f := range map[string]api.Forecast{
-		"everything acknowledged is in the bucket; how it goes on is not known yet": {},
+		"all acknowledged writes are in the bucket; no estimate yet": {},
 		"a loss of this node would lose the last 1h30m; full in 2h5m at this rate, then writes wait (written 1 MiB/s, destaged 0 B/s)": {
 			RPOSeconds: 5400, WriteBytesPerSecond: p(1 << 20), DestageBytesPerSecond: p(0), FullInSeconds: p(7510)},
 		"a loss of this node would lose the last 42s; drained in 3 days at this rate (written 0 B/s, destaged 2 KiB/s)": {
 			RPOSeconds: 42.4, WriteBytesPerSecond: p(0), DestageBytesPerSecond: p(2048), DrainedInSeconds: p(3 * 86400)},
-		"everything acknowledged is in the bucket (written 10 B/s, destaged 10 B/s)": {WriteBytesPerSecond: p(10), DestageBytesPerSecond: p(10), DrainedInSeconds: p(0)},
+		"all acknowledged writes are in the bucket (written 10 B/s, destaged 10 B/s)": {WriteBytesPerSecond: p(10), DestageBytesPerSecond: p(10), DrainedInSeconds: p(0)},
 	} {
 		if got := forecast(f, "this node"); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

@@ -41,19 +41,19 @@ func (c *cli) stoppedNode(cmd *cobra.Command) func() (gateway.Options, error) {
 
 func (c *cli) clusterRecover() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "recover [FILE...]", Short: "Go on with the nodes that are left, after a majority was lost for good",
-		Long: `Go on with the nodes that are left, after a majority of those that vote was lost for good. The gateways of all of them are
-stopped, and the command reads the data directory of this one. Without --yes it changes nothing, and says what it would do.
+		Use: "recover [FILE...]", Short: "Recover a cluster from its surviving nodes after permanent loss of quorum",
+		Long: `Recover a cluster from its surviving nodes after a majority of voters is permanently lost. Stop the gateway on every
+surviving node first. The command reads this node's data directory. Without --yes it only prints the plan.
 
-If several nodes are left, "isergate cluster recover --save FILE" on each writes down what it holds. The recovery gets these
-files: it compares the journals, and each volume goes on with the newest. It says so if another node is the better one to
-recover on. The others then leave the old cluster ("isergate cluster leave"), and join the new one.`,
+If several nodes survive, run "isergate cluster recover --save FILE" on each of the others and pass those files to this
+command. It compares the journals, selects the newest replica of each volume, and tells you if the recovery should run
+on another node. The other nodes then leave the old cluster ("isergate cluster leave") and join the new one.`,
 	}
 	options := c.stoppedNode(cmd)
 	var save string
 	var yes bool
-	cmd.Flags().StringVar(&save, "save", "", "write down what this node holds, for the node that recovers the cluster, and do nothing else")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
+	cmd.Flags().StringVar(&save, "save", "", "only save this node's state to a file, for the node that runs the recovery")
+	cmd.Flags().BoolVar(&yes, "yes", false, "perform the recovery")
 	cmd.RunE = c.does(func(ctx context.Context, args []string) error {
 		o, err := options()
 		if err != nil {
@@ -61,7 +61,7 @@ recover on. The others then leave the old cluster ("isergate cluster leave"), an
 		}
 		if save != "" {
 			if yes || len(args) > 0 {
-				return api.Errorf(api.CodeInvalid, "--save FILE goes alone: it changes nothing")
+				return api.Errorf(api.CodeInvalid, "--save FILE cannot be combined with --yes or other files")
 			}
 			return c.saveRemains(ctx, o, save)
 		}
@@ -72,10 +72,10 @@ recover on. The others then leave the old cluster ("isergate cluster leave"), an
 				err = json.Unmarshal(text, &others[i])
 			}
 			if err == nil && others[i].Node == uuid.Nil {
-				err = errors.New("it names no node")
+				err = errors.New("the node identity is missing")
 			}
 			if err != nil {
-				return api.Errorf(api.CodeInvalid, "%s is no file that \"isergate cluster recover --save\" has written: %w", name, err)
+				return api.Errorf(api.CodeInvalid, "%s was not written by \"isergate cluster recover --save\": %w", name, err)
 			}
 		}
 		r, err := gateway.RecoverCluster(ctx, o, others, yes)
@@ -99,7 +99,7 @@ func (c *cli) saveRemains(ctx context.Context, o gateway.Options, name string) e
 	if err != nil {
 		return err
 	}
-	return c.done("What this node holds is written down in %s: give it to \"isergate cluster recover\" on the node that is to go on.", name)
+	return c.done("Saved this node's state to %s: pass it to \"isergate cluster recover\" on the node that runs the recovery.", name)
 }
 
 func printRecovery(w io.Writer, r gateway.Recovery) {
@@ -111,10 +111,10 @@ func printRecovery(w io.Writer, r gateway.Recovery) {
 		return list(all)
 	}
 	at := func(t time.Time) string { return when(&t) }
-	row(w, "This node goes on", names([]gateway.RecoveredNode{r.Node}))
-	row(w, "Knows the cluster until", at(r.Until))
-	row(w, "Left too", names(r.Others))
-	row(w, "Given up", names(r.Lost))
+	row(w, "Recovering node", names([]gateway.RecoveredNode{r.Node}))
+	row(w, "Cluster state up to", at(r.Until))
+	row(w, "Other survivors", names(r.Others))
+	row(w, "Lost nodes", names(r.Lost))
 	fmt.Fprintln(w)
 	waiting, reasons := map[string][]string{}, []string(nil)
 	row(w, "VOLUME", "GOES ON", "NEWEST COPY AT", "LSN", "LAST WRITE", "IN THE BUCKET")
@@ -132,31 +132,31 @@ func printRecovery(w io.Writer, r gateway.Recovery) {
 		}
 		row(w, v.Name, goes, v.Node.String()[:8], v.LSN, at(v.Time), v.BucketLSN)
 	}
-	fmt.Fprintln(w, "\nWrites may be missing that nodes which are given up have acknowledged without those that are left. So each volume gets a new generation, and its first flush fails.")
+	fmt.Fprintln(w, "\nWrites may be missing if only the lost nodes acknowledged them. Each volume therefore gets a new generation, and its first flush fails.")
 	for _, why := range reasons {
-		fmt.Fprintf(w, "Not going on: %s. %s\n", strings.Join(waiting[why], ", "), why)
+		fmt.Fprintf(w, "Not recovered: %s. %s\n", strings.Join(waiting[why], ", "), why)
 	}
 	if len(r.Awaited) > 0 {
-		fmt.Fprintf(w, "An earlier recovery has chosen copies of %s, which have not been used yet. If it is left, repeat this command with its file: without it those volumes go on with older copies, or wait.\n", names(r.Awaited))
+		fmt.Fprintf(w, "An earlier recovery selected replicas on %s that have not been used yet. If that node survives, repeat this command with its file; otherwise those volumes use older replicas or stay offline.\n", names(r.Awaited))
 	}
 	if !r.Done {
-		fmt.Fprintln(w, "Nothing was changed. To do it: the same command with --yes.")
+		fmt.Fprintln(w, "Nothing was changed. To recover, repeat the command with --yes.")
 		return
 	}
 	fmt.Fprintln(w, "Done. Start the gateway of this node.")
 	if len(r.Others) > 0 {
-		fmt.Fprintln(w, `On each other node that is left: "isergate cluster leave", start its gateway, and "isergate cluster join TOKEN" with a token from here.`)
+		fmt.Fprintln(w, `On each other surviving node, run "isergate cluster leave", start its gateway, and run "isergate cluster join TOKEN" with a token from this node.`)
 	}
 	if len(r.Lost) > 0 {
-		fmt.Fprintln(w, `Nodes that are given up are draining: "isergate cluster remove NODE" ends that, "isergate cluster undrain NODE" if one comes back and joins.`)
+		fmt.Fprintln(w, `Lost nodes are marked as draining. Run "isergate cluster remove NODE" to remove one, or "isergate cluster undrain NODE" if it rejoins.`)
 	}
 }
 
 func (c *cli) clusterLeave() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "leave", Short: "Have this node, whose gateway is stopped, forget its cluster, so that it can join again", Args: cobra.NoArgs,
-		Long: `Have this node, whose gateway is stopped, forget its cluster, so that it can join again as the same node, with the copies of
-volumes that it holds: after the others were recovered without it, or when its log of the cluster is damaged.`,
+		Use: "leave", Short: "Reset a stopped node's cluster membership so that it can rejoin", Args: cobra.NoArgs,
+		Long: `Reset a stopped node's cluster membership so that it can rejoin with the same identity and its existing replicas.
+Use this after the cluster was recovered without the node, or when its Raft log is damaged.`,
 	}
 	options := c.stoppedNode(cmd)
 	cmd.RunE = c.does(func(context.Context, []string) error {
@@ -168,8 +168,8 @@ volumes that it holds: after the others were recovered without it, or when its l
 		if err != nil {
 			return err
 		}
-		return c.done("This node is in no cluster any more. Start its gateway, and bring it into one: isergate cluster join TOKEN\n"+
-			"What it knew of the old cluster is kept in %s: delete that when the node has joined. To take the command back, copy the file \"identity\" from there into %s before the gateway is started.", kept, filepath.Dir(kept))
+		return c.done("This node has left the cluster. Start its gateway, then run: isergate cluster join TOKEN\nThe old cluster state is kept in %s: delete that when"+
+			" the node has joined. To undo this command, copy the file \"identity\" from there into %s before the gateway is started.", kept, filepath.Dir(kept))
 	})
 	return cmd
 }

@@ -37,22 +37,22 @@ func (c *cli) serve() *cobra.Command {
 		Long: `Run the gateway until SIGINT or SIGTERM. SIGHUP reloads the configuration.
 
 Without a configuration it keeps its data and an embedded bucket in ./isergate-data and
-listens on 127.0.0.1:3260. Flags override the configuration file. The first signal stops it in good
-order: everything acknowledged is in the journal or the bucket. The second one stops it at once.
+listens on 127.0.0.1:3260. Flags override the configuration file. The first signal stops it
+cleanly: all acknowledged writes are in the journal or the bucket. The second one stops it at once.
 
 A portal serves iSCSI over TCP and iSER over iWARP at the same port; the initiator chooses (with the
-kernel's: iscsiadm -I iser). transport=tcp or transport=iser keeps a portal to one of them.`,
+kernel's: iscsiadm -I iser). transport=tcp or transport=iser restricts a portal to one of them.`,
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&file, "config", "", "configuration file, YAML")
 	flags.StringVar(&dataDir, "data-dir", "", "directory of journal, maps, catalogue and API socket (default ./"+config.DefaultDataDir+")")
-	flags.StringVar(&bucket, "bucket", "", "home of new volumes: s3://bucket/prefix?endpoint=…&region=…, file:///directory or mem: (default file://DATA-DIR/bucket)")
-	flags.StringArrayVar(&portals, "portal", nil, "where initiators connect, by iSCSI over TCP and by iSER: "+config.PortalSyntax+", may be repeated (default 127.0.0.1:3260)")
+	flags.StringVar(&bucket, "bucket", "", "bucket for new volumes: s3://bucket/prefix?endpoint=…&region=…, file:///directory or mem: (default file://DATA-DIR/bucket)")
+	flags.StringArrayVar(&portals, "portal", nil, "listen address for iSCSI over TCP and iSER: "+config.PortalSyntax+", may be repeated (default 127.0.0.1:3260)")
 	flags.BoolVar(&demo, "demo", false, "serve a 1 GiB LUN, open to this machine, and print commands to paste")
 	flags.BoolVar(&open, "open", false, "let every initiator use every target; without it an initiator needs an ACL entry")
-	flags.StringVar(&clusterListen, "cluster-listen", "", "where the other nodes of a cluster connect, ADDR:PORT; see \"isergate cluster --help\"")
-	flags.StringVar(&zone, "zone", "", "what fails together with this node of a cluster: a rack, a room")
+	flags.StringVar(&clusterListen, "cluster-listen", "", "listen address for cluster traffic, ADDR:PORT; see \"isergate cluster --help\"")
+	flags.StringVar(&zone, "zone", "", "failure domain of this cluster node, such as a rack or room")
 	flags.StringVar(&logFormat, "log-format", "", "text or json (default text)")
 	flags.StringVar(&logLevel, "log-level", "", "debug, info, warn or error (default info)")
 	cmd.RunE = c.does(func(ctx context.Context, _ []string) error {

@@ -34,7 +34,7 @@ func (c *cli) target() *cobra.Command {
 		}),
 	}
 	remove := &cobra.Command{
-		Use: "delete IQN", Short: "Delete a target, its LUN map and its ACL; volumes stay", Args: cobra.ExactArgs(1),
+		Use: "delete IQN", Short: "Delete a target, its LUN map and its ACL; volumes are kept", Args: cobra.ExactArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if err := node.DeleteTarget(ctx, args[0]); err != nil {
 				return err
@@ -42,7 +42,7 @@ func (c *cli) target() *cobra.Command {
 			return c.done("Target %s deleted.", args[0])
 		}),
 	}
-	return group("target", "Targets, which initiators reach over iSCSI and iSER", create, list, remove)
+	return group("target", "Manage iSCSI and iSER targets", create, list, remove)
 }
 
 func printTargets(w io.Writer, targets []api.Target) {
@@ -83,7 +83,7 @@ func lunFlag(cmd *cobra.Command) func() *int {
 }
 
 func (c *cli) lun() *cobra.Command {
-	mapping := &cobra.Command{Use: "map IQN VOLUME", Short: "Map a volume at a target", Args: cobra.ExactArgs(2)}
+	mapping := &cobra.Command{Use: "map IQN VOLUME", Short: "Map a volume to a LUN of a target", Args: cobra.ExactArgs(2)}
 	number := lunFlag(mapping)
 	mapping.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		l, err := node.MapLUN(ctx, args[0], api.MapLUN{Volume: args[1], LUN: number()})
@@ -93,11 +93,11 @@ func (c *cli) lun() *cobra.Command {
 		return c.print(l, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is LUN %d of %s.\n", l.Volume, l.Number, args[0]) })
 	})
 	unmap := &cobra.Command{
-		Use: "unmap IQN LUN", Short: "Take a LUN away; its volume stays", Args: cobra.ExactArgs(2),
+		Use: "unmap IQN LUN", Short: "Unmap a LUN; its volume is kept", Args: cobra.ExactArgs(2),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			number, err := strconv.ParseUint(args[1], 10, 16)
 			if err != nil {
-				return api.Errorf(api.CodeInvalid, "%q is no LUN: use a number from 0 to 255", args[1])
+				return api.Errorf(api.CodeInvalid, "invalid LUN %q: use a number from 0 to 255", args[1])
 			}
 			if err := node.UnmapLUN(ctx, args[0], uint16(number)); err != nil {
 				return err
@@ -108,18 +108,18 @@ func (c *cli) lun() *cobra.Command {
 			return c.done("LUN %d of %s is unmapped.", number, args[0])
 		}),
 	}
-	return group("lun", "LUN maps", mapping, unmap)
+	return group("lun", "Manage LUN mappings", mapping, unmap)
 }
 
 func (c *cli) acl() *cobra.Command {
 	var user, secretFile, mutualUser, mutualSecretFile string
 	add := &cobra.Command{
-		Use: "add IQN INITIATOR", Short: "Let an initiator in, or replace its entry", Args: cobra.ExactArgs(2),
-		Long: `Let an initiator in, or replace its entry. With --chap-user it has to authenticate by CHAP; with
---mutual-user the target authenticates too. Secrets are at least 12 bytes and differ from each other.`,
+		Use: "add IQN INITIATOR", Short: "Allow an initiator to log in, or replace its entry", Args: cobra.ExactArgs(2),
+		Long: `Allow an initiator to log in, or replace its entry. With --chap-user it must authenticate by CHAP; with
+--mutual-user the target authenticates too. Secrets must be at least 12 bytes and differ from each other.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if mutualUser != "" && user == "" {
-				return api.Errorf(api.CodeInvalid, "--mutual-user needs --chap-user and --chap-secret-file too: only an initiator that authenticates can ask the target to")
+				return api.Errorf(api.CodeInvalid, "--mutual-user needs --chap-user and --chap-secret-file too: mutual CHAP requires initiator authentication")
 			}
 			r := api.AddACL{Initiator: args[1], CHAPUser: user, MutualUser: mutualUser}
 			var err error
@@ -145,7 +145,7 @@ func (c *cli) acl() *cobra.Command {
 	add.MarkFlagsRequiredTogether("mutual-user", "mutual-secret-file")
 
 	list := &cobra.Command{
-		Use: "list [IQN]", Short: "List who may log in", Args: cobra.MaximumNArgs(1),
+		Use: "list [IQN]", Short: "List ACL entries", Args: cobra.MaximumNArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			targets, err := node.Targets(ctx)
 			if err != nil {
@@ -155,15 +155,15 @@ func (c *cli) acl() *cobra.Command {
 		}),
 	}
 	remove := &cobra.Command{
-		Use: "remove IQN INITIATOR", Short: "Shut an initiator out, and end its sessions", Args: cobra.ExactArgs(2),
+		Use: "remove IQN INITIATOR", Short: "Revoke an initiator's access and close its sessions", Args: cobra.ExactArgs(2),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if err := node.RemoveACL(ctx, args[0], args[1]); err != nil {
 				return err
 			}
-			return c.done("%s may not log in to %s any more.", args[1], args[0])
+			return c.done("%s may no longer log in to %s.", args[1], args[0])
 		}),
 	}
-	return group("acl", "Which initiators may log in", add, list, c.aclRotate(), remove)
+	return group("acl", "Manage initiator access", add, list, c.aclRotate(), remove)
 }
 
 func (c *cli) printACLs(targets []api.Target, only []string) error {

@@ -35,9 +35,9 @@ func (p *policyFlags) add(cmd *cobra.Command, changes bool) {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&p.ack, "ack", "", "level at which a write is acknowledged: memory, local, quorum or object"+usual("local; in a cluster, quorum"))
-	flags.StringVar(&p.flush, "flush", "", "level that a flush or FUA write reaches, not below ack"+usual("local; in a cluster, quorum; ack if that is above"))
-	flags.StringVar(&p.onUnmet, "on-unmet", "", "while a level is out of reach: block, error or degrade"+usual("block"))
-	flags.Var(&p.budget, "dirty-budget", "most bytes that may be acknowledged and not in the bucket; 0: as the configuration says, else a quarter of the journal")
+	flags.StringVar(&p.flush, "flush", "", "level that a flush or FUA write reaches, not below ack"+usual("local; in a cluster, quorum; ack if that is higher"))
+	flags.StringVar(&p.onUnmet, "on-unmet", "", "action when a level is unavailable: block, error or degrade"+usual("block"))
+	flags.Var(&p.budget, "dirty-budget", "limit on acknowledged data not yet uploaded; 0 uses the configured value, or else a quarter of the journal")
 }
 
 func (c *cli) volumeCreate() *cobra.Command {
@@ -50,7 +50,7 @@ func (c *cli) volumeCreate() *cobra.Command {
 	cmd := &cobra.Command{Use: "create NAME --size SIZE", Short: "Create a volume", Args: cobra.ExactArgs(1)}
 	cmd.Flags().Var(&bytes, "size", "1MiB to 64TiB, thin; for example 10GiB")
 	cmd.Flags().Var(&block, "block-size", "logical block `SIZE`: 512 or 4K")
-	cmd.Flags().StringVar(&target, "target", "", "map it at this target, which is created if it is not there")
+	cmd.Flags().StringVar(&target, "target", "", "map the volume to this target, creating the target if needed")
 	policy.add(cmd, false)
 	number := lunFlag(cmd)
 	if err := cmd.MarkFlagRequired("size"); err != nil {
@@ -66,7 +66,7 @@ func (c *cli) volumeCreate() *cobra.Command {
 		}
 		c.noteRounding(int64(bytes.Size), v)
 		if v.BucketDownSince != nil {
-			c.warn("the bucket of volume %s does not answer at present, and what is written stays in this node's journal until it does: see \"isergate status\"", v.Name)
+			c.warn("bucket unreachable for volume %s; writes stay in this node's journal until it is reachable: see \"isergate status\"", v.Name)
 		}
 		return c.print(v, func(w io.Writer) {
 			fmt.Fprintf(w, "Volume %s (%s) of %s created", v.Name, v.UUID, size(v.SizeBytes))
@@ -111,7 +111,7 @@ func mappings(v api.Volume) string {
 
 func (c *cli) volumeShow() *cobra.Command {
 	return &cobra.Command{
-		Use: "show NAME", Short: "Show a volume: its contract, and how far each level is", Args: cobra.ExactArgs(1),
+		Use: "show NAME", Short: "Show a volume's persistence contract and the progress of each level", Args: cobra.ExactArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			v, err := node.Volume(ctx, args[0])
 			if err != nil {
@@ -144,7 +144,7 @@ func printVolume(w io.Writer, v api.Volume) {
 		state += ": " + v.Reason
 	}
 	if v.BucketDownSince != nil {
-		state += "; its bucket does not answer since " + when(v.BucketDownSince) + ": reads that are not cached wait, the dirty backlog grows"
+		state += "; bucket unreachable since " + when(v.BucketDownSince) + ": uncached reads wait, and the dirty backlog grows"
 	}
 	row(w, "State", state)
 	policy := policyOf(v)
@@ -162,20 +162,20 @@ func printVolume(w io.Writer, v api.Volume) {
 				synced++
 			}
 		}
-		row(w, "Served by", fmt.Sprintf("node %s; %d of %d copies in sync", v.Owner[:8], synced, len(v.Replicas)))
+		row(w, "Served by", fmt.Sprintf("node %s; %d of %d replicas in sync", v.Owner[:8], synced, len(v.Replicas)))
 		if synced > 1 {
-			who = fmt.Sprintf("all %d copies", synced)
+			who = fmt.Sprintf("all %d replicas", synced)
 		}
 	}
 	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", v.Epoch, v.Generation))
 	printWatermarks(w, v.Watermarks)
 	row(w, "Dirty", fmt.Sprintf("%s of %s, oldest %s", size(v.DirtyBytes), size(v.DirtyBudgetBytes), when(v.OldestDirty)))
 	if v.WritersSlowed {
-		row(w, "Writers", "slowed since "+when(v.WritersSlowedSince)+": the dirty budget is nearly used up")
+		row(w, "Writers", "throttled since "+when(v.WritersSlowedSince)+": the dirty budget is nearly exhausted")
 	}
 	row(w, "Forecast", forecast(v.Forecast, who))
 	if v.DestageFailing != nil {
-		row(w, "Destage fails", "since "+when(v.DestageFailing))
+		row(w, "Destage error", "since "+when(v.DestageFailing))
 	}
 	row(w, "In the bucket", fmt.Sprintf("%s, %s", size(v.ObjectBytes), v.Bucket))
 	if v.LastObjectError != "" && !strings.Contains(v.Reason, v.LastObjectError) {
@@ -193,7 +193,7 @@ func printReservations(w io.Writer, r *api.Reservations) {
 	if r == nil {
 		return
 	}
-	until := "ends with a restart of the gateway"
+	until := "cleared when the gateway restarts"
 	if r.SurviveRestart {
 		until = "survives a restart"
 	}
@@ -209,16 +209,16 @@ func printReservations(w io.Writer, r *api.Reservations) {
 
 func (c *cli) volumeUnreserve() *cobra.Command {
 	return &cobra.Command{
-		Use: "unreserve NAME", Short: "Clear a volume's persistent reservations, for initiators that are gone", Args: cobra.ExactArgs(1),
-		Long: `Clear a volume's persistent reservation and all registrations, for initiators that are gone and left it
-reserved. Those that are there learn of it, and have to register anew: a cluster that is alive may stop using the volume.`,
+		Use: "unreserve NAME", Short: "Clear a volume's stale persistent reservations", Args: cobra.ExactArgs(1),
+		Long: `Clear a volume's persistent reservation and all registrations, for example after the holder was retired.
+Connected initiators are notified and must register again: a running host cluster may stop using the volume.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			was, err := node.ClearReservations(ctx, args[0])
 			if err != nil {
 				return err
 			}
 			return c.print(was, func(w io.Writer) {
-				fmt.Fprintf(w, "Reservations of volume %s cleared. There were: %s.\n", args[0], was)
+				fmt.Fprintf(w, "Reservations of volume %s cleared. Removed: %s.\n", args[0], was)
 			})
 		}),
 	}
@@ -245,7 +245,7 @@ func (c *cli) volumeResize() *cobra.Command {
 				return err
 			}
 			c.noteRounding(asked, v)
-			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s has %s.\n", v.Name, size(v.SizeBytes)) })
+			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is now %s.\n", v.Name, size(v.SizeBytes)) })
 		}),
 	}
 }
@@ -254,9 +254,9 @@ func (c *cli) volumeDelete() *cobra.Command {
 	var purge, lost bool
 	cmd := &cobra.Command{
 		Use: "delete NAME", Short: "Delete a volume from the gateway; the bucket keeps it unless --purge", Args: cobra.ExactArgs(1),
-		Long: `Delete a volume from the gateway. It must not be mapped. Without --purge everything acknowledged is
-brought to the bucket first, and the bucket keeps the volume: "isergate volume restore" brings it back. Of a volume
-that is fenced, what is not in the bucket ("dirty" in volume show) is lost: the bucket belongs to a newer owner.`,
+		Long: `Delete a volume from the gateway. It must not be mapped. Without --purge all acknowledged writes are
+uploaded first, and the bucket keeps the volume for "isergate volume restore". Deleting a fenced volume
+discards its dirty data (see "isergate volume show"), because the bucket belongs to a newer owner.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			v, err := node.Volume(ctx, args[0])
 			if err != nil && api.CodeOf(err) != api.CodeConflict { // with that one the deletion itself says more
@@ -274,7 +274,7 @@ that is fenced, what is not in the bucket ("dirty" in volume show) is lost: the 
 			return c.done("%s", deleted(args[0], v, purge))
 		}),
 	}
-	cmd.Flags().BoolVar(&lost, "lost", false, "also if not all of it is in its bucket, and, in a cluster, no node is there that has it: the bucket keeps what it has")
+	cmd.Flags().BoolVar(&lost, "lost", false, "force deletion, discarding writes not yet uploaded, even if no in-sync replica is online")
 	cmd.Flags().BoolVar(&purge, "purge", false, "delete its objects in the bucket too")
 	return cmd
 }
@@ -283,9 +283,9 @@ that is fenced, what is not in the bucket ("dirty" in volume show) is lost: the 
 func deleted(name string, v api.Volume, purge bool) string {
 	switch {
 	case purge:
-		return fmt.Sprintf("Volume %s deleted, its objects too.", name)
+		return fmt.Sprintf("Volume %s deleted and its objects purged.", name)
 	case v.State == "fenced" && v.DirtyBytes > 0:
-		return fmt.Sprintf("Volume %s deleted here; the bucket keeps it as its newer owner has it. %s that only this node's journal held are lost.", name, size(v.DirtyBytes))
+		return fmt.Sprintf("Volume %s deleted here; the bucket keeps the newer owner's data. %s that only this node's journal held are lost.", name, size(v.DirtyBytes))
 	}
 	return fmt.Sprintf("Volume %s deleted; the bucket keeps it.", name)
 }
@@ -304,9 +304,9 @@ func (c *cli) volumeProgress(ctx context.Context, node *api.Client, what, name s
 func (c *cli) volumeSet() *cobra.Command {
 	var policy policyFlags
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Change a volume's persistence policy or cache mode while it is used", Args: cobra.ExactArgs(1),
-		Long: `Change a volume's persistence policy while it is used. What is not given stays as it is, except that a higher
---ack takes flush along. Initiators learn of it by a unit attention.`,
+		Use: "set NAME", Short: "Change a volume's persistence policy or cache mode online", Args: cobra.ExactArgs(1),
+		Long: `Change a volume's persistence policy online. Omitted settings are unchanged, except that a higher
+--ack also raises the flush level. Initiators are notified by a unit attention.`,
 	}
 	policy.add(cmd, true)
 	mode := cmd.Flags().String("cache", "", "pinned keeps the whole volume in the read cache; auto allows eviction")
@@ -345,7 +345,7 @@ func (c *cli) volumeWait() *cobra.Command {
 	var level string
 	var timeout time.Duration
 	cmd := &cobra.Command{
-		Use: "wait NAME --level LEVEL", Short: "Wait until everything acknowledged so far is at a level (the persistence barrier)", Args: cobra.ExactArgs(1),
+		Use: "wait NAME --level LEVEL", Short: "Wait until all writes acknowledged so far reach a level (the persistence barrier)", Args: cobra.ExactArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if timeout <= 0 {
 				return api.Errorf(api.CodeInvalid, "--timeout %s: use a time above zero", timeout)
@@ -360,10 +360,10 @@ func (c *cli) volumeWait() *cobra.Command {
 				return err
 			}
 			if level == "object" && v.BucketDownSince != nil {
-				c.warn("the bucket of volume %s does not answer at present: see \"isergate status\"", v.Name)
+				c.warn("bucket unreachable for volume %s: see \"isergate status\"", v.Name)
 			}
 			return c.print(v, func(w io.Writer) {
-				fmt.Fprintf(w, "Everything that volume %s acknowledged before the call is at level %s.\n", v.Name, level)
+				fmt.Fprintf(w, "All writes that volume %s acknowledged before this command are at level %s.\n", v.Name, level)
 			})
 		}),
 	}

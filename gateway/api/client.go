@@ -54,13 +54,13 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 	}
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.User != nil {
-		return nil, Errorf(CodeInvalid, "%q is no API address: use unix:PATH or https://HOST:PORT", address)
+		return nil, Errorf(CodeInvalid, "invalid API address %q: use unix:PATH or https://HOST:PORT", address)
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if o.CAFile != "" {
 		text, err := textfile.ReadLimit(o.CAFile, maxResponse)
 		if err != nil {
-			return nil, Errorf(CodeInvalid, "certificates to trust: %w", err)
+			return nil, Errorf(CodeInvalid, "CA certificates: %w", err)
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(text) {
@@ -123,7 +123,7 @@ func call[Result any](ctx context.Context, c *Client, method, path string, reque
 		return result, failed.Error
 	}
 	if err := json.Unmarshal(text, &result); err != nil {
-		return result, Errorf(CodeInternal, "%s answered what this program does not understand: %w", c.address, err)
+		return result, Errorf(CodeInternal, "invalid response from %s: %w", c.address, err)
 	}
 	return result, nil
 }
@@ -137,7 +137,7 @@ func (c *Client) unreached(err error) error {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return err
 	case Unreachable(err):
-		return Errorf(CodeUnavailable, "no gateway answers at %s: start one with \"isergate serve\", or name its socket with --api unix:PATH (%w)", c.address, err)
+		return Errorf(CodeUnavailable, "no gateway is reachable at %s: start one with \"isergate serve\", or name its socket with --api unix:PATH (%w)", c.address, err)
 	case errors.Is(err, fs.ErrPermission):
 		return Errorf(CodeDenied, "%s: permission denied: run as the user that runs the gateway (%w)", c.address, err)
 	}

@@ -67,7 +67,7 @@ func Handler(o Options) http.Handler {
 	handle("DELETE /v1/targets/{target}/luns/{lun}", func(r *http.Request) (any, error) {
 		lun, err := strconv.ParseUint(r.PathValue("lun"), 10, 16)
 		if err != nil {
-			return nil, Errorf(CodeInvalid, "%q is no logical unit number", r.PathValue("lun"))
+			return nil, Errorf(CodeInvalid, "invalid logical unit number %q", r.PathValue("lun"))
 		}
 		return struct{}{}, s.service.UnmapLUN(r.Context(), r.PathValue("target"), uint16(lun))
 	})
@@ -87,7 +87,7 @@ func Handler(o Options) http.Handler {
 	s.renaming(handle)
 	s.site(handle)
 	handle("/", func(r *http.Request) (any, error) {
-		return nil, Errorf(CodeNotFound, "no such call: %s %s", r.Method, r.URL.Path)
+		return nil, Errorf(CodeNotFound, "no such route: %s %s", r.Method, r.URL.Path)
 	})
 	if o.Metrics != nil {
 		mux.Handle("GET /metrics", o.Metrics)
@@ -146,7 +146,7 @@ func (s *server) receive(w http.ResponseWriter, r *http.Request) error {
 	case errors.As(err, &tooLarge):
 		return Errorf(CodeInvalid, "the request is larger than %d bytes", limit)
 	case err != nil:
-		return Errorf(CodeInvalid, "the request did not arrive: %w", err)
+		return Errorf(CodeInvalid, "cannot read the request: %w", err)
 	}
 	return nil
 }
@@ -156,7 +156,7 @@ func (s *server) fail(w http.ResponseWriter, r *http.Request, err error) {
 	switch {
 	case errors.As(err, &e):
 	case errors.Is(err, context.Canceled):
-		e = Errorf(CodeUnavailable, "the request was given up")
+		e = Errorf(CodeUnavailable, "the request was cancelled")
 	default:
 		e = Errorf(CodeInternal, "%w", err)
 	}
@@ -193,7 +193,7 @@ func decode(r *http.Request, into any) error {
 		}
 	}
 	if err != nil {
-		return Errorf(CodeInvalid, "the request is not what this call takes: %w", err)
+		return Errorf(CodeInvalid, "invalid request body: %w", err)
 	}
 	return nil
 }

@@ -86,7 +86,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 			}
 		}
 		if err := next.Check(); err != nil {
-			return fmt.Errorf("catalog: the cluster cannot take over what this node serves: %w", err)
+			return fmt.Errorf("catalog: the cluster cannot take over this node's volumes and targets: %w", err)
 		}
 		return a.write(s, &next, epochs)
 	})
@@ -98,7 +98,7 @@ func (a *Agreed) update(change func(*meta.State) error) (State, error) {
 	defer cancel()
 	err := a.m.Update(ctx, change)
 	if errors.Is(err, cluster.ErrUncertain) {
-		err = fmt.Errorf("%w: %w: look again before you repeat it", ErrUncertain, err)
+		err = fmt.Errorf("%w: %w: check the current state before retrying", ErrUncertain, err)
 	}
 	return a.State(), err
 }
@@ -253,7 +253,7 @@ func (a *Agreed) unseal(target string, acl *meta.ACL) *CHAP {
 		}
 		plain, err := a.m.Unseal(place(target, acl.Initiator, which), sealed)
 		if err != nil {
-			a.log.Error("a CHAP secret cannot be read, and lets nobody in: set it again", "target", target, "initiator", acl.Initiator, "err", err)
+			a.log.Error("cannot read a CHAP secret, so its logins are refused: set it again", "target", target, "initiator", acl.Initiator, "err", err)
 			plain = bytes.Repeat([]byte{0}, MaxSecretBytes)
 			_, _ = rand.Read(plain) // it never fails
 		}

@@ -278,10 +278,10 @@ var volumeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 // CheckVolumeName says what is wrong with a volume's name.
 func CheckVolumeName(name string) error {
 	if !volumeName.MatchString(name) {
-		return fmt.Errorf("%q is no volume name: use 1 to 64 letters, digits, dots, underscores and dashes, the first a letter or digit", name)
+		return fmt.Errorf("invalid volume name %q: use 1 to 64 letters, digits, dots, underscores and dashes, the first a letter or digit", name)
 	}
 	if _, err := uuid.Parse(name); err == nil {
-		return fmt.Errorf("%q is no volume name: it reads as a UUID", name)
+		return fmt.Errorf("invalid volume name %q: it must not be a UUID", name)
 	}
 	return nil
 }
@@ -323,7 +323,7 @@ func (c CHAP) Check() error {
 	if c.MutualUser != "" || len(c.MutualSecret) > 0 {
 		check("the mutual CHAP", c.MutualUser, c.MutualSecret)
 		if string(c.Secret) == string(c.MutualSecret) {
-			faults = append(faults, "the two secrets must differ: with equal ones an initiator could have its own challenge answered")
+			faults = append(faults, "the two secrets must differ: equal secrets allow a reflection attack")
 		}
 	}
 	if faults != nil {
@@ -349,7 +349,7 @@ func (s *State) Check() error {
 	names, ids := map[string]bool{}, map[uuid.UUID]bool{}
 	for _, v := range s.Volumes {
 		if names[v.Name] || ids[v.ID] || v.ID == uuid.Nil {
-			fault("volume %s (%s) is there twice or has no identity", v.Name, v.ID)
+			fault("volume %s (%s) is listed twice or has no identity", v.Name, v.ID)
 		}
 		names[v.Name], ids[v.ID] = true, true
 		if err := v.check(); err != nil {
@@ -359,7 +359,7 @@ func (s *State) Check() error {
 	reserved := map[uuid.UUID]bool{}
 	for _, r := range s.Reservations {
 		if reserved[r.Volume] || !ids[r.Volume] || len(r.Registrants) == 0 {
-			fault("reservations of volume %s are there twice or of nobody, or the volume is not there", r.Volume)
+			fault("reservations of volume %s are listed twice or have no registrant, or the volume does not exist", r.Volume)
 		}
 		reserved[r.Volume] = true
 		if err := r.Check(); err != nil {
@@ -370,7 +370,7 @@ func (s *State) Check() error {
 	for i := range s.Targets {
 		t := &s.Targets[i]
 		if targets[t.Name] {
-			fault("target %s is there twice", t.Name)
+			fault("target %s is listed twice", t.Name)
 		}
 		targets[t.Name] = true
 		if err := t.check(ids); err != nil {
@@ -402,7 +402,7 @@ func (v *Volume) check() error {
 
 func (t *Target) check(volumes map[uuid.UUID]bool) error {
 	if name, err := CheckName(t.Name); err != nil || name != t.Name {
-		return fmt.Errorf("%q is no iSCSI name in lower case", t.Name)
+		return fmt.Errorf("%q is not a lower-case iSCSI name", t.Name)
 	}
 	if len(t.ACLs) > MaxACLsPerTarget {
 		return fmt.Errorf("more than %d ACL entries", MaxACLsPerTarget)
@@ -410,7 +410,7 @@ func (t *Target) check(volumes map[uuid.UUID]bool) error {
 	numbers := map[uint16]bool{}
 	for _, lun := range t.LUNs {
 		if lun.Number > MaxLUN || numbers[lun.Number] {
-			return fmt.Errorf("LUN %d is there twice or above %d", lun.Number, MaxLUN)
+			return fmt.Errorf("LUN %d is listed twice or above %d", lun.Number, MaxLUN)
 		}
 		numbers[lun.Number] = true
 		if !volumes[lun.Volume] {
@@ -420,7 +420,7 @@ func (t *Target) check(volumes map[uuid.UUID]bool) error {
 	initiators := map[string]bool{}
 	for _, acl := range t.ACLs {
 		if name, err := CheckInitiatorName(acl.Initiator); err != nil || name != acl.Initiator || initiators[name] {
-			return fmt.Errorf("ACL entry %q is there twice or no iSCSI name in lower case", acl.Initiator)
+			return fmt.Errorf("ACL entry %q is listed twice or is not a lower-case iSCSI name", acl.Initiator)
 		}
 		initiators[acl.Initiator] = true
 		if acl.Previous != nil && (acl.CHAP == nil || acl.Previous.Check() != nil) {

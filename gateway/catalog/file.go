@@ -105,7 +105,7 @@ func Decode(text []byte) (State, error) {
 		return corrupt("version %q", fields[1])
 	}
 	if number < version || number > withPins {
-		return State{}, fmt.Errorf("%w: %d, this program knows %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withPins)
+		return State{}, fmt.Errorf("%w: %d, this program supports %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withPins)
 	}
 	if len(fields) != 4 {
 		return corrupt("header has %d fields", len(fields))
@@ -195,7 +195,7 @@ func openFile(dir string, disk disk) (*File, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if _, err := os.Stat(previous); err == nil {
-			return nil, fmt.Errorf("%w: %s is missing and %s is there: copy the latter to the former to go back to the state before the last change", ErrCorrupt, path, previousName)
+			return nil, fmt.Errorf("%w: %s is missing and %s exists: copy the latter to the former to go back to the state before the last change", ErrCorrupt, path, previousName)
 		}
 		f.state = State{Node: uuid.New()}
 		if err := f.writeLocked(f.state); err != nil {

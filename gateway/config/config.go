@@ -322,7 +322,7 @@ func (c *Config) Complete() (faults []Fault) {
 		c.Portals = []Portal{{Listen: "127.0.0.1:3260"}}
 	}
 	if !slices.ContainsFunc(c.Portals, func(p Portal) bool { return p.Redirect == "" }) {
-		fault("portals", "all have redirect=%s: initiators have to be sent somewhere, add one without it", RedirectOwner)
+		fault("portals", "all have redirect=%s: add a portal without it as the destination for redirects", RedirectOwner)
 	}
 	seen := map[string]bool{}
 	for i := range c.Portals {
@@ -331,7 +331,7 @@ func (c *Config) Complete() (faults []Fault) {
 			p.Transport = TransportAuto
 		}
 		if seen[p.Listen] && !strings.HasSuffix(p.Listen, ":0") {
-			fault("portals", "%s is there twice", p.Listen)
+			fault("portals", "%s is listed twice", p.Listen)
 		}
 		seen[p.Listen] = true
 		if c.Demo && !p.Loopback() {
@@ -356,13 +356,13 @@ func (c *Config) Complete() (faults []Fault) {
 	}
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(c.Log.Level)); err != nil {
-		fault("log.level", "%q is no level: use debug, info, warn or error", c.Log.Level)
+		fault("log.level", "invalid level %q: use debug, info, warn or error", c.Log.Level)
 	}
 	if c.Log.Format = strings.ToLower(c.Log.Format); c.Log.Format == "" {
 		c.Log.Format = "text"
 	}
 	if c.Log.Format != "text" && c.Log.Format != "json" {
-		fault("log.format", "%q is no format: use text or json", c.Log.Format)
+		fault("log.format", "invalid format %q: use text or json", c.Log.Format)
 	}
 	given := c.Memory != 0
 	complete(&c.Memory, "memory", units.GiB, leastMemory, units.TiB, fault)
@@ -372,7 +372,7 @@ func (c *Config) Complete() (faults []Fault) {
 	if least := c.partsMemory(); !given {
 		c.Memory = max(c.Memory, c.neededMemory()) // the parts say what it is
 	} else if c.Memory < least && c.Memory >= leastMemory {
-		fault("memory", "%s does not hold its parts: cache.arena %s and half of it, cache.map_memory %s, cache.read_cache_memory %s, iser.memory %s, and %s for the rest: give at least %s, or less to them",
+		fault("memory", "%s is too small for cache.arena %s plus half, cache.map_memory %s, cache.read_cache_memory %s, iser.memory %s, and %s for the rest: set at least %s, or reduce those settings",
 			c.Memory, c.Cache.Arena, c.Cache.MapMemory, c.Cache.ReadCacheMemory, c.ISER.Memory, otherMemory, least)
 	}
 	c.Destage.complete(fault)
@@ -386,14 +386,14 @@ func (c *Config) completeBucket(fault faultFunc) {
 	scheme, rest, ok := strings.Cut(c.Bucket.URL, ":")
 	switch {
 	case !ok:
-		fault("bucket.url", "%q is no bucket URL: use s3://bucket/prefix, file:///directory or mem:", c.Bucket.URL)
+		fault("bucket.url", "invalid bucket URL %q: use s3://bucket/prefix, file:///directory or mem:", c.Bucket.URL)
 	case scheme == "s3" || scheme == "mem":
 	case scheme == "file":
 		if !strings.HasPrefix(rest, "///") {
 			fault("bucket.url", "%q needs an absolute path: file:///directory", c.Bucket.URL)
 		}
 	default:
-		fault("bucket.url", "%q is no scheme of a bucket URL: use s3, file or mem", scheme)
+		fault("bucket.url", "invalid bucket URL scheme %q: use s3, file or mem", scheme)
 	}
 	if scheme == "s3" || scheme == "mem" || strings.HasPrefix(rest, "///") {
 		if _, err := objectstore.ParseURL(c.Bucket.URL); err != nil {
@@ -418,16 +418,16 @@ func (c *Config) completeListeners(fault faultFunc) {
 		}
 		if l.Advertise != "" {
 			if host, port, err := splitHostPort(l.Advertise); err != nil || host == "" || port == "0" {
-				fault("cluster.advertise", "%q is no HOST:PORT that others can connect to", l.Advertise)
+				fault("cluster.advertise", "invalid address %q: use a HOST:PORT that other nodes can connect to", l.Advertise)
 			}
 		}
 		for _, p := range c.Portals {
 			if strings.HasSuffix(p.Listen, ":0") {
-				fault("portals", "%s: the portals of a cluster's node need a port of their own", p.Listen)
+				fault("portals", "%s: portals of a cluster node need a fixed port", p.Listen)
 			}
 		}
 	} else if l.Advertise != "" || l.Zone != "" {
-		fault("cluster.listen", "is needed too")
+		fault("cluster.listen", "is also required")
 	}
 	if c.API.Listen != "" {
 		if _, _, err := splitHostPort(c.API.Listen); err != nil {

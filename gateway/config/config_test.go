@@ -200,20 +200,20 @@ iser: {memory: 1MiB}
 	}
 	for _, want := range []string{
 		path + ":1: dta_dir: unknown key",
-		path + ":3: bucket.url: \"ftp\" is no scheme",
-		path + ":4: bucket.requests: \"many\" is no whole number",
-		path + ":6: portals: portal \"localhost:3260\": \"localhost\" is no IP address",
+		path + ":3: bucket.url: invalid bucket URL scheme \"ftp\"",
+		path + ":4: bucket.requests: \"many\" is not a whole number",
+		path + ":6: portals: portal \"localhost:3260\": invalid IP address \"localhost\"",
 		path + ":7: portals:",
 		path + ":8: portals:",
-		path + ":9: portals: portal \"127.0.0.1:1,transport=rdma\": \"rdma\" is no transport",
-		path + ":10: portals: portal \"127.0.0.1:1,transport=tcp,transport=tcp\": transport is there twice",
+		path + ":9: portals: portal \"127.0.0.1:1,transport=rdma\": invalid transport \"rdma\"",
+		path + ":10: portals: portal \"127.0.0.1:1,transport=tcp,transport=tcp\": transport is listed twice",
 		path + ":11: portals: portal \"127.0.0.1:1,weight=1\": only advertise=HOST:PORT, transport=",
 		path + ":12: open: \"maybe\" is neither true nor false",
 		path + ":14: api.listen: needs a certificate, set by api.tls_cert",
 		path + ":14: api.listen: needs a private key, set by api.tls_key",
 		path + ":14: api.listen: needs a file with the token that clients present, set by api.token_file",
 		path + ":16: debug.pprof: 0.0.0.0:6060 is not a loopback address",
-		path + ":18: cache.journal: \"10 bananas\" is no size",
+		path + ":18: cache.journal: invalid size \"10 bananas\"",
 		path + ":19: cache.object_age: invalid duration \"5\"",
 		path + ":20: cache.destage_parallel: 1000 is outside",
 		path + ":21: cache: is already set in line 17",
@@ -241,7 +241,7 @@ func TestEmptyFlagsAndBucketURLs(t *testing.T) {
 	level := "loud"
 	path := write(t, "log: {level: info}\nportals: [127.0.0.1:1]\n")
 	_, err = Load(path, Flags{LogLevel: &level, Portals: []string{"127.0.0.1:2", "127.0.0.1:2"}})
-	for _, want := range []string{"--log-level: \"loud\" is no level", "--portal: 127.0.0.1:2 is there twice"} {
+	for _, want := range []string{"--log-level: invalid level \"loud\"", "--portal: 127.0.0.1:2 is listed twice"} {
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), path) {
 			t.Errorf("missing %q in %v", want, err)
 		}
@@ -332,7 +332,7 @@ func FuzzConfig(f *testing.F) {
 
 func TestPortalsThatOnlyRedirect(t *testing.T) {
 	_, err := Load("", Flags{Portals: []string{"127.0.0.1:1,redirect=owner"}})
-	if err == nil || !strings.Contains(err.Error(), "add one without it") {
+	if err == nil || !strings.Contains(err.Error(), "add a portal without it") {
 		t.Errorf("%v", err)
 	}
 }

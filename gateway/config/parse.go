@@ -91,7 +91,7 @@ var (
 
 func (p *parser) value(key string, node *yaml.Node, into reflect.Value) {
 	if node.Kind == yaml.AliasNode || node.Anchor != "" {
-		p.fault(key, node.Line, "anchors and aliases are not used here: write the value out")
+		p.fault(key, node.Line, "anchors and aliases are not supported: write the value out")
 		return
 	}
 	if node.Kind == yaml.ScalarNode && node.Tag == "!!null" {
@@ -117,7 +117,7 @@ func (p *parser) mapping(key string, node *yaml.Node, into reflect.Value) {
 		if key == "" {
 			key = "the file"
 		}
-		p.fault(key, node.Line, "takes keys with values")
+		p.fault(key, node.Line, "must be a mapping of keys to values")
 		return
 	}
 	fields := map[string]reflect.Value{}
@@ -138,7 +138,7 @@ func (p *parser) mapping(key string, node *yaml.Node, into reflect.Value) {
 		}
 		field, known := fields[name.Value]
 		if name.Kind != yaml.ScalarNode || !known {
-			p.fault(path, name.Line, "unknown key: known here are %s", strings.Join(names, ", "))
+			p.fault(path, name.Line, "unknown key: valid keys are %s", strings.Join(names, ", "))
 			continue
 		}
 		if before, twice := p.lines[path]; twice {
@@ -227,7 +227,7 @@ func (p *parser) scalar(key string, node *yaml.Node, into reflect.Value) {
 	case reflect.Int:
 		number, err := strconv.Atoi(node.Value)
 		if err != nil {
-			p.fault(key, node.Line, "%q is no whole number", node.Value)
+			p.fault(key, node.Line, "%q is not a whole number", node.Value)
 			return
 		}
 		into.SetInt(int64(number))

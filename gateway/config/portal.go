@@ -41,7 +41,7 @@ func ParsePortal(text string) (Portal, error) {
 		return Portal{}, fmt.Errorf("portal %q: %w", text, err)
 	}
 	if host != "" && net.ParseIP(strings.Trim(host, "[]")) == nil {
-		return Portal{}, fmt.Errorf("portal %q: %q is no IP address: listen on an address of this machine, and advertise a name with advertise=NAME:PORT", text, host)
+		return Portal{}, fmt.Errorf("portal %q: invalid IP address %q: listen on an address of this machine, and advertise a name with advertise=NAME:PORT", text, host)
 	}
 	for _, part := range parts[1:] {
 		key, value, _ := strings.Cut(strings.TrimSpace(part), "=")
@@ -59,7 +59,7 @@ func ParsePortal(text string) (Portal, error) {
 			field = &p.Advertise
 		case "transport":
 			if value = strings.ToLower(value); value != TransportAuto && value != TransportTCP && value != TransportISER {
-				return Portal{}, fmt.Errorf("portal %q: %q is no transport: use auto, tcp or iser", text, value)
+				return Portal{}, fmt.Errorf("portal %q: invalid transport %q: use auto, tcp or iser", text, value)
 			}
 			field = &p.Transport
 		case "redirect":
@@ -71,7 +71,7 @@ func ParsePortal(text string) (Portal, error) {
 			return Portal{}, fmt.Errorf("portal %q: only advertise=HOST:PORT, transport=auto|tcp|iser and redirect=owner may follow the address", text)
 		}
 		if *field != "" {
-			return Portal{}, fmt.Errorf("portal %q: %s is there twice", text, key)
+			return Portal{}, fmt.Errorf("portal %q: %s is listed twice", text, key)
 		}
 		*field = value
 	}
@@ -95,11 +95,11 @@ func splitHostPort(text string) (host, port string, err error) {
 		return "", "", fmt.Errorf("%q is not ADDR:PORT", text)
 	}
 	if n := len(port); n == 0 || n > 5 || strings.Trim(port, "0123456789") != "" {
-		return "", "", fmt.Errorf("%q is no port number", port)
+		return "", "", fmt.Errorf("invalid port number %q", port)
 	}
 	var number int
 	if _, err := fmt.Sscanf(port, "%d", &number); err != nil || number > 65535 {
-		return "", "", fmt.Errorf("%q is no port number", port)
+		return "", "", fmt.Errorf("invalid port number %q", port)
 	}
 	return host, port, nil
 }

@@ -50,12 +50,12 @@ func ParseRate(text string) (Rate, error) {
 		size, ok = size/8, true
 	}
 	if !ok || err != nil {
-		return 0, fmt.Errorf("%q is no rate: write for example 50MiB/s, 400Mbit/s or unlimited", text)
+		return 0, fmt.Errorf("invalid rate %q: use a value such as 50MiB/s, 400Mbit/s or unlimited", text)
 	}
 	if r := Rate(size); r >= minRate {
 		return r, nil
 	}
-	return 0, fmt.Errorf("%s is less than the %s that keep objects going at all", text, minRate)
+	return 0, fmt.Errorf("%s is less than the minimum of %s", text, minRate)
 }
 
 // String is the inverse of ParseRate.
@@ -84,12 +84,12 @@ var dayNames = [7]string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
 func ParseWindow(text string) (Window, error) {
 	parts := strings.Fields(text)
 	if len(parts) != 3 {
-		return Window{}, fmt.Errorf("%q is no window: write %s", text, WindowSyntax)
+		return Window{}, fmt.Errorf("invalid window %q: write %s", text, WindowSyntax)
 	}
 	w := Window{text: parts[0] + " " + parts[1]}
 	from, to, ok := strings.Cut(parts[1], "-")
 	if !ok {
-		return Window{}, fmt.Errorf("window %q: %q is no time: write %s", text, parts[1], WindowSyntax)
+		return Window{}, fmt.Errorf("window %q: invalid time %q: write %s", text, parts[1], WindowSyntax)
 	}
 	var errs [4]error
 	errs[0] = w.parseDays(strings.ToLower(parts[0]))
@@ -101,7 +101,7 @@ func ParseWindow(text string) (Window, error) {
 	}
 	switch w.from {
 	case w.to:
-		return Window{}, fmt.Errorf("window %q: it ends when it begins: write another end, or 00:00-24:00 for the whole day", text)
+		return Window{}, fmt.Errorf("window %q: start and end are equal: use another end, or 00:00-24:00 for the whole day", text)
 	case dayMinutes:
 		return Window{}, fmt.Errorf("window %q: it begins at the end of the day: write 00:00-%s and the next day", text, to)
 	}
@@ -120,7 +120,7 @@ func (w *Window) parseDays(text string) error {
 				return i, nil
 			}
 		}
-		return 0, fmt.Errorf("%q is no day: use mon, tue, wed, thu, fri, sat, sun, ranges like mon-fri, or daily", name)
+		return 0, fmt.Errorf("invalid day %q: use mon, tue, wed, thu, fri, sat, sun, ranges like mon-fri, or daily", name)
 	}
 	for _, part := range strings.Split(text, ",") {
 		first, last, ok := strings.Cut(part, "-")
@@ -137,7 +137,7 @@ func (w *Window) parseDays(text string) error {
 		}
 		for ; ; a = (a + 1) % 7 {
 			if w.days[a] {
-				return fmt.Errorf("%s is there twice", dayNames[a])
+				return fmt.Errorf("%s is listed twice", dayNames[a])
 			}
 			if w.days[a] = true; a == b {
 				break
@@ -151,11 +151,11 @@ func (w *Window) parseDays(text string) error {
 func minuteOf(text string) (int, error) {
 	var h, m int
 	if len(text) != 5 || text[2] != ':' || strings.Trim(text[:2]+text[3:], "0123456789") != "" {
-		return 0, fmt.Errorf("%q is no time: write HH:MM", text)
+		return 0, fmt.Errorf("invalid time %q: write HH:MM", text)
 	}
 	h, m = int(text[0]-'0')*10+int(text[1]-'0'), int(text[3]-'0')*10+int(text[4]-'0')
 	if m > 59 || h > 24 || h == 24 && m > 0 {
-		return 0, fmt.Errorf("%q is no time: 00:00 to 24:00", text)
+		return 0, fmt.Errorf("invalid time %q: use 00:00 to 24:00", text)
 	}
 	return h*60 + m, nil
 }
@@ -223,7 +223,7 @@ func (d *Destage) complete(fault faultFunc) {
 	if d.TimeZone != "" {
 		zone, err := time.LoadLocation(d.TimeZone)
 		if err != nil || d.TimeZone == "Local" {
-			fault("destage.time_zone", "%q is no time zone: write for example Europe/Berlin or UTC", d.TimeZone)
+			fault("destage.time_zone", "invalid time zone %q: use a value such as Europe/Berlin or UTC", d.TimeZone)
 		} else {
 			d.zone = zone
 		}
@@ -247,7 +247,7 @@ func (d *Destage) complete(fault faultFunc) {
 		if clash == i {
 			fault("destage.windows", "%q overlaps with itself", w.text)
 		} else if clash >= 0 {
-			fault("destage.windows", "%q and %q overlap: which of them holds would be a guess", d.Windows[clash].text, w.text)
+			fault("destage.windows", "%q and %q overlap: change one of them", d.Windows[clash].text, w.text)
 		}
 	}
 }

@@ -163,7 +163,7 @@ func (f *Forwarder) Reset(ctx context.Context, v Volume, issuer scsi.Nexus, clea
 		return u.append(nil)
 	})
 	if err == nil && res.Status != scsi.Good {
-		err = errors.New("forward: the volume's owner has not ended all commands")
+		err = errors.New("forward: the volume's owner has not completed all commands")
 	}
 	return err
 }

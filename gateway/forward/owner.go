@@ -65,7 +65,7 @@ func (o *Owner) Serve(c net.Conn, peer uuid.UUID) {
 	}
 	o.mu.Unlock()
 	close(in.done)
-	o.log.Debug("a connection for forwarded commands has ended", "peer", peer, "err", err)
+	o.log.Debug("forwarding connection closed", "peer", peer, "err", err)
 }
 
 // Cut ends the connections that have commands under way, whose end may take long: their forwarders then wait for the next owner too, and not for this one alone. It does not wait. It returns how

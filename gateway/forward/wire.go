@@ -69,7 +69,7 @@ const (
 )
 
 // errGarbage: no program of ours sends that.
-var errGarbage = errors.New("forward: not understood")
+var errGarbage = errors.New("forward: protocol error")
 
 type header struct {
 	kind   kind

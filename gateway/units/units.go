@@ -49,11 +49,11 @@ func parseSize(s string, roundUp bool) (Size, error) {
 	number, unit := text[:end], strings.ToLower(strings.TrimSpace(text[end:]))
 	factor, known := factors[unit]
 	if number == "" || len(number) > 40 || !known {
-		return 0, fmt.Errorf("%q is no size: write a number and a unit, for example 10GiB, 512MiB or 2TB", s)
+		return 0, fmt.Errorf("invalid size %q: write a number and a unit, for example 10GiB, 512MiB or 2TB", s)
 	}
 	value, ok := new(big.Rat).SetString(number)
 	if !ok {
-		return 0, fmt.Errorf("%q is no size: %q is not a number", s, number)
+		return 0, fmt.Errorf("invalid size %q: %q is not a number", s, number)
 	}
 	value.Mul(value, new(big.Rat).SetInt64(factor))
 	if roundUp && !value.IsInt() {

@@ -532,7 +532,7 @@ func (g *pinger) tick(c *conn) {
 		g.waiting = false
 		g.timer.Reset(c.srv.opt.PingInterval)
 	case g.waiting:
-		c.srv.logs.end.log(c.log, slog.LevelWarn, "initiator does not answer: connection closed", "timeout", c.srv.opt.PingTimeout)
+		c.srv.logs.end.log(c.log, slog.LevelWarn, "initiator timed out: connection closed", "timeout", c.srv.opt.PingTimeout)
 		c.srv.metrics.deadPeers.Inc()
 		go c.close(false)
 		g.timer = nil

@@ -78,7 +78,7 @@ func (c *conn) hurryUp() {
 	}
 	s.mu.Unlock()
 	if stuck {
-		c.srv.logs.end.log(c.log, slog.LevelWarn, "initiator holds up the end of a command, by not reading or not answering: connection closed", "timeout", wait)
+		c.srv.logs.end.log(c.log, slog.LevelWarn, "unresponsive initiator is blocking command completion: connection closed", "timeout", wait)
 		c.srv.metrics.deadPeers.Inc()
 		c.close(false)
 	}

@@ -144,7 +144,7 @@ func (m *loginMachine) check(req *pdu.LoginRequest) (pdu.LoginStatus, string) {
 		req.VersionMin != f.VersionMin || req.VersionMax != f.VersionMax:
 		return pdu.LoginInitiatorError, "a constant field changed during login"
 	case req.CSG != m.stage:
-		return pdu.LoginInitiatorError, "the stage is not the one agreed"
+		return pdu.LoginInitiatorError, "unexpected login stage"
 	}
 	return pdu.LoginSuccess, ""
 }
@@ -372,7 +372,7 @@ func (m *loginMachine) authenticate(in pdu.Pairs) (out pdu.Pairs, status pdu.Log
 		m.authenticated = true
 		m.chapUser = m.chap.creds.User
 		if m.joins != nil && m.joins.chapUser != m.chapUser {
-			return nil, pdu.LoginAuthFailure, "another CHAP user than the session's"
+			return nil, pdu.LoginAuthFailure, "the CHAP user differs from the session's"
 		}
 	}
 	return append(out, answers...), pdu.LoginSuccess, ""
@@ -420,7 +420,7 @@ func (m *loginMachine) respond(req *pdu.LoginRequest, text []byte, leave bool) (
 				return m.fail(pdu.LoginInitiatorError, "RDMAExtensions was not negotiated over an RDMA transport")
 			}
 			if m.cfg.offer.required && !m.discovery && !m.n.p.RDMAExtensions {
-				return m.fail(pdu.LoginInitiatorError, "this portal serves iSER only, and the initiator did not negotiate RDMAExtensions=Yes: let it log in over iSER")
+				return m.fail(pdu.LoginInitiatorError, "this portal serves iSER only, and the initiator did not negotiate RDMAExtensions=Yes: log in over iSER")
 			}
 			if m.joins != nil {
 				m.n.p.session(&m.joins.params)

@@ -65,7 +65,7 @@ func CheckName(name string) error {
 			return bad("naa. takes 16 or 32 hexadecimal digits")
 		}
 	default:
-		return bad("it begins with none of iqn., eui. and naa.")
+		return bad("it must begin with iqn., eui. or naa.")
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func checkIQN(rest string, bad func(string) error) error {
 		switch {
 		case r < utf8.RuneSelf:
 			if !(r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '-' || r == '.' || r == ':') {
-				return bad("only a-z, 0-9, '-', '.' and ':' may stand in it")
+				return bad("only a-z, 0-9, '-', '.' and ':' are allowed")
 			}
 		case unicode.IsUpper(r) || unicode.IsSpace(r) || unicode.IsControl(r) || unicode.Is(unicode.Cf, r) || !unicode.IsGraphic(r):
 			return bad("it is not in normal form")

@@ -360,7 +360,7 @@ func (s *Server) evict(ctx context.Context) bool {
 	if oldest == nil || !oldest.expire() {
 		return false
 	}
-	s.logs.end.log(s.opt.Logger, slog.LevelInfo, "session without a connection ended early: its place is needed", "initiator", oldest.key.initiator, "target", oldest.key.target)
+	s.logs.end.log(s.opt.Logger, slog.LevelInfo, "disconnected session evicted to make room for a new one", "initiator", oldest.key.initiator, "target", oldest.key.target)
 	select {
 	case <-oldest.done:
 		return true
@@ -422,7 +422,7 @@ func (s *Server) join(ctx context.Context, c *conn, ses *session) (pdu.LoginStat
 	c.s = ses
 	c.params.CommandWindow = ses.depth
 	if !c.dm.Traits().joins(&ses.params) {
-		return pdu.LoginCannotInclude, "another transport than the session's" // ISCSI-91
+		return pdu.LoginCannotInclude, "the transport differs from the session's" // ISCSI-91
 	}
 	for {
 		ses.mu.Lock()
@@ -635,7 +635,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 const stuckWait = 6 * time.Second
 
 // ErrStuck means that an aborted command has not ended: its logical unit may still be in use.
-var ErrStuck = errors.New("iscsi: an aborted command does not end")
+var ErrStuck = errors.New("iscsi: an aborted command has not completed")
 
 // waitIdle waits until the session has no command in progress.
 func (s *session) waitIdle(ctx context.Context) bool {

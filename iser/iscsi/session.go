@@ -194,7 +194,7 @@ func (s *session) lapsed() bool {
 		return false
 	}
 	s.lapse.Do(func() {
-		s.srv.logs.end.log(s.srv.opt.Logger, slog.LevelWarn, "session ended: this process did not run for a while, and the initiator may have gone on by another path",
+		s.srv.logs.end.log(s.srv.opt.Logger, slog.LevelWarn, "session ended: this process was paused, and the initiator may have failed over to another path",
 			"initiator", s.key.initiator, "target", s.key.target)
 		go s.end(scsi.SessionClosed, false)
 	})

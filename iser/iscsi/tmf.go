@@ -60,7 +60,7 @@ func (s *session) function(c *conn, r *pdu.TaskRequest) (result pdu.TaskResult, 
 		return pdu.LUNDoesNotExist, additional, true
 	}
 	if !s.waitFor(r.CmdSN, r.Immediate) {
-		s.srv.logs.end.log(c.log, slog.LevelWarn, "commands before a task management function did not come: connection closed")
+		s.srv.logs.end.log(c.log, slog.LevelWarn, "commands before a task management function did not arrive: connection closed")
 		c.close(false)
 		return pdu.FunctionRejected, additional, false
 	}

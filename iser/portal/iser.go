@@ -47,8 +47,8 @@ func NewISER(o ISEROptions) (*ISER, error) {
 			o.Registerer.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
 				func() float64 { return float64(value(target.Usage())) }))
 		}
-		gauge("isergate_iser_memory_bytes", "Memory that iSER connections receive into, in use.", func(u iser.Usage) int64 { return u.UsedBytes })
-		gauge("isergate_iser_memory_limit_bytes", "Memory that iSER connections receive into, at most.", func(u iser.Usage) int64 { return u.CapacityBytes })
+		gauge("isergate_iser_memory_bytes", "Receive memory in use by iSER connections.", func(u iser.Usage) int64 { return u.UsedBytes })
+		gauge("isergate_iser_memory_limit_bytes", "Limit on receive memory for iSER connections.", func(u iser.Usage) int64 { return u.CapacityBytes })
 	}
 	return &ISER{provider: provider, target: target}, nil
 }

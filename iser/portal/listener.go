@@ -47,7 +47,7 @@ func ParseTransport(text string) (Transport, error) {
 			return t, nil
 		}
 	}
-	return 0, fmt.Errorf("%q is no transport: use tcp, iser or auto", text)
+	return 0, fmt.Errorf("invalid transport %q: use tcp, iser or auto", text)
 }
 
 // Defaults of Options.
@@ -217,7 +217,7 @@ func (l *Listener) run() {
 		}
 		if err == nil && !spare.keep() {
 			l.opt.Metrics.first.WithLabelValues(firstRefused).Inc()
-			l.log(nc, slog.LevelError, "connection refused: the process may open no more files; raise its limit of file descriptors (systemd: LimitNOFILE=) or let fewer initiators connect")
+			l.log(nc, slog.LevelError, "connection refused: too many open files; raise the limit of file descriptors (systemd: LimitNOFILE=) or connect fewer initiators")
 			nc.Close()
 			continue
 		}
@@ -330,7 +330,7 @@ func (l *Listener) message(ctx context.Context, nc net.Conn, read []byte) *iser.
 	}
 	c, err := l.opt.ISER.target.Accept(ctx, r)
 	if err != nil {
-		l.log(nc, slog.LevelInfo, "iSER connection was not made", "err", err)
+		l.log(nc, slog.LevelInfo, "iSER connection setup failed", "err", err)
 		l.result(byMessage, outcome(err))
 		return nil
 	}

@@ -12,7 +12,7 @@ var (
 	ErrNotPersistence = errors.New("scsi: neither VPD page C0h nor log page 36h")
 	// ErrBadPersistence is in the error of DecodePersistence if they begin such a page, which is cut off, of a later version,
 	// or says what cannot be.
-	ErrBadPersistence = errors.New("scsi: a page about persistence that cannot be decoded")
+	ErrBadPersistence = errors.New("scsi: invalid persistence page")
 )
 
 // persistenceTimeLimit is the year 10000 in milliseconds: times from then on have no text in RFC 3339.
@@ -37,11 +37,11 @@ func DecodePersistence(page []byte) (Persistence, error) {
 		return p, fmt.Errorf("%w: it begins with %02x %02x", ErrNotPersistence, page[0], page[1])
 	}
 	if len(page) < 4 {
-		return p, fmt.Errorf("%w: it is cut off, %d bytes", ErrBadPersistence, len(page))
+		return p, fmt.Errorf("%w: it is truncated, %d bytes", ErrBadPersistence, len(page))
 	}
 	n := int(binary.BigEndian.Uint16(page[2:]))
 	if len(page)-4 < n {
-		return p, fmt.Errorf("%w: it is cut off, %d bytes of %d", ErrBadPersistence, len(page), 4+n)
+		return p, fmt.Errorf("%w: it is truncated, %d bytes of %d", ErrBadPersistence, len(page), 4+n)
 	}
 	body := page[4 : 4+n]
 	if isVPD {
@@ -74,7 +74,7 @@ func (p *Persistence) decodeLog(b []byte) error {
 	missing := map[uint16]int{logPolicy: 4, logEpoch: 8, logGeneration: 8, logAcked: 16, logLocal: 16, logQuorum: 16, logObject: 16} // length of each value
 	for len(b) > 0 {
 		if len(b) < 4 || len(b)-4 < int(b[3]) {
-			return fmt.Errorf("%w: a log parameter is cut off", ErrBadPersistence)
+			return fmt.Errorf("%w: a log parameter is truncated", ErrBadPersistence)
 		}
 		code, value := binary.BigEndian.Uint16(b), b[4:4+int(b[3])]
 		b = b[4+len(value):]

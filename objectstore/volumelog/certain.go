@@ -42,7 +42,7 @@ func certainOf(read func() error, kinds ...error) (err error) {
 func confirm(ctx context.Context, b objectstore.Bucket, key string) error {
 	_, err := b.Head(ctx, key)
 	if errors.Is(err, objectstore.ErrNotFound) {
-		return corruptf("a listing names %s, which is not there", key)
+		return corruptf("a listing names %s, which does not exist", key)
 	}
 	if err != nil {
 		return about("head", key, err)

@@ -19,7 +19,7 @@ var (
 	ErrEpochTaken = errors.New("volumelog: another writer has opened this epoch")
 	// ErrSuperseded: the log goes on in a higher generation: the volume was restored
 	// elsewhere or has given writes up. Final for this generation; nothing was fenced in the other one.
-	ErrSuperseded = errors.New("volumelog: the volume goes on in a newer generation")
+	ErrSuperseded = errors.New("volumelog: the volume continues in a newer generation")
 	// ErrAhead: the bucket holds writes that the caller does not have (its journal is
 	// older than the bucket). The epoch was not opened; restore from the bucket instead.
 	ErrAhead = errors.New("volumelog: the bucket holds writes that this node does not have")

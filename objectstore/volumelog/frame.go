@@ -96,7 +96,7 @@ func VerifyFrames(id uuid.UUID, loc Location, first int, wire []byte) ([]byte, e
 	for i, rest := first, wire; len(rest) > 0; i++ {
 		n := min(len(rest), FrameBytes) - FrameTrailer
 		if n <= 0 || n%sector != 0 {
-			return nil, corruptf("frame %d of %s is cut at %d bytes", i, LogKey(id, loc.Position()), len(rest))
+			return nil, corruptf("frame %d of %s is truncated at %d bytes", i, LogKey(id, loc.Position()), len(rest))
 		}
 		payload, trailer := rest[:n], rest[n:n+FrameTrailer]
 		if got, want := sum.of(i, payload), le.Uint64(trailer); got != want {

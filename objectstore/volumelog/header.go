@@ -430,7 +430,7 @@ func unseal(b []byte, magic string, limit int) ([]byte, error) {
 		return nil, corruptf("checksum %08x instead of %08x", got, want)
 	}
 	if v := le.Uint32(b[8:]); v != version {
-		return nil, fmt.Errorf("%w: version %d, known is %d", ErrVersion, v, version)
+		return nil, fmt.Errorf("%w: version %d, expected %d", ErrVersion, v, version)
 	}
 	return b, nil
 }

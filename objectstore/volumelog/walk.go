@@ -125,7 +125,7 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 		}
 	}
 	if errors.Is(err, objectstore.ErrNotFound) || (err == nil && (h.LastLSN != lsn || h.Kind == KindFence)) {
-		return w.gapError("object %s with LSN %d, which this node has stored, is not there", LogKey(w.id, before), lsn)
+		return w.gapError("object %s with LSN %d, which this node has stored, is missing", LogKey(w.id, before), lsn)
 	}
 	if err != nil {
 		return err

@@ -174,7 +174,7 @@ func (w *Writer) register(seq uint64, object []byte) (crc uint32, err error) {
 		return conflict("begins at LSN %d, the one before ends at %d", s.first, before)
 	}
 	if n := w.sent[seq+1]; n != nil && n.first != s.last+1 {
-		return conflict("ends at LSN %d, the one behind begins at %d", s.last, n.first)
+		return conflict("ends at LSN %d, the next one begins at %d", s.last, n.first)
 	}
 	w.sent[seq] = s
 	return s.crc, nil
@@ -211,7 +211,7 @@ func (w *Writer) taken(ctx context.Context, seq uint64, object []byte) error {
 		h.FramesCRC == mine.FramesCRC && slices.Equal(h.Extents, mine.Extents) {
 		return nil
 	}
-	return w.fail(fmt.Errorf("%w: object %v is there with other content", ErrConflict, p))
+	return w.fail(fmt.Errorf("%w: object %v exists with different content", ErrConflict, p))
 }
 
 // checkCheckpoint refuses a checkpoint that the log does not bear out.

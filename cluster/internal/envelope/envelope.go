@@ -22,7 +22,7 @@ var (
 	// ErrCorrupt: the bytes are not what Encode wrote.
 	ErrCorrupt = errors.New("is damaged")
 	// ErrVersion: a program that knows more wrote the document.
-	ErrVersion = errors.New("has a version that this program does not know")
+	ErrVersion = errors.New("has an unsupported version")
 )
 
 const maxHeader = 128
@@ -55,7 +55,7 @@ func Decode(text []byte, magic string, version int, v any) error {
 	}
 	fields := strings.Split(string(head), " ")
 	if fields[0] != magic || len(fields) < 2 {
-		return corrupt("it begins as something else")
+		return corrupt("wrong file type")
 	}
 	number, err := strconv.Atoi(fields[1])
 	if err != nil {
@@ -87,7 +87,7 @@ func Strict(text []byte, v any) error {
 		return err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("something follows the document")
+		return errors.New("trailing data after the document")
 	}
 	return nil
 }

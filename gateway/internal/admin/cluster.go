@@ -20,7 +20,7 @@ import (
 func (a *Service) inCluster() error {
 	switch {
 	case a.opt.Member == nil:
-		return conflict("this node is in no cluster: begin one with \"isergate cluster init\", or join one with \"isergate cluster join TOKEN\"")
+		return conflict("this node is not in a cluster: create one with \"isergate cluster init\", or join one with \"isergate cluster join TOKEN\"")
 	case a.opt.Member.Expelled():
 		return member.ErrExpelled
 	}
@@ -60,7 +60,7 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 func (a *Service) mayEnter() error {
 	select {
 	case <-a.opt.Again:
-		return conflict("this node is about to start anew as a member of a cluster")
+		return conflict("this node is restarting as a cluster member")
 	default:
 	}
 	switch {
@@ -69,13 +69,13 @@ func (a *Service) mayEnter() error {
 	case a.opt.Member != nil:
 		return conflict("this node is a member of a cluster already")
 	case a.opt.Config.Cluster.Listen == "":
-		return conflict("other nodes do not reach this one: start the gateway with --cluster-listen ADDR:PORT, or cluster.listen in the configuration")
+		return conflict("this node has no cluster address: start the gateway with --cluster-listen ADDR:PORT, or cluster.listen in the configuration")
 	case a.opt.Config.Demo:
-		return conflict("a gateway that was started with --demo is for this machine only: start it without")
+		return conflict("a gateway started with --demo cannot be a cluster member: restart it without --demo")
 	}
 	l, err := net.Listen("tcp", a.opt.Config.Cluster.Listen)
 	if err != nil { // the start anew would fail, of a node that is a member by then
-		return conflict("other nodes would not reach this one: %w: start the gateway with an address of this machine that is free (--cluster-listen ADDR:PORT)", err)
+		return conflict("cannot listen for cluster traffic: %w: start the gateway with a free local address (--cluster-listen ADDR:PORT)", err)
 	}
 	return l.Close()
 }
@@ -90,7 +90,7 @@ func (a *Service) InitCluster(context.Context) error {
 	if err := cluster.Init(a.opt.Cluster, a.opt.Catalog.State().Node); err != nil {
 		return invalid("%w", err)
 	}
-	a.opt.Events.Emit("info", "cluster_begun", uuid.Nil, "this node is the first of a cluster")
+	a.opt.Events.Emit("info", "cluster_begun", uuid.Nil, "this node created a cluster")
 	close(a.opt.Again)
 	return nil
 }
@@ -109,9 +109,9 @@ func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
 	err := cluster.Join(ctx, a.opt.Cluster, state.Node, strings.TrimSpace(r.Token))
 	switch {
 	case errors.Is(err, meta.ErrRefused):
-		return conflict("the cluster refuses this node: %w", err)
+		return conflict("the cluster rejected this node: %w", err)
 	case errors.Is(err, cluster.ErrUnavailable):
-		return api.Errorf(api.CodeUnavailable, "no node of the cluster answers: %w", err)
+		return api.Errorf(api.CodeUnavailable, "no cluster node is reachable: %w", err)
 	case err != nil:
 		return invalid("%w", err)
 	}
@@ -136,7 +136,7 @@ func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, erro
 		valid = time.Duration(r.ValidSeconds * float64(time.Second))
 	}
 	if valid < time.Second || valid > 30*24*time.Hour {
-		return api.Token{}, invalid("a token is good for a second to 30 days, not for %s", valid)
+		return api.Token{}, invalid("the token lifetime must be 1 second to 30 days, not %s", valid)
 	}
 	ctx, cancel := context.WithTimeout(ctx, decideWithin)
 	defer cancel()
@@ -162,7 +162,7 @@ func (a *Service) findNode(name string) (uuid.UUID, error) {
 	case 1:
 		return found[0], nil
 	}
-	return uuid.Nil, conflict("%d nodes begin with %q: write more of it", len(found), name)
+	return uuid.Nil, conflict("%d nodes match %q: use a longer prefix", len(found), name)
 }
 
 // ChangeNode implements api.Service.
@@ -185,12 +185,12 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 		s := a.opt.Member.Raft.State()
 		for _, v := range s.Volumes {
 			if slices.Contains(v.Placement, node) || slices.Contains(s.Configuration(v.ID).Replicas, node) {
-				return conflict("node %s is to hold volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; where no other node can take it, one has to join before", node, v.Name)
+				return conflict("node %s is still assigned volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; if no other node can take the volume, add a node first", node, v.Name)
 			}
 		}
 		err = a.opt.Member.Raft.Remove(ctx, node)
 	default:
-		return invalid("%q is no state: use draining, up or gone", r.State)
+		return invalid("invalid state %q: use draining, up or gone", r.State)
 	}
 	if err == nil {
 		a.opt.Events.Emit("info", "node_"+r.State, uuid.Nil, fmt.Sprintf("node %s is %s", node, r.State))

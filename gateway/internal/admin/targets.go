@@ -20,13 +20,13 @@ func findTarget(s *catalog.State, name string) (*catalog.Target, error) {
 	if t := s.Target(iscsi.NormalizeName(name)); t != nil {
 		return t, nil
 	}
-	return nil, notFound("there is no target %q: see \"isergate target list\", or make it with \"isergate target create\"", name)
+	return nil, notFound("there is no target %q: see \"isergate target list\", or create it with \"isergate target create\"", name)
 }
 
 // addTarget adds a target to the catalogue.
 func addTarget(s *catalog.State, name string) error {
 	if s.Target(name) != nil {
-		return conflict("there is a target %s already", name)
+		return conflict("target %s already exists", name)
 	}
 	if len(s.Targets) >= catalog.TargetLimit {
 		return conflict("the limit of %d targets is reached: delete one, or map the volume at an existing target", catalog.TargetLimit)
@@ -62,7 +62,7 @@ func mapLUN(s *catalog.State, target string, id uuid.UUID, number *int) (catalog
 		lun.Number = uint16(*number)
 	}
 	if taken := t.LUN(lun.Number); taken != nil {
-		return catalog.LUN{}, conflict("LUN %d of target %s is taken: choose another, or leave --lun out", lun.Number, t.Name)
+		return catalog.LUN{}, conflict("LUN %d of target %s is in use: choose another, or leave --lun out", lun.Number, t.Name)
 	}
 	for _, other := range t.LUNs {
 		if other.Volume == id {
@@ -236,7 +236,7 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 			return nil
 		}
 		if len(t.ACLs) >= catalog.MaxACLsPerTarget {
-			return conflict("target %s has %d ACL entries already, which is the most", t.Name, catalog.MaxACLsPerTarget)
+			return conflict("target %s has reached the limit of %d ACL entries", t.Name, catalog.MaxACLsPerTarget)
 		}
 		t.ACLs = append(t.ACLs, acl)
 		return nil
@@ -249,7 +249,7 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 		err = a.opt.Frontend.Server.DropInitiator(ctx, initiator, iscsi.NormalizeName(target))
 	}
 	if err != nil {
-		return api.ACL{}, fmt.Errorf("the entry is in force, but sessions from before have not ended: %w", err)
+		return api.ACL{}, fmt.Errorf("the entry is applied, but existing sessions have not closed: %w", err)
 	}
 	return added, nil
 }
@@ -272,7 +272,7 @@ func (a *Service) RemoveACL(_ context.Context, target, initiator string) error {
 		return err
 	}
 	if err := a.opt.Frontend.AwaitRevoked(); err != nil {
-		return fmt.Errorf("the entry is removed, but sessions from before have not ended: %w", err)
+		return fmt.Errorf("the entry is removed, but existing sessions have not closed: %w", err)
 	}
 	return nil
 }

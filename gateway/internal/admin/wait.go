@@ -29,7 +29,7 @@ func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume)
 	}
 	timeout := defaultWait
 	if r.TimeoutSeconds < 0 || r.TimeoutSeconds > 7*24*3600 {
-		return api.Volume{}, invalid("a time of %g seconds is outside 0 to a week", r.TimeoutSeconds)
+		return api.Volume{}, invalid("invalid timeout of %g seconds: use 0 to one week", r.TimeoutSeconds)
 	} else if r.TimeoutSeconds > 0 {
 		timeout = time.Duration(r.TimeoutSeconds * float64(time.Second))
 	}
@@ -62,7 +62,7 @@ func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume)
 		} else if limited != "" && level == cache.Object {
 			why = ": " + limited
 		}
-		return api.Volume{}, api.Errorf(api.CodeTimeout, "volume %s did not reach level %s in %s, %s are missing%s", v.Name(), level, timeout, units.Size(d.DirtyBytes).Human(), why)
+		return api.Volume{}, api.Errorf(api.CodeTimeout, "volume %s did not reach level %s in %s, with %s remaining%s", v.Name(), level, timeout, units.Size(d.DirtyBytes).Human(), why)
 	}
 	return api.Volume{}, fmt.Errorf("volume %s: %w%s", v.Name(), err, fencedHint(v))
 }
@@ -72,25 +72,25 @@ func fencedHint(v *volume.Volume) string {
 	if v.Status().State != cache.StateFenced {
 		return ""
 	}
-	return fmt.Sprintf("; how to take volume %s back: isergate volume show %s", v.Name(), v.Name())
+	return fmt.Sprintf("; for steps to take volume %s back, run: isergate volume show %s", v.Name(), v.Name())
 }
 
 // Drain implements api.Service.
 func (a *Service) Drain(ctx context.Context) error {
 	if err := a.opt.Engine.Drain(ctx); errors.Is(err, cache.ErrKept) {
-		return api.Errorf(api.CodeUnavailable, "everything acknowledged is in the buckets, but the journal still holds it too: %w", err)
+		return api.Errorf(api.CodeUnavailable, "all acknowledged writes are in the buckets, but the journal was not emptied: %w", err)
 	} else if err != nil {
 		hints := ""
 		for _, v := range a.opt.Volumes.All() {
 			hints += fencedHint(v)
 		}
-		return api.Errorf(api.CodeUnavailable, "not everything is in the buckets: %w%s", err, hints)
+		return api.Errorf(api.CodeUnavailable, "some writes were not uploaded: %w%s", err, hints)
 	}
 	var asked sync.WaitGroup
 	for _, b := range a.opt.Buckets.InUse(a.opt.Catalog.State()) { // if nothing was dirty, nobody asked them
 		asked.Go(func() { a.opt.Buckets.Ask(ctx, b.URL) })
 	}
 	asked.Wait()
-	a.opt.Events.Emit("info", "drained", uuid.Nil, "everything acknowledged is in the buckets")
+	a.opt.Events.Emit("info", "drained", uuid.Nil, "all acknowledged writes are in the buckets")
 	return nil
 }

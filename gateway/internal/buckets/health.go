@@ -196,11 +196,11 @@ func (b *Set) AnnounceOutages(now time.Time) {
 		case t != nil && !o.announced && now.Sub(t.since) >= outageAfter && b.used(url):
 			*o = outage{announced: true, since: t.since}
 			names, id := b.volumesOf(url)
-			does := "does not answer"
+			does := "unreachable"
 			if refused(t.err) {
-				does = "refuses what it is asked for"
+				does = "rejecting requests"
 			}
-			b.events.Emit("warning", "bucket_unreachable", id, fmt.Sprintf("bucket %s %s since %s; volumes: %s; reads that are not cached wait and then fail with BUSY, and the dirty backlog grows: %v",
+			b.events.Emit("warning", "bucket_unreachable", id, fmt.Sprintf("bucket %s %s since %s; volumes: %s; uncached reads wait and then fail with BUSY, and the dirty backlog grows: %v",
 				url, does, t.since.UTC().Format(time.RFC3339), names, Advised(t.err)))
 		case t != nil:
 			o.answers = time.Time{}
@@ -208,7 +208,7 @@ func (b *Set) AnnounceOutages(now time.Time) {
 			o.answers = now
 		case o.announced && now.Sub(o.answers) >= outageAfter:
 			names, id := b.volumesOf(url)
-			b.events.Emit("info", "bucket_reachable", id, fmt.Sprintf("bucket %s answers again; it did not from %s for %s; volumes: %s", url, o.since.UTC().Format(time.RFC3339), o.answers.Sub(o.since).Round(time.Second), names))
+			b.events.Emit("info", "bucket_reachable", id, fmt.Sprintf("bucket %s is reachable again; the outage began at %s and lasted %s; volumes: %s", url, o.since.UTC().Format(time.RFC3339), o.answers.Sub(o.since).Round(time.Second), names))
 			*o = outage{}
 		}
 	}

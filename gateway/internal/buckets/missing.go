@@ -33,7 +33,7 @@ func (m *missingDir) find(ctx context.Context) (objectstore.Bucket, error) {
 		return m.bucket, nil
 	}
 	if isMissing(m.dir) {
-		return nil, fmt.Errorf("%w: the directory %s, which holds volumes, is missing or empty, or has something else in it: mount or restore it", objectstore.ErrTransient, m.dir)
+		return nil, fmt.Errorf("%w: the directory %s, which holds volumes, is missing or empty, or contains other files: mount or restore it", objectstore.ErrTransient, m.dir)
 	}
 	var err error
 	m.bucket, err = m.open(ctx)

@@ -176,7 +176,7 @@ func (b *Set) examine(ctx context.Context, url string, bucket objectstore.Bucket
 		return "", Advised(err)
 	default:
 		// Also if what it answered was unfit: then something is in its way now, and what is read is checked each time.
-		b.log.Warn("object store does not answer and is taken as it was when it was examined", "bucket", url, "conditional", known.Conditional, "examined", known.Examined, "err", err)
+		b.log.Warn("object store unreachable; using the result of its last probe", "bucket", url, "conditional", known.Conditional, "examined", known.Examined, "err", err)
 		return known.Conditional, nil
 	}
 	if known != nil && known.Conditional == conditional {

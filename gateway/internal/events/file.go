@@ -57,7 +57,7 @@ func (l *Log) write(path string, unwritten <-chan cache.Event, n int) {
 	defer close(l.written)
 	for e := range unwritten {
 		if err := l.append(path, e, &n); err != nil {
-			l.log.Warn("an event is not kept", "type", e.Type, "err", err)
+			l.log.Warn("cannot save an event", "type", e.Type, "err", err)
 		}
 	}
 }

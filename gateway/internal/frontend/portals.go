@@ -81,7 +81,7 @@ func listenPortal(p config.Portal) (net.Listener, error) {
 	}
 	advice := "choose another address with --portal"
 	if errors.Is(err, syscall.EADDRINUSE) {
-		advice = "stop what listens there (another iSCSI target?), or " + advice
+		advice = "stop the process that uses this port (another iSCSI target?), or " + advice
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err // the rest of it names the address once more

@@ -85,7 +85,7 @@ func (f *Frontend) revoke(r *revocation, initiator, target string) {
 	ctx, cancel := context.WithTimeout(context.Background(), logoutTimeout)
 	defer cancel()
 	if r.err = f.Server.DropInitiator(ctx, initiator, target); r.err != nil {
-		f.log.Error("sessions outlive their ACL entry", "initiator", initiator, "target", target, "err", r.err)
+		f.log.Error("cannot close the sessions of a changed or removed ACL entry", "initiator", initiator, "target", target, "err", r.err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

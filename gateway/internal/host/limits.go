@@ -90,12 +90,12 @@ func announceFiles(log *events.Log, w *fileWatch, err error, now time.Time) {
 	case errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE):
 		if w.since.IsZero() {
 			w.since = now
-			log.Emit("error", "files_used_up", uuid.Nil, fmt.Sprintf("no more files can be opened (%v; the process may open %d): initiators are refused, and what goes to the bucket waits; who is logged in is served until the journal is full: "+
-				"let fewer initiators connect, or raise the limit of open files (systemd: LimitNOFILE=) and restart", err, FileLimit()))
+			log.Emit("error", "files_used_up", uuid.Nil, fmt.Sprintf("no more files can be opened (%v; the process may open %d): new logins are refused and uploads wait; existing sessions are served until "+
+				"the journal is full: connect fewer initiators, or raise the limit of open files (systemd: LimitNOFILE=) and restart", err, FileLimit()))
 		}
 		w.last = now
 	case !w.since.IsZero() && now.Sub(w.last) >= filesAfter:
-		log.Emit("info", "files_available", uuid.Nil, fmt.Sprintf("files can be opened again; they could not, or not always, from %s for %s", w.since.UTC().Format(time.RFC3339), w.last.Sub(w.since).Round(time.Second)))
+		log.Emit("info", "files_available", uuid.Nil, fmt.Sprintf("files can be opened again; the shortage began at %s and lasted %s", w.since.UTC().Format(time.RFC3339), w.last.Sub(w.since).Round(time.Second)))
 		*w = fileWatch{}
 	}
 }
@@ -161,7 +161,7 @@ func CheckMemory(log *events.Log, configured units.Size) {
 // warnOfMemory says, once at a start, that the process may have less memory than its configuration gives it.
 func warnOfMemory(log *events.Log, configured units.Size, limit int64, by string) {
 	if units.Size(limit) < configured {
-		log.Emit("warning", "memory_limit_low", uuid.Nil, fmt.Sprintf("%s gives the process %d MiB of memory, and the configuration %d MiB (memory): under load the kernel may kill it: raise the limit, or set memory to no more than that, from 512MiB",
+		log.Emit("warning", "memory_limit_low", uuid.Nil, fmt.Sprintf("%s gives the process %d MiB of memory, but the configuration needs %d MiB (memory): under load the kernel may kill it: raise the limit, or lower memory to fit (minimum 512MiB)",
 			by, limit>>20, configured/units.MiB))
 	}
 }

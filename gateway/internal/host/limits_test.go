@@ -117,7 +117,7 @@ func TestMemoryLimitIsToldWhenLow(t *testing.T) {
 	warnOfMemory(log, units.GiB, 600<<20, "/sys/fs/cgroup/memory.max")
 	events := log.All()
 	if len(events) != 1 || events[0].Severity != "warning" || events[0].Type != "memory_limit_low" ||
-		!strings.HasPrefix(events[0].Text, "/sys/fs/cgroup/memory.max gives the process 600 MiB of memory, and the configuration 1024 MiB") {
+		!strings.HasPrefix(events[0].Text, "/sys/fs/cgroup/memory.max gives the process 600 MiB of memory, but the configuration needs 1024 MiB") {
 		t.Errorf("%+v", events)
 	}
 }

@@ -24,7 +24,7 @@ func (g *gate) Fence(epoch uint64, lsn cache.LSN, mark uint64, whole bool) error
 	if !g.recovered() {
 		return g.Replica.Fence(epoch, lsn, mark, whole)
 	}
-	return g.FenceAfterLoss(epoch, lsn, mark, fmt.Sprintf("most nodes of the cluster were lost for good: writes after LSN %d may be lost, if they were acknowledged by nodes that went on without those that are left", lsn-1))
+	return g.FenceAfterLoss(epoch, lsn, mark, fmt.Sprintf("a majority of the cluster was permanently lost: writes after LSN %d may be lost if only the lost nodes acknowledged them", lsn-1))
 }
 
 // Serve implements replicator.Replica.

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrExpelled is returned by a node that was removed from its cluster.
-var ErrExpelled error = api.Errorf(api.CodeConflict, "this node is in no cluster any more: see \"isergate cluster list\"")
+var ErrExpelled error = api.Errorf(api.CodeConflict, "this node is no longer a cluster member: see \"isergate cluster list\"")
 
 // Expelled reports whether the cluster has removed or refuses this node.
 func (m *Member) Expelled() bool {
@@ -25,7 +25,7 @@ func (m *Member) Ready() error {
 	case m.Expelled():
 		return ErrExpelled
 	case !m.ready.Load():
-		return api.Errorf(api.CodeUnavailable, "this node has not heard of the other nodes of its cluster since it was started: see \"isergate cluster list\"")
+		return api.Errorf(api.CodeUnavailable, "this node has not reached its peers since it started: see \"isergate cluster list\"")
 	}
 	return nil
 }
@@ -50,13 +50,13 @@ func Health(status cluster.Status) (health, trouble string) {
 	const anew = "start the gateway with a new --data-dir, and join"
 	switch {
 	case status.Health == cluster.Removed:
-		return string(status.Health), "it was removed from the cluster for ever: to use this machine again, " + anew
+		return string(status.Health), "it was removed from the cluster permanently: to use this machine again, " + anew
 	case status.Health == cluster.Refused:
-		return string(status.Health), "the other nodes do not take it for one of theirs. If it was removed while it was away, " + anew + ". If they were recovered without it, see \"isergate cluster leave --help\""
+		return string(status.Health), "its peers reject it. If it was removed while it was offline, " + anew + ". If the cluster was recovered without it, see \"isergate cluster leave --help\""
 	case status.Err != nil:
 		return string(status.Health), status.Err.Error()
 	case !status.Lease.Holds(time.Now()):
-		return "cut off", "it does not hear of a majority of the nodes: nothing can be changed, and it serves no volume; the list may be old. If a majority is lost for good, see \"isergate cluster recover --help\""
+		return "cut off", "no quorum: this node accepts no changes and serves no volumes; the list may be stale. If a majority is permanently lost, see \"isergate cluster recover --help\""
 	}
 	return string(status.Health), ""
 }
@@ -67,7 +67,7 @@ func Explain(err error) error {
 	case errors.Is(err, meta.ErrRefused), errors.Is(err, catalog.ErrUpgrade):
 		return api.Errorf(api.CodeConflict, "%w", err)
 	case errors.Is(err, cluster.ErrUnavailable), errors.Is(err, cluster.ErrUncertain):
-		return api.Errorf(api.CodeUnavailable, "%w: a majority of the nodes has to run, see \"isergate cluster list\"", err)
+		return api.Errorf(api.CodeUnavailable, "%w: a majority of the nodes must be online; see \"isergate cluster list\"", err)
 	}
 	return err
 }

@@ -15,13 +15,13 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	descInSync  = desc("volume_copies_in_sync", "Nodes of a cluster that have everything of a volume that was acknowledged at quorum; its owner says so.", "volume")
-	descWanted  = desc("volume_copies_wanted", "Nodes of a cluster that shall have a volume; its owner says so.", "volume")
-	descLeader  = desc("cluster_has_leader", "1 while this node knows who leads its cluster.")
-	descTerm    = desc("cluster_term", "Raft's term: it grows with each election.")
-	descApplied = desc("cluster_applied_index", "The newest entry of the cluster's log that this node has taken in.")
-	descHeard   = desc("cluster_last_contact_seconds", "For how long this node has not heard of a majority of its cluster; not there if it has not since its start.")
-	descNodes   = desc("cluster_nodes", "Nodes of the cluster, as this one knows them: up, joining, draining, or away.", "state")
+	descInSync  = desc("volume_copies_in_sync", "In-sync replicas of a volume, as reported by its owner.", "volume")
+	descWanted  = desc("volume_copies_wanted", "Desired replicas of a volume, as reported by its owner.", "volume")
+	descLeader  = desc("cluster_has_leader", "1 while this node knows the cluster's leader.")
+	descTerm    = desc("cluster_term", "Current Raft term; increases with each election.")
+	descApplied = desc("cluster_applied_index", "Index of the last Raft log entry applied on this node.")
+	descHeard   = desc("cluster_last_contact_seconds", "Time since this node's last contact with a quorum; absent if there was none since it started.")
+	descNodes   = desc("cluster_nodes", "Cluster nodes by state, as seen by this node: up, joining, draining, or away.", "state")
 	descExpiry  = desc("cluster_certificate_expiry_timestamp_seconds", "When this node's cluster certificate expires, in Unix time.")
 )
 

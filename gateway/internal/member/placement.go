@@ -36,12 +36,12 @@ func spares(s *meta.State, volume, node uuid.UUID) bool {
 func takenFrom(s *meta.State, was uuid.UUID) (severity, text string) {
 	severity, why, address := "info", "which has handed it over", "an unknown address"
 	if l := s.Lease(was); l == nil || l.Expired {
-		severity, why = "warning", "whose lease has ended"
+		severity, why = "warning", "whose lease has expired"
 	}
 	if x := s.Node(was); x != nil {
 		address = x.Address
 		if x.State == meta.Draining && severity == "info" {
-			why = "which drains"
+			why = "which is draining"
 		}
 	}
 	return severity, fmt.Sprintf("%s at %s, %s", was, address, why)

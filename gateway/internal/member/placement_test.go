@@ -16,9 +16,9 @@ func TestTakenFrom(t *testing.T) {
 		severity, text string
 	}{
 		{meta.Up, false, "info", " at host:1, which has handed it over"},
-		{meta.Draining, false, "info", " at host:1, which drains"},
-		{meta.Up, true, "warning", " at host:1, whose lease has ended"}, // it may have said so itself
-		{meta.Draining, true, "warning", " at host:1, whose lease has ended"},
+		{meta.Draining, false, "info", " at host:1, which is draining"},
+		{meta.Up, true, "warning", " at host:1, whose lease has expired"}, // it may have said so itself
+		{meta.Draining, true, "warning", " at host:1, whose lease has expired"},
 	} {
 		s := new(meta.State)
 		meta.Put(&s.Nodes, &meta.Node{ID: node, Address: "host:1", State: c.state})
@@ -27,7 +27,7 @@ func TestTakenFrom(t *testing.T) {
 			t.Errorf("%s: %s", severity, text)
 		}
 	}
-	if severity, text := takenFrom(new(meta.State), node); severity != "warning" || text != node.String()+" at an unknown address, whose lease has ended" {
+	if severity, text := takenFrom(new(meta.State), node); severity != "warning" || text != node.String()+" at an unknown address, whose lease has expired" {
 		t.Errorf("a node that is gone: %s: %s", severity, text)
 	}
 }

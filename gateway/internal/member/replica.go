@@ -61,7 +61,7 @@ func (r *replica) apply(s *meta.State, state *catalog.State) {
 	}
 	if r.owner != uuid.Nil && r.owner != c.Owner && c.Owner == r.m.Raft.ID() {
 		severity, from := takenFrom(s, r.owner)
-		r.m.opt.Events.Emit(severity, "volume_taken_over", v.ID, fmt.Sprintf("this node serves volume %s from now on, in place of node %s", v.Name(), from))
+		r.m.opt.Events.Emit(severity, "volume_taken_over", v.ID, fmt.Sprintf("this node took over volume %s from node %s", v.Name(), from))
 	}
 	r.owner = c.Owner
 }
@@ -176,7 +176,7 @@ func (r *replica) Describe(out *api.Volume) {
 	out.Owner = c.Owner.String()
 	have, wanted := len(c.InSync), copiesWanted(s, d)
 	if c.Owner == self && d.Policy.Effective(d.WriteThrough).Flush >= cache.Quorum && have < wanted/2+1 {
-		out.ContractMet, out.Reason = false, fmt.Sprintf("%d of %d copies are in sync: dirty data does not survive the loss of this node", have, wanted)
+		out.ContractMet, out.Reason = false, fmt.Sprintf("%d of %d replicas are in sync: dirty data does not survive the loss of this node", have, wanted)
 	}
 	var progress []replication.Progress
 	if stream := r.stream.Load(); stream != nil {

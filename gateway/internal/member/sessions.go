@@ -23,21 +23,21 @@ func (m *Member) watchSessions(ctx context.Context, server *iscsi.Server) {
 		case <-tick.C:
 		}
 		stalled, expelled := m.opt.Engine.JournalStalled(), m.Expelled()
-		why := "the journal's device does not answer"
+		why := "the journal device is unresponsive"
 		switch {
 		case expelled:
-			why = "this node is in no cluster any more"
+			why = "this node is no longer a cluster member"
 		case stalled < time.Second || m.leased():
 			clear(ended)
 			continue
 		}
 		if cut := m.executor.Cut(); cut > 0 {
-			m.log.Warn("other nodes do not wait any more for the commands that they have forwarded: "+why, "nodes", cut, "for", stalled.Round(time.Millisecond))
+			m.log.Warn("commands forwarded by other nodes were aborted: "+why, "nodes", cut, "for", stalled.Round(time.Millisecond))
 		}
 		for _, s := range server.Sessions() {
 			if (s.Running > 0 || expelled) && !ended[s.TSIH] {
 				ended[s.TSIH] = true
-				m.log.Warn("a session was ended, so that its initiator finds another node: "+why, "initiator", s.Initiator, "target", s.Target, "for", stalled.Round(time.Millisecond))
+				m.log.Warn("a session was closed so that its initiator fails over: "+why, "initiator", s.Initiator, "target", s.Target, "for", stalled.Round(time.Millisecond))
 				m.background.Go(func() { _ = server.Kick(ctx, s.TSIH) })
 			}
 		}

@@ -163,13 +163,13 @@ func (v *Volume) attemptDeletion(d *deletion) (abort bool, err error) {
 			return v.purgeFailure(d, err)
 		}
 	case fenced && before.DirtyBytes > 0:
-		outcome = fmt.Sprintf("its bucket keeps what its newer owner has; %s that only this node's journal held are lost", units.Size(before.DirtyBytes).Human())
+		outcome = fmt.Sprintf("its bucket keeps the newer owner's data; %s that only this node's journal held are lost", units.Size(before.DirtyBytes).Human())
 	case d.request.Lost:
 		outcome += "; discarded " + before.Discarded()
 	case !fenced:
 		if resume, err = v.upload(d.ctx); err != nil {
 			return !d.resumed, api.Errorf(api.CodeUnavailable,
-				"volume %s was not deleted, because not all of it is in its bucket (%s dirty): %w: retry when the bucket is reachable, or discard the rest with --lost",
+				"volume %s was not deleted, because it has writes not yet uploaded (%s dirty): %w: retry when the bucket is reachable, or discard the rest with --lost",
 				v.Name(), units.Size(before.DirtyBytes).Human(), err)
 		}
 		reached("delete: uploaded")

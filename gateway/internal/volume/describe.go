@@ -73,7 +73,7 @@ func takeBack(s *catalog.State, entry *catalog.Volume) string {
 		fmt.Fprintf(&b, "%sisergate lun unmap %s %d", separator, m.Target, m.LUN)
 		separator = "; "
 	}
-	fmt.Fprintf(&b, "%sisergate volume delete %s), which loses what only this node's journal holds, then: isergate volume restore --from %s --volume %s",
+	fmt.Fprintf(&b, "%sisergate volume delete %s), which discards this node's dirty data, then: isergate volume restore --from %s --volume %s",
 		separator, entry.Name, buckets.Quote(entry.Bucket), entry.ID)
 	return b.String()
 }

@@ -42,7 +42,7 @@ func (v *Volume) ClearReservations(ctx context.Context) (api.Reservations, error
 	}
 	was, err := v.Unit.ClearReservations(ctx)
 	if err != nil {
-		return api.Reservations{}, fmt.Errorf("the reservations of volume %s are still there: %w", v.Name(), err)
+		return api.Reservations{}, fmt.Errorf("cannot clear the reservations of volume %s: %w", v.Name(), err)
 	}
 	out := describeReservations(was)
 	v.set.opt.Events.Emit("warning", "reservations_cleared", v.ID, fmt.Sprintf("an administrator cleared the persistent reservations of volume %s: %s", v.Name(), out))

@@ -180,7 +180,7 @@ func (v *Volume) Resize(ctx context.Context, size int64) error {
 	}
 	switch now := v.size.Load(); {
 	case size < now:
-		return api.Errorf(api.CodeInvalid, "volume %s has %s: a volume only grows, because its end may hold data", v.Name(), units.Size(now))
+		return api.Errorf(api.CodeInvalid, "volume %s is %s and cannot shrink, because its end may hold data", v.Name(), units.Size(now))
 	case size == now:
 		return nil
 	}

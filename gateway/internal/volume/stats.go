@@ -46,13 +46,13 @@ type statsVecs struct {
 func newStatsVecs(r prometheus.Registerer) *statsVecs {
 	s := &statsVecs{
 		operations: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "isergate_volume_operations_total", Help: "Operations of logical units on volumes, by how they ended.",
+			Name: "isergate_volume_operations_total", Help: "Volume operations, by result.",
 		}, []string{"volume", "op", "result"}),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "isergate_volume_bytes_total", Help: "Bytes of operations that ended well.",
+			Name: "isergate_volume_bytes_total", Help: "Bytes transferred by successful operations.",
 		}, []string{"volume", "op"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "isergate_volume_operation_duration_seconds", Help: "Time of operations; of writes, from the reservation to the acknowledgement.",
+			Name: "isergate_volume_operation_duration_seconds", Help: "Duration of operations; for writes, from reservation to acknowledgement.",
 			Buckets: []float64{.00005, .0001, .0002, .0005, .001, .002, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 20},
 		}, []string{"volume", "op"}),
 	}

@@ -117,7 +117,7 @@ func (v *Volume) Status() cache.Status {
 		return s
 	}
 	s := cache.Status{
-		State: cache.StateStandby, Reason: "this node has no copy of it, or has not opened it yet",
+		State: cache.StateStandby, Reason: "this node has no replica of the volume, or has not opened it yet",
 		Forecast: cache.Forecast{WriteRate: cache.Unknown, DestageRate: cache.Unknown, FullIn: cache.Unknown, DrainedIn: cache.Unknown},
 	}
 	if err := v.OpenErr(); err != nil {

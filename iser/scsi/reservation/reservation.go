@@ -100,7 +100,7 @@ func (s State) Check() error {
 			return fmt.Errorf("%w: %s is registered twice, or without a key", ErrState, r.Initiator)
 		}
 		if _, _, ok := SplitPortName(r.Initiator); !ok {
-			return fmt.Errorf("%w: %q is no initiator port", ErrState, r.Initiator)
+			return fmt.Errorf("%w: invalid initiator port %q", ErrState, r.Initiator)
 		}
 		seen[r.Nexus] = true
 		if r.Holder {

@@ -39,10 +39,10 @@ func TestBenchUsage(t *testing.T) {
 		{[]string{"iser://user:%zz" + secret + "@127.0.0.1:1/iqn.x/0"}, exitUsage, "percent-encoded"},
 		{[]string{"iser://user:" + secret + "/iqn.x/0"}, exitUsage, "the port is not a number"},
 		{[]string{lun, "--bs", "0"}, exitUsage, "above 0"},
-		{[]string{lun, "--fua", "--rw", "read"}, exitUsage, "for writes"},
+		{[]string{lun, "--fua", "--rw", "read"}, exitUsage, "only to writes"},
 		{[]string{lun, "--rw", "backwards"}, exitUsage, "use one of"},
 		{[]string{lun, "--bs", "3"}, exitUsage, "block size"},
-		{[]string{lun, "--bs", "some"}, exitUsage, "no size"},
+		{[]string{lun, "--bs", "some"}, exitUsage, "invalid size"},
 		{[]string{lun, "--rw", "verify", "--bs", "512"}, exitUsage, "multiples of 4096"},
 		{[]string{lun, "--depth", "0"}, exitUsage, "depth"},
 		{[]string{lun, "--depth", "5000"}, exitUsage, "depth"},
@@ -144,7 +144,7 @@ func TestBench(t *testing.T) {
 		}
 	}
 	r := execute(t, nil, binary, "bench", g.url(target, 0), "--rw", "verify", "--size", "4MiB", "--time", "100ms")
-	for _, want := range []string{"IOPS", "MB/s", "p99.9", "of this process", "0 blocks lost or wrong", "seed "} {
+	for _, want := range []string{"IOPS", "MB/s", "p99.9", "in this process", "0 blocks lost or corrupt", "seed "} {
 		if !strings.Contains(r.stdout, want) {
 			t.Errorf("missing %q in\n%s", want, r.stdout)
 		}

@@ -29,15 +29,15 @@ func TestUsage(t *testing.T) {
 		{[]string{"volume"}, exitUsage, "takes one of create, delete"},
 		{[]string{"volume", "nonsense"}, exitUsage, "unknown command"},
 		{[]string{"volume", "create", "x"}, exitUsage, `required flag(s) "size" not set: see "isergate volume create --help"`},
-		{[]string{"volume", "create", "x", "--size", "10 bananas"}, exitUsage, "no size"},
+		{[]string{"volume", "create", "x", "--size", "10 bananas"}, exitUsage, "invalid size"},
 		{[]string{"volume", "set", "x"}, exitUsage, "at least one of the flags"},
 		{[]string{"volume", "show"}, exitUsage, "accepts 1 arg"},
 		{[]string{"acl", "add", "a", "b", "--chap-user", "u"}, exitUsage, "chap-secret-file"},
 		{[]string{"status", "--output", "xml"}, exitUsage, "use table or json"},
-		{[]string{"status", "--api", "http://x"}, exitUsage, "no API address"},
-		{[]string{"serve", "--portal", "localhost:1"}, exitUsage, "no IP address"},
+		{[]string{"status", "--api", "http://x"}, exitUsage, "invalid API address"},
+		{[]string{"serve", "--portal", "localhost:1"}, exitUsage, "invalid IP address"},
 		{[]string{"serve", "--demo", "--portal", "0.0.0.0:3260"}, exitUsage, "loopback"},
-		{[]string{"status"}, exitFailed, "no gateway answers"},
+		{[]string{"status"}, exitFailed, "no gateway is reachable"},
 		{[]string{"bucket", "inspect", "file:///no/such/bucket"}, exitFailed, "no bucket"},
 		{[]string{"bucket", "inspect", "nonsense"}, exitUsage, "scheme"},
 	} {
@@ -115,7 +115,7 @@ func TestCommands(t *testing.T) {
 	}
 
 	g.run("volume", "resize", "db01", "20GiB")
-	g.fails(exitUsage, "only grows", "volume", "resize", "db01", "10GiB")
+	g.fails(exitUsage, "cannot shrink", "volume", "resize", "db01", "10GiB")
 	g.fails(exitUsage, "needs a cluster", "volume", "create", "q", "--size", "1GiB", "--ack", "quorum")
 	g.fails(exitFailed, "another name", "volume", "create", "db01", "--size", "1GiB")
 	if out := g.run("volume", "set", "db01", "--ack", "object"); !strings.Contains(out, "object store") {
@@ -180,7 +180,7 @@ func TestCommands(t *testing.T) {
 	if code := g.stop(); code != exitOK {
 		t.Errorf("exit %d after SIGTERM", code)
 	}
-	g.fails(exitFailed, "no gateway answers", "status")
+	g.fails(exitFailed, "no gateway is reachable", "status")
 }
 
 // What succeeds because nothing had to be brought to the bucket says so if the bucket does not answer.
@@ -195,7 +195,7 @@ func TestBucketThatDoesNotAnswer(t *testing.T) {
 		t.Helper()
 		for _, args := range commands {
 			r := g.try(args...)
-			if r.code != exitOK || strings.Contains(r.stderr, "does not answer at present") == there {
+			if r.code != exitOK || strings.Contains(r.stderr, "bucket unreachable") == there {
 				t.Errorf("bucket there: %v, %v: %+v", there, args, r)
 			}
 		}

@@ -102,7 +102,7 @@ func TestDevCluster(t *testing.T) {
 	if err := os.Rename(filepath.Join(b, "node1"), other); err != nil {
 		t.Fatal(err)
 	}
-	if text, code := run(a, 2, func() { t.Error("it serves") }); code != exitFailed || !strings.Contains(text, "node 2 is no member of this cluster") {
+	if text, code := run(a, 2, func() { t.Error("it serves") }); code != exitFailed || !strings.Contains(text, "node 2 is not a member of this cluster") {
 		t.Errorf("exit %d:\n%s", code, text)
 	}
 }

@@ -89,7 +89,7 @@ var diskFaults = []diskFault{
 	{name: "no answer for a while", passes: true, inject: func(c *diskCampaign) string {
 		return c.spoil(&diskRule{kinds: []uint16{nbdRead, nbdWrite, nbdFl}, times: 1, deed: stall, hold: time.Duration(1+c.rng.IntN(3)) * time.Second})
 	}},
-	{name: "no answer", holds: true, says: regexp.MustCompile(`contract_unmet.*the journal's device has not answered`), inject: func(c *diskCampaign) string {
+	{name: "no answer", holds: true, says: regexp.MustCompile(`contract_unmet.*the journal device has been unresponsive`), inject: func(c *diskCampaign) string {
 		return c.spoil(&diskRule{kinds: []uint16{nbdWrite, nbdFl}, deed: stall})
 	}},
 	{name: "bit rot in the journal", reads: true, away: true, says: journalDamaged, inject: func(c *diskCampaign) string { return c.rot(inJournal, 1+c.rng.IntN(3)) }},

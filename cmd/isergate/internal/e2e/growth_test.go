@@ -114,7 +114,7 @@ func TestRemovedNode(t *testing.T) {
 	}
 	left.run("cluster", "remove", self.Node)
 	for _, when := range []string{"removed", "started again"} {
-		c.until("it says so when it was "+when, func() bool { return strings.Contains(gone.try("status").stderr, "in no cluster any more") })
+		c.until("it says so when it was "+when, func() bool { return strings.Contains(gone.try("status").stderr, "no longer a cluster member") })
 		gone.awaitSessions(0)
 		if s, err := initiator.Dial(ctx, gone.options(overTCP, "iqn.2026-11.com.example:removed", crashTarget)); err == nil {
 			s.Close()

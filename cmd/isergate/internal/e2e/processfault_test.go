@@ -97,7 +97,7 @@ func TestOutOfDescriptors(t *testing.T) {
 		}
 		connections = append(connections, c)
 		text, err := os.ReadFile(g.log.Name())
-		for _, want := range []string{"connection refused: the process may open no more files", "type=files_used_up"} {
+		for _, want := range []string{"connection refused: too many open files", "type=files_used_up"} {
 			if err == nil && !strings.Contains(string(text), want) {
 				err = fmt.Errorf("%q is not in %s", want, digest(string(text)))
 			}

@@ -138,7 +138,7 @@ func TestMajorityLost(t *testing.T) {
 	left := c.all[rng.IntN(3)]
 	volume := left.show("crash")
 	id, generation := uuid.MustParse(volume.UUID), volume.Generation
-	left.refused("the gateway runs", "recover")
+	left.refused("the gateway is running", "recover")
 	var lost []*gatewayProcess
 	for _, g := range c.all {
 		if g != left {
@@ -146,13 +146,13 @@ func TestMajorityLost(t *testing.T) {
 			lost = append(lost, g)
 		}
 	}
-	left.fails(exitFailed, "a majority of the nodes has to run", "cluster", "token")
+	left.fails(exitFailed, "a majority of the nodes must be online", "cluster", "token")
 	left.kill()
 	other, err := net.Listen("tcp", lost[0].args[slices.Index(lost[0].args, "--cluster-listen")+1])
 	if err != nil {
 		t.Fatal(err)
 	}
-	left.refused("still runs", "recover", "--yes")
+	left.refused("is still running", "recover", "--yes")
 	_ = other.Close()
 	for _, g := range lost {
 		g.lose("")
@@ -170,8 +170,8 @@ func TestMajorityLost(t *testing.T) {
 	}
 	c.recovered(left, h, generation)
 	left.kill()
-	left.refused("nothing has to be recovered", "recover")
-	left.refused("all that there is", "leave")
+	left.refused("no recovery is needed", "recover")
+	left.refused("the only member", "leave")
 	if testing.Short() {
 		return // TestNemesis has clusters go on under the race detector
 	}
@@ -219,8 +219,8 @@ func TestSurvivorJoinsAgain(t *testing.T) {
 	newer, older := filepath.Join(left.dir, "newer"), filepath.Join(left.dir, "older")
 	left.must("recover", "--save", newer)
 	away.must("recover", "--save", older)
-	left.refused("2 of 3 nodes that vote are left", "recover", older)
-	away.refused("recover it there", "recover", newer)
+	left.refused("2 of 3 voters survive", "recover", older)
+	away.refused("run the recovery there", "recover", newer)
 	left.must("recover", "--yes")
 	c.recovered(left, h, generation)
 
@@ -233,7 +233,7 @@ func TestSurvivorJoinsAgain(t *testing.T) {
 	}
 	away.refused("isergate cluster leave", "recover")
 	away.must("leave")
-	away.refused("not the data directory of a node of a cluster", "leave")
+	away.refused("not the data directory of a cluster node", "leave")
 	c.enter(away)
 	var id api.Status
 	away.json(&id, "status")
@@ -253,7 +253,7 @@ func TestSurvivorJoinsAgain(t *testing.T) {
 	away.run("volume", "wait", "crash", "--level", "object")
 	away.kill()
 	away.lose("")
-	if plan := left.must("recover", "--yes"); !strings.Contains(plan, "Not going on: crash. No copy that is as new as the bucket is left.") {
+	if plan := left.must("recover", "--yes"); !strings.Contains(plan, "Not recovered: crash. All surviving replicas are older than the bucket.") {
 		t.Errorf("the plan:\n%s", plan)
 	}
 	left.start()
@@ -306,7 +306,7 @@ func TestOtherSurvivorHasTheVolume(t *testing.T) {
 	if len(r.Others) != 1 || len(r.Volumes) != 1 || r.Volumes[0].Node != r.Others[0].ID {
 		t.Errorf("%+v", r)
 	}
-	const earlier = "An earlier recovery has chosen copies"
+	const earlier = "An earlier recovery selected replicas"
 	if with, without := fourth.must("recover", file), fourth.must("recover"); strings.Contains(with, earlier) || !strings.Contains(without, earlier) {
 		t.Errorf("once more, with the file and without:\n%s\n%s", with, without)
 	}

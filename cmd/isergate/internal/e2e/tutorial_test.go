@@ -53,7 +53,7 @@ func TestTutorial(t *testing.T) {
 		log, _ := os.ReadFile(filepath.Join(dir, "gw1.log"))
 		t.Fatalf("%v\n%s\nlog of the gateway:\n%s", err, out, log)
 	}
-	for _, want := range []string{"A write is acknowledged when it is in the object store", "Restored to", "read 1048576/1048576", "Everything acknowledged is in the bucket"} {
+	for _, want := range []string{"A write is acknowledged when it is in the object store", "Restored to", "read 1048576/1048576", "All acknowledged writes are in the bucket"} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("missing %q in\n%s", want, out)
 		}

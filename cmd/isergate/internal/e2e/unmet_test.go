@@ -216,7 +216,7 @@ func TestUnmet(t *testing.T) {
 		}
 		if r.unmet {
 			marked = append(marked, r.name)
-			if v.State != "degraded" || !strings.Contains(v.Reason, "out of reach") || strings.HasPrefix(r.name, "full-") != strings.Contains(v.Reason, "no room for more writes") {
+			if v.State != "degraded" || !strings.Contains(v.Reason, " is unavailable: ") || strings.HasPrefix(r.name, "full-") != strings.Contains(v.Reason, "the dirty budget or the journal is full") {
 				t.Errorf("%s is %s: %s", r.name, v.State, v.Reason)
 			}
 		}
@@ -263,7 +263,7 @@ func TestUnmet(t *testing.T) {
 		}
 		// The interval is marked: from contract_unmet to contract_met, which says how long it was.
 		events := strings.Join(g.eventsOf(r.name), "\n")
-		if strings.Contains(events, "contract_met: the contract holds again; it did not for ") != r.unmet {
+		if strings.Contains(events, "contract_met: the persistence contract is met again after ") != r.unmet {
 			t.Errorf("%s: events after the outage:\n%s", r.name, events)
 		}
 	}
