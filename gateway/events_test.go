@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/google/uuid"
@@ -44,4 +45,30 @@ func TestEventsAreKept(t *testing.T) {
 	}
 	_, err := n.Events(ctx, "v")
 	wantCode(t, err, api.CodeNotFound, `no volume "v"`)
+}
+
+func TestRestoreEventOfUnwrittenVolumeHasNoTime(t *testing.T) {
+	ctx, cfg := t.Context(), testConfig(t)
+	n := startNode(t, cfg)
+	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20})
+	until(t, "the volume is in the bucket", func() bool {
+		volumes, err := InspectBucket(ctx, cfg.Bucket.URL, false, new(ReadSoFar))
+		return err == nil && len(volumes) == 1 && volumes[0].Name == "v"
+	})
+	if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.RestoreVolume(ctx, api.RestoreVolume{From: cfg.Bucket.URL, Volume: "v"}); err != nil {
+		t.Fatal(err)
+	}
+	events, err := n.Events(ctx, "v")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range events {
+		if e.Type == "volume_restored" && strings.HasPrefix(e.Text, "volume v was restored at LSN 0, generation ") {
+			return
+		}
+	}
+	t.Errorf("no restore event without a time in %+v", events)
 }

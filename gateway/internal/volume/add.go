@@ -134,7 +134,11 @@ func (s *Set) admit(ctx context.Context, entry catalog.Volume) error {
 }
 
 func (s *Set) announceRestore(entry catalog.Volume, report cache.RestoreReport) {
-	text := fmt.Sprintf("volume %s was restored at LSN %d of %s, generation %d", entry.Name, report.LSN, report.Time.UTC().Format(time.RFC3339), report.Generation)
+	text := fmt.Sprintf("volume %s was restored at LSN %d", entry.Name, report.LSN)
+	if !report.Time.IsZero() {
+		text += " of " + report.Time.UTC().Format(time.RFC3339)
+	}
+	text += fmt.Sprintf(", generation %d", report.Generation)
 	if report.Gap != "" {
 		text += ": " + report.Gap
 	}
