@@ -49,7 +49,12 @@ func (h *hanging) PutIfAbsent(ctx context.Context, key string, body []byte) erro
 }
 
 func (r *rig) Update(change func(*catalog.State) error) (catalog.State, error) {
-	if err := r.beforeCommit(); err != nil {
+	draft := r.State()
+	err := change(&draft)
+	if err == nil {
+		err = r.beforeCommit()
+	}
+	if err != nil {
 		return r.State(), err
 	}
 	return r.Store.Update(change)

@@ -52,6 +52,9 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 	if err := normalize(&r); err != nil {
 		return api.Repointed{}, err
 	}
+	if err := s.refresh(); err != nil {
+		return api.Repointed{}, err
+	}
 	state := s.Catalog.State()
 	var volumes []catalog.Volume
 	for _, v := range state.Volumes {
@@ -110,7 +113,18 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 			return out, err
 		}
 	}
+	_ = s.refresh() // only so that this node shows the result at once
 	return out, nil
+}
+
+// refresh waits until this node's catalogue has every change that other nodes have committed. An
+// update reads the latest state first; this one is then abandoned.
+func (s *Service) refresh() error {
+	abandon := errors.New("read only")
+	if _, err := s.Catalog.Update(func(*catalog.State) error { return abandon }); !errors.Is(err, abandon) {
+		return err
+	}
+	return nil
 }
 
 // movable reports whether v uses the bucket and is not being purged from it.
