@@ -42,6 +42,9 @@ func (v *Volume) insist(ctx context.Context, f *flight, try func(ctx context.Con
 			return nil
 		}
 		if err := v.hopeless(err); err != nil {
+			if v.over() == nil { // it only stands by
+				v.identifySuccessor(ctx)
+			}
 			return err
 		}
 		v.destageFails(err)

@@ -29,6 +29,7 @@ const (
 
 // TestOperatorActions runs the seeds that ISERGATE_SEEDS names: a count, or a range such as 7-7.
 func TestOperatorActions(t *testing.T) {
+	t.Parallel()
 	usual := "12"
 	if testing.Short() {
 		usual = "2-5" // no cluster
@@ -48,6 +49,23 @@ func TestOperatorActions(t *testing.T) {
 	for seed := first; seed <= last; seed++ {
 		run(fmt.Sprint("seed=", seed), func(t *testing.T) { runSequence(t, seed, total) })
 	}
+}
+
+// A cluster whose volume another site has restored must say so, not wait for a member to take over.
+func TestClusterLearnsOfRestoreElsewhere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("forming a cluster takes seconds")
+	}
+	t.Parallel()
+	q := newSequence(t, 0, newTally(t, "restore away from a cluster"))
+	home := &bucket{dir: q.newPath("bucket")}
+	old := q.newSite("A", 3, home)
+	old.create()
+	q.newSite("B", 1, home).restore(home)
+	old.write(1)
+	old.barrier()
+	old.wantEvent("volume_fenced", "has restored it")
+	old.restore(home)
 }
 
 // subtests returns a function that starts subtests, more at a time than -parallel would allow.

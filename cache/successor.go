@@ -1,0 +1,35 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// identifySuccessor runs when a cluster's owner has met a fence in the bucket. If another member
+// put it, the cluster soon ends this node's role, and with it ctx. If another site has restored or
+// purged the volume, nothing in the cluster ever will, so the volume is marked as fenced here.
+func (v *Volume) identifySuccessor(ctx context.Context) {
+	v.mu.RLock()
+	lineage := v.generation / volumelog.LineageStride
+	v.mu.RUnlock()
+	for wait := turnFirst; v.over() == nil; wait = min(2*wait, turnMost) {
+		// A restore fences first and opens its epoch later, so one look is not enough.
+		newest, err := volumelog.Newest(ctx, v.bucket(), v.id)
+		if err == nil && newest != nil && newest.Generation/volumelog.LineageStride > lineage {
+			err = fmt.Errorf("%w: node %s has restored it", volumelog.ErrSuperseded, newest.Writer.Node)
+		}
+		if errors.Is(err, volumelog.ErrSuperseded) || errors.Is(err, volumelog.ErrPurged) {
+			v.stop(StateFenced, fmt.Errorf("%w: %w", ErrFenced, err))
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+	}
+}
