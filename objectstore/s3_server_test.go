@@ -3,6 +3,7 @@ package objectstore_test
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,9 +15,17 @@ import (
 )
 
 // TestServers runs the conformance suite, and what only a server can show, against real
-// S3 servers.
+// S3 servers. ISERGATE_STORES, a comma-separated list, selects others than the default ones.
 func TestServers(t *testing.T) {
-	for _, kind := range s3test.Kinds {
+	cleanAWS(t)
+	kinds := s3test.Kinds
+	if names := os.Getenv("ISERGATE_STORES"); names != "" {
+		kinds = nil
+		for name := range strings.SplitSeq(names, ",") {
+			kinds = append(kinds, s3test.Kind(name))
+		}
+	}
+	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
 			if kind == s3test.Radosgw && testing.Short() {
 				t.Skip("radosgw takes a minute; not with -short")

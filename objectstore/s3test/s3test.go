@@ -32,7 +32,7 @@ const (
 	Radosgw   Kind = "radosgw"
 )
 
-// Kinds lists all servers.
+// Kinds lists the servers that .ci/install provides.
 var Kinds = []Kind{Versitygw, Radosgw}
 
 // Environment variables.
@@ -95,6 +95,12 @@ func Start(ctx context.Context, kind Kind) (*Server, error) {
 		err = s.startVersitygw(ctx)
 	case Radosgw:
 		err = s.startRadosgw(ctx)
+	case MinIO:
+		err = s.startMinIO(ctx)
+	case SeaweedFS:
+		err = s.startSeaweedFS(ctx)
+	case Garage:
+		err = s.startGarage(ctx)
 	default:
 		err = fmt.Errorf("s3test: unknown server %q", kind)
 	}
