@@ -103,10 +103,13 @@ func (d *Dir) open() error {
 		}
 	case err != nil:
 		return err
-	case string(format) != dirFormat:
+	case strings.TrimSpace(string(format))+"\n" != dirFormat: // a copy may have CRLF
 		return fmt.Errorf("%w: its file %s says %.60q, this version knows %q", ErrUnsupported, dirFormatFile, format, dirFormat)
 	}
-	if err := d.cleanTemp(); err != nil {
+	if err := d.restoreObjectsDir(); err != nil {
+		return err
+	}
+	if err := d.cleanTemp(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return d.syncAll()
@@ -499,7 +502,7 @@ func (d *Dir) Head(ctx context.Context, key string) (Info, error) {
 	if err := d.ensureNamed(key); err != nil {
 		return Info{}, fail(OpHead, key, ErrTransient, err)
 	}
-	info, err := os.Lstat(d.keyFile(key))
+	info, err := os.Stat(d.keyFile(key))
 	if err != nil {
 		return Info{}, d.readError(OpHead, key, err)
 	}
@@ -584,7 +587,7 @@ func (l *dirLister) walk(path, base string) error {
 	entries := make([]dirEntry, 0, len(files))
 	for _, f := range files {
 		part, object, ok := parseName(f.Name())
-		if !ok || object == f.IsDir() {
+		if !ok || object == isDir(path, f) {
 			continue // not ours
 		}
 		e := dirEntry{f.Name(), base + part}
@@ -612,7 +615,7 @@ func (l *dirLister) walk(path, base string) error {
 			}
 			continue
 		}
-		file, err := os.Lstat(full)
+		file, err := os.Stat(full)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // deleted meanwhile
 		}
@@ -682,6 +685,11 @@ func (d *Dir) createTemp() (tempFile, error) {
 		var random [16]byte
 		rand.Read(random[:])
 		f, err := os.OpenFile(d.path(dirTemp, hex.EncodeToString(random[:])), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+		if errors.Is(err, fs.ErrNotExist) {
+			if err = d.restoreTempDir(); err == nil {
+				continue
+			}
+		}
 		if err != nil {
 			return tempFile{}, err
 		}
