@@ -67,6 +67,7 @@ func (p *pace) rate() float64 {
 // inflow is what is known of a volume's rates. Engine.forecasts changes it, under Volume.mu.
 type inflow struct {
 	write, destage pace
+	stall          stall
 	at             time.Time // of the last sample
 	used, drained  int64     // as of then
 	failing        bool      // as of then
@@ -99,6 +100,7 @@ func (e *Engine) forecasts(ctx context.Context) {
 			for _, v := range e.all() {
 				kept = v.sample(now) || kept
 				v.tellSlowed(now)
+				v.checkStall(now)
 				v.contractHeld() // here, because nothing here waits for the device
 			}
 			used, _ := e.journal.Usage()

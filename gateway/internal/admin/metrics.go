@@ -23,7 +23,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 var (
 	descBuild      = desc("build_info", "Version of the program; always 1.", "version", "goversion")
 	descUp         = desc("serving", "1 while the node accepts commands.")
-	descBucketUp   = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable.")
+	descBucketUp   = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable, and destage is not stalled.")
 	descEachBucket = desc("bucket_up", "1 while a bucket is reachable from this node.", "bucket")
 	descWatermark  = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
 	descObjectAge  = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
@@ -75,6 +75,11 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 	for _, b := range a.opt.Buckets.InUse(state) {
 		gauge(descEachBucket, boolean(b.Since == nil), b.URL)
 		allUp = allUp && b.Since == nil
+	}
+	for _, v := range a.opt.Volumes.All() {
+		if engine := v.Engine(); engine != nil && engine.DestageStalled() {
+			allUp = false
+		}
 	}
 	gauge(descBucketUp, boolean(allUp))
 	gauge(descLimit, float64(a.destageLimit().BytesPerSecond))
