@@ -212,7 +212,7 @@ func (v *Volume) prefetchPass(ctx context.Context) error {
 					s.DoneBytes += bytesIn(list)
 					s.FetchedBytes += fetched
 					s.TotalBytes = max(s.TotalBytes, s.DoneBytes)
-				case isBucketDamage(err):
+				case isUnreadable(err):
 					damage = err
 				default:
 					stop(err)
@@ -238,7 +238,7 @@ func (v *Volume) prefetchExtents(ctx context.Context, list []extent.Extent) (fet
 		if !v.e.tier.disk.Wait(ctx) {
 			return 0, errors.Join(err, errNotCached)
 		}
-		if err == nil || wait > v.e.opt.CommandWait/2 || isBucketDamage(err) && wait > turnFirst || !pause(ctx, wait) {
+		if err == nil || wait > v.e.opt.CommandWait/2 || isUnreadable(err) && wait > turnFirst || !pause(ctx, wait) {
 			return fetched, err
 		}
 		missing = v.unverified(missing)

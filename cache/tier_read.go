@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/isergate/isergate/cache/extent"
@@ -114,6 +115,11 @@ func isBucketDamage(err error) bool {
 	return errors.Is(err, objectstore.ErrNotFound) || errors.Is(err, objectstore.ErrCorrupt) || errors.Is(err, errShortObject)
 }
 
+// isUnreadable reports whether a fetch failed because of its object, so that retries cannot help.
+func isUnreadable(err error) bool {
+	return isBucketDamage(err) || errors.Is(err, objectstore.ErrArchived)
+}
+
 // retryPart fetches the frame of one part until it succeeds, ctx ends, or damage is certain.
 func (v *Volume) retryPart(ctx context.Context, x *extent.Extent, into []byte) error {
 	loc := frameOf(x)
@@ -134,6 +140,9 @@ func (v *Volume) retryPart(ctx context.Context, x *extent.Extent, into []byte) e
 		switch {
 		case err == nil:
 			return nil
+		case errors.Is(err, objectstore.ErrArchived): // intact, so not recorded as damage
+			v.event("error", "unreadable", fmt.Sprintf("%d sectors at sector %d: %v. %s", x.Sectors, x.Start, err, objectstore.Advice(err)))
+			return fmt.Errorf("%w: %w", ErrUnreadable, err)
 		case ctx.Err() == nil && isBucketDamage(err):
 			return v.unreadable(x, err)
 		case !pause(ctx, wait):

@@ -1,6 +1,7 @@
 package objectstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -77,6 +78,7 @@ var sentinelClass = []struct {
 	{ErrFull, ClassFull},
 	{ErrNoConditionalPut, ClassUnsupported},
 	{ErrUnsupported, ClassUnsupported},
+	{ErrArchived, ClassInvalid},
 	{ErrNoBucket, ClassInvalid},
 	{ErrTooLarge, ClassInvalid},
 	{ErrInvalid, ClassInvalid},
@@ -112,7 +114,7 @@ func Classify(err error) Class {
 // causeSentinel maps an error that comes from outside of this package to a sentinel.
 func causeSentinel(err error) error {
 	if status, code, ok := httpStatus(err); ok {
-		return statusSentinel(status, code)
+		return cmp.Or(diagnose(err).sentinel, statusSentinel(status, code))
 	}
 	var errno syscall.Errno
 	if errors.As(err, &errno) {
@@ -165,8 +167,6 @@ func statusSentinel(status int, code string) error {
 		switch code {
 		case "RequestTimeTooSkewed", "RequestInTheFuture", "RequestExpired":
 			return ErrClockSkew
-		case "QuotaExceeded":
-			return ErrFull
 		}
 		return ErrDenied
 	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther,
@@ -246,6 +246,9 @@ func Advice(err error) string {
 	if err == nil {
 		return ""
 	}
+	if advice := diagnose(err).advice; advice != "" {
+		return advice
+	}
 	var ca x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var dns *net.DNSError
@@ -262,6 +265,8 @@ func Advice(err error) string {
 		return "The bucket does not exist: create it, or correct its name or endpoint in the bucket URL."
 	case errors.Is(err, ErrNoConditionalPut):
 		return "The store cannot fence concurrent writers: use a store that honours If-None-Match, or declare single-writer in the configuration if no other gateway can ever use this bucket."
+	case errors.Is(err, ErrArchived):
+		return "Restore the archived object to a storage class with immediate access, and remove the lifecycle rule that archived it."
 	case errors.Is(err, ErrClosed):
 		return "The bucket was closed by this process: nothing to do."
 	case errors.Is(err, ErrTooLarge):

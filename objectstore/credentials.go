@@ -75,5 +75,6 @@ func (s *rotatingSigner) SignHTTP(ctx context.Context, c aws.Credentials, r *htt
 	}
 	signer := s.signer
 	s.mu.Unlock()
+	defer hideUnsigned(r.Header)()
 	return signer.SignHTTP(ctx, c, r, payloadHash, service, region, at, options...)
 }

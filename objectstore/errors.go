@@ -23,6 +23,8 @@ var (
 	ErrTooLarge = errors.New("objectstore: object too large")
 	// ErrCorrupt: bytes came back that are not what was written.
 	ErrCorrupt = errors.New("objectstore: object is corrupt")
+	// ErrArchived means that the object is intact but offline, and must be restored to be read.
+	ErrArchived = errors.New("objectstore: object is archived")
 	// ErrDenied: the store refused the credentials or their rights, or there are none.
 	ErrDenied = errors.New("objectstore: access denied")
 	// ErrFull: no space or no quota is left.

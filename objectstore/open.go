@@ -19,6 +19,9 @@ type Options struct {
 	// it.
 	SingleWriter bool
 
+	// Upload applies to every object put to an s3 store.
+	Upload UploadOptions
+
 	// Credentials replaces the standard AWS chain when not nil.
 	Credentials *Credentials
 
@@ -70,6 +73,9 @@ func (o *Options) Validate() error {
 	}
 	if c := o.Credentials; c != nil && (c.AccessKeyID == "" || c.SecretAccessKey == "") {
 		faults = append(faults, errors.New("credentials need an access key and a secret key"))
+	}
+	if err := o.Upload.Validate(); err != nil {
+		faults = append(faults, err)
 	}
 	if len(faults) > 0 {
 		return fmt.Errorf("%w: options: %w", ErrInvalid, joinFaults(faults))

@@ -39,6 +39,7 @@ type s3Bucket struct {
 	root      string // prefix with a slash behind it, or ""
 	putOpts   []func(*s3.Options)
 	single    bool // Options.SingleWriter
+	upload    UploadOptions
 
 	credentials   *credcache.Cache
 	noBatchDelete atomic.Bool // the store has no DeleteObjects
@@ -74,7 +75,7 @@ func openS3(ctx context.Context, loc Location, o Options) (Bucket, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w: AWS configuration: HTTP client is %T", ErrInvalid, cfg.HTTPClient)
 	}
-	b := &s3Bucket{loc: loc, single: o.SingleWriter, transport: newTransport(buildable, o)}
+	b := &s3Bucket{loc: loc, single: o.SingleWriter, upload: o.Upload, transport: newTransport(buildable, o)}
 	b.closed, b.close = context.WithCancelCause(context.Background())
 	if loc.Prefix != "" {
 		b.root = loc.Prefix + "/"
@@ -100,7 +101,7 @@ func openS3(ctx context.Context, loc Location, o Options) (Bucket, error) {
 				c.Region = defaultRegion
 			}
 			if loc.Endpoint == "" { // from AWS_ENDPOINT_URL_S3 or a profile
-				c.UsePathStyle = true
+				c.UsePathStyle = !loc.VirtualHost
 			}
 			if strings.HasPrefix(*c.BaseEndpoint, "http:") {
 				// Over https the SDK leaves the payload unsigned by itself. Over http
@@ -175,6 +176,7 @@ func (b *s3Bucket) PutIfAbsent(ctx context.Context, key string, body []byte) err
 		Body:          bytes.NewReader(body),
 		ContentLength: aws.Int64(int64(len(body))),
 	}
+	b.upload.apply(in)
 	if !b.single {
 		in.IfNoneMatch = aws.String("*")
 	}

@@ -29,6 +29,9 @@ func newTransport(client *awshttp.BuildableClient, o Options) *http.Transport {
 	// One connection for all requests would line them up; S3 speaks HTTP/1.1.
 	t.ForceAttemptHTTP2 = false
 	t.TLSNextProto = map[string]func(string, *tls.Conn) http.RoundTripper{}
+	if t.TLSClientConfig != nil { // cloning a transport adds h2 to the protocols that it offers
+		t.TLSClientConfig.NextProtos = []string{"http/1.1"}
+	}
 	return t
 }
 
@@ -76,6 +79,10 @@ func (w *watchdog) RoundTrip(req *http.Request) (*http.Response, error) {
 		defer upload.revoke()
 		out.Body = upload
 		out.GetBody = nil
+		if ctx.Value(awaitContinue{}) != nil {
+			// The SDK sets no version, and without one net/http does not wait for 100 Continue.
+			out.ProtoMajor, out.ProtoMinor = 1, 1
+		}
 	} else {
 		// Nothing to upload: connecting comes first, then the wait for the answer.
 		p.extend(w.stall + w.header)
@@ -87,6 +94,10 @@ func (w *watchdog) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	p.extend(w.stall)
 	resp.Body = &watchedBody{ReadCloser: resp.Body, p: p}
+	if err := decompress(resp); err != nil {
+		resp.Body.Close()
+		return nil, err
+	}
 	if resp.StatusCode >= http.StatusMultipleChoices {
 		// A store may refuse before it has read the whole request. The SDK ends the request's body first and reads the reason then, but a
 		// transport whose upload breaks off closes the connection.

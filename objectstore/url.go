@@ -22,6 +22,10 @@ type Location struct {
 	Endpoint  string // s3: scheme://host[:port][/path], "" for AWS
 	Region    string // s3: "" for what the credential chain says
 	PathStyle bool   // s3: endpoint/bucket/key instead of bucket.endpoint/key
+
+	// VirtualHost records path_style=false in a URL without an endpoint. It matters when the
+	// endpoint comes from the environment, where path style is the default.
+	VirtualHost bool
 }
 
 // accepted is the end of every message about a URL that is not understood.
@@ -164,6 +168,7 @@ func parseS3(u *url.URL) (Location, []error) {
 		}
 	}
 	// Clones rarely have DNS for bucket.host; AWS wants it.
+	loc.VirtualHost = pathStyle == "false" && loc.Endpoint == ""
 	loc.PathStyle = pathStyle == "true" || pathStyle == "" && loc.Endpoint != ""
 	return loc, faults
 }
@@ -211,7 +216,7 @@ func (l Location) String() string {
 	if l.Region != "" {
 		q.Set("region", l.Region)
 	}
-	if l.PathStyle != (l.Endpoint != "") {
+	if l.VirtualHost || l.PathStyle != (l.Endpoint != "") {
 		q.Set("path_style", strconv.FormatBool(l.PathStyle))
 	}
 	u.RawQuery = q.Encode()

@@ -79,6 +79,15 @@ type Bucket struct {
 	SingleWriter bool `yaml:"single_writer"`
 	// Requests bounds how many requests are under way at once.
 	Requests int `yaml:"requests"`
+	// SSE, SSEKMSKeyID and StorageClass apply to new objects in every S3 bucket of the node.
+	SSE          string `yaml:"sse"`
+	SSEKMSKeyID  string `yaml:"sse_kms_key_id"`
+	StorageClass string `yaml:"storage_class"`
+}
+
+// Upload returns the options for new objects.
+func (b Bucket) Upload() objectstore.UploadOptions {
+	return objectstore.UploadOptions{SSE: b.SSE, KMSKeyID: b.SSEKMSKeyID, StorageClass: b.StorageClass}
 }
 
 // API says where the admin API is served.
@@ -399,6 +408,9 @@ func (c *Config) completeBucket(fault faultFunc) {
 		if _, err := objectstore.ParseURL(c.Bucket.URL); err != nil {
 			fault("bucket.url", "%s", strings.TrimPrefix(err.Error(), objectstore.ErrInvalid.Error()+": bucket URL: "))
 		}
+	}
+	if err := c.Bucket.Upload().Validate(); err != nil {
+		fault("bucket", "%v", err)
 	}
 	if c.Bucket.Requests == 0 {
 		c.Bucket.Requests = 32

@@ -32,10 +32,10 @@ func checkBucket(ctx context.Context, c config.Bucket) (f Finding, skew time.Dur
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	start := time.Now()
-	found, err := probe(ctx, c.URL, false)
+	found, err := probe(ctx, c, false)
 	single := c.SingleWriter && errors.Is(err, objectstore.ErrNoConditionalPut)
 	if single {
-		found, err = probe(ctx, c.URL, true)
+		found, err = probe(ctx, c, true)
 	}
 	switch {
 	case err != nil:
@@ -46,11 +46,15 @@ func checkBucket(ctx context.Context, c config.Bucket) (f Finding, skew time.Dur
 	return Finding{"bucket", OK, fmt.Sprintf("%s: probe passed in %v", c.URL, time.Since(start).Round(time.Millisecond)), ""}, found.Clock
 }
 
-func probe(ctx context.Context, url string, singleWriter bool) (objectstore.Capabilities, error) {
-	b, err := objectstore.Open(ctx, url, objectstore.Options{SingleWriter: singleWriter})
+func probe(ctx context.Context, c config.Bucket, singleWriter bool) (objectstore.Capabilities, error) {
+	b, err := objectstore.Open(ctx, c.URL, objectstore.Options{SingleWriter: singleWriter, Upload: c.Upload()})
 	if err != nil {
 		return objectstore.Capabilities{}, err
 	}
 	defer b.Close()
-	return objectstore.Probe(ctx, objectstore.WithRetry(b, objectstore.RetryOptions{Budget: time.Second}))
+	found, err := objectstore.Probe(ctx, objectstore.WithRetry(b, objectstore.RetryOptions{Budget: time.Second}))
+	if err != nil {
+		return found, err
+	}
+	return found, objectstore.ProbeUpload(ctx, b)
 }

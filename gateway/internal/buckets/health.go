@@ -69,7 +69,8 @@ func (h *bucketHealth) note(op objectstore.Op, err error) error {
 	defer h.mu.Unlock()
 	at := time.Now()
 	switch {
-	case err == nil, errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrExists), errors.Is(err, objectstore.ErrTooLarge):
+	case err == nil, errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrExists), errors.Is(err, objectstore.ErrArchived),
+		errors.Is(err, objectstore.ErrTooLarge) && op != objectstore.OpPut:
 		for of, t := range h.by {
 			if of == op || !refused(t.err) || at.Sub(t.last) > t.stands() {
 				delete(h.by, of)

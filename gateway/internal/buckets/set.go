@@ -111,18 +111,18 @@ func (b *Set) Open(ctx context.Context, url string) (objectstore.Bucket, error) 
 
 // attach opens and examines a bucket, decides whether it will do, and wraps it.
 func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
-	options := objectstore.Options{Logger: b.log, Connections: b.config.Requests}
+	options := objectstore.Options{Logger: b.log, Connections: b.config.Requests, Upload: b.config.Upload()}
 	raw, err := b.openKnown(ctx, url, options)
 	if err != nil {
 		return Advised(err)
 	}
 	probe := objectstore.RetryOptions{Budget: b.probeFor}
-	conditional, err := b.examine(ctx, url, objectstore.WithRetry(watched{raw, &a.health}, probe))
+	conditional, err := b.examine(ctx, url, raw, objectstore.WithRetry(watched{raw, &a.health}, probe))
 	if err != nil {
 		return errors.Join(err, raw.Close())
 	}
 	if conditional != objectstore.ConditionalHonoured.String() {
-		if !b.config.SingleWriter || url != b.Main {
+		if !b.config.SingleWriter || !sameBucket(url, b.Main) {
 			_ = raw.Close()
 			return fmt.Errorf("%w (its answer to a conditional write: %s): use a store that honours If-None-Match, or set bucket.single_writer: true in the configuration if no other gateway can ever write to it", objectstore.ErrNoConditionalPut, conditional)
 		}
@@ -139,6 +139,15 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 	a.raw, a.seen = raw, seen
 	a.bucket = objectstore.WithLimit(seen, b.config.Requests) // who works on a volume tries again
 	return nil
+}
+
+// sameBucket compares two valid URLs. Earlier versions dropped path_style=false from a URL without
+// an endpoint before they stored it.
+func sameBucket(a, b string) bool {
+	x, _ := objectstore.ParseURL(a)
+	y, _ := objectstore.ParseURL(b)
+	x.VirtualHost = y.VirtualHost
+	return x == y
 }
 
 // openKnown opens a bucket, but makes none in the place of one that holds volumes.
@@ -158,7 +167,7 @@ func (b *Set) openKnown(ctx context.Context, url string, options objectstore.Opt
 
 // examine finds out what the store does with conditional writes: by asking it, or, if it does
 // not answer, from the catalogue.
-func (b *Set) examine(ctx context.Context, url string, bucket objectstore.Bucket) (conditional string, err error) {
+func (b *Set) examine(ctx context.Context, url string, raw, bucket objectstore.Bucket) (conditional string, err error) {
 	state := b.catalog().State()
 	known := state.Bucket(url)
 	limit := examineNew
@@ -178,6 +187,12 @@ func (b *Set) examine(ctx context.Context, url string, bucket objectstore.Bucket
 		// Also if what it answered was unfit: then something is in its way now, and what is read is checked each time.
 		b.log.Warn("object store unreachable; using the result of its last probe", "bucket", url, "conditional", known.Conditional, "examined", known.Examined, "err", err)
 		return known.Conditional, nil
+	}
+	if known == nil {
+		// Without wrappers: a timeout on a slow link is not an outage.
+		if err := objectstore.ProbeUpload(ctx, raw); err != nil {
+			return "", Advised(err)
+		}
 	}
 	if known != nil && known.Conditional == conditional {
 		return conditional, nil

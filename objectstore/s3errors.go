@@ -1,0 +1,54 @@
+package objectstore
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+)
+
+// diagnosis is the cause of a response that its HTTP status alone would misrepresent.
+type diagnosis struct {
+	sentinel error  // nil if the status decides
+	advice   string // empty if the sentinel decides
+}
+
+// diagnose recognizes vendors' error codes and the error pages of proxies. Some stores report
+// unrelated causes as AccessDenied, so the message counts too.
+func diagnose(err error) diagnosis {
+	var response *smithyhttp.ResponseError
+	status, code, _ := httpStatus(err)
+	if status < 300 || !errors.As(err, &response) {
+		return diagnosis{}
+	}
+	says := func(text string) bool {
+		var api smithy.APIError
+		return errors.As(err, &api) && strings.Contains(strings.ToLower(api.ErrorMessage()), text)
+	}
+	page := strings.HasPrefix(response.Response.Header.Get("Content-Type"), "text/html")
+	switch {
+	case code == "InvalidObjectState":
+		return diagnosis{sentinel: ErrArchived}
+	case status == http.StatusTooManyRequests, strings.HasPrefix(code, "SlowDown"), strings.Contains(code, "Throttl"):
+		return diagnosis{ErrTransient, "The store is throttling requests: lower bucket.requests, or raise the request limit of the store or its KMS; the gateway keeps trying."}
+	case status < 500 && (strings.HasPrefix(code, "KMS.") || strings.HasPrefix(code, "kms:") || says("kms:")),
+		status == http.StatusNotImplemented && says("encryption"):
+		return diagnosis{ErrDenied, "Server-side encryption failed: check bucket.sse, and that the KMS key exists, is enabled and allows kms:GenerateDataKey and kms:Decrypt; the gateway keeps trying."}
+	case strings.HasSuffix(code, "QuotaExceeded"), // Ceph, MinIO, NooBaa
+		status == http.StatusForbidden && (says("quota is reached") || says("cap exceeded")): // Garage, Backblaze B2
+		return diagnosis{sentinel: ErrFull}
+	case code == "InvalidStorageClass":
+		return diagnosis{advice: "The store does not offer this storage class: correct bucket.storage_class."}
+	case code == "SignatureDoesNotMatch":
+		return diagnosis{advice: "Either the secret key is wrong, or a proxy changed the request: it must preserve the method, the path and the Host, Range, If-None-Match and X-Amz-* headers; the gateway keeps trying."}
+	case status == http.StatusRequestEntityTooLarge:
+		return diagnosis{advice: "The store or a proxy limits the size of uploads: remove the limit (nginx: client_max_body_size 0)."}
+	case page && status < 400:
+		return diagnosis{advice: "A web server redirected the request: set endpoint= to the final address of the S3 API, and check whether it needs https."}
+	case page:
+		return diagnosis{advice: "The response is a web page, not an S3 error: check the proxy in front of the store, and that endpoint= names the S3 API; the gateway keeps trying."}
+	}
+	return diagnosis{}
+}
