@@ -16,6 +16,9 @@ data_dir: /var/lib/isergate
 bucket:
   url: s3://bucket/prefix?region=eu-central-1
   single_writer: true
+  sse: aws:kms
+  sse_kms_key_id: alias/k
+  storage_class: STANDARD_IA
   requests: 16
 portals:
   - 10.0.0.1:3260,advertise=gw.example.com:3260
@@ -86,7 +89,7 @@ func TestLoadFull(t *testing.T) {
 	}
 	want := Config{
 		DataDir: "/var/lib/isergate",
-		Bucket:  Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16},
+		Bucket:  Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},
 		Portals: []Portal{{"10.0.0.1:3260", "gw.example.com:3260", "auto", ""}, {"[::1]:3260", "", "auto", "owner"}, {"10.0.0.2:3260", "", "iser", ""}},
 		Open:    true,
 		Memory:  768 * units.MiB,
