@@ -1,13 +1,11 @@
 package gateway
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/member"
 )
 
@@ -61,15 +59,25 @@ func TestRemovedNodeSaysSo(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "it knows that it was removed", b.member.Expelled)
-	_, volumes := admin.Routed{Service: b.service}.Volumes(ctx)
-	_, volume := admin.Routed{Service: b.service}.Volume(ctx, "v")
-	_, target := admin.Routed{Service: b.service}.CreateTarget(ctx, api.CreateTarget{Name: "iqn.2026-11.com.example:t"})
+	_, volumes := socketClient(t, b).Volumes(ctx)
+	_, volume := socketClient(t, b).Volume(ctx, "v")
+	_, target := socketClient(t, b).CreateTarget(ctx, api.CreateTarget{Name: "iqn.2026-11.com.example:t"})
 	_, token := b.NewToken(ctx, api.NewToken{})
 	for what, err := range map[string]error{
 		"volumes": volumes, "volume": volume, "a new target": target, "a token": token, "a new cluster": b.InitCluster(ctx),
 	} {
-		if !errors.Is(err, member.ErrExpelled) {
+		if api.ReasonOf(err) != api.ReasonNotMember || err.Error() != member.ErrExpelled.Error() {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
+}
+
+func socketClient(t *testing.T, n *Node) *api.Client {
+	t.Helper()
+	c, err := api.NewClient("unix:"+n.cfg.API.Socket, api.ClientOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c
 }

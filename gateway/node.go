@@ -22,6 +22,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/audit"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/disks"
 	"github.com/isergate/isergate/gateway/internal/events"
@@ -70,6 +71,7 @@ type Node struct {
 	engine   *cache.Engine
 	volumes  atomic.Pointer[volume.Set]
 	events   *events.Log
+	audit    *audit.Log
 	registry *prometheus.Registry
 	front    *frontend.Frontend
 	servers  *servers
@@ -189,11 +191,12 @@ func (n *Node) wire(m mode) (err error) {
 		Catalog: n.catalog, Routes: routes, Engine: volumes.Engine, Owner: m.topology.Owner,
 		Peers: m.topology.Peers, Event: n.events.Emit, Go: volumes.Go,
 	}
+	n.audit = audit.New(n.cfg.DataDir, n.catalog.State().Node.String(), n.log)
 	n.service = admin.New(admin.Options{
 		Config: &n.cfg, Destage: n.destage, Version: n.version, Started: n.started, Catalog: n.catalog,
 		Ownership: m.ownership, Topology: m.topology, Volumes: volumes, Engine: n.engine,
 		Buckets: n.buckets, Repoint: n.repoint, Frontend: n.front, Events: n.events, Logger: n.log,
-		Member: n.member, Cluster: n.memberOptions(), Again: n.again,
+		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
 	})
 	n.registry.MustRegister(n.events.Counter, admin.Collector(n.service), collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))

@@ -37,24 +37,25 @@ type servers struct {
 	cancel  context.CancelFunc // ends the calls under way
 	socket  string
 	options api.Options
-	remote  atomic.Pointer[remoteAPI]
-}
-
-// remoteAPI is what a reload replaces of the API on TCP.
-type remoteAPI struct {
-	handler http.Handler
-	cert    tls.Certificate
+	service *admin.Service
+	remote  atomic.Pointer[tcpAPI] // a reload replaces it
 }
 
 // secure sets the token for later requests on TCP, and the certificate for later connections.
 func (s *servers) secure(with tcpAPI) {
-	options := s.options
-	options.Token = with.token
-	s.remote.Store(&remoteAPI{api.Handler(options), with.cert})
+	s.remote.Store(&with)
 }
 
-func (s *servers) serveRemote(w http.ResponseWriter, r *http.Request) {
-	s.remote.Load().handler.ServeHTTP(w, r)
+// principal returns the holder of a named token or of the token file's.
+func (s *servers) principal(secret string) (api.Principal, bool) {
+	return admin.Authenticate(s.service, secret, s.remote.Load().token)
+}
+
+// remoteHandler serves the API to callers with a bearer token.
+func (s *servers) remoteHandler() http.Handler {
+	o := s.options
+	o.Auth = api.AuthenticatorFunc(func(r *http.Request) (api.Principal, bool) { return s.principal(api.BearerToken(r)) })
+	return api.Handler(o)
 }
 
 func (s *servers) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -87,13 +88,14 @@ func readTCP(c config.API) (tcpAPI, error) {
 // startServers serves what the configuration asks for.
 func startServers(n *Node, topology admin.Topology, secured tcpAPI) (_ *servers, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &servers{cancel: cancel, socket: n.cfg.API.Socket}
+	s := &servers{cancel: cancel, socket: n.cfg.API.Socket, service: n.service}
+	s.secure(secured)
 	defer func() {
 		if err != nil {
 			_ = s.close()
 		}
 	}()
-	s.options = api.Options{Service: admin.Routed{Service: n.service}, Metrics: n.Metrics(), Logger: n.log}
+	s.options = api.Options{Service: n.service, Router: admin.Router(n.service), Audit: n.audit, Metrics: n.Metrics(), Logger: n.log}
 	start := func(listener net.Listener, handler http.Handler) {
 		server := api.NewHTTPServer(handler, n.log)
 		server.BaseContext = func(net.Listener) context.Context { return ctx }
@@ -112,16 +114,19 @@ func startServers(n *Node, topology admin.Topology, secured tcpAPI) (_ *servers,
 	start(listener, n.withProbes(topology, api.Handler(s.options)))
 
 	if n.member != nil {
-		start(n.member.Calls(), api.Handler(api.Options{Service: n, Logger: n.log}))
+		// The link has authenticated the peer, which has checked and audited its own caller.
+		peer := func(*http.Request) (api.Principal, bool) {
+			return api.Principal{Name: "@peer", Role: api.RoleAdmin}, true
+		}
+		start(n.member.Calls(), api.Handler(api.Options{Service: n, Auth: api.AuthenticatorFunc(peer), Logger: n.log}))
 	}
 	if n.cfg.API.Listen != "" {
-		s.secure(secured)
 		listener, err := net.Listen("tcp", n.cfg.API.Listen)
 		if err != nil {
 			return nil, fmt.Errorf("api.listen: %w", err)
 		}
 		listener = tls.NewListener(listener, &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12})
-		start(listener, n.withProbes(topology, http.HandlerFunc(s.serveRemote)))
+		start(listener, n.withProbes(topology, s.remoteHandler()))
 		n.log.Info("API on TCP", "address", listener.Addr().String())
 	}
 	if n.cfg.Metrics.Listen != "" {

@@ -54,11 +54,3 @@ func (c *Client) RepointBucket(ctx context.Context, r RepointBucket) (Repointed,
 func (c *Client) RepointStep(ctx context.Context, volume string, r RepointStep) (Repointed, error) {
 	return call[Repointed](ctx, c, http.MethodPost, volumePath(volume)+"/repoint", r)
 }
-
-// buckets routes the calls of a BucketService.
-func (s *server) buckets(handle func(pattern string, f func(*http.Request) (any, error))) {
-	if b, ok := s.service.(BucketService); ok {
-		handle("POST /v1/buckets/repoint", func(r *http.Request) (any, error) { return decoded(r, b.RepointBucket) })
-		handle("POST /v1/volumes/{name}/repoint", func(r *http.Request) (any, error) { return named(r, "name", b.RepointStep) })
-	}
-}

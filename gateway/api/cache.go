@@ -49,24 +49,6 @@ type CacheService interface {
 	CheckPin(ctx context.Context, name string, r CheckPin) error
 }
 
-func (s *server) caching(handle func(string, func(*http.Request) (any, error))) {
-	c, ok := s.service.(CacheService)
-	if !ok {
-		return
-	}
-	handle("POST /v1/volumes/{name}/prefetch", func(r *http.Request) (any, error) {
-		return c.StartPrefetch(r.Context(), r.PathValue("name"))
-	})
-	handle("DELETE /v1/volumes/{name}/prefetch", func(r *http.Request) (any, error) {
-		return c.CancelPrefetch(r.Context(), r.PathValue("name"))
-	})
-	handle("POST /v1/volumes/{name}/check-pin", func(r *http.Request) (any, error) {
-		return named(r, "name", func(ctx context.Context, name string, p CheckPin) (struct{}, error) {
-			return struct{}{}, c.CheckPin(ctx, name, p)
-		})
-	})
-}
-
 // StartPrefetch implements CacheService.
 func (c *Client) StartPrefetch(ctx context.Context, name string) (Volume, error) {
 	return call[Volume](ctx, c, http.MethodPost, volumePath(name)+"/prefetch", nil)

@@ -101,6 +101,9 @@ func call[Result any](ctx context.Context, c *Client, method, path string, reque
 	if err != nil {
 		return result, Errorf(CodeInvalid, "%w", err)
 	}
+	if IsIdempotent(ctx) && method != http.MethodGet {
+		r.URL.RawQuery = strings.TrimPrefix(r.URL.RawQuery+"&idempotent=true", "&")
+	}
 	if c.token != "" {
 		r.Header.Set("Authorization", "Bearer "+c.token)
 	}

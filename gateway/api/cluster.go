@@ -115,26 +115,3 @@ func (c *Client) TransferLeadership(ctx context.Context, node string) error {
 func (c *Client) RotateAuthority(ctx context.Context) error {
 	return only(call[struct{}](ctx, c, http.MethodPost, "/v1/cluster/authority/rotate", nil))
 }
-
-// cluster routes the calls that are about the cluster.
-func (s *server) cluster(handle func(pattern string, f func(*http.Request) (any, error))) {
-	handle("GET /v1/cluster", func(r *http.Request) (any, error) { return s.service.Cluster(r.Context()) })
-	handle("POST /v1/cluster/init", func(r *http.Request) (any, error) { return struct{}{}, s.service.InitCluster(r.Context()) })
-	handle("POST /v1/cluster/join", func(r *http.Request) (any, error) {
-		return decoded(r, func(ctx context.Context, j JoinCluster) (struct{}, error) {
-			return struct{}{}, s.service.JoinCluster(ctx, j)
-		})
-	})
-	if a, ok := s.service.(AuthorityService); ok {
-		handle("POST /v1/cluster/authority/rotate", func(r *http.Request) (any, error) { return struct{}{}, a.RotateAuthority(r.Context()) })
-	}
-	handle("POST /v1/cluster/tokens", func(r *http.Request) (any, error) { return decoded(r, s.service.NewToken) })
-	handle("PATCH /v1/cluster/nodes/{node}", func(r *http.Request) (any, error) {
-		return named(r, "node", func(ctx context.Context, node string, c ChangeNode) (struct{}, error) {
-			return struct{}{}, s.service.ChangeNode(ctx, node, c)
-		})
-	})
-	handle("POST /v1/cluster/nodes/{node}/lead", func(r *http.Request) (any, error) {
-		return struct{}{}, s.service.TransferLeadership(r.Context(), r.PathValue("node"))
-	})
-}

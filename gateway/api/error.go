@@ -15,6 +15,7 @@ const (
 	CodeNotFound    Code = "not_found"   // what it names is not there
 	CodeConflict    Code = "conflict"    // the state of the node does not allow it
 	CodeDenied      Code = "denied"      // no token, or not the right one
+	CodeForbidden   Code = "forbidden"   // the token's role does not allow it
 	CodeTimeout     Code = "timeout"     // it did not happen in the time that was given
 	CodeUnavailable Code = "unavailable" // the node cannot do it now
 	CodeInternal    Code = "internal"
@@ -25,6 +26,7 @@ var httpStatus = map[Code]int{
 	CodeNotFound:    http.StatusNotFound,
 	CodeConflict:    http.StatusConflict,
 	CodeDenied:      http.StatusUnauthorized,
+	CodeForbidden:   http.StatusForbidden,
 	CodeTimeout:     http.StatusGatewayTimeout,
 	CodeUnavailable: http.StatusServiceUnavailable,
 	CodeInternal:    http.StatusInternalServerError,
@@ -32,9 +34,11 @@ var httpStatus = map[Code]int{
 
 // Error is an error of a Service. Its text is one line and says what to do.
 type Error struct {
-	Code Code   `json:"code"`
-	Text string `json:"message"`
-	err  error
+	Code   Code   `json:"code"`
+	Text   string `json:"message"`
+	Reason Reason `json:"reason,omitempty"` // see ReasonOf
+	Hint   string `json:"hint,omitempty"`   // what to do; in a reply, the end of Text
+	err    error
 }
 
 // Error implements error.

@@ -34,19 +34,3 @@ func (c *Client) RotateCHAP(ctx context.Context, target, initiator string, r Rot
 func (c *Client) FinishCHAPRotation(ctx context.Context, target, initiator string) (ACL, error) {
 	return call[ACL](ctx, c, http.MethodDelete, rotationPath(target, initiator), nil)
 }
-
-// chapRotation routes the calls of a CHAPRotationService.
-func (s *server) chapRotation(handle func(pattern string, f func(*http.Request) (any, error))) {
-	service, ok := s.service.(CHAPRotationService)
-	if !ok {
-		return
-	}
-	handle("POST /v1/targets/{target}/acls/{initiator}/rotation", func(r *http.Request) (any, error) {
-		return named(r, "target", func(ctx context.Context, target string, secrets RotateCHAP) (ACL, error) {
-			return service.RotateCHAP(ctx, target, r.PathValue("initiator"), secrets)
-		})
-	})
-	handle("DELETE /v1/targets/{target}/acls/{initiator}/rotation", func(r *http.Request) (any, error) {
-		return service.FinishCHAPRotation(r.Context(), r.PathValue("target"), r.PathValue("initiator"))
-	})
-}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
@@ -9,7 +10,10 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
+	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -28,160 +32,142 @@ type Options struct {
 	// Token, if not empty, must be presented as a bearer token with each request.
 	Token  string
 	Logger *slog.Logger
+	// Auth replaces Token. With neither, every caller is an admin.
+	Auth   Authenticator
+	Audit  Auditor // may be nil
+	Router Router  // nil: Service answers every request
 }
 
 // Handler serves the API and the metrics.
 func Handler(o Options) http.Handler {
-	s := &server{service: o.Service, log: o.Logger}
 	mux := http.NewServeMux()
-	handle := func(pattern string, f func(r *http.Request) (any, error)) {
-		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, f) })
-	}
-	handle("GET /v1/status", func(r *http.Request) (any, error) { return s.service.Status(r.Context()) })
-	handle("GET /v1/volumes", func(r *http.Request) (any, error) { return s.service.Volumes(r.Context()) })
-	handle("POST /v1/volumes", func(r *http.Request) (any, error) { return decoded(r, s.service.CreateVolume) })
-	handle("GET /v1/volumes/{name}", func(r *http.Request) (any, error) {
-		return s.service.Volume(r.Context(), r.PathValue("name"))
-	})
-	handle("PATCH /v1/volumes/{name}", func(r *http.Request) (any, error) {
-		return named(r, "name", s.service.ChangeVolume)
-	})
-	handle("DELETE /v1/volumes/{name}", func(r *http.Request) (any, error) {
-		return named(r, "name", func(ctx context.Context, name string, d DeleteVolume) (struct{}, error) {
-			return struct{}{}, s.service.DeleteVolume(ctx, name, d)
+	handle := func(pattern string, role Role, serve func(http.ResponseWriter, *http.Request, Principal) error) {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			p, err := o.authorize(r, role)
+			if err == nil {
+				err = serve(w, r, p)
+			}
+			if err != nil {
+				o.fail(w, r, p, err)
+			}
 		})
-	})
-	handle("POST /v1/volumes/{name}/wait", func(r *http.Request) (any, error) {
-		return named(r, "name", s.service.WaitVolume)
-	})
-	handle("DELETE /v1/volumes/{name}/reservations", func(r *http.Request) (any, error) {
-		return s.service.ClearReservations(r.Context(), r.PathValue("name"))
-	})
-	handle("POST /v1/restore", func(r *http.Request) (any, error) { return decoded(r, s.service.RestoreVolume) })
-	handle("GET /v1/targets", func(r *http.Request) (any, error) { return s.service.Targets(r.Context()) })
-	handle("POST /v1/targets", func(r *http.Request) (any, error) { return decoded(r, s.service.CreateTarget) })
-	handle("DELETE /v1/targets/{target}", func(r *http.Request) (any, error) {
-		return struct{}{}, s.service.DeleteTarget(r.Context(), r.PathValue("target"))
-	})
-	handle("POST /v1/targets/{target}/luns", func(r *http.Request) (any, error) { return named(r, "target", s.service.MapLUN) })
-	handle("DELETE /v1/targets/{target}/luns/{lun}", func(r *http.Request) (any, error) {
-		lun, err := strconv.ParseUint(r.PathValue("lun"), 10, 16)
-		if err != nil {
-			return nil, Errorf(CodeInvalid, "invalid logical unit number %q", r.PathValue("lun"))
+	}
+	for _, e := range table() {
+		if o.Service != nil && reflect.TypeOf(o.Service).Implements(e.service) {
+			handle(e.Method+" "+e.Path, e.Role, func(w http.ResponseWriter, r *http.Request, p Principal) error {
+				return o.serve(&e, w, r, p)
+			})
 		}
-		return struct{}{}, s.service.UnmapLUN(r.Context(), r.PathValue("target"), uint16(lun))
-	})
-	handle("POST /v1/targets/{target}/acls", func(r *http.Request) (any, error) { return named(r, "target", s.service.AddACL) })
-	handle("DELETE /v1/targets/{target}/acls/{initiator}", func(r *http.Request) (any, error) {
-		return struct{}{}, s.service.RemoveACL(r.Context(), r.PathValue("target"), r.PathValue("initiator"))
-	})
-	handle("GET /v1/sessions", func(r *http.Request) (any, error) { return s.service.Sessions(r.Context()) })
-	handle("GET /v1/events", func(r *http.Request) (any, error) { return s.service.Events(r.Context(), r.URL.Query().Get("volume")) })
-	handle("POST /v1/drain", func(r *http.Request) (any, error) { return struct{}{}, s.service.Drain(r.Context()) })
-	s.cluster(handle)
-	s.verification(handle)
-	s.caching(handle)
-	s.buckets(handle)
-	s.initiators(handle)
-	s.chapRotation(handle)
-	s.renaming(handle)
-	s.site(handle)
-	handle("/", func(r *http.Request) (any, error) {
-		return nil, Errorf(CodeNotFound, "no such route: %s %s", r.Method, r.URL.Path)
-	})
+	}
 	if o.Metrics != nil {
-		mux.Handle("GET /metrics", o.Metrics)
+		handle("GET /metrics", RoleViewer, func(w http.ResponseWriter, r *http.Request, _ Principal) error {
+			o.Metrics.ServeHTTP(w, r)
+			return nil
+		})
 	}
-	if o.Token == "" {
-		return mux
-	}
-	want := sha256.Sum256([]byte(o.Token))
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		token, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-		got := sha256.Sum256([]byte(token))
-		if subtle.ConstantTimeCompare(got[:], want[:]) != 1 {
-			s.fail(w, r, Errorf(CodeDenied, "the token is missing or wrong: set ISERGATE_TOKEN or --token-file"))
-			return
-		}
-		mux.ServeHTTP(w, r)
+	handle("/", RoleViewer, func(_ http.ResponseWriter, r *http.Request, _ Principal) error {
+		return Errorf(CodeNotFound, "no such route: %s %s", r.Method, r.URL.Path).Because(ReasonRouteNotFound)
 	})
+	return mux
 }
 
-type server struct {
-	service Service
-	log     *slog.Logger
+func (o *Options) authorize(r *http.Request, role Role) (Principal, error) {
+	p, ok := Principal{"@socket", RoleAdmin}, true
+	if o.Auth != nil {
+		p, ok = o.Auth.Authenticate(r)
+	} else if o.Token != "" {
+		got, want := sha256.Sum256([]byte(BearerToken(r))), sha256.Sum256([]byte(o.Token))
+		p.Name, ok = "@token-file", subtle.ConstantTimeCompare(got[:], want[:]) == 1
+	}
+	if !ok {
+		return Principal{}, Errorf(CodeDenied, "the token is missing or wrong: set ISERGATE_TOKEN or --token-file")
+	}
+	return p, p.require(role)
 }
 
-func (s *server) serve(w http.ResponseWriter, r *http.Request, f func(r *http.Request) (any, error)) {
-	result, err := any(nil), s.receive(w, r)
-	if err == nil {
-		result, err = f(r)
-	}
-	if err != nil {
-		s.fail(w, r, err)
-		return
-	}
-	if r.Method != http.MethodGet {
-		s.log.Info("admin request", "method", r.Method, "path", r.URL.Path)
-	}
-	write(w, http.StatusOK, result)
+// BearerToken returns the token that a request presents, or "".
+func BearerToken(r *http.Request) string {
+	return strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 }
 
-// receive reads the body, within a time that does not bound the call itself: a deadline
-// that stays on the connection would end a long wait.
-func (s *server) receive(w http.ResponseWriter, r *http.Request) error {
-	control := http.NewResponseController(w)
-	timed := control.SetReadDeadline(time.Now().Add(bodyTimeout)) == nil // a recorder of a test has none
-	limit := int64(maxBody)
-	if r.URL.Path == importPath {
-		limit += MaxExportBytes
-	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
-	if timed && err == nil {
-		err = control.SetReadDeadline(time.Time{})
-	}
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	var tooLarge *http.MaxBytesError
-	switch {
-	case errors.As(err, &tooLarge):
-		return Errorf(CodeInvalid, "the request is larger than %d bytes", limit)
-	case err != nil:
-		return Errorf(CodeInvalid, "cannot read the request: %w", err)
+func (p Principal) require(role Role) error {
+	if !p.Role.Includes(role) {
+		return Errorf(CodeForbidden, "permission denied: %s has the role %s: use a token with the role %s", p.Name, p.Role, role)
 	}
 	return nil
 }
 
-func (s *server) fail(w http.ResponseWriter, r *http.Request, err error) {
-	var e *Error
-	switch {
-	case errors.As(err, &e):
-	case errors.Is(err, context.Canceled):
-		e = Errorf(CodeUnavailable, "the request was cancelled")
-	default:
-		e = Errorf(CodeInternal, "%w", err)
+func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p Principal) error {
+	c, err := e.parse(w, r)
+	if err != nil {
+		return err
 	}
-	level := slog.LevelInfo
-	if e.Code == CodeInternal {
-		level = slog.LevelError
+	c.principal, c.authorized = p, func() bool { return only(o.authorize(r, e.Role)) == nil }
+	if e.serve != nil {
+		return e.serve(o.Service, c, w)
 	}
-	s.log.Log(r.Context(), level, "admin request failed", "method", r.Method, "path", r.URL.Path, "code", string(e.Code), "err", err)
-	write(w, httpStatus[e.Code], struct {
-		Error *Error `json:"error"`
-	}{&Error{Code: e.Code, Text: err.Error()}})
+	result, err := o.dispatch(e, c)
+	if e.Method == http.MethodDelete && IsIdempotent(c.ctx) && absent(err) {
+		result, err = none{}, nil
+	}
+	if e.Method != http.MethodGet {
+		o.record(e, r, c, err)
+	}
+	if err == nil {
+		write(w, http.StatusOK, result)
+	}
+	return err
 }
 
-func write(w http.ResponseWriter, status int, body any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("X-Content-Type-Options", "nosniff")
-	w.WriteHeader(status)
-	encoder := json.NewEncoder(w)
-	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(body) // the peer has gone
+// parse reads the parameters and the body of a request.
+func (e *endpoint) parse(w http.ResponseWriter, r *http.Request) (request, error) {
+	c, query := request{ctx: r.Context(), in: reflect.New(e.in).Interface()}, r.URL.Query()
+	for _, name := range e.pathParams {
+		c.args = append(c.args, r.PathValue(name))
+	}
+	for _, name := range e.queryParams {
+		c.args = append(c.args, query.Get(name))
+	}
+	if e.is(repeatable) && query.Has("idempotent") {
+		if on, err := strconv.ParseBool(query.Get("idempotent")); err != nil {
+			return c, Errorf(CodeInvalid, "invalid value %q for idempotent: use true or false", query.Get("idempotent"))
+		} else if on {
+			c.ctx = Idempotent(c.ctx)
+		}
+	}
+	limit := int64(maxBody)
+	if e.is(largeBody) {
+		limit += MaxExportBytes
+	}
+	text, err := receive(w, r, limit)
+	if err == nil && e.hasBody() {
+		err = decode(text, c.in)
+	}
+	return c, err
+}
+
+// receive reads the body, within a time that does not bound the call itself: a deadline
+// that stays on the connection would end a long wait.
+func receive(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, error) {
+	control := http.NewResponseController(w)
+	timed := control.SetReadDeadline(time.Now().Add(bodyTimeout)) == nil // a recorder of a test has none
+	text, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
+	if timed && err == nil {
+		err = control.SetReadDeadline(time.Time{})
+	}
+	var tooLarge *http.MaxBytesError
+	switch {
+	case errors.As(err, &tooLarge):
+		return nil, Errorf(CodeInvalid, "the request is larger than %d bytes", limit)
+	case err != nil:
+		return nil, Errorf(CodeInvalid, "cannot read the request: %w", err)
+	}
+	return text, nil
 }
 
 // decode reads a request body strictly. An empty body is the zero value.
-func decode(r *http.Request, into any) error {
-	decoder := json.NewDecoder(r.Body)
+func decode(text []byte, into any) error {
+	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)
 	if errors.Is(err, io.EOF) {
@@ -198,18 +184,72 @@ func decode(r *http.Request, into any) error {
 	return nil
 }
 
-func decoded[Request, Result any](r *http.Request, f func(context.Context, Request) (Result, error)) (any, error) {
-	var request Request
-	if err := decode(r, &request); err != nil {
-		return nil, err
+// record logs a request for a change.
+func (o *Options) record(e *endpoint, r *http.Request, c request, err error) {
+	entry := AuditEntry{
+		Principal: c.principal.Name, Role: c.principal.Role, Action: e.ID, Path: r.URL.EscapedPath(), Outcome: "ok",
+		Remote: strings.TrimPrefix(r.RemoteAddr, "@"), // "@" is the address of a unix socket's client
 	}
-	return f(r.Context(), request)
+	if err != nil {
+		entry.Outcome = string(publicError(err).Reason)
+	} else {
+		o.Logger.Info("admin request", "method", r.Method, "path", r.URL.Path, "principal", c.principal.Name)
+	}
+	if e.hasBody() && CodeOf(err) != CodeInvalid { // an invalid body may hold a secret in any field
+		entry.Request = withoutSecrets(c.in)
+	}
+	if o.Audit != nil {
+		o.Audit.Record(entry)
+	}
 }
 
-func named[Request, Result any](r *http.Request, key string, f func(context.Context, string, Request) (Result, error)) (any, error) {
-	return decoded(r, func(ctx context.Context, request Request) (Result, error) {
-		return f(ctx, r.PathValue(key), request)
+var secretField = regexp.MustCompile(`secret|pass|token|key|export`)
+
+// withoutSecrets returns a request body as JSON, without its secret and its unset fields.
+func withoutSecrets(in any) string {
+	var fields map[string]json.RawMessage
+	text, _ := json.Marshal(in) // it was decoded from a JSON object
+	_ = json.Unmarshal(text, &fields)
+	maps.DeleteFunc(fields, func(name string, value json.RawMessage) bool {
+		return secretField.MatchString(name) || string(value) == "null" || string(value) == `""`
 	})
+	text, _ = json.Marshal(fields)
+	return string(text)
+}
+
+// errorReply is the body of every reply but 200.
+type errorReply struct {
+	Error *Error `json:"error"`
+}
+
+// publicError is err as the caller gets it.
+func publicError(err error) *Error {
+	out := &Error{Code: CodeOf(err), Text: err.Error(), Reason: ReasonOf(err), Hint: hintOf(err.Error())}
+	if e := (*Error)(nil); errors.As(err, &e) {
+		out.Hint = cmp.Or(e.Hint, out.Hint)
+	} else if errors.Is(err, context.Canceled) {
+		out.Code, out.Reason = CodeUnavailable, Reason(CodeUnavailable)
+	}
+	return out
+}
+
+func (o *Options) fail(w http.ResponseWriter, r *http.Request, p Principal, err error) {
+	e, level := publicError(err), slog.LevelInfo
+	if e.Code == CodeInternal {
+		level = slog.LevelError
+	}
+	o.Logger.Log(r.Context(), level, "admin request failed", "method", r.Method, "path", r.URL.Path, "principal", p.Name, "code", string(e.Code), "err", err)
+	write(w, cmp.Or(httpStatus[e.Code], http.StatusInternalServerError), errorReply{e})
+}
+
+func write(w http.ResponseWriter, status int, body any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	encoder := json.NewEncoder(w)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(body) // the peer has gone
 }
 
 // NewHTTPServer returns a server with time limits for the slow and the silent. A

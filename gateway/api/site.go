@@ -9,8 +9,6 @@ import (
 // MaxExportBytes bounds an Export in JSON.
 const MaxExportBytes = 16 << 20
 
-const importPath = "/v1/config/import"
-
 // SiteService is implemented by a Service that can rebuild a lost site.
 type SiteService interface {
 	// ExportConfig returns the targets, LUN maps, ACLs and volume settings.
@@ -42,6 +40,7 @@ type ExportedVolume struct {
 	Policy           Policy `json:"policy"`
 	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
 	Pinned           bool   `json:"pinned,omitempty"`
+	Labels           Labels `json:"labels,omitempty"`
 }
 
 // ExportedTarget is a target with its LUN map and ACL.
@@ -66,16 +65,6 @@ type Imported struct {
 	Warnings []string `json:"warnings"`
 }
 
-func (s *server) site(handle func(string, func(*http.Request) (any, error))) {
-	site, ok := s.service.(SiteService)
-	if !ok {
-		return
-	}
-	handle("POST /v1/config/export", func(r *http.Request) (any, error) { return decoded(r, site.ExportConfig) })
-	handle("POST "+importPath, func(r *http.Request) (any, error) { return decoded(r, site.ImportConfig) })
-	handle("GET /v1/restore", func(r *http.Request) (any, error) { return site.Restorable(r.Context(), r.URL.Query().Get("from")) })
-}
-
 // ExportConfig implements SiteService.
 func (c *Client) ExportConfig(ctx context.Context, r ExportConfig) (Export, error) {
 	return call[Export](ctx, c, http.MethodPost, "/v1/config/export", r)
@@ -83,7 +72,7 @@ func (c *Client) ExportConfig(ctx context.Context, r ExportConfig) (Export, erro
 
 // ImportConfig implements SiteService.
 func (c *Client) ImportConfig(ctx context.Context, r ImportConfig) (Imported, error) {
-	return call[Imported](ctx, c, http.MethodPost, importPath, r)
+	return call[Imported](ctx, c, http.MethodPost, "/v1/config/import", r)
 }
 
 // Restorable implements SiteService.

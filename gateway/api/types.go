@@ -142,6 +142,7 @@ type Event struct {
 	Type     string    `json:"type"`
 	Volume   string    `json:"volume,omitempty"` // name, or UUID if it is gone
 	Text     string    `json:"text"`
+	Node     string    `json:"node,omitempty"` // in lists of all nodes
 }
 
 // Policy is a volume's persistence policy, by the names of the levels.
@@ -200,6 +201,9 @@ type Volume struct {
 	// Reservations are nil while no initiator is registered.
 	Reservations *Reservations `json:"reservations,omitempty"`
 	Cache        VolumeCache   `json:"cache,omitzero"`
+	// NAA is the identifier in VPD page 83h: 32 hexadecimal digits, as in /dev/disk/by-id/wwn-0x...
+	NAA    string `json:"naa"`
+	Labels Labels `json:"labels,omitempty"`
 }
 
 // Reservations are the persistent reservations of a volume: what initiators have agreed on by PERSISTENT RESERVE OUT.
@@ -248,15 +252,16 @@ type Mapping struct {
 
 // CreateVolume asks for a new volume.
 type CreateVolume struct {
-	Name             string `json:"name"`
-	SizeBytes        int64  `json:"size_bytes"`
-	BlockSize        int32  `json:"block_size"`         // 0: 512
-	Ack              string `json:"ack"`                // empty: the default
-	Flush            string `json:"flush"`              // empty: the default, or ack if that is higher
-	OnUnmet          string `json:"on_unmet"`           // empty: block
-	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
-	Target           string `json:"target"`             // map it there; the target is created if it is not there
-	LUN              *int   `json:"lun"`                // nil: the lowest free number
+	Name             string  `json:"name"`
+	SizeBytes        int64   `json:"size_bytes"`
+	BlockSize        int32   `json:"block_size"`         // 0: 512
+	Ack              string  `json:"ack"`                // empty: the default
+	Flush            string  `json:"flush"`              // empty: the default, or ack if that is higher
+	OnUnmet          string  `json:"on_unmet"`           // empty: block
+	DirtyBudgetBytes int64   `json:"dirty_budget_bytes"` // 0: the node's default
+	Target           string  `json:"target"`             // map it there; the target is created if it is not there
+	LUN              *int    `json:"lun"`                // nil: the lowest free number
+	Labels           *Labels `json:"labels,omitempty"`   // a pointer keeps this type comparable
 }
 
 // ChangeVolume changes what is not nil.
@@ -362,9 +367,11 @@ type Session struct {
 	Discovery   bool      `json:"discovery"`
 	Transport   string    `json:"transport"`
 	Started     time.Time `json:"started"`
-	Running     int       `json:"running"`     // commands under way
-	Commands    uint64    `json:"commands"`    // so far
-	Connections []string  `json:"connections"` // addresses of the initiator
+	Running     int       `json:"running"`         // commands under way
+	Commands    uint64    `json:"commands"`        // so far
+	Connections []string  `json:"connections"`     // addresses of the initiator
+	Alias       string    `json:"alias,omitempty"` // as the initiator sent it
+	Node        string    `json:"node,omitempty"`  // in lists of all nodes
 }
 
 // BucketVolume is what a bucket alone tells of a volume.

@@ -28,19 +28,6 @@ type DamagedObject struct {
 	Accepted bool   `json:"accepted"` // an operator has accepted the loss
 }
 
-func (s *server) verification(handle func(string, func(*http.Request) (any, error))) {
-	v, ok := s.service.(Verifier)
-	if !ok {
-		return
-	}
-	handle("POST /v1/volumes/{name}/verify", func(r *http.Request) (any, error) {
-		return v.VerifyVolume(r.Context(), r.PathValue("name"))
-	})
-	handle("POST /v1/volumes/{name}/accept-loss", func(r *http.Request) (any, error) {
-		return v.AcceptLoss(r.Context(), r.PathValue("name"))
-	})
-}
-
 // VerifyVolume implements Verifier.
 func (c *Client) VerifyVolume(ctx context.Context, name string) (Verification, error) {
 	return call[Verification](ctx, c, http.MethodPost, volumePath(name)+"/verify", nil)

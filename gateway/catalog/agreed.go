@@ -68,6 +68,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 		for _, v := range from.Volumes {
 			if next.VolumeByID(v.ID) == nil {
 				next.Volumes = append(next.Volumes, v)
+				next.SetLabels(v.ID, from.Labels[v.ID])
 			}
 		}
 		for _, t := range from.Targets {
@@ -78,6 +79,11 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 		for _, r := range from.Reservations { // an initiator that was shut out stays so
 			if r.APTPL && from.VolumeByID(r.Volume) != nil && s.Volume(r.Volume) == nil {
 				next.Reservations = append(next.Reservations, r)
+			}
+		}
+		for _, t := range from.Tokens {
+			if next.Token(t.Name) == nil {
+				next.Tokens = append(next.Tokens, t)
 			}
 		}
 		for _, b := range from.Buckets {
@@ -108,7 +114,8 @@ func (a *Agreed) Close() error { return nil }
 
 // read returns the catalogue that s holds.
 func (a *Agreed) read(s *meta.State) State {
-	out := State{Node: a.m.ID(), Revision: s.Index}
+	out := State{Node: a.m.ID(), Revision: s.Index, Tokens: readTokens(s)}
+	readLabels(s, &out)
 	for _, v := range s.Volumes {
 		entry := Volume{
 			ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
@@ -173,6 +180,8 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 	}
 	writeNotices(s, next.Volumes)
 	writePinned(s, next.Volumes)
+	writeLabels(s, next)
+	writeTokens(s, next.Tokens)
 	kept := make(map[string]bool, len(next.Targets))
 	for _, t := range next.Targets {
 		kept[t.Name] = true

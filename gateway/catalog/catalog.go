@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -51,6 +52,9 @@ type State struct {
 	Buckets  []Bucket  `json:"buckets"`
 	// Reservations are there for volumes with which initiators are registered.
 	Reservations []Reservations `json:"reservations,omitempty"`
+	// Labels are kept by volume. Change them with SetLabels.
+	Labels map[uuid.UUID]map[string]string `json:"labels,omitempty"`
+	Tokens []Token                         `json:"tokens,omitempty"`
 }
 
 // Reservations are the persistent reservations of a volume.
@@ -163,6 +167,7 @@ func (s State) Clone() State {
 			s.Volumes[i].Deleting = &deletion
 		}
 	}
+	s.Labels, s.Tokens = maps.Clone(s.Labels), slices.Clone(s.Tokens)
 	s.Buckets = slices.Clone(s.Buckets)
 	s.Reservations = slices.Clone(s.Reservations) // what is in them is never written to
 	s.Targets = slices.Clone(s.Targets)

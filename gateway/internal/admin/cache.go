@@ -10,7 +10,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
-var _, _ api.CacheService = (*Service)(nil), Routed{}
+var _ api.CacheService = (*Service)(nil)
 
 // StartPrefetch implements api.CacheService.
 func (a *Service) StartPrefetch(_ context.Context, name string) (api.Volume, error) {
@@ -37,7 +37,7 @@ func (a *Service) CancelPrefetch(_ context.Context, name string) (api.Volume, er
 func (a *Service) CheckPin(_ context.Context, name string, r api.CheckPin) error {
 	_, err := a.withEngine(name, func(engine *cache.Volume) error {
 		if err := engine.CheckCacheSpace(r.SizeBytes); err != nil {
-			return conflict("%w", err)
+			return conflict("%w", err).Because(api.ReasonNoCacheSpace)
 		}
 		return nil
 	})
@@ -115,14 +115,4 @@ func (a *Service) checkPinEverywhere(ctx context.Context, v *volume.Volume, r ap
 		}
 	}
 	return nil
-}
-
-// StartPrefetch implements api.CacheService.
-func (r Routed) StartPrefetch(ctx context.Context, name string) (api.Volume, error) {
-	return ask(r, name, func(s api.Service) (api.Volume, error) { return s.(api.CacheService).StartPrefetch(ctx, name) })
-}
-
-// CancelPrefetch implements api.CacheService.
-func (r Routed) CancelPrefetch(ctx context.Context, name string) (api.Volume, error) {
-	return ask(r, name, func(s api.Service) (api.Volume, error) { return s.(api.CacheService).CancelPrefetch(ctx, name) })
 }

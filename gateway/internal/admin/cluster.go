@@ -20,7 +20,7 @@ import (
 func (a *Service) inCluster() error {
 	switch {
 	case a.opt.Member == nil:
-		return conflict("this node is not in a cluster: create one with \"isergate cluster init\", or join one with \"isergate cluster join TOKEN\"")
+		return conflict("this node is not in a cluster: create one with \"isergate cluster init\", or join one with \"isergate cluster join TOKEN\"").Because(api.ReasonNotMember)
 	case a.opt.Member.Expelled():
 		return member.ErrExpelled
 	}
@@ -106,6 +106,9 @@ func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
 	if len(state.Volumes)+len(state.Targets) > 0 {
 		return conflict("this node serves volumes or targets of its own, which the cluster does not know: delete them, or join with another data directory")
 	}
+	if len(state.Tokens) > 0 {
+		return conflict("this node has API tokens of its own, which would become valid in the cluster: revoke them first")
+	}
 	err := cluster.Join(ctx, a.opt.Cluster, state.Node, strings.TrimSpace(r.Token))
 	switch {
 	case errors.Is(err, meta.ErrRefused):
@@ -158,7 +161,7 @@ func (a *Service) findNode(name string) (uuid.UUID, error) {
 	}
 	switch len(found) {
 	case 0:
-		return uuid.Nil, notFound("there is no node %q: see \"isergate cluster list\"", name)
+		return uuid.Nil, notFound("there is no node %q: see \"isergate cluster list\"", name).Because(api.ReasonNodeNotFound)
 	case 1:
 		return found[0], nil
 	}
@@ -185,7 +188,7 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 		s := a.opt.Member.Raft.State()
 		for _, v := range s.Volumes {
 			if slices.Contains(v.Placement, node) || slices.Contains(s.Configuration(v.ID).Replicas, node) {
-				return conflict("node %s is still assigned volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; if no other node can take the volume, add a node first", node, v.Name)
+				return conflict("node %s is still assigned volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; if no other node can take the volume, add a node first", node, v.Name).Because(api.ReasonNodeInUse)
 			}
 		}
 		err = a.opt.Member.Raft.Remove(ctx, node)

@@ -42,7 +42,7 @@ func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.E
 	for _, v := range state.Volumes {
 		if v.Deleting == nil {
 			policy := api.Policy{Ack: v.Policy.Ack.String(), Flush: v.Policy.Flush.String(), OnUnmet: v.Policy.OnUnmet.String()}
-			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: policy, DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned})
+			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: policy, DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Labels: state.Labels[v.ID]})
 		}
 	}
 	for _, t := range state.Targets {

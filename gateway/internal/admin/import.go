@@ -42,7 +42,7 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 		return plan.Imported, nil
 	}
 	for id, change := range changes {
-		if _, err = (Routed{a}).ChangeVolume(ctx, id.String(), change); err != nil {
+		if err = a.changeAtOwner(ctx, id, change); err != nil {
 			break
 		}
 	}
@@ -61,7 +61,7 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 func (a *Service) importPins(ctx context.Context, m *merge) {
 	for _, v := range m.pins {
 		if !m.request.DryRun {
-			if _, err := (Routed{a}).ChangeVolume(ctx, v.ID.String(), api.ChangeVolume{Cache: new(api.CachePinned)}); err != nil {
+			if err := a.changeAtOwner(ctx, v.ID, api.ChangeVolume{Cache: new(api.CachePinned)}); err != nil {
 				m.warn("%v", err)
 				continue
 			}
@@ -161,8 +161,24 @@ func parsePolicy(text api.Policy) (p cache.Policy, err error) {
 	return p, cmp.Or(err, p.Validate(true))
 }
 
-// targets adds the missing targets, LUNs and ACL entries.
+// labels gives the exported labels to volumes that have none.
+func (m *merge) labels(s *catalog.State) error {
+	for _, x := range m.request.Export.Volumes {
+		if v, err := find(s, x.UUID); err == nil && len(x.Labels) > 0 && len(s.Labels[v.ID]) == 0 {
+			if _, err := changeLabels(s, v.ID, api.ChangeLabels{Set: x.Labels}); err != nil {
+				return fmt.Errorf("volume %s: %w", v.Name, err)
+			}
+			m.change("volume label %s", v.Name)
+		}
+	}
+	return nil
+}
+
+// targets adds the missing labels, targets, LUNs and ACL entries.
 func (m *merge) targets(s *catalog.State) error {
+	if err := m.labels(s); err != nil {
+		return err
+	}
 	for _, x := range m.request.Export.Targets {
 		name, err := catalog.CheckName(x.Name)
 		if err != nil {
@@ -228,7 +244,7 @@ func (m *merge) acl(t *catalog.Target, x api.ACL) error {
 		}
 		return m.missing(fmt.Sprintf("the ACL entry of %s at %s needs a CHAP secret", initiator, t.Name), remedy)
 	case len(t.ACLs) >= catalog.MaxACLsPerTarget:
-		return conflict("target %s has reached the limit of %d ACL entries", t.Name, catalog.MaxACLsPerTarget)
+		return conflict("target %s has reached the limit of %d ACL entries", t.Name, catalog.MaxACLsPerTarget).Because(api.ReasonLimitReached)
 	}
 	t.ACLs = append(t.ACLs, catalog.ACL{Initiator: initiator, CHAP: chap})
 	m.change("acl add %s %s", t.Name, initiator)

@@ -35,7 +35,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 		return api.Restored{}, invalid("%w: choose one with --as", err)
 	}
 	entry := catalog.Volume{ID: found.ID, Name: name, Bucket: url, Created: time.Now().UTC()}
+	ctx, finish := a.operations.startReading(ctx, "restore", name)
 	report, err := a.opt.Volumes.Restore(ctx, entry, r.AllowLoss)
+	finish(err)
 	if err != nil {
 		return api.Restored{}, err
 	}
@@ -59,7 +61,7 @@ func findInBucket(ctx context.Context, bucket objectstore.Bucket, name string) (
 	case errors.Is(err, volumelog.ErrPurged):
 		return found, notFound("cannot restore %s: %w", name, err)
 	case errors.Is(err, volumelog.ErrNoVolume):
-		return found, notFound("there is no volume %q in %s: see \"isergate bucket inspect %s\"", name, bucket.URL(), bucket.URL())
+		return found, notFound("there is no volume %q in %s: see \"isergate bucket inspect %s\"", name, bucket.URL(), bucket.URL()).Because(api.ReasonVolumeNotFound)
 	case errors.Is(err, volumelog.ErrAmbiguous):
 		return found, conflict("%w: name it by its UUID", err)
 	}

@@ -55,7 +55,7 @@ func (a *Service) changeCHAP(target, initiator string, change func(*catalog.ACL)
 			return err
 		}
 		if acl = t.ACL(iscsi.NormalizeName(initiator)); acl == nil {
-			return notFound("target %s has no ACL entry for %q: see \"isergate acl list\"", t.Name, initiator)
+			return notFound("target %s has no ACL entry for %q: see \"isergate acl list\"", t.Name, initiator).Because(api.ReasonACLNotFound)
 		}
 		if acl.CHAP == nil {
 			return conflict("the entry of %s does not use CHAP: enable it with \"isergate acl add\"", acl.Initiator)

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/audit"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/frontend"
@@ -62,6 +63,7 @@ type Options struct {
 	Repoint   *repoint.Service
 	Frontend  *frontend.Frontend
 	Events    *events.Log
+	Audit     *audit.Log
 	Logger    *slog.Logger
 
 	// Only the cluster verbs use these.
@@ -70,11 +72,13 @@ type Options struct {
 	Again   chan struct{}   // closed to have the node restarted as a member
 }
 
-// Service answers for this node alone; see Routed. gateway.Node embeds it, so its exported methods
+// Service answers for this node alone; see Router. gateway.Node embeds it, so its exported methods
 // are public API.
 type Service struct {
-	opt      Options
-	entering sync.Mutex // one "cluster init" or "cluster join" at a time
+	opt        Options
+	entering   sync.Mutex // one "cluster init" or "cluster join" at a time
+	overview   overviewCache
+	operations operations
 }
 
 var _ api.Service = (*Service)(nil)
@@ -86,10 +90,10 @@ func invalid(format string, args ...any) error {
 	return api.Errorf(api.CodeInvalid, format, args...)
 }
 
-func notFound(format string, args ...any) error {
+func notFound(format string, args ...any) *api.Error {
 	return api.Errorf(api.CodeNotFound, format, args...)
 }
 
-func conflict(format string, args ...any) error {
+func conflict(format string, args ...any) *api.Error {
 	return api.Errorf(api.CodeConflict, format, args...)
 }

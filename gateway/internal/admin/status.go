@@ -12,7 +12,13 @@ import (
 )
 
 // Status implements api.Service.
-func (a *Service) Status(context.Context) (api.Status, error) {
+func (a *Service) Status(ctx context.Context) (api.Status, error) {
+	volumes, err := a.Volumes(ctx)
+	return a.status(volumes), err
+}
+
+// status takes this node's view of the volumes, sorted by name.
+func (a *Service) status(volumes []api.Volume) api.Status {
 	state := a.opt.Catalog.State()
 	conditional, single := a.opt.Buckets.Describe()
 	out := api.Status{
@@ -31,13 +37,10 @@ func (a *Service) Status(context.Context) (api.Status, error) {
 	if a.opt.Frontend.Stopping() {
 		out.State = "stopping"
 	}
-	var volumes []api.Volume
-	for _, v := range a.opt.Volumes.All() {
-		s := v.Describe(&state)
-		volumes = append(volumes, s)
+	for _, s := range volumes {
 		out.VolumeStates[s.State]++
 		out.DirtyBytes += s.DirtyBytes
-		if !s.ContractMet && v.Copy.Assigned() {
+		if !s.ContractMet && (!out.Member || s.Owner == out.Node) {
 			out.ContractUnmet = append(out.ContractUnmet, s.Name)
 		}
 		if s.BucketDamage != "" {
@@ -51,13 +54,9 @@ func (a *Service) Status(context.Context) (api.Status, error) {
 		}
 	}
 	out.Forecast, out.Destage = worst(volumes), a.destageLimit()
-	slices.Sort(out.ContractUnmet)
-	slices.Sort(out.BucketDamaged)
-	slices.Sort(out.WritersSlowed)
-	slices.Sort(out.BucketUnreachable)
 	events := a.opt.Events.All()
 	out.Events = apiEvents(events[max(0, len(events)-api.StatusEvents):], &state)
-	return out, nil
+	return out
 }
 
 // Sessions implements api.Service.

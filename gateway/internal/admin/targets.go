@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -20,16 +19,16 @@ func findTarget(s *catalog.State, name string) (*catalog.Target, error) {
 	if t := s.Target(iscsi.NormalizeName(name)); t != nil {
 		return t, nil
 	}
-	return nil, notFound("there is no target %q: see \"isergate target list\", or create it with \"isergate target create\"", name)
+	return nil, notFound("there is no target %q: see \"isergate target list\", or create it with \"isergate target create\"", name).Because(api.ReasonTargetNotFound)
 }
 
 // addTarget adds a target to the catalogue.
 func addTarget(s *catalog.State, name string) error {
 	if s.Target(name) != nil {
-		return conflict("target %s already exists", name)
+		return conflict("target %s already exists", name).Because(api.ReasonAlreadyExists)
 	}
 	if len(s.Targets) >= catalog.TargetLimit {
-		return conflict("the limit of %d targets is reached: delete one, or map the volume at an existing target", catalog.TargetLimit)
+		return conflict("the limit of %d targets is reached: delete one, or map the volume at an existing target", catalog.TargetLimit).Because(api.ReasonLimitReached)
 	}
 	s.Targets = append(s.Targets, catalog.Target{Name: name})
 	return nil
@@ -52,7 +51,7 @@ func mapLUN(s *catalog.State, target string, id uuid.UUID, number *int) (catalog
 	if number == nil {
 		free, ok := t.FreeLUN()
 		if !ok {
-			return catalog.LUN{}, conflict("target %s has no free LUN: use another target", t.Name)
+			return catalog.LUN{}, conflict("target %s has no free LUN: use another target", t.Name).Because(api.ReasonLimitReached)
 		}
 		lun.Number = free
 	} else {
@@ -62,11 +61,11 @@ func mapLUN(s *catalog.State, target string, id uuid.UUID, number *int) (catalog
 		lun.Number = uint16(*number)
 	}
 	if taken := t.LUN(lun.Number); taken != nil {
-		return catalog.LUN{}, conflict("LUN %d of target %s is in use: choose another, or leave --lun out", lun.Number, t.Name)
+		return catalog.LUN{}, conflict("LUN %d of target %s is in use: choose another, or leave --lun out", lun.Number, t.Name).Because(api.ReasonLUNInUse)
 	}
 	for _, other := range t.LUNs {
 		if other.Volume == id {
-			return catalog.LUN{}, conflict("the volume is mapped at target %s already, as LUN %d", t.Name, other.Number)
+			return catalog.LUN{}, conflict("the volume is mapped at target %s already, as LUN %d", t.Name, other.Number).Because(api.ReasonAlreadyMapped)
 		}
 	}
 	t.LUNs = append(t.LUNs, lun)
@@ -115,16 +114,21 @@ func (a *Service) Targets(context.Context) ([]api.Target, error) {
 }
 
 // CreateTarget implements api.Service.
-func (a *Service) CreateTarget(_ context.Context, r api.CreateTarget) (api.Target, error) {
+func (a *Service) CreateTarget(ctx context.Context, r api.CreateTarget) (api.Target, error) {
 	name, err := catalog.CheckName(r.Name)
 	if err != nil {
 		return api.Target{}, invalid("%w", err)
 	}
-	state, err := a.opt.Volumes.Update(func(s *catalog.State) error { return addTarget(s, name) })
+	state, err := a.opt.Volumes.Update(func(s *catalog.State) error {
+		if api.IsIdempotent(ctx) && s.Target(name) != nil {
+			return nil
+		}
+		return addTarget(s, name)
+	})
 	if err != nil {
 		return api.Target{}, err
 	}
-	return a.describeTarget(&state, state.Target(name), 0), nil
+	return a.describeTarget(&state, state.Target(name), a.opt.Frontend.SessionsOf(name)), nil
 }
 
 // DeleteTarget implements api.Service.
@@ -135,7 +139,7 @@ func (a *Service) DeleteTarget(_ context.Context, target string) error {
 			return err
 		}
 		if used := a.opt.Frontend.SessionsOf(t.Name); used > 0 {
-			return conflict("target %s has %s: log the initiators out first, see \"isergate session list\"", t.Name, units.Count(used, "session"))
+			return conflict("target %s has %s: log the initiators out first, see \"isergate session list\"", t.Name, units.Count(used, "session")).Because(api.ReasonTargetInUse)
 		}
 		name := t.Name
 		s.Targets = slices.DeleteFunc(s.Targets, func(t catalog.Target) bool { return t.Name == name })
@@ -145,7 +149,7 @@ func (a *Service) DeleteTarget(_ context.Context, target string) error {
 }
 
 // MapLUN implements api.Service.
-func (a *Service) MapLUN(_ context.Context, target string, r api.MapLUN) (api.LUN, error) {
+func (a *Service) MapLUN(ctx context.Context, target string, r api.MapLUN) (api.LUN, error) {
 	var lun catalog.LUN
 	state, err := a.opt.Volumes.Update(func(s *catalog.State) error {
 		entry, err := find(s, r.Volume)
@@ -153,7 +157,11 @@ func (a *Service) MapLUN(_ context.Context, target string, r api.MapLUN) (api.LU
 			return err
 		}
 		if entry.Deleting != nil {
-			return conflict("volume %s is being deleted", entry.Name)
+			return conflict("volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
+		}
+		if has := existingLUN(s, target, entry.ID, r.LUN); has != nil && api.IsIdempotent(ctx) {
+			lun = *has
+			return nil
 		}
 		lun, err = mapLUN(s, target, entry.ID, r.LUN)
 		return err
@@ -166,13 +174,21 @@ func (a *Service) MapLUN(_ context.Context, target string, r api.MapLUN) (api.LU
 
 // UnmapLUN implements api.Service.
 func (a *Service) UnmapLUN(ctx context.Context, target string, number uint16) error {
+	return a.UnmapVolume(ctx, target, number, "")
+}
+
+// UnmapVolume implements api.Unmapper.
+func (a *Service) UnmapVolume(ctx context.Context, target string, number uint16, volume string) error {
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
 		t, err := findTarget(s, target)
 		if err != nil {
 			return err
 		}
 		if t.LUN(number) == nil {
-			return notFound("target %s has no LUN %d: see \"isergate target list\"", t.Name, number)
+			return notFound("target %s has no LUN %d: see \"isergate target list\"", t.Name, number).Because(api.ReasonLUNNotFound)
+		}
+		if v, err := find(s, volume); volume != "" && (err != nil || v.ID != t.LUN(number).Volume) {
+			return notFound("LUN %d of target %s does not map volume %q", number, t.Name, volume).Because(api.ReasonLUNNotFound)
 		}
 		t.LUNs = slices.DeleteFunc(t.LUNs, func(l catalog.LUN) bool { return l.Number == number })
 		return nil
@@ -193,16 +209,9 @@ func (a *Service) Initiators(ctx context.Context, target string) ([]string, erro
 	if err != nil {
 		return nil, err
 	}
-	sessions := a.opt.Frontend.Sessions()
-	for _, peer := range a.opt.Topology.Peers() {
-		asking, cancel := context.WithTimeout(ctx, 2*time.Second)
-		theirs, _ := peer.Sessions(asking) // an unreachable node is left out
-		cancel()
-		peer.Close()
-		sessions = append(sessions, theirs...)
-	}
+	sessions, _ := a.ClusterSessions(ctx) // an unreachable node is left out
 	names := []string{}
-	for _, s := range sessions {
+	for _, s := range sessions.Items {
 		if s.Target == t.Name {
 			names = append(names, s.Initiator)
 		}
@@ -231,12 +240,16 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 			return err
 		}
 		if old := t.ACL(initiator); old != nil {
+			if api.IsIdempotent(ctx) && old.CHAP.Equal(acl.CHAP) {
+				added = describeACL(*old)
+				return nil
+			}
 			was := describeACL(*old)
 			*old, added.Replaced = acl, &was
 			return nil
 		}
 		if len(t.ACLs) >= catalog.MaxACLsPerTarget {
-			return conflict("target %s has reached the limit of %d ACL entries", t.Name, catalog.MaxACLsPerTarget)
+			return conflict("target %s has reached the limit of %d ACL entries", t.Name, catalog.MaxACLsPerTarget).Because(api.ReasonLimitReached)
 		}
 		t.ACLs = append(t.ACLs, acl)
 		return nil
@@ -263,7 +276,7 @@ func (a *Service) RemoveACL(_ context.Context, target, initiator string) error {
 			return err
 		}
 		if t.ACL(initiator) == nil {
-			return notFound("target %s has no ACL entry for %s", t.Name, initiator)
+			return notFound("target %s has no ACL entry for %s", t.Name, initiator).Because(api.ReasonACLNotFound)
 		}
 		t.ACLs = slices.DeleteFunc(t.ACLs, func(a catalog.ACL) bool { return a.Initiator == initiator })
 		return nil

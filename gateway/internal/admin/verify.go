@@ -9,13 +9,15 @@ import (
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
-var _, _ api.Verifier = (*Service)(nil), Routed{}
+var _ api.Verifier = (*Service)(nil)
 
 // VerifyVolume implements api.Verifier.
 func (a *Service) VerifyVolume(ctx context.Context, name string) (api.Verification, error) {
 	var result cache.Verification
 	err := a.checkDamage(name, "verify", func(v *cache.Volume) (err error) {
+		ctx, finish := a.operations.startReading(ctx, "verify", name)
 		result, err = v.Verify(ctx)
+		finish(err)
 		return err
 	})
 	return api.Verification{Objects: result.Objects, Damaged: volume.APIDamaged(result.Damaged)}, err
@@ -42,19 +44,9 @@ func (a *Service) checkDamage(name, action string, f func(*cache.Volume) error) 
 		return err
 	}
 	if err := f(engine); errors.Is(err, cache.ErrBucketDamaged) {
-		return conflict("cannot %s volume %s: %w: put the object back, or delete the volume with --lost and restore it with --allow-loss", action, v.Name(), err)
+		return conflict("cannot %s volume %s: %w: put the object back, or delete the volume with --lost and restore it with --allow-loss", action, v.Name(), err).Because(api.ReasonBucketDamaged)
 	} else if err != nil {
 		return api.Errorf(api.CodeUnavailable, "cannot %s volume %s: %w", action, v.Name(), err)
 	}
 	return nil
-}
-
-// VerifyVolume implements api.Verifier.
-func (r Routed) VerifyVolume(ctx context.Context, name string) (api.Verification, error) {
-	return ask(r, name, func(s api.Service) (api.Verification, error) { return s.(api.Verifier).VerifyVolume(ctx, name) })
-}
-
-// AcceptLoss implements api.Verifier.
-func (r Routed) AcceptLoss(ctx context.Context, name string) ([]api.DamagedObject, error) {
-	return ask(r, name, func(s api.Service) ([]api.DamagedObject, error) { return s.(api.Verifier).AcceptLoss(ctx, name) })
 }

@@ -24,7 +24,7 @@ func find(s *catalog.State, name string) (*catalog.Volume, error) {
 		}
 	}
 	if entry == nil {
-		return nil, notFound("there is no volume %q: see \"isergate volume list\"", name)
+		return nil, notFound("there is no volume %q: see \"isergate volume list\"", name).Because(api.ReasonVolumeNotFound)
 	}
 	return entry, nil
 }
@@ -42,14 +42,14 @@ func (a *Service) lookup(name string) (*volume.Volume, error) {
 	if v := a.opt.Volumes.Get(entry.ID); v != nil {
 		return v, nil
 	}
-	return nil, conflict("volume %s is not open yet", entry.Name)
+	return nil, conflict("volume %s is not open yet", entry.Name).Because(api.ReasonInProgress)
 }
 
 // volumeByName is lookup for verbs that refuse a volume that is being deleted.
 func (a *Service) volumeByName(name string) (*volume.Volume, error) {
 	v, err := a.lookup(name)
 	if err == nil && v.Entry().Deleting != nil {
-		return nil, conflict("volume %s is being deleted", v.Name())
+		return nil, conflict("volume %s is being deleted", v.Name()).Because(api.ReasonInProgress)
 	}
 	return v, err
 }
@@ -89,7 +89,18 @@ func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Vol
 		return api.Volume{}, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
 	a.opt.Buckets.Ask(ctx, entry.Bucket) // so that the reply says whether it is reachable
-	if err := a.opt.Volumes.Create(entry, func(s *catalog.State) error { return addMapping(s, entry.ID, r.Target, r.LUN) }); err != nil {
+	err = a.opt.Volumes.Create(entry, func(s *catalog.State) error {
+		if r.Labels != nil {
+			if _, err := changeLabels(s, entry.ID, api.ChangeLabels{Set: *r.Labels}); err != nil {
+				return err
+			}
+		}
+		return addMapping(s, entry.ID, r.Target, r.LUN)
+	})
+	if api.IsIdempotent(ctx) && api.ReasonOf(err) == api.ReasonAlreadyExists {
+		entry.ID, err = a.existingVolume(r, entry)
+	}
+	if err != nil {
 		return api.Volume{}, err
 	}
 	return a.awaitServed(ctx, entry.ID)
@@ -124,7 +135,7 @@ const serveTimeout = 15 * time.Second
 func (a *Service) awaitServed(ctx context.Context, id uuid.UUID) (api.Volume, error) {
 	for deadline := time.Now().Add(serveTimeout); ; {
 		changed := a.opt.Volumes.Changed()
-		v, err := Routed{a}.Volume(ctx, id.String())
+		v, err := a.describeAtOwner(ctx, id)
 		switch state := cache.State(v.State); {
 		case state == cache.StateFailed, state == cache.StateFenced:
 			return v, fmt.Errorf("volume %s is listed but not served: %s", v.Name, v.Reason)
@@ -198,7 +209,7 @@ func (a *Service) DeleteVolume(ctx context.Context, name string, r api.DeleteVol
 		return err
 	}
 	if v.Copy.Orphaned() && !r.Lost {
-		return api.Errorf(api.CodeUnavailable, "cannot delete volume %s: no in-sync replica is online: bring one back, or discard its dirty data with --lost and restore the volume from its bucket", v.Name())
+		return api.Errorf(api.CodeUnavailable, "cannot delete volume %s: no in-sync replica is online: bring one back, or discard its dirty data with --lost and restore the volume from its bucket", v.Name()).Because(api.ReasonNoReplica)
 	}
 	return v.Delete(ctx, r)
 }

@@ -52,7 +52,7 @@ func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume)
 		return v.Describe(&state), nil
 	}
 	if errors.Is(err, cache.ErrBucketDamaged) {
-		return api.Volume{}, conflict("volume %s: %w: see \"isergate volume verify %s\"", v.Name(), err, v.Name())
+		return api.Volume{}, conflict("volume %s: %w: see \"isergate volume verify %s\"", v.Name(), err, v.Name()).Because(api.ReasonBucketDamaged)
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		d := v.Describe(&state)
@@ -77,7 +77,11 @@ func fencedHint(v *volume.Volume) string {
 
 // Drain implements api.Service.
 func (a *Service) Drain(ctx context.Context) error {
-	if err := a.opt.Engine.Drain(ctx); errors.Is(err, cache.ErrKept) {
+	total := a.dirtyBytes()
+	finish := a.operations.start("drain", "", total, func() int64 { return max(0, total-a.dirtyBytes()) })
+	err := a.opt.Engine.Drain(ctx)
+	finish(err)
+	if errors.Is(err, cache.ErrKept) {
 		return api.Errorf(api.CodeUnavailable, "all acknowledged writes are in the buckets, but the journal was not emptied: %w", err)
 	} else if err != nil {
 		hints := ""

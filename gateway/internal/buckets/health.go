@@ -97,12 +97,14 @@ func (w watched) PutIfAbsent(ctx context.Context, key string, body []byte) error
 // Get implements objectstore.Bucket.
 func (w watched) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
 	b, err := w.Bucket.Get(ctx, key, limit)
+	countRead(ctx, len(b))
 	return b, w.health.note(objectstore.OpGet, err)
 }
 
 // GetRange implements objectstore.Bucket.
 func (w watched) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
 	n, err := w.Bucket.GetRange(ctx, key, off, into)
+	countRead(ctx, n)
 	return n, w.health.note(objectstore.OpGet, err)
 }
 

@@ -17,7 +17,7 @@ func (f *Frontend) Sessions() []api.Session {
 	out := []api.Session{}
 	for _, s := range f.Server.Sessions() {
 		session := api.Session{
-			Target: s.Target, Initiator: s.Initiator, ISID: fmt.Sprintf("%x", s.ISID[:]), TSIH: s.TSIH, Discovery: s.Discovery,
+			Target: s.Target, Initiator: s.Initiator, Alias: s.Alias, ISID: fmt.Sprintf("%x", s.ISID[:]), TSIH: s.TSIH, Discovery: s.Discovery,
 			Transport: s.Transport, Started: s.Started.UTC(), Running: s.Running, Commands: s.Commands, Connections: []string{},
 		}
 		for _, c := range s.Connections {

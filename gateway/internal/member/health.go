@@ -11,7 +11,7 @@ import (
 )
 
 // ErrExpelled is returned by a node that was removed from its cluster.
-var ErrExpelled error = api.Errorf(api.CodeConflict, "this node is no longer a cluster member: see \"isergate cluster list\"")
+var ErrExpelled error = api.Errorf(api.CodeConflict, "this node is no longer a cluster member: see \"isergate cluster list\"").Because(api.ReasonNotMember)
 
 // Expelled reports whether the cluster has removed or refuses this node.
 func (m *Member) Expelled() bool {
@@ -25,7 +25,7 @@ func (m *Member) Ready() error {
 	case m.Expelled():
 		return ErrExpelled
 	case !m.ready.Load():
-		return api.Errorf(api.CodeUnavailable, "this node has not reached its peers since it started: see \"isergate cluster list\"")
+		return api.Errorf(api.CodeUnavailable, "this node has not reached its peers since it started: see \"isergate cluster list\"").Because(api.ReasonNoQuorum)
 	}
 	return nil
 }
@@ -64,10 +64,12 @@ func Health(status cluster.Status) (health, trouble string) {
 // Explain translates an error of the cluster.
 func Explain(err error) error {
 	switch {
-	case errors.Is(err, meta.ErrRefused), errors.Is(err, catalog.ErrUpgrade):
+	case errors.Is(err, catalog.ErrUpgrade):
+		return api.Errorf(api.CodeConflict, "%w", err).Because(api.ReasonUpgradeIncomplete)
+	case errors.Is(err, meta.ErrRefused):
 		return api.Errorf(api.CodeConflict, "%w", err)
 	case errors.Is(err, cluster.ErrUnavailable), errors.Is(err, cluster.ErrUncertain):
-		return api.Errorf(api.CodeUnavailable, "%w: a majority of the nodes must be online; see \"isergate cluster list\"", err)
+		return api.Errorf(api.CodeUnavailable, "%w: a majority of the nodes must be online; see \"isergate cluster list\"", err).Because(api.ReasonNoQuorum)
 	}
 	return err
 }

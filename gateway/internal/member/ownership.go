@@ -107,7 +107,7 @@ func differs(a, b *meta.State) bool {
 // importStandalone moves what the node served before "cluster init" to the cluster's catalogue.
 func (m *Member) importStandalone(ctx context.Context) error {
 	own := m.opt.Standalone.State()
-	if len(own.Volumes)+len(own.Targets) == 0 {
+	if len(own.Volumes)+len(own.Targets)+len(own.Tokens) == 0 {
 		return nil
 	}
 	epochs := map[uuid.UUID]uint64{}
@@ -132,6 +132,7 @@ func (m *Member) importStandalone(ctx context.Context) error {
 	}
 	_, err := m.opt.Standalone.Update(func(s *catalog.State) error {
 		s.Volumes, s.Targets, s.Buckets, s.Reservations = nil, nil, nil, nil
+		s.Labels, s.Tokens = nil, nil
 		return nil
 	})
 	return err

@@ -16,20 +16,20 @@ import (
 // addEntry lists a volume, unless its name or UUID is taken.
 func addEntry(s *catalog.State, entry catalog.Volume) error {
 	if other := s.VolumeByID(entry.ID); other != nil {
-		return api.Errorf(api.CodeConflict, "volume %s already exists here as %q: unmap and delete it first", entry.ID, other.Name)
+		return api.Errorf(api.CodeConflict, "volume %s already exists here as %q: unmap and delete it first", entry.ID, other.Name).Because(api.ReasonAlreadyExists)
 	}
 	if s.Volume(entry.Name) != nil {
 		return errNameTaken(entry.Name)
 	}
 	if len(s.Volumes) >= catalog.MaxVolumes {
-		return api.Errorf(api.CodeConflict, "the limit of %d volumes is reached", catalog.MaxVolumes)
+		return api.Errorf(api.CodeConflict, "the limit of %d volumes is reached", catalog.MaxVolumes).Because(api.ReasonLimitReached)
 	}
 	s.Volumes = append(s.Volumes, entry)
 	return nil
 }
 
 func errNameTaken(name string) error {
-	return api.Errorf(api.CodeConflict, "volume %q already exists: choose another name", name)
+	return api.Errorf(api.CodeConflict, "volume %q already exists: choose another name", name).Because(api.ReasonAlreadyExists)
 }
 
 // reserve keeps other requests on this node from taking the entry's name or UUID until release.
@@ -38,7 +38,7 @@ func (s *Set) reserve(entry catalog.Volume) (release func(), err error) {
 	defer s.mu.Unlock()
 	for id, name := range s.adding {
 		if id == entry.ID {
-			return nil, api.Errorf(api.CodeConflict, "volume %s is already being restored", id)
+			return nil, api.Errorf(api.CodeConflict, "volume %s is already being restored", id).Because(api.ReasonInProgress)
 		}
 		if name == entry.Name {
 			return nil, errNameTaken(name)

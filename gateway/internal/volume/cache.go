@@ -20,7 +20,7 @@ func (v *Volume) SetPinned(pinned bool) error {
 	defer v.pinning.Unlock()
 	if pinned {
 		if err := engine.SetPinned(true); err != nil {
-			return api.Errorf(api.CodeConflict, "cannot pin volume %s: %w", v.Name(), err)
+			return api.Errorf(api.CodeConflict, "cannot pin volume %s: %w", v.Name(), err).Because(api.ReasonNoCacheSpace)
 		}
 	}
 	_, err = v.set.opt.Catalog.Update(v.edit(func(entry *catalog.Volume) { entry.Pinned = pinned }))

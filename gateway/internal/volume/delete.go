@@ -72,14 +72,14 @@ func (v *Volume) beginDeletion(d *deletion) error {
 		case other == nil:
 			return nil
 		case !other.resumed && !d.request.Lost && !d.request.Purge:
-			return api.Errorf(api.CodeConflict, "volume %s is being deleted", v.Name())
+			return api.Errorf(api.CodeConflict, "volume %s is being deleted", v.Name()).Because(api.ReasonInProgress)
 		}
 		other.cancel()
 		if err := v.set.await(d.ctx, func() bool { return other.finished.Load() || v.dropped.Load() }); err != nil {
 			return err
 		}
 		if v.unlisted.Load() {
-			return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name())
+			return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name()).Because(api.ReasonVolumeNotFound)
 		}
 	}
 }
@@ -97,10 +97,10 @@ func (v *Volume) endDeletion(d *deletion, err error) {
 func (v *Volume) mark(state *catalog.State, d *deletion) error {
 	entry := state.VolumeByID(v.ID)
 	if entry == nil {
-		return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name())
+		return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name()).Because(api.ReasonVolumeNotFound)
 	}
 	if at := state.MappedAt(v.ID); len(at) > 0 {
-		return api.Errorf(api.CodeConflict, "volume %s is mapped: isergate lun unmap %s %d", entry.Name, at[0].Target, at[0].LUN)
+		return api.Errorf(api.CodeConflict, "volume %s is mapped: isergate lun unmap %s %d", entry.Name, at[0].Target, at[0].LUN).Because(api.ReasonVolumeMapped)
 	}
 	d.begun = entry.Deleting != nil && entry.Deleting.Purge
 	entry.Deleting = &catalog.Deletion{Purge: d.request.Purge || d.begun}
@@ -170,7 +170,7 @@ func (v *Volume) attemptDeletion(d *deletion) (abort bool, err error) {
 		if resume, err = v.upload(d.ctx); err != nil {
 			return !d.resumed, api.Errorf(api.CodeUnavailable,
 				"volume %s was not deleted, because it has writes not yet uploaded (%s dirty): %w: retry when the bucket is reachable, or discard the rest with --lost",
-				v.Name(), units.Size(before.DirtyBytes).Human(), err)
+				v.Name(), units.Size(before.DirtyBytes).Human(), err).Because(api.ReasonDirtyData)
 		}
 		reached("delete: uploaded")
 	}
@@ -201,6 +201,7 @@ func (v *Volume) remove(state *catalog.State) error {
 		return api.Errorf(api.CodeConflict, "the deletion was cancelled on another node")
 	}
 	state.Volumes = slices.DeleteFunc(state.Volumes, func(e catalog.Volume) bool { return e.ID == v.ID })
+	state.SetLabels(v.ID, nil)
 	state.SetReservations(v.ID, reservation.State{})
 	return nil
 }

@@ -2,13 +2,17 @@ package volume
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 // StateDeleting is the state of a volume of which the node is letting go.
@@ -56,6 +60,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		}
 		v.mu.Unlock()
 	}
+	out.NAA, out.Labels = NAA(v.ID), maps.Clone(state.Labels[v.ID])
 	out.Cache = v.describeCache(entry)
 	v.Copy.Describe(&out)
 	for _, m := range state.MappedAt(v.ID) {
@@ -63,6 +68,9 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	}
 	return out
 }
+
+// NAA returns the SCSI identifier of a volume in hexadecimal.
+func NAA(id uuid.UUID) string { return fmt.Sprintf("%x", scsi.Identity{UUID: id}.NAA()) }
 
 // takeBack says how a volume that is fenced here is taken back.
 func takeBack(s *catalog.State, entry *catalog.Volume) string {

@@ -1,0 +1,117 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+)
+
+// Role says what a caller may do.
+type Role string
+
+// Each role includes the ones before it.
+const (
+	RoleViewer   Role = "viewer"   // reads
+	RoleOperator Role = "operator" // manages volumes, targets and ACLs, and drains nodes
+	RoleAdmin    Role = "admin"    // manages tokens, membership and buckets, and reads the audit log
+)
+
+// Includes reports whether r may do what other may. An unknown role may do nothing.
+func (r Role) Includes(other Role) bool {
+	order := []Role{RoleViewer, RoleOperator, RoleAdmin}
+	need := slices.Index(order, other)
+	return need >= 0 && slices.Index(order, r) >= need
+}
+
+// Principal is an authenticated caller. Built-in names begin with "@", which no token's name does.
+type Principal struct {
+	Name string `json:"name"`
+	Role Role   `json:"role"`
+}
+
+// Authenticator names the caller of a request. An open stream calls it again before each event.
+type Authenticator interface {
+	Authenticate(*http.Request) (Principal, bool)
+}
+
+// AuthenticatorFunc is a function that is an Authenticator.
+type AuthenticatorFunc func(*http.Request) (Principal, bool)
+
+// Authenticate implements Authenticator.
+func (f AuthenticatorFunc) Authenticate(r *http.Request) (Principal, bool) { return f(r) }
+
+// Auditor records the requests that ask for a change, with their outcome.
+type Auditor interface {
+	Record(AuditEntry)
+}
+
+// AccessService is implemented by a Service that has named tokens and an audit log.
+type AccessService interface {
+	AccessTokens(ctx context.Context) ([]AccessToken, error)
+	// CreateAccessToken returns the only copy of the secret.
+	CreateAccessToken(ctx context.Context, r CreateAccessToken) (AccessToken, error)
+	RevokeAccessToken(ctx context.Context, name string) error
+	// Audit returns this node's latest audit entries, newest last.
+	Audit(ctx context.Context) ([]AuditEntry, error)
+	// ClusterAudit is Audit for all nodes.
+	ClusterAudit(ctx context.Context) (Gathered[AuditEntry], error)
+}
+
+// CreateAccessToken asks for a new API token.
+type CreateAccessToken struct {
+	Name string `json:"name"`
+	Role Role   `json:"role"`
+}
+
+// AccessToken is a named API token. It is valid on every node of a cluster.
+type AccessToken struct {
+	Name    string    `json:"name"`
+	Role    Role      `json:"role"`
+	Created time.Time `json:"created"`
+	Secret  string    `json:"secret,omitempty"` // only from CreateAccessToken
+}
+
+// AuditEntry records who asked for a change.
+type AuditEntry struct {
+	Time      time.Time `json:"time"`
+	Node      string    `json:"node"` // that received the request
+	Principal string    `json:"principal"`
+	Role      Role      `json:"role"`
+	Remote    string    `json:"remote,omitempty"` // the caller's address
+	Action    string    `json:"action"`           // the OpenAPI operation ID
+	Path      string    `json:"path"`
+	Request   string    `json:"request,omitempty"` // the body as JSON, without secrets
+	Outcome   string    `json:"outcome"`           // "ok", or the reason of the error
+}
+
+// WhoAmI returns the caller's name and role.
+func (c *Client) WhoAmI(ctx context.Context) (Principal, error) {
+	return call[Principal](ctx, c, http.MethodGet, "/v1/whoami", nil)
+}
+
+// AccessTokens implements AccessService.
+func (c *Client) AccessTokens(ctx context.Context) ([]AccessToken, error) {
+	return call[[]AccessToken](ctx, c, http.MethodGet, "/v1/tokens", nil)
+}
+
+// CreateAccessToken implements AccessService.
+func (c *Client) CreateAccessToken(ctx context.Context, r CreateAccessToken) (AccessToken, error) {
+	return call[AccessToken](ctx, c, http.MethodPost, "/v1/tokens", r)
+}
+
+// RevokeAccessToken implements AccessService.
+func (c *Client) RevokeAccessToken(ctx context.Context, name string) error {
+	return only(call[struct{}](ctx, c, http.MethodDelete, "/v1/tokens/"+url.PathEscape(name), nil))
+}
+
+// Audit implements AccessService.
+func (c *Client) Audit(ctx context.Context) ([]AuditEntry, error) {
+	return call[[]AuditEntry](ctx, c, http.MethodGet, "/v1/audit", nil)
+}
+
+// ClusterAudit implements AccessService.
+func (c *Client) ClusterAudit(ctx context.Context) (Gathered[AuditEntry], error) {
+	return call[Gathered[AuditEntry]](ctx, c, http.MethodGet, "/v1/cluster/audit", nil)
+}

@@ -1,0 +1,74 @@
+package api
+
+import (
+	"net/http"
+	"reflect"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
+)
+
+// requiredFields are the fields of request bodies that have no default.
+var requiredFields = map[string][]string{
+	"CreateVolume": {"name", "size_bytes"}, "RenameVolume": {"name"}, "WaitVolume": {"level"},
+	"RestoreVolume": {"from", "volume"}, "RepointBucket": {"from", "to"}, "ImportConfig": {"export"},
+	"CreateTarget": {"name"}, "MapLUN": {"volume"}, "AddACL": {"initiator"}, "RotateCHAP": {"chap_secret"},
+	"JoinCluster": {"token"}, "ChangeNode": {"state"}, "CreateAccessToken": {"name", "role"},
+}
+
+// openAPI describes the route table. Only the schemas come from huma: its handlers would change the
+// released status codes and error bodies.
+func openAPI() *huma.OpenAPI {
+	schemas := huma.NewMapRegistry("#/components/schemas/", huma.DefaultSchemaNamer)
+	doc := &huma.OpenAPI{
+		OpenAPI: "3.1.0", Info: &huma.Info{Title: "isergate", Version: "1"},
+		Security: []map[string][]string{{"token": {}}},
+		Components: &huma.Components{
+			Schemas: schemas, SecuritySchemes: map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}},
+		},
+	}
+	for _, e := range table() {
+		if !e.is(betweenNodes) {
+			doc.AddOperation(e.operation(schemas))
+		}
+	}
+	for _, s := range schemas.Map() {
+		s.AdditionalProperties = nil // later releases add fields
+	}
+	return doc
+}
+
+func (e *endpoint) operation(schemas huma.Registry) *huma.Operation {
+	content := func(kind string, t reflect.Type) map[string]*huma.MediaType {
+		return map[string]*huma.MediaType{kind: {Schema: schemas.Schema(t, true, "Empty")}}
+	}
+	op := &huma.Operation{
+		Method: e.Method, Path: e.Path, OperationID: e.ID, Summary: e.Summary,
+		Description: "Requires the role " + string(e.Role) + ".", Extensions: map[string]any{"x-role": e.Role},
+		Responses: map[string]*huma.Response{
+			"200":     {Description: "Success", Content: content(e.contentType, e.out)},
+			"default": {Description: "Failure", Content: content("application/json", reflect.TypeFor[errorReply]())},
+		},
+	}
+	for i, name := range slices.Concat(e.pathParams, e.queryParams) {
+		p := &huma.Param{Name: name, In: "query", Schema: &huma.Schema{Type: huma.TypeString}}
+		if i < len(e.pathParams) {
+			p.In, p.Required = "path", true
+		}
+		if name == "lun" {
+			p.Schema.Type = huma.TypeInteger
+		}
+		op.Parameters = append(op.Parameters, p)
+	}
+	if e.is(repeatable) {
+		op.Parameters = append(op.Parameters, &huma.Param{
+			Name: "idempotent", In: "query", Schema: &huma.Schema{Type: huma.TypeBoolean},
+			Description: "Succeed if the requested state is already reached.",
+		})
+	}
+	if e.hasBody() {
+		op.RequestBody = &huma.RequestBody{Required: e.Method != http.MethodDelete, Content: content("application/json", e.in)}
+		schemas.Schema(e.in, false, "").Required = requiredFields[e.in.Name()]
+	}
+	return op
+}

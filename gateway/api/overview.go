@@ -1,0 +1,156 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// OverviewService is implemented by a Service that can describe its whole cluster. A standalone
+// node is a cluster of one. The calls succeed without quorum and with nodes down.
+type OverviewService interface {
+	// Overview may return a result that is a few seconds old. Callers must not modify it.
+	Overview(ctx context.Context) (Overview, error)
+	// Report returns this node's part of the Overview.
+	Report(ctx context.Context) (Report, error)
+	// Capacity returns the space of this node.
+	Capacity(ctx context.Context) (Capacity, error)
+	// ClusterSessions is Sessions for all nodes.
+	ClusterSessions(ctx context.Context) (Gathered[Session], error)
+	// ClusterEvents is Events for all nodes.
+	ClusterEvents(ctx context.Context, volume string) (Gathered[Event], error)
+	// Operations lists the long-running work of all nodes.
+	Operations(ctx context.Context) (Gathered[Operation], error)
+}
+
+// Gathered is a list collected from all nodes.
+type Gathered[T any] struct {
+	Items       []T               `json:"items"`
+	Unreachable []UnreachableNode `json:"unreachable"` // their items are missing
+}
+
+// UnreachableNode is a node that did not answer.
+type UnreachableNode struct {
+	Node  string `json:"node"`
+	Error string `json:"error"`
+}
+
+// Overview is the state of a cluster.
+type Overview struct {
+	Time       time.Time       `json:"time"`
+	Member     bool            `json:"member"`           // false on a standalone node
+	Health     string          `json:"health,omitempty"` // as in Cluster
+	Nodes      []NodeOverview  `json:"nodes"`
+	Volumes    []VolumeSummary `json:"volumes"` // sorted by name
+	Events     []Event         `json:"events"`  // the latest StatusEvents, newest last
+	Operations []Operation     `json:"operations"`
+	// Removed lists the UUIDs of volumes that are gone, in an "update" event of the stream.
+	Removed []string `json:"removed,omitempty"`
+}
+
+// NodeOverview is one node of an Overview.
+type NodeOverview struct {
+	ClusterNode
+	Reachable bool      `json:"reachable"`
+	Error     string    `json:"error,omitempty"`    // why it is unreachable
+	Status    *Status   `json:"status,omitempty"`   // without events and the volume names of buckets
+	Capacity  *Capacity `json:"capacity,omitempty"` // nil also for a node that is not upgraded yet
+}
+
+// VolumeSummary is the part of a Volume that a list needs. It does not change while the volume is
+// idle.
+type VolumeSummary struct {
+	Name      string    `json:"name"`
+	UUID      string    `json:"uuid"`
+	SizeBytes int64     `json:"size_bytes"`
+	Policy    Policy    `json:"policy"`
+	Labels    Labels    `json:"labels,omitempty"`
+	Mappings  []Mapping `json:"mappings"`
+	Owner     string    `json:"owner,omitempty"`
+	// Stale means that the owner did not report. The fields below are then another node's view,
+	// and ContractMet is false.
+	Stale            bool       `json:"stale,omitempty"`
+	State            string     `json:"state"`
+	Reason           string     `json:"reason,omitempty"`
+	ContractMet      bool       `json:"contract_met"`
+	Replicas         int        `json:"replicas"` // 0 on a standalone node
+	ReplicasInSync   int        `json:"replicas_in_sync"`
+	DirtyBytes       int64      `json:"dirty_bytes"`
+	DirtyBudgetBytes int64      `json:"dirty_budget_bytes"`
+	ObjectBytes      int64      `json:"object_bytes"`
+	RPOSeconds       float64    `json:"rpo_seconds"`
+	FullInSeconds    *float64   `json:"full_in_seconds,omitempty"`
+	WritersSlowed    bool       `json:"writers_slowed,omitempty"`
+	LastObjectError  string     `json:"last_object_error,omitempty"`
+	BucketDamage     string     `json:"bucket_damage,omitempty"`
+	DestageFailing   *time.Time `json:"destage_failing_since,omitempty"`
+	BucketDownSince  *time.Time `json:"bucket_down_since,omitempty"`
+}
+
+// Report is one node's part of an Overview.
+type Report struct {
+	Status     Status          `json:"status"`
+	Capacity   *Capacity       `json:"capacity,omitempty"`
+	Volumes    []VolumeSummary `json:"volumes"` // those that it owns
+	Operations []Operation     `json:"operations"`
+}
+
+// Capacity gives the limits of the catalogue and the cache space of one node. Volumes are thin, and
+// a bucket has no fixed size.
+type Capacity struct {
+	Volumes            int   `json:"volumes"`
+	MaxVolumes         int   `json:"max_volumes"`
+	MinVolumeBytes     int64 `json:"min_volume_bytes"`
+	MaxVolumeBytes     int64 `json:"max_volume_bytes"`
+	ProvisionedBytes   int64 `json:"provisioned_bytes"` // the sizes of all volumes in the cluster
+	JournalBytes       int64 `json:"journal_bytes"`
+	DirtyBytes         int64 `json:"dirty_bytes"`
+	ReadCacheBytes     int64 `json:"read_cache_bytes"`
+	ReadCacheUsedBytes int64 `json:"read_cache_used_bytes"`
+}
+
+// Operation is the progress of long-running work. It stays listed for a minute after it ends.
+type Operation struct {
+	ID       string     `json:"id"`
+	Kind     string     `json:"kind"` // restore, prefetch, drain, node_drain or verify
+	Node     string     `json:"node"`
+	Volume   string     `json:"volume,omitempty"`
+	State    string     `json:"state"` // running, done or failed
+	Done     int64      `json:"done"`
+	Total    int64      `json:"total"` // 0: unknown
+	Unit     string     `json:"unit"`  // bytes or volumes
+	Started  *time.Time `json:"started,omitempty"`
+	Finished *time.Time `json:"finished,omitempty"`
+	Error    string     `json:"error,omitempty"`
+}
+
+// Overview implements OverviewService.
+func (c *Client) Overview(ctx context.Context) (Overview, error) {
+	return call[Overview](ctx, c, http.MethodGet, "/v1/overview", nil)
+}
+
+// Report implements OverviewService.
+func (c *Client) Report(ctx context.Context) (Report, error) {
+	return call[Report](ctx, c, http.MethodGet, "/v1/report", nil)
+}
+
+// Capacity implements OverviewService.
+func (c *Client) Capacity(ctx context.Context) (Capacity, error) {
+	return call[Capacity](ctx, c, http.MethodGet, "/v1/capacity", nil)
+}
+
+// ClusterSessions implements OverviewService.
+func (c *Client) ClusterSessions(ctx context.Context) (Gathered[Session], error) {
+	return call[Gathered[Session]](ctx, c, http.MethodGet, "/v1/cluster/sessions", nil)
+}
+
+// ClusterEvents implements OverviewService.
+func (c *Client) ClusterEvents(ctx context.Context, volume string) (Gathered[Event], error) {
+	return call[Gathered[Event]](ctx, c, http.MethodGet, "/v1/cluster/events?volume="+url.QueryEscape(volume), nil)
+}
+
+// Operations implements OverviewService.
+func (c *Client) Operations(ctx context.Context) (Gathered[Operation], error) {
+	return call[Gathered[Operation]](ctx, c, http.MethodGet, "/v1/operations", nil)
+}

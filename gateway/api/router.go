@@ -1,0 +1,71 @@
+package api
+
+import "context"
+
+// Router lets a Handler send requests about a volume to its owner. The Handler that other nodes
+// call has none, so no request is routed twice.
+type Router interface {
+	// Ready returns an error while this node's view of its cluster may be arbitrarily old.
+	Ready() error
+	// Refresh waits until this node has applied every committed change.
+	Refresh() error
+	// Owner returns the service of a volume's owner: a Client, or the Handler's own Service.
+	Owner(volume string) (s Service, release func(), err error)
+	// Orphaned reports whether no in-sync replica of a volume is online.
+	Orphaned(volume string) bool
+	// Volumes lists each volume as its owner sees it.
+	Volumes(ctx context.Context) ([]Volume, error)
+	// Complete adds to an owner's reply what an owner of an older release leaves out.
+	Complete(Volume) Volume
+}
+
+// volumeLister is a Service or a Router.
+type volumeLister interface {
+	Volumes(ctx context.Context) ([]Volume, error)
+}
+
+// dispatch runs a request where the traits of its route say.
+func (o *Options) dispatch(e *endpoint, c request) (any, error) {
+	if o.Router == nil {
+		return e.invoke(o.Service, c)
+	}
+	if e.is(current) || e.is(atOwner) {
+		if err := o.Router.Ready(); err != nil {
+			return nil, err
+		}
+	}
+	if IsIdempotent(c.ctx) { // "already done" must not be concluded from old state
+		if err := o.Router.Refresh(); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case e.is(atRouter):
+		return e.invoke(o.Router, c)
+	case e.is(atOwner):
+		return o.askOwner(e, c)
+	}
+	return e.invoke(o.Service, c)
+}
+
+func (o *Options) askOwner(e *endpoint, c request) (any, error) {
+	owner, release, err := o.Router.Owner(c.args[0])
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	result, err := e.invoke(owner, c)
+	if CodeOf(err) == CodeUnavailable && (e.is(orHere) || e.is(orHereIfOrphaned) && o.Router.Orphaned(c.args[0])) {
+		return e.invoke(o.Service, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if e.is(refresh) {
+		_ = o.Router.Refresh() // the change stands either way
+	}
+	if v, ok := result.(Volume); ok {
+		result = o.Router.Complete(v)
+	}
+	return result, nil
+}

@@ -1,0 +1,118 @@
+package api
+
+import (
+	"net/http"
+	"strconv"
+)
+
+// table is the whole API. It drives the handlers, the role checks, the audit log, the routing to a
+// volume's owner and the OpenAPI document. A route is served if the Service has its interface.
+func table() []endpoint {
+	return []endpoint{
+		route("GET /v1/openapi.json", "getOpenAPI", RoleViewer, "Get this document", raw("application/json", serveOpenAPI)),
+		route("GET /v1/whoami", "whoAmI", RoleViewer, "Get the caller's name and role", bind(whoAmI)),
+
+		route("GET /v1/status", "getStatus", RoleViewer, "Get this node's status", plain(Service.Status)),
+		route("GET /v1/capacity", "getCapacity", RoleViewer, "Get limits and this node's space", plain(OverviewService.Capacity)),
+		route("GET /v1/sessions", "listSessions", RoleViewer, "List this node's sessions", plain(Service.Sessions)),
+		route("GET /v1/events?volume", "listEvents", RoleViewer, "List this node's events", named(Service.Events)),
+		route("POST /v1/drain", "drain", RoleOperator, "Upload this node's dirty data", do(Service.Drain)),
+
+		route("GET /v1/overview", "getOverview", RoleViewer, "Get the state of all nodes and volumes", plain(OverviewService.Overview)),
+		route("GET /v1/overview/stream", "streamOverview", RoleViewer, "Follow the overview as server-sent events", raw("text/event-stream", streamOverview)),
+		route("GET /v1/report", "getReport", RoleViewer, "Get this node's part of the overview", plain(OverviewService.Report), betweenNodes),
+		route("GET /v1/operations", "listOperations", RoleViewer, "List long-running work", plain(OverviewService.Operations)),
+
+		route("GET /v1/volumes", "listVolumes", RoleViewer, "List volumes", plain(volumeLister.Volumes), current, atRouter),
+		route("POST /v1/volumes", "createVolume", RoleOperator, "Create a volume", body(Service.CreateVolume), repeatable),
+		route("GET /v1/volumes/{name}", "getVolume", RoleViewer, "Get a volume", named(Service.Volume), atOwner, orHere),
+		route("PATCH /v1/volumes/{name}", "changeVolume", RoleOperator, "Resize a volume or change its settings", namedBody(Service.ChangeVolume), atOwner),
+		route("DELETE /v1/volumes/{name}", "deleteVolume", RoleOperator, "Delete a volume", doNamedBody(Service.DeleteVolume), atOwner, orHereIfOrphaned, refresh, repeatable),
+		route("PATCH /v1/volumes/{name}/labels", "changeLabels", RoleOperator, "Set and remove labels", namedBody(Labeler.ChangeLabels)),
+		route("POST /v1/volumes/{name}/rename", "renameVolume", RoleOperator, "Rename a volume", namedBody(Renamer.RenameVolume), atOwner, refresh),
+		route("POST /v1/volumes/{name}/wait", "waitVolume", RoleOperator, "Wait for a persistence level", namedBody(Service.WaitVolume), atOwner),
+		route("DELETE /v1/volumes/{name}/reservations", "clearReservations", RoleOperator, "Clear persistent reservations", named(Service.ClearReservations), atOwner),
+		route("POST /v1/volumes/{name}/prefetch", "startPrefetch", RoleOperator, "Load a volume into the read cache", named(CacheService.StartPrefetch), atOwner),
+		route("DELETE /v1/volumes/{name}/prefetch", "cancelPrefetch", RoleOperator, "Cancel a prefetch", named(CacheService.CancelPrefetch), atOwner),
+		route("POST /v1/volumes/{name}/check-pin", "checkPin", RoleOperator, "Check for room to pin a volume", doNamedBody(CacheService.CheckPin), betweenNodes),
+		route("POST /v1/volumes/{name}/verify", "verifyVolume", RoleOperator, "Check a volume's objects", named(Verifier.VerifyVolume), atOwner),
+		route("POST /v1/volumes/{name}/accept-loss", "acceptLoss", RoleOperator, "Stop reporting known damage", named(Verifier.AcceptLoss), atOwner),
+
+		route("GET /v1/targets", "listTargets", RoleViewer, "List targets", plain(Service.Targets), current),
+		route("POST /v1/targets", "createTarget", RoleOperator, "Create a target", body(Service.CreateTarget), repeatable),
+		route("DELETE /v1/targets/{target}", "deleteTarget", RoleOperator, "Delete a target", doNamed(Service.DeleteTarget), repeatable),
+		route("GET /v1/targets/{target}/initiators", "listInitiators", RoleViewer, "List the initiators logged in on any node", named(InitiatorService.Initiators)),
+		route("POST /v1/targets/{target}/luns", "mapLUN", RoleOperator, "Map a volume", namedBody(Service.MapLUN), repeatable),
+		route("DELETE /v1/targets/{target}/luns/{lun}?volume", "unmapLUN", RoleOperator, "Unmap a LUN; with volume, only if it maps that one", bind(unmapLUN), repeatable),
+		route("POST /v1/targets/{target}/acls", "addACL", RoleOperator, "Add or replace an ACL entry", namedBody(Service.AddACL), repeatable),
+		route("DELETE /v1/targets/{target}/acls/{initiator}", "removeACL", RoleOperator, "Remove an ACL entry", bind(removeACL), repeatable),
+		route("POST /v1/targets/{target}/acls/{initiator}/rotation", "rotateCHAP", RoleOperator, "Start a CHAP rotation", bind(rotateCHAP)),
+		route("DELETE /v1/targets/{target}/acls/{initiator}/rotation", "finishCHAPRotation", RoleOperator, "Finish a CHAP rotation", named2(CHAPRotationService.FinishCHAPRotation)),
+
+		// These make the node open a URL of the caller's choice, or handle every secret.
+		route("GET /v1/restore?from", "listRestorable", RoleAdmin, "List a bucket's volumes that this site lacks", named(SiteService.Restorable)),
+		route("POST /v1/restore", "restoreVolume", RoleAdmin, "Restore a volume from a bucket", body(Service.RestoreVolume)),
+		route("POST /v1/buckets/repoint", "repointBucket", RoleAdmin, "Switch volumes to a copy of their bucket", body(BucketService.RepointBucket)),
+		route("POST /v1/volumes/{name}/repoint", "repointStep", RoleAdmin, "Perform one step of a switch", namedBody(BucketService.RepointStep), betweenNodes),
+		route("POST /v1/config/export", "exportConfig", RoleAdmin, "Export targets, ACLs and settings", body(SiteService.ExportConfig)),
+		route("POST /v1/config/import", "importConfig", RoleAdmin, "Import an export", body(SiteService.ImportConfig), largeBody),
+
+		route("GET /v1/cluster", "getCluster", RoleViewer, "List the members", plain(Service.Cluster)),
+		route("GET /v1/cluster/sessions", "listClusterSessions", RoleViewer, "List the sessions of all nodes", plain(OverviewService.ClusterSessions)),
+		route("GET /v1/cluster/events?volume", "listClusterEvents", RoleViewer, "List the events of all nodes", named(OverviewService.ClusterEvents)),
+		route("POST /v1/cluster/init", "initCluster", RoleAdmin, "Create a cluster", do(Service.InitCluster)),
+		route("POST /v1/cluster/join", "joinCluster", RoleAdmin, "Join a cluster", bind(joinCluster)),
+		route("POST /v1/cluster/tokens", "createJoinToken", RoleAdmin, "Create a join token", body(Service.NewToken)),
+		route("POST /v1/cluster/authority/rotate", "rotateAuthority", RoleAdmin, "Replace the certificate authority", do(AuthorityService.RotateAuthority)),
+		route("PATCH /v1/cluster/nodes/{node}", "changeNode", RoleOperator, "Drain or undrain a node; as admin, remove it", bind(changeNode)),
+		route("POST /v1/cluster/nodes/{node}/lead", "transferLeadership", RoleOperator, "Make a node the leader", doNamed(Service.TransferLeadership)),
+
+		route("GET /v1/tokens", "listTokens", RoleAdmin, "List API tokens", plain(AccessService.AccessTokens)),
+		route("POST /v1/tokens", "createToken", RoleAdmin, "Create an API token", body(AccessService.CreateAccessToken)),
+		route("DELETE /v1/tokens/{token}", "revokeToken", RoleAdmin, "Revoke an API token", doNamed(AccessService.RevokeAccessToken), repeatable),
+		route("GET /v1/audit", "listAudit", RoleAdmin, "Read this node's audit log", plain(AccessService.Audit)),
+		route("GET /v1/cluster/audit", "listClusterAudit", RoleAdmin, "Read the audit logs of all nodes", plain(AccessService.ClusterAudit)),
+	}
+}
+
+func serveOpenAPI(_ Service, _ request, w http.ResponseWriter) error {
+	write(w, http.StatusOK, openAPI())
+	return nil
+}
+
+func whoAmI(_ Service, c request, _ none) (Principal, error) { return c.principal, nil }
+
+func unmapLUN(s Service, c request, _ none) (none, error) {
+	lun, err := strconv.ParseUint(c.args[1], 10, 16)
+	if err != nil {
+		return none{}, Errorf(CodeInvalid, "invalid logical unit number %q", c.args[1])
+	}
+	if c.args[2] == "" {
+		return none{}, s.UnmapLUN(c.ctx, c.args[0], uint16(lun))
+	}
+	if u, ok := s.(Unmapper); ok {
+		return none{}, u.UnmapVolume(c.ctx, c.args[0], uint16(lun), c.args[2])
+	}
+	return none{}, Errorf(CodeInvalid, "this service does not support the volume parameter")
+}
+
+func removeACL(s Service, c request, _ none) (none, error) {
+	return none{}, s.RemoveACL(c.ctx, c.args[0], c.args[1])
+}
+
+func rotateCHAP(s CHAPRotationService, c request, in RotateCHAP) (ACL, error) {
+	return s.RotateCHAP(c.ctx, c.args[0], c.args[1], in)
+}
+
+func joinCluster(s Service, c request, in JoinCluster) (none, error) {
+	return none{}, s.JoinCluster(c.ctx, in)
+}
+
+func changeNode(s Service, c request, in ChangeNode) (none, error) {
+	if in.State == "gone" {
+		if err := c.principal.require(RoleAdmin); err != nil {
+			return none{}, err
+		}
+	}
+	return none{}, s.ChangeNode(c.ctx, c.args[0], in)
+}

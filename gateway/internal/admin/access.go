@@ -1,0 +1,96 @@
+package admin
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+var _ api.AccessService = (*Service)(nil)
+
+var tokenName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
+
+// hashToken needs no salt or stretching, because a secret has 128 random bits.
+func hashToken(secret string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(secret))) }
+
+// Authenticate returns the holder of a secret. fileToken is that of api.token_file, or empty.
+func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
+	hash := []byte(hashToken(secret))
+	if fileToken != "" && subtle.ConstantTimeCompare(hash, []byte(hashToken(fileToken))) == 1 {
+		return api.Principal{Name: "@token-file", Role: api.RoleAdmin}, true
+	}
+	if secret == "" || a.opt.Topology.Ready() != nil { // old state may hold revoked tokens
+		return api.Principal{}, false
+	}
+	for _, t := range a.opt.Catalog.State().Tokens {
+		if subtle.ConstantTimeCompare(hash, []byte(t.Hash)) == 1 {
+			return api.Principal{Name: t.Name, Role: api.Role(t.Role)}, true
+		}
+	}
+	return api.Principal{}, false
+}
+
+// AccessTokens implements api.AccessService.
+func (a *Service) AccessTokens(context.Context) ([]api.AccessToken, error) {
+	out := []api.AccessToken{}
+	for _, t := range a.opt.Catalog.State().Tokens {
+		out = append(out, api.AccessToken{Name: t.Name, Role: api.Role(t.Role), Created: t.Created})
+	}
+	slices.SortFunc(out, func(x, y api.AccessToken) int { return strings.Compare(x.Name, y.Name) })
+	return out, nil
+}
+
+// CreateAccessToken implements api.AccessService.
+func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) (none api.AccessToken, _ error) {
+	if !tokenName.MatchString(r.Name) {
+		return none, invalid(`invalid token name %q: use 1 to 64 letters, digits and "._@-", starting with a letter or digit`, r.Name)
+	}
+	if !r.Role.Includes(api.RoleViewer) {
+		return none, invalid("invalid role %q: use viewer, operator or admin", r.Role)
+	}
+	t := api.AccessToken{Name: r.Name, Role: r.Role, Created: time.Now().UTC(), Secret: "isergate_" + rand.Text()}
+	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+		switch {
+		case s.Token(t.Name) != nil:
+			return conflict("token %s already exists: revoke it first, or choose another name", t.Name).Because(api.ReasonAlreadyExists)
+		case len(s.Tokens) >= catalog.MaxTokens:
+			return conflict("the limit of %d tokens is reached: revoke one", catalog.MaxTokens).Because(api.ReasonLimitReached)
+		}
+		s.Tokens = append(s.Tokens, catalog.Token{Name: t.Name, Role: string(t.Role), Hash: hashToken(t.Secret), Created: t.Created})
+		return nil
+	}); err != nil {
+		return none, err
+	}
+	return t, nil
+}
+
+// RevokeAccessToken implements api.AccessService.
+func (a *Service) RevokeAccessToken(_ context.Context, name string) error {
+	_, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+		if s.Token(name) == nil {
+			return notFound("there is no token %q: see \"isergate token list\"", name).Because(api.ReasonTokenNotFound)
+		}
+		s.Tokens = slices.DeleteFunc(s.Tokens, func(t catalog.Token) bool { return t.Name == name })
+		return nil
+	})
+	return err
+}
+
+// Audit implements api.AccessService.
+func (a *Service) Audit(context.Context) ([]api.AuditEntry, error) { return a.opt.Audit.Latest() }
+
+// ClusterAudit implements api.AccessService.
+func (a *Service) ClusterAudit(ctx context.Context) (api.Gathered[api.AuditEntry], error) {
+	own, err := a.Audit(ctx)
+	answers := askAll(ctx, a, own, (*api.Client).Audit)
+	return gather(answers, func(e *api.AuditEntry) (*string, time.Time) { return &e.Node, e.Time }), err
+}

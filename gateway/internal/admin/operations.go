@@ -1,0 +1,124 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+)
+
+// keepFinished is how long an operation stays listed after it ends.
+const keepFinished = time.Minute
+
+// operations tracks the long requests of this node.
+type operations struct {
+	mu  sync.Mutex // guards all and its elements
+	all []*operation
+}
+
+type operation struct {
+	api.Operation
+	done func() int64 // bytes so far
+}
+
+// start lists an operation until a while after finish is called.
+func (o *operations) start(kind, volume string, total int64, done func() int64) (finish func(error)) {
+	op := &operation{api.Operation{
+		ID: uuid.NewString(), Kind: kind, Volume: volume, State: "running", Total: total, Unit: "bytes", Started: new(time.Now().UTC()),
+	}, done}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.all = append(slices.DeleteFunc(o.all, (*operation).expired), op)
+	return func(err error) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		op.Done, op.Finished = done(), new(time.Now().UTC())
+		if err != nil {
+			op.State, op.Error = "failed", err.Error()
+		} else {
+			op.State, op.Done = "done", max(op.Done, op.Total)
+		}
+	}
+}
+
+// startReading starts an operation whose progress is the bytes read from buckets with the context.
+func (o *operations) startReading(ctx context.Context, kind, volume string) (_ context.Context, finish func(error)) {
+	var read atomic.Int64
+	return buckets.CountReads(ctx, &read), o.start(kind, volume, 0, read.Load)
+}
+
+func (op *operation) expired() bool {
+	return op.Finished != nil && time.Since(*op.Finished) > keepFinished
+}
+
+func (o *operations) list() (out []api.Operation) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.all = slices.DeleteFunc(o.all, (*operation).expired)
+	for _, op := range o.all {
+		if op.Finished == nil {
+			op.Done = max(op.Done, op.done())
+		}
+		out = append(out, op.Operation)
+	}
+	return out
+}
+
+func prefetches(volumes []api.Volume) (out []api.Operation) {
+	for _, v := range volumes {
+		p := v.Cache.Prefetch
+		if p == nil || !p.Running && time.Since(p.Finished) > keepFinished {
+			continue
+		}
+		op := api.Operation{
+			ID: "prefetch-" + v.UUID, Kind: "prefetch", Volume: v.Name, State: "running",
+			Done: p.DoneBytes, Total: p.TotalBytes, Unit: "bytes", Error: p.Error,
+		}
+		if !p.Running {
+			op.State, op.Finished = "done", new(p.Finished.UTC())
+			if p.Error != "" {
+				op.State = "failed"
+			}
+		}
+		out = append(out, op)
+	}
+	return out
+}
+
+// nodeDrain counts the volumes that a draining node does not hold. It follows from committed state,
+// so every node reports the same, even if the draining one is down.
+func nodeDrain(node api.ClusterNode, volumes int) api.Operation {
+	op := api.Operation{
+		ID: node.ID + "/drain", Kind: "node_drain", Node: node.ID, State: "running",
+		Done: int64(max(0, volumes-node.Copies)), Total: int64(volumes), Unit: "volumes",
+	}
+	if node.Copies == 0 {
+		op.State = "done"
+	}
+	return op
+}
+
+func (a *Service) dirtyBytes() (sum int64) {
+	for _, v := range a.opt.Volumes.All() {
+		sum += v.Status().DirtyBytes
+	}
+	return sum
+}
+
+// Operations implements api.OverviewService.
+func (a *Service) Operations(ctx context.Context) (api.Gathered[api.Operation], error) {
+	o := a.buildOverview(ctx) // not cached: the caller may have just started one
+	out := api.Gathered[api.Operation]{Items: o.Operations, Unreachable: []api.UnreachableNode{}}
+	for _, n := range o.Nodes {
+		if !n.Reachable {
+			out.Unreachable = append(out.Unreachable, api.UnreachableNode{Node: n.ID, Error: n.Error})
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,149 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+var _ api.OverviewService = (*Service)(nil)
+
+// overviewMaxAge makes the cost of the overview independent of the number of viewers.
+const overviewMaxAge = time.Second
+
+type overviewCache struct {
+	sync.Mutex
+	value api.Overview
+	built time.Time
+}
+
+// Overview implements api.OverviewService.
+func (a *Service) Overview(ctx context.Context) (api.Overview, error) {
+	a.overview.Lock()
+	defer a.overview.Unlock()
+	if time.Since(a.overview.built) > overviewMaxAge {
+		a.overview.value = a.buildOverview(context.WithoutCancel(ctx)) // other callers share the result
+		a.overview.built = time.Now()
+	}
+	return a.overview.value, nil
+}
+
+func (a *Service) buildOverview(ctx context.Context) api.Overview {
+	cluster, _ := a.Cluster(ctx) // neither call fails
+	volumes, _ := a.Volumes(ctx)
+	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Operations: []api.Operation{}}
+	var events []answer[[]api.Event]
+	reported := make(map[[2]string]*api.VolumeSummary, len(volumes))
+	for _, x := range askAll(ctx, a, a.report(volumes), peerReport) {
+		if x.node.State == "draining" {
+			out.Operations = append(out.Operations, nodeDrain(x.node, len(volumes)))
+		}
+		if x.err != nil {
+			out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.node, Error: x.err.Error()})
+			continue
+		}
+		r := x.value
+		events = append(events, answer[[]api.Event]{node: x.node, value: r.Status.Events})
+		r.Status.Events = []api.Event{}
+		out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.node, Reachable: true, Status: &r.Status, Capacity: r.Capacity})
+		out.Operations = append(out.Operations, r.Operations...)
+		for i, v := range r.Volumes {
+			reported[[2]string{v.UUID, v.Owner}] = &r.Volumes[i]
+		}
+	}
+	out.Volumes = make([]api.VolumeSummary, len(volumes))
+	for i, v := range volumes {
+		s := reported[[2]string{v.UUID, v.Owner}]
+		if s == nil {
+			s = new(summarize(&v))
+			s.Stale, s.ContractMet = true, false
+		}
+		s.Labels = v.Labels
+		out.Volumes[i] = *s
+	}
+	all := gather(events, eventFields).Items
+	out.Events = all[max(0, len(all)-api.StatusEvents):]
+	return out
+}
+
+// peerReport builds the report of a node of the first release from the routes that it has.
+func peerReport(c *api.Client, ctx context.Context) (api.Report, error) {
+	r, err := c.Report(ctx)
+	if api.CodeOf(err) != api.CodeNotFound {
+		return r, err
+	}
+	if r.Status, err = c.Status(ctx); err != nil {
+		return r, err
+	}
+	volumes, err := c.Volumes(ctx)
+	r.Volumes, r.Status.Buckets = ownedBy(r.Status.Node, volumes), []api.BucketUse{}
+	return r, err
+}
+
+// Report implements api.OverviewService.
+func (a *Service) Report(ctx context.Context) (api.Report, error) {
+	volumes, err := a.Volumes(ctx)
+	return a.report(volumes), err
+}
+
+func (a *Service) report(volumes []api.Volume) api.Report {
+	r := api.Report{Status: a.status(volumes), Capacity: new(a.capacity(volumes))}
+	for i := range r.Status.Buckets {
+		r.Status.Buckets[i].Volumes = []string{}
+	}
+	r.Volumes, r.Operations = ownedBy(r.Status.Node, volumes), slices.Concat(a.operations.list(), prefetches(volumes))
+	for i := range r.Operations {
+		op := &r.Operations[i]
+		op.Node, op.ID = r.Status.Node, r.Status.Node+"/"+op.ID
+	}
+	return r
+}
+
+func ownedBy(node string, volumes []api.Volume) (out []api.VolumeSummary) {
+	for i := range volumes {
+		if v := &volumes[i]; v.Owner == node || v.Owner == "" {
+			out = append(out, summarize(v))
+		}
+	}
+	return out
+}
+
+// summarize leaves out the labels, which every node knows.
+func summarize(v *api.Volume) api.VolumeSummary {
+	s := api.VolumeSummary{
+		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Policy: v.Policy, Mappings: v.Mappings, Owner: v.Owner,
+		State: v.State, Reason: v.Reason, ContractMet: v.ContractMet, Replicas: len(v.Replicas),
+		DirtyBytes: v.DirtyBytes, DirtyBudgetBytes: v.DirtyBudgetBytes, ObjectBytes: v.ObjectBytes,
+		RPOSeconds: v.Forecast.RPOSeconds, FullInSeconds: v.Forecast.FullInSeconds, WritersSlowed: v.WritersSlowed,
+		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
+	}
+	for _, r := range v.Replicas {
+		if r.InSync {
+			s.ReplicasInSync++
+		}
+	}
+	return s
+}
+
+// Capacity implements api.OverviewService.
+func (a *Service) Capacity(ctx context.Context) (api.Capacity, error) {
+	volumes, err := a.Volumes(ctx)
+	return a.capacity(volumes), err
+}
+
+func (a *Service) capacity(volumes []api.Volume) api.Capacity {
+	c := api.Capacity{
+		Volumes: len(volumes), MaxVolumes: catalog.MaxVolumes, MinVolumeBytes: catalog.MinVolumeBytes, MaxVolumeBytes: catalog.MaxVolumeBytes,
+		JournalBytes: int64(a.opt.Config.Cache.Journal), ReadCacheBytes: max(0, int64(a.opt.Config.Cache.ReadCache)),
+	}
+	for i := range volumes {
+		c.ProvisionedBytes += volumes[i].SizeBytes
+		c.DirtyBytes += volumes[i].DirtyBytes
+		c.ReadCacheUsedBytes += volumes[i].Cache.ResidentBytes
+	}
+	return c
+}

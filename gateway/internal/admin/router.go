@@ -1,0 +1,85 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+// router locates volumes for the route table of package api.
+type router struct{ a *Service }
+
+// Router returns the api.Router of a node.
+func Router(a *Service) api.Router { return router{a} }
+
+func (r router) Ready() error   { return r.a.opt.Topology.Ready() }
+func (r router) Refresh() error { return r.a.opt.Volumes.Refresh() }
+
+func (r router) Owner(name string) (api.Service, func(), error) {
+	state := r.a.opt.Catalog.State()
+	entry, err := find(&state, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	owner, _ := r.a.opt.Topology.Owner(entry.ID)
+	if owner == state.Node || owner == uuid.Nil {
+		return r.a, func() {}, nil
+	}
+	c := r.a.opt.Topology.Client(owner)
+	return c, c.Close, nil
+}
+
+func (r router) Orphaned(name string) bool {
+	v, err := r.a.lookup(name)
+	return err == nil && v.Copy.Orphaned()
+}
+
+func (r router) Complete(v api.Volume) api.Volume {
+	if id, err := uuid.Parse(v.UUID); err == nil {
+		v.NAA, v.Labels = volume.NAA(id), r.a.opt.Catalog.State().Labels[id]
+	}
+	return v
+}
+
+func (r router) Volumes(ctx context.Context) ([]api.Volume, error) {
+	all, err := r.a.Volumes(ctx)
+	index := make(map[string]int, len(all))
+	for i := range all {
+		index[all[i].UUID] = i
+	}
+	for _, answer := range askAll(ctx, r.a, nil, (*api.Client).Volumes) {
+		for _, v := range answer.value {
+			if i, listed := index[v.UUID]; listed && all[i].Owner == answer.node.ID {
+				v.NAA, v.Labels = all[i].NAA, all[i].Labels
+				all[i] = v
+			}
+		}
+	}
+	return all, err
+}
+
+// describeAtOwner returns the owner's view of a volume, or this node's if the owner is unavailable.
+func (a *Service) describeAtOwner(ctx context.Context, id uuid.UUID) (api.Volume, error) {
+	owner, release, err := router{a}.Owner(id.String())
+	if err != nil {
+		return api.Volume{}, err
+	}
+	defer release()
+	v, err := owner.Volume(ctx, id.String())
+	if api.CodeOf(err) == api.CodeUnavailable {
+		return a.Volume(ctx, id.String())
+	}
+	return router{a}.Complete(v), err
+}
+
+func (a *Service) changeAtOwner(ctx context.Context, id uuid.UUID, r api.ChangeVolume) error {
+	owner, release, err := router{a}.Owner(id.String())
+	if err == nil {
+		defer release()
+		_, err = owner.ChangeVolume(ctx, id.String(), r)
+	}
+	return err
+}
