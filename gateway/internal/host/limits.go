@@ -75,13 +75,22 @@ func WatchFiles(ctx context.Context, log *events.Log) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
-			f, err := os.Open(os.DevNull)
-			if err == nil {
-				_ = f.Close()
-			}
-			announceFiles(log, &w, err, now)
+			announceFiles(log, &w, probeFiles(), now)
 		}
 	}
+}
+
+// probeFiles opens several files at once. One would not do: a portal at the limit frees its spare
+// descriptor while it waits for the next connection to refuse.
+func probeFiles() error {
+	for range 8 {
+		f, err := os.Open(os.DevNull)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+	}
+	return nil
 }
 
 // announceFiles takes in how an attempt to open a file ended.
