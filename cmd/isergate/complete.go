@@ -21,6 +21,7 @@ var flagWords = map[string][]string{
 	"flush":      {"memory", "local", "object"},
 	"level":      {"local", "object"},
 	"on-unmet":   {"block", "error", "degrade"},
+	"for":        api.ConnectKinds(),
 	"block-size": {"512", "4096"},
 	"output":     {"table", "json"},
 	"log-level":  {"debug", "info", "warn", "error"},

@@ -42,7 +42,7 @@ func (c *cli) target() *cobra.Command {
 			return c.done("Target %s deleted.", args[0])
 		}),
 	}
-	return group("target", "Manage iSCSI and iSER targets", create, list, remove)
+	return group("target", "Manage iSCSI and iSER targets", create, list, remove, c.targetConnect())
 }
 
 func printTargets(w io.Writer, targets []api.Target) {

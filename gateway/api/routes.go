@@ -42,6 +42,7 @@ func table() []endpoint {
 		route("POST /v1/targets", "createTarget", RoleOperator, "Create a target", body(Service.CreateTarget), repeatable),
 		route("DELETE /v1/targets/{target}", "deleteTarget", RoleOperator, "Delete a target", doNamed(Service.DeleteTarget), repeatable),
 		route("GET /v1/targets/{target}/initiators", "listInitiators", RoleViewer, "List the initiators logged in on any node", named(InitiatorService.Initiators)),
+		route("GET /v1/targets/{target}/connect?for&initiator", "getConnectCommands", RoleViewer, "Get the commands that attach a target to a host", bind(connect)),
 		route("POST /v1/targets/{target}/luns", "mapLUN", RoleOperator, "Map a volume", namedBody(Service.MapLUN), repeatable),
 		route("DELETE /v1/targets/{target}/luns/{lun}?volume", "unmapLUN", RoleOperator, "Unmap a LUN; with volume, only if it maps that one", bind(unmapLUN), repeatable),
 		route("POST /v1/targets/{target}/acls", "addACL", RoleOperator, "Add or replace an ACL entry", namedBody(Service.AddACL), repeatable),

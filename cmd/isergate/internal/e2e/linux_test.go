@@ -128,6 +128,8 @@ func TestLinux(t *testing.T) {
 	l.step("switches", "iser", true, (*linux).switches)
 	l.calm()
 	l.step("reservations", "both", true, (*linux).reservations)
+	l.step("printed commands", "tcp", true, (*linux).printedCommands)
+	l.step("printed commands", "iser", true, (*linux).printedCommands)
 	l.step("CHAP", "tcp", false, (*linux).chap)
 	l.step("CHAP", "iser", true, (*linux).chap)
 	l.step("persistence", "tcp", false, (*linux).persistence)

@@ -1,0 +1,34 @@
+package e2e
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestConnectCommandsWork(t *testing.T) {
+	t.Parallel()
+	need(t, "qemu-img")
+	const secret = "0123456789abcdef"
+	g := newGateway(t).start()
+	g.run("volume", "create", "v", "--size", "8M", "--target", target, "--lun", "2")
+	if text := g.run("target", "connect", target); !strings.Contains(text, "isergate acl add") {
+		t.Errorf("no word of the missing ACL entry:\n%s", text)
+	}
+	if err := os.WriteFile(g.dir+"/secret", []byte(secret), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	g.run("acl", "add", target, "iqn.2026-11.com.example:host", "--chap-user", "o'neil,$x", "--chap-secret-file", g.dir+"/secret")
+	script := g.run("target", "connect", target, "--for", "QEMU")
+	r := execute(t, []string{"CHAP_SECRET=" + secret}, "sh", "-ec", "cd "+g.dir+"\n"+script)
+	if !strings.Contains(r.stdout, "8388608 bytes") || strings.Contains(script, secret) {
+		t.Errorf("%s\n%+v", script, r)
+	}
+	g.fails(exitUsage, "use one of linux,", "target", "connect", target, "--for", "vms")
+}
+
+// printedCommands logs in with the output of "target connect".
+func (l *linux) printedCommands(transport string) {
+	kind := map[string]string{"tcp": "linux", "iser": "linux-iser"}[transport]
+	l.run(transport, l.gateway.run("target", "connect", linuxTarget, "--for", kind)+"until_true 60 disk $transport $target")
+}

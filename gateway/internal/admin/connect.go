@@ -1,0 +1,78 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/connect"
+)
+
+// Connect implements api.ConnectService.
+func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (out api.Instructions, err error) {
+	kinds := api.ConnectKinds()
+	if out.Kind = cmp.Or(strings.ToLower(kind), kinds[0]); !slices.Contains(kinds, out.Kind) {
+		return out, invalid("unknown kind of host %q: use one of %s", kind, strings.Join(kinds, ", "))
+	}
+	state := a.opt.Catalog.State()
+	t, err := findTarget(&state, target)
+	if err != nil {
+		return out, err
+	}
+	h := connect.Host{Target: a.describeTarget(&state, t, 0)}
+	if initiator != "" {
+		if h.Initiator, err = catalog.CheckInitiatorName(initiator); err != nil {
+			return out, invalid("%w", err)
+		}
+	} else if len(t.ACLs) > 0 {
+		h.Initiator = t.ACLs[0].Initiator
+	}
+	if acl := t.ACL(h.Initiator); acl != nil {
+		h.ACL = describeACL(*acl)
+	}
+	transport := config.TransportTCP
+	if out.Kind == "linux-iser" {
+		transport = config.TransportISER
+	}
+	if h.Portals, err = a.portalsFor(ctx, transport); err != nil {
+		return out, err
+	}
+	out.Text, err = connect.Text(out.Kind, h)
+	return out, err
+}
+
+// portalsFor returns this node's portals that serve a transport, and then those of the other nodes.
+func (a *Service) portalsFor(ctx context.Context, transport string) (addresses []string, err error) {
+	name, _ := os.Hostname()
+	near := cmp.Or(a.opt.Cluster.Advertise, a.opt.Cluster.Listen, net.JoinHostPort(name, "0"))
+	var loopback []string
+	for _, p := range a.opt.Frontend.Portals() {
+		portal := config.Portal{Listen: p.Listen, Advertise: p.Advertise}
+		switch {
+		case p.Redirect != "", p.Transport != config.TransportAuto && p.Transport != transport:
+		case portal.Loopback() && p.Advertise == "":
+			loopback = append(loopback, p.Listen)
+		default:
+			addresses = append(addresses, portal.Reachable(near))
+		}
+	}
+	if addresses == nil {
+		addresses = loopback
+	}
+	if addresses == nil {
+		return nil, conflict("no portal of this node serves %s: check transport= in its portals", transport)
+	}
+	members, err := a.Cluster(ctx)
+	for _, node := range members.Nodes {
+		if !node.Self {
+			addresses = append(addresses, node.Portals...)
+		}
+	}
+	return addresses, err
+}

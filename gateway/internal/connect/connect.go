@@ -1,0 +1,58 @@
+// Package connect writes the commands with which a host attaches a target.
+package connect
+
+import (
+	"cmp"
+	_ "embed"
+	"net"
+	"regexp"
+	"strings"
+	"text/template"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// Host is what the commands are made from.
+type Host struct {
+	Target    api.Target
+	ACL       api.ACL  // the zero value if the initiator has no entry
+	Initiator string   // empty if unknown
+	Portals   []string // HOST:PORT; at least one
+}
+
+//go:embed hosts.tmpl
+var source string
+
+var templates = template.Must(template.New("").Funcs(template.FuncMap{
+	"sh": shell, "ps": powerShell, "xml": template.HTMLEscapeString,
+	"qemu": strings.NewReplacer(",", ",,").Replace,
+	"host": func(address string) (host string, err error) { host, _, err = net.SplitHostPort(address); return },
+	"port": func(address string) (port string, err error) { _, port, err = net.SplitHostPort(address); return },
+}).Parse(source))
+
+// Text returns the commands for one of api.ConnectKinds.
+func Text(kind string, h Host) (string, error) {
+	host, _, _ := net.SplitHostPort(h.Portals[0])
+	var b strings.Builder
+	data := struct {
+		Host
+		Kind, Portal string
+		Loopback     bool
+	}{h, kind, h.Portals[0], net.ParseIP(host).IsLoopback()}
+	err := cmp.Or(templates.ExecuteTemplate(&b, "notes", data), templates.ExecuteTemplate(&b, kind, data))
+	return strings.TrimSpace(b.String()) + "\n", err
+}
+
+var (
+	plainWord        = regexp.MustCompile(`^[\w.:/=,@%+-]+$`)
+	powerShellQuotes = regexp.MustCompile(`['‘’‚‛]`) // it treats them all alike
+)
+
+func shell(s string) string {
+	if plainWord.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+func powerShell(s string) string { return "'" + powerShellQuotes.ReplaceAllString(s, "$0$0") + "'" }

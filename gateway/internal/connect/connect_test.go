@@ -1,0 +1,40 @@
+package connect
+
+import (
+	"cmp"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// Each script runs with its programs replaced by echo, and must pass a hostile name on as text.
+func TestNamesStayText(t *testing.T) {
+	const user = `a'$(exit)"<b>,;’`
+	acl := api.ACL{Initiator: "iqn.x", CHAPUser: user, MutualUser: "m"}
+	h := Host{api.Target{Name: "iqn.2026-11.com.example:t", LUNs: []api.LUN{{Number: 1, Volume: "v"}}}, acl, acl.Initiator, []string{"[::1]:3260", "b:3261"}}
+	escaped := map[string]string{"qemu": `a'$(exit)"<b>,,;’`, "libvirt": "a&#39;$(exit)&#34;&lt;b&gt;,;’", "windows": `'a''$(exit)"<b>,;’’'`}
+	for _, kind := range api.ConnectKinds() {
+		text, err := Text(kind, h)
+		if err == nil && kind != "windows" {
+			stubs := `for p in iscsiadm modprobe multipathd multipath qemu-img esxcli; do eval "$p() { echo \"\$@\"; }"; done; virsh() { cat; }` + "\n"
+			cmd := exec.Command("bash", "-ec", stubs+strings.ReplaceAll(text, "/etc/", "etc/"))
+			cmd.Dir = t.TempDir()
+			var out []byte
+			out, err = cmd.CombinedOutput()
+			text = string(out)
+		}
+		if want := cmp.Or(escaped[kind], user); err != nil || !strings.Contains(text, want) {
+			t.Errorf("%s: %v: want %s in:\n%s", kind, err, want, text)
+		}
+	}
+}
+
+func TestMultipathStanzaIsTheShippedOne(t *testing.T) {
+	shipped, err := os.ReadFile("../../../deploy/multipath/isergate.conf")
+	if _, stanza, found := strings.Cut(string(shipped), "\ndevices"); !found || !strings.Contains(source, stanza) {
+		t.Errorf("hosts.tmpl differs from the shipped file (%v)", err)
+	}
+}
