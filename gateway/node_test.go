@@ -38,7 +38,7 @@ const (
 )
 
 // testConfig is a small node in a directory of its own, on a free port.
-func testConfig(t *testing.T) config.Config {
+func testConfig(t testing.TB) config.Config {
 	t.Helper()
 	dir := t.TempDir()
 	c := config.Config{

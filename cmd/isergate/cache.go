@@ -76,7 +76,7 @@ func prefetchState(v api.Volume) string {
 	case p.TotalBytes == 0:
 		return "started"
 	}
-	text := fmt.Sprintf("%s of %s (%d%%)", size(p.DoneBytes), size(p.TotalBytes), 100*p.DoneBytes/p.TotalBytes)
+	text := progressOf(api.Operation{Done: p.DoneBytes, Total: p.TotalBytes, Unit: "bytes"})
 	if v.BucketDownSince != nil {
 		text += ", bucket unreachable"
 	}

@@ -131,7 +131,8 @@ func (c *cli) cluster() *cobra.Command {
 			return c.done("Node %s is the leader.", args[0])
 		}),
 	}
-	g := group("cluster", "Manage a cluster that replicates volumes across nodes", begin, token, join, list,
+	g := group("cluster", "Manage a cluster that replicates volumes across nodes", c.clusterStatus(), c.clusterEvents(), c.clusterSessions(),
+		begin, token, join, list,
 		drain,
 		change("undrain NODE", "Allow a drained node to hold volumes again", "up", "Node %s accepts volumes again."),
 		change("remove NODE", "Remove a node permanently", "gone", "Node %s is removed."),

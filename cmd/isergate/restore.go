@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -55,13 +54,7 @@ that were not purged, and those of any other site that shares the bucket and pre
 
 // restore restores one volume, with progress and warnings.
 func (c *cli) restore(ctx context.Context, node *api.Client, r api.RestoreVolume) (api.Restored, error) {
-	began, doing := time.Now(), "restore: reading the log of "+cmp.Or(r.As, r.Volume)
-	stop := c.progress(func() string {
-		if passed := time.Since(began).Round(5 * time.Second); passed >= 5*time.Second {
-			return fmt.Sprintf("%s, for %s", doing, passed)
-		}
-		return doing
-	})
+	stop := c.follow(ctx, node, "restore", cmp.Or(r.As, r.Volume))
 	restored, err := node.RestoreVolume(ctx, r)
 	stop()
 	if restored.Loss != "" {

@@ -15,7 +15,7 @@ import (
 )
 
 func (c *cli) volume() *cobra.Command {
-	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeDelete(),
+	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
 		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeVerify(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore())
 }
 
@@ -138,6 +138,8 @@ func policyOf(v api.Volume) string {
 func printVolume(w io.Writer, v api.Volume) {
 	row(w, "Name", v.Name)
 	row(w, "UUID", v.UUID)
+	row(w, "NAA", dash(v.NAA))
+	printLabels(w, v.Labels)
 	row(w, "Size", fmt.Sprintf("%s, blocks of %d bytes", size(v.SizeBytes), v.BlockSize))
 	state := stateWord(v)
 	if v.Reason != "" {

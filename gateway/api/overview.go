@@ -112,17 +112,18 @@ type Capacity struct {
 
 // Operation is the progress of long-running work. It stays listed for a minute after it ends.
 type Operation struct {
-	ID       string     `json:"id"`
-	Kind     string     `json:"kind"` // restore, prefetch, drain, node_drain or verify
-	Node     string     `json:"node"`
-	Volume   string     `json:"volume,omitempty"`
-	State    string     `json:"state"` // running, done or failed
-	Done     int64      `json:"done"`
-	Total    int64      `json:"total"` // 0: unknown
-	Unit     string     `json:"unit"`  // bytes or volumes
-	Started  *time.Time `json:"started,omitempty"`
-	Finished *time.Time `json:"finished,omitempty"`
-	Error    string     `json:"error,omitempty"`
+	ID         string     `json:"id"`
+	Kind       string     `json:"kind"` // restore, prefetch, drain, node_drain or verify
+	Node       string     `json:"node"`
+	Volume     string     `json:"volume,omitempty"`
+	VolumeUUID string     `json:"volume_uuid,omitempty"`
+	State      string     `json:"state"` // running, done or failed
+	Done       int64      `json:"done"`
+	Total      int64      `json:"total"` // 0: unknown
+	Unit       string     `json:"unit"`  // bytes or volumes
+	Started    *time.Time `json:"started,omitempty"`
+	Finished   *time.Time `json:"finished,omitempty"`
+	Error      string     `json:"error,omitempty"`
 }
 
 // Overview implements OverviewService.

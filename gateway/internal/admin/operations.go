@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 )
 
@@ -28,10 +29,9 @@ type operation struct {
 }
 
 // start lists an operation until a while after finish is called.
-func (o *operations) start(kind, volume string, total int64, done func() int64) (finish func(error)) {
-	op := &operation{api.Operation{
-		ID: uuid.NewString(), Kind: kind, Volume: volume, State: "running", Total: total, Unit: "bytes", Started: new(time.Now().UTC()),
-	}, done}
+func (o *operations) start(what api.Operation, done func() int64) (finish func(error)) {
+	op := &operation{what, done}
+	op.ID, op.State, op.Unit, op.Started = uuid.NewString(), "running", "bytes", new(time.Now().UTC())
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.all = append(slices.DeleteFunc(o.all, (*operation).expired), op)
@@ -48,9 +48,9 @@ func (o *operations) start(kind, volume string, total int64, done func() int64) 
 }
 
 // startReading starts an operation whose progress is the bytes read from buckets with the context.
-func (o *operations) startReading(ctx context.Context, kind, volume string) (_ context.Context, finish func(error)) {
+func (o *operations) startReading(ctx context.Context, kind string, v *catalog.Volume) (_ context.Context, finish func(error)) {
 	var read atomic.Int64
-	return buckets.CountReads(ctx, &read), o.start(kind, volume, 0, read.Load)
+	return buckets.CountReads(ctx, &read), o.start(api.Operation{Kind: kind, Volume: v.Name, VolumeUUID: v.ID.String()}, read.Load)
 }
 
 func (op *operation) expired() bool {
@@ -77,7 +77,7 @@ func prefetches(volumes []api.Volume) (out []api.Operation) {
 			continue
 		}
 		op := api.Operation{
-			ID: "prefetch-" + v.UUID, Kind: "prefetch", Volume: v.Name, State: "running",
+			ID: "prefetch-" + v.UUID, Kind: "prefetch", Volume: v.Name, VolumeUUID: v.UUID, State: "running",
 			Done: p.DoneBytes, Total: p.TotalBytes, Unit: "bytes", Error: p.Error,
 		}
 		if !p.Running {

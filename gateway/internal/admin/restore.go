@@ -35,7 +35,7 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 		return api.Restored{}, invalid("%w: choose one with --as", err)
 	}
 	entry := catalog.Volume{ID: found.ID, Name: name, Bucket: url, Created: time.Now().UTC()}
-	ctx, finish := a.operations.startReading(ctx, "restore", name)
+	ctx, finish := a.operations.startReading(ctx, "restore", &entry)
 	report, err := a.opt.Volumes.Restore(ctx, entry, r.AllowLoss)
 	finish(err)
 	if err != nil {

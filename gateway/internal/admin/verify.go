@@ -6,6 +6,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -14,8 +15,8 @@ var _ api.Verifier = (*Service)(nil)
 // VerifyVolume implements api.Verifier.
 func (a *Service) VerifyVolume(ctx context.Context, name string) (api.Verification, error) {
 	var result cache.Verification
-	err := a.checkDamage(name, "verify", func(v *cache.Volume) (err error) {
-		ctx, finish := a.operations.startReading(ctx, "verify", name)
+	err := a.checkDamage(name, "verify", func(v *cache.Volume, entry *catalog.Volume) (err error) {
+		ctx, finish := a.operations.startReading(ctx, "verify", entry)
 		result, err = v.Verify(ctx)
 		finish(err)
 		return err
@@ -26,7 +27,7 @@ func (a *Service) VerifyVolume(ctx context.Context, name string) (api.Verificati
 // AcceptLoss implements api.Verifier.
 func (a *Service) AcceptLoss(ctx context.Context, name string) ([]api.DamagedObject, error) {
 	var lost []cache.DamagedObject
-	err := a.checkDamage(name, "accept the loss in", func(v *cache.Volume) (err error) {
+	err := a.checkDamage(name, "accept the loss in", func(v *cache.Volume, _ *catalog.Volume) (err error) {
 		lost, err = v.AcceptLoss(ctx)
 		return err
 	})
@@ -34,7 +35,7 @@ func (a *Service) AcceptLoss(ctx context.Context, name string) ([]api.DamagedObj
 }
 
 // checkDamage calls f with the named volume, and explains its error.
-func (a *Service) checkDamage(name, action string, f func(*cache.Volume) error) error {
+func (a *Service) checkDamage(name, action string, f func(*cache.Volume, *catalog.Volume) error) error {
 	v, err := a.volumeByName(name)
 	if err != nil {
 		return err
@@ -43,7 +44,7 @@ func (a *Service) checkDamage(name, action string, f func(*cache.Volume) error) 
 	if err != nil {
 		return err
 	}
-	if err := f(engine); errors.Is(err, cache.ErrBucketDamaged) {
+	if err := f(engine, v.Entry()); errors.Is(err, cache.ErrBucketDamaged) {
 		return conflict("cannot %s volume %s: %w: put the object back, or delete the volume with --lost and restore it with --allow-loss", action, v.Name(), err).Because(api.ReasonBucketDamaged)
 	} else if err != nil {
 		return api.Errorf(api.CodeUnavailable, "cannot %s volume %s: %w", action, v.Name(), err)

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+var tokenSecret = regexp.MustCompile(`^isergate_[A-Z2-7]{26,}$`)
+
+func (c *cli) token() *cobra.Command {
+	return group("token", "Manage API tokens", c.tokenCreate(), &cobra.Command{
+		Use: "list", Short: "List API tokens", Args: cobra.NoArgs,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			tokens, err := node.AccessTokens(ctx)
+			if err != nil {
+				return err
+			}
+			return c.print(tokens, func(w io.Writer) {
+				row(w, "NAME", "ROLE", "CREATED")
+				for _, t := range tokens {
+					row(w, t.Name, t.Role, when(&t.Created))
+				}
+			})
+		}),
+	}, &cobra.Command{
+		Use: "revoke TOKEN-NAME", Short: "Revoke an API token", Args: cobra.ExactArgs(1),
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			if tokenSecret.MatchString(args[0]) { // the gateway would log it
+				return api.Errorf(api.CodeInvalid, "this is a token's secret: use its name from \"isergate token list\"")
+			}
+			if err := node.RevokeAccessToken(ctx, args[0]); err != nil {
+				return err
+			}
+			return c.done("Token revoked.")
+		}),
+	})
+}
+
+func (c *cli) tokenCreate() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "create TOKEN-NAME", Short: "Create an API token and print its secret", Args: cobra.ExactArgs(1),
+		Long: `Create an API token and print its secret. Only a hash is stored, so it cannot be shown again.
+
+A viewer reads. An operator also manages volumes, targets and ACLs, and drains nodes. An admin also
+manages tokens, membership, buckets, restores and exports, and reads the audit log.`,
+	}
+	role := cmd.Flags().String("role", string(api.RoleViewer), "viewer, operator or admin")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		t, err := node.CreateAccessToken(ctx, api.CreateAccessToken{Name: args[0], Role: api.Role(*role)})
+		if err != nil {
+			return err
+		}
+		return c.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Secret) })
+	})
+	return cmd
+}
+
+func (c *cli) audit() *cobra.Command {
+	return &cobra.Command{
+		Use: "audit", Short: "Show who changed what, on all nodes, newest last", Args: cobra.NoArgs,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			log, err := node.ClusterAudit(ctx)
+			if err != nil {
+				return err
+			}
+			return c.print(itemsOf(c, log), func(w io.Writer) {
+				row(w, "TIME", "NODE", "WHO", "FROM", "ACTION", "OUTCOME", "PATH", "REQUEST")
+				for _, e := range log.Items {
+					row(w, when(&e.Time), shortID(e.Node), e.Principal, dash(e.Remote), e.Action, e.Outcome, e.Path, dash(e.Request))
+				}
+			})
+		}),
+	}
+}

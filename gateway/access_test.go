@@ -1,0 +1,150 @@
+package gateway
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func newAccessToken(t *testing.T, n *Node, role api.Role) string {
+	t.Helper()
+	token, err := socketClient(t, n).CreateAccessToken(t.Context(), api.CreateAccessToken{Name: string(role), Role: role})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return token.Secret
+}
+
+// callRemote sends a request to the handler of api.listen. A stream ends after its first event.
+func callRemote(n *Node, token, method, path string, body any) *httptest.ResponseRecorder {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	if strings.HasSuffix(path, "/stream") {
+		cancel()
+	}
+	text, _ := json.Marshal(body)
+	path = strings.NewReplacer("{name}", "v", "{target}", iqn, "{initiator}", initiator, "{lun}", "0").Replace(path)
+	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, method, path, strings.NewReader(string(text)))
+	if token != "" {
+		r.Header.Set("Authorization", "Bearer "+token)
+	}
+	n.servers.remoteHandler().ServeHTTP(w, r)
+	return w
+}
+
+func TestEveryRouteChecksTheRole(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, testConfig(t))
+	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: iqn})
+	viewer, operator, revoked := newAccessToken(t, n, api.RoleViewer), newAccessToken(t, n, api.RoleOperator), newAccessToken(t, n, api.RoleAdmin)
+	if err := n.RevokeAccessToken(t.Context(), "admin"); err != nil {
+		t.Fatal(err)
+	}
+	adminOnly := strings.Fields(`listRestorable restoreVolume repointBucket repointStep exportConfig importConfig initCluster joinCluster
+		createJoinToken rotateAuthority listTokens createToken revokeToken listAudit listClusterAudit`)
+	before := n.catalog.State()
+	for _, r := range append(api.Routes(), api.Route{Method: "GET", Path: "/metrics"}, api.Route{Method: "GET", Path: "/unknown"}) {
+		for _, token := range []string{"", "wrong", revoked, before.Tokens[0].Hash} {
+			if w := callRemote(n, token, r.Method, r.Path, nil); w.Code != 401 {
+				t.Errorf("%s %s with token %q: %d", r.Method, r.Path, token, w.Code)
+			}
+		}
+		if w := callRemote(n, viewer, r.Method, r.Path, nil); w.Code == 401 || (w.Code == 403) != (r.Method != "GET" || slices.Contains(adminOnly, r.ID)) {
+			t.Errorf("%s %s as a viewer: %d", r.Method, r.Path, w.Code)
+		}
+	}
+	if n.catalog.State().Revision != before.Revision {
+		t.Error("the catalogue has changed")
+	}
+	for _, r := range api.Routes() {
+		w := callRemote(n, operator, r.Method, r.Path, nil)
+		if w.Code == 401 || w.Code == 500 || (w.Code == 403) != slices.Contains(adminOnly, r.ID) || strings.Contains(w.Body.String(), "route_not_found") {
+			t.Errorf("%s as an operator: %d %s", r.ID, w.Code, w.Body)
+		}
+	}
+	if w := callRemote(n, operator, "PATCH", "/v1/cluster/nodes/1", api.ChangeNode{State: "gone"}); w.Code != 403 {
+		t.Errorf("an operator removes a node: %d", w.Code)
+	}
+}
+
+func TestNoRouteRevealsASecret(t *testing.T) {
+	t.Parallel()
+	var seen syncBuffer
+	n, err := tryNode(t, testConfig(t), &seen)
+	if err != nil {
+		t.Fatal(err)
+	}
+	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: iqn})
+	const prefix = "do-not-tell-" // a multiple of three bytes, so its base64 is a prefix too
+	const url = "s3://id:" + prefix + "@bucket/p"
+	token := newAccessToken(t, n, api.RoleAdmin)
+	n.servers.secure(tcpAPI{token: prefix + "file"})
+	bodies := map[string]any{
+		"addACL":        api.AddACL{Initiator: initiator, CHAPUser: "u", CHAPSecret: []byte(prefix + "1"), MutualUser: "m", MutualSecret: []byte(prefix + "2")},
+		"rotateCHAP":    api.RotateCHAP{CHAPSecret: []byte(prefix + "3"), MutualSecret: []byte(prefix + "4")},
+		"exportConfig":  api.ExportConfig{Passphrase: []byte(prefix + "5")},
+		"importConfig":  api.ImportConfig{Export: api.Export{Version: 1}, Passphrase: []byte(prefix + "6")},
+		"joinCluster":   api.JoinCluster{Token: prefix + "7"},
+		"restoreVolume": api.RestoreVolume{From: url, Volume: "v"},
+		"repointBucket": api.RepointBucket{From: url, To: url},
+	}
+	for _, method := range []string{"POST", "PATCH", "GET", "DELETE"} {
+		for _, r := range api.Routes() {
+			for _, token := range []string{token, prefix + "file", prefix + "wrong"} {
+				if r.Method == method {
+					_, _ = seen.Write(callRemote(n, token, method, r.Path, bodies[r.ID]).Body.Bytes())
+				}
+			}
+		}
+	}
+	entries, err := n.Audit(t.Context())
+	for _, who := range []string{"admin", "@token-file"} {
+		for action, outcome := range map[string]string{"addACL": "ok", "rotateCHAP": "ok", "exportConfig": "ok", "deleteVolume": "volume_mapped"} {
+			if !slices.ContainsFunc(entries, func(e api.AuditEntry) bool { return e.Principal == who && e.Action == action && e.Outcome == outcome }) {
+				t.Errorf("no audit entry: %s %s %s (%v)", who, action, outcome, err)
+			}
+		}
+	}
+	for line := range strings.Lines(seen.String()) {
+		for _, secret := range []string{prefix, base64.StdEncoding.EncodeToString([]byte(prefix)), token, n.catalog.State().Tokens[0].Hash} {
+			if strings.Contains(line, secret) {
+				t.Errorf("%q appears in %.300s", secret, line)
+			}
+		}
+	}
+	if text, err := os.ReadFile(filepath.Join(n.cfg.DataDir, "catalog")); err != nil || strings.Contains(string(text), token) {
+		t.Errorf("the catalogue holds the token (%v)", err)
+	}
+}
+
+func TestTokensAndLabelsSurviveClusterInit(t *testing.T) {
+	t.Parallel()
+	c, own := testConfig(t), ownNet(t)
+	c.Cluster.Listen, c.Portals[0].Listen = own+".1:7400", own+".1:7401"
+	n := startNode(t, c)
+	token := newAccessToken(t, n, api.RoleAdmin)
+	wantCode(t, n.JoinCluster(t.Context(), api.JoinCluster{}), api.CodeConflict, "API tokens of its own")
+	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Labels: &api.Labels{"a": "b"}})
+	for _, change := range [][2]string{{"POST", "/v1/cluster/init"}, {"DELETE", "/v1/tokens/admin"}} {
+		if w := callRemote(n, token, change[0], change[1], nil); w.Code != 200 {
+			t.Fatalf("%s: %s", change, w.Body)
+		}
+		stopNode(t, n)
+		n = startNode(t, c)
+		until(t, "the node is ready", func() bool { return n.member.Ready() == nil })
+	}
+	if _, ok := n.servers.principal(token); ok {
+		t.Error("a restart brought back a revoked token")
+	}
+	if v, err := n.Volume(t.Context(), "v"); err != nil || v.Labels["a"] != "b" {
+		t.Errorf("%v, %v", v.Labels, err)
+	}
+}
