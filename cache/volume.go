@@ -68,7 +68,8 @@ type Volume struct {
 	destage destager
 	segs    segments
 
-	tier volumeTier
+	tier  volumeTier
+	waits waitCounters
 }
 
 // home is the home map and where it stands; destage.apply guards the changes.
@@ -406,6 +407,7 @@ func (v *Volume) reach(ctx context.Context, level Level, lsn LSN) error {
 		v.destage.urge(lsn)
 	}
 	v.hurry(lsn)
+	defer v.waits.of(level).addSince(time.Now())
 	err := m.waitFor(ctx, v.e.opt.UnmetAfter, lsn)
 	if err != context.DeadlineExceeded || ctx.Err() != nil {
 		return err

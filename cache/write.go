@@ -105,6 +105,7 @@ func (v *Volume) reserve(ctx context.Context, payload int64) (*op, error) {
 	if o.takeNow() {
 		return o, nil
 	}
+	defer v.waits.backpressure.addSince(time.Now())
 	wait := v.e.opt.CommandWait
 	if p.OnUnmet == Error {
 		wait = v.e.opt.UnmetAfter
@@ -312,6 +313,9 @@ func (o *op) place(rec journal.Record, due Level, last bool) (LSN, error) {
 // settle waits until the op is answered. The journal's answer is waited for whatever happens to the command: when settle
 // returns, the write is visible or never will be, and a device that stalls holds the command.
 func (o *op) settle() error {
+	if !o.told && o.charge > 0 { // notes and fences are not commands
+		defer o.v.waits.journal.addSince(time.Now())
+	}
 	var err error
 	if o.lead.Due() {
 		o.v.e.journal.Lead(o.lead)

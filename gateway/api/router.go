@@ -1,6 +1,9 @@
 package api
 
-import "context"
+import (
+	"context"
+	"strings"
+)
 
 // Router lets a Handler send requests about a volume to its owner. The Handler that other nodes
 // call has none, so no request is routed twice.
@@ -57,6 +60,10 @@ func (o *Options) askOwner(e *endpoint, c request) (any, error) {
 	result, err := e.invoke(owner, c)
 	if CodeOf(err) == CodeUnavailable && (e.is(orHere) || e.is(orHereIfOrphaned) && o.Router.Orphaned(c.args[0])) {
 		return e.invoke(o.Service, c)
+	}
+	if CodeOf(err) == CodeNotFound && strings.HasPrefix(err.Error(), "no such call") || ReasonOf(err) == ReasonRouteNotFound {
+		// The first release sends no reasons. A 404 would tell the caller that the volume is gone.
+		err = Errorf(CodeConflict, "the owner of volume %s runs an older release: upgrade it first", c.args[0]).Because(ReasonUpgradeIncomplete)
 	}
 	if err != nil {
 		return nil, err

@@ -26,6 +26,7 @@ func table() []endpoint {
 		route("GET /v1/volumes", "listVolumes", RoleViewer, "List volumes", plain(volumeLister.Volumes), current, atRouter),
 		route("POST /v1/volumes", "createVolume", RoleOperator, "Create a volume", body(Service.CreateVolume), repeatable),
 		route("GET /v1/volumes/{name}", "getVolume", RoleViewer, "Get a volume", named(Service.Volume), atOwner, orHere),
+		route("GET /v1/volumes/{name}/history", "getVolumeHistory", RoleViewer, "Get the last hour of load and latency", named(HistoryService.VolumeHistory), atOwner),
 		route("PATCH /v1/volumes/{name}", "changeVolume", RoleOperator, "Resize a volume or change its settings", namedBody(Service.ChangeVolume), atOwner),
 		route("DELETE /v1/volumes/{name}", "deleteVolume", RoleOperator, "Delete a volume", doNamedBody(Service.DeleteVolume), atOwner, orHereIfOrphaned, refresh, repeatable),
 		route("PATCH /v1/volumes/{name}/labels", "changeLabels", RoleOperator, "Set and remove labels", namedBody(Labeler.ChangeLabels)),

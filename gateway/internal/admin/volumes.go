@@ -79,6 +79,15 @@ func (a *Service) Volume(_ context.Context, name string) (api.Volume, error) {
 	return a.describe(v), nil
 }
 
+// VolumeHistory implements api.HistoryService.
+func (a *Service) VolumeHistory(_ context.Context, name string) (api.History, error) {
+	v, err := a.lookup(name)
+	if err != nil {
+		return api.History{}, err
+	}
+	return v.History(), nil
+}
+
 // CreateVolume implements api.Service.
 func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Volume, error) {
 	entry, err := a.newEntry(r)

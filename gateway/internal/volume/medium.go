@@ -166,7 +166,7 @@ func (l *landing) Commit(ctx context.Context, fua bool) error {
 		was.Landing.Abort()
 	}
 	err = was.v.toSCSI(err)
-	was.v.stats.Load().done(opWrite, was.bytes, was.began, err)
+	was.v.done(opWrite, was.bytes, was.began, err)
 	return err
 }
 
@@ -184,7 +184,7 @@ func (m medium) Reserve(ctx context.Context, e scsi.Extent) (scsi.Landing, error
 	l, err := v.Reserve(ctx, off, n)
 	if err != nil {
 		err = m.v.toSCSI(err)
-		m.v.stats.Load().done(opWrite, 0, began, err)
+		m.v.done(opWrite, 0, began, err)
 		return nil, err
 	}
 	landed := landings.Get().(*landing)
@@ -202,7 +202,7 @@ func (m medium) Read(ctx context.Context, e scsi.Extent) (scsi.Borrowed, error) 
 	began := time.Now()
 	b, err := v.Read(ctx, off, n)
 	err = m.v.toSCSI(err)
-	m.v.stats.Load().done(opRead, n, began, err)
+	m.v.done(opRead, n, began, err)
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +224,7 @@ func (m medium) Deallocate(ctx context.Context, extents []scsi.Extent, fua bool)
 	m.announce(ctx, fua)
 	began := time.Now()
 	err = m.v.toSCSI(v.Deallocate(ctx, ranges, fua))
-	m.v.stats.Load().done(opDeallocate, total, began, err)
+	m.v.done(opDeallocate, total, began, err)
 	return err
 }
 
@@ -241,7 +241,7 @@ func (m medium) WriteSame(ctx context.Context, e scsi.Extent, block []byte, fua 
 		err = v.WriteSame(ctx, cache.Range{Off: off, Len: n}, block, fua)
 	}
 	err = m.v.toSCSI(err)
-	m.v.stats.Load().done(opWriteSame, n, began, err)
+	m.v.done(opWriteSame, n, began, err)
 	return err
 }
 
@@ -254,7 +254,7 @@ func (m medium) Flush(ctx context.Context) error {
 	scsi.WillWait(ctx)
 	began := time.Now()
 	err = m.v.toSCSI(v.Flush(ctx))
-	m.v.stats.Load().done(opFlush, 0, began, err)
+	m.v.done(opFlush, 0, began, err)
 	return err
 }
 

@@ -64,6 +64,7 @@ func NewSet(o Options) *Set {
 		volumes: map[uuid.UUID]*Volume{}, leaving: map[uuid.UUID]*Volume{}, adding: map[uuid.UUID]string{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.Go(s.sampleHistory)
 	return s
 }
 

@@ -88,7 +88,7 @@ func (s *statsVecs) of(name string) *volumeStats {
 }
 
 // done counts one operation.
-func (s *volumeStats) done(o op, bytes int64, began time.Time, err error) {
+func (s *volumeStats) done(o op, bytes int64, took time.Duration, err error) {
 	r := resultOK
 	switch {
 	case err == nil:
@@ -99,5 +99,5 @@ func (s *volumeStats) done(o op, bytes int64, began time.Time, err error) {
 		r = resultError
 	}
 	s.operations[o][r].Inc()
-	s.duration[o].Observe(time.Since(began).Seconds())
+	s.duration[o].Observe(took.Seconds())
 }

@@ -28,6 +28,8 @@ type Volume struct {
 	entry     atomic.Pointer[catalog.Volume]
 	engine    atomic.Pointer[cache.Volume]
 	stats     atomic.Pointer[volumeStats]
+	traffic   [opWrite + 1]traffic
+	history   history
 
 	kick     chan struct{} // wakes the worker
 	unlisted atomic.Bool   // the catalogue no longer lists the volume
@@ -128,7 +130,7 @@ func (v *Volume) Status() cache.Status {
 
 // Forwarded counts a command that another node has executed.
 func (v *Volume) Forwarded(bytes int64, began time.Time, err error) {
-	v.stats.Load().done(opForward, bytes, began, err)
+	v.done(opForward, bytes, began, err)
 }
 
 // config returns what the engine opens a volume with.

@@ -118,6 +118,9 @@ func checkClusterAPI(t *testing.T, ownerProgram string) {
 	if status, reply := g.callAPI("DELETE", "/v1/volumes/crash?idempotent=true", ""); status != 409 {
 		t.Errorf("deleting a mapped volume: %d %s", status, reply)
 	}
+	if ownerProgram != "" {
+		g.fails(1, "older release", "volume", "verify", "crash")
+	}
 	g.run("volume", "create", "other", "--size", "1MiB")
 	owner.run("volume", "wait", "other", "--level", "object")
 	owner.run("volume", "delete", "other")

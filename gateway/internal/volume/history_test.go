@@ -1,0 +1,39 @@
+package volume
+
+import (
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestHistory(t *testing.T) {
+	var h history
+	var totals [counters]int64
+	now := time.Unix(0, 0)
+	pass := func(steps int, owned bool) api.History {
+		now = now.Add(time.Duration(steps) * stepSeconds * time.Second)
+		h.add(now, steps, totals, owned)
+		return h.describe()
+	}
+	if got := pass(1, true); len(got.Samples) != 1 || h.ring != nil {
+		t.Fatalf("an idle volume: %+v", got)
+	}
+	totals = [counters]int64{readCount: 20, readBytes: 1000, readTime: 10e9, hitBytes: 3, missBytes: 1, bucketWait: 8e9}
+	got := pass(2, true)
+	if s := got.Samples[2]; s.Time != 15 || s.ReadIOPS != 2 || s.ReadBytesPerSecond != 100 || *s.ReadLatencySeconds != 0.5 ||
+		*s.HitRatio != 0.75 || s.WriteLatencySeconds != nil || got.Waits != (api.Waits{WindowSeconds: 15, S3Seconds: 8}) {
+		t.Fatalf("%+v", got)
+	}
+	totals[bucketWait] = 0 // reopened
+	got = pass(historySteps-1, true)
+	if s := got.Samples; len(s) != historySteps || s[0].Time != 15 || s[0].ReadIOPS != 2 || s[len(s)-1].ReadIOPS != 0 || got.Waits != (api.Waits{WindowSeconds: 300}) {
+		t.Fatalf("an hour later: %+v, %+v", s[0], got.Waits)
+	}
+	if pass(1, true); h.ring != nil {
+		t.Error("an idle hour takes memory")
+	}
+	if got := pass(1, false); len(got.Samples) != 0 {
+		t.Error("a former owner keeps its history")
+	}
+}
