@@ -79,7 +79,7 @@ func TestMediumGeometryAndData(t *testing.T) {
 // The smallest cache that a configuration may ask for takes the largest pieces that a logical unit hands over.
 func TestSmallestCacheTakesTheLargestPiece(t *testing.T) {
 	c := testConfig(t)
-	c.Cache.Journal, c.Cache.Segment, c.Cache.DirtyBudget, c.Cache.Arena = 4, 1, 1, 1
+	c.Cache.Journal, c.Cache.Segment, c.Cache.DirtyBudget, c.Cache.Arena = 4*4096, 4096, 1, 1
 	least := map[string]*units.Size{"cache.journal": &c.Cache.Journal, "cache.segment": &c.Cache.Segment, "cache.dirty_budget": &c.Cache.DirtyBudget, "cache.arena": &c.Cache.Arena}
 	for _, fault := range c.Complete() {
 		size, ok := least[fault.Key]

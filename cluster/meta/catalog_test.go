@@ -19,6 +19,10 @@ func TestHoldsACatalogue(t *testing.T) {
 	}
 }
 
+// inSettings are the fields that a cluster keeps as settings, because a released node stops at an
+// unknown field. The cluster tests of each feature cover them.
+var inSettings = map[string]bool{"Volume.CacheNotice": true, "Volume.Pinned": true, "ACL.Previous": true}
+
 func holds(t *testing.T, from, to reflect.Type) {
 	for from.Kind() == reflect.Slice || from.Kind() == reflect.Pointer {
 		if to.Kind() != from.Kind() {
@@ -37,6 +41,9 @@ func holds(t *testing.T, from, to reflect.Type) {
 	for _, f := range reflect.VisibleFields(from) {
 		if f.Anonymous {
 			continue // its fields come, too
+		}
+		if inSettings[from.Name()+"."+f.Name] {
+			continue
 		}
 		other, ok := to.FieldByName(f.Name)
 		if !ok || other.Tag.Get("json") != f.Tag.Get("json") {
