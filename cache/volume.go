@@ -107,9 +107,10 @@ func (v *Volume) Spoiled() bool {
 // unmet describes the time during which the contract does not hold.
 type unmet struct {
 	since    time.Time // zero: the contract is met
-	level    Level     // the level that is out of reach
+	level    Level     // the highest level that is out of reach
 	degraded bool      // writes are acknowledged below the level due, as policy says
 	until    LSN       // the contract is met again once this LSN is at the level
+	refused  refusal   // the latest write that found no room
 }
 
 // ID returns the volume's UUID.
@@ -482,8 +483,9 @@ func (v *Volume) contractUnmet(level Level, lsn LSN, degrade bool) {
 	v.mu.Lock()
 	begins, degrades := v.unmet.since.IsZero(), degrade && !v.unmet.degraded
 	if begins {
-		v.unmet.since, v.unmet.level = time.Now(), level
+		v.unmet.since = time.Now()
 	}
+	v.unmet.level = max(v.unmet.level, level)
 	v.unmet.degraded = v.unmet.degraded || degrade
 	v.unmet.until = max(v.unmet.until, lsn)
 	reason := v.trouble.text()
@@ -515,7 +517,7 @@ func (v *Volume) contractIdle() {
 	v.mu.RLock()
 	unmet := v.unmet
 	v.mu.RUnlock()
-	if unmet.since.IsZero() || unmet.level > Local || v.e.journal.Stalled() > v.e.opt.UnmetAfter/2 {
+	if unmet.since.IsZero() || (unmet.level > Local && unmet.refused.at.IsZero()) || v.e.journal.Stalled() > v.e.opt.UnmetAfter/2 {
 		return
 	}
 	used, limit, waiting := v.budget.usage()
@@ -545,8 +547,8 @@ func (v *Volume) contractReached() {
 	if v.unmet.level > Local {
 		m = v.markOf(v.unmet.level).get()
 	}
-	met := !v.unmet.degraded && m.LSN >= v.unmet.until
 	since := v.unmet.since
+	met := !since.IsZero() && !v.unmet.degraded && m.LSN >= v.unmet.until && v.recoveredFrom(v.unmet.refused)
 	if met {
 		v.unmet = unmet{}
 	}

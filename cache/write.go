@@ -124,7 +124,7 @@ func (v *Volume) reserve(ctx context.Context, payload int64) (*op, error) {
 	case errors.Is(context.Cause(ctx), ErrStandby):
 		return nil, ErrStandby
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
-		v.contractUnmet(v.policy.Load().Ack, v.local.get().LSN, false)
+		v.writeRefused(chargeOf(payload))
 		if v.policy.Load().OnUnmet == Error {
 			return nil, fmt.Errorf("no room for a write in %s: %w", wait, ErrBudget)
 		}
