@@ -127,6 +127,10 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	if err := v.putSettings(ctx, policy, 0); err != nil && policy != cfg.Policy {
 		return nil, none, err
 	}
+	// The journal may know a higher LSN from before the restore, which the next start would miss.
+	if err := e.logForgotten(ctx, v.id); err != nil {
+		return nil, none, err
+	}
 	if err := v.begin(ctx, state.Epoch); err != nil {
 		return nil, none, err
 	}

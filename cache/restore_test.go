@@ -111,3 +111,37 @@ func TestRestorePolicyChangedDuringOutage(t *testing.T) {
 		}
 	})
 }
+
+// The catalogue was lost, and the journal holds no writes but still knows how far the volume got.
+func TestRestoreBelowTheJournalsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, ctx := newWorld(), t.Context()
+		e, cfg := w.open(t), w.config("a", 1)
+		v := create(t, e, cfg)
+		for i := range int64(3) {
+			put(t, v, i*4096, 4096, 1)
+			if err := e.Drain(ctx); err != nil {
+				t.Fatal(err)
+			}
+		}
+		closeEngine(t, e)
+		if err := w.bucket.Delete(ctx, volumelog.LogKey(cfg.ID, volumelog.Position{Epoch: 1, Seq: 3})); err != nil {
+			t.Fatal(err)
+		}
+		e = w.open(t)
+		_, report, err := e.RestoreWith(ctx, cfg, RestoreOptions{AllowLoss: true})
+		closeEngine(t, e)
+		if err != nil || report.LSN != 2 {
+			t.Fatalf("%+v, %v", report, err)
+		}
+		e = w.open(t)
+		defer closeEngine(t, e)
+		if v, err = e.Volume(ctx, cfg); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if err := v.Flush(ctx); err != nil {
+			t.Errorf("after a restart: %v", err)
+		}
+	})
+}
