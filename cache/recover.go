@@ -194,6 +194,7 @@ func (e *Engine) Create(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 	if e.found(cfg.ID).needed() {
 		return nil, fmt.Errorf("volume %s is in the journal already: open it or forget it", cfg.ID)
 	}
+	v.resumeSettings("")
 	if err := e.register(v); err != nil {
 		return nil, err
 	}
@@ -232,6 +233,7 @@ func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 	setAside := r.forgotten && r.lost
 	meta, known := v.home.saved, v.home.saved.Epoch != 0 && !v.home.saved.Loading && !setAside
 	v.grow(meta.Size)
+	v.resumeSettings(meta.Settings)
 	v.generation = max(1, meta.Generation, r.generation)
 	// The map is kept as evidence of a wrong journal until reconcileJournal has acted on it.
 	olderJournal := known && r.olderThan(meta)

@@ -17,6 +17,20 @@ type settingsState struct {
 	stored  uint64 // how many of them the record reflects
 	epoch   uint64 // of the record
 	name    string // set by SetName; empty: the name that the volume was opened with
+	summary string // of the record; empty if unknown. It is saved with the home map
+}
+
+func summarizeSettings(name string, p Policy) string {
+	return fmt.Sprintf("%s %s %s %s", name, p.Ack, p.Flush, p.OnUnmet)
+}
+
+// resumeSettings finds a change that an earlier run did not upload, given the summary that it
+// saved. Without one, nothing is taken to be pending. The volume is not registered yet.
+func (v *Volume) resumeSettings(saved string) {
+	s, now := &v.destage.settings, summarizeSettings(v.cfg.Name, v.cfg.Policy)
+	if s.summary = cmp.Or(saved, now); s.summary != now {
+		s.changes++
+	}
 }
 
 // uploadAhead is how many objects may be uploaded beyond the first one that is not stored. A
@@ -72,13 +86,25 @@ func (v *Volume) syncSettings(ctx context.Context) error {
 }
 
 func (v *Volume) putSettings(ctx context.Context, p Policy, changes uint64) error {
-	d := &v.destage
+	d, name := &v.destage, v.name()
 	err := d.writer.PutSettings(ctx, volumelog.Settings{
-		Name: v.name(),
+		Name: name,
 		Ack:  p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), UploadAhead: v.e.uploadAhead(),
 	})
 	if err != nil {
 		return err
+	}
+	d.mu.Lock()
+	d.settings.summary = summarizeSettings(name, p)
+	d.mu.Unlock()
+	// A cluster needs no saved summary: each epoch begins with a record that barriers wait for.
+	if changes > 0 && !v.replicated {
+		d.apply.Lock()
+		err := v.saveHome(ctx)
+		d.apply.Unlock()
+		if err != nil {
+			v.log.Warn("home map not saved after a change of settings", "err", err)
+		}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -91,6 +117,17 @@ func (v *Volume) putSettings(ctx context.Context, p Policy, changes uint64) erro
 func (v *Volume) awaitSettings(ctx context.Context) error {
 	s := &v.destage.settings
 	return v.awaitDestage(ctx, func() bool { return s.stored == s.changes })
+}
+
+// awaitRestorable is awaitIntact that also waits for a volume without writes to reach its bucket.
+func (v *Volume) awaitRestorable(ctx context.Context, lsn LSN) error {
+	if err := v.awaitIntact(ctx, lsn); err != nil || lsn > 0 {
+		return err
+	}
+	if err := v.awaitDestage(ctx, func() bool { return v.destage.settings.epoch != 0 }); err != nil {
+		return fmt.Errorf("the volume's metadata may not be in the bucket yet: %w", err)
+	}
+	return nil
 }
 
 // storedPolicy returns the policy for a volume that is being restored, and a warning if that may

@@ -34,6 +34,7 @@ type homeMeta struct {
 	Owner       uuid.UUID          `json:"owner,omitzero"`      // node that began the newest epoch of a volume that several hold
 	Journaled   LSN                `json:"journaled,omitempty"` // the journal had synced up to here
 	Lineage     []epochWriter      `json:"lineage,omitempty"`   // identifies the versions in the read cache
+	Settings    string             `json:"settings,omitempty"`  // summary of the settings record in the bucket
 }
 
 // space is the engine's background work on journal space and checkpoints.
@@ -344,6 +345,9 @@ func (v *Volume) saveHome(ctx context.Context) error {
 	meta.Incarnation = v.e.journal.Incarnation()
 	meta.ObjectBytes = v.destage.objectBytes.Load()
 	meta.Lineage = v.tier.lineage.save()
+	v.destage.mu.Lock()
+	meta.Settings = v.destage.settings.summary
+	v.destage.mu.Unlock()
 	meta.Lost, meta.Journaled = v.lost.Load(), v.local.get().LSN
 	b, err := json.Marshal(meta)
 	if err != nil {

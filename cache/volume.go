@@ -321,7 +321,7 @@ func (v *Volume) Retire(ctx context.Context) (undo func(), err error) {
 		return func() {}, v.Wait(ctx, Object)
 	}
 	undo = func() { v.down.CompareAndSwap(o, nil) }
-	if err = v.awaitIntact(ctx, last); err != nil {
+	if err = v.awaitRestorable(ctx, last); err != nil {
 		undo()
 	}
 	return undo, err
