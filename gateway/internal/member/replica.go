@@ -30,6 +30,7 @@ type replica struct {
 
 	stream atomic.Pointer[replicator.Volume] // nil unless the volume is open here
 	gate   atomic.Pointer[gate]              // nil until it is first opened
+	first  atomic.Uint64                     // the volume's first epoch when it was opened
 	epoch  atomic.Uint64                     // of the newest configuration applied
 	owner  uuid.UUID                         // likewise; only apply uses it
 }
@@ -71,13 +72,36 @@ func (r *replica) Wanted() bool {
 	return holds(s, r.v.ID, r.m.Raft.ID()) && !r.replaceable(s)
 }
 
-// replaceable reports whether this copy is corrupt and the cluster can do without it.
+// replaceable reports whether this copy is corrupt, or predates a restore, and the cluster can do
+// without it.
 func (r *replica) replaceable(s *meta.State) bool {
-	engine := r.v.Engine()
-	return engine != nil && engine.Spoiled() && r.m.leased() && spares(s, r.v.ID, r.m.Raft.ID())
+	engine, d := r.v.Engine(), s.Volume(r.v.ID)
+	return engine != nil && d != nil && (engine.Spoiled() || d.FirstEpoch != r.first.Load()) &&
+		r.m.leased() && spares(s, r.v.ID, r.m.Raft.ID())
+}
+
+// forgetOutdated discards the data of a volume that was deleted and restored while this node was
+// down. It may include writes that the restore left out, under LSNs that are in use again.
+func (r *replica) forgetOutdated(ctx context.Context) error {
+	s, engine := r.m.Raft.State(), r.m.opt.Engine
+	c, d := s.Configuration(r.v.ID), s.Volume(r.v.ID)
+	if c == nil || d == nil {
+		return nil
+	}
+	r.first.Store(d.FirstEpoch)
+	if inSync(c, r.m.Raft.ID()) { // as is the node that restored it
+		return nil
+	}
+	if epoch, err := engine.Epoch(r.v.ID); err != nil || epoch == 0 || epoch >= d.FirstEpoch {
+		return err
+	}
+	return engine.Forget(ctx, r.v.ID, nil, false)
 }
 
 func (r *replica) Open(ctx context.Context, config cache.VolumeConfig) (*cache.Volume, error) {
+	if err := r.forgetOutdated(ctx); err != nil {
+		return nil, err
+	}
 	return r.m.opt.Engine.Replicate(ctx, config, func(local *cache.Replica, held cache.Held) cache.Replicator {
 		g := &gate{Replica: local, recovered: func() bool {
 			c := r.configuration()
