@@ -4,6 +4,7 @@
 # make test    installs what the tests need (Debian, Ubuntu), then runs all of them
 # make lint    formatting, go.mod, vet, staticcheck, the released Go API, and whether .ci/mutants still fits the code
 # make docs    regenerates docs/cli.md from the help text
+# make dashboard rebuilds the dashboard's bundle; make bench-dashboard measures it. Both need Node.js
 # make soak    power cuts, kill -9, faults of disks and of the object store, longer
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make lab-test the kernel's initiator against the gateway over TCP and iSER, every check; the packages
@@ -17,7 +18,7 @@ SHELL := /bin/bash
 export CGO_ENABLED := 0
 export GOFLAGS := -trimpath $(GOFLAGS)
 
-.PHONY: build check dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
+.PHONY: build check dashboard bench-dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
 
 build:
 	go build -o bin/isergate ./cmd/isergate
@@ -31,10 +32,22 @@ check:
 
 # A missing initiator or S3 server is a failure here. The longest steps start first.
 test: install build
-	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest unit race race-e2e disk lint api
+	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest unit race race-e2e disk lint api web
 
 docs:
 	go test -count=1 -vet=off ./cmd/isergate -run TestReferenceIsCurrent -update-reference
+
+web := gateway/internal/dashboard/web
+
+$(web)/node_modules: $(web)/package-lock.json
+	npm --prefix $(web) ci --ignore-scripts --no-audit --no-fund
+	touch $@
+
+dashboard: $(web)/node_modules
+	npm --prefix $(web) run build
+
+bench-dashboard: build $(web)/node_modules
+	npm --prefix $(web) run --silent bench -- "$(CURDIR)/bin/isergate"
 
 install:
 	.ci/install

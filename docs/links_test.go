@@ -59,7 +59,7 @@ func brokenLinks(t *testing.T, repo fs.FS) (broken []string) {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && (name == ".git" || name == "dist"):
+		case entry.IsDir() && (name == ".git" || name == "dist" || entry.Name() == "node_modules"):
 			return fs.SkipDir
 		case path.Ext(name) != ".md":
 			return nil

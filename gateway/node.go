@@ -101,7 +101,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 		}
 	}()
 	defer n.super.Starting()()
-	tcpAPI, err := readTCP(n.cfg.API)
+	tcpAPI, err := readCredentials(&n.cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ const credentialsWait = 10 * time.Second
 
 // CheckConfig reports what is wrong with the files that a complete configuration names.
 func CheckConfig(c config.Config) error {
-	_, err := readTCP(c.API)
+	_, err := readCredentials(&c)
 	return err
 }
 
@@ -34,7 +34,7 @@ func (n *Node) Reload(ctx context.Context, load func() (config.Config, error)) (
 		return failed(err)
 	}
 	now := old.Reloaded(wanted)
-	secured, err := readTCP(now.API)
+	secured, err := readCredentials(&now)
 	if err != nil {
 		return failed(err)
 	}

@@ -23,14 +23,15 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/dashboard"
 	"github.com/isergate/isergate/gateway/textfile"
 )
 
 // minToken is the least length of the API's token, in bytes.
 const minToken = 16
 
-// servers are the HTTP servers of a node: the API on its socket, the API on TCP, and
-// the metrics.
+// servers are the HTTP servers of a node: the API on its socket, the API on TCP, the
+// dashboard and the metrics.
 type servers struct {
 	running sync.WaitGroup
 	list    []*http.Server
@@ -39,6 +40,8 @@ type servers struct {
 	options api.Options
 	service *admin.Service
 	remote  atomic.Pointer[tcpAPI] // a reload replaces it
+
+	dashboard *dashboard.Server // nil if it is off
 }
 
 // secure sets the token for later requests on TCP, and the certificate for later connections.
@@ -66,10 +69,18 @@ func metricsHandler(registry *prometheus.Registry) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
-// tcpAPI is what the API on TCP is served with.
+// tcpAPI is what the API on TCP and the dashboard are served with.
 type tcpAPI struct {
-	token string
-	cert  tls.Certificate
+	token               string
+	cert, dashboardCert tls.Certificate
+}
+
+// readCredentials reads the files of all TCP listeners and reports everything wrong with them.
+func readCredentials(c *config.Config) (tcpAPI, error) {
+	secured, apiErr := readTCP(c.API)
+	cert, err := readDashboardCert(c.Dashboard)
+	secured.dashboardCert = cert
+	return secured, errors.Join(apiErr, err)
 }
 
 // readTCP reads the files of the API on TCP, if it is asked for, and reports all that is wrong with them.
@@ -82,7 +93,7 @@ func readTCP(c config.API) (tcpAPI, error) {
 	if err != nil {
 		err = fmt.Errorf("api.tls_cert and api.tls_key: %w", err)
 	}
-	return tcpAPI{token, cert}, errors.Join(err, tokenErr)
+	return tcpAPI{token: token, cert: cert}, errors.Join(err, tokenErr)
 }
 
 // startServers serves what the configuration asks for.
@@ -107,11 +118,19 @@ func startServers(n *Node, topology admin.Topology, secured tcpAPI) (_ *servers,
 		})
 	}
 
+	if n.cfg.Dashboard.Listen != "" {
+		listener, err := s.listenDashboard(n.cfg.Dashboard)
+		if err != nil {
+			return nil, err
+		}
+		start(listener, s.dashboard)
+		n.log.Info("dashboard", "url", s.dashboard.URL())
+	}
 	listener, err := listenSocket(s.socket)
 	if err != nil {
 		return nil, err
 	}
-	start(listener, n.withProbes(topology, api.Handler(s.options)))
+	start(listener, n.withProbes(topology, dashboard.WithLinks(s.dashboard, api.Handler(s.options))))
 
 	if n.member != nil {
 		// The link has authenticated the peer, which has checked and audited its own caller.

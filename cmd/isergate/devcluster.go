@@ -158,6 +158,7 @@ func (d *devNodes) run(ctx context.Context) error {
 	if err := os.WriteFile(portFile, []byte(port), 0o600); err != nil {
 		return err
 	}
+	d.c.announceDashboard(ctx, d.socket(0))
 	d.explain()
 	<-ctx.Done()
 	return context.Cause(ctx)
@@ -172,7 +173,7 @@ func (d *devNodes) serve(ctx context.Context, program string, i int) error {
 	defer log.Close()
 	runtime.LockOSThread() // Pdeathsig is about the thread
 	defer runtime.UnlockOSThread()
-	cmd := exec.CommandContext(ctx, program, "serve", "--config", d.configFile(), "--data-dir", d.dataDir(i), "--bucket", d.bucket, "--portal", d.portal(i), "--cluster-listen", d.clusterAt(i), "--open")
+	cmd := exec.CommandContext(ctx, program, "serve", "--config", d.configFile(), "--data-dir", d.dataDir(i), "--bucket", d.bucket, "--portal", d.portal(i), "--cluster-listen", d.clusterAt(i), "--open", "--dashboard", "127.0.0.1:0")
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM} // Ctrl-C reaches this process alone, which stops them in order

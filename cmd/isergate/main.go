@@ -175,7 +175,7 @@ disks and are uploaded in order to an S3 bucket. A volume can be restored from t
 	flags.StringVar(&c.caFile, "api-ca", "", "file with certificates to trust, for https")
 	flags.StringVar(&c.output, "output", "table", "table or json")
 	root.AddCommand(
-		c.serve(), c.status(), c.volume(), c.target(), c.lun(), c.acl(), c.session(), c.events(), c.bucket(), c.drain(), c.cluster(), c.devCluster(), c.bench(), c.decode(), c.version(),
+		c.serve(), c.status(), c.volume(), c.target(), c.lun(), c.acl(), c.session(), c.events(), c.bucket(), c.drain(), c.cluster(), c.devCluster(), c.dashboard(), c.bench(), c.decode(), c.version(),
 	)
 	root.AddCommand(c.config(), c.doctor(), c.token(), c.audit(), c.operations())
 	c.completions(root)

@@ -28,7 +28,7 @@ func (c *cli) serve() *cobra.Command {
 	var (
 		file, dataDir, bucket, logFormat, logLevel string
 		portals                                    []string
-		clusterListen, zone                        string
+		clusterListen, zone, dashboard             string
 		demo, open                                 bool
 	)
 	cmd := &cobra.Command{
@@ -53,6 +53,7 @@ kernel's: iscsiadm -I iser). transport=tcp or transport=iser restricts a portal 
 	flags.BoolVar(&open, "open", false, "let every initiator use every target; without it an initiator needs an ACL entry")
 	flags.StringVar(&clusterListen, "cluster-listen", "", "listen address for cluster traffic, ADDR:PORT; see \"isergate cluster --help\"")
 	flags.StringVar(&zone, "zone", "", "failure domain of this cluster node, such as a rack or room")
+	flags.StringVar(&dashboard, "dashboard", "", "listen address for the web dashboard, ADDR:PORT; needs TLS beyond loopback (default: off; a free port with --demo)")
 	flags.StringVar(&logFormat, "log-format", "", "text or json (default text)")
 	flags.StringVar(&logLevel, "log-level", "", "debug, info, warn or error (default info)")
 	cmd.RunE = c.does(func(ctx context.Context, _ []string) error {
@@ -66,6 +67,7 @@ kernel's: iscsiadm -I iser). transport=tcp or transport=iser restricts a portal 
 			DataDir: given("data-dir", &dataDir), Bucket: given("bucket", &bucket), Portals: portals,
 			LogFormat: given("log-format", &logFormat), LogLevel: given("log-level", &logLevel),
 			ClusterListen: given("cluster-listen", &clusterListen), Zone: given("zone", &zone),
+			Dashboard: given("dashboard", &dashboard),
 		}
 		if flags.Changed("demo") {
 			f.Demo = &demo
@@ -112,6 +114,7 @@ func (c *cli) serveNode(ctx context.Context, settings config.Config, load func()
 			if err := node.PrintDemo(c.stdout, self(), clientFlags(settings.API.Socket)); err != nil {
 				log.Warn("the demo's commands could not be printed", "err", err)
 			}
+			c.announceDashboard(ctx, "unix:"+settings.API.Socket)
 		}
 		for running := true; running; {
 			select {

@@ -54,6 +54,8 @@ type Config struct {
 	Destage Destage    `yaml:"destage"`
 	Cluster Cluster    `yaml:"cluster"`
 
+	Dashboard Dashboard `yaml:"dashboard"`
+
 	warnings []string `yaml:"-"`
 }
 
@@ -163,7 +165,7 @@ type Flags struct {
 	LogFormat *string
 	LogLevel  *string
 
-	ClusterListen, Zone *string
+	ClusterListen, Zone, Dashboard *string
 }
 
 // Load reads the file, if path is not empty, lays the flags over it, fills the defaults in
@@ -214,6 +216,7 @@ func (f Flags) given() map[string]string {
 		{f.DataDir, "data_dir", "--data-dir"}, {f.Bucket, "bucket.url", "--bucket"},
 		{f.LogFormat, "log.format", "--log-format"}, {f.LogLevel, "log.level", "--log-level"},
 		{f.ClusterListen, "cluster.listen", "--cluster-listen"}, {f.Zone, "cluster.zone", "--zone"},
+		{f.Dashboard, "dashboard.listen", "--dashboard"},
 	} {
 		if v.value != nil && *v.value != "" { // an empty one replaces nothing
 			given[v.key] = v.flag
@@ -242,6 +245,7 @@ func (c *Config) apply(flags Flags) (faults []error) {
 	text(&c.Log.Level, flags.LogLevel, "--log-level")
 	text(&c.Cluster.Listen, flags.ClusterListen, "--cluster-listen")
 	text(&c.Cluster.Zone, flags.Zone, "--zone")
+	text(&c.Dashboard.Listen, flags.Dashboard, "--dashboard")
 	if flags.Open != nil {
 		c.Open = *flags.Open
 	}
@@ -359,6 +363,9 @@ func (c *Config) Complete() (faults []Fault) {
 	absolute(&c.API.TLSCert, "api.tls_cert")
 	absolute(&c.API.TLSKey, "api.tls_key")
 	absolute(&c.API.TokenFile, "api.token_file")
+	absolute(&c.Dashboard.TLSCert, "dashboard.tls_cert")
+	absolute(&c.Dashboard.TLSKey, "dashboard.tls_key")
+	c.completeDashboard(fault)
 
 	if c.Log.Level == "" {
 		c.Log.Level = "info"

@@ -40,6 +40,10 @@ log:
   format: json
 debug:
   pprof: 127.0.0.1:6060
+dashboard:
+  listen: 0.0.0.0:8443
+  tls_cert: /etc/isergate/web.crt
+  tls_key: /etc/isergate/web.key
 iscsi:
   require_discovery_chap: true
   max_sessions: 100
@@ -88,6 +92,8 @@ func TestLoadFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Config{
+		Dashboard: Dashboard{"0.0.0.0:8443", "/etc/isergate/web.crt", "/etc/isergate/web.key"},
+
 		DataDir: "/var/lib/isergate",
 		Bucket:  Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},
 		Portals: []Portal{{"10.0.0.1:3260", "gw.example.com:3260", "auto", ""}, {"[::1]:3260", "", "auto", "owner"}, {"10.0.0.2:3260", "", "iser", ""}},

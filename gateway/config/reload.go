@@ -3,11 +3,14 @@ package config
 import "reflect"
 
 // Reloaded returns c with those values of next that a running node can change: the log level, the
-// destage limits, and the paths of the API's certificate and token. Both must be complete.
+// destage limits, and the paths of certificates and the API token. Both must be complete.
 func (c Config) Reloaded(next Config) Config {
 	c.Log.Level, c.Destage = next.Log.Level, next.Destage
 	if next.API.Listen != "" { // a listener that was removed needs its files until the restart
 		c.API.TLSCert, c.API.TLSKey, c.API.TokenFile = next.API.TLSCert, next.API.TLSKey, next.API.TokenFile
+	}
+	if c.Dashboard.TLSCert != "" && next.Dashboard.TLSCert != "" {
+		c.Dashboard.TLSCert, c.Dashboard.TLSKey = next.Dashboard.TLSCert, next.Dashboard.TLSKey
 	}
 	return c
 }

@@ -1,0 +1,164 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"html"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/iser/initiator"
+	"github.com/isergate/isergate/objectstore/s3test"
+)
+
+const dashboardSource = repoRoot + "/gateway/internal/dashboard/web"
+
+func TestDashboardListener(t *testing.T) {
+	t.Parallel()
+	g := newGateway(t)
+	r := execute(t, nil, binary, append(slices.Clone(g.args), "--dashboard", "0.0.0.0:0")...)
+	mentions(t, r.stderr, "--dashboard", "needs TLS")
+	g.start().fails(1, "the dashboard is off", "dashboard")
+	g.stop()
+
+	g.args = append(g.args, "--demo")
+	g.putFile("isergate.yaml", smallCache+fmt.Sprintf("dashboard: {tls_cert: %[1]s/api.pem, tls_key: %[1]s/api.pem}\n", g.dir))
+	client := g.newAPICertificate()
+	base, _, _ := strings.Cut(g.start().run("dashboard"), "#")
+	g.until("the demo prints a login link", func() error {
+		if log, _ := os.ReadFile(g.dir + "/log"); !strings.Contains(string(log), base+"#/login/") {
+			return fmt.Errorf("no link to %s", base)
+		}
+		return nil
+	})
+	mentions(t, base, "https://127.0.0.1:")
+	if status := httpStatusOf(t, client, base+"v1/status", ""); status != http.StatusUnauthorized {
+		t.Errorf("the API without a login: status %d", status)
+	}
+	client = g.newAPICertificate()
+	g.reload()
+	if status := httpStatusOf(t, client, base+"app.js", ""); status != http.StatusOK {
+		t.Errorf("the bundle with a reloaded certificate: status %d", status)
+	}
+}
+
+// TestDashboardInBrowser provides a cluster to web/test/cluster.test.ts, which holds the assertions.
+// That script prints one request per line and reads a one-line reply.
+func TestDashboardInBrowser(t *testing.T) {
+	t.Parallel()
+	need(t, "node", "chromium", dashboardSource+"/node_modules/.bin/esbuild")
+	const markup = "<img src=x id=injected>"
+	store := s3test.New(t, s3test.Versitygw)
+	if err := store.CreateBucket(t.Context(), "isergate"); err != nil {
+		t.Fatal(err)
+	}
+	c := startNodes(t, behindProxy(t, store, markup), 3, nil, func(g *gatewayProcess) {
+		g.env, g.args = store.Env(), append(g.args, "--dashboard", "127.0.0.1:0")
+	})
+
+	const script = "node_modules/.cache/cluster.test.mjs"
+	must(t, dashboardSource+"/node_modules/.bin/esbuild", dashboardSource+"/test/cluster.test.ts", "--bundle", "--packages=external", "--format=esm", "--outfile="+dashboardSource+"/"+script)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	browser := exec.CommandContext(ctx, "node", script, markup)
+	browser.Dir, browser.Stderr = dashboardSource, os.Stderr
+	replies, _ := browser.StdinPipe()
+	requests, _ := browser.StdoutPipe()
+	if err := browser.Start(); err != nil {
+		t.Fatal(err)
+	}
+
+	watched := c.all[0]
+	var owner *gatewayProcess
+	for lines := bufio.NewScanner(requests); lines.Scan(); {
+		t.Log(lines.Text())
+		var reply string
+		switch verb, arg, _ := strings.Cut(lines.Text(), " "); verb {
+		case "isergate":
+			reply = watched.run(strings.Fields(arg)...)
+		case "label":
+			watched.callAPI("PATCH", "/v1/volumes/"+arg+"/labels", fmt.Sprintf(`{"set":{"note":%q}}`, markup))
+		case "avoid-owner":
+			c.inSync(arg, 3)
+			if owner = c.owner(arg); owner == watched {
+				watched = c.all[1]
+			}
+		case "load":
+			o := watched.options(overTCP, "iqn.2026-11.com.example:host1", arg)
+			o.InitiatorAlias = markup
+			lightLoad(t, o, c.all[0].portal, c.all[1].portal)
+		case "kill-owner":
+			owner.kill()
+		case "start-owner":
+			owner.start()
+		case "kill-watched":
+			watched.kill()
+		case "stop-s3":
+			store.Kill()
+		case "start-s3":
+			if err := store.Restart(ctx); err != nil {
+				t.Fatal(err)
+			}
+		default:
+			t.Fatalf("unknown request %q", verb)
+		}
+		reply, _, _ = strings.Cut(reply, "\n")
+		fmt.Fprintln(replies, reply)
+	}
+	if err := browser.Wait(); err != nil {
+		t.Fatalf("cluster.test.ts: %v", err)
+	}
+}
+
+// behindProxy returns a bucket URL at which requests fail with message while the store is down.
+func behindProxy(t *testing.T, store *s3test.Server, message string) string {
+	target, err := url.Parse(store.Endpoint)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) {
+		w.WriteHeader(http.StatusBadGateway)
+		fmt.Fprintf(w, "<Error><Code>BadGateway</Code><Message>%s</Message></Error>", html.EscapeString(message))
+	}
+	server := httptest.NewServer(proxy)
+	t.Cleanup(server.Close)
+	through := *store
+	through.Endpoint = server.URL
+	return through.URL("isergate", "site")
+}
+
+// lightLoad reads and writes LUN 0 until the test ends, and tries the next portal after an error.
+func lightLoad(t *testing.T, o initiator.Options, portals ...string) {
+	ctx, block, tick := t.Context(), []byte(strings.Repeat("data", 1024)), time.Tick(50*time.Millisecond)
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			<-tick
+			o.Portal = portals[i%len(portals)]
+			s, err := initiator.Dial(ctx, o)
+			if err != nil {
+				continue
+			}
+			unit, err := s.OpenLUN(ctx, 0)
+			for lba := uint64(0); err == nil; lba += 8 {
+				<-tick
+				if err = unit.Write(ctx, lba, block, false); err == nil && lba%3 == 0 {
+					err = unit.Read(ctx, lba/3, block)
+				}
+			}
+			s.Kill()
+		}
+	})
+}

@@ -1,0 +1,160 @@
+package dashboard
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+type fixture struct {
+	*Server
+	t      *testing.T
+	tokens map[string]api.Role
+	cert   *x509.Certificate
+	log    bytes.Buffer // with the audit entries
+}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t, tokens: map[string]api.Role{"admin-secret": api.RoleAdmin, "viewer-secret": api.RoleViewer}}
+	f.Server = New(Options{
+		// A nil client has every route, and panics if a request gets through to it.
+		API:         api.Options{Service: (*api.Client)(nil), Audit: f, Logger: slog.New(slog.NewTextHandler(&f.log, nil))},
+		Addr:        &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8080},
+		Certificate: func() *x509.Certificate { return f.cert },
+		Principal: func(token string) (api.Principal, bool) {
+			role, ok := f.tokens[token]
+			return api.Principal{Name: "ops", Role: role}, ok
+		},
+	})
+	return f
+}
+
+func (f *fixture) Record(e api.AuditEntry) { fmt.Fprintf(&f.log, "%+v\n", e) }
+
+// expect sends "METHOD PATH [BODY]" with headers of the form "Name: value".
+func (f *fixture) expect(status int, request string, headers ...string) *httptest.ResponseRecorder {
+	f.t.Helper()
+	parts := strings.SplitN(request+" ", " ", 3)
+	r, w := httptest.NewRequest(parts[0], "http://127.0.0.1:8080"+parts[1], strings.NewReader(parts[2])), httptest.NewRecorder()
+	for _, header := range headers {
+		if name, value, _ := strings.Cut(header, ": "); name == "Host" {
+			r.Host = value
+		} else {
+			r.Header.Set(name, value)
+		}
+	}
+	f.ServeHTTP(w, r)
+	if w.Code != status {
+		f.t.Errorf("%.80s %q: status %d, want %d: %.200s", request, headers, w.Code, status, w.Body)
+	}
+	return w
+}
+
+// logIn returns the header that presents the new session.
+func (f *fixture) logIn(status int, field, secret string) string {
+	f.t.Helper()
+	var session struct{ ID string }
+	reply := f.expect(status, fmt.Sprintf("POST /login {%q:%q}", field, secret)).Body.String()
+	if err := json.Unmarshal([]byte(reply), &session); err != nil {
+		f.t.Fatal(err)
+	}
+	if secret != "" && strings.Contains(reply+f.log.String(), secret) {
+		f.t.Errorf("the secret is in the reply or the log: %s%s", reply, &f.log)
+	}
+	return "Authorization: Bearer " + session.ID
+}
+
+func TestEveryRouteIsGuarded(t *testing.T) {
+	f := newFixture(t)
+	admin, viewer := f.logIn(200, "token", "admin-secret"), f.logIn(200, "token", "viewer-secret")
+	for _, route := range api.Routes() {
+		request := route.Method + " " + route.Path
+		f.expect(401, request)
+		f.expect(403, request, admin, "Host: other.example:8080")
+		f.expect(403, request, admin, "Sec-Fetch-Site: cross-site")
+		f.expect(403, request, admin, "Sec-Fetch-Site: same-site") // another port
+		if route.Method != http.MethodGet {
+			f.expect(403, request, admin, "Origin: http://127.0.0.1:9090")
+			f.expect(403, request, viewer)
+		}
+	}
+	f.expect(403, `POST /login {"token":"admin-secret"}`, "Origin: http://other.example")
+	f.expect(403, "POST /logout", admin, "Origin: null")
+	f.expect(404, "POST /dashboard/link", admin)
+	f.expect(200, "GET /v1/whoami", admin, "Sec-Fetch-Site: same-origin")
+	if got := f.expect(200, "GET /", "Sec-Fetch-Site: cross-site").Header().Get("Content-Security-Policy"); got != contentPolicy {
+		t.Errorf("content security policy %q", got)
+	}
+}
+
+func TestHostHeader(t *testing.T) {
+	f := newFixture(t)
+	for host, status := range map[string]int{"localhost:9000": 200, "[::1]:80": 200, "": 403, "gw.example": 403, "127.0.0.1.other.example": 403} {
+		f.expect(status, "GET /", "Host: "+host)
+	}
+	f.cert = &x509.Certificate{DNSNames: []string{"*.gw.example", "gw.example"}}
+	f.expect(200, "GET /", "Host: gw.example:8080")
+	f.expect(403, "GET /", "Host: other.example:8080")
+	if got := f.URL(); got != "https://gw.example:8080/" {
+		t.Errorf("URL %s", got)
+	}
+}
+
+func TestLinkWorksOnceAndExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		_, first, _ := strings.Cut(f.NewLink().URL, "#/login/")
+		_, second, _ := strings.Cut(f.NewLink().URL, "#/login/")
+		f.logIn(401, "link", "")
+		f.expect(401, "GET /v1/whoami", "Authorization: Bearer "+first)
+		f.expect(200, "GET /v1/whoami", f.logIn(200, "link", first))
+		f.logIn(401, "link", first)
+		time.Sleep(linkLifetime)
+		f.logIn(401, "link", second)
+	})
+}
+
+func TestSessionEnds(t *testing.T) {
+	for name, end := range map[string]func(f *fixture, session string){
+		"logout":     func(f *fixture, session string) { f.expect(200, "POST /logout", session) },
+		"revocation": func(f *fixture, _ string) { clear(f.tokens) },
+		"expiry":     func(*fixture, string) { time.Sleep(sessionLifetime) },
+		"limit": func(f *fixture, session string) {
+			for _, token := range []string{"viewer-secret", "admin-secret"} {
+				f.expect(200, "GET /v1/whoami", session)
+				time.Sleep(time.Second)
+				for range maxTickets {
+					f.logIn(200, "token", token)
+				}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				session := f.logIn(200, "token", "admin-secret")
+				f.expect(200, "GET /v1/whoami", session)
+				end(f, session)
+				f.expect(401, "GET /v1/whoami", session)
+			})
+		})
+	}
+}
+
+func TestBadLogin(t *testing.T) {
+	f := newFixture(t)
+	f.logIn(401, "token", "guessed-secret")
+	f.logIn(400, "token", strings.Repeat("x", maxLoginBytes))
+	f.expect(400, "POST /login token=admin-secret")
+}

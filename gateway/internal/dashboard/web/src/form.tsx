@@ -1,0 +1,158 @@
+// Dialogs and their fields.
+import type { ComponentChildren as Children, InputHTMLAttributes } from "preact";
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { currentLogin, messageOf } from "./api";
+import { sentence } from "./format";
+import { Notice } from "./ui";
+
+export type Values = (name: string) => string;
+
+interface ActionProps {
+  label: string;
+  title?: string;
+  kind?: "primary" | "danger";
+  /** Text that the user must type before submitting. */
+  confirm?: string;
+  submit: (value: Values) => Promise<unknown>;
+  children: Children;
+}
+
+export const mayChange = () => currentLogin()?.role !== "viewer";
+
+/** A button that opens a form. Viewers do not see it. */
+export function Action(props: ActionProps) {
+  // The dialog keeps the props it was opened with, so live updates cannot change what it does.
+  const [open, setOpen] = useState<ActionProps>();
+  if (!mayChange()) return null;
+  return (
+    <>
+      <button class={props.kind} onClick={() => setOpen(props)}>
+        {props.label}
+      </button>
+      {open && <Dialog {...open} onClose={() => setOpen(undefined)} />}
+    </>
+  );
+}
+
+function Dialog({
+  label,
+  title = label,
+  kind,
+  confirm = "",
+  submit,
+  children,
+  onClose,
+}: ActionProps & { onClose: () => void }) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const [state, setState] = useState<{ busy?: boolean; error?: string }>({});
+  const [typed, setTyped] = useState("");
+  const close = () => dialog.current?.close();
+  useLayoutEffect(() => dialog.current?.showModal(), []);
+
+  function onSubmit(event: Event) {
+    event.preventDefault();
+    const data = new FormData(event.currentTarget as HTMLFormElement);
+    setState({ busy: true });
+    submit((name) => String(data.get(name) ?? "")).then(close, (e) => setState({ error: messageOf(e) }));
+  }
+
+  return (
+    <dialog ref={dialog} aria-label={title} onClose={onClose}>
+      <form onSubmit={onSubmit}>
+        <h2>{title}</h2>
+        {children}
+        {confirm && (
+          <Field label={`Type ${confirm} to confirm`} onInput={(e) => setTyped(e.currentTarget.value)} />
+        )}
+        {state.error && <Notice tone="critical">{sentence(state.error)}</Notice>}
+        <div class="actions">
+          <button type="button" onClick={close}>
+            {state.busy ? "Close" : "Cancel"}
+          </button>
+          <button class={kind ?? "primary"} disabled={state.busy || typed !== confirm}>
+            {state.busy ? "Working…" : label}
+          </button>
+        </div>
+      </form>
+    </dialog>
+  );
+}
+
+export function Field({
+  label,
+  hint,
+  suggestions,
+  ...input
+}: { label: string; hint?: string; suggestions?: string[] } & InputHTMLAttributes<HTMLInputElement>) {
+  const id = useId();
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <input
+        id={id}
+        autocomplete="off"
+        autocapitalize="off"
+        spellcheck={false}
+        aria-describedby={hint && `${id}-hint`}
+        list={suggestions && `${id}-list`}
+        {...input}
+      />
+      {suggestions && (
+        <datalist id={`${id}-list`}>
+          {suggestions.map((s) => (
+            <option key={s} value={s} />
+          ))}
+        </datalist>
+      )}
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
+}
+
+export function Select({
+  label,
+  name,
+  options,
+  initial = "",
+}: {
+  label: string;
+  name: string;
+  options: Record<string, string>;
+  initial?: string;
+}) {
+  const id = useId();
+  const [value, setValue] = useState(initial);
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <select id={id} name={name} value={value} onChange={(e) => setValue(e.currentTarget.value)}>
+        {Object.entries(options).map(([key, text]) => (
+          <option key={key} value={key}>
+            {text}
+          </option>
+        ))}
+      </select>
+    </div>
+  );
+}
+
+const units = { 20: "MiB", 30: "GiB", 40: "TiB" };
+
+export const SizeField = ({
+  label,
+  hint,
+  required,
+}: {
+  label: string;
+  hint?: string;
+  required?: boolean;
+}) => (
+  <div class="pair">
+    <Field label={label} hint={hint} name="size" type="number" min={1} required={required} />
+    <Select label="Unit" name="unit" options={units} initial="30" />
+  </div>
+);
+
+/** The bytes in a form's SizeField, or null if it is empty. */
+export const sizeOf = (value: Values) =>
+  value("size") ? Number(value("size")) * 2 ** Number(value("unit")) : null;

@@ -1,0 +1,28 @@
+const round = (n: number) => String(n >= 100 ? Math.round(n) : Number(n.toPrecision(3)));
+
+export function bytes(n: number): string {
+  const power = Math.floor(Math.log2(Math.max(n, 1)) / 10);
+  return `${round(n / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power]}`;
+}
+
+export function duration(seconds: number): string {
+  if (seconds <= 0) return "0 s";
+  if (seconds < 0.001) return `${round(seconds * 1e6)} µs`;
+  if (seconds < 1) return `${round(seconds * 1e3)} ms`;
+  if (seconds < 120) return `${Number(seconds.toFixed(seconds < 10 ? 1 : 0))} s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 172800) return `${Math.round(seconds / 3600)} h`;
+  return `${Math.round(seconds / 86400)} days`;
+}
+
+export const number = (n: number) => n.toLocaleString("en");
+export const compact = (n: number) => (n >= 1000 ? `${round(n / 1000)}k` : round(n));
+export const percent = (ratio: number) => `${Math.round(ratio * 100)}%`;
+export const count = (n: number, noun: string) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
+export const shortID = (id?: string) => id?.slice(0, 8) || "–";
+export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+export const words = (name: string) => sentence(name.replaceAll("_", " "));
+export const clock = (time: string | number) => new Date(time).toTimeString().slice(0, 8);
+
+const day = new Intl.DateTimeFormat("en", { month: "short", day: "numeric" });
+export const timestamp = (time: string) => `${day.format(new Date(time))}, ${clock(time)}`;

@@ -1,0 +1,104 @@
+// Hooks that keep data current, and say when it is not.
+import { useEffect, useState } from "preact/hooks";
+import { call, messageOf, send } from "./api";
+import type { Overview } from "./types";
+
+/** Data together with an error is stale. Neither means loading. */
+export interface Live<T> {
+  data?: T;
+  error?: string;
+}
+
+const staleAfterMs = 10_000;
+const reconnectMs = 2_000;
+
+/** Polls a route, and reloads it after every change that this tab makes. */
+export function usePoll<T>(path: string, intervalMs = 5_000): Live<T> {
+  const [state, setState] = useState<Live<T> & { path: string }>({ path });
+  useEffect(() => {
+    let timer = 0;
+    let latest = 0;
+    async function load() {
+      clearTimeout(timer);
+      const request = ++latest;
+      const result = await call<T>("GET", path).then(
+        (data) => ({ data }),
+        (e) => ({ error: messageOf(e) }),
+      );
+      if (request !== latest) return;
+      setState((old) => ({ path, data: old.path === path ? old.data : undefined, ...result }));
+      timer = window.setTimeout(load, intervalMs);
+    }
+    void load();
+    addEventListener("changed", load);
+    return () => {
+      latest++;
+      clearTimeout(timer);
+      removeEventListener("changed", load);
+    };
+  }, [path, intervalMs]);
+  return state.path === path ? state : {};
+}
+
+/** Applies an update event, which lists only the volumes that changed. */
+function merge(old: Overview | undefined, update: Overview): Overview {
+  const volumes = new Map([...(old?.volumes ?? []), ...update.volumes].map((v) => [v.uuid, v]));
+  for (const uuid of update.removed ?? []) volumes.delete(uuid);
+  return { ...update, volumes: [...volumes.values()].sort((a, b) => (a.name < b.name ? -1 : 1)) };
+}
+
+// Reads the event stream until it ends or stalls. EventSource cannot send a bearer token.
+async function follow(connection: AbortController, show: (o: Overview) => void) {
+  const arm = () => setTimeout(() => connection.abort(), staleAfterMs);
+  let watchdog = arm();
+  const { body } = await send("v1/overview/stream", { signal: connection.signal });
+  const reader = body?.getReader();
+  const decoder = new TextDecoder();
+  let overview: Overview | undefined;
+  let partial = "";
+  for (let chunk; (chunk = (await reader?.read())?.value);) {
+    const lines = (partial + decoder.decode(chunk, { stream: true })).split("\n");
+    partial = lines.pop() ?? "";
+    for (const line of lines.filter((l) => l.startsWith("data:"))) {
+      overview = merge(overview, JSON.parse(line.slice("data:".length)) as Overview);
+      show(overview);
+      clearTimeout(watchdog);
+      watchdog = arm();
+    }
+  }
+}
+
+/** Follows the overview. Hidden tabs disconnect: a browser allows only six connections per host. */
+export function useOverview(): Live<Overview> {
+  const [state, setState] = useState<Live<Overview>>({});
+  useEffect(() => {
+    let current: AbortController | undefined;
+    let timer = 0;
+    function disconnect() {
+      clearTimeout(timer);
+      current?.abort();
+      current = undefined;
+    }
+    async function connect() {
+      disconnect();
+      if (!document.hidden) {
+        const connection = (current = new AbortController());
+        // Staleness must not depend on a pending read ever returning.
+        await new Promise((ended) => {
+          connection.signal.onabort = ended;
+          follow(connection, (data) => setState({ data })).then(ended, ended);
+        });
+        if (connection !== current) return;
+        timer = window.setTimeout(connect, reconnectMs);
+      }
+      setState((old) => ({ ...old, error: "no connection to this node" }));
+    }
+    void connect();
+    document.addEventListener("visibilitychange", connect);
+    return () => {
+      disconnect();
+      document.removeEventListener("visibilitychange", connect);
+    };
+  }, []);
+  return state;
+}

@@ -1,0 +1,79 @@
+import { useState } from "preact/hooks";
+import { url } from "../api";
+import { usePoll } from "../live";
+import type { Target } from "../types";
+import { Card, Heading, Loaded } from "../ui";
+
+const kinds = {
+  linux: "Linux (TCP)",
+  "linux-iser": "Linux (iSER)",
+  multipath: "Multipath",
+  qemu: "QEMU",
+  libvirt: "libvirt",
+  esxi: "ESXi",
+  windows: "Windows",
+};
+
+function Copy({ text }: { text: string }) {
+  const [label, setLabel] = useState("Copy");
+  const copy = () =>
+    navigator.clipboard.writeText(text).then(
+      () => setLabel("Copied"),
+      () => setLabel("Copy failed"),
+    );
+  return (
+    <button aria-live="polite" onClick={copy} onBlur={() => setLabel("Copy")}>
+      {label}
+    </button>
+  );
+}
+
+export function ConnectPage({ target }: { target: string }) {
+  const [kind, setKind] = useState("linux");
+  const [chosen, setChosen] = useState<string>();
+  const acls = usePoll<Target[]>("v1/targets", 30_000).data?.find((t) => t.name === target)?.acls ?? [];
+  const initiator = chosen ?? acls[0]?.initiator ?? "";
+  const commands = usePoll<{ text: string }>(
+    url`v1/targets/${target}/connect?for=${kind}&initiator=${initiator}`,
+    30_000,
+  );
+  return (
+    <>
+      <Heading title="Connect">
+        {acls.length > 0 && (
+          <label class="inline">
+            Initiator
+            <select value={initiator} onChange={(e) => setChosen(e.currentTarget.value)}>
+              {acls.map((a) => (
+                <option key={a.initiator}>{a.initiator}</option>
+              ))}
+            </select>
+          </label>
+        )}
+      </Heading>
+      <div class="inline" role="group" aria-label="Client">
+        {Object.entries(kinds).map(([id, label]) => (
+          <button
+            key={id}
+            class={id === kind ? "primary" : ""}
+            aria-pressed={id === kind}
+            onClick={() => setKind(id)}
+          >
+            {label}
+          </button>
+        ))}
+      </div>
+      <Card title={target} actions={commands.data && <Copy text={commands.data.text} />}>
+        <Loaded from={commands}>
+          {({ text }) => (
+            <pre>
+              {text
+                .split(/^/m)
+                .map((line) => (line.startsWith("#") ? <span class="comment">{line}</span> : line))}
+            </pre>
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}

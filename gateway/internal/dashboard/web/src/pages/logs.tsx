@@ -1,0 +1,99 @@
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import { shortID, timestamp, words } from "../format";
+import type { Tone } from "../health";
+import { usePoll } from "../live";
+import type { AuditEntry, ClusterEvent, Gathered } from "../types";
+import { Badge, Card, contains, Heading, Incomplete, Loaded, Search, Table } from "../ui";
+
+const tones: Record<string, Tone> = { error: "critical", warning: "warning" };
+
+export const EventTable = ({ events }: { events: ClusterEvent[] }) => (
+  <Table
+    rows={events.toReversed()}
+    empty="No events to show."
+    columns={{
+      Time: (e) => <time>{timestamp(e.time)}</time>,
+      Severity: (e) => <Badge tone={tones[e.severity]}>{words(e.severity)}</Badge>,
+      Event: (e) => (
+        <>
+          <b>{words(e.type)}</b>
+          {e.volume && ` · ${e.volume}`}
+          <small>{e.text}</small>
+        </>
+      ),
+      Node: (e) => <code>{shortID(e.node)}</code>,
+    }}
+  />
+);
+
+function LogPage<T extends object>({
+  title,
+  path,
+  children,
+}: {
+  title: string;
+  path: string;
+  children: (items: T[]) => ComponentChildren;
+}) {
+  const log = usePoll<Gathered<T>>(path);
+  const [query, setQuery] = useState("");
+  const matches = (item: T) =>
+    contains(
+      Object.values(item).flatMap((field) => [field, words(String(field))]),
+      query,
+    );
+  return (
+    <>
+      <Heading title={title}>
+        <Search label="Filter" onInput={setQuery} />
+      </Heading>
+      <Loaded from={log}>
+        {(list) => (
+          <>
+            <Incomplete list={list} />
+            <Card>{children(list.items.filter(matches))}</Card>
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+export const EventsPage = () => (
+  <LogPage<ClusterEvent> title="Events" path="v1/cluster/events">
+    {(events) => <EventTable events={events} />}
+  </LogPage>
+);
+
+export const AuditPage = () => (
+  <LogPage<AuditEntry> title="Audit log" path="v1/cluster/audit">
+    {(entries) => (
+      <Table
+        rows={entries.toReversed()}
+        empty="No entries to show."
+        columns={{
+          Time: (e) => <time>{timestamp(e.time)}</time>,
+          Caller: (e) => (
+            <>
+              {e.principal}
+              <small>{e.remote}</small>
+            </>
+          ),
+          Request: (e) => (
+            <>
+              <b>{e.action}</b> <code>{e.path.replaceAll("%3A", ":")}</code>
+              <small>{e.request !== "{}" && e.request}</small>
+            </>
+          ),
+          Outcome: (e) =>
+            e.outcome === "ok" ? (
+              <Badge tone="ok">OK</Badge>
+            ) : (
+              <Badge tone="critical">{words(e.outcome)}</Badge>
+            ),
+        }}
+      />
+    )}
+  </LogPage>
+);

@@ -1,0 +1,138 @@
+import { useState } from "preact/hooks";
+import { CreateTarget, DeleteTarget, GrantAccess, RevokeAccess, Unmap } from "../actions";
+import { url } from "../api";
+import { mayChange } from "../form";
+import { shortID, timestamp } from "../format";
+import { usePoll } from "../live";
+import type { Gathered, Session, Target } from "../types";
+import {
+  Badge,
+  Card,
+  contains,
+  Empty,
+  Heading,
+  Incomplete,
+  Loaded,
+  Search,
+  Table,
+  usePages,
+  VolumeLink,
+} from "../ui";
+
+export const ConnectLink = ({ target }: { target: string }) => (
+  <a class="button" href={url`#/targets/${target}`}>
+    Connect
+  </a>
+);
+
+export function Initiators({ targets }: { targets: string[] }) {
+  const sessions = usePoll<Gathered<Session>>("v1/cluster/sessions");
+  const wanted = new Set(targets);
+  return (
+    <Card title="Connected initiators">
+      <Loaded from={sessions}>
+        {(list) => (
+          <>
+            <Incomplete list={list} />
+            <Table
+              rows={list.items.filter((s) => wanted.has(s.target))}
+              empty="No initiator is connected."
+              columns={{
+                Initiator: (s) => (
+                  <>
+                    {s.initiator}
+                    <small>{s.alias}</small>
+                  </>
+                ),
+                Target: targets.length > 1 && ((s) => s.target),
+                Transport: (s) => <Badge>{s.transport.toUpperCase().replace("ISER", "iSER")}</Badge>,
+                Address: (s) => s.connections.join(", "),
+                Node: (s) => <code>{shortID(s.node)}</code>,
+                Since: (s) => <time>{timestamp(s.started)}</time>,
+              }}
+            />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+const TargetCard = ({ target: t }: { target: Target }) => (
+  <Card
+    title={t.name}
+    actions={
+      <>
+        {t.open && <Badge tone="warning">Open to all</Badge>}
+        <ConnectLink target={t.name} />
+        <GrantAccess target={t.name} />
+        {!t.luns.length && <DeleteTarget target={t.name} />}
+      </>
+    }
+  >
+    <div class="columns split">
+      <div>
+        <Table
+          rows={t.luns}
+          id={(l) => `${l.number}/${l.uuid}`}
+          empty="No LUNs. Map a volume from its page."
+          columns={{
+            LUN: (l) => l.number,
+            Volume: (l) => <VolumeLink name={l.volume} />,
+            Actions: mayChange() && ((l) => <Unmap target={t.name} lun={l.number} volume={l.volume} />),
+          }}
+        />
+      </div>
+      <div>
+        <Table
+          rows={t.acls}
+          id={(a) => a.initiator}
+          empty={t.open ? "No ACL entries." : "No initiator may log in. Grant access to one."}
+          columns={{
+            "Allowed initiator": (a) => a.initiator,
+            Authentication: (a) => (a.mutual_user ? "Mutual CHAP" : a.chap_user ? "CHAP" : "None"),
+            Actions: mayChange() && ((a) => <RevokeAccess target={t.name} initiator={a.initiator} />),
+          }}
+        />
+      </div>
+    </div>
+  </Card>
+);
+
+export function TargetsPage() {
+  const targets = usePoll<Target[]>("v1/targets");
+  const [query, setQuery] = useState("");
+  const matching = (targets.data ?? []).filter((t) =>
+    contains([t.name, ...t.luns.map((l) => l.volume), ...t.acls.map((a) => a.initiator)], query),
+  );
+  const [shown, more] = usePages(matching, 10);
+  return (
+    <>
+      <Heading title="Targets">
+        <Search label="Filter targets" onInput={setQuery} />
+        <CreateTarget />
+      </Heading>
+      <Loaded from={targets}>
+        {() =>
+          shown.length ? (
+            <>
+              {shown.map((t) => (
+                <TargetCard key={t.name} target={t} />
+              ))}
+              {more}
+              <Initiators targets={matching.map((t) => t.name)} />
+            </>
+          ) : (
+            <Card>
+              <Empty>
+                {query
+                  ? "No target matches the filter."
+                  : "No targets yet. Initiators log in to a target to reach its volumes."}
+              </Empty>
+            </Card>
+          )
+        }
+      </Loaded>
+    </>
+  );
+}

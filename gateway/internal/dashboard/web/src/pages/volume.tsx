@@ -1,0 +1,212 @@
+import { useContext } from "preact/hooks";
+import { Unmap, VolumeActions } from "../actions";
+import { url } from "../api";
+import { Chart } from "../chart";
+import { bytes, compact, count, duration, number, percent, shortID } from "../format";
+import { volumeProblems, volumeStatus } from "../health";
+import { usePoll } from "../live";
+import type { History, Overview, Volume } from "../types";
+import {
+  Badge,
+  Card,
+  Empty,
+  Facts,
+  Heading,
+  Loaded,
+  Meter,
+  Problems,
+  Stale,
+  Status,
+  Table,
+  Usage,
+} from "../ui";
+import { ConnectLink, Initiators } from "./targets";
+import { labelsOf } from "./volumes";
+
+const stages = [
+  ["acked", "memory", "Acknowledged", "Confirmed to the initiator"],
+  ["local", "local", "Local", "In the owner's journal"],
+  ["quorum", "quorum", "Quorum", "On a majority of replicas"],
+  ["object", "object", "Object", "In the bucket"],
+] as const;
+
+function Pipeline({ volume: v, member }: { volume: Volume; member: boolean }) {
+  const stale = useContext(Stale);
+  return (
+    <Card title="Write pipeline">
+      <ol class="pipeline">
+        {stages
+          .filter(([mark]) => member || mark !== "quorum")
+          .map(([mark, level, title, place]) => {
+            const { lsn } = v.watermarks[mark];
+            const behind = v.watermarks.acked.lsn - lsn;
+            return (
+              <li key={mark} class={stale ? "neutral" : behind > 0 ? "behind" : "ok"}>
+                <div class="inline">
+                  <h3>{title}</h3>
+                  {v.policy.ack === level && <Badge>ack</Badge>}
+                  {v.policy.flush === level && <Badge>flush</Badge>}
+                </div>
+                <small>{place}</small>
+                <strong>
+                  {stale ? "Unknown" : behind > 0 ? `${count(behind, "write")} behind` : "Up to date"}
+                </strong>
+                <small>Sequence number {number(lsn)}</small>
+              </li>
+            );
+          })}
+      </ol>
+      <p class="footnote">{v.contract}</p>
+    </Card>
+  );
+}
+
+function Charts({ history: { samples } }: { history: History }) {
+  if (!samples.length)
+    return (
+      <Card title="Performance">
+        <Empty>No samples yet. Charts appear a few seconds after the first I/O.</Empty>
+      </Card>
+    );
+  return (
+    <div class="columns">
+      <Chart
+        title="IOPS"
+        samples={samples}
+        series={{ Read: "read_iops", Write: "write_iops" }}
+        format={compact}
+      />
+      <Chart
+        title="Throughput"
+        samples={samples}
+        series={{ Read: "read_bytes_per_second", Write: "write_bytes_per_second" }}
+        format={(n) => `${bytes(n)}/s`}
+        binary
+      />
+      <Chart
+        title="Mean latency"
+        samples={samples}
+        series={{ Read: "read_latency_seconds", Write: "write_latency_seconds" }}
+        format={duration}
+      />
+      <Chart
+        title="Cache hit ratio"
+        samples={samples}
+        series={{ Read: "hit_ratio" }}
+        format={percent}
+        max={1}
+      />
+    </div>
+  );
+}
+
+function Waits({ history: { waits: w } }: { history: History }) {
+  const total = w.journal_seconds + w.replication_seconds + w.s3_seconds + w.backpressure_seconds;
+  if (!total) return <Empty>No command has waited recently.</Empty>;
+  const share = (seconds: number) => (
+    <Meter ratio={seconds / total}>
+      {percent(seconds / total)} ({duration(seconds)})
+    </Meter>
+  );
+  return (
+    <>
+      <Facts
+        of={{
+          Journal: share(w.journal_seconds),
+          Replication: share(w.replication_seconds),
+          S3: share(w.s3_seconds),
+          "Back-pressure": share(w.backpressure_seconds),
+        }}
+      />
+      <p class="footnote">Total time that commands waited in the last {duration(w.window_seconds)}.</p>
+    </>
+  );
+}
+
+function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
+  const history = usePoll<History>(url`v1/volumes/${v.name}/history`);
+  return (
+    <>
+      <Pipeline volume={v} member={member} />
+      <Loaded from={history}>{(h) => <Charts history={h} />}</Loaded>
+      <div class="columns">
+        <Card title="Where latency goes">
+          <Loaded from={history}>{(h) => <Waits history={h} />}</Loaded>
+        </Card>
+        <Card title="Space">
+          <Facts
+            of={{
+              Size: bytes(v.size_bytes),
+              "Dirty data": <Usage used={v.dirty_bytes} total={v.dirty_budget_bytes} />,
+              "In the read cache": bytes(v.cache?.resident_bytes ?? 0),
+              "In the bucket": bytes(v.object_bytes),
+            }}
+          />
+        </Card>
+        <Card title="Replicas">
+          <Table
+            rows={v.replicas ?? []}
+            empty="A standalone node has no replicas."
+            columns={{
+              Node: (r) => <code>{shortID(r.node)}</code>,
+              Role: (r) => (r.node === v.owner ? "Owner" : "Replica"),
+              Status: (r) =>
+                r.in_sync ? (
+                  <Status tone="ok" title="In sync" />
+                ) : (
+                  <Status tone="warning" title="Out of sync" />
+                ),
+              Sequence: (r) => number(r.lsn),
+            }}
+          />
+        </Card>
+        <Card title="Identity">
+          <Facts
+            of={{
+              UUID: <code>{v.uuid}</code>,
+              NAA: <code>{v.naa}</code>,
+              Bucket: <code>{v.bucket.replace(/%3A|%2F/g, decodeURIComponent)}</code>,
+              Labels: labelsOf(v).join(", ") || "None",
+            }}
+          />
+        </Card>
+      </div>
+      <Card title="Mappings">
+        <Table
+          rows={v.mappings}
+          id={(m) => `${m.target}/${m.lun}`}
+          empty="Not mapped. Map the volume to a target so that initiators can use it."
+          columns={{
+            Target: (m) => m.target,
+            LUN: (m) => m.lun,
+            Actions: (m) => (
+              <div class="actions">
+                <ConnectLink target={m.target} />
+                <Unmap {...m} volume={v.name} />
+              </div>
+            ),
+          }}
+        />
+      </Card>
+      <Initiators targets={v.mappings.map((m) => m.target)} />
+    </>
+  );
+}
+
+export function VolumePage({ name, overview: o }: { name: string; overview: Overview }) {
+  const volume = usePoll<Volume>(url`v1/volumes/${name}`, 2_000);
+  const summary = o.volumes.find((v) => v.name === name);
+  // "standby" is another node's view, given when the owner does not answer.
+  const error =
+    volume.error ??
+    (summary?.stale || volume.data?.state === "standby" ? "the owner is not reporting" : undefined);
+  return (
+    <>
+      <Heading title={name} status={summary && <Status {...volumeStatus(summary)} />}>
+        {volume.data && <VolumeActions volume={volume.data} member={o.member} />}
+      </Heading>
+      <Problems list={volumeProblems(summary ? [summary] : [])} />
+      <Loaded from={{ ...volume, error }}>{(v) => <Details volume={v} member={o.member} />}</Loaded>
+    </>
+  );
+}

@@ -1,0 +1,214 @@
+// An operator's session with a three-node cluster. TestDashboardInBrowser runs this script and
+// carries out its requests. ISERGATE_SCREENSHOTS=DIR also saves and checks every page in every look.
+import assert from "node:assert/strict";
+import { createInterface } from "node:readline";
+import axeCore from "axe-core";
+import { launch } from "./browser";
+
+declare const axe: typeof axeCore;
+
+const markup = process.argv[2] ?? assert.fail("run this through TestDashboardInBrowser");
+const screenshots = process.env.ISERGATE_SCREENSHOTS;
+const target = "iqn.2026-11.com.example:databases";
+const pages = {
+  overview: "overview",
+  volumes: "volumes",
+  volume: "volumes/db01",
+  nodes: "nodes",
+  targets: "targets",
+  connect: `targets/${target}`,
+  events: "events",
+  audit: "audit",
+};
+
+const replies = createInterface(process.stdin)[Symbol.asyncIterator]();
+async function ask(request: string): Promise<string> {
+  console.log(request);
+  return (await replies.next()).value;
+}
+
+const browser = await launch();
+const desktop = { width: 1360, height: 860 };
+const page = await browser.newPage({ viewport: desktop });
+const findings: string[] = [];
+page.setDefaultTimeout(90_000);
+page.on("pageerror", (error) => findings.push(String(error)));
+let expectedError: RegExp | undefined; // Chromium logs every failed request
+page.on("console", (m) => {
+  if (m.type() === "error" && !expectedError?.test(m.text()))
+    findings.push(`${m.text()} ${m.location().url}`);
+});
+
+const find = (selector: string, hasText: string | RegExp) => page.locator(selector, { hasText }).first();
+const see = (selector: string, text: string | RegExp = "") => find(selector, text).waitFor();
+const gone = (selector: string, text = "") => find(selector, text).waitFor({ state: "detached" });
+const press = (name: string) => find("button", new RegExp(`^${name}$`)).press("Enter");
+
+async function visit(route: string) {
+  await page.evaluate((r) => {
+    location.hash = `/${r}`;
+  }, route);
+  await page.waitForFunction(
+    (title) => document.title.toLowerCase().startsWith(title),
+    route.replace(/.*\//, ""),
+  );
+  await gone(".loading");
+}
+
+async function fill(fields: Record<string, string>) {
+  for (const [label, value] of Object.entries(fields))
+    await page.getByLabel(label, { exact: true }).fill(value);
+}
+
+async function submit() {
+  await page.locator("dialog button").last().press("Enter");
+  await gone("dialog:not(:has([role=alert]))");
+  assert.deepEqual(await page.locator("dialog [role=alert]").allTextContents(), []);
+}
+
+async function act(button: string, fields: Record<string, string> = {}) {
+  await press(button);
+  await fill(fields);
+  await submit();
+}
+
+/** Checks accessibility, overflow and markup injection. */
+async function inspect(name: string, usualLook = "light") {
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axeCore.source);
+  for (const look of screenshots ? ["phone", "dark", "light"] : [usualLook]) {
+    await page.emulateMedia({ colorScheme: look === "dark" ? "dark" : "light" });
+    await page.setViewportSize(look === "phone" ? { width: 390, height: 800 } : desktop);
+    const found = await page.evaluate(async () => {
+      const { violations } = await axe.run({ resultTypes: ["violations"], preload: false });
+      const list = violations
+        .filter((v) => v.impact === "serious" || v.impact === "critical")
+        .map((v) => `${v.id}: ${v.nodes[0]?.html} ${v.nodes[0]?.failureSummary}`);
+      if (document.documentElement.scrollWidth > innerWidth) list.push("horizontal overflow");
+      if (document.getElementById("injected")) list.push("text became markup");
+      return list;
+    });
+    findings.push(...found.map((f) => `${name}, ${look}: ${f}`));
+    if (screenshots) await page.screenshot({ path: `${screenshots}/${name}-${look}.png`, fullPage: true });
+  }
+}
+
+async function tour(state: string) {
+  for (const [name, route] of Object.entries(pages)) {
+    await visit(route);
+    await inspect(`${state}-${name}`);
+  }
+  await visit("overview");
+}
+
+async function provision() {
+  await page.goto(await ask("isergate dashboard"));
+  await see(".empty", "No volumes yet");
+  assert.doesNotMatch(page.url(), /login/);
+  await press("Create volume");
+  await fill({ Name: "db01", Size: "200" });
+  await inspect("create");
+  await submit();
+  await act("Map", { Target: target });
+  await see("td", target);
+  await ask(`load ${target}`);
+  expectedError = /status of 4/;
+  await press("Resize");
+  await fill({ "New size": "1" });
+  await page.keyboard.press("Enter");
+  await see("dialog [role=alert]", /shrink|grow/);
+  await page.keyboard.press("Escape");
+  await gone("dialog");
+  expectedError = undefined;
+  await act("Resize", { "New size": "500" });
+  await see("dd", "500 GiB");
+  await visit("targets");
+  await act("Grant access", {
+    "Initiator name": "iqn.2026-11.com.example:host2",
+    "CHAP user": "host2",
+    "CHAP secret": "0123456789abcdef",
+  });
+  await see("td", "CHAP");
+  await find("a", "Connect").press("Enter");
+  await see("pre", "iscsiadm");
+  await press("ESXi");
+  await see("pre", "esxcli");
+  await ask("isergate volume create scratch --size 64GiB");
+  await visit("audit");
+  await see("tr", /@login-link.*createVolume/);
+}
+
+async function observe() {
+  await ask("label db01");
+  await visit("volumes/db01");
+  await see("dd", markup);
+  await see("td", markup); // the initiator's alias
+  await page.getByRole("img", { name: /^IOPS, peak [1-9]/ }).waitFor();
+  await see(".chart canvas");
+  await inspect("volume", "phone");
+  await tour("healthy");
+}
+
+async function surviveFaults() {
+  await ask("avoid-owner db01");
+  await page.goto(await ask("isergate dashboard"));
+  await see(".verdict", "All contracts are met");
+  await ask("kill-owner");
+  await see(".problem", /Node \w+ is unreachable.*Next step/);
+  await see(".problem", /Replica out of sync.*db01/);
+  await gone(".problem", "State unknown");
+  await gone(".problem", "Opening");
+  await inspect("node-down");
+  await ask("stop-s3");
+  await see(".problem", new RegExp(`Bucket unreachable.*${markup}`));
+  await (screenshots ? tour("degraded") : inspect("degraded", "dark"));
+  await ask("start-s3");
+  await ask("start-owner");
+  await see(".verdict", "All contracts are met");
+  await see(".tile", "Nodes up3 of 3");
+}
+
+async function maintain() {
+  await visit("volumes/scratch");
+  await press("Change policy");
+  await page.getByLabel("Complete flushes at").selectOption("object");
+  await submit();
+  await see(".pipeline li", "Objectflush");
+  await press("Delete");
+  await fill({ "Type scratch to confirm": "db01" });
+  assert(await find("dialog button", "Delete").isDisabled());
+  await fill({ "Type scratch to confirm": "scratch" });
+  expectedError = /status of (404|503)/; // a poll may overlap the deletion
+  await submit();
+  await see("h1", "Volumes");
+  await gone("td", "scratch");
+  expectedError = undefined;
+  await visit("nodes");
+  await act("Drain");
+  await see(".badge", "Draining");
+  await act("Undrain");
+  await visit("overview");
+}
+
+async function loseConnectionAsViewer() {
+  await press("Log out");
+  await fill({ "API token": await ask("isergate token create oncall --role viewer") });
+  await inspect("login", "dark");
+  await press("Log in");
+  await see(".verdict", "All contracts are met");
+  assert.equal(await page.locator("main button").count(), 0);
+  expectedError = /net::ERR_/;
+  await ask("kill-watched");
+  await see(".notice", "Stale data");
+  assert.equal(await page.locator(".ok").count(), 0, "stale data is shown as healthy");
+  await inspect("stale", "phone");
+}
+
+try {
+  for (const step of [provision, observe, surviveFaults, maintain, loseConnectionAsViewer]) await step();
+  assert.deepEqual(findings, []);
+} catch (error) {
+  console.error(error, findings, await page.innerText("body"));
+  process.exitCode = 1;
+}
+await browser.close();
+process.exit();

@@ -1,0 +1,62 @@
+import assert from "node:assert/strict";
+import test from "node:test";
+import { problems, verdict, volumeStatus } from "../src/health";
+import type { Overview, VolumeSummary } from "../src/types";
+
+const healthy = {
+  name: "db",
+  state: "available",
+  contract_met: true,
+  replicas: 3,
+  replicas_in_sync: 3,
+  rpo_seconds: 2,
+} as VolumeSummary;
+const overview = (...volumes: VolumeSummary[]): Overview => ({
+  time: "",
+  member: true,
+  health: "working",
+  nodes: [],
+  events: [],
+  operations: [],
+  volumes,
+});
+
+const cases: [Partial<VolumeSummary>, string, string][] = [
+  [{}, "Healthy", "ok"],
+  [{ stale: true }, "State unknown", "critical"],
+  [{ state: "fenced" }, "Not served", "critical"],
+  [{ state: "from a later version" }, "Not served", "critical"],
+  [{ bucket_damage: "1 object" }, "Bucket damaged", "critical"],
+  [{ contract_met: false, writers_slowed: true }, "Contract not met", "critical"],
+  [{ bucket_down_since: "now" }, "Bucket unreachable", "warning"],
+  [{ destage_failing_since: "now" }, "Uploads failing", "warning"],
+  [{ writers_slowed: true }, "Writes throttled", "warning"],
+  [{ full_in_seconds: 0 }, "Cache filling", "warning"],
+  [{ rpo_seconds: 301 }, "Uploads behind", "warning"],
+  [{ replicas_in_sync: 2 }, "Replica out of sync", "warning"],
+];
+for (const [change, title, tone] of cases) {
+  test(title, () => {
+    const volume = { ...healthy, ...change };
+    assert.equal(volumeStatus(volume).title, title);
+    assert.equal(verdict(problems(overview(healthy, volume)), false).tone, tone);
+  });
+}
+
+test("one cause is one problem, and lost quorum comes first", () => {
+  const lost = { ...healthy, stale: true, state: "standby" };
+  const found = problems({ ...overview(lost, lost), health: "cut off" });
+  assert.deepEqual(
+    found.map((p) => p.title),
+    ["No quorum", "State unknown"],
+  );
+});
+
+test("lost writes are a problem for an hour", () => {
+  const events = [
+    { time: "2026-01-01T03:00:00Z", severity: "error", type: "writes_lost", volume: "db", text: "" },
+  ];
+  const toneAt = (time: string) => verdict(problems({ ...overview(healthy), events, time }), false).tone;
+  assert.equal(toneAt("2026-01-01T03:59:00Z"), "critical");
+  assert.equal(toneAt("2026-01-01T04:01:00Z"), "ok");
+});
