@@ -13,17 +13,9 @@ import (
 // put it, the cluster soon ends this node's role, and with it ctx. If another site has restored or
 // purged the volume, nothing in the cluster ever will, so the volume is marked as fenced here.
 func (v *Volume) identifySuccessor(ctx context.Context) {
-	v.mu.RLock()
-	lineage := v.generation / volumelog.LineageStride
-	v.mu.RUnlock()
 	for wait := turnFirst; v.over() == nil; wait = min(2*wait, turnMost) {
 		// A restore fences first and opens its epoch later, so one look is not enough.
-		newest, err := volumelog.Newest(ctx, v.bucket(), v.id)
-		if err == nil && newest != nil && newest.Generation/volumelog.LineageStride > lineage {
-			err = fmt.Errorf("%w: node %s has restored it", volumelog.ErrSuperseded, newest.Writer.Node)
-		}
-		if errors.Is(err, volumelog.ErrSuperseded) || errors.Is(err, volumelog.ErrPurged) {
-			v.stop(StateFenced, fmt.Errorf("%w: %w", ErrFenced, err))
+		if errors.Is(v.fenceIfSuperseded(ctx), ErrFenced) {
 			return
 		}
 		select {
@@ -32,4 +24,29 @@ func (v *Volume) identifySuccessor(ctx context.Context) {
 		case <-time.After(wait):
 		}
 	}
+}
+
+// CheckOwner asks the bucket whether another site has restored or purged the volume, which an idle
+// volume would not notice. If so, it fences the volume and returns ErrFenced. Any other error
+// leaves the question open.
+func (v *Volume) CheckOwner(ctx context.Context) error {
+	if err := v.serving(); err != nil { // only a served volume knows its generation
+		return err
+	}
+	return v.fenceIfSuperseded(ctx)
+}
+
+func (v *Volume) fenceIfSuperseded(ctx context.Context) error {
+	v.mu.RLock()
+	lineage := v.generation / volumelog.LineageStride
+	v.mu.RUnlock()
+	newest, err := volumelog.Newest(ctx, v.bucket(), v.id)
+	if err == nil && newest != nil && newest.Generation/volumelog.LineageStride > lineage {
+		err = fmt.Errorf("%w: node %s has restored it; restore the volume to take it back", volumelog.ErrSuperseded, newest.Writer.Node)
+	}
+	if errors.Is(err, volumelog.ErrSuperseded) || errors.Is(err, volumelog.ErrPurged) {
+		err = fmt.Errorf("%w: %w", ErrFenced, err)
+		v.stop(StateFenced, err)
+	}
+	return err
 }

@@ -42,9 +42,13 @@ type DamagedObject struct {
 
 // Verify reads every object that the volume needs from its bucket and updates the known damage.
 // Damage to checkpoints, and to objects without live data, is repaired with a new checkpoint. Only
-// the owner can verify. The error is ErrBucketDamaged only if the damage stops all uploads.
+// the owner can verify. The error is ErrBucketDamaged only if the damage stops all uploads. It is
+// ErrFenced if CheckOwner finds a newer owner.
 func (v *Volume) Verify(ctx context.Context) (result Verification, err error) {
 	err = v.inWatcher(ctx, func(ctx context.Context) error {
+		if err := v.CheckOwner(ctx); err != nil && !isUnreadable(err) { // damage is handled below
+			return err
+		}
 		live, err := v.liveObjects(ctx)
 		if err != nil {
 			return err

@@ -26,6 +26,9 @@ If objects are missing, the restore names the first one and fails without fencin
 --all restores every volume of the bucket that this site does not have. That includes deleted volumes
 that were not purged, and those of any other site that shares the bucket and prefix.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			if all && r.AllowLoss {
+				return api.Errorf(api.CodeInvalid, "--allow-loss applies to one volume at a time: run --all without it, then use --volume for each that fails")
+			}
 			if all {
 				return c.restoreAll(ctx, node, r)
 			}
@@ -46,7 +49,7 @@ that were not purged, and those of any other site that shares the bucket and pre
 		panic(err) // the flag is defined above
 	}
 	cmd.MarkFlagsOneRequired("volume", "all")
-	for _, single := range []string{"volume", "as", "allow-loss"} {
+	for _, single := range []string{"volume", "as"} {
 		cmd.MarkFlagsMutuallyExclusive("all", single)
 	}
 	return cmd

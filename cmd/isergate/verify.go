@@ -31,7 +31,8 @@ stays online. The exit code is 1 if there is damage whose loss has not been acce
 				fmt.Fprintf(w, "Checked %s: %d damaged.\n", units.Count(int64(result.Objects), "object"), len(result.Damaged))
 			})
 			if err == nil && slices.ContainsFunc(result.Damaged, func(o api.DamagedObject) bool { return !o.Accepted }) {
-				err = fmt.Errorf("bucket damaged: put the objects back, overwrite their data, or run \"isergate volume accept-loss %s\"", args[0])
+				err = fmt.Errorf("bucket damaged: put the objects back, or read and rewrite the listed ranges from an initiator, "+
+					"which saves what is still in the read cache; only then run \"isergate volume accept-loss %s\"", args[0])
 			}
 			return err
 		}),

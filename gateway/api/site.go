@@ -16,7 +16,8 @@ type SiteService interface {
 	// ImportConfig adds what an export has and the site lacks. It removes nothing, weakens no
 	// policy, and can be repeated.
 	ImportConfig(ctx context.Context, r ImportConfig) (Imported, error)
-	// Restorable returns a restore request for each volume of a bucket that the site lacks.
+	// Restorable returns a restore request for each volume of a bucket that the site lacks, or
+	// has lost to a newer owner. The latter fails until the volume is deleted here.
 	Restorable(ctx context.Context, bucket string) ([]RestoreVolume, error)
 }
 

@@ -27,6 +27,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	if err != nil {
 		return api.Restored{}, err
 	}
+	if local, stale := a.staleCopy(ctx, found); stale {
+		return api.Restored{}, a.refuseStale(ctx, local, url)
+	}
 	name := r.As
 	if name == "" {
 		name = found.Name
@@ -102,6 +105,9 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 	state, out := a.opt.Catalog.State(), []api.RestoreVolume{}
 	for _, v := range found {
 		if state.VolumeByID(v.ID) != nil {
+			if local, stale := a.staleCopy(ctx, v); stale {
+				out = append(out, api.RestoreVolume{From: url, Volume: local.UUID, As: local.Name})
+			}
 			continue
 		}
 		name := cmp.Or(v.Name, "unnamed")

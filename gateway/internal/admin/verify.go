@@ -47,7 +47,7 @@ func (a *Service) checkDamage(name, action string, f func(*cache.Volume, *catalo
 	if err := f(engine, v.Entry()); errors.Is(err, cache.ErrBucketDamaged) {
 		return conflict("cannot %s volume %s: %w: put the object back, or delete the volume with --lost and restore it with --allow-loss", action, v.Name(), err).Because(api.ReasonBucketDamaged)
 	} else if err != nil {
-		return api.Errorf(api.CodeUnavailable, "cannot %s volume %s: %w", action, v.Name(), err)
+		return api.Errorf(api.CodeUnavailable, "cannot %s volume %s: %w%s", action, v.Name(), explainStandby(v, err), fencedHint(v))
 	}
 	return nil
 }

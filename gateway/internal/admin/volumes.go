@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -189,6 +190,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	}
 	if err == nil && (r.Ack != nil || r.Flush != nil || r.OnUnmet != nil || r.DirtyBudgetBytes != nil) {
 		err = v.ChangePolicy(change)
+	}
+	if errors.Is(err, cache.ErrStandby) {
+		err = fmt.Errorf("cannot change volume %s: %w", v.Name(), explainStandby(v, err))
 	}
 	if err != nil {
 		return api.Volume{}, err

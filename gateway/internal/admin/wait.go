@@ -46,6 +46,7 @@ func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume)
 	err = engine.Wait(waiting, level)
 	if err == nil && level == cache.Object {
 		a.opt.Buckets.Ask(waiting, v.Entry().Bucket) // if nothing was dirty, nobody asked it
+		err = a.checkOwners(waiting, v)
 	}
 	state := a.opt.Catalog.State()
 	if err == nil {
@@ -64,7 +65,7 @@ func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume)
 		}
 		return api.Volume{}, api.Errorf(api.CodeTimeout, "volume %s did not reach level %s in %s, with %s remaining%s", v.Name(), level, timeout, units.Size(d.DirtyBytes).Human(), why)
 	}
-	return api.Volume{}, fmt.Errorf("volume %s: %w%s", v.Name(), err, fencedHint(v))
+	return api.Volume{}, fmt.Errorf("volume %s: %w%s", v.Name(), explainStandby(v, err), fencedHint(v))
 }
 
 // fencedHint says where it is said how a volume that is fenced is taken back; it is empty for others.
@@ -73,6 +74,13 @@ func fencedHint(v *volume.Volume) string {
 		return ""
 	}
 	return fmt.Sprintf("; for steps to take volume %s back, run: isergate volume show %s", v.Name(), v.Name())
+}
+
+func (a *Service) fencedHints() (hints string) {
+	for _, v := range a.opt.Volumes.All() {
+		hints += fencedHint(v)
+	}
+	return hints
 }
 
 // Drain implements api.Service.
@@ -84,17 +92,16 @@ func (a *Service) Drain(ctx context.Context) error {
 	if errors.Is(err, cache.ErrKept) {
 		return api.Errorf(api.CodeUnavailable, "all acknowledged writes are in the buckets, but the journal was not emptied: %w", err)
 	} else if err != nil {
-		hints := ""
-		for _, v := range a.opt.Volumes.All() {
-			hints += fencedHint(v)
-		}
-		return api.Errorf(api.CodeUnavailable, "some writes were not uploaded: %w%s", err, hints)
+		return api.Errorf(api.CodeUnavailable, "some writes were not uploaded: %w%s", err, a.fencedHints())
 	}
 	var asked sync.WaitGroup
 	for _, b := range a.opt.Buckets.InUse(a.opt.Catalog.State()) { // if nothing was dirty, nobody asked them
 		asked.Go(func() { a.opt.Buckets.Ask(ctx, b.URL) })
 	}
 	asked.Wait()
+	if err := a.checkOwners(ctx, a.opt.Volumes.All()...); err != nil {
+		return api.Errorf(api.CodeUnavailable, "%w%s", err, a.fencedHints())
+	}
 	a.opt.Events.Emit("info", "drained", uuid.Nil, "all acknowledged writes are in the buckets")
 	return nil
 }

@@ -3,6 +3,7 @@ package buckets
 import (
 	"context"
 	"fmt"
+	"os"
 	"sync"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -110,6 +111,9 @@ func (m *missingDir) Close() error {
 // CheckExists refuses a directory in which opening a bucket would make a new one.
 func CheckExists(location objectstore.Location) error {
 	if location.Scheme == "file" && isMissing(location.Dir) {
+		if entries, _ := os.ReadDir(location.Dir); len(entries) > 0 {
+			return api.Errorf(api.CodeNotFound, "there is no bucket at %s: the directory has no readable FORMAT file: check the path, or finish copying the bucket", location)
+		}
 		return api.Errorf(api.CodeNotFound, "there is no bucket at %s: the directory is missing or empty", location)
 	}
 	return nil

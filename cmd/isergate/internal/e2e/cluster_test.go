@@ -54,3 +54,17 @@ func TestOwnerKilled(t *testing.T) {
 	c.all[0].run("lun", "map", crashTarget, "crash")
 	c.owner("crash").verify(h, 0, oracle.KeepAcked)
 }
+
+func TestVolumeCommandsReportNoQuorum(t *testing.T) {
+	t.Parallel()
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil)
+	c.create()
+	owner := c.owner("crash")
+	for _, g := range c.all {
+		if g != owner {
+			g.kill()
+		}
+	}
+	c.until("the owner's lease ends", func() bool { return owner.show("crash").State == "standby" })
+	owner.fails(exitFailed, "no quorum", "volume", "resize", "crash", "1GiB")
+}

@@ -222,3 +222,42 @@ func TestPurgeOfLostVolumes(t *testing.T) {
 		t.Errorf("a purged volume is listed:\n%s", list)
 	}
 }
+
+func TestIdleVolumeLearnsOfRestoreElsewhere(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, func(t *testing.T, g, other *gatewayProcess, clustered bool) {
+		all := []string{"volume", "restore", "--all", "--from", g.bucket()}
+		fails := func(want string, command []string) {
+			t.Helper()
+			if r := g.try(command...); r.code != exitFailed || !strings.Contains(r.stderr, want) {
+				t.Errorf("isergate %q: want %q in %+v", command, want, r)
+			}
+		}
+		for name, command := range map[string][]string{
+			"a": all, "d": {"drain"}, "v": {"volume", "verify", "v"}, "w": {"volume", "wait", "w", "--level", "object"},
+		} {
+			if clustered && name == "d" {
+				continue // another node may own the volume
+			}
+			g.run("volume", "create", name, "--size", "8M")
+			g.run("volume", "wait", name, "--level", "object")
+			g.run(command...)
+			other.run("volume", "restore", "--from", g.bucket(), "--volume", name)
+			fails("newer owner", command)
+			if state := g.show(name).State; state != "fenced" {
+				t.Errorf("%s after %q", state, command)
+			}
+			fails("isergate volume delete "+name, all)
+			g.run("volume", "delete", name)
+			g.run(all...)
+			g.run(command...)
+		}
+	})
+}
+
+func TestRestoreMistakesAreExplained(t *testing.T) {
+	t.Parallel()
+	g := newGateway(t).start()
+	g.fails(exitUsage, "use --volume", "volume", "restore", "--all", "--allow-loss", "--from", g.bucket())
+	g.fails(exitFailed, "FORMAT", "bucket", "inspect", "file://"+g.dir)
+}

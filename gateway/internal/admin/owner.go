@@ -1,0 +1,83 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	ownerCheckTimeout  = 10 * time.Second
+	ownerCheckParallel = 16
+)
+
+// checkOwners fences the volumes that another site has taken over, and returns the error of the
+// first. An unreachable bucket is not an error.
+func (a *Service) checkOwners(ctx context.Context, volumes ...*volume.Volume) error {
+	ctx, cancel := context.WithTimeout(ctx, ownerCheckTimeout)
+	defer cancel()
+	var checks sync.WaitGroup
+	fenced, slots := make([]error, len(volumes)), make(chan struct{}, ownerCheckParallel)
+	for i, v := range volumes {
+		engine := v.Engine()
+		if down, _ := a.opt.Buckets.Outage(v.Entry().Bucket); engine == nil || down != nil || v.Entry().Deleting != nil || ctx.Err() != nil {
+			continue
+		}
+		slots <- struct{}{}
+		checks.Go(func() {
+			defer func() { <-slots }()
+			if err := engine.CheckOwner(ctx); errors.Is(err, cache.ErrFenced) {
+				fenced[i] = err
+			}
+		})
+	}
+	checks.Wait()
+	return cmp.Or(fenced...)
+}
+
+// staleCopy reports whether this site has a volume of a bucket, but has lost it to a newer owner.
+func (a *Service) staleCopy(ctx context.Context, stored volumelog.VolumeInfo) (local api.Volume, stale bool) {
+	local, err := a.describeAtOwner(ctx, stored.ID)
+	if err != nil {
+		return local, false
+	}
+	state := cache.State(local.State)
+	served := state == cache.StateAvailable || state == cache.StateDegraded // so its generation is current
+	return local, state == cache.StateFenced || served && stored.Generation/volumelog.LineageStride > local.Generation/volumelog.LineageStride
+}
+
+// refuseStale explains why a stale volume cannot be restored from a bucket yet. If that is the
+// volume's own bucket, and not a copy, it has the volume fenced.
+func (a *Service) refuseStale(ctx context.Context, local api.Volume, from string) error {
+	why := "a newer owner has restored it: unmap it and delete it here with --lost, which discards its dirty data, then restore it"
+	if owner, release, err := Router(a).Owner(local.UUID); err == nil {
+		defer release()
+		if verifier, ok := owner.(api.Verifier); ok && local.Bucket == from {
+			_, _ = verifier.VerifyVolume(ctx, local.UUID) // fences it before reading any data
+			if now, err := owner.Volume(ctx, local.UUID); err == nil && cache.State(now.State) == cache.StateFenced {
+				why = now.Reason
+			}
+		}
+	}
+	return conflict("volume %s already exists here, but is out of date: %s", local.Name, why).Because(api.ReasonAlreadyExists)
+}
+
+// explainStandby replaces cache.ErrStandby with its cause. It returns other errors unchanged.
+func explainStandby(v *volume.Volume, err error) error {
+	switch {
+	case !errors.Is(err, cache.ErrStandby):
+		return err
+	case !v.Copy.Leased():
+		return api.Errorf(api.CodeUnavailable, "no quorum: a majority of the nodes must be online; see \"isergate cluster list\"").Because(api.ReasonNoQuorum)
+	case v.Copy.Orphaned():
+		return api.Errorf(api.CodeUnavailable, "no in-sync replica is online: bring one back").Because(api.ReasonNoReplica)
+	}
+	return api.Errorf(api.CodeUnavailable, "the volume is changing owner: retry")
+}
