@@ -280,7 +280,7 @@ func Advice(err error) string {
 	case ClassFenced:
 		return "Another writer created this object: make sure that only one gateway serves the volume."
 	case ClassNotFound:
-		return "The object is not in the bucket: check the prefix in the bucket URL."
+		return "The object is not in the bucket: check the prefix in the bucket URL, and that endpoint= does not include the bucket name."
 	case ClassDenied:
 		return "The store refused the credentials or denied permission: check the AWS credential chain (environment, profile, role) and the policy for GetObject, PutObject, DeleteObject and ListBucket; the gateway keeps trying."
 	case ClassCorrupt:

@@ -38,6 +38,11 @@ func (u UploadOptions) Validate() error {
 	if class := strings.ToUpper(u.StorageClass); class == "GLACIER" || class == "DEEP_ARCHIVE" {
 		faults = append(faults, fmt.Errorf("storage_class %s would make volumes unreadable: use a class with immediate access, such as STANDARD_IA", class))
 	}
+	// Stores may define their own classes, so only a misspelling of a known one is refused.
+	meant := types.StorageClass(strings.ToUpper(strings.ReplaceAll(u.StorageClass, "-", "_")))
+	if string(meant) != u.StorageClass && slices.Contains(meant.Values(), meant) {
+		faults = append(faults, fmt.Errorf("storage_class %q is spelled %s", u.StorageClass, meant))
+	}
 	if len(faults) > 0 {
 		return joinFaults(faults)
 	}

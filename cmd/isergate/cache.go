@@ -37,6 +37,9 @@ command is interrupted. The data may be evicted later, unless the volume is pinn
 				return fmt.Errorf("prefetch of volume %s: %w", args[0], err)
 			}
 		}
+		if v.Cache.PinError != "" && !cancel {
+			return fmt.Errorf("volume %s could not be pinned, so prefetched data may be evicted: %s", v.Name, v.Cache.PinError)
+		}
 		return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Prefetch of volume %s: %s.\n", v.Name, prefetchState(v)) })
 	})
 	return cmd

@@ -88,6 +88,10 @@ func (c *cli) doctorConfig(ctx context.Context, file, dataDir string) (config.Co
 			settings.Bucket.URL, settings.Bucket.SingleWriter = s.Bucket.URL, s.Bucket.SingleWriter
 		}
 		settings.DataDir = s.DataDir
+		if file == "" { // the defaults need not be what it runs with
+			settings.Cache.Journal, settings.Cache.ReadCache = 0, 0
+			c.warn("the gateway's cache sizes are unknown and left out of the checks: pass its file with --config")
+		}
 	}
 	return settings, nil
 }

@@ -44,6 +44,13 @@ included only with --passphrase-file, which encrypts them. Keep the export outsi
 		if export.Secrets == nil && slices.ContainsFunc(export.Targets, usesCHAP) {
 			c.warn("CHAP secrets are not included: export them with --passphrase-file")
 		}
+		for _, t := range export.Targets {
+			for _, acl := range t.ACLs {
+				if acl.Rotating && export.Secrets != nil {
+					c.warn("%s is rotating its CHAP secret at %s, and only the new secret is exported: update the host before you import this file", acl.Initiator, t.Name)
+				}
+			}
+		}
 		text, err := json.MarshalIndent(export, "", "  ")
 		if err != nil {
 			return err

@@ -52,7 +52,8 @@ func printOtherBuckets(w io.Writer, buckets []api.BucketUse) {
 			continue
 		}
 		row(w, "Other bucket", b.URL)
-		row(w, "", "WARNING: not the configured bucket, but used by "+shorten(list(b.Volumes), 120)+`; see "isergate bucket repoint --help"`)
+		row(w, "", "WARNING: not the configured bucket, but used by "+shorten(list(b.Volumes), 120))
+		row(w, "", `If the volumes belong there, set bucket.url to it and restart; otherwise see "isergate bucket repoint --help"`)
 		if b.Since != nil {
 			row(w, "", shorten("UNREACHABLE since "+when(b.Since)+": "+b.Error, 280))
 		}

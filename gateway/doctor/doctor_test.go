@@ -96,6 +96,7 @@ func TestProblems(t *testing.T) {
 		"damaged":               func() { v.BucketDamage = "object missing" },
 		"destage failing":       func() { v.DestageFailing = &now },
 		"writes throttled":      func() { v.WritersSlowed = true },
+		"pin failed":            func() { v.Cache.PinError = "no room" },
 		"out of sync":           func() { v.Replicas[0].InSync = false },
 	} {
 		s, c = api.Status{State: api.Serving}, api.Cluster{Nodes: []api.ClusterNode{{Alive: true}}}

@@ -68,6 +68,9 @@ func volumeProblems(v api.Volume) (wrong []string) {
 	if v.BucketDamage != "" {
 		wrong = append(wrong, "bucket copy damaged")
 	}
+	if v.Cache.PinError != "" {
+		wrong = append(wrong, "pin failed")
+	}
 	if v.WritersSlowed {
 		wrong = append(wrong, "writes throttled")
 	}

@@ -46,7 +46,8 @@ func (b *Set) WarnOfMismatch() {
 	for _, other := range b.InUse(b.catalog().State())[1:] {
 		names, id := b.volumesOf(other.URL)
 		b.events.Emit("warning", "bucket_mismatch", id, fmt.Sprintf(
-			"the configured bucket is %s, but these volumes use %s: %s; if the bucket has moved, run: isergate bucket repoint --from %s --to %s",
+			"the configured bucket is %s, but these volumes use %s: %s; if they belong there, set bucket.url (or --bucket) to it and restart; "+
+				"if they should use the configured bucket, run: isergate bucket repoint --from %s --to %s",
 			b.Main, other.URL, names, Quote(other.URL), Quote(b.Main)))
 	}
 }

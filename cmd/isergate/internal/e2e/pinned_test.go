@@ -102,6 +102,19 @@ func TestPrefetchAndPin(t *testing.T) {
 	}
 }
 
+func TestPinThatNoLongerFits(t *testing.T) {
+	t.Parallel()
+	g := newGateway(t)
+	g.setReadCache("128MiB")
+	g.start().run("volume", "create", "v", "--size", "80MiB")
+	g.run("volume", "set", "v", "--cache", "pinned")
+	g.stop()
+	g.setReadCache("64MiB")
+	g.start().fails(exitFailed, "needs 80 MiB", "volume", "prefetch", "v")
+	wantWords(t, g.try("status", "--check").stderr, "pin failed")
+	wantWords(t, g.try("doctor").stdout, "pin failed", "768 MiB needed")
+}
+
 func TestPinnedReplicas(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io")

@@ -71,6 +71,7 @@ func rotateCHAP(t *testing.T, c *nodes) {
 	g.fails(exitUsage, "both directions", rotate(old+"-mutual", next)...)
 	g.run(rotate(next, next)...)
 	g.run(rotate(next, next)...) // a retry must not displace the old secret
+	wantWords(t, g.try("config", "export", "--passphrase-file", g.secretFile(third)).stderr, "only the new secret")
 	g.fails(exitFailed, "in progress", rotate(third, third)...)
 	if list := g.run("acl", "list", strings.ToUpper(target)); !strings.Contains(list, "rotating") {
 		t.Errorf("acl list:\n%s", list)
