@@ -416,8 +416,13 @@ func (c *Config) completeBucket(fault faultFunc) {
 			fault("bucket.url", "%s", strings.TrimPrefix(err.Error(), objectstore.ErrInvalid.Error()+": bucket URL: "))
 		}
 	}
-	if err := c.Bucket.Upload().Validate(); err != nil {
-		fault("bucket", "%v", err)
+	if err := (objectstore.UploadOptions{SSE: c.Bucket.SSE}).Validate(); err != nil {
+		fault("bucket.sse", "%v", err)
+	} else if err := (objectstore.UploadOptions{SSE: c.Bucket.SSE, KMSKeyID: c.Bucket.SSEKMSKeyID}).Validate(); err != nil {
+		fault("bucket.sse_kms_key_id", "%v", err)
+	}
+	if err := (objectstore.UploadOptions{StorageClass: c.Bucket.StorageClass}).Validate(); err != nil {
+		fault("bucket.storage_class", "%v", err)
 	}
 	if c.Bucket.Requests == 0 {
 		c.Bucket.Requests = 32
