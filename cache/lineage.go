@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -26,6 +27,14 @@ import (
 // olderThan reports whether the journal lacks what it held when a home map was saved.
 func (r *replayed) olderThan(m homeMeta) bool {
 	return r.standing == nil && (m.Epoch > r.epoch || m.Generation > r.generation || max(m.LSN, m.Journaled) > r.last)
+}
+
+// contradicts reports whether the journal holds another write than the home map under one LSN. A
+// write is uploaded in its own epoch or a later one, never in an earlier one.
+func (r *replayed) contradicts(m homeMeta) bool {
+	return slices.ContainsFunc(r.recs, func(p pending) bool {
+		return LSN(p.rec.LSN) <= m.LSN && p.rec.Epoch > m.Position.Epoch
+	})
 }
 
 // verdict is what the home map and the bucket say of the journal's records of a volume.
@@ -187,12 +196,12 @@ func (e *Engine) exportRecords(ctx context.Context, dir string, recs []pending) 
 	return vfs.WriteFile(e.opt.FS, filepath.Join(dir, "index"), index.Bytes(), 0o600)
 }
 
-// saveJournalEnd saves the home map at shutdown, so that it exposes any older copy of the journal.
-// In a cluster the other nodes do that.
+// saveJournalEnd saves the home map at shutdown, so that it exposes any older copy of the journal
+// or of the bucket. In a cluster the other nodes do that.
 func (v *Volume) saveJournalEnd(ctx context.Context) {
 	v.destage.apply.Lock()
 	defer v.destage.apply.Unlock()
-	if v.replicated || v.home.saved.Journaled == v.local.get().LSN {
+	if v.replicated || v.home.saved.Journaled == v.local.get().LSN && v.home.saved.Position == v.home.at.Position {
 		return
 	}
 	if err := v.saveHome(ctx); err != nil {

@@ -301,6 +301,42 @@ func TestJournalThatForgotTheVolume(t *testing.T) {
 	})
 }
 
+// A gateway and its bucket are cloned, both go on, and one gets the other's journal.
+func TestJournalOfAClone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := eras(t)["current"]
+		clone := combine(t, w, w, w)
+		w.run(t, func(v *Volume, _ *eventTrail) {
+			put(t, v, 0, 4096, 7)
+			succeed(t, v.Wait(t.Context(), Object))
+		})
+		clone.run(t, func(*Volume, *eventTrail) {})
+		clone.run(t, func(v *Volume, _ *eventTrail) {
+			put(t, v, 4096, 4096, 8)
+			put(t, v, 8192, 4096, 9)
+		})
+		combine(t, clone, w, w).run(t, func(v *Volume, _ *eventTrail) {
+			if v.Status().State != StateFailed {
+				t.Errorf("serves %s, a mixture of 746 and 589", firstBlocks(t, v))
+			}
+		})
+	})
+}
+
+// A run that only uploads must remember that, or the next would fence an incomplete bucket copy.
+func TestCleanStopRemembersUploads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := eras(t)["current"]
+		before := combine(t, w, w, w)
+		w.run(t, func(v *Volume, _ *eventTrail) { succeed(t, v.Wait(t.Context(), Object)) })
+		combine(t, w, w, before).run(t, func(v *Volume, _ *eventTrail) {
+			if v.Status().BucketDamage == "" {
+				t.Error("the incomplete bucket was continued")
+			}
+		})
+	})
+}
+
 func TestRestoreOverOrphanedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := eras(t)["current"]

@@ -255,6 +255,7 @@ func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 	case (r.open || !r.seen && !e.clean) && cfg.Policy.Effective(cfg.WriteThrough).Ack == Memory:
 		lost = fmt.Sprintf("the node stopped without closing the journal: writes after LSN %d that were acknowledged at memory and not flushed may be lost", max(r.last, meta.LSN))
 	}
+	known = known && !r.contradicts(meta) // the bucket decides which of the two is wrong
 	if lost != "" {
 		v.generation++
 	}
