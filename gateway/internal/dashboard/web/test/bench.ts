@@ -4,11 +4,12 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { request } from "node:http";
 import { tmpdir } from "node:os";
 import { promisify } from "node:util";
 import { launch } from "./browser";
 
-const volumes = 1000;
+const volumes = Number(process.env.VOLUMES ?? 1000);
 const rounds = Number(process.env.ROUNDS ?? 6);
 const target = "iqn.2026-11.io.isergate:bench";
 const binary = process.argv[2] ?? "isergate";
@@ -21,6 +22,12 @@ async function isergate(command: string) {
     `--api=unix:${dir}/data/api.sock`,
   ]);
   return JSON.parse(stdout);
+}
+
+async function createVolume(name: string) {
+  const sent = request({ socketPath: `${dir}/data/api.sock`, method: "POST", path: "/v1/volumes" });
+  const [response] = await once(sent.end(JSON.stringify({ name, size_bytes: 2 ** 30 })), "response");
+  if (response.resume().statusCode !== 200) throw new Error(`cannot create ${name}: ${response.statusCode}`);
 }
 
 function report(what: string, values: number[]) {
@@ -50,7 +57,7 @@ try {
     (await isergate(`bench iscsi://${portals[0].listen}/${target}/0 --depth 32 ${options}`)).iops;
   await isergate(`volume create bench --size 16MiB --target ${target}`);
   await bench("--rw write --bs 64KiB --time 1s");
-  for (let i = 1; i < volumes; i++) await isergate(`volume create v${i} --size 1GiB`);
+  for (let i = 1; i < volumes; i++) await createVolume(`v${i}`);
 
   const page = await browser.newPage();
   await page.goto((await isergate("dashboard")).url);
@@ -63,9 +70,7 @@ try {
       await page.goto("about:blank");
       if (state === "open") {
         await page.goto(overview, { waitUntil: "commit" });
-        const shown = await page.waitForFunction(
-          () => document.querySelector(".tile")?.textContent?.includes("of 1,000") && performance.now(),
-        );
+        const shown = await page.waitForFunction(() => document.querySelector("td a") && performance.now());
         loads.push(Number(await shown.jsonValue()));
       }
       await page.waitForTimeout(500); // keeps the navigation's CPU time out of the measurement

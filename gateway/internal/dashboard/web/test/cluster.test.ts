@@ -199,6 +199,7 @@ async function loseConnectionAsViewer() {
   expectedError = /net::ERR_/;
   await ask("kill-watched");
   await see(".notice", "Stale data");
+  await see(".tile", "Nodes upUnknown");
   assert.equal(await page.locator(".ok").count(), 0, "stale data is shown as healthy");
   await inspect("stale", "phone");
 }

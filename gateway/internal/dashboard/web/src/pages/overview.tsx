@@ -7,23 +7,18 @@ import { Card, Heading, Icon, Meter, Problems, Stale, Table } from "../ui";
 import { EventTable } from "./logs";
 import { bySeverity, VolumeTable } from "./volumes";
 
-const Tile = ({
-  label,
-  value,
-  note,
-  tone,
-}: {
-  label: string;
-  value: string;
-  note: string;
-  tone: Tone | false;
-}) => (
-  <section class={`card tile ${tone || ""}`}>
-    <h2>{label}</h2>
-    <strong>{value}</strong>
-    <small>{note}</small>
-  </section>
-);
+function Tile(props: { label: string; value: string; note: string; tone: Tone | false }) {
+  const { value, note, tone } = useContext(Stale)
+    ? { value: "Unknown", note: `Last seen: ${props.value}`, tone: "neutral" }
+    : props;
+  return (
+    <section class={`card tile ${tone || ""}`}>
+      <h2>{props.label}</h2>
+      <strong>{value}</strong>
+      <small>{note}</small>
+    </section>
+  );
+}
 
 function Tiles({ overview: o }: { overview: Overview }) {
   const known = o.volumes.filter((v) => !v.stale);
