@@ -60,7 +60,9 @@ func (w *Writer) PutSettings(ctx context.Context, s Settings) error {
 		return err
 	}
 	key := settingsPrefix(w.id) + Position{r.Epoch, r.Revision}.path()
-	if err := putOnce(ctx, w.b, key, body); err != nil {
+	if err := putOnce(ctx, w.b, key, body); errors.Is(err, errTaken) {
+		return w.PutSettings(ctx, s) // left by an epoch whose log was lost: take the next revision
+	} else if err != nil {
 		return about("put", key, err)
 	}
 	return nil
@@ -74,12 +76,29 @@ func ReadSettings(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*Set
 	if r == nil {
 		return nil, err
 	}
+	if r, err = skipLostEpochs(ctx, b, r); err != nil {
+		return nil, err
+	}
 	later, err := nextOpen(ctx, b, id, r.Epoch)
 	if err != nil && !unreadable(err) {
 		return nil, err
 	}
 	r.Outdated = later != nil || err != nil
 	return r, nil
+}
+
+// skipLostEpochs returns r, unless the log of its epoch is missing, as in an incomplete copy, and
+// the volume has since continued in a lower epoch. Then it returns that epoch's record.
+func skipLostEpochs(ctx context.Context, b objectstore.Bucket, r *SettingsRecord) (*SettingsRecord, error) {
+	highest, err := (&walker{b: b, id: r.Volume}).highestEpoch(ctx)
+	if err != nil || r.Epoch <= highest {
+		return r, err
+	}
+	current, err := newestSettings(ctx, b, r.Volume, epochDir(highest))
+	if current != nil && current.Time.After(r.Time) {
+		return current, nil
+	}
+	return r, err
 }
 
 // newestSettings reads the last record below dir, which is empty or an epochDir.

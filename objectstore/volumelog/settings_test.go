@@ -50,3 +50,21 @@ func TestSettingsOfNewestOwnerWin(t *testing.T) {
 		wantErr(t, err, objectstore.ErrCorrupt)
 	}
 }
+
+// An incomplete copy may hold the settings of epochs whose log it lacks. A restore reuses their numbers.
+func TestSettingsOfLostEpochs(t *testing.T) {
+	b, id := newMemBucket(), uuid.New()
+	attach(t, b, id, want(1, 1, 0), "a")
+	copied := cloneBucket(b)
+	for range 2 {
+		o, _ := restore(t, b, id, "b")
+		o.record(t, Settings{Ack: "local"})
+		key := settingsPrefix(id) + Position{o.Epoch(), 1}.path()
+		copied.objs[key] = b.objs[key]
+	}
+	o, _ := restore(t, copied, id, "c")
+	o.record(t, Settings{Ack: "object"})
+	if r, err := ReadSettings(ctx, copied, id); err != nil || r.Ack != "object" {
+		t.Errorf("got %+v, %v", r, err)
+	}
+}
