@@ -105,7 +105,6 @@ func TestDegradedOwnerDies(t *testing.T) {
 
 // A policy is raised when what was acknowledged below it is there too, and not before: the next owner would have nothing to report.
 func TestRaisedPolicy(t *testing.T) {
-	t.Parallel()
 	b := newBehind(t, cache.Policy{Ack: cache.Local, Flush: cache.Quorum})
 	for range 2 { // who asks again is not told otherwise
 		if err := b.volume.SetPolicy(cache.ClusterPolicy, 0, false); err == nil {
