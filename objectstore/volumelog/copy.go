@@ -180,7 +180,7 @@ func checkObjects(ctx context.Context, b objectstore.Bucket, id uuid.UUID, all [
 func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, until Position) (copied int, err error) {
 	from, to = steady(from), steady(to)
 	logs, last, present := logPrefix(id), "", map[string]bool{}
-	err = eachKey(ctx, to, volumePrefix(id), func(o objectstore.Info) {
+	err = eachKey(ctx, to, id, func(o objectstore.Info) {
 		if strings.HasPrefix(o.Key, logs) {
 			last = o.Key
 		} else {
@@ -196,7 +196,7 @@ func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, unt
 		}
 	}
 	var tail, metadata []objectstore.Info // in key order, a checkpoint's parts precede its manifest
-	err = eachKey(ctx, from, volumePrefix(id), func(o objectstore.Info) {
+	err = eachKey(ctx, from, id, func(o objectstore.Info) {
 		switch inLog := strings.HasPrefix(o.Key, logs); {
 		case inLog && o.Key > last && (until.IsZero() || o.Key < LogKey(id, until)):
 			tail = append(tail, o)
@@ -240,9 +240,9 @@ func sameObject(ctx context.Context, a, b objectstore.Bucket, key string) (bool,
 	return err == nil && bytes.Equal(x, y), err
 }
 
-// eachKey visits the objects under prefix in key order.
-func eachKey(ctx context.Context, b objectstore.Bucket, prefix string, visit func(objectstore.Info)) error {
-	return eachPage(ctx, b, prefix, "", func(page []objectstore.Info) error {
+// eachKey visits the objects of a volume in key order.
+func eachKey(ctx context.Context, b objectstore.Bucket, id uuid.UUID, visit func(objectstore.Info)) error {
+	return eachVolumePage(ctx, b, id, func(page []objectstore.Info) error {
 		for _, o := range page {
 			visit(o)
 		}

@@ -181,17 +181,12 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 
 // count lists all objects of the volume and, with verify, reads those of the log.
 func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, fences map[uint64]uint64, verify bool) error {
-	prefix, logs := volumePrefix(v.ID), logPrefix(v.ID)
-	after := ""
+	logs := logPrefix(v.ID)
 	any := false
 	var next Position // of the log, as far as keys tell
-	for {
-		infos, err := b.List(ctx, prefix, after, listMax)
-		if err != nil {
-			return about("list", prefix, err)
-		}
+	err := eachVolumePage(ctx, b, v.ID, func(infos []objectstore.Info) error {
 		for _, info := range infos {
-			after, any = info.Key, true
+			any = true
 			v.Bytes += info.Size
 			p, ok := parsePosition(strings.TrimPrefix(info.Key, logs))
 			if !ok || !strings.HasPrefix(info.Key, logs) {
@@ -224,9 +219,10 @@ func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, fences map
 				fences[p.Epoch] = p.Seq
 			}
 		}
-		if len(infos) < listMax {
-			break
-		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	if !any {
 		return fmt.Errorf("%w: %v", ErrNoVolume, v.ID)

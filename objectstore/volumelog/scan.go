@@ -37,6 +37,38 @@ func eachPage(ctx context.Context, b objectstore.Bucket, prefix, after string, v
 	}
 }
 
+// eachVolumePage is eachPage for all keys of a volume.
+//
+// SeaweedFS sorts directories without their slash, so it lists "checkpoint/" before
+// "checkpoint-part/", and the bucket rejects the first page as unordered. The two are then listed
+// separately. No other directory's name begins with that of a sibling.
+func eachVolumePage(ctx context.Context, b objectstore.Bucket, id uuid.UUID, visit func([]objectstore.Info) error) error {
+	visited := false
+	err := eachPage(ctx, b, volumePrefix(id), "", func(page []objectstore.Info) error {
+		visited = true
+		return visit(page)
+	})
+	if visited || !errors.Is(err, objectstore.ErrUnsupported) {
+		return err
+	}
+	// Manifests are written last, so listing them first yields none without its parts.
+	var manifests []objectstore.Info
+	err = eachPage(ctx, b, checkpointPrefix(id), "", func(page []objectstore.Info) error {
+		manifests = append(manifests, page...)
+		return nil
+	})
+	if err == nil {
+		err = eachPage(ctx, b, partPrefix(id), "", visit)
+	}
+	if err == nil && len(manifests) > 0 {
+		err = visit(manifests)
+	}
+	if err != nil {
+		return err
+	}
+	return eachPage(ctx, b, volumePrefix(id), volumePrefix(id)+"checkpoint0", visit) // '0' follows '/'
+}
+
 // listPositions returns the positions named by the keys below root+dir that follow after.
 func listPositions(ctx context.Context, b objectstore.Bucket, root, dir, after string) (all []Position, err error) {
 	err = eachPage(ctx, b, root+dir, after, func(page []objectstore.Info) error {
