@@ -373,7 +373,8 @@ func (b *s3Bucket) List(ctx context.Context, prefix, startAfter string, max int)
 	if full := b.root + prefix; full != "" {
 		in.Prefix = &full
 	}
-	if startAfter != "" {
+	// A start before the prefix excludes nothing, but Garage answers it with an empty listing.
+	if startAfter != "" && startAfter >= prefix {
 		in.StartAfter = aws.String(b.root + startAfter)
 	}
 	var out []Info

@@ -1,6 +1,7 @@
 package objectstore_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +14,36 @@ import (
 	"github.com/isergate/isergate/objectstore/buckettest"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
+
+// differences is how a server is known to differ from S3. DESIGN.md says what each difference
+// means for the gateway.
+type differences struct {
+	buckettest.Limits
+	closesAfter412 bool // without announcing it, so the next request on the connection fails
+	createsBuckets bool // on a put to a missing one
+}
+
+var knownDifferences = map[s3test.Kind]differences{
+	s3test.Versitygw: {Limits: buckettest.Limits{NoKeyBelowKey: true}},
+	s3test.MinIO:     {Limits: buckettest.Limits{NoKeyBelowKey: true, NoPathOrderConflict: true}, closesAfter412: true},
+	s3test.Garage:    {Limits: buckettest.Limits{NoAtomicPut: true, MaxKey: 400}},
+	s3test.SeaweedFS: {
+		Limits:         buckettest.Limits{NoKeyBelowKey: true, NoPathOrderConflict: true, DirectoriesExist: true, ListsByDirectory: true, NoBackslash: true, Racers: 4},
+		createsBuckets: true,
+	},
+}
+
+// resending repeats a put whose connection broke, as the gateway does.
+type resending struct{ objectstore.Bucket }
+
+func (b resending) PutIfAbsent(ctx context.Context, key string, body []byte) (err error) {
+	for range 64 { // every pooled connection may be a closed one
+		if err = b.Bucket.PutIfAbsent(ctx, key, body); !errors.Is(err, objectstore.ErrUnknown) {
+			break
+		}
+	}
+	return err
+}
 
 // TestServers runs the conformance suite, and what only a server can show, against real
 // S3 servers. ISERGATE_STORES, a comma-separated list, selects others than the default ones.
@@ -34,12 +65,19 @@ func TestServers(t *testing.T) {
 			if err := server.CreateBucket(t.Context(), "suite"); err != nil {
 				t.Fatal(err)
 			}
+			known := knownDifferences[kind]
 			var n atomic.Int64
 			t.Run("suite", func(t *testing.T) {
-				// versitygw keeps objects as files.
-				limits := buckettest.Limits{NoKeyBelowKey: kind == s3test.Versitygw}
-				buckettest.RunWithin(t, limits, func(t *testing.T) objectstore.Bucket {
-					return openAt(t, server.URL("suite", fmt.Sprintf("some/pre fix/%d", n.Add(1))), server.Credentials())
+				buckettest.RunWithin(t, known.Limits, func(t *testing.T) objectstore.Bucket {
+					url := server.URL("suite", fmt.Sprintf("some/pre fix/%d", n.Add(1)))
+					b, err := objectstore.Open(t.Context(), url, objectstore.Options{Credentials: server.Credentials(), SingleWriter: known.NoAtomicPut})
+					if err != nil {
+						t.Fatal(err)
+					}
+					if known.closesAfter412 {
+						return resending{b}
+					}
+					return b
 				})
 			})
 			t.Run("no prefix", func(t *testing.T) { noPrefix(t, server) })
@@ -118,6 +156,9 @@ func denied(t *testing.T, server *s3test.Server) {
 }
 
 func noBucket(t *testing.T, server *s3test.Server) {
+	if knownDifferences[server.Kind].createsBuckets {
+		t.Skip("the server creates missing buckets")
+	}
 	wantClass(t, openAt(t, server.URL("missing-bucket", "x"), server.Credentials()), objectstore.ErrNoBucket, objectstore.ClassInvalid)
 }
 

@@ -56,6 +56,20 @@ func xmlError(w http.ResponseWriter, status int, code string) {
 // cut ends the connection of a request.
 func cut(http.ResponseWriter) { panic(http.ErrAbortHandler) }
 
+func TestS3ListOmitsStartBeforePrefix(t *testing.T) {
+	for after, want := range map[string]string{"a": "", "b": "pre/b", "b/1": "pre/b/1", "c": "pre/c"} {
+		b := fake(t, func(w http.ResponseWriter, r *http.Request) {
+			if got := r.URL.Query().Get("start-after"); got != want {
+				t.Errorf("after %q: sent %q, want %q", after, got, want)
+			}
+			fmt.Fprint(w, "<ListBucketResult></ListBucketResult>")
+		})
+		if _, err := b.List(t.Context(), "b", after, 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestS3PutRequest(t *testing.T) {
 	var got http.Header
 	var path, body string

@@ -4,6 +4,7 @@ package buckettest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -24,6 +25,22 @@ type Limits struct {
 	// NoKeyBelowKey: "a" and "a/b" cannot both exist, as with stores on a file system. The
 	// gateway never needs that.
 	NoKeyBelowKey bool
+	// NoAtomicPut: several concurrent puts of one key may succeed, as with Options.SingleWriter.
+	NoAtomicPut bool
+	// Racers is how many writers put one key at once, or 0 for 32.
+	Racers int
+	// DirectoriesExist: while "a/b" exists, "a" is not reported as missing.
+	DirectoriesExist bool
+	// NoPathOrderConflict: listings are wrong where byte order and path order differ, as for
+	// "a-b" and "a/b".
+	NoPathOrderConflict bool
+	// ListsByDirectory: a listing is reliable only if its prefix is a whole directory, and its
+	// start is neither beyond that directory nor the name of a directory without the slash.
+	ListsByDirectory bool
+	// NoBackslash: a key with a backslash is listed under another name.
+	NoBackslash bool
+	// MaxKey is the length in bytes of the longest key to try, or 0 for any valid length.
+	MaxKey int
 }
 
 // Run runs the suite. open returns an empty bucket, which the suite closes.
@@ -134,11 +151,14 @@ func putTwice(t *testing.T, s *suite) {
 	s.want(t, "k", []byte("third"))
 }
 
-// race lets 32 writers put the same key: one wins, and its bytes are there.
+// race lets several writers put the same key: one wins, and its bytes are there.
 func race(t *testing.T, s *suite) {
+	if s.limits.NoAtomicPut {
+		t.Skip("the store has no conditional writes")
+	}
 	for round := range 4 {
 		key := fmt.Sprintf("race/%d", round)
-		bodies := make([][]byte, 32)
+		bodies := make([][]byte, cmp.Or(s.limits.Racers, 32))
 		errs := make([]error, len(bodies))
 		for i := range bodies {
 			bodies[i] = append([]byte(fmt.Sprintf("writer %2d ", i)), s.random(20_000)...)
@@ -242,6 +262,9 @@ func head(t *testing.T, s *suite) {
 func missing(t *testing.T, s *suite) {
 	s.put(t, "a/b/c", []byte("x"))
 	for _, key := range []string{"k", "a", "a/b", "a/b/cd", "a/b/c.d", "a/b/d", "a/x/c", "A/b/c"} {
+		if s.limits.DirectoriesExist && strings.HasPrefix("a/b/c", key+"/") {
+			continue
+		}
 		_, err := s.Head(s.ctx, key)
 		wantErr(t, err, objectstore.ErrNotFound, objectstore.ClassNotFound)
 		_, err = s.Get(s.ctx, key, 10)
@@ -251,11 +274,15 @@ func missing(t *testing.T, s *suite) {
 
 // keysWithin leaves out keys that the store's limits do not allow.
 func (s *suite) keysWithin(keys []string) []string {
-	if !s.limits.NoKeyBelowKey {
-		return keys
-	}
+	l := s.limits
 	return slices.DeleteFunc(slices.Clone(keys), func(k string) bool {
-		return slices.ContainsFunc(keys, func(other string) bool { return strings.HasPrefix(other, k+"/") })
+		if l.MaxKey > 0 && len(k) > l.MaxKey || l.NoBackslash && strings.Contains(k, `\`) {
+			return true
+		}
+		return slices.ContainsFunc(keys, func(other string) bool {
+			return l.NoKeyBelowKey && strings.HasPrefix(other, k+"/") ||
+				l.NoPathOrderConflict && k < other && slices.Compare(strings.Split(k, "/"), strings.Split(other, "/")) > 0
+		})
 	})
 }
 
@@ -352,6 +379,16 @@ func listOrder(t *testing.T, s *suite) {
 	s.fill(t, keys)
 	afters := append([]string{"", "a", "a/", "a/b/", "a/b0", "zz", "z/1", "~"}, keys...)
 	for _, prefix := range []string{"", "a", "a/", "a/b", "a/b/", "z/1", "B", "ä", "q"} {
+		afters := afters
+		if s.limits.ListsByDirectory {
+			if prefix != "" && !strings.HasSuffix(prefix, "/") {
+				continue
+			}
+			afters = slices.DeleteFunc(slices.Clone(afters), func(after string) bool {
+				return after > prefix && !strings.HasPrefix(after, prefix) ||
+					slices.ContainsFunc(keys, func(k string) bool { return strings.HasPrefix(k, after+"/") })
+			})
+		}
 		for range 6 {
 			s.wantList(t, keys, prefix, afters[s.rng.IntN(len(afters))], 3+s.rng.IntN(9))
 		}
@@ -415,6 +452,7 @@ func oddKeys(t *testing.T, s *suite) {
 		"quo\"te'", "back\\slash", "<xml>&amp;", "..a", "a..", ".hidden", "...", "~", "ünïcödé", "日本語/キー", "con", "aux.txt", "a:b", "a*b|c", "%2e%2e/x", strings.Repeat("K", objectstore.MaxKeyComponent),
 		strings.TrimSuffix(strings.Repeat(strings.Repeat("p", 63)+"/", 8), "/"),
 	}
+	keys = s.keysWithin(keys)
 	for _, key := range keys {
 		s.put(t, key, []byte(key))
 		s.want(t, key, []byte(key))
