@@ -150,7 +150,7 @@ func TestFilesUsedUpIsTold(t *testing.T) {
 			t.Errorf("step %d: %q, want %q", i, got, step.want)
 		}
 	}
-	if text := log.All()[1].Text; !strings.Contains(text, "from 2026-12-01T01:00:01Z for 1m0s") {
+	if text := log.All()[1].Text; !strings.Contains(text, "began at 2026-12-01T01:00:01Z and lasted 1m0s") {
 		t.Error(text)
 	}
 }
