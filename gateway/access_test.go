@@ -148,3 +148,16 @@ func TestTokensAndLabelsSurviveClusterInit(t *testing.T) {
 		t.Errorf("%v, %v", v.Labels, err)
 	}
 }
+
+func TestAuditRecordsKnownQueryParameters(t *testing.T) {
+	t.Parallel()
+	n, err := tryNode(t, testConfig(t), new(syncBuffer))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const path = "/v1/targets/t/luns/1?volume=db"
+	callRemote(n, newAccessToken(t, n, api.RoleAdmin), "DELETE", path+"&token=secret", nil)
+	if entries, err := n.Audit(t.Context()); len(entries) != 2 || entries[1].Path != path {
+		t.Errorf("got %+v, %v; want createToken, then %s", entries, err, path)
+	}
+}

@@ -30,6 +30,9 @@ func (c *cli) clusterStatus() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if o.Incomplete {
+				c.warn(`the list is incomplete until this node is part of a quorum: see "isergate cluster list"`)
+			}
 			return c.print(o, func(w io.Writer) {
 				row(w, "NODE", "ADDRESS", "VERSION", "OWNS", "UNMET", "DIRTY", "SESSIONS", "STATE")
 				for _, n := range o.Nodes {

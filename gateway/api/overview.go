@@ -45,6 +45,9 @@ type Overview struct {
 	Volumes    []VolumeSummary `json:"volumes"` // sorted by name
 	Events     []Event         `json:"events"`  // the latest StatusEvents, newest last
 	Operations []Operation     `json:"operations"`
+	// Incomplete means that the node has had no quorum since it started, or is no longer a member.
+	// Nodes and Volumes may then be outdated or empty.
+	Incomplete bool `json:"incomplete,omitempty"`
 	// Removed lists the UUIDs of volumes that are gone, in an "update" event of the stream.
 	Removed []string `json:"removed,omitempty"`
 }

@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -80,7 +81,7 @@ func (o *Options) authorize(r *http.Request, role Role) (Principal, error) {
 		p.Name, ok = "@token-file", subtle.ConstantTimeCompare(got[:], want[:]) == 1
 	}
 	if !ok {
-		return Principal{}, Errorf(CodeDenied, "the token is missing or wrong: set ISERGATE_TOKEN or --token-file")
+		return Principal{}, Errorf(CodeDenied, "the token is missing or wrong, or this node has no quorum to check it: set ISERGATE_TOKEN or --token-file")
 	}
 	return p, p.require(role)
 }
@@ -189,6 +190,13 @@ func (o *Options) record(e *endpoint, r *http.Request, c request, err error) {
 	entry := AuditEntry{
 		Principal: c.principal.Name, Role: c.principal.Role, Action: e.ID, Path: r.URL.EscapedPath(), Outcome: "ok",
 		Remote: strings.TrimPrefix(r.RemoteAddr, "@"), // "@" is the address of a unix socket's client
+	}
+	query := r.URL.Query()
+	maps.DeleteFunc(query, func(name string, _ []string) bool { // an unknown one may hold a secret
+		return name != "idempotent" && !slices.Contains(e.queryParams, name)
+	})
+	if len(query) > 0 {
+		entry.Path += "?" + query.Encode()
 	}
 	if err != nil {
 		entry.Outcome = string(publicError(err).Reason)

@@ -41,7 +41,7 @@ log:
 debug:
   pprof: 127.0.0.1:6060
 dashboard:
-  listen: 0.0.0.0:8443
+  listen: 0.0.0.0:8444
   tls_cert: /etc/isergate/web.crt
   tls_key: /etc/isergate/web.key
 iscsi:
@@ -92,7 +92,7 @@ func TestLoadFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Config{
-		Dashboard: Dashboard{"0.0.0.0:8443", "/etc/isergate/web.crt", "/etc/isergate/web.key"},
+		Dashboard: Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key"},
 
 		DataDir: "/var/lib/isergate",
 		Bucket:  Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},

@@ -41,6 +41,9 @@ func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
 
 // AccessTokens implements api.AccessService.
 func (a *Service) AccessTokens(context.Context) ([]api.AccessToken, error) {
+	if err := a.opt.Topology.Ready(); err != nil {
+		return nil, err
+	}
 	out := []api.AccessToken{}
 	for _, t := range a.opt.Catalog.State().Tokens {
 		out = append(out, api.AccessToken{Name: t.Name, Role: api.Role(t.Role), Created: t.Created})

@@ -33,9 +33,10 @@ func (a *Service) Overview(ctx context.Context) (api.Overview, error) {
 }
 
 func (a *Service) buildOverview(ctx context.Context) api.Overview {
+	incomplete := a.opt.Topology.Ready() != nil
 	cluster, _ := a.Cluster(ctx) // neither call fails
 	volumes, _ := a.Volumes(ctx)
-	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Operations: []api.Operation{}}
+	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Incomplete: incomplete, Operations: []api.Operation{}}
 	var events []answer[[]api.Event]
 	reported := make(map[[2]string]*api.VolumeSummary, len(volumes))
 	for _, x := range askAll(ctx, a, a.report(volumes), peerReport) {

@@ -38,3 +38,12 @@ func TestMultipathStanzaIsTheShippedOne(t *testing.T) {
 		t.Errorf("hosts.tmpl differs from the shipped file (%v)", err)
 	}
 }
+
+func TestUnusedPortalsAreNoted(t *testing.T) {
+	for _, kind := range api.ConnectKinds() {
+		text, err := Text(kind, Host{Portals: []string{"first:3260", "second:3260"}})
+		if err != nil || strings.Contains(text, "no failover") == strings.Contains(text, "second") {
+			t.Errorf("%s: %v: want either both portals or the note in:\n%s", kind, err, text)
+		}
+	}
+}

@@ -163,7 +163,7 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 		ok = s.links.remove(in.Link)
 	} else {
 		p, ok = s.opt.Principal(in.Token)
-		problem = "the token is wrong or revoked"
+		problem = "the token is wrong or revoked, or this node has no quorum to check it"
 	}
 	if !ok { // not audited, or anyone could flood the audit log
 		s.opt.API.Logger.Info("dashboard login refused", "remote", r.RemoteAddr)

@@ -25,7 +25,7 @@ func (m *Member) Ready() error {
 	case m.Expelled():
 		return ErrExpelled
 	case !m.ready.Load():
-		return api.Errorf(api.CodeUnavailable, "this node has not reached its peers since it started: see \"isergate cluster list\"").Because(api.ReasonNoQuorum)
+		return api.Errorf(api.CodeUnavailable, "no quorum: this node has not reached its peers since it started: see \"isergate cluster list\"").Because(api.ReasonNoQuorum)
 	}
 	return nil
 }

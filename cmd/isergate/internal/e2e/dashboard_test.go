@@ -103,6 +103,16 @@ func TestDashboardInBrowser(t *testing.T) {
 			owner.start()
 		case "kill-watched":
 			watched.kill()
+		case "restart-alone":
+			for _, g := range c.all {
+				if g.cmd != nil {
+					g.kill()
+				}
+			}
+			watched.launch()
+			c.until("the dashboard is served", func() bool { return watched.try("dashboard").stdout != "" })
+			mentions(t, watched.try("token", "list").stderr, "no quorum")
+			mentions(t, watched.try("cluster", "status").stderr, "incomplete")
 		case "stop-s3":
 			store.Kill()
 		case "start-s3":

@@ -1,9 +1,11 @@
 // Every change that the dashboard can make.
 import { call, url } from "./api";
 import { Action, Field, Select, SizeField, sizeOf, type Values } from "./form";
-import { bytes, shortID } from "./format";
+import { bytes, count, shortID } from "./format";
+import { nodeUp } from "./health";
 import { usePoll } from "./live";
-import type { ClusterNode, Policy, Target, VolumeBase } from "./types";
+import type { ClusterNode, Overview, Policy, Target, VolumeBase } from "./types";
+import { Notice } from "./ui";
 
 const targetExample = "iqn.2026-11.com.example:storage";
 
@@ -153,14 +155,24 @@ export const DeleteTarget = ({ target }: { target: string }) => (
 const base64 = (text: string) => (text ? btoa(String.fromCharCode(...new TextEncoder().encode(text))) : null);
 
 export function GrantAccess({ target }: { target: string }) {
-  const submit = (value: Values) =>
-    call("POST", url`v1/targets/${target}/acls`, {
-      initiator: value("initiator").trim(),
+  async function submit(value: Values) {
+    const initiator = value("initiator").trim();
+    const targets = await call<Target[]>("GET", "v1/targets");
+    const old = targets
+      .find((t) => t.name === target)
+      ?.acls.find((a) => a.initiator.toLowerCase() === initiator.normalize("NFKC").toLowerCase());
+    if ((old?.chap_user && !value("secret")) || (old?.mutual_user && !value("mutual_secret")))
+      throw new Error(
+        `this would remove ${old.mutual_user ? "mutual " : ""}CHAP from ${initiator}: enter its secrets, or revoke its access first`,
+      );
+    await call("POST", url`v1/targets/${target}/acls`, {
+      initiator,
       chap_user: value("user"),
       chap_secret: base64(value("secret")),
       mutual_user: value("mutual_user"),
       mutual_secret: base64(value("mutual_secret")),
     });
+  }
   return (
     <Action label="Grant access" submit={submit}>
       <p>The initiator may use every LUN of {target}. CHAP is optional.</p>
@@ -195,7 +207,9 @@ export const RevokeAccess = ({ target, initiator }: { target: string; initiator:
   </Action>
 );
 
-export function DrainNode({ node }: { node: ClusterNode }) {
+export function DrainNode({ node, overview: o }: { node: ClusterNode; overview: Overview }) {
+  const others = o.nodes.filter((n) => n.id !== node.id && n.state === "up" && nodeUp(o, n)).length;
+  const reduced = o.volumes.filter((v) => v.replicas > others).length;
   const [label, state, effect] =
     node.state === "draining"
       ? ["Undrain", "up", "The node may serve volumes again."]
@@ -211,6 +225,12 @@ export function DrainNode({ node }: { node: ClusterNode }) {
       submit={() => call("PATCH", url`v1/cluster/nodes/${node.id}`, { state })}
     >
       <p>{effect}</p>
+      {state === "draining" && reduced > 0 && (
+        <Notice>
+          With {count(others, "other node")} in service, {count(reduced, "volume")} will have fewer copies
+          until you undrain this node or add another.
+        </Notice>
+      )}
     </Action>
   );
 }

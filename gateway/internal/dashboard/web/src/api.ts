@@ -8,7 +8,11 @@ export interface Login {
 
 export const currentLogin = () => JSON.parse(localStorage.getItem("login") ?? "null") as Login | null;
 
-function setLogin(login: Login | null) {
+/** Why the node ended the last session, if it did. */
+export let logoutReason = "";
+
+function setLogin(login: Login | null, reason = "") {
+  logoutReason = reason;
   localStorage.setItem("login", JSON.stringify(login));
   dispatchEvent(new Event("storage")); // the browser notifies only other tabs
 }
@@ -36,7 +40,11 @@ export async function send(path: string, init: RequestInit): Promise<Response> {
     throw new Error("the node is not responding");
   });
   if (response.ok) return response;
-  if (response.status === 401 && path !== "login" && id === currentLogin()?.id) setLogin(null);
+  if (response.status === 401 && path !== "login" && id === currentLogin()?.id)
+    setLogin(
+      null,
+      "your session has ended: it expired, the gateway restarted, or the token was revoked. Log in again.",
+    );
   const body = (await response.json().catch(() => ({}))) as { error?: { message: string } };
   throw new Error(body.error?.message ?? `HTTP status ${response.status}`);
 }

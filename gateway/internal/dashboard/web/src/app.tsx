@@ -9,7 +9,7 @@ import { ConnectPage } from "./pages/connect";
 import { LoginPage } from "./pages/login";
 import { AuditPage, EventsPage } from "./pages/logs";
 import { NodesPage } from "./pages/nodes";
-import { OverviewPage } from "./pages/overview";
+import { OverviewPage, UnknownStatePage } from "./pages/overview";
 import { TargetsPage } from "./pages/targets";
 import { VolumePage } from "./pages/volume";
 import { VolumesPage } from "./pages/volumes";
@@ -51,6 +51,8 @@ function useWindowState<T>(event: string, read: () => T): T {
 }
 
 function Page({ section, name, overview }: Route & { overview: Overview }) {
+  if (overview.incomplete && section !== "events" && section !== "audit")
+    return <UnknownStatePage overview={overview} />;
   switch (section) {
     case "overview":
       return <OverviewPage overview={overview} />;

@@ -148,11 +148,11 @@ export const SizeField = ({
   required?: boolean;
 }) => (
   <div class="pair">
-    <Field label={label} hint={hint} name="size" type="number" min={1} required={required} />
+    <Field label={label} hint={hint} name="size" type="number" min={0.001} step="any" required={required} />
     <Select label="Unit" name="unit" options={units} initial="30" />
   </div>
 );
 
-/** The bytes in a form's SizeField, or null if it is empty. */
+/** The bytes in a form's SizeField, rounded up to whole MiB, or null if it is empty. */
 export const sizeOf = (value: Values) =>
-  value("size") ? Number(value("size")) * 2 ** Number(value("unit")) : null;
+  value("size") ? Math.ceil(Number(value("size")) * 2 ** (Number(value("unit")) - 20)) * 2 ** 20 : null;

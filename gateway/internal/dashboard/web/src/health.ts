@@ -31,6 +31,15 @@ const unknown: Rule = {
   next: "The owner is not reporting. An in-sync replica takes over within seconds if the cluster has quorum; otherwise start the owner.",
 };
 
+const notServed: Rule = {
+  tone: "critical",
+  title: "Not served",
+  applies: (v) => !served(v) && v.state !== "opening" && v.state !== "deleting",
+  detail: "reason",
+  command: "events NAME",
+  next: "Find the cause in the events. Repair a failed disk and restart the node. A fenced volume is now owned by another site.",
+};
+
 const bucketDown: Rule = {
   tone: "warning",
   title: "Bucket unreachable",
@@ -43,14 +52,7 @@ const bucketDown: Rule = {
 // Most severe first.
 const rules: Rule[] = [
   unknown,
-  {
-    tone: "critical",
-    title: "Not served",
-    applies: (v) => !served(v) && v.state !== "opening" && v.state !== "deleting",
-    detail: "reason",
-    command: "events NAME",
-    next: "Find the cause in the events. Repair a failed disk and restart the node. A fenced volume is now owned by another site.",
-  },
+  notServed,
   {
     tone: "critical",
     title: "Bucket damaged",
@@ -130,8 +132,10 @@ export function volumeStatus(v: VolumeSummary): { tone: Tone; title: string; ran
   return rule ? { ...rule, rank: rules.indexOf(rule) } : { tone: "ok", title: "Healthy", rank: rules.length };
 }
 
+export const noQuorum = (o: Overview) => o.health === "cut off";
+
 /** One problem per cause, however many volumes it affects. */
-export function volumeProblems(volumes: VolumeSummary[]): Problem[] {
+export function volumeProblems(o: Overview, volumes = o.volumes): Problem[] {
   return rules.flatMap((rule) => {
     const affected = volumes.filter((v) => matches(rule, v));
     if (!affected[0]) return [];
@@ -140,12 +144,19 @@ export function volumeProblems(volumes: VolumeSummary[]): Problem[] {
       detail: affected.map((v) => rule.detail && v[rule.detail]).find(Boolean),
       command: rule.command.replace("NAME", affected[0].name),
       volumes: affected.map((v) => v.name),
+      ...(noQuorum(o) &&
+        (rule === unknown || rule === notServed) && {
+          next: "Start the other nodes. Volumes are not served without quorum.",
+          command: "cluster list",
+        }),
     };
   });
 }
 
+// Without quorum no node holds a lease, so a node that answers counts as up.
 export const nodeUp = (o: Overview, n: ClusterNode) =>
-  n.reachable && (!o.member || (n.alive && !n.status?.cluster));
+  n.reachable &&
+  (!o.member || (noQuorum(o) && n.status?.cluster === o.health) || (n.alive && !n.status?.cluster));
 
 // A volume that has lost writes is available again at once, so only its event shows the loss.
 function recentLoss(o: Overview): Problem[] {
@@ -168,14 +179,17 @@ function recentLoss(o: Overview): Problem[] {
 export function problems(o: Overview): Problem[] {
   const found: Problem[] = [];
   if (o.health && o.health !== "working") {
+    const peers = o.nodes.map((n) => n.status?.peers_unreachable).find(Boolean);
     found.push({
       tone: "critical",
-      title: o.health === "cut off" ? "No quorum" : `Cluster membership: ${o.health}`,
+      title: noQuorum(o) ? "No quorum" : `Cluster membership: ${o.health}`,
+      detail: peers && `Unreachable peers: ${peers}`,
       command: "cluster list",
       volumes: [],
-      next: "Start a majority of the nodes and check the network between them. Compare with the dashboard of another node.",
+      next: "Start the other nodes until a majority is up, and check the network between them. Compare with the dashboard of another node.",
     });
   }
+  if (o.incomplete) return found;
   for (const n of o.nodes.filter((n) => !nodeUp(o, n))) {
     found.push({
       tone: "warning",
@@ -183,10 +197,12 @@ export function problems(o: Overview): Problem[] {
       detail: n.error ?? n.status?.cluster,
       command: "cluster list",
       volumes: [],
-      next: `Check the service, disks and network at ${n.address}. If the machine is lost, remove it from the cluster.`,
+      next: noQuorum(o)
+        ? `Start the node at ${n.address}, or repair the network to it.`
+        : `Check the service, disks and network at ${n.address}. If the machine is lost, remove it from the cluster.`,
     });
   }
-  found.push(...recentLoss(o), ...volumeProblems(o.volumes));
+  found.push(...recentLoss(o), ...volumeProblems(o));
   const bucketError = o.nodes.map((n) => n.status?.bucket.error).find(Boolean);
   const outage = found.find((p) => p.title === bucketDown.title);
   if (outage) outage.detail ??= bucketError;

@@ -61,6 +61,7 @@ export interface ClusterNode {
     started: string;
     sessions: number;
     cluster?: string;
+    peers_unreachable?: string;
     bucket: { error?: string };
   };
   capacity?: {
@@ -96,6 +97,7 @@ export interface Overview {
   time: string;
   member: boolean;
   health?: string;
+  incomplete?: boolean;
   nodes: ClusterNode[];
   volumes: VolumeSummary[];
   events: ClusterEvent[];

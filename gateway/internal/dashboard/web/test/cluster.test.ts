@@ -105,7 +105,7 @@ async function provision() {
   await see(".empty", "No volumes yet");
   assert.doesNotMatch(page.url(), /login/);
   await press("Create volume");
-  await fill({ Name: "db01", Size: "200" });
+  await fill({ Name: "db01", Size: "200.1" });
   await inspect("create");
   await submit();
   await act("Map", { Target: target });
@@ -128,6 +128,12 @@ async function provision() {
     "CHAP secret": "0123456789abcdef",
   });
   await see("td", "CHAP");
+  await press("Grant access");
+  await fill({ "Initiator name": "iqn.2026-11.com.example:host2" });
+  await page.keyboard.press("Enter");
+  await see("dialog [role=alert]", "would remove CHAP");
+  await press("Cancel");
+  await gone("dialog");
   await find("a", "Connect").press("Enter");
   await see("pre", "iscsiadm");
   await press("ESXi");
@@ -183,7 +189,10 @@ async function maintain() {
   await gone("td", "scratch");
   expectedError = undefined;
   await visit("nodes");
-  await act("Drain");
+  await press("Drain");
+  await see("dialog", "fewer copies");
+  await find("dialog button", "Drain").press("Enter");
+  await gone("dialog");
   await see(".badge", "Draining");
   await act("Undrain");
   await visit("overview");
@@ -204,8 +213,17 @@ async function loseConnectionAsViewer() {
   await inspect("stale", "phone");
 }
 
+async function restartWithoutQuorum() {
+  await ask("restart-alone");
+  await page.goto(await ask("isergate dashboard"));
+  await see("h1", "Cluster state unknown");
+  await see(".problem", /No quorum.*Unreachable peers: .*127\./);
+  assert.equal(await page.locator(".tile, .empty").count(), 0);
+}
+
 try {
   for (const step of [provision, observe, surviveFaults, maintain, loseConnectionAsViewer]) await step();
+  await restartWithoutQuorum();
   assert.deepEqual(findings, []);
 } catch (error) {
   console.error(error, findings, await page.innerText("body"));

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import { problems, verdict, volumeStatus } from "../src/health";
-import type { Overview, VolumeSummary } from "../src/types";
+import type { ClusterNode, Overview, VolumeSummary } from "../src/types";
 
 const healthy = {
   name: "db",
@@ -59,4 +59,21 @@ test("lost writes are a problem for an hour", () => {
   const toneAt = (time: string) => verdict(problems({ ...overview(healthy), events, time }), false).tone;
   assert.equal(toneAt("2026-01-01T03:59:00Z"), "critical");
   assert.equal(toneAt("2026-01-01T04:01:00Z"), "ok");
+});
+
+test("without quorum, every next step is to start the other nodes", () => {
+  const nodes = [
+    { id: "a", reachable: true, status: { cluster: "cut off", peers_unreachable: "b:7", bucket: {} } },
+    { id: "b", address: "b:7" },
+  ] as unknown as ClusterNode[];
+  const o = { ...overview({ ...healthy, state: "standby" }), health: "cut off", nodes };
+  assert.deepEqual(
+    problems(o).map((p) => p.title),
+    ["No quorum", "Not served", "Node b is unreachable"],
+  );
+  for (const p of problems(o)) assert.match(p.next, /^Start the/);
+  assert.deepEqual(
+    problems({ ...o, incomplete: true }).map((p) => p.detail),
+    ["Unreachable peers: b:7"],
+  );
 });

@@ -1,12 +1,12 @@
 import { useEffect, useState } from "preact/hooks";
-import { logIn, messageOf } from "../api";
+import { logIn, logoutReason, messageOf } from "../api";
 import { Field } from "../form";
 import { sentence } from "../format";
 import { Notice } from "../ui";
 
 export function LoginPage({ link }: { link?: string }) {
   const [token, setToken] = useState("");
-  const [error, setError] = useState("");
+  const [error, setError] = useState(logoutReason);
   const fail = (e: unknown) => setError(messageOf(e));
   useEffect(() => {
     if (link)

@@ -1,11 +1,12 @@
 import { DrainNode } from "../actions";
 import { shortID, timestamp, words } from "../format";
-import { nodeUp } from "../health";
+import { nodeUp, noQuorum } from "../health";
 import type { ClusterNode, Overview } from "../types";
 import { Badge, Card, Facts, Heading, Notice, Status, Usage } from "../ui";
 
 function status(o: Overview, n: ClusterNode) {
   if (!nodeUp(o, n)) return <Status tone="critical" title={n.reachable ? "Not serving" : "Unreachable"} />;
+  if (noQuorum(o)) return <Status tone="warning" title="Up, no quorum" />;
   return <Status tone={n.state === "up" ? "ok" : "warning"} title={words(n.state)} />;
 }
 
@@ -14,7 +15,11 @@ export const NodesPage = ({ overview: o }: { overview: Overview }) => (
     <Heading title="Nodes" />
     <div class="columns nodes">
       {o.nodes.map((n) => (
-        <Card key={n.id} title={`Node ${shortID(n.id)}`} actions={o.member && <DrainNode node={n} />}>
+        <Card
+          key={n.id}
+          title={`Node ${shortID(n.id)}`}
+          actions={o.member && <DrainNode node={n} overview={o} />}
+        >
           <Facts
             of={{
               Status: (

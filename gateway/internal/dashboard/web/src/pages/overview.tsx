@@ -3,7 +3,7 @@ import { CreateVolume } from "../actions";
 import { bytes, count, duration, number, shortID, words } from "../format";
 import { filling, lagging, nodeUp, problems, verdict, type Tone } from "../health";
 import type { Operation, Overview } from "../types";
-import { Card, Heading, Icon, Meter, Problems, Stale, Table } from "../ui";
+import { Card, Heading, Icon, Meter, Notice, Problems, Stale, Table } from "../ui";
 import { EventTable } from "./logs";
 import { bySeverity, VolumeTable } from "./volumes";
 
@@ -69,15 +69,26 @@ function Tiles({ overview: o }: { overview: Overview }) {
 }
 
 function progress({ done, total, unit }: Operation) {
-  const amount = (n: number) => (unit === "bytes" ? bytes(n) : `${number(n)} ${unit}`);
+  const amount = (n: number) => (unit === "bytes" ? bytes(n) : count(n, unit.replace(/s$/, "")));
   return total ? (
     <Meter ratio={done / total}>
-      {amount(done)} of {amount(total)}
+      {unit === "bytes" ? bytes(done) : number(done)} of {amount(total)}
     </Meter>
   ) : (
     amount(done)
   );
 }
+
+/** Replaces the pages that would show an incomplete overview as an empty cluster. */
+export const UnknownStatePage = ({ overview }: { overview: Overview }) => (
+  <>
+    <Heading title="Cluster state unknown" />
+    <Notice tone="critical">
+      Volumes, targets and nodes are unknown until this node is part of a quorum.
+    </Notice>
+    <Problems list={problems(overview)} />
+  </>
+);
 
 export function OverviewPage({ overview: o }: { overview: Overview }) {
   const found = problems(o);

@@ -205,7 +205,7 @@ export function VolumePage({ name, overview: o }: { name: string; overview: Over
       <Heading title={name} status={summary && <Status {...volumeStatus(summary)} />}>
         {volume.data && <VolumeActions volume={volume.data} member={o.member} />}
       </Heading>
-      <Problems list={volumeProblems(summary ? [summary] : [])} />
+      <Problems list={volumeProblems(o, summary ? [summary] : [])} />
       <Loaded from={{ ...volume, error }}>{(v) => <Details volume={v} member={o.member} />}</Loaded>
     </>
   );
