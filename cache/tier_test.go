@@ -228,7 +228,10 @@ func TestDataThatFitsIsNeverFetched(t *testing.T) {
 		r.wantLocal("after a power cut")
 
 		r.chill()
-		r.read(0, 7<<20)
+		for off := int64(0); off < 7<<20; off += 1 << 20 {
+			r.read(off, 1<<20)
+			synctest.Wait() // a hit in memory is not admitted while the disk's queue is full
+		}
 		r.wantLocal("after a cold read")
 
 		succeed(t, r.e.Forget(t.Context(), r.v.id, r.bucket, false))
