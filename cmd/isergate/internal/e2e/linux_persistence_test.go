@@ -109,7 +109,7 @@ func (l *linux) linuxPolicies() (volumes []*policyVolume) {
 	for i, ack := range levels {
 		for _, flush := range levels[i:] {
 			name := ack + "-" + flush
-			if !long() && !slices.Contains([]string{"memory-local", "local-object", "object-object"}, name) {
+			if !long() && !slices.Contains([]string{"memory-local", "local-object"}, name) {
 				continue
 			}
 			v := &policyVolume{name, ack, flush, len(volumes), 1}

@@ -236,12 +236,12 @@ func (l *linux) switches(transport string) {
 		{"MPA revision 1 with CRC", "rnic mpa_version=1 mpa_crc_required=1", false},
 		{"peer-to-peer", "rnic peer_to_peer=1", false},
 		{"peer-to-peer, RTR is a Read", "rnic peer_to_peer=1 rtr_type=64", true},
-		{"peer-to-peer, RTR is a Write", "rnic peer_to_peer=1 rtr_type=128", true},
+		{"peer-to-peer, RTR is a Write", "rnic peer_to_peer=1 rtr_type=128", false},
 		{"peer-to-peer with CRC", "rnic peer_to_peer=1 mpa_crc_required=1", false},
-		{"GSO", "rnic try_gso=1", true},
+		{"GSO", "rnic try_gso=1", false},
 		{"GSO with CRC", "rnic try_gso=1 mpa_crc_required=1", false},
 		{"no zero copy", "rnic zcopy_tx=0", false},
-		{"registers what it must only", "rmmod ib_iser; modprobe ib_iser always_register=0; rnic", true},
+		{"registers what it must only", "rmmod ib_iser; modprobe ib_iser always_register=0; rnic", false},
 	}
 	defer func() { _, _ = l.Try("rmmod ib_iser; modprobe ib_iser; rnic") }()
 	for _, c := range cases {
