@@ -11,7 +11,6 @@ import (
 	"runtime/debug"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -89,7 +88,6 @@ kernel's: iscsiadm -I iser). transport=tcp or transport=iser restricts a portal 
 func (c *cli) serveNode(ctx context.Context, settings config.Config, load func() (config.Config, error)) error {
 	hangups := make(chan os.Signal, 1) // one that arrives during a start is handled after it
 	signal.Notify(hangups, syscall.SIGHUP)
-	go calmMonitor(ctx, 10*time.Second)
 	level := new(slog.LevelVar)
 	if err := level.UnmarshalText([]byte(settings.Log.Level)); err != nil {
 		return err
