@@ -149,9 +149,10 @@ until_true 60 disk $transport $target $fs_object
 for fs in local object; do
 	lun=fs_$fs
 	d=$(disk $transport $target ${!lun})
-	mkfs.ext4 -q -F $d
+	# Lazy initialization flushes at a random time and ignores the result, which would use up the report.
+	mkfs.ext4 -q -F -E lazy_itable_init=0 $d
 	mkdir -p /mnt/$fs
-	mount $d /mnt/$fs
+	mount -o noinit_itable $d /mnt/$fs
 done`)
 
 	for _, fault := range []string{"kill", "loss"} {
@@ -237,7 +238,7 @@ if dd if=/dev/urandom of=$dir/more bs=4k count=1 conv=fsync status=none; then ec
 umount $dir
 if $kept; then
 	e2fsck -p -f $d || [ $? = 1 ]
-	mount $d $dir
+	mount -o noinit_itable $d $dir
 	grep $fs/ /run/sums | sha256sum -c
 	dd if=/dev/urandom of=$dir/more bs=4k count=1 conv=fsync status=none
 fi`)
