@@ -28,7 +28,15 @@ type rule struct {
 	Why                 string
 }
 
+// shared are the packages that every layer may import.
+var shared = []string{"objectstore/backoff"}
+
 var rules = []rule{
+	{
+		From:  shared,
+		Never: []string{module + "/..."},
+		Why:   "what every layer imports depends on none",
+	},
 	{
 		From:  []string{"iser/scsi/..."},
 		Never: []string{"iser", "iser/iscsi/...", "iser/tcp/...", "iser/rdma/...", "iser/iwarp/...", "iser/verbs/...", "iser/portal/...", "net"},
@@ -186,7 +194,7 @@ func violations(pkgs []pkg) []string {
 				continue
 			}
 			for _, imported := range p.Imports {
-				if matches(r.Never, imported) {
+				if matches(r.Never, imported) && !matches(shared, imported) {
 					out = append(out, fmt.Sprintf("%s imports %s: %s", p.ImportPath, imported, r.Why))
 				}
 			}
@@ -246,6 +254,8 @@ func TestImportRulesCatch(t *testing.T) {
 		{"iser/iscsi", "iser/scsi", false},
 		{"iser/tcp", "iser/iscsi", false},
 		{"iser/tcp", "objectstore", true},
+		{"iser/initiator", "objectstore/backoff", false},
+		{"objectstore/backoff", "objectstore", true},
 		{"iser", "gateway", true},
 		{"iser", "iser/rdma", false},
 		{"iser", "iser/iwarp", true},

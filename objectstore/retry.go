@@ -3,9 +3,10 @@ package objectstore
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync/atomic"
 	"time"
+
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // RetryOptions of WithRetry. The zero value means the defaults.
@@ -57,7 +58,7 @@ func WithRetry(b Bucket, o RetryOptions) Bucket {
 func (r *retrying) do(ctx context.Context, op Op, key string, attempt func() error) error {
 	start := time.Now()
 	unknown, skewed := false, false
-	for wait := r.o.FirstWait; ; wait = min(2*wait, r.o.MaxWait) {
+	for wait := backoff.New(r.o.FirstWait, r.o.MaxWait); ; {
 		err := attempt()
 		if err == nil || errors.Is(err, ErrExists) {
 			r.answered.Store(true)
@@ -82,15 +83,8 @@ func (r *retrying) do(ctx context.Context, op Op, key string, attempt func() err
 		case ClassDenied, ClassWrongRegion:
 			again = r.answered.Load()
 		}
-		pause := wait - rand.N(wait/2+1)
-		if !again || ctx.Err() != nil || time.Since(start)+pause > r.o.Budget {
-			return err
-		}
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		pause := wait.Next()
+		if !again || ctx.Err() != nil || time.Since(start)+pause > r.o.Budget || backoff.Sleep(ctx, pause) != nil {
 			return err
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -23,6 +22,7 @@ import (
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/replication"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Replica is one volume in the journal and the home map of this node. *cache.Replica implements it. None of the methods waits, but Receive, Lead and Fetch.
@@ -269,7 +269,7 @@ func (r *Replicator) reach(x *round) {
 
 // keep dials a node for as long as ctx lasts.
 func (r *Replicator) keep(ctx context.Context, p *peer) {
-	for pause := minPause; ctx.Err() == nil; {
+	for retry := backoff.New(minPause, maxPause); ctx.Err() == nil; {
 		began := time.Now()
 		if l, err := r.stream.Dial(ctx, p.id); err == nil {
 			c := newConn(r, l, true)
@@ -289,13 +289,9 @@ func (r *Replicator) keep(ctx context.Context, p *peer) {
 			r.log.Debug("peer unreachable", "peer", p.id, "err", err)
 		}
 		if time.Since(began) > maxPause {
-			pause = minPause
+			retry.Reset()
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause/2 + rand.N(pause)):
-		}
-		pause = min(2*pause, maxPause)
+		_ = retry.Wait(ctx) // the loop checks ctx
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Place is where a volume is served.
@@ -184,7 +185,7 @@ func (f *Forwarder) NexusLost(volume uuid.UUID, n scsi.Nexus) {
 // perform has c executed where v is served, once. It waits for an owner as long as nothing was done.
 func (f *Forwarder) perform(ctx context.Context, v Volume, c *call, payload func(epoch uint64) []byte) (scsi.Result, error) {
 	deadline := time.Now().Add(f.opt.Patience)
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+	for retry := backoff.New(firstPause, lastPause); ; {
 		at, err := v.Place()
 		if err == nil {
 			var res scsi.Result
@@ -215,7 +216,7 @@ func (f *Forwarder) perform(ctx context.Context, v Volume, c *call, payload func
 			}
 			return scsi.Result{}, err
 		}
-		if !sleep(ctx, pause) {
+		if retry.Wait(ctx) != nil {
 			return scsi.Result{}, ctx.Err()
 		}
 	}
@@ -266,7 +267,7 @@ func (f *Forwarder) peer(node uuid.UUID) *peer {
 // keep keeps a connection to a node.
 func (f *Forwarder) keep(p *peer) {
 	var before []*outgoing // that have ended, with commands of which it is not known whether they have
-	for pause := firstPause; f.ctx.Err() == nil; pause = min(2*pause, 10*lastPause) {
+	for retry := backoff.New(firstPause, 10*lastPause); f.ctx.Err() == nil; {
 		c, err := f.opt.Dial(f.ctx, p.node)
 		if err == nil {
 			out := &outgoing{wire: newWire(c), calls: make(map[uint32]*call), over: make(chan struct{}), settled: make(chan struct{})}
@@ -277,7 +278,8 @@ func (f *Forwarder) keep(p *peer) {
 				for _, o := range before {
 					close(o.settled)
 				}
-				before, pause = []*outgoing{out}, firstPause
+				before = []*outgoing{out}
+				retry.Reset()
 				p.conn.Store(out)
 				for err == nil {
 					err = out.read()
@@ -292,7 +294,7 @@ func (f *Forwarder) keep(p *peer) {
 			f.opt.Logger.Debug("no connection for forwarded commands", "peer", p.node, "err", err)
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(retry.Next()):
 		case <-f.ctx.Done():
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Log is this node's replica of a volume's log. See the methods of cache.Volume.
@@ -33,20 +34,10 @@ func (l Logs) of(volume uuid.UUID) Log {
 func (f *Forwarder) Hold(ctx context.Context, v Volume) {
 	ctx, cancel := context.WithTimeout(ctx, f.opt.Patience)
 	defer cancel()
-	for pause := firstPause; sleep(ctx, pause); pause = min(2*pause, lastPause) {
+	for retry := backoff.New(firstPause, lastPause); retry.Wait(ctx) == nil; {
 		if _, err := v.Place(); err == nil || errors.Is(err, scsi.ErrHere) {
 			return
 		}
-	}
-}
-
-// sleep waits for d and reports whether ctx lasted that long.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -115,7 +106,7 @@ func (f *Forwarder) outcome(ctx context.Context, v Volume, n scsi.Nexus, a cache
 			return outcome
 		}
 		movedAgain := errors.Is(err, errLost) || errors.Is(err, cache.ErrStandby)
-		if !movedAgain || time.Now().After(deadline) || !sleep(ctx, lastPause) {
+		if !movedAgain || time.Now().After(deadline) || backoff.Sleep(ctx, lastPause) != nil {
 			return cache.OutcomeUnknown
 		}
 	}

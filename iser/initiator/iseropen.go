@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/iwarp"
 	"github.com/isergate/isergate/iser/rdma"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // WriteBase is what the write base offset of a command stands for when a part of the data goes unsolicited. RFC 7145, 6.9 has a key for it, which deployed
@@ -320,7 +321,7 @@ func (m *iserMover) connect(ctx context.Context, d rdma.Dialer, i *ISER) error {
 		m.remoteInv = false
 	}
 	if i.StartDelay > 0 {
-		return sleep(ctx, i.StartDelay)
+		return backoff.Sleep(ctx, i.StartDelay)
 	}
 	return nil
 }

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Bounds of the repetitions that the LUN's methods do by themselves.
@@ -57,7 +59,7 @@ func (s *Session) OpenLUN(ctx context.Context, number uint16) (*LUN, error) {
 }
 
 func (l *LUN) open(ctx context.Context) error {
-	for pause := firstBackoff; ; pause = min(2*pause, maxBackoff) {
+	for pause := backoff.New(firstBackoff, maxBackoff); ; {
 		err := l.TestUnitReady(ctx)
 		if err == nil {
 			break
@@ -66,7 +68,7 @@ func (l *LUN) open(ctx context.Context) error {
 		if !errors.As(err, &status) || !status.Sense.Is(KeyNotReady, 0x04, 0x01) {
 			return err
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := pause.Wait(ctx); err != nil {
 			return err
 		}
 	}
@@ -97,17 +99,6 @@ func (l *LUN) Number() uint16 { return l.number }
 // Size returns the capacity in bytes.
 func (l *LUN) Size() uint64 { return l.Blocks * uint64(l.BlockSize) }
 
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // Do runs a command until it ends with something else than a unit attention, BUSY or TASK SET FULL.
 func (l *LUN) Do(ctx context.Context, cdb, out, in []byte) (Response, error) {
 	if l.paths != nil {
@@ -117,7 +108,7 @@ func (l *LUN) Do(ctx context.Context, cdb, out, in []byte) (Response, error) {
 }
 
 func (l *LUN) on(ctx context.Context, s *Session, cdb, out, in []byte) (Response, error) {
-	attentions, aborts, pause := 0, 0, firstBackoff
+	attentions, aborts, pause := 0, 0, backoff.New(firstBackoff, maxBackoff)
 	for {
 		rsp, err := s.Execute(ctx, l.number, cdb, out, in)
 		if err != nil {
@@ -138,10 +129,9 @@ func (l *LUN) on(ctx context.Context, s *Session, cdb, out, in []byte) (Response
 			aborts++
 		case status.Status == Busy || status.Status == TaskSetFull:
 			l.busy.Add(1)
-			if e := sleep(ctx, pause); e != nil {
+			if e := pause.Wait(ctx); e != nil {
 				return rsp, fmt.Errorf("%w: %w", err, e)
 			}
-			pause = min(2*pause, maxBackoff)
 		default:
 			return rsp, err
 		}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Pings of a Multipath if the options don't say: a path that is silent is given up in 3 to 4 s, before a cluster has another owner. A path that was only slow costs a login.
@@ -135,7 +137,7 @@ func once(cdb []byte) bool { return cdb[0] == 0x89 || cdb[0] == 0x5f }
 
 // do is LUN.Do.
 func (m *Multipath) do(ctx context.Context, cdb, out, in []byte) (Response, error) {
-	for pause := firstBackoff; ; pause = min(2*pause, maxBackoff) {
+	for pause := backoff.New(firstBackoff, maxBackoff); ; {
 		s, err := m.session(ctx)
 		if err != nil {
 			return Response{}, err
@@ -153,7 +155,7 @@ func (m *Multipath) do(ctx context.Context, cdb, out, in []byte) (Response, erro
 		case status.Sense.ASCQ == 0x0b || status.Sense.ASCQ == 0x0c: // standby, unavailable
 			m.leave(s)
 		case status.Sense.ASCQ == 0x0a: // in transition
-			if e := sleep(ctx, pause); e != nil {
+			if e := pause.Wait(ctx); e != nil {
 				return rsp, fmt.Errorf("%w: %w", err, e)
 			}
 		default:
@@ -232,7 +234,7 @@ func (m *Multipath) search() {
 
 // seek logs in at the portals of a group, one after the other, until the unit can be used there. Nil: ctx has ended.
 func (m *Multipath) seek(ctx context.Context, portals []string) *Session {
-	pause := firstBackoff
+	pause := backoff.New(firstBackoff, maxBackoff)
 	for i := 0; ctx.Err() == nil; i++ {
 		o := m.o
 		o.Portal = portals[i%len(portals)]
@@ -243,13 +245,11 @@ func (m *Multipath) seek(ctx context.Context, portals []string) *Session {
 				if unit.TestUnitReady(ctx) == nil {
 					return s
 				}
-				_ = sleep(ctx, pause) // the loop sees its end
-				pause = min(2*pause, maxBackoff)
+				_ = pause.Wait(ctx) // the loop sees its end
 			}
 			s.Kill()
 		}
-		_ = sleep(ctx, pause)
-		pause = min(2*pause, maxBackoff)
+		_ = pause.Wait(ctx)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/iser/initiator/internal/target"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // The role goes from one goroutine to another in all ways there are, and nothing is ever waited for in vain.
@@ -35,7 +36,7 @@ func TestISERReceiving(t *testing.T) {
 		}
 		if round%10 == 0 {
 			for role.Load() != roleTaken {
-				if err := sleep(ctx, time.Millisecond); err != nil {
+				if err := backoff.Sleep(ctx, time.Millisecond); err != nil {
 					t.Fatal(err)
 				}
 			}

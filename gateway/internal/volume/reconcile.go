@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // A failed step is retried after a pause that doubles within these bounds.
@@ -111,7 +112,7 @@ func (v *Volume) wake() {
 
 // work reconciles one volume until it is dropped or ctx ends.
 func (v *Volume) work(ctx context.Context) {
-	for pause, last := minRetry, ""; ; {
+	for pause, last := backoff.New(minRetry, maxRetry), ""; ; {
 		err := v.step(ctx)
 		v.set.notify()
 		if v.dropped.Load() || ctx.Err() != nil {
@@ -119,12 +120,13 @@ func (v *Volume) work(ctx context.Context) {
 		}
 		var retry <-chan time.Time
 		if err == nil {
-			pause, last = minRetry, ""
+			pause.Reset()
+			last = ""
 		} else {
 			if err.Error() != last {
 				v.set.opt.Logger.Error("volume does not match the catalogue yet; retrying", "volume", v.Name(), "uuid", v.ID, "err", err)
 			}
-			retry, pause, last = time.After(pause), min(2*pause, maxRetry), err.Error()
+			retry, last = time.After(pause.Next()), err.Error()
 		}
 		select {
 		case <-ctx.Done():
