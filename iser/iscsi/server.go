@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // ErrNoSession means that no session has the TSIH.
@@ -117,7 +118,7 @@ func (s *Server) Serve(l Listener, p Portal) error {
 		s.mu.Unlock()
 		l.Close()
 	}()
-	var delay time.Duration
+	delay := backoff.New(5*time.Millisecond, time.Second)
 	for {
 		dm, err := l.Accept()
 		if err != nil {
@@ -131,15 +132,14 @@ func (s *Server) Serve(l Listener, p Portal) error {
 				return err
 			}
 			// Out of descriptors, or a connection that died in the queue: it passes.
-			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
 			s.opt.Logger.Warn("accept failed", "portal", p.address, "err", err)
 			select {
-			case <-time.After(delay):
+			case <-time.After(delay.Next()):
 			case <-s.ctx.Done():
 			}
 			continue
 		}
-		delay = 0
+		delay.Reset()
 		s.accept(dm, &p)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/iser/rdma"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Provider implements rdma.Provider.
@@ -336,21 +337,20 @@ func (l *listener) Close() error {
 // MaxPending, and when the process is out of descriptors, new ones are dropped.
 func (l *listener) accept() {
 	defer l.done.Done()
-	for delay := time.Duration(0); ; {
+	for delay := backoff.New(5*time.Millisecond, time.Second); ; {
 		nc, err := l.l.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		if err != nil {
-			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
 			select {
-			case <-time.After(delay):
+			case <-time.After(delay.Next()):
 			case <-l.closed:
 				return
 			}
 			continue
 		}
-		delay = 0
+		delay.Reset()
 		if !l.enter(nc) {
 			nc.Close()
 			continue

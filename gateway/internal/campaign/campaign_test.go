@@ -18,6 +18,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 const (
@@ -174,7 +176,7 @@ func (q *sequence) must(err error) {
 func (q *sequence) eventually(f func() error) {
 	q.Helper()
 	deadline := time.Now().Add(timeout)
-	for pause := time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
+	for pause := backoff.New(time.Millisecond, 200*time.Millisecond); ; {
 		err := f()
 		if err == nil {
 			return
@@ -182,7 +184,7 @@ func (q *sequence) eventually(f func() error) {
 		if time.Now().After(deadline) {
 			q.Fatal(err)
 		}
-		time.Sleep(pause)
+		time.Sleep(pause.Next())
 	}
 }
 
