@@ -39,6 +39,9 @@ type Options struct {
 	dial      func(ctx context.Context, network, address string) (net.Conn, error)
 	disk      func(store) store
 	snapshots uint64 // entries between two snapshots
+
+	// Level is the meta.State.Level with which Init founds a cluster.
+	Level uint8
 }
 
 func (o *Options) ensureDefaults() {

@@ -76,7 +76,7 @@ func Init(o Options, node uuid.UUID) error {
 	}
 	defer s.Close()
 	id := &identity.Identity{Node: node, Server: server, Group: uuid.New(), Name: node.String(), Secret: identity.NewSecret()}
-	found := new(meta.State)
+	found := &meta.State{Level: o.Level}
 	var key []byte
 	if o.Operator != nil {
 		_, id.Name, err = o.Operator.Load()

@@ -24,7 +24,11 @@ type mode struct {
 
 // openMode opens the engine, and joins the cluster if the data directory belongs to one.
 func (n *Node) openMode(ctx context.Context) (mode, error) {
-	switch isMember, err := cluster.IsMember(n.clusterDir()); {
+	isMember, err := cluster.IsMember(n.clusterDir())
+	if err == nil {
+		n.level, err = openFormatLevel(n.catalog, isMember, n.events)
+	}
+	switch {
 	case err != nil:
 		return mode{}, err
 	case isMember:

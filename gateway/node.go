@@ -65,6 +65,7 @@ type Node struct {
 	lock     *host.DirLock
 	disks    disks.Locks
 	catalog  catalog.Store
+	level    *formatLevel
 	member   *member.Member // nil on a standalone node
 	buckets  *buckets.Set
 	repoint  *repoint.Service
@@ -184,7 +185,7 @@ func (n *Node) wire(m mode) (err error) {
 	routes := &repoint.Routes{State: n.catalog.State, Open: n.buckets.Open}
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes,
-		DataDir: n.cfg.DataDir, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
+		DataDir: n.cfg.DataDir, Publish: n.front.Publish, FollowLevel: n.level.follow, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)
 	n.repoint = &repoint.Service{

@@ -19,6 +19,9 @@ func (s *State) Check() error {
 	if err := s.checkNodes(); err != nil {
 		return err
 	}
+	if err := s.checkLevel(); err != nil {
+		return err
+	}
 	if err := s.checkVolumes(); err != nil {
 		return err
 	}

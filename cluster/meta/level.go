@@ -1,13 +1,20 @@
 package meta
 
+import (
+	"strings"
+)
+
 // A feature level says what a node's program accepts in the state. Each node records its own in
 // Node.Knows at every start. The first release is level 1. Unlike Version, raising the level does
 // not change how commands are encoded.
 const (
 	// LevelExtendedTargets adds iSCSI names outside RFC 3722, CHAP rotation, and more than 1,024 targets.
 	LevelExtendedTargets = 2
+	// LevelFormat3 adds object format 3 and everything that depends on it. It cannot be undone, so
+	// it is used only once State.Level has been raised to it.
+	LevelFormat3 = 3
 	// Level is the feature level of this program.
-	Level = LevelExtendedTargets
+	Level = LevelFormat3
 )
 
 // NodesBelow returns the addresses of the members, online or not, that lack a feature level.
@@ -18,4 +25,12 @@ func (s *State) NodesBelow(level uint8) (addresses []string) {
 		}
 	}
 	return addresses
+}
+
+// checkLevel is part of the state machine, so a join and a finalization cannot pass each other.
+func (s *State) checkLevel() error {
+	if old := s.NodesBelow(s.Level); len(old) > 0 {
+		return refused("format level %d needs a newer version of isergate on %s", s.Level, strings.Join(old, ", "))
+	}
+	return nil
 }

@@ -16,6 +16,9 @@ import (
 type State struct {
 	Index uint64 `json:"index"` // of the last log entry that is in it
 	Term  uint64 `json:"term"`  // of the last command that is in it
+	// Level is the feature level that every member must support; 0 before the first finalization. It
+	// never decreases. The first release stops at this field, in a snapshot and in a command.
+	Level uint8 `json:"level,omitempty"`
 
 	Nodes          []*Node          `json:"nodes"`
 	Leases         []*Lease         `json:"leases"`

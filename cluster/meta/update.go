@@ -20,6 +20,8 @@ type Update struct {
 
 	// Owned has the epoch of each volume whose reservations change: what its owner decided does not take effect under the next one.
 	Owned []Owned `json:"owned,omitempty"`
+	// Level raises State.Level.
+	Level uint8 `json:"level,omitempty"`
 }
 
 // Owned is a volume in an epoch.
@@ -54,7 +56,10 @@ func (s *State) Diff(next *State) (*Update, error) {
 			u.Owned = append(u.Owned, Owned{e.Key, s.Configuration(e.Key).Epoch})
 		}
 	}
-	if len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings) == 0 {
+	if next.Level > s.Level {
+		u.Level = next.Level
+	}
+	if u.Level == 0 && len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings) == 0 {
 		return nil, nil
 	}
 	return &u, nil
@@ -91,6 +96,7 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 			return err
 		}
 	}
+	s.Level = max(s.Level, u.Level)
 	return s.Check()
 }
 

@@ -155,6 +155,9 @@ func printStatus(w io.Writer, s api.Status) {
 		row(w, "Unreachable peers", s.PeersUnreachable)
 	}
 	row(w, "Version", s.Version)
+	if s.UpgradePending {
+		row(w, "Upgrade", `not finalized, so garbage collection is waiting: see "isergate upgrade status"`)
+	}
 	row(w, "Node", s.Node)
 	row(w, "Started", when(&s.Started))
 	row(w, "Data directory", s.DataDir)

@@ -69,6 +69,9 @@ func table() []endpoint {
 		route("PATCH /v1/cluster/nodes/{node}", "changeNode", RoleOperator, "Drain or undrain a node; as admin, remove it", bind(changeNode)),
 		route("POST /v1/cluster/nodes/{node}/lead", "transferLeadership", RoleOperator, "Make a node the leader", doNamed(Service.TransferLeadership)),
 
+		route("GET /v1/upgrade", "getUpgrade", RoleViewer, "Get the format level and what each node supports", plain(UpgradeService.Upgrade), current),
+		route("POST /v1/upgrade/finalize", "finalizeUpgrade", RoleAdmin, "Raise the format level; this cannot be undone", plain(UpgradeService.FinalizeUpgrade)),
+
 		route("GET /v1/tokens", "listTokens", RoleAdmin, "List API tokens", plain(AccessService.AccessTokens)),
 		route("POST /v1/tokens", "createToken", RoleAdmin, "Create an API token", body(AccessService.CreateAccessToken)),
 		route("DELETE /v1/tokens/{token}", "revokeToken", RoleAdmin, "Revoke an API token", doNamed(AccessService.RevokeAccessToken), repeatable),

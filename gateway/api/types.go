@@ -78,6 +78,8 @@ type Status struct {
 	Buckets []BucketUse `json:"buckets"`
 	// PeersUnreachable lists the addresses that a node without a leader tried, each with the reason.
 	PeersUnreachable string `json:"peers_unreachable,omitempty"`
+	// UpgradePending means that garbage collection and other new features wait for FinalizeUpgrade.
+	UpgradePending bool `json:"upgrade_pending,omitempty"`
 }
 
 // Forecast says how a backlog goes on, if writers go on as they did over the last minutes. A number is null if it cannot be

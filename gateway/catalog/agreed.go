@@ -114,7 +114,7 @@ func (a *Agreed) Close() error { return nil }
 
 // read returns the catalogue that s holds.
 func (a *Agreed) read(s *meta.State) State {
-	out := State{Node: a.m.ID(), Revision: s.Index, Tokens: readTokens(s)}
+	out := State{Node: a.m.ID(), Revision: s.Index, Level: s.Level, Tokens: readTokens(s)}
 	readLabels(s, &out)
 	for _, v := range s.Volumes {
 		entry := Volume{
@@ -178,6 +178,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 			meta.Delete(&s.Volumes, v.ID)
 		}
 	}
+	s.Level = next.Level
 	writeNotices(s, next.Volumes)
 	writePinned(s, next.Volumes)
 	writeLabels(s, next)

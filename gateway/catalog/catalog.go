@@ -55,6 +55,8 @@ type State struct {
 	// Labels are kept by volume. Change them with SetLabels.
 	Labels map[uuid.UUID]map[string]string `json:"labels,omitempty"`
 	Tokens []Token                         `json:"tokens,omitempty"`
+	// Level is the finalized format level, or 0. See Finalized.
+	Level uint8 `json:"level,omitempty"`
 }
 
 // Reservations are the persistent reservations of a volume.

@@ -9,8 +9,29 @@ import (
 	"github.com/isergate/isergate/iser/iscsi"
 )
 
-// ErrUpgrade is returned for a change that some node of the cluster is too old to accept.
-var ErrUpgrade = errors.New("cluster upgrade is incomplete")
+// ErrUpgrade is returned for a change that needs newer nodes, or a finalized upgrade.
+var ErrUpgrade = errors.New("upgrade is incomplete")
+
+// Finalized reports whether object format 3, and the features that came with it, may be used. No
+// older version can then run on this catalogue.
+func (s *State) Finalized() bool { return s.Level >= meta.LevelFormat3 }
+
+// RequireFinalized returns ErrUpgrade, naming the feature, unless the catalogue is Finalized.
+func (s *State) RequireFinalized(feature string) error {
+	if s.Finalized() {
+		return nil
+	}
+	return fmt.Errorf("%w: format level %d is required for %s: run \"isergate upgrade finalize\"", ErrUpgrade, meta.LevelFormat3, feature)
+}
+
+// SetLevel stores a format level. A cluster's level is never lowered.
+func SetLevel(store Store, level uint8) error {
+	_, err := store.Update(func(s *State) error {
+		s.Level = level
+		return nil
+	})
+	return err
+}
 
 // extension describes the first thing in the targets that the first release refuses, or is empty.
 func (s *State) extension() string {
@@ -35,6 +56,9 @@ func (s *State) extension() string {
 // If one joined after the extension, changes stay possible, so that the extension can be removed.
 // A CHAP rotation is refused too: such a node would reject the previous secret.
 func checkUpgraded(s *meta.State, current func() State, next *State) error {
+	if old := s.NodesBelow(next.Level); len(old) > 0 {
+		return fmt.Errorf("%w: older nodes do not support format level %d: upgrade or remove %s first", ErrUpgrade, next.Level, strings.Join(old, ", "))
+	}
 	old := s.NodesBelow(meta.LevelExtendedTargets)
 	if len(old) == 0 {
 		return nil

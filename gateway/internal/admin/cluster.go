@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/member"
 )
 
@@ -56,12 +57,19 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 	return out, nil
 }
 
-// mayEnter refuses a node that is a member already, or that others would not reach.
-func (a *Service) mayEnter() error {
+func (a *Service) checkNotRestarting() error {
 	select {
 	case <-a.opt.Again:
 		return conflict("this node is restarting as a cluster member")
 	default:
+	}
+	return nil
+}
+
+// mayEnter refuses a node that is a member already, or that others would not reach.
+func (a *Service) mayEnter() error {
+	if err := a.checkNotRestarting(); err != nil {
+		return err
 	}
 	switch {
 	case a.opt.Member != nil && a.opt.Member.Expelled():
@@ -87,7 +95,9 @@ func (a *Service) InitCluster(context.Context) error {
 	if err := a.mayEnter(); err != nil {
 		return err
 	}
-	if err := cluster.Init(a.opt.Cluster, a.opt.Catalog.State().Node); err != nil {
+	options, state := a.opt.Cluster, a.opt.Catalog.State()
+	options.Level = state.Level
+	if err := cluster.Init(options, state.Node); err != nil {
 		return invalid("%w", err)
 	}
 	a.opt.Events.Emit("info", "cluster_begun", uuid.Nil, "this node created a cluster")
@@ -109,7 +119,14 @@ func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
 	if len(state.Tokens) > 0 {
 		return conflict("this node has API tokens of its own, which would become valid in the cluster: revoke them first")
 	}
+	// A member takes its cluster's level, which may be lower than that of a new installation.
+	if err := catalog.SetLevel(a.opt.Catalog, 0); err != nil {
+		return err
+	}
 	err := cluster.Join(ctx, a.opt.Cluster, state.Node, strings.TrimSpace(r.Token))
+	if err != nil {
+		err = errors.Join(err, catalog.SetLevel(a.opt.Catalog, state.Level))
+	}
 	switch {
 	case errors.Is(err, meta.ErrRefused):
 		return conflict("the cluster rejected this node: %w", err)

@@ -23,6 +23,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 var (
 	descBuild      = desc("build_info", "Version of the program; always 1.", "version", "goversion")
 	descUp         = desc("serving", "1 while the node accepts commands.")
+	descUpgrade    = desc("upgrade_pending", "1 until the upgrade is finalized; garbage collection waits for that.")
 	descBucketUp   = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable, and destage is not stalled.")
 	descEachBucket = desc("bucket_up", "1 while a bucket is reachable from this node.", "bucket")
 	descWatermark  = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
@@ -56,7 +57,7 @@ var volumeStates = []string{
 // Describe implements prometheus.Collector.
 func (a collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descBuild, descUp, descBucketUp, descEachBucket, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
+		descBuild, descUp, descUpgrade, descBucketUp, descEachBucket, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
 		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
 		descResident, descHits, descMisses, descPinned,
 	} {
@@ -81,6 +82,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 			allUp = false
 		}
 	}
+	gauge(descUpgrade, boolean(!state.Finalized()))
 	gauge(descBucketUp, boolean(allUp))
 	gauge(descLimit, float64(a.destageLimit().BytesPerSecond))
 	for _, v := range a.opt.Volumes.All() {

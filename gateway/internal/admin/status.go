@@ -25,7 +25,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 		State: api.Serving, Version: a.opt.Version, Node: state.Node.String(), Started: a.opt.Started.UTC(), DataDir: a.opt.Config.DataDir,
 		Bucket:  api.Bucket{URL: a.opt.Buckets.Main, SingleWriter: single, Conditional: conditional},
 		Portals: a.opt.Frontend.Portals(), Open: a.opt.Config.Open, OpenTargets: []string{}, VolumeStates: map[string]int{}, ContractUnmet: []string{}, WritersSlowed: []string{}, BucketUnreachable: []string{},
-		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.InUse(state),
+		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.InUse(state), UpgradePending: !state.Finalized(),
 	}
 	out.Bucket.Since, out.Bucket.Error = a.opt.Buckets.Outage(a.opt.Buckets.Main)
 	for _, t := range state.Targets {

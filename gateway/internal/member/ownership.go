@@ -99,7 +99,7 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 
 // differs ignores lease renewals, which are most entries of the log.
 func differs(a, b *meta.State) bool {
-	return !slices.Equal(a.Volumes, b.Volumes) || !slices.Equal(a.Configurations, b.Configurations) ||
+	return a.Level != b.Level || !slices.Equal(a.Volumes, b.Volumes) || !slices.Equal(a.Configurations, b.Configurations) ||
 		!slices.Equal(a.Targets, b.Targets) || !slices.Equal(a.Reservations, b.Reservations) ||
 		!slices.Equal(a.Nodes, b.Nodes) || !slices.Equal(a.Settings, b.Settings)
 }

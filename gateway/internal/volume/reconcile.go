@@ -45,6 +45,9 @@ func (s *Set) Reconcile() {
 	s.reconciling.Lock()
 	defer s.reconciling.Unlock()
 	view := s.opt.Ownership.View()
+	if s.opt.FollowLevel != nil {
+		s.opt.FollowLevel(&view.Catalog)
+	}
 	if view.Current {
 		s.opt.Routes.Apply() // before any volume is served in a new epoch
 		s.unlist(&view.Catalog)

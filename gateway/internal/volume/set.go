@@ -30,6 +30,8 @@ type Options struct {
 	Buckets   *buckets.Set
 	Routes    *repoint.Routes
 	DataDir   string
+	// FollowLevel, if set, is given each committed catalogue before the volumes are.
+	FollowLevel func(*catalog.State)
 	// Publish presents a catalogue's targets and logical units to initiators.
 	Publish    func(catalog.State, func(uuid.UUID) *scsi.LogicalUnit)
 	Events     *events.Log

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func (c *cli) upgrade() *cobra.Command {
+	show := func(ask func(*api.Client, context.Context) (api.Upgrade, error)) func(*cobra.Command, []string) error {
+		return c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			u, err := ask(node, ctx)
+			if err != nil {
+				return err
+			}
+			return c.print(u, func(w io.Writer) { printUpgrade(w, u) })
+		})
+	}
+	return group("upgrade", "Check and finalize an upgrade", &cobra.Command{
+		Use: "status", Short: "Show the format level and what each node supports", Args: cobra.NoArgs,
+		RunE: show((*api.Client).Upgrade),
+	}, &cobra.Command{
+		Use: "finalize", Short: "Enable the new storage format; this rules out a downgrade", Args: cobra.NoArgs,
+		Long: `Raise the format level. This starts garbage collection and enables compression, encryption,
+snapshots and clones. It cannot be undone: older versions can no longer open the data directories,
+join the cluster or restore from the bucket.
+
+In a cluster, run it once, on any node. Every member must have run this version, including members
+that are offline now.`,
+		RunE: show((*api.Client).FinalizeUpgrade),
+	})
+}
+
+func printUpgrade(w io.Writer, u api.Upgrade) {
+	row(w, "NODE", "ADDRESS", "ONLINE", "SUPPORTS LEVEL")
+	for _, n := range u.Nodes {
+		row(w, n.ID, dash(n.Address), yes(n.Online), n.Supported)
+	}
+	if u.Finalized {
+		fmt.Fprintf(w, "Format level %d: the upgrade is finalized.\n", u.Level)
+		return
+	}
+	fmt.Fprintf(w, "Format level %d: a downgrade is possible, and garbage collection is waiting.\n", u.Level)
+	if u.Ready {
+		fmt.Fprintf(w, "All nodes support level %d. Run \"isergate upgrade finalize\" to enable it.\n", u.Supported)
+	} else {
+		fmt.Fprintf(w, "Upgrade or remove the nodes below level %d, then run \"isergate upgrade finalize\".\n", u.Supported)
+	}
+}

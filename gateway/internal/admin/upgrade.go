@@ -1,0 +1,72 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/member"
+)
+
+var _ api.UpgradeService = (*Service)(nil)
+
+// shownLevel maps everything before the first finalization to 2, the object format in use then.
+func shownLevel(level uint8) int { return max(2, int(level)) }
+
+// Upgrade implements api.UpgradeService.
+func (a *Service) Upgrade(context.Context) (api.Upgrade, error) {
+	state := a.opt.Catalog.State()
+	out := api.Upgrade{Level: shownLevel(state.Level), Supported: meta.Level, Finalized: state.Finalized(), Ready: true}
+	if a.opt.Member == nil {
+		out.Nodes = []api.UpgradeNode{{ID: state.Node.String(), Online: true, Supported: meta.Level}}
+		return out, nil
+	}
+	s := a.opt.Member.Raft.State()
+	out.Ready = len(s.NodesBelow(meta.Level)) == 0
+	for _, n := range s.Nodes {
+		if lease := s.Lease(n.ID); n.State != meta.Gone {
+			out.Nodes = append(out.Nodes, api.UpgradeNode{
+				ID: n.ID.String(), Address: n.Address, Online: lease != nil && !lease.Expired, Supported: shownLevel(n.Knows),
+			})
+		}
+	}
+	return out, nil
+}
+
+// FinalizeUpgrade implements api.UpgradeService.
+func (a *Service) FinalizeUpgrade(ctx context.Context) (api.Upgrade, error) {
+	a.entering.Lock()
+	defer a.entering.Unlock()
+	if err := a.checkNotRestarting(); err != nil {
+		return api.Upgrade{}, err
+	}
+	var raised bool
+	if _, err := a.opt.Volumes.Update(func(s *catalog.State) error {
+		raised, s.Level = s.Level < meta.Level, meta.Level
+		return nil
+	}); err != nil {
+		return api.Upgrade{}, err
+	}
+	if raised {
+		a.opt.Events.Emit("info", "upgrade_finalized", uuid.Nil, fmt.Sprintf("the format level is now %d; a downgrade is no longer possible", meta.Level))
+	}
+	return a.Upgrade(ctx)
+}
+
+// requireFinalized refuses a feature that older versions do not support until the upgrade is
+// finalized. When it returns nil, this node has applied the level.
+func (a *Service) requireFinalized(feature string) error {
+	if state := a.opt.Catalog.State(); state.Finalized() {
+		a.opt.Volumes.Reconcile()
+		return nil
+	}
+	if err := a.opt.Volumes.Refresh(); err != nil { // another node may have just finalized
+		return err
+	}
+	state := a.opt.Catalog.State()
+	return member.Explain(state.RequireFinalized(feature))
+}
