@@ -9,8 +9,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/cache/extent"
-	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -20,7 +18,7 @@ import (
 // has beyond the home map (objects that arrived before a crash) is taken over.
 func (v *Volume) attach(ctx context.Context) error {
 	v.mu.RLock()
-	at := v.home.at
+	at := v.home.position()
 	want := volumelog.Want{
 		Epoch: v.epoch, Generation: v.generation, Writer: v.destage.identity,
 		Attributes: volumelog.Attributes{Name: v.cfg.Name, SizeBytes: uint64(at.Size), BlockSize: uint32(v.cfg.BlockSize)},
@@ -49,17 +47,12 @@ func (v *Volume) attach(ctx context.Context) error {
 	return nil
 }
 
-// takeOver brings the home map up to what the bucket holds. It takes the apply lock for each
-// step, not over the waiting for the store. While a checkpoint is being loaded the home map is
-// marked as incomplete, also on disk.
+// takeOver brings the home map up to what the bucket holds, and checks that against the journal.
 type takeOver struct {
 	v     *Volume
 	holds uint64    // the last LSN that the node had when the epoch began: what the bucket has above it is another write
 	recs  []pending // of the journal, while they are not in the destage queue
-	base  homeMeta  // where the loaded checkpoint stands
-
-	loading bool   // this takeOver has emptied the map
-	missing uint64 // entries of the checkpoint that are not in the map yet
+	load  *mapLoad  // nil until the map is emptied
 }
 
 func (v *Volume) takeOver() *takeOver { return &takeOver{v: v, holds: math.MaxUint64} }
@@ -102,80 +95,45 @@ func (t *takeOver) replay() volumelog.Replay {
 	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Apply: t.apply}
 }
 
-func (t *takeOver) reset(m *volumelog.Manifest) error {
+func (t *takeOver) reset(m *volumelog.Manifest) (err error) {
 	v := t.v
 	if m != nil {
 		if err := t.agrees(m.LSN, m.Position.Epoch, m.Time); err != nil {
 			return err
 		}
 	}
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
-	if m == nil && v.home.at.LSN == 0 && !v.home.at.Loading {
+	if at := v.home.position(); m == nil && at.LSN == 0 && !at.Loading {
 		return nil // empty on both sides
 	}
-	v.beginReload()
-	v.resetTier(m)
-	if err := v.home.Reset(); err != nil {
-		return err
-	}
-	t.base, t.loading, t.missing = homeMeta{Size: v.home.at.Size}, true, 0
 	if m != nil {
-		t.missing = m.Entries
-		t.base = homeMeta{Position: m.Position, LSN: LSN(m.LSN), Time: m.Time, Size: int64(m.SizeBytes)}
 		v.ownedBy(m.Writer.Node, m.Position.Epoch, m.Generation)
 	}
-	v.destage.objectBytes.Store(0)
-	return v.saveLoading(v.ctx, v.home.at.Size)
+	t.load, err = v.home.beginLoad(v.ctx, m, func() { v.resetTier(m) })
+	return err
 }
 
-// saveLoading says of an empty home map, also on disk, that it is incomplete. What else is known of the volume is kept with it: it may be all that remembers that writes were lost.
-// The caller holds apply.
-func (v *Volume) saveLoading(ctx context.Context, size int64) error {
-	v.home.saved = homeMeta{}
-	v.setHome(homeMeta{Loading: true, Size: size})
-	return v.saveHome(ctx)
-}
-
-func (t *takeOver) entry(en volumelog.Entry) error {
-	x, err := homeExtent(en.Location, volumelog.Extent{Kind: en.Kind, LSN: en.LSN, Offset: en.Offset, Length: en.Length, BlockLength: en.BlockLength})
-	if err != nil {
-		return err
-	}
-	t.v.destage.objectBytes.Add(int64(payloadOf(&x)))
-	if err := t.v.home.Insert(x); err != nil {
-		return err
-	}
-	t.missing--
-	return nil
-}
+func (t *takeOver) entry(en volumelog.Entry) error { return t.load.add(en) }
 
 func (t *takeOver) apply(h *volumelog.Header) error {
 	v := t.v
 	if err := t.agrees(h.LastLSN, h.Epoch, h.Time); err != nil {
 		return err
 	}
-	xs := make([]extent.Extent, len(h.Extents))
-	for i, e := range h.Extents {
-		var err error
-		if xs[i], err = homeExtent(h.Location(e), e); err != nil {
-			return err
-		}
-	}
-	v.admitFollowed(v.ctx, h, xs)
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
-	t.loaded()
-	if err := v.home.Insert(xs...); err != nil {
+	o, err := newLogged(h)
+	if err != nil {
 		return err
 	}
-	v.destage.objectBytes.Add(h.ObjectBytes())
-	at := v.home.at
-	at.Size = max(at.Size, int64(h.SizeBytes))
-	v.setHome(at)
+	v.admitFollowed(v.ctx, h, o.extents)
 	v.ownedBy(h.Writer.Node, h.Epoch, h.Generation)
-	v.passed(LSN(h.LastLSN), h.Time, volumelog.Position{Epoch: h.Epoch, Seq: h.Seq + 1})
-	return nil
+	t.load.finish()
+	return v.home.append(o)
+}
+
+// finish starts destage where the bucket ends, tail objects after its newest checkpoint.
+func (t *takeOver) finish(w *volumelog.Writer, state volumelog.State, tail int) {
+	t.load.finish()
+	t.v.home.attached(w, state, tail)
+	t.v.destage.nextSeq, t.v.destage.size = state.Position.Seq, t.v.home.position().Size
 }
 
 // ownedBy takes in what the bucket says of an owner: the record that began its epoch may be no longer in any journal.
@@ -186,45 +144,6 @@ func (v *Volume) ownedBy(node uuid.UUID, epoch, generation uint64) {
 	if epoch >= v.epoch {
 		v.lastOwner = node
 	}
-}
-
-// loaded ends the loading of a checkpoint if its last entry is in the map. The caller holds apply.
-func (t *takeOver) loaded() {
-	if t.v.home.at.Loading && t.loading && t.missing == 0 {
-		t.v.setHome(t.base)
-	}
-}
-
-// finish starts destage where the bucket ends, tail objects after its newest checkpoint.
-func (t *takeOver) finish(w *volumelog.Writer, state volumelog.State, tail int) {
-	v, d := t.v, &t.v.destage
-	d.apply.Lock()
-	defer d.apply.Unlock()
-	t.loaded()
-	v.passed(LSN(state.LSN), state.Time, state.Position) // a checkpoint may be all that was replayed
-	d.writer, d.nextSeq, d.size = w, state.Position.Seq, v.home.at.Size
-	d.objects = tail
-}
-
-// clearHome empties a home map of which nothing is known.
-func (v *Volume) clearHome() error {
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
-	v.home.saved = homeMeta{}
-	v.mu.RLock()
-	size := v.cfg.SizeBytes
-	v.mu.RUnlock()
-	v.setHome(homeMeta{Size: size}) // what the journal knows of comes with its records
-	v.destage.objectBytes.Store(0)
-	v.resetTier(nil)
-	return v.home.Reset()
-}
-
-func (v *Volume) setHome(at homeMeta) {
-	v.mu.Lock()
-	v.home.at = at
-	v.endReloadLocked()
-	v.mu.Unlock()
 }
 
 // loadHome makes the home map anew from the bucket, chooses an epoch and closes all that are older. The epoch is opened there, as always, when the journal
@@ -259,10 +178,7 @@ func (v *Volume) loadHome(ctx context.Context, r *replayed) error {
 	if err := v.clearHome(); err != nil {
 		return err
 	}
-	v.destage.apply.Lock()
-	err = v.saveLoading(ctx, v.home.at.Size)
-	v.destage.apply.Unlock()
-	if err != nil {
+	if _, err := v.home.beginLoad(ctx, nil, func() {}); err != nil {
 		return err
 	}
 	t := v.takeOver()
@@ -272,13 +188,10 @@ func (v *Volume) loadHome(ctx context.Context, r *replayed) error {
 	if err != nil {
 		return err
 	}
-	d := &v.destage
-	d.apply.Lock()
-	t.loaded()
-	v.passed(LSN(state.LSN), state.Time, v.home.at.Position) // a checkpoint may be all that was replayed
-	d.size = v.home.at.Size
-	d.apply.Unlock()
-	v.grow(v.home.at.Size)
+	t.load.finish()
+	v.home.advance(v.home.position().Position, LSN(state.LSN), state.Time) // a checkpoint may be all that was replayed
+	v.destage.size = v.home.position().Size
+	v.grow(v.home.position().Size)
 	return nil
 }
 
@@ -304,10 +217,7 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		v.destage.checkpoint.Lock() // one that was being written ends with the volume
-		err := v.home.Close()
-		v.destage.checkpoint.Unlock()
-		if err != nil {
+		if err := v.home.close(); err != nil {
 			return err
 		}
 	}
@@ -331,75 +241,4 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 		return err
 	}
 	return nil
-}
-
-// checkpointBucket writes the home map as it is at the object watermark to the bucket.
-func (v *Volume) checkpointBucket(ctx context.Context) error { return v.checkpointFrom(ctx, 2) }
-
-// checkpointFrom is checkpointBucket for an epoch that has at least the given number of objects,
-// counting the one that opened it.
-func (v *Volume) checkpointFrom(ctx context.Context, objects uint64) error {
-	d := &v.destage
-	d.checkpoint.Lock()
-	defer d.checkpoint.Unlock()
-	if err := v.serving(); err != nil {
-		return err
-	}
-	d.apply.Lock()
-	err := v.saveHome(ctx)
-	var snap *homemap.Snapshot
-	if err == nil {
-		snap, err = v.home.Snapshot()
-	}
-	at, w := v.home.at, d.writer
-	d.apply.Unlock()
-	v.mu.RLock()
-	name, bs := v.cfg.Name, uint32(v.cfg.BlockSize)
-	v.mu.RUnlock()
-	if err != nil {
-		return err
-	}
-	defer snap.Close()
-	if w == nil || at.Loading || at.Position.Epoch != w.Epoch() || at.Position.Seq < objects {
-		return nil // nothing of this epoch is in the bucket yet
-	}
-	errStop := errors.New("stopped")
-	entries := func(yield func(volumelog.Entry, error) bool) {
-		err := snap.Walk(func(x extent.Extent) error {
-			if !yield(entryOf(x), nil) {
-				return errStop
-			}
-			return nil
-		})
-		if err != nil && err != errStop {
-			yield(volumelog.Entry{}, err)
-		}
-	}
-	ckpt := volumelog.Checkpoint{Position: at.Position, LSN: uint64(at.LSN), Time: at.Time}
-	if err := w.SetAttributes(volumelog.Attributes{Name: name, SizeBytes: uint64(at.Size), BlockSize: bs}); err != nil {
-		return err
-	}
-	if _, err := w.WriteCheckpoint(ctx, ckpt, entries); err != nil {
-		return err
-	}
-	if _, err := w.CollectCheckpoints(ctx); err != nil {
-		return err
-	}
-	return nil
-}
-
-// entryOf is the inverse of homeExtent.
-func entryOf(x extent.Extent) volumelog.Entry {
-	en := volumelog.Entry{LSN: x.LSN, Offset: x.Start * sectorBytes, Length: x.Sectors * sectorBytes}
-	switch x.Kind {
-	case extent.Data:
-		en.Kind = volumelog.ExtentData
-	case extent.Zero:
-		en.Kind = volumelog.ExtentZero
-		return en
-	case extent.Same:
-		en.Kind, en.BlockLength = volumelog.ExtentSame, uint32(x.Loc.Block)*sectorBytes
-	}
-	en.Location = volumelog.Location{Epoch: uint64(x.Loc.Epoch), Seq: x.Loc.Ref, HeaderBlocks: x.Loc.Header, Sector: x.Loc.Sector}
-	return en
 }

@@ -8,12 +8,12 @@ import (
 
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // Destage brings a volume's journaled records to its bucket, in LSN order: it cuts the
 // queue into objects, puts several at once, and lets the watermark follow in order.
-// It is the only writer of the home map.
 
 // pending is a record that is durable in the journal and not yet known to be in the bucket.
 type pending struct {
@@ -50,32 +50,27 @@ type destager struct {
 	idle  chan struct{} // closed when the loop has ended, or never will begin
 	ended sync.Once     // closes idle
 
-	objectBytes atomic.Int64
-	drained     atomic.Int64 // bytes that were given back to the dirty budget since the start
+	drained atomic.Int64 // bytes that were given back to the dirty budget since the start
 
-	// What follows belongs to the loop and, after attach, to advance under apply.
+	// What follows belongs to the loop.
 	identity volumelog.Identity // of this epoch
 	began    LSN                // the last one before this epoch: what the bucket has above it is not ours
-	writer   *volumelog.Writer
 	nextSeq  uint64
 	size     int64 // of the volume, as of the last record that was cut
 
-	uploads    pausable   // runs all background work on the bucket
-	checkpoint sync.Mutex // held while a checkpoint is written to the bucket
+	checkpoint signal // one may be due
 
-	apply   sync.Mutex // orders everything that changes the home map
-	flights []*flight  // guarded by apply: in order of sequence number
-	objects int        // guarded by apply: since the last checkpoint in the bucket
+	landing sync.Mutex // held while stored objects enter the home map
+	flights []*flight  // guarded by landing: in order of sequence number
 }
 
 // flight is one object on its way.
 type flight struct {
 	seq    uint64
 	recs   []pending
-	sizeAt int64   // bytes of the volume, as of the last record
-	layout *layout // set when the object was put
-	bytes  int64   // of the object
-	paid   bool    // it was charged for the rate of destage
+	sizeAt int64  // bytes of the volume, as of the last record
+	object logged // set when it was put
+	paid   bool   // it was charged for the rate of destage
 	done   bool
 }
 
@@ -160,8 +155,9 @@ func (d *destager) cut(maxBytes int64, maxAge time.Duration, pressed, shared boo
 	var bytes int64
 	n := 0
 	for n < rest && n < maxObjectRecords {
-		b := int64(d.queue.at(d.sent + n).rec.PayloadBytes)
-		if n > 0 && bytes+b > maxBytes {
+		p := d.queue.at(d.sent + n)
+		b := int64(p.rec.PayloadBytes)
+		if n > 0 && (bytes+b > maxBytes || first.note.alone() || p.note.alone()) {
 			break
 		}
 		bytes += b
@@ -172,6 +168,9 @@ func (d *destager) cut(maxBytes int64, maxAge time.Duration, pressed, shared boo
 	d.unsent -= bytes
 	return recs, 0
 }
+
+// alone reports whether a note, which may be nil, gets an object of its own.
+func (n *note) alone() bool { return n != nil && n.Relocate }
 
 // dropLocked takes what is not above lsn off the queue, whether it was cut or not.
 func (d *destager) dropLocked(lsn LSN) []pending {
@@ -201,7 +200,7 @@ func (v *Volume) destageLoop(ctx context.Context) {
 	defer d.changes() // for awaitDestage
 	var flying sync.WaitGroup
 	defer flying.Wait()
-	defer v.watchDamage(ctx)()
+	defer background(ctx, v.watchDamage, v.writeCheckpoints)()
 	slots := make(chan struct{}, v.e.opt.DestageParallel)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -215,7 +214,7 @@ func (v *Volume) destageLoop(ctx context.Context) {
 		var recs []pending
 		var wait time.Duration
 		if work {
-			if d.writer == nil {
+			if v.home.writer.Load() == nil {
 				if err := v.retry(ctx, v.attach); err != nil {
 					return
 				}
@@ -256,9 +255,9 @@ func (v *Volume) destageLoop(ctx context.Context) {
 		}
 		f := &flight{seq: d.nextSeq, recs: recs, sizeAt: d.size}
 		d.nextSeq++
-		d.apply.Lock()
+		d.landing.Lock()
 		d.flights = append(d.flights, f)
-		d.apply.Unlock()
+		d.landing.Unlock()
 		flying.Add(1)
 		go func() {
 			defer flying.Done()
@@ -314,7 +313,7 @@ func (v *Volume) put(ctx context.Context, f *flight, turn bool) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	body, layout, err := v.build(b, g, f)
+	body, object, err := v.build(b, g, f)
 	v.e.building <- g
 	if err != nil {
 		return err
@@ -325,13 +324,12 @@ func (v *Volume) put(ctx context.Context, f *flight, turn bool) error {
 		}
 		f.paid = true
 	}
-	if err := v.destage.writer.Put(objectstore.WithChecksum(ctx, b.CRC32C()), f.seq, body); err != nil {
+	if err := v.home.writer.Load().Put(objectstore.WithChecksum(ctx, b.CRC32C()), f.seq, body); err != nil {
 		return err
 	}
-	f.layout, f.bytes = layout, int64(len(body))
-	h := v.destage.writer.Header(f.seq)
-	v.tier.lineage.learn(h.Epoch, h.Writer)
-	v.admitObject(ctx, layout.extents, body)
+	f.object = object
+	v.tier.lineage.learn(object.header.Epoch, object.header.Writer, object.header.FirstLSN)
+	v.admitObject(ctx, object.extents, body)
 	return nil
 }
 
@@ -339,7 +337,7 @@ func (v *Volume) put(ctx context.Context, f *flight, turn bool) error {
 // are there without a gap.
 func (v *Volume) landed(ctx context.Context, f *flight) {
 	d := &v.destage
-	d.apply.Lock()
+	d.landing.Lock()
 	f.done = true
 	head := f.seq + 1
 	for _, o := range d.flights {
@@ -349,18 +347,18 @@ func (v *Volume) landed(ctx context.Context, f *flight) {
 		}
 		head = o.seq + 1
 	}
-	d.apply.Unlock()
+	d.landing.Unlock()
 	d.mu.Lock()
 	if head > d.head {
 		d.head = head
 		d.changeLocked()
 	}
 	d.mu.Unlock()
-	// The lock is not held over the waiting for a store that has no room: reclaim needs it.
-	for wait := turnFirst; ; wait = min(2*wait, turnMost) {
+	retry := backoff.New(turnFirst, turnMost)
+	for failed := false; ; failed = true {
 		err := v.moveHome()
 		if err == nil {
-			if wait > turnFirst {
+			if failed {
 				v.destageWorks()
 			}
 			return
@@ -369,10 +367,8 @@ func (v *Volume) landed(ctx context.Context, f *flight) {
 			return
 		}
 		v.destageFails(err)
-		select {
-		case <-ctx.Done():
+		if retry.Wait(ctx) != nil {
 			return
-		case <-time.After(jitter(wait)):
 		}
 	}
 }
@@ -380,51 +376,16 @@ func (v *Volume) landed(ctx context.Context, f *flight) {
 // moveHome puts into the home map what has landed, in order.
 func (v *Volume) moveHome() error {
 	d := &v.destage
-	d.apply.Lock()
-	defer d.apply.Unlock()
+	d.landing.Lock()
+	defer d.landing.Unlock()
 	for len(d.flights) > 0 && d.flights[0].done {
-		head := d.flights[0]
-		if err := v.home.Insert(head.layout.extents...); err != nil {
+		if err := v.home.append(d.flights[0].object); err != nil {
 			return err
 		}
-		last := head.recs[len(head.recs)-1]
-		d.objectBytes.Add(head.bytes)
-		// Queued before the watermark moves, so that a drain finds it.
-		if d.objects++; d.objects >= v.e.opt.CheckpointObjects {
-			d.objects = 0
-			v.e.space.wantBucketCheckpoint(v)
-		}
-		v.passed(LSN(last.rec.LSN), time.Unix(0, last.rec.Time), volumelog.Position{Epoch: d.writer.Epoch(), Seq: head.seq + 1})
-		d.flights = d.flights[1:]
+		d.flights[0], d.flights = nil, d.flights[1:]
+	}
+	if v.checkpointDue() {
+		d.checkpoint.raise()
 	}
 	return nil
-}
-
-// passed notes that the bucket holds everything up to lsn, all of it before pos, and that the home map holds it too. The caller holds apply.
-func (v *Volume) passed(lsn LSN, at time.Time, pos volumelog.Position) {
-	d := &v.destage
-	d.mu.Lock()
-	recs := d.dropLocked(lsn)
-	d.mu.Unlock()
-
-	var charge int64
-	v.mu.Lock()
-	for _, p := range recs {
-		charge += p.charge
-		switch p.rec.Kind {
-		case journal.KindData, journal.KindZero, journal.KindSame:
-			v.dirty.RemoveUpTo(p.rec.Offset/sectorBytes, p.rec.Length/sectorBytes, uint64(lsn))
-		}
-		if p.note != nil {
-			v.home.at.Size = max(v.home.at.Size, p.note.Size)
-		}
-	}
-	v.home.at.Position, v.home.at.LSN, v.home.at.Time = pos, lsn, at
-	v.endReloadLocked()
-	v.mu.Unlock()
-	d.drained.Add(charge)
-	v.budget.release(charge)
-	v.object.advance(lsn, time.Now()) // who waits for it finds nothing dirty
-	v.contractReached()
-	v.e.space.wake()
 }

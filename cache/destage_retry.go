@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -24,12 +25,13 @@ func (v *Volume) retry(ctx context.Context, f func(context.Context) error) error
 
 // insist is retry for a flight; try is told whether it has a turn. Without a flight it stands for the first.
 func (v *Volume) insist(ctx context.Context, f *flight, try func(ctx context.Context, turn bool) error) error {
-	for tries := 0; ; tries++ {
-		turn, err := v.permit(ctx, f, tries)
+	retry := backoff.New(turnFirst, turnMost)
+	for delay := time.Duration(0); ; delay = retry.Next() {
+		turn, err := v.permit(ctx, f, delay)
 		if err != nil {
 			return err
 		}
-		err = v.destage.uploads.do(ctx, func(ctx context.Context) error { return try(ctx, turn) })
+		err = v.home.uploads.do(ctx, func(ctx context.Context) error { return try(ctx, turn) })
 		if err != nil && ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -51,10 +53,10 @@ func (v *Volume) insist(ctx context.Context, f *flight, try func(ctx context.Con
 	}
 }
 
-// permit waits until a flight that failed so many times before may be tried.
-func (v *Volume) permit(ctx context.Context, f *flight, tries int) (turn bool, err error) {
+// permit waits until a flight may be tried. delay applies if it alone has failed.
+func (v *Volume) permit(ctx context.Context, f *flight, delay time.Duration) (turn bool, err error) {
 	d := &v.destage
-	paused := tries == 0
+	paused := delay == 0
 	for {
 		d.mu.Lock()
 		failing, first, changed := d.failing, f == nil || f.seq == d.head, d.changed
@@ -73,10 +75,8 @@ func (v *Volume) permit(ctx context.Context, f *flight, tries int) (turn bool, e
 			}
 		case !paused: // others are answered, this one was not
 			paused = true
-			select {
-			case <-time.After(jitter(min(turnFirst<<min(tries-1, 10), turnMost))):
-			case <-ctx.Done():
-				return false, ctx.Err()
+			if err := backoff.Sleep(ctx, delay); err != nil {
+				return false, err
 			}
 		default:
 			err := v.outlet.closed()

@@ -251,6 +251,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	v.landing.limit = max(e.arena.Size()/2, chargeOf(e.journal.MaxEntryBytes()))
 	v.budget.inLine = v.destage.wake // there is a reason now not to wait for more records
 	v.destage.kick, v.destage.idle, v.destage.changed = make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
+	v.destage.checkpoint = make(signal, 1)
 	return v, nil
 }
 
@@ -290,7 +291,7 @@ func (e *Engine) Drain(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrKept, err)
 	}
-	e.space.awaitCheckpoints(ctx)
+	e.finishCheckpoints(ctx)
 	return nil
 }
 

@@ -227,12 +227,7 @@ func TestReplicaLossWhileLoading(t *testing.T) {
 	v.mu.Lock()
 	v.epoch = max(v.epoch, 1)
 	v.mu.Unlock()
-	v.destage.apply.Lock()
-	err := v.home.Reset()
-	if err == nil {
-		err = v.saveLoading(t.Context(), 0) // as takeOver.reset
-	}
-	v.destage.apply.Unlock()
+	_, err := v.home.beginLoad(t.Context(), nil, func() {})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -867,10 +867,8 @@ func TestSizeNeverGoesBack(t *testing.T) {
 
 // destageAttached is the epoch that destage has opened in the bucket.
 func (v *Volume) destageAttached() uint64 {
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
-	if v.destage.writer == nil {
+	if v.home.writer.Load() == nil {
 		return 0
 	}
-	return v.destage.writer.Epoch()
+	return v.home.writer.Load().Epoch()
 }

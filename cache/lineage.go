@@ -199,12 +199,10 @@ func (e *Engine) exportRecords(ctx context.Context, dir string, recs []pending) 
 // saveJournalEnd saves the home map at shutdown, so that it exposes any older copy of the journal
 // or of the bucket. In a cluster the other nodes do that.
 func (v *Volume) saveJournalEnd(ctx context.Context) {
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
-	if v.replicated || v.home.saved.Journaled == v.local.get().LSN && v.home.saved.Position == v.home.at.Position {
-		return
-	}
-	if err := v.saveHome(ctx); err != nil {
+	_, err := v.home.saveUnless(ctx, func(m homeMeta) bool {
+		return v.replicated || m.Journaled == v.local.get().LSN && m.Position == v.home.position().Position
+	})
+	if err != nil {
 		v.log.Warn("home map not saved at shutdown; the next start catches up from the journal", "err", err)
 	}
 }

@@ -12,42 +12,29 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// layout is what the home map has to know of an object.
-type layout struct {
-	extents []extent.Extent
-}
-
 // build makes the object of a flight: its records, with what they overwrite of each other
 // left out, in order of address. The payload is read from the journal, verified, straight to its
 // place in the object, and summed while the processor's cache has it. The same flight always gives the same bytes.
-func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, *layout, error) {
-	v.mu.RLock()
-	bs, attrs := v.cfg.BlockSize, volumelog.Attributes{Name: v.cfg.Name, BlockSize: uint32(v.cfg.BlockSize)}
-	v.mu.RUnlock()
+func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, logged, error) {
+	attrs := v.attributes(f.sizeAt)
 	m := extent.NewMap()
 	for _, p := range f.recs {
 		switch p.rec.Kind {
 		case journal.KindData, journal.KindZero, journal.KindSame:
-			m.Insert(v.extentOf(p.rec, p.loc, bs))
+			m.Insert(v.extentOf(p.rec, p.loc, int32(attrs.BlockSize)))
 		}
 	}
 	list := slices.Collect(m.Walk())
-	h := v.destage.writer.Header(f.seq)
-	attrs.SizeBytes = uint64(f.sizeAt)
+	h := v.home.writer.Load().Header(f.seq)
 	first, last := f.recs[0], f.recs[len(f.recs)-1]
 	h.Attributes = attrs
 	h.FirstLSN, h.LastLSN, h.Time = first.rec.LSN, last.rec.LSN, time.Unix(0, last.rec.Time)
 	body, err := v.assemble(b, g, &h, list)
 	if err != nil {
-		return nil, nil, err
+		return nil, logged{}, err
 	}
-	l := &layout{extents: make([]extent.Extent, len(list))}
-	for i, x := range h.Extents {
-		if l.extents[i], err = homeExtent(h.Location(x), x); err != nil {
-			return nil, nil, err
-		}
-	}
-	return body, l, nil
+	o, err := newLogged(&h)
+	return body, o, err
 }
 
 // assemble makes the object with the header h from extents in the journal, and completes h.

@@ -36,7 +36,9 @@ type Options struct {
 	MaxObjectAge      time.Duration // age that closes an object; default 5 s
 	DestageParallel   int           // PUTs in flight per volume; default 8
 	BucketRequests    int           // requests that each bucket runs at a time; read-ahead leaves a quarter free; default 32
-	CheckpointObjects int           // objects between two checkpoints in the bucket; default 256
+	CheckpointObjects int           // objects between two checkpoints in the bucket, more if the map is large; default 256
+
+	Collection CollectionOptions
 
 	// DestageRate returns how many bytes per second all volumes together may put to their buckets now; 0 is no limit. It is asked often,
 	// concurrently. Default: no limit.
@@ -103,6 +105,7 @@ func (o *Options) EnsureDefaults() {
 	if o.CommandWait == 0 {
 		o.CommandWait = 20 * time.Second
 	}
+	o.Collection.ensureDefaults()
 	if o.FS == nil {
 		o.FS = vfs.OS()
 	}
@@ -130,7 +133,7 @@ func (o *Options) Validate() error {
 	fault(o.MapMemoryBytes < 1<<20, "map memory %d: at least 1 MiB", o.MapMemoryBytes)
 	fault(o.DirtyBudget < 0, "dirty budget %d is negative", o.DirtyBudget)
 	fault(o.MaxObjectBytes < 64<<10 || o.MaxObjectBytes > 256<<20, "object size %d: 64 KiB to 256 MiB", o.MaxObjectBytes)
-	fault(o.MaxObjectAge < 0 || o.UnmetAfter < 0 || o.CommandWait < 0, "a duration is negative")
+	fault(o.MaxObjectAge < 0 || o.UnmetAfter < 0 || o.CommandWait < 0 || o.Collection.Idle < 0, "a duration is negative")
 	fault(o.DestageParallel < 1 || o.DestageParallel > 256, "%d parallel PUTs: 1 to 256", o.DestageParallel)
 	fault(o.CheckpointObjects < 1, "checkpoint every %d objects: at least 1", o.CheckpointObjects)
 	return errors.Join(faults...)

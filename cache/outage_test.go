@@ -243,9 +243,7 @@ func (v *Volume) destageHead() uint64 {
 
 // destageNext is the sequence number that follows what is in the bucket; nothing is under way.
 func (v *Volume) destageNext() uint64 {
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
-	return v.home.at.Position.Seq
+	return v.home.position().Position.Seq
 }
 
 // What one request found out of a bucket is no answer to the others: it neither closes the gate again, nor takes the place of their own.

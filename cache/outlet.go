@@ -3,17 +3,18 @@ package cache
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // outlet is the way out to one bucket, which all its volumes share.
 type outlet struct {
 	builders
 	gate
+	checkpoints turnstile
 }
 
 // outlets has that of each bucket: one that hangs holds nothing of the others.
@@ -32,7 +33,7 @@ func (o *outlets) of(url string) *outlet {
 		if o.byURL == nil {
 			o.byURL = map[string]*outlet{}
 		}
-		x = &outlet{builders: newBuilders(o.each), gate: newGate()}
+		x = &outlet{builders: newBuilders(o.each), gate: newGate(), checkpoints: make(turnstile, 1)}
 		o.byURL[url] = x
 	}
 	return x
@@ -44,26 +45,23 @@ func (o *outlets) of(url string) *outlet {
 type gate struct {
 	line chan struct{} // holds a value while somebody waits for the next turn; the others are behind it
 
-	mu    sync.Mutex    // guards the rest
-	err   error         // the latest, while the bucket is not reached
-	pause time.Duration // from the next turn to the one after it, on average
-	next  time.Time     // no turn before
-	last  time.Time     // when the bucket did last what it was asked for
-	open  chan struct{} // closed, and made anew, when all may go on
+	mu    sync.Mutex      // guards the rest
+	err   error           // the latest, while the bucket is not reached
+	pause backoff.Backoff // between turns
+	next  time.Time       // no turn before
+	last  time.Time       // when the bucket did last what it was asked for
+	open  chan struct{}   // closed, and made anew, when all may go on
 }
 
-// The turns of a bucket that does not answer are so far apart, at first and at most, give or take a half.
+// The turns of a bucket that does not answer are so far apart, at first and at most.
 const (
 	turnFirst = 100 * time.Millisecond
 	turnMost  = 5 * time.Second
 )
 
 func newGate() gate {
-	return gate{line: make(chan struct{}, 1), pause: turnFirst, open: make(chan struct{})}
+	return gate{line: make(chan struct{}, 1), pause: backoff.New(turnFirst, turnMost), open: make(chan struct{})}
 }
-
-// jitter returns d, give or take a half.
-func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
 
 // heard is the error of a bucket that is not reached, as somebody else's request found: it is no answer to whoever hears of it.
 type heard struct{ error }
@@ -104,8 +102,7 @@ func (g *gate) enter(ctx context.Context) (turn bool, err error) {
 		now := time.Now()
 		wait := g.next.Sub(now)
 		if wait <= 0 {
-			g.next = now.Add(jitter(g.pause))
-			g.pause = min(2*g.pause, turnMost)
+			g.next = now.Add(g.pause.Next())
 		}
 		g.mu.Unlock()
 		if wait <= 0 {
@@ -141,12 +138,14 @@ func (g *gate) note(err error, turn bool, since time.Time) {
 	case down && g.err == nil:
 		g.err = err
 		if !turn {
-			g.pause, g.next = turnFirst, time.Now().Add(jitter(turnFirst))
+			g.pause.Reset()
+			g.next = time.Now().Add(g.pause.Next())
 		}
 	case down:
 		g.err = err
 	case err == nil && turn, g.err != nil && (err == nil || objectstore.Classify(err) != objectstore.ClassTransient):
-		g.err, g.pause, g.next = nil, turnFirst, time.Time{}
+		g.err, g.next = nil, time.Time{}
+		g.pause.Reset()
 		close(g.open)
 		g.open = make(chan struct{})
 	}

@@ -16,30 +16,27 @@ var ErrPaused = errors.New("cache: uploads are already paused")
 // called. When it returns, Uploaded stays constant. Reads go on, and writes add to the backlog.
 // The interrupted work is repeated afterwards, so the bucket may be exchanged for a copy meanwhile.
 func (v *Volume) PauseUploads() (resume func(), err error) {
-	if !v.destage.uploads.pause() {
+	if !v.home.uploads.pause() {
 		return nil, ErrPaused
 	}
 	return sync.OnceFunc(func() {
 		v.outlet.note(nil, true, time.Time{}) // end the backoff: the bucket may be another one now
 		v.destage.policyChanged()             // a copy may lack the latest settings
-		v.destage.uploads.resume()
+		v.home.uploads.resume()
 	}), nil
 }
 
 // Uploaded returns what this node knows to be in the volume's bucket.
 func (v *Volume) Uploaded() volumelog.Uploaded {
-	d := &v.destage
-	d.apply.Lock()
-	defer d.apply.Unlock()
-	if d.writer != nil {
-		return d.writer.Uploaded()
+	if w := v.home.writer.Load(); w != nil {
+		return w.Uploaded()
 	}
-	serving := v.serving() == nil
+	serving, at := v.serving() == nil, v.home.position()
 	v.mu.RLock()
 	defer v.mu.RUnlock()
-	u := volumelog.Uploaded{Position: v.home.at.Position, LSN: uint64(v.home.at.LSN), Time: v.home.at.Time}
+	u := volumelog.Uploaded{Position: at.Position, LSN: uint64(at.LSN), Time: at.Time}
 	if serving {
-		u.Epoch, u.Generation, u.Holds = v.epoch, v.generation, uint64(d.began)
+		u.Epoch, u.Generation, u.Holds = v.epoch, v.generation, uint64(v.destage.began)
 	}
 	return u
 }

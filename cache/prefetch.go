@@ -9,6 +9,7 @@ import (
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // PrefetchStatus describes the running prefetch of a volume, or the last one. It is zero if there
@@ -113,7 +114,8 @@ func (v *Volume) startPrefetch(now bool) {
 
 func (v *Volume) prefetchLoop(ctx context.Context, delay time.Duration) {
 	p := &v.tier.prefetch
-	for delay == 0 || pause(ctx, delay) {
+	retry := backoff.New(refillPause, time.Minute)
+	for delay == 0 || backoff.Sleep(ctx, delay) == nil {
 		began := time.Now()
 		p.update(ctx, func() { p.status, p.again = PrefetchStatus{Running: true}, false })
 		err := v.prefetchPass(ctx)
@@ -131,9 +133,9 @@ func (v *Volume) prefetchLoop(ctx context.Context, delay time.Duration) {
 			}
 		})
 		if err == nil {
-			delay = 0
+			retry.Reset()
 		}
-		delay = max(refillPause, min(2*delay, time.Minute), time.Since(began))
+		delay = max(refillPause, retry.Next(), time.Since(began))
 	}
 }
 
@@ -181,7 +183,7 @@ func (v *Volume) measure(ctx context.Context) (data, space int64, err error) {
 
 func (v *Volume) prefetchPass(ctx context.Context) error {
 	for o := v.down.Load(); o != nil && o.state == StateOpening; o = v.down.Load() {
-		if !pause(ctx, 100*time.Millisecond) {
+		if backoff.Sleep(ctx, 100*time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}
@@ -233,12 +235,14 @@ func (v *Volume) prefetchExtents(ctx context.Context, list []extent.Extent) (fet
 	}
 	missing := v.unverified(list)
 	fetched = bytesIn(missing)
-	for wait := turnFirst; len(missing) > 0; wait *= 2 {
+	retry := backoff.New(turnFirst, 2*v.e.opt.CommandWait)
+	for again := false; len(missing) > 0; again = true {
+		wait := retry.Next()
 		err = v.load(ctx, missing, bulk).wait(ctx)
 		if !v.e.tier.disk.Wait(ctx) {
 			return 0, errors.Join(err, errNotCached)
 		}
-		if err == nil || wait > v.e.opt.CommandWait/2 || isUnreadable(err) && wait > turnFirst || !pause(ctx, wait) {
+		if err == nil || wait > v.e.opt.CommandWait/2 || isUnreadable(err) && again || backoff.Sleep(ctx, wait) != nil {
 			return fetched, err
 		}
 		missing = v.unverified(missing)

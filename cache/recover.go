@@ -3,14 +3,12 @@ package cache
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -288,38 +286,10 @@ func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 	return v, v.begin(ctx, max(meta.Epoch, r.epoch)+1)
 }
 
-// openHome opens the home map and reads where it stands. A map that is damaged is dropped, as if
-// it had never been there.
-func (v *Volume) openHome() error {
-	opt := homemap.Options{Cache: v.e.mapCache}
-	m, err := homemap.Open(v.e.store, v.id, opt)
-	if errors.Is(err, homemap.ErrDamaged) {
-		v.log.Error("the home map is damaged; it is rebuilt from the bucket", "err", err)
-		if err := v.e.store.Drop(v.id); err != nil {
-			return fmt.Errorf("damaged home map of volume %s: %w", v.id, err)
-		}
-		m, err = homemap.Open(v.e.store, v.id, opt)
-	}
-	if err != nil {
-		return fmt.Errorf("home map of volume %s: %w", v.id, err)
-	}
-	v.home.Map = m
-	if c, ok := m.Position(); ok {
-		if err := json.Unmarshal(c.Blob, &v.home.saved); err != nil {
-			v.log.Error("the home map's state cannot be read; it is rebuilt from the bucket", "err", err)
-			v.home.saved = homeMeta{}
-		}
-	}
-	v.home.at = v.home.saved
-	v.tier.lineage.load(v.home.saved)
-	v.destage.objectBytes.Store(v.home.at.ObjectBytes)
-	return nil
-}
-
 // adopt puts what the journal holds beyond the home map into the dirty map and the
 // destage queue. Records must follow the home map without a gap.
 func (v *Volume) adopt(r *replayed) error {
-	at := v.home.at.LSN
+	at := v.home.position().LSN
 	if r.behind(at) {
 		return fmt.Errorf("the journal begins after LSN %d, where the object store ends, and continues to %d: %w: the writes in between are missing; restore the volume from its bucket", at, r.last, ErrDamaged)
 	}
@@ -329,7 +299,7 @@ func (v *Volume) adopt(r *replayed) error {
 
 // hold is adopt, whatever may be missing before the records.
 func (v *Volume) hold(r *replayed) {
-	at := v.home.at.LSN
+	at := v.home.position().LSN
 	now, next := time.Now(), max(at, r.last)
 	if r.standing != nil {
 		next, v.standing = r.last, *r.standing
@@ -348,7 +318,7 @@ func (v *Volume) hold(r *replayed) {
 	}
 	v.destage.mu.Unlock()
 	v.mu.Unlock()
-	v.object.advance(at, v.home.at.Time)
+	v.object.advance(at, v.home.position().Time)
 	v.local.advance(next, now)
 	v.acked.advance(next, now)
 }
@@ -403,18 +373,16 @@ func (v *Volume) begin(ctx context.Context, epoch uint64) error {
 	}
 	if err == nil {
 		// From here on an absent home map means a lost one, and another journal a lost journal.
-		v.destage.apply.Lock()
-		if !v.home.saved.fits(v.e.journal.Incarnation()) || v.home.saved.Generation != generation {
-			err = v.saveHome(ctx)
-		}
-		v.destage.apply.Unlock()
+		_, err = v.home.saveUnless(ctx, func(m homeMeta) bool {
+			return m.fits(v.e.journal.Incarnation()) && m.Generation == generation
+		})
 	}
 	if err != nil {
 		return v.notBegun(err)
 	}
 	v.floorSize()
 	v.destage.identity = volumelog.NewIdentity(v.e.opt.Node)
-	v.destage.hello = v.destage.writer == nil
+	v.destage.hello = v.home.writer.Load() == nil
 	if err := v.serve(); err != nil {
 		v.destage.end()
 		return err
@@ -435,9 +403,7 @@ func (v *Volume) notBegun(err error) error {
 // bucket nor the journal does: objects are never larger than the volume that they describe.
 func (v *Volume) floorSize() {
 	d := &v.destage
-	d.apply.Lock()
-	defer d.apply.Unlock()
-	known := v.home.at.Size
+	known := v.home.position().Size
 	d.mu.Lock()
 	for i := range d.queue.len() {
 		if p := d.queue.at(i); p.note != nil {
@@ -446,11 +412,9 @@ func (v *Volume) floorSize() {
 	}
 	d.mu.Unlock()
 	if size := v.size.Load(); size > known {
-		at := v.home.at
-		at.Size = size
-		v.setHome(at)
+		v.home.setSize(size)
 	}
-	d.size = v.home.at.Size
+	d.size = v.home.position().Size
 }
 
 // rebuild makes the home map anew from the bucket, then opens the volume.
@@ -472,7 +436,7 @@ func (v *Volume) rebuild(r *replayed, lost bool) {
 		fail(err)
 		return
 	}
-	lsn := v.home.at.LSN
+	lsn := v.home.position().LSN
 	if err := v.begin(ctx, v.epoch); err != nil {
 		return
 	}

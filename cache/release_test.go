@@ -76,9 +76,7 @@ func TestReplayContinuesTheHomeMap(t *testing.T) {
 	if err := v.Wait(t.Context(), Object); err != nil {
 		t.Fatal(err)
 	}
-	v.destage.apply.Lock()
-	err := v.saveHome(t.Context())
-	v.destage.apply.Unlock()
+	err := v.home.save(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // A reload is one rebuild of the home map from the bucket, which can happen while the volume is
 // served. Until it ends the map is incomplete or stale, so lookups must wait.
 type reload struct {
 	floor LSN           // the map held this LSN before; the dirty map has nothing up to it
-	done  chan struct{} // closed, under Volume.mu, once the map is complete and back at floor
+	done  chan struct{} // closed, under home.mu, once the map is complete and back at floor
 }
 
 func (r *reload) running() bool {
@@ -25,20 +27,56 @@ func (r *reload) running() bool {
 	}
 }
 
-// beginReload marks the home map as incomplete. The caller holds apply and empties the map next.
-func (v *Volume) beginReload() {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if !v.home.reload.Load().running() {
-		v.home.reload.Store(&reload{floor: v.home.at.LSN, done: make(chan struct{})})
-	}
-	v.home.at = homeMeta{Loading: true, Size: v.home.at.Size}
+// mapLoad fills the home map from a checkpoint in the bucket.
+type mapLoad struct {
+	h       *home
+	base    homeMeta // the checkpoint's position
+	missing uint64   // entries that are not in the map yet
 }
 
-// endReloadLocked releases waiting lookups if the home map has caught up.
-func (v *Volume) endReloadLocked() {
-	if r := v.home.reload.Load(); r.running() && !v.home.at.Loading && v.home.at.LSN >= r.floor {
-		close(r.done)
+// beginLoad empties the map for the checkpoint m, or for the whole log if m is nil. It marks the map
+// as incomplete, also on disk, where it may be all that remembers lost writes. invalidate runs once
+// lookups are held back.
+func (h *home) beginLoad(ctx context.Context, m *volumelog.Manifest, invalidate func()) (*mapLoad, error) {
+	h.apply.Lock()
+	defer h.apply.Unlock()
+	if !h.reload.Load().running() {
+		h.reload.Store(&reload{floor: h.at.LSN, done: make(chan struct{})})
+	}
+	invalidate()
+	if err := h.clearLocked(homeMeta{Loading: true, Size: h.at.Size}); err != nil {
+		return nil, err
+	}
+	l := &mapLoad{h: h, base: homeMeta{Size: h.at.Size}}
+	if m != nil {
+		l.missing = m.Entries
+		l.base = homeMeta{Position: m.Position, LSN: LSN(m.LSN), Time: m.Time, Size: int64(m.SizeBytes)}
+	}
+	return l, h.saveLocked(ctx)
+}
+
+func (l *mapLoad) add(en volumelog.Entry) error {
+	x, err := homeExtent(en.Location, volumelog.Extent{Kind: en.Kind, LSN: en.LSN, Offset: en.Offset, Length: en.Length, BlockLength: en.BlockLength})
+	if err != nil {
+		return err
+	}
+	l.h.objectBytes.Add(int64(payloadOf(&x)))
+	if err := l.h.Insert(x); err != nil {
+		return err
+	}
+	l.missing--
+	return nil
+}
+
+// finish marks the map as complete if it has the checkpoint's last entry. l may be nil.
+func (l *mapLoad) finish() {
+	if l == nil || l.missing != 0 {
+		return
+	}
+	l.h.apply.Lock()
+	defer l.h.apply.Unlock()
+	if l.h.at.Loading {
+		l.h.setLocked(l.base)
 	}
 }
 

@@ -125,7 +125,7 @@ func TestFollowerRejectsHalfLoadedMap(t *testing.T) {
 		succeed(t, <-done)
 		_, err = follower.approach(t.Context(), 2) // ends before it loads anything
 		succeed(t, err)
-		if at := follower.homeAt(); !at.Loading {
+		if at := follower.home.position(); !at.Loading {
 			t.Errorf("the map counts as complete: %+v", at)
 		}
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -548,11 +549,11 @@ func (v *Volume) lead(r *role) {
 		first = LSN(d.queue.at(0).rec.LSN) - 1
 	}
 	d.mu.Unlock()
-	if v.homeAt().LSN < first { // the home map was lost: it is made from the bucket before anything is served
+	if v.home.position().LSN < first { // the home map was lost: it is made from the bucket before anything is served
 		if err := v.retry(r.ctx, v.attach); err != nil {
 			return
 		}
-		if at := v.homeAt().LSN; at < first {
+		if at := v.home.position().LSN; at < first {
 			v.stop(StateFailed, fmt.Errorf("%w: the bucket ends at LSN %d, and the journal begins after %d", ErrDamaged, at, first))
 			return
 		}
@@ -567,21 +568,14 @@ func (v *Volume) lead(r *role) {
 		f(v.id)
 	}
 	v.destageLoop(r.ctx)
-	d.apply.Lock()
-	d.writer, d.flights = nil, nil
-	d.apply.Unlock()
+	v.home.detach()
+	d.flights = nil // their goroutines have ended
 	d.mu.Lock()
 	d.sent, d.unsent, d.hello, d.failing = 0, 0, false, false
 	for i := range d.queue.len() {
 		d.unsent += int64(d.queue.at(i).rec.PayloadBytes)
 	}
 	d.mu.Unlock()
-}
-
-func (v *Volume) homeAt() homeMeta {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	return v.home.at
 }
 
 // follow keeps the home map up to date while another node destages, until ctx ends.
@@ -593,14 +587,14 @@ func (v *Volume) follow(ctx context.Context) {
 		d.load = nil
 		d.mu.Unlock()
 		v.dropHome()
-		local, home := v.local.get().LSN, v.homeAt().LSN
+		local, home := v.local.get().LSN, v.home.position().LSN
 		switch {
 		case load != nil:
 			epoch, err := v.approach(ctx, math.MaxUint64) // all that the bucket has was committed, and a checkpoint may be all that it has
 			if err == nil {
 				err = v.persistHome(ctx, epoch)
 			}
-			if at := v.homeAt().LSN; err == nil {
+			if at := v.home.position().LSN; err == nil {
 				if at >= load.lsn {
 					load.loaded(at, epoch)
 					continue
@@ -613,7 +607,7 @@ func (v *Volume) follow(ctx context.Context) {
 				d.load = load
 			}
 			d.mu.Unlock()
-			if !pause(ctx, time.Second) {
+			if backoff.Sleep(ctx, time.Second) != nil {
 				return // the next role that follows goes on with it
 			}
 			continue
@@ -621,7 +615,7 @@ func (v *Volume) follow(ctx context.Context) {
 			if _, err := v.approach(ctx, min(stored, local)); err != nil {
 				continue // it was tried until it cannot help
 			}
-			if v.homeAt().LSN > home {
+			if v.home.position().LSN > home {
 				continue
 			}
 		}
@@ -634,25 +628,12 @@ func (v *Volume) follow(ctx context.Context) {
 
 // dropHome gives up records that the home map has already: a log that begins anew brings them again.
 func (v *Volume) dropHome() {
-	d := &v.destage
-	d.apply.Lock()
-	defer d.apply.Unlock()
-	at := v.home.at
+	d, at := &v.destage, v.home.position()
 	d.mu.Lock()
 	again := d.queue.len() > 0 && LSN(d.queue.at(0).rec.LSN) <= at.LSN
 	d.mu.Unlock()
 	if again && at.LSN <= v.local.get().LSN {
-		v.passed(at.LSN, at.Time, at.Position)
-	}
-}
-
-// pause waits, and reports whether ctx goes on.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(jitter(d)):
-		return true
-	case <-ctx.Done():
-		return false
+		v.passed(at.LSN)
 	}
 }
 
@@ -661,31 +642,26 @@ func (v *Volume) persistHome(ctx context.Context, epoch uint64) error {
 	v.mu.Lock()
 	v.epoch = max(v.epoch, epoch)
 	v.mu.Unlock()
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
-	return v.saveHome(ctx)
+	return v.home.save(ctx)
 }
 
 // approach brings the home map up to lsn from what the bucket has, as far as an object ends there, and returns the epoch that it has come to.
 func (v *Volume) approach(ctx context.Context, lsn LSN) (epoch uint64, err error) {
 	err = v.retry(ctx, func(ctx context.Context) error {
-		at, t := v.homeAt(), v.takeOver()
+		at, t := v.home.position(), v.takeOver()
 		state, err := volumelog.Follow(ctx, v.bucket(), v.id, at.Position, uint64(at.LSN), uint64(lsn), t.replay())
 		if err != nil && !errors.Is(err, volumelog.ErrNotReached) {
 			return err
 		}
-		d := &v.destage
-		d.apply.Lock()
-		defer d.apply.Unlock()
-		t.loaded()
-		if at := v.home.at; at.LSN > v.object.get().LSN { // a checkpoint was all that there was
-			v.passed(at.LSN, at.Time, at.Position)
+		t.load.finish()
+		if at := v.home.position(); at.LSN > v.object.get().LSN { // a checkpoint was all that there was
+			v.passed(at.LSN)
 		}
-		if err == nil && LSN(state.LSN) > v.home.at.LSN {
-			v.passed(LSN(state.LSN), state.Time, state.Position) // a checkpoint may be all that was replayed
+		if err == nil && LSN(state.LSN) > v.home.position().LSN {
+			v.home.advance(state.Position, LSN(state.LSN), state.Time) // a checkpoint may be all that was replayed
 		}
-		epoch = v.home.at.Position.Epoch
-		v.grow(v.home.at.Size)
+		epoch = v.home.position().Position.Epoch
+		v.grow(v.home.position().Size)
 		return nil
 	})
 	return epoch, err

@@ -90,8 +90,8 @@ func (e *Engine) Replicate(ctx context.Context, cfg VolumeConfig, start func(*Re
 		}
 	}
 	v.down.Store(&outage{StateStandby, ErrStandby})
-	v.grow(max(r.size, v.home.at.Size))
-	v.epoch, v.generation, v.lastOwner = max(r.epoch, v.home.at.Epoch), max(1, was.Generation, r.generation), v.home.at.Owner
+	v.grow(max(r.size, v.home.position().Size))
+	v.epoch, v.generation, v.lastOwner = max(r.epoch, v.home.position().Epoch), max(1, was.Generation, r.generation), v.home.position().Owner
 	v.lost.Store(r.lostKnown && r.lost || !r.lostKnown && was.Lost)
 	if r.owner != uuid.Nil {
 		v.lastOwner = r.owner
@@ -107,15 +107,10 @@ func (e *Engine) Replicate(ctx context.Context, cfg VolumeConfig, start func(*Re
 	v.term, v.endTerm = context.WithCancel(v.ctx)
 	v.endTerm()
 	v.mu.Lock() // what is called of the replica before start returns waits for that
-	v.rep = start(&Replica{v}, r.held(v.home.at.LSN, e.journal.Incarnation()))
+	v.rep = start(&Replica{v}, r.held(v.home.position().LSN, e.journal.Incarnation()))
 	v.mu.Unlock()
 	go v.play(v.ctx)
 	return v, nil
-}
-
-// fits reports whether a home map belongs to a journal: else nothing in it is known to be right.
-func (m *homeMeta) fits(journal uuid.UUID) bool {
-	return m.Epoch != 0 && !m.Loading && m.Incarnation == journal
 }
 
 // Remnant is what a node that does not run has of a volume.
@@ -224,16 +219,14 @@ func (e *Engine) Detach(ctx context.Context, id uuid.UUID) (epoch uint64, err er
 	if err := e.logOwn(ctx, id, note{Barrier: true}); err != nil {
 		return 0, err
 	}
-	v.destage.apply.Lock()
-	err = v.saveHome(ctx)
-	v.destage.apply.Unlock()
+	err = v.home.save(ctx)
 	if err == nil {
 		err = v.home.Close()
 	}
 	if err != nil {
 		return 0, err
 	}
-	at := v.homeAt().LSN
+	at := v.home.position().LSN
 	if last := v.local.get().LSN; last != at {
 		return 0, fmt.Errorf("volume %s has writes up to LSN %d, but its bucket ends at %d: %w", id, last, at, ErrBusy)
 	}

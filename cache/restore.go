@@ -112,10 +112,9 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	}
 	v.cfg.SizeBytes = max(cfg.SizeBytes, int64(state.Attributes.SizeBytes))
 	v.size.Store(v.cfg.SizeBytes)
-	v.home.at.Size = int64(state.Attributes.SizeBytes)
-	v.destage.size = v.home.at.Size
 	cfg = v.cfg
 	v.mu.Unlock()
+	v.home.setSize(int64(state.Attributes.SizeBytes))
 	if err := cfg.Validate(); err != nil {
 		return nil, none, fmt.Errorf("volume metadata in the bucket: %w", err)
 	}

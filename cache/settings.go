@@ -72,7 +72,7 @@ func (v *Volume) syncSettings(ctx context.Context) error {
 	d.mu.Lock()
 	s := d.settings
 	d.mu.Unlock()
-	if d.writer == nil || s.epoch == d.writer.Epoch() && s.stored == s.changes {
+	if w := v.home.writer.Load(); w == nil || s.epoch == w.Epoch() && s.stored == s.changes {
 		return nil
 	}
 	return v.retry(ctx, func(ctx context.Context) error {
@@ -87,7 +87,7 @@ func (v *Volume) syncSettings(ctx context.Context) error {
 
 func (v *Volume) putSettings(ctx context.Context, p Policy, changes uint64) error {
 	d, name := &v.destage, v.name()
-	err := d.writer.PutSettings(ctx, volumelog.Settings{
+	err := v.home.writer.Load().PutSettings(ctx, volumelog.Settings{
 		Name: name,
 		Ack:  p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), UploadAhead: v.e.uploadAhead(),
 	})
@@ -99,16 +99,14 @@ func (v *Volume) putSettings(ctx context.Context, p Policy, changes uint64) erro
 	d.mu.Unlock()
 	// A cluster needs no saved summary: each epoch begins with a record that barriers wait for.
 	if changes > 0 && !v.replicated {
-		d.apply.Lock()
-		err := v.saveHome(ctx)
-		d.apply.Unlock()
+		err := v.home.save(ctx)
 		if err != nil {
 			v.log.Warn("home map not saved after a change of settings", "err", err)
 		}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.settings.stored, d.settings.epoch = changes, d.writer.Epoch()
+	d.settings.stored, d.settings.epoch = changes, v.home.writer.Load().Epoch()
 	d.changeLocked()
 	return nil
 }

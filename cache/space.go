@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"sync"
@@ -12,36 +11,17 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
-	"github.com/isergate/isergate/objectstore/volumelog"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Space keeps the journal usable: a segment is given back once all its records are at
 // `object` and the home map's checkpoint covers them, so that what is in the journal and what is in the
 // home maps always add up to the volume.
 
-// homeMeta is kept with each checkpoint of a home map.
-type homeMeta struct {
-	Epoch       uint64             `json:"epoch"`      // the highest epoch that was started
-	Generation  uint64             `json:"generation"` // of the volume
-	Position    volumelog.Position `json:"position"`   // the last object that the map holds
-	LSN         LSN                `json:"lsn"`        // and its last LSN
-	Time        time.Time          `json:"time"`       // when that LSN reached the object store
-	Size        int64              `json:"size"`       // of the volume as of that LSN, in bytes
-	Incarnation uuid.UUID          `json:"incarnation"`
-	ObjectBytes int64              `json:"object_bytes"`
-	Loading     bool               `json:"loading,omitempty"`   // the map is incomplete: a checkpoint is being loaded
-	Lost        bool               `json:"lost,omitempty"`      // acknowledged writes were lost, and no flush has said so yet
-	Owner       uuid.UUID          `json:"owner,omitzero"`      // node that began the newest epoch of a volume that several hold
-	Journaled   LSN                `json:"journaled,omitempty"` // the journal had synced up to here
-	Lineage     []epochWriter      `json:"lineage,omitempty"`   // identifies the versions in the read cache
-	Settings    string             `json:"settings,omitempty"`  // summary of the settings record in the bucket
-}
-
-// space is the engine's background work on journal space and checkpoints.
+// space is the engine's background work on journal space.
 type space struct {
 	e    *Engine
 	kick chan struct{} // buffered
-	ckpt chan func()   // queue of bucket checkpoints
 	done chan struct{} // closed when the loops have ended
 
 	mu      sync.Mutex // guards trouble
@@ -49,41 +29,13 @@ type space struct {
 }
 
 func newSpace(e *Engine) *space {
-	return &space{e: e, kick: make(chan struct{}, 1), ckpt: make(chan func(), 1024), done: make(chan struct{})}
+	return &space{e: e, kick: make(chan struct{}, 1), done: make(chan struct{})}
 }
 
 func (s *space) wake() {
 	select {
 	case s.kick <- struct{}{}:
 	default:
-	}
-}
-
-// wantBucketCheckpoint asks for one; when too many are due it comes with a later object.
-func (s *space) wantBucketCheckpoint(v *Volume) {
-	write := func() {
-		if err := v.destage.uploads.do(v.ctx, v.checkpointBucket); err != nil && v.ctx.Err() == nil {
-			v.log.Warn("bucket checkpoint failed; the next checkpoint will cover it", "err", err)
-		}
-	}
-	select {
-	case s.ckpt <- write:
-	default:
-	}
-}
-
-// awaitCheckpoints waits for the queued bucket checkpoints, which a shutdown would cancel. No data
-// depends on them, so it gives up silently, after CommandWait at the latest.
-func (s *space) awaitCheckpoints(ctx context.Context) {
-	ctx, done := context.WithTimeout(ctx, s.e.opt.CommandWait)
-	defer done()
-	select {
-	case s.ckpt <- done:
-	default:
-	}
-	select {
-	case <-ctx.Done():
-	case <-s.done:
 	}
 }
 
@@ -125,15 +77,14 @@ const growEvery = time.Minute
 
 func (s *space) run(ctx context.Context) {
 	defer close(s.done)
-	var checkpoints sync.WaitGroup
-	defer checkpoints.Wait()
-	checkpoints.Go(func() { s.checkpoints(ctx) })
-	checkpoints.Go(func() { s.e.forecasts(ctx) })
+	var forecasts sync.WaitGroup
+	defer forecasts.Wait()
+	forecasts.Go(func() { s.e.forecasts(ctx) })
 	grow := time.NewTicker(growEvery)
 	defer grow.Stop()
 	contracts := time.NewTicker(max(s.e.opt.UnmetAfter/2, time.Millisecond))
 	defer contracts.Stop()
-	again, wait := time.NewTimer(time.Hour), reclaimFirst
+	again, retry := time.NewTimer(time.Hour), backoff.New(reclaimFirst, reclaimMost)
 	again.Stop()
 	reclaim := func() {
 		err := s.e.reclaimHeld(ctx)
@@ -147,11 +98,10 @@ func (s *space) run(ctx context.Context) {
 		}
 		s.told(err)
 		if err == nil {
-			wait = reclaimFirst
+			retry.Reset()
 			return
 		}
-		again.Reset(wait)
-		wait = min(2*wait, reclaimMost)
+		again.Reset(retry.Next())
 	}
 	for {
 		select {
@@ -167,19 +117,6 @@ func (s *space) run(ctx context.Context) {
 			reclaim()
 		case <-again.C:
 			reclaim()
-		}
-	}
-}
-
-// checkpoints writes those that are due, one after the other. It works beside run: a bucket that is slow, or a
-// large map, holds no journal space.
-func (s *space) checkpoints(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case job := <-s.ckpt:
-			job()
 		}
 	}
 }
@@ -323,44 +260,8 @@ func (e *Engine) stand(ctx context.Context, all []*Volume, gen uint64) (err erro
 // checkpointHome makes the home map durable up to all that the volume has in the segments up to
 // gen, and reports whether that is so.
 func (v *Volume) checkpointHome(ctx context.Context, gen uint64) (covered bool, err error) {
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
 	lsn, _ := v.segs.upTo(gen)
-	covers := func() bool {
-		m := v.home.saved
+	return v.home.saveUnless(ctx, func(m homeMeta) bool {
 		return m.Epoch == v.epochNow() && m.LSN >= lsn && !m.Loading && m.Lost == v.lost.Load()
-	}
-	if !covers() {
-		err = v.saveHome(ctx)
-	}
-	return covers(), err
-}
-
-// saveHome writes the home map's changes and where it stands. The caller holds apply.
-func (v *Volume) saveHome(ctx context.Context) error {
-	v.mu.RLock()
-	meta := v.home.at
-	meta.Epoch, meta.Generation, meta.Owner = v.epoch, v.generation, v.lastOwner
-	v.mu.RUnlock()
-	meta.Incarnation = v.e.journal.Incarnation()
-	meta.ObjectBytes = v.destage.objectBytes.Load()
-	meta.Lineage = v.tier.lineage.save()
-	v.destage.mu.Lock()
-	meta.Settings = v.destage.settings.summary
-	v.destage.mu.Unlock()
-	meta.Lost, meta.Journaled = v.lost.Load(), v.local.get().LSN
-	b, err := json.Marshal(meta)
-	if err != nil {
-		return err
-	}
-	at := homemap.Position{Epoch: meta.Position.Epoch, Seq: meta.Position.Seq, LSN: uint64(meta.LSN)}
-	err = v.home.Checkpoint(ctx, homemap.Checkpoint{Position: at, Blob: b})
-	if errors.Is(err, homemap.ErrDamaged) {
-		err = v.homeDamaged(err)
-	}
-	if err != nil {
-		return fmt.Errorf("checkpoint of the home map of volume %s: %w", v.id, err)
-	}
-	v.home.saved = meta
-	return nil
+	})
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -13,15 +13,10 @@ import (
 // put it, the cluster soon ends this node's role, and with it ctx. If another site has restored or
 // purged the volume, nothing in the cluster ever will, so the volume is marked as fenced here.
 func (v *Volume) identifySuccessor(ctx context.Context) {
-	for wait := turnFirst; v.over() == nil; wait = min(2*wait, turnMost) {
+	for retry := backoff.New(turnFirst, turnMost); v.over() == nil; {
 		// A restore fences first and opens its epoch later, so one look is not enough.
-		if errors.Is(v.fenceIfSuperseded(ctx), ErrFenced) {
+		if errors.Is(v.fenceIfSuperseded(ctx), ErrFenced) || retry.Wait(ctx) != nil {
 			return
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
 		}
 	}
 }

@@ -124,7 +124,7 @@ func (v *Volume) admitFollowed(ctx context.Context, h *volumelog.Header, list []
 	if len(list) == 0 {
 		return
 	}
-	v.tier.lineage.learn(h.Epoch, h.Writer)
+	v.tier.lineage.learn(h.Epoch, h.Writer, h.FirstLSN)
 	if !v.e.tier.disk.Up() {
 		return
 	}

@@ -18,28 +18,35 @@ import (
 // in the log up to the end of that epoch. It is saved with the home map. Safe for concurrent use.
 type lineage struct {
 	mu      sync.RWMutex
-	writers []epochWriter // ascending; each covers the epochs after its predecessor's up to its own
+	writers []epochWriter // ascending; each covers the LSNs up to its successor's
 }
 
 type epochWriter struct {
 	Epoch uint64 `json:"e"`
 	Nonce uint64 `json:"n"`
+	First uint64 `json:"f,omitempty"` // the lowest LSN that it is known to have uploaded
 }
 
 // maxLineage keeps the list within a home map's checkpoint. When it is full the older half is
 // dropped, and data from those epochs is fetched once more.
-const maxLineage = 1024
+const maxLineage = 512
 
-func (l *lineage) searchLocked(epoch uint64) int {
-	i, _ := slices.BinarySearchFunc(l.writers, epoch, func(w epochWriter, e uint64) int { return cmp.Compare(w.Epoch, e) })
-	return i
-}
-
-// learn records the writer of the newest epoch, before its extents enter the home map.
-func (l *lineage) learn(epoch uint64, writer volumelog.Identity) {
+// learn records that the writer of the newest epoch has uploaded LSNs from first on, before they
+// enter the home map. Its objects may be reported in any order.
+func (l *lineage) learn(epoch uint64, writer volumelog.Identity, first uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.writers = append(l.writers[:l.searchLocked(epoch)], epochWriter{epoch, xxh3.Hash(writer.Nonce[:])})
+	w := epochWriter{epoch, xxh3.Hash(writer.Nonce[:]), first}
+	for _, last := range slices.Backward(l.writers) {
+		if last.Epoch < epoch && last.First < w.First {
+			break
+		}
+		if last.Epoch == epoch {
+			w.First = min(w.First, last.First)
+		}
+		l.writers = l.writers[:len(l.writers)-1]
+	}
+	l.writers = append(l.writers, w)
 	if len(l.writers) > maxLineage {
 		l.writers = slices.Delete(l.writers, 0, maxLineage/2)
 	}
@@ -53,7 +60,7 @@ func (l *lineage) load(m homeMeta) {
 	if len(l.writers) == 0 && m.LSN > 0 {
 		// An older release saved the map. The time of its last write stands in for the nonce.
 		nonce := xxh3.HashString(fmt.Sprint(m.Incarnation, m.Position, m.LSN, m.Time.UnixNano()))
-		l.writers = []epochWriter{{m.Position.Epoch, nonce}}
+		l.writers = []epochWriter{{m.Position.Epoch, nonce, 0}}
 	}
 }
 
@@ -63,19 +70,18 @@ func (l *lineage) save() []epochWriter {
 	return slices.Clone(l.writers)
 }
 
-// version identifies the write that an extent of the home map comes from. It is 0, which the disk
-// never stores, if the writer is unknown.
+// version identifies the write that an extent of the home map comes from, wherever collection has
+// moved it. It is 0, which the disk never stores, if no writer is known.
 func (l *lineage) version(x *extent.Extent) uint64 {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	i := l.searchLocked(uint64(x.Loc.Epoch))
-	if i == len(l.writers) {
+	if len(l.writers) == 0 {
 		return 0
 	}
-	var id [20]byte
+	i, _ := slices.BinarySearchFunc(l.writers[1:], x.LSN+1, func(w epochWriter, lsn uint64) int { return cmp.Compare(w.First, lsn) })
+	var id [16]byte
 	binary.LittleEndian.PutUint64(id[:], l.writers[i].Nonce)
 	binary.LittleEndian.PutUint64(id[8:], x.LSN)
-	binary.LittleEndian.PutUint32(id[16:], x.Loc.Epoch)
 	return xxh3.Hash(id[:])
 }
 
@@ -84,7 +90,7 @@ func (l *lineage) version(x *extent.Extent) uint64 {
 func (v *Volume) resetTier(m *volumelog.Manifest) {
 	v.tier.lineage.load(homeMeta{})
 	if m != nil {
-		v.tier.lineage.learn(m.Position.Epoch, m.Writer)
+		v.tier.lineage.learn(m.Position.Epoch, m.Writer, 0)
 	}
 	v.tier.disk.Drop()
 	v.e.reads.DropVolume(v.id)

@@ -20,7 +20,7 @@ func TestLineageOfAMapFromAnOlderRelease(t *testing.T) {
 	old := homeMeta{Position: volumelog.Position{Epoch: 3, Seq: 2}, LSN: 9, Time: time.Unix(1, 0)}
 	var l lineage
 	l.load(old)
-	l.learn(4, volumelog.NewIdentity(testNode))
+	l.learn(4, volumelog.NewIdentity(testNode), 10)
 	if got := versionIn(homeMeta{Lineage: l.save()}); got == 0 || got != versionIn(old) {
 		t.Errorf("version %x became %x in the next epoch", versionIn(old), got)
 	}
@@ -33,7 +33,7 @@ func TestLineageOfAMapFromAnOlderRelease(t *testing.T) {
 func TestLineageFitsACheckpoint(t *testing.T) {
 	var l lineage
 	for epoch := uint64(1e9); epoch < 1e9+3*maxLineage; epoch++ {
-		l.learn(epoch, volumelog.NewIdentity(testNode))
+		l.learn(epoch, volumelog.NewIdentity(testNode), epoch<<30)
 	}
 	blob, err := json.Marshal(homeMeta{Lineage: l.save()})
 	if err != nil || len(l.writers) != maxLineage || len(blob) > homemap.MaxBlob*3/4 {

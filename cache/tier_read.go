@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -132,7 +133,7 @@ func (v *Volume) retryPart(ctx context.Context, x *extent.Extent, into []byte) e
 		}
 		return copy(frame, got), err
 	}
-	for wait := 50 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
+	for retry := backoff.New(50*time.Millisecond, 2*time.Second); ; {
 		ref, err := v.e.reads.Get(ctx, v.frameKey(loc), get)
 		if err == nil && !v.useFrame(noWait, ref, x, into, demand) {
 			err = errShortObject
@@ -145,7 +146,7 @@ func (v *Volume) retryPart(ctx context.Context, x *extent.Extent, into []byte) e
 			return fmt.Errorf("%w: %w", ErrUnreadable, err)
 		case ctx.Err() == nil && isBucketDamage(err):
 			return v.unreadable(x, err)
-		case !pause(ctx, wait):
+		case retry.Wait(ctx) != nil:
 			return ctx.Err()
 		}
 	}

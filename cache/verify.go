@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/extent"
-	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -102,33 +102,27 @@ func (v *Volume) AcceptLoss(ctx context.Context) (lost []DamagedObject, err erro
 	return lost, err
 }
 
-// watchDamage starts the owner's goroutine that rechecks known damage and runs verifications.
-func (v *Volume) watchDamage(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var watcher sync.WaitGroup
-	watcher.Go(func() {
-		for wait := recheckFirst; ; {
-			var again <-chan time.Time
-			if v.damage.state.Load().summary != "" {
-				again = time.After(wait)
-			}
-			select {
-			case <-ctx.Done():
-				return
-			case request := <-v.damage.requests:
-				request(ctx)
-				continue
-			case <-v.damage.kick:
-				wait = recheckFirst
-			case <-again:
-				wait = min(2*wait, recheckMax)
-			}
-			if err := v.recheckDamage(ctx); err != nil && ctx.Err() == nil {
-				v.log.Warn("cannot recheck bucket damage; will retry", "err", err)
-			}
+// watchDamage rechecks known damage and runs verifications, until ctx ends.
+func (v *Volume) watchDamage(ctx context.Context) {
+	for retry := backoff.New(recheckFirst, recheckMax); ; {
+		var again <-chan time.Time
+		if v.damage.state.Load().summary != "" {
+			again = time.After(retry.Next())
 		}
-	})
-	return func() { cancel(); watcher.Wait() }
+		select {
+		case <-ctx.Done():
+			return
+		case request := <-v.damage.requests:
+			request(ctx)
+			continue
+		case <-v.damage.kick:
+			retry.Reset()
+		case <-again:
+		}
+		if err := v.recheckDamage(ctx); err != nil && ctx.Err() == nil {
+			v.log.Warn("cannot recheck bucket damage; will retry", "err", err)
+		}
+	}
 }
 
 // inWatcher runs f in the watcher's goroutine, so that it ends with this node's ownership.
@@ -249,7 +243,7 @@ func (v *Volume) checkpointPastDamage(ctx context.Context) error {
 	if err := v.awaitUpload(ctx, v.acked.get().LSN); err != nil {
 		return err
 	}
-	if err := v.destage.uploads.do(ctx, v.checkpointBucket); err != nil {
+	if err := v.home.uploads.do(ctx, v.checkpointBucket); err != nil {
 		return err
 	}
 	v.updateDamage(func(s *damageState) { s.Log = "" })
@@ -258,7 +252,7 @@ func (v *Volume) checkpointPastDamage(ctx context.Context) error {
 
 // liveObjects returns the objects that the home map refers to, with the extent of their live data.
 func (v *Volume) liveObjects(ctx context.Context) (map[volumelog.Position]DamagedObject, error) {
-	snap, err := v.completeSnapshot(ctx)
+	snap, _, err := v.home.snapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -274,18 +268,6 @@ func (v *Volume) liveObjects(ctx context.Context) (map[volumelog.Position]Damage
 		return ctx.Err()
 	})
 	return live, err
-}
-
-func (v *Volume) completeSnapshot(ctx context.Context) (*homemap.Snapshot, error) {
-	v.destage.apply.Lock()
-	defer v.destage.apply.Unlock()
-	if v.home.reload.Load().running() {
-		return nil, ErrOpening
-	}
-	if err := v.saveHome(ctx); err != nil {
-		return nil, err
-	}
-	return v.home.Snapshot()
 }
 
 // intact reads one data object. An error means that the bucket gave no answer.
@@ -326,7 +308,7 @@ func (v *Volume) verifyLog(ctx context.Context) error {
 	var state volumelog.State
 	var err error
 	for range 3 { // a checkpoint written meanwhile also causes ErrNotReached
-		state, err = volumelog.Follow(ctx, v.bucket(), v.id, volumelog.Position{}, 0, uint64(v.homeAt().LSN), volumelog.Replay{})
+		state, err = volumelog.Follow(ctx, v.bucket(), v.id, volumelog.Position{}, 0, uint64(v.home.position().LSN), volumelog.Replay{})
 		if !errors.Is(err, volumelog.ErrNotReached) {
 			break
 		}

@@ -72,15 +72,6 @@ type Volume struct {
 	waits waitCounters
 }
 
-// home is the home map and where it stands; destage.apply guards the changes.
-type home struct {
-	*homemap.Map
-	at    homeMeta // what the map in memory holds
-	saved homeMeta // what its last checkpoint holds
-
-	reload atomic.Pointer[reload] // the latest one; nil if there was none
-}
-
 // outage is why a volume is not served.
 type outage struct {
 	state State
@@ -187,7 +178,7 @@ func (v *Volume) Status() Status {
 	s.Config.SizeBytes = v.size.Load()
 	s.Watermarks = Watermarks{Acked: v.acked.get(), Local: v.local.get(), Quorum: v.quorum.get(), Object: v.object.get()}
 	s.DirtyBytes, s.DirtyBudgetBytes, _ = v.budget.usage()
-	s.ObjectBytes = v.destage.objectBytes.Load()
+	s.ObjectBytes = v.home.objectBytes.Load()
 	s.OldestDirty = v.destage.oldest()
 	now := time.Now()
 	s.Forecast = v.forecast(now)

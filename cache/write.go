@@ -38,11 +38,13 @@ type note struct {
 
 	Reported bool `json:"reported,omitempty"` // a flush has reported that writes were lost; takes an LSN if several nodes hold the volume
 	Barrier  bool `json:"barrier,omitempty"`  // means nothing but that what comes before is synced; takes no LSN
+
+	Relocate bool `json:"relocate,omitempty"` // reserves an LSN for an object of relocated data
 }
 
 // shared reports whether the note is one of the volume's records, the same on all nodes.
 func (n *note) shared() bool {
-	return (n.Size > 0 || n.Begin != nil || n.Reported) && !n.Forget && !n.Clean && !n.Barrier && n.Standing == nil
+	return (n.Size > 0 || n.Begin != nil || n.Reported || n.Relocate) && !n.Forget && !n.Clean && !n.Barrier && n.Standing == nil
 }
 
 type epochKey struct{}

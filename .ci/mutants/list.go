@@ -61,8 +61,8 @@ var mutants = []mutant{
 	{
 		name: "the watermark of object counts objects that are not there yet",
 		file: "cache/destage.go",
-		from: "if err := v.destage.writer.Put(",
-		to:   "v.object.advance(LSN(f.recs[len(f.recs)-1].rec.LSN), time.Now())\n\tif err := v.destage.writer.Put(",
+		from: "if err := v.home.writer.Load().Put(",
+		to:   "v.object.advance(LSN(f.recs[len(f.recs)-1].rec.LSN), time.Now())\n\tif err := v.home.writer.Load().Put(",
 		test: engineCrash,
 	},
 	{
