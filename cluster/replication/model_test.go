@@ -83,10 +83,44 @@ var modelChecks = []modelCheck{
 	{reached, "harmless late object watermark of a deposed owner", "bucket", "CLUSTER=2 GOAL_LATE_OBJECT", false},
 }
 
+// collectionChecks cover the rules for deleting objects in model/README.md.
+var collectionChecks = []modelCheck{
+	{holds, "late deletes and a follower", "bucket", "LATE_DELETES FOLLOWER", false},
+	{caught, "follower trusts a fence on a collected key", "bucket", "CLUSTER=2 LATE_DELETES FOLLOWER BUG_FOLLOWER_TRUSTS_FENCE", false},
+	{holds, "everything, 4 records", "collect", "LSNS=4 TAKEOVER RELOCATION PARTS SNAPSHOTS CLONE FOLLOWER", false},
+	{holds, "part reuse, 6 records", "collect", "LSNS=6 TAKEOVER PARTS", false},
+	{holds, "relocation, rollback and a follower, 5 records", "collect", "RELOCATION SNAPSHOTS FOLLOWER", false},
+	{holds, "snapshots and a clone, 6 records", "collect", "LSNS=6 TAKEOVER SNAPSHOTS CLONE", false},
+	{caught, "R1 roots taken from memory", "collect", "TAKEOVER SNAPSHOTS BUG_ROOTS_FROM_MEMORY", false},
+	{caught, "R1 older checkpoint ignored", "collect", "BUG_NEWEST_CHECKPOINT_ONLY", false},
+	{caught, "R1 snapshots found by listing", "collect", "LSNS=7 SNAPSHOTS BUG_ROOTS_BY_LISTING", false},
+	{caught, "R1 pin ignored", "collect", "SNAPSHOTS CLONE BUG_PIN_IGNORED", false},
+	{caught, "R2 snapshot released at the watermark", "collect", "SNAPSHOTS BUG_RELEASE_AT_WATERMARK", false},
+	{caught, "R3 sweep beyond the older checkpoint", "collect", "PARTS BUG_SWEEP_BEYOND_CHECKPOINT", false},
+	{caught, "R4 part reused across epochs", "collect", "TAKEOVER PARTS BUG_REUSE_ACROSS_EPOCHS", false},
+	{caught, "R4 part reused after a failed attempt", "collect", "PARTS BUG_REUSE_AFTER_FAILURE", false},
+	{caught, "R5 snapshot pins a recorded checkpoint", "collect", "LSNS=6 SNAPSHOTS BUG_RECORDED_BASE", false},
+	{caught, "R5 snapshot without a manifest ignored", "collect", "SNAPSHOTS BUG_UNBUILT_SNAPSHOT_IGNORED", false},
+	{caught, "R6 snapshot key reused", "collect", "SNAPSHOTS BUG_SNAPSHOT_KEY_REUSED", false},
+	{caught, "R8 unconditional relocation", "collect", "RELOCATION BUG_RELOCATE_UNCONDITIONALLY", false},
+	{caught, "R9 no second lookup", "collect", "RELOCATION FOLLOWER BUG_NO_SECOND_LOOKUP", false},
+	{caught, "R9 read while loading", "collect", "FOLLOWER BUG_READ_WHILE_LOADING", false},
+	{caught, "R9 read past a rollback", "collect", "SNAPSHOTS FOLLOWER BUG_READ_PAST_ROLLBACK", false},
+	{caught, "R10 rollback to a deleted snapshot", "collect", "SNAPSHOTS BUG_ROLLBACK_TO_DELETED", false},
+	{caught, "R11 clone before its pin is stored", "collect", "TAKEOVER SNAPSHOTS CLONE BUG_CLONE_BEFORE_PIN_STORED", false},
+	{caught, "R11 unpin without a tombstone", "collect", "LSNS=6 SNAPSHOTS CLONE BUG_UNPIN_WITHOUT_TOMBSTONE", false},
+	{caught, "R11 unpin right after flattening", "collect", "LSNS=6 SNAPSHOTS CLONE BUG_UNPIN_AT_FLATTEN", false},
+	{reached, "a released snapshot is collected", "collect", "LSNS=6 SNAPSHOTS CLONE GOAL=(clone==INDEPENDENT&&pin[3]&&doomedSnapshot)", false},
+}
+
+func TestModelOfCollection(t *testing.T) { runChecks(t, collectionChecks) }
+
 // TestModel has spin visit every state of the models in model/, and find the bugs that are planted there. ISERGATE_LONG=1 runs all of it; that takes half an hour on 2 cores that are shared, and 8 GiB.
-func TestModel(t *testing.T) {
+func TestModel(t *testing.T) { runChecks(t, modelChecks) }
+
+func runChecks(t *testing.T, checks []modelCheck) {
 	needSpin(t)
-	for _, c := range modelChecks {
+	for _, c := range checks {
 		if !c.short && os.Getenv("ISERGATE_LONG") != "1" {
 			continue
 		}
@@ -181,7 +215,11 @@ func (c modelCheck) run(t *testing.T, dir string) {
 	search := []string{"-m1000000", "-w24"}
 	switch c.want {
 	case caught, reached: // the shortest
-		build = append(build, "-DBFS")
+		if c.model == "collect" {
+			build[0] = "-O0" // compiling takes longer than the search
+		} else {
+			build = append(build, "-DBFS") // does not support the hidden variables of collect.pml
+		}
 		search = append(search, "-E")
 	case holds:
 		build[0] = "-O2"

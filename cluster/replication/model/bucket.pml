@@ -13,6 +13,10 @@
  * Key (e, s) is log/<epoch>/<seq>. (e, 0) is the object that opens an epoch: it names the writer, the generation and
  * the LSN that the epoch continues from. Every other object of the model holds one record: its LSN follows from its
  * place; its tag is the writer that first wrote the record.
+ *
+ * LATE_DELETES lets a DELETE arrive at any later time, and again, whatever the key holds by then.
+ * FOLLOWER adds a replica that reads the log at any pace. Any data object before the newest
+ * checkpoint may go here; collect.pml decides which of them must stay.
  */
 
 #ifndef CLUSTER
@@ -353,10 +357,39 @@ inline CheckpointArrive(w) { d_step {
 #else
 #define DEAD(e, s) ((e) < cke || ((e) == cke && (s) < cks))
 #endif
+byte doomed[EPOCHS];                  /* bit s: a DELETE of the key was sent */
 inline Collect(e, s) { d_step {
-	!KEPT(OBJ(e, s)) && DEAD(e, s) ->
+	(!KEPT(OBJ(e, s)) && DEAD(e, s)) || ((doomed[e - 1] >> s) & 1) ->
+#ifdef LATE_DELETES
+	doomed[e - 1] = doomed[e - 1] | (1 << s);
+#endif
 	OBJ(e, s) = NONE;
 	printf("(%d, %d) is collected\n", e, s)
+} }
+
+/* ==== a lagging follower ========================================================================================= */
+byte re = 1, rs, rl;                  /* its next key, and the LSN of its map */
+#ifdef BUG_FOLLOWER_TRUSTS_FENCE
+#define JOINS(o) true
+#else
+#define JOINS(o) (start[WRITER(o)] == rl)
+#endif
+/* It may pass a fence on a collected key. The next open object then does not join. */
+inline Follow() { d_step {
+	rl < olen ->
+	o = OBJ(re, rs);
+	if
+	:: KIND(o) == DATA ->
+		assert(LSNOF(WRITER(o), rs) == rl + 1 && TAG(o) == olog[rl]);       /* O5: it skips nothing */
+		rl++; rs++
+	:: KIND(o) == OPEN && JOINS(o) -> rs++
+	:: KIND(o) == FENCE && !(cke == re && cks > rs) -> re++; rs = 0
+	:: else ->
+		assert(cke > re || (cke == re && cks > rs));                        /* a checkpoint bridges each gap */
+		re = cke; rs = cks; rl = ckl
+	fi;
+	printf("the follower is at (%d, %d), LSN %d\n", re, rs, rl);
+	o = 0
 } }
 
 /* ==== all together =============================================================================================== */
@@ -415,6 +448,9 @@ init {
 	EACH_WRITER(CheckpointSend)
 	EACH_WRITER(CheckpointArrive)
 	EACH_KEY(Collect)
+#ifdef FOLLOWER
+	:: Follow()
+#endif
 	:: Restore()
 #ifdef GOAL
 	:: d_step { (GOAL) -> assert(false) }
