@@ -146,8 +146,14 @@ func (t *tier) cached(ctx context.Context) error {
 		if err := errors.Join(t.fill(ctx, u, t.o.Size), syncFS(t.dir)); err != nil {
 			return err
 		}
+		// The first load follows at once, so that the data has the same age on every target.
+		if slices.Contains(t.selected(cachedLoads[0]), u) {
+			if err := t.run(ctx, u, cachedLoads[0]); err != nil {
+				return err
+			}
+		}
 	}
-	for _, l := range cachedLoads {
+	for _, l := range cachedLoads[1:] {
 		for _, u := range t.selected(l) {
 			if err := t.run(ctx, u, l); err != nil {
 				return err
@@ -226,12 +232,24 @@ func (t *tier) cold(ctx context.Context, objects []object) error {
 		return err
 	}
 	l := coldLoad
-	r, err := t.bench(ctx, t.volume, bench.Options{Pattern: l.pattern, BlockSize: l.block, Depth: l.depth, Count: uint64(t.o.Size) / uint64(l.block)})
-	if err := errors.Join(err, syncFS(t.dir)); err != nil {
+	gets := task{Kind: "get", Depth: coldDepth, Range: l.block, Objects: objects, URL: t.distant.URL(bucketName, gatewayPrefix)}
+	// Without this pass, the first reader would fill the S3 server's page cache for the second.
+	if _, err := t.rawLimit(ctx, gets, t.server.Env()); err != nil {
 		return err
 	}
-	t.record(t.number, l.tierID(ours), benchSample(r, 0))
-	raw, err := t.rawLimit(ctx, task{Kind: "get", Depth: coldDepth, Range: l.block, Objects: objects, URL: t.distant.URL(bucketName, gatewayPrefix)}, t.server.Env())
+	before, err := t.volume.cpu()
+	if err != nil {
+		return err
+	}
+	profiled := make(chan error, 1)
+	go func() { profiled <- t.volume.profile(ctx, profileName(l.name, l.depth, classTier), t.o.Time) }()
+	r, err := t.bench(ctx, t.volume, bench.Options{Pattern: l.pattern, BlockSize: l.block, Depth: l.depth, Count: uint64(t.o.Size) / uint64(l.block)})
+	after, cpuErr := t.volume.cpu()
+	if err := errors.Join(err, cpuErr, <-profiled, syncFS(t.dir)); err != nil {
+		return err
+	}
+	t.record(t.number, l.tierID(ours), benchSample(r, after-before))
+	raw, err := t.rawLimit(ctx, gets, t.server.Env())
 	if err == nil {
 		t.record(t.number, l.tierID(rawGet), rawSample(raw))
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
 	"runtime"
 	"sync"
@@ -212,10 +213,15 @@ func (r *run) layout(u *Opened) error {
 	return nil
 }
 
-// fillRandom fills whole words of b.
+// compressionUnit is the size of the pieces in which a target is assumed to compress data.
+const compressionUnit = 64 << 10
+
+// fillRandom fills whole words of b. It runs for every small write, so it only takes a seed from rng.
 func fillRandom(rng *rand.Rand, b []byte) {
-	for i := 0; i+8 <= len(b); i += 8 {
-		binary.LittleEndian.PutUint64(b[i:], rng.Uint64())
+	for x := rng.Uint64(); len(b) >= 8; b = b[8:] {
+		x += 0x9e3779b97f4a7c15
+		hi, lo := bits.Mul64(x, x^0xbf58476d1ce4e5b9)
+		binary.LittleEndian.PutUint64(b, hi^lo)
 	}
 }
 
@@ -223,6 +229,12 @@ func fillRandom(rng *rand.Rand, b []byte) {
 func (r *run) stream(ctx context.Context, u Unit, rng *rand.Rand, h *Histogram, buf []byte) {
 	o := r.o
 	sinceFlush, refused := 0, 0
+	// Written data must not compress. Small writes get packed together, and reads overwrite the
+	// buffer, so both need new data each time. A large write only has to differ from the last one.
+	fresh := buf
+	if len(buf) >= compressionUnit && o.Pattern != RandRW {
+		fresh = buf[:8]
+	}
 	for first := true; (!r.stop.Load() || first && ctx.Err() == nil) && r.left.Add(-1) >= 0; first = false {
 		var slot uint64
 		write := o.Pattern.Writes()
@@ -236,14 +248,12 @@ func (r *run) stream(ctx context.Context, u Unit, rng *rand.Rand, h *Histogram, 
 			slot = rng.Uint64N(r.slots)
 		}
 		lba := r.first + slot*r.perSlot
+		if write {
+			fillRandom(rng, fresh)
+		}
 		var err error
 		begin := time.Now()
 		if write {
-			// Change the data a little, so that nothing behind the unit takes it for the same.
-			v := rng.Uint64()
-			for j := range 8 {
-				buf[j] = byte(v >> (8 * j))
-			}
 			err = u.Write(ctx, lba, buf, o.FUA)
 		} else {
 			err = u.Read(ctx, lba, buf)
