@@ -2,7 +2,9 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -43,9 +45,8 @@ func (c counted) add(n int, err error) {
 	}
 }
 
-// InspectBucket describes the volumes of a bucket from what is in it, and changes nothing. With
-// verify it reads every object whole and checks every checksum. What it reads is counted in read as it goes.
-func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar) ([]api.BucketVolume, error) {
+// openExisting opens a bucket for a command that runs without a gateway.
+func openExisting(ctx context.Context, url string) (objectstore.Bucket, error) {
 	location, err := objectstore.ParseURL(url)
 	if err != nil {
 		return nil, api.Errorf(api.CodeInvalid, "%w", err)
@@ -56,6 +57,19 @@ func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar
 	raw, err := objectstore.Open(ctx, url, objectstore.Options{})
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "bucket %s cannot be used: %w", location, buckets.Advised(err))
+	}
+	if err := buckets.CheckLayout(ctx, raw); err != nil {
+		return nil, errors.Join(err, raw.Close())
+	}
+	return raw, nil
+}
+
+// InspectBucket describes the volumes of a bucket from what is in it, and changes nothing. With
+// verify it reads every object whole and checks every checksum. What it reads is counted in read as it goes.
+func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar) ([]api.BucketVolume, error) {
+	raw, err := openExisting(ctx, url)
+	if err != nil {
+		return nil, err
 	}
 	defer raw.Close()
 	list, err := volumelog.List(ctx, counted{raw, read}, verify)
@@ -89,5 +103,18 @@ func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar
 		}
 		out = append(out, b)
 	}
-	return out, nil
+	return markIncomplete(ctx, raw, out)
+}
+
+// markIncomplete reports the volumes that "bucket copy" has not finished, or not reached.
+func markIncomplete(ctx context.Context, b objectstore.Bucket, volumes []api.BucketVolume) ([]api.BucketVolume, error) {
+	incomplete, err := volumelog.IncompleteCopies(ctx, b)
+	for _, id := range incomplete {
+		i := slices.IndexFunc(volumes, func(v api.BucketVolume) bool { return v.UUID == id.String() })
+		if i < 0 {
+			i, volumes = len(volumes), append(volumes, api.BucketVolume{UUID: id.String(), Damaged: []string{}})
+		}
+		volumes[i].Error = buckets.ErrIncompleteCopy.Error()
+	}
+	return volumes, err
 }

@@ -369,7 +369,7 @@ func (c *cli) bucket() *cobra.Command {
 		}),
 	}
 	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum; report damage to the gateway named by --api or ISERGATE_API")
-	return group("bucket", "Buckets", cmd, c.bucketRepoint())
+	return group("bucket", "Buckets", cmd, c.bucketCopy(), c.bucketRepoint())
 }
 
 // inspected says how far an inspection is.

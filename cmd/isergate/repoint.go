@@ -17,10 +17,12 @@ func (c *cli) bucketRepoint() *cobra.Command {
 		Use: "repoint --from URL --to URL", Short: "Switch volumes to a copy of their bucket, or to its new address", Args: cobra.NoArgs,
 		Long: `Switch every volume that uses one bucket URL to another, while the volumes stay online.
 
-Copy the bucket first, unless only its address has changed. The command verifies that the copy holds
-the same volumes and everything uploaded so far, and switches nothing otherwise. Objects uploaded
-after the copy was made are fetched from the old bucket if it is reachable. Writes not yet uploaded
-are kept and go to the new bucket. In a cluster, run the command once, on any node.`,
+Run "isergate bucket copy" first, unless only the address has changed.
+
+The command verifies that the copy holds the same volumes and everything uploaded so far,
+and switches nothing otherwise. Objects uploaded after the copy was made are fetched from the old
+bucket if it is reachable. Writes not yet uploaded are kept and go to the new bucket. In a
+cluster, run the command once, on any node.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			stop := c.progress(func() string { return "repoint: verifying the new bucket" })
 			done, err := node.RepointBucket(ctx, r)

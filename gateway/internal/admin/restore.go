@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
@@ -24,6 +26,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 		return api.Restored{}, err
 	}
 	found, err := findInBucket(ctx, bucket, r.Volume)
+	if err == nil && !r.AllowLoss {
+		err = buckets.CheckCopied(ctx, bucket, found.ID)
+	}
 	if err != nil {
 		return api.Restored{}, err
 	}
@@ -84,13 +89,16 @@ func (a *Service) openSource(ctx context.Context, from string) (objectstore.Buck
 	if err != nil {
 		return nil, "", api.Errorf(api.CodeUnavailable, "%w", err)
 	}
-	return bucket, location.String(), nil
+	return bucket, location.String(), buckets.CheckLayout(ctx, bucket)
 }
 
 // Restorable implements api.SiteService. Of volumes that share a name, such as a deleted one and
 // its successor, the one used last keeps it. The others get the start of their UUID appended.
 func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVolume, error) {
 	bucket, url, err := a.openSource(ctx, from)
+	if err == nil {
+		err = buckets.CheckCopied(ctx, bucket, uuid.Nil)
+	}
 	if err != nil {
 		return nil, err
 	}

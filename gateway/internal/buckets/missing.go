@@ -112,7 +112,7 @@ func (m *missingDir) Close() error {
 func CheckExists(location objectstore.Location) error {
 	if location.Scheme == "file" && isMissing(location.Dir) {
 		if entries, _ := os.ReadDir(location.Dir); len(entries) > 0 {
-			return api.Errorf(api.CodeNotFound, "there is no bucket at %s: the directory has no readable FORMAT file: check the path, or finish copying the bucket", location)
+			return api.Errorf(api.CodeNotFound, "there is no bucket at %s: the directory has no readable FORMAT file: check the path, or finish copying the bucket; to download from S3, use \"isergate bucket copy\"", location)
 		}
 		return api.Errorf(api.CodeNotFound, "there is no bucket at %s: the directory is missing or empty", location)
 	}

@@ -1,6 +1,7 @@
 package repoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -31,6 +33,9 @@ type move struct {
 
 func (m *move) run(ctx context.Context, step string) error {
 	if step == stepProbe {
+		if err := cmp.Or(buckets.CheckLayout(ctx, m.to), buckets.CheckCopied(ctx, m.to, m.id)); err != nil {
+			return err
+		}
 		found, err := volumelog.Exists(ctx, m.to, m.id)
 		if err == nil && !found && m.uploaded().LSN > 0 {
 			err = fmt.Errorf("%w: this node does not see the volume there; all nodes must share the bucket", volumelog.ErrBadCopy)

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+func (c *cli) bucketCopy() *cobra.Command {
+	var job gateway.BucketCopy
+	cmd := &cobra.Command{
+		Use: "copy FROM TO", Short: "Copy all volumes to another directory or S3 bucket", Args: cobra.ExactArgs(2),
+		Long: `Copy all volumes from one bucket URL to another, and read each object back. The command needs no
+gateway and no master key. The source may be in use: the copy holds at least what had been uploaded
+when the command began. Repeat the command to resume or update a copy.
+
+Nothing in the destination is replaced or deleted. To move running volumes to the copy, follow with
+"isergate bucket repoint".`,
+		RunE: c.does(func(ctx context.Context, args []string) error {
+			job.From, job.To = args[0], args[1]
+			stop := c.progress(func() string {
+				if done, total := job.Progress(); done < total {
+					return fmt.Sprintf("copy: %s of %s", size(done), size(total))
+				}
+				return "copy: comparing the buckets"
+			})
+			result, err := job.Run(ctx)
+			stop()
+			if err != nil {
+				return err
+			}
+			err = c.print(result, func(w io.Writer) {
+				row(w, "NAME", "UUID", "LSN", "VERIFIED")
+				for _, v := range result.Volumes {
+					row(w, dash(v.Name), v.UUID, v.LSN, yes(v.Error == ""))
+				}
+				fmt.Fprintf(w, "Copied %s and verified %s; already present: %d.\n", units.Count(result.ObjectsCopied, "object"), size(result.Bytes), result.ObjectsPresent)
+			})
+			for _, v := range result.Volumes {
+				if v.Error != "" {
+					err = errors.Join(err, fmt.Errorf("volume %s is incomplete: %s: check the source with \"isergate bucket inspect --verify\", and repeat the copy", v.UUID, v.Error))
+				} else if v.LeftOut > 0 {
+					c.warn("volume %s: left out %s beyond the end of the log, which is normal during uploads", v.UUID, units.Count(int64(v.LeftOut), "object"))
+				}
+			}
+			return err
+		}),
+	}
+	flags, to := cmd.Flags(), &job.Destination
+	flags.BoolVar(&job.Verify, "verify", false, "also compare the content of objects that are already in the destination")
+	flags.BoolVar(&to.SingleWriter, "single-writer", false, "accept a destination without conditional writes")
+	flags.StringVar(&to.Upload.StorageClass, "storage-class", "", "S3 storage class of the copied objects")
+	flags.StringVar(&to.Upload.SSE, "sse", "", "server-side encryption: AES256, aws:kms or aws:kms:dsse")
+	flags.StringVar(&to.Upload.KMSKeyID, "sse-kms-key-id", "", "KMS key for --sse")
+	return cmd
+}

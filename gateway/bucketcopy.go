@@ -1,0 +1,114 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// BucketCopy copies all volumes from one bucket URL to another, without a gateway.
+type BucketCopy struct {
+	From, To string
+	// Destination are the options that To is opened with.
+	Destination objectstore.Options
+	// Verify also compares the content of objects that an earlier run has copied.
+	Verify bool
+
+	mirror volumelog.Mirror
+}
+
+// CopyResult is the outcome of a BucketCopy.
+type CopyResult struct {
+	Volumes        []CopiedVolume `json:"volumes"`
+	ObjectsCopied  int64          `json:"objects_copied"`
+	ObjectsPresent int64          `json:"objects_present"` // from an earlier run
+	Bytes          int64          `json:"bytes"`           // copied or compared
+}
+
+// CopiedVolume is the outcome for one volume.
+type CopiedVolume struct {
+	Name    string `json:"name"`
+	UUID    string `json:"uuid"`
+	LSN     uint64 `json:"lsn"`      // what a restore from the copy reaches
+	LeftOut int    `json:"left_out"` // objects beyond the end of the source's log
+	Error   string `json:"error,omitempty"`
+}
+
+// Progress returns the bytes done and planned. It may be called during Run.
+func (c *BucketCopy) Progress() (done, total int64) {
+	return c.mirror.Bytes.Load(), c.mirror.TotalBytes.Load()
+}
+
+// Run copies and verifies. A failure that concerns only one volume is in the result.
+func (c *BucketCopy) Run(ctx context.Context) (out CopyResult, err error) {
+	if err := c.validate(); err != nil {
+		return out, api.Errorf(api.CodeInvalid, "%w", err)
+	}
+	from, err := openExisting(ctx, c.From)
+	if err != nil {
+		return out, err
+	}
+	defer from.Close()
+	m := &c.mirror
+	m.From, m.Recheck = objectstore.WithRetry(from, objectstore.RetryOptions{}), c.Verify
+	if err := buckets.CheckCopied(ctx, from, uuid.Nil); err != nil {
+		return out, fmt.Errorf("source %s: %w", from.URL(), err)
+	}
+	if first, err := m.From.List(ctx, "volumes/", "", 1); err == nil && len(first) == 0 {
+		return out, api.Errorf(api.CodeNotFound, "no volumes in %s: check the URL and the order of the arguments", from.URL())
+	}
+	to, err := objectstore.Open(ctx, c.To, c.Destination)
+	if err == nil {
+		defer to.Close()
+		_, err = objectstore.Probe(ctx, objectstore.WithRetry(to, objectstore.RetryOptions{Budget: 2 * time.Second}))
+	}
+	if errors.Is(err, objectstore.ErrNoConditionalPut) {
+		return out, fmt.Errorf("%w: use --single-writer if nothing else writes to the destination", err)
+	} else if err != nil {
+		return out, fmt.Errorf("the destination cannot be used: %w", buckets.Advised(err))
+	}
+	if err := buckets.CheckLayout(ctx, to); err != nil {
+		return out, err
+	}
+	m.To = objectstore.WithRetry(to, objectstore.RetryOptions{})
+	done, err := m.Run(ctx)
+	if errors.Is(err, volumelog.ErrBadCopy) {
+		return out, fmt.Errorf("%w: check the order of the arguments, or use an empty destination", err)
+	} else if err != nil {
+		return out, fmt.Errorf("the copy stopped, and resumes when the command is repeated: %w", buckets.Advised(err))
+	}
+	out = CopyResult{Volumes: []CopiedVolume{}, ObjectsCopied: m.Objects.Load(), ObjectsPresent: m.Present.Load(), Bytes: m.Bytes.Load()}
+	for _, v := range done {
+		copied := CopiedVolume{Name: v.Name, UUID: v.ID.String(), LSN: v.LSN, LeftOut: v.LeftOut}
+		if v.Err != nil {
+			copied.Error = v.Err.Error()
+		}
+		out.Volumes = append(out.Volumes, copied)
+	}
+	return out, nil
+}
+
+func (c *BucketCopy) validate() error {
+	from, fromErr := objectstore.ParseURL(c.From)
+	to, toErr := objectstore.ParseURL(c.To)
+	switch err := errors.Join(fromErr, toErr, c.Destination.Upload.Validate()); {
+	case err != nil:
+		return err
+	case from == to:
+		return errors.New("the source and the destination are the same bucket")
+	case to.Scheme == "mem":
+		return errors.New("a copy in mem: would be lost when the command ends: use a directory or S3")
+	case from.Scheme == "file" && strings.HasPrefix(to.Dir, from.Dir+"/"):
+		return errors.New("the destination is inside the source: choose another directory")
+	}
+	return nil
+}

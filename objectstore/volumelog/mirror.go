@@ -1,0 +1,351 @@
+package volumelog
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+const (
+	mirrorParallel = 8  // objects in flight
+	mirrorRounds   = 20 // passes over a volume whose owner keeps deleting listed objects
+)
+
+// Mirror copies the volumes of one bucket to another. It needs no keys, never changes From, and
+// never replaces or deletes an object that To held before.
+type Mirror struct {
+	From, To objectstore.Bucket
+	// Recheck compares the content of objects that To already has, not only their size.
+	Recheck bool
+
+	// The progress, which may be read during Run. TotalBytes changes with a live source.
+	Objects, Bytes, TotalBytes atomic.Int64
+	// Present counts the objects that did not have to be copied.
+	Present atomic.Int64
+}
+
+// Mirrored is the outcome for one volume.
+type Mirrored struct {
+	ID      uuid.UUID
+	Name    string
+	LSN     uint64 // what a restore from the copy reaches
+	LeftOut int    // objects beyond the end of the source's log, such as uploads in flight
+	Err     error  // the source is damaged, or the copy did not verify
+}
+
+// mirrorPlan is what one pass copies of a volume.
+type mirrorPlan struct {
+	Mirrored
+	end       Position           // of the source's readable log
+	purged    bool               // only fences, tombstones and the objects of clones remain
+	first     bool               // the destination has nothing of the volume
+	objects   []objectstore.Info // in key order
+	manifests []objectstore.Info // copied last, so that none refers to a missing object
+	present   map[string]objectstore.Info
+	accepted  map[Position]bool // damaged objects whose loss an operator has accepted
+	vanished  atomic.Bool       // the source's owner has deleted a listed object
+}
+
+// Run copies every volume up to at least the write that was last in From when it began. It can be
+// repeated, to resume or to update a copy. If To holds a different history of any volume, it returns
+// ErrBadCopy before it writes anything. A damaged volume does not keep the others from being copied.
+func (m *Mirror) Run(ctx context.Context) (done []Mirrored, err error) {
+	ids, err := listVolumes(ctx, m.From)
+	if err != nil {
+		return nil, err
+	}
+	previous := map[uuid.UUID]Position{}
+	for round := 1; len(ids) > 0; round++ {
+		plans, err := m.planAll(ctx, ids, round == 1)
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range plans {
+			if err := m.copyVolume(ctx, p); err != nil {
+				return nil, err
+			}
+		}
+		ids = nil
+		for _, p := range plans { // only now, because a clone needs its ancestors
+			if err := m.finish(ctx, p); err != nil {
+				return nil, err
+			}
+			end, repeated := previous[p.ID]
+			if p.Err != nil && round < mirrorRounds && (!repeated || end != p.end || p.vanished.Load()) {
+				ids, previous[p.ID] = append(ids, p.ID), p.end
+			} else if !p.purged || p.Err != nil {
+				done = append(done, p.Mirrored)
+			}
+		}
+	}
+	return done, nil
+}
+
+// planAll plans each volume, and then marks the new ones as incomplete.
+func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (plans []*mirrorPlan, err error) {
+	total := m.Bytes.Load()
+	for _, id := range ids {
+		p, err := m.plan(ctx, id)
+		if err != nil {
+			return nil, fmt.Errorf("volume %s: %w", id, err)
+		}
+		plans = append(plans, p)
+		for _, o := range slices.Concat(p.objects, p.manifests) {
+			total += o.Size
+		}
+		if count {
+			m.Present.Add(int64(len(p.present)))
+		}
+	}
+	m.TotalBytes.Store(total)
+	for _, p := range plans {
+		if p.first {
+			if err := putOnce(ctx, m.To, incompletePrefix+p.ID.String(), []byte("bucket copy in progress\n")); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return plans, nil
+}
+
+func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
+	p := &mirrorPlan{Mirrored: Mirrored{ID: id}}
+	var err error
+	if p.present, err = listByKey(ctx, m.To, id); err != nil {
+		return nil, err
+	}
+	w := &walker{b: m.From, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: true}
+	if err = w.checkTombstone(ctx); err == nil {
+		err = w.start(ctx, Position{}, 0)
+	}
+	if err == nil {
+		err = w.walk(ctx, math.MaxUint64, nil)
+	}
+	if errors.Is(err, ErrPurged) {
+		return p, m.planPurged(ctx, p)
+	} else if unreadable(err) {
+		p.Err = fmt.Errorf("the source is damaged: %w", err)
+	} else if err != nil {
+		return nil, err
+	}
+	p.Name, p.LSN, p.LeftOut, p.end, p.first = w.attributes.Name, w.lsn, w.cut.Objects, w.pos, len(p.present) == 0
+
+	source, err := listByKey(ctx, m.From, id)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.checkHistory(ctx, id, source, p.present); err != nil {
+		return nil, err
+	}
+	for _, key := range slices.Sorted(maps.Keys(source)) {
+		copied, present := p.present[key]
+		checkpoint := strings.HasPrefix(key, checkpointPrefix(id))
+		later := checkpoint && key > checkpointKey(id, w.newest) || strings.HasPrefix(key, logPrefix(id)) && key >= LogKey(id, w.pos)
+		switch {
+		case present && (!m.Recheck || copied.Size != source[key].Size), later && p.Err == nil, key == tombstoneKey(id):
+		case checkpoint, strings.HasPrefix(key, volumePrefix(id)+"snapshot/"):
+			p.manifests = append(p.manifests, source[key])
+		default:
+			p.objects = append(p.objects, source[key])
+		}
+	}
+	p.accepted, err = ListUnreadable(ctx, m.From, id)
+	return p, err
+}
+
+// planPurged copies what clones may still need of a purged volume. It does not pass the purge on to
+// a complete earlier copy, which may be a backup.
+func (m *Mirror) planPurged(ctx context.Context, p *mirrorPlan) error {
+	source, err := listByKey(ctx, m.From, p.ID)
+	if err != nil {
+		return err
+	}
+	incomplete, err := IncompleteCopies(ctx, m.To)
+	p.purged, p.first = true, len(p.present) == 0 || slices.Contains(incomplete, p.ID)
+	for key, o := range source {
+		endsLog := key == tombstoneKey(p.ID) || strings.HasPrefix(key, logPrefix(p.ID)) && o.Size <= HeaderBlock
+		if _, present := p.present[key]; !present && (p.first || !endsLog) {
+			p.objects = append(p.objects, o)
+		}
+	}
+	return err
+}
+
+func listByKey(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (map[string]objectstore.Info, error) {
+	all := map[string]objectstore.Info{}
+	return all, eachKey(ctx, b, id, func(o objectstore.Info) { all[o.Key] = o })
+}
+
+// checkHistory makes sure that the destination is an earlier copy of the source. It may have objects
+// that the source has collected since. An epoch has one writer, so its first and last object tell.
+func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied map[string]objectstore.Info) error {
+	checkpoints, err := listPositions(ctx, m.From, checkpointPrefix(id), "", "")
+	if err != nil {
+		return err
+	}
+	collectable := func(p Position) bool { return len(checkpoints) > 0 && p.Before(checkpoints[len(checkpoints)-1]) }
+	keys := slices.Sorted(maps.Keys(copied))
+	for i, key := range keys {
+		original, found := source[key]
+		p, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(id)))
+		at, isCheckpoint := parsePosition(strings.TrimPrefix(key, checkpointPrefix(id)))
+		dead := inLog && p.Seq > 0 && collectable(p)
+		if !found {
+			if inLog && !dead || isCheckpoint && !collectable(at) || key == tombstoneKey(id) {
+				return badCopyf("the destination is newer or has a different history: the source lacks %s", key)
+			}
+			continue
+		}
+		same := original.Size == copied[key].Size
+		if last := i+1 == len(keys) || path.Dir(keys[i+1]) != path.Dir(key); same && inLog && (p.Seq == 0 || last) {
+			if same, err = sameObject(ctx, m.From, m.To, key); err != nil {
+				return err
+			}
+		}
+		if !same && dead { // it was collected just now, or a late fence has taken its key
+			h, err := readHeader(ctx, m.From, id, p, -1)
+			same = errors.Is(err, objectstore.ErrNotFound) || err == nil && h.Kind == KindFence
+		}
+		if !same {
+			return errDiffers(key)
+		}
+	}
+	return nil
+}
+
+func errDiffers(key string) error {
+	return badCopyf("%s differs between the buckets: one is damaged, or they have different histories", key)
+}
+
+func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan) error {
+	var damage sync.Once
+	for _, objects := range [][]objectstore.Info{p.objects, p.manifests} {
+		copies, ctx := errgroup.WithContext(ctx)
+		copies.SetLimit(mirrorParallel)
+		for _, o := range objects {
+			copies.Go(func() error {
+				body, err := m.read(ctx, p, o)
+				switch {
+				case errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrTooLarge):
+					p.vanished.Store(true)
+				case errors.Is(err, objectstore.ErrCorrupt):
+					damage.Do(func() { p.Err = fmt.Errorf("the source is damaged: %s: %w", o.Key, err) })
+				case err != nil:
+					return about("read", o.Key, err)
+				case body != nil:
+					_, present := p.present[o.Key]
+					return m.write(ctx, o.Key, body, present)
+				}
+				return nil
+			})
+		}
+		if err := copies.Wait(); err != nil {
+			return err
+		}
+		if p.vanished.Load() {
+			p.Err = errors.New("the source deletes objects faster than they are copied")
+			break
+		}
+	}
+	return nil
+}
+
+// read returns a verified object. Of an accepted loss it returns what is left, which may be nil.
+func (m *Mirror) read(ctx context.Context, p *mirrorPlan, o objectstore.Info) (body []byte, err error) {
+	at, inLog := parsePosition(strings.TrimPrefix(o.Key, logPrefix(p.ID)))
+	err = certain(func() (err error) {
+		if body, err = m.From.Get(ctx, o.Key, o.Size); err != nil {
+			return err
+		}
+		if inLog && (!p.purged || o.Size > HeaderBlock) { // not a tombstone
+			if _, err := VerifyObject(slices.Clone(body)); err != nil {
+				return corruptf("%v", err)
+			}
+			return nil
+		}
+		// The other objects are small, and have several formats: two reads must agree.
+		again, err := m.From.Get(ctx, o.Key, o.Size)
+		if err == nil && !bytes.Equal(body, again) {
+			return corruptf("two reads differ")
+		}
+		return err
+	})
+	if inLog && p.accepted[at] && errors.Is(err, objectstore.ErrCorrupt) {
+		return body, nil
+	}
+	return body, err
+}
+
+// write puts an object unless it is present, and reads it back.
+func (m *Mirror) write(ctx context.Context, key string, body []byte, present bool) error {
+	if !present {
+		err := m.To.PutIfAbsent(ctx, key, body)
+		if present = errors.Is(err, objectstore.ErrExists); err != nil && !present {
+			return about("put", key, err)
+		}
+		m.Objects.Add(1)
+	}
+	err := certainOf(func() error {
+		got, err := m.To.Get(ctx, key, int64(len(body)))
+		if errors.Is(err, objectstore.ErrCorrupt) || errors.Is(err, objectstore.ErrTooLarge) || err == nil && !bytes.Equal(got, body) {
+			return errDiffers(key)
+		}
+		return err
+	}, ErrBadCopy)
+	if errors.Is(err, ErrBadCopy) && !present { // the next run would accept it by its size
+		return errors.Join(err, m.To.Delete(ctx, key))
+	}
+	m.Bytes.Add(int64(len(body)))
+	return err
+}
+
+// finish checks that the copy can be restored, and removes its mark.
+func (m *Mirror) finish(ctx context.Context, p *mirrorPlan) error {
+	if p.Err != nil {
+		return nil
+	}
+	if p.purged {
+		return m.To.Delete(ctx, incompletePrefix+p.ID.String())
+	}
+	err := CheckCopy(ctx, m.To, p.ID, Uploaded{}, DepthHeaders)
+	if err == nil {
+		_, err = Follow(ctx, m.To, p.ID, Position{}, 0, p.LSN, Replay{})
+	}
+	if errors.Is(err, ErrBadCopy) || errors.Is(err, ErrNotReached) {
+		p.Err = err
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return m.To.Delete(ctx, incompletePrefix+p.ID.String())
+}
+
+// The key incomplete/<uuid> exists until a volume's first copy has been verified. Without it, an
+// interrupted copy could look like an older state of the volume.
+const incompletePrefix = "incomplete/"
+
+// IncompleteCopies returns the volumes that a Mirror has begun to copy to b and not finished.
+func IncompleteCopies(ctx context.Context, b objectstore.Bucket) (ids []uuid.UUID, err error) {
+	err = eachPage(ctx, steady(b), incompletePrefix, "", func(page []objectstore.Info) error {
+		for _, o := range page {
+			if id, err := uuid.Parse(strings.TrimPrefix(o.Key, incompletePrefix)); err == nil {
+				ids = append(ids, id)
+			}
+		}
+		return nil
+	})
+	return ids, err
+}
