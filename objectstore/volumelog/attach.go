@@ -96,6 +96,13 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 	if err := w.checkTombstone(ctx); err != nil {
 		return nil, err
 	}
+	if replay.Keys == nil {
+		w.replay.Keys = NewKeys(id, nil, false) // fails at the first encrypted object
+	} else if replay.Keys.Encrypted() {
+		if err := replay.Keys.Create(ctx, b, nil); err != nil {
+			return nil, err
+		}
+	}
 	if err := w.start(ctx, want.From, want.FromLSN); err != nil {
 		return nil, unstop(err)
 	}
@@ -158,8 +165,13 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 	attributes.SizeBytes = max(attributes.SizeBytes, w.attributes.SizeBytes)
 	h := &Header{
 		Kind: KindOpen, Volume: w.id, Epoch: epoch, Generation: generation, Writer: by,
-		FirstLSN: w.lsn + 1, LastLSN: w.lsn, Time: w.time, Attributes: attributes,
+		FirstLSN: w.lsn + 1, LastLSN: w.lsn, Time: w.time, Attributes: attributes, Format: w.format,
 	}
+	key, err := w.replay.Keys.forWriting(ctx, b, w.id)
+	if err != nil {
+		return nil, State{}, err
+	}
+	h.setKey(key)
 	body, err := encodeMark(h)
 	if err != nil {
 		return nil, State{}, err
@@ -180,7 +192,7 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 	if state.Attributes == (Attributes{}) {
 		state.Attributes = attributes
 	}
-	return newWriter(b, w.id, h), state, nil
+	return newWriter(b, w.id, h, w.replay.Keys), state, nil
 }
 
 // state is what was found, for the owner of an epoch.

@@ -13,11 +13,14 @@ import (
 // Builder lays out one data object in a single buffer: the payload is copied
 // (or read) once, to where it is sent from. Not for concurrent use.
 type Builder struct {
-	buf     []byte   // header, then frames
-	header  int      // length of the header
-	room    int      // payload bytes that fit
-	used    int      // payload bytes so far
-	extents []Extent // so far
+	buf     []byte     // header, then frames
+	header  int        // room for the header
+	room    int        // payload bytes that fit
+	used    int        // payload bytes so far
+	extents []Extent   // so far
+	sources []Location // of relocated extents
+	spare   []Extent   // for dropZeros
+	encoded []byte     // the object, unless it is sent from buf
 	pieces  [][]byte
 	order   []int32
 	sum     uint32 // CRC32C of the object
@@ -29,6 +32,9 @@ type Builder struct {
 	sealedSum uint32  // CRC32C of those
 }
 
+// headerSlack lets a format 3 header outgrow its estimate without a copy of the payload.
+const headerSlack = HeaderBlock
+
 // Reset begins an object of up to extents extents and payload bytes of payload. It
 // reuses the buffer of the object before if that is large enough: that object must not be in use
 // any more. The header's length, and so what locations say, follows from extents.
@@ -36,7 +42,8 @@ func (b *Builder) Reset(extents, payload int) error {
 	if extents < 0 || extents > MaxExtents || payload < 0 || payload > MaxPayload {
 		return invalidf("object of %d extents, %d bytes", extents, payload)
 	}
-	b.header, b.room, b.used = headerBytes(extents), payload, 0
+	b.header, b.room, b.used = headerSlack+headerBytes(extents), payload, 0
+	b.sources = nil
 	b.named, b.sealed, b.sealedSum = false, 0, 0
 	b.filled = slices.Grow(b.filled[:0], payload/FramePayload)[:payload/FramePayload] // the whole ones
 	clear(b.filled)
@@ -112,6 +119,24 @@ func (b *Builder) AppendData(lsn, offset uint64, data []byte) error {
 	return b.appendCopy(Extent{Kind: ExtentData, LSN: lsn, Offset: offset, Length: uint64(len(data))}, data)
 }
 
+// Relocate appends a copy of the data, or of the repeated block, of an entry of the map. An object
+// holds either relocated extents or writes.
+func (b *Builder) Relocate(e Entry, data []byte) error {
+	if uint64(len(data)) != payloadBytes(e.Kind, e.Length, e.BlockLength) {
+		return invalidf("%d bytes for a %v extent of %d", len(data), e.Kind, e.Length)
+	}
+	err := b.appendCopy(Extent{Kind: e.Kind, LSN: e.LSN, Offset: e.Offset, Length: e.Length, BlockLength: e.BlockLength}, data)
+	if err == nil {
+		b.sources = append(b.sources, e.Location)
+	}
+	return err
+}
+
+// Frame returns the plaintext of frame i. It is valid until the next Reset.
+func (b *Builder) Frame(i int) []byte {
+	return b.payloadAt(uint64(i*FramePayload), uint64(b.used-i*FramePayload))
+}
+
 func (b *Builder) appendCopy(e Extent, data []byte) error {
 	at := b.used
 	pieces, err := b.append(e, len(data))
@@ -131,7 +156,7 @@ func (b *Builder) append(e Extent, bytes int) ([][]byte, error) {
 	if bytes < 0 || bytes%sector != 0 || bytes > b.room-b.used {
 		return nil, invalidf("%d bytes more in an object of %d with room for %d", bytes, b.used, b.room)
 	}
-	if headerFixed+(len(b.extents)+1)*extentBytes > b.header {
+	if headerFixed+(len(b.extents)+1)*extentBytes > b.header-headerSlack {
 		return nil, invalidf("more than %d extents", len(b.extents))
 	}
 	if bytes > 0 {
@@ -154,30 +179,68 @@ func (b *Builder) append(e Extent, bytes int) ([][]byte, error) {
 // the payload, writes checksums and header, and returns the object. h.Extents and the object are
 // valid until the next Reset. The caller has set the rest of h: usually from
 // Writer.Header, and FirstLSN, LastLSN and Time. Extents that overlap are refused.
+// With compression, h.Extents may differ from those appended, because zeros are left out.
 func (b *Builder) Finish(h *Header) ([]byte, error) {
-	h.Extents = b.extents
-	h.PayloadBytes = uint64(b.used)
-	h.HeaderBlocks = uint16(b.header / HeaderBlock)
+	if h.KeyID != 0 && h.key == nil {
+		return nil, invalidf("the header of an encrypted object must come from Writer.Header")
+	}
+	h.Features &= FeatureEncrypted
+	if b.sources != nil {
+		h.Features |= FeatureRelocation
+	} else if h.compress {
+		b.dropZeros()
+	}
+	if h.Features != 0 || len(h.Records) > 0 {
+		h.Format = Format3
+	}
+	h.Extents, h.Sources, h.PayloadBytes, h.FrameLengths = b.extents, b.sources, uint64(b.used), nil
+	if h.compress {
+		b.compressFrames(h)
+	}
 	if err := h.validate(); err != nil {
 		return nil, err
 	}
 	if err := b.checkOverlap(); err != nil {
 		return nil, err
 	}
+	if err := b.sealAll(h); err != nil {
+		return nil, err
+	}
+	h.HeaderBlocks = uint16(max(b.header-headerSlack, h.encodedBytes()) / HeaderBlock)
+	return b.layOut(h), nil
+}
+
+// sealAll gives the remaining frames their checksums.
+func (b *Builder) sealAll(h *Header) error {
 	if id := newFrameSum(h.Volume, h.Position()); !b.named {
 		b.id = id
 	} else if !b.id.same(&id) {
-		return nil, invalidf("object %v of %v was begun as another", h.Position(), h.Volume)
+		return invalidf("object %v of %v was begun as another", h.Position(), h.Volume)
 	}
 	b.buf = b.buf[:b.header+int(wireBytes(int64(b.used)))]
-	wire := b.buf[b.header:]
-	for rest := len(wire) - b.sealed*FrameBytes; rest > 0; rest -= FrameBytes {
+	for rest := len(b.buf) - b.header - b.sealed*FrameBytes; rest > 0; rest -= FrameBytes {
 		b.seal(min(rest, FrameBytes))
 	}
+	return nil
+}
+
+// layOut returns the stored form of the sealed object, and sets the checksums in h.
+func (b *Builder) layOut(h *Header) (object []byte) {
+	header, wire, wireSum := int(h.HeaderBlocks)*HeaderBlock, b.buf[b.header:], b.sealedSum
 	h.FramesCRC = framesCRC(wire)
-	encodeHeader(b.buf[:b.header], h)
-	b.sum = objectstore.CombineChecksums(crc32.Checksum(b.buf[:b.header], castagnoli), b.sealedSum, int64(len(wire)))
-	return b.buf, nil
+	switch {
+	case h.start().encoded():
+		object = b.encodeFrames(h)
+		h.contentSum, wireSum = b.contentSum(h.key, h.Salt), h.FramesCRC
+	case header <= b.header:
+		object = b.buf[b.header-header:]
+	default:
+		b.encoded = append(slices.Grow(b.encoded[:0], header+len(wire))[:header], wire...)
+		object = b.encoded
+	}
+	encodeHeader(object[:header], h)
+	b.sum = objectstore.CombineChecksums(crc32.Checksum(object[:header], castagnoli), wireSum, int64(len(object)-header))
+	return object
 }
 
 // CRC32C is the checksum of the whole object that Finish returned; see objectstore.WithChecksum.
@@ -204,11 +267,11 @@ func (b *Builder) checkOverlap() error {
 
 // encodeMark encodes an object that is only a header: open, fence.
 func encodeMark(h *Header) ([]byte, error) {
-	h.HeaderBlocks = 1
+	h.HeaderBlocks = uint16(h.encodedBytes() / HeaderBlock)
 	if err := h.validate(); err != nil {
 		return nil, err
 	}
-	b := make([]byte, headerBytes(0))
+	b := make([]byte, h.encodedBytes())
 	encodeHeader(b, h)
 	return b, nil
 }

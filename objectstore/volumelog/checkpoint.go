@@ -30,14 +30,14 @@ type Checkpoint struct {
 // is put last, so that an unfinished checkpoint is not seen. A position beyond what
 // is known to be stored is refused with ErrInvalid. After an error it may be written anew.
 func (w *Writer) WriteCheckpoint(ctx context.Context, c Checkpoint, entries iter.Seq2[Entry, error]) (*Manifest, error) {
+	if w.Format() >= Format3 {
+		return w.WriteMap(ctx, c, entries, MapOptions{})
+	}
 	if err := w.checkCheckpoint(c); err != nil {
 		return nil, err
 	}
 	b := steady(w.b)
-	m := &Manifest{
-		Volume: w.id, Position: c.Position, Generation: w.generation, Writer: w.writer,
-		LSN: c.LSN, Time: c.Time, Attributes: w.Attributes(), Attempt: uuid.New(),
-	}
+	m := w.newManifest(c)
 	var part partBuilder
 	part.reset()
 	flush := func() error {
@@ -75,14 +75,23 @@ func (w *Writer) WriteCheckpoint(ctx context.Context, c Checkpoint, entries iter
 	if err := flush(); err != nil {
 		return nil, err
 	}
-	body, err := m.encode()
+	return w.publish(ctx, m)
+}
+
+func (w *Writer) newManifest(c Checkpoint) *Manifest {
+	return &Manifest{
+		Volume: w.id, Position: c.Position, Generation: w.generation, Writer: w.writer,
+		LSN: c.LSN, Time: c.Time, Attributes: w.Attributes(), Attempt: uuid.New(),
+	}
+}
+
+// publish puts a manifest whose parts are stored, and returns the one that its key holds.
+func (w *Writer) publish(ctx context.Context, m *Manifest) (*Manifest, error) {
+	body, err := m.encodeSigned(w.keys.loaded()[w.id])
 	if err != nil {
 		return nil, err
 	}
-	if _, err := DecodeManifest(body); err != nil {
-		return nil, fmt.Errorf("volumelog: manifest does not read back: %w", err)
-	}
-	key := checkpointKey(w.id, m.Position)
+	b, key := steady(w.b), m.Key()
 	if err = putOnce(ctx, b, key, body); !errors.Is(err, errTaken) {
 		if err != nil {
 			return nil, fmt.Errorf("volumelog: put checkpoint %v: %w", m.Position, err)
@@ -90,8 +99,9 @@ func (w *Writer) WriteCheckpoint(ctx context.Context, c Checkpoint, entries iter
 		return m, nil
 	}
 	// An earlier attempt of this writer arrived: it holds the same volume at the same
-	// LSN, so it serves as well. Nobody else checkpoints in this epoch.
-	there, err := readManifest(ctx, b, w.id, m.Position)
+	// LSN, so it serves as well. Nobody else checkpoints in this epoch, but a predecessor may have
+	// stored the same snapshot.
+	there, err := readManifestAt(ctx, b, key, w.keys)
 	if errors.Is(err, objectstore.ErrNotFound) {
 		// Deleted since, because newer ones came.
 		return nil, fmt.Errorf("%w: checkpoint %v was there: %w", objectstore.ErrUnknown, m.Position, err)
@@ -99,7 +109,7 @@ func (w *Writer) WriteCheckpoint(ctx context.Context, c Checkpoint, entries iter
 	if err != nil {
 		return nil, err
 	}
-	if there.Writer != w.writer || there.LSN != m.LSN {
+	if there.Writer != w.writer && m.Snapshot == uuid.Nil || there.LSN != m.LSN {
 		return nil, w.fail(fmt.Errorf("%w: checkpoint %v is of %v at LSN %d", ErrConflict, m.Position, there.Writer, there.LSN))
 	}
 	return there, nil
@@ -109,23 +119,12 @@ func (w *Writer) WriteCheckpoint(ctx context.Context, c Checkpoint, entries iter
 // Errors of yield are returned as they are. A part that is not there is
 // objectstore.ErrNotFound: the checkpoint was deleted, because there are newer ones.
 func ReadCheckpoint(ctx context.Context, b objectstore.Bucket, m *Manifest, yield func(Entry) error) error {
+	if m.Format >= Format3 {
+		return readParts(ctx, b, m.Ranges, magicRange, func(p *PartRef, body []byte) error { return decodeRange(m, p, body, yield) })
+	}
 	var end uint64
 	for n := range m.Parts {
-		key := partKey(m.Volume, m.Position, m.Attempt, n)
-		var body []byte
-		err := certain(func() (err error) {
-			body, err = b.Get(ctx, key, MaxPart)
-			if errors.Is(err, objectstore.ErrTooLarge) {
-				err = corruptf("%s is larger than %d bytes", key, MaxPart)
-			}
-			if err == nil {
-				_, err = unsealWhole(body, magicPart, MaxPart)
-			}
-			if err != nil {
-				err = about("read", key, err)
-			}
-			return err
-		})
+		body, err := readPart(ctx, b, partKey(m.Volume, m.Position, m.Attempt, n), magicPart)
 		if err != nil {
 			return err
 		}
@@ -152,61 +151,6 @@ func NewestCheckpoint(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (
 			}
 		}
 		return m, err
-	}
-}
-
-// CollectCheckpoints deletes all but the newest two checkpoints of the volume, and the
-// parts of those and of unfinished ones before them. It returns the number of objects deleted.
-func (w *Writer) CollectCheckpoints(ctx context.Context) (int, error) {
-	b := steady(w.b)
-	all, err := listCheckpoints(ctx, b, w.id, Position{})
-	if err != nil || len(all) < 2 {
-		return 0, err
-	}
-	keep := all[len(all)-2]
-	// The manifest goes first: what is seen is whole.
-	var keys []string
-	for _, p := range all[:len(all)-2] {
-		keys = append(keys, checkpointKey(w.id, p))
-	}
-	deleted := 0
-	remove := func() error {
-		if len(keys) == 0 {
-			return nil
-		}
-		if err := b.Delete(ctx, keys...); err != nil {
-			return fmt.Errorf("volumelog: delete old checkpoints: %w", err)
-		}
-		deleted += len(keys)
-		keys = keys[:0]
-		return nil
-	}
-	if err := remove(); err != nil {
-		return deleted, err
-	}
-	prefix, after := partPrefix(w.id), ""
-	for {
-		infos, err := b.List(ctx, prefix, after, listMax)
-		if err != nil {
-			return deleted, about("list", prefix, err)
-		}
-		for _, info := range infos {
-			rest := strings.TrimPrefix(info.Key, prefix)
-			p, ok := parsePosition(rest[:min(len(rest), 2*hexDigits+1)])
-			if ok && !p.Before(keep) {
-				return deleted, remove()
-			}
-			if ok {
-				keys = append(keys, info.Key)
-			}
-			after = info.Key
-		}
-		if err := remove(); err != nil {
-			return deleted, err
-		}
-		if len(infos) < listMax {
-			return deleted, nil
-		}
 	}
 }
 
@@ -245,16 +189,26 @@ func listCheckpointsOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID
 	}
 }
 
-func readManifest(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) (m *Manifest, err error) {
-	err = certain(func() error {
-		m, err = readManifestOnce(ctx, b, id, p)
-		return err
-	})
-	return m, err
+// readManifest reads a checkpoint's manifest without authenticating it.
+func readManifest(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) (*Manifest, error) {
+	return readManifestAt(ctx, b, checkpointKey(id, p), nil)
 }
 
-func readManifestOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) (*Manifest, error) {
-	key := checkpointKey(id, p)
+func readManifestAt(ctx context.Context, b objectstore.Bucket, key string, keys *Keys) (m *Manifest, err error) {
+	err = certain(func() error {
+		m, err = readManifestOnce(ctx, b, key)
+		return err
+	})
+	if err == nil {
+		err = keys.authenticateManifest(ctx, b, m)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+func readManifestOnce(ctx context.Context, b objectstore.Bucket, key string) (*Manifest, error) {
 	body, err := b.Get(ctx, key, MaxHeader)
 	if errors.Is(err, objectstore.ErrTooLarge) {
 		err = corruptf("larger than %d bytes", MaxHeader)
@@ -266,7 +220,7 @@ func readManifestOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", key, err)
 	}
-	if m.Volume != id || m.Position != p {
+	if m.Key() != key {
 		return nil, corruptf("%s is of volume %v, position %v", key, m.Volume, m.Position)
 	}
 	return m, nil

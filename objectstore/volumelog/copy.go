@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,7 +70,7 @@ const (
 // and nothing from a newer owner. It changes nothing. The error Is ErrBadCopy, or is the store's.
 func CheckCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
 	err := checkCopy(ctx, steady(b), id, u, depth)
-	if unreadable(err) || errors.Is(err, ErrPurged) {
+	if unreadable(err) || errors.Is(err, ErrPurged) || errors.Is(err, ErrKeyMissing) {
 		return badCopyf("%w", err)
 	}
 	return err
@@ -125,7 +126,15 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 	case u.Epoch != 0 && w.written < u.Epoch && u.Writer == Identity{} && w.lsn > u.Holds:
 		return badCopyf("it holds a different history, up to LSN %d", w.lsn)
 	}
-	if u.Position.Seq > 0 {
+	if w.encrypted {
+		if r, _, err := newestKeyRecord(ctx, b, id); r == nil {
+			return cmp.Or(err, lostKeyRecord(id, "is missing"))
+		}
+	}
+	// The object before a format 3 checkpoint may have been collected.
+	m := w.loaded
+	checkpointed := m != nil && m.Format >= Format3 && m.Position == u.Position && m.LSN == u.LSN && m.Time.Equal(u.Time)
+	if u.Position.Seq > 0 && !checkpointed {
 		last := Position{u.Position.Epoch, u.Position.Seq - 1}
 		h, err := readHeader(ctx, b, id, last, -1)
 		if err != nil {
@@ -143,20 +152,21 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 		return err
 	}
 	maps.DeleteFunc(needed, func(p Position, _ bool) bool { return marked[p] }) // accepted losses
-	return checkObjects(ctx, b, id, slices.Collect(maps.Keys(needed)), depth)
+	return checkObjects(ctx, b, id, w.ancestors(), slices.Collect(maps.Keys(needed)), depth)
 }
 
 // checkObjects returns the error of one of the objects that are missing or damaged.
-func checkObjects(ctx context.Context, b objectstore.Bucket, id uuid.UUID, all []Position, depth Depth) error {
+func checkObjects(ctx context.Context, b objectstore.Bucket, self uuid.UUID, ancestors Ancestors, all []Position, depth Depth) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var workers sync.WaitGroup
 	for share := range slices.Chunk(all, len(all)/fetchWindow+1) {
 		workers.Go(func() {
 			for _, p := range share {
+				id := ancestors.Resolve(self, p.Epoch)
 				info, err := b.Head(ctx, LogKey(id, p))
 				if err == nil && depth == DepthPayloads {
-					_, err = verifyObject(ctx, b, id, p)
+					_, err = Reader{}.verifyObject(ctx, b, id, p)
 				} else if err == nil {
 					_, err = readHeader(ctx, b, id, p, info.Size)
 				}

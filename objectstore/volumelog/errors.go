@@ -35,6 +35,9 @@ var (
 	// ErrUnsupported: the object is whole and uses compression or encryption that
 	// this program does not have.
 	ErrUnsupported = errors.New("volumelog: compression or encryption not supported")
+	// ErrKeyMissing means that the volume is encrypted and its data key cannot be unwrapped, usually
+	// because the master key is missing or wrong. It does not mean that the log is damaged.
+	ErrKeyMissing = errors.New("volumelog: encryption key unavailable")
 	// ErrNoVolume: the bucket has no such volume.
 	ErrNoVolume = errors.New("volumelog: no such volume in the bucket")
 	// ErrPurged means that the volume has a tombstone. It also Is ErrNoVolume and ErrFenced.

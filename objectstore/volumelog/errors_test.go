@@ -22,11 +22,11 @@ func TestErrorsNameTheirKeyOnce(t *testing.T) {
 	for name, err := range map[string]error{
 		"header":   read(readHeaderOnce(t.Context(), b, id, p, -1)),
 		"frames":   read(ReadFrames(t.Context(), b, id, Location{Epoch: 1, Seq: 2, HeaderBlocks: 1}, 0, 1, make([]byte, FrameBytes))),
-		"object":   read(verifyObjectOnce(t.Context(), b, id, p)),
+		"object":   read(Reader{}.verifyObject(t.Context(), b, id, p)),
 		"head":     confirm(t.Context(), b, key),
 		"bare":     about("read", key, errors.New("connection reset")),
 		"ours":     about("read", key, corruptf("%s is larger than it can be", key)),
-		"manifest": read(readManifestOnce(t.Context(), b, id, p)),
+		"manifest": read(readManifestOnce(t.Context(), b, checkpointKey(id, p))),
 		"part":     ReadCheckpoint(t.Context(), b, &Manifest{Volume: id, Position: p, Parts: make([]Part, 1)}, func(Entry) error { return nil }),
 	} {
 		key := key

@@ -24,9 +24,37 @@ const (
 type Location struct {
 	Epoch        uint64
 	Seq          uint64
-	HeaderBlocks uint16 // length of the object's header in units of HeaderBlock
+	HeaderBlocks uint16 // length of the object's header in units of HeaderBlock; the two high bits are flags
 	Sector       uint32 // place in the payload (trailers not counted) in units of 512 bytes
 }
+
+// Flags in Location.HeaderBlocks.
+const (
+	locationCompressed = 1 << 15
+	locationEncrypted  = 1 << 14
+)
+
+// Compressed reports whether the object has FeatureCompressed.
+func (l Location) Compressed() bool { return l.HeaderBlocks&locationCompressed != 0 }
+
+// Encrypted reports whether the object has FeatureEncrypted.
+func (l Location) Encrypted() bool { return l.HeaderBlocks&locationEncrypted != 0 }
+
+func (l Location) encoded() bool { return l.Compressed() || l.Encrypted() }
+
+func (l Location) headerBytes() int64 {
+	return int64(l.HeaderBlocks&^(locationCompressed|locationEncrypted)) * HeaderBlock
+}
+
+// stride returns the stored length of a full frame; for a compressed object it is an upper bound.
+func (l Location) stride() int {
+	if l.encoded() {
+		return MaxFrameBytes
+	}
+	return FrameBytes
+}
+
+func frameCount(payload int) int { return (payload + FramePayload - 1) / FramePayload }
 
 // Position returns the object that holds the data.
 func (l Location) Position() Position { return Position{l.Epoch, l.Seq} }
@@ -43,7 +71,7 @@ func (l Location) Add(n uint64) Location {
 }
 
 func (l Location) validate() error {
-	if l.Epoch == 0 || l.Seq == 0 || l.HeaderBlocks == 0 || l.HeaderBlocks > MaxHeader/HeaderBlock || l.Sector >= MaxPayload/sector {
+	if l.Epoch == 0 || l.Seq == 0 || l.headerBytes() == 0 || l.headerBytes() > MaxHeader || l.Sector >= MaxPayload/sector {
 		return invalidf("location %d/%d, header of %d blocks, sector %d", l.Epoch, l.Seq, l.HeaderBlocks, l.Sector)
 	}
 	return nil
@@ -51,8 +79,9 @@ func (l Location) validate() error {
 
 // FrameSpan returns the byte range of n frames from first on in the object of loc.
 // The last frame of an object may be shorter, so that the range may reach over its end.
+// It does not apply to compressed objects; use a Reader.
 func FrameSpan(loc Location, first, n int) (off int64, length int) {
-	return int64(loc.HeaderBlocks)*HeaderBlock + int64(first)*FrameBytes, n * FrameBytes
+	return loc.headerBytes() + int64(first)*int64(loc.stride()), n * loc.stride()
 }
 
 // wireBytes is the length of a payload of n bytes in frames with trailers.
@@ -86,10 +115,14 @@ func (f *frameSum) of(index int, payload []byte) uint64 {
 // frame first on, and moves their payloads together at the start of wire. It returns
 // the payload, which is a part of wire. All but the last frame of wire are full; a
 // shorter last one is the last of the object, if the object was read to its end.
-// An error Is objectstore.ErrCorrupt, and wire is then undefined.
+// An error Is objectstore.ErrCorrupt, and wire is then undefined. Compressed and encrypted
+// frames are ErrUnsupported; use a Reader.
 func VerifyFrames(id uuid.UUID, loc Location, first int, wire []byte) ([]byte, error) {
 	if first < 0 || first >= maxFrames || len(wire) > MaxPayload+maxFrames*FrameTrailer {
 		return nil, invalidf("%d bytes of frames from %d on", len(wire), first)
+	}
+	if loc.encoded() {
+		return nil, ErrUnsupported
 	}
 	sum := newFrameSum(id, loc.Position())
 	at := 0
@@ -117,31 +150,25 @@ func VerifyFrames(id uuid.UUID, loc Location, first int, wire []byte) ([]byte, e
 // needs. Damage Is objectstore.ErrCorrupt; a missing object is objectstore.ErrNotFound. The store has been asked several times then: loc
 // names what must be there.
 func ReadFrames(ctx context.Context, b objectstore.Bucket, id uuid.UUID, loc Location, first, n int, into []byte) (payload []byte, err error) {
-	if first < 0 || n <= 0 || first > maxFrames-n {
-		return nil, invalidf("frames %d to %d", first, first+n)
-	}
-	off, length := FrameSpan(loc, first, n)
-	if len(into) < length {
-		return nil, invalidf("buffer of %d bytes for %d frames", len(into), n)
-	}
-	key := LogKey(id, loc.Position())
-	err = certainOf(func() error {
-		got, err := b.GetRange(ctx, key, off, into[:length])
-		if err != nil {
-			return about("read", key, err)
-		}
-		payload, err = VerifyFrames(id, loc, first, into[:got])
-		return err
-	}, objectstore.ErrCorrupt, objectstore.ErrNotFound)
-	if err != nil {
-		return nil, err
-	}
-	return payload, nil
+	return Reader{}.ReadFrames(ctx, b, id, loc, first, n, into)
 }
 
 // VerifyObject checks a whole object: header, every frame, and that nothing is
-// missing or left over. body is undefined afterwards.
+// missing or left over. body is undefined afterwards. Of an encrypted object it checks the CRC
+// of all stored bytes, which finds damage but not forgery.
 func VerifyObject(body []byte) (*Header, error) {
+	h, err := verifyStored(body)
+	if err == nil && h.KeyID == 0 {
+		_, err = decodePayload(h, body, nil)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+// verifyStored checks the header, the length and the FramesCRC of a whole object.
+func verifyStored(body []byte) (*Header, error) {
 	h, err := DecodeHeader(body)
 	if err != nil {
 		return nil, err
@@ -151,12 +178,12 @@ func VerifyObject(body []byte) (*Header, error) {
 		return nil, corruptf("%s has %d bytes instead of %d", key, len(body), h.ObjectBytes())
 	}
 	wire := body[int(h.HeaderBlocks)*HeaderBlock:]
-	if got := framesCRC(wire); got != h.FramesCRC {
-		return nil, corruptf("%s: checksum of frames %08x instead of %08x", key, got, h.FramesCRC)
+	got := framesCRC(wire)
+	if h.start().encoded() {
+		got = crc32.Checksum(wire, castagnoli)
 	}
-	loc := Location{Epoch: h.Epoch, Seq: h.Seq, HeaderBlocks: h.HeaderBlocks}
-	if _, err := VerifyFrames(h.Volume, loc, 0, wire); err != nil {
-		return nil, err
+	if got != h.FramesCRC {
+		return nil, corruptf("%s: checksum of frames %08x instead of %08x", key, got, h.FramesCRC)
 	}
 	return h, nil
 }

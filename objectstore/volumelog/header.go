@@ -31,7 +31,7 @@ const (
 	sector      = 512
 	headerFixed = 416
 	extentBytes = 32
-	version     = 2
+	version     = Format3 // the newest that this package reads
 
 	magicLog      = "ISERGLOG"
 	magicManifest = "ISERGCKP"
@@ -156,10 +156,29 @@ type Header struct {
 	Attributes
 	Extents      []Extent
 	PayloadBytes uint64
-	// FramesCRC is the CRC32C of the frames' checksums: with the header's own it makes two
-	// headers equal only if the objects are.
+	// FramesCRC is the CRC32C of the frames' checksums, or of all their stored bytes if they are
+	// compressed or encrypted. It makes two headers equal only if the objects are.
 	FramesCRC    uint32
 	HeaderBlocks uint16 // length of the encoded header in units of HeaderBlock
+
+	// Format is Format3, or 0 in a format 2 header, which has none of the fields below.
+	Format   int
+	Features Features
+	// Stored is the writer's watermark: all objects of the epoch with a lower seq were stored before
+	// this one was built.
+	Stored       uint64
+	KeyID        uint32          // fingerprint of the data key; 0 without encryption
+	Salt         [saltBytes]byte // makes the key of an encrypted object unique
+	FrameLengths []uint32        // stored bytes of each frame, with FeatureCompressed
+	// Sources is set in a relocation object. Extents[i] keeps the LSN of its write, and applies only
+	// to sectors that the map still has at Sources[i].
+	Sources []Location
+	Records []Record
+
+	contentSum uint64 // see Builder.contentSum
+	signature  signature
+	compress   bool     // tells Builder.Finish to try
+	key        *dataKey // tells Builder.Finish to encrypt
 }
 
 // Position returns the place of the object in the log.
@@ -167,7 +186,11 @@ func (h *Header) Position() Position { return Position{h.Epoch, h.Seq} }
 
 // ObjectBytes returns the length of the whole object.
 func (h *Header) ObjectBytes() int64 {
-	return int64(h.HeaderBlocks)*HeaderBlock + wireBytes(int64(h.PayloadBytes))
+	l := h.start()
+	if l.Compressed() {
+		return l.headerBytes() + totalBytes(h.FrameLengths)
+	}
+	return l.headerBytes() + int64(h.PayloadBytes) + int64(frameCount(int(h.PayloadBytes))*(l.stride()-FramePayload))
 }
 
 // Location returns where the data of one of the header's extents is. For a zero extent it is the
@@ -176,7 +199,7 @@ func (h *Header) Location(e Extent) Location {
 	if e.Kind == ExtentZero {
 		return Location{}
 	}
-	return Location{Epoch: h.Epoch, Seq: h.Seq, HeaderBlocks: h.HeaderBlocks, Sector: uint32(e.Payload / sector)}
+	return h.start().Add(e.Payload)
 }
 
 // headerBytes is the length of a header with n extents.
@@ -201,6 +224,9 @@ func (h *Header) validate() error {
 		return invalidf("payload of %d bytes", h.PayloadBytes)
 	case len(h.Extents) > MaxExtents:
 		return invalidf("%d extents", len(h.Extents))
+	}
+	if err := h.validateExtended(); err != nil {
+		return err
 	}
 	hasWrites := h.LastLSN >= h.FirstLSN
 	switch h.Kind {
@@ -234,23 +260,25 @@ func (h *Header) validate() error {
 }
 
 func (h *Header) validateExtent(e *Extent) error {
-	if e.LSN == 0 || e.LSN > h.LastLSN {
+	if e.LSN == 0 && h.Sources == nil || e.LSN > h.LastLSN {
 		return invalidf("LSN %d outside of 1 to %d", e.LSN, h.LastLSN)
 	}
 	if err := validateRange(e.Kind, e.Offset, e.Length, e.BlockLength, h.SizeBytes); err != nil {
 		return err
 	}
-	need := e.Length
-	switch e.Kind {
-	case ExtentSame:
-		need = uint64(e.BlockLength)
-	case ExtentZero:
-		need = 0
-	}
+	need := payloadBytes(e.Kind, e.Length, e.BlockLength)
 	if e.Payload%sector != 0 || e.Payload > h.PayloadBytes || need > h.PayloadBytes-e.Payload || (need == 0 && e.Payload != 0) {
 		return invalidf("data at %d, %d bytes, of a payload of %d", e.Payload, need, h.PayloadBytes)
 	}
 	return nil
+}
+
+// payloadBytes returns the bytes of payload that an extent or an entry refers to.
+func payloadBytes(kind ExtentKind, length uint64, block uint32) uint64 {
+	if kind == ExtentData {
+		return length
+	}
+	return uint64(block)
 }
 
 // validateRange checks what an extent and a checkpoint's entry have in common.
@@ -277,7 +305,7 @@ func validateRange(kind ExtentKind, off, length uint64, block uint32, size uint6
 func encodeHeader(dst []byte, h *Header) {
 	clear(dst[:headerFixed])
 	copy(dst, magicLog)
-	le.PutUint32(dst[8:], version)
+	le.PutUint32(dst[8:], Format2)
 	le.PutUint32(dst[12:], uint32(len(dst)))
 	le.PutUint16(dst[20:], uint16(h.Kind))
 	copy(dst[24:], h.Volume[:])
@@ -296,7 +324,7 @@ func encodeHeader(dst []byte, h *Header) {
 	le.PutUint32(dst[144:], h.FramesCRC)
 	le.PutUint16(dst[158:], uint16(len(h.Name)))
 	copy(dst[160:], h.Name)
-	at := dst[headerFixed:]
+	at := dst[h.extentsAt():]
 	for i := range h.Extents {
 		e := &h.Extents[i]
 		le.PutUint64(at[0:], e.LSN)
@@ -308,6 +336,9 @@ func encodeHeader(dst []byte, h *Header) {
 		at = at[extentBytes:]
 	}
 	clear(at)
+	if h.Format == Format3 {
+		h.encodeExtended(dst)
+	}
 	seal(dst)
 }
 
@@ -324,14 +355,17 @@ func DecodeHeader(b []byte) (*Header, error) {
 	if err != nil {
 		return nil, err
 	}
-	end := headerFixed + n*extentBytes
-	if !isZero(b[end:]) {
+	padding, err := h.decodeSections(b, n)
+	if err != nil {
+		return nil, err
+	}
+	if !isZero(padding) {
 		return nil, corruptf("padding of the header is not zero")
 	}
 	if n > 0 {
 		h.Extents = make([]Extent, n)
 	}
-	at := b[headerFixed:end]
+	at := b[h.extentsAt():]
 	for i := range h.Extents {
 		if at[31] != 0 {
 			return nil, corruptf("reserved byte of extent %d is not zero", i)
@@ -380,8 +414,13 @@ func decodeFixed(b []byte) (*Header, int, error) {
 		return nil, 0, corruptf("reserved bytes of the header, or a name of %d bytes", name)
 	}
 	h.Attributes = Attributes{Name: string(b[160 : 160+name]), SizeBytes: le.Uint64(b[120:]), BlockSize: le.Uint32(b[128:])}
+	if le.Uint32(b[8:]) == Format3 {
+		if err := h.decodeExtended(b); err != nil {
+			return nil, 0, err
+		}
+	}
 	n := le.Uint32(b[132:])
-	if n > MaxExtents || headerFixed+int(n)*extentBytes > len(b) {
+	if n > MaxExtents || h.extentsAt()+int(n)*extentBytes > len(b) {
 		return nil, 0, corruptf("%d extents in a header of %d bytes", n, len(b))
 	}
 	return h, int(n), nil
@@ -429,15 +468,18 @@ func unseal(b []byte, magic string, limit int) ([]byte, error) {
 	if got, want := sealCRC(b), le.Uint32(b[16:]); got != want {
 		return nil, corruptf("checksum %08x instead of %08x", got, want)
 	}
-	if v := le.Uint32(b[8:]); v != version {
-		return nil, fmt.Errorf("%w: version %d, expected %d", ErrVersion, v, version)
+	if v := le.Uint32(b[8:]); v < Format2 || v > version {
+		return nil, fmt.Errorf("%w: version %d, expected %d to %d", ErrVersion, v, Format2, version)
 	}
 	return b, nil
 }
 
 func headerFixedOf(magic string) uint32 {
-	if magic == magicPart {
+	switch magic {
+	case magicPart:
 		return partFixed
+	case magicRange, magicUsage:
+		return envelopeBytes
 	}
 	return headerFixed
 }

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
 )
@@ -77,19 +78,22 @@ func (w *walker) proofOfLoss(ctx context.Context, beyond []Position) (string, er
 		ahead = s.UploadAhead
 	}
 	for _, p := range slices.Backward(beyond) {
-		if p.Seq-w.pos.Seq <= ahead {
-			break
-		}
+		inWindow := p.Seq-w.pos.Seq <= ahead
 		h, err := readHeader(ctx, w.b, w.id, p, -1)
 		switch {
-		case errors.Is(err, objectstore.ErrNotFound) || err == nil && h.Kind == KindFence:
+		case errors.Is(err, objectstore.ErrNotFound) || err == nil && h.Kind == KindFence || inWindow && unreadable(err):
 			continue
 		case err != nil && !unreadable(err):
 			return "", err
 		case err == nil && w.holds != math.MaxUint64 && h.LastLSN <= w.holds:
 			return "", nil // the caller's journal has these writes, and it uploads them again
+		case !inWindow:
+			return fmt.Sprintf("the log continues for %d more objects (an interrupted upload leaves at most %d)", p.Seq-w.pos.Seq, ahead), nil
+		case h.Stored > w.pos.Seq:
+			return fmt.Sprintf("object %v records that it was stored", p), nil
+		case h.Format < Format3:
+			return "", nil // no watermarks
 		}
-		return fmt.Sprintf("the log continues for %d more objects (an interrupted upload leaves at most %d)", p.Seq-w.pos.Seq, ahead), nil
 	}
 	return "", nil
 }
@@ -109,17 +113,25 @@ func (w *walker) missingData(ctx context.Context) ([]Damage, error) {
 	if w.loaded == nil || len(w.referenced) == 0 {
 		return nil, nil
 	}
-	present, err := listPositions(ctx, w.b, logPrefix(w.id), "", "")
-	if err != nil {
-		return nil, err
-	}
-	unlisted := maps.Clone(w.referenced)
-	for _, p := range present {
-		delete(unlisted, p)
-	}
+	listed := map[uuid.UUID]bool{}
+	present := map[objectID]bool{}
 	var missing []Damage
-	for p := range unlisted {
-		key := LogKey(w.id, p)
+	for p := range w.referenced {
+		id := w.ancestors().Resolve(w.id, p.Epoch)
+		if !listed[id] {
+			all, err := listPositions(ctx, w.b, logPrefix(id), "", "")
+			if err != nil {
+				return nil, err
+			}
+			listed[id] = true
+			for _, q := range all {
+				present[objectID{id, q}] = true
+			}
+		}
+		if present[objectID{id, p}] {
+			continue
+		}
+		key := LogKey(id, p)
 		if _, err := w.b.Head(ctx, key); errors.Is(err, objectstore.ErrNotFound) {
 			missing = append(missing, Damage{key, w.gapError("object %s is missing, and checkpoint %v refers to it", key, w.loaded.Position)})
 		} else if err != nil {
@@ -128,4 +140,12 @@ func (w *walker) missingData(ctx context.Context) ([]Damage, error) {
 	}
 	slices.SortFunc(missing, func(a, b Damage) int { return strings.Compare(a.Key, b.Key) })
 	return missing, nil
+}
+
+// ancestors returns those of the loaded checkpoint.
+func (w *walker) ancestors() Ancestors {
+	if w.loaded == nil {
+		return nil
+	}
+	return w.loaded.Ancestors
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,6 +37,12 @@ type VolumeInfo struct {
 	Damaged []Damage
 	// Err says why the log could not be read to its end; the numbers are those of what precedes.
 	Err error
+
+	Format        int       // the highest object format read
+	Ancestors     Ancestors // of a clone
+	Encrypted     bool
+	MasterKey     string // ID of the master key that unwraps the data key
+	Authenticated bool   // the key was available; otherwise only checksums were checked
 }
 
 // Exists tells whether the bucket holds any object of the volume.
@@ -50,13 +57,18 @@ func Exists(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (bool, erro
 // List describes every volume of the bucket, in order of UUID. With verify every object is
 // read whole and every checksum checked. A damaged volume is described, not an error; an error is the store's.
 func List(ctx context.Context, b objectstore.Bucket, verify bool) ([]VolumeInfo, error) {
+	return ListWith(ctx, b, verify, nil)
+}
+
+// ListWith is List that also authenticates the encrypted volumes whose master key is in ring.
+func ListWith(ctx context.Context, b objectstore.Bucket, verify bool, ring *KeyRing) ([]VolumeInfo, error) {
 	ids, err := listVolumes(ctx, b)
 	if err != nil {
 		return nil, err
 	}
 	var all []VolumeInfo
 	for _, id := range ids {
-		info, err := Inspect(ctx, b, id, verify)
+		info, err := Reader{Keys: NewKeys(id, ring, false)}.Inspect(ctx, b, id, verify)
 		if errors.Is(err, ErrNoVolume) {
 			continue // purged
 		}
@@ -124,6 +136,11 @@ func listVolumes(ctx context.Context, b objectstore.Bucket) ([]uuid.UUID, error)
 
 // Inspect describes one volume, ErrNoVolume if the bucket holds nothing of it. See List.
 func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool) (VolumeInfo, error) {
+	return Reader{}.Inspect(ctx, b, id, verify)
+}
+
+// Inspect is like the function Inspect, and authenticates an encrypted volume if it has the key.
+func (r Reader) Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool) (VolumeInfo, error) {
 	v := VolumeInfo{ID: id}
 	b = steady(b)
 	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: !verify}
@@ -131,6 +148,9 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 	w.onFence = func(p Position) { fences[p.Epoch] = p.Seq }
 	w.referenced = map[Position]bool{}
 	err := w.checkTombstone(ctx)
+	if err == nil {
+		w.replay.Keys, err = v.inspectKeys(ctx, b, r.Keys)
+	}
 	if err == nil {
 		err = w.start(ctx, Position{}, 0)
 	}
@@ -151,7 +171,11 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 	if err != nil {
 		return v, err
 	}
-	v.Damaged, v.Cut = append(w.damaged, missing...), w.cut
+	v.Damaged, v.Cut = slices.Concat(v.Damaged, w.damaged, missing), w.cut
+	v.Format, v.Ancestors = max(w.format, Format2), w.ancestors()
+	if w.encrypted && !v.Encrypted {
+		v.Encrypted, v.Damaged = true, append(v.Damaged, Damage{keyRecordPrefix(id), lostKeyRecord(id, "is missing")})
+	}
 	if v.Settings, err = newestSettings(ctx, b, id, ""); unreadable(err) || errors.Is(err, ErrVersion) {
 		v.Damaged = append(v.Damaged, Damage{settingsPrefix(id), err})
 	} else if err != nil {
@@ -173,14 +197,14 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 	if s := v.Settings; s != nil && s.Name != "" && s.Epoch >= v.Written {
 		v.Name = s.Name
 	}
-	if err := v.count(ctx, b, fences, verify); err != nil {
+	if err := v.count(ctx, b, w.replay.Keys, fences, verify); err != nil {
 		return v, err
 	}
 	return v, nil
 }
 
 // count lists all objects of the volume and, with verify, reads those of the log.
-func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, fences map[uint64]uint64, verify bool) error {
+func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, keys *Keys, fences map[uint64]uint64, verify bool) error {
 	logs := logPrefix(v.ID)
 	any := false
 	var next Position // of the log, as far as keys tell
@@ -196,7 +220,7 @@ func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, fences map
 				next = Position{Epoch: p.Epoch}
 			}
 			fence, fenced := fences[p.Epoch]
-			if p != next && !v.Checkpoint.IsZero() && p.Before(v.Checkpoint) {
+			if p != next && !v.Checkpoint.IsZero() && !v.Checkpoint.Before(p) {
 				next = p // collected before it
 			}
 			if p != next || (fenced && p.Seq > fence) {
@@ -208,7 +232,7 @@ func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, fences map
 			if !verify {
 				continue
 			}
-			kind, err := verifyObject(ctx, b, v.ID, p)
+			kind, err := Reader{Keys: keys}.verifyObject(ctx, b, v.ID, p)
 			if err != nil {
 				if !errors.Is(err, objectstore.ErrCorrupt) && !errors.Is(err, ErrVersion) && !errors.Is(err, ErrUnsupported) {
 					return err
@@ -230,34 +254,23 @@ func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, fences map
 	return nil
 }
 
-func verifyObject(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) (k Kind, err error) {
-	err = certain(func() error {
-		k, err = verifyObjectOnce(ctx, b, id, p)
-		return err
-	})
-	return k, err
-}
-
-func verifyObjectOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) (Kind, error) {
-	key := LogKey(id, p)
-	body, err := b.Get(ctx, key, MaxHeader+wireBytes(MaxPayload))
-	switch {
-	case errors.Is(err, objectstore.ErrTooLarge):
-		return 0, corruptf("%s is larger than any object", key)
-	case errors.Is(err, objectstore.ErrNotFound):
-		return 0, nil // collected meanwhile
-	case err != nil:
-		return 0, about("read", key, err)
+// inspectKeys describes the volume's key record, and returns the keys if they can be used.
+func (v *VolumeInfo) inspectKeys(ctx context.Context, b objectstore.Bucket, keys *Keys) (*Keys, error) {
+	r, _, err := newestKeyRecord(ctx, b, v.ID)
+	if errors.Is(err, ErrKeyMissing) {
+		v.Encrypted, v.Damaged = true, []Damage{{keyRecordPrefix(v.ID), err}}
+		return nil, nil
+	} else if r == nil {
+		return nil, err
 	}
-	h, err := VerifyObject(body)
-	if short, ok := err.(ErrShort); ok {
-		err = corruptf("%s ends inside of its header of %d bytes", key, short.Need)
+	v.Encrypted, v.MasterKey = true, r.MasterKey
+	if keys != nil && slices.Contains(keys.ring.IDs(), r.MasterKey) {
+		if err := keys.adopt(r); err != nil {
+			v.Damaged = []Damage{{keyRecordPrefix(v.ID), err}}
+		}
 	}
-	if err != nil {
-		return 0, fmt.Errorf("%s: %w", key, err)
+	if v.Authenticated = keys.Loaded(); !v.Authenticated {
+		return nil, nil
 	}
-	if h.Volume != id || h.Position() != p {
-		return 0, corruptf("%s holds object %v of volume %v", key, h.Position(), h.Volume)
-	}
-	return h.Kind, nil
+	return keys, nil
 }

@@ -43,7 +43,19 @@ type Manifest struct {
 	Attributes
 	Attempt uuid.UUID // names the parts
 	Entries uint64    // in all parts
-	Parts   []Part
+	Parts   []Part    // in format 2
+
+	// Format is Format3, or 0 in a format 2 manifest, which has none of the fields below.
+	Format    int
+	KeyID     uint32    // fingerprint of the data key; 0 without encryption
+	Snapshot  uuid.UUID // set if the manifest is a snapshot's and not a checkpoint
+	Ranges    []PartRef // the entries, in ascending order of offset
+	Usage     []PartRef // the live bytes of each object; see ReadUsage
+	LiveBytes uint64    // of all objects, before compression
+	Ancestors Ancestors
+	Records   []Record
+
+	signature signature
 }
 
 // Part is one object with entries of a checkpoint.
@@ -66,7 +78,13 @@ func (m *Manifest) validate() error {
 	case len(m.Parts) > MaxParts:
 		return invalidf("%d parts", len(m.Parts))
 	}
+	if err := m.validateExtended(); err != nil {
+		return err
+	}
 	var sum uint64
+	for _, p := range m.Ranges {
+		sum += uint64(p.Entries)
+	}
 	for i, p := range m.Parts {
 		if p.Entries == 0 || p.Entries > maxPartEntries || p.Bytes != partFixed+p.Entries*entryBytes {
 			return invalidf("part %d has %d entries in %d bytes", i, p.Entries, p.Bytes)
@@ -85,7 +103,7 @@ func (m *Manifest) encode() ([]byte, error) {
 	}
 	b := make([]byte, headerFixed+len(m.Parts)*partEntryBytes)
 	copy(b, magicManifest)
-	le.PutUint32(b[8:], version)
+	le.PutUint32(b[8:], Format2)
 	le.PutUint32(b[12:], uint32(len(b)))
 	le.PutUint32(b[20:], uint32(len(m.Parts)))
 	copy(b[24:], m.Volume[:])
@@ -107,6 +125,9 @@ func (m *Manifest) encode() ([]byte, error) {
 		le.PutUint32(at[0:], p.Bytes)
 		le.PutUint32(at[4:], p.CRC)
 		le.PutUint32(at[8:], p.Entries)
+	}
+	if m.Format == Format3 {
+		b = m.appendExtended(b)
 	}
 	seal(b)
 	return b, nil
@@ -134,9 +155,24 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 		return nil, corruptf("manifest: reserved bytes or a name of %d bytes", n)
 	}
 	m.Attributes = Attributes{Name: string(b[160 : 160+n]), SizeBytes: le.Uint64(b[112:]), BlockSize: le.Uint32(b[120:])}
+	decodeRest := m.decodeParts
+	if le.Uint32(b[8:]) == Format3 {
+		decodeRest = m.decodeExtended
+	}
+	if err := decodeRest(b); err != nil {
+		return nil, err
+	}
+	if err := m.validate(); err != nil {
+		return nil, corruptf("manifest: %v", err)
+	}
+	return m, nil
+}
+
+// decodeParts decodes the list of parts in a format 2 manifest.
+func (m *Manifest) decodeParts(b []byte) error {
 	parts := le.Uint32(b[20:])
 	if parts > MaxParts || headerFixed+int(parts)*partEntryBytes != len(b) {
-		return nil, corruptf("manifest: %d parts in %d bytes", parts, len(b))
+		return corruptf("manifest: %d parts in %d bytes", parts, len(b))
 	}
 	if parts > 0 {
 		m.Parts = make([]Part, parts)
@@ -145,13 +181,10 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 		at := b[headerFixed+i*partEntryBytes:]
 		m.Parts[i] = Part{Bytes: le.Uint32(at[0:]), CRC: le.Uint32(at[4:]), Entries: le.Uint32(at[8:])}
 		if le.Uint32(at[12:]) != 0 {
-			return nil, corruptf("manifest: reserved bytes of part %d", i)
+			return corruptf("manifest: reserved bytes of part %d", i)
 		}
 	}
-	if err := m.validate(); err != nil {
-		return nil, corruptf("manifest: %v", err)
-	}
-	return m, nil
+	return nil
 }
 
 // unsealWhole is unseal for an object that was read whole.
@@ -189,10 +222,7 @@ func (m *Manifest) validateEntry(e *Entry, end uint64) error {
 	if !e.Location.Position().Before(m.Position) {
 		return invalidf("entry at %d is in object %v, the checkpoint ends before %v", e.Offset, e.Location.Position(), m.Position)
 	}
-	need := e.Length
-	if e.Kind == ExtentSame {
-		need = uint64(e.BlockLength)
-	}
+	need := payloadBytes(e.Kind, e.Length, e.BlockLength)
 	if need > MaxPayload || uint64(e.Location.Sector)*sector+need > MaxPayload {
 		return invalidf("entry at %d has %d bytes at sector %d", e.Offset, need, e.Location.Sector)
 	}
@@ -230,7 +260,7 @@ func (p *partBuilder) add(e *Entry) {
 func (p *partBuilder) finish(m *Manifest, n int) Part {
 	b := p.buf
 	copy(b, magicPart)
-	le.PutUint32(b[8:], version)
+	le.PutUint32(b[8:], Format2)
 	le.PutUint32(b[12:], uint32(len(b)))
 	le.PutUint32(b[20:], p.entries)
 	copy(b[24:], m.Volume[:])

@@ -13,10 +13,18 @@ import (
 const (
 	magicSettings  = "ISERGSET"
 	magicTombstone = "ISERGDEL"
+	magicKeys      = "ISERGKEY"
 
 	envelopeBytes = 20
 	maxRecord     = HeaderBlock
 )
+
+func recordLimit(magic string) int {
+	if magic == magicKeys {
+		return 1 << 20 // a clone has a key for each ancestor
+	}
+	return maxRecord
+}
 
 func encodeRecord(magic string, v any) ([]byte, error) {
 	text, err := json.Marshal(v)
@@ -24,21 +32,20 @@ func encodeRecord(magic string, v any) ([]byte, error) {
 		return nil, err
 	}
 	b := append(make([]byte, envelopeBytes), text...)
-	if len(b) > maxRecord {
-		return nil, invalidf("record of %d bytes exceeds %d", len(b), maxRecord)
+	if len(b) > recordLimit(magic) {
+		return nil, invalidf("record of %d bytes exceeds %d", len(b), recordLimit(magic))
 	}
 	for len(b) < headerFixed {
 		b = append(b, ' ')
 	}
-	copy(b, magic)
-	le.PutUint32(b[8:], version)
-	le.PutUint32(b[12:], uint32(len(b)))
-	seal(b)
-	return b, nil
+	if magic == magicKeys {
+		return sealEnvelope(b, magic, Format3), nil
+	}
+	return sealEnvelope(b, magic, Format2), nil
 }
 
 func decodeRecord(b []byte, magic string, v any) error {
-	b, err := unsealWhole(b, magic, maxRecord)
+	b, err := unsealWhole(b, magic, recordLimit(magic))
 	if err != nil {
 		return err
 	}
@@ -50,9 +57,9 @@ func decodeRecord(b []byte, magic string, v any) error {
 
 func readRecord(ctx context.Context, b objectstore.Bucket, key, magic string, v any) error {
 	return certain(func() error {
-		body, err := b.Get(ctx, key, maxRecord)
+		body, err := b.Get(ctx, key, int64(recordLimit(magic)))
 		if errors.Is(err, objectstore.ErrTooLarge) {
-			return corruptf("%s is larger than %d bytes", key, maxRecord)
+			return corruptf("%s is larger than %d bytes", key, recordLimit(magic))
 		}
 		if err != nil {
 			return about("read", key, err)

@@ -88,6 +88,11 @@ func (r *restorer) prepare(ctx context.Context) error {
 		return corruptf("epoch %d in the bucket for volume %v", highest, r.id)
 	}
 	r.newest, r.maxEpoch = Position{}, highest+1
+	if r.replay.Keys == nil {
+		r.replay.Keys = NewKeys(r.id, nil, false) // fails at the first encrypted object
+	} else if err := r.replay.Keys.Load(ctx, r.b); err != nil {
+		return err
+	}
 	if r.options.CheckData {
 		r.referenced = map[Position]bool{}
 	}

@@ -3,7 +3,6 @@ package volumelog
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -25,6 +24,8 @@ type Settings struct {
 	// UploadAhead is the writer's promise for the whole epoch: it does not upload an object more
 	// than this many positions beyond the first one that is not stored.
 	UploadAhead uint64 `json:"upload_ahead"`
+	// Compress says whether the owner compresses new objects.
+	Compress bool `json:"compress,omitempty"`
 }
 
 // SettingsRecord is one stored revision of a volume's Settings.
@@ -46,13 +47,9 @@ func (w *Writer) PutSettings(ctx context.Context, s Settings) error {
 	if err := w.Err(); err != nil {
 		return err
 	}
-	// Every successor opens or fences the next epoch. One that does so after this check
-	// supersedes the record with its own.
-	next := LogKey(w.id, Position{Epoch: w.epoch + 1})
-	if _, err := w.b.Head(ctx, next); err == nil {
-		return w.fail(fmt.Errorf("%w: %s exists", ErrFenced, next))
-	} else if !errors.Is(err, objectstore.ErrNotFound) {
-		return about("head", next, err)
+	// A successor that appears after this check supersedes the record with its own.
+	if err := w.checkNoSuccessor(ctx); err != nil {
+		return err
 	}
 	r := SettingsRecord{Settings: s, Volume: w.id, Epoch: w.epoch, Revision: w.revision.Add(1), Time: time.Now().UTC()}
 	body, err := encodeRecord(magicSettings, r)

@@ -68,11 +68,5 @@ func ListUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (ma
 // VerifyData reads the whole data object at p. The error Is objectstore.ErrCorrupt if the object is
 // missing or damaged.
 func VerifyData(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) error {
-	return certain(func() error {
-		kind, err := verifyObjectOnce(ctx, steady(b), id, p)
-		if err == nil && kind != KindData {
-			return corruptf("%s is missing", LogKey(id, p))
-		}
-		return err
-	})
+	return Reader{}.VerifyData(ctx, b, id, p)
 }

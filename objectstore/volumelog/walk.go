@@ -25,6 +25,9 @@ type Replay struct {
 	Entry func(Entry) error
 	// Apply receives the header of each data object, in log order. The callee may keep it.
 	Apply func(*Header) error
+	// Keys authenticates what is replayed, and passes to the Writer. Attach and Restore need it for
+	// an encrypted volume, and return ErrKeyMissing before they fence anybody.
+	Keys *Keys
 }
 
 const (
@@ -54,6 +57,8 @@ type walker struct {
 	generation uint64
 	attributes Attributes
 	writer     Identity // of the epoch of pos; zero if not known
+	format     int      // the highest Format read
+	encrypted  bool     // an encrypted object was read
 
 	newest Position // the newest checkpoint that is known to exist, readable or not
 	base   Position // newest when pos was last set from checkpoints or by the caller
@@ -89,7 +94,7 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 	var m *Manifest
 	if !w.newest.IsZero() {
 		var err error
-		m, err = readManifest(ctx, w.b, w.id, w.newest)
+		m, err = readManifestAt(ctx, w.b, checkpointKey(w.id, w.newest), w.replay.Keys)
 		switch {
 		case err == nil:
 			if err := w.admit(m); err != nil {
@@ -130,7 +135,7 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 	if err != nil {
 		return err
 	}
-	if err := w.admitHeader(h); err != nil {
+	if err := w.admitHeader(ctx, h); err != nil {
 		return err
 	}
 	w.time, w.generation, w.attributes, w.writer = h.Time, h.Generation, h.Attributes, h.Writer
@@ -202,7 +207,7 @@ func unstop(err error) error {
 }
 
 func (w *walker) loadFrom(ctx context.Context, p Position) error {
-	m, err := readManifest(ctx, w.b, w.id, p)
+	m, err := readManifestAt(ctx, w.b, checkpointKey(w.id, p), w.replay.Keys)
 	if err != nil {
 		return err
 	}
@@ -239,6 +244,7 @@ func (w *walker) loadFrom(ctx context.Context, p Position) error {
 
 // admit stops a writer that a checkpoint shows to be out of date.
 func (w *walker) admit(m *Manifest) error {
+	w.format, w.encrypted = max(w.format, m.Format), w.encrypted || m.KeyID != 0
 	if m.Generation > w.maxGeneration {
 		return fmt.Errorf("%w: checkpoint %v has generation %d", ErrSuperseded, m.Position, m.Generation)
 	}
@@ -250,7 +256,11 @@ func (w *walker) admit(m *Manifest) error {
 
 // admitHeader stops a writer that meets a newer lineage. A fence does not count: who
 // put it may never have opened an epoch.
-func (w *walker) admitHeader(h *Header) error {
+func (w *walker) admitHeader(ctx context.Context, h *Header) error {
+	if err := w.replay.Keys.authenticateHeader(ctx, w.b, h); err != nil {
+		return err
+	}
+	w.format, w.encrypted = max(w.format, h.Format), w.encrypted || h.KeyID != 0
 	if h.Kind != KindFence && h.Generation > w.maxGeneration {
 		return fmt.Errorf("%w: object %v has generation %d", ErrSuperseded, h.Position(), h.Generation)
 	}
@@ -374,7 +384,7 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 	if h.Kind == KindFence {
 		return w.takeFence(ctx, h)
 	}
-	if err := w.admitHeader(h); err != nil {
+	if err := w.admitHeader(ctx, h); err != nil {
 		return err
 	}
 	join := h.FirstLSN == w.lsn+1

@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -21,6 +22,7 @@ type Writer struct {
 	epoch      uint64
 	generation uint64
 	writer     Identity
+	keys       *Keys
 	revision   atomic.Uint64 // of the last settings record sent
 
 	mu         sync.Mutex // guards the rest
@@ -30,6 +32,15 @@ type Writer struct {
 	lsn        uint64 // all objects before next are stored and end at lsn
 	time       time.Time
 	sent       map[uint64]*sentObject // from next on
+	encoding   Encoding
+	frozen     map[uint64]frozenObject // from next on
+}
+
+// frozenObject holds the choices that must stay the same when an object is built again.
+type frozenObject struct {
+	Encoding
+	stored uint64
+	salt   [saltBytes]byte
 }
 
 type sentObject struct {
@@ -39,10 +50,11 @@ type sentObject struct {
 	stored      bool
 }
 
-func newWriter(b objectstore.Bucket, id uuid.UUID, open *Header) *Writer {
+func newWriter(b objectstore.Bucket, id uuid.UUID, open *Header, keys *Keys) *Writer {
 	return &Writer{
 		b: b, id: id, epoch: open.Epoch, generation: open.Generation, writer: open.Writer, attributes: open.Attributes,
 		next: 1, lsn: open.LastLSN, time: open.Time, sent: make(map[uint64]*sentObject),
+		keys: keys, encoding: Encoding{Format: max(open.Format, Format2)}, frozen: map[uint64]frozenObject{},
 	}
 }
 
@@ -71,12 +83,50 @@ func (w *Writer) SetAttributes(a Attributes) error {
 	return nil
 }
 
+// SetEncoding applies to the objects for which Header has not been called yet. The format never
+// goes down, and starts at that of the log which the writer continues.
+func (w *Writer) SetEncoding(e Encoding) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	e.Format = max(e.Format, w.encoding.Format)
+	w.encoding = e
+}
+
+// Format returns the format of new objects and checkpoints.
+func (w *Writer) Format() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.encoding.Format
+}
+
+// Keys returns the keys of the volume.
+func (w *Writer) Keys() *Keys { return w.keys }
+
 // Header returns the header of data object seq, complete but for FirstLSN, LastLSN,
-// Time and what Builder.Finish sets.
+// Time and what Builder.Finish sets. Its encoding, salt and watermark stay the same until the
+// object is stored, so a retry builds the same bytes. Put sends no others under that salt.
 func (w *Writer) Header(seq uint64) Header {
-	return Header{
-		Kind: KindData, Volume: w.id, Epoch: w.epoch, Seq: seq, Generation: w.generation, Writer: w.writer, Attributes: w.Attributes(),
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	key := w.keys.loaded()[w.id]
+	f, ok := w.frozen[seq]
+	if !ok {
+		f = frozenObject{Encoding: w.encoding, stored: min(w.next, seq)}
+		if key != nil {
+			rand.Read(f.salt[:])
+		}
+		if seq >= w.next {
+			w.frozen[seq] = f
+		}
 	}
+	h := Header{
+		Kind: KindData, Volume: w.id, Epoch: w.epoch, Seq: seq, Generation: w.generation, Writer: w.writer, Attributes: w.attributes,
+	}
+	if f.Format >= Format3 {
+		h.Format, h.Stored, h.Salt, h.compress = f.Format, f.stored, f.salt, f.Compress
+		h.setKey(key)
+	}
+	return h
 }
 
 // Stored returns the position before which every object is known to be stored, and the LSN and
@@ -102,6 +152,17 @@ func (w *Writer) fail(err error) error {
 		w.final = err
 	}
 	return w.final
+}
+
+// checkNoSuccessor ends the writer with ErrFenced if the next epoch was opened or fenced.
+func (w *Writer) checkNoSuccessor(ctx context.Context) error {
+	next := LogKey(w.id, Position{Epoch: w.epoch + 1})
+	if _, err := w.b.Head(ctx, next); err == nil {
+		return w.fail(fmt.Errorf("%w: %s exists", ErrFenced, next))
+	} else if !errors.Is(err, objectstore.ErrNotFound) {
+		return about("head", next, err)
+	}
+	return nil
 }
 
 // Put stores data object seq, which Builder.Finish returned, and returns nil once it is
@@ -141,7 +202,7 @@ func (w *Writer) register(seq uint64, object []byte) (crc uint32, err error) {
 		return 0, invalidf("object %d: %v", seq, err)
 	}
 	if h.Kind != KindData || h.Volume != w.id || h.Position() != (Position{w.epoch, seq}) || h.Writer != w.writer ||
-		h.Generation != w.generation || seq == 0 || int64(len(object)) != h.ObjectBytes() {
+		h.Generation != w.generation || seq == 0 || (h.KeyID != 0) != w.keys.Encrypted() || int64(len(object)) != h.ObjectBytes() {
 		return 0, invalidf("object %d is not a data object of this writer", seq)
 	}
 	s := &sentObject{first: h.FirstLSN, last: h.LastLSN, time: h.Time, crc: le.Uint32(head[16:])}
@@ -150,6 +211,7 @@ func (w *Writer) register(seq uint64, object []byte) (crc uint32, err error) {
 	if w.final != nil {
 		return 0, w.final
 	}
+	w.encoding.Format = max(w.encoding.Format, h.Format)
 	if seq < w.next {
 		return s.crc, nil // stored already
 	}
@@ -190,6 +252,7 @@ func (w *Writer) confirm(seq uint64, crc uint32) {
 	for s := w.sent[w.next]; s != nil && s.stored; s = w.sent[w.next] {
 		w.lsn, w.time = s.last, s.time
 		delete(w.sent, w.next)
+		delete(w.frozen, w.next)
 		w.next++
 	}
 }

@@ -1,0 +1,217 @@
+package volumelog
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// Keys holds the data keys of one volume, and loads them from the bucket on first use. With a nil
+// Keys, readers check checksums only and cannot decrypt. Safe for concurrent use.
+type Keys struct {
+	id        uuid.UUID
+	ring      *KeyRing
+	encrypted atomic.Bool
+	set       atomic.Pointer[keySet]
+	master    atomic.Pointer[string]
+}
+
+// NewKeys returns the keys of a volume. With encrypt, readers refuse unauthenticated objects, and
+// Attach creates the data key of a new volume. Without it, the bucket decides.
+func NewKeys(id uuid.UUID, ring *KeyRing, encrypt bool) *Keys {
+	k := &Keys{id: id, ring: ring}
+	k.encrypted.Store(encrypt)
+	return k
+}
+
+// Encrypted reports whether the volume is known to be encrypted.
+func (k *Keys) Encrypted() bool { return k != nil && k.encrypted.Load() }
+
+// Loaded reports whether the data keys have been unwrapped.
+func (k *Keys) Loaded() bool { return k.loaded() != nil }
+
+// MasterKey returns the ID of the master key that wrapped the data keys when they were last read.
+func (k *Keys) MasterKey() string {
+	if k == nil || k.master.Load() == nil {
+		return ""
+	}
+	return *k.master.Load()
+}
+
+func (k *Keys) loaded() keySet {
+	if k == nil || k.set.Load() == nil {
+		return nil
+	}
+	return *k.set.Load()
+}
+
+// Load unwraps the data keys if the bucket has any and they are not loaded yet. It writes nothing.
+// The error Is ErrKeyMissing or the store's.
+func (k *Keys) Load(ctx context.Context, b objectstore.Bucket) error {
+	if k == nil || k.Loaded() {
+		return nil
+	}
+	r, _, err := newestKeyRecord(ctx, steady(b), k.id)
+	if r == nil {
+		return err
+	}
+	return k.adopt(r)
+}
+
+// adopt unwraps a record. Loaded keys never change, so a record with other keys is an error.
+func (k *Keys) adopt(r *keyRecord) error {
+	k.encrypted.Store(true)
+	k.master.Store(&r.MasterKey)
+	set, err := r.unwrap(k.ring)
+	if err != nil {
+		return err
+	}
+	if !k.set.CompareAndSwap(nil, &set) && !slices.Equal(k.loaded()[k.id].secret, set[k.id].secret) {
+		return lostKeyRecord(k.id, "is not the one in use")
+	}
+	return nil
+}
+
+// Create loads the data keys, or stores a new one if the volume has no log yet. A clone also gets
+// copies of the keys of its parent, which is nil for other volumes. Concurrent callers agree.
+func (k *Keys) Create(ctx context.Context, b objectstore.Bucket, parent *Keys) error {
+	b = steady(b)
+	r, _, err := newestKeyRecord(ctx, b, k.id)
+	switch {
+	case err != nil:
+		return err
+	case r != nil && k.Loaded():
+		k.master.Store(&r.MasterKey)
+		return nil
+	case r != nil:
+		return k.adopt(r)
+	case k.Loaded():
+		return k.store(ctx, b, 1, k.loaded())
+	}
+	if open, err := nextOpen(ctx, b, k.id, 0); err != nil {
+		return err
+	} else if open != nil { // the key is lost, or another owner has just stored it
+		_, err := k.of(ctx, b, k.id)
+		return err
+	}
+	secret := make([]byte, keyBytes)
+	rand.Read(secret)
+	set := keySet{k.id: newDataKey(secret)}
+	if err := parent.Load(ctx, b); err != nil {
+		return err
+	} else if parent.Encrypted() && !parent.Loaded() {
+		return lostKeyRecord(parent.id, "is missing")
+	}
+	maps.Copy(set, parent.loaded())
+	return k.store(ctx, b, 1, set)
+}
+
+// store wraps set with the current master key, and adopts the record that counts afterwards.
+func (k *Keys) store(ctx context.Context, b objectstore.Bucket, revision uint64, set keySet) error {
+	masters := k.ring.all()
+	if len(masters) == 0 {
+		return fmt.Errorf("%w: volume %v is encrypted, and no master key is configured", ErrKeyMissing, k.id)
+	}
+	if err := wrapKeys(k.id, revision, set, masters[0]).put(ctx, b); err != nil {
+		return err
+	}
+	r, _, err := newestKeyRecord(ctx, b, k.id)
+	if err != nil {
+		return err
+	}
+	if r == nil || r.Revision < revision {
+		return fmt.Errorf("%w: %s is not listed yet", objectstore.ErrUnknown, keyRecordKey(k.id, revision))
+	}
+	return k.adopt(r)
+}
+
+// Rewrap wraps the data keys with the ring's current master key, reads them back, and then deletes
+// the older records. If the keys are loaded, it also replaces a lost record. It is idempotent.
+func (k *Keys) Rewrap(ctx context.Context, b objectstore.Bucket) error {
+	if err := k.Load(ctx, b); err != nil || !k.Loaded() {
+		return err
+	}
+	b = steady(b)
+	r, older, err := newestKeyRecord(ctx, b, k.id)
+	if err != nil && !errors.Is(err, ErrKeyMissing) {
+		return err
+	}
+	current := k.ring.Current()
+	if r != nil && r.MasterKey == current && k.adopt(r) == nil {
+		older = older[:len(older)-1]
+	} else if err := k.store(ctx, b, slices.Max(append(older, 0))+1, k.loaded()); err != nil {
+		return err
+	}
+	if k.MasterKey() != current {
+		return fmt.Errorf("volumelog: a concurrent rotation wrapped the key of volume %v with master key %q; retry", k.id, k.MasterKey())
+	}
+	for _, revision := range older {
+		key := keyRecordKey(k.id, revision)
+		if err := b.Delete(ctx, key); err != nil {
+			return about("delete", key, err)
+		}
+	}
+	return nil
+}
+
+// of returns the data key of the volume or of one of its ancestors.
+func (k *Keys) of(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*dataKey, error) {
+	if err := k.Load(ctx, b); err != nil {
+		return nil, err
+	}
+	if key := k.loaded()[id]; key != nil {
+		return key, nil
+	}
+	if k == nil || k.Loaded() {
+		return nil, fmt.Errorf("%w: volume %v is encrypted", ErrKeyMissing, id)
+	}
+	return nil, lostKeyRecord(k.id, "is missing")
+}
+
+// forWriting returns the key for new objects of the volume, or nil if it is not encrypted.
+func (k *Keys) forWriting(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*dataKey, error) {
+	if !k.Encrypted() {
+		return nil, nil
+	}
+	return k.of(ctx, b, id)
+}
+
+// authenticate checks the header or manifest with the given name, which belongs to volume id.
+func (k *Keys) authenticate(ctx context.Context, b objectstore.Bucket, id uuid.UUID, name string, keyID uint32, s signature) error {
+	if k == nil || keyID == 0 && !k.Encrypted() {
+		return nil
+	}
+	if keyID == 0 {
+		if id != k.id { // an ancestor may be unencrypted
+			if _, err := k.of(ctx, b, k.id); err != nil || k.loaded()[id] == nil {
+				return err
+			}
+		}
+		return corruptf("%s is not authenticated, but the volume is encrypted", name)
+	}
+	key, err := k.of(ctx, b, id)
+	if err == nil && !key.signed(s) {
+		return corruptf("%s fails authentication", name)
+	}
+	return err
+}
+
+// authenticateHeader accepts any fence: fences hold no data, and a purge puts them without a key.
+func (k *Keys) authenticateHeader(ctx context.Context, b objectstore.Bucket, h *Header) error {
+	if h.Kind == KindFence {
+		return nil
+	}
+	return k.authenticate(ctx, b, h.Volume, LogKey(h.Volume, h.Position()), h.KeyID, h.signature)
+}
+
+func (k *Keys) authenticateManifest(ctx context.Context, b objectstore.Bucket, m *Manifest) error {
+	return k.authenticate(ctx, b, m.Volume, m.Key(), m.KeyID, m.signature)
+}

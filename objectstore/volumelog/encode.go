@@ -1,0 +1,148 @@
+package volumelog
+
+import (
+	"crypto/cipher"
+	"fmt"
+	"hash/crc32"
+	"slices"
+)
+
+// A frame of a compressed or encrypted object is "encoded". doc.go draws it.
+const (
+	// MaxFrameBytes is the longest stored frame of any object.
+	MaxFrameBytes = encryptedPrefix + FramePayload + tagBytes
+
+	encodedPrefix   = 4 // length of the body, and codec
+	encryptedPrefix = encodedPrefix + 4 + saltBytes
+
+	codecNone = 0
+	codecZstd = 1
+)
+
+// frameOverhead returns the bytes that an encoded frame adds to its body.
+func frameOverhead(encrypted bool) int {
+	if encrypted {
+		return encryptedPrefix + tagBytes
+	}
+	return encodedPrefix + FrameTrailer
+}
+
+func bodyBytes(frame []byte) int { return int(le.Uint32(frame) & (1<<24 - 1)) }
+
+// compressFrames decides which frames are stored compressed, and sets the frame table of h. Their
+// bodies are left in b.encoded, one after the other.
+func (b *Builder) compressFrames(h *Header) {
+	b.encoded = b.encoded[:0]
+	lengths, saved := make([]uint32, frameCount(b.used)), 0
+	for i := range lengths {
+		frame, before := b.Frame(i), len(b.encoded)
+		b.encoded = appendCompressed(b.encoded, frame)
+		n := len(b.encoded) - before
+		if n == 0 {
+			n = len(frame)
+		}
+		lengths[i] = uint32(n + frameOverhead(h.key != nil))
+		saved += len(frame) - n
+	}
+	if saved > b.used/minGain {
+		h.Features |= FeatureCompressed
+		h.FrameLengths = lengths
+	}
+}
+
+// encodeFrames lays the object out in b.encoded, leaving room for its header, and sets FramesCRC.
+func (b *Builder) encodeFrames(h *Header) []byte {
+	size, overhead := int(h.ObjectBytes()), frameOverhead(h.key != nil)
+	if h.FrameLengths == nil {
+		b.encoded = b.encoded[:0]
+	}
+	// The compressed bodies move to the end, where the output reaches each only after it is used.
+	n := len(b.encoded)
+	b.encoded = slices.Grow(b.encoded, size-n)[:size]
+	bodies := b.encoded[size-n:]
+	copy(bodies, b.encoded[:n])
+
+	var aead cipher.AEAD
+	if h.key != nil {
+		aead = h.key.objectCipher(h.Volume, h.Position(), h.Salt[:])
+	}
+	out := b.encoded[:int(h.HeaderBlocks)*HeaderBlock]
+	h.FramesCRC = 0
+	for i := range frameCount(b.used) {
+		body, codec, start := b.Frame(i), codecNone, len(out)
+		if h.FrameLengths != nil && int(h.FrameLengths[i])-overhead < len(body) {
+			n := int(h.FrameLengths[i]) - overhead
+			body, bodies, codec = bodies[:n], bodies[n:], codecZstd
+		}
+		out = le.AppendUint32(out, uint32(len(body)|codec<<24))
+		if aead == nil {
+			out = append(out, body...)
+			out = le.AppendUint64(out, b.id.of(i, out[start:]))
+		} else {
+			out = append(le.AppendUint32(out, h.KeyID), h.Salt[:]...)
+			if codec == codecZstd {
+				body = append(out, body...)[len(out):] // Seal allows only an exact overlap
+			}
+			out = aead.Seal(out, frameNonce(i), body, out[start:])
+		}
+		h.FramesCRC = crc32.Update(h.FramesCRC, castagnoli, out[start:])
+	}
+	return out
+}
+
+// contentSum identifies the sealed plaintext, however it is stored. With a key it reveals nothing.
+func (b *Builder) contentSum(key *dataKey, salt [saltBytes]byte) uint64 {
+	sums := salt[:]
+	for i := range frameCount(b.used) {
+		frame := b.Frame(i)
+		sums = append(sums, frame[len(frame):len(frame)+FrameTrailer]...)
+	}
+	if key == nil {
+		return b.id.of(0, sums)
+	}
+	return le.Uint64(hmacSum(key.content, sums))
+}
+
+// Matches reports whether the builder holds the payload of the object with the header h. It takes
+// the place of Finish, and neither compresses nor encrypts. The keys must be loaded.
+func (b *Builder) Matches(h *Header, keys *Keys) bool {
+	if uint64(b.used) != h.PayloadBytes || b.sealAll(h) != nil {
+		return false
+	}
+	if !h.start().encoded() {
+		return framesCRC(b.buf[b.header:]) == h.FramesCRC
+	}
+	return b.contentSum(keys.loaded()[h.Volume], h.Salt) == h.contentSum
+}
+
+// Rebuild returns the stored bytes of the object with the given header and payload, to repair it.
+// It fails if they would differ from the original. The keys must be loaded.
+func Rebuild(h *Header, payload []byte, keys *Keys) ([]byte, error) {
+	again := *h
+	if again.key = keys.loaded()[h.Volume]; h.KeyID != 0 && again.key == nil {
+		return nil, fmt.Errorf("%w: volume %v is encrypted", ErrKeyMissing, h.Volume)
+	}
+	if again.key != nil && !again.key.signed(h.signature) {
+		return nil, corruptf("%s fails authentication", LogKey(h.Volume, h.Position()))
+	}
+	var b Builder
+	if err := b.Reset(1, len(payload)); err != nil {
+		return nil, err
+	}
+	if err := b.AppendData(0, 0, payload); err != nil {
+		return nil, err
+	}
+	if !b.Matches(h, keys) {
+		return nil, invalidf("the payload is not that of object %v", h.Position())
+	}
+	if h.Features&FeatureCompressed != 0 {
+		again.FrameLengths = nil
+		b.compressFrames(&again)
+	}
+	if slices.Equal(again.FrameLengths, h.FrameLengths) {
+		if object := b.layOut(&again); again.FramesCRC == h.FramesCRC {
+			return object, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: object %v was compressed by another version", ErrUnsupported, h.Position())
+}

@@ -1,0 +1,187 @@
+package volumelog
+
+import (
+	"crypto/sha256"
+	"slices"
+
+	"github.com/google/uuid"
+)
+
+// The fields and sections that format 3 adds to a manifest. doc.go draws them.
+const (
+	liveBytesAt  = 464
+	usagePartsAt = 472
+	ancestorsAt  = 476
+	snapshotAt   = 480
+
+	partRefBytes  = 108
+	ancestorBytes = 24
+)
+
+// PartRef refers to a format 3 part. Several manifests may share one, also across volumes.
+type PartRef struct {
+	// Volume, Position, Attempt and Index make up the part's key.
+	Volume uuid.UUID
+	Position
+	Attempt uuid.UUID
+	Index   uint32
+
+	Bytes      uint32
+	Entries    uint32
+	Start, End uint64            // the range of the volume that its entries span; 0 in a usage part
+	Sum        [sha256.Size]byte // of the whole object
+}
+
+// Key returns the key of the part.
+func (p PartRef) Key() string { return partKey(p.Volume, p.Position, p.Attempt, int(p.Index)) }
+
+func snapshotPrefix(id uuid.UUID) string { return volumePrefix(id) + "snapshot/" }
+
+// SnapshotKey returns the key of a snapshot's manifest.
+func SnapshotKey(id, snapshot uuid.UUID) string { return snapshotPrefix(id) + snapshot.String() }
+
+// Key returns the key of the manifest.
+func (m *Manifest) Key() string {
+	if m.Snapshot != uuid.Nil {
+		return SnapshotKey(m.Volume, m.Snapshot)
+	}
+	return checkpointKey(m.Volume, m.Position)
+}
+
+// PartKeys returns the keys of all parts that the manifest refers to.
+func (m *Manifest) PartKeys() (keys []string) {
+	for n := range m.Parts {
+		keys = append(keys, partKey(m.Volume, m.Position, m.Attempt, n))
+	}
+	for _, p := range m.refs() {
+		keys = append(keys, p.Key())
+	}
+	return keys
+}
+
+// Bytes returns the size of all parts that the manifest refers to.
+func (m *Manifest) Bytes() (n int64) {
+	for _, p := range m.Parts {
+		n += int64(p.Bytes)
+	}
+	for _, p := range m.refs() {
+		n += int64(p.Bytes)
+	}
+	return n
+}
+
+func (m *Manifest) refs() []PartRef { return slices.Concat(m.Ranges, m.Usage) }
+
+func (m *Manifest) validateExtended() error {
+	extended := len(m.Ranges)+len(m.Usage)+len(m.Records)+len(m.Ancestors) > 0 || m.Snapshot != uuid.Nil || m.KeyID != 0
+	if m.Format > Format3 || m.Format == Format3 && len(m.Parts) > 0 || m.Format < Format3 && extended {
+		return invalidf("manifest of format %d has fields of another format", m.Format)
+	}
+	if (len(m.Usage) == 0) != (m.LiveBytes == 0) {
+		return invalidf("%d usage parts for %d live bytes", len(m.Usage), m.LiveBytes)
+	}
+	for _, p := range m.refs() {
+		if p.Entries == 0 || p.Entries > p.Bytes || p.Bytes > MaxPart {
+			return invalidf("%s has %d entries in %d bytes", p.Key(), p.Entries, p.Bytes)
+		}
+		if p.Volume != m.Volume && !m.Ancestors.contains(p.Volume) {
+			return invalidf("%s belongs to neither the volume nor an ancestor", p.Key())
+		}
+	}
+	var end uint64
+	for _, p := range m.Ranges {
+		if p.Start < end || p.End <= p.Start || p.End > m.SizeBytes {
+			return invalidf("%s covers %d to %d, after %d", p.Key(), p.Start, p.End, end)
+		}
+		end = p.End
+	}
+	if err := m.Ancestors.validate(m.Epoch); err != nil {
+		return err
+	}
+	return validateRecords(m.Records)
+}
+
+// appendExtended completes a format 3 manifest, given the fixed part that it shares with format 2.
+func (m *Manifest) appendExtended(b []byte) []byte {
+	b = append(b, make([]byte, extendedFixed-headerFixed)...)
+	le.PutUint32(b[8:], Format3)
+	le.PutUint32(b[20:], uint32(len(m.Ranges)))
+	if m.KeyID != 0 {
+		le.PutUint64(b[featuresAt:], uint64(FeatureEncrypted))
+		copy(b[macAt:], m.signature.mac[:])
+		le.PutUint32(b[keyIDAt:], m.KeyID)
+	}
+	le.PutUint32(b[recordBytesAt:], uint32(recordsBytes(m.Records)))
+	le.PutUint64(b[liveBytesAt:], m.LiveBytes)
+	le.PutUint32(b[usagePartsAt:], uint32(len(m.Usage)))
+	le.PutUint32(b[ancestorsAt:], uint32(len(m.Ancestors)))
+	copy(b[snapshotAt:], m.Snapshot[:])
+	for _, p := range m.refs() {
+		b = append(b, p.Volume[:]...)
+		b = le.AppendUint64(le.AppendUint64(b, p.Epoch), p.Seq)
+		b = le.AppendUint32(append(b, p.Attempt[:]...), p.Index)
+		b = le.AppendUint32(le.AppendUint32(b, p.Bytes), p.Entries)
+		b = le.AppendUint64(le.AppendUint64(b, p.Start), p.End)
+		b = append(b, p.Sum[:]...)
+	}
+	for _, a := range m.Ancestors {
+		b = le.AppendUint64(append(b, a.Volume[:]...), a.LastEpoch)
+	}
+	b = appendRecords(b, m.Records)
+	le.PutUint32(b[12:], uint32(len(b)))
+	return b
+}
+
+func (m *Manifest) decodeExtended(b []byte) (err error) {
+	if _, m.KeyID, err = decodeFeatures(b, FeatureEncrypted); err != nil {
+		return err
+	}
+	if m.KeyID != 0 {
+		m.signature = signatureOf(b)
+	}
+	m.Format, m.LiveBytes, m.Snapshot = Format3, le.Uint64(b[liveBytesAt:]), uuid.UUID(b[snapshotAt:])
+	count := func(at int) int64 { return int64(le.Uint32(b[at:])) }
+	ranges, usage, ancestors := count(20), count(usagePartsAt), count(ancestorsAt)
+	size := extendedFixed + (ranges+usage)*partRefBytes + ancestors*ancestorBytes + count(recordBytesAt)
+	if size != int64(len(b)) || !isZero(b[snapshotAt+16:extendedFixed]) {
+		return corruptf("manifest: reserved bytes, or sections of %d bytes in %d", size, len(b))
+	}
+	m.Ranges, b = decodePartRefs(b[extendedFixed:], ranges)
+	m.Usage, b = decodePartRefs(b, usage)
+	for range ancestors {
+		m.Ancestors, b = append(m.Ancestors, Ancestor{uuid.UUID(b), le.Uint64(b[16:])}), b[ancestorBytes:]
+	}
+	m.Records, err = decodeRecords(b)
+	return err
+}
+
+func decodePartRefs(b []byte, n int64) (refs []PartRef, rest []byte) {
+	for range n {
+		refs = append(refs, PartRef{
+			Volume: uuid.UUID(b), Position: Position{le.Uint64(b[16:]), le.Uint64(b[24:])},
+			Attempt: uuid.UUID(b[32:]), Index: le.Uint32(b[48:]), Bytes: le.Uint32(b[52:]), Entries: le.Uint32(b[56:]),
+			Start: le.Uint64(b[60:]), End: le.Uint64(b[68:]), Sum: [sha256.Size]byte(b[76:]),
+		})
+		b = b[partRefBytes:]
+	}
+	return refs, b
+}
+
+// encodeSigned encodes m, authenticated unless key is nil, and checks that it reads back.
+func (m *Manifest) encodeSigned(key *dataKey) ([]byte, error) {
+	if m.KeyID = 0; key != nil {
+		m.KeyID = key.id
+	}
+	b, err := m.encode()
+	if err != nil {
+		return nil, err
+	}
+	if key != nil {
+		m.signature = key.sign(b)
+		seal(b)
+	}
+	if _, err := DecodeManifest(b); err != nil {
+		return nil, invalidf("manifest does not read back: %v", err)
+	}
+	return b, nil
+}

@@ -1,0 +1,189 @@
+package volumelog
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+const (
+	rangeEntries = 16384  // in a new part; a part is split at twice that, and merged below a quarter
+	usageEntries = 131072 // in a usage part
+	partWindow   = 16     // parts in transfer at once
+)
+
+// MapOptions configures WriteMap.
+type MapOptions struct {
+	// Base offers its parts for reuse. It must stay retained until WriteMap returns.
+	Base *Manifest
+	// Snapshot, if set, stores the manifest as that snapshot's instead of as a checkpoint. Its
+	// position may then be in an older epoch.
+	Snapshot  uuid.UUID
+	Records   []Record
+	Ancestors Ancestors
+	SizeBytes uint64 // of the volume; 0 means the writer's
+	Uploaded  *int64 // if set, receives the number of bytes put
+}
+
+// WriteMap is WriteCheckpoint in format 3, to which it raises the writer. It must not run
+// concurrently with the collection of checkpoints.
+func (w *Writer) WriteMap(ctx context.Context, c Checkpoint, entries iter.Seq2[Entry, error], o MapOptions) (*Manifest, error) {
+	stored, lsn, _ := w.Stored()
+	check := c
+	if o.Snapshot != uuid.Nil && c.Position.Epoch < w.epoch {
+		check = Checkpoint{Position: stored, LSN: max(lsn, c.LSN)}
+	}
+	if err := w.checkCheckpoint(check); err != nil {
+		return nil, err
+	}
+	w.mu.Lock()
+	w.encoding.Format = Format3
+	w.mu.Unlock()
+	m := w.newManifest(c)
+	m.Format, m.Snapshot, m.Records, m.Ancestors = Format3, o.Snapshot, o.Records, o.Ancestors
+	m.SizeBytes = cmp.Or(o.SizeBytes, m.SizeBytes)
+
+	puts, putCtx := errgroup.WithContext(ctx)
+	puts.SetLimit(partWindow)
+	mw := mapWriter{b: steady(w.b), m: m, puts: puts, next: PartRef{Volume: w.id, Position: c.Position, Attempt: m.Attempt}}
+	if o.Snapshot != uuid.Nil {
+		mw.next.Position = stored // a former owner may still delete parts at older positions
+	}
+	mw.setBase(o.Base)
+	err := mw.write(putCtx, entries)
+	if err = cmp.Or(puts.Wait(), err); err != nil {
+		return nil, err
+	}
+	if o.Uploaded != nil {
+		*o.Uploaded = mw.uploaded + int64(len(m.appendExtended(make([]byte, headerFixed))))
+	}
+	return w.publish(ctx, m)
+}
+
+// mapWriter cuts the entries of one manifest into parts and uploads those that are new.
+type mapWriter struct {
+	b        objectstore.Bucket
+	m        *Manifest
+	puts     *errgroup.Group
+	next     PartRef   // the name of the next new part
+	bounds   []PartRef // the base's ranges that start after the last entry
+	reusable map[[sha256.Size]byte]PartRef
+	uploaded int64
+}
+
+func (w *mapWriter) setBase(base *Manifest) {
+	if base == nil {
+		return
+	}
+	w.bounds, w.reusable = base.Ranges, map[[sha256.Size]byte]PartRef{}
+	for _, p := range base.refs() {
+		if p.Volume == w.m.Volume || w.m.Ancestors.contains(p.Volume) {
+			w.reusable[p.Sum] = p
+		}
+	}
+}
+
+// write cuts where the base did, so that a change in one part leaves the others as they were.
+func (w *mapWriter) write(ctx context.Context, entries iter.Seq2[Entry, error]) error {
+	var pending []Entry
+	var end uint64
+	live := map[Position]uint64{}
+	for e, err := range entries {
+		if err == nil {
+			err = w.m.validateEntry(&e, end)
+		}
+		if err != nil {
+			return err
+		}
+		if n := w.cutBefore(e.Offset, len(pending)); n > 0 {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			w.addRange(ctx, pending[:n])
+			pending = slices.Delete(pending, 0, n)
+		}
+		pending, end = append(pending, e), e.Offset+e.Length
+		w.m.LiveBytes += addUsage(live, &e)
+	}
+	if len(pending) > 0 {
+		w.addRange(ctx, pending)
+	}
+	objects := slices.SortedFunc(maps.Keys(live), func(p, q Position) int {
+		return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Seq, q.Seq))
+	})
+	for chunk := range slices.Chunk(objects, usageEntries) {
+		w.m.Usage = append(w.m.Usage, w.store(ctx, encodeUsage(chunk, live), len(chunk)))
+	}
+	return nil
+}
+
+// cutBefore returns how many of the pending entries form a part, given the offset of the next one.
+func (w *mapWriter) cutBefore(offset uint64, pending int) int {
+	boundary := false
+	for len(w.bounds) > 0 && w.bounds[0].Start <= offset {
+		w.bounds, boundary = w.bounds[1:], true
+	}
+	switch {
+	case boundary && pending >= rangeEntries/4:
+		return pending
+	case pending == 2*rangeEntries:
+		return rangeEntries
+	}
+	return 0
+}
+
+func (w *mapWriter) addRange(ctx context.Context, entries []Entry) {
+	p, last := w.store(ctx, encodeRange(entries), len(entries)), entries[len(entries)-1]
+	p.Start, p.End = entries[0].Offset, last.Offset+last.Length
+	w.m.Ranges = append(w.m.Ranges, p)
+	w.m.Entries += uint64(len(entries))
+}
+
+// store starts the upload of a part, unless the base has one with the same bytes.
+func (w *mapWriter) store(ctx context.Context, body []byte, entries int) PartRef {
+	p := w.next
+	p.Bytes, p.Entries, p.Sum = uint32(len(body)), uint32(entries), sha256.Sum256(body)
+	if old, ok := w.reusable[p.Sum]; ok {
+		return old
+	}
+	w.next.Index++
+	w.uploaded += int64(len(body))
+	w.puts.Go(func() error {
+		if err := putOnce(ctx, w.b, p.Key(), body); err != nil {
+			return about("put", p.Key(), err)
+		}
+		return nil
+	})
+	return p
+}
+
+// addUsage counts the payload that e refers to, and returns its size.
+func addUsage(live map[Position]uint64, e *Entry) uint64 {
+	n := payloadBytes(e.Kind, e.Length, e.BlockLength)
+	if n > 0 {
+		live[e.Location.Position()] += n
+	}
+	return n
+}
+
+// PutManifest stores a manifest whose parts exist already, such as the first checkpoint of a
+// clone. It may be repeated. A different object at its key is objectstore.ErrExists.
+func PutManifest(ctx context.Context, b objectstore.Bucket, m *Manifest, keys *Keys) error {
+	key, err := keys.forWriting(ctx, b, m.Volume)
+	if err != nil {
+		return err
+	}
+	body, err := m.encodeSigned(key)
+	if err != nil {
+		return err
+	}
+	return putNew(ctx, b, m.Key(), body)
+}

@@ -1,0 +1,137 @@
+package volumelog
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// TableCache keeps the frame tables of compressed objects, and evicts at random. A table is only a
+// hint: frames are verified on their own, and a failure evicts the table. A nil TableCache keeps
+// nothing. Safe for concurrent use.
+type TableCache struct {
+	mu      sync.Mutex // guards all fields
+	free    int64      // bytes
+	tables  map[objectID][]uint32
+	loading map[objectID]chan struct{} // closed when the request ends
+}
+
+type objectID struct {
+	volume uuid.UUID
+	Position
+}
+
+// NewTableCache returns a cache that uses up to about the given number of bytes.
+func NewTableCache(bytes int64) *TableCache {
+	return &TableCache{free: bytes, tables: map[objectID][]uint32{}, loading: map[objectID]chan struct{}{}}
+}
+
+func tableCost(lengths []uint32) int64 { return int64(96 + len(lengths)*frameLengthBytes) }
+
+func totalBytes(lengths []uint32) (total int64) {
+	for _, n := range lengths {
+		total += int64(n)
+	}
+	return total
+}
+
+// Add keeps the frame table of h, if a reader could need it.
+func (c *TableCache) Add(h *Header) {
+	if len(h.FrameLengths) > 1 {
+		c.add(objectID{h.Volume, h.Position()}, h.FrameLengths)
+	}
+}
+
+func (c *TableCache) add(id objectID, lengths []uint32) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.forgetLocked(id)
+	c.free -= tableCost(lengths)
+	for victim := range c.tables {
+		if c.free >= 0 {
+			break
+		}
+		c.forgetLocked(victim)
+	}
+	c.tables[id] = lengths
+}
+
+func (c *TableCache) forget(id objectID) {
+	if c != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.forgetLocked(id)
+	}
+}
+
+func (c *TableCache) forgetLocked(id objectID) {
+	if lengths, ok := c.tables[id]; ok {
+		c.free += tableCost(lengths)
+		delete(c.tables, id)
+	}
+}
+
+func (c *TableCache) cached(id objectID) []uint32 {
+	if c == nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.tables[id]
+}
+
+// load returns the frame table of an object. Concurrent callers share one request.
+func (c *TableCache) load(ctx context.Context, b objectstore.Bucket, volume uuid.UUID, loc Location) ([]uint32, error) {
+	if c == nil {
+		return readFrameLengths(ctx, b, volume, loc)
+	}
+	id, done := objectID{volume, loc.Position()}, make(chan struct{})
+	for {
+		c.mu.Lock()
+		lengths, other := c.tables[id], c.loading[id]
+		if lengths == nil && other == nil {
+			c.loading[id] = done
+		}
+		c.mu.Unlock()
+		if lengths != nil {
+			return lengths, nil
+		} else if other == nil {
+			break
+		}
+		select {
+		case <-other:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	lengths, err := readFrameLengths(ctx, b, volume, loc)
+	if err == nil {
+		c.add(id, lengths)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.loading, id)
+	close(done)
+	return lengths, err
+}
+
+func readFrameLengths(ctx context.Context, b objectstore.Bucket, id uuid.UUID, loc Location) ([]uint32, error) {
+	key := LogKey(id, loc.Position())
+	buf := make([]byte, min(loc.headerBytes(), extendedFixed+maxFrames*frameLengthBytes))
+	n, err := b.GetRange(ctx, key, 0, buf)
+	if err != nil {
+		return nil, err
+	}
+	lengths, err := decodeFrameLengths(buf[:n])
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", key, err)
+	}
+	return lengths, nil
+}
