@@ -21,6 +21,11 @@ type VolumeConfig struct {
 	// WriteThrough: an initiator switched the write cache off (MODE SELECT WCE=0), which
 	// raises ack to flush until it is switched on again.
 	WriteThrough bool
+	// Compress leaves zeros out of new objects and compresses the rest, from format level 3 on.
+	Compress bool
+	// Encrypt is chosen when the volume is created, and needs Options.MasterKeys. Such a volume uses
+	// format 3 at any level.
+	Encrypt bool
 
 	replicated bool // opened by Engine.Replicate
 }
@@ -33,6 +38,7 @@ const (
 	StateOpening   State = "opening"   // maps are being rebuilt; not served yet
 	StateAvailable State = "available" // served, contract met
 	StateDegraded  State = "degraded"  // served, contract not met
+	StateLocked    State = "locked"    // the encryption key is missing; served as during a bucket outage
 	StateStandby   State = "standby"   // another node of the cluster serves it, or will
 	StateFenced    State = "fenced"    // a newer owner has the bucket; not served
 	StateFailed    State = "failed"    // the journal device failed or data is damaged; not served

@@ -92,7 +92,7 @@ func (t *takeOver) agrees(lsn, epoch uint64, at time.Time) error {
 }
 
 func (t *takeOver) replay() volumelog.Replay {
-	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Apply: t.apply}
+	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Apply: t.apply, Keys: t.v.keys}
 }
 
 func (t *takeOver) reset(m *volumelog.Manifest) (err error) {

@@ -153,7 +153,7 @@ func (v *Volume) updateDamage(change func(*damageState)) {
 func (v *Volume) noteDamaged(found map[volumelog.Position]bool) {
 	v.updateDamage(func(s *damageState) {
 		for p, accepted := range found {
-			key := volumelog.LogKey(v.id, p)
+			key := volumelog.LogKey(v.objectVolume(p.Epoch), p)
 			s.Objects[key] = damagedData{p, accepted || s.Objects[key].Accepted}
 		}
 	})

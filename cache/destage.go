@@ -329,7 +329,8 @@ func (v *Volume) put(ctx context.Context, f *flight, turn bool) error {
 	}
 	f.object = object
 	v.tier.lineage.learn(object.header.Epoch, object.header.Writer, object.header.FirstLSN)
-	v.admitObject(ctx, object.extents, body)
+	v.e.frameTables.Add(object.header)
+	v.admitObject(ctx, object.extents, b)
 	return nil
 }
 

@@ -38,6 +38,14 @@ func (v *Volume) insist(ctx context.Context, f *flight, try func(ctx context.Con
 		v.mu.RLock()
 		since := v.trouble.since
 		v.mu.RUnlock()
+		if errors.Is(err, ErrKeyMissing) {
+			v.outlet.note(nil, turn, since) // the bucket is reachable
+			if err := v.awaitKey(ctx, err); err != nil {
+				return err
+			}
+			retry.Reset()
+			continue
+		}
 		v.outlet.note(err, turn, since)
 		if err == nil {
 			v.destageWorks()

@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // Engine is the cache of one node: the journal that all its volumes share, the home
@@ -35,6 +36,9 @@ type Engine struct {
 	tier      tier
 	zeros     []byte // what unwritten blocks are read from; read-only
 	space     *space
+
+	formatLevel atomic.Int32
+	frameTables *volumelog.TableCache
 
 	outlets outlets // of the buckets
 
@@ -80,6 +84,8 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		building: make(chan *journal.Gatherer, min(max(1, runtime.GOMAXPROCS(0)/2), mostBuilding)),
 		mapCache: homemap.NewPageCache(homemap.CacheOptions{Bytes: opt.MapMemoryBytes, Registerer: opt.Registerer}),
 	}
+	e.formatLevel.Store(int32(opt.FormatLevel))
+	e.frameTables = volumelog.NewTableCache(opt.MapMemoryBytes / 8)
 	for range cap(e.building) {
 		e.building <- new(journal.Gatherer)
 	}
@@ -240,6 +246,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	}
 	v := &Volume{e: e, id: cfg.ID, cfg: cfg, log: e.log.With("volume", cfg.Name, "uuid", cfg.ID), dirty: extent.NewMap(), replicated: cfg.replicated}
 	v.ctx, v.cancel = context.WithCancel(e.ctx)
+	v.keys = volumelog.NewKeys(cfg.ID, e.opt.MasterKeys, cfg.Encrypt)
 	v.loadDamage()
 	v.size.Store(cfg.SizeBytes)
 	v.tier.disk, v.tier.admitting = e.tier.disk.Volume(cfg.ID), make(chan struct{}, 1)

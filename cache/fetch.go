@@ -295,7 +295,7 @@ func (f *fetcher) execute(ctx context.Context, g *fetch) {
 	res := f.getHedged(ctx, g)
 	defer res.release()
 	took := time.Since(began)
-	frames, damage := g.verify(res.data)
+	frames, damage := g.verify(res)
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -321,7 +321,7 @@ func (f *fetcher) execute(ctx context.Context, g *fetch) {
 }
 
 func (f *fetcher) countFailureLocked(err error) {
-	if !notReached(err) {
+	if !notReached(err) || errors.Is(err, ErrKeyMissing) {
 		return
 	}
 	if f.failures++; f.failures >= maxFetchFailures {
@@ -334,14 +334,15 @@ func (f *fetcher) countFailureLocked(err error) {
 }
 
 // verify returns the intact frames in the response to a fetch, and keeps them in memory.
-func (g *fetch) verify(wire []byte) (frames [][]byte, damage error) {
-	for framed := range slices.Chunk(wire, volumelog.FrameBytes) {
-		loc := g.frame(len(frames))
-		frame, err := volumelog.VerifyFrames(g.v.id, loc, int(loc.Sector/frameSectors), framed)
-		if err == nil {
-			g.v.e.reads.Put(g.v.frameKey(loc), frame)
+func (g *fetch) verify(res response) (frames [][]byte, damage error) {
+	if res.err != nil {
+		return nil, nil
+	}
+	frames, damage = res.frames.Decode()
+	for i, frame := range frames {
+		if frame != nil {
+			g.v.e.reads.Put(g.v.frameKey(g.frame(i)), frame)
 		}
-		frames, damage = append(frames, frame), cmp.Or(damage, err)
 	}
 	g.v.e.reads.CountMisses(len(frames))
 	return frames, damage

@@ -33,7 +33,7 @@ func wireBytes(frames int) int64 { return volumelog.FramePayload << sizeClass(fr
 var wires = func() *[sizeClasses]sync.Pool {
 	var pools [sizeClasses]sync.Pool
 	for i := range pools {
-		pools[i].New = func() any { b := make([]byte, volumelog.FrameBytes<<i); return &b }
+		pools[i].New = func() any { b := make([]byte, volumelog.MaxFrameBytes<<i); return &b }
 	}
 	return &pools
 }()
@@ -70,10 +70,10 @@ func (f *fetcher) adaptLocked(g *fetch, took time.Duration, err error) {
 
 // response is the result of one GET.
 type response struct {
-	pool *sync.Pool
-	buf  *[]byte
-	data []byte
-	err  error
+	pool   *sync.Pool
+	buf    *[]byte
+	frames *volumelog.Frames
+	err    error
 }
 
 func (r response) release() { r.pool.Put(r.buf) }
@@ -81,9 +81,8 @@ func (r response) release() { r.pool.Put(r.buf) }
 func (g *fetch) get(ctx context.Context) response {
 	v, loc, r := g.v, g.run.first, response{pool: &wires[sizeClass(g.n)]}
 	r.buf = r.pool.Get().(*[]byte)
-	off, n := volumelog.FrameSpan(loc, int(loc.Sector/frameSectors), g.n)
-	if n, r.err = v.bucket().GetRange(ctx, volumelog.LogKey(v.id, loc.Position()), off, (*r.buf)[:n]); r.err == nil {
-		r.data = (*r.buf)[:n]
+	r.frames, r.err = v.reader().Fetch(ctx, v.bucket(), v.objectVolume(loc.Epoch), loc, int(loc.Sector/frameSectors), g.n, *r.buf)
+	if r.err == nil {
 		v.outlet.note(nil, false, time.Time{}) // the bucket is reachable
 	}
 	return r

@@ -25,11 +25,14 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, logg
 		}
 	}
 	list := slices.Collect(m.Walk())
-	h := v.home.writer.Load().Header(f.seq)
+	h := v.objectHeader(v.home.writer.Load(), f.seq)
 	first, last := f.recs[0], f.recs[len(f.recs)-1]
 	h.Attributes = attrs
 	h.FirstLSN, h.LastLSN, h.Time = first.rec.LSN, last.rec.LSN, time.Unix(0, last.rec.Time)
-	body, err := v.assemble(b, g, &h, list)
+	if err := v.fill(b, g, &h, list); err != nil {
+		return nil, logged{}, err
+	}
+	body, err := b.Finish(&h)
 	if err != nil {
 		return nil, logged{}, err
 	}
@@ -37,30 +40,27 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, logg
 	return body, o, err
 }
 
-// assemble makes the object with the header h from extents in the journal, and completes h.
-func (v *Volume) assemble(b *builder, g *journal.Gatherer, h *volumelog.Header, list []extent.Extent) ([]byte, error) {
+// fill reads extents from the journal into the object with the header h.
+func (v *Volume) fill(b *builder, g *journal.Gatherer, h *volumelog.Header, list []extent.Extent) error {
 	payload := 0
 	for i := range list {
 		payload += payloadOf(&list[i])
 	}
 	if err := b.Reset(len(list), payload); err != nil {
-		return nil, err
+		return err
 	}
 	b.Name(h.Volume, h.Position())
 	b.pieces, b.into = b.pieces[:0], b.into[:0]
 	for i := range list {
 		if err := v.appendExtent(b, &list[i]); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	g.Filled = b.Filled
 	err := g.Read(v.e.journal, b.pieces)
 	g.Filled = nil
 	clear(b.pieces)
-	if err != nil {
-		return nil, err
-	}
-	return b.Finish(h)
+	return err
 }
 
 func payloadOf(x *extent.Extent) int {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // Options configures an Engine. A zero value means the default. Sizes are bytes.
@@ -39,6 +40,11 @@ type Options struct {
 	CheckpointObjects int           // objects between two checkpoints in the bucket, more if the map is large; default 256
 
 	Collection CollectionOptions
+
+	// FormatLevel is the object format to write: 2, the default, or 3. See Engine.RaiseFormatLevel.
+	FormatLevel int
+	// MasterKeys wraps the data keys of encrypted volumes. Its keys may change at any time.
+	MasterKeys *volumelog.KeyRing
 
 	// DestageRate returns how many bytes per second all volumes together may put to their buckets now; 0 is no limit. It is asked often,
 	// concurrently. Default: no limit.
@@ -106,6 +112,7 @@ func (o *Options) EnsureDefaults() {
 		o.CommandWait = 20 * time.Second
 	}
 	o.Collection.ensureDefaults()
+	o.FormatLevel = cmp.Or(o.FormatLevel, volumelog.Format2)
 	if o.FS == nil {
 		o.FS = vfs.OS()
 	}
@@ -136,6 +143,7 @@ func (o *Options) Validate() error {
 	fault(o.MaxObjectAge < 0 || o.UnmetAfter < 0 || o.CommandWait < 0 || o.Collection.Idle < 0, "a duration is negative")
 	fault(o.DestageParallel < 1 || o.DestageParallel > 256, "%d parallel PUTs: 1 to 256", o.DestageParallel)
 	fault(o.CheckpointObjects < 1, "checkpoint every %d objects: at least 1", o.CheckpointObjects)
+	faults = append(faults, checkFormatLevel(cmp.Or(o.FormatLevel, volumelog.Format2)))
 	return errors.Join(faults...)
 }
 

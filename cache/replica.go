@@ -587,6 +587,9 @@ func (v *Volume) follow(ctx context.Context) {
 		d.load = nil
 		d.mu.Unlock()
 		v.dropHome()
+		if load == nil && v.unwrapAhead(ctx) != nil {
+			return
+		}
 		local, home := v.local.get().LSN, v.home.position().LSN
 		switch {
 		case load != nil:

@@ -38,6 +38,10 @@ type RestoreReport struct {
 	PolicyWarning string `json:"policy_warning"`  // why Policy may differ from the previous one
 	BeyondCut     int    `json:"beyond_cut"`      // objects left out because they follow a hole
 	Loss          string `json:"loss"`            // what was left out or is unreadable; empty if nothing
+
+	// Compress and Encrypted are for the caller to keep, like Policy.
+	Compress  bool `json:"compress,omitempty"`
+	Encrypted bool `json:"encrypted,omitempty"`
 }
 
 // Restore takes a volume over from its bucket alone, and serves it: what the bucket holds is a prefix
@@ -104,7 +108,9 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	}
 	v.noteAttach(state, nil)
 	t.finish(w, state, state.Objects)
+	compress := cfg.Compress || v.storedCompression(ctx, w)
 	v.mu.Lock()
+	v.cfg.Compress, v.cfg.Encrypt = compress, v.keys.Encrypted()
 	v.generation = state.Generation
 	v.cfg.BlockSize = int32(state.Attributes.BlockSize)
 	if v.cfg.Name == "" {
@@ -146,7 +152,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	}
 	return v, RestoreReport{
 		LSN: LSN(state.LSN), Time: state.Time, Epoch: state.Epoch, Generation: state.Generation, Objects: state.Objects,
-		Name: cfg.Name, SizeBytes: cfg.SizeBytes, BlockSize: cfg.BlockSize,
+		Name: cfg.Name, SizeBytes: cfg.SizeBytes, BlockSize: cfg.BlockSize, Compress: cfg.Compress, Encrypted: cfg.Encrypt,
 		Gap: gap, Policy: policy, PolicyWarning: warning, BeyondCut: state.Cut.Objects, Loss: loss,
 	}, nil
 }

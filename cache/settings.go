@@ -88,8 +88,8 @@ func (v *Volume) syncSettings(ctx context.Context) error {
 func (v *Volume) putSettings(ctx context.Context, p Policy, changes uint64) error {
 	d, name := &v.destage, v.name()
 	err := v.home.writer.Load().PutSettings(ctx, volumelog.Settings{
-		Name: name,
-		Ack:  p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), UploadAhead: v.e.uploadAhead(),
+		Name: name, Compress: v.compresses(),
+		Ack: p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), UploadAhead: v.e.uploadAhead(),
 	})
 	if err != nil {
 		return err

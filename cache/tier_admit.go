@@ -81,7 +81,7 @@ func (v *Volume) admitFetched(ctx context.Context, start, sectors uint64, run *f
 
 // admitObject admits an object that is in the bucket and whose writes are still in the dirty map.
 // It returns when they are readable from the disk, unless the disk has stalled.
-func (v *Volume) admitObject(ctx context.Context, list []extent.Extent, body []byte) {
+func (v *Volume) admitObject(ctx context.Context, list []extent.Extent, b *builder) {
 	var dirty []extent.Extent
 	repeats := uint64(v.e.opt.MaxObjectBytes) / sectorBytes // limits the expansion of repeated blocks
 	queue := func(x extent.Extent) bool {
@@ -93,8 +93,7 @@ func (v *Volume) admitObject(ctx context.Context, list []extent.Extent, body []b
 			repeats -= x.Sectors
 		}
 		for part := range partsOf(x) {
-			off, _ := volumelog.FrameSpan(frameOf(&part), int(part.Loc.Sector/frameSectors), 1)
-			frame := body[off : min(int(off)+volumelog.FrameBytes, len(body))-volumelog.FrameTrailer]
+			frame := b.Frame(int(part.Loc.Sector / frameSectors))
 			if !v.queuePart(ctx, &part, frame, readcache.Written) {
 				return false
 			}
@@ -124,6 +123,7 @@ func (v *Volume) admitFollowed(ctx context.Context, h *volumelog.Header, list []
 	if len(list) == 0 {
 		return
 	}
+	v.e.frameTables.Add(h)
 	v.tier.lineage.learn(h.Epoch, h.Writer, h.FirstLSN)
 	if !v.e.tier.disk.Up() {
 		return
@@ -133,9 +133,9 @@ func (v *Volume) admitFollowed(ctx context.Context, h *volumelog.Header, list []
 		return
 	}
 	defer v.e.tier.builders.give(b)
-	body, err := v.rebuildObject(ctx, b, *h)
+	err = v.rebuildObject(ctx, b, h)
 	if err == nil {
-		v.admitObject(ctx, list, body)
+		v.admitObject(ctx, list, b)
 		return
 	}
 	v.log.Debug("object not cached", "position", h.Position(), "err", err)
@@ -147,9 +147,9 @@ func (v *Volume) admitFollowed(ctx context.Context, h *volumelog.Header, list []
 
 var errOtherRecords = errors.New("the journal has different writes under the object's LSNs")
 
-// rebuildObject builds the object with the header h from the journal. Matching LSNs prove nothing,
+// rebuildObject fills b with the payload of object h from the journal. Matching LSNs prove nothing,
 // because a replica may hold uncommitted writes of a former owner, so the checksums must match too.
-func (v *Volume) rebuildObject(ctx context.Context, b *builder, h volumelog.Header) ([]byte, error) {
+func (v *Volume) rebuildObject(ctx context.Context, b *builder, h *volumelog.Header) error {
 	pinned := map[uint64]bool{}
 	defer func() {
 		for segment := range pinned {
@@ -161,31 +161,33 @@ func (v *Volume) rebuildObject(ctx context.Context, b *builder, h volumelog.Head
 		found, loc, err := v.destage.find(LSN(e.LSN))
 		found.leave()
 		if err != nil {
-			return nil, err
+			return err
 		}
 		rec := found.rec
 		if rec.Kind == journal.KindNote || e.Offset < rec.Offset || e.Offset+e.Length > rec.Offset+rec.Length {
-			return nil, errOtherRecords
+			return errOtherRecords
 		}
 		if rec.PayloadBytes > 0 && !pinned[loc.Segment] {
 			if !v.e.journal.Pin(loc.Segment) {
-				return nil, ErrGone
+				return ErrGone
 			}
 			pinned[loc.Segment] = true
 		}
 		list[i] = v.extentOf(rec, loc, int32(h.BlockSize)).Part(e.Offset/sectorBytes, e.Length/sectorBytes)
+		if e.Kind == volumelog.ExtentZero {
+			list[i].Kind = extent.Zero // the owner may have detected zeros
+		}
 	}
 	var g *journal.Gatherer
 	select {
 	case g = <-v.e.building:
 		defer func() { v.e.building <- g }()
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return ctx.Err()
 	}
-	want := h
-	body, err := v.assemble(b, g, &h, list)
-	if err == nil && (h.FramesCRC != want.FramesCRC || h.PayloadBytes != want.PayloadBytes || h.HeaderBlocks != want.HeaderBlocks) {
-		return nil, errOtherRecords
+	err := v.fill(b, g, h, list)
+	if err == nil && !b.Matches(h, v.keys) {
+		return errOtherRecords
 	}
-	return body, err
+	return err
 }

@@ -57,7 +57,7 @@ func (v *Volume) readCached(b *Borrowed) (hit, missed int64) {
 }
 
 func (v *Volume) frameKey(loc volumelog.Location) readcache.Key {
-	return readcache.Key{Volume: v.id, Epoch: loc.Epoch, Seq: loc.Seq, Chunk: loc.Sector / frameSectors, Home: v.room.number}
+	return readcache.Key{Volume: v.objectVolume(loc.Epoch), Epoch: loc.Epoch, Seq: loc.Seq, Chunk: loc.Sector / frameSectors, Home: v.room.number}
 }
 
 // fromMemory takes a part from a frame that was fetched earlier, and reports whether it could.
@@ -127,7 +127,7 @@ func (v *Volume) retryPart(ctx context.Context, x *extent.Extent, into []byte) e
 	get := func(ctx context.Context, frame []byte) (int, error) {
 		wire := wires[0].Get().(*[]byte)
 		defer wires[0].Put(wire)
-		got, err := volumelog.ReadFrames(ctx, v.bucket(), v.id, loc, int(loc.Sector/frameSectors), 1, *wire)
+		got, err := v.readFrames(ctx, loc, 1, *wire)
 		if err == nil {
 			v.outlet.note(nil, false, time.Time{}) // the bucket is reachable
 		}

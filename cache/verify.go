@@ -272,7 +272,7 @@ func (v *Volume) liveObjects(ctx context.Context) (map[volumelog.Position]Damage
 
 // intact reads one data object. An error means that the bucket gave no answer.
 func (v *Volume) intact(ctx context.Context, p volumelog.Position) (bool, error) {
-	err := volumelog.VerifyData(ctx, v.bucket(), v.id, p)
+	err := v.reader().VerifyData(ctx, v.bucket(), v.objectVolume(p.Epoch), p)
 	if errors.Is(err, objectstore.ErrCorrupt) {
 		return false, nil
 	}
@@ -308,7 +308,7 @@ func (v *Volume) verifyLog(ctx context.Context) error {
 	var state volumelog.State
 	var err error
 	for range 3 { // a checkpoint written meanwhile also causes ErrNotReached
-		state, err = volumelog.Follow(ctx, v.bucket(), v.id, volumelog.Position{}, 0, uint64(v.home.position().LSN), volumelog.Replay{})
+		state, err = volumelog.Follow(ctx, v.bucket(), v.id, volumelog.Position{}, 0, uint64(v.home.position().LSN), volumelog.Replay{Keys: v.keys})
 		if !errors.Is(err, volumelog.ErrNotReached) {
 			break
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // Volume is one volume that this node owns. All methods may be called concurrently.
@@ -49,6 +50,9 @@ type Volume struct {
 	acked, local, quorum, object mark
 	budget                       budget
 	landing                      budget // memory for writes whose data have not come yet: half of it for all volumes, so that no initiator that stops in the middle of its writes takes that of others
+
+	keys     *volumelog.Keys
+	keyError atomic.Pointer[error] // why the keys last failed to load
 
 	room   *room   // of the readers of its bucket
 	outlet *outlet // to its bucket
@@ -190,7 +194,9 @@ func (v *Volume) Status() Status {
 	if o == nil || o.state != StateStandby { // only the owner keeps it up to date
 		s.BucketDamage = damage.summary
 	}
-	switch {
+	switch locked := v.locked(); {
+	case locked != nil && (o == nil || o.state == StateOpening):
+		s.State, s.Reason, s.ContractMet = StateLocked, locked.Error(), false
 	case o != nil:
 		s.State, s.Reason, s.ContractMet = o.state, o.err.Error(), false
 	case s.BucketDamage != "":
