@@ -81,8 +81,9 @@ type Command struct {
 	Abort  func(serial uint64)
 	Serial uint64
 
-	call  *call // set by Admit
-	sense [maxSense]byte
+	call   *call // set by Admit
+	nested bool  // a read or write of an EXTENDED COPY
+	sense  [maxSense]byte
 }
 
 // Result ends a command.

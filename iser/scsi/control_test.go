@@ -27,7 +27,7 @@ func TestInquiry(t *testing.T) {
 	if len(b) != 96 || int(b[4])+5 != len(b) {
 		t.Fatalf("%d bytes, additional length %d", len(b), b[4])
 	}
-	if b[0] != 0 || b[1] != 0 || b[2] != 6 || b[3]&0x0F != 2 || b[5] != 0x10 || b[7]&0x02 == 0 {
+	if b[0] != 0 || b[1] != 0 || b[2] != 6 || b[3]&0x0F != 2 || b[5] != 0x18 || b[7]&0x02 == 0 {
 		t.Errorf("header % x", b[:8])
 	}
 	if got := string(b[8:36]); got != "ISERGATEVOLUME          1   " {
@@ -429,10 +429,11 @@ func TestSupportedOpcodes(t *testing.T) {
 
 func TestRefused(t *testing.T) {
 	r := newRig(t, scsitest.NewMedium(100, 512))
-	for _, op := range []byte{0x04, 0x48, 0x83, 0x84, 0xA4, 0x9C, 0x7F, 0xC1} {
+	for _, op := range []byte{0x04, 0x48, 0xA4, 0x9C, 0x7F, 0xC1} {
 		r.want(append([]byte{op}, make([]byte, 15)...), nil, 255, "05/20/00")
 	}
 	r.want(cdb("A3 0B 0000 0000 000000FF 00 00"), nil, 255, "05/24/00") // REPORT ALIASES
+	r.want(rw(0x83, 0x10, 0, 0), nil, 0, "05/24/00")                    // POPULATE TOKEN
 	r.want(nil, nil, 0, "05/20/00")
 	r.want(cdb("28 00 0000"), nil, 0, "05/24/00")       // short CDB
 	r.want(cdb("00 00 0000 00 04"), nil, 0, "05/24/00") // NACA
@@ -591,4 +592,15 @@ func TestUnitAttentions(t *testing.T) {
 		r.u.RaiseUnitAttention(0x3F, i, nil)
 	}
 	r.wantOn(r.b, tur, nil, 0, "06/29/00") // too many to list
+}
+
+func TestSetUUID(t *testing.T) {
+	r, id := newRig(t, scsitest.NewMedium(100, 512)), scsi.Identity{UUID: [16]byte{0xAB}}
+	for _, want := range []string{"06/3F/03", "good"} {
+		r.u.SetUUID(id.UUID)
+		r.want(tur, nil, 0, want)
+	}
+	if naa, page := id.NAA(), r.good(inq(0x83, 1024), nil, 1024); !bytes.Contains(page, naa[:]) || !bytes.Contains(page, []byte("ab000000-")) {
+		t.Errorf("page 83h: %q", page)
+	}
 }

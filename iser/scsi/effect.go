@@ -57,7 +57,7 @@ func EffectOf(command, out []byte) Effect {
 			return Effect{Kind: EffectOther}
 		}
 		e.Kind, e.LBA, e.Blocks = EffectZero, binary.BigEndian.Uint64(out[8:]), uint64(binary.BigEndian.Uint32(out[16:]))
-	case 0x15, 0x55, 0x1B, opReserveOut: // MODE SELECT, START STOP UNIT
+	case 0x15, 0x55, 0x1B, opReserveOut, opExtendedCopy: // MODE SELECT, START STOP UNIT
 		return Effect{Kind: EffectOther}
 	default:
 		return Effect{}

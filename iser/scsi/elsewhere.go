@@ -42,7 +42,8 @@ func (c *call) forward(ctx context.Context, e Elsewhere) (res Result, here bool)
 	st := u.nexusLocked(c.nexus)
 	var ua attention
 	pending := false
-	if st != nil && !quiet {
+	if st != nil && !quiet && !c.cmd.nested {
+		st.used = true
 		ua, pending = st.pop()
 	}
 	if st != nil && !pending {
@@ -64,7 +65,7 @@ func (c *call) forward(ctx context.Context, e Elsewhere) (res Result, here bool)
 		}
 		return was
 	}
-	res, err := e.Forward(ctx, c.nexus, told, c.cmd)
+	res, err := e.Forward(ctx, c.nexus, told, c.forOwner())
 	switch {
 	case err == nil:
 		return c.attentionForBusy(ctx, res), false

@@ -13,6 +13,7 @@ const (
 	vpdSerial       = 0x80
 	vpdIdentity     = 0x83
 	vpdExtended     = 0x86
+	vpdCopy         = 0x8F
 	vpdBlockLimits  = 0xB0
 	vpdCharacter    = 0xB1
 	vpdProvisioning = 0xB2
@@ -53,7 +54,7 @@ func (u *LogicalUnit) standardInquiry() []byte {
 	b[2] = 0x06                   // SPC-4
 	b[3] = 0x12                   // HISUP, response data format 2
 	b[4] = standardInquiryLen - 5 // additional length
-	b[5] = 0x10                   // TPGS: implicit
+	b[5] = 0x18                   // TPGS: implicit; 3PC
 	b[7] = 0x02                   // CMDQUE
 	putText(b[8:16], u.opt.Vendor)
 	putText(b[16:32], u.opt.Product)
@@ -74,13 +75,15 @@ func (u *LogicalUnit) vitalProductData(code byte, n Nexus) ([]byte, bool) {
 	var body []byte
 	switch code {
 	case vpdSupported:
-		body = []byte{vpdSupported, vpdSerial, vpdIdentity, vpdExtended, vpdBlockLimits, vpdCharacter, vpdProvisioning, vpdPersistence}
+		body = []byte{vpdSupported, vpdSerial, vpdIdentity, vpdExtended, vpdCopy, vpdBlockLimits, vpdCharacter, vpdProvisioning, vpdPersistence}
 	case vpdSerial:
-		body = []byte(u.opt.Identity.Serial)
+		body = []byte(u.Identity().Serial)
 	case vpdIdentity:
 		body = u.designators(n)
 	case vpdExtended:
 		body = u.extendedInquiry()
+	case vpdCopy:
+		body = u.thirdPartyCopy()
 	case vpdBlockLimits:
 		body = u.blockLimits()
 	case vpdCharacter:
@@ -163,11 +166,10 @@ func (d Designator) appendTo(b []byte) []byte {
 }
 
 func (u *LogicalUnit) designators(n Nexus) []byte {
-	naa := u.opt.Identity.NAA()
-	vendor := make([]byte, 8, 8+len(u.opt.Identity.Serial))
+	vendor := make([]byte, 8, 8+len(u.Identity().Serial))
 	putText(vendor, u.opt.Vendor)
-	vendor = append(vendor, u.opt.Identity.Serial...)
-	b := Designator{CodeSet: 1, Type: 3, Value: naa[:]}.appendTo(nil)
+	vendor = append(vendor, u.Identity().Serial...)
+	b := Designator{CodeSet: 1, Type: 3, Value: u.name.Load().naa[:]}.appendTo(nil)
 	b = Designator{CodeSet: 2, Type: 1, Value: vendor}.appendTo(b)
 	for _, d := range u.opt.PortDesignators(n) {
 		b = d.appendTo(b)

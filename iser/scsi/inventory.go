@@ -43,16 +43,25 @@ func DecodeLUN(lun uint64) (number uint16, ok bool) {
 
 // LUN is one entry of an Inventory.
 type LUN struct {
-	Number uint16
-	Unit   *LogicalUnit
+	Number   uint16
+	Unit     *LogicalUnit
+	ReadOnly bool
+}
+
+func (l LUN) admit(n Nexus, cmd *Command, inv *Inventory) *call {
+	c := l.Unit.admit(n, cmd, inv)
+	c.readOnly = l.ReadOnly
+	return c
 }
 
 // Inventory is the LUNs that initiators see on one target (all of them, or those of one
 // access control group). The map may change while commands run. All methods may be
 // called concurrently.
 type Inventory struct {
-	ops  *operations
-	luns atomic.Pointer[map[uint16]*LogicalUnit] // the map itself never changes
+	ops   *operations
+	luns  atomic.Pointer[map[uint16]LUN] // the map itself never changes
+	peers Peers                          // may be nil
+	slots slots
 
 	mu      sync.Mutex // guards changes of luns, and nexuses
 	nexuses map[Nexus]struct{}
@@ -61,7 +70,8 @@ type Inventory struct {
 // NewInventory returns one without LUNs.
 func NewInventory() *Inventory {
 	v := &Inventory{ops: newOperations(), nexuses: make(map[Nexus]struct{})}
-	v.luns.Store(&map[uint16]*LogicalUnit{})
+	v.slots.taken = make(map[Nexus]map[*LogicalUnit]int)
+	v.luns.Store(&map[uint16]LUN{})
 	return v
 }
 
@@ -77,22 +87,27 @@ var (
 // Map gives u a LUN. Initiators that are logged in learn of it by the unit attention
 // REPORTED LUNS DATA HAS CHANGED on all their LUNs.
 func (v *Inventory) Map(number uint16, u *LogicalUnit) error {
+	return v.add(LUN{Number: number, Unit: u})
+}
+
+func (v *Inventory) add(l LUN) error {
+	number, u := l.Number, l.Unit
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	old := *v.luns.Load()
 	if number > MaxLUN {
 		return fmt.Errorf("%w: %d is above %d", ErrLUNRange, number, MaxLUN)
 	}
-	if old[number] != nil {
+	if old[number].Unit != nil {
 		return fmt.Errorf("%w: %d", ErrLUNInUse, number)
 	}
 	for n, o := range old {
-		if o == u {
+		if o.Unit == u {
 			return fmt.Errorf("%w: at LUN %d", ErrUnitMapped, n)
 		}
 	}
 	luns := maps.Clone(old)
-	luns[number] = u
+	luns[number] = l
 	for n := range v.nexuses {
 		u.NexusEstablished(n)
 	}
@@ -107,7 +122,7 @@ func (v *Inventory) Unmap(number uint16) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	old := *v.luns.Load()
-	u := old[number]
+	u := old[number].Unit
 	if u == nil {
 		return fmt.Errorf("%w: %d", ErrLUNAbsent, number)
 	}
@@ -121,10 +136,10 @@ func (v *Inventory) Unmap(number uint16) error {
 	return nil
 }
 
-func (v *Inventory) changedLocked(luns map[uint16]*LogicalUnit) {
-	for _, u := range luns {
+func (v *Inventory) changedLocked(luns map[uint16]LUN) {
+	for _, l := range luns {
 		for n := range v.nexuses {
-			u.raiseFor(n, uaLUNsChanged)
+			l.Unit.raiseFor(n, uaLUNsChanged)
 		}
 	}
 }
@@ -134,16 +149,18 @@ func (v *Inventory) LUNs() []LUN {
 	luns := *v.luns.Load()
 	out := make([]LUN, 0, len(luns))
 	for _, n := range slices.Sorted(maps.Keys(luns)) {
-		out = append(out, LUN{Number: n, Unit: luns[n]})
+		out = append(out, luns[n])
 	}
 	return out
 }
 
 // Unit returns the logical unit that an eight-byte LUN addresses, or nil.
-func (v *Inventory) Unit(lun uint64) *LogicalUnit {
+func (v *Inventory) Unit(lun uint64) *LogicalUnit { return v.at(lun).Unit }
+
+func (v *Inventory) at(lun uint64) LUN {
 	number, ok := DecodeLUN(lun)
 	if !ok {
-		return nil
+		return LUN{}
 	}
 	return (*v.luns.Load())[number]
 }
@@ -157,8 +174,8 @@ func (v *Inventory) NexusEstablished(n Nexus) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.nexuses[n] = struct{}{}
-	for _, u := range *v.luns.Load() {
-		u.NexusEstablished(n)
+	for _, l := range *v.luns.Load() {
+		l.Unit.NexusEstablished(n)
 	}
 }
 
@@ -170,16 +187,16 @@ func (v *Inventory) NexusLost(n Nexus, why LossReason) {
 	if why != SessionReinstated {
 		delete(v.nexuses, n)
 	}
-	for _, u := range *v.luns.Load() {
-		u.NexusLost(n, why)
+	for _, l := range *v.luns.Load() {
+		l.Unit.NexusLost(n, why)
 	}
 }
 
 // Admit gives cmd its place in the task set of its logical unit; see LogicalUnit.Admit.
 // A command that was admitted stays with that unit, whatever happens to the LUN.
 func (v *Inventory) Admit(n Nexus, lun uint64, cmd *Command) {
-	if u := v.Unit(lun); u != nil {
-		u.admit(n, cmd, v)
+	if l := v.at(lun); l.Unit != nil {
+		l.admit(n, cmd, v)
 	}
 }
 
@@ -189,11 +206,11 @@ func (v *Inventory) Admit(n Nexus, lun uint64, cmd *Command) {
 func (v *Inventory) Execute(ctx context.Context, n Nexus, lun uint64, cmd *Command) Result {
 	c := cmd.call
 	if c == nil {
-		u := v.Unit(lun)
-		if u == nil {
+		l := v.at(lun)
+		if l.Unit == nil {
 			return v.executeAbsent(ctx, n, cmd)
 		}
-		c = u.admit(n, cmd, v)
+		c = l.admit(n, cmd, v)
 	}
 	return c.execute(ctx)
 }

@@ -42,6 +42,8 @@ func (k SenseKey) String() string {
 		return "UNIT ATTENTION"
 	case DataProtect:
 		return "DATA PROTECT"
+	case CopyAborted:
+		return "COPY ABORTED"
 	case AbortedCommand:
 		return "ABORTED COMMAND"
 	case Miscompare:

@@ -36,6 +36,9 @@ type nexusState struct {
 	restricted bool        // by the persistent reservation
 	told       bool        // of POWER ON, RESET or the like, since its last command that was forwarded
 	away       bool        // commands were forwarded: see Elsewhere.NexusLost
+	used       bool        // the initiator has done more than discover the unit
+
+	copies map[byte]*copyStatus // by list identifier
 }
 
 func (s *nexusState) raise(a attention) {

@@ -21,8 +21,9 @@ const (
 )
 
 const (
-	opInquiry    = 0x12
-	opReserveOut = 0x5F
+	opInquiry      = 0x12
+	opReserveOut   = 0x5F
+	opExtendedCopy = 0x83
 )
 
 // operation is one command: an opcode or a service action of one.
@@ -269,6 +270,10 @@ func newOperations() *operations {
 		}
 		addSA("PERSISTENT RESERVE OUT, "+name, refusesReserve|freeOfPersistent, []byte{0x5F, byte(sa), scopeType, 0, 0, 0xFF, 0xFF, 0xFF, 0xFF, 0}, persistentReserveOut)
 	}
+	// The reads and writes of a copy are forwarded, and checked against reservations, one by one.
+	addSA("EXTENDED COPY(LID1)", free|pathOnly, []byte{opExtendedCopy, 0x00, 10: 0xFF, 0xFF, 0xFF, 0xFF, 0, 0}, extendedCopy)
+	addSA("RECEIVE COPY STATUS(LID1)", free|pathOnly, []byte{0x84, 0x00, 0xFF, 10: 0xFF, 0xFF, 0xFF, 0xFF, 0, 0}, receiveCopyStatus)
+	addSA("RECEIVE COPY OPERATING PARAMETERS", free|pathOnly, []byte{0x84, 0x03, 10: 0xFF, 0xFF, 0xFF, 0xFF, 0, 0}, receiveCopyParameters)
 	add("READ(16)", read, usage16(0x88, dpfua), read16)
 	add("COMPARE AND WRITE", media, []byte{0x89, dpfua, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0, 0, 0, 0xFF, 0, 0}, compareAndWrite)
 	add("WRITE(16)", media, usage16(0x8A, dpfua), write16)

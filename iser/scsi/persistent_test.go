@@ -70,6 +70,7 @@ var persistentAccess = map[string]string{
 	"1A": readers, "5A": readers, "37": readers, "B7": readers, "9E/12": readers, "A3/0A": everybody, "A3/0C": readers, "A3/0D": readers,
 	"0A": nobody, "2A": nobody, "AA": nobody, "8A": nobody, "2E": nobody, "AE": nobody, "8E": nobody, "35": nobody, "91": nobody, "41": nobody, "93": nobody,
 	"42": nobody, "89": nobody, "8B": nobody, "15": nobody, "55": nobody, "1D": nobody, "1B": nobody, "1E": everybody,
+	"83/00": everybody, "84/00": everybody, "84/03": everybody, // a copy conflicts at its source and destination
 }
 
 func TestPersistentReservationConflicts(t *testing.T) {

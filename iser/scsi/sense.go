@@ -14,6 +14,7 @@ const (
 	IllegalRequest SenseKey = 0x5
 	UnitAttention  SenseKey = 0x6
 	DataProtect    SenseKey = 0x7
+	CopyAborted    SenseKey = 0xA
 	AbortedCommand SenseKey = 0xB
 	Miscompare     SenseKey = 0xE
 )
@@ -135,4 +136,14 @@ func (f fault) putField(b []byte) {
 		b[0] |= fieldBitPointer | byte(f.bit)&7
 	}
 	binary.BigEndian.PutUint16(b[1:], f.field)
+}
+
+// decodeFault reads the key and the codes of sense data in either format.
+func decodeFault(sense []byte) fault {
+	var b [fixedSenseLen]byte
+	copy(b[:], sense)
+	if b[0] == responseDesc {
+		return newFault(SenseKey(b[1]), b[2], b[3])
+	}
+	return newFault(SenseKey(b[2]), b[12], b[13])
 }

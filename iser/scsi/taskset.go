@@ -43,7 +43,8 @@ func (s *taskSet) add(t *task) {
 		t.enabled = s.head == nil
 		s.ordered++
 	default:
-		t.enabled = s.heads == 0 && s.ordered == 0
+		// An ORDERED task may be waiting for the copy that a nested one belongs to.
+		t.enabled = s.heads == 0 && s.ordered == 0 || t.cmd != nil && t.cmd.nested
 	}
 	if !t.enabled {
 		t.ready = make(chan struct{})

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -142,12 +143,16 @@ func (o *Options) validate() error {
 // LogicalUnit executes commands on a Medium. All methods may be called concurrently.
 type LogicalUnit struct {
 	opt   Options
+	name  atomic.Pointer[unitName]
 	ops   *operations
 	tasks taskSet
 	locks rangeLocks
 	calls sync.Pool // of *call
 	// unknown bounds the log of errors that are none of this package's.
 	unknown loglimit.Limit
+
+	limiter   atomic.Pointer[limiter] // nil: unlimited
+	throttled atomic.Int64            // nanoseconds
 
 	modeMu    sync.Mutex // one MODE SELECT at a time
 	persistMu sync.Mutex // one change of reservations at a time; taken before mu
@@ -176,13 +181,28 @@ func NewLogicalUnit(opt Options) (*LogicalUnit, error) {
 		return nil, err
 	}
 	u := &LogicalUnit{opt: opt, ops: newOperations(), nexuses: make(map[Nexus]*nexusState)}
+	u.name.Store(&unitName{opt.Identity, opt.Identity.NAA()})
 	u.calls.New = func() any { return new(call) }
 	u.unknown.Init(1, 10*time.Second)
 	return u, nil
 }
 
 // Identity returns what names the unit for life.
-func (u *LogicalUnit) Identity() Identity { return u.opt.Identity }
+func (u *LogicalUnit) Identity() Identity { return u.name.Load().Identity }
+
+type unitName struct {
+	Identity
+	naa [16]byte
+}
+
+// SetUUID makes the unit present another disk's identity. The serial becomes the UUID's text.
+func (u *LogicalUnit) SetUUID(id [16]byte) {
+	if id != u.Identity().UUID {
+		i := Identity{id, uuid.UUID(id).String()}
+		u.name.Store(&unitName{i, i.NAA()})
+		u.RaiseUnitAttention(0x3F, 0x03, nil) // INQUIRY DATA HAS CHANGED
+	}
+}
 
 // Admit gives cmd its place in the task set, which is what ORDERED and HEAD OF QUEUE
 // attributes refer to. A transport calls it in the order in which commands arrived and
@@ -193,7 +213,7 @@ func (u *LogicalUnit) Admit(n Nexus, cmd *Command) { u.admit(n, cmd, nil) }
 func (u *LogicalUnit) admit(n Nexus, cmd *Command, inv *Inventory) *call {
 	c := u.calls.Get().(*call)
 	c.task = task{nexus: n, cmd: cmd, attr: cmd.Attribute}
-	c.unit, c.cmd, c.inv = u, cmd, inv
+	c.unit, c.cmd, c.inv, c.readOnly = u, cmd, inv, false
 	u.tasks.add(&c.task)
 	cmd.call = c
 	return c
@@ -219,6 +239,7 @@ type call struct {
 	cdb  []byte
 
 	descriptor bool // sense data format
+	readOnly   bool // the LUN is
 	protected  bool // a write is refused
 	softWP     bool // the reason is SWP
 	moved      bool // the command met a change of owner
@@ -251,28 +272,42 @@ func (c *call) execute(ctx context.Context) Result {
 	return res
 }
 
-// dispatch checks a command in the order of precedence (unit attention, opcode,
-// reservation, CDB, medium) and runs it.
 func (u *LogicalUnit) dispatch(ctx context.Context, c *call) Result {
 	c.cdb = c.cmd.CDB
 	op, bad := u.ops.find(c.cdb)
 	c.op = op
-	if op != nil && c.cmd.Route == AnyNode && !op.ofPath(c.cdb) {
+	if op != nil && u.limiter.Load() != nil && c.metered() {
+		return c.dispatchLimited(ctx)
+	}
+	return u.run(ctx, c, bad, false)
+}
+
+// run checks a command in the order of precedence (unit attention, opcode, reservation, CDB,
+// medium) and runs it. bad says why there is no operation. A limited command waits before the
+// checks, so that it meets a reservation that was made meanwhile.
+func (u *LogicalUnit) run(ctx context.Context, c *call, bad fault, limited bool) Result {
+	op := c.op
+	refused := c.readOnly && op != nil && c.affectsOthers()
+	if op != nil && !refused && c.cmd.Route == AnyNode && !op.ofPath(c.cdb) {
 		if e := u.away(); e != nil {
 			if res, here := c.forward(ctx, e); !here {
 				return res
 			}
 		}
 	}
+	if limited && !refused && !c.throttle(ctx) {
+		return Result{Status: TaskAborted}
+	}
 
 	u.mu.Lock()
 	c.descriptor = u.dSense
-	c.protected, c.softWP = u.opt.ReadOnly || u.swp, !u.opt.ReadOnly
+	c.protected, c.softWP = c.readOnly || u.opt.ReadOnly || u.swp, !u.opt.ReadOnly
 	st := u.nexusLocked(c.nexus)
 	var ua attention
 	pending := false
-	if st != nil && (op == nil || !op.has(ignoresAttention)) {
+	if st != nil && !c.cmd.nested && (op == nil || !op.has(ignoresAttention)) {
 		ua, pending = st.pop()
+		st.used = true
 	}
 	conflict := op != nil && (u.reserved && (op.has(refusesReserve) || u.holder != c.nexus && !op.allowsReserved(c.cdb)) ||
 		st != nil && st.restricted && !op.allowsPersistent(c.cdb, u.persistent.Type))
@@ -288,6 +323,8 @@ func (u *LogicalUnit) dispatch(ctx context.Context, c *call) Result {
 		return c.fail(faultMessage)
 	case op == nil:
 		return c.fail(bad)
+	case refused:
+		return c.fail(faultWriteProtected)
 	case conflict:
 		return Result{Status: ReservationConflict}
 	}
