@@ -173,10 +173,22 @@ type Volume struct {
 	Copies     int         `json:"copies"`
 	Placement  []uuid.UUID `json:"placement"`   // nodes that shall have a replica. The first one begins the volume; later the cluster's leader sees to it
 	FirstEpoch uint64      `json:"first_epoch"` // from 1, above every epoch that the volume had before; fixed
+
+	// These need format level 3.
+	Limits   Limits    `json:"limits,omitzero"`
+	Identity uuid.UUID `json:"identity,omitzero"` // replaces ID as the source of the NAA and serial number
+	Importer uuid.UUID `json:"importer,omitzero"` // the node that began an unfinished import
 }
 
 func (v *Volume) key() uuid.UUID           { return v.ID }
 func (v *Volume) compare(id uuid.UUID) int { return bytes.Compare(v.ID[:], id[:]) }
+
+// Limits bound the load on a volume. A rate of 0 is unlimited.
+type Limits struct {
+	IOPS           int64         `json:"iops"`
+	BytesPerSecond int64         `json:"bytes_per_second"`
+	Burst          time.Duration `json:"burst_ns"`
+}
 
 // Deletion of a volume that is under way.
 type Deletion struct {
@@ -196,8 +208,9 @@ func (t *Target) compare(name string) int { return strings.Compare(t.Name, name)
 
 // LUN maps a logical unit number to a volume.
 type LUN struct {
-	Number uint16    `json:"number"`
-	Volume uuid.UUID `json:"volume"`
+	Number   uint16    `json:"number"`
+	Volume   uuid.UUID `json:"volume"`
+	ReadOnly bool      `json:"read_only,omitempty"` // needs format level 3
 }
 
 // ACL lets one initiator in.

@@ -44,6 +44,7 @@ that were not purged, and those of any other site that shares the bucket and pre
 	flags.StringVar(&r.Volume, "volume", "", "UUID or name of the volume")
 	flags.BoolVar(&all, "all", false, "restore every volume of the bucket that this site does not have")
 	flags.BoolVar(&r.AllowLoss, "allow-loss", false, "restore despite missing or corrupt objects, discarding the writes after a hole in the log")
+	flags.BoolVar(&r.NewIdentity, "new-identity", false, "assign a new NAA and serial number, so that hosts tell a copy from its original")
 	flags.StringVar(&r.As, "as", "", "new name (default: its name in the bucket)")
 	if err := cmd.MarkFlagRequired("from"); err != nil {
 		panic(err) // the flag is defined above
@@ -76,14 +77,15 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 		return err
 	}
 	done, failed := []api.Restored{}, []string{}
-	for _, r := range requests {
-		restored, err := c.restore(ctx, node, r)
+	for _, each := range requests {
+		each.NewIdentity = r.NewIdentity
+		restored, err := c.restore(ctx, node, each)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
 			c.complain(err)
-			failed = append(failed, r.Volume)
+			failed = append(failed, each.Volume)
 		default:
 			done = append(done, restored)
 		}
@@ -106,6 +108,7 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 
 func printRestored(w io.Writer, r api.Restored) {
 	row(w, "Volume", fmt.Sprintf("%s (%s), %s", r.Volume.Name, r.Volume.UUID, size(r.Volume.SizeBytes)))
+	row(w, "NAA", dash(r.Volume.NAA))
 	row(w, "Restored to", fmt.Sprintf("LSN %d, %s", r.LSN, strings.TrimSuffix(when(&r.Time), "-")))
 	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", r.Epoch, r.Generation))
 	row(w, "Objects read", r.Objects)

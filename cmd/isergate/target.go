@@ -59,9 +59,16 @@ func printTargets(w io.Writer, targets []api.Target) {
 			row(w, t.Name, "-", "-", access, t.Sessions)
 		}
 		for _, l := range t.LUNs {
-			row(w, t.Name, l.Number, l.Volume, access, t.Sessions)
+			row(w, t.Name, l.Number, l.Volume+readOnlyMark(l.ReadOnly), access, t.Sessions)
 		}
 	}
+}
+
+func readOnlyMark(readOnly bool) string {
+	if readOnly {
+		return " (read-only)"
+	}
+	return ""
 }
 
 // done prints what was done, as a sentence or as JSON.
@@ -85,12 +92,15 @@ func lunFlag(cmd *cobra.Command) func() *int {
 func (c *cli) lun() *cobra.Command {
 	mapping := &cobra.Command{Use: "map IQN VOLUME", Short: "Map a volume to a LUN of a target", Args: cobra.ExactArgs(2)}
 	number := lunFlag(mapping)
+	readOnly := mapping.Flags().Bool("read-only", false, "refuse writes and reservations through this LUN")
 	mapping.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		l, err := node.MapLUN(ctx, args[0], api.MapLUN{Volume: args[1], LUN: number()})
+		l, err := node.MapLUN(ctx, args[0], api.MapLUN{Volume: args[1], LUN: number(), ReadOnly: *readOnly})
 		if err != nil {
 			return err
 		}
-		return c.print(l, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is LUN %d of %s.\n", l.Volume, l.Number, args[0]) })
+		return c.print(l, func(w io.Writer) {
+			fmt.Fprintf(w, "Volume %s is LUN %d of %s%s.\n", l.Volume, l.Number, args[0], readOnlyMark(l.ReadOnly))
+		})
 	})
 	unmap := &cobra.Command{
 		Use: "unmap IQN LUN", Short: "Unmap a LUN; its volume is kept", Args: cobra.ExactArgs(2),

@@ -16,7 +16,7 @@ import (
 
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
-		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeVerify(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore())
+		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeVerify(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport())
 }
 
 // policyFlags are the flags of a persistence policy.
@@ -40,43 +40,59 @@ func (p *policyFlags) add(cmd *cobra.Command, changes bool) {
 	flags.Var(&p.budget, "dirty-budget", "limit on acknowledged data not yet uploaded; 0 uses the configured value, or else a quarter of the journal")
 }
 
+// createFlags are the flags of a command that creates a volume.
+type createFlags struct {
+	policyFlags
+	bytes  sizeFlag
+	block  blockFlag
+	target string
+	lun    func() *int
+}
+
+func addCreateFlags(cmd *cobra.Command, sizeUsage string) *createFlags {
+	f := &createFlags{block: 512, lun: lunFlag(cmd)}
+	cmd.Flags().Var(&f.bytes, "size", sizeUsage)
+	cmd.Flags().Var(&f.block, "block-size", "logical block `SIZE`: 512 or 4K")
+	cmd.Flags().StringVar(&f.target, "target", "", "map the volume to this target, creating the target if needed")
+	f.add(cmd, false)
+	return f
+}
+
+func (f *createFlags) request(name string) api.CreateVolume {
+	return api.CreateVolume{
+		Name: name, SizeBytes: wholeBlocks(int64(f.bytes.Size), int32(f.block)), BlockSize: int32(f.block),
+		Ack: f.ack, Flush: f.flush, OnUnmet: f.onUnmet, DirtyBudgetBytes: int64(f.budget.Size), Target: f.target, LUN: f.lun(),
+	}
+}
+
 func (c *cli) volumeCreate() *cobra.Command {
-	var (
-		policy policyFlags
-		bytes  sizeFlag
-		block  = blockFlag(512)
-		target string
-	)
 	cmd := &cobra.Command{Use: "create NAME --size SIZE", Short: "Create a volume", Args: cobra.ExactArgs(1)}
-	cmd.Flags().Var(&bytes, "size", "1MiB to 64TiB, thin; for example 10GiB")
-	cmd.Flags().Var(&block, "block-size", "logical block `SIZE`: 512 or 4K")
-	cmd.Flags().StringVar(&target, "target", "", "map the volume to this target, creating the target if needed")
-	policy.add(cmd, false)
-	number := lunFlag(cmd)
+	flags := addCreateFlags(cmd, "1MiB to 64TiB, thin; for example 10GiB")
 	if err := cmd.MarkFlagRequired("size"); err != nil {
 		panic(err) // the flag is defined above
 	}
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		v, err := node.CreateVolume(ctx, api.CreateVolume{
-			Name: args[0], SizeBytes: wholeBlocks(int64(bytes.Size), int32(block)), BlockSize: int32(block), Ack: policy.ack, Flush: policy.flush, OnUnmet: policy.onUnmet,
-			DirtyBudgetBytes: int64(policy.budget.Size), Target: target, LUN: number(),
-		})
+		v, err := node.CreateVolume(ctx, flags.request(args[0]))
 		if err != nil {
 			return err
 		}
-		c.noteRounding(int64(bytes.Size), v)
-		if v.BucketDownSince != nil {
-			c.warn("bucket unreachable for volume %s; writes stay in this node's journal until it is reachable: see \"isergate status\"", v.Name)
-		}
-		return c.print(v, func(w io.Writer) {
-			fmt.Fprintf(w, "Volume %s (%s) of %s created", v.Name, v.UUID, size(v.SizeBytes))
-			for _, m := range v.Mappings {
-				fmt.Fprintf(w, ", LUN %d of %s", m.LUN, m.Target)
-			}
-			fmt.Fprintf(w, ".\n%s\n", v.Contract)
-		})
+		c.noteRounding(int64(flags.bytes.Size), v)
+		return c.printNewVolume(v, "created")
 	})
 	return cmd
+}
+
+func (c *cli) printNewVolume(v api.Volume, how string) error {
+	if v.BucketDownSince != nil {
+		c.warn("bucket unreachable for volume %s; writes stay in this node's journal until it is reachable: see \"isergate status\"", v.Name)
+	}
+	return c.print(v, func(w io.Writer) {
+		fmt.Fprintf(w, "Volume %s (%s) of %s %s", v.Name, v.UUID, size(v.SizeBytes), how)
+		for _, m := range v.Mappings {
+			fmt.Fprintf(w, ", LUN %d of %s", m.LUN, m.Target)
+		}
+		fmt.Fprintf(w, ".\n%s\n", v.Contract)
+	})
 }
 
 func (c *cli) volumeList() *cobra.Command {
@@ -104,7 +120,7 @@ func (c *cli) volumeList() *cobra.Command {
 func mappings(v api.Volume) string {
 	var at []string
 	for _, m := range v.Mappings {
-		at = append(at, fmt.Sprintf("%s/%d", m.Target, m.LUN))
+		at = append(at, fmt.Sprintf("%s/%d%s", m.Target, m.LUN, readOnlyMark(m.ReadOnly)))
 	}
 	return list(at)
 }
@@ -187,6 +203,7 @@ func printVolume(w io.Writer, v api.Volume) {
 		row(w, "Bucket damaged", v.BucketDamage)
 	}
 	printCache(w, v)
+	printLimits(w, v)
 	row(w, "Mapped at", mappings(v))
 	printReservations(w, v.Reservations)
 }
@@ -284,7 +301,7 @@ discards its dirty data (see "isergate volume show"), because the bucket belongs
 // deleted says what became of a volume that was v before.
 func deleted(name string, v api.Volume, purge bool) string {
 	switch {
-	case purge:
+	case purge, v.State == "importing":
 		return fmt.Sprintf("Volume %s deleted and its objects purged.", name)
 	case v.State == "fenced" && v.DirtyBytes > 0:
 		return fmt.Sprintf("Volume %s deleted here; the bucket keeps the newer owner's data. %s that only this node's journal held are lost.", name, size(v.DirtyBytes))
@@ -306,13 +323,14 @@ func (c *cli) volumeProgress(ctx context.Context, node *api.Client, what, name s
 func (c *cli) volumeSet() *cobra.Command {
 	var policy policyFlags
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Change a volume's persistence policy or cache mode online", Args: cobra.ExactArgs(1),
+		Use: "set NAME", Short: "Change a volume's persistence policy, cache mode or limits online", Args: cobra.ExactArgs(1),
 		Long: `Change a volume's persistence policy online. Omitted settings are unchanged, except that a higher
 --ack also raises the flush level. Initiators are notified by a unit attention.`,
 	}
 	policy.add(cmd, true)
 	mode := cmd.Flags().String("cache", "", "pinned keeps the whole volume in the read cache; auto allows eviction")
-	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget", "cache")
+	setLimits := limitFlags(cmd)
+	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget", "cache", "max-iops", "max-bandwidth", "burst")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		given := func(name string, value *string) *string {
 			if cmd.Flags().Changed(name) {
@@ -326,12 +344,16 @@ func (c *cli) volumeSet() *cobra.Command {
 			r.DirtyBudgetBytes = &n
 		}
 		r.Cache = given("cache", mode)
+		setLimits(&r)
 		v, err := node.ChangeVolume(ctx, args[0], r)
 		if err != nil {
 			return err
 		}
 		return c.print(v, func(w io.Writer) {
 			fmt.Fprintf(w, "Volume %s has %s, and a dirty budget of %s.\n%s\n", v.Name, policyOf(v), size(v.DirtyBudgetBytes), v.Contract)
+			if r.ChangesLimits() {
+				fmt.Fprintf(w, "Limits: %s.\n", limitsOf(v.Limits))
+			}
 			switch *mode {
 			case api.CachePinned:
 				fmt.Fprintf(w, "It is pinned, and loads in the background. To wait for that: isergate volume prefetch %s\n", v.Name)

@@ -32,7 +32,7 @@ groups:
           runbook: /usr/share/doc/isergate/runbook.md#isergatecontractunmet
 
       - alert: IsergateVolumeNotServed
-        expr: max by (job, volume) (isergate_volume_state{state=~"available|degraded|deleting"}) == 0
+        expr: max by (job, volume) (isergate_volume_state{state=~"available|degraded|deleting|importing"}) == 0
         for: 2m
         labels: {severity: critical}
         annotations:

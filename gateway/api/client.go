@@ -75,7 +75,8 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 // NewClientOver returns a client for a node that dial reaches. Name says in messages which one it is.
 func NewClientOver(name string, dial func(context.Context) (net.Conn, error)) *Client {
 	return &Client{address: name, base: "http://node", http: &http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		MaxIdleConnsPerHost: 8, // an import writes in parallel
 	}}}
 }
 
@@ -86,20 +87,42 @@ func Unreachable(err error) bool {
 
 func call[Result any](ctx context.Context, c *Client, method, path string, request any) (Result, error) {
 	var result Result
+	body, err := c.send(ctx, method, path, request)
+	if err != nil {
+		return result, err
+	}
+	text, err := c.readReply(body)
+	if err != nil {
+		return result, err
+	}
+	if err := json.Unmarshal(text, &result); err != nil {
+		return result, Errorf(CodeInternal, "invalid response from %s: %w", c.address, err)
+	}
+	return result, nil
+}
+
+// send returns the body of a successful reply. The request is sent as JSON unless it is an upload.
+func (c *Client) send(ctx context.Context, method, path string, request any) (io.ReadCloser, error) {
 	if path != pathpkg.Clean(path) { // a server would take it for another call
-		return result, Errorf(CodeInvalid, "a name may not be empty, \".\" or \"..\"")
+		return nil, Errorf(CodeInvalid, "a name may not be empty, \".\" or \"..\"")
 	}
 	var body io.Reader
-	if request != nil {
+	binary, isUpload := request.(upload)
+	if isUpload {
+		body = binary
+	} else if request != nil {
 		text, err := json.Marshal(request)
 		if err != nil {
-			return result, Errorf(CodeInvalid, "%w", err)
+			return nil, Errorf(CodeInvalid, "%w", err)
 		}
 		body = bytes.NewReader(text)
 	}
 	r, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
 	if err != nil {
-		return result, Errorf(CodeInvalid, "%w", err)
+		return nil, Errorf(CodeInvalid, "%w", err)
+	}
+	if isUpload {
+		r.ContentLength = binary.length
 	}
 	if IsIdempotent(ctx) && method != http.MethodGet {
 		r.URL.RawQuery = strings.TrimPrefix(r.URL.RawQuery+"&idempotent=true", "&")
@@ -109,26 +132,29 @@ func call[Result any](ctx context.Context, c *Client, method, path string, reque
 	}
 	response, err := c.http.Do(r)
 	if err != nil {
-		return result, c.unreached(err)
+		return nil, c.unreached(err)
 	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponse))
+	if response.StatusCode == http.StatusOK {
+		return response.Body, nil
+	}
+	text, err := c.readReply(response.Body)
 	if err != nil {
-		return result, Errorf(CodeUnavailable, "the connection to %s broke; whether the request took effect is not known: %w", c.address, err)
+		return nil, err
 	}
-	if response.StatusCode != http.StatusOK {
-		var failed struct {
-			Error *Error `json:"error"`
-		}
-		if err := json.Unmarshal(text, &failed); err != nil || failed.Error == nil {
-			return result, Errorf(CodeInternal, "%s answered %s: it does not look like isergate", c.address, response.Status)
-		}
-		return result, failed.Error
+	var failed errorReply
+	if err := json.Unmarshal(text, &failed); err != nil || failed.Error == nil {
+		return nil, Errorf(CodeInternal, "%s answered %s: it does not look like isergate", c.address, response.Status)
 	}
-	if err := json.Unmarshal(text, &result); err != nil {
-		return result, Errorf(CodeInternal, "invalid response from %s: %w", c.address, err)
+	return nil, failed.Error
+}
+
+func (c *Client) readReply(body io.ReadCloser) ([]byte, error) {
+	defer body.Close()
+	text, err := io.ReadAll(io.LimitReader(body, maxResponse))
+	if err != nil {
+		return nil, Errorf(CodeUnavailable, "the connection to %s broke; whether the request took effect is not known: %w", c.address, err)
 	}
-	return result, nil
+	return text, nil
 }
 
 func (c *Client) unreached(err error) error {

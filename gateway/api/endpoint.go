@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"reflect"
 	"slices"
@@ -37,6 +38,8 @@ const (
 	refresh                       // this node catches up with the owner's change before it replies
 	repeatable                    // accepts ?idempotent=true
 	largeBody                     // the body may hold an Export
+	binaryBody                    // the handler reads the body itself, at any length
+	auditedRead                   // a GET that returns a volume's data
 	betweenNodes                  // left out of the OpenAPI document
 )
 
@@ -71,6 +74,8 @@ type request struct {
 	ctx        context.Context
 	args       []string // the path parameters, then the query parameters
 	in         any      // points to the body
+	http       *http.Request
+	body       io.Reader // with binaryBody
 	principal  Principal
 	authorized func() bool // checks the credentials again
 }

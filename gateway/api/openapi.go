@@ -40,6 +40,9 @@ func openAPI() *huma.OpenAPI {
 
 func (e *endpoint) operation(schemas huma.Registry) *huma.Operation {
 	content := func(kind string, t reflect.Type) map[string]*huma.MediaType {
+		if kind == octetStream {
+			return map[string]*huma.MediaType{kind: {Schema: &huma.Schema{Type: huma.TypeString, Format: "binary"}}}
+		}
 		return map[string]*huma.MediaType{kind: {Schema: schemas.Schema(t, true, "Empty")}}
 	}
 	op := &huma.Operation{
@@ -65,6 +68,9 @@ func (e *endpoint) operation(schemas huma.Registry) *huma.Operation {
 			Name: "idempotent", In: "query", Schema: &huma.Schema{Type: huma.TypeBoolean},
 			Description: "Succeed if the requested state is already reached.",
 		})
+	}
+	if e.is(binaryBody) {
+		op.RequestBody = &huma.RequestBody{Required: true, Content: content(octetStream, nil)}
 	}
 	if e.hasBody() {
 		op.RequestBody = &huma.RequestBody{Required: e.Method != http.MethodDelete, Content: content("application/json", e.in)}

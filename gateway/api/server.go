@@ -105,7 +105,11 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 	}
 	c.principal, c.authorized = p, func() bool { return only(o.authorize(r, e.Role)) == nil }
 	if e.serve != nil {
-		return e.serve(o.Service, c, w)
+		err := e.serve(o.Service, c, w)
+		if e.is(auditedRead) {
+			o.record(e, r, c, err)
+		}
+		return err
 	}
 	result, err := o.dispatch(e, c)
 	if e.Method == http.MethodDelete && IsIdempotent(c.ctx) && absent(err) {
@@ -122,7 +126,7 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 
 // parse reads the parameters and the body of a request.
 func (e *endpoint) parse(w http.ResponseWriter, r *http.Request) (request, error) {
-	c, query := request{ctx: r.Context(), in: reflect.New(e.in).Interface()}, r.URL.Query()
+	c, query := request{ctx: r.Context(), http: r, in: reflect.New(e.in).Interface()}, r.URL.Query()
 	for _, name := range e.pathParams {
 		c.args = append(c.args, r.PathValue(name))
 	}
@@ -135,6 +139,10 @@ func (e *endpoint) parse(w http.ResponseWriter, r *http.Request) (request, error
 		} else if on {
 			c.ctx = Idempotent(c.ctx)
 		}
+	}
+	if e.is(binaryBody) {
+		c.body = timedBody{r.Body, http.NewResponseController(w)}
+		return c, nil
 	}
 	limit := int64(maxBody)
 	if e.is(largeBody) {

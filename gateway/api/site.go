@@ -42,6 +42,7 @@ type ExportedVolume struct {
 	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
 	Pinned           bool   `json:"pinned,omitempty"`
 	Labels           Labels `json:"labels,omitempty"`
+	Limits           Limits `json:"limits,omitzero"`
 }
 
 // ExportedTarget is a target with its LUN map and ACL.

@@ -206,6 +206,9 @@ type Volume struct {
 	// NAA is the identifier in VPD page 83h: 32 hexadecimal digits, as in /dev/disk/by-id/wwn-0x...
 	NAA    string `json:"naa"`
 	Labels Labels `json:"labels,omitempty"`
+	Limits Limits `json:"limits,omitzero"`
+	// ThrottledSeconds is for how long the limits have kept commands waiting, since the owner started.
+	ThrottledSeconds float64 `json:"throttled_seconds,omitempty"`
 }
 
 // Reservations are the persistent reservations of a volume: what initiators have agreed on by PERSISTENT RESERVE OUT.
@@ -248,8 +251,9 @@ func (r Reservations) String() string {
 
 // Mapping is one place where a volume is mapped.
 type Mapping struct {
-	Target string `json:"target"`
-	LUN    uint16 `json:"lun"`
+	Target   string `json:"target"`
+	LUN      uint16 `json:"lun"`
+	ReadOnly bool   `json:"read_only,omitempty"`
 }
 
 // CreateVolume asks for a new volume.
@@ -274,6 +278,11 @@ type ChangeVolume struct {
 	OnUnmet          *string `json:"on_unmet"`
 	DirtyBudgetBytes *int64  `json:"dirty_budget_bytes"`
 	Cache            *string `json:"cache,omitempty"` // CacheAuto or CachePinned
+
+	// See Limits.
+	MaxIOPS           *int64   `json:"max_iops,omitempty"`
+	MaxBytesPerSecond *int64   `json:"max_bytes_per_second,omitempty"`
+	BurstSeconds      *float64 `json:"burst_seconds,omitempty"`
 }
 
 // DeleteVolume says how a volume is deleted.
@@ -296,6 +305,8 @@ type RestoreVolume struct {
 	As     string `json:"as"`     // new name; empty: as it was
 	// AllowLoss restores what is readable of a volume with missing or corrupt objects.
 	AllowLoss bool `json:"allow_loss,omitempty"`
+	// NewIdentity gives the volume a new NAA and serial number, which later restores keep.
+	NewIdentity bool `json:"new_identity,omitempty"`
 }
 
 // Restored says what a restore reached.
@@ -324,9 +335,10 @@ type Target struct {
 
 // LUN is a mapped volume.
 type LUN struct {
-	Number uint16 `json:"number"`
-	Volume string `json:"volume"`
-	UUID   string `json:"uuid"`
+	Number   uint16 `json:"number"`
+	Volume   string `json:"volume"`
+	UUID     string `json:"uuid"`
+	ReadOnly bool   `json:"read_only,omitempty"`
 }
 
 // ACL is an entry that lets an initiator in. Secrets are never part of it.
@@ -347,8 +359,9 @@ type CreateTarget struct {
 
 // MapLUN asks to map a volume.
 type MapLUN struct {
-	Volume string `json:"volume"`
-	LUN    *int   `json:"lun"` // nil: the lowest free number
+	Volume   string `json:"volume"`
+	LUN      *int   `json:"lun"` // nil: the lowest free number
+	ReadOnly bool   `json:"read_only,omitempty"`
 }
 
 // AddACL lets an initiator in, or replaces its entry.

@@ -121,6 +121,7 @@ func (a *Agreed) read(s *meta.State) State {
 			ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
 			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
 			Pinned: readPinned(s, v),
+			Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer,
 		}
 		if v.Deleting != nil {
 			entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
@@ -130,7 +131,7 @@ func (a *Agreed) read(s *meta.State) State {
 	for _, t := range s.Targets {
 		entry := Target{Name: t.Name}
 		for _, l := range t.LUNs {
-			entry.LUNs = append(entry.LUNs, LUN{Number: l.Number, Volume: l.Volume})
+			entry.LUNs = append(entry.LUNs, LUN(l))
 		}
 		for _, acl := range t.ACLs {
 			entry.ACLs = append(entry.ACLs, ACL{Initiator: acl.Initiator, CHAP: a.unseal(t.Name, &acl), Previous: a.readPrevious(s, t.Name, &acl)})
@@ -168,6 +169,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		}
 		n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
 		n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil
+		n.Limits, n.Identity, n.Importer = meta.Limits(v.Limits), v.Identity, v.Importer
 		if v.Deleting != nil {
 			n.Deleting = &meta.Deletion{Purge: v.Deleting.Purge}
 		}
@@ -192,7 +194,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 			n.Revised = was.Revised
 		}
 		for _, l := range t.LUNs {
-			n.LUNs = append(n.LUNs, meta.LUN{Number: l.Number, Volume: l.Volume})
+			n.LUNs = append(n.LUNs, meta.LUN(l))
 		}
 		for _, acl := range t.ACLs {
 			sealed, err := a.seal(t.Name, &acl)

@@ -93,6 +93,21 @@ type Volume struct {
 	CacheNotice *CacheNotice `json:"cache_notice,omitempty"`
 	// Pinned keeps the whole volume in the read cache of each node that holds it.
 	Pinned bool `json:"pinned,omitempty"`
+
+	// These need format level 3.
+	Limits   Limits    `json:"limits,omitzero"`
+	Identity uuid.UUID `json:"identity,omitzero"` // replaces ID as the source of the NAA and serial number
+	Importer uuid.UUID `json:"importer,omitzero"` // the node that began an unfinished import
+}
+
+// Importing reports whether the volume holds only part of an image, and must not be used.
+func (v *Volume) Importing() bool { return v.Importer != uuid.Nil }
+
+// Limits bound the load on a volume. A rate of 0 is unlimited.
+type Limits struct {
+	IOPS           int64         `json:"iops"`
+	BytesPerSecond int64         `json:"bytes_per_second"`
+	Burst          time.Duration `json:"burst_ns"`
 }
 
 // Deletion of a volume that is under way.
@@ -109,8 +124,9 @@ type Target struct {
 
 // LUN maps a logical unit number to a volume.
 type LUN struct {
-	Number uint16    `json:"number"`
-	Volume uuid.UUID `json:"volume"`
+	Number   uint16    `json:"number"`
+	Volume   uuid.UUID `json:"volume"`
+	ReadOnly bool      `json:"read_only,omitempty"` // needs format level 3
 }
 
 // ACL lets one initiator in.

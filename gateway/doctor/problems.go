@@ -54,7 +54,7 @@ func problems(s api.Status, cluster api.Cluster, volumes []api.Volume) (found []
 
 func volumeProblems(v api.Volume) (wrong []string) {
 	switch {
-	case v.State == "deleting":
+	case v.State == "deleting", v.State == "importing":
 	case v.State != string(cache.StateAvailable):
 		wrong = append(wrong, "state "+v.State)
 	case !v.ContractMet:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
 // The export format. Secrets is a random salt, followed by the JSON of a secrets map under
@@ -40,9 +41,9 @@ func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.E
 	state, all := a.opt.Catalog.State(), secrets{}
 	out = api.Export{Version: exportVersion, Volumes: []api.ExportedVolume{}, Targets: []api.ExportedTarget{}}
 	for _, v := range state.Volumes {
-		if v.Deleting == nil {
+		if v.Deleting == nil && !v.Importing() {
 			policy := api.Policy{Ack: v.Policy.Ack.String(), Flush: v.Policy.Flush.String(), OnUnmet: v.Policy.OnUnmet.String()}
-			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: policy, DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Labels: state.Labels[v.ID]})
+			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: policy, DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits)})
 		}
 	}
 	for _, t := range state.Targets {

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -146,6 +147,13 @@ func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.Ch
 			change.DirtyBudgetBytes = &x.DirtyBudgetBytes
 			m.change("volume set %s --dirty-budget %s", v.Name, units.Size(x.DirtyBudgetBytes))
 		}
+		if l := x.Limits; l != (api.Limits{}) && l != volume.APILimits(v.Limits) {
+			change.MaxIOPS, change.MaxBytesPerSecond, change.BurstSeconds = &l.MaxIOPS, &l.MaxBytesPerSecond, &l.BurstSeconds
+			if err := a.checkLimits(v, change); err != nil {
+				return nil, fmt.Errorf("volume %s: %w", v.Name, err)
+			}
+			m.change("volume set %s --max-iops %d --max-bandwidth %s --burst %gs", v.Name, l.MaxIOPS, units.Size(l.MaxBytesPerSecond), l.BurstSeconds)
+		}
 		if x.Pinned && !v.Pinned {
 			m.pins = append(m.pins, v)
 		}
@@ -213,14 +221,21 @@ func (m *merge) lun(s *catalog.State, t *catalog.Target, x api.LUN) error {
 		return err
 	}
 	if has := t.LUN(x.Number); has != nil && has.Volume == v.ID {
+		if has.ReadOnly != x.ReadOnly {
+			m.warn("LUN %d of %s keeps read-only=%t, which differs from the export", x.Number, t.Name, has.ReadOnly)
+		}
 		return nil
 	} else if has != nil {
 		return conflict("LUN %d of %s is volume %s here, and %s in the export: unmap it, or edit the export", x.Number, t.Name, s.VolumeByID(has.Volume).Name, v.Name)
 	}
-	if _, err := mapLUN(s, t.Name, v.ID, new(int(x.Number))); err != nil {
+	if _, err := mapLUN(s, t.Name, catalog.LUN{Volume: v.ID, ReadOnly: x.ReadOnly}, new(int(x.Number))); err != nil {
 		return fmt.Errorf("volume %s: %w", v.Name, err)
 	}
-	m.change("lun map %s %s --lun %d", t.Name, v.Name, x.Number)
+	flag := ""
+	if x.ReadOnly {
+		flag = " --read-only"
+	}
+	m.change("lun map %s %s --lun %d%s", t.Name, v.Name, x.Number, flag)
 	return nil
 }
 

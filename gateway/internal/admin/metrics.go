@@ -45,13 +45,14 @@ var (
 	descHits       = desc("volume_cache_hit_bytes_total", "Bytes of destaged data read from the cache.", "volume")
 	descMisses     = desc("volume_cache_miss_bytes_total", "Bytes read that had to come from the bucket.", "volume")
 	descPinned     = desc("volume_cache_pinned", "For a pinned volume: 1 while this node has room for it, else 0.", "volume")
+	descThrottled  = desc("volume_throttled_seconds_total", "Time for which IOPS or bandwidth limits kept commands waiting.", "volume")
 	descEpoch      = desc("volume_epoch", "Ownership epoch of a volume.", "volume")
 	descGeneration = desc("volume_generation", "Generation of a volume; increases when acknowledged writes are lost.", "volume")
 )
 
 var volumeStates = []string{
 	string(cache.StateOpening), string(cache.StateAvailable), string(cache.StateDegraded), string(cache.StateStandby), string(cache.StateFenced),
-	string(cache.StateFailed), string(cache.StateClosed), volume.StateDeleting,
+	string(cache.StateFailed), string(cache.StateClosed), volume.StateDeleting, volume.StateImporting,
 }
 
 // Describe implements prometheus.Collector.
@@ -59,7 +60,7 @@ func (a collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descBuild, descUp, descUpgrade, descBucketUp, descEachBucket, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
 		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
-		descResident, descHits, descMisses, descPinned,
+		descResident, descHits, descMisses, descPinned, descThrottled,
 	} {
 		out <- d
 	}
@@ -96,6 +97,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 		} {
 			gauge(descWatermark, float64(w.lsn), s.Name, w.stage)
 		}
+		out <- prometheus.MustNewConstMetric(descThrottled, prometheus.CounterValue, s.ThrottledSeconds, s.Name)
 		age := 0.0
 		if s.OldestDirty != nil {
 			age = max(0, time.Since(*s.OldestDirty).Seconds())

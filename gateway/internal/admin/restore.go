@@ -43,6 +43,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 		return api.Restored{}, invalid("%w: choose one with --as", err)
 	}
 	entry := catalog.Volume{ID: found.ID, Name: name, Bucket: url, Created: time.Now().UTC()}
+	if r.NewIdentity {
+		entry.Identity = uuid.New()
+	}
 	ctx, finish := a.operations.startReading(ctx, "restore", &entry)
 	report, err := a.opt.Volumes.Restore(ctx, entry, r.AllowLoss)
 	finish(err)
@@ -116,6 +119,9 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 			if local, stale := a.staleCopy(ctx, v); stale {
 				out = append(out, api.RestoreVolume{From: url, Volume: local.UUID, As: local.Name})
 			}
+			continue
+		}
+		if disk, _ := volumelog.ReadDisk(ctx, bucket, v.ID); disk.Incomplete { // its restore reports an error
 			continue
 		}
 		name := cmp.Or(v.Name, "unnamed")

@@ -15,7 +15,7 @@ import (
 func (a *Service) existingVolume(r api.CreateVolume, want catalog.Volume) (uuid.UUID, error) {
 	s := a.opt.Catalog.State()
 	has := s.Volume(r.Name)
-	if has == nil || has.Deleting != nil {
+	if has == nil || has.Deleting != nil || has.Importing() {
 		return uuid.Nil, conflict("volume %s is being created or deleted: retry", r.Name).Because(api.ReasonInProgress)
 	}
 	var differs string

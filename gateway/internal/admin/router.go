@@ -38,8 +38,9 @@ func (r router) Orphaned(name string) bool {
 }
 
 func (r router) Complete(v api.Volume) api.Volume {
-	if id, err := uuid.Parse(v.UUID); err == nil {
-		v.NAA, v.Labels = volume.NAA(id), r.a.opt.Catalog.State().Labels[id]
+	state := r.a.opt.Catalog.State()
+	if entry, err := find(&state, v.UUID); err == nil {
+		v.NAA, v.Labels = volume.NAA(entry), state.Labels[entry.ID]
 	}
 	return v
 }

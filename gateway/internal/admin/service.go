@@ -5,6 +5,7 @@ package admin
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -79,6 +80,7 @@ type Service struct {
 	entering   sync.Mutex // one "cluster init" or "cluster join" at a time
 	overview   overviewCache
 	operations operations
+	spooling   atomic.Int64 // bytes of the qcow2 images being received
 }
 
 var _ api.Service = (*Service)(nil)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/iscsi"
 )
@@ -42,12 +43,17 @@ func checkLUN(number int) error {
 }
 
 // mapLUN maps a volume at a target of the catalogue, at the lowest free number if none is given.
-func mapLUN(s *catalog.State, target string, id uuid.UUID, number *int) (catalog.LUN, error) {
+func mapLUN(s *catalog.State, target string, lun catalog.LUN, number *int) (catalog.LUN, error) {
 	t, err := findTarget(s, target)
 	if err != nil {
 		return catalog.LUN{}, err
 	}
-	lun := catalog.LUN{Volume: id}
+	if err := checkImported(s.VolumeByID(lun.Volume)); err != nil {
+		return catalog.LUN{}, err
+	}
+	if err := s.RequireFinalized("read-only LUNs"); err != nil && lun.ReadOnly {
+		return catalog.LUN{}, member.Explain(err)
+	}
 	if number == nil {
 		free, ok := t.FreeLUN()
 		if !ok {
@@ -64,7 +70,7 @@ func mapLUN(s *catalog.State, target string, id uuid.UUID, number *int) (catalog
 		return catalog.LUN{}, conflict("LUN %d of target %s is in use: choose another, or leave --lun out", lun.Number, t.Name).Because(api.ReasonLUNInUse)
 	}
 	for _, other := range t.LUNs {
-		if other.Volume == id {
+		if other.Volume == lun.Volume {
 			return catalog.LUN{}, conflict("the volume is mapped at target %s already, as LUN %d", t.Name, other.Number).Because(api.ReasonAlreadyMapped)
 		}
 	}
@@ -86,7 +92,7 @@ func (a *Service) describeTarget(s *catalog.State, t *catalog.Target, sessions i
 }
 
 func describeLUN(s *catalog.State, lun catalog.LUN) api.LUN {
-	out := api.LUN{Number: lun.Number, UUID: lun.Volume.String()}
+	out := api.LUN{Number: lun.Number, UUID: lun.Volume.String(), ReadOnly: lun.ReadOnly}
 	if v := s.VolumeByID(lun.Volume); v != nil {
 		out.Volume = v.Name
 	}
@@ -159,11 +165,11 @@ func (a *Service) MapLUN(ctx context.Context, target string, r api.MapLUN) (api.
 		if entry.Deleting != nil {
 			return conflict("volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
 		}
-		if has := existingLUN(s, target, entry.ID, r.LUN); has != nil && api.IsIdempotent(ctx) {
+		if has := existingLUN(s, target, entry.ID, r.LUN); has != nil && has.ReadOnly == r.ReadOnly && api.IsIdempotent(ctx) {
 			lun = *has
 			return nil
 		}
-		lun, err = mapLUN(s, target, entry.ID, r.LUN)
+		lun, err = mapLUN(s, target, catalog.LUN{Volume: entry.ID, ReadOnly: r.ReadOnly}, r.LUN)
 		return err
 	})
 	if err != nil {

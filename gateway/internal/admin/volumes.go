@@ -133,7 +133,7 @@ func addMapping(s *catalog.State, id uuid.UUID, target string, lun *int) error {
 			return err
 		}
 	}
-	_, err = mapLUN(s, target, id, lun)
+	_, err = mapLUN(s, target, catalog.LUN{Volume: id}, lun)
 	return err
 }
 
@@ -183,6 +183,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	draft := *v.Entry()
 	err = change(&draft)
 	if err == nil {
+		err = a.checkLimits(&draft, r)
+	}
+	if err == nil {
 		err = a.changeCache(ctx, v, r)
 	}
 	if err == nil && r.SizeBytes != nil {
@@ -191,6 +194,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	if err == nil && (r.Ack != nil || r.Flush != nil || r.OnUnmet != nil || r.DirtyBudgetBytes != nil) {
 		err = v.ChangePolicy(change)
 	}
+	if err == nil && r.ChangesLimits() {
+		err = v.ChangeLimits(r)
+	}
 	if errors.Is(err, cache.ErrStandby) {
 		err = fmt.Errorf("cannot change volume %s: %w", v.Name(), explainStandby(v, err))
 	}
@@ -198,6 +204,13 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 		return api.Volume{}, err
 	}
 	return a.describe(v), nil
+}
+
+func (a *Service) checkLimits(entry *catalog.Volume, r api.ChangeVolume) error {
+	if _, err := volume.ChangedLimits(entry.Limits, r); err != nil || !r.ChangesLimits() {
+		return err
+	}
+	return a.requireFinalized("IOPS and bandwidth limits")
 }
 
 // RenameVolume implements api.Renamer.

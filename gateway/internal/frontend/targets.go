@@ -84,6 +84,32 @@ func (f *Frontend) Targets(_ context.Context, initiator string) []string {
 	return names
 }
 
+// CopyPeers implements scsi.Peers. Anyone can claim an initiator name, so a target that requires
+// CHAP counts only if the session's own target requires the same credentials.
+func (f *Frontend) CopyPeers(n scsi.Nexus) (peers []*scsi.Inventory) {
+	names := f.Targets(context.Background(), n.InitiatorName)
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	proved := f.targets[n.TargetName].chap(n.InitiatorName)
+	for _, name := range names {
+		t := f.targets[name]
+		if required := t.chap(n.InitiatorName); t != nil && name != n.TargetName && (required == nil || required.Equal(proved)) {
+			peers = append(peers, t.inventory)
+		}
+	}
+	return peers
+}
+
+// chap returns the credentials that an initiator needs, or nil. t may be nil.
+func (t *target) chap(initiator string) *catalog.CHAP {
+	if t != nil {
+		if acl := t.entry.ACL(initiator); acl != nil {
+			return acl.CHAP
+		}
+	}
+	return nil
+}
+
 // Publish applies the targets of a catalogue. Initiators learn of a changed LUN map by a unit
 // attention, and those that lose access are logged out.
 func (f *Frontend) Publish(state catalog.State, unitOf func(uuid.UUID) *scsi.LogicalUnit) {
@@ -95,6 +121,7 @@ func (f *Frontend) Publish(state catalog.State, unitOf func(uuid.UUID) *scsi.Log
 		t := removed[entry.Name]
 		if t == nil {
 			t = &target{inventory: scsi.NewInventory()}
+			t.inventory.SetPeers(f)
 		}
 		delete(removed, entry.Name)
 		f.revokeLocked(&t.entry, &entry)
@@ -109,14 +136,14 @@ func (f *Frontend) Publish(state catalog.State, unitOf func(uuid.UUID) *scsi.Log
 
 // remapLocked makes an inventory hold exactly the given LUNs.
 func (f *Frontend) remapLocked(t *target, want []catalog.LUN, unitOf func(uuid.UUID) *scsi.LogicalUnit) {
-	units := map[uint16]*scsi.LogicalUnit{}
+	units := map[uint16]scsi.LUN{}
 	for _, lun := range want {
 		if unit := unitOf(lun.Volume); unit != nil {
-			units[lun.Number] = unit
+			units[lun.Number] = scsi.LUN{Number: lun.Number, Unit: unit, ReadOnly: lun.ReadOnly}
 		}
 	}
 	for _, lun := range t.inventory.LUNs() {
-		if units[lun.Number] == lun.Unit {
+		if units[lun.Number] == lun {
 			delete(units, lun.Number)
 			continue
 		}
@@ -124,8 +151,12 @@ func (f *Frontend) remapLocked(t *target, want []catalog.LUN, unitOf func(uuid.U
 			f.log.Error("LUN was not unmapped", "target", t.entry.Name, "lun", lun.Number, "err", err)
 		}
 	}
-	for number, unit := range units {
-		if err := t.inventory.Map(number, unit); err != nil {
+	for number, lun := range units {
+		add := t.inventory.Map
+		if lun.ReadOnly {
+			add = t.inventory.MapReadOnly
+		}
+		if err := add(number, lun.Unit); err != nil {
 			f.log.Error("LUN was not mapped", "target", t.entry.Name, "lun", number, "err", err)
 		}
 	}

@@ -1,16 +1,20 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // addEntry lists a volume, unless its name or UUID is taken.
@@ -76,6 +80,7 @@ func (s *Set) Create(entry catalog.Volume, also func(*catalog.State) error) erro
 // Restore fences a volume's former owner, loads its map from the bucket, and lists it. The
 // reconciler then opens it. Size, block size and policy come from the bucket. A restore that is
 // interrupted before the commit leaves the volume whole in the bucket, and can be repeated.
+// An Identity in the entry replaces the one in the bucket.
 func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool) (report cache.RestoreReport, err error) {
 	release, err := s.reserve(entry)
 	if err != nil {
@@ -89,6 +94,10 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	if err != nil {
 		return report, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
+	renewed := entry.Identity != uuid.Nil
+	if err := s.readDisk(ctx, config.Bucket, &entry); err != nil {
+		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
+	}
 	engine := s.opt.Engine
 	_, report, err = engine.RestoreWith(ctx, config, cache.RestoreOptions{AllowLoss: allowLoss, Clustered: s.opt.Ownership.Replicated()})
 	if errors.Is(err, objectstore.ErrCorrupt) && !allowLoss {
@@ -100,6 +109,9 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	reached("restore: loaded")
 	entry.SizeBytes, entry.BlockSize, entry.Policy = report.SizeBytes, report.BlockSize, report.Policy
 	epoch, err := engine.Detach(ctx, entry.ID)
+	if err == nil && renewed {
+		err = volumelog.PutDisk(ctx, config.Bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
+	}
 	if err == nil {
 		reached("restore: detached")
 		err = s.opt.Ownership.Import(entry, epoch)
@@ -114,6 +126,26 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	s.announceRestore(entry, report)
 	s.Reconcile()
 	return report, nil
+}
+
+// readDisk refuses an unfinished import, and gives an entry without an identity the stored one.
+func (s *Set) readDisk(ctx context.Context, bucket objectstore.Bucket, entry *catalog.Volume) error {
+	disk, err := volumelog.ReadDisk(ctx, bucket, entry.ID)
+	switch corrupt := errors.Is(err, objectstore.ErrCorrupt); {
+	case corrupt && entry.Identity == uuid.Nil:
+		return fmt.Errorf("%w: put an intact copy of the object back, or use --new-identity", err)
+	case err != nil && !corrupt:
+		return err
+	case disk.Incomplete:
+		return api.Errorf(api.CodeConflict, "its import did not finish: import the image again")
+	}
+	if entry.Identity = cmp.Or(entry.Identity, disk.Identity); entry.Identity != uuid.Nil {
+		state := s.opt.Catalog.State()
+		if err := state.RequireFinalized("a volume with a new identity"); err != nil {
+			return api.Errorf(api.CodeConflict, "%w", err).Because(api.ReasonUpgradeIncomplete)
+		}
+	}
+	return nil
 }
 
 // admit refuses a restore that could not be committed, before anything is fenced. It waits until

@@ -103,7 +103,7 @@ func (v *Volume) mark(state *catalog.State, d *deletion) error {
 		return api.Errorf(api.CodeConflict, "volume %s is mapped: isergate lun unmap %s %d", entry.Name, at[0].Target, at[0].LUN).Because(api.ReasonVolumeMapped)
 	}
 	d.begun = entry.Deleting != nil && entry.Deleting.Purge
-	entry.Deleting = &catalog.Deletion{Purge: d.request.Purge || d.begun}
+	entry.Deleting = &catalog.Deletion{Purge: d.request.Purge || d.begun || entry.Importing()}
 	return nil
 }
 

@@ -1,12 +1,11 @@
 package volume
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"strings"
 	"time"
-
-	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
@@ -52,6 +51,9 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	if s.State == cache.StateFenced {
 		out.Reason += ": " + takeBack(state, entry)
 	}
+	if entry.Importing() && s.State == cache.StateAvailable {
+		out.State, out.Reason = StateImporting, fmt.Sprintf("node %.8s is receiving the image", entry.Importer)
+	}
 	if entry.Deleting != nil {
 		out.State = StateDeleting
 		v.mu.Lock()
@@ -60,17 +62,22 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		}
 		v.mu.Unlock()
 	}
-	out.NAA, out.Labels = NAA(v.ID), maps.Clone(state.Labels[v.ID])
+	out.Limits, out.ThrottledSeconds = APILimits(entry.Limits), v.Unit.Throttled().Seconds()
+	out.NAA, out.Labels = NAA(entry), maps.Clone(state.Labels[v.ID])
 	out.Cache = v.describeCache(entry)
 	v.Copy.Describe(&out)
 	for _, m := range state.MappedAt(v.ID) {
-		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN})
+		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN, ReadOnly: state.Target(m.Target).LUN(m.LUN).ReadOnly})
 	}
 	return out
 }
 
 // NAA returns the SCSI identifier of a volume in hexadecimal.
-func NAA(id uuid.UUID) string { return fmt.Sprintf("%x", scsi.Identity{UUID: id}.NAA()) }
+func NAA(entry *catalog.Volume) string { return fmt.Sprintf("%x", identity(entry).NAA()) }
+
+func identity(entry *catalog.Volume) scsi.Identity {
+	return scsi.Identity{UUID: cmp.Or(entry.Identity, entry.ID)}
+}
 
 // takeBack says how a volume that is fenced here is taken back.
 func takeBack(s *catalog.State, entry *catalog.Volume) string {

@@ -161,7 +161,7 @@ func (v *Volume) step(ctx context.Context) (err error) {
 	if d := v.nextDeletion(ctx); d != nil {
 		return v.runDeletion(d)
 	}
-	return errors.Join(err, v.applyPin())
+	return errors.Join(err, v.applyPin(), v.abandonImport())
 }
 
 // open has the engine hold the volume. A volume that fails to open stays listed with the reason.

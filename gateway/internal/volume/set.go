@@ -51,6 +51,7 @@ type Set struct {
 	workers sync.WaitGroup
 
 	reconciling sync.Mutex // one Reconcile at a time
+	importing   sync.Map   // the UUIDs of the imports that this process runs
 
 	mu      sync.RWMutex // guards what follows
 	volumes map[uuid.UUID]*Volume

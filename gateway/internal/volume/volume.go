@@ -62,14 +62,16 @@ func (s *Set) newVolume(entry catalog.Volume) (*Volume, error) {
 	v.Copy = s.opt.Ownership.Bind(v)
 	options := scsi.Options{
 		Medium:       v.Medium(),
-		Identity:     scsi.Identity{UUID: entry.ID, Serial: entry.ID.String()},
+		Identity:     identity(&entry),
 		Reservations: v,
 		CacheTracker: v.WriteCache,
 		Logger:       s.opt.Logger.With("volume", entry.Name),
 	}
 	v.Copy.Paths(&options)
 	var err error
-	v.Unit, err = scsi.NewLogicalUnit(options)
+	if v.Unit, err = scsi.NewLogicalUnit(options); err == nil {
+		v.Unit.SetLimits(scsi.Limits(entry.Limits))
+	}
 	return v, err
 }
 
@@ -83,6 +85,8 @@ func (v *Volume) setEntry(entry catalog.Volume) {
 		v.stats.Store(v.set.stats.of(entry.Name))
 	}
 	v.grow(entry.SizeBytes)
+	v.Unit.SetUUID(identity(&entry).UUID) // a node that was cut off may miss a deletion and a restore
+	v.Unit.SetLimits(scsi.Limits(entry.Limits))
 }
 
 // Name returns the volume's name.

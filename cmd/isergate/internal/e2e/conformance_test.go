@@ -32,16 +32,14 @@ const (
 
 func (o outcome) String() string { return [...]string{"fail", "skip", "pass"}[o] }
 
-// skippedSuites are the suites all of whose tests are skipped on every LUN, and why.
+// skippedSuites are the suites all of whose tests are skipped, unless a LUN is made for them, and why.
 var skippedSuites = map[string]string{
-	"ExtendedCopy":       "EXTENDED COPY is later",
-	"ReceiveCopyResults": "EXTENDED COPY is later",
-	"Sanitize":           "SANITIZE is not implemented",
-	"WriteAtomic16":      "WRITE ATOMIC is not implemented",
-	"NoMedia":            "volumes are not removable",
-	"PreventAllow":       "volumes are not removable",
-	"StartStopUnit":      "volumes are not removable",
-	"ReadOnly":           "volumes are not write-protected",
+	"Sanitize":      "SANITIZE is not implemented",
+	"WriteAtomic16": "WRITE ATOMIC is not implemented",
+	"NoMedia":       "volumes are not removable",
+	"PreventAllow":  "volumes are not removable",
+	"StartStopUnit": "volumes are not removable",
+	"ReadOnly":      "the LUN is writable",
 }
 
 // exception is a test that does not pass on a kind of LUN.
@@ -88,6 +86,7 @@ const (
 type lunKind struct {
 	name   string
 	volume []string // flags of volume create
+	lun    []string // flags of lun map
 	acl    []string // flags of acl add
 	env    []string
 	suites string // only suites whose name begins so
@@ -103,6 +102,7 @@ func lunKinds(dir string) []lunKind {
 		{name: "512e", volume: []string{"--size", "512MiB", "--block-size", "512"}, except: []map[string]exception{on512e}},
 		{name: "4Kn", volume: []string{"--size", "1GiB", "--block-size", "4096"}, except: []map[string]exception{on4Kn}},
 		{name: "512e, write cache", volume: []string{"--size", "512MiB", "--ack", "memory", "--flush", "local"}, except: []map[string]exception{on512e}},
+		{name: "read-only", volume: []string{"--size", "512MiB"}, lun: []string{"--read-only"}, suites: "ReadOnly"},
 		{name: "CHAP", volume: []string{"--size", "512MiB"}, suites: "iSCSI", acl: chap, env: env},
 		{name: "mutual CHAP", volume: []string{"--size", "512MiB"}, suites: "iSCSI", acl: mutual,
 			env: append(slices.Clone(env), "LIBISCSI_CHAP_TARGET_USERNAME=m", "LIBISCSI_CHAP_TARGET_PASSWORD=reverse-secret-2")},
@@ -137,7 +137,9 @@ func TestConformance(t *testing.T) {
 	t.Run("LUN", func(t *testing.T) {
 		for i, k := range kinds {
 			iqn := fmt.Sprintf("%s-%d", target, i)
-			g.run(append([]string{"volume", "create", fmt.Sprintf("v%d", i), "--target", iqn}, k.volume...)...)
+			g.run(append([]string{"volume", "create", fmt.Sprintf("v%d", i)}, k.volume...)...)
+			g.run("target", "create", iqn)
+			g.run(append([]string{"lun", "map", iqn, fmt.Sprintf("v%d", i)}, k.lun...)...)
 			for _, name := range []string{toolName, toolName2} {
 				g.run(append([]string{"acl", "add", iqn, name}, k.acl...)...)
 			}
@@ -206,7 +208,7 @@ func tally(names []string, results map[string]outcome) string {
 func (k *lunKind) judge(t *testing.T, name string, got outcome, body string) {
 	want := exception{outcome: passed}
 	suite, _, _ := strings.Cut(name, ".")
-	if reason, ok := skippedSuites[suite]; ok {
+	if reason, ok := skippedSuites[suite]; ok && suite != k.suites {
 		want = exception{skipped, reason}
 	}
 	for _, list := range append(k.except, toolBugs) {

@@ -126,6 +126,8 @@ func TestLinux(t *testing.T) {
 	l.step("depth", "tcp", false, (*linux).depth)
 	l.step("depth", "iser", true, (*linux).depth)
 	l.step("switches", "iser", true, (*linux).switches)
+	l.step("copy offload", "tcp", false, (*linux).copyOffload)
+	l.step("copy offload", "iser", true, (*linux).copyOffload)
 	l.calm()
 	l.step("reservations", "both", true, (*linux).reservations)
 	l.step("printed commands", "tcp", true, (*linux).printedCommands)

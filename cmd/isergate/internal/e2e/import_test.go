@@ -1,0 +1,176 @@
+package e2e
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestImportAndExport(t *testing.T) {
+	t.Parallel()
+	need(t, "qemu-img", "qemu-io")
+	g := newGateway(t, "--open").start()
+	image, out := g.dir+"/disk.qcow2", g.dir+"/out.raw"
+	must(t, "qemu-img", "create", "-f", "qcow2", image, "100G")
+	must(t, "qemu-io", "-c", "write -P 1 512 3M", "-c", "write -P 2 99G 5k", image)
+	content, err := os.ReadFile(image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.run("volume", "import", image, "cli", "--target", target)
+	if status, reply := g.callAPI("PUT", "/v1/volumes/api/image?block_size=4096", string(content)); status != 200 {
+		t.Fatal(reply)
+	}
+	for _, name := range []string{"cli", "api"} {
+		g.run("volume", "export", name, out, "--force")
+		must(t, "qemu-img", "compare", image, out)
+		if info, _ := os.Stat(out); info.Sys().(*syscall.Stat_t).Blocks*512 > 4<<20 || g.show(name).ObjectBytes > 4<<20 {
+			t.Errorf("%s or its export is not sparse", name)
+		}
+	}
+	g.run("volume", "import", g.putFile("odd", "short"), "odd")
+	if _, got := g.callAPI("GET", "/v1/volumes/odd/image", ""); got != "short"+strings.Repeat("\x00", 1<<20-5) || got != g.run("volume", "export", "odd", "-") {
+		t.Errorf("a short image became %d bytes: %.20q", len(got), got)
+	}
+
+	g.fails(exitFailed, "--force", "volume", "export", "cli", out)
+	g.fails(exitFailed, "already exists", "volume", "import", image, "cli")
+	g.fails(exitFailed, "in use", "volume", "import", image, "new", "--target", target, "--lun", "0")
+	g.fails(exitUsage, "at least that size", "volume", "import", image, "new", "--size", "1G")
+	if r := g.try("volume", "import", g.putFile("cut", string(content[:2<<20])), "new"); r.code != exitUsage || !strings.Contains(r.stderr, "truncated") {
+		t.Errorf("a truncated image: %+v", r)
+	}
+	g.awaitGone("new")
+	must(t, "qemu-img", "create", "-f", "qcow2", "-b", image, "-F", "qcow2", out)
+	content, _ = os.ReadFile(out)
+	if status, reply := g.callAPI("PUT", "/v1/volumes/new/image", string(content)); status != 400 || !strings.Contains(reply, "backing file") {
+		t.Errorf("an overlay: %d %s", status, reply)
+	}
+}
+
+func (g *gatewayProcess) awaitGone(volume string) {
+	g.t.Helper()
+	g.until("the volume is deleted", func() error {
+		if status, reply := g.callAPI("GET", "/v1/volumes/"+volume, ""); status != 404 {
+			return errors.New(reply)
+		}
+		return nil
+	})
+}
+
+var halfImage = bytes.Repeat([]byte("half"), 1<<19)
+
+// importHalf returns when the first half of the volume "v" is in the bucket.
+func (g *gatewayProcess) importHalf() (rest *io.PipeWriter, done <-chan error) {
+	g.t.Helper()
+	client, err := api.NewClient(g.api(), api.ClientOptions{})
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	r, w := io.Pipe()
+	g.t.Cleanup(func() { _ = w.Close() })
+	result := make(chan error, 1)
+	go func() {
+		request := api.ImportImage{Volume: api.CreateVolume{Name: "v", Target: target}, Length: 2 * int64(len(halfImage))}
+		_, err := client.ImportImage(g.t.Context(), request, io.MultiReader(bytes.NewReader(halfImage), r))
+		result <- err
+	}()
+	g.until("data is in the bucket", func() error {
+		if len(result) > 0 {
+			g.t.Fatal(<-result)
+		}
+		if v, err := client.Volume(g.t.Context(), "v"); v.State != "importing" || v.Watermarks.Object.LSN == 0 {
+			return fmt.Errorf("%+v: %v", v, err)
+		}
+		return nil
+	})
+	return w, result
+}
+
+func TestInterruptedImport(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, func(t *testing.T, g, other *gatewayProcess, clustered bool) {
+		g.run("target", "create", target)
+		rest, _ := g.importHalf()
+		g.fails(exitFailed, "being imported", "lun", "map", target, "v")
+		g.fails(exitFailed, "being imported", "volume", "export", "v", "-")
+		_ = rest.Close()
+		g.awaitGone("v")
+
+		g.importHalf()
+		g.kill()
+		if r := other.try("volume", "restore", "--from", g.bucket(), "--volume", "v"); !strings.Contains(r.stderr, "import did not finish") {
+			t.Errorf("restore of half an image: %+v", r)
+		}
+		g.start().awaitGone("v")
+
+		rest, done := g.importHalf()
+		if clustered { // the import follows the volume to another owner
+			node := g.status().Node
+			g.callAPI("PATCH", "/v1/cluster/nodes/"+node, `{"state":"draining"}`)
+			g.until("the volume moves", func() error {
+				if g.show("v").Owner == node {
+					return errors.New("not yet")
+				}
+				return nil
+			})
+		}
+		_, _ = rest.Write(halfImage)
+		_ = rest.Close()
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+		here := g.run("volume", "export", "v", "-")
+		other.run("volume", "restore", "--from", g.bucket(), "--all")
+		if want := strings.Repeat(string(halfImage), 2); here != want || other.run("volume", "export", "v", "-") != want {
+			t.Error("the volume differs from the image")
+		}
+	})
+}
+
+func TestRestoreWithNewIdentity(t *testing.T) {
+	t.Parallel()
+	need(t, "iscsi-inq")
+	inBothModes(t, func(t *testing.T, g, original *gatewayProcess, _ bool) {
+		identity := func(g *gatewayProcess) [2]string {
+			page, err := g.openLUN(target, 0, "").InquiryPage(t.Context(), 0x83)
+			naa := g.show("v").NAA
+			if !strings.Contains(fmt.Sprintf("%x", page), naa) {
+				t.Errorf("page 83h lacks %s: %v", naa, err)
+			}
+			return [2]string{naa, must(t, "iscsi-inq", "-e", "1", "-c", "128", g.url(target, 0))}
+		}
+		original.run("volume", "import", original.putFile("image", "data"), "v")
+		original.run("target", "create", target)
+		original.run("lun", "map", target, "v", "--read-only")
+		original.run("volume", "set", "v", "--max-iops", "500", "--burst", "1m")
+		settings, copied := original.putFile("site.json", original.run("config", "export")), filepath.Join(g.dir, "copy")
+		must(t, "cp", "-a", strings.TrimPrefix(original.bucket(), "file://"), copied)
+		restore := func(g *gatewayProcess, flags ...string) [2]string {
+			g.run(append([]string{"volume", "restore", "--from", "file://" + copied, "--all"}, flags...)...)
+			g.run("config", "import", settings)
+			if v := g.show("v"); !v.Mappings[0].ReadOnly || v.Limits != (api.Limits{MaxIOPS: 500, BurstSeconds: 60}) {
+				t.Errorf("the settings were not imported: %+v", v)
+			}
+			return identity(g)
+		}
+		was, renewed := identity(original), restore(g, "--new-identity")
+		if was[0] == renewed[0] || was[1] == renewed[1] {
+			t.Errorf("the copy has the identity %q of %q", renewed, was)
+		}
+		third := newGateway(t, "--open").start()
+		restore(third)
+		third.kill()
+		if got := identity(third.start()); got != renewed {
+			t.Errorf("after another restore and a restart: %q, want %q", got, renewed)
+		}
+	})
+}

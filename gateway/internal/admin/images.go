@@ -1,0 +1,209 @@
+package admin
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/diskimage"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+const (
+	importDepth = 8        // writes in flight
+	importGrain = 64 << 10 // smaller holes would fragment the map
+)
+
+var _ api.ImageService = (*Service)(nil)
+
+// ImportImage implements api.ImageService.
+func (a *Service) ImportImage(ctx context.Context, r api.ImportImage, image io.Reader) (_ api.Volume, err error) {
+	defer func() {
+		if errors.Is(err, diskimage.ErrInvalid) || errors.Is(err, diskimage.ErrInterrupted) {
+			err = invalid("%w", err)
+		}
+	}()
+	if err := a.requireFinalized("image import"); err != nil {
+		return api.Volume{}, err
+	}
+	source, err := a.openImage(r, image)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	if file, ok := source.(io.Closer); ok {
+		defer file.Close()
+	}
+	create, size := r.Volume, source.Size()
+	block := int64(max(create.BlockSize, 512))
+	if create.SizeBytes = cmp.Or(create.SizeBytes, max((size+block-1)/block*block, catalog.MinVolumeBytes)); create.SizeBytes < size {
+		return api.Volume{}, invalid("the image holds a disk of %s: choose at least that size", units.Size(size))
+	}
+	entry, err := a.newEntry(create)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	source, finish := a.trackImage("import", &entry, source)
+	err = a.opt.Volumes.Import(ctx, entry, func() error { return a.fill(ctx, entry.ID.String(), source, image) },
+		func(s *catalog.State) error { return addMapping(s, entry.ID, create.Target, create.LUN) })
+	finish(err)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	return a.awaitServed(ctx, entry.ID)
+}
+
+func (a *Service) openImage(r api.ImportImage, image io.Reader) (_ diskimage.Source, err error) {
+	if r.Format == diskimage.Sparse {
+		return diskimage.ReadSparse(image)
+	}
+	if r.Length <= 0 {
+		return nil, invalid("the image is empty, or the request has no Content-Length")
+	}
+	buffered := bufio.NewReader(image)
+	if r.Format == "" {
+		head, _ := buffered.Peek(diskimage.ProbeBytes) // a later read fails again
+		if r.Format, err = diskimage.Detect(head); err != nil {
+			return nil, err
+		}
+	}
+	switch r.Format {
+	case diskimage.Raw:
+		return diskimage.ReadRaw(buffered, r.Length), nil
+	case diskimage.Qcow2:
+		return a.spool(buffered, r.Length)
+	}
+	return nil, invalid("unknown format %q: use raw, qcow2 or sparse", r.Format)
+}
+
+// spool keeps a qcow2 image, which cannot be read in order, in a file without a name.
+func (a *Service) spool(image io.Reader, length int64) (diskimage.Source, error) {
+	defer a.spooling.Add(-length)
+	wanted := a.spooling.Add(length)
+	var fs unix.Statfs_t
+	if err := unix.Statfs(a.opt.Config.DataDir, &fs); err != nil {
+		return nil, err
+	}
+	if uint64(wanted) > fs.Bavail*uint64(fs.Bsize)/2 {
+		return nil, conflict(`the image needs more than half of the data directory's free space: use "isergate volume import", which needs none`).Because(api.ReasonLimitReached)
+	}
+	f, err := os.CreateTemp(a.opt.Config.DataDir, "image-")
+	if err != nil {
+		return nil, err
+	}
+	if err = os.Remove(f.Name()); err == nil {
+		_, err = io.CopyN(f, image, length)
+	}
+	if err != nil {
+		_ = f.Close()
+		return nil, fmt.Errorf("cannot receive the image: %w", err)
+	}
+	return diskimage.Open(f, diskimage.Options{Format: diskimage.Qcow2})
+}
+
+// fill writes a disk, read from a request's body, to a new volume and waits for its upload.
+func (a *Service) fill(ctx context.Context, id string, source diskimage.Source, body io.Reader) error {
+	owner := &ownerLink{a: a, volume: id}
+	defer owner.close()
+	generationAt := func(level string) (generation uint64, err error) {
+		err = owner.do(ctx, func(s chunkOwner) error {
+			v, err := s.WaitVolume(ctx, id, api.WaitVolume{Level: level})
+			generation = v.Generation
+			return err
+		})
+		return generation, err
+	}
+	before, err := generationAt("object")
+	if err != nil {
+		return err
+	}
+	writes, writing := errgroup.WithContext(ctx)
+	writes.SetLimit(importDepth)
+	err = diskimage.Each(writing, source, func(c diskimage.Chunk) error {
+		for part := range c.NonZero(importGrain) {
+			writes.Go(func() error {
+				return owner.do(writing, func(s chunkOwner) error { return s.WriteChunk(writing, id, part) })
+			})
+		}
+		return nil
+	})
+	if err = cmp.Or(err, writes.Wait()); err != nil {
+		return err
+	}
+	if n, _ := io.CopyN(io.Discard, body, 1); n > 0 { // at its end, ctx begins to notice a lost client
+		return invalid("the request continues after the end of the image")
+	}
+	after, err := generationAt("object")
+	if err == nil && after != before {
+		err = api.Errorf(api.CodeUnavailable, "a failover lost part of the image: import it again")
+	}
+	return err
+}
+
+func (a *Service) trackImage(kind string, v *catalog.Volume, source diskimage.Source) (_ diskimage.Source, finish func(error)) {
+	var done atomic.Int64
+	what := api.Operation{Kind: kind, Volume: v.Name, VolumeUUID: v.ID.String(), Total: source.Size()}
+	return diskimage.WithProgress(source, done.Store), a.operations.start(what, done.Load)
+}
+
+// ExportImage implements api.ImageService.
+func (a *Service) ExportImage(ctx context.Context, name string, read func(diskimage.Source) error) error {
+	if err := a.opt.Volumes.Refresh(); err != nil { // the volume may just have grown
+		return err
+	}
+	v, blocks, stableName, err := a.exportable(name)
+	if err != nil {
+		return err
+	}
+	owner, g := &ownerLink{a: a, volume: v.ID.String()}, blocks.Geometry()
+	defer owner.close()
+	source, finish := a.trackImage("export", v.Entry(), exported{owner, stableName, int64(g.Blocks) * int64(g.BlockSize)})
+	err = read(source)
+	finish(err)
+	return err
+}
+
+// exportable resolves what an export names, and returns a name for it that survives a rename. Only
+// the owner reads the blocks; other nodes use their geometry.
+func (a *Service) exportable(name string) (v *volume.Volume, _ volume.Blocks, stableName string, err error) {
+	if v, err = a.volumeByName(name); err != nil {
+		return nil, nil, "", err
+	}
+	return v, v.Medium(), v.ID.String(), checkImported(v.Entry())
+}
+
+// checkImported refuses to use the content of a volume before its import has finished.
+func checkImported(entry *catalog.Volume) error {
+	if entry.Importing() {
+		return conflict("volume %s is still being imported: wait for that, or delete it", entry.Name).Because(api.ReasonInProgress)
+	}
+	return nil
+}
+
+type exported struct {
+	owner *ownerLink
+	name  string
+	size  int64
+}
+
+func (e exported) Size() int64 { return e.size }
+
+func (e exported) Next(ctx context.Context, off int64) (c diskimage.Chunk, err error) {
+	err = e.owner.do(ctx, func(s chunkOwner) error {
+		c, err = s.ReadChunk(ctx, e.name, off)
+		return err
+	})
+	c.Offset = min(c.Offset, e.size) // the volume may grow meanwhile
+	c.Data = c.Data[:min(int64(len(c.Data)), e.size-c.Offset)]
+	return c, err
+}

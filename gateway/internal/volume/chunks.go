@@ -1,0 +1,70 @@
+package volume
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/diskimage"
+	"github.com/isergate/isergate/iser/scsi"
+)
+
+// Blocks is the part of scsi.Medium that an export reads.
+type Blocks interface {
+	Geometry() scsi.Geometry
+	Mapped(ctx context.Context, lba, max uint64) (mapped bool, blocks uint64, err error)
+	Read(ctx context.Context, e scsi.Extent) (scsi.Borrowed, error)
+}
+
+// ReadChunk is diskimage.Source.Next.
+func ReadChunk(ctx context.Context, from Blocks, off int64) (diskimage.Chunk, error) {
+	g := from.Geometry()
+	block := uint64(g.BlockSize)
+	lba := uint64(off) / block
+	if lba >= g.Blocks || off%diskimage.Alignment != 0 {
+		return diskimage.Chunk{}, api.Errorf(api.CodeInvalid, "invalid offset %d", off)
+	}
+	mapped, n, err := from.Mapped(ctx, lba, g.Blocks-lba)
+	if hole := int64(n*block) &^ (diskimage.Alignment - 1); err != nil || !mapped && hole > 0 {
+		return diskimage.Chunk{Offset: off + hole}, chunkError(err)
+	}
+	loan, err := from.Read(ctx, scsi.Extent{LBA: lba, Blocks: min(g.Blocks-lba, diskimage.MaxChunk/block)})
+	if err != nil {
+		return diskimage.Chunk{}, chunkError(err)
+	}
+	defer loan.Release()
+	return diskimage.Chunk{Offset: off, Data: bytes.Join(loan.Buffers(), nil)}, nil
+}
+
+// WriteChunk writes a chunk of an import, padded with zeros to whole blocks.
+func (v *Volume) WriteChunk(ctx context.Context, c diskimage.Chunk) error {
+	if !v.Entry().Importing() {
+		return api.Errorf(api.CodeConflict, "volume %s is not being imported", v.Name())
+	}
+	block, n := int64(v.blockSize), int64(len(c.Data))
+	if n == 0 || c.Offset < 0 || c.Offset%block != 0 || c.Offset > v.size.Load()-n {
+		return api.Errorf(api.CodeInvalid, "invalid chunk of %d bytes at offset %d", n, c.Offset)
+	}
+	landing, err := v.Medium().Reserve(ctx, scsi.Extent{LBA: uint64(c.Offset / block), Blocks: uint64((n + block - 1) / block)})
+	if err != nil {
+		return chunkError(err)
+	}
+	for _, b := range landing.Buffers() {
+		copied := copy(b, c.Data)
+		clear(b[copied:])
+		c.Data = c.Data[copied:]
+	}
+	return chunkError(landing.Commit(ctx, false))
+}
+
+// chunkError marks back-pressure with CodeTimeout, and what a failover may cure with CodeUnavailable.
+func chunkError(err error) error {
+	switch {
+	case err == nil, errors.Is(err, scsi.ErrUnreadable), errors.Is(err, scsi.ErrLostWrites):
+		return err
+	case errors.Is(err, scsi.ErrBusy), errors.Is(err, scsi.ErrSpace):
+		return api.Errorf(api.CodeTimeout, "%w", err)
+	}
+	return api.Errorf(api.CodeUnavailable, "%w", err)
+}
