@@ -46,6 +46,8 @@ type State struct {
 	// Damaged lists checkpoints that could not be used; the log replaced them.
 	Damaged []Damage
 	Cut     Cut // objects that were left out because they follow a hole
+	// Snapshots is the table at Position, if the log was read from a checkpoint or from its start.
+	Snapshots *SnapshotTable
 
 	// The losses that RestoreOptions.AllowLoss accepted.
 	Truncated error    // why the log was not read to its end
@@ -167,6 +169,9 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 		Kind: KindOpen, Volume: w.id, Epoch: epoch, Generation: generation, Writer: by,
 		FirstLSN: w.lsn + 1, LastLSN: w.lsn, Time: w.time, Attributes: attributes, Format: w.format,
 	}
+	if w.cloning {
+		h.Snapshots = w.snapshots
+	}
 	key, err := w.replay.Keys.forWriting(ctx, b, w.id)
 	if err != nil {
 		return nil, State{}, err
@@ -200,6 +205,7 @@ func (w *walker) state(epoch, generation uint64) State {
 	return State{
 		Epoch: epoch, Generation: generation, Position: Position{epoch, 1}, LSN: w.lsn, Time: w.time,
 		Attributes: w.attributes, Objects: w.objects, Fences: w.fences, Checkpoint: w.loaded, Damaged: w.damaged, Cut: w.cut,
+		Snapshots: w.snapshots,
 	}
 }
 

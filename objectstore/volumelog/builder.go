@@ -190,7 +190,7 @@ func (b *Builder) Finish(h *Header) ([]byte, error) {
 	} else if h.compress {
 		b.dropZeros()
 	}
-	if h.Features != 0 || len(h.Records) > 0 {
+	if h.Features != 0 || len(h.Records) > 0 || h.Snapshots != nil {
 		h.Format = Format3
 	}
 	h.Extents, h.Sources, h.PayloadBytes, h.FrameLengths = b.extents, b.sources, uint64(b.used), nil

@@ -144,6 +144,11 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 			return badCopyf("it holds a different history: %s is not the object that was uploaded", LogKey(id, last))
 		}
 	}
+	if damaged, err := w.checkSnapshots(ctx, needed); err != nil {
+		return err
+	} else if len(damaged) > 0 {
+		return damaged[0].Err
+	}
 	for _, p := range u.Ahead {
 		needed[p] = true
 	}
@@ -152,18 +157,18 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 		return err
 	}
 	maps.DeleteFunc(needed, func(p Position, _ bool) bool { return marked[p] }) // accepted losses
-	return checkObjects(ctx, b, id, w.ancestors(), slices.Collect(maps.Keys(needed)), depth)
+	return checkObjects(ctx, b, id, w.snapshots, slices.Collect(maps.Keys(needed)), depth)
 }
 
 // checkObjects returns the error of one of the objects that are missing or damaged.
-func checkObjects(ctx context.Context, b objectstore.Bucket, self uuid.UUID, ancestors Ancestors, all []Position, depth Depth) error {
+func checkObjects(ctx context.Context, b objectstore.Bucket, self uuid.UUID, table *SnapshotTable, all []Position, depth Depth) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var workers sync.WaitGroup
 	for share := range slices.Chunk(all, len(all)/fetchWindow+1) {
 		workers.Go(func() {
 			for _, p := range share {
-				id := ancestors.Resolve(self, p.Epoch)
+				id := table.Resolve(self, p.Epoch)
 				info, err := b.Head(ctx, LogKey(id, p))
 				if err == nil && depth == DepthPayloads {
 					_, err = Reader{}.verifyObject(ctx, b, id, p)

@@ -1,10 +1,9 @@
 package volumelog
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
-
-	"github.com/google/uuid"
 )
 
 // The object formats. This package reads and writes both.
@@ -59,22 +58,12 @@ type RecordType uint32
 
 // The types of extension records.
 const (
-	RecordSnapshot       RecordType = 1
-	RecordSnapshotDelete RecordType = 2
-	RecordPin            RecordType = 3
-	RecordUnpin          RecordType = 4
-	RecordRollback       RecordType = 5
-	RecordOrigin         RecordType = 6
-	RecordState          RecordType = 7
+	recordSnapshots RecordType = 1 // a SnapshotTable in JSON
 
 	// RecordOptional is set in the types that a reader may ignore. Any other unknown type is
 	// ErrUnsupported.
 	RecordOptional RecordType = 1 << 31
 )
-
-func (t RecordType) supported() bool {
-	return t >= RecordSnapshot && t <= RecordState || t&RecordOptional != 0
-}
 
 // Record extends a format 3 header or manifest. It is authenticated but never encrypted.
 type Record struct {
@@ -93,11 +82,20 @@ func recordsBytes(records []Record) (n int) {
 
 func validateRecords(records []Record) error {
 	for _, r := range records {
-		if !r.Type.supported() {
+		if r.Type&RecordOptional == 0 {
 			return invalidf("record of type %d", r.Type)
 		}
 	}
 	return nil
+}
+
+// withTable returns the records to encode: the optional ones, after the table if there is one.
+func withTable(records []Record, t *SnapshotTable) []Record {
+	if t == nil {
+		return records
+	}
+	data, _ := json.Marshal(t) // fails only for times beyond the year 9999
+	return append([]Record{{recordSnapshots, data}}, records...)
 }
 
 func appendRecords(b []byte, records []Record) []byte {
@@ -109,51 +107,25 @@ func appendRecords(b []byte, records []Record) []byte {
 	return b
 }
 
-func decodeRecords(b []byte) (records []Record, err error) {
+func decodeRecords(b []byte) (records []Record, table *SnapshotTable, err error) {
 	for len(b) > 0 {
 		if len(b) < recordPrefix || int64(le.Uint32(b[4:])) > int64(len(b)-recordPrefix) {
-			return nil, corruptf("extension record %d is truncated", len(records))
+			return nil, nil, corruptf("extension record %d is truncated", len(records))
 		}
 		t, end := RecordType(le.Uint32(b)), recordPrefix+int(le.Uint32(b[4:]))
-		if !t.supported() {
-			return nil, fmt.Errorf("%w: required record of type %d; upgrade isergate", ErrUnsupported, t)
+		switch {
+		case t&RecordOptional != 0:
+			records = append(records, Record{t, slices.Clone(b[recordPrefix:end])})
+		case t != recordSnapshots:
+			return nil, nil, fmt.Errorf("%w: required record of type %d; upgrade isergate", ErrUnsupported, t)
+		case table != nil || records != nil:
+			return nil, nil, corruptf("the snapshot table is not the first record")
+		default:
+			if err := json.Unmarshal(b[recordPrefix:end], &table); err != nil {
+				return nil, nil, corruptf("snapshot table: %v", err)
+			}
 		}
-		records = append(records, Record{t, slices.Clone(b[recordPrefix:end])})
 		b = b[end:]
 	}
-	return records, nil
-}
-
-// Ancestor is a volume whose objects a clone refers to.
-type Ancestor struct {
-	Volume    uuid.UUID `json:"volume"`
-	LastEpoch uint64    `json:"last_epoch"` // it holds the epochs after its predecessor's, up to this one
-}
-
-// Ancestors lists the ancestors of a clone, oldest first.
-type Ancestors []Ancestor
-
-// Resolve returns the volume that holds the objects of an epoch of the volume self.
-func (a Ancestors) Resolve(self uuid.UUID, epoch uint64) uuid.UUID {
-	for i := range a {
-		if epoch <= a[i].LastEpoch {
-			return a[i].Volume
-		}
-	}
-	return self
-}
-
-func (a Ancestors) contains(id uuid.UUID) bool {
-	return slices.ContainsFunc(a, func(x Ancestor) bool { return x.Volume == id })
-}
-
-// validate checks the ancestors of a volume that has the given epoch itself.
-func (a Ancestors) validate(epoch uint64) error {
-	for _, x := range slices.Backward(a) {
-		if x.Volume == uuid.Nil || x.LastEpoch >= epoch {
-			return invalidf("ancestor %v ends at epoch %d, not before %d", x.Volume, x.LastEpoch, epoch)
-		}
-		epoch = x.LastEpoch
-	}
-	return nil
+	return records, table, nil
 }

@@ -174,6 +174,8 @@ type Header struct {
 	// to sectors that the map still has at Sources[i].
 	Sources []Location
 	Records []Record
+	// Snapshots is the volume's new table, in an object that changes it.
+	Snapshots *SnapshotTable
 
 	contentSum uint64 // see Builder.contentSum
 	signature  signature

@@ -1,5 +1,7 @@
 package volumelog
 
+import "cmp"
+
 // The fields and sections that format 3 adds to a header. doc.go draws them.
 const (
 	storedAt     = 464
@@ -20,7 +22,7 @@ func (h *Header) extentsAt() int {
 
 // encodedBytes returns the shortest length of the encoded header.
 func (h *Header) encodedBytes() int {
-	n := h.extentsAt() + len(h.Extents)*extentBytes + len(h.Sources)*sourceBytes + recordsBytes(h.Records)
+	n := h.extentsAt() + len(h.Extents)*extentBytes + len(h.Sources)*sourceBytes + recordsBytes(withTable(h.Records, h.Snapshots))
 	return (n + HeaderBlock - 1) / HeaderBlock * HeaderBlock
 }
 
@@ -38,7 +40,7 @@ func (h *Header) start() Location {
 
 func (h *Header) validateExtended() error {
 	switch {
-	case h.Format > Format3 || h.Format < Format3 && (h.Features != 0 || len(h.Records) > 0):
+	case h.Format > Format3 || h.Format < Format3 && (h.Features != 0 || len(h.Records) > 0 || h.Snapshots != nil):
 		return invalidf("format %d with features %#x and %d records", h.Format, uint64(h.Features), len(h.Records))
 	case h.encodedBytes() > MaxHeader:
 		return invalidf("header of %d bytes", h.encodedBytes())
@@ -55,7 +57,7 @@ func (h *Header) validateExtended() error {
 			return invalidf("%v extent with LSN %d is relocated from %v", e.Kind, e.LSN, from.Position())
 		}
 	}
-	return validateRecords(h.Records)
+	return cmp.Or(h.Snapshots.validate(h.Position(), h.LastLSN), validateRecords(h.Records))
 }
 
 // encodeExtended adds the format 3 fields and sections to an encoded header.
@@ -64,7 +66,7 @@ func (h *Header) encodeExtended(dst []byte) {
 	le.PutUint64(dst[featuresAt:], uint64(h.Features))
 	copy(dst[macAt:], h.signature.mac[:])
 	le.PutUint32(dst[keyIDAt:], h.KeyID)
-	le.PutUint32(dst[recordBytesAt:], uint32(recordsBytes(h.Records)))
+	le.PutUint32(dst[recordBytesAt:], uint32(recordsBytes(withTable(h.Records, h.Snapshots))))
 	le.PutUint64(dst[storedAt:], h.Stored)
 	le.PutUint64(dst[contentSumAt:], h.contentSum)
 	copy(dst[saltAt:], h.Salt[:])
@@ -78,7 +80,7 @@ func (h *Header) encodeExtended(dst []byte) {
 		b = le.AppendUint32(b, from.Sector)
 		b = le.AppendUint32(b, uint32(from.HeaderBlocks))
 	}
-	appendRecords(b, h.Records)
+	appendRecords(b, withTable(h.Records, h.Snapshots))
 	if h.key != nil {
 		h.signature = h.key.sign(dst)
 	}
@@ -139,7 +141,7 @@ func (h *Header) decodeSections(b []byte, extents int) (rest []byte, err error) 
 	if n > int64(len(rest)) {
 		return nil, corruptf("%d bytes of records in a header of %d", n, len(b))
 	}
-	h.Records, err = decodeRecords(rest[:n])
+	h.Records, h.Snapshots, err = decodeRecords(rest[:n])
 	return rest[n:], err
 }
 

@@ -110,14 +110,11 @@ func (w *walker) cutHere(ctx context.Context) error {
 // missingData returns the objects that the loaded checkpoint refers to and the bucket lacks.
 // Replaying the log does not find them, because they precede the checkpoint.
 func (w *walker) missingData(ctx context.Context) ([]Damage, error) {
-	if w.loaded == nil || len(w.referenced) == 0 {
-		return nil, nil
-	}
 	listed := map[uuid.UUID]bool{}
 	present := map[objectID]bool{}
 	var missing []Damage
 	for p := range w.referenced {
-		id := w.ancestors().Resolve(w.id, p.Epoch)
+		id := w.snapshots.Resolve(w.id, p.Epoch)
 		if !listed[id] {
 			all, err := listPositions(ctx, w.b, logPrefix(id), "", "")
 			if err != nil {
@@ -133,19 +130,11 @@ func (w *walker) missingData(ctx context.Context) ([]Damage, error) {
 		}
 		key := LogKey(id, p)
 		if _, err := w.b.Head(ctx, key); errors.Is(err, objectstore.ErrNotFound) {
-			missing = append(missing, Damage{key, w.gapError("object %s is missing, and checkpoint %v refers to it", key, w.loaded.Position)})
+			missing = append(missing, Damage{key, w.gapError("object %s is missing, and a checkpoint or snapshot refers to it", key)})
 		} else if err != nil {
 			return nil, about("head", key, err)
 		}
 	}
 	slices.SortFunc(missing, func(a, b Damage) int { return strings.Compare(a.Key, b.Key) })
 	return missing, nil
-}
-
-// ancestors returns those of the loaded checkpoint.
-func (w *walker) ancestors() Ancestors {
-	if w.loaded == nil {
-		return nil
-	}
-	return w.loaded.Ancestors
 }

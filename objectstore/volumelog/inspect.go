@@ -38,8 +38,8 @@ type VolumeInfo struct {
 	// Err says why the log could not be read to its end; the numbers are those of what precedes.
 	Err error
 
-	Format        int       // the highest object format read
-	Ancestors     Ancestors // of a clone
+	Format        int            // the highest object format read
+	Snapshots     *SnapshotTable // nil if the volume never had one and is no clone
 	Encrypted     bool
 	MasterKey     string // ID of the master key that unwraps the data key
 	Authenticated bool   // the key was available; otherwise only checksums were checked
@@ -67,8 +67,9 @@ func ListWith(ctx context.Context, b objectstore.Bucket, verify bool, ring *KeyR
 		return nil, err
 	}
 	var all []VolumeInfo
+	verified := map[objectID]bool{}
 	for _, id := range ids {
-		info, err := Reader{Keys: NewKeys(id, ring, false)}.Inspect(ctx, b, id, verify)
+		info, err := Reader{Keys: NewKeys(id, ring, false)}.inspect(ctx, b, id, verify, verified)
 		if errors.Is(err, ErrNoVolume) {
 			continue // purged
 		}
@@ -141,12 +142,16 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 
 // Inspect is like the function Inspect, and authenticates an encrypted volume if it has the key.
 func (r Reader) Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool) (VolumeInfo, error) {
+	return r.inspect(ctx, b, id, verify, map[objectID]bool{})
+}
+
+func (r Reader) inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool, verified map[objectID]bool) (VolumeInfo, error) {
 	v := VolumeInfo{ID: id}
 	b = steady(b)
 	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: !verify}
 	fences := make(map[uint64]uint64)
 	w.onFence = func(p Position) { fences[p.Epoch] = p.Seq }
-	w.referenced = map[Position]bool{}
+	w.referenced, w.verified = map[Position]bool{}, verified
 	err := w.checkTombstone(ctx)
 	if err == nil {
 		w.replay.Keys, err = v.inspectKeys(ctx, b, r.Keys)
@@ -167,12 +172,12 @@ func (r Reader) Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID,
 		}
 	}
 	v.Attributes, v.Generation, v.LSN, v.Written, v.Time = w.attributes, w.generation, w.lsn, w.written, w.time
-	missing, err := w.missingData(ctx)
+	missing, err := w.audit(ctx)
 	if err != nil {
 		return v, err
 	}
 	v.Damaged, v.Cut = slices.Concat(v.Damaged, w.damaged, missing), w.cut
-	v.Format, v.Ancestors = max(w.format, Format2), w.ancestors()
+	v.Format, v.Snapshots = max(w.format, Format2), w.snapshots
 	if w.encrypted && !v.Encrypted {
 		v.Encrypted, v.Damaged = true, append(v.Damaged, Damage{keyRecordPrefix(id), lostKeyRecord(id, "is missing")})
 	}

@@ -47,12 +47,12 @@ type Manifest struct {
 
 	// Format is Format3, or 0 in a format 2 manifest, which has none of the fields below.
 	Format    int
-	KeyID     uint32    // fingerprint of the data key; 0 without encryption
-	Snapshot  uuid.UUID // set if the manifest is a snapshot's and not a checkpoint
-	Ranges    []PartRef // the entries, in ascending order of offset
-	Usage     []PartRef // the live bytes of each object; see ReadUsage
-	LiveBytes uint64    // of all objects, before compression
-	Ancestors Ancestors
+	KeyID     uint32         // fingerprint of the data key; 0 without encryption
+	Snapshot  uuid.UUID      // set if the manifest is a snapshot's and not a checkpoint
+	Ranges    []PartRef      // the entries, in ascending order of offset
+	Usage     []PartRef      // the live bytes of each object; see ReadUsage
+	LiveBytes uint64         // of all objects, before compression
+	Snapshots *SnapshotTable // as of a checkpoint; nil in a snapshot's manifest
 	Records   []Record
 
 	signature signature

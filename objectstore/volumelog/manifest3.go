@@ -11,14 +11,12 @@ import (
 const (
 	liveBytesAt  = 464
 	usagePartsAt = 472
-	ancestorsAt  = 476
 	snapshotAt   = 480
 
-	partRefBytes  = 108
-	ancestorBytes = 24
+	partRefBytes = 92
 )
 
-// PartRef refers to a format 3 part. Several manifests may share one, also across volumes.
+// PartRef refers to a format 3 part. Several manifests of a volume may share one.
 type PartRef struct {
 	// Volume, Position, Attempt and Index make up the part's key.
 	Volume uuid.UUID
@@ -37,13 +35,13 @@ func (p PartRef) Key() string { return partKey(p.Volume, p.Position, p.Attempt, 
 
 func snapshotPrefix(id uuid.UUID) string { return volumePrefix(id) + "snapshot/" }
 
-// SnapshotKey returns the key of a snapshot's manifest.
-func SnapshotKey(id, snapshot uuid.UUID) string { return snapshotPrefix(id) + snapshot.String() }
+// SnapshotKey returns the key of the manifest of the snapshot at p.
+func SnapshotKey(id uuid.UUID, p Position) string { return snapshotPrefix(id) + p.path() }
 
 // Key returns the key of the manifest.
 func (m *Manifest) Key() string {
 	if m.Snapshot != uuid.Nil {
-		return SnapshotKey(m.Volume, m.Snapshot)
+		return SnapshotKey(m.Volume, m.Position)
 	}
 	return checkpointKey(m.Volume, m.Position)
 }
@@ -73,7 +71,7 @@ func (m *Manifest) Bytes() (n int64) {
 func (m *Manifest) refs() []PartRef { return slices.Concat(m.Ranges, m.Usage) }
 
 func (m *Manifest) validateExtended() error {
-	extended := len(m.Ranges)+len(m.Usage)+len(m.Records)+len(m.Ancestors) > 0 || m.Snapshot != uuid.Nil || m.KeyID != 0
+	extended := len(m.Ranges)+len(m.Usage)+len(m.Records) > 0 || m.Snapshots != nil || m.Snapshot != uuid.Nil || m.KeyID != 0
 	if m.Format > Format3 || m.Format == Format3 && len(m.Parts) > 0 || m.Format < Format3 && extended {
 		return invalidf("manifest of format %d has fields of another format", m.Format)
 	}
@@ -84,8 +82,8 @@ func (m *Manifest) validateExtended() error {
 		if p.Entries == 0 || p.Entries > p.Bytes || p.Bytes > MaxPart {
 			return invalidf("%s has %d entries in %d bytes", p.Key(), p.Entries, p.Bytes)
 		}
-		if p.Volume != m.Volume && !m.Ancestors.contains(p.Volume) {
-			return invalidf("%s belongs to neither the volume nor an ancestor", p.Key())
+		if p.Volume != m.Volume {
+			return invalidf("%s belongs to another volume", p.Key())
 		}
 	}
 	var end uint64
@@ -95,7 +93,7 @@ func (m *Manifest) validateExtended() error {
 		}
 		end = p.End
 	}
-	if err := m.Ancestors.validate(m.Epoch); err != nil {
+	if err := m.Snapshots.validate(m.Position, m.LSN); err != nil {
 		return err
 	}
 	return validateRecords(m.Records)
@@ -111,23 +109,18 @@ func (m *Manifest) appendExtended(b []byte) []byte {
 		copy(b[macAt:], m.signature.mac[:])
 		le.PutUint32(b[keyIDAt:], m.KeyID)
 	}
-	le.PutUint32(b[recordBytesAt:], uint32(recordsBytes(m.Records)))
+	le.PutUint32(b[recordBytesAt:], uint32(recordsBytes(withTable(m.Records, m.Snapshots))))
 	le.PutUint64(b[liveBytesAt:], m.LiveBytes)
 	le.PutUint32(b[usagePartsAt:], uint32(len(m.Usage)))
-	le.PutUint32(b[ancestorsAt:], uint32(len(m.Ancestors)))
 	copy(b[snapshotAt:], m.Snapshot[:])
 	for _, p := range m.refs() {
-		b = append(b, p.Volume[:]...)
 		b = le.AppendUint64(le.AppendUint64(b, p.Epoch), p.Seq)
 		b = le.AppendUint32(append(b, p.Attempt[:]...), p.Index)
 		b = le.AppendUint32(le.AppendUint32(b, p.Bytes), p.Entries)
 		b = le.AppendUint64(le.AppendUint64(b, p.Start), p.End)
 		b = append(b, p.Sum[:]...)
 	}
-	for _, a := range m.Ancestors {
-		b = le.AppendUint64(append(b, a.Volume[:]...), a.LastEpoch)
-	}
-	b = appendRecords(b, m.Records)
+	b = appendRecords(b, withTable(m.Records, m.Snapshots))
 	le.PutUint32(b[12:], uint32(len(b)))
 	return b
 }
@@ -141,26 +134,23 @@ func (m *Manifest) decodeExtended(b []byte) (err error) {
 	}
 	m.Format, m.LiveBytes, m.Snapshot = Format3, le.Uint64(b[liveBytesAt:]), uuid.UUID(b[snapshotAt:])
 	count := func(at int) int64 { return int64(le.Uint32(b[at:])) }
-	ranges, usage, ancestors := count(20), count(usagePartsAt), count(ancestorsAt)
-	size := extendedFixed + (ranges+usage)*partRefBytes + ancestors*ancestorBytes + count(recordBytesAt)
-	if size != int64(len(b)) || !isZero(b[snapshotAt+16:extendedFixed]) {
+	ranges, usage := count(20), count(usagePartsAt)
+	size := extendedFixed + (ranges+usage)*partRefBytes + count(recordBytesAt)
+	if size != int64(len(b)) || count(usagePartsAt+4) != 0 || !isZero(b[snapshotAt+16:extendedFixed]) {
 		return corruptf("manifest: reserved bytes, or sections of %d bytes in %d", size, len(b))
 	}
-	m.Ranges, b = decodePartRefs(b[extendedFixed:], ranges)
-	m.Usage, b = decodePartRefs(b, usage)
-	for range ancestors {
-		m.Ancestors, b = append(m.Ancestors, Ancestor{uuid.UUID(b), le.Uint64(b[16:])}), b[ancestorBytes:]
-	}
-	m.Records, err = decodeRecords(b)
+	m.Ranges, b = m.decodePartRefs(b[extendedFixed:], ranges)
+	m.Usage, b = m.decodePartRefs(b, usage)
+	m.Records, m.Snapshots, err = decodeRecords(b)
 	return err
 }
 
-func decodePartRefs(b []byte, n int64) (refs []PartRef, rest []byte) {
+func (m *Manifest) decodePartRefs(b []byte, n int64) (refs []PartRef, rest []byte) {
 	for range n {
 		refs = append(refs, PartRef{
-			Volume: uuid.UUID(b), Position: Position{le.Uint64(b[16:]), le.Uint64(b[24:])},
-			Attempt: uuid.UUID(b[32:]), Index: le.Uint32(b[48:]), Bytes: le.Uint32(b[52:]), Entries: le.Uint32(b[56:]),
-			Start: le.Uint64(b[60:]), End: le.Uint64(b[68:]), Sum: [sha256.Size]byte(b[76:]),
+			Volume: m.Volume, Position: Position{le.Uint64(b), le.Uint64(b[8:])},
+			Attempt: uuid.UUID(b[16:]), Index: le.Uint32(b[32:]), Bytes: le.Uint32(b[36:]), Entries: le.Uint32(b[40:]),
+			Start: le.Uint64(b[44:]), End: le.Uint64(b[52:]), Sum: [sha256.Size]byte(b[60:]),
 		})
 		b = b[partRefBytes:]
 	}

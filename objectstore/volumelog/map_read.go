@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"strings"
 	"sync"
 
 	"github.com/google/uuid"
@@ -17,27 +16,15 @@ func ListCheckpoints(ctx context.Context, b objectstore.Bucket, id uuid.UUID) ([
 	return listCheckpoints(ctx, steady(b), id, Position{})
 }
 
-// ListSnapshotManifests returns the snapshots of the volume that have a manifest.
-func ListSnapshotManifests(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (all []uuid.UUID, err error) {
-	err = eachPage(ctx, steady(b), snapshotPrefix(id), "", func(page []objectstore.Info) error {
-		for _, o := range page {
-			if snapshot, err := uuid.Parse(strings.TrimPrefix(o.Key, snapshotPrefix(id))); err == nil {
-				all = append(all, snapshot)
-			}
-		}
-		return nil
-	})
-	return all, err
+// ListSnapshotManifests returns the positions of the snapshot manifests in the bucket, including
+// those of deleted snapshots that are not collected yet.
+func ListSnapshotManifests(ctx context.Context, b objectstore.Bucket, id uuid.UUID) ([]Position, error) {
+	return listPositions(ctx, steady(b), snapshotPrefix(id), "", "")
 }
 
 // ReadManifest reads the manifest of the checkpoint at p, and authenticates it unless keys is nil.
 func ReadManifest(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position, keys *Keys) (*Manifest, error) {
 	return readManifestAt(ctx, steady(b), checkpointKey(id, p), keys)
-}
-
-// ReadSnapshotManifest is ReadManifest for a snapshot.
-func ReadSnapshotManifest(ctx context.Context, b objectstore.Bucket, id, snapshot uuid.UUID, keys *Keys) (*Manifest, error) {
-	return readManifestAt(ctx, steady(b), SnapshotKey(id, snapshot), keys)
 }
 
 // ReadUsage returns the objects that m refers to, with the bytes of payload that it uses of each,

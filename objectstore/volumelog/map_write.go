@@ -24,39 +24,30 @@ const (
 type MapOptions struct {
 	// Base offers its parts for reuse. It must stay retained until WriteMap returns.
 	Base *Manifest
-	// Snapshot, if set, stores the manifest as that snapshot's instead of as a checkpoint. Its
-	// position may then be in an older epoch.
+	// Snapshot, if set, stores the manifest as that snapshot's instead of as a checkpoint.
 	Snapshot  uuid.UUID
 	Records   []Record
-	Ancestors Ancestors
-	SizeBytes uint64 // of the volume; 0 means the writer's
-	Uploaded  *int64 // if set, receives the number of bytes put
+	Snapshots *SnapshotTable // the volume's table, for a checkpoint
+	SizeBytes uint64         // of the volume; 0 means the writer's
+	Uploaded  *int64         // if set, receives the number of bytes put
 }
 
-// WriteMap is WriteCheckpoint in format 3, to which it raises the writer. It must not run
-// concurrently with the collection of checkpoints.
+// WriteMap is WriteCheckpoint in format 3, to which it raises the writer. With a Base it must not
+// run concurrently with the collection of checkpoints.
 func (w *Writer) WriteMap(ctx context.Context, c Checkpoint, entries iter.Seq2[Entry, error], o MapOptions) (*Manifest, error) {
-	stored, lsn, _ := w.Stored()
-	check := c
-	if o.Snapshot != uuid.Nil && c.Position.Epoch < w.epoch {
-		check = Checkpoint{Position: stored, LSN: max(lsn, c.LSN)}
-	}
-	if err := w.checkCheckpoint(check); err != nil {
+	if err := w.checkCheckpoint(c); err != nil {
 		return nil, err
 	}
 	w.mu.Lock()
 	w.encoding.Format = Format3
 	w.mu.Unlock()
 	m := w.newManifest(c)
-	m.Format, m.Snapshot, m.Records, m.Ancestors = Format3, o.Snapshot, o.Records, o.Ancestors
+	m.Format, m.Snapshot, m.Records, m.Snapshots = Format3, o.Snapshot, o.Records, o.Snapshots
 	m.SizeBytes = cmp.Or(o.SizeBytes, m.SizeBytes)
 
 	puts, putCtx := errgroup.WithContext(ctx)
 	puts.SetLimit(partWindow)
 	mw := mapWriter{b: steady(w.b), m: m, puts: puts, next: PartRef{Volume: w.id, Position: c.Position, Attempt: m.Attempt}}
-	if o.Snapshot != uuid.Nil {
-		mw.next.Position = stored // a former owner may still delete parts at older positions
-	}
 	mw.setBase(o.Base)
 	err := mw.write(putCtx, entries)
 	if err = cmp.Or(puts.Wait(), err); err != nil {
@@ -85,9 +76,7 @@ func (w *mapWriter) setBase(base *Manifest) {
 	}
 	w.bounds, w.reusable = base.Ranges, map[[sha256.Size]byte]PartRef{}
 	for _, p := range base.refs() {
-		if p.Volume == w.m.Volume || w.m.Ancestors.contains(p.Volume) {
-			w.reusable[p.Sum] = p
-		}
+		w.reusable[p.Sum] = p
 	}
 }
 
@@ -172,18 +161,4 @@ func addUsage(live map[Position]uint64, e *Entry) uint64 {
 		live[e.Location.Position()] += n
 	}
 	return n
-}
-
-// PutManifest stores a manifest whose parts exist already, such as the first checkpoint of a
-// clone. It may be repeated. A different object at its key is objectstore.ErrExists.
-func PutManifest(ctx context.Context, b objectstore.Bucket, m *Manifest, keys *Keys) error {
-	key, err := keys.forWriting(ctx, b, m.Volume)
-	if err != nil {
-		return err
-	}
-	body, err := m.encodeSigned(key)
-	if err != nil {
-		return err
-	}
-	return putNew(ctx, b, m.Key(), body)
 }

@@ -30,6 +30,10 @@ type tombstone struct {
 	Volume uuid.UUID `json:"volume"`
 	Node   uuid.UUID `json:"node"`
 	Time   time.Time `json:"time"`
+
+	// Only at the tombstone's fixed key.
+	Parent uuid.UUID `json:"parent,omitzero"` // of a clone
+	Pins   []Pin     `json:"pins,omitempty"`  // whose snapshots remain until they are released
 }
 
 func tombstoneKey(id uuid.UUID) string { return volumePrefix(id) + "tombstone" }
@@ -42,16 +46,27 @@ func (t *tombstone) err(id uuid.UUID, key string) error {
 	return fmt.Errorf("%w by node %v at %s", ErrPurged, t.Node, t.Time.Format(time.RFC3339))
 }
 
+// readTombstone returns the tombstone at the fixed key, or nil if there is none.
+func readTombstone(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*tombstone, error) {
+	t, key := new(tombstone), tombstoneKey(id)
+	switch err := readRecord(ctx, b, key, magicTombstone, t); {
+	case errors.Is(err, objectstore.ErrNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case t.Volume != id:
+		return nil, t.err(id, key)
+	}
+	return t, nil
+}
+
 // checkTombstone returns ErrPurged if a purge may have deleted objects of the volume.
 func (w *walker) checkTombstone(ctx context.Context) error {
-	var t tombstone
-	key := tombstoneKey(w.id)
-	if err := readRecord(ctx, w.b, key, magicTombstone, &t); errors.Is(err, objectstore.ErrNotFound) {
-		return nil
-	} else if err != nil {
+	t, err := readTombstone(ctx, w.b, w.id)
+	if t == nil {
 		return err
 	}
-	return t.err(w.id, key)
+	return t.err(w.id, tombstoneKey(w.id))
 }
 
 // checkPurged is checkTombstone that also finds a purge which has only begun.
@@ -69,8 +84,8 @@ func (w *walker) checkPurged(ctx context.Context, highest uint64) error {
 type purger struct {
 	walker
 	owner Owner
-	body  []byte // the tombstone
-	last  uint64 // the epoch that still needs a fence; 0 if none does
+	final *tombstone // at the fixed key; nil until that is known
+	last  uint64     // the epoch that still needs a fence; 0 if none does
 }
 
 // BeginPurge irrevocably marks the volume as purged, and deletes nothing. It lets a caller settle
@@ -84,6 +99,8 @@ func BeginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 // remain, so that no former owner can write again. Of a purge and a concurrent restore, at most
 // one succeeds. It is idempotent, and any caller may finish a purge that has begun.
 //
+// Snapshots that clones still need remain too, until the last of them is purged or flattened.
+//
 // After ErrPurgeIncomplete the caller must not serve the volume again, and should retry. After any
 // other error, such as ErrNotOwner, this call has changed nothing.
 func PurgeOwned(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner Owner) (n int, err error) {
@@ -92,7 +109,7 @@ func PurgeOwned(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 		return 0, err
 	}
 	if err = p.fence(ctx); err == nil {
-		n, err = deleteObjects(ctx, p.b, id, p.keeps)
+		n, err = sweep(ctx, p.b, p.final)
 	}
 	if err != nil {
 		return n, fmt.Errorf("%w: %w", ErrPurgeIncomplete, err)
@@ -106,15 +123,13 @@ func beginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 	if id == uuid.Nil || len(owner.Nodes) == 0 {
 		return nil, invalidf("purge needs a volume and a node")
 	}
-	body, err := encodeRecord(magicTombstone, tombstone{id, owner.Nodes[0], time.Now().UTC()})
+	body, err := encodeRecord(magicTombstone, tombstone{Volume: id, Node: owner.Nodes[0], Time: time.Now().UTC()})
 	if err != nil {
 		return nil, err
 	}
-	p := &purger{walker: walker{b: steady(b), id: id}, owner: owner, body: body}
-	if err := p.checkTombstone(ctx); errors.Is(err, ErrPurged) {
-		return p, nil
-	} else if err != nil {
-		return nil, err
+	p := &purger{walker: walker{b: steady(b), id: id}, owner: owner}
+	if p.final, err = readTombstone(ctx, p.b, id); p.final != nil || err != nil {
+		return p, err
 	}
 	if p.last, err = p.highestEpoch(ctx); err != nil {
 		return nil, err
@@ -168,6 +183,9 @@ func (p *purger) checkOwner(ctx context.Context) error {
 
 // fence stops the last writer, then puts the tombstone that readers find without the log.
 func (p *purger) fence(ctx context.Context) error {
+	if p.final != nil {
+		return nil
+	}
 	if p.last != 0 {
 		by := NewIdentity(p.owner.Nodes[0])
 		hole, err := p.fenceEnd(ctx, p.last, by)
@@ -178,19 +196,38 @@ func (p *purger) fence(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := putOnce(ctx, p.b, tombstoneKey(p.id), p.body); !errors.Is(err, errTaken) {
+	table, err := finalTable(ctx, p.b, p.id, p.last)
+	if err != nil {
 		return err
 	}
-	return nil
+	parent, _ := table.Origin()
+	p.final, err = putTombstone(ctx, p.b, tombstone{p.id, p.owner.Nodes[0], time.Now().UTC(), parent.Volume, table.Pins()})
+	return err
 }
 
-// keeps reports whether an object is a fence or a tombstone.
-func (p *purger) keeps(ctx context.Context, info objectstore.Info) (bool, error) {
-	pos, inLog := parsePosition(strings.TrimPrefix(info.Key, logPrefix(p.id)))
-	if !inLog || info.Size > HeaderBlock {
-		return info.Key == tombstoneKey(p.id), nil
+// putTombstone puts t at the fixed key, and returns the tombstone that is there afterwards.
+func putTombstone(ctx context.Context, b objectstore.Bucket, t tombstone) (*tombstone, error) {
+	body, err := encodeRecord(magicTombstone, t)
+	if err == nil {
+		err = putOnce(ctx, b, tombstoneKey(t.Volume), body)
 	}
-	h, err := readHeader(ctx, p.b, p.id, pos, -1)
+	if !errors.Is(err, errTaken) {
+		return &t, err
+	}
+	first, err := readTombstone(ctx, b, t.Volume)
+	if first == nil && err == nil {
+		err = fmt.Errorf("%w: %s is taken and cannot be read", objectstore.ErrUnknown, tombstoneKey(t.Volume))
+	}
+	return first, err
+}
+
+// isPermanent reports whether an object is a fence or a tombstone.
+func isPermanent(ctx context.Context, b objectstore.Bucket, id uuid.UUID, info objectstore.Info) (bool, error) {
+	pos, inLog := parsePosition(strings.TrimPrefix(info.Key, logPrefix(id)))
+	if !inLog || info.Size > HeaderBlock {
+		return info.Key == tombstoneKey(id), nil
+	}
+	h, err := readHeader(ctx, b, id, pos, -1)
 	switch {
 	case errors.Is(err, ErrPurged):
 		return true, nil
@@ -201,7 +238,8 @@ func (p *purger) keeps(ctx context.Context, info objectstore.Info) (bool, error)
 }
 
 // Purge deletes every object of the volume, including fences and tombstones, and returns their
-// number. The caller must ensure that nobody serves the volume. If interrupted, call it again.
+// number. The caller must ensure that nobody serves the volume, and that it has no clones. If
+// interrupted, call it again.
 //
 // Deprecated: Purge cannot tell whether another site has restored the volume. Use PurgeOwned.
 func Purge(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (int, error) {

@@ -39,30 +39,3 @@ func putOnce(ctx context.Context, b objectstore.Bucket, key string, body []byte)
 		}
 	}
 }
-
-// putNew is putOnce for callers outside the package: a taken key is objectstore.ErrExists.
-func putNew(ctx context.Context, b objectstore.Bucket, key string, body []byte) error {
-	err := putOnce(ctx, steady(b), key, body)
-	if errors.Is(err, errTaken) {
-		err = objectstore.ErrExists
-	}
-	if err != nil {
-		return about("put", key, err)
-	}
-	return nil
-}
-
-// PutMark stores a log object without extents, such as the one that opens a clone's first epoch.
-// It may be repeated. A different object at its key is objectstore.ErrExists.
-func PutMark(ctx context.Context, b objectstore.Bucket, h *Header, keys *Keys) error {
-	key, err := keys.forWriting(ctx, b, h.Volume)
-	if err != nil {
-		return err
-	}
-	h.setKey(key)
-	body, err := encodeMark(h)
-	if err != nil {
-		return err
-	}
-	return putNew(ctx, b, LogKey(h.Volume, h.Position()), body)
-}

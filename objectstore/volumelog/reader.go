@@ -11,7 +11,7 @@ import (
 )
 
 // Reader reads the payload of objects in any encoding. The zero Reader cannot decrypt. The id that
-// its methods take is that of the volume which holds the object; see Ancestors.Resolve.
+// its methods take is that of the volume which holds the object; see SnapshotTable.Resolve.
 type Reader struct {
 	Keys   *Keys
 	Tables *TableCache // optional

@@ -20,8 +20,8 @@ const (
 )
 
 func recordLimit(magic string) int {
-	if magic == magicKeys {
-		return 1 << 20 // a clone has a key for each ancestor
+	if magic == magicKeys || magic == magicTombstone {
+		return 1 << 20 // they list ancestors and clones
 	}
 	return maxRecord
 }
@@ -38,7 +38,8 @@ func encodeRecord(magic string, v any) ([]byte, error) {
 	for len(b) < headerFixed {
 		b = append(b, ' ')
 	}
-	if magic == magicKeys {
+	// An older release would ignore the pins, and finish the purge.
+	if t, _ := v.(tombstone); magic == magicKeys || len(t.Pins) > 0 {
 		return sealEnvelope(b, magic, Format3), nil
 	}
 	return sealEnvelope(b, magic, Format2), nil

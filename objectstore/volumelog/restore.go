@@ -17,7 +17,8 @@ type RestoreOptions struct {
 	CheckData bool
 	// AllowLoss restores a damaged volume up to the first unreadable log object, instead of
 	// failing. If State.Truncated is then set, the caller must write a checkpoint at
-	// State.Position before it serves the volume: readers cannot reach the new epoch otherwise.
+	// State.Position, with State.Snapshots, before it serves the volume: readers cannot reach the
+	// new epoch otherwise.
 	AllowLoss bool
 }
 
@@ -93,6 +94,7 @@ func (r *restorer) prepare(ctx context.Context) error {
 	} else if err := r.replay.Keys.Load(ctx, r.b); err != nil {
 		return err
 	}
+	r.probeBases = r.options.AllowLoss
 	if r.options.CheckData {
 		r.referenced = map[Position]bool{}
 	}
@@ -118,6 +120,9 @@ func (r *restorer) closeEpochs(ctx context.Context) error {
 			return err
 		}
 		r.truncated = err
+		if err := r.recoverPins(ctx); err != nil {
+			return err
+		}
 		if err := r.cutHere(ctx); err != nil {
 			return err
 		}

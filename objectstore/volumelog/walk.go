@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ type Replay struct {
 	// Reset says that all that was received or known before is void: what follows builds the state anew, entries of the
 	// checkpoint m first; m is nil if the volume is empty at first. Without a Reset
 	// the state at the caller's own position stands.
+	// A rollback and the first object of a clone come as a checkpoint right after that object.
 	Reset func(m *Manifest) error
 	// Entry receives the entries of the checkpoint in ascending order of offset.
 	Entry func(Entry) error
@@ -48,6 +50,8 @@ type walker struct {
 	maxGeneration uint64 // more than this is ErrSuperseded
 	skipEntries   bool   // do not read checkpoints' parts
 	until         uint64 // the LSN to stop at: nothing above it is handed out; 0 means no limit
+	probeBases    bool   // read a rollback's map once before the caller discards its own
+	cloning       bool   // the epoch to open is a clone's first
 	holds         uint64 // Want.Holds; 0 for a caller without a journal
 
 	pos        Position // next object to read
@@ -57,8 +61,9 @@ type walker struct {
 	generation uint64
 	attributes Attributes
 	writer     Identity // of the epoch of pos; zero if not known
-	format     int      // the highest Format read
-	encrypted  bool     // an encrypted object was read
+	snapshots  *SnapshotTable
+	format     int  // the highest Format read
+	encrypted  bool // an encrypted object was read
 
 	newest Position // the newest checkpoint that is known to exist, readable or not
 	base   Position // newest when pos was last set from checkpoints or by the caller
@@ -73,6 +78,7 @@ type walker struct {
 	damaged         []Damage
 	cut             Cut
 	referenced      map[Position]bool // objects that the loaded checkpoint needs; nil: not tracked
+	verified        map[objectID]bool // intact objects of ancestors, shared by the audits of one List
 	onFence         func(Position)
 }
 
@@ -180,10 +186,13 @@ again:
 		break
 	}
 	w.pos, w.lsn, w.written, w.time = Position{Epoch: 1}, 0, 0, time.Time{}
+	w.snapshots = nil
 	if w.replay.Reset != nil {
-		return stop(w.replay.Reset(nil))
+		if err := w.replay.Reset(nil); err != nil {
+			return stop(err)
+		}
 	}
-	return nil
+	return w.loadOrigin(ctx)
 }
 
 // stopError carries an error of the caller's own function past the decisions on errors of the store.
@@ -217,6 +226,15 @@ func (w *walker) loadFrom(ctx context.Context, p Position) error {
 	if w.until != 0 && m.LSN > w.until {
 		return fmt.Errorf("%w: checkpoint %v has LSN %d, above %d", ErrNotReached, p, m.LSN, w.until)
 	}
+	if err := w.replaceMap(ctx, m, m); err != nil {
+		return err
+	}
+	w.loaded = m
+	return nil
+}
+
+// replaceMap moves to the state m, whose entries are those of the manifest source.
+func (w *walker) replaceMap(ctx context.Context, m, source *Manifest) error {
 	if w.replay.Reset != nil {
 		if err := w.replay.Reset(m); err != nil {
 			return stop(err)
@@ -224,7 +242,7 @@ func (w *walker) loadFrom(ctx context.Context, p Position) error {
 	}
 	if !w.skipEntries {
 		clear(w.referenced)
-		err := ReadCheckpoint(ctx, w.b, m, func(e Entry) error {
+		err := ReadCheckpoint(ctx, w.b, source, func(e Entry) error {
 			if w.referenced != nil && e.Kind != ExtentZero {
 				w.referenced[Position{e.Location.Epoch, e.Location.Seq}] = true
 			}
@@ -238,7 +256,7 @@ func (w *walker) loadFrom(ctx context.Context, p Position) error {
 		}
 	}
 	w.pos, w.lsn, w.written, w.time = m.Position, m.LSN, m.Epoch, m.Time
-	w.generation, w.attributes, w.writer, w.loaded = m.Generation, m.Attributes, m.Writer, m
+	w.generation, w.attributes, w.writer, w.snapshots = m.Generation, m.Attributes, m.Writer, m.Snapshots
 	return nil
 }
 
@@ -387,7 +405,7 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 	if err := w.admitHeader(ctx, h); err != nil {
 		return err
 	}
-	join := h.FirstLSN == w.lsn+1
+	join := h.FirstLSN == w.lsn+1 || w.lsn == 0 && h.isOrigin()
 	switch {
 	case (h.Kind == KindOpen) != (w.pos.Seq == 0):
 		return corruptf("object %v is of kind %v", w.pos, h.Kind)
@@ -400,6 +418,13 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 	case w.until != 0 && h.LastLSN > w.until:
 		return fmt.Errorf("%w: object %v ends at LSN %d, above %d", ErrNotReached, w.pos, h.LastLSN, w.until)
 	}
+	if w.cut.At == w.pos {
+		w.cut = Cut{} // the upload arrived after all
+	}
+	if h.replacesMap() {
+		return w.takeBase(ctx, h)
+	}
+	w.snapshots = cmp.Or(h.Snapshots, w.snapshots)
 	w.writer, w.generation, w.attributes = h.Writer, h.Generation, h.Attributes
 	if h.Kind == KindData {
 		w.objects++
@@ -411,9 +436,6 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 				return stop(err)
 			}
 		}
-	}
-	if w.cut.At == w.pos {
-		w.cut = Cut{} // the upload arrived after all
 	}
 	w.lsn, w.time = h.LastLSN, h.Time
 	w.pos.Seq++

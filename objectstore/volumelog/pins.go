@@ -1,0 +1,223 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// A pin is released only on evidence in the bucket that can never be taken back. So anybody may
+// act on it, at any later time, and a purged parent needs no owner. In doubt a pin holds.
+
+// ReleasedPins returns those of the pins whose clones will never need them again. It cancels a
+// clone that does not exist yet, whose creation then fails with ErrPurged.
+func ReleasedPins(ctx context.Context, b objectstore.Bucket, pins []Pin) (released []Pin, err error) {
+	checks, ctx := errgroup.WithContext(ctx)
+	checks.SetLimit(fetchWindow)
+	free := make([]bool, len(pins))
+	for i, p := range pins {
+		checks.Go(func() (err error) {
+			if free[i], err = p.released(ctx, steady(b)); unreadable(err) {
+				return nil
+			}
+			return err
+		})
+	}
+	if err := checks.Wait(); err != nil {
+		return nil, err
+	}
+	for i, p := range pins {
+		if free[i] {
+			released = append(released, p)
+		}
+	}
+	return released, nil
+}
+
+func (p Pin) released(ctx context.Context, b objectstore.Bucket) (bool, error) {
+	t, err := readTombstone(ctx, b, p.Clone)
+	if err != nil {
+		return false, err
+	}
+	if t != nil {
+		for _, q := range t.Pins {
+			if q.Snapshot.Epoch <= p.Snapshot.Epoch {
+				return false, corruptf("%s names a snapshot from before the clone", tombstoneKey(p.Clone))
+			}
+			if q.Inherits {
+				if released, err := q.released(ctx, b); !released {
+					return false, err
+				}
+			}
+		}
+		return true, nil
+	}
+	checkpoints, err := listCheckpoints(ctx, b, p.Clone, Position{})
+	if err != nil || len(checkpoints) == 1 {
+		return false, err
+	}
+	if len(checkpoints) == 0 {
+		return p.cancel(ctx, b)
+	}
+	older, err := readManifestAt(ctx, b, checkpointKey(p.Clone, checkpoints[len(checkpoints)-2]), nil)
+	if err != nil {
+		return false, err
+	}
+	parent, needed := older.Snapshots.Origin()
+	return parent.Position == p.Snapshot && !needed, nil
+}
+
+// cancel purges a clone whose creation was interrupted, and reports whether this is one. The
+// tombstone competes for the key of the origin, which may still be in flight.
+func (p Pin) cancel(ctx context.Context, b objectstore.Bucket) (bool, error) {
+	origin, t := originOf(p.Snapshot), tombstone{Volume: p.Clone, Time: time.Now().UTC()}
+	_, err := readHeader(ctx, b, p.Clone, origin, -1)
+	if errors.Is(err, objectstore.ErrNotFound) {
+		if epoch, err := laterEpoch(ctx, b, p.Clone, 0); err != nil || epoch != 0 {
+			return false, err // damaged, or being purged
+		}
+		var body []byte
+		if body, err = encodeRecord(magicTombstone, t); err == nil {
+			err = putOnce(ctx, b, LogKey(p.Clone, origin), body)
+		}
+		if errors.Is(err, errTaken) {
+			return false, nil
+		} else if err != nil {
+			return false, err
+		}
+	} else if !errors.Is(err, ErrPurged) {
+		return false, err
+	}
+	final, err := putTombstone(ctx, b, t)
+	if err != nil || final.Parent != uuid.Nil { // the key was free because of a concurrent purge
+		return false, err
+	}
+	_, err = sweepOne(ctx, b, final)
+	return err == nil, err
+}
+
+// SweepPurged deletes what a purged volume, and its purged ancestors, kept for clones that no
+// longer need it. It does nothing to a volume that is not purged.
+func SweepPurged(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error {
+	t, err := readTombstone(ctx, steady(b), id)
+	if err == nil {
+		_, err = sweep(ctx, steady(b), t)
+	}
+	return err
+}
+
+func sweep(ctx context.Context, b objectstore.Bucket, t *tombstone) (deleted int, err error) {
+	for seen := map[uuid.UUID]bool{}; t != nil && !seen[t.Volume]; {
+		seen[t.Volume] = true
+		n, err := sweepOne(ctx, b, t)
+		if deleted += n; err != nil || t.Parent == uuid.Nil {
+			return deleted, err
+		}
+		if t, err = readTombstone(ctx, b, t.Parent); err != nil && !unreadable(err) {
+			return deleted, err
+		}
+	}
+	return deleted, nil
+}
+
+// sweepOne deletes all of a purged volume but fences, tombstones and pinned snapshots.
+func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, error) {
+	released, err := ReleasedPins(ctx, b, t.Pins)
+	if err != nil {
+		return 0, err
+	}
+	pinned := map[string]bool{}
+	for _, p := range t.Pins {
+		key := SnapshotKey(t.Volume, p.Snapshot)
+		if pinned[key] || slices.Contains(released, p) {
+			continue
+		}
+		var usage map[Position]uint64
+		m, err := readManifestAt(ctx, b, key, nil)
+		if err == nil {
+			usage, err = ReadUsage(ctx, b, m)
+		}
+		if unreadable(err) {
+			return 0, nil // the clone may need any object; the sweep after its release deletes them
+		} else if err != nil {
+			return 0, err
+		}
+		for _, key := range append(m.PartKeys(), key) {
+			pinned[key] = true
+		}
+		for object := range usage {
+			pinned[LogKey(t.Volume, object)] = true
+		}
+	}
+	return deleteObjects(ctx, b, t.Volume, func(ctx context.Context, o objectstore.Info) (bool, error) {
+		if pinned[o.Key] {
+			return true, nil
+		}
+		return isPermanent(ctx, b, t.Volume, o)
+	})
+}
+
+// finalTable returns the table of a volume whose last epoch a purge has fenced.
+func finalTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, last uint64) (*SnapshotTable, error) {
+	var fence Position
+	w := &walker{b: b, id: id, onFence: func(p Position) { fence = p }}
+	if err := w.readTable(ctx); err != nil && !errors.Is(err, ErrPurged) && !unreadable(err) {
+		return nil, err
+	}
+	// The purge fences holes too, so the log is whole only if nothing follows the last fence.
+	beyond, err := listPositions(ctx, b, logPrefix(id), epochDir(last), LogKey(id, fence))
+	if err == nil && (fence.Epoch != last || len(beyond) > 0) {
+		err = w.recoverPins(ctx)
+	}
+	return w.snapshots, err
+}
+
+// recoverPins adds the pins that the unread part of a damaged log may hold. It finds them in the
+// origins of the bucket's volumes.
+func (w *walker) recoverPins(ctx context.Context) error {
+	manifests, err := ListSnapshotManifests(ctx, w.b, w.id)
+	if err != nil || len(manifests) == 0 {
+		return err
+	}
+	ids, err := listVolumes(ctx, w.b)
+	if err != nil {
+		return err
+	}
+	for _, id := range ids {
+		origin, err := nextOpen(ctx, w.b, id, 0)
+		if err != nil && !unreadable(err) && !errors.Is(err, ErrPurged) {
+			return err
+		}
+		if origin == nil || !origin.isOrigin() {
+			continue
+		}
+		line := append(origin.Snapshots.Ancestors, Ancestor{Volume: id}) // the direct clone may be purged
+		for i, a := range line[:len(line)-1] {
+			if a.Volume == w.id && slices.Contains(manifests, a.Position) {
+				w.snapshots = w.snapshots.withPin(a, line[i+1].Volume, i > 0)
+			}
+		}
+	}
+	return nil
+}
+
+// withPin returns t with the pin of a clone on the snapshot a. If t lacks that, it counts as deleted.
+func (t *SnapshotTable) withPin(a Ancestor, clone uuid.UUID, inherits bool) *SnapshotTable {
+	next := t.Value()
+	next.Snapshots = slices.Clone(next.Snapshots)
+	i := slices.IndexFunc(next.Snapshots, func(s Snapshot) bool { return s.ID == a.Snapshot })
+	if i < 0 {
+		i = len(next.Snapshots)
+		next.Snapshots = append(next.Snapshots, Snapshot{ID: a.Snapshot, Name: a.Snapshot.String(), Position: a.Position, Deleted: true, Inherits: inherits})
+	}
+	if s := &next.Snapshots[i]; !slices.Contains(s.Clones, clone) {
+		s.Clones = append(slices.Clip(s.Clones), clone)
+	}
+	return &next
+}

@@ -1,0 +1,139 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// ReadSnapshot reads the manifest of an uploaded snapshot, and authenticates it unless keys is nil.
+func ReadSnapshot(ctx context.Context, b objectstore.Bucket, id uuid.UUID, s Snapshot, keys *Keys) (*Manifest, error) {
+	m, err := readManifestAt(ctx, steady(b), SnapshotKey(id, s.Position), keys)
+	if err == nil && m.Snapshot != s.ID {
+		return nil, corruptf("%s belongs to snapshot %v instead of %v", m.Key(), m.Snapshot, s.ID)
+	}
+	return m, err
+}
+
+// CheckSnapshot reads the map of a snapshot from the table t, and checks that its objects exist.
+func CheckSnapshot(ctx context.Context, b objectstore.Bucket, m *Manifest, t *SnapshotTable) error {
+	w := &walker{b: steady(b), id: m.Volume, snapshots: t, referenced: map[Position]bool{}}
+	if err := addReferences(ctx, w.b, m, w.referenced); err != nil {
+		return err
+	}
+	missing, err := w.missingData(ctx)
+	if len(missing) > 0 {
+		return missing[0].Err
+	}
+	return err
+}
+
+// addReferences reads all parts of a manifest, and adds the objects that it refers to.
+func addReferences(ctx context.Context, b objectstore.Bucket, m *Manifest, objects map[Position]bool) error {
+	usage, err := ReadUsage(ctx, b, m)
+	if err != nil {
+		return err
+	}
+	for p := range usage {
+		objects[p] = true
+	}
+	return ReadCheckpoint(ctx, b, m, func(Entry) error { return nil })
+}
+
+// ReadSnapshotTable returns the table at the end of the volume's log. It writes nothing, so it is
+// safe beside a live owner. With an error it returns the last table that it could read.
+func ReadSnapshotTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys) (*SnapshotTable, error) {
+	w := &walker{b: steady(b), id: id, replay: Replay{Keys: keys}}
+	err := w.checkTombstone(ctx)
+	if err == nil {
+		err = w.readTable(ctx)
+	}
+	if err == nil && w.attributes == (Attributes{}) {
+		err = fmt.Errorf("%w: %v", ErrNoVolume, id)
+	}
+	return w.snapshots, err
+}
+
+// readTable walks the whole log without reading any map.
+func (w *walker) readTable(ctx context.Context) error {
+	w.maxEpoch, w.maxGeneration, w.skipEntries = math.MaxUint64, math.MaxUint64, true
+	if err := w.load(ctx); err != nil {
+		return err
+	}
+	return w.walk(ctx, math.MaxUint64, nil)
+}
+
+// replacesMap reports whether h is a rollback or the first object of a clone.
+func (h *Header) replacesMap() bool { return h.Snapshots != nil && h.Snapshots.Base.LSN == h.LastLSN }
+
+// takeBase accepts the object at pos, which replaces the map with that of a snapshot.
+func (w *walker) takeBase(ctx context.Context, h *Header) error {
+	base := h.Snapshots.Base
+	source, err := ReadSnapshot(ctx, w.b, h.Snapshots.Resolve(w.id, base.Position.Epoch), Snapshot{ID: base.Snapshot, Position: base.Position}, w.replay.Keys)
+	if err == nil && w.probeBases {
+		err = ReadCheckpoint(ctx, w.b, source, func(Entry) error { return nil })
+	}
+	if err == nil {
+		err = w.loadBase(ctx, h, source)
+	}
+	if errors.Is(err, objectstore.ErrNotFound) { // collected, if a checkpoint has come since
+		return w.gap(ctx, "object %v needs a snapshot: %v", w.pos, err)
+	}
+	return err
+}
+
+func (w *walker) loadBase(ctx context.Context, h *Header, source *Manifest) error {
+	return w.replaceMap(ctx, &Manifest{
+		Volume: w.id, Position: Position{h.Epoch, h.Seq + 1}, Generation: h.Generation, Writer: h.Writer, LSN: h.LastLSN,
+		Time: h.Time, Attributes: h.Attributes, Format: Format3, Entries: source.Entries, Snapshots: h.Snapshots,
+	}, source)
+}
+
+// checkSnapshots reads the manifests of the volume's snapshots, and returns the damaged ones. Unless
+// skipEntries is set, it also reads their maps and adds the objects that they refer to.
+func (w *walker) checkSnapshots(ctx context.Context, objects map[Position]bool) (damaged []Damage, err error) {
+	for _, s := range w.snapshots.All() {
+		m, err := ReadSnapshot(ctx, w.b, w.id, s, w.replay.Keys)
+		if err == nil && !w.skipEntries {
+			err = addReferences(ctx, w.b, m, objects)
+		}
+		if unreadable(err) {
+			damaged = append(damaged, Damage{SnapshotKey(w.id, s.Position), corruptf("snapshot %q: %v", s.Name, err)})
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return damaged, nil
+}
+
+// audit returns the missing objects that the map and the snapshots need, and the corrupt ones among
+// those of ancestors, which a listing of the volume does not show.
+func (w *walker) audit(ctx context.Context) ([]Damage, error) {
+	if w.skipEntries {
+		return nil, nil
+	}
+	damaged, err := w.checkSnapshots(ctx, w.referenced)
+	if err != nil {
+		return nil, err
+	}
+	for p := range w.referenced {
+		id := w.snapshots.Resolve(w.id, p.Epoch)
+		if id == w.id || w.verified[objectID{id, p}] {
+			continue
+		}
+		if _, err := (Reader{Keys: w.replay.Keys}).verifyObject(ctx, w.b, id, p); unreadable(err) {
+			damaged = append(damaged, Damage{LogKey(id, p), err})
+		} else if err != nil {
+			return nil, err
+		} else {
+			w.verified[objectID{id, p}] = true
+		}
+	}
+	missing, err := w.missingData(ctx)
+	return append(damaged, missing...), err
+}

@@ -1,0 +1,281 @@
+package volumelog
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// Limits of one volume. They keep its encoded table below 280 KiB.
+const (
+	MaxSnapshots  = 512 // including deleted ones that clones still need
+	MaxClones     = 1024
+	MaxCloneDepth = 64
+)
+
+// Errors of snapshots and clones.
+var (
+	// ErrNoSnapshot means that the volume has no snapshot of that name.
+	ErrNoSnapshot = errors.New("no such snapshot")
+	// ErrSnapshotExists means that the name is taken.
+	ErrSnapshotExists = errors.New("snapshot already exists")
+	// ErrSnapshotLimit means that MaxSnapshots, MaxClones or MaxCloneDepth is reached.
+	ErrSnapshotLimit = errors.New("limit reached")
+)
+
+// Snapshot is the state of a volume at one LSN.
+type Snapshot struct {
+	ID        uuid.UUID `json:"id"`
+	Name      string    `json:"name"`
+	LSN       uint64    `json:"lsn"` // of its own record; it holds all earlier writes
+	Time      time.Time `json:"time"`
+	SizeBytes int64     `json:"size"`
+	Group     uuid.UUID `json:"group,omitzero"`     // shared by snapshots that were taken together
+	Schedule  string    `json:"schedule,omitempty"` // that took it
+	Position  Position  `json:"position,omitzero"`  // of its record and manifest; zero until uploaded
+
+	Clones   []uuid.UUID `json:"clones,omitempty"`   // that pin it
+	Deleted  bool        `json:"deleted,omitempty"`  // it remains for its clones only
+	Inherits bool        `json:"inherits,omitempty"` // it may refer to objects of ancestors
+}
+
+// Ancestor is a snapshot that a clone descends from.
+type Ancestor struct {
+	Volume   uuid.UUID `json:"volume"`
+	Snapshot uuid.UUID `json:"snapshot"`
+	// Position is the snapshot's. Descendants write only in later epochs.
+	Position Position `json:"position"`
+	// The names at the time of cloning, for the direct parent only.
+	VolumeName   string `json:"volume_name,omitempty"`
+	SnapshotName string `json:"snapshot_name,omitempty"`
+}
+
+// Base is a log record that replaced the volume's whole map with that of a snapshot: a rollback, or
+// the first object of a clone.
+type Base struct {
+	LSN      uint64    `json:"lsn"` // of the record
+	Snapshot uuid.UUID `json:"snapshot"`
+	Position Position  `json:"position"` // of the snapshot
+}
+
+// SnapshotTable holds a volume's snapshots, pins and ancestry. Every checkpoint has a copy, and so
+// has every log object that changes it. A table is immutable, and nil is the empty table.
+type SnapshotTable struct {
+	Snapshots []Snapshot `json:"snapshots,omitempty"` // oldest first
+	Ancestors []Ancestor `json:"ancestors,omitempty"` // oldest first; fixed when the clone is made
+	Inherits  bool       `json:"inherits,omitempty"`  // the map may refer to objects of ancestors
+	Base      Base       `json:"base,omitzero"`       // the latest
+}
+
+var snapshotName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,63}$`)
+
+// ValidateSnapshotName returns ErrInvalid for a name that no snapshot can have.
+func ValidateSnapshotName(name string) error {
+	if !snapshotName.MatchString(name) {
+		return invalidf("name %.80q: use 1 to 64 letters, digits and the characters . _ : -, starting with a letter or digit", name)
+	}
+	return nil
+}
+
+// Value returns a shallow copy of the table.
+func (t *SnapshotTable) Value() SnapshotTable {
+	if t == nil {
+		return SnapshotTable{}
+	}
+	return *t
+}
+
+// All returns the snapshots, oldest first, including deleted ones that clones still need.
+func (t *SnapshotTable) All() []Snapshot { return t.Value().Snapshots }
+
+// Find returns the snapshot with the given name or UUID, or ErrNoSnapshot.
+func (t *SnapshotTable) Find(name string) (Snapshot, error) {
+	id, _ := uuid.Parse(name) // no snapshot has the nil UUID
+	for _, s := range t.All() {
+		if !s.Deleted && (s.Name == name || s.ID == id) {
+			return s, nil
+		}
+	}
+	return Snapshot{}, fmt.Errorf("%w: %.80q", ErrNoSnapshot, name)
+}
+
+// Origin returns the snapshot that the volume was cloned from, and whether the volume or one of
+// its snapshots still needs it. Once that is false, it stays false.
+func (t *SnapshotTable) Origin() (parent Ancestor, needed bool) {
+	if t == nil || len(t.Ancestors) == 0 {
+		return Ancestor{}, false
+	}
+	return t.Ancestors[len(t.Ancestors)-1], t.Inherits || slices.ContainsFunc(t.Snapshots, func(s Snapshot) bool { return s.Inherits })
+}
+
+// Inherited reports whether the objects of an epoch belong to an ancestor.
+func (t *SnapshotTable) Inherited(epoch uint64) bool {
+	return t != nil && len(t.Ancestors) > 0 && epoch <= t.Ancestors[len(t.Ancestors)-1].Position.Epoch
+}
+
+// Resolve returns the volume that holds the objects of an epoch: an ancestor, or self.
+func (t *SnapshotTable) Resolve(self uuid.UUID, epoch uint64) uuid.UUID {
+	if t != nil {
+		for i := range t.Ancestors {
+			if a := &t.Ancestors[i]; epoch <= a.Position.Epoch {
+				return a.Volume
+			}
+		}
+	}
+	return self
+}
+
+// Derive returns the first table of a clone of s, an uploaded snapshot of the given volume.
+func (t *SnapshotTable) Derive(volume uuid.UUID, name string, s Snapshot) *SnapshotTable {
+	clone := &SnapshotTable{Inherits: true, Base: Base{s.LSN, s.ID, s.Position}}
+	if s.Inherits {
+		for _, a := range t.Ancestors {
+			clone.Ancestors = append(clone.Ancestors, Ancestor{Volume: a.Volume, Snapshot: a.Snapshot, Position: a.Position})
+		}
+	}
+	clone.Ancestors = append(clone.Ancestors, Ancestor{volume, s.ID, s.Position, name, s.Name})
+	return clone
+}
+
+// validate checks a table that is stored at the given position and LSN.
+func (t *SnapshotTable) validate(at Position, lsn uint64) error {
+	if t == nil {
+		return nil
+	}
+	if t.Base.LSN > lsn || !t.Base.Position.Before(at) {
+		return invalidf("the map's base, %v at LSN %d, lies ahead", t.Base.Position, t.Base.LSN)
+	}
+	for _, s := range t.Snapshots {
+		if s.ID == uuid.Nil || s.LSN > lsn || s.Position.Seq == 0 || at.Before(s.Position) || ValidateSnapshotName(s.Name) != nil {
+			return invalidf("snapshot %.80q at %v with LSN %d", s.Name, s.Position, s.LSN)
+		}
+	}
+	for _, a := range slices.Backward(t.Ancestors) {
+		if a.Volume == uuid.Nil || a.Position.Epoch >= at.Epoch {
+			return invalidf("ancestor %v ends at epoch %d, not before %d", a.Volume, a.Position.Epoch, at.Epoch)
+		}
+		at = a.Position
+	}
+	return nil
+}
+
+// EditOp is the kind of a TableEdit. The values are stored in journals.
+type EditOp string
+
+// The kinds of edits.
+const (
+	EditCreate   EditOp = "create"
+	EditDelete   EditOp = "delete"
+	EditRollback EditOp = "rollback"
+	EditPin      EditOp = "pin"
+	EditUnpin    EditOp = "unpin"
+	EditFlatten  EditOp = "flatten"
+)
+
+// TableEdit is one change of a SnapshotTable.
+type TableEdit struct {
+	Op       EditOp      `json:"op"`
+	New      Snapshot    `json:"new,omitzero"`      // to create
+	Snapshot uuid.UUID   `json:"snapshot,omitzero"` // to delete, roll back to, or pin
+	Clones   []uuid.UUID `json:"clones,omitempty"`  // to pin or unpin
+	// BaseLSN is Base.LSN from before a flatten began. A later rollback voids the flatten.
+	BaseLSN uint64 `json:"base_lsn,omitempty"`
+}
+
+// Apply returns the table after the edit with the given LSN. If the edit does not apply, it returns
+// t and the reason. Such an edit in a journal is a no-op, on every node alike.
+func (t *SnapshotTable) Apply(e TableEdit, lsn uint64) (*SnapshotTable, error) {
+	next := t.Value()
+	next.Snapshots = slices.Clone(next.Snapshots)
+	if err := next.apply(e, lsn); err != nil {
+		return t, err
+	}
+	next.Snapshots = slices.DeleteFunc(next.Snapshots, func(s Snapshot) bool { return s.Deleted && len(s.Clones) == 0 })
+	return &next, nil
+}
+
+func (t *SnapshotTable) apply(e TableEdit, lsn uint64) error {
+	switch e.Op {
+	case EditCreate:
+		return t.create(e.New, lsn)
+	case EditUnpin:
+		for i, s := range t.Snapshots {
+			t.Snapshots[i].Clones = slices.DeleteFunc(slices.Clone(s.Clones), func(c uuid.UUID) bool { return slices.Contains(e.Clones, c) })
+		}
+		return nil
+	case EditFlatten:
+		if e.BaseLSN != t.Base.LSN {
+			return errors.New("the volume was rolled back meanwhile: flatten it again")
+		}
+		t.Inherits = false
+		return nil
+	}
+	i := slices.IndexFunc(t.Snapshots, func(s Snapshot) bool { return s.ID == e.Snapshot && !s.Deleted })
+	if i < 0 {
+		return fmt.Errorf("%w: %v", ErrNoSnapshot, e.Snapshot)
+	}
+	switch s := &t.Snapshots[i]; e.Op {
+	case EditDelete:
+		s.Deleted = true
+	case EditRollback:
+		t.Base, t.Inherits = Base{lsn, s.ID, s.Position}, s.Inherits
+	case EditPin:
+		return t.pin(s, e.Clones)
+	default:
+		return invalidf("unknown snapshot operation %q", e.Op)
+	}
+	return nil
+}
+
+func (t *SnapshotTable) create(s Snapshot, lsn uint64) error {
+	if err := ValidateSnapshotName(s.Name); err != nil {
+		return err
+	}
+	if err := ValidateSnapshotName(s.Schedule); err != nil && s.Schedule != "" {
+		return fmt.Errorf("schedule: %w", err)
+	}
+	if _, err := t.Find(s.Name); err == nil {
+		return fmt.Errorf("%w: %q: choose another name", ErrSnapshotExists, s.Name)
+	}
+	if len(t.Snapshots) >= MaxSnapshots {
+		return fmt.Errorf("%w: the volume has %d snapshots: delete one", ErrSnapshotLimit, MaxSnapshots)
+	}
+	s.LSN, s.Inherits = lsn, t.Inherits
+	t.Snapshots = append(t.Snapshots, s)
+	return nil
+}
+
+func (t *SnapshotTable) pin(s *Snapshot, clones []uuid.UUID) error {
+	pins := t.Pins()
+	switch {
+	case slices.ContainsFunc(pins, func(p Pin) bool { return slices.Contains(clones, p.Clone) }):
+		return invalidf("the UUID belongs to an earlier clone")
+	case len(pins)+len(clones) > MaxClones:
+		return fmt.Errorf("%w: the volume has %d clones: purge or flatten one", ErrSnapshotLimit, MaxClones)
+	case s.Inherits && len(t.Ancestors) >= MaxCloneDepth:
+		return fmt.Errorf("%w: the volume has %d ancestors: flatten it and take a new snapshot", ErrSnapshotLimit, MaxCloneDepth)
+	}
+	s.Clones = slices.Concat(s.Clones, clones)
+	return nil
+}
+
+// Pin is a clone's claim to a snapshot of its parent.
+type Pin struct {
+	Clone    uuid.UUID `json:"clone"`
+	Snapshot Position  `json:"snapshot"`
+	Inherits bool      `json:"inherits,omitempty"` // as the snapshot does
+}
+
+// Pins returns the pins on all snapshots.
+func (t *SnapshotTable) Pins() (pins []Pin) {
+	for _, s := range t.All() {
+		for _, c := range s.Clones {
+			pins = append(pins, Pin{c, s.Position, s.Inherits})
+		}
+	}
+	return pins
+}
