@@ -35,6 +35,9 @@ type turn struct {
 	solo  int   // so many commands in a row came when no other was in progress or waited
 	apart int   // so many are left to workers unless they are alone
 	count int   // of responses that are left to the next one
+
+	follows bool          // the command follows one whose response is still queued
+	overrun time.Duration // see maxOverrun
 }
 
 const (
@@ -50,10 +53,11 @@ const (
 	// largeSend is how many bytes of data-in are worth another goroutine.
 	largeSend = 64 << 10
 
-	// smallCommand is how many bytes a command may move that is executed although it is not alone. One that takes longer than
-	// slowBatched, or waits, leaves the next apartFor to workers, who wait side by side.
+	// smallCommand is how many bytes a command may move that is executed although it is not alone. If such commands
+	// wait, or fall maxOverrun behind a pace of slowBatched each, the next apartFor go to workers.
 	smallCommand = 4 << 10
 	slowBatched  = 25 * time.Microsecond
+	maxOverrun   = 250 * time.Microsecond
 	apartFor     = 64
 	// batchCount responses are sent at a time at most: one write costs as much as two commands. Of 32 in progress, 16 are at hand when the two sides
 	// take turns.
@@ -71,7 +75,7 @@ func (u *turn) init(c *conn) {
 // takes decides whether the one whose turn it is executes t before it receives again. alone says that no other command of the session is in progress.
 func (u *turn) takes(c *conn, t *Task, alone bool) bool {
 	count := u.count + 1
-	u.count = 0
+	u.count, u.follows = 0, u.count > 0
 	pending := c.dm.Pending()
 	if pending || !alone {
 		u.solo = 0
@@ -108,6 +112,7 @@ func (c *conn) executeTaken() bool {
 	}
 	u.taken = nil
 	batched := t.Batched // t may be another command when it has run
+	inBatch := batched || u.follows
 	solitary := u.solo > soloAfter
 	t.ctx.solitary.Store(solitary)
 	t.ctx.receiver.Store(c)
@@ -124,16 +129,25 @@ func (c *conn) executeTaken() bool {
 		}
 		return false
 	}
+	u.observe(took, inBatch, solitary)
+	return true
+}
+
+// observe decides from the duration of an inline command whether the next ones go to workers.
+func (u *turn) observe(took time.Duration, batched, solitary bool) {
 	switch {
-	case batched && took > slowBatched:
-		u.apart = apartFor
+	case batched:
+		// The average counts, because one command pays for sending the responses of many.
+		u.overrun = min(max(u.overrun+took-slowBatched, 0), maxOverrun)
+		if u.overrun == maxOverrun {
+			u.apart = apartFor
+		}
 	case took <= slowCommand:
 	case !solitary:
 		u.wary = waryFor
 	case u.solo%soloAfter == 0:
 		u.wary = 1
 	}
-	return true
 }
 
 // relieve has another goroutine receive, if the one whose turn it is executes a command.
