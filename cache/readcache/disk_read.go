@@ -1,10 +1,14 @@
 package readcache
 
 import (
+	"cmp"
 	"errors"
+	"runtime"
 	"sync"
 
 	"github.com/zeebo/xxh3"
+
+	"github.com/isergate/isergate/cache/vfs"
 )
 
 // Piece is a whole number of sectors, at least one, that lie in one line and have one version.
@@ -74,11 +78,7 @@ func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
 	seals := buf[:(to-from)*sealBytes]
 	dataAt, sealsAt := offsets(s, from)
 	writes := d.writesOf(s).Load()
-	_, err := d.file.ReadAt(seals, sealsAt)
-	if err == nil {
-		_, err = d.file.ReadAt(data, dataAt)
-	}
-	if err != nil {
+	if err := d.readSealed(data, seals, dataAt, sealsAt); err != nil {
 		d.c.stats.mediaErrors.Inc()
 		d.warn(dataAt, err)
 		v.forget(from, to)
@@ -103,6 +103,23 @@ func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
 	if hit && use {
 		d.c.stats.mediaHits.Inc()
 	}
+}
+
+// readSealed reads data and its seals. If both come from the disk, they are read concurrently.
+func (d *Disk) readSealed(data, seals []byte, dataAt, sealsAt int64) error {
+	sealsErr, dataErr := vfs.TryReadAt(d.file, seals, sealsAt), vfs.TryReadAt(d.file, data, dataAt)
+	if sealsErr == vfs.ErrWouldBlock || dataErr == vfs.ErrWouldBlock {
+		// A blocked read keeps its processor until the runtime notices, which limits the disk's
+		// queue depth to about GOMAXPROCS. Let other commands start their reads first.
+		runtime.Gosched()
+	}
+	if sealsErr == vfs.ErrWouldBlock {
+		_, sealsErr = d.file.ReadAt(seals, sealsAt)
+	}
+	if dataErr == vfs.ErrWouldBlock {
+		_, dataErr = d.file.ReadAt(data, dataAt)
+	}
+	return cmp.Or(sealsErr, dataErr)
 }
 
 var errChecksum = errors.New("checksum mismatch")

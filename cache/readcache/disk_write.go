@@ -31,6 +31,9 @@ const (
 	// stallTimeout is how long the writer may take for a batch before callers stop waiting for it.
 	stallTimeout = 5 * time.Second
 	syncInterval = 30 * time.Second
+	// A sync waits for a second with fewer than busyUpdates, but no longer than maxSyncDelay.
+	busyUpdates  = 256
+	maxSyncDelay = 5*time.Minute - syncInterval
 	growInterval = 10 * time.Second // between attempts to grow on a full file system
 )
 
@@ -278,16 +281,38 @@ func (d *Disk) extend(slots uint32) error {
 }
 
 // syncLoop limits what a power cut takes from the cache. Correctness does not depend on it.
+// A sync writes all dirty pages at once, which stalls a journal on the same device, so a busy cache
+// is left to the kernel's background writeback.
 func (d *Disk) syncLoop() {
-	for {
-		select {
-		case <-d.stop:
-			return
-		case <-time.After(syncInterval):
-			d.sync()
-			d.wakeWriter() // reads change the index too
+	for d.sleep(syncInterval - time.Second) {
+		for began := time.Now(); ; {
+			before := d.appliedUpdates()
+			if !d.sleep(time.Second) {
+				return
+			}
+			if d.appliedUpdates()-before < busyUpdates || time.Since(began) > maxSyncDelay {
+				break
+			}
 		}
+		d.sync()
+		d.wakeWriter() // reads change the index too
 	}
+}
+
+// sleep reports whether the time passed before the disk was closed.
+func (d *Disk) sleep(duration time.Duration) bool {
+	select {
+	case <-d.stop:
+		return false
+	case <-time.After(duration):
+		return true
+	}
+}
+
+func (d *Disk) appliedUpdates() uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.applied
 }
 
 func (d *Disk) sync() {

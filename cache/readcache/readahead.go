@@ -14,6 +14,7 @@ type Readahead struct {
 const (
 	readaheadStreams = 16        // readers that are told apart
 	readaheadStart   = 256 << 10 // bytes ahead of a reader when it is first believed
+	readaheadStep    = 8 << 20   // a large window is refilled in such steps, to keep the link busy
 	readaheadSlack   = 256 << 10 // how far reads of one reader may be out of order
 	readaheadDepth   = 8         // the same in reads, if that is more
 	readaheadIdle    = 256       // reads by others after which a reader counts as finished
@@ -77,7 +78,7 @@ func (r *Readahead) Access(off, n int64) (from, count int64) {
 	s.ahead = max(s.ahead, end)
 	if s.window == 0 {
 		s.window = min(max(readaheadStart, 2*n), limit)
-	} else if s.ahead-end > s.window/2 {
+	} else if s.ahead-end > s.window-min(s.window/2, readaheadStep) {
 		return 0, 0
 	} else {
 		s.window = min(2*s.window, limit)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"unsafe"
 
@@ -138,6 +139,8 @@ type osFile struct {
 	closed bool
 
 	iov []unix.Iovec // of the one WritevAt in progress
+
+	blockingOnly atomic.Bool // the file system has refused RWF_NOWAIT
 }
 
 func (f *osFile) ReadAt(p []byte, off int64) (int, error)  { return f.f.ReadAt(p, off) }
