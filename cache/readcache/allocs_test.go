@@ -2,7 +2,11 @@
 
 package readcache
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/isergate/isergate/cache/vfs"
+)
 
 // TestHitAllocs: a chunk that is in memory or on the local media costs no allocation.
 func TestHitAllocs(t *testing.T) {
@@ -30,5 +34,15 @@ func TestHitAllocs(t *testing.T) {
 	}
 	if value(c.stats.mediaHits) == before {
 		t.Error("the media was not used")
+	}
+}
+
+func TestHitInARealFileDoesNotAllocate(t *testing.T) {
+	v := open(t, Options{ReserveBytes: 1}).OpenDisk(vfs.OS(), t.TempDir()+"/lines", fileBytes(8)).Volume(vol)
+	writeLines(v, 0, 1, Written)
+	wantLines(t, v, 0, 1, 1)
+	pieces := []Piece{piece(0, 8, 1)}
+	if n := testing.AllocsPerRun(100, func() { v.Read(pieces) }); n != 0 {
+		t.Errorf("a hit allocates %v times", n)
 	}
 }

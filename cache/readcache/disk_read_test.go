@@ -27,10 +27,6 @@ func TestHitOutsideThePageCache(t *testing.T) {
 		}
 		wantLines(t, v, 0, 8, 8)
 	}
-	pieces := []Piece{piece(0, 8, 1)}
-	if n := testing.AllocsPerRun(100, func() { v.Read(pieces) }); n != 0 {
-		t.Errorf("a hit allocates %v times", n)
-	}
 	if err := f.Truncate(fileBytes(7) + 5000); err != nil {
 		t.Fatal(err)
 	}
