@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/masterkey"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -67,12 +69,21 @@ func openExisting(ctx context.Context, url string) (objectstore.Bucket, error) {
 // InspectBucket describes the volumes of a bucket from what is in it, and changes nothing. With
 // verify it reads every object whole and checks every checksum. What it reads is counted in read as it goes.
 func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar) ([]api.BucketVolume, error) {
+	return InspectBucketWithKeys(ctx, url, verify, read, config.Encryption{})
+}
+
+// InspectBucketWithKeys is InspectBucket that also authenticates the volumes whose master key it gets.
+func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *ReadSoFar, source config.Encryption) ([]api.BucketVolume, error) {
+	keys, err := masterkey.Read(ctx, source)
+	if err != nil {
+		return nil, api.Errorf(api.CodeInvalid, "%w", err)
+	}
 	raw, err := openExisting(ctx, url)
 	if err != nil {
 		return nil, err
 	}
 	defer raw.Close()
-	list, err := volumelog.List(ctx, counted{raw, read}, verify)
+	list, err := volumelog.ListWith(ctx, counted{raw, read}, verify, volumelog.NewKeyRing(keys...))
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 	}
@@ -81,6 +92,7 @@ func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar
 		b := api.BucketVolume{
 			Name: v.Name, UUID: v.ID.String(), SizeBytes: int64(v.SizeBytes), BlockSize: int32(v.BlockSize), Epoch: v.Epoch,
 			Generation: v.Generation, LSN: v.LSN, Objects: v.Objects, Bytes: v.Bytes, Unreachable: v.Unreachable, Damaged: []string{},
+			Format: v.Format, Encrypted: v.Encrypted, MasterKey: v.MasterKey, Authenticated: v.Authenticated,
 		}
 		if !v.Time.IsZero() {
 			at := v.Time.UTC()

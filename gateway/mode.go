@@ -26,7 +26,7 @@ type mode struct {
 func (n *Node) openMode(ctx context.Context) (mode, error) {
 	isMember, err := cluster.IsMember(n.clusterDir())
 	if err == nil {
-		n.level, err = openFormatLevel(n.catalog, isMember, n.events)
+		err = n.initLevel(isMember)
 	}
 	switch {
 	case err != nil:

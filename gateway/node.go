@@ -28,10 +28,12 @@ import (
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/host"
+	"github.com/isergate/isergate/gateway/internal/masterkey"
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // stopTimeout bounds a stop: sessions end, within logoutTimeout or, if commands have to be aborted, at most 6 s later
@@ -65,7 +67,7 @@ type Node struct {
 	lock     *host.DirLock
 	disks    disks.Locks
 	catalog  catalog.Store
-	level    *formatLevel
+	own      catalog.Store  // the file in the data directory; the same as catalog on a standalone node
 	member   *member.Member // nil on a standalone node
 	buckets  *buckets.Set
 	repoint  *repoint.Service
@@ -77,6 +79,9 @@ type Node struct {
 	front    *frontend.Frontend
 	servers  *servers
 	super    host.Supervisor
+
+	keys        volumelog.KeyRing
+	loadingKeys sync.Mutex // so that a slow key command cannot undo a later reload
 
 	again      chan struct{}
 	served     bool // the start succeeded
@@ -106,8 +111,15 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
+	keysErr := n.reloadKeys(ctx)
+	if keysErr != nil && !errors.Is(keysErr, masterkey.ErrCommand) {
+		return nil, keysErr
+	}
 	if err := n.openDataDir(); err != nil {
 		return nil, err
+	}
+	if keysErr != nil {
+		n.background.Go(func() { n.retryKeys(keysErr) })
 	}
 	mode, err := n.openMode(ctx)
 	if err != nil {
@@ -185,7 +197,8 @@ func (n *Node) wire(m mode) (err error) {
 	routes := &repoint.Routes{State: n.catalog.State, Open: n.buckets.Open}
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes,
-		DataDir: n.cfg.DataDir, Publish: n.front.Publish, FollowLevel: n.level.follow, Events: n.events, Registerer: n.registry, Logger: n.log,
+		FollowLevel: n.followLevel, Keys: &n.keys,
+		DataDir: n.cfg.DataDir, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)
 	n.repoint = &repoint.Service{
@@ -198,6 +211,7 @@ func (n *Node) wire(m mode) (err error) {
 		Ownership: m.ownership, Topology: m.topology, Volumes: volumes, Engine: n.engine,
 		Buckets: n.buckets, Repoint: n.repoint, Frontend: n.front, Events: n.events, Logger: n.log,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
+		Keys: &n.keys, ReloadKeys: n.reloadKeys,
 	})
 	n.registry.MustRegister(n.events.Counter, admin.Collector(n.service), collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))

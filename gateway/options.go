@@ -21,6 +21,7 @@ func (n *Node) engineOptions() cache.Options {
 		DirtyBudget: int64(c.DirtyBudget), MaxObjectBytes: int64(c.Object), MaxObjectAge: c.ObjectAge,
 		DestageParallel: c.DestageParallel, DestageRate: n.destageRate, UnmetAfter: c.UnmetAfter, CommandWait: c.CommandWait,
 		BucketRequests: n.cfg.Bucket.Requests, OnServing: func(id uuid.UUID) { n.volumes.Load().OnServing(id) },
+		FormatLevel: int(n.catalog.State().Level), MasterKeys: &n.keys,
 		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
 	}
 }

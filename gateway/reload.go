@@ -2,12 +2,14 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/masterkey"
 )
 
 // credentialsWait bounds how long a reload waits for S3 credentials. The fetch continues after that.
@@ -16,13 +18,14 @@ const credentialsWait = 10 * time.Second
 // CheckConfig reports what is wrong with the files that a complete configuration names.
 func CheckConfig(c config.Config) error {
 	_, err := readCredentials(&c)
-	return err
+	_, keysErr := masterkey.Read(context.Background(), config.Encryption{KeyFile: c.Encryption.KeyFile})
+	return errors.Join(err, keysErr)
 }
 
 // Reload applies the reloadable values of the configuration that load returns, and reads the API's
-// certificate and token and the S3 credentials again. It returns the configuration now in force,
-// whose log level the caller applies. On an error nothing has changed. An event reports either
-// outcome. Calls must not overlap each other or Stop.
+// certificate and token, the master keys and the S3 credentials again. It returns the configuration
+// now in force, whose log level the caller applies. On an error nothing has changed. An event
+// reports either outcome. Calls must not overlap each other or Stop.
 func (n *Node) Reload(ctx context.Context, load func() (config.Config, error)) (config.Config, error) {
 	old := *n.current()
 	failed := func(err error) (config.Config, error) {
@@ -35,6 +38,9 @@ func (n *Node) Reload(ctx context.Context, load func() (config.Config, error)) (
 	}
 	now := old.Reloaded(wanted)
 	secured, err := readCredentials(&now)
+	if err == nil {
+		err = n.loadKeys(ctx, now.Encryption)
+	}
 	if err != nil {
 		return failed(err)
 	}

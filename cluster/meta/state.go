@@ -166,7 +166,9 @@ type Volume struct {
 	WriteThrough bool         `json:"write_through"`      // an initiator switched the write cache off
 	Bucket       string       `json:"bucket"`             // URL of the volume's home
 	Created      time.Time    `json:"created"`
-	Deleting     *Deletion    `json:"deleting,omitempty"` // decided, and not finished
+	Deleting     *Deletion    `json:"deleting,omitempty"`  // decided, and not finished
+	Compress     bool         `json:"compress,omitempty"`  // from LevelFormat3
+	Encrypted    bool         `json:"encrypted,omitempty"` // likewise
 
 	// Copies is how many replicas are wanted: 1, 3 or 5; 0 means 3, or as many as there are nodes for them if that is less. With fewer nodes than wanted each has one. Two replicas are
 	// worth less than they seem: a write is at the level quorum when both have it, and if either is away nothing gets there until it is back, or a third node is in sync.

@@ -169,6 +169,9 @@ func printStatus(w io.Writer, s api.Status) {
 	if len(s.BucketDamaged) > 0 {
 		row(w, "Bucket damaged", list(s.BucketDamaged)+`: see "isergate volume verify"`)
 	}
+	if len(s.KeyMissing) > 0 {
+		row(w, "Master key missing", list(s.KeyMissing)+`: see "isergate key status"`)
+	}
 	row(w, "Portals", list(addresses))
 	access := "by ACL entry"
 	if s.Open {
@@ -338,13 +341,14 @@ func (c *cli) drain() *cobra.Command {
 
 func (c *cli) bucket() *cobra.Command {
 	var verify bool
+	var keys config.Encryption
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
 		Use: "inspect URL", Short: "List the volumes of a bucket, without a gateway and without changing anything", Args: cobra.ExactArgs(1),
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			var read gateway.ReadSoFar
 			stop := c.progress(func() string { return inspected(&read) })
-			volumes, err := gateway.InspectBucket(ctx, args[0], verify, &read)
+			volumes, err := gateway.InspectBucketWithKeys(ctx, args[0], verify, &read, keys)
 			stop()
 			if err != nil {
 				return err
@@ -365,9 +369,12 @@ func (c *cli) bucket() *cobra.Command {
 					return fmt.Errorf("volume %s (%s) is damaged: %s", v.Name, v.UUID, strings.Join(append(v.Damaged, v.Error), "; "))
 				}
 			}
-			return nil
+			return c.checkAuthenticated(volumes, keys != config.Encryption{}, verify)
 		}),
 	}
+	cmd.Flags().StringVar(&keys.KeyFile, "key-file", "", "file with master keys, to authenticate encrypted volumes")
+	cmd.Flags().StringVar(&keys.KeyCommand, "key-command", "", "shell command that prints the master keys")
+	cmd.MarkFlagsMutuallyExclusive("key-file", "key-command")
 	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum; report damage to the gateway named by --api or ISERGATE_API")
 	return group("bucket", "Buckets", cmd, c.bucketCopy(), c.bucketRepoint())
 }
@@ -378,7 +385,7 @@ func inspected(read *gateway.ReadSoFar) string {
 }
 
 func printBucket(w io.Writer, volumes []api.BucketVolume) {
-	row(w, "NAME", "UUID", "SIZE", "BLOCK", "EPOCH", "GENERATION", "LSN", "TIME", "OBJECTS", "BYTES", "STATE")
+	row(w, "NAME", "UUID", "SIZE", "BLOCK", "EPOCH", "GENERATION", "LSN", "TIME", "OBJECTS", "BYTES", "MASTER KEY", "STATE")
 	for _, v := range volumes {
 		state := "ok"
 		if v.Error != "" || len(v.Damaged) > 0 {
@@ -386,6 +393,6 @@ func printBucket(w io.Writer, volumes []api.BucketVolume) {
 		} else if v.BeyondCut > 0 {
 			state = "incomplete"
 		}
-		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), state)
+		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), dash(v.MasterKey), state)
 	}
 }

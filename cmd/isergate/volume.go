@@ -47,6 +47,9 @@ type createFlags struct {
 	block  blockFlag
 	target string
 	lun    func() *int
+
+	compress *compressionFlag
+	encrypt  bool
 }
 
 func addCreateFlags(cmd *cobra.Command, sizeUsage string) *createFlags {
@@ -54,6 +57,8 @@ func addCreateFlags(cmd *cobra.Command, sizeUsage string) *createFlags {
 	cmd.Flags().Var(&f.bytes, "size", sizeUsage)
 	cmd.Flags().Var(&f.block, "block-size", "logical block `SIZE`: 512 or 4K")
 	cmd.Flags().StringVar(&f.target, "target", "", "map the volume to this target, creating the target if needed")
+	f.compress = addCompressionFlag(cmd, " (default on)")
+	cmd.Flags().BoolVar(&f.encrypt, "encrypt", false, "encrypt the data in the bucket; needs a master key, and cannot be changed later")
 	f.add(cmd, false)
 	return f
 }
@@ -62,6 +67,7 @@ func (f *createFlags) request(name string) api.CreateVolume {
 	return api.CreateVolume{
 		Name: name, SizeBytes: wholeBlocks(int64(f.bytes.Size), int32(f.block)), BlockSize: int32(f.block),
 		Ack: f.ack, Flush: f.flush, OnUnmet: f.onUnmet, DirtyBudgetBytes: int64(f.budget.Size), Target: f.target, LUN: f.lun(),
+		Compress: f.compress.on, Encrypt: f.encrypt,
 	}
 }
 
@@ -202,6 +208,7 @@ func printVolume(w io.Writer, v api.Volume) {
 	if !strings.Contains(v.Reason, v.BucketDamage) {
 		row(w, "Bucket damaged", v.BucketDamage)
 	}
+	printEncoding(w, v.Encoding)
 	printCache(w, v)
 	printLimits(w, v)
 	row(w, "Mapped at", mappings(v))
@@ -330,7 +337,8 @@ func (c *cli) volumeSet() *cobra.Command {
 	policy.add(cmd, true)
 	mode := cmd.Flags().String("cache", "", "pinned keeps the whole volume in the read cache; auto allows eviction")
 	setLimits := limitFlags(cmd)
-	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget", "cache", "max-iops", "max-bandwidth", "burst")
+	compress := addCompressionFlag(cmd, "; stored data is not rewritten")
+	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		given := func(name string, value *string) *string {
 			if cmd.Flags().Changed(name) {
@@ -343,7 +351,7 @@ func (c *cli) volumeSet() *cobra.Command {
 			n := int64(policy.budget.Size)
 			r.DirtyBudgetBytes = &n
 		}
-		r.Cache = given("cache", mode)
+		r.Cache, r.Compress = given("cache", mode), compress.on
 		setLimits(&r)
 		v, err := node.ChangeVolume(ctx, args[0], r)
 		if err != nil {
@@ -353,6 +361,9 @@ func (c *cli) volumeSet() *cobra.Command {
 			fmt.Fprintf(w, "Volume %s has %s, and a dirty budget of %s.\n%s\n", v.Name, policyOf(v), size(v.DirtyBudgetBytes), v.Contract)
 			if r.ChangesLimits() {
 				fmt.Fprintf(w, "Limits: %s.\n", limitsOf(v.Limits))
+			}
+			if compress.on != nil {
+				fmt.Fprintf(w, "Compression of new data is %s.\n", onOff(v.Encoding.Compress))
 			}
 			switch *mode {
 			case api.CachePinned:

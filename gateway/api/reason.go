@@ -28,6 +28,7 @@ const (
 	ReasonLimitReached      Reason = "limit_reached"
 	ReasonNoCacheSpace      Reason = "no_cache_space"
 	ReasonBucketDamaged     Reason = "bucket_damaged"
+	ReasonKeyMissing        Reason = "key_missing"
 	ReasonNotMember         Reason = "not_member"
 	ReasonUpgradeIncomplete Reason = "upgrade_incomplete"
 

@@ -77,6 +77,12 @@ func table() []endpoint {
 		route("GET /v1/upgrade", "getUpgrade", RoleViewer, "Get the format level and what each node supports", plain(UpgradeService.Upgrade), current),
 		route("POST /v1/upgrade/finalize", "finalizeUpgrade", RoleAdmin, "Raise the format level; this cannot be undone", plain(UpgradeService.FinalizeUpgrade)),
 
+		route("GET /v1/keys", "getKeys", RoleViewer, "List the master key IDs of nodes and volumes", plain(KeyService.Keys), current),
+		route("POST /v1/keys/rotate", "rotateKeys", RoleAdmin, "Wrap all data keys with the first master key", plain(KeyService.RotateKeys)),
+		route("GET /v1/keys/node", "getNodeKeys", RoleViewer, "List this node's master key IDs", plain(KeyService.NodeKeys), betweenNodes),
+		route("POST /v1/keys/node", "reloadNodeKeys", RoleAdmin, "Read this node's master keys again", plain(KeyService.ReloadNodeKeys), betweenNodes),
+		route("POST /v1/volumes/{name}/rewrap", "rewrapVolume", RoleAdmin, "Perform one step of a rotation", doNamed(KeyService.RewrapVolume), betweenNodes),
+
 		route("GET /v1/tokens", "listTokens", RoleAdmin, "List API tokens", plain(AccessService.AccessTokens)),
 		route("POST /v1/tokens", "createToken", RoleAdmin, "Create an API token", body(AccessService.CreateAccessToken)),
 		route("DELETE /v1/tokens/{token}", "revokeToken", RoleAdmin, "Revoke an API token", doNamed(AccessService.RevokeAccessToken), repeatable),

@@ -80,6 +80,8 @@ type Status struct {
 	PeersUnreachable string `json:"peers_unreachable,omitempty"`
 	// UpgradePending means that garbage collection and other new features wait for FinalizeUpgrade.
 	UpgradePending bool `json:"upgrade_pending,omitempty"`
+	// KeyMissing lists the volumes whose master key this node lacks.
+	KeyMissing []string `json:"key_missing,omitempty"`
 }
 
 // Forecast says how a backlog goes on, if writers go on as they did over the last minutes. A number is null if it cannot be
@@ -201,8 +203,9 @@ type Volume struct {
 	Replicas           []Replica  `json:"replicas,omitempty"` // nodes that hold it, in a cluster
 	Mappings           []Mapping  `json:"mappings"`
 	// Reservations are nil while no initiator is registered.
-	Reservations *Reservations `json:"reservations,omitempty"`
-	Cache        VolumeCache   `json:"cache,omitzero"`
+	Reservations *Reservations  `json:"reservations,omitempty"`
+	Cache        VolumeCache    `json:"cache,omitzero"`
+	Encoding     VolumeEncoding `json:"encoding"`
 	// NAA is the identifier in VPD page 83h: 32 hexadecimal digits, as in /dev/disk/by-id/wwn-0x...
 	NAA    string `json:"naa"`
 	Labels Labels `json:"labels,omitempty"`
@@ -268,6 +271,8 @@ type CreateVolume struct {
 	Target           string  `json:"target"`             // map it there; the target is created if it is not there
 	LUN              *int    `json:"lun"`                // nil: the lowest free number
 	Labels           *Labels `json:"labels,omitempty"`   // a pointer keeps this type comparable
+	Compress         *bool   `json:"compress,omitempty"` // nil: on, once the upgrade is finalized
+	Encrypt          bool    `json:"encrypt,omitempty"`
 }
 
 // ChangeVolume changes what is not nil.
@@ -278,6 +283,7 @@ type ChangeVolume struct {
 	OnUnmet          *string `json:"on_unmet"`
 	DirtyBudgetBytes *int64  `json:"dirty_budget_bytes"`
 	Cache            *string `json:"cache,omitempty"` // CacheAuto or CachePinned
+	Compress         *bool   `json:"compress,omitempty"`
 
 	// See Limits.
 	MaxIOPS           *int64   `json:"max_iops,omitempty"`
@@ -409,4 +415,9 @@ type BucketVolume struct {
 	CutAt     string  `json:"cut_at,omitempty"` // key of the hole at which the readable log ends
 	BeyondCut int     `json:"beyond_cut"`       // objects after it, which a restore leaves out
 	Policy    *Policy `json:"policy,omitempty"` // nil if none is recorded
+
+	Format        int    `json:"format"` // the highest object format read
+	Encrypted     bool   `json:"encrypted"`
+	MasterKey     string `json:"master_key,omitempty"`    // ID of the key that a restore needs
+	Authenticated bool   `json:"authenticated,omitempty"` // that key was given, and what was read is authentic
 }

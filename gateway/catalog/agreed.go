@@ -120,7 +120,7 @@ func (a *Agreed) read(s *meta.State) State {
 		entry := Volume{
 			ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
 			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
-			Pinned: readPinned(s, v),
+			Pinned: readPinned(s, v), Compress: v.Compress, Encrypted: v.Encrypted,
 			Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer,
 		}
 		if v.Deleting != nil {
@@ -169,6 +169,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		}
 		n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
 		n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil
+		n.Compress, n.Encrypted = v.Compress, v.Encrypted
 		n.Limits, n.Identity, n.Importer = meta.Limits(v.Limits), v.Identity, v.Importer
 		if v.Deleting != nil {
 			n.Deleting = &meta.Deletion{Purge: v.Deleting.Purge}

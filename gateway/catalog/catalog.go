@@ -93,6 +93,9 @@ type Volume struct {
 	CacheNotice *CacheNotice `json:"cache_notice,omitempty"`
 	// Pinned keeps the whole volume in the read cache of each node that holds it.
 	Pinned bool `json:"pinned,omitempty"`
+	// Compress applies to new objects. Encrypted is fixed at creation. Both need a Finalized catalogue.
+	Compress  bool `json:"compress,omitempty"`
+	Encrypted bool `json:"encrypted,omitempty"`
 
 	// These need format level 3.
 	Limits   Limits    `json:"limits,omitzero"`

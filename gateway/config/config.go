@@ -54,7 +54,8 @@ type Config struct {
 	Destage Destage    `yaml:"destage"`
 	Cluster Cluster    `yaml:"cluster"`
 
-	Dashboard Dashboard `yaml:"dashboard"`
+	Dashboard  Dashboard  `yaml:"dashboard"`
+	Encryption Encryption `yaml:"encryption"`
 
 	warnings []string `yaml:"-"`
 }
@@ -366,6 +367,8 @@ func (c *Config) Complete() (faults []Fault) {
 	absolute(&c.Dashboard.TLSCert, "dashboard.tls_cert")
 	absolute(&c.Dashboard.TLSKey, "dashboard.tls_key")
 	c.completeDashboard(fault)
+	absolute(&c.Encryption.KeyFile, "encryption.key_file")
+	c.Encryption.check(fault)
 
 	if c.Log.Level == "" {
 		c.Log.Level = "info"

@@ -38,7 +38,7 @@ const Timeout = 15 * time.Second
 func Run(ctx context.Context, c *config.Config) []Finding {
 	gateway := checkGateway(ctx, c.API.Socket)
 	bucket, skew := checkBucket(ctx, c.Bucket)
-	return slices.Concat(checkLimits(c), checkDisks(ctx, c), []Finding{bucket, checkClock(clockSynchronized(), skew)}, gateway)
+	return slices.Concat(checkLimits(c), checkDisks(ctx, c), []Finding{bucket, checkClock(clockSynchronized(), skew)}, checkKeys(ctx, c.Encryption), gateway)
 }
 
 func checkGateway(ctx context.Context, socket string) []Finding {
@@ -61,6 +61,9 @@ func checkGateway(ctx context.Context, socket string) []Finding {
 	found := Problems(ctx, node, status)
 	if len(found) == 0 {
 		found = []Finding{{"gateway", OK, fmt.Sprintf("serving, version %s", status.Version), ""}}
+	}
+	if status.UpgradePending {
+		found = append(found, Finding{"upgrade", Warning, "not finalized, so garbage collection is waiting", `see "isergate upgrade status"`})
 	}
 	if cluster, err := node.Cluster(ctx); err == nil { // Problems has reported an error
 		found = append(found, checkPeers(ctx, cluster)...)

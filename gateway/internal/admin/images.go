@@ -50,6 +50,9 @@ func (a *Service) ImportImage(ctx context.Context, r api.ImportImage, image io.R
 		return api.Volume{}, invalid("the image holds a disk of %s: choose at least that size", units.Size(size))
 	}
 	entry, err := a.newEntry(create)
+	if err == nil {
+		err = a.chooseEncoding(ctx, &entry, create)
+	}
 	if err != nil {
 		return api.Volume{}, err
 	}

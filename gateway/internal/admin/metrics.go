@@ -30,6 +30,7 @@ var (
 	descObjectAge  = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
 	descMet        = desc("volume_contract_met", "1 while the persistence contract holds.", "volume")
 	descDamaged    = desc("volume_bucket_damaged", "1 while an object that the volume needs is known to be missing or corrupt.", "volume")
+	descKeyMissing = desc("volume_key_missing", "1 while this node lacks the master key of a volume.", "volume")
 	descState      = desc("volume_state", "1 for the state that a volume is in, 0 for the others.", "volume", "state")
 	descSize       = desc("volume_size_bytes", "Size of a volume.", "volume")
 	descObject     = desc("volume_object_bytes", "Bytes in the bucket that a volume refers to.", "volume")
@@ -52,7 +53,7 @@ var (
 
 var volumeStates = []string{
 	string(cache.StateOpening), string(cache.StateAvailable), string(cache.StateDegraded), string(cache.StateStandby), string(cache.StateFenced),
-	string(cache.StateFailed), string(cache.StateClosed), volume.StateDeleting, volume.StateImporting,
+	string(cache.StateFailed), string(cache.StateClosed), string(cache.StateLocked), volume.StateDeleting, volume.StateImporting,
 }
 
 // Describe implements prometheus.Collector.
@@ -60,7 +61,7 @@ func (a collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descBuild, descUp, descUpgrade, descBucketUp, descEachBucket, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
 		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
-		descResident, descHits, descMisses, descPinned, descThrottled,
+		descResident, descHits, descMisses, descPinned, descKeyMissing, descThrottled,
 	} {
 		out <- d
 	}
@@ -110,6 +111,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 		for _, state := range volumeStates {
 			gauge(descState, boolean(s.State == state), s.Name, state)
 		}
+		gauge(descKeyMissing, boolean(s.Encoding.KeyMissing), s.Name)
 		gauge(descSize, float64(s.SizeBytes), s.Name)
 		gauge(descObject, float64(s.ObjectBytes), s.Name)
 		gauge(descDirty, float64(s.DirtyBytes), s.Name)

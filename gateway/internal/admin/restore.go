@@ -26,6 +26,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 		return api.Restored{}, err
 	}
 	found, err := findInBucket(ctx, bucket, r.Volume)
+	if err == nil {
+		err = a.checkReadable(ctx, found)
+	}
 	if err == nil && !r.AllowLoss {
 		err = buckets.CheckCopied(ctx, bucket, found.ID)
 	}

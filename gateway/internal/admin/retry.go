@@ -26,6 +26,8 @@ func (a *Service) existingVolume(r api.CreateVolume, want catalog.Volume) (uuid.
 		differs = "block size"
 	case has.Policy != want.Policy || has.DirtyBudget != want.DirtyBudget:
 		differs = "policy or dirty budget"
+	case has.Encrypted != want.Encrypted || r.Compress != nil && has.Compress != want.Compress:
+		differs = "encryption or compression"
 	case r.Target != "" && existingLUN(&s, r.Target, has.ID, r.LUN) == nil:
 		differs = "mapping"
 	case r.Labels != nil:

@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"context"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // Topology is the nodes that serve a catalogue. Callers close the clients that it returns.
@@ -66,6 +68,9 @@ type Options struct {
 	Events    *events.Log
 	Audit     *audit.Log
 	Logger    *slog.Logger
+
+	Keys       *volumelog.KeyRing
+	ReloadKeys func(context.Context) error
 
 	// Only the cluster verbs use these.
 	Member  *member.Member  // nil on a standalone node

@@ -46,6 +46,9 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 		if s.BucketDamage != "" {
 			out.BucketDamaged = append(out.BucketDamaged, s.Name)
 		}
+		if s.Encoding.KeyMissing {
+			out.KeyMissing = append(out.KeyMissing, s.Name)
+		}
 		if s.WritersSlowed {
 			out.WritersSlowed = append(out.WritersSlowed, s.Name)
 		}

@@ -92,6 +92,9 @@ func (a *Service) VolumeHistory(_ context.Context, name string) (api.History, er
 // CreateVolume implements api.Service.
 func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Volume, error) {
 	entry, err := a.newEntry(r)
+	if err == nil {
+		err = a.chooseEncoding(ctx, &entry, r)
+	}
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -147,7 +150,7 @@ func (a *Service) awaitServed(ctx context.Context, id uuid.UUID) (api.Volume, er
 		changed := a.opt.Volumes.Changed()
 		v, err := a.describeAtOwner(ctx, id)
 		switch state := cache.State(v.State); {
-		case state == cache.StateFailed, state == cache.StateFenced:
+		case state == cache.StateFailed, state == cache.StateLocked, state == cache.StateFenced:
 			return v, fmt.Errorf("volume %s is listed but not served: %s", v.Name, v.Reason)
 		case state == cache.StateAvailable && v.ContractMet, time.Now().After(deadline), ctx.Err() != nil:
 			return v, err
@@ -183,6 +186,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	draft := *v.Entry()
 	err = change(&draft)
 	if err == nil {
+		err = a.checkCompression(r.Compress)
+	}
+	if err == nil {
 		err = a.checkLimits(&draft, r)
 	}
 	if err == nil {
@@ -196,6 +202,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	}
 	if err == nil && r.ChangesLimits() {
 		err = v.ChangeLimits(r)
+	}
+	if err == nil && r.Compress != nil {
+		err = v.SetCompression(*r.Compress)
 	}
 	if errors.Is(err, cache.ErrStandby) {
 		err = fmt.Errorf("cannot change volume %s: %w", v.Name(), explainStandby(v, err))

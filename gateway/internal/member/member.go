@@ -103,6 +103,7 @@ func (m *Member) Run(ctx context.Context, volumes *volume.Set, server *iscsi.Ser
 	m.background.Go(m.executeForwarded)
 	m.background.Go(func() { m.follow(ctx, server, prepare) })
 	m.background.Go(func() { m.watchSessions(ctx, server) })
+	m.background.Go(func() { m.yieldLocked(ctx) })
 }
 
 // Retire hands volumes and leadership to other nodes, as far as they can take them.

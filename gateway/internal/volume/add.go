@@ -108,6 +108,7 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	}
 	reached("restore: loaded")
 	entry.SizeBytes, entry.BlockSize, entry.Policy = report.SizeBytes, report.BlockSize, report.Policy
+	entry.Compress, entry.Encrypted = report.Compress && engine.FormatLevel() >= volumelog.Format3, report.Encrypted
 	epoch, err := engine.Detach(ctx, entry.ID)
 	if err == nil && renewed {
 		err = volumelog.PutDisk(ctx, config.Bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})

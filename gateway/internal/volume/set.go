@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 var errStopping = api.Errorf(api.CodeUnavailable, "the gateway is stopping; unfinished work resumes at its next start")
@@ -29,6 +30,7 @@ type Options struct {
 	Engine    *cache.Engine
 	Buckets   *buckets.Set
 	Routes    *repoint.Routes
+	Keys      *volumelog.KeyRing
 	DataDir   string
 	// FollowLevel, if set, is given each committed catalogue before the volumes are.
 	FollowLevel func(*catalog.State)

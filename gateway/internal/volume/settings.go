@@ -56,6 +56,9 @@ func (v *Volume) applySettings() {
 		return
 	}
 	engine.SetName(v.Name())
+	if on := v.Entry().Compress; engine.Encoding().Compress != on {
+		engine.SetCompression(on)
+	}
 	if matches(engine, v.Entry()) || !v.settings.TryLock() {
 		return
 	}

@@ -117,7 +117,7 @@ func (v *Volume) Served() (*cache.Volume, error) {
 func (v *Volume) Status() cache.Status {
 	if engine := v.Engine(); engine != nil {
 		s := engine.Status()
-		if serves := s.State == cache.StateAvailable || s.State == cache.StateDegraded; serves && !v.Copy.Owned(context.Background()) {
+		if serves := s.State == cache.StateAvailable || s.State == cache.StateDegraded || s.State == cache.StateLocked; serves && !v.Copy.Owned(context.Background()) {
 			s.State, s.Reason, s.ContractMet = cache.StateStandby, "no quorum: another node may be serving the volume", false
 		}
 		return s
@@ -143,5 +143,6 @@ func (s *Set) config(ctx context.Context, entry *catalog.Volume) (cache.VolumeCo
 	return cache.VolumeConfig{
 		ID: entry.ID, Name: entry.Name, SizeBytes: entry.SizeBytes, BlockSize: entry.BlockSize,
 		Policy: entry.Policy, DirtyBudget: entry.DirtyBudget, WriteThrough: entry.WriteThrough, Bucket: bucket,
+		Compress: entry.Compress, Encrypt: entry.Encrypted,
 	}, err
 }

@@ -1,0 +1,90 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+func (c *cli) key() *cobra.Command {
+	show := func(ask func(*api.Client, context.Context) (api.Keys, error)) func(*cobra.Command, []string) error {
+		return c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			keys, err := ask(node, ctx)
+			if err != nil {
+				return err
+			}
+			return errors.Join(c.print(keys, func(w io.Writer) { printKeys(w, keys) }), c.checkKeys(keys))
+		})
+	}
+	return group("key", "Manage the master keys of encrypted volumes", &cobra.Command{
+		Use: "generate", Short: "Print a new random master key", Args: cobra.NoArgs,
+		RunE: c.does(func(context.Context, []string) error {
+			var key volumelog.MasterKey
+			rand.Read(key[:])
+			text := hex.EncodeToString(key[:])
+			return c.print(map[string]string{"id": key.ID(), "key": text}, func(w io.Writer) { fmt.Fprintf(w, "%s # ID %s\n", text, key.ID()) })
+		}),
+	}, &cobra.Command{
+		Use: "status", Short: "Show which keys the nodes have and the volumes need; exit 1 if one is missing", Args: cobra.NoArgs,
+		RunE: show((*api.Client).Keys),
+	}, &cobra.Command{
+		Use: "rotate", Short: "Switch all encrypted volumes to the first master key, online", Args: cobra.NoArgs,
+		Long: `Have every node read its master keys again, and wrap each volume's data key with the first one.
+Before this, put the new key above the old one on every node. All nodes must be online. No data is
+rewritten, and the command can be repeated.`,
+		RunE: show((*api.Client).RotateKeys),
+	})
+}
+
+func printKeys(w io.Writer, keys api.Keys) {
+	row(w, "NODE", "MASTER KEYS, CURRENT FIRST")
+	for _, n := range keys.Nodes {
+		row(w, n.Node, cmp.Or(n.Error, list(n.Keys)))
+	}
+	row(w)
+	row(w, "VOLUME", "UUID", "MASTER KEY")
+	for _, v := range keys.Volumes {
+		row(w, cmp.Or(v.Name, "(only in the bucket)"), v.UUID, dash(v.MasterKey))
+	}
+}
+
+// checkKeys fails if a node lacks the key of a volume, and warns of volumes that rotations skip.
+func (c *cli) checkKeys(keys api.Keys) (err error) {
+	for _, v := range keys.Volumes {
+		lacking := slices.IndexFunc(keys.Nodes, func(n api.NodeKeys) bool { return n.Error == "" && !slices.Contains(n.Keys, v.MasterKey) })
+		current := slices.ContainsFunc(keys.Nodes, func(n api.NodeKeys) bool { return slices.Index(n.Keys, v.MasterKey) == 0 })
+		switch {
+		case v.MasterKey == "":
+			c.warn("the bucket has no readable wrapped key of volume %s: if it is still served, run \"isergate key rotate\" before any restart", cmp.Or(v.Name, v.UUID))
+		case v.Name == "" && !current:
+			c.warn("volume %s is only in the bucket, and is not rotated: keep master key %s to restore it", v.UUID, v.MasterKey)
+		case v.Name != "" && lacking >= 0:
+			err = errors.Join(err, fmt.Errorf("node %.8s lacks master key %s of volume %s: add it, and reload", keys.Nodes[lacking].Node, v.MasterKey, v.Name))
+		}
+	}
+	return err
+}
+
+// checkAuthenticated reports the encrypted volumes that an inspection had no key for.
+func (c *cli) checkAuthenticated(volumes []api.BucketVolume, keysGiven, verify bool) (err error) {
+	for _, v := range volumes {
+		switch {
+		case !v.Encrypted || v.Authenticated:
+		case keysGiven:
+			err = errors.Join(err, fmt.Errorf("volume %s needs master key %s, which is not among the given keys", v.UUID, v.MasterKey))
+		case verify:
+			c.warn("volume %s is encrypted, so only checksums were verified: pass --key-file to authenticate it", v.UUID)
+		}
+	}
+	return err
+}

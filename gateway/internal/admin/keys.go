@@ -1,0 +1,171 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+var _ api.KeyService = (*Service)(nil)
+
+// reloadKeysTimeout exceeds the time that a key command may take.
+const reloadKeysTimeout = 30 * time.Second
+
+// NodeKeys implements api.KeyService.
+func (a *Service) NodeKeys(context.Context) ([]string, error) {
+	return append([]string{}, a.opt.Keys.IDs()...), nil
+}
+
+// ReloadNodeKeys implements api.KeyService.
+func (a *Service) ReloadNodeKeys(ctx context.Context) ([]string, error) {
+	if err := a.opt.ReloadKeys(ctx); err != nil {
+		return nil, conflict("%w", err).Because(api.ReasonKeyMissing)
+	}
+	return a.NodeKeys(ctx)
+}
+
+func (a *Service) keysOfNodes(ctx context.Context) (out []api.NodeKeys) {
+	for _, answer := range askAll(ctx, a, a.opt.Keys.IDs(), (*api.Client).NodeKeys) {
+		n := api.NodeKeys{Node: answer.node.ID, Keys: append([]string{}, answer.value...)}
+		if answer.err != nil {
+			n.Error = answer.err.Error()
+		}
+		out = append(out, n)
+	}
+	return out
+}
+
+// requireKey refuses a volume that some reachable node could not take over. With an empty ID the
+// volume is new, and any node may wrap its key.
+func (a *Service) requireKey(ctx context.Context, id string) error {
+	nodes := slices.DeleteFunc(a.keysOfNodes(ctx), func(n api.NodeKeys) bool { return n.Error != "" })
+	for _, owner := range nodes {
+		needed := id
+		if id == "" && len(owner.Keys) == 0 {
+			return errNoKey(owner.Node)
+		} else if id == "" {
+			needed = owner.Keys[0]
+		}
+		for _, n := range nodes {
+			if !slices.Contains(n.Keys, needed) {
+				return conflict("master key %s is missing on node %.8s, which has %s: add it to encryption.key_file or encryption.key_command, and reload",
+					needed, n.Node, cmp.Or(strings.Join(n.Keys, ", "), "none")).Because(api.ReasonKeyMissing)
+			}
+		}
+	}
+	return nil
+}
+
+func errNoKey(node string) error {
+	return conflict("node %.8s has no master key: set encryption.key_file or encryption.key_command, and reload", node).Because(api.ReasonKeyMissing)
+}
+
+// Keys implements api.KeyService. It asks the buckets, which also hold volumes that were deleted.
+func (a *Service) Keys(ctx context.Context) (api.Keys, error) {
+	state := a.opt.Catalog.State()
+	out := api.Keys{Nodes: a.keysOfNodes(ctx), Volumes: []api.VolumeKey{}}
+	for _, use := range a.opt.Buckets.InUse(state) {
+		var needs map[uuid.UUID]string
+		bucket, err := a.opt.Buckets.Open(ctx, use.URL)
+		if err == nil {
+			needs, err = volumelog.ListMasterKeys(ctx, bucket)
+		}
+		if err != nil {
+			return out, api.Errorf(api.CodeUnavailable, "cannot list the keys in %s: %w", use.URL, buckets.Advised(err))
+		}
+		for _, v := range state.Volumes {
+			if v.Encrypted && v.Bucket == use.URL {
+				out.Volumes = append(out.Volumes, api.VolumeKey{UUID: v.ID.String(), Name: v.Name, MasterKey: needs[v.ID]})
+				delete(needs, v.ID)
+			}
+		}
+		for id, key := range needs {
+			out.Volumes = append(out.Volumes, api.VolumeKey{UUID: id.String(), MasterKey: key})
+		}
+	}
+	slices.SortFunc(out.Volumes, func(x, y api.VolumeKey) int { return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.UUID, y.UUID)) })
+	return out, nil
+}
+
+// RotateKeys implements api.KeyService.
+func (a *Service) RotateKeys(ctx context.Context) (api.Keys, error) {
+	if err := a.requireFinalized("encryption"); err != nil {
+		return api.Keys{}, err
+	}
+	current, err := a.agreeOnKey(ctx)
+	if err == nil {
+		err = a.opt.Volumes.Refresh()
+	}
+	if err != nil {
+		return api.Keys{}, fmt.Errorf("no key was rotated: %w", err)
+	}
+	var failed []error
+	for _, v := range a.opt.Catalog.State().Volumes {
+		if v.Encrypted && v.Deleting == nil {
+			if err := a.rewrapAtOwner(ctx, v.ID); err != nil {
+				failed = append(failed, fmt.Errorf("volume %s: %w", v.Name, err))
+			}
+		}
+	}
+	if len(failed) > 0 {
+		return api.Keys{}, api.Errorf(api.CodeUnavailable, "the rotation failed for %s, so keep the old key and retry: %w", units.Count(len(failed), "volume"), failed[0])
+	}
+	a.opt.Events.Emit("info", "master_key_rotated", uuid.Nil, "all encrypted volumes now use master key "+current)
+	return a.Keys(ctx)
+}
+
+// agreeOnKey reloads the keys of all nodes, and returns the one that all of them list first.
+func (a *Service) agreeOnKey(ctx context.Context) (current string, err error) {
+	for _, node := range a.nodes(ctx) {
+		ids, err := a.reloadKeysAt(ctx, node)
+		switch {
+		case err != nil:
+			return "", fmt.Errorf("every node must load the new key first: node %.8s: %w", node.ID, err)
+		case len(ids) == 0:
+			return "", errNoKey(node.ID)
+		case current != "" && ids[0] != current:
+			return "", conflict("node %.8s lists master key %s first, and another node %s: put the new key first on every node", node.ID, ids[0], current).Because(api.ReasonKeyMissing)
+		}
+		current = ids[0]
+	}
+	return current, nil
+}
+
+func (a *Service) reloadKeysAt(ctx context.Context, node api.ClusterNode) ([]string, error) {
+	if node.Self {
+		return a.ReloadNodeKeys(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, reloadKeysTimeout)
+	defer cancel()
+	peer := a.opt.Topology.Client(uuid.MustParse(node.ID))
+	defer peer.Close()
+	return peer.ReloadNodeKeys(ctx)
+}
+
+func (a *Service) rewrapAtOwner(ctx context.Context, id uuid.UUID) error {
+	owner, release, err := router{a}.Owner(id.String())
+	if err != nil {
+		return err
+	}
+	defer release()
+	return owner.(api.KeyService).RewrapVolume(ctx, id.String())
+}
+
+// RewrapVolume implements api.KeyService.
+func (a *Service) RewrapVolume(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, a.opt.Config.Cache.CommandWait)
+	defer cancel()
+	_, err := a.withEngine(name, func(engine *cache.Volume) error { return engine.RewrapKey(ctx) })
+	return err
+}

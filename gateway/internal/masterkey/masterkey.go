@@ -1,0 +1,113 @@
+// Package masterkey reads master keys from a file or a command.
+package masterkey
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/textfile"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	commandTimeout = 20 * time.Second
+	maxText        = 64 << 10
+)
+
+// ErrCommand marks the failure of a key command, which may be temporary.
+var ErrCommand = errors.New("the key command failed")
+
+// Read returns the configured keys, or none if there is no source. Errors never contain key text.
+func Read(ctx context.Context, c config.Encryption) (keys []volumelog.MasterKey, err error) {
+	var text []byte
+	switch {
+	case c.KeyFile != "":
+		text, err = readFile(c.KeyFile)
+	case c.KeyCommand != "":
+		text, err = run(ctx, c.KeyCommand)
+	default:
+		return nil, nil
+	}
+	if err == nil {
+		keys, err = parse(text)
+	}
+	if err != nil && c.KeyFile == "" {
+		return nil, fmt.Errorf("%w: %w", ErrCommand, err)
+	} else if err != nil {
+		return nil, fmt.Errorf("master key file %s: %w", c.KeyFile, err)
+	}
+	return keys, nil
+}
+
+// readFile allows group access, so that a file of root can be shared with the service.
+func readFile(path string) ([]byte, error) {
+	if info, err := os.Stat(path); err != nil {
+		return nil, errors.Unwrap(err) // the caller names the path
+	} else if info.Mode().IsRegular() && info.Mode().Perm()&0o007 != 0 {
+		return nil, errors.New("every user has access to it: run chmod o-rwx on it")
+	}
+	return textfile.ReadLimit(path, maxText)
+}
+
+// run leaves the command's standard error out of the result, because viewers can read events.
+func run(ctx context.Context, command string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	var out output
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command)
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, os.Stderr, time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	switch err := cmd.Run(); {
+	case len(out) > maxText:
+		return nil, fmt.Errorf("it printed more than %d bytes", maxText)
+	case ctx.Err() != nil:
+		return nil, errors.New("it did not finish in time")
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // an agent that it started may live on
+		return nil, err
+	}
+	return textfile.Decode(out), nil
+}
+
+// output collects what a command prints, and fails beyond maxText.
+type output []byte
+
+func (o *output) Write(p []byte) (int, error) {
+	if *o = append(*o, p...); len(*o) > maxText {
+		return 0, io.ErrShortWrite
+	}
+	return len(p), nil
+}
+
+// parse reads one key a line, in hexadecimal or base64. "#" begins a comment.
+func parse(text []byte) (keys []volumelog.MasterKey, err error) {
+	const advice = `create one with "isergate key generate"`
+	for i, line := range strings.Split(string(text), "\n") {
+		line, _, _ = strings.Cut(line, "#")
+		if line = strings.TrimSpace(line); line == "" {
+			continue
+		}
+		key, err := hex.DecodeString(line)
+		if err != nil {
+			key, err = base64.StdEncoding.DecodeString(line)
+		}
+		if err != nil || len(key) != len(volumelog.MasterKey{}) {
+			return nil, fmt.Errorf("line %d is not a 32-byte key in hexadecimal or base64: %s", i+1, advice)
+		}
+		keys = append(keys, volumelog.MasterKey(key))
+	}
+	if len(keys) == 0 {
+		return nil, errors.New("no key found: " + advice)
+	}
+	return keys, nil
+}
