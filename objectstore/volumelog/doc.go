@@ -11,6 +11,8 @@
 //	volumes/<uuid>/log/<epoch>/<seq>                          one object of the log
 //	volumes/<uuid>/checkpoint/<epoch>/<seq>                   a checkpoint's manifest, put last
 //	volumes/<uuid>/checkpoint-part/<epoch>/<seq>/<attempt>/<n>  its entries
+//	volumes/<uuid>/snapshot/<epoch>/<seq>                     a snapshot's manifest
+//	volumes/<uuid>/keys/<revision>                            the wrapped data keys; the last one counts
 //	volumes/<uuid>/settings/<epoch>/<revision>                the owner's Settings; the last one counts
 //	volumes/<uuid>/tombstone                                  the volume was purged
 //
@@ -25,6 +27,8 @@
 // Castagnoli polynomial, XXH3 the hash of the xxHash family. Lengths, offsets and payload places are multiples of 512.
 //
 // # Log object
+//
+// This section and the next three describe format 2. Those after them say what format 3 changes.
 //
 //	+----------------------------+  0
 //	| header, fixed part         |
@@ -47,7 +51,7 @@
 //	 12   4  header length in bytes
 //	 16   4  CRC32C of bytes 0..15 and 20..header length
 //	 20   2  kind: 1 open, 2 data, 3 fence
-//	 22   2  compression of the payload; 0 none
+//	 22   2  reserved; other than 0 is ErrUnsupported
 //	 24  16  volume UUID
 //	 40   8  epoch
 //	 48   8  seq
@@ -62,7 +66,7 @@
 //	132   4  number of extents
 //	136   8  payload length in bytes, without trailers
 //	144   4  CRC32C of the frames' trailers, in order
-//	148   4  key id of client-side encryption; 0 none
+//	148   4  reserved; other than 0 is ErrUnsupported
 //	152   6  reserved
 //	158   2  length of the volume's name in bytes, at most 256
 //	160 256  volume name, UTF-8, then zeros
@@ -143,4 +147,85 @@
 //	12   4  length of the object in bytes, 416 to 4096
 //	16   4  CRC32C of bytes 0..15 and 20..length
 //	20      a JSON object, padded with spaces; readers ignore unknown fields
+//
+// # Format 3 header and manifest
+//
+// Both have version 3, and continue the fixed part of format 2. Fences stay in format 2.
+//
+//	416   8  required features: 1 compressed, 2 encrypted, 4 relocation
+//	424  32  if encrypted, HMAC-SHA-256 of the SHA-256 of all bytes but these and the CRC32C
+//	456   4  key id; 0 unless encrypted
+//	460   4  length of the records in bytes
+//
+// A header continues:
+//
+//	464   8  stored watermark: all objects of the epoch with a lower seq were stored
+//	472   8  if compressed or encrypted, a checksum of the plaintext; keyed if encrypted
+//	480  32  salt; zeros unless encrypted
+//	512   4  if compressed, per frame: its stored length
+//	     32  per extent: as in format 2
+//	     24  in a relocation, per extent: the source's epoch (8), seq (8), sector (4),
+//	         header length (2), reserved (2)
+//	         records, then zeros
+//
+// A manifest counts its map parts at offset 20, and continues:
+//
+//	464   8  live bytes of all objects, before compression
+//	472   4  number of usage parts
+//	476   4  reserved
+//	480  16  snapshot UUID; zeros in a checkpoint
+//	496  16  reserved
+//	512  92  per map part, then per usage part: epoch (8), seq (8), attempt (16) and n (4) of its
+//	         key, length (4), entries (4), start (8) and end (8) in the volume, SHA-256 (32)
+//	         records
+//
+// A record is a type (4), a length (4) and data. Type 1 is a SnapshotTable in JSON, and comes first.
+// A reader may ignore a type with bit 31 set, and stops at any other that it does not know.
+//
+// In the header length of a location, bit 15 marks a compressed object and bit 14 an encrypted one.
+//
+// # Format 3 frame
+//
+// An object that is neither compressed nor encrypted has the frames of format 2. In any other, the
+// CRC32C at offset 144 covers all stored bytes of the frames, and a frame is:
+//
+//	3     length of the body
+//	1     codec: 0 none, 1 zstd
+//	4     key id, if encrypted
+//	32    salt, if encrypted
+//	n     body
+//	8     if not encrypted: XXH3 of all the above, seeded like a frame trailer
+//	16    if encrypted: the GCM tag, with the first 40 bytes as additional data
+//
+// # Format 3 parts
+//
+// The usual 20 bytes, with the magic "ISERGMAP" or "ISERGUSE", are followed by entries made of
+// varints. A difference is that to the previous entry of the part, in zigzag form. Lengths and
+// offsets count sectors. A map entry starts with a byte that has the kind in bits 0 and 1. The other
+// bits select the fields that follow; an absent field repeats or continues the previous entry.
+//
+//	always     LSN, the difference
+//	bit 2      gap since the end of the previous entry
+//	bit 3      length
+//	bit 4      epoch
+//	bit 5      seq, the difference
+//	bit 6      header length, XOR the previous one
+//	bit 7      place in the payload
+//	kind same  length of the repeated block
+//
+// A usage entry is the difference of the epoch, the difference of the seq, and the live sectors.
+//
+// # Encryption keys
+//
+// A key record is laid out like the settings, with the magic "ISERGKEY", version 3, and up to 1 MiB.
+// Its field "wrapped" holds pairs of volume UUID (16) and data key (32), sealed with AES-256-GCM and
+// a nonce of zeros. A frame's nonce is its index, as 12 bytes. HKDF-SHA-256 derives all keys:
+//
+//	secret      salt          info                                     result
+//	master key  none          "isergate master key id"                 its ID, 8 bytes
+//	master key  the record's  "isergate wrap " + the record's key      wraps the data keys
+//	data key    none          "isergate data key id"                   the key id, 4 bytes
+//	data key    none          "isergate metadata"                      signs headers and manifests
+//	data key    none          "isergate content"                       keys the plaintext checksum
+//	data key    the object's  "isergate object " + UUID + epoch + seq  encrypts its frames
 package volumelog

@@ -53,6 +53,7 @@ func (r Reader) Fetch(ctx context.Context, b objectstore.Bucket, id uuid.UUID, l
 	}
 	if lengths != nil && int64(got) < size {
 		r.Tables.forget(object)
+		return nil, corruptf("%s ends before frame %d does", LogKey(id, loc.Position()), first+n-1)
 	}
 	f.split(got, n, lengths)
 	return f, nil

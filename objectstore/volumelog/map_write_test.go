@@ -1,0 +1,111 @@
+package volumelog
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+func mixedEntries(t testing.TB, n int) (entries []Entry) {
+	r := newRand(t, 1)
+	for i := range uint64(n) {
+		e := Entry{Kind: ExtentKind(1 + r.IntN(3)), LSN: r.Uint64N(4), Offset: (3*i + r.Uint64N(2)) * sector, Length: (1 + r.Uint64N(2)) * sector}
+		if e.Kind != ExtentZero {
+			e.Location = Location{Epoch: 1, Seq: 1 + r.Uint64N(3), HeaderBlocks: 1 | uint16(r.IntN(4))<<14, Sector: r.Uint32N(300)}
+		}
+		if e.Kind == ExtentSame {
+			e.BlockLength = sector
+		}
+		entries = append(entries, e)
+	}
+	return entries
+}
+
+func TestCheckpointsReuseUnchangedParts(t *testing.T) {
+	b := newMemBucket()
+	o, entries := attach3(t, b, uuid.New(), false, true), mixedEntries(t, 4*rangeEntries+9)
+	var m, older *Manifest
+	for round := range 4 {
+		o.puts(3)
+		entries = slices.Delete(entries, 5, 10) // shifts all later entries
+		p, lsn, at := o.Stored()
+		next, err := o.WriteMap(ctx, Checkpoint{p, lsn, at}, func(yield func(Entry, error) bool) {
+			for i := 0; i < len(entries) && yield(entries[i], nil); i++ {
+			}
+		}, MapOptions{Base: m})
+		noError(t, err)
+		older, m = m, next
+		_, err = o.CollectCheckpoints(ctx)
+		noError(t, err)
+		if len(m.Ranges) != 4 || round > 0 && !slices.Equal(m.Ranges[1:], older.Ranges[1:]) {
+			t.Fatalf("round %d: parts %v", round, m.PartKeys())
+		}
+	}
+	needed := slices.Concat(m.PartKeys(), older.PartKeys())
+	slices.Sort(needed)
+	if got := b.keys("checkpoint-part/"); !slices.Equal(got, slices.Compact(needed)) {
+		t.Errorf("the bucket has %v, the manifests need %v", got, needed)
+	}
+
+	m, err := ReadManifest(ctx, b, o.id, m.Position, o.keys)
+	noError(t, err)
+	var got []Entry
+	live := map[Position]uint64{}
+	read := func(e Entry) error {
+		got = append(got, e)
+		addUsage(live, &e)
+		return nil
+	}
+	noError(t, ReadCheckpoint(ctx, b, m, read))
+	if usage, err := ReadUsage(ctx, b, m); err != nil || !maps.Equal(usage, live) || !slices.Equal(got, entries) {
+		t.Errorf("read back %d of %d entries, usage %v instead of %v: %v", len(got), len(entries), usage, live, err)
+	}
+
+	entries[0].LSN ^= 1
+	b.set(m.Ranges[0].Key(), encodeRange(entries[:m.Ranges[0].Entries]))
+	wantErr(t, ReadCheckpoint(ctx, b, m, read), objectstore.ErrCorrupt)
+}
+
+func TestFormerOwnerLeavesItsSuccessorsCheckpoints(t *testing.T) {
+	b, id := newMemBucket(), uuid.New()
+	former, _ := attach(t, b, id, want(1, 1, 0), "a")
+	next, _ := attach(t, b, id, want(2, 1, 0), "b")
+	for range 3 {
+		next.puts(1)
+		next.checkpoint()
+	}
+	if n, err := former.CollectCheckpoints(ctx); n != 0 {
+		t.Errorf("deleted %d objects: %v", n, err)
+	}
+}
+
+func FuzzDecodeParts(f *testing.F) {
+	f.Add(encodeRange(mixedEntries(f, 9))[envelopeBytes:], uint32(9))
+	f.Add(encodeUsage([]Position{{1, 2}}, map[Position]uint64{{1, 2}: sector})[envelopeBytes:], uint32(1))
+	m := &Manifest{Position: Position{9, 9}, LSN: 1000, Attributes: testAttributes}
+	f.Fuzz(func(t *testing.T, b []byte, n uint32) {
+		p := &PartRef{Entries: n, End: m.SizeBytes}
+		checkError(t, decodeUsage(m, p, b, map[Position]uint64{}))
+		decode := func(b []byte) (all []Entry, err error) {
+			err = decodeRange(m, p, b, func(e Entry) error {
+				all = append(all, e)
+				return nil
+			})
+			return all, err
+		}
+		entries, err := decode(b)
+		if checkError(t, err); err != nil || n == 0 {
+			return
+		}
+		if again, err := decode(encodeRange(entries)[envelopeBytes:]); err != nil || !slices.Equal(again, entries) {
+			t.Fatalf("entries changed in a round trip: %v", err)
+		}
+		if _, err := decode(b[:len(b)-1]); err == nil {
+			t.Fatal("a truncated part was accepted")
+		}
+	})
+}
