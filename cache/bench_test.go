@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // benchVolume opens an engine on the disk, in BENCH_DIR if that is set, with a bucket in memory. On a file system in memory (BENCH_DIR=/dev/shm) it
@@ -54,6 +55,7 @@ func benchVolume(b *testing.B, ack Level, size int64, bucket objectstore.Bucket,
 	v, err := e.Create(b.Context(), VolumeConfig{
 		ID: uuid.New(), Name: "bench", SizeBytes: size, BlockSize: 4096,
 		Policy: Policy{Ack: ack, Flush: Local}, Bucket: bucket,
+		Compress: opt.FormatLevel == volumelog.Format3, Encrypt: opt.MasterKeys != nil,
 	})
 	if err != nil {
 		b.Fatal(err)

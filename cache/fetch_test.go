@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -13,15 +14,19 @@ func TestColdSequentialRead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("moves 256 MiB")
 	}
-	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
+	inEachEncoding(t, func(t *testing.T, encoding func(*Options)) {
+		if strings.HasSuffix(t.Name(), "/compressed") {
+			t.Skip("the encrypted volume is compressed too")
+		}
+		dir := t.TempDir()
 		const size = 256 << 20
 		r := newTierRig(t, size, func(o *Options) {
 			o.FS, o.Dir, o.SegmentBytes, o.JournalBytes, o.DirtyBudget = vfs.OS(), dir, 8<<20, 64<<20, 32<<20
 			o.ArenaBytes, o.ReadCacheBytes, o.ReadCacheMemoryBytes, o.MaxObjectBytes = 0, 0, 0, 0 // the defaults
+			encoding(o)
 		})
 		r.fill(0)
-		r.chill()
+		r.restartCold()
 		took := r.read(0, size)
 		t.Logf("%d GETs, %d round trips", r.bucket.gets.Load(), took/roundTrip)
 		if r.bucket.gets.Load() > 128 || took > 20*roundTrip {
@@ -33,10 +38,13 @@ func TestColdSequentialRead(t *testing.T) {
 func withFetchMemory(o *Options) { o.ReadCacheMemoryBytes = 64 << 20 }
 
 func TestColdFragmentedRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newTierRig(t, 4<<20, withFetchMemory)
+	inEachEncoding(t, func(t *testing.T, encoding func(*Options)) {
+		r := newTierRig(t, 4<<20, func(o *Options) {
+			withFetchMemory(o)
+			encoding(o)
+		})
 		r.fill(200)
-		r.chill()
+		r.restartCold()
 		took := r.read(1<<20, 1<<20)
 		t.Logf("%d GETs, %d round trips", r.bucket.gets.Load(), took/roundTrip)
 		if r.bucket.gets.Load() < 30 || took > 3*roundTrip {

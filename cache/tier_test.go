@@ -51,14 +51,15 @@ const roundTrip = 30 * time.Millisecond
 // distantBucket delays and counts the GETs of payload, that is, those that do not begin at a header.
 type distantBucket struct {
 	objectstore.Bucket
-	gets  atomic.Int64
-	delay atomic.Pointer[func(get int64, bytes int) time.Duration] // nil: roundTrip
+	gets    atomic.Int64
+	headers atomic.Bool                                              // GETs of headers count too
+	delay   atomic.Pointer[func(get int64, bytes int) time.Duration] // nil: roundTrip
 }
 
 func (b *distantBucket) setDelay(f func(get int64, bytes int) time.Duration) { b.delay.Store(&f) }
 
 func (b *distantBucket) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
-	if off > 0 {
+	if off > 0 || b.headers.Load() {
 		get, delay := b.gets.Add(1), roundTrip
 		if f := b.delay.Load(); f != nil {
 			delay = (*f)(get, len(into))
@@ -107,6 +108,7 @@ func (r *tierRig) open() {
 func (r *tierRig) config(id byte, size int64) VolumeConfig {
 	cfg := r.w.config(string('a'+id), id)
 	cfg.SizeBytes, cfg.Bucket = size, objectstore.WithLimit(r.bucket, 32)
+	cfg.Compress, cfg.Encrypt = r.e.opt.FormatLevel == volumelog.Format3, r.e.opt.MasterKeys != nil
 	return cfg
 }
 
@@ -152,6 +154,13 @@ func (r *tierRig) chill() {
 	r.v.tier.disk.Drop()
 	r.e.reads.DropVolume(r.v.id)
 	r.bucket.gets.Store(0)
+}
+
+// restartCold empties the cache and forgets the frame tables. From then on every GET counts.
+func (r *tierRig) restartCold() {
+	r.restart(r.w)
+	r.chill()
+	r.bucket.headers.Store(true)
 }
 
 // read checks a range in reads of up to 1 MiB, and returns how long that took.

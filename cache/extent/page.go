@@ -1,6 +1,9 @@
 package extent
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // entry is one extent of a page. 32 bytes, no pointers.
 type entry struct {
@@ -72,6 +75,9 @@ func (p *Page) SetLSN(lsn uint64) { p.lsn = max(p.lsn, lsn) }
 // Clear empties the page and forgets its LSN. The memory is kept.
 func (p *Page) Clear() { p.lsn, p.entries = 0, p.entries[:0] }
 
+// Grow makes room for n more extents.
+func (p *Page) Grow(n int) { p.entries = slices.Grow(p.entries, n) }
+
 // Insert maps e, which must be valid and lie within the page. Where the page has a
 // higher LSN, that stays; an equal or lower one is replaced.
 func (p *Page) Insert(e Extent) { p.insert(&e, e.LSN, nil) }
@@ -97,6 +103,10 @@ func (p *Page) entryOf(e *Extent) entry {
 func (p *Page) insert(e *Extent, limit uint64, a *arena) {
 	en := p.entryOf(e)
 	p.lsn = max(p.lsn, e.LSN)
+	if n := len(p.entries); n < cap(p.entries) && (n == 0 || p.entries[n-1].end() <= uint32(en.start) && !en.continues(&p.entries[n-1])) {
+		p.entries = append(p.entries, en)
+		return
+	}
 	end := en.end()
 	for i := p.search(uint32(en.start)); i < len(p.entries) && uint32(p.entries[i].start) < end; i++ {
 		if p.entries[i].lsn > limit {

@@ -1,0 +1,80 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+func TestVolumeIsLockedUntilItsKeyArrives(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		right, wrong := volumelog.MasterKey{1}, volumelog.MasterKey{2}
+		ring := volumelog.NewKeyRing(right)
+		r := newTierRig(t, 1<<20, withFormat3(ring))
+		r.fill(4)
+		succeed(t, r.e.Close(t.Context()))
+		before := r.bucketContent()
+		ring.Set(wrong)
+		r.restart(r.w)
+		r.chill()
+		r.write(0, 4096)
+		if _, err := r.v.Read(t.Context(), 8192, 4096); !errors.Is(err, ErrBusy) {
+			t.Errorf("read without the key: %v", err)
+		}
+		if s := r.v.Status(); s.State != StateLocked || !strings.Contains(s.Reason, right.ID()) || s.BucketDamage != "" {
+			t.Errorf("state %s, reason %q, damage %q", s.State, s.Reason, s.BucketDamage)
+		}
+		if !maps.Equal(before, r.bucketContent()) {
+			t.Error("a locked volume changed the bucket")
+		}
+		other := create(t, r.e, r.config(2, 1<<20))
+		put(t, other, 0, 4096, 1)
+		succeed(t, other.Wait(t.Context(), Object))
+
+		ring.Set(wrong, right)
+		time.Sleep(time.Second)
+		if s := r.v.Status(); s.State != StateAvailable || s.DirtyBytes != 0 {
+			t.Errorf("with the key: state %s, %d dirty bytes", s.State, s.DirtyBytes)
+		}
+		r.read(0, 1<<20)
+	})
+}
+
+func TestRestoreAfterKeyRotation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old, current := volumelog.MasterKey{1}, volumelog.MasterKey{2}
+		ring := volumelog.NewKeyRing(old)
+		r := newTierRig(t, 1<<20, withFormat3(ring))
+		r.fill(4)
+		ring.Set(current, old)
+		succeed(t, r.v.RewrapKey(t.Context()))
+		ring.Set(current)
+
+		o := newWorld().options(t)
+		withFormat3(volumelog.NewKeyRing(old))(&o)
+		e, err := Open(t.Context(), o)
+		succeed(t, err)
+		defer e.Close(context.Background())
+		cfg := VolumeConfig{ID: r.v.id, Bucket: r.w.bucket}
+		if _, _, err := e.RestoreWith(t.Context(), cfg, RestoreOptions{AllowLoss: true}); !errors.Is(err, ErrKeyMissing) {
+			t.Fatalf("restore with the retired key: %v", err)
+		}
+		r.upload(0, markedData(4096)) // the owner is not fenced
+
+		o.MasterKeys.Set(current)
+		var report RestoreReport
+		r.v, report, err = e.Restore(t.Context(), cfg)
+		succeed(t, err)
+		want := EncodingStatus{Compress: true, Encrypted: true, MasterKey: current.ID()}
+		if got := r.v.Encoding(); got != want || !report.Compress || !report.Encrypted {
+			t.Errorf("got %+v, report %+v", got, report)
+		}
+		r.read(0, 1<<20)
+	})
+}
