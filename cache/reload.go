@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -30,6 +31,7 @@ func (r *reload) running() bool {
 // mapLoad fills the home map from a checkpoint in the bucket.
 type mapLoad struct {
 	h       *home
+	loader  *homemap.Loader
 	base    homeMeta // the checkpoint's position
 	missing uint64   // entries that are not in the map yet
 }
@@ -47,7 +49,7 @@ func (h *home) beginLoad(ctx context.Context, m *volumelog.Manifest, invalidate 
 	if err := h.clearLocked(homeMeta{Loading: true, Size: h.at.Size}); err != nil {
 		return nil, err
 	}
-	l := &mapLoad{h: h, base: homeMeta{Size: h.at.Size}}
+	l := &mapLoad{h: h, loader: h.Loader(), base: homeMeta{Size: h.at.Size}}
 	if m != nil {
 		l.missing = m.Entries
 		l.base = homeMeta{Position: m.Position, LSN: LSN(m.LSN), Time: m.Time, Size: int64(m.SizeBytes)}
@@ -61,7 +63,10 @@ func (l *mapLoad) add(en volumelog.Entry) error {
 		return err
 	}
 	l.h.objectBytes.Add(int64(payloadOf(&x)))
-	if err := l.h.Insert(x); err != nil {
+	if err = l.loader.Add(x); err == nil && l.missing == 1 {
+		err = l.loader.Finish()
+	}
+	if err != nil {
 		return err
 	}
 	l.missing--

@@ -2,7 +2,6 @@ package extent
 
 import (
 	"fmt"
-	"slices"
 )
 
 // entry is one extent of a page. 32 bytes, no pointers.
@@ -74,9 +73,6 @@ func (p *Page) SetLSN(lsn uint64) { p.lsn = max(p.lsn, lsn) }
 
 // Clear empties the page and forgets its LSN. The memory is kept.
 func (p *Page) Clear() { p.lsn, p.entries = 0, p.entries[:0] }
-
-// Grow makes room for n more extents.
-func (p *Page) Grow(n int) { p.entries = slices.Grow(p.entries, n) }
 
 // Insert maps e, which must be valid and lie within the page. Where the page has a
 // higher LSN, that stays; an equal or lower one is replaced.
