@@ -190,8 +190,9 @@ func checkObjects(ctx context.Context, b objectstore.Bucket, self uuid.UUID, tab
 // copy was made, and returns how many objects it copied. It stops before until. A zero until means
 // that nothing writes to from: then it copies to the end, and checkpoints and other metadata too.
 //
-// It fills no holes, and leaves a copy alone whose last object is not in from: that is a different
-// history. CheckCopy reports both.
+// It fills no holes, and leaves a copy alone that has a different history. CheckCopy reports both.
+// If from may have been collected since, checkpoints are copied in any case; collection must not
+// run during the call.
 func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, until Position) (copied int, err error) {
 	from, to = steady(from), steady(to)
 	logs, last, present := logPrefix(id), "", map[string]bool{}
@@ -205,17 +206,33 @@ func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, unt
 	if err != nil {
 		return 0, err
 	}
+	end, _ := parsePosition(strings.TrimPrefix(last, logs))
+	bridge, err := bridgingCheckpoint(ctx, from, id, end)
+	if err != nil {
+		return 0, err
+	}
 	if last != "" {
-		if same, err := sameObject(ctx, from, to, last); !same {
+		same, err := sameObject(ctx, from, to, last)
+		if !same && err == nil && !bridge.IsZero() {
+			if _, err = from.Head(ctx, last); errors.Is(err, objectstore.ErrNotFound) { // collected
+				same, err = sameObject(ctx, from, to, LogKey(id, Position{Epoch: end.Epoch}))
+			}
+		}
+		if !same {
 			return 0, err
 		}
 	}
+	if !until.IsZero() && until.Before(bridge) {
+		until = bridge
+	}
 	var tail, metadata []objectstore.Info // in key order, a checkpoint's parts precede its manifest
 	err = eachKey(ctx, from, id, func(o objectstore.Info) {
+		_, at := roleOf(id, o.Key)
+		bridges := !bridge.IsZero() && !bridge.Before(at)
 		switch inLog := strings.HasPrefix(o.Key, logs); {
 		case inLog && o.Key > last && (until.IsZero() || o.Key < LogKey(id, until)):
 			tail = append(tail, o)
-		case !inLog && until.IsZero() && !present[o.Key]:
+		case !inLog && (until.IsZero() || bridges) && !present[o.Key]:
 			metadata = append(metadata, o)
 		}
 	})
@@ -239,6 +256,19 @@ func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, unt
 		copied++
 	}
 	return copied, nil
+}
+
+// bridgingCheckpoint returns the position of the newest checkpoint if the log between it and end
+// may have been collected, and otherwise zero.
+func bridgingCheckpoint(ctx context.Context, b objectstore.Bucket, id uuid.UUID, end Position) (Position, error) {
+	m, err := NewestCheckpoint(ctx, b, id)
+	if m != nil && m.Format >= Format3 && end.Before(m.Position) {
+		return m.Position, nil
+	}
+	if unreadable(err) {
+		err = nil // CheckCopy finds out whether the log suffices
+	}
+	return Position{}, err
 }
 
 // sameObject compares a log object in two buckets by its first block, which holds the writer's

@@ -145,7 +145,15 @@ func (r Reader) Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID,
 	return r.inspect(ctx, b, id, verify, map[objectID]bool{})
 }
 
-func (r Reader) inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool, verified map[objectID]bool) (VolumeInfo, error) {
+func (r Reader) inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool, verified map[objectID]bool) (v VolumeInfo, err error) {
+	err = certainOf(func() error {
+		v, err = r.inspectOnce(ctx, b, id, verify, verified)
+		return err
+	}, errOvertaken)
+	return v, err
+}
+
+func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool, verified map[objectID]bool) (VolumeInfo, error) {
 	v := VolumeInfo{ID: id}
 	b = steady(b)
 	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: !verify}
@@ -173,6 +181,9 @@ func (r Reader) inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID,
 	}
 	v.Attributes, v.Generation, v.LSN, v.Written, v.Time = w.attributes, w.generation, w.lsn, w.written, w.time
 	missing, err := w.audit(ctx)
+	if err == nil {
+		err = w.checkMissing(ctx, missing)
+	}
 	if err != nil {
 		return v, err
 	}

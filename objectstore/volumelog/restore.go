@@ -39,7 +39,7 @@ func RestoreWith(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer
 		return nil, State{}, invalidf("no volume or no writer identity")
 	}
 	r := &restorer{walker: walker{b: steady(b), id: id, replay: replay, maxGeneration: math.MaxUint64 - 1}, options: o, by: writer}
-	if err := r.prepare(ctx); err != nil {
+	if err := certainOf(func() error { return r.prepare(ctx) }, errOvertaken); err != nil {
 		return nil, State{}, unstop(err)
 	}
 	for {
@@ -101,7 +101,10 @@ func (r *restorer) prepare(ctx context.Context) error {
 	if err := r.load(ctx); err != nil {
 		return err
 	}
-	if r.missing, err = r.missingData(ctx); len(r.missing) > 0 && !r.options.AllowLoss {
+	if r.missing, err = r.missingData(ctx); err == nil {
+		err = r.checkMissing(ctx, r.missing)
+	}
+	if err == nil && len(r.missing) > 0 && !r.options.AllowLoss {
 		return fmt.Errorf("%w (%d missing in total)", r.missing[0].Err, len(r.missing))
 	}
 	return err

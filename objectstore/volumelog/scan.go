@@ -151,14 +151,14 @@ func (w *walker) fenceFrom(ctx context.Context, p Position, by Identity) error {
 }
 
 // fenceEnd puts a fence after the last object of an epoch. That stops a writer which has already
-// passed a hole. It returns the epoch's first hole, or the zero Position.
+// passed a hole. It returns the epoch's first hole that collection cannot have made, or zero.
 func (w *walker) fenceEnd(ctx context.Context, epoch uint64, by Identity) (hole Position, err error) {
 	all, err := listPositions(ctx, w.b, logPrefix(w.id), epochDir(epoch), "")
 	if err != nil || len(all) == 0 {
 		return hole, err
 	}
 	for i := 1; i < len(all) && hole.IsZero(); i++ {
-		if next := all[i-1].Seq + 1; all[i].Seq != next {
+		if next := all[i-1].Seq + 1; all[i].Seq != next && !(Position{epoch, next}).Before(w.newest) {
 			hole = Position{epoch, next}
 		}
 	}

@@ -72,6 +72,9 @@ type walker struct {
 	// private: pos comes from the caller and the newest checkpoint may lie ahead of it. Objects
 	// before that may have been collected: a gap there means to load the checkpoint.
 	private bool
+	// lagging: the newest checkpoint lies above until, so an older one was loaded. The log after it
+	// may be collected at any time.
+	lagging bool
 
 	objects, fences int
 	loaded          *Manifest
@@ -150,7 +153,7 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 
 // load begins anew from the newest checkpoint that is whole, or from the start of the log.
 func (w *walker) load(ctx context.Context) error {
-	w.private, w.writer, w.loaded = false, Identity{}, nil
+	w.private, w.lagging, w.writer, w.loaded = false, false, Identity{}, nil
 	w.feed.forget()
 again:
 	for {
@@ -166,6 +169,13 @@ again:
 			err := w.loadFrom(ctx, all[i])
 			if err == nil {
 				return nil
+			}
+			if errors.Is(err, ErrNotReached) && i > 0 && w.pos.Before(all[i-1]) {
+				w.lagging = true
+				continue
+			}
+			if w.lagging && unreadable(err) {
+				return fmt.Errorf("%w: checkpoint %v is no longer usable", ErrNotReached, all[i])
 			}
 			if errors.Is(err, objectstore.ErrNotFound) {
 				// Deleted because newer ones came, or lost.
@@ -469,6 +479,9 @@ func (w *walker) gap(ctx context.Context, format string, args ...any) error {
 	if w.pos.Before(w.newest) && (w.private || w.base.Before(w.newest)) {
 		return w.load(ctx)
 	}
+	if w.lagging {
+		return fmt.Errorf("%w: the log at %v has been collected", ErrNotReached, w.pos)
+	}
 	return w.gapError(format, args...)
 }
 
@@ -659,7 +672,8 @@ func readHeaderOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p P
 	if h.Volume != id || h.Position() != p {
 		return nil, corruptf("%s holds object %v of volume %v", key, h.Position(), h.Volume)
 	}
-	if size >= 0 && size != h.ObjectBytes() {
+	replaced := h.Kind == KindFence && size > HeaderBlock // collected and fenced since it was listed
+	if size >= 0 && size != h.ObjectBytes() && !replaced {
 		return nil, corruptf("%s has %d bytes instead of %d", key, size, h.ObjectBytes())
 	}
 	return h, nil
