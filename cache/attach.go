@@ -24,8 +24,8 @@ func (v *Volume) attach(ctx context.Context) error {
 		Attributes: volumelog.Attributes{Name: v.cfg.Name, SizeBytes: uint64(at.Size), BlockSize: uint32(v.cfg.BlockSize)},
 		From:       at.Position, FromLSN: uint64(at.LSN), Holds: uint64(v.destage.began),
 	}
-	bucket := v.cfg.Bucket
 	v.mu.RUnlock()
+	bucket := v.bucket()
 	tail, err := volumelog.TailLength(ctx, bucket, v.id, v.e.opt.CheckpointObjects)
 	if err != nil {
 		return err
@@ -217,7 +217,7 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if err := v.home.close(); err != nil {
+		if err := v.home.close(ctx); err != nil {
 			return err
 		}
 	}

@@ -43,8 +43,12 @@ func (h *home) logTail() logTail {
 // writeCheckpoint writes the map to the bucket, if the epoch has at least the given number of
 // objects, counting the one that opened it. The size in attrs is ignored.
 func (h *home) writeCheckpoint(ctx context.Context, attrs volumelog.Attributes, objects uint64) error {
-	h.checkpointing.Lock()
-	defer h.checkpointing.Unlock()
+	return h.checkpointing.do(ctx, func() error { return h.putCheckpoint(ctx, attrs, objects) })
+}
+
+// putCheckpoint reuses no part of an earlier checkpoint. Once the log is collected, the two
+// retained checkpoints are the only copies of the map, and one bad object must not spoil both.
+func (h *home) putCheckpoint(ctx context.Context, attrs volumelog.Attributes, objects uint64) error {
 	w, covered := h.writer.Load(), h.logTail()
 	if w == nil {
 		return nil
@@ -65,14 +69,15 @@ func (h *home) writeCheckpoint(ctx context.Context, attrs volumelog.Attributes, 
 	if err != nil {
 		return err
 	}
-	var bytes int64
-	for _, p := range m.Parts {
-		bytes += int64(p.Bytes)
-	}
+	bytes := m.Bytes()
+	h.counters.uploaded.Add(bytes)
+	h.counters.checkpoints.Add(bytes)
 	h.mu.Lock()
 	h.tail = logTail{h.tail.objects - covered.objects, h.tail.cost - covered.cost, bytes}
 	h.mu.Unlock()
-	_, err = w.CollectCheckpoints(ctx)
+	if m.Format < volumelog.Format3 { // otherwise collection deletes them, after the grace period
+		_, err = w.CollectCheckpoints(ctx)
+	}
 	return err
 }
 

@@ -205,13 +205,20 @@ func (v *Volume) unreadable(x *extent.Extent, err error) error {
 func (v *Volume) awaitUpload(ctx context.Context, lsn LSN) error {
 	v.destage.urge(lsn)
 	v.hurry(lsn)
+	return v.whileAttachable(ctx, func(ctx context.Context) error {
+		if err := v.object.wait(ctx, lsn); err != nil {
+			return err
+		}
+		return v.awaitSettings(ctx)
+	})
+}
+
+// whileAttachable calls wait, and interrupts it if damage stops all uploads.
+func (v *Volume) whileAttachable(ctx context.Context, wait func(context.Context) error) error {
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(v.damage.state.Load().attachable, cancel)()
-	err := v.object.wait(waiting, lsn)
-	if err == nil {
-		err = v.awaitSettings(waiting)
-	}
+	err := wait(waiting)
 	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
 		return cmp.Or(v.damage.state.Load().err(), ErrBucketDamaged)
 	}

@@ -125,10 +125,35 @@ func (d *destager) urge(lsn LSN) {
 func (d *destager) oldest() time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.queue.len() == 0 {
-		return time.Time{}
+	for i := range d.queue.len() {
+		if p := d.queue.at(i); !p.relocates() {
+			return p.at
+		}
 	}
-	return d.queue.at(0).at
+	return time.Time{}
+}
+
+// relocates reports whether the record is collection's own, which does not count as dirty data.
+func (p *pending) relocates() bool { return p.note != nil && p.note.Relocate }
+
+// lastWrite returns the LSN that a barrier at lsn must wait for: it skips trailing relocations.
+func (d *destager) lastWrite(lsn LSN) LSN {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.queue.len() == 0 {
+		return lsn
+	}
+	first := LSN(d.queue.at(0).rec.LSN)
+	for lsn >= first && lsn-first < LSN(d.queue.len()) && d.queue.at(int(lsn-first)).relocates() {
+		lsn--
+	}
+	return lsn
+}
+
+func (d *destager) isFailing() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.failing
 }
 
 // cut takes the next object's records off the queue when it is time for an object: enough bytes, old
@@ -200,7 +225,7 @@ func (v *Volume) destageLoop(ctx context.Context) {
 	defer d.changes() // for awaitDestage
 	var flying sync.WaitGroup
 	defer flying.Wait()
-	defer background(ctx, v.watchDamage, v.writeCheckpoints)()
+	defer background(ctx, v.watchDamage, v.writeCheckpoints, v.collectGarbage)()
 	slots := make(chan struct{}, v.e.opt.DestageParallel)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -220,6 +245,7 @@ func (v *Volume) destageLoop(ctx context.Context) {
 				}
 				d.mu.Lock()
 				d.hello, d.head = false, d.nextSeq
+				d.changeLocked()
 				d.mu.Unlock()
 				continue // the bucket may hold more than we knew
 			}
@@ -318,7 +344,7 @@ func (v *Volume) put(ctx context.Context, f *flight, turn bool) error {
 	if err != nil {
 		return err
 	}
-	if !f.paid {
+	if !f.paid && f.relocation() == nil { // a relocation is charged beforehand
 		if err := v.e.pacer.charge(ctx, int64(len(body))); err != nil {
 			return err
 		}
@@ -328,6 +354,8 @@ func (v *Volume) put(ctx context.Context, f *flight, turn bool) error {
 		return err
 	}
 	f.object = object
+	v.home.counters.count(object)
+	v.collection.kick.raise()
 	v.tier.lineage.learn(object.header.Epoch, object.header.Writer, object.header.FirstLSN)
 	v.e.frameTables.Add(object.header)
 	v.admitObject(ctx, object.extents, b)

@@ -258,7 +258,8 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	v.landing.limit = max(e.arena.Size()/2, chargeOf(e.journal.MaxEntryBytes()))
 	v.budget.inLine = v.destage.wake // there is a reason now not to wait for more records
 	v.destage.kick, v.destage.idle, v.destage.changed = make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
-	v.destage.checkpoint = make(signal, 1)
+	v.destage.checkpoint, v.home.checkpointing = make(signal, 1), make(turnstile, 1)
+	v.collection.kick, v.collection.requests = make(signal, 1), make(chan func(context.Context))
 	return v, nil
 }
 

@@ -126,12 +126,16 @@ func (f *fetcher) has(v *Volume, frame volumelog.Location) bool {
 	return f.byFrame[frameID{v, frame}] != nil
 }
 
-// submit starts or queues the fetches for wants, which it reorders.
-func (f *fetcher) submit(v *Volume, wants []want, pri priority) *request {
+func sortByLocation(wants []want) {
 	slices.SortFunc(wants, func(a, b want) int {
 		x, y := &a.part.Loc, &b.part.Loc
 		return cmp.Or(cmp.Compare(x.Epoch, y.Epoch), cmp.Compare(x.Ref, y.Ref), cmp.Compare(x.Sector, y.Sector))
 	})
+}
+
+// submit starts or queues the fetches for wants, which it reorders.
+func (f *fetcher) submit(v *Volume, wants []want, pri priority) *request {
+	sortByLocation(wants)
 	r := &request{f: f, pri: pri, left: len(wants) + 1, done: make(chan struct{})}
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -31,8 +31,9 @@ type home struct {
 	uploads     pausable                         // runs all background work on the bucket
 	reload      atomic.Pointer[reload]           // the latest one; nil if there was none
 	objectBytes atomic.Int64
+	counters    bucketCounters
 
-	checkpointing sync.Mutex // held while a checkpoint is written to the bucket
+	checkpointing turnstile // held while a checkpoint is written to the bucket
 
 	apply sync.Mutex // orders changes of the map
 	saved homeMeta   // guarded by apply once the volume runs: what the local store holds
@@ -69,6 +70,8 @@ type homeMeta struct {
 	Journaled   LSN                `json:"journaled,omitempty"` // the journal had synced up to here
 	Lineage     []epochWriter      `json:"lineage,omitempty"`   // identifies the versions in the read cache
 	Settings    string             `json:"settings,omitempty"`  // summary of the settings record in the bucket
+
+	Snapshots *volumelog.SnapshotTable `json:"-"` // as of Position
 }
 
 // fits reports whether a home map belongs to a journal: else nothing in it is known to be right.
@@ -90,6 +93,21 @@ func newLogged(h *volumelog.Header) (o logged, err error) {
 		}
 	}
 	return o, nil
+}
+
+func (o logged) applyTo(m *homemap.Map) error {
+	if o.header.Sources == nil {
+		return m.Insert(o.extents...)
+	}
+	moves := make([]homemap.Move, len(o.extents))
+	for i, x := range o.extents {
+		source, err := homeExtent(o.header.Sources[i], o.header.Extents[i])
+		if err != nil {
+			return err
+		}
+		moves[i] = homemap.Move{Extent: x, From: source.Loc}
+	}
+	return m.Relocate(moves...)
 }
 
 // open opens the map as it was last saved. A damaged map is dropped and opens empty.
@@ -118,11 +136,7 @@ func (h *home) open(store homemap.Store, id uuid.UUID, opt homemap.Options, log 
 }
 
 // close waits for a running checkpoint, and frees the map's memory.
-func (h *home) close() error {
-	h.checkpointing.Lock()
-	defer h.checkpointing.Unlock()
-	return h.Close()
-}
+func (h *home) close(ctx context.Context) error { return h.checkpointing.do(ctx, h.Close) }
 
 // position returns what the map holds.
 func (h *home) position() homeMeta {
@@ -169,7 +183,7 @@ func (h *home) clearLocked(at homeMeta) error {
 func (h *home) append(o logged) error {
 	h.apply.Lock()
 	defer h.apply.Unlock()
-	if err := h.Insert(o.extents...); err != nil {
+	if err := o.applyTo(h.Map); err != nil {
 		return err
 	}
 	h.objectBytes.Add(o.header.ObjectBytes())

@@ -29,7 +29,13 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, logg
 	first, last := f.recs[0], f.recs[len(f.recs)-1]
 	h.Attributes = attrs
 	h.FirstLSN, h.LastLSN, h.Time = first.rec.LSN, last.rec.LSN, time.Unix(0, last.rec.Time)
-	if err := v.fill(b, g, &h, list); err != nil {
+	var err error
+	if r := f.relocation(); r != nil {
+		err = r.fill(b)
+	} else {
+		err = v.fill(b, g, &h, list)
+	}
+	if err != nil {
 		return nil, logged{}, err
 	}
 	body, err := b.Finish(&h)

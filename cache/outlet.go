@@ -14,7 +14,7 @@ import (
 type outlet struct {
 	builders
 	gate
-	checkpoints turnstile
+	checkpoints, surveys, compactions turnstile
 }
 
 // outlets has that of each bucket: one that hangs holds nothing of the others.
@@ -33,7 +33,10 @@ func (o *outlets) of(url string) *outlet {
 		if o.byURL == nil {
 			o.byURL = map[string]*outlet{}
 		}
-		x = &outlet{builders: newBuilders(o.each), gate: newGate(), checkpoints: make(turnstile, 1)}
+		x = &outlet{
+			builders: newBuilders(o.each), gate: newGate(),
+			checkpoints: make(turnstile, 1), surveys: make(turnstile, 2), compactions: make(turnstile, 1),
+		}
 		o.byURL[url] = x
 	}
 	return x

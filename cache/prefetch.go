@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -241,6 +242,13 @@ func (v *Volume) prefetchExtents(ctx context.Context, list []extent.Extent) (fet
 		err = v.load(ctx, missing, bulk).wait(ctx)
 		if !v.e.tier.disk.Wait(ctx) {
 			return 0, errors.Join(err, errNotCached)
+		}
+		if isBucketDamage(err) && slices.ContainsFunc(missing, func(x extent.Extent) bool { return v.hasMoved(&x) }) {
+			start := missing[0].Start
+			if list, err = v.lookupClean(start, missing[len(missing)-1].End()-start); err == nil {
+				_, err = v.prefetchExtents(ctx, list)
+			}
+			return fetched, err
 		}
 		if err == nil || wait > v.e.opt.CommandWait/2 || isUnreadable(err) && again || backoff.Sleep(ctx, wait) != nil {
 			return fetched, err

@@ -119,6 +119,12 @@ func (v *Volume) Read(ctx context.Context, off, n int64) (*Borrowed, error) {
 	b.e = v.e
 	p := patience{ctx: ctx, limit: v.e.opt.CommandWait}
 	err := v.read(&p, b, off, n)
+	for err == errRelocated {
+		b.freeMemory()
+		b.room.budget.release(b.share)
+		b.share = 0
+		err = v.read(&p, b, off, n)
+	}
 	if err == nil && v.replicated {
 		err = v.rep.Current()
 	}
@@ -393,7 +399,7 @@ func repeat(bufs [][]byte, pattern []byte, phase uint64) {
 func (v *Volume) bucket() objectstore.Bucket {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
-	return v.cfg.Bucket
+	return meteredBucket{v.cfg.Bucket, &v.home.counters}
 }
 
 // Mapped reports whether the bytes from off on are backed by data, and for how many bytes, at most max,

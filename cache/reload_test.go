@@ -123,7 +123,7 @@ func TestFollowerRejectsHalfLoadedMap(t *testing.T) {
 		step(2) // deletes the part that the follower is waiting for
 		close(held.release)
 		succeed(t, <-done)
-		_, err = follower.approach(t.Context(), 2) // ends before it loads anything
+		_, err = follower.approach(t.Context(), 1) // ends before it loads anything
 		succeed(t, err)
 		if at := follower.home.position(); !at.Loading {
 			t.Errorf("the map counts as complete: %+v", at)

@@ -206,7 +206,11 @@ func (e *Engine) Detach(ctx context.Context, id uuid.UUID) (epoch uint64, err er
 	if v == nil {
 		return 0, fmt.Errorf("volume %s: %w", id, ErrClosed)
 	}
-	if err := v.Wait(ctx, Object); err != nil && !errors.Is(err, ErrBucketDamaged) { // what is behind it need not be found in the journal again
+	defer v.HoldCollection()()
+	if err = v.Wait(ctx, Object); err == nil {
+		err = v.awaitUpload(ctx, v.acked.get().LSN) // a relocation too
+	}
+	if err != nil && !errors.Is(err, ErrBucketDamaged) { // what is behind it need not be found in the journal again
 		return 0, err
 	}
 	v.close()

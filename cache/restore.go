@@ -101,7 +101,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 		return nil, none, err
 	}
 	t := v.takeOver()
-	w, state, err := volumelog.RestoreWith(ctx, cfg.Bucket, cfg.ID, volumelog.NewIdentity(e.opt.Node), t.replay(),
+	w, state, err := volumelog.RestoreWith(ctx, v.bucket(), cfg.ID, volumelog.NewIdentity(e.opt.Node), t.replay(),
 		volumelog.RestoreOptions{CheckData: true, AllowLoss: o.AllowLoss})
 	if err != nil {
 		return nil, none, err

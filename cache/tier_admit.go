@@ -124,6 +124,9 @@ func (v *Volume) admitFollowed(ctx context.Context, h *volumelog.Header, list []
 		return
 	}
 	v.e.frameTables.Add(h)
+	if h.Sources != nil {
+		return // relocated data keeps its place in the cache
+	}
 	v.tier.lineage.learn(h.Epoch, h.Writer, h.FirstLSN)
 	if !v.e.tier.disk.Up() {
 		return

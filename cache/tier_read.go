@@ -145,7 +145,7 @@ func (v *Volume) retryPart(ctx context.Context, x *extent.Extent, into []byte) e
 			v.event("error", "unreadable", fmt.Sprintf("%d sectors at sector %d: %v. %s", x.Sectors, x.Start, err, objectstore.Advice(err)))
 			return fmt.Errorf("%w: %w", ErrUnreadable, err)
 		case ctx.Err() == nil && isBucketDamage(err):
-			return v.unreadable(x, err)
+			return v.missed(ctx, x, err)
 		case retry.Wait(ctx) != nil:
 			return ctx.Err()
 		}

@@ -53,11 +53,10 @@ func (v *Volume) Verify(ctx context.Context) (result Verification, err error) {
 		if err != nil {
 			return err
 		}
-		bad, err := v.findDamaged(ctx, live)
+		bad, err := v.findDamaged(ctx, slices.Collect(maps.Keys(live)))
 		if err != nil {
 			return err
 		}
-		v.noteDamaged(bad)
 		if err := v.verifyLog(ctx); err != nil {
 			return err
 		}
@@ -127,6 +126,11 @@ func (v *Volume) watchDamage(ctx context.Context) {
 
 // inWatcher runs f in the watcher's goroutine, so that it ends with this node's ownership.
 func (v *Volume) inWatcher(ctx context.Context, f func(context.Context) error) error {
+	return v.inLoop(ctx, v.damage.requests, f)
+}
+
+// inLoop runs f in the owner's goroutine that serves requests.
+func (v *Volume) inLoop(ctx context.Context, requests chan<- func(context.Context), f func(context.Context) error) error {
 	done := make(chan error, 1)
 	request := func(owned context.Context) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -142,14 +146,14 @@ func (v *Volume) inWatcher(ctx context.Context, f func(context.Context) error) e
 			return err
 		}
 		select {
-		case v.damage.requests <- request:
+		case requests <- request:
 			if err := <-done; err != nil {
 				return cmp.Or(v.serving(), err)
 			}
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(time.Second): // the watcher is busy, or has ended
+		case <-time.After(time.Second): // the loop is busy, or has ended
 		}
 	}
 }
@@ -279,10 +283,10 @@ func (v *Volume) intact(ctx context.Context, p volumelog.Position) (bool, error)
 	return err == nil, err
 }
 
-// findDamaged reads the objects and returns the damaged ones, in the form that noteDamaged takes.
-func (v *Volume) findDamaged(ctx context.Context, objects map[volumelog.Position]DamagedObject) (map[volumelog.Position]bool, error) {
+// findDamaged reads the objects, and records and returns those that are damaged and still needed.
+func (v *Volume) findDamaged(ctx context.Context, objects []volumelog.Position) (map[volumelog.Position]bool, error) {
 	bad := map[volumelog.Position]bool{}
-	for batch := range slices.Chunk(slices.Collect(maps.Keys(objects)), verifyParallel) {
+	for batch := range slices.Chunk(objects, verifyParallel) {
 		var ok [verifyParallel]bool
 		var errs [verifyParallel]error
 		var reads sync.WaitGroup
@@ -292,15 +296,14 @@ func (v *Volume) findDamaged(ctx context.Context, objects map[volumelog.Position
 		reads.Wait()
 		for i, p := range batch {
 			if errs[i] != nil {
-				v.noteDamaged(bad)
-				return nil, errs[i]
+				return nil, errors.Join(errs[i], v.confirmDamage(ctx, bad))
 			}
 			if !ok[i] {
 				bad[p] = false
 			}
 		}
 	}
-	return bad, nil
+	return bad, v.confirmDamage(ctx, bad)
 }
 
 // verifyLog reads the newest checkpoint and the headers after it, as a restore would.

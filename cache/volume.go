@@ -68,9 +68,10 @@ type Volume struct {
 
 	lost atomic.Bool // acknowledged writes were lost and no flush has said so yet
 
-	damage  damage
-	destage destager
-	segs    segments
+	damage     damage
+	collection collection
+	destage    destager
+	segs       segments
 
 	tier  volumeTier
 	waits waitCounters
@@ -296,7 +297,7 @@ func (v *Volume) Wait(ctx context.Context, level Level) error {
 	}
 	lsn := v.acked.get().LSN
 	if level == Object {
-		return v.awaitIntact(ctx, lsn)
+		return v.awaitIntact(ctx, v.destage.lastWrite(lsn))
 	}
 	if m := v.markOf(level); m != nil {
 		v.hurry(lsn)
@@ -318,7 +319,7 @@ func (v *Volume) Retire(ctx context.Context) (undo func(), err error) {
 		return func() {}, v.Wait(ctx, Object)
 	}
 	undo = func() { v.down.CompareAndSwap(o, nil) }
-	if err = v.awaitRestorable(ctx, last); err != nil {
+	if err = v.awaitRestorable(ctx, v.destage.lastWrite(last)); err != nil {
 		undo()
 	}
 	return undo, err
@@ -393,6 +394,9 @@ func (v *Volume) ReportLoss(ctx context.Context) error {
 // reach waits until lsn is at level, or for as long as the policy allows: then it
 // returns the policy's error, or nil after it announced the degradation.
 func (v *Volume) reach(ctx context.Context, level Level, lsn LSN) error {
+	if level == Object {
+		lsn = v.destage.lastWrite(lsn)
+	}
 	m := v.markOf(level)
 	if m == nil || m.get().LSN >= lsn {
 		return nil

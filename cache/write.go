@@ -39,7 +39,8 @@ type note struct {
 	Reported bool `json:"reported,omitempty"` // a flush has reported that writes were lost; takes an LSN if several nodes hold the volume
 	Barrier  bool `json:"barrier,omitempty"`  // means nothing but that what comes before is synced; takes no LSN
 
-	Relocate bool `json:"relocate,omitempty"` // reserves an LSN for an object of relocated data
+	Relocate   bool        `json:"relocate,omitempty"` // reserves an LSN for an object of relocated data
+	relocation *relocation // that data, on the node that made the note
 }
 
 // shared reports whether the note is one of the volume's records, the same on all nodes.

@@ -319,6 +319,10 @@ type piece struct {
 func (m *Map) Insert(extents ...extent.Extent) error {
 	m.insertMu.Lock()
 	defer m.insertMu.Unlock()
+	return m.insertLocked(extents)
+}
+
+func (m *Map) insertLocked(extents []extent.Extent) error {
 	var ranges []extent.Extent // whole pages of one origin
 	var pieces []piece
 	for _, e := range extents {

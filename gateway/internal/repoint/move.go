@@ -49,6 +49,9 @@ func (m *move) run(ctx context.Context, step string) error {
 	if m.engine != nil && m.engine.Status().State == cache.StateFenced {
 		return api.Errorf(api.CodeConflict, "the volume is fenced by a newer owner: delete it here first")
 	}
+	if m.engine != nil {
+		defer m.engine.HoldCollection()() // or objects would vanish while they are copied
+	}
 	m.findOldBucket(ctx)
 
 	// Do the slow part while uploads still run.

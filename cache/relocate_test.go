@@ -1,0 +1,122 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+func TestCollectionSurvivesACrashAtEveryStep(t *testing.T) {
+	for step, finished := int64(1), false; !finished && !t.Failed(); step++ {
+		synctest.Test(t, func(t *testing.T) {
+			r := newTierRig(t, 1<<20, onDemand)
+			r.fill(0)
+			for off := int64(0); off < 1<<20; off += 64 << 10 {
+				r.write(off, 40<<10)
+			}
+			succeed(t, r.v.Wait(t.Context(), Object))
+			var ops atomic.Int64
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			r.w.setFault(func(op string) error {
+				if (op == "put" || op == "delete" || op == "apply") && ops.Add(1) >= step {
+					stop()
+					return errPower
+				}
+				return nil
+			})
+			_, err := r.v.Collect(ctx, CollectOptions{})
+			finished = err == nil || ops.Load() < step
+			r.restart(r.w.crash(r.rng))
+			r.chill()
+			r.read(0, 1<<20)
+			r.collect(CollectOptions{})
+			r.wantSettled()
+			r.restored()
+		})
+	}
+}
+
+func TestRelocationLosesToLaterWritesAndDiscards(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		list, err := r.v.lookupClean(0, 512)
+		succeed(t, err)
+		object, err := (&relocator{v: r.v}).read(t.Context(), list)
+		succeed(t, err)
+		r.write(4096, 512)
+		clear(r.image[8192:][:4096])
+		succeed(t, r.v.Deallocate(t.Context(), []Range{{8192, 4096}}, false))
+		succeed(t, r.v.logRelocation(t.Context(), object))
+		r.read(0, 1<<20)
+		r.restored()
+	})
+}
+
+func TestPendingRelocationIsNotDirtyData(t *testing.T) {
+	withRig(t, collecting, func(t *testing.T, r *tierRig) {
+		succeed(t, r.v.SetPolicy(Policy{Ack: Local, Flush: Object}, 0, false))
+		r.churn(1)
+		attempts := r.refuse("put")
+		time.Sleep(5 * time.Minute)
+		s := r.v.Status()
+		if attempts.Load() == 0 || s.DirtyBytes != 0 || !s.OldestDirty.IsZero() || s.Watermarks.Acked.LSN > s.Watermarks.Object.LSN+1 {
+			t.Errorf("%d attempts: %+v", attempts.Load(), s)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		succeed(t, r.v.Flush(ctx))
+		succeed(t, r.e.Drain(ctx))
+		_, err := r.v.Retire(ctx)
+		succeed(t, err)
+	})
+}
+
+func TestCompactionObeysTheDestageRate(t *testing.T) {
+	const rate = 64 << 10
+	tune := func(o *Options) { onDemand(o); o.DestageRate = func() int64 { return rate } }
+	withRig(t, tune, func(t *testing.T, r *tierRig) {
+		r.churn(1)
+		began := time.Now()
+		got := float64(r.collect(CollectOptions{}).RelocatedBytes) / time.Since(began).Seconds()
+		if got > 1.05*rate || got < 0.8*rate {
+			t.Errorf("%.0f bytes per second", got)
+		}
+	})
+}
+
+func TestDetachDuringCompaction(t *testing.T) {
+	withRig(t, collecting, func(t *testing.T, r *tierRig) {
+		r.churn(1)
+		attempts := r.refuse("put")
+		time.Sleep(15 * time.Second)
+		time.AfterFunc(time.Second, func() { r.w.setFault(nil) })
+		if _, err := r.e.Detach(t.Context(), r.v.id); err != nil || attempts.Load() == 0 {
+			t.Fatal(err, attempts.Load())
+		}
+		r.restored()
+	})
+}
+
+func TestRepairSavesIntactFrames(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		r.corrupt(r.logKey(1))
+		r.chill()
+		_, err := r.v.Verify(t.Context())
+		succeed(t, err)
+		_, err = r.v.Repair(t.Context())
+		succeed(t, err)
+		got, err := r.v.Verify(t.Context())
+		if err != nil || len(got.Damaged) != 1 || got.Damaged[0].Bytes != volumelog.FramePayload {
+			t.Fatalf("%v: %+v", err, got)
+		}
+		r.read(0, got.Damaged[0].Start)
+		if _, err := r.v.Read(t.Context(), got.Damaged[0].Start, 512); !errors.Is(err, ErrUnreadable) {
+			t.Errorf("the lost frame: %v", err)
+		}
+	})
+}

@@ -1,0 +1,89 @@
+package cache
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestReadLooksUpAgainAfterCollection(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		r.churn(1)
+		r.chill()
+		r.bucket.setDelay(func(int64, int) time.Duration { return 5 * time.Second })
+		var reader sync.WaitGroup
+		reader.Go(func() { r.read(0, 64<<10) })
+		synctest.Wait()
+		r.bucket.setDelay(func(int64, int) time.Duration { return 0 })
+		r.collect(CollectOptions{})
+		reader.Wait()
+		r.wantSettled()
+	})
+}
+
+func TestVerifyDoesNotReportCollectedObjects(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		r.churn(1)
+		live, err := r.v.liveObjects(t.Context())
+		succeed(t, err)
+		r.collect(CollectOptions{})
+		if bad, err := r.v.findDamaged(t.Context(), slices.Collect(maps.Keys(live))); err != nil || len(bad) > 0 {
+			t.Errorf("%v: %v", err, bad)
+		}
+		r.wantSettled()
+	})
+}
+
+func TestStaleMapCatchesUpBeforeAReadFails(t *testing.T) {
+	tune := func(o *Options) { onDemand(o); o.ReadCacheBytes = -1 }
+	withRig(t, tune, func(t *testing.T, r *tierRig) {
+		r.churn(1)
+		succeed(t, r.e.Drain(t.Context()))
+		old := r.w.store.CrashClone()
+		r.collect(CollectOptions{})
+		closeEngine(t, r.e)
+		r.w.store = old
+		r.refuse("list") // delays the attach
+		r.restart(r.w)
+		time.AfterFunc(time.Second, func() { r.w.setFault(nil) })
+		r.read(0, 2<<20)
+		succeed(t, r.v.Wait(t.Context(), Object))
+	})
+}
+
+func TestFormerOwnerReportsNoDamage(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		next := r.restored()
+		next.fill(0)
+		next.collect(CollectOptions{})
+		r.chill()
+		if _, err := r.v.Read(t.Context(), 0, 4096); !errors.Is(err, ErrFenced) || r.v.Status().BucketDamage != "" {
+			t.Errorf("%v: %+v", err, r.v.Status())
+		}
+	})
+}
+
+func TestLaggingFollowerLoadsTheOlderCheckpoint(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		e := newWorld().open(t)
+		defer closeEngine(t, e)
+		follower, err := e.newVolume(r.v.Status().Config)
+		succeed(t, err)
+		succeed(t, follower.openHome())
+		_, err = follower.approach(t.Context(), r.v.object.get().LSN)
+		succeed(t, err)
+		r.churn(1)
+		r.collect(CollectOptions{})
+		_, err = follower.approach(t.Context(), r.v.object.get().LSN-1)
+		succeed(t, err)
+		want, err := r.v.home.Lookup(0, 4096, nil)
+		succeed(t, err)
+		if got, err := follower.home.Lookup(0, 4096, nil); err != nil || !slices.Equal(got, want) {
+			t.Errorf("the follower stays at %+v: %v", follower.home.position(), err)
+		}
+	})
+}
