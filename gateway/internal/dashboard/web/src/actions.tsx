@@ -3,6 +3,7 @@ import { call, url } from "./api";
 import { Action, Field, Select, SizeField, sizeOf, type Values } from "./form";
 import { bytes, count, shortID } from "./format";
 import { nodeUp } from "./health";
+import { ExportImage } from "./images";
 import { usePoll } from "./live";
 import type { ClusterNode, Overview, Policy, Target, VolumeBase } from "./types";
 import { Notice } from "./ui";
@@ -77,6 +78,7 @@ export function VolumeActions({ volume: v, member }: { volume: VolumeBase; membe
     await call("POST", url`v1/targets/${target.name}/luns`, {
       volume: v.name,
       lun: value("lun") ? Number(value("lun")) : null,
+      read_only: value("access") === "read",
     });
   }
   async function remove(value: Values) {
@@ -88,6 +90,7 @@ export function VolumeActions({ volume: v, member }: { volume: VolumeBase; membe
       <Action label="Map" title={`Map ${v.name}`} submit={map}>
         <TargetField />
         <Field label="LUN" name="lun" type="number" min={0} placeholder="Lowest free number" />
+        <Select label="Access" name="access" options={{ "": "Read and write", read: "Read-only" }} />
       </Action>
       <Action
         label="Resize"
@@ -104,6 +107,7 @@ export function VolumeActions({ volume: v, member }: { volume: VolumeBase; membe
         <PolicyFields policy={v.policy} member={member} />
         <SizeField label="Dirty budget" hint={`Leave empty to keep ${bytes(v.dirty_budget_bytes)}.`} />
       </Action>
+      <ExportImage name={v.name} size={v.size_bytes} />
       <Action label="Delete" title={`Delete ${v.name}`} kind="danger" confirm={v.name} submit={remove}>
         {v.mappings.length > 0 && <p>This volume is mapped. Unmap it first.</p>}
         <Select

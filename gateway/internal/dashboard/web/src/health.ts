@@ -34,7 +34,7 @@ const unknown: Rule = {
 const notServed: Rule = {
   tone: "critical",
   title: "Not served",
-  applies: (v) => !served(v) && v.state !== "opening" && v.state !== "deleting",
+  applies: (v) => !served(v) && !["opening", "importing", "deleting"].includes(v.state),
   detail: "reason",
   command: "events NAME",
   next: "Find the cause in the events. Repair a failed disk and restart the node. A fenced volume is now owned by another site.",
@@ -113,6 +113,14 @@ const rules: Rule[] = [
     detail: "reason",
     command: "events NAME",
     next: "The volume is served once its maps are loaded. If this lasts, check the bucket.",
+  },
+  {
+    tone: "warning",
+    title: "Importing",
+    applies: (v) => v.state === "importing",
+    detail: "reason",
+    command: "operations",
+    next: "The volume can be mapped once its image is in the bucket. If the receiving node is lost, delete the volume.",
   },
   {
     tone: "warning",

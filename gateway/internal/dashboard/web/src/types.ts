@@ -12,7 +12,7 @@ export interface VolumeBase {
   size_bytes: number;
   policy: Policy;
   labels?: Record<string, string>;
-  mappings: { target: string; lun: number }[];
+  mappings: { target: string; lun: number; read_only?: boolean }[];
   owner?: string;
   state: string;
   reason?: string;
@@ -39,6 +39,8 @@ export interface Volume extends VolumeBase {
   contract: string;
   bucket: string;
   naa: string;
+  limits?: { max_iops: number; max_bytes_per_second: number; burst_seconds: number };
+  throttled_seconds?: number;
   watermarks: Record<"acked" | "local" | "quorum" | "object", { lsn: number; time: string | null }>;
   replicas?: { node: string; in_sync: boolean; lsn: number }[];
   cache?: { resident_bytes: number };
@@ -113,7 +115,7 @@ export interface Gathered<T> {
 export interface Target {
   name: string;
   open: boolean;
-  luns: { number: number; volume: string; uuid: string }[];
+  luns: { number: number; volume: string; uuid: string; read_only?: boolean }[];
   acls: { initiator: string; chap_user?: string; mutual_user?: string }[];
 }
 

@@ -1,6 +1,7 @@
 // An operator's session with a three-node cluster. TestDashboardInBrowser runs this script and
 // carries out its requests. ISERGATE_SCREENSHOTS=DIR also saves and checks every page in every look.
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import axeCore from "axe-core";
 import { launch } from "./browser";
@@ -143,6 +144,43 @@ async function provision() {
   await see("tr", /@login-link.*createVolume/);
 }
 
+async function useImage() {
+  const buffer = Buffer.alloc(2 ** 21, "image");
+  const show = async () => ({
+    naa: await find("dd", /^6024953/).innerText(),
+    bucket: await find("dd", /^s3:/).innerText(),
+  });
+  await visit("volumes");
+  await press("Import image");
+  await fill({ Name: "golden" });
+  await page.getByLabel("Image", { exact: true }).setInputFiles({ name: "disk", mimeType: "", buffer });
+  await submit();
+  const original = await show();
+  await visit("volumes");
+  await ask("isergate volume delete golden");
+  await press("Restore");
+  await fill({
+    "Bucket URL": original.bucket,
+    "Volume name or UUID": "golden",
+    "Type restore to confirm": "restore",
+  });
+  await page.getByLabel("NAA and serial number").selectOption("new");
+  await submit();
+  assert.notEqual((await show()).naa, original.naa);
+  const [download] = await Promise.all([page.waitForEvent("download"), act("Export")]);
+  assert(readFileSync(await download.path()).equals(buffer));
+  await act("Set limits", { "Maximum MiB/s": "25" });
+  await see("dd", "25 MiB/s");
+  await press("Map");
+  await fill({ Target: target });
+  await page.getByLabel("Access").selectOption("read");
+  await submit();
+  await see("td", "Read-only");
+  await visit("overview");
+  await ask(`isergate lun unmap ${target} 1`);
+  await ask("isergate volume delete golden --purge");
+}
+
 async function observe() {
   await ask("label db01");
   await visit("volumes/db01");
@@ -222,7 +260,8 @@ async function restartWithoutQuorum() {
 }
 
 try {
-  for (const step of [provision, observe, surviveFaults, maintain, loseConnectionAsViewer]) await step();
+  for (const step of [provision, useImage, observe, surviveFaults, maintain, loseConnectionAsViewer])
+    await step();
   await restartWithoutQuorum();
   assert.deepEqual(findings, []);
 } catch (error) {

@@ -77,7 +77,7 @@ const TargetCard = ({ target: t }: { target: Target }) => (
           id={(l) => `${l.number}/${l.uuid}`}
           empty="No LUNs. Map a volume from its page."
           columns={{
-            LUN: (l) => l.number,
+            LUN: (l) => (l.read_only ? `${l.number} (read-only)` : l.number),
             Volume: (l) => <VolumeLink name={l.volume} />,
             Actions: mayChange() && ((l) => <Unmap target={t.name} lun={l.number} volume={l.volume} />),
           }}

@@ -4,6 +4,7 @@ import { url } from "../api";
 import { Chart } from "../chart";
 import { bytes, compact, count, duration, number, percent, shortID } from "../format";
 import { volumeProblems, volumeStatus } from "../health";
+import { Limits } from "../limits";
 import { usePoll } from "../live";
 import type { History, Overview, Volume } from "../types";
 import {
@@ -171,6 +172,7 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
           />
         </Card>
       </div>
+      <Limits volume={v} />
       <Card title="Mappings">
         <Table
           rows={v.mappings}
@@ -179,6 +181,7 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
           columns={{
             Target: (m) => m.target,
             LUN: (m) => m.lun,
+            Access: (m) => (m.read_only ? "Read-only" : "Read and write"),
             Actions: (m) => (
               <div class="actions">
                 <ConnectLink target={m.target} />

@@ -2,6 +2,8 @@ import { useState } from "preact/hooks";
 import { CreateVolume } from "../actions";
 import { bytes, duration, shortID } from "../format";
 import { volumeStatus } from "../health";
+import { ImportImage } from "../images";
+import { RestoreVolume } from "../restore";
 import type { Overview, VolumeBase, VolumeSummary } from "../types";
 import { Card, contains, Heading, Search, Status, Table, Usage, VolumeLink } from "../ui";
 
@@ -47,6 +49,8 @@ export function VolumesPage({ overview: o }: { overview: Overview }) {
     <>
       <Heading title="Volumes">
         <Search label="Filter volumes" onInput={setQuery} />
+        <RestoreVolume />
+        <ImportImage />
         <CreateVolume member={o.member} />
       </Heading>
       <Card>

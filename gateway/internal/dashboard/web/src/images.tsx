@@ -1,0 +1,66 @@
+// Import and export of disk images.
+import { useRef } from "preact/hooks";
+import { call, send, url } from "./api";
+import { Action, Field, Select, type Values } from "./form";
+import { bytes } from "./format";
+import type { VolumeBase } from "./types";
+
+declare global {
+  interface Window {
+    showSaveFilePicker?: (options: { suggestedName: string }) => Promise<FileSystemFileHandle>;
+  }
+}
+
+export function ImportImage() {
+  const file = useRef<File>();
+  async function submit(value: Values) {
+    const name = value("name").trim();
+    // A browser may hide an error that arrives during an upload, so check the likeliest one first.
+    if ((await call<VolumeBase[]>("GET", "v1/volumes")).some((v) => v.name === name))
+      throw new Error(`volume ${name} already exists: choose another name`);
+    await send(url`v1/volumes/${name}/image?format=${value("format")}`, {
+      method: "PUT",
+      body: file.current,
+    });
+    location.hash = url`/volumes/${name}`;
+  }
+  return (
+    <Action label="Import image" submit={submit}>
+      <Field label="Name" name="name" required />
+      <Field
+        label="Image"
+        type="file"
+        required
+        onChange={(e) => (file.current = e.currentTarget.files?.[0])}
+      />
+      <Select label="Format" name="format" options={{ "": "Detect", raw: "raw", qcow2: "qcow2" }} />
+      <p>Keep this tab open. You may close the dialog and follow the progress on the overview.</p>
+    </Action>
+  );
+}
+
+/** The largest export for a browser that cannot stream to a file. */
+const maxBuffered = 2 ** 31;
+
+export function ExportImage({ name, size }: { name: string; size: number }) {
+  async function submit() {
+    const suggestedName = `${name}.raw`;
+    const download = () => send(url`v1/volumes/${name}/image`, {});
+    if (size <= maxBuffered) {
+      const href = URL.createObjectURL(await (await download()).blob());
+      Object.assign(document.createElement("a"), { href, download: suggestedName }).click();
+      setTimeout(() => URL.revokeObjectURL(href), 60_000);
+    } else if (window.showSaveFilePicker) {
+      const file = await window.showSaveFilePicker({ suggestedName });
+      await (await download()).body?.pipeTo(await file.createWritable());
+    } else throw new Error(`this browser cannot save more than ${bytes(maxBuffered)}: use the command`);
+  }
+  return (
+    <Action label="Export" title={`Export ${name}`} submit={submit}>
+      <p>Download a raw image of {bytes(size)}. It is consistent only if nothing writes to it meanwhile.</p>
+      <p>
+        For a sparse file, run <code>isergate volume export {name} FILE</code>.
+      </p>
+    </Action>
+  );
+}
