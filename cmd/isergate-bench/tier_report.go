@@ -38,7 +38,7 @@ func (r *Report) tierTables() (out []table) {
 	}
 	add("isergate, tgt on a local file, and s3backer", append(cachedLoads, skewedLoad), peerTgt, peerS3backer)
 	add(fmt.Sprintf("One pass with an empty cache, and %d parallel GETs of 1 MiB", coldDepth), []load{coldLoad}, rawGet)
-	return out
+	return append(out, r.limitTables()...)
 }
 
 func (r *Report) aboutTier() []string {
