@@ -118,12 +118,13 @@ func (l *linux) copyOffload(transport string) {
 from=$(enter)
 until_true 60 disk $transport $target 1
 to=$(disk $transport $target 1)
+generic() { echo /dev/$(ls /sys/block/${1##*/}/device/scsi_generic); } # for a disk, sg_xcopy needs udev
 sg_inq $from | grep 3PC
 sg_vpd -p tpc $from
 for side in --on_dst --on_src; do
 	head -c 2M /dev/urandom >/run/a
 	dd if=/run/a of=$from bs=1M oflag=direct status=none
-	sg_xcopy if=$from of=$to bs=512 seek=2048 count=4096 $side 2>&1
+	sg_xcopy if=$(generic $from) of=$(generic $to) bs=512 seek=2048 count=4096 $side 2>&1
 	dd if=$to bs=1M skip=1 count=2 iflag=direct status=none | cmp - /run/a
 done
 `)
