@@ -106,6 +106,7 @@ func (t *takeOver) reset(m *volumelog.Manifest) (err error) {
 		return nil // empty on both sides
 	}
 	if m != nil {
+		v.setAncestry(m.Snapshots)
 		v.ownedBy(m.Writer.Node, m.Position.Epoch, m.Generation)
 	}
 	t.load, err = v.home.beginLoad(v.ctx, m, func() { v.resetTier(m) })

@@ -65,7 +65,12 @@ func (h *home) putCheckpoint(ctx context.Context, attrs volumelog.Attributes, ob
 	if err := w.SetAttributes(attrs); err != nil {
 		return err
 	}
-	m, err := w.WriteCheckpoint(ctx, volumelog.Checkpoint{Position: at.Position, LSN: uint64(at.LSN), Time: at.Time}, entriesOf(snap))
+	var m *volumelog.Manifest
+	if c := (volumelog.Checkpoint{Position: at.Position, LSN: uint64(at.LSN), Time: at.Time}); at.Snapshots == nil {
+		m, err = w.WriteCheckpoint(ctx, c, entriesOf(snap))
+	} else {
+		m, err = w.WriteMap(ctx, c, entriesOf(snap), volumelog.MapOptions{Snapshots: at.Snapshots})
+	}
 	if err != nil {
 		return err
 	}

@@ -24,13 +24,12 @@ const (
 
 // collection is the interface between a volume and its collector, which runs only on the owner.
 type collection struct {
-	kick        signal
-	requests    chan func(context.Context) // run by the collector between cycles
-	current     *collector                 // for those requests
-	sweeps      atomic.Int64               // calls of Sweep
-	rootChanges atomic.Int64               // calls of rootsChanged
-	measured    atomic.Pointer[measurement]
-	failure     atomic.Pointer[error] // of the last cycle
+	kick     signal
+	requests chan func(context.Context) // run by the collector between cycles
+	current  *collector                 // for those requests
+	sweeps   atomic.Int64               // calls of Sweep
+	measured atomic.Pointer[measurement]
+	failure  atomic.Pointer[error] // of the last cycle
 
 	work    pausable
 	holding sync.Mutex // guards holds
@@ -45,7 +44,7 @@ type collector struct {
 	live   int64                // bytes, at the last survey
 
 	churn, churnSurveyed int64 // values of bucketCounters.churn: the latest, and at the last cycle
-	sweeps, rootChanges  int64 // how many have been served
+	sweeps               int64 // how many have been served
 	unsettled            bool  // an idle cycle must follow, however little changes
 	blocked              bool  // the last cycle could only measure
 
@@ -221,13 +220,6 @@ func (v *Volume) Collect(ctx context.Context, o CollectOptions) (CollectReport, 
 func (v *Volume) Sweep() {
 	v.collection.sweeps.Add(1)
 	v.collection.kick.raise()
-}
-
-// rootsChanged asks for two checkpoints and a cycle, after a change that releases objects without
-// writes, such as the deletion of a snapshot.
-func (v *Volume) rootsChanged() {
-	v.collection.rootChanges.Add(1)
-	v.Sweep()
 }
 
 // HoldCollection interrupts collection on this node until release is called. Holds may overlap.

@@ -42,6 +42,12 @@ func (c *cycle) run(ctx context.Context) error {
 	if f := v.e.opt.Collection.Retention; f != nil {
 		c.retention = f(ctx, v.Status().Config.Bucket)
 	}
+	settling := c.kind >= cycleIdle && !c.DryRun && v.collectable() == nil
+	if settling {
+		if err := v.releaseDeleted(ctx); err != nil {
+			return err
+		}
+	}
 	in, err := c.sweep(ctx)
 	if err != nil || c.kind == cycleDelete || !c.DryRun && v.collectable() != nil {
 		return err
@@ -69,6 +75,9 @@ func (c *cycle) run(ctx context.Context) error {
 	if err == nil && (len(victims) > 0 || c.report.Checkpoints > 0) {
 		_, err = c.sweep(ctx)
 	}
+	if err == nil && settling {
+		err = v.releaseParent(ctx)
+	}
 	return err
 }
 
@@ -87,13 +96,12 @@ func restFor(in *inventory) time.Duration {
 // checkpoint moves the retained checkpoints past garbage, if that is worth their cost.
 func (c *cycle) checkpoint(ctx context.Context, in *inventory) error {
 	v, least := c.v, c.v.e.opt.Collection.MinBytes
-	switch roots := v.collection.rootChanges.Load(); {
-	case c.kind == cycleFull, roots != c.rootChanges, c.kind == cycleIdle && in.worthSettling(least):
+	switch {
+	case c.kind == cycleFull, c.kind == cycleIdle && in.holdsReleasedRoots(v.id), c.kind == cycleIdle && in.worthSettling(least):
 		c.progress("checkpointing", 0, 0)
 		if err := v.retireCheckpoints(ctx); err != nil {
 			return err
 		}
-		c.rootChanges = roots
 		c.report.Checkpoints += 2
 	case c.kind == cycleBusy && in.waiting.bytes >= least && v.home.logTail().paysForCheckpoint():
 		c.report.Checkpoints++

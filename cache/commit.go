@@ -58,6 +58,7 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 		switch {
 		case rec.Kind == journal.KindNote:
 			v.noted(o.note, rec.Epoch)
+			v.snaps.journaledLocked(o.note, last)
 		case rec.Kind != journal.KindZero || !o.early: // in the place of what is in memory only, as far as nothing newer is there
 			v.dirty.Insert(v.extentOf(*rec, en.Loc, v.cfg.BlockSize))
 		}

@@ -195,7 +195,7 @@ func objectOf(x *extent.Extent) volumelog.Position {
 // unreadable reports that the data of x is missing or corrupt.
 func (v *Volume) unreadable(x *extent.Extent, err error) error {
 	v.event("error", "unreadable", fmt.Sprintf("%d sectors at sector %d (LSN %d): %v", x.Sectors, x.Start, x.LSN, err))
-	if x.Loc.Epoch != 0 {
+	if x.Loc.Epoch != 0 && !v.snaps.readOnly {
 		v.noteDamaged(map[volumelog.Position]bool{objectOf(x): false})
 	}
 	return fmt.Errorf("%w: %w", ErrUnreadable, err)

@@ -68,9 +68,10 @@ type destager struct {
 type flight struct {
 	seq    uint64
 	recs   []pending
-	sizeAt int64  // bytes of the volume, as of the last record
-	object logged // set when it was put
-	paid   bool   // it was charged for the rate of destage
+	sizeAt int64                    // bytes of the volume, as of the last record
+	table  *volumelog.SnapshotTable // the new one, if the flight edits it
+	object logged                   // set when it was put
+	paid   bool                     // it was charged for the rate of destage
 	done   bool
 }
 
@@ -195,7 +196,7 @@ func (d *destager) cut(maxBytes int64, maxAge time.Duration, pressed, shared boo
 }
 
 // alone reports whether a note, which may be nil, gets an object of its own.
-func (n *note) alone() bool { return n != nil && n.Relocate }
+func (n *note) alone() bool { return n != nil && (n.Relocate || n.Snapshots != nil) }
 
 // dropLocked takes what is not above lsn off the queue, whether it was cut or not.
 func (d *destager) dropLocked(lsn LSN) []pending {
@@ -263,6 +264,13 @@ func (v *Volume) destageLoop(ctx context.Context) {
 			case <-ctx.Done():
 			case <-d.kick:
 			case <-timer.C:
+			}
+			continue
+		}
+		if recs[0].note.tableEdit() != nil {
+			flying.Wait()
+			if !v.destageEdit(ctx, recs[0]) {
+				return
 			}
 			continue
 		}

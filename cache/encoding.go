@@ -81,7 +81,12 @@ func (v *Volume) objectHeader(w *volumelog.Writer, seq uint64) volumelog.Header 
 
 // objectVolume returns the volume that holds the objects of an epoch. Object keys, checksums,
 // encryption keys and cached frames all follow from it.
-func (v *Volume) objectVolume(epoch uint64) uuid.UUID { return v.id }
+func (v *Volume) objectVolume(epoch uint64) uuid.UUID {
+	if a := v.snaps.ancestry.Load(); a != nil {
+		return a.table.Resolve(v.id, epoch)
+	}
+	return v.id
+}
 
 func (v *Volume) reader() volumelog.Reader {
 	return volumelog.Reader{Keys: v.keys, Tables: v.e.frameTables}

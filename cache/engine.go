@@ -59,6 +59,7 @@ type Engine struct {
 	mu       sync.Mutex
 	volumes  map[uuid.UUID]*Volume
 	replayed map[uuid.UUID]*replayed // found in the journal, not opened yet
+	readers  map[uuid.UUID]*Volume   // of open SnapshotReaders
 	closed   bool
 	draining bool
 
@@ -78,6 +79,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	e := &Engine{
 		opt: opt, log: opt.Logger,
 		volumes:  map[uuid.UUID]*Volume{},
+		readers:  map[uuid.UUID]*Volume{},
 		replayed: map[uuid.UUID]*replayed{},
 		outlets:  outlets{each: int(max(4, opt.ArenaBytes/2/opt.MaxObjectBytes))},
 		pacer:    newPacer(opt.DestageRate),
@@ -247,6 +249,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	v := &Volume{e: e, id: cfg.ID, cfg: cfg, log: e.log.With("volume", cfg.Name, "uuid", cfg.ID), dirty: extent.NewMap(), replicated: cfg.replicated}
 	v.ctx, v.cancel = context.WithCancel(e.ctx)
 	v.keys = volumelog.NewKeys(cfg.ID, e.opt.MasterKeys, cfg.Encrypt)
+	v.snaps.editing = make(chan struct{}, 1)
 	v.loadDamage()
 	v.size.Store(cfg.SizeBytes)
 	v.tier.disk, v.tier.admitting = e.tier.disk.Volume(cfg.ID), make(chan struct{}, 1)
@@ -312,6 +315,9 @@ func (e *Engine) Close(ctx context.Context) error {
 		return nil
 	}
 	e.closed = true
+	for _, v := range e.readers {
+		v.close()
+	}
 	e.mu.Unlock()
 	var served []*Volume
 	for _, v := range e.all() {

@@ -62,8 +62,9 @@ type fetcher struct {
 func (p priority) lane() int { return min(int(p), 1) }
 
 type frameID struct {
-	v   *Volume
-	loc volumelog.Location
+	v     *Volume
+	image *readcache.DiskVolume // instead of v, for an inherited frame
+	loc   volumelog.Location
 }
 
 // fetch is one GET of adjacent frames.
@@ -105,6 +106,7 @@ type want struct {
 // is copied, any other when its data is on the disk.
 type request struct {
 	f         *fetcher
+	v         *Volume
 	pri       priority
 	fetches   []*fetch
 	left      int
@@ -123,7 +125,7 @@ func (f *fetcher) init(opt *Options) {
 func (f *fetcher) has(v *Volume, frame volumelog.Location) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.byFrame[frameID{v, frame}] != nil
+	return f.byFrame[v.frameID(frame)] != nil
 }
 
 func sortByLocation(wants []want) {
@@ -136,13 +138,13 @@ func sortByLocation(wants []want) {
 // submit starts or queues the fetches for wants, which it reorders.
 func (f *fetcher) submit(v *Volume, wants []want, pri priority) *request {
 	sortByLocation(wants)
-	r := &request{f: f, pri: pri, left: len(wants) + 1, done: make(chan struct{})}
+	r := &request{f: f, v: v, pri: pri, left: len(wants) + 1, done: make(chan struct{})}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var added []*fetch
 	for _, w := range wants {
 		w.req = r
-		id := frameID{v, frameOf(&w.part)}
+		id := v.frameID(frameOf(&w.part))
 		g := f.byFrame[id]
 		if g == nil {
 			if len(added) == 0 || !f.extendLocked(added[len(added)-1], id.loc) {
@@ -248,7 +250,7 @@ func (f *fetcher) endLocked(g *fetch) {
 		g.cancel()
 	}
 	for i := range g.n {
-		if id := (frameID{g.v, g.frame(i)}); f.byFrame[id] == g {
+		if id := g.v.frameID(g.frame(i)); f.byFrame[id] == g {
 			delete(f.byFrame, id)
 		}
 	}
@@ -355,22 +357,27 @@ func (g *fetch) verify(res response) (frames [][]byte, damage error) {
 // admitLocked writes what a fetch has of the wanted lines to the disk, and completes the background
 // wants. It releases the lock meanwhile, and returns once no wants are left.
 func (f *fetcher) admitLocked(g *fetch) {
-	v, admitted, ok := g.v, map[uint64]bool{}, true
+	type volumeLine struct {
+		v    *Volume
+		line uint64
+	}
+	admitted, ok := map[volumeLine]bool{}, true
 	for len(g.wants) > 0 {
 		wants := g.wants
 		g.wants = nil
 		f.mu.Unlock()
 		for _, w := range wants {
-			if line := w.part.Start / readcache.LineSectors; !admitted[line] {
-				admitted[line] = true
+			v := w.req.v
+			if line := w.part.Start / readcache.LineSectors; !admitted[volumeLine{v, line}] {
+				admitted[volumeLine{v, line}] = true
 				ok = v.admitFetched(v.ctx, line*readcache.LineSectors, readcache.LineSectors, &g.run, w.req.pri.source()) && ok
 			}
 			if w.req.pri == demand {
-				v.tier.disk.MarkRead(v.ctx, w.part.Start, w.part.Sectors)
+				v.diskFor(&w.part).MarkRead(v.ctx, w.part.Start, w.part.Sectors)
 			}
 		}
 		var err error
-		if !v.e.tier.disk.Wait(v.ctx) || !ok {
+		if !g.v.e.tier.disk.Wait(g.v.ctx) || !ok {
 			err = errNotCached
 		}
 		f.mu.Lock()

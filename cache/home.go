@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -71,7 +72,7 @@ type homeMeta struct {
 	Lineage     []epochWriter      `json:"lineage,omitempty"`   // identifies the versions in the read cache
 	Settings    string             `json:"settings,omitempty"`  // summary of the settings record in the bucket
 
-	Snapshots *volumelog.SnapshotTable `json:"-"` // as of Position
+	Snapshots *volumelog.SnapshotTable `json:"snapshots,omitempty"` // as of LSN
 }
 
 // fits reports whether a home map belongs to a journal: else nothing in it is known to be right.
@@ -165,6 +166,15 @@ func (h *home) setSize(size int64) {
 	h.setLocked(at)
 }
 
+// setSnapshots corrects the snapshot table as of the map's position.
+func (h *home) setSnapshots(t *volumelog.SnapshotTable) {
+	h.apply.Lock()
+	defer h.apply.Unlock()
+	at := h.at
+	at.Snapshots = t
+	h.setLocked(at)
+}
+
 // clear makes the map that of an empty volume.
 func (h *home) clear(size int64) error {
 	h.apply.Lock()
@@ -193,6 +203,7 @@ func (h *home) append(o logged) error {
 	at := h.at
 	at.Position = volumelog.Position{Epoch: o.header.Epoch, Seq: o.header.Seq + 1}
 	at.LSN, at.Time, at.Size = LSN(o.header.LastLSN), o.header.Time, max(at.Size, int64(o.header.SizeBytes))
+	at.Snapshots = cmp.Or(o.header.Snapshots, at.Snapshots)
 	h.setLocked(at)
 	h.host.passed(at.LSN)
 	return nil

@@ -14,6 +14,7 @@ func (v *Volume) openHome() error {
 		return err
 	}
 	v.tier.lineage.load(v.home.saved)
+	v.setAncestry(v.home.saved.Snapshots)
 	return nil
 }
 
@@ -48,6 +49,7 @@ func (v *Volume) passed(lsn LSN) {
 
 	var charge int64
 	v.mu.Lock()
+	v.snaps.storedLocked(v.home.position())
 	for _, p := range recs {
 		charge += p.charge
 		switch p.rec.Kind {

@@ -27,7 +27,7 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, logg
 	list := slices.Collect(m.Walk())
 	h := v.objectHeader(v.home.writer.Load(), f.seq)
 	first, last := f.recs[0], f.recs[len(f.recs)-1]
-	h.Attributes = attrs
+	h.Attributes, h.Snapshots = attrs, f.table
 	h.FirstLSN, h.LastLSN, h.Time = first.rec.LSN, last.rec.LSN, time.Unix(0, last.rec.Time)
 	var err error
 	if r := f.relocation(); r != nil {

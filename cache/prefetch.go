@@ -232,7 +232,7 @@ func (v *Volume) prefetchPass(ctx context.Context) error {
 // for as long as a command would.
 func (v *Volume) prefetchExtents(ctx context.Context, list []extent.Extent) (fetched int64, err error) {
 	for _, x := range list {
-		v.tier.disk.Protect(x.Start, x.Sectors)
+		v.diskFor(&x).Protect(x.Start, x.Sectors)
 	}
 	missing := v.unverified(list)
 	fetched = bytesIn(missing)
@@ -263,7 +263,7 @@ func (v *Volume) unverified(list []extent.Extent) (missing []extent.Extent) {
 	var parts []extent.Extent
 	var pieces []readcache.Piece
 	verify := func() {
-		v.tier.disk.Verify(pieces)
+		v.readDisk(pieces, (*readcache.DiskVolume).Verify)
 		for i := range pieces {
 			if !pieces[i].Found {
 				missing = append(missing, parts[i])
@@ -278,7 +278,7 @@ func (v *Volume) unverified(list []extent.Extent) (missing []extent.Extent) {
 		}
 		data := line[x.Start%readcache.LineSectors*sectorBytes:][:x.Sectors*sectorBytes]
 		parts = append(parts, x)
-		pieces = append(pieces, readcache.Piece{Sector: x.Start, Version: v.tier.lineage.version(&x), Data: data})
+		pieces = append(pieces, readcache.Piece{Sector: x.Start, Version: v.versionOf(&x), Data: data})
 	}
 	verify()
 	return missing

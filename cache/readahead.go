@@ -43,7 +43,7 @@ func (v *Volume) readAhead(off, n int64) {
 // uncached returns the parts of list that the disk's index does not have.
 func (v *Volume) uncached(list []extent.Extent) (parts []extent.Extent) {
 	for x := range partsOf(list...) {
-		if !v.tier.disk.Contains(x.Start, x.Sectors) {
+		if !v.diskFor(&x).Contains(x.Start, x.Sectors) {
 			parts = append(parts, x)
 		}
 	}
@@ -54,7 +54,7 @@ func (v *Volume) uncached(list []extent.Extent) (parts []extent.Extent) {
 func (v *Volume) load(ctx context.Context, parts []extent.Extent, pri priority) *request {
 	var wants []want
 	for i := range parts {
-		if !v.fromMemory(ctx, &parts[i], nil, pri) {
+		if !v.fromMemory(ctx, &parts[i], nil, pri) && !v.fromAncestors(ctx, &parts[i], nil, pri) {
 			wants = append(wants, want{part: parts[i]})
 		}
 	}

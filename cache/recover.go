@@ -306,12 +306,14 @@ func (v *Volume) hold(r *replayed) {
 	}
 	v.mu.Lock()
 	v.next = next
+	v.snaps.storedLocked(v.home.position())
 	v.destage.mu.Lock()
 	for _, p := range r.recs {
 		if LSN(p.rec.LSN) <= at {
 			continue
 		}
 		v.insertDirty(&p)
+		v.snaps.journaledLocked(p.note, LSN(p.rec.LSN))
 		p.at = now.Add(-max(0, now.Sub(p.at))) // on the monotonic clock: the other may have been ahead, or be set
 		v.destage.pushLocked(p)
 		v.budget.force(p.charge)

@@ -52,7 +52,7 @@ func (h *home) beginLoad(ctx context.Context, m *volumelog.Manifest, invalidate 
 	l := &mapLoad{h: h, loader: h.Loader(), base: homeMeta{Size: h.at.Size}}
 	if m != nil {
 		l.missing = m.Entries
-		l.base = homeMeta{Position: m.Position, LSN: LSN(m.LSN), Time: m.Time, Size: int64(m.SizeBytes)}
+		l.base = homeMeta{Position: m.Position, LSN: LSN(m.LSN), Time: m.Time, Size: int64(m.SizeBytes), Snapshots: m.Snapshots}
 	}
 	return l, h.saveLocked(ctx)
 }
@@ -89,6 +89,9 @@ func (l *mapLoad) finish() {
 // Every lookup in the home map whose result reaches an initiator must go through it.
 func (v *Volume) withCompleteMap(p *patience, lookup func() error) error {
 	for {
+		if err := v.awaitRollback(p); err != nil {
+			return err
+		}
 		r := v.home.reload.Load()
 		if r.running() {
 			select {

@@ -193,10 +193,10 @@ func (r *relocator) read(ctx context.Context, list []extent.Extent) (*relocation
 	data, pieces := make([]byte, size), make([]readcache.Piece, len(parts))
 	object := &relocation{data: data[:0]}
 	for i, x := range parts {
-		pieces[i] = readcache.Piece{Sector: x.Start, Version: r.v.tier.lineage.version(&x), Data: data[:payloadOf(&x)]}
+		pieces[i] = readcache.Piece{Sector: x.Start, Version: r.v.versionOf(&x), Data: data[:payloadOf(&x)]}
 		data = data[payloadOf(&x):]
 	}
-	r.v.tier.disk.Verify(pieces)
+	r.v.readDisk(pieces, (*readcache.DiskVolume).Verify)
 	var wants []want
 	for i := range pieces {
 		if !pieces[i].Found {

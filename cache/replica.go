@@ -442,6 +442,7 @@ func (v *Volume) stood(o *op, now time.Time) {
 
 // dropBehind forgets the records behind lsn, of which nothing was destaged. The caller holds mu.
 func (v *Volume) dropBehind(lsn LSN) {
+	v.snaps.trimLocked(lsn)
 	d := &v.destage
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -121,6 +121,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	cfg = v.cfg
 	v.mu.Unlock()
 	v.home.setSize(int64(state.Attributes.SizeBytes))
+	v.home.setSnapshots(state.Snapshots) // with the pins from a part of the log that was given up
 	if err := cfg.Validate(); err != nil {
 		return nil, none, fmt.Errorf("volume metadata in the bucket: %w", err)
 	}

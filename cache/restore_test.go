@@ -19,7 +19,7 @@ import (
 // wantPurged checks that only fences and tombstones of a volume remain.
 func wantPurged(t *testing.T, b objectstore.Bucket, id uuid.UUID) {
 	t.Helper()
-	left, err := b.List(t.Context(), "", "", 1000)
+	left, err := b.List(t.Context(), "volumes/"+id.String()+"/", "", 1000)
 	if err != nil || len(left) == 0 || !strings.HasSuffix(left[len(left)-1].Key, "/tombstone") {
 		t.Fatalf("after the purge: %v, %v", left, err)
 	}

@@ -63,7 +63,7 @@ type CacheStatus struct {
 	// HitBytes and MissBytes count the reads of destaged data since the volume was opened. A miss
 	// waited for the bucket. Dirty and unmapped blocks count as neither.
 	HitBytes, MissBytes int64
-	ResidentBytes       int64 // on the cache's disk
+	ResidentBytes       int64 // on the cache's disk, including what a clone shares
 	Pinned              bool
 	Prefetch            PrefetchStatus
 }
@@ -71,8 +71,12 @@ type CacheStatus struct {
 // CacheStatus returns a snapshot. It does no I/O.
 func (v *Volume) CacheStatus() CacheStatus {
 	t := &v.tier
+	resident := t.disk.ResidentBytes()
+	if shared := v.sharedDisk(); shared != t.disk {
+		resident = min(resident+shared.ResidentBytes(), v.size.Load())
+	}
 	return CacheStatus{
-		HitBytes: t.hits.Load(), MissBytes: t.misses.Load(), ResidentBytes: t.disk.ResidentBytes(),
+		HitBytes: t.hits.Load(), MissBytes: t.misses.Load(), ResidentBytes: resident,
 		Pinned: t.disk.Pinned() > 0, Prefetch: t.prefetch.snapshot(),
 	}
 }

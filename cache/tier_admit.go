@@ -47,7 +47,7 @@ func (v *Volume) queuePart(ctx context.Context, x *extent.Extent, frame []byte, 
 		data = (*buf)[:x.Sectors*sectorBytes]
 		copyPart(data, frame, x)
 	}
-	return v.tier.disk.Write(ctx, readcache.Piece{Sector: x.Start, Version: v.tier.lineage.version(x), Data: data}, source)
+	return v.diskFor(x).Write(ctx, readcache.Piece{Sector: x.Start, Version: v.versionOf(x), Data: data}, source)
 }
 
 // frameRun is adjacent frames of one object. A frame that could not be read is nil.

@@ -25,7 +25,7 @@ func (v *Volume) addParts(b *Borrowed, list []extent.Extent) (n int) {
 	bufs := b.take(int64(list[n-1].End()-list[0].Start) * sectorBytes)
 	var buf []byte
 	for _, x := range list[:n] {
-		version := v.tier.lineage.version(&x)
+		version := v.versionOf(&x)
 		for x.Sectors > 0 {
 			if len(buf) == 0 {
 				buf, bufs = bufs[0], bufs[1:]
@@ -44,10 +44,10 @@ func (v *Volume) addParts(b *Borrowed, list []extent.Extent) (n int) {
 // readCached fills the parts that are on the disk or in memory, and counts their bytes and those of
 // the others.
 func (v *Volume) readCached(b *Borrowed) (hit, missed int64) {
-	v.tier.disk.Read(b.pieces)
+	v.readDisk(b.pieces, (*readcache.DiskVolume).Read)
 	for i := range b.pieces {
 		p := &b.pieces[i]
-		if p.Found = p.Found || v.fromMemory(noWait, &b.parts[i], p.Data, demand); p.Found {
+		if p.Found = p.Found || v.fromMemory(noWait, &b.parts[i], p.Data, demand) || v.fromAncestors(noWait, &b.parts[i], p.Data, demand); p.Found {
 			hit += int64(len(p.Data))
 		} else {
 			missed += int64(len(p.Data))
@@ -75,7 +75,7 @@ func (v *Volume) useFrame(ctx context.Context, ref readcache.Ref, x *extent.Exte
 	if v.e.tier.disk.Up() {
 		v.admitFetched(ctx, x.Start, x.Sectors, &frameRun{frameOf(x), [][]byte{ref.Bytes()}}, pri.source())
 		if pri == demand {
-			v.tier.disk.MarkRead(ctx, x.Start, x.Sectors)
+			v.diskFor(x).MarkRead(ctx, x.Start, x.Sectors)
 		}
 	}
 	return copyPart(into, ref.Bytes(), x)

@@ -30,6 +30,8 @@ const (
 type Verification struct {
 	Objects int             // data objects checked
 	Damaged []DamagedObject // in order of key
+
+	DamagedSnapshots []DamagedSnapshot
 }
 
 // DamagedObject is a missing or corrupt object that holds live data.
@@ -40,7 +42,7 @@ type DamagedObject struct {
 	Accepted   bool  // an operator has accepted the loss
 }
 
-// Verify reads every object that the volume needs from its bucket and updates the known damage.
+// Verify reads every object that the volume and its snapshots need, and updates the known damage.
 // Damage to checkpoints, and to objects without live data, is repaired with a new checkpoint. Only
 // the owner can verify. The error is ErrBucketDamaged only if the damage stops all uploads. It is
 // ErrFenced if CheckOwner finds a newer owner.
@@ -61,6 +63,16 @@ func (v *Volume) Verify(ctx context.Context) (result Verification, err error) {
 			return err
 		}
 		result.Objects = len(live)
+		result.DamagedSnapshots, err = v.verifySnapshots(ctx, func(p volumelog.Position) (bool, error) {
+			if _, damaged := bad[p]; live[p].Bytes > 0 {
+				return !damaged, nil
+			}
+			result.Objects++
+			return v.intact(ctx, p)
+		})
+		if err != nil {
+			return err
+		}
 		result.Damaged, err = v.reconcileDamage(ctx, func(o damagedData) (bool, error) {
 			_, checked := live[o.Position]
 			_, damaged := bad[o.Position]

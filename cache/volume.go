@@ -68,6 +68,7 @@ type Volume struct {
 
 	lost atomic.Bool // acknowledged writes were lost and no flush has said so yet
 
+	snaps      snapshots
 	damage     damage
 	collection collection
 	destage    destager

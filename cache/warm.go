@@ -26,8 +26,12 @@ func (v *Volume) HotLines(cursor uint32) (lines []uint32, next uint32) {
 		return nil, 0
 	}
 	lines, next = v.tier.disk.HotLines(cursor)
+	if shared := v.sharedDisk(); shared != v.tier.disk {
+		inherited, more := shared.HotLines(cursor)
+		lines, next = append(lines, inherited...), max(next, more)
+	}
 	slices.Sort(lines)
-	return lines, next
+	return slices.Compact(lines), next
 }
 
 // Warm makes the owner's hot lines hot in a replica's read cache, and fetches a limited number of
@@ -47,6 +51,9 @@ func (v *Volume) Warm(ctx context.Context, lines []uint32) (more bool, err error
 			continue
 		}
 		v.tier.disk.Protect(start, readcache.LineSectors)
+		if shared := v.sharedDisk(); shared != v.tier.disk {
+			shared.Protect(start, readcache.LineSectors)
+		}
 		if budget == 0 || v.tier.disk.Contains(start, readcache.LineSectors) {
 			continue
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // The path of a write, top to bottom: Reserve (dirty budget, journal space, memory) →
@@ -41,11 +42,13 @@ type note struct {
 
 	Relocate   bool        `json:"relocate,omitempty"` // reserves an LSN for an object of relocated data
 	relocation *relocation // that data, on the node that made the note
+
+	Snapshots *volumelog.TableEdit `json:"snapshots,omitempty"` // takes an LSN
 }
 
 // shared reports whether the note is one of the volume's records, the same on all nodes.
 func (n *note) shared() bool {
-	return (n.Size > 0 || n.Begin != nil || n.Reported || n.Relocate) && !n.Forget && !n.Clean && !n.Barrier && n.Standing == nil
+	return (n.Size > 0 || n.Snapshots != nil || n.Begin != nil || n.Reported || n.Relocate) && !n.Forget && !n.Clean && !n.Barrier && n.Standing == nil
 }
 
 type epochKey struct{}
@@ -89,6 +92,9 @@ func (v *Volume) check(off, n int64) error {
 // payload. This is where back-pressure acts, and only here.
 func (v *Volume) reserve(ctx context.Context, payload int64) (*op, error) {
 	office := v.offices.Load()
+	if err := v.admitWrite(ctx); err != nil {
+		return nil, err
+	}
 	if err := v.serving(); err != nil {
 		return nil, err
 	}
@@ -478,10 +484,7 @@ func (v *Volume) logNote(ctx context.Context, n note) error {
 	if err != nil {
 		return err
 	}
-	due := Local
-	if v.replicated {
-		due = Quorum
-	}
+	due := v.noteLevel()
 	lsn, err := o.submitLast(o.entry.Record, due)
 	if err != nil {
 		return err
@@ -489,8 +492,19 @@ func (v *Volume) logNote(ctx context.Context, n note) error {
 	return o.finish(ctx, due, lsn)
 }
 
+// noteLevel is the level at which a note counts as done.
+func (v *Volume) noteLevel() Level {
+	if v.replicated {
+		return Quorum
+	}
+	return Local
+}
+
 // noteOp returns an op that journals n.
 func (v *Volume) noteOp(n note) (*op, error) {
+	if v.snaps.readOnly {
+		return nil, ErrReadOnly
+	}
 	b, err := json.Marshal(n)
 	if err != nil {
 		return nil, err

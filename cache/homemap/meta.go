@@ -23,7 +23,7 @@ type Checkpoint struct {
 
 // Limits of a meta record.
 const (
-	MaxBlob   = 64 << 10
+	MaxBlob   = 384 << 10
 	maxCoarse = 8192 // ranges
 	maxStale  = 1024 // ranges
 )

@@ -227,12 +227,13 @@ func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, unt
 	}
 	var tail, metadata []objectstore.Info // in key order, a checkpoint's parts precede its manifest
 	err = eachKey(ctx, from, id, func(o objectstore.Info) {
-		_, at := roleOf(id, o.Key)
+		role, at := roleOf(id, o.Key)
 		bridges := !bridge.IsZero() && !bridge.Before(at)
+		snapshot := at.Before(until) && (role == RolePart || strings.HasPrefix(o.Key, snapshotPrefix(id)))
 		switch inLog := strings.HasPrefix(o.Key, logs); {
 		case inLog && o.Key > last && (until.IsZero() || o.Key < LogKey(id, until)):
 			tail = append(tail, o)
-		case !inLog && (until.IsZero() || bridges) && !present[o.Key]:
+		case !inLog && (until.IsZero() || bridges || snapshot) && !present[o.Key]:
 			metadata = append(metadata, o)
 		}
 	})

@@ -47,7 +47,8 @@ type Snapshot struct {
 type Ancestor struct {
 	Volume   uuid.UUID `json:"volume"`
 	Snapshot uuid.UUID `json:"snapshot"`
-	// Position is the snapshot's. Descendants write only in later epochs.
+	// The snapshot's. Descendants write only later LSNs, in later epochs.
+	LSN      uint64   `json:"lsn"`
 	Position Position `json:"position"`
 	// The names at the time of cloning, for the direct parent only.
 	VolumeName   string `json:"volume_name,omitempty"`
@@ -134,10 +135,10 @@ func (t *SnapshotTable) Derive(volume uuid.UUID, name string, s Snapshot) *Snaps
 	clone := &SnapshotTable{Inherits: true, Base: Base{s.LSN, s.ID, s.Position}}
 	if s.Inherits {
 		for _, a := range t.Ancestors {
-			clone.Ancestors = append(clone.Ancestors, Ancestor{Volume: a.Volume, Snapshot: a.Snapshot, Position: a.Position})
+			clone.Ancestors = append(clone.Ancestors, Ancestor{Volume: a.Volume, Snapshot: a.Snapshot, LSN: a.LSN, Position: a.Position})
 		}
 	}
-	clone.Ancestors = append(clone.Ancestors, Ancestor{volume, s.ID, s.Position, name, s.Name})
+	clone.Ancestors = append(clone.Ancestors, Ancestor{volume, s.ID, s.LSN, s.Position, name, s.Name})
 	return clone
 }
 

@@ -1,0 +1,240 @@
+package cache
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// clone takes the snapshot "s" of parent if it has none, and clones it.
+func (r *familyRig) clone(parent *Volume, id byte) *Volume {
+	r.t.Helper()
+	if _, err := parent.findSnapshot("s"); err != nil {
+		r.snapshot(parent, "s")
+	}
+	v, err := parent.Clone(r.t.Context(), "s", r.config(id))
+	succeed(r.t, err)
+	return v
+}
+
+func (r *familyRig) purge(ids ...byte) {
+	r.t.Helper()
+	for _, id := range ids {
+		succeed(r.t, r.e.Forget(r.t.Context(), r.config(id).ID, r.config(id).Bucket, true))
+	}
+}
+
+// wantGone checks that nothing but fences and tombstones remains of the volumes.
+func (r *familyRig) wantGone(ids ...byte) {
+	r.t.Helper()
+	for _, id := range ids {
+		wantPurged(r.t, r.w.bucket, r.config(id).ID)
+	}
+}
+
+func TestPurgeFamilyInAnyOrder(t *testing.T) {
+	for _, order := range [][]byte{{1, 2, 3, 4}, {1, 4, 2, 3}, {2, 4, 1, 3}, {4, 3, 2, 1}, {2, 3, 1, 4}} {
+		withFamily(t, func(t *testing.T, r *familyRig) {
+			volumes := map[byte]*Volume{1: r.v, 2: r.clone(r.v, 2), 4: r.clone(r.v, 4)}
+			r.write(volumes[2], "_bb")
+			volumes[3] = r.clone(volumes[2], 3)
+			r.write(volumes[3], "__c.")
+			content := map[byte]string{1: "xxxx", 2: "yyyy", 3: "abc.", 4: "aaaa"}
+			for _, id := range []byte{1, 2} {
+				r.write(volumes[id], content[id])
+				succeed(t, volumes[id].DeleteSnapshot(t.Context(), "s"))
+			}
+			for i, id := range order {
+				r.purge(id)
+				r.v.Sweep()
+				r.settle()
+				if i == 0 && id == 1 {
+					r.wantStored(1, 4, 1)
+				}
+				r = r.elsewhere()
+				for _, id := range order[i+1:] {
+					r.v = r.restore(id)
+					r.want(r.v, content[id])
+				}
+			}
+			r.wantGone(order...)
+		})
+	}
+}
+
+func TestCloneCrash(t *testing.T) {
+	atEveryCrashPoint(t, func(t *testing.T, r *familyRig, interrupt func(func(context.Context) error) bool) {
+		r.snapshot(r.v, "s")
+		r.write(r.v, "bbbb")
+		succeed(t, r.v.Wait(t.Context(), Object))
+		done := interrupt(func(ctx context.Context) error {
+			_, err := r.v.Clone(ctx, "s", r.config(2))
+			return err
+		})
+		succeed(t, r.v.DeleteSnapshot(t.Context(), "s"))
+		r.settle()
+		_, err := volumelog.Inspect(t.Context(), r.w.bucket, r.config(2).ID, false)
+		if done {
+			r.want(r.open(2), "aaaa")
+		} else if err == nil {
+			r.want(r.restore(2), "aaaa")
+		}
+		if err == nil {
+			r.purge(2)
+			succeed(t, r.v.ReleaseClones(t.Context()))
+			r.settle()
+		}
+		r.wantStored(1, 4, 0)
+		if len(r.objects(2, "")) > 0 {
+			r.wantGone(2)
+		}
+	})
+}
+
+// slowOrigin runs a function just before the first object of a log is stored.
+type slowOrigin struct {
+	objectstore.Bucket
+	meanwhile func()
+}
+
+func (b slowOrigin) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	if strings.Contains(key, "/log/") {
+		b.meanwhile()
+	}
+	return b.Bucket.PutIfAbsent(ctx, key, body)
+}
+
+func TestCloneRacesPurgeOfParent(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		r.snapshot(r.v, "s")
+		cfg := r.config(2)
+		cfg.Bucket = slowOrigin{cfg.Bucket, func() { r.purge(1) }}
+		_, err := r.v.Clone(t.Context(), "s", cfg)
+		wantErrorIs(t, err, volumelog.ErrPurged)
+		r.wantGone(1, 2)
+	})
+}
+
+func TestFencedOwnerCannotClone(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		r.snapshot(r.v, "s")
+		r.settle()
+		r.elsewhere().restore(1)
+		_, err := r.v.Clone(t.Context(), "s", r.config(2))
+		wantErrorIs(t, err, ErrFenced)
+		if left := r.objects(2, ""); len(left) > 0 {
+			t.Fatalf("the clone has objects without a pin: %v", left)
+		}
+	})
+}
+
+func TestPurgeOfFamilyCrash(t *testing.T) {
+	for _, last := range []bool{false, true} {
+		atEveryCrashPoint(t, func(t *testing.T, r *familyRig, interrupt func(func(context.Context) error) bool) {
+			r.write(r.clone(r.v, 2), "b")
+			id := byte(1)
+			if last {
+				r.purge(1)
+				id = 2
+			}
+			interrupt(func(ctx context.Context) error { return r.e.Forget(ctx, r.config(id).ID, r.config(id).Bucket, true) })
+			if !last {
+				r.purge(1)
+				r.want(r.open(2), "baaa")
+			}
+			r.purge(2)
+			r.wantGone(1, 2)
+		})
+	}
+}
+
+func TestCloneSurvivesLossOfItsPin(t *testing.T) {
+	for _, purge := range []bool{false, true} {
+		withFamily(t, func(t *testing.T, r *familyRig) {
+			clone := r.clone(r.v, 2)
+			succeed(t, r.e.Forget(t.Context(), r.v.id, nil, false))
+			succeed(t, r.w.bucket.Delete(t.Context(), volumelog.LogKey(r.v.id, r.v.Snapshots()[0].Position)))
+			if !purge {
+				v, _, err := r.e.RestoreWith(t.Context(), r.config(1), RestoreOptions{AllowLoss: true})
+				succeed(t, err)
+				r.write(v, "xxxx")
+				r.settle()
+			}
+			r.purge(1)
+			r.want(clone, "aaaa")
+			r.purge(2)
+			r.wantGone(1, 2)
+		})
+	}
+}
+
+func TestFlattenCrash(t *testing.T) {
+	atEveryCrashPoint(t, func(t *testing.T, r *familyRig, interrupt func(func(context.Context) error) bool) {
+		clone := r.clone(r.v, 2)
+		r.write(clone, "_b")
+		r.purge(1)
+		interrupt(func(ctx context.Context) error { return clone.Flatten(ctx, nil) })
+		clone = r.open(2)
+		r.settle()
+		r.want(clone, "abaa")
+		if _, needed := clone.Origin(); needed {
+			succeed(t, clone.Flatten(t.Context(), nil))
+		}
+		r.wantGone(1)
+		r.want(r.elsewhere().restore(2), "abaa")
+	})
+}
+
+func TestSnapshotOfFlattenedCloneKeepsParent(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		clone := r.clone(r.v, 2)
+		r.snapshot(clone, "shared")
+		r.write(clone, "b")
+		r.purge(1)
+		succeed(t, clone.Flatten(t.Context(), nil))
+		grandchild := r.clone(clone, 3)
+		r.settle()
+		succeed(t, clone.Rollback(t.Context(), "shared"))
+		succeed(t, clone.DeleteSnapshot(t.Context(), "shared"))
+		r.settle()
+		r.want(clone, "aaaa")
+		r.purge(2)
+		r.wantGone(1)
+		r.want(grandchild, "baaa")
+	})
+}
+
+func TestCloneMistakes(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		r.clone(r.v, 2)
+		succeed(t, r.e.Forget(t.Context(), r.config(2).ID, nil, false))
+		for name, change := range map[string]func(*VolumeConfig){
+			"smaller":      func(c *VolumeConfig) { c.SizeBytes /= 2 },
+			"block size":   func(c *VolumeConfig) { c.BlockSize = 4096 },
+			"other bucket": func(c *VolumeConfig) { c.Bucket = objectstore.NewMem() },
+			"parent's ID":  func(c *VolumeConfig) { c.ID = r.v.id },
+			"used ID":      func(c *VolumeConfig) { c.ID = r.config(2).ID },
+		} {
+			cfg := r.config(3)
+			change(&cfg)
+			if _, err := r.v.Clone(t.Context(), "s", cfg); err == nil {
+				t.Fatalf("%s: accepted", name)
+			}
+		}
+		succeed(t, r.v.ReleaseClones(t.Context()))
+		if pins := r.v.Snapshots()[0].Clones; len(pins) != 1 {
+			t.Fatalf("pins: %v", pins)
+		}
+
+		// A copy of the bucket that lacks the parent's data is not a volume of zeros.
+		succeed(t, r.w.bucket.Delete(t.Context(), r.objects(1, "log/")[1].Key))
+		_, _, err := r.e.Restore(t.Context(), r.config(2))
+		wantErrorIs(t, err, objectstore.ErrCorrupt)
+		succeed(t, r.w.bucket.Delete(t.Context(), r.objects(1, "snapshot/")[0].Key))
+		_, _, err = r.e.RestoreWith(t.Context(), r.config(2), RestoreOptions{AllowLoss: true})
+		wantErrorIs(t, err, objectstore.ErrCorrupt)
+	})
+}

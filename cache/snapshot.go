@@ -1,0 +1,285 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// Snapshots, pins and rollbacks are edits of the volume's snapshot table. Each is a journal note
+// with an LSN, so it is ordered, replicated and recovered like a write. snapshot_destage.go takes
+// it to the bucket. See "Snapshots and clones" in DESIGN.md.
+
+// ErrFormatLevel means that an operation needs object format 3, which the engine may not write yet.
+var ErrFormatLevel = errors.New("snapshots need object format 3: finalize the upgrade first")
+
+// Snapshot describes a snapshot and the persistence level that it has reached.
+type Snapshot struct {
+	volumelog.Snapshot
+	Level Level
+}
+
+// SnapshotOptions configures CreateSnapshot.
+type SnapshotOptions struct {
+	Group    uuid.UUID // if set, the volume must be held for it; see HoldWrites
+	Schedule string    // the schedule that takes the snapshot
+}
+
+// snapshots is a volume's snapshot state.
+type snapshots struct {
+	// Guarded by Volume.mu. Unlike the home map's table, stored never goes back during a reload.
+	stored    *volumelog.SnapshotTable
+	storedLSN LSN
+	edits     []journaledEdit // after storedLSN, in order
+
+	rollback atomic.Uint64 // LSN of the last rollback in edits, or 0
+	editing  chan struct{} // a lock, held from the check of an edit until it is in edits
+	cloning  sync.Map      // UUIDs of the clones that are being created
+	ancestry atomic.Pointer[ancestry]
+	readOnly bool // the volume belongs to a SnapshotReader
+
+	holdMu sync.Mutex // orders changes of hold; taken before Volume.mu
+	hold   atomic.Pointer[writeHold]
+}
+
+type journaledEdit struct {
+	*volumelog.TableEdit
+	lsn LSN
+}
+
+// tableEdit returns the edit in a note. Both may be nil.
+func (n *note) tableEdit() *volumelog.TableEdit {
+	if n == nil {
+		return nil
+	}
+	return n.Snapshots
+}
+
+// journaledLocked takes in a note that is in the journal.
+func (s *snapshots) journaledLocked(n *note, lsn LSN) {
+	if e := n.tableEdit(); e != nil {
+		s.edits = append(s.edits, journaledEdit{e, lsn})
+		s.trimLocked(lsn)
+	}
+}
+
+// storedLocked takes in a new position of the home map.
+func (s *snapshots) storedLocked(at homeMeta) {
+	if at.LSN >= s.storedLSN {
+		s.stored, s.storedLSN = at.Snapshots, at.LSN
+		s.trimLocked(^LSN(0))
+	}
+}
+
+// trimLocked drops the edits that are stored, and those after end.
+func (s *snapshots) trimLocked(end LSN) {
+	s.edits = slices.DeleteFunc(s.edits, func(e journaledEdit) bool { return e.lsn <= s.storedLSN || e.lsn > end })
+	var rollback LSN
+	for _, e := range s.edits {
+		if e.Op == volumelog.EditRollback {
+			rollback = e.lsn
+		}
+	}
+	s.rollback.Store(uint64(rollback))
+}
+
+// snapshotTable returns the table as of the end of the journal.
+func (v *Volume) snapshotTable() *volumelog.SnapshotTable {
+	v.mu.RLock()
+	t, edits := v.snaps.stored, slices.Clone(v.snaps.edits)
+	v.mu.RUnlock()
+	for _, e := range edits {
+		t, _ = t.Apply(*e.TableEdit, uint64(e.lsn)) // a refused edit is a no-op
+	}
+	return t
+}
+
+// editTable journals an edit that applies to the current table, and returns when it is as durable
+// as it can be without the bucket.
+func (v *Volume) editTable(ctx context.Context, e volumelog.TableEdit) (lsn LSN, err error) {
+	select {
+	case v.snaps.editing <- struct{}{}:
+		defer func() { <-v.snaps.editing }()
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	o, err := v.noteOp(note{Snapshots: &e}) // first, to bind the check to this ownership term
+	if err != nil {
+		return 0, err
+	}
+	if err := v.checkEdit(ctx, e); err != nil {
+		o.abandon()
+		return 0, err
+	}
+	due, submitted := v.noteLevel(), false
+	submit := func(h *writeHold) {
+		if submitted = h == nil || h.office == o.office; submitted {
+			lsn, err = o.submitLast(o.entry.Record, due)
+		}
+	}
+	if e.New.Group == uuid.Nil {
+		submit(nil)
+	} else {
+		v.endHold(e.New.Group, submit)
+	}
+	if !submitted {
+		o.abandon()
+		return 0, ErrHoldExpired
+	}
+	if err != nil {
+		return 0, err
+	}
+	v.destage.urge(lsn)
+	return lsn, o.finish(ctx, due, lsn)
+}
+
+func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
+	switch err := v.serving(); {
+	case err != nil:
+		return err
+	case v.e.FormatLevel() < volumelog.Format3:
+		return ErrFormatLevel
+	}
+	if _, err := v.snapshotTable().Apply(e, 0); err != nil {
+		return err
+	}
+	// Notes may use the journal's reserve, which a schedule would exhaust in a long outage.
+	err := waitFor(ctx, v.e.opt.CommandWait, func(ctx context.Context) error { return v.e.journal.Reserve(ctx, 0, v.class()) })
+	if err == nil {
+		v.e.journal.Unreserve(0)
+	} else if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return fmt.Errorf("the journal is full: %w", ErrBusy)
+	}
+	return err
+}
+
+// CreateSnapshot takes a snapshot that holds all writes acknowledged before the call. It does not
+// need the bucket, and returns at level local, or quorum in a cluster. After ErrBusy, ErrUnmet or
+// ErrStandby the snapshot may exist.
+func (v *Volume) CreateSnapshot(ctx context.Context, name string, o SnapshotOptions) (Snapshot, error) {
+	defer v.ReleaseWrites(o.Group)
+	s := volumelog.Snapshot{ID: uuid.New(), Name: name, Time: time.Now().UTC(), SizeBytes: v.size.Load(), Group: o.Group, Schedule: o.Schedule}
+	if _, err := v.editTable(ctx, volumelog.TableEdit{Op: volumelog.EditCreate, New: s}); err != nil {
+		return Snapshot{}, err
+	}
+	return v.findSnapshot(s.ID.String())
+}
+
+// DeleteSnapshot deletes a snapshot. Collection frees its data once no clone needs it.
+func (v *Volume) DeleteSnapshot(ctx context.Context, name string) error {
+	s, err := v.findSnapshot(name)
+	if err == nil {
+		_, err = v.editTable(ctx, volumelog.TableEdit{Op: volumelog.EditDelete, Snapshot: s.ID})
+	}
+	return err
+}
+
+// Snapshots lists the snapshots, oldest first, including deleted ones that clones still need. It
+// does no I/O. A replica's list may lag.
+func (v *Volume) Snapshots() (list []Snapshot) {
+	for _, s := range v.snapshotTable().All() {
+		list = append(list, v.describeSnapshot(s))
+	}
+	return list
+}
+
+func (v *Volume) describeSnapshot(s volumelog.Snapshot) Snapshot {
+	s.Clones = slices.Clone(s.Clones)
+	switch {
+	case !s.Position.IsZero():
+		return Snapshot{s, Object}
+	case v.quorum.get().LSN >= LSN(s.LSN):
+		return Snapshot{s, Quorum}
+	}
+	return Snapshot{s, Local}
+}
+
+func (v *Volume) findSnapshot(name string) (Snapshot, error) {
+	if err := v.serving(); err != nil {
+		return Snapshot{}, err
+	}
+	s, err := v.snapshotTable().Find(name)
+	if err != nil {
+		return Snapshot{}, err
+	}
+	return v.describeSnapshot(s), nil
+}
+
+// WaitSnapshot returns when the snapshot is in the bucket.
+func (v *Volume) WaitSnapshot(ctx context.Context, name string) (Snapshot, error) {
+	s, err := v.findSnapshot(name)
+	if err != nil || s.Level == Object {
+		return s, err
+	}
+	if err := v.awaitUpload(ctx, LSN(s.LSN)); err != nil {
+		return Snapshot{}, err
+	}
+	return v.findSnapshot(s.ID.String())
+}
+
+// snapshotManifest waits for a snapshot and reads its manifest.
+func (v *Volume) snapshotManifest(ctx context.Context, name string) (*volumelog.Manifest, error) {
+	s, err := v.WaitSnapshot(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return volumelog.ReadSnapshot(ctx, v.bucket(), v.id, s.Snapshot, v.keys)
+}
+
+// DiffSnapshots yields, in order of address, the ranges that were written or deallocated between
+// two snapshots. An empty from stands for the empty volume. It reads maps from the bucket, no data.
+func (v *Volume) DiffSnapshots(ctx context.Context, from, to string, yield func(volumelog.Change) error) error {
+	var old *volumelog.Manifest
+	current, err := v.snapshotManifest(ctx, to)
+	if err == nil && from != "" {
+		old, err = v.snapshotManifest(ctx, from)
+	}
+	if err != nil {
+		return err
+	}
+	return volumelog.Diff(ctx, v.bucket(), old, current, yield)
+}
+
+// Rollback replaces the volume's content with a snapshot's, atomically, and returns when that is in
+// the bucket. The volume keeps its size and all snapshots. The caller must ensure that no initiator
+// uses the volume. A rollback that is interrupted after its journal record still completes.
+func (v *Volume) Rollback(ctx context.Context, name string) error {
+	// Reads wait from the record on, so first make sure that uploads work and the map is intact.
+	m, err := v.snapshotManifest(ctx, name)
+	if err == nil {
+		err = v.awaitUpload(ctx, v.acked.get().LSN)
+	}
+	if err == nil {
+		err = volumelog.CheckSnapshot(ctx, v.bucket(), m, v.snapshotTable())
+	}
+	if err != nil {
+		return err
+	}
+	lsn, err := v.editTable(ctx, volumelog.TableEdit{Op: volumelog.EditRollback, Snapshot: m.Snapshot})
+	if err != nil {
+		return err
+	}
+	return v.awaitUpload(ctx, lsn)
+}
+
+// awaitRollback holds a lookup back while the journal has a rollback that the home map lacks.
+func (v *Volume) awaitRollback(p *patience) error {
+	lsn := LSN(v.snaps.rollback.Load())
+	if lsn == 0 {
+		return nil
+	}
+	v.destage.urge(lsn)
+	err := v.object.wait(p.context(), lsn)
+	if errors.Is(err, context.DeadlineExceeded) && p.ctx.Err() == nil {
+		return fmt.Errorf("a rollback is waiting for the bucket: %w", ErrBusy)
+	}
+	return err
+}

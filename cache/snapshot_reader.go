@@ -1,0 +1,129 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// ErrReadOnly is returned for any change to the volume of a SnapshotReader.
+var ErrReadOnly = errors.New("cache: a snapshot is read-only")
+
+// SnapshotReader reads a snapshot through the read cache. It does not keep the snapshot alive: after
+// that is deleted and collected, reads fail with ErrUnreadable. Safe for concurrent use.
+type SnapshotReader struct {
+	v        *Volume // a clone without journal records, log or pin
+	snapshot volumelog.Snapshot
+	closed   sync.Once
+}
+
+// OpenSnapshot opens an uploaded snapshot, given by name or UUID. It only reads from the bucket, so
+// it works on any node or site, and does not disturb the volume's owner.
+func (e *Engine) OpenSnapshot(ctx context.Context, bucket objectstore.Bucket, volume uuid.UUID, name string) (*SnapshotReader, error) {
+	keys := volumelog.NewKeys(volume, e.opt.MasterKeys, false)
+	if err := keys.Load(ctx, bucket); err != nil {
+		return nil, err
+	}
+	table, damage := volumelog.ReadSnapshotTable(ctx, bucket, volume, keys)
+	s, err := table.Find(name)
+	if damage != nil && (err != nil || !errors.Is(damage, objectstore.ErrCorrupt)) { // later damage does not affect it
+		return nil, damage
+	}
+	if err != nil {
+		return nil, err
+	}
+	m, err := volumelog.ReadSnapshot(ctx, bucket, volume, s, keys)
+	if err != nil {
+		return nil, err
+	}
+	r, err := e.newReader(VolumeConfig{Name: m.Name, SizeBytes: int64(m.SizeBytes), BlockSize: int32(m.BlockSize), Policy: DefaultPolicy, Bucket: bucket})
+	if err != nil {
+		return nil, err
+	}
+	r.snapshot, r.v.keys = s, keys
+	r.v.setAncestry(table.Derive(volume, m.Name, s))
+	if err := r.load(ctx, m); err != nil {
+		r.Close()
+		return nil, fmt.Errorf("cannot load snapshot %q: %w", s.Name, err)
+	}
+	return r, nil
+}
+
+// newReader gives a reader the first free one of a fixed series of UUIDs, so that the maps which a
+// crash leaves in the local store do not accumulate.
+func (e *Engine) newReader(cfg VolumeConfig) (*SnapshotReader, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.closed {
+		return nil, ErrClosed
+	}
+	for slot := 0; cfg.ID == uuid.Nil || e.readers[cfg.ID] != nil; slot++ {
+		cfg.ID = uuid.NewSHA1(uuid.Nil, []byte("snapshot reader "+strconv.Itoa(slot)))
+	}
+	v, err := e.newVolume(cfg)
+	if err != nil {
+		return nil, err
+	}
+	v.snaps.readOnly = true
+	e.readers[v.id] = v
+	return &SnapshotReader{v: v}, nil
+}
+
+func (r *SnapshotReader) load(ctx context.Context, m *volumelog.Manifest) error {
+	v := r.v
+	if err := v.openHome(); err != nil {
+		return err
+	}
+	t := v.takeOver()
+	if err := t.reset(m); err != nil {
+		return err
+	}
+	if err := volumelog.ReadCheckpoint(ctx, v.bucket(), m, t.entry); err != nil {
+		return err
+	}
+	t.load.finish()
+	return v.serve()
+}
+
+// Snapshot describes the snapshot.
+func (r *SnapshotReader) Snapshot() volumelog.Snapshot { return r.snapshot }
+
+// BlockSize returns the size of a logical block.
+func (r *SnapshotReader) BlockSize() int32 { return int32(r.v.attributes(0).BlockSize) }
+
+// Read is Volume.Read.
+func (r *SnapshotReader) Read(ctx context.Context, off, n int64) (*Borrowed, error) {
+	return r.v.Read(ctx, off, n)
+}
+
+// Mapped is Volume.Mapped.
+func (r *SnapshotReader) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, n int64, err error) {
+	return r.v.Mapped(ctx, off, maxBytes)
+}
+
+// Volume returns the snapshot as a volume for the data path, whose writes fail with ErrReadOnly.
+// Its ID is local to this engine, and Engine.Volumes does not list it.
+func (r *SnapshotReader) Volume() *Volume { return r.v }
+
+// Close frees the reader's map. It is idempotent.
+func (r *SnapshotReader) Close() {
+	r.closed.Do(func() {
+		v, e := r.v, r.v.e
+		v.close()
+		if v.home.Map != nil && e.ctx.Err() == nil {
+			if err := v.home.Drop(); err != nil {
+				v.log.Warn("cannot delete the map of a closed snapshot", "err", err)
+			}
+		}
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		delete(e.readers, v.id)
+	})
+}
