@@ -4,11 +4,16 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
+	"reflect"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/isergate/isergate/gateway/diskimage"
@@ -18,7 +23,7 @@ const octetStream = "application/octet-stream"
 
 // ImportImage asks for a new volume with the content of a disk image.
 type ImportImage struct {
-	// Volume is as for CreateVolume, without labels. A size of 0 is the image's.
+	// Volume is as for CreateVolume. A size of 0 is the image's.
 	Volume CreateVolume
 	Format string // diskimage.Raw, Qcow2 or Sparse; empty: raw or qcow2, as detected
 	Length int64  // of the image in bytes; -1 if unknown, which only Sparse allows
@@ -41,44 +46,55 @@ type ChunkService interface {
 	WriteChunk(ctx context.Context, name string, c diskimage.Chunk) error
 }
 
-// ImportImage implements ImageService.
-func (c *Client) ImportImage(ctx context.Context, r ImportImage, image io.Reader) (Volume, error) {
-	v, query := r.Volume, url.Values{}
-	for name, value := range map[string]any{
-		"format": r.Format, "size_bytes": v.SizeBytes, "block_size": v.BlockSize, "ack": v.Ack, "flush": v.Flush,
-		"on_unmet": v.OnUnmet, "dirty_budget_bytes": v.DirtyBudgetBytes, "target": v.Target,
-	} {
-		if text := fmt.Sprint(value); text != "" && text != "0" {
-			query.Set(name, text)
+// parameters returns the request's fields by their names in the query, which are those in JSON.
+func (r *ImportImage) parameters() map[string]reflect.Value {
+	fields := map[string]reflect.Value{"format": reflect.ValueOf(&r.Format).Elem()}
+	for field, value := range reflect.ValueOf(&r.Volume).Elem().Fields() {
+		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "name" {
+			fields[name] = value
 		}
 	}
-	if v.LUN != nil {
-		query.Set("lun", strconv.Itoa(*v.LUN))
-	}
-	return call[Volume](ctx, c, http.MethodPut, volumePath(v.Name)+"/image?"+query.Encode(), upload{image, r.Length})
+	return fields
 }
 
-func importImage(s ImageService, c request, _ none) (_ Volume, err error) {
-	query := c.http.URL.Query()
-	number := func(name string, bits int) int64 {
-		n, failed := strconv.ParseInt(cmp.Or(query.Get(name), "0"), 10, bits)
-		if failed != nil {
-			err = Errorf(CodeInvalid, "invalid value %q for %s: use a whole number", query.Get(name), name)
+func importQuery() string {
+	return strings.Join(slices.Sorted(maps.Keys(new(ImportImage).parameters())), "&")
+}
+
+// ImportImage implements ImageService.
+func (c *Client) ImportImage(ctx context.Context, r ImportImage, image io.Reader) (Volume, error) {
+	query := url.Values{}
+	for name, value := range r.parameters() {
+		switch {
+		case value.IsZero():
+		case value.Kind() == reflect.String:
+			query.Set(name, value.String())
+		default:
+			text, _ := json.Marshal(value.Interface()) // numbers, booleans and labels always encode
+			query.Set(name, string(text))
 		}
-		return n
 	}
-	v := CreateVolume{
-		Name: c.args[0], SizeBytes: number("size_bytes", 64), BlockSize: int32(number("block_size", 32)),
-		Ack: query.Get("ack"), Flush: query.Get("flush"), OnUnmet: query.Get("on_unmet"),
-		DirtyBudgetBytes: number("dirty_budget_bytes", 64), Target: query.Get("target"),
-	}
-	if query.Get("lun") != "" {
-		v.LUN = new(int(number("lun", 32)))
-	}
+	return call[Volume](ctx, c, http.MethodPut, volumePath(r.Volume.Name)+"/image?"+query.Encode(), upload{image, r.Length})
+}
+
+func importImage(s ImageService, c request, _ none) (Volume, error) {
+	query, err := url.ParseQuery(c.http.URL.RawQuery)
 	if err != nil {
-		return Volume{}, err
+		return Volume{}, Errorf(CodeInvalid, "%w", err)
 	}
-	return s.ImportImage(c.ctx, ImportImage{v, query.Get("format"), c.http.ContentLength}, c.body)
+	r := ImportImage{Volume: CreateVolume{Name: c.args[0]}, Length: c.http.ContentLength}
+	for name := range query {
+		switch field, known := r.parameters()[name]; {
+		case name == "idempotent": // as on every route that is not repeatable
+		case !known:
+			return Volume{}, Errorf(CodeInvalid, "unknown parameter %q", name)
+		case field.Kind() == reflect.String:
+			field.SetString(query.Get(name))
+		case json.Unmarshal([]byte(query.Get(name)), field.Addr().Interface()) != nil:
+			return Volume{}, Errorf(CodeInvalid, "invalid value for %s: write it as in JSON", name)
+		}
+	}
+	return s.ImportImage(c.ctx, r, c.body)
 }
 
 // ExportImage implements ImageService.

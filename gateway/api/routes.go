@@ -39,7 +39,7 @@ func table() []endpoint {
 		route("POST /v1/volumes/{name}/verify", "verifyVolume", RoleOperator, "Check a volume's objects", named(Verifier.VerifyVolume), atOwner),
 		route("POST /v1/volumes/{name}/accept-loss", "acceptLoss", RoleOperator, "Stop reporting known damage", named(Verifier.AcceptLoss), atOwner),
 
-		route("PUT /v1/volumes/{name}/image?format&size_bytes&block_size&ack&flush&on_unmet&dirty_budget_bytes&target&lun", "importImage", RoleOperator, "Create a volume from a disk image", bind(importImage), binaryBody),
+		route("PUT /v1/volumes/{name}/image?"+importQuery(), "importImage", RoleOperator, "Create a volume from a disk image", bind(importImage), binaryBody),
 		route("GET /v1/volumes/{name}/image?format", "exportImage", RoleOperator, "Download a volume as a disk image", raw(octetStream, exportImage), auditedRead),
 		route("PUT /v1/volumes/{name}/chunk", "writeChunk", RoleAdmin, "Write a part of an import", raw("application/json", writeChunk), binaryBody, betweenNodes),
 		route("GET /v1/volumes/{name}/chunk?offset", "readChunk", RoleAdmin, "Read a part of an export", raw(octetStream, readChunk), betweenNodes),

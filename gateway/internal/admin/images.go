@@ -57,8 +57,7 @@ func (a *Service) ImportImage(ctx context.Context, r api.ImportImage, image io.R
 		return api.Volume{}, err
 	}
 	source, finish := a.trackImage("import", &entry, source)
-	err = a.opt.Volumes.Import(ctx, entry, func() error { return a.fill(ctx, entry.ID.String(), source, image) },
-		func(s *catalog.State) error { return addMapping(s, entry.ID, create.Target, create.LUN) })
+	err = a.opt.Volumes.Import(ctx, entry, func() error { return a.fill(ctx, entry.ID.String(), source, image) }, labelAndMap(entry.ID, create))
 	finish(err)
 	if err != nil {
 		return api.Volume{}, err

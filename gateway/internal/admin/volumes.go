@@ -102,14 +102,7 @@ func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Vol
 		return api.Volume{}, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
 	a.opt.Buckets.Ask(ctx, entry.Bucket) // so that the reply says whether it is reachable
-	err = a.opt.Volumes.Create(entry, func(s *catalog.State) error {
-		if r.Labels != nil {
-			if _, err := changeLabels(s, entry.ID, api.ChangeLabels{Set: *r.Labels}); err != nil {
-				return err
-			}
-		}
-		return addMapping(s, entry.ID, r.Target, r.LUN)
-	})
+	err = a.opt.Volumes.Create(entry, labelAndMap(entry.ID, r))
 	if api.IsIdempotent(ctx) && api.ReasonOf(err) == api.ReasonAlreadyExists {
 		entry.ID, err = a.existingVolume(r, entry)
 	}
@@ -117,6 +110,18 @@ func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Vol
 		return api.Volume{}, err
 	}
 	return a.awaitServed(ctx, entry.ID)
+}
+
+// labelAndMap returns the change that gives a new volume the labels and mapping of its request.
+func labelAndMap(id uuid.UUID, r api.CreateVolume) func(*catalog.State) error {
+	return func(s *catalog.State) error {
+		if r.Labels != nil {
+			if _, err := changeLabels(s, id, api.ChangeLabels{Set: *r.Labels}); err != nil {
+				return err
+			}
+		}
+		return addMapping(s, id, r.Target, r.LUN)
+	}
 }
 
 // addMapping maps a volume at a target, if one is named. A missing target is created.
