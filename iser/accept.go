@@ -24,7 +24,7 @@ func (t *Target) Accept(ctx context.Context, req rdma.Request) (*Conn, error) {
 	}
 	c := newConn(t, req)
 	c.bytes, c.loginBytes = bytes, bytes
-	c.invalidate = flags&cmNoInvalidate == 0 && !t.opt.NoSendInvalidate
+	c.invalidate = flags&cmNoInvalidate == 0 && !t.opt.NoSendInvalidate && t.limits.SendInvalidate
 	if c.login, err = t.slab(ctx, loginBuffers, recvSize); err != nil {
 		c.abandon()
 		return nil, reject(req, err)
@@ -65,7 +65,7 @@ func (t *Target) Prepare(ctx context.Context, p *iscsi.Parameters) (*Prepared, e
 	if err != nil {
 		return nil, err
 	}
-	x := &Prepared{t: t, params: *p, count: n, bytes: phaseBytes(p, n)}
+	x := &Prepared{t: t, params: *p, count: n, bytes: t.phaseBytes(p, n)}
 	if err := t.enter(x.bytes, false); err != nil {
 		return nil, err
 	}
@@ -157,10 +157,9 @@ func (c *Conn) create(req rdma.Request, first []int) (err error) {
 	if c.sendCQ, err = o.Provider.CreateCQ(sendDepth); err != nil {
 		return err
 	}
-	attr := rdma.QPAttr{SendCQ: c.sendCQ, RecvCQ: c.recvCQ, MaxSend: sendDepth, MaxRecv: depth, MaxSendSGE: maxSGE, MaxRecvSGE: 1, MaxInline: inlineWrite, RecvAnyOrder: true}
+	attr := rdma.QPAttr{SendCQ: c.sendCQ, RecvCQ: c.recvCQ, MaxSend: sendDepth, MaxRecv: depth, MaxSendSGE: c.t.limits.SendSGE, MaxRecvSGE: 1, MaxInline: c.t.limits.Inline, RecvAnyOrder: true}
 	c.qp, err = req.CreateQP(c.t.pd, attr)
-	if errors.Is(err, rdma.ErrInvalid) {
-		// Adapters take less.
+	if errors.Is(err, rdma.ErrInvalid) && !c.t.adapter {
 		attr.MaxInline, attr.MaxSendSGE = controlSize, fewElements
 		c.qp, err = req.CreateQP(c.t.pd, attr)
 	}

@@ -14,20 +14,39 @@ import (
 
 	"github.com/isergate/isergate/iser"
 	"github.com/isergate/isergate/iser/initiator"
+	"github.com/isergate/isergate/iser/internal/rdmatest"
 	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/iwarp"
+	"github.com/isergate/isergate/iser/rdma"
 	"github.com/isergate/isergate/iser/scsi/scsitest"
 )
 
 // Commands allocate nothing in steady state, the initiator included. The collector is off while that is counted, because it empties pools; what is
 // left is the runtime's.
 func TestCommandsDoNotAllocate(t *testing.T) {
+	p, err := iwarp.New(iwarp.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Run("software", func(t *testing.T) { commandsDoNotAllocate(t, p) })
+	t.Run("adapter", func(t *testing.T) { commandsDoNotAllocate(t, limited{p}) })
+}
+
+// limited states limits without the strict provider's checks, which allocate.
+type limited struct{ rdma.Provider }
+
+func (limited) Limits() rdma.Limits { return rdmatest.SmallLimits }
+
+func commandsDoNotAllocate(t *testing.T, p rdma.Provider) {
 	var null *regionNull
-	r := newRig(t, func(r *rig, _ *iscsi.Options, _ *iser.Options) {
+	r := newRig(t, func(r *rig, _ *iscsi.Options, o *iser.Options) {
+		o.Provider = p
 		null = &regionNull{Null: scsitest.NewNull(1<<20, 512), mem: r.lent, out: map[int][]*regionLoan{}}
 		r.lent.SetMangle(false)
 		r.unit = null
 	})
 	t.Cleanup(func() {
+		await(t, "the connection ends", func() bool { return r.target.Usage().Connections == 0 })
 		for _, list := range null.out {
 			for _, l := range list {
 				r.lent.Free(l.bufs)

@@ -127,11 +127,12 @@ func (c *Conn) settle(wcs []rdma.WC) {
 		if o := &q.owners[wc.ID%sendDepth]; *o != nil {
 			(*o).finish(wc.Status == rdma.StatusSuccess)
 			*o = nil
-		}
-		if wc.Op == rdma.OpRead {
-			c.r.returnLocked()
+			if q.reads[wc.ID%sendDepth] {
+				c.r.returnLocked()
+			}
 		}
 	}
+	c.returnLoansLocked(q.completed)
 	if q.drained.pending.Load() > 0 && q.completed >= q.target {
 		q.drained.finish(true)
 	}
@@ -155,7 +156,7 @@ func (c *Conn) drain() {
 		q.drained.pending.Store(1)
 	}
 	c.mu.Unlock()
-	late := time.AfterFunc(closeTimeout, c.qp.Disconnect)
+	late := time.AfterFunc(closeTimeout, c.end)
 	defer late.Stop()
 	c.flush()
 	c.qp.PostSend(nil) // what waits for Flush goes too

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -67,7 +68,7 @@ type Conn struct {
 	why       error // the reason, if the end is ours
 	ending    bool  // teardown was started
 	over      bool  // teardown has ended
-	live      int   // transfers
+	live      int   // transfers of tasks that have not ended
 	refs      int   // transfers, the goroutine in Receive, and one until teardown has ended
 	bytes     int64
 	login     *rdma.Slab
@@ -81,6 +82,7 @@ type Conn struct {
 	hello     bool // the next message may be a Hello
 	q         sendQueue
 	replies   replies
+	loans     loans
 	r         readSlots
 	u         unexpected
 
@@ -159,7 +161,7 @@ func (c *Conn) Enable(p *iscsi.Parameters, final *iscsi.PDU) error {
 	if err != nil {
 		return err
 	}
-	bytes := phaseBytes(p, n)
+	bytes := c.t.phaseBytes(p, n)
 	if err := c.t.promise(bytes); err != nil {
 		return err
 	}
@@ -267,7 +269,7 @@ func (c *Conn) end() {
 }
 
 func (c *Conn) teardown() {
-	c.qp.Close() // every work request has its completion now
+	c.qp.Close() // no memory is touched any more; endLocked fails what has no completion
 	c.kill()
 	c.lead <- struct{}{} // for ever
 	for {
@@ -280,6 +282,7 @@ func (c *Conn) teardown() {
 	c.mu.Lock()
 	c.over = true
 	c.q.endLocked()
+	c.returnLoansLocked(math.MaxUint64)
 	c.r.stopLocked()
 	close(c.gone)
 	if c.ahead.CompareAndSwap(true, false) {

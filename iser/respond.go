@@ -26,7 +26,7 @@ type replies struct {
 // posted, nor if the task has to wait for a completion. mu is held.
 func (c *Conn) respondLocked(p *iscsi.PDU, tr *transfer) bool {
 	q, r := &c.q, &c.replies
-	n := headerLen + pdu.HeaderLen + len(p.Data) + pdu.Padding(len(p.Data))
+	n := messageLength(p)
 	if q.posting || q.stopped || len(q.items) > 0 || !c.full || tr.direct || p.Header.Opcode() != pdu.OpSCSIResponse || n > controlSize ||
 		len(p.Data) > int(c.params.ControlLimit()) || int(q.posted-q.completed)+len(tr.deferred) >= sendDepth {
 		return false
@@ -99,6 +99,11 @@ func (c *Conn) sendReplies() {
 	r := &c.replies
 	r.bytes = 0
 	r.kept.Store(false)
+	if c.t.adapter { // the responses are still in the queue
+		c.mu.Unlock()
+		c.flush()
+		return
+	}
 	reap := c.q.posted-c.q.completed > sendDepth/2
 	c.mu.Unlock()
 	c.qp.PostSend(nil) // who receives finds out if the connection has ended

@@ -15,6 +15,7 @@ import (
 
 	"github.com/isergate/isergate/cache/arena"
 	"github.com/isergate/isergate/iser"
+	"github.com/isergate/isergate/iser/internal/rdmatest"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/iwarp"
@@ -43,6 +44,7 @@ type rig struct {
 	lent   *arena.Arena // of the unit: landings and loans, registered
 	chap   *iscsi.CHAP
 	iwarp  iwarp.Options
+	limits *rdma.Limits // of the strict provider; nil: plain software iWARP
 }
 
 func (r *rig) Authorize(_ context.Context, _, target string) (iscsi.Access, error) {
@@ -83,6 +85,12 @@ func newRig(t testing.TB, change ...func(*rig, *iscsi.Options, *iser.Options)) *
 	check(err)
 	if iopt.Provider == nil {
 		iopt.Provider = provider
+	}
+	if strings.HasPrefix(t.Name(), "TestStrict/") {
+		r.limits = &rdmatest.SmallLimits
+	}
+	if r.limits != nil {
+		iopt.Provider = rdmatest.Strict(t, iopt.Provider, *r.limits)
 	}
 	unit, err := scsi.NewLogicalUnit(scsi.Options{Medium: r.unit, Identity: scsi.Identity{UUID: [16]byte{1}}})
 	check(err)

@@ -33,9 +33,10 @@ type sendQueue struct {
 	posted    uint64 // work requests, ever; the number of each is its ID
 	completed uint64 // those before are complete
 	owners    [sendDepth]*op
-	signaled  bool   // the last one posted
-	drained   op     // Close waits for it
-	target    uint64 // drained is complete when these are
+	reads     [sendDepth]bool // where there is an owner: the work request is an RDMA Read
+	signaled  bool            // the last one posted
+	drained   op              // Close waits for it
+	target    uint64          // drained is complete when these are
 }
 
 // item is a work request that is queued.
@@ -45,6 +46,7 @@ type item struct {
 	data    *small // likewise
 	owner   *op    // is told when it is complete
 	control bool
+	lent    bool // its completion returns a loan
 }
 
 // slot holds a message that goes inline.
@@ -102,7 +104,9 @@ func (c *Conn) SendControl(p *iscsi.PDU) error {
 	if p.Task != nil {
 		tr = p.Task.Transfer.(*transfer)
 	}
-	if len(p.Data) > maxControl {
+	if c.t.adapter && tr == nil {
+		c.awaitResponseBuffer(p)
+	} else if len(p.Data) > maxControl {
 		c.reap() // a buffer may be free
 	}
 	c.mu.Lock()
@@ -110,7 +114,7 @@ func (c *Conn) SendControl(p *iscsi.PDU) error {
 		c.mu.Unlock()
 		return err
 	}
-	if tr != nil && c.respondLocked(p, tr) {
+	if tr != nil && !c.t.adapter && c.respondLocked(p, tr) {
 		if tr.pending.Load() == 0 {
 			p.Task.Transfer = nil
 			c.releaseLocked(tr)
@@ -129,6 +133,15 @@ func (c *Conn) SendControl(p *iscsi.PDU) error {
 	if tr == nil && c.q.controls >= maxBacklog {
 		c.failLocked(errBacklog)
 		return iscsi.ErrClosed
+	}
+	if c.t.adapter && tr != nil && p.Task.Batched {
+		err := c.sendLocked(p, tr, false)
+		if tr.pending.Load() == 0 {
+			c.replies.kept.Store(true)
+		} else if c.q.claimLocked() { // Release will wait for the completion
+			c.postLocked()
+		}
+		return err
 	}
 	ours := c.q.claimLocked()
 	err := c.sendLocked(p, tr, ours)
@@ -163,15 +176,17 @@ func (c *Conn) sendLocked(p *iscsi.PDU, tr *transfer, ours bool) error {
 	x := item{wr: rdma.SendWR{Op: rdma.OpSend}, control: tr == nil}
 	if tr != nil {
 		if c.writeDeferredLocked(tr, ours) {
-			x.owner = &tr.op // complete after the Writes
+			if x.lent = c.keepLoanLocked(p.Task, tr); !x.lent {
+				x.owner = &tr.op // complete after the Writes
+			}
 		}
 		if key, ok := c.invalidates(tr); ok && p.Header.Opcode() == pdu.OpSCSIResponse {
 			x.wr.Op, x.wr.RKey = rdma.OpSendInvalidate, key
 		}
 	}
-	n := headerLen + pdu.HeaderLen + len(p.Data) + pdu.Padding(len(p.Data))
+	n := messageLength(p)
 	var b []byte
-	if n <= controlSize {
+	if c.shortLocked(n) {
 		x.slot = c.q.slotLocked()
 		b = x.slot.buf[:n]
 		x.slot.sge[0] = rdma.SGE{Buf: b}
@@ -194,6 +209,10 @@ func (c *Conn) sendLocked(p *iscsi.PDU, tr *transfer, ours bool) error {
 	}
 	c.q.addLocked(x)
 	return nil
+}
+
+func messageLength(p *iscsi.PDU) int {
+	return headerLen + pdu.HeaderLen + len(p.Data) + pdu.Padding(len(p.Data))
 }
 
 // encodeLocked writes the message of a control PDU to b, which has its length, and stamps it.
@@ -260,12 +279,18 @@ func (c *Conn) flushTogetherLocked() {
 func (c *Conn) postLocked() {
 	q := &c.q
 	for {
-		recvs := c.takeReceivesLocked()
+		var recvs []rdma.RecvWR
+		if !c.t.adapter || c.surplusLocked() || !c.params.RDMAExtensions {
+			recvs = c.takeReceivesLocked()
+		}
 		n := min(len(q.items), sendDepth-int(q.posted-q.completed))
 		if len(recvs) == 0 && n == 0 || q.stopped {
 			break
 		}
 		q.numberLocked(n)
+		if c.t.adapter {
+			c.adaptLocked()
+		}
 		c.mu.Unlock()
 		_, err := c.qp.PostRecv(recvs)
 		if n > 0 && err == nil {
@@ -277,7 +302,7 @@ func (c *Conn) postLocked() {
 			c.breakLocked()
 			break
 		}
-		if q.posted-q.completed > sendDepth/2 {
+		if q.posted-q.completed > sendDepth/2 || c.loans.bytes >= reapBytes {
 			c.mu.Unlock()
 			c.reap()
 			c.mu.Lock()
@@ -313,6 +338,7 @@ func (q *sendQueue) numberLocked(n int) {
 		x.wr.ID = q.posted
 		if x.owner != nil {
 			q.owners[q.posted%sendDepth] = x.owner
+			q.reads[q.posted%sendDepth] = x.wr.Op == rdma.OpRead
 			x.wr.Flags |= rdma.Signaled
 		} else if q.posted%signalEvery == 0 {
 			x.wr.Flags |= rdma.Signaled

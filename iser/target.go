@@ -20,7 +20,7 @@ const (
 	sendDepth = 256 // work requests of the send queue
 	maxSGE    = 64  // elements of one: 256 KiB that were written in blocks of 4 KiB are one RDMA Write, which is gathered and not copied
 
-	// fewElements is for adapters that take less.
+	// fewElements is for providers that take less and do not state their limits.
 	fewElements = 16
 
 	// maxControl is the longest data segment that is sent in full feature phase of a normal session (ISER-R2).
@@ -70,6 +70,8 @@ type Options struct {
 	Memory rdma.Memory
 	// Regions is memory outside the Go heap in which the buffers of tasks lie. Data elsewhere is copied once more.
 	Regions [][]byte
+	// ReadOnlyRegions are like Regions, but data is only sent from them. They may be mapped read-only.
+	ReadOnlyRegions [][]byte
 
 	// Receives bounds the receives of one connection: the command window, 40 more, and with unsolicited Data-Out as many again for each PDU that
 	// FirstBurstLength allows. Default 192.
@@ -126,7 +128,7 @@ func (o Options) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Target is what all iSER connections of a node share: a protection domain, registered memory, its limits. Methods may
+// Target is what all iSER connections of one provider share: a protection domain, registered memory, its limits. Methods may
 // be called concurrently.
 type Target struct {
 	opt     Options
@@ -135,14 +137,22 @@ type Target struct {
 	regions []region
 	smalls  sync.Pool // of *small
 
-	mu sync.Mutex
+	limits  rdma.Limits
+	adapter bool // the provider is an rdma.Adapter
+
+	*budget
 	// The fields below are guarded by mu.
 	cond   sync.Cond // a connection or a preparation is gone
-	used   int64     // bytes of Memory that are promised
-	login  int64     // those of connections before full feature phase
 	open   int       // connections that were not closed, and preparations
 	live   int       // connections and preparations that hold something
 	closed bool
+}
+
+// budget accounts for Options.Memory, which the targets of several providers may share.
+type budget struct {
+	mu    sync.Mutex
+	used  int64 // bytes that are promised
+	login int64 // those of connections before full feature phase
 }
 
 // region is registered memory.
@@ -160,7 +170,23 @@ func NewTarget(o Options) (*Target, error) {
 		return nil, err
 	}
 	o.EnsureDefaults()
-	t := &Target{opt: o}
+	return newTarget(o, new(budget))
+}
+
+// WithProvider returns a Target for another provider, with which it registers the same memory.
+// The connections of both count against one limit. Each Target is closed separately.
+func (t *Target) WithProvider(p rdma.Provider) (*Target, error) {
+	o := t.opt
+	o.Provider = p
+	return newTarget(o, t.budget)
+}
+
+func newTarget(o Options, b *budget) (*Target, error) {
+	t := &Target{opt: o, budget: b, limits: rdma.Limits{SendSGE: maxSGE, ReadSGE: maxSGE, Inline: inlineWrite, SendInvalidate: true}}
+	if a, ok := o.Provider.(rdma.Adapter); ok {
+		t.adapter, t.limits = true, a.Limits()
+		t.limits.SendSGE, t.limits.Inline = min(t.limits.SendSGE, maxSGE), min(t.limits.Inline, controlSize)
+	}
 	t.cond.L = &t.mu
 	t.smalls.New = func() any { return new(small) }
 	var err error
@@ -178,8 +204,15 @@ func (t *Target) register() (err error) {
 	if t.arena, err = rdma.NewArena(t.pd, t.opt.Memory); err != nil {
 		return err
 	}
-	for _, r := range t.opt.Regions {
-		mr, err := t.pd.Register(r, rdma.LocalWrite)
+	if err := t.registerRegions(t.opt.Regions, rdma.LocalWrite); err != nil {
+		return err
+	}
+	return t.registerRegions(t.opt.ReadOnlyRegions, 0)
+}
+
+func (t *Target) registerRegions(regions [][]byte, access rdma.Access) error {
+	for _, r := range regions {
+		mr, err := t.pd.Register(r, access)
 		if err != nil {
 			return fmt.Errorf("iser: register %d bytes: %w", len(r), err)
 		}
@@ -222,6 +255,8 @@ func (t *Target) Close(ctx context.Context) error {
 		return fmt.Errorf("%w: %d iSER connections", rdma.ErrBusy, t.live)
 	}
 	t.closed = true
+	t.mu.Unlock() // unpinning is slow, and other targets share the lock
+	defer t.mu.Lock()
 	return t.deregister()
 }
 
@@ -333,30 +368,38 @@ func (t *Target) slab(ctx context.Context, count, size int) (*rdma.Slab, error) 
 type phaseMemory struct {
 	recvs  *rdma.Slab
 	bounce *rdma.Slab // nil in a discovery session
+	sends  *rdma.Slab // one buffer per slot of the send queue; nil if control PDUs fit inline
 }
 
 // phaseBytes is what phase takes for n receives.
-func phaseBytes(p *iscsi.Parameters, n int) int64 {
+func (t *Target) phaseBytes(p *iscsi.Parameters, n int) int64 {
 	bytes := slabBytes(n, recvSize)
 	if p.RDMAExtensions {
 		bytes += slabBytes(bounceCount, bounceSize)
+	}
+	if t.limits.Inline < controlSize {
+		bytes += slabBytes(sendDepth, controlSize)
 	}
 	return bytes
 }
 
 // phase takes the memory for full feature phase, which was promised.
 func (t *Target) phase(ctx context.Context, p *iscsi.Parameters, n int) (m phaseMemory, err error) {
-	if m.recvs, err = t.slab(ctx, n, recvSize); err != nil || !p.RDMAExtensions {
-		return m, err
+	m.recvs, err = t.slab(ctx, n, recvSize)
+	if err == nil && p.RDMAExtensions {
+		m.bounce, err = t.slab(ctx, bounceCount, bounceSize)
 	}
-	if m.bounce, err = t.slab(ctx, bounceCount, bounceSize); err != nil {
-		m.recvs.Close()
+	if err == nil && t.limits.Inline < controlSize {
+		m.sends, err = t.slab(ctx, sendDepth, controlSize)
+	}
+	if err != nil {
+		m.close()
 	}
 	return m, err
 }
 
 func (m *phaseMemory) close() {
-	for _, s := range []*rdma.Slab{m.recvs, m.bounce} {
+	for _, s := range []*rdma.Slab{m.recvs, m.bounce, m.sends} {
 		if s != nil {
 			s.Close()
 		}

@@ -29,7 +29,8 @@ type transfer struct {
 	pieces   []piece // receives that hold data, in order
 	most     int     // how many they may be
 	err      error
-	next     *transfer // in Conn.idle
+	next     *transfer // in Conn.idle or Conn.loans
+	loan     loan
 
 	// The fields below belong to the goroutine of the task.
 	taken    int64 // the end of what GetData has delivered
@@ -108,6 +109,7 @@ func (c *Conn) GetData(ctx context.Context, t *iscsi.Task, into [][]byte, off in
 	}
 	if from := max(off, int64(tr.unsolicited)); from < end {
 		if err := c.fetch(ctx, tr, &in, from, end); err != nil {
+			c.await(&tr.op) // earlier Reads may still be filling the buffer
 			return err
 		}
 	}
@@ -220,7 +222,7 @@ func (c *Conn) postReads(ctx context.Context, tr *transfer, in *cursor, remote u
 	c.mu.Lock()
 	for {
 		first := len(tr.sges)
-		n := c.gather(tr, in, left)
+		n := c.gather(tr, in, left, min(c.elements, c.t.limits.ReadSGE))
 		wr := rdma.SendWR{Op: rdma.OpRead, RKey: tr.wire.writeTag, RemoteAddr: remote, SGE: tr.sges[first:]}
 		c.q.addLocked(item{wr: wr, owner: &tr.op})
 		remote, left, total = remote+uint64(n), left-n, total+n
@@ -234,11 +236,11 @@ func (c *Conn) postReads(ctx context.Context, tr *transfer, in *cursor, remote u
 	return total, nil
 }
 
-// gather appends elements for the next bytes of in to tr.sges: as many as one work request takes, at most n bytes, up to where memory is
+// gather appends elements for the next bytes of in to tr.sges: at most limit elements and n bytes, up to where memory is
 // not in a region.
-func (c *Conn) gather(tr *transfer, in *cursor, n int64) int64 {
+func (c *Conn) gather(tr *transfer, in *cursor, n int64, limit int) int64 {
 	total := int64(0)
-	for count := 0; count < c.elements && total < n; count++ {
+	for count := 0; count < limit && total < n; count++ {
 		b := in.peek()
 		key, ok := c.t.key(b)
 		if !ok {
@@ -393,7 +395,7 @@ func (c *Conn) deferHeld(tr *transfer, in *cursor, n int64, remote uint64) bool 
 	}
 	for n > 0 {
 		first := len(tr.sges)
-		k := c.gather(tr, in, n)
+		k := c.gather(tr, in, n, c.elements)
 		tr.deferWrite(remote).SGE = tr.sges[first:]
 		remote, n = remote+uint64(k), n-k
 	}
@@ -430,7 +432,7 @@ func (c *Conn) writeFrom(tr *transfer, in *cursor, n int64, remote uint64) int64
 	c.mu.Lock()
 	for total < n && c.registered(in.peek()) {
 		first := len(tr.sges)
-		k := c.gather(tr, in, n-total)
+		k := c.gather(tr, in, n-total, c.elements)
 		x := item{wr: rdma.SendWR{Op: rdma.OpWrite, RKey: tr.wire.readTag, RemoteAddr: remote + uint64(total), SGE: tr.sges[first:]}}
 		total += k
 		if total == n || !c.registered(in.peek()) {
@@ -447,7 +449,7 @@ func (c *Conn) writeFrom(tr *transfer, in *cursor, n int64, remote uint64) int64
 
 // writeOutside sends part of the next n bytes of in, which do not lie in a region, by way of buffers that do.
 func (c *Conn) writeOutside(ctx context.Context, tr *transfer, in *cursor, n int64, remote uint64) (int64, error) {
-	var held [fewElements]int
+	var held [bounceCount]int
 	count := 0
 	i, err := c.takeBounce(ctx)
 	if err != nil {
@@ -462,7 +464,7 @@ func (c *Conn) writeOutside(ctx context.Context, tr *transfer, in *cursor, n int
 		in.copyOut(b)
 		tr.sges = append(tr.sges, c.memory.bounce.SGE(i, len(b)))
 		total += int64(len(b))
-		if total == n || count == fewElements {
+		if total == n || count == min(bounceCount, c.elements) {
 			break
 		}
 		more := false

@@ -65,6 +65,8 @@ type Traits struct {
 	RDMA bool
 	// RDMARequired: a normal session without RDMAExtensions=Yes is refused, although the connection could carry it.
 	RDMARequired bool
+	// Device and Link name the RDMA adapter of the connection and its kind of network, if it has one.
+	Device, Link string
 }
 
 // message reports whether login runs in messages: there is no other mode to fall back to (RFC 7145, 5.1).
@@ -134,7 +136,7 @@ type Datamover interface {
 	Finish(ctx context.Context, t *Task) error
 
 	// Release ends the Datamover's part in a task (Deallocate_Task_Resources). When it returns, nothing of the task is in
-	// flight: no buffer given to GetData or PutData is touched any more. Late data of the task is thrown away.
+	// flight: no buffer given to GetData or PutData is touched any more, except after Task.TakeLoan. Late data of the task is thrown away.
 	Release(t *Task)
 
 	// Discard is Release for a command that never became a task.

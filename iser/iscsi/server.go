@@ -698,6 +698,7 @@ type SessionInfo struct {
 	PortalGroup       uint16
 	Discovery         bool
 	Transport         string
+	Device, Link      string // see Traits
 	Started           time.Time
 	QueueDepth        int
 	Running           int // commands in progress
@@ -722,6 +723,7 @@ func (s *Server) Sessions() []SessionInfo {
 			Initiator: ses.key.initiator, Target: ses.key.target, Alias: ses.params.initiatorAlias, ISID: ses.key.isid, TSIH: ses.tsih,
 			PortalGroup: ses.key.group, Discovery: ses.key.discovery, Transport: ses.traits.Transport, Started: ses.started,
 			QueueDepth: ses.depth, Commands: ses.commands.Load(), Reads: ses.reads.Load(), Writes: ses.writes.Load(), Keys: ses.params.Keys(),
+			Device: ses.traits.Device, Link: ses.traits.Link,
 		}
 		ses.mu.Lock()
 		info.Running = len(ses.tasks)

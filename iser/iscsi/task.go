@@ -139,6 +139,14 @@ func (t *Task) SendLoan(ctx context.Context, loan scsi.Borrowed, off int64) erro
 	return t.Send(ctx, loan.Buffers(), off)
 }
 
+// TakeLoan hands the memory of a Held task to the Datamover, which must release it once it is sent.
+// It may be called in SendControl, and returns nil if there is no loan.
+func (t *Task) TakeLoan() scsi.Borrowed {
+	loan := t.loan
+	t.loan = nil
+	return loan
+}
+
 func total(b [][]byte) (n int64) {
 	for i := range b {
 		n += int64(len(b[i]))

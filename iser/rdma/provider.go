@@ -131,7 +131,7 @@ type CQ interface {
 	Poll(wc []WC) (int, error)
 	// Wait is Poll that waits for the first completion (ibv_req_notify_cq and ibv_get_cq_event before ibv_poll_cq). It fails with ctx.Err() if ctx ends before.
 	// With solicited it is woken only by a completion with an error, or of a receive whose Send was Solicited (solicited_only); it
-	// returns what else is queued by then as well.
+	// returns what else is queued by then as well. An Adapter may wake for any completion.
 	Wait(ctx context.Context, wc []WC, solicited bool) (int, error)
 	// Close wakes those who wait. Queue pairs that use the queue should be closed before; their later completions are dropped.
 	Close() error

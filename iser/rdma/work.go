@@ -92,11 +92,14 @@ const (
 	StatusProtection               // a key that may not be invalidated (IBV_WC_LOC_PROT_ERR)
 	StatusBind                     // the window was not free, or the region is gone (IBV_WC_MW_BIND_ERR)
 	StatusFlushed                  // the connection ended before, or while, it was carried out (IBV_WC_WR_FLUSH_ERR)
+	StatusRetry                    // the peer did not acknowledge it (IBV_WC_RETRY_EXC_ERR, IBV_WC_RNR_RETRY_EXC_ERR)
+	StatusRemote                   // the peer refused it (IBV_WC_REM_ACCESS_ERR, IBV_WC_REM_INV_REQ_ERR, IBV_WC_REM_OP_ERR)
+	StatusFailed                   // any other error of an adapter
 )
 
 // String implements fmt.Stringer.
 func (s Status) String() string {
-	return name(uint8(s), "success", "message too long", "protection error", "bind error", "flushed")
+	return name(uint8(s), "success", "message too long", "protection error", "bind error", "flushed", "retries exceeded", "remote error", "failed")
 }
 
 // WC is a completion (struct ibv_wc). Unless Status is StatusSuccess, only ID, QPNum and Op are meaningful besides.
