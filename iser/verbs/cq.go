@@ -1,0 +1,273 @@
+//go:build verbs && cgo
+
+package verbs
+
+// #include "shim.h"
+import "C"
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/isergate/isergate/iser/rdma"
+)
+
+const (
+	batch = C.VS_BATCH
+	// Wait spins for about the cost of an interrupt and a wake-up. After a spin that found nothing,
+	// the next spinPause waits do not spin.
+	spinTime  = 20 * time.Microsecond
+	spinPause = 8
+)
+
+// completionQueue implements rdma.CQ.
+type completionQueue struct {
+	dev     *device
+	hw      *C.struct_ibv_cq
+	channel *C.struct_ibv_comp_channel
+	stop    func()
+	spins   bool
+	notify  chan struct{} // holds a token when a waiter should poll again
+	waiters atomic.Int32
+	closed  atomic.Bool // changes under mu
+
+	mu     sync.Mutex // guards all below
+	queues map[uint32]*workQueue
+	tokens uint32
+	raw    []C.struct_ibv_wc
+	ready  []rdma.WC // polled from the device, and not yet returned
+	pause  int
+	lost   bool
+}
+
+func (d *device) CreateCQ(depth int) (rdma.CQ, error) {
+	if depth < 1 || depth > int(d.attr.max_cqe) {
+		return nil, fmt.Errorf("%w: completion queue of %d", rdma.ErrInvalid, depth)
+	}
+	if err := d.hold(); err != nil {
+		return nil, err
+	}
+	openCQs.Add(1)
+	c := &completionQueue{
+		dev: d, spins: runtime.GOMAXPROCS(0) > 1, notify: make(chan struct{}, 1),
+		queues: map[uint32]*workQueue{}, raw: make([]C.struct_ibv_wc, batch),
+	}
+	var err error
+	if c.channel, err = C.vs_ibv_create_comp_channel(d.ctx); c.channel != nil {
+		vector := d.vectors.Add(1) % uint32(max(d.ctx.num_comp_vectors, 1))
+		c.hw, err = C.vs_ibv_create_cq(d.ctx, C.int(depth), c.channel, C.int(vector))
+	}
+	if c.hw != nil {
+		c.stop, err = onReadable(c.channel.fd, c.wake)
+	}
+	if c.stop == nil {
+		c.Close()
+		return nil, fmt.Errorf("cannot create a completion queue: %w", err)
+	}
+	return c, nil
+}
+
+func (c *completionQueue) wake() {
+	select {
+	case c.notify <- struct{}{}:
+	default:
+	}
+}
+
+func (c *completionQueue) Poll(wc []rdma.WC) (int, error) { return c.take(wc, false) }
+
+func (c *completionQueue) Wait(ctx context.Context, wc []rdma.WC, _ bool) (int, error) {
+	if len(wc) == 0 {
+		return 0, fmt.Errorf("%w: no room for completions", rdma.ErrInvalid)
+	}
+	c.waiters.Add(1)
+	defer func() {
+		if c.waiters.Add(-1) > 0 {
+			c.wake() // another waiter must arm the queue again
+		}
+	}()
+	for {
+		ended := ctx.Err()
+		if n, err := c.take(wc, true); n > 0 || err != nil {
+			return n, err
+		} else if ended != nil {
+			return 0, ended
+		}
+		select {
+		case <-c.notify:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// take returns completions. If there are none and wait is set, the next one calls wake.
+func (c *completionQueue) take(wc []rdma.WC, wait bool) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed.Load() {
+		return 0, rdma.ErrClosed
+	}
+	for len(c.ready) == 0 && c.pollLocked(wait) {
+	}
+	if len(c.ready) == 0 && c.lost {
+		return 0, rdma.ErrOverrun
+	}
+	n := copy(wc, c.ready)
+	c.ready = c.ready[:copy(c.ready, c.ready[n:])]
+	return n, nil
+}
+
+// pollLocked polls the device once, and reports whether it had completions.
+func (c *completionQueue) pollLocked(wait bool) bool {
+	var spin time.Duration
+	var arm C.int
+	if wait {
+		arm = 1
+		if c.pause > 0 {
+			c.pause--
+		} else if c.spins {
+			spin = spinTime
+		}
+	}
+	n := C.vs_poll(c.hw, &c.raw[0], C.int64_t(spin), arm)
+	if n == 0 && spin > 0 {
+		c.pause = spinPause
+	}
+	if n < 0 {
+		c.lost = true
+		for _, w := range c.queues {
+			w.qp.fail(rdma.ErrOverrun)
+		}
+	}
+	for i := range n {
+		c.completeLocked(&c.raw[i])
+	}
+	return n > 0
+}
+
+func (c *completionQueue) completeLocked(wc *C.struct_ibv_wc) {
+	w, position := c.queues[uint32(wc.wr_id>>32)], uint32(wc.wr_id)
+	if w == nil || position-w.head.Load() >= w.tail.Load()-w.head.Load() {
+		return // left behind by a destroyed queue pair
+	}
+	x := w.at(position)
+	if wc.status != C.IBV_WC_SUCCESS {
+		status, err := classify(wc)
+		x.status, w.failed = status, true
+		// Before the connection exists, the connection manager has the better reason.
+		if w.qp.agreed.Load() != nil || status != rdma.StatusFlushed {
+			w.qp.fail(err)
+		}
+	}
+	if w.failed {
+		return
+	}
+	if x.op == rdma.OpRecv {
+		x.bytes = int(wc.byte_len)
+	}
+	for w.head.Load() != position+1 {
+		c.retireLocked(w, rdma.StatusSuccess)
+	}
+	c.retireLocalLocked(w)
+}
+
+// classify returns the status of a failed completion, and why its connection ends.
+func classify(wc *C.struct_ibv_wc) (rdma.Status, error) {
+	status, err := rdma.StatusFailed, rdma.ErrTransport
+	switch wc.status {
+	case C.IBV_WC_WR_FLUSH_ERR:
+		return rdma.StatusFlushed, rdma.ErrPeerClosed
+	case C.IBV_WC_LOC_LEN_ERR:
+		status = rdma.StatusLength
+	case C.IBV_WC_LOC_PROT_ERR:
+		status = rdma.StatusProtection
+	case C.IBV_WC_RETRY_EXC_ERR, C.IBV_WC_RNR_RETRY_EXC_ERR:
+		status = rdma.StatusRetry
+	case C.IBV_WC_REM_ACCESS_ERR, C.IBV_WC_REM_INV_REQ_ERR, C.IBV_WC_REM_OP_ERR:
+		status, err = rdma.StatusRemote, rdma.ErrRemote
+	}
+	return status, fmt.Errorf("%w: %s (vendor code %#x)", err, C.GoString(C.vs_ibv_wc_status_str(wc.status)), wc.vendor_err)
+}
+
+// retireLocked ends the oldest work request of w.
+func (c *completionQueue) retireLocked(w *workQueue, status rdma.Status) {
+	x := w.at(w.head.Load())
+	deregister(x.sink)
+	if x.signaled || status != rdma.StatusSuccess {
+		c.ready = append(c.ready, rdma.WC{ID: x.id, QPNum: w.qp.num, Op: x.op, Status: status, Bytes: x.bytes})
+	}
+	w.head.Add(1)
+}
+
+// retireLocal completes the local operations that have nothing before them.
+func (c *completionQueue) retireLocal(w *workQueue) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.retireLocalLocked(w); len(c.ready) > 0 {
+		c.wake()
+	}
+}
+
+func (c *completionQueue) retireLocalLocked(w *workQueue) {
+	for w.head.Load() != w.tail.Load() && isLocal(w.at(w.head.Load()).op) {
+		c.retireLocked(w, rdma.StatusSuccess)
+	}
+}
+
+// drain saves the device's completions, which destroying their queue pair may discard.
+func (c *completionQueue) drain() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.pollLocked(false) {
+	}
+}
+
+func (c *completionQueue) attach(w *workQueue) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.tokens++
+	w.token, c.queues[c.tokens] = c.tokens, w
+}
+
+// detach fails what remains in the work queue of a destroyed queue pair.
+func (c *completionQueue) detach(w *workQueue) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for w.head.Load() != w.tail.Load() {
+		c.retireLocked(w, w.at(w.head.Load()).status)
+	}
+	delete(c.queues, w.token)
+	c.releaseLocked()
+}
+
+func (c *completionQueue) Close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.closed.Swap(true) {
+		c.releaseLocked()
+	}
+	return nil
+}
+
+// releaseLocked wakes the waiters, and destroys the queue once it is closed and unused.
+func (c *completionQueue) releaseLocked() {
+	c.wake()
+	if !c.closed.Load() || len(c.queues) > 0 {
+		return
+	}
+	if c.stop != nil {
+		c.stop()
+	}
+	if c.hw != nil {
+		C.vs_ibv_destroy_cq(c.hw)
+	}
+	if c.channel != nil {
+		C.vs_ibv_destroy_comp_channel(c.channel)
+	}
+	openCQs.Add(-1)
+	c.dev.objects.Done()
+}
