@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/iwarp"
 	"github.com/isergate/isergate/iser/rdma"
+	"github.com/isergate/isergate/iser/verbs"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -33,6 +34,10 @@ type ISER struct {
 	// Provider makes the RDMA connection. Default: iwarp with CRC. With one that has iwarp's Initiate, Options.DialContext
 	// opens the TCP connection.
 	Provider rdma.Provider
+	// Verbs replaces Provider with the RDMA adapter through which the portal is reached.
+	Verbs bool
+	// SoftwareOnly is set by ParseURL if the URL selects or configures software iWARP.
+	SoftwareOnly bool
 	// Stream logs in on the TCP connection, which becomes an RDMA connection after the final Login Response (RFC 7145, 5.1). Default: the
 	// login goes in messages of the RDMA connection, as Linux does it. Needs a Provider with Initiate.
 	Stream bool
@@ -119,6 +124,9 @@ func (i *ISER) validate(bad func(format string, args ...any)) {
 	if i.StartDelay < 0 {
 		bad("StartDelay is negative")
 	}
+	if i.Verbs && (i.SoftwareOnly || i.Stream) {
+		bad("crc, mpa, peer-to-peer and login=stream apply only to software iWARP, not to verbs")
+	}
 	if i.Provider != nil && i.Stream {
 		if _, ok := i.Provider.(initiating); !ok {
 			bad("a login on the stream needs a provider with Initiate")
@@ -133,6 +141,11 @@ func dialISER(ctx context.Context, o *Options) (*iserMover, *Login, error) {
 	i, err := o.ISER.withDefaults(o.QueueDepth)
 	if err != nil {
 		return nil, nil, err
+	}
+	if i.Verbs {
+		if i.Provider, _, err = verbs.Route(ctx, o.address()); err != nil {
+			return nil, nil, fmt.Errorf("initiator: %w", err)
+		}
 	}
 	full := *o
 	full.ISER = i
@@ -163,6 +176,9 @@ func newISERMover(o *Options) (*iserMover, error) {
 		pd: pd, mem: newMemory(pd, o.ISER.RegisterOnce), remoteInv: !o.ISER.RegisterOnce, lasting: o.ISER.RegisterOnce, wholeBase: o.ISER.WriteBase == WriteBaseAll,
 		kick: make(chan struct{}, 1), stop: make(chan struct{}),
 		slots: make([]slot, sendSlots), binds: make([]rdma.SendWR, 0, sendSlots), bindings: make([]rdma.Bind, sendSlots), wrs: make([]rdma.SendWR, 0, sendSlots), heads: make([][maxHead]byte, sendSlots), reposted: make([]rdma.RecvWR, 0, pollBatch),
+	}
+	if a, ok := o.ISER.Provider.(rdma.Adapter); ok && !a.Limits().RemoteInvalidate {
+		m.remoteInv = false
 	}
 	m.idle.L = &m.mu
 	m.recv.init(m.watch)
@@ -309,7 +325,7 @@ func (m *iserMover) connect(ctx context.Context, d rdma.Dialer, i *ISER) error {
 	p := rdma.ConnParams{IRD: i.IRD, ORD: 1}
 	if !i.Stream { // RFC 7145 has no private data
 		p.PrivateData = []byte{cmNotZeroBased, 0, 0, 0}
-		if i.RegisterOnce {
+		if !m.remoteInv {
 			p.PrivateData[0] |= cmNoInvalidate
 		}
 	}

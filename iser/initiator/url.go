@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,7 +20,7 @@ import (
 //	iser://...
 //
 // Both know initial-r2t, immediate-data (yes or no), first-burst and max-burst (bytes); iscsi knows digests (none, prefer or required); iser knows
-// crc (on or off), mpa (revision 1 or 2), peer-to-peer, hello, lax-statsn (yes or no), login (message or stream) and delay (a duration, before the first message).
+// provider (verbs or iwarp), crc (on or off), mpa (revision 1 or 2), peer-to-peer, hello, lax-statsn (yes or no), login (message or stream) and delay (a duration, before the first message).
 func ParseURL(s string) (o Options, lun uint16, err error) {
 	u, err := parseURL(s)
 	if err != nil {
@@ -116,7 +117,7 @@ func parseURL(s string) (*url.URL, error) {
 const (
 	urlOptions      = "initial-r2t, immediate-data, first-burst, max-burst"
 	urlOptionsISCSI = urlOptions + ", digests"
-	urlOptionsISER  = urlOptions + ", crc, mpa, peer-to-peer, hello, lax-statsn, login, delay"
+	urlOptionsISER  = urlOptions + ", crc, mpa, peer-to-peer, hello, lax-statsn, login, delay, provider"
 )
 
 func (q *urlQuery) scheme() string {
@@ -158,6 +159,7 @@ func (q *urlQuery) apply() error {
 	if !q.iser {
 		return nil
 	}
+	q.o.ISER.SoftwareOnly = q.query.Get("provider") == "iwarp" || q.o.ISER.Stream || slices.ContainsFunc([]string{"crc", "mpa", "peer-to-peer"}, q.query.Has)
 	p, err := iwarp.New(q.wire)
 	q.o.ISER.Provider = p
 	return err
@@ -202,6 +204,8 @@ func (q *urlQuery) set(name, value string) (known bool, err error) {
 		return false, nil
 	}
 	switch name {
+	case "provider":
+		q.o.ISER.Verbs = is("verbs", "iwarp")
 	case "crc":
 		q.wire.NoCRC = !is("on", "off")
 	case "mpa":

@@ -2,6 +2,7 @@ package portal
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 
@@ -17,6 +18,8 @@ import (
 type ISEROptions struct {
 	// Regions is all the memory in which buffers of the logical units lie. It must stay until Close returns.
 	Regions [][]byte
+	// ReadOnlyRegions are like Regions, but data is only sent from them.
+	ReadOnlyRegions [][]byte
 	// Memory is what connections receive commands and unsolicited data into. It bounds how many there can be.
 	Memory rdma.Memory
 	// NoCRC does not ask initiators for CRCs in MPA frames. They are used nevertheless if an initiator asks.
@@ -26,10 +29,11 @@ type ISEROptions struct {
 	Logger     *slog.Logger          // nil: slog.Default
 }
 
-// ISER is what the portals of a node share to serve iSER: one software RNIC, and the iSER target over it.
+// ISER is what the portals of a node share to serve iSER: the software RNIC, and an iSER target for it and each adapter.
 type ISER struct {
 	provider *iwarp.Provider
 	target   *iser.Target
+	adapters *adapters
 }
 
 // NewISER registers the memory, and serves nothing yet.
@@ -38,7 +42,7 @@ func NewISER(o ISEROptions) (*ISER, error) {
 	if err != nil {
 		return nil, err
 	}
-	target, err := iser.NewTarget(iser.Options{Provider: provider, Regions: o.Regions, Memory: o.Memory, Logger: o.Logger})
+	target, err := iser.NewTarget(iser.Options{Provider: provider, Regions: o.Regions, ReadOnlyRegions: o.ReadOnlyRegions, Memory: o.Memory, Logger: o.Logger})
 	if err != nil {
 		return nil, err
 	}
@@ -50,12 +54,14 @@ func NewISER(o ISEROptions) (*ISER, error) {
 		gauge("isergate_iser_memory_bytes", "Receive memory in use by iSER connections.", func(u iser.Usage) int64 { return u.UsedBytes })
 		gauge("isergate_iser_memory_limit_bytes", "Limit on receive memory for iSER connections.", func(u iser.Usage) int64 { return u.CapacityBytes })
 	}
-	return &ISER{provider: provider, target: target}, nil
+	return &ISER{provider: provider, target: target, adapters: newAdapters(target, o)}, nil
 }
 
 // Close waits, as long as ctx allows, until all iSER connections, which the iscsi.Server closes before, have given back what they used. When it
 // has returned nil, none of the memory is touched any more.
-func (i *ISER) Close(ctx context.Context) error { return i.target.Close(ctx) }
+func (i *ISER) Close(ctx context.Context) error {
+	return errors.Join(i.adapters.close(ctx), i.target.Close(ctx))
+}
 
 // respond takes the MPA request of a connection of which a part was read. It owns nc unless it fails.
 func (i *ISER) respond(ctx context.Context, nc net.Conn, read []byte) (*watched, error) {

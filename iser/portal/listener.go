@@ -66,6 +66,7 @@ const (
 // Options of a Listener. The zero value of a field means its default.
 type Options struct {
 	Transport Transport
+	Provider  Provider
 	// ISER serves iSER. It is needed unless Transport is TransportTCP.
 	ISER *ISER
 
@@ -109,6 +110,8 @@ func (o Options) Validate() error {
 	}
 	bad(o.Transport > TransportISER, "the transport is unknown")
 	bad(o.Transport != TransportTCP && o.ISER == nil, "ISER is required")
+	bad(o.Provider > ProviderVerbs, "the provider is unknown")
+	bad(o.Provider == ProviderVerbs && o.Transport == TransportTCP, "ProviderVerbs needs a transport that includes iSER")
 	bad(o.Timeout < 0, "Timeout is negative")
 	bad(o.MaxPending < 0 || o.MaxPendingPerAddress < 0, "a limit is negative")
 	return errors.Join(errs...)
@@ -117,7 +120,8 @@ func (o Options) Validate() error {
 // Listener makes a Datamover of each connection that it accepts: which one, the first bytes of the connection tell. It implements
 // iscsi.Listener. No connection holds up another one.
 type Listener struct {
-	l    net.Listener
+	l    net.Listener // nil if only adapters listen
+	addr net.Addr
 	opt  Options
 	logs loglimit.Limit // of lines that anybody who reaches the portal can cause
 
@@ -129,9 +133,13 @@ type Listener struct {
 
 	mu sync.Mutex
 	// The fields below are guarded by mu.
-	pending map[net.Conn]string // by address
-	perAddr map[string]int
+	pending  map[peer]string // by address
+	perAddr  map[string]int
+	bindings []Binding
 }
+
+// peer is a TCP connection or an RDMA connection request.
+type peer interface{ RemoteAddr() net.Addr }
 
 // accepted is what Accept returns.
 type accepted struct {
@@ -142,20 +150,31 @@ type accepted struct {
 var _ iscsi.Listener = (*Listener)(nil)
 
 // Serve returns a Listener on l, which it owns. It names every fault of the options.
-func Serve(l net.Listener, o Options) (*Listener, error) {
+func Serve(l net.Listener, o Options) (*Listener, error) { return serve(l, nil, o) }
+
+func serve(l net.Listener, addr net.Addr, o Options) (*Listener, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
 	o.ensureDefaults()
-	p := &Listener{l: l, opt: o, ready: make(chan accepted), pending: make(map[net.Conn]string), perAddr: make(map[string]int)}
+	p := &Listener{l: l, addr: addr, opt: o, ready: make(chan accepted), pending: make(map[peer]string), perAddr: make(map[string]int)}
 	p.logs.Init(logBurst, logInterval)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
-	p.done.Go(p.run)
+	if l != nil {
+		p.addr = l.Addr()
+		p.done.Go(p.run)
+	}
+	if o.Provider != ProviderIWARP && o.Transport != TransportTCP {
+		if err := p.startVerbs(); err != nil {
+			p.Close()
+			return nil, err
+		}
+	}
 	return p, nil
 }
 
 // Addr implements iscsi.Listener.
-func (l *Listener) Addr() net.Addr { return l.l.Addr() }
+func (l *Listener) Addr() net.Addr { return l.addr }
 
 // Accept implements iscsi.Listener. It returns connections in the order in which they showed what they are.
 func (l *Listener) Accept() (iscsi.Datamover, error) {
@@ -171,11 +190,15 @@ func (l *Listener) Accept() (iscsi.Datamover, error) {
 func (l *Listener) Close() error {
 	var err error
 	l.once.Do(func() {
-		err = l.l.Close()
+		if l.l != nil {
+			err = l.l.Close()
+		}
 		l.cancel()
 		l.mu.Lock()
-		for nc := range l.pending {
-			nc.Close()
+		for p := range l.pending {
+			if nc, ok := p.(net.Conn); ok {
+				nc.Close()
+			}
 		}
 		l.mu.Unlock()
 	})
@@ -252,7 +275,7 @@ func (l *Listener) deliver(a accepted) bool {
 }
 
 // enter counts a connection among those that are pending, unless a limit forbids it.
-func (l *Listener) enter(nc net.Conn) bool {
+func (l *Listener) enter(nc peer) bool {
 	host := nc.RemoteAddr().String()
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
@@ -268,7 +291,7 @@ func (l *Listener) enter(nc net.Conn) bool {
 }
 
 // leave takes a connection out of that count.
-func (l *Listener) leave(nc net.Conn) {
+func (l *Listener) leave(nc peer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	host, ok := l.pending[nc]
@@ -315,8 +338,14 @@ func (l *Listener) sort(nc net.Conn) {
 
 // message answers an MPA request: the login follows in messages (ISER-D1, mode A). It returns nil if the connection is closed.
 func (l *Listener) message(ctx context.Context, nc net.Conn, read []byte) *iser.Conn {
+	refusal := ""
 	if l.opt.Transport == TransportTCP {
-		l.log(nc, slog.LevelWarn, "iSER connection refused: this portal serves TCP only; give it transport=auto or transport=iser, or let the initiator log in over TCP")
+		refusal = "iSER connection refused: this portal serves TCP only; give it transport=auto or transport=iser, or let the initiator log in over TCP"
+	} else if l.opt.Provider == ProviderVerbs {
+		refusal = "iSER connection refused: this portal does not serve software iWARP; give it provider=auto"
+	}
+	if refusal != "" {
+		l.log(nc, slog.LevelWarn, refusal)
 		l.result(byMessage, notServed)
 		nc.Close()
 		return nil
@@ -328,9 +357,14 @@ func (l *Listener) message(ctx context.Context, nc net.Conn, read []byte) *iser.
 		nc.Close()
 		return nil
 	}
-	c, err := l.opt.ISER.target.Accept(ctx, r)
+	return l.establish(ctx, l.opt.ISER.target, r)
+}
+
+// establish accepts a connection request. It returns nil if that fails.
+func (l *Listener) establish(ctx context.Context, target *iser.Target, r *watched) *iser.Conn {
+	c, err := target.Accept(ctx, r)
 	if err != nil {
-		l.log(nc, slog.LevelInfo, "iSER connection setup failed", "err", err)
+		l.log(r, slog.LevelInfo, "iSER connection setup failed", "err", err)
 		l.result(byMessage, outcome(err))
 		return nil
 	}
@@ -340,7 +374,7 @@ func (l *Listener) message(ctx context.Context, nc net.Conn, read []byte) *iser.
 }
 
 // log writes a line about a connection, unless there were too many; the next one says how many.
-func (l *Listener) log(nc net.Conn, level slog.Level, msg string, attrs ...any) {
+func (l *Listener) log(nc peer, level slog.Level, msg string, attrs ...any) {
 	if !l.opt.Logger.Enabled(l.ctx, level) {
 		return
 	}

@@ -45,7 +45,7 @@ func (s *stream) Traits() iscsi.Traits {
 	if c := s.iser.Load(); c != nil {
 		return c.Traits()
 	}
-	return iscsi.Traits{Transport: "tcp", RDMA: true, RDMARequired: s.l.opt.Transport == TransportISER}
+	return iscsi.Traits{Transport: "tcp", RDMA: s.l.opt.Provider != ProviderVerbs, RDMARequired: s.l.opt.Transport == TransportISER}
 }
 
 // Start implements iscsi.Datamover.
