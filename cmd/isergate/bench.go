@@ -28,11 +28,14 @@ const benchInitiator = "iqn.2026-11.io.isergate:bench"
 
 const benchHelp = `Benchmark a logical unit of any iSCSI or iSER target. URL is one of
   iscsi://[USER:SECRET@]HOST[:PORT]/TARGET[/LUN][?OPTION=VALUE&...]   iSCSI over TCP
-  iser://[USER:SECRET@]HOST[:PORT]/TARGET[/LUN][?OPTION=VALUE&...]    iSER over a software RNIC (iWARP on TCP)
+  iser://[USER:SECRET@]HOST[:PORT]/TARGET[/LUN][?OPTION=VALUE&...]    iSER over an RDMA adapter or software iWARP
 with port 3260 and LUN 0 unless they are given. Options of both are initial-r2t and immediate-data (yes or no), first-burst
 and max-burst (bytes); of iscsi digests (none, prefer, required); of iser crc (on, off), mpa (1, 2), peer-to-peer and
 hello (yes, no), login (message, stream) and delay (such as 500ms, before the first message). In a cluster any node's
 portal works: the benchmark follows redirects.
+
+iSER uses an RDMA adapter if the target can be reached through one, and otherwise software iWARP. The option provider
+(verbs, iwarp) forces the choice. crc, mpa, peer-to-peer and login=stream select software iWARP.
 
 --rw is one of
   read, write          one sequential stream, shared by all operations in flight
@@ -61,6 +64,7 @@ if the run had begun.
 With --output json the result is one object. Times are nanoseconds, sizes bytes, MB 10^6 bytes; fields may be
 added, but are never removed or changed:
   url, transport (tcp or iser), crc (true if CRCs were asked for), rw, block_size, depth, sessions, offset, size, seed
+  provider (only with iser: verbs or iwarp), device and link (only with verbs)
   operations, bytes, flushes, errors, first_error (only if there was one), unfinished (abandoned), busy (BUSY responses)
   elapsed_ns, iops, mb_per_s, latency {min_ns, mean_ns, p50_ns, p90_ns, p99_ns, p999_ns, max_ns}
   cpu_ns, cpu_ns_per_op: of this process, user and system
@@ -139,6 +143,9 @@ type benchResult struct {
 	URL       string `json:"url"`
 	Transport string `json:"transport"`
 	CRC       bool   `json:"crc"`
+	Provider  string `json:"provider,omitempty"`
+	Device    string `json:"device,omitempty"`
+	Link      string `json:"link,omitempty"`
 	*bench.Result
 }
 
@@ -150,6 +157,9 @@ func (c *cli) runBench(ctx context.Context, address string, f benchFlags) error 
 	result := benchResult{URL: fmt.Sprintf("iscsi://%s/%s/%d", o.Portal, o.TargetName, lun), Transport: string(bench.TCP), CRC: crc}
 	if o.ISER != nil {
 		result.URL, result.Transport = fmt.Sprintf("iser://%s/%s/%d", o.Portal, o.TargetName, lun), string(bench.ISER)
+		if err := c.chooseProvider(ctx, &o, &result); err != nil {
+			return err
+		}
 	}
 	if _, query, ok := strings.Cut(address, "?"); ok && query != "" {
 		result.URL += "?" + query // options, of which none is secret
@@ -342,6 +352,9 @@ func printBench(w io.Writer, r benchResult) {
 	}
 	row(w, "LOAD", fmt.Sprintf("%s of %s, %d in flight%s, %s at offset %s", r.Pattern, size(int64(r.BlockSize)), r.Depth, sessions, size(int64(r.Size)), size(int64(r.Offset))))
 	row(w, "RUN", fmt.Sprintf("%.1f s over %s, CRC %s, seed %d", r.Elapsed.Seconds(), r.Transport, crc, r.Seed))
+	if r.Provider != "" {
+		row(w, "PROVIDER", rdmaPath(r.Provider, r.Device, r.Link))
+	}
 	row(w, "IOPS", fmt.Sprintf("%.0f", r.IOPS))
 	row(w, "THROUGHPUT", fmt.Sprintf("%.1f MB/s", r.MBps))
 	l := r.Latency

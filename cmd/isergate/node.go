@@ -173,6 +173,9 @@ func printStatus(w io.Writer, s api.Status) {
 		row(w, "Master key missing", list(s.KeyMissing)+`: see "isergate key status"`)
 	}
 	row(w, "Portals", list(addresses))
+	for _, link := range s.RDMA {
+		row(w, "RDMA", link)
+	}
 	access := "by ACL entry"
 	if s.Open {
 		access = "open to every initiator"
@@ -293,13 +296,13 @@ func (c *cli) session() *cobra.Command {
 				return err
 			}
 			return c.print(sessions, func(w io.Writer) {
-				row(w, "TARGET", "INITIATOR", "ISID", "TSIH", "TRANSPORT", "COMMANDS", "FROM")
+				row(w, "TARGET", "INITIATOR", "ISID", "TSIH", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
 				for _, s := range sessions {
 					target := s.Target
 					if s.Discovery {
 						target = "(discovery)"
 					}
-					row(w, target, s.Initiator, s.ISID, s.TSIH, s.Transport, s.Commands, list(s.Connections))
+					row(w, target, s.Initiator, s.ISID, s.TSIH, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
 				}
 			})
 		}),

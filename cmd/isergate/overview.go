@@ -78,9 +78,9 @@ func (c *cli) clusterSessions() *cobra.Command {
 				return err
 			}
 			return c.print(itemsOf(c, sessions), func(w io.Writer) {
-				row(w, "NODE", "TARGET", "INITIATOR", "TRANSPORT", "COMMANDS", "FROM")
+				row(w, "NODE", "TARGET", "INITIATOR", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
 				for _, s := range sessions.Items {
-					row(w, shortID(s.Node), cmp.Or(s.Target, "(discovery)"), s.Initiator, s.Transport, s.Commands, list(s.Connections))
+					row(w, shortID(s.Node), cmp.Or(s.Target, "(discovery)"), s.Initiator, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
 				}
 			})
 		}),

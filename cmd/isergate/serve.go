@@ -40,14 +40,16 @@ listens on 127.0.0.1:3260. Flags override the configuration file. The first sign
 cleanly: all acknowledged writes are in the journal or the bucket. The second one stops it at once.
 
 A portal serves iSCSI over TCP and iSER over iWARP at the same port; the initiator chooses (with the
-kernel's: iscsiadm -I iser). transport=tcp or transport=iser restricts a portal to one of them.`,
+kernel's: iscsiadm -I iser). transport=tcp or transport=iser restricts a portal to one of them.
+It also serves iSER on RoCE and InfiniBand adapters that have its address. provider=verbs requires
+an adapter, and provider=iwarp uses none.`,
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&file, "config", "", "configuration file, YAML")
 	flags.StringVar(&dataDir, "data-dir", "", "directory of journal, maps, catalogue and API socket (default ./"+config.DefaultDataDir+")")
 	flags.StringVar(&bucket, "bucket", "", "bucket for new volumes: s3://bucket/prefix?endpoint=…&region=…, file:///directory or mem: (default file://DATA-DIR/bucket)")
-	flags.StringArrayVar(&portals, "portal", nil, "listen address for iSCSI over TCP and iSER: "+config.PortalSyntax+", may be repeated (default 127.0.0.1:3260)")
+	flags.StringArrayVar(&portals, "portal", nil, "listen address for iSCSI over TCP and iSER: "+config.FullPortalSyntax+", may be repeated (default 127.0.0.1:3260)")
 	flags.BoolVar(&demo, "demo", false, "serve a 1 GiB LUN, open to this machine, and print commands to paste")
 	flags.BoolVar(&open, "open", false, "let every initiator use every target; without it an initiator needs an ACL entry")
 	flags.StringVar(&clusterListen, "cluster-listen", "", "listen address for cluster traffic, ADDR:PORT; see \"isergate cluster --help\"")

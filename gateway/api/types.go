@@ -78,6 +78,8 @@ type Status struct {
 	Buckets []BucketUse `json:"buckets"`
 	// PeersUnreachable lists the addresses that a node without a leader tried, each with the reason.
 	PeersUnreachable string `json:"peers_unreachable,omitempty"`
+	// RDMA lists the portal addresses that are on RDMA adapters.
+	RDMA []RDMALink `json:"rdma,omitempty"`
 	// UpgradePending means that garbage collection and other new features wait for FinalizeUpgrade.
 	UpgradePending bool `json:"upgrade_pending,omitempty"`
 	// KeyMissing lists the volumes whose master key this node lacks.
@@ -131,6 +133,8 @@ type Portal struct {
 	Transport string `json:"transport"` // what is served there: auto, tcp or iser
 	// Redirect is "owner" if who logs in is sent to the node that serves the target's volumes.
 	Redirect string `json:"redirect,omitempty"`
+	// Provider is what carries iSER: auto (also if empty), verbs or iwarp.
+	Provider string `json:"provider,omitempty"`
 }
 
 // KeptEvents is how many events a node keeps, and StatusEvents how many of them are in its Status.
@@ -393,6 +397,10 @@ type Session struct {
 	Connections []string  `json:"connections"`     // addresses of the initiator
 	Alias       string    `json:"alias,omitempty"` // as the initiator sent it
 	Node        string    `json:"node,omitempty"`  // in lists of all nodes
+
+	Provider string `json:"provider,omitempty"` // of an iSER session: verbs or iwarp
+	Device   string `json:"device,omitempty"`   // with verbs: the RDMA adapter
+	Link     string `json:"link,omitempty"`     // with verbs: RoCE, InfiniBand or iWARP
 }
 
 // BucketVolume is what a bucket alone tells of a volume.

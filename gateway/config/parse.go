@@ -99,7 +99,7 @@ func (p *parser) value(key string, node *yaml.Node, into reflect.Value) {
 	}
 	switch {
 	case into.Type() == portalsType:
-		items(p, key, node, into, PortalSyntax, ParsePortal)
+		items(p, key, node, into, FullPortalSyntax, ParsePortal)
 	case into.Type() == windowsType:
 		p.warnOfBits(key, node)
 		items(p, key, node, into, WindowSyntax, ParseWindow)

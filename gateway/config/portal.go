@@ -13,6 +13,13 @@ const (
 	TransportISER = "iser" // iSER
 )
 
+// Providers of iSER at a Portal.
+const (
+	ProviderAuto  = "auto"  // software iWARP, and RoCE and InfiniBand adapters where there are any
+	ProviderVerbs = "verbs" // RDMA adapters only
+	ProviderIWARP = "iwarp" // software iWARP only
+)
+
 // Portal is one address at which initiators connect.
 type Portal struct {
 	Listen string // ADDR:PORT
@@ -23,15 +30,20 @@ type Portal struct {
 	Transport string
 	// Redirect is RedirectOwner if initiators that log in are sent to the node that serves the target's volumes.
 	Redirect string
+	// Provider is what carries iSER; empty means ProviderAuto.
+	Provider string
 }
 
 // RedirectOwner is the value of redirect.
 const RedirectOwner = "owner"
 
-// PortalSyntax is what ParsePortal reads.
+// PortalSyntax is FullPortalSyntax without the provider.
 const PortalSyntax = "ADDR:PORT[,advertise=HOST:PORT][,transport=auto|tcp|iser][,redirect=owner]"
 
-// ParsePortal reads PortalSyntax. ADDR is an IP address, in brackets for IPv6, or empty for all.
+// FullPortalSyntax is what ParsePortal reads.
+const FullPortalSyntax = PortalSyntax + "[,provider=auto|verbs|iwarp]"
+
+// ParsePortal reads FullPortalSyntax. ADDR is an IP address, in brackets for IPv6, or empty for all.
 // The port defaults to 3260, and the advertised port to that of the portal.
 func ParsePortal(text string) (Portal, error) {
 	parts := strings.Split(text, ",")
@@ -62,18 +74,26 @@ func ParsePortal(text string) (Portal, error) {
 				return Portal{}, fmt.Errorf("portal %q: invalid transport %q: use auto, tcp or iser", text, value)
 			}
 			field = &p.Transport
+		case "provider":
+			if value = strings.ToLower(value); value != ProviderAuto && value != ProviderVerbs && value != ProviderIWARP {
+				return Portal{}, fmt.Errorf("portal %q: invalid provider %q: use auto, verbs or iwarp", text, value)
+			}
+			field = &p.Provider
 		case "redirect":
 			if value != RedirectOwner {
 				return Portal{}, fmt.Errorf("portal %q: initiators can be redirected to the owner only: redirect=owner", text)
 			}
 			field = &p.Redirect
 		default:
-			return Portal{}, fmt.Errorf("portal %q: only advertise=HOST:PORT, transport=auto|tcp|iser and redirect=owner may follow the address", text)
+			return Portal{}, fmt.Errorf("portal %q: only advertise=HOST:PORT, transport=auto|tcp|iser, provider=auto|verbs|iwarp and redirect=owner may follow the address", text)
 		}
 		if *field != "" {
 			return Portal{}, fmt.Errorf("portal %q: %s is listed twice", text, key)
 		}
 		*field = value
+	}
+	if p.Transport == TransportTCP && p.Provider == ProviderVerbs {
+		return Portal{}, fmt.Errorf("portal %q: provider=verbs is for iSER, which transport=tcp excludes: remove one of them", text)
 	}
 	return p, nil
 }
@@ -138,6 +158,9 @@ func (p Portal) String() string {
 	}
 	if p.Transport != "" {
 		text += ",transport=" + p.Transport
+	}
+	if p.Provider != "" {
+		text += ",provider=" + p.Provider
 	}
 	if p.Redirect != "" {
 		text += ",redirect=" + p.Redirect

@@ -58,7 +58,7 @@ type Options struct {
 	Paths Paths
 	// PausedSince is iscsi.Options.Lapsed; nil if initiators have no other path.
 	PausedSince func(time.Time) bool
-	Regions     [][]byte // memory of the engine, to register for RDMA
+	Regions     [][]byte // memory of the engine, to register for RDMA; the last one is read-only
 	Registerer  prometheus.Registerer
 	Logger      *slog.Logger
 }
@@ -74,9 +74,10 @@ type Frontend struct {
 	portals   portals
 	stopping  atomic.Bool
 
-	mu       sync.RWMutex // guards what follows
-	targets  map[string]*target
-	revoking map[*revocation]bool
+	mu        sync.RWMutex // guards what follows
+	targets   map[string]*target
+	revoking  map[*revocation]bool
+	listeners []*portal.Listener
 }
 
 // New returns a frontend that does not listen yet. Close it even after an error.
@@ -100,8 +101,13 @@ func New(o Options) (*Frontend, error) {
 	if f.portals.memory, err = arena.New(int64(o.Config.ISER.Memory)); err != nil {
 		return f, fmt.Errorf("iser.memory: %w", err)
 	}
+	if o.Registerer != nil {
+		o.Registerer.MustRegister(rdmaCollector{f})
+	}
+	writable := max(len(o.Regions)-1, 0)
 	f.portals.iser, err = portal.NewISER(portal.ISEROptions{
-		Regions: o.Regions, Memory: f.portals.memory, NoCRC: o.Config.ISER.NoCRC, Registerer: o.Registerer, Logger: o.Logger,
+		Regions: o.Regions[:writable], ReadOnlyRegions: o.Regions[writable:],
+		Memory: f.portals.memory, NoCRC: o.Config.ISER.NoCRC, Registerer: o.Registerer, Logger: o.Logger,
 	})
 	return f, err
 }

@@ -1,6 +1,7 @@
 package frontend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/portal"
+	"github.com/isergate/isergate/iser/verbs"
 )
 
 // portals are the listeners of a front.
@@ -30,7 +32,7 @@ type portals struct {
 
 // Listen serves the portals. Either all of them are served, or none and an error.
 func (f *Frontend) Listen(ctx context.Context, list []config.Portal) (err error) {
-	var listeners []iscsi.Listener
+	var listeners []*portal.Listener
 	defer func() {
 		if err != nil {
 			for _, l := range listeners {
@@ -39,25 +41,16 @@ func (f *Frontend) Listen(ctx context.Context, list []config.Portal) (err error)
 		}
 	}()
 	for _, p := range list {
-		transport, err := portal.ParseTransport(p.Transport)
-		if err != nil {
-			return fmt.Errorf("portal %s: %w", p.Listen, err)
-		}
-		nl, err := listenPortal(p)
+		l, err := f.serve(&p)
 		if err != nil {
 			return err
 		}
-		l, err := portal.Serve(nl, portal.Options{
-			Transport: transport, ISER: f.portals.iser, Metrics: f.portals.metrics, Logger: f.log,
-			MaxPending: f.maxLogins, MaxPendingPerAddress: f.maxLogins / 2,
-		})
-		if err != nil {
-			_ = nl.Close()
-			return fmt.Errorf("portal %s: %w", p.Listen, err)
-		}
 		listeners = append(listeners, l)
-		f.portals.list = append(f.portals.list, api.Portal{Listen: l.Addr().String(), Advertise: p.Advertise, Transport: p.Transport, Redirect: p.Redirect})
+		f.portals.list = append(f.portals.list, api.Portal{Listen: l.Addr().String(), Advertise: p.Advertise, Transport: p.Transport, Redirect: p.Redirect, Provider: p.Provider})
 	}
+	f.mu.Lock()
+	f.listeners = listeners
+	f.mu.Unlock()
 	for i, l := range listeners {
 		f.portals.running.Go(func() {
 			group, ok := f.paths.PortalGroup(ctx)
@@ -73,8 +66,49 @@ func (f *Frontend) Listen(ctx context.Context, list []config.Portal) (err error)
 	return nil
 }
 
+var providers = map[string]portal.Provider{
+	config.ProviderAuto: portal.ProviderAuto, config.ProviderVerbs: portal.ProviderVerbs, config.ProviderIWARP: portal.ProviderIWARP,
+}
+
+// serve opens a portal. It changes p's transport if an iWARP adapter takes the port from TCP.
+func (f *Frontend) serve(p *config.Portal) (*portal.Listener, error) {
+	transport, err := portal.ParseTransport(p.Transport)
+	if err != nil {
+		return nil, fmt.Errorf("portal %s: %w", p.Listen, err)
+	}
+	nl, err := listenPortal(*p)
+	if err != nil {
+		return nil, err
+	}
+	o := portal.Options{
+		Transport: transport, Provider: providers[cmp.Or(p.Provider, config.ProviderAuto)], ISER: f.portals.iser,
+		Metrics: f.portals.metrics, Logger: f.log, MaxPending: f.maxLogins, MaxPendingPerAddress: f.maxLogins / 2,
+	}
+	var l *portal.Listener
+	if address := nl.Addr().(*net.TCPAddr); o.Provider == portal.ProviderVerbs && o.ISER != nil && o.ISER.OnIWARPAdapter(address) {
+		if p.Transport != config.TransportISER {
+			f.log.Warn("an iWARP adapter takes this portal's port: add transport=iser, and serve TCP on another port", "portal", p.Listen)
+		}
+		_ = nl.Close()
+		p.Transport = config.TransportISER
+		l, err = portal.ServeVerbs(address, o)
+	} else {
+		l, err = portal.Serve(nl, o)
+	}
+	if err != nil {
+		_ = nl.Close()
+		return nil, fmt.Errorf("portal %s: %w", p.Listen, err)
+	}
+	return l, nil
+}
+
 // listenPortal listens at the address of a portal.
 func listenPortal(p config.Portal) (net.Listener, error) {
+	if p.Provider == config.ProviderVerbs {
+		if err := verbs.Load(); err != nil {
+			return nil, fmt.Errorf("portal %s: provider=verbs: %w", p.Listen, err)
+		}
+	}
 	l, err := net.Listen("tcp", p.Listen)
 	if err == nil {
 		return l, nil

@@ -19,6 +19,7 @@ func (f *Frontend) Sessions() []api.Session {
 		session := api.Session{
 			Target: s.Target, Initiator: s.Initiator, Alias: s.Alias, ISID: fmt.Sprintf("%x", s.ISID[:]), TSIH: s.TSIH, Discovery: s.Discovery,
 			Transport: s.Transport, Started: s.Started.UTC(), Running: s.Running, Commands: s.Commands, Connections: []string{},
+			Provider: providerOf(s), Device: s.Device, Link: s.Link,
 		}
 		for _, c := range s.Connections {
 			session.Connections = append(session.Connections, c.Remote)

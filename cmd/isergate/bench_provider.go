@@ -1,0 +1,49 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"time"
+
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/iser/initiator"
+	"github.com/isergate/isergate/iser/verbs"
+)
+
+// verbsTrial bounds the login that finds out whether a target can be reached through an adapter.
+const verbsTrial = 10 * time.Second
+
+// chooseProvider decides whether an iSER benchmark uses an adapter, and records that in o and r.
+// Unless the user chose a provider or one of its options, it does if a login through one succeeds.
+func (c *cli) chooseProvider(ctx context.Context, o *initiator.Options, r *benchResult) error {
+	r.Provider = config.ProviderIWARP
+	if !o.ISER.Verbs && (o.ISER.SoftwareOnly || len(verbs.Links()) == 0) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, verbsTrial)
+	defer cancel()
+	_, link, err := verbs.Route(ctx, o.Portal)
+	if err != nil && o.ISER.Verbs {
+		return fmt.Errorf("%s: %w", r.URL, err)
+	}
+	if err == nil && !o.ISER.Verbs {
+		o.ISER.Verbs = true
+		var s *initiator.Session
+		if s, err = initiator.Dial(ctx, *o); err == nil {
+			s.Close()
+		}
+	}
+	if o.ISER.Verbs = err == nil; err != nil {
+		fmt.Fprintf(c.stderr, "Using software iWARP instead of an RDMA adapter: %v\n", err)
+		return nil
+	}
+	r.Provider, r.Device, r.Link, r.CRC = config.ProviderVerbs, link.Device, link.Type, false
+	return nil
+}
+
+// rdmaPath names a provider with its adapter, as in verbs/mlx5_0/RoCE.
+func rdmaPath(provider, device, link string) string {
+	return cmp.Or(path.Join(provider, device, link), "-")
+}

@@ -1,0 +1,87 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/iser/portal"
+	"github.com/isergate/isergate/iser/verbs"
+)
+
+// checkRDMA reports the adapters of a running gateway, or else what one would find here.
+func checkRDMA(ctx context.Context, c *config.Config) []Finding {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	if node, err := api.NewClient("unix:"+c.API.Socket, api.ClientOptions{}); err == nil {
+		defer node.Close()
+		if status, err := node.Status(ctx); err == nil {
+			return judgeServedLinks(status.RDMA, verbs.Links())
+		}
+	}
+	var memlock unix.Rlimit
+	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &memlock) // cannot fail
+	return judgeAdapters(c, verbs.Links(), verbs.Load(), memlock.Max)
+}
+
+const linkRemedy = "check the cable, the switch port and, on InfiniBand, the subnet manager"
+
+func judgeServedLinks(served []api.RDMALink, links []verbs.Link) (found []Finding) {
+	for _, l := range served {
+		f := Finding{"rdma", OK, l.String(), ""}
+		if l.Error != "" {
+			f.Result, f.Remedy = Warning, "correct this, or set provider=iwarp on the portal to do without the adapter"
+		} else if !l.Active {
+			f.Result, f.Remedy = Warning, linkRemedy
+		}
+		found = append(found, f)
+	}
+	for _, l := range links {
+		if !slices.ContainsFunc(served, func(s api.RDMALink) bool { return s.Device == l.Device && s.Port == l.Port }) {
+			found = append(found, Finding{"rdma", Skipped, fmt.Sprintf("no portal uses %s/%d (%s)", l.Device, l.Port, l.Type), ""})
+		}
+	}
+	if len(found) == 0 {
+		return []Finding{{"rdma", OK, "no RDMA adapter; iSER uses software iWARP", ""}}
+	}
+	return found
+}
+
+func judgeAdapters(c *config.Config, links []verbs.Link, loadErr error, memlock uint64) (found []Finding) {
+	wanted, severity := false, Warning
+	for _, p := range c.Portals {
+		if p.Provider == config.ProviderVerbs {
+			wanted, severity = true, Failed
+		} else if len(links) > 0 && p.Provider != config.ProviderIWARP && p.Transport != config.TransportTCP && !p.Loopback() {
+			wanted = true
+		}
+	}
+	switch {
+	case !wanted:
+		return judgeServedLinks(nil, links)
+	case loadErr != nil:
+		return []Finding{{"rdma", severity, "RDMA adapters cannot be used", loadErr.Error()}}
+	case len(links) == 0:
+		return []Finding{{"rdma", Failed, "a portal has provider=verbs, but there is no RDMA adapter", `load the adapter's driver, and check "rdma link"`}}
+	}
+	for _, l := range links {
+		name := fmt.Sprintf("%s/%d (verbs, %s)", l.Device, l.Port, l.Type)
+		if l.Active {
+			found = append(found, Finding{"rdma", OK, name + ": up, " + l.Rate, ""})
+		} else {
+			found = append(found, Finding{"rdma", Warning, name + ": link down", linkRemedy})
+		}
+	}
+	// The engine's regions are its write buffers, a quarter as much for reads, and 1 MiB of zeros.
+	need := portal.MemlockNeeded(uint64(c.ISER.Memory+c.Cache.Arena+c.Cache.Arena/4+units.MiB), links)
+	if memlock < need {
+		low := verbs.MemlockError{Limit: memlock, Needed: need}
+		found = append(found, Finding{"memlock", Warning, "this shell cannot lock enough memory for RDMA; the packaged service has no limit", low.Error()})
+	}
+	return found
+}
