@@ -31,6 +31,13 @@ rnic() {
 	rdma link add siw0 type siw netdev eth0
 }
 
+# soft_rdma TYPE [NAME [INTERFACE]]: adds a device of TYPE rxe (RoCE) or siw (iWARP) that programs
+# can use too. They need the package ibverbs-providers.
+soft_rdma() {
+	modprobe -a crc32_generic rdma_ucm ib_uverbs "${1/rxe/rdma_rxe}"
+	rdma link add "${2:-${1}0}" type "$1" netdev "${3:-eth0}"
+}
+
 # ---- the initiator
 
 # initiator: starts open-iscsi's daemon.

@@ -1,0 +1,109 @@
+package e2e
+
+import (
+	_ "embed"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/iser/lab"
+	"github.com/isergate/isergate/iser/lab/labtest"
+)
+
+//go:embed testdata/verbs.sh
+var verbsSteps string
+
+// verbsGuest boots a guest that has rdma-core and a build of the gateway with verbs.
+func verbsGuest(t testing.TB, packages ...string) *labtest.Guest {
+	g := labtest.Boot(t, lab.Options{MemoryMiB: 3072, Packages: append(packages, "ibverbs-providers")})
+	installVerbs(t, g, "isergate", "cmd/isergate", "build")
+	return g
+}
+
+func installVerbs(t testing.TB, g *labtest.Guest, name, pkg string, command ...string) {
+	program := filepath.Join(t.TempDir(), name)
+	build := exec.Command("go", append(command, "-tags=verbs", "-ldflags=-s -w", "-o", program, repoRoot+"/"+pkg)...)
+	build.Env = append(os.Environ(), "CGO_ENABLED=1")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %v (.ci/install installs the headers)\n%s", build, err, out)
+	}
+	g.Upload(program, "/usr/bin/"+name)
+	g.Run("chmod +x /usr/bin/" + name)
+}
+
+func runVerbs(t testing.TB, g *labtest.Guest, kind, script string) string {
+	t.Helper()
+	out, err := g.On(t).Try("kind=" + kind + "\n" + verbsSteps + script)
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return out
+}
+
+// TestLinuxVerbs runs the kernel's iSER initiator against the verbs provider, on soft-RoCE and
+// soft-iWARP.
+func TestLinuxVerbs(t *testing.T) {
+	t.Parallel()
+	kinds, steps := []string{"rxe"}, []string{"start", "sizes 128", "logout", "stop"}
+	if long() {
+		kinds = append(kinds, "siw")
+		steps = []string{
+			"start", "suite", "sizes", "ext4", "reset", "abort", "kill", "removal", "logout", "logins",
+			"chap", "bench", "ipv6", "second_device", "memlock", "stop",
+		}
+	}
+	for _, kind := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			g := verbsGuest(t)
+			if long() {
+				installVerbs(t, g, "verbs.test", "iser/verbs", "test", "-c", "-vet=off")
+			}
+			for _, step := range steps {
+				if !t.Run(step, func(t *testing.T) { t.Log(runVerbs(t, g, kind, "step_"+step)) }) {
+					return
+				}
+			}
+		})
+	}
+}
+
+func TestVerbsInTheStaticBuild(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "data")
+	r := execute(t, nil, binary, "serve", "--data-dir", dir, "--portal", "127.0.0.1:0,provider=verbs")
+	mentions(t, r.stderr, "amd64 deb or rpm", "make build-verbs")
+	if _, err := os.Stat(dir); r.code == exitOK || err == nil {
+		t.Errorf("exit code %d; data directory: %v", r.code, err)
+	}
+}
+
+// BenchmarkVerbs compares the gateway with tgt and LIO on soft-RoCE in an emulated guest, with
+// 4 KiB commands at depth 32. Each iteration is one round of all three; it reports medians.
+func BenchmarkVerbs(b *testing.B) {
+	g := verbsGuest(b, "tgt")
+	runVerbs(b, g, "rxe", "step_start; peers")
+	for _, pattern := range []string{"randread", "randwrite"} {
+		b.Run(pattern, func(b *testing.B) {
+			rounds := map[string][]float64{}
+			for b.Loop() {
+				var ours, tgt, lio, calls, allocs float64
+				out := runVerbs(b, g, "rxe", "measure "+pattern)
+				if _, err := fmt.Sscan(out, &ours, &tgt, &lio, &calls, &allocs); err != nil {
+					b.Fatalf("%q: %v", out, err)
+				}
+				b.Log(strings.TrimSpace(out))
+				for unit, v := range map[string]float64{"IOPS": ours, "tgt-IOPS": tgt, "LIO-IOPS": lio, "of-tgt": ours / tgt, "cgo/command": calls, "allocs/command": allocs} {
+					rounds[unit] = append(rounds[unit], v)
+				}
+			}
+			for unit, values := range rounds {
+				slices.Sort(values)
+				b.ReportMetric(values[len(values)/2], unit)
+			}
+		})
+	}
+}
