@@ -89,6 +89,7 @@ func chaosRun(t *testing.T, seed uint64, count *tally) {
 		c.vs = append(c.vs, &chaosVolume{history: &history{cfg: cfg, count: count}, level: Local, ops: semaphore.NewWeighted(64)})
 	}
 	for life := range 2 + rng.IntN(4) {
+		c.w.collects = collectsIn(seed, life)
 		c.life(rng, life == 0)
 		if t.Failed() {
 			return
@@ -100,6 +101,7 @@ func chaosRun(t *testing.T, seed uint64, count *tally) {
 			hs = append(hs, h.history)
 		}
 	}
+	c.w.collects = collectsIn(seed, 1)
 	restoreAll(t, c.w, hs)
 }
 
@@ -143,7 +145,7 @@ func (b impatient) Delete(ctx context.Context, keys ...string) error {
 // bucket returns the world's bucket with some faults.
 func (c *chaos) bucket(w *world, rng *rand.Rand) objectstore.Bucket {
 	f := faulty.Wrap(gateBucket{w.bucket, w})
-	ops := []objectstore.Op{"", objectstore.OpPut, objectstore.OpPut, objectstore.OpGetRange, objectstore.OpList}
+	ops := []objectstore.Op{"", objectstore.OpPut, objectstore.OpPut, objectstore.OpGetRange, objectstore.OpList, objectstore.OpDelete}
 	errs := []error{nil, objectstore.ErrTransient, objectstore.ErrUnknown, objectstore.ErrDenied}
 	for range rng.IntN(6) {
 		fault := faulty.Fault{
@@ -267,6 +269,7 @@ func (c *chaos) life(rng *rand.Rand, first bool) {
 		second = c.takeOver(rng)
 	}
 	wg.Wait()
+	c.count.collected(e)
 	c.noMap.Store(false)
 	c.count.fault([]string{"power cut after a clean stop", "power cut", "journal device fails, then power cut", "taken over while it goes on"}[end], 1)
 	for kind, of := range c.injected {
@@ -323,7 +326,7 @@ func (c *chaos) begin(h *chaosVolume, first bool) {
 	s := h.v.Status()
 	loss := LSN(0)
 	for _, w := range h.writes {
-		if w.acked == Memory && w.lsn > s.Watermarks.Acked.LSN {
+		if w.acked == Memory && w.lsn > h.v.destage.began {
 			loss = w.lsn
 		}
 	}
@@ -359,7 +362,7 @@ func (c *chaos) restore(h *chaosVolume) {
 		}
 		switch {
 		case err == nil:
-			if lsn := v.object.get().LSN; lsn < h.claimed || lsn < h.atObject {
+			if lsn := v.destage.began; lsn < h.claimed || lsn < h.atObject {
 				h.count.violated(t, aboveLevel, "volume %s was restored at LSN %d, %d was reported at object", h.cfg.Name, lsn, max(h.claimed, h.atObject))
 			}
 			if err := h.compare(t, v, Object); err != nil {
@@ -602,7 +605,7 @@ func (c *chaos) takeOver(rng *rand.Rand) *takenOver {
 	t := c.t
 	time.Sleep(time.Duration(rng.IntN(50)) * time.Millisecond) // fake
 	n := &takenOver{w: newWorld()}
-	n.w.bucket = c.w.bucket
+	n.w.bucket, n.w.collects = c.w.bucket, c.w.collects
 	n.e = c.open(n.w)
 	for _, h := range c.vs {
 		h.mu.Lock()
@@ -633,7 +636,7 @@ func (n *takenOver) check(c *chaos) *world {
 			h.forgotten = true
 			continue
 		}
-		lsn := v.object.get().LSN
+		lsn := v.destage.began
 		if h.claimed > lsn || h.atObject > lsn {
 			h.count.violated(t, aboveLevel, "volume %s: the fenced owner reported LSN %d, and acknowledged %d, at object; the new one has %d", h.cfg.Name, h.claimed, h.atObject, lsn)
 		}

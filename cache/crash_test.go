@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // TestCrash cuts the power at random moments, several times over, and compares what is
@@ -106,6 +107,10 @@ func (h *history) check(t *testing.T, v *Volume, survives Level) {
 func (h *history) compare(t *testing.T, v *Volume, survives Level) error {
 	t.Helper()
 	lsn := max(v.acked.get().LSN, v.local.get().LSN)
+	collects := v.e.FormatLevel() >= volumelog.Format3 // and takes LSNs that the history lacks
+	if collects && survives > Memory {
+		lsn = v.destage.began // it may have reused those of lost writes already
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var top LSN
@@ -117,7 +122,7 @@ func (h *history) compare(t *testing.T, v *Volume, survives Level) error {
 			top = max(top, w.lsn)
 		}
 	}
-	if top != lsn {
+	if top != lsn && !collects {
 		h.count.violated(t, noPrefix, "volume %s ends at LSN %d, which nobody wrote; the history has %d", h.cfg.Name, lsn, top)
 	}
 	size := h.sizeAt(lsn)
@@ -251,6 +256,17 @@ func (h *history) finish(ctx context.Context, w *histWrite, o *op, due Level, ls
 	return nil
 }
 
+// collectsIn reports whether a life of a campaign collects garbage. Of four seeds, one stays at
+// format level 2, and one is upgraded after its first life.
+func collectsIn(seed uint64, life int) bool { return seed%4 > 1 || seed%4 == 1 && life > 0 }
+
+func (c *tally) collected(e *Engine) {
+	for _, v := range e.all() {
+		c.fault("KiB relocated by collection", int(v.BucketUsage().RelocatedBytes>>10))
+		c.fault("KiB deleted by collection", int(v.BucketUsage().DeletedBytes>>10))
+	}
+}
+
 func crashRun(t *testing.T, seed uint64, count *tally) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	w := newWorld()
@@ -265,11 +281,13 @@ func crashRun(t *testing.T, seed uint64, count *tally) {
 		hs = append(hs, &history{cfg: cfg, count: count})
 	}
 	for life := range 2 + rng.IntN(3) {
+		w.collects = collectsIn(seed, life)
 		w = oneLife(t, w, hs, rng, life == 0, count)
 		if t.Failed() {
 			return
 		}
 	}
+	w.collects = collectsIn(seed, 1)
 	restoreAll(t, w, hs)
 }
 
@@ -351,6 +369,7 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		}
 	}
 	wg.Wait()
+	count.collected(e)
 	if clean {
 		for i, h := range hs {
 			h.check(t, vs[i], Memory)
@@ -374,7 +393,7 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 // restoreAll restores every volume from the bucket into a new, empty node.
 func restoreAll(t *testing.T, w *world, hs []*history) {
 	fresh := newWorld()
-	fresh.bucket = w.bucket
+	fresh.bucket, fresh.collects = w.bucket, w.collects
 	e := fresh.open(t)
 	defer e.Close(t.Context())
 	for _, h := range hs {

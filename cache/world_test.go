@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // world is everything outside of the engine that a power cut leaves behind: a disk, a key-value store and a
@@ -26,6 +27,8 @@ type world struct {
 	disk   *vfs.Mem
 	store  *homemap.Mem
 	bucket *objectstore.Mem
+
+	collects bool // engines collect garbage all the time, without a grace period
 
 	gate  sync.RWMutex // held for reading by each operation, so that a crash falls between operations
 	dead  bool         // guarded by gate
@@ -122,6 +125,9 @@ func (w *world) options(t *testing.T) Options {
 		MaxObjectBytes: 64 << 10, MaxObjectAge: time.Millisecond, DestageParallel: 3, CheckpointObjects: 5,
 		UnmetAfter: 5 * time.Second, CommandWait: 10 * time.Second,
 		Logger: slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: level})),
+	}
+	if w.collects {
+		o.FormatLevel, o.Collection = volumelog.Format3, CollectionOptions{Grace: NoGrace, Idle: time.Millisecond, MinBytes: 1}
 	}
 	if time.Now().Year() > 2000 { // not the fake time of synctest: the machine may be slow, or stand still for a while
 		o.UnmetAfter, o.CommandWait = time.Minute, 2*time.Minute
