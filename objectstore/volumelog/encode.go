@@ -146,3 +146,7 @@ func Rebuild(h *Header, payload []byte, keys *Keys) ([]byte, error) {
 	}
 	return nil, fmt.Errorf("%w: object %v was compressed by another version", ErrUnsupported, h.Position())
 }
+
+// EncodedCapacity returns the size of the second buffer, which a Builder keeps once it has
+// compressed or encrypted an object.
+func (b *Builder) EncodedCapacity() int { return cap(b.encoded) }

@@ -11,12 +11,7 @@ import (
 
 // CollectCheckpoints deletes all but the newest two checkpoints of the volume, and the older parts
 // that neither they nor a snapshot's manifest refer to. It returns the number of objects deleted.
-func (w *Writer) CollectCheckpoints(ctx context.Context) (int, error) {
-	return w.CollectCheckpointsExcept(ctx)
-}
-
-// CollectCheckpointsExcept is CollectCheckpoints that also retains the checkpoints at keep.
-func (w *Writer) CollectCheckpointsExcept(ctx context.Context, keep ...Position) (deleted int, err error) {
+func (w *Writer) CollectCheckpoints(ctx context.Context) (deleted int, err error) {
 	b := steady(w.b)
 	all, err := listCheckpoints(ctx, b, w.id, Position{})
 	all = slices.DeleteFunc(all, func(p Position) bool { return p.Epoch > w.epoch })
@@ -26,14 +21,14 @@ func (w *Writer) CollectCheckpointsExcept(ctx context.Context, keep ...Position)
 	older := all[len(all)-2]
 	var retained, obsolete []string
 	for _, p := range all {
-		if p.Before(older) && !slices.Contains(keep, p) {
+		if p.Before(older) {
 			obsolete = append(obsolete, checkpointKey(w.id, p))
 		} else {
 			retained = append(retained, checkpointKey(w.id, p))
 		}
 	}
 	var needed map[string]bool
-	if w.Format() >= Format3 || len(retained) > 2 {
+	if w.Format() >= Format3 {
 		if needed, err = w.neededParts(ctx, retained); err != nil {
 			return 0, err
 		}

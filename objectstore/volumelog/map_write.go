@@ -22,7 +22,9 @@ const (
 
 // MapOptions configures WriteMap.
 type MapOptions struct {
-	// Base offers its parts for reuse. It must stay retained until WriteMap returns.
+	// Base offers its parts for reuse. It must stay retained until WriteMap returns. A
+	// checkpoint qualifies only if it is this writer's latest attempt: a former owner may still
+	// delete the parts of its own.
 	Base *Manifest
 	// Snapshot, if set, stores the manifest as that snapshot's instead of as a checkpoint.
 	Snapshot  uuid.UUID
