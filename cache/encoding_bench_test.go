@@ -157,14 +157,14 @@ func runtimeMemory() int64 {
 }
 
 // BenchmarkRestoreLargeMap measures the time until a restored volume is served, and the peak heap
-// beside the bucket's, under a heap limit of 512 MiB.
+// beside the bucket's, under a heap limit of 384 MiB, which is less than the default.
 func BenchmarkRestoreLargeMap(b *testing.B) {
 	run := func(name string, extents uint64) {
 		b.Run(name, func(b *testing.B) {
 			bucket, m := scatteredVolume(b, extents)
 			debug.FreeOSMemory()
 			base, peak := runtimeMemory(), int64(0)
-			defer debug.SetMemoryLimit(debug.SetMemoryLimit(base + 512<<20))
+			defer debug.SetMemoryLimit(debug.SetMemoryLimit(base + 384<<20))
 			for b.Loop() {
 				b.StopTimer()
 				e, err := Open(b.Context(), Options{

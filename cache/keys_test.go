@@ -78,3 +78,35 @@ func TestRestoreAfterKeyRotation(t *testing.T) {
 		r.read(0, 1<<20)
 	})
 }
+
+func TestReplicaUnwrapsBeforeFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner := newTierRig(t, 1<<20, withFormat3(testRing()))
+		h := owner.upload(0, markedData(4096))
+		node := &tierRig{t: t, w: newWorld(), tune: withFormat3(testRing())}
+		node.open()
+		defer closeEngine(t, node.e)
+		replica, err := node.e.newVolume(owner.config(1, 1<<20))
+		succeed(t, err)
+		succeed(t, replica.openHome())
+		_, err = replica.approach(t.Context(), LSN(h.LastLSN))
+		if err != nil || !replica.keys.Loaded() {
+			t.Fatalf("no key after following an object: %v", err)
+		}
+
+		// As after a restart without the master key, with no new object to follow.
+		ring := node.e.opt.MasterKeys
+		ring.Set()
+		replica.keys = volumelog.NewKeys(replica.id, ring, true)
+		go replica.follow(replica.ctx)
+		synctest.Wait()
+		if !replica.Encoding().Locked {
+			t.Error("the missing key is not reported")
+		}
+		ring.Set(volumelog.MasterKey{1})
+		time.Sleep(time.Second)
+		if replica.Encoding().Locked || !replica.keys.Loaded() {
+			t.Error("the key is not unwrapped")
+		}
+	})
+}

@@ -134,18 +134,20 @@ const mostBuilding = 8
 // builder makes objects, one after the other.
 type builder struct {
 	volumelog.Builder
-	pieces []journal.Piece // what the journal has to be read for
-	into   [][]byte        // and where to
+	pieces  []journal.Piece // what the journal has to be read for
+	into    [][]byte        // and where to
+	doubled bool            // its second buffer holds a slot
 }
 
 // builders bounds the memory of objects that are being built or sent to one bucket, on all
 // volumes together, and reuses it: the builder that was used last is the next, because its memory may still be in the processor's cache,
 // and because no more are made than are in use at once.
 type builders struct {
-	slots chan struct{} // one element per builder that is in use
+	slots chan struct{} // one element per builder that is in use, and one per doubled builder
 
-	mu   sync.Mutex // guards idle
-	idle []*builder
+	mu      sync.Mutex // guards what follows
+	idle    []*builder
+	doubled int
 }
 
 func newBuilders(n int) builders { return builders{slots: make(chan struct{}, n)} }
@@ -167,9 +169,20 @@ func (c *builders) take(ctx context.Context) (*builder, error) {
 	return b, nil
 }
 
+// give returns a builder. One that has grown a large buffer for compression or encryption leaves its
+// slot taken for good, so that fewer builders share the same memory.
 func (c *builders) give(b *builder) {
 	c.mu.Lock()
-	c.idle = append(c.idle, b)
-	c.mu.Unlock()
+	defer c.mu.Unlock()
+	switch {
+	case b.doubled || b.EncodedCapacity() < 1<<20:
+		c.idle = append(c.idle, b)
+	case c.doubled < cap(c.slots)/2:
+		if i := slices.IndexFunc(c.idle, func(b *builder) bool { return !b.doubled }); i >= 0 {
+			c.idle = slices.Delete(c.idle, i, i+1)
+		}
+		b.doubled, c.doubled, c.idle = true, c.doubled+1, append(c.idle, b)
+		return
+	}
 	<-c.slots
 }

@@ -30,8 +30,9 @@ func (l *Loader) Add(e extent.Extent) error {
 		return fmt.Errorf("%w: sector %d is loaded after %d", extent.ErrInvalid, e.Start, l.end)
 	}
 	l.end = e.End()
-	if e.Kind == extent.Data {
-		return l.addToPages(e)
+	if (l.end-1)>>extent.PageShift == l.num {
+		l.page.Insert(e)
+		return nil
 	}
 	head, coarse, tail := extent.Split(e, extent.MinCoarse)
 	if coarse.Sectors > 0 {
