@@ -226,7 +226,7 @@ func (v *Volume) destageLoop(ctx context.Context) {
 	defer d.changes() // for awaitDestage
 	var flying sync.WaitGroup
 	defer flying.Wait()
-	defer background(ctx, v.watchDamage, v.writeCheckpoints, v.collectGarbage)()
+	defer background(ctx, v.watchDamage, v.writeCheckpoints, v.collectGarbage, v.scrub)()
 	slots := make(chan struct{}, v.e.opt.DestageParallel)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()

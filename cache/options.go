@@ -40,6 +40,7 @@ type Options struct {
 	CheckpointObjects int           // objects between two checkpoints in the bucket, more if the map is large; default 256
 
 	Collection CollectionOptions
+	Scrub      ScrubOptions
 
 	// FormatLevel is the object format to write: 2, the default, or 3. See Engine.RaiseFormatLevel.
 	FormatLevel int

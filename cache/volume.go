@@ -70,6 +70,7 @@ type Volume struct {
 
 	snaps      snapshots
 	damage     damage
+	scrubbed   atomic.Pointer[time.Time]
 	collection collection
 	destage    destager
 	segs       segments

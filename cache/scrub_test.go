@@ -1,0 +1,65 @@
+package cache
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// openScrubbed opens an engine that scrubs every minute, and reads all data in three passes.
+func (w *world) openScrubbed(t *testing.T, change func(*Options)) *Engine {
+	o := w.options(t)
+	o.FormatLevel, o.Collection.Manual = volumelog.Format3, true
+	o.Scrub = ScrubOptions{Interval: time.Minute, ReadPeriod: 3 * time.Minute}
+	if change != nil {
+		change(&o)
+	}
+	e, err := Open(t.Context(), o)
+	succeed(t, err)
+	return e
+}
+
+func TestScrubFindsDamage(t *testing.T) {
+	for how, passes := range map[string]time.Duration{"missing": 1, "corrupt": 3, "short": 3} {
+		t.Run(how, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := threeObjects(t)
+				e := w.openScrubbed(t, nil)
+				defer closeEngine(t, e)
+				v, err := e.Volume(t.Context(), w.config("a", 1))
+				succeed(t, err)
+				time.Sleep(3 * time.Minute)
+				wantNoDamage(t, v)
+				w.breakObject(t, w.dataKey(2), how)
+				time.Sleep(passes*time.Minute + time.Second)
+				wantDamage(t, v, w.dataKey(2))
+				wantUnreadable(t, v, 1) // nothing was cached, and no zeros were made up
+			})
+		})
+	}
+}
+
+func TestScrubRepairsFromMemory(t *testing.T) {
+	for _, lost := range []string{"log/0000000000000001/0000000000000002", "keys/0000000000000001"} {
+		synctest.Test(t, func(t *testing.T) {
+			w, ring := newWorld(), volumelog.NewKeyRing(volumelog.MasterKey{1})
+			e := w.openScrubbed(t, func(o *Options) { o.MasterKeys = ring })
+			defer closeEngine(t, e)
+			config := w.config("a", 1)
+			config.Encrypt = true
+			v := create(t, e, config)
+			for i := range byte(3) {
+				putObject(t, v, int64(i), i+1)
+			}
+			w.breakObject(t, "volumes/"+config.ID.String()+"/"+lost, "missing")
+			time.Sleep(time.Minute + time.Second)
+			wantNoDamage(t, v)
+			found, err := volumelog.ListWith(t.Context(), w.bucket, true, ring)
+			if err != nil || found[0].Err != nil || len(found[0].Damaged) > 0 || !found[0].Authenticated || v.Scrubbed().IsZero() {
+				t.Errorf("without %s: %+v, %v", lost, found, err)
+			}
+		})
+	}
+}
