@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"context"
 	"path/filepath"
 	"time"
 
@@ -10,6 +11,8 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/objectstore"
 )
 
 func (n *Node) engineOptions() cache.Options {
@@ -21,9 +24,24 @@ func (n *Node) engineOptions() cache.Options {
 		DirtyBudget: int64(c.DirtyBudget), MaxObjectBytes: int64(c.Object), MaxObjectAge: c.ObjectAge,
 		DestageParallel: c.DestageParallel, DestageRate: n.destageRate, UnmetAfter: c.UnmetAfter, CommandWait: c.CommandWait,
 		BucketRequests: n.cfg.Bucket.Requests, OnServing: func(id uuid.UUID) { n.volumes.Load().OnServing(id) },
-		FormatLevel: int(n.catalog.State().Level), MasterKeys: &n.keys,
-		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
+		FormatLevel: int(n.catalog.State().Level), MasterKeys: &n.keys, Scrub: scrubOptions(n.cfg.Scrub),
+		Collection: cache.CollectionOptions{Manual: n.cfg.GC.Manual, Grace: n.cfg.GC.Grace, Retention: n.retention},
+		Events:     n.onEvent, Registerer: n.registry, Logger: n.log,
 	}
+}
+
+func scrubOptions(c config.Scrub) (o cache.ScrubOptions) {
+	if !c.Disabled {
+		o.Interval = c.Interval
+	}
+	if !c.NoReads {
+		o.ReadPeriod = c.ReadPeriod
+	}
+	return o
+}
+
+func (n *Node) retention(ctx context.Context, b objectstore.Bucket) cache.Retention {
+	return n.buckets.Retention(ctx, b.URL(), n.cfg.GC)
 }
 
 // destageRate is what the schedule says now, in bytes per second; 0 is no limit.

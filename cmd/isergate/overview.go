@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -124,7 +125,7 @@ func (c *cli) follow(ctx context.Context, node *api.Client, kind, volume string)
 		text := "running"
 		for _, op := range all.Items {
 			if op.Kind == kind && op.State == "running" && (op.Volume == volume || op.VolumeUUID == volume) {
-				text = progressOf(op)
+				text = strings.TrimPrefix(op.Phase+", "+progressOf(op), ", ")
 			}
 		}
 		if passed := time.Since(began).Truncate(5 * time.Second); passed > 0 {

@@ -31,10 +31,30 @@ stays online. The exit code is 1 if there is damage whose loss has not been acce
 				fmt.Fprintf(w, "Checked %s: %d damaged.\n", units.Count(int64(result.Objects), "object"), len(result.Damaged))
 			})
 			if err == nil && slices.ContainsFunc(result.Damaged, func(o api.DamagedObject) bool { return !o.Accepted }) {
-				err = fmt.Errorf("bucket damaged: put the objects back, or read and rewrite the listed ranges from an initiator, "+
-					"which saves what is still in the read cache; only then run \"isergate volume accept-loss %s\"", args[0])
+				err = fmt.Errorf("bucket damaged: put the objects back, or run \"isergate volume repair %s\", "+
+					"which saves what is still in the read cache; only then run \"isergate volume accept-loss %[1]s\"", args[0])
 			}
 			return err
+		}),
+	}
+}
+
+func (c *cli) volumeRepair() *cobra.Command {
+	return &cobra.Command{
+		Use: "repair NAME", Short: "Rewrite a volume's damaged objects from the read cache", Args: cobra.ExactArgs(1),
+		Long: `Upload the live data of the objects known to be damaged again, from the owner's read cache and from
+their intact parts. The scrub does this too. The exit code is 1 if damage remains.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			stop := c.follow(ctx, node, "repair", args[0])
+			v, err := node.RepairVolume(ctx, args[0])
+			stop()
+			if err != nil {
+				return err
+			}
+			if v.BucketDamage != "" {
+				return fmt.Errorf("not all data was in the cache: %s: see \"isergate volume verify %s\"", v.BucketDamage, v.Name)
+			}
+			return c.done("Volume %s has no known damage.", v.Name)
 		}),
 	}
 }

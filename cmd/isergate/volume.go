@@ -16,7 +16,7 @@ import (
 
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
-		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeVerify(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport())
+		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport())
 }
 
 // policyFlags are the flags of a persistence policy.
@@ -201,7 +201,8 @@ func printVolume(w io.Writer, v api.Volume) {
 	if v.DestageFailing != nil {
 		row(w, "Destage error", "since "+when(v.DestageFailing))
 	}
-	row(w, "In the bucket", fmt.Sprintf("%s, %s", size(v.ObjectBytes), v.Bucket))
+	row(w, "Bucket", v.Bucket)
+	printStorage(w, v.Storage)
 	if v.LastObjectError != "" && !strings.Contains(v.Reason, v.LastObjectError) {
 		row(w, "Last bucket error", v.LastObjectError)
 	}

@@ -116,11 +116,12 @@ type Capacity struct {
 // Operation is the progress of long-running work. It stays listed for a minute after it ends.
 type Operation struct {
 	ID         string     `json:"id"`
-	Kind       string     `json:"kind"` // restore, prefetch, drain, node_drain or verify
+	Kind       string     `json:"kind"` // collection, restore, prefetch, drain, node_drain or verify
 	Node       string     `json:"node"`
 	Volume     string     `json:"volume,omitempty"`
 	VolumeUUID string     `json:"volume_uuid,omitempty"`
-	State      string     `json:"state"` // running, done or failed
+	State      string     `json:"state"`           // running, done or failed
+	Phase      string     `json:"phase,omitempty"` // Done and Total then describe this phase
 	Done       int64      `json:"done"`
 	Total      int64      `json:"total"` // 0: unknown
 	Unit       string     `json:"unit"`  // bytes or volumes

@@ -36,7 +36,9 @@ func table() []endpoint {
 		route("POST /v1/volumes/{name}/prefetch", "startPrefetch", RoleOperator, "Load a volume into the read cache", named(CacheService.StartPrefetch), atOwner),
 		route("DELETE /v1/volumes/{name}/prefetch", "cancelPrefetch", RoleOperator, "Cancel a prefetch", named(CacheService.CancelPrefetch), atOwner),
 		route("POST /v1/volumes/{name}/check-pin", "checkPin", RoleOperator, "Check for room to pin a volume", doNamedBody(CacheService.CheckPin), betweenNodes),
+		route("POST /v1/volumes/{name}/gc", "collectVolume", RoleOperator, "Collect a volume's garbage now", namedBody(Collector.CollectVolume), atOwner),
 		route("POST /v1/volumes/{name}/verify", "verifyVolume", RoleOperator, "Check a volume's objects", named(Verifier.VerifyVolume), atOwner),
+		route("POST /v1/volumes/{name}/repair", "repairVolume", RoleOperator, "Repair known damage from the read cache", named(Collector.RepairVolume), atOwner),
 		route("POST /v1/volumes/{name}/accept-loss", "acceptLoss", RoleOperator, "Stop reporting known damage", named(Verifier.AcceptLoss), atOwner),
 
 		route("PUT /v1/volumes/{name}/image?"+importQuery(), "importImage", RoleOperator, "Create a volume from a disk image", bind(importImage), binaryBody),

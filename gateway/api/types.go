@@ -210,6 +210,7 @@ type Volume struct {
 	Reservations *Reservations  `json:"reservations,omitempty"`
 	Cache        VolumeCache    `json:"cache,omitzero"`
 	Encoding     VolumeEncoding `json:"encoding"`
+	Storage      VolumeStorage  `json:"storage"`
 	// NAA is the identifier in VPD page 83h: 32 hexadecimal digits, as in /dev/disk/by-id/wwn-0x...
 	NAA    string `json:"naa"`
 	Labels Labels `json:"labels,omitempty"`

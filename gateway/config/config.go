@@ -56,6 +56,8 @@ type Config struct {
 
 	Dashboard  Dashboard  `yaml:"dashboard"`
 	Encryption Encryption `yaml:"encryption"`
+	GC         GC         `yaml:"gc"`
+	Scrub      Scrub      `yaml:"scrub"`
 
 	warnings []string `yaml:"-"`
 }
@@ -396,6 +398,7 @@ func (c *Config) Complete() (faults []Fault) {
 	}
 	c.Destage.complete(fault)
 	c.ISCSI.complete(fault)
+	c.completeCollection(fault)
 	return faults
 }
 

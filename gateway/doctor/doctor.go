@@ -38,7 +38,11 @@ const Timeout = 15 * time.Second
 func Run(ctx context.Context, c *config.Config) []Finding {
 	gateway := checkGateway(ctx, c.API.Socket)
 	bucket, skew := checkBucket(ctx, c.Bucket)
-	return slices.Concat(checkLimits(c), checkRDMA(ctx, c), checkDisks(ctx, c), []Finding{bucket, checkClock(clockSynchronized(), skew)}, checkKeys(ctx, c.Encryption), gateway)
+	store := []Finding{bucket}
+	if bucket.Result != Failed {
+		store = append(store, checkRetention(ctx, c.Bucket)...)
+	}
+	return slices.Concat(checkLimits(c), checkRDMA(ctx, c), checkDisks(ctx, c), store, []Finding{checkClock(clockSynchronized(), skew)}, checkKeys(ctx, c.Encryption), gateway)
 }
 
 func checkGateway(ctx context.Context, socket string) []Finding {

@@ -65,6 +65,9 @@ func (a collector) Describe(out chan<- *prometheus.Desc) {
 	} {
 		out <- d
 	}
+	for _, d := range storageDescs {
+		out <- d
+	}
 }
 
 // Collect implements prometheus.Collector.
@@ -134,6 +137,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 		if engine := v.Engine(); engine != nil && v.Entry().Pinned {
 			gauge(descPinned, boolean(engine.CacheStatus().Pinned && s.Cache.PinError == ""), s.Name)
 		}
+		collectStorage(out, s.Name, &s.Storage, v.Copy.Assigned())
 		gauge(descEpoch, float64(s.Epoch), s.Name)
 		gauge(descGeneration, float64(s.Generation), s.Name)
 	}

@@ -30,7 +30,21 @@ type operation struct {
 
 // start lists an operation until a while after finish is called.
 func (o *operations) start(what api.Operation, done func() int64) (finish func(error)) {
-	op := &operation{what, done}
+	return o.track(&operation{what, done})
+}
+
+// startPhased starts an operation that reports its own progress, which restarts with each phase.
+func (o *operations) startPhased(kind string, v *catalog.Volume) (report func(phase string, done, total int64), finish func(error)) {
+	op := &operation{Operation: api.Operation{Kind: kind, Volume: v.Name, VolumeUUID: v.ID.String()}}
+	op.done = func() int64 { return op.Done }
+	return func(phase string, done, total int64) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		op.Phase, op.Done, op.Total = phase, done, total
+	}, o.track(op)
+}
+
+func (o *operations) track(op *operation) (finish func(error)) {
 	op.ID, op.State, op.Unit, op.Started = uuid.NewString(), "running", "bytes", new(time.Now().UTC())
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -38,7 +52,7 @@ func (o *operations) start(what api.Operation, done func() int64) (finish func(e
 	return func(err error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		op.Done, op.Finished = done(), new(time.Now().UTC())
+		op.Phase, op.Done, op.Finished = "", op.done(), new(time.Now().UTC())
 		if err != nil {
 			op.State, op.Error = "failed", err.Error()
 		} else {

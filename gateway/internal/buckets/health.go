@@ -70,6 +70,7 @@ func (h *bucketHealth) note(op objectstore.Op, err error) error {
 	at := time.Now()
 	switch {
 	case err == nil, errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrExists), errors.Is(err, objectstore.ErrArchived),
+		errors.Is(err, objectstore.ErrDenied) && op == objectstore.OpDelete, // a locked object; collection reports it
 		errors.Is(err, objectstore.ErrTooLarge) && op != objectstore.OpPut:
 		for of, t := range h.by {
 			if of == op || !refused(t.err) || at.Sub(t.last) > t.stands() {

@@ -48,6 +48,7 @@ type attachment struct {
 	singleWriter bool               // it is used without them
 	health       bucketHealth
 	outage       outage
+	retention    retention
 	err          error
 }
 

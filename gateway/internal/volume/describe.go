@@ -65,7 +65,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.Limits, out.ThrottledSeconds = APILimits(entry.Limits), v.Unit.Throttled().Seconds()
 	out.NAA, out.Labels = NAA(entry), maps.Clone(state.Labels[v.ID])
 	out.Cache = v.describeCache(entry)
-	out.Encoding = v.describeEncoding(entry)
+	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
 	v.Copy.Describe(&out)
 	for _, m := range state.MappedAt(v.ID) {
 		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN, ReadOnly: state.Target(m.Target).LUN(m.LUN).ReadOnly})

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"os"
 	"testing"
 
 	"github.com/isergate/isergate/iser/initiator/oracle"
@@ -10,12 +9,10 @@ import (
 
 // A cluster of the released program is upgraded node by node under load. In each mix of versions,
 // every node takes a turn at leading, changing the configuration and being killed. No operation may
-// fail and no acknowledged write may be lost.
+// fail and no acknowledged write may be lost. The cluster is then finalized, collects the objects
+// of the release, and is restored from its bucket.
 func TestRollingUpgrade(t *testing.T) {
-	released := os.Getenv("ISERGATE_RELEASED_BINARY")
-	if released == "" {
-		t.Skip("needs ISERGATE_RELEASED_BINARY: run .ci/soak upgrade")
-	}
+	released := releasedBinary(t)
 	t.Parallel()
 	_, rng := crashRounds(t, 1)
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.program = released })
@@ -49,6 +46,7 @@ func TestRollingUpgrade(t *testing.T) {
 		if i == len(c.all)-1 {
 			break
 		}
+		next.fails(exitFailed, "upgrade or remove", "upgrade", "finalize")
 		for k, g := range c.all {
 			underLoad(fmt.Sprintf("node %d leads, changes the configuration and is killed", k+1), func() {
 				c.until("the node leads", func() bool { return g.try("cluster", "transfer", g.status().Node).code == exitOK })
@@ -66,14 +64,28 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 	}
 
-	c.living().run("volume", "wait", "crash", "--level", "object")
+	first := c.all[0]
+	before := first.audited("crash")
+	underLoad("finalize, collect, and kill the owner", func() {
+		first.run("upgrade", "finalize")
+		first.collect("crash", "--grace", "0")
+		owner := c.owner("crash")
+		owner.run("volume", "gc", "crash", "--grace", "0")
+		owner.kill()
+		rejoin(owner)
+	})
+	live := first.collect("crash", "--grace", "0").Storage.LiveBytes
+	after := first.audited("crash")
+	if before.Format != 2 || after.Format != 3 || after.Bytes >= before.Bytes || after.Bytes > live*3/2 {
+		t.Errorf("%d bytes are live\nbefore: %+v\nafter: %+v", live, before, after)
+	}
+	t.Logf("campaign: collection took the bucket from %d to %d bytes, with %d live", before.Bytes, after.Bytes, live)
 	for _, g := range c.all {
 		g.kill()
+		g.wantRefusedBy(released)
 	}
 	g := newGatewayOn(t, c.all[0].bucket(), smallCache, "--open").start()
-	g.run("volume", "restore", "--from", g.bucket(), "--volume", "crash")
-	g.run("target", "create", crashTarget)
-	g.run("lun", "map", crashTarget, "crash")
+	g.restoreCrash()
 	g.verify(h, 0, oracle.KeepAcked)
 	t.Logf("campaign: 3 nodes upgraded, 6 killed in mixed clusters: %d acknowledged operations checked, 0 lost, none failed", acked)
 }

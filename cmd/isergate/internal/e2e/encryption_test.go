@@ -131,7 +131,7 @@ func TestKeysInACluster(t *testing.T) {
 	first, _ := newMasterKey(t)
 	second, secondID := newMasterKey(t)
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.useKeys(first) })
-	c.depth = 1
+	c.depth = 2
 	c.vote(c.all...)
 	g, h := c.all[0], newHistory(t, rng)
 	g.run("volume", "create", "crash", "--size", "16MiB", "--target", crashTarget, "--encrypt")

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+func (c *cli) volumeGC() *cobra.Command {
+	var r api.CollectVolume
+	var grace time.Duration
+	cmd := &cobra.Command{
+		Use: "gc NAME", Short: "Collect a volume's garbage in the bucket now", Args: cobra.ExactArgs(1),
+		Long: `Run a full cycle of garbage collection: upload dirty data, compact sparse and small objects, write
+checkpoints, and delete dead objects after the grace period. The volume stays online. Collection also
+runs automatically. To free space at once, use --grace 0 --wait.`,
+	}
+	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "estimate the result and change nothing")
+	cmd.Flags().Var(newDuration(&grace, 0), "grace", "how long dead objects are kept (default: gc.grace in the configuration)")
+	cmd.Flags().Lookup("grace").DefValue = ""
+	cmd.Flags().BoolVar(&r.Wait, "wait", false, "show progress and wait for the cycle, though not for the grace period")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		if cmd.Flags().Changed("grace") {
+			r.GraceSeconds = new(grace.Seconds())
+		}
+		stop := c.follow(ctx, node, "collection", args[0])
+		result, err := node.CollectVolume(ctx, args[0], r)
+		stop()
+		if err != nil {
+			return err
+		}
+		return c.print(result, func(w io.Writer) { printCollected(w, result) })
+	})
+	return cmd
+}
+
+func printCollected(w io.Writer, r api.Collected) {
+	if !r.Finished {
+		fmt.Fprintln(w, `Collection has started: see "isergate operations".`)
+		return
+	}
+	deleted, compacted := "Deleted", "Compacted"
+	if r.DryRun {
+		deleted, compacted = "Would delete", "Would compact"
+	}
+	row(w, compacted, fmt.Sprintf("%s, rewriting %s", units.Count(r.CompactedObjects, "object"), size(r.RelocatedBytes)))
+	row(w, deleted, fmt.Sprintf("%s, %s", units.Count(r.DeletedObjects, "object"), size(r.DeletedBytes)))
+	printUsage(w, r.Storage)
+	if r.GraceSeconds > 0 && r.Storage.ReclaimableBytes > r.Storage.RetainedBytes {
+		fmt.Fprintf(w, "Dead objects are kept for a grace period of %s; --grace 0 deletes them at once.\n", duration(&r.GraceSeconds))
+	}
+}
+
+func printUsage(w io.Writer, s api.VolumeStorage) {
+	text := fmt.Sprintf("%s stored, %s live, %s reclaimable", size(s.StoredBytes), size(s.LiveBytes), size(s.ReclaimableBytes))
+	if s.RetainedBytes > 0 {
+		text += fmt.Sprintf(" (%s held back by the bucket's retention)", size(s.RetainedBytes))
+	}
+	if s.PinnedBytes > 0 {
+		text += fmt.Sprintf(", %s kept for snapshots and clones", size(s.PinnedBytes))
+	}
+	if text += "; measured " + when(&s.Measured); s.Measured.IsZero() {
+		text = "not measured yet"
+	}
+	row(w, "In the bucket", text)
+	if s.Retention != "" {
+		row(w, "Bucket retention", s.Retention)
+	}
+	if s.Waiting != "" {
+		row(w, "Collection", s.Waiting)
+	}
+}
+
+func printStorage(w io.Writer, s api.VolumeStorage) {
+	printUsage(w, s)
+	r := s.Requests
+	row(w, "Requests", fmt.Sprintf("%d GET, %d PUT, %d HEAD, %d LIST, %d DELETE since it was opened", r.Get, r.Put, r.Head, r.List, r.Delete))
+	row(w, "Last scrub", when(&s.Scrubbed))
+}

@@ -1,0 +1,64 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/objectstore/s3test"
+)
+
+func TestBucketCopyMistakes(t *testing.T) {
+	t.Parallel()
+	need(t, "qemu-io", "qemu-img")
+	server := s3test.New(t, s3test.Versitygw)
+	g := newGateway(t, "--open")
+	g.env = server.Env()
+	g.start().run("volume", "create", "v", "--size", "1MiB", "--target", target)
+	raw := g.overwrite(1)
+	g.collect("v")
+	g.unmapAndDelete()
+	from, to := g.bucket(), server.URL("isergate", "copy")
+	fails := func(code int, text string, args ...string) { // progress may precede the error
+		t.Helper()
+		if r := g.try(args...); r.code != code || !strings.Contains(lastLine(r.stderr), text) {
+			t.Errorf("%q: want exit %d and %q, got %+v", args, code, text, r)
+		}
+	}
+	fails(exitFailed, "destination cannot be used", "bucket", "copy", from, to)
+	if err := server.CreateBucket(t.Context(), "isergate"); err != nil {
+		t.Fatal(err)
+	}
+	fails(exitFailed, "order of the arguments", "bucket", "copy", to, from)
+	fails(exitFailed, "no bucket at", "bucket", "copy", from+"-typo", to)
+	fails(exitFailed, "destination cannot be used", "bucket", "copy", from, "file://"+g.data())
+	fails(exitUsage, "same bucket", "bucket", "copy", from, from+"/")
+	fails(exitUsage, "inside the source", "bucket", "copy", from, from+"/copy")
+
+	uploaded, err := server.Open(t.Context(), "isergate", "files")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer uploaded.Close()
+	for file := range strings.FieldsSeq(must(t, "find", g.dir+"/bucket", "-type", "f", "-printf", "%P ")) {
+		if err := uploaded.PutIfAbsent(t.Context(), file, []byte(fileText(t, g.dir+"/bucket/"+file))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, prefix := range []string{"files", "files/objects"} {
+		fails(exitFailed, "isergate bucket copy", "bucket", "inspect", server.URL("isergate", prefix))
+		fails(exitFailed, "isergate bucket copy", "volume", "restore", "--all", "--from", server.URL("isergate", prefix))
+	}
+
+	// An unfinished copy cannot be mistaken for a whole one, and resumes.
+	object := strings.Fields(must(t, "find", g.dir+"/bucket", "-type", "f", "-size", "+100k"))[0]
+	must(t, "mv", object, g.dir+"/aside")
+	fails(exitFailed, "is incomplete", "bucket", "copy", from, to)
+	fails(exitFailed, "copy is incomplete", "bucket", "inspect", to)
+	fails(exitFailed, "copy is incomplete", "volume", "restore", "--from", to, "--volume", "v")
+	must(t, "mv", g.dir+"/aside", object)
+	wantWords(t, g.run("bucket", "copy", from, to), "Copied 1 object ")
+	wantWords(t, g.run("bucket", "copy", from, to, "--verify"), "Copied 0 objects")
+	g.home = to
+	g.restoreAndMap()
+	g.equal(raw, "", "the copy")
+}

@@ -1,0 +1,39 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// checkRetention reports what an S3 bucket keeps after garbage collection, or deletes by itself.
+func checkRetention(ctx context.Context, c config.Bucket) []Finding {
+	if !strings.HasPrefix(c.URL, "s3:") {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	var r objectstore.Retention
+	b, err := objectstore.Open(ctx, c.URL, objectstore.Options{Upload: c.Upload()})
+	if err == nil {
+		defer b.Close()
+		r, err = objectstore.DetectRetention(ctx, b)
+	}
+	f := Finding{Check: "retention", Result: Warning, Detail: r.String()}
+	switch {
+	case err != nil:
+		f.Detail, f.Remedy = err.Error(), "check versioning and lifecycle rules at the store"
+	case r.ExpiresCurrent:
+		f.Result, f.Remedy = Failed, "remove that rule now, and run \"isergate volume verify\""
+	case r.KeepsDeleted():
+		f.Remedy = "add a lifecycle rule that expires noncurrent versions and delete markers"
+	case len(r.Unreadable) > 0:
+		f.Remedy = "grant these permissions, or set gc.min_age and gc.keeps_deleted if they apply"
+	default:
+		f.Result, f.Detail = OK, cmp.Or(f.Detail, "no versioning, object lock or expiry found")
+	}
+	return []Finding{f}
+}

@@ -1,0 +1,89 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+var _ api.Collector = (*Service)(nil)
+
+const maxGrace = 365 * 24 * time.Hour
+
+// CollectVolume implements api.Collector.
+func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectVolume) (api.Collected, error) {
+	out := api.Collected{DryRun: r.DryRun, GraceSeconds: *cmp.Or(r.GraceSeconds, new(a.opt.Config.GC.Grace.Seconds()))}
+	if r.GraceSeconds != nil && (out.GraceSeconds < 0 || out.GraceSeconds > maxGrace.Seconds()) {
+		return out, invalid("the grace period must be 0 to 365 days")
+	}
+	v, err := a.volumeByName(name)
+	if err == nil && !r.DryRun {
+		err = a.requireFinalized("garbage collection")
+	}
+	if err != nil {
+		return out, err
+	}
+	engine, err := v.Served()
+	if err != nil {
+		return out, err
+	}
+	if err := a.checkCollectable(v); err != nil {
+		return out, err
+	}
+	progress, finish := a.operations.startPhased("collection", v.Entry())
+	run := func(ctx context.Context) (cache.CollectReport, error) {
+		report, err := engine.Collect(ctx, cache.CollectOptions{
+			DryRun: r.DryRun, Grace: cmp.Or(time.Duration(out.GraceSeconds*float64(time.Second)), cache.NoGrace),
+			Progress: func(p cache.CollectProgress) { progress(p.Phase, p.Done, p.Total) },
+		})
+		if err != nil {
+			err = api.Errorf(api.CodeUnavailable, "cannot collect volume %s: %w%s", v.Name(), explainStandby(v, err), fencedHint(v))
+		}
+		finish(err)
+		return report, err
+	}
+	if out.Finished = r.Wait || r.DryRun; !out.Finished {
+		a.opt.Volumes.Go(func(ctx context.Context) {
+			if _, err := run(ctx); err != nil && ctx.Err() == nil {
+				a.opt.Events.Emit("warning", "collection_failed", v.ID, err.Error())
+			}
+		})
+		out.Storage = v.Storage()
+		return out, nil
+	}
+	report, err := run(ctx)
+	out.DeletedObjects, out.DeletedBytes = report.DeletedObjects, report.DeletedBytes
+	out.CompactedObjects, out.RelocatedBytes, out.Storage = report.CompactedObjects, report.RelocatedBytes, v.Storage()
+	return out, err
+}
+
+// checkCollectable refuses a cycle that could only fail or wait.
+func (a *Service) checkCollectable(v *volume.Volume) error {
+	now := a.describe(v)
+	if state := cache.State(now.State); state != cache.StateAvailable && state != cache.StateDegraded {
+		return api.Errorf(api.CodeUnavailable, "cannot collect volume %s, which is %s: %s", now.Name, state, now.Reason)
+	}
+	if now.BucketDownSince != nil {
+		return api.Errorf(api.CodeUnavailable, "cannot collect volume %s: bucket unreachable: see \"isergate status\"", now.Name)
+	}
+	return nil
+}
+
+// RepairVolume implements api.Collector.
+func (a *Service) RepairVolume(ctx context.Context, name string) (api.Volume, error) {
+	if err := a.requireFinalized("repair"); err != nil {
+		return api.Volume{}, err
+	}
+	if err := a.checkDamage(name, "repair", func(v *cache.Volume, _ *catalog.Volume) error {
+		_, err := v.Repair(ctx)
+		return err
+	}); err != nil {
+		return api.Volume{}, err
+	}
+	return a.Volume(ctx, name)
+}
