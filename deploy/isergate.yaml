@@ -36,6 +36,14 @@ destage:
   #windows:
   #  - mon-fri 08:00-18:00 20MiB/s
 
+# Master keys for "volume create --encrypt", from "isergate key generate" (reload).
+encryption:
+  #key_file: /etc/isergate/master.key
+
+# The scrub downloads all data once in this period, which the store may charge for.
+scrub:
+  #read_period: 90d
+
 log:
   # debug, info, warn or error (reload).
   #level: info

@@ -144,3 +144,19 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} is running out of file descriptors
           runbook: /usr/share/doc/isergate/runbook.md#isergatefiledescriptorslow
+
+      - alert: IsergateMasterKeyMissing
+        expr: isergate_volume_key_missing == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} lacks the master key of volume {{ $labels.volume }}
+          runbook: /usr/share/doc/isergate/runbook.md#isergatemasterkeymissing
+
+      - alert: IsergateCollectionWaiting
+        expr: max by (job, volume) (isergate_volume_collection_waiting) == 1
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: Garbage of volume {{ $labels.volume }} has not been collected for a day
+          runbook: /usr/share/doc/isergate/runbook.md#isergatecollectionwaiting

@@ -186,6 +186,7 @@ func TestPrometheusScrapesCluster(t *testing.T) {
 
 	must(t, "qemu-io", "-f", "raw", "-c", "write 0 64k", owner.url(crashTarget, 0))
 	owner.run("volume", "wait", "crash", "--level", "object")
+	owner.run("volume", "gc", "crash", "--dry-run") // measures the bucket
 	p.await(work, healthy, `rate(isergate_volume_cache_hit_bytes_total[5m]) > 0`)
 
 	rename(bucket, bucket+".away")

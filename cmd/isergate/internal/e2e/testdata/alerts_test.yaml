@@ -362,3 +362,35 @@ tests:
               summary: Node a is unreachable or not serving
               runbook: /usr/share/doc/isergate/runbook.md#isergatenodedown
       - {alertname: IsergateNodeDown, eval_time: 40m, exp_alerts: []}
+
+  - name: IsergateMasterKeyMissing
+    interval: 1m
+    input_series:
+      - series: isergate_volume_key_missing{job="isergate",instance="a",volume="v"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateMasterKeyMissing, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateMasterKeyMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: isergate, instance: a, volume: v}
+            exp_annotations:
+              summary: Node a lacks the master key of volume v
+              runbook: /usr/share/doc/isergate/runbook.md#isergatemasterkeymissing
+      - {alertname: IsergateMasterKeyMissing, eval_time: 40m, exp_alerts: []}
+
+  - name: IsergateCollectionWaiting
+    interval: 1m
+    input_series:
+      - series: isergate_volume_collection_waiting{job="isergate",instance="a",volume="v"}
+        values: 0x9 1x1500 0x90
+    alert_rule_test:
+      - {alertname: IsergateCollectionWaiting, eval_time: 24h, exp_alerts: []}
+      - alertname: IsergateCollectionWaiting
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, volume: v}
+            exp_annotations:
+              summary: Garbage of volume v has not been collected for a day
+              runbook: /usr/share/doc/isergate/runbook.md#isergatecollectionwaiting
+      - {alertname: IsergateCollectionWaiting, eval_time: 26h, exp_alerts: []}
