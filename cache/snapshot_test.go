@@ -400,3 +400,34 @@ func TestDiffSnapshots(t *testing.T) {
 		wantErrorIs(t, r.v.DiffSnapshots(t.Context(), "one", "two", func(volumelog.Change) error { return errPower }), errPower)
 	})
 }
+
+func TestCopyCatchesUpWithSnapshot(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		succeed(t, r.v.Wait(t.Context(), Object))
+		copied := objectstore.NewMem()
+		_, err := volumelog.CatchUp(t.Context(), r.w.bucket, copied, r.v.id, volumelog.Position{})
+		succeed(t, err)
+		r.snapshot(r.v, "s")
+		succeed(t, r.v.Wait(t.Context(), Object))
+		_, err = volumelog.CatchUp(t.Context(), r.w.bucket, copied, r.v.id, r.v.Uploaded().Position)
+		succeed(t, err)
+		succeed(t, volumelog.CheckCopy(t.Context(), copied, r.v.id, r.v.Uploaded(), volumelog.DepthPayloads))
+	})
+}
+
+func TestSnapshotsSurviveLossOfHomeMap(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		clone := r.clone(r.v, 2)
+		r.write(clone, "b")
+		r.snapshot(clone, "stored")
+		r.settle()
+		r.w.setFault(bucketOutage)
+		r.write(clone, "_c")
+		r.snapshot(clone, "journaled")
+		succeed(t, r.w.store.Drop(clone.id))
+		r.crash(nil)
+		clone = r.open(2)
+		r.wantSnapshot(clone, "stored", "baaa")
+		r.wantSnapshot(clone, "journaled", "bcaa")
+	})
+}

@@ -1,0 +1,79 @@
+package volumelog
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+)
+
+func TestSnapshotTableLimits(t *testing.T) {
+	const big = 1 << 62
+	var table *SnapshotTable
+	create := func(i int) (s Snapshot, err error) {
+		name := fmt.Sprintf("%064d", i)
+		s = Snapshot{ID: uuid.New(), Name: name, Schedule: name, Group: uuid.New(), Time: time.Now(), SizeBytes: 64 << 40, Position: Position{1<<31 + uint64(i), big}}
+		table, err = table.Apply(TableEdit{Op: EditCreate, New: s}, big)
+		return table.Snapshots[len(table.Snapshots)-1], err
+	}
+	pin := func(s Snapshot) (err error) {
+		table, err = table.Apply(TableEdit{Op: EditPin, Snapshot: s.ID, Clones: []uuid.UUID{uuid.New()}}, big)
+		return err
+	}
+	reach := func(limit int, step func(i int) error) {
+		t.Helper()
+		for i := range limit + 1 {
+			if err := step(i); i < limit && err != nil || i == limit && !errors.Is(err, ErrSnapshotLimit) {
+				t.Fatalf("step %d with a limit of %d: %v", i, limit, err)
+			}
+		}
+	}
+	reach(MaxCloneDepth, func(i int) error {
+		s, err := create(i)
+		if err = errors.Join(err, pin(s)); err == nil {
+			table = table.Derive(uuid.New(), "parent", s)
+		}
+		return err
+	})
+	table = &SnapshotTable{Ancestors: table.Ancestors[1:], Inherits: true}
+	reach(MaxSnapshots, func(i int) error { _, err := create(i); return err })
+	reach(MaxClones, func(i int) error { return pin(table.Snapshots[i%MaxSnapshots]) })
+	if n := recordsBytes(withTable(nil, table)); n > 280<<10 {
+		t.Fatalf("the largest table has %d bytes", n)
+	}
+}
+
+func TestRollbackVoidsFlatten(t *testing.T) {
+	s := Snapshot{ID: uuid.New(), Inherits: true}
+	table, err := (&SnapshotTable{Snapshots: []Snapshot{s}}).Apply(TableEdit{Op: EditRollback, Snapshot: s.ID}, 7)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if table, err = table.Apply(TableEdit{Op: EditFlatten}, 8); err == nil || !table.Inherits {
+		t.Fatalf("a flatten from before the rollback took effect: %+v", table)
+	}
+}
+
+// FuzzSnapshotTable checks that no edit makes a valid table invalid, or changes the original.
+func FuzzSnapshotTable(f *testing.F) {
+	s := Snapshot{ID: uuid.UUID{1}, Name: "s", LSN: 5, Position: Position{2, 1}, Clones: []uuid.UUID{{2}}, Inherits: true}
+	f.Add(withTable(nil, &SnapshotTable{Snapshots: []Snapshot{s}, Ancestors: []Ancestor{{Volume: uuid.UUID{3}, Position: Position{1, 1}}}})[0].Data)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		_, table, err := decodeRecords(appendRecords(nil, []Record{{recordSnapshots, data}}))
+		if err != nil || table.validate(Position{9, 9}, 99) != nil {
+			return
+		}
+		before := withTable(nil, table)
+		for _, s := range table.All() {
+			for _, op := range []EditOp{EditDelete, EditRollback, EditPin, EditUnpin, EditFlatten} {
+				next, _ := table.Apply(TableEdit{Op: op, Snapshot: s.ID, Clones: s.Clones}, 100)
+				if err := next.validate(Position{9, 10}, 100); err != nil || !reflect.DeepEqual(before, withTable(nil, table)) {
+					t.Fatalf("%s: %v", op, err)
+				}
+			}
+		}
+	})
+}
