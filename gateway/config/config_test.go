@@ -96,7 +96,7 @@ func TestLoadFull(t *testing.T) {
 
 		DataDir: "/var/lib/isergate",
 		Bucket:  Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},
-		Portals: []Portal{{"10.0.0.1:3260", "gw.example.com:3260", "auto", ""}, {"[::1]:3260", "", "auto", "owner"}, {"10.0.0.2:3260", "", "iser", ""}},
+		Portals: []Portal{{"10.0.0.1:3260", "gw.example.com:3260", "auto", "", ""}, {"[::1]:3260", "", "auto", "owner", ""}, {"10.0.0.2:3260", "", "iser", "", ""}},
 		Open:    true,
 		Memory:  768 * units.MiB,
 		API:     API{"/run/isergate/api.sock", "0.0.0.0:8443", "/etc/isergate/tls.crt", "/etc/isergate/tls.key", "/etc/isergate/token"},

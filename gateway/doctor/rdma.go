@@ -43,7 +43,7 @@ func judgeServedLinks(served []api.RDMALink, links []verbs.Link) (found []Findin
 	}
 	for _, l := range links {
 		if !slices.ContainsFunc(served, func(s api.RDMALink) bool { return s.Device == l.Device && s.Port == l.Port }) {
-			found = append(found, Finding{"rdma", Skipped, fmt.Sprintf("no portal uses %s/%d (%s)", l.Device, l.Port, l.Type), ""})
+			found = append(found, Finding{"rdma", Skipped, fmt.Sprintf("no portal uses %s/%d (%s)", l.Device, l.Port, l.Type), "to use it, add a portal on its IP address"})
 		}
 	}
 	if len(found) == 0 {
