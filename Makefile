@@ -1,4 +1,5 @@
 # make build   the binary, bin/isergate
+# make build-verbs  the same with support for RDMA adapters; needs gcc and the headers of rdma-core
 # make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", in dist/
 # make check   lint and the fast tests; needs no root, packages or guest
 # make test    installs what the tests need (Debian, Ubuntu), then runs all of them
@@ -18,10 +19,13 @@ SHELL := /bin/bash
 export CGO_ENABLED := 0
 export GOFLAGS := -trimpath $(GOFLAGS)
 
-.PHONY: build check dashboard bench-dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
+.PHONY: build build-verbs check dashboard bench-dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
 
 build:
 	go build -o bin/isergate ./cmd/isergate
+
+build-verbs:
+	CGO_ENABLED=1 go build -tags verbs,netgo,osusergo -o bin/isergate ./cmd/isergate
 
 dist:
 	rm -rf dist

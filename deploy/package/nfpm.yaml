@@ -12,8 +12,14 @@ description: |-
   isergate serves block volumes over iSCSI and iSER. Writes go to a crash-safe
   journal on local disks, optionally replicated across a cluster, and are
   uploaded in order to an S3-compatible bucket.
-depends: [systemd]
 recommends: [ca-certificates]
+overrides:
+  deb:
+    depends: [systemd, "${DEB_LIBC}"]
+    suggests: [rdma-core, librdmacm1, ibverbs-providers]
+  rpm:
+    depends: [systemd, "${RPM_LIBC}"]
+    suggests: [rdma-core, librdmacm]
 scripts:
   postinstall: package/postinstall
   preremove: package/preremove

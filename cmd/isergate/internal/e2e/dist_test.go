@@ -37,6 +37,18 @@ func TestDist(t *testing.T) {
 			}
 		}
 	})
+	t.Run("verbs", func(t *testing.T) {
+		dir := t.TempDir()
+		must(t, "dpkg-deb", "-x", deb, dir)
+		program := filepath.Join(dir, "usr/bin/isergate")
+		mentions(t, must(t, "go", "version", "-m", program), "-tags=verbs")
+		mentions(t, must(t, "rpm", "-qp", "--dump", rpm), strings.Fields(must(t, "sha256sum", program))[0])
+		mentions(t, must(t, "dpkg-deb", "-f", deb, "Depends"), "systemd", "libc6 (>= 2.")
+		mentions(t, must(t, "rpm", "-qpR", rpm), "systemd", "glibc >= 2.")
+		if needed := must(t, "readelf", "-d", program); strings.Contains(needed, "libibverbs") || strings.Contains(needed, "librdmacm") {
+			t.Errorf("the program does not start without rdma-core:\n%s", needed)
+		}
+	})
 	t.Run("tarball", func(t *testing.T) {
 		dir := t.TempDir()
 		must(t, "tar", "-C", dir, "-xf", onlyFile(t, dist, "*amd64.tar.gz"))
@@ -92,7 +104,7 @@ func debUnderSystemd(t *testing.T, deb string) {
 	must(t, "mke2fs", "-q", "-t", "ext4", disk, "3G")
 	g := labtest.Boot(t, lab.Options{
 		MemoryMiB: 2048, Disk: disk,
-		Packages: []string{"systemd", "dbus", "dpkg", "dash", "init-system-helpers", "perl-base", "libc-bin"},
+		Packages: []string{"systemd", "dbus", "dpkg", "dash", "init-system-helpers", "perl-base", "libc-bin", "ibverbs-providers"},
 	})
 	g.Upload(deb, "/root/isergate.deb")
 	for _, step := range []struct{ name, script string }{
@@ -165,6 +177,15 @@ inside systemctl start isergate
 until_true 120 isergate status --check
 login tcp $portal $target
 verify`},
+
+		{"serve an RDMA adapter that appears after the start", `
+logout tcp $portal $target
+sed -i 's/127.0.0.1:3260/0.0.0.0:3260/' $config
+inside systemctl restart isergate
+soft_rdma rxe
+until_true 120 eval 'isergate status --check | grep "rxe0.*: up"'
+node iser 10.0.2.15:3260 $target
+cmp -n 2M $(login iser 10.0.2.15:3260 $target) /root/pattern`},
 	} {
 		t.Logf("%s:\n%s", step.name, g.Run(systemdLibrary+step.script))
 	}
