@@ -71,6 +71,7 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 			*r = replayed{}
 		}
 		r.stands(n.Standing, loc.Segment)
+		r.generation = max(r.generation, n.Generation)
 		return nil
 	case n.Barrier:
 		return nil

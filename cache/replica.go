@@ -131,7 +131,13 @@ type loading struct {
 
 // Stand journals a standing.
 func (r *Replica) Stand(s Standing, mark uint64) error {
-	return r.v.journalNote(note{Standing: &s}, s.Promised, s.End, mark)
+	n := note{Standing: &s}
+	r.v.mu.RLock()
+	if r.v.generation > 1 {
+		n.Generation = r.v.generation
+	}
+	r.v.mu.RUnlock()
+	return r.v.journalNote(n, s.Promised, s.End, mark)
 }
 
 // Fence journals the fence record of an epoch of this node's. Where writes are acknowledged below `quorum`, those of another owner may be lost, unless this node has the whole of them.

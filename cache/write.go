@@ -35,6 +35,9 @@ type note struct {
 
 	Unopened []uuid.UUID `json:"unopened,omitempty"` // with Clean: volumes that the engine had not opened, and the one before did not close
 
+	// Generation goes with Standing, unless it is 1. It outlives the record that began the epoch.
+	Generation uint64 `json:"generation,omitempty"`
+
 	Superseded bool `json:"superseded,omitempty"` // with Forget: the records were set aside, which a flush must report
 
 	Reported bool `json:"reported,omitempty"` // a flush has reported that writes were lost; takes an LSN if several nodes hold the volume
