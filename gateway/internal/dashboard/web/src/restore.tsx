@@ -1,7 +1,6 @@
 import { call, currentLogin, url } from "./api";
 import { Action, Field, Select, type Values } from "./form";
 import type { Volume } from "./types";
-import { Notice } from "./ui";
 
 export function RestoreVolume() {
   async function submit(value: Values) {
@@ -24,9 +23,9 @@ export function RestoreVolume() {
         name="identity"
         options={{ "": "Keep: it replaces the original", new: "New: the bucket is a copy" }}
       />
-      <Notice>
+      <p>
         A site that still serves the volume from this bucket is fenced, and loses writes not yet uploaded.
-      </Notice>
+      </p>
     </Action>
   );
 }
