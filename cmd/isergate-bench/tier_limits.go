@@ -8,7 +8,7 @@ import (
 	"github.com/isergate/isergate/iser/initiator/bench"
 )
 
-// limitedLoads each run under one limit. The warm-up spends the burst.
+// limitedLoads each run under one limit, with the shortest burst: a pause after the warm-up refills it.
 var limitedLoads = []struct {
 	load
 	iops, bytesPerSecond int64
@@ -46,7 +46,7 @@ func (t *tier) limited(ctx context.Context) error {
 }
 
 func (t *tier) setLimits(ctx context.Context, iops, bytesPerSecond int64) error {
-	_, err := t.gateway.client.ChangeVolume(ctx, storeVolume, api.ChangeVolume{MaxIOPS: &iops, MaxBytesPerSecond: &bytesPerSecond})
+	_, err := t.gateway.client.ChangeVolume(ctx, storeVolume, api.ChangeVolume{MaxIOPS: &iops, MaxBytesPerSecond: &bytesPerSecond, BurstSeconds: new(0.1)})
 	return err
 }
 
