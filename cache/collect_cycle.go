@@ -138,6 +138,11 @@ func (c *cycle) sweep(ctx context.Context) (in *inventory, err error) {
 			if !c.DryRun && v.collectable() == nil {
 				err = c.deleteDue(ctx, in)
 			}
+			if isBucketDamage(err) { // the dead objects wait for two new checkpoints
+				v.log.Warn("a retained checkpoint does not read back; nothing is deleted until it is replaced", "err", err)
+				in.waiting.bytes, in.dead, err = in.waiting.bytes+in.dead.bytes, amount{}, nil
+				c.unsettled = true
+			}
 			if errors.Is(cmp.Or(err, c.failure), volumelog.ErrDeleteRefused) {
 				in.usage.RetainedBytes += in.dead.bytes
 			}

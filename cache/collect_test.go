@@ -301,10 +301,11 @@ func TestNothingIsDeletedOnACorruptCheckpoint(t *testing.T) {
 		m, err := volumelog.NewestCheckpoint(t.Context(), r.w.bucket, r.v.id)
 		succeed(t, err)
 		r.corrupt(m.Ranges[0].Key())
-		if got, err := r.v.Collect(t.Context(), CollectOptions{Grace: NoGrace}); !errors.Is(err, objectstore.ErrCorrupt) || got.DeletedBytes != 0 {
-			t.Fatalf("%v: %+v", err, got)
-		}
-		time.Sleep(time.Hour) // new checkpoints replace it
+		r.collect(CollectOptions{Grace: NoGrace, Progress: func(p CollectProgress) {
+			if p.Phase == "checkpointing" && r.v.BucketUsage().DeletedBytes != 0 {
+				t.Error("objects were deleted before the checkpoint was replaced")
+			}
+		}})
 		r.wantSettled()
 		r.restored()
 	})

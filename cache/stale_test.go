@@ -1,13 +1,18 @@
 package cache
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 func TestReadLooksUpAgainAfterCollection(t *testing.T) {
@@ -84,6 +89,67 @@ func TestLaggingFollowerLoadsTheOlderCheckpoint(t *testing.T) {
 		succeed(t, err)
 		if got, err := follower.home.Lookup(0, 4096, nil); err != nil || !slices.Equal(got, want) {
 			t.Errorf("the follower stays at %+v: %v", follower.home.position(), err)
+		}
+	})
+}
+
+// interrupted calls before ahead of each listing of a prefix that ends in suffix.
+type interrupted struct {
+	objectstore.Bucket
+	suffix string
+	before func()
+}
+
+func (b *interrupted) List(ctx context.Context, prefix, after string, limit int) ([]objectstore.Info, error) {
+	if strings.HasSuffix(prefix, b.suffix) && after == "" {
+		b.before()
+	}
+	return b.Bucket.List(ctx, prefix, after, limit)
+}
+
+// overtake replaces all objects and checkpoints.
+func (r *tierRig) overtake() {
+	r.fill(0)
+	r.collect(CollectOptions{})
+}
+
+func TestAuditAndRestoreBesideACollectingOwner(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		r.overtake()
+		b := &interrupted{r.w.bucket, "/log/", sync.OnceFunc(r.overtake)}
+		if info, err := volumelog.Inspect(t.Context(), b, r.v.id, true); err != nil || len(info.Damaged) > 0 {
+			t.Errorf("audit: %v, %v", err, info.Damaged)
+		}
+		b.before = sync.OnceFunc(r.overtake)
+		_, state, err := volumelog.RestoreWith(t.Context(), b, r.v.id, volumelog.NewIdentity(testNode), volumelog.Replay{},
+			volumelog.RestoreOptions{CheckData: true, AllowLoss: true})
+		if err != nil || len(state.Missing) > 0 || state.Truncated != nil || LSN(state.LSN) != r.v.object.get().LSN {
+			t.Errorf("restore: %v, %+v", err, state)
+		}
+	})
+}
+
+func TestOvertakenVerificationRecordsNoDamage(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		// The log's writer keeps the plain bucket.
+		r.v.mu.Lock()
+		r.v.cfg.Bucket = &interrupted{r.w.bucket, "/checkpoint/", func() { r.collect(CollectOptions{}) }}
+		r.v.mu.Unlock()
+		if err := r.v.verifyLog(t.Context()); err != nil || r.v.Status().BucketDamage != "" {
+			t.Errorf("%v, %s", err, r.v.Status().BucketDamage)
+		}
+	})
+}
+
+func TestPurgeFencesAnUploadInFlightAfterCollection(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		r.overtake()
+		inFlight := r.v.home.position().Position
+		r.fill(0)
+		succeed(t, r.w.bucket.Delete(t.Context(), r.logKey(inFlight.Seq)))
+		succeed(t, r.e.Forget(t.Context(), r.v.id, r.w.bucket, true))
+		if h, err := volumelog.ReadHeader(t.Context(), r.w.bucket, r.v.id, inFlight); err != nil || h.Kind != volumelog.KindFence {
+			t.Errorf("%v, %+v", err, h)
 		}
 	})
 }

@@ -318,25 +318,43 @@ func (v *Volume) findDamaged(ctx context.Context, objects []volumelog.Position) 
 	return bad, v.confirmDamage(ctx, bad)
 }
 
-// verifyLog reads the newest checkpoint and the headers after it, as a restore would.
+// verifyLog reads the newest checkpoint and the headers after it, as a restore would. A finding
+// counts only if no checkpoint was written meanwhile, which lets collection delete what was read.
 func (v *Volume) verifyLog(ctx context.Context) error {
-	var state volumelog.State
-	var err error
-	for range 3 { // a checkpoint written meanwhile also causes ErrNotReached
-		state, err = volumelog.Follow(ctx, v.bucket(), v.id, volumelog.Position{}, 0, uint64(v.home.position().LSN), volumelog.Replay{Keys: v.keys})
-		if !errors.Is(err, volumelog.ErrNotReached) {
-			break
-		}
+	if err := v.awaitCurrentMap(ctx); err != nil {
+		return err
 	}
-	found := ""
+	for range 3 {
+		before, err := volumelog.ListCheckpoints(ctx, v.bucket(), v.id)
+		if err != nil {
+			return err
+		}
+		found, err := v.findLogDamage(ctx)
+		if err != nil {
+			return err
+		}
+		if found != "" {
+			after, err := volumelog.ListCheckpoints(ctx, v.bucket(), v.id)
+			if err := cmp.Or(err, v.confirmOwner(ctx)); err != nil {
+				return err
+			}
+			if !slices.Equal(before, after) {
+				continue
+			}
+		}
+		v.updateDamage(func(s *damageState) { s.Log = found })
+		break
+	}
+	return nil
+}
+
+func (v *Volume) findLogDamage(ctx context.Context) (found string, err error) {
+	state, err := volumelog.Follow(ctx, v.bucket(), v.id, volumelog.Position{}, 0, uint64(v.home.position().LSN), volumelog.Replay{Keys: v.keys})
 	switch {
 	case errors.Is(err, objectstore.ErrCorrupt), errors.Is(err, volumelog.ErrNotReached):
-		found = err.Error()
-	case err != nil:
-		return err
-	case len(state.Damaged) > 0:
-		found = state.Damaged[0].Err.Error()
+		return err.Error(), nil
+	case err == nil && len(state.Damaged) > 0:
+		return state.Damaged[0].Err.Error(), nil
 	}
-	v.updateDamage(func(s *damageState) { s.Log = found })
-	return nil
+	return "", err
 }
