@@ -255,8 +255,8 @@ var mutants = []mutant{
 	{
 		name: "a replica caches writes that were never committed",
 		file: "cache/tier_admit.go",
-		from: "h.FramesCRC != want.FramesCRC || ",
-		to:   "",
+		from: "!b.Matches(h, v.keys)",
+		to:   "false",
 		test: engine("TestDivergentJournalIsNotCached"),
 	},
 	{

@@ -2,7 +2,6 @@ package volumelog
 
 import (
 	"crypto/cipher"
-	"fmt"
 	"hash/crc32"
 	"slices"
 )
@@ -113,38 +112,6 @@ func (b *Builder) Matches(h *Header, keys *Keys) bool {
 		return framesCRC(b.buf[b.header:]) == h.FramesCRC
 	}
 	return b.contentSum(keys.loaded()[h.Volume], h.Salt) == h.contentSum
-}
-
-// Rebuild returns the stored bytes of the object with the given header and payload, to repair it.
-// It fails if they would differ from the original. The keys must be loaded.
-func Rebuild(h *Header, payload []byte, keys *Keys) ([]byte, error) {
-	again := *h
-	if again.key = keys.loaded()[h.Volume]; h.KeyID != 0 && again.key == nil {
-		return nil, fmt.Errorf("%w: volume %v is encrypted", ErrKeyMissing, h.Volume)
-	}
-	if again.key != nil && !again.key.signed(h.signature) {
-		return nil, corruptf("%s fails authentication", LogKey(h.Volume, h.Position()))
-	}
-	var b Builder
-	if err := b.Reset(1, len(payload)); err != nil {
-		return nil, err
-	}
-	if err := b.AppendData(0, 0, payload); err != nil {
-		return nil, err
-	}
-	if !b.Matches(h, keys) {
-		return nil, invalidf("the payload is not that of object %v", h.Position())
-	}
-	if h.Features&FeatureCompressed != 0 {
-		again.FrameLengths = nil
-		b.compressFrames(&again)
-	}
-	if slices.Equal(again.FrameLengths, h.FrameLengths) {
-		if object := b.layOut(&again); again.FramesCRC == h.FramesCRC {
-			return object, nil
-		}
-	}
-	return nil, fmt.Errorf("%w: object %v was compressed by another version", ErrUnsupported, h.Position())
 }
 
 // EncodedCapacity returns the size of the second buffer, which a Builder keeps once it has

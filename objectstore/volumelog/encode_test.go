@@ -95,8 +95,10 @@ func TestEncodedRoundTrip(t *testing.T) {
 			noError(t, VerifyData(ctx, b, o.id, built.Position()))
 			h, payload, err := reader.ReadObject(ctx, b, o.id, built.Position())
 			noError(t, err)
-			if again, err := Rebuild(h, payload, reader.Keys); err != nil || !bytes.Equal(again, body) {
-				t.Fatalf("the rebuilt object differs: %v", err)
+			noError(t, builder.Reset(1, len(payload)))
+			noError(t, builder.AppendData(1, 0, payload))
+			if !builder.Matches(h, reader.Keys) {
+				t.Fatal("the payload does not match its header")
 			}
 			var got []byte
 			for _, e := range h.Extents {
