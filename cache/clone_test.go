@@ -207,6 +207,10 @@ func TestSnapshotOfFlattenedCloneKeepsParent(t *testing.T) {
 	})
 }
 
+type foreignBucket struct{ objectstore.Bucket }
+
+func (foreignBucket) URL() string { return "mem://foreign" }
+
 func TestCloneMistakes(t *testing.T) {
 	withFamily(t, func(t *testing.T, r *familyRig) {
 		r.clone(r.v, 2)
@@ -214,7 +218,7 @@ func TestCloneMistakes(t *testing.T) {
 		for name, change := range map[string]func(*VolumeConfig){
 			"smaller":      func(c *VolumeConfig) { c.SizeBytes /= 2 },
 			"block size":   func(c *VolumeConfig) { c.BlockSize = 4096 },
-			"other bucket": func(c *VolumeConfig) { c.Bucket = objectstore.NewMem() },
+			"other bucket": func(c *VolumeConfig) { c.Bucket = foreignBucket{c.Bucket} },
 			"parent's ID":  func(c *VolumeConfig) { c.ID = r.v.id },
 			"used ID":      func(c *VolumeConfig) { c.ID = r.config(2).ID },
 		} {
@@ -236,5 +240,7 @@ func TestCloneMistakes(t *testing.T) {
 		succeed(t, r.w.bucket.Delete(t.Context(), r.objects(1, "snapshot/")[0].Key))
 		_, _, err = r.e.RestoreWith(t.Context(), r.config(2), RestoreOptions{AllowLoss: true})
 		wantErrorIs(t, err, objectstore.ErrCorrupt)
+		r.purge(1, 2)
+		r.wantGone(1, 2)
 	})
 }

@@ -170,6 +170,13 @@ func finalTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, last ui
 	if err := w.readTable(ctx); err != nil && !errors.Is(err, ErrPurged) && !unreadable(err) {
 		return nil, err
 	}
+	if w.snapshots == nil { // the walk may have failed at the origin, which names the parent
+		if h, err := nextOpen(ctx, b, id, 0); h != nil {
+			w.snapshots = h.Snapshots
+		} else if err != nil && !errors.Is(err, ErrPurged) && !unreadable(err) {
+			return nil, err
+		}
+	}
 	// The purge fences holes too, so the log is whole only if nothing follows the last fence.
 	beyond, err := listPositions(ctx, b, logPrefix(id), epochDir(last), LogKey(id, fence))
 	if err == nil && (fence.Epoch != last || len(beyond) > 0) {
