@@ -178,8 +178,8 @@ func (e *Engine) activity() (n int64) {
 	return n
 }
 
-// read gets the data of extents from the cache's disk, or else from the bucket. It changes neither
-// the cache's content nor its order of eviction. Unreadable parts are left out.
+// read gets the data of extents from the read cache, or else from the bucket. It changes neither
+// the disk's content nor its order of eviction. Unreadable parts are left out.
 func (r *relocator) read(ctx context.Context, list []extent.Extent) (*relocation, error) {
 	var parts []extent.Extent
 	size := 0
@@ -199,7 +199,13 @@ func (r *relocator) read(ctx context.Context, list []extent.Extent) (*relocation
 	r.v.readDisk(pieces, (*readcache.DiskVolume).Verify)
 	var wants []want
 	for i := range pieces {
-		if !pieces[i].Found {
+		if pieces[i].Found {
+			continue
+		}
+		if frame := r.v.e.reads.Hit(r.v.frameKey(frameOf(&parts[i]))); frame != nil {
+			pieces[i].Found = copy(pieces[i].Data, payloadIn(frame.Bytes(), &parts[i])) > 0
+			frame.Release()
+		} else {
 			wants = append(wants, want{part: parts[i], into: &pieces[i]})
 		}
 	}

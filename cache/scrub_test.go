@@ -53,6 +53,7 @@ func TestScrubRepairsFromMemory(t *testing.T) {
 			for i := range byte(3) {
 				putObject(t, v, int64(i), i+1)
 			}
+			wantBytes(t, v, 4096, 4096, 2) // brings its frame into memory
 			w.breakObject(t, "volumes/"+config.ID.String()+"/"+lost, "missing")
 			time.Sleep(time.Minute + time.Second)
 			wantNoDamage(t, v)
