@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -142,7 +143,7 @@ func (v *Volume) editTable(ctx context.Context, e volumelog.TableEdit) (lsn LSN,
 }
 
 func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
-	switch err := v.serving(); {
+	switch err := cmp.Or(ctx.Err(), v.serving()); {
 	case err != nil:
 		return err
 	case v.e.FormatLevel() < volumelog.Format3:
