@@ -6,8 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"iter"
-	"maps"
 	"time"
 
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -71,50 +69,45 @@ func (v *Volume) scrubPass(ctx context.Context, pass uint64) error {
 		return err
 	}
 	inventory := &volumelog.Inventory{Bucket: v.bucket()}
-	snapshots, err := inventory.Snapshots(ctx, v.id, v.keys)
-	if err != nil && !isUnreadable(err) { // verifyLog reports a damaged log
+	if err := v.scrubKey(ctx, inventory); err != nil {
 		return err
 	}
-	for p := range snapshots.Objects {
-		live[p] = DamagedObject{}
+	var suspects []volumelog.Position // collection may have deleted them meanwhile
+	good := map[volumelog.Position]bool{}
+	check := func(p volumelog.Position) (ok bool, err error) {
+		if !good[p] {
+			good[p], err = v.scrubObject(ctx, inventory, p, pass)
+		}
+		return good[p], err
 	}
-	suspects, err := v.scrubObjects(ctx, inventory, maps.Keys(live), pass)
-	if err == nil {
-		err = v.scrubKey(ctx, inventory)
+	for p := range live {
+		if ok, err := check(p); err != nil {
+			return err
+		} else if !ok {
+			suspects = append(suspects, p)
+		}
 	}
-	if err == nil {
-		err = v.recordAndRepair(ctx, suspects)
-	}
-	if err == nil && len(suspects)+len(snapshots.Damaged) > 0 {
-		err = v.reportSnapshots(ctx, suspects, snapshots)
+	if err := v.recordAndRepair(ctx, suspects); err != nil {
+		return err
 	}
 	v.Sweep()
+	_, err = v.verifySnapshots(ctx, check)
 	return err
 }
 
-// scrubObjects reads the objects that are not listed, and this pass's share of the others. It returns
-// those that are unreadable, which collection may have deleted meanwhile.
-func (v *Volume) scrubObjects(ctx context.Context, inventory *volumelog.Inventory, objects iter.Seq[volumelog.Position], pass uint64) (suspects []volumelog.Position, err error) {
+// scrubObject reads an object if it is not listed, or belongs to this pass's share of the data.
+func (v *Volume) scrubObject(ctx context.Context, inventory *volumelog.Inventory, p volumelog.Position, pass uint64) (ok bool, err error) {
 	o := v.e.opt.Scrub
 	shares := uint64(max(1, o.ReadPeriod/o.Interval))
-	for p := range objects {
-		if listed, err := inventory.HasData(ctx, v.objectVolume(p.Epoch), p); err != nil {
-			return nil, err
-		} else if listed && (o.ReadPeriod <= 0 || (p.Epoch+p.Seq)%shares != pass%shares) {
-			continue
-		}
-		began := time.Now()
-		ok, err := v.intact(ctx, p)
-		if ok {
-			err = backoff.Sleep(ctx, scrubRest*time.Since(began))
-		} else {
-			suspects = append(suspects, p)
-		}
-		if err != nil {
-			return nil, err
-		}
+	due := o.ReadPeriod > 0 && (p.Epoch+p.Seq)%shares == pass%shares
+	if listed, err := inventory.HasData(ctx, v.objectVolume(p.Epoch), p); err != nil || listed && !due {
+		return listed, err
 	}
-	return suspects, nil
+	began := time.Now()
+	if ok, err = v.intact(ctx, p); ok {
+		err = backoff.Sleep(ctx, scrubRest*time.Since(began))
+	}
+	return ok, err
 }
 
 // scrubKey replaces a lost wrapped key while this node still has the data key in memory.
@@ -148,25 +141,6 @@ func (v *Volume) recordAndRepair(ctx context.Context, suspects []volumelog.Posit
 	}
 	if errors.Is(err, ErrCollectionWaiting) {
 		return nil
-	}
-	return err
-}
-
-// reportSnapshots announces the damaged snapshots that still exist. Their maps are immutable, so a
-// repair of the volume does not help them.
-func (v *Volume) reportSnapshots(ctx context.Context, suspects []volumelog.Position, before volumelog.SnapshotNeeds) error {
-	now, err := (&volumelog.Inventory{Bucket: v.bucket()}).Snapshots(ctx, v.id, v.keys)
-	if isUnreadable(err) {
-		return nil
-	}
-	maps.DeleteFunc(now.Damaged, func(name string, _ error) bool { return before.Damaged[name] == nil })
-	for _, p := range suspects {
-		if name, needed := now.Objects[p]; needed {
-			now.Damaged[name] = fmt.Errorf("object %s is missing or corrupt", volumelog.LogKey(v.objectVolume(p.Epoch), p))
-		}
-	}
-	for name, why := range now.Damaged {
-		v.event("error", "snapshot_damaged", fmt.Sprintf("snapshot %q: %v: put the object back, or delete the snapshot", name, why))
 	}
 	return err
 }

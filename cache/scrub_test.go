@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,4 +64,32 @@ func TestScrubRepairsFromMemory(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestScrubChecksSnapshots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reports atomic.Int64
+		w := newWorld()
+		e := w.openScrubbed(t, func(o *Options) {
+			o.Scrub.ReadPeriod = 0
+			o.Events = func(e Event) {
+				if e.Type == "snapshot_damaged" {
+					reports.Add(1)
+				}
+			}
+		})
+		defer closeEngine(t, e)
+		v := create(t, e, w.config("a", 1))
+		putObject(t, v, 0, 1)
+		_, err := v.CreateSnapshot(t.Context(), "s", SnapshotOptions{})
+		succeed(t, err)
+		putObject(t, v, 0, 2)
+		time.Sleep(time.Minute)
+		w.breakObject(t, w.dataKey(1), "missing")
+		time.Sleep(time.Minute)
+		if n := reports.Load(); n != 1 {
+			t.Errorf("%d reports in two passes, want one from the second", n)
+		}
+		wantNoDamage(t, v)
+	})
 }

@@ -49,7 +49,8 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 		t.Fatal(err)
 	}
 	adminOnly := strings.Fields(`listRestorable restoreVolume repointBucket repointStep exportConfig importConfig initCluster joinCluster
-		createJoinToken rotateAuthority listTokens createToken revokeToken listAudit listClusterAudit readChunk writeChunk`)
+		createJoinToken rotateAuthority listTokens createToken revokeToken listAudit listClusterAudit readChunk writeChunk
+		finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume`)
 	before := n.catalog.State()
 	for _, r := range append(api.Routes(), api.Route{Method: "GET", Path: "/metrics"}, api.Route{Method: "GET", Path: "/unknown"}) {
 		for _, token := range []string{"", "wrong", revoked, before.Tokens[0].Hash} {

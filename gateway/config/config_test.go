@@ -75,6 +75,11 @@ cluster:
   listen: 0.0.0.0:3262
   advertise: gw1.example.com:3262
   zone: rack1
+encryption:
+  key_file: /etc/isergate/master.key
+  key_command:
+gc: {manual: true, grace: 1h, min_age: 30d, keeps_deleted: true}
+scrub: {disabled: true, interval: 2h, read_period: 1w, no_reads: true}
 `
 
 func write(t *testing.T, text string) string {
@@ -92,7 +97,10 @@ func TestLoadFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Config{
-		Dashboard: Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key"},
+		Dashboard:  Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key"},
+		Encryption: Encryption{KeyFile: "/etc/isergate/master.key"},
+		GC:         GC{true, time.Hour, 720 * time.Hour, true},
+		Scrub:      Scrub{true, 2 * time.Hour, 168 * time.Hour, true},
 
 		DataDir: "/var/lib/isergate",
 		Bucket:  Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},

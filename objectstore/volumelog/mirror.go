@@ -50,7 +50,7 @@ type Mirrored struct {
 type mirrorPlan struct {
 	Mirrored
 	end       Position           // of the source's readable log
-	purged    bool               // only fences, tombstones and the objects of clones remain
+	remains   bool               // no volume to restore: it is purged, or its log was never opened
 	first     bool               // the destination has nothing of the volume
 	objects   []objectstore.Info // in key order
 	manifests []objectstore.Info // copied last, so that none refers to a missing object
@@ -86,7 +86,7 @@ func (m *Mirror) Run(ctx context.Context) (done []Mirrored, err error) {
 			end, repeated := previous[p.ID]
 			if p.Err != nil && round < mirrorRounds && (!repeated || end != p.end || p.vanished.Load()) {
 				ids, previous[p.ID] = append(ids, p.ID), p.end
-			} else if !p.purged || p.Err != nil {
+			} else if !p.remains || p.Err != nil {
 				done = append(done, p.Mirrored)
 			}
 		}
@@ -142,6 +142,7 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 		return nil, err
 	}
 	p.Name, p.LSN, p.LeftOut, p.end, p.first = w.attributes.Name, w.lsn, w.cut.Objects, w.pos, len(p.present) == 0
+	p.remains = p.Err == nil && w.attributes.SizeBytes == 0 && w.cut.Objects == 0
 
 	source, err := listByKey(ctx, m.From, id)
 	if err != nil {
@@ -174,7 +175,7 @@ func (m *Mirror) planPurged(ctx context.Context, p *mirrorPlan) error {
 		return err
 	}
 	incomplete, err := IncompleteCopies(ctx, m.To)
-	p.purged, p.first = true, len(p.present) == 0 || slices.Contains(incomplete, p.ID)
+	p.remains, p.first = true, len(p.present) == 0 || slices.Contains(incomplete, p.ID)
 	for key, o := range source {
 		endsLog := key == tombstoneKey(p.ID) || strings.HasPrefix(key, logPrefix(p.ID)) && o.Size <= HeaderBlock
 		if _, present := p.present[key]; !present && (p.first || !endsLog) {
@@ -270,7 +271,7 @@ func (m *Mirror) read(ctx context.Context, p *mirrorPlan, o objectstore.Info) (b
 		if body, err = m.From.Get(ctx, o.Key, o.Size); err != nil {
 			return err
 		}
-		if inLog && (!p.purged || o.Size > HeaderBlock) { // not a tombstone
+		if inLog && (!p.remains || o.Size > HeaderBlock) { // not a tombstone
 			if _, err := VerifyObject(slices.Clone(body)); err != nil {
 				return corruptf("%v", err)
 			}
@@ -317,8 +318,8 @@ func (m *Mirror) finish(ctx context.Context, p *mirrorPlan) error {
 	if p.Err != nil {
 		return nil
 	}
-	if p.purged {
-		return m.To.Delete(ctx, incompletePrefix+p.ID.String())
+	if p.remains {
+		return UnmarkIncomplete(ctx, m.To, p.ID)
 	}
 	err := CheckCopy(ctx, m.To, p.ID, Uploaded{}, DepthHeaders)
 	if err == nil {
@@ -330,7 +331,7 @@ func (m *Mirror) finish(ctx context.Context, p *mirrorPlan) error {
 	} else if err != nil {
 		return err
 	}
-	return m.To.Delete(ctx, incompletePrefix+p.ID.String())
+	return UnmarkIncomplete(ctx, m.To, p.ID)
 }
 
 // The key incomplete/<uuid> exists until a volume's first copy has been verified. Without it, an
@@ -348,4 +349,9 @@ func IncompleteCopies(ctx context.Context, b objectstore.Bucket) (ids []uuid.UUI
 		return nil
 	})
 	return ids, err
+}
+
+// UnmarkIncomplete removes a volume from IncompleteCopies.
+func UnmarkIncomplete(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error {
+	return b.Delete(ctx, incompletePrefix+id.String())
 }

@@ -120,3 +120,11 @@ func TestMirrorOfAPurgedVolume(t *testing.T) {
 	}
 	wantErr(t, runMirror(t, &Mirror{From: backup, To: from}), ErrBadCopy)
 }
+
+func TestMirrorOfAnInterruptedCreation(t *testing.T) {
+	from, to := newMemBucket(), newMemBucket()
+	wantErr(t, NewKeys(uuid.New(), NewKeyRing(MasterKey{1}), true).Create(t.Context(), from, nil), nil)
+	if err := runMirror(t, &Mirror{From: from, To: to}); err != nil || !sameBuckets(from, to) {
+		t.Errorf("a wrapped key without a log: %v", err)
+	}
+}

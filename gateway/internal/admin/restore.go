@@ -55,6 +55,11 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	if err != nil {
 		return api.Restored{}, err
 	}
+	if r.AllowLoss { // the operator has accepted an unfinished copy as it is
+		if err := volumelog.UnmarkIncomplete(ctx, bucket, entry.ID); err != nil {
+			a.opt.Logger.Warn("cannot remove the mark of an incomplete copy", "volume", name, "err", err)
+		}
+	}
 	v, err := a.awaitServed(ctx, entry.ID)
 	return apiRestored(v, report), err
 }

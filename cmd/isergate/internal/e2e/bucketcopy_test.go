@@ -55,6 +55,11 @@ func TestBucketCopyMistakes(t *testing.T) {
 	fails(exitFailed, "is incomplete", "bucket", "copy", from, to)
 	fails(exitFailed, "copy is incomplete", "bucket", "inspect", to)
 	fails(exitFailed, "copy is incomplete", "volume", "restore", "--from", to, "--volume", "v")
+	salvage := server.URL("isergate", "salvage")
+	g.try("bucket", "copy", from, salvage)
+	g.run("volume", "restore", "--from", salvage, "--volume", "v", "--allow-loss")
+	g.run("bucket", "inspect", salvage) // no longer marked
+	g.run("volume", "delete", "v", "--purge")
 	must(t, "mv", g.dir+"/aside", object)
 	wantWords(t, g.run("bucket", "copy", from, to), "Copied 1 object ")
 	wantWords(t, g.run("bucket", "copy", from, to, "--verify"), "Copied 0 objects")

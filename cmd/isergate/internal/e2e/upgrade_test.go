@@ -16,7 +16,7 @@ func TestFinalizeReleasedData(t *testing.T) {
 	fresh := newGateway(t).start()
 	wantWords(t, fresh.run("upgrade", "status"), "is finalized")
 	fresh.run("volume", "create", "new", "--size", "1MiB")
-	fresh.run("drain")
+	fresh.collect("new") // writes format 3
 	fresh.stop()
 	for _, kind := range []string{"standalone", "cluster"} {
 		t.Run(kind, func(t *testing.T) {
