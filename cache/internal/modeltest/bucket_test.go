@@ -1,0 +1,257 @@
+package modeltest
+
+import (
+	"bytes"
+	"context"
+	"hash/crc32"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// store is the bucket. It checks every PUT and DELETE that is sent, and delivers some of them late.
+type store struct {
+	*objectstore.Mem
+	w *world
+
+	mu       sync.Mutex // guards the rest, and the links' fields
+	rng      *rand.Rand
+	reliable bool
+	late     []func()
+	deleted  map[string]bool   // keys for which a DELETE was sent
+	salts    map[string]uint32 // checksum of the object that used each salt
+}
+
+// link is one process's connection to the store.
+type link struct {
+	*store
+	name string
+
+	dead       bool
+	trigger    string
+	countdown  int // matching requests until the stall begins
+	stall      time.Duration
+	stallUntil time.Time
+}
+
+// stallAfter lets some more requests through whose verb or key contains trigger. From the next of
+// those on, it holds all requests for d.
+func (l *link) stallAfter(requests int, trigger string, d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.countdown, l.trigger, l.stall = requests+1, trigger, d
+}
+
+func (l *link) cut() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.dead = true
+}
+
+func (s *store) fault(percent int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.reliable && s.rng.IntN(100) < percent
+}
+
+// travel delays a request, and sometimes fails it.
+func (l *link) travel(ctx context.Context, verb, key string) error {
+	limit := 10 * time.Millisecond
+	if l.fault(1) {
+		limit = time.Second
+	}
+	l.mu.Lock()
+	if verb == l.trigger || strings.Contains(key, l.trigger) {
+		if l.countdown--; l.countdown == 0 {
+			l.stallUntil = time.Now().Add(l.stall)
+		}
+	}
+	delay, dead := max(0, time.Until(l.stallUntil))+time.Duration(1+l.rng.Int64N(int64(limit))), l.dead
+	l.mu.Unlock()
+	if err := backoff.Sleep(ctx, delay); err != nil {
+		return err
+	}
+	if dead || l.fault(1) {
+		return objectstore.ErrTransient
+	}
+	return nil
+}
+
+// mutate applies a change now, later or both, and may lose the reply.
+func (l *link) mutate(ctx context.Context, verb string, what any, apply func() error) error {
+	err := l.travel(ctx, verb, "")
+	if err != nil || l.fault(8) {
+		l.mu.Lock()
+		l.late = append(l.late, func() {
+			l.w.tracef("  late %s %v: %v", verb, what, apply())
+			l.w.count("late " + verb)
+		})
+		l.mu.Unlock()
+	}
+	if err == nil {
+		err = apply()
+		l.w.tracef("  %s %s %v: %v", l.name, verb, what, err)
+		if !l.fault(2) {
+			return err
+		}
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return objectstore.ErrUnknown
+}
+
+// deliverLate applies a share of the delayed requests, in any order.
+func (s *store) deliverLate(percent int) {
+	s.mu.Lock()
+	s.rng.Shuffle(len(s.late), func(i, j int) { s.late[i], s.late[j] = s.late[j], s.late[i] })
+	n := (len(s.late)*percent + 99) / 100
+	due := s.late[:n]
+	s.late = s.late[n:]
+	s.mu.Unlock()
+	for _, apply := range due {
+		apply()
+	}
+}
+
+// heal ends the faults.
+func (s *store) heal() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.reliable = true
+}
+
+func (l *link) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	body = bytes.Clone(body)
+	what := []any{key}
+	h, _ := volumelog.DecodeHeader(body)
+	if h != nil {
+		l.checkPut(key, h, body)
+		what = append(what, h.Kind, h.FirstLSN, h.LastLSN)
+	}
+	return l.mutate(ctx, "PUT", what, func() error {
+		err := l.Mem.PutIfAbsent(context.Background(), key, body)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if err == nil && h != nil && l.deleted[key] {
+			l.w.count(h.Kind.String() + " on a collected key")
+		}
+		return err
+	})
+}
+
+func (s *store) checkPut(key string, h *volumelog.Header, body []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if h.Format >= volumelog.Format3 && !s.w.upgraded.Load() {
+		s.w.errorf("O8: %s has format 3 before the upgrade", key)
+	}
+	if h.Sources != nil {
+		s.w.count("relocation")
+	}
+	if h.PayloadBytes == 0 {
+		return
+	}
+	if len(h.FrameLengths) > 0 {
+		s.w.count("compressed object")
+	}
+	if !s.w.encrypt {
+		return
+	}
+	s.w.count("encrypted object")
+	if bytes.Contains(body, []byte(marker)) {
+		s.w.errorf("%s contains plaintext", key)
+	}
+	// Positions recur in copies of a bucket, so the salt alone must be unique.
+	salt, sum := string(h.Salt[:]), crc32.ChecksumIEEE(body)
+	if other, used := s.salts[salt]; used && other != sum {
+		s.w.errorf("O7: %s reuses a salt for different bytes", key)
+	}
+	s.salts[salt] = sum
+}
+
+func (l *link) Delete(ctx context.Context, keys ...string) error {
+	keys = slices.Clone(keys)
+	for _, key := range keys {
+		l.checkDelete(key)
+	}
+	if len(keys) > 1 && l.fault(3) { // a failed batch may delete any subset
+		_ = l.Delete(ctx, keys[len(keys)/2:]...)
+		return objectstore.ErrUnknown
+	}
+	return l.mutate(ctx, "DELETE", keys, func() error { return l.Mem.Delete(context.Background(), keys...) })
+}
+
+func (s *store) checkDelete(key string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	prefix, _, inLog := strings.Cut(key, "/log/")
+	if !inLog || s.deleted[key] {
+		return
+	}
+	s.deleted[key] = true
+	h := s.header(key)
+	_, err := s.Mem.Head(context.Background(), prefix+"/tombstone")
+	switch purged := err == nil; {
+	case h == nil:
+		s.w.errorf("O4: DELETE of %s, which never held data", key)
+	case h.Kind == volumelog.KindFence, h.Kind == volumelog.KindOpen && !purged:
+		s.w.errorf("O4: DELETE of the %v object %s", h.Kind, key)
+	case purged:
+	case !s.w.upgraded.Load():
+		s.w.errorf("O8: DELETE of %s before the upgrade", key)
+	case h.Format < volumelog.Format3:
+		s.w.count("collected format 2 object")
+	default:
+		s.w.count("collected object")
+	}
+}
+
+// header returns nil unless key holds a log object.
+func (s *store) header(key string) *volumelog.Header {
+	body, _ := s.Mem.Get(context.Background(), key, 1<<30)
+	h, _ := volumelog.DecodeHeader(body)
+	return h
+}
+
+func (l *link) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
+	if err := l.travel(ctx, "GET", key); err != nil {
+		return nil, err
+	}
+	body, err := l.Mem.Get(ctx, key, limit)
+	l.w.tracef("  %s GET %s: %v", l.name, key, err == nil)
+	return body, err
+}
+
+func (l *link) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
+	if err := l.travel(ctx, "GET", key); err != nil {
+		return 0, err
+	}
+	n, err := l.Mem.GetRange(ctx, key, off, into)
+	l.w.tracef("  %s GET %s at %d: %v", l.name, key, off, err == nil)
+	if off > 0 && n == 0 {
+		l.w.count("read of collected data")
+	}
+	return n, err
+}
+
+func (l *link) Head(ctx context.Context, key string) (objectstore.Info, error) {
+	if err := l.travel(ctx, "GET", key); err != nil {
+		return objectstore.Info{}, err
+	}
+	return l.Mem.Head(ctx, key)
+}
+
+func (l *link) List(ctx context.Context, prefix, after string, limit int) ([]objectstore.Info, error) {
+	if err := l.travel(ctx, "LIST", prefix); err != nil {
+		return nil, err
+	}
+	l.w.tracef("  %s LIST %s", l.name, prefix)
+	return l.Mem.List(ctx, prefix, after, limit)
+}

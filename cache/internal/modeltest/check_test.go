@@ -1,0 +1,153 @@
+package modeltest
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"testing/synctest"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// checkStatus runs after every step. No injected fault damages anything.
+func (w *world) checkStatus() {
+	for _, v := range w.volumes {
+		for node, c := range v.copies {
+			if c == nil || c.superseded {
+				continue
+			}
+			s := c.Status()
+			if s.State == cache.StateFailed || s.State == cache.StateFenced || s.BucketDamage != "" {
+				w.fatalf("%s is %s on node%d: %s %s", v.config.Name, s.State, node, s.Reason, s.BucketDamage)
+			}
+			v.stored = max(v.stored, s.Watermarks.Object.LSN)
+		}
+	}
+}
+
+func (w *world) checkOwner(v *volume) {
+	w.compare("a read of "+v.config.Name, w.read(v.served().Volume), v.image)
+	if got := snapshotNames(v.served()); !slices.Equal(got, v.names()) {
+		w.fatalf("%s has snapshots %v, want %v", v.config.Name, got, v.names())
+	}
+	w.count("read")
+}
+
+// checkBucket audits the volume, and reads it from each retained checkpoint without an engine.
+// No simulated time passes, so the bucket does not change meanwhile.
+func (w *world) checkBucket(v *volume) state {
+	synctest.Wait()
+	keys := volumelog.NewKeys(v.config.ID, w.options.MasterKeys, false)
+	info, err := volumelog.Reader{Keys: keys}.Inspect(w.ctx, w.store.Mem, v.config.ID, true)
+	if err != nil || info.Err != nil || len(info.Damaged) > 0 {
+		w.fatalf("audit of %s: %v, damaged: %v", v.config.Name, errors.Join(err, info.Err), info.Damaged)
+	}
+	w.count("audit")
+	got := state{w.readBucket(w.store.Mem, v, keys, info), w.storedSnapshots(v, keys, info)}
+	w.checkHistory(v, "the bucket", cache.LSN(info.LSN), got)
+	if all := w.list(v, "checkpoint/"); len(all) > 0 {
+		older := unlisted{w.store.Mem, all[len(all)-1].Key}
+		w.compare("a read from the older checkpoint", w.readBucket(older, v, keys, info), got.image)
+		w.count("read from the older checkpoint")
+	}
+	return got
+}
+
+func (w *world) list(v *volume, prefix string) []objectstore.Info {
+	all, err := w.store.Mem.List(w.ctx, "volumes/"+v.config.ID.String()+"/"+prefix, "", 1000)
+	w.must("list", err)
+	return all
+}
+
+// unlisted is a bucket that omits one key from listings.
+type unlisted struct {
+	objectstore.Bucket
+	key string
+}
+
+func (u unlisted) List(ctx context.Context, prefix, after string, limit int) ([]objectstore.Info, error) {
+	all, err := u.Bucket.List(ctx, prefix, after, limit)
+	return slices.DeleteFunc(all, func(i objectstore.Info) bool { return i.Key == u.key }), err
+}
+
+// blockMap has the entry that covers each block. It shares no code with the engine's map.
+type blockMap [blocks]volumelog.Entry
+
+func (w *world) insert(m *blockMap, e volumelog.Entry, relocated bool) {
+	for i := range m {
+		if off := uint64(w.offset(i)); e.Offset <= off && off < e.Offset+e.Length && (!relocated || m[i].LSN == e.LSN) {
+			m[i] = e
+		}
+	}
+}
+
+func (w *world) readBucket(b objectstore.Bucket, v *volume, keys *volumelog.Keys, info volumelog.VolumeInfo) image {
+	var m blockMap
+	_, err := volumelog.Follow(w.ctx, b, v.config.ID, volumelog.Position{}, 0, math.MaxUint64, volumelog.Replay{
+		Keys:  keys,
+		Reset: func(*volumelog.Manifest) error { clear(m[:]); return nil },
+		Entry: func(e volumelog.Entry) error { w.insert(&m, e, false); return nil },
+		Apply: func(h *volumelog.Header) error {
+			for _, x := range h.Extents {
+				w.insert(&m, volumelog.Entry{Kind: x.Kind, LSN: x.LSN, Offset: x.Offset, Length: x.Length, Location: h.Location(x)}, h.Sources != nil)
+			}
+			return nil
+		},
+	})
+	if !errors.Is(err, volumelog.ErrNotReached) {
+		w.must("O2: replay from a retained checkpoint", err)
+	}
+	return w.resolve(&m, v, keys, info)
+}
+
+// resolve reads the blocks that a map refers to.
+func (w *world) resolve(m *blockMap, v *volume, keys *volumelog.Keys, info volumelog.VolumeInfo) (got image) {
+	payloads := map[volumelog.Position][]byte{}
+	for i, e := range m {
+		if e.Length == 0 || e.Kind == volumelog.ExtentZero {
+			continue
+		}
+		p := volumelog.Position{Epoch: e.Location.Epoch, Seq: e.Location.Seq}
+		if payloads[p] == nil {
+			_, payload, err := volumelog.Reader{Keys: keys}.ReadObject(w.ctx, w.store.Mem, info.Snapshots.Resolve(v.config.ID, p.Epoch), p)
+			w.must("O2: read of a referenced object", err)
+			payloads[p] = payload
+		}
+		at := int64(e.Location.Sector) * 512
+		if e.Kind == volumelog.ExtentData {
+			at += w.offset(i) - int64(e.Offset)
+		}
+		got[i] = w.stampOf(payloads[p][at:])
+	}
+	return got
+}
+
+// quiesce stops former owners and delivers their requests, so that no new garbage appears.
+func (w *world) quiesce() {
+	for _, v := range w.volumes {
+		w.forget(v, 1-v.owner)
+	}
+	synctest.Wait()
+	w.store.deliverLate(100)
+}
+
+// discardAll checks that collection leaks nothing: an empty volume keeps no data.
+func (w *world) discardAll() {
+	v := w.volumes[0]
+	w.upgrade(v)
+	w.quiesce()
+	before := v.served().LastLSN()
+	w.must("discard", v.served().Deallocate(w.ctx, []cache.Range{{Len: v.config.SizeBytes}}, true))
+	v.image = image{}
+	v.changed(before)
+	w.collect(v)
+	w.checkBucket(v)
+	for _, o := range w.list(v, "log/") {
+		if h := w.store.header(o.Key); h != nil && h.PayloadBytes > 0 {
+			w.fatalf("%s remains after a full discard", o.Key)
+		}
+	}
+}

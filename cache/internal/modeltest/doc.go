@@ -1,0 +1,19 @@
+// Package modeltest runs two real engines through random operations and faults, and compares them
+// and their bucket with a model of each volume. Disks, bucket and time are simulated.
+//
+// Failures, the Spin models and .ci/mutants name these invariants of the object tier:
+//
+//   - O1: Relocations, snapshots, pins and rollbacks take effect in the order of the log.
+//   - O2: Only what no root reaches is deleted. The roots are the two retained checkpoints, their
+//     snapshots and pins, and the log from the older one on.
+//   - O3: A new root derives from an existing one, through the log, so a dead object stays dead.
+//   - O4: Only keys before the older checkpoint are deleted, and never fences or open objects.
+//   - O5: A stale or incomplete map causes a wait, never zeros, old data or a report of damage.
+//   - O6: Relocation changes only locations.
+//   - O7: No key and nonce encrypt two different messages.
+//   - O8: Before the upgrade, nothing is written in format 3 and no log object is deleted.
+//
+// ISERGATE_SEEDS=N or FIRST-LAST selects the seeds, and ISERGATE_SEED=N runs one and prints its
+// trace. A seed fixes the configuration and the random choices, but not goroutine scheduling or
+// retry jitter, so a failure may need -count to recur. A failing seed saves its trace to a file.
+package modeltest

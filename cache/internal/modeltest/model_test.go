@@ -1,0 +1,104 @@
+package modeltest
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const defaultSeeds = 60
+
+type campaign struct {
+	steps         []step
+	length        int
+	alwaysEncrypt bool
+	finish        func(*world)
+	required      []string // what defaultSeeds seeds must have exercised
+}
+
+func TestCollection(t *testing.T) {
+	campaign{
+		steps: volumeSteps, length: 60, finish: (*world).discardAll,
+		required: []string{
+			"write", "trim", "crash", "restore", "upgrade", "stalled owner", "failover to a lagging replica",
+			"data on a collected key", "fence on a collected key", "late DELETE",
+			"relocation", "collected object", "collected format 2 object",
+			"read of collected data", "compressed object", "encrypted object", "audit", "read from the older checkpoint",
+		},
+	}.run(t)
+}
+
+func (c campaign) run(t *testing.T) {
+	// One thread is faster in simulated time, and repeats a seed more closely.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	first, last := seeds(t)
+	counts := map[string]int{}
+	for seed := first; seed <= last; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { c.play(newWorld(t, seed, c.alwaysEncrypt, counts)) })
+		})
+	}
+	var summary strings.Builder
+	for _, what := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(&summary, "\n%9d %s", counts[what], what)
+	}
+	t.Logf("campaign: seeds %d to %d%s", first, last, &summary)
+	for _, what := range c.required {
+		if counts[what] == 0 && last-first+1 >= defaultSeeds && !t.Failed() {
+			t.Errorf("never exercised: %s", what)
+		}
+	}
+}
+
+func (c campaign) play(w *world) {
+	var deck []step
+	for _, s := range c.steps { // each seed has its own mix
+		deck = append(deck, slices.Repeat([]step{s}, s.weight*pick(w, 1, 1, 3))...)
+	}
+	w.create()
+	for range c.length {
+		s, v := pick(w, deck...), pick(w, w.volumes...)
+		w.tracef("%s: %s on node%d at LSN %d", s.name, v.config.Name, v.owner, v.served().LastLSN())
+		s.run(w, v)
+		time.Sleep(w.upTo(pick(w, time.Millisecond, 20*time.Millisecond, 150*time.Millisecond)))
+		synctest.Wait()
+		w.checkStatus()
+	}
+	w.tracef("the faults end")
+	w.store.heal()
+	w.store.deliverLate(100)
+	for _, v := range w.volumes {
+		w.checkOwner(v)
+		w.upload(v)
+		w.checkBucket(v)
+	}
+	c.finish(w)
+}
+
+func seeds(t *testing.T) (first, last uint64) {
+	from, to, isRange := strings.Cut(os.Getenv("ISERGATE_SEEDS"), "-")
+	if !isRange {
+		from, to = "1", from
+	}
+	number := func(s string) uint64 {
+		n, err := strconv.ParseUint(cmp.Or(os.Getenv("ISERGATE_SEED"), s), 10, 64)
+		if err != nil {
+			t.Fatalf("invalid ISERGATE_SEED or ISERGATE_SEEDS: %v", err)
+		}
+		return n
+	}
+	if testing.Short() {
+		to = cmp.Or(to, "4")
+	}
+	return number(from), number(cmp.Or(to, strconv.Itoa(defaultSeeds)))
+}

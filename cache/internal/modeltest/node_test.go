@@ -1,0 +1,89 @@
+package modeltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"testing/synctest"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+var errPowerOff = errors.New("power is off")
+
+// node is one run of an engine, from boot to shutdown or power failure.
+type node struct {
+	*cache.Engine
+	index int
+	disk  *vfs.Mem
+	maps  *homemap.Mem
+	link  *link
+	off   atomic.Bool
+
+	ctx    context.Context // of the tasks
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+}
+
+func nodeID(index int) uuid.UUID { return uuid.UUID{15: byte(index + 1)} }
+
+func (w *world) boot(index int, disk *vfs.Mem, maps *homemap.Mem) {
+	n := &node{index: index, disk: disk, maps: maps, link: &link{store: w.store, name: fmt.Sprint("node", index)}}
+	n.ctx, n.cancel = context.WithCancel(w.ctx)
+	o := w.options
+	o.Node, o.FS, o.HomeStore = nodeID(index), vfs.Through(disk, n.powered), maps
+	o.Logger = slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", index)
+	if w.upgraded.Load() {
+		o.FormatLevel = volumelog.Format3
+	}
+	var err error
+	n.Engine, err = cache.Open(w.ctx, o)
+	w.must("boot", err)
+	w.nodes[index] = n
+}
+
+func (n *node) powered(_ string, op func() error) error {
+	if n.off.Load() {
+		return errPowerOff
+	}
+	return op()
+}
+
+// halt stops a node, and returns what its next boot finds.
+func (w *world) halt(n *node, crash bool) (*vfs.Mem, *homemap.Mem) {
+	synctest.Wait()
+	disk, maps := n.disk, n.maps
+	if crash {
+		n.off.Store(true)
+		n.link.cut()
+		disk, maps = disk.CrashClone(w.rng, vfs.CrashOptions{}), maps.CrashClone()
+	}
+	n.cancel()
+	n.tasks.Wait()
+	for _, v := range w.volumes {
+		v.copies[n.index].leave()
+	}
+	if err := n.Close(context.Background()); err != nil && !crash {
+		w.errorf("shutdown: %v", err)
+	}
+	return disk, maps
+}
+
+// background runs an operation that faults may interrupt.
+func (w *world) background(n *node, name string, op func(context.Context) error) {
+	n.tasks.Go(func() {
+		err := op(n.ctx)
+		w.tracef("node%d ends %s: %v", n.index, name, err)
+		if err == nil {
+			w.count(name)
+		}
+	})
+}

@@ -1,0 +1,73 @@
+package modeltest
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// scenario runs fixed steps on an encrypted, replicated volume, without random faults.
+func scenario(t *testing.T, steps func(*world, *volume)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, true, map[string]int{})
+		w.store.heal()
+		w.create()
+		steps(w, w.volumes[0])
+		w.checkStatus()
+		for _, v := range w.volumes {
+			w.checkOwner(v)
+			w.checkBucket(v)
+		}
+	})
+}
+
+// The drains release the record that began the epoch, which names the restored generation.
+func TestReplicaKeepsGenerationWithoutItsMap(t *testing.T) {
+	scenario(t, func(w *world, v *volume) {
+		w.restore(v)
+		for range 3 {
+			w.write(v)
+			w.must("drain", w.nodes[v.owner].Drain(w.ctx))
+		}
+		w.reboot(v.owner, "lost map")
+	})
+}
+
+// Two copies of a bucket are restored and get the same two frames at the same position. Equal
+// ciphertext would mean that a key and nonce were used twice.
+func TestKeystreamNeverRepeats(t *testing.T) {
+	scenario(t, func(w *world, v *volume) {
+		const size = 2 * volumelog.FramePayload
+		n, windows := w.nodes[1], map[[64]byte]bool{}
+		copies := []*objectstore.Mem{objectstore.NewMem(), objectstore.NewMem()}
+		synctest.Wait()
+		for _, o := range w.list(v, "") {
+			body, err := w.store.Mem.Get(w.ctx, o.Key, o.Size)
+			w.must("copy", errors.Join(err, copies[0].PutIfAbsent(w.ctx, o.Key, body), copies[1].PutIfAbsent(w.ctx, o.Key, body)))
+		}
+		for _, bucket := range copies {
+			restored, report, err := n.Restore(w.ctx, cache.VolumeConfig{ID: v.config.ID, Policy: cache.DefaultPolicy, Bucket: bucket})
+			w.must("restore", err)
+			defer restored.HoldCollection()()
+			restored.SetCompression(false)
+			l, err := restored.Reserve(w.ctx, 0, size)
+			w.must("write", err)
+			scatter(l.Buffers(), bytes.Repeat([]byte{1}, size))
+			w.must("write", errors.Join(l.Commit(w.ctx, true), restored.Wait(w.ctx, cache.Object)))
+			body, err := bucket.Get(w.ctx, volumelog.LogKey(v.config.ID, volumelog.Position{Epoch: report.Epoch, Seq: 1}), 2*size)
+			w.must("read", err)
+			for frames := body[len(body)-size:]; len(frames) >= 64; frames = frames[4:] {
+				if windows[[64]byte(frames)] {
+					w.fatalf("O7: ciphertext repeats")
+				}
+				windows[[64]byte(frames)] = true
+			}
+			w.must("forget", n.Forget(w.ctx, v.config.ID, nil, false))
+		}
+	})
+}
