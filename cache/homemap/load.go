@@ -16,6 +16,10 @@ type Loader struct {
 	num    uint64      // of page
 	batch  Batch       // finished pages
 	pieces []piece
+
+	writing Batch      // being stored while the next one fills
+	written chan error // its result; nil if no write is in flight
+	err     error      // the first failure
 }
 
 // Loader returns a Loader for m. Its extents are in the map after Finish.
@@ -76,26 +80,46 @@ func (l *Loader) endPage() error {
 	return nil
 }
 
-// write stores the finished pages, and only then marks them as present.
+// write starts to store the finished pages, after the previous ones.
 func (l *Loader) write() error {
-	m := l.m
-	m.insertMu.Lock()
-	defer m.insertMu.Unlock()
+	if err := l.wait(); err != nil {
+		return err
+	}
+	l.batch, l.writing, l.written = l.writing, l.batch, make(chan error, 1)
+	l.batch.reset()
+	l.m.insertMu.Lock() // here, so that Reset and Close wait for the write of an abandoned load
+	go func() {
+		err := l.m.storePagesLocked(&l.writing)
+		l.m.insertMu.Unlock()
+		l.written <- err
+	}()
+	return nil
+}
+
+func (l *Loader) wait() error {
+	if l.written != nil {
+		l.err = <-l.written
+		l.written = nil
+	}
+	return l.err
+}
+
+// storePagesLocked stores pages, and only then marks them as present. The caller holds insertMu.
+func (m *Map) storePagesLocked(b *Batch) error {
 	m.flushMu.Lock()
 	defer m.flushMu.Unlock()
-	if m.closed != nil || len(l.batch.Records) == 0 { // Close holds insertMu
+	if m.closed != nil || len(b.Records) == 0 { // Close holds insertMu
 		return m.closed
 	}
-	if err := m.store.Apply(m.volume, &l.batch); err != nil {
+	if err := m.store.Apply(m.volume, b); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, r := range l.batch.Records {
+	for _, r := range b.Records {
 		m.present.set(r.Key)
 	}
 	m.changed = true
-	l.batch.reset()
 	return nil
 }
 
@@ -104,5 +128,8 @@ func (l *Loader) Finish() error {
 	if err := l.endPage(); err != nil {
 		return err
 	}
-	return l.write()
+	if err := l.write(); err != nil {
+		return err
+	}
+	return l.wait()
 }
