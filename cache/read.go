@@ -197,6 +197,7 @@ func (v *Volume) read(p *patience, b *Borrowed, off, n int64) error {
 		return nil
 	}
 	v.tier.misses.Add(missed)
+	v.tier.cachedSteps.Store(0)
 	defer v.waits.bucket.addSince(time.Now())
 
 	// Only a read that waits for the bucket takes a share of its room, so hits go on in an outage.

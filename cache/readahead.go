@@ -8,13 +8,21 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/readcache"
 )
 
 const minReadAhead = 4 << 20
 
+// A clone's data is in two places on the disk, so only a lookup of each extent tells whether a range
+// is cached. After so many steps in a row that were, its read-ahead rests until a read misses.
+const cachedStepsToRest = 32
+
 // readAhead fetches what a sequential reader will ask for next.
 func (v *Volume) readAhead(off, n int64) {
 	t := &v.tier
+	if t.cachedSteps.Load() >= cachedStepsToRest {
+		return
+	}
 	// Fetched data must not be evicted before it is read. In a full cache, new data gets a tenth.
 	space := v.e.opt.ReadCacheMemoryBytes / 16
 	if v.e.tier.disk.Up() {
@@ -35,7 +43,14 @@ func (v *Volume) readAhead(off, n int64) {
 		t.aheadMu.Unlock()
 		v.e.tier.streams.update(v, streams)
 		if list, err := v.lookupClean(start, sectors); err == nil { // the reader will see the error
-			v.load(v.ctx, v.uncached(list), ahead)
+			if parts := v.uncached(list); len(parts) > 0 {
+				t.cachedSteps.Store(0)
+				v.load(v.ctx, parts, ahead)
+			} else if v.image() != nil && t.cachedSteps.Add(1) >= cachedStepsToRest {
+				t.aheadMu.Lock()
+				t.ahead = readcache.Readahead{} // its streams would be out of date afterwards
+				t.aheadMu.Unlock()
+			}
 		}
 	})
 }

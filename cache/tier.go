@@ -54,8 +54,9 @@ type volumeTier struct {
 	hits, misses atomic.Int64  // bytes
 	prefetch     prefetcher
 
-	aheadMu sync.Mutex
-	ahead   readcache.Readahead // guarded by aheadMu
+	cachedSteps atomic.Int32 // see cachedStepsToRest
+	aheadMu     sync.Mutex
+	ahead       readcache.Readahead // guarded by aheadMu
 }
 
 // CacheStatus describes a volume's use of this node's read cache.

@@ -129,3 +129,36 @@ func TestCloneUsesParentsCache(t *testing.T) {
 		}
 	})
 }
+
+func TestCloneResumesReadAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, step = 4 << 20, 64 << 10
+		r := newTierRig(t, size, withFormat3(nil))
+		r.fill(0)
+		r.chill()
+		parent := r.v
+		_, err := parent.CreateSnapshot(t.Context(), "s", SnapshotOptions{})
+		succeed(t, err)
+		r.v, err = parent.Clone(t.Context(), "s", r.config(3, size))
+		succeed(t, err)
+		scan := func() (took time.Duration) {
+			for off := int64(0); off < size; off += step {
+				took += r.read(off, step)
+				synctest.Wait()
+			}
+			return took
+		}
+		cold := scan()
+		for range 4 {
+			scan()
+		}
+		if n := r.v.tier.cachedSteps.Load(); n != cachedStepsToRest {
+			t.Fatalf("%d steps of read-ahead over cached data", n)
+		}
+		r.v.sharedDisk().Drop()
+		r.e.reads.DropVolume(parent.id)
+		if again := scan(); again > cold+2*roundTrip {
+			t.Fatalf("a cold scan took %v, and %v after read-ahead had rested", cold, again)
+		}
+	})
+}
