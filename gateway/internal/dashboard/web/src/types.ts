@@ -64,6 +64,7 @@ export interface ClusterNode {
     sessions: number;
     cluster?: string;
     peers_unreachable?: string;
+    rdma?: { address: string; device?: string; link?: string; active: boolean; error?: string }[];
     bucket: { error?: string };
   };
   capacity?: {
@@ -124,6 +125,9 @@ export interface Session {
   initiator: string;
   alias?: string;
   transport: string;
+  provider?: string;
+  device?: string;
+  link?: string;
   node?: string;
   started: string;
   connections: string[];

@@ -31,6 +31,13 @@ export const NodesPage = ({ overview: o }: { overview: Overview }) => (
               ),
               Address: n.address || null,
               Portals: n.portals?.join(", "),
+              RDMA: n.status?.rdma?.map((l) => (
+                <div key={l.address}>
+                  {l.address}
+                  {l.device && ` on ${l.device} (verbs, ${l.link})`}:{" "}
+                  {l.error ?? (l.active ? "up" : "link down")}
+                </div>
+              )),
               Zone: n.zone,
               "Volumes owned": o.member ? n.owns : o.volumes.length,
               Sessions: n.status?.sessions,

@@ -45,7 +45,13 @@ export function Initiators({ targets }: { targets: string[] }) {
                   </>
                 ),
                 Target: targets.length > 1 && ((s) => s.target),
-                Transport: (s) => <Badge>{s.transport.toUpperCase().replace("ISER", "iSER")}</Badge>,
+                Transport: (s) => (
+                  <div class="inline">
+                    <Badge>{s.transport.toUpperCase().replace("ISER", "iSER")}</Badge>
+                    {s.provider === "iwarp" && "software iWARP"}
+                    {s.device && `${s.device} (${s.provider}, ${s.link})`}
+                  </div>
+                ),
                 Address: (s) => s.connections.join(", "),
                 Node: (s) => <code>{shortID(s.node)}</code>,
                 Since: (s) => <time>{timestamp(s.started)}</time>,
