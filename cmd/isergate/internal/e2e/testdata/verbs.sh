@@ -13,7 +13,7 @@ trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 trap '[ $? = 0 ] || tail -20 $dir/log' EXIT
 
 metrics() { busybox wget -q -O - http://127.0.0.1:9326/metrics; }
-metric() { metrics | awk -v name="$1" '$1 == name { printf "%.0f\n", $2 }'; }
+metric() { metrics | awk -v name="$1" 'index($0, name " ") == 1 { printf "%.0f\n", $NF }'; }
 has() { [ "$(metric "$1")" = "$2" ]; }
 link_up() { has "isergate_rdma_link_up{address=\"$portal\",device=\"$device\",link=\"$link\"}" "$1"; }
 lun() { disk iser $target; }
@@ -62,7 +62,7 @@ under_load() {
 # held prints what the gateway holds, as it and as the kernel count it.
 held() {
 	metrics | grep -E '^isergate_(rdma_objects|iser_memory_bytes)'
-	for type in qp cq mr pd; do echo "$type $(rdma resource show $type | grep -c 'comm isergate')"; done
+	for type in qp cq mr pd; do echo "$type $(rdma resource show $type | grep -c 'comm isergate' || true)"; done
 	echo "files $(find "/proc/$(<$dir/pid)/fd" -lname '*infiniband*' | wc -l)"
 	grep VmPin "/proc/$(<$dir/pid)/status"
 }
@@ -74,7 +74,7 @@ no_leak() {
 step_start() {
 	soft_rdma "$kind"
 	initiator
-	mkdir $dir
+	mount --mkdir -t tmpfs -o size=4G tmpfs $dir
 	cat >$dir/config <<-END
 		data_dir: $dir/data
 		portals: [$portals]
@@ -232,7 +232,7 @@ step_memlock() {
 step_stop() {
 	stop
 	tail -1 $dir/log | grep 'INFO.*stopped'
-	rm -r $dir
+	umount $dir
 	rdma link delete "$device"
 }
 
