@@ -50,7 +50,7 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 	}
 	adminOnly := strings.Fields(`listRestorable restoreVolume repointBucket repointStep exportConfig importConfig initCluster joinCluster
 		createJoinToken rotateAuthority listTokens createToken revokeToken listAudit listClusterAudit readChunk writeChunk
-		finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume`)
+		finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume snapshotStep`)
 	before := n.catalog.State()
 	for _, r := range append(api.Routes(), api.Route{Method: "GET", Path: "/metrics"}, api.Route{Method: "GET", Path: "/unknown"}) {
 		for _, token := range []string{"", "wrong", revoked, before.Tokens[0].Hash} {
@@ -74,6 +74,9 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 	if w := callRemote(n, operator, "PATCH", "/v1/cluster/nodes/1", api.ChangeNode{State: "gone"}); w.Code != 403 {
 		t.Errorf("an operator removes a node: %d", w.Code)
 	}
+	if w := callRemote(n, operator, "POST", "/v1/targets/{target}/luns", api.MapLUN{Volume: "v@s", From: n.buckets.Main}); w.Code != 403 {
+		t.Errorf("an operator opens a bucket for a drill: %d", w.Code)
+	}
 }
 
 func TestNoRouteRevealsASecret(t *testing.T) {
@@ -95,6 +98,7 @@ func TestNoRouteRevealsASecret(t *testing.T) {
 		"importConfig":  api.ImportConfig{Export: api.Export{Version: 1}, Passphrase: []byte(prefix + "6")},
 		"joinCluster":   api.JoinCluster{Token: prefix + "7"},
 		"restoreVolume": api.RestoreVolume{From: url, Volume: "v"},
+		"mapLUN":        api.MapLUN{Volume: "v@s", From: url},
 		"repointBucket": api.RepointBucket{From: url, To: url},
 	}
 	for _, method := range []string{"POST", "PATCH", "GET", "DELETE"} {

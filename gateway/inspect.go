@@ -7,10 +7,13 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/masterkey"
+	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -87,6 +90,10 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 	}
+	var names catalog.State
+	for _, v := range list {
+		names.Volumes = append(names.Volumes, catalog.Volume{ID: v.ID, Name: v.Name})
+	}
 	out := []api.BucketVolume{}
 	for _, v := range list {
 		b := api.BucketVolume{
@@ -109,6 +116,12 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		}
 		if s := v.Settings; s != nil {
 			b.Policy = &api.Policy{Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet}
+		}
+		for _, s := range v.Snapshots.All() {
+			b.Snapshots = append(b.Snapshots, volume.APISnapshot(&names, names.VolumeByID(v.ID), cache.Snapshot{Snapshot: s, Level: cache.Object}))
+		}
+		if parent, needed := v.Snapshots.Origin(); needed {
+			b.Origin = volume.APIOrigin(&names, parent)
 		}
 		if v.Err != nil {
 			b.Error = v.Err.Error()

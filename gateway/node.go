@@ -145,6 +145,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	n.served = true
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
 	n.background.Go(func() { n.buckets.Watch(n.ctx) })
+	n.background.Go(func() { admin.RunSchedules(n.ctx, n.service) })
 	n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)

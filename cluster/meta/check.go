@@ -107,10 +107,13 @@ func (s *State) checkTargets() error {
 		}
 		numbers := make(map[uint16]bool, len(t.LUNs))
 		for _, l := range t.LUNs {
-			if numbers[l.Number] || s.Volume(l.Volume) == nil {
+			if numbers[l.Number] || s.Volume(l.Volume) == nil && l.Snapshot.Bucket == "" {
 				return refused("LUN %d of target %s is listed twice, or maps volume %s, which does not exist", l.Number, t.Name, l.Volume)
 			}
 			numbers[l.Number] = true
+			if err := s.checkRollback(t, &l); err != nil {
+				return err
+			}
 		}
 		initiators := make(map[string]bool, len(t.ACLs))
 		for _, a := range t.ACLs {

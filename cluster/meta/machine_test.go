@@ -331,8 +331,8 @@ func TestUpdateRules(t *testing.T) {
 		},
 		"an even number of replicas": func(s *State) { v := *s.Volume(id('v', 0)); v.Copies = 2; Put(&s.Volumes, &v) },
 		"another first epoch":        func(s *State) { v := *s.Volume(id('v', 0)); v.FirstEpoch++; Put(&s.Volumes, &v) },
-		"a LUN of nothing":           func(s *State) { Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{0, id('v', 1)}}}) },
-		"a LUN twice":                func(s *State) { Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{0, id('v', 0)}, {0, id('v', 0)}}}) },
+		"a LUN of nothing":           func(s *State) { Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{Number: 0, Volume: id('v', 1)}}}) },
+		"a LUN twice":                func(s *State) { Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{Number: 0, Volume: id('v', 0)}, {Number: 0, Volume: id('v', 0)}}}) },
 		"an initiator twice":         func(s *State) { Put(&s.Targets, &Target{Name: "t", ACLs: []ACL{{Initiator: "i"}, {Initiator: "i"}}}) },
 		"a node forgotten":           func(s *State) { Delete(&s.Nodes, id('n', 1)) },
 		"a node with another key":    func(s *State) { n := *s.Node(id('n', 1)); n.Key = []byte("x"); Put(&s.Nodes, &n) },
@@ -349,7 +349,7 @@ func TestUpdateRules(t *testing.T) {
 	}
 	before := r.m.State()
 	r.update(func(s *State) {
-		Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{0, id('v', 0)}}})
+		Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{Number: 0, Volume: id('v', 0)}}})
 		Put(&s.Reservations, &Reservations{Volume: id('v', 0), Type: 7, Registrants: []Registrant{{"i", "t", 1, 1, true}, {"i", "t", 2, 1, true}, {"i", "u", 1, 1, true}}})
 	})
 	r.want(r.try(func(s *State) { Delete(&s.Volumes, id('v', 0)) }), ErrRefused) // mapped
@@ -670,7 +670,7 @@ func BenchmarkApply(b *testing.B) {
 		for n := range 4096 {
 			v := uuid.UUID{0: 'v', 14: byte(n >> 8), 15: byte(n)}
 			Put(&s.Volumes, &Volume{ID: v, Policy: cache.DefaultPolicy, Name: fmt.Sprint(n), FirstEpoch: 1, Placement: []uuid.UUID{node}})
-			target.LUNs = append(target.LUNs, LUN{uint16(n), v})
+			target.LUNs = append(target.LUNs, LUN{Number: uint16(n), Volume: v})
 		}
 		Put(&s.Targets, target)
 	})

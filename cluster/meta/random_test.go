@@ -155,7 +155,7 @@ func (w *world) edit(s *State) {
 	case 4:
 		t := &Target{Name: fmt.Sprint("iqn.", w.IntN(4))}
 		for n := range w.IntN(4) {
-			t.LUNs = append(t.LUNs, LUN{uint16(n), w.volume()})
+			t.LUNs = append(t.LUNs, LUN{Number: uint16(n), Volume: w.volume()})
 			t.ACLs = append(t.ACLs, ACL{Initiator: fmt.Sprint("host", w.IntN(9)), CHAP: &CHAP{User: "u", Secret: []byte("sealed")}})
 		}
 		Put(&s.Targets, t)

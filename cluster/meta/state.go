@@ -180,6 +180,7 @@ type Volume struct {
 	Limits   Limits    `json:"limits,omitzero"`
 	Identity uuid.UUID `json:"identity,omitzero"` // replaces ID as the source of the NAA and serial number
 	Importer uuid.UUID `json:"importer,omitzero"` // the node that began an unfinished import
+	Rollback uuid.UUID `json:"rollback,omitzero"` // marks a rollback in progress, which excludes mapping
 }
 
 func (v *Volume) key() uuid.UUID           { return v.ID }
@@ -213,6 +214,8 @@ type LUN struct {
 	Number   uint16    `json:"number"`
 	Volume   uuid.UUID `json:"volume"`
 	ReadOnly bool      `json:"read_only,omitempty"` // needs format level 3
+	// Snapshot, if set, is presented instead of the volume. It needs format level 3.
+	Snapshot MappedSnapshot `json:"snapshot,omitzero"`
 }
 
 // ACL lets one initiator in.

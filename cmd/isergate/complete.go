@@ -44,21 +44,37 @@ func (c *cli) completions(cmd *cobra.Command) {
 		return
 	}
 	takes := strings.Fields(cmd.Use)[1:]
-	creates := cmd.Name() == "create"
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-		if creates || len(args) >= len(takes) {
+	creates := cmd.Name() == "create" && !strings.Contains(cmd.Use, "VOLUME")
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		if creates || len(args) >= len(takes) || len(args) > 0 && takes[len(args)] == "NAME" {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		argument := strings.Trim(takes[len(args)], "[]")
 		if argument == "FILE" {
 			return nil, cobra.ShellCompDirectiveDefault
 		}
-		return c.names(cmd.Context(), argument), cobra.ShellCompDirectiveNoFileComp
+		return c.names(cmd.Context(), argument, args, typed), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
+// snapshotNames lists the snapshots of the volume that was typed, or else of all volumes.
+func snapshotNames(ctx context.Context, node *api.Client, typed string) (names []string) {
+	var all []api.Snapshot
+	if volume, _, found := strings.Cut(typed, "@"); found {
+		all, _ = node.Snapshots(ctx, volume)
+	} else {
+		all, _ = allSnapshots(ctx, node)
+	}
+	for _, s := range all {
+		if !s.Deleted {
+			names = append(names, s.Volume+"@"+s.Name)
+		}
+	}
+	return names
+}
+
 // names asks the gateway for what an argument may be. Without an answer there is nothing to complete.
-func (c *cli) names(ctx context.Context, argument string) (names []string) {
+func (c *cli) names(ctx context.Context, argument string, args []string, typed string) (names []string) {
 	node, err := c.connect()
 	if err != nil {
 		return nil
@@ -66,12 +82,28 @@ func (c *cli) names(ctx context.Context, argument string) (names []string) {
 	defer node.Close()
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
+	argument, optional, _ := strings.Cut(argument, "[")
+	if optional == "@SNAPSHOT" && strings.Contains(typed, "@") {
+		argument = "VOLUME@SNAPSHOT"
+	}
 	switch argument {
+	case "VOLUME@SNAPSHOT":
+		return snapshotNames(ctx, node, typed)
+	case "FROM", "TO":
+		volume, _, _ := strings.Cut(args[0], "@")
+		for _, name := range snapshotNames(ctx, node, volume+"@") {
+			names = append(names, name[strings.IndexByte(name, '@')+1:])
+		}
+	case "SCHEDULE":
+		schedules, _ := node.Schedules(ctx)
+		for _, s := range schedules {
+			names = append(names, s.Name)
+		}
 	case "NAME", "VOLUME":
 		var volumes []api.Volume
 		if volumes, err = node.Volumes(ctx); err == nil {
 			for _, v := range volumes {
-				names = append(names, v.Name)
+				names = append(names, typed[:strings.LastIndexByte(typed, ',')+1]+v.Name)
 			}
 		}
 	case "IQN":

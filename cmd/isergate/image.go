@@ -76,9 +76,9 @@ func (c *cli) imageProgress(what, remains string, s diskimage.Source) (_ diskima
 
 func (c *cli) volumeExport() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "export NAME FILE", Short: "Write a volume to a sparse raw image", Args: cobra.ExactArgs(2),
+		Use: "export NAME[@SNAPSHOT] FILE", Short: "Write a volume or snapshot to a sparse raw image", Args: cobra.ExactArgs(2),
 		Long: `Write a volume to a sparse raw image on this machine. FILE appears only when it is complete; "-" is
-standard output. The image is consistent only if nothing writes to the volume meanwhile.`,
+standard output. For a consistent image of a volume in use, export a snapshot.`,
 	}
 	force := cmd.Flags().Bool("force", false, "replace FILE if it exists")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -102,7 +102,7 @@ standard output. The image is consistent only if nothing writes to the volume me
 			return fmt.Errorf("export failed: %w", err)
 		}
 		if after, err := node.Volume(ctx, name); err == nil && after.Watermarks.Acked.LSN != before.Watermarks.Acked.LSN {
-			c.warn("volume %s changed during the export, so the image may be inconsistent", name)
+			c.warn("volume %s changed during the export, so the image may be inconsistent: export a snapshot instead", name)
 		}
 		if path == "-" {
 			return nil

@@ -398,4 +398,5 @@ func printBucket(w io.Writer, volumes []api.BucketVolume) {
 		}
 		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), dash(v.MasterKey), state)
 	}
+	printBucketLineage(w, volumes)
 }

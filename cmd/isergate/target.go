@@ -59,9 +59,16 @@ func printTargets(w io.Writer, targets []api.Target) {
 			row(w, t.Name, "-", "-", access, t.Sessions)
 		}
 		for _, l := range t.LUNs {
-			row(w, t.Name, l.Number, l.Volume+readOnlyMark(l.ReadOnly), access, t.Sessions)
+			row(w, t.Name, l.Number, diskOf(l)+readOnlyMark(l.ReadOnly), access, t.Sessions)
 		}
 	}
+}
+
+func diskOf(l api.LUN) string {
+	if l.From != "" {
+		return l.Disk() + " in " + l.From
+	}
+	return l.Disk()
 }
 
 func readOnlyMark(readOnly bool) string {
@@ -90,16 +97,22 @@ func lunFlag(cmd *cobra.Command) func() *int {
 }
 
 func (c *cli) lun() *cobra.Command {
-	mapping := &cobra.Command{Use: "map IQN VOLUME", Short: "Map a volume to a LUN of a target", Args: cobra.ExactArgs(2)}
+	mapping := &cobra.Command{
+		Use: "map IQN VOLUME[@SNAPSHOT]", Short: "Map a volume or snapshot to a LUN of a target", Args: cobra.ExactArgs(2),
+		Long: `Map a volume or snapshot to a LUN of a target. A snapshot is read-only and has its own NAA.
+With --from it is read from another site's bucket, for a recovery drill: nothing is written
+there, and that site keeps serving the volume.`,
+	}
+	from := mapping.Flags().String("from", "", "URL of another site's bucket that has the snapshot")
 	number := lunFlag(mapping)
 	readOnly := mapping.Flags().Bool("read-only", false, "refuse writes and reservations through this LUN")
 	mapping.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		l, err := node.MapLUN(ctx, args[0], api.MapLUN{Volume: args[1], LUN: number(), ReadOnly: *readOnly})
+		l, err := node.MapLUN(ctx, args[0], api.MapLUN{Volume: args[1], LUN: number(), ReadOnly: *readOnly, From: *from})
 		if err != nil {
 			return err
 		}
 		return c.print(l, func(w io.Writer) {
-			fmt.Fprintf(w, "Volume %s is LUN %d of %s%s.\n", l.Volume, l.Number, args[0], readOnlyMark(l.ReadOnly))
+			fmt.Fprintf(w, "Volume %s is LUN %d of %s%s.\n", diskOf(l), l.Number, args[0], readOnlyMark(l.ReadOnly))
 		})
 	})
 	unmap := &cobra.Command{

@@ -16,7 +16,8 @@ import (
 
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
-		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport())
+		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport(),
+		c.volumeClone(), c.volumeFlatten(), c.volumeRollback())
 }
 
 // policyFlags are the flags of a persistence policy.
@@ -212,6 +213,7 @@ func printVolume(w io.Writer, v api.Volume) {
 	printEncoding(w, v.Encoding)
 	printCache(w, v)
 	printLimits(w, v)
+	printLineage(w, v)
 	row(w, "Mapped at", mappings(v))
 	printReservations(w, v.Reservations)
 }
@@ -302,13 +304,15 @@ discards its dirty data (see "isergate volume show"), because the bucket belongs
 		}),
 	}
 	cmd.Flags().BoolVar(&lost, "lost", false, "force deletion, discarding writes not yet uploaded, even if no in-sync replica is online")
-	cmd.Flags().BoolVar(&purge, "purge", false, "delete its objects in the bucket too")
+	cmd.Flags().BoolVar(&purge, "purge", false, "delete its objects and snapshots in the bucket too; its clones are not affected")
 	return cmd
 }
 
 // deleted says what became of a volume that was v before.
 func deleted(name string, v api.Volume, purge bool) string {
 	switch {
+	case purge && v.Snapshots.Clones > 0:
+		return fmt.Sprintf("Volume %s deleted. The bucket keeps what its clones need, until they are purged or flattened.", name)
 	case purge, v.State == "importing":
 		return fmt.Sprintf("Volume %s deleted and its objects purged.", name)
 	case v.State == "fenced" && v.DirtyBytes > 0:

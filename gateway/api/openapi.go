@@ -14,6 +14,8 @@ var requiredFields = map[string][]string{
 	"RestoreVolume": {"from", "volume"}, "RepointBucket": {"from", "to"}, "ImportConfig": {"export"},
 	"CreateTarget": {"name"}, "MapLUN": {"volume"}, "AddACL": {"initiator"}, "RotateCHAP": {"chap_secret"},
 	"JoinCluster": {"token"}, "ChangeNode": {"state"}, "CreateAccessToken": {"name", "role"},
+	"CreateSnapshot": {"name"}, "CreateGroupSnapshot": {"volumes", "name"}, "CloneVolume": {"snapshot", "name"},
+	"RollbackVolume": {"snapshot"}, "CreateSchedule": {"name", "volumes", "every_seconds", "keep"},
 }
 
 // openAPI describes the route table. Only the schemas come from huma: its handlers would change the

@@ -18,9 +18,13 @@ const (
 	ReasonTokenNotFound  Reason = "token_not_found"
 	ReasonRouteNotFound  Reason = "route_not_found"
 
+	ReasonSnapshotNotFound Reason = "snapshot_not_found"
+	ReasonScheduleNotFound Reason = "schedule_not_found"
+
 	ReasonAlreadyExists     Reason = "already_exists"
 	ReasonAlreadyMapped     Reason = "already_mapped"
 	ReasonVolumeMapped      Reason = "volume_mapped"
+	ReasonSnapshotMapped    Reason = "snapshot_mapped"
 	ReasonLUNInUse          Reason = "lun_in_use"
 	ReasonTargetInUse       Reason = "target_in_use"
 	ReasonNodeInUse         Reason = "node_in_use"

@@ -22,7 +22,8 @@ func IsIdempotent(ctx context.Context) bool { return ctx.Value(idempotentKey{}) 
 // absent reports whether a deletion failed only because there was nothing to delete.
 func absent(err error) bool {
 	switch ReasonOf(err) {
-	case ReasonVolumeNotFound, ReasonTargetNotFound, ReasonLUNNotFound, ReasonACLNotFound, ReasonTokenNotFound:
+	case ReasonVolumeNotFound, ReasonTargetNotFound, ReasonLUNNotFound, ReasonACLNotFound, ReasonTokenNotFound,
+		ReasonSnapshotNotFound, ReasonScheduleNotFound:
 		return true
 	}
 	return false

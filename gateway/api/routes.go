@@ -46,12 +46,27 @@ func table() []endpoint {
 		route("PUT /v1/volumes/{name}/chunk", "writeChunk", RoleAdmin, "Write a part of an import", raw("application/json", writeChunk), binaryBody, betweenNodes),
 		route("GET /v1/volumes/{name}/chunk?offset", "readChunk", RoleAdmin, "Read a part of an export", raw(octetStream, readChunk), betweenNodes),
 
+		route("GET /v1/volumes/{name}/snapshots", "listSnapshots", RoleViewer, "List a volume's snapshots", named(SnapshotService.Snapshots), atOwner),
+		route("POST /v1/volumes/{name}/snapshots", "createSnapshot", RoleOperator, "Take a snapshot", namedBody(SnapshotService.CreateSnapshot), atOwner, repeatable),
+		route("GET /v1/volumes/{name}/snapshots/{snapshot}", "getSnapshot", RoleViewer, "Get a snapshot", named2(SnapshotService.Snapshot), atOwner),
+		route("DELETE /v1/volumes/{name}/snapshots/{snapshot}", "deleteSnapshot", RoleOperator, "Delete a snapshot", bind(deleteSnapshot), atOwner, repeatable),
+		route("POST /v1/volumes/{name}/snapshots/{snapshot}/wait", "waitSnapshot", RoleOperator, "Wait until a snapshot is in the bucket", named2(SnapshotService.WaitSnapshot), atOwner),
+		route("GET /v1/volumes/{name}/snapshots/{snapshot}/diff?from&offset", "diffSnapshots", RoleViewer, "List the ranges changed since another snapshot", bind(diffSnapshots), atOwner),
+		route("POST /v1/group-snapshots", "createGroupSnapshot", RoleOperator, "Take consistent snapshots of several volumes", body(SnapshotService.CreateGroupSnapshot), current, repeatable),
+		route("POST /v1/volumes/{name}/snapshot-step", "snapshotStep", RoleAdmin, "Perform one step of a group snapshot", namedBody(SnapshotService.SnapshotStep), betweenNodes),
+		route("POST /v1/volumes/{name}/clone", "cloneVolume", RoleOperator, "Create a volume from a snapshot", namedBody(SnapshotService.CloneVolume), atOwner, refresh, repeatable),
+		route("POST /v1/volumes/{name}/rollback", "rollbackVolume", RoleOperator, "Return an unmapped volume to a snapshot", namedBody(SnapshotService.RollbackVolume), atOwner, refresh),
+		route("POST /v1/volumes/{name}/flatten", "flattenVolume", RoleOperator, "Make a clone independent of its origin", named(SnapshotService.FlattenVolume), atOwner),
+		route("GET /v1/schedules", "listSchedules", RoleViewer, "List snapshot schedules", plain(ScheduleService.Schedules), current),
+		route("POST /v1/schedules", "createSchedule", RoleOperator, "Create or replace a snapshot schedule", body(ScheduleService.CreateSchedule), repeatable),
+		route("DELETE /v1/schedules/{schedule}", "deleteSchedule", RoleOperator, "Delete a snapshot schedule", doNamed(ScheduleService.DeleteSchedule), repeatable),
+
 		route("GET /v1/targets", "listTargets", RoleViewer, "List targets", plain(Service.Targets), current),
 		route("POST /v1/targets", "createTarget", RoleOperator, "Create a target", body(Service.CreateTarget), repeatable),
 		route("DELETE /v1/targets/{target}", "deleteTarget", RoleOperator, "Delete a target", doNamed(Service.DeleteTarget), repeatable),
 		route("GET /v1/targets/{target}/initiators", "listInitiators", RoleViewer, "List the initiators logged in on any node", named(InitiatorService.Initiators)),
 		route("GET /v1/targets/{target}/connect?for&initiator", "getConnectCommands", RoleViewer, "Get the commands that attach a target to a host", bind(connect)),
-		route("POST /v1/targets/{target}/luns", "mapLUN", RoleOperator, "Map a volume", namedBody(Service.MapLUN), repeatable),
+		route("POST /v1/targets/{target}/luns", "mapLUN", RoleOperator, "Map a volume or snapshot; as admin, another site's snapshot", bind(mapLUN), repeatable),
 		route("DELETE /v1/targets/{target}/luns/{lun}?volume", "unmapLUN", RoleOperator, "Unmap a LUN; with volume, only if it maps that one", bind(unmapLUN), repeatable),
 		route("POST /v1/targets/{target}/acls", "addACL", RoleOperator, "Add or replace an ACL entry", namedBody(Service.AddACL), repeatable),
 		route("DELETE /v1/targets/{target}/acls/{initiator}", "removeACL", RoleOperator, "Remove an ACL entry", bind(removeACL), repeatable),
@@ -99,6 +114,15 @@ func serveOpenAPI(_ Service, _ request, w http.ResponseWriter) error {
 }
 
 func whoAmI(_ Service, c request, _ none) (Principal, error) { return c.principal, nil }
+
+func mapLUN(s Service, c request, in MapLUN) (LUN, error) {
+	if in.From != "" { // the node opens a URL of the caller's choice
+		if err := c.principal.require(RoleAdmin); err != nil {
+			return LUN{}, err
+		}
+	}
+	return s.MapLUN(c.ctx, c.args[0], in)
+}
 
 func unmapLUN(s Service, c request, _ none) (none, error) {
 	lun, err := strconv.ParseUint(c.args[1], 10, 16)

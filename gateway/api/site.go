@@ -32,6 +32,8 @@ type Export struct {
 	Volumes []ExportedVolume `json:"volumes"`
 	Targets []ExportedTarget `json:"targets"`
 	Secrets []byte           `json:"encrypted_secrets,omitempty"`
+
+	Schedules []ScheduleSpec `json:"schedules,omitempty"`
 }
 
 // ExportedVolume is the settings of a volume. The UUID identifies it; the name is for readers.

@@ -217,6 +217,9 @@ type Volume struct {
 	Limits Limits `json:"limits,omitzero"`
 	// ThrottledSeconds is for how long the limits have kept commands waiting, since the owner started.
 	ThrottledSeconds float64 `json:"throttled_seconds,omitempty"`
+
+	Snapshots VolumeSnapshots `json:"snapshots"`
+	Origin    *Origin         `json:"origin,omitempty"` // nil unless it is a clone that needs its parent
 }
 
 // Reservations are the persistent reservations of a volume: what initiators have agreed on by PERSISTENT RESERVE OUT.
@@ -350,7 +353,15 @@ type LUN struct {
 	Volume   string `json:"volume"`
 	UUID     string `json:"uuid"`
 	ReadOnly bool   `json:"read_only,omitempty"`
+	// These are set if the LUN presents a snapshot of the volume.
+	Snapshot     string `json:"snapshot,omitempty"`
+	SnapshotUUID string `json:"snapshot_uuid,omitempty"`
+	SnapshotNAA  string `json:"snapshot_naa,omitempty"`
+	From         string `json:"from,omitempty"` // as in MapLUN
 }
+
+// Disk names what the LUN presents: VOLUME, or VOLUME@SNAPSHOT.
+func (l LUN) Disk() string { return strings.TrimSuffix(l.Volume+"@"+l.Snapshot, "@") }
 
 // ACL is an entry that lets an initiator in. Secrets are never part of it.
 type ACL struct {
@@ -368,11 +379,13 @@ type CreateTarget struct {
 	Name string `json:"name"`
 }
 
-// MapLUN asks to map a volume.
+// MapLUN asks to map a volume, or VOLUME@SNAPSHOT, which is always read-only.
 type MapLUN struct {
 	Volume   string `json:"volume"`
 	LUN      *int   `json:"lun"` // nil: the lowest free number
 	ReadOnly bool   `json:"read_only,omitempty"`
+	// From is the URL of another site's bucket that has the snapshot. It needs RoleAdmin.
+	From string `json:"from,omitempty"`
 }
 
 // AddACL lets an initiator in, or replaces its entry.
@@ -429,4 +442,7 @@ type BucketVolume struct {
 	Encrypted     bool   `json:"encrypted"`
 	MasterKey     string `json:"master_key,omitempty"`    // ID of the key that a restore needs
 	Authenticated bool   `json:"authenticated,omitempty"` // that key was given, and what was read is authentic
+
+	Snapshots []Snapshot `json:"snapshots,omitempty"`
+	Origin    *Origin    `json:"origin,omitempty"`
 }

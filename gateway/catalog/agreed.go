@@ -86,6 +86,11 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 				next.Tokens = append(next.Tokens, t)
 			}
 		}
+		for _, x := range from.Schedules {
+			if next.Schedule(x.Name) == nil {
+				next.Schedules = append(next.Schedules, x)
+			}
+		}
 		for _, b := range from.Buckets {
 			if next.Bucket(b.URL) == nil {
 				next.Buckets = append(next.Buckets, b)
@@ -114,14 +119,14 @@ func (a *Agreed) Close() error { return nil }
 
 // read returns the catalogue that s holds.
 func (a *Agreed) read(s *meta.State) State {
-	out := State{Node: a.m.ID(), Revision: s.Index, Level: s.Level, Tokens: readTokens(s)}
+	out := State{Node: a.m.ID(), Revision: s.Index, Level: s.Level, Tokens: readTokens(s), Schedules: readSchedules(s)}
 	readLabels(s, &out)
 	for _, v := range s.Volumes {
 		entry := Volume{
 			ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
 			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
 			Pinned: readPinned(s, v), Compress: v.Compress, Encrypted: v.Encrypted,
-			Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer,
+			Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer, Rollback: v.Rollback,
 		}
 		if v.Deleting != nil {
 			entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
@@ -170,7 +175,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
 		n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil
 		n.Compress, n.Encrypted = v.Compress, v.Encrypted
-		n.Limits, n.Identity, n.Importer = meta.Limits(v.Limits), v.Identity, v.Importer
+		n.Limits, n.Identity, n.Importer, n.Rollback = meta.Limits(v.Limits), v.Identity, v.Importer, v.Rollback
 		if v.Deleting != nil {
 			n.Deleting = &meta.Deletion{Purge: v.Deleting.Purge}
 		}
@@ -186,6 +191,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 	writePinned(s, next.Volumes)
 	writeLabels(s, next)
 	writeTokens(s, next.Tokens)
+	writeSchedules(s, next.Schedules)
 	kept := make(map[string]bool, len(next.Targets))
 	for _, t := range next.Targets {
 		kept[t.Name] = true

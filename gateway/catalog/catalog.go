@@ -57,6 +57,8 @@ type State struct {
 	Tokens []Token                         `json:"tokens,omitempty"`
 	// Level is the finalized format level, or 0. See Finalized.
 	Level uint8 `json:"level,omitempty"`
+	// Schedules need a Finalized catalogue.
+	Schedules []Schedule `json:"schedules,omitempty"`
 }
 
 // Reservations are the persistent reservations of a volume.
@@ -101,6 +103,7 @@ type Volume struct {
 	Limits   Limits    `json:"limits,omitzero"`
 	Identity uuid.UUID `json:"identity,omitzero"` // replaces ID as the source of the NAA and serial number
 	Importer uuid.UUID `json:"importer,omitzero"` // the node that began an unfinished import
+	Rollback uuid.UUID `json:"rollback,omitzero"` // marks a rollback in progress, which excludes mapping
 }
 
 // Importing reports whether the volume holds only part of an image, and must not be used.
@@ -130,6 +133,8 @@ type LUN struct {
 	Number   uint16    `json:"number"`
 	Volume   uuid.UUID `json:"volume"`
 	ReadOnly bool      `json:"read_only,omitempty"` // needs format level 3
+	// Snapshot, if set, is presented instead of the volume. It needs format level 3.
+	Snapshot MappedSnapshot `json:"snapshot,omitzero"`
 }
 
 // ACL lets one initiator in.
@@ -189,7 +194,7 @@ func (s State) Clone() State {
 		}
 	}
 	s.Labels, s.Tokens = maps.Clone(s.Labels), slices.Clone(s.Tokens)
-	s.Buckets = slices.Clone(s.Buckets)
+	s.Buckets, s.Schedules = slices.Clone(s.Buckets), slices.Clone(s.Schedules)
 	s.Reservations = slices.Clone(s.Reservations) // what is in them is never written to
 	s.Targets = slices.Clone(s.Targets)
 	for i := range s.Targets {
@@ -285,7 +290,7 @@ func (t *Target) FreeLUN() (uint16, bool) {
 func (s *State) MappedAt(id uuid.UUID) (at []Mapping) {
 	for i := range s.Targets {
 		for _, lun := range s.Targets[i].LUNs {
-			if lun.Volume == id {
+			if lun.Volume == id && !lun.IsSnapshot() {
 				at = append(at, Mapping{s.Targets[i].Name, lun.Number})
 			}
 		}
@@ -392,6 +397,11 @@ func (s *State) Check() error {
 			fault("volume %s: %w", r.Volume, err)
 		}
 	}
+	for _, x := range s.Schedules {
+		if x.Check() != nil || len(x.Volumes) == 0 {
+			fault("schedule %q is invalid or has no volume", x.Name)
+		}
+	}
 	targets := map[string]bool{}
 	for i := range s.Targets {
 		t := &s.Targets[i]
@@ -439,7 +449,7 @@ func (t *Target) check(volumes map[uuid.UUID]bool) error {
 			return fmt.Errorf("LUN %d is listed twice or above %d", lun.Number, MaxLUN)
 		}
 		numbers[lun.Number] = true
-		if !volumes[lun.Volume] {
+		if !volumes[lun.Volume] && !lun.IsDrill() {
 			return fmt.Errorf("LUN %d maps volume %s, which does not exist", lun.Number, lun.Volume)
 		}
 	}

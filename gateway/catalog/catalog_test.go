@@ -27,7 +27,7 @@ func sample() State {
 		Volumes: []Volume{{ID: id, Name: "db01", SizeBytes: 1 << 30, BlockSize: 512, Policy: cache.DefaultPolicy,
 			Bucket: "file:///b", Created: time.Unix(1e9, 0).UTC(), Deleting: &Deletion{Purge: true}}},
 		Buckets: []Bucket{{URL: "file:///b", Conditional: "honoured", Examined: time.Unix(1e9, 0).UTC()}},
-		Targets: []Target{{Name: "iqn.2026-11.com.example:db", LUNs: []LUN{{3, id}},
+		Targets: []Target{{Name: "iqn.2026-11.com.example:db", LUNs: []LUN{{Number: 3, Volume: id}},
 			ACLs: []ACL{{Initiator: "iqn.2026-11.com.example:host", CHAP: &CHAP{"u", Secret("forward-secret"), "m", Secret("reverse-secret")}}}}},
 		Reservations: []Reservations{{id, reservation.State{Generation: 3, APTPL: true, Type: reservation.WriteExclusive, Registrants: []reservation.Registrant{
 			{Nexus: reservation.Nexus{Initiator: "iqn.2026-11.com.example:host,i,0x800000010001", Target: "iqn.2026-11.com.example:db", Port: 1}, Key: 1<<64 - 1, Holder: true},

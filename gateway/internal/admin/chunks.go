@@ -17,11 +17,11 @@ const failoverWait = time.Minute
 
 // ReadChunk implements api.ChunkService.
 func (a *Service) ReadChunk(ctx context.Context, name string, off int64) (diskimage.Chunk, error) {
-	_, blocks, _, err := a.exportable(name)
+	v, err := a.exportable(name)
 	if err != nil {
 		return diskimage.Chunk{}, err
 	}
-	return volume.ReadChunk(ctx, blocks, off)
+	return volume.ReadChunk(ctx, v.Medium(), off)
 }
 
 // WriteChunk implements api.ChunkService.

@@ -46,6 +46,9 @@ func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.E
 			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: policy, DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits)})
 		}
 	}
+	for _, x := range state.Schedules {
+		out.Schedules = append(out.Schedules, scheduleSpec(x))
+	}
 	for _, t := range state.Targets {
 		d := a.describeTarget(&state, &t, 0)
 		out.Targets = append(out.Targets, api.ExportedTarget{Name: d.Name, LUNs: d.LUNs, ACLs: d.ACLs})

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -163,25 +164,27 @@ func (a *Service) ExportImage(ctx context.Context, name string, read func(diskim
 	if err := a.opt.Volumes.Refresh(); err != nil { // the volume may just have grown
 		return err
 	}
-	v, blocks, stableName, err := a.exportable(name)
+	if of, snapshot, found := strings.Cut(name, "@"); found {
+		return a.exportSnapshot(ctx, of, snapshot, read)
+	}
+	v, err := a.exportable(name)
 	if err != nil {
 		return err
 	}
-	owner, g := &ownerLink{a: a, volume: v.ID.String()}, blocks.Geometry()
+	owner, g := &ownerLink{a: a, volume: v.ID.String()}, v.Medium().Geometry()
 	defer owner.close()
-	source, finish := a.trackImage("export", v.Entry(), exported{owner, stableName, int64(g.Blocks) * int64(g.BlockSize)})
+	source, finish := a.trackImage("export", v.Entry(), exported{owner, int64(g.Blocks) * int64(g.BlockSize)})
 	err = read(source)
 	finish(err)
 	return err
 }
 
-// exportable resolves what an export names, and returns a name for it that survives a rename. Only
-// the owner reads the blocks; other nodes use their geometry.
-func (a *Service) exportable(name string) (v *volume.Volume, _ volume.Blocks, stableName string, err error) {
-	if v, err = a.volumeByName(name); err != nil {
-		return nil, nil, "", err
+func (a *Service) exportable(name string) (*volume.Volume, error) {
+	v, err := a.volumeByName(name)
+	if err != nil {
+		return nil, err
 	}
-	return v, v.Medium(), v.ID.String(), checkImported(v.Entry())
+	return v, checkImported(v.Entry())
 }
 
 // checkImported refuses to use the content of a volume before its import has finished.
@@ -194,7 +197,6 @@ func checkImported(entry *catalog.Volume) error {
 
 type exported struct {
 	owner *ownerLink
-	name  string
 	size  int64
 }
 
@@ -202,7 +204,7 @@ func (e exported) Size() int64 { return e.size }
 
 func (e exported) Next(ctx context.Context, off int64) (c diskimage.Chunk, err error) {
 	err = e.owner.do(ctx, func(s chunkOwner) error {
-		c, err = s.ReadChunk(ctx, e.name, off)
+		c, err = s.ReadChunk(ctx, e.owner.volume, off)
 		return err
 	})
 	c.Offset = min(c.Offset, e.size) // the volume may grow meanwhile

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -33,6 +34,9 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 	plan, draft := newMerge(r, known), a.opt.Catalog.State()
 	changes, err := a.planSettings(plan, &draft)
 	if err == nil {
+		plan.snapshots, err = a.findSnapshots(ctx, r.Export)
+	}
+	if err == nil {
 		err = plan.targets(&draft)
 	}
 	if err != nil {
@@ -48,7 +52,9 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 		}
 	}
 	if err == nil {
-		_, err = a.opt.Volumes.Update(newMerge(r, known).targets)
+		commit := newMerge(r, known)
+		commit.snapshots = plan.snapshots
+		_, err = a.opt.Volumes.Update(commit.targets)
 	}
 	if err != nil {
 		return none, fmt.Errorf("the import is incomplete and can be repeated: %w", err)
@@ -74,13 +80,14 @@ func (a *Service) importPins(ctx context.Context, m *merge) {
 // merge adds an export to a catalogue, and keeps a report.
 type merge struct {
 	api.Imported
-	request api.ImportConfig
-	secrets secrets
-	pins    []*catalog.Volume // to be pinned
+	request   api.ImportConfig
+	secrets   secrets
+	pins      []*catalog.Volume // to be pinned
+	snapshots storedSnapshots
 }
 
 func newMerge(r api.ImportConfig, known secrets) *merge {
-	return &merge{api.Imported{Changes: []string{}, Warnings: []string{}}, r, known, nil}
+	return &merge{Imported: api.Imported{Changes: []string{}, Warnings: []string{}}, request: r, secrets: known}
 }
 
 func (m *merge) change(format string, args ...any) {
@@ -182,10 +189,15 @@ func (m *merge) labels(s *catalog.State) error {
 	return nil
 }
 
-// targets adds the missing labels, targets, LUNs and ACL entries.
+// targets adds the missing labels, schedules, targets, LUNs and ACL entries.
 func (m *merge) targets(s *catalog.State) error {
 	if err := m.labels(s); err != nil {
 		return err
+	}
+	for _, x := range m.request.Export.Schedules {
+		if err := m.schedule(s, x); err != nil {
+			return err
+		}
 	}
 	for _, x := range m.request.Export.Targets {
 		name, err := catalog.CheckName(x.Name)
@@ -216,26 +228,29 @@ func (m *merge) targets(s *catalog.State) error {
 }
 
 func (m *merge) lun(s *catalog.State, t *catalog.Target, x api.LUN) error {
-	v, err := m.volume(s, x.UUID, x.Volume)
-	if v == nil {
+	lun, err := m.resolve(s, x)
+	if lun.Volume == uuid.Nil {
 		return err
 	}
-	if has := t.LUN(x.Number); has != nil && has.Volume == v.ID {
+	name := describeLUN(s, lun).Disk()
+	if has := t.LUN(x.Number); has != nil && has.Unit() == lun.Unit() {
 		if has.ReadOnly != x.ReadOnly {
 			m.warn("LUN %d of %s keeps read-only=%t, which differs from the export", x.Number, t.Name, has.ReadOnly)
 		}
 		return nil
 	} else if has != nil {
-		return conflict("LUN %d of %s is volume %s here, and %s in the export: unmap it, or edit the export", x.Number, t.Name, s.VolumeByID(has.Volume).Name, v.Name)
+		return conflict("LUN %d of %s is volume %s here, and %s in the export: unmap it, or edit the export", x.Number, t.Name, describeLUN(s, *has).Disk(), name)
 	}
-	if _, err := mapLUN(s, t.Name, catalog.LUN{Volume: v.ID, ReadOnly: x.ReadOnly}, new(int(x.Number))); err != nil {
-		return fmt.Errorf("volume %s: %w", v.Name, err)
+	if _, err := mapLUN(s, t.Name, lun, new(int(x.Number))); err != nil {
+		return fmt.Errorf("volume %s: %w", name, err)
 	}
 	flag := ""
-	if x.ReadOnly {
+	if lun.IsDrill() {
+		flag = " --from " + buckets.Quote(lun.Snapshot.Bucket)
+	} else if x.ReadOnly {
 		flag = " --read-only"
 	}
-	m.change("lun map %s %s --lun %d%s", t.Name, v.Name, x.Number, flag)
+	m.change("lun map %s %s --lun %d%s", t.Name, name, x.Number, flag)
 	return nil
 }
 

@@ -47,6 +47,9 @@ var (
 	descMisses     = desc("volume_cache_miss_bytes_total", "Bytes read that had to come from the bucket.", "volume")
 	descPinned     = desc("volume_cache_pinned", "For a pinned volume: 1 while this node has room for it, else 0.", "volume")
 	descThrottled  = desc("volume_throttled_seconds_total", "Time for which IOPS or bandwidth limits kept commands waiting.", "volume")
+	descSnapshots  = desc("volume_snapshots", "Snapshots of a volume, reported by its owner.", "volume")
+	descSnapshotAt = desc("volume_last_snapshot_timestamp_seconds", "When the newest snapshot was taken; absent if there is none.", "volume")
+	descSchedule   = desc("snapshot_schedule_failing", "1 while a schedule that this node runs cannot take or delete snapshots.", "schedule")
 	descEpoch      = desc("volume_epoch", "Ownership epoch of a volume.", "volume")
 	descGeneration = desc("volume_generation", "Generation of a volume; increases when acknowledged writes are lost.", "volume")
 )
@@ -61,7 +64,7 @@ func (a collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descBuild, descUp, descUpgrade, descBucketUp, descEachBucket, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
 		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
-		descResident, descHits, descMisses, descPinned, descKeyMissing, descThrottled,
+		descResident, descHits, descMisses, descPinned, descKeyMissing, descThrottled, descSnapshots, descSnapshotAt, descSchedule,
 	} {
 		out <- d
 	}
@@ -87,6 +90,9 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 			allUp = false
 		}
 	}
+	for name, failing := range a.scheduler.Failing() {
+		gauge(descSchedule, boolean(failing), name)
+	}
 	gauge(descUpgrade, boolean(!state.Finalized()))
 	gauge(descBucketUp, boolean(allUp))
 	gauge(descLimit, float64(a.destageLimit().BytesPerSecond))
@@ -110,6 +116,10 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 		if v.Copy.Assigned() {
 			gauge(descMet, boolean(s.ContractMet), s.Name)
 			gauge(descDamaged, boolean(s.BucketDamage != ""), s.Name)
+			gauge(descSnapshots, float64(s.Snapshots.Count), s.Name)
+			if at := s.Snapshots.LatestTime; at != nil {
+				gauge(descSnapshotAt, float64(at.Unix()), s.Name)
+			}
 		}
 		for _, state := range volumeStates {
 			gauge(descState, boolean(s.State == state), s.Name, state)

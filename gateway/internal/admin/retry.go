@@ -43,13 +43,13 @@ func (a *Service) existingVolume(r api.CreateVolume, want catalog.Volume) (uuid.
 	return has.ID, nil
 }
 
-// existingLUN returns the mapping of a volume at a target, or nil. A number, if given, must match.
+// existingLUN returns the mapping of a unit at a target, or nil. A number, if given, must match.
 func existingLUN(s *catalog.State, target string, id uuid.UUID, number *int) *catalog.LUN {
 	t := s.Target(iscsi.NormalizeName(target))
 	if t == nil {
 		return nil
 	}
-	i := slices.IndexFunc(t.LUNs, func(l catalog.LUN) bool { return l.Volume == id && (number == nil || *number == int(l.Number)) })
+	i := slices.IndexFunc(t.LUNs, func(l catalog.LUN) bool { return l.Unit() == id && (number == nil || *number == int(l.Number)) })
 	if i < 0 {
 		return nil
 	}

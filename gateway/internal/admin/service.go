@@ -22,6 +22,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/repoint"
+	"github.com/isergate/isergate/gateway/internal/snapshot"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -85,13 +86,18 @@ type Service struct {
 	entering   sync.Mutex // one "cluster init" or "cluster join" at a time
 	overview   overviewCache
 	operations operations
+	scheduler  snapshot.Scheduler
 	spooling   atomic.Int64 // bytes of the qcow2 images being received
 }
 
 var _ api.Service = (*Service)(nil)
 
 // New returns the service of a node.
-func New(o Options) *Service { return &Service{opt: o} }
+func New(o Options) *Service {
+	a := &Service{opt: o}
+	a.scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Connect: a.connectGroup, Event: o.Events.Emit}
+	return a
+}
 
 func invalid(format string, args ...any) error {
 	return api.Errorf(api.CodeInvalid, format, args...)

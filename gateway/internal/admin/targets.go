@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/iscsi"
 )
@@ -42,13 +44,29 @@ func checkLUN(number int) error {
 	return nil
 }
 
+func checkMappable(s *catalog.State, lun catalog.LUN) error {
+	if lun.IsDrill() {
+		return nil
+	}
+	entry, err := find(s, lun.Volume.String())
+	switch {
+	case err != nil:
+		return err
+	case entry.Deleting != nil:
+		return conflict("volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
+	case entry.Rollback != uuid.Nil && !lun.IsSnapshot():
+		return volume.ErrRollingBack(entry.Name)
+	}
+	return checkImported(entry)
+}
+
 // mapLUN maps a volume at a target of the catalogue, at the lowest free number if none is given.
 func mapLUN(s *catalog.State, target string, lun catalog.LUN, number *int) (catalog.LUN, error) {
 	t, err := findTarget(s, target)
 	if err != nil {
 		return catalog.LUN{}, err
 	}
-	if err := checkImported(s.VolumeByID(lun.Volume)); err != nil {
+	if err := checkMappable(s, lun); err != nil {
 		return catalog.LUN{}, err
 	}
 	if err := s.RequireFinalized("read-only LUNs"); err != nil && lun.ReadOnly {
@@ -70,7 +88,7 @@ func mapLUN(s *catalog.State, target string, lun catalog.LUN, number *int) (cata
 		return catalog.LUN{}, conflict("LUN %d of target %s is in use: choose another, or leave --lun out", lun.Number, t.Name).Because(api.ReasonLUNInUse)
 	}
 	for _, other := range t.LUNs {
-		if other.Volume == lun.Volume {
+		if other.Unit() == lun.Unit() {
 			return catalog.LUN{}, conflict("the volume is mapped at target %s already, as LUN %d", t.Name, other.Number).Because(api.ReasonAlreadyMapped)
 		}
 	}
@@ -95,6 +113,10 @@ func describeLUN(s *catalog.State, lun catalog.LUN) api.LUN {
 	out := api.LUN{Number: lun.Number, UUID: lun.Volume.String(), ReadOnly: lun.ReadOnly}
 	if v := s.VolumeByID(lun.Volume); v != nil {
 		out.Volume = v.Name
+	}
+	if m := lun.Snapshot; lun.IsSnapshot() {
+		out.Volume, out.From = cmp.Or(m.VolumeName, out.Volume), m.Bucket
+		out.Snapshot, out.SnapshotUUID, out.SnapshotNAA = m.Name, m.ID.String(), volume.SnapshotNAA(lun)
 	}
 	return out
 }
@@ -156,14 +178,14 @@ func (a *Service) DeleteTarget(_ context.Context, target string) error {
 
 // MapLUN implements api.Service.
 func (a *Service) MapLUN(ctx context.Context, target string, r api.MapLUN) (api.LUN, error) {
+	if name, snapshot, found := strings.Cut(r.Volume, "@"); found || r.From != "" {
+		return a.mapSnapshot(ctx, target, name, snapshot, r)
+	}
 	var lun catalog.LUN
 	state, err := a.opt.Volumes.Update(func(s *catalog.State) error {
 		entry, err := find(s, r.Volume)
 		if err != nil {
 			return err
-		}
-		if entry.Deleting != nil {
-			return conflict("volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
 		}
 		if has := existingLUN(s, target, entry.ID, r.LUN); has != nil && has.ReadOnly == r.ReadOnly && api.IsIdempotent(ctx) {
 			lun = *has
@@ -193,7 +215,7 @@ func (a *Service) UnmapVolume(ctx context.Context, target string, number uint16,
 		if t.LUN(number) == nil {
 			return notFound("target %s has no LUN %d: see \"isergate target list\"", t.Name, number).Because(api.ReasonLUNNotFound)
 		}
-		if v, err := find(s, volume); volume != "" && (err != nil || v.ID != t.LUN(number).Volume) {
+		if volume != "" && !presents(describeLUN(s, *t.LUN(number)), volume) {
 			return notFound("LUN %d of target %s does not map volume %q", number, t.Name, volume).Because(api.ReasonLUNNotFound)
 		}
 		t.LUNs = slices.DeleteFunc(t.LUNs, func(l catalog.LUN) bool { return l.Number == number })
@@ -206,6 +228,16 @@ func (a *Service) UnmapVolume(ctx context.Context, target string, number uint16,
 		a.opt.Events.Emit("warning", "lun_unmapped_in_use", uuid.Nil, fmt.Sprintf("LUN %d of %s was unmapped while initiators were logged in: %s", number, target, strings.Join(names, ", ")))
 	}
 	return nil
+}
+
+// presents reports whether a LUN maps VOLUME or VOLUME@SNAPSHOT, each by name or UUID.
+func presents(l api.LUN, disk string) bool {
+	is := func(given, name, id string) bool {
+		parsed, err := uuid.Parse(given)
+		return given == name || err == nil && parsed.String() == id
+	}
+	name, snapshot, _ := strings.Cut(disk, "@")
+	return is(name, l.Volume, l.UUID) && is(snapshot, l.Snapshot, l.SnapshotUUID)
 }
 
 // Initiators implements api.InitiatorService.

@@ -251,7 +251,11 @@ func (a *Service) DeleteVolume(ctx context.Context, name string, r api.DeleteVol
 	if v.Copy.Orphaned() && !r.Lost {
 		return api.Errorf(api.CodeUnavailable, "cannot delete volume %s: no in-sync replica is online: bring one back, or discard its dirty data with --lost and restore the volume from its bucket", v.Name()).Because(api.ReasonNoReplica)
 	}
-	return v.Delete(ctx, r)
+	origin := a.describe(v).Origin
+	if err = v.Delete(ctx, r); err == nil && r.Purge && origin != nil {
+		a.releaseClones(ctx, uuid.MustParse(origin.VolumeUUID))
+	}
+	return err
 }
 
 // ClearReservations implements api.Service.

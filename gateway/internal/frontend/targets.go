@@ -138,7 +138,7 @@ func (f *Frontend) Publish(state catalog.State, unitOf func(uuid.UUID) *scsi.Log
 func (f *Frontend) remapLocked(t *target, want []catalog.LUN, unitOf func(uuid.UUID) *scsi.LogicalUnit) {
 	units := map[uint16]scsi.LUN{}
 	for _, lun := range want {
-		if unit := unitOf(lun.Volume); unit != nil {
+		if unit := unitOf(lun.Unit()); unit != nil {
 			units[lun.Number] = scsi.LUN{Number: lun.Number, Unit: unit, ReadOnly: lun.ReadOnly}
 		}
 	}

@@ -132,7 +132,7 @@ func (m *Member) importStandalone(ctx context.Context) error {
 	}
 	_, err := m.opt.Standalone.Update(func(s *catalog.State) error {
 		s.Volumes, s.Targets, s.Buckets, s.Reservations = nil, nil, nil, nil
-		s.Labels, s.Tokens = nil, nil
+		s.Labels, s.Tokens, s.Schedules = nil, nil, nil
 		return nil
 	})
 	return err

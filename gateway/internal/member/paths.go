@@ -59,7 +59,7 @@ func (m *Member) BestGroup(t *catalog.Target) uint16 {
 	owned := map[uuid.UUID]int{}
 	best := m.Raft.ID()
 	for _, lun := range t.LUNs {
-		c := s.Configuration(lun.Volume)
+		c := s.Configuration(lun.Unit()) // a snapshot has none
 		if c == nil || !online(s, c.Owner) {
 			continue
 		}

@@ -99,11 +99,24 @@ func (v *Volume) mark(state *catalog.State, d *deletion) error {
 	if entry == nil {
 		return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name()).Because(api.ReasonVolumeNotFound)
 	}
-	if at := state.MappedAt(v.ID); len(at) > 0 {
-		return api.Errorf(api.CodeConflict, "volume %s is mapped: isergate lun unmap %s %d", entry.Name, at[0].Target, at[0].LUN).Because(api.ReasonVolumeMapped)
+	if err := checkUnmapped(state, entry); err != nil {
+		return err
+	}
+	for target, lun := range state.SnapshotLUNs(v.ID) {
+		return v.errSnapshotMapped(target, lun)
+	}
+	if v.rollingBack.Load() {
+		return ErrRollingBack(entry.Name)
 	}
 	d.begun = entry.Deleting != nil && entry.Deleting.Purge
 	entry.Deleting = &catalog.Deletion{Purge: d.request.Purge || d.begun || entry.Importing()}
+	return nil
+}
+
+func checkUnmapped(state *catalog.State, entry *catalog.Volume) error {
+	if at := state.MappedAt(entry.ID); len(at) > 0 {
+		return api.Errorf(api.CodeConflict, "volume %s is mapped: isergate lun unmap %s %d", entry.Name, at[0].Target, at[0].LUN).Because(api.ReasonVolumeMapped)
+	}
 	return nil
 }
 
@@ -157,6 +170,9 @@ func (v *Volume) attemptDeletion(d *deletion) (abort bool, err error) {
 	switch {
 	case v.purging():
 		outcome = "its objects are deleted from the bucket"
+		if before.Snapshots.Clones > 0 {
+			outcome += ", except those that its clones need"
+		}
 		if err := v.purge(d.ctx); err != nil && d.request.Lost && !d.request.Purge {
 			outcome = fmt.Sprintf("its purge was abandoned, and objects may remain under volumes/%s in %s", v.ID, before.Bucket)
 		} else if err != nil {
@@ -202,6 +218,7 @@ func (v *Volume) remove(state *catalog.State) error {
 	}
 	state.Volumes = slices.DeleteFunc(state.Volumes, func(e catalog.Volume) bool { return e.ID == v.ID })
 	state.SetLabels(v.ID, nil)
+	state.Unschedule(v.ID)
 	state.SetReservations(v.ID, reservation.State{})
 	return nil
 }

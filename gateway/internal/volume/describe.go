@@ -66,6 +66,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.NAA, out.Labels = NAA(entry), maps.Clone(state.Labels[v.ID])
 	out.Cache = v.describeCache(entry)
 	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
+	v.describeSnapshots(state, &out)
 	v.Copy.Describe(&out)
 	for _, m := range state.MappedAt(v.ID) {
 		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN, ReadOnly: state.Target(m.Target).LUN(m.LUN).ReadOnly})

@@ -24,17 +24,19 @@ type medium struct {
 
 var _ scsi.Medium = medium{}
 
-// open returns the engine's volume.
+// open returns the engine's volume. During a rollback it refuses the commands that a node with an
+// outdated LUN map may still forward.
 func (m medium) open() (*cache.Volume, error) {
-	if v := m.v.engine.Load(); v != nil {
+	if v := m.v.engine.Load(); v != nil && m.v.rollback.Load() == nil {
 		return v, nil
 	}
 	return nil, scsi.ErrNotReady
 }
 
 // Geometry implements scsi.Medium.
-func (m medium) Geometry() scsi.Geometry {
-	block, size := m.v.blockSize, m.v.size.Load()
+func (m medium) Geometry() scsi.Geometry { return geometry(m.v.size.Load(), m.v.blockSize) }
+
+func geometry(size int64, block int32) scsi.Geometry {
 	return scsi.Geometry{
 		Blocks:        uint64(size) / uint64(block),
 		BlockSize:     uint32(block),

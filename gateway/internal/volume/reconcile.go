@@ -51,6 +51,7 @@ func (s *Set) Reconcile() {
 	if view.Current {
 		s.opt.Routes.Apply() // before any volume is served in a new epoch
 		s.unlist(&view.Catalog)
+		s.reconcileSnapshots(&view.Catalog)
 		for _, entry := range view.Catalog.Volumes {
 			v := s.Get(entry.ID)
 			if v == nil {
@@ -161,7 +162,7 @@ func (v *Volume) step(ctx context.Context) (err error) {
 	if d := v.nextDeletion(ctx); d != nil {
 		return v.runDeletion(d)
 	}
-	return errors.Join(err, v.applyPin(), v.abandonImport())
+	return errors.Join(err, v.applyPin(), v.abandonImport(), v.abandonRollback(ctx))
 }
 
 // open has the engine hold the volume. A volume that fails to open stays listed with the reason.

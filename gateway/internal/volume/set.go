@@ -60,6 +60,8 @@ type Set struct {
 	leaving map[uuid.UUID]*Volume // no longer listed, and not dropped yet
 	adding  map[uuid.UUID]string  // names of volumes that are being created or restored
 	changed chan struct{}
+
+	snapshots map[uuid.UUID]*snapshotUnit // the mapped ones, by catalog.LUN.Unit
 }
 
 // NewSet returns an empty set; Start fills it.
@@ -70,6 +72,7 @@ func NewSet(o Options) *Set {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.Go(s.sampleHistory)
+	s.abandonClones()
 	return s
 }
 
@@ -128,6 +131,9 @@ func (s *Set) Engine(id uuid.UUID) *cache.Volume {
 func (s *Set) unit(id uuid.UUID) *scsi.LogicalUnit {
 	if v := s.Get(id); v != nil {
 		return v.Unit
+	}
+	if u := s.snapshotUnit(id); u != nil {
+		return u.unit
 	}
 	return nil
 }

@@ -1,7 +1,7 @@
 package volume
 
-// StepHook is called after each durable step of create, restore and delete. Crash tests set it,
-// before any node starts, to kill their process there.
+// StepHook is called after each durable step of create, restore, clone, rollback and delete. Crash
+// tests set it, before any node starts, to kill their process there.
 var StepHook func(step string)
 
 func reached(step string) {

@@ -44,6 +44,10 @@ type Volume struct {
 	settings sync.Mutex // held while the engine and the catalogue may disagree on a setting
 	pinning  sync.Mutex // the same for Pinned
 
+	deletingSnapshot sync.Mutex               // held from the check for mappings until the snapshot is gone
+	rollingBack      atomic.Bool              // set before a rollback's mark is committed
+	rollback         atomic.Pointer[rollback] // set after that
+
 	mu        sync.Mutex // guards what follows
 	opened    bool       // the worker has tried to open the volume
 	openErr   error
@@ -84,6 +88,7 @@ func (v *Volume) setEntry(entry catalog.Volume) {
 		v.set.stats.forget(old.Name)
 		v.stats.Store(v.set.stats.of(entry.Name))
 	}
+	v.checkRollback()
 	v.grow(entry.SizeBytes)
 	v.Unit.SetUUID(identity(&entry).UUID) // a node that was cut off may miss a deletion and a restore
 	v.Unit.SetLimits(scsi.Limits(entry.Limits))

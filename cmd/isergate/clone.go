@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func (c *cli) volumeClone() *cobra.Command {
+	var policy policyFlags
+	var bytes sizeFlag
+	cmd := &cobra.Command{
+		Use: "clone VOLUME@SNAPSHOT NEW", Short: "Create a writable volume from a snapshot, without copying data", Args: cobra.ExactArgs(2),
+		Long: `Create a writable volume from a snapshot, without copying data. The clone has its own NAA, and inherits
+the parent's policy, compression and encryption. Deleting the snapshot or the parent does not affect it.`,
+	}
+	policy.add(cmd, true)
+	cmd.Flags().Var(&bytes, "size", "size of the clone (default: that of the snapshot)")
+	target, lun := cmd.Flags().String("target", "", "map the clone to this target, creating the target if needed"), lunFlag(cmd)
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		volume, snapshot, err := splitSnapshot(args[0])
+		if err != nil {
+			return err
+		}
+		parent, err := node.Volume(ctx, volume)
+		if err != nil {
+			return err
+		}
+		stop := c.follow(ctx, node, "clone", args[1])
+		v, err := node.CloneVolume(ctx, volume, api.CloneVolume{
+			Snapshot: snapshot, Name: args[1], SizeBytes: wholeBlocks(int64(bytes.Size), parent.BlockSize), Target: *target, LUN: lun(),
+			Ack: policy.ack, Flush: policy.flush, OnUnmet: policy.onUnmet, DirtyBudgetBytes: int64(policy.budget.Size),
+		})
+		stop()
+		if err != nil {
+			return err
+		}
+		return c.printNewVolume(v, "cloned from "+args[0])
+	})
+	return cmd
+}
+
+func (c *cli) volumeFlatten() *cobra.Command {
+	return &cobra.Command{
+		Use: "flatten NAME", Short: "Make a clone independent of its origin, online", Args: cobra.ExactArgs(1),
+		Long: `Copy the data that a clone shares with its origin, while it stays in use. If the command is interrupted,
+repeat it to continue. Earlier snapshots of the clone need the origin until they are deleted.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			stop := c.follow(ctx, node, "flatten", args[0])
+			v, err := node.FlattenVolume(ctx, args[0])
+			stop()
+			if err != nil {
+				return err
+			}
+			if v.Origin != nil {
+				c.warn("earlier snapshots of %s still need %s: delete them and flatten again to release it", v.Name, originOf(v.Origin))
+			}
+			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is flattened.\n", v.Name) })
+		}),
+	}
+}
+
+func (c *cli) volumeRollback() *cobra.Command {
+	return &cobra.Command{
+		Use: "rollback VOLUME@SNAPSHOT", Short: "Return an unmapped volume to a snapshot, discarding later writes", Args: cobra.RangeArgs(1, 2),
+		Long: `Return an unmapped volume to a snapshot. Later writes are discarded, unless another snapshot holds them.
+The volume keeps its size, its NAA and all of its snapshots, including later ones.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			volume, snapshot, err := splitSnapshot(args...)
+			if err != nil {
+				return err
+			}
+			stop := c.volumeProgress(ctx, node, "rollback", volume)
+			v, err := node.RollbackVolume(ctx, volume, api.RollbackVolume{Snapshot: snapshot})
+			stop()
+			if err != nil {
+				return err
+			}
+			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is rolled back to snapshot %s.\n", v.Name, snapshot) })
+		}),
+	}
+}

@@ -1,0 +1,102 @@
+package catalog
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// Limits of snapshot schedules.
+const (
+	MaxSchedules = 4 * MaxVolumes
+	// MaxScheduled bounds what all schedules of a volume keep. It leaves room for manual snapshots.
+	MaxScheduled = 480
+
+	maxScheduleName = 40 // a snapshot's name adds the time
+	maxInterval     = 366 * 24 * time.Hour
+)
+
+// Schedule takes snapshots of a group of volumes, and deletes its oldest ones.
+type Schedule struct {
+	Name    string        `json:"name"`
+	Volumes []uuid.UUID   `json:"volumes"` // not empty; replaced, never modified
+	Every   time.Duration `json:"every_ns"`
+	Offset  time.Duration `json:"offset_ns"`
+	Keep    int           `json:"keep"`
+}
+
+// Check says what is wrong with a schedule's name and numbers.
+func (s Schedule) Check() error {
+	switch {
+	case !volumeName.MatchString(s.Name) || len(s.Name) > maxScheduleName:
+		return fmt.Errorf("invalid schedule name %.80q: use 1 to %d letters, digits, dots, underscores and dashes, the first a letter or digit", s.Name, maxScheduleName)
+	case s.Every < time.Second || s.Every > maxInterval || s.Every%time.Second != 0:
+		return fmt.Errorf("invalid interval %s: use whole seconds, from 1s to 366d", s.Every)
+	case s.Offset < 0 || s.Offset >= s.Every || s.Offset%time.Second != 0:
+		return fmt.Errorf("invalid offset %s: use whole seconds, below the interval", s.Offset)
+	case s.Keep < 1 || s.Keep > MaxScheduled:
+		return fmt.Errorf("cannot keep %d snapshots: use 1 to %d", s.Keep, MaxScheduled)
+	}
+	return nil
+}
+
+// Equal reports whether two schedules are the same.
+func (s Schedule) Equal(o Schedule) bool {
+	return s.Name == o.Name && s.Every == o.Every && s.Offset == o.Offset && s.Keep == o.Keep && slices.Equal(s.Volumes, o.Volumes)
+}
+
+// Period returns the interval that holds t. Days begin at midnight UTC and weeks on Monday, plus
+// the offset.
+func (s Schedule) Period(t time.Time) (start, end time.Time) {
+	start = t.UTC().Add(-s.Offset).Truncate(s.Every).Add(s.Offset)
+	return start, start.Add(s.Every)
+}
+
+// Schedule returns the schedule of that name, or nil. The pointer is into s.
+func (s *State) Schedule(name string) *Schedule {
+	for i := range s.Schedules {
+		if s.Schedules[i].Name == name {
+			return &s.Schedules[i]
+		}
+	}
+	return nil
+}
+
+// Unschedule takes a volume out of all schedules, and removes those that have no other.
+func (s *State) Unschedule(volume uuid.UUID) {
+	for i, x := range s.Schedules {
+		s.Schedules[i].Volumes = slices.DeleteFunc(slices.Clone(x.Volumes), func(id uuid.UUID) bool { return id == volume })
+	}
+	s.Schedules = slices.DeleteFunc(s.Schedules, func(x Schedule) bool { return len(x.Volumes) == 0 })
+}
+
+const schedulePrefix = "snapshot-schedule/"
+
+func readSchedules(s *meta.State) (schedules []Schedule) {
+	for _, setting := range s.Settings {
+		var x Schedule
+		if !strings.HasPrefix(setting.Name, schedulePrefix) || json.Unmarshal([]byte(setting.Value), &x) != nil {
+			continue
+		}
+		// Another node may have deleted a volume while the schedule was created.
+		if x.Volumes = slices.DeleteFunc(x.Volumes, func(id uuid.UUID) bool { return s.Volume(id) == nil }); len(x.Volumes) > 0 {
+			schedules = append(schedules, x)
+		}
+	}
+	return schedules
+}
+
+func writeSchedules(s *meta.State, schedules []Schedule) {
+	want := make(map[string]string)
+	for _, x := range schedules {
+		text, _ := json.Marshal(x) // strings and numbers always encode
+		want[schedulePrefix+x.Name] = string(text)
+	}
+	replaceSettings(s, schedulePrefix, want)
+}

@@ -1,0 +1,151 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// CloneVolume implements api.SnapshotService.
+func (a *Service) CloneVolume(ctx context.Context, name string, r api.CloneVolume) (api.Volume, error) {
+	id, err := withVolume(a, name, func(parent *volume.Volume, _ *cache.Volume) (uuid.UUID, error) { return a.clone(ctx, parent, r) })
+	if err != nil {
+		return api.Volume{}, err
+	}
+	if r.Target != "" || len(r.Labels) > 0 {
+		if _, err := a.opt.Volumes.Update(func(s *catalog.State) error { return finishClone(s, id, r) }); err != nil {
+			return api.Volume{}, fmt.Errorf("volume %s was cloned, but not mapped or labelled: %w", r.Name, err)
+		}
+	}
+	return a.awaitServed(ctx, id)
+}
+
+func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneVolume) (uuid.UUID, error) {
+	from, err := parent.Snapshot(r.Snapshot)
+	if err != nil {
+		return uuid.Nil, err
+	}
+	entry, err := a.cloneEntry(parent.Entry(), from, r)
+	if err == nil {
+		err = a.opt.Volumes.Refresh()
+	}
+	if err != nil {
+		return uuid.Nil, err
+	}
+	draft := a.opt.Catalog.State()
+	if api.IsIdempotent(ctx) && draft.Volume(r.Name) != nil {
+		return a.existingClone(ctx, entry, from)
+	}
+	draft.Volumes = append(draft.Volumes, entry) // refuse now what would fail at the end
+	if err := cmp.Or(finishClone(&draft, entry.ID, r), a.requireBucket(ctx, parent)); err != nil {
+		return uuid.Nil, err
+	}
+	ctx, finish := a.operations.startReading(ctx, "clone", &entry)
+	err = parent.Clone(ctx, from, entry)
+	finish(err)
+	return entry.ID, err
+}
+
+func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.CloneVolume) (catalog.Volume, error) {
+	entry, err := a.newEntry(api.CreateVolume{
+		Name: r.Name, SizeBytes: cmp.Or(r.SizeBytes, from.SizeBytes), BlockSize: parent.BlockSize, DirtyBudgetBytes: r.DirtyBudgetBytes,
+	})
+	if err != nil {
+		return entry, err
+	}
+	if entry.SizeBytes < from.SizeBytes {
+		return entry, invalid("the snapshot holds a disk of %s: choose at least that size", units.Size(from.SizeBytes))
+	}
+	entry.Bucket, entry.Policy, entry.Compress, entry.Encrypted = parent.Bucket, parent.Policy, parent.Compress, parent.Encrypted
+	if err := a.changePolicy(&entry.Policy, nonEmpty(r.Ack), nonEmpty(r.Flush), nonEmpty(r.OnUnmet)); err != nil {
+		return entry, invalid("%w", err)
+	}
+	return entry, nil
+}
+
+// existingClone returns the clone that an earlier attempt of a request created.
+func (a *Service) existingClone(ctx context.Context, want catalog.Volume, from cache.Snapshot) (uuid.UUID, error) {
+	id, err := a.existingVolume(api.CreateVolume{Name: want.Name}, want)
+	if err != nil {
+		return id, err
+	}
+	v, err := a.awaitServed(ctx, id)
+	if err == nil && (v.Origin == nil || v.Origin.SnapshotUUID != from.ID.String()) {
+		err = conflict("volume %s already exists with a different origin: choose another name", want.Name).Because(api.ReasonAlreadyExists)
+	}
+	return id, err
+}
+
+// finishClone adds the labels and the mapping of a request. It can be repeated.
+func finishClone(s *catalog.State, id uuid.UUID, r api.CloneVolume) error {
+	if entry := s.VolumeByID(id); entry == nil || entry.Deleting != nil {
+		return conflict("it was deleted meanwhile")
+	}
+	if _, err := changeLabels(s, id, api.ChangeLabels{Set: r.Labels}); err != nil || existingLUN(s, r.Target, id, r.LUN) != nil {
+		return err
+	}
+	return addMapping(s, id, r.Target, r.LUN)
+}
+
+// FlattenVolume implements api.SnapshotService.
+func (a *Service) FlattenVolume(ctx context.Context, name string) (api.Volume, error) {
+	return withVolume(a, name, func(v *volume.Volume, engine *cache.Volume) (api.Volume, error) {
+		if err := cmp.Or(engine.Serving(), a.requireBucket(ctx, v)); err != nil {
+			return api.Volume{}, err
+		}
+		origin, _ := engine.Origin()
+		if origin.Volume == uuid.Nil {
+			return api.Volume{}, conflict("volume %s is not a clone, so it shares no data with a parent", v.Name())
+		}
+		if err := a.flatten(ctx, v, engine); err != nil {
+			return api.Volume{}, err
+		}
+		a.opt.Events.Emit("info", "volume_flattened", v.ID, fmt.Sprintf("volume %s was flattened", v.Name()))
+		a.releaseClones(ctx, origin.Volume)
+		return a.describe(v), nil
+	})
+}
+
+// flatten lists its operation once the amount to copy is known.
+func (a *Service) flatten(ctx context.Context, v *volume.Volume, engine *cache.Volume) error {
+	var copied atomic.Int64
+	var listed sync.Once
+	finish := func(error) {}
+	err := engine.Flatten(ctx, func(done, total int64) {
+		copied.Store(done)
+		listed.Do(func() {
+			finish = a.operations.start(api.Operation{Kind: "flatten", Volume: v.Name(), VolumeUUID: v.ID.String(), Total: total}, copied.Load)
+		})
+	})
+	listed.Do(func() {}) // a cancelled copy may still report
+	finish(err)
+	return err
+}
+
+// releaseTimeout bounds releaseClones. What it misses, garbage collection does later.
+const releaseTimeout = 10 * time.Second
+
+// releaseClones tells a volume's owner that a clone may no longer need its snapshot.
+func (a *Service) releaseClones(ctx context.Context, parent uuid.UUID) {
+	owner, release, err := a.snapshotOwner(parent.String())
+	if err != nil {
+		return // this site does not have the parent
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+	if _, err := owner.SnapshotStep(ctx, parent.String(), api.SnapshotStep{Action: api.StepRelease}); err != nil {
+		a.opt.Logger.Warn("cannot release a clone's snapshot yet", "parent", parent, "err", err)
+	}
+}

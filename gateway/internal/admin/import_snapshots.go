@@ -1,0 +1,98 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// storedSnapshots is what an import needs from owners and buckets, gathered before its commit.
+type storedSnapshots struct {
+	luns      map[api.LUN]catalog.LUN // an absent snapshot has no entry
+	scheduled map[string]int          // by schedule: the most snapshots that one volume has of it
+}
+
+func (a *Service) findSnapshots(ctx context.Context, x api.Export) (storedSnapshots, error) {
+	found := storedSnapshots{map[api.LUN]catalog.LUN{}, map[string]int{}}
+	for _, t := range x.Targets {
+		for _, l := range t.LUNs {
+			if !isSnapshot(l) {
+				continue
+			}
+			if lun, err := a.resolveLUN(ctx, l.From, l.UUID, l.SnapshotUUID); err == nil {
+				found.luns[l] = lun
+			} else if api.CodeOf(err) != api.CodeNotFound && l.From == "" { // a drill's bucket may be gone
+				return found, err
+			}
+		}
+	}
+	for _, schedule := range x.Schedules {
+		for _, id := range schedule.Volumes {
+			owner, release, err := a.snapshotOwner(id)
+			if err != nil {
+				continue // the merge reports the missing volume
+			}
+			all, err := owner.Snapshots(ctx, id)
+			if release(); err != nil {
+				return found, err
+			}
+			own := slices.DeleteFunc(all, func(s api.Snapshot) bool { return s.Deleted || s.Schedule != schedule.Name || len(s.Mappings) > 0 })
+			found.scheduled[schedule.Name] = max(found.scheduled[schedule.Name], len(own))
+		}
+	}
+	return found, nil
+}
+
+func isSnapshot(l api.LUN) bool { return l.Snapshot != "" || l.SnapshotUUID != "" || l.From != "" }
+
+// resolve returns the LUN that x describes. Its Volume is nil if it is skipped.
+func (m *merge) resolve(s *catalog.State, x api.LUN) (catalog.LUN, error) {
+	if lun, ok := m.snapshots.luns[x]; ok {
+		return lun, nil
+	} else if isSnapshot(x) {
+		return lun, m.missing(fmt.Sprintf("snapshot %q is not available here", x.Disk()), "restore its volume first")
+	}
+	v, err := m.volume(s, x.UUID, x.Volume)
+	if v == nil {
+		return catalog.LUN{}, err
+	}
+	return catalog.LUN{Volume: v.ID, ReadOnly: x.ReadOnly}, nil
+}
+
+// schedule adds a missing schedule. The export may predate a longer retention, so the schedule
+// keeps at least as many snapshots as it finds.
+func (m *merge) schedule(s *catalog.State, spec api.ScheduleSpec) error {
+	var present uuid.UUIDs
+	for _, id := range spec.Volumes {
+		if v, err := m.volume(s, id, "in schedule "+spec.Name); err != nil {
+			return err
+		} else if v != nil {
+			present = append(present, v.ID)
+		}
+	}
+	if spec.Volumes = present.Strings(); len(present) == 0 {
+		return nil
+	}
+	x, err := parseSchedule(s, spec)
+	if err != nil {
+		return err
+	}
+	if has := s.Schedule(x.Name); has != nil {
+		if !has.Equal(x) {
+			m.warn("schedule %s keeps its settings, which differ from the export", x.Name)
+		}
+		return nil
+	}
+	if found := min(m.snapshots.scheduled[x.Name], catalog.MaxScheduled); found > x.Keep {
+		m.warn("schedule %s keeps %d snapshots instead of %d, because that many exist", x.Name, found, x.Keep)
+		x.Keep = found
+	}
+	m.change("snapshot schedule create %s %s --every %s --offset %s --keep %d", strings.Join(describeSchedule(s, x).Volumes, ","), x.Name, x.Every, x.Offset, x.Keep)
+	return putSchedule(s, x)
+}

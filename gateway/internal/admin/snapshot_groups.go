@@ -1,0 +1,106 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/snapshot"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// CreateGroupSnapshot implements api.SnapshotService.
+func (a *Service) CreateGroupSnapshot(ctx context.Context, r api.CreateGroupSnapshot) ([]api.Snapshot, error) {
+	state := a.opt.Catalog.State()
+	ids, err := findGroup(&state, r.Volumes)
+	if err = cmp.Or(a.checkNewSnapshot(r.Name), err); err != nil {
+		return nil, err
+	}
+	group, release, err := a.connectGroup(ids)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	return group.Take(ctx, r.Name, "")
+}
+
+func findGroup(s *catalog.State, names []string) (ids []uuid.UUID, _ error) {
+	if len(names) == 0 || len(names) > api.MaxGroup {
+		return nil, invalid("a group cannot have %d volumes: use 1 to %d", len(names), api.MaxGroup)
+	}
+	for _, name := range names {
+		entry, err := find(s, name)
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(ids, entry.ID) {
+			return nil, invalid("volume %s is named twice", entry.Name)
+		}
+		ids = append(ids, entry.ID)
+	}
+	return ids, nil
+}
+
+func (a *Service) snapshotOwner(volume string) (_ api.SnapshotService, release func(), _ error) {
+	owner, release, err := router{a}.Owner(volume)
+	if err != nil {
+		return nil, nil, err
+	}
+	return owner.(api.SnapshotService), release, nil
+}
+
+func (a *Service) connectGroup(ids []uuid.UUID) (g snapshot.Group, release func(), _ error) {
+	var releases []func()
+	release = func() {
+		for _, f := range releases {
+			f()
+		}
+	}
+	for _, id := range ids {
+		owner, done, err := a.snapshotOwner(id.String())
+		if err != nil {
+			release()
+			return nil, nil, err
+		}
+		g, releases = append(g, snapshot.Member{Volume: id.String(), Owner: owner}), append(releases, done)
+	}
+	return g, release, nil
+}
+
+// SnapshotStep implements api.SnapshotService.
+func (a *Service) SnapshotStep(ctx context.Context, name string, r api.SnapshotStep) (api.Snapshot, error) {
+	group, _ := uuid.Parse(r.Group)
+	return withVolume(a, name, func(v *volume.Volume, engine *cache.Volume) (none api.Snapshot, _ error) {
+		switch r.Action {
+		case api.StepHold:
+			err := engine.HoldWrites(group, snapshot.HoldLimit)
+			if errors.Is(err, cache.ErrBusy) {
+				err = conflict("volume %s is in another group snapshot: retry", v.Name()).Because(api.ReasonInProgress)
+			}
+			return none, err
+		case api.StepTake:
+			s, err := v.CreateSnapshot(ctx, r.Name, cache.SnapshotOptions{Group: group, Schedule: r.Schedule})
+			return a.describeSnapshot(v, s), err
+		case api.StepAbort:
+			engine.ReleaseWrites(group)
+			s, err := v.Snapshot(r.Name)
+			if err == nil && group != uuid.Nil && s.Group == group {
+				err = v.DeleteSnapshot(ctx, s.ID.String())
+			}
+			if errors.Is(err, volumelog.ErrNoSnapshot) {
+				err = nil
+			}
+			return none, err
+		case api.StepRelease:
+			return none, engine.ReleaseClones(ctx)
+		}
+		return none, invalid("unknown action %q", r.Action)
+	})
+}

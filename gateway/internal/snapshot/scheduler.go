@@ -1,0 +1,173 @@
+package snapshot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+const (
+	// reportAfter keeps a start or a failover from being reported as a failing schedule.
+	reportAfter = 30 * time.Second
+	// maxSleep bounds how late a step of the wall clock is noticed.
+	maxSleep = time.Minute
+	// parallelRuns spreads the work of schedules that are due at the same time.
+	parallelRuns = 16
+)
+
+// Scheduler runs snapshot schedules. What is due follows from the snapshots that exist, so any node
+// can take a schedule over.
+type Scheduler struct {
+	// Assigned returns the schedules of this node, and a channel that closes when they may differ.
+	Assigned func() ([]catalog.Schedule, <-chan struct{})
+	// Connect returns the current owners of volumes.
+	Connect func([]uuid.UUID) (g Group, release func(), err error)
+	Event   func(severity, kind string, volume uuid.UUID, text string)
+
+	mu   sync.Mutex // guards jobs
+	jobs map[string]*job
+}
+
+type job struct {
+	catalog.Schedule
+	cancel  context.CancelFunc
+	failing atomic.Bool
+}
+
+// Run keeps a job for each assigned schedule, until ctx ends.
+func (s *Scheduler) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for slots := make(chan struct{}, parallelRuns); ; {
+		schedules, changed := s.Assigned()
+		s.assign(schedules, func(j *job) {
+			ctx, cancel := context.WithCancel(ctx)
+			j.cancel = cancel
+			running.Go(func() { s.follow(ctx, j, slots) })
+		})
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		if backoff.Sleep(ctx, 100*time.Millisecond) != nil { // changes come in bursts
+			return
+		}
+	}
+}
+
+func (s *Scheduler) assign(schedules []catalog.Schedule, start func(*job)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old := s.jobs
+	s.jobs = make(map[string]*job, len(schedules))
+	for _, x := range schedules {
+		j := old[x.Name]
+		if j != nil && j.Equal(x) {
+			delete(old, x.Name)
+		} else {
+			j = &job{Schedule: x}
+			start(j)
+		}
+		s.jobs[x.Name] = j
+	}
+	for _, j := range old {
+		j.cancel()
+	}
+}
+
+// Failing reports for each schedule of this node whether it is failing.
+func (s *Scheduler) Failing() map[string]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out := make(map[string]bool, len(s.jobs))
+	for name, j := range s.jobs {
+		out[name] = j.failing.Load()
+	}
+	return out
+}
+
+// follow runs a schedule once in every period, with retries.
+func (s *Scheduler) follow(ctx context.Context, j *job, slots chan struct{}) {
+	var failedAt time.Time
+	for pause := backoff.New(time.Second, min(j.Every, maxSleep)); ctx.Err() == nil; {
+		slots <- struct{}{}
+		now := time.Now()
+		err := s.runOnce(ctx, j.Schedule, now)
+		<-slots
+		if err != nil {
+			if failedAt = cmp.Or(failedAt, now); time.Since(failedAt) >= reportAfter && ctx.Err() == nil && !j.failing.Swap(true) {
+				s.Event("error", "schedule_failing", j.Volumes[0], fmt.Sprintf("snapshot schedule %s is failing: %v", j.Name, err))
+			}
+			_ = pause.Wait(ctx) // the loop checks ctx
+			continue
+		}
+		if j.failing.Swap(false) {
+			s.Event("info", "schedule_works", j.Volumes[0], fmt.Sprintf("snapshot schedule %s works again", j.Name))
+		}
+		pause.Reset()
+		failedAt = time.Time{}
+		for start, end := j.Period(now); time.Since(start) >= 0 && time.Until(end) > 0; {
+			if backoff.Sleep(ctx, min(time.Until(end), maxSleep)) != nil {
+				return
+			}
+		}
+	}
+}
+
+// nameAt names a scheduled snapshot. Names sort by time, and unlike the owners' timestamps they
+// come from one clock.
+func nameAt(x catalog.Schedule, t time.Time) string {
+	return x.Name + t.UTC().Format("-20060102T150405Z")
+}
+
+// runOnce takes the snapshots of the current period unless every volume has one, and prunes.
+func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Time) error {
+	g, release, err := s.Connect(x.Volumes)
+	if err != nil {
+		return err
+	}
+	defer release()
+	lists, err := g.list(ctx)
+	if err != nil {
+		return err
+	}
+	start, end := x.Period(now)
+	current := func(s api.Snapshot) bool {
+		return s.Schedule == x.Name && s.Name >= nameAt(x, start) && s.Name < nameAt(x, end)
+	}
+	if slices.ContainsFunc(lists, func(all []api.Snapshot) bool { return !slices.ContainsFunc(all, current) }) {
+		// Nothing expires after a failure: its leftovers must not displace complete groups.
+		if _, err := g.Take(ctx, nameAt(x, now), x.Name); err != nil {
+			return err
+		}
+	}
+	_, err = each(ctx, g, func(ctx context.Context, m Member) (any, error) { return nil, m.prune(ctx, x) })
+	return err
+}
+
+// prune deletes the schedule's own snapshots, except the newest and those that are mapped.
+func (m Member) prune(ctx context.Context, x catalog.Schedule) error {
+	all, err := m.Owner.Snapshots(ctx, m.Volume)
+	if err != nil {
+		return err
+	}
+	own := slices.DeleteFunc(all, func(s api.Snapshot) bool { return s.Schedule != x.Name || s.Deleted })
+	for _, s := range own[:max(0, len(own)-x.Keep)] {
+		if len(s.Mappings) == 0 {
+			if err := m.Owner.DeleteSnapshot(ctx, m.Volume, s.UUID); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,160 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// A clone is in the bucket before it is listed. Meanwhile the data directory has a file with this
+// prefix and the clone's UUID, which holds the URL of the bucket.
+const intentClone = "cloning-"
+
+func (s *Set) cloneIntent(id uuid.UUID) string {
+	return filepath.Join(s.opt.DataDir, intentClone+id.String())
+}
+
+// Clone creates and lists a clone of a snapshot. The reconciler then opens it. A clone that is
+// interrupted before it is listed is purged.
+func (v *Volume) Clone(ctx context.Context, from cache.Snapshot, entry catalog.Volume) error {
+	s := v.set
+	release, err := s.reserve(entry)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if err := s.admit(ctx, entry); err != nil {
+		return err
+	}
+	if err := writeSynced(s.cloneIntent(entry.ID), entry.Bucket); err != nil {
+		return err
+	}
+	if err := v.runClone(ctx, from, entry); err != nil {
+		if !errors.Is(err, catalog.ErrUncertain) { // it may still be listed; the next start decides
+			s.Go(func(ctx context.Context) { s.abandonClone(ctx, entry.ID) })
+		}
+		return err
+	}
+	reached("clone: listed")
+	_ = os.Remove(s.cloneIntent(entry.ID)) // otherwise the next start does
+	s.opt.Events.Emit("info", "volume_cloned", entry.ID, fmt.Sprintf("volume %s was cloned from %s@%s", entry.Name, v.Name(), from.Name))
+	s.Reconcile()
+	return nil
+}
+
+func writeSynced(path, text string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Sync(), f.Close(), vfs.OS().SyncDir(filepath.Dir(path)))
+}
+
+func (v *Volume) runClone(ctx context.Context, from cache.Snapshot, entry catalog.Volume) error {
+	reached("clone: intent written")
+	parent, err := v.Served()
+	if err != nil {
+		return err
+	}
+	config, err := v.set.config(ctx, &entry)
+	if err != nil {
+		return api.Errorf(api.CodeUnavailable, "%w", err)
+	}
+	if config.Policy.Validate(false) != nil { // it has no replicas until it is listed
+		config.Policy = cache.DefaultPolicy
+	}
+	if _, err := parent.Clone(ctx, from.ID.String(), config); err != nil {
+		return err
+	}
+	reached("clone: created")
+	epoch, err := v.set.opt.Engine.Detach(ctx, entry.ID)
+	if err != nil {
+		return err
+	}
+	reached("clone: detached")
+	return v.set.opt.Ownership.Import(entry, epoch)
+}
+
+// abandonClones cleans up after the clones that the previous process began.
+func (s *Set) abandonClones() {
+	files, _ := os.ReadDir(s.opt.DataDir) // the next start tries again
+	for _, f := range files {
+		text, found := strings.CutPrefix(f.Name(), intentClone)
+		if id, err := uuid.Parse(text); found && err == nil {
+			started := s.Changed()
+			s.Go(func(ctx context.Context) {
+				select {
+				case <-started:
+					s.abandonClone(ctx, id)
+				case <-ctx.Done():
+				}
+			})
+		}
+	}
+}
+
+func (s *Set) abandonClone(ctx context.Context, id uuid.UUID) {
+	for pause := backoff.New(minRetry, maxRetry); pause.Wait(ctx) == nil; {
+		err := s.purgeUnlisted(ctx, id)
+		if err == nil || errors.Is(err, volumelog.ErrNotOwner) {
+			_ = os.Remove(s.cloneIntent(id)) // otherwise the next start does
+			return
+		}
+		s.opt.Logger.Warn("cannot remove an unfinished clone; retrying", "uuid", id, "err", err)
+	}
+}
+
+// purgeUnlisted purges a clone that was never used. An unlisted one may also have been listed,
+// written and deleted while this node was down: the bucket must keep that.
+func (s *Set) purgeUnlisted(ctx context.Context, id uuid.UUID) error {
+	url, err := os.ReadFile(s.cloneIntent(id))
+	if err != nil || len(url) == 0 {
+		return err
+	}
+	release, err := s.reserve(catalog.Volume{ID: id, Name: id.String()})
+	if err != nil {
+		return err
+	}
+	defer release()
+	if err := s.Refresh(); err != nil {
+		return err
+	}
+	view := s.opt.Ownership.View()
+	if !view.Current {
+		return errors.New("the catalogue is not current yet")
+	} else if view.Catalog.VolumeByID(id) != nil {
+		return nil
+	}
+	if err := s.opt.Engine.Forget(ctx, id, nil, false); err != nil {
+		return err
+	}
+	bucket, err := s.opt.Buckets.Open(ctx, string(url))
+	if err != nil {
+		return err
+	}
+	stored, err := volumelog.Inspect(ctx, bucket, id, false)
+	switch origin, _ := stored.Snapshots.Origin(); {
+	case errors.Is(err, volumelog.ErrPurged): // an earlier attempt may not have finished
+	case errors.Is(err, volumelog.ErrNoVolume):
+		return nil
+	case err != nil:
+		return err
+	case stored.Err != nil || stored.LSN != origin.LSN || stored.Epoch != origin.Position.Epoch+1:
+		return nil
+	}
+	_, err = volumelog.PurgeOwned(ctx, bucket, id, volumelog.Owner{Nodes: []uuid.UUID{view.Catalog.Node}, Epoch: stored.Epoch, Generation: stored.Generation})
+	return err
+}

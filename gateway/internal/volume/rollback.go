@@ -1,0 +1,105 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// rollback is an attempt that this node runs. Its mark in the catalogue keeps the volume unmapped.
+type rollback struct {
+	mark   uuid.UUID
+	cancel context.CancelFunc
+}
+
+// ErrRollingBack refuses a verb during a volume's rollback.
+func ErrRollingBack(name string) error {
+	return api.Errorf(api.CodeConflict, "volume %s is being rolled back: retry when that has finished", name).Because(api.ReasonInProgress)
+}
+
+// Rollback replaces the content of an unmapped volume with a snapshot's. An interrupted rollback
+// has happened entirely or not at all.
+func (v *Volume) Rollback(ctx context.Context, to cache.Snapshot) error {
+	engine, err := v.Served()
+	if err != nil {
+		return err
+	}
+	if !v.rollingBack.CompareAndSwap(false, true) {
+		return ErrRollingBack(v.Name())
+	}
+	defer v.wake() // the worker clears a mark that is left
+	defer v.rollingBack.Store(false)
+	mark := uuid.New()
+	if _, err := v.set.Update(func(s *catalog.State) error { return v.markRollback(s, mark) }); err != nil {
+		return err
+	}
+	reached("rollback: marked")
+	if err = v.runRollback(ctx, engine, mark, to); err == nil {
+		reached("rollback: done")
+		v.set.opt.Events.Emit("warning", "volume_rolled_back", v.ID, fmt.Sprintf("volume %s was rolled back to snapshot %s", v.Name(), to.Name))
+	}
+	return errors.Join(err, v.clearRollback(mark))
+}
+
+func (v *Volume) markRollback(s *catalog.State, mark uuid.UUID) error {
+	entry := s.VolumeByID(v.ID)
+	if entry == nil || entry.Deleting != nil {
+		return v.errDeleted()
+	}
+	entry.Rollback = mark
+	return checkUnmapped(s, entry)
+}
+
+func (v *Volume) runRollback(ctx context.Context, engine *cache.Volume, mark uuid.UUID, to cache.Snapshot) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	v.rollback.Store(&rollback{mark, cancel})
+	defer v.rollback.Store(nil)
+	v.checkRollback()
+	resume, err := engine.Retire(ctx) // waits for the commands that began before the unmap
+	if err != nil {
+		return err
+	}
+	resume()
+	return engine.Rollback(ctx, to.ID.String())
+}
+
+// checkRollback cancels an attempt whose mark another owner has cleared. The reconciler calls it
+// before this node can serve the volume again.
+func (v *Volume) checkRollback() {
+	if r := v.rollback.Load(); r != nil && r.mark != v.Entry().Rollback {
+		r.cancel()
+	}
+}
+
+func (v *Volume) clearRollback(mark uuid.UUID) error {
+	_, err := v.set.Update(v.edit(func(entry *catalog.Volume) {
+		if entry.Rollback == mark {
+			entry.Rollback = uuid.Nil
+		}
+	}))
+	return err
+}
+
+// abandonRollback clears the mark of an attempt that a crash or failover has ended. Once this node
+// serves the volume, that attempt's record is in its journal or will never be.
+func (v *Volume) abandonRollback(ctx context.Context) error {
+	mark := v.Entry().Rollback
+	if mark == uuid.Nil || v.rollingBack.Load() || v.Entry().Rollback != mark || !v.Copy.Assigned() {
+		return nil
+	}
+	if !v.Copy.Owned(ctx) {
+		return errors.New("an interrupted rollback waits until the volume is served")
+	}
+	err := v.clearRollback(mark)
+	if err == nil {
+		v.set.opt.Events.Emit("warning", "rollback_interrupted", v.ID, fmt.Sprintf("the rollback of volume %s was interrupted, and may not have happened: repeat it", v.Name()))
+	}
+	return err
+}

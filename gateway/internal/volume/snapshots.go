@@ -1,0 +1,159 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// Snapshots returns the volume's snapshots. Only the owner's list is current, so other nodes
+// return cache.ErrStandby.
+func (v *Volume) Snapshots() ([]cache.Snapshot, error) {
+	engine, err := v.Served()
+	if err != nil {
+		return nil, err
+	}
+	switch v.Status().State {
+	case cache.StateStandby:
+		return nil, cache.ErrStandby
+	case cache.StateOpening:
+		return nil, cache.ErrOpening
+	}
+	return engine.Snapshots(), nil
+}
+
+// Snapshot returns a snapshot by name or UUID. It waits for a deletion in progress, so a snapshot
+// that it finds after a mapping was committed stays until that is removed.
+func (v *Volume) Snapshot(name string) (cache.Snapshot, error) {
+	v.deletingSnapshot.Lock()
+	defer v.deletingSnapshot.Unlock()
+	return v.findSnapshot(name)
+}
+
+func (v *Volume) findSnapshot(name string) (cache.Snapshot, error) {
+	all, err := v.Snapshots()
+	if err != nil {
+		return cache.Snapshot{}, err
+	}
+	id, _ := uuid.Parse(name)
+	if i := slices.IndexFunc(all, func(s cache.Snapshot) bool { return !s.Deleted && (s.Name == name || s.ID == id) }); i >= 0 {
+		return all[i], nil
+	}
+	return cache.Snapshot{}, fmt.Errorf("%w: %.80q", volumelog.ErrNoSnapshot, name)
+}
+
+// DeleteSnapshot deletes a snapshot that no LUN maps.
+func (v *Volume) DeleteSnapshot(ctx context.Context, name string) error {
+	engine, err := v.Served()
+	if err != nil {
+		return err
+	}
+	v.deletingSnapshot.Lock()
+	defer v.deletingSnapshot.Unlock()
+	s, err := v.findSnapshot(name)
+	if err == nil {
+		err = v.set.Refresh()
+	}
+	if err != nil {
+		return err
+	}
+	state := v.set.opt.Catalog.State()
+	for target, lun := range state.SnapshotLUNs(v.ID) {
+		if lun.Snapshot.ID == s.ID {
+			return v.errSnapshotMapped(target, lun)
+		}
+	}
+	if err = engine.DeleteSnapshot(ctx, s.ID.String()); err == nil {
+		v.announceSnapshot(s, "snapshot_deleted", "deleted")
+	}
+	return err
+}
+
+func (v *Volume) errSnapshotMapped(target string, lun catalog.LUN) error {
+	return api.Errorf(api.CodeConflict, "snapshot %s@%s is mapped: isergate lun unmap %s %d", v.Name(), lun.Snapshot.Name, target, lun.Number).Because(api.ReasonSnapshotMapped)
+}
+
+// CreateSnapshot takes a snapshot.
+func (v *Volume) CreateSnapshot(ctx context.Context, name string, o cache.SnapshotOptions) (cache.Snapshot, error) {
+	engine, err := v.Served()
+	if err != nil {
+		return cache.Snapshot{}, err
+	}
+	s, err := engine.CreateSnapshot(ctx, name, o)
+	if err == nil {
+		v.announceSnapshot(s, "snapshot_created", "created")
+	}
+	return s, err
+}
+
+// announceSnapshot only logs scheduled snapshots, which would crowd out all other events.
+func (v *Volume) announceSnapshot(s cache.Snapshot, event, verb string) {
+	if s.Schedule != "" {
+		v.set.opt.Logger.Info("scheduled snapshot", "action", verb, "volume", v.Name(), "snapshot", s.Name)
+		return
+	}
+	v.set.opt.Events.Emit("info", event, v.ID, fmt.Sprintf("snapshot %s@%s was %s", v.Name(), s.Name, verb))
+}
+
+// APISnapshot is the API's view of a snapshot. state supplies its mappings and its clones' names.
+func APISnapshot(state *catalog.State, of *catalog.Volume, s cache.Snapshot) api.Snapshot {
+	out := api.Snapshot{
+		Name: s.Name, UUID: s.ID.String(), Volume: of.Name, VolumeUUID: of.ID.String(), Created: s.Time.UTC(),
+		SizeBytes: s.SizeBytes, LSN: s.LSN, Level: s.Level.String(), Schedule: s.Schedule, Deleted: s.Deleted,
+		Clones: []string{}, Mappings: []api.Mapping{}, NAA: SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID}}),
+	}
+	if s.Group != uuid.Nil {
+		out.Group = s.Group.String()
+	}
+	for _, id := range s.Clones {
+		name := id.String()
+		if clone := state.VolumeByID(id); clone != nil {
+			name = clone.Name
+		}
+		out.Clones = append(out.Clones, name)
+	}
+	for target, lun := range state.SnapshotLUNs(of.ID) {
+		if lun.Snapshot.ID == s.ID {
+			out.Mappings = append(out.Mappings, api.Mapping{Target: target, LUN: lun.Number, ReadOnly: true})
+		}
+	}
+	return out
+}
+
+// SnapshotNAA returns the SCSI identifier of a snapshot's LUN in hexadecimal.
+func SnapshotNAA(lun catalog.LUN) string {
+	return fmt.Sprintf("%x", scsi.Identity{UUID: lun.Unit()}.NAA())
+}
+
+// APIOrigin is the API's view of a clone's parent.
+func APIOrigin(state *catalog.State, a volumelog.Ancestor) *api.Origin {
+	out := &api.Origin{Volume: a.VolumeName, VolumeUUID: a.Volume.String(), Snapshot: a.SnapshotName, SnapshotUUID: a.Snapshot.String(), Deleted: true}
+	if parent := state.VolumeByID(a.Volume); parent != nil {
+		out.Volume, out.Deleted = parent.Name, false
+	}
+	return out
+}
+
+func (v *Volume) describeSnapshots(state *catalog.State, out *api.Volume) {
+	engine := v.Engine()
+	if engine == nil {
+		return
+	}
+	if parent, needed := engine.Origin(); needed {
+		out.Origin = APIOrigin(state, parent)
+	}
+	for _, s := range engine.Snapshots() {
+		if out.Snapshots.Clones += len(s.Clones); !s.Deleted {
+			out.Snapshots.Count++
+			out.Snapshots.Latest, out.Snapshots.LatestTime = s.Name, utc(s.Time)
+		}
+	}
+}
