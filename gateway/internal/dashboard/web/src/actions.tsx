@@ -1,6 +1,6 @@
 // Every change that the dashboard can make.
 import { call, url } from "./api";
-import { Action, Field, Select, SizeField, sizeOf, type Values } from "./form";
+import { Action, EncryptionField, Field, Select, SizeField, sizeOf, type Values } from "./form";
 import { bytes, count, shortID } from "./format";
 import { nodeUp } from "./health";
 import { ExportImage } from "./images";
@@ -45,7 +45,8 @@ const policyOf = (value: Values): Policy => ({
 export function CreateVolume({ member }: { member: boolean }) {
   async function submit(value: Values) {
     const name = value("name").trim();
-    await call("POST", "v1/volumes", { name, size_bytes: sizeOf(value), ...policyOf(value) });
+    const encrypt = value("encrypt") === "on";
+    await call("POST", "v1/volumes", { name, size_bytes: sizeOf(value), encrypt, ...policyOf(value) });
     location.hash = url`/volumes/${name}`;
   }
   return (
@@ -53,6 +54,7 @@ export function CreateVolume({ member }: { member: boolean }) {
       <Field label="Name" name="name" required />
       <SizeField label="Size" required />
       <PolicyFields member={member} />
+      <EncryptionField />
     </Action>
   );
 }

@@ -55,6 +55,14 @@ const rules: Rule[] = [
   notServed,
   {
     tone: "critical",
+    title: "Locked",
+    applies: (v) => v.state === "locked",
+    detail: "reason",
+    command: "key status",
+    next: "Uploads and uncached reads wait for the master key. Add it on the owner and reload.",
+  },
+  {
+    tone: "critical",
     title: "Bucket damaged",
     applies: (v) => v.bucket_damage,
     detail: "bucket_damage",
@@ -184,6 +192,27 @@ function recentLoss(o: Overview): Problem[] {
   ];
 }
 
+function configurationProblems(o: Overview): Problem[] {
+  const found: Problem[] = o.nodes
+    .filter((n) => n.status?.key_missing)
+    .map((n) => ({
+      tone: "warning",
+      title: `Node ${shortID(n.id)} lacks a master key`,
+      command: "key status",
+      volumes: n.status?.key_missing ?? [],
+      next: "Add the key on that node and reload, before any restart or failover.",
+    }));
+  if (o.nodes.some((n) => n.self && n.status?.upgrade_pending))
+    found.push({
+      tone: "warning",
+      title: "Upgrade not finalized",
+      command: "upgrade status",
+      volumes: [],
+      next: "Garbage collection is waiting. Finalize once all nodes are upgraded and you need no downgrade.",
+    });
+  return found;
+}
+
 export function problems(o: Overview): Problem[] {
   const found: Problem[] = [];
   if (o.health && o.health !== "working") {
@@ -210,7 +239,7 @@ export function problems(o: Overview): Problem[] {
         : `Check the service, disks and network at ${n.address}. If the machine is lost, remove it from the cluster.`,
     });
   }
-  found.push(...recentLoss(o), ...volumeProblems(o));
+  found.push(...recentLoss(o), ...volumeProblems(o), ...configurationProblems(o));
   const bucketError = o.nodes.map((n) => n.status?.bucket.error).find(Boolean);
   const outage = found.find((p) => p.title === bucketDown.title);
   if (outage) outage.detail ??= bucketError;

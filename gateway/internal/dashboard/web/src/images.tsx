@@ -1,7 +1,7 @@
 // Import and export of disk images.
 import { useRef } from "preact/hooks";
 import { call, send, url } from "./api";
-import { Action, Field, Select, type Values } from "./form";
+import { Action, EncryptionField, Field, Select, type Values } from "./form";
 import { bytes } from "./format";
 import type { VolumeBase } from "./types";
 
@@ -18,7 +18,8 @@ export function ImportImage() {
     // A browser may hide an error that arrives during an upload, so check the likeliest one first.
     if ((await call<VolumeBase[]>("GET", "v1/volumes")).some((v) => v.name === name))
       throw new Error(`volume ${name} already exists: choose another name`);
-    await send(url`v1/volumes/${name}/image?format=${value("format")}`, {
+    const encrypt = String(value("encrypt") === "on");
+    await send(url`v1/volumes/${name}/image?format=${value("format")}&encrypt=${encrypt}`, {
       method: "PUT",
       body: file.current,
     });
@@ -34,6 +35,7 @@ export function ImportImage() {
         onChange={(e) => (file.current = e.currentTarget.files?.[0])}
       />
       <Select label="Format" name="format" options={{ "": "Detect", raw: "raw", qcow2: "qcow2" }} />
+      <EncryptionField />
       <p>Keep this tab open. You may close the dialog and follow the progress on the overview.</p>
     </Action>
   );

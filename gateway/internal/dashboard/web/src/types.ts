@@ -44,6 +44,18 @@ export interface Volume extends VolumeBase {
   watermarks: Record<"acked" | "local" | "quorum" | "object", { lsn: number; time: string | null }>;
   replicas?: { node: string; in_sync: boolean; lsn: number }[];
   cache?: { resident_bytes: number };
+  encoding: { compress: boolean; encrypted: boolean; master_key?: string };
+  storage: {
+    measured?: string;
+    live_bytes: number;
+    stored_bytes: number;
+    reclaimable_bytes: number;
+    retained_bytes: number;
+    pinned_bytes: number;
+    waiting?: string;
+    retention?: string;
+    requests: Record<string, number>;
+  };
 }
 
 export interface ClusterNode {
@@ -64,6 +76,8 @@ export interface ClusterNode {
     sessions: number;
     cluster?: string;
     peers_unreachable?: string;
+    upgrade_pending?: boolean;
+    key_missing?: string[];
     rdma?: { address: string; device?: string; link?: string; active: boolean; error?: string }[];
     bucket: { error?: string };
   };

@@ -122,6 +122,8 @@ async function provision() {
   expectedError = undefined;
   await act("Resize", { "New size": "500" });
   await see("dd", "500 GiB");
+  await act("Collect garbage", {});
+  await see("dd", /[1-9]\d* PUT/);
   await visit("targets");
   await act("Grant access", {
     "Initiator name": "iqn.2026-11.com.example:host2",

@@ -24,6 +24,7 @@ const overview = (...volumes: VolumeSummary[]): Overview => ({
 const cases: [Partial<VolumeSummary>, string, string][] = [
   [{}, "Healthy", "ok"],
   [{ stale: true }, "State unknown", "critical"],
+  [{ state: "locked" }, "Locked", "critical"],
   [{ state: "fenced" }, "Not served", "critical"],
   [{ state: "from a later version" }, "Not served", "critical"],
   [{ bucket_damage: "1 object" }, "Bucket damaged", "critical"],
@@ -75,5 +76,14 @@ test("without quorum, every next step is to start the other nodes", () => {
   assert.deepEqual(
     problems({ ...o, incomplete: true }).map((p) => p.detail),
     ["Unreachable peers: b:7"],
+  );
+});
+
+test("a node's missing key and a pending upgrade need attention", () => {
+  const status = { bucket: {}, key_missing: ["db"], upgrade_pending: true };
+  const nodes = [{ id: "a", self: true, reachable: true, alive: true, status }] as unknown as ClusterNode[];
+  assert.deepEqual(
+    problems({ ...overview(healthy), nodes }).map((p) => p.command),
+    ["key status", "upgrade status"],
   );
 });

@@ -21,6 +21,7 @@ import {
   Table,
   Usage,
 } from "../ui";
+import { Storage } from "./storage";
 import { ConnectLink, Initiators } from "./targets";
 import { labelsOf } from "./volumes";
 
@@ -140,10 +141,10 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
               Size: bytes(v.size_bytes),
               "Dirty data": <Usage used={v.dirty_bytes} total={v.dirty_budget_bytes} />,
               "In the read cache": bytes(v.cache?.resident_bytes ?? 0),
-              "In the bucket": bytes(v.object_bytes),
             }}
           />
         </Card>
+        <Storage volume={v} />
         <Card title="Replicas">
           <Table
             rows={v.replicas ?? []}

@@ -1,0 +1,46 @@
+// A volume's use of its bucket.
+import { call, url } from "../api";
+import { Action, Select } from "../form";
+import { bytes, number } from "../format";
+import type { Volume } from "../types";
+import { Card, Facts } from "../ui";
+
+export function Storage({ volume: { name, storage: s, encoding } }: { volume: Volume }) {
+  const size = (n: number) => (s.measured ? bytes(n) : "Not measured yet");
+  return (
+    <Card title="In the bucket">
+      <Facts
+        of={{
+          Stored: size(s.stored_bytes),
+          "Live data": size(s.live_bytes),
+          Reclaimable: size(s.reclaimable_bytes),
+          ...(s.retained_bytes > 0 && { "Held by retention": bytes(s.retained_bytes) }),
+          ...(s.pinned_bytes > 0 && { "Kept for snapshots": bytes(s.pinned_bytes) }),
+          ...(s.retention && { Retention: s.retention }),
+          ...(s.waiting && { Collection: s.waiting }),
+          Requests: Object.entries(s.requests)
+            .map(([op, n]) => `${number(n)} ${op.toUpperCase()}`)
+            .join(", "),
+          Compression: encoding.compress ? "On" : "Off",
+          Encryption: encoding.encrypted ? `Master key ${encoding.master_key ?? "not read yet"}` : "Off",
+        }}
+      />
+      <div class="actions footnote">
+        <Action label="Collect garbage" submit={() => call("POST", url`v1/volumes/${name}/gc`, {})}>
+          <p>Starts a full cycle. Dead objects are deleted after the grace period.</p>
+        </Action>
+        <Action
+          label="Set compression"
+          submit={(value) => call("PATCH", url`v1/volumes/${name}`, { compress: value("compress") === "on" })}
+        >
+          <Select
+            label="Compress new data"
+            name="compress"
+            options={{ on: "On", off: "Off" }}
+            initial={encoding.compress ? "on" : "off"}
+          />
+        </Action>
+      </div>
+    </Card>
+  );
+}
