@@ -143,6 +143,9 @@ func (v *Volume) editTable(ctx context.Context, e volumelog.TableEdit) (lsn LSN,
 }
 
 func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
+	if epoch, ok := EpochOf(ctx); ok && epoch != v.officeEpoch.Load() {
+		return ErrNotTaken
+	}
 	switch err := cmp.Or(ctx.Err(), v.serving()); {
 	case err != nil:
 		return err
@@ -253,6 +256,7 @@ func (v *Volume) DiffSnapshots(ctx context.Context, from, to string, yield func(
 // the bucket. The volume keeps its size and all snapshots. The caller must ensure that no initiator
 // uses the volume. A rollback that is interrupted after its journal record still completes.
 func (v *Volume) Rollback(ctx context.Context, name string) error {
+	ctx = InEpoch(ctx, v.officeEpoch.Load()) // in a later term, other owners may have taken writes
 	// Reads wait from the record on, so first make sure that uploads work and the map is intact.
 	m, err := v.snapshotManifest(ctx, name)
 	if err == nil {

@@ -321,7 +321,7 @@ func (v *Volume) findDamaged(ctx context.Context, objects []volumelog.Position) 
 // verifyLog reads the newest checkpoint and the headers after it, as a restore would. A finding
 // counts only if no checkpoint was written meanwhile, which lets collection delete what was read.
 func (v *Volume) verifyLog(ctx context.Context) error {
-	if err := v.awaitCurrentMap(ctx); err != nil {
+	if err := v.awaitAttached(ctx); err != nil && !errors.Is(err, ErrBucketDamaged) {
 		return err
 	}
 	for range 3 {

@@ -16,4 +16,6 @@
 // ISERGATE_SEEDS=N or FIRST-LAST selects the seeds, and ISERGATE_SEED=N runs one and prints its
 // trace. A seed fixes the configuration and the random choices, but not goroutine scheduling or
 // retry jitter, so a failure may need -count to recur. A failing seed saves its trace to a file.
+//
+// Replication is idealized, and there is no gateway, no damage and no restore that accepts a loss.
 package modeltest

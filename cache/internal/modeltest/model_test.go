@@ -30,7 +30,7 @@ func TestCollection(t *testing.T) {
 		steps: volumeSteps, length: 60, finish: (*world).discardAll,
 		required: []string{
 			"write", "trim", "crash", "restore", "upgrade", "stalled owner", "failover to a lagging replica",
-			"data on a collected key", "fence on a collected key", "late DELETE",
+			"data on a collected key", "late DELETE",
 			"relocation", "collected object", "collected format 2 object",
 			"read of collected data", "compressed object", "encrypted object", "audit", "read from the older checkpoint",
 		},
@@ -53,6 +53,9 @@ func (c campaign) run(t *testing.T) {
 		fmt.Fprintf(&summary, "\n%9d %s", counts[what], what)
 	}
 	t.Logf("campaign: seeds %d to %d%s", first, last, &summary)
+	if last-first >= 500 { // about one seed in 25 has one
+		c.required = append(c.required, "fence on a collected key")
+	}
 	for _, what := range c.required {
 		if counts[what] == 0 && last-first+1 >= defaultSeeds && !t.Failed() {
 			t.Errorf("never exercised: %s", what)

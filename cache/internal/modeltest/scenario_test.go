@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/objectstore"
@@ -69,5 +70,46 @@ func TestKeystreamNeverRepeats(t *testing.T) {
 			}
 			w.must("forget", n.Forget(w.ctx, v.config.ID, nil, false))
 		}
+	})
+}
+
+// A rollback that stalls before its record must not erase what another owner has written since.
+func TestRollbackEndsWithItsOwnershipTerm(t *testing.T) {
+	scenario(t, func(w *world, v *volume) {
+		name, c, done := w.anySnapshot(v), v.served(), make(chan error, 1)
+		w.upload(v)
+		defer c.HoldCollection()()
+		w.nodes[v.owner].link.stallAfter(0, "/snapshot/", 5*time.Second)
+		go func() { done <- c.Rollback(w.ctx, name) }()
+		w.failover(v)
+		w.write(v)
+		w.failover(v)
+		if err := <-done; !errors.Is(err, cache.ErrStandby) {
+			w.fatalf("the rollback returned %v, want ErrStandby", err)
+		}
+	})
+}
+
+// At format 2 nothing is collected, but the checkpoints are still ahead of a new owner's map.
+func TestVerifyWaitsForTheNewOwnersMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 2, false, map[string]int{}) // replicated, format 2
+		w.store.heal()
+		w.create()
+		v := w.volumes[0]
+		w.replica(v).load()
+		for range 3 * w.options.CheckpointObjects {
+			w.write(v)
+			w.upload(v)
+		}
+		resume, err := v.copies[1].PauseUploads()
+		w.must("pause", err)
+		time.AfterFunc(time.Second, resume)
+		w.serve(v, 1)
+		w.verify(v)
+		time.Sleep(time.Second / 2)
+		w.checkStatus()
+		w.nodes[1].tasks.Wait()
+		w.checkStatus()
 	})
 }
