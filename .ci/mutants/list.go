@@ -140,14 +140,14 @@ var mutants = []mutant{
 	},
 	{
 		name: "an object takes newer writes out of the dirty map",
-		file: "cache/destage.go",
+		file: "cache/home_host.go",
 		from: "v.dirty.RemoveUpTo(p.rec.Offset/sectorBytes, p.rec.Length/sectorBytes, uint64(lsn))",
 		to:   "v.dirty.RemoveUpTo(p.rec.Offset/sectorBytes, p.rec.Length/sectorBytes, ^uint64(0))",
 		test: engineCrash,
 	},
 	{
 		name: "the checkpoint of a home map claims one write too many",
-		file: "cache/space.go",
+		file: "cache/home_host.go",
 		from: "meta.Incarnation = v.e.journal.Incarnation()",
 		to:   "meta.Incarnation = v.e.journal.Incarnation()\n\tmeta.LSN = min(meta.LSN+1, v.local.get().LSN)",
 		test: engineCrash,
