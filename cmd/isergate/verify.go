@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 
@@ -33,6 +35,9 @@ stays online. The exit code is 1 if there is damage whose loss has not been acce
 			if err == nil && slices.ContainsFunc(result.Damaged, func(o api.DamagedObject) bool { return !o.Accepted }) {
 				err = fmt.Errorf("bucket damaged: put the objects back, or run \"isergate volume repair %s\", "+
 					"which saves what is still in the read cache; only then run \"isergate volume accept-loss %[1]s\"", args[0])
+			}
+			for _, name := range slices.Sorted(maps.Keys(result.DamagedSnapshots)) {
+				err = errors.Join(err, fmt.Errorf("snapshot %s is damaged: %s: put the object back, or delete the snapshot", name, result.DamagedSnapshots[name]))
 			}
 			return err
 		}),

@@ -17,6 +17,8 @@ type Verifier interface {
 type Verification struct {
 	Objects int             `json:"objects"` // data objects checked
 	Damaged []DamagedObject `json:"damaged"`
+	// DamagedSnapshots has the first fault of each damaged snapshot, by its name.
+	DamagedSnapshots map[string]string `json:"damaged_snapshots,omitempty"`
 }
 
 // DamagedObject is a missing or corrupt object that holds live data.

@@ -21,7 +21,11 @@ func (a *Service) VerifyVolume(ctx context.Context, name string) (api.Verificati
 		finish(err)
 		return err
 	})
-	return api.Verification{Objects: result.Objects, Damaged: volume.APIDamaged(result.Damaged)}, err
+	out := api.Verification{Objects: result.Objects, Damaged: volume.APIDamaged(result.Damaged), DamagedSnapshots: map[string]string{}}
+	for _, s := range result.DamagedSnapshots {
+		out.DamagedSnapshots[s.Name] = s.Reason
+	}
+	return out, err
 }
 
 // AcceptLoss implements api.Verifier.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/google/uuid"
@@ -110,10 +111,25 @@ func (s *Set) abandonClone(ctx context.Context, id uuid.UUID) {
 	for pause := backoff.New(minRetry, maxRetry); pause.Wait(ctx) == nil; {
 		err := s.purgeUnlisted(ctx, id)
 		if err == nil || errors.Is(err, volumelog.ErrNotOwner) {
+			s.unpin(ctx, id)
 			_ = os.Remove(s.cloneIntent(id)) // otherwise the next start does
 			return
 		}
 		s.opt.Logger.Warn("cannot remove an unfinished clone; retrying", "uuid", id, "err", err)
+	}
+}
+
+// unpin releases an abandoned clone's snapshot if this node serves it. Otherwise collection does,
+// once the snapshot is deleted.
+func (s *Set) unpin(ctx context.Context, clone uuid.UUID) {
+	pins := func(x cache.Snapshot) bool { return slices.Contains(x.Clones, clone) }
+	for _, v := range s.All() {
+		if s.await(ctx, v.attempted) != nil {
+			return
+		}
+		if engine := v.Engine(); engine != nil && slices.ContainsFunc(engine.Snapshots(), pins) {
+			_ = engine.ReleaseClones(ctx)
+		}
 	}
 }
 

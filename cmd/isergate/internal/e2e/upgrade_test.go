@@ -28,6 +28,7 @@ func TestFinalizeReleasedData(t *testing.T) {
 			restore := []string{"volume", "restore", "--from", fresh.bucket(), "--volume", "new"}
 			for _, args := range [][]string{
 				restore, {"volume", "gc", "v"}, {"volume", "set", "v", "--compression", "on"}, {"volume", "create", "w", "--size", "1MiB", "--encrypt"},
+				{"snapshot", "create", "v", "s"}, {"snapshot", "schedule", "create", "v", "s", "--every", "1h", "--keep", "1"},
 			} {
 				g.fails(exitFailed, "isergate upgrade finalize", args...)
 			}
