@@ -153,6 +153,14 @@ groups:
           summary: Node {{ $labels.instance }} lacks the master key of volume {{ $labels.volume }}
           runbook: /usr/share/doc/isergate/runbook.md#isergatemasterkeymissing
 
+      - alert: IsergateScheduleFailing
+        expr: max by (job, schedule) (isergate_snapshot_schedule_failing) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Snapshot schedule {{ $labels.schedule }} is failing
+          runbook: /usr/share/doc/isergate/runbook.md#isergateschedulefailing
+
       - alert: IsergateCollectionWaiting
         expr: max by (job, volume) (isergate_volume_collection_waiting) == 1
         for: 1d

@@ -379,6 +379,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#isergatemasterkeymissing
       - {alertname: IsergateMasterKeyMissing, eval_time: 40m, exp_alerts: []}
 
+  - name: IsergateScheduleFailing
+    interval: 1m
+    input_series:
+      - series: isergate_snapshot_schedule_failing{job="isergate",instance="a",schedule="s"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateScheduleFailing, eval_time: 19m, exp_alerts: []}
+      - alertname: IsergateScheduleFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, schedule: s}
+            exp_annotations:
+              summary: Snapshot schedule s is failing
+              runbook: /usr/share/doc/isergate/runbook.md#isergateschedulefailing
+      - {alertname: IsergateScheduleFailing, eval_time: 40m, exp_alerts: []}
+
   - name: IsergateCollectionWaiting
     interval: 1m
     input_series:
