@@ -34,7 +34,8 @@ const unknown: Rule = {
 const notServed: Rule = {
   tone: "critical",
   title: "Not served",
-  applies: (v) => !served(v) && !["opening", "importing", "deleting"].includes(v.state),
+  applies: (v) =>
+    !served(v) && v.state !== "locked" && !["opening", "importing", "deleting"].includes(v.state),
   detail: "reason",
   command: "events NAME",
   next: "Find the cause in the events. Repair a failed disk and restart the node. A fenced volume is now owned by another site.",
