@@ -175,14 +175,21 @@ func (m *Mirror) planPurged(ctx context.Context, p *mirrorPlan) error {
 		return err
 	}
 	incomplete, err := IncompleteCopies(ctx, m.To)
+	if err != nil {
+		return err
+	}
 	p.remains, p.first = true, len(p.present) == 0 || slices.Contains(incomplete, p.ID)
 	for key, o := range source {
-		endsLog := key == tombstoneKey(p.ID) || strings.HasPrefix(key, logPrefix(p.ID)) && o.Size <= HeaderBlock
-		if _, present := p.present[key]; !present && (p.first || !endsLog) {
+		_, present := p.present[key]
+		switch inLog := strings.HasPrefix(key, logPrefix(p.ID)); {
+		case present:
+		case p.first, !inLog && key != tombstoneKey(p.ID):
 			p.objects = append(p.objects, o)
+		case inLog && o.Size > HeaderBlock: // it would follow a gap in the earlier copy's log
+			return badCopyf("it was purged after the last copy, which cannot take the newer objects that its clones need")
 		}
 	}
-	return err
+	return nil
 }
 
 func listByKey(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (map[string]objectstore.Info, error) {

@@ -67,3 +67,39 @@ func TestBucketCopyMistakes(t *testing.T) {
 	g.restoreAndMap()
 	g.equal(raw, "", "the copy")
 }
+
+// An encrypted clone outlives its parent and its first master key in a copy of the bucket.
+func TestBucketCopyKeepsClones(t *testing.T) {
+	t.Parallel()
+	need(t, "qemu-io", "qemu-img")
+	first, _ := newMasterKey(t)
+	second, _ := newMasterKey(t)
+	g := newGateway(t, "--open").useKeys(first).start()
+	g.run("volume", "create", "v", "--size", "1MiB", "--target", target, "--encrypt")
+	early, middle, late := "file://"+g.dir+"/early", "file://"+g.dir+"/middle", "file://"+g.dir+"/late"
+	g.overwrite(1)
+	g.run("bucket", "copy", g.bucket(), early)
+	raw := g.overwrite(2)
+	g.run("snapshot", "create", "v", "s", "--wait")
+	g.run("bucket", "copy", g.bucket(), middle)
+	g.run("volume", "clone", "v@s", "clone")
+	g.unmapAndDelete("--purge")
+	g.putFile("keys", second+first)
+	g.run("key", "rotate")
+	g.run("drain")
+	g.kill()
+	g.lose(".")
+	g.putFile("keys", second)
+	g.start().run("target", "create", target)
+	wantWords(t, g.try("bucket", "copy", g.bucket(), early).stderr, "purged after the last copy", "empty destination")
+	g.run("bucket", "inspect", "--verify", early)
+	for _, to := range []string{late, middle} {
+		g.run("bucket", "copy", g.bucket(), to)
+		g.run("volume", "restore", "--from", to, "--volume", "clone", "--as", "v")
+		g.run("lun", "map", target, "v")
+		g.restartCold()
+		g.equal(raw, "", "a restore from "+to)
+		g.unmapAndDelete()
+		g.run("bucket", "inspect", "--verify", to)
+	}
+}
