@@ -190,6 +190,7 @@ func TestKillWhileWriting(t *testing.T) {
 			g := newGateway(t, "--open").start()
 			g.run("volume", "create", "crash", "--size", "16MiB", "--ack", c.level, "--flush", c.level, "--target", crashTarget)
 			h := newHistory(t, rng)
+			defer g.keepCollecting("crash")()
 			var acked, maybe uint64
 			for range rounds {
 				res := g.writeUntilKilled(h, rng, c.by...)

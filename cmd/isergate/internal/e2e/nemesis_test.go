@@ -185,6 +185,7 @@ func TestNemesis(t *testing.T) {
 	defer watching.Wait()
 	defer cancel()
 	h := newHistory(t, rng)
+	defer n.all[0].keepCollecting("crash")()
 	shared := n.newRegisters(rng)
 	var acked uint64
 	var pause time.Duration

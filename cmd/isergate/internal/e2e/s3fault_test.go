@@ -191,6 +191,8 @@ func (c *faultCampaign) run(t *testing.T, rounds int, much func(round int) []fau
 	g.start()
 	g.run("volume", "create", "crash", "--size", "16MiB", "--ack", c.level, "--flush", c.level, "--target", crashTarget)
 	h := newHistory(t, rng)
+	stopCollecting := g.keepCollecting("crash")
+	defer stopCollecting()
 	for round := range rounds {
 		c.round(h, much(round), storeRules(rng, much(round)))
 	}
@@ -202,6 +204,7 @@ func (c *faultCampaign) run(t *testing.T, rounds int, much func(round int) []fau
 			}
 		}
 	}
+	stopCollecting()
 	// The bucket catches up with no hand moved.
 	p.Set()
 	began := time.Now()
