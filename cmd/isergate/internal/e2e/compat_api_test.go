@@ -80,7 +80,9 @@ func TestCompatAPI(t *testing.T) {
 		DELETE /v1/targets/TARGET/luns/0
 		DELETE /v1/targets/TARGET
 		POST /v1/cluster/init`)
-	c.until("the node has restarted as a cluster member", func() bool { return g.try("cluster", "token").code == exitOK })
+	c.until("the node has restarted as a cluster member", func() bool {
+		return g.try("cluster", "token").code == exitOK && g.try("volume", "list").code == exitOK
+	})
 	c.owner("v")
 	call(`
 		GET /v1/cluster
