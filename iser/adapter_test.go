@@ -2,16 +2,19 @@ package iser_test
 
 import (
 	"bytes"
+	"net"
 	"path"
 	"reflect"
 	"runtime"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/iser"
 	"github.com/isergate/isergate/iser/internal/rdmatest"
 	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/iwarp"
 	"github.com/isergate/isergate/iser/rdma"
 )
@@ -76,5 +79,31 @@ func TestAdapterSendsSmallReadsFromTheLoan(t *testing.T) {
 	defer s.mu.Unlock()
 	if n := bytesIn(s.sent, [][]byte{r.lent.Region()}); n != 4096 {
 		t.Errorf("%d of 4096 bytes were sent from the loan", n)
+	}
+}
+
+// No task waits for the completion of a small read, so the connection must bound its loans itself.
+func TestAdapterReclaimsLoansFromAStalledPeer(t *testing.T) {
+	r := newRig(t, func(r *rig, _ *iscsi.Options, o *iser.Options) {
+		r.limits, r.iwarp.StallTimeout, o.ReadTimeout = &rdmatest.SmallLimits, 10*patience, 200*time.Millisecond
+	})
+	c, s := r.dialSilent(dialing{})
+	s.Conn.(*net.TCPConn).SetReadBuffer(64 << 10)
+	c.login()
+	c.run(make([]byte, 6), 0, nil)
+	s.stop(true)
+	in := c.expose(64<<10, nil, rdma.RemoteWrite)
+	defer in.free()
+	defer s.stop(false)
+	for range 120 {
+		p := pdu.SCSICommand{Final: true, Read: true, EDTL: 64 << 10, ITT: c.tag(), CmdSN: c.sn(), ExpStatSN: c.stat}
+		copy(p.CDB[:], read16(0, 128))
+		var h pdu.Header
+		p.Encode(&h)
+		c.raw(message(head{first: 0x14, readTag: in.w.RKey(), readBase: in.w.Addr()}, &h, nil, nil)) // the target may have ended the connection
+	}
+	await(t, "the connection ends", func() bool { return r.target.Usage().Connections == 0 })
+	if used := r.lent.Usage().UsedBytes; used != 0 {
+		t.Errorf("%d bytes are still lent", used)
 	}
 }

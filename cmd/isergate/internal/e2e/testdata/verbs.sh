@@ -104,7 +104,8 @@ step_sizes() {
 	has 'isergate_iser_disconnects_total{reason="transport error"}' 0
 }
 
-step_suite() { ISERGATE_RDMA_ADDRESS=${portal%:*} verbs.test -test.v | grep -v '^==='; }
+# With one thread the provider would not spin.
+step_suite() { GOMAXPROCS=2 ISERGATE_RDMA_ADDRESS=${portal%:*} verbs.test -test.v | grep -v '^==='; }
 
 step_ext4() {
 	mkfs.ext4 -qF "$(lun)"
@@ -143,7 +144,7 @@ step_abort() {
 
 crash() {
 	stop -9
-	start
+	GOMAXPROCS=2 start
 }
 step_kill() { under_load "$(lun)" 0 crash; }
 
@@ -264,7 +265,9 @@ disks() { lun && disk iser $target.tgt 1 && disk iser $target.lio; }
 # measure PATTERN prints the IOPS of the gateway, tgt and LIO, and the gateway's cgo calls and
 # allocations per command.
 measure() {
-	local calls mallocs fields counts=
+	local calls mallocs scrape fields counts=
+	mallocs=$(metric go_memstats_mallocs_total)
+	scrape=$(($(metric go_memstats_mallocs_total) - mallocs))
 	for disk in $(disks); do
 		echo 2 >"/sys/block/${disk##*/}/queue/nomerges"
 		calls=$(metric isergate_cgo_calls_total) mallocs=$(metric go_memstats_mallocs_total)
@@ -272,7 +275,7 @@ measure() {
 			--rw="$1" --bs=4k --iodepth=32 --size=16m --time_based --runtime=3 --minimal)
 		printf '%d ' $((fields[7] + fields[48]))
 		[ -z "$counts" ] || continue
-		counts="$(($(metric go_memstats_mallocs_total) - mallocs)) $(($(metric isergate_cgo_calls_total) - calls)) $(((fields[5] + fields[46]) / 4))"
+		counts="$(($(metric go_memstats_mallocs_total) - mallocs - scrape)) $(($(metric isergate_cgo_calls_total) - calls)) $(((fields[5] + fields[46]) / 4))"
 		isergate drain >/dev/null # uploads must not slow the peers
 	done
 	awk '{ print $2 / $3, $1 / $3 }' <<<"$counts"
