@@ -73,27 +73,39 @@ function TargetField() {
   );
 }
 
-export function VolumeActions({ volume: v, member }: { volume: VolumeBase; member: boolean }) {
-  const path = url`v1/volumes/${v.name}`;
+/** Maps a volume, or VOLUME@SNAPSHOT. */
+export function MapDisk({ name }: { name: string }) {
   async function map(value: Values) {
     const target = await call<Target>("POST", "v1/targets?idempotent=true", { name: value("target").trim() });
     await call("POST", url`v1/targets/${target.name}/luns`, {
-      volume: v.name,
+      volume: name,
       lun: value("lun") ? Number(value("lun")) : null,
       read_only: value("access") === "read",
     });
   }
+  return (
+    <Action label="Map" title={`Map ${name}`} submit={map}>
+      <TargetField />
+      <Field label="LUN" name="lun" type="number" min={0} placeholder="Lowest free number" />
+      <Select
+        label="Access"
+        name="access"
+        initial={name.includes("@") ? "read" : ""}
+        options={{ ...(!name.includes("@") && { "": "Read and write" }), read: "Read-only" }}
+      />
+    </Action>
+  );
+}
+
+export function VolumeActions({ volume: v, member }: { volume: VolumeBase; member: boolean }) {
+  const path = url`v1/volumes/${v.name}`;
   async function remove(value: Values) {
     await call("DELETE", path, { purge: value("objects") === "purge" });
     location.hash = "/volumes";
   }
   return (
     <>
-      <Action label="Map" title={`Map ${v.name}`} submit={map}>
-        <TargetField />
-        <Field label="LUN" name="lun" type="number" min={0} placeholder="Lowest free number" />
-        <Select label="Access" name="access" options={{ "": "Read and write", read: "Read-only" }} />
-      </Action>
+      <MapDisk name={v.name} />
       <Action
         label="Resize"
         title={`Resize ${v.name}`}
@@ -112,6 +124,7 @@ export function VolumeActions({ volume: v, member }: { volume: VolumeBase; membe
       <ExportImage name={v.name} size={v.size_bytes} />
       <Action label="Delete" title={`Delete ${v.name}`} kind="danger" confirm={v.name} submit={remove}>
         {v.mappings.length > 0 && <p>This volume is mapped. Unmap it first.</p>}
+        <p>A purge also deletes its snapshots. Its clones are not affected.</p>
         <Select
           label="Objects in the bucket"
           name="objects"

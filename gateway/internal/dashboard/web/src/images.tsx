@@ -59,7 +59,10 @@ export function ExportImage({ name, size }: { name: string; size: number }) {
   }
   return (
     <Action label="Export" title={`Export ${name}`} submit={submit}>
-      <p>Download a raw image of {bytes(size)}. It is consistent only if nothing writes to it meanwhile.</p>
+      <p>
+        Download a raw image of {bytes(size)}.{" "}
+        {!name.includes("@") && "If the volume is in use, export a snapshot instead."}
+      </p>
       <p>
         For a sparse file, run <code>isergate volume export {name} FILE</code>.
       </p>

@@ -39,6 +39,7 @@ export interface Volume extends VolumeBase {
   contract: string;
   bucket: string;
   naa: string;
+  origin?: { volume: string; snapshot: string; deleted?: boolean };
   limits?: { max_iops: number; max_bytes_per_second: number; burst_seconds: number };
   throttled_seconds?: number;
   watermarks: Record<"acked" | "local" | "quorum" | "object", { lsn: number; time: string | null }>;
@@ -127,10 +128,45 @@ export interface Gathered<T> {
   unreachable: { node: string }[];
 }
 
+export interface Snapshot {
+  name: string;
+  uuid: string;
+  volume: string;
+  created: string;
+  size_bytes: number;
+  level: string;
+  group?: string;
+  schedule?: string;
+  clones: string[];
+  deleted?: boolean;
+  mappings: VolumeBase["mappings"];
+}
+
+export interface SnapshotDiff {
+  ranges: { offset: number; length: number; zero: boolean }[];
+  next_offset?: number;
+}
+
+export interface Schedule {
+  name: string;
+  volumes: string[];
+  every_seconds: number;
+  offset_seconds: number;
+  keep: number;
+  next: string;
+}
+
 export interface Target {
   name: string;
   open: boolean;
-  luns: { number: number; volume: string; uuid: string; read_only?: boolean }[];
+  luns: {
+    number: number;
+    volume: string;
+    uuid: string;
+    read_only?: boolean;
+    snapshot?: string;
+    from?: string;
+  }[];
   acls: { initiator: string; chap_user?: string; mutual_user?: string }[];
 }
 

@@ -183,6 +183,47 @@ async function useImage() {
   await ask("isergate volume delete golden --purge");
 }
 
+async function actOn(row: string, button: string, fields: Record<string, string> = {}) {
+  await find("tr", row).getByRole("button", { name: button, exact: true }).press("Enter");
+  await fill(fields);
+  await submit();
+}
+
+async function useSnapshots() {
+  await visit("volumes/db01");
+  const bucket = await find("dd", /^s3:/).innerText();
+  await act("Take snapshot", { Name: "before-upgrade", Volumes: "db01, scratch" });
+  await see("tr", /before-upgrade.*in a group/);
+  await press("Show");
+  await see("td", "Written");
+  await press("Close");
+  await press("Add schedule");
+  await fill({ Name: "db01-hourly" });
+  await inspect("schedule");
+  await submit();
+  await actOn("24 snapshots", "Change", { "Snapshots to keep": "48" });
+  await see("tr", /1 hour.*48 snapshots/);
+  await actOn("before-upgrade", "Map", { Target: target });
+  await actOn("before-upgrade", "Clone", { Name: "trial" });
+  await see(".footnote", "clone of snapshot before-upgrade of db01");
+  if (screenshots) await inspect("clone");
+  await act("Flatten");
+  await gone(".footnote", "clone of");
+  await visit("volumes/scratch");
+  await ask("isergate volume delete trial --purge");
+  await actOn("before-upgrade", "Roll back", { "Type scratch to confirm": "scratch" });
+  await visit("targets");
+  await see("td", "db01@before-upgrade");
+  const drilled = "scratch@before-upgrade";
+  await act("Recovery drill", { "Bucket URL": bucket, Snapshot: drilled });
+  await actOn(drilled, "Unmap", { [`Type ${drilled} to confirm`]: drilled });
+  await visit("volumes/scratch");
+  await actOn("before-upgrade", "Delete", { "Type before-upgrade to confirm": "before-upgrade" });
+  await see(".empty", "No snapshots. Take one");
+  await visit("events");
+  await see("tr", /scratch was rolled back/);
+}
+
 async function observe() {
   await ask("label db01");
   await visit("volumes/db01");
@@ -223,7 +264,7 @@ async function maintain() {
   await fill({ "Type scratch to confirm": "db01" });
   assert(await find("dialog button", "Delete").isDisabled());
   await fill({ "Type scratch to confirm": "scratch" });
-  expectedError = /status of (404|503)/; // a poll may overlap the deletion
+  expectedError = /status of (404|409|503)/; // a poll may overlap the deletion
   await submit();
   await see("h1", "Volumes");
   await gone("td", "scratch");
@@ -262,7 +303,15 @@ async function restartWithoutQuorum() {
 }
 
 try {
-  for (const step of [provision, useImage, observe, surviveFaults, maintain, loseConnectionAsViewer])
+  for (const step of [
+    provision,
+    useImage,
+    useSnapshots,
+    observe,
+    surviveFaults,
+    maintain,
+    loseConnectionAsViewer,
+  ])
     await step();
   await restartWithoutQuorum();
   assert.deepEqual(findings, []);

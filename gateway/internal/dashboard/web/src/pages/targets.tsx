@@ -4,6 +4,7 @@ import { url } from "../api";
 import { mayChange } from "../form";
 import { shortID, timestamp } from "../format";
 import { usePoll } from "../live";
+import { RecoveryDrill } from "../snapshots";
 import type { Gathered, Session, Target } from "../types";
 import {
   Badge,
@@ -72,6 +73,7 @@ const TargetCard = ({ target: t }: { target: Target }) => (
         {t.open && <Badge tone="warning">Open to all</Badge>}
         <ConnectLink target={t.name} />
         <GrantAccess target={t.name} />
+        <RecoveryDrill target={t.name} />
         {!t.luns.length && <DeleteTarget target={t.name} />}
       </>
     }
@@ -84,8 +86,22 @@ const TargetCard = ({ target: t }: { target: Target }) => (
           empty="No LUNs. Map a volume from its page."
           columns={{
             LUN: (l) => (l.read_only ? `${l.number} (read-only)` : l.number),
-            Volume: (l) => <VolumeLink name={l.volume} />,
-            Actions: mayChange() && ((l) => <Unmap target={t.name} lun={l.number} volume={l.volume} />),
+            Volume: (l) => (
+              <>
+                {l.from ? l.volume : <VolumeLink name={l.volume} />}
+                {l.snapshot && `@${l.snapshot}`}
+                {l.from && <small title={l.from}>Recovery drill</small>}
+              </>
+            ),
+            Actions:
+              mayChange() &&
+              ((l) => (
+                <Unmap
+                  target={t.name}
+                  lun={l.number}
+                  volume={l.snapshot ? `${l.volume}@${l.snapshot}` : l.volume}
+                />
+              )),
           }}
         />
       </div>

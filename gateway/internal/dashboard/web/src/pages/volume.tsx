@@ -6,6 +6,8 @@ import { bytes, compact, count, duration, number, percent, shortID } from "../fo
 import { volumeProblems, volumeStatus } from "../health";
 import { Limits } from "../limits";
 import { usePoll } from "../live";
+import { Schedules } from "../schedules";
+import { Snapshots } from "../snapshots";
 import type { History, Overview, Volume } from "../types";
 import {
   Badge,
@@ -172,8 +174,8 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
             }}
           />
         </Card>
+        <Limits volume={v} />
       </div>
-      <Limits volume={v} />
       <Card title="Mappings">
         <Table
           rows={v.mappings}
@@ -192,6 +194,8 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
           }}
         />
       </Card>
+      {v.state !== "importing" && v.state !== "deleting" && <Snapshots volume={v} />}
+      <Schedules volume={v.name} />
       <Initiators targets={v.mappings.map((m) => m.target)} />
     </>
   );

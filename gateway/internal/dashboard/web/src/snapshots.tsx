@@ -1,0 +1,209 @@
+// A volume's snapshots, and what can be done with them.
+import { useEffect, useState } from "preact/hooks";
+import { MapDisk, Unmap } from "./actions";
+import { call, currentLogin, messageOf, send, url } from "./api";
+import { Action, Field, mayChange, SizeField, sizeOf, type Values } from "./form";
+import { bytes, count, number, timestamp } from "./format";
+import { ExportImage } from "./images";
+import { usePoll, type Live } from "./live";
+import type { Snapshot, SnapshotDiff, Volume } from "./types";
+import { Badge, Card, Loaded, Status, Table, VolumeLink } from "./ui";
+
+export const GroupField = ({ initial }: { initial: string[] }) => (
+  <Field
+    label="Volumes"
+    name="volumes"
+    required
+    defaultValue={initial.join(", ")}
+    hint="Snapshots of several volumes, separated by commas, are consistent with each other."
+  />
+);
+
+export const groupOf = (value: Values) => value("volumes").match(/[^\s,]+/g);
+
+const TakeSnapshot = ({ volume }: { volume: string }) => (
+  <Action
+    label="Take snapshot"
+    submit={(value) =>
+      call("POST", "v1/group-snapshots", { name: value("name").trim(), volumes: groupOf(value) })
+    }
+  >
+    <Field label="Name" name="name" required />
+    <GroupField initial={[volume]} />
+  </Action>
+);
+
+const Flatten = ({ volume: v }: { volume: Volume }) => (
+  <Action
+    label="Flatten"
+    title={`Flatten ${v.name}`}
+    submit={() => call("POST", url`v1/volumes/${v.name}/flatten`)}
+  >
+    <p>Copy the data that this clone shares with its origin. Its existing snapshots still need the origin.</p>
+    <p>Keep this tab open. You may close the dialog and follow the progress on the overview.</p>
+  </Action>
+);
+
+function SnapshotActions({ snapshot: s, mapped }: { snapshot: Snapshot; mapped: boolean }) {
+  const name = `${s.volume}@${s.name}`;
+  const path = url`v1/volumes/${s.volume}`;
+  async function clone(value: Values) {
+    const request = { snapshot: s.uuid, name: value("name").trim(), size_bytes: sizeOf(value) };
+    await call("POST", `${path}/clone`, request);
+    location.hash = url`/volumes/${request.name}`;
+  }
+  return (
+    <div class="actions">
+      <Action label="Clone" title={`Clone ${name}`} submit={clone}>
+        <Field label="Name" name="name" required />
+        <SizeField label="Size" hint={`Leave empty for ${bytes(s.size_bytes)}.`} />
+      </Action>
+      {s.mappings[0] ? <Unmap {...s.mappings[0]} volume={name} /> : <MapDisk name={name} />}
+      <ExportImage name={name} size={s.size_bytes} />
+      <Action
+        label="Roll back"
+        title={`Roll back to ${name}`}
+        kind="danger"
+        confirm={s.volume}
+        submit={() => call("POST", `${path}/rollback`, { snapshot: s.uuid })}
+      >
+        <p>Writes since {timestamp(s.created)} are discarded. All snapshots are kept.</p>
+        {mapped && <p>This volume is mapped. Unmap it first.</p>}
+      </Action>
+      <Action
+        label="Delete"
+        title={`Delete ${name}`}
+        kind="danger"
+        confirm={s.name}
+        submit={() => call("DELETE", `${path}/snapshots/${s.uuid}`)}
+      >
+        <p>This cannot be undone. Clones of the snapshot are not affected.</p>
+      </Action>
+    </div>
+  );
+}
+
+/** Loads once, because a diff reads two maps from the bucket. */
+function Changes({ from, to, close }: { from?: Snapshot; to: Snapshot; close: () => void }) {
+  const path = url`v1/volumes/${to.volume}/snapshots/${to.uuid}/diff?from=${from?.uuid ?? ""}`;
+  const [diff, setDiff] = useState<Live<SnapshotDiff>>({});
+  useEffect(() => {
+    send(path, {})
+      .then((response) => response.json())
+      .then(
+        (data) => setDiff({ data: data as SnapshotDiff }),
+        (e) => setDiff({ error: messageOf(e) }),
+      );
+  }, [path]);
+  return (
+    <Card
+      title={from ? `Changes from ${from.name} to ${to.name}` : `Data in ${to.name}`}
+      actions={<button onClick={close}>Close</button>}
+    >
+      <Loaded from={diff}>
+        {({ ranges, next_offset }) => (
+          <>
+            <Table
+              rows={ranges}
+              empty="Nothing was written."
+              columns={{
+                Offset: (r) => number(r.offset),
+                Length: (r) => bytes(r.length),
+                Change: (r) => (r.zero ? "Deallocated" : "Written"),
+              }}
+            />
+            <p class="footnote">
+              {next_offset && "More than "}
+              {bytes(ranges.reduce((sum, r) => sum + r.length, 0))} in {count(ranges.length, "range")}.
+            </p>
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+export function Snapshots({ volume: v }: { volume: Volume }) {
+  const snapshots = usePoll<Snapshot[]>(url`v1/volumes/${v.name}/snapshots`);
+  const [compared, compare] = useState<string>();
+  const live = snapshots.data?.filter((s) => !s.deleted) ?? [];
+  const index = live.findIndex((s) => s.uuid === compared);
+  const [from, to] = [live[index - 1], live[index]];
+  if (to) return <Changes key={from?.uuid} from={from} to={to} close={() => compare(undefined)} />;
+  return (
+    <Card
+      title="Snapshots"
+      actions={
+        <>
+          {v.origin && <Flatten volume={v} />}
+          <TakeSnapshot volume={v.name} />
+        </>
+      }
+    >
+      <Loaded from={snapshots}>
+        {(all) => (
+          <Table
+            rows={all.toReversed()}
+            id={(s) => s.uuid}
+            empty="No snapshots. Take one to clone the volume or to roll it back later."
+            columns={{
+              Name: (s) => (
+                <>
+                  {s.name}
+                  <small>
+                    {s.schedule ? "Scheduled" : "Manual"}
+                    {s.group && ", in a group"}
+                    {s.mappings.length > 0 && ", mapped"}
+                  </small>
+                </>
+              ),
+              Taken: (s) => <time>{timestamp(s.created)}</time>,
+              Level: (s) =>
+                s.deleted ? (
+                  <Badge>Deleted</Badge>
+                ) : (
+                  <Status tone={s.level === "object" ? "ok" : "warning"} title={s.level} />
+                ),
+              Clones: (s) => (s.clones.length > 2 ? number(s.clones.length) : s.clones.join(", ") || "–"),
+              Changes: (s) => !s.deleted && <button onClick={() => compare(s.uuid)}>Show</button>,
+              Actions:
+                mayChange() &&
+                ((s) =>
+                  s.deleted ? (
+                    "Kept for its clones"
+                  ) : (
+                    <SnapshotActions snapshot={s} mapped={v.mappings.length > 0} />
+                  )),
+            }}
+          />
+        )}
+      </Loaded>
+      {v.origin && (
+        <p class="footnote">
+          This volume is a clone of snapshot {v.origin.snapshot} of{" "}
+          {v.origin.deleted ? `the deleted volume ${v.origin.volume}` : <VolumeLink name={v.origin.volume} />}
+          .
+        </p>
+      )}
+    </Card>
+  );
+}
+
+export function RecoveryDrill({ target }: { target: string }) {
+  if (currentLogin()?.role !== "admin") return null;
+  return (
+    <Action
+      label="Recovery drill"
+      submit={(value) =>
+        call("POST", url`v1/targets/${target}/luns`, {
+          from: value("from").trim(),
+          volume: value("snapshot").trim(),
+        })
+      }
+    >
+      <p>Map a snapshot from another site's bucket, read-only. That site keeps serving the volume.</p>
+      <Field label="Bucket URL" name="from" required />
+      <Field label="Snapshot" name="snapshot" required placeholder="VOLUME@SNAPSHOT" />
+    </Action>
+  );
+}
