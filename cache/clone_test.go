@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 
@@ -242,5 +243,32 @@ func TestCloneMistakes(t *testing.T) {
 		wantErrorIs(t, err, objectstore.ErrCorrupt)
 		r.purge(1, 2)
 		r.wantGone(1, 2)
+	})
+}
+
+// An earlier copy keeps a purged parent alive. Without the pin, that parent could delete the
+// clone's data there.
+func TestCopyOfCloneNeedsItsPin(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		mirror := func(to objectstore.Bucket) error {
+			r.settle()
+			done, err := (&volumelog.Mirror{From: r.w.bucket, To: to}).Run(t.Context())
+			for _, v := range done {
+				err = errors.Join(err, v.Err)
+			}
+			return err
+		}
+		earlier, fresh := objectstore.NewMem(), newWorld()
+		r.snapshot(r.v, "s")
+		succeed(t, mirror(earlier))
+		r.clone(r.clone(r.v, 2), 3)
+		r.purge(1, 2)
+		wantErrorIs(t, mirror(earlier), volumelog.ErrBadCopy)
+
+		succeed(t, mirror(fresh.bucket))
+		site := newFamilySite(t, fresh)
+		site.want(site.restore(3), "aaaa")
+		site.purge(3)
+		site.wantGone(1, 2, 3)
 	})
 }

@@ -144,6 +144,11 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 			return badCopyf("it holds a different history: %s is not the object that was uploaded", LogKey(id, last))
 		}
 	}
+	if depth > DepthTail {
+		if err := checkPinned(ctx, b, id, w.snapshots); err != nil {
+			return err
+		}
+	}
 	if damaged, err := w.checkSnapshots(ctx, needed); err != nil {
 		return err
 	} else if len(damaged) > 0 {

@@ -163,6 +163,37 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 	})
 }
 
+// checkPinned returns ErrBadCopy if b has a clone, but an older state of an ancestor that lacks the
+// pin. That ancestor would be free to delete the clone's data.
+func checkPinned(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable) error {
+	if _, needed := t.Origin(); !needed {
+		return nil
+	}
+	for _, a := range slices.Backward(t.Ancestors) {
+		pins, err := readPins(ctx, b, a.Volume)
+		if err != nil && !errors.Is(err, ErrNoVolume) && !unreadable(err) {
+			return err
+		}
+		if !slices.ContainsFunc(pins, func(p Pin) bool { return p.Clone == clone }) {
+			return badCopyf("its ancestor %v was copied before the clone was made, and would not keep the clone's data: "+
+				"if the ancestor has been purged since, copy to an empty bucket or flatten the clone", a.Volume)
+		}
+		clone = a.Volume
+	}
+	return nil
+}
+
+// readPins returns the pins of a live or purged volume; with an error, those that it could read.
+func readPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID) ([]Pin, error) {
+	if t, err := readTombstone(ctx, b, id); err != nil {
+		return nil, err
+	} else if t != nil {
+		return t.Pins, nil
+	}
+	t, err := ReadSnapshotTable(ctx, b, id, nil)
+	return t.Pins(), err
+}
+
 // finalTable returns the table of a volume whose last epoch a purge has fenced.
 func finalTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, last uint64) (*SnapshotTable, error) {
 	var fence Position
