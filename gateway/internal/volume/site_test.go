@@ -42,6 +42,7 @@ func TestMain(m *testing.M) {
 
 func serve(dir, address, bucket string) error {
 	volume.StepHook = func(step string) {
+		_, _ = os.ReadFile(filepath.Join(dir, step+".fifo")) // see pauseAt
 		if os.Remove(filepath.Join(dir, step)) == nil {
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 			select {}
@@ -175,6 +176,21 @@ func (n *node) crashAt(step string, verb func() error) {
 	if _, err := os.Stat(trigger); err == nil {
 		n.t.Fatalf("the node exited before %q", step)
 	}
+}
+
+// pauseAt runs verb, and calls meanwhile while the node waits at the step.
+func (n *node) pauseAt(step string, verb func() error, meanwhile func()) {
+	path, done := filepath.Join(n.dir, step+".fifo"), make(chan error, 1)
+	check(n.t, syscall.Mkfifo(path, 0o600))
+	go func() { done <- verb() }()
+	var pipe *os.File
+	eventually(n.t, "the node reaches "+step, func() bool {
+		pipe, _ = os.OpenFile(path, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+		return pipe != nil
+	})
+	check(n.t, os.Remove(path))
+	meanwhile()
+	check(n.t, errors.Join(pipe.Close(), <-done))
 }
 
 func (n *node) lists(name string) bool {
