@@ -44,7 +44,7 @@ func TestLabelsAndProgressThroughARestore(t *testing.T) {
 	for _, bad := range []string{"team", "a b=c", "a=\n", "a=" + strings.Repeat("x", 2048)} {
 		g.fails(2, "label", "volume", "label", "v", bad)
 	}
-	must(t, "qemu-io", "-f", "raw", "-c", "write -P 7 0 1M", g.url(crashTarget, 0))
+	must(t, "qemu-io", "-f", "raw", "-c", "write -s "+g.noise(7, 1<<20)+" 0 1M", g.url(crashTarget, 0))
 	g.run("drain")
 	export := filepath.Join(t.TempDir(), "export")
 	if err := os.WriteFile(export, []byte(g.run("config", "export")), 0o600); err != nil {

@@ -26,7 +26,7 @@ func TestUsage(t *testing.T) {
 		text string
 	}{
 		{[]string{"nonsense"}, exitUsage, "unknown command"},
-		{[]string{"volume"}, exitUsage, "takes one of accept-loss, create, delete"},
+		{[]string{"volume"}, exitUsage, "takes one of accept-loss, clone, create, delete"},
 		{[]string{"volume", "nonsense"}, exitUsage, "unknown command"},
 		{[]string{"volume", "create", "x"}, exitUsage, `required flag(s) "size" not set: see "isergate volume create --help"`},
 		{[]string{"volume", "create", "x", "--size", "10 bananas"}, exitUsage, "invalid size"},

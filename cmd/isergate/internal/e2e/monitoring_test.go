@@ -166,6 +166,7 @@ func TestPrometheusScrapesCluster(t *testing.T) {
 	c.create()
 	owner := c.owner("crash")
 	owner.run("volume", "set", "crash", "--cache", "pinned")
+	owner.run("snapshot", "schedule", "create", "crash", "weekly", "--every", "1w", "--keep", "1")
 	_, _, logout, err := c.opener()(t.Context())
 	if err != nil {
 		t.Fatal(err)

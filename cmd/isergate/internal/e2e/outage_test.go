@@ -152,7 +152,8 @@ func TestOutage(t *testing.T) {
 		if name == "fills" {
 			b = budget
 		}
-		g.run("volume", "create", name, "--size", "64MiB", "--dirty-budget", fmt.Sprint(b), "--target", target, "--lun", fmt.Sprint(i))
+		// The upload limit above assumes uncompressed objects.
+		g.run("volume", "create", name, "--size", "64MiB", "--compression", "off", "--dirty-budget", fmt.Sprint(b), "--target", target, "--lun", fmt.Sprint(i))
 	}
 	for i, name := range names {
 		by := []transport{overTCP, overISER, overISER}[i]
