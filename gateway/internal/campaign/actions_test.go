@@ -18,7 +18,7 @@ var actions = []func(*site) bool{
 	(*site).barrier, (*site).barrier, (*site).changePolicy, (*site).writeUntilCheckpoint,
 	(*site).restoreHere, (*site).delete, (*site).repoint, (*site).repoint,
 	(*site).restart, (*site).emptyDirectory, (*site).rollBack, (*site).rollBack, (*site).swapDirectory,
-	(*site).restoreIncompleteCopy, (*site).startOnIncompleteCopy,
+	(*site).restoreIncompleteCopy, (*site).startOnIncompleteCopy, (*site).collect, (*site).collect,
 }
 
 func (s *site) create() {
@@ -131,6 +131,21 @@ func (s *site) writeUntilCheckpoint() bool {
 	s.note("write until a checkpoint")
 	s.write(300)
 	return true
+}
+
+// collect runs a full cycle without a grace period, which uploads the backlog first.
+func (s *site) collect() bool {
+	if !s.sound() {
+		return false
+	}
+	v, err := s.admin().Volume(s.Context(), volumeName)
+	if s.must(err); v.BucketDownSince != nil {
+		return false // the gateway has not noticed the end of an outage yet
+	}
+	s.note("collect")
+	_, err = s.admin().CollectVolume(s.Context(), volumeName, api.CollectVolume{Wait: true, GraceSeconds: new(0.0)})
+	s.must(err)
+	return s.barrier()
 }
 
 func (s *site) restoreHere() bool {
