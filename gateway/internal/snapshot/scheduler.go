@@ -55,11 +55,10 @@ func (s *Scheduler) Run(ctx context.Context) {
 			j.cancel = cancel
 			running.Go(func() { s.follow(ctx, j, slots) })
 		})
+		_ = backoff.Sleep(ctx, 100*time.Millisecond) // changes come in bursts
 		select {
 		case <-changed:
 		case <-ctx.Done():
-		}
-		if backoff.Sleep(ctx, 100*time.Millisecond) != nil { // changes come in bursts
 			return
 		}
 	}

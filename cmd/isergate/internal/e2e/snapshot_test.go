@@ -335,15 +335,18 @@ func TestSnapshotConfigurationMoves(t *testing.T) {
 	site.onLUN(0, "read -P 2 0 64k")
 }
 
-// The drill site reaches production's S3 bucket through a proxy that permits only reads.
+// The drill site reads an encrypted clone in production's bucket, through a proxy that reports writes.
 func TestRecoveryDrill(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io")
 	store := s3test.New(t, s3test.Versitygw)
 	key, _ := newMasterKey(t)
 	live := newGatewayOnServer(t, store, "--open").useKeys(key).start()
-	live.run("volume", "create", "db", "--size", "1MiB", "--target", target, "--encrypt", "--ack", "object")
-	live.onLUN(0, "write -P 1 0 64k")
+	live.run("volume", "create", "golden", "--size", "1MiB", "--target", target, "--lun", "1", "--encrypt", "--ack", "object")
+	live.onLUN(1, "write -P 1 0 32k")
+	live.run("snapshot", "create", "golden@base")
+	live.run("volume", "clone", "golden@base", "db", "--target", target)
+	live.onLUN(0, "write -P 1 32k 32k")
 	live.run("snapshot", "create", "db", "nightly", "--wait")
 	before := live.show("db")
 
