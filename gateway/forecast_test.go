@@ -24,7 +24,7 @@ func TestDestageLimitIsShown(t *testing.T) {
 		t.Fatal(faults)
 	}
 	n := startNode(t, c)
-	v := createVolume(t, n, api.CreateVolume{Name: "a", SizeBytes: 64 << 20})
+	v := createVolume(t, n, api.CreateVolume{Name: "a", SizeBytes: 64 << 20, Compress: new(false)})
 	volume, err := v.Served()
 	if err != nil {
 		t.Fatal(err)

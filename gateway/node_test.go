@@ -198,7 +198,7 @@ func TestDeleteRestorePurge(t *testing.T) {
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
 	ctx := t.Context()
-	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
+	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096, Compress: new(false)})
 	data := bytes.Repeat([]byte("0123456789abcdef"), 4096)
 	writeBlocks(t, v.Medium(), 3, data)
 	if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{}); err != nil {
