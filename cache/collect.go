@@ -48,7 +48,7 @@ type collector struct {
 	unsettled            bool  // an idle cycle must follow, however little changes
 	blocked              bool  // the last cycle could only measure
 
-	changed, settled       time.Time // the last upload of writes, and the last idle cycle
+	changed, settled       time.Time // the last upload of writes, and when the volume was last settled
 	nextDelete, nextMature time.Time // when a grace period or the minimum age ends; zero: never
 	notBefore              time.Time
 	retry                  backoff.Backoff
@@ -100,6 +100,9 @@ func (v *Volume) collectGarbage(ctx context.Context) {
 func (c *collector) next(now time.Time) (kind cycleKind, at time.Time) {
 	v, opt := c.v, &c.v.e.opt.Collection
 	if churn := v.home.counters.churn.Load(); churn != c.churn {
+		if c.churn == c.churnSurveyed && !c.unsettled {
+			c.settled = now
+		}
 		c.churn, c.changed = churn, now
 	}
 	if opt.Manual || v.over() != nil {
@@ -122,6 +125,9 @@ func (c *collector) next(now time.Time) (kind cycleKind, at time.Time) {
 	}
 	if v.collection.sweeps.Load() != c.sweeps {
 		consider(cycleIdle, now)
+	}
+	if v.collection.measured.Load() == nil {
+		consider(cycleDelete, c.settled.Add(opt.Idle)) // the first figures of a term
 	}
 	if allowed {
 		if churn >= max(c.live/busyFraction, busyMinimum*opt.MinBytes) {

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"encoding/binary"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -14,13 +15,16 @@ import (
 // overwrite writes n incompressible 4 KiB blocks from 16 goroutines; block chooses the i-th address.
 func overwrite(b *testing.B, v *Volume, n int64, block func(i int64) int64) {
 	const writers = 16
-	data := make([]byte, 1<<20)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // never fails
 	var running sync.WaitGroup
 	for first := range int64(writers) {
 		running.Go(func() {
+			data := make([]byte, 4096)
+			var seed [32]byte
+			binary.LittleEndian.PutUint64(seed[:], rand.Uint64())
+			noise := rand.NewChaCha8(seed)
 			for i := first; i < n; i += writers {
-				if err := writeBlock(b.Context(), v, block(i)*4096, data[i%256*4096:][:4096]); err != nil {
+				_, _ = noise.Read(data) // never fails
+				if err := writeBlock(b.Context(), v, block(i)*4096, data); err != nil {
 					b.Error(err)
 					return
 				}

@@ -29,10 +29,11 @@ func onDemand(o *Options) {
 	o.Collection.Manual, o.Collection.Grace = true, NoGrace
 }
 
-// withRig runs a test in fake time on a full volume of 2 MiB.
+// withRig runs a test in fake time on a volume with 2 MiB of incompressible data.
 func withRig(t *testing.T, tune func(*Options), test func(*testing.T, *tierRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTierRig(t, 2<<20, tune)
+		r.noise = rand.NewChaCha8([32]byte{})
 		r.fill(0)
 		test(t, r)
 	})
@@ -86,7 +87,7 @@ func (r *tierRig) restored() *tierRig {
 	if err != nil || info.Err != nil || len(info.Damaged) > 0 {
 		r.t.Fatalf("audit: %v, %v, %v", err, info.Err, info.Damaged)
 	}
-	next := &tierRig{t: r.t, w: newWorld(), tune: r.tune, rng: r.rng, image: slices.Clone(r.image)}
+	next := &tierRig{t: r.t, w: newWorld(), tune: r.tune, rng: r.rng, noise: r.noise, image: slices.Clone(r.image)}
 	next.w.bucket = r.w.bucket
 	next.open()
 	r.t.Cleanup(func() { succeed(r.t, next.e.Close(context.Background())) })
@@ -356,6 +357,7 @@ func TestCollectionOnRealBuckets(t *testing.T) {
 		defer b.Close()
 		r := &tierRig{t: t, w: newWorld(), rng: rand.New(rand.NewPCG(1, 1)), image: make([]byte, 2<<20)}
 		r.tune = func(o *Options) { onDemand(o); o.ReadCacheBytes = -1 }
+		r.noise = rand.NewChaCha8([32]byte{})
 		r.open()
 		defer closeEngine(t, r.e)
 		cfg := r.config(1, 2<<20)
@@ -448,4 +450,35 @@ func writeBlock(ctx context.Context, v *Volume, off int64, data []byte) error {
 		data = data[copy(b, data):]
 	}
 	return l.Commit(ctx, false)
+}
+
+func TestVolumeThatIsNeverIdleIsMeasured(t *testing.T) {
+	tune := func(o *Options) { collecting(o); o.Collection.MinBytes = 0 }
+	withRig(t, tune, func(t *testing.T, r *tierRig) {
+		for range 6 {
+			r.write(0, 4096)
+			time.Sleep(2 * time.Second)
+		}
+		if u := r.v.BucketUsage(); u.LiveBytes != 2<<20 {
+			t.Errorf("%+v", u)
+		}
+	})
+}
+
+func TestDiscardBehindASlowUploadIsCollected(t *testing.T) {
+	withRig(t, collecting, func(t *testing.T, r *tierRig) {
+		var puts atomic.Int64
+		r.w.setFault(func(op string) error {
+			if op == "put" && puts.Add(1) == 1 {
+				time.Sleep(time.Minute)
+			}
+			return nil
+		})
+		r.write(0, 4096)
+		time.Sleep(2 * time.Second)
+		succeed(t, r.v.Deallocate(t.Context(), []Range{{0, 2 << 20}}, false))
+		if time.Sleep(time.Hour); r.stored() >= 64<<10 {
+			t.Errorf("%d bytes after a full discard", r.stored())
+		}
+	})
 }

@@ -363,7 +363,6 @@ func (v *Volume) put(ctx context.Context, f *flight, turn bool) error {
 	}
 	f.object = object
 	v.home.counters.count(object)
-	v.collection.kick.raise()
 	v.tier.lineage.learn(object.header.Epoch, object.header.Writer, object.header.FirstLSN)
 	v.e.frameTables.Add(object.header)
 	v.admitObject(ctx, object.extents, b)
@@ -419,6 +418,8 @@ func (v *Volume) moveHome() error {
 		if err := v.home.append(d.flights[0].object); err != nil {
 			return err
 		}
+		v.home.counters.countChurn(d.flights[0].object)
+		v.collection.kick.raise()
 		d.flights[0], d.flights = nil, d.flights[1:]
 	}
 	if v.checkpointDue() {

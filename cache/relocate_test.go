@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ func TestCollectionSurvivesACrashAtEveryStep(t *testing.T) {
 	for step, finished := int64(1), false; !finished && !t.Failed(); step++ {
 		synctest.Test(t, func(t *testing.T) {
 			r := newTierRig(t, 1<<20, onDemand)
+			r.noise = rand.NewChaCha8([32]byte{})
 			r.fill(0)
 			for off := int64(0); off < 1<<20; off += 64 << 10 {
 				r.write(off, 40<<10)

@@ -83,6 +83,7 @@ type tierRig struct {
 	bucket *distantBucket
 	rng    *rand.Rand
 	image  []byte
+	noise  *rand.ChaCha8 // if set, writes are incompressible
 }
 
 func newTierRig(t *testing.T, size int64, tune func(*Options)) *tierRig {
@@ -129,7 +130,9 @@ func (r *tierRig) write(off, n int64) {
 		l, err := r.v.Reserve(r.t.Context(), off, min(end-off, 128<<10))
 		succeed(r.t, err)
 		for _, b := range l.Buffers() {
-			stamp(r.rng, b)
+			if stamp(r.rng, b); r.noise != nil {
+				_, _ = r.noise.Read(b) // never fails
+			}
 			off += int64(copy(r.image[off:], b))
 		}
 		succeed(r.t, l.Commit(r.t.Context(), false))

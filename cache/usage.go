@@ -20,7 +20,12 @@ func (c *bucketCounters) count(o logged) {
 	c.uploaded.Add(o.header.ObjectBytes())
 	if o.header.Sources != nil {
 		c.relocated.Add(o.header.ObjectBytes())
-	} else if len(o.extents) > 0 {
+	}
+}
+
+// countChurn notes an object that has entered the home map. A cycle would not see it earlier.
+func (c *bucketCounters) countChurn(o logged) {
+	if o.header.Sources == nil && len(o.extents) > 0 {
 		churn := int64(volumelog.HeaderBlock)
 		for _, x := range o.extents {
 			churn += int64(x.Sectors) * sectorBytes
