@@ -169,10 +169,15 @@ func (c *completionQueue) completeLocked(wc *C.struct_ibv_wc) {
 	if x.op == rdma.OpRecv {
 		x.bytes = int(wc.byte_len)
 	}
-	for w.head.Load() != position+1 {
-		c.retireLocked(w, rdma.StatusSuccess)
+	// A completion implies those of earlier requests, except Reads: siw completes a Send while
+	// an earlier Read still waits for its data.
+	x.done = true
+	for p := w.head.Load(); p != position; p++ {
+		if earlier := w.at(p); earlier.op != rdma.OpRead {
+			earlier.done = true
+		}
 	}
-	c.retireLocalLocked(w)
+	c.retireDoneLocked(w)
 }
 
 // classify returns the status of a failed completion, and why its connection ends.
@@ -203,17 +208,17 @@ func (c *completionQueue) retireLocked(w *workQueue, status rdma.Status) {
 	w.head.Add(1)
 }
 
-// retireLocal completes the local operations that have nothing before them.
-func (c *completionQueue) retireLocal(w *workQueue) {
+// retireDone reports the requests that have succeeded, in order.
+func (c *completionQueue) retireDone(w *workQueue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.retireLocalLocked(w); len(c.ready) > 0 {
+	if c.retireDoneLocked(w); len(c.ready) > 0 {
 		c.wake()
 	}
 }
 
-func (c *completionQueue) retireLocalLocked(w *workQueue) {
-	for w.head.Load() != w.tail.Load() && isLocal(w.at(w.head.Load()).op) {
+func (c *completionQueue) retireDoneLocked(w *workQueue) {
+	for w.head.Load() != w.tail.Load() && w.at(w.head.Load()).done {
 		c.retireLocked(w, rdma.StatusSuccess)
 	}
 }

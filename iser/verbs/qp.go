@@ -54,6 +54,7 @@ type work struct {
 	id       uint64
 	op       rdma.Opcode
 	signaled bool
+	done     bool             // has succeeded, but may wait for earlier requests
 	status   rdma.Status      // to report if the connection ends first
 	bytes    int              // of an RDMA Read
 	sink     *C.struct_ibv_mr // see device.exposeSinks
@@ -215,8 +216,9 @@ func (q *queuePair) PostSend(wrs []rdma.SendWR) (int, error) {
 			return i, err
 		}
 		if isLocal(wr.Op) {
+			x.done = true
 			q.send.pushLocked(x)
-			q.send.cq.retireLocal(&q.send)
+			q.send.cq.retireDone(&q.send)
 		}
 	}
 	return len(wrs), nil
@@ -245,7 +247,8 @@ func (q *queuePair) stageSendLocked(wr *rdma.SendWR, x work) (err error) {
 		return fmt.Errorf("%w: %v of %d bytes in %d elements", rdma.ErrInvalid, wr.Op, x.bytes, len(wr.SGE))
 	}
 	// A local operation completes after the requests before it, so their completions are needed.
-	if x.signaled || q.pd.windows.Load() > 0 {
+	// A Read always needs its own.
+	if x.signaled || wr.Op == rdma.OpRead || q.pd.windows.Load() > 0 {
 		out.flags |= C.IBV_SEND_SIGNALED
 	}
 	if wr.Flags&rdma.Solicited != 0 {

@@ -23,7 +23,7 @@ func Suite(t *testing.T, p rdma.Provider, host string) {
 		run  func(t *testing.T, client, server *side)
 	}{
 		{"messages", testMessages}, {"transfers", testTransfers}, {"limits", testLimits}, {"wait", testWait},
-		{"close", testClose}, {"short receive", testShortReceive},
+		{"order", testOrder}, {"close", testClose}, {"short receive", testShortReceive},
 		{"write past a window", refused(rdma.RemoteWrite, 1, false)},
 		{"write to a read-only window", refused(rdma.RemoteRead, 0, false)},
 		{"write to an invalidated window", refused(rdma.RemoteWrite, 0, true)},
@@ -96,6 +96,22 @@ func testTransfers(t *testing.T, client, server *side) {
 		check(t, w.Close())
 		if wc.Bytes != n || !bytes.Equal(client.mem[:n], server.mem[:n]) || !bytes.Equal(server.mem[1<<20:][:n], server.mem[:n]) {
 			t.Errorf("%d bytes were written, and %d read back: they differ", n, wc.Bytes)
+		}
+	}
+}
+
+// A Send that overtakes a Read must not complete it.
+func testOrder(t *testing.T, client, server *side) {
+	const n = 2 << 20
+	w := client.expose(n, rdma.RemoteRead)
+	for range 10 {
+		clear(server.mem)
+		client.receive(0, 0, 1)
+		server.post(rdma.SendWR{Op: rdma.OpRead, RKey: w.RKey(), RemoteAddr: w.Addr(), SGE: []rdma.SGE{server.sge(0, n)}},
+			rdma.SendWR{ID: 2, Op: rdma.OpSend, Flags: rdma.Signaled})
+		server.expect(server.sends, 2, rdma.OpSend, rdma.StatusSuccess)
+		if !bytes.Equal(server.mem[n-64:], client.mem[n-64:]) {
+			t.Fatal("the Read completed before its data arrived")
 		}
 	}
 }
