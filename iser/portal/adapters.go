@@ -22,8 +22,9 @@ type adapters struct {
 	pinned uint64 // bytes that each target registers
 
 	// Tests replace these functions of package verbs.
-	links  func() []verbs.Link
-	locate func(netip.Addr) (verbs.Device, verbs.Link, error)
+	present func() bool
+	links   func() []verbs.Link
+	locate  func(netip.Addr) (verbs.Device, verbs.Link, error)
 
 	ctx      context.Context // ends with close
 	cancel   context.CancelFunc
@@ -40,7 +41,7 @@ type registration struct {
 }
 
 func newAdapters(base *iser.Target, o ISEROptions) *adapters {
-	a := &adapters{base: base, links: verbs.Links, locate: verbs.Locate, targets: map[verbs.Device]registration{}}
+	a := &adapters{base: base, present: verbs.Present, links: verbs.Links, locate: verbs.Locate, targets: map[verbs.Device]registration{}}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	for _, r := range slices.Concat(o.Regions, o.ReadOnlyRegions, [][]byte{o.Memory.Region()}) {
 		a.pinned += uint64(len(r))

@@ -45,8 +45,19 @@ type Binding struct {
 // Bindings returns the portal's addresses that are on an adapter, or were until it was removed.
 func (l *Listener) Bindings() []Binding {
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Clone(l.bindings)
+	bindings := slices.Clone(l.bindings)
+	l.mu.Unlock()
+	if len(bindings) == 0 {
+		return nil
+	}
+	for _, link := range l.opt.ISER.adapters.links() {
+		for i, b := range bindings {
+			if b.Link.Device == link.Device && b.Link.Port == link.Port {
+				bindings[i].Link = link
+			}
+		}
+	}
+	return bindings
 }
 
 // OnIWARPAdapter reports whether an iWARP adapter has an address of a portal. To use the adapter,
@@ -118,10 +129,10 @@ func (l *Listener) startVerbs() error {
 // scan reconciles the listeners with the machine's addresses and adapters.
 func (l *Listener) scan(portal *net.TCPAddr) {
 	old := map[netip.AddrPort]Binding{}
-	for _, b := range l.Bindings() {
+	for _, b := range l.bindings { // only scan writes them
 		old[b.Address] = b
 	}
-	if len(old) == 0 && len(l.opt.ISER.adapters.links()) == 0 {
+	if len(old) == 0 && !l.opt.ISER.adapters.present() {
 		return
 	}
 	addresses, err := expand(portal)
@@ -139,7 +150,7 @@ func (l *Listener) scan(portal *net.TCPAddr) {
 		next = append(next, b)
 		log := l.opt.Logger.With("portal", address.String(), "device", b.Link.Device)
 		if b.Err == nil && b.closed != was.closed {
-			log.Info("serving iSER on an RDMA adapter", "link", b.Link.Type, "rate", b.Link.Rate)
+			log.Info("serving iSER on an RDMA adapter", "link", b.Link.Type)
 		} else if b.Err != nil && (was.Err == nil || was.Err.Error() != b.Err.Error()) {
 			log.Warn("RDMA adapter not in use", "err", b.Err)
 		}
@@ -172,15 +183,13 @@ func (b Binding) close() {
 func (l *Listener) bind(address netip.AddrPort, was Binding) Binding {
 	adapters := l.opt.ISER.adapters
 	device, link, err := adapters.locate(address.Addr())
-	if err == nil && was.listening() && link.Device == was.Link.Device && link.Port == was.Link.Port {
-		was.Link = link
+	if err == nil && was.listening() && link == was.Link {
 		return was
 	}
 	was.close()
 	b := Binding{Address: address, Link: link, Err: err}
 	if err != nil {
 		b.Link = was.Link
-		b.Link.Active = false
 		return b
 	}
 	if link.Type == verbs.IWARP && l.l != nil {

@@ -66,6 +66,7 @@ func serveFake(t *testing.T, p Provider, kind string, device func() (verbs.Devic
 		t.Fatal(err)
 	}
 	link := verbs.Link{Device: "fake0", Type: kind}
+	i.adapters.present = func() bool { return true }
 	i.adapters.links = func() []verbs.Link { return []verbs.Link{link} }
 	i.adapters.locate = func(netip.Addr) (verbs.Device, verbs.Link, error) {
 		d, err := device()

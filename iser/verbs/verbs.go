@@ -42,6 +42,8 @@ type Link struct {
 	Device string // such as mlx5_0
 	Port   int
 	Type   string
+
+	// Only Links sets these.
 	Active bool
 	Rate   string // such as "100 Gb/sec (4X EDR)"
 }
@@ -56,25 +58,35 @@ func readLinks(sys fs.FS) (links []Link) {
 	for _, dir := range ports {
 		device, number, _ := strings.Cut(dir, "/ports/")
 		if port, err := strconv.Atoi(number); err == nil {
-			links = append(links, readLink(sys, device, port))
+			l := readLink(sys, device, port)
+			l.Active, l.Rate = strings.HasSuffix(attribute(sys, dir, "state"), "ACTIVE"), attribute(sys, dir, "rate")
+			links = append(links, l)
 		}
 	}
 	return links
 }
 
+// Present reports whether this machine has an adapter. Unlike Links it does not query drivers, some
+// of which log every query.
+func Present() bool {
+	devices, _ := fs.ReadDir(sysfs, ".")
+	return len(devices) > 0
+}
+
+// readLink leaves out Active and Rate.
 func readLink(sys fs.FS, device string, port int) Link {
-	read := func(name string) string {
-		b, _ := fs.ReadFile(sys, path.Join(device, name))
-		return strings.TrimSpace(string(b))
-	}
-	dir := "ports/" + strconv.Itoa(port)
-	l := Link{Device: device, Port: port, Type: RoCE, Active: strings.HasSuffix(read(dir+"/state"), "ACTIVE"), Rate: read(dir + "/rate")}
-	if strings.HasSuffix(read("node_type"), "RNIC") {
+	l := Link{Device: device, Port: port, Type: RoCE}
+	if strings.HasSuffix(attribute(sys, device, "node_type"), "RNIC") {
 		l.Type = IWARP
-	} else if read(dir+"/link_layer") == "InfiniBand" {
+	} else if attribute(sys, device, "ports", strconv.Itoa(port), "link_layer") == "InfiniBand" {
 		l.Type = InfiniBand
 	}
 	return l
+}
+
+func attribute(sys fs.FS, name ...string) string {
+	b, _ := fs.ReadFile(sys, path.Join(name...))
+	return strings.TrimSpace(string(b))
 }
 
 // Usage counts the objects that this process holds on all adapters.
