@@ -101,7 +101,7 @@ step_sizes() {
 	for bs in 512 4096 12288 61440; do jobs+=(--name=$bs --bs=$bs --size=$((n * bs)) --stonewall); done
 	verified "$(lun)" --iodepth=128 "${jobs[@]}" --name=1m --bs=1m --size=$((n > 128 ? 128 : 4))m --stonewall
 	# A retry after a broken connection would hide an error.
-	has 'isergate_iser_disconnects_total{reason="transport error"}' 0
+	[ "$(grep -c 'msg=login.*discovery=false' $dir/log)" = 1 ]
 }
 
 # With one thread the provider would not spin.
@@ -272,7 +272,7 @@ measure() {
 		echo 2 >"/sys/block/${disk##*/}/queue/nomerges"
 		calls=$(metric isergate_cgo_calls_total) mallocs=$(metric go_memstats_mallocs_total)
 		IFS=';' read -ra fields < <(fio --name=load --filename="$disk" --clocksource=clock_gettime --thread --direct=1 --ioengine=libaio \
-			--rw="$1" --bs=4k --iodepth=32 --size=16m --time_based --runtime=3 --minimal)
+			--rw="$1" --bs=4k --iodepth=32 --size=16m --time_based --runtime=3 --refill_buffers --minimal)
 		printf '%d ' $((fields[7] + fields[48]))
 		[ -z "$counts" ] || continue
 		counts="$(($(metric go_memstats_mallocs_total) - mallocs - scrape)) $(($(metric isergate_cgo_calls_total) - calls)) $(((fields[5] + fields[46]) / 4))"
