@@ -81,8 +81,10 @@ func TestBucketCopyKeepsClones(t *testing.T) {
 	g.run("bucket", "copy", g.bucket(), early)
 	raw := g.overwrite(2)
 	g.run("snapshot", "create", "v", "s", "--wait")
-	g.run("bucket", "copy", g.bucket(), middle)
+	unpinned := "file://" + g.dir + "/unpinned"
+	g.run("bucket", "copy", g.bucket(), unpinned)
 	g.run("volume", "clone", "v@s", "clone")
+	g.run("bucket", "copy", g.bucket(), middle)
 	g.unmapAndDelete("--purge")
 	g.putFile("keys", second+first)
 	g.run("key", "rotate")
@@ -93,6 +95,7 @@ func TestBucketCopyKeepsClones(t *testing.T) {
 	g.start().run("target", "create", target)
 	wantWords(t, g.try("bucket", "copy", g.bucket(), early).stderr, "purged after the last copy", "empty destination")
 	g.run("bucket", "inspect", "--verify", early)
+	wantWords(t, g.try("bucket", "copy", g.bucket(), unpinned).stderr, "copied before the clone was made")
 	for _, to := range []string{late, middle} {
 		g.run("bucket", "copy", g.bucket(), to)
 		g.run("volume", "restore", "--from", to, "--volume", "clone", "--as", "v")
