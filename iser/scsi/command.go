@@ -81,8 +81,9 @@ type Command struct {
 	Abort  func(serial uint64)
 	Serial uint64
 
-	call   *call // set by Admit
-	nested bool  // a read or write of an EXTENDED COPY
+	call   *call       // set by Admit
+	nested bool        // a read or write of an EXTENDED COPY
+	access *nexusState // of a nested command: its nexus when the copy began
 	sense  [maxSense]byte
 }
 

@@ -12,7 +12,18 @@ import (
 type copyTarget struct {
 	LUN
 	Geometry
-	nexus Nexus
+	nexus  Nexus
+	access *nexusState
+}
+
+// nexusLocked returns the state of the command's nexus, or nil if that has ended. A copy does not
+// continue on a later mapping or login, whose rights may differ.
+func (c *call) nexusLocked() *nexusState {
+	st := c.unit.nexusLocked(c.nexus)
+	if c.cmd.nested && st != c.cmd.access {
+		return nil
+	}
+	return st
 }
 
 // findCopyTarget looks for a unit at the issuer's target, and then at its other sessions' targets.
@@ -165,7 +176,7 @@ func (o copyOperation) issue(ctx context.Context, p copyPlace, cdb []byte, data 
 		if ctx.Err() != nil {
 			return Result{Status: TaskAborted}
 		}
-		cmd := &Command{CDB: cdb, Data: data, Route: o.cmd.Route, Abort: o.cmd.Abort, Serial: o.cmd.Serial, nested: true}
+		cmd := &Command{CDB: cdb, Data: data, Route: o.cmd.Route, Abort: o.cmd.Abort, Serial: o.cmd.Serial, nested: true, access: p.access}
 		res := p.admit(p.nexus, cmd, nil).execute(ctx)
 		if res.Status != CheckCondition && (res.Status != Busy || untouched) {
 			return Result{Status: res.Status}

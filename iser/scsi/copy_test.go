@@ -127,6 +127,27 @@ func TestOrderedTaskWaitsForCopy(t *testing.T) {
 	})
 }
 
+func TestCopyStopsWhenAccessEnds(t *testing.T) {
+	for _, remap := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newTwoLUNs(t)
+			p.NexusEstablished(p.src.a)
+			p.dst.u.SetLimits(scsi.Limits{IOPS: 1})
+			go p.copy(p.list(segment{To: 1, Blocks: 8192}), "0A/0D/01")
+			synctest.Wait()
+			if _ = p.Unmap(1); remap {
+				_ = p.MapReadOnly(1, p.dst.u)
+			}
+			before := p.dst.m.Bytes()
+			p.dst.u.SetLimits(scsi.Limits{})
+			synctest.Wait()
+			if !bytes.Equal(p.dst.m.Bytes(), before) {
+				t.Errorf("the destination was written after its unmap (mapped again read-only: %t)", remap)
+			}
+		})
+	}
+}
+
 func FuzzCopyList(f *testing.F) {
 	p := newTwoLUNs(f)
 	f.Add(p.list(segment{To: 1, Blocks: 8}, segment{From: 1, Blocks: 1}))

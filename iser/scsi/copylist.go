@@ -108,6 +108,9 @@ func (c *call) decodeCopyTarget(d []byte, at int) (*copyTarget, fault, bool) {
 	if t == nil {
 		return nil, faultCopyUnreachable, false
 	}
+	t.Unit.mu.Lock()
+	t.access = t.Unit.nexusLocked(t.nexus)
+	t.Unit.mu.Unlock()
 	t.Geometry = t.Unit.opt.Medium.Geometry()
 	if size := binary.BigEndian.Uint32(d[28:]) & 0xFFFFFF; size != 0 && size != t.BlockSize {
 		return nil, invalidParameter(at+29, -1), false

@@ -39,7 +39,7 @@ func (c *call) forward(ctx context.Context, e Elsewhere) (res Result, here bool)
 	u, quiet := c.unit, c.op.has(ignoresAttention)
 	u.mu.Lock()
 	c.descriptor = u.dSense
-	st := u.nexusLocked(c.nexus)
+	st := c.nexusLocked()
 	var ua attention
 	pending := false
 	if st != nil && !quiet && !c.cmd.nested {

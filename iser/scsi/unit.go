@@ -302,7 +302,7 @@ func (u *LogicalUnit) run(ctx context.Context, c *call, bad fault, limited bool)
 	u.mu.Lock()
 	c.descriptor = u.dSense
 	c.protected, c.softWP = c.readOnly || u.opt.ReadOnly || u.swp, !u.opt.ReadOnly
-	st := u.nexusLocked(c.nexus)
+	st := c.nexusLocked()
 	var ua attention
 	pending := false
 	if st != nil && !c.cmd.nested && (op == nil || !op.has(ignoresAttention)) {
