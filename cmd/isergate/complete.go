@@ -50,7 +50,7 @@ func (c *cli) completions(cmd *cobra.Command) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		argument := strings.Trim(takes[len(args)], "[]")
-		if argument == "FILE" {
+		if argument == "FILE" || takes[0] == "FROM" { // a bucket may be a directory
 			return nil, cobra.ShellCompDirectiveDefault
 		}
 		return c.names(cmd.Context(), argument, args, typed), cobra.ShellCompDirectiveNoFileComp
@@ -89,7 +89,7 @@ func (c *cli) names(ctx context.Context, argument string, args []string, typed s
 	switch argument {
 	case "VOLUME@SNAPSHOT":
 		return snapshotNames(ctx, node, typed)
-	case "FROM", "TO":
+	case "FROM", "TO": // snapshots of the first argument
 		volume, _, _ := strings.Cut(args[0], "@")
 		for _, name := range snapshotNames(ctx, node, volume+"@") {
 			names = append(names, name[strings.IndexByte(name, '@')+1:])
