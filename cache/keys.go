@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -67,4 +68,10 @@ func (v *Volume) RewrapKey(ctx context.Context) error {
 		}
 		return v.keys.Rewrap(ctx, v.bucket())
 	})
+}
+
+// UpdateKeyIn prepares a verified copy of the volume's bucket for use. A rotation leaves no trace in
+// the log, so a copy with all writes may still need a retired master key.
+func (v *Volume) UpdateKeyIn(ctx context.Context, copied objectstore.Bucket) error {
+	return v.keys.UpdateCopy(ctx, copied)
 }

@@ -162,6 +162,18 @@ func (k *Keys) Rewrap(ctx context.Context, b objectstore.Bucket) error {
 	return nil
 }
 
+// UpdateCopy rewraps the loaded keys in a copy of the bucket that has missed a rotation.
+func (k *Keys) UpdateCopy(ctx context.Context, b objectstore.Bucket) error {
+	if !k.Loaded() {
+		return nil
+	}
+	r, _, err := newestKeyRecord(ctx, steady(b), k.id)
+	if err != nil || r != nil && r.MasterKey == k.MasterKey() && slices.Contains(k.ring.IDs(), r.MasterKey) {
+		return err
+	}
+	return k.Rewrap(ctx, b)
+}
+
 // of returns the data key of the volume or of one of its ancestors.
 func (k *Keys) of(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*dataKey, error) {
 	if err := k.Load(ctx, b); err != nil {

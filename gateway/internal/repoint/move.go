@@ -74,6 +74,9 @@ func (m *move) run(ctx context.Context, step string) error {
 		m.result.BacklogBytes = m.engine.Status().DirtyBytes
 	}
 	err := m.verify(ctx, m.uploaded(), volumelog.Position{}, volumelog.DepthTail)
+	if err == nil && m.engine != nil {
+		err = m.engine.UpdateKeyIn(ctx, m.to)
+	}
 	if err == nil {
 		err = m.commit()
 	}

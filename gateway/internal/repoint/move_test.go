@@ -67,7 +67,10 @@ func (r *rig) must(err error) {
 	}
 }
 
-func newRig(t *testing.T) *rig {
+func newRig(t *testing.T) *rig { return newEncryptedRig(t, nil) }
+
+// newEncryptedRig encrypts the volume unless ring is nil.
+func newEncryptedRig(t *testing.T, ring *volumelog.KeyRing) *rig {
 	r := &rig{T: t, id: uuid.New(), old: &hanging{Bucket: objectstore.NewMem()}, copied: &hanging{Bucket: objectstore.NewMem()}}
 	r.beforeCommit = func() error { return nil }
 	var err error
@@ -91,12 +94,13 @@ func newRig(t *testing.T) *rig {
 	engine, err := cache.Open(t.Context(), cache.Options{
 		Dir: "/cache", FS: vfs.NewMem(), HomeStore: homemap.NewMem(), Node: state.Node, Logger: slog.New(slog.DiscardHandler),
 		SegmentBytes: 1 << 20, JournalBytes: 4 << 20, ArenaBytes: 4 << 20, ReadCacheBytes: -1, ReadCacheMemoryBytes: 4 << 20,
+		MasterKeys: ring,
 	})
 	r.must(err)
 	t.Cleanup(func() { r.must(errors.Join(engine.Close(context.Background()), r.Close())) })
 	route, err := r.service.Routes.Of(t.Context(), r.id, request.From)
 	r.must(err)
-	r.volume, err = engine.Create(t.Context(), cache.VolumeConfig{ID: r.id, Name: "v", SizeBytes: 1 << 20, BlockSize: 512, Policy: cache.DefaultPolicy, Bucket: route})
+	r.volume, err = engine.Create(t.Context(), cache.VolumeConfig{ID: r.id, Name: "v", SizeBytes: 1 << 20, BlockSize: 512, Policy: cache.DefaultPolicy, Bucket: route, Encrypt: ring != nil})
 	r.must(err)
 	r.must(r.upload())
 	_, err = volumelog.CatchUp(t.Context(), r.old, r.copied, r.id, volumelog.Position{})
@@ -164,5 +168,21 @@ func TestUncertainCommitHoldsUploads(t *testing.T) {
 		}
 		decided.Store(true)
 		r.wantHome(r.copied)
+	})
+}
+
+func TestCopyFromBeforeAKeyRotationGetsTheNewKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		retired, current := volumelog.MasterKey{1}, volumelog.MasterKey{2}
+		ring := volumelog.NewKeyRing(retired)
+		r := newEncryptedRig(t, ring)
+		ring.Set(current, retired)
+		r.must(r.volume.RewrapKey(t.Context()))
+		r.must(r.old.Close())
+
+		_, err := r.service.RepointBucket(t.Context(), request)
+		r.must(err)
+		r.wantHome(r.copied)
+		r.must(volumelog.NewKeys(r.id, volumelog.NewKeyRing(current), true).Load(t.Context(), r.copied))
 	})
 }
