@@ -272,3 +272,31 @@ func TestCopyOfCloneNeedsItsPin(t *testing.T) {
 		site.wantGone(1, 2, 3)
 	})
 }
+
+// An updated backup keeps a purged clone, but its parent there has released the pin.
+func TestRestoreOfCloneNeedsItsPin(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		backup := newWorld()
+		update := func() {
+			r.settle()
+			_, err := (&volumelog.Mirror{From: r.w.bucket, To: backup.bucket}).Run(t.Context())
+			succeed(t, err)
+		}
+		r.clone(r.v, 2)
+		r.write(r.v, "bbbb")
+		update()
+		r.purge(2)
+		succeed(t, r.v.ReleaseClones(t.Context()))
+		update()
+
+		site := newFamilySite(t, backup)
+		_, _, err := site.e.Restore(t.Context(), site.config(2))
+		wantErrorIs(t, err, volumelog.ErrBadCopy)
+		clone, _, err := site.e.RestoreWith(t.Context(), site.config(2), RestoreOptions{AllowLoss: true})
+		succeed(t, err)
+		succeed(t, clone.Flatten(t.Context(), nil))
+		succeed(t, site.restore(1).DeleteSnapshot(t.Context(), "s"))
+		site.settle()
+		site.want(clone, "aaaa")
+	})
+}

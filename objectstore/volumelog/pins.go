@@ -163,24 +163,34 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 	})
 }
 
-// checkPinned returns ErrBadCopy if b has a clone, but an older state of an ancestor that lacks the
-// pin. That ancestor would be free to delete the clone's data.
-func checkPinned(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable) error {
+// unpinnedAncestor returns an ancestor that lacks the pin which a clone needs, or uuid.Nil. That
+// ancestor is free to delete the clone's data. One whose log is damaged counts only if strict is
+// set, because its restore or purge recovers the pins.
+func unpinnedAncestor(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable, strict bool) (uuid.UUID, error) {
 	if _, needed := t.Origin(); !needed {
-		return nil
+		return uuid.Nil, nil
 	}
 	for _, a := range slices.Backward(t.Ancestors) {
 		pins, err := readPins(ctx, b, a.Volume)
 		if err != nil && !errors.Is(err, ErrNoVolume) && !unreadable(err) {
-			return err
+			return uuid.Nil, err
 		}
-		if !slices.ContainsFunc(pins, func(p Pin) bool { return p.Clone == clone }) {
-			return badCopyf("its ancestor %v was copied before the clone was made, and would not keep the clone's data: "+
-				"if the ancestor has been purged since, copy to an empty bucket or flatten the clone", a.Volume)
+		if (err == nil || strict) && !slices.ContainsFunc(pins, func(p Pin) bool { return p.Clone == clone }) {
+			return a.Volume, nil
 		}
 		clone = a.Volume
 	}
-	return nil
+	return uuid.Nil, nil
+}
+
+// checkPinned returns ErrBadCopy if b has a clone, but an older state of an ancestor.
+func checkPinned(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable) error {
+	ancestor, err := unpinnedAncestor(ctx, b, clone, t, true)
+	if ancestor == uuid.Nil {
+		return err
+	}
+	return badCopyf("its ancestor %v was copied before the clone was made, and would not keep the clone's data: "+
+		"if the ancestor has been purged since, copy to an empty bucket or flatten the clone", ancestor)
 }
 
 // readPins returns the pins of a live or purged volume; with an error, those that it could read.

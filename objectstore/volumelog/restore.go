@@ -18,7 +18,7 @@ type RestoreOptions struct {
 	// AllowLoss restores a damaged volume up to the first unreadable log object, instead of
 	// failing. If State.Truncated is then set, the caller must write a checkpoint at
 	// State.Position, with State.Snapshots, before it serves the volume: readers cannot reach the
-	// new epoch otherwise.
+	// new epoch otherwise. It also accepts a clone without its pin, which is otherwise ErrBadCopy.
 	AllowLoss bool
 }
 
@@ -106,6 +106,13 @@ func (r *restorer) prepare(ctx context.Context) error {
 	}
 	if err == nil && len(r.missing) > 0 && !r.options.AllowLoss {
 		return fmt.Errorf("%w (%d missing in total)", r.missing[0].Err, len(r.missing))
+	}
+	if err != nil || r.options.AllowLoss {
+		return err
+	}
+	ancestor, err := unpinnedAncestor(ctx, r.b, r.id, r.snapshots, false)
+	if ancestor != uuid.Nil {
+		return badCopyf("the clone's ancestor %v was copied before the clone was made or after it was purged, and may delete the clone's data", ancestor)
 	}
 	return err
 }

@@ -102,6 +102,8 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	_, report, err = engine.RestoreWith(ctx, config, cache.RestoreOptions{AllowLoss: allowLoss, Clustered: s.opt.Ownership.Replicated()})
 	if errors.Is(err, objectstore.ErrCorrupt) && !allowLoss {
 		err = fmt.Errorf("%w: put an intact copy of the object back and retry, or restore what is readable with --allow-loss", err)
+	} else if errors.Is(err, volumelog.ErrBadCopy) {
+		err = api.Errorf(api.CodeConflict, "%w: restore it with --allow-loss, and run \"isergate volume flatten\" at once", err)
 	}
 	if err != nil {
 		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
