@@ -16,7 +16,7 @@ const (
 	partRefBytes = 92
 )
 
-// PartRef refers to a format 3 part. Several manifests of a volume may share one.
+// PartRef refers to a format 3 part.
 type PartRef struct {
 	// Volume, Position, Attempt and Index make up the part's key.
 	Volume uuid.UUID

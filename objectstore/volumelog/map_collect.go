@@ -78,6 +78,5 @@ func (w *Writer) neededParts(ctx context.Context, manifests []string) (map[strin
 			needed[part] = true
 		}
 	}
-	// A successor may have moved a reference between manifests while they were read.
-	return needed, w.checkNoSuccessor(ctx)
+	return needed, nil
 }

@@ -22,11 +22,6 @@ func ListSnapshotManifests(ctx context.Context, b objectstore.Bucket, id uuid.UU
 	return listPositions(ctx, steady(b), snapshotPrefix(id), "", "")
 }
 
-// ReadManifest reads the manifest of the checkpoint at p, and authenticates it unless keys is nil.
-func ReadManifest(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position, keys *Keys) (*Manifest, error) {
-	return readManifestAt(ctx, steady(b), checkpointKey(id, p), keys)
-}
-
 // ReadUsage returns the objects that m refers to, with the bytes of payload that it uses of each,
 // before compression. In format 2 it has to read all entries.
 func ReadUsage(ctx context.Context, b objectstore.Bucket, m *Manifest) (live map[Position]uint64, err error) {

@@ -15,27 +15,21 @@ import (
 )
 
 const (
-	rangeEntries = 16384  // in a new part; a part is split at twice that, and merged below a quarter
+	rangeEntries = 16384  // in a map part
 	usageEntries = 131072 // in a usage part
 	partWindow   = 16     // parts in transfer at once
 )
 
 // MapOptions configures WriteMap.
 type MapOptions struct {
-	// Base offers its parts for reuse. It must stay retained until WriteMap returns. A
-	// checkpoint qualifies only if it is this writer's latest attempt: a former owner may still
-	// delete the parts of its own.
-	Base *Manifest
 	// Snapshot, if set, stores the manifest as that snapshot's instead of as a checkpoint.
 	Snapshot  uuid.UUID
 	Records   []Record
 	Snapshots *SnapshotTable // the volume's table, for a checkpoint
 	SizeBytes uint64         // of the volume; 0 means the writer's
-	Uploaded  *int64         // if set, receives the number of bytes put
 }
 
-// WriteMap is WriteCheckpoint in format 3, to which it raises the writer. With a Base it must not
-// run concurrently with the collection of checkpoints.
+// WriteMap is WriteCheckpoint in format 3, to which it raises the writer.
 func (w *Writer) WriteMap(ctx context.Context, c Checkpoint, entries iter.Seq2[Entry, error], o MapOptions) (*Manifest, error) {
 	if err := w.checkCheckpoint(c); err != nil {
 		return nil, err
@@ -50,39 +44,21 @@ func (w *Writer) WriteMap(ctx context.Context, c Checkpoint, entries iter.Seq2[E
 	puts, putCtx := errgroup.WithContext(ctx)
 	puts.SetLimit(partWindow)
 	mw := mapWriter{b: steady(w.b), m: m, puts: puts, next: PartRef{Volume: w.id, Position: c.Position, Attempt: m.Attempt}}
-	mw.setBase(o.Base)
 	err := mw.write(putCtx, entries)
 	if err = cmp.Or(puts.Wait(), err); err != nil {
 		return nil, err
 	}
-	if o.Uploaded != nil {
-		*o.Uploaded = mw.uploaded + int64(len(m.appendExtended(make([]byte, headerFixed))))
-	}
 	return w.publish(ctx, m)
 }
 
-// mapWriter cuts the entries of one manifest into parts and uploads those that are new.
+// mapWriter cuts the entries of one manifest into parts and uploads them.
 type mapWriter struct {
-	b        objectstore.Bucket
-	m        *Manifest
-	puts     *errgroup.Group
-	next     PartRef   // the name of the next new part
-	bounds   []PartRef // the base's ranges that start after the last entry
-	reusable map[[sha256.Size]byte]PartRef
-	uploaded int64
+	b    objectstore.Bucket
+	m    *Manifest
+	puts *errgroup.Group
+	next PartRef // the name of the next part
 }
 
-func (w *mapWriter) setBase(base *Manifest) {
-	if base == nil {
-		return
-	}
-	w.bounds, w.reusable = base.Ranges, map[[sha256.Size]byte]PartRef{}
-	for _, p := range base.refs() {
-		w.reusable[p.Sum] = p
-	}
-}
-
-// write cuts where the base did, so that a change in one part leaves the others as they were.
 func (w *mapWriter) write(ctx context.Context, entries iter.Seq2[Entry, error]) error {
 	var pending []Entry
 	var end uint64
@@ -94,12 +70,12 @@ func (w *mapWriter) write(ctx context.Context, entries iter.Seq2[Entry, error]) 
 		if err != nil {
 			return err
 		}
-		if n := w.cutBefore(e.Offset, len(pending)); n > 0 {
+		if len(pending) == rangeEntries {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			w.addRange(ctx, pending[:n])
-			pending = slices.Delete(pending, 0, n)
+			w.addRange(ctx, pending)
+			pending = pending[:0]
 		}
 		pending, end = append(pending, e), e.Offset+e.Length
 		w.m.LiveBytes += addUsage(live, &e)
@@ -116,21 +92,6 @@ func (w *mapWriter) write(ctx context.Context, entries iter.Seq2[Entry, error]) 
 	return nil
 }
 
-// cutBefore returns how many of the pending entries form a part, given the offset of the next one.
-func (w *mapWriter) cutBefore(offset uint64, pending int) int {
-	boundary := false
-	for len(w.bounds) > 0 && w.bounds[0].Start <= offset {
-		w.bounds, boundary = w.bounds[1:], true
-	}
-	switch {
-	case boundary && pending >= rangeEntries/4:
-		return pending
-	case pending == 2*rangeEntries:
-		return rangeEntries
-	}
-	return 0
-}
-
 func (w *mapWriter) addRange(ctx context.Context, entries []Entry) {
 	p, last := w.store(ctx, encodeRange(entries), len(entries)), entries[len(entries)-1]
 	p.Start, p.End = entries[0].Offset, last.Offset+last.Length
@@ -138,15 +99,11 @@ func (w *mapWriter) addRange(ctx context.Context, entries []Entry) {
 	w.m.Entries += uint64(len(entries))
 }
 
-// store starts the upload of a part, unless the base has one with the same bytes.
+// store starts the upload of a part.
 func (w *mapWriter) store(ctx context.Context, body []byte, entries int) PartRef {
 	p := w.next
 	p.Bytes, p.Entries, p.Sum = uint32(len(body)), uint32(entries), sha256.Sum256(body)
-	if old, ok := w.reusable[p.Sum]; ok {
-		return old
-	}
 	w.next.Index++
-	w.uploaded += int64(len(body))
 	w.puts.Go(func() error {
 		if err := putOnce(ctx, w.b, p.Key(), body); err != nil {
 			return about("put", p.Key(), err)

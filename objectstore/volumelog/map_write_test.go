@@ -25,33 +25,32 @@ func mixedEntries(t testing.TB, n int) (entries []Entry) {
 	return entries
 }
 
-func TestCheckpointsReuseUnchangedParts(t *testing.T) {
+func TestCheckpointsHaveTheirOwnParts(t *testing.T) {
 	b := newMemBucket()
-	o, entries := attach3(t, b, uuid.New(), false, true), mixedEntries(t, 4*rangeEntries+9)
+	o, entries := attach3(t, b, uuid.New(), false, true), mixedEntries(t, rangeEntries+99)
 	var m, older *Manifest
 	for round := range 4 {
 		o.puts(3)
-		entries = slices.Delete(entries, 5, 10) // shifts all later entries
 		p, lsn, at := o.Stored()
 		next, err := o.WriteMap(ctx, Checkpoint{p, lsn, at}, func(yield func(Entry, error) bool) {
 			for i := 0; i < len(entries) && yield(entries[i], nil); i++ {
 			}
-		}, MapOptions{Base: m})
+		}, MapOptions{})
 		noError(t, err)
 		older, m = m, next
 		_, err = o.CollectCheckpoints(ctx)
 		noError(t, err)
-		if len(m.Ranges) != 4 || round > 0 && !slices.Equal(m.Ranges[1:], older.Ranges[1:]) {
+		if len(m.Ranges) != 2 {
 			t.Fatalf("round %d: parts %v", round, m.PartKeys())
 		}
 	}
 	needed := slices.Concat(m.PartKeys(), older.PartKeys())
 	slices.Sort(needed)
-	if got := b.keys("checkpoint-part/"); !slices.Equal(got, slices.Compact(needed)) {
+	if got := b.keys("checkpoint-part/"); !slices.Equal(got, needed) {
 		t.Errorf("the bucket has %v, the manifests need %v", got, needed)
 	}
 
-	m, err := ReadManifest(ctx, b, o.id, m.Position, o.keys)
+	m, err := readManifestAt(ctx, b, m.Key(), o.keys)
 	noError(t, err)
 	var got []Entry
 	live := map[Position]uint64{}

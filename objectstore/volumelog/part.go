@@ -5,8 +5,7 @@ import (
 	"math"
 )
 
-// The encoding of format 3 parts. doc.go draws it. A part does not name its checkpoint, so equal
-// entries give equal bytes, and a later manifest can reuse it.
+// The encoding of format 3 parts. doc.go draws it.
 const (
 	magicRange = "ISERGMAP"
 	magicUsage = "ISERGUSE"

@@ -68,7 +68,7 @@ func (c *Collector) addSnapshot(ctx context.Context, r *roots, to *reach, s Snap
 	if key := SnapshotKey(c.w.id, s.Position); r.snapshots.keys[key] || r.checkpoints.keys[key] {
 		return nil
 	}
-	m, err := ReadSnapshot(ctx, c.b, c.w.id, s, c.w.Keys())
+	m, err := ReadSnapshot(ctx, c.b, c.w.id, s, c.w.keys)
 	if err == nil {
 		err = to.add(ctx, c.b, m)
 	}
@@ -89,7 +89,7 @@ func (c *Collector) readRetained(ctx context.Context, r *roots) error {
 	maps.DeleteFunc(c.intact, func(p Position, _ bool) bool { return p.Before(all[len(all)-2]) })
 	var retained []*Manifest
 	for _, p := range all[len(all)-2:] {
-		m, err := ReadManifest(ctx, c.b, c.w.id, p, c.w.Keys())
+		m, err := readManifestAt(ctx, c.b, checkpointKey(c.w.id, p), c.w.keys)
 		if err != nil {
 			return err
 		}

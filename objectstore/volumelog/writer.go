@@ -99,9 +99,6 @@ func (w *Writer) Format() int {
 	return w.encoding.Format
 }
 
-// Keys returns the keys of the volume.
-func (w *Writer) Keys() *Keys { return w.keys }
-
 // Header returns the header of data object seq, complete but for FirstLSN, LastLSN,
 // Time and what Builder.Finish sets. Its encoding, salt and watermark stay the same until the
 // object is stored, so a retry builds the same bytes. Put sends no others under that salt.
