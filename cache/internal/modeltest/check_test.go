@@ -5,7 +5,9 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
 	"testing/synctest"
+	"time"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/objectstore"
@@ -34,6 +36,20 @@ func (w *world) checkOwner(v *volume) {
 		w.fatalf("%s has snapshots %v, want %v", v.config.Name, got, v.names())
 	}
 	w.count("read")
+}
+
+// checkNewOwner starts reads at several moments while the owner's map catches up or reloads.
+func (w *world) checkNewOwner(v *volume) {
+	var reads sync.WaitGroup
+	for range 6 {
+		reads.Go(func() {
+			if got, err := w.tryRead(w.ctx, v.served().Volume); got != v.image && !temporary(err) {
+				w.errorf("O5: a read at the new owner of %s differs from the model (error: %v):\n got %v\nwant %v", v.config.Name, err, got, v.image)
+			}
+		})
+		time.Sleep(w.upTo(40 * time.Millisecond))
+	}
+	reads.Wait()
 }
 
 // checkBucket audits the volume, and reads it from each retained checkpoint without an engine.
@@ -86,11 +102,16 @@ func (w *world) insert(m *blockMap, e volumelog.Entry, relocated bool) {
 
 func (w *world) readBucket(b objectstore.Bucket, v *volume, keys *volumelog.Keys, info volumelog.VolumeInfo) image {
 	var m blockMap
+	loaded := false
 	_, err := volumelog.Follow(w.ctx, b, v.config.ID, volumelog.Position{}, 0, math.MaxUint64, volumelog.Replay{
 		Keys:  keys,
-		Reset: func(*volumelog.Manifest) error { clear(m[:]); return nil },
+		Reset: func(*volumelog.Manifest) error { clear(m[:]); loaded = true; return nil },
 		Entry: func(e volumelog.Entry) error { w.insert(&m, e, false); return nil },
 		Apply: func(h *volumelog.Header) error {
+			if loaded { // a checkpoint must be readable without the log after it
+				w.resolve(&m, v, keys, info)
+				loaded = false
+			}
 			for _, x := range h.Extents {
 				w.insert(&m, volumelog.Entry{Kind: x.Kind, LSN: x.LSN, Offset: x.Offset, Length: x.Length, Location: h.Location(x)}, h.Sources != nil)
 			}

@@ -168,14 +168,23 @@ func (m *member) load() {
 	m.w.count("replica load")
 }
 
+// next returns the first record that the member lacks, or nil.
+func (m *member) next() *record {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.valid >= m.last() {
+		return nil
+	}
+	return m.at(m.valid + 1)
+}
+
 // catchUp brings the member's journal up to date, but not its map.
 func (m *member) catchUp() {
 	m.standBy()
 	if m.valid < m.base {
 		m.load()
 	}
-	for m.valid < m.last() {
-		r := m.at(m.valid + 1)
+	for r := m.next(); r != nil; r = m.next() {
 		e, err := m.replica.Receive(m.w.ctx, r.Record, true, func(into [][]byte) error {
 			scatter(into, r.payload)
 			return nil

@@ -163,8 +163,11 @@ func (w *world) failover(v *volume) {
 		w.count("failover to a lagging replica")
 	}
 	w.serve(v, 1-v.owner)
-	if w.rng.IntN(3) > 0 {
+	switch w.rng.IntN(3) {
+	case 0:
 		w.checkOwner(v)
+	case 1:
+		w.checkNewOwner(v)
 	}
 }
 
