@@ -166,3 +166,22 @@ func TestAuditRecordsKnownQueryParameters(t *testing.T) {
 		t.Errorf("got %+v, %v; want createToken, then %s", entries, err, path)
 	}
 }
+
+func TestAuditOmitsCredentialsOfARefusedDrill(t *testing.T) {
+	t.Parallel()
+	n, err := tryNode(t, testConfig(t), new(syncBuffer))
+	if err != nil {
+		t.Fatal(err)
+	}
+	token := newAccessToken(t, n, api.RoleOperator)
+	for _, url := range []string{"s3://id:hid/den@bucket", "s3://bucket?secret_key=hidden"} {
+		callRemote(n, token, "POST", "/v1/targets/t/luns", api.MapLUN{Volume: "v@s", From: url})
+		entries, err := n.Audit(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if last := entries[len(entries)-1]; last.Outcome != "forbidden" || last.Request != `{"volume":"v@s"}` {
+			t.Errorf("got %+v, want a refusal without the URL", last)
+		}
+	}
+}

@@ -212,7 +212,7 @@ func (o *Options) record(e *endpoint, r *http.Request, c request, err error) {
 		o.Logger.Info("admin request", "method", r.Method, "path", r.URL.Path, "principal", c.principal.Name)
 	}
 	if e.hasBody() && CodeOf(err) != CodeInvalid { // an invalid body may hold a secret in any field
-		entry.Request = withoutSecrets(c.in)
+		entry.Request = withoutSecrets(c.in, err != nil)
 	}
 	if o.Audit != nil {
 		o.Audit.Record(entry)
@@ -221,13 +221,15 @@ func (o *Options) record(e *endpoint, r *http.Request, c request, err error) {
 
 var secretField = regexp.MustCompile(`secret|pass|token|key|export`)
 
-// withoutSecrets returns a request body as JSON, without its secret and its unset fields.
-func withoutSecrets(in any) string {
+// withoutSecrets returns a request body as JSON, without its secret and its unset fields. A request
+// may fail before its bucket URLs are checked for credentials, so a failed one loses those too.
+func withoutSecrets(in any, failed bool) string {
 	var fields map[string]json.RawMessage
 	text, _ := json.Marshal(in) // it was decoded from a JSON object
 	_ = json.Unmarshal(text, &fields)
 	maps.DeleteFunc(fields, func(name string, value json.RawMessage) bool {
-		return secretField.MatchString(name) || string(value) == "null" || string(value) == `""`
+		unchecked := failed && (name == "from" || name == "to")
+		return unchecked || secretField.MatchString(name) || string(value) == "null" || string(value) == `""`
 	})
 	text, _ = json.Marshal(fields)
 	return string(text)
