@@ -17,7 +17,8 @@ SHELL := /bin/bash
 
 # One way to build, but for the race detector: what one step has compiled the next ones need not.
 export CGO_ENABLED := 0
-export GOFLAGS := -trimpath $(GOFLAGS)
+# The tags let the verbs build share those packages too.
+export GOFLAGS := -trimpath -tags=netgo,osusergo $(GOFLAGS)
 
 .PHONY: build build-verbs check dashboard bench-dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
 
