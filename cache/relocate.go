@@ -21,6 +21,8 @@ import (
 const (
 	// roundExtents bounds the extents that one walk of the map gathers for relocation.
 	roundExtents = 1 << 18
+	// roundObjects bounds their data, in full objects, because other volumes wait for the round.
+	roundObjects = 256
 	// relocateReads is how many GETs a relocation runs at a time.
 	relocateReads = 4
 )
@@ -96,9 +98,10 @@ func liveBytesOf(objects []candidate) (n int64) {
 // rewrite relocates the victims' live data, in their order.
 func (r *relocator) rewrite(ctx context.Context, victims []candidate) error {
 	for r.total = liveBytesOf(victims); len(victims) > 0; {
-		n := 0
-		for extents := 0; n < len(victims) && extents < roundExtents; n++ {
+		n, room := 0, roundObjects*r.v.e.opt.MaxObjectBytes
+		for extents := 0; n < len(victims) && extents < roundExtents && room > 0; n++ {
 			extents += victims[n].extents
+			room -= victims[n].bytes
 		}
 		if err := r.v.outlet.compactions.do(ctx, func() error { return r.round(ctx, victims[:n]) }); err != nil {
 			return err

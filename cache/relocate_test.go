@@ -122,3 +122,30 @@ func TestRepairSavesIntactFrames(t *testing.T) {
 		}
 	})
 }
+
+func TestLongRelocationLetsOtherVolumesCompact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const object, size = 64 << 10, 17 << 20
+		r := newTierRig(t, size, func(o *Options) {
+			onDemand(o)
+			o.MaxObjectBytes = object
+		})
+		for off := int64(0); off < size; off += object {
+			put(t, r.v, off, object, 'a')
+		}
+		var moved atomic.Int64
+		turn := make(chan int64, 1)
+		succeed(t, r.v.relocateWhere(t.Context(), func(volumelog.Position) bool { return true }, func(done, _ int64) {
+			if moved.Swap(done) == 0 {
+				go r.v.outlet.compactions.do(t.Context(), func() error {
+					turn <- moved.Load()
+					return nil
+				})
+				synctest.Wait()
+			}
+		}))
+		if at := <-turn; at >= size {
+			t.Fatalf("another volume waited for all %d bytes", at)
+		}
+	})
+}
