@@ -69,7 +69,7 @@ func (v *Volume) scrubPass(ctx context.Context, pass uint64) error {
 		return err
 	}
 	inventory := &volumelog.Inventory{Bucket: v.bucket()}
-	if err := v.scrubKey(ctx, inventory); err != nil {
+	if err := v.RepairRecords(ctx); err != nil {
 		return err
 	}
 	var suspects []volumelog.Position // collection may have deleted them meanwhile
@@ -108,21 +108,6 @@ func (v *Volume) scrubObject(ctx context.Context, inventory *volumelog.Inventory
 		err = backoff.Sleep(ctx, scrubRest*time.Since(began))
 	}
 	return ok, err
-}
-
-// scrubKey replaces a lost wrapped key while this node still has the data key in memory.
-func (v *Volume) scrubKey(ctx context.Context, inventory *volumelog.Inventory) error {
-	if !v.keys.Loaded() {
-		return nil
-	}
-	if ok, err := inventory.HasWrappedKey(ctx, v.id); ok || err != nil {
-		return err
-	}
-	err := v.RewrapKey(ctx)
-	if err == nil {
-		v.event("warning", "bucket_repaired", "the wrapped data key was missing or corrupt, and has been stored again")
-	}
-	return err
 }
 
 // recordAndRepair records the suspects that are damaged and live, checks the log, and repairs.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/isergate/isergate/cache"
@@ -99,7 +100,7 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		b := api.BucketVolume{
 			Name: v.Name, UUID: v.ID.String(), SizeBytes: int64(v.SizeBytes), BlockSize: int32(v.BlockSize), Epoch: v.Epoch,
 			Generation: v.Generation, LSN: v.LSN, Objects: v.Objects, Bytes: v.Bytes, Unreachable: v.Unreachable, Damaged: []string{},
-			Format: v.Format, Encrypted: v.Encrypted, MasterKey: v.MasterKey, Authenticated: v.Authenticated,
+			Format: v.Format, Encrypted: v.Encrypted, MasterKey: v.MasterKey, Authenticated: v.Authenticated, CorruptGarbage: v.CorruptGarbage,
 		}
 		if !v.Time.IsZero() {
 			at := v.Time.UTC()
@@ -128,7 +129,13 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		}
 		out = append(out, b)
 	}
-	return markIncomplete(ctx, raw, out)
+	if out, err = markIncomplete(ctx, raw, out); err == nil && len(out) == 0 && verify && strings.HasPrefix(raw.URL(), "s3:") {
+		// Unlike a directory, a mistyped prefix opens. A site that purged everything has tombstones.
+		if first, _ := raw.List(ctx, "volumes/", "", 1); len(first) == 0 {
+			return nil, api.Errorf(api.CodeNotFound, "nothing to verify in %s: check the URL and its prefix", raw.URL())
+		}
+	}
+	return out, err
 }
 
 // markIncomplete reports the volumes that "bucket copy" has not finished, or not reached.

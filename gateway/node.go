@@ -248,6 +248,9 @@ func (n *Node) Stop(ctx context.Context) error {
 	if n.front != nil {
 		n.front.StopLogins()
 	}
+	if n.served {
+		n.volumes.Load().RepairKeys(ctx)
+	}
 	if n.member != nil && n.served { // others serve the volumes before their initiators are sent away
 		n.member.Retire(ctx)
 	}

@@ -64,8 +64,10 @@ func (c *cli) checkKeys(keys api.Keys) (err error) {
 		lacking := slices.IndexFunc(keys.Nodes, func(n api.NodeKeys) bool { return n.Error == "" && !slices.Contains(n.Keys, v.MasterKey) })
 		current := slices.ContainsFunc(keys.Nodes, func(n api.NodeKeys) bool { return slices.Index(n.Keys, v.MasterKey) == 0 })
 		switch {
+		case v.MasterKey == "" && v.Name != "":
+			err = errors.Join(err, fmt.Errorf("the bucket has no readable wrapped key of volume %s: run \"isergate volume repair %[1]s\" before any restart, or copy it back from a backup", v.Name))
 		case v.MasterKey == "":
-			c.warn("the bucket has no readable wrapped key of volume %s: if it is still served, run \"isergate key rotate\" before any restart", cmp.Or(v.Name, v.UUID))
+			c.warn("the bucket has no readable wrapped key of volume %s, so it cannot be restored", v.UUID)
 		case v.Name == "" && !current:
 			c.warn("volume %s is only in the bucket, and is not rotated: keep master key %s to restore it", v.UUID, v.MasterKey)
 		case v.Name != "" && lacking >= 0:

@@ -132,7 +132,12 @@ func (c *cli) asks(f func(ctx context.Context, node *api.Client, args []string) 
 			return err
 		}
 		defer node.Close()
-		return f(ctx, node, args)
+		err = f(ctx, node, args)
+		// The first release sends no reasons.
+		if api.CodeOf(err) == api.CodeNotFound && (api.ReasonOf(err) == api.ReasonRouteNotFound || strings.HasPrefix(err.Error(), "no such call")) {
+			return fmt.Errorf("the gateway runs an older release (%w): restart it with the new binary", err)
+		}
+		return err
 	})
 }
 

@@ -356,20 +356,23 @@ func (c *cli) bucket() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := c.print(volumes, func(w io.Writer) { printBucket(w, volumes) }); err != nil {
+			if err := c.print(volumes, func(w io.Writer) { printBucket(w, volumes, keys != config.Encryption{}) }); err != nil {
 				return err
 			}
 			if verify {
 				c.reportDamage(ctx, cmd, args[0], volumes)
 			}
 			for _, v := range volumes {
+				if v.CorruptGarbage > 0 {
+					c.warn("volume %s has %s that nothing needs any more", v.UUID, units.Count(v.CorruptGarbage, "corrupt object"))
+				}
 				if v.BeyondCut > 0 {
 					c.warn("volume %s: the readable log ends at %s; a restore would leave out %s beyond it", v.UUID, v.CutAt, units.Count(int64(v.BeyondCut), "object"))
 				}
 			}
 			for _, v := range volumes {
 				if v.Error != "" || len(v.Damaged) > 0 {
-					return fmt.Errorf("volume %s (%s) is damaged: %s", v.Name, v.UUID, strings.Join(append(v.Damaged, v.Error), "; "))
+					return fmt.Errorf("volume %s (%s) is damaged: %s", v.Name, v.UUID, strings.TrimSuffix(strings.Join(append(v.Damaged, v.Error), "; "), "; "))
 				}
 			}
 			return c.checkAuthenticated(volumes, keys != config.Encryption{}, verify)
@@ -387,7 +390,7 @@ func inspected(read *gateway.ReadSoFar) string {
 	return fmt.Sprintf("inspect: %s from the bucket so far, %s", units.Count(read.Reads.Load(), "read"), size(read.Bytes.Load()))
 }
 
-func printBucket(w io.Writer, volumes []api.BucketVolume) {
+func printBucket(w io.Writer, volumes []api.BucketVolume, keysGiven bool) {
 	row(w, "NAME", "UUID", "SIZE", "BLOCK", "EPOCH", "GENERATION", "LSN", "TIME", "OBJECTS", "BYTES", "MASTER KEY", "STATE")
 	for _, v := range volumes {
 		state := "ok"
@@ -395,6 +398,8 @@ func printBucket(w io.Writer, volumes []api.BucketVolume) {
 			state = "damaged"
 		} else if v.BeyondCut > 0 {
 			state = "incomplete"
+		} else if keysGiven && v.Encrypted && !v.Authenticated {
+			state = "wrong key"
 		}
 		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), dash(v.MasterKey), state)
 	}

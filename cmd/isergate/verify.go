@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,15 +52,18 @@ func (c *cli) volumeRepair() *cobra.Command {
 their intact parts. The scrub does this too. The exit code is 1 if damage remains.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			stop := c.follow(ctx, node, "repair", args[0])
-			v, err := node.RepairVolume(ctx, args[0])
+			r, err := node.RepairVolume(ctx, args[0])
 			stop()
 			if err != nil {
 				return err
 			}
-			if v.BucketDamage != "" {
-				return fmt.Errorf("not all data was in the cache: %s: see \"isergate volume verify %s\"", v.BucketDamage, v.Name)
+			err = c.print(r, func(w io.Writer) {
+				fmt.Fprintf(w, "Rewrote %s. Known damage: %s.\n", size(r.RewrittenBytes), cmp.Or(r.BucketDamage, "none"))
+			})
+			if r.BucketDamage != "" {
+				return fmt.Errorf("not all data was in the cache: see \"isergate volume verify %s\"", args[0])
 			}
-			return c.done("Volume %s has no known damage.", v.Name)
+			return err
 		}),
 	}
 }

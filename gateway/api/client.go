@@ -30,6 +30,7 @@ type Client struct {
 	base    string
 	token   string
 	http    *http.Client
+	peer    bool // made by NewClientOver
 }
 
 var _ Service = (*Client)(nil)
@@ -74,7 +75,7 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 
 // NewClientOver returns a client for a node that dial reaches. Name says in messages which one it is.
 func NewClientOver(name string, dial func(context.Context) (net.Conn, error)) *Client {
-	return &Client{address: name, base: "http://node", http: &http.Client{Transport: &http.Transport{
+	return &Client{peer: true, address: name, base: "http://node", http: &http.Client{Transport: &http.Transport{
 		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		MaxIdleConnsPerHost: 8, // an import writes in parallel
 	}}}
@@ -165,6 +166,8 @@ func (c *Client) unreached(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return err
+	case Unreachable(err) && c.peer:
+		return Errorf(CodeUnavailable, "%s is unreachable (%w): start it, or see \"isergate cluster list\"", c.address, err)
 	case Unreachable(err):
 		return Errorf(CodeUnavailable, "no gateway is reachable at %s: start one with \"isergate serve\", or name its socket with --api unix:PATH (%w)", c.address, err)
 	case errors.Is(err, fs.ErrPermission):

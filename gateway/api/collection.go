@@ -12,7 +12,13 @@ type Collector interface {
 	CollectVolume(ctx context.Context, name string, r CollectVolume) (Collected, error)
 	// RepairVolume rewrites the live data of objects known to be damaged, as far as the read cache
 	// and their intact frames have it.
-	RepairVolume(ctx context.Context, name string) (Volume, error)
+	RepairVolume(ctx context.Context, name string) (Repaired, error)
+}
+
+// Repaired is the result of RepairVolume.
+type Repaired struct {
+	RewrittenBytes int64  `json:"rewritten_bytes"`
+	BucketDamage   string `json:"bucket_damage,omitempty"` // what remains
 }
 
 // CollectVolume asks for a cycle of garbage collection.
@@ -69,6 +75,6 @@ func (c *Client) CollectVolume(ctx context.Context, name string, r CollectVolume
 }
 
 // RepairVolume implements Collector.
-func (c *Client) RepairVolume(ctx context.Context, name string) (Volume, error) {
-	return call[Volume](ctx, c, http.MethodPost, volumePath(name)+"/repair", nil)
+func (c *Client) RepairVolume(ctx context.Context, name string) (Repaired, error) {
+	return call[Repaired](ctx, c, http.MethodPost, volumePath(name)+"/repair", nil)
 }

@@ -438,10 +438,11 @@ type BucketVolume struct {
 	BeyondCut int     `json:"beyond_cut"`       // objects after it, which a restore leaves out
 	Policy    *Policy `json:"policy,omitempty"` // nil if none is recorded
 
-	Format        int    `json:"format"` // the highest object format read
-	Encrypted     bool   `json:"encrypted"`
-	MasterKey     string `json:"master_key,omitempty"`    // ID of the key that a restore needs
-	Authenticated bool   `json:"authenticated,omitempty"` // that key was given, and what was read is authentic
+	Format         int    `json:"format"` // the highest object format read
+	Encrypted      bool   `json:"encrypted"`
+	MasterKey      string `json:"master_key,omitempty"`      // ID of the key that a restore needs
+	CorruptGarbage int    `json:"corrupt_garbage,omitempty"` // corrupt objects that nothing needs
+	Authenticated  bool   `json:"authenticated,omitempty"`   // that key was given, and what was read is authentic
 
 	Snapshots []Snapshot `json:"snapshots,omitempty"`
 	Origin    *Origin    `json:"origin,omitempty"`

@@ -37,7 +37,7 @@ func problems(s api.Status, cluster api.Cluster, volumes []api.Volume) (found []
 		add("gateway", "check the object store, the network and the credentials", "bucket unreachable: %s", s.Bucket.Error)
 	}
 	if len(s.KeyMissing) > 0 {
-		add("encryption", `see "isergate key status"`, "this node lacks the master key of %s", strings.Join(s.KeyMissing, ", "))
+		add("encryption", `see "isergate key status"`, "this node lacks the key of %s", strings.Join(s.KeyMissing, ", "))
 	}
 	if cluster.Error != "" {
 		add("cluster", `see "isergate cluster list"`, "this node is %s: %s", cluster.Health, cluster.Error)

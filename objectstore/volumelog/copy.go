@@ -219,7 +219,7 @@ func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, unt
 	if last != "" {
 		same, err := sameObject(ctx, from, to, last)
 		if !same && err == nil && !bridge.IsZero() {
-			if _, err = from.Head(ctx, last); errors.Is(err, objectstore.ErrNotFound) { // collected
+			if _, err = readHeader(ctx, from, id, end, -1); unreadable(err) { // collected, or corrupt garbage
 				same, err = sameObject(ctx, from, to, LogKey(id, Position{Epoch: end.Epoch}))
 			}
 		}
@@ -231,7 +231,9 @@ func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, unt
 		until = bridge
 	}
 	var tail, metadata []objectstore.Info // in key order, a checkpoint's parts precede its manifest
+	records := newestRecords{}
 	err = eachKey(ctx, from, id, func(o objectstore.Info) {
+		records.add(id, o.Key)
 		role, at := roleOf(id, o.Key)
 		bridges := !bridge.IsZero() && !bridge.Before(at)
 		snapshot := at.Before(until) && (role == RolePart || strings.HasPrefix(o.Key, snapshotPrefix(id)))
@@ -253,6 +255,9 @@ func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, unt
 			}
 			return err
 		})
+		if errors.Is(err, objectstore.ErrCorrupt) && (precedes(id, o.Key, bridge) || records.superseded(o.Key)) {
+			continue // CheckCopy finds out whether it is needed
+		}
 		if err == nil {
 			err = putOnce(ctx, to, o.Key, body)
 		}

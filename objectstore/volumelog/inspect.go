@@ -35,6 +35,8 @@ type VolumeInfo struct {
 	Settings *SettingsRecord
 	// Damaged lists objects that are not what they should be, as far as they were read.
 	Damaged []Damage
+	// CorruptGarbage counts the corrupt objects that no restore or snapshot needs.
+	CorruptGarbage int
 	// Err says why the log could not be read to its end; the numbers are those of what precedes.
 	Err error
 
@@ -213,15 +215,15 @@ func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.U
 	if s := v.Settings; s != nil && s.Name != "" && s.Epoch >= v.Written {
 		v.Name = s.Name
 	}
-	if err := v.count(ctx, b, w.replay.Keys, fences, verify); err != nil {
+	if err := v.count(ctx, w, fences, verify); err != nil {
 		return v, err
 	}
 	return v, nil
 }
 
 // count lists all objects of the volume and, with verify, reads those of the log.
-func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, keys *Keys, fences map[uint64]uint64, verify bool) error {
-	logs := logPrefix(v.ID)
+func (v *VolumeInfo) count(ctx context.Context, w *walker, fences map[uint64]uint64, verify bool) error {
+	b, keys, logs := w.b, w.replay.Keys, logPrefix(v.ID)
 	any := false
 	var next Position // of the log, as far as keys tell
 	err := eachVolumePage(ctx, b, v.ID, func(infos []objectstore.Info) error {
@@ -253,7 +255,11 @@ func (v *VolumeInfo) count(ctx context.Context, b objectstore.Bucket, keys *Keys
 				if !errors.Is(err, objectstore.ErrCorrupt) && !errors.Is(err, ErrVersion) && !errors.Is(err, ErrUnsupported) {
 					return err
 				}
-				v.Damaged = append(v.Damaged, Damage{info.Key, err})
+				if errors.Is(err, objectstore.ErrCorrupt) && precedes(v.ID, info.Key, v.Checkpoint) && !w.referenced[p] {
+					v.CorruptGarbage++
+				} else {
+					v.Damaged = append(v.Damaged, Damage{info.Key, err})
+				}
 			}
 			if kind == KindFence && !p.Before(v.Checkpoint) {
 				fences[p.Epoch] = p.Seq

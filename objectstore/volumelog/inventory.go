@@ -2,7 +2,6 @@ package volumelog
 
 import (
 	"context"
-	"errors"
 
 	"github.com/google/uuid"
 
@@ -29,13 +28,4 @@ func (inv *Inventory) HasData(ctx context.Context, id uuid.UUID, p Position) (bo
 		inv.listed[id] = all
 	}
 	return inv.listed[id][LogKey(id, p)].Size > HeaderBlock, nil
-}
-
-// HasWrappedKey reports whether the bucket has a readable record of the volume's data key.
-func (inv *Inventory) HasWrappedKey(ctx context.Context, id uuid.UUID) (bool, error) {
-	r, _, err := newestKeyRecord(ctx, steady(inv.Bucket), id)
-	if errors.Is(err, ErrKeyMissing) {
-		return false, nil
-	}
-	return r != nil, err
 }

@@ -30,3 +30,12 @@ func ListMasterKeys(ctx context.Context, b objectstore.Bucket) (map[uuid.UUID]st
 	}
 	return needs, nil
 }
+
+// HasWrappedKey reports whether the bucket has a readable record of the volume's data key.
+func HasWrappedKey(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (bool, error) {
+	r, _, err := newestKeyRecord(ctx, steady(b), id)
+	if errors.Is(err, ErrKeyMissing) {
+		return false, nil
+	}
+	return r != nil, err
+}

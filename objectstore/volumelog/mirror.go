@@ -49,14 +49,16 @@ type Mirrored struct {
 // mirrorPlan is what one pass copies of a volume.
 type mirrorPlan struct {
 	Mirrored
-	end       Position           // of the source's readable log
-	remains   bool               // no volume to restore: it is purged, or its log was never opened
-	first     bool               // the destination has nothing of the volume
-	objects   []objectstore.Info // in key order
-	manifests []objectstore.Info // copied last, so that none refers to a missing object
-	present   map[string]objectstore.Info
-	accepted  map[Position]bool // damaged objects whose loss an operator has accepted
-	vanished  atomic.Bool       // the source's owner has deleted a listed object
+	end        Position           // of the source's readable log
+	remains    bool               // no volume to restore: it is purged, or its log was never opened
+	first      bool               // the destination has nothing of the volume
+	objects    []objectstore.Info // in key order
+	manifests  []objectstore.Info // copied last, so that none refers to a missing object
+	present    map[string]objectstore.Info
+	accepted   map[Position]bool // damaged objects whose loss an operator has accepted
+	checkpoint Position          // the source's newest
+	records    newestRecords
+	vanished   atomic.Bool // the source's owner has deleted a listed object
 }
 
 // Run copies every volume up to at least the write that was last in From when it began. It can be
@@ -151,7 +153,9 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	if err := m.checkHistory(ctx, id, source, p.present); err != nil {
 		return nil, err
 	}
+	p.checkpoint, p.records = w.newest, newestRecords{}
 	for _, key := range slices.Sorted(maps.Keys(source)) {
+		p.records.add(id, key)
 		copied, present := p.present[key]
 		checkpoint := strings.HasPrefix(key, checkpointPrefix(id))
 		later := checkpoint && key > checkpointKey(id, w.newest) || strings.HasPrefix(key, logPrefix(id)) && key >= LogKey(id, w.pos)
@@ -223,9 +227,9 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 				return err
 			}
 		}
-		if !same && dead { // it was collected just now, or a late fence has taken its key
-			h, err := readHeader(ctx, m.From, id, p, -1)
-			same = errors.Is(err, objectstore.ErrNotFound) || err == nil && h.Kind == KindFence
+		if !same && dead { // it was collected just now or is corrupt, or a late fence has taken its key
+			h, err := readHeader(ctx, m.From, id, p, original.Size)
+			same = unreadable(err) || err == nil && h.Kind == KindFence
 		}
 		if !same {
 			return errDiffers(key)
@@ -249,6 +253,8 @@ func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan) error {
 				switch {
 				case errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrTooLarge):
 					p.vanished.Store(true)
+				case errors.Is(err, objectstore.ErrCorrupt) && (precedes(p.ID, o.Key, p.checkpoint) || p.records.superseded(o.Key)):
+					// finish finds out whether it is needed.
 				case errors.Is(err, objectstore.ErrCorrupt):
 					damage.Do(func() { p.Err = fmt.Errorf("the source is damaged: %s: %w", o.Key, err) })
 				case err != nil:

@@ -75,15 +75,16 @@ func (a *Service) checkCollectable(v *volume.Volume) error {
 }
 
 // RepairVolume implements api.Collector.
-func (a *Service) RepairVolume(ctx context.Context, name string) (api.Volume, error) {
+func (a *Service) RepairVolume(ctx context.Context, name string) (out api.Repaired, err error) {
 	if err := a.requireFinalized("repair"); err != nil {
-		return api.Volume{}, err
+		return out, err
 	}
-	if err := a.checkDamage(name, "repair", func(v *cache.Volume, _ *catalog.Volume) error {
-		_, err := v.Repair(ctx)
+	err = a.checkDamage(name, "repair", func(v *cache.Volume, entry *catalog.Volume) (err error) {
+		if err = a.repairRecords(ctx, v, entry); err == nil {
+			out.RewrittenBytes, err = v.Repair(ctx)
+		}
+		out.BucketDamage = v.Status().BucketDamage
 		return err
-	}); err != nil {
-		return api.Volume{}, err
-	}
-	return a.Volume(ctx, name)
+	})
+	return out, err
 }

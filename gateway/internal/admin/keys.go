@@ -87,14 +87,15 @@ func (a *Service) Keys(ctx context.Context) (api.Keys, error) {
 		for _, v := range state.Volumes {
 			if v.Encrypted && v.Bucket == use.URL {
 				out.Volumes = append(out.Volumes, api.VolumeKey{UUID: v.ID.String(), Name: v.Name, MasterKey: needs[v.ID]})
-				delete(needs, v.ID)
 			}
+			delete(needs, v.ID) // also the copy that a repoint has left behind
 		}
 		for id, key := range needs {
 			out.Volumes = append(out.Volumes, api.VolumeKey{UUID: id.String(), MasterKey: key})
 		}
 	}
 	slices.SortFunc(out.Volumes, func(x, y api.VolumeKey) int { return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.UUID, y.UUID)) })
+	out.Volumes = slices.Compact(out.Volumes)
 	return out, nil
 }
 

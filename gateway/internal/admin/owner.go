@@ -18,13 +18,13 @@ const (
 	ownerCheckParallel = 16
 )
 
-// checkOwners fences the volumes that another site has taken over, and returns the error of the
-// first. An unreachable bucket is not an error.
+// checkOwners fences the volumes that another site has taken over, and replaces lost wrapped keys.
+// It returns the first failure. An unreachable bucket is not an error.
 func (a *Service) checkOwners(ctx context.Context, volumes ...*volume.Volume) error {
 	ctx, cancel := context.WithTimeout(ctx, ownerCheckTimeout)
 	defer cancel()
 	var checks sync.WaitGroup
-	fenced, slots := make([]error, len(volumes)), make(chan struct{}, ownerCheckParallel)
+	failed, slots := make([]error, len(volumes)), make(chan struct{}, ownerCheckParallel)
 	for i, v := range volumes {
 		engine := v.Engine()
 		if down, _ := a.opt.Buckets.Outage(v.Entry().Bucket); engine == nil || down != nil || v.Entry().Deleting != nil || ctx.Err() != nil {
@@ -34,12 +34,16 @@ func (a *Service) checkOwners(ctx context.Context, volumes ...*volume.Volume) er
 		checks.Go(func() {
 			defer func() { <-slots }()
 			if err := engine.CheckOwner(ctx); errors.Is(err, cache.ErrFenced) {
-				fenced[i] = err
+				failed[i] = err
+			} else if err == nil {
+				if err := engine.RepairKey(ctx); errors.Is(err, cache.ErrWrappedKeyLost) {
+					failed[i] = err
+				}
 			}
 		})
 	}
 	checks.Wait()
-	return cmp.Or(fenced...)
+	return cmp.Or(failed...)
 }
 
 // staleCopy reports whether this site has a volume of a bucket, but has lost it to a newer owner.

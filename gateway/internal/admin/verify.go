@@ -8,6 +8,8 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 var _ api.Verifier = (*Service)(nil)
@@ -17,7 +19,9 @@ func (a *Service) VerifyVolume(ctx context.Context, name string) (api.Verificati
 	var result cache.Verification
 	err := a.checkDamage(name, "verify", func(v *cache.Volume, entry *catalog.Volume) (err error) {
 		ctx, finish := a.operations.startReading(ctx, "verify", entry)
-		result, err = v.Verify(ctx)
+		if err = a.repairRecords(ctx, v, entry); err == nil {
+			result, err = v.Verify(ctx)
+		}
 		finish(err)
 		return err
 	})
@@ -36,6 +40,25 @@ func (a *Service) AcceptLoss(ctx context.Context, name string) ([]api.DamagedObj
 		return err
 	})
 	return volume.APIDamaged(lost), err
+}
+
+// repairRecords stores a volume's wrapped key, settings and disk identity again if they are lost.
+func (a *Service) repairRecords(ctx context.Context, v *cache.Volume, entry *catalog.Volume) error {
+	if err := v.CheckOwner(ctx); err != nil && !errors.Is(err, objectstore.ErrCorrupt) && !errors.Is(err, objectstore.ErrNotFound) {
+		return err
+	}
+	if err := v.RepairRecords(ctx); err != nil {
+		return err
+	}
+	bucket := v.Status().Config.Bucket
+	if disk, err := volumelog.ReadDisk(ctx, bucket, entry.ID); !errors.Is(err, objectstore.ErrCorrupt) && (err != nil || disk.Identity == entry.Identity) {
+		return err
+	}
+	err := volumelog.PutDisk(ctx, bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
+	if err == nil {
+		a.opt.Events.Emit("warning", "bucket_repaired", entry.ID, "the disk identity was missing or corrupt, and has been stored again")
+	}
+	return err
 }
 
 // checkDamage calls f with the named volume, and explains its error.

@@ -93,7 +93,10 @@ func (o *output) Write(p []byte) (int, error) {
 func parse(text []byte) (keys []volumelog.MasterKey, err error) {
 	const advice = `create one with "isergate key generate"`
 	for i, line := range strings.Split(string(text), "\n") {
-		line, _, _ = strings.Cut(line, "#")
+		if strings.Contains(line, "\x00") {
+			return nil, fmt.Errorf("line %d is UTF-16 or binary: save the whole file as UTF-8 text", i+1)
+		}
+		line, _, _ = strings.Cut(strings.TrimPrefix(line, "\ufeff"), "#") // files may have been concatenated
 		if line = strings.TrimSpace(line); line == "" {
 			continue
 		}

@@ -73,14 +73,14 @@ func TestEncryptionSurvivesKeyMistakes(t *testing.T) {
 	// Another site has the wrong key, and fences nobody.
 	other := newGatewayOn(t, g.bucket(), smallCache, "--open").useKeys(second).start()
 	other.fails(exitFailed, "master key "+firstID+" is missing", "volume", "restore", "--from", g.bucket(), "--volume", "crash", "--allow-loss")
-	wantWords(t, other.try("bucket", "inspect", g.bucket(), "--key-file", other.dir+"/keys").stderr, "needs master key "+firstID)
+	wantWords(t, fmt.Sprint(other.try("bucket", "inspect", g.bucket(), "--key-file", other.dir+"/keys")), "wrong key", "needs master key "+firstID)
 	wantWords(t, other.try("bucket", "inspect", g.bucket(), "--verify").stderr, "only checksums")
 	g.run("bucket", "inspect", g.bucket(), "--verify", "--key-file", g.dir+"/keys")
 
 	// The key is replaced instead of added, and the gateway crashes with dirty data.
 	g.putFile("keys", second)
 	g.reload()
-	g.fails(exitFailed, "lacks the master key of crash", "status", "--check")
+	g.fails(exitFailed, "lacks the key of crash", "status", "--check")
 	g.blockIO("write -P 2 1M 4k")
 	g.kill()
 	g.start().awaitState("crash", "locked")
@@ -150,7 +150,7 @@ func TestKeysInACluster(t *testing.T) {
 	for _, g := range c.all {
 		if g != owner {
 			g.stop()
-			wantWords(t, owner.try("key", "rotate").stderr, "no key was rotated")
+			wantWords(t, owner.try("key", "rotate").stderr, "no key was rotated", "isergate cluster list")
 			g.putFile("keys", first)
 			g.start()
 			c.until("the replica reports its missing key", func() bool { return len(g.status().KeyMissing) == 1 })

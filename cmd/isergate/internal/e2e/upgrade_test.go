@@ -77,7 +77,8 @@ func TestDowngradeUntilFinalized(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, "--open")
 	g.program = released
-	g.start().restartAs(binary)
+	wantWords(t, execute(t, nil, binary, "upgrade", "status", "--api", g.start().api()).stderr, "runs an older release")
+	g.restartAs(binary)
 	g.run("volume", "create", "v", "--size", "1MiB", "--target", target)
 	raw := g.overwrite(2)
 	g.restartAs(released)
