@@ -79,8 +79,8 @@ func (m *Map) spill() error {
 // that of the last Insert or an earlier one. The context is looked at between steps;
 // what was written until then stays, and does no harm.
 func (m *Map) Checkpoint(ctx context.Context, c Checkpoint) error {
-	if len(c.Blob) > MaxBlob {
-		return fmt.Errorf("homemap: blob of %d bytes, at most %d", len(c.Blob), MaxBlob)
+	if len(c.Blob) > MaxLargeBlob {
+		return fmt.Errorf("homemap: blob of %d bytes, at most %d", len(c.Blob), MaxLargeBlob)
 	}
 	// Most of the work while Inserts go on, the rest while they wait.
 	m.mu.RLock()

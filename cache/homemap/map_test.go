@@ -742,7 +742,7 @@ func TestCheckpointContext(t *testing.T) {
 	if err := m.Checkpoint(done, Checkpoint{}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	if err := m.Checkpoint(ctx, Checkpoint{Blob: make([]byte, MaxBlob+1)}); err == nil {
+	if err := m.Checkpoint(ctx, Checkpoint{Blob: make([]byte, MaxLargeBlob+1)}); err == nil {
 		t.Fatal("too large a blob was taken")
 	}
 	if err := m.Insert(extent.Extent{Sectors: 1, Kind: 77}); !errors.Is(err, extent.ErrInvalid) {

@@ -18,14 +18,15 @@ type Position struct {
 // Checkpoint is what a checkpoint saves beside the map.
 type Checkpoint struct {
 	Position
-	Blob []byte // the caller's, at most MaxBlob bytes
+	Blob []byte // the caller's, at most MaxLargeBlob bytes
 }
 
 // Limits of a meta record.
 const (
-	MaxBlob   = 384 << 10
-	maxCoarse = 8192 // ranges
-	maxStale  = 1024 // ranges
+	MaxBlob      = 64 << 10  // the largest blob that every release reads
+	MaxLargeBlob = 384 << 10 // the first release takes more than MaxBlob for damage
+	maxCoarse    = 8192      // ranges
+	maxStale     = 1024      // ranges
 )
 
 // pageRange is [from, to).
@@ -119,7 +120,7 @@ func decodeMeta(rec []byte, volume [16]byte) (*meta, error) {
 		return nil, fmt.Errorf("%w: meta record of volume %x", ErrDamaged, rec[8:24])
 	}
 	blob, coarse, stale := uint64(le.Uint32(rec[60:])), uint64(le.Uint32(rec[64:])), uint64(le.Uint32(rec[68:]))
-	if blob > MaxBlob || coarse > maxCoarse || stale > maxStale ||
+	if blob > MaxLargeBlob || coarse > maxCoarse || stale > maxStale ||
 		metaHeader+blob+coarse*coarseBytes+stale*8 != uint64(len(rec)) {
 		return nil, fmt.Errorf("%w: lengths in meta record", ErrDamaged)
 	}

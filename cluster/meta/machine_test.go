@@ -332,13 +332,15 @@ func TestUpdateRules(t *testing.T) {
 		"an even number of replicas": func(s *State) { v := *s.Volume(id('v', 0)); v.Copies = 2; Put(&s.Volumes, &v) },
 		"another first epoch":        func(s *State) { v := *s.Volume(id('v', 0)); v.FirstEpoch++; Put(&s.Volumes, &v) },
 		"a LUN of nothing":           func(s *State) { Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{Number: 0, Volume: id('v', 1)}}}) },
-		"a LUN twice":                func(s *State) { Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{Number: 0, Volume: id('v', 0)}, {Number: 0, Volume: id('v', 0)}}}) },
-		"an initiator twice":         func(s *State) { Put(&s.Targets, &Target{Name: "t", ACLs: []ACL{{Initiator: "i"}, {Initiator: "i"}}}) },
-		"a node forgotten":           func(s *State) { Delete(&s.Nodes, id('n', 1)) },
-		"a node with another key":    func(s *State) { n := *s.Node(id('n', 1)); n.Key = []byte("x"); Put(&s.Nodes, &n) },
-		"a node's name twice":        func(s *State) { n := *s.Node(id('n', 1)); n.Name = "node0"; Put(&s.Nodes, &n) },
-		"reservation of nothing":     func(s *State) { Put(&s.Reservations, &Reservations{Volume: id('v', 1)}) },
-		"a reservation of nobody":    func(s *State) { Put(&s.Reservations, &Reservations{Volume: id('v', 0), Type: 1}) },
+		"a LUN twice": func(s *State) {
+			Put(&s.Targets, &Target{Name: "t", LUNs: []LUN{{Number: 0, Volume: id('v', 0)}, {Number: 0, Volume: id('v', 0)}}})
+		},
+		"an initiator twice":      func(s *State) { Put(&s.Targets, &Target{Name: "t", ACLs: []ACL{{Initiator: "i"}, {Initiator: "i"}}}) },
+		"a node forgotten":        func(s *State) { Delete(&s.Nodes, id('n', 1)) },
+		"a node with another key": func(s *State) { n := *s.Node(id('n', 1)); n.Key = []byte("x"); Put(&s.Nodes, &n) },
+		"a node's name twice":     func(s *State) { n := *s.Node(id('n', 1)); n.Name = "node0"; Put(&s.Nodes, &n) },
+		"reservation of nothing":  func(s *State) { Put(&s.Reservations, &Reservations{Volume: id('v', 1)}) },
+		"a reservation of nobody": func(s *State) { Put(&s.Reservations, &Reservations{Volume: id('v', 0), Type: 1}) },
 		"a nexus registered twice": func(s *State) {
 			Put(&s.Reservations, &Reservations{Volume: id('v', 0), Registrants: []Registrant{{"i", "t", 1, 1, false}, {"i", "t", 1, 2, false}}})
 		},
