@@ -45,7 +45,8 @@ type snapshots struct {
 	editing  chan struct{} // a lock, held from the check of an edit until it is in edits
 	cloning  sync.Map      // UUIDs of the clones that are being created
 	ancestry atomic.Pointer[ancestry]
-	readOnly bool // the volume belongs to a SnapshotReader
+	readOnly bool      // the volume belongs to a SnapshotReader
+	isolated uuid.UUID // if set, the reader shares no cached data, and keeps its own under this name
 
 	holdMu sync.Mutex // orders changes of hold; taken before Volume.mu
 	hold   atomic.Pointer[writeHold]

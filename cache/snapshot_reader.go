@@ -27,6 +27,16 @@ type SnapshotReader struct {
 // OpenSnapshot opens an uploaded snapshot, given by name or UUID. It only reads from the bucket, so
 // it works on any node or site, and does not disturb the volume's owner.
 func (e *Engine) OpenSnapshot(ctx context.Context, bucket objectstore.Bucket, volume uuid.UUID, name string) (*SnapshotReader, error) {
+	return e.openSnapshot(ctx, bucket, volume, name, uuid.Nil)
+}
+
+// OpenSnapshotIsolated is OpenSnapshot for a reader that uses only the cached data that it fetched
+// itself. A successful read proves that this bucket held the data after the call.
+func (e *Engine) OpenSnapshotIsolated(ctx context.Context, bucket objectstore.Bucket, volume uuid.UUID, name string) (*SnapshotReader, error) {
+	return e.openSnapshot(ctx, bucket, volume, name, uuid.New())
+}
+
+func (e *Engine) openSnapshot(ctx context.Context, bucket objectstore.Bucket, volume uuid.UUID, name string, isolated uuid.UUID) (*SnapshotReader, error) {
 	keys := volumelog.NewKeys(volume, e.opt.MasterKeys, false)
 	if err := keys.Load(ctx, bucket); err != nil {
 		return nil, err
@@ -47,7 +57,7 @@ func (e *Engine) OpenSnapshot(ctx context.Context, bucket objectstore.Bucket, vo
 	if err != nil {
 		return nil, err
 	}
-	r.snapshot, r.v.keys = s, keys
+	r.snapshot, r.v.keys, r.v.snaps.isolated = s, keys, isolated
 	r.v.setAncestry(table.Derive(volume, m.Name, s))
 	if err := r.load(ctx, m); err != nil {
 		r.Close()
@@ -117,6 +127,10 @@ func (r *SnapshotReader) Close() {
 	r.closed.Do(func() {
 		v, e := r.v, r.v.e
 		v.close()
+		if v.isolated() {
+			v.tier.disk.Drop()
+			e.reads.DropVolume(v.snaps.isolated)
+		}
 		if v.home.Map != nil && e.ctx.Err() == nil {
 			if err := v.home.Drop(); err != nil {
 				v.log.Warn("cannot delete the map of a closed snapshot", "err", err)

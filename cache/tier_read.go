@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,7 +58,7 @@ func (v *Volume) readCached(b *Borrowed) (hit, missed int64) {
 }
 
 func (v *Volume) frameKey(loc volumelog.Location) readcache.Key {
-	return readcache.Key{Volume: v.objectVolume(loc.Epoch), Epoch: loc.Epoch, Seq: loc.Seq, Chunk: loc.Sector / frameSectors, Home: v.room.number}
+	return readcache.Key{Volume: cmp.Or(v.snaps.isolated, v.objectVolume(loc.Epoch)), Epoch: loc.Epoch, Seq: loc.Seq, Chunk: loc.Sector / frameSectors, Home: v.room.number}
 }
 
 // fromMemory takes a part from a frame that was fetched earlier, and reports whether it could.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/google/uuid"
 	"github.com/zeebo/xxh3"
 
 	"github.com/isergate/isergate/cache/extent"
@@ -32,12 +33,18 @@ type sharedImage struct {
 func (v *Volume) setAncestry(t *volumelog.SnapshotTable) {
 	a := &ancestry{table: volumelog.SnapshotTable{Ancestors: t.Value().Ancestors}}
 	for _, x := range a.table.Ancestors {
-		a.images = append(a.images, sharedImage{v.e.tier.disk.Volume(x.Snapshot), xxh3.Hash(x.Snapshot[:]) | 1, x.LSN})
+		place, version := x.Snapshot, x.Snapshot
+		if v.isolated() {
+			place, version = v.id, v.snaps.isolated
+		}
+		a.images = append(a.images, sharedImage{v.e.tier.disk.Volume(place), xxh3.Hash(version[:]) | 1, x.LSN})
 	}
 	if len(a.images) > 0 {
 		v.snaps.ancestry.Store(a)
 	}
 }
+
+func (v *Volume) isolated() bool { return v.snaps.isolated != uuid.Nil }
 
 // image returns the snapshot that the volume was cloned from, or nil.
 func (v *Volume) image() *sharedImage {
@@ -97,7 +104,7 @@ func (v *Volume) readDisk(pieces []readcache.Piece, read func(*readcache.DiskVol
 
 // frameID identifies a frame to the fetcher. Clones of one snapshot share their fetches.
 func (v *Volume) frameID(frame volumelog.Location) frameID {
-	if a := v.snaps.ancestry.Load(); a != nil && a.table.Inherited(frame.Epoch) {
+	if a := v.snaps.ancestry.Load(); a != nil && a.table.Inherited(frame.Epoch) && !v.isolated() {
 		return frameID{image: v.image().disk, loc: frame}
 	}
 	return frameID{v: v, loc: frame}
@@ -106,7 +113,7 @@ func (v *Volume) frameID(frame volumelog.Location) frameID {
 // fromAncestors takes a part from what the disk holds for an ancestor, and reports whether it could.
 // It admits the part, because the ancestor may overwrite its copy. into may be nil.
 func (v *Volume) fromAncestors(ctx context.Context, x *extent.Extent, into []byte, pri priority) bool {
-	if !v.image().holds(x) || !v.e.tier.disk.Up() {
+	if !v.image().holds(x) || !v.e.tier.disk.Up() || v.isolated() {
 		return false
 	}
 	if into == nil {

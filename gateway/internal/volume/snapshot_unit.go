@@ -95,7 +95,11 @@ func (s *Set) openSnapshot(ctx context.Context, u *snapshotUnit) (release func()
 	if err != nil {
 		return nil, err
 	}
-	reader, err := s.opt.Engine.OpenSnapshot(ctx, bucket, u.lun.Volume, u.lun.Snapshot.ID.String())
+	open := s.opt.Engine.OpenSnapshot
+	if u.lun.IsDrill() { // it must test the bucket, not this node's cache
+		open = s.opt.Engine.OpenSnapshotIsolated
+	}
+	reader, err := open(ctx, bucket, u.lun.Volume, u.lun.Snapshot.ID.String())
 	if err != nil {
 		return nil, errors.Join(err, bucket.Close())
 	}
