@@ -188,9 +188,23 @@ func (v *Volume) releaseParent(ctx context.Context) error {
 // unpinBatch is how many clones fit into a journal note.
 const unpinBatch = 64
 
-// ReleaseClones drops the pins of clones that were purged, flattened or never created. Collection
-// does the same for deleted snapshots, so this only saves time.
+// ReleaseClones drops the pins of clones that were purged, flattened or never created. Collect does
+// the same, and automatic collection does it for deleted snapshots.
 func (v *Volume) ReleaseClones(ctx context.Context) error {
+	if err := v.serving(); err != nil {
+		return err
+	}
+	v.mu.RLock()
+	pending := slices.Clone(v.snaps.edits)
+	v.mu.RUnlock()
+	for _, e := range pending { // after a crash, a pin may be in the journal only
+		if e.Op != volumelog.EditPin {
+			continue
+		}
+		if err := v.awaitUpload(ctx, e.lsn); err != nil {
+			return err
+		}
+	}
 	return v.releasePins(ctx, v.storedTable().Pins())
 }
 

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -299,4 +302,33 @@ func TestRestoreOfCloneNeedsItsPin(t *testing.T) {
 		site.settle()
 		site.want(clone, "aaaa")
 	})
+}
+
+// A crash can leave the pin of an unfinished clone in the journal, and not yet in the bucket.
+func TestPinOfUnfinishedCloneIsReleased(t *testing.T) {
+	for name, release := range map[string]func(*Volume, context.Context) error{
+		"ReleaseClones": (*Volume).ReleaseClones,
+		"Collect":       func(v *Volume, ctx context.Context) error { _, err := v.Collect(ctx, CollectOptions{}); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFamily(t, func(t *testing.T, r *familyRig) {
+				s := r.snapshot(r.v, "s")
+				r.settle()
+				r.w.setFault(func(op string) error {
+					if op == "put" {
+						return objectstore.ErrTransient
+					}
+					return nil
+				})
+				_, err := r.v.editTable(t.Context(), volumelog.TableEdit{Op: volumelog.EditPin, Snapshot: s.ID, Clones: []uuid.UUID{r.config(2).ID}})
+				succeed(t, err)
+				synctest.Wait()
+				r.w.setFault(nil)
+				succeed(t, release(r.v, t.Context()))
+				if pins := r.v.Snapshots()[0].Clones; len(pins) != 0 {
+					t.Fatalf("pins: %v", pins)
+				}
+			})
+		})
+	}
 }

@@ -44,7 +44,11 @@ func (c *cycle) run(ctx context.Context) error {
 	}
 	settling := c.kind >= cycleIdle && !c.DryRun && v.collectable() == nil
 	if settling {
-		if err := v.releaseDeleted(ctx); err != nil {
+		release := v.releaseDeleted
+		if c.kind == cycleFull {
+			release = v.ReleaseClones
+		}
+		if err := release(ctx); err != nil {
 			return err
 		}
 	}

@@ -111,7 +111,9 @@ func (s *Set) abandonClone(ctx context.Context, id uuid.UUID) {
 	for pause := backoff.New(minRetry, maxRetry); pause.Wait(ctx) == nil; {
 		err := s.purgeUnlisted(ctx, id)
 		if err == nil || errors.Is(err, volumelog.ErrNotOwner) {
-			s.unpin(ctx, id)
+			err = s.unpin(ctx, id)
+		}
+		if err == nil {
 			_ = os.Remove(s.cloneIntent(id)) // otherwise the next start does
 			return
 		}
@@ -119,18 +121,21 @@ func (s *Set) abandonClone(ctx context.Context, id uuid.UUID) {
 	}
 }
 
-// unpin releases an abandoned clone's snapshot if this node serves it. Otherwise collection does,
-// once the snapshot is deleted.
-func (s *Set) unpin(ctx context.Context, clone uuid.UUID) {
+// unpin releases an abandoned clone's snapshot if this node owns it. Otherwise "volume gc" does, or
+// automatic collection once the snapshot is deleted.
+func (s *Set) unpin(ctx context.Context, clone uuid.UUID) error {
 	pins := func(x cache.Snapshot) bool { return slices.Contains(x.Clones, clone) }
 	for _, v := range s.All() {
-		if s.await(ctx, v.attempted) != nil {
-			return
+		if err := s.await(ctx, v.attempted); err != nil {
+			return err
 		}
-		if engine := v.Engine(); engine != nil && slices.ContainsFunc(engine.Snapshots(), pins) {
-			_ = engine.ReleaseClones(ctx)
+		if engine := v.Engine(); engine != nil && v.Copy.Assigned() && slices.ContainsFunc(engine.Snapshots(), pins) {
+			if err := engine.ReleaseClones(ctx); err != nil && !errors.Is(err, cache.ErrFenced) {
+				return err
+			}
 		}
 	}
+	return nil
 }
 
 // purgeUnlisted purges a clone that was never used. An unlisted one may also have been listed,
