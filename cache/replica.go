@@ -600,7 +600,7 @@ func (v *Volume) follow(ctx context.Context) {
 		local, home := v.local.get().LSN, v.home.position().LSN
 		switch {
 		case load != nil:
-			epoch, err := v.approach(ctx, math.MaxUint64) // all that the bucket has was committed, and a checkpoint may be all that it has
+			epoch, err := v.loadAtLeast(ctx, load.lsn)
 			if err == nil {
 				err = v.persistHome(ctx, epoch)
 			}
@@ -634,6 +634,17 @@ func (v *Volume) follow(ctx context.Context) {
 		case <-d.kick:
 		}
 	}
+}
+
+// loadAtLeast brings the home map up to lsn or further. A first load stops at lsn if it can: finding
+// the end of the log takes many round trips, for which a new clone would wait.
+func (v *Volume) loadAtLeast(ctx context.Context, lsn LSN) (epoch uint64, err error) {
+	if v.home.position().LSN == 0 && lsn > 0 {
+		if epoch, err = v.approach(ctx, lsn); err != nil || v.home.position().LSN >= lsn {
+			return epoch, err
+		}
+	}
+	return v.approach(ctx, math.MaxUint64) // all that the bucket has was committed, and a checkpoint may be all that it has
 }
 
 // dropHome gives up records that the home map has already: a log that begins anew brings them again.

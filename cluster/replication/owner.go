@@ -107,6 +107,7 @@ func (n *Node) answered(m *Message) {
 	if p == nil || m.Epoch != n.owner.epoch || m.Conn != p.conn {
 		return
 	}
+	behind := p.acked < n.owner.fence
 	switch {
 	case m.Kind == Welcome && !p.streaming && m.LSN < log.base:
 		n.greet(p) // the journal has given up what comes next
@@ -120,6 +121,9 @@ func (n *Node) answered(m *Message) {
 	}
 	n.settle()
 	n.stream(p)
+	if behind && p.acked >= n.owner.fence && len(n.cfg.Replicas) == 1 {
+		n.review() // a new volume waits for its second replica, so do not wait for a tick
+	}
 }
 
 // settle moves the commit point to what is synced on all of the set in force: old and new while a change is under way.
