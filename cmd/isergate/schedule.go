@@ -20,9 +20,13 @@ func (c *cli) schedule() *cobra.Command {
 				return err
 			}
 			return c.print(all, func(w io.Writer) {
-				row(w, "NAME", "VOLUMES", "EVERY", "KEEP", "NEXT")
+				row(w, "NAME", "VOLUMES", "EVERY", "KEEP", "NEXT", "STATE")
 				for _, s := range all {
-					row(w, s.Name, list(s.Volumes), time.Duration(s.EverySeconds)*time.Second, s.Keep, when(&s.Next))
+					state := "ok"
+					if s.Error != "" {
+						state = "failing: " + s.Error
+					}
+					row(w, s.Name, list(s.Volumes), time.Duration(s.EverySeconds)*time.Second, s.Keep, when(&s.Next), state)
 				}
 			})
 		}),

@@ -28,6 +28,8 @@ type ScheduleSpec struct {
 type Schedule struct {
 	ScheduleSpec
 	Next time.Time `json:"next"`
+	// Error is set once the schedule has failed for 30 s, until it succeeds.
+	Error string `json:"error,omitempty"`
 }
 
 // CreateSchedule asks for a schedule.

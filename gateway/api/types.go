@@ -84,6 +84,8 @@ type Status struct {
 	UpgradePending bool `json:"upgrade_pending,omitempty"`
 	// KeyMissing lists the volumes whose master key this node lacks.
 	KeyMissing []string `json:"key_missing,omitempty"`
+	// ScheduleErrors has the last error of each failing snapshot schedule that this node runs.
+	ScheduleErrors map[string]string `json:"schedule_errors,omitempty"`
 }
 
 // Forecast says how a backlog goes on, if writers go on as they did over the last minutes. A number is null if it cannot be

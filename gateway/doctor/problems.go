@@ -20,6 +20,17 @@ func Problems(ctx context.Context, node *api.Client, s api.Status) []Finding {
 		volumes, err = node.Volumes(ctx)
 	}
 	found := problems(s, cluster, volumes)
+	if err == nil && len(volumes) > 0 {
+		var schedules []api.Schedule
+		if schedules, err = node.Schedules(ctx); api.CodeOf(err) == api.CodeNotFound {
+			err = nil // an older release
+		}
+		for _, x := range schedules {
+			if x.Error != "" {
+				found = append(found, Finding{"snapshots", Failed, "schedule " + x.Name + " is failing: " + x.Error, "correct the cause, or delete the schedule"})
+			}
+		}
+	}
 	if err != nil {
 		found = append(found, Finding{"gateway", Failed, err.Error(), "read the gateway's log"})
 	}

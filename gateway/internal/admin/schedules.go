@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -44,12 +45,20 @@ func describeSchedule(s *catalog.State, x catalog.Schedule) api.Schedule {
 }
 
 // Schedules implements api.ScheduleService.
-func (a *Service) Schedules(context.Context) ([]api.Schedule, error) {
+func (a *Service) Schedules(ctx context.Context) ([]api.Schedule, error) {
 	state, out := a.opt.Catalog.State(), []api.Schedule{}
 	for _, x := range state.Schedules {
 		out = append(out, describeSchedule(&state, x))
 	}
 	slices.SortFunc(out, func(x, y api.Schedule) int { return strings.Compare(x.Name, y.Name) })
+	if len(out) == 0 {
+		return out, nil
+	}
+	for _, node := range askAll(ctx, a, api.Status{ScheduleErrors: a.scheduler.Errors()}, (*api.Client).Status) {
+		for i := range out {
+			out[i].Error = cmp.Or(out[i].Error, node.value.ScheduleErrors[out[i].Name])
+		}
+	}
 	return out, nil
 }
 

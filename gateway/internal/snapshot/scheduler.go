@@ -41,7 +41,7 @@ type Scheduler struct {
 type job struct {
 	catalog.Schedule
 	cancel  context.CancelFunc
-	failing atomic.Bool
+	failure atomic.Pointer[error] // the last one, once it has lasted for reportAfter
 }
 
 // Run keeps a job for each assigned schedule, until ctx ends.
@@ -90,7 +90,22 @@ func (s *Scheduler) Failing() map[string]bool {
 	defer s.mu.Unlock()
 	out := make(map[string]bool, len(s.jobs))
 	for name, j := range s.jobs {
-		out[name] = j.failing.Load()
+		out[name] = j.failure.Load() != nil
+	}
+	return out
+}
+
+// Errors returns the last error of each failing schedule of this node, or nil.
+func (s *Scheduler) Errors() (out map[string]string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, j := range s.jobs {
+		if err := j.failure.Load(); err != nil {
+			if out == nil {
+				out = map[string]string{}
+			}
+			out[name] = (*err).Error()
+		}
 	}
 	return out
 }
@@ -104,13 +119,13 @@ func (s *Scheduler) follow(ctx context.Context, j *job, slots chan struct{}) {
 		err := s.runOnce(ctx, j.Schedule, now)
 		<-slots
 		if err != nil {
-			if failedAt = cmp.Or(failedAt, now); time.Since(failedAt) >= reportAfter && ctx.Err() == nil && !j.failing.Swap(true) {
+			if failedAt = cmp.Or(failedAt, now); time.Since(failedAt) >= reportAfter && ctx.Err() == nil && j.failure.Swap(&err) == nil {
 				s.Event("error", "schedule_failing", j.Volumes[0], fmt.Sprintf("snapshot schedule %s is failing: %v", j.Name, err))
 			}
 			_ = pause.Wait(ctx) // the loop checks ctx
 			continue
 		}
-		if j.failing.Swap(false) {
+		if j.failure.Swap(nil) != nil {
 			s.Event("info", "schedule_works", j.Volumes[0], fmt.Sprintf("snapshot schedule %s works again", j.Name))
 		}
 		pause.Reset()
