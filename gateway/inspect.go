@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -117,6 +118,10 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		}
 		if s := v.Settings; s != nil {
 			b.Policy = &api.Policy{Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet}
+		}
+		if len(v.Snapshots.All()) > 0 { // their NAAs depend on the volume's identity
+			disk, err := volumelog.ReadDisk(ctx, raw, v.ID)
+			names.VolumeByID(v.ID).Identity, v.Err = disk.Identity, cmp.Or(v.Err, err)
 		}
 		for _, s := range v.Snapshots.All() {
 			b.Snapshots = append(b.Snapshots, volume.APISnapshot(&names, names.VolumeByID(v.ID), cache.Snapshot{Snapshot: s, Level: cache.Object}))

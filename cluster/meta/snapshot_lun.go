@@ -9,6 +9,8 @@ type MappedSnapshot struct {
 	Name      string    `json:"name"`
 	SizeBytes int64     `json:"size_bytes"`
 	BlockSize int32     `json:"block_size"`
+	// Identity is that of the volume, if it was restored with a new one.
+	Identity uuid.UUID `json:"identity,omitzero"`
 	// These are set in a recovery drill, where the volume belongs to another site.
 	Bucket     string `json:"bucket,omitempty"`
 	VolumeName string `json:"volume_name,omitempty"`

@@ -19,6 +19,9 @@ func (l LUN) IsDrill() bool { return l.Snapshot.Bucket != "" }
 
 // Unit identifies the logical unit behind the LUN. A snapshot's NAA is derived from it.
 func (l LUN) Unit() uuid.UUID {
+	if l.Snapshot.Identity != uuid.Nil {
+		return uuid.NewSHA1(l.Snapshot.ID, l.Snapshot.Identity[:])
+	}
 	if l.IsSnapshot() {
 		return uuid.NewSHA1(l.Snapshot.ID, []byte(l.Snapshot.Bucket))
 	}

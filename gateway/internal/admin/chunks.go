@@ -36,6 +36,7 @@ func (a *Service) WriteChunk(ctx context.Context, name string, c diskimage.Chunk
 type chunkOwner interface {
 	api.Service
 	api.ChunkService
+	api.SnapshotService
 }
 
 // ownerLink keeps a connection to a volume's owner, and follows the volume to the next one.
@@ -62,7 +63,7 @@ func (l *ownerLink) do(ctx context.Context, f func(chunkOwner) error) error {
 			since = time.Now()
 		case code == api.CodeNotFound && strings.HasPrefix(err.Error(), "no such call"):
 			return conflict("the volume's owner runs an older release: upgrade it first").Because(api.ReasonUpgradeIncomplete)
-		case time.Since(since) > failoverWait:
+		case time.Since(since) > failoverWait, api.ReasonOf(err) == api.ReasonSnapshotNotFound:
 			return err
 		case code == api.CodeUnavailable, code == api.CodeNotFound, code == api.CodeConflict && api.ReasonOf(err) == api.ReasonInProgress:
 			l.close() // the owner has changed, or has not applied the catalogue yet

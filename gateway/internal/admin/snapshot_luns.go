@@ -23,23 +23,29 @@ import (
 func (a *Service) resolveSnapshot(ctx context.Context, name, snapshot string) (none catalog.LUN, _ error) {
 	v, err := a.volumeByName(name)
 	if err == nil {
-		err = cmp.Or(a.requireFinalized("snapshots"), a.requireBucket(ctx, v))
+		err = cmp.Or(a.requireFinalized("snapshots"), checkImported(v.Entry()), a.requireBucket(ctx, v))
 	}
 	if err != nil {
 		return none, err
 	}
-	owner, release, err := a.snapshotOwner(v.ID.String())
-	if err != nil {
-		return none, err
-	}
-	defer release()
-	s, err := owner.WaitSnapshot(ctx, v.ID.String(), snapshot)
+	s, err := a.awaitSnapshot(ctx, v.ID, snapshot)
 	if err != nil {
 		return none, err
 	}
 	id, err := uuid.Parse(s.UUID)
-	mapped := catalog.MappedSnapshot{ID: id, Name: s.Name, SizeBytes: s.SizeBytes, BlockSize: v.Entry().BlockSize}
+	mapped := catalog.MappedSnapshot{ID: id, Name: s.Name, SizeBytes: s.SizeBytes, BlockSize: v.Entry().BlockSize, Identity: v.Entry().Identity}
 	return catalog.LUN{Volume: v.ID, ReadOnly: true, Snapshot: mapped}, err
+}
+
+// awaitSnapshot waits until a snapshot is in the bucket, through a failover if necessary.
+func (a *Service) awaitSnapshot(ctx context.Context, id uuid.UUID, snapshot string) (s api.Snapshot, err error) {
+	link := &ownerLink{a: a, volume: id.String()}
+	defer link.close()
+	err = link.do(ctx, func(owner chunkOwner) (err error) {
+		s, err = owner.WaitSnapshot(ctx, link.volume, snapshot)
+		return err
+	})
+	return s, err
 }
 
 // resolveDrill describes a LUN of a snapshot in another site's bucket, which it only reads.

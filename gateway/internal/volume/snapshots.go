@@ -108,7 +108,7 @@ func APISnapshot(state *catalog.State, of *catalog.Volume, s cache.Snapshot) api
 	out := api.Snapshot{
 		Name: s.Name, UUID: s.ID.String(), Volume: of.Name, VolumeUUID: of.ID.String(), Created: s.Time.UTC(),
 		SizeBytes: s.SizeBytes, LSN: s.LSN, Level: s.Level.String(), Schedule: s.Schedule, Deleted: s.Deleted,
-		Clones: []string{}, Mappings: []api.Mapping{}, NAA: SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID}}),
+		Clones: []string{}, Mappings: []api.Mapping{}, NAA: SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID, Identity: of.Identity}}),
 	}
 	if s.Group != uuid.Nil {
 		out.Group = s.Group.String()
