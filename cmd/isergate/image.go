@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
+	"strings"
 	"sync/atomic"
 
 	"github.com/spf13/cobra"
@@ -90,6 +92,10 @@ standard output. For a consistent image of a volume in use, export a snapshot.`,
 		case !*force:
 			return api.Errorf(api.CodeConflict, "%q exists: choose another name, or replace it with --force", path)
 		}
+		switch ext := strings.ToLower(filepath.Ext(path)); ext {
+		case ".qcow", ".qcow2", ".qed", ".vdi", ".vhd", ".vhdx", ".vmdk":
+			c.warn(`the image is raw although its name ends in %s: use "qemu-img convert" for other formats`, ext)
+		}
 		before, _ := node.Volume(ctx, name) // the export reports a failure
 		if err := node.ExportImage(ctx, name, func(s diskimage.Source) error {
 			s, stop := c.imageProgress("export "+name, "syncing the file", s)
@@ -101,7 +107,9 @@ standard output. For a consistent image of a volume in use, export a snapshot.`,
 		}); err != nil {
 			return fmt.Errorf("export failed: %w", err)
 		}
-		if after, err := node.Volume(ctx, name); err == nil && after.Watermarks.Acked.LSN != before.Watermarks.Acked.LSN {
+		if after, err := node.Volume(ctx, name); err == nil && after.Epoch != before.Epoch {
+			c.warn("volume %s changed owner during the export; if hosts wrote to it meanwhile, the image may be inconsistent", name)
+		} else if err == nil && after.Watermarks.Acked.LSN != before.Watermarks.Acked.LSN {
 			c.warn("volume %s changed during the export, so the image may be inconsistent: export a snapshot instead", name)
 		}
 		if path == "-" {

@@ -61,7 +61,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return exitUsage
 	}
 	if errors.Is(failed, context.Canceled) && ctx.Err() != nil {
-		c.complain(errors.New("interrupted"))
+		if err = errors.New("interrupted"); errors.Is(failed, api.ErrOutcomeUnknown) {
+			err = fmt.Errorf("%w; %w", err, api.ErrOutcomeUnknown)
+		}
+		c.complain(err)
 		return exitFailed
 	}
 	c.complain(failed.error)

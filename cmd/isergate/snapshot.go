@@ -81,6 +81,8 @@ func (c *cli) awaitSnapshots(ctx context.Context, node *api.Client, all []api.Sn
 		stop()
 		if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			err = fmt.Errorf("timed out after %s", timeout)
+		} else if err != nil && ctx.Err() != nil {
+			err = errors.New("interrupted")
 		}
 		if err != nil {
 			return fmt.Errorf("snapshot %s@%s was taken, but is not in the bucket yet: %w: see \"isergate volume show %[1]s\"", s.Volume, s.Name, err)

@@ -325,6 +325,9 @@ func deleted(name string, v api.Volume, purge bool) string {
 func (c *cli) volumeProgress(ctx context.Context, node *api.Client, what, name string) (stop func()) {
 	return c.progress(func() string {
 		v, err := node.Volume(ctx, name)
+		if err == nil && v.DirtyBytes == 0 && v.BucketDownSince != nil {
+			return fmt.Sprintf("%s: waiting for the bucket of %s, which is unreachable", what, v.Name)
+		}
 		if err != nil || v.DirtyBytes == 0 {
 			return ""
 		}

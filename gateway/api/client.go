@@ -12,10 +12,12 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	pathpkg "path"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/isergate/isergate/gateway/textfile"
@@ -23,6 +25,9 @@ import (
 
 // maxResponse bounds an answer, in bytes.
 const maxResponse = 64 << 20
+
+// ErrOutcomeUnknown marks a change that was sent but not answered.
+var ErrOutcomeUnknown = errors.New("whether the request took effect is not known: check before you retry")
 
 // Client is a Service at another process.
 type Client struct {
@@ -131,7 +136,12 @@ func (c *Client) send(ctx context.Context, method, path string, request any) (io
 	if c.token != "" {
 		r.Header.Set("Authorization", "Bearer "+c.token)
 	}
-	response, err := c.http.Do(r)
+	var sent atomic.Bool
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
+	response, err := c.http.Do(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
+	if err != nil && sent.Load() && method != http.MethodGet && (method != http.MethodPost || pathpkg.Base(path) != "wait") {
+		return nil, fmt.Errorf("%w; %w", c.unreached(err), ErrOutcomeUnknown)
+	}
 	if err != nil {
 		return nil, c.unreached(err)
 	}
@@ -166,8 +176,10 @@ func (c *Client) unreached(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return err
-	case Unreachable(err) && c.peer:
-		return Errorf(CodeUnavailable, "%s is unreachable (%w): start it, or see \"isergate cluster list\"", c.address, err)
+	case c.peer:
+		return Errorf(CodeUnavailable, "%s is unreachable (%w): retry after the failover, start it, or see \"isergate cluster list\"", c.address, err)
+	case errors.Is(err, io.EOF):
+		return Errorf(CodeUnavailable, "the gateway at %s closed the connection (%w)", c.address, err)
 	case Unreachable(err):
 		return Errorf(CodeUnavailable, "no gateway is reachable at %s: start one with \"isergate serve\", or name its socket with --api unix:PATH (%w)", c.address, err)
 	case errors.Is(err, fs.ErrPermission):

@@ -80,7 +80,7 @@ func findInBucket(ctx context.Context, bucket objectstore.Bucket, name string) (
 	case errors.Is(err, volumelog.ErrPurged):
 		return found, notFound("cannot restore %s: %w", name, err)
 	case errors.Is(err, volumelog.ErrNoVolume):
-		return found, notFound("there is no volume %q in %s: see \"isergate bucket inspect %s\"", name, bucket.URL(), bucket.URL()).Because(api.ReasonVolumeNotFound)
+		return found, notFound("there is no volume %q in %s: see \"isergate bucket inspect %s\"", name, bucket.URL(), buckets.Quote(bucket.URL())).Because(api.ReasonVolumeNotFound)
 	case errors.Is(err, volumelog.ErrAmbiguous):
 		return found, conflict("%w: name it by its UUID", err)
 	}

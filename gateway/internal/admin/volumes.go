@@ -24,6 +24,9 @@ func find(s *catalog.State, name string) (*catalog.Volume, error) {
 			entry = s.VolumeByID(id)
 		}
 	}
+	if entry == nil && strings.Contains(name, "@") {
+		return nil, notFound(`there is no volume %q, which is a snapshot's name: see "isergate snapshot list" and "isergate snapshot delete"`, name).Because(api.ReasonVolumeNotFound)
+	}
 	if entry == nil {
 		return nil, notFound("there is no volume %q: see \"isergate volume list\"", name).Because(api.ReasonVolumeNotFound)
 	}

@@ -2,6 +2,7 @@ package buckets
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -33,10 +34,14 @@ func (b *Set) used(url string) bool {
 	return url == b.Main || slices.ContainsFunc(b.catalog().State().Volumes, func(v catalog.Volume) bool { return v.Bucket == url })
 }
 
+// objectName matches an object's key or URL in an error. An outage is reported for every volume of
+// a bucket, so the object that happened to fail last would mislead.
+var objectName = regexp.MustCompile(` \S*volumes/[0-9a-f-]{36}/\S*: `)
+
 // Outage returns since when a bucket has been unreachable, and why; nil if it is reachable.
 func (b *Set) Outage(url string) (since *time.Time, reason string) {
 	if t := b.trouble(url); t != nil {
-		return new(t.since.UTC()), t.err.Error()
+		return new(t.since.UTC()), objectName.ReplaceAllString(t.err.Error(), ": ")
 	}
 	return nil, ""
 }
