@@ -34,6 +34,8 @@ cache:
   read_cache: 64MiB
   read_cache_memory: 16MiB
   object_age: 200ms
+gc:
+  grace: 1ms # 0 selects the default
 iser:
   memory: 32MiB
 `
@@ -133,6 +135,8 @@ func TestPowerCut(t *testing.T) {
 	}
 	var checked, maybe uint64
 	for range rounds {
+		// A round is too short for an automatic collection cycle.
+		m.Start("while sleep 0.2; do for v in local object; do /disk/isergate volume gc $v --wait --grace 0 --api unix:/disk/data/api.sock || true; done; done")
 		ctx, cancel := context.WithCancel(t.Context())
 		var acked atomic.Int64
 		enough, after := make(chan struct{}, 1), 20+rng.Int64N(200)
