@@ -83,7 +83,7 @@ func (g *gatewayProcess) verify(h *oracle.History, lun uint16, keep oracle.Keep)
 	return judge(g.t, g.opener(crashTarget, lun), h, keep)
 }
 
-func judge(t *testing.T, open oracle.Factory, h *oracle.History, keep oracle.Keep) *oracle.Report {
+func judge(t testing.TB, open oracle.Factory, h *oracle.History, keep oracle.Keep) *oracle.Report {
 	t.Helper()
 	u, logical, closeUnit, err := open(t.Context())
 	if err != nil {

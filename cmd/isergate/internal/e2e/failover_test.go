@@ -100,7 +100,7 @@ func stopInOrder(c *nodes, _ *network, node int, resumed func()) {
 }
 
 // freeze has the file system of a directory hold all writes, as a disk does that does not answer.
-func freeze(t *testing.T, dir string) (thaw func()) {
+func freeze(t testing.TB, dir string) (thaw func()) {
 	const fiFreeze, fiThaw = 0xc0045877, 0xc0045878 // linux/fs.h
 	f, err := os.Open(dir)
 	if err == nil {

@@ -17,7 +17,7 @@ import (
 
 // nodes are gateways that make a cluster, with one bucket.
 type nodes struct {
-	t   *testing.T
+	t   testing.TB
 	all []*gatewayProcess
 	via *gatewayProcess // if set, initiators know this node alone
 	// depth is how many operations through has under way.
@@ -41,7 +41,7 @@ func (c *nodes) create() {
 }
 
 // startNodes starts gateways and makes a cluster of them. If w is set, they reach each other over it. What is to be done before a gateway starts prepare does.
-func startNodes(t *testing.T, bucket string, n int, w *network, prepare ...func(*gatewayProcess)) *nodes {
+func startNodes(t testing.TB, bucket string, n int, w *network, prepare ...func(*gatewayProcess)) *nodes {
 	c := &nodes{t: t, depth: 16}
 	for i := range n {
 		c.add(bucket, w, prepare...)

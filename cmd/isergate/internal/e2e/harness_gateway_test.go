@@ -21,7 +21,7 @@ import (
 
 // gatewayProcess is one running gateway with a directory of its own.
 type gatewayProcess struct {
-	t       *testing.T
+	t       testing.TB
 	dir     string // holds data and bucket
 	program string // runs the gateway and its commands
 	args    []string
@@ -48,13 +48,13 @@ cache:
 `
 
 // newGateway prepares a gateway on a free port; its bucket lies beside its data.
-func newGateway(t *testing.T, args ...string) *gatewayProcess {
+func newGateway(t testing.TB, args ...string) *gatewayProcess {
 	t.Helper()
 	return newGatewayOn(t, "", smallCache, args...)
 }
 
 // newGatewayOn is newGateway with a bucket elsewhere and a configuration of its own.
-func newGatewayOn(t *testing.T, home, settings string, args ...string) *gatewayProcess {
+func newGatewayOn(t testing.TB, home, settings string, args ...string) *gatewayProcess {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "isergate-e2e-") // short: a socket's path is limited
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 //
 // A server may start late or be down for a while, so being bound does not protect its port. The
 // reservation is an abstract socket: all test processes see it, and it ends with its process.
-func reservePort(t *testing.T, port int) bool {
+func reservePort(t testing.TB, port int) bool {
 	lock, err := net.Listen("unix", fmt.Sprintf("@isergate-test-port-%d", port))
 	if err != nil {
 		return false
@@ -24,7 +24,7 @@ func reservePort(t *testing.T, port int) bool {
 
 // freePort reserves a port, and the ports at the given offsets from it. They lie below the ephemeral
 // range, and below the ports from 12000 up that the tests of other packages choose.
-func freePort(t *testing.T, offsets ...int) int {
+func freePort(t testing.TB, offsets ...int) int {
 	t.Helper()
 	for range 1000 {
 		port := 7600 + rand.IntN(4000)
@@ -38,7 +38,7 @@ func freePort(t *testing.T, offsets ...int) int {
 }
 
 // freeAddress reserves a port and returns its loopback address.
-func freeAddress(t *testing.T) string {
+func freeAddress(t testing.TB) string {
 	t.Helper()
 	return fmt.Sprintf("127.0.0.1:%d", freePort(t))
 }

@@ -93,7 +93,7 @@ func stageBinary(t *testing.T, dir string) {
 }
 
 // need skips the test without a program, or fails it when everything is required.
-func need(t *testing.T, programs ...string) {
+func need(t testing.TB, programs ...string) {
 	t.Helper()
 	for _, p := range programs {
 		if _, err := exec.LookPath(p); err == nil {
@@ -113,7 +113,7 @@ type result struct {
 }
 
 // execute runs a program to its end, with a bound on its time.
-func execute(t *testing.T, env []string, program string, args ...string) result {
+func execute(t testing.TB, env []string, program string, args ...string) result {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // some move a GiB
 	defer cancel()
@@ -130,7 +130,7 @@ func execute(t *testing.T, env []string, program string, args ...string) result 
 }
 
 // must runs a client program, which has to succeed.
-func must(t *testing.T, program string, args ...string) string {
+func must(t testing.TB, program string, args ...string) string {
 	t.Helper()
 	r := execute(t, nil, program, args...)
 	if r.code != 0 {

@@ -140,21 +140,26 @@ func TestRestoreWithNewIdentity(t *testing.T) {
 	t.Parallel()
 	need(t, "iscsi-inq")
 	inBothModes(t, func(t *testing.T, g, original *gatewayProcess, _ bool) {
-		identity := func(g *gatewayProcess) [2]string {
+		identity := func(g *gatewayProcess) [3]string {
 			page, err := g.openLUN(target, 0, "").InquiryPage(t.Context(), 0x83)
 			naa := g.show("v").NAA
 			if !strings.Contains(fmt.Sprintf("%x", page), naa) {
 				t.Errorf("page 83h lacks %s: %v", naa, err)
 			}
-			return [2]string{naa, must(t, "iscsi-inq", "-e", "1", "-c", "128", g.url(target, 0))}
+			snapshot := g.snapshots("v")[0].NAA
+			g.wantNAA(1, snapshot)
+			wantWords(t, g.run("bucket", "inspect", g.show("v").Bucket, "--output", "json"), snapshot)
+			return [3]string{naa, must(t, "iscsi-inq", "-e", "1", "-c", "128", g.url(target, 0)), snapshot}
 		}
 		original.run("volume", "import", original.putFile("image", "data"), "v")
 		original.run("target", "create", target)
 		original.run("lun", "map", target, "v", "--read-only")
+		original.run("snapshot", "create", "v@s")
+		original.run("lun", "map", target, "v@s")
 		original.run("volume", "set", "v", "--max-iops", "500", "--burst", "1m")
 		settings, copied := original.putFile("site.json", original.run("config", "export")), filepath.Join(g.dir, "copy")
 		must(t, "cp", "-a", strings.TrimPrefix(original.bucket(), "file://"), copied)
-		restore := func(g *gatewayProcess, flags ...string) [2]string {
+		restore := func(g *gatewayProcess, flags ...string) [3]string {
 			g.run(append([]string{"volume", "restore", "--from", "file://" + copied, "--all"}, flags...)...)
 			g.run("config", "import", settings)
 			if v := g.show("v"); !v.Mappings[0].ReadOnly || v.Limits != (api.Limits{MaxIOPS: 500, BurstSeconds: 60}) {
@@ -163,7 +168,7 @@ func TestRestoreWithNewIdentity(t *testing.T) {
 			return identity(g)
 		}
 		was, renewed := identity(original), restore(g, "--new-identity")
-		if was[0] == renewed[0] || was[1] == renewed[1] {
+		if was[0] == renewed[0] || was[1] == renewed[1] || was[2] == renewed[2] {
 			t.Errorf("the copy has the identity %q of %q", renewed, was)
 		}
 		third := newGateway(t, "--open").start()

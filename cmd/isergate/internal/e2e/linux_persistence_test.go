@@ -158,7 +158,7 @@ done`)
 	for _, fault := range []string{"kill", "loss"} {
 		survivor := map[string]string{"kill": "local", "loss": "object"}[fault]
 		t.Run(fault, func(t *testing.T) {
-			outer := g.t
+			outer := l.t
 			l, g.t = &linux{guest.On(t), t, g}, t
 			if fault == "kill" {
 				l.decodes(transport, volumes[0])

@@ -24,7 +24,7 @@ type alertRule struct {
 	Annotations struct{ Runbook string }
 }
 
-func fileText(t *testing.T, path string) string {
+func fileText(t testing.TB, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 // path is one path of an initiator to LUN 0 of a target.
 type path struct {
-	t *testing.T
+	t testing.TB
 	*initiator.Session
 }
 

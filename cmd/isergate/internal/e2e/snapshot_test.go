@@ -106,6 +106,7 @@ func TestSnapshotsAndClones(t *testing.T) {
 		wantWords(t, peer.run("volume", "show", "vm"), "Origin", "db@one")
 		wantWords(t, peer.run("bucket", "inspect", g.bucket()), "ORIGIN", "db@two")
 		wantWords(t, execute(t, []string{"ISERGATE_API=" + peer.api()}, binary, "__complete", "volume", "clone", "").stdout, "db@one", "db@two")
+		wantWords(t, peer.try("volume", "export", "db@one", peer.dir+"/out.qcow2").stderr, "qemu-img convert")
 		snapshotMistakes(peer)
 
 		rollBackAndForth(peer)
@@ -124,7 +125,7 @@ func snapshotMistakes(g *gatewayProcess) {
 		"snapshot delete db@one":                           "lun unmap " + target + " 1",
 		"snapshot diff db typo two":                        "no such snapshot",
 		"snapshot schedule delete typo":                    "no schedule",
-		"volume delete db@two --purge":                     "no volume",
+		"volume delete db@two --purge":                     "isergate snapshot delete",
 		"volume rollback db@one":                           "lun unmap " + target + " 0",
 		"volume clone db@two vm":                           "already exists",
 		"volume flatten db":                                "not a clone",
