@@ -146,11 +146,12 @@ func TestKeysInACluster(t *testing.T) {
 	g.run("volume", "wait", "crash", "--level", "object")
 
 	// Both other nodes come back with an outdated key file, and one of them becomes the owner.
-	owner := c.owner("crash")
+	owner, refusal := c.owner("crash"), []string{"no key was rotated", "isergate cluster list"}
 	for _, g := range c.all {
 		if g != owner {
 			g.stop()
-			wantWords(t, owner.try("key", "rotate").stderr, "no key was rotated", "isergate cluster list")
+			wantWords(t, owner.try("key", "rotate").stderr, refusal...)
+			refusal = refusal[:1] // from now on the outdated keys may be noticed first
 			g.putFile("keys", first)
 			g.start()
 			c.until("the replica reports its missing key", func() bool { return len(g.status().KeyMissing) == 1 })
