@@ -16,11 +16,11 @@ type copyTarget struct {
 	access *nexusState
 }
 
-// nexusLocked returns the state of the command's nexus, or nil if that has ended. A copy does not
-// continue on a later mapping or login, whose rights may differ.
+// nexusLocked returns the state of the command's nexus, or nil if that has ended. A copy, or a
+// command that has waited, does not continue on a later mapping or login, whose rights may differ.
 func (c *call) nexusLocked() *nexusState {
 	st := c.unit.nexusLocked(c.nexus)
-	if c.cmd.nested && st != c.cmd.access {
+	if c.cmd.nested && st != c.cmd.access || c.waited && st != c.beforeWait {
 		return nil
 	}
 	return st

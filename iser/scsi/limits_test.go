@@ -1,6 +1,7 @@
 package scsi_test
 
 import (
+	"bytes"
 	"context"
 	"sync"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/iser/scsi/scsitest"
 )
 
 func TestLimitsPaceCommands(t *testing.T) {
@@ -69,4 +71,37 @@ func TestThrottledUnitDelaysNothingElse(t *testing.T) {
 			t.Errorf("waited %v", took)
 		}
 	})
+}
+
+func TestWaitingWriteFailsWhenAccessEnds(t *testing.T) {
+	for _, remap := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newTwoLUNs(t)
+			clearAttentions := func() {
+				for range 4 {
+					p.Execute(t.Context(), p.src.a, 0, &scsi.Command{CDB: tur, Attribute: scsi.HeadOfQueue, Data: scsitest.NewData(nil, 0)})
+				}
+			}
+			p.NexusEstablished(p.src.a)
+			clearAttentions()
+			p.src.u.SetLimits(scsi.Limits{IOPS: 1})
+			p.src.good(rw(0x28, 0, 0, 1), nil, 512)
+			before := p.src.m.Bytes()
+			var writes sync.WaitGroup
+			for i := range 2 { // the first waits for the limit, the second for the first
+				writes.Go(func() {
+					cmd := &scsi.Command{CDB: rw(0x2A, 0, 0, 1), Attribute: scsi.Ordered, Data: scsitest.NewData(fill(512, 1), 0)}
+					if ending(p.Execute(t.Context(), p.src.a, 0, cmd)) == "good" || !bytes.Equal(p.src.m.Bytes(), before) {
+						t.Errorf("write %d ran after the unmap (mapped again read-only: %t)", i, remap)
+					}
+				})
+				synctest.Wait()
+			}
+			if _ = p.Unmap(0); remap {
+				_ = p.MapReadOnly(0, p.src.u)
+				clearAttentions()
+			}
+			writes.Wait()
+		})
+	}
 }

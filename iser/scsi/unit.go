@@ -246,6 +246,9 @@ type call struct {
 	lock       rangeLock
 	geometry   Geometry
 
+	waited     bool // for its turn or for a limit
+	beforeWait *nexusState
+
 	one     [1][]byte // a vector of one
 	extents []Extent  // of UNMAP, kept for reuse
 }
@@ -256,6 +259,7 @@ func (c *call) execute(ctx context.Context) Result {
 	if c.ready == nil {
 		res = u.dispatch(ctx, c)
 	} else {
+		c.rememberNexus()
 		select {
 		case <-c.ready:
 			res = u.dispatch(ctx, c)
@@ -268,8 +272,17 @@ func (c *call) execute(ctx context.Context) Result {
 	}
 	c.task.cmd.call = nil
 	c.task, c.op, c.cdb, c.inv, c.one[0], c.extents = task{}, nil, nil, nil, nil, c.extents[:0]
+	c.waited, c.beforeWait = false, nil
 	u.calls.Put(c)
 	return res
+}
+
+// rememberNexus ties a command that is about to wait to the current mapping and login.
+func (c *call) rememberNexus() {
+	c.unit.mu.Lock()
+	defer c.unit.mu.Unlock()
+	c.beforeWait = c.nexusLocked()
+	c.waited = true
 }
 
 func (u *LogicalUnit) dispatch(ctx context.Context, c *call) Result {
@@ -295,8 +308,11 @@ func (u *LogicalUnit) run(ctx context.Context, c *call, bad fault, limited bool)
 			}
 		}
 	}
-	if limited && !refused && !c.throttle(ctx) {
-		return Result{Status: TaskAborted}
+	if limited && !refused {
+		c.rememberNexus()
+		if !c.throttle(ctx) {
+			return Result{Status: TaskAborted}
+		}
 	}
 
 	u.mu.Lock()
