@@ -100,7 +100,12 @@ func bind[S, In, Out any](f func(S, request, In) (Out, error)) binding {
 	}
 }
 
-// raw binds a function that writes its own reply. It may fail only before it has written.
+// interrupted is a failure after the reply has begun. The client sees only a short reply.
+type interrupted struct{ error }
+
+func (e interrupted) Unwrap() error { return e.error }
+
+// raw binds a function that writes its own reply. Once it has written, it may fail only as interrupted.
 func raw[S any](contentType string, f func(S, request, http.ResponseWriter) error) binding {
 	return binding{
 		service: reflect.TypeFor[S](), in: reflect.TypeFor[none](), out: reflect.TypeFor[any](), contentType: contentType,

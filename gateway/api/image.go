@@ -127,8 +127,8 @@ func exportImage(s ImageService, c request, w http.ResponseWriter) error {
 		w.Header().Set("Content-Length", strconv.FormatInt(source.Size(), 10))
 		return diskimage.WriteRaw(c.ctx, w, source)
 	})
-	if began { // the reply is short, which tells the client; the list of operations has the error
-		return nil
+	if began && err != nil {
+		return interrupted{err}
 	}
 	return err
 }

@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/isergate/isergate/gateway/diskimage"
 )
 
 type importRecorder struct {
@@ -42,5 +44,35 @@ func TestImportCarriesEverySetting(t *testing.T) {
 		if _, err := call[Volume](t.Context(), c, "PUT", "/v1/volumes/v/image?"+query, nil); CodeOf(err) != CodeInvalid {
 			t.Errorf("%s: %v", query, err)
 		}
+	}
+}
+
+// failingExport is a service, its audit log, and a disk whose second half cannot be read.
+type failingExport struct {
+	Service
+	ImageService
+	outcome string
+}
+
+func (s *failingExport) Record(e AuditEntry) { s.outcome = e.Outcome }
+
+func (s *failingExport) Size() int64 { return 1024 }
+
+func (s *failingExport) Next(_ context.Context, off int64) (diskimage.Chunk, error) {
+	if off > 0 {
+		return diskimage.Chunk{}, Errorf(CodeUnavailable, "bucket unreachable")
+	}
+	return diskimage.Chunk{Data: make([]byte, 512)}, nil
+}
+
+func (s *failingExport) ExportImage(_ context.Context, _ string, read func(diskimage.Source) error) error {
+	return read(s)
+}
+
+func TestInterruptedExportIsAuditedAsFailed(t *testing.T) {
+	s, reply := new(failingExport), httptest.NewRecorder()
+	Handler(Options{Service: s, Audit: s, Logger: slog.New(slog.DiscardHandler)}).ServeHTTP(reply, httptest.NewRequest("GET", "/v1/volumes/v/image", nil))
+	if s.outcome != "unavailable" || reply.Body.Len() != 512 {
+		t.Errorf("outcome %q, %d bytes sent", s.outcome, reply.Body.Len())
 	}
 }

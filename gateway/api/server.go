@@ -48,7 +48,7 @@ func Handler(o Options) http.Handler {
 			if err == nil {
 				err = serve(w, r, p)
 			}
-			if err != nil {
+			if err != nil && !errors.As(err, new(interrupted)) {
 				o.fail(w, r, p, err)
 			}
 		})
