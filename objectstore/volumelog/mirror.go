@@ -69,6 +69,11 @@ func (m *Mirror) Run(ctx context.Context) (done []Mirrored, err error) {
 	if err != nil {
 		return nil, err
 	}
+	return m.RunOn(ctx, ids...)
+}
+
+// RunOn is Run for some volumes. The ancestors of a clone must be among them, or in To already.
+func (m *Mirror) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, err error) {
 	previous := map[uuid.UUID]Position{}
 	for round := 1; len(ids) > 0; round++ {
 		plans, err := m.planAll(ctx, ids, round == 1)
@@ -129,6 +134,10 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	if p.present, err = listByKey(ctx, m.To, id); err != nil {
 		return nil, err
 	}
+	disks, err := listPositions(ctx, m.From, diskPrefix(id), "", "")
+	if err != nil {
+		return nil, err
+	}
 	w := &walker{b: m.From, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: true}
 	if err = w.checkTombstone(ctx); err == nil {
 		err = w.start(ctx, Position{}, 0)
@@ -156,12 +165,16 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	p.checkpoint, p.records = w.newest, newestRecords{}
 	for _, key := range slices.Sorted(maps.Keys(source)) {
 		p.records.add(id, key)
+		revision, isDisk := parsePosition(strings.TrimPrefix(key, diskPrefix(id)))
+		if isDisk && !slices.Contains(disks, revision) {
+			return m.plan(ctx, id) // an import may have finished beyond the end of the walk
+		}
 		copied, present := p.present[key]
 		checkpoint := strings.HasPrefix(key, checkpointPrefix(id))
 		later := checkpoint && key > checkpointKey(id, w.newest) || strings.HasPrefix(key, logPrefix(id)) && key >= LogKey(id, w.pos)
 		switch {
 		case present && (!m.Recheck || copied.Size != source[key].Size), later && p.Err == nil, key == tombstoneKey(id):
-		case checkpoint, strings.HasPrefix(key, volumePrefix(id)+"snapshot/"):
+		case checkpoint, strings.HasPrefix(key, volumePrefix(id)+"snapshot/"), isDisk && revision.Seq > 1: // the end of an import
 			p.manifests = append(p.manifests, source[key])
 		default:
 			p.objects = append(p.objects, source[key])
@@ -362,6 +375,15 @@ func IncompleteCopies(ctx context.Context, b objectstore.Bucket) (ids []uuid.UUI
 		return nil
 	})
 	return ids, err
+}
+
+// HasCopy reports whether b has a log of the volume, other than from an unfinished Mirror.
+func HasCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (bool, error) {
+	if log, err := steady(b).List(ctx, logPrefix(id), "", 1); err != nil || len(log) == 0 {
+		return false, err
+	}
+	incomplete, err := IncompleteCopies(ctx, b)
+	return err == nil && !slices.Contains(incomplete, id), err
 }
 
 // UnmarkIncomplete removes a volume from IncompleteCopies.

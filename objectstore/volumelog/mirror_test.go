@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -126,5 +127,45 @@ func TestMirrorOfAnInterruptedCreation(t *testing.T) {
 	wantErr(t, NewKeys(uuid.New(), NewKeyRing(MasterKey{1}), true).Create(t.Context(), from, nil), nil)
 	if err := runMirror(t, &Mirror{From: from, To: to}); err != nil || !sameBuckets(from, to) {
 		t.Errorf("a wrapped key without a log: %v", err)
+	}
+}
+
+// listHook calls a function before each listing.
+type listHook struct {
+	objectstore.Bucket
+	before func()
+}
+
+func (b listHook) List(ctx context.Context, prefix, after string, limit int) ([]objectstore.Info, error) {
+	b.before()
+	return b.Bucket.List(ctx, prefix, after, limit)
+}
+
+func TestMirrorNeverCompletesAPartialImport(t *testing.T) {
+	for n := 1; n < 30; n++ {
+		from, id := newMemBucket(), uuid.New()
+		o, _ := attach(t, from, id, want(1, 1, 0), "a")
+		wantErr(t, PutDisk(t.Context(), from, id, Disk{Incomplete: true}), nil)
+		o.puts(1)
+		live, updated, lists := newMemBucket(), cloneBucket(from), 0
+		wantErr(t, runMirror(t, &Mirror{To: live, From: listHook{from, func() {
+			if lists++; lists == n {
+				o.puts(3)
+				wantErr(t, PutDisk(t.Context(), from, id, Disk{}), nil)
+			}
+		}}}), nil)
+		check := func(to *memBucket, when string) {
+			if d, err := ReadDisk(t.Context(), to, id); err != nil || !d.Incomplete && !sameBuckets(from, to) {
+				t.Errorf("%s (listing %d): a partial image counts as complete: %v", when, n, err)
+			}
+		}
+		check(live, "the import finished during the copy")
+		for request := 1; n == 1 && request < 30; request++ {
+			to := cloneBucket(updated)
+			to.failNth(request, objectstore.ErrFull)
+			_ = runMirror(t, &Mirror{From: from, To: to})
+			to.failNth(0, nil)
+			check(to, "an update was interrupted")
+		}
 	}
 }
