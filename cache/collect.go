@@ -30,6 +30,7 @@ type collection struct {
 	sweeps   atomic.Int64               // calls of Sweep
 	measured atomic.Pointer[measurement]
 	failure  atomic.Pointer[error] // of the last cycle
+	archived sync.Map              // volumelog.Position to the time.Time at which a relocation found it archived
 
 	work    pausable
 	holding sync.Mutex // guards holds

@@ -40,6 +40,8 @@ type Engine struct {
 	formatLevel atomic.Int32
 	frameTables *volumelog.TableCache
 
+	scrubReads sync.Map // scrubRead to *sharedRead
+
 	outlets outlets // of the buckets
 
 	pacer    *pacer                 // of destage

@@ -25,6 +25,8 @@ const (
 	roundObjects = 256
 	// relocateReads is how many GETs a relocation runs at a time.
 	relocateReads = 4
+	// archivedRetry is for how long automatic compaction leaves an archived object alone.
+	archivedRetry = 24 * time.Hour
 )
 
 // relocation is the content of an object of relocated data. It is immutable once it is logged.
@@ -217,6 +219,10 @@ func (r *relocator) read(ctx context.Context, list []extent.Extent) (*relocation
 	}
 	suspects := map[volumelog.Position]bool{}
 	for i, x := range parts {
+		if !pieces[i].Found && r.v.isArchived(objectOf(&x)) {
+			r.unreadable = fmt.Errorf("object %v: %w", objectOf(&x), objectstore.ErrArchived)
+			continue
+		}
 		if !pieces[i].Found {
 			suspects[objectOf(&x)] = true
 			r.unreadable = fmt.Errorf("object %v: %w", objectOf(&x), ErrUnreadable)
@@ -260,6 +266,9 @@ func (r *relocator) fetchRun(ctx context.Context, wants []want) error {
 	switch {
 	case errors.Is(err, objectstore.ErrCorrupt) && n > 1: // save the intact frames
 		return errors.Join(r.fetchRun(ctx, wants[:len(wants)/2]), r.fetchRun(ctx, wants[len(wants)/2:]))
+	case errors.Is(err, objectstore.ErrArchived):
+		r.v.collection.archived.Store(first.Position(), time.Now())
+		return nil
 	case isBucketDamage(err):
 		return nil
 	case err != nil:
@@ -270,6 +279,12 @@ func (r *relocator) fetchRun(ctx context.Context, wants []want) error {
 		w.into.Found = copy(w.into.Data, payloadIn(run.frameFor(&w.part), &w.part)) > 0
 	}
 	return nil
+}
+
+// isArchived reports whether a recent relocation found an object archived.
+func (v *Volume) isArchived(p volumelog.Position) bool {
+	found, ok := v.collection.archived.Load(p)
+	return ok && time.Since(found.(time.Time)) < archivedRetry
 }
 
 // rewriteWhere relocates the live data of the matching objects, between collection cycles.

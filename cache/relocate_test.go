@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -147,5 +148,24 @@ func TestLongRelocationLetsOtherVolumesCompact(t *testing.T) {
 		if at := <-turn; at >= size {
 			t.Fatalf("another volume waited for all %d bytes", at)
 		}
+	})
+}
+
+func TestCompactionSkipsArchivedObjects(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		r.churn(1)
+		r.chill()
+		var archived atomic.Bool
+		r.w.setFault(func(op string) error {
+			if op == "getrange" && archived.CompareAndSwap(false, true) {
+				return objectstore.ErrArchived
+			}
+			return nil
+		})
+		if got := r.collect(CollectOptions{}); !archived.Load() || got.RelocatedBytes == 0 || got.DeletedBytes == 0 {
+			t.Errorf("the other objects were not collected: %+v", got)
+		}
+		wantNoDamage(t, r.v)
+		r.restored()
 	})
 }

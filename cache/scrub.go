@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -68,6 +69,11 @@ func (v *Volume) scrubPass(ctx context.Context, pass uint64) error {
 	if err != nil {
 		return err
 	}
+	for read := range v.e.scrubReads.Range {
+		if read.(scrubRead).pass+2 < pass {
+			v.e.scrubReads.Delete(read)
+		}
+	}
 	inventory := &volumelog.Inventory{Bucket: v.bucket()}
 	if err := v.RepairRecords(ctx); err != nil {
 		return err
@@ -100,14 +106,42 @@ func (v *Volume) scrubObject(ctx context.Context, inventory *volumelog.Inventory
 	o := v.e.opt.Scrub
 	shares := uint64(max(1, o.ReadPeriod/o.Interval))
 	due := o.ReadPeriod > 0 && (p.Epoch+p.Seq)%shares == pass%shares
-	if listed, err := inventory.HasData(ctx, v.objectVolume(p.Epoch), p); err != nil || listed && !due {
+	id := v.objectVolume(p.Epoch)
+	listed, err := inventory.HasData(ctx, id, p)
+	if err != nil || listed && !due {
 		return listed, err
 	}
-	began := time.Now()
-	if ok, err = v.intact(ctx, p); ok {
-		err = backoff.Sleep(ctx, scrubRest*time.Since(began))
+	entry, _ := v.e.scrubReads.LoadOrStore(scrubRead{v.bucket().URL(), volumelog.LogKey(id, p), pass}, &sharedRead{turn: make(chan struct{}, 1)})
+	read := entry.(*sharedRead)
+	select {
+	case read.turn <- struct{}{}:
+		defer func() { <-read.turn }()
+	case <-ctx.Done():
+		return false, ctx.Err()
 	}
-	return ok, err
+	if listed && read.intact {
+		return true, nil
+	}
+	began := time.Now()
+	if read.intact, err = v.intact(ctx, p); read.intact {
+		err = backoff.Sleep(ctx, scrubRest*time.Since(began))
+	} else if errors.Is(err, objectstore.ErrArchived) {
+		v.log.Warn("the scrub skips an archived object", "key", volumelog.LogKey(id, p))
+		return true, nil
+	}
+	return read.intact, err
+}
+
+// scrubRead names the read of an object in one pass. All volumes that need an object find it due in
+// the same pass, so a node's clones read it once between them, with or without their parent.
+type scrubRead struct {
+	bucket, key string
+	pass        uint64
+}
+
+type sharedRead struct {
+	turn   chan struct{} // guards intact
+	intact bool
 }
 
 // recordAndRepair records the suspects that are damaged and live, checks the log, and repairs.

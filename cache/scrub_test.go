@@ -1,11 +1,13 @@
 package cache
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -91,5 +93,62 @@ func TestScrubChecksSnapshots(t *testing.T) {
 			t.Errorf("%d reports in two passes, want one from the second", n)
 		}
 		wantNoDamage(t, v)
+	})
+}
+
+// watchedObject counts the reads of one object, and can fail them as archived.
+type watchedObject struct {
+	objectstore.Bucket
+	key      string
+	reads    atomic.Int64
+	archived atomic.Bool
+}
+
+func (b *watchedObject) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
+	if key == b.key {
+		if b.reads.Add(1); b.archived.Load() {
+			return nil, objectstore.ErrArchived
+		}
+	}
+	return b.Bucket.Get(ctx, key, limit)
+}
+
+func TestClonesShareTheScrubOfAPurgedParent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		e := w.openScrubbed(t, func(o *Options) { o.JournalBytes = 4 << 20 })
+		defer closeEngine(t, e)
+		config := w.config("a", 1)
+		shared := &watchedObject{Bucket: config.Bucket, key: w.dataKey(1)}
+		config.Bucket = shared
+		parent := create(t, e, config)
+		putObject(t, parent, 0, 1)
+		_, err := parent.CreateSnapshot(t.Context(), "s", SnapshotOptions{})
+		succeed(t, err)
+		var clones []*Volume
+		for id := byte(2); id < 5; id++ {
+			v, err := parent.Clone(t.Context(), "s", VolumeConfig{ID: w.config("", id).ID, Name: string('a' + id)})
+			succeed(t, err)
+			clones = append(clones, v)
+		}
+		succeed(t, e.Forget(t.Context(), config.ID, shared, true))
+		shared.reads.Store(0)
+		time.Sleep(3 * time.Minute)
+		if n := shared.reads.Load(); n != 1 {
+			t.Errorf("the shared object was read %d times in one period", n)
+		}
+
+		shared.archived.Store(true)
+		time.Sleep(6 * time.Minute)
+		if age := time.Since(clones[0].Scrubbed()); age > time.Minute {
+			t.Errorf("an archived object has stopped the scrub for %v", age)
+		}
+		shared.archived.Store(false)
+
+		w.breakObject(t, shared.key, "corrupt")
+		time.Sleep(4 * time.Minute)
+		for _, v := range clones {
+			wantDamage(t, v, shared.key)
+		}
 	})
 }
