@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -29,6 +30,7 @@ type move struct {
 	from    objectstore.Bucket // nil if unreachable
 	to      objectstore.Bucket
 	result  api.Repointed
+	clones  []uuid.UUID // known to be in the copy
 }
 
 func (m *move) run(ctx context.Context, step string) error {
@@ -46,6 +48,9 @@ func (m *move) run(ctx context.Context, step string) error {
 	if !m.unchanged(&state) {
 		return errChanged
 	}
+	if state.VolumeByID(m.id).Importing() { // the record of its end could go to the old bucket
+		return api.Errorf(api.CodeConflict, "the volume is being imported: retry when that has finished")
+	}
 	if m.engine != nil && m.engine.Status().State == cache.StateFenced {
 		return api.Errorf(api.CodeConflict, "the volume is fenced by a newer owner: delete it here first")
 	}
@@ -53,6 +58,11 @@ func (m *move) run(ctx context.Context, step string) error {
 		defer m.engine.HoldCollection()() // or objects would vanish while they are copied
 	}
 	m.findOldBucket(ctx)
+	if m.begun(ctx, &state) {
+		if _, err := m.copyMissing(ctx, m.id); err != nil {
+			return err
+		}
+	}
 
 	// Do the slow part while uploads still run.
 	u, depth := m.uploaded(), volumelog.DepthHeaders
@@ -62,6 +72,9 @@ func (m *move) run(ctx context.Context, step string) error {
 	}
 	until := volumelog.Position{Epoch: max(u.Position.Epoch, 1), Seq: u.Position.Seq}
 	if err := m.verify(ctx, u, until, depth); err != nil || step == stepPrepare {
+		return err
+	}
+	if err := m.copyClones(ctx); err != nil {
 		return err
 	}
 
@@ -74,6 +87,9 @@ func (m *move) run(ctx context.Context, step string) error {
 		m.result.BacklogBytes = m.engine.Status().DirtyBytes
 	}
 	err := m.verify(ctx, m.uploaded(), volumelog.Position{}, volumelog.DepthTail)
+	if err == nil {
+		err = m.copyClones(ctx)
+	}
 	if err == nil && m.engine != nil {
 		err = m.engine.UpdateKeyIn(ctx, m.to)
 	}
@@ -133,6 +149,61 @@ func (m *move) verify(ctx context.Context, u volumelog.Uploaded, until volumelog
 		return fmt.Errorf("%w; check the URL, or copy the bucket again", err)
 	}
 	return err
+}
+
+// begun reports whether another volume has made the same move. Then the URL is not mistyped, and
+// "bucket copy" can no longer add a volume, because it refuses a newer destination.
+func (m *move) begun(ctx context.Context, s *catalog.State) bool {
+	return m.from != nil && slices.ContainsFunc(s.Volumes, func(v catalog.Volume) (moved bool) {
+		if v.Bucket == m.request.To {
+			moved, _ = volumelog.Exists(ctx, m.from, v.ID) // in doubt, verify refuses the copy
+		}
+		return moved
+	})
+}
+
+// copyMissing copies a volume that is newer than the copy, and reports whether the copy has it now.
+func (m *move) copyMissing(ctx context.Context, id uuid.UUID) (bool, error) {
+	if found, err := volumelog.HasCopy(ctx, m.to, id); found || err != nil || m.from == nil {
+		return found, err
+	}
+	mirror := volumelog.Mirror{From: m.from, To: m.to}
+	done, err := mirror.RunOn(ctx, id)
+	m.result.ObjectsCopied += int(mirror.Objects.Load())
+	for _, v := range done {
+		err = cmp.Or(err, v.Err)
+	}
+	if err != nil {
+		return false, err
+	}
+	return volumelog.HasCopy(ctx, m.to, id)
+}
+
+// copyClones makes sure that the copy has the volume's clones. The volume would take a missing one
+// for an interrupted clone, cancel it, and collect its data.
+func (m *move) copyClones(ctx context.Context) error {
+	if m.engine == nil {
+		return nil
+	}
+	state := m.Catalog.State()
+	for _, s := range m.engine.Snapshots() {
+		for _, id := range s.Clones {
+			if slices.Contains(m.clones, id) {
+				continue
+			}
+			switch found, err := m.copyMissing(ctx, id); {
+			case err != nil:
+				return fmt.Errorf("clone %s: %w", id, err)
+			case found:
+				m.clones = append(m.clones, id)
+			case m.from != nil:
+				return api.Errorf(api.CodeConflict, "its clone %s is not finished: retry, or run \"isergate volume gc\" if the clone was interrupted", id)
+			case movable(state.VolumeByID(id), m.request.From):
+				return api.Errorf(api.CodeConflict, "the copy lacks its clone %s: retry when the old bucket is reachable", id)
+			}
+		}
+	}
+	return nil
 }
 
 // commit records the new URL and applies it. It is idempotent.

@@ -1,9 +1,11 @@
 package repoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -29,6 +31,7 @@ type rig struct {
 	service      *Service
 	id           uuid.UUID
 	volume       *cache.Volume
+	others       map[uuid.UUID]*cache.Volume
 	old, copied  *hanging
 	term         atomic.Uint64
 	beforeCommit func() error
@@ -73,6 +76,7 @@ func newRig(t *testing.T) *rig { return newEncryptedRig(t, nil) }
 func newEncryptedRig(t *testing.T, ring *volumelog.KeyRing) *rig {
 	r := &rig{T: t, id: uuid.New(), old: &hanging{Bucket: objectstore.NewMem()}, copied: &hanging{Bucket: objectstore.NewMem()}}
 	r.beforeCommit = func() error { return nil }
+	r.others = map[uuid.UUID]*cache.Volume{}
 	var err error
 	r.Store, err = catalog.OpenFile(t.TempDir())
 	r.must(err)
@@ -85,7 +89,7 @@ func newEncryptedRig(t *testing.T, ring *volumelog.KeyRing) *rig {
 	r.service = &Service{
 		Catalog: r,
 		Routes:  &Routes{State: r.State, Open: func(_ context.Context, url string) (objectstore.Bucket, error) { return buckets[url], nil }},
-		Engine:  func(uuid.UUID) *cache.Volume { return r.volume },
+		Engine:  func(id uuid.UUID) *cache.Volume { return cmp.Or(r.others[id], r.volume) },
 		Owner:   func(uuid.UUID) (uuid.UUID, uint64) { return state.Node, r.term.Load() },
 		Peers:   func() map[uuid.UUID]*api.Client { return nil },
 		Event:   func(string, string, uuid.UUID, string) {},
@@ -94,7 +98,7 @@ func newEncryptedRig(t *testing.T, ring *volumelog.KeyRing) *rig {
 	engine, err := cache.Open(t.Context(), cache.Options{
 		Dir: "/cache", FS: vfs.NewMem(), HomeStore: homemap.NewMem(), Node: state.Node, Logger: slog.New(slog.DiscardHandler),
 		SegmentBytes: 1 << 20, JournalBytes: 4 << 20, ArenaBytes: 4 << 20, ReadCacheBytes: -1, ReadCacheMemoryBytes: 4 << 20,
-		MasterKeys: ring,
+		MasterKeys: ring, FormatLevel: volumelog.Format3,
 	})
 	r.must(err)
 	t.Cleanup(func() { r.must(errors.Join(engine.Close(context.Background()), r.Close())) })
@@ -184,5 +188,89 @@ func TestCopyFromBeforeAKeyRotationGetsTheNewKey(t *testing.T) {
 		r.must(err)
 		r.wantHome(r.copied)
 		r.must(volumelog.NewKeys(r.id, volumelog.NewKeyRing(current), true).Load(t.Context(), r.copied))
+	})
+}
+
+// newCloneRig has an encrypted volume with the snapshot "s".
+func newCloneRig(t *testing.T) *rig {
+	r := newEncryptedRig(t, volumelog.NewKeyRing(volumelog.MasterKey{1}))
+	_, err := r.volume.CreateSnapshot(t.Context(), "s", cache.SnapshotOptions{})
+	r.must(errors.Join(err, r.upload()))
+	return r
+}
+
+// clone makes a clone in the old bucket, without listing it.
+func (r *rig) clone(id uuid.UUID) (*cache.Volume, error) {
+	route, err := r.service.Routes.Of(r.Context(), id, request.From)
+	if err != nil {
+		return nil, err
+	}
+	return r.volume.Clone(r.Context(), "s", cache.VolumeConfig{ID: id, Name: "clone", Bucket: route})
+}
+
+func TestCloneListedDuringTheCommandMovesToo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, id := newCloneRig(t), uuid.New()
+		clone, err := r.clone(id)
+		r.must(err)
+		r.others[id] = clone
+		r.beforeCommit = sync.OnceValue(func() error {
+			_, err := r.Store.Update(func(s *catalog.State) error {
+				entry := s.Volumes[0]
+				entry.ID, entry.Name = id, "clone"
+				s.Volumes = append(s.Volumes, entry)
+				return nil
+			})
+			return err
+		})
+		r.service.Event = func(string, string, uuid.UUID, string) { // the parent has switched
+			if released, err := volumelog.ReleasedPins(t.Context(), r.copied, []volumelog.Pin{{Clone: id, Snapshot: r.volume.Snapshots()[0].Position}}); err != nil || len(released) > 0 {
+				t.Errorf("the clone was cancelled in the new bucket: %v", err)
+			}
+		}
+		if done, err := r.service.RepointBucket(t.Context(), request); err != nil || len(done.Volumes) != 2 {
+			t.Fatalf("switched %v: %v", done.Volumes, err)
+		}
+		r.id, r.volume = id, clone
+		r.wantHome(r.copied)
+	})
+}
+
+func TestCloneBegunDuringTheSwitchFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, cloned := newCloneRig(t), make(chan error, 1)
+		r.beforeCommit = func() error {
+			go func() {
+				_, err := r.clone(uuid.New())
+				cloned <- err
+			}()
+			synctest.Wait()
+			return nil
+		}
+		_, err := r.service.RepointBucket(t.Context(), request)
+		r.must(err)
+		if err := <-cloned; !errors.Is(err, cache.ErrBusy) {
+			t.Fatalf("a clone in the old bucket, with its pin in the new one: %v", err)
+		}
+	})
+}
+
+func TestVolumeCreatedAfterTheFirstSwitchIsCopied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, late := newRig(t), newRig(t)
+		_, err := r.service.RepointBucket(t.Context(), request)
+		r.must(err)
+		_, err = volumelog.CatchUp(t.Context(), late.old, r.old, late.id, volumelog.Position{})
+		r.must(err)
+		r.others[late.id] = late.volume
+		_, err = r.Update(func(s *catalog.State) error {
+			s.Volumes = append(s.Volumes, late.State().Volumes[0])
+			s.VolumeByID(late.id).Name = "late"
+			return nil
+		})
+		r.must(err)
+		_, err = r.service.RepointBucket(t.Context(), request)
+		r.must(err)
+		r.must(volumelog.CheckCopy(t.Context(), r.copied, late.id, late.volume.Uploaded(), volumelog.DepthPayloads))
 	})
 }

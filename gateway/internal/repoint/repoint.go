@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,12 +57,7 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 		return api.Repointed{}, err
 	}
 	state := s.Catalog.State()
-	var volumes []catalog.Volume
-	for _, v := range state.Volumes {
-		if movable(&v, r.From) {
-			volumes = append(volumes, v)
-		}
-	}
+	volumes := s.volumesIn(r.From)
 	if len(volumes) == 0 {
 		return api.Repointed{}, api.Errorf(api.CodeNotFound, "no volume uses bucket %s: \"isergate status\" lists the buckets in use", r.From)
 	}
@@ -94,27 +90,39 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 		}
 		return fmt.Errorf("cannot repoint volume %s to %s: %w", v.Name, r.To, err)
 	}
-	for _, v := range volumes {
-		owner, _ := s.Owner(v.ID)
-		err := run(owner, v, stepPrepare)
-		for node := range nodes {
-			if err == nil && node != owner {
-				err = run(node, v, stepProbe)
+	for verify := r.Verify; len(volumes) > 0; volumes = s.volumesIn(r.From) { // some may be new
+		r.Verify = verify
+		for _, v := range volumes {
+			owner, _ := s.Owner(v.ID)
+			err := run(owner, v, stepPrepare)
+			for node := range nodes {
+				if err == nil && node != owner {
+					err = run(node, v, stepProbe)
+				}
+			}
+			if err != nil {
+				return out, err
 			}
 		}
-		if err != nil {
-			return out, err
+		r.Verify = false
+		for _, v := range volumes {
+			owner, _ := s.Owner(v.ID)
+			if err := run(owner, v, stepSwitch); err != nil {
+				return out, err
+			}
+		}
+		if err := s.refresh(); err != nil {
+			return out, fmt.Errorf("the volumes were switched, but the check for new ones failed: %w; repeat the command", err)
 		}
 	}
-	r.Verify = false
-	for _, v := range volumes {
-		owner, _ := s.Owner(v.ID)
-		if err := run(owner, v, stepSwitch); err != nil {
-			return out, err
-		}
-	}
-	_ = s.refresh() // only so that this node shows the result at once
 	return out, nil
+}
+
+// volumesIn returns the movable volumes of a bucket, oldest first, so that clones follow their parents.
+func (s *Service) volumesIn(bucket string) []catalog.Volume {
+	volumes := slices.DeleteFunc(slices.Clone(s.Catalog.State().Volumes), func(v catalog.Volume) bool { return !movable(&v, bucket) })
+	slices.SortStableFunc(volumes, func(a, b catalog.Volume) int { return a.Created.Compare(b.Created) })
+	return volumes
 }
 
 // refresh waits until this node's catalogue has every change that other nodes have committed. An
