@@ -73,8 +73,14 @@ func (v *Volume) deriveFrom(ctx context.Context, parent *Volume, s volumelog.Sna
 		return fmt.Errorf("%w: volume %s is in the bucket already", volumelog.ErrInvalid, v.id)
 	}
 	preparing.Go(func() error {
-		if err := parent.pinFor(ctx, s, v.id); err != nil || !v.keys.Encrypted() {
+		if err := parent.pinFor(ctx, s, v.id); err != nil {
 			return err
+		}
+		if v.bucket().URL() != parent.bucket().URL() { // the pin may be in the other bucket only
+			return fmt.Errorf("the parent has moved to another bucket: clone it again: %w", ErrBusy)
+		}
+		if !v.keys.Encrypted() {
+			return nil
 		}
 		return v.keys.Create(ctx, v.bucket(), parent.keys)
 	})
