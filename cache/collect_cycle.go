@@ -195,7 +195,9 @@ func (c *cycle) takeInventory(ctx context.Context) (_ *inventory, err error) {
 
 	known := v.damage.state.Load().Objects
 	damaged := func(p volumelog.Position) bool { return !known[volumelog.LogKey(v.id, p)].Position.IsZero() }
-	in.candidates = slices.DeleteFunc(in.candidates, func(o candidate) bool { return damaged(o.position) })
+	in.candidates = slices.DeleteFunc(in.candidates, func(o candidate) bool {
+		return damaged(o.position) || c.kind != cycleFull && v.isArchived(o.position)
+	})
 	maps.DeleteFunc(unlisted, func(p volumelog.Position, _ liveData) bool { return v.objectVolume(p.Epoch) != v.id || damaged(p) })
 	if len(unlisted) > 0 && v.collectable() == nil { // the garbage may be all that is left of lost data
 		_, err = v.findDamaged(ctx, slices.Collect(maps.Keys(unlisted)))
