@@ -175,8 +175,6 @@ func (d *device) Limits() rdma.Limits      { return d.limits() }
 // probe finds the limits. That of inline data can only be found by creating queue pairs.
 func (d *device) probe() rdma.Limits {
 	l := rdma.Limits{SendSGE: min(int(d.attr.max_sge), maxElements), ReadSGE: 1}
-	// Drivers implement Send with Invalidate in user space along with these windows.
-	l.SendInvalidate = d.attr.device_cap_flags&(C.IBV_DEVICE_MEM_WINDOW_TYPE_2A|C.IBV_DEVICE_MEM_WINDOW_TYPE_2B) != 0
 	if !d.exposeSinks {
 		l.ReadSGE = max(1, min(int(d.attr.max_sge_rd), l.SendSGE))
 	}
@@ -185,6 +183,12 @@ func (d *device) probe() rdma.Limits {
 		return l
 	}
 	defer pd.Close()
+	// User-space drivers implement Send with Invalidate along with these windows. The capability
+	// flags describe only the kernel's driver.
+	if mw := C.ibv_alloc_mw(pd.(*domain).pd, C.IBV_MW_TYPE_2); mw != nil {
+		C.ibv_dealloc_mw(mw)
+		l.SendInvalidate = true
+	}
 	cq, err := d.CreateCQ(2)
 	if err != nil {
 		return l
