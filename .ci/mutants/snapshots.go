@@ -19,8 +19,8 @@ func init() {
 		{
 			name: "snapshots: a clone is created before its pin is stored",
 			file: "cache/clone.go",
-			from: "err := parent.pinFor(ctx, s, v.id); err != nil || ",
-			to:   "err := parent.pinFor(ctx, s, v.id); ",
+			from: "err := parent.pinFor(ctx, s, v.id); err != nil",
+			to:   "err := parent.pinFor(ctx, s, v.id); false",
 			test: engine("TestFencedOwnerCannotClone"),
 		},
 		{
