@@ -105,7 +105,7 @@ func TestReadAheadFollowsLatency(t *testing.T) {
 	for _, c := range []struct {
 		latency time.Duration
 		window  int64
-	}{{time.Millisecond, 4 << 20}, {5 * time.Millisecond, 20 << 20}, {80 * time.Millisecond, 192 << 20}, {5 * time.Second, 4 << 20}} {
+	}{{time.Millisecond, 8 << 20}, {5 * time.Millisecond, 20 << 20}, {80 * time.Millisecond, 192 << 20}, {5 * time.Second, 4 << 20}} {
 		for range 100 {
 			f.adaptLocked(&fetch{n: maxFetchFrames, pri: ahead}, c.latency, nil)
 		}

@@ -64,7 +64,8 @@ func (f *fetcher) adaptLocked(g *fetch, took time.Duration, err error) {
 			*average += (took - *average) / 8
 		}
 	}
-	window := min(int64(t.latency.Seconds()*readAheadRate), 2*t.limit)
+	// Half of a small window is refilled at a time, and that should fill a GET.
+	window := min(max(int64(t.latency.Seconds()*readAheadRate), 2*wireBytes(maxFetchFrames)), 2*t.limit)
 	f.window.Store(max(minReadAhead, window-window%minReadAhead))
 }
 

@@ -42,7 +42,7 @@ func (v *Volume) readAhead(off, n int64) {
 		streams := t.ahead.Streams()
 		t.aheadMu.Unlock()
 		v.e.tier.streams.update(v, streams)
-		if list, err := v.lookupClean(start, sectors); err == nil { // the reader will see the error
+		if list, err := v.lookupAhead(start, sectors); err == nil { // the reader will see the error
 			if parts := v.uncached(list); len(parts) > 0 {
 				t.cachedSteps.Store(0)
 				v.load(v.ctx, parts, ahead)
@@ -53,6 +53,24 @@ func (v *Volume) readAhead(off, n int64) {
 			}
 		}
 	})
+}
+
+// lookupAhead looks up a step of read-ahead. It extends a large step to a whole number of GETs from
+// the start of its last object, or every step would end with a short GET.
+func (v *Volume) lookupAhead(start, sectors uint64) ([]extent.Extent, error) {
+	const get = maxFetchFrames * frameSectors
+	list, err := v.lookupClean(start, sectors)
+	if err != nil || sectors < get || len(list) == 0 {
+		return list, err
+	}
+	last, end := list[len(list)-1], start+sectors
+	more := (get - (uint64(last.Loc.Sector)+last.Sectors)%get) % get
+	more = min(more, uint64(v.size.Load())/sectorBytes-end)
+	if more == 0 || last.Kind != extent.Data || last.End() != end {
+		return list, nil
+	}
+	rest, err := v.lookupClean(end, more)
+	return append(list, rest...), err
 }
 
 // uncached returns the parts of list that the disk's index does not have.

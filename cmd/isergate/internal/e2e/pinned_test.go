@@ -151,9 +151,9 @@ func TestPinnedReplicas(t *testing.T) {
 func TestGETsOfASequentialRead(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io")
-	// Collection sends GETs of its own, and a compressed object costs one more for its frame table.
+	// Collection sends GETs of its own.
 	g := newGatewayOn(t, "", "cache: {journal: 256MiB, segment: 32MiB}\ngc: {manual: true}", "--open").start()
-	g.run("volume", "create", "crash", "--size", "256MiB", "--target", crashTarget, "--compression", "off")
+	g.run("volume", "create", "crash", "--size", "256MiB", "--target", crashTarget)
 	var writes, reads []string
 	for i := range 256 {
 		writes = append(writes, fmt.Sprintf("write -q -P %d %dM 1M", i%255+1, i))
