@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"github.com/isergate/isergate/cache"
@@ -134,13 +133,7 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		}
 		out = append(out, b)
 	}
-	if out, err = markIncomplete(ctx, raw, out); err == nil && len(out) == 0 && verify && strings.HasPrefix(raw.URL(), "s3:") {
-		// Unlike a directory, a mistyped prefix opens. A site that purged everything has tombstones.
-		if first, _ := raw.List(ctx, "volumes/", "", 1); len(first) == 0 {
-			return nil, api.Errorf(api.CodeNotFound, "nothing to verify in %s: check the URL and its prefix", raw.URL())
-		}
-	}
-	return out, err
+	return markIncomplete(ctx, raw, out)
 }
 
 // markIncomplete reports the volumes that "bucket copy" has not finished, or not reached.

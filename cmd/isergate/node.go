@@ -359,7 +359,9 @@ func (c *cli) bucket() *cobra.Command {
 			if err := c.print(volumes, func(w io.Writer) { printBucket(w, volumes, keys != config.Encryption{}) }); err != nil {
 				return err
 			}
-			if verify {
+			if verify && len(volumes) == 0 {
+				c.warn("nothing to verify: the bucket has no volumes; check the URL and its prefix")
+			} else if verify {
 				c.reportDamage(ctx, cmd, args[0], volumes)
 			}
 			for _, v := range volumes {

@@ -29,7 +29,7 @@ func TestBucketCopyMistakes(t *testing.T) {
 		t.Fatal(err)
 	}
 	fails(exitFailed, "order of the arguments", "bucket", "copy", to, from)
-	fails(exitFailed, "nothing to verify", "bucket", "inspect", "--verify", to)
+	fails(0, "nothing to verify", "bucket", "inspect", "--verify", to) // only a warning
 	fails(exitFailed, "no bucket at", "bucket", "copy", from+"-typo", to)
 	fails(exitFailed, "destination cannot be used", "bucket", "copy", from, "file://"+g.data())
 	fails(exitUsage, "same bucket", "bucket", "copy", from, from+"/")
