@@ -191,7 +191,7 @@ func (n *Node) openDataDir() (err error) {
 func (n *Node) wire(m mode) (err error) {
 	if n.front, err = frontend.New(frontend.Options{
 		Config: &n.cfg, Open: n.open, Paths: m.paths, PausedSince: m.pausedSince,
-		Regions: n.engine.Regions(), Registerer: n.registry, Logger: n.log,
+		Regions: n.engine.Regions(), Events: n.events, Registerer: n.registry, Logger: n.log,
 	}); err != nil {
 		return err
 	}

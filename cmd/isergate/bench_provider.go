@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"time"
@@ -33,6 +34,8 @@ func (c *cli) chooseProvider(ctx context.Context, o *initiator.Options, r *bench
 		var s *initiator.Session
 		if s, err = initiator.Dial(ctx, *o); err == nil {
 			s.Close()
+		} else if _, refused := errors.AsType[*initiator.LoginError](err); refused {
+			err = nil // the adapter works, and the run reports the refusal
 		}
 	}
 	if o.ISER.Verbs = err == nil; err != nil {

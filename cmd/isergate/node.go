@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/iser/verbs"
 )
 
 // version is set by the linker of a release.
@@ -54,8 +55,13 @@ func (c *cli) version() *cobra.Command {
 			v := struct {
 				Version string `json:"version"`
 				Go      string `json:"go"`
-			}{programVersion(), runtime.Version()}
-			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "isergate %s (%s)\n", v.Version, v.Go) })
+				Verbs   bool   `json:"verbs,omitempty"`
+			}{programVersion(), runtime.Version(), verbs.Built}
+			build := v.Go
+			if v.Verbs {
+				build += ", verbs"
+			}
+			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "isergate %s (%s)\n", v.Version, build) })
 		}),
 	}
 }

@@ -47,6 +47,9 @@ const FullPortalSyntax = PortalSyntax + "[,provider=auto|verbs|iwarp]"
 // The port defaults to 3260, and the advertised port to that of the portal.
 func ParsePortal(text string) (Portal, error) {
 	parts := strings.Split(text, ",")
+	if strings.Contains(parts[0], "=") {
+		return Portal{}, fmt.Errorf("portal %q: options must follow an address; in a YAML list in brackets, put quotes around each portal", text)
+	}
 	p := Portal{Listen: withPort(strings.TrimSpace(parts[0]), "3260")}
 	host, listenPort, err := splitHostPort(p.Listen)
 	if err != nil {
@@ -94,6 +97,9 @@ func ParsePortal(text string) (Portal, error) {
 	}
 	if p.Transport == TransportTCP && p.Provider == ProviderVerbs {
 		return Portal{}, fmt.Errorf("portal %q: provider=verbs is for iSER, which transport=tcp excludes: remove one of them", text)
+	}
+	if p.Loopback() && p.Provider == ProviderVerbs {
+		return Portal{}, fmt.Errorf("portal %q: provider=verbs needs the address of an RDMA adapter, not loopback, and a build with verbs (the amd64 deb or rpm)", text)
 	}
 	return p, nil
 }

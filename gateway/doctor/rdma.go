@@ -1,8 +1,10 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -26,7 +28,29 @@ func checkRDMA(ctx context.Context, c *config.Config) []Finding {
 	}
 	var memlock unix.Rlimit
 	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &memlock) // cannot fail
-	return judgeAdapters(c, verbs.Links(), verbs.Load(), memlock.Max)
+	found := judgeAdapters(c, verbs.Links(), verbs.Load(), memlock.Max)
+	if verbs.Present() && verbs.Load() == nil {
+		found = append(found, judgePortals(c.Portals, portal.LinksAt)...)
+	}
+	return found
+}
+
+// judgePortals reports the portals whose address is on none of the machine's adapters.
+func judgePortals(portals []config.Portal, linksAt func(*net.TCPAddr) ([]verbs.Link, error)) (found []Finding) {
+	for _, p := range portals {
+		address, err := net.ResolveTCPAddr("tcp", p.Listen)
+		if err != nil || p.Loopback() || p.Provider == config.ProviderIWARP || p.Transport == config.TransportTCP {
+			continue
+		}
+		if links, err := linksAt(address); len(links) == 0 {
+			f := Finding{"rdma", Skipped, fmt.Sprintf("portal %s: %v", p.Listen, cmp.Or(err, verbs.ErrNoDevice)), `use the address of an interface that "rdma link" lists`}
+			if p.Provider == config.ProviderVerbs {
+				f.Result = Failed
+			}
+			found = append(found, f)
+		}
+	}
+	return found
 }
 
 const linkRemedy = "check the cable, the switch port and, on InfiniBand, the subnet manager"
@@ -35,7 +59,7 @@ func judgeServedLinks(served []api.RDMALink, links []verbs.Link) (found []Findin
 	for _, l := range served {
 		f := Finding{"rdma", OK, l.String(), ""}
 		if l.Error != "" {
-			f.Result, f.Remedy = Warning, "correct this, or set provider=iwarp on the portal to do without the adapter"
+			f.Result, f.Remedy = Warning, "the gateway uses the adapter as soon as it can; to do without it, set provider=iwarp on the portal"
 		} else if !l.Active {
 			f.Result, f.Remedy = Warning, linkRemedy
 		}
@@ -77,8 +101,8 @@ func judgeAdapters(c *config.Config, links []verbs.Link, loadErr error, memlock 
 			found = append(found, Finding{"rdma", Warning, name + ": link down", linkRemedy})
 		}
 	}
-	// The engine's regions are its write buffers, a quarter as much for reads, and 1 MiB of zeros.
-	need := portal.MemlockNeeded(uint64(c.ISER.Memory+c.Cache.Arena+c.Cache.Arena/4+units.MiB), links)
+	// The engine's regions are its arena and 1 MiB of zeros.
+	need := portal.MemlockNeeded(uint64(c.ISER.Memory+c.Cache.Arena+units.MiB), links)
 	if memlock < need {
 		low := verbs.MemlockError{Limit: memlock, Needed: need}
 		found = append(found, Finding{"memlock", Warning, "this shell cannot lock enough memory for RDMA; the packaged service has no limit", low.Error()})

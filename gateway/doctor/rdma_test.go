@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"net"
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -19,9 +20,10 @@ func TestRDMA(t *testing.T) {
 	found := judgeAdapters(c, links, nil, 8<<20)
 	expect(t, OK, "mlx5_0/1 (verbs, RoCE): up", found...)
 	expect(t, Warning, "subnet manager", found...)
-	expect(t, Warning, "LimitMEMLOCK=1026M", found...)
+	expect(t, Warning, "LimitMEMLOCK=898M", found...)
 	c.Portals[0].Provider = config.ProviderVerbs
 	expect(t, Failed, "no RDMA adapter", judgeAdapters(c, nil, nil, 0)...)
+	expect(t, Failed, "portal :3260", judgePortals(c.Portals, func(*net.TCPAddr) ([]verbs.Link, error) { return nil, nil })...)
 
 	found = judgeServedLinks([]api.RDMALink{{Device: "mlx5_0", Port: 1, Active: true, Error: "refused"}}, links)
 	expect(t, Warning, "refused", found...)

@@ -330,6 +330,9 @@ func (m *iserMover) connect(ctx context.Context, d rdma.Dialer, i *ISER) error {
 		}
 	}
 	peer, err := d.Connect(ctx, p)
+	if _, rejected := errors.AsType[*rdma.RejectedError](err); rejected && i.Verbs {
+		return fmt.Errorf("initiator: %w: check that the target serves this address and port on an RDMA adapter", err)
+	}
 	if err != nil {
 		return fmt.Errorf("initiator: %w", err)
 	}

@@ -20,7 +20,7 @@ import (
 //	iser://...
 //
 // Both know initial-r2t, immediate-data (yes or no), first-burst and max-burst (bytes); iscsi knows digests (none, prefer or required); iser knows
-// provider (verbs or iwarp), crc (on or off), mpa (revision 1 or 2), peer-to-peer, hello, lax-statsn (yes or no), login (message or stream) and delay (a duration, before the first message).
+// provider (auto, verbs or iwarp), crc (on or off), mpa (revision 1 or 2), peer-to-peer, hello, lax-statsn (yes or no), login (message or stream) and delay (a duration, before the first message).
 func ParseURL(s string) (o Options, lun uint16, err error) {
 	u, err := parseURL(s)
 	if err != nil {
@@ -205,7 +205,7 @@ func (q *urlQuery) set(name, value string) (known bool, err error) {
 	}
 	switch name {
 	case "provider":
-		q.o.ISER.Verbs = is("verbs", "iwarp")
+		q.o.ISER.Verbs = value != "auto" && is("verbs", "iwarp")
 	case "crc":
 		q.wire.NoCRC = !is("on", "off")
 	case "mpa":

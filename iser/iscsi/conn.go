@@ -187,6 +187,8 @@ func (c *conn) ended(err error) {
 		c.s.violated()
 	case errors.Is(err, net.ErrClosed) || errors.Is(err, ErrClosed):
 		c.log.Debug("connection closed")
+	case c.s.key.discovery: // open-iscsi ends these without a logout
+		c.log.Debug("connection closed", "err", err)
 	default:
 		c.srv.logs.end.log(c.log, slog.LevelInfo, "connection lost", "err", err)
 	}

@@ -67,6 +67,10 @@ const (
 type Options struct {
 	Transport Transport
 	Provider  Provider
+	// IPv4Only keeps the adapters of a wildcard portal off IPv6. Go reports 0.0.0.0 as [::].
+	IPv4Only bool
+	// Observer, if set, is told when a binding gets an error, and when that clears.
+	Observer interface{ BindingChanged(Binding) }
 	// ISER serves iSER. It is needed unless Transport is TransportTCP.
 	ISER *ISER
 

@@ -60,17 +60,20 @@ func (l *Listener) Bindings() []Binding {
 	return bindings
 }
 
-// OnIWARPAdapter reports whether an iWARP adapter has an address of a portal. To use the adapter,
-// call ServeVerbs: it needs the TCP port for itself.
-func (i *ISER) OnIWARPAdapter(a *net.TCPAddr) bool {
-	addresses, _ := expand(a)
-	return slices.ContainsFunc(addresses, func(a netip.AddrPort) bool {
-		_, link, _ := i.adapters.locate(a.Addr())
-		return link.Type == verbs.IWARP
-	})
+// LinksAt returns the links of the adapters that have an address of a portal.
+func LinksAt(a *net.TCPAddr) (links []verbs.Link, err error) {
+	addresses, err := expand(a)
+	for _, a := range addresses {
+		if _, link, err := verbs.Locate(a.Addr()); err == nil {
+			links = append(links, link)
+		} else if !errors.Is(err, verbs.ErrNoDevice) {
+			return nil, err
+		}
+	}
+	return links, err
 }
 
-// ServeVerbs is Serve with ProviderVerbs and without a TCP listener.
+// ServeVerbs is Serve with ProviderVerbs and without a TCP listener, as an iWARP adapter needs.
 func ServeVerbs(a *net.TCPAddr, o Options) (*Listener, error) {
 	o.Provider = ProviderVerbs
 	return serve(nil, a, o)
@@ -86,7 +89,7 @@ func expand(a *net.TCPAddr) (list []netip.AddrPort, err error) {
 	for _, x := range all {
 		if n, ok := x.(*net.IPNet); ok {
 			ip, _ := netip.AddrFromSlice(n.IP)
-			if ip = ip.Unmap(); !ip.IsLoopback() && (ip.Is4() || !ip.IsLinkLocalUnicast()) {
+			if ip = ip.Unmap(); !ip.IsLoopback() && (ip.Is4() || a.IP.To4() == nil && !ip.IsLinkLocalUnicast()) {
 				list = append(list, netip.AddrPortFrom(ip, uint16(a.Port)))
 			}
 		}
@@ -98,6 +101,9 @@ func expand(a *net.TCPAddr) (list []netip.AddrPort, err error) {
 // startVerbs listens on the adapters, and follows their changes until Close.
 func (l *Listener) startVerbs() error {
 	a, ok := l.addr.(*net.TCPAddr)
+	if ok && l.opt.IPv4Only && a.IP.IsUnspecified() {
+		a = &net.TCPAddr{IP: net.IPv4zero, Port: a.Port}
+	}
 	if ok && !a.IP.IsLoopback() {
 		l.scan(a)
 		l.done.Go(func() {
@@ -154,6 +160,9 @@ func (l *Listener) scan(portal *net.TCPAddr) {
 		} else if b.Err != nil && (was.Err == nil || was.Err.Error() != b.Err.Error()) {
 			log.Warn("RDMA adapter not in use", "err", b.Err)
 		}
+		if (b.Err == nil) != (was.Err == nil) && l.opt.Observer != nil {
+			l.opt.Observer.BindingChanged(b)
+		}
 	}
 	for _, b := range old {
 		b.close()
@@ -189,7 +198,9 @@ func (l *Listener) bind(address netip.AddrPort, was Binding) Binding {
 	was.close()
 	b := Binding{Address: address, Link: link, Err: err}
 	if err != nil {
-		b.Link = was.Link
+		if b.Link = was.Link; b.Link.Device != "" && errors.Is(err, verbs.ErrNoDevice) {
+			b.Err = fmt.Errorf(`%w any more: check "rdma link" and the kernel's log`, err)
+		}
 		return b
 	}
 	if link.Type == verbs.IWARP && l.l != nil {

@@ -25,6 +25,9 @@ const (
 	removalPeriod = 500 * time.Millisecond
 )
 
+// Built reports whether this build can use adapters.
+const Built = true
+
 // Load loads the libraries, once.
 func Load() error { return load() }
 

@@ -7,6 +7,9 @@ import (
 	"net/netip"
 )
 
+// Built reports whether this build can use adapters.
+const Built = false
+
 // Load loads the libraries, once.
 func Load() error { return ErrNotBuilt }
 

@@ -48,7 +48,7 @@ var eventTypes = map[string][]string{
 	},
 	"warning": {
 		"bucket_unreachable", "budget_fills", "destage_failing", "home_map_old", "home_map_rebuild", "lost_writes_reported", "memory_limit_low",
-		"memory_setting_low", "read_cache_media_failed", "reservations_cleared", "volume_not_pinned", "volume_restored", "writers_slowed",
+		"memory_setting_low", "rdma_unavailable", "read_cache_media_failed", "reservations_cleared", "volume_not_pinned", "volume_restored", "writers_slowed",
 	},
 	"info": {
 		"bucket_reachable", "contract_met", "destage_works", "drained", "files_available", "home_map_rebuilt", "journal_reclaimed", "policy_changed",

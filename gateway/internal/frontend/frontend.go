@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cache/arena"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/portal"
 )
@@ -59,6 +60,7 @@ type Options struct {
 	// PausedSince is iscsi.Options.Lapsed; nil if initiators have no other path.
 	PausedSince func(time.Time) bool
 	Regions     [][]byte // memory of the engine, to register for RDMA; the last one is read-only
+	Events      *events.Log
 	Registerer  prometheus.Registerer
 	Logger      *slog.Logger
 }
@@ -70,6 +72,7 @@ type Frontend struct {
 
 	paths     Paths
 	maxLogins int
+	events    *events.Log
 	log       *slog.Logger
 	portals   portals
 	stopping  atomic.Bool
@@ -82,7 +85,7 @@ type Frontend struct {
 
 // New returns a frontend that does not listen yet. Close it even after an error.
 func New(o Options) (*Frontend, error) {
-	f := &Frontend{Open: o.Open, paths: o.Paths, log: o.Logger, targets: map[string]*target{}, revoking: map[*revocation]bool{}}
+	f := &Frontend{Open: o.Open, paths: o.Paths, events: o.Events, log: o.Logger, targets: map[string]*target{}, revoking: map[*revocation]bool{}}
 	f.maxLogins = o.Config.ISCSI.MaxLogins
 	var err error
 	if f.Server, err = iscsi.NewServer(iscsi.Options{

@@ -80,12 +80,14 @@ func (f *Frontend) serve(p *config.Portal) (*portal.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+	host, _, _ := net.SplitHostPort(p.Listen)
 	o := portal.Options{
+		IPv4Only: net.ParseIP(host).To4() != nil, Observer: f,
 		Transport: transport, Provider: providers[cmp.Or(p.Provider, config.ProviderAuto)], ISER: f.portals.iser,
 		Metrics: f.portals.metrics, Logger: f.log, MaxPending: f.maxLogins, MaxPendingPerAddress: f.maxLogins / 2,
 	}
 	var l *portal.Listener
-	if address := nl.Addr().(*net.TCPAddr); o.Provider == portal.ProviderVerbs && o.ISER != nil && o.ISER.OnIWARPAdapter(address) {
+	if address := nl.Addr().(*net.TCPAddr); o.Provider == portal.ProviderVerbs && onIWARPAdapter(net.ParseIP(host)) {
 		if p.Transport != config.TransportISER {
 			f.log.Warn("an iWARP adapter takes this portal's port: add transport=iser, and serve TCP on another port", "portal", p.Listen)
 		}

@@ -1,13 +1,19 @@
 package frontend
 
 import (
+	"errors"
+	"fmt"
+	"net"
 	"runtime"
+	"slices"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/portal"
 	"github.com/isergate/isergate/iser/verbs"
 )
 
@@ -25,6 +31,22 @@ func (f *Frontend) RDMALinks() (links []api.RDMALink) {
 		}
 	}
 	return links
+}
+
+// BindingChanged records the loss or return of an adapter.
+func (f *Frontend) BindingChanged(b portal.Binding) {
+	switch {
+	case f.events == nil || f.Stopping() || errors.Is(b.Err, portal.ErrSharedPort) || errors.Is(b.Err, verbs.ErrNotBuilt):
+	case b.Err != nil:
+		f.events.Emit("warning", "rdma_unavailable", uuid.Nil, fmt.Sprintf("portal %s: %v", b.Address, b.Err))
+	default:
+		f.events.Emit("info", "rdma_available", uuid.Nil, fmt.Sprintf("portal %s is served on %s", b.Address, b.Link.Device))
+	}
+}
+
+func onIWARPAdapter(ip net.IP) bool {
+	links, _ := portal.LinksAt(&net.TCPAddr{IP: ip}) // Serve reports the error
+	return slices.ContainsFunc(links, func(l verbs.Link) bool { return l.Type == verbs.IWARP })
 }
 
 // providerOf names the RDMA provider of a session; it is empty for TCP.

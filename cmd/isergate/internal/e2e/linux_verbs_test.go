@@ -74,7 +74,7 @@ func TestLinuxVerbs(t *testing.T) {
 func TestVerbsInTheStaticBuild(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
-	r := execute(t, nil, binary, "serve", "--data-dir", dir, "--portal", "127.0.0.1:0,provider=verbs")
+	r := execute(t, nil, binary, "serve", "--data-dir", dir, "--portal", ":0,provider=verbs")
 	mentions(t, r.stderr, "amd64 deb or rpm", "make build-verbs")
 	if _, err := os.Stat(dir); r.code == exitOK || err == nil {
 		t.Errorf("exit code %d; data directory: %v", r.code, err)

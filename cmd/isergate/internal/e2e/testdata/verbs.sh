@@ -5,7 +5,7 @@ ulimit -l unlimited
 dir=/tmp/gateway target=iqn.2026-11.io.isergate:verbs host=iqn.2004-10.com.example:guest
 portal=10.0.2.15:3260 device=${kind}0
 case $kind in
-rxe) link=RoCE tcp_portal=$portal portals='":3260"' ;;
+rxe) link=RoCE tcp_portal=$portal portals='":3260", "0.0.0.0:3264"' ;;
 siw) link=iWARP tcp_portal=10.0.2.15:3261 portals='":3260,transport=iser,provider=verbs", ":3261"' ;;
 esac
 export ISERGATE_API=unix:$dir/data/api.sock
@@ -162,6 +162,7 @@ step_removal() {
 	before=$(metric "$connections")
 	under_load "$tcp" 32m under_load "$(lun)" 0 replug
 	has "$connections" "$before"
+	for event in rdma_unavailable rdma_available; do isergate events | grep $event; done
 	logout tcp "$tcp_portal" $target
 }
 
@@ -198,6 +199,7 @@ step_ipv6() {
 	local portal='[fd00::15]:3260'
 	ip address add fd00::15/64 dev eth0 nodad
 	until_true 60 link_up 1
+	[ "$(metrics | grep -c 'link_up.*]:3264' || true)" = 0 ] # 0.0.0.0 stays off IPv6
 	verified "$(enter iser "$portal")" --name=ipv6 --bs=60k --size=1m
 	logout iser "$portal" $target
 	ip address delete fd00::15/64 dev eth0
