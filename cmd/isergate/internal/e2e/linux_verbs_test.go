@@ -52,7 +52,8 @@ func TestLinuxVerbs(t *testing.T) {
 	if long() {
 		kinds = append(kinds, "siw")
 		steps = []string{
-			"start", "suite", "sizes", "ext4", "reset", "abort", "kill", "removal", "logout", "logins",
+			"start", "suite", "sizes", "ext4", "reset", "abort", "kill", "removal", "logout",
+			"logins", "logins", // 100 each, to stay within the time limit of a script
 			"chap", "bench", "ipv6", "second_device", "memlock", "stop",
 		}
 	}

@@ -174,7 +174,7 @@ step_logout() {
 step_logins() {
 	local record=(iscsiadm -m node -I iser -p "$portal" -T "$target")
 	"${record[@]}" -o update -n node.session.scan -v manual -n node.session.cmds_max -v 32
-	for _ in {1..200}; do
+	for _ in {1..100}; do
 		"${record[@]}" --login >/dev/null
 		"${record[@]}" --logout >/dev/null
 	done
