@@ -5,7 +5,7 @@ import { count, timestamp } from "./format";
 import { usePoll } from "./live";
 import { GroupField, groupOf } from "./snapshots";
 import type { Schedule } from "./types";
-import { Card, Loaded, Table } from "./ui";
+import { Card, Loaded, Notice, Table } from "./ui";
 
 function interval(seconds: number) {
   const units = Object.entries({ week: 604800, day: 86400, hour: 3600, minute: 60 });
@@ -69,7 +69,7 @@ export function Schedules({ volume }: { volume: string }) {
               Volumes: (s) => s.volumes.join(", "),
               Every: (s) => interval(s.every_seconds),
               Keeps: (s) => count(s.keep, "snapshot"),
-              Next: (s) => <time>{timestamp(s.next)}</time>,
+              Next: (s) => (s.error ? <Notice>Failing: {s.error}</Notice> : <time>{timestamp(s.next)}</time>),
               Actions:
                 mayChange() &&
                 ((s) => (

@@ -154,6 +154,7 @@ export interface Schedule {
   offset_seconds: number;
   keep: number;
   next: string;
+  error?: string;
 }
 
 export interface Target {
