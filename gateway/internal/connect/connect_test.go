@@ -47,3 +47,9 @@ func TestUnusedPortalsAreNoted(t *testing.T) {
 		}
 	}
 }
+
+func TestMultipathExplainsISER(t *testing.T) {
+	if text, err := Text("multipath", Host{Portals: []string{"a:3260"}}); err != nil || !strings.Contains(text, "-I iser") {
+		t.Errorf("%v: no note on iSER in:\n%s", err, text)
+	}
+}
