@@ -139,6 +139,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	if err := n.front.Listen(n.ctx, n.cfg.Portals); err != nil {
 		return nil, err
 	}
+	n.warnAdvertisedWithoutRDMA()
 	if n.servers, err = startServers(n, mode.topology, tcpAPI); err != nil {
 		return nil, err
 	}

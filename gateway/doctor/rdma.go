@@ -23,7 +23,7 @@ func checkRDMA(ctx context.Context, c *config.Config) []Finding {
 	if node, err := api.NewClient("unix:"+c.API.Socket, api.ClientOptions{}); err == nil {
 		defer node.Close()
 		if status, err := node.Status(ctx); err == nil {
-			return judgeServedLinks(status.RDMA, verbs.Links())
+			return append(judgeServedLinks(status.RDMA, verbs.Links()), judgeAdvertised(c, status.RDMA)...)
 		}
 	}
 	var memlock unix.Rlimit
@@ -48,6 +48,24 @@ func judgePortals(portals []config.Portal, linksAt func(*net.TCPAddr) ([]verbs.L
 				f.Result = Failed
 			}
 			found = append(found, f)
+		}
+	}
+	return found
+}
+
+// judgeAdvertised reports the portals that a cluster advertises at an address without an adapter.
+func judgeAdvertised(c *config.Config, links []api.RDMALink) (found []Finding) {
+	var rdma []string
+	for _, l := range links {
+		if l.Error == "" {
+			rdma = append(rdma, l.Address)
+		}
+	}
+	for _, p := range c.Portals {
+		if advertised, served, ok := c.AdvertisedWithoutRDMA(p, rdma); ok {
+			found = append(found, Finding{"rdma", Warning,
+				fmt.Sprintf("other nodes advertise portal %s as %s, which no RDMA adapter serves", p.Listen, advertised),
+				fmt.Sprintf("set advertise=%s on the portal, or listen on that address", served)})
 		}
 	}
 	return found

@@ -29,3 +29,27 @@ func TestRDMA(t *testing.T) {
 	expect(t, Warning, "refused", found...)
 	expect(t, Skipped, "no portal uses mlx5_1", found...)
 }
+
+func TestAdvertisedWithoutRDMA(t *testing.T) {
+	judge := func(p config.Portal, cluster string) []Finding {
+		c := &config.Config{Portals: []config.Portal{p}}
+		c.Cluster.Listen = cluster
+		return judgeAdvertised(c, []api.RDMALink{{Address: "192.0.2.1:3260"}, {Address: "192.0.2.2:3260"}, {Address: "192.0.2.1:3261", Error: "refused"}})
+	}
+	const separate = "198.51.100.1:3262"
+	all := config.Portal{Listen: "0.0.0.0:3260"}
+	expect(t, Warning, "advertise=192.0.2.1:3260", judge(all, separate)...)
+	for name, found := range map[string][]Finding{
+		"no cluster":            judge(all, ""),
+		"cluster on an adapter": judge(all, "192.0.2.2:3262"),
+		"host name":             judge(all, "gw.example.com:3262"),
+		"no adapter in use":     judge(config.Portal{Listen: ":3261"}, separate),
+		"one address":           judge(config.Portal{Listen: "198.51.100.1:3260"}, separate),
+		"explicit advertise":    judge(config.Portal{Listen: all.Listen, Advertise: "203.0.113.1:3260"}, separate),
+		"redirecting portal":    judge(config.Portal{Listen: all.Listen, Redirect: "owner"}, separate),
+	} {
+		if found != nil {
+			t.Errorf("%s: %v", name, found)
+		}
+	}
+}
