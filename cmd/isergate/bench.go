@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/bench"
 	"github.com/isergate/isergate/iser/initiator/oracle"
+	"github.com/isergate/isergate/iser/verbs"
 )
 
 // benchInitiator is the name that bench logs in with.
@@ -32,7 +34,7 @@ const benchHelp = `Benchmark a logical unit of any iSCSI or iSER target. URL is 
 with port 3260 and LUN 0 unless they are given. Options of both are initial-r2t and immediate-data (yes or no), first-burst
 and max-burst (bytes); of iscsi digests (none, prefer, required); of iser crc (on, off), mpa (1, 2), peer-to-peer and
 hello (yes, no), login (message, stream) and delay (such as 500ms, before the first message). In a cluster any node's
-portal works: the benchmark follows redirects.
+portal works: the benchmark logs in at the volume's owner and sends the load there, so it does not measure forwarding.
 
 iSER uses an RDMA adapter if the target can be reached through one, and otherwise software iWARP. The option provider
 (verbs, iwarp) forces the choice. crc, mpa, peer-to-peer and login=stream select software iWARP.
@@ -65,6 +67,7 @@ With --output json the result is one object. Times are nanoseconds, sizes bytes,
 added, but are never removed or changed:
   url, transport (tcp or iser), crc (true if CRCs were asked for), rw, block_size, depth, sessions, offset, size, seed
   provider (only with iser: verbs or iwarp), device and link (only with verbs)
+  served_at (only if the run ended at another portal than that of the URL)
   operations, bytes, flushes, errors, first_error (only if there was one), unfinished (abandoned), busy (BUSY responses)
   elapsed_ns, iops, mb_per_s, latency {min_ns, mean_ns, p50_ns, p90_ns, p99_ns, p999_ns, max_ns}
   cpu_ns, cpu_ns_per_op: of this process, user and system
@@ -146,6 +149,7 @@ type benchResult struct {
 	Provider  string `json:"provider,omitempty"`
 	Device    string `json:"device,omitempty"`
 	Link      string `json:"link,omitempty"`
+	ServedAt  string `json:"served_at,omitempty"`
 	*bench.Result
 }
 
@@ -164,11 +168,20 @@ func (c *cli) runBench(ctx context.Context, address string, f benchFlags) error 
 	if _, query, ok := strings.Cut(address, "?"); ok && query != "" {
 		result.URL += "?" + query // options, of which none is secret
 	}
+	var unit atomic.Pointer[initiator.LUN]
+	open := func(ctx context.Context) (*bench.Opened, error) {
+		opened, err := bench.OpenLUN(o, lun)(ctx)
+		if err == nil {
+			l, _ := opened.Unit.(*initiator.LUN)
+			unit.Store(l)
+		}
+		return opened, err
+	}
 	line := progressLine(c.stderr)
 	result.Result, err = bench.Run(ctx, bench.Options{
 		Pattern: bench.Pattern(f.rw), BlockSize: int(f.block), Depth: f.depth, Sessions: f.sessions, Duration: f.length,
 		Offset: uint64(f.offset.Size), Size: uint64(f.extent.Size), FUA: f.fua, Seed: f.seed, Force: f.force,
-		Open: bench.OpenLUN(o, lun), Progress: line.show,
+		Open: open, Progress: line.show,
 	})
 	line.clear()
 	if err != nil {
@@ -176,6 +189,9 @@ func (c *cli) runBench(ctx context.Context, address string, f benchFlags) error 
 			return fmt.Errorf("%s: interrupted while the target answered BUSY", result.URL)
 		}
 		return benchError(result.URL, lun, f, err)
+	}
+	if l := unit.Load(); l != nil && l.Portal() != o.Portal {
+		result.ServedAt = l.Portal()
 	}
 	if err := c.print(result, func(w io.Writer) { printBench(w, result) }); err != nil {
 		return err
@@ -267,6 +283,9 @@ func benchError(address string, lun uint16, f benchFlags, err error) error {
 	if errors.Is(err, bench.ErrInUse) {
 		return fmt.Errorf("%s: %w: use --force to overwrite it", address, err)
 	}
+	if _, low := errors.AsType[*verbs.MemlockError](err); low {
+		return fmt.Errorf("%s: %w; without root, lower --depth, --bs or --sessions, or use software iWARP (provider=iwarp in the URL)", address, err)
+	}
 	var refused *initiator.LoginError
 	if errors.As(err, &refused) {
 		switch uint16(refused.Status) {
@@ -346,6 +365,9 @@ func printBench(w io.Writer, r benchResult) {
 		crc = "on"
 	}
 	row(w, "TARGET", r.URL)
+	if r.ServedAt != "" {
+		row(w, "SERVED AT", r.ServedAt)
+	}
 	sessions := ""
 	if r.Sessions > 1 {
 		sessions = fmt.Sprintf(" in each of %d sessions", r.Sessions)

@@ -7,6 +7,7 @@ import (
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/bench"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
+	"github.com/isergate/isergate/iser/verbs"
 )
 
 // A run that measured nothing, or not all, is no success.
@@ -35,6 +36,15 @@ func TestBenchVerdict(t *testing.T) {
 		err := benchError("iscsi://h/t/0", 0, benchFlags{}, &initiator.LoginError{Status: pdu.LoginStatus(status)})
 		if !strings.Contains(err.Error(), text) {
 			t.Errorf("login status %04x: %v", status, err)
+		}
+	}
+}
+
+func TestBenchMemlockAdvice(t *testing.T) {
+	text := benchError("iser://gw/t/0", 0, benchFlags{}, &verbs.MemlockError{Limit: 8 << 20}).Error()
+	for _, want := range []string{"ulimit -l", "--depth", "provider=iwarp"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("no %q in %q", want, text)
 		}
 	}
 }

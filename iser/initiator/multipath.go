@@ -94,6 +94,10 @@ func Open(ctx context.Context, o Options, number uint16) (l *LUN, closeUnit func
 	return l, func() { s.Close() }, nil
 }
 
+// Portal returns the portal that the unit's commands go to, or went to last. After a redirect or a
+// change of path it differs from Options.Portal.
+func (l *LUN) Portal() string { return l.Session().o.Portal }
+
 // portals returns the session's portal and all others of its target.
 func (s *Session) portals(ctx context.Context, number uint16) []Portal {
 	all := []Portal{{Address: s.o.address(), PortalGroup: s.Parameters().PortalGroup}}

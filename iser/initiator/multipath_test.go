@@ -78,6 +78,9 @@ func TestMultipathFollows(t *testing.T) {
 			})
 		}
 		wg.Wait()
+		if got, want := m.Portal(), p.nodes[owner].Portal; got != want {
+			t.Errorf("round %d: portal %s, want %s", round, got, want)
+		}
 	}
 	if m.Blocks != 1024 || m.BlockSize != 512 {
 		t.Errorf("%d blocks of %d", m.Blocks, m.BlockSize)
