@@ -48,8 +48,14 @@ func (c *cli) cluster() *cobra.Command {
 				return err
 			}
 			c.warnOtherBucket(ctx, node)
+			var note string
+			if len(s.Nodes) == 1 {
+				volumes, _ := node.Volumes(ctx) // the cluster exists, with or without the note
+				note = belowQuorumNote(volumes)
+			}
 			return c.print(s, func(w io.Writer) {
 				fmt.Fprintln(w, done)
+				fmt.Fprint(w, note)
 				printCluster(w, s)
 			})
 		})
@@ -239,6 +245,21 @@ func served(ctx context.Context, node *api.Client) bool {
 	return err == nil && !slices.ContainsFunc(volumes, func(v api.Volume) bool {
 		return v.State == "standby" || v.State == "opening"
 	})
+}
+
+// belowQuorumNote is the advice for volumes that enter a new cluster with a single node's policy.
+func belowQuorumNote(volumes []api.Volume) string {
+	var names []string
+	for _, v := range volumes {
+		if v.Policy.Ack == "memory" || v.Policy.Ack == "local" {
+			names = append(names, v.Name)
+		}
+	}
+	if names == nil {
+		return ""
+	}
+	return "These volumes acknowledge writes below quorum, so a failover can lose writes: " + strings.Join(names, ", ") +
+		"\nWhen the other nodes have joined, run for each: isergate volume set VOLUME --ack quorum --flush quorum\n"
 }
 
 func printCluster(w io.Writer, s api.Cluster) {
