@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"slices"
@@ -165,7 +166,10 @@ func (e *Endpoint) greet(c net.Conn) {
 	err := t.HandshakeContext(ctx)
 	if err != nil {
 		c.Close()
-		e.refuse(c, err)
+		// Port checks, such as that of "isergate doctor", close before they begin a handshake.
+		if probe := errors.Is(err, io.EOF) && t.ConnectionState().Version == 0; !probe {
+			e.refuse(c, err)
+		}
 		return
 	}
 	state := t.ConnectionState()

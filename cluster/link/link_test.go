@@ -323,3 +323,14 @@ func TestCloseLeavesNothing(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestPortCheckIsNotLogged(t *testing.T) {
+	l := newLAN(t)
+	e, _ := l.node("a")
+	server, client := net.Pipe()
+	client.Close()
+	e.greet(server)
+	if text := l.log.String(); text != "" {
+		t.Error(text)
+	}
+}

@@ -209,7 +209,11 @@ func (c *conn) login() bool {
 		if m.status == pdu.LoginOutOfResources || m.status == pdu.LoginTooManyConnections {
 			to, level = &c.srv.logs.limit, slog.LevelWarn
 		}
-		to.log(log, level, "login failed", append([]any{"result", result, "initiator", m.initiator, "target", m.target}, attrs...)...)
+		message := "login failed"
+		if m.status.Redirect() {
+			message = "login redirected"
+		}
+		to.log(log, level, message, append([]any{"result", result, "initiator", m.initiator, "target", m.target}, attrs...)...)
 	}
 	fail := func(result string, attrs ...any) bool {
 		failed(result, attrs...)

@@ -1,6 +1,8 @@
 package tcp_test
 
 import (
+	"context"
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -299,4 +301,30 @@ func TestNop(t *testing.T) {
 	p.Encode(&h)
 	c.write(&h, nil)
 	c.ping()
+}
+
+// remoteOwner is a backend whose targets are served by portal group 2.
+type remoteOwner struct{ *rig }
+
+func (b remoteOwner) Authorize(context.Context, string, string) (iscsi.Access, error) {
+	return iscsi.Access{Units: b.units, Group: 2}, nil
+}
+
+func TestRedirectIsLoggedAsSuch(t *testing.T) {
+	var log lockedBuffer
+	r := newRig(t, func(r *rig, o *iscsi.Options) {
+		o.Backend, o.Logger = remoteOwner{r}, slog.New(slog.NewTextHandler(&log, nil))
+	})
+	r.srv.SetOthers([]iscsi.Portal{{Advertise: "owner.example:3260", Group: 2}})
+	l := pipeListener(t)
+	served := make(chan error, 1)
+	go func() { served <- r.srv.Serve(l, iscsi.Portal{Group: 1, Redirect: true}) }()
+	c := &client{t: t, c: l.dial(t), isid: pdu.ISID{0x40}, itt: 1}
+	if resp := c.tryLogin("TargetName=" + targetName); resp.Status != pdu.LoginMovedTemporarily {
+		t.Fatal(resp.Status)
+	}
+	await(t, "the redirect is logged", func() bool { return log.count("login redirected") == 1 })
+	c.c.Close()
+	l.Close()
+	<-served
 }
