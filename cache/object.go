@@ -42,6 +42,7 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, logg
 	if err != nil {
 		return nil, logged{}, err
 	}
+	h.Extents = slices.Clone(h.Extents) // the builder is reused before the object enters the map
 	o, err := newLogged(&h)
 	return body, o, err
 }
