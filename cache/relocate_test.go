@@ -169,3 +169,25 @@ func TestCompactionSkipsArchivedObjects(t *testing.T) {
 		r.restored()
 	})
 }
+
+func TestRelocationOutlivesItsBuilder(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		var b builder
+		build := func(sector uint64) logged {
+			list, err := r.v.lookupClean(sector, 8)
+			succeed(t, err)
+			moved, err := (&relocator{v: r.v}).read(t.Context(), list)
+			succeed(t, err)
+			p := pending{note: &note{Relocate: true, relocation: moved}}
+			p.rec.LSN = 1 << 20
+			_, object, err := r.v.build(&b, nil, &flight{seq: 1000, recs: []pending{p}, sizeAt: r.v.size.Load()})
+			succeed(t, err)
+			return object
+		}
+		first := build(0)
+		build(64)
+		if x := first.header.Extents[0]; x.Offset != 0 {
+			t.Errorf("the first object has an extent of the second: %+v", x)
+		}
+	})
+}
