@@ -87,9 +87,8 @@ func TestAloneCommandNeverEnds(t *testing.T) {
 			heldCommand(h, c)
 			c.qp.Disconnect()
 			await(t, "the connection is gone", func() bool { return len(r.srv.Sessions()[0].Connections) == 0 })
-			if info := r.srv.Sessions()[0]; info.Running != 1 {
-				t.Errorf("%d commands are in progress", info.Running)
-			}
+			// Earlier commands may still be ending after their responses.
+			await(t, "only the held command is in progress", func() bool { return r.srv.Sessions()[0].Running == 1 })
 			ctx, cancel := context.WithCancel(context.Background())
 			cancel()
 			stopped := make(chan error, 1)

@@ -191,9 +191,8 @@ func TestAloneCommandNeverEnds(t *testing.T) {
 			r, c, h := begin(t)
 			c.c.Close()
 			await(t, "the connection is gone", func() bool { return len(r.srv.Sessions()[0].Connections) == 0 })
-			if info := r.srv.Sessions()[0]; info.Running != 1 {
-				t.Errorf("%d commands are in progress", info.Running)
-			}
+			// Earlier commands may still be ending after their responses.
+			await(t, "only the held command is in progress", func() bool { return r.srv.Sessions()[0].Running == 1 })
 			close(h.Open)
 			gone(r)
 			r.ready()
