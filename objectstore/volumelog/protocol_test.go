@@ -768,3 +768,27 @@ func TestFenceComesSecond(t *testing.T) {
 		wantErr(t, a.put(5, 5, 5), ErrFenced)
 	}
 }
+
+func TestCheckpointCollectedDuringAttachIsNoDamage(t *testing.T) {
+	b, id := newCollected(), uuid.New()
+	a, _ := attach(t, b, id, want(1, 1, 0), "a")
+	a.puts(3)
+	listed := a.checkpoint()
+	moved := false
+	b.hook = func(_, key string) error {
+		if key != listed.Key() || moved {
+			return nil
+		}
+		moved = true
+		for range 2 {
+			a.puts(1)
+			a.checkpoint()
+		}
+		return b.Delete(t.Context(), key)
+	}
+	w := want(2, 1, 5)
+	w.From, w.FromLSN = listed.Position, 3
+	if _, state := attach(t, b, id, w, "c"); !moved || state.LSN != 5 || len(state.Damaged) > 0 {
+		t.Errorf("LSN %d, damage %v", state.LSN, state.Damaged)
+	}
+}

@@ -111,6 +111,12 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 			}
 			w.at, w.atOK = m.LSN, true
 		case errors.Is(err, objectstore.ErrCorrupt) || errors.Is(err, objectstore.ErrNotFound):
+			if err := w.refresh(ctx); err != nil {
+				return err
+			}
+			if w.base.Before(w.newest) { // replaced and collected since the listing
+				return w.start(ctx, from, lsn)
+			}
 			if w.newest.Epoch >= w.maxEpoch {
 				return fmt.Errorf("%w: checkpoint %v", ErrFenced, w.newest)
 			}
