@@ -178,6 +178,8 @@ func (c *cycle) takeInventory(ctx context.Context) (_ *inventory, err error) {
 	for i := range in.survey.Objects {
 		if o := &in.survey.Objects[i]; o.Role == volumelog.RoleData {
 			delete(unlisted, o.Position)
+			// The checkpoints imply this, unless a fault has made the map differ from them.
+			o.Dead = o.Dead && in.objects[o.Position].extents == 0
 			if live := in.objects[o.Position]; live.compressed && float64(live.bytes) < maxUtilization*float64(full) {
 				compressed = append(compressed, o)
 			}

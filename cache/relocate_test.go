@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -189,5 +191,28 @@ func TestRelocationOutlivesItsBuilder(t *testing.T) {
 		if x := first.header.Extents[0]; x.Offset != 0 {
 			t.Errorf("the first object has an extent of the second: %+v", x)
 		}
+	})
+}
+
+func TestCollectionKeepsWhatOnlyTheMapNeeds(t *testing.T) {
+	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
+		lookup := func() extent.Extent {
+			list, err := r.v.lookupClean(0, 1)
+			succeed(t, err)
+			return list[0]
+		}
+		old := lookup()
+		for off := int64(4096); off < int64(len(r.image)); off += 4096 {
+			r.write(off, 4096)
+		}
+		r.collect(CollectOptions{Grace: time.Hour})
+		if lookup().Loc == old.Loc {
+			t.Fatal("the sector was not relocated")
+		}
+		// As if this node had missed the relocation.
+		succeed(t, r.v.home.Relocate(homemap.Move{Extent: old, From: lookup().Loc}))
+		r.chill()
+		r.collect(CollectOptions{Grace: NoGrace})
+		r.restored()
 	})
 }
