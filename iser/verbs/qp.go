@@ -247,8 +247,9 @@ func (q *queuePair) stageSendLocked(wr *rdma.SendWR, x work) (err error) {
 		return fmt.Errorf("%w: %v of %d bytes in %d elements", rdma.ErrInvalid, wr.Op, x.bytes, len(wr.SGE))
 	}
 	// A local operation completes after the requests before it, so their completions are needed.
-	// A Read always needs its own.
-	if x.signaled || wr.Op == rdma.OpRead || q.pd.windows.Load() > 0 {
+	// A Read always needs its own. siw copies only signaled requests: TCP would read the buffer of
+	// any other after its completion.
+	if x.signaled || wr.Op == rdma.OpRead || q.pd.windows.Load() > 0 || q.dev.attr.vendor_id == softIWARP {
 		out.flags |= C.IBV_SEND_SIGNALED
 	}
 	if wr.Flags&rdma.Solicited != 0 {

@@ -23,7 +23,7 @@ func Suite(t *testing.T, p rdma.Provider, host string) {
 		run  func(t *testing.T, client, server *side)
 	}{
 		{"messages", testMessages}, {"transfers", testTransfers}, {"limits", testLimits}, {"wait", testWait},
-		{"order", testOrder}, {"close", testClose}, {"short receive", testShortReceive},
+		{"order", testOrder}, {"reuse", testReuse}, {"close", testClose}, {"short receive", testShortReceive},
 		{"write past a window", refused(rdma.RemoteWrite, 1, false)},
 		{"write to a read-only window", refused(rdma.RemoteRead, 0, false)},
 		{"write to an invalidated window", refused(rdma.RemoteWrite, 0, true)},
@@ -112,6 +112,23 @@ func testOrder(t *testing.T, client, server *side) {
 		server.expect(server.sends, 2, rdma.OpSend, rdma.StatusSuccess)
 		if !bytes.Equal(server.mem[n-64:], client.mem[n-64:]) {
 			t.Fatal("the Read completed before its data arrived")
+		}
+	}
+}
+
+// The buffer of an unsignaled Write may be reused once a later request has completed.
+func testReuse(t *testing.T, client, server *side) {
+	for _, n := range []int{4 << 10, 60 << 10, 1 << 20} {
+		w, want := client.expose(n, rdma.RemoteWrite), bytes.Clone(server.mem[:n])
+		client.receive(0, n, 1)
+		server.post(rdma.SendWR{Op: rdma.OpWrite, RKey: w.RKey(), RemoteAddr: w.Addr(), SGE: []rdma.SGE{server.sge(0, n)}},
+			rdma.SendWR{ID: 2, Op: rdma.OpSend, Flags: rdma.Signaled})
+		server.expect(server.sends, 2, rdma.OpSend, rdma.StatusSuccess)
+		clear(server.mem[:n])
+		client.expect(client.recvs, 0, rdma.OpRecv, rdma.StatusSuccess)
+		check(t, w.Close())
+		if !bytes.Equal(client.mem[:n], want) {
+			t.Errorf("a Write of %d bytes read its buffer after it completed", n)
 		}
 	}
 }

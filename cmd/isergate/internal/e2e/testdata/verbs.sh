@@ -105,7 +105,14 @@ step_sizes() {
 }
 
 # With one thread the provider would not spin.
-step_suite() { GOMAXPROCS=2 ISERGATE_RDMA_ADDRESS=${portal%:*} verbs.test -test.v | grep -v '^==='; }
+suite() { GOMAXPROCS=2 ISERGATE_RDMA_ADDRESS=${portal%:*} verbs.test -test.v "$@" | grep -v '^==='; }
+step_suite() {
+	suite
+	# With a delay, siw completes requests before their data arrives.
+	tc qdisc add dev lo root netem delay 20ms
+	suite -test.run Provider/reuse
+	tc qdisc delete dev lo root
+}
 
 step_ext4() {
 	mkfs.ext4 -qF "$(lun)"
