@@ -39,7 +39,7 @@ func newVMHost(t *testing.T, portal string) *vmHost {
 		"<serial type='pty'/>", "<serial type='file'><source path='"+dir+"/console'/></serial>",
 	)}
 	files := map[string]string{"libvirt/qemu.conf": `stdio_handler = "file"`} // no virtlogd
-	for _, name := range []string{"deploy/libvirt/pool.xml", "deploy/libvirt/domain.xml", "docs/examples/notepad.asm"} {
+	for _, name := range []string{"deploy/libvirt/pool.xml", "deploy/libvirt/domain.xml", "deploy/qemu/notepad.asm"} {
 		files[name] = h.edit.Replace(fileText(t, filepath.Join(repoRoot, name)))
 	}
 	for name, text := range files {
