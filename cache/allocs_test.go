@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"runtime"
 	"runtime/debug"
 	"testing"
 	"time"
@@ -84,12 +85,31 @@ func TestAllocs(t *testing.T) {
 		b.Release()
 		off = (off + n) % size
 	}
+	// refillPools replaces the pooled writes by count writes of n bytes. Those left by smaller writes
+	// would grow on their next use, and the scheduler decides when that is.
+	refillPools := func(v *Volume, n int64, count int) {
+		runtime.GC()
+		runtime.GC()
+		landings := make([]*Landing, count)
+		for i := range landings {
+			var err error
+			if landings[i], err = v.Reserve(t.Context(), 0, n); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, l := range landings {
+			if err := l.Commit(t.Context(), false); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 	for _, ack := range []Level{Memory, Local} {
 		_, v := open(ack, time.Hour)
 		for _, c := range []struct {
 			n          int64
 			warm, runs int
 		}{{4096, 4000, 2000}, {256 << 10, 100, 100}} { // at memory, the first writes are ahead of the journal; the first 12 MiB are kept
+			refillPools(v, c.n, c.runs/10+2)
 			off = 0
 			none(v, fmt.Sprintf("write of %d bytes at %s", c.n, ack), c.warm, c.runs/10, func() { write(v, c.n) })
 			off = 0
