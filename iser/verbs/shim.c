@@ -1,6 +1,7 @@
 //go:build verbs && cgo
 
 #include <dlfcn.h>
+#include <malloc.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -84,3 +85,10 @@ int vs_poll(struct ibv_cq *cq, struct ibv_wc *wc, int64_t spin_ns, int arm)
 		return -1;
 	return ibv_poll_cq(cq, VS_BATCH, wc);
 }
+
+#ifdef M_ARENA_MAX
+// Before rdma-core's commit c4a5ac8bb, librdmacm sorts devices by a 32-bit difference of their
+// addresses. If they lie in the heaps of different threads, adding one device can make it reopen
+// another, whose listeners then refuse connections. This must run before Go starts its threads.
+__attribute__((constructor)) static void use_one_heap(void) { mallopt(M_ARENA_MAX, 1); }
+#endif

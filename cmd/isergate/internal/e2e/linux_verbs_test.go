@@ -54,7 +54,9 @@ func TestLinuxVerbs(t *testing.T) {
 		steps = []string{
 			"start", "suite", "sizes", "ext4", "reset", "abort", "kill", "removal", "logout",
 			"logins", "logins", // 100 each, to stay within the time limit of a script
-			"chap", "bench", "ipv6", "second_device", "memlock", "stop",
+			"chap", "bench", "ipv6",
+			"second_device", "second_device", "second_device", // the outcome can depend on heap addresses
+			"memlock", "stop",
 		}
 	}
 	for _, kind := range kinds {

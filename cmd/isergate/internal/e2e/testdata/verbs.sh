@@ -180,6 +180,8 @@ step_logout() {
 
 step_logins() {
 	local record=(iscsiadm -m node -I iser -p "$portal" -T "$target")
+	enter iser $portal # a TCP login at the same portal has replaced the node record
+	logout iser $portal $target
 	"${record[@]}" -o update -n node.session.scan -v manual -n node.session.cmds_max -v 32
 	for _ in {1..100}; do
 		"${record[@]}" --login >/dev/null
@@ -213,7 +215,7 @@ step_ipv6() {
 }
 
 step_second_device() {
-	local portal=192.0.2.1:3260 device=${kind}1
+	local first=$portal portal=192.0.2.1:3260 device=${kind}1
 	ip link add second type bridge
 	ip address add 192.0.2.1/24 dev second
 	ip link set second up
@@ -224,6 +226,8 @@ step_second_device() {
 	logout iser $portal $target
 	timeout 60 rdma link delete "$device"
 	ip link delete second
+	enter iser "$first"
+	logout iser "$first" $target
 	no_leak
 }
 
