@@ -720,13 +720,13 @@ func TestDiskFaults(t *testing.T) {
 	}
 	t.Parallel()
 	_, rng := crashRounds(t, 1)
-	rounds, each := 1, 1
+	rounds, only := 1, "bit rot in the journal" // some of the others take minutes
 	if s := os.Getenv("ISERGATE_FAULT_ROUNDS"); s != "" {
 		n, err := strconv.Atoi(s)
 		if err != nil {
 			t.Fatalf("ISERGATE_FAULT_ROUNDS: %v", err)
 		}
-		rounds, each = n, len(diskFaults)
+		rounds, only = n, ""
 	}
 	tallies := map[string]*diskTally{}
 	for range rounds {
@@ -743,8 +743,11 @@ func TestDiskFaults(t *testing.T) {
 			}
 			// One more change: the catalogue before the last one has both volumes.
 			c.m.Run("ISERGATE_API=unix:/disk/data/api.sock /run/isergate volume create spare --size 16MiB")
-			for _, i := range rng.Perm(len(diskFaults))[:each] {
+			for _, i := range rng.Perm(len(diskFaults)) {
 				f := diskFaults[i]
+				if only != "" && f.name != only {
+					continue
+				}
 				if tallies[f.name] == nil {
 					tallies[f.name] = &diskTally{seen: map[string]int{}}
 				}
@@ -757,6 +760,9 @@ func TestDiskFaults(t *testing.T) {
 				}
 			}
 		})
+	}
+	if only != "" && !slices.ContainsFunc(diskFaults, func(f diskFault) bool { return f.name == only }) {
+		t.Errorf("no fault is named %q", only)
 	}
 	var table strings.Builder
 	fmt.Fprintf(&table, "| fault | rounds | acknowledged | blocks read back | wrong | unreadable | had to be repaired by hand | given up with the journal | what initiators saw |\n|---|---|---|---|---|---|---|---|---|\n")
