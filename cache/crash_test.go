@@ -129,6 +129,10 @@ func (h *history) compare(t *testing.T, v *Volume, survives Level) error {
 	if v.size.Load() != size {
 		h.count.violated(t, noPrefix, "volume %s at LSN %d has %d bytes, the history says %d", h.cfg.Name, lsn, v.size.Load(), size)
 	}
+	// Forget the lost writes even if a read fails, because collection can reuse their LSNs.
+	defer func() {
+		h.writes = slices.DeleteFunc(h.writes, func(w *histWrite) bool { return w.lsn == 0 || w.lsn > lsn })
+	}()
 	want := h.image(lsn, size)
 	for off := int64(0); off < int64(len(want)); off += 256 << 10 {
 		n := min(256<<10, int64(len(want))-off)
@@ -151,7 +155,6 @@ func (h *history) compare(t *testing.T, v *Volume, survives Level) error {
 		}
 	}
 	h.count.compared(h.writes, lsn, survives, size)
-	h.writes = slices.DeleteFunc(h.writes, func(w *histWrite) bool { return w.lsn == 0 || w.lsn > lsn })
 	return nil
 }
 
