@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,9 @@ import (
 // errRelocated makes a read look its range up again.
 var errRelocated = errors.New("cache: the data has moved to another object")
 
+// errOwnerUnknown wraps a failure of the bucket during the check for another owner.
+var errOwnerUnknown = errors.New("cannot check for another owner")
+
 // awaitAttached waits until the home map has all that earlier owners have uploaded.
 func (v *Volume) awaitAttached(ctx context.Context) error {
 	return v.whileAttachable(ctx, func(ctx context.Context) error {
@@ -27,7 +31,7 @@ func (v *Volume) awaitAttached(ctx context.Context) error {
 func (v *Volume) confirmOwner(ctx context.Context) error {
 	if v.home.writer.Load() != nil {
 		if err := v.CheckOwner(ctx); err != nil && !isUnreadable(err) {
-			return err
+			return cmp.Or(v.serving(), ctx.Err(), fmt.Errorf("%w: %w", errOwnerUnknown, err))
 		}
 	}
 	if err := v.serving(); err != nil || !v.replicated {
@@ -52,7 +56,7 @@ func (v *Volume) missed(ctx context.Context, x *extent.Extent, cause error) erro
 	if v.hasMoved(x) {
 		return errRelocated
 	}
-	if err := v.awaitCurrentMap(ctx); notReached(err) {
+	if err := v.awaitCurrentMap(ctx); errors.Is(err, errOwnerUnknown) {
 		return fmt.Errorf("%w: %w", ErrBusy, err)
 	} else if err != nil {
 		return err

@@ -66,6 +66,18 @@ func TestFormerOwnerReportsNoDamage(t *testing.T) {
 		next.fill(0)
 		next.collect(CollectOptions{})
 		r.chill()
+		for _, refusal := range []error{objectstore.ErrTransient, objectstore.ErrDenied, objectstore.ErrClockSkew, objectstore.ErrWrongRegion} {
+			r.w.setFault(func(op string) error {
+				if op == "list" {
+					return refusal
+				}
+				return nil
+			})
+			if _, err := r.v.Read(t.Context(), 0, 4096); !errors.Is(err, ErrBusy) {
+				t.Errorf("read while the owner check fails: %v, want ErrBusy", err)
+			}
+		}
+		r.w.setFault(nil)
 		if _, err := r.v.Read(t.Context(), 0, 4096); !errors.Is(err, ErrFenced) || r.v.Status().BucketDamage != "" {
 			t.Errorf("%v: %+v", err, r.v.Status())
 		}
