@@ -366,7 +366,7 @@ func TestStoreRefusals(t *testing.T) {
 		{"puts denied", []faultproxy.Rule{{Faults: []faultproxy.Fault{faultproxy.Denied}, Ops: []faultproxy.Op{faultproxy.Put}}}, "access denied: 403 AccessDenied", "PutObject", false, false},
 		{"wrong region", all(faultproxy.WrongRegion), "the bucket is in region mars-1", "set region=", false, false},
 		{"skew", all(faultproxy.Skewed), "RequestTimeTooSkewed", "start a time service", true, false},
-		{"slow down", all(faultproxy.SlowDown), "503 SlowDown", "check the endpoint, the network and the store", false, true},
+		{"slow down", all(faultproxy.SlowDown), "503 SlowDown", "lower bucket.requests", false, true},
 		{"outage", nil, "", "check the endpoint, the network and the store", false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
