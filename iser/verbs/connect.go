@@ -23,7 +23,7 @@ const (
 	maxPrivate    = 255
 
 	// On RoCE and InfiniBand, a lost packet is sent again retries times. So is a message that finds
-	// no receive, rnrRetries times; 7 would mean for ever.
+	// no receive, rnrRetries times; 7 would mean no limit.
 	retries    = 7
 	rnrRetries = 6
 )

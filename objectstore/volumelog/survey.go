@@ -151,7 +151,7 @@ func (c *Collector) ReadHeaders(ctx context.Context, objects []*StoredObject) er
 func (c *Collector) PayloadBytes(p Position) int64 { return c.headers[p].payload }
 
 // Delete deletes the dead objects of s for which due returns true, and calls deleted for each. It
-// goes on after a refusal, which may concern single objects, and then returns ErrDeleteRefused.
+// continues after a refusal, which may concern single objects, and then returns ErrDeleteRefused.
 func (c *Collector) Delete(ctx context.Context, s *Survey, due func(*StoredObject) bool, deleted func(*StoredObject)) error {
 	var byRole [RoleData + 1][]*StoredObject
 	for i := range s.Objects {
