@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -67,6 +69,10 @@ func TestLinuxRedirected(t *testing.T) {
 	guest := labtest.Boot(t, lab.Options{})
 	redirecting := map[*gatewayProcess]string{}
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) {
+		// The guest's siw drops the connection when a CRC spans two segments: see iser/lab/DESIGN.md.
+		if err := os.WriteFile(filepath.Join(g.dir, "isergate.yaml"), []byte(smallCache+"iser:\n  no_crc: true\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
 		at := slices.Index(g.args, "--portal") + 1
 		g.args[at] += ",advertise=" + labtest.Portal(t, g.args[at])
 		redirecting[g] = freeAddress(t)
