@@ -62,7 +62,7 @@ func init() {
 		{
 			name: "O5: a read of collected data fails before the map has caught up",
 			file: "cache/stale.go",
-			from: "err := v.awaitCurrentMap(ctx); notReached(err)",
+			from: "err := v.awaitCurrentMap(ctx); errors.Is(err, errOwnerUnknown)",
 			to:   "err := ctx.Err(); notReached(err)",
 			test: collection,
 		},
