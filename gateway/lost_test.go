@@ -77,7 +77,7 @@ func TestDeleteWithAWriteUnderWay(t *testing.T) {
 
 // A data directory that was set back does not know all that the bucket has: the volume goes on there, on the same node.
 func TestSetBackVolumeIsRestored(t *testing.T) {
-	t.Parallel()
+	// Not parallel: until its exec, a child holds the ports of nodes that other tests restart.
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
 	ctx := t.Context()
@@ -234,7 +234,7 @@ func TestPurgeGoesOn(t *testing.T) {
 
 // As TestSetBackVolumeIsRestored, but the volume is to go with all that it has. No other node ever had it.
 func TestSetBackVolumeIsPurged(t *testing.T) {
-	t.Parallel()
+	// Not parallel: see TestSetBackVolumeIsRestored.
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
 	ctx := t.Context()

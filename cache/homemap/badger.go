@@ -125,7 +125,7 @@ func OpenBadger(dir string, o BadgerOptions) (*Badger, error) {
 		return nil
 	}
 	if err := s.start(); err != nil {
-		lock.Close()
+		unlockDir(lock)
 		return nil, err
 	}
 	return s, nil
@@ -223,6 +223,12 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
+// unlockDir does not rely on Close, because a child process shares the lock between fork and exec.
+func unlockDir(f *os.File) {
+	_ = unix.Flock(int(f.Fd()), unix.LOCK_UN)
+	f.Close()
+}
+
 // Wipe empties the directory of a store that is not open.
 func Wipe(dir string) error {
 	lock, err := lockDir(dir)
@@ -232,7 +238,7 @@ func Wipe(dir string) error {
 	if err != nil {
 		return err
 	}
-	defer lock.Close()
+	defer unlockDir(lock)
 	list, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("homemap: %w", err)
@@ -718,7 +724,7 @@ func (s *Badger) Close() error {
 	if s.db != nil {
 		err = s.db.Close()
 	}
-	s.lock.Close()
+	unlockDir(s.lock)
 	if err != nil {
 		return fmt.Errorf("homemap: close %s: %w", s.dir, err)
 	}

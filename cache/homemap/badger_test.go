@@ -90,6 +90,11 @@ func TestBadgerReopen(t *testing.T) {
 	if err := Wipe(dir); !errors.Is(err, ErrLocked) {
 		t.Fatalf("wiped while open: %v", err)
 	}
+	inherited, err := unix.Dup(int(s.lock.Fd())) // as in a child between fork and exec
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(inherited)
 	fill(t, s)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/config"
@@ -90,6 +91,11 @@ func TestOpenExcludesOtherGateways(t *testing.T) {
 		if _, err := Open(cfg, node); err == nil || !strings.Contains(err.Error(), "cannot lock") {
 			t.Errorf("second open: %v", err)
 		}
+		inherited, err := unix.Dup(int(locks[0].Fd())) // as in a child between fork and exec
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer unix.Close(inherited)
 		if err := locks.Close(); err != nil {
 			t.Fatal(err)
 		}

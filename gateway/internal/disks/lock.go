@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/host"
 )
 
 // Locks keep other processes out of the journal and read cache directories.
@@ -55,7 +56,7 @@ func (l *Locks) add(dir string) error {
 // Close releases the locks.
 func (l Locks) Close() (err error) {
 	for _, f := range l {
-		err = errors.Join(err, f.Close())
+		err = errors.Join(err, host.Unlock(f))
 	}
 	return err
 }

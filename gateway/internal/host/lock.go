@@ -49,4 +49,11 @@ func LockDir(dir string) (*DirLock, error) {
 }
 
 // Release gives the directory back.
-func (l *DirLock) Release() error { return l.f.Close() }
+func (l *DirLock) Release() error { return Unlock(l.f) }
+
+// Unlock releases a file's flock and closes it. Closing alone would leave the lock held by any
+// child process that is between fork and exec.
+func Unlock(f *os.File) error {
+	_ = unix.Flock(int(f.Fd()), unix.LOCK_UN)
+	return f.Close()
+}
