@@ -63,13 +63,11 @@ under_load() {
 held() {
 	metrics | grep -E '^isergate_(rdma_objects|iser_memory_bytes)'
 	for type in qp cq mr pd; do echo "$type $(rdma resource show $type | grep -c 'comm isergate' || true)"; done
-	echo "files $(find "/proc/$(<$dir/pid)/fd" -lname '*infiniband*' | wc -l)"
+	# Not the files in sysfs, which portals read periodically.
+	echo "files $(find "/proc/$(<$dir/pid)/fd" -lname '/dev/infiniband/*' -o -lname 'anon_inode:*infiniband*' | wc -l)"
 	grep VmPin "/proc/$(<$dir/pid)/status"
 }
-no_leak() {
-	until_true 30 eval 'held | cmp - $dir/held' || true
-	held | diff $dir/held -
-}
+no_leak() { until_true 30 eval 'held | cmp - $dir/held' || held | diff $dir/held -; }
 
 step_start() {
 	soft_rdma "$kind"
