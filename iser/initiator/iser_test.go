@@ -441,6 +441,11 @@ func TestISERViolations(t *testing.T) {
 				t.Errorf("%v", err)
 			}
 			<-s.Done()
+			_, allocErr := s.Alloc(4096)
+			_, err = s.Execute(testContext(t), 0, readCDB, nil, make([]byte, 4096))
+			if !errors.Is(allocErr, ErrConnection) || !errors.Is(err, ErrConnection) {
+				t.Errorf("later calls do not name the lost connection: %v; %v", allocErr, err)
+			}
 			if i := slices.IndexFunc(in, func(b byte) bool { return b != 0 }); i >= 0 {
 				t.Errorf("byte %d was written", i-4096)
 			}

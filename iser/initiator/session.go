@@ -153,7 +153,10 @@ func (s *Session) start(m datamover) {
 // Alloc returns n bytes of memory that commands use without a copy of their own: registered, page-aligned and outside the Go heap
 // if the session speaks iSER. Its content is undefined. It belongs to the caller until Free, also when the session is over by then. Any other
 // memory will do for a command, too.
-func (s *Session) Alloc(n int) ([]byte, error) { return s.mover.alloc(n) }
+func (s *Session) Alloc(n int) ([]byte, error) {
+	b, err := s.mover.alloc(n)
+	return b, s.withCause(err)
+}
 
 // Free takes back what Alloc returned, from its first byte on. No command may use it any more.
 func (s *Session) Free(b []byte) { s.mover.free(b) }
@@ -337,7 +340,7 @@ func (s *Session) send(ctx context.Context, lun pdu.LUN, attr pdu.TaskAttr, cdb,
 	tag := t.renew()
 	if err := s.mover.prepare(t); err != nil {
 		s.release(t)
-		return nil, err
+		return nil, s.withCause(err)
 	}
 
 	s.mu.Lock()
@@ -400,6 +403,19 @@ func (s *Session) gather() {
 		return
 	}
 	s.gatherLocked(false)
+}
+
+// withCause adds the reason for the session's end to the datamover's ErrClosed.
+func (s *Session) withCause(err error) error {
+	if !errors.Is(err, ErrClosed) {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil { // the datamover has ended, but read has not recorded why yet
+		return fmt.Errorf("%w: %w", ErrClosed, ErrConnection)
+	}
+	return s.closedLocked()
 }
 
 // closedLocked is the error of a request that was not sent.
