@@ -258,6 +258,9 @@ func (a *Service) DeleteVolume(ctx context.Context, name string, r api.DeleteVol
 	if err = v.Delete(ctx, r); err == nil && r.Purge && origin != nil {
 		a.releaseClones(ctx, uuid.MustParse(origin.VolumeUUID))
 	}
+	if errors.Is(err, cache.ErrStandby) {
+		return fmt.Errorf("volume %s was not deleted: %w", v.Name(), explainStandby(v, err))
+	}
 	return err
 }
 

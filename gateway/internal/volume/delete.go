@@ -183,7 +183,9 @@ func (v *Volume) attemptDeletion(d *deletion) (abort bool, err error) {
 	case d.request.Lost:
 		outcome += "; discarded " + before.Discarded()
 	case !fenced:
-		if resume, err = v.upload(d.ctx); err != nil {
+		if resume, err = v.upload(d.ctx); errors.Is(err, cache.ErrStandby) {
+			return !d.resumed, err
+		} else if err != nil {
 			return !d.resumed, api.Errorf(api.CodeUnavailable,
 				"volume %s was not deleted, because it has writes not yet uploaded (%s dirty): %w: retry when the bucket is reachable, or discard the rest with --lost",
 				v.Name(), units.Size(before.DirtyBytes).Human(), err).Because(api.ReasonDirtyData)

@@ -241,6 +241,9 @@ func TestIdleVolumeLearnsOfRestoreElsewhere(t *testing.T) {
 			}
 			g.run("volume", "create", name, "--size", "8M")
 			g.run("volume", "wait", name, "--level", "object")
+			if clustered { // a fenced owner cannot supply a new replica, so the volume would fail over
+				(&nodes{t: t, all: []*gatewayProcess{g}}).inSync(name, 3)
+			}
 			g.run(command...)
 			other.run("volume", "restore", "--from", g.bucket(), "--volume", name)
 			fails("newer owner", command)
