@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"syscall"
 	"time"
@@ -89,14 +90,18 @@ func (o *output) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// parse reads one key a line, in hexadecimal or base64. "#" begins a comment.
+// idComment matches the comment of "key generate", and any digits that were joined to it.
+var idComment = regexp.MustCompile(`^\s*ID ([0-9a-fA-F]{16}[0-9a-zA-Z+/]*)`)
+
+// parse reads one key a line, in hexadecimal or base64. "#" begins a comment. A key must match
+// the ID in its comment, because a mistyped key would wrap data keys that no backup can unwrap.
 func parse(text []byte) (keys []volumelog.MasterKey, err error) {
 	const advice = `create one with "isergate key generate"`
 	for i, line := range strings.Split(string(text), "\n") {
 		if strings.Contains(line, "\x00") {
 			return nil, fmt.Errorf("line %d is UTF-16 or binary: save the whole file as UTF-8 text", i+1)
 		}
-		line, _, _ = strings.Cut(strings.TrimPrefix(line, "\ufeff"), "#") // files may have been concatenated
+		line, comment, _ := strings.Cut(strings.TrimPrefix(line, "\ufeff"), "#") // files may have been concatenated
 		if line = strings.TrimSpace(line); line == "" {
 			continue
 		}
@@ -106,6 +111,9 @@ func parse(text []byte) (keys []volumelog.MasterKey, err error) {
 		}
 		if err != nil || len(key) != len(volumelog.MasterKey{}) {
 			return nil, fmt.Errorf("line %d is not a 32-byte key in hexadecimal or base64: %s", i+1, advice)
+		}
+		if id := idComment.FindStringSubmatch(comment); id != nil && !strings.EqualFold(id[1], volumelog.MasterKey(key).ID()) {
+			return nil, fmt.Errorf("the key on line %d does not match the ID in its comment: check for a typing error or a missing line break", i+1)
 		}
 		keys = append(keys, volumelog.MasterKey(key))
 	}

@@ -29,6 +29,7 @@ func TestRead(t *testing.T) {
 	want := volumelog.MasterKey(bytes.Repeat([]byte{0xa7}, 32))
 	for _, source := range []config.Encryption{
 		file(sample, 0o640),
+		file(sample+" # ID "+want.ID()+", in the safe", 0o600),
 		file(sample+"\n\ufeff"+sample, 0o600),
 		file("\ufeff# keys\r\n\r\n "+strings.ToUpper(sample)+" # new\r\n"+strings.Repeat("01", 32), 0o600),
 		command("echo " + base64.StdEncoding.EncodeToString(want[:])),
@@ -39,6 +40,8 @@ func TestRead(t *testing.T) {
 	}
 	for problem, source := range map[string]config.Encryption{
 		"UTF-16":        file(sample+"\n\xff\xfea\x007\x00", 0o600),
+		"typing error":  file("b"+sample[1:]+" # ID "+want.ID(), 0o600),
+		"line break":    file(sample+" # ID "+want.ID()+sample, 0o600),
 		"chmod":         file(sample, 0o644),
 		"no key found":  file("# nothing\n", 0o600),
 		"line 2":        file(sample+"\n"+sample[2:], 0o600),
