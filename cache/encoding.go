@@ -38,13 +38,17 @@ func checkFormatLevel(level int) error {
 type EncodingStatus struct {
 	Compress  bool // takes effect at format level 3
 	Encrypted bool
-	MasterKey string // ID of the master key that wrapped the data key when this node last read it
+	MasterKey string // ID of the master key that wraps the data key; empty if this node does not know
 	Locked    bool   // this node cannot unwrap the data key
 }
 
 // Encoding returns a snapshot. It does no I/O.
 func (v *Volume) Encoding() EncodingStatus {
-	return EncodingStatus{Compress: v.compresses(), Encrypted: v.keys.Encrypted(), MasterKey: v.keys.MasterKey(), Locked: v.locked() != nil}
+	s := EncodingStatus{Compress: v.compresses(), Encrypted: v.keys.Encrypted(), Locked: v.locked() != nil}
+	if s.Locked || v.home.writer.Load() != nil { // otherwise another owner may have rotated it since
+		s.MasterKey = v.keys.MasterKey()
+	}
+	return s
 }
 
 // SetCompression switches compression and zero detection for new objects.

@@ -42,8 +42,17 @@ func (c *cli) key() *cobra.Command {
 		Long: `Have every node read its master keys again, and wrap each volume's data key with the first one.
 Before this, put the new key above the old one on every node. All nodes must be online. No data is
 rewritten, and the command can be repeated.`,
-		RunE: show((*api.Client).RotateKeys),
+		RunE: show(c.rotateKeys),
 	})
+}
+
+func (c *cli) rotateKeys(node *api.Client, ctx context.Context) (api.Keys, error) {
+	before, _ := node.Keys(ctx) // the rotation reports a failure
+	after, err := node.RotateKeys(ctx)
+	if err == nil && len(after.Volumes) > 0 && slices.Equal(before.Volumes, after.Volumes) {
+		c.warn("no volume changed its master key: to switch to a new key, put it on the first line")
+	}
+	return after, err
 }
 
 func printKeys(w io.Writer, keys api.Keys) {

@@ -17,8 +17,7 @@ func (v *Volume) describeEncoding(entry *catalog.Volume) api.VolumeEncoding {
 	out := api.VolumeEncoding{Compress: entry.Compress, Encrypted: entry.Encrypted}
 	if engine := v.Engine(); engine != nil && entry.Encrypted {
 		s := engine.Encoding()
-		// A replica does not learn of a rotation, so only the owner knows which key is needed.
-		removed := s.MasterKey != "" && v.Copy.Assigned() && !slices.Contains(v.set.opt.Keys.IDs(), s.MasterKey)
+		removed := s.MasterKey != "" && !slices.Contains(v.set.opt.Keys.IDs(), s.MasterKey)
 		out.MasterKey, out.KeyMissing = s.MasterKey, s.Locked || removed
 	}
 	return out

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -167,4 +168,40 @@ func TestKeysInACluster(t *testing.T) {
 		t.Error("a node without the key serves the volume")
 	}
 	judge(t, c.opener(), h, oracle.KeepAcked)
+}
+
+func TestRotatedKeyIsNotMissedAfterFailover(t *testing.T) {
+	t.Parallel()
+	first, _ := newMasterKey(t)
+	second, secondID := newMasterKey(t)
+	bucket := filepath.Join(t.TempDir(), "bucket")
+	c := startNodes(t, "file://"+bucket, 3, nil, func(g *gatewayProcess) { g.useKeys(first) })
+	c.vote(c.all...)
+	c.all[0].run("volume", "import", c.all[0].putFile("image", "data"), "v", "--encrypt")
+	c.inSync("v", 3)
+	rotate := func(keys string) (warnings string) {
+		for _, g := range c.all {
+			g.putFile("keys", keys)
+		}
+		r := c.all[0].try("key", "rotate")
+		if r.code != exitOK {
+			t.Fatalf("%+v", r)
+		}
+		return r.stderr
+	}
+	wantWords(t, rotate(first+second), "no volume changed its master key")
+	if warnings := rotate(second + first); warnings != "" {
+		t.Error(warnings)
+	}
+	rotate(second)
+
+	old := c.owner("v")
+	must(t, "mv", bucket, bucket+".away")
+	old.stop()
+	owner := c.owner("v")
+	if e := owner.show("v").Encoding; e.KeyMissing || e.MasterKey != "" {
+		t.Errorf("during the outage: %+v", e)
+	}
+	must(t, "mv", bucket+".away", bucket)
+	c.until("the owner has read the wrapped key", func() bool { return owner.show("v").Encoding.MasterKey == secondID })
 }
