@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore"
 )
 
 func (c *cli) volumeRestore() *cobra.Command {
@@ -76,6 +77,9 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 	if err != nil {
 		return err
 	}
+	if r.NewIdentity {
+		c.warnOfKeptIdentities(ctx, node, r.From)
+	}
 	done, failed := []api.Restored{}, []string{}
 	for _, each := range requests {
 		each.NewIdentity = r.NewIdentity
@@ -104,6 +108,21 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 		return fmt.Errorf("%d of %d volumes were not restored; retry each with --volume: %s", len(failed), len(requests), list(failed))
 	}
 	return err
+}
+
+// warnOfKeptIdentities names the volumes of a bucket that --all skips.
+func (c *cli) warnOfKeptIdentities(ctx context.Context, node *api.Client, from string) {
+	location, _ := objectstore.ParseURL(from) // the gateway has accepted it
+	volumes, _ := node.Volumes(ctx)           // the restores report an unreachable gateway
+	var kept []string
+	for _, v := range volumes {
+		if v.Bucket == location.String() {
+			kept = append(kept, v.Name)
+		}
+	}
+	if len(kept) > 0 {
+		c.warn("volumes that this site already has keep their NAA: %s. To change that, delete them here and restore them again", list(kept))
+	}
 }
 
 func printRestored(w io.Writer, r api.Restored) {

@@ -26,11 +26,12 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 		return api.Restored{}, err
 	}
 	found, err := findInBucket(ctx, bucket, r.Volume)
+	named, _ := uuid.Parse(r.Volume)
+	if id := cmp.Or(found.ID, named); id != uuid.Nil && !r.AllowLoss {
+		err = cmp.Or(buckets.CheckCopied(ctx, bucket, id), err)
+	}
 	if err == nil {
 		err = a.checkReadable(ctx, found)
-	}
-	if err == nil && !r.AllowLoss {
-		err = buckets.CheckCopied(ctx, bucket, found.ID)
 	}
 	if err != nil {
 		return api.Restored{}, err
@@ -107,13 +108,10 @@ func (a *Service) openSource(ctx context.Context, from string) (objectstore.Buck
 // its successor, the one used last keeps it. The others get the start of their UUID appended.
 func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVolume, error) {
 	bucket, url, err := a.openSource(ctx, from)
-	if err == nil {
-		err = buckets.CheckCopied(ctx, bucket, uuid.Nil)
-	}
 	if err != nil {
 		return nil, err
 	}
-	found, err := volumelog.List(ctx, bucket, false)
+	found, err := listWithIncomplete(ctx, bucket)
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 	}
@@ -140,6 +138,22 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 		out = append(out, api.RestoreVolume{From: url, Volume: v.ID.String(), As: name})
 	}
 	return out, nil
+}
+
+// listWithIncomplete also lists the volumes of which an unfinished copy has no object yet, so that
+// restoring all volumes fails for them.
+func listWithIncomplete(ctx context.Context, bucket objectstore.Bucket) ([]volumelog.VolumeInfo, error) {
+	incomplete, err := volumelog.IncompleteCopies(ctx, bucket)
+	if err != nil {
+		return nil, err
+	}
+	found, err := volumelog.List(ctx, bucket, false)
+	for _, id := range incomplete {
+		if !slices.ContainsFunc(found, func(v volumelog.VolumeInfo) bool { return v.ID == id }) {
+			found = append(found, volumelog.VolumeInfo{ID: id})
+		}
+	}
+	return found, err
 }
 
 func lastUsed(v volumelog.VolumeInfo) time.Time {

@@ -20,7 +20,7 @@ import (
 // addEntry lists a volume, unless its name or UUID is taken.
 func addEntry(s *catalog.State, entry catalog.Volume) error {
 	if other := s.VolumeByID(entry.ID); other != nil {
-		return api.Errorf(api.CodeConflict, "volume %s already exists here as %q: unmap and delete it first", entry.ID, other.Name).Because(api.ReasonAlreadyExists)
+		return api.Errorf(api.CodeConflict, "volume %s already exists here as %q: for a second disk, clone it or restore at another site; to replace it, unmap and delete it first", entry.ID, other.Name).Because(api.ReasonAlreadyExists)
 	}
 	if s.Volume(entry.Name) != nil {
 		return errNameTaken(entry.Name)

@@ -1,9 +1,13 @@
 package e2e
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -70,6 +74,33 @@ func TestBucketCopyMistakes(t *testing.T) {
 }
 
 // An encrypted clone outlives its parent and its first master key in a copy of the bucket.
+func TestRestoreAllPassesIncompleteCopies(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, func(t *testing.T, g, source *gatewayProcess, _ bool) {
+		for _, name := range []string{"good", "bad"} {
+			source.run("volume", "import", source.putFile("image", "data"), name)
+		}
+		copied, empty := filepath.Join(g.dir, "copy"), uuid.New()
+		source.run("bucket", "copy", source.bucket(), "file://"+copied)
+		b, err := objectstore.Open(t.Context(), "file://"+copied, objectstore.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		bad := source.show("bad").UUID
+		for _, id := range []string{bad, empty.String()} { // as an interrupted copy leaves them
+			if err := b.PutIfAbsent(t.Context(), "incomplete/"+id, []byte("1\n")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		all := []string{"volume", "restore", "--all", "--from", "file://" + copied}
+		wantWords(t, g.try(all...).stderr, bad+": the copy is incomplete", empty.String()+": the copy is incomplete", "2 of 3 volumes")
+		g.run("volume", "show", "good")
+		g.fails(exitFailed, "no volume", "volume", "show", "bad")
+		wantWords(t, g.try(append(all, "--new-identity")...).stderr, "keep their NAA: good")
+	})
+}
+
 func TestBucketCopyKeepsClones(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io", "qemu-img")
