@@ -97,7 +97,7 @@ func (v *Volume) scrubPass(ctx context.Context, pass uint64) error {
 		return err
 	}
 	v.Sweep()
-	_, err = v.verifySnapshots(ctx, check)
+	_, err = v.verifySnapshots(ctx, false, check)
 	return err
 }
 

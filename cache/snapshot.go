@@ -26,6 +26,9 @@ var ErrFormatLevel = errors.New("snapshots need object format 3: finalize the up
 type Snapshot struct {
 	volumelog.Snapshot
 	Level Level
+	// Damage is what a verification or scrub on this node has found, or empty. Only a verification
+	// clears it, and it is not stored.
+	Damage string
 }
 
 // SnapshotOptions configures CreateSnapshot.
@@ -44,6 +47,7 @@ type snapshots struct {
 	rollback atomic.Uint64 // LSN of the last rollback in edits, or 0
 	editing  chan struct{} // a lock, held from the check of an edit until it is in edits
 	cloning  sync.Map      // UUIDs of the clones that are being created
+	damage   sync.Map      // a snapshot's UUID to its Snapshot.Damage
 	ancestry atomic.Pointer[ancestry]
 	readOnly bool      // the volume belongs to a SnapshotReader
 	isolated uuid.UUID // if set, the reader shares no cached data, and keeps its own under this name
@@ -198,13 +202,17 @@ func (v *Volume) Snapshots() (list []Snapshot) {
 
 func (v *Volume) describeSnapshot(s volumelog.Snapshot) Snapshot {
 	s.Clones = slices.Clone(s.Clones)
+	out := Snapshot{Snapshot: s, Level: Local}
 	switch {
 	case !s.Position.IsZero():
-		return Snapshot{s, Object}
+		out.Level = Object
 	case v.quorum.get().LSN >= LSN(s.LSN):
-		return Snapshot{s, Quorum}
+		out.Level = Quorum
 	}
-	return Snapshot{s, Local}
+	if damage, found := v.snaps.damage.Load(s.ID); found {
+		out.Damage = damage.(string)
+	}
+	return out
 }
 
 func (v *Volume) findSnapshot(name string) (Snapshot, error) {

@@ -17,8 +17,9 @@ type DamagedSnapshot struct {
 }
 
 // verifySnapshots reads the maps of the snapshots, and checks their objects with intact, once each.
-// Damage is announced, but does not degrade the volume, whose own data it does not affect.
-func (v *Volume) verifySnapshots(ctx context.Context, intact func(volumelog.Position) (bool, error)) (damaged []DamagedSnapshot, err error) {
+// Damage is recorded, but does not degrade the volume, whose own data it does not affect. If intact
+// reads each object in full, a snapshot that passes loses its earlier record.
+func (v *Volume) verifySnapshots(ctx context.Context, inFull bool, intact func(volumelog.Position) (bool, error)) (damaged []DamagedSnapshot, err error) {
 	good := map[volumelog.Position]bool{}
 	for _, s := range v.storedTable().All() {
 		err := v.verifySnapshot(ctx, s, func(p volumelog.Position) (ok bool, err error) {
@@ -30,7 +31,11 @@ func (v *Volume) verifySnapshots(ctx context.Context, intact func(volumelog.Posi
 		if err != nil && !isBucketDamage(err) {
 			return nil, err
 		}
+		if err == nil && inFull {
+			v.snaps.damage.Delete(s.ID)
+		}
 		if err != nil && slices.ContainsFunc(v.storedTable().All(), func(now volumelog.Snapshot) bool { return now.ID == s.ID }) {
+			v.snaps.damage.Store(s.ID, err.Error())
 			damaged = append(damaged, DamagedSnapshot{s.Name, err.Error()})
 			v.event("error", "snapshot_damaged", fmt.Sprintf("snapshot %s: %v: put an intact copy of the object back, or delete the snapshot", s.Name, err))
 		}

@@ -63,7 +63,7 @@ func (v *Volume) Verify(ctx context.Context) (result Verification, err error) {
 			return err
 		}
 		result.Objects = len(live)
-		result.DamagedSnapshots, err = v.verifySnapshots(ctx, func(p volumelog.Position) (bool, error) {
+		result.DamagedSnapshots, err = v.verifySnapshots(ctx, true, func(p volumelog.Position) (bool, error) {
 			if _, damaged := bad[p]; live[p].Bytes > 0 {
 				return !damaged, nil
 			}

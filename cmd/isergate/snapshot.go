@@ -151,6 +151,8 @@ func printSnapshots(w io.Writer, all []api.Snapshot) {
 		name := s.Volume + "@" + s.Name
 		if s.Deleted {
 			name += " (deleted)"
+		} else if s.Damage != "" {
+			name += " (damaged)"
 		}
 		if n := len(s.Clones); n > 4 {
 			s.Clones = append(s.Clones[:3:3], fmt.Sprintf("%d more", n-3))
@@ -237,6 +239,9 @@ func printLineage(w io.Writer, v api.Volume) {
 	}
 	if s := v.Snapshots; s.Count > 0 {
 		row(w, "Snapshots", fmt.Sprintf("%d; the latest is %s, of %s", s.Count, s.Latest, when(s.LatestTime)))
+	}
+	if v.Snapshots.Damaged > 0 {
+		row(w, "Damaged snapshots", fmt.Sprintf(`%d: see "isergate snapshot list %s"`, v.Snapshots.Damaged, v.Name))
 	}
 	if v.Snapshots.Clones > 0 {
 		row(w, "Clones", v.Snapshots.Clones)

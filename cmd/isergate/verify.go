@@ -58,10 +58,13 @@ their intact parts. The scrub does this too. The exit code is 1 if damage remain
 				return err
 			}
 			err = c.print(r, func(w io.Writer) {
-				fmt.Fprintf(w, "Rewrote %s. Known damage: %s.\n", size(r.RewrittenBytes), cmp.Or(r.BucketDamage, "none"))
+				fmt.Fprintf(w, "Rewrote %s. Known damage to current data: %s.\n", size(r.RewrittenBytes), cmp.Or(r.BucketDamage, "none"))
 			})
 			if r.BucketDamage != "" {
 				return fmt.Errorf("not all data was in the cache: see \"isergate volume verify %s\"", args[0])
+			}
+			if len(r.DamagedSnapshots) > 0 {
+				return fmt.Errorf("damaged snapshots cannot be repaired: %s: put their objects back, or delete them", list(r.DamagedSnapshots))
 			}
 			return err
 		}),

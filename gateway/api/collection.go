@@ -19,6 +19,8 @@ type Collector interface {
 type Repaired struct {
 	RewrittenBytes int64  `json:"rewritten_bytes"`
 	BucketDamage   string `json:"bucket_damage,omitempty"` // what remains
+	// DamagedSnapshots are known to be damaged, and cannot be repaired.
+	DamagedSnapshots []string `json:"damaged_snapshots,omitempty"`
 }
 
 // CollectVolume asks for a cycle of garbage collection.

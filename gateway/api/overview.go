@@ -87,6 +87,7 @@ type VolumeSummary struct {
 	WritersSlowed    bool       `json:"writers_slowed,omitempty"`
 	LastObjectError  string     `json:"last_object_error,omitempty"`
 	BucketDamage     string     `json:"bucket_damage,omitempty"`
+	DamagedSnapshots int        `json:"damaged_snapshots,omitempty"`
 	DestageFailing   *time.Time `json:"destage_failing_since,omitempty"`
 	BucketDownSince  *time.Time `json:"bucket_down_since,omitempty"`
 }

@@ -58,13 +58,15 @@ type Snapshot struct {
 	Clones     []string  `json:"clones"`             // by name; by UUID if only the bucket has them
 	Deleted    bool      `json:"deleted,omitempty"`  // it remains only for its clones
 	Mappings   []Mapping `json:"mappings"`
-	NAA        string    `json:"naa"` // of its LUNs
+	NAA        string    `json:"naa"`              // of its LUNs
+	Damage     string    `json:"damage,omitempty"` // found by a verification or scrub since the owner started
 }
 
 // VolumeSnapshots summarizes the snapshots of a volume.
 type VolumeSnapshots struct {
 	Count      int        `json:"count"`
-	Clones     int        `json:"clones"` // including those of deleted snapshots
+	Clones     int        `json:"clones"`            // including those of deleted snapshots
+	Damaged    int        `json:"damaged,omitempty"` // how many of Count are known to be damaged
 	Latest     string     `json:"latest,omitempty"`
 	LatestTime *time.Time `json:"latest_time,omitempty"`
 }

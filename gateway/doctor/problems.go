@@ -82,6 +82,9 @@ func volumeProblems(v api.Volume) (wrong []string) {
 	if v.BucketDamage != "" {
 		wrong = append(wrong, "bucket copy damaged")
 	}
+	if v.Snapshots.Damaged > 0 {
+		wrong = append(wrong, "snapshot damaged")
+	}
 	if v.Cache.PinError != "" {
 		wrong = append(wrong, "pin failed")
 	}

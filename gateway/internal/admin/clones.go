@@ -36,6 +36,10 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	if err != nil {
 		return uuid.Nil, err
 	}
+	if from.Damage != "" {
+		return uuid.Nil, conflict(`snapshot %s@%s is damaged: %s: put the object back and run "isergate volume verify %[1]s"`,
+			parent.Name(), from.Name, from.Damage).Because(api.ReasonBucketDamaged)
+	}
 	entry, err := a.cloneEntry(parent.Entry(), from, r)
 	if err == nil {
 		err = a.opt.Volumes.Refresh()

@@ -84,6 +84,11 @@ func (a *Service) RepairVolume(ctx context.Context, name string) (out api.Repair
 			out.RewrittenBytes, err = v.Repair(ctx)
 		}
 		out.BucketDamage = v.Status().BucketDamage
+		for _, s := range v.Snapshots() {
+			if s.Damage != "" && !s.Deleted {
+				out.DamagedSnapshots = append(out.DamagedSnapshots, s.Name)
+			}
+		}
 		return err
 	})
 	return out, err

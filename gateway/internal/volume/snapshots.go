@@ -107,7 +107,7 @@ func (v *Volume) announceSnapshot(s cache.Snapshot, event, verb string) {
 func APISnapshot(state *catalog.State, of *catalog.Volume, s cache.Snapshot) api.Snapshot {
 	out := api.Snapshot{
 		Name: s.Name, UUID: s.ID.String(), Volume: of.Name, VolumeUUID: of.ID.String(), Created: s.Time.UTC(),
-		SizeBytes: s.SizeBytes, LSN: s.LSN, Level: s.Level.String(), Schedule: s.Schedule, Deleted: s.Deleted,
+		SizeBytes: s.SizeBytes, LSN: s.LSN, Level: s.Level.String(), Schedule: s.Schedule, Deleted: s.Deleted, Damage: s.Damage,
 		Clones: []string{}, Mappings: []api.Mapping{}, NAA: SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID, Identity: of.Identity}}),
 	}
 	if s.Group != uuid.Nil {
@@ -153,6 +153,9 @@ func (v *Volume) describeSnapshots(state *catalog.State, out *api.Volume) {
 	for _, s := range engine.Snapshots() {
 		if out.Snapshots.Clones += len(s.Clones); !s.Deleted {
 			out.Snapshots.Count++
+			if s.Damage != "" {
+				out.Snapshots.Damaged++
+			}
 			out.Snapshots.Latest, out.Snapshots.LatestTime = s.Name, utc(s.Time)
 		}
 	}

@@ -9,9 +9,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // The gateway drills its own bucket, so the volume, the snapshot's LUN and an earlier drill have
@@ -120,4 +124,38 @@ func TestUnansweredChangeHasUnknownOutcome(t *testing.T) {
 			t.Errorf("%+v: %s", c, &stderr)
 		}
 	}
+}
+
+func TestKnownSnapshotDamageIsShown(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, func(t *testing.T, g, _ *gatewayProcess, _ bool) {
+		g.run("volume", "create", "db", "--size", "1MiB", "--target", target)
+		g.onLUN(0, "write -P 1 0 64k")
+		g.run("snapshot", "create", "db", "s", "--wait")
+		g.onLUN(0, "write -P 2 0 64k")
+		g.run("volume", "gc", "db", "--grace", "0", "--wait") // now only the snapshot needs the first write
+		b, err := objectstore.Open(t.Context(), g.bucket(), objectstore.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		log, err := b.List(t.Context(), "volumes/"+g.show("db").UUID+"/log/", "", 100)
+		first := slices.IndexFunc(log, func(o objectstore.Info) bool { return o.Size > volumelog.HeaderBlock })
+		if first < 0 {
+			t.Fatalf("no data in %v: %v", log, err)
+		}
+		putBack := g.hideObjects(log[first].Key)
+
+		g.fails(exitFailed, "snapshot s is damaged", "volume", "verify", "db")
+		g.fails(exitFailed, "cannot be repaired: s", "volume", "repair", "db")
+		g.fails(exitFailed, "snapshot db@s is damaged", "volume", "clone", "db@s", "vm")
+		wantWords(t, g.try("status", "--check").stderr, "snapshot damaged")
+		wantWords(t, g.run("snapshot", "list"), "db@s (damaged)")
+		g.onLUN(0, "read -P 2 0 64k")
+
+		putBack()
+		g.run("volume", "verify", "db")
+		g.run("volume", "clone", "db@s", "vm", "--target", target)
+		g.onLUN(1, "read -P 1 0 64k")
+	})
 }

@@ -89,6 +89,13 @@ const rules: Rule[] = [
   },
   {
     tone: "warning",
+    title: "Snapshot damaged",
+    applies: (v) => v.damaged_snapshots,
+    command: "volume verify NAME",
+    next: "Restore the snapshot's objects from a copy of the bucket, or delete the snapshot.",
+  },
+  {
+    tone: "warning",
     title: "Writes throttled",
     applies: (v) => v.writers_slowed,
     command: "volume show NAME",

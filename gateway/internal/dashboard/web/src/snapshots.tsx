@@ -161,6 +161,8 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
               Level: (s) =>
                 s.deleted ? (
                   <Badge>Deleted</Badge>
+                ) : s.damage ? (
+                  <Status tone="critical" title="Damaged" />
                 ) : (
                   <Status tone={s.level === "object" ? "ok" : "warning"} title={s.level} />
                 ),

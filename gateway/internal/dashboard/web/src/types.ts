@@ -31,6 +31,7 @@ export interface VolumeSummary extends VolumeBase {
   writers_slowed?: boolean;
   last_object_error?: string;
   bucket_damage?: string;
+  damaged_snapshots?: number;
   destage_failing_since?: string;
   bucket_down_since?: string;
 }
@@ -130,6 +131,7 @@ export interface Gathered<T> {
 
 export interface Snapshot {
   name: string;
+  damage?: string;
   uuid: string;
   volume: string;
   created: string;

@@ -28,6 +28,7 @@ const cases: [Partial<VolumeSummary>, string, string][] = [
   [{ state: "fenced" }, "Not served", "critical"],
   [{ state: "from a later version" }, "Not served", "critical"],
   [{ bucket_damage: "1 object" }, "Bucket damaged", "critical"],
+  [{ damaged_snapshots: 1 }, "Snapshot damaged", "warning"],
   [{ contract_met: false, writers_slowed: true }, "Contract not met", "critical"],
   [{ bucket_down_since: "now" }, "Bucket unreachable", "warning"],
   [{ destage_failing_since: "now" }, "Uploads failing", "warning"],
