@@ -194,6 +194,9 @@ func objectOf(x *extent.Extent) volumelog.Position {
 
 // unreadable reports that the data of x is missing or corrupt.
 func (v *Volume) unreadable(x *extent.Extent, err error) error {
+	if v.snaps.readOnly {
+		err = fmt.Errorf("snapshot %s has been deleted or is damaged: %w", v.name(), err)
+	}
 	v.event("error", "unreadable", fmt.Sprintf("%d sectors at sector %d (LSN %d): %v", x.Sectors, x.Start, x.LSN, err))
 	if x.Loc.Epoch != 0 && !v.snaps.readOnly {
 		v.noteDamaged(map[volumelog.Position]bool{objectOf(x): false})

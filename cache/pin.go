@@ -17,8 +17,11 @@ type CacheSpaceError struct {
 
 // Error implements error.
 func (e *CacheSpaceError) Error() string {
-	return fmt.Sprintf("the volume needs %d MiB of read cache, but the limit is %d MiB, of which other volumes have pinned %d MiB: enlarge the cache or unpin a volume",
-		(e.NeededBytes+1<<20-1)>>20, e.LimitBytes>>20, e.PinnedBytes>>20)
+	text := fmt.Sprintf("the volume needs %d MiB of read cache, but the limit is %d MiB", (e.NeededBytes+1<<20-1)>>20, e.LimitBytes>>20)
+	if e.PinnedBytes == 0 {
+		return text + ": enlarge the cache"
+	}
+	return fmt.Sprintf("%s, of which other volumes have pinned %d MiB: enlarge the cache or unpin a volume", text, e.PinnedBytes>>20)
 }
 
 // CheckCacheSpace returns nil if size bytes of the volume could be pinned on this node, and

@@ -53,7 +53,7 @@ func (e *Engine) openSnapshot(ctx context.Context, bucket objectstore.Bucket, vo
 	if err != nil {
 		return nil, err
 	}
-	r, err := e.newReader(VolumeConfig{Name: m.Name, SizeBytes: int64(m.SizeBytes), BlockSize: int32(m.BlockSize), Policy: DefaultPolicy, Bucket: bucket})
+	r, err := e.newReader(VolumeConfig{Name: m.Name + "@" + s.Name, SizeBytes: int64(m.SizeBytes), BlockSize: int32(m.BlockSize), Policy: DefaultPolicy, Bucket: bucket})
 	if err != nil {
 		return nil, err
 	}

@@ -82,6 +82,8 @@ func prefetchState(v api.Volume) string {
 	text := progressOf(api.Operation{Done: p.DoneBytes, Total: p.TotalBytes, Unit: "bytes"})
 	if v.BucketDownSince != nil {
 		text += ", bucket unreachable"
+	} else if v.State == "locked" {
+		text += ", master key missing"
 	}
 	return text
 }
@@ -99,7 +101,9 @@ func printCache(w io.Writer, v api.Volume) {
 	if c.PinError != "" {
 		row(w, "Pin failed", c.PinError)
 	}
-	if c.Prefetch != nil {
+	if p := c.Prefetch; p != nil && p.Running {
 		row(w, "Prefetch", prefetchState(v))
+	} else if p != nil {
+		row(w, "Last prefetch", prefetchState(v)+"; "+when(&p.Finished))
 	}
 }

@@ -40,6 +40,9 @@ interrupted, the gateway deletes the unfinished volume.`,
 }
 
 func (c *cli) importImage(ctx context.Context, node *api.Client, path string, o diskimage.Options, r api.CreateVolume) (api.Volume, error) {
+	if path == "-" {
+		return api.Volume{}, api.Errorf(api.CodeInvalid, "cannot import from standard input: save the image to a file first")
+	}
 	f, err := os.Open(path)
 	if err != nil {
 		return api.Volume{}, api.Errorf(api.CodeInvalid, "%w", err)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -146,7 +147,7 @@ func (d rawDisk) isHole(off, n int64) bool {
 func WriteFile(ctx context.Context, path string, s Source) error {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".partial-*")
 	if err != nil {
-		return err
+		return fmt.Errorf("cannot create %s: %w", path, errors.Unwrap(err)) // without the temporary name
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()

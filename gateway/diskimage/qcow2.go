@@ -52,7 +52,9 @@ func checkQcow2(head []byte, o Options) error {
 	switch {
 	case err != nil:
 		return invalidf("its header is truncated")
-	case h.Magic.String() != qcow2.Magic || h.Version != 2 && h.Version != 3:
+	case h.Magic.String() != qcow2.Magic:
+		return invalidf("it is not qcow2: leave the format out to have it detected")
+	case h.Version != 2 && h.Version != 3:
 		return invalidf("it is not qcow2 version 2 or 3: convert it with %s", convert)
 	case h.ClusterBits > maxClusterBits, h.L1Size > maxL1Entries, h.Size > 1<<62, has(qcow2.IncompatibleFeaturesCorruptBit):
 		return invalidf(`it is corrupt: see "qemu-img check"`)

@@ -84,7 +84,9 @@ func mapLUN(s *catalog.State, target string, lun catalog.LUN, number *int) (cata
 		}
 		lun.Number = uint16(*number)
 	}
-	if taken := t.LUN(lun.Number); taken != nil {
+	if taken := t.LUN(lun.Number); taken != nil && taken.Unit() == lun.Unit() {
+		return catalog.LUN{}, conflict("LUN %d of target %s is in use by this volume already", lun.Number, t.Name).Because(api.ReasonLUNInUse)
+	} else if taken != nil {
 		return catalog.LUN{}, conflict("LUN %d of target %s is in use: choose another, or leave --lun out", lun.Number, t.Name).Because(api.ReasonLUNInUse)
 	}
 	for _, other := range t.LUNs {

@@ -22,7 +22,9 @@ func addEntry(s *catalog.State, entry catalog.Volume) error {
 	if other := s.VolumeByID(entry.ID); other != nil {
 		return api.Errorf(api.CodeConflict, "volume %s already exists here as %q: for a second disk, clone it or restore at another site; to replace it, unmap and delete it first", entry.ID, other.Name).Because(api.ReasonAlreadyExists)
 	}
-	if s.Volume(entry.Name) != nil {
+	if other := s.Volume(entry.Name); other != nil && (other.Importing() || other.Deleting != nil) {
+		return api.Errorf(api.CodeConflict, "volume %q already exists, and is being imported or deleted: wait for that, delete it, or choose another name", entry.Name).Because(api.ReasonAlreadyExists)
+	} else if other != nil {
 		return errNameTaken(entry.Name)
 	}
 	if len(s.Volumes) >= catalog.MaxVolumes {
