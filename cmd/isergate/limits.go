@@ -3,18 +3,32 @@ package main
 import (
 	"fmt"
 	"io"
-	"strings"
+	"regexp"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/units"
 )
 
-// bandwidthFlag is a size per second; the "/s" is optional.
+// bandwidthFlag is a rate, or a size that stands for one per second.
 type bandwidthFlag struct{ sizeFlag }
 
-func (b *bandwidthFlag) Set(text string) error { return b.sizeFlag.Set(strings.TrimSuffix(text, "/s")) }
+var ambiguousBits = regexp.MustCompile(`^(.*[kKmMgG])b(/s)?$`)
+
+func (b *bandwidthFlag) Set(text string) error {
+	if m := ambiguousBits.FindStringSubmatch(text); m != nil {
+		return fmt.Errorf("write %sB/s for bytes, or %[1]sbit/s for bits", m[1])
+	}
+	if b.sizeFlag.Set(text) == nil {
+		return nil
+	}
+	rate, err := config.ParseRate(text)
+	b.Size = units.Size(rate)
+	return err
+}
 
 // limitFlags adds the flags of a volume's limits. The result copies those that were given.
 func limitFlags(cmd *cobra.Command) func(*api.ChangeVolume) {
