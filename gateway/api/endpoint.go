@@ -40,6 +40,7 @@ const (
 	largeBody                     // the body may hold an Export
 	binaryBody                    // the handler reads the body itself, at any length
 	auditedRead                   // a GET that returns a volume's data
+	strictQuery                   // an unknown query parameter is an error, because ignoring it gives wrong data
 	betweenNodes                  // left out of the OpenAPI document
 )
 

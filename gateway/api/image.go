@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"mime"
 	"net/http"
 	"net/url"
 	"reflect"
@@ -78,16 +79,14 @@ func (c *Client) ImportImage(ctx context.Context, r ImportImage, image io.Reader
 }
 
 func importImage(s ImageService, c request, _ none) (Volume, error) {
-	query, err := url.ParseQuery(c.http.URL.RawQuery)
-	if err != nil {
-		return Volume{}, Errorf(CodeInvalid, "%w", err)
+	// A form would be stored as the disk, with its envelope or without its line breaks.
+	if kind, _, _ := mime.ParseMediaType(c.http.Header.Get("Content-Type")); kind == "multipart/form-data" || kind == "application/x-www-form-urlencoded" {
+		return Volume{}, Errorf(CodeInvalid, `the request is a form: send the image as %s, for example with "curl -T FILE"`, octetStream)
 	}
-	r := ImportImage{Volume: CreateVolume{Name: c.args[0]}, Length: c.http.ContentLength}
-	for name := range query {
-		switch field, known := r.parameters()[name]; {
-		case name == "idempotent": // as on every route that is not repeatable
-		case !known:
-			return Volume{}, Errorf(CodeInvalid, "unknown parameter %q", name)
+	r, query := ImportImage{Volume: CreateVolume{Name: c.args[0]}, Length: c.http.ContentLength}, c.http.URL.Query()
+	for name, field := range r.parameters() {
+		switch {
+		case !query.Has(name):
 		case field.Kind() == reflect.String:
 			field.SetString(query.Get(name))
 		case json.Unmarshal([]byte(query.Get(name)), field.Addr().Interface()) != nil:

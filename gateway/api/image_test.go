@@ -76,3 +76,19 @@ func TestInterruptedExportIsAuditedAsFailed(t *testing.T) {
 		t.Errorf("outcome %q, %d bytes sent", s.outcome, reply.Body.Len())
 	}
 }
+
+func TestMistakenRequestsMoveNoData(t *testing.T) {
+	s := importRecorder{got: make(chan ImportImage, 8)}
+	h := Handler(Options{Service: s, Logger: slog.New(slog.DiscardHandler)})
+	for _, c := range [][4]string{
+		{"PUT", "", "multipart/form-data; boundary=x", "curl -T"},
+		{"PUT", "", "application/x-www-form-urlencoded", "curl -T"},
+		{"GET", "?snapshot=s", "", "this route takes format"},
+	} {
+		request, reply := httptest.NewRequest(c[0], "/v1/volumes/v/image"+c[1], strings.NewReader("x")), httptest.NewRecorder()
+		request.Header.Set("Content-Type", c[2])
+		if h.ServeHTTP(reply, request); reply.Code != 400 || !strings.Contains(reply.Body.String(), c[3]) || len(s.got) > 0 {
+			t.Errorf("%q: %d %s", c, reply.Code, reply.Body)
+		}
+	}
+}

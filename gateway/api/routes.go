@@ -41,8 +41,8 @@ func table() []endpoint {
 		route("POST /v1/volumes/{name}/repair", "repairVolume", RoleOperator, "Repair known damage from the read cache", named(Collector.RepairVolume), atOwner),
 		route("POST /v1/volumes/{name}/accept-loss", "acceptLoss", RoleOperator, "Stop reporting known damage", named(Verifier.AcceptLoss), atOwner),
 
-		route("PUT /v1/volumes/{name}/image?"+importQuery(), "importImage", RoleOperator, "Create a volume from a disk image", bind(importImage), binaryBody),
-		route("GET /v1/volumes/{name}/image?format", "exportImage", RoleOperator, "Download a volume as a disk image", raw(octetStream, exportImage), auditedRead),
+		route("PUT /v1/volumes/{name}/image?"+importQuery(), "importImage", RoleOperator, "Create a volume from a disk image", bind(importImage), binaryBody, strictQuery),
+		route("GET /v1/volumes/{name}/image?format", "exportImage", RoleOperator, "Download a volume as a disk image", raw(octetStream, exportImage), auditedRead, strictQuery),
 		route("PUT /v1/volumes/{name}/chunk", "writeChunk", RoleAdmin, "Write a part of an import", raw("application/json", writeChunk), binaryBody, betweenNodes),
 		route("GET /v1/volumes/{name}/chunk?offset", "readChunk", RoleAdmin, "Read a part of an export", raw(octetStream, readChunk), betweenNodes),
 
@@ -51,7 +51,7 @@ func table() []endpoint {
 		route("GET /v1/volumes/{name}/snapshots/{snapshot}", "getSnapshot", RoleViewer, "Get a snapshot", named2(SnapshotService.Snapshot), atOwner),
 		route("DELETE /v1/volumes/{name}/snapshots/{snapshot}", "deleteSnapshot", RoleOperator, "Delete a snapshot", bind(deleteSnapshot), atOwner, repeatable),
 		route("POST /v1/volumes/{name}/snapshots/{snapshot}/wait", "waitSnapshot", RoleOperator, "Wait until a snapshot is in the bucket", named2(SnapshotService.WaitSnapshot), atOwner),
-		route("GET /v1/volumes/{name}/snapshots/{snapshot}/diff?from&offset", "diffSnapshots", RoleViewer, "List the ranges changed since another snapshot", bind(diffSnapshots), atOwner),
+		route("GET /v1/volumes/{name}/snapshots/{snapshot}/diff?from&offset", "diffSnapshots", RoleViewer, "List the ranges changed since another snapshot", bind(diffSnapshots), atOwner, strictQuery),
 		route("POST /v1/group-snapshots", "createGroupSnapshot", RoleOperator, "Take consistent snapshots of several volumes", body(SnapshotService.CreateGroupSnapshot), current, repeatable),
 		route("POST /v1/volumes/{name}/snapshot-step", "snapshotStep", RoleAdmin, "Perform one step of a group snapshot", namedBody(SnapshotService.SnapshotStep), betweenNodes),
 		route("POST /v1/volumes/{name}/clone", "cloneVolume", RoleOperator, "Create a volume from a snapshot", namedBody(SnapshotService.CloneVolume), atOwner, refresh, repeatable),

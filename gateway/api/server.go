@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
+	"net/url"
 	"reflect"
 	"regexp"
 	"slices"
@@ -127,6 +128,9 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 // parse reads the parameters and the body of a request.
 func (e *endpoint) parse(w http.ResponseWriter, r *http.Request) (request, error) {
 	c, query := request{ctx: r.Context(), http: r, in: reflect.New(e.in).Interface()}, r.URL.Query()
+	if err := e.checkQuery(r); err != nil {
+		return c, err
+	}
 	for _, name := range e.pathParams {
 		c.args = append(c.args, r.PathValue(name))
 	}
@@ -153,6 +157,22 @@ func (e *endpoint) parse(w http.ResponseWriter, r *http.Request) (request, error
 		err = decode(text, c.in)
 	}
 	return c, err
+}
+
+func (e *endpoint) checkQuery(r *http.Request) error {
+	if !e.is(strictQuery) {
+		return nil
+	}
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return Errorf(CodeInvalid, "%w", err)
+	}
+	for name := range query {
+		if name != "idempotent" && !slices.Contains(e.queryParams, name) { // a client may send that with any call
+			return Errorf(CodeInvalid, "unknown parameter %q: this route takes %s", name, strings.Join(e.queryParams, ", "))
+		}
+	}
+	return nil
 }
 
 // receive reads the body, within a time that does not bound the call itself: a deadline

@@ -25,7 +25,8 @@ func find(s *catalog.State, name string) (*catalog.Volume, error) {
 		}
 	}
 	if entry == nil && strings.Contains(name, "@") {
-		return nil, notFound(`there is no volume %q, which is a snapshot's name: see "isergate snapshot list" and "isergate snapshot delete"`, name).Because(api.ReasonVolumeNotFound)
+		// Not ReasonVolumeNotFound, with which an idempotent deletion would succeed.
+		return nil, notFound(`there is no volume %q, which is a snapshot's name: see "isergate snapshot list" and "isergate snapshot delete"`, name)
 	}
 	if entry == nil {
 		return nil, notFound("there is no volume %q: see \"isergate volume list\"", name).Because(api.ReasonVolumeNotFound)

@@ -159,3 +159,18 @@ func TestKnownSnapshotDamageIsShown(t *testing.T) {
 		g.onLUN(1, "read -P 1 0 64k")
 	})
 }
+
+func TestMistakenSnapshotRequestsFail(t *testing.T) {
+	t.Parallel()
+	g := newGateway(t).start()
+	g.run("volume", "create", "db", "--size", "1MiB")
+	g.run("snapshot", "create", "db@s")
+	for request, want := range map[[2]string]int{
+		{"DELETE", "/v1/volumes/db@s?idempotent=true"}:    http.StatusNotFound,
+		{"GET", "/v1/volumes/db/snapshots/s/diff?form=s"}: http.StatusBadRequest,
+	} {
+		if status, reply := g.callAPI(request[0], request[1], ""); status != want {
+			t.Errorf("%s: %d %s", request, status, reply)
+		}
+	}
+}
