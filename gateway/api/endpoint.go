@@ -36,6 +36,7 @@ const (
 	orHere                        // this node answers if the owner is unavailable
 	orHereIfOrphaned              // the same, but only if no in-sync replica is online
 	refresh                       // this node catches up with the owner's change before it replies
+	propagate                     // the other reachable nodes apply the change before this one replies
 	repeatable                    // accepts ?idempotent=true
 	largeBody                     // the body may hold an Export
 	binaryBody                    // the handler reads the body itself, at any length

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"net/http"
 	"strings"
 )
 
@@ -12,6 +13,8 @@ type Router interface {
 	Ready() error
 	// Refresh waits until this node has applied every committed change.
 	Refresh() error
+	// Propagate waits briefly until the other reachable nodes have done the same.
+	Propagate(ctx context.Context)
 	// Owner returns the service of a volume's owner: a Client, or the Handler's own Service.
 	Owner(volume string) (s Service, release func(), err error)
 	// Orphaned reports whether no in-sync replica of a volume is online.
@@ -22,13 +25,24 @@ type Router interface {
 	Complete(Volume) Volume
 }
 
+// Refresher is implemented by a Service whose node can wait for changes made on other nodes.
+type Refresher interface {
+	// Refresh returns when the node has applied every change that was committed before the call.
+	Refresh(ctx context.Context) error
+}
+
+// Refresh implements Refresher.
+func (c *Client) Refresh(ctx context.Context) error {
+	return only(call[none](ctx, c, http.MethodGet, "/v1/refresh", nil))
+}
+
 // volumeLister is a Service or a Router.
 type volumeLister interface {
 	Volumes(ctx context.Context) ([]Volume, error)
 }
 
 // dispatch runs a request where the traits of its route say.
-func (o *Options) dispatch(e *endpoint, c request) (any, error) {
+func (o *Options) dispatch(e *endpoint, c request) (result any, err error) {
 	if o.Router == nil {
 		return e.invoke(o.Service, c)
 	}
@@ -44,11 +58,16 @@ func (o *Options) dispatch(e *endpoint, c request) (any, error) {
 	}
 	switch {
 	case e.is(atRouter):
-		return e.invoke(o.Router, c)
+		result, err = e.invoke(o.Router, c)
 	case e.is(atOwner):
-		return o.askOwner(e, c)
+		result, err = o.askOwner(e, c)
+	default:
+		result, err = e.invoke(o.Service, c)
 	}
-	return e.invoke(o.Service, c)
+	if err == nil && e.is(propagate) {
+		o.Router.Propagate(c.ctx)
+	}
+	return result, err
 }
 
 func (o *Options) askOwner(e *endpoint, c request) (any, error) {

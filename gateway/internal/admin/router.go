@@ -18,6 +18,14 @@ func Router(a *Service) api.Router { return router{a} }
 func (r router) Ready() error   { return r.a.opt.Topology.Ready() }
 func (r router) Refresh() error { return r.a.opt.Volumes.Refresh() }
 
+// Propagate ignores failures: the change stands, and a node applies it when it can.
+func (r router) Propagate(ctx context.Context) {
+	askAll(ctx, r.a, struct{}{}, func(c *api.Client, ctx context.Context) (struct{}, error) { return struct{}{}, c.Refresh(ctx) })
+}
+
+// Refresh implements api.Refresher.
+func (a *Service) Refresh(context.Context) error { return a.opt.Volumes.Refresh() }
+
 func (r router) Owner(name string) (api.Service, func(), error) {
 	state := r.a.opt.Catalog.State()
 	entry, err := find(&state, name)

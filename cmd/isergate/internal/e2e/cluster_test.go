@@ -68,3 +68,31 @@ func TestVolumeCommandsReportNoQuorum(t *testing.T) {
 	c.until("the owner's lease ends", func() bool { return owner.show("crash").State == "standby" })
 	owner.fails(exitFailed, "no quorum", "volume", "resize", "crash", "1GiB")
 }
+
+func TestMappingIsServedByAllNodesAtOnce(t *testing.T) {
+	t.Parallel()
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil)
+	c.all[0].run("volume", "create", "v", "--size", "1MiB", "--target", target)
+	var clients []*api.Client
+	for _, g := range c.all {
+		client, err := api.NewClient(g.api(), api.ClientOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		clients = append(clients, client)
+	}
+	wantLUNs := func(n int, after error) {
+		t.Helper()
+		for i, client := range clients {
+			if all, err := client.Targets(t.Context()); after != nil || err != nil || len(all[0].LUNs) != n {
+				t.Fatalf("node %d has %+v, want %d LUNs: %v, %v", i, all, n, after, err)
+			}
+		}
+	}
+	for _, client := range clients {
+		wantLUNs(0, client.UnmapLUN(t.Context(), target, 0))
+		_, err := client.MapLUN(t.Context(), target, api.MapLUN{Volume: "v"})
+		wantLUNs(1, err)
+	}
+}
