@@ -178,11 +178,13 @@ func (g *gatewayProcess) json(into any, args ...string) {
 	}
 }
 
-// fails runs a command that has to fail with a code, and one line that holds text.
+// fails runs a command that has to fail with a code, and one line that holds text. A slow command
+// prints its progress first.
 func (g *gatewayProcess) fails(code int, text string, args ...string) {
 	g.t.Helper()
 	r := g.try(args...)
-	if r.code != code || !strings.Contains(r.stderr, text) || strings.Count(r.stderr, "\n") != 1 {
+	_, message, _ := strings.Cut("\n"+r.stderr, "\nisergate:")
+	if r.code != code || !strings.Contains("isergate:"+message, text) || strings.Count(message, "\n") != 1 {
 		g.t.Errorf("isergate %q: exit %d, want %d with one line that holds %q:\n%s", args, r.code, code, text, r.stderr)
 	}
 }
