@@ -111,7 +111,7 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 	if err != nil {
 		return nil, err
 	}
-	found, err := listWithIncomplete(ctx, bucket)
+	found, uncopied, err := listWithIncomplete(ctx, bucket)
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 	}
@@ -127,7 +127,8 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 			}
 			continue
 		}
-		if disk, _ := volumelog.ReadDisk(ctx, bucket, v.ID); disk.Incomplete { // its restore reports an error
+		// Skip an abandoned import. An unfinished copy of a complete one looks the same, and must fail.
+		if disk, _ := volumelog.ReadDisk(ctx, bucket, v.ID); disk.Incomplete && !slices.Contains(uncopied, v.ID) {
 			continue
 		}
 		name := cmp.Or(v.Name, "unnamed")
@@ -142,18 +143,17 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 
 // listWithIncomplete also lists the volumes of which an unfinished copy has no object yet, so that
 // restoring all volumes fails for them.
-func listWithIncomplete(ctx context.Context, bucket objectstore.Bucket) ([]volumelog.VolumeInfo, error) {
-	incomplete, err := volumelog.IncompleteCopies(ctx, bucket)
-	if err != nil {
-		return nil, err
+func listWithIncomplete(ctx context.Context, bucket objectstore.Bucket) (found []volumelog.VolumeInfo, incomplete []uuid.UUID, err error) {
+	if incomplete, err = volumelog.IncompleteCopies(ctx, bucket); err != nil {
+		return nil, nil, err
 	}
-	found, err := volumelog.List(ctx, bucket, false)
+	found, err = volumelog.List(ctx, bucket, false)
 	for _, id := range incomplete {
 		if !slices.ContainsFunc(found, func(v volumelog.VolumeInfo) bool { return v.ID == id }) {
 			found = append(found, volumelog.VolumeInfo{ID: id})
 		}
 	}
-	return found, err
+	return found, incomplete, err
 }
 
 func lastUsed(v volumelog.VolumeInfo) time.Time {

@@ -73,7 +73,6 @@ func TestBucketCopyMistakes(t *testing.T) {
 	g.equal(raw, "", "the copy")
 }
 
-// An encrypted clone outlives its parent and its first master key in a copy of the bucket.
 func TestRestoreAllPassesIncompleteCopies(t *testing.T) {
 	t.Parallel()
 	inBothModes(t, func(t *testing.T, g, source *gatewayProcess, _ bool) {
@@ -88,7 +87,12 @@ func TestRestoreAllPassesIncompleteCopies(t *testing.T) {
 		}
 		defer b.Close()
 		bad := source.show("bad").UUID
-		for _, id := range []string{bad, empty.String()} { // as an interrupted copy leaves them
+		// An interrupted copy has its marks, and lacks the record that ends an import.
+		records, err := b.List(t.Context(), "volumes/"+bad+"/disk/", "", 10)
+		if err != nil || len(records) != 2 || b.Delete(t.Context(), records[1].Key) != nil {
+			t.Fatalf("%v: %v", records, err)
+		}
+		for _, id := range []string{bad, empty.String()} {
 			if err := b.PutIfAbsent(t.Context(), "incomplete/"+id, []byte("1\n")); err != nil {
 				t.Fatal(err)
 			}
@@ -101,6 +105,7 @@ func TestRestoreAllPassesIncompleteCopies(t *testing.T) {
 	})
 }
 
+// An encrypted clone outlives its parent and its first master key in a copy of the bucket.
 func TestBucketCopyKeepsClones(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io", "qemu-img")
