@@ -36,10 +36,6 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	if err != nil {
 		return uuid.Nil, err
 	}
-	if from.Damage != "" {
-		return uuid.Nil, conflict(`snapshot %s@%s is damaged: %s: put the object back and run "isergate volume verify %[1]s"`,
-			parent.Name(), from.Name, from.Damage).Because(api.ReasonBucketDamaged)
-	}
 	entry, err := a.cloneEntry(parent.Entry(), from, r)
 	if err == nil {
 		err = a.opt.Volumes.Refresh()
@@ -52,7 +48,7 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 		return a.existingClone(ctx, entry, from)
 	}
 	draft.Volumes = append(draft.Volumes, entry) // refuse now what would fail at the end
-	if err := cmp.Or(finishClone(&draft, entry.ID, r), a.requireBucket(ctx, parent)); err != nil {
+	if err := cmp.Or(finishClone(&draft, entry.ID, r), checkIntact(parent, from), a.requireBucket(ctx, parent)); err != nil {
 		return uuid.Nil, err
 	}
 	ctx, finish := a.operations.startReading(ctx, "clone", &entry)

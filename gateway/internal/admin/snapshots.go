@@ -72,6 +72,14 @@ func (a *Service) requireBucket(ctx context.Context, v *volume.Volume) error {
 	return nil
 }
 
+// checkIntact refuses to make a volume's content from a snapshot that is known to be damaged.
+func checkIntact(v *volume.Volume, s cache.Snapshot) error {
+	if s.Damage == "" {
+		return nil
+	}
+	return conflict(`snapshot %s@%s is damaged: %s: put the object back and run "isergate volume verify %[1]s"`, v.Name(), s.Name, s.Damage).Because(api.ReasonBucketDamaged)
+}
+
 func (a *Service) describeSnapshot(v *volume.Volume, s cache.Snapshot) api.Snapshot {
 	state := a.opt.Catalog.State()
 	return volume.APISnapshot(&state, v.Entry(), s)
@@ -179,7 +187,7 @@ func (a *Service) RollbackVolume(ctx context.Context, name string, r api.Rollbac
 	return withVolume(a, name, func(v *volume.Volume, _ *cache.Volume) (api.Volume, error) {
 		s, err := v.Snapshot(r.Snapshot)
 		if err == nil {
-			err = a.requireBucket(ctx, v)
+			err = cmp.Or(checkIntact(v, s), a.requireBucket(ctx, v))
 		}
 		if err != nil {
 			return api.Volume{}, err
