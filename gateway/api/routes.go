@@ -64,15 +64,15 @@ func table() []endpoint {
 
 		route("GET /v1/targets", "listTargets", RoleViewer, "List targets", plain(Service.Targets), current),
 		route("POST /v1/targets", "createTarget", RoleOperator, "Create a target", body(Service.CreateTarget), repeatable, propagate),
-		route("DELETE /v1/targets/{target}", "deleteTarget", RoleOperator, "Delete a target", doNamed(Service.DeleteTarget), repeatable),
+		route("DELETE /v1/targets/{target}", "deleteTarget", RoleOperator, "Delete a target", doNamed(Service.DeleteTarget), repeatable, propagate),
 		route("GET /v1/targets/{target}/initiators", "listInitiators", RoleViewer, "List the initiators logged in on any node", named(InitiatorService.Initiators)),
 		route("GET /v1/targets/{target}/connect?for&initiator", "getConnectCommands", RoleViewer, "Get the commands that attach a target to a host", bind(connect)),
 		route("POST /v1/targets/{target}/luns", "mapLUN", RoleOperator, "Map a volume or snapshot; as admin, another site's snapshot", bind(mapLUN), repeatable, propagate),
 		route("DELETE /v1/targets/{target}/luns/{lun}?volume", "unmapLUN", RoleOperator, "Unmap a LUN; with volume, only if it maps that one", bind(unmapLUN), repeatable, propagate),
 		route("POST /v1/targets/{target}/acls", "addACL", RoleOperator, "Add or replace an ACL entry", namedBody(Service.AddACL), repeatable, propagate),
 		route("DELETE /v1/targets/{target}/acls/{initiator}", "removeACL", RoleOperator, "Remove an ACL entry", bind(removeACL), repeatable, propagate),
-		route("POST /v1/targets/{target}/acls/{initiator}/rotation", "rotateCHAP", RoleOperator, "Start a CHAP rotation", bind(rotateCHAP)),
-		route("DELETE /v1/targets/{target}/acls/{initiator}/rotation", "finishCHAPRotation", RoleOperator, "Finish a CHAP rotation", named2(CHAPRotationService.FinishCHAPRotation)),
+		route("POST /v1/targets/{target}/acls/{initiator}/rotation", "rotateCHAP", RoleOperator, "Start a CHAP rotation", bind(rotateCHAP), propagate),
+		route("DELETE /v1/targets/{target}/acls/{initiator}/rotation", "finishCHAPRotation", RoleOperator, "Finish a CHAP rotation", named2(CHAPRotationService.FinishCHAPRotation), propagate),
 
 		// These make the node open a URL of the caller's choice, or handle every secret.
 		route("GET /v1/restore?from", "listRestorable", RoleAdmin, "List a bucket's volumes that this site lacks", named(SiteService.Restorable)),
@@ -80,7 +80,7 @@ func table() []endpoint {
 		route("POST /v1/buckets/repoint", "repointBucket", RoleAdmin, "Switch volumes to a copy of their bucket", body(BucketService.RepointBucket)),
 		route("POST /v1/volumes/{name}/repoint", "repointStep", RoleAdmin, "Perform one step of a switch", namedBody(BucketService.RepointStep), betweenNodes),
 		route("POST /v1/config/export", "exportConfig", RoleAdmin, "Export targets, ACLs and settings", body(SiteService.ExportConfig)),
-		route("POST /v1/config/import", "importConfig", RoleAdmin, "Import an export", body(SiteService.ImportConfig), largeBody),
+		route("POST /v1/config/import", "importConfig", RoleAdmin, "Import an export", body(SiteService.ImportConfig), largeBody, propagate),
 
 		route("GET /v1/cluster", "getCluster", RoleViewer, "List the members", plain(Service.Cluster)),
 		route("GET /v1/cluster/sessions", "listClusterSessions", RoleViewer, "List the sessions of all nodes", plain(OverviewService.ClusterSessions)),

@@ -17,6 +17,9 @@ func TestTable(t *testing.T) {
 		if e.is(atOwner) && (!strings.HasPrefix(e.Path, "/v1/volumes/{name}") || !reflect.TypeFor[*Client]().Implements(e.service)) {
 			t.Errorf("%s cannot be forwarded", e.ID)
 		}
+		if strings.HasPrefix(e.Path, "/v1/targets") && e.Method != "GET" && !e.is(propagate) {
+			t.Errorf("%s returns before the other nodes have applied it", e.ID)
+		}
 		if (doc.Paths[e.Path] == nil) != e.is(betweenNodes) {
 			t.Errorf("%s: the OpenAPI document must list exactly the public routes", e.ID)
 		}

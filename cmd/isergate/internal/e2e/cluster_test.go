@@ -85,7 +85,7 @@ func TestMappingIsServedByAllNodesAtOnce(t *testing.T) {
 	wantLUNs := func(n int, after error) {
 		t.Helper()
 		for i, client := range clients {
-			if all, err := client.Targets(t.Context()); after != nil || err != nil || len(all[0].LUNs) != n {
+			if all, err := client.Targets(t.Context()); after != nil || err != nil || len(all) != 1 || len(all[0].LUNs) != n {
 				t.Fatalf("node %d has %+v, want %d LUNs: %v, %v", i, all, n, after, err)
 			}
 		}
