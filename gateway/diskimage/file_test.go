@@ -65,6 +65,7 @@ func TestUnusableImages(t *testing.T) {
 	}{
 		{": >image", "empty", Options{}},
 		{"cp base image", "not qcow2", Options{Format: Qcow2}},
+		{`qcow2; printf '\377' | dd of=image bs=1 seek=62 conv=notrunc`, "internal snapshots", Options{}},
 		{"qcow2; truncate -s 50 image", "truncated", Options{}},
 		{"qcow2; truncate -s 1000 image", "truncated", Options{}},
 		{"qcow2; truncate -s -1 image", "truncated", Options{}},

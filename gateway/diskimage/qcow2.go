@@ -18,6 +18,7 @@ import (
 const (
 	maxClusterBits  = 21
 	maxL1Entries    = 4 << 20
+	maxSnapshots    = 1024 // the library keeps up to 128 KiB for each
 	maxBackingFiles = 64
 )
 
@@ -58,6 +59,8 @@ func checkQcow2(head []byte, o Options) error {
 		return invalidf("it is not qcow2 version 2 or 3: convert it with %s", convert)
 	case h.ClusterBits > maxClusterBits, h.L1Size > maxL1Entries, h.Size > 1<<62, has(qcow2.IncompatibleFeaturesCorruptBit):
 		return invalidf(`it is corrupt: see "qemu-img check"`)
+	case h.NbSnapshots > maxSnapshots:
+		return invalidf("it has more than %d internal snapshots: drop them with %s", maxSnapshots, convert)
 	case h.CryptMethod != qcow2.CryptMethodNone:
 		return invalidf("it is encrypted: decrypt it with %s", convert)
 	case has(qcow2.IncompatibleFeaturesExternalDataFileBit):
