@@ -792,3 +792,27 @@ func TestCheckpointCollectedDuringAttachIsNoDamage(t *testing.T) {
 		t.Errorf("LSN %d, damage %v", state.LSN, state.Damaged)
 	}
 }
+
+func TestRestoreOvertakesAnOwnerThatRestartsMeanwhile(t *testing.T) {
+	b, id := newCollected(), uuid.New()
+	a, _ := attach(t, b, id, want(1, 1, 0), "a")
+	a.puts(3)
+	listings := 0
+	b.hook = func(_, key string) error {
+		if key != checkpointPrefix(id) {
+			return nil
+		}
+		if listings++; listings == 2 { // the restore has chosen epoch 2, and loads the map
+			a, _ = attach(t, b, id, want(2, 1, 3), "b")
+			a.puts(1)
+			a.checkpoint()
+		}
+		return nil
+	}
+	c, state := restore(t, b, id, "c")
+	if state.Epoch != 3 || state.LSN != 4 {
+		t.Errorf("%+v", state)
+	}
+	wantTags(t, c, "aaab")
+	wantErr(t, a.put(2, 5, 5), ErrFenced)
+}

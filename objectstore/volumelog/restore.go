@@ -32,12 +32,23 @@ func Restore(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Ide
 //
 // Damage is reported before the current owner is fenced, with an error that Is
 // objectstore.ErrCorrupt. ErrNoVolume means that the bucket does not hold the volume. ErrFenced
-// means that another owner wrote a checkpoint meanwhile; the caller may retry. Other errors are
-// those of Attach.
+// means that other owners took the chosen epoch and wrote a checkpoint in each of several attempts.
+// Other errors are those of Attach.
 func RestoreWith(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Identity, replay Replay, o RestoreOptions) (*Writer, State, error) {
 	if id == uuid.Nil || writer.Nonce == uuid.Nil {
 		return nil, State{}, invalidf("no volume or no writer identity")
 	}
+	for attempt := 1; ; attempt++ {
+		w, state, err := restoreOnce(ctx, b, id, writer, replay, o)
+		if !errors.Is(err, ErrFenced) || errors.Is(err, ErrPurged) || attempt == restoreAttempts {
+			return w, state, err
+		}
+	}
+}
+
+const restoreAttempts = 3
+
+func restoreOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Identity, replay Replay, o RestoreOptions) (*Writer, State, error) {
 	r := &restorer{walker: walker{b: steady(b), id: id, replay: replay, maxGeneration: math.MaxUint64 - 1}, options: o, by: writer}
 	if err := certainOf(func() error { return r.prepare(ctx) }, errOvertaken); err != nil {
 		return nil, State{}, unstop(err)
