@@ -302,7 +302,7 @@ func benchError(address string, lun uint16, f benchFlags, err error) error {
 		}
 	}
 	if strings.HasPrefix(address, "iser:") && (errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF)) && !errors.Is(err, initiator.ErrConnection) {
-		return fmt.Errorf("%s: %w: the portal may serve iSCSI over TCP only: use iscsi://", address, err)
+		return fmt.Errorf("%s: %w: the portal may not serve software iWARP: use iscsi://, or an RDMA adapter", address, err)
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return fmt.Errorf("%s: %w: check that the gateway is running and that this is a portal's port", address, err)

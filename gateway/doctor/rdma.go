@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -47,6 +48,9 @@ func judgePortals(portals []config.Portal, linksAt func(*net.TCPAddr) ([]verbs.L
 			if p.Provider == config.ProviderVerbs {
 				f.Result = Failed
 			}
+			if err != nil && !errors.Is(err, verbs.ErrNoDevice) {
+				f.Remedy = "correct that, or set provider=iwarp on the portal"
+			}
 			found = append(found, f)
 		}
 	}
@@ -77,15 +81,17 @@ func judgeServedLinks(served []api.RDMALink, links []verbs.Link) (found []Findin
 	for _, l := range served {
 		f := Finding{"rdma", OK, l.String(), ""}
 		if l.Error != "" {
-			f.Result, f.Remedy = Warning, "the gateway uses the adapter as soon as it can; to do without it, set provider=iwarp on the portal"
+			f.Result, f.Remedy = Warning, "correct that, and restart the gateway if you installed software or raised a limit; to do without the adapter, set provider=iwarp on the portal"
 		} else if !l.Active {
 			f.Result, f.Remedy = Warning, linkRemedy
 		}
 		found = append(found, f)
 	}
 	for _, l := range links {
-		if !slices.ContainsFunc(served, func(s api.RDMALink) bool { return s.Device == l.Device && s.Port == l.Port }) {
-			found = append(found, Finding{"rdma", Skipped, fmt.Sprintf("no portal uses %s/%d (%s)", l.Device, l.Port, l.Type), "to use it, add a portal on its IP address"})
+		// A portal that failed before it found its adapter may be on this one.
+		if !slices.ContainsFunc(served, func(s api.RDMALink) bool { return s.Device == "" || s.Device == l.Device && s.Port == l.Port }) {
+			found = append(found, Finding{"rdma", Skipped, fmt.Sprintf("no portal uses %s/%d (%s)", l.Device, l.Port, l.Type),
+				"to use it, add a portal on its IP address, without provider=iwarp or transport=tcp"})
 		}
 	}
 	if len(found) == 0 {

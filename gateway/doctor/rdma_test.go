@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"errors"
 	"net"
 	"testing"
 
@@ -28,6 +29,12 @@ func TestRDMA(t *testing.T) {
 	found = judgeServedLinks([]api.RDMALink{{Device: "mlx5_0", Port: 1, Active: true, Error: "refused"}}, links)
 	expect(t, Warning, "refused", found...)
 	expect(t, Skipped, "no portal uses mlx5_1", found...)
+
+	// Missing drivers are not a wrong address.
+	if found = judgeServedLinks([]api.RDMALink{{Error: "no drivers"}}, links); len(found) != 1 {
+		t.Errorf("%+v", found)
+	}
+	expect(t, Failed, "correct that", judgePortals(c.Portals, func(*net.TCPAddr) ([]verbs.Link, error) { return nil, errors.New("no drivers") })...)
 }
 
 func TestAdvertisedWithoutRDMA(t *testing.T) {

@@ -59,7 +59,7 @@ func newEndpoint(backlog int) (*endpoint, error) {
 	if cm.channel == nil {
 		channel, err := C.vs_rdma_create_event_channel()
 		if channel == nil {
-			return nil, fmt.Errorf("cannot open the RDMA connection manager (%w): load the kernel module rdma_ucm, install ibverbs-providers, and allow access to /dev/infiniband", err)
+			return nil, fmt.Errorf("cannot open the RDMA connection manager (%w): load the kernel module rdma_ucm, install ibverbs-providers, allow access to /dev/infiniband, and then restart", err)
 		}
 		if _, err := onReadable(channel.fd, func() {
 			for readEvent() {
