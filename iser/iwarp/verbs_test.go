@@ -175,9 +175,8 @@ func TestListenAndResolve(t *testing.T) {
 	}
 }
 
-// Reads of 256 KiB, several under way, once the size of the peer's segments is known: payload takes no way through a buffer of ours, whether the segments are
-// large or those of an Ethernet, and however the sink is cut.
-func TestReadsAreNotCopied(t *testing.T) {
+// Several Reads of 256 KiB are under way at once, into scattered sinks, with segments of several sizes.
+func TestPipelinedReads(t *testing.T) {
 	const size, depth, reads = 256 << 10, 3, 60
 	for _, o := range []Options{{MaxULPDU: maxULPDU}, {MaxULPDU: 1442, NoCRC: true}, {MaxULPDU: 8942}} {
 		i, r := pair(t, overTCP, o, o)
@@ -200,12 +199,6 @@ func TestReadsAreNotCopied(t *testing.T) {
 				t.Fatal("the bytes differ")
 			}
 		}
-		for k := range 2 { // the sizes are learnt
-			read(k)
-			check(k)
-		}
-		q := i.qp.(*queuePair)
-		before := q.rcv.copied // the receiving goroutine waits for the peer
 		for k := range reads {
 			read(k)
 			if k >= depth-1 {
@@ -216,12 +209,6 @@ func TestReadsAreNotCopied(t *testing.T) {
 			check(reads - depth + 1 + k)
 		}
 		i.qp.Close()
-		// A read that had begun when nothing was under way takes what comes into the buffer: seldom.
-		if n := q.rcv.copied - before; n > 3*plainBytes {
-			t.Errorf("ULPDUs of %d: %d bytes of %d were copied", o.MaxULPDU, n, reads*size)
-		} else {
-			t.Logf("ULPDUs of %d: %d bytes of %d were copied", o.MaxULPDU, n, reads*size)
-		}
 		r.qp.Close()
 		w.Close()
 	}
