@@ -3,7 +3,9 @@ package journal
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/cache/vfs"
 )
@@ -84,8 +86,8 @@ func TestReadersAndRecycling(t *testing.T) {
 	}
 	stop := make(chan struct{})
 	var readers, writers sync.WaitGroup
-	reads := make([]int, 3)
-	for r := range reads {
+	var reads atomic.Int64
+	for r := range 3 {
 		readers.Go(func() {
 			for i := r; ; i++ {
 				select {
@@ -109,7 +111,7 @@ func TestReadersAndRecycling(t *testing.T) {
 						t.Errorf("pinned: %v", err)
 					}
 					j.Unpin(e.Loc.Segment)
-					reads[r]++
+					reads.Add(1)
 				} else if err := checkPayload(j, replayed{rec: e.Record, loc: e.Loc}); err != nil && !errors.Is(err, ErrReleased) {
 					t.Errorf("not pinned: %v", err)
 				}
@@ -134,9 +136,13 @@ func TestReadersAndRecycling(t *testing.T) {
 	}
 	writers.Wait()
 	sink.wait()
+	// On a busy machine the writers can finish before a reader first runs.
+	for deadline := time.Now().Add(time.Minute); reads.Load() == 0 && time.Now().Before(deadline); {
+		yieldCPU()
+	}
 	close(stop)
 	readers.Wait()
-	if reads[0]+reads[1]+reads[2] == 0 {
+	if reads.Load() == 0 {
 		t.Error("nothing was read")
 	}
 	want := sink.syncedLSN()

@@ -39,6 +39,7 @@ func TestCommandMemoryIsUsedAgain(t *testing.T) {
 	var commands, clears sync.WaitGroup
 	stop := make(chan struct{})
 	memory := make([]reused, 4)
+	deadline := time.Now().Add(time.Minute)
 	for i := range memory {
 		m := &memory[i]
 		m.called, m.aborted = map[uint64]bool{}, map[uint64]bool{}
@@ -55,7 +56,8 @@ func TestCommandMemoryIsUsedAgain(t *testing.T) {
 		}
 		commands.Go(func() {
 			rng := rand.New(rand.NewPCG(1, uint64(i)))
-			for range 1500 {
+			// The commands can finish before the clearing goroutines first run, so go on until one is hit.
+			for n := 0; n < 1500 || len(m.aborted) == 0 && time.Now().Before(deadline); n++ {
 				ctx, cancel := context.WithCancel(context.Background())
 				m.mu.Lock()
 				m.cmd.Serial++
