@@ -84,12 +84,14 @@ func TestAloneCommandReceives(t *testing.T) {
 	for _, keys := range [][]string{{"InitialR2T=Yes", "ImmediateData=No"}, {"InitialR2T=No", "FirstBurstLength=65536"}} {
 		t.Run(keys[0], func(t *testing.T) {
 			var alone atomic.Int32
+			var started atomic.Bool
 			r := newRig(t, func(r *rig, o *iscsi.Options) {
 				o.UnsolicitedData = true
 				r.medium.Before = func(_ context.Context, op scsitest.Op, _ scsi.Extent) error {
 					if op == scsitest.OpReserve && strings.Contains(string(debug.Stack()), "executeTaken") {
 						alone.Add(1)
 					}
+					started.Store(true)
 					return nil
 				}
 			})
@@ -99,8 +101,11 @@ func TestAloneCommandReceives(t *testing.T) {
 					t.Fatal("no command was executed by the receiver")
 				}
 				data := pattern(i, 131072)
+				started.Store(false)
 				itt := c.command(write16(0, 256), 0, data, 0, func(p *pdu.SCSICommand) { p.Final = keys[0] == "InitialR2T=Yes" })
 				if keys[0] == "InitialR2T=No" {
+					// A command is not alone if its data is already waiting behind it.
+					await(t, "the command starts", started.Load)
 					c.dataOut(itt, pdu.ReservedTag, 0, data[:65536], 8192)
 				}
 				if res := c.finish(itt, data); res.status != scsi.Good {
