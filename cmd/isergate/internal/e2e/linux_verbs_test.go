@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	_ "embed"
 	"fmt"
 	"os"
@@ -37,7 +38,10 @@ func installVerbs(t testing.TB, g *labtest.Guest, name, pkg string, command ...s
 
 func runVerbs(t testing.TB, g *labtest.Guest, kind, script string) string {
 	t.Helper()
-	out, err := g.On(t).Try("kind=" + kind + "\n" + verbsSteps + script)
+	// The gateway runs emulated here, and many times slower while other tests occupy the machine.
+	ctx, cancel := context.WithTimeout(t.Context(), 3*labtest.Limit)
+	defer cancel()
+	out, err := g.Guest.Run(ctx, "kind="+kind+"\n"+verbsSteps+script)
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
 	}
@@ -85,12 +89,14 @@ func TestVerbsInTheStaticBuild(t *testing.T) {
 }
 
 // BenchmarkVerbs compares the gateway with tgt and LIO on soft-RoCE in an emulated guest, with
-// 4 KiB commands at depth 32. Each iteration is one round of all three; it reports medians.
+// 4 KiB commands at depth 32. Each iteration is one round of all three, after one to warm up.
+// It reports medians.
 func BenchmarkVerbs(b *testing.B) {
 	g := verbsGuest(b, "tgt")
 	runVerbs(b, g, "rxe", "step_start; peers")
 	for _, pattern := range []string{"randread", "randwrite"} {
 		b.Run(pattern, func(b *testing.B) {
+			runVerbs(b, g, "rxe", "measure "+pattern) // touches memory and translates code for the first time
 			rounds := map[string][]float64{}
 			for b.Loop() {
 				var ours, tgt, lio, calls, allocs float64

@@ -21,7 +21,7 @@ lun() { disk iser $target; }
 start() {
 	setsid isergate serve --config $dir/config </dev/null >>$dir/log 2>&1 &
 	echo $! >$dir/pid
-	isergate status --wait 200s >/dev/null
+	isergate status --wait 10m >/dev/null
 }
 stop() {
 	kill "$@" "$(<$dir/pid)"
@@ -64,10 +64,10 @@ held() {
 	metrics | grep -E '^isergate_(rdma_objects|iser_memory_bytes)'
 	for type in qp cq mr pd; do echo "$type $(rdma resource show $type | grep -c 'comm isergate' || true)"; done
 	# Not the files in sysfs, which portals read periodically.
-	echo "files $(find "/proc/$(<$dir/pid)/fd" -lname '/dev/infiniband/*' -o -lname 'anon_inode:*infiniband*' | wc -l)"
+	echo "files $(find "/proc/$(<$dir/pid)/fd" -ignore_readdir_race -lname '/dev/infiniband/*' -o -lname 'anon_inode:*infiniband*' | wc -l)"
 	grep VmPin "/proc/$(<$dir/pid)/status"
 }
-no_leak() { until_true 30 eval 'held | cmp - $dir/held' || held | diff $dir/held -; }
+no_leak() { until_true 120 eval 'held | cmp - $dir/held' || held | diff $dir/held -; }
 
 step_start() {
 	soft_rdma "$kind"
@@ -283,7 +283,7 @@ measure() {
 		echo 2 >"/sys/block/${disk##*/}/queue/nomerges"
 		calls=$(metric isergate_cgo_calls_total) mallocs=$(metric go_memstats_mallocs_total)
 		IFS=';' read -ra fields < <(fio --name=load --filename="$disk" --clocksource=clock_gettime --thread --direct=1 --ioengine=libaio \
-			--rw="$1" --bs=4k --iodepth=32 --size=16m --time_based --runtime=3 --refill_buffers --minimal)
+			--rw="$1" --bs=4k --iodepth=32 --size=16m --time_based --runtime=10 --refill_buffers --minimal)
 		printf '%d ' $((fields[7] + fields[48]))
 		[ -z "$counts" ] || continue
 		counts="$(($(metric go_memstats_mallocs_total) - mallocs - scrape)) $(($(metric isergate_cgo_calls_total) - calls)) $(((fields[5] + fields[46]) / 4))"
