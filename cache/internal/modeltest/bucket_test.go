@@ -31,7 +31,8 @@ type store struct {
 // link is one process's connection to the store.
 type link struct {
 	*store
-	name string
+	name     string
+	fetching chan struct{} // tells a waiting receiver that a ranged GET has begun
 
 	dead       bool
 	trigger    string
@@ -230,6 +231,10 @@ func (l *link) Get(ctx context.Context, key string, limit int64) ([]byte, error)
 }
 
 func (l *link) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
+	select {
+	case l.fetching <- struct{}{}:
+	default:
+	}
 	if err := l.travel(ctx, "GET", key); err != nil {
 		return 0, err
 	}

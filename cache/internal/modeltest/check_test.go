@@ -94,7 +94,11 @@ type blockMap [blocks]volumelog.Entry
 
 func (w *world) insert(m *blockMap, e volumelog.Entry, relocated bool) {
 	for i := range m {
-		if off := uint64(w.offset(i)); e.Offset <= off && off < e.Offset+e.Length && (!relocated || m[i].LSN == e.LSN) {
+		switch off := uint64(w.offset(i)); {
+		case off < e.Offset || off >= e.Offset+e.Length:
+		case relocated && m[i].LSN != e.LSN:
+			w.count("relocation of an overwritten block")
+		default:
 			m[i] = e
 		}
 	}

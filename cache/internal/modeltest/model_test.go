@@ -53,8 +53,8 @@ func (c campaign) run(t *testing.T) {
 		fmt.Fprintf(&summary, "\n%9d %s", counts[what], what)
 	}
 	t.Logf("campaign: seeds %d to %d%s", first, last, &summary)
-	if last-first >= 500 { // about one seed in 25 has one
-		c.required = append(c.required, "fence on a collected key")
+	if last-first >= 500 { // few seeds have these
+		c.required = append(c.required, "fence on a collected key", "relocation of an overwritten block")
 	}
 	for _, what := range c.required {
 		if counts[what] == 0 && last-first+1 >= defaultSeeds && !t.Failed() {

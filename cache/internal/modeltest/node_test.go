@@ -36,7 +36,7 @@ type node struct {
 func nodeID(index int) uuid.UUID { return uuid.UUID{15: byte(index + 1)} }
 
 func (w *world) boot(index int, disk *vfs.Mem, maps *homemap.Mem) {
-	n := &node{index: index, disk: disk, maps: maps, link: &link{store: w.store, name: fmt.Sprint("node", index)}}
+	n := &node{index: index, disk: disk, maps: maps, link: &link{store: w.store, name: fmt.Sprint("node", index), fetching: make(chan struct{})}}
 	n.ctx, n.cancel = context.WithCancel(w.ctx)
 	o := w.options
 	o.Node, o.FS, o.HomeStore = nodeID(index), vfs.Through(disk, n.powered), maps

@@ -27,6 +27,7 @@ var volumeSteps = []step{
 	{"drain", 2, (*world).drain},
 	{"collect", 5, (*world).collect},
 	{"start collection", 5, (*world).startCollection},
+	{"write during a relocation", 3, (*world).writeDuringRelocation},
 	{"verify", 1, (*world).verify},
 	{"follow", 6, (*world).follow},
 	{"failover", 4, (*world).failover},
@@ -125,6 +126,19 @@ func (w *world) collect(v *volume) {
 
 func (w *world) startCollection(v *volume) {
 	w.background(w.nodes[v.owner], "collection", v.served().collect)
+}
+
+// writeDuringRelocation changes blocks while collection fetches the data that it has chosen to move.
+func (w *world) writeDuringRelocation(v *volume) {
+	w.upload(v) // dirty blocks are not moved
+	w.startCollection(v)
+	select {
+	case <-w.nodes[v.owner].link.fetching:
+		w.write(v)
+		w.writeSame(v)
+		w.trim(v)
+	case <-time.After(time.Second / 2):
+	}
 }
 
 // verify scrubs beside collection. Each step checks that the owner has found no damage.
