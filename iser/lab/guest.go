@@ -144,7 +144,7 @@ func (g *Guest) start(o Options, from, packages string) error {
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", filepath.Join(from, "vmlinux"), "-initrd", filepath.Join(from, "initrd.img"),
 		// What costs time in emulation and tells nothing here is off.
-		"-append", "console=ttyS0 loglevel=6 panic=-1 mitigations=off nokaslr norandmaps init_on_alloc=0 no_timer_check tsc=reliable cryptomgr.notests net.ifnames=0 random.trust_cpu=on",
+		"-append", "console=ttyS0 loglevel=6 panic=-1 mitigations=off nokaslr norandmaps init_on_alloc=0 no_timer_check tsc=reliable cryptomgr.notests net.ifnames=0 random.trust_cpu=on" + clockParameter(),
 		"-serial", "file:" + g.consoleFile(),
 		"-drive", "file=" + filepath.Join(from, "disk.img") + ",format=raw,if=virtio,snapshot=on,cache=unsafe",
 		"-netdev", user, "-device", "virtio-net-pci,netdev=net,romfile=",

@@ -7,8 +7,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
@@ -52,6 +54,22 @@ func TestBuildRemovesOldGuests(t *testing.T) {
 	}
 }
 
+// checkClock requires the guest's clock to run at the host's rate, however long the scripts take.
+func checkClock(t *testing.T, g *labtest.Guest) {
+	uptime := func() float64 {
+		seconds, err := strconv.ParseFloat(strings.Fields(g.Run("cat /proc/uptime"))[0], 64)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return seconds
+	}
+	began, first := time.Now(), uptime()
+	time.Sleep(time.Second)
+	if passed, most := uptime()-first, time.Since(began).Seconds(); passed < 0.9 || passed > 1.1*most {
+		t.Errorf("%.2f s passed in the guest, and between 1 and %.2f s here", passed, most)
+	}
+}
+
 // What scripts do is theirs; that they run, end and are ended is the lab's.
 func TestGuest(t *testing.T) {
 	g := labtest.Boot(t, lab.Options{})
@@ -59,6 +77,7 @@ func TestGuest(t *testing.T) {
 	if out := g.Run("uname -s; echo to stderr >&2"); out != "Linux\nto stderr\n" {
 		t.Errorf("%q", out)
 	}
+	checkClock(t, g)
 	var exit *lab.ExitError
 	if _, err := g.Try("false; echo not reached"); !errors.As(err, &exit) || exit.Code != 1 || exit.Output != "" {
 		t.Errorf("a script that fails: %v", err)
