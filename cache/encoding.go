@@ -9,10 +9,13 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// FormatLevel returns the object format that the engine may write.
+// formatLevel4 is the highest format level. Levels 2 and 3 are also the versions of the object format.
+const formatLevel4 = 4
+
+// FormatLevel returns the level of the stored formats that the engine may write.
 func (e *Engine) FormatLevel() int { return int(e.formatLevel.Load()) }
 
-// RaiseFormatLevel lets all volumes write the given object format from now on. A lower level than
+// RaiseFormatLevel lets all volumes write the formats of a level from now on. A lower level than
 // the current one has no effect. The caller persists the level, and passes it in Options next time.
 func (e *Engine) RaiseFormatLevel(level int) error {
 	if err := checkFormatLevel(level); err != nil {
@@ -28,8 +31,8 @@ func (e *Engine) RaiseFormatLevel(level int) error {
 }
 
 func checkFormatLevel(level int) error {
-	if level < volumelog.Format2 || level > volumelog.Format3 {
-		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, volumelog.Format3)
+	if level < volumelog.Format2 || level > formatLevel4 {
+		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel4)
 	}
 	return nil
 }
@@ -79,7 +82,7 @@ func (v *Volume) storedCompression(ctx context.Context, w *volumelog.Writer) boo
 
 // objectHeader returns the header with which to build object seq.
 func (v *Volume) objectHeader(w *volumelog.Writer, seq uint64) volumelog.Header {
-	w.SetEncoding(volumelog.Encoding{Format: v.e.FormatLevel(), Compress: v.compresses()})
+	w.SetEncoding(volumelog.Encoding{Format: min(v.e.FormatLevel(), volumelog.Format3), Compress: v.compresses()})
 	return w.Header(seq)
 }
 

@@ -42,7 +42,7 @@ type Options struct {
 	Collection CollectionOptions
 	Scrub      ScrubOptions
 
-	// FormatLevel is the object format to write: 2, the default, or 3. See Engine.RaiseFormatLevel.
+	// FormatLevel selects the stored formats: 2, the default, 3 or 4. See Engine.RaiseFormatLevel.
 	FormatLevel int
 	// MasterKeys wraps the data keys of encrypted volumes. Its keys may change at any time.
 	MasterKeys *volumelog.KeyRing

@@ -97,7 +97,7 @@ func Join(ctx context.Context, o Options, node uuid.UUID, token string) error {
 	if err := s.Close(); err != nil {
 		return err
 	}
-	a := application{Token: t.ID, Secret: t.Secret, Node: id.Node, Server: server, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, Knows: meta.Level}
+	a := application{Token: t.ID, Secret: t.Secret, Node: id.Node, Server: server, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, Knows: meta.SupportedLevel()}
 	if certificate == nil {
 		key, err := x509.ParsePKCS8PrivateKey(id.Key)
 		if err != nil {

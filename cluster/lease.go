@@ -144,7 +144,7 @@ func (m *Member) describe() error {
 			return ErrNoMember
 		}
 		n := *was
-		n.Address, n.Zone, n.Portals, n.Knows = m.opt.Advertise, m.opt.Zone, m.opt.Portals, meta.Level
+		n.Address, n.Zone, n.Portals, n.Knows = m.opt.Advertise, m.opt.Zone, m.opt.Portals, meta.SupportedLevel()
 		meta.Put(&s.Nodes, &n)
 		return nil
 	})

@@ -52,7 +52,7 @@ func newServer(dir string) (uuid.UUID, *raftlog.Store, error) {
 
 // self returns the record of a new node.
 func (o *Options) self(id *identity.Identity, key []byte) *meta.Node {
-	return &meta.Node{ID: id.Node, Server: id.Server, Name: id.Name, Key: key, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, State: meta.Joining, Knows: meta.Level}
+	return &meta.Node{ID: id.Node, Server: id.Server, Name: id.Name, Key: key, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, State: meta.Joining, Knows: meta.SupportedLevel()}
 }
 
 // foundedAt is the index of the command that begins a cluster. Raft's configuration comes before it.

@@ -21,7 +21,7 @@ func (n *Node) initLevel(isMember bool) error {
 	if _, err := os.Stat(filepath.Join(n.cfg.DataDir, "maps")); err == nil || isMember || n.own.State().Revision > 0 {
 		return nil
 	}
-	return catalog.SetLevel(n.own, meta.Level)
+	return catalog.SetLevel(n.own, meta.SupportedLevel())
 }
 
 // followLevel adopts a committed level. It marks the data directory before anything new is written.

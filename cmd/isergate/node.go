@@ -162,7 +162,7 @@ func printStatus(w io.Writer, s api.Status) {
 	}
 	row(w, "Version", s.Version)
 	if s.UpgradePending {
-		row(w, "Upgrade", `not finalized, so garbage collection is waiting: see "isergate upgrade status"`)
+		row(w, "Upgrade", `not finalized, so some features are waiting: see "isergate upgrade status"`)
 	}
 	row(w, "Node", s.Node)
 	row(w, "Started", when(&s.Started))

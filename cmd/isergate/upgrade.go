@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 func (c *cli) upgrade() *cobra.Command {
@@ -25,9 +26,9 @@ func (c *cli) upgrade() *cobra.Command {
 		RunE: show((*api.Client).Upgrade),
 	}, &cobra.Command{
 		Use: "finalize", Short: "Enable the new storage format; this rules out a downgrade", Args: cobra.NoArgs,
-		Long: `Raise the format level. This starts garbage collection and enables compression, encryption,
-snapshots and clones. It cannot be undone: older versions can no longer open the data directories,
-join the cluster or restore from the bucket.
+		Long: `Raise the format level. This enables the features that need a new stored format; the
+compatibility page of the manual lists them. It cannot be undone: older versions can no longer open
+the data directories or join the cluster, and may be unable to restore from the bucket.
 
 In a cluster, run it once, on any node. Every member must have run this version, including members
 that are offline now.`,
@@ -44,7 +45,11 @@ func printUpgrade(w io.Writer, u api.Upgrade) {
 		fmt.Fprintf(w, "Format level %d: the upgrade is finalized.\n", u.Level)
 		return
 	}
-	fmt.Fprintf(w, "Format level %d: a downgrade is possible, and garbage collection is waiting.\n", u.Level)
+	waiting := "some features are"
+	if u.Level < volumelog.Format3 {
+		waiting = "garbage collection is"
+	}
+	fmt.Fprintf(w, "Format level %d: a downgrade is possible, and %s waiting.\n", u.Level, waiting)
 	if u.Ready {
 		fmt.Fprintf(w, "All nodes support level %d. Run \"isergate upgrade finalize\" to enable it.\n", u.Supported)
 	} else {

@@ -80,7 +80,7 @@ type Status struct {
 	PeersUnreachable string `json:"peers_unreachable,omitempty"`
 	// RDMA lists the portal addresses that are on RDMA adapters.
 	RDMA []RDMALink `json:"rdma,omitempty"`
-	// UpgradePending means that garbage collection and other new features wait for FinalizeUpgrade.
+	// UpgradePending means that the features which need a new format wait for FinalizeUpgrade.
 	UpgradePending bool `json:"upgrade_pending,omitempty"`
 	// KeyMissing lists the volumes whose master key this node lacks.
 	KeyMissing []string `json:"key_missing,omitempty"`

@@ -16,6 +16,8 @@ import (
 	"sync"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
 )
 
 // The catalogue file is one header line and one JSON document:
@@ -25,7 +27,7 @@ import (
 //
 // version, length and crc32c are decimal, decimal and eight hexadecimal digits; the
 // checksum (Castagnoli) covers "version SP length LF" and the JSON. The version says what a program
-// must know to read the JSON: 8 at format level 3, else 7 with labels or API tokens,
+// must know to read the JSON: 9 at format level 4, 8 at level 3, else 7 with labels or API tokens,
 // else 6 if a volume is pinned, else 5 during a CHAP rotation,
 // else 4 if the first release refuses its names or number of targets, else 3
 // if a volume has a cache notice, else 2 if there are reservations, else 1.
@@ -40,6 +42,7 @@ const (
 	withPins       = 6
 	withLabels     = 7
 	withFormat3    = 8
+	withFormat4    = 9
 	maxFile        = 64 << 20
 	maxHeader      = 128
 	fileName       = "catalog"
@@ -56,6 +59,9 @@ func checksum(version, length int, body []byte) uint32 {
 }
 
 func versionOf(s State) int {
+	if s.Level >= meta.LevelFormat4 {
+		return withFormat4
+	}
 	if s.Finalized() {
 		return withFormat3
 	}
@@ -113,8 +119,8 @@ func Decode(text []byte) (State, error) {
 	if err != nil {
 		return corrupt("version %q", fields[1])
 	}
-	if number < version || number > withFormat3 {
-		return State{}, fmt.Errorf("%w: %d, this program supports %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withFormat3)
+	if number < version || number > withFormat4 {
+		return State{}, fmt.Errorf("%w: %d, this program supports %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withFormat4)
 	}
 	if len(fields) != 4 {
 		return corrupt("header has %d fields", len(fields))

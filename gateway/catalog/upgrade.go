@@ -12,9 +12,12 @@ import (
 // ErrUpgrade is returned for a change that needs newer nodes, or a finalized upgrade.
 var ErrUpgrade = errors.New("upgrade is incomplete")
 
-// Finalized reports whether object format 3, and the features that came with it, may be used. No
-// older version can then run on this catalogue.
+// Finalized reports whether object format 3, and the features that came with it, may be used. The
+// first release cannot run on this catalogue then.
 func (s *State) Finalized() bool { return s.Level >= meta.LevelFormat3 }
+
+// UpgradePending reports whether this program supports a higher format level than the one in force.
+func (s *State) UpgradePending() bool { return s.Level < meta.SupportedLevel() }
 
 // RequireFinalized returns ErrUpgrade, naming the feature, unless the catalogue is Finalized.
 func (s *State) RequireFinalized(feature string) error {

@@ -13,13 +13,13 @@ import (
 func TestRepointWaitsForTheUpgrade(t *testing.T) {
 	next, old := sample(), &meta.Node{State: meta.Up, Knows: 1}
 	s := &meta.State{
-		Nodes:   []*meta.Node{old, {State: meta.Up, Knows: meta.Level}},
+		Nodes:   []*meta.Node{old, {State: meta.Up, Knows: meta.SupportedLevel()}},
 		Volumes: []*meta.Volume{{ID: next.Volumes[0].ID, Bucket: "s3://previous"}},
 	}
 	if err := checkUpgraded(s, sample, &next); !errors.Is(err, ErrUpgrade) {
 		t.Errorf("with an old node: %v", err)
 	}
-	old.Knows = meta.Level
+	old.Knows = meta.SupportedLevel()
 	if err := checkUpgraded(s, sample, &next); err != nil {
 		t.Errorf("after the upgrade: %v", err)
 	}
@@ -37,7 +37,7 @@ func TestExtensionsWaitForTheUpgrade(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			old := &meta.Node{Address: "old:1", State: meta.Up, Knows: 1}
-			s := &meta.State{Nodes: []*meta.Node{old, {State: meta.Up, Knows: meta.Level}, {State: meta.Gone, Knows: 1}}}
+			s := &meta.State{Nodes: []*meta.Node{old, {State: meta.Up, Knows: meta.SupportedLevel()}, {State: meta.Gone, Knows: 1}}}
 			next := sample()
 			if err := checkUpgraded(s, sample, &next); err != nil {
 				t.Errorf("without an extension: %v", err)
@@ -49,7 +49,7 @@ func TestExtensionsWaitForTheUpgrade(t *testing.T) {
 			if err := checkUpgraded(s, next.Clone, &next); err != nil {
 				t.Errorf("with an old node that joined later: %v", err)
 			}
-			old.Knows = meta.Level
+			old.Knows = meta.SupportedLevel()
 			if err := checkUpgraded(s, sample, &next); err != nil {
 				t.Errorf("after the upgrade: %v", err)
 			}
@@ -63,5 +63,34 @@ func TestExtensionsWaitForTheUpgrade(t *testing.T) {
 				t.Errorf("the targets were not read back: %v", err)
 			}
 		})
+	}
+}
+
+// Each level has its own file version, so that a release refuses the levels after its own.
+func TestFileVersionFollowsLevel(t *testing.T) {
+	for level, want := range map[uint8]string{meta.LevelFormat3: "isergate-catalog 8 ", meta.LevelFormat4: "isergate-catalog 9 "} {
+		s := sample()
+		s.Level = level
+		text, err := Encode(s)
+		if err != nil || string(text[:len(want)]) != want {
+			t.Fatalf("level %d: %.20q, %v", level, text, err)
+		}
+		got, err := Decode(text)
+		if err != nil || !got.Finalized() || got.UpgradePending() != (level < meta.LevelFormat4) {
+			t.Errorf("level %d was read as %d, pending: %v, %v", level, got.Level, got.UpgradePending(), err)
+		}
+	}
+}
+
+func TestLevel4WaitsForTheSecondRelease(t *testing.T) {
+	next, old := sample(), &meta.Node{State: meta.Up, Knows: meta.LevelFormat3}
+	s := &meta.State{Level: meta.LevelFormat3, Nodes: []*meta.Node{old, {State: meta.Up, Knows: meta.SupportedLevel()}}}
+	next.Level = meta.LevelFormat3
+	if err := checkUpgraded(s, sample, &next); err != nil {
+		t.Errorf("a change at level 3: %v", err)
+	}
+	next.Level = meta.LevelFormat4
+	if err := checkUpgraded(s, sample, &next); !errors.Is(err, ErrUpgrade) {
+		t.Errorf("raising the level: %v", err)
 	}
 }

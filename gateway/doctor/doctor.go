@@ -67,7 +67,7 @@ func checkGateway(ctx context.Context, socket string) []Finding {
 		found = []Finding{{"gateway", OK, fmt.Sprintf("serving, version %s", status.Version), ""}}
 	}
 	if status.UpgradePending {
-		found = append(found, Finding{"upgrade", Warning, "not finalized, so garbage collection is waiting", `see "isergate upgrade status"`})
+		found = append(found, Finding{"upgrade", Warning, "not finalized, so some features are waiting", `see "isergate upgrade status"`})
 	}
 	if cluster, err := node.Cluster(ctx); err == nil { // Problems has reported an error
 		found = append(found, checkPeers(ctx, cluster)...)

@@ -23,7 +23,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 var (
 	descBuild      = desc("build_info", "Version of the program; always 1.", "version", "goversion")
 	descUp         = desc("serving", "1 while the node accepts commands.")
-	descUpgrade    = desc("upgrade_pending", "1 until the upgrade is finalized; garbage collection waits for that.")
+	descUpgrade    = desc("upgrade_pending", "1 until the upgrade is finalized; features that need a new format wait for that.")
 	descBucketUp   = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable, and destage is not stalled.")
 	descEachBucket = desc("bucket_up", "1 while a bucket is reachable from this node.", "bucket")
 	descWatermark  = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
@@ -93,7 +93,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 	for name, failing := range a.scheduler.Failing() {
 		gauge(descSchedule, boolean(failing), name)
 	}
-	gauge(descUpgrade, boolean(!state.Finalized()))
+	gauge(descUpgrade, boolean(state.UpgradePending()))
 	gauge(descBucketUp, boolean(allUp))
 	gauge(descLimit, float64(a.destageLimit().BytesPerSecond))
 	for _, v := range a.opt.Volumes.All() {

@@ -26,7 +26,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 		Bucket:  api.Bucket{URL: a.opt.Buckets.Main, SingleWriter: single, Conditional: conditional},
 		RDMA:    a.opt.Frontend.RDMALinks(),
 		Portals: a.opt.Frontend.Portals(), Open: a.opt.Config.Open, OpenTargets: []string{}, VolumeStates: map[string]int{}, ContractUnmet: []string{}, WritersSlowed: []string{}, BucketUnreachable: []string{},
-		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.InUse(state), UpgradePending: !state.Finalized(),
+		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.InUse(state), UpgradePending: state.UpgradePending(),
 	}
 	out.Bucket.Since, out.Bucket.Error = a.opt.Buckets.Outage(a.opt.Buckets.Main)
 	for _, t := range state.Targets {

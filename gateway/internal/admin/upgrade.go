@@ -20,13 +20,13 @@ func shownLevel(level uint8) int { return max(2, int(level)) }
 // Upgrade implements api.UpgradeService.
 func (a *Service) Upgrade(context.Context) (api.Upgrade, error) {
 	state := a.opt.Catalog.State()
-	out := api.Upgrade{Level: shownLevel(state.Level), Supported: meta.Level, Finalized: state.Finalized(), Ready: true}
+	out := api.Upgrade{Level: shownLevel(state.Level), Supported: shownLevel(meta.SupportedLevel()), Finalized: !state.UpgradePending(), Ready: true}
 	if a.opt.Member == nil {
-		out.Nodes = []api.UpgradeNode{{ID: state.Node.String(), Online: true, Supported: meta.Level}}
+		out.Nodes = []api.UpgradeNode{{ID: state.Node.String(), Online: true, Supported: out.Supported}}
 		return out, nil
 	}
 	s := a.opt.Member.Raft.State()
-	out.Ready = len(s.NodesBelow(meta.Level)) == 0
+	out.Ready = len(s.NodesBelow(meta.SupportedLevel())) == 0
 	for _, n := range s.Nodes {
 		if lease := s.Lease(n.ID); n.State != meta.Gone {
 			out.Nodes = append(out.Nodes, api.UpgradeNode{
@@ -46,13 +46,13 @@ func (a *Service) FinalizeUpgrade(ctx context.Context) (api.Upgrade, error) {
 	}
 	var raised bool
 	if _, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		raised, s.Level = s.Level < meta.Level, meta.Level
+		raised, s.Level = s.UpgradePending(), meta.SupportedLevel()
 		return nil
 	}); err != nil {
 		return api.Upgrade{}, err
 	}
 	if raised {
-		a.opt.Events.Emit("info", "upgrade_finalized", uuid.Nil, fmt.Sprintf("the format level is now %d; a downgrade is no longer possible", meta.Level))
+		a.opt.Events.Emit("info", "upgrade_finalized", uuid.Nil, fmt.Sprintf("the format level is now %d; a downgrade is no longer possible", meta.SupportedLevel()))
 	}
 	return a.Upgrade(ctx)
 }

@@ -216,7 +216,7 @@ function configurationProblems(o: Overview): Problem[] {
       title: "Upgrade not finalized",
       command: "upgrade status",
       volumes: [],
-      next: "Garbage collection is waiting. Finalize once all nodes are upgraded and you need no downgrade.",
+      next: "Features that need a new format are waiting. Finalize once all nodes are upgraded and you need no downgrade.",
     });
   return found;
 }
