@@ -65,7 +65,7 @@ func New(c config.Bucket, store func() catalog.Store, metrics *objectstore.Metri
 		return nil, fmt.Errorf("bucket: %w", err)
 	}
 	return &Set{
-		config: c, Main: location.String(), metrics: metrics, catalog: store, events: events, log: log, openURL: objectstore.Open, probeFor: 2 * time.Second,
+		config: c, Main: location.String(), metrics: metrics, catalog: store, events: events, log: log, openURL: open, probeFor: 2 * time.Second,
 		attached: map[string]*attachment{}, failed: map[string]*trouble{},
 	}, nil
 }

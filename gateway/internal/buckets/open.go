@@ -1,0 +1,19 @@
+package buckets
+
+import (
+	"context"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// OpenHook wraps each bucket that a node opens. Tests set it, before any node starts, to give a
+// bucket a quota.
+var OpenHook func(objectstore.Bucket) objectstore.Bucket
+
+func open(ctx context.Context, url string, o objectstore.Options) (objectstore.Bucket, error) {
+	b, err := objectstore.Open(ctx, url, o)
+	if err == nil && OpenHook != nil {
+		b = OpenHook(b)
+	}
+	return b, err
+}
