@@ -21,6 +21,7 @@ import (
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/doctor"
 )
 
 func TestCompatCommands(t *testing.T) {
@@ -89,9 +90,10 @@ func TestCompatJSONFields(t *testing.T) {
 	types := []reflect.Type{
 		reflect.TypeFor[api.Error](), reflect.TypeFor[api.BucketVolume](), reflect.TypeFor[benchResult](),
 		reflect.TypeFor[gateway.Remains](), reflect.TypeFor[gateway.Recovery](), reflect.TypeFor[gateway.PersistencePage](),
+		reflect.TypeFor[gateway.CopyResult](), reflect.TypeFor[doctor.Finding](),
 	}
-	for m := range reflect.TypeFor[api.Service]().Methods() {
-		types = append(types, m.Type.In(m.Type.NumIn()-1), m.Type.Out(0))
+	for m := range reflect.TypeFor[*api.Client]().Methods() {
+		types = slices.AppendSeq(slices.AppendSeq(types, m.Type.Ins()), m.Type.Outs())
 	}
 	var lines []string
 	for _, typ := range types {
@@ -103,6 +105,15 @@ func TestCompatJSONFields(t *testing.T) {
 		}
 	}
 	baseline.Check(t, "json.txt", lines)
+}
+
+// The role that each route needs, and its action in the audit log.
+func TestCompatRoles(t *testing.T) {
+	var lines []string
+	for _, r := range api.Routes() {
+		lines = append(lines, fmt.Sprintf("%s %s %s %s", r.Method, r.Path, r.ID, r.Role))
+	}
+	baseline.Check(t, "roles.txt", lines)
 }
 
 // Some event types and metrics appear only after a fault or minutes of load, so the scrape in e2e's
@@ -125,9 +136,11 @@ func TestCompatRareNames(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, name := range baseline.Lines(t, "rare-names.txt") {
-		if !found[strings.TrimPrefix(name, "isergate_")] {
-			t.Errorf("the released event type or metric %s is no longer in the source", name)
+	for _, release := range baseline.Releases() {
+		for _, name := range release.Lines(t, "rare-names.txt") {
+			if !found[strings.TrimPrefix(name, "isergate_")] {
+				t.Errorf("the event type or metric %s of release %s is no longer in the source", name, release)
+			}
 		}
 	}
 }

@@ -1,8 +1,10 @@
-// Package baseline lets tests compare the program's interfaces with those of the released version.
+// Package baseline lets tests compare the program's interfaces with those of the released versions.
 // docs/compatibility.md describes the gate.
 package baseline
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,35 +12,51 @@ import (
 	"testing"
 )
 
-// Dir holds a test package's records of the release.
-const Dir = "testdata/50aa463"
+// Release is the commit of a released version.
+type Release string
 
-// Recording reports whether tests should write the records instead of checking them. That is only
-// meaningful when they run against the released version.
-func Recording() bool { return os.Getenv("ISERGATE_RECORD") == "1" }
+// The released versions.
+const (
+	First  Release = "50aa463"
+	Second Release = "b410fa3"
+)
 
-// Check fails the test for each line of the named record that current lacks. Additions are allowed.
+// Releases lists the released versions, oldest first.
+func Releases() []Release { return []Release{First, Second} }
+
+// Path returns the path of one of the release's records in a test package.
+func (r Release) Path(name string) string { return filepath.Join("testdata", string(r), name) }
+
+// Recording reports whether tests should write the release's records before they check them. That
+// is only meaningful in a checkout of that release.
+func (r Release) Recording() bool { return os.Getenv("ISERGATE_RECORD") == string(r) }
+
+// Check fails the test for each line of the named records that current lacks. Additions are allowed.
 func Check(t *testing.T, name string, current []string) {
 	t.Helper()
-	path := filepath.Join(Dir, name)
-	if Recording() {
-		lines := slices.Compact(slices.Sorted(slices.Values(current)))
-		if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
-			t.Fatal(err)
+	for _, r := range Releases() {
+		if r.Recording() {
+			lines := slices.Compact(slices.Sorted(slices.Values(current)))
+			if err := os.WriteFile(r.Path(name), []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	for _, line := range Lines(t, name) {
-		if !slices.Contains(current, line) {
-			t.Errorf("%s: removed or changed since the release: %s", path, line)
+		for _, line := range r.Lines(t, name) {
+			if !slices.Contains(current, line) {
+				t.Errorf("%s: removed or changed since the release: %s", r.Path(name), line)
+			}
 		}
 	}
 }
 
-// Lines returns the lines of the named record.
-func Lines(t *testing.T, name string) []string {
+// Lines returns the lines of one of the release's records. Only the first release may lack a record,
+// because it lacks the interface.
+func (r Release) Lines(t *testing.T, name string) []string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(Dir, name))
-	if err != nil {
+	text, err := os.ReadFile(r.Path(name))
+	if r == First && errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
 		t.Fatal(err)
 	}
 	return strings.Split(strings.TrimSpace(string(text)), "\n")

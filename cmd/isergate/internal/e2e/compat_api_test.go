@@ -3,11 +3,14 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
+	"github.com/isergate/isergate/gateway/api"
 )
 
 // Every released route answers with the same status and error code, commands print the same ad hoc
@@ -15,15 +18,18 @@ import (
 func TestCompatAPI(t *testing.T) {
 	t.Parallel()
 	c := &nodes{t: t}
-	g := c.add("", nil)
+	key, _ := newMasterKey(t)
+	g := c.add("", nil, func(g *gatewayProcess) { g.useKeys(key) })
 	var routes []string
 	call := func(script string) {
 		expand := strings.NewReplacer("TARGET", crashTarget, "HOST", host, "BUCKET", g.bucket(), "NODE", g.status().Node)
 		for line := range strings.Lines(strings.TrimSpace(script)) {
-			line = strings.TrimSpace(line)
+			if line = strings.TrimSpace(line); line == "" {
+				continue
+			}
 			words := append(strings.Fields(expand.Replace(line)), "")
 			status, body := g.callAPI(words[0], words[1], words[2])
-			var reply struct{ Error struct{ Code string } }
+			var reply struct{ Error struct{ Code, Reason string } }
 			if status >= 400 {
 				t.Logf("%s: %d %s", line, status, body)
 				if err := json.Unmarshal([]byte(body), &reply); err != nil {
@@ -31,6 +37,9 @@ func TestCompatAPI(t *testing.T) {
 				}
 			}
 			routes = append(routes, strings.TrimSpace(fmt.Sprintf("%s -> %d %s", line, status, reply.Error.Code)))
+			if e := reply.Error; e.Reason != e.Code {
+				routes = append(routes, fmt.Sprintf("%s -> %d %s %s", line, status, e.Code, e.Reason))
+			}
 		}
 	}
 	call(`
@@ -53,9 +62,14 @@ func TestCompatAPI(t *testing.T) {
 		GET /v1/sessions
 		GET /v1/events?volume=v
 		POST /v1/drain`)
+	call(secondReleaseCalls)
+	baseline.Check(t, "openapi.txt", openAPIShapes(g))
 
 	var output []string
-	for _, command := range []string{"version", "drain", "acl list", "target create " + target, "target delete " + target} {
+	for _, command := range []string{
+		"version", "drain", "acl list", "target create " + target, "target delete " + target, "key generate",
+		"audit", "cluster events", "cluster status", "snapshot list", "snapshot create w cli", "snapshot diff w one cli",
+	} {
 		var reply any
 		g.json(&reply, strings.Fields(command)...)
 		if list, ok := reply.([]any); ok && len(list) > 0 {
@@ -73,6 +87,7 @@ func TestCompatAPI(t *testing.T) {
 		t.Fatalf("WRITE: status %#x", status)
 	}
 	metrics := metricShapes(g)
+	call("DELETE /v1/targets/TARGET") // in use
 	session.Kill()
 	g.awaitSessions(0)
 	call(`
@@ -89,9 +104,177 @@ func TestCompatAPI(t *testing.T) {
 		POST /v1/cluster/tokens {"valid_seconds":60}
 		POST /v1/cluster/join {"token":"x"}
 		PATCH /v1/cluster/nodes/NODE {"state":"up"}
-		POST /v1/cluster/nodes/NODE/lead`)
+		POST /v1/cluster/nodes/NODE/lead
+		PATCH /v1/cluster/nodes/missing {"state":"up"}
+		GET /v1/refresh
+		POST /v1/cluster/authority/rotate`)
+	if baseline.Second.Recording() {
+		wantEveryRoute(t, routes)
+	}
 	baseline.Check(t, "routes.txt", routes)
 	baseline.Check(t, "metrics.txt", append(metrics, metricShapes(g)...))
+}
+
+// secondReleaseCalls covers the routes that the second release added, including those between nodes.
+// HEAD stands for a GET whose reply has no end.
+const secondReleaseCalls = `
+	GET /healthz
+	GET /readyz
+	POST /dashboard/link
+	GET /v1/missing
+	GET /v1/openapi.json
+	GET /v1/whoami
+	GET /v1/capacity
+	GET /v1/overview
+	HEAD /v1/overview/stream
+	GET /v1/report
+	GET /v1/operations
+	GET /v1/cluster/sessions
+	GET /v1/cluster/events?volume=v
+	GET /v1/upgrade
+	POST /v1/upgrade/finalize
+
+	POST /v1/volumes?idempotent=true {"name":"v","size_bytes":2097152}
+	POST /v1/volumes {"name":"e","size_bytes":1048576,"encrypt":true,"compress":false,"labels":{"a":"b"}}
+	PUT /v1/volumes/i/image?format=raw&size_bytes=1048576 data
+	POST /v1/volumes/i/rename {"name":"w"}
+	PATCH /v1/volumes/w {"cache":"pinned","compress":false,"max_iops":1000,"burst_seconds":2}
+	PATCH /v1/volumes/w/labels {"set":{"a":"b"},"remove":["c"]}
+	GET /v1/volumes/w/history
+	POST /v1/volumes/w/check-pin {"size_bytes":1048576}
+	POST /v1/volumes/e/prefetch
+	DELETE /v1/volumes/e/prefetch
+	POST /v1/volumes/w/gc {"wait":true,"grace_seconds":0}
+	POST /v1/volumes/w/verify
+	POST /v1/volumes/w/repair
+	POST /v1/volumes/w/accept-loss
+	GET /v1/volumes/w/image?format=sparse
+	GET /v1/volumes/w/image?unknown=1
+	GET /v1/volumes/w/chunk?offset=0
+	PUT /v1/volumes/w/chunk short
+	DELETE /v1/volumes/missing?idempotent=true
+
+	POST /v1/volumes/w/snapshots {"name":"one"}
+	POST /v1/volumes/w/snapshots {"name":"one"}
+	POST /v1/group-snapshots {"volumes":["w","e"],"name":"two"}
+	POST /v1/volumes/w/snapshot-step {"action":"release"}
+	POST /v1/volumes/w/snapshots/two/wait
+	GET /v1/volumes/w/snapshots
+	GET /v1/volumes/w/snapshots/one
+	GET /v1/volumes/w/snapshots/missing
+	GET /v1/volumes/w/snapshots/two/diff?from=one&offset=0
+	GET /v1/volumes/w@one/image
+	POST /v1/volumes/w/clone {"snapshot":"one","name":"c"}
+	POST /v1/volumes/c/flatten
+	POST /v1/volumes/e/rollback {"snapshot":"two"}
+	POST /v1/schedules {"name":"s","volumes":["w"],"every_seconds":604800,"offset_seconds":60,"keep":1}
+	POST /v1/schedules {"name":"t","volumes":["w","c"],"every_seconds":604800,"keep":1}
+	GET /v1/schedules
+	DELETE /v1/schedules/t
+	DELETE /v1/schedules/missing
+
+	POST /v1/targets/TARGET/luns {"volume":"w@two","lun":1}
+	POST /v1/targets/TARGET/luns {"volume":"c","lun":1}
+	POST /v1/targets/TARGET/luns {"volume":"v"}
+	POST /v1/targets/TARGET/luns {"volume":"c","lun":2,"read_only":true}
+	DELETE /v1/volumes/c
+	DELETE /v1/volumes/w/snapshots/two
+	DELETE /v1/targets/TARGET/luns/1
+	DELETE /v1/targets/TARGET/luns/2?volume=c
+	DELETE /v1/targets/TARGET/luns/9
+	DELETE /v1/volumes/w/snapshots/two
+	DELETE /v1/targets/TARGET-missing
+	GET /v1/targets/TARGET/initiators
+	GET /v1/targets/TARGET/connect?for=multipath&initiator=HOST
+	POST /v1/targets/TARGET/acls {"initiator":"HOST-2","chap_user":"u","chap_secret":"Zmlyc3Qtc2VjcmV0LTEy"}
+	POST /v1/targets/TARGET/acls/HOST-2/rotation {"chap_secret":"c2Vjb25kLXNlY3JldC0x"}
+	DELETE /v1/targets/TARGET/acls/HOST-2/rotation
+	DELETE /v1/targets/TARGET/acls/HOST-2
+	DELETE /v1/targets/TARGET/acls/HOST-3
+
+	GET /v1/restore?from=BUCKET
+	POST /v1/buckets/repoint {"from":"BUCKET","to":"BUCKET"}
+	POST /v1/volumes/w/repoint {"from":"BUCKET","to":"BUCKET","step":"unknown"}
+	POST /v1/config/export {}
+	POST /v1/config/import {"export":{"isergate_export":1},"dry_run":true}
+	GET /v1/keys
+	GET /v1/keys/node
+	POST /v1/keys/node
+	POST /v1/volumes/e/rewrap
+	POST /v1/keys/rotate
+	POST /v1/tokens {"name":"t","role":"viewer"}
+	GET /v1/tokens
+	DELETE /v1/tokens/t
+	DELETE /v1/tokens/missing
+	GET /v1/audit
+	GET /v1/cluster/audit`
+
+// wantEveryRoute keeps a release from being recorded with calls that miss one of its routes.
+func wantEveryRoute(t *testing.T, calls []string) {
+	mux, missed := http.NewServeMux(), map[string]bool{}
+	for _, r := range api.Routes() {
+		mux.Handle(r.Method+" "+r.Path, http.NotFoundHandler())
+		missed[r.Method+" "+r.Path] = true
+	}
+	for _, line := range calls {
+		words := strings.Fields(line)
+		_, pattern := mux.Handler(httptest.NewRequest(words[0], words[1], nil))
+		delete(missed, pattern)
+	}
+	if len(missed) > 0 {
+		t.Errorf("routes without a call: %v", missed)
+	}
+}
+
+// openAPIShapes lists what a generated client depends on: parameters, content types, the names of
+// schemas, and the fields that a request must have.
+func openAPIShapes(g *gatewayProcess) (shapes []string) {
+	type schema struct {
+		Ref      string `json:"$ref"`
+		Items    *schema
+		Required []string
+	}
+	type body struct {
+		Content map[string]struct{ Schema schema }
+	}
+	var doc struct {
+		Paths map[string]map[string]struct {
+			OperationID string
+			Parameters  []struct {
+				Name, In string
+				Required bool
+			}
+			RequestBody body
+			Responses   map[string]body
+		}
+		Components struct{ Schemas map[string]schema }
+	}
+	if _, text := g.callAPI("GET", "/v1/openapi.json", ""); json.Unmarshal([]byte(text), &doc) != nil {
+		g.t.Fatalf("invalid OpenAPI document: %.200s", text)
+	}
+	name := func(s schema) string {
+		if s.Items != nil {
+			s.Ref = s.Items.Ref + "[]"
+		}
+		return strings.TrimPrefix(s.Ref, "#/components/schemas/")
+	}
+	for _, methods := range doc.Paths {
+		for _, op := range methods {
+			add := func(format string, args ...any) {
+				shapes = append(shapes, strings.TrimSpace(op.OperationID+" "+fmt.Sprintf(format, args...)))
+			}
+			for _, p := range op.Parameters {
+				add("parameter %s in %s required=%t", p.Name, p.In, p.Required)
+			}
+			for kind, c := range op.RequestBody.Content {
+				add("takes %s %s required=%v", kind, name(c.Schema), doc.Components.Schemas[name(c.Schema)].Required)
+			}
+			for kind, c := range op.Responses["200"].Content {
+				add("returns %s %s", kind, name(c.Schema))
+			}
+		}
+	}
+	return shapes
 }
 
 // metricShapes lists the type and label names of each metric, and the event types that are counted.

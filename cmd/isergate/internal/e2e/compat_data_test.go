@@ -10,7 +10,7 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 )
 
-// A fixture is the data directory and bucket of a released gateway that was killed with dirty data.
+// A fixture is the data directory and bucket of a gateway of the first release, killed with dirty data.
 // Its volume is mapped behind CHAP and has a persistent reservation.
 const (
 	// The catalogue stores the bucket's URL. This one is valid wherever the fixture is unpacked.
@@ -69,19 +69,25 @@ func recordFixture(t *testing.T, archive string, clustered bool) {
 	holder.reserveOut(register, 0, 0, 0xA, 0)
 	holder.reserveOut(reserve, writeExclusive, 0xA, 0, 0)
 	g.kill()
-	must(t, "tar", "-cJf", archive, "--sparse", "--numeric-owner", "-C", g.dir, "data", "bucket")
+	g.pack(archive, "data", "bucket")
 }
 
-// The data directories and buckets of the release open with all their data and settings.
+func (g *gatewayProcess) pack(archive string, parts ...string) {
+	must(g.t, "tar", append([]string{"-cJf", archive, "--sparse", "--numeric-owner", "-C", g.dir}, parts...)...)
+}
+
+// unpackFixture prepares a gateway on parts of a fixture, or on all of it.
+func unpackFixture(t *testing.T, archive string, parts ...string) *gatewayProcess {
+	g := newFixtureGateway(t)
+	must(t, "tar", append([]string{"-xJf", archive, "--no-same-owner", "-C", g.dir}, parts...)...)
+	return g
+}
+
+// The data directories and buckets of the first release open with all their data and settings.
 func TestCompatStoredData(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io", "qemu-img", "xz")
 	uploaded, dirty := fixtureWrites()
-	unpack := func(t *testing.T, archive string, parts ...string) *gatewayProcess {
-		g := newFixtureGateway(t)
-		must(t, "tar", append([]string{"-xJf", archive, "--no-same-owner", "-C", g.dir}, parts...)...)
-		return g.start()
-	}
 	// holds compares the whole LUN with a file that received the same writes.
 	holds := func(g *gatewayProcess, writes ...[]string) {
 		g.t.Helper()
@@ -103,17 +109,17 @@ func TestCompatStoredData(t *testing.T) {
 		mapFixture(g)
 	}
 	for _, kind := range []string{"standalone", "cluster"} {
-		archive := filepath.Join(baseline.Dir, kind+".tar.xz")
-		if baseline.Recording() {
+		archive := baseline.First.Path(kind + ".tar.xz")
+		if baseline.First.Recording() {
 			recordFixture(t, archive, kind == "cluster")
 		}
 		t.Run(kind+"/bucket alone", func(t *testing.T) {
-			g := unpack(t, archive, "bucket")
+			g := unpackFixture(t, archive, "bucket").start()
 			restore(g)
 			holds(g, uploaded)
 		})
 		t.Run(kind+"/data directory", func(t *testing.T) {
-			g := unpack(t, archive)
+			g := unpackFixture(t, archive).start()
 			holds(g, uploaded, dirty)
 			if v := g.show("v"); v.Generation != 1 || v.Policy.Ack != "local" || v.Policy.OnUnmet != "error" {
 				t.Errorf("the generation or policy changed: %+v", v)

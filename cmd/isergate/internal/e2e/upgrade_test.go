@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -21,10 +20,10 @@ func TestFinalizeReleasedData(t *testing.T) {
 	for _, kind := range []string{"standalone", "cluster"} {
 		t.Run(kind, func(t *testing.T) {
 			g := newFixtureGateway(t)
-			must(t, "tar", "-xJf", filepath.Join(baseline.Dir, kind+".tar.xz"), "--no-same-owner", "-C", g.dir)
+			must(t, "tar", "-xJf", baseline.First.Path(kind+".tar.xz"), "--no-same-owner", "-C", g.dir)
 			g.start().awaitState("v", "available")
 			g.home = "file://" + g.dir + "/bucket"
-			wantWords(t, g.run("status"), "garbage collection is waiting")
+			wantWords(t, g.run("status"), "not finalized")
 			restore := []string{"volume", "restore", "--from", fresh.bucket(), "--volume", "new"}
 			for _, args := range [][]string{
 				restore, {"volume", "gc", "v"}, {"volume", "set", "v", "--compression", "on"}, {"volume", "create", "w", "--size", "1MiB", "--encrypt"},
@@ -37,7 +36,7 @@ func TestFinalizeReleasedData(t *testing.T) {
 			before := g.audited("v")
 			wantWords(t, g.run("upgrade", "finalize"), "is finalized")
 			g.kill()
-			wantWords(t, fileText(t, g.data()+"/catalog"), "isergate-catalog 8 ")
+			wantWords(t, fileText(t, g.data()+"/catalog"), "isergate-catalog 9 ")
 			g.start().awaitState("v", "available")
 			g.run("upgrade", "finalize")
 			g.run(restore...)
