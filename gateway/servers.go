@@ -106,7 +106,7 @@ func startServers(n *Node, topology admin.Topology, secured tcpAPI) (_ *servers,
 			_ = s.close()
 		}
 	}()
-	s.options = api.Options{Service: n.service, Router: admin.Router(n.service), Audit: n.audit, Metrics: n.Metrics(), Logger: n.log}
+	s.options = api.Options{Service: n.service, Router: admin.Router(n.service), View: topology, Audit: n.audit, Metrics: n.Metrics(), Logger: n.log}
 	start := func(listener net.Listener, handler http.Handler) {
 		server := api.NewHTTPServer(handler, n.log)
 		server.BaseContext = func(net.Listener) context.Context { return ctx }
@@ -137,7 +137,7 @@ func startServers(n *Node, topology admin.Topology, secured tcpAPI) (_ *servers,
 		peer := func(*http.Request) (api.Principal, bool) {
 			return api.Principal{Name: "@peer", Role: api.RoleAdmin}, true
 		}
-		start(n.member.Calls(), api.Handler(api.Options{Service: n, Auth: api.AuthenticatorFunc(peer), Logger: n.log}))
+		start(n.member.Calls(), api.Handler(api.Options{Service: n, View: topology, Auth: api.AuthenticatorFunc(peer), Logger: n.log}))
 	}
 	if n.cfg.API.Listen != "" {
 		listener, err := net.Listen("tcp", n.cfg.API.Listen)

@@ -136,6 +136,9 @@ func (c *cli) asks(f func(ctx context.Context, node *api.Client, args []string) 
 		}
 		defer node.Close()
 		err = f(ctx, node, args)
+		if node.Stale() && (err == nil || api.CodeOf(err) == api.CodeNotFound) {
+			c.warn(`no quorum: this answer may be out of date; see "isergate cluster list"`)
+		}
 		// The first release sends no reasons.
 		if api.CodeOf(err) == api.CodeNotFound && (api.ReasonOf(err) == api.ReasonRouteNotFound || strings.HasPrefix(err.Error(), "no such call")) {
 			return fmt.Errorf("the gateway runs an older release (%w): restart it with the new binary", err)

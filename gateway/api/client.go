@@ -36,6 +36,7 @@ type Client struct {
 	token   string
 	http    *http.Client
 	peer    bool // made by NewClientOver
+	stale   atomic.Bool
 }
 
 var _ Service = (*Client)(nil)
@@ -144,6 +145,9 @@ func (c *Client) send(ctx context.Context, method, path string, request any) (io
 	}
 	if err != nil {
 		return nil, c.unreached(err)
+	}
+	if method == http.MethodGet {
+		c.stale.Store(response.Header.Get(StaleHeader) != "")
 	}
 	if response.StatusCode == http.StatusOK {
 		return response.Body, nil

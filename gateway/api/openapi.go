@@ -55,6 +55,11 @@ func (e *endpoint) operation(schemas huma.Registry) *huma.Operation {
 			"default": {Description: "Failure", Content: content("application/json", reflect.TypeFor[errorReply]())},
 		},
 	}
+	if e.Method == http.MethodGet {
+		op.Responses["200"].Headers = map[string]*huma.Param{StaleHeader: {
+			Schema: &huma.Schema{Type: huma.TypeBoolean}, Description: "No quorum: the reply may lack completed changes.",
+		}}
+	}
 	for i, name := range slices.Concat(e.pathParams, e.queryParams) {
 		p := &huma.Param{Name: name, In: "query", Schema: &huma.Schema{Type: huma.TypeString}}
 		if i < len(e.pathParams) {

@@ -38,26 +38,23 @@ type Options struct {
 	Auth   Authenticator
 	Audit  Auditor // may be nil
 	Router Router  // nil: Service answers every request
+	View   View    // nil: the Service's state is always current
 }
 
 // Handler serves the API and the metrics.
 func Handler(o Options) http.Handler {
 	mux := http.NewServeMux()
 	handle := func(pattern string, role Role, serve func(http.ResponseWriter, *http.Request, Principal) error) {
-		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-			p, err := o.authorize(r, role)
-			if err == nil {
-				err = serve(w, r, p)
-			}
-			if err != nil && !errors.As(err, new(interrupted)) {
-				o.fail(w, r, p, err)
-			}
-		})
+		mux.HandleFunc(pattern, o.guard(role, serve))
 	}
 	for _, e := range table() {
 		if o.Service != nil && reflect.TypeOf(o.Service).Implements(e.service) {
-			handle(e.Method+" "+e.Path, e.Role, func(w http.ResponseWriter, r *http.Request, p Principal) error {
+			serve := o.guard(e.Role, func(w http.ResponseWriter, r *http.Request, p Principal) error {
 				return o.serve(&e, w, r, p)
+			})
+			mux.HandleFunc(e.Method+" "+e.Path, func(w http.ResponseWriter, r *http.Request) {
+				o.catchUp(&e, w, r)
+				serve(w, r)
 			})
 		}
 	}
@@ -71,6 +68,19 @@ func Handler(o Options) http.Handler {
 		return Errorf(CodeNotFound, "no such route: %s %s", r.Method, r.URL.Path).Because(ReasonRouteNotFound)
 	})
 	return mux
+}
+
+// guard checks the caller's role, and writes the reply of a failure.
+func (o *Options) guard(role Role, serve func(http.ResponseWriter, *http.Request, Principal) error) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p, err := o.authorize(r, role)
+		if err == nil {
+			err = serve(w, r, p)
+		}
+		if err != nil && !errors.As(err, new(interrupted)) {
+			o.fail(w, r, p, err)
+		}
+	}
 }
 
 func (o *Options) authorize(r *http.Request, role Role) (Principal, error) {

@@ -12,20 +12,23 @@ import (
 
 var _ api.OverviewService = (*Service)(nil)
 
-// overviewMaxAge makes the cost of the overview independent of the number of viewers.
+// overviewMaxAge makes the cost of the overview independent of the number of viewers. A change of
+// the volumes or targets ends it early.
 const overviewMaxAge = time.Second
 
 type overviewCache struct {
 	sync.Mutex
 	value api.Overview
 	built time.Time
+	of    <-chan struct{} // volume.Set.Changed before it was built
 }
 
 // Overview implements api.OverviewService.
 func (a *Service) Overview(ctx context.Context) (api.Overview, error) {
 	a.overview.Lock()
 	defer a.overview.Unlock()
-	if time.Since(a.overview.built) > overviewMaxAge {
+	if changed := a.opt.Volumes.Changed(); changed != a.overview.of || time.Since(a.overview.built) > overviewMaxAge {
+		a.overview.of = changed
 		a.overview.value = a.buildOverview(context.WithoutCancel(ctx)) // other callers share the result
 		a.overview.built = time.Now()
 	}

@@ -62,7 +62,7 @@ func (r router) Volumes(ctx context.Context) ([]api.Volume, error) {
 	for _, answer := range askAll(ctx, r.a, nil, (*api.Client).Volumes) {
 		for _, v := range answer.value {
 			if i, listed := index[v.UUID]; listed && all[i].Owner == answer.node.ID {
-				v.NAA, v.Labels = all[i].NAA, all[i].Labels
+				v.NAA, v.Labels, v.Mappings = all[i].NAA, all[i].Labels, all[i].Mappings // the owner may lag
 				all[i] = v
 			}
 		}

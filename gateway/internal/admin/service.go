@@ -29,6 +29,7 @@ import (
 
 // Topology is the nodes that serve a catalogue. Callers close the clients that it returns.
 type Topology interface {
+	api.View
 	// Ready returns an error while this node's view of the others may be arbitrarily old.
 	Ready() error
 	// Owner returns the owner of a volume, and a number that changes with each new owner.
@@ -46,6 +47,7 @@ func Standalone(node uuid.UUID) Topology { return standalone{node} }
 
 type standalone struct{ node uuid.UUID }
 
+func (standalone) CatchUp(context.Context) bool          { return true }
 func (standalone) Ready() error                          { return nil }
 func (s standalone) Owner(uuid.UUID) (uuid.UUID, uint64) { return s.node, 0 }
 func (standalone) Client(uuid.UUID) *api.Client          { return nil }

@@ -61,6 +61,7 @@ type Member struct {
 
 	current atomic.Bool // the Raft state is recent, and includes the standalone volumes
 	ready   atomic.Bool // and it has been applied
+	applied applied
 }
 
 // Open connects the node to its cluster. Nothing is served before Run.
