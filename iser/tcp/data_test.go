@@ -504,7 +504,7 @@ func TestBrokenInTheMiddle(t *testing.T) {
 	}
 }
 
-// T1: when a write is aborted in the middle of a Data-Out, what is left of that does not reach the memory that the unit lent.
+// TC1: when a write is aborted in the middle of a Data-Out, what is left of that does not reach the memory that the unit lent.
 func TestAbortedInTheMiddle(t *testing.T) {
 	reserved := make(chan struct{}, 1)
 	r := newRig(t, func(r *rig, _ *iscsi.Options) {
@@ -544,7 +544,7 @@ func TestAbortedInTheMiddle(t *testing.T) {
 				t.Fatalf("round %d: status %v, sense %x", i, res.status, res.sense)
 			}
 			if n := r.medium.Spoiled(); n != 0 {
-				t.Fatalf("T1: round %d: the memory of an aborted write was written to", i)
+				t.Fatalf("TC1: round %d: the memory of an aborted write was written to", i)
 			}
 			c.tur() // unit attention
 			other.tur()

@@ -232,7 +232,7 @@ func TestLateAbortsUnderLoad(t *testing.T) {
 	}
 }
 
-// Late data of an aborted write finds neither its R2T nor the command that has its memory (T7).
+// Late data of an aborted write finds neither its R2T nor the command that has its memory (TC7).
 func TestLateDataOfAnAbortedWrite(t *testing.T) {
 	r := newRig(t)
 	c := r.ready("InitialR2T=Yes", "ImmediateData=No", "MaxBurstLength=32768", "MaxOutstandingR2T=2")

@@ -101,7 +101,7 @@ func newRig(t testing.TB, change ...func(*rig, *iscsi.Options)) *rig {
 			t.Errorf("%d landings or loans were not given back", n)
 		}
 		if n := r.medium.Spoiled(); n != 0 {
-			t.Errorf("T1: %d landings were written to after their end", n)
+			t.Errorf("TC1: %d landings were written to after their end", n)
 		}
 	})
 	return r

@@ -196,7 +196,7 @@ func (d *disk) run(steps int, policy Keep) {
 	}
 }
 
-// A correct volume never raises an alarm, over several crashes (O1), and the log tells the same story (O2).
+// A correct volume never raises an alarm, over several crashes (H1), and the log tells the same story (H2).
 func TestNoFalseAlarm(t *testing.T) {
 	r, _ := seeded(t)
 	for _, policy := range []Keep{KeepAcked, KeepFlushed, KeepPrefix} {
@@ -430,7 +430,7 @@ func TestAmbiguousZeros(t *testing.T) {
 	}
 }
 
-// A write that was lost and comes back after a rebase is an unknown value (O3).
+// A write that was lost and comes back after a rebase is an unknown value (H3).
 func TestResurrection(t *testing.T) {
 	h := newHistory(t, 2)
 	op := script(t, h, Write, 0, 1, true)
