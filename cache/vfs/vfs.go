@@ -166,13 +166,22 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 // WriteFile replaces the content of a file atomically and durably: after any crash the
 // file holds the old bytes or the new ones, and the new ones once WriteFile returned nil. The
 // directory must exist. name+".tmp" is used on the way; callers of the same name take turns.
-func WriteFile(fsys FS, name string, data []byte, perm fs.FileMode) (err error) {
-	tmp := name + ".tmp"
+func WriteFile(fsys FS, name string, data []byte, perm fs.FileMode) error {
+	return Replace(fsys, name, ".tmp", perm, func(f File) error {
+		_, err := f.WriteAt(data, 0)
+		return err
+	})
+}
+
+// Replace is WriteFile for content that fill writes to the empty file name+suffix. Callers that do
+// not take turns, or write to a directory that is not theirs, need a random suffix.
+func Replace(fsys FS, name, suffix string, perm fs.FileMode, fill func(File) error) error {
+	tmp := name + suffix
 	f, err := fsys.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, perm)
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteAt(data, 0)
+	err = fill(f)
 	if err == nil {
 		err = f.Sync()
 	}

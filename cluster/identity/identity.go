@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/cluster/internal/envelope"
 )
 
@@ -67,34 +68,12 @@ func Exists(dir string) bool {
 func (id *Identity) Save(dir string) error {
 	text, err := envelope.Encode(magic, version, id)
 	if err == nil {
-		err = replace(filepath.Join(dir, fileName), text)
+		err = vfs.WriteFile(vfs.OS(), filepath.Join(dir, fileName), text, 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("identity: %w", err)
 	}
 	return nil
-}
-
-func replace(path string, text []byte) error {
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // Credentials are what a node shows to others, and whom it believes. They are replaced, never changed.

@@ -2,14 +2,12 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -59,7 +57,7 @@ included only with --passphrase-file, which encrypts them. Keep the export outsi
 			_, err = c.stdout.Write(text)
 			return err
 		}
-		if err := replaceFile(args[0], text); err != nil {
+		if err := textfile.Write(args[0], text); err != nil {
 			return err
 		}
 		return c.done("Exported %s and %s to %s.", units.Count(len(export.Volumes), "volume"), units.Count(len(export.Targets), "target"), args[0])
@@ -91,20 +89,6 @@ func checkReplaceable(path string, next api.Export) error {
 		return api.Errorf(api.CodeConflict, "%s has CHAP secrets: add --passphrase-file, or choose another file", path)
 	}
 	return nil
-}
-
-// replaceFile writes a file with mode 0600. A failure leaves the old file intact.
-func replaceFile(path string, text []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	_, err = f.Write(text)
-	if err := cmp.Or(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
 }
 
 func (c *cli) configImport() *cobra.Command {

@@ -3,13 +3,15 @@ package diskimage
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/cache/vfs"
 )
 
 // ProbeBytes is how much of an image Detect needs.
@@ -145,35 +147,23 @@ func (d rawDisk) isHole(off, n int64) bool {
 
 // WriteFile writes a sparse raw image. It replaces path only once the image is complete and synced.
 func WriteFile(ctx context.Context, path string, s Source) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".partial-*")
-	if err != nil {
+	var created bool
+	err := vfs.Replace(vfs.OS(), path, ".partial-"+rand.Text()[:12], 0o600, func(f vfs.File) error {
+		created = true
+		if err := f.Truncate(s.Size()); err != nil {
+			return err
+		}
+		return Each(ctx, s, func(c Chunk) error {
+			for part := range c.NonZero(Alignment) {
+				if _, err := f.WriteAt(part.Data, part.Offset); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	})
+	if !created {
 		return fmt.Errorf("cannot create %s: %w", path, errors.Unwrap(err)) // without the temporary name
 	}
-	defer os.Remove(f.Name())
-	defer f.Close()
-	if err := f.Truncate(s.Size()); err != nil {
-		return err
-	}
-	if err := Each(ctx, s, func(c Chunk) error {
-		for part := range c.NonZero(Alignment) {
-			if _, err := f.WriteAt(part.Data, part.Offset); err != nil {
-				return err
-			}
-		}
-		return nil
-	}); err != nil {
-		return err
-	}
-	if err := f.Sync(); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	return dir.Sync()
+	return err
 }

@@ -1,15 +1,18 @@
 // Package textfile reads text as editors and shells save it: UTF-8 with or without a byte order
-// mark, or UTF-16 with one.
+// mark, or UTF-16 with one. It also writes the text files that users keep.
 package textfile
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/binary"
 	"fmt"
 	"io"
 	"os"
 	"slices"
 	"unicode/utf16"
+
+	"github.com/isergate/isergate/cache/vfs"
 )
 
 // MaxBytes bounds a file that Read accepts.
@@ -62,4 +65,12 @@ func ReadLine(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s is not one line of text", path)
 	}
 	return lines[0], nil
+}
+
+// Write replaces a file atomically and durably, with mode 0600. A failure leaves the old file intact.
+func Write(path string, text []byte) error {
+	return vfs.Replace(vfs.OS(), path, ".partial-"+rand.Text()[:12], 0o600, func(f vfs.File) error {
+		_, err := f.WriteAt(text, 0)
+		return err
+	})
 }
