@@ -19,6 +19,8 @@ type owner struct {
 	all   []api.Snapshot
 	held  string
 	fails string // an action
+	limit int    // of snapshots; 0: none
+	stuck string // UUID of a snapshot that cannot be deleted
 }
 
 func (o *owner) Snapshots(context.Context, string) ([]api.Snapshot, error) {
@@ -28,6 +30,9 @@ func (o *owner) Snapshots(context.Context, string) ([]api.Snapshot, error) {
 }
 
 func (o *owner) DeleteSnapshot(_ context.Context, _, id string) error {
+	if id == o.stuck {
+		return errors.New("injected")
+	}
 	o.edit(func() { o.all = slices.DeleteFunc(o.all, func(s api.Snapshot) bool { return s.UUID == id }) })
 	return nil
 }
@@ -41,6 +46,9 @@ func (o *owner) SnapshotStep(_ context.Context, _ string, r api.SnapshotStep) (s
 	case api.StepHold:
 		o.held = r.Group
 	case api.StepTake:
+		if o.limit > 0 && len(o.all) >= o.limit {
+			return s, api.Errorf(api.CodeConflict, "limit reached").Because(api.ReasonLimitReached)
+		}
 		s = api.Snapshot{UUID: uuid.NewString(), Name: r.Name, Group: o.held, Schedule: r.Schedule}
 		o.held, o.all = "", append(o.all, s)
 	case api.StepAbort:

@@ -160,28 +160,51 @@ func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Ti
 		return s.Schedule == x.Name && s.Name >= nameAt(x, start) && s.Name < nameAt(x, end)
 	}
 	if slices.ContainsFunc(lists, func(all []api.Snapshot) bool { return !slices.ContainsFunc(all, current) }) {
-		// Nothing expires after a failure: its leftovers must not displace complete groups.
 		if _, err := g.Take(ctx, nameAt(x, now), x.Name); err != nil {
+			// Pruning may remove the cause, such as the snapshot limit or a lack of space.
+			_ = g.prune(ctx, x, upToLastGroup(lists, x.Name)) // the retry repeats it
 			return err
 		}
 	}
-	_, err = each(ctx, g, func(ctx context.Context, m Member) (any, error) { return nil, m.prune(ctx, x) })
-	return err
+	return g.prune(ctx, x, func(api.Snapshot) bool { return true })
 }
 
-// prune deletes the schedule's own snapshots, except the newest and those that are mapped.
-func (m Member) prune(ctx context.Context, x catalog.Schedule) error {
-	all, err := m.Owner.Snapshots(ctx, m.Volume)
-	if err != nil {
-		return err
-	}
-	own := slices.DeleteFunc(all, func(s api.Snapshot) bool { return s.Schedule != x.Name || s.Deleted })
-	for _, s := range own[:max(0, len(own)-x.Keep)] {
-		if len(s.Mappings) == 0 {
-			if err := m.Owner.DeleteSnapshot(ctx, m.Volume, s.UUID); err != nil {
-				return err
-			}
+// upToLastGroup accepts a schedule's snapshots up to its latest complete group. Later ones are the
+// leftovers of failures, which must not displace complete groups. A volume that has no snapshot of
+// the schedule may have just joined it, and is not considered.
+func upToLastGroup(lists [][]api.Snapshot, schedule string) func(api.Snapshot) bool {
+	volumes, holders := 0, map[string]int{}
+	for _, all := range lists {
+		own := slices.DeleteFunc(slices.Clone(all), func(s api.Snapshot) bool { return s.Schedule != schedule })
+		volumes += min(1, len(own))
+		for _, s := range own {
+			holders[s.Name]++
 		}
 	}
-	return nil
+	last := ""
+	for name, n := range holders {
+		if n == volumes {
+			last = max(last, name)
+		}
+	}
+	return func(s api.Snapshot) bool { return s.Name <= last }
+}
+
+// prune deletes those of the schedule's own snapshots that count, except the newest and those that
+// are mapped. One that cannot be deleted does not keep the others.
+func (g Group) prune(ctx context.Context, x catalog.Schedule, counts func(api.Snapshot) bool) error {
+	_, err := each(ctx, g, func(ctx context.Context, m Member) (any, error) {
+		all, err := m.Owner.Snapshots(ctx, m.Volume)
+		if err != nil {
+			return nil, err
+		}
+		own := slices.DeleteFunc(all, func(s api.Snapshot) bool { return s.Schedule != x.Name || s.Deleted || !counts(s) })
+		for _, s := range own[:max(0, len(own)-x.Keep)] {
+			if len(s.Mappings) == 0 && ctx.Err() == nil {
+				err = cmp.Or(err, m.Owner.DeleteSnapshot(ctx, m.Volume, s.UUID))
+			}
+		}
+		return nil, cmp.Or(err, ctx.Err())
+	})
+	return err
 }

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,4 +58,50 @@ func TestScheduler(t *testing.T) {
 			t.Fatal("the recovery was not reported once")
 		}
 	})
+}
+
+// A schedule that cannot take a snapshot still prunes, but keeps as many complete groups as it should.
+func TestFailingSchedulePrunes(t *testing.T) {
+	holding := func(limit int, names string) *owner {
+		o := &owner{limit: limit}
+		for name := range strings.FieldsSeq(names) {
+			s := api.Snapshot{UUID: name, Name: name}
+			if name != "manual" {
+				s.Name, s.Schedule = "h-20000101T"+name+"00Z", "h"
+			}
+			o.all = append(o.all, s)
+		}
+		return o
+	}
+	stuck := holding(4, "0100 0200 0300 0400")
+	stuck.stuck = "0100"
+	for name, c := range map[string]struct {
+		owners []*owner
+		want   []string // after the first attempt and a retry
+	}{
+		"keep was lowered":   {[]*owner{holding(4, "manual 0100 0200 0300")}, []string{"manual 0300 0900"}},
+		"nothing to expire":  {[]*owner{holding(3, "manual 0100 0200")}, []string{"manual 0100 0200"}},
+		"a volume was added": {[]*owner{holding(3, "0100 0200 0300"), holding(0, "")}, []string{"0300 0900", "0900"}},
+		"a deletion fails":   {[]*owner{stuck}, []string{"0100 0400 0900"}},
+		"leftovers": {
+			[]*owner{holding(0, "0100 0200 0300 0400 0500"), {all: holding(0, "0100 0200 0300").all, fails: api.StepTake}},
+			[]string{"0200 0300 0400 0500", "0200 0300"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var g Group
+			for _, o := range c.owners {
+				g = append(g, Member{Owner: o})
+			}
+			s := &Scheduler{Connect: func([]uuid.UUID) (Group, func(), error) { return g, func() {}, nil }}
+			x, now := catalog.Schedule{Name: "h", Every: time.Hour, Keep: 2}, time.Date(2000, 1, 1, 9, 0, 0, 0, time.UTC)
+			if s.runOnce(t.Context(), x, now) == nil {
+				t.Error("the failure was not reported")
+			}
+			_ = s.runOnce(t.Context(), x, now)
+			for i, o := range c.owners {
+				o.want(t, c.want[i])
+			}
+		})
+	}
 }
