@@ -185,3 +185,46 @@ func TestAuditOmitsCredentialsOfARefusedDrill(t *testing.T) {
 		}
 	}
 }
+
+// Long failing requests neither remove an entry nor take much space.
+func TestAuditEntriesAreBounded(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, testConfig(t))
+	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
+	token := newAccessToken(t, n, api.RoleOperator)
+	if w := callRemote(n, token, "DELETE", "/v1/volumes/%76", api.DeleteVolume{Purge: true}); w.Code != 200 {
+		t.Fatal(w.Body)
+	}
+	const long = 80
+	for range long {
+		callRemote(n, token, "POST", "/v1/volumes/"+strings.Repeat("n", 10000)+"/rollback", api.RollbackVolume{Snapshot: strings.Repeat("<", 10000)})
+	}
+	if info, err := os.Stat(filepath.Join(n.cfg.DataDir, "audit.log")); err != nil || info.Size() > long*2<<10 {
+		t.Errorf("the entries are not bounded: %+v, %v", info, err)
+	}
+	callRemote(n, token, "DELETE", "/v1/volumes/v?idempotent=true", nil)
+	entries, err := n.Audit(t.Context())
+	purge := slices.IndexFunc(entries, func(e api.AuditEntry) bool {
+		return e.Path == "/v1/volumes/v" && e.Request == `{"purge":true}` && !e.AlreadyAbsent
+	})
+	if purge < 0 || !entries[len(entries)-1].AlreadyAbsent {
+		t.Errorf("the purge is missing, or looks like its repetition: %v", err)
+	}
+}
+
+func TestVolumeDataIsAudited(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, testConfig(t))
+	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
+	token := newAccessToken(t, n, api.RoleAdmin)
+	for request, status := range map[string]int{
+		"GET /v1/volumes/v/image": 200, "HEAD /v1/volumes/v/image": 200, "GET /v1/volumes/v/chunk?offset=0": 200, "PUT /v1/volumes/v/chunk": 400,
+	} {
+		method, path, _ := strings.Cut(request, " ")
+		before, _ := n.Audit(t.Context())
+		w := callRemote(n, token, method, path, nil)
+		if after, err := n.Audit(t.Context()); w.Code != status || len(after) != len(before)+1 || after[len(before)].Path != path {
+			t.Errorf("%s: status %d, new entries %+v, %v", request, w.Code, after[len(before):], err)
+		}
+	}
+}

@@ -42,9 +42,15 @@ type AuthenticatorFunc func(*http.Request) (Principal, bool)
 // Authenticate implements Authenticator.
 func (f AuthenticatorFunc) Authenticate(r *http.Request) (Principal, bool) { return f(r) }
 
-// Auditor records the requests that ask for a change, with their outcome.
+// Auditor records the requests that ask for a change or for a volume's data, with their outcome.
 type Auditor interface {
 	Record(AuditEntry)
+}
+
+// AuditLimiter is implemented by an Auditor that limits how much each caller may add.
+type AuditLimiter interface {
+	// Admit returns an error if a request that would be recorded must be refused.
+	Admit(Principal) error
 }
 
 // AccessService is implemented by a Service that has named tokens and an audit log.
@@ -53,7 +59,7 @@ type AccessService interface {
 	// CreateAccessToken returns the only copy of the secret.
 	CreateAccessToken(ctx context.Context, r CreateAccessToken) (AccessToken, error)
 	RevokeAccessToken(ctx context.Context, name string) error
-	// Audit returns this node's latest audit entries, newest last.
+	// Audit returns this node's latest audit entries and some earlier ones, newest last.
 	Audit(ctx context.Context) ([]AuditEntry, error)
 	// ClusterAudit is Audit for all nodes.
 	ClusterAudit(ctx context.Context) (Gathered[AuditEntry], error)
@@ -84,6 +90,8 @@ type AuditEntry struct {
 	Path      string    `json:"path"`
 	Request   string    `json:"request,omitempty"` // the body as JSON, without secrets
 	Outcome   string    `json:"outcome"`           // "ok", or the reason of the error
+	// AlreadyAbsent marks an idempotent deletion that found nothing to delete.
+	AlreadyAbsent bool `json:"already_absent,omitempty"`
 }
 
 // WhoAmI returns the caller's name and role.

@@ -40,7 +40,6 @@ const (
 	repeatable                    // accepts ?idempotent=true
 	largeBody                     // the body may hold an Export
 	binaryBody                    // the handler reads the body itself, at any length
-	auditedRead                   // a GET that returns a volume's data
 	strictQuery                   // an unknown query parameter is an error, because ignoring it gives wrong data
 	betweenNodes                  // left out of the OpenAPI document
 )
@@ -54,6 +53,9 @@ type endpoint struct {
 }
 
 func (e *endpoint) is(t trait) bool { return slices.Contains(e.traits, t) }
+
+// audited reports whether a route asks for a change or returns a volume's data.
+func (e *endpoint) audited() bool { return e.Method != http.MethodGet || e.contentType == octetStream }
 
 // route takes a pattern of the form "METHOD /path/{parameter}?query&query".
 func route(pattern, id string, role Role, summary string, b binding, traits ...trait) endpoint {

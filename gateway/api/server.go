@@ -110,6 +110,11 @@ func (p Principal) require(role Role) error {
 }
 
 func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p Principal) error {
+	if limiter, ok := o.Audit.(AuditLimiter); ok && e.audited() {
+		if err := limiter.Admit(p); err != nil {
+			return err
+		}
+	}
 	c, err := e.parse(w, r)
 	if err != nil {
 		return err
@@ -117,17 +122,18 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 	c.principal, c.authorized = p, func() bool { return only(o.authorize(r, e.Role)) == nil }
 	if e.serve != nil {
 		err := e.serve(o.Service, c, w)
-		if e.is(auditedRead) {
-			o.record(e, r, c, err)
+		if e.audited() && (o.Audit != nil || !e.is(betweenNodes)) { // a peer's chunks would flood the log
+			o.record(e, c, false, err)
 		}
 		return err
 	}
 	result, err := o.dispatch(e, c)
-	if e.Method == http.MethodDelete && IsIdempotent(c.ctx) && absent(err) {
+	alreadyAbsent := e.Method == http.MethodDelete && IsIdempotent(c.ctx) && absent(err)
+	if alreadyAbsent {
 		result, err = none{}, nil
 	}
-	if e.Method != http.MethodGet {
-		o.record(e, r, c, err)
+	if e.audited() {
+		o.record(e, c, alreadyAbsent, err)
 	}
 	if err == nil {
 		write(w, http.StatusOK, result)
@@ -223,18 +229,31 @@ func decode(text []byte, into any) error {
 	return nil
 }
 
-// record logs a request for a change.
-func (o *Options) record(e *endpoint, r *http.Request, c request, err error) {
-	entry := AuditEntry{
-		Principal: c.principal.Name, Role: c.principal.Role, Action: e.ID, Path: r.URL.EscapedPath(), Outcome: "ok",
-		Remote: strings.TrimPrefix(r.RemoteAddr, "@"), // "@" is the address of a unix socket's client
+// auditPath returns the path and the known query parameters in their shortest form, so that
+// needless escapes cannot push a name out of the entry. An unknown parameter may hold a secret.
+func (e *endpoint) auditPath(c request) string {
+	path, query, given := e.Path, url.Values{}, c.http.URL.Query()
+	for i, name := range e.pathParams {
+		path = strings.Replace(path, "{"+name+"}", url.PathEscape(c.args[i]), 1)
 	}
-	query := r.URL.Query()
-	maps.DeleteFunc(query, func(name string, _ []string) bool { // an unknown one may hold a secret
-		return name != "idempotent" && !slices.Contains(e.queryParams, name)
-	})
+	for _, name := range append(slices.Clone(e.queryParams), "idempotent") {
+		if given.Has(name) {
+			query.Set(name, given.Get(name))
+		}
+	}
 	if len(query) > 0 {
-		entry.Path += "?" + query.Encode()
+		path += "?" + query.Encode()
+	}
+	return path
+}
+
+// record logs a request of an audited route.
+func (o *Options) record(e *endpoint, c request, alreadyAbsent bool, err error) {
+	r := c.http
+	entry := AuditEntry{
+		Principal: c.principal.Name, Role: c.principal.Role, Action: e.ID, Path: e.auditPath(c), Outcome: "ok",
+		Remote:        strings.TrimPrefix(r.RemoteAddr, "@"), // "@" is the address of a unix socket's client
+		AlreadyAbsent: alreadyAbsent,
 	}
 	if err != nil {
 		entry.Outcome = string(publicError(err).Reason)

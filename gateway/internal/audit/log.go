@@ -1,16 +1,21 @@
 // Package audit keeps a node's audit log: one JSON object per line in audit.log of the data
-// directory, rotated once to audit.log.1.
+// directory, rotated to audit.log.1, audit.log.2 and so on.
+//
+// No caller can erase an entry by adding others. Files are deleted only by age. The disk is
+// protected instead by a limit on the size of an entry, and by a budget for each token.
 package audit
 
 import (
-	"bytes"
+	"bufio"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,8 +24,7 @@ import (
 
 const (
 	rotateBytes  = 16 << 20
-	tailBytes    = 1 << 20
-	tailEntries  = 1000
+	retention    = 7 * 24 * time.Hour
 	writeTimeout = 2 * time.Second
 )
 
@@ -28,21 +32,31 @@ const (
 type Log struct {
 	path, node string
 	log        *slog.Logger
-	mu         sync.Mutex // guards the files
+	budgets    budgets
+
+	mu   sync.Mutex // guards the files and view
+	view *view      // nil until Latest has read the files
 }
+
+var _ api.AuditLimiter = (*Log)(nil)
 
 // New returns the log in a data directory. It keeps no file open.
 func New(dir, node string, log *slog.Logger) *Log {
 	return &Log{path: filepath.Join(dir, "audit.log"), node: node, log: log}
 }
 
+// Admit implements api.AuditLimiter.
+func (l *Log) Admit(p api.Principal) error { return l.budgets.check(p.Name) }
+
 // Record implements api.Auditor, and sets Time and Node. If the disk fails or hangs, the entry goes
 // to the process log: the node has to stay manageable.
 func (l *Log) Record(e api.AuditEntry) {
+	e = shorten(e)
 	e.Time, e.Node = time.Now().UTC(), l.node
 	line, _ := json.Marshal(e) // strings and a current time always encode
+	l.budgets.charge(e.Principal, len(line)+1)
 	done := make(chan error, 1)
-	go func() { done <- l.append(string(line) + "\n") }()
+	go func() { done <- l.append(e, string(line)+"\n") }()
 	err := os.ErrDeadlineExceeded
 	select {
 	case err = <-done:
@@ -53,56 +67,117 @@ func (l *Log) Record(e api.AuditEntry) {
 	}
 }
 
-func (l *Log) append(line string) error {
+func (l *Log) append(e api.AuditEntry, line string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if info, err := os.Stat(l.path); err == nil && info.Size() >= rotateBytes {
-		if err := os.Rename(l.path, l.path+".1"); err != nil {
+		if err := l.rotateLocked(); err != nil {
 			return err
 		}
 	}
-	if last, _ := tail(l.path, 1); len(last) > 0 && last[0] != '\n' {
-		line = "\n" + line // a crash or a full disk cut the previous line short
-	}
-	f, err := os.OpenFile(l.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(l.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteString(line)
+	if torn(f) {
+		line = "\n" + line
+	}
+	if _, err = f.WriteString(line); err == nil && l.view != nil {
+		l.view.add(e)
+	}
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// Latest returns the latest entries, newest last. It skips incomplete lines.
+// torn reports whether a crash or a full disk has cut a file's last line short.
+func torn(f *os.File) bool {
+	var last [1]byte
+	size, _ := f.Seek(0, io.SeekEnd)
+	n, _ := f.ReadAt(last[:], size-1) // fails if the file is empty
+	return n == 1 && last[0] != '\n'
+}
+
+// file returns the path of a generation; 0 is the current one.
+func (l *Log) file(generation int) string {
+	if generation == 0 {
+		return l.path
+	}
+	return fmt.Sprint(l.path, ".", generation)
+}
+
+// generationsLocked lists the generations that exist, oldest first. A crash during a rotation, or
+// an operator, may have left gaps.
+func (l *Log) generationsLocked() (found []int, err error) {
+	entries, err := os.ReadDir(filepath.Dir(l.path))
+	for _, entry := range entries {
+		var n int
+		_, _ = fmt.Sscanf(entry.Name(), "audit.log.%d", &n) // the comparison rejects other names
+		if n >= 0 && entry.Name() == filepath.Base(l.file(n)) {
+			found = append(found, n)
+		}
+	}
+	slices.Sort(found)
+	slices.Reverse(found)
+	return found, err
+}
+
+// rotateLocked renumbers the files, and deletes the earlier ones that have expired.
+func (l *Log) rotateLocked() error {
+	generations, err := l.generationsLocked()
+	if err != nil {
+		return err
+	}
+	for _, n := range generations {
+		info, err := os.Stat(l.file(n))
+		switch {
+		case err != nil:
+		case n > 0 && time.Since(info.ModTime()) > retention:
+			err = os.Remove(l.file(n))
+		default:
+			err = os.Rename(l.file(n), l.file(n+1))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Latest returns the latest entries and a selection of earlier ones, newest last. It skips
+// incomplete lines.
 func (l *Log) Latest() ([]api.AuditEntry, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	newer, err := tail(l.path, tailBytes)
-	if err != nil {
-		return nil, err
-	}
-	older, err := tail(l.path+".1", tailBytes-int64(len(newer)))
-	entries := []api.AuditEntry{}
-	for line := range bytes.Lines(bytes.Join([][]byte{older, newer}, []byte("\n"))) {
-		var e api.AuditEntry
-		if json.Unmarshal(line, &e) == nil {
-			entries = append(entries, e)
+	if l.view == nil {
+		v := new(view)
+		generations, err := l.generationsLocked()
+		for _, n := range generations {
+			err = errors.Join(err, read(l.file(n), v.add))
 		}
+		if err != nil {
+			return v.entries(), err
+		}
+		l.view = v
 	}
-	return entries[max(0, len(entries)-tailEntries):], err
+	return l.view.entries(), nil
 }
 
-// tail returns up to n bytes from the end of a file, which may be missing.
-func tail(path string, n int64) ([]byte, error) {
+func read(path string, add func(api.AuditEntry)) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+		return nil
 	} else if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close()
-	size, err := f.Seek(0, io.SeekEnd)
-	if err != nil {
-		return nil, err
+	for lines := bufio.NewReader(f); err == nil; {
+		var line []byte
+		var e api.AuditEntry
+		if line, err = lines.ReadBytes('\n'); json.Unmarshal(line, &e) == nil {
+			add(shorten(e)) // older versions wrote entries of any size
+		}
 	}
-	return io.ReadAll(io.NewSectionReader(f, max(0, size-n), n))
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
 }

@@ -1,10 +1,12 @@
 package audit
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 )
@@ -29,5 +31,47 @@ func TestFailedWriteIsLogged(t *testing.T) {
 	New(t.TempDir()+"/missing", "n", slog.New(slog.NewTextHandler(&log, nil))).Record(api.AuditEntry{Principal: "backup"})
 	if !strings.Contains(log.String(), "backup") {
 		t.Errorf("the entry is lost: %q", &log)
+	}
+}
+
+func TestFilesExpireOnlyByAge(t *testing.T) {
+	dir := t.TempDir()
+	open := func() *Log { return New(dir, "n", slog.New(slog.DiscardHandler)) }
+	l := open()
+	rotate := func(action string) {
+		if err := os.Truncate(l.path, rotateBytes); err != nil {
+			t.Fatal(err)
+		}
+		l.Record(api.AuditEntry{Action: action})
+	}
+	want := func(want string) {
+		t.Helper()
+		entries, err := open().Latest()
+		got := ""
+		for _, e := range entries {
+			got += e.Action
+		}
+		if got != want || err != nil {
+			t.Fatalf("the files hold %q, want %q: %v", got, want, err)
+		}
+	}
+	l.Record(api.AuditEntry{Action: "a"})
+	rotate("b")
+	rotate("c")
+	// A crash in the next rotation leaves a gap, and an operator leaves a copy.
+	expired := time.Now().Add(-retention - time.Hour)
+	if err := errors.Join(os.Rename(l.file(2), l.file(3)), os.Link(l.file(3), l.file(3)+".bak")); err != nil {
+		t.Fatal(err)
+	}
+	rotate("d")
+	want("abcd")
+
+	if err := os.Chtimes(l.file(4), expired, expired); err != nil {
+		t.Fatal(err)
+	}
+	rotate("e")
+	want("bcde")
+	if _, err := os.Stat(l.file(3) + ".bak"); err != nil {
+		t.Error(err)
 	}
 }

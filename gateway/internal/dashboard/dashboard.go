@@ -170,6 +170,12 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusUnauthorized, api.CodeDenied, problem)
 		return
 	}
+	if limiter, ok := s.opt.API.Audit.(api.AuditLimiter); ok {
+		if err := limiter.Admit(p); err != nil {
+			refuse(w, http.StatusServiceUnavailable, api.CodeUnavailable, err.Error())
+			return
+		}
+	}
 	id, _ := s.sessions.issue(in.Token, sessionLifetime)
 	s.record(r, p, "login")
 	reply(w, http.StatusOK, map[string]any{"id": id, "name": p.Name, "role": p.Role})

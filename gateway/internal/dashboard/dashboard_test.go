@@ -23,6 +23,8 @@ type fixture struct {
 	tokens map[string]api.Role
 	cert   *x509.Certificate
 	log    bytes.Buffer // with the audit entries
+
+	overBudget error
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -41,6 +43,8 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func (f *fixture) Record(e api.AuditEntry) { fmt.Fprintf(&f.log, "%+v\n", e) }
+
+func (f *fixture) Admit(api.Principal) error { return f.overBudget }
 
 // expect sends "METHOD PATH [BODY]" with headers of the form "Name: value".
 func (f *fixture) expect(status int, request string, headers ...string) *httptest.ResponseRecorder {
@@ -96,6 +100,20 @@ func TestEveryRouteIsGuarded(t *testing.T) {
 	if got := f.expect(200, "GET /", "Sec-Fetch-Site: cross-site").Header().Get("Content-Security-Policy"); got != contentPolicy {
 		t.Errorf("content security policy %q", got)
 	}
+}
+
+// Nothing that would be recorded runs once the audit log refuses a token.
+func TestAuditBudgetRefusesRequests(t *testing.T) {
+	f := newFixture(t)
+	admin := f.logIn(200, "token", "admin-secret")
+	f.overBudget = api.Errorf(api.CodeUnavailable, "too many requests")
+	f.logIn(503, "token", "viewer-secret")
+	for _, route := range api.Routes() {
+		if route.Method != http.MethodGet || route.ID == "exportImage" || route.ID == "readChunk" {
+			f.expect(503, route.Method+" "+route.Path, admin)
+		}
+	}
+	f.expect(200, "GET /v1/whoami", admin)
 }
 
 func TestHostHeader(t *testing.T) {
