@@ -37,22 +37,23 @@ const (
 // forward has a command executed where the unit is served. If here is true, nothing was done, and it is to be executed on this node.
 func (c *call) forward(ctx context.Context, e Elsewhere) (res Result, here bool) {
 	u, quiet := c.unit, c.op.has(ignoresAttention)
-	u.mu.Lock()
+	st, stale := c.lockNexus(ctx)
 	c.descriptor = u.dSense
-	st := c.nexusLocked()
 	var ua attention
 	pending := false
-	if st != nil && !quiet && !c.cmd.nested {
+	if st != nil && !stale && !quiet && !c.cmd.nested {
 		st.used = true
 		ua, pending = st.pop()
 	}
-	if st != nil && !pending {
+	if st != nil && !stale && !pending {
 		st.away = true
 	}
 	u.mu.Unlock()
 	switch {
 	case st == nil:
 		return c.fail(faultAborted), false
+	case stale:
+		return c.fail(faultNoLogicalUnit), false
 	case pending:
 		return c.fail(newFault(UnitAttention, ua.asc, ua.ascq)), false
 	}

@@ -46,6 +46,8 @@ type LUN struct {
 	Number   uint16
 	Unit     *LogicalUnit
 	ReadOnly bool
+	// Tracker, if set, shuts out initiators that expect another disk at this number.
+	Tracker AttachTracker
 }
 
 func (l LUN) admit(n Nexus, cmd *Command, inv *Inventory) *call {
@@ -87,10 +89,11 @@ var (
 // Map gives u a LUN. Initiators that are logged in learn of it by the unit attention
 // REPORTED LUNS DATA HAS CHANGED on all their LUNs.
 func (v *Inventory) Map(number uint16, u *LogicalUnit) error {
-	return v.add(LUN{Number: number, Unit: u})
+	return v.Add(LUN{Number: number, Unit: u})
 }
 
-func (v *Inventory) add(l LUN) error {
+// Add is Map with all options of a LUN.
+func (v *Inventory) Add(l LUN) error {
 	number, u := l.Number, l.Unit
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -109,7 +112,7 @@ func (v *Inventory) add(l LUN) error {
 	luns := maps.Clone(old)
 	luns[number] = l
 	for n := range v.nexuses {
-		u.NexusEstablished(n)
+		u.establish(n, l.Tracker)
 	}
 	v.luns.Store(&luns)
 	v.changedLocked(luns)
@@ -175,7 +178,7 @@ func (v *Inventory) NexusEstablished(n Nexus) {
 	defer v.mu.Unlock()
 	v.nexuses[n] = struct{}{}
 	for _, l := range *v.luns.Load() {
-		l.Unit.NexusEstablished(n)
+		l.Unit.establish(n, l.Tracker)
 	}
 }
 

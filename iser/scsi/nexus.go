@@ -38,6 +38,7 @@ type nexusState struct {
 	away       bool        // commands were forwarded: see Elsewhere.NexusLost
 	used       bool        // the initiator has done more than discover the unit
 
+	attach attachState
 	copies map[byte]*copyStatus // by list identifier
 }
 
@@ -84,11 +85,13 @@ const (
 // NexusEstablished begins a nexus. Its first command ends with the unit attention POWER
 // ON, RESET, OR BUS DEVICE RESET OCCURRED (29h, 00h: iscsi-ls knows no other). For a nexus
 // that is established already it does nothing.
-func (u *LogicalUnit) NexusEstablished(n Nexus) {
+func (u *LogicalUnit) NexusEstablished(n Nexus) { u.establish(n, nil) }
+
+func (u *LogicalUnit) establish(n Nexus, tracker AttachTracker) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.nexuses[n] == nil {
-		s := &nexusState{restricted: u.persistent.Restricts(n.port())}
+		s := &nexusState{restricted: u.persistent.Restricts(n.port()), attach: attachState{tracker: tracker}}
 		s.raise(uaPowerOn)
 		u.nexuses[n] = s
 	}
@@ -113,7 +116,7 @@ func (u *LogicalUnit) NexusLost(n Nexus, why LossReason) {
 	s := u.nexuses[n]
 	u.loseLocked(n)
 	if s != nil && why == SessionReinstated {
-		again := &nexusState{attentions: s.attentions, restricted: s.restricted}
+		again := &nexusState{attentions: s.attentions, restricted: s.restricted, attach: attachState{tracker: s.attach.tracker}}
 		again.raise(uaNexusLoss)
 		u.nexuses[n] = again
 	}

@@ -8,7 +8,7 @@ import (
 // MapReadOnly is Map for a LUN that refuses writes, MODE SELECT and reservations with WRITE
 // PROTECTED. Other LUNs of the same unit are not affected.
 func (v *Inventory) MapReadOnly(number uint16, u *LogicalUnit) error {
-	return v.add(LUN{Number: number, Unit: u, ReadOnly: true})
+	return v.Add(LUN{Number: number, Unit: u, ReadOnly: true})
 }
 
 // affectsOthers reports whether a command changes data, or how other initiators may use the unit.

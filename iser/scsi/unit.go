@@ -295,8 +295,8 @@ func (u *LogicalUnit) dispatch(ctx context.Context, c *call) Result {
 	return u.run(ctx, c, bad, false)
 }
 
-// run checks a command in the order of precedence (unit attention, opcode, reservation, CDB,
-// medium) and runs it. bad says why there is no operation. A limited command waits before the
+// run checks a command in the order of precedence (attachment, unit attention, opcode, reservation,
+// CDB, medium) and runs it. bad says why there is no operation. A limited command waits before the
 // checks, so that it meets a reservation that was made meanwhile.
 func (u *LogicalUnit) run(ctx context.Context, c *call, bad fault, limited bool) Result {
 	op := c.op
@@ -315,13 +315,12 @@ func (u *LogicalUnit) run(ctx context.Context, c *call, bad fault, limited bool)
 		}
 	}
 
-	u.mu.Lock()
+	st, stale := c.lockNexus(ctx)
 	c.descriptor = u.dSense
 	c.protected, c.softWP = c.readOnly || u.opt.ReadOnly || u.swp, !u.opt.ReadOnly
-	st := c.nexusLocked()
 	var ua attention
 	pending := false
-	if st != nil && !c.cmd.nested && (op == nil || !op.has(ignoresAttention)) {
+	if st != nil && !stale && !c.cmd.nested && (op == nil || !op.has(ignoresAttention)) {
 		ua, pending = st.pop()
 		st.used = true
 	}
@@ -333,6 +332,8 @@ func (u *LogicalUnit) run(ctx context.Context, c *call, bad fault, limited bool)
 	switch {
 	case st == nil:
 		return c.fail(faultAborted)
+	case stale:
+		return c.fail(faultNoLogicalUnit)
 	case pending:
 		return c.fail(newFault(UnitAttention, ua.asc, ua.ascq))
 	case c.attr > HeadOfQueue:
