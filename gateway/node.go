@@ -22,6 +22,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/attach"
 	"github.com/isergate/isergate/gateway/internal/audit"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/disks"
@@ -77,6 +78,7 @@ type Node struct {
 	audit    *audit.Log
 	registry *prometheus.Registry
 	front    *frontend.Frontend
+	attached *attach.Tracker
 	servers  *servers
 	super    host.Supervisor
 
@@ -146,6 +148,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	n.served = true
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
 	n.background.Go(func() { n.buckets.Watch(n.ctx) })
+	n.background.Go(func() { n.attached.Run(n.ctx) })
 	n.background.Go(func() { admin.RunSchedules(n.ctx, n.service) })
 	n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
 	if err := n.super.Notify("READY=1"); err != nil {
@@ -190,8 +193,9 @@ func (n *Node) openDataDir() (err error) {
 
 // wire connects the frontend, the volumes and the admin service. Nothing runs yet.
 func (n *Node) wire(m mode) (err error) {
+	n.attached = attach.New(n.catalog, n.events.Emit, n.log)
 	if n.front, err = frontend.New(frontend.Options{
-		Config: &n.cfg, Open: n.open, Paths: m.paths, PausedSince: m.pausedSince,
+		Config: &n.cfg, Open: n.open, Paths: m.paths, Attachments: n.attached, PausedSince: m.pausedSince,
 		Regions: n.engine.Regions(), Events: n.events, Registerer: n.registry, Logger: n.log,
 	}); err != nil {
 		return err

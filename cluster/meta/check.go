@@ -11,7 +11,7 @@ import (
 // has a configuration that can be served. Whether names, sizes and policies make sense is up to who proposes them.
 func (s *State) Check() error {
 	for _, ok := range []bool{sorted(s.Nodes), sorted(s.Leases), sorted(s.Authorities), sorted(s.Tokens), sorted(s.Volumes),
-		sorted(s.Configurations), sorted(s.Reservations), sorted(s.Targets), sorted(s.Buckets), sorted(s.Settings)} {
+		sorted(s.Configurations), sorted(s.Reservations), sorted(s.Targets), sorted(s.Buckets), sorted(s.Settings), sorted(s.LUNHistories)} {
 		if !ok {
 			return refused("a table is out of order")
 		}

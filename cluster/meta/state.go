@@ -30,6 +30,8 @@ type State struct {
 	Targets        []*Target        `json:"targets"`
 	Buckets        []*Bucket        `json:"buckets"`
 	Settings       []*Setting       `json:"settings"`
+	// LUNHistories need format level 4.
+	LUNHistories []*LUNHistory `json:"lun_histories,omitempty"`
 }
 
 // Draft returns a copy whose tables can be changed. The records in them are shared: replace them, do not write to them.
@@ -45,6 +47,7 @@ func (s *State) Draft() *State {
 	d.Targets = slices.Clone(s.Targets)
 	d.Buckets = slices.Clone(s.Buckets)
 	d.Settings = slices.Clone(s.Settings)
+	d.LUNHistories = slices.Clone(s.LUNHistories)
 	return &d
 }
 

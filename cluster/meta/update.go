@@ -17,6 +17,7 @@ type Update struct {
 	Targets      []Edit[string, *Target]          `json:"targets,omitempty"`
 	Buckets      []Edit[string, *Bucket]          `json:"buckets,omitempty"`
 	Settings     []Edit[string, *Setting]         `json:"settings,omitempty"`
+	LUNHistories []Edit[LUNAddress, *LUNHistory]  `json:"lun_histories,omitempty"`
 
 	// Owned has the epoch of each volume whose reservations change: what its owner decided does not take effect under the next one.
 	Owned []Owned `json:"owned,omitempty"`
@@ -34,7 +35,7 @@ type Owned struct {
 // their own, and are not compared.
 func (s *State) Diff(next *State) (*Update, error) {
 	var u Update
-	var errs [8]error
+	var errs [9]error
 	u.Nodes, errs[0] = diff(s.Nodes, next.Nodes)
 	u.Authorities, errs[1] = diff(s.Authorities, next.Authorities)
 	u.Tokens, errs[2] = diff(s.Tokens, next.Tokens)
@@ -43,6 +44,7 @@ func (s *State) Diff(next *State) (*Update, error) {
 	u.Targets, errs[5] = diff(s.Targets, next.Targets)
 	u.Buckets, errs[6] = diff(s.Buckets, next.Buckets)
 	u.Settings, errs[7] = diff(s.Settings, next.Settings)
+	u.LUNHistories, errs[8] = diff(s.LUNHistories, next.LUNHistories)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}
@@ -59,7 +61,7 @@ func (s *State) Diff(next *State) (*Update, error) {
 	if next.Level > s.Level {
 		u.Level = next.Level
 	}
-	if u.Level == 0 && len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings) == 0 {
+	if u.Level == 0 && len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings)+len(u.LUNHistories) == 0 {
 		return nil, nil
 	}
 	return &u, nil
@@ -81,6 +83,7 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 		edit(&s.Targets, u.Targets, index),
 		edit(&s.Buckets, u.Buckets, index),
 		edit(&s.Settings, u.Settings, index),
+		edit(&s.LUNHistories, u.LUNHistories, index),
 	} {
 		if err != nil {
 			return err

@@ -51,9 +51,11 @@ func (a *Agreed) State() State {
 func (a *Agreed) Update(change func(*State) error) (State, error) {
 	return a.update(func(s *meta.State) error {
 		next := a.read(s)
+		before := next.Disks()
 		if err := change(&next); err != nil {
 			return err
 		}
+		next.trackLUNs(before)
 		if err := next.Check(); err != nil {
 			return fmt.Errorf("catalog: change refused: %w", err)
 		}
@@ -96,6 +98,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 				next.Buckets = append(next.Buckets, b)
 			}
 		}
+		next.importLUNHistories(&from)
 		if err := next.Check(); err != nil {
 			return fmt.Errorf("catalog: the cluster cannot take over this node's volumes and targets: %w", err)
 		}
@@ -120,6 +123,7 @@ func (a *Agreed) Close() error { return nil }
 // read returns the catalogue that s holds.
 func (a *Agreed) read(s *meta.State) State {
 	out := State{Node: a.m.ID(), Revision: s.Index, Level: s.Level, Tokens: readTokens(s), Schedules: readSchedules(s)}
+	out.LUNHistories = slices.Clone(s.LUNHistories)
 	readLabels(s, &out)
 	for _, v := range s.Volumes {
 		entry := Volume{
@@ -186,7 +190,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 			meta.Delete(&s.Volumes, v.ID)
 		}
 	}
-	s.Level = next.Level
+	s.Level, s.LUNHistories = next.Level, next.LUNHistories
 	writeNotices(s, next.Volumes)
 	writePinned(s, next.Volumes)
 	writeLabels(s, next)

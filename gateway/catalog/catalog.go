@@ -59,6 +59,8 @@ type State struct {
 	Level uint8 `json:"level,omitempty"`
 	// Schedules need a Finalized catalogue.
 	Schedules []Schedule `json:"schedules,omitempty"`
+	// LUNHistories are sorted by address, and kept by the Store from format level 4 on.
+	LUNHistories []*LUNHistory `json:"lun_histories,omitempty"`
 }
 
 // Reservations are the persistent reservations of a volume.
@@ -196,6 +198,7 @@ func (s State) Clone() State {
 	s.Labels, s.Tokens = maps.Clone(s.Labels), slices.Clone(s.Tokens)
 	s.Buckets, s.Schedules = slices.Clone(s.Buckets), slices.Clone(s.Schedules)
 	s.Reservations = slices.Clone(s.Reservations) // what is in them is never written to
+	s.LUNHistories = slices.Clone(s.LUNHistories)
 	s.Targets = slices.Clone(s.Targets)
 	for i := range s.Targets {
 		s.Targets[i].LUNs = slices.Clone(s.Targets[i].LUNs)
@@ -413,7 +416,7 @@ func (s *State) Check() error {
 			fault("target %s: %w", t.Name, err)
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(append(faults, s.checkLUNHistories())...)
 }
 
 func (v *Volume) check() error {

@@ -263,6 +263,7 @@ func (f *File) Update(change func(*State) error) (State, error) {
 		return f.state.Clone(), err
 	}
 	next.Node, next.Revision = f.state.Node, f.state.Revision+1
+	next.trackLUNs(f.state.Disks())
 	if err := next.Check(); err != nil {
 		return f.state.Clone(), fmt.Errorf("catalog: change refused: %w", err)
 	}

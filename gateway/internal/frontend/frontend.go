@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cache/arena"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/attach"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/portal"
@@ -57,6 +58,8 @@ type Options struct {
 	// Open reports whether every initiator may log in to a target.
 	Open  func(target string) bool
 	Paths Paths
+	// Attachments shuts out initiators that expect another disk at a LUN.
+	Attachments *attach.Tracker
 	// PausedSince is iscsi.Options.Lapsed; nil if initiators have no other path.
 	PausedSince func(time.Time) bool
 	Regions     [][]byte // memory of the engine, to register for RDMA; the last one is read-only
@@ -71,6 +74,7 @@ type Frontend struct {
 	Open   func(target string) bool
 
 	paths     Paths
+	attached  *attach.Tracker
 	maxLogins int
 	events    *events.Log
 	log       *slog.Logger
@@ -85,7 +89,7 @@ type Frontend struct {
 
 // New returns a frontend that does not listen yet. Close it even after an error.
 func New(o Options) (*Frontend, error) {
-	f := &Frontend{Open: o.Open, paths: o.Paths, events: o.Events, log: o.Logger, targets: map[string]*target{}, revoking: map[*revocation]bool{}}
+	f := &Frontend{Open: o.Open, paths: o.Paths, attached: o.Attachments, events: o.Events, log: o.Logger, targets: map[string]*target{}, revoking: map[*revocation]bool{}}
 	f.maxLogins = o.Config.ISCSI.MaxLogins
 	var err error
 	if f.Server, err = iscsi.NewServer(iscsi.Options{

@@ -113,6 +113,7 @@ func (t *target) chap(initiator string) *catalog.CHAP {
 // Publish applies the targets of a catalogue. Initiators learn of a changed LUN map by a unit
 // attention, and those that lose access are logged out.
 func (f *Frontend) Publish(state catalog.State, unitOf func(uuid.UUID) *scsi.LogicalUnit) {
+	f.attached.Reconcile(&state)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	removed := f.targets
@@ -139,7 +140,7 @@ func (f *Frontend) remapLocked(t *target, want []catalog.LUN, unitOf func(uuid.U
 	units := map[uint16]scsi.LUN{}
 	for _, lun := range want {
 		if unit := unitOf(lun.Unit()); unit != nil {
-			units[lun.Number] = scsi.LUN{Number: lun.Number, Unit: unit, ReadOnly: lun.ReadOnly}
+			units[lun.Number] = scsi.LUN{Number: lun.Number, Unit: unit, ReadOnly: lun.ReadOnly, Tracker: f.attached.LUN(t.entry.Name, lun.Number)}
 		}
 	}
 	for _, lun := range t.inventory.LUNs() {
@@ -152,11 +153,7 @@ func (f *Frontend) remapLocked(t *target, want []catalog.LUN, unitOf func(uuid.U
 		}
 	}
 	for number, lun := range units {
-		add := t.inventory.Map
-		if lun.ReadOnly {
-			add = t.inventory.MapReadOnly
-		}
-		if err := add(number, lun.Unit); err != nil {
+		if err := t.inventory.Add(lun); err != nil {
 			f.log.Error("LUN was not mapped", "target", t.entry.Name, "lun", number, "err", err)
 		}
 	}

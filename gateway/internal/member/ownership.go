@@ -102,13 +102,13 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 func differs(a, b *meta.State) bool {
 	return a.Level != b.Level || !slices.Equal(a.Volumes, b.Volumes) || !slices.Equal(a.Configurations, b.Configurations) ||
 		!slices.Equal(a.Targets, b.Targets) || !slices.Equal(a.Reservations, b.Reservations) ||
-		!slices.Equal(a.Nodes, b.Nodes) || !slices.Equal(a.Settings, b.Settings)
+		!slices.Equal(a.Nodes, b.Nodes) || !slices.Equal(a.Settings, b.Settings) || !slices.Equal(a.LUNHistories, b.LUNHistories)
 }
 
 // importStandalone moves what the node served before "cluster init" to the cluster's catalogue.
 func (m *Member) importStandalone(ctx context.Context) error {
 	own := m.opt.Standalone.State()
-	if len(own.Volumes)+len(own.Targets)+len(own.Tokens) == 0 {
+	if len(own.Volumes)+len(own.Targets)+len(own.Tokens)+len(own.LUNHistories) == 0 {
 		return nil
 	}
 	epochs := map[uuid.UUID]uint64{}
@@ -133,7 +133,7 @@ func (m *Member) importStandalone(ctx context.Context) error {
 	}
 	_, err := m.opt.Standalone.Update(func(s *catalog.State) error {
 		s.Volumes, s.Targets, s.Buckets, s.Reservations = nil, nil, nil, nil
-		s.Labels, s.Tokens, s.Schedules = nil, nil, nil
+		s.Labels, s.Tokens, s.Schedules, s.LUNHistories = nil, nil, nil, nil
 		return nil
 	})
 	return err

@@ -1,0 +1,151 @@
+package catalog
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// Bounds of the LUN histories. A mapped LUN always keeps its history.
+const (
+	maxVacantHistories = 4096
+	maxLUNAttachments  = 256
+	maxAttachments     = 32768
+)
+
+// The records of which disks initiators expect. They are never modified in place.
+type (
+	LUNAddress = meta.LUNAddress
+	LUNHistory = meta.LUNHistory
+	Attachment = meta.Attachment
+)
+
+// Disks returns the identity of the disk at each mapped LUN.
+func (s *State) Disks() map[LUNAddress]uuid.UUID {
+	renewed := map[uuid.UUID]uuid.UUID{}
+	for i := range s.Volumes {
+		if v := &s.Volumes[i]; v.Identity != uuid.Nil {
+			renewed[v.ID] = v.Identity
+		}
+	}
+	disks := map[LUNAddress]uuid.UUID{}
+	for _, t := range s.Targets {
+		for _, l := range t.LUNs {
+			disks[LUNAddress{Target: t.Name, Number: l.Number}] = cmp.Or(renewed[l.Unit()], l.Unit())
+		}
+	}
+	return disks
+}
+
+// LUNHistory returns the history of a LUN, or nil if it has only ever presented one disk.
+func (s *State) LUNHistory(at LUNAddress) *LUNHistory {
+	if i, ok := slices.BinarySearchFunc(s.LUNHistories, at, (*LUNHistory).Compare); ok {
+		return s.LUNHistories[i]
+	}
+	return nil
+}
+
+// editHistory replaces the history of a LUN with a copy, and returns that. A new one begins with
+// the given disk.
+func (s *State) editHistory(at LUNAddress, original uuid.UUID) *LUNHistory {
+	h := LUNHistory{LUNAddress: at, Original: original}
+	if was := s.LUNHistory(at); was != nil {
+		h = *was
+		h.Attachments = slices.Clone(was.Attachments)
+	}
+	meta.Put(&s.LUNHistories, &h)
+	return &h
+}
+
+// Attach records the disk that an initiator port expects at a LUN, which presents current.
+func (s *State) Attach(at LUNAddress, current uuid.UUID, a Attachment) {
+	h := s.editHistory(at, current)
+	h.Attachments = slices.DeleteFunc(h.Attachments, func(o Attachment) bool { return o.Initiator == a.Initiator && o.ISID == a.ISID })
+	h.Attachments = append(h.Attachments, a)
+}
+
+// trackLUNs brings the histories up to date after a change, given the disks before it. The stores
+// call it, so that no way of unmapping a LUN can leave it out.
+func (s *State) trackLUNs(before map[LUNAddress]uuid.UUID) {
+	if s.Level < meta.LevelFormat4 {
+		s.LUNHistories = nil
+		return
+	}
+	var sequence uint64
+	for _, h := range s.LUNHistories {
+		sequence = max(sequence, h.Sequence)
+	}
+	disks := s.Disks()
+	for at, was := range before {
+		if disks[at] != was {
+			s.editHistory(at, was).Sequence = sequence + 1
+		}
+	}
+	s.LUNHistories = slices.DeleteFunc(s.LUNHistories, func(h *LUNHistory) bool { // everyone expects the disk that is there
+		disk, mapped := disks[h.LUNAddress]
+		return mapped && disk == h.Original && !slices.ContainsFunc(h.Attachments, func(a Attachment) bool { return a.Disk != disk })
+	})
+	s.trimVacant(disks)
+	s.trimAttachments(disks)
+}
+
+// trimVacant forgets the LUNs that have been unmapped for longest.
+func (s *State) trimVacant(disks map[LUNAddress]uuid.UUID) {
+	vacant := slices.DeleteFunc(slices.Clone(s.LUNHistories), func(h *LUNHistory) bool { return disks[h.LUNAddress] != uuid.Nil })
+	if excess := len(vacant) - maxVacantHistories; excess > 0 {
+		slices.SortStableFunc(vacant, func(a, b *LUNHistory) int { return cmp.Compare(a.Sequence, b.Sequence) })
+		for _, h := range vacant[:excess] {
+			meta.Delete(&s.LUNHistories, h.LUNAddress)
+		}
+	}
+}
+
+// trimAttachments shortens the longest lists. A port that is dropped has to identify the disk again.
+func (s *State) trimAttachments(disks map[LUNAddress]uuid.UUID) {
+	kept := func(limit int) (n int) {
+		for _, h := range s.LUNHistories {
+			n += min(len(h.Attachments), limit)
+		}
+		return n
+	}
+	limit := maxLUNAttachments
+	for limit > 1 && kept(limit) > maxAttachments {
+		limit--
+	}
+	for _, h := range s.LUNHistories {
+		if len(h.Attachments) <= limit {
+			continue
+		}
+		h = s.editHistory(h.LUNAddress, h.Original)
+		for len(h.Attachments) > limit { // those of earlier disks go first
+			i := max(0, slices.IndexFunc(h.Attachments, func(a Attachment) bool { return a.Disk != disks[h.LUNAddress] }))
+			if h.Attachments[i].Disk != h.Original {
+				h.Original = uuid.Nil // the port must not be taken to expect it
+			}
+			h.Attachments = slices.Delete(h.Attachments, i, i+1)
+		}
+	}
+}
+
+func (s *State) checkLUNHistories() error {
+	for i, h := range s.LUNHistories {
+		if h == nil || i > 0 && s.LUNHistories[i-1].Compare(h.LUNAddress) >= 0 {
+			return errors.New("the LUN histories are incomplete or out of order")
+		}
+	}
+	return nil
+}
+
+// importLUNHistories adds the histories of a standalone node to those of a cluster.
+func (s *State) importLUNHistories(from *State) {
+	for _, h := range from.LUNHistories {
+		if s.LUNHistory(h.LUNAddress) == nil {
+			meta.Put(&s.LUNHistories, h)
+		}
+	}
+	s.trackLUNs(nil)
+}
