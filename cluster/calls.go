@@ -70,14 +70,8 @@ func (m *Member) listen() (err error) {
 		text, _ := io.ReadAll(http.MaxBytesReader(w, r.Body, 64))
 		reply(w, m.yield(r.Context(), text))
 	})
-	calls.HandleFunc("POST /peers", func(w http.ResponseWriter, r *http.Request) {
-		text, _ := io.ReadAll(http.MaxBytesReader(w, r.Body, 1024))
-		if err := m.moved(r.Context(), peer(r), string(text)); err != nil {
-			m.opt.Logger.Warn("a node's new address was not recorded", "peer", peer(r), "address", string(text), "err", err)
-		}
-		id := m.identity()
-		reply(w, known{Index: id.Index, Roots: id.Roots, Peers: id.Peers})
-	})
+	calls.HandleFunc("POST /peers", m.hearPeer)
+	calls.HandleFunc("POST /process", m.tellProcess)
 	m.serve(m.calls, calls)
 	join := http.NewServeMux()
 	join.HandleFunc("POST /join", m.admit)

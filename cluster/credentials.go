@@ -120,7 +120,7 @@ func knownFrom(s *meta.State) known {
 	return k
 }
 
-// keepCredentials keeps up to date whom this node believes, where the others are, and its own certificate. Nobody else changes the identity.
+// keepCredentials keeps up to date whom this node believes, where the others are, and its own certificate.
 func (m *Member) keepCredentials() {
 	var index uint64
 	var looked time.Time
@@ -131,9 +131,11 @@ func (m *Member) keepCredentials() {
 		if _, led := m.leader(); err == nil {
 			index = s.Index
 			m.unreachable.Store(nil)
-			err = m.learn(knownFrom(s))
-		} else if err = nil; !led {
-			err = m.askAround()
+			if err = m.learn(knownFrom(s)); err == nil {
+				err = m.expireMoves()
+			}
+		} else if err = nil; !led && m.confirmed.Load() && m.copied.Err() == nil {
+			_, _, err = m.askAround(4 * m.opt.Heartbeat)
 		}
 		switch {
 		case err != nil:
@@ -142,7 +144,7 @@ func (m *Member) keepCredentials() {
 			return m.renewCertificate(m.State())
 		case time.Since(looked) > time.Minute: // the operator may have put new files in place
 			looked = time.Now()
-			return m.use(m.identity())
+			return m.useIdentity()
 		}
 		return nil
 	}
@@ -159,6 +161,8 @@ func (m *Member) keepCredentials() {
 
 // learn takes over what is newer than what the node knows.
 func (m *Member) learn(k known) error {
+	m.changing.Lock()
+	defer m.changing.Unlock()
 	id := *m.identity()
 	if k.Index <= id.Index {
 		return nil
@@ -185,13 +189,17 @@ func (m *Member) adopt(id *identity.Identity) error {
 	m.mu.Lock()
 	m.id = id
 	m.mu.Unlock()
-	return m.use(id)
+	return m.useIdentity()
 }
 
-// use shows and believes what an identity says.
-func (m *Member) use(id *identity.Identity) error {
-	c, err := credentials(&m.opt, id)
+// useIdentity makes the endpoint present and trust what the identity says, and dial the peers where
+// they are now.
+func (m *Member) useIdentity() error {
+	m.using.Lock()
+	defer m.using.Unlock()
+	c, err := credentials(&m.opt, m.identity())
 	if err == nil {
+		c.Peers = m.peers()
 		m.endpoint.Use(c)
 		m.expiry.Store(c.Certificate.Leaf.NotAfter.Unix())
 	}
@@ -209,19 +217,6 @@ func credentials(o *Options, id *identity.Identity) (*identity.Credentials, erro
 	return c, err
 }
 
-// moved records the address of a node that has said it.
-func (m *Member) moved(ctx context.Context, node uuid.UUID, address string) error {
-	if n := m.State().Node(node); n == nil || n.Address == address {
-		return nil
-	}
-	return m.Update(ctx, func(s *meta.State) error {
-		n := *s.Node(node)
-		n.Address = address
-		meta.Put(&s.Nodes, &n)
-		return nil
-	})
-}
-
 // prepareCertificate renews the certificate, if due, before the node first contacts its peers.
 // Raft applies no log entry without quorum, and quorum needs a valid certificate, so the authority
 // is read straight from the local log.
@@ -229,12 +224,10 @@ func (m *Member) prepareCertificate() {
 	if m.opt.Operator != nil {
 		return
 	}
-	left, err := Inspect(m.opt.Dir)
-	if err == nil {
-		m.logged = left.State.Authorities
-		err = m.renewCertificate(m.State())
+	if m.atStart != nil {
+		m.logged = m.atStart.State.Authorities
 	}
-	if err != nil {
+	if err := m.renewCertificate(m.State()); err != nil {
 		m.opt.Logger.Warn("cannot check whether the node certificate needs renewal", "err", err)
 	}
 }
@@ -242,6 +235,8 @@ func (m *Member) prepareCertificate() {
 // renewCertificate reissues this node's certificate when it is not valid now, when two thirds of
 // its lifetime have passed, or when a new authority has taken over.
 func (m *Member) renewCertificate(s *meta.State) error {
+	m.changing.Lock()
+	defer m.changing.Unlock()
 	id := *m.identity()
 	leaf, err := x509.ParseCertificate(id.Chain[0])
 	if err != nil {

@@ -57,6 +57,8 @@ type engine struct {
 	halted   error         // why the log is not applied
 	running  atomic.Bool   // Raft has started
 
+	committed atomic.Pointer[committedServers]
+
 	ctx    context.Context
 	cancel context.CancelFunc
 }
@@ -226,8 +228,9 @@ func (e *engine) Apply(l *raft.Log) any {
 }
 
 // StoreConfiguration implements raft.ConfigurationStore: so the state's index passes entries that are no commands.
-func (e *engine) StoreConfiguration(index uint64, _ raft.Configuration) {
+func (e *engine) StoreConfiguration(index uint64, c raft.Configuration) {
 	if e.halted == nil {
+		e.committed.Store(&committedServers{index, c.Servers})
 		e.machine.Pass(index)
 		e.m.publish(e.machine.State())
 	}
@@ -249,6 +252,7 @@ func (e *engine) Restore(r io.ReadCloser) error {
 		return err
 	}
 	e.machine, e.halted, e.restored = m, nil, m.State().Index
+	e.committed.Store(&committedServers{index: e.restored})
 	e.disk.forget() // what the snapshot holds may not be what was in the log
 	e.m.publish(m.State())
 	return nil

@@ -228,6 +228,9 @@ func (m *Member) admit(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// errLeased means that a node which wants to join again has only just stopped, or is still running.
+var errLeased = errors.New("cluster: the node holds a lease")
+
 // let lets a node in, if its token is good.
 func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certificate) (*admission, error) {
 	refuse := func(format string, args ...any) error {
@@ -235,7 +238,7 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 	}
 	var n meta.Node
 	var public any
-	err := m.Update(ctx, func(s *meta.State) error {
+	enter := func(s *meta.State) error {
 		known := s.Token(a.Token)
 		if known == nil || !(&identity.Token{Secret: a.Secret}).Matches(known.Hash) || time.Now().After(known.Expires) ||
 			known.UsedBy != uuid.Nil && known.UsedBy != a.Node && !known.Reusable {
@@ -264,6 +267,9 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 			if !bytes.Equal(was.Key, n.Key) || was.Name != n.Name || was.State == meta.Gone {
 				return refuse("node identity %s is or was used by another node", a.Node)
 			}
+			if l := s.Lease(a.Node); l != nil && !l.Expired {
+				return errLeased
+			}
 			n = *was
 		}
 		n.Server, n.Address, n.Zone, n.Portals, n.Knows = a.Server, a.Address, a.Zone, a.Portals, a.Knows
@@ -272,7 +278,13 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 		used.UsedBy = a.Node
 		meta.Put(&s.Tokens, &used)
 		return nil
-	})
+	}
+	err := m.Update(ctx, enter)
+	for errors.Is(err, errLeased) {
+		if err = m.awaitVacancy(ctx, a.Node); err == nil {
+			err = m.Update(ctx, enter)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -120,7 +120,8 @@ func (m *Member) renewLease() error {
 	defer cancel()
 	s, id := m.State(), m.identity()
 	l := Lease{From: time.Now(), Length: m.opt.Lease}
-	r := &meta.Renew{Length: l.Length, Journal: m.opt.Journal, Applied: s.Index}
+	// An entry that adds a peer takes effect when the identity file has it too.
+	r := &meta.Renew{Length: l.Length, Journal: m.opt.Journal, Applied: min(s.Index, id.Index)}
 	if len(id.Chain) > 0 {
 		r.Issuer = identity.Fingerprint(id.Chain[len(id.Chain)-1])
 	}

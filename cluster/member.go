@@ -44,10 +44,20 @@ type Member struct {
 	stuck   atomic.Bool // the disk did not let Raft end
 	refused atomic.Bool // all others that answer refuse this node
 
+	process    string          // random; tells this process from another one with the node's certificate
+	atStart    *Remains        // the local log when the member was opened; nil if it was unreadable
+	confirmed  atomic.Bool     // the process may act as its node: see confirmIdentity
+	copied     context.Context // ends with ErrCopy when the process turns out to be a copy
+	markCopied context.CancelCauseFunc
+	moveLog    rate.Sometimes
+
 	logged      []*meta.Authority      // the authorities in the local log when the member was opened
 	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
 	unreachable atomic.Pointer[string] // see Status.Unreachable; nil while a leader is known
-	peersLogged time.Time              // when unreachable was last logged; owned by keepCredentials
+
+	asking      sync.Mutex // held by askAround; guards what follows
+	peersLogged time.Time  // when unreachable was last logged
+	hints       []string   // addresses at which other nodes dial their peers
 
 	published atomic.Pointer[published]
 	lease     atomic.Pointer[Lease]
@@ -59,8 +69,12 @@ type Member struct {
 	joins     chan struct{} // taken by each application that is under way
 	joinLog   rate.Sometimes
 
-	mu sync.Mutex // guards id
-	id *identity.Identity
+	changing sync.Mutex // held while a new identity is derived and saved
+	using    sync.Mutex // held by useIdentity
+
+	mu    sync.Mutex // guards what follows
+	id    *identity.Identity
+	moves map[uuid.UUID]move
 }
 
 // published is a state, and how to learn of the next one.
@@ -93,6 +107,8 @@ func Open(o Options) (*Member, error) {
 	m := &Member{opt: o, node: id.Node, group: id.Group, id: id, renew: make(chan struct{}, 1), resign: make(chan struct{}, 1), resigned: make(chan struct{}), joins: make(chan struct{}, maxJoins), joinLog: rate.Sometimes{First: 10, Interval: 10 * time.Second}}
 	m.opt.Logger = o.Logger.With("node", id.Node)
 	m.life, m.cancel = context.WithCancel(context.Background())
+	m.process, m.moves, m.moveLog.Interval = uuid.NewString(), map[uuid.UUID]move{}, time.Minute
+	m.copied, m.markCopied = context.WithCancelCause(context.Background())
 	m.published.Store(&published{new(meta.State), make(chan struct{})})
 	m.lease.Store(new(Lease))
 	socket, err := net.Listen("tcp", o.Listen)
@@ -102,6 +118,7 @@ func Open(o Options) (*Member, error) {
 	}
 	m.endpoint = link.Listen(socket, shown, m.opt.Logger, o.dial)
 	m.expiry.Store(shown.Certificate.Leaf.NotAfter.Unix())
+	m.atStart, _ = Inspect(o.Dir) // opening the log reports damage below
 	m.prepareCertificate()
 	err = m.listen()
 	var e *engine
@@ -109,7 +126,7 @@ func Open(o Options) (*Member, error) {
 	if err == nil {
 		store, err = openStore(o, id.Server)
 	}
-	if err == nil {
+	if err == nil && !m.mayBeCopy() {
 		if e, err = m.start(store); err != nil {
 			store.Close()
 		}
@@ -125,18 +142,29 @@ func Open(o Options) (*Member, error) {
 	return m, nil
 }
 
-// supervise runs one engine after the other.
+// supervise runs one engine after the other. If e is nil, the first one waits for confirmIdentity.
 func (m *Member) supervise(e *engine, s store) {
 	defer func() {
 		if !m.stuck.Load() {
 			s.Close()
 		}
 	}()
+	if e == nil {
+		if !m.confirmIdentity() {
+			return
+		}
+		if e = m.resume(s); e == nil {
+			return
+		}
+	}
+	m.confirmed.Store(true)
 	for {
 		m.engine.Store(e)
 		var end ending
 		select {
 		case <-m.life.Done():
+		case <-m.copied.Done():
+			end.health = Failed
 		case end = <-e.ends:
 			m.trouble.Store(&trouble{end.health, end.err})
 			m.opt.Logger.Error("this node stopped participating in the cluster", "state", end.health, "err", end.err)
@@ -154,16 +182,24 @@ func (m *Member) supervise(e *engine, s store) {
 			return
 		case <-time.After(m.opt.Heartbeat): // a disk that stalls again and again is no voter
 		}
-		var err error
-		if e, err = m.start(s); err != nil {
-			m.trouble.Store(&trouble{Failed, err})
-			m.opt.Logger.Error("this node stopped participating in the cluster", "state", Failed, "err", err)
-			<-m.life.Done()
+		if e = m.resume(s); e == nil {
 			return
 		}
-		m.trouble.Store(nil)
 		m.opt.Logger.Info("this node resumed participating in the cluster")
 	}
+}
+
+// resume starts an engine. If that fails, it returns nil once the member is closed.
+func (m *Member) resume(s store) *engine {
+	e, err := m.start(s)
+	if err != nil {
+		m.trouble.Store(&trouble{Failed, err})
+		m.opt.Logger.Error("this node stopped participating in the cluster", "state", Failed, "err", err)
+		<-m.life.Done()
+		return nil
+	}
+	m.trouble.Store(nil)
+	return e
 }
 
 // Close ends the member. Others go on; the lease ends by itself, unless Resign has ended it. It waits for a write of the log that is under way, but not for long, and is idempotent.
@@ -245,7 +281,8 @@ const (
 	Stalled Health = "stalled" // the disk of its log does not answer; it goes on by itself
 	Failed  Health = "failed"  // until the process is started again: a write failed, or a newer program wrote the log
 	Removed Health = "removed" // the cluster goes on without this node, for ever
-	Refused Health = "refused" // the others do not take this node for one of theirs: it was removed while it was away, or they were recovered without it
+	Refused Health = "refused" // the others do not take this node for one of theirs: it was removed while it was away, or they were recovered without it, or it is a copy (ErrCopy)
+	Moving  Health = "moving"  // it waits for the others to accept its new address
 )
 
 // Status is how a member is.
@@ -273,6 +310,9 @@ func (m *Member) Status() Status {
 	}
 	if n := m.State().Node(m.node); n != nil && n.State == meta.Gone {
 		s.Health, s.Err = Removed, ErrNoMember
+	}
+	if err := context.Cause(m.copied); err != nil {
+		s.Health, s.Err = Refused, err
 	}
 	s.Leader, _ = m.leader()
 	if peers := m.unreachable.Load(); peers != nil && s.Leader == uuid.Nil {

@@ -42,6 +42,8 @@ type Options struct {
 
 	// Level is the meta.State.Level with which Init founds a cluster.
 	Level uint8
+	// Peers are further addresses at which to look for the other nodes while there is no leader.
+	Peers []string
 }
 
 func (o *Options) ensureDefaults() {

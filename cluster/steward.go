@@ -61,6 +61,9 @@ func (w steward) see(now time.Time, s *meta.State, stored func(index uint64) tim
 		x := w[l.Node]
 		if x == nil {
 			x = &sight{healthy: now}
+			if n := s.Node(l.Node); n != nil && n.State == meta.Joining {
+				x.healthy = time.Time{} // it has never been late, so it only has to catch up
+			}
 			w[l.Node] = x
 		}
 		switch {

@@ -75,6 +75,15 @@ func membership(servers []raft.Server, s *meta.State, self uuid.UUID, seen func(
 	}
 	votes := min(len(candidates), maxVoters)
 	votes -= 1 - votes%2
+	staying := 0
+	for _, c := range candidates {
+		if c.node.State != meta.Draining {
+			staying++
+		}
+	}
+	if staying > 0 { // drained nodes may be switched off, so they must not be needed for a majority
+		votes = min(votes, 2*staying-1)
+	}
 
 	var chosen []candidate
 	zones := make(map[string]int)
@@ -120,6 +129,8 @@ func membership(servers []raft.Server, s *meta.State, self uuid.UUID, seen func(
 			return promote, c.Server
 		}
 	}
+	// Offline voters go first, or the remaining ones might not be a majority.
+	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(first(!a.healthy), first(!b.healthy)) })
 	for _, c := range candidates { // those that were not chosen
 		if c.Suffrage == raft.Voter {
 			return leave(demote, c.Server)

@@ -260,7 +260,7 @@ func mayRecover(ctx context.Context, left *cluster.Remains, others []Remains) er
 	}
 	waits := slices.ContainsFunc(left.State.Configurations, func(c *meta.Configuration) bool { return c.Recovered }) // for a node that did not come back after an earlier recovery
 	if votes > len(left.Voters)/2 && !waits {
-		return api.Errorf(api.CodeConflict, "%d of %d voters survive, which is a majority: no recovery is needed; start their gateways", votes, len(left.Voters))
+		return api.Errorf(api.CodeConflict, "%d of %d voters survive, which is a majority: no recovery is needed; start their gateways, with --cluster-peers if their addresses have changed", votes, len(left.Voters))
 	}
 	return noneRuns(ctx, left)
 }

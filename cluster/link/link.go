@@ -5,6 +5,7 @@ package link
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -28,6 +29,9 @@ const (
 	// MaxPending bounds the connections that have not said so yet. One more ends the oldest of them: a node needs milliseconds.
 	MaxPending = 256
 )
+
+// connectTimeout bounds the TCP handshake of DialAddress, with room for one lost packet.
+const connectTimeout = 2 * time.Second
 
 // ErrNoNode: it is not known where the node is.
 var ErrNoNode = errors.New("link: unknown node")
@@ -329,6 +333,40 @@ func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
 	})
 	if err != nil {
 		return nil, fmt.Errorf("link: node %s at %s: %w", node, p.Address, err)
+	}
+	return s.track(t, node), nil
+}
+
+// DialAddress connects to whichever node of the cluster listens at an address. It gives up early if
+// no machine answers there, and leaves a busy one the usual time for the handshake.
+func (s *Stream) DialAddress(ctx context.Context, address string) (*Conn, error) {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
+		return s.e.dial(ctx, network, address)
+	}
+	c := s.e.cred.Load()
+	var node uuid.UUID
+	t, err := connect(ctx, dial, address, &tls.Config{
+		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.Certificate}, NextProtos: []string{s.protocol},
+		InsecureSkipVerify: true, // the name is not known in advance: VerifyConnection checks the chain and the name
+		VerifyConnection: func(state tls.ConnectionState) error {
+			leaf, intermediates := state.PeerCertificates[0], x509.NewCertPool()
+			for _, x := range state.PeerCertificates[1:] {
+				intermediates.AddCert(x)
+			}
+			if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.Roots, Intermediates: intermediates}); err != nil {
+				return err
+			}
+			var ok bool
+			if node, ok = c.Whose(leaf); !ok {
+				return fmt.Errorf("the certificate of %q belongs to no node of this cluster", leaf.Subject.CommonName)
+			}
+			return nil
+		},
+	})
+	if err != nil {
+		return nil, fmt.Errorf("link: %s: %w", address, err)
 	}
 	return s.track(t, node), nil
 }

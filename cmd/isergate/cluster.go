@@ -17,33 +17,12 @@ import (
 )
 
 func (c *cli) cluster() *cobra.Command {
-	// settled waits until the node is a member that works, after it was told to become one.
-	settled := func(ctx context.Context, node *api.Client) (api.Cluster, error) {
-		for end := time.Now().Add(time.Minute); ; {
-			s, err := node.Cluster(ctx)
-			if err == nil && s.Member {
-				for _, n := range s.Nodes {
-					if n.Self && n.Alive && served(ctx, node) {
-						return s, nil
-					}
-				}
-			}
-			if time.Now().After(end) {
-				return s, api.Errorf(api.CodeTimeout, "the node is a member but is not active yet: see \"isergate cluster list\" and the gateway's log")
-			}
-			select {
-			case <-ctx.Done():
-				return s, ctx.Err()
-			case <-time.After(50 * time.Millisecond):
-			}
-		}
-	}
 	enter := func(done string, how func(ctx context.Context, node *api.Client, args []string) error) func(*cobra.Command, []string) error {
 		return c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if err := how(ctx, node, args); err != nil {
 				return err
 			}
-			s, err := settled(ctx, node)
+			s, err := c.awaitJoined(ctx, node)
 			if err != nil {
 				return err
 			}
@@ -52,6 +31,8 @@ func (c *cli) cluster() *cobra.Command {
 			if len(s.Nodes) == 1 {
 				volumes, _ := node.Volumes(ctx) // the cluster exists, with or without the note
 				note = belowQuorumNote(volumes)
+			} else if voters(s) < 3 {
+				note = "The cluster does not tolerate the failure of a node until three nodes are up.\n"
 			}
 			return c.print(s, func(w io.Writer) {
 				fmt.Fprintln(w, done)
@@ -176,39 +157,109 @@ func (c *cli) warnOtherBucket(ctx context.Context, node *api.Client) {
 	c.warn("volumes created on this node will use %s, but the cluster's volumes use %s: start all nodes with the same --bucket", s.Bucket.URL, volumes[0].Bucket)
 }
 
-// awaitDrained waits until a node, as findNode of package gateway knows it, holds no volume.
-func (c *cli) awaitDrained(ctx context.Context, node *api.Client, name string, wait time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	var left atomic.Pointer[string]
-	defer c.progress(func() string {
-		if text := left.Load(); text != nil {
-			return "cluster drain: " + *text
-		}
-		return ""
-	})()
+// joinStall is how long init and join wait without seeing progress.
+const joinStall = time.Minute
+
+// poll calls pending until it returns "" or an error, and shows its text as progress. If ctx ends
+// first, it returns the last text with the error.
+func (c *cli) poll(ctx context.Context, command string, pending func() (string, error)) (string, error) {
+	var last atomic.Pointer[string]
+	last.Store(new("the gateway does not answer"))
+	defer c.progress(func() string { return command + ": " + *last.Load() })()
 	for {
-		s, err := node.Cluster(ctx)
-		at := slices.IndexFunc(s.Nodes, func(n api.ClusterNode) bool {
-			return n.Address == name || strings.HasPrefix(n.ID, strings.ToLower(name))
-		})
-		if err == nil && (at < 0 || s.Nodes[at].Copies == 0) {
-			return nil
+		text, err := pending()
+		if text == "" || err != nil {
+			return text, err
 		}
-		if err == nil {
-			text := fmt.Sprintf("node %s still holds %s, and serves %d of them", name, units.Count(int64(s.Nodes[at].Copies), "volume"), s.Nodes[at].Owns)
-			left.Store(&text)
+		if ctx.Err() == nil {
+			last.Store(&text)
 		}
 		select {
 		case <-ctx.Done():
-			text := "the node's volumes are unknown"
-			if last := left.Load(); last != nil {
-				text = *last
-			}
-			return api.Errorf(api.CodeTimeout, "%s: the drain continues; see \"isergate cluster list\"", text)
-		case <-time.After(100 * time.Millisecond):
+			return *last.Load(), ctx.Err()
+		case <-time.After(50 * time.Millisecond):
 		}
 	}
+}
+
+// awaitJoined waits until a new member serves, and has its share of the votes and replicas.
+func (c *cli) awaitJoined(ctx context.Context, node *api.Client) (s api.Cluster, err error) {
+	seen, progressed := map[string]bool{}, time.Now()
+	_, err = c.poll(ctx, "waiting", func() (text string, err error) {
+		s, err = node.Cluster(ctx)
+		switch {
+		case err != nil || !s.Member:
+			text = "the gateway is restarting"
+		case s.Error != "" && s.Health != "cut off":
+			text = s.Error
+		case s.JoinPending != "":
+			text = s.JoinPending
+		case !slices.ContainsFunc(s.Nodes, func(n api.ClusterNode) bool { return n.Self && n.Alive }):
+			text = "this node holds no lease"
+		case !served(ctx, node):
+			text = "not all volumes are served"
+		default:
+			return "", nil
+		}
+		if !seen[text] {
+			seen[text], progressed = true, time.Now()
+		}
+		if time.Since(progressed) > joinStall {
+			return text, api.Errorf(api.CodeTimeout, "the node is a member but is not active yet: %s; see \"isergate cluster list\" and the gateway's log", text)
+		}
+		return text, nil
+	})
+	return s, err
+}
+
+// awaitDrained waits until a node, named as for the API, can be switched off.
+func (c *cli) awaitDrained(ctx context.Context, node *api.Client, name string, wait time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	text, err := c.poll(ctx, "cluster drain", func() (string, error) {
+		s, err := node.Cluster(ctx)
+		if err != nil {
+			return "the gateway does not answer", nil
+		}
+		return drainPending(s, name)
+	})
+	if text != "" {
+		return api.Errorf(api.CodeTimeout, "%s: the drain continues; see \"isergate cluster list\"", text)
+	}
+	return err
+}
+
+// drainPending says why a node is not drained yet, or returns "".
+func drainPending(s api.Cluster, name string) (string, error) {
+	at := slices.IndexFunc(s.Nodes, func(n api.ClusterNode) bool {
+		return n.Address == name || strings.HasPrefix(n.ID, strings.ToLower(name))
+	})
+	switch {
+	case s.Health == "removed" && at < 0:
+		return "", nil
+	case s.Health != "working":
+		return "this node's view of the cluster may be stale", nil
+	case at < 0: // removed meanwhile
+		return "", nil
+	}
+	switch n := s.Nodes[at]; {
+	case n.State != "draining":
+		return "", api.Errorf(api.CodeConflict, "node %s was undrained before the drain finished", name)
+	case n.Copies > 0:
+		return fmt.Sprintf("node %s still holds %s, and serves %d of them", name, units.Count(int64(n.Copies), "volume"), n.Owns), nil
+	case n.DrainPending != "":
+		return fmt.Sprintf("node %s is not drained: %s", name, n.DrainPending), nil
+	}
+	return "", nil
+}
+
+func voters(s api.Cluster) (n int) {
+	for _, x := range s.Nodes {
+		if x.Voter {
+			n++
+		}
+	}
+	return n
 }
 
 // warnFewer names volumes that have more copies than there are nodes to take them.

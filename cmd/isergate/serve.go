@@ -28,6 +28,7 @@ func (c *cli) serve() *cobra.Command {
 		file, dataDir, bucket, logFormat, logLevel string
 		portals                                    []string
 		clusterListen, zone, dashboard             string
+		clusterPeers                               string
 		demo, open                                 bool
 	)
 	cmd := &cobra.Command{
@@ -53,6 +54,7 @@ an adapter, and provider=iwarp uses none.`,
 	flags.BoolVar(&demo, "demo", false, "serve a 1 GiB LUN, open to this machine, and print commands to paste")
 	flags.BoolVar(&open, "open", false, "let every initiator use every target; without it an initiator needs an ACL entry")
 	flags.StringVar(&clusterListen, "cluster-listen", "", "listen address for cluster traffic, ADDR:PORT; see \"isergate cluster --help\"")
+	flags.StringVar(&clusterPeers, "cluster-peers", "", "where to find the other nodes after all have changed address: HOST:PORT, separated by commas")
 	flags.StringVar(&zone, "zone", "", "failure domain of this cluster node, such as a rack or room")
 	flags.StringVar(&dashboard, "dashboard", "", "listen address for the web dashboard, ADDR:PORT; needs TLS beyond loopback (default: off; a free port with --demo)")
 	flags.StringVar(&logFormat, "log-format", "", "text or json (default text)")
@@ -67,7 +69,7 @@ an adapter, and provider=iwarp uses none.`,
 		f := config.Flags{
 			DataDir: given("data-dir", &dataDir), Bucket: given("bucket", &bucket), Portals: portals,
 			LogFormat: given("log-format", &logFormat), LogLevel: given("log-level", &logLevel),
-			ClusterListen: given("cluster-listen", &clusterListen), Zone: given("zone", &zone),
+			ClusterListen: given("cluster-listen", &clusterListen), Zone: given("zone", &zone), ClusterPeers: given("cluster-peers", &clusterPeers),
 			Dashboard: given("dashboard", &dashboard),
 		}
 		if flags.Changed("demo") {

@@ -33,13 +33,16 @@ type AuthorityService interface {
 // Cluster describes a cluster.
 type Cluster struct {
 	Member bool          `json:"member"`           // false: the node serves alone
-	Health string        `json:"health,omitempty"` // of the node's part: working, stalled, failed or removed
+	Health string        `json:"health,omitempty"` // of the node's part: working, moving, cut off, stalled, failed, refused or removed
 	Error  string        `json:"error,omitempty"`
 	Nodes  []ClusterNode `json:"nodes"`
 
 	PeersUnreachable  string     `json:"peers_unreachable,omitempty"`  // as in Status
 	CertificateExpiry *time.Time `json:"certificate_expiry,omitempty"` // of this node
 	RotatingAuthority bool       `json:"rotating_authority,omitempty"`
+	// JoinPending says why the cluster cannot rely on this node yet. It is empty once the node has its
+	// share of the votes and replicas.
+	JoinPending string `json:"join_pending,omitempty"`
 }
 
 // ClusterNode is one node of a cluster.
@@ -55,6 +58,8 @@ type ClusterNode struct {
 	Owns    int      `json:"owns"`   // volumes that it serves
 	Copies  int      `json:"copies"` // volumes that it holds
 	Portals []string `json:"portals"`
+	// DrainPending says why a draining node cannot be switched off yet.
+	DrainPending string `json:"drain_pending,omitempty"`
 }
 
 // JoinCluster is a request.

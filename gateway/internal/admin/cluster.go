@@ -38,6 +38,9 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 	out.Member = true
 	out.Health, out.Error = member.Health(status)
 	out.PeersUnreachable, out.CertificateExpiry, out.RotatingAuthority = status.Unreachable, new(status.CertificateExpiry.UTC()), len(s.Authorities) > 1
+	if !a.opt.Member.Expelled() {
+		out.JoinPending = a.opt.Member.Raft.JoinPending()
+	}
 	owned := s.Owned()
 	for _, x := range a.opt.Member.Raft.Nodes() {
 		node := api.ClusterNode{
@@ -48,6 +51,9 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 			if slices.Contains(c.Replicas, x.ID) {
 				node.Copies++
 			}
+		}
+		if x.State == meta.Draining {
+			node.DrainPending = a.opt.Member.Raft.DrainPending(x.ID)
 		}
 		for _, p := range x.Portals {
 			node.Portals = append(node.Portals, p.Address)
@@ -208,7 +214,11 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 				return conflict("node %s is still assigned volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; if no other node can take the volume, add a node first", node, v.Name).Because(api.ReasonNodeInUse)
 			}
 		}
-		err = a.opt.Member.Raft.Remove(ctx, node)
+		release, cancel := context.WithTimeout(ctx, decideWithin*2/3)
+		defer cancel()
+		if err = a.opt.Member.Raft.ReleaseVote(release, node); err == nil {
+			err = a.opt.Member.Raft.Remove(ctx, node)
+		}
 	default:
 		return invalid("invalid state %q: use draining, up or gone", r.State)
 	}

@@ -51,12 +51,14 @@ func Health(status cluster.Status) (health, trouble string) {
 	switch {
 	case status.Health == cluster.Removed:
 		return string(status.Health), "it was removed from the cluster permanently: to use this machine again, " + anew
+	case errors.Is(status.Err, cluster.ErrCopy):
+		return string(status.Health), status.Err.Error() + ". Stop this gateway. To add this machine as another node, " + anew
 	case status.Health == cluster.Refused:
 		return string(status.Health), "its peers reject it. If it was removed while it was offline, " + anew + ". If the cluster was recovered without it, see \"isergate cluster leave --help\""
 	case status.Err != nil:
 		return string(status.Health), status.Err.Error()
 	case !status.Lease.Holds(time.Now()):
-		return "cut off", "no quorum: this node accepts no changes and serves no volumes; the list may be stale. If a majority is permanently lost, see \"isergate cluster recover --help\""
+		return "cut off", "no quorum: this node accepts no changes and serves no volumes; the list may be stale. If the other nodes have moved, start it with --cluster-peers. If a majority is permanently lost, see \"isergate cluster recover --help\""
 	}
 	return string(status.Health), ""
 }
