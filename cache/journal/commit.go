@@ -186,11 +186,14 @@ func (j *Journal) takeLocked() batchHeader {
 func (j *Journal) commit(s *segment, h batchHeader) error {
 	h.time = j.opts.Now().UnixNano()
 	block := h.block + h.headerBlocks
+	ref := batchRef{block: h.block}
 	for _, e := range j.batch {
+		ref.volumes |= volumeBits(&e.Volume)
 		e.Time = h.time
 		e.Loc = Location{Segment: h.generation, Block: block}
 		block += e.payloadBlocks()
 	}
+	s.batches = append(s.batches, ref)
 
 	staged := uint32(0)
 	for _, e := range j.batch {
@@ -378,6 +381,7 @@ func (j *Journal) activate(s *segment, generation, tail uint64) error {
 		s.sums = make([]uint32, s.blocks)
 	}
 	clear(s.sums)
+	s.batches = s.batches[:0]
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	s.generation, s.next, s.sealed = generation, 1, false

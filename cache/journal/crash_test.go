@@ -5,8 +5,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/vfs"
 )
@@ -26,12 +29,45 @@ type life struct {
 	oldest uint64 // LSN up to which records were released in any life
 	lsn    uint64 // highest LSN that this life, or the ones before, replayed
 	key    map[uint64]uint64
+
+	// With lags, every third record belongs to volumeA, whose records are retained for longer.
+	lags      bool
+	lagOldest uint64 // like oldest
+	lagFrom   uint64 // generation from which they are retained
+}
+
+func (l *life) lagging(lsn uint64) bool { return l.lags && lsn%3 == 0 }
+
+// retain releases segments up to a random one, and now and then lets volumeA catch up. bySeg has
+// the highest LSN of each generation.
+func (l *life) retain(j *Journal, bySeg map[uint64]uint64) error {
+	segs := j.Segments()
+	through := segs[l.rng.IntN(len(segs))].Generation - 1
+	if l.rng.IntN(4) == 0 {
+		l.lagFrom = max(l.lagFrom, 1+l.rng.Uint64N(through+1))
+	}
+	for generation, lsn := range bySeg { // first, because a Retain that is cut off may take effect
+		if generation <= through {
+			l.oldest = max(l.oldest, lsn)
+		}
+		if generation < l.lagFrom {
+			l.lagOldest = max(l.lagOldest, lsn)
+		}
+	}
+	err := j.Retain(context.Background(), through, Retention{From: map[uuid.UUID]uint64{volumeA: l.lagFrom}})
+	if errors.Is(err, errCut) {
+		return nil
+	}
+	return err
 }
 
 // run works on l.mem until the power fails and returns the image, the highest LSN reported as synced before that, and
 // the keys of all submitted entries by LSN.
 func (l *life) run(seed uint64) (image *vfs.Mem, synced uint64, err error) {
 	cutAt := l.rng.IntN(60)
+	if l.lags {
+		cutAt = l.rng.IntN(150)
+	}
 	after := l.rng.IntN(2) == 0
 	kill := l.rng.IntN(4) == 0 // the process dies, the machine does not: what was written is there, though not durable
 	cutRng := rand.New(rand.NewPCG(seed, l.rng.Uint64()))
@@ -146,6 +182,15 @@ func (l *life) run(seed uint64) (image *vfs.Mem, synced uint64, err error) {
 		}
 		if l.rng.IntN(4) == 0 || key%7 == 0 {
 			sink.wait()
+			if l.lags {
+				sink.mu.Lock()
+				known := maps.Clone(bySeg)
+				sink.mu.Unlock()
+				if err := l.retain(j, known); err != nil {
+					return nil, 0, err
+				}
+				continue
+			}
 			segs := j.Segments()
 			for _, s := range segs[:len(segs)-1] {
 				if l.rng.IntN(3) != 0 {
@@ -206,20 +251,25 @@ func (l *life) entry(key uint64) *Entry {
 	}
 	// Lives differ: an entry of a life that was cut off must not pass for one of a later life.
 	e.Flags = byte(l.lsn)
+	if l.lagging(key) {
+		e.Volume = volumeA
+	}
 	return e
 }
 
 // checkReplay checks that what is replayed is contiguous, complete, and what was submitted.
 func (l *life) checkReplay(j *Journal, got []replayed) error {
-	last := l.oldest
-	for i, r := range got {
-		if i == 0 {
-			if r.rec.LSN > l.oldest+1 {
-				return fmt.Errorf("replay begins at LSN %d, released is %d", r.rec.LSN, l.oldest)
+	last, next, begun := l.oldest, uint64(1), map[bool]bool{}
+	for _, r := range got {
+		for ; next < r.rec.LSN; next++ {
+			if lags := l.lagging(next); begun[lags] || next > l.oldest || lags && next > l.lagOldest {
+				return fmt.Errorf("LSN %d is not replayed; released is %d, or %d of the lagging volume", next, l.oldest, l.lagOldest)
 			}
-		} else if r.rec.LSN != got[i-1].rec.LSN+1 {
-			return fmt.Errorf("LSN %d follows LSN %d", r.rec.LSN, got[i-1].rec.LSN)
 		}
+		if r.rec.LSN < next {
+			return fmt.Errorf("LSN %d follows LSN %d", r.rec.LSN, next-1)
+		}
+		next, begun[l.lagging(r.rec.LSN)] = next+1, true
 		if r.rec.Offset != r.rec.LSN {
 			return fmt.Errorf("LSN %d has the content of %d", r.rec.LSN, r.rec.Offset)
 		}
@@ -227,6 +277,11 @@ func (l *life) checkReplay(j *Journal, got []replayed) error {
 			return fmt.Errorf("LSN %d: %w", r.rec.LSN, err)
 		}
 		last = max(last, r.rec.LSN)
+	}
+	for ; next <= l.oldest; next++ {
+		if l.lagging(next) && next > l.lagOldest {
+			return fmt.Errorf("retained LSN %d is not replayed", next)
+		}
 	}
 	if last < l.lsn {
 		return fmt.Errorf("replay ends at LSN %d, %d was synced", last, l.lsn)
@@ -257,7 +312,7 @@ func TestPowerCut(t *testing.T) {
 	}
 	records := uint64(0)
 	for seed := first; seed < first+uint64(n); seed++ {
-		l := &life{rng: rand.New(rand.NewPCG(seed, 1)), mem: vfs.NewMem(), key: map[uint64]uint64{}}
+		l := &life{rng: rand.New(rand.NewPCG(seed, 1)), mem: vfs.NewMem(), key: map[uint64]uint64{}, lags: seed%4 == 0}
 		for life := range 4 {
 			image, synced, err := l.run(seed)
 			if err != nil {

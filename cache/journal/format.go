@@ -152,7 +152,10 @@ func regionCRC(region []byte) uint32 {
 }
 
 func encodeRecord(region []byte, i uint32, r *Record, block uint32) {
-	b := region[batchFixedBytes+recordBytes*i:][:recordBytes]
+	putRecord(region[batchFixedBytes+recordBytes*i:][:recordBytes], r, block)
+}
+
+func putRecord(b []byte, r *Record, block uint32) {
 	copy(b[0:16], r.Volume[:])
 	le.PutUint64(b[16:], r.Epoch)
 	le.PutUint64(b[24:], r.LSN)
@@ -165,7 +168,12 @@ func encodeRecord(region []byte, i uint32, r *Record, block uint32) {
 
 // record decodes record i of an intact region.
 func (h *batchHeader) record(region []byte, i uint32) (r Record, block uint32) {
-	b := region[batchFixedBytes+recordBytes*i:][:recordBytes]
+	r, block = getRecord(region[batchFixedBytes+recordBytes*i:][:recordBytes])
+	r.Time = h.time
+	return r, block
+}
+
+func getRecord(b []byte) (r Record, block uint32) {
 	copy(r.Volume[:], b[0:16])
 	r.Epoch = le.Uint64(b[16:])
 	r.LSN = le.Uint64(b[24:])
@@ -174,7 +182,6 @@ func (h *batchHeader) record(region []byte, i uint32) (r Record, block uint32) {
 	r.Offset = le.Uint64(b[40:])
 	r.Length = le.Uint64(b[48:])
 	r.PayloadBytes = le.Uint32(b[56:])
-	r.Time = h.time
 	return r, block
 }
 

@@ -109,6 +109,9 @@ func (g *Gatherer) read(j *Journal, pieces []Piece, done int64) (filled int64, e
 		}
 	}
 	s, err := j.acquire(first.Loc, from-int64(first.Loc.Block)*BlockSize, end-from)
+	if err == ErrReleased {
+		return g.readSpilled(j, first, done)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -155,6 +158,20 @@ func (g *Gatherer) read(j *Journal, pieces []Piece, done int64) (filled int64, e
 		done = 0
 	}
 	return filled, nil
+}
+
+// readSpilled is read for a piece in a spill file. It reads one step of that piece.
+func (g *Gatherer) readSpilled(j *Journal, p *Piece, done int64) (int64, error) {
+	skip, into := done, p.Into
+	for ; skip >= int64(len(into[0])); into = into[1:] {
+		skip -= int64(len(into[0]))
+	}
+	step := into[0][skip:min(skip+gatherStep, int64(len(into[0])))]
+	if err := j.readSpilled(p.Loc, p.Off+done, [][]byte{step}); err != nil {
+		return 0, err
+	}
+	g.filled(p.At+done, int64(len(step)))
+	return int64(len(step)), nil
 }
 
 // newWindow returns memory for g to read into, for as long as g is there. It lies in huge pages if the system has any: a disk is

@@ -25,6 +25,7 @@ type Journal struct {
 	committer   chan struct{} // closed when the committer has returned
 	creating    sync.WaitGroup
 	kept        kept
+	spill       spill
 	cached      bool // set by Open: the file system cannot write around the page cache
 
 	mu        sync.Mutex // guards all below, and the fields of segments that say so
@@ -173,6 +174,8 @@ func (j *Journal) Close() error {
 	j.mu.Unlock()
 	<-j.committer
 	j.creating.Wait()
+	j.spill.changing.Lock()
+	defer j.spill.changing.Unlock()
 
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -181,6 +184,7 @@ func (j *Journal) Close() error {
 	}
 	j.closed = true
 	j.kept.drop()
+	j.spill.close()
 	j.metrics.unregister()
 	err := j.failed
 	for _, s := range j.slots {
@@ -273,6 +277,12 @@ func (j *Journal) Release(generation uint64) error {
 		return ErrActive
 	}
 	s.unneeded = true
+	j.releaseLocked()
+	return nil
+}
+
+// releaseLocked releases the oldest segments while they are not needed.
+func (j *Journal) releaseLocked() {
 	for j.live[0].unneeded {
 		s := j.live[0]
 		j.live = append(j.live[:0], j.live[1:]...)
@@ -280,7 +290,6 @@ func (j *Journal) Release(generation uint64) error {
 		j.recycleLocked(s)
 	}
 	j.space.serve()
-	return nil
 }
 
 // recycleLocked makes a released segment free unless it is pinned.
@@ -300,15 +309,19 @@ func (j *Journal) freeLocked(s *segment) {
 }
 
 // Pin keeps the payload of a segment readable, even after its release, until Unpin. It returns false if
-// the segment was released already.
+// the segment was released already, and no records of it were retained.
 func (j *Journal) Pin(generation uint64) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	s := j.byGen[generation]
-	if s == nil || s.released {
+	switch {
+	case (s == nil || s.released) && j.spill.covering(generation) == nil:
 		return false
+	case s == nil:
+		j.spill.pins[generation]++
+	default:
+		s.pins++
 	}
-	s.pins++
 	return true
 }
 
@@ -316,7 +329,11 @@ func (j *Journal) Pin(generation uint64) bool {
 func (j *Journal) Unpin(generation uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.unpinLocked(j.byGen[generation])
+	if s := j.byGen[generation]; s != nil {
+		j.unpinLocked(s)
+	} else {
+		j.spill.unpin(generation)
+	}
 }
 
 func (j *Journal) unpinLocked(s *segment) {
@@ -336,6 +353,8 @@ type segment struct {
 	out    vfs.File // for writing: around the page cache, or file if that cannot be
 	blocks uint32
 	sums   []uint32 // per block: checksum of a payload block; header blocks have 0 and are not read through it
+
+	batches []batchRef // appended by who commits, and read once the segment is sealed
 
 	// Guarded by Journal.mu.
 	generation uint64 // 0: free

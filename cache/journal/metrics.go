@@ -15,6 +15,7 @@ type metrics struct {
 	batchEntries prometheus.Histogram
 	waits        prometheus.Counter
 	corrupt      prometheus.Counter
+	spilled      prometheus.Counter
 }
 
 func newMetrics(j *Journal) *metrics {
@@ -43,6 +44,10 @@ func newMetrics(j *Journal) *metrics {
 			Name: "isergate_journal_corrupt_reads_total",
 			Help: "Reads whose checksum was wrong.",
 		}),
+		spilled: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "isergate_journal_spill_written_bytes_total",
+			Help: "Bytes written to spill files.",
+		}),
 	}
 }
 
@@ -54,7 +59,10 @@ func (m *metrics) register(j *Journal) error {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "isergate_journal_" + name, Help: help}, get)
 	}
 	for _, c := range []prometheus.Collector{
-		m.syncDuration, m.batchBytes, m.batchEntries, m.waits, m.corrupt,
+		m.syncDuration, m.batchBytes, m.batchEntries, m.waits, m.corrupt, m.spilled,
+		gauge("spill_bytes", "Size of the spill files, which hold records of volumes that cannot upload.", func() float64 {
+			return float64(j.SpillBytes())
+		}),
 		gauge("used_bytes", "Bytes written and still needed, or reserved.", func() float64 {
 			used, _ := j.Usage()
 			return float64(used)

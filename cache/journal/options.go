@@ -36,6 +36,8 @@ type Options struct {
 	JournalBytes int64
 	// KeepFree is how many bytes of the file system are left to others when segments are made; default 0.
 	KeepFree int64
+	// SpillKeepFree is the same for spill files (see Retain); default 0.
+	SpillKeepFree int64
 	// MaxEntryBytes is the largest payload of one entry. Default and maximum: an eighth of SegmentBytes, rounded
 	// down to 4 KiB. The larger it is, the more room a segment may lose at its end.
 	MaxEntryBytes int64

@@ -11,9 +11,12 @@ var bounce = sync.Pool{New: func() any { return new([BlockSize]byte) }}
 
 // ReadAt reads len(into) bytes of the payload at loc, from its byte off on. Every 4 KiB block that is read from the disk
 // is verified; damage is a *CorruptError. The range must lie within the blocks of one payload. It fails with ErrReleased if the
-// segment is neither live nor pinned: the caller looks up again where the data is by now.
+// record was not retained and its segment is neither live nor pinned: the caller looks up again where the data is by now.
 func (j *Journal) ReadAt(loc Location, off int64, into []byte) error {
 	s, err := j.acquire(loc, off, int64(len(into)))
+	if err == ErrReleased {
+		return j.readSpilled(loc, off, [][]byte{into})
+	}
 	if err != nil {
 		return err
 	}
@@ -31,6 +34,9 @@ func (j *Journal) ReadvAt(loc Location, off int64, into [][]byte) error {
 		total += int64(len(b))
 	}
 	s, err := j.acquire(loc, off, total)
+	if err == ErrReleased {
+		return j.readSpilled(loc, off, into)
+	}
 	if err != nil {
 		return err
 	}
@@ -57,7 +63,7 @@ func (j *Journal) acquire(loc Location, off, n int64) (*segment, error) {
 	}
 	s := j.byGen[loc.Segment]
 	if s == nil || s.released && s.pins == 0 {
-		return nil, fmt.Errorf("%w: generation %d", ErrReleased, loc.Segment)
+		return nil, ErrReleased
 	}
 	size := int64(s.next) * BlockSize
 	start := int64(loc.Block) * BlockSize

@@ -34,6 +34,7 @@ func Open(opts Options, replay func(Record, Location) error) (*Journal, error) {
 	}
 	j.wake.L, j.grown.L = &j.mu, &j.mu
 	j.kept.limit = opts.KeepBytes
+	j.spill.pins = map[uint64]int{}
 	usable := usable(opts.SegmentBytes)
 	j.space = space{
 		usable:  usable,
@@ -49,6 +50,7 @@ func Open(opts Options, replay func(Record, Location) error) (*Journal, error) {
 		for _, s := range j.slots {
 			s.close()
 		}
+		j.spill.close()
 		return nil, err
 	}
 	go j.commitLoop()
@@ -63,6 +65,7 @@ type recovery struct {
 	headers map[uint64]segmentHeader // of the segments in j.byGen
 	damaged []*segment               // slots whose header is not intact
 	unread  map[*segment]bool        // of those, the ones whose header cannot be read
+	spills  []uint64                 // numbers of the spill files in the directory
 	buf     []byte                   // scratch
 }
 
@@ -79,13 +82,17 @@ func (r *recovery) run() error {
 	if err != nil {
 		return err
 	}
+	through, unlisted, err := r.openSpill(newest)
+	if err != nil {
+		return err
+	}
 	if newest != nil {
-		if err := r.recoverFrom(newest); err != nil {
+		if err := r.recoverFrom(newest, through); err != nil {
 			return err
 		}
 	}
 	// From here on files are changed.
-	for _, name := range leftovers {
+	for _, name := range append(leftovers, unlisted...) {
 		if err := j.opts.FS.Remove(name); err != nil {
 			return fmt.Errorf("journal: remove leftover: %w", err)
 		}
@@ -106,8 +113,11 @@ func (r *recovery) openSlots() (leftovers []string, err error) {
 	}
 	r.headers, r.unread = map[uint64]segmentHeader{}, map[*segment]bool{}
 	for _, info := range infos { // sorted by name, so by slot
-		if base, ok := strings.CutSuffix(info.Name, tmpSuffix); ok && isSlotName(base) {
+		if base, ok := strings.CutSuffix(info.Name, tmpSuffix); ok && (isSlotName(base) || base == manifestName) {
 			leftovers = append(leftovers, filepath.Join(j.opts.Dir, info.Name))
+			continue
+		}
+		if r.noteSpillName(info.Name) {
 			continue
 		}
 		if info.Dir || !isSlotName(info.Name) {
@@ -210,8 +220,9 @@ func (r *recovery) newest() (*segment, error) {
 	return newest, nil
 }
 
-// recoverFrom replays all live segments, up to the newest, and sets up j to go on there.
-func (r *recovery) recoverFrom(newest *segment) error {
+// recoverFrom replays the spill files and all live segments after the generation through, up to the
+// newest, and sets up j to go on there.
+func (r *recovery) recoverFrom(newest *segment, through uint64) error {
 	j := r.j
 	head := r.headers[newest.generation]
 	j.incarnation = head.incarnation
@@ -219,7 +230,10 @@ func (r *recovery) recoverFrom(newest *segment) error {
 	if err != nil {
 		return err
 	}
-	tail := end.tail
+	if err := r.replaySpill(); err != nil {
+		return err
+	}
+	tail := max(end.tail, through+1)
 	for g := tail; g < newest.generation; g++ {
 		s := j.byGen[g]
 		if s == nil {
@@ -361,8 +375,10 @@ func (r *recovery) replayBatch(s *segment, c *cursor) error {
 	}
 	h := &c.h
 	fillSums(s.sums[h.block+h.headerBlocks:], h.sumTable(c.region))
+	s.batches = append(s.batches, batchRef{block: h.block})
 	for i := range h.records {
 		rec, block := h.record(c.region, i)
+		s.batches[len(s.batches)-1].volumes |= volumeBits(&rec.Volume)
 		if rec.Kind == KindNote {
 			note := make([]byte, rec.PayloadBytes)
 			if len(note) > 0 {
