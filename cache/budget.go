@@ -14,6 +14,7 @@ type budget struct {
 	mu         sync.Mutex
 	used       int64
 	limit      int64
+	ceiling    int64         // a temporary lower limit, which a lone record may exceed; 0: none
 	ramp       time.Duration // the longest delay of a writer, reached at the limit; 0: none
 	slowed     time.Time     // since when writers are slowed, once somebody looked; zero: they are not
 	fast       time.Time     // since when they would not be; zero: they would
@@ -158,7 +159,9 @@ func (b *budget) removeLocked(w *budgetWaiter) {
 	w.queued, w.prev, w.next = false, nil, nil
 }
 
-func (b *budget) fitsLocked(n int64) bool { return b.used+n <= b.limit }
+func (b *budget) fitsLocked(n int64) bool {
+	return b.used+n <= b.limit && (b.ceiling == 0 || b.used == 0 || b.used+n <= b.ceiling)
+}
 
 func (b *budget) delayLocked() time.Duration {
 	f := (float64(b.used)/float64(b.limit) - rampStart) / (1 - rampStart)
@@ -196,6 +199,20 @@ func (b *budget) setLimit(n int64) {
 	b.limit = n
 	b.grantLocked()
 	b.mu.Unlock()
+}
+
+func (b *budget) setCeiling(n int64) {
+	b.mu.Lock()
+	b.ceiling = n
+	b.grantLocked()
+	b.mu.Unlock()
+}
+
+// atCeiling reports whether the ceiling is reached, or makes a writer wait.
+func (b *budget) atCeiling() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.ceiling > 0 && (b.used >= b.ceiling || b.head != nil && b.used+b.head.n > b.ceiling)
 }
 
 // usage returns the bytes taken, the limit, and whether a writer is waiting.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/isergate/isergate/cache/homemap"
@@ -28,7 +29,13 @@ func TestCrash(t *testing.T) {
 	count := newTally(t)
 	for seed := from; seed < to; seed++ {
 		count.round()
-		if !t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { crashRun(t, seed, count) }) {
+		if !t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+			if spillsIn(seed) { // in fake time, because a slow volume is given a moment
+				synctest.Test(t, func(t *testing.T) { crashRun(t, seed, count) })
+			} else {
+				crashRun(t, seed, count)
+			}
+		}) {
 			t.Fatalf("run it again with ISERGATE_SEED=%d", seed)
 		}
 	}
@@ -263,6 +270,36 @@ func (h *history) finish(ctx context.Context, w *histWrite, o *op, due Level, ls
 // format level 2, and one is upgraded after its first life.
 func collectsIn(seed uint64, life int) bool { return seed%4 > 1 || seed%4 == 1 && life > 0 }
 
+// spillsIn reports whether a seed has a neighbour that pushes records out of the journal.
+func spillsIn(seed uint64) bool { return seed%8 == 2 }
+
+// crowdOut holds back the uploads of some volumes, each until a random moment, while a neighbour
+// writes more than the journal holds.
+func crowdOut(ctx context.Context, t *testing.T, neighbour *Volume, vs []*Volume, rng *rand.Rand) func() {
+	const writes = 60
+	resume := map[int][]func(){}
+	for _, v := range vs {
+		if rng.IntN(4) > 0 {
+			end, err := v.PauseUploads()
+			succeed(t, err)
+			at := writes/2 + rng.IntN(writes/2)
+			resume[at] = append(resume[at], end)
+		}
+	}
+	neighbour.HoldCollection()
+	return func() {
+		for i := range writes {
+			if err := tryPut(ctx, neighbour, 0, 1<<17, 1, false); err != nil && ctx.Err() == nil {
+				t.Errorf("the neighbour's write: %v", err)
+			}
+			time.Sleep(time.Millisecond)
+			for _, end := range resume[i] {
+				end()
+			}
+		}
+	}
+}
+
 func (c *tally) collected(e *Engine) {
 	for _, v := range e.all() {
 		c.fault("KiB relocated by collection", int(v.BucketUsage().RelocatedBytes>>10))
@@ -284,7 +321,7 @@ func crashRun(t *testing.T, seed uint64, count *tally) {
 		hs = append(hs, &history{cfg: cfg, count: count})
 	}
 	for life := range 2 + rng.IntN(3) {
-		w.collects = collectsIn(seed, life)
+		w.collects, w.spills = collectsIn(seed, life), spillsIn(seed)
 		w = oneLife(t, w, hs, rng, life == 0, count)
 		if t.Failed() {
 			return
@@ -301,6 +338,7 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		w.store = homemap.NewMem() // the home maps are gone; the bucket and the journal have it all
 	}
 	e := w.openWithReadCache(t, rng, count)
+	count.fault("KiB replayed from spill files", int(e.journal.SpillBytes()>>10))
 	vs := make([]*Volume, len(hs))
 	for i, h := range hs {
 		h.cfg.Bucket = gateBucket{w.bucket, w}
@@ -332,10 +370,25 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 	clean := rng.IntN(4) == 0
 	ops, at := 0, 1+rng.IntN(400)
 	crashRng := rand.New(rand.NewPCG(rng.Uint64(), 2))
+	var wg sync.WaitGroup
+	crowd, counts := func() {}, true
+	if w.spills {
+		open := e.Volume
+		if first {
+			open = e.Create
+		}
+		neighbour, err := open(ctx, w.config("neighbour", 100))
+		succeed(t, err)
+		crowd, counts = crowdOut(ctx, t, settled(t, neighbour), vs, rand.New(rand.NewPCG(rng.Uint64(), 4))), false
+		at = 1 + rng.IntN(1+at)
+	}
 	if !clean {
-		w.setFault(func(string) error {
+		w.setFault(func(op string) error {
 			mu.Lock()
 			defer mu.Unlock()
+			if counts = counts || op == "rename"; !counts { // from the first change of the spill files
+				return nil
+			}
 			if ops++; ops == at {
 				next = w.crash(crashRng)
 				cancel()
@@ -343,7 +396,7 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 			return nil
 		})
 	}
-	var wg sync.WaitGroup
+	wg.Go(crowd)
 	for i, h := range hs {
 		for range 1 + rng.IntN(3) {
 			rng := rand.New(rand.NewPCG(rng.Uint64(), 3))
@@ -353,6 +406,9 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 				for range 60 {
 					if err := h.write(ctx, vs[i], rng); err != nil {
 						return
+					}
+					if w.spills {
+						time.Sleep(2 * time.Millisecond) // to have records in many segments
 					}
 					var err error
 					switch rng.IntN(20) {

@@ -157,19 +157,6 @@ func (r *replayed) behind(at LSN) bool {
 // needed: nobody may take what the journal holds of the volume for nothing.
 func (r *replayed) needed() bool { return !r.forgotten && (len(r.recs) > 0 || r.standing != nil) }
 
-// orphanIn reports whether a segment holds records of a volume that nobody has opened
-// since the start. They pin the segment: they may be all that there is of it.
-func (e *Engine) orphanIn(gen uint64) bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, r := range e.replayed {
-		if r.needed() && r.segs[0].gen <= gen {
-			return true
-		}
-	}
-	return false
-}
-
 // Orphans are the volumes of which the journal holds records and that were not opened
 // since the start.
 func (e *Engine) Orphans() []uuid.UUID {

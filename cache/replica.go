@@ -190,6 +190,9 @@ func (r *Replica) Receive(ctx context.Context, rec journal.Record, needed bool, 
 	if err := v.plausible(&rec); err != nil {
 		return nil, err
 	}
+	if !needed && v.budget.atCeiling() {
+		return nil, errSpillFull
+	}
 	o := v.newOp()
 	o.told = true
 	if rec.Kind == journal.KindNote {
@@ -378,6 +381,9 @@ func (r *Replica) Fetch(after, last LSN, visit func(rec *journal.Record, payload
 			}
 			err = e.journal.ReadAt(loc, 0, f.buf[:whole])
 			e.journal.Unpin(loc.Segment)
+			if errors.Is(err, journal.ErrReleased) { // only other volumes' records of the segment were spilled
+				err = fmt.Errorf("LSN %d: %w", lsn, ErrGone)
+			}
 			f.payload[0] = f.buf[:n]
 			x.payload = f.payload[:]
 		}

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 
@@ -68,6 +69,34 @@ func (s *segments) upTo(gen uint64) (lsn LSN, any bool) {
 		lsn, any = max(lsn, m.last), true
 	}
 	return lsn, any
+}
+
+// span returns the oldest segment with records of the volume, and whether segment gen has any.
+func (s *segments) span(gen uint64) (first uint64, in bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.list) == 0 {
+		return gen + 1, false
+	}
+	return s.list[0].gen, markedIn(s.list, gen)
+}
+
+func markedIn(list []segmentMark, gen uint64) bool {
+	_, in := slices.BinarySearchFunc(list, gen, func(m segmentMark, gen uint64) int { return cmp.Compare(m.gen, gen) })
+	return in
+}
+
+// covered returns the last segment up to gen through which no record is above lsn; 0 if there is none.
+func (s *segments) covered(lsn LSN, gen uint64) (last uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, m := range s.list {
+		if m.gen > gen || m.last > lsn {
+			break
+		}
+		last = m.gen
+	}
+	return last
 }
 
 // fencedBeyond reports whether the volume has a fence record in a segment after gen.

@@ -3,7 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
-	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,12 +24,18 @@ type space struct {
 	kick chan struct{} // buffered
 	done chan struct{} // closed when the loops have ended
 
-	mu      sync.Mutex // guards trouble
+	spill spiller
+
+	mu      sync.Mutex // guards what follows
 	trouble string     // why journal space cannot be given back; empty while it can
+	holder  uuid.UUID  // the volume that trouble names, if any
 }
 
 func newSpace(e *Engine) *space {
-	return &space{e: e, kick: make(chan struct{}, 1), done: make(chan struct{})}
+	return &space{
+		e: e, kick: make(chan struct{}, 1), done: make(chan struct{}),
+		spill: spiller{e: e, announced: map[uuid.UUID]bool{}},
+	}
 }
 
 func (s *space) wake() {
@@ -41,17 +47,18 @@ func (s *space) wake() {
 
 // told notes how a reclaim went, and announces what has changed.
 func (s *space) told(err error) {
-	now := ""
+	now, held := "", &heldError{}
 	if err != nil {
 		now = err.Error()
+		errors.As(err, &held)
 	}
 	s.mu.Lock()
-	before := s.trouble
-	s.trouble = now
+	before, holder := s.trouble, s.holder
+	s.trouble, s.holder = now, held.volume
 	s.mu.Unlock()
 	switch {
-	case now != "" && before == "":
-		s.e.opt.Events(Event{Time: time.Now(), Severity: "error", Type: "journal_not_reclaimed",
+	case now != "" && (before == "" || holder != held.volume):
+		s.e.opt.Events(Event{Time: time.Now(), Severity: "error", Type: "journal_not_reclaimed", Volume: held.volume,
 			Text: now + "; retrying, and writes will block if the journal fills"})
 	case now == "" && before != "":
 		s.e.opt.Events(Event{Time: time.Now(), Severity: "info", Type: "journal_reclaimed", Text: "journal space reclamation resumed"})
@@ -96,6 +103,11 @@ func (s *space) run(ctx context.Context) {
 			again.Reset(reclaimMost) // it is known later, and nobody says so
 			return
 		}
+		if errors.Is(err, errSpillSoon) {
+			s.told(nil)
+			again.Reset(spillAfter / 4)
+			return
+		}
 		s.told(err)
 		if err == nil {
 			retry.Reset()
@@ -113,6 +125,9 @@ func (s *space) run(ctx context.Context) {
 			for _, v := range s.e.all() {
 				v.contractIdle()
 			}
+			if s.e.journal.SpillBytes() > 0 {
+				s.wake() // lagging volumes add dirty data without waking anybody
+			}
 		case <-s.kick:
 			reclaim()
 		case <-again.C:
@@ -123,67 +138,66 @@ func (s *space) run(ctx context.Context) {
 
 // reclaim releases the oldest segments while nothing in them is needed.
 func (e *Engine) reclaim(ctx context.Context) error {
-	if err := e.reclaimHeld(ctx); !errors.Is(err, errHeld) && !errors.Is(err, errPinned) {
-		return err
+	err := e.reclaimHeld(ctx)
+	if errors.Is(err, errHeld) || errors.Is(err, errSpillSoon) || errors.As(err, new(*heldError)) {
+		return nil
 	}
-	return nil
+	return err
 }
 
-// reclaimHeld is reclaim, and says with errHeld that a Replicator does not know enough yet, and with errPinned who is in the way of others.
+// reclaimHeld is reclaim, and also says why a segment stays: see spiller.decide.
 func (e *Engine) reclaimHeld(ctx context.Context) error {
 	e.reclaiming.Lock()
 	defer e.reclaiming.Unlock()
+	spill := &e.space.spill
 	for {
-		segs := e.journal.Segments()
-		if len(segs) == 0 || segs[0].Active || e.orphanIn(segs[0].Generation) {
-			return nil
-		}
-		gen := segs[0].Generation
-		all := e.all()
-		for _, v := range all {
-			if lsn, any := v.segs.upTo(gen); any && v.object.get().LSN < lsn {
-				return v.pins()
-			}
-		}
-		for _, v := range all {
-			if _, any := v.segs.upTo(gen); !any {
-				continue
-			}
-			if o := v.down.Load(); o != nil && o.state != StateStandby && o.state != StateFenced {
-				return v.pins() // its records stay as they are, whatever they are worth; one that is being opened comes to it later
-			}
-			covered, err := v.checkpointHome(ctx, gen)
-			if errors.Is(err, homemap.ErrClosed) {
-				return nil // the volume was closed meanwhile
-			}
-			if err != nil || !covered {
-				return err
-			}
-		}
-		if err := e.stand(ctx, all, gen); errors.Is(err, ErrClosed) {
-			return nil
-		} else if err != nil {
+		oldest := e.journal.Segments()[0]
+		gen := oldest.Generation
+		err := spill.trim(ctx, gen-1)
+		spill.limit()
+		if err != nil || oldest.Active {
 			return err
 		}
-		if err := e.journal.Release(gen); err != nil {
+		nearlyFull := spill.nearlyFull(gen)
+		free, held := e.holders(gen, nearlyFull)
+		if release, err := spill.decide(gen, held, nearlyFull); !release {
 			return err
 		}
-		for _, v := range all {
-			v.segs.drop(gen)
+		if done, err := e.letGo(ctx, free, gen); !done {
+			return err
 		}
+		if err := spill.retain(ctx, gen, held); err != nil {
+			if ctx.Err() == nil && slices.ContainsFunc(held, func(h holder) bool { return h.blocks }) {
+				return spill.cannotSpill(held, err)
+			}
+			return err
+		}
+		spill.announce(held)
 	}
 }
 
-// pins says what keeps the journal from giving space back, if that is a volume which nobody serves any more, and others need the space.
-func (v *Volume) pins() error {
-	o := v.down.Load()
-	if o == nil || !o.final() || o.state == StateClosed || !v.e.pressed() {
-		return nil
+// letGo makes the volumes independent of their records in the segments up to gen, which are all in
+// the bucket. It reports whether that is done.
+func (e *Engine) letGo(ctx context.Context, all []*Volume, gen uint64) (done bool, err error) {
+	for _, v := range all {
+		covered, err := v.checkpointHome(ctx, gen)
+		if errors.Is(err, homemap.ErrClosed) {
+			return false, nil // the volume was closed meanwhile
+		}
+		if err != nil || !covered {
+			return false, err
+		}
 	}
-	return fmt.Errorf("volume %s is %s, and %w: delete it here, or restore it from its bucket", v.Status().Config.Name, o.state, errPinned)
+	if err := e.stand(ctx, all, gen); errors.Is(err, ErrClosed) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	for _, v := range all {
+		v.segs.drop(gen)
+	}
+	return true, nil
 }
-
-var errPinned = errors.New("its dirty data occupies journal space that other volumes need")
 
 // extended calls submit, and once more in a larger journal if there was no room: what says where volumes stand comes before anything else can be released.
 func (e *Engine) extended(submit func() error) error {
@@ -197,7 +211,7 @@ func (e *Engine) extended(submit func() error) error {
 	return submit()
 }
 
-// errHeld: a Replicator does not let records go yet.
+// errHeld: records cannot go yet, and nothing wakes the reclaimer when they can.
 var errHeld = errors.New("cache: records are held")
 
 // stand keeps the journal saying where each volume stands, and in which epoch and generation, when the segments up to gen are released: without that, a home
@@ -205,16 +219,6 @@ var errHeld = errors.New("cache: records are held")
 func (e *Engine) stand(ctx context.Context, all []*Volume, gen uint64) (err error) {
 	var fences []*op
 	replicated := false
-	for _, v := range all { // each Release journals something: not for nothing
-		if lsn, any := v.segs.upTo(gen); any && v.replicated {
-			v.mu.RLock()
-			rep := v.rep
-			v.mu.RUnlock()
-			if rep == nil || min(v.object.get().LSN, rep.Known()) < lsn {
-				return errHeld
-			}
-		}
-	}
 	settle := func() (err error) {
 		for _, o := range fences {
 			err = errors.Join(err, o.fenced(ctx))
@@ -225,10 +229,7 @@ func (e *Engine) stand(ctx context.Context, all []*Volume, gen uint64) (err erro
 	for _, v := range all {
 		lsn, any := v.segs.upTo(gen)
 		if any && v.replicated {
-			v.mu.RLock()
-			rep := v.rep
-			v.mu.RUnlock()
-			if rep.Release(v.object.get().LSN) < lsn {
+			if v.replicator().Release(v.object.get().LSN) < lsn {
 				return errors.Join(errHeld, settle())
 			}
 			replicated = true

@@ -29,6 +29,7 @@ type world struct {
 	bucket *objectstore.Mem
 
 	collects bool // engines collect garbage all the time, without a grace period
+	spills   bool // engines run at format level 4, with a smaller journal
 
 	gate  sync.RWMutex // held for reading by each operation, so that a crash falls between operations
 	dead  bool         // guarded by gate
@@ -128,6 +129,9 @@ func (w *world) options(t *testing.T) Options {
 	}
 	if w.collects {
 		o.FormatLevel, o.Collection = volumelog.Format3, CollectionOptions{Grace: NoGrace, Idle: time.Millisecond, MinBytes: 1}
+	}
+	if w.spills {
+		o.FormatLevel, o.JournalBytes = formatLevel4, 5<<20
 	}
 	if time.Now().Year() > 2000 { // not the fake time of synctest: the machine may be slow, or stand still for a while
 		o.UnmetAfter, o.CommandWait = time.Minute, 2*time.Minute

@@ -98,6 +98,9 @@ func (v *Volume) reserve(ctx context.Context, payload int64) (*op, error) {
 	if err := v.admitWrite(ctx); err != nil {
 		return nil, err
 	}
+	if err := v.awaitUnlock(ctx); err != nil {
+		return nil, err
+	}
 	if err := v.serving(); err != nil {
 		return nil, err
 	}
@@ -233,6 +236,7 @@ func (o *op) takeRoom(ctx context.Context, deadline time.Time) error {
 	for _, v := range o.v.e.all() {
 		v.destage.wake() // if the journal is filling up, nothing waits for more records: whose are in its oldest segment holds up all
 	}
+	defer o.v.e.space.spill.wantsRoom(o)()
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if err := o.v.e.journal.Reserve(ctx, o.space, o.class); err != nil || o.space == 0 {
@@ -507,6 +511,11 @@ func (v *Volume) noteLevel() Level {
 func (v *Volume) noteOp(n note) (*op, error) {
 	if v.snaps.readOnly {
 		return nil, ErrReadOnly
+	}
+	if n.Snapshots != nil || n.Size > 0 {
+		if err := v.checkUnlocked(); err != nil {
+			return nil, err
+		}
 	}
 	b, err := json.Marshal(n)
 	if err != nil {

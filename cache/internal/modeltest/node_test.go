@@ -14,8 +14,10 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
+
+// newestLevel is the format level of an upgraded node.
+const newestLevel = 4
 
 var errPowerOff = errors.New("power is off")
 
@@ -42,7 +44,7 @@ func (w *world) boot(index int, disk *vfs.Mem, maps *homemap.Mem) {
 	o.Node, o.FS, o.HomeStore = nodeID(index), vfs.Through(disk, n.powered), maps
 	o.Logger = slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", index)
 	if w.upgraded.Load() {
-		o.FormatLevel = volumelog.Format3
+		o.FormatLevel = newestLevel
 	}
 	var err error
 	n.Engine, err = cache.Open(w.ctx, o)

@@ -276,7 +276,7 @@ func (w *world) rotateKey(*volume) {
 func (w *world) upgrade(*volume) {
 	if !w.upgraded.Swap(true) {
 		for _, n := range w.nodes {
-			w.must("upgrade", n.RaiseFormatLevel(volumelog.Format3))
+			w.must("upgrade", n.RaiseFormatLevel(newestLevel))
 		}
 		w.count("upgrade")
 	}

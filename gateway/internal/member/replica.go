@@ -72,11 +72,11 @@ func (r *replica) Wanted() bool {
 	return holds(s, r.v.ID, r.m.Raft.ID()) && !r.replaceable(s)
 }
 
-// replaceable reports whether this copy is corrupt, or predates a restore, and the cluster can do
-// without it.
+// replaceable reports whether this copy is corrupt, was evicted or predates a restore, and the
+// cluster can do without it.
 func (r *replica) replaceable(s *meta.State) bool {
 	engine, d := r.v.Engine(), s.Volume(r.v.ID)
-	return engine != nil && d != nil && (engine.Spoiled() || d.FirstEpoch != r.first.Load()) &&
+	return engine != nil && d != nil && (engine.Spoiled() || engine.Evicted() || d.FirstEpoch != r.first.Load()) &&
 		r.m.leased() && spares(s, r.v.ID, r.m.Raft.ID())
 }
 
@@ -120,7 +120,8 @@ func (r *replica) Drop(ctx context.Context) error {
 	if engine == nil {
 		return nil // dropStale frees what the journal holds of unopened volumes
 	}
-	replacing := engine.Spoiled() && holds(r.m.Raft.State(), r.v.ID, r.m.Raft.ID())
+	replacing := (engine.Spoiled() || engine.Evicted()) && holds(r.m.Raft.State(), r.v.ID, r.m.Raft.ID())
+	why := engine.Status().Reason
 	if stream := r.stream.Swap(nil); stream != nil {
 		if replacing {
 			stream.Fail(errCorrupt) // the owner must not take this copy back into the in-sync set
@@ -131,7 +132,7 @@ func (r *replica) Drop(ctx context.Context) error {
 		return err
 	}
 	if replacing {
-		r.m.opt.Events.Emit("warning", "replica_replaced", r.v.ID, fmt.Sprintf("this node's replica of volume %s was corrupt, and is rebuilt from the other nodes", r.v.Name()))
+		r.m.opt.Events.Emit("warning", "replica_replaced", r.v.ID, fmt.Sprintf("this node's replica of volume %s is rebuilt from the other nodes: %s", r.v.Name(), why))
 	} else {
 		r.m.log.Info("replica removed from this node", "volume", r.v.Name(), "uuid", r.v.ID)
 	}

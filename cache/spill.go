@@ -1,0 +1,286 @@
+package cache
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/journal"
+)
+
+const (
+	// spillAfter is how long a volume with no known fault may hold up a nearly full journal. It is
+	// shorter than receiveWait, so that a neighbour's replica stays in sync.
+	spillAfter = 500 * time.Millisecond
+	// activeFor is how long after an upload a volume counts as needing journal space.
+	activeFor = 10 * time.Second
+	// spillKeepsFree is what spill files leave of the disk. The home maps stop at 512 MiB, and
+	// without them no spill file could be deleted.
+	spillKeepsFree = 640 << 20
+)
+
+// spiller keeps a volume that cannot upload or follow from taking the journal of its neighbours.
+// It decides when the journal moves such a volume's records to spill files, and bounds how much
+// the volume may add. Engine.reclaiming guards it.
+type spiller struct {
+	e *Engine
+
+	waiting sync.Map // *op to *Volume: records that wait for room. Safe for concurrent use
+
+	gen   uint64     // the oldest segment of a nearly full journal, ...
+	since time.Time  // ... from when it was found held, ...
+	named *heldError // ... and what was reported about it
+
+	announced map[uuid.UUID]bool // volumes with spilled records; true once they were limited too
+	limited   []*Volume          // whose budgets have a ceiling
+}
+
+// errSpillSoon means that a segment is spilled after spillAfter, unless it is free by then.
+var errSpillSoon = errors.New("cache: waiting for a volume to upload")
+
+// wantsRoom notes that o waits for journal space, until done is called.
+func (s *spiller) wantsRoom(o *op) (done func()) {
+	s.waiting.Store(o, o.v)
+	s.e.space.wake()
+	return func() { s.waiting.Delete(o) }
+}
+
+// starves reports whether a volume other than the holders needs journal space and could upload
+// what it writes. Otherwise spilling would only move the backlog of all volumes to another file.
+func (s *spiller) starves(held []holder) bool {
+	holds, waits := map[*Volume]bool{}, map[*Volume]bool{}
+	for _, h := range held {
+		holds[h.v] = true
+	}
+	for _, v := range s.waiting.Range {
+		waits[v.(*Volume)] = true
+	}
+	return slices.ContainsFunc(s.e.all(), func(v *Volume) bool {
+		return !holds[v] && (waits[v] || time.Since(v.object.get().Time) < activeFor) &&
+			v.blocked() == "" && v.outlet.closed() == nil
+	})
+}
+
+// nearlyFull reports whether it is time to get rid of gen, the oldest segment. Usage wavers around
+// the threshold, so a lower one applies once it was crossed.
+func (s *spiller) nearlyFull(gen uint64) bool {
+	used, capacity := s.e.journal.Usage()
+	return used > capacity/4*3 || s.gen == gen && used > capacity/2
+}
+
+// decide reports whether segment gen is to be released now, although held may need it. If not, the
+// error is nil, errHeld, errSpillSoon or a *heldError.
+func (s *spiller) decide(gen uint64, held []holder, nearlyFull bool) (release bool, err error) {
+	blockers := slices.DeleteFunc(slices.Clone(held), func(h holder) bool { return !h.blocks })
+	if len(blockers) == 0 {
+		return true, nil
+	}
+	if !nearlyFull {
+		if slices.ContainsFunc(blockers, holder.awaitsReplicator) {
+			return false, errHeld
+		}
+		return false, nil
+	}
+	if s.gen != gen {
+		s.gen, s.since, s.named = gen, time.Now(), nil
+	}
+	worst, patient := blockers[0], false
+	for _, h := range blockers {
+		if h.v != nil && h.v.blocked() != "" {
+			worst = h
+		} else if !s.e.journal.Spilled(h.id) {
+			patient = true
+		}
+	}
+	starves, waited := s.starves(held), time.Since(s.since)
+	switch {
+	case !starves && s.named == nil && !worst.stopped():
+		return false, errHeld
+	case !starves:
+		return false, s.name(worst, nil)
+	case patient && waited < spillAfter && s.named == nil:
+		for _, h := range blockers {
+			if h.v != nil {
+				h.v.destage.wake() // it may only be waiting for more records
+			}
+		}
+		return false, errSpillSoon
+	case s.e.FormatLevel() >= formatLevel4:
+		return true, nil
+	}
+	return false, s.cannotSpill(blockers, errors.New(`that needs "isergate upgrade finalize"`))
+}
+
+// awaitsReplicator reports whether h may become free without an event that wakes the reclaimer.
+func (h holder) awaitsReplicator() bool { return h.v != nil && h.v.replicated }
+
+// stopped reports whether h is out of service until an operator acts.
+func (h holder) stopped() bool {
+	if h.v == nil {
+		return false
+	}
+	o := h.v.down.Load()
+	return o != nil && o.final() && o.state != StateClosed
+}
+
+// cannotSpill does what remains when the records of held stay in the journal: it gives up replicas
+// that cannot follow, and names a volume unless it may just be slow for a moment.
+func (s *spiller) cannotSpill(held []holder, why error) error {
+	var worst *holder
+	for i, h := range held {
+		if !h.blocks {
+			continue
+		}
+		if h.v != nil && h.v.blocked() != "" {
+			worst = &held[i]
+			evict(h.v)
+		} else if worst == nil && time.Since(s.since) >= s.e.opt.UnmetAfter/2 {
+			worst = &held[i]
+		}
+	}
+	if worst == nil {
+		return errSpillSoon
+	}
+	return s.name(*worst, why)
+}
+
+func (s *spiller) name(h holder, notSpilled error) error {
+	text := "the journal is held by one volume's records: " + h.cause()
+	if h.stopped() && !h.v.replicated {
+		text += "; delete it here, or restore it from its bucket"
+	}
+	if notSpilled != nil {
+		text += "; they cannot be moved to spill files: " + notSpilled.Error()
+	}
+	s.named = &heldError{h.id, text}
+	return s.named
+}
+
+// errEvicted stops a replica that is to be replaced by an empty one.
+var errEvicted = errors.New("this node gives up its replica, whose records take the journal space of other volumes")
+
+// Evicted reports whether the volume is a replica that was stopped because it cannot follow its
+// bucket and holds up other volumes. Its records are intact. Once it has left the in-sync set,
+// Engine.Forget frees them, and Engine.Replicate starts an empty replica.
+func (v *Volume) Evicted() bool { return errors.Is(v.over(), errEvicted) }
+
+// evict stops a replica that cannot follow, if the cluster can do without it.
+func evict(v *Volume) {
+	why := v.blocked()
+	if o := v.down.Load(); why == "" || o == nil || o.state != StateStandby {
+		return
+	}
+	if rep, ok := v.replicator().(interface{ Dispensable() bool }); ok && rep.Dispensable() {
+		v.stop(StateFailed, fmt.Errorf("%w: the replica %s", errEvicted, why))
+	}
+}
+
+// retain releases everything up to segment gen, except for the records of held.
+func (s *spiller) retain(ctx context.Context, gen uint64, held []holder) error {
+	keep := journal.Retention{From: map[uuid.UUID]uint64{}, Skip: isBarrier}
+	for _, h := range held {
+		keep.From[h.id] = h.first
+		keep.From[uuid.Nil] = 0 // a note of a clean shutdown speaks for all earlier records
+	}
+	return s.e.journal.Retain(ctx, gen, keep)
+}
+
+func isBarrier(text []byte) bool {
+	var n note
+	return json.Unmarshal(text, &n) == nil && n.Barrier
+}
+
+// trim releases the spilled records, in segments up to gen, that their volumes no longer need.
+func (s *spiller) trim(ctx context.Context, gen uint64) error {
+	e := s.e
+	if e.journal.SpillBytes() == 0 {
+		return nil
+	}
+	for _, v := range e.all() {
+		lsn, ok := v.releasable()
+		if last := v.segs.covered(lsn, gen); ok && last > 0 {
+			if _, err := e.letGo(ctx, []*Volume{v}, last); err != nil && !errors.Is(err, errHeld) {
+				return err
+			}
+		}
+	}
+	free, held := e.holders(gen, true)
+	for _, v := range free { // since the loop above; the next pass sees to it
+		first, _ := v.segs.span(gen)
+		held = append(held, holder{id: v.id, first: first})
+	}
+	return s.retain(ctx, gen, held)
+}
+
+// announce reports the holders whose records were spilled for the first time.
+func (s *spiller) announce(held []holder) {
+	for _, h := range held {
+		if _, known := s.announced[h.id]; known || !h.blocks || !s.e.journal.Spilled(h.id) {
+			continue
+		}
+		s.announced[h.id] = false
+		s.event("warning", "journal_spilled", h.id, "records are moved from the journal to spill files, to make room for other volumes: "+h.cause())
+	}
+}
+
+func (s *spiller) event(severity, kind string, id uuid.UUID, text string) {
+	s.e.opt.Events(Event{Time: time.Now(), Severity: severity, Type: kind, Volume: id, Text: text})
+}
+
+// limit bounds the spill files. Once the lagging volumes together have as much dirty data as the
+// journal holds, or as half of the available disk space, each may only have an equal share.
+func (s *spiller) limit() {
+	j := s.e.journal
+	for id := range s.announced {
+		if !j.Spilled(id) {
+			delete(s.announced, id)
+			s.event("info", "journal_spill_ended", id, "the spill files no longer hold records of the volume")
+		}
+	}
+	var lagging []*Volume
+	var dirty, room int64
+	if spilled := j.SpillBytes(); spilled > 0 {
+		for _, v := range s.e.all() {
+			if !j.Spilled(v.id) && v.blocked() == "" {
+				continue
+			}
+			used, budget, _ := v.budget.usage()
+			if used > budget {
+				evict(v)
+			}
+			lagging, dirty = append(lagging, v), dirty+used
+		}
+		room = s.e.opt.JournalBytes
+		if spare, err := j.SpillRoom(); err == nil {
+			room = min(room, spilled/2+spare/2)
+		}
+	}
+	if dirty < room {
+		lagging = nil
+	}
+	for _, v := range s.limited {
+		if !slices.Contains(lagging, v) {
+			v.budget.setCeiling(0)
+		}
+	}
+	s.limited = lagging
+	for _, v := range lagging {
+		share := max(1, room/int64(len(lagging)))
+		v.budget.setCeiling(share)
+		if told, known := s.announced[v.id]; known && !told && v.budget.atCeiling() {
+			s.announced[v.id] = true
+			s.event("error", "journal_spill_full", v.id, fmt.Sprintf(
+				"volumes that cannot upload have %d MiB of dirty data, so each is limited to %d MiB and its writes block: %s",
+				dirty>>20, share>>20, holder{id: v.id, v: v}.cause()))
+		}
+	}
+}
+
+// errSpillFull refuses another node's record for a volume that has used its share of the spill files.
+var errSpillFull = fmt.Errorf("the replica has too much data that is not in the bucket yet: %w", ErrBusy)
