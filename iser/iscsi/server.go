@@ -259,10 +259,11 @@ func (s *Server) attach(ctx context.Context, c *conn, m *loginMachine) (pdu.Logi
 	c.cid = m.first.CID
 	c.params = m.n.p
 	if m.joins != nil {
+		m.joins.limitProof(m.proved())
 		return s.join(ctx, c, m.joins)
 	}
 	ses := &session{
-		srv: s, key: m.key(), params: m.n.p, units: m.access.Units, chapUser: m.chapUser, traits: c.dm.Traits(),
+		srv: s, key: m.key(), params: m.n.p, units: m.access.Units, chapUser: m.chapUser, proved: m.proved(), traits: c.dm.Traits(),
 		nexus:   scsi.Nexus{InitiatorName: m.initiator, ISID: m.first.ISID, TargetName: m.target, PortalGroup: m.cfg.group},
 		started: time.Now(), conns: map[uint16]*conn{c.cid: c}, tasks: make(map[pdu.TaskTag]*Task),
 		dying: make(chan struct{}), done: make(chan struct{}), running: 1,

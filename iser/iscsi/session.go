@@ -52,6 +52,7 @@ type session struct {
 	free        *Task // for reuse, linked by next; at most as many as ran at the same time
 	running     int   // commands not yet left, tasks and task management functions
 	executing   int   // commands whose responses are not on their way; guarded by mu
+	proved      *CHAP // what every connection so far has authenticated with; nil if they differ
 	established bool
 	ended       bool          // takes no more connections and commands
 	orphan      *time.Timer   // ends it, when it has no connection

@@ -33,11 +33,19 @@ func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.A
 	if name == "" { // discovery: what it lists is what the initiator may use
 		return iscsi.Access{}, nil
 	}
+	access, err := f.accessLocked(initiator, name)
+	if err == nil {
+		access.Group = f.paths.BestGroup(&f.targets[name].entry)
+	}
+	return access, err
+}
+
+func (f *Frontend) accessLocked(initiator, name string) (iscsi.Access, error) {
 	t := f.targets[name]
 	if t == nil {
 		return iscsi.Access{}, iscsi.ErrNotFound
 	}
-	access := iscsi.Access{Units: t.inventory, Group: f.paths.BestGroup(&t.entry)}
+	access := iscsi.Access{Units: t.inventory}
 	acl := t.entry.ACL(initiator)
 	switch {
 	case acl != nil && acl.CHAP != nil:
@@ -85,29 +93,18 @@ func (f *Frontend) Targets(_ context.Context, initiator string) []string {
 }
 
 // CopyPeers implements scsi.Peers. Anyone can claim an initiator name, so a target that requires
-// CHAP counts only if the session's own target requires the same credentials.
+// CHAP counts only if the session has proved credentials that this target accepts.
 func (f *Frontend) CopyPeers(n scsi.Nexus) (peers []*scsi.Inventory) {
-	names := f.Targets(context.Background(), n.InitiatorName)
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	proved := f.targets[n.TargetName].chap(n.InitiatorName)
-	for _, name := range names {
-		t := f.targets[name]
-		if required := t.chap(n.InitiatorName); t != nil && name != n.TargetName && (required == nil || required.Equal(proved)) {
-			peers = append(peers, t.inventory)
+	proved := func(c *iscsi.CHAP) bool { return c != nil && f.Server.Proved(n, c.User, c.Secret) }
+	for _, name := range f.Targets(context.Background(), n.InitiatorName) {
+		f.mu.RLock()
+		access, err := f.accessLocked(n.InitiatorName, name)
+		f.mu.RUnlock()
+		if err == nil && name != n.TargetName && (access.CHAP == nil || proved(access.CHAP) || proved(access.PreviousCHAP)) {
+			peers = append(peers, access.Units.(*scsi.Inventory))
 		}
 	}
 	return peers
-}
-
-// chap returns the credentials that an initiator needs, or nil. t may be nil.
-func (t *target) chap(initiator string) *catalog.CHAP {
-	if t != nil {
-		if acl := t.entry.ACL(initiator); acl != nil {
-			return acl.CHAP
-		}
-	}
-	return nil
 }
 
 // Publish applies the targets of a catalogue. Initiators learn of a changed LUN map by a unit

@@ -113,6 +113,35 @@ func TestCopyOffloadAndReadOnlyAcrossNodes(t *testing.T) {
 	})
 }
 
+// A session reaches another target only with a secret that it has proved, and that this target accepts.
+func TestCopyOffloadDuringCHAPRotation(t *testing.T) {
+	t.Parallel()
+	const second, secretA, secretB, next = target + "-2", "secret-of-a-1", "secret-of-b-1", "next-secret-1"
+	const unreachable = "sense A"
+	g := newGateway(t).start()
+	g.run("volume", "create", "a", "--size", "2MiB", "--target", target)
+	g.run("volume", "create", "b", "--size", "2MiB", "--target", second)
+	g.addCHAP(target, hypervisor, secretA)
+	g.addCHAP(second, hypervisor, secretB)
+	before := g.openLUN(target, 0, secretA)
+	g.openLUN(second, 0, secretB)
+
+	g.run("acl", "rotate", target, hypervisor, "--chap-secret-file", g.secretFile(secretB))
+	g.offload(before, "b", "a", unreachable)
+	g.offload(g.openLUN(target, 0, secretA), "b", "a", unreachable)
+	after := g.openLUN(target, 0, secretB)
+	g.offload(after, "b", "a", "good")
+	g.run("acl", "rotate", target, hypervisor, "--finish")
+	g.offload(before, "a", "a", "good") // the session lives on
+	g.offload(before, "b", "a", unreachable)
+	g.offload(before, "a", "b", unreachable)
+
+	g.run("acl", "rotate", second, hypervisor, "--chap-secret-file", g.secretFile(next))
+	g.offload(after, "b", "a", "good")
+	g.run("acl", "rotate", second, hypervisor, "--finish")
+	g.offload(after, "b", "a", unreachable)
+}
+
 func (l *linux) copyOffload(transport string) {
 	out := l.run(transport, `
 from=$(enter)
