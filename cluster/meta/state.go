@@ -19,6 +19,8 @@ type State struct {
 	// Level is the feature level that every member must support; 0 before the first finalization. It
 	// never decreases. The first release stops at this field, in a snapshot and in a command.
 	Level uint8 `json:"level,omitempty"`
+	// Format4 is set from LevelFormat4 on. The second release accepts any Level, and stops at this field.
+	Format4 bool `json:"format4,omitempty"`
 
 	Nodes          []*Node          `json:"nodes"`
 	Leases         []*Lease         `json:"leases"`

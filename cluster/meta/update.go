@@ -23,6 +23,8 @@ type Update struct {
 	Owned []Owned `json:"owned,omitempty"`
 	// Level raises State.Level.
 	Level uint8 `json:"level,omitempty"`
+	// Format4 accompanies a Level of LevelFormat4 or more. See State.Format4.
+	Format4 bool `json:"format4,omitempty"`
 }
 
 // Owned is a volume in an epoch.
@@ -59,7 +61,7 @@ func (s *State) Diff(next *State) (*Update, error) {
 		}
 	}
 	if next.Level > s.Level {
-		u.Level = next.Level
+		u.Level, u.Format4 = next.Level, next.Level >= LevelFormat4
 	}
 	if u.Level == 0 && len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings)+len(u.LUNHistories) == 0 {
 		return nil, nil
@@ -100,6 +102,7 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 		}
 	}
 	s.Level = max(s.Level, u.Level)
+	s.Format4 = s.Level >= LevelFormat4
 	return s.Check()
 }
 
