@@ -286,17 +286,22 @@ func (g *gatewayProcess) wantFamily(when, description string, f family, deleted 
 			g.t.Fatalf("%s: lost %q\n%s", when, line, strings.Join(current, "\n"))
 		}
 	}
-	for name := range f {
-		if status, image := g.callAPI("GET", "/v1/volumes/"+name+"/image", ""); image != string(f.image(name)) {
-			g.t.Errorf("%s: %s differs: %d %.200q", when, name, status, image)
-		}
-	}
+	g.wantImages(when, f)
 	for lun, name := range []string{"db", "db@one", "secret-child"} {
 		l, got := g.openLUN(target, uint16(lun), familyNewSecret), make([]byte, familySize)
 		if err := l.Read(g.t.Context(), 0, got); err != nil || !bytes.Equal(got, f.image(name)) {
 			g.t.Errorf("%s: the LUN of %s differs: %v", when, name, err)
 		}
 		l.Session().Kill()
+	}
+}
+
+func (g *gatewayProcess) wantImages(when string, f family) {
+	g.t.Helper()
+	for name := range f {
+		if status, image := g.callAPI("GET", "/v1/volumes/"+name+"/image", ""); image != string(f.image(name)) {
+			g.t.Errorf("%s: %s differs: %d %.200q", when, name, status, image)
+		}
 	}
 }
 

@@ -2,53 +2,65 @@ package e2e
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
-// A cluster of the released program is upgraded node by node under load. In each mix of versions,
-// every node takes a turn at leading, changing the configuration and being killed. No operation may
-// fail and no acknowledged write may be lost. The cluster is then finalized, collects the objects
-// of the release, and is restored from its bucket.
-func TestRollingUpgrade(t *testing.T) {
-	released := releasedBinary(t)
-	t.Parallel()
+// rollingUpgrade is a cluster of a released program, with a writer on its volume "crash".
+type rollingUpgrade struct {
+	*nodes
+	t     *testing.T
+	rng   *rand.Rand
+	h     *oracle.History
+	acked uint64
+}
+
+func newRollingUpgrade(t *testing.T, prepare func(*gatewayProcess)) *rollingUpgrade {
 	_, rng := crashRounds(t, 1)
-	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.program = released })
-	c.create()
-	h := newHistory(t, rng)
-	var acked uint64
-	underLoad := func(what string, do func()) {
-		t.Helper()
-		t.Log(what)
-		acked += c.through(h, rng, do).Acknowledged
-		if err := h.Rebase(judge(t, c.opener(), h, oracle.KeepAcked)); err != nil {
-			t.Fatal(err)
-		}
+	return &rollingUpgrade{nodes: startNodes(t, "file://"+t.TempDir(), 3, nil, prepare), t: t, rng: rng, h: newHistory(t, rng)}
+}
+
+// underLoad fails the test if an operation of the writer fails, or an acknowledged write is lost.
+func (c *rollingUpgrade) underLoad(what string, do func()) {
+	c.t.Helper()
+	c.t.Log(what)
+	c.acked += c.through(c.h, c.rng, do).Acknowledged
+	if err := c.h.Rebase(judge(c.t, c.opener(), c.h, oracle.KeepAcked)); err != nil {
+		c.t.Fatal(err)
 	}
-	// rejoin starts a node and waits until all nodes, itself included, see three current replicas.
-	rejoin := func(g *gatewayProcess) {
-		c.more(50)
-		g.start()
-		for _, g := range c.all {
-			(&nodes{t: t, all: []*gatewayProcess{g}}).inSync("crash", 3)
-		}
+}
+
+// rejoin starts a node and waits until all nodes, itself included, see three current replicas.
+func (c *rollingUpgrade) rejoin(g *gatewayProcess) {
+	c.more(50)
+	g.start()
+	for _, g := range c.all {
+		(&nodes{t: c.t, all: []*gatewayProcess{g}}).inSync("crash", 3)
 	}
+}
+
+func (c *rollingUpgrade) switchTo(g *gatewayProcess, program string) {
+	if code := g.stop(); code != exitOK {
+		c.t.Fatalf("exit %d", code)
+	}
+	g.program = program
+	c.rejoin(g)
+}
+
+// upgradeNodes upgrades one node after another. In each mix of versions, every node takes a turn at
+// leading, changing the configuration and being killed. Use is given a new volume in each turn.
+func (c *rollingUpgrade) upgradeNodes(use func(g *gatewayProcess, volume string)) {
 	for i, next := range c.all {
-		underLoad(fmt.Sprintf("upgrade node %d", i+1), func() {
-			if code := next.stop(); code != exitOK {
-				t.Fatalf("exit %d", code)
-			}
-			next.program = binary
-			rejoin(next)
-		})
+		c.underLoad(fmt.Sprintf("upgrade node %d", i+1), func() { c.switchTo(next, binary) })
 		if i == len(c.all)-1 {
 			break
 		}
 		next.fails(exitFailed, "upgrade or remove", "upgrade", "finalize")
 		for k, g := range c.all {
-			underLoad(fmt.Sprintf("node %d leads, changes the configuration and is killed", k+1), func() {
+			c.underLoad(fmt.Sprintf("node %d leads, changes the configuration and is killed", k+1), func() {
 				c.until("the node leads", func() bool { return g.try("cluster", "transfer", g.status().Node).code == exitOK })
 				name := fmt.Sprintf("v%d-%d", i, k)
 				g.run("volume", "create", name, "--size", "1MiB", "--target", target+name)
@@ -56,36 +68,104 @@ func TestRollingUpgrade(t *testing.T) {
 				g.run("acl", "add", target+name, host)
 				g.run("volume", "resize", name, "2MiB")
 				g.run("volume", "set", name, "--flush", "object")
+				use(g, name)
 				g.run("lun", "unmap", target+name, "0")
 				g.run("volume", "delete", name, "--purge")
 				g.kill()
-				rejoin(g)
+				c.rejoin(g)
 			})
 		}
 	}
+}
 
+func (c *rollingUpgrade) finalize() {
 	first := c.all[0]
-	before := first.audited("crash")
-	underLoad("finalize, collect, and kill the owner", func() {
+	c.underLoad("finalize, collect, and kill the owner", func() {
 		first.run("upgrade", "finalize")
 		first.collect("crash", "--grace", "0")
 		owner := c.owner("crash")
 		owner.run("volume", "gc", "crash", "--grace", "0")
 		owner.kill()
-		rejoin(owner)
+		c.rejoin(owner)
 	})
+}
+
+// restore kills the cluster, which the release must then refuse, and restores "crash" on g.
+func (c *rollingUpgrade) restore(released string, g *gatewayProcess) {
+	for _, g := range c.all {
+		g.kill()
+		g.wantRefusedBy(released)
+	}
+	g.start().restoreCrash()
+	g.verify(c.h, 0, oracle.KeepAcked)
+	c.t.Logf("campaign: 3 nodes upgraded, 6 killed in mixed clusters: %d acknowledged operations checked, 0 lost, none failed", c.acked)
+}
+
+// A cluster of the first release is upgraded node by node under load. It is then finalized, collects
+// the objects of the release, and is restored from its bucket.
+func TestRollingUpgrade(t *testing.T) {
+	released := releasedBinary(t)
+	t.Parallel()
+	c := newRollingUpgrade(t, func(g *gatewayProcess) { g.program = released })
+	c.create()
+	c.upgradeNodes(func(*gatewayProcess, string) {})
+	first := c.all[0]
+	before := first.audited("crash")
+	c.finalize()
 	live := first.collect("crash", "--grace", "0").Storage.LiveBytes
 	after := first.audited("crash")
 	if before.Format != 2 || after.Format != 3 || after.Bytes >= before.Bytes || after.Bytes > live*3/2 {
 		t.Errorf("%d bytes are live\nbefore: %+v\nafter: %+v", live, before, after)
 	}
 	t.Logf("campaign: collection took the bucket from %d to %d bytes, with %d live", before.Bytes, after.Bytes, live)
-	for _, g := range c.all {
-		g.kill()
-		g.wantRefusedBy(released)
+	c.restore(released, newGatewayOn(t, first.bucket(), smallCache, "--open"))
+}
+
+// The same from the second release, on an encrypted volume. Nodes of both versions take snapshots,
+// clone, collect and rotate the master key, and one node is downgraded before the upgrade is finalized.
+func TestRollingUpgradeFromSecondRelease(t *testing.T) {
+	released := secondReleaseBinary(t)
+	t.Parallel()
+	keys, _ := newMasterKey(t)
+	c := newRollingUpgrade(t, func(g *gatewayProcess) { g.useKeys(keys).program = released })
+	first := c.all[0]
+	first.run("volume", "create", "crash", "--size", "16MiB", "--target", crashTarget, "--encrypt")
+	c.inSync("crash", 3)
+	f := family{}.build(first, familyUploaded+"\nsnapshot create grandchild kept --wait")
+	wantImages := func(g *gatewayProcess, when string) {
+		g.describe() // waits for all volumes
+		g.wantImages(when, f)
 	}
-	g := newGatewayOn(t, c.all[0].bucket(), smallCache, "--open").start()
-	g.restoreCrash()
-	g.verify(h, 0, oracle.KeepAcked)
-	t.Logf("campaign: 3 nodes upgraded, 6 killed in mixed clusters: %d acknowledged operations checked, 0 lost, none failed", acked)
+	c.upgradeNodes(func(g *gatewayProcess, volume string) {
+		wantImages(g, "before the turn of "+volume)
+		f = f.build(g, strings.ReplaceAll(`
+			snapshot create db,secret NAME --wait
+			volume clone secret@NAME NAME-clone
+			volume rollback grandchild@kept
+			snapshot delete db@NAME
+			volume gc secret --wait --grace 0`, "NAME", volume))
+		g.run("snapshot", "create", "crash,"+volume, "group")
+		g.run("snapshot", "delete", "crash@group")
+		key, _ := newMasterKey(t)
+		keys = key + keys
+		for _, g := range c.all {
+			g.putFile("keys", keys)
+		}
+		g.run("key", "rotate")
+	})
+	c.underLoad("downgrade the owner, and upgrade it again", func() {
+		owner := c.owner("crash")
+		c.switchTo(owner, released)
+		wantImages(owner, "after a downgrade")
+		c.switchTo(owner, binary)
+	})
+	c.finalize()
+	wantImages(first, "after the finalization")
+	first.run("volume", "wait", "crash", "--level", "object")
+
+	current, _, _ := strings.Cut(keys, "\n")
+	g := newGatewayOn(t, first.bucket(), smallCache, "--open").useKeys(current)
+	c.restore(released, g)
+	g.run("volume", "restore", "--from", g.bucket(), "--all")
+	wantImages(g, "after a restore")
 }

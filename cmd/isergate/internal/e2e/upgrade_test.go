@@ -2,10 +2,12 @@ package e2e
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
+	"github.com/isergate/isergate/gateway/api"
 )
 
 // Data directories of the release stay at format 2 until the upgrade is finalized.
@@ -48,12 +50,17 @@ func TestFinalizeReleasedData(t *testing.T) {
 	}
 }
 
-func releasedBinary(t *testing.T) string {
-	released := os.Getenv("ISERGATE_RELEASED_BINARY")
-	if released == "" {
-		t.Skip("needs ISERGATE_RELEASED_BINARY: run .ci/soak upgrade")
+// releasedBinary returns the program of the first release, or skips the test.
+func releasedBinary(t *testing.T) string { return binaryFrom(t, "ISERGATE_RELEASED_BINARY") }
+
+func secondReleaseBinary(t *testing.T) string { return binaryFrom(t, "ISERGATE_SECOND_RELEASE_BINARY") }
+
+func binaryFrom(t *testing.T, variable string) string {
+	path := os.Getenv(variable)
+	if path == "" {
+		t.Skipf("needs %s: run .ci/soak upgrade", variable)
 	}
-	return released
+	return path
 }
 
 func (g *gatewayProcess) restartAs(program string) {
@@ -66,7 +73,8 @@ func (g *gatewayProcess) restartAs(program string) {
 // wantRefusedBy checks that a program does not start on the stopped gateway's data directory.
 func (g *gatewayProcess) wantRefusedBy(program string) {
 	g.t.Helper()
-	if r := execute(g.t, nil, program, g.args...); r.code == exitOK || !strings.Contains(r.stderr, "unknown version") {
+	command := slices.Concat(g.within, []string{program}, g.args)
+	if r := execute(g.t, nil, command[0], command[1:]...); r.code == exitOK || !strings.Contains(r.stderr, "unknown version") {
 		g.t.Errorf("the release on a finalized data directory: %+v", r)
 	}
 }
@@ -95,6 +103,97 @@ func TestDowngradeUntilFinalized(t *testing.T) {
 	g.overwrite(1) // nor has it fenced the owner
 	g.stop()
 	g.wantRefusedBy(released)
+}
+
+// Until it is finalized, the second release reads all that this version has written: in the data
+// directory, also after a crash, and in the bucket.
+func TestDowngradeToSecondRelease(t *testing.T) {
+	released := secondReleaseBinary(t)
+	t.Parallel()
+	need(t, "xz")
+	_, dirty := familyContent()
+	for _, kind := range []string{"standalone", "cluster"} {
+		t.Run(kind, func(t *testing.T) {
+			g := unpackFixture(t, baseline.Second.Path(kind+".tar.xz")).withKeyFile().start()
+			g.wantFamily("upgraded", "dirty", dirty)
+			f := dirty.build(g, familyContinued+`
+				volume create new --size 1MiB --encrypt
+				write new 50 0 8
+				snapshot create new last --wait
+				volume clone new@last new-child
+				volume delete new --purge
+				volume create deleted --size 1MiB
+				volume delete deleted
+				volume gc db --wait --grace 0`)
+			key, _ := newMasterKey(t)
+			g.putFile("keys", key+fileText(t, g.dir+"/keys"))
+			g.run("key", "rotate")
+			g.putFile("keys", key)
+			f = f.build(g, "write secret 51 1 2")
+			g.kill()
+			g.program = released
+			g.start().wantFamily("downgraded", "dirty", f, "db@two")
+			f = f.build(g, "write new-child 52 4 8")
+			g.run("drain")
+
+			site := newFixtureGateway(t).withKeyFile()
+			site.program = released
+			must(t, "cp", "-r", g.dir+"/bucket", g.dir+"/keys", g.dir+"/export", g.dir+"/passphrase", g.dir+"/dirty", site.dir)
+			site.restoreFamily()
+			site.wantFamily("restored by the release", "dirty", f, "db@two")
+
+			g.restartAs(binary)
+			g.wantFamily("upgraded again", "dirty", f, "db@two")
+			g.run("upgrade", "finalize")
+			g.stop()
+			g.wantRefusedBy(released)
+		})
+	}
+}
+
+// A node that misses the finalization and returns with the second release stops before it
+// serves anything, and works once it is upgraded again. Nor can such a node join.
+func TestUpgradeLeavesSecondReleaseBehind(t *testing.T) {
+	released := secondReleaseBinary(t)
+	t.Parallel()
+	asReleased := func(g *gatewayProcess) { g.program = released }
+	c := startNodes(t, "file://"+t.TempDir(), 1, nil, asReleased)
+	old := c.all[0]
+	old.run("volume", "create", "v", "--size", "1MiB", "--target", target)
+	c.join(c.add(old.bucket(), nil))
+	c.join(c.add(old.bucket(), nil))
+	c.vote(c.all...)
+	c.inSync("v", 3)
+	g := c.all[1]
+	wantWords(t, g.run("upgrade", "status"), "Format level 3", "Upgrade or remove") // new nodes take the cluster's level
+
+	old.restartAs(binary)
+	c.until("all nodes are ready", func() bool { return strings.Contains(g.run("upgrade", "status"), "All nodes support") })
+	old.stop()
+	c.until("the upgrade is finalized", func() bool { return g.try("upgrade", "finalize").code == exitOK })
+	c.owner("v")
+	raw := g.overwrite(1)
+	old.program = released
+	old.launch()
+	c.until("the old program stops at the new level", func() bool { return strings.Contains(fileText(t, old.dir+"/log"), "unknown field") })
+	var members api.Cluster
+	g.json(&members, "cluster", "list")
+	if alive := slices.DeleteFunc(members.Nodes, func(n api.ClusterNode) bool { return !n.Alive }); len(alive) != 2 {
+		t.Errorf("nodes with a lease: %+v", alive)
+	}
+	old.kill()
+	old.program = binary
+	old.start()
+	c.inSync("v", 3)
+	old.equal(raw, "", "the upgrade")
+	old.stop()
+	old.wantRefusedBy(released)
+
+	late := c.add(g.bucket(), nil, asReleased)
+	c.until("a join is refused", func() bool {
+		token := strings.TrimSpace(g.try("cluster", "token").stdout)
+		return strings.Contains(late.try("cluster", "join", token).stderr, "needs a newer version")
+	})
 }
 
 // New installations that join a released cluster take its level.
