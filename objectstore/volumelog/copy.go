@@ -195,91 +195,85 @@ func checkObjects(ctx context.Context, b objectstore.Bucket, self uuid.UUID, tab
 // copy was made, and returns how many objects it copied. It stops before until. A zero until means
 // that nothing writes to from: then it copies to the end, and checkpoints and other metadata too.
 //
-// It fills no holes, and leaves a copy alone that has a different history. CheckCopy reports both.
-// If from may have been collected since, checkpoints are copied in any case; collection must not
-// run during the call.
+// It fills no holes but those of an interrupted update, and leaves a copy alone that has a different
+// history. CheckCopy reports both. If from may have been collected since, checkpoints are copied in
+// any case; collection must not run during the call. The copy stays restorable, as with Mirror.
 func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, until Position) (copied int, err error) {
-	from, to = steady(from), steady(to)
-	logs, last, present := logPrefix(id), "", map[string]bool{}
-	err = eachKey(ctx, to, id, func(o objectstore.Info) {
-		if strings.HasPrefix(o.Key, logs) {
-			last = o.Key
-		} else {
-			present[o.Key] = true
+	m := &Mirror{From: steady(from), To: steady(to)}
+	p, err := m.planCatchUp(ctx, id, until)
+	if p == nil {
+		return 0, err
+	}
+	if err = m.copyVolume(ctx, p, map[uuid.UUID]*mirrorPlan{id: p}); err == nil && p.Err != nil {
+		err = badCopyf("%w", p.Err)
+	}
+	return int(m.Objects.Load()), err
+}
+
+// planCatchUp returns nil if the copy has a different history. Unlike plan, it does not read the
+// source's log, so the source may lack objects that the copy has.
+func (m *Mirror) planCatchUp(ctx context.Context, id uuid.UUID, until Position) (p *mirrorPlan, err error) {
+	p = &mirrorPlan{Mirrored: Mirrored{ID: id}, records: newestRecords{}, inFlight: until.IsZero()}
+	if p.present, err = listByKey(ctx, m.To, id); err != nil {
+		return nil, err
+	}
+	if p.tempFences, err = findTempFences(ctx, m.From, m.To, id, p.present); err != nil {
+		return nil, err
+	}
+	var end, opened Position // the copy's last object, and the last that begins an epoch
+	for key := range p.present {
+		at, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(id)))
+		if inLog && end.Before(at) {
+			end = at
 		}
-	})
-	if err != nil {
-		return 0, err
+		if inLog && at.Seq == 0 && opened.Before(at) {
+			opened = at
+		}
 	}
-	end, _ := parsePosition(strings.TrimPrefix(last, logs))
-	bridge, err := bridgingCheckpoint(ctx, from, id, end)
-	if err != nil {
-		return 0, err
+	newest, err := NewestCheckpoint(ctx, m.From, id)
+	if err != nil && !unreadable(err) { // otherwise CheckCopy finds out whether the log suffices
+		return nil, err
 	}
-	if last != "" {
-		same, err := sameObject(ctx, from, to, last)
-		if !same && err == nil && !bridge.IsZero() {
-			if _, err = readHeader(ctx, from, id, end, -1); unreadable(err) { // collected, or corrupt garbage
-				same, err = sameObject(ctx, from, to, LogKey(id, Position{Epoch: end.Epoch}))
+	resumed := len(p.tempFences) > 0
+	if newest != nil && (resumed || newest.Format >= Format3 && end.Before(newest.Position)) {
+		p.checkpoint = newest.Position // the log before it may have been collected
+	}
+	if !end.IsZero() {
+		same, err := sameObject(ctx, m.From, m.To, LogKey(id, end))
+		if !same && err == nil && !p.checkpoint.IsZero() {
+			if _, err = readHeader(ctx, m.From, id, end, -1); unreadable(err) { // collected, or corrupt garbage
+				same, err = sameObject(ctx, m.From, m.To, LogKey(id, opened))
 			}
 		}
 		if !same {
-			return 0, err
+			return nil, err
 		}
 	}
-	if !until.IsZero() && until.Before(bridge) {
-		until = bridge
+	if !until.IsZero() && until.Before(p.checkpoint) {
+		until = p.checkpoint
 	}
-	var tail, metadata []objectstore.Info // in key order, a checkpoint's parts precede its manifest
-	records := newestRecords{}
-	err = eachKey(ctx, from, id, func(o objectstore.Info) {
-		records.add(id, o.Key)
+	end.Seq -= min(end.Seq, mirrorParallel) // an interrupted update may have left holes from here on
+	err = eachKey(ctx, m.From, id, func(o objectstore.Info) {
+		p.records.add(id, o.Key)
 		role, at := roleOf(id, o.Key)
-		bridges := !bridge.IsZero() && !bridge.Before(at)
+		bridges := !p.checkpoint.IsZero() && !p.checkpoint.Before(at)
 		snapshot := at.Before(until) && (role == RolePart || strings.HasPrefix(o.Key, snapshotPrefix(id)))
-		switch inLog := strings.HasPrefix(o.Key, logs); {
-		case inLog && o.Key > last && (until.IsZero() || o.Key < LogKey(id, until)):
-			tail = append(tail, o)
-		case !inLog && (until.IsZero() || bridges || snapshot) && !present[o.Key]:
-			metadata = append(metadata, o)
+		_, present := p.present[o.Key]
+		switch at, inLog := parsePosition(strings.TrimPrefix(o.Key, logPrefix(id))); {
+		case present:
+		case inLog && (resumed || at.Seq == 0 || end.Before(at)) && (until.IsZero() || at.Before(until)):
+			p.objects = append(p.objects, o)
+		case !inLog && (until.IsZero() || bridges || snapshot):
+			p.manifests = append(p.manifests, o)
 		}
 	})
+	if err == nil {
+		p.accepted, err = ListUnreadable(ctx, m.From, id)
+	}
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	for _, o := range append(tail, metadata...) { // in order, so that an interruption leaves no hole
-		var body []byte
-		err := certain(func() (err error) {
-			if body, err = from.Get(ctx, o.Key, o.Size); err == nil && strings.HasPrefix(o.Key, logs) {
-				_, err = VerifyObject(slices.Clone(body)) // it unpacks the frames in place
-			}
-			return err
-		})
-		if errors.Is(err, objectstore.ErrCorrupt) && (precedes(id, o.Key, bridge) || records.superseded(o.Key)) {
-			continue // CheckCopy finds out whether it is needed
-		}
-		if err == nil {
-			err = putOnce(ctx, to, o.Key, body)
-		}
-		if err != nil {
-			return copied, about("copy", o.Key, err)
-		}
-		copied++
-	}
-	return copied, nil
-}
-
-// bridgingCheckpoint returns the position of the newest checkpoint if the log between it and end
-// may have been collected, and otherwise zero.
-func bridgingCheckpoint(ctx context.Context, b objectstore.Bucket, id uuid.UUID, end Position) (Position, error) {
-	m, err := NewestCheckpoint(ctx, b, id)
-	if m != nil && m.Format >= Format3 && end.Before(m.Position) {
-		return m.Position, nil
-	}
-	if unreadable(err) {
-		err = nil // CheckCopy finds out whether the log suffices
-	}
-	return Position{}, err
+	return p, nil
 }
 
 // sameObject compares a log object in two buckets by its first block, which holds the writer's

@@ -25,7 +25,8 @@ const (
 )
 
 // Mirror copies the volumes of one bucket to another. It needs no keys, never changes From, and
-// never replaces or deletes an object that To held before.
+// never replaces or deletes an object of a volume in To, other than its own temporary fences. A
+// volume that To held in full stays restorable there throughout.
 type Mirror struct {
 	From, To objectstore.Bucket
 	// Recheck compares the content of objects that To already has, not only their size.
@@ -51,14 +52,42 @@ type mirrorPlan struct {
 	Mirrored
 	end        Position           // of the source's readable log
 	remains    bool               // no volume to restore: it is purged, or its log was never opened
-	first      bool               // the destination has nothing of the volume
+	first      bool               // the destination has no complete copy of the volume
+	inFlight   bool               // objects may follow a hole at the end of the source's log
+	copied     bool               // the plan has been carried out
 	objects    []objectstore.Info // in key order
 	manifests  []objectstore.Info // copied last, so that none refers to a missing object
 	present    map[string]objectstore.Info
 	accepted   map[Position]bool // damaged objects whose loss an operator has accepted
 	checkpoint Position          // the source's newest
 	records    newestRecords
+	tempFences []Position  // in the destination, in order; present does not list them
 	vanished   atomic.Bool // the source's owner has deleted a listed object
+
+	mu      sync.Mutex      // guards Err and skipped while objects are copied
+	skipped map[string]bool // corrupt in the source, and possibly garbage
+}
+
+// vanish records that the source has changed under the plan, and returns errHalt.
+func (p *mirrorPlan) vanish() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.vanished.Store(true)
+	p.Err = errors.New("the source deletes objects faster than they are copied")
+	return errHalt
+}
+
+// skip records a corrupt object. The final check finds out whether an old one is still needed.
+func (p *mirrorPlan) skip(key string, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.skipped == nil {
+		p.skipped = map[string]bool{}
+	}
+	p.skipped[key] = true
+	if p.Err == nil && !precedes(p.ID, key, p.checkpoint) && !p.records.superseded(key) {
+		p.Err = fmt.Errorf("the source is damaged: %s: %w", key, err)
+	}
 }
 
 // Run copies every volume up to at least the write that was last in From when it began. It can be
@@ -80,13 +109,15 @@ func (m *Mirror) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, 
 		if err != nil {
 			return nil, err
 		}
-		for _, p := range plans {
-			if err := m.copyVolume(ctx, p); err != nil {
+		planned := ids
+		for _, id := range planned {
+			if err := m.copyVolume(ctx, plans[id], plans); err != nil {
 				return nil, err
 			}
 		}
 		ids = nil
-		for _, p := range plans { // only now, because a clone needs its ancestors
+		for _, id := range planned { // only now, because a clone needs its ancestors
+			p := plans[id]
 			if err := m.finish(ctx, p); err != nil {
 				return nil, err
 			}
@@ -102,14 +133,14 @@ func (m *Mirror) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, 
 }
 
 // planAll plans each volume, and then marks the new ones as incomplete.
-func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (plans []*mirrorPlan, err error) {
-	total := m.Bytes.Load()
+func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[uuid.UUID]*mirrorPlan, error) {
+	plans, total := map[uuid.UUID]*mirrorPlan{}, m.Bytes.Load()
 	for _, id := range ids {
 		p, err := m.plan(ctx, id)
 		if err != nil {
 			return nil, fmt.Errorf("volume %s: %w", id, err)
 		}
-		plans = append(plans, p)
+		plans[id] = p
 		for _, o := range slices.Concat(p.objects, p.manifests) {
 			total += o.Size
 		}
@@ -118,9 +149,9 @@ func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (plan
 		}
 	}
 	m.TotalBytes.Store(total)
-	for _, p := range plans {
-		if p.first {
-			if err := putOnce(ctx, m.To, incompletePrefix+p.ID.String(), []byte("bucket copy in progress\n")); err != nil {
+	for _, id := range ids {
+		if plans[id].first {
+			if err := putOnce(ctx, m.To, incompletePrefix+id.String(), []byte("bucket copy in progress\n")); err != nil && !errors.Is(err, errTaken) {
 				return nil, err
 			}
 		}
@@ -132,6 +163,9 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	p := &mirrorPlan{Mirrored: Mirrored{ID: id}}
 	var err error
 	if p.present, err = listByKey(ctx, m.To, id); err != nil {
+		return nil, err
+	}
+	if p.tempFences, err = findTempFences(ctx, m.From, m.To, id, p.present); err != nil {
 		return nil, err
 	}
 	disks, err := listPositions(ctx, m.From, diskPrefix(id), "", "")
@@ -152,11 +186,28 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	p.Name, p.LSN, p.LeftOut, p.end, p.first = w.attributes.Name, w.lsn, w.cut.Objects, w.pos, len(p.present) == 0
+	p.Name, p.LSN, p.LeftOut, p.end = w.attributes.Name, w.lsn, w.cut.Objects, w.pos
 	p.remains = p.Err == nil && w.attributes.SizeBytes == 0 && w.cut.Objects == 0
+	complete, err := HasCopy(ctx, m.To, id)
+	if err != nil {
+		return nil, err
+	}
+	p.first = !complete
 
 	source, err := listByKey(ctx, m.From, id)
 	if err != nil {
+		return nil, err
+	}
+	// After two more checkpoints, or a purge, the listing may lack what the walk has seen.
+	if newer, err := listCheckpoints(ctx, m.From, id, w.newest); err != nil {
+		return nil, err
+	} else if len(newer) >= 2 {
+		_ = p.vanish()
+		return p, nil
+	}
+	if err := w.checkTombstone(ctx); errors.Is(err, ErrPurged) {
+		return m.plan(ctx, id)
+	} else if err != nil && !unreadable(err) {
 		return nil, err
 	}
 	if err := m.checkHistory(ctx, id, source, p.present); err != nil {
@@ -195,14 +246,19 @@ func (m *Mirror) planPurged(ctx context.Context, p *mirrorPlan) error {
 	if err != nil {
 		return err
 	}
+	pins, err := readPins(ctx, m.From, p.ID)
+	if err != nil && !unreadable(err) && !errors.Is(err, ErrNoVolume) {
+		return err
+	}
 	p.remains, p.first = true, len(p.present) == 0 || slices.Contains(incomplete, p.ID)
 	for key, o := range source {
 		_, present := p.present[key]
-		switch inLog := strings.HasPrefix(key, logPrefix(p.ID)); {
+		switch at, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(p.ID))); {
 		case present:
-		case p.first, !inLog && key != tombstoneKey(p.ID):
+		case p.first:
 			p.objects = append(p.objects, o)
-		case inLog && o.Size > HeaderBlock: // it would follow a gap in the earlier copy's log
+		case inLog && o.Size > HeaderBlock && slices.ContainsFunc(pins, func(pin Pin) bool { return at.Before(pin.Snapshot) }):
+			// It would follow a gap in the earlier copy's log.
 			return badCopyf("it was purged after the last copy, which cannot take the newer objects that its clones need")
 		}
 	}
@@ -255,39 +311,69 @@ func errDiffers(key string) error {
 	return badCopyf("%s differs between the buckets: one is damaged, or they have different histories", key)
 }
 
-func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan) error {
-	var damage sync.Once
-	for _, objects := range [][]objectstore.Info{p.objects, p.manifests} {
-		copies, ctx := errgroup.WithContext(ctx)
-		copies.SetLimit(mirrorParallel)
-		for _, o := range objects {
-			copies.Go(func() error {
-				body, err := m.read(ctx, p, o)
-				switch {
-				case errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrTooLarge):
-					p.vanished.Store(true)
-				case errors.Is(err, objectstore.ErrCorrupt) && (precedes(p.ID, o.Key, p.checkpoint) || p.records.superseded(o.Key)):
-					// finish finds out whether it is needed.
-				case errors.Is(err, objectstore.ErrCorrupt):
-					damage.Do(func() { p.Err = fmt.Errorf("the source is damaged: %s: %w", o.Key, err) })
-				case err != nil:
-					return about("read", o.Key, err)
-				case body != nil:
-					_, present := p.present[o.Key]
-					return m.write(ctx, o.Key, body, present)
-				}
-				return nil
-			})
-		}
-		if err := copies.Wait(); err != nil {
-			return err
-		}
-		if p.vanished.Load() {
-			p.Err = errors.New("the source deletes objects faster than they are copied")
-			break
-		}
+// copyVolume carries out one of the plans of a pass. It may replace and carry out those of clones.
+func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan, plans map[uuid.UUID]*mirrorPlan) (err error) {
+	switch {
+	case p.copied, p.vanished.Load():
+	case p.first:
+		p.copied = true
+		err = m.copyUnordered(ctx, p)
+	case !p.remains || len(p.objects) > 0:
+		p.copied = true
+		err = m.update(ctx, p, plans)
 	}
-	return nil
+	if errors.Is(err, errHalt) {
+		return nil
+	}
+	return err
+}
+
+// copyUnordered copies a volume that cannot be restored from the destination in the meantime.
+func (m *Mirror) copyUnordered(ctx context.Context, p *mirrorPlan) error {
+	if err := m.removeTempFences(ctx, p); err != nil {
+		return err
+	}
+	if err := m.copyObjects(ctx, p, p.objects); err != nil {
+		return err
+	}
+	return m.copyObjects(ctx, p, p.manifests)
+}
+
+// copyObjects copies objects in parallel. It returns errHalt if one has vanished.
+func (m *Mirror) copyObjects(ctx context.Context, p *mirrorPlan, objects []objectstore.Info) error {
+	copies, ctx := errgroup.WithContext(ctx)
+	copies.SetLimit(mirrorParallel)
+	for _, o := range objects {
+		copies.Go(func() error {
+			body, err := m.fetch(ctx, p, o)
+			if body == nil {
+				return err
+			}
+			_, present := p.present[o.Key]
+			return m.write(ctx, o.Key, body, present)
+		})
+	}
+	if err := copies.Wait(); err != nil || !p.vanished.Load() {
+		return err
+	}
+	return errHalt
+}
+
+// fetch returns an object of the source. If that is gone or corrupt, it tells the plan and returns nil.
+func (m *Mirror) fetch(ctx context.Context, p *mirrorPlan, o objectstore.Info) ([]byte, error) {
+	switch body, err := m.read(ctx, p, o); {
+	case errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrTooLarge):
+		_ = p.vanish()
+	case errors.Is(err, objectstore.ErrCorrupt):
+		p.skip(o.Key, err)
+	case err != nil:
+		return nil, about("read", o.Key, err)
+	case o.Size > HeaderBlock && len(body) == HeaderBlock && strings.HasPrefix(o.Key, logPrefix(p.ID)):
+		_ = p.vanish() // it was collected, and a late fence has taken its key
+	default:
+		return body, nil
+	}
+	return nil, nil
 }
 
 // read returns a verified object. Of an accepted loss it returns what is left, which may be nil.

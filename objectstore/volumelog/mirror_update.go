@@ -1,0 +1,348 @@
+package volumelog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// errHalt ends an update early and leaves the copy restorable. The plan's Err says why, or the
+// caller's check of the copy does.
+var errHalt = errors.New("volumelog: the update cannot continue")
+
+// An updater brings an earlier copy of a volume up to date. The copy can be restored after each
+// request, whichever of the parallel requests have arrived. DESIGN.md explains the order.
+type updater struct {
+	*Mirror
+	p       *mirrorPlan
+	plans   map[uuid.UUID]*mirrorPlan   // of this pass
+	missing map[string]objectstore.Info // what the plan has yet to copy
+	w       *walker                     // reads the copy as a restore would
+}
+
+func (m *Mirror) update(ctx context.Context, p *mirrorPlan, plans map[uuid.UUID]*mirrorPlan) error {
+	u := &updater{Mirror: m, p: p, plans: plans, missing: map[string]objectstore.Info{}}
+	var recheck []objectstore.Info
+	for _, o := range slices.Concat(p.objects, p.manifests) {
+		if _, present := p.present[o.Key]; present {
+			recheck = append(recheck, o)
+		} else {
+			u.missing[o.Key] = o
+		}
+	}
+	err := m.copyObjects(ctx, p, recheck)
+	if err == nil && len(u.missing)+len(p.tempFences) > 0 {
+		err = u.run(ctx)
+	}
+	return err
+}
+
+func (u *updater) run(ctx context.Context) error {
+	id := u.p.ID
+	if err := u.begin(ctx); unreadable(err) { // there is nothing to protect, and the rest may repair it
+		return u.copyUnordered(ctx, u.p)
+	} else if err != nil {
+		return err
+	}
+	if err := u.updateReleasedClones(ctx); err != nil {
+		return err
+	}
+	// No reader looks at these until the log or a checkpoint refers to them.
+	for _, prefix := range []string{partPrefix(id), snapshotPrefix(id), unreadablePrefix(id), diskPrefix(id) + Position{1, 1}.path()} {
+		if err := u.copyWhere(ctx, func(key string) bool { return strings.HasPrefix(key, prefix) }); err != nil {
+			return err
+		}
+	}
+	if err := u.bridge(ctx); err != nil {
+		return err
+	}
+	if n := len(u.p.tempFences); n > 0 && !u.p.tempFences[n-1].Before(u.w.newest) {
+		return u.halt(errors.New("the source has no complete checkpoint to continue the copy from"))
+	}
+	if err := u.removeTempFences(ctx, u.p); err != nil {
+		return err
+	}
+	if err := u.copyWhere(ctx, u.logBefore(u.w.newest)); err != nil {
+		return err
+	}
+	if err := u.walk(ctx, u.extend); err != nil {
+		return err
+	}
+	if err := u.copyWhere(ctx, u.logBefore(u.w.pos)); err != nil { // what lies behind fences
+		return err
+	}
+	if err := u.copyUploadsInFlight(ctx); err != nil {
+		return err
+	}
+	older := checkpointKey(id, u.w.newest)
+	if err := u.copyWhere(ctx, func(key string) bool { return strings.HasPrefix(key, checkpointPrefix(id)) && key < older }); err != nil {
+		return err
+	}
+	if len(u.missingLog()) > 0 || u.w.pos.Before(u.p.end) {
+		return errHalt
+	}
+	// Records such as keys, settings and the end of an import describe the end of the log.
+	return u.copyWhere(ctx, func(key string) bool { return !strings.HasPrefix(key, checkpointPrefix(id)) })
+}
+
+func (u *updater) halt(why error) error {
+	if u.p.Err == nil {
+		u.p.Err = why
+	}
+	return errHalt
+}
+
+// begin reads the copy. If that has no log yet, it first gets the object that starts the source's.
+func (u *updater) begin(ctx context.Context) error {
+	if epoch, err := laterEpoch(ctx, u.To, u.p.ID, 0); err != nil {
+		return err
+	} else if log := u.missingLog(); epoch == 0 && len(log) > 0 {
+		if err := u.copyWhere(ctx, func(key string) bool { return key == log[0].Key }); err != nil {
+			return err
+		}
+	}
+	return u.rewind(ctx)
+}
+
+// rewind reads the copy to the end of its log.
+func (u *updater) rewind(ctx context.Context) error {
+	u.w = &walker{b: u.To, id: u.p.ID}
+	return u.w.readTable(ctx)
+}
+
+// walk continues along the copy's log, and calls supply wherever the next object is missing. It
+// ends when supply reports that it has stored nothing.
+func (u *updater) walk(ctx context.Context, supply func(context.Context) (bool, error)) error {
+	for {
+		if stored, err := supply(ctx); err != nil || !stored {
+			return err
+		}
+		u.w.feed.forget()
+		if err := u.w.walk(ctx, math.MaxUint64, nil); unreadable(err) {
+			return u.halt(badCopyf("%w", err))
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// logBefore selects the log objects that precede end.
+func (u *updater) logBefore(end Position) func(string) bool {
+	prefix, limit := logPrefix(u.p.ID), LogKey(u.p.ID, end)
+	return func(key string) bool { return strings.HasPrefix(key, prefix) && key < limit }
+}
+
+func (u *updater) missingLog() []objectstore.Info {
+	return u.selectKeys(u.logBefore(Position{Epoch: math.MaxUint64}))
+}
+
+func (u *updater) selectKeys(match func(key string) bool) (objects []objectstore.Info) {
+	for _, key := range slices.Sorted(maps.Keys(u.missing)) {
+		if match(key) {
+			objects = append(objects, u.missing[key])
+		}
+	}
+	return objects
+}
+
+// copyWhere copies the matching objects in any order.
+func (u *updater) copyWhere(ctx context.Context, match func(key string) bool) error {
+	objects := u.selectKeys(match)
+	for _, o := range objects {
+		delete(u.missing, o.Key)
+	}
+	return u.copyObjects(ctx, u.p, objects)
+}
+
+// extend copies the objects that continue the copy's log in its current epoch.
+func (u *updater) extend(ctx context.Context) (bool, error) {
+	if o, found := u.missing[LogKey(u.p.ID, u.w.pos)]; found && u.w.pos.Seq == 0 {
+		// The epoch before may have ended at a late fence on a collected key.
+		switch h, err := readHeader(ctx, u.From, u.p.ID, u.w.pos, o.Size); {
+		case err != nil && !unreadable(err):
+			return false, err
+		case err == nil && h.Kind != KindFence && h.FirstLSN != u.w.lsn+1:
+			return false, nil
+		}
+	}
+	return u.copyRun(ctx, func(Position) bool { return true })
+}
+
+// copyRun copies the consecutive wanted objects from the end of the copy's log on, and reports
+// whether it stored the first. An object overtakes only those that it could have overtaken when it
+// was uploaded, so a hole reads as an interrupted upload and not as damage.
+func (u *updater) copyRun(ctx context.Context, wanted func(Position) bool) (bool, error) {
+	id, first := u.p.ID, u.w.pos
+	var run []objectstore.Info
+	for p := first; wanted(p) && (first.Seq > 0 || p == first); p.Seq++ { // an epoch is opened alone
+		o, found := u.missing[LogKey(id, p)]
+		if !found {
+			break
+		}
+		run = append(run, o)
+	}
+	if len(run) == 0 {
+		return false, nil
+	}
+	ahead := uint64(mirrorParallel)
+	if s, err := newestSettings(ctx, u.To, id, epochDir(first.Epoch)); err != nil && !unreadable(err) {
+		return false, err
+	} else if s != nil && s.UploadAhead > 0 {
+		ahead = min(ahead, s.UploadAhead)
+	}
+	stored := make([]chan struct{}, len(run)) // closed when that object and all before it are stored
+	for i := range stored {
+		stored[i] = make(chan struct{})
+	}
+	copies, runCtx := errgroup.WithContext(ctx)
+	copies.SetLimit(int(ahead))
+	await := func(n int) error { // the first n objects
+		if n <= 0 {
+			return nil
+		}
+		select {
+		case <-stored[n-1]:
+			return nil
+		case <-runCtx.Done():
+			return runCtx.Err()
+		}
+	}
+	for i, o := range run {
+		if runCtx.Err() != nil {
+			break
+		}
+		copies.Go(func() error {
+			body, err := u.fetch(runCtx, u.p, o)
+			if err != nil {
+				return err
+			} else if body == nil {
+				return cmp.Or(await(i), errHalt)
+			}
+			before := i
+			if h, err := DecodeHeader(body); err == nil && h.Kind == KindData {
+				before = min(i, int(max(h.Stored, first.Seq)-first.Seq))
+			}
+			if err = await(before); err == nil {
+				err = u.write(runCtx, o.Key, body, false)
+			}
+			if err == nil {
+				err = await(i) // holding the slot bounds the distance to the first hole
+			}
+			if err == nil {
+				close(stored[i])
+			}
+			return err
+		})
+	}
+	err := copies.Wait()
+	n := 0
+	for ; n < len(run) && isClosed(stored[n]); n++ {
+		delete(u.missing, run[n].Key)
+	}
+	if errors.Is(err, errHalt) && !u.p.vanished.Load() { // a corrupt object; the caller stops before it
+		delete(u.missing, run[n].Key)
+		err = nil
+	}
+	if err == nil {
+		err = ctx.Err()
+	}
+	return n > 0, err
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// copyUploadsInFlight copies the objects that have overtaken a missing one in the source, unless
+// they would prove a loss. Only CatchUp plans such objects.
+func (u *updater) copyUploadsInFlight(ctx context.Context) error {
+	id, end := u.p.ID, u.w.pos
+	if !u.p.inFlight || len(u.missingLog()) == 0 {
+		return nil
+	}
+	source := &walker{b: u.From, id: id, pos: end, lsn: u.w.lsn}
+	beyond, err := listPositions(ctx, u.From, logPrefix(id), epochDir(end.Epoch), LogKey(id, end))
+	if err != nil {
+		return err
+	}
+	if proof, err := source.proofOfLoss(ctx, beyond); proof != "" || err != nil {
+		return err
+	}
+	return u.copyWhere(ctx, u.logBefore(Position{Epoch: end.Epoch + 1}))
+}
+
+// updateReleasedClones updates the clones whose pins the source has released, before the release
+// reaches the copy. Without its pin, the copy of a clone from before its flatten is not restorable.
+func (u *updater) updateReleasedClones(ctx context.Context) error {
+	pins := u.w.snapshots.Pins()
+	if len(pins) == 0 {
+		return nil
+	}
+	held, err := readPins(ctx, u.From, u.p.ID)
+	if err != nil && !unreadable(err) && !errors.Is(err, ErrNoVolume) {
+		return err
+	}
+	for _, pin := range pins {
+		if !slices.ContainsFunc(held, func(h Pin) bool { return h.Clone == pin.Clone }) {
+			if err := u.updateClone(ctx, pin); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (u *updater) updateClone(ctx context.Context, pin Pin) error {
+	inherits := func() (bool, error) {
+		t, err := ReadSnapshotTable(ctx, u.To, pin.Clone, nil)
+		if unreadable(err) || errors.Is(err, ErrNoVolume) {
+			return false, nil
+		}
+		parent, needed := t.Origin()
+		return needed && parent.Position == pin.Snapshot, err
+	}
+	pins, err := readPins(ctx, u.To, pin.Clone)
+	if err != nil && !unreadable(err) && !errors.Is(err, ErrNoVolume) {
+		return err
+	}
+	for _, q := range pins { // they depend on this pin too, even if the clone between is purged
+		if q.Inherits && q.Snapshot.Epoch > pin.Snapshot.Epoch {
+			if err := u.updateClone(ctx, q); err != nil {
+				return err
+			}
+		}
+	}
+	if needed, err := inherits(); !needed || err != nil {
+		return err
+	}
+	p, err := u.plan(ctx, pin.Clone) // the flatten may be newer than an earlier plan
+	if errors.Is(err, ErrBadCopy) {
+		return u.halt(fmt.Errorf("clone %s: %w", pin.Clone, err))
+	} else if err != nil || p.remains || p.first {
+		return err
+	}
+	u.plans[p.ID] = p
+	if err := u.copyVolume(ctx, p, u.plans); err != nil {
+		return err
+	}
+	if needed, err := inherits(); !needed || err != nil {
+		return err
+	}
+	u.p.vanished.Store(p.vanished.Load())
+	return u.halt(fmt.Errorf("its clone %s must be updated first, or the copy of that clone would lose its data", pin.Clone))
+}

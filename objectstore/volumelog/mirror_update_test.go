@@ -1,0 +1,223 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// shuffled lets parallel requests land in a random order, and calls check after each change.
+type shuffled struct {
+	*memBucket
+	check func(key string)
+
+	order          sync.Mutex
+	rng            *rand.Rand
+	inFlight, most int
+}
+
+func (b *shuffled) land(key string, change func() error) error {
+	b.order.Lock()
+	b.inFlight++
+	b.most = max(b.most, b.inFlight)
+	delay := time.Duration(b.rng.Int64N(int64(time.Second)))
+	b.order.Unlock()
+	time.Sleep(delay)
+	b.order.Lock()
+	defer b.order.Unlock()
+	b.inFlight--
+	defer b.check(key)
+	return change()
+}
+
+func (b *shuffled) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	return b.land(key, func() error { return b.memBucket.PutIfAbsent(ctx, key, body) })
+}
+
+func (b *shuffled) Delete(ctx context.Context, keys ...string) (err error) {
+	for _, key := range keys {
+		err = errors.Join(err, b.land(key, func() error { return b.memBucket.Delete(ctx, key) }))
+	}
+	return err
+}
+
+// guarded returns to, and fails the test if a change leaves the volume unrestorable or shorter.
+func guarded(t *testing.T, to *memBucket, id uuid.UUID, seed uint64) *shuffled {
+	var reached uint64
+	b := &shuffled{memBucket: to, rng: rand.New(rand.NewPCG(seed, 0)), check: func(key string) {
+		_, state, err := RestoreWith(ctx, cloneBucket(to), id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{CheckData: true})
+		if err != nil || state.LSN < reached {
+			t.Errorf("seed %d, after %s: a restore reaches LSN %d, and %d before: %v", seed, key, state.LSN, reached, err)
+		}
+		reached = state.LSN
+	}}
+	b.check("the last copy")
+	return b
+}
+
+// overlapped stores n objects that were all built before the first was stored.
+func (o *owner) overlapped(n uint64) {
+	p, lsn, _ := o.Stored()
+	var headers []*Header
+	var bodies [][]byte
+	for i := range n {
+		h, body := o.object(p.Seq+i, lsn+i+1, lsn+i+1)
+		headers, bodies = append(headers, h), append(bodies, body)
+	}
+	for i, h := range headers {
+		wantErr(o.img.t, errors.Join(o.Put(ctx, h.Seq, bodies[i]), o.img.replay().Apply(h)), nil)
+	}
+}
+
+var updaters = map[string]func(*testing.T, objectstore.Bucket, objectstore.Bucket, uuid.UUID) error{
+	"Mirror": func(t *testing.T, from, to objectstore.Bucket, _ uuid.UUID) error {
+		return runMirror(t, &Mirror{From: from, To: to})
+	},
+	"CatchUp": func(t *testing.T, from, to objectstore.Bucket, id uuid.UUID) error {
+		_, err := CatchUp(t.Context(), from, to, id, Position{})
+		return err
+	},
+}
+
+// outrun returns a source that has moved on by two epochs, and its earlier copy. If collected is
+// set, the source has dropped two objects that the copy lacks.
+func outrun(t *testing.T, collected bool) (from, earlier *memBucket, id uuid.UUID) {
+	from, id = newMemBucket(), uuid.New()
+	o, _ := attach(t, from, id, want(1, 1, 0), "a")
+	o.SetEncoding(Encoding{Format: Format3})
+	wantErr(t, o.PutSettings(ctx, Settings{UploadAhead: 3}), nil)
+	o.puts(2)
+	earlier = cloneBucket(from)
+	o.overlapped(4)
+	o.puts(3)
+	o, _ = attach(t, from, id, want(2, 1, 9), "b")
+	o.overlapped(3)
+	if collected {
+		for lsn, at := range map[uint64]Position{7: {1, 7}, 11: {2, 2}} {
+			delete(o.img.entries, lsn)
+			from.set(LogKey(id, at), nil)
+		}
+		o.checkpoint()
+	}
+	o.overlapped(4)
+	o, _ = attach(t, from, id, want(4, 1, 16), "c")
+	o.puts(2)
+	return from, earlier, id
+}
+
+func TestUpdateKeepsTheCopyRestorable(t *testing.T) {
+	for name, update := range updaters {
+		for seed := range uint64(8) {
+			synctest.Test(t, func(t *testing.T) {
+				from, earlier, id := outrun(t, seed%2 == 0)
+				to := guarded(t, earlier, id, seed)
+				if err := update(t, from, to, id); err != nil || !sameBuckets(from, earlier) || to.most < 2 {
+					t.Errorf("%s, seed %d: %v; equal: %v; at most %d requests in parallel", name, seed, err, sameBuckets(from, earlier), to.most)
+				}
+			})
+		}
+	}
+}
+
+// Either command completes what either has begun.
+func TestUpdateResumesAfterAnyRequest(t *testing.T) {
+	from, earlier, id := outrun(t, true)
+	for first, interrupted := range updaters {
+		for n, cut := 1, true; cut; n++ {
+			left, changes := cloneBucket(earlier), 0
+			cut = false
+			var mu sync.Mutex
+			left.hook = func(op, _ string) error {
+				mu.Lock()
+				defer mu.Unlock()
+				if op == "put" || op == "delete" {
+					changes++
+				}
+				if cut = changes >= n; cut {
+					return objectstore.ErrFull
+				}
+				return nil
+			}
+			_ = interrupted(t, from, left, id)
+			for second, resume := range updaters {
+				synctest.Test(t, func(t *testing.T) {
+					to := cloneBucket(left)
+					if err := resume(t, from, guarded(t, to, id, uint64(n)), id); err != nil || !sameBuckets(from, to) {
+						t.Errorf("%s cut at change %d, then %s: %v; equal: %v", first, n, second, err, sameBuckets(from, to))
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestDamagedSourceDoesNotSpoilTheCopy(t *testing.T) {
+	intact, earlier, id := outrun(t, true)
+	for key := range intact.objs {
+		if earlier.objs[key] != nil {
+			continue
+		}
+		for name, damage := range map[string]func(*memBucket){
+			"missing": func(b *memBucket) { delete(b.objs, key) },
+			"corrupt": func(b *memBucket) { b.objs[key][len(b.objs[key])-9] ^= 1 },
+		} {
+			if _, inLog := parsePosition(key[len(logPrefix(id)):]); name == "corrupt" && !inLog {
+				continue // only log objects are checked before they are copied
+			}
+			synctest.Test(t, func(t *testing.T) {
+				from, to := cloneBucket(intact), cloneBucket(earlier)
+				damage(from)
+				_ = runMirror(t, &Mirror{From: from, To: guarded(t, to, id, 1)})
+				if err := runMirror(t, &Mirror{From: intact, To: guarded(t, to, id, 1)}); err != nil || !sameBuckets(intact, to) || t.Failed() {
+					t.Fatalf("%s %s, after the repair: %v", name, key, err)
+				}
+			})
+		}
+	}
+}
+
+// An earlier release copied objects beyond the gap first.
+func TestUpdateRepairsACopyWithAGap(t *testing.T) {
+	from, to, id := outrun(t, true)
+	for _, key := range from.keys(logPrefix(id)) {
+		to.set(key, from.body(key))
+	}
+	if err := runMirror(t, &Mirror{From: from, To: to}); err != nil || !sameBuckets(from, to) {
+		t.Errorf("%v; equal: %v", err, sameBuckets(from, to))
+	}
+}
+
+func TestUpdateLeavesARestoredCopyAlone(t *testing.T) {
+	from, to, id := outrun(t, true)
+	restored := sync.OnceFunc(func() { restore(t, to, id, "x") })
+	err := runMirror(t, &Mirror{To: to, From: getHook{from, func(key string) {
+		if key == LogKey(id, Position{2, 3}) { // the log is closed by now
+			restored()
+		}
+	}}})
+	wantErr(t, err, ErrBadCopy)
+	before := cloneBucket(to)
+	wantErr(t, runMirror(t, &Mirror{From: from, To: to}), ErrBadCopy)
+	if v, err := Inspect(ctx, to, id, true); err != nil || v.Err != nil || v.Generation != LineageStride || !sameBuckets(before, to) {
+		t.Errorf("%+v, %v", v, err)
+	}
+}
+
+// getHook calls a function before each Get.
+type getHook struct {
+	objectstore.Bucket
+	before func(key string)
+}
+
+func (b getHook) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
+	b.before(key)
+	return b.Bucket.Get(ctx, key, limit)
+}
