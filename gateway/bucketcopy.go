@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,7 +50,10 @@ func (c *BucketCopy) Progress() (done, total int64) {
 }
 
 // Run copies and verifies. A failure that concerns only one volume is in the result.
-func (c *BucketCopy) Run(ctx context.Context) (out CopyResult, err error) {
+func (c *BucketCopy) Run(ctx context.Context) (out CopyResult, err error) { return c.RunOn(ctx) }
+
+// RunOn is Run for the volumes with the given UUIDs, or for all if none is given.
+func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResult, err error) {
 	if err := c.validate(); err != nil {
 		return out, api.Errorf(api.CodeInvalid, "%w", err)
 	}
@@ -60,11 +64,9 @@ func (c *BucketCopy) Run(ctx context.Context) (out CopyResult, err error) {
 	defer from.Close()
 	m := &c.mirror
 	m.From, m.Recheck = objectstore.WithRetry(from, objectstore.RetryOptions{}), c.Verify
-	if err := buckets.CheckCopied(ctx, from, uuid.Nil); err != nil {
-		return out, fmt.Errorf("source %s: %w", from.URL(), err)
-	}
-	if first, err := m.From.List(ctx, "volumes/", "", 1); err == nil && len(first) == 0 {
-		return out, api.Errorf(api.CodeNotFound, "no volumes in %s: check the URL and the order of the arguments", from.URL())
+	ids, err := selectVolumes(ctx, m.From, volumes)
+	if err != nil {
+		return out, err
 	}
 	to, err := objectstore.Open(ctx, c.To, c.Destination)
 	if err == nil {
@@ -80,9 +82,9 @@ func (c *BucketCopy) Run(ctx context.Context) (out CopyResult, err error) {
 		return out, err
 	}
 	m.To = objectstore.WithRetry(to, objectstore.RetryOptions{})
-	done, err := m.Run(ctx)
+	done, err := m.RunOn(ctx, ids...)
 	if errors.Is(err, volumelog.ErrBadCopy) {
-		return out, fmt.Errorf("%w: check the order of the arguments, or use an empty destination", err)
+		return out, fmt.Errorf("%w: check the order of the arguments, select other volumes with --volume, or use an empty destination", err)
 	} else if err != nil {
 		return out, fmt.Errorf("the copy stopped, and resumes when the command is repeated: %w", buckets.Advised(err))
 	}
@@ -95,6 +97,45 @@ func (c *BucketCopy) Run(ctx context.Context) (out CopyResult, err error) {
 		out.Volumes = append(out.Volumes, copied)
 	}
 	return out, nil
+}
+
+// selectVolumes returns the named volumes of the source, or all. Each must be there in full.
+func selectVolumes(ctx context.Context, from objectstore.Bucket, named []string) (ids []uuid.UUID, err error) {
+	complete := func(id uuid.UUID) error {
+		if err := buckets.CheckCopied(ctx, from, id); err != nil {
+			return fmt.Errorf("source %s: %w", from.URL(), err)
+		}
+		return nil
+	}
+	for _, text := range named {
+		id, err := parseVolumeUUID(text)
+		if err == nil {
+			err = complete(id)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if found, err := volumelog.Exists(ctx, from, id); err != nil {
+			return nil, buckets.Advised(err)
+		} else if !found {
+			return nil, errNotInBucket(from.URL(), id)
+		}
+		if !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	if len(ids) > 0 {
+		return ids, nil
+	}
+	if err := complete(uuid.Nil); err != nil {
+		return nil, err
+	}
+	if ids, err = volumelog.ListIDs(ctx, from); err != nil {
+		return nil, buckets.Advised(err)
+	} else if len(ids) == 0 {
+		return nil, api.Errorf(api.CodeNotFound, "no volumes in %s: check the URL and the order of the arguments", from.URL())
+	}
+	return ids, nil
 }
 
 func (c *BucketCopy) validate() error {

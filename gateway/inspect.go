@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
@@ -133,7 +135,49 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		}
 		out = append(out, b)
 	}
+	if out, err = markDeleted(ctx, raw, out); err != nil {
+		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
+	}
 	return markIncomplete(ctx, raw, out)
+}
+
+// markDeleted marks the deleted volumes, and adds those whose purge is unfinished.
+func markDeleted(ctx context.Context, b objectstore.Bucket, volumes []api.BucketVolume) ([]api.BucketVolume, error) {
+	ids, err := volumelog.ListIDs(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	listed := map[string]*api.BucketVolume{}
+	for i := range volumes {
+		listed[volumes[i].UUID] = &volumes[i]
+	}
+	purged := make([]*volumelog.Remains, len(ids))
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(16)
+	for i, id := range ids {
+		reads.Go(func() (err error) {
+			v := listed[id.String()]
+			if v == nil {
+				purged[i], err = volumelog.ReadRemains(ctx, b, id)
+				return err
+			}
+			record, err := volumelog.ReadDeletion(ctx, b, id)
+			v.Deleted = record != nil
+			return err
+		})
+	}
+	if err := reads.Wait(); err != nil {
+		return nil, err
+	}
+	for _, r := range purged {
+		if r != nil && r.Unfinished {
+			volumes = append(volumes, api.BucketVolume{
+				Name: r.Name, UUID: r.ID.String(), SizeBytes: int64(r.SizeBytes), BlockSize: int32(r.BlockSize),
+				Objects: r.Objects, Bytes: r.Bytes, Damaged: []string{}, Purging: true,
+			})
+		}
+	}
+	return volumes, nil
 }
 
 // markIncomplete reports the volumes that "bucket copy" has not finished, or not reached.

@@ -14,14 +14,15 @@ import (
 
 func (c *cli) bucketCopy() *cobra.Command {
 	var job gateway.BucketCopy
+	var volumes []string
 	cmd := &cobra.Command{
 		Use: "copy FROM TO", Short: "Copy all volumes to another directory or S3 bucket", Args: cobra.ExactArgs(2),
 		Long: `Copy all volumes from one bucket URL to another, and read each object back. The command needs no
 gateway and no master key. The source may be in use: the copy holds at least what had been uploaded
 when the command began. Repeat the command to resume or update a copy.
 
-Nothing in the destination is replaced or deleted. To move running volumes to the copy, follow with
-"isergate bucket repoint".`,
+No data in the destination is replaced or deleted, and an earlier copy stays restorable if the update is
+interrupted. To move running volumes to the copy, follow with "isergate bucket repoint".`,
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			job.From, job.To = args[0], args[1]
 			stop := c.progress(func() string {
@@ -30,7 +31,7 @@ Nothing in the destination is replaced or deleted. To move running volumes to th
 				}
 				return "copy: comparing the buckets"
 			})
-			result, err := job.Run(ctx)
+			result, err := job.RunOn(ctx, volumes...)
 			stop()
 			if err != nil {
 				return err
@@ -53,6 +54,7 @@ Nothing in the destination is replaced or deleted. To move running volumes to th
 		}),
 	}
 	flags, to := cmd.Flags(), &job.Destination
+	flags.StringArrayVar(&volumes, "volume", nil, "copy only the volume with this `UUID`; repeat it for several, and for a clone's ancestors")
 	flags.BoolVar(&job.Verify, "verify", false, "also compare the content of objects that are already in the destination")
 	flags.BoolVar(&to.SingleWriter, "single-writer", false, "accept a destination without conditional writes")
 	flags.StringVar(&to.Upload.StorageClass, "storage-class", "", "S3 storage class of the copied objects")

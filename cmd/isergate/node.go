@@ -371,6 +371,9 @@ func (c *cli) bucket() *cobra.Command {
 				c.reportDamage(ctx, cmd, args[0], volumes)
 			}
 			for _, v := range volumes {
+				if v.Purging {
+					c.warn("the purge of volume %s is unfinished; if no gateway is running it, finish it with \"isergate bucket purge\"", v.UUID)
+				}
 				if v.CorruptGarbage > 0 {
 					c.warn("volume %s has %s that nothing needs any more", v.UUID, units.Count(v.CorruptGarbage, "corrupt object"))
 				}
@@ -390,7 +393,7 @@ func (c *cli) bucket() *cobra.Command {
 	cmd.Flags().StringVar(&keys.KeyCommand, "key-command", "", "shell command that prints the master keys")
 	cmd.MarkFlagsMutuallyExclusive("key-file", "key-command")
 	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum; report damage to the gateway named by --api or ISERGATE_API")
-	return group("bucket", "Buckets", cmd, c.bucketCopy(), c.bucketRepoint())
+	return group("bucket", "Buckets", cmd, c.bucketCopy(), c.bucketPurge(), c.bucketRepoint())
 }
 
 // inspected says how far an inspection is.
@@ -399,17 +402,19 @@ func inspected(read *gateway.ReadSoFar) string {
 }
 
 func printBucket(w io.Writer, volumes []api.BucketVolume, keysGiven bool) {
-	row(w, "NAME", "UUID", "SIZE", "BLOCK", "EPOCH", "GENERATION", "LSN", "TIME", "OBJECTS", "BYTES", "MASTER KEY", "STATE")
+	row(w, "NAME", "UUID", "SIZE", "BLOCK", "EPOCH", "GENERATION", "LSN", "TIME", "OBJECTS", "BYTES", "MASTER KEY", "DELETED", "STATE")
 	for _, v := range volumes {
 		state := "ok"
 		if v.Error != "" || len(v.Damaged) > 0 {
 			state = "damaged"
+		} else if v.Purging {
+			state = "purging"
 		} else if v.BeyondCut > 0 {
 			state = "incomplete"
 		} else if keysGiven && v.Encrypted && !v.Authenticated {
 			state = "wrong key"
 		}
-		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), dash(v.MasterKey), state)
+		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), dash(v.MasterKey), yes(v.Deleted || v.Purging), state)
 	}
 	printBucketLineage(w, volumes)
 }

@@ -448,4 +448,7 @@ type BucketVolume struct {
 
 	Snapshots []Snapshot `json:"snapshots,omitempty"`
 	Origin    *Origin    `json:"origin,omitempty"`
+
+	Deleted bool `json:"deleted"` // its last owner deleted it without a purge; it can be restored
+	Purging bool `json:"purging"` // a purge has begun and has objects left to delete; it cannot be restored
 }

@@ -195,10 +195,15 @@ func (v *Volume) attemptDeletion(d *deletion) (abort bool, err error) {
 	if v.Copy.Orphaned() {
 		severity, outcome = "error", "with no in-sync replica online; "+outcome
 	}
+	record := func() string { return "" }
+	if !v.purging() && !fenced {
+		record = v.prepareRecord(d)
+	}
 	if err := v.set.opt.Ownership.Remove(v.ID, v.remove); err != nil {
 		resume()
 		return false, fmt.Errorf("volume %s is not deleted yet: %w", v.Name(), err)
 	}
+	outcome += record()
 	reached("delete: unlisted")
 	v.set.opt.Events.Emit(severity, "volume_deleted", v.ID, fmt.Sprintf("volume %s was deleted, %s", v.Name(), outcome))
 	v.set.Reconcile()

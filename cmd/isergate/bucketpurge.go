@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore"
+)
+
+func (c *cli) bucketPurge() *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use: "purge [URL] UUID", Short: "Delete the data of a deleted volume, or finish an interrupted purge", Args: cobra.RangeArgs(1, 2),
+		Long: `Delete the objects and snapshots of a volume that was deleted without --purge, or whose purge was
+interrupted. "isergate bucket inspect" lists both. This cannot be undone. Data that clones need is kept.
+
+URL defaults to the gateway's configured bucket. With a URL the command needs no gateway. It needs
+no master key, and can be repeated.
+
+A volume that the bucket does not record as deleted is refused. Use --force if its gateway is lost,
+or if it was deleted by an older release or while the bucket was unreachable. First make sure that no
+site uses the volume: a gateway that still serves it is fenced, and its data is gone.`,
+		RunE: c.does(func(ctx context.Context, args []string) error {
+			url, volume := args[0], args[len(args)-1]
+			if len(args) == 1 {
+				var err error
+				if url, err = c.configuredBucket(ctx); err != nil {
+					return fmt.Errorf("cannot ask the gateway for its bucket; name the bucket's URL before the UUID: %w", err)
+				}
+			}
+			if err := c.refuseListed(ctx, url, volume); err != nil {
+				return err
+			}
+			stop := c.progress(func() string { return "purge: deleting objects" })
+			done, err := gateway.PurgeInBucket(ctx, url, volume, force)
+			stop()
+			if err != nil {
+				return err
+			}
+			return c.print(done, func(w io.Writer) {
+				fmt.Fprintf(w, "Purged volume %s: deleted %s. Its tombstones, and any data that clones need, keep %s.\n",
+					done.UUID, units.Count(done.ObjectsDeleted, "object"), size(done.BytesKept))
+			})
+		}),
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "purge a volume that is not recorded as deleted, because its gateway is lost or left no record")
+	return cmd
+}
+
+func (c *cli) configuredBucket(ctx context.Context) (string, error) {
+	node, err := c.connect()
+	if err != nil {
+		return "", err
+	}
+	defer node.Close()
+	status, err := node.Status(ctx)
+	return status.Bucket.URL, err
+}
+
+// refuseListed catches --force on a volume of the gateway at hand. Without a gateway it does nothing.
+func (c *cli) refuseListed(ctx context.Context, url, volume string) error {
+	node, err := c.connect()
+	if err != nil {
+		return nil
+	}
+	defer node.Close()
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	volumes, _ := node.Volumes(ctx)
+	location, _ := objectstore.ParseURL(url) // the purge reports invalid arguments
+	id, _ := uuid.Parse(volume)
+	for _, v := range volumes {
+		if v.UUID == id.String() && v.Bucket == location.String() {
+			return api.Errorf(api.CodeConflict, "volume %s (%s) was not purged, because the gateway still has it: run \"isergate volume delete %s --purge\"", v.Name, v.UUID, v.Name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// PurgeResult is the outcome of PurgeInBucket.
+type PurgeResult struct {
+	UUID           string `json:"uuid"`
+	Bucket         string `json:"bucket"`
+	ObjectsDeleted int    `json:"objects_deleted"`
+	BytesKept      int64  `json:"bytes_kept"` // of tombstones, fences and what clones need
+}
+
+// PurgeInBucket deletes the objects of a volume that its site has deleted, or finishes an
+// interrupted purge. It needs no gateway and no master key, and may be repeated. With force it also
+// purges a volume that is not recorded as deleted, and fences any gateway that still serves it.
+func PurgeInBucket(ctx context.Context, url, volume string, force bool) (PurgeResult, error) {
+	id, err := parseVolumeUUID(volume)
+	if err != nil {
+		return PurgeResult{}, err
+	}
+	b, err := openExisting(ctx, url)
+	if err != nil {
+		return PurgeResult{}, err
+	}
+	defer b.Close()
+	out := PurgeResult{UUID: id.String(), Bucket: b.URL()}
+	out.ObjectsDeleted, err = volumelog.PurgeDeleted(ctx, b, id, force)
+	if err == nil || errors.Is(err, volumelog.ErrNoVolume) {
+		err = clearCopyMark(ctx, b, id, err)
+	}
+	if err != nil {
+		return out, explainPurge(err, b.URL(), id)
+	}
+	remains, err := volumelog.ReadRemains(ctx, b, id)
+	if err != nil {
+		return out, api.Errorf(api.CodeUnavailable, "volume %s was purged, but its remains cannot be listed: %w", id, buckets.Advised(err))
+	}
+	if remains != nil {
+		out.BytesKept = remains.Bytes
+	}
+	return out, nil
+}
+
+// clearCopyMark removes the mark of an unfinished copy, which may be all that the bucket has of the
+// volume. It returns outcome if there is no mark.
+func clearCopyMark(ctx context.Context, b objectstore.Bucket, id uuid.UUID, outcome error) error {
+	err := buckets.CheckCopied(ctx, b, id)
+	if errors.Is(err, buckets.ErrIncompleteCopy) {
+		return volumelog.UnmarkIncomplete(ctx, b, id)
+	}
+	return errors.Join(err, outcome)
+}
+
+func explainPurge(err error, url string, id uuid.UUID) error {
+	switch {
+	case errors.Is(err, volumelog.ErrPurgeIncomplete):
+		return api.Errorf(api.CodeUnavailable, "volume %s is not fully purged: %w: repeat the command", id, buckets.Advised(err))
+	case errors.Is(err, volumelog.ErrInUse):
+		return api.Errorf(api.CodeConflict, "volume %s was not purged: %w: use \"isergate volume delete --purge\" on its gateway; "+
+			"if that gateway is lost, or no longer lists the volume, repeat with --force", id, err)
+	case errors.Is(err, volumelog.ErrNotOwner):
+		return api.Errorf(api.CodeConflict, "volume %s was not purged: %w: it has just been restored or reopened", id, err)
+	case errors.Is(err, volumelog.ErrNoVolume):
+		return errNotInBucket(url, id)
+	}
+	return api.Errorf(api.CodeUnavailable, "volume %s was not purged: %w", id, buckets.Advised(err))
+}
+
+func errNotInBucket(url string, id uuid.UUID) error {
+	return api.Errorf(api.CodeNotFound, "there is no volume %s in %s: see \"isergate bucket inspect %s\"", id, url, buckets.Quote(url)).Because(api.ReasonVolumeNotFound)
+}
+
+func parseVolumeUUID(text string) (uuid.UUID, error) {
+	id, err := uuid.Parse(text)
+	if err != nil || id == uuid.Nil {
+		return id, api.Errorf(api.CodeInvalid, "%.80q is not the UUID of a volume: \"isergate bucket inspect URL\" lists them", text)
+	}
+	return id, nil
+}
