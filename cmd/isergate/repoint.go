@@ -22,7 +22,10 @@ Run "isergate bucket copy" first, unless only the address has changed.
 The command verifies that the copy holds the same volumes and everything uploaded so far,
 and switches nothing otherwise. Objects uploaded after the copy was made are fetched from the old
 bucket if it is reachable. Writes not yet uploaded are kept and go to the new bucket. In a
-cluster, run the command once, on any node.`,
+cluster, run the command once, on any node.
+
+Volumes that were deleted without --purge are copied too. A warning names anything else that still
+depends on the old bucket, such as another site's volume. Resolve these before you retire it.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			stop := c.progress(func() string { return "repoint: verifying the new bucket" })
 			done, err := node.RepointBucket(ctx, r)
@@ -33,9 +36,15 @@ cluster, run the command once, on any node.`,
 			if s, err := node.Status(ctx); err == nil && s.Bucket.URL != done.Bucket {
 				c.warn("new volumes are still created in %s: change --bucket or bucket.url on every node", s.Bucket.URL)
 			}
+			for _, warning := range done.Warnings {
+				c.warn("%s", warning)
+			}
 			return c.print(done, func(w io.Writer) {
 				fmt.Fprintf(w, "Repointed to %s: %s.\n", done.Bucket, list(done.Volumes))
 				fmt.Fprintf(w, "Copied %s from the old bucket; kept a backlog of %s.\n", units.Count(int64(done.ObjectsCopied), "object"), size(done.BacklogBytes))
+				if len(done.Copied) > 0 {
+					fmt.Fprintf(w, "Deleted volumes that are now current there: %s.\n", list(done.Copied))
+				}
 			})
 		}),
 	}

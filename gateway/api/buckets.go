@@ -34,6 +34,11 @@ type Repointed struct {
 	Volumes       []string `json:"volumes"`
 	ObjectsCopied int      `json:"objects_copied"` // uploaded to the old bucket after the copy was made
 	BacklogBytes  int64    `json:"backlog_bytes"`  // not yet uploaded at the switch
+
+	// Copied names the deleted volumes that were brought up to date in the new bucket.
+	Copied []string `json:"copied,omitempty"`
+	// Warnings say what still depends on the old bucket or is stale in the new one, and what to do.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // BucketUse describes a bucket that holds volumes or is configured for new ones.

@@ -58,7 +58,7 @@ func (m *move) run(ctx context.Context, step string) error {
 		defer m.engine.HoldCollection()() // or objects would vanish while they are copied
 	}
 	m.findOldBucket(ctx)
-	if m.begun(ctx, &state) {
+	if m.from != nil && moved(ctx, &state, m.from, m.request.To) {
 		if _, err := m.copyMissing(ctx, m.id); err != nil {
 			return err
 		}
@@ -151,14 +151,14 @@ func (m *move) verify(ctx context.Context, u volumelog.Uploaded, until volumelog
 	return err
 }
 
-// begun reports whether another volume has made the same move. Then the URL is not mistyped, and
-// "bucket copy" can no longer add a volume, because it refuses a newer destination.
-func (m *move) begun(ctx context.Context, s *catalog.State) bool {
-	return m.from != nil && slices.ContainsFunc(s.Volumes, func(v catalog.Volume) (moved bool) {
-		if v.Bucket == m.request.To {
-			moved, _ = volumelog.Exists(ctx, m.from, v.ID) // in doubt, verify refuses the copy
+// moved reports whether a volume has made the same move already. Then the URL is not mistyped, and
+// "bucket copy" can no longer copy the whole bucket, because it refuses a newer destination.
+func moved(ctx context.Context, s *catalog.State, from objectstore.Bucket, to string) bool {
+	return slices.ContainsFunc(s.Volumes, func(v catalog.Volume) (found bool) {
+		if v.Bucket == to {
+			found, _ = volumelog.Exists(ctx, from, v.ID) // in doubt, verify refuses the copy
 		}
-		return moved
+		return found
 	})
 }
 

@@ -58,15 +58,23 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 	}
 	state := s.Catalog.State()
 	volumes := s.volumesIn(r.From)
-	if len(volumes) == 0 {
-		return api.Repointed{}, api.Errorf(api.CodeNotFound, "no volume uses bucket %s: \"isergate status\" lists the buckets in use", r.From)
-	}
 	nodes := map[uuid.UUID]api.BucketService{state.Node: s}
 	for id, peer := range s.Peers() {
 		defer peer.Close()
 		nodes[id] = peer
 	}
 	out := api.Repointed{Bucket: r.To}
+	others := &unlisted{Service: s, request: r, site: func(node uuid.UUID) bool { return nodes[node] != nil }}
+	if others.begun(ctx) { // a clone that is copied below may need a deleted parent
+		others.carry(ctx)
+	}
+	if len(volumes) == 0 { // an earlier run may have switched them all
+		if others.report(&out); len(out.Copied)+len(out.Warnings) == 0 {
+			return api.Repointed{}, api.Errorf(api.CodeNotFound, "no volume uses bucket %s: \"isergate status\" lists the buckets in use, and \"isergate bucket copy\" copies deleted volumes", r.From)
+		}
+		out.Volumes = []string{}
+		return out, nil
+	}
 	run := func(node uuid.UUID, v catalog.Volume, step string) error {
 		var done api.Repointed
 		var err error = api.Errorf(api.CodeUnavailable, "the owner is offline")
@@ -104,6 +112,7 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 				return out, err
 			}
 		}
+		others.carry(ctx) // before a switched parent can collect what the copy of a deleted clone needs
 		r.Verify = false
 		for _, v := range volumes {
 			owner, _ := s.Owner(v.ID)
@@ -115,6 +124,8 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 			return out, fmt.Errorf("the volumes were switched, but the check for new ones failed: %w; repeat the command", err)
 		}
 	}
+	others.carry(ctx) // some may have been deleted meanwhile
+	others.report(&out)
 	return out, nil
 }
 
