@@ -193,11 +193,17 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 	if err := w.checkTombstone(ctx); err != nil {
 		return nil, State{}, err
 	}
+	writer := newWriter(b, w.id, h, w.replay.Keys)
+	if key != nil && epoch > 1 && !w.cloning { // there may be a former owner
+		if err := w.replay.Keys.claim(ctx, w.b, writer.Term()); err != nil {
+			return nil, State{}, err
+		}
+	}
 	state := w.state(epoch, generation)
 	if state.Attributes == (Attributes{}) {
 		state.Attributes = attributes
 	}
-	return newWriter(b, w.id, h, w.replay.Keys), state, nil
+	return writer, state, nil
 }
 
 // state is what was found, for the owner of an epoch.

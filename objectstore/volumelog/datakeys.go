@@ -22,12 +22,15 @@ type Keys struct {
 	encrypted atomic.Bool
 	set       atomic.Pointer[keySet]
 	master    atomic.Pointer[string]
+
+	unwrappedBy atomic.Pointer[string] // master key of the last good record; set before set is
+	written     keyRevisions
 }
 
 // NewKeys returns the keys of a volume. With encrypt, readers refuse unauthenticated objects, and
 // Attach creates the data key of a new volume. Without it, the bucket decides.
 func NewKeys(id uuid.UUID, ring *KeyRing, encrypt bool) *Keys {
-	k := &Keys{id: id, ring: ring}
+	k := &Keys{id: id, ring: ring, written: keyRevisions{turn: make(chan struct{}, 1)}}
 	k.encrypted.Store(encrypt)
 	return k
 }
@@ -74,6 +77,7 @@ func (k *Keys) adopt(r *keyRecord) error {
 	if err != nil {
 		return err
 	}
+	k.unwrappedBy.Store(&r.MasterKey)
 	if !k.set.CompareAndSwap(nil, &set) && !slices.Equal(k.loaded()[k.id].secret, set[k.id].secret) {
 		return lostKeyRecord(k.id, "is not the one in use")
 	}
@@ -86,6 +90,8 @@ func (k *Keys) Create(ctx context.Context, b objectstore.Bucket, parent *Keys) e
 	b = steady(b)
 	r, _, err := newestKeyRecord(ctx, b, k.id)
 	switch {
+	case errors.Is(err, ErrKeyMissing) && k.Loaded():
+		return nil // the next epoch stores its own record
 	case err != nil:
 		return err
 	case r != nil && k.Loaded():
@@ -120,7 +126,7 @@ func (k *Keys) store(ctx context.Context, b objectstore.Bucket, revision uint64,
 	if len(masters) == 0 {
 		return fmt.Errorf("%w: volume %v is encrypted, and no master key is configured", ErrKeyMissing, k.id)
 	}
-	if err := wrapKeys(k.id, revision, set, masters[0]).put(ctx, b); err != nil {
+	if err := wrapKeys(k.id, revision, set, masters[0]).put(ctx, b); err != nil && !errors.Is(err, errTaken) {
 		return err
 	}
 	r, _, err := newestKeyRecord(ctx, b, k.id)
@@ -131,47 +137,6 @@ func (k *Keys) store(ctx context.Context, b objectstore.Bucket, revision uint64,
 		return fmt.Errorf("%w: %s is not listed yet", objectstore.ErrUnknown, keyRecordKey(k.id, revision))
 	}
 	return k.adopt(r)
-}
-
-// Rewrap wraps the data keys with the ring's current master key, reads them back, and then deletes
-// the older records. If the keys are loaded, it also replaces a lost record. It is idempotent.
-func (k *Keys) Rewrap(ctx context.Context, b objectstore.Bucket) error {
-	if err := k.Load(ctx, b); err != nil || !k.Loaded() {
-		return err
-	}
-	b = steady(b)
-	r, older, err := newestKeyRecord(ctx, b, k.id)
-	if err != nil && !errors.Is(err, ErrKeyMissing) {
-		return err
-	}
-	current := k.ring.Current()
-	if r != nil && r.MasterKey == current && k.adopt(r) == nil {
-		older = older[:len(older)-1]
-	} else if err := k.store(ctx, b, slices.Max(append(older, 0))+1, k.loaded()); err != nil {
-		return err
-	}
-	if k.MasterKey() != current {
-		return fmt.Errorf("volumelog: a concurrent rotation wrapped the key of volume %v with master key %q; retry", k.id, k.MasterKey())
-	}
-	for _, revision := range older {
-		key := keyRecordKey(k.id, revision)
-		if err := b.Delete(ctx, key); err != nil {
-			return about("delete", key, err)
-		}
-	}
-	return nil
-}
-
-// UpdateCopy rewraps the loaded keys in a copy of the bucket that has missed a rotation.
-func (k *Keys) UpdateCopy(ctx context.Context, b objectstore.Bucket) error {
-	if !k.Loaded() {
-		return nil
-	}
-	r, _, err := newestKeyRecord(ctx, steady(b), k.id)
-	if err != nil || r != nil && r.MasterKey == k.MasterKey() && slices.Contains(k.ring.IDs(), r.MasterKey) {
-		return err
-	}
-	return k.Rewrap(ctx, b)
 }
 
 // of returns the data key of the volume or of one of its ancestors.

@@ -2,7 +2,6 @@ package volumelog
 
 import (
 	"context"
-	"errors"
 
 	"github.com/google/uuid"
 
@@ -11,8 +10,8 @@ import (
 
 const magicDisk = "ISERGDSK"
 
-// Disk is what a restore must know before it presents a volume to hosts. It is independent of the
-// owner's epoch. Records are stored at disk/1/REVISION, and the last one counts.
+// Disk is what a restore must know before it presents a volume to hosts. Records are stored at
+// disk/EPOCH/REVISION, and the last one counts. Each restore stores one.
 type Disk struct {
 	// Identity replaces the volume's UUID as the source of its NAA and serial number.
 	Identity uuid.UUID `json:"identity,omitzero"`
@@ -22,27 +21,23 @@ type Disk struct {
 
 func diskPrefix(id uuid.UUID) string { return volumePrefix(id) + "disk/" }
 
-// PutDisk stores a new revision of a volume's Disk.
-func PutDisk(ctx context.Context, b objectstore.Bucket, id uuid.UUID, d Disk) error {
-	b = steady(b)
+// PutDisk stores a new revision of a volume's Disk. The error Is ErrFenced at a former owner.
+func (t Term) PutDisk(ctx context.Context, b objectstore.Bucket, id uuid.UUID, d Disk) error {
 	body, err := encodeRecord(magicDisk, d)
 	if err != nil {
 		return err
 	}
-	all, err := listPositions(ctx, b, diskPrefix(id), "", "")
-	if err != nil {
-		return err
+	floor := Position{Epoch: 1}
+	if t.Open && t.Epoch > 1 {
+		floor = Position{t.Epoch, 1} // a Mirror takes revision 1 for the start of an import
 	}
-	p := Position{Epoch: 1}
-	if len(all) > 0 {
-		p = all[len(all)-1]
-	}
-	for {
-		p.Seq++
-		if err := putOnce(ctx, b, diskPrefix(id)+p.path(), body); !errors.Is(err, errTaken) {
-			return err
-		}
-	}
+	_, err = t.putRevision(ctx, steady(b), id, diskPrefix(id), floor, body)
+	return err
+}
+
+// PutDisk is Term.PutDisk for a caller that knows that the volume has no newer owner.
+func PutDisk(ctx context.Context, b objectstore.Bucket, id uuid.UUID, d Disk) error {
+	return Term{}.PutDisk(ctx, b, id, d)
 }
 
 // ReadDisk returns the newest Disk of a volume. Most volumes have none, and get the zero value.

@@ -14,6 +14,8 @@
 //	volumes/<uuid>/snapshot/<epoch>/<seq>                     a snapshot's manifest
 //	volumes/<uuid>/keys/<revision>                            the wrapped data keys; the last one counts
 //	volumes/<uuid>/settings/<epoch>/<revision>                the owner's Settings; the last one counts
+//	volumes/<uuid>/disk/<epoch>/<revision>                    the Disk; the last one counts
+//	volumes/<uuid>/unreadable/list/<epoch>/<revision>         the KnownDamage; the last one counts
 //	volumes/<uuid>/tombstone                                  the volume was purged
 //
 // uuid is in its usual lower-case form, epoch and seq are 16 lower-case hex digits, n is 8,

@@ -19,7 +19,7 @@ func precedes(id uuid.UUID, key string, checkpoint Position) bool {
 type newestRecords map[string]string
 
 func (r newestRecords) add(id uuid.UUID, key string) {
-	for _, prefix := range []string{settingsPrefix(id), keyRecordPrefix(id), diskPrefix(id)} {
+	for _, prefix := range []string{settingsPrefix(id), keyRecordPrefix(id), diskPrefix(id), damagePrefix(id)} {
 		if strings.HasPrefix(key, prefix) {
 			r[prefix] = max(r[prefix], key)
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/cipher"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -51,14 +50,13 @@ func wrapKeys(id uuid.UUID, revision uint64, set keySet, master MasterKey) *keyR
 }
 
 func (r *keyRecord) unwrap(ring *KeyRing) (keySet, error) {
-	masters := ring.all()
-	i := slices.IndexFunc(masters, func(k MasterKey) bool { return k.ID() == r.MasterKey })
-	if i < 0 {
+	master, ok := ring.find(r.MasterKey)
+	if !ok {
 		return nil, fmt.Errorf("%w: volume %v needs master key %q (configured: %s); add that key to the configuration",
 			ErrKeyMissing, r.Volume, r.MasterKey, cmp.Or(strings.Join(ring.IDs(), ", "), "none"))
 	}
 	set := keySet{}
-	plain, err := r.cipher(masters[i]).Open(nil, frameNonce(0), r.Wrapped, nil)
+	plain, err := r.cipher(master).Open(nil, frameNonce(0), r.Wrapped, nil)
 	for ; len(plain) >= keyEntryBytes; plain = plain[keyEntryBytes:] {
 		set[uuid.UUID(plain)] = newDataKey(plain[16:keyEntryBytes])
 	}
@@ -108,14 +106,14 @@ func newestKeyRecord(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (r
 	return r, revisions, err
 }
 
-// put stores the record unless its revision is taken. The caller reads back which record counts.
+// put stores the record. The error Is errTaken if another one has its revision.
 func (r *keyRecord) put(ctx context.Context, b objectstore.Bucket) error {
 	body, err := encodeRecord(magicKeys, r)
 	if err != nil {
 		return err
 	}
 	key := keyRecordKey(r.Volume, r.Revision)
-	if err := putOnce(ctx, b, key, body); err != nil && !errors.Is(err, errTaken) {
+	if err := putOnce(ctx, b, key, body); err != nil {
 		return about("put", key, err)
 	}
 	return nil

@@ -41,6 +41,15 @@ func (r *KeyRing) all() []MasterKey {
 	return *r.keys.Load()
 }
 
+func (r *KeyRing) find(id string) (MasterKey, bool) {
+	for _, k := range r.all() {
+		if k.ID() == id {
+			return k, true
+		}
+	}
+	return MasterKey{}, false
+}
+
 // Current returns the ID of the key that wraps, or "" if the ring is empty.
 func (r *KeyRing) Current() string {
 	if all := r.all(); len(all) > 0 {

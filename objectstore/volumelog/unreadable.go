@@ -3,14 +3,13 @@ package volumelog
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
 )
 
-// An owner that finds a data object missing or corrupt leaves a marker for later owners:
+// An owner that finds a data object missing or corrupt leaves a marker beside its damage record:
 //
 //	volumes/<uuid>/unreadable/<epoch>/<seq>            the object is damaged
 //	volumes/<uuid>/unreadable/<epoch>/<seq>.accepted   an operator has accepted its loss
@@ -43,26 +42,10 @@ func UnmarkUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p
 	return nil
 }
 
-// ListUnreadable returns the marked objects, and for each whether its loss was accepted.
+// ListUnreadable returns the Objects of ReadDamage.
 func ListUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (map[Position]bool, error) {
-	marked := map[Position]bool{}
-	prefix, after := unreadablePrefix(id), ""
-	for {
-		infos, err := steady(b).List(ctx, prefix, after, listMax)
-		if err != nil {
-			return nil, about("list", prefix, err)
-		}
-		for _, info := range infos {
-			after = info.Key
-			name, accepted := strings.CutSuffix(strings.TrimPrefix(info.Key, prefix), acceptedSuffix)
-			if p, ok := parsePosition(name); ok {
-				marked[p] = marked[p] || accepted
-			}
-		}
-		if len(infos) < listMax {
-			return marked, nil
-		}
-	}
+	d, err := ReadDamage(ctx, b, id)
+	return d.Objects, err
 }
 
 // VerifyData reads the whole data object at p. The error Is objectstore.ErrCorrupt if the object is

@@ -153,13 +153,11 @@ func (w *Writer) fail(err error) error {
 
 // checkNoSuccessor ends the writer with ErrFenced if the next epoch was opened or fenced.
 func (w *Writer) checkNoSuccessor(ctx context.Context) error {
-	next := LogKey(w.id, Position{Epoch: w.epoch + 1})
-	if _, err := w.b.Head(ctx, next); err == nil {
-		return w.fail(fmt.Errorf("%w: %s exists", ErrFenced, next))
-	} else if !errors.Is(err, objectstore.ErrNotFound) {
-		return about("head", next, err)
+	err := w.Term().check(ctx, w.b, w.id)
+	if errors.Is(err, ErrFenced) {
+		return w.fail(err)
 	}
-	return nil
+	return err
 }
 
 // Put stores data object seq, which Builder.Finish returned, and returns nil once it is
