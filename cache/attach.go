@@ -30,13 +30,15 @@ func (v *Volume) attach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := v.loadMarkers(ctx); err != nil {
-		return err
-	}
 	t := v.takeOver()
 	t.holds = want.Holds
 	w, state, err := volumelog.Attach(ctx, bucket, v.id, want, t.replay())
 	v.noteAttach(state, err)
+	if err == nil {
+		err = v.inheritDamage(ctx, w, false)
+	} else if errors.Is(err, objectstore.ErrCorrupt) {
+		_ = v.inheritDamage(ctx, nil, false) // only for the status; the next attempt repeats it
+	}
 	if errors.Is(err, volumelog.ErrAhead) {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}

@@ -154,15 +154,21 @@ func (v *Volume) queueCheckpoint(ctx context.Context, due func() bool) error {
 	})
 }
 
-// writeCheckpoints writes the checkpoints that fall due, until ctx ends.
+// writeCheckpoints writes the checkpoints that fall due or bridge a gap, until ctx ends.
 func (v *Volume) writeCheckpoints(ctx context.Context) {
 	for retry := backoff.New(turnFirst, time.Minute); ; {
+		var err error
 		select {
 		case <-ctx.Done():
 			return
 		case <-v.destage.checkpoint:
+			err = v.queueCheckpoint(ctx, v.checkpointDue)
+		case <-v.damage.bridge:
+			if err = v.bridgeGap(ctx); err != nil {
+				v.damage.bridge.raise()
+			}
 		}
-		if err := v.queueCheckpoint(ctx, v.checkpointDue); err == nil {
+		if err == nil {
 			retry.Reset()
 		} else if ctx.Err() == nil {
 			v.log.Warn("bucket checkpoint failed; the next checkpoint will cover it", "err", err)

@@ -26,11 +26,15 @@ import (
 var ErrBucketDamaged = errors.New("bucket damaged")
 
 // damage is what a volume knows to be wrong in its bucket. A local file carries it across restarts,
-// and markers in the bucket carry it to the next owner. verify.go finds and clears it.
+// and a record in the bucket carries it to the next owner. verify.go finds and clears it.
 type damage struct {
 	state    atomic.Pointer[damageState] // never nil; replaced, not modified
 	kick     chan struct{}               // buffered: new damage was found
 	requests chan func(context.Context)  // run by watchDamage, one at a time
+
+	bridge    signal       // there may be a gap to bridge
+	waiters   atomic.Int32 // in awaitBridge
+	recording turnstile    // held while the record in the bucket is written
 
 	mu sync.Mutex // orders changes of state and of the file
 }
@@ -41,6 +45,8 @@ type damageState struct {
 	Attach  string                 `json:"attach,omitempty"`  // why the log cannot be continued
 	Log     string                 `json:"log,omitempty"`     // damage that a checkpoint repairs
 
+	key     string // why the bucket has no usable wrapped key
+	gap     bool   // a restore may not reach the end of the log
 	count   int    // of Objects whose loss is not accepted
 	summary string // empty if there is nothing to report
 
@@ -52,13 +58,17 @@ type damageState struct {
 type damagedData struct {
 	Position volumelog.Position `json:"position"`
 	Accepted bool               `json:"accepted,omitempty"`
+
+	bridged bool // a checkpoint follows it
 }
 
 func (s *damageState) empty() bool { return len(s.Objects) == 0 && s.Attach == "" && s.Log == "" }
 
 func (s *damageState) summarize() {
 	var keys []string
+	s.gap = s.Attach != "" || s.Log != "" || s.key != ""
 	for key, o := range s.Objects {
+		s.gap = s.gap || o.mayBeGap()
 		if !o.Accepted {
 			keys = append(keys, key)
 		}
@@ -69,7 +79,7 @@ func (s *damageState) summarize() {
 	} else if s.count > 1 {
 		objects = fmt.Sprintf("object %s and %d more are missing or corrupt", slices.Min(keys), s.count-1)
 	}
-	s.summary = cmp.Or(s.Attach, objects, s.Log)
+	s.summary = cmp.Or(s.Attach, s.key, objects, s.Log)
 }
 
 func (s *damageState) err() error {
@@ -97,6 +107,7 @@ func (v *Volume) loadDamage() {
 	s.attachable, s.block = context.WithCancel(context.Background())
 	v.damage.state.Store(s)
 	v.damage.kick, v.damage.requests = make(chan struct{}, 1), make(chan func(context.Context))
+	v.damage.bridge, v.damage.recording = make(signal, 1), make(turnstile, 1)
 }
 
 func (e *Engine) saveDamage(id uuid.UUID, s *damageState) error {
@@ -141,11 +152,16 @@ func (v *Volume) updateDamage(change func(*damageState)) {
 	case s.summary == "" && old.summary != "":
 		v.event("info", "bucket_damage_cleared", "the damaged objects are repaired, no longer needed, or accepted as lost")
 	}
-	if s.count > old.count || s.summary != "" && (s.Log != old.Log || s.Attach != old.Attach) {
+	if s.count > old.count || s.summary != "" && (s.Log != old.Log || s.Attach != old.Attach || s.key != "" && old.key == "") {
 		select {
 		case d.kick <- struct{}{}:
 		default:
 		}
+		d.bridge.raise()
+	}
+	if old.gap && !s.gap {
+		v.destage.changes()
+		v.contractReached()
 	}
 }
 
@@ -154,18 +170,56 @@ func (v *Volume) noteDamaged(found map[volumelog.Position]bool) {
 	v.updateDamage(func(s *damageState) {
 		for p, accepted := range found {
 			key := volumelog.LogKey(v.objectVolume(p.Epoch), p)
-			s.Objects[key] = damagedData{p, accepted || s.Objects[key].Accepted}
+			o := s.Objects[key]
+			o.Position, o.Accepted = p, accepted || o.Accepted
+			s.Objects[key] = o
 		}
 	})
 }
 
-// loadMarkers takes over what earlier owners have found.
-func (v *Volume) loadMarkers(ctx context.Context) error {
-	marked, err := volumelog.ListUnreadable(ctx, v.bucket(), v.id)
-	if len(marked) > 0 {
-		v.noteDamaged(marked)
+// inheritDamage takes over what earlier owners have recorded. It follows the opening of w's epoch,
+// and records the damage again in that epoch, so that their late requests change nothing. w is nil
+// if damage prevented the opening. With replayed, the caller has just read the whole log.
+func (v *Volume) inheritDamage(ctx context.Context, w *volumelog.Writer, replayed bool) error {
+	found, err := volumelog.ReadDamage(ctx, v.bucket(), v.id)
+	if err != nil {
+		return err
 	}
-	return err
+	if found.Log != "" && !replayed {
+		v.updateDamage(func(s *damageState) { s.Log = cmp.Or(s.Log, found.Log) })
+	}
+	v.noteDamaged(found.Objects)
+	if w == nil || found.Log == "" && v.damage.state.Load().empty() {
+		return nil
+	}
+	return v.recordDamageWith(ctx, w, nil)
+}
+
+// recordDamage stores the known damage in the bucket, with the given objects as accepted losses.
+func (v *Volume) recordDamage(ctx context.Context, accepted map[volumelog.Position]bool) error {
+	if err := v.awaitAttached(ctx); err != nil {
+		return err
+	}
+	w := v.home.writer.Load()
+	if w == nil {
+		return cmp.Or(v.serving(), ErrOpening)
+	}
+	return v.explainFenced(ctx, v.recordDamageWith(ctx, w, accepted))
+}
+
+func (v *Volume) recordDamageWith(ctx context.Context, w *volumelog.Writer, accepted map[volumelog.Position]bool) error {
+	return v.damage.recording.do(ctx, func() error {
+		s := v.damage.state.Load()
+		d := volumelog.KnownDamage{Objects: map[volumelog.Position]bool{}, Log: s.Log}
+		for _, o := range s.Objects {
+			d.Objects[o.Position] = o.Accepted || accepted[o.Position]
+		}
+		err := w.PutDamage(ctx, d)
+		if err == nil {
+			v.noteDamaged(accepted)
+		}
+		return err
+	})
 }
 
 // noteAttach records the outcome of reading the log in order to continue it.
@@ -173,7 +227,7 @@ func (v *Volume) noteAttach(state volumelog.State, err error) {
 	switch {
 	case err == nil:
 		v.updateDamage(func(s *damageState) {
-			s.Attach = ""
+			s.Attach, s.key = "", "" // a new epoch stores the key
 			if s.attachable.Err() != nil {
 				s.attachable, s.block = context.WithCancel(context.Background())
 			}

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -53,6 +54,7 @@ func (v *Volume) unwrapAhead(ctx context.Context) error {
 
 // RewrapKey wraps the volume's data key with the current master key, and deletes the older wrapped
 // copies. I/O continues meanwhile. It is idempotent, and does nothing for an unencrypted volume.
+// If another site has taken the volume over, it changes nothing there and returns ErrFenced.
 func (v *Volume) RewrapKey(ctx context.Context) error {
 	if !v.keys.Encrypted() {
 		return nil
@@ -61,17 +63,29 @@ func (v *Volume) RewrapKey(ctx context.Context) error {
 		return err
 	}
 	return v.home.uploads.do(ctx, func(ctx context.Context) error {
-		if !v.keys.Loaded() { // the first record, under the old master key, may be in flight
-			if err := v.keys.Create(ctx, v.bucket(), nil); err != nil {
-				return err
-			}
+		term, err := v.Term()
+		if err != nil {
+			return cmp.Or(v.locked(), err)
 		}
-		return v.keys.Rewrap(ctx, v.bucket())
+		if !v.keys.Loaded() { // the first record, under the old master key, may be in flight
+			err = v.keys.Create(ctx, v.bucket(), nil)
+		}
+		if err == nil {
+			err = v.keys.Rotate(ctx, v.bucket(), term)
+		}
+		return v.explainFenced(ctx, err)
 	})
 }
 
 // UpdateKeyIn prepares a verified copy of the volume's bucket for use. A rotation leaves no trace in
 // the log, so a copy with all writes may still need a retired master key.
 func (v *Volume) UpdateKeyIn(ctx context.Context, copied objectstore.Bucket) error {
-	return v.keys.UpdateCopy(ctx, copied)
+	if !v.keys.Loaded() {
+		return nil
+	}
+	term, err := v.Term()
+	if err != nil {
+		return err
+	}
+	return v.keys.SyncCopy(ctx, copied, term)
 }

@@ -3,7 +3,6 @@ package cache
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -13,27 +12,36 @@ import (
 // both in memory, so it stores them again when they are lost.
 
 // ErrWrappedKeyLost means that the bucket has lost a wrapped data key, and storing it again failed.
-var ErrWrappedKeyLost = errors.New("the wrapped data key is lost and cannot be stored again; do not restart this node")
+var ErrWrappedKeyLost = volumelog.ErrKeyNotStored
 
-// RepairKey replaces a missing or corrupt wrapped key. It makes no request unless this node has
-// unwrapped a data key.
+// RepairKey replaces a wrapped key that is missing or corrupt, or that this node cannot unwrap. It
+// makes no request unless this node has unwrapped a data key. A former owner changes nothing.
 func (v *Volume) RepairKey(ctx context.Context) error {
-	if !v.keys.Loaded() {
-		return nil
+	term, err := v.Term()
+	if err != nil {
+		return nil // the next owner to open an epoch stores the key
 	}
-	if ok, err := volumelog.HasWrappedKey(ctx, v.bucket(), v.id); ok || err != nil {
-		return err
+	reported := v.damage.state.Load().key != ""
+	replaced, err := v.keys.Repair(ctx, v.bucket(), term)
+	lost := errors.Is(err, ErrWrappedKeyLost)
+	if lost || err == nil && reported {
+		v.updateDamage(func(s *damageState) {
+			if s.key = ""; lost {
+				s.key = err.Error()
+			}
+		})
 	}
-	if err := v.fenceIfSuperseded(ctx); errors.Is(err, volumelog.ErrPurged) {
-		return err
-	}
-	if err := v.keys.Rewrap(ctx, v.bucket()); err != nil {
-		err = fmt.Errorf("%w: %w", ErrWrappedKeyLost, err)
+	switch {
+	case replaced:
+		v.event("warning", "bucket_repaired", "the wrapped data key was missing, corrupt or wrapped with an unknown master key, and has been stored again")
+	case lost && !reported:
 		v.event("error", "wrapped_key_lost", err.Error())
-		return err
+	case errors.Is(err, volumelog.ErrFenced):
+		if err = v.explainFenced(ctx, err); !errors.Is(err, volumelog.ErrPurged) {
+			return nil
+		}
 	}
-	v.event("warning", "bucket_repaired", "the wrapped data key was missing or corrupt, and has been stored again")
-	return nil
+	return err
 }
 
 // RepairRecords is RepairKey that also replaces lost settings. It fails for a locked volume.

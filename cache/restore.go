@@ -97,9 +97,6 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	if err := v.clearHome(); err != nil {
 		return nil, none, err
 	}
-	if err := v.loadMarkers(ctx); err != nil {
-		return nil, none, err
-	}
 	t := v.takeOver()
 	w, state, err := volumelog.RestoreWith(ctx, v.bucket(), cfg.ID, volumelog.NewIdentity(e.opt.Node), t.replay(),
 		volumelog.RestoreOptions{CheckData: true, AllowLoss: o.AllowLoss})
@@ -108,6 +105,9 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	}
 	v.noteAttach(state, nil)
 	t.finish(w, state, state.Objects)
+	if err := v.inheritDamage(ctx, w, true); err != nil {
+		return nil, none, err
+	}
 	compress := cfg.Compress || v.storedCompression(ctx, w)
 	v.mu.Lock()
 	v.cfg.Compress, v.cfg.Encrypt = compress, v.keys.Encrypted()
@@ -141,7 +141,8 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 		return nil, none, err
 	}
 	ok = true
-	if state.Truncated != nil {
+	// A former owner that is past a cut may still store a checkpoint there, which this one overrides.
+	if state.Truncated != nil || state.Cut.Objects > 0 {
 		if err := v.checkpointFrom(ctx, 1); err != nil {
 			return nil, none, errors.Join(err, e.Forget(context.WithoutCancel(ctx), v.id, nil, false))
 		}

@@ -226,8 +226,20 @@ func (v *Volume) findSnapshot(name string) (Snapshot, error) {
 	return v.describeSnapshot(s), nil
 }
 
-// WaitSnapshot returns when the snapshot is in the bucket.
+// WaitSnapshot returns when the snapshot is in the bucket, and known gaps in the log are bridged.
 func (v *Volume) WaitSnapshot(ctx context.Context, name string) (Snapshot, error) {
+	s, err := v.uploadedSnapshot(ctx, name)
+	if err != nil {
+		return s, err
+	}
+	// If damage has stopped the uploads, the snapshot must stay usable to rescue data.
+	if err := v.whileAttachable(ctx, v.awaitBridge); err != nil && !errors.Is(err, ErrBucketDamaged) {
+		return Snapshot{}, err
+	}
+	return s, nil
+}
+
+func (v *Volume) uploadedSnapshot(ctx context.Context, name string) (Snapshot, error) {
 	s, err := v.findSnapshot(name)
 	if err != nil || s.Level == Object {
 		return s, err
@@ -240,7 +252,7 @@ func (v *Volume) WaitSnapshot(ctx context.Context, name string) (Snapshot, error
 
 // snapshotManifest waits for a snapshot and reads its manifest.
 func (v *Volume) snapshotManifest(ctx context.Context, name string) (*volumelog.Manifest, error) {
-	s, err := v.WaitSnapshot(ctx, name)
+	s, err := v.uploadedSnapshot(ctx, name)
 	if err != nil {
 		return nil, err
 	}

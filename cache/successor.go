@@ -45,3 +45,32 @@ func (v *Volume) fenceIfSuperseded(ctx context.Context) error {
 	}
 	return err
 }
+
+// Term returns the ownership term under which this node writes records to the volume's bucket. It
+// fails if the node neither serves the volume nor has opened an epoch.
+func (v *Volume) Term() (volumelog.Term, error) {
+	if w := v.home.writer.Load(); w != nil {
+		return w.Term(), nil
+	}
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return volumelog.Term{Epoch: v.epoch, Generation: v.generation}, v.serving()
+}
+
+// explainFenced handles the error of a record's write. If the volume has a newer owner, it returns
+// ErrStandby for a failover, and otherwise fences the volume.
+func (v *Volume) explainFenced(ctx context.Context, err error) error {
+	if !errors.Is(err, volumelog.ErrFenced) && !errors.Is(err, ErrKeyMissing) {
+		return err
+	}
+	if lost := v.fenceIfSuperseded(ctx); errors.Is(lost, ErrFenced) {
+		return lost
+	}
+	switch {
+	case !errors.Is(err, volumelog.ErrFenced):
+		return err
+	case v.replicated:
+		return fmt.Errorf("%w: %w", ErrStandby, err)
+	}
+	return v.hopeless(err)
+}

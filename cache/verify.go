@@ -99,15 +99,18 @@ func (v *Volume) AcceptLoss(ctx context.Context) (lost []DamagedObject, err erro
 		accepted, bytes := map[volumelog.Position]bool{}, int64(0)
 		for i, o := range lost {
 			p := v.damage.state.Load().Objects[o.Key].Position
-			if err := volumelog.MarkUnreadable(ctx, v.bucket(), v.id, p, true); err != nil {
-				return err
-			}
 			accepted[p], lost[i].Accepted = true, true
 			bytes += o.Bytes
 		}
+		// A successor that has read the first record overrides the second, however late that arrives.
+		if err := v.recordDamage(ctx, nil); err != nil {
+			return err
+		}
+		if err := v.recordDamage(ctx, accepted); err != nil {
+			return err
+		}
 		v.event("warning", "bucket_loss_accepted", fmt.Sprintf(
 			"an operator accepted the loss of up to %d bytes; damaged objects: %d, first %s", bytes, len(lost), lost[0].Key))
-		v.noteDamaged(accepted)
 		return nil
 	})
 	return lost, err
@@ -174,6 +177,10 @@ func (v *Volume) inLoop(ctx context.Context, requests chan<- func(context.Contex
 func (v *Volume) recheckDamage(ctx context.Context) error {
 	if s := v.damage.state.Load(); s.summary == "" || s.Attach != "" {
 		return nil // attach retries by itself
+	} else if s.key != "" {
+		if err := v.RepairKey(ctx); err != nil {
+			return err
+		}
 	}
 	confirmed := 0
 	_, err := v.reconcileDamage(ctx, func(o damagedData) (bool, error) {
@@ -189,16 +196,12 @@ func (v *Volume) recheckDamage(ctx context.Context) error {
 	return err
 }
 
-// reconcileDamage forgets the known objects that are repaired or hold no live data. It marks the
+// reconcileDamage forgets the known objects that are repaired or hold no live data. It records the
 // others in the bucket and returns them.
 func (v *Volume) reconcileDamage(ctx context.Context, repaired func(damagedData) (bool, error)) ([]DamagedObject, error) {
 	known := v.damage.state.Load()
 	if known.empty() {
 		return nil, nil
-	}
-	marked, err := volumelog.ListUnreadable(ctx, v.bucket(), v.id)
-	if err != nil {
-		return nil, err
 	}
 	live, err := v.liveObjects(ctx)
 	if err != nil {
@@ -220,11 +223,6 @@ func (v *Volume) reconcileDamage(ctx context.Context, repaired func(damagedData)
 			cleared = append(cleared, key)
 			continue
 		}
-		if _, ok := marked[o.Position]; !ok {
-			if err := volumelog.MarkUnreadable(ctx, v.bucket(), v.id, o.Position, o.Accepted); err != nil {
-				v.log.Warn("cannot mark a damaged object in the bucket; will retry", "key", key, "err", err)
-			}
-		}
 		data.Key, data.Accepted = key, o.Accepted
 		remaining, unaccepted = append(remaining, data), unaccepted || !o.Accepted
 	}
@@ -232,11 +230,6 @@ func (v *Volume) reconcileDamage(ctx context.Context, repaired func(damagedData)
 	if checkpoint && !unaccepted {
 		if err := v.checkpointPastDamage(ctx); err != nil {
 			return nil, err
-		}
-	}
-	for _, key := range cleared {
-		if err := volumelog.UnmarkUnreadable(ctx, v.bucket(), v.id, known.Objects[key].Position); err != nil {
-			v.log.Warn("cannot delete the marker of a repaired object", "key", key, "err", err)
 		}
 	}
 	v.updateDamage(func(s *damageState) {
@@ -247,12 +240,16 @@ func (v *Volume) reconcileDamage(ctx context.Context, repaired func(damagedData)
 			s.Log = cmp.Or(s.Log, "the log has a gap, and no checkpoint follows it yet")
 		}
 	})
+	if err := v.recordDamage(ctx, nil); err != nil && ctx.Err() == nil {
+		v.log.Warn("cannot record the known damage in the bucket", "err", err)
+	}
 	return remaining, nil
 }
 
 // checkpointPastDamage writes a checkpoint at a new position, so that a restore needs neither the
 // log so far nor older checkpoints. A note of the unchanged size advances the position.
 func (v *Volume) checkpointPastDamage(ctx context.Context) error {
+	known := v.damage.state.Load()
 	if err := v.logNote(ctx, note{Size: v.size.Load()}); err != nil {
 		return err
 	}
@@ -262,7 +259,7 @@ func (v *Volume) checkpointPastDamage(ctx context.Context) error {
 	if err := v.home.uploads.do(ctx, v.checkpointBucket); err != nil {
 		return err
 	}
-	v.updateDamage(func(s *damageState) { s.Log = "" })
+	v.updateDamage(func(s *damageState) { s.bridge(known) })
 	return nil
 }
 

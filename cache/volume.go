@@ -403,7 +403,7 @@ func (v *Volume) reach(ctx context.Context, level Level, lsn LSN) error {
 		lsn = v.destage.lastWrite(lsn)
 	}
 	m := v.markOf(level)
-	if m == nil || m.get().LSN >= lsn {
+	if m == nil || m.get().LSN >= lsn && !v.damage.hides(level) {
 		return nil
 	}
 	p := v.policy.Load()
@@ -415,7 +415,7 @@ func (v *Volume) reach(ctx context.Context, level Level, lsn LSN) error {
 	}
 	v.hurry(lsn)
 	defer v.waits.of(level).addSince(time.Now())
-	err := m.waitFor(ctx, v.e.opt.UnmetAfter, lsn)
+	err := v.awaitLevel(ctx, level, v.e.opt.UnmetAfter, lsn)
 	if err != context.DeadlineExceeded || ctx.Err() != nil {
 		return err
 	}
@@ -431,7 +431,7 @@ func (v *Volume) reach(ctx context.Context, level Level, lsn LSN) error {
 		return fmt.Errorf("level %s not reached in %s: %w", level, v.e.opt.UnmetAfter, ErrUnmet)
 	}
 	v.contractUnmet(level, lsn, false)
-	err = m.waitFor(ctx, v.e.opt.CommandWait-v.e.opt.UnmetAfter, lsn)
+	err = v.awaitLevel(ctx, level, v.e.opt.CommandWait-v.e.opt.UnmetAfter, lsn)
 	if err == context.DeadlineExceeded && ctx.Err() == nil {
 		return fmt.Errorf("level %s not reached in %s: %w", level, v.e.opt.CommandWait, ErrBusy)
 	}
@@ -469,6 +469,9 @@ func (v *Volume) obstacle(level Level, objectErr string) string {
 	}
 	if level < Object && objectErr != "" {
 		objectErr = "the dirty budget or the journal is full, and destage is failing: " + objectErr
+	}
+	if s := v.damage.state.Load(); level == Object && s.gap {
+		return cmp.Or(objectErr, s.summary)
 	}
 	return cmp.Or(objectErr, v.e.space.why())
 }
@@ -546,7 +549,8 @@ func (v *Volume) contractReached() {
 	oldest := v.destage.oldest()
 	behind := !oldest.IsZero() && time.Since(oldest) > v.e.opt.UnmetAfter/2
 	v.mu.Lock()
-	if !behind {
+	hidden := v.damage.hides(v.unmet.level)
+	if !behind && !hidden {
 		v.unmet.degraded = false
 	}
 	m := v.local.get()
@@ -554,7 +558,7 @@ func (v *Volume) contractReached() {
 		m = v.markOf(v.unmet.level).get()
 	}
 	since := v.unmet.since
-	met := !since.IsZero() && !v.unmet.degraded && m.LSN >= v.unmet.until && v.recoveredFrom(v.unmet.refused)
+	met := !since.IsZero() && !hidden && !v.unmet.degraded && m.LSN >= v.unmet.until && v.recoveredFrom(v.unmet.refused)
 	if met {
 		v.unmet = unmet{}
 	}

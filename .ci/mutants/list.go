@@ -47,8 +47,8 @@ var mutants = []mutant{
 	{
 		name: "a write is acknowledged at a level that only the one before it has reached",
 		file: "cache/volume.go",
-		from: "if m == nil || m.get().LSN >= lsn {",
-		to:   "if m == nil || m.get().LSN+1 >= lsn {",
+		from: "if m == nil || m.get().LSN >= lsn &&",
+		to:   "if m == nil || m.get().LSN+1 >= lsn &&",
 		test: engineCrash,
 	},
 	{
