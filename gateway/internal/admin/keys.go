@@ -112,15 +112,26 @@ func (a *Service) RotateKeys(ctx context.Context) (api.Keys, error) {
 		return api.Keys{}, fmt.Errorf("no key was rotated: %w", err)
 	}
 	var failed []error
+	var lost []string
 	for _, v := range a.opt.Catalog.State().Volumes {
-		if v.Encrypted && v.Deleting == nil {
-			if err := a.rewrapAtOwner(ctx, v.ID); err != nil {
-				failed = append(failed, fmt.Errorf("volume %s: %w", v.Name, err))
-			}
+		if !v.Encrypted || v.Deleting != nil {
+			continue
+		}
+		if err := a.rewrapAtOwner(ctx, v.ID); err == nil {
+			continue
+		} else if now, _ := a.describeAtOwner(ctx, v.ID); cache.State(now.State) == cache.StateFenced {
+			lost = append(lost, v.Name)
+		} else {
+			failed = append(failed, fmt.Errorf("volume %s: %w", v.Name, err))
 		}
 	}
 	if len(failed) > 0 {
 		return api.Keys{}, api.Errorf(api.CodeUnavailable, "the rotation failed for %s, so keep the old key and retry: %w", units.Count(len(failed), "volume"), failed[0])
+	}
+	if len(lost) > 0 {
+		return api.Keys{}, api.Errorf(api.CodeUnavailable, "skipped %s that another site has restored or purged (%s): the new owner's key is unchanged; "+
+			"all other encrypted volumes now use master key %s; for the next steps, run: isergate volume show %s",
+			units.Count(len(lost), "volume"), strings.Join(lost, ", "), current, lost[0])
 	}
 	a.opt.Events.Emit("info", "master_key_rotated", uuid.Nil, "all encrypted volumes now use master key "+current)
 	return a.Keys(ctx)

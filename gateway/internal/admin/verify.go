@@ -54,7 +54,10 @@ func (a *Service) repairRecords(ctx context.Context, v *cache.Volume, entry *cat
 	if disk, err := volumelog.ReadDisk(ctx, bucket, entry.ID); !errors.Is(err, objectstore.ErrCorrupt) && (err != nil || disk.Identity == entry.Identity) {
 		return err
 	}
-	err := volumelog.PutDisk(ctx, bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
+	term, err := v.Term()
+	if err == nil {
+		err = term.PutDisk(ctx, bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
+	}
 	if err == nil {
 		a.opt.Events.Emit("warning", "bucket_repaired", entry.ID, "the disk identity was missing or corrupt, and has been stored again")
 	}

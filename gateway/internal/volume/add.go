@@ -96,7 +96,6 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	if err != nil {
 		return report, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
-	renewed := entry.Identity != uuid.Nil
 	if err := s.readDisk(ctx, config.Bucket, &entry); err != nil {
 		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
 	}
@@ -114,8 +113,9 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	entry.SizeBytes, entry.BlockSize, entry.Policy = report.SizeBytes, report.BlockSize, report.Policy
 	entry.Compress, entry.Encrypted = report.Compress && engine.FormatLevel() >= volumelog.Format3, report.Encrypted
 	epoch, err := engine.Detach(ctx, entry.ID)
-	if err == nil && renewed {
-		err = volumelog.PutDisk(ctx, config.Bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
+	if err == nil && engine.FormatLevel() >= volumelog.Format3 { // even if unchanged: it overrides a former owner's late record
+		term := volumelog.Term{Epoch: report.Epoch, Generation: report.Generation, Open: true}
+		err = term.PutDisk(ctx, config.Bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
 	}
 	if err == nil {
 		reached("restore: detached")

@@ -77,9 +77,11 @@ func (s *Set) markIncomplete(ctx context.Context, id uuid.UUID, incomplete bool)
 	}
 	bucket, err := s.opt.Buckets.Open(ctx, v.Entry().Bucket)
 	if err == nil {
-		err = volumelog.PutDisk(ctx, bucket, id, volumelog.Disk{Incomplete: incomplete})
+		err = volumelog.Term{Generation: 1}.PutDisk(ctx, bucket, id, volumelog.Disk{Incomplete: incomplete})
 	}
-	if err != nil {
+	if errors.Is(err, volumelog.ErrFenced) {
+		return api.Errorf(api.CodeConflict, "the volume was restored or purged elsewhere during its import: %w", err)
+	} else if err != nil {
 		return api.Errorf(api.CodeUnavailable, "cannot write to the bucket: %w", err)
 	}
 	return nil
