@@ -133,6 +133,7 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 		return 0, err
 	}
 	pinned := map[string]bool{}
+	var upTo Position // of the newest unreadable snapshot, whose clone may need any earlier object
 	for _, p := range t.Pins {
 		key := SnapshotKey(t.Volume, p.Snapshot)
 		if pinned[key] || slices.Contains(released, p) {
@@ -144,7 +145,10 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 			usage, err = ReadUsage(ctx, b, m)
 		}
 		if unreadable(err) {
-			return 0, nil // the clone may need any object; the sweep after its release deletes them
+			if upTo.Before(p.Snapshot) {
+				upTo = p.Snapshot
+			}
+			continue
 		} else if err != nil {
 			return 0, err
 		}
@@ -156,7 +160,8 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 		}
 	}
 	return deleteObjects(ctx, b, t.Volume, func(ctx context.Context, o objectstore.Info) (bool, error) {
-		if pinned[o.Key] {
+		stored := StoredObject{Info: o}
+		if stored.Role, stored.Position = roleOf(t.Volume, o.Key); pinned[o.Key] || stored.mayBelongTo(upTo) {
 			return true, nil
 		}
 		return isPermanent(ctx, b, t.Volume, o)

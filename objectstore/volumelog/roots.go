@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 
@@ -12,6 +13,7 @@ import (
 type reach struct {
 	data map[Position]bool
 	keys map[string]bool // manifests and parts
+	upTo Position        // of the newest unreadable snapshot, which may need any object up to there
 }
 
 func (r *reach) add(ctx context.Context, b objectstore.Bucket, m *Manifest) error {
@@ -32,7 +34,12 @@ func (r *reach) add(ctx context.Context, b objectstore.Bucket, m *Manifest) erro
 }
 
 func (r *reach) has(o *StoredObject) bool {
-	return r.keys[o.Key] || o.Role == RoleData && r.data[o.Position]
+	return r.keys[o.Key] || o.Role == RoleData && r.data[o.Position] || o.mayBelongTo(r.upTo)
+}
+
+// mayBelongTo reports whether a snapshot at the given position can need o.
+func (o *StoredObject) mayBelongTo(snapshot Position) bool {
+	return o.Role != RoleOther && (o.Position.Before(snapshot) || o.Position == snapshot && o.Role != RoleData)
 }
 
 // roots is what keeps a volume's objects alive. The caller's state only adds to what the bucket
@@ -72,7 +79,12 @@ func (c *Collector) addSnapshot(ctx context.Context, r *roots, to *reach, s Snap
 	if err == nil {
 		err = to.add(ctx, c.b, m)
 	}
-	if err != nil {
+	switch {
+	case unreadable(err), errors.Is(err, objectstore.ErrArchived):
+		if to.upTo.Before(s.Position) {
+			to.upTo = s.Position
+		}
+	case err != nil:
 		return fmt.Errorf("snapshot %s: %w", s.Name, err)
 	}
 	return nil
