@@ -286,7 +286,7 @@ func Advice(err error) string {
 	case ClassCorrupt:
 		return "The store returned corrupt data: check its disks, and restore the object from a replica or a version."
 	case ClassFull:
-		return "The store is out of space or quota: add space or raise the quota; the gateway keeps trying."
+		return `The store is out of space or quota: add space or raise the quota, or free space with "isergate volume gc NAME --grace 0 --wait", also after deleting snapshots, or with "isergate volume delete NAME --purge"; the gateway keeps trying.`
 	case ClassWrongRegion:
 		return "The bucket is in another region or at another endpoint: set region= (and endpoint=) in the bucket URL."
 	case ClassClockSkew:

@@ -92,6 +92,8 @@ func TestClassify(t *testing.T) {
 		{answer(503, "SlowDown"), ClassTransient},
 		{answer(503, "ServiceUnavailable"), ClassTransient},
 		{answer(507, "XMinioStorageFull"), ClassFull},
+		{answer(400, "XMinioAdminBucketQuotaExceeded"), ClassFull},
+		{answer(503, "InsufficientCapacity"), ClassFull},
 		{answer(200, ""), ClassTransient},
 
 		{&fs.PathError{Op: "write", Path: "p", Err: syscall.ENOSPC}, ClassFull},

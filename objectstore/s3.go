@@ -33,6 +33,10 @@ const defaultRegion = "us-east-1"
 // s3Bucket is a bucket of an S3-compatible store. In a versioned bucket Delete leaves
 // a marker and the old version; the store's lifecycle rules remove these.
 type s3Bucket struct {
+	// cutOff is set from a large upload without an answer until one succeeds. A full store may refuse
+	// early and reset the connection, so uploads then wait for its consent.
+	cutOff atomic.Bool
+
 	client    *s3.Client
 	transport *http.Transport
 	loc       Location
@@ -152,6 +156,9 @@ func (b *s3Bucket) s3Error(ctx context.Context, op Op, key string, err error) er
 	return fail(op, key, sentinel, shortCause(err))
 }
 
+// continueBytes is the size from which the SDK sends "Expect: 100-continue".
+const continueBytes = 2 << 20
+
 // PutIfAbsent is Bucket's.
 func (b *s3Bucket) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	if err := checkKey(OpPut, key); err != nil {
@@ -180,7 +187,14 @@ func (b *s3Bucket) PutIfAbsent(ctx context.Context, key string, body []byte) err
 	if !b.single {
 		in.IfNoneMatch = aws.String("*")
 	}
-	if err = b.putChecked(ctx, in, body); err == nil {
+	if b.cutOff.Load() {
+		ctx = context.WithValue(ctx, awaitContinue{}, true)
+	}
+	err = b.putChecked(ctx, in, body)
+	if len(body) >= continueBytes && ctx.Err() == nil && (err == nil || !Answered(err)) {
+		b.cutOff.Store(err != nil)
+	}
+	if err == nil {
 		return nil
 	}
 	if cause := context.Cause(ctx); outcomeUnknown(err) {

@@ -36,7 +36,9 @@ func diagnose(err error) diagnosis {
 	case status < 500 && (strings.HasPrefix(code, "KMS.") || strings.HasPrefix(code, "kms:") || says("kms:")),
 		status == http.StatusNotImplemented && says("encryption"):
 		return diagnosis{ErrDenied, "Server-side encryption failed: check bucket.sse, and that the KMS key exists, is enabled and allows kms:GenerateDataKey and kms:Decrypt; the gateway keeps trying."}
-	case strings.HasSuffix(code, "QuotaExceeded"), // Ceph, MinIO, NooBaa
+	case strings.HasSuffix(code, "QuotaExceeded"), // Ceph, MinIO, NooBaa, versitygw
+		strings.HasSuffix(code, "StorageFull"), code == "InsufficientStorage", code == "InsufficientCapacity",
+		says("no space left on device"), says("quota exceeded"), says("exceeds quota"), // gateways to file systems, Swift
 		status == http.StatusForbidden && (says("quota is reached") || says("cap exceeded")): // Garage, Backblaze B2
 		return diagnosis{sentinel: ErrFull}
 	case code == "InvalidStorageClass":

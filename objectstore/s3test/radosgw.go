@@ -120,3 +120,15 @@ func (s *Server) startRadosgw(ctx context.Context) error {
 	return run("radosgw-admin", "-c", conf, "-n", "client.rgw", "user", "create", "--uid", "test", "--display-name", "test",
 		"--access-key", s.AccessKey, "--secret-key", s.SecretKey)
 }
+
+// SetQuota limits the size of all objects of a Radosgw server. Call it before the first request.
+func (s *Server) SetQuota(ctx context.Context, bytes int64) error {
+	for _, verb := range []string{"set", "enable"} {
+		cmd := exec.CommandContext(ctx, "radosgw-admin", "-c", s.path("ceph.conf"), "-n", "client.rgw",
+			"quota", verb, "--quota-scope", "user", "--uid", "test", "--max-size", fmt.Sprint(bytes))
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("s3test: quota %s: %w: %.1000s", verb, err, out)
+		}
+	}
+	return nil
+}

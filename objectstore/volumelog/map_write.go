@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"iter"
 	"maps"
 	"slices"
@@ -46,6 +47,9 @@ func (w *Writer) WriteMap(ctx context.Context, c Checkpoint, entries iter.Seq2[E
 	mw := mapWriter{b: steady(w.b), m: m, puts: puts, next: PartRef{Volume: w.id, Position: c.Position, Attempt: m.Attempt}}
 	err := mw.write(putCtx, entries)
 	if err = cmp.Or(puts.Wait(), err); err != nil {
+		if errors.Is(err, objectstore.ErrFull) {
+			mw.abandon(ctx)
+		}
 		return nil, err
 	}
 	return w.publish(ctx, m)
@@ -90,6 +94,14 @@ func (w *mapWriter) write(ctx context.Context, entries iter.Seq2[Entry, error]) 
 		w.m.Usage = append(w.m.Usage, w.store(ctx, encodeUsage(chunk, live), len(chunk)))
 	}
 	return nil
+}
+
+// abandon deletes the parts of a map that will get no manifest. Otherwise the retries in a full
+// store would take all room that is freed. Collection deletes what is left after an error.
+func (w *mapWriter) abandon(ctx context.Context) {
+	for batch := range slices.Chunk(w.m.PartKeys(), listMax) {
+		_ = w.b.Delete(ctx, batch...)
+	}
 }
 
 func (w *mapWriter) addRange(ctx context.Context, entries []Entry) {

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/reserve"
 )
 
 // Owner is a caller's claim to a volume.
@@ -91,7 +92,7 @@ type purger struct {
 // BeginPurge irrevocably marks the volume as purged, and deletes nothing. It lets a caller settle
 // ownership before it discards its own copy. The errors are those of PurgeOwned, which must follow.
 func BeginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner Owner) error {
-	_, err := beginPurge(ctx, b, id, owner)
+	_, err := beginPurge(reserve.Use(ctx, 0), b, id, owner)
 	return err
 }
 
@@ -104,6 +105,7 @@ func BeginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 // After ErrPurgeIncomplete the caller must not serve the volume again, and should retry. After any
 // other error, such as ErrNotOwner, this call has changed nothing.
 func PurgeOwned(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner Owner) (n int, err error) {
+	ctx = reserve.Use(ctx, 0) // a full store must take the tombstones and fences
 	p, err := beginPurge(ctx, b, id, owner)
 	if err != nil {
 		return 0, err

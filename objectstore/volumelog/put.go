@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/reserve"
 )
 
 // errTaken: the key holds an object that is not the one that was put.
@@ -21,7 +22,7 @@ func putOnce(ctx context.Context, b objectstore.Bucket, key string, body []byte)
 	want := body[:min(len(body), HeaderBlock)]
 	got := make([]byte, len(want))
 	for again := false; ; again = true {
-		err := b.PutIfAbsent(ctx, key, body)
+		err := reserve.Put(ctx, b, key, body)
 		if err == nil {
 			return nil
 		}

@@ -45,7 +45,7 @@ type Survey struct {
 
 // Collector finds and deletes the dead objects of a volume. It is not safe for concurrent use.
 type Collector struct {
-	w       *Writer
+	w       *Writer // only its identity and its bucket are used
 	b       objectstore.Bucket
 	intact  map[Position]bool        // checkpoints that were read in full
 	headers map[Position]headerFacts // of objects in the last survey
@@ -60,6 +60,12 @@ type headerFacts struct {
 // NewCollector returns a Collector for the owner that writes with w.
 func NewCollector(w *Writer) *Collector {
 	return &Collector{w: w, b: steady(w.b), intact: map[Position]bool{}}
+}
+
+// NewCollectorFor returns a Collector for an owner that may not have opened its epoch, which it
+// cannot do while the store is full.
+func NewCollectorFor(b objectstore.Bucket, id uuid.UUID, epoch, generation uint64, keys *Keys) *Collector {
+	return NewCollector(&Writer{b: b, id: id, epoch: epoch, generation: generation, keys: keys})
 }
 
 // Survey lists the volume and finds its dead objects, including those that a late PUT has
