@@ -40,6 +40,9 @@ func (v *Volume) Clone(ctx context.Context, snapshot string, cfg VolumeConfig) (
 	case v.e.found(cfg.ID).needed():
 		return nil, fmt.Errorf("volume %s is in the journal already: open it or forget it", cfg.ID)
 	}
+	if err := v.e.checkMapSpace(0); err != nil { // before the snapshot is pinned
+		return nil, err
+	}
 	cfg.Encrypt, cfg.replicated = v.keys.Encrypted(), false
 	c, err := v.e.newVolume(cfg)
 	if err != nil {
@@ -109,7 +112,7 @@ func (v *Volume) deriveFrom(ctx context.Context, parent *Volume, s volumelog.Sna
 func (v *Volume) pinFor(ctx context.Context, s volumelog.Snapshot, clone uuid.UUID) error {
 	lsn, err := v.editTable(ctx, volumelog.TableEdit{Op: volumelog.EditPin, Snapshot: s.ID, Clones: []uuid.UUID{clone}})
 	if err == nil {
-		err = v.awaitUpload(ctx, lsn)
+		err = v.awaitUploadOrShortage(ctx, lsn)
 	}
 	if err == nil && !slices.ContainsFunc(v.storedTable().Pins(), func(p volumelog.Pin) bool { return p.Clone == clone }) {
 		return ErrStandby // another owner's record has taken the LSN
@@ -164,7 +167,7 @@ func (v *Volume) Flatten(ctx context.Context, progress func(done, total int64)) 
 }
 
 func (v *Volume) copyInherited(ctx context.Context, t *volumelog.SnapshotTable, progress func(done, total int64)) error {
-	if err := v.awaitUpload(ctx, LSN(t.Base.LSN)); err != nil { // a rollback may be in progress
+	if err := v.awaitUploadOrShortage(ctx, LSN(t.Base.LSN)); err != nil { // a rollback may be in progress
 		return err
 	}
 	if err := v.relocateWhere(ctx, func(p volumelog.Position) bool { return t.Inherited(p.Epoch) }, progress); err != nil {
@@ -207,37 +210,46 @@ func (v *Volume) ReleaseClones(ctx context.Context) error {
 		if e.Op != volumelog.EditPin {
 			continue
 		}
-		if err := v.awaitUpload(ctx, e.lsn); err != nil {
+		if err := v.awaitUploadOrShortage(ctx, e.lsn); err != nil {
 			return err
 		}
 	}
 	return v.releasePins(ctx, v.storedTable().Pins())
 }
 
-func (v *Volume) releasePins(ctx context.Context, pins []volumelog.Pin) error {
+// releasedPins returns those of the pins that their clones will never need again.
+func (v *Volume) releasedPins(ctx context.Context, pins []volumelog.Pin) (released []volumelog.Pin, err error) {
 	pins = slices.DeleteFunc(pins, func(p volumelog.Pin) bool {
 		_, inProgress := v.snaps.cloning.Load(p.Clone)
 		return inProgress
 	})
 	if err := v.serving(); err != nil || len(pins) == 0 {
-		return err
+		return nil, err
 	}
-	var released []volumelog.Pin
-	err := v.home.uploads.do(ctx, func(ctx context.Context) (err error) {
+	err = v.home.uploads.do(ctx, func(ctx context.Context) (err error) {
 		released, err = volumelog.ReleasedPins(ctx, v.bucket(), pins)
 		return err
 	})
+	return released, err
+}
+
+func unpinEdit(pins []volumelog.Pin) volumelog.TableEdit {
+	edit := volumelog.TableEdit{Op: volumelog.EditUnpin}
+	for _, p := range pins {
+		edit.Clones = append(edit.Clones, p.Clone)
+	}
+	return edit
+}
+
+func (v *Volume) releasePins(ctx context.Context, pins []volumelog.Pin) error {
+	released, err := v.releasedPins(ctx, pins)
 	if err != nil {
 		return err
 	}
 	for batch := range slices.Chunk(released, unpinBatch) {
-		edit := volumelog.TableEdit{Op: volumelog.EditUnpin}
-		for _, p := range batch {
-			edit.Clones = append(edit.Clones, p.Clone)
-		}
-		lsn, err := v.editTable(ctx, edit)
+		lsn, err := v.editTable(ctx, unpinEdit(batch))
 		if err == nil {
-			err = v.awaitUpload(ctx, lsn)
+			err = v.awaitUploadOrShortage(ctx, lsn)
 		}
 		if err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -32,6 +33,8 @@ type collection struct {
 	failure  atomic.Pointer[error] // of the last cycle
 	archived sync.Map              // volumelog.Position to the time.Time at which a relocation found it archived
 
+	rescuer rescuer
+
 	work    pausable
 	holding sync.Mutex // guards holds
 	holds   int
@@ -39,10 +42,11 @@ type collection struct {
 
 // collector schedules the cycles of one ownership term. One goroutine uses it.
 type collector struct {
-	v      *Volume
-	bucket *volumelog.Collector // nil before the first survey
-	dying  map[string]dying     // by key
-	live   int64                // bytes, at the last survey
+	v        *Volume
+	bucket   *volumelog.Collector // nil before the first survey
+	dying    map[string]dying     // by key
+	live     int64                // bytes, at the last survey
+	reserved int64                // bytes of the bucket's reserve that it has asked for
 
 	churn, churnSurveyed int64 // values of bucketCounters.churn: the latest, and at the last cycle
 	sweeps               int64 // how many have been served
@@ -78,6 +82,7 @@ func (v *Volume) collectGarbage(ctx context.Context) {
 	defer v.collection.measured.Store(nil)
 	defer v.collection.failure.Store(nil)
 	for ctx.Err() == nil {
+		c.growReserve(ctx)
 		var due <-chan time.Time
 		kind, at := c.next(time.Now())
 		if !at.IsZero() {
@@ -106,8 +111,12 @@ func (c *collector) next(now time.Time) (kind cycleKind, at time.Time) {
 		}
 		c.churn, c.changed = churn, now
 	}
-	if opt.Manual || v.over() != nil {
+	r := &v.collection.rescuer
+	if opt.Manual && !r.holding || v.over() != nil {
 		return cycleNone, time.Time{}
+	}
+	if r.holding || r.wanted || v.destage.shortage.bucketFull() {
+		return c.nextRescue(now)
 	}
 	if v.home.writer.Load() == nil || v.serving() != nil || v.destage.isFailing() {
 		return cycleNone, now.Add(max(opt.Idle, time.Second))
@@ -147,8 +156,14 @@ func (c *collector) runCycle(ctx context.Context, y *cycle) error {
 	v := c.v
 	y.collector = c
 	churn, sweeps, blocked := v.home.counters.churn.Load(), v.collection.sweeps.Load(), v.collectable() != nil
-	err := v.collection.work.do(ctx, y.run)
-	if y.DryRun || ctx.Err() != nil {
+	var err error
+	if y.kind == cycleRescue {
+		err = y.rescue(ctx)
+	} else {
+		err = v.destage.shortage.interrupt(ctx, func(ctx context.Context) error { return v.collection.work.do(ctx, y.run) })
+		v.collection.rescuer.wanted = errors.Is(err, objectstore.ErrFull)
+	}
+	if y.DryRun || ctx.Err() != nil || err == errRenewing {
 		return err
 	}
 	now := time.Now()
@@ -160,6 +175,8 @@ func (c *collector) runCycle(ctx context.Context, y *cycle) error {
 	c.retry.Reset()
 	c.notBefore, c.blocked = now.Add(v.e.opt.Collection.Idle/10), blocked || v.collectable() != nil
 	switch y.kind {
+	case cycleRescue:
+		c.unsettled = true
 	case cycleBusy:
 		c.churnSurveyed, c.unsettled = churn, true
 	case cycleIdle, cycleFull:
@@ -183,7 +200,7 @@ func (c *collector) fail(ctx context.Context, err error) {
 		err = fmt.Errorf("%w; allow deletions, or set the bucket's minimum age to its lock period", err)
 	}
 	v.collection.failure.Store(&err)
-	expected := notReached(err) || errors.Is(err, ErrStandby) || errors.Is(err, ErrBusy) || errors.Is(err, ErrBucketDamaged)
+	expected := notReached(err) || errors.Is(err, objectstore.ErrFull) || errors.Is(err, ErrStandby) || errors.Is(err, ErrBusy) || errors.Is(err, ErrBucketDamaged)
 	if c.failure == nil && !expected && v.serving() == nil {
 		c.failure = err
 		v.event("warning", "collection_failing", "garbage collection failed and will be retried: "+err.Error())
@@ -195,26 +212,42 @@ func (v *Volume) inCollector(ctx context.Context, f func(context.Context) error)
 	if err := v.serving(); err != nil {
 		return err
 	}
-	if err := v.awaitUpload(ctx, v.acked.get().LSN); err != nil {
-		return err
-	}
-	return v.inLoop(ctx, v.collection.requests, func(ctx context.Context) error {
-		if err := v.awaitAttached(ctx); err != nil {
+	return v.destage.shortage.interrupt(ctx, func(ctx context.Context) error {
+		if err := v.awaitUpload(ctx, v.acked.get().LSN); err != nil {
 			return err
 		}
-		return f(ctx)
+		return v.inLoop(ctx, v.collection.requests, func(ctx context.Context) error {
+			if err := v.awaitAttached(ctx); err != nil {
+				return err
+			}
+			return f(ctx)
+		})
 	})
 }
 
 // Collect runs a full cycle on the owner: it uploads dirty data, compacts, writes two checkpoints,
 // and deletes the dead objects whose grace period has passed. The others are deleted when it does.
+// If the store is full, it frees what it can without uploading the dirty data first.
 // It returns ErrCollectionWaiting or ErrBucketDamaged if only a dry run is possible.
 func (v *Volume) Collect(ctx context.Context, o CollectOptions) (CollectReport, error) {
 	if err := v.collectable(); err != nil && !o.DryRun {
 		return CollectReport{}, err
 	}
-	y := &cycle{kind: cycleFull, CollectOptions: o}
-	err := v.inCollector(ctx, func(ctx context.Context) error { return v.collection.current.runCycle(ctx, y) })
+	v.collection.rescuer.callers.Add(1)
+	defer v.collection.kick.raise()
+	defer v.collection.rescuer.callers.Add(-1)
+	y := &cycle{CollectOptions: o, requested: true}
+	var err error
+	for full, again := v.destage.shortage.bucketFull(), true; again; full = !full {
+		if full {
+			err = v.collectWhileFull(ctx, y)
+			again = err == nil && y.unfinished
+		} else {
+			y.kind = cycleFull
+			err = v.inCollector(ctx, func(ctx context.Context) error { return v.collection.current.runCycle(ctx, y) })
+			again = errors.Is(err, objectstore.ErrFull)
+		}
+	}
 	if err == nil && !o.DryRun {
 		err = v.collectable()
 	}

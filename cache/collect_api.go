@@ -24,6 +24,9 @@ type CollectionOptions struct {
 
 	// Retention describes a bucket. It is called concurrently, in each cycle, and may be nil.
 	Retention func(context.Context, objectstore.Bucket) Retention
+	// Reserve asks for a bucket's reserve (see package reserve) to have at least the given size. It
+	// is called concurrently, and may be nil.
+	Reserve func(ctx context.Context, b objectstore.Bucket, bytes int64)
 }
 
 func (o *CollectionOptions) ensureDefaults() {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -20,6 +21,7 @@ const (
 	cycleBusy             // compacts, and writes a checkpoint if the log has paid for one
 	cycleIdle             // compacts further, and writes both checkpoints if the garbage is worth them
 	cycleFull             // Collect
+	cycleRescue           // in a full store; see rescue.go
 )
 
 // cycle is one pass of collection: survey, delete, compact, checkpoint, and survey and delete again.
@@ -29,6 +31,11 @@ type cycle struct {
 	CollectOptions
 	retention Retention
 	report    CollectReport
+
+	// Of a rescue.
+	requested   bool  // by Collect
+	unfinished  bool  // it has made enough room for an ordinary cycle to do the rest
+	freedBefore int64 // home.freed when it began
 }
 
 func (c *cycle) progress(phase string, done, total int64) {
@@ -37,11 +44,15 @@ func (c *cycle) progress(phase string, done, total int64) {
 	}
 }
 
+func (c *cycle) readRetention(ctx context.Context) {
+	if f := c.v.e.opt.Collection.Retention; f != nil {
+		c.retention = f(ctx, c.v.Status().Config.Bucket)
+	}
+}
+
 func (c *cycle) run(ctx context.Context) error {
 	v := c.v
-	if f := v.e.opt.Collection.Retention; f != nil {
-		c.retention = f(ctx, v.Status().Config.Bucket)
-	}
+	c.readRetention(ctx)
 	settling := c.kind >= cycleIdle && !c.DryRun && v.collectable() == nil
 	if settling {
 		release := v.releaseDeleted
@@ -164,7 +175,8 @@ func (c *cycle) sweep(ctx context.Context) (in *inventory, err error) {
 func (c *cycle) takeInventory(ctx context.Context) (_ *inventory, err error) {
 	v, in := c.v, new(inventory)
 	if c.bucket == nil {
-		c.bucket = volumelog.NewCollector(v.home.writer.Load())
+		s := v.Status()
+		c.bucket = volumelog.NewCollectorFor(v.bucket(), v.id, s.Epoch, s.Generation, v.keys)
 	}
 	if in.census, err = v.home.census(ctx); err != nil {
 		return nil, err
@@ -202,6 +214,9 @@ func (c *cycle) takeInventory(ctx context.Context) (_ *inventory, err error) {
 	})
 	maps.DeleteFunc(unlisted, func(p volumelog.Position, _ liveData) bool { return v.objectVolume(p.Epoch) != v.id || damaged(p) })
 	if len(unlisted) > 0 && v.collectable() == nil { // the garbage may be all that is left of lost data
+		if v.home.writer.Load() == nil {
+			return nil, fmt.Errorf("%w: its map may be older than the bucket", ErrOpening)
+		}
 		_, err = v.findDamaged(ctx, slices.Collect(maps.Keys(unlisted)))
 	}
 	return in, err

@@ -45,6 +45,10 @@ type destager struct {
 	changed chan struct{} // guarded by mu: closed, and made anew, when failing ends or head moves
 
 	settings settingsState // guarded by mu
+	shortage shortage
+
+	uploading pausable           // runs the loop; a rescue pauses it and takes its place
+	endEpoch  context.CancelFunc // of a standalone volume; set before the loop and the collector start
 
 	kick  chan struct{} // buffered: there may be something to do
 	idle  chan struct{} // closed when the loop has ended, or never will begin
@@ -66,13 +70,14 @@ type destager struct {
 
 // flight is one object on its way.
 type flight struct {
-	seq    uint64
-	recs   []pending
-	sizeAt int64                    // bytes of the volume, as of the last record
-	table  *volumelog.SnapshotTable // the new one, if the flight edits it
-	object logged                   // set when it was put
-	paid   bool                     // it was charged for the rate of destage
-	done   bool
+	seq     uint64
+	recs    []pending
+	sizeAt  int64                    // bytes of the volume, as of the last record
+	table   *volumelog.SnapshotTable // the new one, if the flight edits it
+	object  logged                   // set when it was put
+	carried *relocation              // in a rescue: old data that the last record writes again
+	paid    bool                     // it was charged for the rate of destage
+	done    bool
 }
 
 // end notes that no loop is working, or ever will.
@@ -189,10 +194,47 @@ func (d *destager) cut(maxBytes int64, maxAge time.Duration, pressed, shared boo
 		bytes += b
 		n++
 	}
-	recs = d.queue.copy(d.sent, n)
+	return d.takeLocked(n), 0
+}
+
+// takeLocked marks the next n records as sent, and returns them.
+func (d *destager) takeLocked(n int) []pending {
+	recs := d.queue.copy(d.sent, n)
 	d.sent += n
-	d.unsent -= bytes
-	return recs, 0
+	for _, p := range recs {
+		d.unsent -= int64(p.rec.PayloadBytes)
+	}
+	return recs
+}
+
+// newFlight gives records the next sequence number.
+func (d *destager) newFlight(recs []pending) *flight {
+	for _, p := range recs {
+		if p.note != nil {
+			d.size = max(d.size, p.note.Size)
+		}
+	}
+	f := &flight{seq: d.nextSeq, recs: recs, sizeAt: d.size}
+	d.nextSeq++
+	d.landing.Lock()
+	defer d.landing.Unlock()
+	d.flights = append(d.flights, f)
+	return f
+}
+
+// opened notes that the epoch is open in the bucket.
+func (d *destager) opened() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.hello, d.head = false, d.nextSeq
+	d.changeLocked()
+}
+
+// isIdle reports whether the epoch is open and the queue is empty.
+func (d *destager) isIdle() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return !d.hello && d.queue.len() == 0
 }
 
 // alone reports whether a note, which may be nil, gets an object of its own.
@@ -218,15 +260,40 @@ const maxObjectRecords = 16384
 // run is the volume's destage loop. It ends when ctx does or the volume is stopped.
 func (v *Volume) run(ctx context.Context) {
 	defer v.destage.end()
-	v.destageLoop(ctx)
+	for renewed := true; renewed; {
+		epoch, end := context.WithCancel(ctx)
+		v.destage.endEpoch = end
+		v.destageLoop(epoch)
+		renewed = epoch.Err() != nil && ctx.Err() == nil && v.over() == nil
+		if end(); renewed {
+			if err := v.nextEpoch(ctx); err != nil {
+				_ = v.notBegun(err) // it returns err
+				return
+			}
+		}
+	}
 }
 
 func (v *Volume) destageLoop(ctx context.Context) {
 	d := &v.destage
 	defer d.changes() // for awaitDestage
+	defer background(ctx, v.watchDamage, v.writeCheckpoints, v.collectGarbage, v.scrub)()
+	_ = d.uploading.do(ctx, func(ctx context.Context) error {
+		if v.logAtRest() {
+			v.uploadQueue(ctx)
+		} else { // the store has refused an object of a rescue
+			v.renewEpoch()
+			<-ctx.Done()
+		}
+		return ctx.Err()
+	})
+}
+
+// uploadQueue uploads the queue until ctx ends, or trying again cannot help.
+func (v *Volume) uploadQueue(ctx context.Context) {
+	d := &v.destage
 	var flying sync.WaitGroup
 	defer flying.Wait()
-	defer background(ctx, v.watchDamage, v.writeCheckpoints, v.collectGarbage, v.scrub)()
 	slots := make(chan struct{}, v.e.opt.DestageParallel)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -244,10 +311,7 @@ func (v *Volume) destageLoop(ctx context.Context) {
 				if err := v.retry(ctx, v.attach); err != nil {
 					return
 				}
-				d.mu.Lock()
-				d.hello, d.head = false, d.nextSeq
-				d.changeLocked()
-				d.mu.Unlock()
+				d.opened()
 				continue // the bucket may hold more than we knew
 			}
 			recs, wait = d.cut(v.e.opt.MaxObjectBytes, v.e.opt.MaxObjectAge, v.pressed(), v.replicated)
@@ -282,16 +346,7 @@ func (v *Volume) destageLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for _, p := range recs {
-			if p.note != nil {
-				d.size = max(d.size, p.note.Size)
-			}
-		}
-		f := &flight{seq: d.nextSeq, recs: recs, sizeAt: d.size}
-		d.nextSeq++
-		d.landing.Lock()
-		d.flights = append(d.flights, f)
-		d.landing.Unlock()
+		f := d.newFlight(recs)
 		flying.Add(1)
 		go func() {
 			defer flying.Done()

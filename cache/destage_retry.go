@@ -165,6 +165,7 @@ func (v *Volume) destageFails(err error) {
 		t.err = err
 	}
 	err = t.err
+	v.destage.shortage.note(err)
 	class := objectstore.Classify(err)
 	tell := t.at.IsZero() && t.lasts(now) || !t.at.IsZero() && class != t.told && now.Sub(t.at) >= failingAgain
 	if tell {
@@ -173,7 +174,7 @@ func (v *Volume) destageFails(err error) {
 	since := t.since
 	v.mu.Unlock()
 	if tell {
-		v.event("warning", "destage_failing", fmt.Sprintf("destage has been failing since %s: %v: %s", since.UTC().Format(time.RFC3339), err, objectstore.Advice(err)))
+		v.event("warning", "destage_failing", fmt.Sprintf("destage has been failing since %s: %v: %s", since.UTC().Format(time.RFC3339), err, adviceFor(err)))
 	}
 }
 
@@ -182,6 +183,7 @@ func (v *Volume) destageWorks() {
 	v.mu.Lock()
 	t := v.trouble
 	v.trouble = trouble{}
+	v.destage.shortage.note(nil)
 	v.mu.Unlock()
 	v.destage.mu.Lock()
 	if v.destage.failing {

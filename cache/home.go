@@ -36,8 +36,9 @@ type home struct {
 
 	checkpointing turnstile // held while a checkpoint is written to the bucket
 
-	apply sync.Mutex // orders changes of the map
-	saved homeMeta   // guarded by apply once the volume runs: what the local store holds
+	apply   sync.Mutex // orders changes of the map
+	partial error      // guarded by apply: why the map holds only part of the next object
+	saved   homeMeta   // guarded by apply once the volume runs: what the local store holds
 
 	mu   sync.Mutex
 	at   homeMeta // what the map in memory holds; changed under both apply and mu
@@ -183,7 +184,7 @@ func (h *home) clear(size int64) error {
 }
 
 func (h *home) clearLocked(at homeMeta) error {
-	h.saved = homeMeta{}
+	h.saved, h.partial = homeMeta{}, nil
 	h.setLocked(at)
 	h.objectBytes.Store(0)
 	return h.Reset()
@@ -193,8 +194,8 @@ func (h *home) clearLocked(at homeMeta) error {
 func (h *home) append(o logged) error {
 	h.apply.Lock()
 	defer h.apply.Unlock()
-	if err := o.applyTo(h.Map); err != nil {
-		return err
+	if h.partial = o.applyTo(h.Map); h.partial != nil {
+		return h.partial
 	}
 	h.objectBytes.Add(o.header.ObjectBytes())
 	h.mu.Lock()
@@ -265,20 +266,29 @@ func (h *home) saveLocked(ctx context.Context) error {
 		return fmt.Errorf("checkpoint of the home map of volume %s: %w", h.host.ID(), err)
 	}
 	h.saved = meta
+	if !h.reload.Load().running() {
+		h.UseReserve(false)
+	}
 	return nil
 }
 
-// snapshot saves the map and returns a frozen view of it, which the caller closes. It returns
-// ErrOpening while the map is incomplete.
+// snapshot saves the map, if the disk has room, and returns a frozen view of it, which the caller
+// closes. It returns ErrOpening while the map is incomplete.
 func (h *home) snapshot(ctx context.Context) (*homemap.Snapshot, homeMeta, error) {
 	h.apply.Lock()
 	defer h.apply.Unlock()
 	if h.at.Loading || h.reload.Load().running() {
 		return nil, h.at, ErrOpening
 	}
-	if err := h.saveLocked(ctx); err != nil {
+	if h.partial != nil {
+		return nil, h.at, h.partial
+	}
+	view := h.Snapshot
+	if err := h.saveLocked(ctx); errors.Is(err, homemap.ErrNoSpace) {
+		view = h.SnapshotUnsaved
+	} else if err != nil {
 		return nil, h.at, err
 	}
-	snap, err := h.Snapshot()
+	snap, err := view()
 	return snap, h.at, err
 }

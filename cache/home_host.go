@@ -20,6 +20,9 @@ func (v *Volume) openHome() error {
 
 // clearHome empties a home map of which nothing is known.
 func (v *Volume) clearHome() error {
+	if err := v.e.checkMapSpace(0); err != nil {
+		return err
+	}
 	v.mu.RLock()
 	size := v.cfg.SizeBytes // a later size comes with the journal's records
 	v.mu.RUnlock()

@@ -26,14 +26,18 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, logg
 	}
 	list := slices.Collect(m.Walk())
 	h := v.objectHeader(v.home.writer.Load(), f.seq)
-	first, last := f.recs[0], f.recs[len(f.recs)-1]
 	h.Attributes, h.Snapshots = attrs, f.table
-	h.FirstLSN, h.LastLSN, h.Time = first.rec.LSN, last.rec.LSN, time.Unix(0, last.rec.Time)
+	if n := len(f.recs); n > 0 {
+		h.FirstLSN, h.LastLSN, h.Time = f.recs[0].rec.LSN, f.recs[n-1].rec.LSN, time.Unix(0, f.recs[n-1].rec.Time)
+	} else { // of a rescue
+		at := v.home.position()
+		h.FirstLSN, h.LastLSN, h.Time = uint64(at.LSN)+1, uint64(at.LSN), at.Time
+	}
 	var err error
 	if r := f.relocation(); r != nil {
 		err = r.fill(b)
 	} else {
-		err = v.fill(b, g, &h, list)
+		err = v.fillWith(b, g, &h, list, f.carried)
 	}
 	if err != nil {
 		return nil, logged{}, err
@@ -49,14 +53,25 @@ func (v *Volume) build(b *builder, g *journal.Gatherer, f *flight) ([]byte, logg
 
 // fill reads extents from the journal into the object with the header h.
 func (v *Volume) fill(b *builder, g *journal.Gatherer, h *volumelog.Header, list []extent.Extent) error {
-	payload := 0
+	return v.fillWith(b, g, h, list, nil)
+}
+
+// fillWith is fill that adds the data which a rescue carries, unless that is nil.
+func (v *Volume) fillWith(b *builder, g *journal.Gatherer, h *volumelog.Header, list []extent.Extent, carried *relocation) error {
+	extents, payload := len(list), 0
+	if carried != nil {
+		extents, payload = extents+len(carried.extents), len(carried.data)
+	}
 	for i := range list {
 		payload += payloadOf(&list[i])
 	}
-	if err := b.Reset(len(list), payload); err != nil {
+	if err := b.Reset(extents, payload); err != nil {
 		return err
 	}
 	b.Name(h.Volume, h.Position())
+	if err := carried.appendAs(b, h.LastLSN); err != nil {
+		return err
+	}
 	b.pieces, b.into = b.pieces[:0], b.into[:0]
 	for i := range list {
 		if err := v.appendExtent(b, &list[i]); err != nil {

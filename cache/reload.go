@@ -44,6 +44,7 @@ func (h *home) beginLoad(ctx context.Context, m *volumelog.Manifest, invalidate 
 	defer h.apply.Unlock()
 	if !h.reload.Load().running() {
 		h.reload.Store(&reload{floor: h.at.LSN, done: make(chan struct{})})
+		h.UseReserve(h.at.LSN > 0) // as for a rollback: the volume is of no use until it is loaded
 	}
 	invalidate()
 	if err := h.clearLocked(homeMeta{Loading: true, Size: h.at.Size}); err != nil {

@@ -52,8 +52,8 @@ func (r *relocation) fill(b *builder) error {
 
 // relocation returns the data that a flight moves, or nil.
 func (f *flight) relocation() *relocation {
-	if n := f.recs[0].note; n != nil {
-		return n.relocation
+	if f.carried == nil && f.recs[0].note != nil {
+		return f.recs[0].note.relocation
 	}
 	return nil
 }

@@ -68,21 +68,28 @@ func (v *Volume) name() string {
 // syncSettings records the settings if the epoch is new or the policy has changed. The destage
 // loop calls it before each upload, so the bucket never holds a write without its policy.
 func (v *Volume) syncSettings(ctx context.Context) error {
-	d := &v.destage
-	d.mu.Lock()
-	s := d.settings
-	d.mu.Unlock()
-	if w := v.home.writer.Load(); w == nil || s.epoch == w.Epoch() && s.stored == s.changes {
+	if v.settingsStored() {
 		return nil
 	}
-	return v.retry(ctx, func(ctx context.Context) error {
-		v.mu.RLock()
-		d.mu.Lock()
-		policy, changes := v.cfg.Policy, d.settings.changes
-		d.mu.Unlock()
-		v.mu.RUnlock()
-		return v.putSettings(ctx, policy, changes)
-	})
+	return v.retry(ctx, v.storeSettings)
+}
+
+// settingsStored reports whether the record is current, or the epoch is not open yet.
+func (v *Volume) settingsStored() bool {
+	d, w := &v.destage, v.home.writer.Load()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return w == nil || d.settings.epoch == w.Epoch() && d.settings.stored == d.settings.changes
+}
+
+func (v *Volume) storeSettings(ctx context.Context) error {
+	d := &v.destage
+	v.mu.RLock()
+	d.mu.Lock()
+	policy, changes := v.cfg.Policy, d.settings.changes
+	d.mu.Unlock()
+	v.mu.RUnlock()
+	return v.putSettings(ctx, policy, changes)
 }
 
 func (v *Volume) putSettings(ctx context.Context, p Policy, changes uint64) error {

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/reserve"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -26,7 +27,7 @@ func (v *Volume) destageEdit(ctx context.Context, p pending) bool {
 	edit.New.Position, edit.New.SizeBytes = at.Position, d.size
 	f := &flight{seq: d.nextSeq, recs: []pending{p}, sizeAt: d.size}
 	var refused error
-	if f.table, refused = at.Snapshots.Apply(edit, p.rec.LSN); refused != nil {
+	if f.table, refused = at.Snapshots.Apply(edit, p.rec.LSN); refused != nil && edit.Op != volumelog.EditDelete { // a rescue may have stored that
 		v.log.Warn("snapshot operation has no effect", "op", edit.Op, "lsn", p.rec.LSN, "err", refused)
 	}
 	d.nextSeq++
@@ -36,6 +37,9 @@ func (v *Volume) destageEdit(ctx context.Context, p pending) bool {
 			if err := v.storeSnapshot(ctx, edit.New, attempts > 1); err != nil {
 				return err
 			}
+		}
+		if edit.Op == volumelog.EditRollback { // all reads wait for it
+			ctx = reserve.Use(ctx, reserve.PurgeBytes)
 		}
 		return v.put(ctx, f, turn)
 	})

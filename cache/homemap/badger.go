@@ -20,7 +20,8 @@ import (
 
 // BadgerOptions configure a Badger store. The zero value is usable.
 type BadgerOptions struct {
-	// ReserveBytes of free space on the file system are never used: 0 means 512 MiB.
+	// ReserveBytes of free space on the file system are left free: 0 means 512 MiB. Drop, and maps
+	// that are told to by UseReserve, may use half of that.
 	// A full disk kills the process inside of Badger, which maps sparse files. A quarter is enough to
 	// open the store: what stopped writing at the reserve starts again.
 	ReserveBytes int64
@@ -587,7 +588,7 @@ func (v *badgerView) Close() {
 
 // writableLocked returns why nothing can be written. The caller holds open for reading and
 // write.
-func (s *Badger) writableLocked() error {
+func (s *Badger) writableLocked(urgent bool) error {
 	if s.stopped.Load() {
 		return errStopped
 	}
@@ -597,8 +598,14 @@ func (s *Badger) writableLocked() error {
 	if err := s.files(spareFiles); err != nil {
 		return err
 	}
-	return s.checkSpace(s.o.ReserveBytes)
+	if urgent {
+		return s.checkSpace(s.o.ReserveBytes / 2)
+	}
+	return s.CheckSpace(0)
 }
+
+// CheckSpace returns ErrNoSpace unless the file system has so many bytes free beyond the reserve.
+func (s *Badger) CheckSpace(bytes int64) error { return s.checkSpace(s.o.ReserveBytes + bytes) }
 
 // failLocked ends writing after an error of Badger: for ever, or until it is opened again if all that was missing is a file descriptor. It needs one for a
 // new memtable, and that before it writes anything of a batch. The caller holds write.
@@ -619,7 +626,7 @@ func (s *Badger) Apply(volume uuid.UUID, b *Batch) error {
 	defer s.open.RUnlock()
 	s.write.Lock()
 	defer s.write.Unlock()
-	if err := s.writableLocked(); err != nil {
+	if err := s.writableLocked(b.urgent); err != nil {
 		return err
 	}
 	return s.applyLocked(volume, b.Records, b.Bytes())
@@ -680,7 +687,7 @@ func (s *Badger) Drop(volume uuid.UUID) error {
 	defer s.open.RUnlock()
 	s.write.Lock()
 	defer s.write.Unlock()
-	if err := s.writableLocked(); err != nil {
+	if err := s.writableLocked(true); err != nil { // it frees space
 		return err
 	}
 	// Without its meta record the volume does not exist: Open drops the rest.

@@ -49,7 +49,7 @@ func (m *Map) flushSome() (bool, error) {
 	if len(list) == 0 {
 		return some, nil
 	}
-	if err := m.store.Apply(m.volume, &m.batch); err != nil {
+	if err := m.apply(&m.batch); err != nil {
 		return false, err
 	}
 	m.mu.Lock()
@@ -146,7 +146,7 @@ func (m *Map) writeMeta(c Checkpoint) error {
 	}
 	m.mu.RUnlock()
 	m.batch.put(Meta, 0, func(b []byte) []byte { return d.appendTo(b, m.volume) })
-	if err := m.store.Apply(m.volume, &m.batch); err != nil {
+	if err := m.apply(&m.batch); err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -204,7 +204,7 @@ func (m *Map) clean() error {
 		}
 	}
 	if len(m.batch.Records) > 0 {
-		if err := m.store.Apply(m.volume, &m.batch); err != nil {
+		if err := m.apply(&m.batch); err != nil {
 			return err
 		}
 	}

@@ -111,7 +111,7 @@ func (m *Map) storePagesLocked(b *Batch) error {
 	if m.closed != nil || len(b.Records) == 0 { // Close holds insertMu
 		return m.closed
 	}
-	if err := m.store.Apply(m.volume, b); err != nil {
+	if err := m.apply(b); err != nil {
 		return err
 	}
 	m.mu.Lock()

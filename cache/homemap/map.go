@@ -24,6 +24,7 @@ type Map struct {
 	store  Store
 	volume uuid.UUID
 	cache  *PageCache
+	urgent atomic.Bool // see UseReserve
 
 	insertMu sync.Mutex // held by whoever changes what the map says; first in the order
 	flushMu  sync.Mutex // held by whoever writes to the store; second
@@ -104,6 +105,15 @@ func (m *Map) Position() (c Checkpoint, ok bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.last, m.hasLast
+}
+
+// UseReserve says whether the map's writes may use half of the store's reserve of free space. That
+// is for work that cannot be refused any more.
+func (m *Map) UseReserve(urgent bool) { m.urgent.Store(urgent) }
+
+func (m *Map) apply(b *Batch) error {
+	b.urgent = m.urgent.Load()
+	return m.store.Apply(m.volume, b)
 }
 
 // Bytes is the memory of the map outside of the page cache: presence bits and coarse

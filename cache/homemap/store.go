@@ -58,6 +58,7 @@ type Batch struct {
 	Records []Record
 	buf     []byte
 	bytes   int
+	urgent  bool // see Map.UseReserve
 }
 
 // Bytes is the size that counts against MaxBatchBytes.

@@ -27,6 +27,9 @@ func (v *Volume) handOver(x *round) bool {
 			heir = x.successor(c)
 		}
 	}
+	if heir == uuid.Nil && v.renews == v.epoch {
+		heir = v.r.self
+	}
 	if heir == uuid.Nil || !x.state.MayOwn(c, heir) {
 		v.heir = uuid.Nil
 		return false
@@ -40,6 +43,14 @@ func (v *Volume) handOver(x *round) bool {
 	}
 	v.heir = heir
 	return true
+}
+
+// Renew has the owner hand the volume over to itself, which starts a new epoch. It returns at once.
+func (v *Volume) Renew() {
+	v.mu.Lock()
+	v.renews = v.epoch
+	v.mu.Unlock()
+	v.r.wake()
 }
 
 // successor spreads volumes that leave this node over the others.

@@ -54,6 +54,7 @@ type Volume struct {
 	hurry   time.Duration     // ... or at this time; no write is taken until then. Zero: the volume stays
 	stays   time.Duration     // at least until this time: handing it over took too long
 	given   replication.Epoch // the newest epoch that ended so
+	renews  replication.Epoch // is to end in favour of this node: Renew
 	whole   bool              // everything was committed when it did
 	retires bool              // the volume is to be handed over to anybody: Replicator.Retire
 
