@@ -51,21 +51,41 @@ func (s *spiller) wantsRoom(o *op) (done func()) {
 	return func() { s.waiting.Delete(o) }
 }
 
-// starves reports whether a volume other than the holders needs journal space and could upload
-// what it writes. Otherwise spilling would only move the backlog of all volumes to another file.
-func (s *spiller) starves(held []holder) bool {
-	holds, waits := map[*Volume]bool{}, map[*Volume]bool{}
-	for _, h := range held {
-		holds[h.v] = true
+// starves reports whether a volume needs journal space that the records of blockers take. Volumes
+// that share the blockers' bucket outage do not count: the journal's size bounds their backlog.
+func (s *spiller) starves(blockers []holder) bool {
+	blocks, waits := map[*Volume]bool{}, map[*Volume]bool{}
+	shared := blockers[0].outlet()
+	for _, h := range blockers {
+		if blocks[h.v] = true; h.outlet() != shared {
+			shared = nil
+		}
 	}
 	for _, v := range s.waiting.Range {
 		waits[v.(*Volume)] = true
 	}
 	return slices.ContainsFunc(s.e.all(), func(v *Volume) bool {
-		return !holds[v] && (waits[v] || time.Since(v.object.get().Time) < activeFor) &&
-			v.blocked() == "" && v.outlet.closed() == nil
+		uploads := time.Since(v.object.get().Time) < activeFor
+		switch {
+		case !waits[v] && !uploads, v.outlet == shared && v.cutOff():
+			return false
+		case s.e.journal.Spilled(v.id): // uploading its spilled records frees no segment
+			return waits[v] && uploads
+		}
+		return !blocks[v]
 	})
 }
+
+// outlet returns the bucket that h depends on, or nil if h has a fault of its own.
+func (h holder) outlet() *outlet {
+	if h.v == nil || h.stopped() || h.v.locked() != nil {
+		return nil
+	}
+	return h.v.outlet
+}
+
+// cutOff reports whether the volume is known to be unable to use its bucket.
+func (v *Volume) cutOff() bool { return v.outlet.closed() != nil || v.blocked() != "" }
 
 // nearlyFull reports whether it is time to get rid of gen, the oldest segment. Usage wavers around
 // the threshold, so a lower one applies once it was crossed.
@@ -98,7 +118,7 @@ func (s *spiller) decide(gen uint64, held []holder, nearlyFull bool) (release bo
 			patient = true
 		}
 	}
-	starves, waited := s.starves(held), time.Since(s.since)
+	starves, waited := s.starves(blockers), time.Since(s.since)
 	switch {
 	case !starves && s.named == nil && !worst.stopped():
 		return false, errHeld
@@ -247,7 +267,7 @@ func (s *spiller) limit() {
 	var dirty, room int64
 	if spilled := j.SpillBytes(); spilled > 0 {
 		for _, v := range s.e.all() {
-			if !j.Spilled(v.id) && v.blocked() == "" {
+			if !j.Spilled(v.id) && !v.cutOff() {
 				continue
 			}
 			used, budget, _ := v.budget.usage()

@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -280,6 +282,147 @@ func TestManyLaggingVolumes(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A fenced volume must not shorten the time for which its neighbours can write through an outage.
+func TestSpillDuringOutageOfTheNeighbour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newLagRig(t, formatLevel4)
+		r.bucket.Down(objectstore.ErrTransient)
+		fenced, v := create(t, r.e, r.config(0)), create(t, r.e, r.config(1))
+		put(t, fenced, 0, 4096, 1)
+		fenced.stop(StateFenced, ErrFenced)
+		for range 32 {
+			put(t, r.good, 0, 1<<17, 1)
+		}
+		time.Sleep(time.Minute)
+		for i := range int64(24) {
+			put(t, v, i<<17, 1<<17, 2)
+		}
+	})
+}
+
+// Two volumes upload slowly, and their oldest records are spilled. Each upload must still make room
+// for a write.
+func TestSpilledVolumesKeepWriting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newLagRig(t, formatLevel4)
+		gate := make(chan struct{})
+		r.bucket.Add(faulty.Fault{Op: objectstore.OpPut, Action: faulty.Delay, Gate: gate})
+		volumes := []*Volume{create(t, r.e, r.config(0)), create(t, r.e, r.config(1))}
+		write := func(n int) {
+			for i := range n {
+				put(t, volumes[i%2], 0, 1<<17, 1)
+			}
+		}
+		write(24)
+		succeed(t, r.flood(nil))
+		time.Sleep(time.Minute)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		go func() {
+			for backoff.Sleep(ctx, 4*time.Second) == nil {
+				select {
+				case gate <- struct{}{}:
+				default:
+				}
+			}
+		}()
+		for _, v := range volumes {
+			succeed(t, v.SetPolicy(DefaultPolicy, MinDirtyBudget, false))
+		}
+		write(2)
+		succeed(t, volumes[0].object.wait(t.Context(), 1))
+		succeed(t, volumes[1].object.wait(t.Context(), 1))
+		for range 32 { // what the neighbour leaves is released, but not while it is behind these writes
+			put(t, r.good, 0, 1<<17, 1)
+		}
+		time.Sleep(2 * activeFor)
+		write(30)
+	})
+}
+
+// follower is the Replicator of a replica whose owner commits everything.
+type follower struct {
+	alone
+	dispensable bool
+}
+
+func (f *follower) Release(lsn LSN) LSN { return lsn }
+func (f *follower) Dispensable() bool   { return f.dispensable }
+
+// receive journals a record of the owner's, which claims to have uploaded it.
+func (f *follower) receive(ctx context.Context, n int64) error {
+	rec := journal.Record{Kind: journal.KindData, Length: uint64(n), PayloadBytes: uint32(n)}
+	entry, err := f.r.Receive(ctx, rec, false, func([][]byte) error { return nil })
+	if err == nil {
+		err = f.Append(notLeading{entry})
+		f.r.InBucket(f.lsn)
+	}
+	return err
+}
+
+type notLeading struct{ Entry }
+
+func (e notLeading) Journal(epoch uint64, lsn LSN, mark uint64, _ bool) (journal.Lead, error) {
+	return e.Entry.Journal(epoch, lsn, mark, false)
+}
+
+func TestReplicaThatCannotFollow(t *testing.T) {
+	for _, c := range []struct {
+		name                string
+		level, records      int
+		dispensable         bool
+		evicted, refuses    bool
+		neighbourIsUnharmed bool
+	}{
+		{"below level 4", 3, 1, true, true, false, true},
+		{"below level 4, needed for a majority", 3, 1, false, false, false, false},
+		{"within its budget", 4, 1, true, false, false, true},
+		{"above its budget", 4, 40, true, true, false, true},
+		{"needed for a majority", 4, 40, false, false, true, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newLagRig(t, c.level)
+				r.bucket.Down(objectstore.ErrTransient)
+				f := &follower{alone{epoch: 1}, c.dispensable}
+				v, err := r.e.Replicate(t.Context(), r.config(0), func(replica *Replica, _ Held) Replicator {
+					f.r = replica
+					return f
+				})
+				succeed(t, err)
+				for range c.records {
+					succeed(t, f.receive(t.Context(), 1<<17))
+				}
+				time.Sleep(time.Minute)
+				err = r.flood(nil)
+				if v.Evicted() != c.evicted {
+					t.Fatalf("the replica is %s: %s", v.Status().State, v.Status().Reason)
+				}
+				if c.evicted {
+					r.wantEvent("volume_failed", r.config(0), "cannot use its bucket")
+					succeed(t, r.e.Forget(t.Context(), v.id, nil, false)) // it has left the in-sync set
+					err = r.flood(nil)
+				}
+				if (err == nil) != c.neighbourIsUnharmed {
+					t.Errorf("the neighbour ends with: %v", err)
+				}
+				if !c.refuses {
+					return
+				}
+				for range 30 {
+					succeed(t, f.receive(t.Context(), 1<<17))
+					if time.Sleep(r.e.opt.UnmetAfter); v.budget.atCeiling() {
+						break
+					}
+				}
+				if err := f.receive(t.Context(), 1<<17); !errors.Is(err, errSpillFull) {
+					t.Errorf("a record beyond the replica's share: %v", err)
+				}
+			})
+		})
+	}
 }
 
 func TestSpillWaitsForDiskSpace(t *testing.T) {
