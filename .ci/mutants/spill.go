@@ -1,0 +1,48 @@
+package main
+
+func init() {
+	mutants = append(mutants, []mutant{
+		{
+			name: "spill: a spill file is not synced",
+			file: "cache/journal/retain.go",
+			from: "err = file.SyncData()",
+			to:   "err = nil",
+			test: powerCut,
+		},
+		{
+			name: "spill: a volume that has caught up stays in the manifest",
+			file: "cache/journal/retain.go",
+			from: " || !maps.Equal(from, s.from) {",
+			to:   " {",
+			test: journal("TestRetainSurvivesPowerCutAtEveryStep"),
+		},
+		{
+			name: "spill: a manifest that may be durable is not replaced",
+			file: "cache/journal/retain.go",
+			from: " || s.unsure || ",
+			to:   " || ",
+			test: journal("TestRetainFailsAtEveryStep"),
+		},
+		{
+			name: "spill: segments that the spill files replace are replayed too",
+			file: "cache/journal/recover.go",
+			from: "tail := max(end.tail, through+1)",
+			to:   "tail := end.tail",
+			test: powerCut,
+		},
+		{
+			name: "spill: a holder's earlier spilled records are dropped",
+			file: "cache/spill.go",
+			from: "keep.From[h.id] = h.first",
+			to:   "keep.From[h.id] = gen",
+			test: engineCrash,
+		},
+		{
+			name: "spill: files are written before the upgrade is finalized",
+			file: "cache/spill.go",
+			from: "case s.e.FormatLevel() >= formatLevel4:",
+			to:   "case s.e.FormatLevel() >= 0:",
+			test: engine("TestHolderIsNamedBelowLevel4"),
+		},
+	}...)
+}
