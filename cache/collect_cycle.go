@@ -178,6 +178,11 @@ func (c *cycle) takeInventory(ctx context.Context) (_ *inventory, err error) {
 		s := v.Status()
 		c.bucket = volumelog.NewCollectorFor(v.bucket(), v.id, s.Epoch, s.Generation, v.keys)
 	}
+	if v.home.writer.Load() == nil { // a full store has prevented the attach, which does this
+		if err := v.inheritDamage(ctx, nil, false); err != nil {
+			return nil, err
+		}
+	}
 	if in.census, err = v.home.census(ctx); err != nil {
 		return nil, err
 	}

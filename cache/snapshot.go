@@ -227,6 +227,7 @@ func (v *Volume) findSnapshot(name string) (Snapshot, error) {
 }
 
 // WaitSnapshot returns when the snapshot is in the bucket, and known gaps in the log are bridged.
+// It fails if uploads lack space.
 func (v *Volume) WaitSnapshot(ctx context.Context, name string) (Snapshot, error) {
 	s, err := v.uploadedSnapshot(ctx, name)
 	if err != nil {
@@ -244,7 +245,7 @@ func (v *Volume) uploadedSnapshot(ctx context.Context, name string) (Snapshot, e
 	if err != nil || s.Level == Object {
 		return s, err
 	}
-	if err := v.awaitUpload(ctx, LSN(s.LSN)); err != nil {
+	if err := v.awaitUploadOrShortage(ctx, LSN(s.LSN)); err != nil {
 		return Snapshot{}, err
 	}
 	return v.findSnapshot(s.ID.String())
@@ -281,7 +282,10 @@ func (v *Volume) Rollback(ctx context.Context, name string) error {
 	// Reads wait from the record on, so first make sure that uploads work and the map is intact.
 	m, err := v.snapshotManifest(ctx, name)
 	if err == nil {
-		err = v.awaitUpload(ctx, v.acked.get().LSN)
+		err = v.e.checkMapSpace(m.Entries)
+	}
+	if err == nil {
+		err = v.awaitUploadOrShortage(ctx, v.acked.get().LSN)
 	}
 	if err == nil {
 		err = volumelog.CheckSnapshot(ctx, v.bucket(), m, v.snapshotTable())
@@ -293,7 +297,10 @@ func (v *Volume) Rollback(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return v.awaitUpload(ctx, lsn)
+	if err = v.awaitUploadOrShortage(ctx, lsn); isShortage(err) {
+		err = fmt.Errorf("the rollback is recorded, and completes when there is space; reads wait until then: %w", err)
+	}
+	return err
 }
 
 // awaitRollback holds a lookup back while the journal has a rollback that the home map lacks.

@@ -321,7 +321,8 @@ func (v *Volume) Retire(ctx context.Context) (undo func(), err error) {
 		return func() {}, v.Wait(ctx, Object)
 	}
 	undo = func() { v.down.CompareAndSwap(o, nil) }
-	if err = v.awaitRestorable(ctx, v.destage.lastWrite(last)); err == nil {
+	err = v.destage.shortage.interrupt(ctx, func(ctx context.Context) error { return v.awaitRestorable(ctx, v.destage.lastWrite(last)) })
+	if err == nil {
 		err = v.RepairKey(ctx)
 	}
 	if err != nil {
