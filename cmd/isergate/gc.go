@@ -19,7 +19,8 @@ func (c *cli) volumeGC() *cobra.Command {
 		Use: "gc NAME", Short: "Collect a volume's garbage in the bucket now", Args: cobra.ExactArgs(1),
 		Long: `Run a full cycle of garbage collection: upload dirty data, compact sparse and small objects, write
 checkpoints, and delete dead objects after the grace period. The volume stays online. Collection also
-runs automatically. To free space at once, use --grace 0 --wait.`,
+runs automatically. To free space at once, use --grace 0 --wait. That also works when the store is
+full: it then frees space before the dirty data is uploaded.`,
 	}
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "estimate the result and change nothing")
 	cmd.Flags().Var(newDuration(&grace, 0), "grace", "how long dead objects are kept (default: gc.grace in the configuration)")

@@ -171,6 +171,10 @@ func printStatus(w io.Writer, s api.Status) {
 	if s.Bucket.Error != "" {
 		row(w, "Bucket error", s.Bucket.Error)
 	}
+	if s.Bucket.FullSince != nil || len(s.BucketFull) > 0 {
+		row(w, "Bucket full", "the store is out of space or quota, and the dirty backlog grows")
+		row(w, "", "To resume uploads, "+api.FreeSpaceAdvice)
+	}
 	printOtherBuckets(w, s.Buckets)
 	if len(s.BucketDamaged) > 0 {
 		row(w, "Bucket damaged", list(s.BucketDamaged)+`: see "isergate volume verify"`)
@@ -330,6 +334,8 @@ func (c *cli) drain() *cobra.Command {
 				}
 				if s.Bucket.Error != "" {
 					text += "; bucket unreachable: see \"isergate status\""
+				} else if len(s.BucketFull) > 0 {
+					text += "; bucket full: see \"isergate status\""
 				}
 				return text
 			})

@@ -93,6 +93,9 @@ func (c *cli) printNewVolume(v api.Volume, how string) error {
 	if v.BucketDownSince != nil {
 		c.warn("bucket unreachable for volume %s; writes stay in this node's journal until it is reachable: see \"isergate status\"", v.Name)
 	}
+	if v.BucketFullSince != nil {
+		c.warn("bucket full for volume %s; writes stay in this node's journal until it has room: see \"isergate status\"", v.Name)
+	}
 	return c.print(v, func(w io.Writer) {
 		fmt.Fprintf(w, "Volume %s (%s) of %s %s", v.Name, v.UUID, size(v.SizeBytes), how)
 		for _, m := range v.Mappings {
@@ -170,6 +173,9 @@ func printVolume(w io.Writer, v api.Volume) {
 	}
 	if v.BucketDownSince != nil {
 		state += "; bucket unreachable since " + when(v.BucketDownSince) + ": uncached reads wait, and the dirty backlog grows"
+	}
+	if v.BucketFullSince != nil {
+		state += "; bucket full since " + when(v.BucketFullSince) + ": " + api.FreeSpaceAdvice
 	}
 	row(w, "State", state)
 	policy := policyOf(v)

@@ -48,6 +48,7 @@ type BucketUse struct {
 	Volumes    []string   `json:"volumes"`
 	Error      string     `json:"error,omitempty"`      // why it is unreachable from this node
 	Since      *time.Time `json:"down_since,omitempty"` // nil while it is reachable
+	FullSince  *time.Time `json:"full_since,omitempty"` // nil unless the store is out of space or quota
 }
 
 // RepointBucket implements BucketService.

@@ -39,7 +39,13 @@ const (
 	ReasonNoQuorum  Reason = "no_quorum"
 	ReasonNoReplica Reason = "no_replica"
 	ReasonDirtyData Reason = "dirty_data"
+
+	ReasonBucketFull  Reason = "bucket_full"
+	ReasonNoDiskSpace Reason = "no_disk_space"
 )
+
+// FreeSpaceAdvice says what to do about a full store.
+const FreeSpaceAdvice = `add space or raise the quota, or delete snapshots and run "isergate volume gc NAME --grace 0 --wait", or purge a volume`
 
 // Because sets the reason, and returns e.
 func (e *Error) Because(r Reason) *Error {

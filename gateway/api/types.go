@@ -67,6 +67,7 @@ type Status struct {
 	WritersSlowed []string       `json:"writers_slowed"` // the volumes whose dirty budget is nearly used up
 	// BucketUnreachable are the volumes whose bucket does not answer now.
 	BucketUnreachable []string `json:"bucket_unreachable"`
+	BucketFull        []string `json:"bucket_full,omitempty"`    // volumes whose store is out of space or quota
 	BucketDamaged     []string `json:"bucket_damaged,omitempty"` // volumes with missing or corrupt objects
 	DirtyBytes        int64    `json:"dirty_bytes"`
 	// Forecast is that of the volume which is worst off, each number by itself.
@@ -119,6 +120,7 @@ type Bucket struct {
 	Conditional  string     `json:"conditional"`          // what the probe found
 	Error        string     `json:"error,omitempty"`      // why it does not answer now
 	Since        *time.Time `json:"down_since,omitempty"` // since when it does not; nil: it answers
+	FullSince    *time.Time `json:"full_since,omitempty"` // since when the store is out of space or quota
 }
 
 // Replica is one node that holds a volume.
@@ -203,6 +205,7 @@ type Volume struct {
 	BucketDamage       string     `json:"bucket_damage,omitempty"`         // what is known to be missing or corrupt
 	DestageFailing     *time.Time `json:"destage_failing_since,omitempty"` // since when destage fails; nil: it does not
 	BucketDownSince    *time.Time `json:"bucket_down_since,omitempty"`     // since when its bucket does not answer; nil: it answers
+	BucketFullSince    *time.Time `json:"bucket_full_since,omitempty"`     // since when its store is out of space or quota
 	Bucket             string     `json:"bucket"`
 	Created            time.Time  `json:"created"`
 	Owner              string     `json:"owner,omitempty"`    // node that serves the volume, in a cluster

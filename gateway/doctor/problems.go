@@ -47,6 +47,9 @@ func problems(s api.Status, cluster api.Cluster, volumes []api.Volume) (found []
 	if s.Bucket.Error != "" {
 		add("gateway", "check the object store, the network and the credentials", "bucket unreachable: %s", s.Bucket.Error)
 	}
+	if s.Bucket.FullSince != nil || len(s.BucketFull) > 0 {
+		add("gateway", api.FreeSpaceAdvice, "bucket full: the store is out of space or quota, and refuses uploads")
+	}
 	if len(s.KeyMissing) > 0 {
 		add("encryption", `see "isergate key status"`, "this node lacks the key of %s", strings.Join(s.KeyMissing, ", "))
 	}
@@ -76,6 +79,8 @@ func volumeProblems(v api.Volume) (wrong []string) {
 	}
 	if v.BucketDownSince != nil {
 		wrong = append(wrong, "bucket unreachable")
+	} else if v.BucketFullSince != nil {
+		wrong = append(wrong, "bucket full")
 	} else if v.DestageFailing != nil {
 		wrong = append(wrong, "destage failing")
 	}

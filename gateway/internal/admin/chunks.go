@@ -63,7 +63,8 @@ func (l *ownerLink) do(ctx context.Context, f func(chunkOwner) error) error {
 			since = time.Now()
 		case code == api.CodeNotFound && strings.HasPrefix(err.Error(), "no such call"):
 			return conflict("the volume's owner runs an older release: upgrade it first").Because(api.ReasonUpgradeIncomplete)
-		case time.Since(since) > failoverWait, api.ReasonOf(err) == api.ReasonSnapshotNotFound:
+		case time.Since(since) > failoverWait, api.ReasonOf(err) == api.ReasonSnapshotNotFound,
+			api.ReasonOf(err) == api.ReasonBucketFull, api.ReasonOf(err) == api.ReasonNoDiskSpace:
 			return err
 		case code == api.CodeUnavailable, code == api.CodeNotFound, code == api.CodeConflict && api.ReasonOf(err) == api.ReasonInProgress:
 			l.close() // the owner has changed, or has not applied the catalogue yet

@@ -3,12 +3,14 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore"
 )
 
 var _ api.Collector = (*Service)(nil)
@@ -42,7 +44,11 @@ func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectV
 			Progress: func(p cache.CollectProgress) { progress(p.Phase, p.Done, p.Total) },
 		})
 		if err != nil {
-			err = api.Errorf(api.CodeUnavailable, "cannot collect volume %s: %w%s", v.Name(), explainStandby(v, err), fencedHint(v))
+			hint := fencedHint(v)
+			if errors.Is(err, objectstore.ErrFull) {
+				hint = ": add some space or raise the quota, or collect or purge another volume, and run this again"
+			}
+			err = api.Errorf(api.CodeUnavailable, "cannot collect volume %s: %w%s", v.Name(), explainStandby(v, err), hint)
 		}
 		finish(err)
 		return report, err

@@ -24,8 +24,9 @@ var (
 	descBuild      = desc("build_info", "Version of the program; always 1.", "version", "goversion")
 	descUp         = desc("serving", "1 while the node accepts commands.")
 	descUpgrade    = desc("upgrade_pending", "1 until the upgrade is finalized; features that need a new format wait for that.")
-	descBucketUp   = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable, and destage is not stalled.")
+	descBucketUp   = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable and not full, and destage is not stalled.")
 	descEachBucket = desc("bucket_up", "1 while a bucket is reachable from this node.", "bucket")
+	descBucketFull = desc("bucket_full", "1 while a bucket's store refuses this node's uploads for lack of space or quota.", "bucket")
 	descWatermark  = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
 	descObjectAge  = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
 	descMet        = desc("volume_contract_met", "1 while the persistence contract holds.", "volume")
@@ -62,7 +63,7 @@ var volumeStates = []string{
 // Describe implements prometheus.Collector.
 func (a collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descBuild, descUp, descUpgrade, descBucketUp, descEachBucket, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
+		descBuild, descUp, descUpgrade, descBucketUp, descEachBucket, descBucketFull, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
 		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
 		descResident, descHits, descMisses, descPinned, descKeyMissing, descThrottled, descSnapshots, descSnapshotAt, descSchedule,
 	} {
@@ -83,7 +84,8 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 	state, allUp := a.opt.Catalog.State(), true
 	for _, b := range a.opt.Buckets.InUse(state) {
 		gauge(descEachBucket, boolean(b.Since == nil), b.URL)
-		allUp = allUp && b.Since == nil
+		gauge(descBucketFull, boolean(b.FullSince != nil), b.URL)
+		allUp = allUp && b.Since == nil && b.FullSince == nil
 	}
 	for _, v := range a.opt.Volumes.All() {
 		if engine := v.Engine(); engine != nil && engine.DestageStalled() {

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
@@ -46,6 +47,8 @@ var snapshotErrors = []struct {
 	{cache.ErrBucketDamaged, api.CodeConflict, api.ReasonBucketDamaged, `: see "isergate volume verify"`},
 	{objectstore.ErrCorrupt, api.CodeConflict, api.ReasonBucketDamaged, `: see "isergate volume verify"`},
 	{cache.ErrHoldExpired, api.CodeConflict, api.ReasonInProgress, ": retry"},
+	{objectstore.ErrFull, api.CodeUnavailable, api.ReasonBucketFull, ": " + api.FreeSpaceAdvice},
+	{homemap.ErrNoSpace, api.CodeUnavailable, api.ReasonNoDiskSpace, ""},
 	{cache.ErrFenced, api.CodeUnavailable, "", `: see "isergate volume show"`},
 	{volumelog.ErrInvalid, api.CodeInvalid, "", ""},
 }

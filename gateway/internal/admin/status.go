@@ -29,6 +29,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.InUse(state), UpgradePending: state.UpgradePending(),
 	}
 	out.Bucket.Since, out.Bucket.Error = a.opt.Buckets.Outage(a.opt.Buckets.Main)
+	out.Bucket.FullSince = a.opt.Buckets.FullSince(a.opt.Buckets.Main)
 	for _, t := range state.Targets {
 		if !a.opt.Config.Open && a.opt.Frontend.Open(t.Name) {
 			out.OpenTargets = append(out.OpenTargets, t.Name)
@@ -53,6 +54,9 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 		}
 		if s.WritersSlowed {
 			out.WritersSlowed = append(out.WritersSlowed, s.Name)
+		}
+		if s.BucketFullSince != nil {
+			out.BucketFull = append(out.BucketFull, s.Name)
 		}
 		if s.BucketDownSince != nil {
 			out.BucketUnreachable = append(out.BucketUnreachable, s.Name)

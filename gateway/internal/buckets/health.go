@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/reserve"
 )
 
 // watched is a bucket that remembers whether it answers. It goes below the retries, so that
@@ -43,6 +44,9 @@ func (t *trouble) stands() time.Duration {
 	}
 	return 5 * time.Second
 }
+
+// full reports whether the store is out of space or quota. It is reachable then.
+func (t *trouble) full() bool { return errors.Is(t.err, objectstore.ErrFull) }
 
 // now returns the trouble that has lasted longest, nil if there is none.
 func (h *bucketHealth) now() *trouble {
@@ -92,7 +96,11 @@ func (h *bucketHealth) note(op objectstore.Op, err error) error {
 
 // PutIfAbsent implements objectstore.Bucket.
 func (w watched) PutIfAbsent(ctx context.Context, key string, body []byte) error {
-	return w.health.note(objectstore.OpPut, w.Bucket.PutIfAbsent(ctx, key, body))
+	err := w.Bucket.PutIfAbsent(ctx, key, body)
+	if reserve.Usable(ctx) && (err == nil || errors.Is(err, objectstore.ErrFull)) {
+		return err // neither tells whether ordinary uploads have room
+	}
+	return w.health.note(objectstore.OpPut, err)
 }
 
 // Get implements objectstore.Bucket.
@@ -130,6 +138,7 @@ func (w watched) Delete(ctx context.Context, keys ...string) error {
 // store that fails now and then, or comes and goes, fills neither the log nor the events.
 const (
 	outageAfter = 3 * time.Second
+	outageAgain = time.Minute // between announcements of a full and of an unreachable store
 	outagePoll  = time.Second
 	// Where nothing else is asked of a bucket that did not answer, it is asked so often.
 	outageProbe        = 5 * time.Second
@@ -142,7 +151,9 @@ const probeKey = "probe/none"
 // outage is what was announced of a bucket; Set.outages guards it.
 type outage struct {
 	announced bool
+	full      bool      // what was announced is a full store
 	since     time.Time // that of the trouble that was announced
+	at        time.Time // of the announcement
 	answers   time.Time // when it was first found without trouble after that; zero: it was not
 }
 
@@ -197,9 +208,14 @@ func (b *Set) AnnounceOutages(now time.Time) {
 	for url, a := range b.all() {
 		o, t := &a.outage, a.health.now()
 		switch {
-		case t != nil && !o.announced && now.Sub(t.since) >= outageAfter && b.used(url):
-			*o = outage{announced: true, since: t.since}
+		case t != nil && (!o.announced || o.full != t.full() && now.Sub(o.at) >= outageAgain) && now.Sub(t.since) >= outageAfter && b.used(url):
+			*o = outage{announced: true, full: t.full(), since: t.since, at: now}
 			names, id := b.volumesOf(url)
+			if o.full {
+				b.events.Emit("warning", "bucket_full", id, fmt.Sprintf("bucket %s has been full since %s; volumes: %s; reads work, and the dirty backlog grows: %v",
+					url, t.since.UTC().Format(time.RFC3339), names, Advised(t.err)))
+				continue
+			}
 			does := "unreachable"
 			if refused(t.err) {
 				does = "rejecting requests"
@@ -210,6 +226,10 @@ func (b *Set) AnnounceOutages(now time.Time) {
 			o.answers = time.Time{}
 		case o.announced && o.answers.IsZero():
 			o.answers = now
+		case o.full && now.Sub(o.answers) >= outageAfter:
+			names, id := b.volumesOf(url)
+			b.events.Emit("info", "bucket_not_full", id, fmt.Sprintf("bucket %s no longer refuses uploads, after %s; volumes: %s", url, o.answers.Sub(o.since).Round(time.Second), names))
+			*o = outage{}
 		case o.announced && now.Sub(o.answers) >= outageAfter:
 			names, id := b.volumesOf(url)
 			b.events.Emit("info", "bucket_reachable", id, fmt.Sprintf("bucket %s is reachable again; the outage began at %s and lasted %s; volumes: %s", url, o.since.UTC().Format(time.RFC3339), o.answers.Sub(o.since).Round(time.Second), names))

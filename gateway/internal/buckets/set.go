@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/reserve"
 )
 
 // Set attaches each bucket once and shares it among the volumes.
@@ -44,8 +45,9 @@ type attachment struct {
 	bucket       objectstore.Bucket
 	raw          objectstore.Bucket // as opened, without wrappers
 	seen         objectstore.Bucket // the same without limit
-	conditional  string             // what the store does with conditional writes
-	singleWriter bool               // it is used without them
+	reserve      *reserve.Keeper
+	conditional  string // what the store does with conditional writes
+	singleWriter bool   // it is used without them
 	health       bucketHealth
 	outage       outage
 	retention    retention
@@ -136,7 +138,8 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 		b.log.Warn("bucket is used without conditional writes, as configured; two gateways would destroy each other's data", "bucket", url)
 	}
 	a.conditional = conditional
-	seen := watched{objectstore.WithMetrics(raw, b.metrics), &a.health}
+	a.reserve = reserve.Keep(objectstore.WithMetrics(raw, b.metrics))
+	seen := watched{a.reserve, &a.health}
 	a.raw, a.seen = raw, seen
 	a.bucket = objectstore.WithLimit(seen, b.config.Requests) // who works on a volume tries again
 	return nil
@@ -184,6 +187,9 @@ func (b *Set) examine(ctx context.Context, url string, raw, bucket objectstore.B
 		conditional = found.ConditionalPut.String()
 	case known == nil, ctx.Err() != nil:
 		return "", Advised(err)
+	case errors.Is(err, objectstore.ErrFull):
+		b.log.Warn("object store is full; using the result of its last probe", "bucket", url, "conditional", known.Conditional, "err", err)
+		return known.Conditional, nil
 	default:
 		// Also if what it answered was unfit: then something is in its way now, and what is read is checked each time.
 		b.log.Warn("object store unreachable; using the result of its last probe", "bucket", url, "conditional", known.Conditional, "examined", known.Examined, "err", err)

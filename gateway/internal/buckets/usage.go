@@ -1,6 +1,7 @@
 package buckets
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
 )
 
 // InUse describes the configured bucket, and after it every other one that holds volumes.
@@ -22,7 +24,9 @@ func (b *Set) InUse(state catalog.State) []api.BucketUse {
 		all[i].Volumes = append(all[i].Volumes, v.Name)
 	}
 	for i := range all {
-		if t := b.trouble(all[i].URL); t != nil {
+		if t := b.trouble(all[i].URL); t != nil && t.full() {
+			all[i].FullSince = new(t.since.UTC())
+		} else if t != nil {
 			all[i].Error, all[i].Since = t.err.Error(), new(t.since.UTC())
 		}
 	}
@@ -40,10 +44,31 @@ var objectName = regexp.MustCompile(` \S*volumes/[0-9a-f-]{36}/\S*: `)
 
 // Outage returns since when a bucket has been unreachable, and why; nil if it is reachable.
 func (b *Set) Outage(url string) (since *time.Time, reason string) {
-	if t := b.trouble(url); t != nil {
+	if t := b.trouble(url); t != nil && !t.full() {
 		return new(t.since.UTC()), objectName.ReplaceAllString(t.err.Error(), ": ")
 	}
 	return nil, ""
+}
+
+// FullSince returns since when a bucket's store has been refusing uploads for lack of space, or nil.
+func (b *Set) FullSince(url string) *time.Time {
+	if t := b.trouble(url); t != nil && t.full() {
+		return new(t.since.UTC())
+	}
+	return nil
+}
+
+// GrowReserve implements cache.CollectionOptions.Reserve.
+func (b *Set) GrowReserve(ctx context.Context, bucket objectstore.Bucket, bytes int64) {
+	url := bucket.URL()
+	if _, err := b.Open(ctx, url); err != nil {
+		return // uploads report it
+	}
+	if a := b.attachment(url); a != nil {
+		if err := a.reserve.Grow(ctx, bytes); err != nil && ctx.Err() == nil {
+			b.log.Warn("cannot enlarge the bucket's reserve", "bucket", url, "err", err)
+		}
+	}
 }
 
 // WarnOfMismatch raises an event for each bucket that holds volumes and is not the configured one.

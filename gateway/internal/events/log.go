@@ -47,11 +47,11 @@ var eventTypes = map[string][]string{
 		"volume_failed", "volume_fenced", "volume_not_deleted", "volume_not_opened", "writes_lost",
 	},
 	"warning": {
-		"bucket_unreachable", "budget_fills", "destage_failing", "home_map_old", "home_map_rebuild", "lost_writes_reported", "memory_limit_low",
+		"bucket_full", "bucket_unreachable", "budget_fills", "destage_failing", "home_map_old", "home_map_rebuild", "lost_writes_reported", "memory_limit_low",
 		"memory_setting_low", "rdma_unavailable", "read_cache_media_failed", "reservations_cleared", "volume_not_pinned", "volume_restored", "writers_slowed",
 	},
 	"info": {
-		"bucket_reachable", "contract_met", "destage_works", "drained", "files_available", "home_map_rebuilt", "journal_reclaimed", "policy_changed",
+		"bucket_not_full", "bucket_reachable", "contract_met", "destage_works", "drained", "files_available", "home_map_rebuilt", "journal_reclaimed", "policy_changed",
 		"volume_created", "volume_deleted", "volume_resized", "writers_not_slowed",
 	},
 }

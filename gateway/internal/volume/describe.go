@@ -38,6 +38,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	if since, reason := v.set.opt.Buckets.Outage(entry.Bucket); since != nil { // newer than what destage gave up on
 		out.LastObjectError, out.BucketDownSince = reason, since
 	}
+	out.BucketFullSince = v.set.opt.Buckets.FullSince(entry.Bucket)
 	if !s.OldestDirty.IsZero() {
 		out.OldestDirty = &s.OldestDirty
 	}

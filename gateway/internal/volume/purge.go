@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -57,6 +58,9 @@ func (v *Volume) purgeFailure(d *deletion, err error) (abort bool, _ error) {
 	switch {
 	case errors.Is(err, volumelog.ErrNotOwner) && !v.tombstoned:
 		return true, api.Errorf(api.CodeUnavailable, "volume %s was not deleted: %w: delete it here with --lost and without --purge", v.Name(), err)
+	case errors.Is(err, objectstore.ErrFull) && errors.Is(err, volumelog.ErrPurgeIncomplete):
+		return false, api.Errorf(api.CodeUnavailable, "volume %s is not deleted yet: %w: the bucket's reserve does not make room for the purge's tombstones: "+
+			"add space or raise the quota until 1 MiB is free; the gateway keeps retrying", v.Name(), err)
 	case d.begun || v.tombstoned || errors.Is(err, volumelog.ErrPurgeIncomplete):
 		return false, api.Errorf(api.CodeUnavailable, "volume %s is not deleted yet: %w: the gateway keeps retrying; to abandon its objects, delete it with --lost and without --purge", v.Name(), err)
 	}
