@@ -57,7 +57,7 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 	if err := c.validate(); err != nil {
 		return out, api.Errorf(api.CodeInvalid, "%w", err)
 	}
-	from, err := openExisting(ctx, c.From)
+	from, err := openExisting(ctx, c.From, objectstore.Options{})
 	if err != nil {
 		return out, err
 	}

@@ -12,7 +12,17 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// PurgeResult is the outcome of PurgeInBucket.
+// BucketPurge deletes the objects of a volume that its site has deleted, or finishes an interrupted
+// purge. It needs no gateway and no master key.
+type BucketPurge struct {
+	URL, UUID string
+	// Options are those that the bucket is opened with. A purge writes tombstones and fences.
+	Options objectstore.Options
+	// Force also purges a volume that is not recorded as deleted. A gateway that still serves it is fenced.
+	Force bool
+}
+
+// PurgeResult is the outcome of a BucketPurge.
 type PurgeResult struct {
 	UUID           string `json:"uuid"`
 	Bucket         string `json:"bucket"`
@@ -20,21 +30,25 @@ type PurgeResult struct {
 	BytesKept      int64  `json:"bytes_kept"` // of tombstones, fences and what clones need
 }
 
-// PurgeInBucket deletes the objects of a volume that its site has deleted, or finishes an
-// interrupted purge. It needs no gateway and no master key, and may be repeated. With force it also
-// purges a volume that is not recorded as deleted, and fences any gateway that still serves it.
-func PurgeInBucket(ctx context.Context, url, volume string, force bool) (PurgeResult, error) {
-	id, err := parseVolumeUUID(volume)
+// Run purges the volume. It may be repeated.
+func (p BucketPurge) Run(ctx context.Context) (PurgeResult, error) {
+	id, err := parseVolumeUUID(p.UUID)
 	if err != nil {
 		return PurgeResult{}, err
 	}
-	b, err := openExisting(ctx, url)
+	if err := p.Options.Upload.Validate(); err != nil {
+		return PurgeResult{}, api.Errorf(api.CodeInvalid, "%w", err)
+	}
+	b, err := openExisting(ctx, p.URL, p.Options)
 	if err != nil {
 		return PurgeResult{}, err
 	}
 	defer b.Close()
 	out := PurgeResult{UUID: id.String(), Bucket: b.URL()}
-	out.ObjectsDeleted, err = volumelog.PurgeDeleted(ctx, b, id, force)
+	if err := checkConditionalPut(ctx, b, id); err != nil {
+		return out, err
+	}
+	out.ObjectsDeleted, err = volumelog.PurgeDeleted(ctx, b, id, p.Force)
 	if err == nil || errors.Is(err, volumelog.ErrNoVolume) {
 		err = clearCopyMark(ctx, b, id, err)
 	}
@@ -49,6 +63,18 @@ func PurgeInBucket(ctx context.Context, url, volume string, force bool) (PurgeRe
 		out.BytesKept = remains.Bytes
 	}
 	return out, nil
+}
+
+// checkConditionalPut refuses a store that would let both a purge and a concurrent restore succeed.
+// Other failures are left to the purge, which must also work on a full store.
+func checkConditionalPut(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error {
+	if found, _ := volumelog.Exists(ctx, b, id); !found {
+		return nil // write nothing to a mistyped bucket
+	}
+	if _, err := objectstore.Probe(ctx, b); errors.Is(err, objectstore.ErrNoConditionalPut) {
+		return api.Errorf(api.CodeConflict, "volume %s was not purged: %w: use --single-writer if nobody restores it meanwhile", id, err)
+	}
+	return nil
 }
 
 // clearCopyMark removes the mark of an unfinished copy, which may be all that the bucket has of the

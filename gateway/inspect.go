@@ -54,7 +54,7 @@ func (c counted) add(n int, err error) {
 }
 
 // openExisting opens a bucket for a command that runs without a gateway.
-func openExisting(ctx context.Context, url string) (objectstore.Bucket, error) {
+func openExisting(ctx context.Context, url string, o objectstore.Options) (objectstore.Bucket, error) {
 	location, err := objectstore.ParseURL(url)
 	if err != nil {
 		return nil, api.Errorf(api.CodeInvalid, "%w", err)
@@ -62,7 +62,7 @@ func openExisting(ctx context.Context, url string) (objectstore.Bucket, error) {
 	if err := buckets.CheckExists(location); err != nil {
 		return nil, err
 	}
-	raw, err := objectstore.Open(ctx, url, objectstore.Options{})
+	raw, err := objectstore.Open(ctx, url, o)
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "bucket %s cannot be used: %w", location, buckets.Advised(err))
 	}
@@ -84,7 +84,7 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 	if err != nil {
 		return nil, api.Errorf(api.CodeInvalid, "%w", err)
 	}
-	raw, err := openExisting(ctx, url)
+	raw, err := openExisting(ctx, url, objectstore.Options{})
 	if err != nil {
 		return nil, err
 	}

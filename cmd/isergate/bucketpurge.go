@@ -16,7 +16,7 @@ import (
 )
 
 func (c *cli) bucketPurge() *cobra.Command {
-	var force bool
+	var job gateway.BucketPurge
 	cmd := &cobra.Command{
 		Use: "purge [URL] UUID", Short: "Delete the data of a deleted volume, or finish an interrupted purge", Args: cobra.RangeArgs(1, 2),
 		Long: `Delete the objects and snapshots of a volume that was deleted without --purge, or whose purge was
@@ -29,18 +29,18 @@ A volume that the bucket does not record as deleted is refused. Use --force if i
 or if it was deleted by an older release or while the bucket was unreachable. First make sure that no
 site uses the volume: a gateway that still serves it is fenced, and its data is gone.`,
 		RunE: c.does(func(ctx context.Context, args []string) error {
-			url, volume := args[0], args[len(args)-1]
+			job.URL, job.UUID = args[0], args[len(args)-1]
 			if len(args) == 1 {
 				var err error
-				if url, err = c.configuredBucket(ctx); err != nil {
+				if job.URL, err = c.configuredBucket(ctx); err != nil {
 					return fmt.Errorf("cannot ask the gateway for its bucket; name the bucket's URL before the UUID: %w", err)
 				}
 			}
-			if err := c.refuseListed(ctx, url, volume); err != nil {
+			if err := c.refuseListed(ctx, job.URL, job.UUID); err != nil {
 				return err
 			}
 			stop := c.progress(func() string { return "purge: deleting objects" })
-			done, err := gateway.PurgeInBucket(ctx, url, volume, force)
+			done, err := job.Run(ctx)
 			stop()
 			if err != nil {
 				return err
@@ -51,7 +51,11 @@ site uses the volume: a gateway that still serves it is fenced, and its data is 
 			})
 		}),
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "purge a volume that is not recorded as deleted, because its gateway is lost or left no record")
+	flags := cmd.Flags()
+	flags.BoolVar(&job.Force, "force", false, "purge a volume that is not recorded as deleted, because its gateway is lost or left no record")
+	flags.BoolVar(&job.Options.SingleWriter, "single-writer", false, "accept a bucket without conditional writes")
+	flags.StringVar(&job.Options.Upload.SSE, "sse", "", "server-side encryption of the tombstones: AES256, aws:kms or aws:kms:dsse")
+	flags.StringVar(&job.Options.Upload.KMSKeyID, "sse-kms-key-id", "", "KMS key for --sse")
 	return cmd
 }
 
