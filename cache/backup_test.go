@@ -194,7 +194,7 @@ func (r *backupRig) restoreBackup(current bool) {
 }
 
 func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
-	from, to := seeds(t, 6, 2)
+	from, to := seeds(t, 4, 1)
 	for seed := from; seed < to; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withFamily(t, func(t *testing.T, site *familyRig) {

@@ -90,6 +90,8 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 	case newest == nil:
 		return badCopyf("no objects under %s", logPrefix(id))
 	case u.Epoch == 0:
+	case newest.Writer == tempFencer && newest.Epoch >= u.Epoch:
+		return badCopyf("its last update was interrupted")
 	case newest.Epoch > u.Epoch, newest.Generation > u.Generation, newest.Epoch == u.Epoch && u.Writer != Identity{} && newest.Writer != u.Writer:
 		return badCopyf("node %s has taken the volume over in epoch %d", newest.Writer.Node, newest.Epoch)
 	}
@@ -122,7 +124,7 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 	case w.pos.Before(u.Position):
 		return badCopyf("%s is missing: the log ends at LSN %d, and LSN %d has been uploaded", LogKey(id, w.pos), w.lsn, u.LSN)
 	case u.Epoch != 0 && w.pos.Epoch > u.Epoch:
-		return badCopyf("another node has fenced epoch %d", u.Epoch)
+		return badCopyf("another node, or an interrupted update of the copy, has fenced epoch %d", u.Epoch)
 	case u.Epoch != 0 && w.written < u.Epoch && u.Writer == Identity{} && w.lsn > u.Holds:
 		return badCopyf("it holds a different history, up to LSN %d", w.lsn)
 	}

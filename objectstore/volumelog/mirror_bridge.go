@@ -193,15 +193,10 @@ func findTempFences(ctx context.Context, from, to objectstore.Bucket, id uuid.UU
 
 // removeTempFences frees their keys for the source's objects.
 func (m *Mirror) removeTempFences(ctx context.Context, p *mirrorPlan) error {
-	for batch := range slices.Chunk(p.tempFences, listMax) {
-		var keys []string
-		for _, at := range batch {
-			keys = append(keys, LogKey(p.ID, at))
-		}
-		if err := m.To.Delete(ctx, keys...); err != nil {
-			return about("delete", keys[0], err)
-		}
+	var keys []string
+	for _, at := range p.tempFences {
+		keys = append(keys, LogKey(p.ID, at))
 	}
 	p.tempFences = nil
-	return nil
+	return deleteKeys(ctx, m.To, keys)
 }
