@@ -16,6 +16,7 @@
 //	volumes/<uuid>/settings/<epoch>/<revision>                the owner's Settings; the last one counts
 //	volumes/<uuid>/disk/<epoch>/<revision>                    the Disk; the last one counts
 //	volumes/<uuid>/unreadable/list/<epoch>/<revision>         the KnownDamage; the last one counts
+//	volumes/<uuid>/deleted/<epoch>/0                          the Deletion; counts if that owner is the last
 //	volumes/<uuid>/tombstone                                  the volume was purged
 //
 // uuid is in its usual lower-case form, epoch and seq are 16 lower-case hex digits, n is 8,
@@ -144,7 +145,7 @@
 //
 // A tombstone is also stored in the log, at seq 0 of the epoch after the last.
 //
-//	 0   8  magic "ISERGSET" or "ISERGDEL"
+//	 0   8  magic "ISERGSET", "ISERGDEL", or "ISERGRET" for a Deletion
 //	 8   4  version, 2
 //	12   4  length of the object in bytes, 416 to 4096
 //	16   4  CRC32C of bytes 0..15 and 20..length
