@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -234,10 +235,14 @@ func TestAnotherVolumeMakesRoom(t *testing.T) {
 }
 
 // After a power cut at any request of a rescue, the bucket alone holds a state that the volume once
-// had, and another rescue finishes the work.
+// had, and another rescue finishes the work. Without ISERGATE_LONG=1 it tries a few requests.
 func TestRescueSurvivesACrashAtAnyRequest(t *testing.T) {
+	next := func(n int64) int64 { return 2*n + 3 }
+	if os.Getenv("ISERGATE_LONG") == "1" {
+		next = func(n int64) int64 { return n + 1 }
+	}
 	for _, name := range []string{"partly overwritten", "snapshot", "discard"} {
-		for n, crashed := int64(1), true; crashed; n += 1 + n/3 {
+		for n, crashed := int64(1), true; crashed; n = next(n) {
 			withQuota(t, onDemand, func(t *testing.T, r *quotaRig) {
 				garbageKinds[name](r)
 				var requests atomic.Int64

@@ -170,7 +170,8 @@ func freeFullStore(t *testing.T, g *gatewayProcess) {
 func TestLowDisk(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io", "qemu-img")
-	g := newGateway(t, "--open")
+	g := newGateway(t, "--open").start() // a data directory with maps would count as an old one
+	g.stop()
 	disk := newSmallDisk(t, filepath.Join(g.data(), "maps"), 1024)
 	g.within = disk.enter
 	g.start()
@@ -202,4 +203,38 @@ func TestLowDisk(t *testing.T) {
 	if fileText(t, g.dir+"/image") != saved {
 		t.Error("the snapshot has other data")
 	}
+}
+
+// A replica with a low disk follows a rollback that the owner has accepted, and can take over.
+func TestLowDiskOnAReplica(t *testing.T) {
+	if os.Getenv("ISERGATE_LONG") != "1" {
+		t.Skip("only with ISERGATE_LONG=1")
+	}
+	t.Parallel()
+	need(t, "qemu-io", "qemu-img")
+	c, disks := newCluster(t, 3), map[*gatewayProcess]*smallDisk{}
+	for _, g := range c.all {
+		g.stop()
+		disks[g] = newSmallDisk(t, filepath.Join(g.data(), "maps"), 1024)
+		g.within = disks[g].enter
+		g.start()
+	}
+	c.until("a new volume", func() bool {
+		return c.living().try("volume", "create", "v", "--size", "1MiB", "--target", target).code == exitOK
+	})
+	c.inSync("v", 3)
+	owner := c.owner("v")
+	saved := owner.putFile("saved", fileText(t, owner.overwrite(1)))
+	for g, disk := range disks {
+		if g != owner {
+			disk.resize(450)
+		}
+	}
+	owner.run("snapshot", "create", "v", "s")
+	owner.overwrite(2)
+	owner.run("lun", "unmap", target, "0")
+	owner.run("volume", "rollback", "v@s")
+	owner.run("lun", "map", target, "v", "--lun", "0")
+	owner.stop()
+	c.owner("v").equal(saved, "", "a rollback and a failover")
 }
