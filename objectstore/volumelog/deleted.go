@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/reserve"
 )
 
 // ErrInUse means that a purge was refused because a gateway may still serve the volume.
@@ -58,6 +59,7 @@ func (d *Deletion) Put(ctx context.Context, b objectstore.Bucket) error {
 		return err
 	}
 	key := deletionKey(d.Volume, d.Epoch)
+	ctx = reserve.Use(ctx, reserve.PurgeBytes) // on a full store, the purge is likely to follow
 	if err := putOnce(ctx, steady(b), key, body); err != nil && !errors.Is(err, errTaken) {
 		return about("put", key, err)
 	}

@@ -2,12 +2,15 @@ package volumelog
 
 import (
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
+	"github.com/isergate/isergate/objectstore/reserve"
 )
 
 // deletable returns a volume with a checkpoint, and its owner's record of a deletion, not yet stored.
@@ -52,6 +55,21 @@ func TestPurgeDeleted(t *testing.T) {
 		wantErr(t, err, nil)
 		wantPurgeFinished(t, b, o.id)
 	}
+}
+
+func TestDeleteAndPurgeOnAFullStore(t *testing.T) {
+	b, o, d := deletable(t)
+	for i := range 5 {
+		b.set(fmt.Sprintf("%s%04d", reserve.Prefix, i), make([]byte, reserve.PurgeBytes/4))
+	}
+	used, err := faulty.Used(ctx, b)
+	wantErr(t, err, nil)
+	full := faulty.WithQuota(b, func() int64 { return used })
+	wantErr(t, full.PutIfAbsent(ctx, "other", []byte{1}), objectstore.ErrFull)
+	wantErr(t, d.Put(ctx, full), nil)
+	_, err = PurgeDeleted(ctx, full, o.id, false)
+	wantErr(t, err, nil)
+	wantPurgeFinished(t, b, o.id)
 }
 
 func TestForcedPurgeFencesTheOwner(t *testing.T) {
