@@ -46,7 +46,7 @@ func (m *Member) view() *view {
 	return v
 }
 
-const pendingQuorum = "this node has no quorum, or the voters are changing"
+const pendingQuorum = "the voters are changing, or this node has not reached a quorum"
 
 func (v *view) online(node uuid.UUID) bool {
 	l := v.Lease(node)

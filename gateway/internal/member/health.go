@@ -11,7 +11,7 @@ import (
 )
 
 // ErrExpelled is returned by a node that was removed from its cluster.
-var ErrExpelled error = api.Errorf(api.CodeConflict, "this node is no longer a cluster member: see \"isergate cluster list\"").Because(api.ReasonNotMember)
+var ErrExpelled error = api.Errorf(api.CodeConflict, "this node is no longer a cluster member, or is a copy of one: see \"isergate cluster list\"").Because(api.ReasonNotMember)
 
 // Expelled reports whether the cluster has removed or refuses this node.
 func (m *Member) Expelled() bool {
