@@ -23,6 +23,7 @@ func (v *Volume) attach(ctx context.Context) error {
 		Epoch: v.epoch, Generation: v.generation, Writer: v.destage.identity,
 		Attributes: volumelog.Attributes{Name: v.cfg.Name, SizeBytes: uint64(at.Size), BlockSize: uint32(v.cfg.BlockSize)},
 		From:       at.Position, FromLSN: uint64(at.LSN), Holds: uint64(v.destage.began),
+		RangeFences: v.e.FormatLevel() >= formatLevel4,
 	}
 	v.mu.RUnlock()
 	bucket := v.bucket()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/journal"
@@ -202,18 +203,12 @@ func RecoverCluster(ctx context.Context, o Options, others []Remains, do bool) (
 			}
 		}
 	}
-	opened := map[string]objectstore.Bucket{}
-	defer func() {
-		for _, b := range opened {
-			err = errors.Join(err, b.Close())
-		}
-	}()
-	for _, v := range s.Volumes {
-		there, err := stored(ctx, opened, v)
-		if err != nil {
-			return out, err
-		}
-		heir, volume := inherit(all, s.Configuration(v.ID), how.Lost, &there)
+	there, err := allStored(ctx, s.Volumes)
+	if err != nil {
+		return out, err
+	}
+	for i, v := range s.Volumes {
+		heir, volume := inherit(all, s.Configuration(v.ID), how.Lost, &there[i])
 		volume.Name, volume.ID = v.Name, v.ID
 		out.Volumes = append(out.Volumes, volume)
 		if heir.Node != uuid.Nil {
@@ -290,6 +285,34 @@ func noneRuns(ctx context.Context, left *cluster.Remains) error {
 		errs = append(errs, <-answers)
 	}
 	return errors.Join(errs...)
+}
+
+// allStored calls stored for each volume, several at a time.
+func allStored(ctx context.Context, volumes []*meta.Volume) (all []volumelog.VolumeInfo, err error) {
+	opened := map[string]objectstore.Bucket{}
+	defer func() {
+		for _, b := range opened {
+			err = errors.Join(err, b.Close())
+		}
+	}()
+	all = make([]volumelog.VolumeInfo, len(volumes))
+	var rest []int
+	for i, v := range volumes { // the first volume of each bucket opens it
+		if opened[v.Bucket] != nil {
+			rest = append(rest, i)
+		} else if all[i], err = stored(ctx, opened, v); err != nil {
+			return nil, err
+		}
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(16)
+	for _, i := range rest {
+		g.Go(func() (err error) {
+			all[i], err = stored(ctx, opened, volumes[i])
+			return err
+		})
+	}
+	return all, g.Wait()
 }
 
 // stored returns what a volume's bucket tells, as far as it can be read; the zero value if it holds nothing of it. Buckets that were opened are kept.

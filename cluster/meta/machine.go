@@ -188,7 +188,7 @@ func Restore(r io.Reader) (*Machine, error) {
 	return m, nil
 }
 
-// epochsLost is more than the takeovers of a volume that a lost majority can have decided unnoticed by the nodes that are left and by the bucket. It costs as many small objects there: each epoch is closed.
+// epochsLost is more than the takeovers of a volume that a lost majority can have decided unnoticed by the nodes that are left and by the bucket. From LevelFormat4 on, one object closes them all there; before, each costs one.
 const epochsLost = 1 << 8
 
 // Recovery says how a cluster goes on that has lost a majority of its voters for good. The zero value leaves it to a person who serves which volume.

@@ -29,6 +29,10 @@ type Want struct {
 	// Holds is the highest LSN that the caller has, in its journal or from the bucket. If the
 	// bucket holds more, Attach returns ErrAhead and does not open the epoch.
 	Holds uint64
+
+	// RangeFences lets one object close many unused epochs. A version that does not know
+	// FeatureRangeFence cannot read the log past it.
+	RangeFences bool
 }
 
 // State is what the bucket holds at the moment the epoch was opened; for Follow, as far as the log was read.
@@ -94,7 +98,7 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 	if err := want.Attributes.Validate(); err != nil {
 		return nil, err
 	}
-	w := &walker{b: steady(b), id: id, replay: replay, maxEpoch: want.Epoch, maxGeneration: want.Generation, holds: want.Holds}
+	w := &walker{b: steady(b), id: id, replay: replay, maxEpoch: want.Epoch, maxGeneration: want.Generation, holds: want.Holds, rangeFences: want.RangeFences}
 	if err := w.checkTombstone(ctx); err != nil {
 		return nil, err
 	}
@@ -110,6 +114,9 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 	}
 	if err := w.walk(ctx, want.Epoch, w.fencer(want.Writer, want.Generation, want.Attributes)); err != nil {
 		return nil, unstop(err)
+	}
+	if w.pos.Epoch > want.Epoch {
+		return nil, fmt.Errorf("%w: the epochs before %d are closed", ErrFenced, w.pos.Epoch)
 	}
 	if w.lsn < want.FromLSN {
 		return nil, w.gapError("it ends at LSN %d, this node has stored up to %d", w.lsn, want.FromLSN)
@@ -148,6 +155,9 @@ func (w *walker) fencer(by Identity, generation uint64, attributes Attributes) f
 		h := &Header{
 			Kind: KindFence, Volume: w.id, Epoch: w.pos.Epoch, Seq: w.pos.Seq, Generation: generation, Writer: by,
 			FirstLSN: w.lsn + 1, LastLSN: w.lsn, Time: w.time, Attributes: attributes,
+		}
+		if err := w.widenFence(ctx, h); err != nil {
+			return nil, err
 		}
 		body, err := encodeMark(h)
 		if err != nil {

@@ -27,6 +27,7 @@ const (
 	FeatureCompressed Features = 1 << 0 // frames vary in length, and the header lists the lengths
 	FeatureEncrypted  Features = 1 << 1 // frames are encrypted, and metadata is authenticated
 	FeatureRelocation Features = 1 << 2 // the extents move existing data
+	FeatureRangeFence Features = 1 << 3 // a fence closes several epochs; a record says how many
 )
 
 // Offsets of the fields that format 3 adds to both headers and manifests.

@@ -57,7 +57,7 @@ func (h *Header) validateExtended() error {
 			return invalidf("%v extent with LSN %d is relocated from %v", e.Kind, e.LSN, from.Position())
 		}
 	}
-	return cmp.Or(h.Snapshots.validate(h.Position(), h.LastLSN), validateRecords(h.Records))
+	return cmp.Or(h.Snapshots.validate(h.Position(), h.LastLSN), validateRecords(h.Records), h.validateRangeFence())
 }
 
 // encodeExtended adds the format 3 fields and sections to an encoded header.
@@ -88,7 +88,7 @@ func (h *Header) encodeExtended(dst []byte) {
 
 // decodeExtended decodes the format 3 fields and the frame lengths.
 func (h *Header) decodeExtended(b []byte) (err error) {
-	if h.Features, h.KeyID, err = decodeFeatures(b, FeatureCompressed|FeatureEncrypted|FeatureRelocation); err != nil {
+	if h.Features, h.KeyID, err = decodeFeatures(b, FeatureCompressed|FeatureEncrypted|FeatureRelocation|FeatureRangeFence); err != nil {
 		return err
 	}
 	h.Format, h.Salt = Format3, [saltBytes]byte(b[saltAt:])

@@ -205,6 +205,9 @@ func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.U
 	if v.Epoch, err = w.highestEpoch(ctx); err != nil {
 		return v, err
 	}
+	if v.Err == nil && w.pos.Epoch > v.Epoch+1 { // the log ends with a range fence
+		v.Epoch = w.pos.Epoch - 1
+	}
 	if v.Err != nil { // the walk may have stopped short of a tombstone, or of the volume's name
 		if h, err := w.lastOwner(ctx, v.Epoch); errors.Is(err, ErrPurged) {
 			return v, err

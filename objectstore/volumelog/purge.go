@@ -137,7 +137,9 @@ func beginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 		return nil, err
 	}
 	for sent := false; p.last < math.MaxUint64-2; p.last++ {
-		err := p.checkOwner(ctx)
+		if p.last, err = p.lastUsedEpoch(ctx, p.last); err == nil {
+			err = p.checkOwner(ctx)
+		}
 		if err == nil {
 			sent = true
 			err = putOnce(ctx, p.b, LogKey(id, Position{Epoch: p.last + 1}), body)

@@ -132,6 +132,7 @@ func (r *restorer) prepare(ctx context.Context) error {
 func (r *restorer) closeEpochs(ctx context.Context) error {
 	if r.truncated == nil {
 		err := r.walk(ctx, r.maxEpoch, r.fencer(r.by, 0, Attributes{}))
+		r.maxEpoch = max(r.maxEpoch, r.pos.Epoch) // past a range fence
 		if err == nil && r.cut.Objects > 0 {
 			// If the object was lost rather than late, its writer is already past our fence.
 			_, err = r.fenceEnd(ctx, r.cut.At.Epoch, r.by)
@@ -157,6 +158,10 @@ func (r *restorer) closeEpochs(ctx context.Context) error {
 	if last != nil {
 		r.generation = max(r.generation, last.Generation)
 	}
-	_, err = r.fenceEnd(ctx, r.maxEpoch-1, r.by)
+	if _, err = r.fenceEnd(ctx, r.maxEpoch-1, r.by); err != nil {
+		return err
+	}
+	used, err := r.lastUsedEpoch(ctx, r.maxEpoch-1)
+	r.maxEpoch = used + 1
 	return err
 }

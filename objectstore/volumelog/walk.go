@@ -53,6 +53,7 @@ type walker struct {
 	probeBases    bool   // read a rollback's map once before the caller discards its own
 	cloning       bool   // the epoch to open is a clone's first
 	holds         uint64 // Want.Holds; 0 for a caller without a journal
+	rangeFences   bool   // Want.RangeFences
 
 	pos        Position // next object to read
 	lsn        uint64   // reached
@@ -471,7 +472,7 @@ func (w *walker) takeFence(ctx context.Context, h *Header) error {
 		w.onFence(w.pos)
 	}
 	w.fences++
-	w.pos = Position{Epoch: w.pos.Epoch + 1}
+	w.pos = Position{Epoch: h.nextEpoch()}
 	w.writer = Identity{}
 	return nil
 }

@@ -127,6 +127,26 @@ func openEpoch(t *testing.T, url string, id uuid.UUID) {
 	}
 }
 
+// epochsIn counts the epochs in which a volume's log has objects.
+func epochsIn(t *testing.T, url string, id uuid.UUID) int {
+	t.Helper()
+	b, err := objectstore.Open(t.Context(), url, objectstore.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	objects, err := b.List(t.Context(), "volumes/"+id.String()+"/log/", "", 1000)
+	if err != nil {
+		t.Fatal(err)
+	}
+	epochs := map[string]bool{}
+	for _, o := range objects {
+		epochs[filepath.Dir(o.Key)] = true
+	}
+	t.Logf("%d objects in %d epochs", len(objects), len(epochs))
+	return len(epochs)
+}
+
 // Two of three nodes are lost with their disks. The third goes on with everything that was acknowledged at quorum, and grows to a cluster that can do without it.
 func TestMajorityLost(t *testing.T) {
 	t.Parallel()
@@ -169,6 +189,10 @@ func TestMajorityLost(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	c.recovered(left, h, generation)
+	left.run("volume", "wait", "crash", "--level", "object")
+	if epochs := epochsIn(t, left.bucket(), id); epochs > 32 { // failovers on a busy machine add some
+		t.Errorf("the bucket has objects in %d epochs after the recovery", epochs)
+	}
 	left.kill()
 	left.refused("no recovery is needed", "recover")
 	left.refused("the only member", "leave")

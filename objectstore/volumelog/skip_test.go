@@ -1,0 +1,215 @@
+package volumelog
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// afterRecovery is the owner of twoOwners' volume after a cluster recovery.
+func afterRecovery(skipped uint64) Want {
+	w := want(3+skipped, 2, 100)
+	w.RangeFences = true
+	return w
+}
+
+func TestSkippedEpochsCostConstantRequests(t *testing.T) {
+	cost := func(skipped uint64) (objects, requests int) {
+		b, id, _, _ := twoOwners(t)
+		before := len(b.keys(""))
+		b.failNth(0, nil)
+		attach(t, b, id, afterRecovery(skipped), "r")
+		if v, err := Inspect(ctx, b, id, false); err != nil || v.Err != nil || v.Epoch != 3+skipped {
+			t.Fatalf("%+v, %v", v, err)
+		}
+		restore(t, b, id, "d")
+		return len(b.keys("")) - before, b.total
+	}
+	objects, requests := cost(256)
+	if objects != 5 || requests > 100 { // two fences and an open object; the restore's fence and open object
+		t.Errorf("%d objects and %d requests for an attach, an inspection and a restore", objects, requests)
+	}
+	if o, r := cost(4096); o != objects || r != requests {
+		t.Errorf("%d objects and %d requests for 4096 epochs, %d and %d for 256", o, r, objects, requests)
+	}
+}
+
+func TestRangeFenceNeedsPermission(t *testing.T) {
+	b, id, _, _ := twoOwners(t)
+	attach(t, b, id, want(3+minFenceRange, 2, 5), "r")
+	for epoch := uint64(3); epoch < 3+minFenceRange; epoch++ {
+		if h, err := ReadHeader(ctx, b, id, Position{Epoch: epoch}); err != nil || h.Format != 0 {
+			t.Fatalf("epoch %d: %+v, %v", epoch, h, err)
+		}
+	}
+}
+
+func TestRangeFenceStopsEverySkippedEpoch(t *testing.T) {
+	b, id, _, last := twoOwners(t)
+	from, lsn, _ := last.Stored()
+	w := afterRecovery(256)
+	if _, err := CloseOlder(ctx, b, id, w, Replay{}); err != nil { // nothing but the fences stops them
+		t.Fatal(err)
+	}
+	before := len(b.keys(""))
+	wantErr(t, last.put(from.Seq, lsn+1, lsn+1), ErrFenced)
+	for epoch := uint64(3); epoch < w.Epoch; epoch++ {
+		lost := want(epoch, 9, lsn) // with a higher generation, too
+		if epoch%2 == 0 {
+			lost.From, lost.FromLSN, lost.RangeFences = from, lsn, true
+		}
+		_, _, err := Attach(ctx, b, id, lost, Replay{})
+		wantErr(t, err, ErrFenced)
+	}
+	if len(b.keys("")) != before {
+		t.Errorf("fenced owners have written: %v", b.keys(""))
+	}
+	r, _ := attach(t, b, id, w, "r")
+	r.puts(1)
+	follower := newImage(t, b, id)
+	if _, err := Follow(ctx, b, id, Position{}, 0, 6, follower.replay()); err != nil || follower.tags() != "aaaacr" {
+		t.Errorf("a follower: %v", err)
+	}
+}
+
+// Each rival acts before each request of the recovered owner, and the other way round. Afterwards
+// at most one of the two can write, and a reader finds every write that was confirmed.
+func TestRangeFenceRaces(t *testing.T) {
+	type actor func(b *memBucket, id uuid.UUID, nodes Owner) (*Writer, error)
+	attaches := func(w func() Want) actor {
+		return func(b *memBucket, id uuid.UUID, _ Owner) (*Writer, error) {
+			writer, _, err := Attach(ctx, b, id, w(), Replay{})
+			return writer, err
+		}
+	}
+	recovered := attaches(func() Want { return afterRecovery(256) })
+	for name, rival := range map[string]actor{
+		"next epoch":       attaches(func() Want { return want(3, 2, 100) }),
+		"skipped epoch":    attaches(func() Want { return want(6, 2, 100) }),
+		"another recovery": attaches(func() Want { return afterRecovery(100) }),
+		"restore": func(b *memBucket, id uuid.UUID, _ Owner) (*Writer, error) {
+			writer, _, err := Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{})
+			return writer, err
+		},
+		"purge": func(b *memBucket, id uuid.UUID, o Owner) (*Writer, error) { return nil, BeginPurge(ctx, b, id, o) },
+	} {
+		for _, order := range [][2]actor{{recovered, rival}, {rival, recovered}} {
+			for n, ran := int64(1), true; ran; n++ {
+				b, id, _, last := twoOwners(t)
+				winners, confirmed := 0, uint64(5)
+				var writers []*Writer
+				write := func(w *Writer) bool {
+					p, lsn, _ := w.Stored()
+					err := (&owner{w, newImage(t, b, id), "x"}).put(p.Seq, lsn+1, lsn+1)
+					if err == nil {
+						confirmed++
+					} else if !errors.Is(err, ErrFenced) {
+						t.Fatalf("%s, request %d: %v", name, n, err)
+					}
+					return err == nil
+				}
+				purged := false
+				act := func(a actor) {
+					switch w, err := a(b, id, last.claim()); {
+					case w != nil:
+						writers = append(writers, w)
+						write(w)
+					case err == nil:
+						purged = true
+						winners++
+					case errors.Is(err, objectstore.ErrCorrupt):
+						t.Fatalf("%s, request %d: %v", name, n, err)
+					}
+				}
+				done := beforeRequest(b, n, func() { act(order[1]) })
+				act(order[0])
+				ran = done()
+				for _, w := range writers {
+					if write(w) {
+						winners++
+					}
+				}
+				if winners != 1 {
+					t.Fatalf("%s, request %d: %d winners", name, n, winners)
+				}
+				if purged {
+					continue
+				}
+				if v, err := Inspect(ctx, b, id, true); err != nil || v.Err != nil || v.LSN != confirmed {
+					t.Fatalf("%s, request %d: LSN %d of %d: %v, %v", name, n, v.LSN, confirmed, v.Err, err)
+				}
+			}
+		}
+	}
+}
+
+// A lost fence frees a key in the middle of the log. A range fence there would hide later epochs.
+func TestRangeFenceSkipsNoData(t *testing.T) {
+	b, id, _, _ := twoOwners(t)
+	later, _ := attach(t, b, id, want(4, 1, 5), "l")
+	later.puts(1)
+	b.set(LogKey(id, Position{Epoch: 3}), nil)
+	r, _ := attach(t, b, id, afterRecovery(256), "r")
+	wantTags(t, r, "aaaacl")
+}
+
+// A restore that stops reading at damage must not open an epoch that the fence has closed.
+func TestRestoreWithLossPassesRangeFence(t *testing.T) {
+	b, id, _, _ := twoOwners(t)
+	w := afterRecovery(256)
+	if _, err := CloseOlder(ctx, b, id, w, Replay{}); err != nil {
+		t.Fatal(err)
+	}
+	b.set(LogKey(id, Position{2, 1}), []byte("damaged beyond any recognition"))
+	_, state, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{AllowLoss: true})
+	if err != nil || state.Truncated == nil || state.Epoch != w.Epoch {
+		t.Errorf("%+v, %v", state, err)
+	}
+}
+
+func TestInvalidRangeFences(t *testing.T) {
+	next := func(epoch uint64) []Record { return []Record{{recordNextEpoch, le.AppendUint64(nil, epoch)}} }
+	for name, change := range map[string]func(*Header){
+		"":             func(*Header) {},
+		"no record":    func(h *Header) { h.Records = nil },
+		"short record": func(h *Header) { h.Records[0].Data = []byte{1} },
+		"backwards":    func(h *Header) { h.Records = next(3) },
+		"too far":      func(h *Header) { h.Records = next(1 << 40) },
+		"mid-epoch":    func(h *Header) { h.Seq = 1 },
+		"open object":  func(h *Header) { h.Kind = KindOpen },
+	} {
+		h := &Header{
+			Kind: KindFence, Volume: uuid.New(), Epoch: 3, Generation: 1, FirstLSN: 1, Attributes: testAttributes,
+			Format: Format3, Features: FeatureRangeFence, Records: next(259),
+		}
+		change(h)
+		body := make([]byte, HeaderBlock)
+		encodeHeader(body, h)
+		if _, err := DecodeHeader(body); (name == "") != (err == nil) || name != "" && !errors.Is(err, objectstore.ErrCorrupt) {
+			t.Errorf("%q: %v", name, err)
+		}
+	}
+}
+
+func TestCopyFollowsRangeFence(t *testing.T) {
+	for name, update := range updaters {
+		for _, checkpointed := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				from, id, _, _ := twoOwners(t)
+				to := cloneBucket(from)
+				r, _ := attach(t, from, id, afterRecovery(256), "r")
+				r.puts(2)
+				if checkpointed {
+					r.checkpoint()
+				}
+				if err := update(t, from, guarded(t, to, id, 1), id); err != nil || !sameBuckets(from, to) {
+					t.Errorf("%s, checkpointed: %v: %v; equal: %v", name, checkpointed, err, sameBuckets(from, to))
+				}
+			})
+		}
+	}
+}
