@@ -100,7 +100,7 @@ func (c *cli) awaitServing(ctx context.Context, node *api.Client, wait time.Dura
 		switch {
 		case err != nil || s.State == api.Serving:
 		case s.State == api.Expelled:
-			err = api.Errorf(api.CodeUnavailable, "the gateway is not serving: it is no longer a cluster member: see \"isergate cluster list\"")
+			err = api.Errorf(api.CodeUnavailable, "the gateway is not serving: it is no longer a cluster member, or is a copy of one: see \"isergate cluster list\"")
 		default:
 			err = api.Errorf(api.CodeUnavailable, "the gateway is %s", s.State)
 			if s.PeersUnreachable != "" {

@@ -153,9 +153,9 @@
 //
 // # Format 3 header and manifest
 //
-// Both have version 3, and continue the fixed part of format 2. Fences stay in format 2.
+// Both have version 3, and continue the fixed part of format 2. Only a range fence uses format 3.
 //
-//	416   8  required features: 1 compressed, 2 encrypted, 4 relocation
+//	416   8  required features: 1 compressed, 2 encrypted, 4 relocation, 8 range fence
 //	424  32  if encrypted, HMAC-SHA-256 of the SHA-256 of all bytes but these and the CRC32C
 //	456   4  key id; 0 unless encrypted
 //	460   4  length of the records in bytes
@@ -184,6 +184,7 @@
 //
 // A record is a type (4), a length (4) and data. Type 1 is a SnapshotTable in JSON, and comes first.
 // A reader may ignore a type with bit 31 set, and stops at any other that it does not know.
+// Type 0x80000001 is the first record of a range fence: the first epoch that it leaves open (8).
 //
 // In the header length of a location, bit 15 marks a compressed object and bit 14 an encrypted one.
 //
