@@ -161,6 +161,7 @@ func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
 		return err
 	}
 	// Notes may use the journal's reserve, which a schedule would exhaust in a long outage.
+	defer v.e.space.spill.wantsRoom(v)()
 	err := waitFor(ctx, v.e.opt.CommandWait, func(ctx context.Context) error { return v.e.journal.Reserve(ctx, 0, v.class()) })
 	if err == nil {
 		v.e.journal.Unreserve(0)

@@ -31,7 +31,7 @@ const (
 type spiller struct {
 	e *Engine
 
-	waiting sync.Map // *op to *Volume: records that wait for room. Safe for concurrent use
+	waiting sync.Map // has a *Volume for each command that waits for room. Safe for concurrent use
 
 	gen   uint64     // the oldest segment of a nearly full journal, ...
 	since time.Time  // ... from when it was found held, ...
@@ -44,11 +44,12 @@ type spiller struct {
 // errSpillSoon means that a segment is spilled after spillAfter, unless it is free by then.
 var errSpillSoon = errors.New("cache: waiting for a volume to upload")
 
-// wantsRoom notes that o waits for journal space, until done is called.
-func (s *spiller) wantsRoom(o *op) (done func()) {
-	s.waiting.Store(o, o.v)
+// wantsRoom notes that a command of v waits for journal space, until done is called.
+func (s *spiller) wantsRoom(v *Volume) (done func()) {
+	command := new(int)
+	s.waiting.Store(command, v)
 	s.e.space.wake()
-	return func() { s.waiting.Delete(o) }
+	return func() { s.waiting.Delete(command) }
 }
 
 // starves reports whether a volume needs journal space that the records of blockers take. Volumes
@@ -171,7 +172,7 @@ func (s *spiller) cannotSpill(held []holder, why error) error {
 }
 
 func (s *spiller) name(h holder, notSpilled error) error {
-	text := "the journal is held by one volume's records: " + h.cause()
+	text := "the journal is nearly full, and its oldest records cannot be released: " + h.cause()
 	if h.stopped() && !h.v.replicated {
 		text += "; delete it here, or restore it from its bucket"
 	}
@@ -183,7 +184,7 @@ func (s *spiller) name(h holder, notSpilled error) error {
 }
 
 // errEvicted stops a replica that is to be replaced by an empty one.
-var errEvicted = errors.New("this node gives up its replica, whose records take the journal space of other volumes")
+var errEvicted = errors.New("the replica was given up to free the journal for other volumes")
 
 // Evicted reports whether the volume is a replica that was stopped because it cannot follow its
 // bucket and holds up other volumes. Its records are intact. Once it has left the in-sync set,
@@ -197,7 +198,7 @@ func evict(v *Volume) {
 		return
 	}
 	if rep, ok := v.replicator().(interface{ Dispensable() bool }); ok && rep.Dispensable() {
-		v.stop(StateFailed, fmt.Errorf("%w: the replica %s", errEvicted, why))
+		v.stop(StateFailed, fmt.Errorf("%w: it %s", errEvicted, why))
 	}
 }
 
@@ -270,10 +271,7 @@ func (s *spiller) limit() {
 			if !j.Spilled(v.id) && !v.cutOff() {
 				continue
 			}
-			used, budget, _ := v.budget.usage()
-			if used > budget {
-				evict(v)
-			}
+			used, _, _ := v.budget.usage()
 			lagging, dirty = append(lagging, v), dirty+used
 		}
 		room = s.e.opt.JournalBytes

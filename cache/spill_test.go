@@ -130,6 +130,11 @@ var lagFaults = []struct {
 	{"bucket down", "volume lag0 cannot use its bucket", func(r *lagRig, v *Volume) (*Volume, func()) {
 		return v, nil
 	}},
+	{"bucket full", "volume lag0 cannot use its bucket", func(r *lagRig, v *Volume) (*Volume, func()) {
+		r.bucket.Add(faulty.Fault{Op: objectstore.OpPut, Err: objectstore.ErrFull})
+		r.bucket.Down(nil)
+		return v, r.bucket.Clear
+	}},
 	{"locked", "volume lag0 is locked", func(r *lagRig, v *Volume) (*Volume, func()) {
 		r.ring.Set()
 		r.restart(false)
@@ -261,6 +266,8 @@ func TestManyLaggingVolumes(t *testing.T) {
 		if dirty := fill(); dirty < 5<<20 || r.e.journal.SpillBytes() > 0 {
 			t.Fatalf("with no neighbour in need: %d dirty bytes, %d spilled", dirty, r.e.journal.SpillBytes())
 		}
+		_, err := r.good.CreateSnapshot(t.Context(), "s", SnapshotOptions{})
+		succeed(t, err)
 		for range 3 {
 			succeed(t, r.flood(nil))
 			fill()
@@ -378,9 +385,7 @@ func TestReplicaThatCannotFollow(t *testing.T) {
 	}{
 		{"below level 4", 3, 1, true, true, false, true},
 		{"below level 4, needed for a majority", 3, 1, false, false, false, false},
-		{"within its budget", 4, 1, true, false, false, true},
-		{"above its budget", 4, 40, true, true, false, true},
-		{"needed for a majority", 4, 40, false, false, true, true},
+		{"level 4", 4, 40, true, false, true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -236,7 +236,7 @@ func (o *op) takeRoom(ctx context.Context, deadline time.Time) error {
 	for _, v := range o.v.e.all() {
 		v.destage.wake() // if the journal is filling up, nothing waits for more records: whose are in its oldest segment holds up all
 	}
-	defer o.v.e.space.spill.wantsRoom(o)()
+	defer o.v.e.space.spill.wantsRoom(o.v)()
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if err := o.v.e.journal.Reserve(ctx, o.space, o.class); err != nil || o.space == 0 {
