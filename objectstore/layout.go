@@ -17,7 +17,7 @@ func HoldsDirFiles(ctx context.Context, b Bucket) (bool, error) {
 			return false, err
 		}
 		for _, o := range page {
-			if strings.Contains(o.Key, "volumes/") && strings.HasSuffix(o.Key, objectMark) {
+			if (strings.Contains(o.Key, "volumes/") || strings.Contains(o.Key, "reserve/")) && strings.HasSuffix(o.Key, objectMark) {
 				return true, nil
 			}
 		}
