@@ -16,16 +16,21 @@ const (
 	catalogue = "catalog"
 )
 
-func (n *node) path(part string) string { return filepath.Join(n.config.DataDir, part) }
-
 // stopAndBackUp stops a node and keeps a copy of its files, to which it may be rolled back later.
 func (s *site) stopAndBackUp(n *node) {
+	s.deleteSides()
 	s.stopNode(n)
 	b := backup{s.newPath("backup"), s.bucket}
 	for _, part := range []string{journal, homeMaps, catalogue} {
 		s.copyTree(n.path(part), filepath.Join(b.dir, part))
 	}
 	n.backups = append(n.backups, b)
+}
+
+func (s *site) deleteSides() {
+	for _, v := range s.sides() {
+		s.deleteSide(v)
+	}
 }
 
 // startAfterAccident starts a node whose files were tampered with. A cluster must mask that.
@@ -41,7 +46,7 @@ func (s *site) restart() bool {
 		return false
 	}
 	n := pick(s.sequence, s.nodes...)
-	s.note("restart", n.config.DataDir)
+	s.note("restart", n.DataDir)
 	s.stopAndBackUp(n)
 	s.start()
 	return true
@@ -53,7 +58,7 @@ func (s *site) emptyDirectory() bool {
 		return false
 	}
 	n, parts := pick(s.sequence, s.nodes...), pick(s.sequence, []string{journal}, []string{homeMaps}, []string{journal, homeMaps})
-	s.note("empty "+strings.Join(parts, "+"), n.config.DataDir)
+	s.note("empty "+strings.Join(parts, "+"), n.DataDir)
 	s.stopAndBackUp(n)
 	for _, part := range parts {
 		s.must(os.RemoveAll(n.path(part)))
@@ -76,11 +81,14 @@ func (s *site) rollBack() bool {
 	if parts[0] == catalogue && (s.clustered() || b.bucket != s.bucket && len(parts) > 1) {
 		return false // Raft has the catalogue; or everything goes back together, and no evidence is left
 	}
-	s.note("roll back "+strings.Join(parts, "+"), n.config.DataDir, b.dir)
+	s.note("roll back "+strings.Join(parts, "+"), n.DataDir, b.dir)
 	s.stopAndBackUp(n)
 	for _, part := range parts {
 		s.must(os.RemoveAll(n.path(part)))
 		s.copyTree(filepath.Join(b.dir, part), n.path(part))
+	}
+	if parts[0] == catalogue {
+		s.addKeys(b.bucket.keys)
 	}
 	s.startAfterAccident()
 	if parts[0] == catalogue {
@@ -99,16 +107,20 @@ func (s *site) rollBack() bool {
 func (s *site) swapDirectory() bool {
 	o := s.other()
 	mine, theirs, part := pick(s.sequence, s.nodes...), pick(s.sequence, o.nodes...), pick(s.sequence, journal, homeMaps)
-	if !s.holds || theirs.running == nil || o.bucket.gone {
+	if !s.holds || theirs.process == nil || o.bucket.gone {
 		return false
 	}
-	s.note("swap "+part, mine.config.DataDir, theirs.config.DataDir)
+	if o.bucket != s.bucket && (s.clustered() || o.clustered()) {
+		return false // the manual forbids mixing two histories, and a replica does not recover from it
+	}
+	s.note("swap "+part, mine.DataDir, theirs.DataDir)
 	s.stopAndBackUp(mine)
+	o.deleteSides()
 	o.stopNode(theirs)
 	aside := s.newPath("aside")
-	s.must(os.Rename(mine.path(part), aside))
-	s.must(os.Rename(theirs.path(part), mine.path(part)))
-	s.must(os.Rename(aside, theirs.path(part)))
+	s.move(mine.path(part), aside)
+	s.move(theirs.path(part), mine.path(part))
+	s.move(aside, theirs.path(part))
 	s.startAfterAccident()
 	o.startAfterAccident()
 	return true
@@ -118,15 +130,17 @@ func (s *site) swapDirectory() bool {
 // tail cannot be told from the end of the log: the report then only says where the log ends.
 func (s *site) restoreIncompleteCopy() bool {
 	from := pick(s.sequence, s.buckets...)
-	if s.holds || from.gone || s.bucket.gone {
+	if s.holds || from.gone || from.partial || s.bucket.gone {
 		return false
 	}
 	b, defect := s.copyBucket(from), pick(s.sequence, missingObject, missingObject, missingTail, truncatedObject)
 	key, inner := s.damage(b, defect)
 	s.note("restore from a copy: "+defect, from.dir, key)
+	s.deleteSides()
+	s.addKeys(b.keys)
 	s.start()
 	before := len(b.files("log/*/*"))
-	r, err := s.admin().RestoreVolume(s.Context(), api.RestoreVolume{From: b.url(), Volume: strings.Split(key, "/")[1]})
+	r, err := s.restoreVolume(api.RestoreVolume{From: b.url(), Volume: strings.Split(key, "/")[1]})
 	if err != nil {
 		if inner && !strings.Contains(err.Error(), key) && !s.blockedByJournal(err) || len(b.files("log/*/*")) != before {
 			s.Fatalf("the refusal does not name %s, or has changed the bucket: %v", key, err)
@@ -143,7 +157,7 @@ func (s *site) restoreIncompleteCopy() bool {
 			}
 			return err
 		}
-		if !s.identify(image).extends(b.durable) {
+		if !s.identify(image, b.durable).extends(b.durable) {
 			if r.Gap == "" || inner && !strings.Contains(r.Loss, key) {
 				s.Fatalf("the restore lost data without naming %s: %+v", key, r)
 			}
@@ -152,7 +166,7 @@ func (s *site) restoreIncompleteCopy() bool {
 		return nil
 	})
 	s.unmap()
-	s.must(s.admin().DeleteVolume(s.Context(), volumeName, api.DeleteVolume{Lost: true}))
+	s.must(s.deleteVolume(api.DeleteVolume{Lost: true}))
 	return true
 }
 
@@ -162,6 +176,7 @@ func (s *site) startOnIncompleteCopy() bool {
 	if !s.sound() || s.clustered() {
 		return false
 	}
+	s.deleteSides()
 	s.stop()
 	whole, defect := s.copyBucket(s.bucket), pick(s.sequence, missingObject, missingTail, truncatedObject)
 	key, _ := s.damage(s.bucket, defect)

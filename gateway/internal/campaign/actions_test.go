@@ -9,23 +9,77 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
-// actions report whether they applied to the site. Those listed twice are twice as likely.
-var actions = []func(*site) bool{
-	(*site).barrier, (*site).barrier, (*site).changePolicy, (*site).writeUntilCheckpoint,
-	(*site).restoreHere, (*site).delete, (*site).repoint, (*site).repoint,
-	(*site).restart, (*site).emptyDirectory, (*site).rollBack, (*site).rollBack, (*site).swapDirectory,
-	(*site).restoreIncompleteCopy, (*site).startOnIncompleteCopy, (*site).collect, (*site).collect,
+// action is something that an operator does, or that happens to a site.
+type action struct {
+	name   string
+	weight int
+	do     func(*site) bool // reports whether it applied to the site
+	needs  int
+}
+
+// What an action needs beyond a site in the right state.
+const (
+	nothing = iota
+	encryption
+	mounts
+)
+
+// openings apply to a new site. Seeds begin with each in turn, so that a few of them run all.
+var openings = []action{
+	{"kill -9", 5, (*site).kill, nothing},
+	{"split brain", 4, (*site).splitBrain, encryption},
+	{"full store", 1, (*site).fullStore, mounts},
+	{"clone", 3, (*site).clone, nothing},
+	{"restart without the key", 1, (*site).restartWithoutKey, encryption},
+	{"full data disk", 1, (*site).fullDisk, mounts},
+	{"back up", 2, (*site).backUp, nothing},
+	{"full journal", 1, (*site).fullJournal, nothing},
+	{"roll back to a snapshot", 2, (*site).rollBackToSnapshot, nothing},
+	{"rotate the master key", 3, (*site).rotateKey, encryption},
+	{"purge in the bucket", 1, (*site).purgeInBucket, nothing},
+}
+
+var actions = append([]action{
+	{"barrier", 3, (*site).barrier, nothing},
+	{"change the policy", 3, (*site).changePolicy, nothing},
+	{"write until a checkpoint", 1, (*site).writeUntilCheckpoint, nothing},
+	{"collect", 4, (*site).collect, nothing},
+	{"verify", 1, (*site).verify, nothing},
+	{"repair", 1, (*site).repair, nothing},
+	{"restore", 4, (*site).restoreHere, nothing},
+	{"delete", 3, (*site).delete, nothing},
+	{"repoint", 4, (*site).repoint, nothing},
+	{"take a snapshot", 4, (*site).takeSnapshot, nothing},
+	{"delete a snapshot", 3, (*site).deleteSnapshot, nothing},
+	{"read the snapshots", 2, (*site).readSnapshots, nothing},
+	{"change a side volume", 5, (*site).changeSide, nothing},
+	{"restore a side volume", 4, (*site).restoreSomeSide, nothing},
+	{"restart", 2, (*site).restart, nothing},
+	{"empty a directory", 2, (*site).emptyDirectory, nothing},
+	{"roll back a directory", 6, (*site).rollBack, nothing},
+	{"swap a directory", 3, (*site).swapDirectory, nothing},
+	{"restore an incomplete copy", 2, (*site).restoreIncompleteCopy, nothing},
+	{"start on an incomplete copy", 2, (*site).startOnIncompleteCopy, nothing},
+}, openings...)
+
+func (a action) skipped() bool { return a.needs == mounts && cannotMount != nil }
+
+func (q *sequence) pickAction() action {
+	for {
+		if a := pick(q, actions...); q.rng.IntN(6) < a.weight && !a.skipped() {
+			return a
+		}
+	}
 }
 
 func (s *site) create() {
 	s.start()
-	v, err := s.admin().CreateVolume(s.Context(), api.CreateVolume{Name: volumeName, SizeBytes: 1 << 20, BlockSize: oracle.BlockSize, Target: targetName})
-	s.must(err)
+	v := s.createVolume(api.CreateVolume{Name: volumeName, Target: targetName, Encrypt: s.encrypted})
 	s.holds, s.ack, s.bucket.owner, s.bucket.policies = true, v.Policy.Ack, s, []string{v.Policy.Ack}
+	s.bucket.id, s.bucket.keys = v.UUID, s.keys
 	s.check()
 	for range 3 {
 		s.write(2)
@@ -33,46 +87,79 @@ func (s *site) create() {
 	}
 }
 
+func (s *site) createVolume(r api.CreateVolume) (v api.Volume) {
+	r.SizeBytes, r.BlockSize = volumeSize, oracle.BlockSize
+	s.must(s.ask(func(ctx context.Context) (err error) {
+		v, err = s.admin().CreateVolume(ctx, r)
+		return err
+	}))
+	return v
+}
+
+func (s *site) mapAt(number uint16, disk string) {
+	s.must(s.ask(func(ctx context.Context) error {
+		_, err := s.admin().CreateTarget(ctx, api.CreateTarget{Name: targetName})
+		if err == nil {
+			_, err = s.admin().MapLUN(ctx, targetName, api.MapLUN{Volume: disk, LUN: new(int(number))})
+		}
+		return err
+	}))
+}
+
+func (s *site) unmapAt(number uint16) {
+	s.must(s.ask(func(ctx context.Context) error { return s.admin().UnmapLUN(ctx, targetName, number) }))
+}
+
 func (s *site) mapLUN() {
-	if _, err := s.admin().CreateTarget(s.Context(), api.CreateTarget{Name: targetName}); api.CodeOf(err) != api.CodeConflict {
-		s.must(err)
-	}
-	_, err := s.admin().MapLUN(s.Context(), targetName, api.MapLUN{Volume: volumeName})
-	s.must(err)
+	s.mapAt(0, volumeName)
 	s.holds = true
 }
 
 func (s *site) unmap() {
-	s.must(s.admin().UnmapLUN(s.Context(), targetName, 0))
+	s.unmapAt(0)
 	s.holds = false
+}
+
+// extend returns c followed by n random writes.
+func (q *sequence) extend(c content, n int) content {
+	c = slices.Clone(c)
+	for range n {
+		c = append(c, extent{q.rng.Uint64N(blocks - 2), 1 + q.rng.Uint64N(3)})
+	}
+	return c
+}
+
+// writeUpTo makes the writes that lead from *c to next, and advances *c with each acknowledgement.
+func (s *site) writeUpTo(ctx context.Context, lun *lun, c *content, next content) error {
+	for len(*c) < len(next) {
+		after := next[:len(*c)+1]
+		h, op := s.history(after)
+		data := make([]byte, op.Count*oracle.BlockSize)
+		for i := range op.Count {
+			h.Fill(op, i, data[i*oracle.BlockSize:][:oracle.BlockSize])
+		}
+		if err := s.writeBlocks(ctx, lun, op.First, data); err != nil {
+			return err
+		}
+		*c = after
+	}
+	return nil
+}
+
+func (s *site) writeBlocks(ctx context.Context, lun *lun, first uint64, data []byte) error {
+	err := lun.Write(ctx, first, data, false)
+	if err != nil && !s.accident.IsZero() { // one write fails to report a loss
+		err = lun.Write(ctx, first, data, false)
+	}
+	return err
 }
 
 func (s *site) write(n int) {
 	s.note("write", len(s.content), "+", n)
-	next := slices.Clone(s.content)
-	for range n {
-		next = append(next, extent{s.rng.Uint64N(blocks - 2), 1 + s.rng.Uint64N(3)})
-	}
+	before, next := len(s.content), s.extend(s.content, n)
 	s.written = append(s.written, next)
-	err := s.withLUN(func(ctx context.Context, lun *initiator.LUN) error {
-		for len(s.content) < len(next) {
-			after := next[:len(s.content)+1]
-			h, op := s.history(after)
-			data := make([]byte, op.Count*oracle.BlockSize)
-			for i := range op.Count {
-				h.Fill(op, i, data[i*oracle.BlockSize:][:oracle.BlockSize])
-			}
-			err := lun.Write(ctx, op.First, data, false)
-			if err != nil && (!s.accident.IsZero() || s.clustered()) { // one write fails to report a loss or failover
-				err = lun.Write(ctx, op.First, data, false)
-			}
-			if err != nil {
-				return err
-			}
-			s.content, s.dirty = after, true
-		}
-		return nil
-	})
+	err := s.withLUN(volumeName, 0, func(ctx context.Context, lun *lun) error { return s.writeUpTo(ctx, lun, &s.content, next) })
+	s.dirty = s.dirty || len(s.content) > before
 	if err != nil {
 		s.failed(err)
 	} else if s.ack == "object" {
@@ -87,13 +174,31 @@ func (s *site) uploaded() {
 		if s.dirty && !s.takenAt.extends(s.content) {
 			s.Fatalf("site %s confirms writes that the new owner does not have", s.name)
 		}
-	case s.dirty:
+	case s.dirty && !s.accident.IsZero():
+		s.adoptSnapshots()
 		s.accident = time.Time{}
 		fallthrough
 	case s.accident.IsZero():
-		s.bucket.durable, s.bucket.policies = s.content, []string{s.ack}
+		s.promise()
 	}
 	s.dirty = false
+}
+
+// promise records that a restore must find the volume as the site has it now.
+func (s *site) promise() {
+	b := s.bucket
+	b.durable, b.policies, b.snapshots = s.content, []string{s.ack}, map[string]presence{}
+	for _, name := range s.snapshots {
+		b.snapshots[name] = certain
+	}
+}
+
+// upload waits until the bucket has every acknowledged write of a volume.
+func (s *site) upload(volume string) error {
+	return s.ask(func(ctx context.Context) error {
+		_, err := s.admin().WaitVolume(ctx, volume, api.WaitVolume{Level: "object", TimeoutSeconds: timeout.Seconds()})
+		return err
+	})
 }
 
 func (s *site) barrier() bool {
@@ -101,25 +206,11 @@ func (s *site) barrier() bool {
 		return false
 	}
 	s.note("barrier")
-	if _, err := s.admin().WaitVolume(s.Context(), volumeName, api.WaitVolume{Level: "object"}); err != nil {
+	if err := s.upload(volumeName); err != nil {
 		s.failed(err)
 	} else {
 		s.uploaded()
 	}
-	return true
-}
-
-func (s *site) changePolicy() bool {
-	if !s.sound() {
-		return false
-	}
-	if s.ack = pick(s.sequence, "memory", "local", "object", "object"); s.clustered() && s.ack != "object" {
-		s.ack = "quorum" // so that no accident on one node excuses a loss
-	}
-	s.note("change policy", s.ack)
-	s.bucket.policies = append(s.bucket.policies, s.ack)
-	_, err := s.admin().ChangeVolume(s.Context(), volumeName, api.ChangeVolume{Ack: &s.ack})
-	s.must(err)
 	return true
 }
 
@@ -133,21 +224,6 @@ func (s *site) writeUntilCheckpoint() bool {
 	return true
 }
 
-// collect runs a full cycle without a grace period, which uploads the backlog first.
-func (s *site) collect() bool {
-	if !s.sound() {
-		return false
-	}
-	v, err := s.admin().Volume(s.Context(), volumeName)
-	if s.must(err); v.BucketDownSince != nil {
-		return false // the gateway has not noticed the end of an outage yet
-	}
-	s.note("collect")
-	_, err = s.admin().CollectVolume(s.Context(), volumeName, api.CollectVolume{Wait: true, GraceSeconds: new(0.0)})
-	s.must(err)
-	return s.barrier()
-}
-
 func (s *site) restoreHere() bool {
 	b := pick(s.sequence, s.buckets...)
 	if s.holds || b.gone {
@@ -157,14 +233,27 @@ func (s *site) restoreHere() bool {
 	return true
 }
 
+func (s *site) restoreVolume(r api.RestoreVolume) (restored api.Restored, err error) {
+	err = s.ask(func(ctx context.Context) (err error) {
+		restored, err = s.admin().RestoreVolume(ctx, r)
+		return err
+	})
+	return restored, err
+}
+
+func (s *site) deleteVolume(r api.DeleteVolume) error {
+	return s.ask(func(ctx context.Context) error { return s.admin().DeleteVolume(ctx, volumeName, r) })
+}
+
 // restore takes the volume over from an intact bucket, whoever owns it.
 func (s *site) restore(b *bucket) {
 	s.note("restore", b.dir)
 	s.bucket = b
+	s.addKeys(b.keys)
 	s.start()
-	r, err := s.admin().RestoreVolume(s.Context(), api.RestoreVolume{From: b.url(), Volume: cmp.Or(b.volume, volumeName)})
+	r, err := s.restoreVolume(api.RestoreVolume{From: b.url(), Volume: cmp.Or(b.volume, volumeName)})
 	if s.blockedByJournal(err) {
-		r, err = s.admin().RestoreVolume(s.Context(), api.RestoreVolume{From: b.url(), Volume: volumeName, AllowLoss: true})
+		r, err = s.restoreVolume(api.RestoreVolume{From: b.url(), Volume: volumeName, AllowLoss: true})
 		s.wantEvent("journal_superseded", "saved in")
 	}
 	s.must(err)
@@ -174,7 +263,7 @@ func (s *site) restore(b *bucket) {
 		image, err = s.read()
 		return err
 	})
-	s.content, s.ack, s.accident, s.dirty = s.identify(image), r.Volume.Policy.Ack, time.Time{}, false
+	s.content, s.ack, s.accident, s.dirty = s.identify(image, b.durable), r.Volume.Policy.Ack, time.Time{}, false
 	if !s.content.extends(b.durable) {
 		s.Fatalf("the restore lost uploaded data: %v", s.judge(image, b.durable, oracle.KeepAcked))
 	}
@@ -184,7 +273,14 @@ func (s *site) restore(b *bucket) {
 	if b.owner != nil && b.owner.bucket == b {
 		b.owner.takenAt = s.content
 	}
-	b.owner, b.durable, b.policies = s, s.content, []string{s.ack}
+	s.adoptSnapshots()
+	for _, name := range s.snapshots {
+		if b.snapshots[name] == absent {
+			s.Fatalf("the restore found snapshot %s, which was deleted or is a former owner's", name)
+		}
+	}
+	b.owner, b.keys, s.unsure = s, s.keys, nil
+	s.promise()
 }
 
 // blockedByJournal reports whether a restore was refused because of another site's journal.
@@ -194,14 +290,26 @@ func (s *site) blockedByJournal(err error) bool {
 
 func (s *site) delete() bool {
 	how := pick(s.sequence, "delete", "delete --lost", "delete --purge")
-	r := api.DeleteVolume{Lost: how == "delete --lost", Purge: how == "delete --purge"}
-	if !s.holds || r.Purge && s.owns() && s.rng.IntN(2) == 0 { // the owner's purge often ends the sequence
+	if how == "delete --purge" && s.owns() && s.rng.IntN(2) == 0 { // that often ends the sequence
 		return false
+	}
+	return s.deleteAs(how)
+}
+
+func (s *site) purge() bool { return s.deleteAs("delete --purge") }
+
+func (s *site) deleteAs(how string) bool {
+	r := api.DeleteVolume{Lost: how == "delete --lost", Purge: how == "delete --purge"}
+	if !s.holds {
+		return false
+	}
+	if !s.owns() {
+		how = "former owner: " + how
 	}
 	s.note(how)
 	owned, sound, backlog := s.owns(), s.sound(), s.dirty
 	s.unmap()
-	switch err := s.admin().DeleteVolume(s.Context(), volumeName, r); {
+	switch err := s.deleteVolume(r); {
 	case err != nil && sound:
 		s.Fatal(err)
 	case err != nil:
@@ -209,7 +317,7 @@ func (s *site) delete() bool {
 		s.mapLUN()
 	case r.Purge && owned:
 		s.bucket.gone = true
-		if _, err := s.admin().RestoreVolume(s.Context(), api.RestoreVolume{From: s.bucket.url(), Volume: volumeName}); err == nil {
+		if _, err := s.restoreVolume(api.RestoreVolume{From: s.bucket.url(), Volume: volumeName}); err == nil {
 			s.Fatal("a purged volume was restored")
 		}
 	case r.Purge && !s.bucket.gone:
@@ -245,6 +353,12 @@ func (s *site) repoint() bool {
 	switch defect {
 	case "no defect":
 	case "stale":
+		s.rotateKey()
+		if v := s.deletedSide(old); v != nil {
+			s.restoreSide(v)
+			s.writeSide(v)
+			s.deleteSide(v)
+		}
 		s.write(2)
 		s.barrier()
 	default:
@@ -255,13 +369,24 @@ func (s *site) repoint() bool {
 	if oldGone {
 		s.must(os.Rename(old.dir, old.dir+".gone"))
 	}
-	_, err := s.admin().RepointBucket(s.Context(), api.RepointBucket{From: old.url(), To: to.url()})
+	s.hadOutage = s.hadOutage && !oldGone // a refusal for that reason is final
+	err := s.ask(func(ctx context.Context) error {
+		_, err := s.admin().RepointBucket(ctx, api.RepointBucket{From: old.url(), To: to.url()})
+		return err
+	})
 	if oldGone {
+		s.hadOutage = true
 		s.must(os.Rename(old.dir+".gone", old.dir))
 	}
 	switch {
 	case err == nil:
-		to.owner, to.durable, to.policies = s, old.durable, slices.Clone(old.policies)
+		to.promiseAs(old)
+		for i, v := range old.sides {
+			if v.at == s {
+				v.at, to.sides[i].at = nil, s
+			}
+		}
+		to.owner = s
 		s.bucket, s.buckets = to, append(s.buckets, to)
 	case key == "" && !oldGone, api.CodeOf(err) != api.CodeConflict, !strings.Contains(err.Error(), "volumes/"):
 		s.Fatalf("repoint was refused without need, or without naming a key: %v", err)

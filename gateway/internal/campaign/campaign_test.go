@@ -1,9 +1,10 @@
-// Package campaign runs seeded sequences of operator actions and accidents against gateways in this
-// process. It uses only what an operator has: the admin API, iSCSI and the file system.
+// Package campaign runs seeded sequences of operator actions and accidents against gateways that run
+// as child processes. It uses only what an operator has: the admin API, iSCSI and the file system.
 //
 // After every action each site must serve the right data, or refuse or report a loss with the cause.
 // A refusal or loss that no earlier action explains is a failure too. A sequence ends by restoring
-// every bucket on an empty gateway. The seed fixes the random choices, not the gateways' timing.
+// every bucket on an empty gateway, which has only the owner's master keys and must take new writes.
+// The seed fixes the random choices, not the gateways' timing.
 package campaign
 
 import (
@@ -27,6 +28,7 @@ const (
 	clusterEvery       = 40 // seeds 1, 41, 81 and so on have a site of three nodes
 	concurrency        = 12 // sequences mostly wait
 	timeout            = time.Minute
+	seedsForAllActions = 300
 )
 
 // TestOperatorActions runs the seeds that ISERGATE_SEEDS names: a count, or a range such as 7-7.
@@ -46,10 +48,18 @@ func TestOperatorActions(t *testing.T) {
 		t.Fatal("invalid ISERGATE_SEEDS: use a count, or a range such as 101-200")
 	}
 	total := newTally(t, fmt.Sprintf("seeds %d to %d", first, last))
+	if cannotMount != nil {
+		t.Log("skipping the full store and the full data disk:", cannotMount)
+	}
 	run, wait := subtests(t)
-	defer wait()
 	for seed := first; seed <= last; seed++ {
 		run(fmt.Sprint("seed=", seed), func(t *testing.T) { runSequence(t, seed, total) })
+	}
+	wait()
+	for _, a := range actions {
+		if total.counts["sequences"] >= seedsForAllActions && total.counts["action: "+a.name] == 0 && !a.skipped() {
+			t.Errorf("no sequence ran the action %q", a.name)
+		}
 	}
 }
 
@@ -60,7 +70,7 @@ func TestClusterLearnsOfRestoreElsewhere(t *testing.T) {
 	}
 	t.Parallel()
 	q := newSequence(t, 0, newTally(t, "restore away from a cluster"))
-	home := &bucket{dir: q.newPath("bucket")}
+	home := q.newBucket()
 	old := q.newSite("A", 3, home)
 	old.create()
 	q.newSite("B", 1, home).restore(home)
@@ -102,7 +112,7 @@ func newTally(t *testing.T, title string) *tally {
 	return total
 }
 
-// sequence is the world of one seed: one volume, two sites, and the buckets they have used.
+// sequence is the world of one seed: one main volume, two sites, and the buckets they have used.
 type sequence struct {
 	*testing.T
 	rng     *rand.Rand
@@ -113,10 +123,15 @@ type sequence struct {
 	sites   [2]*site
 	buckets []*bucket
 	written []content // every state of the volume is a prefix of one of these
+
+	encrypted       bool
+	snapshotContent map[string]content // of every snapshot that was asked for
+	luns            uint16             // the highest number used
+	hadOutage       bool               // a gateway may still take a bucket for unreachable
 }
 
 func newSequence(t *testing.T, seed uint64, total *tally) *sequence {
-	q := &sequence{T: t, rng: rand.New(rand.NewPCG(seed, 0)), dir: scratchDir(t), total: total}
+	q := &sequence{T: t, rng: rand.New(rand.NewPCG(seed, 0)), dir: scratchDir(t), total: total, snapshotContent: map[string]content{}}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("actions and warnings:\n%s", &q.trace)
@@ -131,21 +146,23 @@ func runSequence(t *testing.T, seed uint64, total *tally) {
 		nodes = 3
 	}
 	q := newSequence(t, seed, total)
-	home := &bucket{dir: q.newPath("bucket")}
+	home := q.newBucket()
 	q.buckets = []*bucket{home}
 	q.sites = [2]*site{q.newSite("A", nodes, home), q.newSite("B", 1, home)}
-	q.sites[0].note(fmt.Sprintf("sequence on %d node(s)", nodes))
-	q.sites[0].create()
-
-	for done := 0; done < actionsPerSequence && slices.ContainsFunc(q.buckets, (*bucket).live); {
-		if !pick(q, actions...)(pick(q, q.sites[:]...)) {
-			continue
-		}
-		done++
-		for _, s := range q.sites {
-			if s.check(); s.holds && q.rng.IntN(3) > 0 {
-				s.write(1 + q.rng.IntN(3))
-			}
+	opening := openings[(seed-1)%uint64(len(openings))]
+	q.encrypted = q.rng.IntN(2) == 0 || opening.needs == encryption
+	a := q.sites[0]
+	a.note("sequences", "nodes:", nodes, "encrypted:", q.encrypted)
+	if a.clustered() {
+		a.note("sequences with a cluster")
+	}
+	a.create()
+	if !opening.skipped() && !a.perform(opening) {
+		t.Fatalf("the action %q does not apply to a new site", opening.name)
+	}
+	for done := 1; done < actionsPerSequence && slices.ContainsFunc(q.buckets, (*bucket).live); {
+		if pick(q, q.sites[:]...).perform(q.pickAction()) {
+			done++
 		}
 	}
 
@@ -155,11 +172,36 @@ func runSequence(t *testing.T, seed uint64, total *tally) {
 		s.stop()
 	}
 	for _, b := range q.buckets {
-		if b.live() {
-			s := q.newSite("final", 1, b)
-			s.restore(b)
-			s.stop()
+		q.rebuildFrom(b)
+	}
+}
+
+// perform runs an action if it applies, then judges both sites and writes to them.
+func (s *site) perform(a action) bool {
+	if !a.do(s) {
+		return false
+	}
+	s.note("action: " + a.name)
+	for _, s := range s.sites {
+		if s.check(); s.holds && s.rng.IntN(3) > 0 {
+			s.write(1 + s.rng.IntN(3))
 		}
+	}
+	return true
+}
+
+// rebuildFrom restores everything in a bucket on an empty gateway, and puts it back in service.
+func (q *sequence) rebuildFrom(b *bucket) {
+	s := q.newSite("final", 1, b)
+	defer s.stop()
+	if b.live() {
+		s.restore(b)
+		s.readSnapshots()
+		s.write(1)
+		s.barrier()
+	}
+	for _, v := range b.sides {
+		s.restoreSide(v)
 	}
 }
 

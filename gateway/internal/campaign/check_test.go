@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
@@ -45,30 +44,41 @@ func (q *sequence) judge(image []byte, c content, keep oracle.Keep) error {
 	return report.Err()
 }
 
-// identify returns the state that image shows. No loss excuses one that the volume never had.
-func (s *site) identify(image []byte) content {
+// identify returns the state that image shows. No loss excuses one that the volume never had. Two
+// forks can lead to the same image, so it prefers one that extends likely.
+func (s *site) identify(image []byte, likely content) (found content) {
+	known := false
 	for _, c := range slices.Backward(s.written) {
-		if s.judge(image, c, oracle.KeepPrefix) != nil {
+		if known && !c.extends(likely) || s.judge(image, c, oracle.KeepPrefix) != nil {
 			continue
 		}
 		for n := len(c); n >= 0; n-- {
 			if s.judge(image, c[:n], oracle.KeepAcked) == nil {
-				return c[:n]
+				found, known = c[:n], true
+				break
 			}
 		}
+		if known && found.extends(likely) {
+			break
+		}
+	}
+	if known {
+		return found
 	}
 	s.Fatalf("site %s serves a state that the volume never had: %v", s.name, s.judge(image, s.content, oracle.KeepPrefix))
 	return nil
 }
 
-func (s *site) read() ([]byte, error) {
+func (s *site) read() ([]byte, error) { return s.readLUN(volumeName, 0) }
+
+func (s *site) readLUN(volume string, number uint16) ([]byte, error) {
 	image := make([]byte, blocks*oracle.BlockSize)
-	return image, s.withLUN(func(ctx context.Context, lun *initiator.LUN) error { return lun.Read(ctx, 0, image) })
+	return image, s.withLUN(volume, number, func(ctx context.Context, lun *lun) error { return lun.Read(ctx, 0, image) })
 }
 
 // refusal returns the cause that the gateway gives for not serving or not uploading a volume.
 func refusal(v api.Volume) string {
-	if v.State == "fenced" || v.State == "failed" || strings.Contains(v.Reason, "bucket damaged") {
+	if v.State == "fenced" || v.State == "failed" || v.State == "locked" || strings.Contains(v.Reason, "bucket damaged") {
 		return v.Reason
 	}
 	return ""
@@ -115,11 +125,14 @@ func (s *site) observe() (cause string) {
 			return fmt.Errorf("site %s fails reads without a cause: %w", s.name, err)
 		}
 		wrong := s.judge(image, s.content, oracle.KeepAcked)
+		if wrong != nil && s.unsure != nil && s.judge(image, s.unsure, oracle.KeepAcked) == nil {
+			s.content, wrong = s.unsure, nil
+		}
 		if wrong == nil {
 			s.note("outcome: right data")
 			return nil
 		}
-		found := s.identify(image)
+		found := s.identify(image, s.bucket.durable)
 		switch {
 		case s.accident.IsZero():
 			s.Fatalf("site %s lost data without an accident: %v", s.name, wrong)
@@ -132,15 +145,22 @@ func (s *site) observe() (cause string) {
 		s.content = found
 		return nil
 	})
+	s.unsure = nil
 	return cause
 }
 
-// check judges the site's volume, if it has one.
+// check judges the site's volumes.
 func (s *site) check() {
 	if s.holds {
 		if cause := s.observe(); cause != "" {
 			s.giveUp(cause)
 		}
+	}
+	if s.sound() {
+		s.checkSnapshots()
+	}
+	for _, v := range s.sides() {
+		s.checkSide(v)
 	}
 }
 

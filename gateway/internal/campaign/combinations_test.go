@@ -22,8 +22,7 @@ type era struct {
 // recordEras runs a gateway and copies it once for each name.
 func (q *sequence) recordEras(dir string, names ...string) (eras []*era) {
 	s := q.newSite(names[0], 1, &bucket{dir: filepath.Join(dir, "bucket")})
-	s.admin().config.DataDir = dir
-	q.must(os.MkdirAll(filepath.Dir(s.admin().config.API.Socket), 0o700))
+	s.admin().DataDir = dir
 	s.create()
 	for i, name := range names {
 		s.start()
@@ -61,7 +60,7 @@ func TestDirectoryCombinations(t *testing.T) {
 			s := q.newSite("A", 1, nil)
 			n := s.admin()
 			s.bucket = &bucket{dir: n.path("bucket"), volume: c.volume, owner: s, policies: []string{"local"}}
-			q.must(os.MkdirAll(n.config.DataDir, 0o700))
+			q.must(os.MkdirAll(n.DataDir, 0o700))
 			for part, e := range map[string]*era{catalogue: c, "last-path": c, journal: j, homeMaps: m, "bucket": b} {
 				if e.dir != "" {
 					q.copyTree(filepath.Join(e.dir, part), n.path(part))

@@ -2,9 +2,11 @@ package campaign
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,14 +58,47 @@ func (q *sequence) copyTree(from, to string) {
 	}))
 }
 
+// move moves a directory, also to another file system.
+func (q *sequence) move(from, to string) {
+	q.copyTree(from, to)
+	q.must(os.RemoveAll(from))
+}
+
 // bucket is a directory bucket, and what it has promised.
 type bucket struct {
-	dir      string
-	volume   string   // the UUID, if the name is ambiguous
-	owner    *site    // that created or restored the volume last
-	durable  content  // confirmed at level object
-	policies []string // the ack levels that a restore may find
-	gone     bool     // purged or removed
+	dir       string
+	id        string              // of the main volume
+	volume    string              // the UUID, if the name is ambiguous
+	owner     *site               // that created or restored the volume last
+	durable   content             // confirmed at level object
+	policies  []string            // the ack levels that a restore may find
+	snapshots map[string]presence // that a restore finds
+	keys      keyRing             // that suffice for a restore
+	gone      bool                // the main volume is purged
+	partial   bool                // the last "bucket copy" to it was interrupted
+	sides     []*side
+}
+
+type presence int
+
+const (
+	absent presence = iota
+	possible
+	certain
+)
+
+func (q *sequence) newBucket() *bucket {
+	return &bucket{dir: q.onNewDisk("bucket"), snapshots: map[string]presence{}}
+}
+
+// promiseAs records that b is a complete copy of from.
+func (b *bucket) promiseAs(from *bucket) {
+	*b = bucket{dir: b.dir, id: from.id, durable: from.durable, policies: slices.Clone(from.policies), snapshots: maps.Clone(from.snapshots), keys: from.keys}
+	for _, v := range from.sides {
+		copied := *v
+		copied.bucket, copied.at = b, nil
+		b.sides = append(b.sides, &copied)
+	}
 }
 
 func (b *bucket) url() string { return "file://" + b.dir }
@@ -71,7 +106,7 @@ func (b *bucket) live() bool  { return !b.gone }
 
 // files returns the volume's objects that match a pattern, in key order.
 func (b *bucket) files(pattern string) []string {
-	all, _ := filepath.Glob(b.dir + "/objects/volumes/*/" + pattern)
+	all, _ := filepath.Glob(b.dir + "/objects/volumes/" + cmp.Or(b.id, "*") + "/" + pattern)
 	return all
 }
 
@@ -82,7 +117,8 @@ func keyOf(file string) string {
 }
 
 func (q *sequence) copyBucket(b *bucket) *bucket {
-	c := &bucket{dir: q.newPath("bucket"), durable: b.durable, policies: slices.Clone(b.policies)}
+	c := q.newBucket()
+	c.promiseAs(b)
 	q.copyTree(b.dir, c.dir)
 	return c
 }

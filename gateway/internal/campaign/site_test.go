@@ -3,21 +3,20 @@ package campaign
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"net"
 	"slices"
 	"time"
 
-	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/initiator"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 const (
 	volumeName = "v"
+	volumeSize = 1 << 20
 	targetName = "iqn.2026-11.com.example:campaign"
 )
 
@@ -30,48 +29,33 @@ type site struct {
 	bucket  *bucket
 	holds   bool    // the volume is in the catalogue, and mapped
 	content content // as acknowledged
+	unsure  content // what it is instead if an unanswered request took effect
 	ack     string
 	// accident is when the site's files were last tampered with. It excuses a refusal or a reported
 	// loss, and is reset once a new write has reached the bucket.
 	accident time.Time
 	dirty    bool    // written to since the last accident or barrier
 	takenAt  content // what the other site got when it took the volume over
-}
 
-// node is one gateway.
-type node struct {
-	*api.Client
-	config  config.Config
-	running *gateway.Node
-	backups []backup
-}
-
-// backup is a copy of a stopped node's files.
-type backup struct {
-	dir    string
-	bucket *bucket // that its catalogue names
+	keys      keyRing
+	snapshots []string // oldest first
+	killDue   bool     // the next command is to be interrupted by kill -9
 }
 
 func (q *sequence) newSite(name string, nodes int, b *bucket) *site {
 	s := &site{sequence: q, name: name, bucket: b}
-	for range nodes {
-		c := config.Config{DataDir: q.newPath("data"), Open: true, Portals: []config.Portal{{Listen: "127.0.0.1:0", Transport: config.TransportTCP}}}
+	for i := range nodes {
+		n := &node{settings: settings{Name: fmt.Sprint(name, i), DataDir: q.onNewDisk("data"), Socket: q.newPath("socket"), KeyFile: q.newPath("keys")}}
 		if nodes > 1 {
-			host := q.reserveHost()
-			c.Portals[0].Listen, c.Cluster.Listen = host+":7501", host+":7502"
+			n.Host = q.reserveHost()
 		}
-		if faults := c.Complete(); faults != nil {
-			q.Fatal(faults)
-		}
-		// Below the configurable minimum, which is sized for commands of 4 MiB.
-		c.Cache.Segment, c.Cache.Journal = units.MiB, 4*units.MiB
-		c.Cache.ReadCache = pick(q, -1, 4*units.MiB) // one on disk can go stale, but hides bucket damage
-		c.Cache.Arena, c.Cache.MapMemory, c.Cache.ReadCacheMemory = 4*units.MiB, units.MiB, 4*units.MiB
-		c.Cache.Object, c.Cache.ObjectAge = 64*units.KiB, time.Hour // a backlog stays until a barrier
-		client, err := api.NewClient("unix:"+c.API.Socket, api.ClientOptions{})
+		n.ReadCache = pick(q, -1, int64(4*units.MiB)) // one on disk can go stale, but hides bucket damage
+		var err error
+		n.Client, err = api.NewClient("unix:"+n.Socket, api.ClientOptions{})
 		q.must(err)
-		s.nodes = append(s.nodes, &node{Client: client, config: c})
+		s.nodes = append(s.nodes, n)
 	}
+	s.setKeys(q.newKey())
 	q.Cleanup(s.stop)
 	if nodes > 1 {
 		s.formCluster()
@@ -131,15 +115,11 @@ func (s *site) other() *site {
 
 // start starts the nodes that are stopped, and waits until all serve.
 func (s *site) start() {
-	for i, n := range s.nodes {
-		if n.running != nil {
-			continue
+	for _, n := range s.nodes {
+		if n.process == nil {
+			n.Bucket = s.bucket.url()
+			s.must(n.start(&s.trace))
 		}
-		n.config.Bucket.URL = s.bucket.url()
-		log := slog.New(slog.NewTextHandler(&s.trace, &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", fmt.Sprint(s.name, i))
-		var err error
-		n.running, err = gateway.Start(s.Context(), gateway.Options{Config: n.config, Logger: log})
-		s.must(err)
 	}
 	for _, n := range s.nodes {
 		s.eventually(func() error {
@@ -153,14 +133,9 @@ func (s *site) start() {
 }
 
 func (s *site) stopNode(n *node) {
-	if n.running == nil {
-		return
-	}
-	n.Close()
-	if err := n.running.Stop(context.Background()); err != nil {
+	if err := n.stop(); err != nil {
 		s.Error(err)
 	}
-	n.running = nil
 }
 
 func (s *site) stop() {
@@ -169,27 +144,40 @@ func (s *site) stop() {
 	}
 }
 
-// withLUN logs in for the duration of f. It gives up when the volume goes out of service.
-func (s *site) withLUN(f func(context.Context, *initiator.LUN) error) error {
+type lun = initiator.LUN
+
+// withLUN logs in for the duration of f. It gives up when the volume goes out of service. In a
+// cluster, where a failover may fail a command or end the session, it logs in again and repeats f.
+func (s *site) withLUN(volume string, number uint16, f func(context.Context, *lun) error) error {
 	ctx, cancel := context.WithTimeout(s.Context(), timeout)
 	defer cancel()
 	n := s.admin()
 	go func() {
 		for tick := time.Tick(500 * time.Millisecond); ctx.Err() == nil; {
 			<-tick
-			if v, err := n.Volume(ctx, volumeName); err == nil && refusal(v) != "" {
+			if v, err := n.Volume(ctx, volume); err == nil && refusal(v) != "" {
 				cancel()
 			}
 		}
 	}()
+	for pause := backoff.New(10*time.Millisecond, 500*time.Millisecond); ; {
+		if err := n.withSession(ctx, number, f); err == nil || !s.clustered() || pause.Wait(ctx) != nil {
+			return err
+		}
+	}
+}
+
+func (n *node) withSession(ctx context.Context, number uint16, f func(context.Context, *lun) error) error {
 	status, err := n.Status(ctx)
-	s.must(err)
+	if err != nil {
+		return err
+	}
 	session, err := initiator.Dial(ctx, initiator.Options{Portal: status.Portals[0].Listen, InitiatorName: targetName + "-host", TargetName: targetName})
 	if err != nil {
 		return err
 	}
 	defer session.Close()
-	lun, err := session.OpenLUN(ctx, 0)
+	lun, err := session.OpenLUN(ctx, number)
 	if err != nil {
 		return err
 	}
