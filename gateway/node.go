@@ -49,6 +49,8 @@ type Options struct {
 	Config  config.Config // complete and valid
 	Version string
 	Logger  *slog.Logger
+	// ClusterPeers are further addresses at which a cluster member looks for the other nodes.
+	ClusterPeers []string
 }
 
 // service gives Node the methods of the admin API without an exported field.
@@ -62,6 +64,7 @@ type Node struct {
 	cfg      config.Config                 // at the start
 	reloaded atomic.Pointer[config.Config] // see current
 	version  string
+	peers    []string // Options.ClusterPeers
 	log      *slog.Logger
 	started  time.Time
 
@@ -99,7 +102,7 @@ var _ api.Service = (*Node)(nil)
 // start only. On an error nothing is left running.
 func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	n := &Node{
-		cfg: o.Config, version: o.Version, log: o.Logger, started: time.Now(), events: events.New(o.Logger),
+		cfg: o.Config, version: o.Version, peers: o.ClusterPeers, log: o.Logger, started: time.Now(), events: events.New(o.Logger),
 		registry: prometheus.NewRegistry(), super: host.NewSupervisor(os.Getenv), again: make(chan struct{}),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -28,7 +29,7 @@ func (c *cli) serve() *cobra.Command {
 		file, dataDir, bucket, logFormat, logLevel string
 		portals                                    []string
 		clusterListen, zone, dashboard             string
-		clusterPeers                               string
+		clusterPeers                               []string
 		demo, open                                 bool
 	)
 	cmd := &cobra.Command{
@@ -54,7 +55,7 @@ an adapter, and provider=iwarp uses none.`,
 	flags.BoolVar(&demo, "demo", false, "serve a 1 GiB LUN, open to this machine, and print commands to paste")
 	flags.BoolVar(&open, "open", false, "let every initiator use every target; without it an initiator needs an ACL entry")
 	flags.StringVar(&clusterListen, "cluster-listen", "", "listen address for cluster traffic, ADDR:PORT; see \"isergate cluster --help\"")
-	flags.StringVar(&clusterPeers, "cluster-peers", "", "where to find the other nodes after all have changed address: HOST:PORT, separated by commas")
+	flags.StringSliceVar(&clusterPeers, "cluster-peers", nil, "where to find the other nodes after all have changed address: HOST:PORT, separated by commas")
 	flags.StringVar(&zone, "zone", "", "failure domain of this cluster node, such as a rack or room")
 	flags.StringVar(&dashboard, "dashboard", "", "listen address for the web dashboard, ADDR:PORT; needs TLS beyond loopback (default: off; a free port with --demo)")
 	flags.StringVar(&logFormat, "log-format", "", "text or json (default text)")
@@ -69,7 +70,7 @@ an adapter, and provider=iwarp uses none.`,
 		f := config.Flags{
 			DataDir: given("data-dir", &dataDir), Bucket: given("bucket", &bucket), Portals: portals,
 			LogFormat: given("log-format", &logFormat), LogLevel: given("log-level", &logLevel),
-			ClusterListen: given("cluster-listen", &clusterListen), Zone: given("zone", &zone), ClusterPeers: given("cluster-peers", &clusterPeers),
+			ClusterListen: given("cluster-listen", &clusterListen), Zone: given("zone", &zone),
 			Dashboard: given("dashboard", &dashboard),
 		}
 		if flags.Changed("demo") {
@@ -83,13 +84,18 @@ an adapter, and provider=iwarp uses none.`,
 		if err != nil {
 			return api.Errorf(api.CodeInvalid, "%w", err)
 		}
-		return c.serveNode(ctx, settings, load)
+		for _, address := range clusterPeers {
+			if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" {
+				return api.Errorf(api.CodeInvalid, "--cluster-peers: invalid address %q: use HOST:PORT, separated by commas", address)
+			}
+		}
+		return c.serveNode(ctx, settings, clusterPeers, load)
 	})
 	return cmd
 }
 
 // serveNode runs a node until ctx ends, and reloads its configuration on SIGHUP.
-func (c *cli) serveNode(ctx context.Context, settings config.Config, load func() (config.Config, error)) error {
+func (c *cli) serveNode(ctx context.Context, settings config.Config, clusterPeers []string, load func() (config.Config, error)) error {
 	hangups := make(chan os.Signal, 1) // one that arrives during a start is handled after it
 	signal.Notify(hangups, syscall.SIGHUP)
 	level := new(slog.LevelVar)
@@ -105,7 +111,7 @@ func (c *cli) serveNode(ctx context.Context, settings config.Config, load func()
 		debug.SetMemoryLimit(int64(settings.Heap()))
 	}
 	for {
-		node, err := gateway.Start(ctx, gateway.Options{Config: settings, Version: programVersion(), Logger: log})
+		node, err := gateway.Start(ctx, gateway.Options{Config: settings, Version: programVersion(), Logger: log, ClusterPeers: clusterPeers})
 		if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 			return nil // stopped while it was starting
 		}

@@ -73,14 +73,6 @@ type Cluster struct {
 	Advertise string `yaml:"advertise"`
 	// Zone names what fails together with this node. Replicas of a volume are kept in different zones, if there are any.
 	Zone string `yaml:"zone"`
-	// Peers are further addresses at which to look for the other nodes, after all of them have moved:
-	// HOST:PORT, separated by commas.
-	Peers string `yaml:"peers"`
-}
-
-// PeerAddresses returns the addresses of Peers.
-func (c Cluster) PeerAddresses() []string {
-	return strings.Fields(strings.ReplaceAll(c.Peers, ",", " "))
 }
 
 // Bucket is the home of the volumes that this node creates.
@@ -177,7 +169,6 @@ type Flags struct {
 	LogLevel  *string
 
 	ClusterListen, Zone, Dashboard *string
-	ClusterPeers                   *string
 }
 
 // Load reads the file, if path is not empty, lays the flags over it, fills the defaults in
@@ -228,7 +219,7 @@ func (f Flags) given() map[string]string {
 		{f.DataDir, "data_dir", "--data-dir"}, {f.Bucket, "bucket.url", "--bucket"},
 		{f.LogFormat, "log.format", "--log-format"}, {f.LogLevel, "log.level", "--log-level"},
 		{f.ClusterListen, "cluster.listen", "--cluster-listen"}, {f.Zone, "cluster.zone", "--zone"},
-		{f.Dashboard, "dashboard.listen", "--dashboard"}, {f.ClusterPeers, "cluster.peers", "--cluster-peers"},
+		{f.Dashboard, "dashboard.listen", "--dashboard"},
 	} {
 		if v.value != nil && *v.value != "" { // an empty one replaces nothing
 			given[v.key] = v.flag
@@ -256,7 +247,6 @@ func (c *Config) apply(flags Flags) (faults []error) {
 	text(&c.Log.Format, flags.LogFormat, "--log-format")
 	text(&c.Log.Level, flags.LogLevel, "--log-level")
 	text(&c.Cluster.Listen, flags.ClusterListen, "--cluster-listen")
-	text(&c.Cluster.Peers, flags.ClusterPeers, "--cluster-peers")
 	text(&c.Cluster.Zone, flags.Zone, "--zone")
 	text(&c.Dashboard.Listen, flags.Dashboard, "--dashboard")
 	if flags.Open != nil {
@@ -461,17 +451,12 @@ func (c *Config) completeListeners(fault faultFunc) {
 				fault("cluster.advertise", "invalid address %q: use a HOST:PORT that other nodes can connect to", l.Advertise)
 			}
 		}
-		for _, address := range l.PeerAddresses() {
-			if host, port, err := splitHostPort(address); err != nil || host == "" || port == "0" {
-				fault("cluster.peers", "invalid address %q: use HOST:PORT, separated by commas", address)
-			}
-		}
 		for _, p := range c.Portals {
 			if strings.HasSuffix(p.Listen, ":0") {
 				fault("portals", "%s: portals of a cluster node need a fixed port", p.Listen)
 			}
 		}
-	} else if l.Advertise != "" || l.Zone != "" || l.Peers != "" {
+	} else if l.Advertise != "" || l.Zone != "" {
 		fault("cluster.listen", "is also required")
 	}
 	if c.API.Listen != "" {

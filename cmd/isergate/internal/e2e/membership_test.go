@@ -34,6 +34,9 @@ func TestJoinedNodesServeAtNewAddresses(t *testing.T) {
 	for _, g := range c.all {
 		addresses = append(addresses, g.moveTo(freeAddress(t)))
 	}
+	if r := execute(t, nil, binary, slices.Concat(c.all[0].args, []string{"--cluster-peers", "gw2"})...); r.code == exitOK || !strings.Contains(r.stderr, `invalid address "gw2"`) {
+		t.Errorf("an address without a port: exit %d: %s", r.code, r.stderr)
+	}
 	c.all[0].args = append(c.all[0].args, "--cluster-peers", strings.Join(addresses, ","))
 	for _, g := range c.all {
 		g.launch()
