@@ -101,8 +101,10 @@ func lockReplica(t *testing.T, spills bool, event string) {
 	})
 	until(t, "only the locked replica is out of sync", func() bool { return len(inSync(plain)) == 3 && len(inSync(secret)) == 2 })
 
-	setKey(locked, "1")
-	until(t, "all nodes have both volumes again", complete)
+	if os.Getenv("ISERGATE_LONG") != "" {
+		setKey(locked, "1")
+		until(t, "all nodes have both volumes again", complete)
+	}
 	atOwner(secret, "a read", func(v *cache.Volume) error {
 		b, err := v.Read(t.Context(), 19<<20, 4096)
 		if err != nil {

@@ -161,9 +161,9 @@ var mutants = []mutant{
 	},
 	{
 		name: "a segment is released before the bucket has it",
-		file: "cache/space.go",
-		from: "all := e.all()\n\t\tfor _, v := range all {\n\t\t\tif lsn",
-		to:   "all := e.all()[:0]\n\t\tfor _, v := range all {\n\t\t\tif lsn",
+		file: "cache/holders.go",
+		from: "lsn, any := v.segs.upTo(gen)\n\t\tif !any {",
+		to:   "lsn, any := v.segs.upTo(gen)\n\t\tif any || !any {",
 		test: engine("TestRelease"),
 	},
 	{
