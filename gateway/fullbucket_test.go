@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -84,8 +85,18 @@ func TestFullBucket(t *testing.T) {
 			check(l.Commit(ctx, false))
 		}
 	}
+	collect := func() {
+		until(t, "a cycle", func() bool { // an automatic one may be starting a new epoch
+			_, err := owner.CollectVolume(ctx, "v", api.CollectVolume{Wait: true, GraceSeconds: new(0.0)})
+			if api.CodeOf(err) != api.CodeUnavailable || errors.Is(err, objectstore.ErrFull) {
+				check(err)
+			}
+			return err == nil
+		})
+	}
 	write()
 	for _, failover := range []bool{false, true} {
+		collect() // so that automatic collection has nothing to free before the snapshot is deleted
 		_, err := owner.CreateSnapshot(ctx, "v", api.CreateSnapshot{Name: "s"})
 		check(err)
 		write()
@@ -112,9 +123,9 @@ func TestFullBucket(t *testing.T) {
 		}
 
 		check(owner.DeleteSnapshot(ctx, "v", "s"))
-		got, err := owner.CollectVolume(ctx, "v", api.CollectVolume{Wait: true, GraceSeconds: new(0.0)})
-		if check(err); got.DeletedBytes < 2<<20 {
-			t.Fatalf("%+v", got)
+		deleted := describe().Storage.DeletedBytes
+		if collect(); describe().Storage.DeletedBytes < deleted+2<<20 {
+			t.Fatalf("%+v", describe().Storage)
 		}
 		quotas.Store(url, used+256<<10) // the checkpoints take some of the freed room
 		check(engine.Wait(ctx, cache.Object))
