@@ -24,6 +24,9 @@ type (
 	Attachment = meta.Attachment
 )
 
+// KeepsLUNHistories reports whether the format level allows them.
+func (s *State) KeepsLUNHistories() bool { return s.Level >= meta.LevelFormat4 }
+
 // Disks returns the identity of the disk at each mapped LUN.
 func (s *State) Disks() map[LUNAddress]uuid.UUID {
 	renewed := map[uuid.UUID]uuid.UUID{}
@@ -71,7 +74,7 @@ func (s *State) Attach(at LUNAddress, current uuid.UUID, a Attachment) {
 // trackLUNs brings the histories up to date after a change, given the disks before it. The stores
 // call it, so that no way of unmapping a LUN can leave it out.
 func (s *State) trackLUNs(before map[LUNAddress]uuid.UUID) {
-	if s.Level < meta.LevelFormat4 {
+	if !s.KeepsLUNHistories() {
 		s.LUNHistories = nil
 		return
 	}

@@ -18,7 +18,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -142,7 +141,7 @@ func (v view) original(at catalog.LUNAddress, current uuid.UUID) uuid.UUID {
 // dueLocked returns the memos without which a restarted or another node would decide differently.
 func (t *Tracker) dueLocked(v view) map[key]memo {
 	due := map[key]memo{}
-	if v.Level < meta.LevelFormat4 {
+	if !v.KeepsLUNHistories() {
 		return due
 	}
 	for k, m := range t.memory {
@@ -245,7 +244,7 @@ func (m mapping) lookup(n scsi.Nexus) (_ scsi.Attachment, durable bool) {
 	exact, lasting := m.keys(n)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	durable = t.view.Level >= meta.LevelFormat4
+	durable = t.view.KeepsLUNHistories()
 	disk, seen := t.expectedLocked(exact)
 	if !seen {
 		var ok bool
@@ -277,7 +276,7 @@ func (m mapping) Attach(ctx context.Context, n scsi.Nexus) {
 	t := m.t
 	exact, lasting := m.keys(n)
 	t.mu.Lock()
-	durable := t.view.Level >= meta.LevelFormat4
+	durable := t.view.KeepsLUNHistories()
 	t.rememberLocked(exact, m.disk, durable)
 	t.rememberLocked(lasting, m.disk, durable)
 	t.mu.Unlock()
