@@ -142,6 +142,8 @@ func TestLinux(t *testing.T) {
 	l.step("abort", "iser", true, (*linux).abort)
 	l.step("kill", "tcp", false, (*linux).kill)
 	l.step("kill", "iser", true, (*linux).kill)
+	l.step("reused LUN", "tcp", true, (*linux).reusedLUN)
+	l.step("reused LUN", "iser", false, (*linux).reusedLUN)
 }
 
 // fileSystems finds the target, makes file systems on both LUNs, fills them, checks them,
