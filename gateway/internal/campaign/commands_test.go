@@ -87,19 +87,19 @@ func (s *site) changePolicy() bool {
 	if s.clustered() && ack != "object" {
 		ack = "quorum" // so that no accident on one node excuses a loss
 	}
-	s.setPolicy(ack)
+	s.setPolicy(api.ChangeVolume{Ack: &ack})
 	return true
 }
 
-func (s *site) setPolicy(ack string) {
+func (s *site) setPolicy(r api.ChangeVolume) {
 	if s.owns() {
-		s.bucket.policies = append(s.bucket.policies, ack)
+		s.bucket.policies = append(s.bucket.policies, *r.Ack)
 	}
 	if s.try("change policy", func(ctx context.Context) error {
-		_, err := s.admin().ChangeVolume(ctx, volumeName, api.ChangeVolume{Ack: &ack})
+		_, err := s.admin().ChangeVolume(ctx, volumeName, r)
 		return err
 	}) {
-		s.ack = ack
+		s.ack = *r.Ack
 	}
 }
 

@@ -10,14 +10,14 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
-// allowBacklog leaves the level object, at which writes would wait for the bucket.
+// allowBacklog leaves the level object, at which writes would wait for the bucket. That includes the
+// flush level, which applies to an initiator that has not read the caching mode page.
 func (s *site) allowBacklog() {
-	switch {
-	case s.clustered() && s.ack != "quorum":
-		s.setPolicy("quorum")
-	case !s.clustered() && s.ack != "local":
-		s.setPolicy("local")
+	level := "local"
+	if s.clustered() {
+		level = "quorum"
 	}
+	s.setPolicy(api.ChangeVolume{Ack: &level, Flush: &level})
 }
 
 // fullStore fills the store, a part of it with the neighbour's garbage, and takes a way out.
