@@ -34,6 +34,9 @@ func (v *Volume) clearHome() error {
 func (v *Volume) stamp(meta *homeMeta) {
 	v.mu.RLock()
 	meta.Epoch, meta.Generation, meta.Owner = v.epoch, v.generation, v.lastOwner
+	if v.collection.rescuer.renewing { // a map that is ahead of the journal means lost writes
+		meta.Epoch--
+	}
 	v.mu.RUnlock()
 	meta.Incarnation = v.e.journal.Incarnation()
 	meta.Lineage = v.tier.lineage.save()

@@ -36,6 +36,8 @@ var errRenewing = fmt.Errorf("the volume is starting a new epoch: %w", ErrBusy)
 type rescuer struct {
 	callers atomic.Int32 // of Collect, who continue their rescue themselves
 
+	renewing bool // guarded by Volume.mu: the journal may lack the fence record of Volume.epoch
+
 	// The rest belongs to the collector's goroutine.
 	holding   bool // destage is stopped
 	wanted    bool // an ordinary cycle has found the store full
@@ -227,12 +229,12 @@ func (v *Volume) renewEpoch() {
 
 // nextEpoch starts the next epoch of a standalone volume, while it is served and destage has ended.
 func (v *Volume) nextEpoch(ctx context.Context) error {
-	d := &v.destage
+	d, r := &v.destage, &v.collection.rescuer
 	v.home.detach()
 	d.flights, d.identity = nil, volumelog.NewIdentity(v.e.opt.Node)
 	v.mu.Lock()
 	d.mu.Lock()
-	v.epoch++
+	v.epoch, r.renewing = v.epoch+1, true
 	d.began, d.hello = v.next, true
 	for ; d.sent > 0; d.sent-- {
 		d.unsent += int64(d.queue.at(d.sent - 1).rec.PayloadBytes)
@@ -243,7 +245,14 @@ func (v *Volume) nextEpoch(ctx context.Context) error {
 	if err := v.e.extended(func() (err error) { o, err = v.fence(); return err }); err != nil {
 		return err
 	}
-	return o.fenced(ctx)
+	if err := o.fenced(ctx); err != nil {
+		return err
+	}
+	v.mu.Lock()
+	r.renewing = false
+	v.mu.Unlock()
+	v.e.space.wake() // it releases nothing of the volume until the map is saved in this epoch
+	return nil
 }
 
 // growReserve has the bucket's reserve keep up with what a rescue of this volume needs.

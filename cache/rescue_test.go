@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -331,5 +332,35 @@ func TestReserveGrowsWithTheVolume(t *testing.T) {
 		if synctest.Wait(); asked.Load() <= reserve.MinBytes || asked.Load() > 2<<20 {
 			t.Errorf("asked for %d bytes", asked.Load())
 		}
+	})
+}
+
+// A map that is saved with an epoch that the journal lacks would report lost writes after a crash.
+func TestMapSavedWhileTheEpochIsRenewed(t *testing.T) {
+	withQuota(t, onDemand, func(t *testing.T, r *quotaRig) {
+		garbageKinds["overwritten"](r)
+		v, epoch := r.v, r.v.epochNow()
+		var saved atomic.Bool
+		r.w.setFault(func(op string) error {
+			if !strings.HasPrefix(op, "write") || v.epochNow() == epoch {
+				return nil
+			}
+			if !saved.Swap(true) { // as the reclaimer may, before the fence record is written
+				if err := v.home.save(t.Context()); err != nil {
+					t.Error(err)
+				}
+			}
+			return errPower
+		})
+		if _, err := v.Collect(t.Context(), CollectOptions{}); err == nil || !saved.Load() {
+			t.Fatalf("the power was not cut at the fence record: %v", err)
+		}
+		r.crash()
+		if s := r.v.Status(); s.Generation != 1 {
+			t.Fatalf("generation %d, %s: %s", s.Generation, s.State, s.Reason)
+		}
+		succeed(t, r.v.Flush(t.Context()))
+		r.collect(CollectOptions{})
+		r.wantResumed(time.Minute)
 	})
 }
