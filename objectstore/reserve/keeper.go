@@ -30,6 +30,8 @@ type Keeper struct {
 	pieces  int        // of a complete reserve
 	checked time.Time  // when it was last found complete; zero: it may have been used since
 	doubts  int        // how often checked was cleared
+	wanted  int        // the most pieces that Grow was asked for
+	growing bool       // a call of Grow is storing them
 }
 
 // Keep returns b with a reserve.
@@ -102,21 +104,30 @@ func (k *Keeper) restore(ctx context.Context) error {
 	return nil
 }
 
-// Grow enlarges the reserve to at least the given size. A reserve never shrinks.
+// Grow enlarges the reserve to at least the given size. A reserve never shrinks. If another call is
+// running, that one does the work and this one returns at once.
 func (k *Keeper) Grow(ctx context.Context, bytes int64) error {
 	pieces := 0
 	for ; bytes > 0 && pieces < maxPieces; pieces++ {
 		bytes -= pieceBytes(pieces)
 	}
-	if _, have, _ := k.state(); pieces <= have {
-		return nil
-	}
-	if err := k.fill(ctx, pieces); err != nil {
-		return err
-	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.pieces = max(k.pieces, pieces)
+	if k.wanted = max(k.wanted, pieces); k.growing {
+		return nil
+	}
+	k.growing = true
+	defer func() { k.growing = false }()
+	for k.pieces < k.wanted {
+		pieces = k.wanted
+		k.mu.Unlock()
+		err := k.fill(ctx, pieces)
+		k.mu.Lock()
+		if err != nil {
+			return err
+		}
+		k.pieces = pieces
+	}
 	return nil
 }
 

@@ -78,3 +78,28 @@ func TestUploadsGoOnIfTheReserveIsDenied(t *testing.T) {
 	store.Add(faulty.Fault{Prefix: reserve.Prefix, Err: objectstore.ErrDenied})
 	want(t, reserve.Keep(store).PutIfAbsent(t.Context(), "data", nil), nil)
 }
+
+// All volumes of a node ask at once when it starts.
+func TestConcurrentGrowsShareRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, gate := faulty.Wrap(objectstore.NewMem()), make(chan struct{})
+		store.Add(faulty.Fault{Op: objectstore.OpList, Action: faulty.Delay, Gate: gate})
+		k := reserve.Keep(store)
+		for i := range int64(20) {
+			go func() {
+				if err := k.Grow(t.Context(), (2+i%2)<<20); err != nil {
+					t.Error(err)
+				}
+			}()
+			synctest.Wait()
+		}
+		close(gate)
+		synctest.Wait()
+		if lists, puts := store.Calls(objectstore.OpList), store.Calls(objectstore.OpPut); lists != 2 || puts != 18 {
+			t.Errorf("%d listings and %d puts", lists, puts)
+		}
+		if n := held(t, store); n != 3<<20 {
+			t.Errorf("%d bytes", n)
+		}
+	})
+}
