@@ -201,17 +201,18 @@ func TestPurgeOfLostVolumes(t *testing.T) {
 		g.run("lun", "unmap", target, "0")
 	}
 	own := g.show("own").UUID
-	c.vote(c.all...)
 	c.inSync("v", 3)
 	c.inSync("own", 3)
-	for _, drained := range c.all[:2] {
-		var s api.Status
-		drained.json(&s, "status")
-		g.run("cluster", "drain", s.Node)
-	}
-	c.inSync("v", 1)
-	c.inSync("own", 1)
+	// Lose both in-sync replicas, and keep a quorum of three out of five.
+	c.join(c.add(other.bucket(), nil))
+	c.join(c.add(other.bucket(), nil))
+	c.vote(c.all...)
+	g.stop()
+	c.inSync("v", 2)
+	c.inSync("own", 2)
+	c.all[1].kill()
 	c.all[2].kill()
+	g.start()
 	other.restoreAndMap()
 	c.until("the cluster purges its own volume", func() bool { return g.try("volume", "delete", "own", "--lost", "--purge").code == exitOK })
 	if r := g.try("volume", "delete", "v", "--lost", "--purge"); r.code == exitOK || !strings.Contains(r.stderr, "newer owner") {
