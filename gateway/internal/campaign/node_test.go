@@ -78,6 +78,7 @@ type node struct {
 	backups []backup
 
 	process *exec.Cmd // nil while it is stopped
+	portal  string
 	input   io.WriteCloser
 	output  io.Reader
 }

@@ -124,10 +124,11 @@ func (s *site) start() {
 	for _, n := range s.nodes {
 		s.eventually(func() error {
 			status, err := n.Status(s.Context())
-			if err == nil && status.State != api.Serving {
-				err = fmt.Errorf("site %s is %s", s.name, status.State)
+			if err != nil || status.State != api.Serving {
+				return fmt.Errorf("site %s is %s: %v", s.name, status.State, err)
 			}
-			return err
+			n.portal = status.Portals[0].Listen
+			return nil
 		})
 	}
 }
@@ -168,11 +169,7 @@ func (s *site) withLUN(volume string, number uint16, f func(context.Context, *lu
 }
 
 func (n *node) withSession(ctx context.Context, number uint16, f func(context.Context, *lun) error) error {
-	status, err := n.Status(ctx)
-	if err != nil {
-		return err
-	}
-	session, err := initiator.Dial(ctx, initiator.Options{Portal: status.Portals[0].Listen, InitiatorName: targetName + "-host", TargetName: targetName})
+	session, err := initiator.Dial(ctx, initiator.Options{Portal: n.portal, InitiatorName: targetName + "-host", TargetName: targetName})
 	if err != nil {
 		return err
 	}
