@@ -216,9 +216,10 @@ func (s *site) barrier() bool {
 
 // writeUntilCheckpoint uploads enough objects for a checkpoint, and wraps the journal around.
 func (s *site) writeUntilCheckpoint() bool {
-	if !s.sound() || s.ack != "object" || len(s.content) > 256 {
+	if !s.sound() || s.clustered() && s.ack != "object" || len(s.content) > 256 {
 		return false
 	}
+	s.setPolicy(api.ChangeVolume{Ack: new("object")})
 	s.note("write until a checkpoint")
 	s.write(300)
 	return true
