@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -31,6 +32,9 @@ site uses the volume: a gateway that still serves it is fenced, and its data is 
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			job.URL, job.UUID = args[0], args[len(args)-1]
 			if len(args) == 1 {
+				if strings.Contains(args[0], "://") {
+					return api.Errorf(api.CodeInvalid, `the volume's UUID is missing after the URL: see "isergate bucket inspect URL"`)
+				}
 				var err error
 				if job.URL, err = c.configuredBucket(ctx); err != nil {
 					return fmt.Errorf("cannot ask the gateway for its bucket; name the bucket's URL before the UUID: %w", err)
@@ -46,8 +50,8 @@ site uses the volume: a gateway that still serves it is fenced, and its data is 
 				return err
 			}
 			return c.print(done, func(w io.Writer) {
-				fmt.Fprintf(w, "Purged volume %s: deleted %s. Its tombstones, and any data that clones need, keep %s.\n",
-					done.UUID, units.Count(done.ObjectsDeleted, "object"), size(done.BytesKept))
+				fmt.Fprintf(w, "Purged volume %s from %s: deleted %s. Its tombstones, and any data that clones need, keep %s.\n",
+					done.UUID, job.URL, units.Count(done.ObjectsDeleted, "object"), size(done.BytesKept))
 			})
 		}),
 	}

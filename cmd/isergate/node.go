@@ -337,6 +337,9 @@ func (c *cli) drain() *cobra.Command {
 				} else if len(s.BucketFull) > 0 {
 					text += "; bucket full: see \"isergate status\""
 				}
+				if len(s.KeyMissing) > 0 {
+					text += fmt.Sprintf("; master key missing for %s: see \"isergate key status\"", units.Count(len(s.KeyMissing), "volume"))
+				}
 				return text
 			})
 			err := node.Drain(ctx)

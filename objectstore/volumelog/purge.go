@@ -44,6 +44,9 @@ func (t *tombstone) err(id uuid.UUID, key string) error {
 	if t.Volume != id {
 		return corruptf("%s holds a tombstone of volume %v", key, t.Volume)
 	}
+	if t.Node == toolNode {
+		return fmt.Errorf("%w by \"isergate bucket purge\" at %s", ErrPurged, t.Time.Format(time.RFC3339))
+	}
 	return fmt.Errorf("%w by node %v at %s", ErrPurged, t.Node, t.Time.Format(time.RFC3339))
 }
 

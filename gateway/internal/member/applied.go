@@ -47,7 +47,7 @@ func (a *applied) await(ctx context.Context, index uint64) bool {
 // CatchUp implements api.View. It waits for a leader only while the node's lease holds, which
 // outlasts an election.
 func (m *Member) CatchUp(ctx context.Context) bool {
-	for ctx.Err() == nil && m.ready.Load() && !m.Expelled() {
+	for ctx.Err() == nil && !m.Expelled() {
 		left := m.Raft.Lease().Left(time.Now())
 		if left <= 0 {
 			break

@@ -92,8 +92,8 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 			server.SetOthers(otherPortals(s, m.Raft.ID()))
 			m.dropStale(ctx)
 		}
-		m.applied.advance(s.Index)
 		m.ready.Store(true)
+		m.applied.advance(s.Index)
 		was = s
 	}
 }

@@ -31,6 +31,7 @@ func TestBucketPurge(t *testing.T) {
 		g.run("volume", "import", image, "v")
 		id := g.show("v").UUID
 		g.fails(exitUsage, "not the UUID", "bucket", "purge", "v")
+		g.fails(exitUsage, "UUID is missing", "bucket", "purge", g.bucket())
 		g.fails(exitFailed, "there is no volume", "bucket", "purge", uuid.NewString(), "--force")
 		g.fails(exitFailed, "no bucket at", "bucket", "purge", g.bucket()+"-typo", id)
 		g.fails(exitFailed, "volume delete v --purge", "bucket", "purge", id, "--force")
@@ -47,7 +48,7 @@ func TestBucketPurge(t *testing.T) {
 		g.fails(exitFailed, "may still serve it", "bucket", "purge", id)
 
 		other.run("volume", "delete", "v")
-		wantWords(t, g.run("bucket", "purge", id), "Purged volume "+id)
+		wantWords(t, g.run("bucket", "purge", id), "Purged volume "+id+" from "+g.bucket())
 		wantWords(t, g.run("bucket", "purge", id), "deleted 0 objects")
 		if v := g.inspected(g.bucket(), id); v.UUID != "" {
 			t.Errorf("the purged volume is listed: %+v", v)
