@@ -14,10 +14,15 @@ import (
 // keyCheckWait bounds how long a snapshot waits for a new owner's first attempt to load its key.
 const keyCheckWait = 2 * time.Second
 
+// couldStallOthers reports whether the volume shares a journal that cannot spill.
+func (v *Volume) couldStallOthers() bool {
+	return v.e.FormatLevel() < formatLevel4 && len(v.e.all()) > 1
+}
+
 // lockedOut returns why the volume must not add records to the journal, or nil.
 func (v *Volume) lockedOut() error {
 	err := v.locked()
-	if err == nil || v.e.FormatLevel() >= formatLevel4 || len(v.e.all()) == 1 {
+	if err == nil || !v.couldStallOthers() {
 		return nil
 	}
 	return fmt.Errorf("the volume is locked and takes no changes: %w", err)
@@ -49,7 +54,7 @@ func (v *Volume) checkUnlocked() error {
 	const poll = 10 * time.Millisecond
 	for range keyCheckWait / poll {
 		unknown := v.keys.Encrypted() && !v.keys.Loaded() && v.locked() == nil && !v.destage.isFailing()
-		if !unknown || v.e.FormatLevel() >= formatLevel4 || v.serving() != nil || backoff.Sleep(v.ctx, poll) != nil {
+		if !unknown || !v.couldStallOthers() || v.serving() != nil || backoff.Sleep(v.ctx, poll) != nil {
 			break
 		}
 	}

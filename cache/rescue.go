@@ -82,10 +82,10 @@ func (v *Volume) collectWhileFull(ctx context.Context, y *cycle) error {
 			outcome = v.collection.current.runCycle(ctx, y)
 			return outcome
 		})
-		if outcome == errRenewing && renewedBy.IsZero() {
-			renewedBy = time.Now().Add(v.e.opt.CommandWait)
+		if outcome == errRenewing { // otherwise err says why the volume has stopped, if it has
+			err, renewedBy = outcome, cmp.Or(renewedBy, time.Now().Add(v.e.opt.CommandWait))
 		}
-		if err = cmp.Or(outcome, err); err != errRenewing && !errors.Is(err, ErrStandby) || !time.Now().Before(renewedBy) {
+		if err != errRenewing && !errors.Is(err, ErrStandby) || !time.Now().Before(renewedBy) {
 			return err
 		}
 		if err := backoff.Sleep(ctx, turnFirst); err != nil {

@@ -68,7 +68,7 @@ func (r *quotaRig) used() int64 {
 }
 
 // exhaust leaves the store room for small objects only, and writes more than the reserve holds. One
-// small object lands behind the refused ones.
+// small object may land behind the refused ones.
 func (r *quotaRig) exhaust() {
 	r.t.Helper()
 	r.uploaded = slices.Clone(r.image)
@@ -309,6 +309,9 @@ func TestFormerOwnerCannotRescue(t *testing.T) {
 		r.limit.Store(-1)
 		resume, err := r.v.PauseUploads()
 		succeed(t, err)
+		for i := range uint64(32) { // a small object behind the refused ones would count as a loss
+			succeed(t, r.w.bucket.Delete(t.Context(), r.logKey(r.v.home.position().Position.Seq+i)))
+		}
 		next := r.restored()
 		r.image = image
 		r.limit.Store(r.used())

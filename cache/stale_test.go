@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -143,9 +144,14 @@ func TestAuditAndRestoreBesideACollectingOwner(t *testing.T) {
 
 func TestOvertakenVerificationRecordsNoDamage(t *testing.T) {
 	withRig(t, onDemand, func(t *testing.T, r *tierRig) {
-		// The log's writer keeps the plain bucket.
+		var collecting atomic.Bool // collection lists the checkpoints too
 		r.v.mu.Lock()
-		r.v.cfg.Bucket = &interrupted{r.w.bucket, "/checkpoint/", func() { r.collect(CollectOptions{}) }}
+		r.v.cfg.Bucket = &interrupted{r.w.bucket, "/checkpoint/", func() {
+			if !collecting.Swap(true) {
+				r.collect(CollectOptions{})
+				collecting.Store(false)
+			}
+		}}
 		r.v.mu.Unlock()
 		if err := r.v.verifyLog(t.Context()); err != nil || r.v.Status().BucketDamage != "" {
 			t.Errorf("%v, %s", err, r.v.Status().BucketDamage)
