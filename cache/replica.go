@@ -268,7 +268,7 @@ func (o *op) Journal(epoch uint64, lsn LSN, mark uint64, mayLead bool) (lead jou
 	o.entry.Epoch, o.entry.LSN, o.entry.User = epoch, uint64(lsn), o
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if err = v.over(); err == nil {
+	if err = v.over(); err == nil || errors.Is(err, ErrFenced) && o.repeatsStandingLocked() {
 		if waited {
 			o.holders.Add(1)
 		}
@@ -296,6 +296,17 @@ func (o *op) Journal(epoch uint64, lsn LSN, mark uint64, mayLead bool) (lead jou
 		o.abandon()
 	}
 	return journal.Lead{}, err
+}
+
+// repeatsStandingLocked reports whether the op is a standing that promises nothing new, as when a
+// segment is released. A fenced volume takes those. An error would pass it from node to node, until
+// too few replicas are left to serve it and none reports the fence.
+func (o *op) repeatsStandingLocked() bool {
+	if o.note == nil || o.note.Standing == nil {
+		return false
+	}
+	s, was := o.note.Standing, &o.v.standing
+	return s.Incarnation == was.Incarnation && s.Promised == was.Promised
 }
 
 // Lead does the journal's work until the record is synced for which Entry.Journal returned a lead that is due. What that calls of the Replicator it calls in this goroutine.

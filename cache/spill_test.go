@@ -375,6 +375,25 @@ func (e notLeading) Journal(epoch uint64, lsn LSN, mark uint64, _ bool) (journal
 	return e.Entry.Journal(epoch, lsn, mark, false)
 }
 
+func TestFencedReplicaReleasesSegments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, f := newLagRig(t, 3), &follower{alone{epoch: 1}, true}
+		v, err := r.e.Replicate(t.Context(), r.config(0), func(replica *Replica, _ Held) Replicator {
+			f.r = replica
+			return f
+		})
+		succeed(t, err)
+		standing := Standing{Incarnation: [16]byte{1}, Promised: 1}
+		succeed(t, f.r.Stand(standing, 0))
+		synctest.Wait()
+		v.stop(StateFenced, ErrFenced)
+		succeed(t, f.r.Stand(standing, 0))
+		synctest.Wait()
+		standing.Promised++
+		wantErrorIs(t, f.r.Stand(standing, 0), ErrFenced)
+	})
+}
+
 func TestReplicaThatCannotFollow(t *testing.T) {
 	for _, c := range []struct {
 		name                string
