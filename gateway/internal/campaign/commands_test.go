@@ -30,7 +30,7 @@ func (s *site) ask(c command) error {
 }
 
 // failover matches the errors of a cluster whose leader or owner changes, as on a busy machine.
-var failover = regexp.MustCompile(`no quorum|no leader|changing owner|no in-sync replica|node \w+ is unreachable|outcome is not known|standby`)
+var failover = regexp.MustCompile(`no quorum|no leader|changing owner|no in-sync replica|node \w+ is unreachable|outcome is not known|standby|not opened it yet`)
 
 func (s *site) transient(err error) bool {
 	return s.clustered() && failover.MatchString(err.Error()) ||

@@ -86,6 +86,12 @@ func (s *site) fullDisk() bool {
 		return false
 	}
 	neighbour, n, free := s.neighbour(), pick(s.sequence, s.nodes...), pick[int64](s.sequence, 0, 450<<20)
+	// A member that cannot write its Raft log leaves its volumes to the others until it is restarted.
+	leaves := s.clustered() && free == 0
+	if leaves {
+		s.allowBacklog()
+		n = s.nodes[0] // hosts here have one path, through the last node
+	}
 	s.note(fmt.Sprintf("full data disk: %d MiB free", free>>20), n.Name)
 	s.leaveFree(n.DataDir, free)
 	s.write(1)
@@ -93,6 +99,10 @@ func (s *site) fullDisk() bool {
 	s.write(1)
 	s.barrier()
 	s.floodUntilBlocked(neighbour, func() { s.leaveFree(n.DataDir, diskSize) })
+	if leaves {
+		_ = n.stop() // it may report the failed write
+		s.start()
+	}
 	return true
 }
 
