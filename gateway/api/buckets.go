@@ -49,6 +49,9 @@ type BucketUse struct {
 	Error      string     `json:"error,omitempty"`      // why it is unreachable from this node
 	Since      *time.Time `json:"down_since,omitempty"` // nil while it is reachable
 	FullSince  *time.Time `json:"full_since,omitempty"` // nil unless the store is out of space or quota
+
+	Detail      string     `json:"error_detail,omitempty"` // the underlying error
+	LastContact *time.Time `json:"last_contact,omitempty"` // of the last request that the store answered
 }
 
 // RepointBucket implements BucketService.

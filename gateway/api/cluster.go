@@ -60,6 +60,10 @@ type ClusterNode struct {
 	Portals []string `json:"portals"`
 	// DrainPending says why a draining node cannot be switched off yet.
 	DrainPending string `json:"drain_pending,omitempty"`
+
+	Name      string     `json:"name"`      // by default the host name; accepted wherever an ID is
+	Condition string     `json:"condition"` // up, down, joining, draining or no quorum
+	DownSince *time.Time `json:"down_since,omitempty"`
 }
 
 // JoinCluster is a request.

@@ -50,6 +50,11 @@ type Overview struct {
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Removed lists the UUIDs of volumes that are gone, in an "update" event of the stream.
 	Removed []string `json:"removed,omitempty"`
+
+	Verdict       Severity       `json:"verdict"`        // as in Health
+	Problems      []Problem      `json:"problems"`       // as in Health
+	Buckets       []BucketUse    `json:"buckets"`        // the views of all nodes combined, without volume names
+	RefusedLogins []RefusedLogin `json:"refused_logins"` // oldest first
 }
 
 // NodeOverview is one node of an Overview.
@@ -90,6 +95,9 @@ type VolumeSummary struct {
 	DamagedSnapshots int        `json:"damaged_snapshots,omitempty"`
 	DestageFailing   *time.Time `json:"destage_failing_since,omitempty"`
 	BucketDownSince  *time.Time `json:"bucket_down_since,omitempty"`
+
+	Health   VolumeHealth `json:"health,omitzero"`
+	Survives Survival     `json:"survives,omitzero"`
 }
 
 // Report is one node's part of an Overview.
@@ -98,6 +106,8 @@ type Report struct {
 	Capacity   *Capacity       `json:"capacity,omitempty"`
 	Volumes    []VolumeSummary `json:"volumes"` // those that it owns
 	Operations []Operation     `json:"operations"`
+
+	RefusedLogins []RefusedLogin `json:"refused_logins,omitempty"`
 }
 
 // Capacity gives the limits of the catalogue and the cache space of one node. Volumes are thin, and

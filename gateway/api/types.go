@@ -54,6 +54,7 @@ type Status struct {
 	State         string         `json:"state"` // starting, serving, stopping, expelled
 	Version       string         `json:"version"`
 	Node          string         `json:"node"`              // UUID
+	Name          string         `json:"name,omitempty"`    // of the node
 	Member        bool           `json:"member"`            // of a cluster
 	Cluster       string         `json:"cluster,omitempty"` // what is wrong with its part in the cluster, as in Cluster.Health
 	Started       time.Time      `json:"started"`
@@ -121,6 +122,8 @@ type Bucket struct {
 	Error        string     `json:"error,omitempty"`      // why it does not answer now
 	Since        *time.Time `json:"down_since,omitempty"` // since when it does not; nil: it answers
 	FullSince    *time.Time `json:"full_since,omitempty"` // since when the store is out of space or quota
+	// Local means that the bucket is in memory or inside the data directory, and is lost with the node.
+	Local bool `json:"local,omitempty"`
 }
 
 // Replica is one node that holds a volume.
@@ -222,6 +225,9 @@ type Volume struct {
 	Limits Limits `json:"limits,omitzero"`
 	// ThrottledSeconds is for how long the limits have kept commands waiting, since the owner started.
 	ThrottledSeconds float64 `json:"throttled_seconds,omitempty"`
+
+	Survives   Survival    `json:"survives,omitzero"`
+	LostWrites *LostWrites `json:"lost_writes,omitempty"` // nil once acknowledged
 
 	Snapshots VolumeSnapshots `json:"snapshots"`
 	Origin    *Origin         `json:"origin,omitempty"` // nil unless it is a clone that needs its parent

@@ -1,0 +1,172 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// HealthService is implemented by a Service that lists the problems of its whole cluster.
+type HealthService interface {
+	// Health succeeds without quorum and with nodes down.
+	Health(ctx context.Context) (Health, error)
+	// AcknowledgeProblem closes a problem whose Action is ActionAcknowledge.
+	AcknowledgeProblem(ctx context.Context, id string, r AcknowledgeProblem) error
+	// DismissProblem marks a notice as dismissed for the volumes that it names now.
+	DismissProblem(ctx context.Context, id string) error
+	// RestoreProblem undoes DismissProblem.
+	RestoreProblem(ctx context.Context, id string) error
+	// RefusedLogins lists the recent refusals of all nodes, oldest first.
+	RefusedLogins(ctx context.Context) (Gathered[RefusedLogin], error)
+}
+
+// Severity ranks a problem.
+type Severity string
+
+// The severities. SeverityOK is a verdict only.
+const (
+	SeverityCritical Severity = "critical" // data or availability is at risk
+	SeverityWarning  Severity = "warning"  // protection is reduced
+	SeverityNotice   Severity = "notice"   // a weak but chosen set-up; it does not change the verdict
+	SeverityOK       Severity = "ok"
+)
+
+// ProblemCode is the stable name of a kind of problem. docs/runbook.md has an entry for each.
+type ProblemCode string
+
+// The problem codes.
+const (
+	ProblemWritesLost          ProblemCode = "writes_lost"
+	ProblemNoQuorum            ProblemCode = "no_quorum"
+	ProblemVolumeNotServed     ProblemCode = "volume_not_served"
+	ProblemBucketDamaged       ProblemCode = "bucket_damaged"
+	ProblemKeyMissing          ProblemCode = "key_missing"
+	ProblemBucketUnreachable   ProblemCode = "bucket_unreachable"
+	ProblemBucketFull          ProblemCode = "bucket_full"
+	ProblemContractUnmet       ProblemCode = "contract_unmet"
+	ProblemNodeDown            ProblemCode = "node_down"
+	ProblemTooFewCopies        ProblemCode = "too_few_copies"
+	ProblemUploadsBehind       ProblemCode = "uploads_behind"
+	ProblemRecoveryPointMissed ProblemCode = "recovery_point_missed"
+	ProblemScheduleFailing     ProblemCode = "schedule_failing"
+	ProblemPinFailed           ProblemCode = "pin_failed"
+	ProblemLocalBucket         ProblemCode = "local_bucket"
+	ProblemWeakPolicy          ProblemCode = "weak_policy"
+	ProblemUpgradePending      ProblemCode = "upgrade_pending"
+)
+
+// What an operator can do with a problem, besides removing its cause.
+const (
+	ActionAcknowledge = "acknowledge"
+	ActionDismiss     = "dismiss"
+)
+
+// Health is the state of a cluster, as one node sees it.
+type Health struct {
+	Verdict  Severity  `json:"verdict"`  // the worst severity, notices aside: ok, warning or critical
+	Problems []Problem `json:"problems"` // most severe first, with dismissed notices last
+}
+
+// Problem is one cause, however many objects it affects.
+type Problem struct {
+	ID       string      `json:"id"` // the code, or CODE:SUBJECT; constant while the problem is open
+	Code     ProblemCode `json:"code"`
+	Severity Severity    `json:"severity"`
+	Since    time.Time   `json:"since"`
+	Title    string      `json:"title"`             // a few words, the same for every problem of the code
+	Summary  string      `json:"summary"`           // one sentence
+	Detail   string      `json:"detail,omitempty"`  // the underlying error, to be shown on request
+	Next     string      `json:"next"`              // what to do
+	Command  string      `json:"command,omitempty"` // a command line that helps with it
+
+	Nodes    []string `json:"nodes,omitempty"`   // IDs
+	Volumes  []string `json:"volumes,omitempty"` // names, sorted
+	Bucket   string   `json:"bucket,omitempty"`  // URL
+	Schedule string   `json:"schedule,omitempty"`
+
+	Action    string `json:"action,omitempty"` // ActionAcknowledge or ActionDismiss
+	Dismissed bool   `json:"dismissed,omitempty"`
+}
+
+// AcknowledgeProblem selects the losses that an operator has dealt with.
+type AcknowledgeProblem struct {
+	Volumes []string `json:"volumes"` // empty: all
+	// Before keeps later losses open. Pass the time of the list that the operator saw.
+	Before *time.Time `json:"before"`
+}
+
+// VolumeHealth is the worst problem of a volume, dismissed notices aside.
+type VolumeHealth struct {
+	Severity Severity    `json:"severity"`
+	Title    string      `json:"title"` // of the problem; without one "Healthy", "Importing" or the like
+	Code     ProblemCode `json:"code,omitempty"`
+}
+
+// Survival is how many nodes can be lost for good, now, without losing a flushed write.
+type Survival struct {
+	NodeFailures int    `json:"node_failures"`
+	AllNodes     bool   `json:"all_nodes,omitempty"` // flushed writes are in a bucket outside the nodes
+	Text         string `json:"text"`                // such as "none", "1 node failure" or "loss of all nodes"
+}
+
+// LostWrites records that a volume lost acknowledged writes, until an operator acknowledges it.
+type LostWrites struct {
+	First  time.Time `json:"first"`
+	Last   time.Time `json:"last"`
+	Reason string    `json:"reason"` // of the last loss
+}
+
+// The values of ClusterNode.Condition.
+const (
+	NodeUp       = "up"
+	NodeDown     = "down"
+	NodeJoining  = "joining"
+	NodeDraining = "draining"
+	NodeNoQuorum = "no quorum"
+)
+
+// RefusedLogin counts the refusals of one initiator at one target of one node.
+type RefusedLogin struct {
+	Target    string    `json:"target"`
+	Initiator string    `json:"initiator"` // as the initiator sent it: not authenticated
+	Address   string    `json:"address"`   // of the last attempt
+	Reason    string    `json:"reason"`    // of the last attempt
+	Count     int       `json:"count"`
+	Last      time.Time `json:"last"`
+	Node      string    `json:"node"`
+}
+
+// The values of RefusedLogin.Reason.
+const (
+	RefusedNoACL          = "no_acl"
+	RefusedAuthentication = "authentication_failed"
+	RefusedNoTarget       = "no_such_target"
+)
+
+func problemPath(id, verb string) string { return "/v1/problems/" + url.PathEscape(id) + "/" + verb }
+
+// Health implements HealthService.
+func (c *Client) Health(ctx context.Context) (Health, error) {
+	return call[Health](ctx, c, http.MethodGet, "/v1/problems", nil)
+}
+
+// AcknowledgeProblem implements HealthService.
+func (c *Client) AcknowledgeProblem(ctx context.Context, id string, r AcknowledgeProblem) error {
+	return only(call[none](ctx, c, http.MethodPost, problemPath(id, "acknowledge"), r))
+}
+
+// DismissProblem implements HealthService.
+func (c *Client) DismissProblem(ctx context.Context, id string) error {
+	return only(call[none](ctx, c, http.MethodPost, problemPath(id, "dismiss"), nil))
+}
+
+// RestoreProblem implements HealthService.
+func (c *Client) RestoreProblem(ctx context.Context, id string) error {
+	return only(call[none](ctx, c, http.MethodDelete, problemPath(id, "dismiss"), nil))
+}
+
+// RefusedLogins implements HealthService.
+func (c *Client) RefusedLogins(ctx context.Context) (Gathered[RefusedLogin], error) {
+	return call[Gathered[RefusedLogin]](ctx, c, http.MethodGet, "/v1/refused-logins", nil)
+}
