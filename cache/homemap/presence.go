@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math/bits"
+	"slices"
 
 	"github.com/isergate/isergate/cache/extent"
 )
@@ -119,6 +120,7 @@ const chunkMagic, chunkVersion = 0x42584749, 1
 
 func (p *presence) appendChunk(dst []byte, volume [16]byte, i int) []byte {
 	at := len(dst)
+	dst = slices.Grow(dst, chunkRecord)
 	le := binary.LittleEndian
 	dst = le.AppendUint32(dst, chunkMagic)
 	dst = le.AppendUint16(dst, chunkVersion)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"syscall"
 )
 
@@ -46,6 +47,9 @@ func (n *memNode) page(i int64) *memPage {
 
 var zeroPage [pageSize]byte
 
+// shadows recycles memPage.old, which most pages need only from a write to the next sync.
+var shadows = sync.Pool{New: func() any { return new([pageSize]byte) }}
+
 func (n *memNode) write(b []byte, off int64) {
 	for len(b) > 0 {
 		i, at := off/pageSize, off%pageSize
@@ -62,8 +66,8 @@ func (n *memNode) writePage(i, at int64, b []byte) {
 	}
 	p := n.page(i)
 	if p.old == nil {
-		c := p.data
-		p.old = &c
+		p.old = shadows.Get().(*[pageSize]byte)
+		*p.old = p.data
 	}
 	copy(p.data[at:], b)
 	for s := at / SectorSize; s <= (at+int64(len(b))-1)/SectorSize; s++ {
@@ -96,6 +100,7 @@ func (n *memNode) sync() {
 		if p.dirty != 0 {
 			continue
 		}
+		shadows.Put(p.old)
 		p.old = nil
 		delete(n.dirty, i)
 		if p.data == zeroPage {
