@@ -150,7 +150,7 @@ func (l *link) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 func (s *store) checkPut(key string, h *volumelog.Header, body []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h.Format >= volumelog.Format3 && !s.w.upgraded.Load() {
+	if h.Format >= volumelog.Format3 && s.w.level.Load() < 3 {
 		s.w.errorf("O8: %s has format 3 before the upgrade", key)
 	}
 	if h.Sources != nil {
@@ -205,7 +205,7 @@ func (s *store) checkDelete(key string) {
 	case h.Kind == volumelog.KindFence, h.Kind == volumelog.KindOpen && !purged:
 		s.w.errorf("O4: DELETE of the %v object %s", h.Kind, key)
 	case purged:
-	case !s.w.upgraded.Load():
+	case s.w.level.Load() < 3:
 		s.w.errorf("O8: DELETE of %s before the upgrade", key)
 	case h.Format < volumelog.Format3:
 		s.w.count("collected format 2 object")

@@ -13,6 +13,8 @@
 //   - O7: No key and nonce encrypt two different messages.
 //   - O8: Before the upgrade, nothing is written in format 3 and no log object is deleted.
 //
+// Most seeds start at the newest format level. The others upgrade from level 2 or 3 as they run.
+//
 // ISERGATE_SEEDS=N or FIRST-LAST selects the seeds, and ISERGATE_SEED=N runs one and prints its
 // trace. A seed fixes the configuration and the random choices, but not goroutine scheduling or
 // retry jitter, so a failure may need -count to recur. A failing seed saves its trace to a file.

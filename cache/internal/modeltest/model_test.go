@@ -18,18 +18,18 @@ import (
 const defaultSeeds = 60
 
 type campaign struct {
-	steps         []step
-	length        int
-	alwaysEncrypt bool
-	finish        func(*world)
-	required      []string // what defaultSeeds seeds must have exercised
+	steps       []step
+	length      int
+	oldestLevel int32
+	finish      func(*world)
+	required    []string // what defaultSeeds seeds must have exercised
 }
 
 func TestCollection(t *testing.T) {
 	campaign{
-		steps: volumeSteps, length: 60, finish: (*world).discardAll,
+		steps: volumeSteps, length: 60, oldestLevel: 2, finish: (*world).discardAll,
 		required: []string{
-			"write", "trim", "crash", "restore", "upgrade", "stalled owner", "failover to a lagging replica",
+			"write", "trim", "crash", "restore", "upgrade from level 2", "upgrade from level 3", "stalled owner", "failover to a lagging replica",
 			"data on a collected key", "late DELETE",
 			"relocation", "collected object", "collected format 2 object",
 			"read of collected data", "compressed object", "encrypted object", "audit", "read from the older checkpoint",
@@ -45,7 +45,7 @@ func (c campaign) run(t *testing.T) {
 	counts := map[string]int{}
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { c.play(newWorld(t, seed, c.alwaysEncrypt, counts)) })
+			synctest.Test(t, func(t *testing.T) { c.play(newWorld(t, seed, c.oldestLevel, counts)) })
 		})
 	}
 	var summary strings.Builder

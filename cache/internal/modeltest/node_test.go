@@ -16,7 +16,7 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 )
 
-// newestLevel is the format level of an upgraded node.
+// newestLevel is the format level of a new installation.
 const newestLevel = 4
 
 var errPowerOff = errors.New("power is off")
@@ -43,9 +43,7 @@ func (w *world) boot(index int, disk *vfs.Mem, maps *homemap.Mem) {
 	o := w.options
 	o.Node, o.FS, o.HomeStore = nodeID(index), vfs.Through(disk, n.powered), maps
 	o.Logger = slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", index)
-	if w.upgraded.Load() {
-		o.FormatLevel = newestLevel
-	}
+	o.FormatLevel = int(w.level.Load())
 	var err error
 	n.Engine, err = cache.Open(w.ctx, o)
 	w.must("boot", err)

@@ -15,7 +15,7 @@ import (
 // scenario runs fixed steps on an encrypted, replicated volume, without random faults.
 func scenario(t *testing.T, steps func(*world, *volume)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, true, map[string]int{})
+		w := newWorld(t, 1, newestLevel, map[string]int{})
 		w.store.heal()
 		w.create()
 		steps(w, w.volumes[0])
@@ -93,7 +93,7 @@ func TestRollbackEndsWithItsOwnershipTerm(t *testing.T) {
 // At format 2 nothing is collected, but the checkpoints are still ahead of a new owner's map.
 func TestVerifyWaitsForTheNewOwnersMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 2, false, map[string]int{}) // replicated, format 2
+		w := newWorld(t, 2, 2, map[string]int{}) // replicated, format 2
 		w.store.heal()
 		w.create()
 		v := w.volumes[0]

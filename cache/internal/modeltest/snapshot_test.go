@@ -30,13 +30,15 @@ func TestSnapshots(t *testing.T) {
 			{"rollback", 7, (*world).rollback},
 			{"clone", 8, (*world).clone},
 			{"flatten", 4, (*world).flatten},
+			{"upgrade under a snapshot", 10, (*world).upgradeUnderSnapshot},
 			{"delete volume", 4, (*world).deleteVolume},
 		}),
-		length: 60, alwaysEncrypt: true, finish: (*world).deleteAll,
+		length: 60, oldestLevel: 3, finish: (*world).deleteAll,
 		required: []string{
 			"snapshot", "snapshot deletion", "snapshot read", "rollback", "interrupted rollback", "clone", "clone of a clone",
 			"interrupted clone", "flatten", "parent deletion", "collected object", "relocation", "encrypted object",
 			"crash", "restore", "stalled owner", "empty bucket",
+			"upgrade from level 3", "upgrade of one node", "rollback to an older level", "clone of an older level",
 		},
 	}.run(t)
 }
@@ -63,7 +65,7 @@ func (w *world) snapshot(v *volume) {
 	w.must("snapshot", err)
 	next := map[string]image{name: v.image}
 	maps.Copy(next, v.snapshots)
-	v.snapshots = next
+	v.snapshots, v.levels[name] = next, w.level.Load()
 	w.count("snapshot")
 }
 
@@ -149,6 +151,9 @@ func (w *world) rollback(v *volume) {
 	v.image = v.snapshots[name]
 	v.changed(before)
 	w.checkOwner(v)
+	if v.levels[name] < w.level.Load() {
+		w.count("rollback to an older level")
+	}
 	if w.rng.IntN(2) == 0 { // the map is now the only root of the revived objects
 		w.dropSnapshot(v, name)
 	}
@@ -178,6 +183,22 @@ func (w *world) clone(parent *volume) {
 	w.adopt(v, opened)
 	if w.count("clone"); parent.parent != nil {
 		w.count("clone of a clone")
+	}
+	if parent.levels[name] < w.level.Load() {
+		w.count("clone of an older level")
+	}
+}
+
+// upgradeUnderSnapshot makes use of a snapshot that was stored before the upgrade.
+func (w *world) upgradeUnderSnapshot(v *volume) {
+	if w.level.Load() == newestLevel {
+		return
+	}
+	w.anySnapshot(v)
+	w.upload(v)
+	w.upgrade(v)
+	for range 3 {
+		pick(w, w.write, w.collect, w.rollback, w.rollback, w.clone, w.clone, w.restore)(v)
 	}
 }
 

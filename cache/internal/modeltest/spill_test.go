@@ -19,7 +19,7 @@ func TestSpill(t *testing.T) {
 			{"rollback", 4, (*world).rollback},
 			{"crowd out", 15, (*world).crowdOut},
 		}),
-		length: 10, alwaysEncrypt: true, finish: (*world).deleteAll,
+		length: 10, oldestLevel: newestLevel, finish: (*world).deleteAll,
 		required: []string{"spilled owner", "spilled replica", "crash", "restore"},
 	}.run(t)
 }

@@ -3,6 +3,7 @@ package modeltest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -116,7 +117,7 @@ func (c *volumeCopy) collect(ctx context.Context) error {
 }
 
 func (w *world) collect(v *volume) {
-	if w.upgraded.Load() {
+	if w.level.Load() >= 3 {
 		w.retry("collect", func() error { return v.served().collect(w.ctx) })
 		w.count("collection")
 	} else if err := v.served().collect(w.ctx); !errors.Is(err, cache.ErrCollectionWaiting) {
@@ -273,11 +274,22 @@ func (w *world) rotateKey(*volume) {
 	w.count("key rotation")
 }
 
+// upgrade raises the format level. Nodes learn of that one by one, so after an upgrade from level 3
+// one of them may lag until its next boot or the next upgrade step.
 func (w *world) upgrade(*volume) {
-	if !w.upgraded.Swap(true) {
-		for _, n := range w.nodes {
-			w.must("upgrade", n.RaiseFormatLevel(newestLevel))
-		}
-		w.count("upgrade")
+	from, to, nodes := w.level.Load(), int32(newestLevel), w.nodes[:]
+	switch {
+	case from == 2:
+		to = pick[int32](w, 3, newestLevel)
+	case from == 3 && w.rng.IntN(2) == 0:
+		nodes = nodes[w.rng.IntN(2):][:1]
+		w.count("upgrade of one node")
+	}
+	w.level.Store(to)
+	for _, n := range nodes {
+		w.must("upgrade", n.RaiseFormatLevel(int(to)))
+	}
+	if from < to {
+		w.count(fmt.Sprint("upgrade from level ", from))
 	}
 }

@@ -47,7 +47,8 @@ type volume struct {
 
 	config cache.VolumeConfig
 	parent *volume
-	group  *group // nil without a cluster
+	levels map[string]int32 // the format level at which each snapshot was taken
+	group  *group           // nil without a cluster
 	owner  int
 	copies [2]*volumeCopy
 }
@@ -146,7 +147,7 @@ func (w *world) compare(what string, got, want image) {
 // newVolume returns the model of a volume that no node has yet.
 func (w *world) newVolume(owner int, content image) *volume {
 	w.names++
-	v := &volume{state: state{image: content}, owner: owner, config: cache.VolumeConfig{
+	v := &volume{state: state{image: content}, owner: owner, levels: map[string]int32{}, config: cache.VolumeConfig{
 		ID: [16]byte{3: byte(w.names)}, Name: fmt.Sprintf("v%x", w.names), SizeBytes: 2 * pageBytes, BlockSize: int32(w.blockSize),
 		Policy: cache.DefaultPolicy, Compress: w.rng.IntN(2) == 0, Encrypt: w.encrypt,
 	}}

@@ -35,7 +35,7 @@ type world struct {
 	masterKey          volumelog.MasterKey
 	blockSize          int64
 	clustered, encrypt bool
-	upgraded           atomic.Bool
+	level              atomic.Int32 // the format level; see upgrade
 
 	store    *store
 	nodes    [2]*node
@@ -58,12 +58,21 @@ type traceLine struct {
 
 func pick[T any](w *world, from ...T) T { return from[w.rng.IntN(len(from))] }
 
-func newWorld(t *testing.T, seed uint64, alwaysEncrypt bool, counts map[string]int) *world {
+// newWorld starts most seeds at the newest format level, and some at each older one from oldestLevel
+// on. Snapshots and encryption need level 3, so only campaigns from level 2 have plaintext seeds.
+func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]int) *world {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*timeout)
 	w := &world{t: t, ctx: ctx, rng: rand.New(rand.NewPCG(seed, 1)), began: time.Now(), counts: counts}
 	w.store = &store{Mem: objectstore.NewMem(), w: w, rng: rand.New(rand.NewPCG(seed, 2)), deleted: map[string]bool{}, salts: map[string]uint32{}}
-	w.clustered, w.encrypt = seed%4 != 0, alwaysEncrypt || seed%3 == 0
-	w.upgraded.Store(w.encrypt || seed%3 == 1)
+	w.clustered, w.encrypt = seed%4 != 0, oldestLevel > 2 || seed%3 == 0
+	switch {
+	case !w.encrypt && seed%3 == 2 && seed%5 != 0:
+		w.level.Store(2)
+	case seed%5 == 0:
+		w.level.Store(max(3, oldestLevel))
+	default:
+		w.level.Store(newestLevel)
+	}
 	w.blockSize = pick[int64](w, 512, 512, 512, 4096)
 	w.contents = [][]byte{make([]byte, w.blockSize)}
 	w.options = cache.Options{
@@ -73,7 +82,7 @@ func newWorld(t *testing.T, seed uint64, alwaysEncrypt bool, counts map[string]i
 		CheckpointObjects: pick(w, 1, 3, 8), MasterKeys: volumelog.NewKeyRing(w.masterKey),
 		Collection: cache.CollectionOptions{Grace: cache.NoGrace, MinBytes: 1, Idle: pick(w, 300*time.Millisecond, 5*time.Second)},
 	}
-	w.tracef("clustered %v, encrypted %v, format 3 %v, block size %d, read cache %d", w.clustered, w.encrypt, w.upgraded.Load(), w.blockSize, w.options.ReadCacheBytes)
+	w.tracef("clustered %v, encrypted %v, level %d, block size %d, read cache %d", w.clustered, w.encrypt, w.level.Load(), w.blockSize, w.options.ReadCacheBytes)
 	t.Cleanup(func() {
 		defer cancel()
 		w.saveTrace(seed)
