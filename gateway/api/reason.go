@@ -24,6 +24,7 @@ const (
 	ReasonAlreadyExists     Reason = "already_exists"
 	ReasonAlreadyMapped     Reason = "already_mapped"
 	ReasonVolumeMapped      Reason = "volume_mapped"
+	ReasonVolumeProtected   Reason = "volume_protected"
 	ReasonSnapshotMapped    Reason = "snapshot_mapped"
 	ReasonLUNInUse          Reason = "lun_in_use"
 	ReasonTargetInUse       Reason = "target_in_use"

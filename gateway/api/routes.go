@@ -31,6 +31,8 @@ func table() []endpoint {
 		route("PATCH /v1/volumes/{name}", "changeVolume", RoleOperator, "Resize a volume or change its settings", namedBody(Service.ChangeVolume), atOwner),
 		route("DELETE /v1/volumes/{name}", "deleteVolume", RoleOperator, "Delete a volume", doNamedBody(Service.DeleteVolume), atOwner, orHereIfOrphaned, refresh, repeatable),
 		route("PATCH /v1/volumes/{name}/labels", "changeLabels", RoleOperator, "Set and remove labels", namedBody(Labeler.ChangeLabels)),
+		route("PUT /v1/volumes/{name}/protection", "protectVolume", RoleOperator, "Refuse deletion, purge and rollback of a volume", named(Protector.ProtectVolume), current, propagate),
+		route("DELETE /v1/volumes/{name}/protection", "unprotectVolume", RoleOperator, "Remove a volume's protection", named(Protector.UnprotectVolume), current, propagate),
 		route("POST /v1/volumes/{name}/rename", "renameVolume", RoleOperator, "Rename a volume", namedBody(Renamer.RenameVolume), atOwner, refresh),
 		route("POST /v1/volumes/{name}/wait", "waitVolume", RoleOperator, "Wait for a persistence level", namedBody(Service.WaitVolume), atOwner),
 		route("DELETE /v1/volumes/{name}/reservations", "clearReservations", RoleOperator, "Clear persistent reservations", named(Service.ClearReservations), atOwner),

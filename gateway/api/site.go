@@ -43,6 +43,7 @@ type ExportedVolume struct {
 	Policy           Policy `json:"policy"`
 	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
 	Pinned           bool   `json:"pinned,omitempty"`
+	Protected        bool   `json:"protected,omitempty"`
 	Labels           Labels `json:"labels,omitempty"`
 	Limits           Limits `json:"limits,omitzero"`
 }

@@ -223,6 +223,8 @@ type Volume struct {
 	NAA    string `json:"naa"`
 	Labels Labels `json:"labels,omitempty"`
 	Limits Limits `json:"limits,omitzero"`
+	// Protected volumes cannot be deleted, purged or rolled back. See Protector.
+	Protected bool `json:"protected,omitempty"`
 	// ThrottledSeconds is for how long the limits have kept commands waiting, since the owner started.
 	ThrottledSeconds float64 `json:"throttled_seconds,omitempty"`
 

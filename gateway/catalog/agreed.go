@@ -130,7 +130,7 @@ func (a *Agreed) read(s *meta.State) State {
 			ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
 			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
 			Pinned: readPinned(s, v), Compress: v.Compress, Encrypted: v.Encrypted,
-			Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer, Rollback: v.Rollback,
+			Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer, Rollback: v.Rollback, Protected: v.Protected,
 		}
 		if v.Deleting != nil {
 			entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
@@ -178,7 +178,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		}
 		n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
 		n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil
-		n.Compress, n.Encrypted = v.Compress, v.Encrypted
+		n.Compress, n.Encrypted, n.Protected = v.Compress, v.Encrypted, v.Protected
 		n.Limits, n.Identity, n.Importer, n.Rollback = meta.Limits(v.Limits), v.Identity, v.Importer, v.Rollback
 		if v.Deleting != nil {
 			n.Deleting = &meta.Deletion{Purge: v.Deleting.Purge}

@@ -106,6 +106,9 @@ type Volume struct {
 	Identity uuid.UUID `json:"identity,omitzero"` // replaces ID as the source of the NAA and serial number
 	Importer uuid.UUID `json:"importer,omitzero"` // the node that began an unfinished import
 	Rollback uuid.UUID `json:"rollback,omitzero"` // marks a rollback in progress, which excludes mapping
+
+	// Protected refuses deletion and rollback. It needs format level 4.
+	Protected bool `json:"protected,omitempty"`
 }
 
 // Importing reports whether the volume holds only part of an image, and must not be used.

@@ -189,8 +189,9 @@ func (m *merge) labels(s *catalog.State) error {
 	return nil
 }
 
-// targets adds the missing labels, schedules, targets, LUNs and ACL entries.
+// targets adds the missing protection, labels, schedules, targets, LUNs and ACL entries.
 func (m *merge) targets(s *catalog.State) error {
+	m.protection(s)
 	if err := m.labels(s); err != nil {
 		return err
 	}

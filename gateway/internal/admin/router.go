@@ -48,7 +48,7 @@ func (r router) Orphaned(name string) bool {
 func (r router) Complete(v api.Volume) api.Volume {
 	state := r.a.opt.Catalog.State()
 	if entry, err := find(&state, v.UUID); err == nil {
-		v.NAA, v.Labels = volume.NAA(entry), state.Labels[entry.ID]
+		v.NAA, v.Labels, v.Protected = volume.NAA(entry), state.Labels[entry.ID], entry.Protected
 	}
 	return v
 }

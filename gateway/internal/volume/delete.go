@@ -99,6 +99,9 @@ func (v *Volume) mark(state *catalog.State, d *deletion) error {
 	if entry == nil {
 		return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name()).Because(api.ReasonVolumeNotFound)
 	}
+	if entry.Protected {
+		return api.ErrProtected("delete", entry.Name)
+	}
 	if err := checkUnmapped(state, entry); err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	}
 	out.Limits, out.ThrottledSeconds = APILimits(entry.Limits), v.Unit.Throttled().Seconds()
 	out.NAA, out.Labels = NAA(entry), maps.Clone(state.Labels[v.ID])
-	out.Cache = v.describeCache(entry)
+	out.Cache, out.Protected = v.describeCache(entry), entry.Protected
 	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
 	v.describeSnapshots(state, &out)
 	v.Copy.Describe(&out)
@@ -87,6 +87,10 @@ func takeBack(s *catalog.State, entry *catalog.Volume) string {
 	var b strings.Builder
 	b.WriteString("unmap and delete it here first")
 	separator := " ("
+	if entry.Protected {
+		fmt.Fprintf(&b, "%sisergate volume set %s --protect=false", separator, entry.Name)
+		separator = "; "
+	}
 	for _, m := range s.MappedAt(entry.ID) {
 		fmt.Fprintf(&b, "%sisergate lun unmap %s %d", separator, m.Target, m.LUN)
 		separator = "; "

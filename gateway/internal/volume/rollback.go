@@ -52,6 +52,9 @@ func (v *Volume) markRollback(s *catalog.State, mark uuid.UUID) error {
 	if entry == nil || entry.Deleting != nil {
 		return v.errDeleted()
 	}
+	if entry.Protected {
+		return api.ErrProtected("roll back", entry.Name)
+	}
 	entry.Rollback = mark
 	return checkUnmapped(s, entry)
 }

@@ -1,0 +1,83 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+var _ api.Protector = (*Service)(nil)
+
+// ProtectVolume implements api.Protector.
+func (a *Service) ProtectVolume(ctx context.Context, name string) (api.Volume, error) {
+	return a.setProtection(ctx, name, true)
+}
+
+// UnprotectVolume implements api.Protector.
+func (a *Service) UnprotectVolume(ctx context.Context, name string) (api.Volume, error) {
+	return a.setProtection(ctx, name, false)
+}
+
+// setProtection changes the catalogue entry that deletions and rollbacks also mark, so of two
+// concurrent requests the later one sees the earlier.
+func (a *Service) setProtection(ctx context.Context, name string, protected bool) (api.Volume, error) {
+	var before catalog.Volume
+	if _, err := a.opt.Volumes.Update(func(s *catalog.State) error {
+		entry, err := find(s, name)
+		if err != nil {
+			return err
+		}
+		before = *entry
+		if protected {
+			return protect(s, entry)
+		}
+		entry.Protected = false
+		return nil
+	}); err != nil {
+		return api.Volume{}, err
+	}
+	if protected && !before.Protected {
+		a.opt.Events.Emit("info", "volume_protected", before.ID, fmt.Sprintf("volume %s is protected against deletion and rollback", before.Name))
+	} else if !protected && before.Protected {
+		a.opt.Events.Emit("info", "volume_unprotected", before.ID, fmt.Sprintf("volume %s is no longer protected", before.Name))
+	}
+	return a.describeAtOwner(ctx, before.ID)
+}
+
+// protect refuses a volume whose data may be discarded by an operation that has already begun.
+func protect(s *catalog.State, entry *catalog.Volume) error {
+	switch {
+	case s.Level < meta.LevelFormat4:
+		return conflict(`protection needs format level %d: run "isergate upgrade finalize"`, meta.LevelFormat4).Because(api.ReasonUpgradeIncomplete)
+	case entry.Deleting != nil:
+		return conflict("volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
+	case entry.Importing():
+		return conflict("volume %s is being imported: retry when that has finished", entry.Name).Because(api.ReasonInProgress)
+	case entry.Rollback != uuid.Nil:
+		return volume.ErrRollingBack(entry.Name)
+	}
+	entry.Protected = true
+	return nil
+}
+
+// protection protects the volumes that are protected in the export. It never removes protection.
+func (m *merge) protection(s *catalog.State) {
+	for _, x := range m.request.Export.Volumes {
+		if !x.Protected {
+			continue
+		}
+		if v, err := find(s, x.UUID); err != nil || v.Protected {
+			continue
+		} else if err := protect(s, v); err != nil {
+			m.warn("volume %s stays unprotected: %v", v.Name, err)
+		} else {
+			m.change("volume set %s --protect", v.Name)
+		}
+	}
+}
