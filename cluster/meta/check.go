@@ -114,6 +114,9 @@ func (s *State) checkTargets() error {
 			if err := s.checkRollback(t, &l); err != nil {
 				return err
 			}
+			if err := s.checkTrash(t, &l); err != nil {
+				return err
+			}
 		}
 		initiators := make(map[string]bool, len(t.ACLs))
 		for _, a := range t.ACLs {
@@ -123,7 +126,7 @@ func (s *State) checkTargets() error {
 			initiators[a.Initiator] = true
 		}
 	}
-	return nil
+	return s.checkExclusive()
 }
 
 // Types of persistent reservations that all registrants hold (SPC-4, 6.16.3.4).

@@ -189,6 +189,10 @@ type Volume struct {
 
 	// Protected refuses deletion and rollback. It needs format level 4.
 	Protected bool `json:"protected,omitempty"`
+	// Trash and Retained need format level 4. Retained counts the snapshots that prevent a purge. It
+	// is in this record so that retaining one conflicts with a concurrent deletion.
+	Trash    Trash `json:"trash,omitzero"`
+	Retained int   `json:"retained,omitempty"`
 }
 
 func (v *Volume) key() uuid.UUID           { return v.ID }
@@ -212,6 +216,10 @@ type Target struct {
 	Name string `json:"name"` // IQN, EUI or NAA name, in lower case
 	LUNs []LUN  `json:"luns"`
 	ACLs []ACL  `json:"acls"`
+	// Host is the initiator whose attachments the target holds, and Scope the name prefix of the
+	// token that made them. They need format level 4.
+	Host  string `json:"host,omitempty"`
+	Scope string `json:"scope,omitempty"`
 }
 
 func (t *Target) key() string             { return t.Name }
@@ -224,6 +232,8 @@ type LUN struct {
 	ReadOnly bool      `json:"read_only,omitempty"` // needs format level 3
 	// Snapshot, if set, is presented instead of the volume. It needs format level 3.
 	Snapshot MappedSnapshot `json:"snapshot,omitzero"`
+	// Exclusive forbids other LUNs of the volume. It needs format level 4.
+	Exclusive bool `json:"exclusive,omitempty"`
 }
 
 // ACL lets one initiator in.

@@ -99,6 +99,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 			}
 		}
 		next.importLUNHistories(&from)
+		next.importSnapshotInfos(&from)
 		if err := next.Check(); err != nil {
 			return fmt.Errorf("catalog: the cluster cannot take over this node's volumes and targets: %w", err)
 		}
@@ -124,6 +125,7 @@ func (a *Agreed) Close() error { return nil }
 func (a *Agreed) read(s *meta.State) State {
 	out := State{Node: a.m.ID(), Revision: s.Index, Level: s.Level, Tokens: readTokens(s), Schedules: readSchedules(s)}
 	out.LUNHistories = slices.Clone(s.LUNHistories)
+	out.SnapshotInfos, out.QuotaClaims = readSnapshotInfos(s), readQuotaClaims(s)
 	readLabels(s, &out)
 	for _, v := range s.Volumes {
 		entry := Volume{
@@ -131,6 +133,7 @@ func (a *Agreed) read(s *meta.State) State {
 			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
 			Pinned: readPinned(s, v), Compress: v.Compress, Encrypted: v.Encrypted,
 			Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer, Rollback: v.Rollback, Protected: v.Protected,
+			Trash: v.Trash, Retained: v.Retained,
 		}
 		if v.Deleting != nil {
 			entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
@@ -138,7 +141,7 @@ func (a *Agreed) read(s *meta.State) State {
 		out.Volumes = append(out.Volumes, entry)
 	}
 	for _, t := range s.Targets {
-		entry := Target{Name: t.Name}
+		entry := Target{Name: t.Name, Host: t.Host, Scope: t.Scope}
 		for _, l := range t.LUNs {
 			entry.LUNs = append(entry.LUNs, LUN(l))
 		}
@@ -179,6 +182,7 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 		n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
 		n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil
 		n.Compress, n.Encrypted, n.Protected = v.Compress, v.Encrypted, v.Protected
+		n.Trash, n.Retained = v.Trash, v.Retained
 		n.Limits, n.Identity, n.Importer, n.Rollback = meta.Limits(v.Limits), v.Identity, v.Importer, v.Rollback
 		if v.Deleting != nil {
 			n.Deleting = &meta.Deletion{Purge: v.Deleting.Purge}
@@ -196,10 +200,12 @@ func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) 
 	writeLabels(s, next)
 	writeTokens(s, next.Tokens)
 	writeSchedules(s, next.Schedules)
+	writeSnapshotInfos(s, next.SnapshotInfos)
+	writeQuotaClaims(s, next.QuotaClaims)
 	kept := make(map[string]bool, len(next.Targets))
 	for _, t := range next.Targets {
 		kept[t.Name] = true
-		n := meta.Target{Name: t.Name}
+		n := meta.Target{Name: t.Name, Host: t.Host, Scope: t.Scope}
 		was := s.Target(t.Name)
 		if was != nil {
 			n.Revised = was.Revised

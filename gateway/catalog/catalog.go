@@ -61,6 +61,9 @@ type State struct {
 	Schedules []Schedule `json:"schedules,omitempty"`
 	// LUNHistories are sorted by address, and kept by the Store from format level 4 on.
 	LUNHistories []*LUNHistory `json:"lun_histories,omitempty"`
+	// SnapshotInfos are sorted by ID. Change them with SetSnapshotInfo.
+	SnapshotInfos []SnapshotInfo `json:"snapshot_infos,omitempty"`
+	QuotaClaims   []QuotaClaim   `json:"quota_claims,omitempty"`
 }
 
 // Reservations are the persistent reservations of a volume.
@@ -109,6 +112,10 @@ type Volume struct {
 
 	// Protected refuses deletion and rollback. It needs format level 4.
 	Protected bool `json:"protected,omitempty"`
+	// Trash and Retained need format level 4. Retained counts the snapshots that prevent a purge. It
+	// is in this record so that retaining one conflicts with a concurrent deletion.
+	Trash    Trash `json:"trash,omitzero"`
+	Retained int   `json:"retained,omitempty"`
 }
 
 // Importing reports whether the volume holds only part of an image, and must not be used.
@@ -131,6 +138,10 @@ type Target struct {
 	Name string `json:"name"` // IQN, EUI or NAA name, in lower case
 	LUNs []LUN  `json:"luns"`
 	ACLs []ACL  `json:"acls"`
+	// Host is the initiator whose attachments the target holds, and Scope the name prefix of the
+	// token that made them. They need format level 4.
+	Host  string `json:"host,omitempty"`
+	Scope string `json:"scope,omitempty"`
 }
 
 // LUN maps a logical unit number to a volume.
@@ -140,6 +151,8 @@ type LUN struct {
 	ReadOnly bool      `json:"read_only,omitempty"` // needs format level 3
 	// Snapshot, if set, is presented instead of the volume. It needs format level 3.
 	Snapshot MappedSnapshot `json:"snapshot,omitzero"`
+	// Exclusive forbids other LUNs of the volume. It needs format level 4.
+	Exclusive bool `json:"exclusive,omitempty"`
 }
 
 // ACL lets one initiator in.
@@ -202,6 +215,7 @@ func (s State) Clone() State {
 	s.Buckets, s.Schedules = slices.Clone(s.Buckets), slices.Clone(s.Schedules)
 	s.Reservations = slices.Clone(s.Reservations) // what is in them is never written to
 	s.LUNHistories = slices.Clone(s.LUNHistories)
+	s.SnapshotInfos, s.QuotaClaims = slices.Clone(s.SnapshotInfos), slices.Clone(s.QuotaClaims)
 	s.Targets = slices.Clone(s.Targets)
 	for i := range s.Targets {
 		s.Targets[i].LUNs = slices.Clone(s.Targets[i].LUNs)

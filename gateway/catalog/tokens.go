@@ -17,6 +17,10 @@ type Token struct {
 	Role    string    `json:"role"`
 	Hash    string    `json:"sha256"` // of the secret, in hexadecimal
 	Created time.Time `json:"created"`
+	// These need format level 4.
+	Expires    time.Time `json:"expires,omitzero"`
+	Prefix     string    `json:"prefix,omitempty"`
+	QuotaBytes int64     `json:"quota_bytes,omitempty"`
 }
 
 // Token returns the token of that name, or nil. The pointer is into s.

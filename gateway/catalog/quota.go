@@ -1,0 +1,54 @@
+package catalog
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// QuotaClaim charges the size that a volume will have to a quota, while the request that creates
+// or grows it is in flight. It needs format level 4.
+type QuotaClaim struct {
+	ID      uuid.UUID `json:"id"`
+	Volume  string    `json:"volume"` // name
+	Bytes   int64     `json:"bytes"`
+	Expires time.Time `json:"expires"` // in case the node crashes
+}
+
+// Provisioned returns the size of each volume whose name has the prefix, raised to its claims.
+// Deleted volumes do not count.
+func (s *State) Provisioned(prefix string, now time.Time) map[string]int64 {
+	sizes := map[string]int64{}
+	for i := range s.Volumes {
+		if v := &s.Volumes[i]; !v.Trashed() && strings.HasPrefix(v.Name, prefix) {
+			sizes[v.Name] = v.SizeBytes
+		}
+	}
+	for _, c := range s.QuotaClaims {
+		if strings.HasPrefix(c.Volume, prefix) && now.Before(c.Expires) {
+			sizes[c.Volume] = max(sizes[c.Volume], c.Bytes)
+		}
+	}
+	return sizes
+}
+
+// A cluster keeps all claims in one setting, so that concurrent claims conflict. It stays when the
+// last claim ends: a missing setting has no revision that would show a claim made and ended since.
+const quotaClaimsSetting = "quota-claims"
+
+func readQuotaClaims(s *meta.State) (claims []QuotaClaim) {
+	_ = json.Unmarshal([]byte(s.Setting(quotaClaimsSetting)), &claims) // fails if there is no setting
+	return claims
+}
+
+func writeQuotaClaims(s *meta.State, claims []QuotaClaim) {
+	if len(claims) == 0 && s.Setting(quotaClaimsSetting) == "" {
+		return
+	}
+	text, _ := json.Marshal(claims) // strings and current times always encode
+	replaceSettings(s, quotaClaimsSetting, map[string]string{quotaClaimsSetting: string(text)})
+}

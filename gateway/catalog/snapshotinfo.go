@@ -1,0 +1,94 @@
+package catalog
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// MaxSnapshotInfos bounds the snapshots that have labels or are retained.
+const MaxSnapshotInfos = 16384
+
+// SnapshotInfo is what the catalogue adds to a snapshot. It needs format level 4.
+type SnapshotInfo struct {
+	ID     uuid.UUID         `json:"id"`
+	Volume uuid.UUID         `json:"volume"`
+	Labels map[string]string `json:"labels,omitempty"` // replaced, never modified
+	Retain bool              `json:"retain,omitempty"` // the snapshot prevents the volume's purge
+}
+
+func (s *State) searchSnapshotInfo(id uuid.UUID) (int, bool) {
+	return slices.BinarySearchFunc(s.SnapshotInfos, id, func(x SnapshotInfo, id uuid.UUID) int { return slices.Compare(x.ID[:], id[:]) })
+}
+
+// SnapshotInfo returns the record of a snapshot, or the zero value.
+func (s *State) SnapshotInfo(id uuid.UUID) SnapshotInfo {
+	if i, ok := s.searchSnapshotInfo(id); ok {
+		return s.SnapshotInfos[i]
+	}
+	return SnapshotInfo{}
+}
+
+// SetSnapshotInfo replaces the record of a snapshot, or removes it if it says nothing.
+func (s *State) SetSnapshotInfo(info SnapshotInfo) {
+	i, found := s.searchSnapshotInfo(info.ID)
+	retained := 0
+	if found {
+		if s.SnapshotInfos[i].Retain {
+			retained--
+		}
+		s.SnapshotInfos = slices.Delete(s.SnapshotInfos, i, i+1)
+	}
+	if info.Retain {
+		retained++
+	}
+	if info.Retain || len(info.Labels) > 0 {
+		s.SnapshotInfos = slices.Insert(s.SnapshotInfos, i, info)
+	}
+	if v := s.VolumeByID(info.Volume); v != nil {
+		v.Retained += retained
+	}
+}
+
+// ForgetSnapshots removes the records of a volume that is no longer listed.
+func (s *State) ForgetSnapshots(volume uuid.UUID) {
+	s.SnapshotInfos = slices.DeleteFunc(s.SnapshotInfos, func(x SnapshotInfo) bool { return x.Volume == volume })
+}
+
+// importSnapshotInfos adds the records of a standalone node's volumes to those of a cluster.
+func (s *State) importSnapshotInfos(from *State) {
+	for _, info := range from.SnapshotInfos {
+		if i, found := s.searchSnapshotInfo(info.ID); !found {
+			s.SnapshotInfos = slices.Insert(s.SnapshotInfos, i, info)
+		}
+	}
+}
+
+// A cluster keeps each record in a setting. Their names sort like the IDs.
+const snapshotInfoPrefix = "snapshot-info/"
+
+func readSnapshotInfos(s *meta.State) (infos []SnapshotInfo) {
+	for _, x := range s.Settings {
+		if !strings.HasPrefix(x.Name, snapshotInfoPrefix) {
+			continue
+		}
+		var info SnapshotInfo
+		if json.Unmarshal([]byte(x.Value), &info) == nil && s.Volume(info.Volume) != nil {
+			infos = append(infos, info)
+		}
+	}
+	return infos
+}
+
+func writeSnapshotInfos(s *meta.State, infos []SnapshotInfo) {
+	want := make(map[string]string, len(infos))
+	for _, info := range infos {
+		text, _ := json.Marshal(info) // strings always encode
+		want[snapshotInfoPrefix+info.ID.String()] = string(text)
+	}
+	replaceSettings(s, snapshotInfoPrefix, want)
+}
