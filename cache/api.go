@@ -70,6 +70,11 @@ type Status struct {
 	DestageFailingSince time.Time
 	// BucketDamage says what is known to be missing or corrupt in the bucket; empty if nothing is.
 	BucketDamage string
+	// RecoveryPoint is the policy's, or else Options.MaxObjectAge.
+	RecoveryPoint time.Duration
+	// RecoveryPointMissedSince is zero unless this node serves the volume and its dirty data is too old.
+	RecoveryPointMissedSince time.Time
+	RecoveryPointMisses      int64 // since the volume was opened
 }
 
 // Event is something an operator wants to know of later.

@@ -87,6 +87,7 @@ type BucketUsage struct {
 	// Counters since the volume was opened on this node. UploadedBytes includes the next two.
 	UploadedBytes, RelocatedBytes, CheckpointBytes, DeletedBytes int64
 	Requests                                                     RequestCounts
+	DownloadedBytes                                              int64
 }
 
 // RequestCounts counts calls to a bucket, failed ones included.
@@ -124,7 +125,7 @@ func (v *Volume) BucketUsage() BucketUsage {
 		MeasuredAt: u.MeasuredAt, LiveBytes: u.LiveBytes, StoredBytes: u.StoredBytes, ReclaimableBytes: u.ReclaimableBytes,
 		PinnedBytes: u.PinnedBytes, PinnedGarbageBytes: u.PinnedGarbageBytes, RetainedBytes: u.RetainedBytes, Waiting: u.Waiting,
 		UploadedBytes: c.Uploaded.Load(), RelocatedBytes: c.Relocated.Load(), CheckpointBytes: c.Checkpoints.Load(), DeletedBytes: c.Deleted.Load(),
-		Requests: RequestCounts{c.Get.Load(), c.Put.Load(), c.Head.Load(), c.List.Load(), c.Delete.Load()},
+		Requests: RequestCounts{c.Get.Load(), c.Put.Load(), c.Head.Load(), c.List.Load(), c.Delete.Load()}, DownloadedBytes: c.Downloaded.Load(),
 	}
 }
 

@@ -61,7 +61,7 @@ func (v *Volume) SetName(name string) {
 
 // settingsOf returns what the bucket records of a volume.
 func settingsOf(name string, p Policy, compress bool) destage.Settings {
-	return destage.Settings{Name: name, Ack: p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), Compress: compress}
+	return destage.Settings{Name: name, Ack: p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), RecoveryPoint: p.RecoveryPoint, Compress: compress}
 }
 
 // queued returns a record of the journal as destage takes it. n is its note, or nil.

@@ -100,6 +100,7 @@ func (e *Engine) forecasts(ctx context.Context) {
 				kept = v.sample(now) || kept
 				v.tellSlowed(now)
 				v.destage.CheckStall(now)
+				v.destage.CheckRecoveryPoint(now)
 				v.contractHeld() // here, because nothing here waits for the device
 			}
 			used, _ := e.journal.Usage()

@@ -89,7 +89,15 @@ type Policy struct {
 	Ack     Level   `json:"ack" yaml:"ack"`     // reached before a plain write is acknowledged
 	Flush   Level   `json:"flush" yaml:"flush"` // reached before a flush or a FUA write is acknowledged; >= Ack
 	OnUnmet OnUnmet `json:"on_unmet" yaml:"on_unmet"`
+	// RecoveryPoint is how old dirty data may get. With 0, uploads begin at Options.MaxObjectAge.
+	RecoveryPoint time.Duration `json:"recovery_point_ns,omitempty" yaml:"recovery_point,omitempty"`
 }
+
+// The range of a recovery point.
+const (
+	minRecoveryPoint = time.Second
+	maxRecoveryPoint = 24 * time.Hour
+)
 
 // DefaultPolicy is that of a one-node gateway.
 var DefaultPolicy = Policy{Ack: Local, Flush: Local, OnUnmet: Block}
@@ -116,6 +124,9 @@ func (p Policy) Validate(clustered bool) error {
 	}
 	if _, ok := onUnmetNames[p.OnUnmet]; !ok {
 		faults = append(faults, "on-unmet is not block, error or degrade")
+	}
+	if d := p.RecoveryPoint; d != 0 && (d < minRecoveryPoint || d > maxRecoveryPoint) {
+		faults = append(faults, fmt.Sprintf("invalid recovery point %s: use 1s to 24h, or 0 for the default", d))
 	}
 	if faults != nil {
 		return fmt.Errorf("persistence policy: %s", strings.Join(faults, "; "))
@@ -165,6 +176,13 @@ func (p Policy) sentence(object string) string {
 	s := "A write is acknowledged when it " + where[p.Ack] + "."
 	if p.Flush != p.Ack {
 		s += " A flush or FUA write returns when the data " + where[p.Flush] + "."
+	}
+	switch {
+	case p.Ack == Object:
+	case p.RecoveryPoint > 0:
+		s += fmt.Sprintf(" Writes are due in the bucket within the recovery point of %s.", p.RecoveryPoint)
+	default:
+		s += " Writes are sent to the bucket within the default recovery point (cache.object_age, 5 s by default)."
 	}
 	return s + " " + unmet[p.OnUnmet]
 }

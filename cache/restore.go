@@ -62,7 +62,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	policy, warning := cfg.Policy, ""
 	if policy == (Policy{}) && cfg.Bucket != nil {
 		var err error
-		if policy, warning, err = storedPolicy(ctx, cfg, o.Clustered); err != nil {
+		if policy, warning, err = e.storedPolicy(ctx, cfg, o.Clustered); err != nil {
 			return nil, none, err
 		}
 		if cfg.Policy = policy; o.Clustered {
@@ -201,7 +201,7 @@ func describeLoss(id uuid.UUID, s volumelog.State) string {
 
 // storedPolicy returns the policy for a volume that is being restored, and a warning if that may
 // differ from the policy it had.
-func storedPolicy(ctx context.Context, cfg VolumeConfig, clustered bool) (p Policy, warning string, err error) {
+func (e *Engine) storedPolicy(ctx context.Context, cfg VolumeConfig, clustered bool) (p Policy, warning string, err error) {
 	fallback := DefaultPolicy
 	if clustered {
 		fallback = ClusterPolicy
@@ -220,7 +220,7 @@ func storedPolicy(ctx context.Context, cfg VolumeConfig, clustered bool) (p Poli
 		return unknown("the bucket has no record of it")
 	}
 	err = errors.Join(p.Ack.UnmarshalText([]byte(r.Ack)), p.Flush.UnmarshalText([]byte(r.Flush)), p.OnUnmet.UnmarshalText([]byte(r.OnUnmet)))
-	if err == nil {
+	if p.RecoveryPoint = r.RecoveryPoint; err == nil {
 		err = p.Validate(true)
 	}
 	if err != nil {
@@ -237,6 +237,10 @@ func storedPolicy(ctx context.Context, cfg VolumeConfig, clustered bool) (p Poli
 		warning = fmt.Sprintf("the previous policy, %s, needs a cluster; using the weaker %s", levels(was), levels(p))
 	case r.Outdated:
 		warning = fmt.Sprintf("the last owner did not record its policy; using %s, recorded at %s", levels(p), r.Time.Format(time.RFC3339))
+	}
+	if p.RecoveryPoint != 0 && e.FormatLevel() < formatLevel4 {
+		warning = strings.TrimPrefix(fmt.Sprintf("%s; the recovery point of %s needs a finalized upgrade; using the default", warning, p.RecoveryPoint), "; ")
+		p.RecoveryPoint = 0
 	}
 	return p, warning, nil
 }

@@ -181,6 +181,8 @@ func (v *Volume) Status() Status {
 	s.OldestDirty = v.destage.Oldest()
 	now := time.Now()
 	s.Forecast = v.forecast(now)
+	s.RecoveryPoint = cmp.Or(s.Config.Policy.RecoveryPoint, v.e.opt.MaxObjectAge)
+	s.RecoveryPointMissedSince, s.RecoveryPointMisses = v.destage.Missed(now)
 	o := v.down.Load()
 	if o == nil {
 		s.WritersSlowedSince = v.budget.slowedAt(now)

@@ -18,9 +18,10 @@ type Settings struct {
 	// Name replaces the name in the object headers, which follows a rename only later.
 	Name string `json:"name,omitempty"`
 	// The persistence policy. This package does not interpret it.
-	Ack     string `json:"ack"`
-	Flush   string `json:"flush"`
-	OnUnmet string `json:"on_unmet"`
+	Ack           string        `json:"ack"`
+	Flush         string        `json:"flush"`
+	OnUnmet       string        `json:"on_unmet"`
+	RecoveryPoint time.Duration `json:"recovery_point_ns,omitempty"`
 	// UploadAhead is the writer's promise for the whole epoch: it does not upload an object more
 	// than this many positions beyond the first one that is not stored.
 	UploadAhead uint64 `json:"upload_ahead"`

@@ -15,8 +15,8 @@ import (
 
 // Options are the same for all volumes of an engine.
 type Options struct {
-	MaxObjectAge time.Duration
-	Parallel     int // PUTs in flight per volume
+	MaxObjectAge time.Duration // for volumes without a recovery point
+	Parallel     int           // PUTs in flight per volume
 }
 
 // Node is what the destagers of an engine share. Safe for concurrent use.
@@ -111,6 +111,7 @@ type Destager struct {
 	changed   chan struct{} // closed and replaced by Notify
 	settings  settingsState
 	stall     stall
+	misses    misses
 
 	// These belong to the loop, or to the rescue that has paused it.
 	nextSeq uint64

@@ -93,7 +93,8 @@ func (d *Destager) LastWrite(lsn uint64) uint64 {
 func (d *Destager) cut(pressed bool) (recs []Record, wait time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	rest, maxAge := d.queue.len()-d.sent, d.node.opt.MaxObjectAge
+	rest := d.queue.len() - d.sent
+	maxAge, _ := d.agesLocked()
 	if rest == 0 {
 		return nil, 0
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"strings"
+	"time"
 
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -13,12 +14,17 @@ import (
 type Settings struct {
 	Name                string
 	Ack, Flush, OnUnmet string
+	RecoveryPoint       time.Duration
 	Compress            bool
 }
 
 // summary is saved with the home map, so its form must not change.
 func (s Settings) summary() string {
-	return strings.Join([]string{s.Name, s.Ack, s.Flush, s.OnUnmet}, " ")
+	words := []string{s.Name, s.Ack, s.Flush, s.OnUnmet}
+	if s.RecoveryPoint != 0 {
+		words = append(words, s.RecoveryPoint.String())
+	}
+	return strings.Join(words, " ")
 }
 
 // settingsState tracks the settings record in the bucket.
@@ -116,7 +122,7 @@ func (d *Destager) storeSettings(ctx context.Context) error {
 func (d *Destager) putSettings(ctx context.Context, s Settings, changes uint64) error {
 	w := d.home.Writer()
 	err := w.PutSettings(ctx, volumelog.Settings{
-		Name: s.Name, Compress: s.Compress, Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet, UploadAhead: d.uploadAhead(),
+		Name: s.Name, Compress: s.Compress, Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet, RecoveryPoint: s.RecoveryPoint, UploadAhead: d.uploadAhead(),
 	})
 	if err != nil {
 		return err
@@ -157,7 +163,7 @@ func (d *Destager) RepairSettings(ctx context.Context) error {
 	if err != nil && !home.IsUnreadable(err) {
 		return err
 	}
-	intact := r != nil && Settings{Name: r.Name, Ack: r.Ack, Flush: r.Flush, OnUnmet: r.OnUnmet}.summary() == s.record && r.Compress == s.Compress
+	intact := r != nil && Settings{Name: r.Name, Ack: r.Ack, Flush: r.Flush, OnUnmet: r.OnUnmet, RecoveryPoint: r.RecoveryPoint}.summary() == s.record && r.Compress == s.Compress
 	if intact || r != nil && r.Epoch > s.epoch || d.settingsState() != s {
 		return nil
 	}

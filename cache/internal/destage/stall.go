@@ -27,7 +27,8 @@ func (d *Destager) Stalled() bool {
 // CheckStall announces the start and the end of a stall. It waits for neither disk nor bucket.
 func (d *Destager) CheckStall(now time.Time) {
 	oldest, drained, serving := d.Oldest(), d.drained.Load(), d.env.Serving() == nil
-	due := serving && !oldest.IsZero() && now.Sub(oldest) >= d.node.opt.MaxObjectAge
+	maxAge, _ := d.ages()
+	due := serving && !oldest.IsZero() && now.Sub(oldest) >= maxAge
 	paced := d.env.Pacer.Busy()
 
 	d.mu.Lock()

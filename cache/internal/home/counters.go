@@ -11,6 +11,7 @@ import (
 // Counters count a volume's traffic since it was opened.
 type Counters struct {
 	Uploaded, Relocated, Checkpoints, Deleted atomic.Int64 // bytes
+	Downloaded                                atomic.Int64 // bytes
 	Churn                                     atomic.Int64 // bytes that uploaded writes may have turned into garbage
 	Get, Put, Head, List, Delete              atomic.Int64 // requests
 }
@@ -52,13 +53,17 @@ func (b meteredBucket) PutIfAbsent(ctx context.Context, key string, body []byte)
 // Get implements objectstore.Bucket.
 func (b meteredBucket) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
 	b.counters.Get.Add(1)
-	return b.Bucket.Get(ctx, key, limit)
+	body, err := b.Bucket.Get(ctx, key, limit)
+	b.counters.Downloaded.Add(int64(len(body)))
+	return body, err
 }
 
 // GetRange implements objectstore.Bucket.
 func (b meteredBucket) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
 	b.counters.Get.Add(1)
-	return b.Bucket.GetRange(ctx, key, off, into)
+	n, err := b.Bucket.GetRange(ctx, key, off, into)
+	b.counters.Downloaded.Add(int64(n))
+	return n, err
 }
 
 // Head implements objectstore.Bucket.
