@@ -60,6 +60,7 @@ type VolumeStorage struct {
 	RelocatedBytes  int64         `json:"relocated_bytes"`
 	CheckpointBytes int64         `json:"checkpoint_bytes"`
 	DeletedBytes    int64         `json:"deleted_bytes"`
+	DownloadedBytes int64         `json:"downloaded_bytes"`
 	Requests        RequestCounts `json:"requests"`
 	Scrubbed        time.Time     `json:"scrubbed,omitzero"` // when the last scrub pass ended
 }

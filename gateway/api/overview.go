@@ -96,6 +96,8 @@ type VolumeSummary struct {
 	DestageFailing   *time.Time `json:"destage_failing_since,omitempty"`
 	BucketDownSince  *time.Time `json:"bucket_down_since,omitempty"`
 
+	RecoveryPoint RecoveryPoint `json:"recovery_point,omitzero"`
+
 	Health   VolumeHealth `json:"health,omitzero"`
 	Survives Survival     `json:"survives,omitzero"`
 }

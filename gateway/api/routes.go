@@ -22,6 +22,8 @@ func table() []endpoint {
 		route("GET /v1/overview/stream", "streamOverview", RoleViewer, "Follow the overview as server-sent events", raw("text/event-stream", streamOverview)),
 		route("GET /v1/report", "getReport", RoleViewer, "Get this node's part of the overview", plain(OverviewService.Report), betweenNodes),
 		route("GET /v1/refresh", "refresh", RoleViewer, "Wait until this node has applied all committed changes", do(Refresher.Refresh), betweenNodes),
+		route("GET /v1/cost", "getCost", RoleViewer, "Estimate the monthly cost of the buckets", plain(CostService.Cost)),
+		route("GET /v1/cost/traffic", "getBucketTraffic", RoleViewer, "Get this node's part of the estimate", plain(CostService.BucketTraffic), betweenNodes),
 		route("GET /v1/operations", "listOperations", RoleViewer, "List long-running work", plain(OverviewService.Operations)),
 
 		route("GET /v1/volumes", "listVolumes", RoleViewer, "List volumes", plain(volumeLister.Volumes), current, atRouter),

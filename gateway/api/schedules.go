@@ -18,10 +18,20 @@ type ScheduleService interface {
 // ScheduleSpec says which snapshots a schedule takes and keeps.
 type ScheduleSpec struct {
 	Name          string   `json:"name"`
-	Volumes       []string `json:"volumes"` // several form a group; an Export has their UUIDs
-	EverySeconds  float64  `json:"every_seconds"`
+	Volumes       []string `json:"volumes"`        // several form a group; an Export has their UUIDs
+	EverySeconds  float64  `json:"every_seconds"`  // 0: the shortest tier's period, or else a day
 	OffsetSeconds float64  `json:"offset_seconds"` // from the start of each interval, in UTC
-	Keep          int      `json:"keep"`
+	Keep          int      `json:"keep"`           // the latest snapshots; may be 0 if a tier is set
+
+	// Each tier keeps the first snapshot of that many periods. The fields from here on make the
+	// schedule follow a calendar. They exclude OffsetSeconds, and need format level 4.
+	KeepHourly  int    `json:"keep_hourly,omitempty"`
+	KeepDaily   int    `json:"keep_daily,omitempty"`
+	KeepWeekly  int    `json:"keep_weekly,omitempty"`
+	KeepMonthly int    `json:"keep_monthly,omitempty"`
+	KeepYearly  int    `json:"keep_yearly,omitempty"`
+	At          string `json:"at,omitempty"`        // local time at which days begin, as HH:MM; default 00:00
+	TimeZone    string `json:"time_zone,omitempty"` // IANA name; default UTC
 }
 
 // Schedule describes a schedule.
@@ -30,12 +40,15 @@ type Schedule struct {
 	Next time.Time `json:"next"`
 	// Error is set once the schedule has failed for 30 s, until it succeeds.
 	Error string `json:"error,omitempty"`
+	// WouldDelete lists, after a dry run, the existing snapshots that it would not keep, as VOLUME@SNAPSHOT.
+	WouldDelete []string `json:"would_delete,omitempty"`
 }
 
 // CreateSchedule asks for a schedule.
 type CreateSchedule struct {
 	ScheduleSpec
 	Replace bool `json:"replace,omitempty"` // one of the same name
+	DryRun  bool `json:"dry_run,omitempty"` // change nothing, and set WouldDelete
 }
 
 // Schedules implements ScheduleService.

@@ -60,6 +60,8 @@ type Snapshot struct {
 	Mappings   []Mapping `json:"mappings"`
 	NAA        string    `json:"naa"`              // of its LUNs
 	Damage     string    `json:"damage,omitempty"` // found by a verification or scrub since the owner started
+	// FreesBytes is what deleting only this snapshot would free in the bucket. Nil: not measured yet.
+	FreesBytes *int64 `json:"frees_bytes,omitempty"`
 }
 
 // VolumeSnapshots summarizes the snapshots of a volume.
@@ -135,6 +137,8 @@ type CloneVolume struct {
 	Target           string `json:"target"`             // as in CreateVolume
 	LUN              *int   `json:"lun"`
 	Labels           Labels `json:"labels,omitempty"`
+
+	RecoveryPointSeconds *float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
 }
 
 // RollbackVolume asks for a rollback.

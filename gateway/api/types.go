@@ -165,6 +165,8 @@ type Policy struct {
 	Ack     string `json:"ack"`
 	Flush   string `json:"flush"`
 	OnUnmet string `json:"on_unmet"`
+	// RecoveryPointSeconds is how old dirty data may get. 0 is the node's cache.object_age.
+	RecoveryPointSeconds float64 `json:"recovery_point_seconds,omitempty"`
 }
 
 // Watermark is the LSN below which every write has reached a level.
@@ -231,6 +233,8 @@ type Volume struct {
 	Survives   Survival    `json:"survives,omitzero"`
 	LostWrites *LostWrites `json:"lost_writes,omitempty"` // nil once acknowledged
 
+	RecoveryPoint RecoveryPoint `json:"recovery_point,omitzero"`
+
 	Snapshots VolumeSnapshots `json:"snapshots"`
 	Origin    *Origin         `json:"origin,omitempty"` // nil unless it is a clone that needs its parent
 }
@@ -294,6 +298,8 @@ type CreateVolume struct {
 	Labels           *Labels `json:"labels,omitempty"`   // a pointer keeps this type comparable
 	Compress         *bool   `json:"compress,omitempty"` // nil: on, once the upgrade is finalized
 	Encrypt          bool    `json:"encrypt,omitempty"`
+
+	RecoveryPointSeconds float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
 }
 
 // ChangeVolume changes what is not nil.
@@ -305,6 +311,8 @@ type ChangeVolume struct {
 	DirtyBudgetBytes *int64  `json:"dirty_budget_bytes"`
 	Cache            *string `json:"cache,omitempty"` // CacheAuto or CachePinned
 	Compress         *bool   `json:"compress,omitempty"`
+
+	RecoveryPointSeconds *float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
 
 	// See Limits.
 	MaxIOPS           *int64   `json:"max_iops,omitempty"`

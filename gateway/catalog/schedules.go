@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/retention"
 )
 
 // Limits of snapshot schedules.
@@ -29,7 +30,14 @@ type Schedule struct {
 	Every   time.Duration `json:"every_ns"`
 	Offset  time.Duration `json:"offset_ns"`
 	Keep    int           `json:"keep"`
+
+	// These need format level 4. With a Zone, Offset is a local time of day.
+	Zone  string `json:"zone,omitempty"`
+	Tiers Tiers  `json:"tiers,omitzero"`
 }
+
+// Tiers says how many periods of each length keep their first snapshot.
+type Tiers = retention.Tiers
 
 // Check says what is wrong with a schedule's name and numbers.
 func (s Schedule) Check() error {

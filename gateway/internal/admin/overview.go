@@ -124,7 +124,7 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		DirtyBytes: v.DirtyBytes, DirtyBudgetBytes: v.DirtyBudgetBytes, ObjectBytes: v.ObjectBytes,
 		RPOSeconds: v.Forecast.RPOSeconds, FullInSeconds: v.Forecast.FullInSeconds, WritersSlowed: v.WritersSlowed,
 		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
-		DamagedSnapshots: v.Snapshots.Damaged,
+		DamagedSnapshots: v.Snapshots.Damaged, RecoveryPoint: v.RecoveryPoint,
 	}
 	for _, r := range v.Replicas {
 		if r.InSync {

@@ -16,6 +16,6 @@ func (v *Volume) Storage() api.VolumeStorage {
 		PinnedBytes: u.PinnedBytes, PinnedGarbageBytes: u.PinnedGarbageBytes, RetainedBytes: u.RetainedBytes, Waiting: u.Waiting,
 		Retention: v.set.opt.Buckets.DescribeRetention(v.Entry().Bucket), Scrubbed: engine.Scrubbed().UTC(),
 		UploadedBytes: u.UploadedBytes, RelocatedBytes: u.RelocatedBytes, CheckpointBytes: u.CheckpointBytes,
-		DeletedBytes: u.DeletedBytes, Requests: api.RequestCounts(u.Requests),
+		DeletedBytes: u.DeletedBytes, DownloadedBytes: u.DownloadedBytes, Requests: api.RequestCounts(u.Requests),
 	}
 }

@@ -1,0 +1,87 @@
+package api
+
+import (
+	"context"
+	"net/http"
+)
+
+// CostService is implemented by a Service that estimates what its buckets cost.
+type CostService interface {
+	// Cost estimates 30 days at the rates that the nodes have observed.
+	Cost(ctx context.Context) (Cost, error)
+	// BucketTraffic is this node's part of Cost.
+	BucketTraffic(ctx context.Context) ([]BucketTraffic, error)
+}
+
+// Cost is an estimate for 30 days, in the currency of Prices.
+type Cost struct {
+	CostAmounts
+	Prices Prices `json:"prices"`
+	// ObservedSeconds is the shortest observation among the volumes. The longest possible is a day.
+	ObservedSeconds float64           `json:"observed_seconds"`
+	Volumes         []VolumeCost      `json:"volumes"`     // the most expensive first
+	Notes           []string          `json:"notes"`       // limits of this estimate, in words
+	Unreachable     []UnreachableNode `json:"unreachable"` // nodes whose traffic is missing
+}
+
+// Prices are those of the node that was asked.
+type Prices struct {
+	Currency       string  `json:"currency"`
+	StoragePerGiB  float64 `json:"storage_per_gib"`  // for 30 days
+	PutPerThousand float64 `json:"put_per_thousand"` // PUT and LIST
+	GetPerThousand float64 `json:"get_per_thousand"` // GET and HEAD
+	EgressPerGiB   float64 `json:"egress_per_gib"`
+}
+
+// CostAmounts divides a cost by kind.
+type CostAmounts struct {
+	Storage  float64 `json:"storage"`
+	Requests float64 `json:"requests"`
+	Egress   float64 `json:"egress"`
+	Total    float64 `json:"total"`
+}
+
+// VolumeCost is one volume's part of a Cost, summed over all nodes.
+type VolumeCost struct {
+	Name string `json:"name"`
+	UUID string `json:"uuid"`
+	CostAmounts
+	StoredBytes int64 `json:"stored_bytes"` // now
+	// These are extrapolated to 30 days.
+	PutRequests int64 `json:"put_requests"` // PUT and LIST
+	GetRequests int64 `json:"get_requests"` // GET and HEAD
+	EgressBytes int64 `json:"egress_bytes"`
+	// ObservedSeconds is for how long the owner has observed the rates.
+	ObservedSeconds float64      `json:"observed_seconds"`
+	Advice          []CostAdvice `json:"advice"` // the largest saving first
+}
+
+// CostAdvice names a setting that would lower a volume's cost.
+type CostAdvice struct {
+	Setting string  `json:"setting"`           // a flag or a configuration key
+	Text    string  `json:"text"`              // the cause, and what the change trades away
+	Command string  `json:"command,omitempty"` // absent for a configuration key
+	Saving  float64 `json:"saving"`            // at most, in 30 days
+}
+
+// BucketTraffic is one node's recent use of a volume's bucket.
+type BucketTraffic struct {
+	UUID            string        `json:"uuid"`
+	Seconds         float64       `json:"seconds"` // in which the next four were counted
+	Requests        RequestCounts `json:"requests"`
+	UploadedBytes   int64         `json:"uploaded_bytes"`
+	DownloadedBytes int64         `json:"downloaded_bytes"`
+	MissBytes       int64         `json:"miss_bytes"` // that initiators read from the bucket
+	// Storage is nil unless the node owns the volume.
+	Storage *VolumeStorage `json:"storage,omitempty"`
+}
+
+// Cost implements CostService.
+func (c *Client) Cost(ctx context.Context) (Cost, error) {
+	return call[Cost](ctx, c, http.MethodGet, "/v1/cost", nil)
+}
+
+// BucketTraffic implements CostService.
+func (c *Client) BucketTraffic(ctx context.Context) ([]BucketTraffic, error) {
+	return call[[]BucketTraffic](ctx, c, http.MethodGet, "/v1/cost/traffic", nil)
+}
