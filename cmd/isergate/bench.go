@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
@@ -177,13 +176,12 @@ func (c *cli) runBench(ctx context.Context, address string, f benchFlags) error 
 		}
 		return opened, err
 	}
-	line := progressLine(c.stderr)
 	result.Result, err = bench.Run(ctx, bench.Options{
 		Pattern: bench.Pattern(f.rw), BlockSize: int(f.block), Depth: f.depth, Sessions: f.sessions, Duration: f.length,
 		Offset: uint64(f.offset.Size), Size: uint64(f.extent.Size), FUA: f.fua, Seed: f.seed, Force: f.force,
-		Open: open, Progress: line.show,
+		Open: open, Progress: c.benchLine(),
 	})
-	line.clear()
+	c.showLine("")
 	if err != nil {
 		if ctx.Err() != nil && isBusy(err) {
 			return fmt.Errorf("%s: interrupted while the target answered BUSY", result.URL)
@@ -408,44 +406,20 @@ func brief(d time.Duration) time.Duration {
 	return d.Round(unit)
 }
 
-// liveLine is one line on a terminal that is written again and again. Elsewhere it writes nothing.
-type liveLine struct {
-	terminal *os.File // nil: none
-	last     bench.Progress
-	shown    bool
-}
-
-func progressLine(w io.Writer) *liveLine {
-	l := &liveLine{}
-	if f, ok := w.(*os.File); ok {
-		if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
-			l.terminal = f
+// benchLine returns a function that shows, on a terminal only, the rates since its last call.
+func (c *cli) benchLine() func(bench.Progress) {
+	var last bench.Progress
+	return func(p bench.Progress) {
+		seconds := (p.Elapsed - last.Elapsed).Seconds()
+		if seconds <= 0 {
+			return
 		}
-	}
-	return l
-}
-
-// show writes the rates since it was last called.
-func (l *liveLine) show(p bench.Progress) {
-	if l.terminal == nil {
-		return
-	}
-	seconds := (p.Elapsed - l.last.Elapsed).Seconds()
-	if seconds <= 0 {
-		return
-	}
-	busy := ""
-	if p.Busy > 0 {
-		busy = "  BUSY " + units.Count(p.Busy, "time")
-	}
-	fmt.Fprintf(l.terminal, "\r\x1b[K%3.0f s  %s  %.0f IOPS  %.1f MB/s  %s%s", p.Elapsed.Seconds(), p.Phase,
-		float64(p.Operations-l.last.Operations)/seconds, float64(p.Bytes-l.last.Bytes)/seconds/1e6, units.Count(p.Errors, "error"), busy)
-	l.last, l.shown = p, true
-}
-
-// clear takes the line away. Nothing is shown any more.
-func (l *liveLine) clear() {
-	if l.shown {
-		fmt.Fprint(l.terminal, "\r\x1b[K")
+		busy := ""
+		if p.Busy > 0 {
+			busy = "  BUSY " + units.Count(p.Busy, "time")
+		}
+		c.showLine(fmt.Sprintf("%3.0f s  %s  %.0f IOPS  %.1f MB/s  %s%s", p.Elapsed.Seconds(), p.Phase,
+			float64(p.Operations-last.Operations)/seconds, float64(p.Bytes-last.Bytes)/seconds/1e6, units.Count(p.Errors, "error"), busy))
+		last = p
 	}
 }

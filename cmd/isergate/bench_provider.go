@@ -39,7 +39,7 @@ func (c *cli) chooseProvider(ctx context.Context, o *initiator.Options, r *bench
 		}
 	}
 	if o.ISER.Verbs = err == nil; err != nil {
-		fmt.Fprintf(c.stderr, "Using software iWARP instead of an RDMA adapter: %v\n", err)
+		c.note("using software iWARP instead of an RDMA adapter: %v", err)
 		return nil
 	}
 	r.Provider, r.Device, r.Link, r.CRC = config.ProviderVerbs, link.Device, link.Type, false

@@ -25,11 +25,11 @@ No data in the destination is replaced or deleted, and an earlier copy stays res
 interrupted. To move running volumes to the copy, follow with "isergate bucket repoint".`,
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			job.From, job.To = args[0], args[1]
-			stop := c.progress(func() string {
+			stop := c.meter(func() reading {
 				if done, total := job.Progress(); done < total {
-					return fmt.Sprintf("copy: %s of %s", size(done), size(total))
+					return reading{text: fmt.Sprintf("copy: %s of %s", size(done), size(total)), done: done, left: total - done, unit: "bytes"}
 				}
-				return "copy: comparing the buckets"
+				return reading{text: "copy: comparing the buckets"}
 			})
 			result, err := job.RunOn(ctx, volumes...)
 			stop()

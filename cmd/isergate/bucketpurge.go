@@ -28,7 +28,8 @@ no master key, and can be repeated.
 
 A volume that the bucket does not record as deleted is refused. Use --force if its gateway is lost,
 or if it was deleted by an older release or while the bucket was unreachable. First make sure that no
-site uses the volume: a gateway that still serves it is fenced, and its data is gone.`,
+site uses the volume: a gateway that still serves it is fenced, and its data is gone. Protection
+("isergate volume set --protect") applies only if the gateway named by --api has the volume.`,
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			job.URL, job.UUID = args[0], args[len(args)-1]
 			if len(args) == 1 {
@@ -86,6 +87,9 @@ func (c *cli) refuseListed(ctx context.Context, url, volume string) error {
 	location, _ := objectstore.ParseURL(url) // the purge reports invalid arguments
 	id, _ := uuid.Parse(volume)
 	for _, v := range volumes {
+		if v.UUID == id.String() && v.Protected { // at any URL, which may be another address of its bucket
+			return api.ErrProtected("purge", v.Name)
+		}
 		if v.UUID == id.String() && v.Bucket == location.String() {
 			return api.Errorf(api.CodeConflict, "volume %s (%s) was not purged, because the gateway still has it: run \"isergate volume delete %s --purge\"", v.Name, v.UUID, v.Name)
 		}

@@ -13,16 +13,17 @@ import (
 )
 
 func (c *cli) volumePrefetch() *cobra.Command {
-	var noWait, cancel bool
+	var wait, noWait, cancel bool
 	cmd := &cobra.Command{
 		Use: "prefetch NAME", Short: "Load a volume into the read cache", Args: cobra.ExactArgs(1),
 		Long: `Load a volume into its owner's read cache, and show the progress. The prefetch continues if this
 command is interrupted. The data may be evicted later, unless the volume is pinned with
 "isergate volume set NAME --cache pinned".`,
 	}
+	cmd.Flags().BoolVar(&wait, "wait", true, "stop waiting after this long, with exit code 1; the prefetch continues")
 	cmd.Flags().BoolVar(&noWait, "no-wait", false, `return at once; "volume show" reports the progress`)
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop a running prefetch")
-	cmd.MarkFlagsMutuallyExclusive("no-wait", "cancel")
+	cmd.MarkFlagsMutuallyExclusive("wait", "no-wait", "cancel")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		request := node.StartPrefetch
 		if cancel {
@@ -32,7 +33,7 @@ command is interrupted. The data may be evicted later, unless the volume is pinn
 		if err != nil {
 			return err
 		}
-		if !noWait && !cancel {
+		if wait && !noWait && !cancel {
 			if v, err = c.awaitPrefetch(ctx, node, v); err != nil {
 				return fmt.Errorf("prefetch of volume %s: %w", args[0], err)
 			}
@@ -47,11 +48,12 @@ command is interrupted. The data may be evicted later, unless the volume is pinn
 
 // awaitPrefetch follows a prefetch to its end.
 func (c *cli) awaitPrefetch(ctx context.Context, node *api.Client, started api.Volume) (v api.Volume, err error) {
-	defer c.progress(func() string {
-		if v, err := node.Volume(ctx, started.UUID); err == nil {
-			return "prefetch: " + prefetchState(v)
+	defer c.meter(func() reading {
+		v, err := node.Volume(ctx, started.UUID)
+		if p := v.Cache.Prefetch; err == nil && p != nil {
+			return reading{text: "prefetch: " + prefetchState(v), done: p.DoneBytes, left: p.TotalBytes - p.DoneBytes, unit: "bytes"}
 		}
-		return ""
+		return reading{}
 	})()
 	for v = started; err == nil; v, err = node.Volume(ctx, started.UUID) {
 		switch p := v.Cache.Prefetch; {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,6 +47,9 @@ func (c *cli) completions(cmd *cobra.Command) {
 	takes := strings.Fields(cmd.Use)[1:]
 	creates := cmd.Name() == "create" && !strings.Contains(cmd.Use, "VOLUME")
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		if slices.Equal(takes, []string{"NAME..."}) {
+			return c.names(cmd.Context(), "NAME", args, typed), cobra.ShellCompDirectiveNoFileComp
+		}
 		if creates || len(args) >= len(takes) || len(args) > 0 && takes[len(args)] == "NAME" {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
@@ -99,7 +103,7 @@ func (c *cli) names(ctx context.Context, argument string, args []string, typed s
 		for _, s := range schedules {
 			names = append(names, s.Name)
 		}
-	case "NAME", "VOLUME":
+	case "NAME", "VOLUME", "LUN|VOLUME":
 		var volumes []api.Volume
 		if volumes, err = node.Volumes(ctx); err == nil {
 			for _, v := range volumes {

@@ -84,6 +84,7 @@ type devNodes struct {
 	port, n int
 	ids     []string // by which the cluster calls the nodes
 	running sync.WaitGroup
+	pids    [9]atomic.Int64 // of each node's latest process
 
 	explained atomic.Bool // the cluster serves: from then on a node may be lost
 }
@@ -177,7 +178,13 @@ func (d *devNodes) serve(ctx context.Context, program string, i int) error {
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM} // Ctrl-C reaches this process alone, which stops them in order
-	if err = cmd.Run(); err == nil {
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	if d.pids[i].Swap(int64(cmd.Process.Pid)) != 0 {
+		d.c.note("node %d restarted with PID %d", i+1, cmd.Process.Pid)
+	}
+	if err = cmd.Wait(); err == nil {
 		return nil
 	}
 	text, _ := os.ReadFile(log.Name())
@@ -297,7 +304,7 @@ func (d *devNodes) explain() {
 	w := d.c.stdout
 	fmt.Fprintf(w, "\nA cluster of %d serves volume %s as LUN 0 of %s.\n\n", d.n, devVolume, devTarget)
 	for i := range d.n {
-		fmt.Fprintf(w, "  node %d, %s   portal %s   cluster %s   --api %s\n", i+1, d.ids[i], d.portal(i), d.clusterAt(i), d.socket(i))
+		fmt.Fprintf(w, "  node %d, %s   portal %s   cluster %s   --api %s   PID %d\n", i+1, d.ids[i], d.portal(i), d.clusterAt(i), d.socket(i), d.pids[i].Load())
 	}
 	fmt.Fprintf(w, `
 Commands to paste, from another terminal:

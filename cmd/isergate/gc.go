@@ -25,7 +25,7 @@ full: it then frees space before the dirty data is uploaded.`,
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "estimate the result and change nothing")
 	cmd.Flags().Var(newDuration(&grace, 0), "grace", "how long dead objects are kept (default: gc.grace in the configuration)")
 	cmd.Flags().Lookup("grace").DefValue = ""
-	cmd.Flags().BoolVar(&r.Wait, "wait", false, "show progress and wait for the cycle, though not for the grace period")
+	cmd.Flags().BoolVar(&r.Wait, "wait", false, "wait for the cycle, though not for the grace period; after this long, stop it with exit code 1")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		if cmd.Flags().Changed("grace") {
 			r.GraceSeconds = new(grace.Seconds())

@@ -49,7 +49,7 @@ gateway deletes the unfinished volume.`,
 			return err
 		}
 		if request.BlockSize == 0 && v.BlockSize != int32(flags.block) {
-			fmt.Fprintf(c.stderr, "isergate: block size set to %d, the sector size of the image's GPT\n", v.BlockSize)
+			c.note("block size set to %d, the sector size of the image's GPT", v.BlockSize)
 		}
 		return c.printNewVolume(v, "imported")
 	})
@@ -105,11 +105,11 @@ func (c *cli) loadImage(ctx context.Context, path, volume string, o diskimage.Lo
 	}
 	var unpacked atomic.Int64
 	o.Unpacked = unpacked.Store
-	defer c.progress(func() string {
+	defer c.meter(func() reading {
 		if n := unpacked.Load(); n > 0 {
-			return fmt.Sprintf("import %s: %s copied to a temporary file", volume, size(n))
+			return reading{text: fmt.Sprintf("import %s: %s copied to a temporary file", volume, size(n)), done: n, unit: "bytes"}
 		}
-		return "import " + volume + ": opening the image"
+		return reading{text: "import " + volume + ": opening the image"}
 	})()
 	image, err := diskimage.Load(ctx, f, o)
 	if err != nil {
@@ -143,11 +143,11 @@ func (c *cli) imageProgress(what, remains string, s diskimage.Source, streamed b
 		done.Store(off)
 		finished.Store(off == s.Size())
 	}
-	return diskimage.WithProgress(s, report), c.progress(func() string {
+	return diskimage.WithProgress(s, report), c.meter(func() reading {
 		if finished.Load() {
-			return what + ": " + remains
+			return reading{text: what + ": " + remains}
 		}
-		return what + ": " + progressOf(api.Operation{Done: done.Load(), Total: total, Unit: "bytes"})
+		return readingOf(what+": ", api.Operation{Done: done.Load(), Total: total, Unit: "bytes"})
 	})
 }
 

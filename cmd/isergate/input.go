@@ -79,7 +79,7 @@ func wholeBlocks(size int64, block int32) int64 {
 // noteRounding says so if a volume is larger than was asked for.
 func (c *cli) noteRounding(asked int64, v api.Volume) {
 	if v.SizeBytes > asked {
-		fmt.Fprintf(c.stderr, "isergate: size rounded up to %d bytes, a multiple of the block size %d\n", v.SizeBytes, v.BlockSize)
+		c.note("size rounded up to %d bytes, a multiple of the block size %d", v.SizeBytes, v.BlockSize)
 	}
 }
 

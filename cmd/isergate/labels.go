@@ -40,3 +40,12 @@ func printLabels(w io.Writer, labels api.Labels) {
 		row(w, "Label", key+"="+labels[key])
 	}
 }
+
+// hasLabels reports whether labels match every selector, each KEY or KEY=VALUE.
+func hasLabels(labels api.Labels, selectors []string) bool {
+	return !slices.ContainsFunc(selectors, func(selector string) bool {
+		key, want, exact := strings.Cut(selector, "=")
+		value, found := labels[key]
+		return !found || exact && value != want
+	})
+}

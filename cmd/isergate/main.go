@@ -8,9 +8,10 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"regexp"
 	"strings"
+	"sync"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -44,6 +45,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 
 	c := &cli{stdout: stdout, stderr: stderr}
 	root := c.command()
+	args = joinWait(root, args)
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
@@ -57,7 +59,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 		if found, _, err := root.Find(args); err == nil {
 			called = found
 		}
-		c.complain(fmt.Errorf("%s: see \"%s --help\"", refusal(err), called.CommandPath()))
+		if asksForJSON(args) {
+			c.output = "json"
+		}
+		c.complain(api.Errorf(api.CodeInvalid, "%s: see \"%s --help\"", refusal(err), called.CommandPath()))
 		return exitUsage
 	}
 	if errors.Is(failed, context.Canceled) && ctx.Err() != nil {
@@ -72,17 +77,6 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return exitUsage
 	}
 	return exitFailed
-}
-
-var parseError = regexp.MustCompile(`strconv\.\w+: parsing ".*": `)
-
-// refusal is what cobra says about a command line, on one line and without names of Go.
-func refusal(err error) string {
-	text, similar, found := strings.Cut(err.Error(), "\n\nDid you mean this?\n")
-	if found {
-		text += ": did you mean " + strings.Join(strings.Fields(similar), " or ") + "?"
-	}
-	return parseError.ReplaceAllString(text, "")
 }
 
 // failure marks an error of a command that was understood and did not succeed.
@@ -100,18 +94,10 @@ type cli struct {
 	tokenFile string
 	caFile    string
 	output    string
-}
+	waitLimit time.Duration // see waitFlag
 
-// complain prints an error, each fault on one line.
-func (c *cli) complain(err error) {
-	for line := range strings.SplitSeq(err.Error(), "\n") {
-		fmt.Fprintf(c.stderr, "isergate: %s\n", line)
-	}
-}
-
-// warn prints what a person should know beside the result.
-func (c *cli) warn(format string, args ...any) {
-	c.complain(fmt.Errorf("warning: "+format, args...))
+	mu        sync.Mutex // guards lineShown and writes to stderr
+	lineShown bool       // the terminal shows an updating line
 }
 
 // does makes a command's function of f.
@@ -120,7 +106,7 @@ func (c *cli) does(f func(ctx context.Context, args []string) error) func(*cobra
 		if c.output != "table" && c.output != "json" {
 			return fmt.Errorf("--output %s: use table or json", c.output)
 		}
-		if err := f(cmd.Context(), args); err != nil {
+		if err := c.limitWait(cmd.Context(), func(ctx context.Context) error { return f(ctx, args) }); err != nil {
 			return failure{err}
 		}
 		return nil
@@ -139,7 +125,7 @@ func (c *cli) asks(f func(ctx context.Context, node *api.Client, args []string) 
 		if node.Stale() && (err == nil || api.CodeOf(err) == api.CodeNotFound) {
 			c.warn(`no quorum: this answer may be out of date; see "isergate cluster list"`)
 		}
-		// The first release sends no reasons.
+		// Release 0.1.0 sends no reasons.
 		if api.CodeOf(err) == api.CodeNotFound && (api.ReasonOf(err) == api.ReasonRouteNotFound || strings.HasPrefix(err.Error(), "no such call")) {
 			return fmt.Errorf("the gateway runs an older release (%w): restart it with the new binary", err)
 		}
@@ -184,7 +170,7 @@ disks and are uploaded in order to an S3 bucket. A volume can be restored from t
 	c.apiGiven = func() bool { return flags.Changed("api") || os.Getenv("ISERGATE_API") != "" }
 	flags.StringVar(&c.tokenFile, "token-file", "", "file with the API's token, for https (environment: ISERGATE_TOKEN)")
 	flags.StringVar(&c.caFile, "api-ca", "", "file with certificates to trust, for https")
-	flags.StringVar(&c.output, "output", "table", "table or json")
+	flags.StringVarP(&c.output, "output", "o", "table", "table or json; with json, errors and warnings on standard error are JSON too")
 	root.AddCommand(
 		c.serve(), c.status(), c.volume(), c.target(), c.lun(), c.acl(), c.session(), c.events(), c.bucket(), c.drain(), c.cluster(), c.devCluster(), c.dashboard(), c.bench(), c.decode(), c.version(),
 	)
@@ -196,6 +182,7 @@ disks and are uploaded in order to an S3 bucket. A volume can be restored from t
 			cmd.Args, cmd.RunE = nil, onlyGroup
 		}
 	}
+	c.applyConventions(root)
 	return root
 }
 

@@ -227,24 +227,6 @@ func eventLine(e api.Event) string {
 	return fmt.Sprintf("%s %s %s %s %s", when(&e.Time), e.Severity, e.Type, dash(e.Volume), e.Text)
 }
 
-func (c *cli) events() *cobra.Command {
-	return &cobra.Command{
-		Use: "events [VOLUME]", Short: "List events, newest last, optionally for one volume", Args: cobra.MaximumNArgs(1),
-		Long: fmt.Sprintf(`List events, newest last. The gateway keeps the latest %d events. Select a volume by name or UUID, or a deleted volume by UUID.`, api.KeptEvents),
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			events, err := node.Events(ctx, strings.Join(args, ""))
-			if err != nil {
-				return err
-			}
-			return c.print(events, func(w io.Writer) {
-				for _, e := range events {
-					row(w, eventLine(e))
-				}
-			})
-		}),
-	}
-}
-
 // forecast says how a backlog goes on, and whose loss would lose it.
 func forecast(f api.Forecast, who string) string {
 	text := fmt.Sprintf("a loss of %s would lose the last %s", who, duration(&f.RPOSeconds))
@@ -256,7 +238,7 @@ func forecast(f api.Forecast, who string) string {
 		text += fmt.Sprintf("; full in %s at this rate, then writes wait", duration(f.FullInSeconds))
 	case f.DrainedInSeconds != nil && f.RPOSeconds > 0:
 		text += fmt.Sprintf("; drained in %s at this rate", duration(f.DrainedInSeconds))
-	case f.WriteBytesPerSecond == nil:
+	case f.WriteBytesPerSecond == nil && f.RPOSeconds > 0:
 		text += "; no estimate yet"
 	}
 	if f.WriteBytesPerSecond != nil && f.DestageBytesPerSecond != nil {
@@ -320,13 +302,25 @@ func (c *cli) session() *cobra.Command {
 }
 
 func (c *cli) drain() *cobra.Command {
-	return &cobra.Command{
-		Use: "drain", Short: "Upload all acknowledged writes to the bucket and wait for completion", Args: cobra.NoArgs,
+	var wait bool
+	cmd := &cobra.Command{
+		Use: "drain", Short: "Upload all acknowledged writes to the bucket and wait for completion",
+		Long: `Upload all writes that this node has acknowledged to the bucket, and wait for completion. The node
+keeps serving its volumes. To move them to other nodes, use "isergate cluster drain NODE".`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return fmt.Errorf(`unexpected argument %q: to move volumes off a node use "isergate cluster drain", and to limit the wait --wait=DURATION`, args[0])
+			}
+			return nil
+		},
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			stop := c.progress(func() string {
+			if !wait {
+				return api.Errorf(api.CodeInvalid, "a drain always waits, and uploads run without it: use --wait=DURATION to limit the wait")
+			}
+			stop := c.meter(func() reading {
 				s, err := node.Status(ctx)
 				if err != nil || s.DirtyBytes == 0 {
-					return ""
+					return reading{}
 				}
 				text := fmt.Sprintf("drain: %s are not in the bucket yet", size(s.DirtyBytes))
 				if s.Destage.BytesPerSecond > 0 {
@@ -340,7 +334,7 @@ func (c *cli) drain() *cobra.Command {
 				if len(s.KeyMissing) > 0 {
 					text += fmt.Sprintf("; master key missing for %s: see \"isergate key status\"", units.Count(len(s.KeyMissing), "volume"))
 				}
-				return text
+				return backlog(text, s.DirtyBytes)
 			})
 			err := node.Drain(ctx)
 			stop()
@@ -355,6 +349,8 @@ func (c *cli) drain() *cobra.Command {
 			}{true}, func(w io.Writer) { fmt.Fprintln(w, "All acknowledged writes are in the bucket.") })
 		}),
 	}
+	cmd.Flags().BoolVar(&wait, "wait", true, "give up after this long, with exit code 1; the uploads continue")
+	return cmd
 }
 
 func (c *cli) bucket() *cobra.Command {
@@ -365,7 +361,7 @@ func (c *cli) bucket() *cobra.Command {
 		Use: "inspect URL", Short: "List the volumes of a bucket, without a gateway and without changing anything", Args: cobra.ExactArgs(1),
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			var read gateway.ReadSoFar
-			stop := c.progress(func() string { return inspected(&read) })
+			stop := c.meter(func() reading { return reading{text: inspected(&read), done: read.Bytes.Load(), unit: "bytes"} })
 			volumes, err := gateway.InspectBucketWithKeys(ctx, args[0], verify, &read, keys)
 			stop()
 			if err != nil {
@@ -402,7 +398,7 @@ func (c *cli) bucket() *cobra.Command {
 	cmd.Flags().StringVar(&keys.KeyCommand, "key-command", "", "shell command that prints the master keys")
 	cmd.MarkFlagsMutuallyExclusive("key-file", "key-command")
 	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum; report damage to the gateway named by --api or ISERGATE_API")
-	return group("bucket", "Buckets", cmd, c.bucketCopy(), c.bucketPurge(), c.bucketRepoint())
+	return group("bucket", "Inspect, copy, purge and switch buckets", cmd, c.bucketCopy(), c.bucketPurge(), c.bucketRepoint())
 }
 
 // inspected says how far an inspection is.

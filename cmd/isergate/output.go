@@ -74,30 +74,3 @@ func shorten(text string, most int) string {
 }
 
 func list(items []string) string { return dash(strings.Join(items, ", ")) }
-
-// progress calls line now and then until stop is called, and prints what it returns
-// when that is news. An empty line prints nothing.
-func (c *cli) progress(line func() string) (stop func()) {
-	done, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		tick := time.NewTicker(time.Second)
-		defer tick.Stop()
-		last := ""
-		for {
-			select {
-			case <-done:
-				return
-			case <-tick.C:
-				if now := line(); now != "" && now != last {
-					fmt.Fprintln(c.stderr, now)
-					last = now
-				}
-			}
-		}
-	}()
-	return func() {
-		close(done)
-		<-ended
-	}
-}

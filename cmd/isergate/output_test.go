@@ -81,7 +81,7 @@ func TestInspectionTellsProgress(t *testing.T) {
 func TestForecastInWords(t *testing.T) {
 	p := func(x float64) *float64 { return &x }
 	for want, f := range map[string]api.Forecast{
-		"all acknowledged writes are in the bucket; no estimate yet": {},
+		"all acknowledged writes are in the bucket": {},
 		"a loss of this node would lose the last 1h30m; full in 2h5m at this rate, then writes wait (written 1 MiB/s, destaged 0 B/s)": {
 			RPOSeconds: 5400, WriteBytesPerSecond: p(1 << 20), DestageBytesPerSecond: p(0), FullInSeconds: p(7510)},
 		"a loss of this node would lose the last 42s; drained in 3 days at this rate (written 0 B/s, destaged 2 KiB/s)": {

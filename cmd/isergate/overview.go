@@ -5,8 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
-	"time"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -54,20 +53,18 @@ func (c *cli) clusterStatus() *cobra.Command {
 }
 
 func (c *cli) clusterEvents() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "events [VOLUME]", Short: "List the events of all nodes, newest last", Args: cobra.MaximumNArgs(1),
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			events, err := node.ClusterEvents(ctx, cmp.Or(args...))
-			if err != nil {
-				return err
-			}
-			return c.print(itemsOf(c, events), func(w io.Writer) {
-				for _, e := range events.Items {
-					row(w, shortID(e.Node), eventLine(e))
-				}
-			})
-		}),
 	}
+	warned := map[string]bool{} // --follow asks again and again
+	return c.listsEvents(cmd, func(node *api.Client, ctx context.Context, volume string) ([]api.Event, error) {
+		events, err := node.ClusterEvents(ctx, volume)
+		events.Unreachable = slices.DeleteFunc(events.Unreachable, func(n api.UnreachableNode) bool { return warned[n.Node] })
+		for _, n := range events.Unreachable {
+			warned[n.Node] = true
+		}
+		return itemsOf(c, events), err
+	}, func(e api.Event) string { return shortID(e.Node) + "  " + eventLine(e) })
 }
 
 func (c *cli) clusterSessions() *cobra.Command {
@@ -114,23 +111,4 @@ func progressOf(op api.Operation) string {
 		return size(op.Done)
 	}
 	return fmt.Sprintf("%s of %s (%d%%)", size(op.Done), size(op.Total), 100*op.Done/op.Total)
-}
-
-// follow prints the progress of the running operation of a kind on a volume. While the gateway
-// reports none, as an older release does, it prints only the time passed.
-func (c *cli) follow(ctx context.Context, node *api.Client, kind, volume string) (stop func()) {
-	began := time.Now()
-	return c.progress(func() string {
-		all, _ := node.Operations(ctx) // the command itself reports a failure
-		text := "running"
-		for _, op := range all.Items {
-			if op.Kind == kind && op.State == "running" && (op.Volume == volume || op.VolumeUUID == volume) {
-				text = strings.TrimPrefix(op.Phase+", "+progressOf(op), ", ")
-			}
-		}
-		if passed := time.Since(began).Truncate(5 * time.Second); passed > 0 {
-			text += ", for " + passed.String()
-		}
-		return fmt.Sprintf("%s %s: %s", kind, volume, text)
-	})
 }

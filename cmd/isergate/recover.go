@@ -117,7 +117,7 @@ func printRecovery(w io.Writer, r gateway.Recovery) {
 	row(w, "Lost nodes", names(r.Lost))
 	fmt.Fprintln(w)
 	waiting, reasons := map[string][]string{}, []string(nil)
-	row(w, "VOLUME", "GOES ON", "NEWEST COPY AT", "LSN", "LAST WRITE", "IN THE BUCKET")
+	row(w, "VOLUME", "RECOVERABLE", "NEWEST COPY AT", "LSN", "LAST WRITE", "IN THE BUCKET")
 	for _, v := range r.Volumes {
 		goes := "yes"
 		if v.Waits != "" {

@@ -58,6 +58,9 @@ func writeReference(w *strings.Builder, cmd *cobra.Command) {
 			fmt.Fprintf(w, "\n%s\n", strings.Trim(part, "\n"))
 		}
 	}
+	if len(cmd.Aliases) > 0 {
+		fmt.Fprintf(w, "\nAliases: %s\n", strings.Join(cmd.Aliases, ", "))
+	}
 	w.WriteString("```\n")
 	// The help of each completion command is cobra's own, and long.
 	if !cmd.HasAvailableSubCommands() || cmd.Name() == "completion" {

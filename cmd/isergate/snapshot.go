@@ -15,7 +15,7 @@ import (
 
 func (c *cli) snapshot() *cobra.Command {
 	return group("snapshot", "Manage snapshots and their schedules",
-		c.snapshotCreate(), c.snapshotList(), c.snapshotWait(), c.snapshotDelete(), c.snapshotDiff(), c.schedule())
+		c.snapshotCreate(), c.snapshotList(), c.snapshotWait(), c.snapshotDelete(), c.snapshotDiff(), c.volumeRollback(), c.schedule())
 }
 
 // splitSnapshot reads VOLUME@SNAPSHOT, or the two as separate arguments.
@@ -39,7 +39,7 @@ func (c *cli) snapshotCreate() *cobra.Command {
 while the bucket is unreachable, and is uploaded in order with the writes. Snapshots of several
 volumes are consistent with each other.`,
 	}
-	wait := cmd.Flags().Bool("wait", false, "return when the snapshot is in the bucket")
+	wait := cmd.Flags().Bool("wait", false, "return when the snapshot is in the bucket, or with exit code 1 after this long")
 	timeout := uploadTimeoutFlag(cmd)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		volumes, name, err := splitSnapshot(args...)
@@ -72,7 +72,7 @@ func uploadTimeoutFlag(cmd *cobra.Command) *time.Duration {
 func (c *cli) awaitSnapshots(ctx context.Context, node *api.Client, all []api.Snapshot, timeout time.Duration) (err error) {
 	if timeout != 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
+		ctx, cancel = withTimeout(ctx, timeout)
 		defer cancel()
 	}
 	for i, s := range all {
@@ -80,7 +80,7 @@ func (c *cli) awaitSnapshots(ctx context.Context, node *api.Client, all []api.Sn
 		all[i], err = node.WaitSnapshot(ctx, s.VolumeUUID, s.UUID)
 		stop()
 		if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			err = fmt.Errorf("timed out after %s", timeout)
+			err = context.Cause(ctx)
 		} else if err != nil && ctx.Err() != nil {
 			err = errors.New("interrupted")
 		}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strconv"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -42,7 +42,50 @@ func (c *cli) target() *cobra.Command {
 			return c.done("Target %s deleted.", args[0])
 		}),
 	}
-	return group("target", "Manage iSCSI and iSER targets", create, list, remove, c.targetConnect())
+	return group("target", "Manage iSCSI and iSER targets", create, list, c.targetShow(), remove, c.targetConnect())
+}
+
+// selectTargets returns the target that args name, or all targets if args are empty.
+func selectTargets(ctx context.Context, node *api.Client, args []string) ([]api.Target, error) {
+	targets, err := node.Targets(ctx)
+	if err != nil || len(args) == 0 {
+		return targets, err
+	}
+	name, _ := catalog.CheckName(args[0]) // an invalid name matches no target
+	if i := slices.IndexFunc(targets, func(t api.Target) bool { return t.Name == name }); i >= 0 {
+		return targets[i : i+1], nil
+	}
+	return nil, api.Errorf(api.CodeNotFound, "there is no target %q: see \"isergate target list\"", args[0]).Because(api.ReasonTargetNotFound)
+}
+
+func (c *cli) targetShow() *cobra.Command {
+	return &cobra.Command{
+		Use: "show IQN", Short: "Show a target's LUNs, ACL and logged-in initiators", Args: cobra.ExactArgs(1),
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			targets, err := selectTargets(ctx, node, args)
+			if err != nil {
+				return err
+			}
+			t := targets[0]
+			return c.print(t, func(w io.Writer) {
+				row(w, "Name", t.Name)
+				for _, l := range t.LUNs {
+					row(w, fmt.Sprint("LUN ", l.Number), diskOf(l)+readOnlyMark(l.ReadOnly))
+				}
+				if t.Open {
+					row(w, "Access", "open to every initiator")
+				} else if len(t.ACLs) == 0 {
+					row(w, "Access", `none: see "isergate acl add --help"`)
+				}
+				for _, a := range t.ACLs {
+					row(w, "Access", a.Initiator+proof(a))
+				}
+				if names, err := node.Initiators(ctx, t.Name); err == nil {
+					row(w, "Logged in", list(names))
+				}
+			})
+		}),
+	}
 }
 
 func printTargets(w io.Writer, targets []api.Target) {
@@ -115,23 +158,7 @@ there, and that site keeps serving the volume.`,
 			fmt.Fprintf(w, "Volume %s is LUN %d of %s%s.\n", diskOf(l), l.Number, args[0], readOnlyMark(l.ReadOnly))
 		})
 	})
-	unmap := &cobra.Command{
-		Use: "unmap IQN LUN", Short: "Unmap a LUN; its volume is kept", Args: cobra.ExactArgs(2),
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			number, err := strconv.ParseUint(args[1], 10, 16)
-			if err != nil {
-				return api.Errorf(api.CodeInvalid, "invalid LUN %q: use a number from 0 to 255", args[1])
-			}
-			if err := node.UnmapLUN(ctx, args[0], uint16(number)); err != nil {
-				return err
-			}
-			if names, _ := node.Initiators(ctx, args[0]); len(names) > 0 {
-				c.warn("LUN %d may be in use: I/O to it now fails for the logged-in initiators %s; \"isergate lun map\" restores it", number, list(names))
-			}
-			return c.done("LUN %d of %s is unmapped.", number, args[0])
-		}),
-	}
-	return group("lun", "Manage LUN mappings", mapping, unmap)
+	return group("lun", "Manage LUN mappings", mapping, c.lunList(), c.lunUnmap())
 }
 
 func (c *cli) acl() *cobra.Command {
@@ -170,11 +197,11 @@ func (c *cli) acl() *cobra.Command {
 	list := &cobra.Command{
 		Use: "list [IQN]", Short: "List ACL entries", Args: cobra.MaximumNArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			targets, err := node.Targets(ctx)
+			targets, err := selectTargets(ctx, node, args)
 			if err != nil {
 				return err
 			}
-			return c.printACLs(targets, args)
+			return c.printACLs(targets)
 		}),
 	}
 	remove := &cobra.Command{
@@ -189,27 +216,16 @@ func (c *cli) acl() *cobra.Command {
 	return group("acl", "Manage initiator access", add, list, c.aclRotate(), remove)
 }
 
-func (c *cli) printACLs(targets []api.Target, only []string) error {
+func (c *cli) printACLs(targets []api.Target) error {
 	type entry struct {
 		Target string `json:"target"`
 		api.ACL
 	}
-	entries, found := []entry{}, len(only) == 0
-	var wanted string
-	if len(only) > 0 {
-		wanted, _ = catalog.CheckName(only[0]) // an invalid name matches no target
-	}
+	entries := []entry{}
 	for _, t := range targets {
-		if len(only) > 0 && t.Name != wanted {
-			continue
-		}
-		found = true
 		for _, a := range t.ACLs {
 			entries = append(entries, entry{t.Name, a})
 		}
-	}
-	if !found {
-		return api.Errorf(api.CodeNotFound, "there is no target %q: see \"isergate target list\"", only[0])
 	}
 	return c.print(entries, func(w io.Writer) {
 		row(w, "TARGET", "INITIATOR", "CHAP USER", "MUTUAL USER")

@@ -1,10 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +18,7 @@ import (
 )
 
 func (c *cli) volume() *cobra.Command {
-	return group("volume", "Volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
+	return group("volume", "Create, change, protect and restore volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
 		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport(),
 		c.volumeClone(), c.volumeFlatten(), c.volumeRollback())
 }
@@ -101,18 +104,20 @@ func (c *cli) printNewVolume(v api.Volume, how string) error {
 		for _, m := range v.Mappings {
 			fmt.Fprintf(w, ", LUN %d of %s", m.LUN, m.Target)
 		}
-		fmt.Fprintf(w, ".\n%s\n", v.Contract)
+		fmt.Fprintf(w, ", with %s.\n", policyOf(v))
 	})
 }
 
 func (c *cli) volumeList() *cobra.Command {
-	return &cobra.Command{
+	var labels []string
+	cmd := &cobra.Command{
 		Use: "list", Short: "List volumes", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			volumes, err := node.Volumes(ctx)
 			if err != nil {
 				return err
 			}
+			volumes = slices.DeleteFunc(volumes, func(v api.Volume) bool { return !hasLabels(v.Labels, labels) })
 			return c.print(volumes, func(w io.Writer) {
 				row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "DIRTY", "MAPPED AT")
 				for _, v := range volumes {
@@ -125,6 +130,8 @@ func (c *cli) volumeList() *cobra.Command {
 			})
 		}),
 	}
+	cmd.Flags().StringArrayVarP(&labels, "label", "l", nil, "list only volumes with this label, `KEY[=VALUE]`; repeat it to require several")
+	return cmd
 }
 
 func mappings(v api.Volume) string {
@@ -183,6 +190,7 @@ func printVolume(w io.Writer, v api.Volume) {
 		policy += ", write cache switched off by an initiator"
 	}
 	row(w, "Policy", policy)
+	row(w, "Protected", yes(v.Protected))
 	row(w, "Contract", v.Contract)
 	row(w, "Contract met", yes(v.ContractMet))
 	who := "this node"
@@ -288,30 +296,48 @@ func (c *cli) volumeResize() *cobra.Command {
 func (c *cli) volumeDelete() *cobra.Command {
 	var purge, lost bool
 	cmd := &cobra.Command{
-		Use: "delete NAME", Short: "Delete a volume from the gateway; the bucket keeps it unless --purge", Args: cobra.ExactArgs(1),
-		Long: `Delete a volume from the gateway. It must not be mapped. Without --purge all acknowledged writes are
-uploaded first, and the bucket keeps the volume for "isergate volume restore". Deleting a fenced volume
-discards its dirty data (see "isergate volume show"), because the bucket belongs to a newer owner.`,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			v, err := node.Volume(ctx, args[0])
-			if err != nil && api.CodeOf(err) != api.CodeConflict { // with that one the deletion itself says more
-				return err
+		Use: "delete NAME...", Short: "Delete volumes from the gateway; the bucket keeps them unless --purge", Args: cobra.MinimumNArgs(1),
+		Long: `Delete a volume from the gateway. It must not be mapped or protected. Without --purge all acknowledged
+writes are uploaded first, and the bucket keeps the volume for "isergate volume restore". Deleting a fenced
+volume discards its dirty data (see "isergate volume show"), because the bucket belongs to a newer owner.
+
+If one of several volumes cannot be deleted, the others still are, and the exit code is 1.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, names []string) error {
+			var failed []error
+			for _, name := range names {
+				outcome, err := c.deleteVolume(ctx, node, name, api.DeleteVolume{Purge: purge, Lost: lost})
+				if err == nil && c.output != "json" {
+					fmt.Fprintln(c.stdout, outcome)
+				} else if err != nil {
+					failed = append(failed, err)
+				}
+				if ctx.Err() != nil || api.Unreachable(err) {
+					return cmp.Or(errors.Join(failed...), ctx.Err())
+				}
 			}
-			stop := c.volumeProgress(ctx, node, "delete", args[0])
-			err = node.DeleteVolume(ctx, args[0], api.DeleteVolume{Purge: purge, Lost: lost})
-			stop()
-			if err != nil {
-				return err
+			if len(failed) > 0 || c.output != "json" {
+				return errors.Join(failed...)
 			}
-			if lost && !purge && v.State != "fenced" {
-				return c.done("%s Discarded %s.", deleted(args[0], v, purge), v.Discarded())
-			}
-			return c.done("%s", deleted(args[0], v, purge))
+			return c.done("")
 		}),
 	}
 	cmd.Flags().BoolVar(&lost, "lost", false, "force deletion, discarding writes not yet uploaded, even if no in-sync replica is online")
 	cmd.Flags().BoolVar(&purge, "purge", false, "delete its objects and snapshots in the bucket too; its clones are not affected")
 	return cmd
+}
+
+// deleteVolume deletes one volume, and says what became of its data.
+func (c *cli) deleteVolume(ctx context.Context, node *api.Client, name string, r api.DeleteVolume) (string, error) {
+	v, err := node.Volume(ctx, name)
+	if err != nil && api.CodeOf(err) != api.CodeConflict { // with that one the deletion itself says more
+		return "", err
+	}
+	defer c.volumeProgress(ctx, node, "delete", name)()
+	outcome := deleted(name, v, r.Purge)
+	if r.Lost && !r.Purge && v.State != "fenced" {
+		outcome += " Discarded " + v.Discarded() + "."
+	}
+	return outcome, node.DeleteVolume(ctx, name, r)
 }
 
 // deleted says what became of a volume that was v before.
@@ -329,22 +355,22 @@ func deleted(name string, v api.Volume, purge bool) string {
 
 // volumeProgress prints how far a volume is from the bucket while something waits for it.
 func (c *cli) volumeProgress(ctx context.Context, node *api.Client, what, name string) (stop func()) {
-	return c.progress(func() string {
+	return c.meter(func() reading {
 		v, err := node.Volume(ctx, name)
 		if err == nil && v.DirtyBytes == 0 && v.BucketDownSince != nil {
-			return fmt.Sprintf("%s: waiting for the bucket of %s, which is unreachable", what, v.Name)
+			return reading{text: fmt.Sprintf("%s: waiting for the bucket of %s, which is unreachable", what, v.Name)}
 		}
 		if err != nil || v.DirtyBytes == 0 {
-			return ""
+			return reading{}
 		}
-		return fmt.Sprintf("%s: %s of %s are not in the bucket yet (LSN %d of %d)", what, size(v.DirtyBytes), v.Name, v.Watermarks.Object.LSN, v.Watermarks.Acked.LSN)
+		return backlog(fmt.Sprintf("%s: %s of %s are not in the bucket yet", what, size(v.DirtyBytes), v.Name), v.DirtyBytes)
 	})
 }
 
 func (c *cli) volumeSet() *cobra.Command {
 	var policy policyFlags
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Change a volume's persistence policy, cache mode or limits online", Args: cobra.ExactArgs(1),
+		Use: "set NAME", Short: "Change a volume's persistence policy, protection, cache mode or limits online", Args: cobra.ExactArgs(1),
 		Long: `Change a volume's persistence policy online. Omitted settings are unchanged, except that a higher
 --ack also raises the flush level. Initiators are notified by a unit attention.`,
 	}
@@ -352,7 +378,8 @@ func (c *cli) volumeSet() *cobra.Command {
 	mode := cmd.Flags().String("cache", "", "pinned keeps the whole volume in the read cache; auto allows eviction")
 	setLimits := limitFlags(cmd)
 	compress := addCompressionFlag(cmd, "; stored data is not rewritten")
-	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst")
+	protect := cmd.Flags().Bool("protect", false, "refuse to delete, purge or roll back the volume, or to unmap it from a logged-in host; undo with --protect=false")
+	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst", "protect")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		given := func(name string, value *string) *string {
 			if cmd.Flags().Changed(name) {
@@ -367,12 +394,27 @@ func (c *cli) volumeSet() *cobra.Command {
 		}
 		r.Cache, r.Compress = given("cache", mode), compress.on
 		setLimits(&r)
-		v, err := node.ChangeVolume(ctx, args[0], r)
+		var v api.Volume
+		var err error
+		changes, protects := r != api.ChangeVolume{}, cmd.Flags().Changed("protect")
+		if changes || !protects {
+			v, err = node.ChangeVolume(ctx, args[0], r)
+		}
+		if err == nil && protects && *protect {
+			v, err = node.ProtectVolume(ctx, args[0])
+		} else if err == nil && protects {
+			v, err = node.UnprotectVolume(ctx, args[0])
+		}
 		if err != nil {
 			return err
 		}
 		return c.print(v, func(w io.Writer) {
-			fmt.Fprintf(w, "Volume %s has %s, and a dirty budget of %s.\n%s\n", v.Name, policyOf(v), size(v.DirtyBudgetBytes), v.Contract)
+			if changes {
+				fmt.Fprintf(w, "Volume %s has %s, and a dirty budget of %s.\n%s\n", v.Name, policyOf(v), size(v.DirtyBudgetBytes), v.Contract)
+			}
+			if protects {
+				fmt.Fprintf(w, "Protection of volume %s is %s.\n", v.Name, onOff(*protect))
+			}
 			if r.ChangesLimits() {
 				fmt.Fprintf(w, "Limits: %s.\n", limitsOf(v.Limits))
 			}

@@ -52,3 +52,19 @@ func durationUnit(name string) time.Duration {
 	}
 	return 0
 }
+
+// FormatDuration writes a duration as a person would type it, as in "1d" or "1h30m". ParseDuration
+// reads the result back.
+func FormatDuration(d time.Duration) string {
+	if d <= 0 || d%time.Second != 0 {
+		return d.String()
+	}
+	var text string
+	for i, unit := range []time.Duration{24 * time.Hour, time.Hour, time.Minute, time.Second} {
+		if d >= unit {
+			text += fmt.Sprintf("%d%c", d/unit, "dhms"[i])
+			d %= unit
+		}
+	}
+	return text
+}

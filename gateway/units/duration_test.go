@@ -29,3 +29,11 @@ func FuzzParseDuration(f *testing.F) {
 		}
 	})
 }
+
+func TestFormatDuration(t *testing.T) {
+	for _, text := range []string{"0s", "1.5s", "90ms", "15m", "1h30m", "1d", "7d", "1d1s"} {
+		if d, err := ParseDuration(text); err != nil || FormatDuration(d) != text {
+			t.Errorf("%s is written as %s (%v)", text, FormatDuration(d), err)
+		}
+	}
+}

@@ -34,7 +34,7 @@ func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectV
 	if err != nil {
 		return out, err
 	}
-	if err := a.checkCollectable(v); err != nil {
+	if err := a.checkCollectable(v, r); err != nil {
 		return out, err
 	}
 	progress, finish := a.operations.startPhased("collection", v.Entry())
@@ -69,13 +69,16 @@ func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectV
 }
 
 // checkCollectable refuses a cycle that could only fail or wait.
-func (a *Service) checkCollectable(v *volume.Volume) error {
+func (a *Service) checkCollectable(v *volume.Volume, r api.CollectVolume) error {
 	now := a.describe(v)
 	if state := cache.State(now.State); state != cache.StateAvailable && state != cache.StateDegraded {
 		return api.Errorf(api.CodeUnavailable, "cannot collect volume %s, which is %s: %s", now.Name, state, now.Reason)
 	}
 	if now.BucketDownSince != nil {
 		return api.Errorf(api.CodeUnavailable, "cannot collect volume %s: bucket unreachable: see \"isergate status\"", now.Name)
+	}
+	if now.BucketDamage != "" && !r.DryRun && !r.Wait { // nobody would see the cycle fail
+		return api.Errorf(api.CodeUnavailable, "cannot collect volume %s: bucket damaged: %s: see \"isergate volume verify %[1]s\"", now.Name, now.BucketDamage)
 	}
 	return nil
 }

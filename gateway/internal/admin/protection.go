@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/google/uuid"
 
@@ -80,4 +81,20 @@ func (m *merge) protection(s *catalog.State) {
 			m.change("volume set %s --protect", v.Name)
 		}
 	}
+}
+
+// checkUnmap refuses to take a protected volume from hosts that are logged in to its target.
+func (a *Service) checkUnmap(ctx context.Context, target string, number uint16) error {
+	state := a.opt.Catalog.State()
+	t, err := findTarget(&state, target)
+	if err != nil || t.LUN(number) == nil || t.LUN(number).IsSnapshot() {
+		return nil // the unmap reports what is missing
+	}
+	if v := state.VolumeByID(t.LUN(number).Volume); v != nil && v.Protected {
+		if names, _ := a.Initiators(ctx, target); len(names) > 0 {
+			return conflict(`cannot unmap volume %s, which is protected and may be in use by %s: log the initiators out, or run "isergate volume set %[1]s --protect=false"`,
+				v.Name, strings.Join(names, ", ")).Because(api.ReasonVolumeProtected)
+		}
+	}
+	return nil
 }

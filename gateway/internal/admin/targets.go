@@ -209,6 +209,9 @@ func (a *Service) UnmapLUN(ctx context.Context, target string, number uint16) er
 
 // UnmapVolume implements api.Unmapper.
 func (a *Service) UnmapVolume(ctx context.Context, target string, number uint16, volume string) error {
+	if err := a.checkUnmap(ctx, target, number); err != nil {
+		return err
+	}
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
 		t, err := findTarget(s, target)
 		if err != nil {

@@ -24,7 +24,7 @@ func TestBenchUsage(t *testing.T) {
 		code int
 		text string
 	}{
-		{nil, exitUsage, "accepts 1 arg"},
+		{nil, exitUsage, "missing argument"},
 		{[]string{"nonsense"}, exitUsage, "use iscsi://HOST:PORT/TARGET/LUN or iser://"},
 		{[]string{"http://127.0.0.1/iqn.x/0"}, exitUsage, "use iscsi://HOST:PORT/TARGET/LUN or iser://"},
 		{[]string{"iscsi://127.0.0.1:1"}, exitUsage, "no target name"},

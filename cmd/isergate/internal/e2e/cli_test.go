@@ -26,12 +26,12 @@ func TestUsage(t *testing.T) {
 		text string
 	}{
 		{[]string{"nonsense"}, exitUsage, "unknown command"},
-		{[]string{"volume"}, exitUsage, "takes one of accept-loss, clone, create, delete"},
+		{[]string{"volume"}, exitUsage, "takes one of accept-loss, "},
 		{[]string{"volume", "nonsense"}, exitUsage, "unknown command"},
-		{[]string{"volume", "create", "x"}, exitUsage, `required flag(s) "size" not set: see "isergate volume create --help"`},
+		{[]string{"volume", "create", "x"}, exitUsage, `missing --size: see "isergate volume create --help"`},
 		{[]string{"volume", "create", "x", "--size", "10 bananas"}, exitUsage, "invalid size"},
-		{[]string{"volume", "set", "x"}, exitUsage, "at least one of the flags"},
-		{[]string{"volume", "show"}, exitUsage, "accepts 1 arg"},
+		{[]string{"volume", "set", "x"}, exitUsage, "at least one of --ack, --flush"},
+		{[]string{"volume", "show"}, exitUsage, `missing argument: the usage is "isergate volume show NAME"`},
 		{[]string{"acl", "add", "a", "b", "--chap-user", "u"}, exitUsage, "chap-secret-file"},
 		{[]string{"status", "--output", "xml"}, exitUsage, "use table or json"},
 		{[]string{"status", "--api", "http://x"}, exitUsage, "invalid API address"},
@@ -85,8 +85,8 @@ func TestTooFewFiles(t *testing.T) {
 func TestCommands(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t).start()
-	if out := g.run("volume", "create", "db01", "--size", "10GiB", "--target", target, "--lun", "3"); !strings.Contains(out, "LUN 3 of "+target) || !strings.Contains(out, "A write is acknowledged when it is synced to this node's journal") {
-		t.Errorf("volume create does not print the contract:\n%s", out)
+	if out := g.run("volume", "create", "db01", "--size", "10GiB", "--target", target, "--lun", "3"); !strings.Contains(out, "LUN 3 of "+target) || !strings.Contains(out, "ack=local flush=local") {
+		t.Errorf("volume create does not print the policy:\n%s", out)
 	}
 	g.run("volume", "create", "db02", "--size", "1TB", "--block-size", "4096", "--ack", "local", "--flush", "object", "--on-unmet", "error", "--dirty-budget", "32MiB")
 
