@@ -32,6 +32,10 @@ type Snapshot struct {
 	// Damage is what a verification or scrub on this node has found, or empty. Only a verification
 	// clears it, and it is not stored.
 	Damage string
+	// FreedBytes estimates the stored bytes that only this snapshot needs. Collection measured it at
+	// FreedAt, which is zero if no cycle has seen the snapshot yet.
+	FreedBytes int64
+	FreedAt    time.Time
 }
 
 // SnapshotOptions configures CreateSnapshot.

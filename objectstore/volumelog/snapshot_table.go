@@ -17,6 +17,9 @@ const (
 	MaxCloneDepth = 64
 )
 
+// MaxSnapshotsLevel4 replaces MaxSnapshots at format level 4. A SnapshotTable enforces only this one.
+const MaxSnapshotsLevel4 = 4096
+
 // Errors of snapshots and clones.
 var (
 	// ErrNoSnapshot means that the volume has no snapshot of that name.
