@@ -43,7 +43,7 @@ func isOf(v *Volume, en *journal.Entry) bool {
 
 // synced takes records that follow each other in the journal.
 func (v *Volume) synced(run []*journal.Entry, now time.Time) {
-	last, recs := LSN(0), v.e.synced[:0]
+	last, recs, writes := LSN(0), v.e.synced[:0], int64(0)
 	v.mu.Lock()
 	for _, en := range run {
 		o, rec := en.User.(*op), &en.Record
@@ -51,6 +51,9 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 			continue // not a write
 		}
 		last, recs = LSN(rec.LSN), append(recs, queued(rec, en.Loc, o.note, o.charge, now))
+		if rec.Kind != journal.KindNote {
+			writes++
+		}
 		if v.replicated {
 			v.history.add(rec)
 		} else {
@@ -70,7 +73,7 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 	v.mu.Unlock()
 	v.segs.add(run)
 	v.destage.Add(recs)
-	v.env.Activity.Add(int64(len(recs)))
+	v.env.Activity.Add(writes)
 	clear(recs)
 	v.e.synced = recs
 	mark := run[len(run)-1].User.(*op).mark

@@ -25,7 +25,8 @@ func (e *Engine) outletOf(url string) *outlet {
 	o := e.outlets[url]
 	if o == nil {
 		o = &outlet{
-			link: home.NewLink(), fetcher: e.tier.NewFetcher(), slots: gc.NewSlots(),
+			link: home.NewLink(), fetcher: e.tier.NewFetcher(),
+			slots:    gc.NewSlots(min(int(e.opt.ArenaBytes/4/e.opt.MaxObjectBytes), e.opt.DestageParallel)),
 			builders: destage.NewBuilders(int(max(4, e.opt.ArenaBytes/2/e.opt.MaxObjectBytes))),
 		}
 		o.room.limit = allMemory / 2

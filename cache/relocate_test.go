@@ -71,7 +71,7 @@ func TestPendingRelocationIsNotDirtyData(t *testing.T) {
 		attempts := r.refuse("put")
 		time.Sleep(5 * time.Minute)
 		s := r.v.Status()
-		if attempts.Load() == 0 || s.DirtyBytes != 0 || !s.OldestDirty.IsZero() || s.Watermarks.Acked.LSN > s.Watermarks.Object.LSN+1 {
+		if attempts.Load() == 0 || s.DirtyBytes != 0 || !s.OldestDirty.IsZero() || s.Watermarks.Acked.LSN > s.Watermarks.Object.LSN+2 { // two in flight
 			t.Errorf("%d attempts: %+v", attempts.Load(), s)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -36,7 +36,7 @@ func (c *Collector) CopyInherited(ctx context.Context, t *volumelog.SnapshotTabl
 
 // LeaveParent replaces the checkpoints that refer to a flattened clone's parent, and releases that.
 func (c *Collector) LeaveParent(ctx context.Context) error {
-	return c.betweenCycles(ctx, func(ctx context.Context) error {
+	return c.besideCycles(ctx, func(ctx context.Context) error {
 		if err := c.retireCheckpoints(ctx); err != nil {
 			return err
 		}

@@ -66,10 +66,13 @@ type measurement struct {
 }
 
 // Slots limit the collection of all volumes at one bucket.
-type Slots struct{ Surveys, Compactions work.Turnstile }
+type Slots struct {
+	Surveys     work.Turnstile
+	relocations *pool
+}
 
-// NewSlots returns the slots of one bucket.
-func NewSlots() Slots { return Slots{make(work.Turnstile, 2), make(work.Turnstile, 1)} }
+// NewSlots returns the slots of a bucket at which so many objects may be compacted at once.
+func NewSlots(objects int) Slots { return Slots{make(work.Turnstile, 2), newPool(max(objects, 4))} }
 
 // Host is the journal side of a volume. Its methods are called with no lock held.
 type Host interface {
@@ -111,6 +114,7 @@ type Collector struct {
 	opt       Options
 
 	task    work.Task // runs one cycle or request at a time
+	copying work.Task // runs one flatten or repair at a time
 	current *job      // belongs to the task
 	rescuer rescuer
 
@@ -135,6 +139,7 @@ func (c *Collector) Schedule(term *work.Term) {
 	now := time.Now()
 	c.current = &job{c: c, unsettled: true, changed: now, settled: now, retry: backoff.New(c.opt.Idle, time.Hour)}
 	term.Add(&c.task, c.current)
+	term.Add(&c.copying, work.NoJob{})
 }
 
 // Reset forgets the measurements of a term that has ended.
@@ -170,6 +175,15 @@ func (c *Collector) collectable() error {
 
 // betweenCycles runs f between cycles, once the epoch is open and acknowledged writes are uploaded.
 func (c *Collector) betweenCycles(ctx context.Context, f func(context.Context) error) error {
+	return c.inTask(ctx, &c.task, f)
+}
+
+// besideCycles is betweenCycles for work that deletes nothing of the volume, and need not wait for a cycle.
+func (c *Collector) besideCycles(ctx context.Context, f func(context.Context) error) error {
+	return c.inTask(ctx, &c.copying, f)
+}
+
+func (c *Collector) inTask(ctx context.Context, task *work.Task, f func(context.Context) error) error {
 	if err := c.env.Serving(); err != nil {
 		return err
 	}
@@ -177,7 +191,7 @@ func (c *Collector) betweenCycles(ctx context.Context, f func(context.Context) e
 		if err := c.host.AwaitUploads(ctx, false); err != nil {
 			return err
 		}
-		return c.integrity.InTask(ctx, &c.task, func(ctx context.Context) error {
+		return c.integrity.InTask(ctx, task, func(ctx context.Context) error {
 			if err := c.integrity.AwaitAttached(ctx); err != nil {
 				return err
 			}

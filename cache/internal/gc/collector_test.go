@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,7 +27,7 @@ type rig struct {
 func newRig(t testing.TB, config parttest.Config, opt Options) *rig {
 	r := &rig{Volume: parttest.New(t, config)}
 	opt.Grace, opt.Idle, opt.MinBytes = cmp.Or(opt.Grace, -1), 10*time.Second, cmp.Or(opt.MinBytes, 4096)
-	r.c = New(&r.Env, r, Parts{r.Home, r.Tier, r.Destage, r.Integrity}, NewSlots(), opt)
+	r.c = New(&r.Env, r, Parts{r.Home, r.Tier, r.Destage, r.Integrity}, NewSlots(8), opt)
 	r.OnApplied(r.c.Wake)
 	r.c.Schedule(r.Term)
 	r.Write(0, int64(len(r.Image)))
@@ -94,27 +93,6 @@ func TestHoldStopsCycles(t *testing.T) {
 		second()
 		if time.Sleep(time.Minute); r.Home.Counters.Deleted.Load() == 0 {
 			t.Error("nothing was collected after the hold")
-		}
-	})
-}
-
-func TestLongRelocationLetsOtherVolumesCompact(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const object, size = 4 << 10, (roundObjects + 16) * 4 << 10
-		r := newRig(t, parttest.Config{Bytes: size, ObjectBytes: object}, Options{Manual: true})
-		var moved atomic.Int64
-		turn := make(chan int64, 1)
-		r.Must(r.c.relocateWhere(t.Context(), func(volumelog.Position) bool { return true }, func(done, _ int64) {
-			if moved.Swap(done) == 0 {
-				go r.c.slots.Compactions.Do(t.Context(), func() error {
-					turn <- moved.Load()
-					return nil
-				})
-				synctest.Wait()
-			}
-		}))
-		if at := <-turn; at >= size {
-			t.Fatalf("another volume waited for all %d bytes", at)
 		}
 	})
 }

@@ -80,7 +80,7 @@ func (y *cycle) run(ctx context.Context) error {
 		y.report.DeletedObjects, y.report.DeletedBytes = in.dead.objects+in.waiting.objects, in.dead.bytes+in.waiting.bytes
 		return nil
 	}
-	r := relocator{c: c, rest: restFor(in), progress: func(done, total int64) { y.progress("compacting", done, total) }}
+	r := c.compactor(in, func(done, total int64) { y.progress("compacting", done, total) })
 	err = r.rewrite(ctx, victims)
 	y.report.RelocatedBytes += r.moved
 	if err == nil {
@@ -96,18 +96,6 @@ func (y *cycle) run(ctx context.Context) error {
 		err = c.releaseParent(ctx)
 	}
 	return err
-}
-
-// restFor returns for how many times its working time compaction rests while commands arrive. It
-// rests less as it falls behind, or a volume that is never idle would grow without bound.
-func restFor(in *inventory) time.Duration {
-	switch size, useful := spaceOf(in.candidates); {
-	case size < 2*useful:
-		return 4
-	case size < 4*useful:
-		return 2
-	}
-	return 0
 }
 
 // checkpoint moves the retained checkpoints past garbage, if that is worth their cost.

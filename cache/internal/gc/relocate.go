@@ -5,26 +5,23 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
+	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-const (
-	// roundExtents bounds the extents that one walk of the map gathers for relocation.
-	roundExtents = 1 << 18
-	// roundObjects bounds their data, in full objects, because other volumes wait for the round.
-	roundObjects = 256
-	// archivedRetry is for how long automatic compaction leaves an archived object alone.
-	archivedRetry = 24 * time.Hour
-)
+// archivedRetry is for how long automatic compaction leaves an archived object alone.
+const archivedRetry = 24 * time.Hour
 
 // logRelocation journals a note, and waits until destage has stored r under its LSN. The journal
 // holds the note alone, so after a crash or a failover the object is empty, as it is for a nil r.
@@ -36,7 +33,7 @@ func (c *Collector) logRelocation(ctx context.Context, r *destage.Relocation) er
 	if err != nil {
 		return err
 	}
-	// Give up if destage fails: other volumes wait for their turn to compact.
+	// Give up if destage fails: other volumes wait for the slot.
 	for {
 		c.destage.Urge(lsn)
 		if err := c.host.AwaitObject(ctx, c.env.CommandWait, lsn); err != context.DeadlineExceeded || ctx.Err() != nil {
@@ -48,15 +45,27 @@ func (c *Collector) logRelocation(ctx context.Context, r *destage.Relocation) er
 	}
 }
 
-// relocator moves the live data of objects to new ones, one new object at a time, because writes
-// at level object wait behind it.
+// relocator moves the live data of objects to new ones, several at a time.
 type relocator struct {
-	c        *Collector
-	rest     time.Duration           // times its working time, while the node serves commands
+	c *Collector
+	claim
+	rest     time.Duration           // see pace
 	progress func(done, total int64) // may be nil
 
-	moved, total int64 // bytes
-	unreadable   error // why some data stayed where it was
+	mu           sync.Mutex // guards the rest during rewrite
+	moved, total int64      // bytes
+	unreadable   error      // why some data stayed where it was
+}
+
+// compactor returns the relocator of a cycle.
+func (c *Collector) compactor(in *inventory, progress func(done, total int64)) *relocator {
+	size, useful := spaceOf(in.candidates)
+	return &relocator{c: c, claim: claim{urgency: size / max(useful, 1)}, rest: compactionRest, progress: progress}
+}
+
+// copier returns the relocator of a flatten or a repair. It precedes all compaction, and never rests.
+func (c *Collector) copier(progress func(done, total int64)) *relocator {
+	return &relocator{c: c, claim: claim{urgency: math.Inf(1), requested: true}, progress: progress}
 }
 
 func liveBytesOf(objects []candidate) (n int64) {
@@ -66,82 +75,126 @@ func liveBytesOf(objects []candidate) (n int64) {
 	return n
 }
 
-// rewrite relocates the victims' live data, in their order.
+// rewrite relocates the victims' live data. Data of consecutive victims shares new objects.
 func (r *relocator) rewrite(ctx context.Context, victims []candidate) error {
-	for r.total = liveBytesOf(victims); len(victims) > 0; {
-		n, room := 0, roundObjects*r.c.env.MaxObjectBytes
-		for extents := 0; n < len(victims) && extents < roundExtents && room > 0; n++ {
-			extents += victims[n].Extents
-			room -= victims[n].Bytes
-		}
-		if err := r.c.slots.Compactions.Do(ctx, func() error { return r.round(ctx, victims[:n]) }); err != nil {
+	c, pool := r.c, r.c.slots.relocations
+	pool.relocators.Add(1)
+	defer pool.relocators.Add(-1)
+	r.total = max(r.total, liveBytesOf(victims))
+	moves, ctx := errgroup.WithContext(ctx)
+	moves.Go(func() error {
+		b := batcher{r: r, moves: moves, pace: newPace(c, r.rest)}
+		defer b.release()
+		if err := c.locate(ctx, victims, func(o *candidate, spans []span) error { return b.add(ctx, o, spans) }); err != nil {
 			return err
 		}
-		victims = victims[n:]
+		return b.flush(ctx)
+	})
+	return moves.Wait()
+}
+
+// batcher gathers live extents into objects, and starts a move for each.
+type batcher struct {
+	r       *relocator
+	moves   *errgroup.Group
+	pace    *pace
+	garbage int64 // bytes, of the victims so far
+
+	// The next object. It gets its slot before its extents are looked up, so that they are current.
+	open    bool
+	slot    slotKind
+	extents []extent.Extent
+	bytes   int64
+}
+
+// add gathers what the map still has of a victim within spans.
+func (b *batcher) add(ctx context.Context, o *candidate, spans []span) error {
+	c := b.r.c
+	for _, s := range spans {
+		current, err := c.tier.LookupClean(s.start, s.sectors)
+		if err != nil {
+			return err
+		}
+		for _, x := range current {
+			if home.ObjectOf(&x) != o.position {
+				continue
+			}
+			if b.bytes+int64(home.PayloadOf(&x)) > c.env.MaxObjectBytes || len(b.extents) == destage.MaxObjectRecords {
+				if err := b.flush(ctx); err != nil {
+					return err
+				}
+			}
+			if err := b.reserve(ctx); err != nil {
+				return err
+			}
+			b.extents, b.bytes = append(b.extents, x), b.bytes+int64(home.PayloadOf(&x))
+		}
 	}
+	b.garbage += o.garbage()
+	return ctx.Err()
+}
+
+// reserve waits until the next object has a slot.
+func (b *batcher) reserve(ctx context.Context) (err error) {
+	if b.open {
+		return nil
+	}
+	if err := b.pace.wait(ctx, b.garbage); err != nil {
+		return err
+	}
+	b.slot, err = b.r.c.slots.relocations.take(ctx, &b.r.claim)
+	b.open = err == nil
+	return err
+}
+
+// release returns the slot of an object that was not started.
+func (b *batcher) release() {
+	if b.open {
+		b.r.c.slots.relocations.give(&b.r.claim, b.slot)
+	}
+}
+
+// flush starts the move of the gathered extents.
+func (b *batcher) flush(ctx context.Context) error {
+	if !b.open {
+		return nil
+	}
+	// Charged before it takes its place in the log, where writes would wait behind it.
+	if err := b.r.c.env.Pacer.Charge(ctx, b.bytes); err != nil {
+		return err
+	}
+	r, slot, extents, done := b.r, b.slot, b.extents, b.pace.start()
+	b.open, b.extents, b.bytes = false, nil, 0
+	b.moves.Go(func() error {
+		defer r.c.slots.relocations.give(&r.claim, slot)
+		defer done()
+		return r.move(ctx, extents)
+	})
 	return nil
 }
 
-func (r *relocator) round(ctx context.Context, victims []candidate) error {
-	live := map[volumelog.Position][]extent.Extent{}
-	for _, o := range victims {
-		live[o.position] = make([]extent.Extent, 0, o.Extents)
-	}
-	_, err := r.c.home.Walk(ctx, func(x extent.Extent) {
-		if list, ok := live[home.ObjectOf(&x)]; ok {
-			live[home.ObjectOf(&x)] = append(list, x)
-		}
-	})
-	if err != nil {
-		return err
-	}
-	var batch []extent.Extent
-	var bytes int64
-	for _, o := range victims {
-		for _, old := range live[o.position] {
-			current, err := r.c.tier.LookupClean(old.Start, old.Sectors) // some has been overwritten since
-			if err != nil {
-				return err
-			}
-			for _, x := range current {
-				if home.ObjectOf(&x) != o.position {
-					continue
-				}
-				if bytes+int64(home.PayloadOf(&x)) > r.c.env.MaxObjectBytes || len(batch) == destage.MaxObjectRecords {
-					if err := r.move(ctx, batch); err != nil {
-						return err
-					}
-					batch, bytes = batch[:0], 0
-				}
-				batch, bytes = append(batch, x), bytes+int64(home.PayloadOf(&x))
-			}
-		}
-	}
-	return r.move(ctx, batch)
-}
-
-// move writes one object, and then yields to commands.
+// move writes one object.
 func (r *relocator) move(ctx context.Context, batch []extent.Extent) error {
-	c, began, commands := r.c, time.Now(), r.c.env.Activity.Load()
 	slices.SortFunc(batch, func(a, b extent.Extent) int { return cmp.Compare(a.Start, b.Start) })
 	object, err := r.read(ctx, batch)
 	if err != nil || len(object.Extents) == 0 {
 		return err
 	}
-	// Charged before it takes its place in the log, where writes would wait behind it.
-	if err := c.env.Pacer.Charge(ctx, int64(len(object.Data))); err != nil {
+	if err := r.c.logRelocation(ctx, object); err != nil {
 		return err
 	}
-	if err := c.logRelocation(ctx, object); err != nil {
-		return err
-	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if r.moved += int64(len(object.Data)); r.progress != nil {
 		r.progress(min(r.moved, r.total), r.total)
 	}
-	if c.env.Activity.Load() <= commands+1 { // the note
-		return nil
-	}
-	return backoff.Sleep(ctx, min(r.rest*time.Since(began), c.env.CommandWait))
+	return nil
+}
+
+func (r *relocator) skip(x *extent.Extent, cause error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unreadable = fmt.Errorf("object %v: %w", home.ObjectOf(x), cause)
 }
 
 // read gets the data of extents, and leaves out the unreadable parts.
@@ -159,12 +212,12 @@ func (r *relocator) read(ctx context.Context, list []extent.Extent) (*destage.Re
 	suspects := map[volumelog.Position]bool{}
 	for i, x := range parts {
 		if !pieces[i].Found && r.c.isArchived(home.ObjectOf(&x)) {
-			r.unreadable = fmt.Errorf("object %v: %w", home.ObjectOf(&x), objectstore.ErrArchived)
+			r.skip(&x, objectstore.ErrArchived)
 			continue
 		}
 		if !pieces[i].Found {
 			suspects[home.ObjectOf(&x)] = true
-			r.unreadable = fmt.Errorf("object %v: %w", home.ObjectOf(&x), work.ErrUnreadable)
+			r.skip(&x, work.ErrUnreadable)
 			continue
 		}
 		if x.Kind == extent.Same {
@@ -184,25 +237,25 @@ func (c *Collector) isArchived(p volumelog.Position) bool {
 	return ok && time.Since(found.(time.Time)) < archivedRetry
 }
 
-// rewriteWhere relocates the live data of the matching objects, between collection cycles.
-func (r *relocator) rewriteWhere(ctx context.Context, match func(volumelog.Position) bool) error {
+// rewriteWhere relocates the live data of the matching objects, limit or more for each walk of the map.
+func (r *relocator) rewriteWhere(ctx context.Context, match func(volumelog.Position) bool, limit int) error {
 	if !r.c.env.Format3() {
 		return ErrWaiting
 	}
-	return r.c.betweenCycles(ctx, func(ctx context.Context) error {
-		census, err := r.c.home.Census(ctx)
-		if err != nil {
-			return err
-		}
-		var victims []candidate
-		for p, live := range census.Objects {
-			if match(p) {
-				victims = append(victims, candidate{position: p, LiveData: live})
+	return r.c.besideCycles(ctx, func(ctx context.Context) error {
+		var last volumelog.Position
+		for more := true; more; {
+			victims, bytes, err := r.c.firstMatches(ctx, func(p volumelog.Position) bool { return last.Before(p) && match(p) }, limit)
+			if err != nil {
+				return err
 			}
-		}
-		slices.SortFunc(victims, func(a, b candidate) int { return cmp.Compare(a.Newest, b.Newest) })
-		if err := r.rewrite(ctx, victims); err != nil {
-			return err
+			r.total = r.moved + bytes
+			if err := r.rewrite(ctx, victims); err != nil {
+				return err
+			}
+			if more = len(victims) >= limit; more {
+				last = victims[len(victims)-1].position
+			}
 		}
 		return r.c.host.AwaitUploads(ctx, true) // dirty sectors were skipped
 	})
@@ -210,8 +263,8 @@ func (r *relocator) rewriteWhere(ctx context.Context, match func(volumelog.Posit
 
 // relocateWhere returns once the home map refers to none of the matching objects.
 func (c *Collector) relocateWhere(ctx context.Context, match func(volumelog.Position) bool, progress func(done, total int64)) error {
-	r := relocator{c: c, rest: 1, progress: progress}
-	if err := r.rewriteWhere(ctx, match); err != nil {
+	r := c.copier(progress)
+	if err := r.rewriteWhere(ctx, match, walkObjects); err != nil {
 		return err
 	}
 	return r.unreadable
@@ -226,13 +279,13 @@ func (c *Collector) Repair(ctx context.Context) (bytes int64, err error) {
 	if len(damaged) == 0 {
 		return 0, nil
 	}
-	r := relocator{c: c}
-	if err := r.rewriteWhere(ctx, func(p volumelog.Position) bool { return damaged[p] }); err != nil || r.moved == 0 {
+	r := c.copier(nil)
+	if err := r.rewriteWhere(ctx, func(p volumelog.Position) bool { return damaged[p] }, walkObjects); err != nil || r.moved == 0 {
 		return r.moved, err
 	}
 	if err = c.integrity.Recheck(ctx); err == nil && c.collectable() == nil {
 		// The older checkpoint still refers to the damaged objects.
-		err = c.betweenCycles(ctx, c.retireCheckpoints)
+		err = c.besideCycles(ctx, c.retireCheckpoints)
 	}
 	return r.moved, err
 }

@@ -55,6 +55,12 @@ func (y *cycle) planRescue(ctx context.Context, in *inventory) (*rescuePlan, err
 	return nil, nil
 }
 
+// A round compacts at most roundExtents, with roundObjects full objects of live data.
+const (
+	roundExtents = 1 << 18
+	roundObjects = 256
+)
+
 // lookupSectors bounds one lookup in the home map.
 const lookupSectors = 4 << 30 / work.SectorBytes
 

@@ -14,6 +14,9 @@ import (
 // SetNeedsObject says whether the volume's policy asks for level object.
 func (c *Checker) SetNeedsObject(needs bool) { c.needsObject.Store(needs) }
 
+// NeedsObject reports whether the volume's policy asks for level object.
+func (c *Checker) NeedsObject() bool { return c.needsObject.Load() }
+
 // AwaitBridge waits until no known damage would keep a restore from reaching the end of the log.
 func (c *Checker) AwaitBridge(ctx context.Context) error {
 	if !c.Damage().gap {

@@ -47,10 +47,11 @@ var errNotCached = errors.New("the read cache's disk has failed or stalled")
 // Fetcher schedules the GETs of volume data from one bucket. It merges neighbouring frames, shares
 // a GET among all who want its frames, and keeps part of the bucket's requests for demand reads.
 type Fetcher struct {
-	number   uint32       // tells the frames of different buckets apart
-	requests int          // the bucket's limit
-	memory   int64        // bytes of buffers for background fetches; demand fetches get a third as much
-	window   atomic.Int64 // bytes of read-ahead that cover the bucket's latency
+	number   uint32         // tells the frames of different buckets apart
+	requests int            // the bucket's limit
+	memory   int64          // bytes of buffers for background fetches; demand fetches get a third as much
+	window   atomic.Int64   // bytes of read-ahead that cover the bucket's latency
+	peeks    work.Turnstile // GETs of Peek
 
 	mu       sync.Mutex // guards what follows, and all fetches and requests
 	byFrame  map[frameID]*fetch
@@ -122,7 +123,7 @@ type request struct {
 func (n *Node) NewFetcher() *Fetcher {
 	f := &Fetcher{
 		number: n.fetchers.Add(1) - 1, requests: n.opt.BucketRequests, memory: min(n.opt.MemoryBytes/4*3, 96<<20),
-		byFrame: map[frameID]*fetch{},
+		byFrame: map[frameID]*fetch{}, peeks: make(work.Turnstile, max(n.opt.BucketRequests/4, 1)),
 	}
 	f.timing.limit = min(16<<20, f.memory)
 	f.window.Store(minReadAhead)

@@ -14,7 +14,7 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// peekReads is how many GETs one Peek runs at a time.
+// peekReads is how many GETs one Peek runs at a time. All together get a quarter of the bucket's requests.
 const peekReads = 4
 
 // Peek reads the payloads of extents of the home map into data, back to back: from the cache, or
@@ -62,7 +62,9 @@ func (t *Tier) peekBucket(ctx context.Context, wants []want, archived func(volum
 			n++
 		}
 		run := wants[:n]
-		reads.Go(func() error { return t.peekRun(ctx, run, archived) })
+		reads.Go(func() error {
+			return t.fetcher.peeks.Do(ctx, func() error { return t.peekRun(ctx, run, archived) })
+		})
 		wants = wants[n:]
 	}
 	return reads.Wait()

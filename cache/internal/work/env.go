@@ -31,7 +31,7 @@ var (
 // Node is what all volumes of an engine share.
 type Node struct {
 	FormatLevel atomic.Int32
-	Activity    atomic.Int64 // grows with each journaled record and each read of uploaded data
+	Activity    atomic.Int64 // grows with each journaled write and each read of uploaded data
 	Pacer       *Pacer       // of uploads
 
 	MaxObjectBytes int64

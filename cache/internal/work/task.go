@@ -80,6 +80,15 @@ func (e *entry) do(ctx context.Context, f func(context.Context) error) error {
 	return f(ctx)
 }
 
+// NoJob is the job of a task that only serves calls of Do.
+type NoJob struct{}
+
+// Next implements Job.
+func (NoJob) Next(time.Time) time.Time { return time.Time{} }
+
+// Run implements Job.
+func (NoJob) Run(context.Context) {}
+
 // Trigger is a task whose job runs on request. The zero value is ready for use.
 type Trigger struct {
 	Task
