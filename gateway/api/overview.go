@@ -98,6 +98,11 @@ type VolumeSummary struct {
 
 	RecoveryPoint RecoveryPoint `json:"recovery_point,omitzero"`
 
+	Load Load `json:"load,omitzero"`
+	// StoredBytes is VolumeStorage.StoredBytes, or ObjectBytes until that has been measured.
+	StoredBytes int64 `json:"stored_bytes"`
+	Protected   bool  `json:"protected,omitempty"`
+
 	Health   VolumeHealth `json:"health,omitzero"`
 	Survives Survival     `json:"survives,omitzero"`
 }

@@ -229,6 +229,7 @@ type Volume struct {
 	Protected bool `json:"protected,omitempty"`
 	// ThrottledSeconds is for how long the limits have kept commands waiting, since the owner started.
 	ThrottledSeconds float64 `json:"throttled_seconds,omitempty"`
+	Load             Load    `json:"load,omitzero"`
 
 	Survives   Survival    `json:"survives,omitzero"`
 	LostWrites *LostWrites `json:"lost_writes,omitempty"` // nil once acknowledged

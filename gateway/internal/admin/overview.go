@@ -125,6 +125,10 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		RPOSeconds: v.Forecast.RPOSeconds, FullInSeconds: v.Forecast.FullInSeconds, WritersSlowed: v.WritersSlowed,
 		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
 		DamagedSnapshots: v.Snapshots.Damaged, RecoveryPoint: v.RecoveryPoint,
+		Protected: v.Protected, Load: v.Load, StoredBytes: v.Storage.StoredBytes,
+	}
+	if v.Storage.Measured.IsZero() {
+		s.StoredBytes = v.ObjectBytes
 	}
 	for _, r := range v.Replicas {
 		if r.InSync {

@@ -66,6 +66,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.Limits, out.ThrottledSeconds = APILimits(entry.Limits), v.Unit.Throttled().Seconds()
 	out.NAA, out.Labels = NAA(entry), maps.Clone(state.Labels[v.ID])
 	out.Cache, out.Protected = v.describeCache(entry), entry.Protected
+	out.Load = v.history.load()
 	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
 	v.describeSnapshots(state, &out)
 	v.Copy.Describe(&out)

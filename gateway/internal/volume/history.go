@@ -9,11 +9,13 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
-// The history has an hour of steps. Waits are summed over its last five minutes.
+// The history has an hour of steps. Waits are summed over its last five minutes, and the load is
+// averaged over its last 15 seconds.
 const (
 	stepSeconds  = 5
 	historySteps = 3600 / stepSeconds
 	waitSteps    = 300 / stepSeconds
+	loadSteps    = 15 / stepSeconds
 )
 
 // The counters that are sampled. Times are in nanoseconds.
@@ -118,6 +120,31 @@ func (h *history) add(now time.Time, steps int, totals [counters]int64, owned bo
 	}
 	for age := range min(steps, historySteps) {
 		h.ring[(h.steps-age)%historySteps] = growth
+	}
+}
+
+// load is zero for an idle volume.
+func (h *history) load() api.Load {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ring == nil {
+		return api.Load{}
+	}
+	steps := min(h.steps, loadSteps)
+	var c [counters]float32
+	for age := range steps {
+		for i, growth := range &h.ring[(h.steps-age)%historySteps] {
+			c[i] += growth
+		}
+	}
+	commands, seconds := c[readCount]+c[writeCount], float32(steps*stepSeconds)
+	if commands == 0 {
+		return api.Load{}
+	}
+	return api.Load{
+		ReadIOPS: c[readCount] / seconds, ReadBytesPerSecond: c[readBytes] / seconds,
+		WriteIOPS: c[writeCount] / seconds, WriteBytesPerSecond: c[writeBytes] / seconds,
+		LatencySeconds: (c[readTime] + c[writeTime]) / commands / 1e9,
 	}
 }
 

@@ -37,3 +37,18 @@ func TestHistory(t *testing.T) {
 		t.Error("a former owner keeps its history")
 	}
 }
+
+func TestLoad(t *testing.T) {
+	var h history
+	totals := [counters]int64{readCount: 30, readBytes: 3000, readTime: 1e9, writeCount: 90, writeBytes: 600, writeTime: 2e9}
+	for i, want := range []api.Load{
+		{ReadIOPS: 6, WriteIOPS: 18, ReadBytesPerSecond: 600, WriteBytesPerSecond: 120, LatencySeconds: 0.025},
+		{ReadIOPS: 3, WriteIOPS: 9, ReadBytesPerSecond: 300, WriteBytesPerSecond: 60, LatencySeconds: 0.025},
+		{ReadIOPS: 2, WriteIOPS: 6, ReadBytesPerSecond: 200, WriteBytesPerSecond: 40, LatencySeconds: 0.025},
+		{},
+	} {
+		if h.add(time.Time{}, 1, totals, true); h.load() != want {
+			t.Errorf("step %d: load %+v, want %+v", i, h.load(), want)
+		}
+	}
+}
