@@ -1,12 +1,14 @@
 // Package dashboard serves the web interface, its login, and the API for logged-in browsers.
 //
-// A browser exchanges an API token or a login link for a session ID, which it sends as a bearer
-// token. Cookies are not used, because browsers share them with every other port of a host.
+// A browser exchanges an API token or a login link for a session ID, which it sends in the header
+// Isergate-Session. That leaves Authorization to a reverse proxy with basic authentication. Cookies
+// are not used, because browsers share them with every other port of a host.
 //
 // The files static/app.* are built from web/ by "make dashboard".
 package dashboard
 
 import (
+	"cmp"
 	"crypto/x509"
 	"embed"
 	"encoding/json"
@@ -16,6 +18,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/klauspost/compress/gzhttp"
 
 	"github.com/isergate/isergate/gateway/api"
 )
@@ -57,12 +61,21 @@ type Server struct {
 func New(o Options) *Server {
 	s := &Server{opt: o}
 	o.API.Auth = api.AuthenticatorFunc(s.authenticate)
-	s.mux.Handle("/v1/", api.Handler(o.API))
+	routes := api.Handler(o.API)
+	s.mux.Handle("/v1/", routes)
+	s.mux.Handle("GET /v1/", compressed(routes)) // replies to other methods may contain secrets
 	s.mux.HandleFunc("POST /login", s.login)
 	s.mux.HandleFunc("POST /logout", s.logout)
 	files, _ := fs.Sub(static, "static") // the name is valid
 	s.mux.Handle("/", http.FileServerFS(files))
 	return s
+}
+
+// compressed shrinks lists and the overview's stream, which repeat their field names for every volume.
+func compressed(next http.Handler) http.Handler {
+	wrap, _ := gzhttp.NewWrapper( // the options are valid
+		gzhttp.ContentTypes([]string{"application/json", "text/event-stream"}), gzhttp.EnableZstd(false))
+	return wrap(next)
 }
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -140,8 +153,13 @@ func WithLinks(s *Server, next http.Handler) http.Handler {
 	})
 }
 
+// sessionID falls back to the bearer token, which pages of release 0.2.0 send.
+func sessionID(r *http.Request) string {
+	return cmp.Or(r.Header.Get("Isergate-Session"), api.BearerToken(r))
+}
+
 func (s *Server) authenticate(r *http.Request) (api.Principal, bool) {
-	token, ok := s.sessions.get(api.BearerToken(r))
+	token, ok := s.sessions.get(sessionID(r))
 	switch {
 	case !ok:
 		return api.Principal{}, false
@@ -185,7 +203,7 @@ func (s *Server) logout(w http.ResponseWriter, r *http.Request) {
 	if p, ok := s.authenticate(r); ok {
 		s.record(r, p, "logout")
 	}
-	s.sessions.remove(api.BearerToken(r))
+	s.sessions.remove(sessionID(r))
 	reply(w, http.StatusOK, struct{}{})
 }
 

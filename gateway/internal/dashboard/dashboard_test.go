@@ -2,10 +2,14 @@ package dashboard
 
 import (
 	"bytes"
+	"compress/gzip"
+	"context"
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -13,6 +17,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
 )
@@ -76,7 +82,7 @@ func (f *fixture) logIn(status int, field, secret string) string {
 	if secret != "" && strings.Contains(reply+f.log.String(), secret) {
 		f.t.Errorf("the secret is in the reply or the log: %s%s", reply, &f.log)
 	}
-	return "Authorization: Bearer " + session.ID
+	return "Isergate-Session: " + session.ID
 }
 
 func TestEveryRouteIsGuarded(t *testing.T) {
@@ -116,6 +122,60 @@ func TestAuditBudgetRefusesRequests(t *testing.T) {
 	f.expect(200, "GET /v1/whoami", admin)
 }
 
+func TestSessionHeader(t *testing.T) {
+	f := newFixture(t)
+	const basic = "Authorization: Basic dXNlcjp3b3Jk"
+	session := f.logIn(200, "token", "admin-secret")
+	f.expect(200, "GET /v1/whoami", strings.Replace(session, "Isergate-Session:", "Authorization: Bearer", 1))
+	f.expect(401, "GET /v1/whoami", basic)
+	f.expect(200, "GET /v1/whoami", basic, session)
+	f.expect(200, "POST /logout", basic, session)
+	f.expect(401, "GET /v1/whoami", basic, session)
+}
+
+// busyFleet has 1,000 volumes, whose load differs in every overview.
+type busyFleet struct {
+	*api.Client
+	rng *rand.Rand
+}
+
+func (b busyFleet) Overview(context.Context) (api.Overview, error) {
+	var o api.Overview
+	for i := range 1000 {
+		o.Volumes = append(o.Volumes, api.VolumeSummary{
+			Name: fmt.Sprint("volume-", i), UUID: uuid.NewMD5(uuid.Nil, fmt.Append(nil, i)).String(), State: "available",
+			Policy: api.Policy{Ack: "quorum", Flush: "quorum", OnUnmet: "block"}, DirtyBytes: b.rng.Int64N(1 << 30), RPOSeconds: b.rng.Float64(),
+			Load: api.Load{WriteIOPS: b.rng.Float32(), WriteBytesPerSecond: b.rng.Float32(), LatencySeconds: b.rng.Float32()},
+		})
+	}
+	return o, nil
+}
+
+func TestStreamOfBusyFleetIsCompressed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.opt.API.Service = busyFleet{rng: rand.New(rand.NewPCG(1, 1))}
+		f.Server = New(f.opt)
+		session := f.logIn(200, "token", "viewer-secret")
+		const seconds = 5
+		ctx, cancel := context.WithTimeout(t.Context(), seconds*time.Second)
+		defer cancel()
+		r, w := httptest.NewRequestWithContext(ctx, "GET", "http://localhost/v1/overview/stream", nil), httptest.NewRecorder()
+		r.Header.Set("Isergate-Session", strings.TrimPrefix(session, "Isergate-Session: "))
+		r.Header.Set("Accept-Encoding", "gzip")
+		f.ServeHTTP(w, r)
+		sent := w.Body.Len()
+		unzipped, err := gzip.NewReader(w.Body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, _ := io.ReadAll(unzipped)
+		if events := bytes.Count(text, []byte("event: ")); events != 3 || sent/events > 100<<10 {
+			t.Errorf("%d events took %d bytes (%d uncompressed), want 3 of at most 100 KiB", events, sent, len(text))
+		}
+	})
+}
+
 func TestHostHeader(t *testing.T) {
 	f := newFixture(t)
 	for host, status := range map[string]int{"localhost:9000": 200, "[::1]:80": 200, "": 403, "gw.example": 403, "127.0.0.1.other.example": 403} {
@@ -135,7 +195,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 		_, first, _ := strings.Cut(f.NewLink().URL, "#/login/")
 		_, second, _ := strings.Cut(f.NewLink().URL, "#/login/")
 		f.logIn(401, "link", "")
-		f.expect(401, "GET /v1/whoami", "Authorization: Bearer "+first)
+		f.expect(401, "GET /v1/whoami", "Isergate-Session: "+first)
 		f.expect(200, "GET /v1/whoami", f.logIn(200, "link", first))
 		f.logIn(401, "link", first)
 		time.Sleep(linkLifetime)
