@@ -1,8 +1,6 @@
 package e2e
 
 import (
-	"bufio"
-	"context"
 	"fmt"
 	"html"
 	"net/http"
@@ -10,7 +8,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -20,8 +17,6 @@ import (
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
-
-const dashboardSource = repoRoot + "/gateway/internal/dashboard/web"
 
 func TestDashboardListener(t *testing.T) {
 	t.Parallel()
@@ -53,11 +48,9 @@ func TestDashboardListener(t *testing.T) {
 }
 
 // TestDashboardInBrowser provides a cluster to web/test/cluster.test.ts, which holds the assertions.
-// That script prints one request per line and reads a one-line reply.
 func TestDashboardInBrowser(t *testing.T) {
 	t.Parallel()
-	need(t, "node", "chromium", dashboardSource+"/node_modules/.bin/esbuild")
-	const markup = "<img src=x id=injected>"
+	needBrowser(t)
 	store := s3test.New(t, s3test.Versitygw)
 	if err := store.CreateBucket(t.Context(), "isergate"); err != nil {
 		t.Fatal(err)
@@ -66,24 +59,10 @@ func TestDashboardInBrowser(t *testing.T) {
 		g.env, g.args = store.Env(), append(g.args, "--dashboard", "127.0.0.1:0")
 	})
 
-	const script = "node_modules/.cache/cluster.test.mjs"
-	must(t, dashboardSource+"/node_modules/.bin/esbuild", dashboardSource+"/test/cluster.test.ts", "--bundle", "--packages=external", "--format=esm", "--outfile="+dashboardSource+"/"+script)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-	defer cancel()
-	browser := exec.CommandContext(ctx, "node", script, markup)
-	browser.Dir, browser.Stderr = dashboardSource, os.Stderr
-	replies, _ := browser.StdinPipe()
-	requests, _ := browser.StdoutPipe()
-	if err := browser.Start(); err != nil {
-		t.Fatal(err)
-	}
-
 	watched := c.all[0]
 	var owner *gatewayProcess
-	for lines := bufio.NewScanner(requests); lines.Scan(); {
-		t.Log(lines.Text())
-		var reply string
-		switch verb, arg, _ := strings.Cut(lines.Text(), " "); verb {
+	startScript(t, "cluster.test.ts").serve(func(verb, arg string) (reply string) {
+		switch verb {
 		case "isergate":
 			reply = watched.run(strings.Fields(arg)...)
 		case "label":
@@ -116,18 +95,14 @@ func TestDashboardInBrowser(t *testing.T) {
 		case "stop-s3":
 			store.Kill()
 		case "start-s3":
-			if err := store.Restart(ctx); err != nil {
+			if err := store.Restart(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		default:
 			t.Fatalf("unknown request %q", verb)
 		}
-		reply, _, _ = strings.Cut(reply, "\n")
-		fmt.Fprintln(replies, reply)
-	}
-	if err := browser.Wait(); err != nil {
-		t.Fatalf("cluster.test.ts: %v", err)
-	}
+		return reply
+	})
 }
 
 // behindProxy returns a bucket URL at which requests fail with message while the store is down.

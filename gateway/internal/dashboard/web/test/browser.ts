@@ -1,18 +1,122 @@
+// What the browser scripts share. A Go test in cmd/isergate/internal/e2e starts each of them, and
+// carries out its requests. ISERGATE_SCREENSHOTS=DIR also saves and checks every page in every look.
+import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
+import { createInterface } from "node:readline";
+import axeCore from "axe-core";
 import { chromium } from "playwright-core";
 
-/** Starts the Chromium in PATH, confined to loopback. */
-export const launch = () =>
-  chromium.launch({
-    executablePath: execSync("command -v chromium", { encoding: "utf8" }).trim(),
-    args: [
-      "--disable-gpu",
-      "--disable-quic",
-      "--no-first-run",
-      "--disable-background-networking",
-      "--disable-component-update",
-      "--disable-sync",
-      "--no-proxy-server",
-      "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-    ],
-  });
+declare const axe: typeof axeCore;
+
+export const markup = process.argv[2] ?? assert.fail("run this through its Go test");
+export const screenshots = process.env.ISERGATE_SCREENSHOTS;
+
+export const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
+
+export async function ask(request: string): Promise<string> {
+  console.log(request);
+  const reply = await lines.next();
+  assert(!reply.done, "the Go test has ended");
+  return reply.value;
+}
+
+// The Chromium in PATH, confined to loopback.
+const browser = await chromium.launch({
+  executablePath: execSync("command -v chromium", { encoding: "utf8" }).trim(),
+  args: [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  ],
+});
+const desktop = { width: 1360, height: 860 };
+export const page = await browser.newPage({ viewport: desktop });
+const findings: string[] = [];
+let expectedError: RegExp | undefined;
+/** Chromium logs every failed request. Only those that match may appear from now on. */
+export const expectErrors = (pattern?: RegExp) => (expectedError = pattern);
+page.setDefaultTimeout(90_000);
+page.on("pageerror", (error) => findings.push(String(error)));
+page.on("console", (m) => {
+  if (m.type() === "error" && !expectedError?.test(m.text()))
+    findings.push(`${m.text()} ${m.location().url}`);
+});
+
+export const find = (selector: string, hasText: string | RegExp) =>
+  page.locator(selector, { hasText }).first();
+export const see = (selector: string, text: string | RegExp = "") => find(selector, text).waitFor();
+export const gone = (selector: string, text = "") => find(selector, text).waitFor({ state: "detached" });
+export const press = (name: string) => find("button", new RegExp(`^${name}$`)).press("Enter");
+
+export async function visit(route: string) {
+  await page.evaluate((r) => {
+    location.hash = `/${r}`;
+  }, route);
+  await page.waitForFunction(
+    (title) => document.title.toLowerCase().startsWith(title),
+    route.replace(/.*\//, ""),
+  );
+  await gone(".loading");
+}
+
+export async function fill(fields: Record<string, string>) {
+  for (const [label, value] of Object.entries(fields))
+    await page.getByLabel(label, { exact: true }).fill(value);
+}
+
+export async function submit() {
+  await page.locator("dialog button").last().press("Enter");
+  await gone("dialog:not(:has([role=alert]))");
+  assert.deepEqual(await page.locator("dialog [role=alert]").allTextContents(), []);
+}
+
+export async function act(button: string, fields: Record<string, string> = {}) {
+  await press(button);
+  await fill(fields);
+  await submit();
+}
+
+/** Checks accessibility, overflow and markup injection. */
+export async function inspect(name: string, usualLook = "light") {
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axeCore.source);
+  for (const look of screenshots ? ["phone", "dark", "light"] : [usualLook]) {
+    await page.emulateMedia({ colorScheme: look === "dark" ? "dark" : "light" });
+    await page.setViewportSize(look === "phone" ? { width: 390, height: 800 } : desktop);
+    const found = await page.evaluate(async () => {
+      const { violations } = await axe.run({ resultTypes: ["violations"], preload: false });
+      const list = violations
+        .filter((v) => v.impact === "serious" || v.impact === "critical")
+        .map((v) => `${v.id}: ${v.nodes[0]?.html} ${v.nodes[0]?.failureSummary}`);
+      if (document.documentElement.scrollWidth > innerWidth) list.push("horizontal overflow");
+      if (document.getElementById("injected")) list.push("text became markup");
+      return list;
+    });
+    findings.push(...found.map((f) => `${name}, ${look}: ${f}`));
+    if (screenshots) await page.screenshot({ path: `${screenshots}/${name}-${look}.png`, fullPage: true });
+  }
+}
+
+export async function actOn(row: string, button: string, fields: Record<string, string> = {}) {
+  await find("tr", row).getByRole("button", { name: button, exact: true }).press("Enter");
+  await fill(fields);
+  await submit();
+}
+
+/** Runs the steps in order and exits. Console errors and the findings of inspect are failures. */
+export async function run(steps: (() => Promise<void>)[], errors?: RegExp) {
+  expectErrors(errors);
+  try {
+    for (const step of steps) await step();
+    assert.deepEqual(findings, []);
+  } catch (error) {
+    console.error(error, findings, (await page.innerText("body")).slice(0, 6000));
+    process.exitCode = 1;
+  }
+  await browser.close();
+  process.exit();
+}

@@ -1,15 +1,25 @@
-// An operator's session with a three-node cluster. TestDashboardInBrowser runs this script and
-// carries out its requests. ISERGATE_SCREENSHOTS=DIR also saves and checks every page in every look.
+// An operator's session with a three-node cluster, for TestDashboardInBrowser.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { createInterface } from "node:readline";
-import axeCore from "axe-core";
-import { launch } from "./browser";
+import {
+  act,
+  actOn,
+  ask,
+  expectErrors,
+  fill,
+  find,
+  gone,
+  inspect,
+  markup,
+  page,
+  press,
+  run,
+  screenshots,
+  see,
+  submit,
+  visit,
+} from "./browser";
 
-declare const axe: typeof axeCore;
-
-const markup = process.argv[2] ?? assert.fail("run this through TestDashboardInBrowser");
-const screenshots = process.env.ISERGATE_SCREENSHOTS;
 const target = "iqn.2026-11.com.example:databases";
 const pages = {
   overview: "overview",
@@ -21,77 +31,6 @@ const pages = {
   events: "events",
   audit: "audit",
 };
-
-const replies = createInterface(process.stdin)[Symbol.asyncIterator]();
-async function ask(request: string): Promise<string> {
-  console.log(request);
-  return (await replies.next()).value;
-}
-
-const browser = await launch();
-const desktop = { width: 1360, height: 860 };
-const page = await browser.newPage({ viewport: desktop });
-const findings: string[] = [];
-page.setDefaultTimeout(90_000);
-page.on("pageerror", (error) => findings.push(String(error)));
-let expectedError: RegExp | undefined; // Chromium logs every failed request
-page.on("console", (m) => {
-  if (m.type() === "error" && !expectedError?.test(m.text()))
-    findings.push(`${m.text()} ${m.location().url}`);
-});
-
-const find = (selector: string, hasText: string | RegExp) => page.locator(selector, { hasText }).first();
-const see = (selector: string, text: string | RegExp = "") => find(selector, text).waitFor();
-const gone = (selector: string, text = "") => find(selector, text).waitFor({ state: "detached" });
-const press = (name: string) => find("button", new RegExp(`^${name}$`)).press("Enter");
-
-async function visit(route: string) {
-  await page.evaluate((r) => {
-    location.hash = `/${r}`;
-  }, route);
-  await page.waitForFunction(
-    (title) => document.title.toLowerCase().startsWith(title),
-    route.replace(/.*\//, ""),
-  );
-  await gone(".loading");
-}
-
-async function fill(fields: Record<string, string>) {
-  for (const [label, value] of Object.entries(fields))
-    await page.getByLabel(label, { exact: true }).fill(value);
-}
-
-async function submit() {
-  await page.locator("dialog button").last().press("Enter");
-  await gone("dialog:not(:has([role=alert]))");
-  assert.deepEqual(await page.locator("dialog [role=alert]").allTextContents(), []);
-}
-
-async function act(button: string, fields: Record<string, string> = {}) {
-  await press(button);
-  await fill(fields);
-  await submit();
-}
-
-/** Checks accessibility, overflow and markup injection. */
-async function inspect(name: string, usualLook = "light") {
-  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axeCore.source);
-  for (const look of screenshots ? ["phone", "dark", "light"] : [usualLook]) {
-    await page.emulateMedia({ colorScheme: look === "dark" ? "dark" : "light" });
-    await page.setViewportSize(look === "phone" ? { width: 390, height: 800 } : desktop);
-    const found = await page.evaluate(async () => {
-      const { violations } = await axe.run({ resultTypes: ["violations"], preload: false });
-      const list = violations
-        .filter((v) => v.impact === "serious" || v.impact === "critical")
-        .map((v) => `${v.id}: ${v.nodes[0]?.html} ${v.nodes[0]?.failureSummary}`);
-      if (document.documentElement.scrollWidth > innerWidth) list.push("horizontal overflow");
-      if (document.getElementById("injected")) list.push("text became markup");
-      return list;
-    });
-    findings.push(...found.map((f) => `${name}, ${look}: ${f}`));
-    if (screenshots) await page.screenshot({ path: `${screenshots}/${name}-${look}.png`, fullPage: true });
-  }
-}
 
 async function tour(state: string) {
   for (const [name, route] of Object.entries(pages)) {
@@ -112,14 +51,14 @@ async function provision() {
   await act("Map", { Target: target });
   await see("td", target);
   await ask(`load ${target}`);
-  expectedError = /status of 4/;
+  expectErrors(/status of 4/);
   await press("Resize");
   await fill({ "New size": "1" });
   await page.keyboard.press("Enter");
   await see("dialog [role=alert]", /shrink|grow/);
   await page.keyboard.press("Escape");
   await gone("dialog");
-  expectedError = undefined;
+  expectErrors();
   await act("Resize", { "New size": "500" });
   await see("dd", "500 GiB");
   await act("Collect garbage", {});
@@ -181,12 +120,6 @@ async function useImage() {
   await visit("overview");
   await ask(`isergate lun unmap ${target} 1`);
   await ask("isergate volume delete golden --purge");
-}
-
-async function actOn(row: string, button: string, fields: Record<string, string> = {}) {
-  await find("tr", row).getByRole("button", { name: button, exact: true }).press("Enter");
-  await fill(fields);
-  await submit();
 }
 
 async function useSnapshots() {
@@ -264,11 +197,11 @@ async function maintain() {
   await fill({ "Type scratch to confirm": "db01" });
   assert(await find("dialog button", "Delete").isDisabled());
   await fill({ "Type scratch to confirm": "scratch" });
-  expectedError = /status of (404|409|503)/; // a poll may overlap the deletion
+  expectErrors(/status of (404|409|503)/); // a poll may overlap the deletion
   await submit();
   await see("h1", "Volumes");
   await gone("td", "scratch");
-  expectedError = undefined;
+  expectErrors();
   await visit("nodes");
   await press("Drain");
   await see("dialog", "fewer copies");
@@ -286,7 +219,7 @@ async function loseConnectionAsViewer() {
   await press("Log in");
   await see(".verdict", "All contracts are met");
   assert.equal(await page.locator("main button").count(), 0);
-  expectedError = /net::ERR_/;
+  expectErrors(/net::ERR_/);
   await ask("kill-watched");
   await see(".notice", "Stale data");
   await see(".tile", "Nodes upUnknown");
@@ -302,22 +235,13 @@ async function restartWithoutQuorum() {
   assert.equal(await page.locator(".tile, .empty").count(), 0);
 }
 
-try {
-  for (const step of [
-    provision,
-    useImage,
-    useSnapshots,
-    observe,
-    surviveFaults,
-    maintain,
-    loseConnectionAsViewer,
-  ])
-    await step();
-  await restartWithoutQuorum();
-  assert.deepEqual(findings, []);
-} catch (error) {
-  console.error(error, findings, await page.innerText("body"));
-  process.exitCode = 1;
-}
-await browser.close();
-process.exit();
+await run([
+  provision,
+  useImage,
+  useSnapshots,
+  observe,
+  surviveFaults,
+  maintain,
+  loseConnectionAsViewer,
+  restartWithoutQuorum,
+]);
