@@ -71,6 +71,7 @@ func (n *Node) openMember(ctx context.Context) (m mode, err error) {
 		ownership: n.member, topology: n.member, paths: n.member, pausedSince: n.member.PausedSince,
 		start: func(context.Context) error {
 			n.volumes.Load().Reconcile() // publishes the targets; volumes follow once there is quorum
+			n.member.GuardForwarded(n.front.AdmitForwarded)
 			n.member.Run(n.ctx, n.volumes.Load(), n.front.Server, n.checkBucketURLs)
 			return nil
 		},

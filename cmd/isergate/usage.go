@@ -20,7 +20,8 @@ var helpGroups = map[string][]struct{ title, commands string }{
 		{"Tools", "dev-cluster bench decode version completion"},
 	},
 	"isergate volume": {
-		{"Lifecycle", "create list show set resize rename label delete undelete trash attach detach"},
+		{"Lifecycle", "create list show set resize rename label delete undelete"},
+		{"Host access", "attach detach attachments"},
 		{"Copies and images", "clone flatten rollback import export"},
 		{"Cache and bucket", "wait prefetch gc"},
 		{"Recovery", "restore verify repair accept-loss unreserve"},

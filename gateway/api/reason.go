@@ -24,6 +24,7 @@ const (
 	ReasonAlreadyExists     Reason = "already_exists"
 	ReasonAlreadyMapped     Reason = "already_mapped"
 	ReasonVolumeMapped      Reason = "volume_mapped"
+	ReasonVolumeAttached    Reason = "volume_attached"
 	ReasonVolumeProtected   Reason = "volume_protected"
 	ReasonSnapshotMapped    Reason = "snapshot_mapped"
 	ReasonLUNInUse          Reason = "lun_in_use"
@@ -66,7 +67,7 @@ func ReasonOf(err error) Reason {
 }
 
 // advice matches quoted text, which is skipped, or the imperative clause that ends a message.
-var advice = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[:;] ((?:add|bring|check|choose|copy|create|decrypt|delete|drain|enable|end|` +
+var advice = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[:;] ((?:add|bring|check|choose|copy|create|decrypt|delete|detach|drain|enable|end|` +
 	`isergate|log the|name it|put an|put the|remove|restart|retry|revoke|run|see|set|start|unmap|upgrade|use|wait)(?: .*)?)$`)
 
 // hintOf returns the last part of a message of the form "what failed: why: what to do". Reading it

@@ -66,6 +66,12 @@ func table() []endpoint {
 		route("POST /v1/schedules", "createSchedule", RoleOperator, "Create or replace a snapshot schedule", body(ScheduleService.CreateSchedule), repeatable),
 		route("DELETE /v1/schedules/{schedule}", "deleteSchedule", RoleOperator, "Delete a snapshot schedule", doNamed(ScheduleService.DeleteSchedule), repeatable),
 
+		route("GET /v1/attachments?volume&host", "listAttachments", RoleViewer, "List attachments", named2(AttachService.Attachments), current, strictQuery),
+		route("PUT /v1/volumes/{name}/attachments/{host}", "attachVolume", RoleOperator, "Give a host access to a volume or snapshot", bind(attachVolume), current, repeatable),
+		route("DELETE /v1/volumes/{name}/attachments/{host}", "detachVolume", RoleOperator, "End a host's access and its commands in flight", named2(AttachService.DetachVolume), current, repeatable),
+		route("POST /v1/volumes/{name}/detach-all", "detachAll", RoleOperator, "Detach a volume from all hosts", named(AttachService.DetachAll), current, repeatable),
+		route("POST /v1/volumes/{name}/fence", "fenceVolume", RoleOperator, "Perform one node's part of a detach", doNamed(AttachService.FenceVolume), betweenNodes),
+
 		route("GET /v1/targets", "listTargets", RoleViewer, "List targets", plain(Service.Targets), current),
 		route("POST /v1/targets", "createTarget", RoleOperator, "Create a target", body(Service.CreateTarget), repeatable, propagate),
 		route("DELETE /v1/targets/{target}", "deleteTarget", RoleOperator, "Delete a target", doNamed(Service.DeleteTarget), repeatable, propagate),

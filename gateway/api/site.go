@@ -53,6 +53,9 @@ type ExportedTarget struct {
 	Name string `json:"name"`
 	LUNs []LUN  `json:"luns"`
 	ACLs []ACL  `json:"acls"`
+	// Host is as in Target. Scope is the prefix of the token that attached the volumes.
+	Host  string `json:"host,omitempty"`
+	Scope string `json:"scope,omitempty"`
 }
 
 // ImportConfig asks to apply an Export.

@@ -367,6 +367,8 @@ type Target struct {
 	ACLs     []ACL  `json:"acls"`
 	Open     bool   `json:"open"` // every initiator may log in
 	Sessions int    `json:"sessions"`
+	// Host is the initiator whose attachments the target holds. See AttachService.
+	Host string `json:"host,omitempty"`
 }
 
 // LUN is a mapped volume.
@@ -375,6 +377,8 @@ type LUN struct {
 	Volume   string `json:"volume"`
 	UUID     string `json:"uuid"`
 	ReadOnly bool   `json:"read_only,omitempty"`
+	// Exclusive is as in AttachVolume.
+	Exclusive bool `json:"exclusive,omitempty"`
 	// These are set if the LUN presents a snapshot of the volume.
 	Snapshot     string `json:"snapshot,omitempty"`
 	SnapshotUUID string `json:"snapshot_uuid,omitempty"`

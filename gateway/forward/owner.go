@@ -19,6 +19,9 @@ type Owner struct {
 	// Logs lets the owner tell other nodes what became of their interrupted writes. It may be nil,
 	// and must be set before Serve is called.
 	Logs Logs
+	// Admit, if set before Serve is called, decides whether a nexus may use a volume. If so, it calls
+	// admit and returns true. Otherwise the forwarder tries again, as after a change of owner.
+	Admit func(volume uuid.UUID, n scsi.Nexus, admit func()) bool
 
 	// unit returns the logical unit of a volume if this node serves it in that epoch, else nil.
 	unit func(volume uuid.UUID, epoch uint64) *scsi.LogicalUnit
@@ -199,7 +202,13 @@ func (in *incoming) command(h header, b []byte) error {
 		in.units[at] = u
 	}
 	t.cmd = scsi.Command{CDB: r.cdb, Attribute: r.attribute, Data: t, Route: scsi.Forwarded, Abort: func(uint64) { t.cancel() }}
-	u.Admit(r.nexus, &t.cmd)
+	if in.owner.Admit == nil {
+		u.Admit(r.nexus, &t.cmd)
+	} else if !in.owner.Admit(r.volume, r.nexus, func() { u.Admit(r.nexus, &t.cmd) }) {
+		t.refused = true
+		in.running.Go(func() { t.end(scsi.Result{}) })
+		return nil
+	}
 	in.running.Go(func() { t.end(u.Execute(t.ctx, r.nexus, &t.cmd)) })
 	return nil
 }

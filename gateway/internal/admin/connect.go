@@ -3,8 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"net"
-	"os"
 	"slices"
 	"strings"
 
@@ -57,21 +55,8 @@ func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (
 
 // portalsFor returns this node's portals that serve a transport, and then those of the other nodes.
 func (a *Service) portalsFor(ctx context.Context, transport string) (addresses []string, err error) {
-	name, _ := os.Hostname()
-	near := cmp.Or(a.opt.Cluster.Advertise, a.opt.Cluster.Listen, net.JoinHostPort(name, "0"))
-	var loopback []string
-	for _, p := range a.opt.Frontend.Portals() {
-		portal := config.Portal{Listen: p.Listen, Advertise: p.Advertise}
-		switch {
-		case p.Redirect != "", p.Transport != config.TransportAuto && p.Transport != transport:
-		case portal.Loopback() && p.Advertise == "":
-			loopback = append(loopback, p.Listen)
-		default:
-			addresses = append(addresses, portal.Reachable(near))
-		}
-	}
-	if addresses == nil {
-		addresses = loopback
+	for _, p := range a.ownPortals(transport) {
+		addresses = append(addresses, p.Address)
 	}
 	if addresses == nil {
 		return nil, conflict("no portal of this node serves %s: check transport= in its portals", transport)

@@ -51,7 +51,7 @@ func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.E
 	}
 	for _, t := range state.Targets {
 		d := a.describeTarget(&state, &t, 0)
-		out.Targets = append(out.Targets, api.ExportedTarget{Name: d.Name, LUNs: d.LUNs, ACLs: d.ACLs})
+		out.Targets = append(out.Targets, api.ExportedTarget{Name: d.Name, LUNs: d.LUNs, ACLs: d.ACLs, Host: t.Host, Scope: t.Scope})
 		for _, acl := range t.ACLs {
 			if acl.CHAP != nil {
 				all[secretKey(t.Name, acl.Initiator)] = acl.CHAP

@@ -209,6 +209,9 @@ func (m *merge) targets(s *catalog.State) error {
 			if err := addTarget(s, name); err != nil {
 				return err
 			}
+			if err := m.hostTarget(s, s.Target(name), x); err != nil {
+				return err
+			}
 			m.change("target create %s", name)
 		}
 		for _, lun := range x.LUNs {
@@ -267,6 +270,9 @@ func (m *merge) acl(t *catalog.Target, x api.ACL) error {
 		if describeACL(*has).CHAPUser != x.CHAPUser || chap != nil && !reflect.DeepEqual(chap, has.CHAP) {
 			m.warn("%s keeps its credentials at %s, which differ from the export", initiator, t.Name)
 		}
+		return nil
+	case chap == nil && t.Host == initiator:
+		m.warn("%s cannot log in to %s until a volume is attached again, which gives it a new CHAP secret", initiator, t.Name)
 		return nil
 	case chap == nil && (x.CHAPUser != "" || x.MutualUser != ""):
 		remedy := `the export does not contain it: add the entry with "isergate acl add"`

@@ -62,7 +62,10 @@ func (m *merge) resolve(s *catalog.State, x api.LUN) (catalog.LUN, error) {
 	if v == nil {
 		return catalog.LUN{}, err
 	}
-	return catalog.LUN{Volume: v.ID, ReadOnly: x.ReadOnly}, nil
+	if err := requireFormat4(s, "attachments"); err != nil && x.Exclusive {
+		return catalog.LUN{}, err
+	}
+	return catalog.LUN{Volume: v.ID, ReadOnly: x.ReadOnly, Exclusive: x.Exclusive}, nil
 }
 
 // schedule adds a missing schedule. The export may predate a longer retention, so the schedule

@@ -57,7 +57,7 @@ func checkMappable(s *catalog.State, lun catalog.LUN) error {
 	case entry.Rollback != uuid.Nil && !lun.IsSnapshot():
 		return volume.ErrRollingBack(entry.Name)
 	}
-	return checkImported(entry)
+	return cmp.Or(checkImported(entry), checkExclusive(s, entry, lun))
 }
 
 // mapLUN maps a volume at a target of the catalogue, at the lowest free number if none is given.
@@ -101,7 +101,7 @@ func mapLUN(s *catalog.State, target string, lun catalog.LUN, number *int) (cata
 
 // describeTarget is the API's view of a target.
 func (a *Service) describeTarget(s *catalog.State, t *catalog.Target, sessions int) api.Target {
-	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, ACLs: []api.ACL{}, Open: a.opt.Frontend.Open(t.Name), Sessions: sessions}
+	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, ACLs: []api.ACL{}, Open: a.opt.Frontend.Open(t.Name), Sessions: sessions, Host: t.Host}
 	for _, lun := range t.LUNs {
 		out.LUNs = append(out.LUNs, describeLUN(s, lun))
 	}
@@ -112,7 +112,7 @@ func (a *Service) describeTarget(s *catalog.State, t *catalog.Target, sessions i
 }
 
 func describeLUN(s *catalog.State, lun catalog.LUN) api.LUN {
-	out := api.LUN{Number: lun.Number, UUID: lun.Volume.String(), ReadOnly: lun.ReadOnly}
+	out := api.LUN{Number: lun.Number, UUID: lun.Volume.String(), ReadOnly: lun.ReadOnly, Exclusive: lun.Exclusive}
 	if v := s.VolumeByID(lun.Volume); v != nil {
 		out.Volume = v.Name
 	}

@@ -89,7 +89,8 @@ type Frontend struct {
 
 // New returns a frontend that does not listen yet. Close it even after an error.
 func New(o Options) (*Frontend, error) {
-	f := &Frontend{Open: o.Open, paths: o.Paths, attached: o.Attachments, events: o.Events, log: o.Logger, targets: map[string]*target{}, revoking: map[*revocation]bool{}}
+	open := func(target string) bool { return o.Open(target) && !catalog.IsHostTarget(target) }
+	f := &Frontend{Open: open, paths: o.Paths, attached: o.Attachments, events: o.Events, log: o.Logger, targets: map[string]*target{}, revoking: map[*revocation]bool{}}
 	f.maxLogins = o.Config.ISCSI.MaxLogins
 	var err error
 	if f.Server, err = iscsi.NewServer(iscsi.Options{

@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 const (
@@ -109,6 +110,11 @@ func (m *Member) Run(ctx context.Context, volumes *volume.Set, server *iscsi.Ser
 	m.background.Go(func() { m.follow(ctx, server, prepare) })
 	m.background.Go(func() { m.watchSessions(ctx, server) })
 	m.background.Go(func() { m.yieldLocked(ctx) })
+}
+
+// GuardForwarded sets forward.Owner.Admit. Call it before Run.
+func (m *Member) GuardForwarded(admit func(uuid.UUID, scsi.Nexus, func()) bool) {
+	m.executor.Admit = admit
 }
 
 // Retire hands volumes and leadership to other nodes, as far as they can take them.

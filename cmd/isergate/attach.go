@@ -1,0 +1,117 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func (c *cli) volumeAttach() *cobra.Command {
+	var r api.AttachVolume
+	cmd := &cobra.Command{
+		Use: "attach NAME HOST", Short: "Give a host access to a volume, and print how it logs in", Args: cobra.ExactArgs(2),
+		Long: `Give a host access to a volume, and print its target, LUN, portals and CHAP secret. HOST is an initiator
+name. Each host gets a target of its own, where it sees only its disks. Repeating the command prints
+the same attachment. NAME may be VOLUME@SNAPSHOT.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			a, err := node.AttachVolume(ctx, args[0], args[1], r)
+			if err != nil {
+				return err
+			}
+			return c.print(a, func(w io.Writer) { printAttachment(w, a) })
+		}),
+	}
+	cmd.Flags().BoolVar(&r.Exclusive, "exclusive", false, "fail if the volume has another LUN, and allow none until the detach")
+	cmd.Flags().BoolVar(&r.ReadOnly, "read-only", false, "refuse the host's writes")
+	return cmd
+}
+
+func printAttachment(w io.Writer, a api.Attachment) {
+	row(w, "Target", a.Target)
+	row(w, "LUN", a.LUN)
+	row(w, "Device", "/dev/disk/by-id/wwn-0x"+a.NAA)
+	row(w, "Access", accessOf(a))
+	for _, p := range a.Portals {
+		note := strings.Join(p.Transports, ", ")
+		if !p.Online {
+			note += "; offline"
+		}
+		row(w, "Portal", fmt.Sprintf("%s (%s)", p.Address, note))
+	}
+	if a.CHAP == nil {
+		return
+	}
+	row(w, "CHAP user", a.CHAP.User)
+	row(w, "CHAP secret", a.CHAP.Secret)
+	if a.CHAP.MutualUser != "" {
+		row(w, "Mutual user", a.CHAP.MutualUser)
+		row(w, "Mutual secret", a.CHAP.MutualSecret)
+	}
+}
+
+func accessOf(a api.Attachment) string {
+	access := "shared"
+	if a.Exclusive {
+		access = "exclusive"
+	}
+	if a.ReadOnly {
+		access += ", read-only"
+	}
+	return access
+}
+
+func (c *cli) volumeDetach() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "detach NAME {HOST | --all}", Short: "End a host's access to a volume, even while it is writing", Args: cobra.RangeArgs(1, 2),
+		Long: `End a host's access to a volume. Its commands in flight are aborted, and it cannot write once the command
+has succeeded. If the host is running, unmount the disk and remove the device there first. LUNs that
+were made with "isergate lun map" are not affected.`,
+	}
+	all := cmd.Flags().Bool("all", false, "detach the volume from all hosts")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
+		var done api.Detached
+		switch {
+		case *all == (len(args) == 2):
+			return api.Errorf(api.CodeInvalid, "give either a host or --all")
+		case *all:
+			done, err = node.DetachAll(ctx, args[0])
+		default:
+			done, err = node.DetachVolume(ctx, args[0], args[1])
+		}
+		if err != nil {
+			return err
+		}
+		return c.print(done, func(w io.Writer) {
+			for _, a := range done.Removed {
+				fmt.Fprintf(w, "Volume %s detached from %s.\n", args[0], a.Host)
+			}
+			if len(done.Removed) == 0 {
+				fmt.Fprintln(w, `There was no such attachment: see "isergate volume attachments".`)
+			}
+		})
+	})
+	return cmd
+}
+
+func (c *cli) volumeAttachments() *cobra.Command {
+	cmd := &cobra.Command{Use: "attachments [NAME]", Short: "List the hosts to which volumes are attached", Args: cobra.MaximumNArgs(1)}
+	host := cmd.Flags().String("host", "", "only those of this initiator")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		all, err := node.Attachments(ctx, strings.Join(args, ""), *host)
+		if err != nil {
+			return err
+		}
+		return c.print(all, func(w io.Writer) {
+			row(w, "VOLUME", "HOST", "ACCESS", "TARGET", "LUN")
+			for _, a := range all {
+				row(w, api.LUN{Volume: a.Volume, Snapshot: a.Snapshot}.Disk(), a.Host, accessOf(a), a.Target, a.LUN)
+			}
+		})
+	})
+	return cmd
+}

@@ -1,0 +1,279 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+var _ api.AttachService = (*Service)(nil)
+
+// errUnchanged ends a change of the catalogue that has nothing to commit.
+var errUnchanged = errors.New("unchanged")
+
+// update is Volumes.Update for a change that may return errUnchanged.
+func (a *Service) update(change func(*catalog.State) error) error {
+	if _, err := a.opt.Volumes.Update(change); !errors.Is(err, errUnchanged) {
+		return err
+	}
+	return nil
+}
+
+func requireFormat4(s *catalog.State, feature string) error {
+	if s.Level >= meta.LevelFormat4 {
+		return nil
+	}
+	return conflict(`format level %d is required for %s: run "isergate upgrade finalize"`, meta.LevelFormat4, feature).Because(api.ReasonUpgradeIncomplete)
+}
+
+// AttachVolume implements api.AttachService.
+func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.AttachVolume) (out api.Attachment, err error) {
+	if host, err = catalog.CheckInitiatorName(host); err != nil {
+		return out, invalid("%w", err)
+	}
+	want, err := a.lunToAttach(ctx, disk, r)
+	if err != nil {
+		return out, err
+	}
+	var added bool
+	change := func(s *catalog.State) (err error) {
+		var t *catalog.Target
+		if t, added, err = attach(s, a.opt.Buckets.Main, "", host, want); err != nil {
+			return err
+		}
+		missing := t.ACL(host) == nil
+		if missing {
+			t.ACLs = append(t.ACLs, catalog.ACL{Initiator: host, CHAP: &catalog.CHAP{User: "isergate", Secret: catalog.Secret(rand.Text())}})
+		}
+		out = describeAttachment(s, t, *existingLUN(s, t.Name, want.Unit(), nil))
+		if c := t.ACL(host).CHAP; c != nil {
+			out.CHAP = &api.Credentials{User: c.User, Secret: string(c.Secret), MutualUser: c.MutualUser, MutualSecret: string(c.MutualSecret)}
+		}
+		if !added && !missing {
+			return errUnchanged
+		}
+		return nil
+	}
+	if err = a.update(change); errors.Is(err, meta.ErrRefused) { // it lost a race, and now learns to what
+		err = a.update(change)
+	}
+	if err != nil {
+		return api.Attachment{}, err
+	}
+	if want.IsSnapshot() {
+		if err := a.confirmSnapshot(ctx, want); err != nil {
+			if added {
+				_, failed := a.removeAttachments(ctx, disk, host)
+				err = errors.Join(err, failed)
+			}
+			return api.Attachment{}, fmt.Errorf("cannot attach snapshot %s: %w", want.Snapshot.Name, explainSnapshot(out.Volume, err))
+		}
+	}
+	// This also makes the LUN appear on the other nodes. An earlier detach may have failed to fence.
+	if err := a.fence(ctx, want.Volume); err != nil && want.Exclusive {
+		return api.Attachment{}, api.Errorf(api.CodeUnavailable, "volume %s is attached, but a previous host may still write to it: %w: retry", out.Volume, err)
+	}
+	out.Portals = a.paths()
+	return out, nil
+}
+
+// lunToAttach returns the LUN that a request describes, without its number.
+func (a *Service) lunToAttach(ctx context.Context, disk string, r api.AttachVolume) (catalog.LUN, error) {
+	if name, snapshot, found := strings.Cut(disk, "@"); found {
+		if r.Exclusive {
+			return catalog.LUN{}, invalid("a snapshot is read-only, and cannot be attached exclusively")
+		}
+		return a.resolveLUN(ctx, "", name, snapshot)
+	}
+	state := a.opt.Catalog.State()
+	entry, err := find(&state, disk)
+	if err != nil {
+		return catalog.LUN{}, err
+	}
+	return catalog.LUN{Volume: entry.ID, ReadOnly: r.ReadOnly, Exclusive: r.Exclusive}, nil
+}
+
+// attach returns the host's target that has the LUN, and reports whether it had to add the LUN.
+func attach(s *catalog.State, site, scope, host string, want catalog.LUN) (_ *catalog.Target, added bool, _ error) {
+	if err := requireFormat4(s, "attachments"); err != nil {
+		return nil, false, err
+	}
+	var room *catalog.Target
+	for i := range s.Targets {
+		t := &s.Targets[i]
+		if t.Host != host {
+			continue
+		}
+		if has := existingLUN(s, t.Name, want.Unit(), nil); has != nil {
+			return t, false, checkSameAttachment(s, t, *has, want, scope)
+		}
+		if t.Scope == scope && len(t.LUNs) < catalog.DisksPerHostTarget && (room == nil || t.Name < room.Name) {
+			room = t
+		}
+	}
+	if room == nil {
+		t := s.NewHostTarget(site, scope, host)
+		reclaimHostTarget(s, scope)
+		if err := addTarget(s, t.Name); err != nil {
+			return nil, false, err
+		}
+		room = s.Target(t.Name)
+		*room = t
+	}
+	_, err := mapLUN(s, room.Name, want, new(int(s.LeastRecentLUN(room))))
+	return room, true, err
+}
+
+// reclaimHostTarget makes room for a target by deleting that of a host without disks. Such targets
+// otherwise stay, so that a host's credentials do not change under its sessions.
+func reclaimHostTarget(s *catalog.State, scope string) {
+	if len(s.Targets) < catalog.TargetLimit {
+		return
+	}
+	if i := slices.IndexFunc(s.Targets, func(t catalog.Target) bool { return t.Host != "" && t.Scope == scope && len(t.LUNs) == 0 }); i >= 0 {
+		s.Targets = slices.Delete(s.Targets, i, i+1)
+	}
+}
+
+func checkSameAttachment(s *catalog.State, t *catalog.Target, has, want catalog.LUN, scope string) error {
+	if has.ReadOnly != want.ReadOnly || has.Exclusive != want.Exclusive {
+		return conflict("volume %s is attached to %s with exclusive=%t and read-only=%t: detach it first",
+			describeLUN(s, has).Disk(), t.Host, has.Exclusive, has.ReadOnly).Because(api.ReasonAlreadyMapped)
+	}
+	return nil
+}
+
+// checkExclusive refuses a LUN that an exclusive attachment forbids, or that cannot be exclusive.
+func checkExclusive(s *catalog.State, entry *catalog.Volume, lun catalog.LUN) error {
+	if lun.IsSnapshot() {
+		return nil
+	}
+	for i := range s.Targets {
+		t := &s.Targets[i]
+		switch other := t.VolumeLUN(entry.ID); {
+		case other == nil, !other.Exclusive && !lun.Exclusive:
+		case t.Host == "":
+			return conflict("volume %s is mapped: isergate lun unmap %s %d", entry.Name, t.Name, other.Number).Because(api.ReasonVolumeMapped)
+		default:
+			return conflict(`volume %s is attached to %s, and an exclusive attachment allows no other: run "isergate volume detach %[1]s %[2]s" first`,
+				entry.Name, t.Host).Because(api.ReasonVolumeAttached)
+		}
+	}
+	return nil
+}
+
+func describeAttachment(s *catalog.State, t *catalog.Target, lun catalog.LUN) api.Attachment {
+	d := describeLUN(s, lun)
+	out := api.Attachment{
+		Volume: d.Volume, VolumeUUID: d.UUID, Snapshot: d.Snapshot, Host: t.Host, Target: t.Name, LUN: lun.Number,
+		NAA: d.SnapshotNAA, SizeBytes: lun.Snapshot.SizeBytes, BlockSize: lun.Snapshot.BlockSize, Exclusive: lun.Exclusive, ReadOnly: lun.ReadOnly,
+	}
+	if v := s.VolumeByID(lun.Volume); v != nil && !lun.IsSnapshot() {
+		out.NAA, out.SizeBytes, out.BlockSize = volume.NAA(v), v.SizeBytes, v.BlockSize
+	}
+	return out
+}
+
+// DetachVolume implements api.AttachService.
+func (a *Service) DetachVolume(ctx context.Context, disk, host string) (api.Detached, error) {
+	host, err := catalog.CheckInitiatorName(host)
+	if err != nil {
+		return api.Detached{}, invalid("%w", err)
+	}
+	return a.removeAttachments(ctx, disk, host)
+}
+
+// DetachAll implements api.AttachService.
+func (a *Service) DetachAll(ctx context.Context, disk string) (api.Detached, error) {
+	return a.removeAttachments(ctx, disk, "")
+}
+
+// removeAttachments fences even if it removes nothing, because an earlier attempt may have failed to.
+func (a *Service) removeAttachments(ctx context.Context, disk, host string) (out api.Detached, err error) {
+	name, snapshot, isSnapshot := strings.Cut(disk, "@")
+	if isSnapshot && snapshot == "" {
+		return out, invalid("a volume and a snapshot are required: use VOLUME@SNAPSHOT")
+	}
+	var id uuid.UUID
+	if err := a.update(func(s *catalog.State) error {
+		entry, err := find(s, name)
+		if err != nil {
+			return err
+		}
+		id, out.Removed = entry.ID, nil
+		for i := range s.Targets {
+			t := &s.Targets[i]
+			if t.Host == "" || host != "" && t.Host != host {
+				continue
+			}
+			if j := slices.IndexFunc(t.LUNs, func(l catalog.LUN) bool { return l.Volume == id && presents(describeLUN(s, l), disk) }); j >= 0 {
+				out.Removed = append(out.Removed, describeAttachment(s, t, t.LUNs[j]))
+				t.LUNs = slices.Delete(t.LUNs, j, j+1)
+			}
+		}
+		if out.Removed == nil {
+			return errUnchanged
+		}
+		return nil
+	}); err != nil {
+		return api.Detached{}, err
+	}
+	if err := a.fence(ctx, id); err != nil && !isSnapshot {
+		return api.Detached{}, api.Errorf(api.CodeUnavailable, "volume %s is detached, but the host may still write to it: %w: retry", name, err)
+	}
+	return out, nil
+}
+
+// Attachments implements api.AttachService.
+func (a *Service) Attachments(ctx context.Context, name, host string) (_ []api.Attachment, err error) {
+	state, out := a.opt.Catalog.State(), []api.Attachment{}
+	var only *catalog.Volume
+	if name != "" {
+		if only, err = find(&state, name); err != nil {
+			return nil, err
+		}
+	}
+	if host != "" {
+		if host, err = catalog.CheckInitiatorName(host); err != nil {
+			return nil, invalid("%w", err)
+		}
+	}
+	for i := range state.Targets {
+		t := &state.Targets[i]
+		if t.Host == "" || host != "" && t.Host != host {
+			continue
+		}
+		for _, lun := range t.LUNs {
+			if only == nil || lun.Volume == only.ID {
+				out = append(out, describeAttachment(&state, t, lun))
+			}
+		}
+	}
+	slices.SortFunc(out, func(x, y api.Attachment) int {
+		return cmp.Or(strings.Compare(x.Volume, y.Volume), strings.Compare(x.Snapshot, y.Snapshot), strings.Compare(x.Host, y.Host))
+	})
+	return out, nil
+}
+
+// hostTarget gives a target that an import has created the host and scope of the export.
+func (m *merge) hostTarget(s *catalog.State, t *catalog.Target, x api.ExportedTarget) (err error) {
+	if x.Host == "" {
+		return nil
+	}
+	if t.Host, err = catalog.CheckInitiatorName(x.Host); err != nil || !catalog.IsHostTarget(t.Name) {
+		return invalid("target %s cannot belong to the host %.230q", t.Name, x.Host)
+	}
+	t.Scope = x.Scope
+	return requireFormat4(s, "attachments")
+}
