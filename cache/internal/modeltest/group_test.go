@@ -2,6 +2,7 @@ package modeltest
 
 import (
 	"bytes"
+	"context"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // group stands in for the replication protocol, which has its own simulation. It keeps the
@@ -17,6 +19,7 @@ import (
 type group struct {
 	mu      sync.Mutex // guards the group and its members
 	epoch   uint64
+	owner   *member
 	base    cache.LSN // the records up to here are in the bucket only
 	records []record
 }
@@ -125,6 +128,18 @@ func (m *member) Current() error {
 	return nil
 }
 
+// Headers lets a replica follow the owner's uploads without the bucket.
+func (m *member) Headers(_ context.Context, from volumelog.Position) [][]byte {
+	m.mu.Lock()
+	owner := m.owner
+	answers := m.w.sharesHeaders && owner != nil && owner != m
+	m.mu.Unlock()
+	if !answers {
+		return nil
+	}
+	return owner.replica.Headers(from, 1<<20)
+}
+
 // locked runs f under the group's lock, and waits for the journal.
 func (m *member) locked(f func() error) {
 	m.mu.Lock()
@@ -204,7 +219,7 @@ func (m *member) takeOver() {
 	m.catchUp()
 	m.locked(func() error {
 		m.epoch++
-		m.serves, m.standing.Promised = m.epoch, m.epoch
+		m.owner, m.serves, m.standing.Promised = m, m.epoch, m.epoch
 		return m.appendLocked(func(lsn cache.LSN, mark uint64) error { return m.replica.Fence(m.epoch, lsn, mark, true) })
 	})
 	m.locked(func() error {
@@ -216,7 +231,9 @@ func (m *member) takeOver() {
 
 func (m *member) close() {
 	m.locked(func() error {
-		m.closed, m.serves = true, 0
+		if m.closed, m.serves = true, 0; m.owner == m {
+			m.owner = nil
+		}
 		m.replica.Standby()
 		return nil
 	})

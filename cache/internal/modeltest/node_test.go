@@ -42,12 +42,15 @@ func (w *world) boot(index int, disk *vfs.Mem, maps *homemap.Mem) {
 	n.ctx, n.cancel = context.WithCancel(w.ctx)
 	o := w.options
 	o.Node, o.FS, o.HomeStore = nodeID(index), vfs.Through(disk, n.powered), maps
-	o.Logger = slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", index)
-	o.FormatLevel = int(w.level.Load())
+	o.Logger, o.FormatLevel = w.logger(index), int(w.level.Load())
 	var err error
 	n.Engine, err = cache.Open(w.ctx, o)
 	w.must("boot", err)
 	w.nodes[index] = n
+}
+
+func (w *world) logger(node int) *slog.Logger {
+	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", node)
 }
 
 func (n *node) powered(_ string, op func() error) error {

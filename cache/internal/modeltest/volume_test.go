@@ -157,7 +157,9 @@ func (w *world) newVolume(owner int, content image) *volume {
 
 func (w *world) configAt(v *volume, node int) cache.VolumeConfig {
 	c := v.config
-	c.Bucket = w.nodes[node].link
+	if c.Bucket == nil {
+		c.Bucket = w.nodes[node].link
+	}
 	return c
 }
 

@@ -35,6 +35,7 @@ type world struct {
 	masterKey          volumelog.MasterKey
 	blockSize          int64
 	clustered, encrypt bool
+	sharesHeaders      bool         // owners tell replicas of their uploads
 	level              atomic.Int32 // the format level; see upgrade
 
 	store    *store
@@ -61,8 +62,7 @@ func pick[T any](w *world, from ...T) T { return from[w.rng.IntN(len(from))] }
 // newWorld starts most seeds at the newest format level, and some at each older one from oldestLevel
 // on. Snapshots and encryption need level 3, so only campaigns from level 2 have plaintext seeds.
 func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]int) *world {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*timeout)
-	w := &world{t: t, ctx: ctx, rng: rand.New(rand.NewPCG(seed, 1)), began: time.Now(), counts: counts}
+	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 1)), began: time.Now(), counts: counts}
 	w.store = &store{Mem: objectstore.NewMem(), w: w, rng: rand.New(rand.NewPCG(seed, 2)), deleted: map[string]bool{}, salts: map[string]uint32{}}
 	w.clustered, w.encrypt = seed%4 != 0, oldestLevel > 2 || seed%3 == 0
 	switch {
@@ -73,6 +73,7 @@ func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]in
 	default:
 		w.level.Store(newestLevel)
 	}
+	w.sharesHeaders = seed%2 == 1
 	w.blockSize = pick[int64](w, 512, 512, 512, 4096)
 	w.contents = [][]byte{make([]byte, w.blockSize)}
 	w.options = cache.Options{
@@ -83,7 +84,15 @@ func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]in
 		Collection: cache.CollectionOptions{Grace: cache.NoGrace, MinBytes: 1, Idle: pick(w, 300*time.Millisecond, 5*time.Second)},
 	}
 	w.tracef("clustered %v, encrypted %v, level %d, block size %d, read cache %d", w.clustered, w.encrypt, w.level.Load(), w.blockSize, w.options.ReadCacheBytes)
-	t.Cleanup(func() {
+	w.start(seed, 10*timeout)
+	return w
+}
+
+// start boots the nodes. The run fails if it takes longer than limit in simulated time.
+func (w *world) start(seed uint64, limit time.Duration) {
+	var cancel context.CancelFunc
+	w.ctx, cancel = context.WithTimeout(context.Background(), limit)
+	w.t.Cleanup(func() {
 		defer cancel()
 		w.saveTrace(seed)
 		for _, n := range w.nodes {
@@ -95,7 +104,6 @@ func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]in
 	for i := range w.nodes {
 		w.boot(i, vfs.NewMem(), homemap.NewMem())
 	}
-	return w
 }
 
 func (w *world) count(what string) {
