@@ -312,7 +312,7 @@ func (c *Config) Complete() (faults []Fault) {
 		}
 		if err != nil {
 			fault(key, "%v", err)
-			return
+			full = "/invalid" // the paths derived from it must not repeat the fault
 		}
 		*path = full
 	}
@@ -334,9 +334,15 @@ func (c *Config) Complete() (faults []Fault) {
 	if c.Bucket.URL == "" {
 		c.Bucket.URL = filepath.Join(c.DataDir, "bucket")
 	}
-	if strings.HasPrefix(c.Bucket.URL, "/") && !strings.HasPrefix(c.Bucket.URL, "//") || strings.HasPrefix(c.Bucket.URL, "~/") {
+	if strings.HasPrefix(c.Bucket.URL, "/") && !strings.HasPrefix(c.Bucket.URL, "//") || homePrefix.MatchString(c.Bucket.URL) {
 		absolute(&c.Bucket.URL, "bucket.url")
 		c.Bucket.URL = (&url.URL{Scheme: "file", Path: c.Bucket.URL}).String()
+	} else if u, err := url.Parse(c.Bucket.URL); err == nil && u.Scheme == "file" {
+		if err := c.checkVariables(u.Path, "bucket.url"); err != nil {
+			fault("bucket.url", "%v", err)
+		}
+	} else if name := variable.FindString(c.Bucket.URL); name != "" {
+		c.warnings = append(c.warnings, fmt.Sprintf("bucket.url: %s is not expanded, and is part of the bucket's address", name))
 	}
 	c.completeBucket(fault)
 
@@ -375,6 +381,7 @@ func (c *Config) Complete() (faults []Fault) {
 	absolute(&c.Dashboard.TLSCert, "dashboard.tls_cert")
 	absolute(&c.Dashboard.TLSKey, "dashboard.tls_key")
 	c.completeDashboard(fault)
+	c.checkPorts(fault)
 	absolute(&c.Encryption.KeyFile, "encryption.key_file")
 	c.Encryption.check(fault)
 
@@ -462,8 +469,14 @@ func (c *Config) completeListeners(fault faultFunc) {
 				fault("portals", "%s: portals of a cluster node need a fixed port", p.Listen)
 			}
 		}
-	} else if l.Advertise != "" || l.Zone != "" {
-		fault("cluster.listen", "is also required")
+	} else {
+		const text = "needs cluster.listen (--cluster-listen), the address for other nodes: set that too, or remove this setting"
+		if l.Advertise != "" {
+			fault("cluster.advertise", text)
+		}
+		if l.Zone != "" {
+			fault("cluster.zone", text)
+		}
 	}
 	if c.API.Listen != "" {
 		if _, _, err := splitHostPort(c.API.Listen); err != nil {

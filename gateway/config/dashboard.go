@@ -17,11 +17,9 @@ func (c *Config) completeDashboard(fault faultFunc) {
 	if d.Listen == "" {
 		return
 	}
-	switch _, port, err := splitHostPort(d.Listen); {
+	switch _, _, err := splitHostPort(d.Listen); {
 	case err != nil:
 		fault("dashboard.listen", "%v", err)
-	case port != "0" && (d.Listen == c.API.Listen || d.Listen == c.Metrics.Listen || d.Listen == c.Cluster.Listen):
-		fault("dashboard.listen", "%s is also api.listen, metrics.listen or cluster.listen: use another port", d.Listen)
 	case (d.TLSCert == "") != (d.TLSKey == ""):
 		fault("dashboard.listen", "TLS needs both dashboard.tls_cert and dashboard.tls_key")
 	case d.TLSCert == "" && !loopback(d.Listen):

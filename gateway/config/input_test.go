@@ -90,3 +90,48 @@ func TestHomeDirectoryIsExpanded(t *testing.T) {
 		}
 	}
 }
+
+func TestMistakesNameTheirKeyAndLine(t *testing.T) {
+	for text, want := range map[string]string{
+		"portals: [127.0.0.1:25700]\ncluster:\n  listen: 127.0.0.1:25700": ":3: cluster.listen: 127.0.0.1:25700 has the same port as portal 127.0.0.1:25700",
+		"portals: 0.0.0.0\nmetrics: {listen: '127.0.0.1:3260'}":           ":2: metrics.listen: 127.0.0.1:3260 has the same port as portal 0.0.0.0:3260",
+		"metrics: {listen: ':9326'}\ndebug: {pprof: '[::1]:9326'}":        ":2: debug.pprof: [::1]:9326 has the same port as metrics.listen :9326",
+		"cluster:\n  zone: rack-1":                                        ":2: cluster.zone: needs cluster.listen",
+		"cluster:\n  advertise: gw:3262":                                  ":2: cluster.advertise: needs cluster.listen",
+		"bucket: s3://my-bucket/prefix":                                   `:1: bucket: takes keys, not a value: for bucket.url, write "bucket: {url: VALUE}"`,
+		"metrics: 127.0.0.1:9326":                                         `:1: metrics: takes keys, not a value: for metrics.listen`,
+		"bucket.url: s3://my-bucket/prefix":                               `:1: bucket.url: unknown key: nest it, as in "bucket: {url: VALUE}"`,
+		"data_dir: ${STATE_DIRECTORY}/gw":                                 ":1: data_dir: ${STATE_DIRECTORY} is not expanded",
+		"cache:\n  journal_dir: /mnt/$HOSTNAME":                           ":2: cache.journal_dir: $HOSTNAME is not expanded",
+		"bucket: {url: 'file:///$HOME/bucket'}":                           ":1: bucket.url: $HOME is not expanded",
+		"portals: 127.0.0.1:25700\ncluster: {listen: '127.0.0.2:25700'}":  "",
+		"metrics: {listen: '127.0.0.1:0'}\ndebug: {pprof: '127.0.0.1:0'}": "",
+	} {
+		if _, err := loadText(t, text); (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n")) {
+			t.Errorf("%q: got %v, want one fault with %q", text, err, want)
+		}
+	}
+}
+
+func TestVariablesInPaths(t *testing.T) {
+	t.Setenv("HOME", "/home/admin")
+	dir := t.TempDir()
+	t.Chdir(dir)
+	for _, path := range []string{"$HOME/gw", "${HOME}/gw"} {
+		if c, err := loadText(t, "data_dir: "+path); err != nil || c.DataDir != "/home/admin/gw" || c.Bucket.URL != "file:///home/admin/gw/bucket" {
+			t.Errorf("%s: %s, %s, %v", path, c.DataDir, c.Bucket.URL, err)
+		}
+	}
+	// A gateway that has stored data under the literal name keeps it.
+	for _, path := range []string{"$HOME/gw", "$OTHER/gw"} {
+		if err := os.MkdirAll(path+"/journal", 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if c, err := loadText(t, "api: {socket: /s}\ndata_dir: "+path); err != nil || c.DataDir != dir+"/"+path || len(c.Warnings()) != 1 {
+			t.Errorf("%s: %s, %q, %v", path, c.DataDir, c.Warnings(), err)
+		}
+	}
+	if c, err := loadText(t, "bucket: {url: 's3://bucket/$HOSTNAME'}"); err != nil || len(c.Warnings()) != 1 {
+		t.Errorf("%q, %v", c.Warnings(), err)
+	}
+}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -113,13 +114,6 @@ func (p *parser) value(key string, node *yaml.Node, into reflect.Value) {
 }
 
 func (p *parser) mapping(key string, node *yaml.Node, into reflect.Value) {
-	if node.Kind != yaml.MappingNode {
-		if key == "" {
-			key = "the file"
-		}
-		p.fault(key, node.Line, "must be a mapping of keys to values")
-		return
-	}
 	fields := map[string]reflect.Value{}
 	var names []string
 	for i := range into.NumField() {
@@ -130,6 +124,14 @@ func (p *parser) mapping(key string, node *yaml.Node, into reflect.Value) {
 		fields[name] = into.Field(i)
 		names = append(names, name)
 	}
+	if node.Kind != yaml.MappingNode {
+		if main := slices.IndexFunc(names, isMainKey); main >= 0 && key != "" && node.Kind == yaml.ScalarNode {
+			p.fault(key, node.Line, `takes keys, not a value: for %[1]s.%[2]s, write "%[1]s: {%[2]s: VALUE}"`, key, names[main])
+		} else {
+			p.fault(cmp.Or(key, "the file"), node.Line, "must be a mapping of keys to values: valid keys are %s", strings.Join(names, ", "))
+		}
+		return
+	}
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		name, value := node.Content[i], node.Content[i+1]
 		path := name.Value
@@ -137,6 +139,10 @@ func (p *parser) mapping(key string, node *yaml.Node, into reflect.Value) {
 			path = key + "." + name.Value
 		}
 		field, known := fields[name.Value]
+		if section, inner, dotted := strings.Cut(name.Value, "."); dotted && slices.Contains(names, section) {
+			p.fault(path, name.Line, `unknown key: nest it, as in "%s: {%s: VALUE}"`, section, inner)
+			continue
+		}
 		if name.Kind != yaml.ScalarNode || !known {
 			p.fault(path, name.Line, "unknown key: valid keys are %s", strings.Join(names, ", "))
 			continue
@@ -148,6 +154,11 @@ func (p *parser) mapping(key string, node *yaml.Node, into reflect.Value) {
 		p.lines[path] = name.Line
 		p.value(path, value, field)
 	}
+}
+
+// isMainKey reports whether a key is what people mean when they give its section a value.
+func isMainKey(name string) bool {
+	return slices.Contains([]string{"url", "listen", "level", "rate", "key_file", "pprof"}, name)
 }
 
 // items reads a list of what parse reads, or one of them.

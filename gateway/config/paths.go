@@ -4,14 +4,34 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 )
 
-// expandHome replaces a leading "~" with the home directory. The first release took it literally,
-// so a literal path that holds data stays in use.
+var (
+	homePrefix = regexp.MustCompile(`^(~|\$HOME|\$\{HOME\})(/|$)`)
+	variable   = regexp.MustCompile(`\$([A-Za-z_]\w*|\{\w+\})`)
+)
+
+// checkVariables refuses a path with an environment variable, unless a file of that literal name exists.
+func (c *Config) checkVariables(path, key string) error {
+	name := variable.FindString(strings.TrimPrefix(path, c.DataDir+"/")) // data_dir has its own check
+	if name == "" {
+		return nil
+	}
+	if _, err := os.Lstat(path); err != nil {
+		return fmt.Errorf("%s is not expanded: write the full path, or create %s first if that is its name", name, path)
+	}
+	c.warnings = append(c.warnings, fmt.Sprintf("%s: %s is not expanded: using the existing %s", key, name, path))
+	return nil
+}
+
+// expandHome replaces a leading "~" or "$HOME" with the home directory. Earlier releases took them
+// literally, so a literal path that holds data stays in use.
 func (c *Config) expandHome(path, key string) (string, error) {
-	if path != "~" && !strings.HasPrefix(path, "~/") {
-		return path, nil
+	prefix := homePrefix.FindString(path)
+	if prefix == "" {
+		return path, c.checkVariables(path, key)
 	}
 	literal, err := filepath.Abs(path)
 	if err != nil {
@@ -25,7 +45,8 @@ func (c *Config) expandHome(path, key string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot expand %s: %w: write the full path", path, err)
 	}
-	return filepath.Join(home, path[1:]), nil
+	path = filepath.Join(home, path[len(prefix):])
+	return path, c.checkVariables(path, key)
 }
 
 // holdsData reports whether path exists and is not an empty directory.
