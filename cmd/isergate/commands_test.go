@@ -211,3 +211,23 @@ func TestWaitEndsAtItsLimit(t *testing.T) {
 	}
 	s.exits(exitFailed, "drain --wait=50ms", "timed out after 50ms")
 }
+
+func TestImportNamesTheMistake(t *testing.T) {
+	t.Parallel()
+	s, file := startShell(t), filepath.Join(t.TempDir(), "export.json")
+	if err := os.WriteFile(file, []byte("\ufeff{\r\n  \"isergate_export\": \"1\"\r\n}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.exits(exitUsage, "config import "+file, "line 2: isergate_export: expected a whole number")
+
+	// The gateway applies the limits to other clients too.
+	node, err := api.NewClient(s.api, api.ClientOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer node.Close()
+	_, err = node.ImportConfig(t.Context(), api.ImportConfig{Export: api.Export{Version: 1, Volumes: make([]api.ExportedVolume, 4097)}})
+	if api.CodeOf(err) != api.CodeInvalid || !strings.Contains(err.Error(), "export.volumes: more than 4096") {
+		t.Error(err)
+	}
+}

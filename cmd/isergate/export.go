@@ -1,10 +1,8 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -134,10 +132,5 @@ func readExport(path string) (export api.Export, err error) {
 	if err != nil {
 		return export, err
 	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields() // a misspelt "chap_user" must not open a target
-	if err = decoder.Decode(&export); err == nil && decoder.More() {
-		err = errors.New("it has text after the first document")
-	}
-	return export, err
+	return api.ParseExport(text)
 }

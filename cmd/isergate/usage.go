@@ -17,7 +17,7 @@ var helpGroups = map[string][]struct{ title, commands string }{
 		{"Host access", "target lun acl session"},
 		{"Monitoring", "status problem doctor events operations audit dashboard webhook support-bundle"},
 		{"Administration", "serve config cluster token upgrade"},
-		{"Tools", "dev-cluster bench decode version completion"},
+		{"Tools", "dev-cluster bench decode version completion help"},
 	},
 	"isergate volume": {
 		{"Lifecycle", "create list show set resize rename label delete undelete"},
@@ -43,6 +43,9 @@ func (c *cli) applyConventions(cmd *cobra.Command) {
 	groups := helpGroups[cmd.CommandPath()]
 	for _, g := range groups {
 		cmd.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
+		if slices.Contains(strings.Fields(g.commands), "help") {
+			cmd.SetHelpCommandGroupID(g.title)
+		}
 	}
 	for _, sub := range cmd.Commands() {
 		for _, g := range groups {

@@ -169,6 +169,11 @@ func (e *endpoint) parse(w http.ResponseWriter, r *http.Request) (request, error
 		limit += MaxExportBytes
 	}
 	text, err := receive(w, r, limit)
+	if err == nil && e.is(largeBody) && len(text) > 0 {
+		if err := checkExport(text, e.in); err != nil {
+			return c, Errorf(CodeInvalid, "invalid request body: %w", err)
+		}
+	}
 	if err == nil && e.hasBody() {
 		err = decode(text, c.in)
 	}
