@@ -1,5 +1,5 @@
-# isergate configuration. Commented values are examples; configuration.md in the manual
-# (/usr/share/doc/isergate) lists every key and its default.
+# isergate configuration. Commented values are examples. In the manual (/usr/share/doc/isergate),
+# production.md leads through a first installation, and configuration.md lists every key.
 #
 # Validate with "isergate config check /etc/isergate/isergate.yaml". Keys marked (reload) take
 # effect on "systemctl reload isergate"; the others need a restart.
@@ -50,7 +50,13 @@ log:
 
 # /metrics, /healthz and /readyz, without TLS or a token.
 metrics:
-  #listen: 127.0.0.1:9260
+  #listen: 127.0.0.1:9326
+
+# The web interface. "isergate dashboard" prints a login link. Beyond loopback it needs TLS.
+dashboard:
+  #listen: 127.0.0.1:8444
+  #tls_cert: /etc/isergate/dashboard.crt
+  #tls_key: /etc/isergate/dashboard.key
 
 # Remote administration. The local socket needs none of this.
 api:
@@ -62,5 +68,5 @@ api:
 
 # Needed before "isergate cluster init" or "isergate cluster join".
 cluster:
-  #listen: 192.0.2.11:3360
+  #listen: 192.0.2.11:3262
   #zone: rack-1

@@ -27,7 +27,7 @@ URL defaults to the gateway's configured bucket. With a URL the command needs no
 no master key, and can be repeated.
 
 A volume that the bucket does not record as deleted is refused. Use --force if its gateway is lost,
-or if it was deleted by an older release or while the bucket was unreachable. First make sure that no
+or if it was deleted while the bucket was unreachable. First make sure that no
 site uses the volume: a gateway that still serves it is fenced, and its data is gone. Protection
 ("isergate volume set --protect") applies only if the gateway named by --api has the volume.`,
 		RunE: c.does(func(ctx context.Context, args []string) error {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"runtime"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -18,53 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/units"
-	"github.com/isergate/isergate/iser/verbs"
 )
-
-// version is set by the linker of a release.
-var version = ""
-
-// programVersion is the release, or the commit that was built.
-func programVersion() string {
-	if version != "" {
-		return version
-	}
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
-	}
-	revision, modified := "", ""
-	for _, s := range info.Settings {
-		switch {
-		case s.Key == "vcs.revision":
-			revision = s.Value[:min(12, len(s.Value))]
-		case s.Key == "vcs.modified" && s.Value == "true":
-			modified = "+"
-		}
-	}
-	if revision == "" {
-		return strings.Trim(info.Main.Version, "()")
-	}
-	return revision + modified
-}
-
-func (c *cli) version() *cobra.Command {
-	return &cobra.Command{
-		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
-		RunE: c.does(func(context.Context, []string) error {
-			v := struct {
-				Version string `json:"version"`
-				Go      string `json:"go"`
-				Verbs   bool   `json:"verbs,omitempty"`
-			}{programVersion(), runtime.Version(), verbs.Built}
-			build := v.Go
-			if v.Verbs {
-				build += ", verbs"
-			}
-			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "isergate %s (%s)\n", v.Version, build) })
-		}),
-	}
-}
 
 func (c *cli) status() *cobra.Command {
 	var wait time.Duration

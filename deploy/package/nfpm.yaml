@@ -1,4 +1,4 @@
-# Read by deploy/dist. "tree" is the content of the tarball, and "package" is this directory.
+# Read by deploy/dist. "tree" is the content of the tarball, "manual" the documentation, and "package" is this directory.
 name: isergate
 arch: ${ARCH}
 version: ${PACKAGE_VERSION}
@@ -36,10 +36,8 @@ contents:
   - {src: tree/completions/isergate.fish, dst: /usr/share/fish/vendor_completions.d/isergate.fish}
   - {src: tree/completions/isergate.zsh, dst: /usr/share/zsh/vendor-completions/_isergate, packager: deb}
   - {src: tree/completions/isergate.zsh, dst: /usr/share/zsh/site-functions/_isergate, packager: rpm}
-  - {src: tree/docs, dst: /usr/share/doc/isergate, type: tree}
-  - {src: tree/deploy, dst: /usr/share/doc/isergate/examples, type: tree}
+  - {src: manual, dst: /usr/share/doc/isergate, type: tree}
   - {src: tree/THIRD-PARTY-LICENSES, dst: /usr/share/doc/isergate/THIRD-PARTY-LICENSES}
-  - {src: tree/CHANGELOG.md, dst: /usr/share/doc/isergate/CHANGELOG.md}
   - {src: tree/LICENSE, dst: /usr/share/licenses/isergate/LICENSE, type: license, packager: rpm}
   - {src: changelog.gz, dst: /usr/share/doc/isergate/changelog.gz, packager: deb}
   - {src: package/copyright, dst: /usr/share/doc/isergate/copyright, packager: deb}

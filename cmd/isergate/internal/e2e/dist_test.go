@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway"
+	"github.com/isergate/isergate/internal/manual"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -37,6 +38,22 @@ func TestDist(t *testing.T) {
 			}
 		}
 	})
+	t.Run("manual", func(t *testing.T) {
+		dir := t.TempDir()
+		must(t, "dpkg-deb", "-x", deb, dir)
+		must(t, "tar", "-C", dir, "-xf", onlyFile(t, dist, "*amd64.tar.gz"))
+		for _, readme := range []string{"usr/share/doc/isergate/README.md", "isergate-*/README.md"} {
+			if broken, err := manual.BrokenLinks(os.DirFS(filepath.Dir(onlyFile(t, dir, readme)))); len(broken) > 0 || err != nil {
+				t.Errorf("beside %s: %q, %v", readme, broken, err)
+			}
+		}
+	})
+	t.Run("version", func(t *testing.T) {
+		version, next := strings.TrimSpace(must(t, "dpkg-deb", "-f", deb, "Version")), strings.TrimSpace(fileText(t, repoRoot+"/cmd/isergate/VERSION"))
+		if version != next && !strings.HasPrefix(version, next+"~dev.") {
+			t.Errorf("the package has version %s, which is not %s or a pre-release of it", version, next)
+		}
+	})
 	t.Run("verbs", func(t *testing.T) {
 		dir := t.TempDir()
 		must(t, "dpkg-deb", "-x", deb, dir)
@@ -65,6 +82,7 @@ func TestDist(t *testing.T) {
 		runDemo(t, program)
 	})
 	t.Run("systemd", func(t *testing.T) { debUnderSystemd(t, deb) })
+	t.Run("guide", func(t *testing.T) { guideUnderSystemd(t, deb) })
 }
 
 func onlyFile(t *testing.T, dir, pattern string) string {
@@ -99,7 +117,8 @@ logged() { inside journalctl -u isergate | grep "$1"; }
 trap '[ $? = 0 ] || { echo "failed: $BASH_COMMAND"; inside journalctl -n 60; }' EXIT
 `
 
-func debUnderSystemd(t *testing.T, deb string) {
+// bootSystemd boots a guest that runs systemd and has the package in /root.
+func bootSystemd(t *testing.T, deb string) *labtest.Guest {
 	disk := filepath.Join(t.TempDir(), "disk")
 	must(t, "mke2fs", "-q", "-t", "ext4", disk, "3G")
 	g := labtest.Boot(t, lab.Options{
@@ -107,19 +126,23 @@ func debUnderSystemd(t *testing.T, deb string) {
 		Packages: []string{"systemd", "dbus", "dpkg", "dash", "init-system-helpers", "perl-base", "libc-bin", "ibverbs-providers"},
 	})
 	g.Upload(deb, "/root/isergate.deb")
-	for _, step := range []struct{ name, script string }{
-		{"start systemd", `
+	g.Run(systemdLibrary + `
 mount /dev/vdb /var/lib
 mkdir -p /var/lib/{dpkg,iscsi}
 touch /var/lib/dpkg/status
 systemd-machine-id-setup # a first boot would enable every unit, iscsid too
 rm -r /usr/lib/systemd/system/sysinit.target.wants /usr/lib/systemd/system/sockets.target.wants/*udev*
 env -u BASH_ENV container=lab setsid unshare -pfm --mount-proc /lib/systemd/systemd --unit=basic.target </dev/null >/dev/null 2>&1 &
-until_true 120 inside systemctl is-active basic.target`},
+until_true 120 inside systemctl is-active basic.target`)
+	return g
+}
 
+func debUnderSystemd(t *testing.T, deb string) {
+	g := bootSystemd(t, deb)
+	for _, step := range []struct{ name, script string }{
 		{"serve a LUN as the service user", `
 install_deb
-sed -i 's/#journal: .*/journal: 256MiB/; s/#listen: 192.*/listen: 127.0.0.1:3360/' $config
+sed -i 's/#journal: .*/journal: 256MiB/; s/#listen: 192.*/listen: 127.0.0.1:3262/' $config
 inside systemctl enable --now isergate
 [ "$(ps -o user= -C isergate)" = isergate ]
 isergate volume create v --size 64MiB --target $target

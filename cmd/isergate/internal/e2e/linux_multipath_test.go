@@ -22,21 +22,26 @@ func installDeployFile(t *testing.T, name, dir string) string {
 	return fmt.Sprintf("mkdir -p %s\ncat >%s <<'END'\n%sEND\n", dir, filepath.Join(dir, filepath.Base(name)), text)
 }
 
-// startMultipathHost boots a guest and starts three nodes that advertise their portals to it. The
-// guest runs the daemons that systemd would start, each with Debian's default configuration.
+// startMultipathHost boots a guest and starts three nodes that advertise their portals to it.
 func startMultipathHost(t *testing.T, packages ...string) (*linux, *nodes) {
-	guest := labtest.Boot(t, lab.Options{Packages: packages})
+	guest := bootMultipathHost(t, packages...)
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) {
 		at := slices.Index(g.args, "--portal") + 1
 		g.args[at] += ",advertise=" + labtest.Portal(t, g.args[at])
 	})
+	return &linux{guest, t, c.all[0]}, c
+}
+
+// bootMultipathHost runs the daemons that systemd would start, each with Debian's default configuration.
+func bootMultipathHost(t *testing.T, packages ...string) *labtest.Guest {
+	guest := labtest.Boot(t, lab.Options{Packages: packages})
 	guest.Run(`
 initiator
 modprobe -a dm-multipath dm-service-time scsi_dh_alua
 /lib/systemd/systemd-udevd --daemon 2>/dev/null
 multipathd
 until_true 60 multipathd show daemon`)
-	return &linux{guest, t, c.all[0]}, c
+	return guest
 }
 
 const multipathFunctions = `

@@ -1,10 +1,12 @@
 package e2e
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -22,6 +24,28 @@ func fenced(text, language string) (blocks []string) {
 		}
 		blocks, text = append(blocks, block+"\n"), after
 	}
+}
+
+// runManual runs commands of the manual in a directory, and returns their output. Gateways that they
+// leave in the background end with the script.
+func runManual(t *testing.T, dir, script string, env ...string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-xc", "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n"+script)
+	cmd.Dir = dir
+	cmd.Env = append(append(os.Environ(), env...), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = 30 * time.Second
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		logs, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+		for _, log := range logs {
+			t.Logf("%s:\n%s", log, digest(fileText(t, log)))
+		}
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return string(out)
 }
 
 // The tutorial's commands run as written, apart from the build step and the port.
@@ -43,18 +67,9 @@ func TestTutorial(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	// Whatever fails, the gateway in the background ends with the script.
-	cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-xc", "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n"+script)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
-	cmd.WaitDelay = 30 * time.Second
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		log, _ := os.ReadFile(filepath.Join(dir, "gw1.log"))
-		t.Fatalf("%v\n%s\nlog of the gateway:\n%s", err, out, log)
-	}
+	out := runManual(t, dir, script)
 	for _, want := range []string{"A write is acknowledged when it is in the object store", "Restored to", "read 1048576/1048576", "All acknowledged writes are in the bucket"} {
-		if !strings.Contains(string(out), want) {
+		if !strings.Contains(out, want) {
 			t.Errorf("missing %q in\n%s", want, out)
 		}
 	}

@@ -1,0 +1,33 @@
+# Stand-ins for a machine of docs/production.md. Each machine is a directory in $site.
+root=$PWD
+export ISERGATE_API=unix:$root/data/api.sock AWS_SHARED_CREDENTIALS_FILE=$root/etc/isergate/credentials
+
+apt() { :; } # TestDist installs the package
+
+ssh() (
+	cd "$site/$1"
+	ISERGATE_API=unix:$PWD/data/api.sock "${@:2}"
+)
+
+scp() {
+	local to=${*: -1}
+	cp "${@:1:$#-1}" "$site/${to%:}/"
+}
+
+# The gateway holds the lock for as long as it runs.
+systemctl() {
+	case $* in
+	"enable --now isergate" | "start isergate")
+		flock --no-fork lock isergate serve --config "$root/etc/isergate/isergate.yaml" >>gateway.log 2>&1 &
+		echo $! >pid
+		disown
+		;;
+	"stop isergate")
+		kill "$(<pid)"
+		rm pid
+		flock lock true
+		;;
+	"reload prometheus") ;; # TestPrometheusScrapesCluster runs one
+	*) return 1 ;;
+	esac
+}
