@@ -251,7 +251,9 @@ func (m *Member) tidy(ctx context.Context, now time.Time, servers []raft.Server,
 		}
 		return todo
 	}
-	if change(m.State().Draft()) != nil {
+	trial := *m.State()
+	trial.Nodes, trial.Tokens, trial.Authorities = slices.Clone(trial.Nodes), slices.Clone(trial.Tokens), slices.Clone(trial.Authorities)
+	if change(&trial) != nil {
 		return nil
 	}
 	if err := m.Update(ctx, change); err != nil && !errors.Is(err, errNothing) {

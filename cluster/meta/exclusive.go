@@ -26,3 +26,28 @@ func (s *State) checkExclusive() error {
 	}
 	return nil
 }
+
+// sharesExclusive reports whether a LUN of t and another LUN have the same volume, and one of them
+// is exclusive. Otherwise t cannot be why checkExclusive fails.
+func (s *State) sharesExclusive(t *Target) bool {
+	type use struct {
+		luns      int
+		exclusive bool
+	}
+	uses := make(map[uuid.UUID]use, len(t.LUNs))
+	for _, l := range t.LUNs {
+		uses[l.Volume] = use{}
+	}
+	for _, other := range s.Targets {
+		for i := range other.LUNs {
+			l := &other.LUNs[i]
+			if u, ok := uses[l.Volume]; ok {
+				if u = (use{u.luns + 1, u.exclusive || l.Exclusive}); u.luns > 1 && u.exclusive {
+					return true
+				}
+				uses[l.Volume] = u
+			}
+		}
+	}
+	return false
+}

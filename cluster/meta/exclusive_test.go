@@ -24,7 +24,7 @@ func TestLUNsOfExclusiveAndDeletedVolumes(t *testing.T) {
 		"deleted and mapped":     {trash: Trash{Name: "v"}, a: snapshot, b: shared, refused: true},
 	} {
 		s := State{Volumes: []*Volume{{ID: id, Trash: c.trash}}, Targets: []*Target{{Name: "a", LUNs: []LUN{c.a}}, {Name: "b", LUNs: []LUN{c.b}}}}
-		if err := s.checkTargets(); errors.Is(err, ErrRefused) != c.refused {
+		if err := errors.Join(s.checkTarget(s.Targets[1]), s.checkExclusive()); errors.Is(err, ErrRefused) != c.refused {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

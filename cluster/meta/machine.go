@@ -102,10 +102,17 @@ func (m *Machine) pass(index, term uint64) {
 	m.state = &next
 }
 
-// run does a command to a draft, which becomes the state if no rule is broken.
+// run applies a command to a copy of the state, which replaces it if no rule is broken. The copy
+// shares every table that the command does not write.
 func (m *Machine) run(c *Command, index, term uint64) (err error) {
-	next := m.state.Draft()
+	next := new(*m.state)
 	next.Index, next.Term = index, term
+	switch {
+	case c.Renew != nil, c.Expire != nil:
+		next.Leases = slices.Clone(next.Leases)
+	case c.Update == nil:
+		next.Configurations = slices.Clone(next.Configurations)
+	}
 	switch {
 	case c.Update != nil:
 		err = next.update(m.state, c.Update, index)

@@ -147,6 +147,9 @@ func (w *world) edit(s *State) {
 			r = *was
 		}
 		r.Placement = w.nodes()
+		if w.one(4) {
+			r.Name, r.Rollback = fmt.Sprint("v", w.IntN(8)), []uuid.UUID{{}, {1}}[w.IntN(2)]
+		}
 		if w.one(6) {
 			Delete(&s.Volumes, v)
 		} else {
@@ -155,7 +158,7 @@ func (w *world) edit(s *State) {
 	case 4:
 		t := &Target{Name: fmt.Sprint("iqn.", w.IntN(4))}
 		for n := range w.IntN(4) {
-			t.LUNs = append(t.LUNs, LUN{Number: uint16(n), Volume: w.volume()})
+			t.LUNs = append(t.LUNs, LUN{Number: uint16(n), Volume: w.volume(), Exclusive: w.one(3)})
 			t.ACLs = append(t.ACLs, ACL{Initiator: fmt.Sprint("host", w.IntN(9)), CHAP: &CHAP{User: "u", Secret: []byte("sealed")}})
 		}
 		Put(&s.Targets, t)
@@ -223,8 +226,12 @@ func TestReplicasAgree(t *testing.T) {
 		w, other := newWorld(seed), NewMachine()
 		for range 500 {
 			before := w.m.State()
+			tables := before.Draft()
 			text, out := w.next(t)
 			after := w.m.State()
+			if !reflect.DeepEqual(before, tables) {
+				t.Fatalf("seed %d: %s modified the previous state", seed, text)
+			}
 			if err := after.Check(); err != nil {
 				t.Fatalf("seed %d, entry %d: %v after %s", seed, w.index, err, text)
 			}

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"fmt"
+	"iter"
 	"reflect"
 	"slices"
 	"strings"
@@ -49,6 +50,39 @@ func Delete[K any, P row[K]](table *[]P, key K) {
 	}
 }
 
+// Changes yields the old and the new record of each key whose record was replaced, added or
+// deleted between two versions of a table. The one that does not exist is nil.
+func Changes[K any, P row[K]](old, next []P) iter.Seq2[P, P] {
+	return func(yield func(was, is P) bool) {
+		if len(old) == len(next) && len(old) > 0 && &old[0] == &next[0] {
+			return // the states share the table
+		}
+		for i, j := 0, 0; i < len(old) || j < len(next); {
+			var was, is P
+			switch {
+			case j == len(next):
+				was, i = old[i], i+1
+			case i == len(old):
+				is, j = next[j], j+1
+			case old[i] == next[j]:
+				i, j = i+1, j+1
+				continue
+			default:
+				order := old[i].compare(next[j].key())
+				if order <= 0 {
+					was, i = old[i], i+1
+				}
+				if order >= 0 {
+					is, j = next[j], j+1
+				}
+			}
+			if !yield(was, is) {
+				return
+			}
+		}
+	}
+}
+
 // sorted reports whether a table is one: in order, every key once, nothing missing.
 func sorted[K any, P row[K]](table []P) bool {
 	var none P
@@ -82,21 +116,18 @@ func diff[K any, P revised[K]](old, next []P) (edits []Edit[K, P], err error) {
 	if !sorted(next) {
 		return nil, fmt.Errorf("cluster: the table of each %s is out of order: change it with Put and Delete", kind(none))
 	}
-	for _, r := range next {
-		e := Edit[K, P]{Key: r.key(), Record: r}
-		if was := find(old, r.key()); was == r || was != none && same(was, r) {
-			continue
-		} else if was != none {
-			e.Expect = *was.revision()
-		}
-		edits = append(edits, e)
-	}
-	for _, r := range old {
-		if _, ok := search(next, r.key()); !ok {
-			edits = append(edits, Edit[K, P]{Key: r.key(), Expect: *r.revision()})
+	var deletions []Edit[K, P]
+	for was, is := range Changes(old, next) {
+		switch {
+		case is == none:
+			deletions = append(deletions, Edit[K, P]{Key: was.key(), Expect: *was.revision()})
+		case was == none:
+			edits = append(edits, Edit[K, P]{Key: is.key(), Record: is})
+		case !same(was, is):
+			edits = append(edits, Edit[K, P]{Key: is.key(), Expect: *was.revision(), Record: is})
 		}
 	}
-	return edits, nil
+	return append(edits, deletions...), nil
 }
 
 // same reports whether two records differ in their revision at most.
@@ -110,9 +141,12 @@ func same[K any, P revised[K]](a, b P) bool {
 // kind names what a record is: volume, target and so on.
 func kind(record any) string { return strings.ToLower(reflect.TypeOf(record).Elem().Name()) }
 
-// edit does what edits say to a table of a draft. The records become the state's.
+// edit replaces a table with an edited copy. The records become the state's.
 func edit[K any, P revised[K]](table *[]P, edits []Edit[K, P], index uint64) error {
 	var none P
+	if len(edits) > 0 {
+		*table = slices.Clone(*table)
+	}
 	for _, e := range edits {
 		var revision uint64
 		if was := find(*table, e.Key); was != none {

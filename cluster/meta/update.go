@@ -69,7 +69,7 @@ func (s *State) Diff(next *State) (*Update, error) {
 	return &u, nil
 }
 
-// update edits a draft of old.
+// update edits a copy of old that still shares its tables.
 func (s *State) update(old *State, u *Update, index uint64) error {
 	for _, o := range u.Owned {
 		if c := old.Configuration(o.Volume); c != nil && c.Epoch != o.Epoch {
@@ -91,6 +91,12 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 			return err
 		}
 	}
+	if len(u.Nodes) > 0 {
+		s.Leases = slices.Clone(s.Leases)
+	}
+	if slices.ContainsFunc(u.Volumes, func(e Edit[uuid.UUID, *Volume]) bool { return e.Expect == 0 || e.Record == nil }) {
+		s.Configurations, s.Reservations = slices.Clone(s.Configurations), slices.Clone(s.Reservations)
+	}
 	for _, e := range u.Nodes {
 		if err := s.nodeEdited(old.Node(e.Key), s.Node(e.Key)); err != nil {
 			return err
@@ -103,6 +109,9 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 	}
 	s.Level = max(s.Level, u.Level)
 	s.Format4 = s.Level >= LevelFormat4
+	if s.editsHold(u) {
+		return nil
+	}
 	return s.Check()
 }
 

@@ -3,6 +3,7 @@
 package replicator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -97,11 +98,13 @@ type Replicator struct {
 	cancel  context.CancelFunc
 	done    sync.WaitGroup
 	kick    chan struct{}                // something has changed: look at all volumes now
+	news    chan struct{}                // the cluster's state has changed, or a volume was opened
 	numbers atomic.Uint64                // of connections
 	headers atomic.Pointer[headerClient] // nil without ShareHeaders
 
 	mu      sync.RWMutex // guards all below
 	volumes map[uuid.UUID]*Volume
+	opened  []*Volume // since the last round
 	conns   map[*conn]struct{}
 	closed  bool
 }
@@ -115,7 +118,7 @@ func New(c Cluster, s *link.Stream, opt Options) *Replicator {
 		opt.Logger = slog.Default()
 	}
 	r := &Replicator{
-		self: c.ID(), cluster: c, stream: s, opt: opt, log: opt.Logger, kick: make(chan struct{}, 1),
+		self: c.ID(), cluster: c, stream: s, opt: opt, log: opt.Logger, kick: make(chan struct{}, 1), news: make(chan struct{}, 1),
 		volumes: make(map[uuid.UUID]*Volume), conns: make(map[*conn]struct{}),
 	}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
@@ -168,10 +171,10 @@ func (r *Replicator) Open(id uuid.UUID, replica Replica, held cache.Held) *Volum
 	v := newVolume(r, id, replica, held)
 	r.mu.Lock()
 	if v.closed = r.closed; !v.closed {
-		r.volumes[id] = v
+		r.volumes[id], r.opened = v, append(r.opened, v)
 	}
 	r.mu.Unlock()
-	r.wake()
+	signal(r.news)
 	return v
 }
 
@@ -182,9 +185,11 @@ func (r *Replicator) volume(id uuid.UUID) *Volume {
 }
 
 // wake has all volumes looked at.
-func (r *Replicator) wake() {
+func (r *Replicator) wake() { signal(r.kick) }
+
+func signal(c chan<- struct{}) {
 	select {
-	case r.kick <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -202,7 +207,7 @@ func (r *Replicator) ask(v *Volume) {
 
 // watch tells of each new state of the cluster.
 func (r *Replicator) watch() {
-	for index := uint64(0); ; r.wake() {
+	for index := uint64(0); ; signal(r.news) {
 		s, err := r.cluster.Watch(r.ctx, index)
 		if err != nil {
 			return // the cluster's part of this node has ended, or this one
@@ -218,9 +223,12 @@ func (r *Replicator) run() {
 	var x round
 	moving := 0 // volumes that are being handed over
 	for {
+		all, before, lease := true, x.state, x.lease
 		select {
 		case <-r.ctx.Done():
 			return
+		case <-r.news:
+			all = moving > 0 // a finished handover makes room for the next
 		case <-beat.C:
 			r.mu.RLock()
 			for c := range r.conns {
@@ -234,9 +242,7 @@ func (r *Replicator) run() {
 			x.state = r.cluster.State()
 			r.reach(&x)
 		}
-		r.mu.RLock()
-		x.volumes = slices.AppendSeq(x.volumes[:0], maps.Values(r.volumes))
-		r.mu.RUnlock()
+		r.choose(&x, before, all || before == nil || x.lease != lease || !slices.Equal(before.Leases, x.state.Leases))
 		x.room, x.owned = maxMoves-moving, nil
 		moving = 0
 		for _, v := range x.volumes {
@@ -245,6 +251,29 @@ func (r *Replicator) run() {
 			}
 		}
 		clear(x.volumes)
+	}
+}
+
+// choose fills x.volumes: with all volumes, or with those that were opened or whose records have
+// changed since the state before.
+func (r *Replicator) choose(x *round, before *meta.State, all bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x.volumes, r.opened = append(x.volumes[:0], r.opened...), nil
+	if all {
+		x.volumes = slices.AppendSeq(x.volumes[:0], maps.Values(r.volumes))
+		return
+	}
+	add := func(id uuid.UUID) {
+		if v := r.volumes[id]; v != nil {
+			x.volumes = append(x.volumes, v)
+		}
+	}
+	for was, is := range meta.Changes(before.Configurations, x.state.Configurations) {
+		add(cmp.Or(is, was).Volume)
+	}
+	for was, is := range meta.Changes(before.Volumes, x.state.Volumes) {
+		add(cmp.Or(is, was).ID)
 	}
 }
 
