@@ -284,7 +284,7 @@ func TestOwnerRefusesWhatAStaleNodeForwards(t *testing.T) {
 	defer s.Kill()
 	write := []byte{0x2A, 0, 0, 0, 0, 0, 0, 0, 1, 0}
 	until(t, "the stale node forwards a write", func() bool {
-		stale.front.Publish(before, func(id uuid.UUID) *scsi.LogicalUnit { return stale.volume(id).Unit })
+		stale.front.Publish(before, []string{a.Target}, func(id uuid.UUID) *scsi.LogicalUnit { return stale.volume(id).Unit })
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		reply, err := s.Execute(ctx, a.LUN, write, filled(2)[:512], nil)

@@ -180,9 +180,11 @@ func (n *Node) openDataDir() (err error) {
 	if text := n.cfg.MemoryWarning(); text != "" {
 		n.events.Emit("warning", "memory_setting_low", uuid.Nil, text)
 	}
-	if n.catalog, err = catalog.OpenFile(n.cfg.DataDir); err != nil {
+	file, err := catalog.OpenFile(n.cfg.DataDir)
+	if err != nil {
 		return err
 	}
+	n.catalog = catalog.Shared(file)
 	if n.disks, err = disks.Open(&n.cfg, n.catalog.State().Node); err != nil {
 		return err
 	}

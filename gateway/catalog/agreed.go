@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
+	"maps"
 	"sync"
 	"time"
 
@@ -26,49 +26,53 @@ type Agreed struct {
 	m   *cluster.Member
 	log *slog.Logger
 
-	mu    sync.Mutex // guards what follows
-	of    *meta.State
-	state State // made of it
+	mu     sync.Mutex // guards what follows
+	of     *meta.State
+	latest *published // made of it
 }
 
 var _ Store = (*Agreed)(nil)
 
 // NewAgreed returns the catalogue of m's cluster. Closing it does not close m.
-func NewAgreed(m *cluster.Member, log *slog.Logger) *Agreed { return &Agreed{m: m, log: log} }
+func NewAgreed(m *cluster.Member, log *slog.Logger) *Agreed {
+	return &Agreed{m: m, log: log, of: new(meta.State), latest: publish(State{Node: m.ID()})}
+}
 
 // State implements Store.
-func (a *Agreed) State() State {
-	s := a.m.State()
+func (a *Agreed) State() State { return a.view().Clone() }
+
+func (a *Agreed) view() State {
+	_, state := a.current()
+	return state
+}
+
+// current returns the node's newest Raft state, and the catalogue in it.
+func (a *Agreed) current() (*meta.State, State) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.of != s {
-		a.of, a.state = s, a.read(s)
+	if s := a.m.State(); s != a.of {
+		a.latest.verify()
+		a.of, a.latest = s, publish(a.read(s, a.of, a.latest.State))
+		a.verifyRead()
 	}
-	return a.state.Clone()
+	return a.of, a.latest.State
 }
 
 // Update implements Store.
 func (a *Agreed) Update(change func(*State) error) (State, error) {
-	return a.update(func(s *meta.State) error {
-		next := a.read(s)
-		before := next.Disks()
-		if err := change(&next); err != nil {
-			return err
-		}
-		next.trackLUNs(before)
-		if err := next.Check(); err != nil {
-			return fmt.Errorf("catalog: change refused: %w", err)
-		}
-		return a.write(s, &next, nil)
-	})
+	s, err := a.commit(change)
+	return s.Clone(), err
 }
+
+func (a *Agreed) commit(change func(*State) error) (State, error) { return a.update(change, nil) }
 
 // Import adds what a node has served alone. Epochs are the highest that each of its volumes has had. What is there already stays as it is.
 func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
-	_, err := a.update(func(s *meta.State) error {
-		next := a.read(s)
+	_, err := a.update(func(next *State) error {
+		added := map[uuid.UUID]bool{}
 		for _, v := range from.Volumes {
 			if next.VolumeByID(v.ID) == nil {
+				added[v.ID] = true
 				next.Volumes = append(next.Volumes, v)
 				next.SetLabels(v.ID, from.Labels[v.ID])
 			}
@@ -79,7 +83,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 			}
 		}
 		for _, r := range from.Reservations { // an initiator that was shut out stays so
-			if r.APTPL && from.VolumeByID(r.Volume) != nil && s.Volume(r.Volume) == nil {
+			if r.APTPL && added[r.Volume] {
 				next.Reservations = append(next.Reservations, r)
 			}
 		}
@@ -100,159 +104,225 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 		}
 		next.importLUNHistories(&from)
 		next.importSnapshotInfos(&from)
-		if err := next.Check(); err != nil {
-			return fmt.Errorf("catalog: the cluster cannot take over this node's volumes and targets: %w", err)
-		}
-		return a.write(s, &next, epochs)
-	})
+		return nil
+	}, epochs)
 	return err
 }
 
-func (a *Agreed) update(change func(*meta.State) error) (State, error) {
+// update commits a change. A volume that it adds gets an epoch above the one in epochs.
+func (a *Agreed) update(change func(*State) error, epochs map[uuid.UUID]uint64) (State, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), agreeWithin)
 	defer cancel()
-	err := a.m.Update(ctx, change)
+	err := a.m.Update(ctx, func(s *meta.State) error {
+		of, latest := a.current()
+		was := a.read(s, of, latest)
+		d, err := apply(&was, change)
+		if err != nil {
+			return err
+		}
+		return a.write(s, d, epochs)
+	})
 	if errors.Is(err, cluster.ErrUncertain) {
 		err = fmt.Errorf("%w: %w: check the current state before retrying", ErrUncertain, err)
 	}
-	return a.State(), err
+	return a.view(), err
 }
 
 // Close implements Store.
-func (a *Agreed) Close() error { return nil }
+func (a *Agreed) Close() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.latest.verify()
+	return nil
+}
 
-// read returns the catalogue that s holds.
-func (a *Agreed) read(s *meta.State) State {
-	out := State{Node: a.m.ID(), Revision: s.Index, Level: s.Level, Tokens: readTokens(s), Schedules: readSchedules(s)}
-	out.LUNHistories = slices.Clone(s.LUNHistories)
-	out.SnapshotInfos, out.QuotaClaims = readSnapshotInfos(s), readQuotaClaims(s)
-	readLabels(s, &out)
-	for _, v := range s.Volumes {
-		entry := Volume{
-			ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
-			WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
-			Pinned: readPinned(s, v), Compress: v.Compress, Encrypted: v.Encrypted,
-			Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer, Rollback: v.Rollback, Protected: v.Protected,
-			Trash: v.Trash, Retained: v.Retained,
+// read returns the catalogue in s, given that the one in from is was. It converts only the records
+// in which the two differ, and shares the others.
+func (a *Agreed) read(s, from *meta.State, was State) State {
+	out, touched := was, touchedBy(from.Settings, s.Settings)
+	out.Revision, out.Level, out.LUNHistories = s.Index, s.Level, s.LUNHistories
+
+	volumes := replaced(from.Volumes, s.Volumes, func(v *meta.Volume) uuid.UUID { return v.ID }, touched.volumes)
+	out.Volumes = patch(was.Volumes, volumes, func(i int) Volume { return readVolume(s, s.Volumes[i]) })
+	copied, listed := false, []string(nil) // the volumes that were added or removed
+	for _, v := range edited(volumes, from.Volumes, s.Volumes) {
+		var labels map[string]string
+		if s.Volume(v.ID) != nil {
+			labels = readLabels(s, v.ID)
 		}
-		if v.Deleting != nil {
-			entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
+		if !maps.Equal(labels, out.Labels[v.ID]) {
+			if !copied {
+				out.Labels, copied = maps.Clone(out.Labels), true
+			}
+			out.SetLabels(v.ID, labels)
 		}
-		out.Volumes = append(out.Volumes, entry)
+		if (s.Volume(v.ID) == nil) != (from.Volume(v.ID) == nil) {
+			listed = append(listed, v.ID.String())
+		}
 	}
-	for _, t := range s.Targets {
-		entry := Target{Name: t.Name, Host: t.Host, Scope: t.Scope}
-		for _, l := range t.LUNs {
-			entry.LUNs = append(entry.LUNs, LUN(l))
-		}
-		for _, acl := range t.ACLs {
-			entry.ACLs = append(entry.ACLs, ACL{Initiator: acl.Initiator, CHAP: a.unseal(t.Name, &acl), Previous: a.readPrevious(s, t.Name, &acl)})
-		}
-		out.Targets = append(out.Targets, entry)
+	targets := replaced(from.Targets, s.Targets, func(t *meta.Target) string { return t.Name }, touched.targets)
+	out.Targets = patch(was.Targets, targets, func(i int) Target { return a.readTarget(s, s.Targets[i]) })
+	reserved := replaced(from.Reservations, s.Reservations, func(r *meta.Reservations) uuid.UUID { return r.Volume }, nil)
+	out.Reservations = patch(was.Reservations, reserved, func(i int) Reservations { return readReservations(s.Reservations[i]) })
+	buckets := replaced(from.Buckets, s.Buckets, func(b *meta.Bucket) string { return b.URL }, nil)
+	out.Buckets = patch(was.Buckets, buckets, func(i int) Bucket {
+		return Bucket{URL: s.Buckets[i].URL, Conditional: s.Buckets[i].Conditional, Examined: s.Buckets[i].Examined}
+	})
+	out.Tokens = tokenList.read(s, from, was.Tokens, nil)
+	out.Schedules = scheduleList.read(s, from, was.Schedules, listed)
+	out.SnapshotInfos = snapshotInfoList.read(s, from, was.SnapshotInfos, listed)
+	if s.Setting(quotaClaimsSetting) != from.Setting(quotaClaimsSetting) {
+		out.QuotaClaims = readQuotaClaims(s)
 	}
-	for _, b := range s.Buckets {
-		out.Buckets = append(out.Buckets, Bucket{URL: b.URL, Conditional: b.Conditional, Examined: b.Examined})
-	}
-	for _, r := range s.Reservations {
-		held := reservation.State{Generation: r.Generation, APTPL: r.APTPL, Type: reservation.Type(r.Type)}
-		for _, g := range r.Registrants {
-			held.Registrants = append(held.Registrants, reservation.Registrant{
-				Nexus: reservation.Nexus{Initiator: g.Initiator, Target: g.Target, Port: g.Port}, Key: g.Key, Holder: g.Holder,
-			})
-		}
-		out.Reservations = append(out.Reservations, Reservations{r.Volume, held})
-	}
+	out.index = newIndex(&out, &was.index)
 	return out
 }
 
-// write brings a draft to what next says. A volume that it does not have yet gets a place, and an epoch above those in epochs.
-func (a *Agreed) write(s *meta.State, next *State, epochs map[uuid.UUID]uint64) error {
-	if err := checkUpgraded(s, func() State { return a.read(s) }, next); err != nil {
+// verifyRead panics in tests if read has missed a change.
+func (a *Agreed) verifyRead() {
+	if a.latest.frozen != nil {
+		// Targets are taken over, because a secret that cannot be unsealed reads as a random one.
+		a.latest.compare("a change was not read", a.read(a.of, &meta.State{Targets: a.of.Targets}, State{Node: a.m.ID(), Targets: a.latest.Targets}))
+	}
+}
+
+func readVolume(s *meta.State, v *meta.Volume) Volume {
+	entry := Volume{
+		ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
+		WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
+		Pinned: readPinned(s, v), Compress: v.Compress, Encrypted: v.Encrypted,
+		Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer, Rollback: v.Rollback, Protected: v.Protected,
+		Trash: v.Trash, Retained: v.Retained,
+	}
+	if v.Deleting != nil {
+		entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
+	}
+	return entry
+}
+
+func (a *Agreed) readTarget(s *meta.State, t *meta.Target) Target {
+	entry := Target{Name: t.Name, Host: t.Host, Scope: t.Scope}
+	for _, l := range t.LUNs {
+		entry.LUNs = append(entry.LUNs, LUN(l))
+	}
+	for _, acl := range t.ACLs {
+		entry.ACLs = append(entry.ACLs, ACL{Initiator: acl.Initiator, CHAP: a.unseal(t.Name, &acl), Previous: a.readPrevious(s, t.Name, &acl)})
+	}
+	return entry
+}
+
+func readReservations(r *meta.Reservations) Reservations {
+	held := reservation.State{Generation: r.Generation, APTPL: r.APTPL, Type: reservation.Type(r.Type)}
+	for _, g := range r.Registrants {
+		held.Registrants = append(held.Registrants, reservation.Registrant{
+			Nexus: reservation.Nexus{Initiator: g.Initiator, Target: g.Target, Port: g.Port}, Key: g.Key, Holder: g.Holder,
+		})
+	}
+	return Reservations{r.Volume, held}
+}
+
+// write applies a change to a draft of the Raft state.
+func (a *Agreed) write(s *meta.State, d *delta, epochs map[uuid.UUID]uint64) error {
+	was, next := d.was, d.next
+	if err := checkUpgraded(s, func() State { return *was }, next); err != nil {
 		return err
-	}
-	for _, v := range next.Volumes {
-		n := meta.Volume{ID: v.ID, FirstEpoch: epochs[v.ID] + 1}
-		if was := s.Volume(v.ID); was != nil {
-			n = *was
-		} else if err := a.m.Place(s, &n); err != nil {
-			return err
-		} else if _, here := epochs[v.ID]; here && n.Placement[0] != a.m.ID() {
-			return fmt.Errorf("catalog: this node has volume %s, and cannot own it now", v.Name)
-		}
-		n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
-		n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil
-		n.Compress, n.Encrypted, n.Protected = v.Compress, v.Encrypted, v.Protected
-		n.Trash, n.Retained = v.Trash, v.Retained
-		n.Limits, n.Identity, n.Importer, n.Rollback = meta.Limits(v.Limits), v.Identity, v.Importer, v.Rollback
-		if v.Deleting != nil {
-			n.Deleting = &meta.Deletion{Purge: v.Deleting.Purge}
-		}
-		meta.Put(&s.Volumes, &n)
-	}
-	for _, v := range slices.Clone(s.Volumes) {
-		if next.VolumeByID(v.ID) == nil {
-			meta.Delete(&s.Volumes, v.ID)
-		}
 	}
 	s.Level, s.LUNHistories = next.Level, next.LUNHistories
-	writeNotices(s, next.Volumes)
-	writePinned(s, next.Volumes)
-	writeLabels(s, next)
-	writeTokens(s, next.Tokens)
-	writeSchedules(s, next.Schedules)
-	writeSnapshotInfos(s, next.SnapshotInfos)
-	writeQuotaClaims(s, next.QuotaClaims)
-	kept := make(map[string]bool, len(next.Targets))
-	for _, t := range next.Targets {
-		kept[t.Name] = true
-		n := meta.Target{Name: t.Name, Host: t.Host, Scope: t.Scope}
-		was := s.Target(t.Name)
-		if was != nil {
-			n.Revised = was.Revised
+	var added []string
+	for _, i := range d.volumes.put {
+		v := &next.Volumes[i]
+		if err := a.writeVolume(s, v, epochs); err != nil {
+			return err
 		}
-		for _, l := range t.LUNs {
-			n.LUNs = append(n.LUNs, meta.LUN(l))
+		if was.VolumeByID(v.ID) == nil { // a deleted volume of that UUID may have left these behind
+			writeLabels(s, v.ID, next.Labels[v.ID])
+			added = append(added, v.ID.String())
 		}
-		for _, acl := range t.ACLs {
-			sealed, err := a.seal(t.Name, &acl)
-			if err != nil {
-				return err
+	}
+	for _, id := range d.labels() {
+		writeLabels(s, id, next.Labels[id])
+	}
+	for _, i := range d.volumes.dropped {
+		if id := was.Volumes[i].ID; next.VolumeByID(id) == nil {
+			meta.Delete(&s.Volumes, id)
+			for _, prefix := range volumePrefixes {
+				putSetting(s, prefix+id.String(), "")
 			}
-			n.ACLs = append(n.ACLs, meta.ACL{Initiator: acl.Initiator, CHAP: sealed})
-		}
-		meta.Put(&s.Targets, &n)
-	}
-	for _, t := range slices.Clone(s.Targets) {
-		if !kept[t.Name] {
-			meta.Delete(&s.Targets, t.Name)
 		}
 	}
-	if err := a.writePrevious(s, next.Targets); err != nil {
-		return err
+	for _, t := range edited(d.targets, was.Targets, next.Targets) {
+		if err := a.writeTarget(s, t.Name, next.Target(t.Name)); err != nil {
+			return err
+		}
+	}
+	for _, r := range edited(d.reservations, was.Reservations, next.Reservations) {
+		writeReservations(s, r.Volume, next.Reserved(r.Volume))
 	}
 	for _, b := range next.Buckets {
-		n := meta.Bucket{URL: b.URL, Conditional: b.Conditional, Examined: b.Examined}
-		if was := s.Bucket(b.URL); was != nil {
-			n.Revised = was.Revised
-		}
-		meta.Put(&s.Buckets, &n)
+		meta.Put(&s.Buckets, &meta.Bucket{URL: b.URL, Conditional: b.Conditional, Examined: b.Examined})
 	}
-	for _, r := range next.Reservations {
-		n := meta.Reservations{Volume: r.Volume, Generation: r.Generation, APTPL: r.APTPL, Type: uint8(r.Type)}
-		if was := s.Reserved(r.Volume); was != nil {
-			n.Revised = was.Revised
-		}
-		for _, g := range r.Registrants {
-			n.Registrants = append(n.Registrants, meta.Registrant{Initiator: g.Initiator, Target: g.Target, Port: g.Port, Key: g.Key, Holder: g.Holder})
-		}
-		meta.Put(&s.Reservations, &n)
-	}
-	for _, r := range slices.Clone(s.Reservations) {
-		if !slices.ContainsFunc(next.Reservations, func(x Reservations) bool { return x.Volume == r.Volume }) {
-			meta.Delete(&s.Reservations, r.Volume)
-		}
-	}
+	tokenList.write(s, was.Tokens, next.Tokens, nil)
+	scheduleList.write(s, was.Schedules, next.Schedules, added)
+	snapshotInfoList.write(s, was.SnapshotInfos, next.SnapshotInfos, added)
+	writeQuotaClaims(s, next.QuotaClaims)
 	return nil
+}
+
+// writeVolume gives a new volume a placement, and an epoch above the one in epochs.
+func (a *Agreed) writeVolume(s *meta.State, v *Volume, epochs map[uuid.UUID]uint64) error {
+	n := meta.Volume{ID: v.ID, FirstEpoch: epochs[v.ID] + 1}
+	if was := s.Volume(v.ID); was != nil {
+		n = *was
+	} else if err := a.m.Place(s, &n); err != nil {
+		return err
+	} else if _, here := epochs[v.ID]; here && n.Placement[0] != a.m.ID() {
+		return fmt.Errorf("catalog: this node has volume %s, and cannot own it now", v.Name)
+	}
+	n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
+	n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil
+	n.Compress, n.Encrypted, n.Protected = v.Compress, v.Encrypted, v.Protected
+	n.Trash, n.Retained = v.Trash, v.Retained
+	n.Limits, n.Identity, n.Importer, n.Rollback = meta.Limits(v.Limits), v.Identity, v.Importer, v.Rollback
+	if v.Deleting != nil {
+		n.Deleting = &meta.Deletion{Purge: v.Deleting.Purge}
+	}
+	meta.Put(&s.Volumes, &n)
+	writeNotice(s, v)
+	writePinned(s, v)
+	return nil
+}
+
+// writeTarget deletes the target if t is nil.
+func (a *Agreed) writeTarget(s *meta.State, name string, t *Target) error {
+	if t == nil {
+		meta.Delete(&s.Targets, name)
+		return a.writePrevious(s, &Target{Name: name}, nil)
+	}
+	n := meta.Target{Name: t.Name, Host: t.Host, Scope: t.Scope}
+	for _, l := range t.LUNs {
+		n.LUNs = append(n.LUNs, meta.LUN(l))
+	}
+	for _, acl := range t.ACLs {
+		sealed, err := a.seal(t.Name, &acl)
+		if err != nil {
+			return err
+		}
+		n.ACLs = append(n.ACLs, meta.ACL{Initiator: acl.Initiator, CHAP: sealed})
+	}
+	meta.Put(&s.Targets, &n)
+	return a.writePrevious(s, t, n.ACLs)
+}
+
+func writeReservations(s *meta.State, volume uuid.UUID, r reservation.State) {
+	if len(r.Registrants) == 0 {
+		meta.Delete(&s.Reservations, volume)
+		return
+	}
+	n := meta.Reservations{Volume: volume, Generation: r.Generation, APTPL: r.APTPL, Type: uint8(r.Type)}
+	for _, g := range r.Registrants {
+		n.Registrants = append(n.Registrants, meta.Registrant{Initiator: g.Initiator, Target: g.Target, Port: g.Port, Key: g.Key, Holder: g.Holder})
+	}
+	meta.Put(&s.Reservations, &n)
 }
 
 // place names the place of an initiator's secrets, to which they are sealed.

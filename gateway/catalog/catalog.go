@@ -43,7 +43,7 @@ var (
 	ErrUncertain = errors.New("catalog: outcome of the last change is unknown")
 )
 
-// State is the whole catalogue. It is a value: a Store hands out copies.
+// State is the whole catalogue. It is a value: a Store hands out copies, unless it is Shared.
 type State struct {
 	Node     uuid.UUID `json:"node"`     // identity of this node for life
 	Revision uint64    `json:"revision"` // grows by one with each change
@@ -61,6 +61,8 @@ type State struct {
 	Schedules []Schedule `json:"schedules,omitempty"`
 	// LUNHistories are sorted by address, and kept by the Store from format level 4 on.
 	LUNHistories []*LUNHistory `json:"lun_histories,omitempty"`
+
+	index index
 	// SnapshotInfos are sorted by ID. Change them with SetSnapshotInfo.
 	SnapshotInfos []SnapshotInfo `json:"snapshot_infos,omitempty"`
 	QuotaClaims   []QuotaClaim   `json:"quota_claims,omitempty"`
@@ -204,6 +206,7 @@ type Store interface {
 
 // Clone returns a deep copy.
 func (s State) Clone() State {
+	s.index = index{}
 	s.Volumes = slices.Clone(s.Volumes)
 	for i := range s.Volumes {
 		if d := s.Volumes[i].Deleting; d != nil {
@@ -217,35 +220,25 @@ func (s State) Clone() State {
 	s.LUNHistories = slices.Clone(s.LUNHistories)
 	s.SnapshotInfos, s.QuotaClaims = slices.Clone(s.SnapshotInfos), slices.Clone(s.QuotaClaims)
 	s.Targets = slices.Clone(s.Targets)
+	var memory slabs
 	for i := range s.Targets {
-		s.Targets[i].LUNs = slices.Clone(s.Targets[i].LUNs)
-		s.Targets[i].ACLs = slices.Clone(s.Targets[i].ACLs)
-		for j := range s.Targets[i].ACLs {
-			acl := &s.Targets[i].ACLs[j]
-			acl.CHAP, acl.Previous = acl.CHAP.clone(), acl.Previous.clone()
-		}
+		s.Targets[i] = memory.clone(s.Targets[i])
 	}
 	return s
 }
 
 // Volume returns the volume of that name, or nil. The pointer is into s.
-func (s *State) Volume(name string) *Volume {
-	for i := range s.Volumes {
-		if s.Volumes[i].Name == name {
-			return &s.Volumes[i]
-		}
-	}
-	return nil
-}
+func (s *State) Volume(name string) *Volume { return s.index.names.find(s.Volumes, name, nameOf) }
 
 // VolumeByID returns the volume with that identity, or nil. The pointer is into s.
-func (s *State) VolumeByID(id uuid.UUID) *Volume {
-	for i := range s.Volumes {
-		if s.Volumes[i].ID == id {
-			return &s.Volumes[i]
-		}
+func (s *State) VolumeByID(id uuid.UUID) *Volume { return s.index.ids.find(s.Volumes, id, idOf) }
+
+// Reserved returns the persistent reservations of a volume.
+func (s *State) Reserved(volume uuid.UUID) reservation.State {
+	if r := s.index.reserved.find(s.Reservations, volume, reservedVolume); r != nil {
+		return r.State
 	}
-	return nil
+	return reservation.State{}
 }
 
 // SetReservations replaces the persistent reservations of a volume.
@@ -267,14 +260,7 @@ func (s *State) Bucket(url string) *Bucket {
 }
 
 // Target returns the target of that name, or nil. The pointer is into s.
-func (s *State) Target(name string) *Target {
-	for i := range s.Targets {
-		if s.Targets[i].Name == name {
-			return &s.Targets[i]
-		}
-	}
-	return nil
-}
+func (s *State) Target(name string) *Target { return s.index.targets.find(s.Targets, name, targetName) }
 
 // ACL returns the entry of that initiator, or nil. The pointer is into t.
 func (t *Target) ACL(initiator string) *ACL {
@@ -308,11 +294,9 @@ func (t *Target) FreeLUN() (uint16, bool) {
 
 // MappedAt returns where a volume is mapped, as target name and LUN.
 func (s *State) MappedAt(id uuid.UUID) (at []Mapping) {
-	for i := range s.Targets {
-		for _, lun := range s.Targets[i].LUNs {
-			if lun.Volume == id && !lun.IsSnapshot() {
-				at = append(at, Mapping{s.Targets[i].Name, lun.Number})
-			}
+	for target, lun := range s.lunsOf(id) {
+		if !lun.IsSnapshot() {
+			at = append(at, Mapping{target, lun.Number})
 		}
 	}
 	return at
@@ -386,6 +370,13 @@ func (c CHAP) Check() error {
 // Check returns every fault of the catalogue as a whole: limits, names, and
 // references that lead nowhere.
 func (s *State) Check() error {
+	indexed := *s
+	indexed.index = newIndex(s, &index{})
+	return indexed.check(diff(new(State), &indexed))
+}
+
+// check is Check for an indexed state that differs by d from one that has passed.
+func (s *State) check(d *delta) error {
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
 	if s.Node == uuid.Nil {
@@ -397,40 +388,42 @@ func (s *State) Check() error {
 	if len(s.Targets) > TargetLimit {
 		fault("more than %d targets", TargetLimit)
 	}
-	names, ids := map[string]bool{}, map[uuid.UUID]bool{}
-	for _, v := range s.Volumes {
-		if names[v.Name] || ids[v.ID] || v.ID == uuid.Nil {
-			fault("volume %s (%s) is listed twice or has no identity", v.Name, v.ID)
-		}
-		names[v.Name], ids[v.ID] = true, true
-		if err := v.check(); err != nil {
-			fault("volume %s: %w", v.Name, err)
+	for _, v := range append(s.index.ids.duplicates(idOf), s.index.names.duplicates(nameOf)...) {
+		fault("volume %s (%s) is listed twice", v.Name, v.ID)
+	}
+	for _, i := range d.volumes.put {
+		if err := s.Volumes[i].check(); err != nil {
+			fault("volume %s: %w", s.Volumes[i].Name, err)
 		}
 	}
-	reserved := map[uuid.UUID]bool{}
-	for _, r := range s.Reservations {
-		if reserved[r.Volume] || !ids[r.Volume] || len(r.Registrants) == 0 {
-			fault("reservations of volume %s are listed twice or have no registrant, or the volume does not exist", r.Volume)
+	for _, r := range s.index.reserved.duplicates(reservedVolume) {
+		fault("reservations of volume %s are listed twice", r.Volume)
+	}
+	for _, id := range d.volumeIDs() {
+		r := s.index.reserved.find(s.Reservations, id, reservedVolume)
+		if r == nil {
+			continue
 		}
-		reserved[r.Volume] = true
+		if s.VolumeByID(id) == nil || len(r.Registrants) == 0 {
+			fault("reservations of volume %s have no registrant, or the volume does not exist", id)
+		}
 		if err := r.Check(); err != nil {
-			fault("volume %s: %w", r.Volume, err)
+			fault("volume %s: %w", id, err)
 		}
 	}
-	for _, x := range s.Schedules {
-		if x.Check() != nil || len(x.Volumes) == 0 {
+	for _, i := range d.schedules.put {
+		if x := s.Schedules[i]; x.Check() != nil || len(x.Volumes) == 0 {
 			fault("schedule %q is invalid or has no volume", x.Name)
 		}
 	}
-	targets := map[string]bool{}
-	for i := range s.Targets {
-		t := &s.Targets[i]
-		if targets[t.Name] {
-			fault("target %s is listed twice", t.Name)
-		}
-		targets[t.Name] = true
-		if err := t.check(ids); err != nil {
-			fault("target %s: %w", t.Name, err)
+	for _, t := range s.index.targets.duplicates(targetName) {
+		fault("target %s is listed twice", t.Name)
+	}
+	for _, name := range d.targetNames() {
+		if t := s.Target(name); t != nil {
+			if err := t.check(s); err != nil {
+				fault("target %s: %w", name, err)
+			}
 		}
 	}
 	return errors.Join(append(faults, s.checkLUNHistories())...)
@@ -441,6 +434,8 @@ func (v *Volume) check() error {
 		return err
 	}
 	switch {
+	case v.ID == uuid.Nil:
+		return errors.New("no identity")
 	case v.BlockSize != 512 && v.BlockSize != 4096:
 		return fmt.Errorf("block size %d is neither 512 nor 4096", v.BlockSize)
 	case v.SizeBytes < MinVolumeBytes || v.SizeBytes > MaxVolumeBytes:
@@ -456,7 +451,7 @@ func (v *Volume) check() error {
 	return v.Policy.Validate(true)
 }
 
-func (t *Target) check(volumes map[uuid.UUID]bool) error {
+func (t *Target) check(s *State) error {
 	if name, err := CheckName(t.Name); err != nil || name != t.Name {
 		return fmt.Errorf("%q is not a lower-case iSCSI name", t.Name)
 	}
@@ -469,7 +464,7 @@ func (t *Target) check(volumes map[uuid.UUID]bool) error {
 			return fmt.Errorf("LUN %d is listed twice or above %d", lun.Number, MaxLUN)
 		}
 		numbers[lun.Number] = true
-		if !volumes[lun.Volume] && !lun.IsDrill() {
+		if s.VolumeByID(lun.Volume) == nil && !lun.IsDrill() {
 			return fmt.Errorf("LUN %d maps volume %s, which does not exist", lun.Number, lun.Volume)
 		}
 	}

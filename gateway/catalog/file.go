@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 
@@ -94,10 +95,12 @@ func Encode(s State) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
-	body = append(body, '\n')
-	v := versionOf(s)
-	text := fmt.Appendf(nil, "%s %d %d %08x\n", magic, v, len(body), checksum(v, len(body), body))
-	return append(text, body...), nil
+	return withHeader(versionOf(s), append(body, '\n')), nil
+}
+
+func withHeader(version int, body []byte) []byte {
+	text := fmt.Appendf(nil, "%s %d %d %08x\n", magic, version, len(body), checksum(version, len(body), body))
+	return append(text, body...)
 }
 
 // Decode reads a catalogue file. It returns ErrVersion for a version it does not
@@ -157,9 +160,11 @@ type File struct {
 	dir string
 	fs  vfs.FS
 
-	mu     sync.Mutex // guards what follows, and the files
-	state  State
-	failed error // set once the outcome of a change is unknown
+	latest atomic.Pointer[published] // replaced under mu
+
+	mu      sync.Mutex // guards what follows, and the files
+	records records    // of latest
+	failed  error      // set once the outcome of a change is unknown
 }
 
 // OpenFile opens the catalogue in dir, or makes an empty one with a new node identity if there is none.
@@ -174,19 +179,24 @@ func OpenFile(dir string) (*File, error) {
 		if _, err := os.Stat(previous); err == nil {
 			return nil, fmt.Errorf("%w: %s is missing and %s exists: copy the latter to the former to go back to the state before the last change", ErrCorrupt, path, previousName)
 		}
-		f.state = State{Node: uuid.New()}
-		if err := f.writeLocked(f.state); err != nil {
+		s := State{Node: uuid.New()}
+		if err := f.replaceLocked(diff(new(State), &s)); err != nil {
 			return nil, err
 		}
 		return f, nil
 	case err != nil:
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
-	if f.state, err = Decode(text); errors.Is(err, ErrCorrupt) {
+	s, err := Decode(text)
+	if err == nil {
+		f.records, err = f.records.update(diff(new(State), &s))
+	}
+	if errors.Is(err, ErrCorrupt) {
 		return nil, fmt.Errorf("%s: %w: to go back to the state before the last change, copy %s over it", path, err, previousName)
 	} else if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	f.latest.Store(publish(s))
 	// Whatever a crash left half done was never the catalogue.
 	_ = f.fs.Remove(path + newSuffix)
 	_ = f.fs.Remove(previous + newSuffix)
@@ -207,50 +217,58 @@ func readBounded(path string) ([]byte, error) {
 }
 
 // State implements Store.
-func (f *File) State() State {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.state.Clone()
-}
+func (f *File) State() State { return f.view().Clone() }
+
+func (f *File) view() State { return f.latest.Load().State }
 
 // Update implements Store.
 func (f *File) Update(change func(*State) error) (State, error) {
+	s, err := f.commit(change)
+	return s.Clone(), err
+}
+
+func (f *File) commit(change func(*State) error) (State, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.latest.Load().verify()
+	was := f.view()
 	if f.failed != nil {
-		return f.state.Clone(), f.failed
+		return was, f.failed
 	}
-	next := f.state.Clone()
-	if err := change(&next); err != nil {
-		return f.state.Clone(), err
+	d, err := apply(&was, change)
+	if err == nil {
+		d.next.Revision++
+		err = f.replaceLocked(d)
 	}
-	next.Node, next.Revision = f.state.Node, f.state.Revision+1
-	next.trackLUNs(f.state.Disks())
-	if err := next.Check(); err != nil {
-		return f.state.Clone(), fmt.Errorf("catalog: change refused: %w", err)
+	return f.view(), err
+}
+
+// replaceLocked stores and publishes a change of the latest catalogue.
+func (f *File) replaceLocked(d *delta) error {
+	records, err := f.records.update(d)
+	var text []byte
+	if err == nil {
+		text, err = records.file(*d.next)
 	}
-	if err := f.writeLocked(next); err != nil {
-		return f.state.Clone(), err
+	if err == nil && len(text) > maxFile {
+		err = fmt.Errorf("the catalogue would be larger than %d bytes", maxFile)
 	}
-	f.state = next
-	return next.Clone(), nil
+	if err != nil {
+		return fmt.Errorf("catalog: change refused: %w", err)
+	}
+	if err := f.writeLocked(text); err != nil {
+		return err
+	}
+	f.records = records
+	f.latest.Store(publish(*d.next))
+	return nil
 }
 
 // writeLocked replaces the file. Until the last rename the old catalogue is in
 // force; after it, the new one, once the directory is synced.
-func (f *File) writeLocked(s State) error {
-	text, err := Encode(s)
-	if err != nil {
-		return err
-	}
-	if len(text) > maxFile {
-		return fmt.Errorf("catalog: change refused: the catalogue would be larger than %d bytes", maxFile)
-	}
-	if _, err := Decode(text); err != nil { // what cannot be read back is not published
-		return fmt.Errorf("catalog: change refused: %w", err)
-	}
+func (f *File) writeLocked(text []byte) error {
 	staged := false
-	err = vfs.Replace(f.fs, filepath.Join(f.dir, fileName), newSuffix, 0o600, func(file vfs.File) error {
+	err := vfs.Replace(f.fs, filepath.Join(f.dir, fileName), newSuffix, 0o600, func(file vfs.File) error {
 		_, err := file.WriteAt(text, 0)
 		if err == nil {
 			err = file.Sync() // a full disk must refuse the change, not leave it uncertain
@@ -284,4 +302,7 @@ func (f *File) keepPrevious() error {
 }
 
 // Close implements Store.
-func (f *File) Close() error { return nil }
+func (f *File) Close() error {
+	f.latest.Load().verify()
+	return nil
+}

@@ -54,20 +54,17 @@ func (s *State) SetLabels(volume uuid.UUID, labels map[string]string) {
 // A cluster keeps the labels of each volume in a setting, which older nodes preserve.
 const labelsPrefix = "labels/"
 
-func readLabels(s *meta.State, into *State) {
-	for _, v := range s.Volumes {
-		var labels map[string]string
-		if text := s.Setting(labelsPrefix + v.ID.String()); text != "" && json.Unmarshal([]byte(text), &labels) == nil {
-			into.SetLabels(v.ID, labels)
-		}
+func readLabels(s *meta.State, volume uuid.UUID) (labels map[string]string) {
+	if text := s.Setting(labelsPrefix + volume.String()); text == "" || json.Unmarshal([]byte(text), &labels) != nil {
+		return nil
 	}
+	return labels
 }
 
-func writeLabels(s *meta.State, from *State) {
-	want := make(map[string]string)
-	for id, labels := range from.Labels {
-		text, _ := json.Marshal(labels) // strings always encode
-		want[labelsPrefix+id.String()] = string(text)
+func writeLabels(s *meta.State, volume uuid.UUID, labels map[string]string) {
+	var text []byte
+	if len(labels) > 0 {
+		text, _ = json.Marshal(labels) // strings always encode
 	}
-	replaceSettings(s, labelsPrefix, want)
+	putSetting(s, labelsPrefix+volume.String(), string(text))
 }

@@ -27,18 +27,28 @@ type (
 // KeepsLUNHistories reports whether the format level allows them.
 func (s *State) KeepsLUNHistories() bool { return s.Level >= meta.LevelFormat4 }
 
-// Disks returns the identity of the disk at each mapped LUN.
-func (s *State) Disks() map[LUNAddress]uuid.UUID {
-	renewed := map[uuid.UUID]uuid.UUID{}
-	for i := range s.Volumes {
-		if v := &s.Volumes[i]; v.Identity != uuid.Nil {
-			renewed[v.ID] = v.Identity
-		}
+// DiskAt returns the identity of the disk at a LUN, or zero if none is mapped there.
+func (s *State) DiskAt(at LUNAddress) uuid.UUID {
+	t := s.Target(at.Target)
+	if t == nil || t.LUN(at.Number) == nil {
+		return uuid.Nil
 	}
+	unit := t.LUN(at.Number).Unit()
+	if v := s.VolumeByID(unit); v != nil {
+		return cmp.Or(v.Identity, unit)
+	}
+	return unit
+}
+
+// disks returns the disk at each LUN of the named targets.
+func (s *State) disks(targets ...string) map[LUNAddress]uuid.UUID {
 	disks := map[LUNAddress]uuid.UUID{}
-	for _, t := range s.Targets {
-		for _, l := range t.LUNs {
-			disks[LUNAddress{Target: t.Name, Number: l.Number}] = cmp.Or(renewed[l.Unit()], l.Unit())
+	for _, name := range targets {
+		if t := s.Target(name); t != nil {
+			for _, l := range t.LUNs {
+				at := LUNAddress{Target: name, Number: l.Number}
+				disks[at] = s.DiskAt(at)
+			}
 		}
 	}
 	return disks
@@ -71,8 +81,8 @@ func (s *State) Attach(at LUNAddress, current uuid.UUID, a Attachment) {
 	h.Attachments = append(h.Attachments, a)
 }
 
-// trackLUNs brings the histories up to date after a change, given the disks before it. The stores
-// call it, so that no way of unmapping a LUN can leave it out.
+// trackLUNs brings the histories up to date after a change, given the disks that it may have
+// replaced. The stores call it, so that no way of unmapping a LUN can leave it out.
 func (s *State) trackLUNs(before map[LUNAddress]uuid.UUID) {
 	if !s.KeepsLUNHistories() {
 		s.LUNHistories = nil
@@ -82,23 +92,25 @@ func (s *State) trackLUNs(before map[LUNAddress]uuid.UUID) {
 	for _, h := range s.LUNHistories {
 		sequence = max(sequence, h.Sequence)
 	}
-	disks := s.Disks()
 	for at, was := range before {
-		if disks[at] != was {
+		if s.DiskAt(at) != was {
 			s.editHistory(at, was).Sequence = sequence + 1
 		}
 	}
 	s.LUNHistories = slices.DeleteFunc(s.LUNHistories, func(h *LUNHistory) bool { // everyone expects the disk that is there
-		disk, mapped := disks[h.LUNAddress]
-		return mapped && disk == h.Original && !slices.ContainsFunc(h.Attachments, func(a Attachment) bool { return a.Disk != disk })
+		disk := s.DiskAt(h.LUNAddress)
+		return disk != uuid.Nil && disk == h.Original && !slices.ContainsFunc(h.Attachments, func(a Attachment) bool { return a.Disk != disk })
 	})
-	s.trimVacant(disks)
-	s.trimAttachments(disks)
+	s.trimVacant()
+	s.trimAttachments()
 }
 
 // trimVacant forgets the LUNs that have been unmapped for longest.
-func (s *State) trimVacant(disks map[LUNAddress]uuid.UUID) {
-	vacant := slices.DeleteFunc(slices.Clone(s.LUNHistories), func(h *LUNHistory) bool { return disks[h.LUNAddress] != uuid.Nil })
+func (s *State) trimVacant() {
+	if len(s.LUNHistories) <= maxVacantHistories {
+		return
+	}
+	vacant := slices.DeleteFunc(slices.Clone(s.LUNHistories), func(h *LUNHistory) bool { return s.DiskAt(h.LUNAddress) != uuid.Nil })
 	if excess := len(vacant) - maxVacantHistories; excess > 0 {
 		slices.SortStableFunc(vacant, func(a, b *LUNHistory) int { return cmp.Compare(a.Sequence, b.Sequence) })
 		for _, h := range vacant[:excess] {
@@ -108,7 +120,7 @@ func (s *State) trimVacant(disks map[LUNAddress]uuid.UUID) {
 }
 
 // trimAttachments shortens the longest lists. A port that is dropped has to identify the disk again.
-func (s *State) trimAttachments(disks map[LUNAddress]uuid.UUID) {
+func (s *State) trimAttachments() {
 	kept := func(limit int) (n int) {
 		for _, h := range s.LUNHistories {
 			n += min(len(h.Attachments), limit)
@@ -125,7 +137,7 @@ func (s *State) trimAttachments(disks map[LUNAddress]uuid.UUID) {
 		}
 		h = s.editHistory(h.LUNAddress, h.Original)
 		for len(h.Attachments) > limit { // those of earlier disks go first
-			i := max(0, slices.IndexFunc(h.Attachments, func(a Attachment) bool { return a.Disk != disks[h.LUNAddress] }))
+			i := max(0, slices.IndexFunc(h.Attachments, func(a Attachment) bool { return a.Disk != s.DiskAt(h.LUNAddress) }))
 			if h.Attachments[i].Disk != h.Original {
 				h.Original = uuid.Nil // the port must not be taken to expect it
 			}
@@ -150,5 +162,4 @@ func (s *State) importLUNHistories(from *State) {
 			meta.Put(&s.LUNHistories, h)
 		}
 	}
-	s.trackLUNs(nil)
 }

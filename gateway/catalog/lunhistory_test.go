@@ -31,7 +31,7 @@ func TestLUNHistoryFollowsIdentity(t *testing.T) {
 		was, at := mappedSample()
 		s := was.Clone()
 		c.change(&s)
-		s.trackLUNs(was.Disks())
+		s.trackLUNs(was.disks(at.Target))
 		text, _ := Encode(s)
 		s, err := Decode(text)
 		if h := s.LUNHistory(at); err != nil || (h != nil) != c.kept || c.kept && h.Original != was.Volumes[0].ID {

@@ -1,11 +1,6 @@
 package catalog
 
-import (
-	"slices"
-	"strings"
-
-	"github.com/isergate/isergate/cluster/meta"
-)
+import "github.com/isergate/isergate/cluster/meta"
 
 // A cluster marks each pinned volume with a setting, which older nodes preserve.
 const pinnedPrefix = "pinned/"
@@ -14,20 +9,10 @@ func readPinned(s *meta.State, v *meta.Volume) bool {
 	return s.Setting(pinnedPrefix+v.ID.String()) != ""
 }
 
-func writePinned(s *meta.State, volumes []Volume) {
-	want := make(map[string]bool)
-	for _, v := range volumes {
-		if v.Pinned {
-			want[pinnedPrefix+v.ID.String()] = true
-		}
+func writePinned(s *meta.State, v *Volume) {
+	var text string
+	if v.Pinned {
+		text = "true"
 	}
-	for _, was := range slices.Clone(s.Settings) {
-		if strings.HasPrefix(was.Name, pinnedPrefix) && !want[was.Name] {
-			meta.Delete(&s.Settings, was.Name)
-		}
-		delete(want, was.Name)
-	}
-	for name := range want {
-		meta.Put(&s.Settings, &meta.Setting{Name: name, Value: "true"})
-	}
+	putSetting(s, pinnedPrefix+v.ID.String(), text)
 }

@@ -16,13 +16,6 @@ func (c *CHAP) Equal(o *CHAP) bool {
 		bytes.Equal(c.Secret, o.Secret) && bytes.Equal(c.MutualSecret, o.MutualSecret)
 }
 
-func (c *CHAP) clone() *CHAP {
-	if c == nil {
-		return nil
-	}
-	return &CHAP{c.User, slices.Clone(c.Secret), c.MutualUser, slices.Clone(c.MutualSecret)}
-}
-
 // rotating reports whether any ACL entry still accepts its previous credentials.
 func (s *State) rotating() bool {
 	return slices.ContainsFunc(s.Targets, func(t Target) bool {
@@ -54,23 +47,21 @@ func (a *Agreed) readPrevious(s *meta.State, target string, acl *meta.ACL) *CHAP
 	return &c
 }
 
-// writePrevious records the previous credentials of targets that s already holds.
-func (a *Agreed) writePrevious(s *meta.State, targets []Target) error {
+// writePrevious records the previous credentials of a target, whose current ones are in sealed.
+func (a *Agreed) writePrevious(s *meta.State, t *Target, sealed []meta.ACL) error {
 	want := make(map[string]string)
-	for _, t := range targets {
-		for i, acl := range t.ACLs {
-			if acl.Previous == nil {
-				continue
-			}
-			name := place(t.Name, acl.Initiator, previousPrefix)
-			plain, _ := json.Marshal(acl.Previous) // strings and bytes always encode
-			sealed, err := a.m.Seal(previousPlace(name, s.Target(t.Name).ACLs[i].CHAP), plain)
-			if err != nil {
-				return err
-			}
-			want[name] = hex.EncodeToString(sealed)
+	for i, acl := range t.ACLs {
+		if acl.Previous == nil {
+			continue
 		}
+		name := place(t.Name, acl.Initiator, previousPrefix)
+		plain, _ := json.Marshal(acl.Previous) // strings and bytes always encode
+		text, err := a.m.Seal(previousPlace(name, sealed[i].CHAP), plain)
+		if err != nil {
+			return err
+		}
+		want[name] = hex.EncodeToString(text)
 	}
-	replaceSettings(s, previousPrefix, want)
+	replaceSettings(s, place(t.Name, "", previousPrefix), want)
 	return nil
 }

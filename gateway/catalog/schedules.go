@@ -1,10 +1,8 @@
 package catalog
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -79,32 +77,18 @@ func (s *State) Schedule(name string) *Schedule {
 // Unschedule takes a volume out of all schedules, and removes those that have no other.
 func (s *State) Unschedule(volume uuid.UUID) {
 	for i, x := range s.Schedules {
-		s.Schedules[i].Volumes = slices.DeleteFunc(slices.Clone(x.Volumes), func(id uuid.UUID) bool { return id == volume })
+		if slices.Contains(x.Volumes, volume) {
+			s.Schedules[i].Volumes = slices.DeleteFunc(slices.Clone(x.Volumes), func(id uuid.UUID) bool { return id == volume })
+		}
 	}
 	s.Schedules = slices.DeleteFunc(s.Schedules, func(x Schedule) bool { return len(x.Volumes) == 0 })
 }
 
-const schedulePrefix = "snapshot-schedule/"
-
-func readSchedules(s *meta.State) (schedules []Schedule) {
-	for _, setting := range s.Settings {
-		var x Schedule
-		if !strings.HasPrefix(setting.Name, schedulePrefix) || json.Unmarshal([]byte(setting.Value), &x) != nil {
-			continue
-		}
-		// Another node may have deleted a volume while the schedule was created.
-		if x.Volumes = slices.DeleteFunc(x.Volumes, func(id uuid.UUID) bool { return s.Volume(id) == nil }); len(x.Volumes) > 0 {
-			schedules = append(schedules, x)
-		}
-	}
-	return schedules
-}
-
-func writeSchedules(s *meta.State, schedules []Schedule) {
-	want := make(map[string]string)
-	for _, x := range schedules {
-		text, _ := json.Marshal(x) // strings and numbers always encode
-		want[schedulePrefix+x.Name] = string(text)
-	}
-	replaceSettings(s, schedulePrefix, want)
+// A cluster keeps each schedule in a setting.
+var scheduleList = settingList[Schedule, string]{
+	prefix: "snapshot-schedule/", key: func(x *Schedule) string { return x.Name },
+	resolve: func(s *meta.State, x *Schedule) bool {
+		x.Volumes = slices.DeleteFunc(x.Volumes, func(id uuid.UUID) bool { return s.Volume(id) == nil })
+		return len(x.Volumes) > 0
+	},
 }

@@ -1,9 +1,7 @@
 package catalog
 
 import (
-	"encoding/json"
 	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 
@@ -69,26 +67,7 @@ func (s *State) importSnapshotInfos(from *State) {
 }
 
 // A cluster keeps each record in a setting. Their names sort like the IDs.
-const snapshotInfoPrefix = "snapshot-info/"
-
-func readSnapshotInfos(s *meta.State) (infos []SnapshotInfo) {
-	for _, x := range s.Settings {
-		if !strings.HasPrefix(x.Name, snapshotInfoPrefix) {
-			continue
-		}
-		var info SnapshotInfo
-		if json.Unmarshal([]byte(x.Value), &info) == nil && s.Volume(info.Volume) != nil {
-			infos = append(infos, info)
-		}
-	}
-	return infos
-}
-
-func writeSnapshotInfos(s *meta.State, infos []SnapshotInfo) {
-	want := make(map[string]string, len(infos))
-	for _, info := range infos {
-		text, _ := json.Marshal(info) // strings always encode
-		want[snapshotInfoPrefix+info.ID.String()] = string(text)
-	}
-	replaceSettings(s, snapshotInfoPrefix, want)
+var snapshotInfoList = settingList[SnapshotInfo, uuid.UUID]{
+	prefix: "snapshot-info/", key: func(x *SnapshotInfo) uuid.UUID { return x.ID },
+	resolve: func(s *meta.State, x *SnapshotInfo) bool { return s.Volume(x.Volume) != nil },
 }

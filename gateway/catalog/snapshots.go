@@ -31,11 +31,9 @@ func (l LUN) Unit() uuid.UUID {
 // SnapshotLUNs yields the LUNs of a volume's snapshots, with their target. Drills are left out.
 func (s *State) SnapshotLUNs(volume uuid.UUID) iter.Seq2[string, LUN] {
 	return func(yield func(string, LUN) bool) {
-		for _, t := range s.Targets {
-			for _, l := range t.LUNs {
-				if l.Volume == volume && l.IsSnapshot() && !l.IsDrill() && !yield(t.Name, l) {
-					return
-				}
+		for target, l := range s.lunsOf(volume) {
+			if l.IsSnapshot() && !l.IsDrill() && !yield(target, l) {
+				return
 			}
 		}
 	}

@@ -1,12 +1,6 @@
 package catalog
 
-import (
-	"encoding/json"
-	"strings"
-	"time"
-
-	"github.com/isergate/isergate/cluster/meta"
-)
+import "time"
 
 // MaxTokens bounds the number of API tokens.
 const MaxTokens = 1024
@@ -34,23 +28,4 @@ func (s *State) Token(name string) *Token {
 }
 
 // A cluster keeps each token in a setting, which older nodes preserve.
-const tokenPrefix = "api-token/"
-
-func readTokens(s *meta.State) (tokens []Token) {
-	for _, x := range s.Settings {
-		var t Token
-		if strings.HasPrefix(x.Name, tokenPrefix) && json.Unmarshal([]byte(x.Value), &t) == nil {
-			tokens = append(tokens, t)
-		}
-	}
-	return tokens
-}
-
-func writeTokens(s *meta.State, tokens []Token) {
-	want := make(map[string]string)
-	for _, t := range tokens {
-		text, _ := json.Marshal(t) // strings and a current time always encode
-		want[tokenPrefix+t.Name] = string(text)
-	}
-	replaceSettings(s, tokenPrefix, want)
-}
+var tokenList = settingList[Token, string]{prefix: "api-token/", key: func(t *Token) string { return t.Name }}

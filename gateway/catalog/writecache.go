@@ -3,7 +3,6 @@ package catalog
 import (
 	"encoding/json"
 	"slices"
-	"strings"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
@@ -57,28 +56,10 @@ func readNotice(s *meta.State, v *meta.Volume) *CacheNotice {
 	return &n
 }
 
-func writeNotices(s *meta.State, volumes []Volume) {
-	want := make(map[string]string)
-	for _, v := range volumes {
-		if v.CacheNotice != nil {
-			text, _ := json.Marshal(v.CacheNotice) // strings and numbers always encode
-			want[noticePrefix+v.ID.String()] = string(text)
-		}
+func writeNotice(s *meta.State, v *Volume) {
+	var text []byte
+	if v.CacheNotice != nil {
+		text, _ = json.Marshal(v.CacheNotice) // strings and numbers always encode
 	}
-	replaceSettings(s, noticePrefix, want)
-}
-
-// replaceSettings makes want, which it consumes, the only settings whose names have the prefix.
-func replaceSettings(s *meta.State, prefix string, want map[string]string) {
-	for _, was := range slices.Clone(s.Settings) {
-		if text, ok := want[was.Name]; ok {
-			meta.Put(&s.Settings, &meta.Setting{Revised: was.Revised, Name: was.Name, Value: text})
-			delete(want, was.Name)
-		} else if strings.HasPrefix(was.Name, prefix) {
-			meta.Delete(&s.Settings, was.Name)
-		}
-	}
-	for name, text := range want {
-		meta.Put(&s.Settings, &meta.Setting{Name: name, Value: text})
-	}
+	putSetting(s, noticePrefix+v.ID.String(), string(text))
 }

@@ -22,8 +22,14 @@ func TestHostWithAThousandDisks(t *testing.T) {
 			t.Fatalf("disk %d: %v, %v", i, added, err)
 		}
 	}
-	if len(s.Targets) != 5 || len(s.Disks()) != 1000 {
-		t.Errorf("%d disks at %d targets", len(s.Disks()), len(s.Targets))
+	disks := map[uuid.UUID]bool{}
+	for _, target := range s.Targets {
+		for _, l := range target.LUNs {
+			disks[s.DiskAt(catalog.LUNAddress{Target: target.Name, Number: l.Number})] = true
+		}
+	}
+	if len(s.Targets) != 5 || len(disks) != 1000 {
+		t.Errorf("%d disks at %d targets", len(disks), len(s.Targets))
 	}
 }
 

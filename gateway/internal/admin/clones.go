@@ -47,6 +47,7 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	if api.IsIdempotent(ctx) && draft.Volume(r.Name) != nil {
 		return a.existingClone(ctx, entry, from)
 	}
+	draft = draft.Clone()
 	draft.Volumes = append(draft.Volumes, entry) // refuse now what would fail at the end
 	if err := cmp.Or(finishClone(&draft, entry.ID, r), checkIntact(parent, from), a.requireBucket(ctx, parent)); err != nil {
 		return uuid.Nil, err

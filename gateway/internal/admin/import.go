@@ -31,7 +31,7 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 	if err := a.opt.Volumes.Refresh(); err != nil {
 		return none, err
 	}
-	plan, draft := newMerge(r, known), a.opt.Catalog.State()
+	plan, draft := newMerge(r, known), a.opt.Catalog.State().Clone()
 	changes, err := a.planSettings(plan, &draft)
 	if err == nil {
 		plan.snapshots, err = a.findSnapshots(ctx, r.Export)

@@ -22,7 +22,7 @@ func RunSchedules(ctx context.Context, a *Service) { a.scheduler.Run(ctx) }
 // assignedSchedules returns the schedules whose first volume this node owns.
 func (a *Service) assignedSchedules() ([]catalog.Schedule, <-chan struct{}) {
 	changed := a.opt.Volumes.Changed()
-	return slices.DeleteFunc(a.opt.Catalog.State().Schedules, func(x catalog.Schedule) bool {
+	return slices.DeleteFunc(slices.Clone(a.opt.Catalog.State().Schedules), func(x catalog.Schedule) bool {
 		v := a.opt.Volumes.Get(x.Volumes[0])
 		return v == nil || !v.Copy.Assigned()
 	}), changed

@@ -33,18 +33,15 @@ type Tracker struct {
 	log   *slog.Logger
 	kick  chan struct{} // wakes Run
 
-	mu        sync.Mutex                       // guards what follows
-	published map[catalog.LUNAddress]uuid.UUID // the disks that Reconcile saw last
-	view      view                             // the newest catalogue seen, which may be newer
+	mu        sync.Mutex     // guards what follows
+	published *catalog.State // the catalogue that Reconcile saw last
+	view      view           // the newest catalogue seen, which may be newer
 	memory    map[key]memo
 	sequence  uint64
 }
 
-// view is a catalogue with the disk at each LUN.
-type view struct {
-	*catalog.State
-	disks map[catalog.LUNAddress]uuid.UUID
-}
+// view is a catalogue, with the questions that a Tracker asks of it.
+type view struct{ *catalog.State }
 
 // key is an initiator port at a LUN.
 type key struct {
@@ -64,17 +61,16 @@ type memo struct {
 func New(store catalog.Store, emit func(severity, kind string, volume uuid.UUID, text string), log *slog.Logger) *Tracker {
 	return &Tracker{
 		store: store, emit: emit, log: log, kick: make(chan struct{}, 1),
-		view: view{State: new(catalog.State)}, memory: map[key]memo{},
+		published: new(catalog.State), view: view{new(catalog.State)}, memory: map[key]memo{},
 	}
 }
 
 // Reconcile adopts a catalogue, which the caller must not modify. Call it before mapping its LUNs.
 func (t *Tracker) Reconcile(state *catalog.State) {
-	disks := state.Disks()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.published = disks
-	t.adoptLocked(view{state, disks})
+	t.published = state
+	t.adoptLocked(view{state})
 	t.wake()
 }
 
@@ -96,7 +92,7 @@ func (t *Tracker) LUN(target string, number uint16) scsi.AttachTracker {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := catalog.LUNAddress{Target: target, Number: number}
-	return mapping{t, at, t.published[at]}
+	return mapping{t, at, t.published.DiskAt(at)}
 }
 
 // Run saves what a change of the LUN map has made worth saving, and retries failed saves, until
@@ -145,7 +141,7 @@ func (t *Tracker) dueLocked(v view) map[key]memo {
 		return due
 	}
 	for k, m := range t.memory {
-		current := v.disks[k.at]
+		current := v.DiskAt(k.at)
 		_, recorded := v.recorded(k)
 		switch {
 		case k.transient():
@@ -166,12 +162,12 @@ func (t *Tracker) sync() error {
 	unchanged := errors.New("unchanged")
 	var saved map[key]memo
 	state, err := t.store.Update(func(s *catalog.State) error {
-		v := view{s, s.Disks()}
+		v := view{s}
 		t.mu.Lock()
 		saved = t.dueLocked(v)
 		t.mu.Unlock()
 		for k, m := range saved {
-			s.Attach(k.at, v.disks[k.at], catalog.Attachment{Initiator: k.initiator, ISID: k.isid, Disk: m.disk})
+			s.Attach(k.at, v.DiskAt(k.at), catalog.Attachment{Initiator: k.initiator, ISID: k.isid, Disk: m.disk})
 		}
 		if len(saved) == 0 {
 			return unchanged
@@ -181,7 +177,7 @@ func (t *Tracker) sync() error {
 	if err != nil && !errors.Is(err, unchanged) {
 		return err
 	}
-	v := view{&state, state.Disks()}
+	v := view{&state}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.adoptLocked(v)

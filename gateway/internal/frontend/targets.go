@@ -107,28 +107,29 @@ func (f *Frontend) CopyPeers(n scsi.Nexus) (peers []*scsi.Inventory) {
 	return peers
 }
 
-// Publish applies the targets of a catalogue. Initiators learn of a changed LUN map by a unit
-// attention, and those that lose access are logged out.
-func (f *Frontend) Publish(state catalog.State, unitOf func(uuid.UUID) *scsi.LogicalUnit) {
+// Publish applies the named targets of a catalogue, and removes those that it does not have.
+// Initiators learn of a changed LUN map by a unit attention, and those that lose access are logged out.
+func (f *Frontend) Publish(state catalog.State, targets []string, unitOf func(uuid.UUID) *scsi.LogicalUnit) {
 	f.attached.Reconcile(&state)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	removed := f.targets
-	f.targets = make(map[string]*target, len(state.Targets))
-	for _, entry := range state.Targets {
-		t := removed[entry.Name]
+	for _, name := range targets {
+		t, entry := f.targets[name], state.Target(name)
+		if entry == nil {
+			if t != nil {
+				delete(f.targets, name)
+				f.revokeLocked(&t.entry, nil)
+				f.remapLocked(t, nil, unitOf)
+			}
+			continue
+		}
 		if t == nil {
 			t = &target{inventory: scsi.NewInventory()}
 			t.inventory.SetPeers(f)
 		}
-		delete(removed, entry.Name)
-		f.revokeLocked(&t.entry, &entry)
-		t.entry, f.targets[entry.Name] = entry, t
+		f.revokeLocked(&t.entry, entry)
+		t.entry, f.targets[name] = *entry, t
 		f.remapLocked(t, entry.LUNs, unitOf)
-	}
-	for _, t := range removed {
-		f.revokeLocked(&t.entry, nil)
-		f.remapLocked(t, nil, unitOf)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/link"
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/replicator"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
@@ -50,7 +51,8 @@ type Member struct {
 
 	opt        Options
 	log        *slog.Logger
-	catalog    *catalog.Agreed
+	agreed     *catalog.Agreed
+	catalog    catalog.Store // the same, with shared states
 	replicator *replicator.Replicator
 	calls      *link.Stream // admin calls between nodes
 	commands   *link.Stream // forwarded SCSI commands
@@ -63,6 +65,7 @@ type Member struct {
 	current atomic.Bool // the Raft state is recent, and includes the standalone volumes
 	ready   atomic.Bool // and it has been applied
 	applied applied
+	viewed  meta.State // of the last current View
 }
 
 // Open connects the node to its cluster. Nothing is served before Run.
@@ -74,7 +77,8 @@ func Open(o Options) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Member{Raft: raft, opt: o, log: o.Logger, catalog: catalog.NewAgreed(raft, o.Logger), pauses: newPauseDetector()}
+	m := &Member{Raft: raft, opt: o, log: o.Logger, agreed: catalog.NewAgreed(raft, o.Logger), pauses: newPauseDetector()}
+	m.catalog = catalog.Shared(m.agreed)
 	data, err := raft.Stream(replicator.Protocol)
 	if err == nil {
 		m.calls, err = raft.Stream("admin")

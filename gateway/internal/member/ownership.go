@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -20,7 +21,7 @@ func (m *Member) Catalog() catalog.Store { return store{m.catalog, m} }
 
 // store adds advice to the errors of the cluster's catalogue.
 type store struct {
-	*catalog.Agreed
+	catalog.Store
 	m *Member
 }
 
@@ -28,7 +29,7 @@ func (s store) Update(change func(*catalog.State) error) (catalog.State, error) 
 	if s.m.Expelled() {
 		return s.State(), ErrExpelled
 	}
-	state, err := s.Agreed.Update(change)
+	state, err := s.Store.Update(change)
 	return state, Explain(err)
 }
 
@@ -38,7 +39,17 @@ func (m *Member) View() volume.View {
 	current := m.current.Load()
 	s := m.Raft.State()
 	state := m.catalog.State()
-	return volume.View{Catalog: state, Current: current, Apply: func(v *volume.Volume) { replicaOf(v).apply(s, &state) }}
+	view := volume.View{Catalog: state, Current: current, Apply: func(v *volume.Volume) { replicaOf(v).apply(s, &state) }}
+	if current {
+		for was, is := range meta.Changes(m.viewed.Configurations, s.Configurations) {
+			view.Moved = append(view.Moved, cmp.Or(is, was).Volume)
+		}
+		for was, is := range meta.Changes(m.viewed.Volumes, s.Volumes) { // the placement is not in the catalogue
+			view.Moved = append(view.Moved, cmp.Or(is, was).ID)
+		}
+		m.viewed = *s
+	}
+	return view
 }
 
 // Bind implements volume.Ownership.
@@ -55,7 +66,7 @@ func (m *Member) Create(_ uuid.UUID, add func(*catalog.State) error) error {
 
 // Import implements volume.Ownership.
 func (m *Member) Import(entry catalog.Volume, epoch uint64) error {
-	return Explain(m.catalog.Import(catalog.State{Volumes: []catalog.Volume{entry}}, map[uuid.UUID]uint64{entry.ID: epoch}))
+	return Explain(m.agreed.Import(catalog.State{Volumes: []catalog.Volume{entry}}, map[uuid.UUID]uint64{entry.ID: epoch}))
 }
 
 // Remove implements volume.Ownership. A node that misses the removal drops its copy in dropStale.
@@ -87,10 +98,17 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 			m.current.Store(true)
 		}
 		s = m.Raft.State()
-		if differs(s, was) || slices.ContainsFunc(m.volumes.All(), func(v *volume.Volume) bool { return replicaOf(v).replaceable(s) }) {
+		if differs(s, was) || !m.ready.Load() {
 			m.volumes.Reconcile()
 			server.SetOthers(otherPortals(s, m.Raft.ID()))
 			m.dropStale(ctx)
+		}
+		if !slices.Equal(s.Leases, was.Leases) { // a copy fails without any change of the state
+			for _, v := range m.volumes.All() {
+				if replicaOf(v).replaceable(s) {
+					v.Recheck()
+				}
+			}
 		}
 		m.ready.Store(true)
 		m.applied.advance(s.Index)
@@ -120,7 +138,7 @@ func (m *Member) importStandalone(ctx context.Context) error {
 		epochs[v.ID] = epoch
 	}
 	for {
-		err := m.catalog.Import(own, epochs)
+		err := m.agreed.Import(own, epochs)
 		if err == nil {
 			break
 		}

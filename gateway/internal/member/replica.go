@@ -47,10 +47,10 @@ func (r *replica) apply(s *meta.State, state *catalog.State) {
 	if c == nil {
 		return // the catalogue is newer than s
 	}
-	if !volume.Reserved(state, v.ID).Equal(v.Unit.Reservations()) {
+	if !state.Reserved(v.ID).Equal(v.Unit.Reservations()) {
 		v.Unit.LoadReservations(func() reservation.State {
 			latest := r.m.catalog.State() // initiators of this node may have changed them since
-			return volume.Reserved(&latest, v.ID)
+			return latest.Reserved(v.ID)
 		})
 	}
 	if r.epoch.Load() != c.Epoch {

@@ -16,8 +16,8 @@ type Routes struct {
 	// Open returns the shared bucket of a URL. It is called for every request.
 	Open func(ctx context.Context, url string) (objectstore.Bucket, error)
 
-	mu   sync.Mutex // guards urls, and the url of each route
-	urls map[uuid.UUID]string
+	mu      sync.Mutex // guards applied, and the url of each route
+	applied catalog.State
 }
 
 // Apply puts the URLs of the current catalogue into effect. It does no I/O. A node of a cluster
@@ -25,10 +25,7 @@ type Routes struct {
 func (r *Routes) Apply() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.urls = map[uuid.UUID]string{}
-	for _, v := range r.State().Volumes {
-		r.urls[v.ID] = v.Bucket
-	}
+	r.applied = r.State()
 }
 
 // Of returns the bucket to open a volume with. It leads to url until the catalogue lists the volume.
@@ -55,8 +52,8 @@ func (r *route) target(ctx context.Context) (objectstore.Bucket, error) {
 func (r *route) URL() string {
 	r.routes.mu.Lock()
 	defer r.routes.mu.Unlock()
-	if url, ok := r.routes.urls[r.id]; ok {
-		r.url = url
+	if v := r.routes.applied.VolumeByID(r.id); v != nil {
+		r.url = v.Bucket
 	}
 	return r.url
 }

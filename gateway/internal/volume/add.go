@@ -159,7 +159,7 @@ func (s *Set) admit(ctx context.Context, entry catalog.Volume) error {
 	if err := s.Refresh(); err != nil {
 		return err
 	}
-	draft := s.opt.Catalog.State()
+	draft := s.opt.Catalog.State().Clone()
 	if err := addEntry(&draft, entry); err != nil {
 		return err
 	}

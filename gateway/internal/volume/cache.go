@@ -15,7 +15,7 @@ func (v *Volume) SetPinned(pinned bool) error {
 	if err != nil {
 		return err
 	}
-	defer v.set.Reconcile() // the worker undoes a change that was not stored
+	defer v.reconcile() // the worker undoes a change that was not stored
 	v.pinning.Lock()
 	defer v.pinning.Unlock()
 	if pinned {

@@ -177,7 +177,7 @@ func (c *localCopy) Open(ctx context.Context, config cache.VolumeConfig) (*cache
 // powerOn loads the persistent reservations that survive a power loss, which is how a restart
 // looks to initiators.
 func (c *localCopy) powerOn(state *catalog.State) {
-	if kept := Reserved(state, c.v.ID); kept.APTPL {
+	if kept := state.Reserved(c.v.ID); kept.APTPL {
 		kept.Generation = 0
 		c.v.Unit.LoadReservations(func() reservation.State { return kept })
 	}

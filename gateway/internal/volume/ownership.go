@@ -17,7 +17,7 @@ import (
 
 // Ownership decides which node holds and serves each volume. Methods may be called concurrently.
 type Ownership interface {
-	// View returns the committed state that the reconciler is to apply.
+	// View returns the committed state that the reconciler is to apply. Only the reconciler calls it.
 	View() View
 	// Bind returns this node's part in a volume that has just appeared in the catalogue.
 	Bind(*Volume) Copy
@@ -38,6 +38,8 @@ type View struct {
 	Catalog catalog.State
 	// Current is false while the state may be outdated. No copy is opened or dropped then.
 	Current bool
+	// Moved lists the volumes whose owner, replicas or epoch may differ from the last Current view.
+	Moved []uuid.UUID
 	// Apply brings a volume's epoch and reservations up to this state.
 	Apply func(*Volume)
 }

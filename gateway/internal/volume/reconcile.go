@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -39,33 +40,73 @@ func (s *Set) Refresh() error {
 	return nil
 }
 
-// Reconcile applies the committed state. Settings, reservations and LUN maps are in force when it
-// returns. Opening, deleting and dropping may wait for a bucket, so each volume has a worker for them.
+// Reconcile applies what has changed in the committed state. Settings, reservations and LUN maps are
+// in force when it returns. Opening, deleting and dropping may wait for a bucket, so each volume has
+// a worker for them.
 func (s *Set) Reconcile() {
 	s.reconciling.Lock()
 	defer s.reconciling.Unlock()
 	view := s.opt.Ownership.View()
+	state := &view.Catalog
 	if s.opt.FollowLevel != nil {
-		s.opt.FollowLevel(&view.Catalog)
+		s.opt.FollowLevel(state)
+	}
+	volumes, targets := state.Changed(&s.applied.Catalog)
+	if view.Current != s.applied.Current || state.Level != s.applied.Catalog.Level {
+		allVolumes, allTargets := state.Changed(new(catalog.State))
+		volumes, targets = append(volumes, allVolumes...), append(targets, allTargets...)
 	}
 	if view.Current {
 		s.opt.Routes.Apply() // before any volume is served in a new epoch
-		s.unlist(&view.Catalog)
-		s.reconcileSnapshots(&view.Catalog)
-		for _, entry := range view.Catalog.Volumes {
-			v := s.Get(entry.ID)
-			if v == nil {
-				s.list(entry, view.Apply)
-				continue
-			}
-			v.setEntry(entry)
+		if len(targets) > 0 {
+			s.reconcileSnapshots(state)
+		}
+		s.mu.Lock()
+		volumes, s.invalid = slices.Concat(volumes, view.Moved, s.invalid), nil
+		s.mu.Unlock()
+		s.reconcileVolumes(&view, volumes)
+	}
+	s.opt.Publish(view.Catalog, targets, s.unit)
+	s.applied = view
+	s.notify()
+}
+
+// reconcileVolumes applies a view to the given volumes, which may be named twice.
+func (s *Set) reconcileVolumes(view *View, ids []uuid.UUID) {
+	for _, id := range ids { // first, because a new volume may have the name of a deleted one
+		if view.Catalog.VolumeByID(id) == nil {
+			s.unlist(id)
+		}
+	}
+	done := map[uuid.UUID]bool{}
+	for _, id := range ids {
+		switch entry, v := view.Catalog.VolumeByID(id), s.Get(id); {
+		case entry == nil, done[id]:
+		case v == nil:
+			s.list(*entry, view.Apply)
+		default:
+			v.setEntry(*entry)
 			v.applySettings()
 			view.Apply(v)
 			v.wake()
 		}
+		done[id] = true
 	}
-	s.opt.Publish(view.Catalog, s.unit)
-	s.notify()
+}
+
+// invalidate has the next Reconcile apply the volume's entry even if it is unchanged.
+func (v *Volume) invalidate() {
+	v.set.mu.Lock()
+	defer v.set.mu.Unlock()
+	if !slices.Contains(v.set.invalid, v.ID) {
+		v.set.invalid = append(v.set.invalid, v.ID)
+	}
+}
+
+// reconcile is Reconcile for a caller that may have left the engine and the entry in disagreement.
+func (v *Volume) reconcile() {
+	v.invalidate()
+	v.set.Reconcile()
 }
 
 // list adds a volume and starts its worker.
@@ -87,18 +128,11 @@ func (s *Set) list(entry catalog.Volume, apply func(*Volume)) {
 	})
 }
 
-// unlist has the workers drop the volumes that the catalogue no longer lists.
-func (s *Set) unlist(state *catalog.State) {
-	listed := make(map[uuid.UUID]bool, len(state.Volumes))
-	for i := range state.Volumes {
-		listed[state.Volumes[i].ID] = true
-	}
+// unlist has the worker drop a volume that the catalogue no longer lists.
+func (s *Set) unlist(id uuid.UUID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, v := range s.volumes {
-		if listed[id] {
-			continue
-		}
+	if v := s.volumes[id]; v != nil {
 		delete(s.volumes, id)
 		s.leaving[id] = v
 		s.stats.forget(v.Name())
@@ -106,6 +140,9 @@ func (s *Set) unlist(state *catalog.State) {
 		v.wake()
 	}
 }
+
+// Recheck has the volume's worker ask its Copy again whether it is wanted.
+func (v *Volume) Recheck() { v.wake() }
 
 func (v *Volume) wake() {
 	select {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/google/uuid"
-
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/iser/scsi"
@@ -30,7 +28,10 @@ func (v *Volume) KeepReservations(ctx context.Context, s reservation.State) erro
 		return nil
 	})
 	if err == nil && !v.Copy.Owned(ctx) {
-		return scsi.ErrStandby // whether the new owner knows it is for the initiator to find out
+		err = scsi.ErrStandby // whether the new owner knows it is for the initiator to find out
+	}
+	if err != nil {
+		v.invalidate() // it may have been committed, unknown to the logical unit
 	}
 	return err
 }
@@ -62,14 +63,4 @@ func describeReservations(s reservation.State) *api.Reservations {
 		})
 	}
 	return out
-}
-
-// Reserved returns the persistent reservations that a catalogue holds for a volume.
-func Reserved(state *catalog.State, id uuid.UUID) reservation.State {
-	for _, r := range state.Reservations {
-		if r.Volume == id {
-			return r.State
-		}
-	}
-	return reservation.State{}
 }

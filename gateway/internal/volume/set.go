@@ -34,8 +34,8 @@ type Options struct {
 	DataDir   string
 	// FollowLevel, if set, is given each committed catalogue before the volumes are.
 	FollowLevel func(*catalog.State)
-	// Publish presents a catalogue's targets and logical units to initiators.
-	Publish    func(catalog.State, func(uuid.UUID) *scsi.LogicalUnit)
+	// Publish presents a catalogue to initiators. Only the named targets have changed.
+	Publish    func(state catalog.State, targets []string, unitOf func(uuid.UUID) *scsi.LogicalUnit)
 	Events     *events.Log
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
@@ -52,13 +52,16 @@ type Set struct {
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 
-	reconciling sync.Mutex // one Reconcile at a time
-	importing   sync.Map   // the UUIDs of the imports that this process runs
+	importing sync.Map // the UUIDs of the imports that this process runs
+
+	reconciling sync.Mutex // one Reconcile at a time; guards applied
+	applied     View
 
 	mu      sync.RWMutex // guards what follows
 	volumes map[uuid.UUID]*Volume
 	leaving map[uuid.UUID]*Volume // no longer listed, and not dropped yet
 	adding  map[uuid.UUID]string  // names of volumes that are being created or restored
+	invalid []uuid.UUID           // the next Reconcile applies these even if their entries are unchanged
 	changed chan struct{}
 
 	snapshots map[uuid.UUID]*snapshotUnit // the mapped ones, by catalog.LUN.Unit

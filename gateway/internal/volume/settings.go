@@ -85,7 +85,7 @@ func (v *Volume) ChangePolicy(change func(*catalog.Volume) error) error {
 	if err != nil {
 		return err
 	}
-	defer v.set.Reconcile()
+	defer v.reconcile()
 	v.settings.Lock()
 	defer v.settings.Unlock()
 	old := v.latest()

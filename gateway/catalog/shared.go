@@ -1,0 +1,72 @@
+package catalog
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"testing"
+)
+
+// Shared returns a Store whose State and Update return the store's own indexed state instead of a
+// copy. Callers must not modify that state, or anything that it points to: use State.Clone for a
+// draft. The function given to Update still gets a copy. Only a *File and an *Agreed can be shared;
+// another Store is returned as it is.
+func Shared(store Store) Store {
+	if s, ok := store.(sharer); ok {
+		return shared{s}
+	}
+	return store
+}
+
+type sharer interface {
+	Store
+	view() State
+	commit(change func(*State) error) (State, error)
+}
+
+type shared struct{ store sharer }
+
+func (s shared) State() State                                    { return s.store.view() }
+func (s shared) Update(change func(*State) error) (State, error) { return s.store.commit(change) }
+func (s shared) Close() error                                    { return s.store.Close() }
+
+// published is a state that is never modified.
+type published struct {
+	State
+	frozen []byte // its encoding, with which tests detect a modification; nil outside tests
+}
+
+// maxFrozen keeps the detection out of tests that count the work of large catalogues.
+const maxFrozen = 64
+
+// publish indexes s. Its tables lose their spare capacity, so that appending to one copies it.
+func publish(s State) *published {
+	s.Volumes, s.Targets, s.Buckets, s.Reservations = slices.Clip(s.Volumes), slices.Clip(s.Targets), slices.Clip(s.Buckets), slices.Clip(s.Reservations)
+	s.Tokens, s.Schedules, s.LUNHistories = slices.Clip(s.Tokens), slices.Clip(s.Schedules), slices.Clip(s.LUNHistories)
+	s.SnapshotInfos, s.QuotaClaims = slices.Clip(s.SnapshotInfos), slices.Clip(s.QuotaClaims)
+	s.index = newIndex(&s, &s.index)
+	p := &published{State: s}
+	if testing.Testing() && len(s.Volumes)+len(s.Targets)+len(s.Tokens) <= maxFrozen {
+		p.frozen = freeze(s)
+	}
+	return p
+}
+
+func freeze(s State) []byte {
+	text, _ := json.Marshal(s) // a state that does not encode is never stored
+	return text
+}
+
+// verify panics in tests if the state was modified.
+func (p *published) verify() {
+	if p.frozen != nil {
+		p.compare("a shared state was modified: Clone it first", p.State)
+	}
+}
+
+func (p *published) compare(fault string, s State) {
+	if text := freeze(s); !bytes.Equal(text, p.frozen) {
+		panic(fmt.Sprintf("catalog: %s\npublished: %s\nnow:       %s", fault, p.frozen, text))
+	}
+}
