@@ -118,7 +118,7 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 			b.CutAt, b.BeyondCut = volumelog.LogKey(v.ID, v.Cut.At), v.Cut.Objects
 		}
 		if s := v.Settings; s != nil {
-			b.Policy = &api.Policy{Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet}
+			b.Policy = &api.Policy{Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet, RecoveryPointSeconds: s.RecoveryPoint.Seconds()}
 		}
 		if len(v.Snapshots.All()) > 0 { // their NAAs depend on the volume's identity
 			disk, err := volumelog.ReadDisk(ctx, raw, v.ID)

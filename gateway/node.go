@@ -218,7 +218,7 @@ func (n *Node) wire(m mode) (err error) {
 	}
 	n.audit = audit.New(n.cfg.DataDir, n.catalog.State().Node.String(), n.log)
 	n.service = admin.New(admin.Options{
-		Config: &n.cfg, Destage: n.destage, Version: n.version, Started: n.started, Catalog: n.catalog,
+		Config: &n.cfg, Destage: n.destage, Prices: n.prices, Version: n.version, Started: n.started, Catalog: n.catalog,
 		Ownership: m.ownership, Topology: m.topology, Volumes: volumes, Engine: n.engine,
 		Buckets: n.buckets, Repoint: n.repoint, Frontend: n.front, Events: n.events, Logger: n.log,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,

@@ -76,6 +76,8 @@ func (n *Node) current() *config.Config {
 
 func (n *Node) destage() *config.Destage { return &n.current().Destage }
 
+func (n *Node) prices() config.Cost { return n.current().Cost }
+
 func (n *Node) warnOf(c *config.Config) {
 	for _, text := range c.Warnings() {
 		n.events.Emit("warning", "config_warning", uuid.Nil, text)

@@ -15,6 +15,29 @@ func volumelog(run string) test { return test{pkg: "./objectstore/volumelog", ru
 
 // The text that is changed must occur exactly once: whoever changes the code brings the list along.
 var mutants = []mutant{
+	// A schedule deletes only what has expired.
+	{
+		name: "a schedule prunes manual snapshots",
+		file: "gateway/internal/snapshot/prune.go",
+		from: "return s.Schedule == schedule",
+		to:   "return strings.HasPrefix(s.Name, schedule)",
+		test: test{pkg: "./gateway/internal/snapshot", run: "TestSkippedHourAndDowntime"},
+	},
+	{
+		name: "a leftover displaces a complete group",
+		file: "gateway/internal/snapshot/prune.go",
+		from: " && !kept[s.Name]",
+		to:   "",
+		test: test{pkg: "./gateway/internal/snapshot", run: "TestLeftoverDoesNotDisplaceAGroup"},
+	},
+	{
+		name: "a clock that is behind expires all snapshots",
+		file: "internal/retention/retention.go",
+		from: "range future {",
+		to:   "range future[:0] {",
+		test: test{pkg: "./internal/retention", run: "TestDowntimeAndWrongClocksExpireLittle"},
+	},
+
 	// An answer stands for its level (P1, P3).
 	{
 		name: "a batch of the journal is not synced",

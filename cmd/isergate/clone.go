@@ -34,6 +34,7 @@ the parent's policy, compression and encryption. Deleting the snapshot or the pa
 		v, err := node.CloneVolume(ctx, volume, api.CloneVolume{
 			Snapshot: snapshot, Name: args[1], SizeBytes: wholeBlocks(int64(bytes.Size), parent.BlockSize), Target: *target, LUN: lun(),
 			Ack: policy.ack, Flush: policy.flush, OnUnmet: policy.onUnmet, DirtyBudgetBytes: int64(policy.budget.Size),
+			RecoveryPointSeconds: policy.changedRecoveryPoint(cmd),
 		})
 		stop()
 		if err != nil {

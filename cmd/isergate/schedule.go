@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 func (c *cli) schedule() *cobra.Command {
@@ -20,13 +22,13 @@ func (c *cli) schedule() *cobra.Command {
 				return err
 			}
 			return c.print(all, func(w io.Writer) {
-				row(w, "NAME", "VOLUMES", "EVERY", "KEEP", "NEXT", "STATE")
+				row(w, "NAME", "VOLUMES", "EVERY", "AT", "KEEP", "NEXT", "STATE")
 				for _, s := range all {
 					state := "ok"
 					if s.Error != "" {
 						state = "failing: " + s.Error
 					}
-					row(w, s.Name, list(s.Volumes), time.Duration(s.EverySeconds)*time.Second, s.Keep, when(&s.Next), state)
+					row(w, s.Name, list(s.Volumes), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), when(&s.Next), state)
 				}
 			})
 		}),
@@ -43,34 +45,89 @@ func (c *cli) schedule() *cobra.Command {
 	return group("schedule", "Take snapshots periodically", c.scheduleCreate(), show, remove)
 }
 
+func interval(s api.ScheduleSpec) string {
+	switch {
+	case s.EverySeconds > 0:
+		return units.FormatDuration(time.Duration(s.EverySeconds) * time.Second)
+	case s.KeepMonthly > 0:
+		return "month"
+	}
+	return "year"
+}
+
+var tierNames = []string{"hourly", "daily", "weekly", "monthly", "yearly"}
+
+// tiers returns the counts of the tiers, in the order of tierNames.
+func tiers(s *api.ScheduleSpec) []*int {
+	return []*int{&s.KeepHourly, &s.KeepDaily, &s.KeepWeekly, &s.KeepMonthly, &s.KeepYearly}
+}
+
+func kept(s api.ScheduleSpec) string {
+	var parts []string
+	for i, n := range tiers(&s) {
+		if *n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", *n, tierNames[i]))
+		}
+	}
+	switch {
+	case parts == nil:
+		return fmt.Sprint(s.Keep)
+	case s.Keep > 0:
+		return fmt.Sprintf("%d latest, %s", s.Keep, list(parts))
+	}
+	return list(parts)
+}
+
 func (c *cli) scheduleCreate() *cobra.Command {
 	var r api.CreateSchedule
 	var every, offset time.Duration
 	cmd := &cobra.Command{
-		Use: "create VOLUME[,VOLUME...] NAME --every INTERVAL --keep COUNT", Short: "Create a snapshot schedule", Args: cobra.ExactArgs(2),
-		Long: `Take a snapshot now and at the start of each interval, and keep the newest COUNT. Several volumes are
-taken as a group. A schedule deletes only its own snapshots, and none that is mapped.`,
+		Use: "create VOLUME[,VOLUME...] NAME", Short: "Create a snapshot schedule", Args: cobra.ExactArgs(2),
+		Long: `Take a snapshot now and at the start of each interval. --keep-daily 7 keeps the first snapshot of each of
+the last 7 days that have one, and the other tiers work alike. --keep keeps the latest snapshots. A snapshot
+stays while any of them keeps it. Several volumes are taken as a group. A schedule deletes only its own
+snapshots, and none that is mapped.`,
+		Example: `  isergate snapshot schedule create db auto --keep-hourly 24 --keep-daily 7 --keep-monthly 12 --at 02:30 --time-zone Europe/Berlin
+  isergate snapshot schedule create db,db-log often --every 15min --keep 8`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			r.Volumes, r.Name, r.EverySeconds, r.OffsetSeconds = splitVolumes(args[0]), args[1], every.Seconds(), offset.Seconds()
 			s, err := node.CreateSchedule(ctx, r)
 			if err != nil {
 				return err
 			}
-			return c.print(s, func(w io.Writer) {
-				fmt.Fprintf(w, "Schedule %s takes a snapshot of %s every %s, and keeps %d.\n", s.Name, list(s.Volumes), every, s.Keep)
-			})
+			return c.print(s, func(w io.Writer) { printSchedule(w, s, r.DryRun) })
 		}),
 	}
-	flags := cmd.Flags()
-	flags.Var(newDuration(&every, 0), "every", "interval, such as 15min, 1h, 1d or 1w")
-	flags.Var(newDuration(&offset, 0), "offset", "delay within the interval; days begin at 00:00 UTC, and weeks on Monday")
-	flags.IntVar(&r.Keep, "keep", 0, "number of snapshots to keep")
-	flags.BoolVar(&r.Replace, "replace", false, "replace the schedule of this name; a lower --keep deletes snapshots at once")
-	flags.Lookup("every").DefValue = ""
-	for _, name := range []string{"every", "keep"} {
-		if err := cmd.MarkFlagRequired(name); err != nil {
-			panic(err) // the flag is defined above
-		}
+	flags, counts := cmd.Flags(), []string{"keep"}
+	flags.Var(newDuration(&every, 0), "every", "interval, such as 15min, 1h, 1d or 1w (default: the period of the shortest tier; with only --at, 1d)")
+	flags.Var(newDuration(&offset, 0), "offset", "delay within the interval, for a schedule in UTC without tiers")
+	flags.StringVar(&r.At, "at", "", "local time `HH:MM` at which days begin; hours begin at its minute (default 00:00)")
+	flags.StringVar(&r.TimeZone, "time-zone", "", "IANA `NAME` of the time zone, such as Europe/Berlin (default UTC)")
+	flags.IntVar(&r.Keep, "keep", 0, "number of latest snapshots to keep")
+	for i, n := range tiers(&r.ScheduleSpec) {
+		counts = append(counts, "keep-"+tierNames[i])
+		flags.IntVar(n, counts[i+1], 0, "number of "+tierNames[i]+" snapshots to keep")
 	}
+	flags.BoolVar(&r.Replace, "replace", false, "replace the schedule of this name; snapshots that it no longer keeps are deleted at once")
+	flags.BoolVar(&r.DryRun, "dry-run", false, "change nothing, and list the snapshots that would be deleted")
+	flags.Lookup("every").DefValue = ""
+	cmd.MarkFlagsOneRequired(counts...)
+	cmd.MarkFlagsOneRequired(append([]string{"every", "at"}, counts[1:]...)...)
 	return cmd
+}
+
+func printSchedule(w io.Writer, s api.Schedule, dryRun bool) {
+	timing := "every " + interval(s.ScheduleSpec)
+	if s.TimeZone != "" {
+		timing += fmt.Sprintf(" from %s %s", s.At, s.TimeZone)
+	}
+	if !dryRun {
+		fmt.Fprintf(w, "Schedule %s takes a snapshot of %s %s, and keeps %s.\n", s.Name, list(s.Volumes), timing, kept(s.ScheduleSpec))
+		return
+	}
+	fmt.Fprintf(w, "Schedule %s would take a snapshot of %s %s, keep %s, and delete %s now.\n",
+		s.Name, list(s.Volumes), timing, kept(s.ScheduleSpec), units.Count(len(s.WouldDelete), "snapshot"))
+	for _, name := range s.WouldDelete {
+		fmt.Fprintln(w, name)
+	}
 }

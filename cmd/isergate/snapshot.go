@@ -114,6 +114,9 @@ func (c *cli) snapshotWait() *cobra.Command {
 func (c *cli) snapshotList() *cobra.Command {
 	return &cobra.Command{
 		Use: "list [VOLUME]", Short: "List snapshots with the persistence level that each has reached", Args: cobra.MaximumNArgs(1),
+		Long: `List snapshots, oldest first. FREES is what deleting only that snapshot would free in the bucket, as garbage
+collection last measured it; "isergate volume gc NAME --dry-run" measures it now. Deleting several can free
+more than their sum, because they share data.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
 			var all []api.Snapshot
 			if len(args) == 1 {
@@ -146,7 +149,7 @@ func allSnapshots(ctx context.Context, node *api.Client) ([]api.Snapshot, error)
 }
 
 func printSnapshots(w io.Writer, all []api.Snapshot) {
-	row(w, "SNAPSHOT", "CREATED", "SIZE", "LEVEL", "SCHEDULE", "GROUP", "CLONES", "MAPPED AT")
+	row(w, "SNAPSHOT", "CREATED", "SIZE", "FREES", "LEVEL", "SCHEDULE", "GROUP", "CLONES", "MAPPED AT")
 	for _, s := range all {
 		name := s.Volume + "@" + s.Name
 		if s.Deleted {
@@ -157,7 +160,11 @@ func printSnapshots(w io.Writer, all []api.Snapshot) {
 		if n := len(s.Clones); n > 4 {
 			s.Clones = append(s.Clones[:3:3], fmt.Sprintf("%d more", n-3))
 		}
-		row(w, name, when(&s.Created), size(s.SizeBytes), s.Level, dash(s.Schedule), dash(fmt.Sprintf("%.8s", s.Group)), list(s.Clones), mappings(api.Volume{Mappings: s.Mappings}))
+		frees := "-"
+		if s.FreesBytes != nil {
+			frees = size(*s.FreesBytes)
+		}
+		row(w, name, when(&s.Created), size(s.SizeBytes), frees, s.Level, dash(s.Schedule), dash(fmt.Sprintf("%.8s", s.Group)), list(s.Clones), mappings(api.Volume{Mappings: s.Mappings}))
 	}
 }
 

@@ -27,6 +27,7 @@ func (c *cli) volume() *cobra.Command {
 type policyFlags struct {
 	ack, flush, onUnmet string
 	budget              sizeFlag
+	recoveryPoint       time.Duration
 }
 
 // add adds them to a command that makes a volume, or changes one: what is not given stays as it is there.
@@ -42,6 +43,16 @@ func (p *policyFlags) add(cmd *cobra.Command, changes bool) {
 	flags.StringVar(&p.flush, "flush", "", "level that a flush or FUA write reaches, not below ack"+usual("local; in a cluster, quorum; ack if that is higher"))
 	flags.StringVar(&p.onUnmet, "on-unmet", "", "action when a level is unavailable: block, error or degrade"+usual("block"))
 	flags.Var(&p.budget, "dirty-budget", "limit on acknowledged data not yet uploaded; 0 uses the configured value, or else a quarter of the journal")
+	flags.Var(newDuration(&p.recoveryPoint, 0), "recovery-point", "how old data may get before it is in the bucket, 1s to 24h; 0 uses cache.object_age"+usual("5s"))
+	flags.Lookup("recovery-point").DefValue = ""
+}
+
+// changedRecoveryPoint returns the recovery point in seconds, or nil if the flag was not given.
+func (p *policyFlags) changedRecoveryPoint(cmd *cobra.Command) *float64 {
+	if !cmd.Flags().Changed("recovery-point") {
+		return nil
+	}
+	return new(p.recoveryPoint.Seconds())
 }
 
 // createFlags are the flags of a command that creates a volume.
@@ -71,7 +82,7 @@ func (f *createFlags) request(name string) api.CreateVolume {
 	return api.CreateVolume{
 		Name: name, SizeBytes: wholeBlocks(int64(f.bytes.Size), int32(f.block)), BlockSize: int32(f.block),
 		Ack: f.ack, Flush: f.flush, OnUnmet: f.onUnmet, DirtyBudgetBytes: int64(f.budget.Size), Target: f.target, LUN: f.lun(),
-		Compress: f.compress.on, Encrypt: f.encrypt,
+		Compress: f.compress.on, Encrypt: f.encrypt, RecoveryPointSeconds: f.recoveryPoint.Seconds(),
 	}
 }
 
@@ -165,7 +176,22 @@ func stateWord(v api.Volume) string {
 }
 
 func policyOf(v api.Volume) string {
-	return fmt.Sprintf("ack=%s flush=%s on-unmet=%s", v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet)
+	text := fmt.Sprintf("ack=%s flush=%s on-unmet=%s", v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet)
+	if s := v.Policy.RecoveryPointSeconds; s > 0 {
+		text += fmt.Sprintf(" recovery-point=%gs", s)
+	}
+	return text
+}
+
+func printRecoveryPoint(w io.Writer, r api.RecoveryPoint) {
+	switch {
+	case r.MissedSince != nil:
+		row(w, "Recovery point", fmt.Sprintf("%gs; MISSED since %s", r.Seconds, when(r.MissedSince)))
+	case r.Misses > 0:
+		row(w, "Recovery point", fmt.Sprintf("%gs; met now, missed %s", r.Seconds, units.Count(int(r.Misses), "time")))
+	case r.Seconds > 0:
+		row(w, "Recovery point", fmt.Sprintf("%gs", r.Seconds))
+	}
 }
 
 func printVolume(w io.Writer, v api.Volume) {
@@ -193,6 +219,7 @@ func printVolume(w io.Writer, v api.Volume) {
 	row(w, "Protected", yes(v.Protected))
 	row(w, "Contract", v.Contract)
 	row(w, "Contract met", yes(v.ContractMet))
+	printRecoveryPoint(w, v.RecoveryPoint)
 	who := "this node"
 	if v.Owner != "" {
 		synced := 0
@@ -379,7 +406,7 @@ func (c *cli) volumeSet() *cobra.Command {
 	setLimits := limitFlags(cmd)
 	compress := addCompressionFlag(cmd, "; stored data is not rewritten")
 	protect := cmd.Flags().Bool("protect", false, "refuse to delete, purge or roll back the volume, or to unmap it from a logged-in host; undo with --protect=false")
-	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst", "protect")
+	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "recovery-point", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst", "protect")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		given := func(name string, value *string) *string {
 			if cmd.Flags().Changed(name) {
@@ -393,6 +420,7 @@ func (c *cli) volumeSet() *cobra.Command {
 			r.DirtyBudgetBytes = &n
 		}
 		r.Cache, r.Compress = given("cache", mode), compress.on
+		r.RecoveryPointSeconds = policy.changedRecoveryPoint(cmd)
 		setLimits(&r)
 		var v api.Volume
 		var err error

@@ -1,9 +1,14 @@
 package catalog
 
 import (
+	"errors"
 	"fmt"
+	"path"
+	"regexp"
 	"slices"
+	"sync"
 	"time"
+	_ "time/tzdata" // for machines that have none
 
 	"github.com/google/uuid"
 
@@ -16,16 +21,18 @@ const (
 	MaxSchedules = 4 * MaxVolumes
 	// MaxScheduled bounds what all schedules of a volume keep. It leaves room for manual snapshots.
 	MaxScheduled = 480
+	// MaxScheduledLevel4 replaces it from format level 4 on.
+	MaxScheduledLevel4 = 4000
 
 	maxScheduleName = 40 // a snapshot's name adds the time
 	maxInterval     = 366 * 24 * time.Hour
 )
 
-// Schedule takes snapshots of a group of volumes, and deletes its oldest ones.
+// Schedule takes snapshots of a group of volumes, and deletes those that have expired.
 type Schedule struct {
 	Name    string        `json:"name"`
-	Volumes []uuid.UUID   `json:"volumes"` // not empty; replaced, never modified
-	Every   time.Duration `json:"every_ns"`
+	Volumes []uuid.UUID   `json:"volumes"`  // not empty; replaced, never modified
+	Every   time.Duration `json:"every_ns"` // with a Zone, 0 is the period of the shortest tier
 	Offset  time.Duration `json:"offset_ns"`
 	Keep    int           `json:"keep"`
 
@@ -37,31 +44,91 @@ type Schedule struct {
 // Tiers says how many periods of each length keep their first snapshot.
 type Tiers = retention.Tiers
 
-// Check says what is wrong with a schedule's name and numbers.
+// Check says what is wrong with a schedule's name and numbers. It does not look the zone up: a
+// catalogue must open on a host that lacks it.
 func (s Schedule) Check() error {
 	switch {
 	case !volumeName.MatchString(s.Name) || len(s.Name) > maxScheduleName:
 		return fmt.Errorf("invalid schedule name %.80q: use 1 to %d letters, digits, dots, underscores and dashes, the first a letter or digit", s.Name, maxScheduleName)
+	case s.Zone != "":
+		if err := s.checkCalendar(); err != nil {
+			return err
+		}
+	case s.Tiers != Tiers{}:
+		return errors.New("a schedule with tiers needs a time zone")
 	case s.Every < time.Second || s.Every > maxInterval || s.Every%time.Second != 0:
 		return fmt.Errorf("invalid interval %s: use whole seconds, from 1s to 366d", s.Every)
 	case s.Offset < 0 || s.Offset >= s.Every || s.Offset%time.Second != 0:
 		return fmt.Errorf("invalid offset %s: use whole seconds, below the interval", s.Offset)
-	case s.Keep < 1 || s.Keep > MaxScheduled:
-		return fmt.Errorf("cannot keep %d snapshots: use 1 to %d", s.Keep, MaxScheduled)
+	}
+	return s.inUTC().CheckCounts(MaxScheduledLevel4)
+}
+
+func (s Schedule) checkCalendar() error {
+	divides := func(unit, d time.Duration) bool { return s.Every > 0 && s.Every%unit == 0 && d%s.Every == 0 }
+	switch tier := s.Tiers.Interval(); {
+	case s.Offset < 0 || s.Offset >= retention.Day || s.Offset%time.Minute != 0:
+		return fmt.Errorf("invalid time of day %s: use whole minutes, below 24h", s.Offset)
+	case s.Every != 0 && s.Every != retention.Week && !divides(time.Second, time.Hour) && !divides(time.Hour, retention.Day):
+		return fmt.Errorf("invalid interval %s: in a time zone, use a divisor of 1h, whole hours that divide 1d, or 1w", s.Every)
+	case s.Tiers != Tiers{} && tier != 0 && s.Every > tier:
+		return fmt.Errorf("an interval of %s cannot fill a tier that keeps one snapshot every %s: omit --every", s.Every, tier)
 	}
 	return nil
 }
 
 // Equal reports whether two schedules are the same.
 func (s Schedule) Equal(o Schedule) bool {
-	return s.Name == o.Name && s.Every == o.Every && s.Offset == o.Offset && s.Keep == o.Keep && slices.Equal(s.Volumes, o.Volumes)
+	return s.Name == o.Name && s.Zone == o.Zone && s.inUTC() == o.inUTC() && slices.Equal(s.Volumes, o.Volumes)
 }
 
-// Period returns the interval that holds t. Days begin at midnight UTC and weeks on Monday, plus
-// the offset.
+// Most returns how many snapshots the schedule keeps of each volume.
+func (s Schedule) Most() int { return s.inUTC().Most() }
+
+func (s Schedule) inUTC() retention.Rule {
+	return retention.Rule{Every: s.Every, Offset: s.Offset, Latest: s.Keep, Tiers: s.Tiers}
+}
+
+// Rule returns the schedule's timing and retention. If this host lacks the zone, it returns an error
+// and the rule in UTC.
+func (s Schedule) Rule() (r retention.Rule, err error) {
+	if r = s.inUTC(); s.Zone != "" {
+		r.Zone, err = loadZone(s.Zone)
+	}
+	return r, err
+}
+
+// zones caches locations by name, because each lookup reads a file.
+var zones sync.Map
+
+// hostZone matches the names in a host's database that differ between hosts, or count leap seconds.
+var hostZone = regexp.MustCompile(`^(Local|localtime|posixrules|(posix|right)/.*)$`)
+
+func loadZone(name string) (*time.Location, error) {
+	if zone, ok := zones.Load(name); ok {
+		return zone.(*time.Location), nil
+	}
+	zone, err := time.LoadLocation(name)
+	if err != nil || hostZone.MatchString(name) || path.Clean(name) != name {
+		return nil, fmt.Errorf("unknown time zone %.80q: use an IANA name, such as Europe/Berlin or UTC", name)
+	}
+	zones.Store(name, zone)
+	return zone, nil
+}
+
+// Period returns the interval that holds t. Days begin at midnight and weeks on Monday, plus the
+// offset.
 func (s Schedule) Period(t time.Time) (start, end time.Time) {
-	start = t.UTC().Add(-s.Offset).Truncate(s.Every).Add(s.Offset)
-	return start, start.Add(s.Every)
+	rule, _ := s.Rule() // the scheduler reports an unknown zone
+	return rule.Period(t)
+}
+
+// ScheduledLimit returns how many snapshots the schedules of one volume may keep in all.
+func (s *State) ScheduledLimit() int {
+	if s.Level >= meta.LevelFormat4 {
+		return MaxScheduledLevel4
+	}
+	return MaxScheduled
 }
 
 // Schedule returns the schedule of that name, or nil. The pointer is into s.

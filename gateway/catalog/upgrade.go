@@ -27,6 +27,14 @@ func (s *State) RequireFinalized(feature string) error {
 	return fmt.Errorf("%w: format level %d is required for %s: run \"isergate upgrade finalize\"", ErrUpgrade, meta.LevelFormat3, feature)
 }
 
+// RequireLevel4 returns ErrUpgrade, naming the feature, below format level 4.
+func (s *State) RequireLevel4(feature string) error {
+	if s.Level >= meta.LevelFormat4 {
+		return nil
+	}
+	return fmt.Errorf("%w: format level %d is required for %s: run \"isergate upgrade finalize\"", ErrUpgrade, meta.LevelFormat4, feature)
+}
+
 // SetLevel stores a format level. A cluster's level is never lowered.
 func SetLevel(store Store, level uint8) error {
 	_, err := store.Update(func(s *State) error {

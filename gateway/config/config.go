@@ -58,6 +58,7 @@ type Config struct {
 	Encryption Encryption `yaml:"encryption"`
 	GC         GC         `yaml:"gc"`
 	Scrub      Scrub      `yaml:"scrub"`
+	Cost       Cost       `yaml:"cost"`
 
 	warnings []string `yaml:"-"`
 }
@@ -412,6 +413,7 @@ func (c *Config) Complete() (faults []Fault) {
 	c.Destage.complete(fault)
 	c.ISCSI.complete(fault)
 	c.completeCollection(fault)
+	c.Cost.complete(fault)
 	return faults
 }
 

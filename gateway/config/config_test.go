@@ -81,6 +81,7 @@ encryption:
   key_command:
 gc: {manual: true, grace: 1h, min_age: 30d, keeps_deleted: true}
 scrub: {disabled: true, interval: 2h, read_period: 1w, no_reads: true}
+cost: {currency: EUR, storage_per_gib: 0.01, put_per_thousand: 0.002, get_per_thousand: 1e-4, egress_per_gib: 0}
 `
 
 func write(t *testing.T, text string) string {
@@ -102,6 +103,7 @@ func TestLoadFull(t *testing.T) {
 		Encryption: Encryption{KeyFile: "/etc/isergate/master.key"},
 		GC:         GC{true, time.Hour, 720 * time.Hour, true},
 		Scrub:      Scrub{true, 2 * time.Hour, 168 * time.Hour, true},
+		Cost:       Cost{"EUR", new(0.01), new(0.002), new(0.0001), new(0.0)},
 
 		DataDir: "/var/lib/isergate",
 		Bucket:  Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},

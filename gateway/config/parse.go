@@ -242,6 +242,13 @@ func (p *parser) scalar(key string, node *yaml.Node, into reflect.Value) {
 			return
 		}
 		into.SetInt(int64(number))
+	case reflect.Pointer: // a price, for which 0 is not the default
+		price, err := strconv.ParseFloat(node.Value, 64)
+		if err != nil {
+			p.fault(key, node.Line, "%q is not a number: write it without a currency and with a decimal point, as in 0.023", node.Value)
+			return
+		}
+		into.Set(reflect.ValueOf(&price))
 	default:
 		p.fault(key, node.Line, "cannot be set")
 	}

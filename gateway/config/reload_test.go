@@ -20,6 +20,7 @@ func TestReloaded(t *testing.T) {
 		{"", schedule, "destage.time_zone destage.windows", ""},
 		{"", "log: {level: debug, format: json}\nportals: [':3261']", "log.level", "portals log.format"},
 		{remote, strings.Replace(remote, "/t", "/new", 1), "api.token_file", ""},
+		{"", "cost: {egress_per_gib: 0}", "cost.egress_per_gib", ""},
 		{remote, "", "", "api.listen api.tls_cert api.tls_key api.token_file"},
 	} {
 		old, next := complete(c.old), complete(c.next)

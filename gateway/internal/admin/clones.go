@@ -69,10 +69,13 @@ func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.
 		return entry, invalid("the snapshot holds a disk of %s: choose at least that size", units.Size(from.SizeBytes))
 	}
 	entry.Bucket, entry.Policy, entry.Compress, entry.Encrypted = parent.Bucket, parent.Policy, parent.Compress, parent.Encrypted
+	if r.RecoveryPointSeconds != nil {
+		entry.Policy.RecoveryPoint = duration(*r.RecoveryPointSeconds)
+	}
 	if err := a.changePolicy(&entry.Policy, nonEmpty(r.Ack), nonEmpty(r.Flush), nonEmpty(r.OnUnmet)); err != nil {
 		return entry, invalid("%w", err)
 	}
-	return entry, nil
+	return entry, a.allowRecoveryPoint(entry.Policy)
 }
 
 // existingClone returns the clone that an earlier attempt of a request created.

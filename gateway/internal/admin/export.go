@@ -42,8 +42,7 @@ func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.E
 	out = api.Export{Version: exportVersion, Volumes: []api.ExportedVolume{}, Targets: []api.ExportedTarget{}}
 	for _, v := range state.Volumes {
 		if v.Deleting == nil && !v.Importing() {
-			policy := api.Policy{Ack: v.Policy.Ack.String(), Flush: v.Policy.Flush.String(), OnUnmet: v.Policy.OnUnmet.String()}
-			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: policy, DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits)})
+			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: volume.APIPolicy(v.Policy), DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits)})
 		}
 	}
 	for _, x := range state.Schedules {

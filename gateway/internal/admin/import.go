@@ -137,6 +137,8 @@ func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.Ch
 			return nil, invalid("volume %s: %w", v.Name, err)
 		}
 		var change api.ChangeVolume
+		a.planRecoveryPoint(m, v, want, &change)
+		want.RecoveryPoint = v.Policy.RecoveryPoint
 		flags := fmt.Sprintf("--ack %s --flush %s --on-unmet %s", want.Ack, want.Flush, want.OnUnmet)
 		switch has := v.Policy; {
 		case want == has:
@@ -171,7 +173,26 @@ func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.Ch
 	return changes, nil
 }
 
+// planRecoveryPoint only shortens a recovery point, because a longer one is a weaker policy.
+func (a *Service) planRecoveryPoint(m *merge, v *catalog.Volume, want cache.Policy, change *api.ChangeVolume) {
+	usual := a.opt.Config.Cache.ObjectAge
+	command := fmt.Sprintf("volume set %s --recovery-point %s", v.Name, want.RecoveryPoint)
+	switch {
+	case want.RecoveryPoint == v.Policy.RecoveryPoint:
+	case cmp.Or(want.RecoveryPoint, usual) > cmp.Or(v.Policy.RecoveryPoint, usual):
+		m.warn("volume %s keeps its shorter recovery point; to lengthen it, run: isergate %s", v.Name, command)
+	default:
+		if err := a.allowRecoveryPoint(want); err != nil {
+			m.warn("volume %s keeps its recovery point: %v", v.Name, err)
+			return
+		}
+		change.RecoveryPointSeconds = new(want.RecoveryPoint.Seconds())
+		m.change("%s", command)
+	}
+}
+
 func parsePolicy(text api.Policy) (p cache.Policy, err error) {
+	p.RecoveryPoint = duration(text.RecoveryPointSeconds)
 	err = errors.Join(p.Ack.UnmarshalText([]byte(text.Ack)), p.Flush.UnmarshalText([]byte(text.Flush)), p.OnUnmet.UnmarshalText([]byte(text.OnUnmet)))
 	return p, cmp.Or(err, p.Validate(true))
 }

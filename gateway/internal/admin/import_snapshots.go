@@ -5,21 +5,23 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/snapshot"
 )
 
 // storedSnapshots is what an import needs from owners and buckets, gathered before its commit.
 type storedSnapshots struct {
-	luns      map[api.LUN]catalog.LUN // an absent snapshot has no entry
-	scheduled map[string]int          // by schedule: the most snapshots that one volume has of it
+	luns      map[api.LUN]catalog.LUN  // an absent snapshot has no entry
+	scheduled map[string][][]time.Time // by schedule and volume: when its snapshots were taken
 }
 
 func (a *Service) findSnapshots(ctx context.Context, x api.Export) (storedSnapshots, error) {
-	found := storedSnapshots{map[api.LUN]catalog.LUN{}, map[string]int{}}
+	found := storedSnapshots{map[api.LUN]catalog.LUN{}, map[string][][]time.Time{}}
 	for _, t := range x.Targets {
 		for _, l := range t.LUNs {
 			if !isSnapshot(l) {
@@ -43,7 +45,7 @@ func (a *Service) findSnapshots(ctx context.Context, x api.Export) (storedSnapsh
 				return found, err
 			}
 			own := slices.DeleteFunc(all, func(s api.Snapshot) bool { return s.Deleted || s.Schedule != schedule.Name || len(s.Mappings) > 0 })
-			found.scheduled[schedule.Name] = max(found.scheduled[schedule.Name], len(own))
+			found.scheduled[schedule.Name] = append(found.scheduled[schedule.Name], snapshot.Taken(own))
 		}
 	}
 	return found, nil
@@ -69,7 +71,7 @@ func (m *merge) resolve(s *catalog.State, x api.LUN) (catalog.LUN, error) {
 }
 
 // schedule adds a missing schedule. The export may predate a longer retention, so the schedule
-// keeps at least as many snapshots as it finds.
+// keeps all the snapshots that it finds.
 func (m *merge) schedule(s *catalog.State, spec api.ScheduleSpec) error {
 	var present uuid.UUIDs
 	for _, id := range spec.Volumes {
@@ -92,10 +94,14 @@ func (m *merge) schedule(s *catalog.State, spec api.ScheduleSpec) error {
 		}
 		return nil
 	}
-	if found := min(m.snapshots.scheduled[x.Name], catalog.MaxScheduled); found > x.Keep {
-		m.warn("schedule %s keeps %d snapshots instead of %d, because that many exist", x.Name, found, x.Keep)
-		x.Keep = found
+	rule, _ := x.Rule() // parseSchedule has checked it
+	for _, taken := range m.snapshots.scheduled[x.Name] {
+		rule = rule.Covering(taken, time.Now())
 	}
-	m.change("snapshot schedule create %s %s --every %s --offset %s --keep %d", strings.Join(describeSchedule(s, x).Volumes, ","), x.Name, x.Every, x.Offset, x.Keep)
+	exported := x
+	if x.Keep, x.Tiers = min(rule.Latest, s.ScheduledLimit()), rule.Tiers; !x.Equal(exported) {
+		m.warn("schedule %s keeps %d snapshots instead of %d, because more exist than the export would keep", x.Name, x.Most(), exported.Most())
+	}
+	m.change("snapshot schedule create %s %s %s", strings.Join(describeSchedule(s, x).Volumes, ","), x.Name, scheduleFlags(x))
 	return putSchedule(s, x)
 }

@@ -18,11 +18,12 @@ var (
 	descRelocated   = desc("volume_relocated_bytes_total", "Bytes uploaded by compaction.", "volume")
 	descCheckpoints = desc("volume_checkpoint_bytes_total", "Bytes uploaded as checkpoints.", "volume")
 	descDeleted     = desc("volume_deleted_bytes_total", "Bytes deleted by garbage collection.", "volume")
+	descDownloaded  = desc("volume_downloaded_bytes_total", "Bytes that this node has downloaded from the bucket.", "volume")
 	descRequests    = desc("volume_object_requests_total", "This node's requests to the bucket.", "volume", "op")
 
 	storageDescs = []*prometheus.Desc{
 		descLive, descStored, descReclaimable, descHeld, descRetained, descWaiting, descScrubbed,
-		descUploaded, descRelocated, descCheckpoints, descDeleted, descRequests,
+		descUploaded, descRelocated, descCheckpoints, descDeleted, descDownloaded, descRequests,
 	}
 )
 
@@ -35,6 +36,7 @@ func collectStorage(out chan<- prometheus.Metric, name string, s *api.VolumeStor
 	}
 	send(prometheus.CounterValue, map[*prometheus.Desc]int64{
 		descUploaded: s.UploadedBytes, descRelocated: s.RelocatedBytes, descCheckpoints: s.CheckpointBytes, descDeleted: s.DeletedBytes,
+		descDownloaded: s.DownloadedBytes,
 	})
 	r := s.Requests
 	for op, n := range map[string]int64{"get": r.Get, "put": r.Put, "head": r.Head, "list": r.List, "delete": r.Delete} {

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -28,9 +29,49 @@ func (a *Service) assignedSchedules() ([]catalog.Schedule, <-chan struct{}) {
 	}), changed
 }
 
+// confirmSchedule fails unless x is the committed form of its schedule.
+func (a *Service) confirmSchedule(x catalog.Schedule) error {
+	if err := a.opt.Volumes.Refresh(); err != nil {
+		return err
+	}
+	state := a.opt.Catalog.State()
+	if has := state.Schedule(x.Name); has == nil || !has.Equal(x) {
+		return conflict("schedule %s has changed", x.Name)
+	}
+	return nil
+}
+
+const timeOfDay = "15:04"
+
 // scheduleSpec names the volumes by UUID.
 func scheduleSpec(x catalog.Schedule) api.ScheduleSpec {
-	return api.ScheduleSpec{Name: x.Name, Volumes: uuid.UUIDs(x.Volumes).Strings(), EverySeconds: x.Every.Seconds(), OffsetSeconds: x.Offset.Seconds(), Keep: x.Keep}
+	spec := api.ScheduleSpec{
+		Name: x.Name, Volumes: uuid.UUIDs(x.Volumes).Strings(), EverySeconds: x.Every.Seconds(), Keep: x.Keep, TimeZone: x.Zone,
+		KeepHourly: x.Tiers.Hourly, KeepDaily: x.Tiers.Daily, KeepWeekly: x.Tiers.Weekly, KeepMonthly: x.Tiers.Monthly, KeepYearly: x.Tiers.Yearly,
+	}
+	if x.Zone == "" {
+		spec.OffsetSeconds = x.Offset.Seconds()
+	} else {
+		spec.At = time.Time{}.Add(x.Offset).Format(timeOfDay)
+	}
+	return spec
+}
+
+// scheduleFlags returns the flags of "snapshot schedule create" that give x.
+func scheduleFlags(x catalog.Schedule) string {
+	if x.Zone == "" {
+		return fmt.Sprintf("--every %s --offset %s --keep %d", x.Every, x.Offset, x.Keep)
+	}
+	text := fmt.Sprintf("--at %s --time-zone %s", scheduleSpec(x).At, x.Zone)
+	if x.Every != x.Tiers.Interval() {
+		text += fmt.Sprintf(" --every %s", x.Every)
+	}
+	for i, n := range []int{x.Keep, x.Tiers.Hourly, x.Tiers.Daily, x.Tiers.Weekly, x.Tiers.Monthly, x.Tiers.Yearly} {
+		if n > 0 {
+			text += fmt.Sprintf(" --keep%s %d", []string{"", "-hourly", "-daily", "-weekly", "-monthly", "-yearly"}[i], n)
+		}
+	}
+	return text
 }
 
 func describeSchedule(s *catalog.State, x catalog.Schedule) api.Schedule {
@@ -64,9 +105,9 @@ func (a *Service) Schedules(ctx context.Context) ([]api.Schedule, error) {
 
 // CreateSchedule implements api.ScheduleService.
 func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out api.Schedule, err error) {
-	_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
-		x, err := parseSchedule(s, r.ScheduleSpec)
-		if err != nil {
+	var x catalog.Schedule
+	create := func(s *catalog.State) (err error) {
+		if x, err = parseSchedule(s, r.ScheduleSpec); err != nil {
 			return err
 		}
 		if has := s.Schedule(x.Name); has != nil && !r.Replace && (!api.IsIdempotent(ctx) || !has.Equal(x)) {
@@ -74,14 +115,51 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 		}
 		out = describeSchedule(s, x)
 		return putSchedule(s, x)
-	})
+	}
+	if !r.DryRun {
+		_, err = a.opt.Volumes.Update(create)
+		return out, err
+	}
+	if err = a.opt.Volumes.Refresh(); err == nil {
+		err = create(new(a.opt.Catalog.State().Clone()))
+	}
+	if err == nil {
+		out.WouldDelete, err = a.wouldExpire(ctx, x)
+	}
 	return out, err
 }
 
+func (a *Service) wouldExpire(ctx context.Context, x catalog.Schedule) (names []string, _ error) {
+	group, release, err := a.connectGroup(x.Volumes)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	expired, err := group.WouldExpire(ctx, x, time.Now())
+	for _, s := range expired {
+		names = append(names, s.Volume+"@"+s.Name)
+	}
+	return names, err
+}
+
 func parseSchedule(s *catalog.State, r api.ScheduleSpec) (x catalog.Schedule, err error) {
-	seconds := func(n float64) time.Duration { return time.Duration(max(-1e9, min(n, 1e9)) * float64(time.Second)) }
-	x = catalog.Schedule{Name: r.Name, Every: seconds(r.EverySeconds), Offset: seconds(r.OffsetSeconds), Keep: r.Keep}
-	if err := x.Check(); err != nil {
+	x = catalog.Schedule{
+		Name: r.Name, Every: duration(r.EverySeconds), Offset: duration(r.OffsetSeconds), Keep: r.Keep,
+		Tiers: catalog.Tiers{Hourly: r.KeepHourly, Daily: r.KeepDaily, Weekly: r.KeepWeekly, Monthly: r.KeepMonthly, Yearly: r.KeepYearly},
+	}
+	if x.Tiers != (catalog.Tiers{}) || r.At != "" || r.TimeZone != "" {
+		at, err := time.Parse(timeOfDay, cmp.Or(r.At, "00:00"))
+		if err != nil {
+			return x, invalid("invalid time of day %.80q: use HH:MM, from 00:00 to 23:59", r.At)
+		}
+		if x.Offset != 0 {
+			return x, invalid("--offset does not work with tiers or a time zone: give the time of day with --at")
+		}
+		x.Offset = time.Duration(at.Hour())*time.Hour + time.Duration(at.Minute())*time.Minute
+		x.Zone, x.Every = cmp.Or(r.TimeZone, "UTC"), cmp.Or(x.Every, x.Tiers.Interval())
+	}
+	_, err = x.Rule()
+	if err = cmp.Or(x.Check(), err); err != nil {
 		return x, invalid("%w", err)
 	}
 	x.Volumes, err = findGroup(s, r.Volumes)
@@ -90,7 +168,11 @@ func parseSchedule(s *catalog.State, r api.ScheduleSpec) (x catalog.Schedule, er
 
 // putSchedule adds or replaces a schedule.
 func putSchedule(s *catalog.State, x catalog.Schedule) error {
-	if err := s.RequireFinalized("snapshots"); err != nil {
+	err := s.RequireFinalized("snapshots")
+	if err == nil && (x.Zone != "" || x.Keep > catalog.MaxScheduled) {
+		err = s.RequireLevel4(fmt.Sprintf("tiers, time zones and more than %d snapshots", catalog.MaxScheduled))
+	}
+	if err != nil {
 		return member.Explain(err)
 	}
 	removeSchedule(s, x.Name)
@@ -101,11 +183,11 @@ func putSchedule(s *catalog.State, x catalog.Schedule) error {
 		kept := 0
 		for _, other := range s.Schedules {
 			if slices.Contains(other.Volumes, id) {
-				kept += other.Keep
+				kept += other.Most()
 			}
 		}
-		if kept > catalog.MaxScheduled {
-			return conflict("the schedules of volume %s would keep %d snapshots: use at most %d in all", s.VolumeByID(id).Name, kept, catalog.MaxScheduled).Because(api.ReasonLimitReached)
+		if kept > s.ScheduledLimit() {
+			return conflict("the schedules of volume %s would keep %d snapshots: use at most %d in all", s.VolumeByID(id).Name, kept, s.ScheduledLimit()).Because(api.ReasonLimitReached)
 		}
 	}
 	return nil

@@ -58,6 +58,7 @@ func (standalone) Describe(*api.Status)                  {}
 type Options struct {
 	Config    *config.Config
 	Destage   func() *config.Destage // in force now: a reload changes it
+	Prices    func() config.Cost     // likewise
 	Version   string
 	Started   time.Time
 	Catalog   catalog.Store
@@ -97,7 +98,7 @@ var _ api.Service = (*Service)(nil)
 // New returns the service of a node.
 func New(o Options) *Service {
 	a := &Service{opt: o}
-	a.scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Connect: a.connectGroup, Event: o.Events.Emit}
+	a.scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Connect: a.connectGroup, Now: time.Now, Event: o.Events.Emit}
 	return a
 }
 

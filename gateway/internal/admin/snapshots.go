@@ -92,11 +92,8 @@ func (a *Service) describeSnapshot(v *volume.Volume, s cache.Snapshot) api.Snaps
 func (a *Service) Snapshots(_ context.Context, name string) ([]api.Snapshot, error) {
 	return withVolume(a, name, func(v *volume.Volume, _ *cache.Volume) ([]api.Snapshot, error) {
 		all, err := v.Snapshots()
-		state, out := a.opt.Catalog.State(), make([]api.Snapshot, len(all))
-		for i, s := range all {
-			out[i] = volume.APISnapshot(&state, v.Entry(), s)
-		}
-		return out, err
+		state := a.opt.Catalog.State()
+		return volume.APISnapshots(&state, v.Entry(), all), err
 	})
 }
 

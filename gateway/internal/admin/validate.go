@@ -3,6 +3,7 @@ package admin
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -36,6 +38,7 @@ func (a *Service) newEntry(r api.CreateVolume) (catalog.Volume, error) {
 	if a.opt.Ownership.Replicated() {
 		policy = cache.ClusterPolicy
 	}
+	policy.RecoveryPoint = duration(r.RecoveryPointSeconds)
 	fault(a.changePolicy(&policy, nonEmpty(r.Ack), nonEmpty(r.Flush), nonEmpty(r.OnUnmet)))
 	fault(a.checkBudget(r.DirtyBudgetBytes))
 	if r.Target != "" {
@@ -48,10 +51,30 @@ func (a *Service) newEntry(r api.CreateVolume) (catalog.Volume, error) {
 	if faults != nil {
 		return catalog.Volume{}, invalid("%s", strings.Join(faults, "; "))
 	}
+	if err := a.allowRecoveryPoint(policy); err != nil {
+		return catalog.Volume{}, err
+	}
 	return catalog.Volume{
 		ID: uuid.New(), Name: r.Name, SizeBytes: r.SizeBytes, BlockSize: r.BlockSize, Policy: policy,
 		DirtyBudget: r.DirtyBudgetBytes, Bucket: a.opt.Buckets.Main, Created: time.Now().UTC(),
 	}, nil
+}
+
+// duration converts the seconds of a request, without overflow.
+func duration(seconds float64) time.Duration {
+	return time.Duration(math.Round(max(-1e9, min(seconds, 1e9)) * float64(time.Second)))
+}
+
+// allowRecoveryPoint refuses a recovery point that the format level cannot store.
+func (a *Service) allowRecoveryPoint(p cache.Policy) error {
+	if p.RecoveryPoint == 0 {
+		return nil
+	}
+	if err := a.opt.Volumes.Refresh(); err != nil { // another node may have just finalized
+		return err
+	}
+	state := a.opt.Catalog.State()
+	return member.Explain(state.RequireLevel4("a recovery point"))
 }
 
 func nonEmpty(s string) *string {

@@ -179,6 +179,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 		return api.Volume{}, err
 	}
 	change := func(entry *catalog.Volume) error {
+		if r.RecoveryPointSeconds != nil {
+			entry.Policy.RecoveryPoint = duration(*r.RecoveryPointSeconds)
+		}
 		err := a.changePolicy(&entry.Policy, r.Ack, r.Flush, r.OnUnmet)
 		if err == nil && r.DirtyBudgetBytes != nil {
 			entry.DirtyBudget = *r.DirtyBudgetBytes
@@ -194,6 +197,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	}
 	draft := *v.Entry()
 	err = change(&draft)
+	if err == nil && r.RecoveryPointSeconds != nil {
+		err = a.allowRecoveryPoint(draft.Policy)
+	}
 	if err == nil {
 		err = a.checkCompression(r.Compress)
 	}
@@ -206,7 +212,7 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	if err == nil && r.SizeBytes != nil {
 		err = v.Resize(ctx, *r.SizeBytes)
 	}
-	if err == nil && (r.Ack != nil || r.Flush != nil || r.OnUnmet != nil || r.DirtyBudgetBytes != nil) {
+	if err == nil && (r.Ack != nil || r.Flush != nil || r.OnUnmet != nil || r.RecoveryPointSeconds != nil || r.DirtyBudgetBytes != nil) {
 		err = v.ChangePolicy(change)
 	}
 	if err == nil && r.ChangesLimits() {

@@ -39,14 +39,14 @@ type Member struct {
 // Group is volumes whose snapshots are taken together.
 type Group []Member
 
-// each asks all owners at once.
-func each[T any](ctx context.Context, g Group, ask func(context.Context, Member) (T, error)) ([]T, error) {
+// each asks all owners at once, by their index in g.
+func each[T any](ctx context.Context, g Group, ask func(context.Context, int) (T, error)) ([]T, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	out, errs := make([]T, len(g)), make([]error, len(g))
 	var asking sync.WaitGroup
-	for i, m := range g {
-		asking.Go(func() { out[i], errs[i] = ask(ctx, m) })
+	for i := range g {
+		asking.Go(func() { out[i], errs[i] = ask(ctx, i) })
 	}
 	asking.Wait()
 	return out, cmp.Or(errs...)
@@ -54,16 +54,16 @@ func each[T any](ctx context.Context, g Group, ask func(context.Context, Member)
 
 // list returns each volume's snapshots, without the deleted ones.
 func (g Group) list(ctx context.Context) ([][]api.Snapshot, error) {
-	return each(ctx, g, func(ctx context.Context, m Member) ([]api.Snapshot, error) {
-		all, err := m.Owner.Snapshots(ctx, m.Volume)
+	return each(ctx, g, func(ctx context.Context, i int) ([]api.Snapshot, error) {
+		all, err := g[i].Owner.Snapshots(ctx, g[i].Volume)
 		return slices.DeleteFunc(all, func(s api.Snapshot) bool { return s.Deleted }), err
 	})
 }
 
 func (g Group) step(ctx context.Context, action string, r api.SnapshotStep) ([]api.Snapshot, error) {
 	r.Action = action
-	return each(ctx, g, func(ctx context.Context, m Member) (api.Snapshot, error) {
-		return m.Owner.SnapshotStep(ctx, m.Volume, r)
+	return each(ctx, g, func(ctx context.Context, i int) (api.Snapshot, error) {
+		return g[i].Owner.SnapshotStep(ctx, g[i].Volume, r)
 	})
 }
 
@@ -74,6 +74,11 @@ func (g Group) Take(ctx context.Context, name, schedule string) ([]api.Snapshot,
 	if err != nil {
 		return nil, err
 	}
+	return g.take(ctx, lists, name, schedule)
+}
+
+// take is Take for a caller that has just listed the snapshots.
+func (g Group) take(ctx context.Context, lists [][]api.Snapshot, name, schedule string) ([]api.Snapshot, error) {
 	if found := slices.DeleteFunc(slices.Concat(lists...), func(s api.Snapshot) bool { return s.Name != name }); len(found) > 0 {
 		apart := slices.ContainsFunc(found[1:], func(s api.Snapshot) bool { return s.Group == "" || s.Group != found[0].Group })
 		if api.IsIdempotent(ctx) && len(found) == len(g) && !apart {

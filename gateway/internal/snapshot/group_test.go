@@ -17,6 +17,7 @@ import (
 type owner struct {
 	mu    sync.Mutex
 	all   []api.Snapshot
+	lists int
 	held  string
 	fails string // an action
 	limit int    // of snapshots; 0: none
@@ -26,6 +27,7 @@ type owner struct {
 func (o *owner) Snapshots(context.Context, string) ([]api.Snapshot, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.lists++
 	return slices.Clone(o.all), nil
 }
 

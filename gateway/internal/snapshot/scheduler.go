@@ -21,8 +21,10 @@ const (
 	reportAfter = 30 * time.Second
 	// maxSleep bounds how late a step of the wall clock is noticed.
 	maxSleep = time.Minute
-	// parallelRuns spreads the work of schedules that are due at the same time.
+	// parallelRuns bounds the work of schedules that are due at the same time.
 	parallelRuns = 16
+	// batchPause separates the batches of a backlog of deletions.
+	batchPause = 100 * time.Millisecond
 )
 
 // Scheduler runs snapshot schedules. What is due follows from the snapshots that exist, so any node
@@ -30,9 +32,12 @@ const (
 type Scheduler struct {
 	// Assigned returns the schedules of this node, and a channel that closes when they may differ.
 	Assigned func() ([]catalog.Schedule, <-chan struct{})
+	// Confirm fails unless the schedule is as the cluster has last committed it.
+	Confirm func(catalog.Schedule) error
 	// Connect returns the current owners of volumes.
 	Connect func([]uuid.UUID) (g Group, release func(), err error)
 	Event   func(severity, kind string, volume uuid.UUID, text string)
+	Now     func() time.Time // the wall clock
 
 	mu   sync.Mutex // guards jobs
 	jobs map[string]*job
@@ -110,18 +115,25 @@ func (s *Scheduler) Errors() (out map[string]string) {
 	return out
 }
 
-// follow runs a schedule once in every period, with retries.
+// follow takes a snapshot at the start of every period, and prunes a little later, with retries. A
+// schedule that is new to this node prunes at once.
 func (s *Scheduler) follow(ctx context.Context, j *job, slots chan struct{}) {
 	var failedAt time.Time
-	for pause := backoff.New(time.Second, min(j.Every, maxSleep)); ctx.Err() == nil; {
+	for pause, behind := backoff.New(time.Second, min(cmp.Or(j.Every, maxSleep), maxSleep)), true; ctx.Err() == nil; {
 		slots <- struct{}{}
-		now := time.Now()
-		err := s.runOnce(ctx, j.Schedule, now)
+		began, now := time.Now(), s.Now()
+		start, next := j.Period(now)
+		prune := true
+		if at := start.Add(pruneDelay(j.Name, next.Sub(start))); !behind && now.Before(at) {
+			prune, next = false, at
+		}
+		more, err := s.runOnce(ctx, j.Schedule, now, prune)
 		<-slots
 		if err != nil {
-			if failedAt = cmp.Or(failedAt, now); time.Since(failedAt) >= reportAfter && ctx.Err() == nil && j.failure.Swap(&err) == nil {
+			if failedAt = cmp.Or(failedAt, began); time.Since(failedAt) >= reportAfter && ctx.Err() == nil && j.failure.Swap(&err) == nil {
 				s.Event("error", "schedule_failing", j.Volumes[0], fmt.Sprintf("snapshot schedule %s is failing: %v", j.Name, err))
 			}
+			behind = true
 			_ = pause.Wait(ctx) // the loop checks ctx
 			continue
 		}
@@ -129,82 +141,59 @@ func (s *Scheduler) follow(ctx context.Context, j *job, slots chan struct{}) {
 			s.Event("info", "schedule_works", j.Volumes[0], fmt.Sprintf("snapshot schedule %s works again", j.Name))
 		}
 		pause.Reset()
-		failedAt = time.Time{}
-		for start, end := j.Period(now); time.Since(start) >= 0 && time.Until(end) > 0; {
-			if backoff.Sleep(ctx, min(time.Until(end), maxSleep)) != nil {
+		if failedAt, behind = (time.Time{}), more; more {
+			_ = backoff.Sleep(ctx, batchPause) // likewise
+			continue
+		}
+		for now = s.Now(); !now.Before(start) && now.Before(next); now = s.Now() {
+			if backoff.Sleep(ctx, min(next.Sub(now), maxSleep)) != nil {
 				return
 			}
 		}
 	}
 }
 
-// nameAt names a scheduled snapshot. Names sort by time, and unlike the owners' timestamps they
-// come from one clock.
-func nameAt(x catalog.Schedule, t time.Time) string {
-	return x.Name + t.UTC().Format("-20060102T150405Z")
-}
-
-// runOnce takes the snapshots of the current period unless every volume has one, and prunes.
-func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Time) error {
+// runOnce takes the snapshots of the current period unless every volume has one, and prunes if
+// asked to. It reports whether expired snapshots remain.
+func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Time, prune bool) (more bool, _ error) {
+	rule, err := x.Rule()
+	if err != nil {
+		return false, err
+	}
 	g, release, err := s.Connect(x.Volumes)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer release()
 	lists, err := g.list(ctx)
 	if err != nil {
-		return err
+		return false, err
 	}
-	start, end := x.Period(now)
-	current := func(s api.Snapshot) bool {
-		return s.Schedule == x.Name && s.Name >= nameAt(x, start) && s.Name < nameAt(x, end)
-	}
-	if slices.ContainsFunc(lists, func(all []api.Snapshot) bool { return !slices.ContainsFunc(all, current) }) {
-		if _, err := g.Take(ctx, nameAt(x, now), x.Name); err != nil {
-			// Pruning may remove the cause, such as the snapshot limit or a lack of space.
-			_ = g.prune(ctx, x, upToLastGroup(lists, x.Name)) // the retry repeats it
-			return err
-		}
-	}
-	return g.prune(ctx, x, func(api.Snapshot) bool { return true })
-}
-
-// upToLastGroup accepts a schedule's snapshots up to its latest complete group. Later ones are the
-// leftovers of failures, which must not displace complete groups. A volume that has no snapshot of
-// the schedule may have just joined it, and is not considered.
-func upToLastGroup(lists [][]api.Snapshot, schedule string) func(api.Snapshot) bool {
-	volumes, holders := 0, map[string]int{}
-	for _, all := range lists {
-		own := slices.DeleteFunc(slices.Clone(all), func(s api.Snapshot) bool { return s.Schedule != schedule })
-		volumes += min(1, len(own))
-		for _, s := range own {
-			holders[s.Name]++
-		}
-	}
-	last := ""
-	for name, n := range holders {
-		if n == volumes {
-			last = max(last, name)
-		}
-	}
-	return func(s api.Snapshot) bool { return s.Name <= last }
-}
-
-// prune deletes those of the schedule's own snapshots that count, except the newest and those that
-// are mapped. One that cannot be deleted does not keep the others.
-func (g Group) prune(ctx context.Context, x catalog.Schedule, counts func(api.Snapshot) bool) error {
-	_, err := each(ctx, g, func(ctx context.Context, m Member) (any, error) {
-		all, err := m.Owner.Snapshots(ctx, m.Volume)
+	h := historyOf(lists, x.Name)
+	if h.due(x, now) {
+		taken, err := g.take(ctx, lists, nameAt(x, now), x.Name)
 		if err != nil {
-			return nil, err
+			// Pruning may remove the cause, such as the snapshot limit or a lack of space.
+			_, _ = s.prune(ctx, g, x, h.upToLastGroup().expired(rule, now)) // the retry repeats it
+			return false, err
 		}
-		own := slices.DeleteFunc(all, func(s api.Snapshot) bool { return s.Schedule != x.Name || s.Deleted || !counts(s) })
-		for _, s := range own[:max(0, len(own)-x.Keep)] {
-			if len(s.Mappings) == 0 && ctx.Err() == nil {
-				err = cmp.Or(err, m.Owner.DeleteSnapshot(ctx, m.Volume, s.UUID))
-			}
+		for i := range h {
+			h[i] = append(h[i], taken[i])
 		}
-		return nil, cmp.Or(err, ctx.Err())
-	})
-	return err
+	}
+	if !prune {
+		return false, nil
+	}
+	return s.prune(ctx, g, x, h.expired(rule, now))
+}
+
+// prune deletes nothing for a schedule that has been replaced, which this node may not know yet.
+func (s *Scheduler) prune(ctx context.Context, g Group, x catalog.Schedule, expired history) (more bool, _ error) {
+	if !slices.ContainsFunc(expired, func(own []api.Snapshot) bool { return len(own) > 0 }) {
+		return false, nil
+	}
+	if err := s.Confirm(x); err != nil {
+		return false, err
+	}
+	return g.remove(ctx, expired)
 }

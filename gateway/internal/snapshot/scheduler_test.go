@@ -23,6 +23,8 @@ func TestScheduler(t *testing.T) {
 				Assigned: func() ([]catalog.Schedule, <-chan struct{}) { return []catalog.Schedule{hourly}, nil },
 				Connect:  func([]uuid.UUID) (Group, func(), error) { return Group{{"a", a}, {"b", b}}, func() {}, nil },
 				Event:    func(_, kind string, _ uuid.UUID, _ string) { events <- kind },
+				Confirm:  func(catalog.Schedule) error { return nil },
+				Now:      time.Now,
 			}
 			ctx, stop := context.WithCancel(t.Context())
 			go s.Run(ctx)
@@ -93,12 +95,12 @@ func TestFailingSchedulePrunes(t *testing.T) {
 			for _, o := range c.owners {
 				g = append(g, Member{Owner: o})
 			}
-			s := &Scheduler{Connect: func([]uuid.UUID) (Group, func(), error) { return g, func() {}, nil }}
+			s := &Scheduler{Connect: func([]uuid.UUID) (Group, func(), error) { return g, func() {}, nil }, Confirm: func(catalog.Schedule) error { return nil }}
 			x, now := catalog.Schedule{Name: "h", Every: time.Hour, Keep: 2}, time.Date(2000, 1, 1, 9, 0, 0, 0, time.UTC)
-			if s.runOnce(t.Context(), x, now) == nil {
+			if _, err := s.runOnce(t.Context(), x, now, false); err == nil {
 				t.Error("the failure was not reported")
 			}
-			_ = s.runOnce(t.Context(), x, now)
+			_, _ = s.runOnce(t.Context(), x, now, true)
 			for i, o := range c.owners {
 				o.want(t, c.want[i])
 			}

@@ -25,7 +25,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	}
 	out := api.Volume{
 		Name: entry.Name, UUID: entry.ID.String(), SizeBytes: v.size.Load(), BlockSize: entry.BlockSize,
-		Policy:       api.Policy{Ack: entry.Policy.Ack.String(), Flush: entry.Policy.Flush.String(), OnUnmet: entry.Policy.OnUnmet.String()},
+		Policy:       APIPolicy(entry.Policy),
 		WriteThrough: entry.WriteThrough, Contract: entry.Policy.Effective(entry.WriteThrough).SentenceFor(entry.Bucket, v.set.opt.DataDir),
 		ContractMet: s.ContractMet, State: string(s.State), Reason: s.Reason, Epoch: s.Epoch, Generation: s.Generation,
 		Watermarks: api.Watermarks{
@@ -45,6 +45,10 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.Forecast, out.BucketDamage = APIForecast(s.Forecast), s.BucketDamage
 	if !s.DestageFailingSince.IsZero() {
 		out.DestageFailing = utc(s.DestageFailingSince)
+	}
+	out.RecoveryPoint = api.RecoveryPoint{Seconds: cmp.Or(entry.Policy.RecoveryPoint, s.RecoveryPoint).Seconds(), Misses: s.RecoveryPointMisses}
+	if !s.RecoveryPointMissedSince.IsZero() {
+		out.RecoveryPoint.MissedSince = utc(s.RecoveryPointMissedSince)
 	}
 	if !s.WritersSlowedSince.IsZero() {
 		out.WritersSlowed, out.WritersSlowedSince = true, utc(s.WritersSlowedSince)
@@ -74,6 +78,11 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN, ReadOnly: state.Target(m.Target).LUN(m.LUN).ReadOnly})
 	}
 	return out
+}
+
+// APIPolicy is a policy as the API shows it.
+func APIPolicy(p cache.Policy) api.Policy {
+	return api.Policy{Ack: p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), RecoveryPointSeconds: p.RecoveryPoint.Seconds()}
 }
 
 // NAA returns the SCSI identifier of a volume in hexadecimal.

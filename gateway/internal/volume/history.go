@@ -64,6 +64,7 @@ func (s *Set) sampleHistory(ctx context.Context) {
 		if step := int(now.Sub(began).Seconds()/stepSeconds + 0.5); step > last {
 			for _, v := range s.All() {
 				v.history.add(now, step-last, v.totals(), v.Copy.Assigned())
+				v.observeBucket(now)
 			}
 			last = step
 		}

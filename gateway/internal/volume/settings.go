@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -55,6 +56,7 @@ func (v *Volume) applySettings() {
 	if engine == nil {
 		return
 	}
+	v.observeBucket(time.Now())
 	engine.SetName(v.Name())
 	if on := v.Entry().Compress; engine.Encoding().Compress != on {
 		engine.SetCompression(on)

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -14,9 +15,18 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// Snapshots returns the volume's snapshots. Only the owner's list is current, so other nodes
-// return cache.ErrStandby.
+// Snapshots returns the volume's snapshots.
 func (v *Volume) Snapshots() ([]cache.Snapshot, error) {
+	engine, err := v.withSnapshots()
+	if err != nil {
+		return nil, err
+	}
+	return engine.Snapshots(), nil
+}
+
+// withSnapshots returns the engine if its snapshots are current. Only the owner's are, so other
+// nodes return cache.ErrStandby.
+func (v *Volume) withSnapshots() (*cache.Volume, error) {
 	engine, err := v.Served()
 	if err != nil {
 		return nil, err
@@ -27,7 +37,7 @@ func (v *Volume) Snapshots() ([]cache.Snapshot, error) {
 	case cache.StateOpening:
 		return nil, cache.ErrOpening
 	}
-	return engine.Snapshots(), nil
+	return engine, nil
 }
 
 // Snapshot returns a snapshot by name or UUID. It waits for a deletion in progress, so a snapshot
@@ -39,15 +49,11 @@ func (v *Volume) Snapshot(name string) (cache.Snapshot, error) {
 }
 
 func (v *Volume) findSnapshot(name string) (cache.Snapshot, error) {
-	all, err := v.Snapshots()
+	engine, err := v.withSnapshots()
 	if err != nil {
 		return cache.Snapshot{}, err
 	}
-	id, _ := uuid.Parse(name)
-	if i := slices.IndexFunc(all, func(s cache.Snapshot) bool { return !s.Deleted && (s.Name == name || s.ID == id) }); i >= 0 {
-		return all[i], nil
-	}
-	return cache.Snapshot{}, fmt.Errorf("%w: %.80q", volumelog.ErrNoSnapshot, name)
+	return engine.FindSnapshot(name)
 }
 
 // DeleteSnapshot deletes a snapshot that no LUN maps.
@@ -103,29 +109,44 @@ func (v *Volume) announceSnapshot(s cache.Snapshot, event, verb string) {
 	v.set.opt.Events.Emit("info", event, v.ID, fmt.Sprintf("snapshot %s@%s was %s", v.Name(), s.Name, verb))
 }
 
-// APISnapshot is the API's view of a snapshot. state supplies its mappings and its clones' names.
+// APISnapshot is the API's view of a snapshot.
 func APISnapshot(state *catalog.State, of *catalog.Volume, s cache.Snapshot) api.Snapshot {
-	out := api.Snapshot{
-		Name: s.Name, UUID: s.ID.String(), Volume: of.Name, VolumeUUID: of.ID.String(), Created: s.Time.UTC(),
-		SizeBytes: s.SizeBytes, LSN: s.LSN, Level: s.Level.String(), Schedule: s.Schedule, Deleted: s.Deleted, Damage: s.Damage,
-		Clones: []string{}, Mappings: []api.Mapping{}, NAA: SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID, Identity: of.Identity}}),
-	}
-	if s.Group != uuid.Nil {
-		out.Group = s.Group.String()
-	}
-	for _, id := range s.Clones {
-		name := id.String()
-		if clone := state.VolumeByID(id); clone != nil {
-			name = clone.Name
-		}
-		out.Clones = append(out.Clones, name)
-	}
+	return APISnapshots(state, of, []cache.Snapshot{s})[0]
+}
+
+// APISnapshots is the API's view of a volume's snapshots. state supplies their mappings and their
+// clones' names, and is searched once for all of them.
+func APISnapshots(state *catalog.State, of *catalog.Volume, all []cache.Snapshot) []api.Snapshot {
+	mapped := map[uuid.UUID][]api.Mapping{}
 	for target, lun := range state.SnapshotLUNs(of.ID) {
-		if lun.Snapshot.ID == s.ID {
-			out.Mappings = append(out.Mappings, api.Mapping{Target: target, LUN: lun.Number, ReadOnly: true})
+		mapped[lun.Snapshot.ID] = append(mapped[lun.Snapshot.ID], api.Mapping{Target: target, LUN: lun.Number, ReadOnly: true})
+	}
+	names := map[uuid.UUID]string{}
+	if slices.ContainsFunc(all, func(s cache.Snapshot) bool { return len(s.Clones) > 0 }) {
+		for i := range state.Volumes {
+			names[state.Volumes[i].ID] = state.Volumes[i].Name
 		}
 	}
-	return out
+	list, volume := make([]api.Snapshot, len(all)), of.ID.String()
+	for i, s := range all {
+		out := api.Snapshot{
+			Name: s.Name, UUID: s.ID.String(), Volume: of.Name, VolumeUUID: volume, Created: s.Time.UTC(),
+			SizeBytes: s.SizeBytes, LSN: s.LSN, Level: s.Level.String(), Schedule: s.Schedule, Deleted: s.Deleted, Damage: s.Damage,
+			Clones: []string{}, Mappings: append([]api.Mapping{}, mapped[s.ID]...),
+			NAA: SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID, Identity: of.Identity}}),
+		}
+		if s.Group != uuid.Nil {
+			out.Group = s.Group.String()
+		}
+		if !s.FreedAt.IsZero() {
+			out.FreesBytes = new(s.FreedBytes)
+		}
+		for _, id := range s.Clones {
+			out.Clones = append(out.Clones, cmp.Or(names[id], id.String()))
+		}
+		list[i] = out
+	}
+	return list
 }
 
 // SnapshotNAA returns the SCSI identifier of a snapshot's LUN in hexadecimal.
@@ -150,13 +171,8 @@ func (v *Volume) describeSnapshots(state *catalog.State, out *api.Volume) {
 	if parent, needed := engine.Origin(); needed {
 		out.Origin = APIOrigin(state, parent)
 	}
-	for _, s := range engine.Snapshots() {
-		if out.Snapshots.Clones += len(s.Clones); !s.Deleted {
-			out.Snapshots.Count++
-			if s.Damage != "" {
-				out.Snapshots.Damaged++
-			}
-			out.Snapshots.Latest, out.Snapshots.LatestTime = s.Name, utc(s.Time)
-		}
+	s := engine.SnapshotSummary()
+	if out.Snapshots = (api.VolumeSnapshots{Count: s.Count, Clones: s.Clones, Damaged: s.Damaged, Latest: s.Latest}); s.Count > 0 {
+		out.Snapshots.LatestTime = utc(s.LatestTime)
 	}
 }

@@ -22,14 +22,15 @@ type Volume struct {
 	Copy       Copy
 	WriteCache *writecache.Tracker
 
-	set       *Set
-	blockSize int32
-	size      atomic.Int64 // bytes; only grows
-	entry     atomic.Pointer[catalog.Volume]
-	engine    atomic.Pointer[cache.Volume]
-	stats     atomic.Pointer[volumeStats]
-	traffic   [opWrite + 1]traffic
-	history   history
+	set         *Set
+	blockSize   int32
+	size        atomic.Int64 // bytes; only grows
+	entry       atomic.Pointer[catalog.Volume]
+	engine      atomic.Pointer[cache.Volume]
+	stats       atomic.Pointer[volumeStats]
+	traffic     [opWrite + 1]traffic
+	history     history
+	bucketMeter bucketMeter
 
 	kick     chan struct{} // wakes the worker
 	unlisted atomic.Bool   // the catalogue no longer lists the volume

@@ -1,0 +1,38 @@
+package cache
+
+import "time"
+
+// SnapshotSummary counts a volume's snapshots.
+type SnapshotSummary struct {
+	Count      int // without deleted ones
+	Clones     int // including those of deleted snapshots
+	Damaged    int
+	Latest     string
+	LatestTime time.Time
+}
+
+// SnapshotSummary summarizes Snapshots without copying them, for callers that poll every volume.
+func (v *Volume) SnapshotSummary() (sum SnapshotSummary) {
+	all := v.snapshotTable().All()
+	for i := range all {
+		s := &all[i]
+		if sum.Clones += len(s.Clones); s.Deleted {
+			continue
+		}
+		sum.Count, sum.Latest, sum.LatestTime = sum.Count+1, s.Name, s.Time
+		if v.integrity.SnapshotDamage(s.ID) != "" {
+			sum.Damaged++
+		}
+	}
+	return sum
+}
+
+// FindSnapshot returns the snapshot with that name or UUID, or volumelog.ErrNoSnapshot. Like
+// Snapshots, it does no I/O, and a replica's answer may lag.
+func (v *Volume) FindSnapshot(name string) (Snapshot, error) {
+	s, err := v.snapshotTable().Find(name)
+	if err != nil {
+		return Snapshot{}, err
+	}
+	return v.describeSnapshot(s), nil
+}

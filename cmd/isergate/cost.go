@@ -1,0 +1,74 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// maxAdvice bounds the advice in a table of all volumes.
+const maxAdvice = 10
+
+func (c *cli) cost() *cobra.Command {
+	return &cobra.Command{
+		Use: "cost [VOLUME]", Short: "Estimate the monthly cost of the object store, and how to lower it", Args: cobra.MaximumNArgs(1),
+		Long: `Estimate 30 days of storage, requests and egress, for each volume and in total. Storage is what the bucket
+holds now. Requests and egress are extrapolated from the last day of all nodes, or from as much of it as they
+have observed. Set the prices in the "cost" section of the configuration.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			cost, err := node.Cost(ctx)
+			if err == nil && len(args) == 1 {
+				var v api.Volume
+				v, err = node.Volume(ctx, args[0])
+				cost.Volumes = slices.DeleteFunc(cost.Volumes, func(x api.VolumeCost) bool { return x.UUID != v.UUID })
+				for _, x := range cost.Volumes {
+					cost.CostAmounts, cost.ObservedSeconds = x.CostAmounts, x.ObservedSeconds
+				}
+			}
+			if err != nil {
+				return err
+			}
+			for _, n := range cost.Unreachable {
+				c.warn("the estimate lacks the traffic of node %.8s: %s", n.Node, n.Error)
+			}
+			return c.print(cost, func(w io.Writer) { printCost(w, cost) })
+		}),
+	}
+}
+
+func printCost(w io.Writer, cost api.Cost) {
+	money := func(amount float64) string { return fmt.Sprintf("%.2f", amount) }
+	var stored int64
+	row(w, "VOLUME", "STORED", "STORAGE", "REQUESTS", "EGRESS", "TOTAL", "OBSERVED")
+	for _, v := range cost.Volumes {
+		stored += v.StoredBytes
+		row(w, v.Name, size(v.StoredBytes), money(v.Storage), money(v.Requests), money(v.Egress), money(v.Total), units.FormatDuration(time.Duration(v.ObservedSeconds)*time.Second))
+	}
+	row(w, "(total)", size(stored), money(cost.Storage), money(cost.Requests), money(cost.Egress), money(cost.Total), "-")
+	p := cost.Prices
+	fmt.Fprintf(w, "\nEstimate in %s for 30 days, at %g per GiB stored, %g per 1,000 PUT or LIST, %g per 1,000 GET or HEAD, and %g per GiB downloaded.\n",
+		p.Currency, p.StoragePerGiB, p.PutPerThousand, p.GetPerThousand, p.EgressPerGiB)
+	for _, note := range cost.Notes {
+		fmt.Fprintln(w, note)
+	}
+	shown := 0
+	for _, v := range cost.Volumes {
+		for _, a := range v.Advice {
+			if shown++; shown > maxAdvice {
+				fmt.Fprintln(w, "\nFor the advice on other volumes, run: isergate cost VOLUME")
+				return
+			}
+			fmt.Fprintf(w, "\n%s: %s saves up to %s %s. %s\n", v.Name, a.Setting, money(a.Saving), p.Currency, a.Text)
+			if a.Command != "" {
+				fmt.Fprintf(w, "  %s\n", a.Command)
+			}
+		}
+	}
+}

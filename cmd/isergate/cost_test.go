@@ -1,0 +1,88 @@
+package main
+
+import (
+	"crypto/rand"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestRecoveryPointFlag(t *testing.T) {
+	t.Parallel()
+	s := startShell(t)
+	want := func(volume string, seconds float64) {
+		t.Helper()
+		if v := decoded[api.Volume](t, s.ok("volume show -o json "+volume)); v.Policy.RecoveryPointSeconds != seconds || v.RecoveryPoint.Seconds != max(seconds, 0.05) {
+			t.Errorf("%s: %+v, %+v", volume, v.Policy, v.RecoveryPoint)
+		}
+	}
+	s.ok("volume create db --size 1MiB --recovery-point 60s")
+	s.ok("volume show db", "recovery-point=60s", "within the recovery point of 1m0s")
+	s.ok("snapshot create db s")
+	s.ok("volume clone db@s heir")
+	s.ok("volume clone db@s usual --recovery-point 0")
+	s.ok("volume set heir --on-unmet error")
+	want("heir", 60)
+	want("usual", 0)
+	for _, bad := range []string{"500ms", "2d", "-1s"} {
+		s.exits(exitUsage, "volume set db --recovery-point="+bad, "1s to 24h")
+		s.exits(exitUsage, "volume create x --size 1MiB --recovery-point="+bad, "1s to 24h")
+	}
+
+	export := filepath.Join(t.TempDir(), "export")
+	if err := os.WriteFile(export, []byte(s.ok("config export")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.ok("volume set db --recovery-point 1h")
+	s.ok("volume set heir --recovery-point 10s")
+	s.ok("config import "+export, "volume set db --recovery-point 1m0s", "heir keeps its shorter recovery point")
+	want("db", 60)
+	want("heir", 10)
+
+	s.ok("volume delete heir")
+	s.ok("volume restore --volume heir --from " + s.bucket)
+	want("heir", 10)
+}
+
+func TestCost(t *testing.T) {
+	t.Parallel()
+	s := startShell(t)
+	s.ok("cost", "(total)")
+	s.ok("volume create idle --size 1MiB")
+	s.ok("volume create db --size 8MiB --flush object --target " + shellTarget)
+	lun, err := s.login().OpenLUN(t.Context(), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	block := make([]byte, 64<<10)
+	rand.Read(block)
+	node, err := api.NewClient(s.api, api.ClientOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer node.Close()
+	for attempt := 1; ; attempt++ { // the observation restarts once, after its warm-up
+		for range 20 {
+			if err := lun.Write(t.Context(), 0, block, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s.ok("volume verify db")
+		traffic, err := node.BucketTraffic(t.Context())
+		if slices.ContainsFunc(traffic, func(x api.BucketTraffic) bool { return x.Requests.Put >= 20 && x.DownloadedBytes >= 64<<10 }) {
+			break
+		} else if attempt == 2 {
+			t.Fatalf("%+v, %v", traffic, err)
+		}
+	}
+	s.ok("volume gc db --dry-run")
+	c := decoded[api.Cost](t, s.ok("cost db -o json"))
+	if v := c.Volumes[0]; len(c.Volumes) != 1 || v.StoredBytes < 20*64<<10 || v.Storage <= 0 || c.Total != v.Total {
+		t.Errorf("%+v", c)
+	}
+	s.ok("cost", "idle", "USD for 30 days", "observed", "directory")
+	s.exits(exitFailed, "cost typo", "no volume")
+}

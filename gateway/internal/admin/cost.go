@@ -1,0 +1,36 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/cost"
+)
+
+var _ api.CostService = (*Service)(nil)
+
+// Cost implements api.CostService.
+func (a *Service) Cost(ctx context.Context) (api.Cost, error) {
+	own, _ := a.BucketTraffic(ctx) // it never fails
+	var traffic []api.BucketTraffic
+	unreachable := []api.UnreachableNode{}
+	for _, x := range askAll(ctx, a, own, (*api.Client).BucketTraffic) {
+		if traffic = append(traffic, x.value...); x.err != nil {
+			unreachable = append(unreachable, api.UnreachableNode{Node: x.node.ID, Error: x.err.Error()})
+		}
+	}
+	c := *a.opt.Config
+	c.Cost = a.opt.Prices()
+	out := cost.Estimate(&c, a.opt.Ownership.Replicated(), a.opt.Catalog.State().Volumes, traffic)
+	out.Unreachable = unreachable
+	return out, nil
+}
+
+// BucketTraffic implements api.CostService.
+func (a *Service) BucketTraffic(context.Context) ([]api.BucketTraffic, error) {
+	out := []api.BucketTraffic{}
+	for _, v := range a.opt.Volumes.All() {
+		out = append(out, v.BucketTraffic())
+	}
+	return out, nil
+}

@@ -1,0 +1,121 @@
+// Package cost turns the observed traffic of volumes into an estimate for a month. It does no I/O.
+package cost
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+const (
+	month = 30 * 24 * time.Hour
+	gib   = float64(units.GiB)
+	// minSeconds is the shortest observation that is extrapolated.
+	minSeconds = 20
+	// settled is the observation from which an estimate has seen a whole day's cycle.
+	settled = 23 * time.Hour
+)
+
+// usage is a volume's use of its bucket in a month, by all nodes.
+type usage struct {
+	puts, lists, gets        float64
+	uploaded, egress, missed float64            // bytes
+	storage                  *api.VolumeStorage // nil if no owner reported
+	seconds                  float64            // that the owner observed
+}
+
+func (u *usage) add(t api.BucketTraffic) {
+	if t.Storage != nil {
+		u.storage, u.seconds = t.Storage, t.Seconds
+	}
+	if t.Seconds < minSeconds {
+		return
+	}
+	monthly := func(n int64) float64 { return float64(n) * month.Seconds() / t.Seconds }
+	u.puts += monthly(t.Requests.Put)
+	u.lists += monthly(t.Requests.List)
+	u.gets += monthly(t.Requests.Get + t.Requests.Head)
+	u.uploaded += monthly(t.UploadedBytes)
+	u.egress += monthly(t.DownloadedBytes)
+	u.missed += monthly(t.MissBytes)
+}
+
+// Estimate prices the traffic that all nodes have reported. c is complete.
+func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, traffic []api.BucketTraffic) api.Cost {
+	p := api.Prices{
+		Currency: c.Cost.Currency, StoragePerGiB: *c.Cost.StoragePerGiB, PutPerThousand: *c.Cost.PutPerThousand,
+		GetPerThousand: *c.Cost.GetPerThousand, EgressPerGiB: *c.Cost.EgressPerGiB,
+	}
+	used := make(map[string]usage, len(volumes))
+	for _, t := range traffic {
+		u := used[t.UUID]
+		u.add(t)
+		used[t.UUID] = u
+	}
+	out := api.Cost{Prices: p, Volumes: []api.VolumeCost{}, Notes: []string{}, Unreachable: []api.UnreachableNode{}}
+	var unowned, unobserved, brief, unmeasured, unbilled int
+	var observed []float64
+	for _, v := range volumes {
+		u := used[v.ID.String()]
+		x := price(p, u)
+		x.Name, x.UUID = v.Name, v.ID.String()
+		x.Advice = adviser{c, clustered, p, v, u}.advice(x.Total)
+		out.Volumes = append(out.Volumes, x)
+		out.CostAmounts = amounts(out.Storage+x.Storage, out.Requests+x.Requests, out.Egress+x.Egress)
+		if strings.HasPrefix(v.Bucket, "file:") || strings.HasPrefix(v.Bucket, "mem:") {
+			unbilled++
+		}
+		if u.storage == nil {
+			unowned++
+			continue
+		}
+		if observed = append(observed, u.seconds); u.seconds < minSeconds {
+			unobserved++
+		} else if u.seconds < settled.Seconds() {
+			brief++
+		}
+		if u.storage.Measured.IsZero() {
+			unmeasured++
+		}
+	}
+	slices.SortFunc(out.Volumes, func(x, y api.VolumeCost) int {
+		return cmp.Or(cmp.Compare(y.Total, x.Total), cmp.Compare(x.Name, y.Name))
+	})
+	note := func(n int, format string) {
+		if n > 0 {
+			out.Notes = append(out.Notes, fmt.Sprintf(format, units.Count(n, "volume")))
+		}
+	}
+	if len(observed) > 0 {
+		out.ObservedSeconds = slices.Min(observed)
+	}
+	note(unobserved, "Requests and egress are missing for %s, observed too briefly. Ask again in a minute.")
+	note(brief, "Rates of %s were observed for less than a day, so they may miss or exaggerate nightly jobs, the scrub and garbage collection.")
+	note(unowned, "Storage and uploads are missing for %s, because no owner reported.")
+	note(unmeasured, `Garbage and snapshots of %s are not measured yet: "isergate volume gc NAME --dry-run" measures them.`)
+	note(unbilled, "A directory or memory bucket holds %s. The estimate uses the prices of an object store.")
+	return out
+}
+
+func amounts(storage, requests, egress float64) api.CostAmounts {
+	return api.CostAmounts{Storage: storage, Requests: requests, Egress: egress, Total: storage + requests + egress}
+}
+
+func price(p api.Prices, u usage) api.VolumeCost {
+	x := api.VolumeCost{PutRequests: int64(u.puts + u.lists), GetRequests: int64(u.gets), EgressBytes: int64(u.egress), ObservedSeconds: u.seconds}
+	if u.storage != nil {
+		x.StoredBytes = u.storage.StoredBytes
+	}
+	x.CostAmounts = amounts(
+		float64(x.StoredBytes)/gib*p.StoragePerGiB,
+		((u.puts+u.lists)*p.PutPerThousand+u.gets*p.GetPerThousand)/1000,
+		u.egress/gib*p.EgressPerGiB)
+	return x
+}

@@ -1,0 +1,103 @@
+package cost
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/config"
+)
+
+const day = 86400
+
+func configure(t *testing.T, text string) *config.Config {
+	t.Helper()
+	c, _, faults := config.Parse([]byte("data_dir: /d\n" + text))
+	if faults = append(faults, c.Complete()...); faults != nil {
+		t.Fatal(faults)
+	}
+	return &c
+}
+
+func stored(s api.VolumeStorage) *api.VolumeStorage {
+	s.Measured = time.Unix(1, 0)
+	return &s
+}
+
+func describe(a api.CostAmounts) string {
+	return fmt.Sprintf("%.2f + %.2f + %.2f = %.2f", a.Storage, a.Requests, a.Egress, a.Total)
+}
+
+func TestEstimateSumsNodesAndVolumes(t *testing.T) {
+	volumes := []catalog.Volume{{ID: uuid.New(), Name: "new"}, {ID: uuid.New(), Name: "db"}, {ID: uuid.New(), Name: "orphan", Bucket: "mem:"}}
+	db := volumes[1].ID.String()
+	traffic := []api.BucketTraffic{
+		{UUID: db, Seconds: day, Requests: api.RequestCounts{Put: 10000, Get: 50000, Delete: 1e6}, DownloadedBytes: 1 << 30, Storage: stored(api.VolumeStorage{StoredBytes: 100 << 30})},
+		{UUID: db, Seconds: day / 2, Requests: api.RequestCounts{List: 1000, Head: 25000}},
+		{UUID: volumes[0].ID.String(), Seconds: 2, Requests: api.RequestCounts{Put: 3}, Storage: &api.VolumeStorage{StoredBytes: 10 << 30}},
+		{UUID: uuid.NewString(), Seconds: day, DownloadedBytes: 1 << 40}, // deleted meanwhile
+	}
+	got := Estimate(configure(t, ""), true, volumes, traffic)
+	// 360,000 PUTs and LISTs, 3,000,000 GETs and HEADs, 30 GiB of egress.
+	if v := got.Volumes[0]; v.Name != "db" || describe(v.CostAmounts) != "2.30 + 3.00 + 2.70 = 8.00" || v.PutRequests != 360000 || v.ObservedSeconds != day {
+		t.Errorf("%+v", v)
+	}
+	if describe(got.CostAmounts) != "2.53 + 3.00 + 2.70 = 8.23" || got.ObservedSeconds != 2 {
+		t.Errorf("%+v", got)
+	}
+	for i, want := range []string{"1 volume, observed too briefly", "1 volume, because no owner", "1 volume are not measured", "bucket holds 1 volume"} {
+		if !strings.Contains(got.Notes[i], want) {
+			t.Errorf("note %q lacks %q", got.Notes[i], want)
+		}
+	}
+	got = Estimate(configure(t, "cost: {currency: EUR, storage_per_gib: 0.01, egress_per_gib: 0}"), true, volumes[1:2], traffic)
+	if describe(got.CostAmounts) != "1.00 + 3.00 + 0.00 = 4.00" || got.Prices.Currency != "EUR" || len(got.Notes) != 0 {
+		t.Errorf("%+v", got)
+	}
+	traffic[0].Seconds = 3600
+	if got = Estimate(configure(t, ""), true, volumes[1:2], traffic); len(got.Notes) != 1 || !strings.Contains(got.Notes[0], "less than a day") {
+		t.Errorf("after an hour: %q", got.Notes)
+	}
+}
+
+func TestAdvice(t *testing.T) {
+	puts := func(n, bytes int64) api.BucketTraffic {
+		return api.BucketTraffic{Requests: api.RequestCounts{Put: n}, UploadedBytes: n * bytes, Storage: stored(api.VolumeStorage{})}
+	}
+	sizes := func(s api.VolumeStorage) api.BucketTraffic { return api.BucketTraffic{Storage: stored(s)} }
+	reads := api.BucketTraffic{DownloadedBytes: 12 << 30, MissBytes: 2 << 30, Storage: stored(api.VolumeStorage{StoredBytes: 900 << 30})}
+	garbage := sizes(api.VolumeStorage{StoredBytes: 200 << 30, ReclaimableBytes: 100 << 30})
+	for name, c := range map[string]struct {
+		config  string
+		policy  cache.Policy
+		traffic api.BucketTraffic
+		want    string
+	}{
+		"idle":             {traffic: puts(3, 4096)},
+		"full objects":     {traffic: puts(day, 8<<20)},
+		"trickle":          {traffic: puts(day/5, 4096), want: "--recovery-point 2.35 isergate volume set v --recovery-point 60s"},
+		"advice followed":  {policy: cache.Policy{RecoveryPoint: time.Minute}, traffic: puts(day/54, 4096), want: "--recovery-point 0.22 isergate volume set v --recovery-point 10min"},
+		"nothing is left":  {policy: cache.Policy{RecoveryPoint: 10 * time.Minute}, traffic: puts(day/570, 4096)},
+		"flushes":          {policy: cache.Policy{Flush: cache.Object}, traffic: puts(day, 4096), want: "--flush 10.37 isergate volume set v --ack local --flush local"},
+		"snapshots":        {traffic: sizes(api.VolumeStorage{StoredBytes: 200 << 30, PinnedBytes: 100 << 30}), want: "--keep 2.30 isergate snapshot list v"},
+		"garbage":          {traffic: garbage},
+		"garbage, manual":  {config: "gc: {manual: true}", traffic: garbage, want: "gc.manual 2.30 isergate volume gc v"},
+		"reads":            {traffic: reads, want: "scrub.read_period 27.00 ; --cache 5.40 isergate volume set v --cache pinned"},
+		"reads, no egress": {config: "cost: {egress_per_gib: 0}", traffic: reads},
+	} {
+		c.traffic.UUID, c.traffic.Seconds = uuid.Nil.String(), day
+		var got []string
+		for _, a := range Estimate(configure(t, c.config), false, []catalog.Volume{{Name: "v", Policy: c.policy}}, []api.BucketTraffic{c.traffic}).Volumes[0].Advice {
+			got = append(got, fmt.Sprintf("%s %.2f %s", a.Setting, a.Saving, a.Command))
+		}
+		if got := strings.Join(got, "; "); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
