@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -14,15 +15,25 @@ func (c *cli) volumeClone() *cobra.Command {
 	var policy policyFlags
 	var bytes sizeFlag
 	cmd := &cobra.Command{
-		Use: "clone VOLUME@SNAPSHOT NEW", Short: "Create a writable volume from a snapshot, without copying data", Args: cobra.ExactArgs(2),
+		Use: "clone VOLUME[@SNAPSHOT] NEW", Short: "Create a writable copy of a volume or snapshot, without copying data", Args: cobra.ExactArgs(2),
 		Long: `Create a writable volume from a snapshot, without copying data. The clone has its own NAA, and inherits
-the parent's policy, compression and encryption. Deleting the snapshot or the parent does not affect it.`,
+the parent's policy, compression and encryption. Deleting the snapshot or the parent does not affect it.
+
+Without a snapshot, the clone holds every write acknowledged before the command, and the volume may be
+in use. If that command is interrupted, repeat it: it keeps a clone that is already complete.`,
 	}
 	policy.add(cmd, true)
 	cmd.Flags().Var(&bytes, "size", "size of the clone (default: that of the snapshot)")
 	target, lun := cmd.Flags().String("target", "", "map the clone to this target, creating the target if needed"), lunFlag(cmd)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		volume, snapshot, err := splitSnapshot(args[0])
+		how := "cloned from " + args[0]
+		if !strings.Contains(args[0], "@") {
+			ctx, err = api.Idempotent(ctx), nil
+			if earlier, err := node.Volume(ctx, args[1]); err == nil {
+				how = fmt.Sprintf("was already %s at %s, and lacks later writes", how, when(&earlier.Created))
+			}
+		}
 		if err != nil {
 			return err
 		}
@@ -40,7 +51,7 @@ the parent's policy, compression and encryption. Deleting the snapshot or the pa
 		if err != nil {
 			return err
 		}
-		return c.printNewVolume(v, "cloned from "+args[0])
+		return c.printNewVolume(v, how)
 	})
 	return cmd
 }

@@ -16,15 +16,9 @@ func (c *cli) volumeLabel() *cobra.Command {
 	return &cobra.Command{
 		Use: "label NAME {KEY=VALUE | KEY-}...", Short: "Set a volume's labels; KEY- removes one", Args: cobra.MinimumNArgs(2),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			change := api.ChangeLabels{Set: api.Labels{}}
-			for _, arg := range args[1:] {
-				if key, value, ok := strings.Cut(arg, "="); ok {
-					change.Set[key] = value
-				} else if key, ok := strings.CutSuffix(arg, "-"); ok {
-					change.Remove = append(change.Remove, key)
-				} else {
-					return api.Errorf(api.CodeInvalid, "invalid label %q: use KEY=VALUE to set it, or KEY- to remove it", arg)
-				}
+			change, err := parseLabelChanges(args[1:])
+			if err != nil {
+				return err
 			}
 			labels, err := node.ChangeLabels(ctx, args[0], change)
 			if err != nil {
@@ -41,11 +35,16 @@ func printLabels(w io.Writer, labels api.Labels) {
 	}
 }
 
-// hasLabels reports whether labels match every selector, each KEY or KEY=VALUE.
-func hasLabels(labels api.Labels, selectors []string) bool {
-	return !slices.ContainsFunc(selectors, func(selector string) bool {
-		key, want, exact := strings.Cut(selector, "=")
-		value, found := labels[key]
-		return !found || exact && value != want
-	})
+func parseLabelChanges(args []string) (api.ChangeLabels, error) {
+	change := api.ChangeLabels{Set: api.Labels{}}
+	for _, arg := range args {
+		if key, value, ok := strings.Cut(arg, "="); ok {
+			change.Set[key] = value
+		} else if key, ok := strings.CutSuffix(arg, "-"); ok {
+			change.Remove = append(change.Remove, key)
+		} else {
+			return change, api.Errorf(api.CodeInvalid, "invalid label %q: use KEY=VALUE to set it, or KEY- to remove it", arg)
+		}
+	}
+	return change, nil
 }

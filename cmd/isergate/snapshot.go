@@ -15,7 +15,7 @@ import (
 
 func (c *cli) snapshot() *cobra.Command {
 	return group("snapshot", "Manage snapshots and their schedules",
-		c.snapshotCreate(), c.snapshotList(), c.snapshotWait(), c.snapshotDelete(), c.snapshotDiff(), c.volumeRollback(), c.schedule())
+		c.snapshotCreate(), c.snapshotList(), c.snapshotWait(), c.snapshotLabel(), c.snapshotDelete(), c.snapshotDiff(), c.volumeRollback(), c.schedule())
 }
 
 // splitSnapshot reads VOLUME@SNAPSHOT, or the two as separate arguments.
@@ -41,12 +41,13 @@ volumes are consistent with each other.`,
 	}
 	wait := cmd.Flags().Bool("wait", false, "return when the snapshot is in the bucket, or with exit code 1 after this long")
 	timeout := uploadTimeoutFlag(cmd)
+	retain := cmd.Flags().Bool("retain", false, retainUsage)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		volumes, name, err := splitSnapshot(args...)
 		if err != nil {
 			return err
 		}
-		taken, err := node.CreateGroupSnapshot(ctx, api.CreateGroupSnapshot{Volumes: splitVolumes(volumes), Name: name})
+		taken, err := node.CreateGroupSnapshot(ctx, api.CreateGroupSnapshot{Volumes: splitVolumes(volumes), Name: name, Retain: *retain})
 		if err == nil && (*wait || *timeout != 0) {
 			err = c.awaitSnapshots(ctx, node, taken, *timeout)
 		}
@@ -156,6 +157,8 @@ func printSnapshots(w io.Writer, all []api.Snapshot) {
 			name += " (deleted)"
 		} else if s.Damage != "" {
 			name += " (damaged)"
+		} else if s.Retain {
+			name += " (retained)"
 		}
 		if n := len(s.Clones); n > 4 {
 			s.Clones = append(s.Clones[:3:3], fmt.Sprintf("%d more", n-3))

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
@@ -20,7 +19,7 @@ import (
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Create, change, protect and restore volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
 		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport(),
-		c.volumeClone(), c.volumeFlatten(), c.volumeRollback(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments())
+		c.volumeClone(), c.volumeFlatten(), c.volumeRollback(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments(), c.volumeUndelete())
 }
 
 // policyFlags are the flags of a persistence policy.
@@ -121,14 +120,21 @@ func (c *cli) printNewVolume(v api.Volume, how string) error {
 
 func (c *cli) volumeList() *cobra.Command {
 	var labels []string
+	var trash bool
 	cmd := &cobra.Command{
 		Use: "list", Short: "List volumes", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			volumes, err := node.Volumes(ctx)
+			filter := api.VolumeFilter{Labels: labels}
+			if trash {
+				filter.Deleted = api.DeletedOnly
+			}
+			volumes, err := node.ListVolumes(ctx, filter)
 			if err != nil {
 				return err
 			}
-			volumes = slices.DeleteFunc(volumes, func(v api.Volume) bool { return !hasLabels(v.Labels, labels) })
+			if trash {
+				return c.print(volumes, func(w io.Writer) { printDeletedVolumes(w, volumes) })
+			}
 			return c.print(volumes, func(w io.Writer) {
 				row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "DIRTY", "MAPPED AT")
 				for _, v := range volumes {
@@ -141,6 +147,7 @@ func (c *cli) volumeList() *cobra.Command {
 			})
 		}),
 	}
+	cmd.Flags().BoolVar(&trash, "deleted", false, "list the volumes that can be undeleted instead")
 	cmd.Flags().StringArrayVarP(&labels, "label", "l", nil, "list only volumes with this label, `KEY[=VALUE]`; repeat it to require several")
 	return cmd
 }
@@ -197,6 +204,7 @@ func printRecoveryPoint(w io.Writer, r api.RecoveryPoint) {
 func printVolume(w io.Writer, v api.Volume) {
 	row(w, "Name", v.Name)
 	row(w, "UUID", v.UUID)
+	printTrash(w, v.Trash)
 	row(w, "NAA", dash(v.NAA))
 	printLabels(w, v.Labels)
 	row(w, "Size", fmt.Sprintf("%s, blocks of %d bytes", size(v.SizeBytes), v.BlockSize))
@@ -322,6 +330,7 @@ func (c *cli) volumeResize() *cobra.Command {
 
 func (c *cli) volumeDelete() *cobra.Command {
 	var purge, lost bool
+	var purgeAfter func() *float64
 	cmd := &cobra.Command{
 		Use: "delete NAME...", Short: "Delete volumes from the gateway; the bucket keeps them unless --purge", Args: cobra.MinimumNArgs(1),
 		Long: `Delete a volume from the gateway. It must not be mapped or protected. Without --purge all acknowledged
@@ -332,7 +341,7 @@ If one of several volumes cannot be deleted, the others still are, and the exit 
 		RunE: c.asks(func(ctx context.Context, node *api.Client, names []string) error {
 			var failed []error
 			for _, name := range names {
-				outcome, err := c.deleteVolume(ctx, node, name, api.DeleteVolume{Purge: purge, Lost: lost})
+				outcome, err := c.deleteVolume(ctx, node, name, api.DeleteVolume{Purge: purge, Lost: lost, PurgeAfterSeconds: purgeAfter()})
 				if err == nil && c.output != "json" {
 					fmt.Fprintln(c.stdout, outcome)
 				} else if err != nil {
@@ -348,6 +357,7 @@ If one of several volumes cannot be deleted, the others still are, and the exit 
 			return c.done("")
 		}),
 	}
+	purgeAfter = purgeAfterFlag(cmd)
 	cmd.Flags().BoolVar(&lost, "lost", false, "force deletion, discarding writes not yet uploaded, even if no in-sync replica is online")
 	cmd.Flags().BoolVar(&purge, "purge", false, "delete its objects and snapshots in the bucket too; its clones are not affected")
 	return cmd
@@ -358,6 +368,12 @@ func (c *cli) deleteVolume(ctx context.Context, node *api.Client, name string, r
 	v, err := node.Volume(ctx, name)
 	if err != nil && api.CodeOf(err) != api.CodeConflict { // with that one the deletion itself says more
 		return "", err
+	}
+	if r.PurgeAfterSeconds != nil {
+		if err != nil {
+			return "", err
+		}
+		return trashVolume(ctx, node, v, r)
 	}
 	defer c.volumeProgress(ctx, node, "delete", name)()
 	outcome := deleted(name, v, r.Purge)

@@ -201,9 +201,9 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	return call[Status](ctx, c, http.MethodGet, "/v1/status", nil)
 }
 
-// Volumes implements Service.
+// Volumes implements Service. It includes the volumes in the trash; see ListVolumes.
 func (c *Client) Volumes(ctx context.Context) ([]Volume, error) {
-	return call[[]Volume](ctx, c, http.MethodGet, "/v1/volumes", nil)
+	return call[[]Volume](ctx, c, http.MethodGet, "/v1/volumes?deleted="+DeletedInclude, nil)
 }
 
 // Volume implements Service.

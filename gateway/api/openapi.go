@@ -14,7 +14,7 @@ var requiredFields = map[string][]string{
 	"RestoreVolume": {"from", "volume"}, "RepointBucket": {"from", "to"}, "ImportConfig": {"export"},
 	"CreateTarget": {"name"}, "MapLUN": {"volume"}, "AddACL": {"initiator"}, "RotateCHAP": {"chap_secret"},
 	"JoinCluster": {"token"}, "ChangeNode": {"state"}, "CreateAccessToken": {"name", "role"},
-	"CreateSnapshot": {"name"}, "CreateGroupSnapshot": {"volumes", "name"}, "CloneVolume": {"snapshot", "name"},
+	"CreateSnapshot": {"name"}, "CreateGroupSnapshot": {"volumes", "name"}, "CloneVolume": {"name"},
 	"RollbackVolume": {"snapshot"}, "CreateSchedule": {"name", "volumes", "every_seconds", "keep"},
 }
 
@@ -65,8 +65,11 @@ func (e *endpoint) operation(schemas huma.Registry) *huma.Operation {
 		if i < len(e.pathParams) {
 			p.In, p.Required = "path", true
 		}
-		if name == "lun" {
+		switch name {
+		case "lun", "limit":
 			p.Schema.Type = huma.TypeInteger
+		case "label":
+			p.Schema = &huma.Schema{Type: huma.TypeArray, Items: p.Schema}
 		}
 		op.Parameters = append(op.Parameters, p)
 	}

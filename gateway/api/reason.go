@@ -25,6 +25,8 @@ const (
 	ReasonAlreadyMapped     Reason = "already_mapped"
 	ReasonVolumeMapped      Reason = "volume_mapped"
 	ReasonVolumeAttached    Reason = "volume_attached"
+	ReasonVolumeDeleted     Reason = "volume_deleted"
+	ReasonSnapshotRetained  Reason = "snapshot_retained"
 	ReasonVolumeProtected   Reason = "volume_protected"
 	ReasonSnapshotMapped    Reason = "snapshot_mapped"
 	ReasonLUNInUse          Reason = "lun_in_use"

@@ -33,7 +33,8 @@ type Export struct {
 	Targets []ExportedTarget `json:"targets"`
 	Secrets []byte           `json:"encrypted_secrets,omitempty"`
 
-	Schedules []ScheduleSpec `json:"schedules,omitempty"`
+	Schedules []ScheduleSpec     `json:"schedules,omitempty"`
+	Snapshots []ExportedSnapshot `json:"snapshots,omitempty"` // those with labels or retention
 }
 
 // ExportedVolume is the settings of a volume. The UUID identifies it; the name is for readers.
@@ -46,6 +47,7 @@ type ExportedVolume struct {
 	Protected        bool   `json:"protected,omitempty"`
 	Labels           Labels `json:"labels,omitempty"`
 	Limits           Limits `json:"limits,omitzero"`
+	Trash            *Trash `json:"trash,omitempty"`
 }
 
 // ExportedTarget is a target with its LUN map and ACL.

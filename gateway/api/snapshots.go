@@ -35,7 +35,7 @@ type SnapshotService interface {
 	// SnapshotStep is the owner's part of work that another node coordinates.
 	SnapshotStep(ctx context.Context, volume string, r SnapshotStep) (Snapshot, error)
 
-	// CloneVolume creates a writable volume from a snapshot, without copying data.
+	// CloneVolume creates a writable volume from a snapshot or a live volume, without copying data.
 	CloneVolume(ctx context.Context, volume string, r CloneVolume) (Volume, error)
 	// RollbackVolume replaces the content of an unmapped volume with that of a snapshot.
 	RollbackVolume(ctx context.Context, volume string, r RollbackVolume) (Volume, error)
@@ -60,6 +60,9 @@ type Snapshot struct {
 	Mappings   []Mapping `json:"mappings"`
 	NAA        string    `json:"naa"`              // of its LUNs
 	Damage     string    `json:"damage,omitempty"` // found by a verification or scrub since the owner started
+	Labels     Labels    `json:"labels,omitempty"`
+	// Retain keeps the volume from being purged while the snapshot exists.
+	Retain bool `json:"retain,omitempty"`
 	// FreesBytes is what deleting only this snapshot would free in the bucket. Nil: not measured yet.
 	FreesBytes *int64 `json:"frees_bytes,omitempty"`
 }
@@ -84,13 +87,17 @@ type Origin struct {
 
 // CreateSnapshot asks for a snapshot.
 type CreateSnapshot struct {
-	Name string `json:"name"`
+	Name   string  `json:"name"`
+	Labels *Labels `json:"labels,omitempty"` // a pointer keeps this type comparable
+	Retain bool    `json:"retain,omitempty"` // see Snapshot
 }
 
 // CreateGroupSnapshot asks for a snapshot of each volume, under one name.
 type CreateGroupSnapshot struct {
 	Volumes []string `json:"volumes"`
 	Name    string   `json:"name"`
+	Labels  Labels   `json:"labels,omitempty"`
+	Retain  bool     `json:"retain,omitempty"` // see Snapshot
 }
 
 // SnapshotDiff is one page of the changes between two snapshots.
@@ -127,7 +134,7 @@ type SnapshotStep struct {
 
 // CloneVolume asks for a clone. Omitted policy fields are the parent's.
 type CloneVolume struct {
-	Snapshot         string `json:"snapshot"`
+	Snapshot         string `json:"snapshot"` // empty: the volume's current content
 	Name             string `json:"name"`
 	SizeBytes        int64  `json:"size_bytes"` // 0: the snapshot's; it may be larger
 	Ack              string `json:"ack"`

@@ -227,6 +227,8 @@ type Volume struct {
 	Limits Limits `json:"limits,omitzero"`
 	// Protected volumes cannot be deleted, purged or rolled back. See Protector.
 	Protected bool `json:"protected,omitempty"`
+	// Trash is nil unless the volume is deleted and waits for its purge.
+	Trash *Trash `json:"trash,omitempty"`
 	// ThrottledSeconds is for how long the limits have kept commands waiting, since the owner started.
 	ThrottledSeconds float64 `json:"throttled_seconds,omitempty"`
 	Load             Load    `json:"load,omitzero"`
@@ -326,6 +328,9 @@ type DeleteVolume struct {
 	// Lost deletes a volume although not all of it is in its bucket, and, in a cluster, no node that has it is there: the bucket keeps what it has.
 	Lost  bool `json:"lost,omitempty"`
 	Purge bool `json:"purge"` // its objects in the bucket go too
+	// PurgeAfterSeconds renames the volume and keeps it in the trash for that long, and while it has
+	// retained snapshots. Then it is purged. See TrashService.
+	PurgeAfterSeconds *float64 `json:"purge_after_seconds,omitempty"`
 }
 
 // WaitVolume asks for a persistence barrier.

@@ -2,6 +2,9 @@ package catalog
 
 import (
 	"cmp"
+	"slices"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cluster/meta"
 )
@@ -14,3 +17,22 @@ func (v *Volume) Trashed() bool { return v.Trash.Name != "" }
 
 // GivenName returns the volume's name, or the one that it had before it was deleted.
 func (v *Volume) GivenName() string { return cmp.Or(v.Trash.Name, v.Name) }
+
+// ActiveSchedules returns a copy of the schedules without the volumes that are in the trash.
+func (s *State) ActiveSchedules() (active []Schedule) {
+	trashed := map[uuid.UUID]bool{}
+	for i := range s.Volumes {
+		if v := &s.Volumes[i]; v.Trashed() {
+			trashed[v.ID] = true
+		}
+	}
+	if len(trashed) == 0 {
+		return slices.Clone(s.Schedules)
+	}
+	for _, x := range s.Schedules {
+		if x.Volumes = slices.DeleteFunc(slices.Clone(x.Volumes), func(id uuid.UUID) bool { return trashed[id] }); len(x.Volumes) > 0 {
+			active = append(active, x)
+		}
+	}
+	return active
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -31,10 +32,7 @@ func (a *Service) update(change func(*catalog.State) error) error {
 }
 
 func requireFormat4(s *catalog.State, feature string) error {
-	if s.Level >= meta.LevelFormat4 {
-		return nil
-	}
-	return conflict(`format level %d is required for %s: run "isergate upgrade finalize"`, meta.LevelFormat4, feature).Because(api.ReasonUpgradeIncomplete)
+	return member.Explain(s.RequireLevel4(feature))
 }
 
 // AttachVolume implements api.AttachService.

@@ -32,20 +32,24 @@ func (a *Service) CloneVolume(ctx context.Context, name string, r api.CloneVolum
 }
 
 func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneVolume) (uuid.UUID, error) {
-	from, err := parent.Snapshot(r.Snapshot)
+	if err := a.opt.Volumes.Refresh(); err != nil {
+		return uuid.Nil, err
+	}
+	draft := a.opt.Catalog.State()
+	var earlier *catalog.Volume // what an earlier attempt may have created
+	if api.IsIdempotent(ctx) {
+		earlier = draft.Volume(r.Name)
+	}
+	from, err := cloneSource(&draft, parent, r.Snapshot, earlier)
 	if err != nil {
 		return uuid.Nil, err
 	}
 	entry, err := a.cloneEntry(parent.Entry(), from, r)
-	if err == nil {
-		err = a.opt.Volumes.Refresh()
-	}
 	if err != nil {
 		return uuid.Nil, err
 	}
-	draft := a.opt.Catalog.State()
-	if api.IsIdempotent(ctx) && draft.Volume(r.Name) != nil {
-		return a.existingClone(ctx, entry, from)
+	if earlier != nil {
+		return a.existingClone(ctx, entry, parent.ID, from)
 	}
 	draft = draft.Clone()
 	draft.Volumes = append(draft.Volumes, entry) // refuse now what would fail at the end
@@ -53,9 +57,27 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 		return uuid.Nil, err
 	}
 	ctx, finish := a.operations.startReading(ctx, "clone", &entry)
-	err = parent.Clone(ctx, from, entry)
+	if r.Snapshot == "" {
+		err = parent.CloneLive(ctx, entry)
+	} else {
+		err = parent.Clone(ctx, from, entry)
+	}
 	finish(err)
+	if api.IsIdempotent(ctx) && api.ReasonOf(err) == api.ReasonAlreadyExists { // an earlier attempt is still running
+		err = conflict("volume %s is being created: retry", r.Name).Because(api.ReasonInProgress)
+	}
 	return entry.ID, err
+}
+
+// cloneSource returns the snapshot to clone. For a live volume it has only a size.
+func cloneSource(s *catalog.State, parent *volume.Volume, snapshot string, earlier *catalog.Volume) (from cache.Snapshot, _ error) {
+	if snapshot != "" {
+		return parent.Snapshot(snapshot)
+	}
+	if from.SizeBytes = parent.Entry().SizeBytes; earlier != nil { // the parent may have grown since
+		from.SizeBytes = min(from.SizeBytes, earlier.SizeBytes)
+	}
+	return from, requireFormat4(s, "clones of live volumes")
 }
 
 func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.CloneVolume) (catalog.Volume, error) {
@@ -66,7 +88,7 @@ func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.
 		return entry, err
 	}
 	if entry.SizeBytes < from.SizeBytes {
-		return entry, invalid("the snapshot holds a disk of %s: choose at least that size", units.Size(from.SizeBytes))
+		return entry, invalid("the origin holds a disk of %s: choose at least that size", units.Size(from.SizeBytes))
 	}
 	entry.Bucket, entry.Policy, entry.Compress, entry.Encrypted = parent.Bucket, parent.Policy, parent.Compress, parent.Encrypted
 	if r.RecoveryPointSeconds != nil {
@@ -79,13 +101,15 @@ func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.
 }
 
 // existingClone returns the clone that an earlier attempt of a request created.
-func (a *Service) existingClone(ctx context.Context, want catalog.Volume, from cache.Snapshot) (uuid.UUID, error) {
+func (a *Service) existingClone(ctx context.Context, want catalog.Volume, parent uuid.UUID, from cache.Snapshot) (uuid.UUID, error) {
 	id, err := a.existingVolume(api.CreateVolume{Name: want.Name}, want)
 	if err != nil {
 		return id, err
 	}
 	v, err := a.awaitServed(ctx, id)
-	if err == nil && (v.Origin == nil || v.Origin.SnapshotUUID != from.ID.String()) {
+	o := v.Origin
+	same := o != nil && (o.SnapshotUUID == from.ID.String() || from.ID == uuid.Nil && o.VolumeUUID == parent.String() && volume.IsLiveOrigin(o))
+	if err == nil && !same {
 		err = conflict("volume %s already exists with a different origin: choose another name", want.Name).Because(api.ReasonAlreadyExists)
 	}
 	return id, err

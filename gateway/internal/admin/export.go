@@ -42,9 +42,10 @@ func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.E
 	out = api.Export{Version: exportVersion, Volumes: []api.ExportedVolume{}, Targets: []api.ExportedTarget{}}
 	for _, v := range state.Volumes {
 		if v.Deleting == nil && !v.Importing() {
-			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: volume.APIPolicy(v.Policy), DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits)})
+			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: volume.APIPolicy(v.Policy), DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits), Trash: volume.APITrash(&state, &v)})
 		}
 	}
+	out.Snapshots = exportSnapshotInfos(&state)
 	for _, x := range state.Schedules {
 		out.Schedules = append(out.Schedules, scheduleSpec(x))
 	}

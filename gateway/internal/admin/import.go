@@ -126,6 +126,9 @@ func (m *merge) volume(s *catalog.State, id, name string) (*catalog.Volume, erro
 func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.ChangeVolume, error) {
 	changes := map[uuid.UUID]api.ChangeVolume{}
 	for _, x := range m.request.Export.Volumes {
+		if m.trash(s, x) {
+			continue
+		}
 		v, err := m.volume(s, x.UUID, x.Name)
 		if err != nil {
 			return nil, err
@@ -213,7 +216,7 @@ func (m *merge) labels(s *catalog.State) error {
 // targets adds the missing protection, labels, schedules, targets, LUNs and ACL entries.
 func (m *merge) targets(s *catalog.State) error {
 	m.protection(s)
-	if err := m.labels(s); err != nil {
+	if err := cmp.Or(m.labels(s), m.snapshotInfos(s)); err != nil {
 		return err
 	}
 	for _, x := range m.request.Export.Schedules {

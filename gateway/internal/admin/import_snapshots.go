@@ -64,6 +64,9 @@ func (m *merge) resolve(s *catalog.State, x api.LUN) (catalog.LUN, error) {
 	if v == nil {
 		return catalog.LUN{}, err
 	}
+	if v.Trashed() {
+		return catalog.LUN{}, m.missing(fmt.Sprintf("volume %q is deleted", x.Volume), `run "isergate volume undelete" first`)
+	}
 	if err := requireFormat4(s, "attachments"); err != nil && x.Exclusive {
 		return catalog.LUN{}, err
 	}

@@ -20,6 +20,8 @@ func (a *Service) existingVolume(r api.CreateVolume, want catalog.Volume) (uuid.
 	}
 	var differs string
 	switch {
+	case has.Trashed():
+		differs = "state"
 	case has.SizeBytes != want.SizeBytes:
 		differs = "size"
 	case has.BlockSize != want.BlockSize:

@@ -63,6 +63,7 @@ func (r router) Volumes(ctx context.Context) ([]api.Volume, error) {
 		for _, v := range answer.value {
 			if i, listed := index[v.UUID]; listed && all[i].Owner == answer.node.ID {
 				v.NAA, v.Labels, v.Mappings = all[i].NAA, all[i].Labels, all[i].Mappings // the owner may lag
+				v.Name, v.Trash = all[i].Name, all[i].Trash
 				all[i] = v
 			}
 		}

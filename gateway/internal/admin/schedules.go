@@ -22,8 +22,8 @@ func RunSchedules(ctx context.Context, a *Service) { a.scheduler.Run(ctx) }
 
 // assignedSchedules returns the schedules whose first volume this node owns.
 func (a *Service) assignedSchedules() ([]catalog.Schedule, <-chan struct{}) {
-	changed := a.opt.Volumes.Changed()
-	return slices.DeleteFunc(slices.Clone(a.opt.Catalog.State().Schedules), func(x catalog.Schedule) bool {
+	changed, state := a.opt.Volumes.Changed(), a.opt.Catalog.State()
+	return slices.DeleteFunc(state.ActiveSchedules(), func(x catalog.Schedule) bool {
 		v := a.opt.Volumes.Get(x.Volumes[0])
 		return v == nil || !v.Copy.Assigned()
 	}), changed
@@ -35,7 +35,7 @@ func (a *Service) confirmSchedule(x catalog.Schedule) error {
 		return err
 	}
 	state := a.opt.Catalog.State()
-	if has := state.Schedule(x.Name); has == nil || !has.Equal(x) {
+	if !slices.ContainsFunc(state.ActiveSchedules(), x.Equal) {
 		return conflict("schedule %s has changed", x.Name)
 	}
 	return nil

@@ -28,7 +28,7 @@ func (a *Service) CreateGroupSnapshot(ctx context.Context, r api.CreateGroupSnap
 		return nil, err
 	}
 	defer release()
-	return group.Take(ctx, r.Name, "")
+	return a.takeLabelled(ctx, &r.Labels, r.Retain, func() ([]api.Snapshot, error) { return group.Take(ctx, r.Name, "") })
 }
 
 func findGroup(s *catalog.State, names []string) (ids []uuid.UUID, _ error) {

@@ -120,13 +120,19 @@ func (a *Service) CreateSnapshot(ctx context.Context, name string, r api.CreateS
 	if err := a.checkNewSnapshot(r.Name); err != nil {
 		return api.Snapshot{}, err
 	}
-	return withVolume(a, name, func(v *volume.Volume, _ *cache.Volume) (api.Snapshot, error) {
-		s, err := v.CreateSnapshot(ctx, r.Name, cache.SnapshotOptions{})
-		if errors.Is(err, volumelog.ErrSnapshotExists) && api.IsIdempotent(ctx) {
-			s, err = v.Snapshot(r.Name)
-		}
-		return a.describeSnapshot(v, s), err
+	taken, err := a.takeLabelled(ctx, r.Labels, r.Retain, func() ([]api.Snapshot, error) {
+		return withVolume(a, name, func(v *volume.Volume, _ *cache.Volume) ([]api.Snapshot, error) {
+			s, err := v.CreateSnapshot(ctx, r.Name, cache.SnapshotOptions{})
+			if errors.Is(err, volumelog.ErrSnapshotExists) && api.IsIdempotent(ctx) {
+				s, err = v.Snapshot(r.Name)
+			}
+			return []api.Snapshot{a.describeSnapshot(v, s)}, err
+		})
 	})
+	if err != nil {
+		return api.Snapshot{}, err
+	}
+	return taken[0], nil
 }
 
 // WaitSnapshot implements api.SnapshotService.

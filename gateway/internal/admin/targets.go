@@ -54,6 +54,8 @@ func checkMappable(s *catalog.State, lun catalog.LUN) error {
 		return err
 	case entry.Deleting != nil:
 		return conflict("volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
+	case entry.Trashed() && !lun.IsSnapshot():
+		return volume.CheckLive(entry)
 	case entry.Rollback != uuid.Nil && !lun.IsSnapshot():
 		return volume.ErrRollingBack(entry.Name)
 	}

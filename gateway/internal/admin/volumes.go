@@ -258,6 +258,9 @@ func (a *Service) DeleteVolume(ctx context.Context, name string, r api.DeleteVol
 	if err != nil {
 		return err
 	}
+	if r.PurgeAfterSeconds != nil {
+		return a.trashVolume(v, r)
+	}
 	if v.Copy.Orphaned() && !r.Lost {
 		return api.Errorf(api.CodeUnavailable, "cannot delete volume %s: no in-sync replica is online: bring one back, or discard its dirty data with --lost and restore the volume from its bucket", v.Name()).Because(api.ReasonNoReplica)
 	}

@@ -152,6 +152,7 @@ func (m *Member) importStandalone(ctx context.Context) error {
 	_, err := m.opt.Standalone.Update(func(s *catalog.State) error {
 		s.Volumes, s.Targets, s.Buckets, s.Reservations = nil, nil, nil, nil
 		s.Labels, s.Tokens, s.Schedules, s.LUNHistories = nil, nil, nil, nil
+		s.SnapshotInfos, s.QuotaClaims = nil, nil
 		return nil
 	})
 	return err

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,7 +103,7 @@ func (v *Volume) mark(state *catalog.State, d *deletion) error {
 	if entry.Protected {
 		return api.ErrProtected("delete", entry.Name)
 	}
-	if err := checkUnmapped(state, entry); err != nil {
+	if err := cmp.Or(checkUnmapped(state, entry), checkRetained(entry, d.request)); err != nil {
 		return err
 	}
 	for target, lun := range state.SnapshotLUNs(v.ID) {
@@ -229,6 +230,7 @@ func (v *Volume) remove(state *catalog.State) error {
 	state.Volumes = slices.DeleteFunc(state.Volumes, func(e catalog.Volume) bool { return e.ID == v.ID })
 	state.SetLabels(v.ID, nil)
 	state.Unschedule(v.ID)
+	state.ForgetSnapshots(v.ID)
 	state.SetReservations(v.ID, reservation.State{})
 	return nil
 }

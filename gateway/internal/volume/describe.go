@@ -72,6 +72,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.Cache, out.Protected = v.describeCache(entry), entry.Protected
 	out.Load = v.history.load()
 	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
+	out.Trash = APITrash(state, entry)
 	v.describeSnapshots(state, &out)
 	v.Copy.Describe(&out)
 	for _, m := range state.MappedAt(v.ID) {

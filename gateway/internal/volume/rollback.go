@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +57,7 @@ func (v *Volume) markRollback(s *catalog.State, mark uuid.UUID) error {
 		return api.ErrProtected("roll back", entry.Name)
 	}
 	entry.Rollback = mark
-	return checkUnmapped(s, entry)
+	return cmp.Or(CheckLive(entry), checkUnmapped(s, entry))
 }
 
 func (v *Volume) runRollback(ctx context.Context, engine *cache.Volume, mark uuid.UUID, to cache.Snapshot) error {

@@ -75,6 +75,7 @@ func NewSet(o Options) *Set {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.Go(s.sampleHistory)
+	s.Go(s.housekeeping)
 	s.abandonClones()
 	return s
 }
@@ -172,6 +173,7 @@ func (s *Set) await(ctx context.Context, done func() bool) error {
 // OnServing tells the set that the engine has begun to serve a volume. It does not block.
 func (s *Set) OnServing(id uuid.UUID) {
 	if v := s.Get(id); v != nil {
+		v.tidied.Store(false)
 		v.wake()
 	}
 }

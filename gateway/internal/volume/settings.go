@@ -166,6 +166,9 @@ func (v *Volume) Rename(name string) error {
 	}
 	defer release()
 	if _, err := v.set.Update(func(s *catalog.State) error {
+		if err := CheckLive(s.VolumeByID(v.ID)); err != nil {
+			return err
+		}
 		if s.Volume(name) != nil {
 			return errNameTaken(name)
 		}
@@ -188,6 +191,8 @@ func (v *Volume) Resize(ctx context.Context, size int64) error {
 		return api.Errorf(api.CodeInvalid, "volume %s is %s and cannot shrink, because its end may hold data", v.Name(), units.Size(now))
 	case size == now:
 		return nil
+	case v.Entry().Trashed():
+		return CheckLive(v.Entry())
 	}
 	if err := engine.Resize(ctx, size); err != nil {
 		return fmt.Errorf("cannot resize volume %s: %w", v.Name(), err)

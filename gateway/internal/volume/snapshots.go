@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/google/uuid"
@@ -79,6 +80,7 @@ func (v *Volume) DeleteSnapshot(ctx context.Context, name string) error {
 	}
 	if err = engine.DeleteSnapshot(ctx, s.ID.String()); err == nil {
 		v.announceSnapshot(s, "snapshot_deleted", "deleted")
+		_ = v.forgetSnapshot(s.ID) // otherwise tidy does
 	}
 	return err
 }
@@ -90,7 +92,7 @@ func (v *Volume) errSnapshotMapped(target string, lun catalog.LUN) error {
 // CreateSnapshot takes a snapshot.
 func (v *Volume) CreateSnapshot(ctx context.Context, name string, o cache.SnapshotOptions) (cache.Snapshot, error) {
 	engine, err := v.Served()
-	if err != nil {
+	if err = cmp.Or(CheckLive(v.Entry()), err); err != nil {
 		return cache.Snapshot{}, err
 	}
 	s, err := engine.CreateSnapshot(ctx, name, o)
@@ -135,6 +137,8 @@ func APISnapshots(state *catalog.State, of *catalog.Volume, all []cache.Snapshot
 			Clones: []string{}, Mappings: append([]api.Mapping{}, mapped[s.ID]...),
 			NAA: SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID, Identity: of.Identity}}),
 		}
+		info := state.SnapshotInfo(s.ID)
+		out.Labels, out.Retain = maps.Clone(info.Labels), info.Retain
 		if s.Group != uuid.Nil {
 			out.Group = s.Group.String()
 		}

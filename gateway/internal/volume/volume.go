@@ -49,6 +49,10 @@ type Volume struct {
 	rollingBack      atomic.Bool              // set before a rollback's mark is committed
 	rollback         atomic.Pointer[rollback] // set after that
 
+	cloning        sync.Map    // the names of the temporary snapshots in use
+	tidied         atomic.Bool // see tidy
+	tidiedRetained int         // only tidy uses it
+
 	mu        sync.Mutex // guards what follows
 	opened    bool       // the worker has tried to open the volume
 	openErr   error

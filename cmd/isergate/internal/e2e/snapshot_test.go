@@ -105,7 +105,7 @@ func TestSnapshotsAndClones(t *testing.T) {
 		}
 		wantWords(t, peer.run("volume", "show", "vm"), "Origin", "db@one")
 		wantWords(t, peer.run("bucket", "inspect", g.bucket()), "ORIGIN", "db@two")
-		wantWords(t, execute(t, []string{"ISERGATE_API=" + peer.api()}, binary, "__complete", "volume", "clone", "").stdout, "db@one", "db@two")
+		wantWords(t, execute(t, []string{"ISERGATE_API=" + peer.api()}, binary, "__complete", "volume", "clone", "db@").stdout, "db@one", "db@two")
 		wantWords(t, peer.try("volume", "export", "db@one", peer.dir+"/out.qcow2").stderr, "qemu-img convert")
 		snapshotMistakes(peer)
 

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// purgeAfterFlag adds --purge-after. The result returns its seconds, or nil if it was not given.
+func purgeAfterFlag(cmd *cobra.Command) func() *float64 {
+	var keep time.Duration
+	cmd.Flags().Var(newDuration(&keep, 0), "purge-after", `keep it for "volume undelete" this long, such as 7d, and then purge it`)
+	cmd.Flags().Lookup("purge-after").DefValue = ""
+	return func() *float64 {
+		if !cmd.Flags().Changed("purge-after") {
+			return nil
+		}
+		return new(keep.Seconds())
+	}
+}
+
+// trashVolume deletes v with a delayed purge, and says what becomes of it.
+func trashVolume(ctx context.Context, node *api.Client, v api.Volume, r api.DeleteVolume) (string, error) {
+	if err := node.DeleteVolume(ctx, v.UUID, r); err != nil {
+		return "", err
+	}
+	now, err := node.Volume(ctx, v.UUID)
+	if err != nil || now.Trash == nil { // it has been purged or undeleted since
+		return fmt.Sprintf("Volume %s deleted.", v.Name), nil
+	}
+	return fmt.Sprintf("Volume %s deleted; it will be purged %s. To bring it back, run: isergate volume undelete %s", now.Trash.Name, purgeTime(now.Trash), now.Name), nil
+}
+
+func purgeTime(t *api.Trash) string {
+	if t.HeldBy != "" {
+		return fmt.Sprintf("after %s, once it is no longer held by %s", when(&t.PurgeAt), t.HeldBy)
+	}
+	return "after " + when(&t.PurgeAt)
+}
+
+func printTrash(w io.Writer, t *api.Trash) {
+	if t != nil {
+		row(w, "Deleted", fmt.Sprintf("%s, as %s; to be purged %s", when(&t.Deleted), t.Name, purgeTime(t)))
+	}
+}
+
+func printDeletedVolumes(w io.Writer, volumes []api.Volume) {
+	row(w, "NAME", "FORMER NAME", "SIZE", "DELETED", "PURGE AFTER", "HELD BY")
+	for _, v := range volumes {
+		row(w, v.Name, v.Trash.Name, size(v.SizeBytes), when(&v.Trash.Deleted), when(&v.Trash.PurgeAt), dash(v.Trash.HeldBy))
+	}
+}
+
+func (c *cli) volumeUndelete() *cobra.Command {
+	var r api.UndeleteVolume
+	cmd := &cobra.Command{
+		Use: "undelete NAME", Short: "Bring back a volume that was deleted with --purge-after", Args: cobra.ExactArgs(1),
+		Long: `Bring back a volume that was deleted with --purge-after and is not purged yet. It keeps its data, NAA,
+snapshots, schedules and settings. NAME is its former name, or the one in "isergate volume list --deleted".`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			v, err := node.UndeleteVolume(ctx, args[0], r)
+			if err != nil {
+				return err
+			}
+			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s (%s) undeleted.\n", v.Name, v.UUID) })
+		}),
+	}
+	cmd.Flags().StringVar(&r.As, "as", "", "new name, if the former one is taken")
+	return cmd
+}

@@ -1,0 +1,29 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestTrashCommands(t *testing.T) {
+	s := startShell(t)
+	s.ok("volume create db --size 1MiB")
+	s.ok("volume clone db test", "cloned from db")
+	s.ok("volume clone db test", "already cloned", "lacks later writes")
+	s.exits(exitUsage, "volume clone db@ other", "invalid snapshot")
+	s.ok("snapshot create db s --retain")
+	s.ok("snapshot label db@s a=b", "a=b", "yes")
+	s.ok("snapshot list db", "db@s (retained)")
+	s.failsWith(exitFailed, api.ReasonSnapshotRetained, "volume delete db --purge")
+	s.exits(exitUsage, "volume delete db --purge-after 0", "--purge")
+	s.exits(exitUsage, "volume delete db --purge-after 7d --purge", "cannot be combined")
+	s.ok("volume delete db --purge-after 7d", "1 retained snapshot", "isergate volume undelete db.deleted-")
+	if out := s.ok("volume list", "test"); strings.Contains(out, "db") {
+		t.Errorf("a deleted volume is listed:\n%s", out)
+	}
+	s.ok("volume list --deleted", "db.deleted-")
+	s.exits(exitFailed, "volume undelete none", "volume restore")
+	s.ok("volume undelete db --as back", "Volume back")
+}

@@ -1,0 +1,89 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+var _ api.TrashService = (*Service)(nil)
+
+const maxPurgeAfter = 3650 * 24 * time.Hour
+
+func (a *Service) trashVolume(v *volume.Volume, r api.DeleteVolume) error {
+	switch seconds := *r.PurgeAfterSeconds; {
+	case r.Purge || r.Lost:
+		return invalid("--purge-after cannot be combined with --purge or --lost")
+	case !(seconds >= 1 && seconds <= maxPurgeAfter.Seconds()):
+		return invalid("invalid time until the purge, %g seconds: use 1s to 3650d, or --purge to purge the volume now", seconds)
+	}
+	state := a.opt.Catalog.State()
+	if err := requireFormat4(&state, "--purge-after"); err != nil {
+		return err
+	}
+	return v.Trash(time.Duration(*r.PurgeAfterSeconds * float64(time.Second)))
+}
+
+// UndeleteVolume implements api.TrashService.
+func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.UndeleteVolume) (api.Volume, error) {
+	state := a.opt.Catalog.State()
+	entry, err := findTrashed(&state, name)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	as := cmp.Or(r.As, entry.GivenName())
+	if err := catalog.CheckVolumeName(as); err != nil {
+		return api.Volume{}, invalid("%w", err)
+	}
+	// Only a UUID shows that a live volume is the one that an earlier attempt brought back.
+	if !entry.Trashed() && api.IsIdempotent(ctx) && entry.Name == as && name != entry.Name {
+		return a.describeAtOwner(ctx, entry.ID)
+	}
+	v, err := a.lookup(entry.ID.String())
+	if err == nil {
+		err = v.Undelete(as)
+	}
+	if err != nil {
+		return api.Volume{}, err
+	}
+	return a.describeAtOwner(ctx, entry.ID)
+}
+
+// findTrashed is find, except that a deleted volume's former name takes precedence.
+func findTrashed(s *catalog.State, name string) (found *catalog.Volume, err error) {
+	var names []string
+	for i := range s.Volumes {
+		if v := &s.Volumes[i]; v.Trashed() && v.Trash.Name == name {
+			found, names = v, append(names, v.Name)
+		}
+	}
+	switch {
+	case len(names) > 1:
+		return nil, conflict(`%d deleted volumes were named %s: choose one from "isergate volume list --deleted", such as %s`,
+			len(names), name, strings.Join(names[:2], " or "))
+	case found != nil:
+		return found, nil
+	}
+	if found, err = find(s, name); err != nil {
+		return nil, notFound(`there is no deleted volume %.80q: see "isergate volume list --deleted"; one that was deleted without a purge needs "isergate volume restore"`, name).Because(api.ReasonVolumeNotFound)
+	}
+	return found, nil
+}
+
+// trash only warns of a volume that the export has in the trash, because an import deletes nothing.
+// It reports whether the volume's settings are to be skipped.
+func (m *merge) trash(s *catalog.State, x api.ExportedVolume) bool {
+	if x.Trash == nil {
+		return false
+	}
+	v, err := find(s, x.UUID)
+	if err == nil && !v.Trashed() && v.Name == x.Name {
+		m.warn("volume %s was deleted before the export; to delete it here too, run: isergate volume delete %[1]s --purge-after 7d", v.Name)
+	}
+	return err != nil
+}

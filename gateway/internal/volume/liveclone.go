@@ -1,0 +1,52 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// A clone of a live volume comes from a temporary snapshot, which is named after the clone's UUID.
+// The snapshot is marked with a schedule name that no schedule can have.
+const (
+	temporaryPrefix   = "clone:"
+	temporarySchedule = "volume:clone"
+)
+
+// IsLiveOrigin reports whether a clone was made from a live volume.
+func IsLiveOrigin(o *api.Origin) bool { return strings.HasPrefix(o.Snapshot, temporaryPrefix) }
+
+// CloneLive is Clone for the volume's current content. If it is interrupted, the owner deletes the
+// temporary snapshot later.
+func (v *Volume) CloneLive(ctx context.Context, entry catalog.Volume) error {
+	name := temporaryPrefix + entry.ID.String()
+	v.cloning.Store(name, true)
+	from, err := v.CreateSnapshot(ctx, name, cache.SnapshotOptions{Schedule: temporarySchedule})
+	if err == nil {
+		reached("clone: snapshot taken")
+		err = v.Clone(ctx, from, entry)
+	}
+	v.cloning.Delete(name)
+	ctx, cancel := context.WithTimeout(v.set.ctx, tidyTimeout)
+	defer cancel()
+	if v.deleteTemporary(ctx, name) != nil {
+		v.needsTidying()
+	}
+	return err
+}
+
+// deleteTemporary deletes a temporary snapshot, unless its clone is in progress.
+func (v *Volume) deleteTemporary(ctx context.Context, name string) error {
+	if _, busy := v.cloning.Load(name); busy {
+		return nil
+	}
+	if err := v.DeleteSnapshot(ctx, name); !errors.Is(err, volumelog.ErrNoSnapshot) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,77 @@
+package volume
+
+import (
+	"maps"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// ChangeSnapshot changes a snapshot's record in the catalogue.
+func (v *Volume) ChangeSnapshot(name string, r api.ChangeSnapshot) (cache.Snapshot, error) {
+	v.deletingSnapshot.Lock()
+	defer v.deletingSnapshot.Unlock()
+	s, err := v.findSnapshot(name)
+	if err != nil {
+		return s, err
+	}
+	if r.Retain != nil && *r.Retain && s.Schedule != "" {
+		return s, api.Errorf(api.CodeConflict, "snapshot %s@%s belongs to the schedule %s, which deletes it: use a manual snapshot", v.Name(), s.Name, s.Schedule)
+	}
+	_, err = v.set.Update(func(state *catalog.State) error {
+		if entry := state.VolumeByID(v.ID); entry == nil || entry.Deleting != nil {
+			return v.errDeleted()
+		}
+		return ChangeSnapshotInfo(state, v.ID, s.ID, r)
+	})
+	return s, err
+}
+
+// ChangeSnapshotInfo applies a request to a draft of the catalogue.
+func ChangeSnapshotInfo(s *catalog.State, volume, snapshot uuid.UUID, r api.ChangeSnapshot) error {
+	was := s.SnapshotInfo(snapshot)
+	info := catalog.SnapshotInfo{ID: snapshot, Volume: volume, Labels: map[string]string{}, Retain: was.Retain}
+	maps.Copy(info.Labels, was.Labels)
+	for _, key := range r.Remove {
+		delete(info.Labels, key)
+	}
+	maps.Copy(info.Labels, r.Set)
+	if r.Retain != nil {
+		info.Retain = *r.Retain
+	}
+	if err := catalog.CheckLabels(info.Labels); err != nil {
+		return api.Errorf(api.CodeInvalid, "%w", err)
+	}
+	if s.SetSnapshotInfo(info); len(s.SnapshotInfos) > catalog.MaxSnapshotInfos {
+		return api.Errorf(api.CodeConflict, "the limit of %d labelled or retained snapshots is reached: delete one", catalog.MaxSnapshotInfos).Because(api.ReasonLimitReached)
+	}
+	return nil
+}
+
+// forgetSnapshot removes the record of a deleted snapshot.
+func (v *Volume) forgetSnapshot(id uuid.UUID) error {
+	if state := v.set.opt.Catalog.State(); state.SnapshotInfo(id).ID != id {
+		return nil
+	}
+	reached("snapshot: deleted")
+	_, err := v.set.Update(func(s *catalog.State) error {
+		s.SetSnapshotInfo(catalog.SnapshotInfo{ID: id, Volume: v.ID})
+		return nil
+	})
+	if err != nil {
+		v.tidied.Store(false)
+	}
+	return err
+}
+
+// checkRetained refuses to take retained snapshots away. Lost alone leaves them in the bucket, and
+// is the only way to delete a volume that is not served.
+func checkRetained(entry *catalog.Volume, r api.DeleteVolume) error {
+	if entry.Retained == 0 || r.Lost && !r.Purge {
+		return nil
+	}
+	return api.Errorf(api.CodeConflict, `volume %s has retained snapshots: delete them first, or use --purge-after, which waits for them`, entry.Name).Because(api.ReasonSnapshotRetained)
+}

@@ -1,0 +1,208 @@
+package volume
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+const (
+	// countEvery is how often the time left until a purge is stored. A restart or a change of owner
+	// can delay a purge by this much.
+	countEvery = 15 * time.Minute
+	// purgeRetry is the time until a purge is tried again that the bucket has refused.
+	purgeRetry = 24 * time.Hour
+)
+
+// Trash renames an unmapped volume, and has it purged later. Until then it stays open, so that its
+// snapshots can be used. Repeating the call does not change the time of the purge.
+func (v *Volume) Trash(keep time.Duration) error {
+	var name string
+	_, err := v.set.Update(func(s *catalog.State) error {
+		name = ""
+		entry := s.VolumeByID(v.ID)
+		if entry == nil {
+			return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name()).Because(api.ReasonVolumeNotFound)
+		}
+		if entry.Trashed() {
+			return nil
+		}
+		if err := checkTrashable(s, entry); err != nil {
+			return err
+		}
+		now := time.Now().UTC()
+		entry.Trash = catalog.Trash{Name: entry.Name, Deleted: now, Remaining: keep, Counted: now}
+		name, entry.Name = entry.Name, trashName(s, entry)
+		return nil
+	})
+	if err == nil && name != "" {
+		reached("trash: marked")
+		v.set.opt.Events.Emit("info", "volume_trashed", v.ID, fmt.Sprintf("volume %s was deleted, and can be undeleted for %s", name, units.FormatDuration(keep)))
+	}
+	return err
+}
+
+func checkTrashable(s *catalog.State, entry *catalog.Volume) error {
+	switch {
+	case entry.Protected:
+		return api.ErrProtected("delete", entry.Name)
+	case entry.Deleting != nil:
+		return api.Errorf(api.CodeConflict, "volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
+	case entry.Importing():
+		return api.Errorf(api.CodeConflict, "volume %s is being imported: delete it without --purge-after", entry.Name).Because(api.ReasonInProgress)
+	case entry.Rollback != uuid.Nil:
+		return ErrRollingBack(entry.Name)
+	}
+	return checkUnmapped(s, entry)
+}
+
+// trashName frees a volume's name for a successor, here and in the bucket.
+func trashName(s *catalog.State, entry *catalog.Volume) string {
+	for id := entry.ID; ; id = uuid.New() {
+		if name := fmt.Sprintf("%.47s.deleted-%.8s", entry.Name, id); s.Volume(name) == nil {
+			return name
+		}
+	}
+}
+
+// Undelete takes a volume out of the trash, under the given name.
+func (v *Volume) Undelete(name string) error {
+	release, err := v.set.reserve(catalog.Volume{ID: uuid.New(), Name: name})
+	if err != nil {
+		return err
+	}
+	defer release()
+	if _, err := v.set.Update(func(s *catalog.State) error {
+		entry := s.VolumeByID(v.ID)
+		switch other := s.Volume(name); {
+		case entry == nil, entry.Deleting != nil:
+			return api.Errorf(api.CodeConflict, "volume %s cannot be undeleted: its final deletion has begun", v.Name())
+		case !entry.Trashed():
+			return api.Errorf(api.CodeConflict, "volume %s is not deleted", entry.Name)
+		case other != nil && other != entry:
+			return api.Errorf(api.CodeConflict, "another volume is now named %s: choose another name with --as", name).Because(api.ReasonAlreadyExists)
+		}
+		entry.Name, entry.Trash = name, catalog.Trash{}
+		return nil
+	}); err != nil {
+		return err
+	}
+	v.set.opt.Events.Emit("info", "volume_undeleted", v.ID, fmt.Sprintf("volume %s was undeleted", name))
+	return nil
+}
+
+// CheckLive refuses a change of a volume that is in the trash.
+func CheckLive(entry *catalog.Volume) error {
+	if entry == nil || !entry.Trashed() {
+		return nil
+	}
+	return api.Errorf(api.CodeConflict, `volume %s is deleted: run "isergate volume undelete %s" first`, entry.Trash.Name, entry.Name).Because(api.ReasonVolumeDeleted)
+}
+
+// APITrash is the API's view of a deleted volume, or nil.
+func APITrash(s *catalog.State, entry *catalog.Volume) *api.Trash {
+	t := entry.Trash
+	if !entry.Trashed() {
+		return nil
+	}
+	return &api.Trash{Name: t.Name, Deleted: t.Deleted, PurgeAt: t.Counted.Add(t.Remaining), HeldBy: heldBy(s, entry)}
+}
+
+// heldBy says what keeps a deleted volume from being purged, or is empty.
+func heldBy(s *catalog.State, entry *catalog.Volume) string {
+	if entry.Protected {
+		return "protection"
+	}
+	if entry.Retained > 0 {
+		return units.Count(entry.Retained, "retained snapshot")
+	}
+	for range s.SnapshotLUNs(entry.ID) {
+		return "a mapped snapshot"
+	}
+	return ""
+}
+
+// trashClock measures for how long this node has seen each deleted volume's record unchanged. Only
+// that time is counted, so no error of a wall clock can bring a purge forward.
+type trashClock map[uuid.UUID]sighting
+
+type sighting struct {
+	trash catalog.Trash
+	since time.Time
+}
+
+// observe returns the time left after each record that is to be stored now, and the time until the
+// next one is. It forgets the volumes that are not given.
+func (c trashClock) observe(s *catalog.State, entries []*catalog.Volume, now time.Time) (due map[uuid.UUID]time.Duration, next time.Duration) {
+	due, next = map[uuid.UUID]time.Duration{}, countEvery
+	seen := make(map[uuid.UUID]bool, len(entries))
+	for _, entry := range entries {
+		t := entry.Trash
+		if seen[entry.ID] = true; c[entry.ID].trash != t {
+			c[entry.ID] = sighting{t, now}
+		}
+		elapsed := now.Sub(c[entry.ID].since)
+		if wait := min(t.Remaining, countEvery) - elapsed; wait > 0 {
+			next = min(next, wait)
+		} else if t.Remaining > 0 || heldBy(s, entry) == "" {
+			due[entry.ID] = max(0, t.Remaining-elapsed)
+		}
+	}
+	for id := range c {
+		if !seen[id] {
+			delete(c, id)
+		}
+	}
+	return due, next
+}
+
+// expireTrash counts down the deleted volumes among owned, and marks those for the purge whose
+// time is up. It returns when it has to be called again.
+func (s *Set) expireTrash(clock trashClock, owned []*Volume) time.Duration {
+	var entries []*catalog.Volume
+	for _, v := range owned {
+		if entry := v.Entry(); entry.Trashed() {
+			entries = append(entries, entry)
+		}
+	}
+	if len(entries)+len(clock) == 0 {
+		return countEvery
+	}
+	state := s.opt.Catalog.State()
+	due, next := clock.observe(&state, entries, time.Now())
+	if len(due) == 0 {
+		return next
+	}
+	reached("trash: due")
+	if _, err := s.Update(func(state *catalog.State) error {
+		for _, v := range owned {
+			if remaining, ok := due[v.ID]; ok {
+				v.countDown(state, clock[v.ID].trash, remaining)
+			}
+		}
+		return nil
+	}); err != nil {
+		if s.ctx.Err() == nil {
+			s.opt.Logger.Warn("cannot count down the deleted volumes; retrying", "err", err)
+		}
+		return maxRetry
+	}
+	return next
+}
+
+// countDown does nothing if the volume has been undeleted, or counted elsewhere, since it was seen.
+func (v *Volume) countDown(s *catalog.State, seen catalog.Trash, remaining time.Duration) {
+	entry := s.VolumeByID(v.ID)
+	if entry == nil || entry.Trash != seen || entry.Deleting != nil {
+		return
+	}
+	entry.Trash.Remaining, entry.Trash.Counted = remaining, time.Now().UTC()
+	if remaining == 0 && v.mark(s, &deletion{request: api.DeleteVolume{Purge: true}}) == nil {
+		entry.Trash.Remaining = purgeRetry
+	}
+}

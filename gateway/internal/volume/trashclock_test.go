@@ -1,0 +1,31 @@
+package volume
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// A week passes with a restart every 100 minutes. The purge is never early, and late by a bounded time.
+func TestTrashClockAcrossRestarts(t *testing.T) {
+	const week, uptime = 7 * 24 * time.Hour, 100 * time.Minute
+	entry := &catalog.Volume{ID: uuid.New(), Trash: catalog.Trash{Name: "v", Remaining: week}}
+	start, clock, stores := time.Now(), trashClock{}, 0
+	var passed time.Duration
+	for ; entry.Trash.Remaining > 0; passed += time.Minute {
+		if passed%uptime == 0 {
+			clock = trashClock{}
+		}
+		due, _ := clock.observe(new(catalog.State), []*catalog.Volume{entry}, start.Add(passed))
+		if remaining, ok := due[entry.ID]; ok {
+			entry.Trash.Remaining = remaining
+			stores++
+		}
+	}
+	if latest := week + (passed/uptime+1)*countEvery; passed < week || passed > latest || stores > int(week/countEvery) {
+		t.Errorf("purged after %s and %d commits", passed, stores)
+	}
+}
