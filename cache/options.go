@@ -59,6 +59,8 @@ type Options struct {
 
 	// OnServing is called when a replica begins to serve its volume. It must not block, and may be nil.
 	OnServing func(uuid.UUID)
+	// OnUploadWanted is called when a replica needs its owner to upload, to free the journal. Likewise.
+	OnUploadWanted func(uuid.UUID)
 
 	Events     func(Event)           // called without locks held, by several goroutines at once; must not block; default: none
 	Registerer prometheus.Registerer // default: none

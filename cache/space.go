@@ -159,6 +159,7 @@ func (e *Engine) reclaimHeld(ctx context.Context) error {
 		if err != nil || oldest.Active {
 			return err
 		}
+		e.askOwners(gen)
 		nearlyFull := spill.nearlyFull(gen)
 		free, held := e.holders(gen, nearlyFull)
 		if release, err := spill.decide(gen, held, nearlyFull); !release {

@@ -38,6 +38,8 @@ type spiller struct {
 	since time.Time  // ... from when it was found held, ...
 	named *heldError // ... and what was reported about it
 
+	asked uint64 // owners were asked to upload the segments below this one
+
 	announced map[uuid.UUID]bool // volumes with spilled records; true once they were limited too
 	limited   []*Volume          // whose budgets have a ceiling
 }

@@ -88,6 +88,8 @@ type Node struct {
 	keys        volumelog.KeyRing
 	loadingKeys sync.Mutex // so that a slow key command cannot undo a later reload
 
+	uploadsWanted chan uuid.UUID // volumes whose replicas here wait for their owners
+
 	again      chan struct{}
 	served     bool // the start succeeded
 	stopping   atomic.Bool
@@ -104,6 +106,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	n := &Node{
 		cfg: o.Config, version: o.Version, peers: o.ClusterPeers, log: o.Logger, started: time.Now(), events: events.New(o.Logger),
 		registry: prometheus.NewRegistry(), super: host.NewSupervisor(os.Getenv), again: make(chan struct{}),
+		uploadsWanted: make(chan uuid.UUID, catalog.MaxVolumes),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	defer func() {
@@ -153,6 +156,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.buckets.Watch(n.ctx) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })
 	n.background.Go(func() { admin.RunSchedules(n.ctx, n.service) })
+	n.background.Go(func() { admin.RequestUploads(n.ctx, n.service, n.uploadsWanted) })
 	n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)

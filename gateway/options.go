@@ -25,8 +25,16 @@ func (n *Node) engineOptions() cache.Options {
 		DestageParallel: c.DestageParallel, DestageRate: n.destageRate, UnmetAfter: c.UnmetAfter, CommandWait: c.CommandWait,
 		BucketRequests: n.cfg.Bucket.Requests, OnServing: func(id uuid.UUID) { n.volumes.Load().OnServing(id) },
 		FormatLevel: int(n.catalog.State().Level), MasterKeys: &n.keys, Scrub: scrubOptions(n.cfg.Scrub),
-		Collection: cache.CollectionOptions{Manual: n.cfg.GC.Manual, Grace: n.cfg.GC.Grace, Retention: n.retention, Reserve: n.buckets.GrowReserve},
-		Events:     n.onEvent, Registerer: n.registry, Logger: n.log,
+		Collection:     cache.CollectionOptions{Manual: n.cfg.GC.Manual, Grace: n.cfg.GC.Grace, Retention: n.retention, Reserve: n.buckets.GrowReserve},
+		OnUploadWanted: n.wantUpload,
+		Events:         n.onEvent, Registerer: n.registry, Logger: n.log,
+	}
+}
+
+func (n *Node) wantUpload(id uuid.UUID) {
+	select {
+	case n.uploadsWanted <- id:
+	default:
 	}
 }
 

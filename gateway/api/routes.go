@@ -38,6 +38,7 @@ func table() []endpoint {
 		route("DELETE /v1/volumes/{name}/protection", "unprotectVolume", RoleOperator, "Remove a volume's protection", named(Protector.UnprotectVolume), current, propagate),
 		route("POST /v1/volumes/{name}/rename", "renameVolume", RoleOperator, "Rename a volume", namedBody(Renamer.RenameVolume), atOwner, refresh),
 		route("POST /v1/volumes/{name}/wait", "waitVolume", RoleOperator, "Wait for a persistence level", namedBody(Service.WaitVolume), atOwner),
+		route("POST /v1/volumes/{name}/upload", "uploadVolume", RoleAdmin, "Upload dirty data for a replica", doNamed(Uploader.UploadVolume), betweenNodes),
 		route("DELETE /v1/volumes/{name}/reservations", "clearReservations", RoleOperator, "Clear persistent reservations", named(Service.ClearReservations), atOwner),
 		route("POST /v1/volumes/{name}/prefetch", "startPrefetch", RoleOperator, "Load a volume into the read cache", named(CacheService.StartPrefetch), atOwner),
 		route("DELETE /v1/volumes/{name}/prefetch", "cancelPrefetch", RoleOperator, "Cancel a prefetch", named(CacheService.CancelPrefetch), atOwner),

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 func TestRecoveryPointAndCostAcrossFailover(t *testing.T) {
@@ -47,4 +48,34 @@ func TestRecoveryPointAndCostAcrossFailover(t *testing.T) {
 	if c, err := peer.Cost(ctx); err != nil || len(c.Unreachable) != 1 || len(c.Volumes) != 1 {
 		t.Errorf("without a node: %+v, %v", c, err)
 	}
+}
+
+// The owner's own journal stays below the level at which it uploads unasked.
+func TestReplicaAsksForUpload(t *testing.T) {
+	t.Parallel()
+	nodes, _ := startCluster(t, 2)
+	write := func(r api.CreateVolume, mib int) (dirty func() int64) {
+		id := createVolume(t, nodes[0], r).ID
+		owner := nodes[slices.IndexFunc(nodes, func(n *Node) bool { return n.member.Raft.ID() == ownerOf(nodes[0], id) })]
+		until(t, "the replica is in sync", func() bool { return len(owner.member.Raft.State().Configuration(id).InSync) == 2 })
+		for range mib {
+			landing, err := owner.volume(id).Medium().Reserve(t.Context(), scsi.Extent{Blocks: 2048})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, b := range landing.Buffers() {
+				b[0] = 1
+			}
+			if err := landing.Commit(t.Context(), false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return func() int64 { return owner.volume(id).Status().DirtyBytes }
+	}
+	dirty := write(api.CreateVolume{Name: "slow", SizeBytes: 1 << 20, RecoveryPointSeconds: 3600}, 1)
+	if dirty() == 0 {
+		t.Fatal("uploaded early")
+	}
+	write(api.CreateVolume{Name: "busy", SizeBytes: 1 << 20}, 68)
+	until(t, "the slow volume is uploaded", func() bool { return dirty() == 0 })
 }

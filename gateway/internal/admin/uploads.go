@@ -1,0 +1,60 @@
+package admin
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+const (
+	uploadRequests = 32 // in flight
+	// uploadTimeout bounds the wait for one. The upload goes on after it.
+	uploadTimeout = time.Second
+)
+
+var _ api.Uploader = (*Service)(nil)
+
+// UploadVolume implements api.Uploader.
+func (a *Service) UploadVolume(ctx context.Context, name string) error {
+	_, err := withVolume(a, name, func(_ *volume.Volume, engine *cache.Volume) (any, error) {
+		return nil, engine.Wait(ctx, cache.Object)
+	})
+	return err
+}
+
+// RequestUploads asks the owner of each wanted volume to upload its dirty data, until ctx ends.
+func RequestUploads(ctx context.Context, a *Service, wanted <-chan uuid.UUID) {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	for range uploadRequests {
+		workers.Go(func() {
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case id := <-wanted:
+					if err := a.requestUpload(ctx, id.String()); err != nil { // the journal spills the records instead
+						a.opt.Logger.Debug("the owner did not upload on request", "volume", id, "err", err)
+					}
+				}
+			}
+		})
+	}
+}
+
+func (a *Service) requestUpload(ctx context.Context, id string) error {
+	owner, release, err := router{a}.Owner(id)
+	if err != nil {
+		return err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
+	defer cancel()
+	return owner.(api.Uploader).UploadVolume(ctx, id)
+}
