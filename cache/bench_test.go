@@ -55,7 +55,7 @@ func benchVolume(b *testing.B, ack Level, size int64, bucket objectstore.Bucket,
 	v, err := e.Create(b.Context(), VolumeConfig{
 		ID: uuid.New(), Name: "bench", SizeBytes: size, BlockSize: 4096,
 		Policy: Policy{Ack: ack, Flush: Local}, Bucket: bucket,
-		Compress: opt.FormatLevel == volumelog.Format3, Encrypt: opt.MasterKeys != nil,
+		Compress: opt.FormatLevel >= volumelog.Format3, Encrypt: opt.MasterKeys != nil,
 	})
 	if err != nil {
 		b.Fatal(err)

@@ -169,3 +169,32 @@ func TestCollectionKeepsWhatOnlyTheMapNeeds(t *testing.T) {
 		r.restored()
 	})
 }
+
+func TestCrashWhileRelocationsOvertakeABacklog(t *testing.T) {
+	for _, after := range []time.Duration{0, 700 * time.Millisecond, 1500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newTierRig(t, 1<<20, func(o *Options) {
+				collecting(o)
+				o.MaxObjectBytes, o.Collection.MinBytes, o.Collection.Grace = 64<<10, 1<<10, NoGrace
+				o.DestageRate = func() int64 { return 256 << 10 }
+			})
+			r.noise = rand.NewChaCha8([32]byte{})
+			r.fill(0)
+			for range 1200 { // faster than the uploads
+				r.write(r.rng.Int64N(256)*4096, 4096)
+				time.Sleep(10 * time.Millisecond)
+			}
+			before := r.v.BucketUsage().RelocatedBytes
+			time.Sleep(2*time.Second + after)
+			if moved := r.v.BucketUsage().RelocatedBytes - before; moved == 0 || !r.v.destage.Backlogged() {
+				t.Errorf("%d bytes were relocated, with %d dirty", moved, r.v.Status().DirtyBytes)
+			}
+			r.restart(r.w.crash(r.rng))
+			r.chill()
+			r.read(0, 1<<20)
+			r.collect(CollectOptions{})
+			r.wantSettled()
+			r.restored()
+		})
+	}
+}

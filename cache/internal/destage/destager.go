@@ -111,6 +111,7 @@ type Destager struct {
 	changed   chan struct{} // closed and replaced by Notify
 	settings  settingsState
 	stall     stall
+	vacancies vacancies
 	misses    misses
 
 	// These belong to the loop, or to the rescue that has paused it.

@@ -32,6 +32,7 @@ func (d *Destager) Add(recs []Record) {
 }
 
 func (d *Destager) pushLocked(r *Record) {
+	d.vacancies.push(r)
 	if d.queue.push(*r); r.frees() {
 		d.freeing = r.LSN
 	}
@@ -147,6 +148,7 @@ func (d *Destager) Drop(lsn uint64) (recs []Record, charge int64) {
 	}
 	recs = d.queue.copy(0, n)
 	d.queue.drop(n)
+	d.vacancies.drop(lsn)
 	d.sent = max(0, d.sent-n)
 	if d.freeing <= lsn {
 		d.freeing = 0
@@ -173,7 +175,7 @@ func (d *Destager) Truncate(lsn uint64) (kept []Record, charge int64, changed bo
 		return nil, 0, false
 	}
 	kept = d.queue.copy(0, n)
-	d.queue, d.freeing = records{}, 0
+	d.queue, d.freeing, d.vacancies = records{}, 0, vacancies{}
 	for i := range kept {
 		d.pushLocked(&kept[i])
 	}

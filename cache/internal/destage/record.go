@@ -80,6 +80,7 @@ func JournalLocation(x *extent.Extent) (loc journal.Location, off int64) {
 type Relocation struct {
 	Extents []extent.Extent // at their old locations, by address
 	Data    []byte          // their payloads
+	Paid    bool            // the pacer was charged
 }
 
 func (r *Relocation) fill(b *Builder) error {

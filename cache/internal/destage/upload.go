@@ -140,7 +140,7 @@ func (d *Destager) put(ctx context.Context, f *flight, turn bool) error {
 	if err != nil {
 		return err
 	}
-	if !f.paid && f.relocation() == nil { // a relocation is charged beforehand
+	if r := f.relocation(); !f.paid && (r == nil || !r.Paid) {
 		if err := d.env.Pacer.Charge(ctx, int64(len(body))); err != nil {
 			return err
 		}

@@ -118,6 +118,10 @@ type Collector struct {
 	current *job      // belongs to the task
 	rescuer rescuer
 
+	vacating   work.Task    // of vacancyJob
+	relocating atomic.Int32 // running relocators
+	compacting atomic.Bool  // the last cycle was a busy one, and had victims
+
 	sweeps   atomic.Int64 // calls of Sweep
 	measured atomic.Pointer[measurement]
 	failure  atomic.Pointer[error] // of the last cycle
@@ -140,6 +144,7 @@ func (c *Collector) Schedule(term *work.Term) {
 	c.current = &job{c: c, unsettled: true, changed: now, settled: now, retry: backoff.New(c.opt.Idle, time.Hour)}
 	term.Add(&c.task, c.current)
 	term.Add(&c.copying, work.NoJob{})
+	term.Add(&c.vacating, &vacancyJob{c: c, notBefore: now})
 }
 
 // Reset forgets the measurements of a term that has ended.
@@ -149,7 +154,10 @@ func (c *Collector) Reset() {
 }
 
 // Wake reports that objects have entered the home map.
-func (c *Collector) Wake() { c.task.Wake() }
+func (c *Collector) Wake() {
+	c.task.Wake()
+	c.vacating.Wake()
+}
 
 // Usage returns the last measurement, plus the uploads since. It does no I/O.
 func (c *Collector) Usage() (u Usage) {

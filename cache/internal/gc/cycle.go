@@ -71,7 +71,7 @@ func (y *cycle) run(ctx context.Context) error {
 	}
 	var victims []candidate
 	if y.kind == cycleFull || !y.retention.KeepsDeleted {
-		victims = in.victims(y.kind, c.opt.MinBytes, c.env.MaxObjectBytes)
+		victims = y.affordable(in, in.victims(y.kind, c.opt.MinBytes, c.env.MaxObjectBytes))
 	}
 	y.report.CompactedObjects += int64(len(victims))
 	in.compacted(victims)
@@ -80,9 +80,7 @@ func (y *cycle) run(ctx context.Context) error {
 		y.report.DeletedObjects, y.report.DeletedBytes = in.dead.objects+in.waiting.objects, in.dead.bytes+in.waiting.bytes
 		return nil
 	}
-	r := c.compactor(in, func(done, total int64) { y.progress("compacting", done, total) })
-	err = r.rewrite(ctx, victims)
-	y.report.RelocatedBytes += r.moved
+	err = y.compact(ctx, in, victims)
 	if err == nil {
 		err = c.collectable() // compaction may have found damage
 	}

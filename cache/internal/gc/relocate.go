@@ -23,15 +23,21 @@ import (
 // archivedRetry is for how long automatic compaction leaves an archived object alone.
 const archivedRetry = 24 * time.Hour
 
-// logRelocation journals a note, and waits until destage has stored r under its LSN. The journal
-// holds the note alone, so after a crash or a failover the object is empty, as it is for a nil r.
-func (c *Collector) logRelocation(ctx context.Context, r *destage.Relocation) error {
+// logRelocation waits until destage has stored r under the LSN of a vacancy, or else of a new note.
+// The journal holds the note alone, so after a crash or a failover the object is empty, as it is
+// for a nil r.
+func (c *Collector) logRelocation(ctx context.Context, r *destage.Relocation) (err error) {
 	if err := cmp.Or(ctx.Err(), c.env.Serving()); err != nil {
 		return err
 	}
-	lsn, err := c.host.LogRelocation(ctx, r)
-	if err != nil {
-		return err
+	lsn, filled := uint64(0), false
+	if r != nil {
+		lsn, filled = c.destage.FillVacancy(r)
+	}
+	if !filled {
+		if lsn, err = c.host.LogRelocation(ctx, r); err != nil {
+			return err
+		}
 	}
 	// Give up if destage fails: other volumes wait for the slot.
 	for {
@@ -57,12 +63,6 @@ type relocator struct {
 	unreadable   error      // why some data stayed where it was
 }
 
-// compactor returns the relocator of a cycle.
-func (c *Collector) compactor(in *inventory, progress func(done, total int64)) *relocator {
-	size, useful := spaceOf(in.candidates)
-	return &relocator{c: c, claim: claim{urgency: size / max(useful, 1)}, rest: compactionRest, progress: progress}
-}
-
 // copier returns the relocator of a flatten or a repair. It precedes all compaction, and never rests.
 func (c *Collector) copier(progress func(done, total int64)) *relocator {
 	return &relocator{c: c, claim: claim{urgency: math.Inf(1), requested: true}, progress: progress}
@@ -80,6 +80,8 @@ func (r *relocator) rewrite(ctx context.Context, victims []candidate) error {
 	c, pool := r.c, r.c.slots.relocations
 	pool.relocators.Add(1)
 	defer pool.relocators.Add(-1)
+	c.relocating.Add(1)
+	defer c.relocating.Add(-1)
 	r.total = max(r.total, liveBytesOf(victims))
 	moves, ctx := errgroup.WithContext(ctx)
 	moves.Go(func() error {
@@ -100,7 +102,7 @@ type batcher struct {
 	pace    *pace
 	garbage int64 // bytes, of the victims so far
 
-	// The next object. It gets its slot before its extents are looked up, so that they are current.
+	// The next object. It holds a slot while it is gathered, so that its extents are current.
 	open    bool
 	slot    slotKind
 	extents []extent.Extent
@@ -110,8 +112,12 @@ type batcher struct {
 // add gathers what the map still has of a victim within spans.
 func (b *batcher) add(ctx context.Context, o *candidate, spans []span) error {
 	c := b.r.c
+	lookup := c.tier.LookupClean
+	if c.destage.Backlogged() { // the victim would stay until the writes over it are uploaded
+		lookup = func(start, sectors uint64) ([]extent.Extent, error) { return c.home.Lookup(start, sectors, nil) }
+	}
 	for _, s := range spans {
-		current, err := c.tier.LookupClean(s.start, s.sectors)
+		current, err := lookup(s.start, s.sectors)
 		if err != nil {
 			return err
 		}
@@ -159,27 +165,30 @@ func (b *batcher) flush(ctx context.Context) error {
 	if !b.open {
 		return nil
 	}
-	// Charged before it takes its place in the log, where writes would wait behind it.
-	if err := b.r.c.env.Pacer.Charge(ctx, b.bytes); err != nil {
-		return err
+	paid := !b.r.c.destage.Backlogged()
+	if paid { // before it takes its place in the log, where writes would wait behind it
+		if err := b.r.c.env.Pacer.Charge(ctx, b.bytes); err != nil {
+			return err
+		}
 	}
 	r, slot, extents, done := b.r, b.slot, b.extents, b.pace.start()
 	b.open, b.extents, b.bytes = false, nil, 0
 	b.moves.Go(func() error {
 		defer r.c.slots.relocations.give(&r.claim, slot)
 		defer done()
-		return r.move(ctx, extents)
+		return r.move(ctx, extents, paid)
 	})
 	return nil
 }
 
 // move writes one object.
-func (r *relocator) move(ctx context.Context, batch []extent.Extent) error {
+func (r *relocator) move(ctx context.Context, batch []extent.Extent, paid bool) error {
 	slices.SortFunc(batch, func(a, b extent.Extent) int { return cmp.Compare(a.Start, b.Start) })
 	object, err := r.read(ctx, batch)
 	if err != nil || len(object.Extents) == 0 {
 		return err
 	}
+	object.Paid = paid
 	if err := r.c.logRelocation(ctx, object); err != nil {
 		return err
 	}

@@ -115,6 +115,9 @@ func (j *job) next(now time.Time) (kind cycleKind, at time.Time) {
 	}
 	if allowed {
 		if churn >= max(j.live/busyFraction, busyMinimum*opt.MinBytes) {
+			if c.failure.Load() == nil { // garbage would pile up in the pause between cycles
+				soonest = now
+			}
 			consider(cycleBusy, now)
 		}
 		consider(cycleIdle, j.nextMature)
