@@ -152,7 +152,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	loss := describeLoss(v.id, state)
 	gap := loss
 	if gap == "" {
-		gap = fmt.Sprintf("all writes up to LSN %d were restored; any later writes acknowledged at memory or local were not uploaded and are lost", state.LSN)
+		gap = fmt.Sprintf("all writes up to LSN %d were restored; writes after this time, if any, are not included", state.LSN)
 	}
 	return v, RestoreReport{
 		LSN: LSN(state.LSN), Time: state.Time, Epoch: state.Epoch, Generation: state.Generation, Objects: state.Objects,

@@ -28,6 +28,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/disks"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/frontend"
+	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/gateway/internal/masterkey"
 	"github.com/isergate/isergate/gateway/internal/member"
@@ -78,6 +79,8 @@ type Node struct {
 	engine   *cache.Engine
 	volumes  atomic.Pointer[volume.Set]
 	events   *events.Log
+	ledger   *health.Ledger
+	monitor  *health.Monitor
 	audit    *audit.Log
 	registry *prometheus.Registry
 	front    *frontend.Frontend
@@ -139,6 +142,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	if err := mode.start(ctx); err != nil {
 		return nil, err
 	}
+	n.saveLedger(ctx) // losses that the start has found, before any initiator sees the volumes
 	if n.cfg.Demo {
 		if err := n.ensureDemo(ctx); err != nil {
 			return nil, err
@@ -153,7 +157,8 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	}
 	n.served = true
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
-	n.background.Go(func() { n.buckets.Watch(n.ctx) })
+	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
+	n.background.Go(func() { admin.WatchHealth(n.ctx, n.service) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })
 	n.background.Go(func() { admin.RunSchedules(n.ctx, n.service) })
 	n.background.Go(func() { admin.RequestUploads(n.ctx, n.service, n.uploadsWanted) })
@@ -179,6 +184,7 @@ func (n *Node) openDataDir() (err error) {
 		return err
 	}
 	n.events.Open(n.cfg.DataDir)
+	n.openLedger()
 	host.CheckMemory(n.events, n.cfg.Memory)
 	n.warnOf(&n.cfg)
 	if text := n.cfg.MemoryWarning(); text != "" {
@@ -196,12 +202,13 @@ func (n *Node) openDataDir() (err error) {
 	if err != nil {
 		return err
 	}
-	n.buckets, err = buckets.New(n.cfg.Bucket, func() catalog.Store { return n.catalog }, metrics, n.events, n.log)
+	n.buckets, err = buckets.New(n.cfg.Bucket, n.cfg.DataDir, func() catalog.Store { return n.catalog }, metrics, n.events, n.log)
 	return err
 }
 
 // wire connects the frontend, the volumes and the admin service. Nothing runs yet.
 func (n *Node) wire(m mode) (err error) {
+	n.newMonitor()
 	n.attached = attach.New(n.catalog, n.events.Emit, n.log)
 	if n.front, err = frontend.New(frontend.Options{
 		Config: &n.cfg, Open: n.open, Paths: m.paths, Attachments: n.attached, PausedSince: m.pausedSince,
@@ -212,7 +219,7 @@ func (n *Node) wire(m mode) (err error) {
 	routes := &repoint.Routes{State: n.catalog.State, Open: n.buckets.Open}
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes,
-		FollowLevel: n.followLevel, Keys: &n.keys,
+		FollowLevel: n.followLevel, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess,
 		DataDir: n.cfg.DataDir, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)
@@ -227,8 +234,9 @@ func (n *Node) wire(m mode) (err error) {
 		Buckets: n.buckets, Repoint: n.repoint, Frontend: n.front, Events: n.events, Logger: n.log,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
 		Keys: &n.keys, ReloadKeys: n.reloadKeys,
+		Health: n.monitor, Ledger: n.ledger, Current: n.current, Metrics: n.registry,
 	})
-	n.registry.MustRegister(n.events.Counter, admin.Collector(n.service), collectors.NewGoCollector(),
+	n.registry.MustRegister(n.events.Counter, admin.Collector(n.service), admin.HealthCollector(n.service), collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return nil
 }
@@ -295,6 +303,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	if n.catalog != nil {
 		errs = append(errs, n.catalog.Close())
 	}
+	n.saveLedger(ctx)
 	errs = append(errs, n.events.Close(ctx), n.disks.Close())
 	if n.lock != nil {
 		errs = append(errs, n.lock.Release())

@@ -49,5 +49,8 @@ func (n *Node) unready(topology admin.Topology) string {
 	}
 	var s api.Status
 	topology.Describe(&s) // sets these fields only if something is wrong
-	return cmp.Or(s.State, s.Cluster)
+	if s.State == api.NotServing {
+		return s.Cluster
+	}
+	return s.State
 }

@@ -72,7 +72,7 @@ func (c *cli) audit() *cobra.Command {
 			return c.print(itemsOf(c, log), func(w io.Writer) {
 				row(w, "TIME", "NODE", "WHO", "FROM", "ACTION", "OUTCOME", "PATH", "REQUEST")
 				for _, e := range log.Items {
-					row(w, when(&e.Time), shortID(e.Node), e.Principal, dash(e.Remote), e.Action, e.Outcome, e.Path, dash(e.Request))
+					row(w, when(&e.Time), c.nameOf(e.Node), e.Principal, dash(e.Remote), e.Action, e.Outcome, e.Path, dash(e.Request))
 				}
 			})
 		}),

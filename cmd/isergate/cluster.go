@@ -232,7 +232,7 @@ func (c *cli) awaitDrained(ctx context.Context, node *api.Client, name string, w
 // drainPending says why a node is not drained yet, or returns "".
 func drainPending(s api.Cluster, name string) (string, error) {
 	at := slices.IndexFunc(s.Nodes, func(n api.ClusterNode) bool {
-		return n.Address == name || strings.HasPrefix(n.ID, strings.ToLower(name))
+		return n.Address == name || strings.EqualFold(n.Name, name) || strings.HasPrefix(n.ID, strings.ToLower(name))
 	})
 	switch {
 	case s.Health == "removed" && at < 0:
@@ -284,9 +284,9 @@ func (c *cli) warnFewer(ctx context.Context, node *api.Client) {
 	switch {
 	case len(fewer) == 0:
 	case takers == 0:
-		c.warn("no node can accept volumes now: the last replicas stay in place for %s", list(fewer))
+		c.warn("no node can accept volumes now: the last replicas stay in place for %s", units.Names("volume", fewer))
 	default:
-		c.warn("only %s can hold volumes now, which limits the replica count of %s", units.Count(int64(takers), "node"), list(fewer))
+		c.warn("only %s can hold volumes now, which limits the replica count of %s", units.Count(int64(takers), "node"), units.Names("volume", fewer))
 	}
 }
 
@@ -309,7 +309,7 @@ func belowQuorumNote(volumes []api.Volume) string {
 	if names == nil {
 		return ""
 	}
-	return "These volumes acknowledge writes below quorum, so a failover can lose writes: " + strings.Join(names, ", ") +
+	return "A failover can lose writes on " + units.Names("volume", names) + ", whose policy is below quorum." +
 		"\nWhen the other nodes have joined, run for each: isergate volume set VOLUME --ack quorum --flush quorum\n"
 }
 
@@ -318,26 +318,16 @@ func printCluster(w io.Writer, s api.Cluster) {
 		fmt.Fprintln(w, "This node is not in a cluster.")
 		return
 	}
-	row(w, "NODE", "ADDRESS", "ZONE", "STATE", "ROLE", "SERVES", "HOLDS", "PORTALS")
+	row(w, "NODE", "ID", "ADDRESS", "ZONE", "STATE", "ROLE", "SERVES", "HOLDS", "PORTALS")
 	for _, n := range s.Nodes {
-		state, role := n.State, "-"
-		switch {
-		case s.Health == "cut off" && !n.Self:
-			state = "unknown"
-		case !n.Alive:
-			state = "away"
-		}
+		role := "-"
 		switch {
 		case n.Leader:
 			role = "leader"
 		case n.Voter:
 			role = "voter"
 		}
-		id := n.ID[:8]
-		if n.Self {
-			id += " *"
-		}
-		row(w, id, n.Address, dash(n.Zone), state, role, n.Owns, n.Copies, list(n.Portals))
+		row(w, nodeName(n), shortID(n.ID), n.Address, dash(n.Zone), condition(n), role, n.Owns, n.Copies, list(n.Portals))
 	}
 	if s.Error != "" {
 		fmt.Fprintf(w, "Cluster membership: %s: %s\n", s.Health, s.Error)

@@ -12,7 +12,7 @@ func TestBelowQuorumNote(t *testing.T) {
 	for i, ack := range []string{"memory", "local", "quorum", "object"} {
 		volumes[i].Name, volumes[i].Policy.Ack = "v-"+ack, ack
 	}
-	if note := belowQuorumNote(volumes); !strings.Contains(note, ": v-memory, v-local\n") {
+	if note := belowQuorumNote(volumes); !strings.Contains(note, " volumes v-memory and v-local,") {
 		t.Errorf("got %q", note)
 	}
 	if note := belowQuorumNote(volumes[2:]); note != "" {

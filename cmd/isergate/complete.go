@@ -98,6 +98,18 @@ func (c *cli) names(ctx context.Context, argument string, args []string, typed s
 		for _, name := range snapshotNames(ctx, node, volume+"@") {
 			names = append(names, name[strings.IndexByte(name, '@')+1:])
 		}
+	case "NODE":
+		cluster, _ := node.Cluster(ctx)
+		for _, n := range cluster.Nodes {
+			names = append(names, n.Name)
+		}
+	case "ID":
+		h, _ := node.Health(ctx)
+		for _, p := range h.Problems {
+			if p.Action != "" {
+				names = append(names, p.ID)
+			}
+		}
 	case "SCHEDULE":
 		schedules, _ := node.Schedules(ctx)
 		for _, s := range schedules {

@@ -174,7 +174,7 @@ func (d *devNodes) serve(ctx context.Context, program string, i int) error {
 	defer log.Close()
 	runtime.LockOSThread() // Pdeathsig is about the thread
 	defer runtime.UnlockOSThread()
-	cmd := exec.CommandContext(ctx, program, "serve", "--config", d.configFile(), "--data-dir", d.dataDir(i), "--bucket", d.bucket, "--portal", d.portal(i), "--cluster-listen", d.clusterAt(i), "--open", "--dashboard", "127.0.0.1:0")
+	cmd := exec.CommandContext(ctx, program, "serve", "--config", d.configFile(), "--data-dir", d.dataDir(i), "--bucket", d.bucket, "--portal", d.portal(i), "--cluster-listen", d.clusterAt(i), "--name", fmt.Sprint("node", i+1), "--open", "--dashboard", "127.0.0.1:0")
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM} // Ctrl-C reaches this process alone, which stops them in order

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
@@ -19,7 +21,7 @@ import (
 func (c *cli) doctor() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "doctor", Short: "Check limits, disks, bucket, clock and peers, and suggest remedies", Args: cobra.NoArgs,
-		Long: `Check resource limits, disk space and sync latency, the bucket, the clock, and the volumes and
+		Long: `Check resource limits, disk space and sync latency, the bucket, the clock, and the problems and
 peers of a running gateway. Run it on the gateway's machine, before the first start or at any
 later time. The exit status is 1 if a check fails; warnings do not change it.`,
 	}
@@ -51,14 +53,18 @@ later time. The exit status is 1 if a check fails; warnings do not change it.`,
 	return cmd
 }
 
-// doctorConfig returns the configuration to examine. A running gateway supplies its own data
-// directory and bucket, which flags of "serve" may have set.
+// doctorConfig returns the configuration to examine. That of a running gateway counts, because it
+// includes the flags of "serve" and no later edits of the file.
 func (c *cli) doctorConfig(ctx context.Context, file, dataDir string) (config.Config, error) {
-	var flags config.Flags
-	if dataDir != "" {
-		flags.DataDir = &dataDir
-	} else if file == "" && c.packaged() {
+	socket, local := strings.CutPrefix(c.api, "unix:")
+	if !local {
+		return config.Config{}, fmt.Errorf("cannot examine %s remotely: run doctor on that machine, or use \"isergate status --check\"", c.api)
+	}
+	named := file != "" || dataDir != ""
+	if text, err := os.ReadFile(packagedConfig); !named && err == nil && (c.packaged() || c.apiGiven() && socket == packagedSocket(text)) {
 		file = packagedConfig
+	} else if !named && c.apiGiven() {
+		dataDir = filepath.Dir(socket) // where a socket is by default
 	}
 	if file == packagedConfig { // resolve paths and credentials as the service does
 		_ = os.Chdir(packagedHome)
@@ -66,40 +72,55 @@ func (c *cli) doctorConfig(ctx context.Context, file, dataDir string) (config.Co
 			_ = os.Setenv("AWS_SHARED_CREDENTIALS_FILE", packagedCredentials)
 		}
 	}
+	var flags config.Flags
+	if dataDir != "" {
+		flags.DataDir = &dataDir
+	}
 	settings, err := config.Load(file, flags)
 	if err != nil {
 		return settings, err
 	}
-	if c.apiGiven() {
-		var local bool
-		if settings.API.Socket, local = strings.CutPrefix(c.api, "unix:"); !local {
-			return settings, fmt.Errorf("cannot examine %s remotely: run doctor on that machine, or use \"isergate status --check\"", c.api)
+	running, found := c.runningConfig(ctx, settings)
+	if c.apiGiven() && !sameFile(socket, settings.API.Socket) {
+		if found && named {
+			return settings, fmt.Errorf("the configuration is that of the gateway at unix:%s, but --api or ISERGATE_API names %s: give only one of them", settings.API.Socket, c.api)
 		}
+		settings.API.Socket = socket
+		running, found = c.runningConfig(ctx, settings)
 	}
+	if !found {
+		return settings, nil
+	}
+	if running.Encryption.KeyCommand == config.Redacted && settings.Encryption.KeyCommand != "" {
+		running.Encryption = settings.Encryption
+	}
+	return running, nil
+}
+
+func sameFile(a, b string) bool {
+	x, errA := os.Stat(a)
+	y, errB := os.Stat(b)
+	return a == b || errA == nil && errB == nil && os.SameFile(x, y)
+}
+
+// runningConfig returns the configuration of the gateway at the socket of settings, if one answers.
+func (c *cli) runningConfig(ctx context.Context, settings config.Config) (running config.Config, found bool) {
 	node, err := api.NewClient("unix:"+settings.API.Socket, api.ClientOptions{})
 	if err != nil {
-		return settings, err
+		return running, false
 	}
 	defer node.Close()
 	ctx, cancel := context.WithTimeout(ctx, doctor.Timeout)
 	defer cancel()
-	if s, err := node.Status(ctx); err == nil {
-		if strings.HasPrefix(settings.Bucket.URL, "file://"+settings.DataDir+"/") { // the default
-			settings.Bucket.URL, settings.Bucket.SingleWriter = s.Bucket.URL, s.Bucket.SingleWriter
-		}
-		settings.DataDir = s.DataDir
-		if file == "" { // the defaults need not be what it runs with
-			settings.Cache.Journal, settings.Cache.ReadCache = 0, 0
-			c.warn("the gateway's cache sizes are unknown and left out of the checks: pass its file with --config")
-		}
+	if told, err := node.NodeConfig(ctx); err == nil && yaml.Unmarshal([]byte(told.YAML), &running) == nil {
+		running.API.Socket = settings.API.Socket
+		return running, true
 	}
-	return settings, nil
-}
-
-// checkStatus returns one line of error for each current problem of a gateway.
-func checkStatus(ctx context.Context, node *api.Client, s api.Status) (err error) {
-	for _, f := range doctor.Problems(ctx, node, s) {
-		err = errors.Join(err, fmt.Errorf("%s: %s", f.Detail, f.Remedy))
+	s, err := node.Status(ctx)
+	if err != nil {
+		return running, false // the check of the gateway reports it
 	}
-	return err
+	c.warn("the gateway runs an older release, so its memory and cache sizes are taken from --config or the defaults")
+	settings.DataDir, settings.Bucket.URL, settings.Bucket.SingleWriter = s.DataDir, s.Bucket.URL, s.Bucket.SingleWriter
+	return settings, true
 }

@@ -23,7 +23,7 @@ func (c *cli) key() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return errors.Join(c.print(keys, func(w io.Writer) { printKeys(w, keys) }), c.checkKeys(keys))
+			return errors.Join(c.print(keys, func(w io.Writer) { c.printKeys(w, keys) }), c.checkKeys(keys))
 		})
 	}
 	return group("key", "Manage the master keys of encrypted volumes", &cobra.Command{
@@ -55,10 +55,10 @@ func (c *cli) rotateKeys(node *api.Client, ctx context.Context) (api.Keys, error
 	return after, err
 }
 
-func printKeys(w io.Writer, keys api.Keys) {
+func (c *cli) printKeys(w io.Writer, keys api.Keys) {
 	row(w, "NODE", "MASTER KEYS, CURRENT FIRST")
 	for _, n := range keys.Nodes {
-		row(w, n.Node, cmp.Or(n.Error, list(n.Keys)))
+		row(w, c.nameOf(n.Node), cmp.Or(n.Error, list(n.Keys)))
 	}
 	row(w)
 	row(w, "VOLUME", "UUID", "MASTER KEY")
@@ -80,7 +80,7 @@ func (c *cli) checkKeys(keys api.Keys) (err error) {
 		case v.Name == "" && !current:
 			c.warn("volume %s is only in the bucket, and is not rotated: keep master key %s to restore it", v.UUID, v.MasterKey)
 		case v.Name != "" && lacking >= 0:
-			err = errors.Join(err, fmt.Errorf("node %.8s lacks master key %s of volume %s: add it, and reload", keys.Nodes[lacking].Node, v.MasterKey, v.Name))
+			err = errors.Join(err, fmt.Errorf("node %s lacks master key %s of volume %s: add it, and reload", c.nameOf(keys.Nodes[lacking].Node), v.MasterKey, v.Name))
 		}
 	}
 	return err

@@ -90,7 +90,8 @@ type cli struct {
 	stdout, stderr io.Writer
 
 	api       string
-	apiGiven  func() bool // by a flag or the environment
+	nameOf    func(node string) string // set while a command talks to a gateway
+	apiGiven  func() bool              // by a flag or the environment
 	tokenFile string
 	caFile    string
 	output    string
@@ -121,6 +122,7 @@ func (c *cli) asks(f func(ctx context.Context, node *api.Client, args []string) 
 			return err
 		}
 		defer node.Close()
+		c.nameOf = nodeNames(ctx, node)
 		err = f(ctx, node, args)
 		if node.Stale() && (err == nil || api.CodeOf(err) == api.CodeNotFound) {
 			c.warn(`no quorum: this answer may be out of date; see "isergate cluster list"`)
@@ -175,6 +177,7 @@ disks and are uploaded in order to an S3 bucket. A volume can be restored from t
 		c.serve(), c.status(), c.volume(), c.target(), c.lun(), c.acl(), c.session(), c.events(), c.bucket(), c.drain(), c.cluster(), c.devCluster(), c.dashboard(), c.bench(), c.decode(), c.version(),
 	)
 	root.AddCommand(c.config(), c.doctor(), c.token(), c.audit(), c.operations(), c.upgrade(), c.key(), c.snapshot(), c.cost())
+	root.AddCommand(c.problem(), c.webhook(), c.supportBundle())
 	c.completions(root)
 	root.InitDefaultCompletionCmd()
 	for _, cmd := range root.Commands() {

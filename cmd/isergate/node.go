@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,169 +12,11 @@ import (
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
-	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/units"
 )
 
-func (c *cli) status() *cobra.Command {
-	var wait time.Duration
-	var check bool
-	cmd := &cobra.Command{
-		Use: "status", Short: "Show the gateway's status; exit 0 if it is serving", Args: cobra.NoArgs,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			if check { // a gateway that hangs must fail the check
-				var cancel context.CancelFunc
-				ctx, cancel = context.WithTimeout(ctx, wait+doctor.Timeout)
-				defer cancel()
-			}
-			s, err := c.awaitServing(ctx, node, wait)
-			if err != nil {
-				return err
-			}
-			if err := c.print(s, func(w io.Writer) { printStatus(w, s) }); err != nil || !check {
-				return err
-			}
-			return checkStatus(ctx, node, s)
-		}),
-	}
-	cmd.Flags().BoolVar(&check, "check", false, "exit 1 if a bucket, volume, replica or cluster node needs attention")
-	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the gateway to start serving")
-	return cmd
-}
-
-// awaitServing asks until the node serves, up to wait.
-func (c *cli) awaitServing(ctx context.Context, node *api.Client, wait time.Duration) (api.Status, error) {
-	deadline := time.Now().Add(wait)
-	for {
-		s, err := node.Status(ctx)
-		switch {
-		case err != nil || s.State == api.Serving:
-		case s.State == api.Expelled:
-			err = api.Errorf(api.CodeUnavailable, "the gateway is not serving: it is no longer a cluster member, or is a copy of one: see \"isergate cluster list\"")
-		default:
-			err = api.Errorf(api.CodeUnavailable, "the gateway is %s", s.State)
-			if s.PeersUnreachable != "" {
-				err = fmt.Errorf("%w: no quorum; unreachable peers: %s", err, s.PeersUnreachable)
-			}
-		}
-		if err == nil || api.CodeOf(err) != api.CodeUnavailable || time.Now().After(deadline) {
-			return s, err
-		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-			return s, ctx.Err()
-		}
-	}
-}
-
-// printStatus prints the state of a node, each line short enough to be read: what is longer is whole in JSON, "volume show" and "events".
-func printStatus(w io.Writer, s api.Status) {
-	row := func(w io.Writer, head string, value any) { row(w, head, shorten(fmt.Sprint(value), 280)) }
-	var addresses []string
-	for _, p := range s.Portals {
-		text := p.Listen
-		if p.Advertise != "" {
-			text += " (advertised as " + p.Advertise + ")"
-		}
-		if p.Transport != config.TransportAuto {
-			text += " (" + p.Transport + " only)"
-		}
-		addresses = append(addresses, text)
-	}
-	conditional := "conditional writes " + s.Bucket.Conditional
-	if s.Bucket.Conditional == "" { // a node of a cluster asks when it has a volume to serve
-		conditional = "not used by this node yet"
-	}
-	if s.Bucket.SingleWriter {
-		conditional += ", single writer as configured"
-	}
-	var states []string
-	total := 0
-	for _, state := range slices.Sorted(maps.Keys(s.VolumeStates)) {
-		states = append(states, fmt.Sprintf("%d %s", s.VolumeStates[state], state))
-		total += s.VolumeStates[state]
-	}
-	contract := "met by every volume"
-	if len(s.ContractUnmet) > 0 {
-		contract = "NOT MET by " + strings.Join(s.ContractUnmet, ", ")
-	}
-	state := s.State
-	if s.Bucket.Since != nil {
-		state += "; bucket unreachable since " + when(s.Bucket.Since)
-	}
-	if s.Cluster != "" {
-		state += "; cluster membership: " + s.Cluster + `: see "isergate cluster list"`
-	}
-	row(w, "State", state)
-	if s.PeersUnreachable != "" {
-		row(w, "Unreachable peers", s.PeersUnreachable)
-	}
-	row(w, "Version", s.Version)
-	if s.UpgradePending {
-		row(w, "Upgrade", `not finalized, so some features are waiting: see "isergate upgrade status"`)
-	}
-	row(w, "Node", s.Node)
-	row(w, "Started", when(&s.Started))
-	row(w, "Data directory", s.DataDir)
-	row(w, "Bucket", fmt.Sprintf("%s (%s)", s.Bucket.URL, conditional))
-	if s.Bucket.Error != "" {
-		row(w, "Bucket error", s.Bucket.Error)
-	}
-	if s.Bucket.FullSince != nil || len(s.BucketFull) > 0 {
-		row(w, "Bucket full", "the store is out of space or quota, and the dirty backlog grows")
-		row(w, "", "To resume uploads, "+api.FreeSpaceAdvice)
-	}
-	printOtherBuckets(w, s.Buckets)
-	if len(s.BucketDamaged) > 0 {
-		row(w, "Bucket damaged", list(s.BucketDamaged)+`: see "isergate volume verify"`)
-	}
-	if len(s.KeyMissing) > 0 {
-		row(w, "Master key missing", list(s.KeyMissing)+`: see "isergate key status"`)
-	}
-	row(w, "Portals", list(addresses))
-	for _, link := range s.RDMA {
-		row(w, "RDMA", link)
-	}
-	access := "by ACL entry"
-	if s.Open {
-		access = "open to every initiator"
-	} else if len(s.OpenTargets) > 0 {
-		access += ", but open to every initiator: " + strings.Join(s.OpenTargets, ", ")
-	}
-	row(w, "Access", access)
-	volumes := fmt.Sprintf("%d (%s)", total, list(states))
-	if len(s.BucketUnreachable) > 0 {
-		volumes += fmt.Sprintf("; bucket unreachable for %s: uncached reads wait, and the dirty backlog grows", strings.Join(s.BucketUnreachable, ", "))
-	}
-	row(w, "Volumes", volumes)
-	row(w, "Contract", contract)
-	dirty := size(s.DirtyBytes)
-	if len(s.WritersSlowed) > 0 {
-		dirty += "; WRITES THROTTLED on " + strings.Join(s.WritersSlowed, ", ") + ": the dirty budget is nearly exhausted"
-	}
-	row(w, "Dirty", dirty)
-	who := "this node"
-	if s.Member {
-		who = "every replica"
-	}
-	row(w, "Forecast", forecast(s.Forecast, who))
-	row(w, "Destage limit", destageLimit(s.Destage))
-	row(w, "Sessions", s.Sessions)
-	for i, e := range s.Events {
-		head := ""
-		if i == 0 {
-			head = "Events"
-		}
-		row(w, head, eventLine(e))
-	}
-	if len(s.Events) > 0 {
-		row(w, "", `full list: "isergate events"`)
-	}
-}
-
 func eventLine(e api.Event) string {
-	return fmt.Sprintf("%s %s %s %s %s", when(&e.Time), e.Severity, e.Type, dash(e.Volume), e.Text)
+	return fmt.Sprintf("%s %s %s %s %s", when(&e.Time), e.Severity, e.Type, dash(e.Volume), api.ReadableURLs(e.Text))
 }
 
 // forecast says how a backlog goes on, and whose loss would lose it.
@@ -232,7 +72,7 @@ func destageLimit(l api.DestageLimit) string {
 }
 
 func (c *cli) session() *cobra.Command {
-	return group("session", "Inspect initiator sessions", &cobra.Command{
+	return group("session", "Inspect initiator sessions", c.refusedLogins(), &cobra.Command{
 		Use: "list", Short: "List sessions", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			sessions, err := node.Sessions(ctx)

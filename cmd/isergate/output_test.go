@@ -21,7 +21,7 @@ func TestStatusTellsAccess(t *testing.T) {
 		{api.Status{OpenTargets: []string{gateway.DemoTarget}}, "Access by ACL entry, but open to every initiator: " + gateway.DemoTarget + "\n"},
 	} {
 		var out strings.Builder
-		printStatus(&out, c.s)
+		printStatus(&out, c.s, api.Health{})
 		if text := strings.ReplaceAll(out.String(), "\t", " "); !strings.Contains(text, c.text) {
 			t.Errorf("missing %q in\n%s", c.text, text)
 		}
@@ -31,9 +31,9 @@ func TestStatusTellsAccess(t *testing.T) {
 // A line of the status can be read, however much there is to say, and the events say all of it.
 func TestStatusIsShort(t *testing.T) {
 	long := strings.Repeat("why it failed in so many words: ", 50)
-	s := api.Status{Bucket: api.Bucket{Error: long}, ContractUnmet: strings.Fields(long), Events: []api.Event{{Type: "destage_failing", Text: long}}}
+	s := api.Status{ContractUnmet: strings.Fields(long), Events: []api.Event{{Type: "destage_failing", Text: long}}}
 	var out strings.Builder
-	printStatus(&out, s)
+	printStatus(&out, s, api.Health{Problems: []api.Problem{{Summary: long}}})
 	for line := range strings.Lines(out.String()) {
 		if n := utf8.RuneCountInString(line); n > 300 || n > 250 && !strings.HasSuffix(line, "…\n") {
 			t.Errorf("%d characters: %s", n, line)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -14,10 +15,45 @@ import (
 
 func shortID(node string) string { return fmt.Sprintf("%.8s", node) }
 
+// nodeNames returns a function that names nodes by their IDs. It asks for the names when it is first
+// called, and uses the short ID of a node that has none.
+func nodeNames(ctx context.Context, node *api.Client) func(id string) string {
+	names := sync.OnceValue(func() map[string]string {
+		all := map[string]string{}
+		s, _ := node.Status(ctx)
+		all[s.Node] = s.Name
+		cluster, _ := node.Cluster(ctx)
+		for _, n := range cluster.Nodes {
+			all[n.ID] = n.Name
+		}
+		return all
+	})
+	return func(id string) string { return cmp.Or(names()[id], shortID(id)) }
+}
+
+// condition is the state of a node, in the words that every list uses.
+func condition(n api.ClusterNode) string {
+	switch {
+	case n.DownSince != nil:
+		return n.Condition + " since " + when(n.DownSince)
+	case n.Condition == "" && !n.Alive: // an older release does not say
+		return api.NodeDown
+	}
+	return cmp.Or(n.Condition, n.State)
+}
+
+// nodeName marks the node that was asked.
+func nodeName(n api.ClusterNode) string {
+	if n.Self {
+		return cmp.Or(n.Name, shortID(n.ID)) + " *"
+	}
+	return cmp.Or(n.Name, shortID(n.ID))
+}
+
 // itemsOf returns the items of all nodes, and warns of each node that did not answer.
 func itemsOf[T any](c *cli, g api.Gathered[T]) []T {
 	for _, n := range g.Unreachable {
-		c.warn("node %s is unreachable, so the list is incomplete: %s", shortID(n.Node), n.Error)
+		c.warn("node %s is unreachable, so the list is incomplete: %s", c.nameOf(n.Node), n.Error)
 	}
 	return g.Items
 }
@@ -34,18 +70,17 @@ func (c *cli) clusterStatus() *cobra.Command {
 				c.warn(`the list is incomplete until this node is part of a quorum: see "isergate cluster list"`)
 			}
 			return c.print(o, func(w io.Writer) {
-				row(w, "NODE", "ADDRESS", "VERSION", "OWNS", "UNMET", "DIRTY", "SESSIONS", "STATE")
+				row(w, "NODE", "ADDRESS", "STATE", "VERSION", "SERVES", "DIRTY", "SESSIONS")
 				for _, n := range o.Nodes {
-					s := n.Status
-					if s == nil {
-						row(w, shortID(n.ID), n.Address, "-", n.Owns, "-", "-", "-", "UNREACHABLE: "+n.Error)
-						continue
+					if s := n.Status; s == nil {
+						row(w, nodeName(n.ClusterNode), n.Address, condition(n.ClusterNode), "-", n.Owns, "-", "-")
+					} else {
+						row(w, nodeName(n.ClusterNode), dash(n.Address), condition(n.ClusterNode), s.Version, n.Owns, size(s.DirtyBytes), s.Sessions)
 					}
-					state := cmp.Or(s.Cluster, s.State)
-					if s.Bucket.Since != nil || len(s.BucketUnreachable) > 0 {
-						state += ", bucket unreachable"
-					}
-					row(w, shortID(n.ID), dash(n.Address), s.Version, n.Owns, len(s.ContractUnmet), size(s.DirtyBytes), s.Sessions, state)
+				}
+				if o.Verdict != "" {
+					fmt.Fprintln(w)
+					printProblems(w, slices.DeleteFunc(o.Problems, func(p api.Problem) bool { return p.Dismissed }), false)
 				}
 			})
 		}),
@@ -64,7 +99,7 @@ func (c *cli) clusterEvents() *cobra.Command {
 			warned[n.Node] = true
 		}
 		return itemsOf(c, events), err
-	}, func(e api.Event) string { return shortID(e.Node) + "  " + eventLine(e) })
+	}, func(e api.Event) string { return c.nameOf(e.Node) + "  " + eventLine(e) })
 }
 
 func (c *cli) clusterSessions() *cobra.Command {
@@ -78,7 +113,7 @@ func (c *cli) clusterSessions() *cobra.Command {
 			return c.print(itemsOf(c, sessions), func(w io.Writer) {
 				row(w, "NODE", "TARGET", "INITIATOR", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
 				for _, s := range sessions.Items {
-					row(w, shortID(s.Node), cmp.Or(s.Target, "(discovery)"), s.Initiator, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
+					row(w, c.nameOf(s.Node), cmp.Or(s.Target, "(discovery)"), s.Initiator, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
 				}
 			})
 		}),
@@ -96,7 +131,7 @@ func (c *cli) operations() *cobra.Command {
 			return c.print(itemsOf(c, all), func(w io.Writer) {
 				row(w, "KIND", "NODE", "VOLUME", "STATE", "PROGRESS", "ERROR")
 				for _, op := range all.Items {
-					row(w, op.Kind, shortID(op.Node), dash(op.Volume), op.State, progressOf(op), dash(op.Error))
+					row(w, op.Kind, c.nameOf(op.Node), dash(op.Volume), op.State, progressOf(op), dash(op.Error))
 				}
 			})
 		}),

@@ -62,11 +62,11 @@ func printOtherBuckets(w io.Writer, buckets []api.BucketUse) {
 		if b.Configured {
 			continue
 		}
-		row(w, "Other bucket", b.URL)
+		row(w, "Other bucket", api.ReadableURLs(b.URL))
 		row(w, "", "WARNING: not the configured bucket, but used by "+shorten(list(b.Volumes), 120))
 		row(w, "", `If the volumes belong there, set bucket.url to it and restart; otherwise see "isergate bucket repoint --help"`)
 		if b.Since != nil {
-			row(w, "", shorten("UNREACHABLE since "+when(b.Since)+": "+b.Error, 280))
+			row(w, "", shorten("unreachable since "+when(b.Since)+": "+b.Error, 280))
 		}
 	}
 }

@@ -28,7 +28,7 @@ func (c *cli) serve() *cobra.Command {
 	var (
 		file, dataDir, bucket, logFormat, logLevel string
 		portals                                    []string
-		clusterListen, zone, dashboard             string
+		clusterListen, zone, dashboard, name       string
 		clusterPeers                               []string
 		demo, open, noSendInvalidate               bool
 	)
@@ -57,6 +57,7 @@ an adapter, and provider=iwarp uses none.`,
 	flags.BoolVar(&noSendInvalidate, "no-send-invalidate", false, "never answer iSER commands with Send with Invalidate; a workaround for faulty adapters")
 	flags.StringVar(&clusterListen, "cluster-listen", "", "listen address for cluster traffic, ADDR:PORT; see \"isergate cluster --help\"")
 	flags.StringSliceVar(&clusterPeers, "cluster-peers", nil, "where to find the other nodes after all have changed address: HOST:PORT, separated by commas")
+	flags.StringVar(&name, "name", "", "name of this node (default: the host name)")
 	flags.StringVar(&zone, "zone", "", "failure domain of this cluster node, such as a rack or room")
 	flags.StringVar(&dashboard, "dashboard", "", "listen address for the web dashboard, ADDR:PORT; needs TLS beyond loopback (default: off; a free port with --demo)")
 	flags.StringVar(&logFormat, "log-format", "", "text or json (default text)")
@@ -72,7 +73,7 @@ an adapter, and provider=iwarp uses none.`,
 			DataDir: given("data-dir", &dataDir), Bucket: given("bucket", &bucket), Portals: portals,
 			LogFormat: given("log-format", &logFormat), LogLevel: given("log-level", &logLevel),
 			ClusterListen: given("cluster-listen", &clusterListen), Zone: given("zone", &zone),
-			Dashboard: given("dashboard", &dashboard),
+			Dashboard: given("dashboard", &dashboard), Name: given("name", &name),
 		}
 		if flags.Changed("demo") {
 			f.Demo = &demo

@@ -18,7 +18,7 @@ func (c *cli) upgrade() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(u, func(w io.Writer) { printUpgrade(w, u) })
+			return c.print(u, func(w io.Writer) { c.printUpgrade(w, u) })
 		})
 	}
 	return group("upgrade", "Check and finalize an upgrade", &cobra.Command{
@@ -36,10 +36,10 @@ that are offline now.`,
 	})
 }
 
-func printUpgrade(w io.Writer, u api.Upgrade) {
+func (c *cli) printUpgrade(w io.Writer, u api.Upgrade) {
 	row(w, "NODE", "ADDRESS", "ONLINE", "SUPPORTS LEVEL")
 	for _, n := range u.Nodes {
-		row(w, n.ID, dash(n.Address), yes(n.Online), n.Supported)
+		row(w, c.nameOf(n.ID), dash(n.Address), yes(n.Online), n.Supported)
 	}
 	if u.Finalized {
 		fmt.Fprintf(w, "Format level %d: the upgrade is finalized.\n", u.Level)

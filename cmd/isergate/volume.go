@@ -103,6 +103,7 @@ func (c *cli) volumeCreate() *cobra.Command {
 }
 
 func (c *cli) printNewVolume(v api.Volume, how string) error {
+	c.warnOfFewCopies(v)
 	if v.BucketDownSince != nil {
 		c.warn("bucket unreachable for volume %s; writes stay in this node's journal until it is reachable: see \"isergate status\"", v.Name)
 	}
@@ -136,13 +137,13 @@ func (c *cli) volumeList() *cobra.Command {
 				return c.print(volumes, func(w io.Writer) { printDeletedVolumes(w, volumes) })
 			}
 			return c.print(volumes, func(w io.Writer) {
-				row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "DIRTY", "MAPPED AT")
+				row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "SURVIVES", "DIRTY", "MAPPED AT")
 				for _, v := range volumes {
 					contract := "met"
 					if !v.ContractMet {
 						contract = "NOT MET"
 					}
-					row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v), contract, size(v.DirtyBytes), mappings(v))
+					row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v), contract, dash(v.Survives.Text), size(v.DirtyBytes), mappings(v))
 				}
 			})
 		}),
@@ -228,6 +229,7 @@ func printVolume(w io.Writer, v api.Volume) {
 	row(w, "Contract", v.Contract)
 	row(w, "Contract met", yes(v.ContractMet))
 	printRecoveryPoint(w, v.RecoveryPoint)
+	printSurvival(w, v)
 	who := "this node"
 	if v.Owner != "" {
 		synced := 0
@@ -236,7 +238,7 @@ func printVolume(w io.Writer, v api.Volume) {
 				synced++
 			}
 		}
-		row(w, "Served by", fmt.Sprintf("node %s; %d of %d replicas in sync", v.Owner[:8], synced, len(v.Replicas)))
+		row(w, "Served by", fmt.Sprintf("node %s; %d of %d replicas in sync", cmp.Or(v.OwnerName, shortID(v.Owner)), synced, len(v.Replicas)))
 		if synced > 1 {
 			who = fmt.Sprintf("all %d replicas", synced)
 		}
@@ -251,7 +253,7 @@ func printVolume(w io.Writer, v api.Volume) {
 	if v.DestageFailing != nil {
 		row(w, "Destage error", "since "+when(v.DestageFailing))
 	}
-	row(w, "Bucket", v.Bucket)
+	row(w, "Bucket", api.ReadableURLs(v.Bucket))
 	printStorage(w, v.Storage)
 	if v.LastObjectError != "" && !strings.Contains(v.Reason, v.LastObjectError) {
 		row(w, "Last bucket error", v.LastObjectError)

@@ -1,51 +1,50 @@
 # Prometheus alert rules for isergate. Give each cluster or single gateway its own scrape job, with
 # a name that starts with "isergate". See metrics.md and runbook.md in the manual.
+# The rules on isergate_problems follow "isergate problem list", which names the volumes and nodes.
 groups:
   - name: isergate
     rules:
       - alert: IsergateWritesLost
-        expr: |
-          sum by (job, instance) (
-            increase(isergate_events_total{type="writes_lost"}[1h]) > 0
-            # A loss is usually found at startup, before the counter is first scraped.
-            or (isergate_events_total{type="writes_lost"} > 0
-              and on (job, instance) time() - process_start_time_seconds < 3600)
-          )
+        expr: max by (job, code) (isergate_problems{code="writes_lost"}) > 0
         labels: {severity: critical}
         annotations:
-          summary: Acknowledged writes were lost on {{ $labels.instance }}
-          runbook: /usr/share/doc/isergate/runbook.md#isergatewriteslost
+          summary: Acknowledged writes may have been lost in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateBucketDamaged
-        expr: max by (job, volume) (isergate_volume_bucket_damaged) == 1
+        expr: max by (job, code) (isergate_problems{code="bucket_damaged"}) > 0
         labels: {severity: critical}
         annotations:
-          summary: An object of volume {{ $labels.volume }} is missing or corrupt
-          runbook: /usr/share/doc/isergate/runbook.md#isergatebucketdamaged
+          summary: Objects are missing or corrupt in the bucket of {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateContractUnmet
-        expr: min by (job, volume) (isergate_volume_contract_met) == 0
+        expr: max by (job, code) (isergate_problems{code="contract_unmet"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Volume {{ $labels.volume }} does not meet its persistence policy
-          runbook: /usr/share/doc/isergate/runbook.md#isergatecontractunmet
+          summary: Volumes do not meet their persistence policy in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateVolumeNotServed
-        expr: max by (job, volume) (isergate_volume_state{state=~"available|degraded|deleting|importing"}) == 0
+        expr: |
+          max by (job, code) (
+            isergate_problems{code="volume_not_served"}
+            or isergate_problems{code="node_down",severity="critical"}
+          ) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: No node serves volume {{ $labels.volume }}
-          runbook: /usr/share/doc/isergate/runbook.md#isergatevolumenotserved
+          summary: Volumes are not served in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateObjectStoreDown
-        expr: isergate_object_store_up == 0
+        expr: max by (job, code) (isergate_problems{code=~"bucket_unreachable|bucket_full"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Bucket unreachable or uploads stalled on {{ $labels.instance }}
-          runbook: /usr/share/doc/isergate/runbook.md#isergateobjectstoredown
+          summary: A bucket is unreachable or full in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateJournalFailed
         expr: isergate_journal_failed == 1
@@ -63,12 +62,12 @@ groups:
           runbook: /usr/share/doc/isergate/runbook.md#isergatejournalstalled
 
       - alert: IsergateNoQuorum
-        expr: isergate_cluster_has_leader == 0 or isergate_cluster_last_contact_seconds > 4
+        expr: max by (job, code) (isergate_problems{code="no_quorum"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Node {{ $labels.instance }} has no quorum
-          runbook: /usr/share/doc/isergate/runbook.md#isergatenoquorum
+          summary: A node has no quorum in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateNodeDown
         expr: up{job=~"isergate.*"} == 0 or isergate_serving == 0
@@ -76,15 +75,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Node {{ $labels.instance }} is unreachable or not serving
-          runbook: /usr/share/doc/isergate/runbook.md#isergatenodedown
+          runbook: /usr/share/doc/isergate/runbook.md#node_down
 
       - alert: IsergateReplicasOutOfSync
-        expr: max by (job, volume) (isergate_volume_copies_wanted - isergate_volume_copies_in_sync) > 0
+        expr: max by (job, code) (isergate_problems{code=~"too_few_copies|node_down"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Volume {{ $labels.volume }} has too few replicas in sync
-          runbook: /usr/share/doc/isergate/runbook.md#isergatereplicasoutofsync
+          summary: Volumes have too few copies in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateDirtyBudgetFilling
         expr: min by (job, volume) (isergate_volume_budget_full_seconds) < 3600
@@ -92,27 +91,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The dirty budget of volume {{ $labels.volume }} will fill within an hour
-          runbook: /usr/share/doc/isergate/runbook.md#isergatedirtybudgetfilling
+          runbook: /usr/share/doc/isergate/runbook.md#uploads_behind
 
       - alert: IsergateDirtyBudgetNearlyFull
-        expr: max by (job, volume) (isergate_volume_writers_slowed) == 1
+        expr: max by (job, code) (isergate_problems{code=~"uploads_behind|journal_filling"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Writes to volume {{ $labels.volume }} are throttled
-          runbook: /usr/share/doc/isergate/runbook.md#isergatedirtybudgetnearlyfull
+          summary: Uploads are behind, or the journal is filling, in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateRecoveryPointOld
-        expr: |
-          max by (job, volume) (
-            isergate_object_watermark_age_seconds
-            and isergate_volume_contract_met # reported by the owner only
-          ) > 900
+        expr: max by (job, code) (isergate_problems{code="recovery_point_missed"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The bucket is over 15 minutes behind volume {{ $labels.volume }}
-          runbook: /usr/share/doc/isergate/runbook.md#isergaterecoverypointold
+          summary: Volumes miss their recovery point in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateVolumeErrors
         expr: sum by (job, volume) (increase(isergate_volume_operations_total{result="error"}[10m])) > 0
@@ -127,7 +122,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Pinned volume {{ $labels.volume }} does not fit on {{ $labels.instance }}
-          runbook: /usr/share/doc/isergate/runbook.md#isergatevolumenotpinned
+          runbook: /usr/share/doc/isergate/runbook.md#pin_failed
 
       - alert: IsergateCertificateExpiring
         expr: isergate_cluster_certificate_expiry_timestamp_seconds - time() < 28 * 86400
@@ -146,20 +141,20 @@ groups:
           runbook: /usr/share/doc/isergate/runbook.md#isergatefiledescriptorslow
 
       - alert: IsergateMasterKeyMissing
-        expr: isergate_volume_key_missing == 1
+        expr: max by (job, code) (isergate_problems{code="key_missing"}) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Node {{ $labels.instance }} lacks the master key of volume {{ $labels.volume }}
-          runbook: /usr/share/doc/isergate/runbook.md#isergatemasterkeymissing
+          summary: A node lacks a master key in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateScheduleFailing
-        expr: max by (job, schedule) (isergate_snapshot_schedule_failing) == 1
+        expr: max by (job, code) (isergate_problems{code="schedule_failing"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Snapshot schedule {{ $labels.schedule }} is failing
-          runbook: /usr/share/doc/isergate/runbook.md#isergateschedulefailing
+          summary: A snapshot schedule is failing in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateCollectionWaiting
         expr: max by (job, volume) (isergate_volume_collection_waiting) == 1

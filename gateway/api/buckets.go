@@ -50,7 +50,9 @@ type BucketUse struct {
 	Since      *time.Time `json:"down_since,omitempty"` // nil while it is reachable
 	FullSince  *time.Time `json:"full_since,omitempty"` // nil unless the store is out of space or quota
 
+	Local       bool       `json:"local,omitempty"`        // as in Bucket
 	Detail      string     `json:"error_detail,omitempty"` // the underlying error
+	Advice      string     `json:"advice,omitempty"`       // what to do about it
 	LastContact *time.Time `json:"last_contact,omitempty"` // of the last request that the store answered
 }
 

@@ -62,7 +62,7 @@ type ClusterNode struct {
 	DrainPending string `json:"drain_pending,omitempty"`
 
 	Name      string     `json:"name"`      // by default the host name; accepted wherever an ID is
-	Condition string     `json:"condition"` // up, down, joining, draining or no quorum
+	Condition string     `json:"condition"` // up, down, joining, draining, no quorum or unknown
 	DownSince *time.Time `json:"down_since,omitempty"`
 }
 

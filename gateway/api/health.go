@@ -47,6 +47,7 @@ const (
 	ProblemContractUnmet       ProblemCode = "contract_unmet"
 	ProblemNodeDown            ProblemCode = "node_down"
 	ProblemTooFewCopies        ProblemCode = "too_few_copies"
+	ProblemJournalFilling      ProblemCode = "journal_filling"
 	ProblemUploadsBehind       ProblemCode = "uploads_behind"
 	ProblemRecoveryPointMissed ProblemCode = "recovery_point_missed"
 	ProblemScheduleFailing     ProblemCode = "schedule_failing"
@@ -85,8 +86,18 @@ type Problem struct {
 	Bucket   string   `json:"bucket,omitempty"`  // URL
 	Schedule string   `json:"schedule,omitempty"`
 
+	LastLoss time.Time `json:"last_loss,omitzero"` // of writes_lost
+
 	Action    string `json:"action,omitempty"` // ActionAcknowledge or ActionDismiss
 	Dismissed bool   `json:"dismissed,omitempty"`
+}
+
+// Advice returns the next step and its command as one text.
+func (p Problem) Advice() string {
+	if p.Command == "" {
+		return p.Next
+	}
+	return p.Next + " Run: " + p.Command
 }
 
 // AcknowledgeProblem selects the losses that an operator has dealt with.
@@ -103,10 +114,10 @@ type VolumeHealth struct {
 	Code     ProblemCode `json:"code,omitempty"`
 }
 
-// Survival is how many nodes can be lost for good, now, without losing a flushed write.
+// Survival is how many more nodes can fail while a volume keeps its flushed writes and is served.
 type Survival struct {
 	NodeFailures int    `json:"node_failures"`
-	AllNodes     bool   `json:"all_nodes,omitempty"` // flushed writes are in a bucket outside the nodes
+	AllNodes     bool   `json:"all_nodes,omitempty"` // after the loss of all nodes, a restore has every flushed write
 	Text         string `json:"text"`                // such as "none", "1 node failure" or "loss of all nodes"
 }
 
@@ -124,6 +135,7 @@ const (
 	NodeJoining  = "joining"
 	NodeDraining = "draining"
 	NodeNoQuorum = "no quorum"
+	NodeUnknown  = "unknown" // the node that was asked has no quorum
 )
 
 // RefusedLogin counts the refusals of one initiator at one target of one node.

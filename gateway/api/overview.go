@@ -103,6 +103,10 @@ type VolumeSummary struct {
 	StoredBytes int64 `json:"stored_bytes"`
 	Protected   bool  `json:"protected,omitempty"`
 
+	BucketFullSince *time.Time `json:"bucket_full_since,omitempty"`
+	DestageStalled  bool       `json:"destage_stalled,omitempty"`
+	PinError        string     `json:"pin_error,omitempty"`
+
 	Health   VolumeHealth `json:"health,omitzero"`
 	Survives Survival     `json:"survives,omitzero"`
 }

@@ -18,6 +18,15 @@ func table() []endpoint {
 		route("GET /v1/events?volume", "listEvents", RoleViewer, "List this node's events", named(Service.Events)),
 		route("POST /v1/drain", "drain", RoleOperator, "Upload this node's dirty data", do(Service.Drain)),
 
+		route("GET /v1/problems", "listProblems", RoleViewer, "List the problems of the cluster", plain(HealthService.Health)),
+		route("POST /v1/problems/{problem}/acknowledge", "acknowledgeProblem", RoleOperator, "Acknowledge lost writes", doNamedBody(HealthService.AcknowledgeProblem), propagate),
+		route("POST /v1/problems/{problem}/dismiss", "dismissProblem", RoleOperator, "Dismiss a notice", doNamed(HealthService.DismissProblem), propagate),
+		route("DELETE /v1/problems/{problem}/dismiss", "restoreProblem", RoleOperator, "Show a dismissed notice again", doNamed(HealthService.RestoreProblem), propagate),
+		route("GET /v1/refused-logins", "listRefusedLogins", RoleViewer, "List the recently refused logins of all nodes", plain(HealthService.RefusedLogins)),
+		route("POST /v1/webhook/test", "testWebhook", RoleOperator, "Send a test message to this node's webhook", do(SupportService.TestWebhook)),
+		route("GET /v1/node/config", "getNodeConfig", RoleAdmin, "Get this node's configuration, without secrets", plain(SupportService.NodeConfig)),
+		route("GET /v1/support-bundle", "getSupportBundle", RoleAdmin, "Download status, events, configuration and profiles, without secrets", raw(octetStream, serveSupportBundle)),
+
 		route("GET /v1/overview", "getOverview", RoleViewer, "Get the state of all nodes and volumes", plain(OverviewService.Overview)),
 		route("GET /v1/overview/stream", "streamOverview", RoleViewer, "Follow the overview as server-sent events", raw("text/event-stream", streamOverview)),
 		route("GET /v1/report", "getReport", RoleViewer, "Get this node's part of the overview", plain(OverviewService.Report), betweenNodes),

@@ -40,7 +40,7 @@ type Service interface {
 	RemoveACL(ctx context.Context, target, initiator string) error
 
 	Sessions(ctx context.Context) ([]Session, error)
-	// Events returns the events that the node keeps, at most KeptEvents, newest last; with a volume, by name or UUID, those of that volume,
+	// Events returns the events that the node keeps, newest last; with a volume, by name or UUID, those of that volume,
 	// which may be gone if it is given by UUID.
 	Events(ctx context.Context, volume string) ([]Event, error)
 	// Drain returns when everything acknowledged before the call is in the buckets.
@@ -51,7 +51,7 @@ type Service interface {
 
 // Status describes a node.
 type Status struct {
-	State         string         `json:"state"` // starting, serving, stopping, expelled
+	State         string         `json:"state"` // starting, serving, not serving, stopping, expelled
 	Version       string         `json:"version"`
 	Node          string         `json:"node"`              // UUID
 	Name          string         `json:"name,omitempty"`    // of the node
@@ -110,18 +110,20 @@ type DestageLimit struct {
 
 // States of a node.
 const (
-	Serving  = "serving"  // it takes commands
-	Expelled = "expelled" // its cluster goes on without it: it offers no target
+	Serving    = "serving"     // it takes commands
+	NotServing = "not serving" // it is not part of a quorum; Status.Cluster says why
+	Expelled   = "expelled"    // its cluster goes on without it: it offers no target
 )
 
 // Bucket describes the home of new volumes.
 type Bucket struct {
 	URL          string     `json:"url"`
-	SingleWriter bool       `json:"single_writer"`        // the store was accepted without conditional writes
-	Conditional  string     `json:"conditional"`          // what the probe found
-	Error        string     `json:"error,omitempty"`      // why it does not answer now
-	Since        *time.Time `json:"down_since,omitempty"` // since when it does not; nil: it answers
-	FullSince    *time.Time `json:"full_since,omitempty"` // since when the store is out of space or quota
+	SingleWriter bool       `json:"single_writer"`          // the store was accepted without conditional writes
+	Conditional  string     `json:"conditional"`            // what the probe found
+	Error        string     `json:"error,omitempty"`        // why it does not answer now
+	Since        *time.Time `json:"down_since,omitempty"`   // since when it does not; nil: it answers
+	FullSince    *time.Time `json:"full_since,omitempty"`   // since when the store is out of space or quota
+	Detail       string     `json:"error_detail,omitempty"` // the underlying error
 	// Local means that the bucket is in memory or inside the data directory, and is lost with the node.
 	Local bool `json:"local,omitempty"`
 }
@@ -129,7 +131,7 @@ type Bucket struct {
 // Replica is one node that holds a volume.
 type Replica struct {
 	Node   string `json:"node"`
-	InSync bool   `json:"in_sync"` // it has everything that was acknowledged at quorum
+	InSync bool   `json:"in_sync"` // it is online, and has everything that was acknowledged at quorum
 	LSN    uint64 `json:"lsn"`     // it has synced everything up to here, as far as the node that is asked knows
 }
 
@@ -144,7 +146,8 @@ type Portal struct {
 	Provider string `json:"provider,omitempty"`
 }
 
-// KeptEvents is how many events a node keeps, and StatusEvents how many of them are in its Status.
+// A node keeps its latest KeptEvents events, and as many earlier warnings and errors. Its Status has
+// the latest StatusEvents.
 const (
 	KeptEvents   = 256
 	StatusEvents = 20
@@ -233,8 +236,10 @@ type Volume struct {
 	ThrottledSeconds float64 `json:"throttled_seconds,omitempty"`
 	Load             Load    `json:"load,omitzero"`
 
-	Survives   Survival    `json:"survives,omitzero"`
-	LostWrites *LostWrites `json:"lost_writes,omitempty"` // nil once acknowledged
+	DestageStalled bool        `json:"destage_stalled,omitempty"` // no upload has completed for two minutes
+	OwnerName      string      `json:"owner_name,omitempty"`
+	Survives       Survival    `json:"survives,omitzero"`
+	LostWrites     *LostWrites `json:"lost_writes,omitempty"` // nil once acknowledged
 
 	RecoveryPoint RecoveryPoint `json:"recovery_point,omitzero"`
 

@@ -33,6 +33,8 @@ const maxSocketPath = 107
 // Config is a node's configuration. The zero value of a field means its default;
 // Complete fills the defaults in.
 type Config struct {
+	// Name identifies the node to people; see NodeName.
+	Name string `yaml:"name"`
 	// DataDir holds the journal, the maps, the read cache, the catalogue and the API socket.
 	DataDir string `yaml:"data_dir"`
 	Bucket  Bucket `yaml:"bucket"`
@@ -59,6 +61,7 @@ type Config struct {
 	GC         GC         `yaml:"gc"`
 	Scrub      Scrub      `yaml:"scrub"`
 	Cost       Cost       `yaml:"cost"`
+	Webhook    Webhook    `yaml:"webhook"`
 
 	warnings []string `yaml:"-"`
 }
@@ -171,6 +174,7 @@ type Flags struct {
 	LogFormat *string
 	LogLevel  *string
 
+	Name                           *string
 	ClusterListen, Zone, Dashboard *string
 	NoSendInvalidate               *bool
 }
@@ -223,7 +227,7 @@ func (f Flags) given() map[string]string {
 		{f.DataDir, "data_dir", "--data-dir"}, {f.Bucket, "bucket.url", "--bucket"},
 		{f.LogFormat, "log.format", "--log-format"}, {f.LogLevel, "log.level", "--log-level"},
 		{f.ClusterListen, "cluster.listen", "--cluster-listen"}, {f.Zone, "cluster.zone", "--zone"},
-		{f.Dashboard, "dashboard.listen", "--dashboard"},
+		{f.Dashboard, "dashboard.listen", "--dashboard"}, {f.Name, "name", "--name"},
 	} {
 		if v.value != nil && *v.value != "" { // an empty one replaces nothing
 			given[v.key] = v.flag
@@ -246,6 +250,7 @@ func (c *Config) apply(flags Flags) (faults []error) {
 			*to = *from
 		}
 	}
+	text(&c.Name, flags.Name, "--name")
 	text(&c.DataDir, flags.DataDir, "--data-dir")
 	text(&c.Bucket.URL, flags.Bucket, "--bucket")
 	text(&c.Log.Format, flags.LogFormat, "--log-format")
@@ -385,6 +390,9 @@ func (c *Config) Complete() (faults []Fault) {
 	c.checkPorts(fault)
 	absolute(&c.Encryption.KeyFile, "encryption.key_file")
 	c.Encryption.check(fault)
+	absolute(&c.Webhook.TokenFile, "webhook.token_file")
+	c.Webhook.check(fault)
+	c.checkName(fault)
 
 	if c.Log.Level == "" {
 		c.Log.Level = "info"

@@ -12,6 +12,10 @@ import (
 )
 
 const full = `# everything
+name: gw1
+webhook:
+  url: https://alerts.example.com/hook
+  token_file: /etc/isergate/hook
 data_dir: /var/lib/isergate
 bucket:
   url: s3://bucket/prefix?region=eu-central-1
@@ -101,6 +105,8 @@ func TestLoadFull(t *testing.T) {
 	want := Config{
 		Dashboard:  Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key"},
 		Encryption: Encryption{KeyFile: "/etc/isergate/master.key"},
+		Name:       "gw1",
+		Webhook:    Webhook{"https://alerts.example.com/hook", "/etc/isergate/hook"},
 		GC:         GC{true, time.Hour, 720 * time.Hour, true},
 		Scrub:      Scrub{true, 2 * time.Hour, 168 * time.Hour, true},
 		Cost:       Cost{"EUR", new(0.01), new(0.002), new(0.0001), new(0.0)},

@@ -5,11 +5,11 @@ import (
 )
 
 // Reloaded returns c with those values of next that a running node can change: the log level, the
-// destage limits, prices, the source of master keys, and the paths of certificates and the API token.
-// Both must be complete.
+// destage limits, prices, the webhook, the source of master keys, and the paths of certificates and
+// the API token. Both must be complete.
 func (c Config) Reloaded(next Config) Config {
 	c.Log.Level, c.Destage, c.Encryption = next.Log.Level, next.Destage, next.Encryption
-	c.Cost = next.Cost
+	c.Cost, c.Webhook = next.Cost, next.Webhook
 	if next.API.Listen != "" { // a listener that was removed needs its files until the restart
 		c.API.TLSCert, c.API.TLSKey, c.API.TokenFile = next.API.TLSCert, next.API.TLSKey, next.API.TokenFile
 	}

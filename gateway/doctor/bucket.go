@@ -11,13 +11,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/objectstore"
 )
 
 // checkBucket probes the bucket, and returns how far the store's clock is ahead if it could tell.
 func checkBucket(ctx context.Context, c config.Bucket) (f Finding, skew time.Duration) {
-	switch location, _ := objectstore.ParseURL(c.URL); location.Scheme {
+	location, _ := objectstore.ParseURL(c.URL)
+	switch location.Scheme {
 	case "mem":
 		return Finding{"bucket", Warning, "mem: loses all data when the gateway stops", "set bucket.url to an S3 bucket"}, 0
 	case "file":
@@ -39,11 +41,15 @@ func checkBucket(ctx context.Context, c config.Bucket) (f Finding, skew time.Dur
 	}
 	switch {
 	case err != nil:
-		return Finding{"bucket", Failed, err.Error(), strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)}, 0
+		detail := location.Explain(err)
+		if class := objectstore.Classify(err); class != objectstore.ClassTransient && class != objectstore.ClassDenied {
+			detail += ": " + err.Error() // it names the step of the probe that the store fails
+		}
+		return Finding{"bucket", Failed, detail, strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)}, 0
 	case single:
-		return Finding{"bucket", Warning, c.URL + " has no conditional writes", "make sure that no other gateway can write to it"}, found.Clock
+		return Finding{"bucket", Warning, api.ReadableURLs(c.URL) + " has no conditional writes", "make sure that no other gateway can write to it"}, found.Clock
 	}
-	return Finding{"bucket", OK, fmt.Sprintf("%s: probe passed in %v", c.URL, time.Since(start).Round(time.Millisecond)), ""}, found.Clock
+	return Finding{"bucket", OK, fmt.Sprintf("%s: probe passed in %v", api.ReadableURLs(c.URL), time.Since(start).Round(time.Millisecond)), ""}, found.Clock
 }
 
 func probe(ctx context.Context, c config.Bucket, singleWriter bool) (objectstore.Capabilities, error) {

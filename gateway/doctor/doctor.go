@@ -62,14 +62,12 @@ func checkGateway(ctx context.Context, socket string) []Finding {
 	} else if err != nil {
 		return failed(err)
 	}
-	found := Problems(ctx, node, status)
+	found, notices := findings(ctx, node, status)
 	if len(found) == 0 {
 		found = []Finding{{"gateway", OK, fmt.Sprintf("serving, version %s", status.Version), ""}}
 	}
-	if status.UpgradePending {
-		found = append(found, Finding{"upgrade", Warning, "not finalized, so some features are waiting", `see "isergate upgrade status"`})
-	}
-	if cluster, err := node.Cluster(ctx); err == nil { // Problems has reported an error
+	found = append(found, notices...)
+	if cluster, err := node.Cluster(ctx); err == nil { // findings has reported an error
 		found = append(found, checkPeers(ctx, cluster)...)
 	}
 	return found

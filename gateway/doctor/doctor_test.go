@@ -77,34 +77,3 @@ func TestPeers(t *testing.T) {
 	l.Close()
 	expect(t, Failed, l.Addr().String(), checkPeers(t.Context(), cluster)...)
 }
-
-func TestProblems(t *testing.T) {
-	var (
-		s   api.Status
-		c   api.Cluster
-		v   api.Volume
-		now = time.Now()
-	)
-	for want, change := range map[string]func(){
-		"is starting":           func() { s.State = "starting" },
-		"unreachable: 503":      func() { s.Bucket.Error = "503" },
-		"no quorum":             func() { c.Error = "no quorum" },
-		"is down":               func() { c.Nodes[0].Alive = false },
-		"state fenced":          func() { v.State = "fenced" },
-		"contract not met":      func() { v.ContractMet = false },
-		"v: bucket unreachable": func() { v.BucketDownSince = &now },
-		"damaged":               func() { v.BucketDamage = "object missing" },
-		"destage failing":       func() { v.DestageFailing = &now },
-		"writes throttled":      func() { v.WritersSlowed = true },
-		"pin failed":            func() { v.Cache.PinError = "no room" },
-		"out of sync":           func() { v.Replicas[0].InSync = false },
-	} {
-		s, c = api.Status{State: api.Serving}, api.Cluster{Nodes: []api.ClusterNode{{Alive: true}}}
-		v = api.Volume{Name: "v", State: "available", ContractMet: true, Replicas: []api.Replica{{InSync: true}}}
-		if found := problems(s, c, []api.Volume{v}); found != nil {
-			t.Fatalf("a healthy gateway: %q", found)
-		}
-		change()
-		expect(t, Failed, want, problems(s, c, []api.Volume{v})...)
-	}
-}

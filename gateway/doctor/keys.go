@@ -10,6 +10,9 @@ import (
 )
 
 func checkKeys(ctx context.Context, c config.Encryption) []Finding {
+	if c.KeyCommand == config.Redacted {
+		return []Finding{{"encryption", Skipped, "the gateway does not reveal its key command", "pass its file with --config to run the command"}}
+	}
 	switch keys, err := masterkey.Read(ctx, c); {
 	case err != nil:
 		return []Finding{{"encryption", Failed, err.Error(), "correct encryption.key_file or encryption.key_command"}}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -64,6 +65,13 @@ type CredentialSource interface {
 	// Credentials lists the initiator's credentials at all targets, in a stable order. Any one of
 	// them authenticates such a login.
 	Credentials(ctx context.Context, initiator string) []CHAP
+}
+
+// LoginObserver is implemented by a Backend that wants to know how logins end.
+type LoginObserver interface {
+	// LoginEnded is called for each login that succeeds or is answered with a failure. It must not
+	// block. Unless the login succeeded, the names are unauthenticated and may be any text.
+	LoginEnded(initiator, target, address string, status pdu.LoginStatus)
 }
 
 // LogicalUnits is the inventory of one initiator at one target; *scsi.Inventory is one. Methods may be called

@@ -221,7 +221,13 @@ func (c *conn) login() bool {
 		c.close(true)
 		return false
 	}
+	observe := func() {
+		if o, ok := c.srv.opt.Backend.(LoginObserver); ok {
+			o.LoginEnded(m.initiator, m.target, addrString(c.dm.RemoteAddr()), m.status)
+		}
+	}
 	refuse := func(resp *pdu.LoginResponse, text []byte) bool {
+		observe()
 		c.respondLogin(resp, text)
 		failed(m.status.String(), "reason", m.reason)
 		c.lingerRefused()
@@ -284,6 +290,7 @@ func (c *conn) login() bool {
 			c.s.lose(c)
 			return fail("connection lost", "err", err)
 		}
+		observe()
 		c.srv.metrics.logins.WithLabelValues("success").Inc()
 		c.srv.loggedIn(c)
 		c.begin()

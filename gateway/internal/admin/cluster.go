@@ -58,6 +58,7 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 		for _, p := range x.Portals {
 			node.Portals = append(node.Portals, p.Address)
 		}
+		a.opt.Health.Describe(&node, out.Error == "")
 		out.Nodes = append(out.Nodes, node)
 	}
 	return out, nil
@@ -174,11 +175,11 @@ func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, erro
 	return api.Token{Token: text, Expires: expires}, nil
 }
 
-// findNode returns the node that a person means: by its identity, or the first digits of it, or its address.
+// findNode returns the node with a name or address, or whose ID has a prefix.
 func (a *Service) findNode(name string) (uuid.UUID, error) {
 	var found []uuid.UUID
 	for _, x := range a.opt.Member.Raft.Nodes() {
-		if x.Address == name || name != "" && strings.HasPrefix(x.ID.String(), strings.ToLower(name)) {
+		if x.Address == name || strings.EqualFold(a.nodeName(x.ID), name) || name != "" && strings.HasPrefix(x.ID.String(), strings.ToLower(name)) {
 			found = append(found, x.ID)
 		}
 	}
@@ -188,8 +189,10 @@ func (a *Service) findNode(name string) (uuid.UUID, error) {
 	case 1:
 		return found[0], nil
 	}
-	return uuid.Nil, conflict("%d nodes match %q: use a longer prefix", len(found), name)
+	return uuid.Nil, conflict("%d nodes match %q: use a longer prefix of the ID, or the address", len(found), name)
 }
+
+func (a *Service) nodeName(id uuid.UUID) string { return a.opt.Health.Name(id.String()) }
 
 // ChangeNode implements api.Service.
 func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode) error {
@@ -200,6 +203,7 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 	if err != nil {
 		return err
 	}
+	name = a.nodeName(node) // a removed node has none
 	ctx, cancel := context.WithTimeout(ctx, decideWithin)
 	defer cancel()
 	switch meta.NodeState(r.State) {
@@ -211,7 +215,7 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 		s := a.opt.Member.Raft.State()
 		for _, v := range s.Volumes {
 			if slices.Contains(v.Placement, node) || slices.Contains(s.Configuration(v.ID).Replicas, node) {
-				return conflict("node %s is still assigned volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; if no other node can take the volume, add a node first", node, v.Name).Because(api.ReasonNodeInUse)
+				return conflict("node %s is still assigned volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; if no other node can take the volume, add a node first", name, v.Name).Because(api.ReasonNodeInUse)
 			}
 		}
 		release, cancel := context.WithTimeout(ctx, decideWithin*2/3)
@@ -223,7 +227,7 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 		return invalid("invalid state %q: use draining, up or gone", r.State)
 	}
 	if err == nil {
-		a.opt.Events.Emit("info", "node_"+r.State, uuid.Nil, fmt.Sprintf("node %s is %s", node, r.State))
+		a.opt.Events.Emit("info", "node_"+r.State, uuid.Nil, fmt.Sprintf("node %s is %s", name, r.State))
 	}
 	return member.Explain(err)
 }

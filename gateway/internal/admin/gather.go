@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/health"
 )
 
 // These bound a listing's wait for another node, and for one whose lease has expired.
@@ -36,6 +37,7 @@ func (a *Service) nodes(ctx context.Context) []api.ClusterNode {
 	if !c.Member {
 		self.State, self.Alive, self.Owns, self.Copies = "up", true, len(state.Volumes), len(state.Volumes)
 	}
+	a.opt.Health.Describe(&self, !c.Member)
 	return append(c.Nodes, self)
 }
 
@@ -108,5 +110,7 @@ func (a *Service) ClusterEvents(ctx context.Context, volume string) (api.Gathere
 		return api.Gathered[api.Event]{}, err
 	}
 	ask := func(c *api.Client, ctx context.Context) ([]api.Event, error) { return c.Events(ctx, volume) }
-	return gather(askAll(ctx, a, own, ask), eventFields), nil
+	all := gather(askAll(ctx, a, own, ask), eventFields)
+	all.Items = health.CompactEvents(all.Items)
+	return all, nil
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -53,14 +54,14 @@ func (a *Service) requireKey(ctx context.Context, id string) error {
 	for _, owner := range nodes {
 		needed := id
 		if id == "" && len(owner.Keys) == 0 {
-			return errNoKey(owner.Node)
+			return errNoKey(a.opt.Health.Name(owner.Node))
 		} else if id == "" {
 			needed = owner.Keys[0]
 		}
 		for _, n := range nodes {
 			if !slices.Contains(n.Keys, needed) {
-				return conflict("master key %s is missing on node %.8s, which has %s: add it to encryption.key_file or encryption.key_command, and reload",
-					needed, n.Node, cmp.Or(strings.Join(n.Keys, ", "), "none")).Because(api.ReasonKeyMissing)
+				return conflict("master key %s is missing on node %s, which has %s: add it to encryption.key_file or encryption.key_command, and reload",
+					needed, a.opt.Health.Name(n.Node), cmp.Or(strings.Join(n.Keys, ", "), "none")).Because(api.ReasonKeyMissing)
 			}
 		}
 	}
@@ -68,7 +69,7 @@ func (a *Service) requireKey(ctx context.Context, id string) error {
 }
 
 func errNoKey(node string) error {
-	return conflict("node %.8s has no master key: set encryption.key_file or encryption.key_command, and reload", node).Because(api.ReasonKeyMissing)
+	return conflict("node %s has no master key: set encryption.key_file or encryption.key_command, and reload", node).Because(api.ReasonKeyMissing)
 }
 
 // Keys implements api.KeyService. It asks the buckets, which also hold volumes that were deleted.
@@ -142,27 +143,39 @@ func (a *Service) agreeOnKey(ctx context.Context) (current string, err error) {
 	for _, node := range a.nodes(ctx) {
 		ids, err := a.reloadKeysAt(ctx, node)
 		switch {
+		case errors.Is(err, errNodeDown):
+			return "", api.Errorf(api.CodeUnavailable, "node %s at %s is down, and might lack the new key when it returns: "+
+				`start it with the new key first in its list, or remove it with "isergate cluster drain" and "isergate cluster remove", then retry`, node.Name, node.Address)
 		case err != nil:
-			return "", fmt.Errorf("every node must load the new key first: node %.8s: %w", node.ID, err)
+			return "", fmt.Errorf("every node must load the new key first: node %s: %w", node.Name, err)
 		case len(ids) == 0:
-			return "", errNoKey(node.ID)
+			return "", errNoKey(node.Name)
 		case current != "" && ids[0] != current:
-			return "", conflict("node %.8s lists master key %s first, and another node %s: put the new key first on every node", node.ID, ids[0], current).Because(api.ReasonKeyMissing)
+			return "", conflict("node %s lists master key %s first, and another node %s: put the new key first on every node", node.Name, ids[0], current).Because(api.ReasonKeyMissing)
 		}
 		current = ids[0]
 	}
 	return current, nil
 }
 
+var errNodeDown = errors.New("the node is down")
+
 func (a *Service) reloadKeysAt(ctx context.Context, node api.ClusterNode) ([]string, error) {
 	if node.Self {
 		return a.ReloadNodeKeys(ctx)
+	}
+	if node.Condition == api.NodeDown {
+		return nil, errNodeDown
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadKeysTimeout)
 	defer cancel()
 	peer := a.opt.Topology.Client(uuid.MustParse(node.ID))
 	defer peer.Close()
-	return peer.ReloadNodeKeys(ctx)
+	ids, err := peer.ReloadNodeKeys(ctx)
+	if api.CodeOf(err) == api.CodeUnavailable { // its lease has not ended yet
+		err = errNodeDown
+	}
+	return ids, err
 }
 
 func (a *Service) rewrapAtOwner(ctx context.Context, id uuid.UUID) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/health"
 )
 
 var _ api.OverviewService = (*Service)(nil)
@@ -41,6 +42,7 @@ func (a *Service) buildOverview(ctx context.Context) api.Overview {
 	volumes, _ := a.Volumes(ctx)
 	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Incomplete: incomplete, Operations: []api.Operation{}}
 	var events []answer[[]api.Event]
+	var refusals []answer[[]api.RefusedLogin]
 	reported := make(map[[2]string]*api.VolumeSummary, len(volumes))
 	for _, x := range askAll(ctx, a, a.report(volumes), peerReport) {
 		if x.node.State == "draining" {
@@ -52,6 +54,7 @@ func (a *Service) buildOverview(ctx context.Context) api.Overview {
 		}
 		r := x.value
 		events = append(events, answer[[]api.Event]{node: x.node, value: r.Status.Events})
+		refusals = append(refusals, answer[[]api.RefusedLogin]{node: x.node, value: r.RefusedLogins})
 		r.Status.Events = []api.Event{}
 		out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.node, Reachable: true, Status: &r.Status, Capacity: r.Capacity})
 		out.Operations = append(out.Operations, r.Operations...)
@@ -69,8 +72,10 @@ func (a *Service) buildOverview(ctx context.Context) api.Overview {
 		s.Labels = v.Labels
 		out.Volumes[i] = *s
 	}
-	all := gather(events, eventFields).Items
+	all := health.CompactEvents(gather(events, eventFields).Items)
 	out.Events = all[max(0, len(all)-api.StatusEvents):]
+	out.RefusedLogins, out.Buckets = gather(refusals, refusalFields).Items, combineBuckets(out.Nodes)
+	a.judge(&out, cluster, volumes)
 	return out
 }
 
@@ -95,7 +100,7 @@ func (a *Service) Report(ctx context.Context) (api.Report, error) {
 }
 
 func (a *Service) report(volumes []api.Volume) api.Report {
-	r := api.Report{Status: a.status(volumes), Capacity: new(a.capacity(volumes))}
+	r := api.Report{Status: a.status(volumes), Capacity: new(a.capacity(volumes)), RefusedLogins: a.opt.Frontend.RefusedLogins()}
 	for i := range r.Status.Buckets {
 		r.Status.Buckets[i].Volumes = []string{}
 	}
@@ -124,6 +129,7 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		DirtyBytes: v.DirtyBytes, DirtyBudgetBytes: v.DirtyBudgetBytes, ObjectBytes: v.ObjectBytes,
 		RPOSeconds: v.Forecast.RPOSeconds, FullInSeconds: v.Forecast.FullInSeconds, WritersSlowed: v.WritersSlowed,
 		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
+		BucketFullSince: v.BucketFullSince, PinError: v.Cache.PinError, DestageStalled: v.DestageStalled,
 		DamagedSnapshots: v.Snapshots.Damaged, RecoveryPoint: v.RecoveryPoint,
 		Protected: v.Protected, Load: v.Load, StoredBytes: v.Storage.StoredBytes,
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
@@ -20,6 +21,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/frontend"
+	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/snapshot"
@@ -59,6 +61,7 @@ type Options struct {
 	Config    *config.Config
 	Destage   func() *config.Destage // in force now: a reload changes it
 	Prices    func() config.Cost     // likewise
+	Current   func() *config.Config  // likewise
 	Version   string
 	Started   time.Time
 	Catalog   catalog.Store
@@ -70,6 +73,9 @@ type Options struct {
 	Repoint   *repoint.Service
 	Frontend  *frontend.Frontend
 	Events    *events.Log
+	Health    *health.Monitor
+	Ledger    *health.Ledger
+	Metrics   prometheus.Gatherer
 	Audit     *audit.Log
 	Logger    *slog.Logger
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/reserve"
 )
@@ -32,8 +33,9 @@ type trouble struct {
 // bucketHealth is the trouble with each kind of request. They are kept apart because a store may refuse only some: puts to
 // which a policy denies the right, or for which no space is left, while gets are answered.
 type bucketHealth struct {
-	mu sync.Mutex // guards by
-	by map[objectstore.Op]trouble
+	mu       sync.Mutex // guards what follows
+	answered time.Time  // when a request last succeeded
+	by       map[objectstore.Op]trouble
 }
 
 // stands is how long a refusal of a kind of request counts while others are answered and it is not asked for again: longer than
@@ -76,6 +78,7 @@ func (h *bucketHealth) note(op objectstore.Op, err error) error {
 	case err == nil, errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrExists), errors.Is(err, objectstore.ErrArchived),
 		errors.Is(err, objectstore.ErrDenied) && op == objectstore.OpDelete, // a locked object; collection reports it
 		errors.Is(err, objectstore.ErrTooLarge) && op != objectstore.OpPut:
+		h.answered = at
 		for of, t := range h.by {
 			if of == op || !refused(t.err) || at.Sub(t.last) > t.stands() {
 				delete(h.by, of)
@@ -157,8 +160,8 @@ type outage struct {
 	answers   time.Time // when it was first found without trouble after that; zero: it was not
 }
 
-// Watch announces outages until ctx ends.
-func (b *Set) Watch(ctx context.Context) {
+// Watch announces outages until ctx ends. It probes idle buckets while coordinator returns true.
+func (b *Set) Watch(ctx context.Context, coordinator func() bool) {
 	tick := time.NewTicker(outagePoll)
 	defer tick.Stop()
 	for {
@@ -166,6 +169,10 @@ func (b *Set) Watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
+			if coordinator() {
+				b.ProbeIdle(ctx, now)
+			}
+			b.reattach(ctx, now)
 			b.ProbeTroubled(ctx, now)
 			b.AnnounceOutages(now)
 		}
@@ -177,15 +184,7 @@ func (b *Set) Watch(ctx context.Context) {
 func (b *Set) ProbeTroubled(ctx context.Context, now time.Time) {
 	for url, a := range b.all() {
 		t := a.health.now()
-		if t == nil || now.Sub(t.last) < outageProbe || !b.used(url) {
-			continue
-		}
-		select {
-		case <-a.ready:
-		default:
-			continue
-		}
-		if a.seen == nil {
+		if t == nil || now.Sub(t.last) < outageProbe || !a.usable() || !b.used(url) {
 			continue
 		}
 		probing, cancel := context.WithTimeout(ctx, outageProbeTimeout)
@@ -212,27 +211,24 @@ func (b *Set) AnnounceOutages(now time.Time) {
 			*o = outage{announced: true, full: t.full(), since: t.since, at: now}
 			names, id := b.volumesOf(url)
 			if o.full {
-				b.events.Emit("warning", "bucket_full", id, fmt.Sprintf("bucket %s has been full since %s; volumes: %s; reads work, and the dirty backlog grows: %v",
-					url, t.since.UTC().Format(time.RFC3339), names, Advised(t.err)))
+				b.events.Emit("warning", "bucket_full", id, fmt.Sprintf("bucket %s has been full since %s; volumes: %s; reads work, and the dirty backlog grows; %s",
+					api.ReadableURLs(url), t.since.UTC().Format(time.RFC3339), names, api.FreeSpaceAdvice))
 				continue
 			}
-			does := "unreachable"
-			if refused(t.err) {
-				does = "rejecting requests"
-			}
-			b.events.Emit("warning", "bucket_unreachable", id, fmt.Sprintf("bucket %s %s since %s; volumes: %s; uncached reads wait and then fail with BUSY, and the dirty backlog grows: %v",
-				url, does, t.since.UTC().Format(time.RFC3339), names, Advised(t.err)))
+			b.log.Warn("bucket error", "bucket", url, "err", Advised(t.err))
+			b.events.Emit("warning", "bucket_unreachable", id, fmt.Sprintf("%s since %s; volumes: %s; uncached reads wait and then fail with BUSY, and the dirty backlog grows",
+				Explain(url, t.err), t.since.UTC().Format(time.RFC3339), names))
 		case t != nil:
 			o.answers = time.Time{}
 		case o.announced && o.answers.IsZero():
 			o.answers = now
 		case o.full && now.Sub(o.answers) >= outageAfter:
 			names, id := b.volumesOf(url)
-			b.events.Emit("info", "bucket_not_full", id, fmt.Sprintf("bucket %s no longer refuses uploads, after %s; volumes: %s", url, o.answers.Sub(o.since).Round(time.Second), names))
+			b.events.Emit("info", "bucket_not_full", id, fmt.Sprintf("bucket %s no longer refuses uploads, after %s; volumes: %s", api.ReadableURLs(url), o.answers.Sub(o.since).Round(time.Second), names))
 			*o = outage{}
 		case o.announced && now.Sub(o.answers) >= outageAfter:
 			names, id := b.volumesOf(url)
-			b.events.Emit("info", "bucket_reachable", id, fmt.Sprintf("bucket %s is reachable again; the outage began at %s and lasted %s; volumes: %s", url, o.since.UTC().Format(time.RFC3339), o.answers.Sub(o.since).Round(time.Second), names))
+			b.events.Emit("info", "bucket_reachable", id, fmt.Sprintf("bucket %s is reachable again; the outage began at %s and lasted %s; volumes: %s", api.ReadableURLs(url), o.since.UTC().Format(time.RFC3339), o.answers.Sub(o.since).Round(time.Second), names))
 			*o = outage{}
 		}
 	}

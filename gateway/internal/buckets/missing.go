@@ -2,6 +2,7 @@ package buckets
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"sync"
@@ -34,7 +35,7 @@ func (m *missingDir) find(ctx context.Context) (objectstore.Bucket, error) {
 		return m.bucket, nil
 	}
 	if isMissing(m.dir) {
-		return nil, fmt.Errorf("%w: the directory %s, which holds volumes, is missing or empty, or contains other files: mount or restore it", objectstore.ErrTransient, m.dir)
+		return nil, fmt.Errorf("%w: the directory %s, which holds volumes, %w: mount or restore it", objectstore.ErrTransient, m.dir, errMissing)
 	}
 	var err error
 	m.bucket, err = m.open(ctx)
@@ -118,3 +119,5 @@ func CheckExists(location objectstore.Location) error {
 	}
 	return nil
 }
+
+var errMissing = errors.New("is missing or empty, or contains other files")

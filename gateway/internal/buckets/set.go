@@ -32,6 +32,10 @@ type Set struct {
 	// one may be down, and nothing is served meanwhile.
 	probeFor time.Duration
 
+	dataDirs    []string // spellings of the data directory
+	created     time.Time
+	idleChecked time.Time // only ProbeIdle uses it
+
 	outages sync.Mutex // guards the outage of every attachment
 
 	mu       sync.Mutex // guards attached and failed
@@ -54,6 +58,19 @@ type attachment struct {
 	err          error
 }
 
+// usable reports whether the bucket has been attached. a may be nil.
+func (a *attachment) usable() bool {
+	if a == nil {
+		return false
+	}
+	select {
+	case <-a.ready:
+		return a.seen != nil
+	default:
+		return false
+	}
+}
+
 // An examination lasts no longer than examineNew, or examineKnown if the bucket was examined before: one request that hangs is enough.
 const (
 	examineNew   = 30 * time.Second
@@ -61,14 +78,14 @@ const (
 )
 
 // New makes the set; nothing is attached yet.
-func New(c config.Bucket, store func() catalog.Store, metrics *objectstore.Metrics, events *events.Log, log *slog.Logger) (*Set, error) {
+func New(c config.Bucket, dataDir string, store func() catalog.Store, metrics *objectstore.Metrics, events *events.Log, log *slog.Logger) (*Set, error) {
 	location, err := objectstore.ParseURL(c.URL)
 	if err != nil {
 		return nil, fmt.Errorf("bucket: %w", err)
 	}
 	return &Set{
 		config: c, Main: location.String(), metrics: metrics, catalog: store, events: events, log: log, openURL: open, probeFor: 2 * time.Second,
-		attached: map[string]*attachment{}, failed: map[string]*trouble{},
+		dataDirs: spellings(dataDir), created: time.Now(), attached: map[string]*attachment{}, failed: map[string]*trouble{},
 	}, nil
 }
 
@@ -98,7 +115,7 @@ func (b *Set) Open(ctx context.Context, url string) (objectstore.Bucket, error) 
 				if before := b.failed[key]; before != nil {
 					since = before.since
 				}
-				b.failed[key] = &trouble{err: err, since: since}
+				b.failed[key] = &trouble{err: err, since: since, last: time.Now()}
 			}
 			b.mu.Unlock()
 		}
@@ -249,7 +266,7 @@ func (b *Set) trouble(url string) *trouble {
 	b.mu.Lock()
 	a, failed := b.attached[location.String()], b.failed[location.String()]
 	b.mu.Unlock()
-	if a == nil {
+	if a == nil || failed != nil && !a.usable() { // another attempt has not ended
 		return failed
 	}
 	return a.health.now()
@@ -261,16 +278,8 @@ func (b *Set) Ask(ctx context.Context, url string) {
 	if err != nil {
 		return
 	}
-	a := b.all()[location.String()]
-	if a == nil {
-		return
-	}
-	select {
-	case <-a.ready:
-	default:
-		return
-	}
-	if a.seen == nil {
+	a := b.attachment(location.String())
+	if !a.usable() {
 		return
 	}
 	asking, cancel := context.WithTimeout(ctx, outageProbeTimeout)

@@ -55,7 +55,7 @@ func TestAttachRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	attach := func(single bool) (*Set, error) {
-		b, err := New(config.Bucket{URL: "s3://bucket/prefix", SingleWriter: single, Requests: 4},
+		b, err := New(config.Bucket{URL: "s3://bucket/prefix", SingleWriter: single, Requests: 4}, t.TempDir(),
 			func() catalog.Store { return catalogue }, mustMetrics(t), events.New(slog.New(slog.DiscardHandler)), slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)

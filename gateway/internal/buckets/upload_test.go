@@ -48,7 +48,7 @@ func TestUploadsThroughProxy(t *testing.T) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	c := config.Bucket{URL: "s3://bucket?region=us-east-1&endpoint=" + proxy.URL, Requests: 4, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"}
-	set, err := New(c, func() catalog.Store { return catalogue }, mustMetrics(t), events.New(log), log)
+	set, err := New(c, t.TempDir(), func() catalog.Store { return catalogue }, mustMetrics(t), events.New(log), log)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package buckets
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -24,10 +25,12 @@ func (b *Set) InUse(state catalog.State) []api.BucketUse {
 		all[i].Volumes = append(all[i].Volumes, v.Name)
 	}
 	for i := range all {
+		all[i].Local, all[i].LastContact = b.Local(all[i].URL), b.lastContact(all[i].URL)
 		if t := b.trouble(all[i].URL); t != nil && t.full() {
 			all[i].FullSince = new(t.since.UTC())
 		} else if t != nil {
-			all[i].Error, all[i].Since = t.err.Error(), new(t.since.UTC())
+			all[i].Error, all[i].Since = Explain(all[i].URL, t.err), new(t.since.UTC())
+			all[i].Detail, all[i].Advice = detail(t.err), advice(t.err)
 		}
 	}
 	return all
@@ -42,10 +45,43 @@ func (b *Set) used(url string) bool {
 // a bucket, so the object that happened to fail last would mislead.
 var objectName = regexp.MustCompile(` \S*volumes/[0-9a-f-]{36}/\S*: `)
 
+func detail(err error) string { return objectName.ReplaceAllString(err.Error(), ": ") }
+
+// Explain says in one clause why the bucket of a valid URL fails.
+func Explain(url string, err error) string {
+	location, _ := objectstore.ParseURL(url)
+	if errors.Is(err, errMissing) {
+		err = objectstore.ErrNoBucket
+	}
+	return location.Explain(err)
+}
+
+// advice says in one sentence what to do about a store's error.
+func advice(err error) string {
+	if errors.Is(err, errMissing) {
+		return "Mount or restore the directory."
+	}
+	return strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)
+}
+
+// rawError matches the start of a store's error in a message of the engine.
+var rawError = regexp.MustCompile(`: (objectstore|volumelog)[: ]`)
+
+// Simplify replaces the store's error in a message with the cause of the bucket's outage, if it has
+// one. The log keeps the original.
+func (b *Set) Simplify(url, message string) string {
+	if t := b.trouble(url); t != nil {
+		if at := rawError.FindStringIndex(message); at != nil {
+			return message[:at[0]] + ": " + Explain(url, t.err)
+		}
+	}
+	return message
+}
+
 // Outage returns since when a bucket has been unreachable, and why; nil if it is reachable.
 func (b *Set) Outage(url string) (since *time.Time, reason string) {
 	if t := b.trouble(url); t != nil && !t.full() {
-		return new(t.since.UTC()), objectName.ReplaceAllString(t.err.Error(), ": ")
+		return new(t.since.UTC()), Explain(url, t.err)
 	}
 	return nil, ""
 }

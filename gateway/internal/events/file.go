@@ -10,26 +10,38 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/api"
 )
 
 // Events outlive the process in two files of the data directory, `events` and the older `events.1`, each with at most api.KeptEvents of them: a
 // line break and a JSON document per event, so that one that was torn spoils no other. They are written behind whoever has an event,
 // without a sync: a power loss may take the last ones, and a disk that does not answer holds nobody. The log has them too.
+// Before `events.1` is replaced, the warnings and errors that are still kept go to `events.kept`.
 
 // maxEventFile bounds what is read of such a file, in bytes.
 const maxEventFile = 8 << 20
 
+// maxUnwritten is enough for a failover that raises two events for every volume.
+const maxUnwritten = 8192
+
 // Open takes in what the data directory holds, and keeps there what comes, until close. It is called once, before any event.
 func (l *Log) Open(dir string) {
 	path := filepath.Join(dir, "events")
-	older, newer := readEvents(path+".1", l.log), readEvents(path, l.log)
-	all := append(older, newer...)
-	l.ring = all[max(0, len(all)-api.KeptEvents):]
-	l.unwritten, l.written = make(chan cache.Event, api.KeptEvents), make(chan struct{})
-	go l.write(path, l.unwritten, len(newer))
+	kept, older, newer := readEvents(path+".kept", l.log), readEvents(path+".1", l.log), readEvents(path, l.log)
+	l.kept.older = slices.Clone(kept[max(0, len(kept)-api.KeptEvents):])
+	for _, e := range append(older, newer...) {
+		// A crash during the rotation leaves events in two files.
+		if !slices.ContainsFunc(kept, func(x cache.Event) bool { return x.Time.Equal(e.Time) && x.Text == e.Text && x.Volume == e.Volume }) {
+			l.kept.add(e)
+		}
+	}
+	l.unwritten, l.written = make(chan cache.Event, maxUnwritten), make(chan struct{})
+	w := writer{path: path, count: len(newer), written: history{slices.Clone(l.kept.older), slices.Clone(l.kept.latest)}}
+	go l.write(&w, l.unwritten)
 }
 
 // readEvents returns the events of a file that can be read.
@@ -52,34 +64,60 @@ func readEvents(path string, log *slog.Logger) (events []cache.Event) {
 	return events
 }
 
-// write keeps what comes in a file that has n events already.
-func (l *Log) write(path string, unwritten <-chan cache.Event, n int) {
+func (l *Log) write(w *writer, unwritten <-chan cache.Event) {
 	defer close(l.written)
 	for e := range unwritten {
-		if err := l.append(path, e, &n); err != nil {
+		if err := w.append(e); err != nil {
 			l.log.Warn("cannot save an event", "type", e.Type, "err", err)
 		}
 	}
 }
 
-func (l *Log) append(path string, e cache.Event, n *int) error {
-	line, err := json.Marshal(e)
-	if err != nil {
-		return err
-	}
-	if *n >= api.KeptEvents {
-		if err := os.Rename(path, path+".1"); err != nil {
+// writer owns the files.
+type writer struct {
+	path    string
+	count   int     // events in the newest file
+	written history // what Open would read
+}
+
+func (w *writer) append(e cache.Event) error {
+	if w.count >= api.KeptEvents {
+		if err := w.rotate(); err != nil {
 			return err
 		}
-		*n = 0
 	}
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(w.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
-	*n++
-	_, err = f.Write(append([]byte("\n"), line...))
+	w.count++
+	w.written.add(e)
+	_, err = f.Write(lines(e))
 	return errors.Join(err, f.Close())
+}
+
+func (w *writer) rotate() error {
+	if len(w.written.older) > 0 {
+		if err := vfs.Replace(vfs.OS(), w.path+".kept", ".new", 0o600, func(f vfs.File) error {
+			_, err := f.WriteAt(lines(w.written.older...), 0)
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	if err := os.Rename(w.path, w.path+".1"); err != nil {
+		return err
+	}
+	w.count = 0
+	return nil
+}
+
+func lines(events ...cache.Event) (text []byte) {
+	for _, e := range events {
+		line, _ := json.Marshal(e) // strings and a current time always encode
+		text = append(append(text, '\n'), line...)
+	}
+	return text
 }
 
 // Close waits, until ctx ends, for what is not written yet. What comes later is not kept.

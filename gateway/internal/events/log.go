@@ -4,6 +4,7 @@ package events
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/gateway/api"
 )
 
 // Log remembers the latest events and counts all of them.
@@ -22,8 +22,7 @@ type Log struct {
 	written chan struct{} // closed when all of unwritten is in a file, or was given up
 
 	mu        sync.Mutex // guards the rest
-	ring      []cache.Event
-	next      int
+	kept      history
 	unwritten chan cache.Event // to the files; nil: nothing is kept there
 }
 
@@ -47,8 +46,8 @@ var eventTypes = map[string][]string{
 		"volume_failed", "volume_fenced", "volume_not_deleted", "volume_not_opened", "writes_lost",
 	},
 	"warning": {
-		"bucket_full", "bucket_unreachable", "budget_fills", "destage_failing", "home_map_old", "home_map_rebuild", "journal_spilled", "lost_writes_reported", "memory_limit_low",
-		"memory_setting_low", "rdma_unavailable", "read_cache_media_failed", "reservations_cleared", "volume_not_pinned", "volume_restored", "writers_slowed",
+		"bucket_full", "bucket_unreachable", "budget_fills", "destage_failing", "home_map_old", "home_map_rebuild", "journal_spilled", "login_refused", "lost_writes_reported", "memory_limit_low",
+		"memory_setting_low", "node_down", "rdma_unavailable", "read_cache_media_failed", "reservations_cleared", "volume_not_pinned", "volume_restored", "webhook_failing", "writers_slowed",
 	},
 	"info": {
 		"bucket_not_full", "bucket_reachable", "contract_met", "destage_works", "drained", "files_available", "home_map_rebuilt", "journal_reclaimed", "journal_spill_ended", "policy_changed",
@@ -65,21 +64,14 @@ func (l *Log) Add(e cache.Event) {
 	case l.unwritten <- e:
 	default: // the disk does not answer
 	}
-	if len(l.ring) < api.KeptEvents {
-		l.ring = append(l.ring, e)
-		return
-	}
-	l.ring[l.next] = e
-	l.next = (l.next + 1) % api.KeptEvents
+	l.kept.add(e)
 }
 
 // All returns what is remembered, newest last.
 func (l *Log) All() []cache.Event {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	events := make([]cache.Event, 0, len(l.ring))
-	events = append(events, l.ring[l.next:]...)
-	return append(events, l.ring[:l.next]...)
+	return slices.Concat(l.kept.older, l.kept.latest)
 }
 
 // Emit logs and records an event of the gateway itself.

@@ -80,6 +80,7 @@ type Frontend struct {
 	log       *slog.Logger
 	portals   portals
 	stopping  atomic.Bool
+	refusals  refusals
 
 	mu        sync.RWMutex // guards what follows
 	targets   map[string]*target

@@ -42,6 +42,8 @@ func (m *Member) Describe(out *api.Status) {
 		out.State = api.Expelled
 	case !m.ready.Load():
 		out.State = "starting"
+	case out.Cluster != "":
+		out.State = api.NotServing
 	}
 }
 

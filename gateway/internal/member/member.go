@@ -66,6 +66,7 @@ type Member struct {
 	ready   atomic.Bool // and it has been applied
 	applied applied
 	viewed  meta.State // of the last current View
+	spare   atomic.Pointer[spareOf]
 }
 
 // Open connects the node to its cluster. Nothing is served before Run.

@@ -71,7 +71,13 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	for _, v := range s.Volumes {
 		if config := s.Configuration(v.ID); config.Owner == m.ID() {
-			gauge(descInSync, float64(len(config.InSync)), v.Name)
+			inSync := 0
+			for _, x := range config.InSync {
+				if x.Node == m.ID() || status.Lease.Holds(time.Now()) && online(s, x.Node) {
+					inSync++
+				}
+			}
+			gauge(descInSync, float64(inSync), v.Name)
 			gauge(descWanted, float64(copiesWanted(s, v)), v.Name)
 		}
 	}

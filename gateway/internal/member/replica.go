@@ -207,8 +207,9 @@ func (r *replica) Describe(out *api.Volume) {
 	if stream := r.stream.Load(); stream != nil {
 		progress = stream.Progress()
 	}
+	leased := r.m.leased() // otherwise the leases of the others may be outdated
 	for _, node := range c.Replicas {
-		x := api.Replica{Node: node.String(), InSync: inSync(c, node)}
+		x := api.Replica{Node: node.String(), InSync: inSync(c, node) && (node == self || leased && online(s, node))}
 		for _, p := range progress {
 			if uuid.UUID(p.Node) == node {
 				x.LSN = uint64(p.Synced)

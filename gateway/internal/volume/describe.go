@@ -37,6 +37,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	}
 	if since, reason := v.set.opt.Buckets.Outage(entry.Bucket); since != nil { // newer than what destage gave up on
 		out.LastObjectError, out.BucketDownSince = reason, since
+		out.Reason = v.set.opt.Buckets.Simplify(entry.Bucket, out.Reason)
 	}
 	out.BucketFullSince = v.set.opt.Buckets.FullSince(entry.Bucket)
 	if !s.OldestDirty.IsZero() {
@@ -49,6 +50,9 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.RecoveryPoint = api.RecoveryPoint{Seconds: cmp.Or(entry.Policy.RecoveryPoint, s.RecoveryPoint).Seconds(), Misses: s.RecoveryPointMisses}
 	if !s.RecoveryPointMissedSince.IsZero() {
 		out.RecoveryPoint.MissedSince = utc(s.RecoveryPointMissedSince)
+	}
+	if engine := v.Engine(); engine != nil {
+		out.DestageStalled = engine.DestageStalled()
 	}
 	if !s.WritersSlowedSince.IsZero() {
 		out.WritersSlowed, out.WritersSlowedSince = true, utc(s.WritersSlowedSince)
@@ -75,6 +79,8 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.Trash = APITrash(state, entry)
 	v.describeSnapshots(state, &out)
 	v.Copy.Describe(&out)
+	out.LostWrites = v.set.opt.Ledger.LostWrites(v.ID)
+	v.set.opt.Assess(&out)
 	for _, m := range state.MappedAt(v.ID) {
 		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN, ReadOnly: state.Target(m.Target).LUN(m.LUN).ReadOnly})
 	}

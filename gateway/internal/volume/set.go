@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -35,7 +36,10 @@ type Options struct {
 	// FollowLevel, if set, is given each committed catalogue before the volumes are.
 	FollowLevel func(*catalog.State)
 	// Publish presents a catalogue to initiators. Only the named targets have changed.
-	Publish    func(state catalog.State, targets []string, unitOf func(uuid.UUID) *scsi.LogicalUnit)
+	Publish func(state catalog.State, targets []string, unitOf func(uuid.UUID) *scsi.LogicalUnit)
+	Ledger  *health.Ledger
+	// Assess adds what the cluster knows to the description of a volume.
+	Assess     func(*api.Volume)
 	Events     *events.Log
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
@@ -191,6 +195,12 @@ func (s *Set) OnEvent(e cache.Event) {
 	}
 	if v.purging() && (e.Type == "volume_fenced" || e.Type == "volume_failed" || e.Type == "writes_lost") {
 		return // the purge has fenced it, or deleted its data
+	}
+	switch e.Type {
+	case "writes_lost":
+		s.opt.Ledger.RecordLoss(e.Volume, e.Time, e.Text)
+	case "destage_failing", "contract_unmet", "contract_degraded":
+		e.Text = s.opt.Buckets.Simplify(v.Entry().Bucket, e.Text)
 	}
 	s.opt.Events.Add(e)
 	switch e.Type {

@@ -21,7 +21,7 @@ func TestOwnerKilled(t *testing.T) {
 	for i, g := range c.all { // a slow machine keeps the contract from being met for a while
 		c.until(fmt.Sprintf("node %d, which may stand by, has nothing to complain of", i+1), func() bool {
 			var s api.Status
-			g.json(&s, "status")
+			g.get(&s, "/v1/status")
 			return len(s.ContractUnmet) == 0
 		})
 	}

@@ -68,7 +68,7 @@ func TestBucketDamageIsReportedUntilAccepted(t *testing.T) {
 			t.Errorf("%q is not in:\n%.2000s", want, text)
 		}
 	}
-	contains(g.run("status"), "NOT MET by crash")
+	contains(g.run("status"), "NOT MET by volume crash")
 	contains(g.run("status"), "Bucket damaged")
 	contains(g.run("volume", "show", "crash"), key)
 	contains(g.metric(`isergate_volume_bucket_damaged{volume="crash"}`), "1")

@@ -81,7 +81,7 @@ func TestEncryptionSurvivesKeyMistakes(t *testing.T) {
 	// The key is replaced instead of added, and the gateway crashes with dirty data.
 	g.putFile("keys", second)
 	g.reload()
-	g.fails(exitFailed, "lacks the key of crash", "status", "--check")
+	g.fails(exitFailed, "key of volume crash is missing", "status", "--check")
 	g.blockIO("write -P 2 1M 4k")
 	g.kill()
 	g.start().awaitState("crash", "locked")

@@ -66,7 +66,7 @@ var failovers = []failover{
 	}},
 	{name: "drain", do: func(c *nodes, _ *network, node int, resumed func()) {
 		var s api.Status
-		c.all[node].json(&s, "status")
+		c.all[node].get(&s, "/v1/status")
 		c.all[node].run("cluster", "drain", s.Node)
 		c.until("the volume has moved", func() bool { return c.all[node].show("crash").Owner != s.Node })
 		resumed()
@@ -74,7 +74,7 @@ var failovers = []failover{
 	}},
 	{name: "transfer", do: func(c *nodes, _ *network, node int, resumed func()) {
 		var s api.Status
-		c.all[(node+1)%len(c.all)].json(&s, "status")
+		c.all[(node+1)%len(c.all)].get(&s, "/v1/status")
 		c.all[node].run("cluster", "transfer", s.Node)
 		resumed()
 	}},
@@ -206,7 +206,7 @@ func (c *nodes) measure(w *network, f failover, h *oracle.History, rng *rand.Ran
 		// Every other time the node leads the cluster too.
 		leader := c.all[(node+round%2)%len(c.all)]
 		var s api.Status
-		leader.json(&s, "status")
+		leader.get(&s, "/v1/status")
 		c.all[0].run("cluster", "transfer", s.Node)
 		l := c.through(h, rng, func() {
 			f.do(c, w, node, func() { c.more(100) })

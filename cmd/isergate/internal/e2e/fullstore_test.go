@@ -107,7 +107,7 @@ func freeFullStore(t *testing.T, g *gatewayProcess) {
 	write(0)
 	awaitFull()
 	await(t, "the event", func() bool { return strings.Contains(g.run("events"), "bucket_full") })
-	for _, text := range []string{g.run("status"), g.run("volume", "show", "v"), g.try("status", "--check").stdout} {
+	for _, text := range []string{g.run("problem", "list"), g.run("volume", "show", "v"), g.try("status", "--check").stderr} {
 		if wantWords(t, text, "full", "volume gc"); strings.Contains(text, "unreachable") {
 			t.Errorf("a full store counts as unreachable:\n%s", text)
 		}

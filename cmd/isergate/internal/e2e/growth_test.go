@@ -39,7 +39,7 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	// id is that of a node in the cluster.
 	id := func(g *gatewayProcess) string {
 		var s api.Status
-		g.json(&s, "status")
+		g.get(&s, "/v1/status")
 		return s.Node
 	}
 	// retire has a node that is in c.all no more give up what it holds, and removes it.
@@ -102,7 +102,7 @@ func TestRemovedNode(t *testing.T) {
 	c.until("the first node serves the volume", func() bool { return c.owner("crash") == c.all[0] })
 	left, gone := c.all[0], c.all[1]
 	var self api.Status
-	gone.json(&self, "status")
+	gone.get(&self, "/v1/status")
 	s, err := initiator.Dial(ctx, gone.options(overTCP, "iqn.2026-11.com.example:removed", crashTarget))
 	if err != nil {
 		t.Fatal(err)

@@ -73,8 +73,19 @@ func TestAlertRules(t *testing.T) {
 	const cases = "testdata/alerts_test.yaml"
 	runbook, tested := fileText(t, repoRoot+"/docs/runbook.md"), fileText(t, cases)
 	for _, r := range alertRules(t) {
-		if !strings.Contains(runbook, "\n## "+r.Alert+"\n") || !strings.HasSuffix(r.Annotations.Runbook, "/runbook.md#"+strings.ToLower(r.Alert)) {
-			t.Errorf("%s has no runbook entry, or does not link to it", r.Alert)
+		_, anchor, _ := strings.Cut(r.Annotations.Runbook, "/runbook.md#")
+		anchors := []string{anchor}
+		if anchor == "{{ $labels.code }}" {
+			anchors = nil
+			for _, m := range regexp.MustCompile(`code=~?"(.*?)"`).FindAllStringSubmatch(r.Expr, -1) {
+				anchors = append(anchors, strings.Split(m[1], "|")...)
+			}
+		}
+		for _, anchor := range anchors {
+			_, entry, _ := strings.Cut(strings.ToLower(runbook), "\n## "+anchor+"\n")
+			if entry, _, _ = strings.Cut(entry, "\n## "); entry == "" || !strings.Contains(anchor+entry, strings.ToLower(r.Alert)) {
+				t.Errorf("%s links to %q, which is no runbook entry for it", r.Alert, anchor)
+			}
 		}
 		if !strings.Contains(tested, "- alertname: "+r.Alert+"\n") {
 			t.Errorf("%s has no case in %s", r.Alert, cases)

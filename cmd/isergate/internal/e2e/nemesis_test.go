@@ -82,7 +82,7 @@ var faults = []struct {
 	}},
 	{"drain", func(n *nemesis, node int) string {
 		var s api.Status
-		n.all[node].json(&s, "status")
+		n.all[node].get(&s, "/v1/status")
 		asked := n.all[n.rng.IntN(len(n.all))]
 		asked.run("cluster", "drain", s.Node)
 		d := n.without()

@@ -111,8 +111,8 @@ func TestPinThatNoLongerFits(t *testing.T) {
 	g.stop()
 	g.setReadCache("64MiB")
 	g.start().fails(exitFailed, "needs 80 MiB", "volume", "prefetch", "v")
-	wantWords(t, g.try("status", "--check").stderr, "pin failed")
-	wantWords(t, g.try("doctor").stdout, "pin failed", "768 MiB needed")
+	wantWords(t, g.try("status", "--check").stderr, "pin_failed")
+	wantWords(t, g.try("doctor").stdout, "pin_failed", "832 MiB needed")
 }
 
 func TestPinnedReplicas(t *testing.T) {

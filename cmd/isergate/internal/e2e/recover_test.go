@@ -56,7 +56,7 @@ func (c *nodes) vote(all ...*gatewayProcess) {
 	var ids []string
 	for _, g := range all {
 		var s api.Status
-		g.json(&s, "status")
+		g.get(&s, "/v1/status")
 		ids = append(ids, s.Node)
 	}
 	c.until("these nodes vote", func() bool {
@@ -260,10 +260,10 @@ func TestSurvivorJoinsAgain(t *testing.T) {
 	away.refused("not the data directory of a cluster node", "leave")
 	c.enter(away)
 	var id api.Status
-	away.json(&id, "status")
+	away.get(&id, "/v1/status")
 	left.run("cluster", "undrain", id.Node)
 	c.inSync("crash", 2)
-	left.json(&id, "status")
+	left.get(&id, "/v1/status")
 	left.run("cluster", "drain", id.Node)
 	c.until("the node that has joined again serves the volume", func() bool { return c.owner("crash") == away })
 	if err := h.Rebase(judge(t, away.opener(crashTarget, 0), h, oracle.KeepAcked)); err != nil {
@@ -305,7 +305,7 @@ func TestOtherSurvivorHasTheVolume(t *testing.T) {
 	c.writeThrough(h, rng, 3, func() {})
 	holder := c.owner("crash")
 	var owner api.Status
-	holder.json(&owner, "status")
+	holder.get(&owner, "/v1/status")
 	generation := holder.show("crash").Generation
 	holder.kill()
 	c.until("the node without a copy knows more", func() bool {

@@ -27,7 +27,7 @@ func TestRedirectingPortals(t *testing.T) {
 	for _, tr := range []transport{overTCP, overISER} {
 		owner := c.owner("crash")
 		var is api.Status
-		owner.json(&is, "status")
+		owner.get(&is, "/v1/status")
 		c.until("each node knows the owner", func() bool {
 			return !slices.ContainsFunc(c.all, func(g *gatewayProcess) bool {
 				var s api.Cluster

@@ -46,7 +46,7 @@ func TestRepointAfterTheBucketMoved(t *testing.T) {
 	g.args[slices.Index(g.args, from)] = to
 	g.start().writeOps(h)
 
-	wantWords(t, g.run("status"), "Other bucket", "UNREACHABLE", "bucket_mismatch", "set bucket.url")
+	wantWords(t, g.run("status"), "Other bucket", "unreachable since", "bucket_mismatch", "set bucket.url")
 	for name, want := range map[string]string{
 		"isergate_object_store_up": "0", `isergate_bucket_up{bucket="` + from + `"}`: "0", `isergate_bucket_up{bucket="` + to + `"}`: "1",
 	} {
@@ -180,5 +180,5 @@ func TestClusterRepointsAndRotatesUnderLoad(t *testing.T) {
 
 	besides(second).kill()
 	address := first.args[slices.Index(first.args, "--cluster-listen")+1]
-	c.until("status names the peer", func() bool { return strings.Contains(second.run("status"), address+" (connection refused)") })
+	c.until("status names the peer", func() bool { return strings.Contains(second.try("status").stdout, address+" (connection refused)") })
 }

@@ -363,9 +363,9 @@ func TestStoreRefusals(t *testing.T) {
 		restart      bool // in the middle of it
 		long         bool // only in long runs
 	}{
-		{"denied", all(faultproxy.Denied), "access denied: 403 AccessDenied", "check the AWS credential chain", true, false},
-		{"puts denied", []faultproxy.Rule{{Faults: []faultproxy.Fault{faultproxy.Denied}, Ops: []faultproxy.Op{faultproxy.Put}}}, "access denied: 403 AccessDenied", "PutObject", false, false},
-		{"wrong region", all(faultproxy.WrongRegion), "the bucket is in region mars-1", "set region=", false, false},
+		{"denied", all(faultproxy.Denied), "denies access (403 AccessDenied)", "check the AWS credential chain", true, false},
+		{"puts denied", []faultproxy.Rule{{Faults: []faultproxy.Fault{faultproxy.Denied}, Ops: []faultproxy.Op{faultproxy.Put}}}, "denies access (403 AccessDenied)", "PutObject", false, false},
+		{"wrong region", all(faultproxy.WrongRegion), "expects another region", "set region=", false, false},
 		{"skew", all(faultproxy.Skewed), "RequestTimeTooSkewed", "start a time service", true, false},
 		{"slow down", all(faultproxy.SlowDown), "503 SlowDown", "lower bucket.requests", false, true},
 		{"outage", nil, "", "check the endpoint, the network and the store", false, true},
@@ -400,23 +400,14 @@ func TestStoreRefusals(t *testing.T) {
 				}
 				return nil
 			})
-			// A refusal that comes before the body of a put was read shows as a connection that is reset, so any of the events may have it.
-			g.until("events say that the bucket is unreachable, and what to do", func() error {
-				announced, advised := false, false
-				var events []api.Event
-				g.json(&events, "events")
-				for _, e := range events {
-					announced = announced || e.Type == "bucket_unreachable"
-					advised = advised || strings.Contains(e.Text, c.text) && strings.Contains(e.Text, c.advice)
+			// A refusal that comes before the body of a put was read shows as a connection that is reset.
+			g.until("people are told of it, and what to do", func() error {
+				events, status, problems := g.run("events"), g.run("status"), g.run("problem", "list")
+				if !strings.Contains(events, "bucket_unreachable") || !strings.Contains(status, c.text) || !strings.Contains(problems, c.advice) {
+					return errors.New(status + problems)
 				}
-				if !announced || !advised {
-					return fmt.Errorf("%+v", events)
-				}
-				return nil
-			})
-			g.until("people are told of it", func() error {
-				if text := g.run("status"); !strings.Contains(text, c.text) {
-					return errors.New(text)
+				if strings.Contains(events+status+problems, "objectstore:") {
+					return fmt.Errorf("raw errors in:\n%s%s%s", events, status, problems)
 				}
 				return nil
 			})

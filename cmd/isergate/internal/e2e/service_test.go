@@ -107,7 +107,7 @@ func TestReload(t *testing.T) {
 		get := func(path, token string) int { return httpStatusOf(t, client, "https://"+address+path, token) }
 		got := []int{get("/v1/status", accepted), get("/v1/status", refused), get("/metrics", ""), get("/healthz", ""), get("/readyz", "")}
 		var s api.Status
-		g.json(&s, "status")
+		g.get(&s, "/v1/status")
 		info := strings.Contains(must(t, "cat", filepath.Join(g.dir, "log")), "level=INFO")
 		if !slices.Equal(got, []int{200, 401, 401, 200, 200}) || s.Destage.BytesPerSecond != rate || s.Open || info != (rate > 0) {
 			t.Errorf("HTTP %v, destage %+v, open %v, logs at info %v", got, s.Destage, s.Open, info)

@@ -150,7 +150,7 @@ func TestKnownSnapshotDamageIsShown(t *testing.T) {
 		g.fails(exitFailed, "cannot be repaired: s", "volume", "repair", "db")
 		g.fails(exitFailed, "snapshot db@s is damaged", "volume", "clone", "db@s", "vm")
 		g.fails(exitFailed, "snapshot db@s is damaged", "volume", "rollback", "db@s")
-		wantWords(t, g.try("status", "--check").stderr, "snapshot damaged")
+		wantWords(t, g.try("status", "--check").stderr, "bucket_damaged: A snapshot of")
 		wantWords(t, g.run("snapshot", "list"), "db@s (damaged)")
 		g.onLUN(0, "read -P 2 0 64k")
 

@@ -4,85 +4,81 @@ tests:
   - name: WritesLost
     interval: 1m
     input_series:
-      - series: isergate_events_total{job="isergate",instance="a",type="writes_lost"}
-        values: 0x9 1x120
+      - series: isergate_problems{job="isergate",instance="a",code="writes_lost",severity="critical"}
+        values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateWritesLost, eval_time: 9m, exp_alerts: []}
       - alertname: IsergateWritesLost
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, instance: a}
+          - exp_labels: {severity: critical, job: isergate, code: writes_lost}
             exp_annotations:
-              summary: Acknowledged writes were lost on a
-              runbook: /usr/share/doc/isergate/runbook.md#isergatewriteslost
-      - {alertname: IsergateWritesLost, eval_time: 71m, exp_alerts: []}
+              summary: Acknowledged writes may have been lost in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#writes_lost
+      - {alertname: IsergateWritesLost, eval_time: 40m, exp_alerts: []}
 
   - name: BucketDamaged
     interval: 1m
     input_series:
-      - series: isergate_volume_bucket_damaged{job="isergate",instance="a",volume="db"}
+      - series: isergate_problems{job="isergate",instance="a",code="bucket_damaged",severity="critical"}
         values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateBucketDamaged, eval_time: 9m, exp_alerts: []}
       - alertname: IsergateBucketDamaged
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, volume: db}
+          - exp_labels: {severity: critical, job: isergate, code: bucket_damaged}
             exp_annotations:
-              summary: An object of volume db is missing or corrupt
-              runbook: /usr/share/doc/isergate/runbook.md#isergatebucketdamaged
+              summary: Objects are missing or corrupt in the bucket of isergate
+              runbook: /usr/share/doc/isergate/runbook.md#bucket_damaged
       - {alertname: IsergateBucketDamaged, eval_time: 40m, exp_alerts: []}
 
   - name: ContractUnmet
     interval: 1m
     input_series:
-      - series: isergate_volume_contract_met{job="isergate",instance="a",volume="db"}
-        values: 1x9 0x29 1x90
+      - series: isergate_problems{job="isergate",instance="a",code="contract_unmet",severity="critical"}
+        values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateContractUnmet, eval_time: 10m, exp_alerts: []}
       - alertname: IsergateContractUnmet
         eval_time: 11m
         exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, volume: db}
+          - exp_labels: {severity: critical, job: isergate, code: contract_unmet}
             exp_annotations:
-              summary: Volume db does not meet its persistence policy
-              runbook: /usr/share/doc/isergate/runbook.md#isergatecontractunmet
+              summary: Volumes do not meet their persistence policy in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#contract_unmet
       - {alertname: IsergateContractUnmet, eval_time: 40m, exp_alerts: []}
 
   - name: VolumeNotServed
     interval: 1m
     input_series:
-      - series: isergate_volume_state{job="isergate",instance="a",volume="db",state="available"}
-        values: 1x9 0x29 1x90
-      - series: isergate_volume_state{job="isergate",instance="b",volume="db",state="available"}
-        values: 0x9 0x29 0x90
-      - series: isergate_volume_state{job="isergate",instance="b",volume="db",state="standby"}
-        values: 1x9 1x29 1x90
+      - series: isergate_problems{job="isergate",instance="a",code="volume_not_served",severity="critical"}
+        values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateVolumeNotServed, eval_time: 11m, exp_alerts: []}
       - alertname: IsergateVolumeNotServed
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, volume: db}
+          - exp_labels: {severity: critical, job: isergate, code: volume_not_served}
             exp_annotations:
-              summary: No node serves volume db
-              runbook: /usr/share/doc/isergate/runbook.md#isergatevolumenotserved
+              summary: Volumes are not served in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#volume_not_served
       - {alertname: IsergateVolumeNotServed, eval_time: 40m, exp_alerts: []}
 
   - name: ObjectStoreDown
     interval: 1m
     input_series:
-      - series: isergate_object_store_up{job="isergate",instance="a"}
-        values: 1x9 0x29 1x90
+      - series: isergate_problems{job="isergate",instance="a",code="bucket_unreachable",severity="critical"}
+        values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateObjectStoreDown, eval_time: 11m, exp_alerts: []}
       - alertname: IsergateObjectStoreDown
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, instance: a}
+          - exp_labels: {severity: critical, job: isergate, code: bucket_unreachable}
             exp_annotations:
-              summary: Bucket unreachable or uploads stalled on a
-              runbook: /usr/share/doc/isergate/runbook.md#isergateobjectstoredown
+              summary: A bucket is unreachable or full in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#bucket_unreachable
       - {alertname: IsergateObjectStoreDown, eval_time: 40m, exp_alerts: []}
 
   - name: JournalFailed
@@ -120,17 +116,17 @@ tests:
   - name: NoQuorum
     interval: 1m
     input_series:
-      - series: isergate_cluster_has_leader{job="isergate",instance="a"}
-        values: 1x9 0x29 1x90
+      - series: isergate_problems{job="isergate",instance="a",code="no_quorum",severity="critical"}
+        values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateNoQuorum, eval_time: 10m, exp_alerts: []}
       - alertname: IsergateNoQuorum
         eval_time: 11m
         exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, instance: a}
+          - exp_labels: {severity: critical, job: isergate, code: no_quorum}
             exp_annotations:
-              summary: Node a has no quorum
-              runbook: /usr/share/doc/isergate/runbook.md#isergatenoquorum
+              summary: A node has no quorum in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#no_quorum
       - {alertname: IsergateNoQuorum, eval_time: 40m, exp_alerts: []}
 
   - name: NodeDown
@@ -148,25 +144,23 @@ tests:
           - exp_labels: {severity: critical, job: isergate, instance: a}
             exp_annotations:
               summary: Node a is unreachable or not serving
-              runbook: /usr/share/doc/isergate/runbook.md#isergatenodedown
+              runbook: /usr/share/doc/isergate/runbook.md#node_down
       - {alertname: IsergateNodeDown, eval_time: 40m, exp_alerts: []}
 
   - name: ReplicasOutOfSync
     interval: 1m
     input_series:
-      - series: isergate_volume_copies_wanted{job="isergate",instance="a",volume="db"}
-        values: 3x9 3x29 3x90
-      - series: isergate_volume_copies_in_sync{job="isergate",instance="a",volume="db"}
-        values: 3x9 2x29 3x90
+      - series: isergate_problems{job="isergate",instance="a",code="too_few_copies",severity="warning"}
+        values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateReplicasOutOfSync, eval_time: 14m, exp_alerts: []}
       - alertname: IsergateReplicasOutOfSync
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: warning, job: isergate, volume: db}
+          - exp_labels: {severity: warning, job: isergate, code: too_few_copies}
             exp_annotations:
-              summary: Volume db has too few replicas in sync
-              runbook: /usr/share/doc/isergate/runbook.md#isergatereplicasoutofsync
+              summary: Volumes have too few copies in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#too_few_copies
       - {alertname: IsergateReplicasOutOfSync, eval_time: 40m, exp_alerts: []}
 
   - name: DirtyBudgetFilling
@@ -182,43 +176,39 @@ tests:
           - exp_labels: {severity: warning, job: isergate, volume: db}
             exp_annotations:
               summary: The dirty budget of volume db will fill within an hour
-              runbook: /usr/share/doc/isergate/runbook.md#isergatedirtybudgetfilling
+              runbook: /usr/share/doc/isergate/runbook.md#uploads_behind
       - {alertname: IsergateDirtyBudgetFilling, eval_time: 40m, exp_alerts: []}
 
   - name: DirtyBudgetNearlyFull
     interval: 1m
     input_series:
-      - series: isergate_volume_writers_slowed{job="isergate",instance="a",volume="db"}
+      - series: isergate_problems{job="isergate",instance="a",code="uploads_behind",severity="warning"}
         values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateDirtyBudgetNearlyFull, eval_time: 14m, exp_alerts: []}
       - alertname: IsergateDirtyBudgetNearlyFull
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: warning, job: isergate, volume: db}
+          - exp_labels: {severity: warning, job: isergate, code: uploads_behind}
             exp_annotations:
-              summary: Writes to volume db are throttled
-              runbook: /usr/share/doc/isergate/runbook.md#isergatedirtybudgetnearlyfull
+              summary: Uploads are behind, or the journal is filling, in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#uploads_behind
       - {alertname: IsergateDirtyBudgetNearlyFull, eval_time: 40m, exp_alerts: []}
 
   - name: RecoveryPointOld
     interval: 1m
     input_series:
-      - series: isergate_object_watermark_age_seconds{job="isergate",instance="a",volume="db"}
-        values: 800x9 1000x29 800x90
-      - series: isergate_volume_contract_met{job="isergate",instance="a",volume="db"}
-        values: 1x9 1x29 1x90
-      - series: isergate_object_watermark_age_seconds{job="isergate",instance="b",volume="db"}
-        values: 1000x9 1000x29 1000x90
+      - series: isergate_problems{job="isergate",instance="a",code="recovery_point_missed",severity="warning"}
+        values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateRecoveryPointOld, eval_time: 14m, exp_alerts: []}
       - alertname: IsergateRecoveryPointOld
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: warning, job: isergate, volume: db}
+          - exp_labels: {severity: warning, job: isergate, code: recovery_point_missed}
             exp_annotations:
-              summary: The bucket is over 15 minutes behind volume db
-              runbook: /usr/share/doc/isergate/runbook.md#isergaterecoverypointold
+              summary: Volumes miss their recovery point in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#recovery_point_missed
       - {alertname: IsergateRecoveryPointOld, eval_time: 40m, exp_alerts: []}
 
   - name: VolumeErrors
@@ -252,7 +242,7 @@ tests:
           - exp_labels: {severity: warning, job: isergate, instance: a, volume: db}
             exp_annotations:
               summary: Pinned volume db does not fit on a
-              runbook: /usr/share/doc/isergate/runbook.md#isergatevolumenotpinned
+              runbook: /usr/share/doc/isergate/runbook.md#pin_failed
       - {alertname: IsergateVolumeNotPinned, eval_time: 40m, exp_alerts: []}
 
   - name: CertificateExpiring
@@ -291,60 +281,6 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#isergatefiledescriptorslow
       - {alertname: IsergateFileDescriptorsLow, eval_time: 40m, exp_alerts: []}
 
-  - name: loss before the first scrape
-    interval: 1m
-    input_series:
-      - series: isergate_events_total{job="isergate",instance="a",type="writes_lost"}
-        values: _x10 1x120
-      - series: process_start_time_seconds{job="isergate",instance="a"}
-        values: _x10 590x120
-    alert_rule_test:
-      - {alertname: IsergateWritesLost, eval_time: 9m, exp_alerts: []}
-      - alertname: IsergateWritesLost
-        eval_time: 10m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, instance: a}
-            exp_annotations:
-              summary: Acknowledged writes were lost on a
-              runbook: /usr/share/doc/isergate/runbook.md#isergatewriteslost
-      - {alertname: IsergateWritesLost, eval_time: 71m, exp_alerts: []}
-
-  - name: contract stays unmet across a failover
-    interval: 1m
-    input_series:
-      - series: isergate_volume_contract_met{job="isergate",instance="a",volume="db"}
-        values: 1x9 0 stale
-      - series: isergate_volume_contract_met{job="isergate",instance="b",volume="db"}
-        values: _x11 0x28 1x9
-    alert_rule_test:
-      - {alertname: IsergateContractUnmet, eval_time: 10m, exp_alerts: []}
-      - alertname: IsergateContractUnmet
-        eval_time: 11m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, volume: db}
-            exp_annotations:
-              summary: Volume db does not meet its persistence policy
-              runbook: /usr/share/doc/isergate/runbook.md#isergatecontractunmet
-      - {alertname: IsergateContractUnmet, eval_time: 40m, exp_alerts: []}
-
-  - name: leader known but no contact
-    interval: 1m
-    input_series:
-      - series: isergate_cluster_has_leader{job="isergate",instance="a"}
-        values: 1x9 1x29 1x90
-      - series: isergate_cluster_last_contact_seconds{job="isergate",instance="a"}
-        values: 1x9 9x29 1x90
-    alert_rule_test:
-      - {alertname: IsergateNoQuorum, eval_time: 10m, exp_alerts: []}
-      - alertname: IsergateNoQuorum
-        eval_time: 11m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, instance: a}
-            exp_annotations:
-              summary: Node a has no quorum
-              runbook: /usr/share/doc/isergate/runbook.md#isergatenoquorum
-      - {alertname: IsergateNoQuorum, eval_time: 40m, exp_alerts: []}
-
   - name: scraped but not serving
     interval: 1m
     input_series:
@@ -360,39 +296,39 @@ tests:
           - exp_labels: {severity: critical, job: isergate, instance: a}
             exp_annotations:
               summary: Node a is unreachable or not serving
-              runbook: /usr/share/doc/isergate/runbook.md#isergatenodedown
+              runbook: /usr/share/doc/isergate/runbook.md#node_down
       - {alertname: IsergateNodeDown, eval_time: 40m, exp_alerts: []}
 
-  - name: IsergateMasterKeyMissing
+  - name: MasterKeyMissing
     interval: 1m
     input_series:
-      - series: isergate_volume_key_missing{job="isergate",instance="a",volume="v"}
+      - series: isergate_problems{job="isergate",instance="a",code="key_missing",severity="critical"}
         values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateMasterKeyMissing, eval_time: 14m, exp_alerts: []}
       - alertname: IsergateMasterKeyMissing
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: critical, job: isergate, instance: a, volume: v}
+          - exp_labels: {severity: critical, job: isergate, code: key_missing}
             exp_annotations:
-              summary: Node a lacks the master key of volume v
-              runbook: /usr/share/doc/isergate/runbook.md#isergatemasterkeymissing
+              summary: A node lacks a master key in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#key_missing
       - {alertname: IsergateMasterKeyMissing, eval_time: 40m, exp_alerts: []}
 
-  - name: IsergateScheduleFailing
+  - name: ScheduleFailing
     interval: 1m
     input_series:
-      - series: isergate_snapshot_schedule_failing{job="isergate",instance="a",schedule="s"}
+      - series: isergate_problems{job="isergate",instance="a",code="schedule_failing",severity="warning"}
         values: 0x9 1x29 0x90
     alert_rule_test:
       - {alertname: IsergateScheduleFailing, eval_time: 19m, exp_alerts: []}
       - alertname: IsergateScheduleFailing
         eval_time: 20m
         exp_alerts:
-          - exp_labels: {severity: warning, job: isergate, schedule: s}
+          - exp_labels: {severity: warning, job: isergate, code: schedule_failing}
             exp_annotations:
-              summary: Snapshot schedule s is failing
-              runbook: /usr/share/doc/isergate/runbook.md#isergateschedulefailing
+              summary: A snapshot schedule is failing in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#schedule_failing
       - {alertname: IsergateScheduleFailing, eval_time: 40m, exp_alerts: []}
 
   - name: IsergateCollectionWaiting
@@ -410,3 +346,19 @@ tests:
               summary: Garbage of volume v has not been collected for a day
               runbook: /usr/share/doc/isergate/runbook.md#isergatecollectionwaiting
       - {alertname: IsergateCollectionWaiting, eval_time: 26h, exp_alerts: []}
+
+  - name: a dead owner whose volumes no node takes over, seen by two nodes, is one alert
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="node_down",severity="critical"}
+        values: 0x9 1x29 0x90
+      - series: isergate_problems{job="isergate",instance="b",code="node_down",severity="critical"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - alertname: IsergateVolumeNotServed
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: isergate, code: node_down}
+            exp_annotations:
+              summary: Volumes are not served in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#node_down

@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/doctor"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+func (c *cli) problem() *cobra.Command {
+	var all, details bool
+	show := &cobra.Command{
+		Use: "list", Short: "List the problems of the gateway or its cluster, most severe first", Args: cobra.NoArgs,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			h, err := doctor.Health(ctx, node)
+			if err != nil {
+				return err
+			}
+			h.Problems = slices.DeleteFunc(h.Problems, func(p api.Problem) bool { return p.Dismissed && !all })
+			return c.print(h, func(w io.Writer) { printProblems(w, h.Problems, details) })
+		}),
+	}
+	show.Flags().BoolVar(&all, "all", false, "include dismissed notices")
+	show.Flags().BoolVar(&details, "details", false, "add the underlying errors and every affected volume")
+	acknowledge := &cobra.Command{
+		Use: "acknowledge ID [VOLUME...]", Aliases: []string{"ack"}, Args: cobra.MinimumNArgs(1),
+		Short: "Close the problem writes_lost, for all volumes or the named ones",
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			if err := node.AcknowledgeProblem(ctx, args[0], api.AcknowledgeProblem{Volumes: args[1:]}); err != nil {
+				return err
+			}
+			return c.done("Acknowledged.")
+		}),
+	}
+	act := func(use, short, done string, do func(*api.Client, context.Context, string) error) *cobra.Command {
+		return &cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(1), RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			if err := do(node, ctx, args[0]); err != nil {
+				return err
+			}
+			return c.done(done, args[0])
+		})}
+	}
+	return group("problem", "List problems, acknowledge lost writes and dismiss notices", show, acknowledge,
+		act("dismiss ID", "Hide a notice about a set-up that you have chosen", "Notice %s is dismissed.", (*api.Client).DismissProblem),
+		act("restore ID", "Show a dismissed notice again", "Notice %s is shown again.", (*api.Client).RestoreProblem))
+}
+
+func printProblems(w io.Writer, problems []api.Problem, details bool) {
+	if len(problems) == 0 {
+		fmt.Fprintln(w, "No problems.")
+	}
+	for i, p := range problems {
+		if i > 0 {
+			fmt.Fprintln(w)
+		}
+		severity := strings.ToUpper(string(p.Severity))
+		if p.Dismissed {
+			severity = "DISMISSED"
+		}
+		fmt.Fprintf(w, "%s %s, since %s\n  %s\n  Next: %s\n", severity, p.ID, when(&p.Since), printable(p.Summary), printable(p.Advice()))
+		if details && len(p.Volumes) > 0 {
+			fmt.Fprintf(w, "  Volumes: %s\n", list(p.Volumes))
+		}
+		if details && p.Detail != "" {
+			fmt.Fprintf(w, "  Detail: %s\n", printable(p.Detail))
+		}
+	}
+}
+
+// printable escapes the characters of foreign text that a terminal or a table would act on.
+func printable(text string) string {
+	if !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
+		return text
+	}
+	return strconv.Quote(text)
+}
+
+func (c *cli) refusedLogins() *cobra.Command {
+	causes := map[string]string{api.RefusedNoACL: "no ACL entry", api.RefusedAuthentication: "CHAP failed", api.RefusedNoTarget: "no such target"}
+	return &cobra.Command{
+		Use: "refused [IQN]", Short: "List the recently refused logins of all nodes, optionally for one target", Args: cobra.MaximumNArgs(1),
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			all, err := node.RefusedLogins(ctx)
+			if err != nil {
+				return err
+			}
+			refused := slices.DeleteFunc(itemsOf(c, all), func(r api.RefusedLogin) bool { return len(args) > 0 && !strings.EqualFold(r.Target, args[0]) })
+			return c.print(refused, func(w io.Writer) {
+				row(w, "LAST", "NODE", "TARGET", "INITIATOR", "FROM", "ATTEMPTS", "CAUSE")
+				for _, r := range refused {
+					row(w, when(&r.Last), c.nameOf(r.Node), dash(printable(r.Target)), printable(r.Initiator), r.Address, r.Count, causes[r.Reason])
+				}
+			})
+		}),
+	}
+}
+
+// printSurvival adds to a volume's description what it survives, and any unacknowledged loss.
+func printSurvival(w io.Writer, v api.Volume) {
+	if v.Survives.Text != "" { // an older release does not say
+		row(w, "Survives now", v.Survives.Text)
+	}
+	if lost := v.LostWrites; lost != nil {
+		row(w, "Writes may be lost", when(&lost.Last)+": "+lost.Reason)
+		row(w, "", "after checking the data, run: isergate problem acknowledge writes_lost "+v.Name)
+	}
+}
+
+// warnOfFewCopies corrects what a new volume's policy seems to promise.
+func (c *cli) warnOfFewCopies(v api.Volume) {
+	if v.Policy.Flush == "quorum" && len(v.Replicas) < 3 {
+		c.warn("the policy quorum needs 3 nodes to survive a node failure, and volume %s is on %s: add nodes", v.Name, units.Count(len(v.Replicas), "node"))
+	}
+}

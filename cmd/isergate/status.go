@@ -1,0 +1,189 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/doctor"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+func (c *cli) status() *cobra.Command {
+	var wait time.Duration
+	var check bool
+	cmd := &cobra.Command{
+		Use: "status", Short: "Show the gateway's status; exit 0 if it is serving", Args: cobra.NoArgs,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			if check { // a gateway that hangs must fail the check
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, wait+doctor.Timeout)
+				defer cancel()
+			}
+			s, err := c.awaitServing(ctx, node, wait)
+			if s.State == "" {
+				return err
+			}
+			h, healthErr := doctor.Health(ctx, node)
+			printErr := c.print(struct {
+				api.Status
+				Verdict  api.Severity  `json:"verdict,omitempty"`
+				Problems []api.Problem `json:"problems,omitzero"`
+			}{s, h.Verdict, h.Problems}, func(w io.Writer) { printStatus(w, s, h) })
+			if check {
+				err = cmp.Or(problemsError(h), err, healthErr)
+			}
+			return cmp.Or(err, printErr)
+		}),
+	}
+	cmd.Flags().BoolVar(&check, "check", false, "exit 1 if the gateway or its cluster has a problem other than a notice")
+	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the gateway to start serving")
+	return cmd
+}
+
+// problemsError has one line for each problem other than a notice.
+func problemsError(h api.Health) (err error) {
+	for _, p := range h.Problems {
+		if p.Severity != api.SeverityNotice {
+			err = errors.Join(err, fmt.Errorf("%s: %s %s", p.Code, printable(p.Summary), printable(p.Advice())))
+		}
+	}
+	return err
+}
+
+// stateOf says whether a node serves, and if not, why.
+func stateOf(s api.Status) string {
+	switch {
+	case s.Cluster == "" || s.State != api.Serving && s.State != api.NotServing:
+		return s.State
+	case s.Cluster == "cut off":
+		return "not serving: no quorum"
+	}
+	return "not serving: its cluster membership is " + s.Cluster
+}
+
+// awaitServing asks until the node serves, up to wait.
+func (c *cli) awaitServing(ctx context.Context, node *api.Client, wait time.Duration) (api.Status, error) {
+	deadline := time.Now().Add(wait)
+	for {
+		s, err := node.Status(ctx)
+		switch {
+		case err != nil || stateOf(s) == api.Serving:
+		case s.State == api.Expelled:
+			err = api.Errorf(api.CodeUnavailable, "the gateway is not serving: it is no longer a cluster member, or is a copy of one: see \"isergate cluster list\"")
+		default:
+			err = api.Errorf(api.CodeUnavailable, "the gateway is %s", stateOf(s))
+			if s.PeersUnreachable != "" && s.State == "starting" {
+				err = fmt.Errorf("%w: no quorum", err)
+			}
+			if s.PeersUnreachable != "" {
+				err = fmt.Errorf("%w; unreachable peers: %s", err, s.PeersUnreachable)
+			}
+		}
+		if err == nil || api.CodeOf(err) != api.CodeUnavailable || time.Now().After(deadline) {
+			return s, err
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return s, ctx.Err()
+		}
+	}
+}
+
+// printStatus prints the state of a node, each line short enough to be read: what is longer is whole in JSON, "volume show" and "events".
+func printStatus(w io.Writer, s api.Status, h api.Health) {
+	row := func(w io.Writer, head string, value any) {
+		row(w, head, shorten(api.ReadableURLs(fmt.Sprint(value)), 280))
+	}
+	var addresses []string
+	for _, p := range s.Portals {
+		text := p.Listen
+		if p.Advertise != "" {
+			text += " (advertised as " + p.Advertise + ")"
+		}
+		if p.Transport != config.TransportAuto {
+			text += " (" + p.Transport + " only)"
+		}
+		addresses = append(addresses, text)
+	}
+	conditional := "conditional writes " + s.Bucket.Conditional
+	if s.Bucket.Conditional == "" { // a node of a cluster asks when it has a volume to serve
+		conditional = "not used by this node yet"
+	}
+	if s.Bucket.SingleWriter {
+		conditional += ", single writer as configured"
+	}
+	var states []string
+	total := 0
+	for _, state := range slices.Sorted(maps.Keys(s.VolumeStates)) {
+		states = append(states, fmt.Sprintf("%d %s", s.VolumeStates[state], state))
+		total += s.VolumeStates[state]
+	}
+	contract := "met by every volume"
+	if len(s.ContractUnmet) > 0 {
+		contract = "NOT MET by " + units.Names("volume", s.ContractUnmet)
+	}
+	row(w, "State", stateOf(s))
+	row(w, "Health", cmp.Or(h.Verdict, "unknown"))
+	shown := slices.DeleteFunc(slices.Clone(h.Problems), func(p api.Problem) bool { return p.Dismissed })
+	for _, p := range shown {
+		row(w, "", fmt.Sprintf("%s: %s: %s", p.Severity, p.Title, printable(p.Summary)))
+	}
+	if len(shown) > 0 {
+		row(w, "", `next steps: "isergate problem list"`)
+	}
+	if s.PeersUnreachable != "" {
+		row(w, "Unreachable peers", s.PeersUnreachable)
+	}
+	row(w, "Version", s.Version)
+	row(w, "Node", strings.TrimSpace(s.Name+" "+s.Node))
+	row(w, "Started", when(&s.Started))
+	row(w, "Data directory", s.DataDir)
+	row(w, "Bucket", fmt.Sprintf("%s (%s)", s.Bucket.URL, conditional))
+	if len(s.Buckets) > 0 && s.Buckets[0].LastContact != nil {
+		row(w, "Last contact", when(s.Buckets[0].LastContact))
+	}
+	printOtherBuckets(w, s.Buckets)
+	row(w, "Portals", list(addresses))
+	for _, link := range s.RDMA {
+		row(w, "RDMA", link)
+	}
+	access := "by ACL entry"
+	if s.Open {
+		access = "open to every initiator"
+	} else if len(s.OpenTargets) > 0 {
+		access += ", but open to every initiator: " + strings.Join(s.OpenTargets, ", ")
+	}
+	row(w, "Access", access)
+	row(w, "Volumes", fmt.Sprintf("%d (%s)", total, list(states)))
+	row(w, "Contract", contract)
+	row(w, "Dirty", size(s.DirtyBytes))
+	who := "this node"
+	if s.Member {
+		who = "every replica"
+	}
+	row(w, "Forecast", forecast(s.Forecast, who))
+	row(w, "Destage limit", destageLimit(s.Destage))
+	row(w, "Sessions", s.Sessions)
+	for i, e := range s.Events {
+		head := ""
+		if i == 0 {
+			head = "Events"
+		}
+		row(w, head, eventLine(e))
+	}
+	if len(s.Events) > 0 {
+		row(w, "", `full list: "isergate events"`)
+	}
+}

@@ -1,0 +1,24 @@
+package config
+
+// Redacted stands for a value that may hold a secret.
+const Redacted = "[redacted]"
+
+// WithoutSecrets returns c with Redacted for each value that may hold a secret. All other secrets
+// are in files, of which a configuration has only the paths.
+func (c Config) WithoutSecrets() Config {
+	for _, value := range []*string{&c.Webhook.URL, &c.Encryption.KeyCommand} {
+		if *value != "" {
+			*value = Redacted
+		}
+	}
+	return c
+}
+
+// MarshalText returns the window as it was written.
+func (w Window) MarshalText() ([]byte, error) { return []byte(w.text), nil }
+
+// UnmarshalText reads WindowSyntax.
+func (w *Window) UnmarshalText(text []byte) (err error) {
+	*w, err = ParseWindow(string(text))
+	return err
+}

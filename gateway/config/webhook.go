@@ -1,0 +1,23 @@
+package config
+
+import "net/url"
+
+// Webhook is where problems are posted when they open and close.
+type Webhook struct {
+	// URL is an http or https URL, which is treated as a secret. Empty turns the webhook off.
+	URL string `yaml:"url"`
+	// TokenFile holds a bearer token. It is read for each message.
+	TokenFile string `yaml:"token_file"`
+}
+
+func (w Webhook) check(fault faultFunc) {
+	switch u, err := url.Parse(w.URL); {
+	case w.URL == "" && w.TokenFile != "":
+		fault("webhook.token_file", "has no effect without webhook.url")
+	case w.URL == "":
+	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+		fault("webhook.url", "is not an HTTP URL: use https://HOST/PATH")
+	case u.User != nil && w.TokenFile != "":
+		fault("webhook.token_file", "cannot be combined with a user name in webhook.url: remove one of them")
+	}
+}

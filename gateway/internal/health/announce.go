@@ -1,0 +1,175 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+const (
+	// hold is how long a problem must be present, or absent, before that is announced. Failovers and
+	// single failed requests end sooner. Lost writes are announced at once.
+	hold = 10 * time.Second
+	// maxNamed bounds the volumes that a record and a message name.
+	maxNamed = 20
+)
+
+// openRecord is a problem that has been open for hold. It stays until the webhook knows its end, so
+// a notification survives restarts, a change of coordinator and an outage of the receiver.
+type openRecord struct {
+	Problem api.Problem `json:"problem"` // without the detail, and with at most maxNamed volumes
+	Volumes int         `json:"volumes"`
+	Closed  *time.Time  `json:"closed,omitempty"`
+	Sent    string      `json:"sent,omitempty"` // the revision that the webhook knows as open
+}
+
+// revision changes when an open problem is worth another message.
+func revision(p *api.Problem) string {
+	switch {
+	case p.Dismissed:
+		return ""
+	case p.Code == api.ProblemWritesLost:
+		return p.Summary + p.LastLoss.String()
+	}
+	return string(p.Severity)
+}
+
+// announcer keeps the records under one prefix in line with the problems, and delivers the changes.
+type announcer struct {
+	m      *Monitor
+	store  Store
+	prefix string
+
+	changing map[string]time.Time // since when a problem has differed from its record
+	pause    backoff.Backoff
+	retryAt  time.Time // zero unless the last delivery failed
+}
+
+func (m *Monitor) announcer(store Store, prefix string) *announcer {
+	return &announcer{m: m, store: store, prefix: prefix, changing: map[string]time.Time{}, pause: backoff.New(2*time.Second, time.Minute)}
+}
+
+func (a *announcer) step(ctx context.Context, now time.Time, problems []api.Problem) {
+	records := map[string]*openRecord{}
+	for key, value := range a.store.Records(a.prefix) {
+		if r := decode[openRecord](value); r != nil {
+			records[strings.TrimPrefix(key, a.prefix)] = r
+		}
+	}
+	a.track(now, records, problems)
+	if a.save(ctx, records) {
+		a.deliver(ctx, now, records)
+		a.save(ctx, records)
+	}
+}
+
+// track opens, updates and closes records.
+func (a *announcer) track(now time.Time, records map[string]*openRecord, problems []api.Problem) {
+	changing := map[string]time.Time{}
+	held := func(p *api.Problem) bool {
+		changing[p.ID] = cmp.Or(a.changing[p.ID], now)
+		if p.Code != api.ProblemWritesLost && now.Sub(changing[p.ID]) < hold {
+			return false
+		}
+		delete(changing, p.ID)
+		return true
+	}
+	for _, p := range problems {
+		r := records[p.ID]
+		if r != nil && r.Closed == nil && revision(&r.Problem) == revision(&p) || !held(&p) {
+			continue
+		}
+		if r == nil {
+			r = new(openRecord)
+			records[p.ID] = r
+		}
+		// A detail quotes other programs, so it may hold anything.
+		r.Volumes, r.Closed = len(p.Volumes), nil
+		p.Detail, p.Volumes = "", p.Volumes[:min(len(p.Volumes), maxNamed)]
+		r.Problem = p
+	}
+	for id, r := range records {
+		if r.Closed == nil && !slices.ContainsFunc(problems, func(p api.Problem) bool { return p.ID == id }) && held(&r.Problem) {
+			r.Closed = new(cmp.Or(a.changing[id], now).UTC())
+		}
+	}
+	a.changing = changing
+}
+
+// deliver sends the changes that the webhook does not know, oldest problem first, up to a failure.
+func (a *announcer) deliver(ctx context.Context, now time.Time, records map[string]*openRecord) {
+	send := func(event string, at time.Time, r *openRecord) bool {
+		if now.Before(a.retryAt) {
+			return false
+		}
+		err := a.m.send(ctx, message{Event: event, Time: at.UTC(), Problem: &r.Problem, VolumeCount: r.Volumes})
+		switch failing := !a.retryAt.IsZero(); {
+		case err == nil && failing:
+			a.m.opt.Events.Emit("info", "webhook_works", uuid.Nil, "the webhook accepts messages again")
+		case err != nil && !failing && ctx.Err() == nil:
+			a.m.opt.Events.Emit("warning", "webhook_failing", uuid.Nil, err.Error()+"; the gateway keeps trying")
+		}
+		if a.retryAt = (time.Time{}); err != nil {
+			a.retryAt = now.Add(a.pause.Next())
+			return false
+		}
+		a.pause.Reset()
+		return true
+	}
+	oldestFirst := func(x, y *openRecord) int {
+		return cmp.Or(x.Problem.Since.Compare(y.Problem.Since), cmp.Compare(x.Problem.ID, y.Problem.ID))
+	}
+	for _, r := range slices.SortedFunc(maps.Values(records), oldestFirst) {
+		if a.m.opt.Webhook().URL == "" {
+			// Another node may have a webhook, and be down.
+			if r.Closed != nil && (r.Sent == "" || now.Sub(*r.Closed) > 24*time.Hour) {
+				delete(records, r.Problem.ID)
+			}
+			continue
+		}
+		if current := revision(&r.Problem); current != "" && current != r.Sent {
+			event, at := "updated", now
+			if r.Sent == "" {
+				event, at = "opened", r.Problem.Since
+			}
+			if !send(event, at, r) {
+				return
+			}
+			r.Sent = current
+		}
+		if r.Sent != "" && (r.Closed != nil || r.Problem.Dismissed) {
+			if !send("closed", *cmp.Or(r.Closed, &now), r) {
+				return
+			}
+			r.Sent = ""
+		}
+		if r.Closed != nil {
+			delete(records, r.Problem.ID)
+		}
+	}
+}
+
+// save stores the records if they have changed, and reports success.
+func (a *announcer) save(ctx context.Context, records map[string]*openRecord) bool {
+	want := make(map[string]string, len(records))
+	for id, r := range records {
+		want[a.prefix+id] = encode(r)
+	}
+	if maps.Equal(want, a.store.Records(a.prefix)) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	return a.store.UpdateRecords(ctx, func(all map[string]string) {
+		maps.DeleteFunc(all, func(key, _ string) bool { return strings.HasPrefix(key, a.prefix) })
+		maps.Copy(all, want)
+	}) == nil
+}

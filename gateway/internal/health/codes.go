@@ -1,0 +1,44 @@
+package health
+
+import "github.com/isergate/isergate/gateway/api"
+
+// Kind is what all problems of one code share.
+type Kind struct {
+	Code     api.ProblemCode
+	Severity api.Severity // the usual one
+	Title    string
+	Action   string
+}
+
+// Kinds lists every code. Problems of equal severity are shown in this order.
+var Kinds = []Kind{
+	{api.ProblemNoQuorum, api.SeverityCritical, "No quorum", ""},
+	{api.ProblemWritesLost, api.SeverityCritical, "Writes may be lost", api.ActionAcknowledge},
+	{api.ProblemVolumeNotServed, api.SeverityCritical, "Not served", ""},
+	{api.ProblemKeyMissing, api.SeverityCritical, "Master key missing", ""},
+	{api.ProblemBucketDamaged, api.SeverityCritical, "Bucket damaged", ""},
+	{api.ProblemBucketUnreachable, api.SeverityCritical, "Bucket unreachable", ""},
+	{api.ProblemBucketFull, api.SeverityCritical, "Bucket full", ""},
+	{api.ProblemContractUnmet, api.SeverityCritical, "Contract not met", ""},
+	{api.ProblemNodeDown, api.SeverityWarning, "Node down", ""},
+	{api.ProblemTooFewCopies, api.SeverityWarning, "Too few copies", ""},
+	{api.ProblemJournalFilling, api.SeverityWarning, "Journal filling", ""},
+	{api.ProblemUploadsBehind, api.SeverityWarning, "Uploads behind", ""},
+	{api.ProblemRecoveryPointMissed, api.SeverityWarning, "Recovery point missed", ""},
+	{api.ProblemScheduleFailing, api.SeverityWarning, "Snapshot schedule failing", ""},
+	{api.ProblemPinFailed, api.SeverityWarning, "Pin failed", ""},
+	{api.ProblemLocalBucket, api.SeverityNotice, "Bucket is on the node", api.ActionDismiss},
+	{api.ProblemWeakPolicy, api.SeverityNotice, "Weak policy", api.ActionDismiss},
+	{api.ProblemUpgradePending, api.SeverityNotice, "Upgrade not finalized", api.ActionDismiss},
+}
+
+// rank orders severities, the worst first.
+var rank = map[api.Severity]int{api.SeverityCritical: 0, api.SeverityWarning: 1, api.SeverityNotice: 2, api.SeverityOK: 3}
+
+// Verdict returns the worst severity of sorted problems. Notices do not count.
+func Verdict(problems []api.Problem) api.Severity {
+	if len(problems) == 0 || problems[0].Severity == api.SeverityNotice {
+		return api.SeverityOK
+	}
+	return problems[0].Severity
+}

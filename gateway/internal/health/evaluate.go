@@ -1,0 +1,490 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+const (
+	// fillingWithin is the forecast below which a filling dirty budget is a problem.
+	fillingWithin = 30 * time.Minute
+	// usualLag is how far the bucket may be behind a volume that has no recovery point of its own.
+	// The default recovery point is seconds, and any heavy load misses it.
+	usualLag = 15 * time.Minute
+)
+
+// Input is what one node knows of its cluster.
+type Input struct {
+	Overview *api.Overview
+	Cluster  api.Cluster
+	// Volumes is the node's own view, which has the catalogue's fields of every volume.
+	Volumes   []api.Volume
+	Schedules map[string][]string // the volume names of each schedule
+	Demo      bool
+}
+
+// Evaluate returns the problems, sorted. A symptom is listed under its cause: a bucket outage or a
+// dead node is one problem, whatever it does to the volumes. Since is zero where the input does not
+// tell it.
+func Evaluate(in Input) []api.Problem {
+	e := evaluation{Input: in, found: map[string]*finding{}, down: map[string]*finding{}}
+	quorum := e.quorum()
+	for i := range in.Overview.Nodes {
+		n := &in.Overview.Nodes[i]
+		if quorum {
+			e.node(n)
+		}
+		if n.Status != nil {
+			e.status(n)
+		}
+	}
+	summaries := make(map[string]*api.VolumeSummary, len(in.Overview.Volumes))
+	for i, s := range in.Overview.Volumes {
+		summaries[s.UUID] = &in.Overview.Volumes[i]
+	}
+	for i := range in.Volumes {
+		v, s := &in.Volumes[i], summaries[in.Volumes[i].UUID]
+		if s == nil || s.State == "deleting" || s.State == "importing" {
+			continue
+		}
+		e.records(v)
+		if !quorum {
+			e.found[string(api.ProblemNoQuorum)].affects(v.Name)
+			continue
+		}
+		e.copies(v)
+		e.volume(v, s)
+	}
+	problems := make([]api.Problem, 0, len(e.found))
+	for _, f := range e.found {
+		problems = append(problems, f.finish())
+	}
+	sortProblems(problems)
+	return problems
+}
+
+func sortProblems(problems []api.Problem) {
+	order := func(p api.Problem) int {
+		i := slices.IndexFunc(Kinds, func(k Kind) bool { return k.Code == p.Code })
+		if p.Dismissed {
+			i += len(Kinds)
+		}
+		return i
+	}
+	slices.SortFunc(problems, func(a, b api.Problem) int {
+		return cmp.Or(rank[a.Severity]-rank[b.Severity], order(a)-order(b), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+type evaluation struct {
+	Input
+	found map[string]*finding // by problem ID
+	down  map[string]*finding // by node ID
+}
+
+// finding is a problem whose affected objects are still being collected.
+type finding struct {
+	api.Problem
+	// summarize, if set, is given a phrase for the affected volumes and returns the summary.
+	summarize func(volumes string) string
+	// Command gets the first affected volume as its argument.
+	takesVolume bool
+}
+
+// problem returns the finding of a code and subject, and whether this call has created it.
+func (e *evaluation) problem(code api.ProblemCode, subject string) (f *finding, created bool) {
+	id := strings.TrimSuffix(string(code)+":"+subject, ":")
+	if f = e.found[id]; f != nil {
+		return f, false
+	}
+	kind := Kinds[slices.IndexFunc(Kinds, func(k Kind) bool { return k.Code == code })]
+	f = &finding{Problem: api.Problem{ID: id, Code: code, Severity: kind.Severity, Title: kind.Title, Action: kind.Action}}
+	e.found[id] = f
+	return f, true
+}
+
+// advice is the text of a problem of volumes. In summary, %s stands for the volumes.
+type advice struct{ summary, next, command string }
+
+// add lists a volume under a problem. The detail is that of the first volume that has one.
+func (e *evaluation) add(code api.ProblemCode, subject, volume, detail string, a advice) *finding {
+	f, created := e.problem(code, subject)
+	if created {
+		f.summarize = func(volumes string) string { return fmt.Sprintf(a.summary, volumes) }
+		f.Next = a.next
+		f.Command, f.takesVolume = strings.CutSuffix("isergate "+a.command, " NAME")
+	}
+	if f.Detail == "" && detail != "" {
+		f.Detail = "volume " + volume + ": " + detail
+	}
+	return f.affects(volume)
+}
+
+func (f *finding) affects(volumes ...string) *finding {
+	f.Volumes = append(f.Volumes, volumes...)
+	return f
+}
+
+func (f *finding) on(node string) *finding {
+	if node != "" && !slices.Contains(f.Nodes, node) {
+		f.Nodes = append(f.Nodes, node)
+	}
+	return f
+}
+
+// began keeps the earliest of the times that it is given.
+func (f *finding) began(at *time.Time) *finding {
+	if at != nil && (f.Since.IsZero() || at.Before(f.Since)) {
+		f.Since = at.UTC()
+	}
+	return f
+}
+
+func (f *finding) finish() api.Problem {
+	slices.Sort(f.Volumes)
+	f.Volumes = slices.Compact(f.Volumes)
+	if f.summarize != nil {
+		f.Summary = f.summarize(units.Names("volume", f.Volumes))
+	}
+	if f.takesVolume {
+		f.Command += " " + f.Volumes[0]
+	}
+	return f.Problem
+}
+
+// name returns the name of a node, or the start of its ID if it has none.
+func (e *evaluation) name(id string) string {
+	for _, n := range e.Overview.Nodes {
+		if n.ID == id && n.Name != "" {
+			return n.Name
+		}
+	}
+	return fmt.Sprintf("%.8s", id)
+}
+
+func (e *evaluation) names(ids []string) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = e.name(id)
+	}
+	slices.Sort(names)
+	return units.Names("node", names)
+}
+
+// quorum reports whether this node is part of a quorum. If not, its view of the other nodes and of
+// the volumes means nothing.
+func (e *evaluation) quorum() bool {
+	if e.Cluster.Error == "" && !e.Overview.Incomplete {
+		return true
+	}
+	f, _ := e.problem(api.ProblemNoQuorum, "")
+	var self string
+	var silent []string
+	for _, n := range e.Overview.Nodes {
+		if n.Self {
+			self = n.ID
+		} else if !n.Reachable {
+			silent = append(silent, n.ID)
+		}
+	}
+	f.Nodes, f.Command = append([]string{self}, silent...), "isergate cluster list"
+	f.Summary = fmt.Sprintf("Node %s has no quorum and serves no volumes.", e.name(self))
+	if len(silent) > 0 {
+		f.Summary = fmt.Sprintf("Node %s has no quorum and serves no volumes: it cannot reach %s.", e.name(self), e.names(silent))
+	}
+	f.Next = `Start the other nodes, or repair the network to them. If a majority is lost for good, see "isergate cluster recover --help".`
+	f.Detail = e.Cluster.PeersUnreachable
+	if e.Cluster.Error != "" && e.Cluster.Health != "cut off" {
+		f.Summary = fmt.Sprintf("Node %s is not part of a quorum: its membership is %s.", e.name(self), e.Cluster.Health)
+		f.Next, f.Detail = "The node list gives the cause and the remedy.", e.Cluster.Error
+	}
+	return false
+}
+
+func (e *evaluation) node(n *api.NodeOverview) {
+	what, detail := "is down", n.Error
+	switch {
+	case !e.Overview.Member:
+		return
+	case n.Status != nil && n.Status.Cluster != "":
+		what, detail = "is running but not serving", "its membership is "+n.Status.Cluster
+	case n.Reachable && (n.Alive || n.State == api.NodeJoining):
+		return
+	case n.Reachable:
+		what, detail = "is running but not serving", "it holds no lease"
+	case n.Alive:
+		what = "does not answer"
+	}
+	f, _ := e.problem(api.ProblemNodeDown, n.ID)
+	e.down[n.ID] = f.on(n.ID).began(n.DownSince)
+	f.Detail, f.Command = detail, "isergate cluster status"
+	f.Next = "Start it, or repair the network to it, and stop no other node. If it is lost for good, replace it."
+	f.summarize = func(volumes string) string {
+		text := fmt.Sprintf("Node %s at %s %s", e.name(n.ID), n.Address, what)
+		switch {
+		case f.Severity == api.SeverityCritical:
+			return text + ", and no other node has taken over all of its volumes."
+		case len(f.Volumes) > 0:
+			return text + ", which leaves fewer copies of " + volumes + "."
+		}
+		return text + "."
+	}
+}
+
+// status finds the problems that a node reports of itself.
+func (e *evaluation) status(n *api.NodeOverview) {
+	s := n.Status
+	for _, b := range s.Buckets {
+		if b.Since != nil {
+			e.unreachable(b).on(n.ID).began(b.Since)
+		} else if b.FullSince != nil {
+			e.full(b.URL).on(n.ID).began(b.FullSince)
+		}
+		if b.Local && !e.Demo {
+			f, _ := e.problem(api.ProblemLocalBucket, "")
+			f.Bucket = b.URL
+			f.Summary = "The bucket is inside the data directory, so losing that directory loses its volumes, whatever their policy."
+			if b.URL == "mem:" {
+				f.Summary = "The bucket is in memory, so stopping the gateway loses its volumes, whatever their policy."
+			}
+			f.Next, f.Command = "Set bucket.url to an S3 bucket, and move existing volumes there.", "isergate bucket repoint --help"
+			f.on(n.ID)
+		}
+	}
+	if len(s.KeyMissing) > 0 {
+		e.keyMissing(n.ID).affects(s.KeyMissing...)
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.ScheduleErrors)) {
+		f, _ := e.problem(api.ProblemScheduleFailing, name)
+		f.Schedule, f.Detail = name, s.ScheduleErrors[name]
+		f.Summary = fmt.Sprintf("Snapshot schedule %s is failing, so the newest snapshots of its volumes are getting older.", name)
+		f.Next, f.Command = "Remove the cause, such as the limit of snapshots, or delete the schedule.", "isergate snapshot schedule list"
+		f.on(n.ID).affects(e.Schedules[name]...)
+	}
+	if n.Self && s.UpgradePending && !e.Overview.Incomplete {
+		f, _ := e.problem(api.ProblemUpgradePending, "")
+		f.Summary = "The upgrade is not finalized, so the features that need a new format are waiting."
+		f.Next, f.Command = "Finalize it once all nodes are upgraded and you need no downgrade.", "isergate upgrade status"
+	}
+}
+
+// bucketSubject shortens a URL for a problem ID, which is part of a path and is typed by hand.
+func bucketSubject(url string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(url))) }
+
+func (e *evaluation) unreachable(b api.BucketUse) *finding {
+	f, created := e.problem(api.ProblemBucketUnreachable, bucketSubject(b.URL))
+	if created {
+		if b.Detail == "" { // an older node reports only the raw error
+			b.Error, b.Detail = "bucket "+api.ReadableURLs(b.URL)+" is unreachable", b.Error
+		}
+		f.Bucket, f.Detail, f.Command = b.URL, b.Detail, "isergate doctor"
+		f.Next = cmp.Or(b.Advice, "Check the store, the network and the credentials.") + " Keep the data directories: they hold the only copies of new writes."
+		f.summarize = func(volumes string) string {
+			sentence := strings.ToUpper(b.Error[:1]) + b.Error[1:]
+			if len(f.Volumes) == 0 {
+				return sentence + "."
+			}
+			return sentence + ", so uploads and uncached reads wait for " + volumes + "."
+		}
+	}
+	return f
+}
+
+func (e *evaluation) full(url string) *finding {
+	f, _ := e.problem(api.ProblemBucketFull, bucketSubject(url))
+	f.Bucket, f.Next = url, "To resume uploads, "+api.FreeSpaceAdvice+"."
+	f.Summary = "The store of " + api.ReadableURLs(url) + " is out of space or quota, and refuses uploads."
+	return f
+}
+
+func (e *evaluation) keyMissing(node string) *finding {
+	f, _ := e.problem(api.ProblemKeyMissing, "")
+	f.Next, f.Command = "Add the key there and reload, before any restart or failover.", "isergate key status"
+	f.summarize = func(volumes string) string {
+		return fmt.Sprintf("The master key of %s is missing on %s.", volumes, e.names(f.Nodes))
+	}
+	return f.on(node)
+}
+
+// records finds the problems that the catalogue and the ledger show, whoever serves the volume.
+func (e *evaluation) records(v *api.Volume) {
+	if lost := v.LostWrites; lost != nil {
+		f := e.add(api.ProblemWritesLost, "", v.Name, lost.Reason, advice{
+			"Acknowledged writes may have been lost on %s.",
+			"Check the file systems and applications as after a power cut, then acknowledge the loss.", "problem acknowledge writes_lost",
+		}).began(&lost.First)
+		if lost.Last.After(f.LastLoss) {
+			f.LastLoss = lost.Last
+		}
+	}
+	if ack, _ := levels(v); e.Overview.Member && ack < cache.Quorum {
+		e.add(api.ProblemWeakPolicy, "", v.Name, "", advice{
+			"A failover can lose writes on %s, whose policy acknowledges them before they are replicated.",
+			"Raise the policy, or dismiss this notice if the loss is acceptable.", "volume set --ack quorum --flush quorum NAME",
+		})
+	}
+	if f := e.found[string(api.ProblemLocalBucket)]; f != nil && isLocal(e.Overview, v.Bucket) {
+		f.affects(v.Name)
+	}
+}
+
+// copies lists a volume under each node that is down, and as short of copies if the return of those
+// nodes would not make up for it.
+func (e *evaluation) copies(v *api.Volume) {
+	if !e.Overview.Member {
+		return
+	}
+	have, want := 0, min(len(v.Replicas), meta.DefaultCopies)
+	for _, r := range v.Replicas {
+		if f := e.down[r.Node]; f != nil {
+			f.affects(v.Name)
+			have++
+		} else if r.InSync {
+			have++
+		}
+	}
+	if ack, flush := levels(v); ack == cache.Quorum || flush == cache.Quorum {
+		want = meta.DefaultCopies
+	}
+	if have >= want {
+		return
+	}
+	f := e.add(api.ProblemTooFewCopies, "", v.Name, fmt.Sprintf("%d of %d copies are in sync", have, want), advice{
+		"Too few copies of %s are in sync to survive a node failure.",
+		"Stop no node until the replicas have caught up. If they do not, read the events of their nodes.", "volume show NAME",
+	})
+	if takers := slices.DeleteFunc(slices.Clone(e.Overview.Nodes), func(n api.NodeOverview) bool { return n.State == api.NodeDraining }); len(takers) < want {
+		f.Next = fmt.Sprintf("The policy quorum needs %d nodes, and the cluster has %d that accept volumes. Add or undrain a node.", want, len(takers))
+		f.Command, f.takesVolume = "isergate cluster list", false
+	}
+}
+
+var notServed = map[cache.State]advice{
+	cache.StateFenced: {
+		"Another site has taken over %s in the bucket.", "Find the site that restored it before you change anything.", "volume show NAME",
+	},
+	cache.StateFailed: {
+		"A disk error, corrupt data or a failure to open has stopped %s.", "Remove the cause, and restart the node after a disk error. Do not delete the journal.", "volume show NAME",
+	},
+	cache.StateOpening: {
+		"Maps are still being loaded for %s.", "This ends by itself. If it lasts, check the bucket.", "volume show NAME",
+	},
+}
+
+// volume finds the problems that a volume's owner reports.
+func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
+	state := cache.State(s.State)
+	served := state == cache.StateAvailable || state == cache.StateDegraded || state == cache.StateLocked
+	if f := e.down[s.Owner]; f != nil && (s.Stale || !served) {
+		f.affects(v.Name).Severity = api.SeverityCritical
+		return
+	}
+	if s.Stale {
+		return // the owner is up, and has not applied the volume's creation or move yet
+	}
+	var outage *finding
+	if s.BucketDownSince != nil {
+		outage = e.unreachable(api.BucketUse{URL: v.Bucket, Error: s.LastObjectError}).began(s.BucketDownSince).affects(v.Name)
+	} else if s.BucketFullSince != nil {
+		outage = e.full(v.Bucket).began(s.BucketFullSince).affects(v.Name)
+	}
+	if s.BucketDamage != "" {
+		e.add(api.ProblemBucketDamaged, "", v.Name, s.BucketDamage, advice{
+			"Objects of %s are missing or corrupt in the bucket.",
+			"Keep the data directories, stop whatever deletes objects, and restore them from a copy of the bucket.", "volume verify NAME",
+		})
+	} else if s.DamagedSnapshots > 0 {
+		e.add(api.ProblemBucketDamaged, "snapshots", v.Name, "", advice{
+			"A snapshot of %s is damaged.", "Restore its objects from a copy of the bucket, or delete the snapshot.", "volume verify NAME",
+		}).Severity = api.SeverityWarning
+	}
+	if s.PinError != "" {
+		e.add(api.ProblemPinFailed, "", v.Name, s.PinError, advice{
+			"The read cache cannot hold pinned %s, so reads may need the bucket.", "Enlarge cache.read_cache, or unpin a volume.", "volume show NAME",
+		}).on(s.Owner)
+	}
+	switch {
+	case state == cache.StateLocked:
+		e.keyMissing(cmp.Or(s.Owner, e.Overview.Nodes[0].ID)).affects(v.Name)
+	case outage != nil && (served || state == cache.StateOpening):
+	case !served:
+		a, known := notServed[state]
+		if !known {
+			a = advice{"No node serves %s.", "A takeover ends within seconds. If this lasts, start the nodes that hold the replicas.", "volume show NAME"}
+		}
+		f := e.add(api.ProblemVolumeNotServed, s.State, v.Name, s.Reason, a).on(s.Owner)
+		if state == cache.StateOpening {
+			f.Severity = api.SeverityWarning
+		}
+	case s.ContractMet:
+		e.backlog(s)
+	case s.BucketDamage == "":
+		e.add(api.ProblemContractUnmet, "", v.Name, s.Reason, advice{
+			"Writes to %s wait, fail or are less durable than the policy requires.",
+			"Restore the disk, replica or upload bandwidth that the policy needs, or change the policy.", "volume show NAME",
+		}).on(s.Owner)
+	}
+}
+
+// backlog finds the first reason why the uploads of a served volume fall behind.
+func (e *evaluation) backlog(s *api.VolumeSummary) {
+	const relieve = "Reduce the write load, raise the dirty budget, or lift the destage limit."
+	switch {
+	case s.Reason != "": // an available volume has one only while journal space is not reclaimed
+		e.add(api.ProblemJournalFilling, "", s.Name, s.Reason, advice{
+			"Journal space is not being reclaimed, so writes to %s will block.", "Free disk space, or remove the cause that the volume names.", "volume show NAME",
+		}).on(s.Owner)
+	case s.DestageFailing != nil || s.DestageStalled:
+		e.add(api.ProblemUploadsBehind, "failing", s.Name, s.LastObjectError, advice{
+			"Uploads of %s are failing or stalled.", "Check the store and the permissions of the bucket. Uploads are retried automatically.", "volume show NAME",
+		}).on(s.Owner).began(s.DestageFailing)
+	case s.RecoveryPoint.MissedSince != nil && (s.Policy.RecoveryPointSeconds > 0 || s.RPOSeconds > usualLag.Seconds()):
+		e.add(api.ProblemRecoveryPointMissed, "", s.Name, "the bucket is "+units.FormatDuration(time.Duration(s.RPOSeconds)*time.Second)+" behind", advice{
+			"The bucket is further behind %s than the recovery point allows.", "Lift the destage limit, add upload bandwidth, or reduce the write load.", "volume show NAME",
+		}).on(s.Owner).began(s.RecoveryPoint.MissedSince)
+	case s.WritersSlowed:
+		e.add(api.ProblemUploadsBehind, "throttled", s.Name, "", advice{
+			"Writes to %s are throttled, because the dirty budget is nearly full.", relieve, "volume show NAME",
+		}).on(s.Owner)
+	case s.FullInSeconds != nil && *s.FullInSeconds < fillingWithin.Seconds():
+		e.add(api.ProblemUploadsBehind, "filling", s.Name, "", advice{
+			"At this rate the dirty budget of %s fills within 30 minutes, and writes then wait.", relieve, "volume show NAME",
+		}).on(s.Owner)
+	}
+}
+
+func isLocal(o *api.Overview, url string) bool {
+	return slices.ContainsFunc(o.Buckets, func(b api.BucketUse) bool { return b.URL == url && b.Local })
+}
+
+// mark gives each volume of an overview its worst problem.
+func mark(o *api.Overview) {
+	worst := map[string]api.VolumeHealth{}
+	for _, p := range slices.Backward(o.Problems) {
+		// A notice about the whole site would hide which volumes differ.
+		if p.Dismissed || p.Code == api.ProblemLocalBucket {
+			continue
+		}
+		for _, name := range p.Volumes {
+			worst[name] = api.VolumeHealth{Severity: p.Severity, Title: p.Title, Code: p.Code}
+		}
+	}
+	for i := range o.Volumes {
+		v := &o.Volumes[i]
+		title := map[string]string{"importing": "Importing", "deleting": "Deleting"}[v.State]
+		if v.Stale {
+			title = "Not reported yet"
+		}
+		v.Health = cmp.Or(worst[v.Name], api.VolumeHealth{Severity: api.SeverityOK, Title: cmp.Or(title, "Healthy")})
+	}
+}

@@ -1,0 +1,227 @@
+package health
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+const (
+	// tickInterval paces the work whose cost does not depend on the number of volumes.
+	tickInterval = 500 * time.Millisecond
+	// The pause between evaluations grows with the number of volumes, as their cost does.
+	evaluateEvery, evaluatePerVolume = 2 * time.Second, 5 * time.Millisecond
+	// forgetAfter ends a sighting that no evaluation has renewed.
+	forgetAfter = 2 * time.Minute
+	// commitTimeout bounds a change of the ledger in the background. It is retried.
+	commitTimeout = 5 * time.Second
+)
+
+// Options of a Monitor.
+type Options struct {
+	Ledger *Ledger
+	Node   uuid.UUID
+	Name   string
+	// Members returns whether each member holds a lease, and whether this node is part of a quorum.
+	// It is nil on a standalone node.
+	Members func() (alive map[uuid.UUID]bool, quorum bool)
+	// Webhook returns the settings in force.
+	Webhook func() config.Webhook
+	Events  *events.Log
+	Logger  *slog.Logger
+}
+
+// Monitor adds history to the problems that Evaluate finds, and announces them.
+//
+// One node of a cluster, the coordinator, evaluates periodically, records the open problems and
+// notifies the webhook. The others evaluate only when asked, or while they have no quorum.
+type Monitor struct {
+	opt   Options
+	names atomic.Pointer[map[string]string] // by node ID
+
+	mu        sync.Mutex // guards what follows
+	seen      map[string]sighting
+	downSince map[uuid.UUID]time.Time
+}
+
+// sighting is the time for which this process has found a problem in every evaluation.
+type sighting struct{ first, last time.Time }
+
+// New returns a monitor that does no background work before Run.
+func New(o Options) *Monitor {
+	if o.Members == nil {
+		o.Members = func() (map[uuid.UUID]bool, bool) { return nil, true }
+	}
+	m := &Monitor{opt: o, downSince: map[uuid.UUID]time.Time{}}
+	m.loadNames()
+	return m
+}
+
+// Judge sets the problems and the verdict of in.Overview, and the health of its volumes, which must
+// be in the order of in.Volumes.
+func (m *Monitor) Judge(in Input) {
+	reassess(in)
+	o, problems := in.Overview, Evaluate(in)
+	ids := make(map[string]string, len(o.Volumes))
+	for _, v := range o.Volumes {
+		ids[v.Name] = v.UUID
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	seen := make(map[string]sighting, len(problems))
+	for i := range problems {
+		p := &problems[i]
+		s, known := m.seen[p.ID]
+		if !known || o.Time.Sub(s.last) > forgetAfter {
+			s.first = o.Time
+		}
+		seen[p.ID] = sighting{s.first, o.Time}
+		if r := m.opened(p.ID); r != nil && p.Code != api.ProblemWritesLost {
+			p.Since = r.Problem.Since // the same on every node, and after a restart
+		} else if p.Since.IsZero() {
+			p.Since = s.first
+		}
+		if dismissed := decode[[]string](m.opt.Ledger.shared.Record(dismissedPrefix + p.ID)); dismissed != nil && p.Action == api.ActionDismiss {
+			// The bucket is chosen once for all volumes, and a policy for each.
+			p.Dismissed = p.Code != api.ProblemWeakPolicy || !slices.ContainsFunc(p.Volumes, func(name string) bool {
+				_, found := slices.BinarySearch(*dismissed, ids[name])
+				return !found
+			})
+		}
+	}
+	m.seen = seen
+	for i := range o.Nodes {
+		if n := &o.Nodes[i]; n.Condition == api.NodeDown && n.DownSince == nil {
+			if s, ok := seen[string(api.ProblemNodeDown)+":"+n.ID]; ok {
+				n.DownSince = &s.first
+			}
+		}
+	}
+	sortProblems(problems)
+	o.Problems, o.Verdict = problems, Verdict(problems)
+	mark(o)
+}
+
+// opened returns the record of a problem that is open, or nil.
+func (m *Monitor) opened(id string) *openRecord {
+	text := m.opt.Ledger.shared.Record(openPrefix + id)
+	if id == string(api.ProblemNoQuorum) {
+		text = m.opt.Ledger.own.Record(ownPrefix + id)
+	}
+	if r := decode[openRecord](text); r != nil && r.Closed == nil {
+		return r
+	}
+	return nil
+}
+
+// Run maintains the ledger until ctx ends. overview must pass its result through Judge.
+func (m *Monitor) Run(ctx context.Context, overview func(context.Context) api.Overview) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { m.keepSaved(ctx) })
+	running.Go(func() { m.keepCommitted(ctx) })
+	ledger := m.opt.Ledger
+	shared, own := m.announcer(ledger.shared, openPrefix), m.announcer(ledger.own, ownPrefix)
+	for pause := evaluateEvery; backoff.Sleep(ctx, pause) == nil; {
+		var o api.Overview
+		_, quorum := m.opt.Members()
+		coordinator := m.Coordinator()
+		if !quorum || coordinator {
+			o = overview(ctx)
+		}
+		pause = evaluateEvery + time.Duration(len(o.Volumes))*evaluatePerVolume
+		cutOff := slices.DeleteFunc(slices.Clone(o.Problems), func(p api.Problem) bool { return p.Code != api.ProblemNoQuorum })
+		own.step(ctx, time.Now(), cutOff)
+		if coordinator && len(cutOff) == 0 {
+			shared.step(ctx, time.Now(), o.Problems)
+			m.prune(ctx, &o)
+		} else {
+			clear(shared.changing)
+		}
+	}
+}
+
+// keepSaved writes the node's file after each change.
+func (m *Monitor) keepSaved(ctx context.Context) {
+	for own := m.opt.Ledger.own; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-own.changed:
+		}
+		pause := backoff.New(time.Second, time.Minute)
+		for err := own.save(ctx); err != nil && ctx.Err() == nil; err = own.save(ctx) {
+			m.opt.Logger.Warn("cannot save the health records", "err", err)
+			_ = pause.Wait(ctx) // the loop checks ctx
+		}
+	}
+}
+
+// keepCommitted watches the members, and commits this node's name and records to the cluster.
+func (m *Monitor) keepCommitted(ctx context.Context) {
+	var before map[uuid.UUID]bool
+	for m.opt.Ledger.shared != Store(m.opt.Ledger.own) && backoff.Sleep(ctx, tickInterval) == nil {
+		m.loadNames()
+		alive, quorum := m.opt.Members()
+		if !quorum {
+			continue
+		}
+		m.watchNodes(before, alive)
+		before = alive
+		bounded, cancel := context.WithTimeout(ctx, commitTimeout)
+		if err := m.opt.Ledger.commit(bounded); err == nil { // otherwise the next tick retries
+			m.register(bounded)
+		}
+		cancel()
+	}
+}
+
+// prune drops the records of deleted volumes, of removed nodes and of notices that have closed.
+func (m *Monitor) prune(ctx context.Context, o *api.Overview) {
+	exists := map[string]bool{}
+	for _, v := range o.Volumes {
+		exists[lostPrefix+v.UUID] = true
+	}
+	for _, n := range o.Nodes {
+		if !n.Reachable {
+			return // its notices are missing
+		}
+		exists[nodePrefix+n.ID] = true
+	}
+	for _, p := range o.Problems {
+		exists[dismissedPrefix+p.ID] = true
+	}
+	stale := m.opt.Ledger.shared.Records("")
+	maps.DeleteFunc(stale, func(key, value string) bool {
+		switch kind, id, _ := strings.Cut(key, "/"); kind + "/" {
+		case lostPrefix: // the overview may be older than the volume
+			loss := decode[api.LostWrites](value)
+			return exists[key] || loss != nil && o.Time.Sub(loss.Last) < forgetAfter
+		case dismissedPrefix:
+			return exists[key] || m.opened(id) != nil
+		case nodePrefix: // a node that has just joined registers again
+			return exists[key]
+		}
+		return true
+	})
+	if len(stale) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	_ = m.opt.Ledger.shared.UpdateRecords(ctx, func(records map[string]string) { // the next evaluation retries
+		maps.DeleteFunc(records, func(key, value string) bool { return stale[key] == value })
+	})
+}

@@ -1,0 +1,84 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/textfile"
+)
+
+// webhookTimeout bounds one delivery.
+const webhookTimeout = 10 * time.Second
+
+// message is the body of a webhook request. docs/health.md describes it.
+type message struct {
+	Event       string       `json:"event"` // opened, updated, closed or test
+	Time        time.Time    `json:"time"`
+	Node        string       `json:"node"` // name of the sender
+	Text        string       `json:"text"`
+	Problem     *api.Problem `json:"problem,omitempty"`
+	VolumeCount int          `json:"volume_count,omitempty"`
+}
+
+// webhookClient follows no redirect, which would take the message and the token elsewhere.
+var webhookClient = &http.Client{
+	Timeout:       webhookTimeout,
+	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+}
+
+// markup escapes what chat services would read as a link or a mention.
+var markup = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "@", "@\u200b", "[", "[\u200b")
+
+// TestWebhook sends a test message from this node.
+func (m *Monitor) TestWebhook(ctx context.Context) error {
+	if m.opt.Webhook().URL == "" {
+		return api.Errorf(api.CodeConflict, "this node has no webhook: set webhook.url in the configuration, and reload")
+	}
+	if err := m.send(ctx, message{Event: "test", Time: time.Now().UTC()}); err != nil {
+		return api.Errorf(api.CodeUnavailable, "%w", err)
+	}
+	return nil
+}
+
+// send delivers a message once. Errors name only the host, because the URL may be a secret.
+func (m *Monitor) send(ctx context.Context, body message) error {
+	body.Node = m.Name(m.opt.Node.String())
+	text := "This is a test message."
+	if p := body.Problem; body.Event == "closed" {
+		text = fmt.Sprintf("Resolved: %s. It was: %s", p.Title, p.Summary)
+	} else if p != nil {
+		text = fmt.Sprintf("%s: %s. %s %s", strings.ToUpper(string(p.Severity)), p.Title, p.Summary, p.Next)
+	}
+	body.Text = markup.Replace(fmt.Sprintf("isergate on %s: %s", body.Node, text))
+
+	hook := m.opt.Webhook()
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, hook.URL, strings.NewReader(encode(body)))
+	if err != nil {
+		return errors.New("webhook.url is invalid")
+	}
+	request.Close = true // messages are rare
+	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("User-Agent", "isergate")
+	if hook.TokenFile != "" {
+		token, err := textfile.Read(hook.TokenFile)
+		if err != nil {
+			return fmt.Errorf("webhook.token_file: %w", err)
+		}
+		request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	}
+	reply, err := webhookClient.Do(request)
+	if withURL := (*url.Error)(nil); errors.As(err, &withURL) {
+		return fmt.Errorf("the webhook at %s is unreachable: %w", request.URL.Host, withURL.Err)
+	}
+	defer reply.Body.Close()
+	if reply.StatusCode/100 != 2 {
+		return fmt.Errorf("the webhook at %s answered %d %s", request.URL.Host, reply.StatusCode, http.StatusText(reply.StatusCode))
+	}
+	return nil
+}

@@ -1,0 +1,49 @@
+package gateway
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/health"
+)
+
+func (n *Node) openLedger() {
+	var err error
+	if n.ledger, err = health.OpenLedger(n.cfg.DataDir); err != nil {
+		n.events.Emit("error", "health_records_lost", uuid.Nil, err.Error()+`: look for unacknowledged writes_lost in "isergate events"`)
+	}
+}
+
+// saveLedger only logs a failure: a full disk must not fail a start or a stop.
+func (n *Node) saveLedger(ctx context.Context) {
+	if n.ledger == nil {
+		return
+	}
+	if err := n.ledger.Save(ctx); err != nil {
+		n.log.Error("cannot save the health records", "err", err)
+	}
+}
+
+func (n *Node) newMonitor() {
+	o := health.Options{
+		Ledger: n.ledger, Node: n.catalog.State().Node, Name: n.cfg.NodeName(),
+		Webhook: func() config.Webhook { return n.current().Webhook }, Events: n.events, Logger: n.log,
+	}
+	if n.member != nil {
+		n.ledger.Share(n.member)
+		o.Members = n.member.Members
+	}
+	n.monitor = health.New(o)
+}
+
+// assess says what a volume survives now, and names its owner.
+func (n *Node) assess(v *api.Volume) {
+	spare := 0
+	if n.member != nil && v.Owner != "" {
+		spare, v.OwnerName = n.member.SpareVoters(), n.monitor.Name(v.Owner)
+	}
+	v.Survives = health.Survival(v, spare, n.buckets.Local(v.Bucket))
+}
