@@ -111,7 +111,7 @@ func TestLinuxMultipath(t *testing.T) {
 	g.run("lun", "map", linuxTarget, "ext4")
 	g.run("lun", "map", linuxTarget, "xfs")
 
-	run(installDeployFile(t, "udev/99-isergate.rules", "/etc/udev/rules.d") + "udevadm control --reload")
+	run(installDeployFile(t, "udev/99-isergate.rules", "/etc/udev/rules.d") + "until_true 30 udevadm control --reload")
 	run(g.run("target", "connect", linuxTarget, "--for", "multipath") + `
 until_true 120 ready $ext4 3
 until_true 120 ready $xfs 3

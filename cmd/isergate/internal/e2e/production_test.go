@@ -173,6 +173,8 @@ func TestLinuxProductionGuide(t *testing.T) {
 				guest.Upload(filepath.Join(s.dir, "db1", file), "/root/"+file)
 			}
 		}
+		// This udevd was started without systemd's socket, and sometimes drops a control connection.
+		block = strings.Replace(block, "udevadm control", "until_true 30 udevadm control", 1)
 		t.Log(guest.Run("cd /root; apt() { :; }\n" + s.fill("db1", block)))
 	})
 	guest.Run(multipathFunctions + `
