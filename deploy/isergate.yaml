@@ -7,6 +7,9 @@
 # The service may write only below /var/lib/isergate. Add any other directory named here to
 # ReadWritePaths= with "systemctl edit isergate".
 
+# What commands, events and the dashboard call this node. The default is the host name.
+#name: gw1
+
 # Journal, maps, read cache, catalogue and API socket. The default sizes need about 9 GiB.
 data_dir: /var/lib/isergate
 
@@ -51,6 +54,12 @@ log:
 # /metrics, /healthz and /readyz, without TLS or a token.
 metrics:
   #listen: 127.0.0.1:9326
+
+# Receives each problem when it opens and closes (reload). Try "isergate webhook test". If the URL
+# holds a secret, give this file group isergate and mode 0640.
+webhook:
+  #url: https://alerts.example.com/isergate
+  #token_file: /etc/isergate/webhook.token
 
 # The web interface. "isergate dashboard" prints a login link. Beyond loopback it needs TLS.
 dashboard:

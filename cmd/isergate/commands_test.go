@@ -168,7 +168,7 @@ func TestProtectedVolumeIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
-		"volume delete v", "volume delete v --purge --lost", "volume rollback v@s", "snapshot rollback v s",
+		"volume delete v", "volume delete v --purge --lost", "volume delete v --purge-after 1d", "volume rollback v@s", "snapshot rollback v s",
 		"bucket purge --force " + id, "bucket purge --force file://" + s.bucket + "-alias " + id,
 	} {
 		s.failsWith(exitFailed, api.ReasonVolumeProtected, line)

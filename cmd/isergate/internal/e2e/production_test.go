@@ -129,6 +129,9 @@ func (s *guideSite) follow(onHost func(block string)) {
 		}
 	}
 	mentions(t, out, "3 of 3 replicas in sync", "written without gw1\n", "rules found")
+	if s.posts.Load() == 0 {
+		t.Error("the webhook received nothing")
+	}
 	if v := s.volume(); !v.Protected || v.Policy.Ack != "quorum" || v.State != "available" {
 		t.Errorf("after the drill the volume is %+v", v)
 	}
@@ -198,5 +201,6 @@ apt() { install_deb; }
 systemctl() { inside systemctl "$@"; }
 ` + block + `
 isergate volume create v --size 1MiB --ack object
+isergate webhook test
 [ "$(ps -o user= -C isergate)" = isergate ]`))
 }
