@@ -49,11 +49,16 @@ func onEachPlatform(t *testing.T, test func(p *platform)) {
 	t.Run("cluster", func(t *testing.T) {
 		t.Parallel()
 		nodes, _ := startCluster(t, 3)
-		until(t, "every node votes", func() bool {
-			c, _ := nodes[0].Cluster(t.Context())
-			return !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter || n.State != "up" })
-		})
-		test(newPlatform(t, nodes...))
+		p := newPlatform(t, nodes...)
+		p.awaitVoters()
+		test(p)
+	})
+}
+
+func (p *platform) awaitVoters() {
+	until(p.T, "every node votes", func() bool {
+		c, _ := p.nodes[0].Cluster(p.Context())
+		return !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter || n.State != "up" })
 	})
 }
 

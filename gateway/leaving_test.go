@@ -72,7 +72,7 @@ func TestRemovedNodeSaysSo(t *testing.T) {
 	}
 }
 
-func socketClient(t *testing.T, n *Node) *api.Client {
+func socketClient(t testing.TB, n *Node) *api.Client {
 	t.Helper()
 	c, err := api.NewClient("unix:"+n.cfg.API.Socket, api.ClientOptions{})
 	if err != nil {

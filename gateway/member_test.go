@@ -18,7 +18,7 @@ import (
 )
 
 // ownNet returns 127.x.y, where no other test has nodes, in this process or another: each holds the last address of its own.
-func ownNet(t *testing.T) string {
+func ownNet(t testing.TB) string {
 	for {
 		own := fmt.Sprintf("127.%d.%d", 1+rand.IntN(250), rand.IntN(250))
 		l, err := net.Listen("tcp", own+".254:7400")
@@ -33,7 +33,7 @@ func ownNet(t *testing.T) string {
 }
 
 // startCluster starts the members of a cluster, which have one bucket.
-func startCluster(t *testing.T, members int) (nodes []*Node, configs []config.Config) {
+func startCluster(t testing.TB, members int) (nodes []*Node, configs []config.Config) {
 	t.Helper()
 	own := ownNet(t)
 	for i := range members {
@@ -68,7 +68,7 @@ func ownerOf(n *Node, id uuid.UUID) uuid.UUID {
 	return owner
 }
 
-func until(t *testing.T, what string, is func() bool) {
+func until(t testing.TB, what string, is func() bool) {
 	t.Helper()
 	for end := time.Now().Add(5 * time.Minute); !is(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {

@@ -53,7 +53,7 @@ func testConfig(t testing.TB) config.Config {
 	return c
 }
 
-func tryNode(t *testing.T, c config.Config, log io.Writer) (*Node, error) {
+func tryNode(t testing.TB, c config.Config, log io.Writer) (*Node, error) {
 	t.Helper()
 	n, err := Start(t.Context(), Options{Config: c, Version: "test", Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
 	if err == nil {
@@ -62,7 +62,7 @@ func tryNode(t *testing.T, c config.Config, log io.Writer) (*Node, error) {
 	return n, err
 }
 
-func startNode(t *testing.T, c config.Config) *Node {
+func startNode(t testing.TB, c config.Config) *Node {
 	t.Helper()
 	n, err := tryNode(t, c, io.Discard)
 	if err != nil {
@@ -71,7 +71,7 @@ func startNode(t *testing.T, c config.Config) *Node {
 	return n
 }
 
-func stopNode(t *testing.T, n *Node) {
+func stopNode(t testing.TB, n *Node) {
 	t.Helper()
 	if err := n.Stop(context.Background()); err != nil {
 		t.Fatal(err)

@@ -15,6 +15,43 @@ func volumelog(run string) test { return test{pkg: "./objectstore/volumelog", ru
 
 // The text that is changed must occur exactly once: whoever changes the code brings the list along.
 var mutants = []mutant{
+	// What a platform driver relies on.
+	{
+		name: "driver: a detach leaves commands running",
+		file: "gateway/internal/admin/fence.go",
+		from: "return v.Unit.AbortCommands(ctx, a.opt.Frontend.Detached(v.ID))",
+		to:   "_ = v\n\treturn nil",
+		test: test{pkg: "./gateway", run: "TestDetachEndsCommandsInFlight"},
+	},
+	{
+		name: "driver: the owner executes what a stale node forwards",
+		file: "gateway/mode.go",
+		from: "n.member.GuardForwarded(n.front.AdmitForwarded)",
+		to:   "",
+		test: test{pkg: "./gateway", run: "TestOwnerRefusesWhatAStaleNodeForwards"},
+	},
+	{
+		name: "driver: a purge ignores an undelete",
+		file: "gateway/internal/volume/trash.go",
+		from: " || entry.Trash != seen",
+		to:   "",
+		test: test{pkg: "./gateway/internal/volume", run: "TestUndeleteAtTheLastMoment"},
+	},
+	{
+		name: "driver: a UUID escapes the scope",
+		file: "gateway/api/confine.go",
+		from: "if !found || !c.Includes(v.GivenName()) {",
+		to:   "if !found {",
+		test: test{pkg: "./gateway", run: "TestScopedTokenOnEveryRoute/standalone"},
+	},
+	{
+		name: "driver: a reply names what is outside the scope",
+		file: "gateway/api/confine.go",
+		from: "return c.redact(result), redactError(err)",
+		to:   "return result, redactError(err)",
+		test: test{pkg: "./gateway", run: "TestScopedTokenOnEveryRoute/standalone"},
+	},
+
 	// A schedule deletes only what has expired.
 	{
 		name: "a schedule prunes manual snapshots",

@@ -22,9 +22,9 @@ func (c *cli) token() *cobra.Command {
 				return err
 			}
 			return c.print(tokens, func(w io.Writer) {
-				row(w, "NAME", "ROLE", "CREATED")
+				row(w, "NAME", "ROLE", "CREATED", "EXPIRES", "PREFIX", "QUOTA")
 				for _, t := range tokens {
-					row(w, t.Name, t.Role, when(&t.Created))
+					row(w, t.Name, t.Role, when(&t.Created), expiryOf(t), dash(t.Scope.Prefix), quotaOf(t.Scope))
 				}
 			})
 		}),
@@ -48,11 +48,19 @@ func (c *cli) tokenCreate() *cobra.Command {
 		Long: `Create an API token and print its secret. Only a hash is stored, so it cannot be shown again.
 
 A viewer reads. An operator also manages volumes, targets and ACLs, and drains nodes. An admin also
-manages tokens, membership, buckets, restores and exports, and reads the audit log.`,
+manages tokens, membership, buckets, restores and exports, and reads the audit log.
+
+With --prefix, the token manages only the volumes whose names begin with it, with their snapshots and
+attachments. It sees nothing else.`,
 	}
 	role := cmd.Flags().String("role", string(api.RoleViewer), "viewer, operator or admin")
+	restrict := restrictionFlags(cmd)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		t, err := node.CreateAccessToken(ctx, api.CreateAccessToken{Name: args[0], Role: api.Role(*role)})
+		r := api.CreateAccessToken{Name: args[0], Role: api.Role(*role)}
+		if err := restrict(&r); err != nil {
+			return err
+		}
+		t, err := node.CreateAccessToken(ctx, r)
 		if err != nil {
 			return err
 		}

@@ -23,6 +23,7 @@ Without a snapshot, the clone holds every write acknowledged before the command,
 in use. If that command is interrupted, repeat it: it keeps a clone that is already complete.`,
 	}
 	policy.add(cmd, true)
+	limits := newLimitFlags(cmd)
 	cmd.Flags().Var(&bytes, "size", "size of the clone (default: that of the snapshot)")
 	target, lun := cmd.Flags().String("target", "", "map the clone to this target, creating the target if needed"), lunFlag(cmd)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -43,7 +44,7 @@ in use. If that command is interrupted, repeat it: it keeps a clone that is alre
 		}
 		stop := c.follow(ctx, node, "clone", args[1])
 		v, err := node.CloneVolume(ctx, volume, api.CloneVolume{
-			Snapshot: snapshot, Name: args[1], SizeBytes: wholeBlocks(int64(bytes.Size), parent.BlockSize), Target: *target, LUN: lun(),
+			Snapshot: snapshot, Name: args[1], SizeBytes: wholeBlocks(int64(bytes.Size), parent.BlockSize), Target: *target, LUN: lun(), Limits: limits(),
 			Ack: policy.ack, Flush: policy.flush, OnUnmet: policy.onUnmet, DirtyBudgetBytes: int64(policy.budget.Size),
 			RecoveryPointSeconds: policy.changedRecoveryPoint(cmd),
 		})

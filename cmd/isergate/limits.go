@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -49,6 +50,20 @@ func limitFlags(cmd *cobra.Command) func(*api.ChangeVolume) {
 		if flags.Changed("burst") {
 			r.BurstSeconds = new(burst.Seconds())
 		}
+	}
+}
+
+// newLimitFlags is limitFlags for a command that creates a volume.
+func newLimitFlags(cmd *cobra.Command) func() api.Limits {
+	given := limitFlags(cmd)
+	for _, name := range []string{"max-iops", "max-bandwidth"} {
+		flag := cmd.Flags().Lookup(name)
+		flag.Usage = strings.TrimSuffix(flag.Usage, "; 0 removes it")
+	}
+	return func() (l api.Limits) {
+		r := api.ChangeVolume{MaxIOPS: new(int64), MaxBytesPerSecond: new(int64), BurstSeconds: new(float64)}
+		given(&r)
+		return api.Limits{MaxIOPS: *r.MaxIOPS, MaxBytesPerSecond: *r.MaxBytesPerSecond, BurstSeconds: *r.BurstSeconds}
 	}
 }
 

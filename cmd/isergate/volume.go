@@ -61,13 +61,14 @@ type createFlags struct {
 	block  blockFlag
 	target string
 	lun    func() *int
+	limits func() api.Limits
 
 	compress *compressionFlag
 	encrypt  bool
 }
 
 func addCreateFlags(cmd *cobra.Command, sizeUsage string) *createFlags {
-	f := &createFlags{block: 512, lun: lunFlag(cmd)}
+	f := &createFlags{block: 512, lun: lunFlag(cmd), limits: newLimitFlags(cmd)}
 	cmd.Flags().Var(&f.bytes, "size", sizeUsage)
 	cmd.Flags().Var(&f.block, "block-size", "logical block `SIZE`: 512 or 4K")
 	cmd.Flags().StringVar(&f.target, "target", "", "map the volume to this target, creating the target if needed")
@@ -81,7 +82,7 @@ func (f *createFlags) request(name string) api.CreateVolume {
 	return api.CreateVolume{
 		Name: name, SizeBytes: wholeBlocks(int64(f.bytes.Size), int32(f.block)), BlockSize: int32(f.block),
 		Ack: f.ack, Flush: f.flush, OnUnmet: f.onUnmet, DirtyBudgetBytes: int64(f.budget.Size), Target: f.target, LUN: f.lun(),
-		Compress: f.compress.on, Encrypt: f.encrypt, RecoveryPointSeconds: f.recoveryPoint.Seconds(),
+		Compress: f.compress.on, Encrypt: f.encrypt, Limits: f.limits(), RecoveryPointSeconds: f.recoveryPoint.Seconds(),
 	}
 }
 

@@ -27,8 +27,9 @@ func (r Role) Includes(other Role) bool {
 
 // Principal is an authenticated caller. Built-in names begin with "@", which no token's name does.
 type Principal struct {
-	Name string `json:"name"`
-	Role Role   `json:"role"`
+	Name  string `json:"name"`
+	Role  Role   `json:"role"`
+	Scope Scope  `json:"scope,omitzero"`
 }
 
 // Authenticator names the caller of a request. An open stream calls it again before each event.
@@ -67,16 +68,20 @@ type AccessService interface {
 
 // CreateAccessToken asks for a new API token.
 type CreateAccessToken struct {
-	Name string `json:"name"`
-	Role Role   `json:"role"`
+	Name         string   `json:"name"`
+	Role         Role     `json:"role"`
+	Scope        Scope    `json:"scope,omitzero"`
+	ValidSeconds *float64 `json:"valid_seconds,omitempty"` // nil: it does not expire
 }
 
 // AccessToken is a named API token. It is valid on every node of a cluster.
 type AccessToken struct {
-	Name    string    `json:"name"`
-	Role    Role      `json:"role"`
-	Created time.Time `json:"created"`
-	Secret  string    `json:"secret,omitempty"` // only from CreateAccessToken
+	Name    string     `json:"name"`
+	Role    Role       `json:"role"`
+	Created time.Time  `json:"created"`
+	Secret  string     `json:"secret,omitempty"` // only from CreateAccessToken
+	Scope   Scope      `json:"scope,omitzero"`
+	Expires *time.Time `json:"expires,omitempty"`
 }
 
 // AuditEntry records who asked for a change.

@@ -165,7 +165,7 @@ func TestClientMeetsServer(t *testing.T) {
 			t.Errorf("call %d: %v", i, err)
 		}
 	}
-	want := []string{"Status", "Volumes", "Volume a b", "CreateVolume v 9", "ChangeVolume v 5", "DeleteVolume v {Lost:true Purge:true}",
+	want := []string{"Status", "Volumes", "Volume a b", "CreateVolume v 9", "ChangeVolume v 5", "DeleteVolume v {Lost:true Purge:true PurgeAfterSeconds:<nil>}",
 		"WaitVolume v {Level:object TimeoutSeconds:1.5}", "RestoreVolume {From:mem: Volume:v As: AllowLoss:false NewIdentity:false}", "ClearReservations a/b", "Targets",
 		"CreateTarget {Name:" + iqn + "}", "DeleteTarget " + iqn, "MapLUN " + iqn + " v 3", "UnmapLUN " + iqn + " 255",
 		"AddACL " + iqn + " i s", "RemoveACL " + iqn + " iqn.x:/y", "Sessions", "Events a/../b&c", "Drain"}

@@ -19,12 +19,16 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/isergate/isergate/gateway/textfile"
 )
 
 // maxResponse bounds an answer, in bytes.
 const maxResponse = 64 << 20
+
+// connectTimeout is how long a node on TCP may take to accept a connection or answer a probe.
+const connectTimeout = 5 * time.Second
 
 // ErrOutcomeUnknown marks a change that was sent but not answered.
 var ErrOutcomeUnknown = errors.New("whether the request took effect is not known: check before you retry")
@@ -37,6 +41,8 @@ type Client struct {
 	http    *http.Client
 	peer    bool // made by NewClientOver
 	stale   atomic.Bool
+
+	failover *failover // if set, it sends the requests
 }
 
 var _ Service = (*Client)(nil)
@@ -45,6 +51,7 @@ var _ Service = (*Client)(nil)
 type ClientOptions struct {
 	Token  string // bearer token for https
 	CAFile string // certificates to trust for https, PEM; empty: the system's
+	CAPEM  string // the same as text, instead of CAFile
 }
 
 // NewClient returns a client for unix:PATH or https://HOST:PORT. It does not connect.
@@ -73,9 +80,17 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 		if !config.RootCAs.AppendCertsFromPEM(text) {
 			return nil, Errorf(CodeInvalid, "%s holds no certificate in PEM form", o.CAFile)
 		}
+	} else if o.CAPEM != "" {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM([]byte(o.CAPEM)) {
+			return nil, Errorf(CodeInvalid, "CAPEM holds no certificate in PEM form")
+		}
 	}
+	dialer := &net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: connectTimeout, Interval: connectTimeout, Count: 3}}
 	c.base = "https://" + u.Host
-	c.http = &http.Client{Transport: &http.Transport{TLSClientConfig: config, Proxy: http.ProxyFromEnvironment}}
+	c.http = &http.Client{Transport: &http.Transport{
+		TLSClientConfig: config, Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, TLSHandshakeTimeout: 2 * connectTimeout,
+	}}
 	return c, nil
 }
 
@@ -110,6 +125,24 @@ func call[Result any](ctx context.Context, c *Client, method, path string, reque
 
 // send returns the body of a successful reply. The request is sent as JSON unless it is an upload.
 func (c *Client) send(ctx context.Context, method, path string, request any) (io.ReadCloser, error) {
+	try := c.attempt
+	if c.failover != nil {
+		try = c.failover.send
+	}
+	a := try(ctx, method, path, request)
+	if method == http.MethodGet && a.sent {
+		c.stale.Store(a.stale)
+	}
+	return a.body, a.err
+}
+
+func (c *Client) attempt(ctx context.Context, method, path string, request any) (a attempt) {
+	a.body, a.err = c.exchange(ctx, method, path, request, &a)
+	return a
+}
+
+// exchange sends one request to one node, and notes in a how far it got.
+func (c *Client) exchange(ctx context.Context, method, path string, request any, a *attempt) (io.ReadCloser, error) {
 	if path != pathpkg.Clean(path) { // a server would take it for another call
 		return nil, Errorf(CodeInvalid, "a name may not be empty, \".\" or \"..\"")
 	}
@@ -140,15 +173,14 @@ func (c *Client) send(ctx context.Context, method, path string, request any) (io
 	var sent atomic.Bool
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
 	response, err := c.http.Do(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
-	if err != nil && sent.Load() && method != http.MethodGet && (method != http.MethodPost || pathpkg.Base(path) != "wait") {
+	a.sent = err == nil || sent.Load()
+	if err != nil && a.sent && method != http.MethodGet && (method != http.MethodPost || pathpkg.Base(path) != "wait") {
 		return nil, fmt.Errorf("%w; %w", c.unreached(err), ErrOutcomeUnknown)
 	}
 	if err != nil {
 		return nil, c.unreached(err)
 	}
-	if method == http.MethodGet {
-		c.stale.Store(response.Header.Get(StaleHeader) != "")
-	}
+	a.stale = method == http.MethodGet && response.Header.Get(StaleHeader) != ""
 	if response.StatusCode == http.StatusOK {
 		return response.Body, nil
 	}
@@ -296,7 +328,15 @@ func (c *Client) Drain(ctx context.Context) error {
 }
 
 // Close drops idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() {
+	if c.failover == nil {
+		c.http.CloseIdleConnections()
+		return
+	}
+	for _, node := range c.failover.nodes {
+		node.Close()
+	}
+}
 
 // String returns the address as it was given.
 func (c *Client) String() string { return fmt.Sprintf("api at %s", c.address) }

@@ -84,6 +84,7 @@ func listVolumes(s volumeLister, c request, _ none) (_ []Volume, err error) {
 		return nil, err
 	}
 	all, err := s.Volumes(c.ctx)
+	all = slices.DeleteFunc(slices.Clone(all), func(v Volume) bool { return !c.principal.Scope.Includes(v.GivenName()) })
 	return f.apply(all), err
 }
 
@@ -97,4 +98,44 @@ func (f VolumeFilter) apply(all []Volume) []Volume {
 		all = all[:min(f.Limit, len(all))]
 	}
 	return all
+}
+
+// LookupService is implemented by a Service with look-ups that spare a driver the full lists.
+type LookupService interface {
+	Target(ctx context.Context, name string) (Target, error)
+	// ListSnapshots lists the snapshots of all volumes, including those in the trash, in order of
+	// Cursor. It fails rather than leave out those of an unavailable volume.
+	ListSnapshots(ctx context.Context, f SnapshotFilter) ([]Snapshot, error)
+}
+
+// SnapshotFilter selects snapshots. An empty field matches all.
+type SnapshotFilter struct {
+	Page
+	Labels Selector
+	Volume string // name or UUID
+	Name   string // of the snapshot
+}
+
+// Cursor returns VOLUME-UUID@SNAPSHOT-UUID, which identifies the snapshot for life.
+func (s Snapshot) Cursor() string { return s.VolumeUUID + "@" + s.UUID }
+
+// Target implements LookupService.
+func (c *Client) Target(ctx context.Context, name string) (Target, error) {
+	return call[Target](ctx, c, http.MethodGet, targetPath(name), nil)
+}
+
+// ListSnapshots implements LookupService.
+func (c *Client) ListSnapshots(ctx context.Context, f SnapshotFilter) ([]Snapshot, error) {
+	query := listQuery(f.Page, f.Labels)
+	query.Set("volume", f.Volume)
+	query.Set("name", f.Name)
+	return call[[]Snapshot](ctx, c, http.MethodGet, "/v1/snapshots?"+query.Encode(), nil)
+}
+
+func listAllSnapshots(s LookupService, c request, _ none) (_ []Snapshot, err error) {
+	f := SnapshotFilter{Volume: c.args[0], Name: c.args[1]}
+	if f.Page, f.Labels, err = parseListQuery(c.http.URL.Query()); err != nil {
+		return nil, err
+	}
+	return s.ListSnapshots(c.ctx, f)
 }

@@ -55,6 +55,7 @@ func (e *endpoint) operation(schemas huma.Registry) *huma.Operation {
 			"default": {Description: "Failure", Content: content("application/json", reflect.TypeFor[errorReply]())},
 		},
 	}
+	_, op.Extensions["x-scoped"] = scopeRules[e.pattern()]
 	if e.Method == http.MethodGet {
 		op.Responses["200"].Headers = map[string]*huma.Param{StaleHeader: {
 			Schema: &huma.Schema{Type: huma.TypeBoolean}, Description: "No quorum: the reply may lack completed changes.",

@@ -133,6 +133,10 @@ type Capacity struct {
 	DirtyBytes         int64 `json:"dirty_bytes"`
 	ReadCacheBytes     int64 `json:"read_cache_bytes"`
 	ReadCacheUsedBytes int64 `json:"read_cache_used_bytes"`
+
+	// A scoped token sees only its own volumes above, and no cache. These are set if it has a quota.
+	QuotaBytes     int64  `json:"quota_bytes,omitempty"`
+	AvailableBytes *int64 `json:"available_bytes,omitempty"`
 }
 
 // Operation is the progress of long-running work. It stays listed for a minute after it ends.

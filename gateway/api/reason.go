@@ -41,6 +41,9 @@ const (
 	ReasonNotMember         Reason = "not_member"
 	ReasonUpgradeIncomplete Reason = "upgrade_incomplete"
 
+	ReasonOutOfScope    Reason = "out_of_scope"
+	ReasonQuotaExceeded Reason = "quota_exceeded"
+
 	ReasonNoQuorum  Reason = "no_quorum"
 	ReasonNoReplica Reason = "no_replica"
 	ReasonDirtyData Reason = "dirty_data"

@@ -7,6 +7,7 @@ import (
 
 // table is the whole API. It drives the handlers, the role checks, the audit log, the routing to a
 // volume's owner and the OpenAPI document. A route is served if the Service has its interface.
+// It is closed to scoped tokens unless scopeRules lists it.
 func table() []endpoint {
 	return []endpoint{
 		route("GET /v1/openapi.json", "getOpenAPI", RoleViewer, "Get this document", raw("application/json", serveOpenAPI)),
@@ -62,6 +63,7 @@ func table() []endpoint {
 		route("PUT /v1/volumes/{name}/chunk", "writeChunk", RoleAdmin, "Write a part of an import", raw("application/json", writeChunk), binaryBody, betweenNodes),
 		route("GET /v1/volumes/{name}/chunk?offset", "readChunk", RoleAdmin, "Read a part of an export", raw(octetStream, readChunk), betweenNodes),
 
+		route("GET /v1/snapshots?volume&name&label&after&limit", "listAllSnapshots", RoleViewer, "List the snapshots of all volumes", bind(listAllSnapshots), current, strictQuery),
 		route("GET /v1/volumes/{name}/snapshots", "listSnapshots", RoleViewer, "List a volume's snapshots", named(SnapshotService.Snapshots), atOwner),
 		route("POST /v1/volumes/{name}/snapshots", "createSnapshot", RoleOperator, "Take a snapshot", namedBody(SnapshotService.CreateSnapshot), atOwner, repeatable),
 		route("GET /v1/volumes/{name}/snapshots/{snapshot}", "getSnapshot", RoleViewer, "Get a snapshot", named2(SnapshotService.Snapshot), atOwner),
@@ -86,6 +88,7 @@ func table() []endpoint {
 
 		route("GET /v1/targets", "listTargets", RoleViewer, "List targets", plain(Service.Targets), current),
 		route("POST /v1/targets", "createTarget", RoleOperator, "Create a target", body(Service.CreateTarget), repeatable, propagate),
+		route("GET /v1/targets/{target}", "getTarget", RoleViewer, "Get a target", named(LookupService.Target), current),
 		route("DELETE /v1/targets/{target}", "deleteTarget", RoleOperator, "Delete a target", doNamed(Service.DeleteTarget), repeatable, propagate),
 		route("GET /v1/targets/{target}/initiators", "listInitiators", RoleViewer, "List the initiators logged in on any node", named(InitiatorService.Initiators)),
 		route("GET /v1/targets/{target}/connect?for&initiator", "getConnectCommands", RoleViewer, "Get the commands that attach a target to a host", bind(connect)),

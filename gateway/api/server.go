@@ -52,7 +52,7 @@ func Handler(o Options) http.Handler {
 			serve := o.guard(e.Role, func(w http.ResponseWriter, r *http.Request, p Principal) error {
 				return o.serve(&e, w, r, p)
 			})
-			mux.HandleFunc(e.Method+" "+e.Path, func(w http.ResponseWriter, r *http.Request) {
+			mux.HandleFunc(e.pattern(), func(w http.ResponseWriter, r *http.Request) {
 				o.catchUp(&e, w, r)
 				serve(w, r)
 			})
@@ -75,6 +75,9 @@ func (o *Options) guard(role Role, serve func(http.ResponseWriter, *http.Request
 	return func(w http.ResponseWriter, r *http.Request) {
 		p, err := o.authorize(r, role)
 		if err == nil {
+			err = o.requireOpen(p, r.Pattern)
+		}
+		if err == nil {
 			err = serve(w, r, p)
 		}
 		if err != nil && !errors.As(err, new(interrupted)) {
@@ -84,7 +87,7 @@ func (o *Options) guard(role Role, serve func(http.ResponseWriter, *http.Request
 }
 
 func (o *Options) authorize(r *http.Request, role Role) (Principal, error) {
-	p, ok := Principal{"@socket", RoleAdmin}, true
+	p, ok := Principal{Name: "@socket", Role: RoleAdmin}, true
 	if o.Auth != nil {
 		p, ok = o.Auth.Authenticate(r)
 	} else if o.Token != "" {
@@ -92,7 +95,7 @@ func (o *Options) authorize(r *http.Request, role Role) (Principal, error) {
 		p.Name, ok = "@token-file", subtle.ConstantTimeCompare(got[:], want[:]) == 1
 	}
 	if !ok {
-		return Principal{}, Errorf(CodeDenied, "the token is missing or wrong, or this node has no quorum to check it: set ISERGATE_TOKEN or --token-file")
+		return Principal{}, Errorf(CodeDenied, "the token is missing or wrong, has expired, or this node has no quorum to check it: set ISERGATE_TOKEN or --token-file")
 	}
 	return p, p.require(role)
 }
@@ -127,7 +130,7 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 		}
 		return err
 	}
-	result, err := o.dispatch(e, c)
+	result, err := o.dispatchInScope(e, c)
 	alreadyAbsent := e.Method == http.MethodDelete && IsIdempotent(c.ctx) && absent(err)
 	if alreadyAbsent {
 		result, err = none{}, nil

@@ -144,6 +144,7 @@ type CloneVolume struct {
 	Target           string `json:"target"`             // as in CreateVolume
 	LUN              *int   `json:"lun"`
 	Labels           Labels `json:"labels,omitempty"`
+	Limits           Limits `json:"limits,omitzero"` // as in CreateVolume; the parent's are not inherited
 
 	RecoveryPointSeconds *float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
 }

@@ -27,7 +27,7 @@ func TestStreamSendsChangesUntilRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, c := VolumeSummary{UUID: "a"}, VolumeSummary{UUID: "b"}, VolumeSummary{UUID: "c"}
 		s := &scripted{lists: [][]VolumeSummary{{a, b}, {a, b}, {a, {UUID: "b", Reason: "x\n\nevent: y"}}, {a, c}, {{UUID: "unseen"}}}}
-		auth := func(*http.Request) (Principal, bool) { return Principal{"v", RoleViewer}, len(s.lists) > 0 }
+		auth := func(*http.Request) (Principal, bool) { return Principal{Name: "v", Role: RoleViewer}, len(s.lists) > 0 }
 		w := httptest.NewRecorder()
 		Handler(Options{Service: s, Auth: AuthenticatorFunc(auth), Logger: quiet}).ServeHTTP(w, httptest.NewRequest("GET", "/v1/overview/stream", nil))
 		var got string

@@ -306,6 +306,7 @@ type CreateVolume struct {
 	Labels           *Labels `json:"labels,omitempty"`   // a pointer keeps this type comparable
 	Compress         *bool   `json:"compress,omitempty"` // nil: on, once the upgrade is finalized
 	Encrypt          bool    `json:"encrypt,omitempty"`
+	Limits           Limits  `json:"limits,omitzero"` // a burst of 0 is 1 second
 
 	RecoveryPointSeconds float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
 }

@@ -32,8 +32,8 @@ func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
 		return api.Principal{}, false
 	}
 	for _, t := range a.opt.Catalog.State().Tokens {
-		if subtle.ConstantTimeCompare(hash, []byte(t.Hash)) == 1 {
-			return api.Principal{Name: t.Name, Role: api.Role(t.Role)}, true
+		if subtle.ConstantTimeCompare(hash, []byte(strings.TrimPrefix(t.Hash, restrictedHash))) == 1 && (t.Expires.IsZero() || time.Now().Before(t.Expires)) {
+			return api.Principal{Name: t.Name, Role: api.Role(t.Role), Scope: describeToken(t).Scope}, true
 		}
 	}
 	return api.Principal{}, false
@@ -46,7 +46,7 @@ func (a *Service) AccessTokens(context.Context) ([]api.AccessToken, error) {
 	}
 	out := []api.AccessToken{}
 	for _, t := range a.opt.Catalog.State().Tokens {
-		out = append(out, api.AccessToken{Name: t.Name, Role: api.Role(t.Role), Created: t.Created})
+		out = append(out, describeToken(t))
 	}
 	slices.SortFunc(out, func(x, y api.AccessToken) int { return strings.Compare(x.Name, y.Name) })
 	return out, nil
@@ -60,20 +60,28 @@ func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) 
 	if !r.Role.Includes(api.RoleViewer) {
 		return none, invalid("invalid role %q: use viewer, operator or admin", r.Role)
 	}
-	t := api.AccessToken{Name: r.Name, Role: r.Role, Created: time.Now().UTC(), Secret: "isergate_" + rand.Text()}
+	secret := "isergate_" + rand.Text()
+	t := catalog.Token{Name: r.Name, Role: string(r.Role), Hash: hashToken(secret), Created: time.Now().UTC()}
+	if err := restrict(&t, r); err != nil {
+		return none, err
+	}
 	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
-		switch {
+		switch err := requireFormat4(s, "tokens with a scope or an expiry"); {
+		case err != nil && strings.HasPrefix(t.Hash, restrictedHash):
+			return err
 		case s.Token(t.Name) != nil:
 			return conflict("token %s already exists: revoke it first, or choose another name", t.Name).Because(api.ReasonAlreadyExists)
 		case len(s.Tokens) >= catalog.MaxTokens:
 			return conflict("the limit of %d tokens is reached: revoke one", catalog.MaxTokens).Because(api.ReasonLimitReached)
 		}
-		s.Tokens = append(s.Tokens, catalog.Token{Name: t.Name, Role: string(t.Role), Hash: hashToken(t.Secret), Created: t.Created})
+		s.Tokens = append(s.Tokens, t)
 		return nil
 	}); err != nil {
 		return none, err
 	}
-	return t, nil
+	out := describeToken(t)
+	out.Secret = secret
+	return out, nil
 }
 
 // RevokeAccessToken implements api.AccessService.

@@ -47,7 +47,7 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 	var added bool
 	change := func(s *catalog.State) (err error) {
 		var t *catalog.Target
-		if t, added, err = attach(s, a.opt.Buckets.Main, "", host, want); err != nil {
+		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want); err != nil {
 			return err
 		}
 		missing := t.ACL(host) == nil
@@ -145,11 +145,22 @@ func reclaimHostTarget(s *catalog.State, scope string) {
 }
 
 func checkSameAttachment(s *catalog.State, t *catalog.Target, has, want catalog.LUN, scope string) error {
+	if err := checkAttachedWithin(t, api.Scope{Prefix: scope}); err != nil {
+		return err
+	}
 	if has.ReadOnly != want.ReadOnly || has.Exclusive != want.Exclusive {
 		return conflict("volume %s is attached to %s with exclusive=%t and read-only=%t: detach it first",
 			describeLUN(s, has).Disk(), t.Host, has.Exclusive, has.ReadOnly).Because(api.ReasonAlreadyMapped)
 	}
 	return nil
+}
+
+// checkAttachedWithin keeps a scoped token from another's target, and from its CHAP secret.
+func checkAttachedWithin(t *catalog.Target, scope api.Scope) error {
+	if scope.Includes(t.Scope) {
+		return nil
+	}
+	return conflict("the volume was attached outside this token's scope").Because(api.ReasonVolumeAttached)
 }
 
 // checkExclusive refuses a LUN that an exclusive attachment forbids, or that cannot be exclusive.
@@ -216,6 +227,9 @@ func (a *Service) removeAttachments(ctx context.Context, disk, host string) (out
 				continue
 			}
 			if j := slices.IndexFunc(t.LUNs, func(l catalog.LUN) bool { return l.Volume == id && presents(describeLUN(s, l), disk) }); j >= 0 {
+				if err := checkAttachedWithin(t, api.ScopeOf(ctx)); err != nil {
+					return err
+				}
 				out.Removed = append(out.Removed, describeAttachment(s, t, t.LUNs[j]))
 				t.LUNs = slices.Delete(t.LUNs, j, j+1)
 			}
@@ -238,7 +252,7 @@ func (a *Service) Attachments(ctx context.Context, name, host string) (_ []api.A
 	state, out := a.opt.Catalog.State(), []api.Attachment{}
 	var only *catalog.Volume
 	if name != "" {
-		if only, err = find(&state, name); err != nil {
+		if only, err = findInScope(&state, api.ScopeOf(ctx), name); err != nil {
 			return nil, err
 		}
 	}
@@ -249,7 +263,7 @@ func (a *Service) Attachments(ctx context.Context, name, host string) (_ []api.A
 	}
 	for i := range state.Targets {
 		t := &state.Targets[i]
-		if t.Host == "" || host != "" && t.Host != host {
+		if t.Host == "" || host != "" && t.Host != host || !api.ScopeOf(ctx).Includes(t.Scope) {
 			continue
 		}
 		for _, lun := range t.LUNs {

@@ -82,7 +82,7 @@ func cloneSource(s *catalog.State, parent *volume.Volume, snapshot string, earli
 
 func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.CloneVolume) (catalog.Volume, error) {
 	entry, err := a.newEntry(api.CreateVolume{
-		Name: r.Name, SizeBytes: cmp.Or(r.SizeBytes, from.SizeBytes), BlockSize: parent.BlockSize, DirtyBudgetBytes: r.DirtyBudgetBytes,
+		Name: r.Name, SizeBytes: cmp.Or(r.SizeBytes, from.SizeBytes), BlockSize: parent.BlockSize, DirtyBudgetBytes: r.DirtyBudgetBytes, Limits: r.Limits,
 	})
 	if err != nil {
 		return entry, err

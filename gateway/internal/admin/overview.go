@@ -146,6 +146,9 @@ func summarize(v *api.Volume) api.VolumeSummary {
 
 // Capacity implements api.OverviewService.
 func (a *Service) Capacity(ctx context.Context) (api.Capacity, error) {
+	if scope := api.ScopeOf(ctx); scope.Prefix != "" {
+		return a.scopeCapacity(scope), nil
+	}
 	volumes, err := a.Volumes(ctx)
 	return a.capacity(volumes), err
 }

@@ -30,6 +30,8 @@ func (a *Service) existingVolume(r api.CreateVolume, want catalog.Volume) (uuid.
 		differs = "policy or dirty budget"
 	case has.Encrypted != want.Encrypted || r.Compress != nil && has.Compress != want.Compress:
 		differs = "encryption or compression"
+	case want.Limits != (catalog.Limits{}) && has.Limits != want.Limits:
+		differs = "limit"
 	case r.Target != "" && existingLUN(&s, r.Target, has.ID, r.LUN) == nil:
 		differs = "mapping"
 	case r.Labels != nil:

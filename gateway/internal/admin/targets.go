@@ -71,6 +71,9 @@ func mapLUN(s *catalog.State, target string, lun catalog.LUN, number *int) (cata
 	if err := checkMappable(s, lun); err != nil {
 		return catalog.LUN{}, err
 	}
+	if err := checkTargetScope(s, t, lun); err != nil {
+		return catalog.LUN{}, err
+	}
 	if err := s.RequireFinalized("read-only LUNs"); err != nil && lun.ReadOnly {
 		return catalog.LUN{}, member.Explain(err)
 	}

@@ -31,8 +31,8 @@ func (a *Service) trashVolume(v *volume.Volume, r api.DeleteVolume) error {
 
 // UndeleteVolume implements api.TrashService.
 func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.UndeleteVolume) (api.Volume, error) {
-	state := a.opt.Catalog.State()
-	entry, err := findTrashed(&state, name)
+	state, scope := a.opt.Catalog.State(), api.ScopeOf(ctx)
+	entry, err := findTrashed(&state, scope, name)
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -40,13 +40,16 @@ func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.Undelet
 	if err := catalog.CheckVolumeName(as); err != nil {
 		return api.Volume{}, invalid("%w", err)
 	}
+	if err := scope.Require(as); err != nil {
+		return api.Volume{}, err
+	}
 	// Only a UUID shows that a live volume is the one that an earlier attempt brought back.
 	if !entry.Trashed() && api.IsIdempotent(ctx) && entry.Name == as && name != entry.Name {
 		return a.describeAtOwner(ctx, entry.ID)
 	}
 	v, err := a.lookup(entry.ID.String())
 	if err == nil {
-		err = v.Undelete(as)
+		err = router{a}.WithinQuota(ctx, scope, as, entry.SizeBytes, func(context.Context) error { return v.Undelete(as) })
 	}
 	if err != nil {
 		return api.Volume{}, err
@@ -55,7 +58,10 @@ func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.Undelet
 }
 
 // findTrashed is find, except that a deleted volume's former name takes precedence.
-func findTrashed(s *catalog.State, name string) (found *catalog.Volume, err error) {
+func findTrashed(s *catalog.State, scope api.Scope, name string) (found *catalog.Volume, err error) {
+	if err := scope.Require(name); err != nil {
+		return nil, err
+	}
 	var names []string
 	for i := range s.Volumes {
 		if v := &s.Volumes[i]; v.Trashed() && v.Trash.Name == name {
@@ -69,7 +75,7 @@ func findTrashed(s *catalog.State, name string) (found *catalog.Volume, err erro
 	case found != nil:
 		return found, nil
 	}
-	if found, err = find(s, name); err != nil {
+	if found, err = findInScope(s, scope, name); err != nil {
 		return nil, notFound(`there is no deleted volume %.80q: see "isergate volume list --deleted"; one that was deleted without a purge needs "isergate volume restore"`, name).Because(api.ReasonVolumeNotFound)
 	}
 	return found, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -41,6 +42,8 @@ func (a *Service) newEntry(r api.CreateVolume) (catalog.Volume, error) {
 	policy.RecoveryPoint = duration(r.RecoveryPointSeconds)
 	fault(a.changePolicy(&policy, nonEmpty(r.Ack), nonEmpty(r.Flush), nonEmpty(r.OnUnmet)))
 	fault(a.checkBudget(r.DirtyBudgetBytes))
+	limits, err := volume.NewLimits(r.Limits)
+	fault(err)
 	if r.Target != "" {
 		_, err := catalog.CheckName(r.Target)
 		fault(err)
@@ -54,9 +57,14 @@ func (a *Service) newEntry(r api.CreateVolume) (catalog.Volume, error) {
 	if err := a.allowRecoveryPoint(policy); err != nil {
 		return catalog.Volume{}, err
 	}
+	if limits != (catalog.Limits{}) {
+		if err := a.requireFinalized("IOPS and bandwidth limits"); err != nil {
+			return catalog.Volume{}, err
+		}
+	}
 	return catalog.Volume{
 		ID: uuid.New(), Name: r.Name, SizeBytes: r.SizeBytes, BlockSize: r.BlockSize, Policy: policy,
-		DirtyBudget: r.DirtyBudgetBytes, Bucket: a.opt.Buckets.Main, Created: time.Now().UTC(),
+		DirtyBudget: r.DirtyBudgetBytes, Bucket: a.opt.Buckets.Main, Created: time.Now().UTC(), Limits: limits,
 	}, nil
 }
 

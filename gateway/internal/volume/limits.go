@@ -61,3 +61,15 @@ func (v *Volume) ChangeLimits(r api.ChangeVolume) error {
 	})
 	return err
 }
+
+// NewLimits returns the limits of a new volume.
+func NewLimits(l api.Limits) (catalog.Limits, error) {
+	var r api.ChangeVolume
+	if l.MaxIOPS != 0 || l.MaxBytesPerSecond != 0 {
+		r.MaxIOPS, r.MaxBytesPerSecond = &l.MaxIOPS, &l.MaxBytesPerSecond
+	}
+	if l.BurstSeconds != 0 {
+		r.BurstSeconds = &l.BurstSeconds
+	}
+	return ChangedLimits(catalog.Limits{}, r)
+}

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -166,7 +167,7 @@ func (v *Volume) Rename(name string) error {
 	}
 	defer release()
 	if _, err := v.set.Update(func(s *catalog.State) error {
-		if err := CheckLive(s.VolumeByID(v.ID)); err != nil {
+		if err := cmp.Or(CheckLive(s.VolumeByID(v.ID)), checkStaysInScope(s, v.ID, name)); err != nil {
 			return err
 		}
 		if s.Volume(name) != nil {

@@ -88,7 +88,7 @@ func (v *Volume) Undelete(name string) error {
 			return api.Errorf(api.CodeConflict, "another volume is now named %s: choose another name with --as", name).Because(api.ReasonAlreadyExists)
 		}
 		entry.Name, entry.Trash = name, catalog.Trash{}
-		return nil
+		return checkStaysInScope(s, v.ID, name)
 	}); err != nil {
 		return err
 	}

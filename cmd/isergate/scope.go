@@ -1,0 +1,48 @@
+package main
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// restrictionFlags adds the flags of a token's scope and expiry. The result copies them.
+func restrictionFlags(cmd *cobra.Command) func(*api.CreateAccessToken) error {
+	var quota sizeFlag
+	var valid time.Duration
+	flags := cmd.Flags()
+	prefix := flags.String("prefix", "", "limit the token to the volumes whose names begin with this, such as k8s-")
+	flags.Var(&quota, "quota", "limit on the sum of their sizes")
+	flags.Var(newDuration(&valid, 0), "expires", "how long the token is valid, such as 90d (default: until it is revoked)")
+	flags.Lookup("expires").DefValue = ""
+	return func(r *api.CreateAccessToken) error {
+		// An unset shell variable must not give a token more than was intended.
+		if flags.Changed("prefix") && *prefix == "" || flags.Changed("quota") && quota.Size == 0 {
+			return api.Errorf(api.CodeInvalid, "--prefix and --quota cannot be empty or 0: leave the flag out for no limit")
+		}
+		r.Scope = api.Scope{Prefix: *prefix, QuotaBytes: int64(quota.Size)}
+		if flags.Changed("expires") {
+			r.ValidSeconds = new(valid.Seconds())
+		}
+		return nil
+	}
+}
+
+func expiryOf(t api.AccessToken) string {
+	switch {
+	case t.Expires == nil:
+		return "never"
+	case t.Expires.Before(time.Now()):
+		return when(t.Expires) + " (expired)"
+	}
+	return when(t.Expires)
+}
+
+func quotaOf(s api.Scope) string {
+	if s.QuotaBytes == 0 {
+		return "-"
+	}
+	return size(s.QuotaBytes)
+}

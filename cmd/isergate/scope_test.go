@@ -1,0 +1,23 @@
+package main
+
+import "testing"
+
+func TestRestrictedTokenCommands(t *testing.T) {
+	s := startShell(t)
+	s.ok("token create k8s --role operator --prefix k8s- --quota 2TiB --expires 90d", "isergate_")
+	s.ok("token create plain")
+	s.ok("token list", "k8s-", "TiB", "never")
+	for _, flags := range []string{"--prefix=", "--prefix k --quota 0", "--quota 1GiB", "--expires 0", "--prefix k --role admin"} {
+		s.exits(exitUsage, "token create t "+flags)
+	}
+}
+
+func TestLimitsAtCreation(t *testing.T) {
+	s := startShell(t)
+	s.ok("volume create v --size 1MiB --max-iops 500 --burst 2s")
+	s.ok("volume show v", "500 IOPS, burst 2s")
+	s.ok("volume clone v w --max-iops 70")
+	s.ok("volume show w", "70 IOPS, burst 1s")
+	s.exits(exitUsage, "volume create x --size 1MiB --burst 2s", "needs a limit")
+	s.exits(exitUsage, "volume create x --size 1MiB --max-iops -1", "invalid IOPS")
+}

@@ -1,0 +1,281 @@
+package api
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// scopeRule checks the parts of a request that do not follow from its path.
+type scopeRule func(*scopedCall) error
+
+// scopeRules lists the routes that a scoped token may call. Every other route is closed to it. Before
+// you add one, check that its reply and its errors name nothing outside the scope: see redact.
+//
+// A nil rule is enough for a route without a body whose path begins with /v1/volumes/{name}, and for
+// one whose handler uses ScopeOf.
+var scopeRules = map[string]scopeRule{
+	"GET /v1/openapi.json": nil,
+	"GET /v1/whoami":       nil,
+	"GET /v1/capacity":     nil,
+
+	"GET /v1/volumes":                  nil,
+	"POST /v1/volumes":                 confineCreate,
+	"GET /v1/volumes/{name}":           nil,
+	"PATCH /v1/volumes/{name}":         confineChange,
+	"DELETE /v1/volumes/{name}":        allow("purge purge_after_seconds"),
+	undeleteRoute:                      allow("as"),
+	"PATCH /v1/volumes/{name}/labels":  allow("set remove"),
+	"POST /v1/volumes/{name}/rename":   confineRename,
+	"POST /v1/volumes/{name}/wait":     allow("level timeout_seconds"),
+	"POST /v1/volumes/{name}/clone":    confineClone,
+	"POST /v1/volumes/{name}/rollback": allow("snapshot"),
+	"POST /v1/volumes/{name}/flatten":  nil,
+
+	"GET /v1/snapshots":                                 nil,
+	"POST /v1/group-snapshots":                          confineGroup,
+	"GET /v1/volumes/{name}/snapshots":                  nil,
+	"POST /v1/volumes/{name}/snapshots":                 allow("name labels retain"),
+	"GET /v1/volumes/{name}/snapshots/{snapshot}":       nil,
+	"PATCH /v1/volumes/{name}/snapshots/{snapshot}":     allow("set remove retain"),
+	"DELETE /v1/volumes/{name}/snapshots/{snapshot}":    nil,
+	"POST /v1/volumes/{name}/snapshots/{snapshot}/wait": nil,
+	"GET /v1/volumes/{name}/snapshots/{snapshot}/diff":  nil,
+
+	"GET /v1/attachments":                          nil,
+	"PUT /v1/volumes/{name}/attachments/{host}":    allow("exclusive read_only"),
+	"DELETE /v1/volumes/{name}/attachments/{host}": nil,
+	"POST /v1/volumes/{name}/detach-all":           nil,
+}
+
+// undeleteRoute takes former names too, so its handler looks the volume up and checks the scope.
+const undeleteRoute = "POST /v1/volumes/{name}/undelete"
+
+func (e *endpoint) pattern() string { return e.Method + " " + e.Path }
+
+// requireOpen refuses a scoped caller, unless the route is open to it.
+func (o *Options) requireOpen(p Principal, pattern string) error {
+	_, open := scopeRules[pattern]
+	if _, confines := o.Router.(ScopeRouter); p.Scope == (Scope{}) || open && confines {
+		return nil
+	}
+	return errOutOfScope("%s is limited to the volumes that begin with %q: use a token without a scope", p.Name, p.Scope.Prefix)
+}
+
+// scopedCall is a request of a scoped token.
+type scopedCall struct {
+	request
+	Scope
+	router Router
+	scopes ScopeRouter
+	volume Volume // that the path names, as Resolve returns it
+
+	// If charged is set, the request gives the volume of that name sizeBytes.
+	charged   string
+	sizeBytes int64
+}
+
+// dispatchInScope is dispatch within the caller's scope.
+func (o *Options) dispatchInScope(e *endpoint, r request) (result any, err error) {
+	if r.principal.Scope == (Scope{}) {
+		return o.dispatch(e, r)
+	}
+	c := &scopedCall{request: r, Scope: r.principal.Scope, router: o.Router, scopes: o.Router.(ScopeRouter)}
+	c.ctx = context.WithValue(c.ctx, scopeKey{}, c.Scope)
+	if strings.HasPrefix(e.Path, "/v1/volumes/{name}") && e.pattern() != undeleteRoute {
+		// From here on the volume goes by its UUID, which no other volume can take meanwhile.
+		name, _, _ := strings.Cut(c.args[0], "@")
+		if c.volume, err = c.own(name); err != nil {
+			return nil, err
+		}
+		c.args = append([]string{c.volume.UUID + c.args[0][len(name):]}, c.args[1:]...)
+	}
+	if rule := scopeRules[e.pattern()]; rule != nil {
+		if err := rule(c); err != nil {
+			return nil, err
+		}
+	}
+	run := func(ctx context.Context) (err error) {
+		c.ctx = ctx
+		result, err = o.dispatch(e, c.request)
+		return err
+	}
+	if c.charged == "" {
+		err = run(c.ctx)
+	} else {
+		err = c.scopes.WithinQuota(c.ctx, c.Scope, c.charged, c.sizeBytes, run)
+	}
+	return c.redact(result), redactError(err)
+}
+
+// own returns a volume of the scope. A UUID outside it looks like one that does not exist.
+func (c *scopedCall) own(name string) (Volume, error) {
+	if err := c.Require(name); err != nil {
+		return Volume{}, err
+	}
+	v, found := c.scopes.Resolve(name)
+	if !found || !c.Includes(v.GivenName()) {
+		if IsIdempotent(c.ctx) { // "already gone" must not be concluded without quorum
+			if err := c.router.Refresh(); err != nil {
+				return Volume{}, err
+			}
+		}
+		return Volume{}, Errorf(CodeNotFound, `there is no volume %.80q: see "isergate volume list"`, name).Because(ReasonVolumeNotFound)
+	}
+	return v, nil
+}
+
+// allow returns a rule that refuses a body with any other field than the given ones, so a field
+// that is added later is closed to scoped tokens too.
+func allow(fields string) scopeRule {
+	return func(c *scopedCall) error {
+		for field, value := range reflect.ValueOf(c.in).Elem().Fields() {
+			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if !value.IsZero() && !slices.Contains(strings.Fields(fields), name) {
+				return errOutOfScope("a token with a scope cannot set %s", name)
+			}
+		}
+		return nil
+	}
+}
+
+// policyFields leaves out the dirty budget and pinning, which take space that all volumes share.
+const policyFields = "size_bytes ack flush on_unmet recovery_point_seconds "
+
+func (c *scopedCall) requireNew(name string) error {
+	if !c.Includes(name) {
+		return errOutOfScope("the name %.80q is outside the token's scope: use a name that begins with %q", name, c.Prefix)
+	}
+	return nil
+}
+
+func confineCreate(c *scopedCall) error {
+	in := c.in.(*CreateVolume)
+	c.charged, c.sizeBytes = in.Name, in.SizeBytes
+	if err := c.requireNew(in.Name); err != nil {
+		return err
+	}
+	return allow(policyFields + "name block_size labels compress encrypt limits")(c)
+}
+
+func confineChange(c *scopedCall) error {
+	if size := c.in.(*ChangeVolume).SizeBytes; size != nil {
+		c.charged, c.sizeBytes = c.volume.Name, *size
+	}
+	return allow(policyFields + "compress max_iops max_bytes_per_second burst_seconds")(c)
+}
+
+func confineRename(c *scopedCall) error {
+	if err := c.requireNew(c.in.(*RenameVolume).Name); err != nil {
+		return err
+	}
+	return allow("name")(c)
+}
+
+func confineGroup(c *scopedCall) error {
+	in := c.in.(*CreateGroupSnapshot)
+	if len(in.Volumes) > MaxGroup {
+		return Errorf(CodeInvalid, "a group cannot have %d volumes: use 1 to %d", len(in.Volumes), MaxGroup)
+	}
+	for i, name := range in.Volumes {
+		v, err := c.own(name)
+		if err != nil {
+			return err
+		}
+		in.Volumes[i] = v.UUID
+	}
+	return allow("volumes name labels retain")(c)
+}
+
+// confineClone fixes the clone's size, so that it cannot differ from what the quota was asked for.
+func confineClone(c *scopedCall) (err error) {
+	in := c.in.(*CloneVolume)
+	if err := c.requireNew(in.Name); err != nil {
+		return err
+	}
+	if err := allow(policyFields + "snapshot name labels limits")(c); err != nil || c.QuotaBytes == 0 {
+		return err
+	}
+	if in.SizeBytes == 0 {
+		in.SizeBytes, err = c.cloneSize(in)
+	}
+	c.charged, c.sizeBytes = in.Name, in.SizeBytes
+	return err
+}
+
+func (c *scopedCall) cloneSize(in *CloneVolume) (int64, error) {
+	if in.Snapshot == "" {
+		if earlier, found := c.scopes.Resolve(in.Name); found { // the parent may have grown since
+			return min(earlier.SizeBytes, c.volume.SizeBytes), nil
+		}
+		return c.volume.SizeBytes, nil
+	}
+	owner, release, err := c.router.Owner(c.volume.UUID)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	s, err := owner.(SnapshotService).Snapshot(c.ctx, c.volume.UUID, in.Snapshot)
+	return s.SizeBytes, err
+}
+
+// redact removes what links a reply to the rest of the site: an administrator may have cloned or
+// mapped a volume across the scope's border.
+func (c *scopedCall) redact(result any) any {
+	switch r := result.(type) {
+	case Volume:
+		return c.redactVolume(r)
+	case Snapshot:
+		return c.redactSnapshot(r)
+	case []Volume:
+		for i := range r {
+			r[i] = c.redactVolume(r[i])
+		}
+	case []Snapshot:
+		for i := range r {
+			r[i] = c.redactSnapshot(r[i])
+		}
+	}
+	return result
+}
+
+func (c *scopedCall) foreign(volume string) bool {
+	v, found := c.scopes.Resolve(volume)
+	return !found || !c.Includes(v.GivenName())
+}
+
+func (c *scopedCall) foreignTarget(target string) bool {
+	return !c.Includes(c.scopes.TargetScope(target))
+}
+
+func (c *scopedCall) redactMappings(all []Mapping) []Mapping {
+	return slices.DeleteFunc(slices.Clone(all), func(m Mapping) bool { return c.foreignTarget(m.Target) })
+}
+
+func (c *scopedCall) redactVolume(v Volume) Volume {
+	if o := v.Origin; o != nil && (!c.Includes(o.Volume) || !o.Deleted && c.foreign(o.VolumeUUID)) {
+		v.Origin = nil
+	}
+	if v.Reservations != nil && slices.ContainsFunc(v.Reservations.Registrants, func(r Registrant) bool { return c.foreignTarget(r.Target) }) {
+		v.Reservations = nil
+	}
+	if own := c.redactMappings(v.Mappings); len(own) < len(v.Mappings) {
+		v.Mappings, v.Reason = own, "" // that of a fenced volume lists its mappings
+	}
+	return v
+}
+
+func (c *scopedCall) redactSnapshot(s Snapshot) Snapshot {
+	s.Clones, s.Mappings = slices.DeleteFunc(slices.Clone(s.Clones), c.foreign), c.redactMappings(s.Mappings)
+	return s
+}
+
+// redactError replaces the messages that name a target or a host.
+func redactError(err error) error {
+	switch reason := ReasonOf(err); reason {
+	case ReasonVolumeMapped, ReasonSnapshotMapped, ReasonVolumeAttached:
+		return Errorf(CodeConflict, `the volume or snapshot is in use: see "isergate volume attachments", or ask an administrator to unmap it`).Because(reason)
+	}
+	return err
+}

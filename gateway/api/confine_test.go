@@ -1,0 +1,38 @@
+package api
+
+import (
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"testing"
+)
+
+func TestScopeRules(t *testing.T) {
+	all := table()
+	for pattern, rule := range scopeRules {
+		i := slices.IndexFunc(all, func(e endpoint) bool { return e.pattern() == pattern })
+		if i < 0 {
+			t.Fatalf("there is no route %s", pattern)
+		}
+		e := all[i]
+		if e.hasBody() != (rule != nil) {
+			t.Errorf("%s needs a rule if, and only if, it has a body", pattern)
+		}
+		if e.serve != nil && e.ID != "getOpenAPI" {
+			t.Errorf("%s writes its own reply, so nothing would confine it", pattern)
+		}
+		if e.is(betweenNodes) || e.Role == RoleAdmin {
+			t.Errorf("%s must not be open to scoped tokens", pattern)
+		}
+	}
+}
+
+func TestScopedTokenNeedsAScopeRouter(t *testing.T) {
+	scoped := func(*http.Request) (Principal, bool) { return Principal{"t", RoleOperator, Scope{Prefix: "p"}}, true }
+	h := Handler(Options{Service: struct{ Service }{}, Auth: AuthenticatorFunc(scoped), Logger: slog.New(slog.DiscardHandler)})
+	w := httptest.NewRecorder()
+	if h.ServeHTTP(w, httptest.NewRequest("GET", "/v1/volumes", nil)); w.Code != http.StatusForbidden {
+		t.Errorf("%d %s", w.Code, w.Body)
+	}
+}

@@ -1,0 +1,61 @@
+package api
+
+import (
+	"context"
+	"strings"
+
+	"github.com/google/uuid"
+)
+
+// Scope confines a token to the volumes whose names have a prefix. The zero Scope is everything.
+type Scope struct {
+	Prefix string `json:"prefix"`
+	// QuotaBytes bounds the sum of their sizes, in the token's own requests. 0 is unlimited.
+	QuotaBytes int64 `json:"quota_bytes,omitempty"`
+}
+
+// Includes reports whether a volume's name, or another scope's prefix, is in the scope.
+func (s Scope) Includes(name string) bool { return strings.HasPrefix(name, s.Prefix) }
+
+// Require refuses a name that is outside the scope. It reveals nothing, because it does not look
+// the name up. A UUID passes: the caller must check the name of the volume that it finds.
+func (s Scope) Require(name string) error {
+	if _, err := uuid.Parse(name); err == nil || s.Includes(name) {
+		return nil
+	}
+	return errOutOfScope("the name %.80q is outside the token's scope: use a name that begins with %q", name, s.Prefix)
+}
+
+func errOutOfScope(format string, args ...any) error {
+	return Errorf(CodeForbidden, "permission denied: "+format, args...).Because(ReasonOutOfScope)
+}
+
+type scopeKey struct{}
+
+// ScopeOf returns the scope of the request that a Service is answering. Only the node that received
+// the request knows it.
+func ScopeOf(ctx context.Context) Scope {
+	s, _ := ctx.Value(scopeKey{}).(Scope)
+	return s
+}
+
+// ScopeRouter is implemented by a Router that can confine requests. Without one, a Handler refuses
+// scoped tokens.
+type ScopeRouter interface {
+	// Resolve returns the UUID, name and size of a volume that is given by name or UUID. A deleted
+	// volume has a Trash with its former name.
+	Resolve(volume string) (Volume, bool)
+	// TargetScope returns the prefix of the token that made a host's target, or "".
+	TargetScope(target string) string
+	// WithinQuota runs grow, which creates the named volume or raises its size, if the quota allows
+	// that size. Concurrent calls on any node take it into account.
+	WithinQuota(ctx context.Context, s Scope, volume string, sizeBytes int64, grow func(context.Context) error) error
+}
+
+// GivenName returns the volume's name, or the one that it had before it was deleted.
+func (v *Volume) GivenName() string {
+	if v.Trash != nil {
+		return v.Trash.Name
+	}
+	return v.Name
+}

@@ -1,0 +1,91 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+var _ api.LookupService = (*Service)(nil)
+
+// Target implements api.LookupService.
+func (a *Service) Target(_ context.Context, name string) (api.Target, error) {
+	state := a.opt.Catalog.State()
+	t, err := findTarget(&state, name)
+	if err != nil {
+		return api.Target{}, err
+	}
+	return a.describeTarget(&state, t, a.opt.Frontend.SessionsOf(t.Name)), nil
+}
+
+// ListSnapshots implements api.LookupService.
+func (a *Service) ListSnapshots(ctx context.Context, f api.SnapshotFilter) ([]api.Snapshot, error) {
+	state, out := a.opt.Catalog.State(), []api.Snapshot{}
+	volumes, err := volumesToSearch(&state, api.ScopeOf(ctx), f)
+	if err != nil {
+		return nil, err
+	}
+	owners := map[uuid.UUID]api.SnapshotService{state.Node: a, uuid.Nil: a}
+	for _, v := range volumes {
+		node, _ := a.opt.Topology.Owner(v.ID)
+		if owners[node] == nil {
+			c := a.opt.Topology.Client(node)
+			defer c.Close()
+			owners[node] = c
+		}
+		all, err := owners[node].Snapshots(ctx, v.ID.String())
+		if err != nil && api.ReasonOf(err) != api.ReasonVolumeNotFound {
+			return nil, fmt.Errorf("cannot list the snapshots of volume %s: %w", v.Name, err)
+		}
+		all = slices.DeleteFunc(all, func(s api.Snapshot) bool {
+			return s.Deleted || s.Cursor() <= f.After || f.Name != "" && s.Name != f.Name || !f.Labels.Matches(s.Labels)
+		})
+		slices.SortFunc(all, func(x, y api.Snapshot) int { return strings.Compare(x.UUID, y.UUID) })
+		if out = append(out, all...); f.Limit > 0 && len(out) >= f.Limit {
+			return out[:f.Limit], nil
+		}
+	}
+	return out, nil
+}
+
+// volumesToSearch returns the volumes that may have a matching snapshot, in order of UUID.
+func volumesToSearch(s *catalog.State, scope api.Scope, f api.SnapshotFilter) (volumes []*catalog.Volume, err error) {
+	var only *catalog.Volume
+	if f.Volume != "" {
+		if only, err = findInScope(s, scope, f.Volume); err != nil {
+			return nil, err
+		}
+	}
+	labelled := map[uuid.UUID]bool{}
+	for _, info := range s.SnapshotInfos {
+		labelled[info.Volume] = labelled[info.Volume] || f.Labels.Matches(info.Labels)
+	}
+	first, _, _ := strings.Cut(f.After, "@")
+	for i := range s.Volumes {
+		switch v := &s.Volumes[i]; {
+		case only != nil && v != only, !scope.Includes(v.GivenName()), v.Deleting != nil, v.Importing():
+		case v.ID.String() >= first && (len(f.Labels) == 0 || labelled[v.ID]):
+			volumes = append(volumes, v)
+		}
+	}
+	slices.SortFunc(volumes, func(x, y *catalog.Volume) int { return slices.Compare(x.ID[:], y.ID[:]) })
+	return volumes, nil
+}
+
+// findInScope is find for a name that the Handler has not checked.
+func findInScope(s *catalog.State, scope api.Scope, name string) (*catalog.Volume, error) {
+	if err := scope.Require(name); err != nil {
+		return nil, err
+	}
+	entry, err := find(s, name)
+	if err == nil && !scope.Includes(entry.GivenName()) {
+		return find(new(catalog.State), name) // the same error as if it did not exist
+	}
+	return entry, err
+}
