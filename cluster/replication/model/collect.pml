@@ -1,6 +1,6 @@
 /*
  * collect.pml: which keys may be deleted. It adds references to the log of bucket.pml: a map,
- * relocation, checkpoint parts, snapshots, rollback, a pinned clone and a node with a stale map.
+ * relocation, shared parts, snapshots, rollback, a pinned clone and a node with a stale map.
  * README.md lists the rules R1 to R11; each BUG_ switch breaks one.
  *
  * bucket.pml shows that all owners extend one log, so here object l holds the record with LSN l,
@@ -30,9 +30,14 @@ byte last, stored;                    /* the journal's end and the object waterm
 
 /* ---- the other keys ---- */
 byte sent, arrived;                   /* checkpoint manifests */
-byte part[8];                         /* the checkpoint that wrote this checkpoint's part */
 byte built;                           /* snapshot manifests */
-byte doomedData, doomedManifest, doomedPart, doomedSnapshot;
+byte part[8], snapshotPart[8];        /* the part that each manifest refers to */
+byte doomedData, doomedManifest, doomedSnapshot;
+int parts, doomedPart;
+
+/* Checkpoint l writes part l. A snapshot's part has the owner in its key. */
+#define PART_OF(s)    (8 + 8 * owner + (s))
+#define PARTS_UPTO(l) (UPTO(l) | (UPTO(l) << 8) | (UPTO(l) << 16))
 #ifdef BUG_RECORDED_BASE
 byte base[8];
 #endif
@@ -46,6 +51,8 @@ byte base[8];
 bit owner;
 byte cut;                             /* the last LSN before owner 0's fence */
 byte previous[2];                     /* each owner's latest checkpoint attempt */
+byte chain[2];                        /* the part of its latest attempt, checkpoint or snapshot */
+byte snapped[2];                      /* its latest snapshot attempt */
 #define END(w) ((w) == owner -> stored : cut)
 
 mtype = { ABSENT, CREATING, SHARING, FLATTENED, INDEPENDENT };
@@ -55,7 +62,8 @@ byte origin;                          /* the clone's snapshot */
 byte followed, followerLoc;
 bit loading;
 
-hidden byte i, j, k, a, b, keepData, keepManifest, keepPart, keepSnapshot, ok;
+hidden byte i, j, k, a, b, keepData, keepManifest, keepSnapshot, ok;
+hidden int keepPart;
 
 inline retained() {
 	a = 0; b = 0;
@@ -103,7 +111,12 @@ inline Rollback(s) { d_step {
 	ROOM && HAS(built, s) && LIVE(s) ->
 	append(ROLLBACK); arg[last] = s; truth[last] = truth[s]; loc[last] = loc[s]
 } }
-inline Store() { d_step { stored < last -> stored++; printf("object %d is stored\n", stored) } }
+#ifdef PARTS
+#define STORABLE (op[last] != SNAP || HAS(built, last))    /* the manifest goes first */
+#else
+#define STORABLE true
+#endif
+inline Store() { d_step { stored < last && STORABLE -> stored++; printf("object %d is stored\n", stored) } }
 
 /* A restore loses the journal. A failover is the case where owner 1 appends the record again. */
 inline Takeover() { d_step {
@@ -111,13 +124,14 @@ inline Takeover() { d_step {
 	if
 	:: last > stored ->
 		built = built & ~BIT(last);   /* the new owner's manifest has another key */
+		snapshotPart[last] = 0;
 		op[last] = 0; arg[last] = 0; payload[last] = 0; truth[last] = 0;
 		loc[last] = 0; snap[last] = 0; pin[last] = 0; last = stored
 	:: else
 	fi;
 	owner = 1; cut = stored;
 #ifdef BUG_REUSE_ACROSS_EPOCHS
-	retained(); previous[1] = b;
+	retained(); chain[1] = part[b];
 #endif
 	printf("owner 1 takes over after LSN %d\n", cut)
 } }
@@ -125,21 +139,50 @@ inline Takeover() { d_step {
 /* ==== checkpoints and snapshot manifests ==== */
 #ifdef PARTS
 #define WRITER(l) (owner == 1 && (l) > cut)
-#define DUE(l)    ((l) <= stored && (l) > previous[WRITER(l)])
+#define DUE(l)    ((l) <= stored && (l) > previous[WRITER(l)] && (l) + 1 >= snapped[WRITER(l)])
+#ifdef BUG_WHOLE_BESIDE_SNAPSHOT
+#define MOVED(l)  true
+#else
+#define MOVED(l)  ((l) + 1 > snapped[WRITER(l)])           /* since the latest snapshot attempt */
+#endif
+#ifdef BUG_SHARE_DELETED_SNAPSHOT
+#define SOURCE(l) (snap[l] -> snap[l] : snapped[0] * (snapped[0] <= (l) && op[snapped[0]] == SNAP))
+#else
+#define SOURCE(l) (snap[l] -> snap[l] : pin[l])
+#endif
 inline send(l, p) {
-	part[l] = p; sent = sent | BIT(l); previous[WRITER(l)] = l;
+	part[l] = p; parts = parts | BIT(part[l]); sent = sent | BIT(l);
+	previous[WRITER(l)] = l; chain[WRITER(l)] = part[l];
 	printf("checkpoint %d is sent, with part %d\n", l, part[l])
 }
-inline Checkpoint(l) { d_step { DUE(l) -> send(l, l) } }
+inline Checkpoint(l) { d_step { DUE(l) && MOVED(l) -> send(l, l) } }
 inline Reuse(l) { d_step {
-	DUE(l) && previous[WRITER(l)] ->
+	DUE(l) && chain[WRITER(l)] ->
 #ifdef BUG_REUSE_AFTER_FAILURE
-	retained(); k = (b && WRITER(b) == WRITER(l) -> b : previous[WRITER(l)]);
+	retained(); k = (b && WRITER(b) == WRITER(l) -> part[b] : chain[WRITER(l)]);
 #else
-	k = previous[WRITER(l)];
+	k = chain[WRITER(l)];
 #endif
-	send(l, part[k])
+	send(l, k)
 } }
+inline Derive(l) { d_step { DUE(l) && MOVED(l) && SOURCE(l) -> k = snapshotPart[SOURCE(l)]; send(l, k) } }
+
+#define UNBUILT (op[last] == SNAP && !HAS(built, last))
+inline build(p) {
+	snapshotPart[last] = p; parts = parts | BIT(snapshotPart[last]); built = built | BIT(last);
+	snapped[owner] = last; chain[owner] = snapshotPart[last];
+	printf("snapshot %d gets its manifest, with part %d\n", last, chain[owner])
+}
+inline BuildWithParts() {
+	if
+	:: d_step { UNBUILT -> build(PART_OF(last)) }
+	:: d_step { UNBUILT && chain[owner] -> build(chain[owner]) }
+	:: d_step { UNBUILT && pin[last] -> build(snapshotPart[pin[last]]) }
+#ifdef BUG_SNAPSHOT_BESIDE_CHECKPOINT
+	:: d_step { UNBUILT && arrived -> retained(); build(part[b]) }
+#endif
+	fi
+}
 #define SENT(l) HAS(sent, l)
 #else
 #define SENT(l) ((l) <= stored)       /* a checkpoint of any stored LSN may be in flight */
@@ -181,6 +224,9 @@ inline CloneStep() {
 /* ==== collection ==== */
 inline keep_snapshot(s) {
 	keepSnapshot = keepSnapshot | BIT(s); keepData = keepData | BIT(loc[s]);
+#ifndef BUG_SNAPSHOT_PARTS_IGNORED
+	keepPart = keepPart | BIT(snapshotPart[s]);
+#endif
 	if
 	:: s && !HAS(built, s) ->
 #if defined(BUG_RECORDED_BASE)
@@ -231,7 +277,7 @@ inline Collect(c) { d_step {
 #else
 		k = c;
 #endif
-		doomedPart = doomedPart | (sent & UPTO(k) & ~keepPart);
+		doomedPart = doomedPart | (parts & PARTS_UPTO(k) & ~keepPart);
 		doomedSnapshot = doomedSnapshot | (built & UPTO(k) & ~keepSnapshot);
 		printf("collection with checkpoints %d and %d\n", c, j)
 	:: else
@@ -284,7 +330,7 @@ inline check_read() {
 #define LOADABLE(c)      (!HAS(doomedManifest, c) && !HAS(doomedPart, part[c]))
 #define REPLAYABLE(c, l) ((doomedData & UPTO(l) & ~UPTO(c)) == 0)
 inline check_snapshot(s) {
-	ok = (s == 0 || (HAS(built, s) && !SNAPSHOT_DOOMED(s)));
+	ok = (s == 0 || (HAS(built, s) && !SNAPSHOT_DOOMED(s) && !HAS(doomedPart, snapshotPart[s])));
 	for (k : 0 .. s) {
 		ok = ok || (!HAS(built, s) && (k == 0 || HAS(arrived, k)) && LOADABLE(k) && REPLAYABLE(k, s))
 	}
@@ -328,11 +374,16 @@ init {
 #ifdef PARTS
 	EACH(Checkpoint)
 	EACH(Reuse)
+	EACH(Derive)
 #endif
 #ifdef SNAPSHOTS
 	:: Snap()
 	:: Unsnap()
+#ifdef PARTS
+	:: BuildWithParts()
+#else
 	EACH(Build)
+#endif
 	EACH(Rollback)
 #endif
 #ifdef CLONE
