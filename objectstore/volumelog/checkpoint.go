@@ -119,6 +119,9 @@ func (w *Writer) publish(ctx context.Context, m *Manifest) (*Manifest, error) {
 // Errors of yield are returned as they are. A part that is not there is
 // objectstore.ErrNotFound: the checkpoint was deleted, because there are newer ones.
 func ReadCheckpoint(ctx context.Context, b objectstore.Bucket, m *Manifest, yield func(Entry) error) error {
+	if m.Layered {
+		return readLayered(ctx, b, m, yield)
+	}
 	if m.Format >= Format3 {
 		return readParts(ctx, b, m.Ranges, magicRange, func(p *PartRef, body []byte) error { return decodeRange(m, p, body, yield) })
 	}

@@ -182,6 +182,13 @@ func checkObjects(ctx context.Context, b objectstore.Bucket, self uuid.UUID, tab
 				} else if err == nil {
 					_, err = readHeader(ctx, b, id, p, info.Size)
 				}
+				err = orThinned(ctx, b, id, p, err, func(t *thinObject, o objectstore.Info) (err error) {
+					if depth < DepthPayloads {
+						return t.readHeader(ctx, b, nil, o.Size)
+					}
+					_, err = t.read(ctx, b, nil)
+					return err
+				})
 				if err != nil {
 					fail(about("check", LogKey(id, p), err))
 					return

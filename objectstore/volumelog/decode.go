@@ -19,6 +19,7 @@ type Frames struct {
 	stored [][]byte // in buf
 	key    *dataKey
 	tables *TableCache
+	thin   *thinObject // if set, stored holds the payloads
 
 	salt [saltBytes]byte // of aead
 	aead cipher.AEAD
@@ -43,6 +44,9 @@ func (f *Frames) split(size, n int, lengths []uint32) {
 // returns the payload of each, or nil for a damaged one, and the first damage, which Is
 // objectstore.ErrCorrupt. There are fewer frames than requested at the end of the object.
 func (f *Frames) Decode() (payloads [][]byte, damage error) {
+	if f.thin != nil {
+		return f.stored, nil
+	}
 	payloads = make([][]byte, len(f.stored))
 	for i, frame := range slices.Backward(f.stored) { // a frame expands over those after it
 		var err error

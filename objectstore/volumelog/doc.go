@@ -9,6 +9,7 @@
 // # Keys
 //
 //	volumes/<uuid>/log/<epoch>/<seq>                          one object of the log
+//	volumes/<uuid>/log/<epoch>/<seq>.<epoch>.<seq>.<tag>      a thinned version of it; the last one counts
 //	volumes/<uuid>/checkpoint/<epoch>/<seq>                   a checkpoint's manifest, put last
 //	volumes/<uuid>/checkpoint-part/<epoch>/<seq>/<attempt>/<n>  its entries
 //	volumes/<uuid>/snapshot/<epoch>/<seq>                     a snapshot's manifest
@@ -155,7 +156,7 @@
 //
 // Both have version 3, and continue the fixed part of format 2. Only a range fence uses format 3.
 //
-//	416   8  required features: 1 compressed, 2 encrypted, 4 relocation, 8 range fence
+//	416   8  required features: 1 compressed, 2 encrypted, 4 relocation, 8 range fence, 16 layers
 //	424  32  if encrypted, HMAC-SHA-256 of the SHA-256 of all bytes but these and the CRC32C
 //	456   4  key id; 0 unless encrypted
 //	460   4  length of the records in bytes
@@ -175,11 +176,14 @@
 //
 //	464   8  live bytes of all objects, before compression
 //	472   4  number of usage parts
-//	476   4  reserved
+//	476   4  number of layers
 //	480  16  snapshot UUID; zeros in a checkpoint
-//	496  16  reserved
+//	496   8  with layers, a digest of the map's entries; see mapDigest
+//	504   8  reserved
 //	512  92  per map part, then per usage part: epoch (8), seq (8), attempt (16) and n (4) of its
 //	         key, length (4), entries (4), start (8) and end (8) in the volume, SHA-256 (32)
+//	    104  per layer, lowest first: volume (16), epoch (8), seq (8) and attempt (16) of its keys, number
+//	         of objects (8), entries (8), bytes of one copy (8), SHA-256 of its head (32)
 //	         records
 //
 // A record is a type (4), a length (4) and data. Type 1 is a SnapshotTable in JSON, and comes first.
@@ -218,6 +222,27 @@
 //	kind same  length of the repeated block
 //
 // A usage entry is the difference of the epoch, the difference of the seq, and the live sectors.
+//
+// # Layers
+//
+// A manifest with layers has no parts of its own. Object i of a layer is stored twice, as parts 2i
+// and 2i+1. Object 0 is the head, with the magic "ISERGLAY", and the others are format 3 parts. After
+// the usual 20 bytes, a head has the number of map parts (4) and of usage parts (4), and for each:
+//
+//	4   its object, or 0 if the part follows here
+//	4   length
+//	4   entries
+//	16  start and end in the volume
+//	32  SHA-256
+//
+// An entry hides those of lower layers, and a zero entry leaves a hole. A usage entry replaces that of
+// a lower layer, and may be 0.
+//
+// # Thinned object
+//
+// It is a format 3 data object whose extents address the original's payload, in ascending order. Its
+// header has the tag as its seq, and the original's seq as its LSN. The tag has bit 63 set. The second
+// position in the key is that of the older retained checkpoint from which it was planned.
 //
 // # Encryption keys
 //

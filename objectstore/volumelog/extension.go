@@ -28,6 +28,7 @@ const (
 	FeatureEncrypted  Features = 1 << 1 // frames are encrypted, and metadata is authenticated
 	FeatureRelocation Features = 1 << 2 // the extents move existing data
 	FeatureRangeFence Features = 1 << 3 // a fence closes several epochs; a record says how many
+	FeatureLayers     Features = 1 << 4 // a manifest lists layers instead of parts
 )
 
 // Offsets of the fields that format 3 adds to both headers and manifests.

@@ -29,8 +29,18 @@ func Follow(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from Positi
 		return State{}, invalidf("volume %v from %v with LSN %d", id, from, fromLSN)
 	}
 	w := &walker{b: steady(b), id: id, replay: r, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, until: until, pos: from, lsn: fromLSN}
-	if fromLSN < until {
-		if err := w.start(ctx, from, fromLSN); err != nil {
+	return w.follow(ctx)
+}
+
+// CheckLog is Follow from the start, but reads no map and hands out nothing.
+func CheckLog(ctx context.Context, b objectstore.Bucket, id uuid.UUID, until uint64, keys *Keys) (State, error) {
+	w := &walker{b: steady(b), id: id, replay: Replay{Keys: keys}, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, until: until, skipEntries: true}
+	return w.follow(ctx)
+}
+
+func (w *walker) follow(ctx context.Context) (State, error) {
+	if until := w.until; w.lsn < until {
+		if err := w.start(ctx, w.pos, w.lsn); err != nil {
 			return State{}, unstop(err)
 		}
 		if err := w.walk(ctx, math.MaxUint64, nil); err != nil {

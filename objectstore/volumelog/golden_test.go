@@ -52,6 +52,10 @@ func recordGolden(t *testing.T) {
 	for id, encrypt := range goldenVolumes {
 		writeGoldenVolume(t, b, id, encrypt)
 	}
+	saveGolden(t, goldenPath, b)
+}
+
+func saveGolden(t *testing.T, path string, b *memBucket) {
 	var out bytes.Buffer
 	z := zip.NewWriter(&out)
 	for _, key := range b.keys("") {
@@ -61,11 +65,13 @@ func recordGolden(t *testing.T) {
 		noError(t, err)
 	}
 	noError(t, z.Close())
-	noError(t, os.WriteFile(goldenPath, out.Bytes(), 0o644))
+	noError(t, os.WriteFile(path, out.Bytes(), 0o644))
 }
 
-func goldenBucket(t testing.TB) *memBucket {
-	z, err := zip.OpenReader(goldenPath)
+func goldenBucket(t testing.TB) *memBucket { return loadGolden(t, goldenPath) }
+
+func loadGolden(t testing.TB, path string) *memBucket {
+	z, err := zip.OpenReader(path)
 	noError(t, err)
 	defer z.Close()
 	b := newMemBucket()
@@ -79,14 +85,15 @@ func goldenBucket(t testing.TB) *memBucket {
 
 // addGolden seeds a fuzz target with the fixture's objects in one directory.
 func addGolden(f *testing.F, dir string) {
-	b := goldenBucket(f)
-	for _, key := range b.keys(dir) {
-		f.Add(b.body(key))
+	for _, b := range []*memBucket{goldenBucket(f), loadGolden(f, goldenLevel4)} {
+		for _, key := range b.keys(dir) {
+			f.Add(b.body(key))
+		}
 	}
 }
 
 func TestGoldenFormat3(t *testing.T) {
-	if os.Getenv("ISERGATE_RECORD") != "" {
+	if os.Getenv("ISERGATE_RECORD") == "format3" {
 		recordGolden(t)
 	}
 	b := goldenBucket(t)

@@ -481,7 +481,7 @@ func headerFixedOf(magic string) uint32 {
 	switch magic {
 	case magicPart:
 		return partFixed
-	case magicRange, magicUsage:
+	case magicRange, magicUsage, magicLayer:
 		return envelopeBytes
 	}
 	return headerFixed

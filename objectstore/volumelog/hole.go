@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -110,26 +108,19 @@ func (w *walker) cutHere(ctx context.Context) error {
 // missingData returns the objects that the loaded checkpoint refers to and the bucket lacks.
 // Replaying the log does not find them, because they precede the checkpoint.
 func (w *walker) missingData(ctx context.Context) ([]Damage, error) {
-	listed := map[uuid.UUID]bool{}
-	present := map[objectID]bool{}
+	inventory := Inventory{Bucket: w.b}
 	var missing []Damage
 	for p := range w.referenced {
 		id := w.snapshots.Resolve(w.id, p.Epoch)
-		if !listed[id] {
-			all, err := listPositions(ctx, w.b, logPrefix(id), "", "")
-			if err != nil {
-				return nil, err
-			}
-			listed[id] = true
-			for _, q := range all {
-				present[objectID{id, q}] = true
-			}
-		}
-		if present[objectID{id, p}] {
+		if listed, err := inventory.HasData(ctx, id, p); err != nil {
+			return nil, err
+		} else if listed {
 			continue
 		}
 		key := LogKey(id, p)
-		if _, err := w.b.Head(ctx, key); errors.Is(err, objectstore.ErrNotFound) {
+		_, err := w.b.Head(ctx, key)
+		err = orThinned(ctx, w.b, id, p, err, func(*thinObject, objectstore.Info) error { return nil })
+		if errors.Is(err, objectstore.ErrNotFound) {
 			missing = append(missing, Damage{key, w.gapError("object %s is missing, and a checkpoint or snapshot refers to it", key)})
 		} else if err != nil {
 			return nil, about("head", key, err)

@@ -233,6 +233,12 @@ func (v *VolumeInfo) count(ctx context.Context, w *walker, fences map[uint64]uin
 		for _, info := range infos {
 			any = true
 			v.Bytes += info.Size
+			if isThin(v.ID, info.Key) {
+				if err := v.countThinned(ctx, w, info.Key, verify); err != nil {
+					return err
+				}
+				continue
+			}
 			p, ok := parsePosition(strings.TrimPrefix(info.Key, logs))
 			if !ok || !strings.HasPrefix(info.Key, logs) {
 				continue
@@ -275,6 +281,22 @@ func (v *VolumeInfo) count(ctx context.Context, w *walker, fences map[uint64]uin
 	}
 	if !any {
 		return fmt.Errorf("%w: %v", ErrNoVolume, v.ID)
+	}
+	return nil
+}
+
+func (v *VolumeInfo) countThinned(ctx context.Context, w *walker, key string, verify bool) error {
+	if v.Objects++; !verify {
+		return nil
+	}
+	t := newThinObject(v.ID, key)
+	switch _, err := t.read(ctx, w.b, w.replay.Keys); {
+	case errors.Is(err, objectstore.ErrCorrupt) && w.referenced[t.original]:
+		v.Damaged = append(v.Damaged, Damage{key, err})
+	case errors.Is(err, objectstore.ErrCorrupt):
+		v.CorruptGarbage++
+	case !errors.Is(err, objectstore.ErrNotFound): // collected since the listing
+		return err
 	}
 	return nil
 }

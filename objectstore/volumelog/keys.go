@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -18,6 +19,11 @@ type Position struct {
 // Before tells whether p comes before q in the log.
 func (p Position) Before(q Position) bool {
 	return p.Epoch < q.Epoch || (p.Epoch == q.Epoch && p.Seq < q.Seq)
+}
+
+// Compare orders positions as the log does.
+func (p Position) Compare(q Position) int {
+	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Seq, q.Seq))
 }
 
 // IsZero tells whether p is the zero Position.

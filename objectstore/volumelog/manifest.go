@@ -55,6 +55,11 @@ type Manifest struct {
 	Snapshots *SnapshotTable // as of a checkpoint; nil in a snapshot's manifest
 	Records   []Record
 
+	// A layered manifest has Layers, lowest first, instead of Ranges and Usage. It needs format level 4.
+	Layered bool
+	Layers  []Layer
+
+	digest    mapDigest // of a layered map
 	signature signature
 }
 
@@ -91,7 +96,7 @@ func (m *Manifest) validate() error {
 		}
 		sum += uint64(p.Entries)
 	}
-	if sum != m.Entries {
+	if sum != m.Entries && !m.Layered {
 		return invalidf("%d entries, parts have %d", m.Entries, sum)
 	}
 	return m.Attributes.Validate()

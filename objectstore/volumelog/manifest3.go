@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"slices"
 
@@ -11,7 +12,9 @@ import (
 const (
 	liveBytesAt  = 464
 	usagePartsAt = 472
+	layersAt     = 476
 	snapshotAt   = 480
+	digestAt     = 496
 
 	partRefBytes = 92
 )
@@ -54,11 +57,17 @@ func (m *Manifest) PartKeys() (keys []string) {
 	for _, p := range m.refs() {
 		keys = append(keys, p.Key())
 	}
+	for _, l := range m.Layers {
+		keys = append(keys, l.Keys()...)
+	}
 	return keys
 }
 
-// Bytes returns the size of all parts that the manifest refers to.
+// Bytes returns the size of all parts that the manifest refers to, with one copy of each layer.
 func (m *Manifest) Bytes() (n int64) {
+	for _, l := range m.Layers {
+		n += int64(l.Bytes)
+	}
 	for _, p := range m.Parts {
 		n += int64(p.Bytes)
 	}
@@ -75,7 +84,7 @@ func (m *Manifest) validateExtended() error {
 	if m.Format > Format3 || m.Format == Format3 && len(m.Parts) > 0 || m.Format < Format3 && extended {
 		return invalidf("manifest of format %d has fields of another format", m.Format)
 	}
-	if (len(m.Usage) == 0) != (m.LiveBytes == 0) {
+	if (len(m.Usage) == 0) != (m.LiveBytes == 0) && !m.Layered {
 		return invalidf("%d usage parts for %d live bytes", len(m.Usage), m.LiveBytes)
 	}
 	for _, p := range m.refs() {
@@ -96,7 +105,7 @@ func (m *Manifest) validateExtended() error {
 	if err := m.Snapshots.validate(m.Position, m.LSN); err != nil {
 		return err
 	}
-	return validateRecords(m.Records)
+	return cmp.Or(m.validateLayers(), validateRecords(m.Records))
 }
 
 // appendExtended completes a format 3 manifest, given the fixed part that it shares with format 2.
@@ -104,12 +113,19 @@ func (m *Manifest) appendExtended(b []byte) []byte {
 	b = append(b, make([]byte, extendedFixed-headerFixed)...)
 	le.PutUint32(b[8:], Format3)
 	le.PutUint32(b[20:], uint32(len(m.Ranges)))
+	var features Features
+	if m.Layered {
+		features = FeatureLayers
+	}
 	if m.KeyID != 0 {
-		le.PutUint64(b[featuresAt:], uint64(FeatureEncrypted))
+		features |= FeatureEncrypted
 		copy(b[macAt:], m.signature.mac[:])
 		le.PutUint32(b[keyIDAt:], m.KeyID)
 	}
 	le.PutUint32(b[recordBytesAt:], uint32(recordsBytes(withTable(m.Records, m.Snapshots))))
+	le.PutUint64(b[featuresAt:], uint64(features))
+	le.PutUint32(b[layersAt:], uint32(len(m.Layers)))
+	le.PutUint64(b[digestAt:], uint64(m.digest))
 	le.PutUint64(b[liveBytesAt:], m.LiveBytes)
 	le.PutUint32(b[usagePartsAt:], uint32(len(m.Usage)))
 	copy(b[snapshotAt:], m.Snapshot[:])
@@ -120,27 +136,35 @@ func (m *Manifest) appendExtended(b []byte) []byte {
 		b = le.AppendUint64(le.AppendUint64(b, p.Start), p.End)
 		b = append(b, p.Sum[:]...)
 	}
+	for _, l := range m.Layers {
+		b = l.appendTo(b)
+	}
 	b = appendRecords(b, withTable(m.Records, m.Snapshots))
 	le.PutUint32(b[12:], uint32(len(b)))
 	return b
 }
 
 func (m *Manifest) decodeExtended(b []byte) (err error) {
-	if _, m.KeyID, err = decodeFeatures(b, FeatureEncrypted); err != nil {
+	var features Features
+	if features, m.KeyID, err = decodeFeatures(b, FeatureEncrypted|FeatureLayers); err != nil {
 		return err
 	}
+	m.Layered, m.digest = features&FeatureLayers != 0, mapDigest(le.Uint64(b[digestAt:]))
 	if m.KeyID != 0 {
 		m.signature = signatureOf(b)
 	}
 	m.Format, m.LiveBytes, m.Snapshot = Format3, le.Uint64(b[liveBytesAt:]), uuid.UUID(b[snapshotAt:])
 	count := func(at int) int64 { return int64(le.Uint32(b[at:])) }
-	ranges, usage := count(20), count(usagePartsAt)
-	size := extendedFixed + (ranges+usage)*partRefBytes + count(recordBytesAt)
-	if size != int64(len(b)) || count(usagePartsAt+4) != 0 || !isZero(b[snapshotAt+16:extendedFixed]) {
+	ranges, usage, layers := count(20), count(usagePartsAt), count(layersAt)
+	size := extendedFixed + (ranges+usage)*partRefBytes + layers*layerRefBytes + count(recordBytesAt)
+	if size != int64(len(b)) || !isZero(b[digestAt+8:extendedFixed]) {
 		return corruptf("manifest: reserved bytes, or sections of %d bytes in %d", size, len(b))
 	}
 	m.Ranges, b = m.decodePartRefs(b[extendedFixed:], ranges)
 	m.Usage, b = m.decodePartRefs(b, usage)
+	for range layers {
+		m.Layers, b = append(m.Layers, decodeLayerRef(b)), b[layerRefBytes:]
+	}
 	m.Records, m.Snapshots, err = decodeRecords(b)
 	return err
 }

@@ -22,27 +22,15 @@ func ListSnapshotManifests(ctx context.Context, b objectstore.Bucket, id uuid.UU
 	return listPositions(ctx, steady(b), snapshotPrefix(id), "", "")
 }
 
-// ReadUsage returns the objects that m refers to, with the bytes of payload that it uses of each,
-// before compression. In format 2 it has to read all entries.
-func ReadUsage(ctx context.Context, b objectstore.Bucket, m *Manifest) (live map[Position]uint64, err error) {
-	live = map[Position]uint64{}
-	if m.Format < Format3 {
-		err = ReadCheckpoint(ctx, b, m, func(e Entry) error {
-			addUsage(live, &e)
-			return nil
-		})
-	} else {
-		err = readParts(ctx, b, m.Usage, magicUsage, func(p *PartRef, body []byte) error { return decodeUsage(m, p, body, live) })
-	}
-	if err != nil {
-		return nil, err
-	}
-	return live, nil
+// readParts calls visit with each part, in order and without its envelope.
+func readParts(ctx context.Context, b objectstore.Bucket, parts []PartRef, magic string, visit func(*PartRef, []byte) error) error {
+	return readAhead(ctx, len(parts), func(ctx context.Context, i int) ([]byte, error) {
+		return readSummed(ctx, b, parts[i].Key(), magic, parts[i].Sum)
+	}, func(i int, body []byte) error { return visit(&parts[i], body[envelopeBytes:]) })
 }
 
-// readParts calls visit with each part, in order and without its envelope. It fetches up to
-// partWindow parts ahead.
-func readParts(ctx context.Context, b objectstore.Bucket, parts []PartRef, magic string, visit func(*PartRef, []byte) error) error {
+// readAhead calls visit with n objects in order. It fetches up to partWindow of them ahead.
+func readAhead(ctx context.Context, n int, fetch func(context.Context, int) ([]byte, error), visit func(int, []byte) error) error {
 	type result struct {
 		body []byte
 		err  error
@@ -52,15 +40,12 @@ func readParts(ctx context.Context, b objectstore.Bucket, parts []PartRef, magic
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var ahead []chan result
-	for i := range parts {
-		for len(ahead) < min(partWindow, len(parts)-i) {
-			p, done := &parts[i+len(ahead)], make(chan result, 1)
+	for i := range n {
+		for len(ahead) < min(partWindow, n-i) {
+			next, done := i+len(ahead), make(chan result, 1)
 			ahead = append(ahead, done)
 			running.Go(func() {
-				body, err := readPart(ctx, b, p.Key(), magic)
-				if err == nil && sha256.Sum256(body) != p.Sum {
-					err = corruptf("%s is not the part that the manifest refers to", p.Key())
-				}
+				body, err := fetch(ctx, next)
 				done <- result{body, err}
 			})
 		}
@@ -68,20 +53,33 @@ func readParts(ctx context.Context, b objectstore.Bucket, parts []PartRef, magic
 		if ahead = ahead[1:]; r.err != nil {
 			return r.err
 		}
-		if err := visit(&parts[i], r.body[envelopeBytes:]); err != nil {
+		if err := visit(i, r.body); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readPart reads a part of either format and checks its envelope.
+// readSummed is readPart for a part whose hash is known.
+func readSummed(ctx context.Context, b objectstore.Bucket, key, magic string, sum [sha256.Size]byte) ([]byte, error) {
+	body, err := readPart(ctx, b, key, magic)
+	if err == nil && sha256.Sum256(body) != sum {
+		return nil, corruptf("%s is not the part that the manifest refers to", key)
+	}
+	return body, err
+}
+
+// readPart reads a part of any format and checks its envelope.
 func readPart(ctx context.Context, b objectstore.Bucket, key, magic string) (body []byte, err error) {
+	limit := MaxPart
+	if magic == magicLayer {
+		limit = MaxHeader
+	}
 	err = certain(func() (err error) {
-		if body, err = b.Get(ctx, key, MaxPart); errors.Is(err, objectstore.ErrTooLarge) {
-			return corruptf("%s is larger than %d bytes", key, MaxPart)
+		if body, err = b.Get(ctx, key, int64(limit)); errors.Is(err, objectstore.ErrTooLarge) {
+			return corruptf("%s is larger than %d bytes", key, limit)
 		} else if err == nil {
-			_, err = unsealWhole(body, magic, MaxPart)
+			_, err = unsealWhole(body, magic, limit)
 		}
 		return err
 	})

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"iter"
-	"maps"
 	"slices"
 
 	"github.com/google/uuid"
@@ -32,6 +31,25 @@ type MapOptions struct {
 
 // WriteMap is WriteCheckpoint in format 3, to which it raises the writer.
 func (w *Writer) WriteMap(ctx context.Context, c Checkpoint, entries iter.Seq2[Entry, error], o MapOptions) (*Manifest, error) {
+	m, err := w.newMap(c, o)
+	if err != nil {
+		return nil, err
+	}
+	puts, putCtx := errgroup.WithContext(ctx)
+	puts.SetLimit(partWindow)
+	mw := mapWriter{b: steady(w.b), m: m, puts: puts, next: PartRef{Volume: w.id, Position: c.Position, Attempt: m.Attempt}}
+	err = mw.write(putCtx, entries)
+	if err = cmp.Or(puts.Wait(), err); err != nil {
+		if errors.Is(err, objectstore.ErrFull) {
+			abandon(ctx, mw.b, m.PartKeys())
+		}
+		return nil, err
+	}
+	return w.publish(ctx, m)
+}
+
+// newMap returns a format 3 manifest without parts, and raises the writer to that format.
+func (w *Writer) newMap(c Checkpoint, o MapOptions) (*Manifest, error) {
 	if err := w.checkCheckpoint(c); err != nil {
 		return nil, err
 	}
@@ -41,18 +59,51 @@ func (w *Writer) WriteMap(ctx context.Context, c Checkpoint, entries iter.Seq2[E
 	m := w.newManifest(c)
 	m.Format, m.Snapshot, m.Records, m.Snapshots = Format3, o.Snapshot, o.Records, o.Snapshots
 	m.SizeBytes = cmp.Or(o.SizeBytes, m.SizeBytes)
+	return m, nil
+}
 
-	puts, putCtx := errgroup.WithContext(ctx)
-	puts.SetLimit(partWindow)
-	mw := mapWriter{b: steady(w.b), m: m, puts: puts, next: PartRef{Volume: w.id, Position: c.Position, Attempt: m.Attempt}}
-	err := mw.write(putCtx, entries)
-	if err = cmp.Or(puts.Wait(), err); err != nil {
-		if errors.Is(err, objectstore.ErrFull) {
-			mw.abandon(ctx)
+// tally checks the entries of m's whole map as they pass, and counts them in m and in live.
+func (m *Manifest) tally(entries entrySeq, live map[Position]uint64) entrySeq {
+	return entriesFrom(func(visit func(Entry) error) error {
+		var end uint64
+		for e, err := range entries {
+			if err == nil {
+				err = m.validateEntry(&e, end)
+			}
+			if err == nil {
+				err = visit(e)
+			}
+			if err != nil {
+				return err
+			}
+			end, m.Entries, m.LiveBytes = e.end(), m.Entries+1, m.LiveBytes+addUsage(live, &e)
+			if m.Layered {
+				m.digest.add(&e)
+			}
 		}
-		return nil, err
+		return nil
+	})
+}
+
+// inChunks calls store with the entries of each map part.
+func inChunks(ctx context.Context, entries entrySeq, store func([]Entry)) error {
+	var pending []Entry
+	for e, err := range entries {
+		if err == nil && len(pending) == rangeEntries {
+			if err = ctx.Err(); err == nil {
+				store(pending)
+			}
+			pending = pending[:0]
+		}
+		if err != nil {
+			return err
+		}
+		pending = append(pending, e)
 	}
-	return w.publish(ctx, m)
+	if len(pending) > 0 {
+		store(pending)
+	}
+	return nil
 }
 
 // mapWriter cuts the entries of one manifest into parts and uploads them.
@@ -63,44 +114,22 @@ type mapWriter struct {
 	next PartRef // the name of the next part
 }
 
-func (w *mapWriter) write(ctx context.Context, entries iter.Seq2[Entry, error]) error {
-	var pending []Entry
-	var end uint64
+func (w *mapWriter) write(ctx context.Context, entries entrySeq) error {
 	live := map[Position]uint64{}
-	for e, err := range entries {
-		if err == nil {
-			err = w.m.validateEntry(&e, end)
-		}
-		if err != nil {
-			return err
-		}
-		if len(pending) == rangeEntries {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			w.addRange(ctx, pending)
-			pending = pending[:0]
-		}
-		pending, end = append(pending, e), e.Offset+e.Length
-		w.m.LiveBytes += addUsage(live, &e)
+	if err := inChunks(ctx, w.m.tally(entries, live), func(chunk []Entry) { w.addRange(ctx, chunk) }); err != nil {
+		return err
 	}
-	if len(pending) > 0 {
-		w.addRange(ctx, pending)
-	}
-	objects := slices.SortedFunc(maps.Keys(live), func(p, q Position) int {
-		return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Seq, q.Seq))
-	})
-	for chunk := range slices.Chunk(objects, usageEntries) {
-		w.m.Usage = append(w.m.Usage, w.store(ctx, encodeUsage(chunk, live), len(chunk)))
+	for chunk := range slices.Chunk(sortedUse(live), usageEntries) {
+		w.m.Usage = append(w.m.Usage, w.store(ctx, encodeUsage(chunk), len(chunk)))
 	}
 	return nil
 }
 
 // abandon deletes the parts of a map that will get no manifest. Otherwise the retries in a full
 // store would take all room that is freed. Collection deletes what is left after an error.
-func (w *mapWriter) abandon(ctx context.Context) {
-	for batch := range slices.Chunk(w.m.PartKeys(), listMax) {
-		_ = w.b.Delete(ctx, batch...)
+func abandon(ctx context.Context, b objectstore.Bucket, keys []string) {
+	for batch := range slices.Chunk(keys, listMax) {
+		_ = b.Delete(ctx, batch...)
 	}
 }
 
@@ -108,7 +137,6 @@ func (w *mapWriter) addRange(ctx context.Context, entries []Entry) {
 	p, last := w.store(ctx, encodeRange(entries), len(entries)), entries[len(entries)-1]
 	p.Start, p.End = entries[0].Offset, last.Offset+last.Length
 	w.m.Ranges = append(w.m.Ranges, p)
-	w.m.Entries += uint64(len(entries))
 }
 
 // store starts the upload of a part.

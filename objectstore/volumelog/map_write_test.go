@@ -84,11 +84,16 @@ func TestFormerOwnerLeavesItsSuccessorsCheckpoints(t *testing.T) {
 
 func FuzzDecodeParts(f *testing.F) {
 	f.Add(encodeRange(mixedEntries(f, 9))[envelopeBytes:], uint32(9))
-	f.Add(encodeUsage([]Position{{1, 2}}, map[Position]uint64{{1, 2}: sector})[envelopeBytes:], uint32(1))
+	f.Add(encodeUsage([]objectUse{{Position{1, 2}, sector}})[envelopeBytes:], uint32(1))
 	m := &Manifest{Position: Position{9, 9}, LSN: 1000, Attributes: testAttributes}
 	f.Fuzz(func(t *testing.T, b []byte, n uint32) {
 		p := &PartRef{Entries: n, End: m.SizeBytes}
-		checkError(t, decodeUsage(m, p, b, map[Position]uint64{}))
+		usage := usageChecker{before: m.Position}
+		if err := usage.add(p, b); err != nil {
+			checkError(t, err)
+		} else if got := usage.decode(); len(got) != int(n) {
+			t.Fatalf("%d usage entries instead of %d", len(got), n)
+		}
 		decode := func(b []byte) (all []Entry, err error) {
 			err = decodeRange(m, p, b, func(e Entry) error {
 				all = append(all, e)

@@ -383,7 +383,7 @@ func (m *Mirror) read(ctx context.Context, p *mirrorPlan, o objectstore.Info) (b
 		if body, err = m.From.Get(ctx, o.Key, o.Size); err != nil {
 			return err
 		}
-		if inLog && (!p.remains || o.Size > HeaderBlock) { // not a tombstone
+		if inLog && (!p.remains || o.Size > HeaderBlock) || isThin(p.ID, o.Key) { // not a tombstone
 			if _, err := VerifyObject(slices.Clone(body)); err != nil {
 				return corruptf("%v", err)
 			}

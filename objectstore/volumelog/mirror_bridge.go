@@ -117,6 +117,14 @@ func (u *updater) readCrossing(ctx context.Context, key string) (*crossing, erro
 		}
 	}
 	maps.DeleteFunc(c.required, func(p Position, _ bool) bool { return u.p.accepted[p] || m.Snapshots.Inherited(p.Epoch) })
+	for _, keys := range []map[string]objectstore.Info{u.missing, u.p.present} {
+		for key := range keys { // a thinned object has another key, and is copied before the manifest
+			if p, _, thin := parseThin(strings.TrimPrefix(key, logPrefix(m.Volume))); thin && c.required[p] {
+				delete(c.required, p)
+				c.snapshots[p] = true
+			}
+		}
+	}
 	maps.DeleteFunc(c.snapshots, func(p Position, _ bool) bool { return u.p.accepted[p] })
 	return c, nil
 }

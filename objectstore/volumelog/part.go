@@ -96,32 +96,17 @@ func decodeRange(m *Manifest, p *PartRef, b []byte, yield func(Entry) error) err
 	return c.finish(p)
 }
 
-// encodeUsage encodes the live bytes of the given objects, which are in log order.
-func encodeUsage(objects []Position, live map[Position]uint64) []byte {
+// encodeUsage encodes the live bytes of objects, which are in log order.
+func encodeUsage(objects []objectUse) []byte {
 	b := make([]byte, envelopeBytes)
 	var last Position
-	for _, p := range objects {
-		b = binary.AppendUvarint(b, zigzag(p.Epoch-last.Epoch))
-		b = binary.AppendUvarint(b, zigzag(p.Seq-last.Seq))
-		b = binary.AppendUvarint(b, live[p]/sector)
-		last = p
+	for _, o := range objects {
+		b = binary.AppendUvarint(b, zigzag(o.Epoch-last.Epoch))
+		b = binary.AppendUvarint(b, zigzag(o.Seq-last.Seq))
+		b = binary.AppendUvarint(b, o.bytes/sector)
+		last = o.Position
 	}
 	return sealEnvelope(b, magicUsage, Format3)
-}
-
-// decodeUsage adds the part p of m to live, given the bytes after its envelope.
-func decodeUsage(m *Manifest, p *PartRef, b []byte, live map[Position]uint64) error {
-	c := cursor{b: b}
-	var last Position
-	for i := range p.Entries {
-		at := Position{last.Epoch + c.difference(), last.Seq + c.difference()}
-		n := c.uvarint(MaxSize/sector) * sector
-		if c.bad || n == 0 || !last.Before(at) || !at.Before(m.Position) {
-			return corruptf("%s: entry %d is invalid", p.Key(), i)
-		}
-		live[at], last = n, at
-	}
-	return c.finish(p)
 }
 
 func zigzag(difference uint64) uint64 { return difference<<1 ^ uint64(int64(difference)>>63) }
@@ -155,6 +140,11 @@ func (c *cursor) uvarint(limit uint64) uint64 {
 func (c *cursor) difference() uint64 {
 	v := c.uvarint(math.MaxUint64)
 	return v>>1 ^ -(v & 1)
+}
+
+// objectUse reads the usage entry that follows that of last.
+func (c *cursor) objectUse(last Position) objectUse {
+	return objectUse{Position{last.Epoch + c.difference(), last.Seq + c.difference()}, c.uvarint(MaxSize/sector) * sector}
 }
 
 // location reads the fields in which a location differs from l.

@@ -161,7 +161,8 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 	}
 	return deleteObjects(ctx, b, t.Volume, func(ctx context.Context, o objectstore.Info) (bool, error) {
 		stored := StoredObject{Info: o}
-		if stored.Role, stored.Position = roleOf(t.Volume, o.Key); pinned[o.Key] || stored.mayBelongTo(upTo) {
+		if stored.Role, stored.Position = roleOf(t.Volume, o.Key); pinned[o.Key] || stored.mayBelongTo(upTo) ||
+			stored.Role == RoleData && pinned[LogKey(t.Volume, stored.Position)] {
 			return true, nil
 		}
 		return isPermanent(ctx, b, t.Volume, o)

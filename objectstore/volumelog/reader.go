@@ -33,7 +33,7 @@ func (r Reader) Fetch(ctx context.Context, b objectstore.Bucket, id uuid.UUID, l
 	object := objectID{id, loc.Position()}
 	var lengths []uint32
 	if loc.Compressed() {
-		if lengths = r.Tables.cached(object); lengths == nil && first > 0 {
+		if lengths = r.Tables.cached(object).lengths; lengths == nil && first > 0 {
 			if lengths, err = r.Tables.load(ctx, b, id, loc); err != nil {
 				return nil, err
 			}
@@ -136,10 +136,18 @@ func (r Reader) verifyObject(ctx context.Context, b objectstore.Bucket, id uuid.
 
 // VerifyData is like the function VerifyData. With keys it also authenticates the object.
 func (r Reader) VerifyData(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) error {
-	return certain(func() error {
-		h, _, err := r.readObjectOnce(ctx, steady(b), id, p)
+	b = steady(b)
+	err := certain(func() error {
+		h, _, err := r.readObjectOnce(ctx, b, id, p)
 		if errors.Is(err, objectstore.ErrNotFound) || err == nil && h.Kind != KindData {
 			return corruptf("%s is missing", LogKey(id, p))
+		}
+		return err
+	})
+	return orThinned(ctx, b, id, p, err, func(t *thinObject, _ objectstore.Info) error {
+		_, err := t.read(ctx, b, r.Keys)
+		if errors.Is(err, objectstore.ErrNotFound) {
+			return corruptf("%s is missing", t.key)
 		}
 		return err
 	})

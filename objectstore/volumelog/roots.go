@@ -2,61 +2,22 @@ package volumelog
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
+	"slices"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
 )
-
-// reach is the keys that a set of manifests needs, by position for log objects.
-type reach struct {
-	data map[Position]uint64 // the most payload that one of them uses
-	keys map[string]bool     // manifests and parts
-	upTo Position            // of the newest unreadable snapshot, which may need any object up to there
-}
-
-func (r *reach) add(ctx context.Context, b objectstore.Bucket, m *Manifest) error {
-	usage, err := ReadUsage(ctx, b, m)
-	if err != nil {
-		return err
-	}
-	if r.data == nil {
-		r.data, r.keys = map[Position]uint64{}, map[string]bool{}
-	}
-	for p, bytes := range usage {
-		r.data[p] = max(r.data[p], bytes)
-	}
-	for _, key := range append(m.PartKeys(), m.Key()) {
-		r.keys[key] = true
-	}
-	return nil
-}
-
-func (r *reach) has(o *StoredObject) bool {
-	_, used := r.data[o.Position]
-	return r.keys[o.Key] || o.Role == RoleData && used || o.mayBelongTo(r.upTo)
-}
-
-// uses returns the most payload that one manifest uses of o, or 0 if that is unknown.
-func (r *reach) uses(o *StoredObject) int64 {
-	if o.Role != RoleData || o.mayBelongTo(r.upTo) {
-		return 0
-	}
-	return int64(r.data[o.Position])
-}
-
-// mayBelongTo reports whether a snapshot at the given position can need o.
-func (o *StoredObject) mayBelongTo(snapshot Position) bool {
-	return o.Role != RoleOther && (o.Position.Before(snapshot) || o.Position == snapshot && o.Role != RoleData)
-}
 
 // roots is what keeps a volume's objects alive. The caller's state only adds to what the bucket
 // says, so it is valid for an owner that has been fenced without knowing.
 type roots struct {
 	retained    []*Manifest // the older and the newer checkpoint; nil if nothing may be deleted
-	checkpoints reach       // with the snapshots that they list
-	snapshots   reach       // the caller's current ones
+	checkpoints *Reach      // with the snapshots that they list
+	snapshots   *Reach      // the caller's current ones
+	damaged     bool        // a retained checkpoint is known not to read back
 }
 
 // dead reports whether no root reaches o. Every later root derives from these, so that is final.
@@ -65,41 +26,25 @@ func (r *roots) dead(o *StoredObject) bool {
 		!r.checkpoints.has(o) && !r.snapshots.has(o)
 }
 
-func (c *Collector) readRoots(ctx context.Context, current []Snapshot) (*roots, error) {
-	r := new(roots)
-	for _, s := range current {
-		if err := c.addSnapshot(ctx, r, &r.snapshots, s); err != nil {
-			return nil, err
-		}
-	}
-	// Unreadable checkpoints only prevent deletion, until two new ones replace them.
-	if err := c.readRetained(ctx, r); err != nil && !unreadable(err) {
+func (c *Collector) readRoots(ctx context.Context, current []Snapshot, w Window) (r *roots, err error) {
+	r = &roots{checkpoints: new(Reach)}
+	if r.snapshots, err = c.Cache.reach(ctx, c.b, c.w.id, current, nil, c.w.keys, w); err != nil {
 		return nil, err
 	}
+	// Unreadable checkpoints only prevent deletion, until two new ones replace them.
+	if err := c.readRetained(ctx, r, w); unreadable(err) {
+		r.damaged = true
+	} else if err != nil {
+		return nil, err
+	}
+	c.Cache.keepOnly(r.snapshots, r.checkpoints)
+	maps.DeleteFunc(c.intact, func(attempt uuid.UUID, intact bool) bool {
+		return intact && r.retained != nil && r.checkpoints.sources[attempt] == nil
+	})
 	return r, nil
 }
 
-// addSnapshot adds a snapshot to one part of r, unless r has it already.
-func (c *Collector) addSnapshot(ctx context.Context, r *roots, to *reach, s Snapshot) error {
-	if key := SnapshotKey(c.w.id, s.Position); r.snapshots.keys[key] || r.checkpoints.keys[key] {
-		return nil
-	}
-	m, err := ReadSnapshot(ctx, c.b, c.w.id, s, c.w.keys)
-	if err == nil {
-		err = to.add(ctx, c.b, m)
-	}
-	switch {
-	case unreadable(err), errors.Is(err, objectstore.ErrArchived):
-		if to.upTo.Before(s.Position) {
-			to.upTo = s.Position
-		}
-	case err != nil:
-		return fmt.Errorf("snapshot %s: %w", s.Name, err)
-	}
-	return nil
-}
-
-func (c *Collector) readRetained(ctx context.Context, r *roots) error {
+func (c *Collector) readRetained(ctx context.Context, r *roots, w Window) error {
 	all, err := ListCheckpoints(ctx, c.b, c.w.id)
 	if err != nil || len(all) < 2 {
 		return err
@@ -107,46 +52,58 @@ func (c *Collector) readRetained(ctx context.Context, r *roots) error {
 	if newest := all[len(all)-1]; newest.Epoch > c.w.epoch {
 		return fmt.Errorf("%w: checkpoint %v", ErrFenced, newest)
 	}
-	maps.DeleteFunc(c.intact, func(p Position, _ bool) bool { return p.Before(all[len(all)-2]) })
 	var retained []*Manifest
+	var released []Snapshot // even if deleted since: the log may roll back to them
+	named := maps.Clone(r.snapshots.snapshots)
 	for _, p := range all[len(all)-2:] {
 		m, err := readManifestAt(ctx, c.b, checkpointKey(c.w.id, p), c.w.keys)
 		if err != nil {
 			return err
 		}
 		// A restore may have gone back behind the checkpoints that precede it.
-		if intact, read := c.intact[p]; read && !intact || m.Generation/LineageStride != c.w.generation/LineageStride {
+		if r.damaged = c.knownDamaged(m); r.damaged || m.Generation/LineageStride != c.w.generation/LineageStride {
 			return nil
 		}
-		if err := r.checkpoints.add(ctx, c.b, m); err != nil {
-			return err
-		}
-		for _, s := range m.Snapshots.All() { // even if deleted since: the log may roll back to it
-			if err := c.addSnapshot(ctx, r, &r.checkpoints, s); err != nil {
-				return err
+		for _, s := range m.Snapshots.All() {
+			if !named[s.Position] {
+				released, named[s.Position] = append(released, s), true
 			}
 		}
 		retained = append(retained, m)
 	}
-	if retained[1].Format >= Format3 { // releases that cannot cope with collection stop at it
-		r.retained = retained
+	checkpoints, err := c.Cache.reach(ctx, c.b, c.w.id, released, retained, c.w.keys, w)
+	if err == nil && retained[1].Format >= Format3 { // releases that cannot cope with collection stop at it
+		r.retained, r.checkpoints = retained, checkpoints
 	}
-	return nil
+	return err
 }
 
-// readBack reads each retained checkpoint once in full: a deletion makes them the only copies of
-// the map.
-func (c *Collector) readBack(ctx context.Context, retained []*Manifest) error {
+func (c *Collector) knownDamaged(m *Manifest) bool {
+	return slices.ContainsFunc(usageSources(m), func(s usageSource) bool {
+		intact, read := c.intact[s.layer.Attempt]
+		return read && !intact
+	})
+}
+
+// readBack reads the parts of the retained checkpoints, each once: a deletion makes them the only
+// copies of the map.
+func (c *Collector) readBack(ctx context.Context, retained []*Manifest) (err error) {
 	for _, m := range retained {
-		if c.intact[m.Position] {
-			continue
-		}
-		err := ReadCheckpoint(ctx, c.b, m, func(Entry) error { return nil })
-		if err == nil || unreadable(err) {
-			c.intact[m.Position] = err == nil
-		}
-		if err != nil {
-			return err
+		for _, s := range usageSources(m) {
+			switch {
+			case c.intact[s.layer.Attempt]:
+				continue
+			case s.flat == nil:
+				err = s.layer.verify(ctx, c.b)
+			default:
+				err = ReadCheckpoint(ctx, c.b, m, func(Entry) error { return nil })
+			}
+			if err == nil || unreadable(err) {
+				c.intact[s.layer.Attempt] = err == nil
+			}
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return nil

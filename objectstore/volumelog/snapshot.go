@@ -126,9 +126,16 @@ func (w *walker) audit(ctx context.Context) ([]Damage, error) {
 		if id == w.id || w.verified[objectID{id, p}] {
 			continue
 		}
-		if _, err := (Reader{Keys: w.replay.Keys}).verifyObject(ctx, w.b, id, p); unreadable(err) {
+		kind, err := Reader{Keys: w.replay.Keys}.verifyObject(ctx, w.b, id, p)
+		if err == nil && kind != KindData {
+			err = orThinned(ctx, w.b, id, p, objectstore.ErrNotFound, func(t *thinObject, _ objectstore.Info) error {
+				_, err := t.read(ctx, w.b, w.replay.Keys)
+				return err
+			})
+		}
+		if errors.Is(err, objectstore.ErrCorrupt) { // missingData reports the missing ones
 			damaged = append(damaged, Damage{LogKey(id, p), err})
-		} else if err != nil {
+		} else if err != nil && !unreadable(err) {
 			return nil, err
 		} else {
 			w.verified[objectID{id, p}] = true

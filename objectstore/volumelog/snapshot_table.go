@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Limits of one volume. They keep its encoded table below 280 KiB.
+// Limits of one volume. They keep its table in JSON below 280 KiB.
 const (
 	MaxSnapshots  = 512 // including deleted ones that clones still need
 	MaxClones     = 1024
@@ -245,8 +245,8 @@ func (t *SnapshotTable) create(s Snapshot, lsn uint64) error {
 	if _, err := t.Find(s.Name); err == nil {
 		return fmt.Errorf("%w: %q: choose another name", ErrSnapshotExists, s.Name)
 	}
-	if len(t.Snapshots) >= MaxSnapshots {
-		return fmt.Errorf("%w: the volume has %d snapshots: delete one", ErrSnapshotLimit, MaxSnapshots)
+	if len(t.Snapshots) >= MaxSnapshotsLevel4 {
+		return fmt.Errorf("%w: the volume has %d snapshots: delete one", ErrSnapshotLimit, MaxSnapshotsLevel4)
 	}
 	s.LSN, s.Inherits = lsn, t.Inherits
 	t.Snapshots = append(t.Snapshots, s)

@@ -39,11 +39,19 @@ func TestSnapshotTableLimits(t *testing.T) {
 		return err
 	})
 	table = &SnapshotTable{Ancestors: table.Ancestors[1:], Inherits: true}
-	reach(MaxSnapshots, func(i int) error { _, err := create(i); return err })
+	for i := range MaxSnapshots {
+		_, err := create(i)
+		noError(t, err)
+	}
 	reach(MaxClones, func(i int) error { return pin(table.Snapshots[i%MaxSnapshots]) })
 	if n := recordsBytes(withTable(nil, table)); n > 280<<10 {
 		t.Fatalf("the largest table has %d bytes", n)
 	}
+	table = &SnapshotTable{Snapshots: make([]Snapshot, MaxSnapshotsLevel4-1)}
+	for i := range table.Snapshots {
+		table.Snapshots[i].ID = uuid.New()
+	}
+	reach(1, func(i int) error { _, err := create(i); return err })
 }
 
 func TestRollbackVoidsFlatten(t *testing.T) {

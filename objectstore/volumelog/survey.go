@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/google/uuid"
+	"github.com/zeebo/xxh3"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/objectstore"
@@ -39,31 +41,49 @@ type StoredObject struct {
 	// SnapshotBytes is the most payload, before compression, that one snapshot uses of a pinned data
 	// object. It is 0 if an unreadable snapshot may use the object.
 	SnapshotBytes int64
+	// Holder is the oldest snapshot that uses so much, and SharedBytes the most that another one uses.
+	Holder      uuid.UUID
+	SharedBytes int64
+	// Thinned says that a data object has only part of its original payload.
+	Thinned bool
+	// Superseded says that a data object is dead because a thinned version has replaced it.
+	Superseded bool
 }
 
 // Survey is a listing of a volume, judged by its roots.
 type Survey struct {
 	Objects  []StoredObject
 	Retained []*Manifest // the older and the newer checkpoint; nil if they allow no deletion
+	// Damaged says that a retained checkpoint is unreadable, or has lost a copy of a layer.
+	Damaged bool
 }
 
 // Collector finds and deletes the dead objects of a volume. It is not safe for concurrent use.
 type Collector struct {
+	// Cache may be replaced before the first survey, to share it with other readers of the volume.
+	Cache *UsageCache
+
 	w       *Writer // only its identity and its bucket are used
 	b       objectstore.Bucket
-	intact  map[Position]bool        // checkpoints that were read in full
+	intact  map[uuid.UUID]bool       // by attempt: the layers and flat checkpoints that were read in full
 	headers map[Position]headerFacts // of objects in the last survey
 }
 
 type headerFacts struct {
-	listed  objectstore.Info
-	data    bool
-	payload int64
+	listed   uint64 // the fingerprint of the object
+	data     bool
+	verified bool // a thinned object was read in full
+	payload  int64
+}
+
+// fingerprint changes when another object takes the place of o.
+func (o *StoredObject) fingerprint() uint64 {
+	return xxh3.HashStringSeed(o.Key, uint64(o.Size)<<32^uint64(o.Modified.UnixNano())) | 1
 }
 
 // NewCollector returns a Collector for the owner that writes with w.
 func NewCollector(w *Writer) *Collector {
-	return &Collector{w: w, b: steady(w.b), intact: map[Position]bool{}}
+	return &Collector{Cache: new(UsageCache), w: w, b: steady(w.b), intact: map[uuid.UUID]bool{}, headers: map[Position]headerFacts{}}
 }
 
 // NewCollectorFor returns a Collector for an owner that may not have opened its epoch, which it
@@ -76,16 +96,25 @@ func NewCollectorFor(b objectstore.Bucket, id uuid.UUID, epoch, generation uint6
 // recreated. It changes nothing. It returns ErrFenced if a newer owner has written a checkpoint.
 // The objects of the given uploaded snapshots count as pinned.
 func (c *Collector) Survey(ctx context.Context, snapshots []Snapshot) (*Survey, error) {
-	r, err := c.readRoots(ctx, snapshots)
+	return c.SurveyWindow(ctx, snapshots, Window{})
+}
+
+// SurveyWindow is Survey for the keys of one window, which bounds its memory.
+func (c *Collector) SurveyWindow(ctx context.Context, snapshots []Snapshot, w Window) (*Survey, error) {
+	r, err := c.readRoots(ctx, snapshots, w)
 	if err != nil {
 		return nil, err
 	}
-	s, headers := &Survey{Retained: r.retained}, map[Position]headerFacts{}
-	err = eachKey(ctx, c.b, c.w.id, func(info objectstore.Info) {
-		o := StoredObject{Info: info}
+	s, headers := &Survey{Retained: r.retained, Damaged: r.damaged}, maps.Clone(c.headers)
+	maps.DeleteFunc(headers, func(p Position, _ headerFacts) bool { return w.Has(p) })
+	err = eachKeyIn(ctx, c.b, c.w.id, w, func(info objectstore.Info) {
+		o := StoredObject{Info: info, Thinned: isThin(c.w.id, info.Key)}
 		o.Role, o.Position = roleOf(c.w.id, info.Key)
-		o.Pinned, o.Dead, o.SnapshotBytes = r.snapshots.has(&o), r.dead(&o), r.snapshots.uses(&o)
-		if h := c.headers[o.Position]; h.listed == info {
+		o.Pinned, o.Dead = r.snapshots.has(&o), r.dead(&o)
+		if u := r.snapshots.data[o.Position]; o.Role == RoleData && u.most > 0 && !o.mayBelongTo(r.snapshots.upTo) {
+			o.SnapshotBytes, o.SharedBytes, o.Holder = int64(u.most), int64(u.second), snapshots[u.holder].ID
+		}
+		if h := c.headers[o.Position]; h.listed == o.fingerprint() {
 			headers[o.Position] = h
 		}
 		s.Objects = append(s.Objects, o)
@@ -94,11 +123,20 @@ func (c *Collector) Survey(ctx context.Context, snapshots []Snapshot) (*Survey, 
 		return nil, err
 	}
 	c.headers = headers
+	if w.From.IsZero() {
+		err = c.checkLayers(ctx, s)
+	}
+	if err == nil {
+		err = c.findSuperseded(ctx, s)
+	}
+	if err != nil {
+		return nil, err
+	}
 
 	// Only its header tells a data object without payload from a fence.
 	var small []*StoredObject
 	for i := range s.Objects {
-		if o := &s.Objects[i]; o.Dead && o.Role == RoleData && o.Size <= HeaderBlock {
+		if o := &s.Objects[i]; o.Dead && o.Role == RoleData && o.Size <= HeaderBlock && !o.Thinned {
 			small = append(small, o)
 		}
 	}
@@ -113,9 +151,95 @@ func (c *Collector) Survey(ctx context.Context, snapshots []Snapshot) (*Survey, 
 	return s, nil
 }
 
+// errWindowEnds ends a listing early.
+var errWindowEnds = errors.New("volumelog: end of the window")
+
+func eachKeyIn(ctx context.Context, b objectstore.Bucket, id uuid.UUID, w Window, visit func(objectstore.Info)) (err error) {
+	from, to := LogKey(id, w.From), LogKey(id, w.To)
+	visitPage := func(page []objectstore.Info) error {
+		for _, o := range page {
+			if !w.To.IsZero() && o.Key >= to {
+				return errWindowEnds
+			} else if w.From.IsZero() || o.Key >= from {
+				visit(o)
+			}
+		}
+		return nil
+	}
+	if w.From.IsZero() {
+		err = eachVolumePage(ctx, b, id, visitPage)
+	} else {
+		err = eachPage(ctx, b, volumePrefix(id), justBefore(id, w.From), visitPage)
+	}
+	if err == errWindowEnds {
+		return nil
+	}
+	return err
+}
+
+// checkLayers stops deletion if the listing lacks an object of a layer that has read back before.
+func (c *Collector) checkLayers(ctx context.Context, s *Survey) error {
+	listed := map[uuid.UUID]int{}
+	for i := range s.Objects {
+		if o := &s.Objects[i]; o.Role == RolePart {
+			listed[attemptOf(o.Key)]++
+		}
+	}
+	for _, m := range s.Retained {
+		for _, l := range m.Layers {
+			if l.Volume == c.w.id && listed[l.Attempt] < int(l.Objects)*layerCopies {
+				delete(c.intact, l.Attempt) // the listing may be out of date
+				if err := c.readBack(ctx, []*Manifest{m}); !unreadable(err) {
+					return err
+				}
+				s.Retained, s.Damaged = nil, true
+				for i := range s.Objects {
+					s.Objects[i].Dead = false
+				}
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// findSuperseded marks the versions of an object as dead that precede an intact thinned one.
+func (c *Collector) findSuperseded(ctx context.Context, s *Survey) error {
+	for i := len(s.Objects) - 1; i > 0 && s.Retained != nil; i-- {
+		best, first := &s.Objects[i], i
+		for best.Thinned && first > 0 && s.Objects[first-1].Role == RoleData && s.Objects[first-1].Position == best.Position {
+			first--
+		}
+		versions := s.Objects[first:i]
+		if len(versions) > 0 && !versions[0].Thinned && versions[0].Size <= HeaderBlock { // a late fence
+			versions[0], versions = StoredObject{Info: versions[0].Info}, versions[1:]
+		}
+		if len(versions) == 0 || best.Dead {
+			continue
+		}
+		if c.headers[best.Position].listed != best.fingerprint() || !c.headers[best.Position].verified {
+			t := newThinObject(c.w.id, best.Key)
+			if _, err := t.read(ctx, c.b, c.w.keys); unreadable(err) || errors.Is(err, objectstore.ErrArchived) {
+				continue
+			} else if err != nil {
+				return err
+			}
+			c.headers[best.Position] = headerFacts{best.fingerprint(), true, true, t.keptBytes()}
+		}
+		for j := range versions {
+			o := &versions[j]
+			*o = StoredObject{Info: o.Info, Role: RoleData, Position: o.Position, Thinned: o.Thinned, Dead: true, Superseded: true}
+		}
+		i = first
+	}
+	return nil
+}
+
 func roleOf(id uuid.UUID, key string) (Role, Position) {
 	if rest, ok := strings.CutPrefix(key, logPrefix(id)); ok {
 		if p, ok := parsePosition(rest); ok && p.Seq > 0 {
+			return RoleData, p
+		} else if p, _, ok := parseThin(rest); ok {
 			return RoleData, p
 		}
 	} else if rest, ok := strings.CutPrefix(key, checkpointPrefix(id)); ok {
@@ -136,16 +260,14 @@ func roleOf(id uuid.UUID, key string) (Role, Position) {
 
 // ReadHeaders reads the headers of log objects of the last survey, unless it has done so before.
 func (c *Collector) ReadHeaders(ctx context.Context, objects []*StoredObject) error {
-	unread := slices.DeleteFunc(slices.Clone(objects), func(o *StoredObject) bool { return c.headers[o.Position].listed == o.Info })
+	unread := slices.DeleteFunc(slices.Clone(objects), func(o *StoredObject) bool { return c.headers[o.Position].listed == o.fingerprint() })
 	var mu sync.Mutex
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(fetchWindow / 2)
 	for _, o := range unread {
 		reads.Go(func() error {
-			facts := headerFacts{listed: o.Info}
-			if h, err := ReadHeader(ctx, c.b, c.w.id, o.Position); err == nil {
-				facts.data, facts.payload = h.Kind == KindData, int64(h.PayloadBytes)
-			} else if !unreadable(err) && !errors.Is(err, objectstore.ErrArchived) {
+			facts := headerFacts{listed: o.fingerprint()}
+			if err := facts.read(ctx, c.b, c.w.id, o); err != nil && !unreadable(err) && !errors.Is(err, objectstore.ErrArchived) {
 				return err
 			}
 			mu.Lock()
@@ -155,6 +277,22 @@ func (c *Collector) ReadHeaders(ctx context.Context, objects []*StoredObject) er
 		})
 	}
 	return reads.Wait()
+}
+
+func (f *headerFacts) read(ctx context.Context, b objectstore.Bucket, id uuid.UUID, o *StoredObject) error {
+	if o.Thinned {
+		t := newThinObject(id, o.Key)
+		err := t.readHeader(ctx, b, nil, -1)
+		if err == nil {
+			f.data, f.payload = true, t.keptBytes()
+		}
+		return err
+	}
+	h, err := ReadHeader(ctx, b, id, o.Position)
+	if err == nil {
+		f.data, f.payload = h.Kind == KindData, int64(h.PayloadBytes)
+	}
+	return err
 }
 
 // PayloadBytes returns an object's payload before compression, or 0 if its header was not read.

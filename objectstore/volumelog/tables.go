@@ -4,19 +4,20 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"unsafe"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
 )
 
-// TableCache keeps the frame tables of compressed objects, and evicts at random. A table is only a
-// hint: frames are verified on their own, and a failure evicts the table. A nil TableCache keeps
-// nothing. Safe for concurrent use.
+// TableCache keeps the frame tables of compressed objects and the indexes of thinned ones, and evicts
+// at random. A table is only a hint: frames are verified on their own, and a failure evicts the
+// table. A nil TableCache keeps nothing. Safe for concurrent use.
 type TableCache struct {
 	mu      sync.Mutex // guards all fields
 	free    int64      // bytes
-	tables  map[objectID][]uint32
+	tables  map[objectID]objectTable
 	loading map[objectID]chan struct{} // closed when the request ends
 }
 
@@ -27,10 +28,21 @@ type objectID struct {
 
 // NewTableCache returns a cache that uses up to about the given number of bytes.
 func NewTableCache(bytes int64) *TableCache {
-	return &TableCache{free: bytes, tables: map[objectID][]uint32{}, loading: map[objectID]chan struct{}{}}
+	return &TableCache{free: bytes, tables: map[objectID]objectTable{}, loading: map[objectID]chan struct{}{}}
 }
 
-func tableCost(lengths []uint32) int64 { return int64(96 + len(lengths)*frameLengthBytes) }
+// objectTable has one of its fields set.
+type objectTable struct {
+	lengths []uint32
+	thin    *thinObject
+}
+
+func (t objectTable) cost() int64 {
+	if t.thin != nil {
+		return int64(1024 + len(t.thin.header.Extents)*int(unsafe.Sizeof(Extent{})))
+	}
+	return int64(96 + len(t.lengths)*frameLengthBytes)
+}
 
 func totalBytes(lengths []uint32) (total int64) {
 	for _, n := range lengths {
@@ -42,25 +54,25 @@ func totalBytes(lengths []uint32) (total int64) {
 // Add keeps the frame table of h, if a reader could need it.
 func (c *TableCache) Add(h *Header) {
 	if len(h.FrameLengths) > 1 {
-		c.add(objectID{h.Volume, h.Position()}, h.FrameLengths)
+		c.add(objectID{h.Volume, h.Position()}, objectTable{lengths: h.FrameLengths})
 	}
 }
 
-func (c *TableCache) add(id objectID, lengths []uint32) {
+func (c *TableCache) add(id objectID, table objectTable) {
 	if c == nil {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forgetLocked(id)
-	c.free -= tableCost(lengths)
+	c.free -= table.cost()
 	for victim := range c.tables {
 		if c.free >= 0 {
 			break
 		}
 		c.forgetLocked(victim)
 	}
-	c.tables[id] = lengths
+	c.tables[id] = table
 }
 
 func (c *TableCache) forget(id objectID) {
@@ -72,15 +84,15 @@ func (c *TableCache) forget(id objectID) {
 }
 
 func (c *TableCache) forgetLocked(id objectID) {
-	if lengths, ok := c.tables[id]; ok {
-		c.free += tableCost(lengths)
+	if table, ok := c.tables[id]; ok {
+		c.free += table.cost()
 		delete(c.tables, id)
 	}
 }
 
-func (c *TableCache) cached(id objectID) []uint32 {
+func (c *TableCache) cached(id objectID) objectTable {
 	if c == nil {
-		return nil
+		return objectTable{}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +107,7 @@ func (c *TableCache) load(ctx context.Context, b objectstore.Bucket, volume uuid
 	id, done := objectID{volume, loc.Position()}, make(chan struct{})
 	for {
 		c.mu.Lock()
-		lengths, other := c.tables[id], c.loading[id]
+		lengths, other := c.tables[id].lengths, c.loading[id]
 		if lengths == nil && other == nil {
 			c.loading[id] = done
 		}
@@ -113,7 +125,7 @@ func (c *TableCache) load(ctx context.Context, b objectstore.Bucket, volume uuid
 	}
 	lengths, err := readFrameLengths(ctx, b, volume, loc)
 	if err == nil {
-		c.add(id, lengths)
+		c.add(id, objectTable{lengths: lengths})
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
