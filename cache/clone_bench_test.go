@@ -13,7 +13,7 @@ import (
 )
 
 func forClones(o *Options) {
-	o.FormatLevel, o.ReadCacheBytes, o.Collection.Manual = volumelog.Format3, 4<<30, true
+	o.FormatLevel, o.ReadCacheBytes, o.Collection.Manual = formatLevel4, 4<<30, true
 }
 
 func randomData(seed byte, n int) []byte {

@@ -20,7 +20,7 @@ import (
 
 // collecting tunes a rig for automatic collection with the default grace period.
 func collecting(o *Options) {
-	o.FormatLevel, o.MaxObjectBytes, o.Collection = volumelog.Format3, 256<<10, CollectionOptions{MinBytes: 16 << 10}
+	o.FormatLevel, o.MaxObjectBytes, o.Collection = formatLevel4, 256<<10, CollectionOptions{MinBytes: 16 << 10}
 }
 
 // onDemand tunes a rig for Collect alone, without a grace period.
@@ -296,12 +296,18 @@ func TestRefusedDeletionsBackOff(t *testing.T) {
 }
 
 func TestNothingIsDeletedOnACorruptCheckpoint(t *testing.T) {
-	withRig(t, collecting, func(t *testing.T, r *tierRig) {
+	for _, level := range []int{volumelog.Format3, formatLevel4} {
+		testCorruptCheckpoint(t, level)
+	}
+}
+
+func testCorruptCheckpoint(t *testing.T, level int) {
+	withRig(t, func(o *Options) { collecting(o); o.FormatLevel = level }, func(t *testing.T, r *tierRig) {
 		r.fill(0)
 		r.collect(CollectOptions{})
 		m, err := volumelog.NewestCheckpoint(t.Context(), r.w.bucket, r.v.id)
 		succeed(t, err)
-		r.corrupt(m.Ranges[0].Key())
+		r.corrupt(m.PartKeys()[0])
 		r.collect(CollectOptions{Grace: NoGrace, Progress: func(p CollectProgress) {
 			if p.Phase == "checkpointing" && r.v.BucketUsage().DeletedBytes != 0 {
 				t.Error("objects were deleted before the checkpoint was replaced")
@@ -400,7 +406,7 @@ func TestBucketSettlesWithoutCommands(t *testing.T) {
 	size, tune := int64(4<<20), collecting
 	if os.Getenv("ISERGATE_LONG") != "" {
 		size, tune = 1<<30, func(o *Options) {
-			o.FormatLevel, o.Collection, o.ReadCacheBytes = volumelog.Format3, CollectionOptions{}, -1
+			o.FormatLevel, o.Collection, o.ReadCacheBytes = formatLevel4, CollectionOptions{}, -1
 			o.MaxObjectBytes, o.MaxObjectAge, o.CheckpointObjects, o.MapMemoryBytes = 0, 0, 0, 0
 			o.SegmentBytes, o.JournalBytes, o.DirtyBudget, o.ArenaBytes = 16<<20, 128<<20, 0, 64<<20
 		}

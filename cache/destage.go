@@ -28,7 +28,7 @@ func (v *Volume) PauseUploads() (resume func(), err error) {
 		return nil, ErrPaused
 	}
 	return sync.OnceFunc(func() {
-		v.home.Gate.Reset()         // end the backoff: the bucket may be another one now
+		v.home.BucketChanged()
 		v.destage.RewriteSettings() // a copy may lack the latest settings
 		v.home.Uploads.Resume()
 	}), nil

@@ -14,7 +14,7 @@ import (
 // openScrubbed opens an engine that scrubs every minute, and reads all data in three passes.
 func (w *world) openScrubbed(t *testing.T, change func(*Options)) *Engine {
 	o := w.options(t)
-	o.FormatLevel, o.Collection.Manual = volumelog.Format3, true
+	o.FormatLevel, o.Collection.Manual = formatLevel4, true
 	o.Scrub = ScrubOptions{Interval: time.Minute, ReadPeriod: 3 * time.Minute}
 	if change != nil {
 		change(&o)

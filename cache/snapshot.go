@@ -51,9 +51,10 @@ type snapshots struct {
 	storedLSN LSN
 	edits     []journaledEdit // after storedLSN, in order
 
-	rollback atomic.Uint64 // LSN of the last rollback in edits, or 0
-	editing  chan struct{} // a lock, held from the check of an edit until it is in edits
-	readOnly bool          // the volume belongs to a SnapshotReader
+	latest   atomic.Pointer[editedTable] // the last result of snapshotTable
+	rollback atomic.Uint64               // LSN of the last rollback in edits, or 0
+	editing  chan struct{}               // a lock, held from the check of an edit until it is in edits
+	readOnly bool                        // the volume belongs to a SnapshotReader
 
 	holdMu sync.Mutex // orders changes of hold; taken before Volume.mu
 	hold   atomic.Pointer[writeHold]
@@ -62,6 +63,12 @@ type snapshots struct {
 type journaledEdit struct {
 	*volumelog.TableEdit
 	lsn LSN
+}
+
+// editedTable is a stored table after the edits up to one.
+type editedTable struct {
+	stored, table *volumelog.SnapshotTable
+	last          journaledEdit
 }
 
 // journaledLocked takes in the edit of a journaled note. e may be nil.
@@ -77,6 +84,9 @@ func (s *snapshots) storedLocked(at home.Meta) {
 	if LSN(at.LSN) >= s.storedLSN {
 		s.stored, s.storedLSN = at.Snapshots, LSN(at.LSN)
 		s.trimLocked(^LSN(0))
+		if len(s.edits) == 0 {
+			s.latest.Store(nil)
+		}
 	}
 }
 
@@ -95,10 +105,19 @@ func (s *snapshots) trimLocked(end LSN) {
 // snapshotTable returns the table as of the end of the journal.
 func (v *Volume) snapshotTable() *volumelog.SnapshotTable {
 	v.mu.RLock()
-	t, edits := v.snaps.stored, slices.Clone(v.snaps.edits)
+	stored, edits := v.snaps.stored, slices.Clone(v.snaps.edits)
 	v.mu.RUnlock()
+	t := stored
+	if known := v.snaps.latest.Load(); known != nil && known.stored == stored {
+		if i := slices.Index(edits, known.last); i >= 0 {
+			t, edits = known.table, edits[i+1:]
+		}
+	}
 	for _, e := range edits {
 		t, _ = t.Apply(*e.TableEdit, uint64(e.lsn)) // a refused edit is a no-op
+	}
+	if len(edits) > 0 {
+		v.snaps.latest.Store(&editedTable{stored, t, edits[len(edits)-1]})
 	}
 	return t
 }
@@ -161,8 +180,14 @@ func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
 	case v.e.FormatLevel() < volumelog.Format3:
 		return ErrFormatLevel
 	}
-	if _, err := v.snapshotTable().Apply(e, 0); err != nil {
+	switch t, err := v.snapshotTable().Apply(e, 0); {
+	case err != nil:
 		return err
+	case e.Op != volumelog.EditCreate:
+	case len(t.All()) > volumelog.MaxSnapshots && v.e.FormatLevel() < formatLevel4:
+		return fmt.Errorf("%w: the volume has %d snapshots: delete one, or finalize the upgrade", volumelog.ErrSnapshotLimit, volumelog.MaxSnapshots)
+	case !home.CanSave(t):
+		return fmt.Errorf("%w: the names of the volume's %d snapshots take too much room: delete one", volumelog.ErrSnapshotLimit, len(t.All())-1)
 	}
 	// Notes may use the journal's reserve, which a schedule would exhaust in a long outage.
 	defer v.e.space.spill.wantsRoom(v)()
@@ -208,6 +233,7 @@ func (v *Volume) Snapshots() (list []Snapshot) {
 func (v *Volume) describeSnapshot(s volumelog.Snapshot) Snapshot {
 	s.Clones = slices.Clone(s.Clones)
 	out := Snapshot{Snapshot: s, Level: Local, Damage: v.integrity.SnapshotDamage(s.ID)}
+	out.FreedBytes, out.FreedAt = v.gc.FreedBy(s.ID)
 	switch {
 	case !s.Position.IsZero():
 		out.Level = Object

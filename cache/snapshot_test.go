@@ -36,7 +36,7 @@ const letterBytes = 16 << 10
 
 func newFamilySite(t *testing.T, w *world) *familyRig {
 	o := w.options(t)
-	o.FormatLevel, o.MasterKeys = volumelog.Format3, volumelog.NewKeyRing(volumelog.MasterKey{1})
+	o.FormatLevel, o.MasterKeys = formatLevel4, volumelog.NewKeyRing(volumelog.MasterKey{1})
 	o.Collection, o.JournalBytes = CollectionOptions{Grace: NoGrace, MinBytes: 1}, 4<<20
 	e, err := Open(t.Context(), o)
 	succeed(t, err)
@@ -327,7 +327,10 @@ func TestDamagedSnapshot(t *testing.T) {
 			r.write(r.v, "bbbb")
 			_, err := r.v.Collect(t.Context(), CollectOptions{})
 			succeed(t, err)
-			succeed(t, r.w.bucket.Delete(t.Context(), r.objects(1, dir)[0].Key))
+			key := r.objects(1, dir)[0].Key
+			if succeed(t, r.w.bucket.Delete(t.Context(), key)); dir == "checkpoint-part/" { // and its copy
+				succeed(t, r.w.bucket.Delete(t.Context(), r.objects(1, dir)[0].Key))
+			}
 			if err := r.v.Rollback(t.Context(), "s"); !home.IsDamage(err) {
 				t.Fatalf("rollback without %s: %v", dir, err)
 			}

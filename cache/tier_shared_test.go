@@ -41,7 +41,7 @@ func TestClonesShareObjectsAndFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		o := w.options(t)
-		o.FormatLevel, o.ReadCacheBytes, o.MaxObjectBytes, o.CheckpointObjects = volumelog.Format3, size*3/2, 1<<20, 0
+		o.FormatLevel, o.ReadCacheBytes, o.MaxObjectBytes, o.CheckpointObjects = formatLevel4, size*3/2, 1<<20, 0
 		e, err := Open(t.Context(), o)
 		succeed(t, err)
 		defer closeEngine(t, e)

@@ -110,7 +110,7 @@ func (r *tierRig) open() {
 func (r *tierRig) config(id byte, size int64) VolumeConfig {
 	cfg := r.w.config(string('a'+id), id)
 	cfg.SizeBytes, cfg.Bucket = size, objectstore.WithLimit(r.bucket, 32)
-	cfg.Compress, cfg.Encrypt = r.e.opt.FormatLevel == volumelog.Format3, r.e.opt.MasterKeys != nil
+	cfg.Compress, cfg.Encrypt = r.e.opt.FormatLevel >= volumelog.Format3, r.e.opt.MasterKeys != nil
 	return cfg
 }
 

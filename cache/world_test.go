@@ -18,7 +18,6 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // world is everything outside of the engine that a power cut leaves behind: a disk, a key-value store and a
@@ -128,7 +127,7 @@ func (w *world) options(t *testing.T) Options {
 		Logger: slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: level})),
 	}
 	if w.collects {
-		o.FormatLevel, o.Collection = volumelog.Format3, CollectionOptions{Grace: NoGrace, Idle: time.Millisecond, MinBytes: 1}
+		o.FormatLevel, o.Collection = formatLevel4, CollectionOptions{Grace: NoGrace, Idle: time.Millisecond, MinBytes: 1}
 	}
 	if w.spills {
 		o.FormatLevel, o.JournalBytes = formatLevel4, 5<<20

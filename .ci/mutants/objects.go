@@ -20,8 +20,8 @@ func init() {
 		{
 			name: "O2: the older checkpoint's data is not a root",
 			file: dir + "roots.go",
-			from: "if err := r.checkpoints.add(ctx, c.b, m); err != nil {",
-			to:   "clear(r.checkpoints.data)\nif err := r.checkpoints.add(ctx, c.b, m); err != nil {",
+			from: "released, retained, c.w.keys",
+			to:   "released, retained[1:], c.w.keys",
 			test: collection,
 		},
 		{
@@ -41,8 +41,8 @@ func init() {
 		{
 			name: "O3: a checkpoint does not inherit the snapshot table",
 			file: "cache/internal/home/checkpoint.go",
-			from: "at.Snapshots == nil {",
-			to:   "true {",
+			from: "MapOptions{Snapshots: at.Snapshots}",
+			to:   "MapOptions{}",
 			test: snapshots,
 		},
 		{

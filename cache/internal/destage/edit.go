@@ -9,25 +9,25 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// uploadEdit uploads an edit of the snapshot table as an object of its own, while no other flight
-// is running. The home map then holds exactly the records before the edit, so it is a snapshot's
-// map. That map is stored before the object that announces it: until both are, the note stays in
-// the journal, and any later owner starts over. It reports whether destage can go on.
-func (d *Destager) uploadEdit(ctx context.Context, p Record) bool {
-	at, edit := d.home.At(), *p.Edit()
+// uploadEdit uploads an edit of the snapshot table as an object of its own. It waits until the home
+// map holds exactly the records before the edit, which makes it a snapshot's map. That map is stored
+// before the object that announces it: until both are, the note stays in the journal, and any later
+// owner starts over. Later flights are put meanwhile, and enter the map afterwards. It reports
+// whether the object is stored.
+func (d *Destager) uploadEdit(ctx context.Context, f *flight) bool {
+	if d.awaitFirst(ctx, f) != nil || d.awaitFormat3(ctx) != nil {
+		return false
+	}
+	at, p, edit := d.home.At(), f.recs[0], *f.recs[0].Edit()
 	if at.LSN+1 != p.LSN {
 		return false // an earlier flight has given up
 	}
-	if d.awaitFormat3(ctx) != nil {
-		return false
-	}
-	edit.New.Position, edit.New.SizeBytes = at.Position, d.size
-	f := &flight{seq: d.nextSeq, recs: []Record{p}, sizeAt: d.size}
+	edit.New.Position, edit.New.SizeBytes = at.Position, f.sizeAt
 	var refused error
 	if f.table, refused = at.Snapshots.Apply(edit, p.LSN); refused != nil && edit.Op != volumelog.EditDelete { // a rescue may have stored that
 		d.env.Log.Warn("snapshot operation has no effect", "op", edit.Op, "lsn", p.LSN, "err", refused)
 	}
-	d.nextSeq++
+	f.released = releases(edit, at.Snapshots)
 	attempts := 0
 	err := d.retryFlight(ctx, f, func(ctx context.Context, turn bool) error {
 		if attempts++; edit.Op == volumelog.EditCreate && refused == nil {
@@ -43,20 +43,47 @@ func (d *Destager) uploadEdit(ctx context.Context, p Record) bool {
 	if err != nil {
 		return false
 	}
-	if edit.Op == volumelog.EditRollback && refused == nil {
+	if edit.Op == volumelog.EditRollback && refused == nil { // it is the only flight
 		if !d.host.LoadRollback(ctx, p.LSN) {
 			return false
 		}
-	} else {
 		d.landing.Lock()
-		d.flights = append(d.flights, f)
+		d.flights = nil
 		d.landing.Unlock()
+		defer d.host.Applied(true)
 	}
 	d.landed(ctx, f)
-	if edit.Op != volumelog.EditCreate && edit.Op != volumelog.EditPin {
-		d.host.Applied(true)
-	}
 	return true
+}
+
+// releases reports whether an edit of t asks for a collection cycle. The routine expiry of a scheduled
+// snapshot does not: collection decides by what that frees.
+func releases(e volumelog.TableEdit, t *volumelog.SnapshotTable) bool {
+	if e.Op == volumelog.EditDelete {
+		s, err := t.Find(e.Snapshot.String())
+		return err != nil || s.Schedule == "" || len(s.Clones) > 0
+	}
+	return e.Op != volumelog.EditCreate && e.Op != volumelog.EditPin
+}
+
+// awaitFirst waits until all flights before f have entered the home map.
+func (d *Destager) awaitFirst(ctx context.Context, f *flight) error {
+	for {
+		d.mu.Lock()
+		changed := d.changed
+		d.mu.Unlock()
+		d.landing.Lock()
+		first := d.flights[0] == f
+		d.landing.Unlock()
+		if err := d.env.Stopped(); first || err != nil { // the host calls Notify after it stops
+			return err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // awaitFormat3 waits for the engine's format level, which a cluster node learns after it starts.

@@ -14,14 +14,15 @@ import (
 
 // flight is one object that is being uploaded.
 type flight struct {
-	seq     uint64
-	recs    []Record
-	sizeAt  int64                    // bytes of the volume, as of the last record
-	table   *volumelog.SnapshotTable // the new one, if the flight edits it
-	object  home.Object              // set when it was put
-	carried *Relocation              // in a rescue: old data that the last record writes again
-	paid    bool                     // the pacer was charged
-	done    bool
+	seq      uint64
+	recs     []Record
+	sizeAt   int64                    // bytes of the volume, as of the last record
+	table    *volumelog.SnapshotTable // the new one, if the flight edits it
+	object   home.Object              // set when it was put
+	carried  *Relocation              // in a rescue: old data that the last record writes again
+	paid     bool                     // the pacer was charged
+	released bool                     // see releases
+	done     bool
 }
 
 // newFlight gives records the next sequence number.
@@ -93,9 +94,9 @@ func (d *Destager) uploadQueue(ctx context.Context) {
 			}
 			continue
 		}
-		if recs[0].Edit() != nil {
+		if e := recs[0].Edit(); e != nil && e.Op == volumelog.EditRollback {
 			flying.Wait()
-			if !d.uploadEdit(ctx, recs[0]) {
+			if !d.uploadEdit(ctx, d.newFlight(recs)) {
 				return
 			}
 			continue
@@ -113,10 +114,11 @@ func (d *Destager) uploadQueue(ctx context.Context) {
 		go func() {
 			defer flying.Done()
 			defer func() { <-slots }()
-			if err := d.retryFlight(ctx, f, func(ctx context.Context, turn bool) error { return d.put(ctx, f, turn) }); err != nil {
-				return
+			if recs[0].Edit() != nil {
+				d.uploadEdit(ctx, f)
+			} else if d.retryFlight(ctx, f, func(ctx context.Context, turn bool) error { return d.put(ctx, f, turn) }) == nil {
+				d.landed(ctx, f)
 			}
-			d.landed(ctx, f)
 		}()
 	}
 }
@@ -202,8 +204,11 @@ func (d *Destager) moveHome() error {
 			return err
 		}
 		d.home.Counters.CountChurn(d.flights[0].object)
-		d.host.Applied(false)
+		d.host.Applied(d.flights[0].released)
 		d.flights[0], d.flights = nil, d.flights[1:]
+		if len(d.flights) > 0 && len(d.flights[0].recs) > 0 && d.flights[0].recs[0].Edit() != nil {
+			d.Notify() // see awaitFirst
+		}
 	}
 	d.home.ConsiderCheckpoint()
 	return nil

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/integrity"
@@ -62,7 +64,38 @@ type Usage struct {
 // measurement is the result of a survey.
 type measurement struct {
 	Usage
-	uploaded int64 // the counter at that time
+	uploaded int64               // the counter at that time
+	mapBytes int64               // of PinnedBytes, those in manifests and parts
+	freed    map[uuid.UUID]int64 // for each snapshot, the stored bytes that only it needs
+}
+
+func (u *Usage) add(w Usage) {
+	u.MeasuredAt, u.Waiting = w.MeasuredAt, w.Waiting
+	u.LiveBytes += w.LiveBytes
+	u.StoredBytes += w.StoredBytes
+	u.ReclaimableBytes += w.ReclaimableBytes
+	u.RetainedBytes += w.RetainedBytes
+	u.PinnedBytes += w.PinnedBytes
+	u.PinnedGarbageBytes += w.PinnedGarbageBytes
+}
+
+func (m *measurement) add(w *inventory) {
+	m.Usage.add(w.usage)
+	m.mapBytes += w.pinnedMaps
+	for _, s := range w.At.Snapshots.All() {
+		m.freed[s.ID] += w.freed[s.ID]
+	}
+}
+
+// FreedBy returns the stored bytes that only a snapshot needs, and when that was measured. The time is
+// zero if no cycle has seen the snapshot. It does no I/O.
+func (c *Collector) FreedBy(snapshot uuid.UUID) (int64, time.Time) {
+	if m := c.measured.Load(); m != nil {
+		if bytes, found := m.freed[snapshot]; found {
+			return bytes, m.MeasuredAt
+		}
+	}
+	return 0, time.Time{}
 }
 
 // Slots limit the collection of all volumes at one bucket.

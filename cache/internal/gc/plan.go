@@ -56,7 +56,7 @@ func (c *candidate) benefit(now uint64) float64 {
 	return float64(c.garbage()) / float64(c.useful+1) * math.Sqrt(float64(now-c.Newest+1))
 }
 
-// inventory joins a census with a later survey of the bucket.
+// inventory joins a census with a later survey of the same window of the bucket.
 type inventory struct {
 	home.Census
 	survey *volumelog.Survey
@@ -64,11 +64,35 @@ type inventory struct {
 
 	lasting volumelog.Position // of the newest snapshot that no schedule will delete
 
-	candidates []candidate
-	useful     int64  // stored bytes of live data
-	occupied   int64  // bytes of the objects that hold it
-	dead       amount // may be deleted
-	waiting    amount // unused by the map; dead after two more checkpoints
+	uploaded int64 // home.Counters.Uploaded before anything was deleted
+
+	damaged       bool // a retained checkpoint does not read back
+	releasedRoots bool // see holdsReleasedRoots
+	thinning      bool // some objects are worth thinning
+
+	sparsePinned []pinnedObject
+	freed        map[uuid.UUID]int64 // stored bytes that only one snapshot needs
+	candidates   []candidate
+	useful       int64  // stored bytes of live data
+	pinnedMaps   int64  // bytes of the manifests and parts of snapshots
+	occupied     int64  // bytes of the objects that hold it
+	dead         amount // may be deleted
+	waiting      amount // unused by the map; dead after two more checkpoints
+}
+
+// add adds a window to the totals of a volume. They keep the candidates of the window with the most
+// garbage.
+func (in *inventory) add(w *inventory) {
+	in.At, in.Extents = w.At, w.Extents
+	in.usage.add(w.usage)
+	in.useful += w.useful
+	in.dead = amount{in.dead.objects + w.dead.objects, in.dead.bytes + w.dead.bytes}
+	in.waiting = amount{in.waiting.objects + w.waiting.objects, in.waiting.bytes + w.waiting.bytes}
+	in.damaged, in.releasedRoots, in.thinning = in.damaged || w.damaged, in.releasedRoots || w.releasedRoots, in.thinning || w.thinning
+	size, useful := spaceOf(in.candidates)
+	if otherSize, otherUseful := spaceOf(w.candidates); otherSize-otherUseful >= size-useful {
+		in.candidates = w.candidates
+	}
 }
 
 // lastingUpTo returns the position of the newest snapshot that is manual or has clones.
@@ -92,11 +116,11 @@ func (in *inventory) account(o *volumelog.StoredObject, payload int64, young boo
 	u := &in.usage
 	u.StoredBytes += o.Size
 	c, garbage := candidate{position: o.Position, size: o.Size}, o.Size
-	if o.Role == volumelog.RoleData {
+	if o.Role == volumelog.RoleData && !o.Superseded {
 		c.LiveData = in.Objects[o.Position]
 	}
 	stored := func(bytes int64) int64 { // of so much payload
-		if c.Compressed {
+		if c.Compressed || o.Pinned && payload > o.Size {
 			return max(0, o.Size-volumelog.HeaderBlock) * bytes / max(payload, bytes)
 		}
 		return min(bytes, o.Size)
@@ -110,11 +134,21 @@ func (in *inventory) account(o *volumelog.StoredObject, payload int64, young boo
 	}
 	switch {
 	case o.Pinned:
-		u.PinnedBytes += garbage
+		if u.PinnedBytes += garbage; o.Role != volumelog.RoleData {
+			in.pinnedMaps += o.Size
+		}
 		if o.SnapshotBytes > 0 {
 			// An object's data only dies, so its oldest snapshot needs all that the others need.
 			needed := candidate{size: o.Size, useful: stored(max(o.SnapshotBytes, c.Bytes))}
 			u.PinnedGarbageBytes += needed.garbage()
+			if others := max(o.SharedBytes, c.Bytes); others == 0 {
+				in.freed[o.Holder] += o.Size
+			} else {
+				in.freed[o.Holder] += needed.useful - stored(others)
+			}
+			if gain := needed.garbage(); !young && o.Size > minThinBytes && float64(o.Size-gain) < thinUtilization*float64(o.Size) {
+				in.sparsePinned = append(in.sparsePinned, pinnedObject{o, gain, max(payload, o.Size)})
+			}
 			if c.Bytes > 0 && !young {
 				c.size, c.pinned, c.lasting = c.size-(needed.useful-c.useful), true, o.Position.Before(in.lasting)
 				in.candidates = append(in.candidates, c)
@@ -160,13 +194,18 @@ func (in *inventory) victims(kind cycleKind, minBytes, objectBytes int64) []cand
 		excess = int64(size - goal*useful)
 	}
 	slices.SortFunc(in.candidates, func(a, b candidate) int { return cmp.Compare(b.benefit(in.At.LSN), a.benefit(in.At.LSN)) })
-	var victims, small []candidate
+	var victims, small, smallPinned []candidate
 	for _, c := range in.candidates {
 		if excess > 0 && c.sparse() {
 			victims, excess = append(victims, c), excess-c.garbage()
 		} else if c.Bytes < objectBytes/smallFraction && !c.pinned {
 			small = append(small, c)
+		} else if c.Bytes < objectBytes/smallFraction && !c.lasting {
+			smallPinned = append(smallPinned, c)
 		}
+	}
+	if len(small)+len(smallPinned) >= mergeSmall { // or a schedule would keep them all apart for good
+		small = append(small, smallPinned...)
 	}
 	if len(small) >= merge {
 		victims = append(victims, small...)

@@ -30,7 +30,7 @@ func (y *cycle) planRescue(ctx context.Context, in *inventory) (*rescuePlan, err
 	if b.Table != nil {
 		return &rescuePlan{table: b.Table}, nil
 	}
-	if in.waiting.bytes >= least || in.holdsReleasedRoots(c.env.ID) && y.report.Checkpoints == 0 {
+	if in.waiting.bytes >= least || (in.releasedRoots || in.damaged) && y.report.Checkpoints == 0 {
 		return &rescuePlan{}, nil
 	}
 	if table, err := c.withoutReleasedPins(ctx, in.At.Snapshots); table != nil || err != nil {

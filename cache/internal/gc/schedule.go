@@ -26,11 +26,13 @@ const (
 
 // job schedules the cycles of one ownership term. It belongs to Collector.task.
 type job struct {
-	c        *Collector
-	bucket   *volumelog.Collector // nil before the first survey
-	dying    map[string]dying     // by key
-	live     int64                // bytes, at the last survey
-	reserved int64                // bytes of the bucket's reserve that it has asked for
+	c           *Collector
+	bucket      *volumelog.Collector // nil before the first survey
+	dying       map[string]dying     // by key
+	expiry      expiry
+	unthinnable map[volumelog.Position]int64 // the SnapshotBytes at which thinning would have gained too little
+	live        int64                        // bytes, at the last survey
+	reserved    int64                        // bytes of the bucket's reserve that it has asked for
 
 	churn, churnSurveyed int64 // values of home.Counters.Churn: the latest, and at the last cycle
 	sweeps               int64 // how many have been served
@@ -39,6 +41,7 @@ type job struct {
 
 	changed, settled       time.Time // the last upload of writes, and when the volume was last settled
 	nextDelete, nextMature time.Time // when a grace period or the minimum age ends; zero: never
+	nextThin               time.Time // when a snapshot gets old enough for thinning; zero: never
 	notBefore              time.Time
 	retry                  backoff.Backoff
 	failure                error // announced, and not over yet
@@ -120,7 +123,7 @@ func (j *job) next(now time.Time) (kind cycleKind, at time.Time) {
 			}
 			consider(cycleBusy, now)
 		}
-		consider(cycleIdle, j.nextMature)
+		consider(cycleIdle, earliest(j.nextMature, earliest(j.nextThin, j.expiryCycle(now))))
 		consider(cycleDelete, j.nextDelete)
 	} else if at.IsZero() {
 		at = now.Add(max(opt.Idle, time.Second))
@@ -133,6 +136,7 @@ func (j *job) runCycle(ctx context.Context, y *cycle) error {
 	c := j.c
 	y.job = j
 	churn, sweeps, blocked := c.home.Counters.Churn.Load(), c.sweeps.Load(), c.collectable() != nil
+	table := c.home.At().Snapshots
 	var err error
 	if y.kind == cycleRescue {
 		err = y.rescue(ctx)
@@ -158,6 +162,7 @@ func (j *job) runCycle(ctx context.Context, y *cycle) error {
 		j.churnSurveyed, j.unsettled = churn, true
 	case cycleIdle, cycleFull:
 		j.churnSurveyed, j.unsettled, j.sweeps, j.settled = churn, false, sweeps, now
+		j.expiry = expiry{collected: table}
 	}
 	c.failure.Store(nil)
 	if j.failure != nil {

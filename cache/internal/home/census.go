@@ -2,6 +2,9 @@ package home
 
 import (
 	"context"
+	"maps"
+	"math"
+	"slices"
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -20,7 +23,8 @@ type LiveData struct {
 type Census struct {
 	At      Meta
 	Objects map[volumelog.Position]LiveData
-	Extents int64
+	Window  volumelog.Window // that Objects covers
+	Extents int64            // of the whole map
 }
 
 // Walk visits every extent of the complete map, and returns the position at which it saw them.
@@ -37,12 +41,26 @@ func (h *Home) Walk(ctx context.Context, visit func(extent.Extent)) (Meta, error
 }
 
 // Census counts the map's live data.
-func (h *Home) Census(ctx context.Context) (c Census, err error) {
-	c.Objects = map[volumelog.Position]LiveData{}
+func (h *Home) Census(ctx context.Context) (Census, error) {
+	return h.CensusFrom(ctx, volumelog.Position{}, math.MaxInt)
+}
+
+// CensusFrom counts the live data of the objects from a position on. If there are more than limit, it
+// ends its window after at least half as many.
+func (h *Home) CensusFrom(ctx context.Context, from volumelog.Position, limit int) (c Census, err error) {
+	c.Objects, c.Window.From = map[volumelog.Position]LiveData{}, from
 	c.At, err = h.Walk(ctx, func(x extent.Extent) {
-		o := c.Objects[ObjectOf(&x)]
-		c.Objects[ObjectOf(&x)] = LiveData{o.Bytes + int64(PayloadOf(&x)), o.Extents + 1, max(o.Newest, x.LSN), FrameOf(&x).Compressed()}
 		c.Extents++
+		p := ObjectOf(&x)
+		if !c.Window.Has(p) {
+			return
+		}
+		o := c.Objects[p]
+		c.Objects[p] = LiveData{o.Bytes + int64(PayloadOf(&x)), o.Extents + 1, max(o.Newest, x.LSN), FrameOf(&x).Compressed()}
+		if len(c.Objects) > limit {
+			c.Window.To = slices.SortedFunc(maps.Keys(c.Objects), volumelog.Position.Compare)[limit-limit/4]
+			maps.DeleteFunc(c.Objects, func(p volumelog.Position, _ LiveData) bool { return !c.Window.Has(p) })
+		}
 	})
 	return c, err
 }

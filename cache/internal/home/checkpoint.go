@@ -5,6 +5,8 @@ import (
 	"errors"
 	"iter"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
@@ -17,13 +19,16 @@ const (
 	CheckpointShare = 25
 	// requestBytes is the least that an object counts for: a restore makes a request for each.
 	requestBytes = 256 << 10
+	// layeredRequestBytes replaces it for a layered checkpoint, which only has to walk the map.
+	layeredRequestBytes = 4 << 20
 )
 
 // Tail describes the log after the newest checkpoint.
 type Tail struct {
 	objects         int
 	cost            int64 // in bytes
-	CheckpointBytes int64 // uploaded for that checkpoint; 0 if another term wrote it
+	CheckpointBytes int64 // of that checkpoint's map; 0 if another term wrote it
+	layered         bool
 }
 
 func (t *Tail) add(bytes int64) {
@@ -32,7 +37,10 @@ func (t *Tail) add(bytes int64) {
 }
 
 // PaysForCheckpoint reports whether another checkpoint is cheap beside the tail.
-func (t Tail) PaysForCheckpoint() bool { return t.cost >= CheckpointShare*t.CheckpointBytes }
+func (t Tail) PaysForCheckpoint() bool {
+	least := CheckpointShare * t.CheckpointBytes
+	return t.cost >= least || t.layered && int64(t.objects)*layeredRequestBytes >= least
+}
 
 // Tail describes the log after the newest checkpoint.
 func (h *Home) Tail() Tail {
@@ -88,8 +96,26 @@ func (h *Home) QueueCheckpoint(ctx context.Context, due func() bool) error {
 // WriteCheckpoint writes the map to the bucket, unless nothing was uploaded in this epoch.
 func (h *Home) WriteCheckpoint(ctx context.Context) error { return h.writeCheckpoint(ctx, 2) }
 
-// WriteFirstCheckpoint writes the map to the bucket even if the epoch has only been opened.
-func (h *Home) WriteFirstCheckpoint(ctx context.Context) error { return h.writeCheckpoint(ctx, 1) }
+// WriteFirstCheckpoint writes the whole map to the bucket even if the epoch has only been opened.
+func (h *Home) WriteFirstCheckpoint(ctx context.Context) error {
+	h.DistrustLayers()
+	return h.writeCheckpoint(ctx, 1)
+}
+
+// BucketChanged reports that the bucket may have been exchanged for a copy.
+func (h *Home) BucketChanged() {
+	h.Gate.Reset() // end the backoff
+	if chain := h.chain.Load(); chain != nil {
+		chain.Forget()
+	}
+}
+
+// DistrustLayers makes the next stored map share nothing with earlier ones.
+func (h *Home) DistrustLayers() {
+	if chain := h.chain.Load(); chain != nil {
+		chain.Distrust()
+	}
+}
 
 // writeCheckpoint does nothing if the epoch has fewer objects, counting the one that opened it.
 func (h *Home) writeCheckpoint(ctx context.Context, objects uint64) error {
@@ -99,8 +125,6 @@ func (h *Home) writeCheckpoint(ctx context.Context, objects uint64) error {
 	return h.checkpointing.Do(ctx, func() error { return h.putCheckpoint(ctx, objects) })
 }
 
-// putCheckpoint reuses no part of an earlier checkpoint. Once the log is collected, the two
-// retained checkpoints are the only copies of the map, and one bad object must not spoil both.
 func (h *Home) putCheckpoint(ctx context.Context, objects uint64) error {
 	w, covered := h.Writer(), h.Tail()
 	if w == nil {
@@ -117,25 +141,37 @@ func (h *Home) putCheckpoint(ctx context.Context, objects uint64) error {
 	if err := w.SetAttributes(h.Attributes(at.Size)); err != nil {
 		return err
 	}
-	var m *volumelog.Manifest
-	if c := (volumelog.Checkpoint{Position: at.Position, LSN: at.LSN, Time: at.Time}); at.Snapshots == nil {
-		m, err = w.WriteCheckpoint(ctx, c, entriesOf(snap))
-	} else {
-		m, err = w.WriteMap(ctx, c, entriesOf(snap), volumelog.MapOptions{Snapshots: at.Snapshots})
-	}
+	m, uploaded, err := h.putMap(ctx, w, snap, at, volumelog.MapOptions{Snapshots: at.Snapshots})
 	if err != nil {
 		return err
 	}
-	bytes := m.Bytes()
-	h.Counters.Uploaded.Add(bytes)
-	h.Counters.Checkpoints.Add(bytes)
+	h.Counters.Checkpoints.Add(uploaded)
 	h.mu.Lock()
-	h.tail = Tail{h.tail.objects - covered.objects, h.tail.cost - covered.cost, bytes}
+	h.tail = Tail{h.tail.objects - covered.objects, h.tail.cost - covered.cost, m.Bytes(), m.Layered}
 	h.mu.Unlock()
 	if m.Format < volumelog.Format3 { // otherwise collection deletes them, after the grace period
 		_, err = w.CollectCheckpoints(ctx)
 	}
 	return err
+}
+
+// putMap stores a view of the map in the best format that the level allows, and returns the bytes of
+// its new parts. The caller holds checkpointing.
+func (h *Home) putMap(ctx context.Context, w *volumelog.Writer, view *homemap.Snapshot, at Meta, o volumelog.MapOptions) (m *volumelog.Manifest, uploaded int64, err error) {
+	c, chain := volumelog.Checkpoint{Position: at.Position, LSN: at.LSN, Time: at.Time}, h.chain.Load()
+	switch {
+	case chain != nil && h.env.Format4():
+		m, uploaded, err = chain.Write(ctx, c, entriesOf(view), at.Snapshots, o)
+	case o.Snapshots == nil && o.Snapshot == uuid.Nil:
+		m, err = w.WriteCheckpoint(ctx, c, entriesOf(view))
+	default:
+		m, err = w.WriteMap(ctx, c, entriesOf(view), o)
+	}
+	if err == nil && !m.Layered {
+		uploaded = m.Bytes()
+	}
+	h.Counters.Uploaded.Add(uploaded)
+	return m, uploaded, err
 }
 
 // entriesOf yields a map in the form of a checkpoint.
@@ -155,7 +191,7 @@ func entriesOf(snap *homemap.Snapshot) iter.Seq2[volumelog.Entry, error] {
 
 var errStopWalk = errors.New("walk stopped")
 
-// StoreSnapshot stores the map as that of s. A retry asks the bucket whether that is done,
+// StoreSnapshot stores the map, which is at the position of s, as that of s. A retry asks the bucket whether that is done,
 // because the bucket may have been exchanged for a copy since.
 func (h *Home) StoreSnapshot(ctx context.Context, s volumelog.Snapshot, retry bool) error {
 	if retry {
@@ -163,15 +199,13 @@ func (h *Home) StoreSnapshot(ctx context.Context, s volumelog.Snapshot, retry bo
 			return err
 		}
 	}
-	view, at, err := h.View(ctx)
-	if err != nil {
+	return h.checkpointing.Do(ctx, func() error {
+		view, at, err := h.View(ctx)
+		if err != nil {
+			return err
+		}
+		defer view.Close()
+		_, _, err = h.putMap(ctx, h.Writer(), view, at, volumelog.MapOptions{Snapshot: s.ID, SizeBytes: uint64(s.SizeBytes)})
 		return err
-	}
-	defer view.Close()
-	m, err := h.Writer().WriteMap(ctx, volumelog.Checkpoint{Position: s.Position, LSN: at.LSN, Time: at.Time},
-		entriesOf(view), volumelog.MapOptions{Snapshot: s.ID, SizeBytes: uint64(s.SizeBytes)})
-	if err == nil {
-		h.Counters.Uploaded.Add(m.Bytes())
-	}
-	return err
+	})
 }

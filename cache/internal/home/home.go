@@ -5,7 +5,6 @@ package home
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"sync"
@@ -72,15 +71,18 @@ type Home struct {
 	attributes atomic.Pointer[volumelog.Attributes]
 	ancestors  atomic.Pointer[volumelog.SnapshotTable] // nil unless the volume is a clone
 	writer     atomic.Pointer[volumelog.Writer]
+	chain      atomic.Pointer[volumelog.Chain] // of the writer
+	usage      atomic.Pointer[volumelog.UsageCache]
 	reload     atomic.Pointer[reload] // the latest one; nil if there was none
 	keyError   atomic.Pointer[error]  // why the keys last failed to load
 
 	checkpoint    work.Trigger   // one may be due
-	checkpointing work.Turnstile // held while a checkpoint is written to the bucket
+	checkpointing work.Turnstile // held while a checkpoint or a snapshot is written to the bucket
 
-	apply   sync.Mutex // orders changes of the map
-	partial error      // guarded by apply: why the map holds only part of the next object
-	saved   Meta       // guarded by apply: what the local store holds
+	apply   sync.Mutex  // orders changes of the map
+	partial error       // guarded by apply: why the map holds only part of the next object
+	packed  packedTable // guarded by apply
+	saved   Meta        // guarded by apply: what the local store holds
 
 	mu   sync.Mutex
 	at   Meta // what the map in memory holds; changed under both apply and mu
@@ -91,6 +93,7 @@ type Home struct {
 func New(env *work.Env, host Host, opt *Options, link *Link, bucket objectstore.Bucket, keys *volumelog.Keys) *Home {
 	h := &Home{Link: link, Keys: keys, env: env, host: host, opt: opt, checkpointing: make(work.Turnstile, 1)}
 	h.Bucket = meteredBucket{bucket, &h.Counters}
+	h.usage.Store(new(volumelog.UsageCache))
 	return h
 }
 
@@ -194,6 +197,9 @@ func (h *Home) clearLocked(at Meta) error {
 func (h *Home) Append(o Object) error {
 	h.apply.Lock()
 	defer h.apply.Unlock()
+	if chain := h.chain.Load(); chain != nil {
+		chain.Note(o.Header)
+	}
 	if h.partial = o.applyTo(h.Map); h.partial != nil {
 		return h.partial
 	}
@@ -226,11 +232,19 @@ func (h *Home) Attached(w *volumelog.Writer, state volumelog.State, tail int) {
 	h.tail = Tail{objects: tail}
 	h.mu.Unlock()
 	h.Advance(state.Position, state.LSN, state.Time)
+	h.chain.Store(volumelog.NewChain(w))
 	h.writer.Store(w)
 }
 
 // Detach gives up the writer at the end of an ownership term.
-func (h *Home) Detach() { h.writer.Store(nil) }
+func (h *Home) Detach() {
+	h.writer.Store(nil)
+	h.chain.Store(nil)
+	h.usage.Store(new(volumelog.UsageCache))
+}
+
+// Usage returns what this term has learned of the objects that snapshots and checkpoints need.
+func (h *Home) Usage() *volumelog.UsageCache { return h.usage.Load() }
 
 // Save makes the map and its position durable in the local store.
 func (h *Home) Save(ctx context.Context) error {
@@ -253,7 +267,7 @@ func (h *Home) saveLocked(ctx context.Context) error {
 	meta := h.at
 	meta.ObjectBytes = h.ObjectBytes.Load()
 	h.host.Stamp(&meta)
-	b, err := json.Marshal(meta)
+	b, err := meta.encode(&h.packed)
 	if err != nil {
 		return err
 	}

@@ -1,9 +1,13 @@
 package home
 
 import (
+	"bytes"
+	"cmp"
+	"compress/flate"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"time"
 
@@ -31,6 +35,60 @@ type Meta struct {
 	Settings    string             `json:"settings,omitempty"`  // summary of the settings record in the bucket
 
 	Snapshots *volumelog.SnapshotTable `json:"snapshots,omitempty"` // as of LSN
+}
+
+// packedTable is a snapshot table as compressed JSON.
+type packedTable struct {
+	table *volumelog.SnapshotTable
+	bytes []byte
+}
+
+func (p *packedTable) pack(t *volumelog.SnapshotTable) ([]byte, error) {
+	if p.table != t {
+		var b bytes.Buffer
+		w, _ := flate.NewWriter(&b, flate.DefaultCompression) // the level is valid
+		if err := cmp.Or(json.NewEncoder(w).Encode(t), w.Close()); err != nil {
+			return nil, err
+		}
+		*p = packedTable{t, b.Bytes()}
+	}
+	return p.bytes, nil
+}
+
+// maxPackedTable leaves room in homemap.MaxLargeBlob for pins, positions and the rest of a Meta.
+const maxPackedTable = 320 << 10
+
+// CanSave reports whether a Meta has room for a table with this many snapshots and such names.
+func CanSave(t *volumelog.SnapshotTable) bool {
+	if len(t.All()) <= volumelog.MaxSnapshots {
+		return true
+	}
+	b, err := new(packedTable).pack(t)
+	return err == nil && len(b) <= maxPackedTable
+}
+
+// encode returns m as JSON. A table of a size that needs format level 4 follows that, packed.
+func (m Meta) encode(cache *packedTable) ([]byte, error) {
+	if len(m.Snapshots.All()) <= volumelog.MaxSnapshots {
+		*cache = packedTable{}
+		return json.Marshal(m)
+	}
+	table, err := cache.pack(m.Snapshots)
+	if err != nil {
+		return nil, err
+	}
+	m.Snapshots = nil
+	b, err := json.Marshal(m)
+	return append(b, table...), err
+}
+
+func (m *Meta) decode(b []byte) error {
+	d := json.NewDecoder(bytes.NewReader(b))
+	if err := d.Decode(m); err != nil || d.InputOffset() == int64(len(b)) {
+		return err
+	}
+	table := flate.NewReader(bytes.NewReader(b[d.InputOffset():]))
+	return json.NewDecoder(io.LimitReader(table, volumelog.MaxHeader)).Decode(&m.Snapshots)
 }
 
 // Fits reports whether the map is complete and belongs to the given journal.
@@ -67,7 +125,7 @@ func openMap(opt *Options, id uuid.UUID, log *slog.Logger) (m *homemap.Map, save
 		return nil, Meta{}, fmt.Errorf("home map of volume %s: %w", id, err)
 	}
 	if c, ok := m.Position(); ok {
-		if err := json.Unmarshal(c.Blob, &saved); err != nil {
+		if err := saved.decode(c.Blob); err != nil {
 			log.Error("the home map's state cannot be read; it is rebuilt from the bucket", "err", err)
 			saved = Meta{}
 		}

@@ -63,10 +63,10 @@ func (h *Home) ReadFrames(ctx context.Context, loc volumelog.Location, n int, in
 	return h.reader().ReadFrames(ctx, h.Bucket, h.ObjectVolume(loc.Epoch), loc, first, n, into)
 }
 
-// FetchFrames is ReadFrames that leaves the decoding to the caller.
+// FetchFrames is ReadFrames that leaves the decoding to the caller, and also reads thinned objects.
 func (h *Home) FetchFrames(ctx context.Context, loc volumelog.Location, n int, into []byte) (*volumelog.Frames, error) {
 	first, _ := loc.Frame()
-	return h.reader().Fetch(ctx, h.Bucket, h.ObjectVolume(loc.Epoch), loc, first, n, into)
+	return h.reader().FetchData(ctx, h.Bucket, h.ObjectVolume(loc.Epoch), loc, first, n, into)
 }
 
 // Intact reads one data object. An error means that the bucket gave no answer.

@@ -129,6 +129,7 @@ func (c *Checker) checkpointPastDamage(ctx context.Context) error {
 	if err := c.host.Advance(ctx); err != nil {
 		return err
 	}
+	c.home.DistrustLayers()
 	if err := c.home.Uploads.Do(ctx, c.home.WriteCheckpoint); err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 			c.node.scrubReads.Delete(read)
 		}
 	}
-	inventory := &volumelog.Inventory{Bucket: c.home.Bucket}
+	share := &scrubShare{c.node, pass, volumelog.Inventory{Bucket: c.home.Bucket}}
 	if err := c.RepairRecords(ctx); err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 	good := map[volumelog.Position]bool{}
 	check := func(p volumelog.Position) (ok bool, err error) {
 		if !good[p] {
-			good[p], err = c.scrubObject(ctx, inventory, p, pass)
+			good[p], err = c.scrubObject(ctx, share, p)
 		}
 		return good[p], err
 	}
@@ -105,21 +105,45 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 			suspects = append(suspects, p)
 		}
 	}
-	if err := c.recordAndRepair(ctx, suspects); err != nil {
+	if err := c.recordAndRepair(ctx, suspects, share); err != nil {
 		return err
 	}
 	c.host.Sweep()
-	_, err = c.verifySnapshots(ctx, false, check)
-	return err
+	return c.scrubSnapshots(ctx, share, check)
+}
+
+// scrubShare is what one pass reads. Of the rest it checks that the inventory lists it.
+type scrubShare struct {
+	node *Node
+	pass uint64
+	volumelog.Inventory
+}
+
+// has reports whether the pass reads what is stored at p.
+func (s *scrubShare) has(p volumelog.Position) bool {
+	shares := uint64(max(1, s.node.ScrubReadPeriod/s.node.ScrubInterval))
+	return s.node.ScrubReadPeriod > 0 && (p.Epoch+p.Seq)%shares == s.pass%shares
+}
+
+// reads reports whether the pass must read the manifest or the parts that are stored at p under the
+// given keys. A nil share reads everything.
+func (s *scrubShare) reads(ctx context.Context, p volumelog.Position, keys ...string) (bool, error) {
+	if s == nil || s.has(p) {
+		return true, nil
+	}
+	for _, key := range keys {
+		if listed, err := s.HasMapKey(ctx, key); !listed {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // scrubObject reads an object if it is not listed, or belongs to this pass's share of the data.
-func (c *Checker) scrubObject(ctx context.Context, inventory *volumelog.Inventory, p volumelog.Position, pass uint64) (ok bool, err error) {
-	shares := uint64(max(1, c.node.ScrubReadPeriod/c.node.ScrubInterval))
-	due := c.node.ScrubReadPeriod > 0 && (p.Epoch+p.Seq)%shares == pass%shares
-	id := c.home.ObjectVolume(p.Epoch)
-	listed, err := inventory.HasData(ctx, id, p)
-	if err != nil || listed && !due {
+func (c *Checker) scrubObject(ctx context.Context, share *scrubShare, p volumelog.Position) (ok bool, err error) {
+	id, pass := c.home.ObjectVolume(p.Epoch), share.pass
+	listed, err := share.HasData(ctx, id, p)
+	if err != nil || listed && !share.has(p) {
 		return listed, err
 	}
 	entry, _ := c.node.scrubReads.LoadOrStore(scrubRead{c.home.Bucket.URL(), volumelog.LogKey(id, p), pass}, &sharedRead{turn: make(chan struct{}, 1)})
@@ -156,12 +180,12 @@ type sharedRead struct {
 }
 
 // recordAndRepair records the suspects that are damaged and live, checks the log, and repairs.
-func (c *Checker) recordAndRepair(ctx context.Context, suspects []volumelog.Position) error {
+func (c *Checker) recordAndRepair(ctx context.Context, suspects []volumelog.Position, share *scrubShare) error {
 	if err := c.InTask(ctx, &c.recheck, func(ctx context.Context) error {
 		if _, err := c.FindDamaged(ctx, suspects); err != nil {
 			return err
 		}
-		return cmp.Or(c.verifyLog(ctx), c.recheckDamage(ctx))
+		return cmp.Or(c.verifyLog(ctx, share), c.recheckDamage(ctx))
 	}); err != nil {
 		return err
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
-	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -47,7 +46,10 @@ func (c *Checker) Verify(ctx context.Context) (result Verification, err error) {
 		if err != nil {
 			return err
 		}
-		if err := c.verifyLog(ctx); err != nil {
+		if err := c.verifyLog(ctx, nil); err != nil {
+			return err
+		}
+		if _, err := c.checkSnapshotMaps(ctx, nil); err != nil { // it repairs layers
 			return err
 		}
 		result.Objects = len(live)
@@ -147,7 +149,8 @@ func (c *Checker) FindDamaged(ctx context.Context, objects []volumelog.Position)
 
 // verifyLog reads the newest checkpoint and the headers after it, as a restore would. A finding
 // counts only if no checkpoint was written meanwhile, which lets collection delete what was read.
-func (c *Checker) verifyLog(ctx context.Context) error {
+// A scrub reads only its share of a layered map. share is nil for a verification.
+func (c *Checker) verifyLog(ctx context.Context, share *scrubShare) error {
 	if err := c.AwaitAttached(ctx); err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}
@@ -156,7 +159,7 @@ func (c *Checker) verifyLog(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		found, err := c.findLogDamage(ctx)
+		found, err := c.findLogDamage(ctx, share)
 		if err != nil {
 			return err
 		}
@@ -175,10 +178,20 @@ func (c *Checker) verifyLog(ctx context.Context) error {
 	return nil
 }
 
-func (c *Checker) findLogDamage(ctx context.Context) (found string, err error) {
-	state, err := volumelog.Follow(ctx, c.home.Bucket, c.env.ID, volumelog.Position{}, 0, c.home.At().LSN, volumelog.Replay{Keys: c.home.Keys})
+func (c *Checker) findLogDamage(ctx context.Context, share *scrubShare) (found string, err error) {
+	var state volumelog.State
+	if lsn := c.home.At().LSN; share == nil || !c.env.Format4() || share.has(volumelog.Position{}) {
+		state, err = volumelog.Follow(ctx, c.home.Bucket, c.env.ID, volumelog.Position{}, 0, lsn, volumelog.Replay{Keys: c.home.Keys})
+	} else {
+		state, err = volumelog.CheckLog(ctx, c.home.Bucket, c.env.ID, lsn, c.home.Keys)
+	}
+	if m := state.Checkpoint; err == nil && m != nil && m.Layered {
+		err = c.repairLayers(ctx, m.Layers, share)
+	} else if err == nil && m != nil && share != nil {
+		err = c.checkFlat(ctx, m, share)
+	}
 	switch {
-	case errors.Is(err, objectstore.ErrCorrupt), errors.Is(err, volumelog.ErrNotReached):
+	case home.IsDamage(err), errors.Is(err, volumelog.ErrNotReached):
 		return err.Error(), nil
 	case err == nil && len(state.Damaged) > 0:
 		return state.Damaged[0].Err.Error(), nil

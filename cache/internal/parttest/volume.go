@@ -38,7 +38,7 @@ type Config struct {
 	Bucket            objectstore.Bucket // default: a new one in memory
 }
 
-// Volume is the home, tier, destager and checker of one standalone volume, at format level 3. Its
+// Volume is the home, tier, destager and checker of one standalone volume, at format level 4. Its
 // writes are kept in memory.
 type Volume struct {
 	Env       work.Env
@@ -76,7 +76,7 @@ func New(t testing.TB, c Config) *Volume {
 		ID:   uuid.UUID{1, 6: 0x40, 8: 0x80}, Ctx: ctx, Log: slog.New(slog.DiscardHandler), Event: v.event,
 		Size: new(atomic.Int64), Down: new(atomic.Pointer[work.Outage]),
 	}
-	v.Env.FormatLevel.Store(volumelog.Format3)
+	v.Env.FormatLevel.Store(4)
 	v.Env.Size.Store(c.Bytes)
 
 	h, disk := host{v}, vfs.NewMem()

@@ -323,6 +323,9 @@ func (f *Fetcher) execute(ctx context.Context, g *fetch) {
 	default:
 		f.failures = 0
 		g.state, g.run.frames, g.err = fetchArrived, frames, damage
+		if res.frames.Thinned() {
+			g.run.thin = res.frames
+		}
 		for _, w := range g.wants {
 			g.deliverLocked(w)
 		}
@@ -347,14 +350,14 @@ func (f *Fetcher) countFailureLocked(err error) {
 	}
 }
 
-// verify returns the intact frames in the response to a fetch, and keeps them in memory.
+// verify returns the intact frames in the response to a fetch, and keeps the complete ones in memory.
 func (g *fetch) verify(res response) (frames [][]byte, damage error) {
 	if res.err != nil {
 		return nil, nil
 	}
 	frames, damage = res.frames.Decode()
 	for i, frame := range frames {
-		if frame != nil {
+		if frame != nil && res.frames.Has(g.frame(i), len(frame)) {
 			g.t.node.Memory.Put(g.t.frameKey(g.frame(i)), frame)
 		}
 	}

@@ -68,13 +68,15 @@ func Repeat(bufs [][]byte, pattern []byte, phase uint64) {
 type frameRun struct {
 	first  volumelog.Location
 	frames [][]byte
+	thin   *volumelog.Frames // set if the frames may lack sectors
 }
 
 // frameFor returns the frame of a part, or nil if the run does not have it.
 func (r *frameRun) frameFor(x *extent.Extent) []byte {
 	loc := home.FrameOf(x)
 	i := (int(loc.Sector) - int(r.first.Sector)) / home.FrameSectors
-	if loc.Position() != r.first.Position() || i < 0 || i >= len(r.frames) {
+	if loc.Position() != r.first.Position() || i < 0 || i >= len(r.frames) ||
+		r.thin != nil && !r.thin.Has(home.EntryOf(*x).Location, home.PayloadOf(x)) {
 		return nil
 	}
 	return r.frames[i]

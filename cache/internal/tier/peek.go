@@ -77,6 +77,13 @@ func framesSpanned(run []want) int {
 func (t *Tier) peekRun(ctx context.Context, wants []want, archived func(volumelog.Position)) error {
 	first, n := home.FrameOf(&wants[0].part), framesSpanned(wants)
 	payload, err := t.home.ReadFrames(ctx, first, n, make([]byte, n*volumelog.FrameBytes))
+	run := frameRun{first: first, frames: slices.Collect(slices.Chunk(payload, volumelog.FramePayload))}
+	if err == nil && len(payload) == 0 { // a late fence may have taken its key
+		err = home.ErrShortObject
+	}
+	if home.IsDamage(err) {
+		run, err = t.readThinned(ctx, first, n, err)
+	}
 	switch {
 	case errors.Is(err, objectstore.ErrCorrupt) && n > 1: // save the intact frames
 		return errors.Join(t.peekRun(ctx, wants[:len(wants)/2], archived), t.peekRun(ctx, wants[len(wants)/2:], archived))
@@ -88,7 +95,6 @@ func (t *Tier) peekRun(ctx context.Context, wants []want, archived func(volumelo
 	case err != nil:
 		return err
 	}
-	run := frameRun{first, slices.Collect(slices.Chunk(payload, volumelog.FramePayload))}
 	for _, w := range wants {
 		w.into.Found = copy(w.into.Data, payloadIn(run.frameFor(&w.part), &w.part)) > 0
 	}

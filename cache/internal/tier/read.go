@@ -97,7 +97,7 @@ func (t *Tier) fromMemory(ctx context.Context, x *extent.Extent, into []byte, pr
 func (t *Tier) useFrame(ctx context.Context, ref readcache.Ref, x *extent.Extent, into []byte, pri priority) bool {
 	defer ref.Release()
 	if t.node.disk.Up() {
-		t.admitFetched(ctx, x.Start, x.Sectors, &frameRun{home.FrameOf(x), [][]byte{ref.Bytes()}}, pri.source())
+		t.admitFetched(ctx, x.Start, x.Sectors, &frameRun{first: home.FrameOf(x), frames: [][]byte{ref.Bytes()}}, pri.source())
 		if pri == demand {
 			t.diskFor(x).MarkRead(ctx, x.Start, x.Sectors)
 		}
@@ -150,6 +150,12 @@ func (t *Tier) retryPart(ctx context.Context, x *extent.Extent, into []byte) err
 		if err == nil && !t.useFrame(noWait, ref, x, into, demand) {
 			err = home.ErrShortObject
 		}
+		if home.IsDamage(err) {
+			var run frameRun
+			if run, err = t.readThinned(ctx, loc, 1, err); err == nil && !copyPart(into, run.frameFor(x), x) {
+				err = home.ErrShortObject
+			}
+		}
 		switch {
 		case err == nil:
 			return nil
@@ -162,4 +168,18 @@ func (t *Tier) retryPart(ctx context.Context, x *extent.Extent, into []byte) err
 			return ctx.Err()
 		}
 	}
+}
+
+// readThinned reads n frames of an object that has failed with damage, from its thinned version. It
+// returns damage if there is none.
+func (t *Tier) readThinned(ctx context.Context, first volumelog.Location, n int, damage error) (run frameRun, err error) {
+	f, err := t.home.FetchFrames(ctx, first, n, make([]byte, n*volumelog.MaxFrameBytes))
+	if home.IsDamage(err) || err == nil && !f.Thinned() {
+		return run, damage
+	} else if err != nil {
+		return run, err
+	}
+	run.first, run.thin = first, f
+	run.frames, err = f.Decode()
+	return run, err
 }

@@ -94,5 +94,8 @@ func (e *Env) In(s State) bool {
 	return o != nil && o.State == s
 }
 
+// Format4 reports whether the engine may write the formats of level 4.
+func (n *Node) Format4() bool { return n.FormatLevel.Load() >= 4 }
+
 // Format3 reports whether the engine may write object format 3.
 func (n *Node) Format3() bool { return n.FormatLevel.Load() >= volumelog.Format3 }

@@ -98,7 +98,7 @@ func newEncryptedRig(t *testing.T, ring *volumelog.KeyRing) *rig {
 	engine, err := cache.Open(t.Context(), cache.Options{
 		Dir: "/cache", FS: vfs.NewMem(), HomeStore: homemap.NewMem(), Node: state.Node, Logger: slog.New(slog.DiscardHandler),
 		SegmentBytes: 1 << 20, JournalBytes: 4 << 20, ArenaBytes: 4 << 20, ReadCacheBytes: -1, ReadCacheMemoryBytes: 4 << 20,
-		MasterKeys: ring, FormatLevel: volumelog.Format3,
+		MasterKeys: ring, FormatLevel: 4,
 	})
 	r.must(err)
 	t.Cleanup(func() { r.must(errors.Join(engine.Close(context.Background()), r.Close())) })

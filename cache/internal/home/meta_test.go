@@ -1,0 +1,58 @@
+package home
+
+import (
+	"crypto/rand"
+	"errors"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+func manySnapshots(name func(i int) string) *volumelog.SnapshotTable {
+	t, at := new(volumelog.SnapshotTable), time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	for i := range volumelog.MaxSnapshotsLevel4 {
+		at = at.Add(time.Hour + time.Duration(uuid.New().ID()))
+		t.Snapshots = append(t.Snapshots, volumelog.Snapshot{
+			ID: uuid.New(), Group: uuid.New(), Name: name(i), Schedule: "hourly", LSN: uint64(i) * 987654, Time: at, SizeBytes: 1 << 40,
+			Position: volumelog.Position{Epoch: 9, Seq: uint64(i) * 731},
+		})
+	}
+	return t
+}
+
+func TestMetaHoldsTheMostSnapshots(t *testing.T) {
+	table := manySnapshots(func(i int) string { return "hourly-" + time.Unix(int64(i)*3600, 0).UTC().Format("20060102-150405") })
+	if !CanSave(table) {
+		t.Error("a schedule's snapshots do not fit")
+	}
+	for range volumelog.MaxClones {
+		table.Snapshots[0].Clones = append(table.Snapshots[0].Clones, uuid.New())
+	}
+	want, got := Meta{Epoch: 9, Snapshots: table}, Meta{}
+	b, err := want.encode(new(packedTable))
+	if err = errors.Join(err, got.decode(b)); err != nil || len(b) > homemap.MaxLargeBlob || !reflect.DeepEqual(got, want) {
+		t.Errorf("%d bytes did not read back: %v", len(b), err)
+	}
+	if CanSave(manySnapshots(func(int) string { return (rand.Text() + rand.Text() + rand.Text())[:64] })) {
+		t.Error("long random names fit")
+	}
+}
+
+func FuzzDecodeMeta(f *testing.F) {
+	table, _ := new(packedTable).pack(&volumelog.SnapshotTable{Inherits: true})
+	f.Add(append([]byte(`{"epoch":1}`), table...))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var m, again Meta
+		if m.decode(b) != nil {
+			return
+		}
+		if b, err := m.encode(new(packedTable)); err == nil && (again.decode(b) != nil || again.LSN != m.LSN || len(again.Snapshots.All()) != len(m.Snapshots.All())) {
+			t.Errorf("%+v changed in a round trip", m)
+		}
+	})
+}
