@@ -135,6 +135,8 @@ func (l *link) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	if h != nil {
 		l.checkPut(key, h, body)
 		what = append(what, h.Kind, h.FirstLSN, h.LastLSN)
+	} else if m, _ := volumelog.DecodeManifest(body); m != nil {
+		l.checkManifest(key, m)
 	}
 	return l.mutate(ctx, "PUT", what, func() error {
 		err := l.Mem.PutIfAbsent(context.Background(), key, body)
@@ -152,6 +154,9 @@ func (s *store) checkPut(key string, h *volumelog.Header, body []byte) {
 	defer s.mu.Unlock()
 	if h.Format >= volumelog.Format3 && s.w.level.Load() < 3 {
 		s.w.errorf("O8: %s has format 3 before the upgrade", key)
+	}
+	if strings.Contains(key, ".") {
+		s.needsLevel4(key, "thinned object")
 	}
 	if h.Sources != nil {
 		s.w.count("relocation")
@@ -175,6 +180,24 @@ func (s *store) checkPut(key string, h *volumelog.Header, body []byte) {
 		s.w.errorf("O7: %s reuses a salt for different bytes", key)
 	}
 	s.salts[salt] = sum
+}
+
+func (s *store) checkManifest(key string, m *volumelog.Manifest) {
+	if m.Layered {
+		s.needsLevel4(key, "layered map")
+	}
+	if len(m.Layers) > 0 && m.Layers[0].Position != m.Position {
+		s.w.count("shared layer")
+	}
+	if len(m.Layers) > 0 && m.Layers[0].Volume != m.Volume {
+		s.w.count("layer of an ancestor")
+	}
+}
+
+func (s *store) needsLevel4(key, what string) {
+	if s.w.count(what); s.w.level.Load() < 4 {
+		s.w.errorf("O8: %s is a %s before the upgrade", key, what)
+	}
 }
 
 func (l *link) Delete(ctx context.Context, keys ...string) error {

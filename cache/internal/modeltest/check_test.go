@@ -1,6 +1,7 @@
 package modeltest
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"math"
@@ -8,6 +9,8 @@ import (
 	"sync"
 	"testing/synctest"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/objectstore"
@@ -130,24 +133,48 @@ func (w *world) readBucket(b objectstore.Bucket, v *volume, keys *volumelog.Keys
 
 // resolve reads the blocks that a map refers to.
 func (w *world) resolve(m *blockMap, v *volume, keys *volumelog.Keys, info volumelog.VolumeInfo) (got image) {
-	payloads := map[volumelog.Position][]byte{}
+	objects := map[volumelog.Position]*object{}
 	for i, e := range m {
 		if e.Length == 0 || e.Kind == volumelog.ExtentZero {
 			continue
 		}
 		p := volumelog.Position{Epoch: e.Location.Epoch, Seq: e.Location.Seq}
-		if payloads[p] == nil {
-			_, payload, err := volumelog.Reader{Keys: keys}.ReadObject(w.ctx, w.store.Mem, info.Snapshots.Resolve(v.config.ID, p.Epoch), p)
-			w.must("O2: read of a referenced object", err)
-			payloads[p] = payload
+		if objects[p] == nil {
+			objects[p] = w.readObject(info.Snapshots.Resolve(v.config.ID, p.Epoch), e.Location, keys)
 		}
-		at := int64(e.Location.Sector) * 512
+		loc := e.Location
 		if e.Kind == volumelog.ExtentData {
-			at += w.offset(i) - int64(e.Offset)
+			loc.Sector += uint32((w.offset(i) - int64(e.Offset)) / 512)
 		}
-		got[i] = w.stampOf(payloads[p][at:])
+		if thinned := objects[p].thinned; thinned != nil && !thinned.Has(loc, int(w.blockSize)) {
+			w.fatalf("O2: object %v was thinned, and lacks block %d of a map of %s", p, i, v.config.Name)
+		}
+		got[i] = w.stampOf(objects[p].payload[int64(loc.Sector)*512:])
 	}
 	return got
+}
+
+type object struct {
+	payload []byte
+	thinned *volumelog.Frames // nil if the original is still there
+}
+
+// readObject reads the whole object that holds loc.
+func (w *world) readObject(id uuid.UUID, loc volumelog.Location, keys *volumelog.Keys) *object {
+	r := volumelog.Reader{Keys: keys}
+	if h := w.store.header(volumelog.LogKey(id, loc.Position())); h != nil && h.Kind == volumelog.KindData {
+		_, payload, err := r.ReadObject(w.ctx, w.store.Mem, id, loc.Position())
+		w.must("O2: read of a referenced object", err)
+		return &object{payload: payload}
+	}
+	// An object closes with the write that fills it.
+	n := int(w.options.MaxObjectBytes+blocks*w.blockSize)/volumelog.FramePayload + 1
+	frames, err := r.FetchData(w.ctx, w.store.Mem, id, loc, 0, n, make([]byte, n*volumelog.MaxFrameBytes))
+	w.must("O2: read of a referenced object", err)
+	payloads, err := frames.Decode()
+	w.must("O2: read of a thinned object", err)
+	w.count("read of a thinned object")
+	return &object{bytes.Join(payloads, nil), frames}
 }
 
 // quiesce stops former owners and delivers their requests, so that no new garbage appears.

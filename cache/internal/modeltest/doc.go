@@ -11,7 +11,7 @@
 //   - O5: A stale or incomplete map causes a wait, never zeros, old data or a report of damage.
 //   - O6: Relocation changes only locations.
 //   - O7: No key and nonce encrypt two different messages.
-//   - O8: Before the upgrade, nothing is written in format 3 and no log object is deleted.
+//   - O8: Nothing is written in the formats of a higher level. Below level 3, no log object is deleted.
 //
 // Most seeds start at the newest format level. The others upgrade from level 2 or 3 as they run.
 //

@@ -31,6 +31,7 @@ func TestSnapshots(t *testing.T) {
 			{"clone", 8, (*world).clone},
 			{"flatten", 4, (*world).flatten},
 			{"upgrade under a snapshot", 10, (*world).upgradeUnderSnapshot},
+			{"pin a sparse object", 4, (*world).pinSparse},
 			{"delete volume", 4, (*world).deleteVolume},
 		}),
 		length: 60, oldestLevel: 3, finish: (*world).deleteAll,
@@ -39,6 +40,7 @@ func TestSnapshots(t *testing.T) {
 			"interrupted clone", "flatten", "parent deletion", "collected object", "relocation", "encrypted object",
 			"crash", "restore", "stalled owner", "empty bucket",
 			"upgrade from level 3", "upgrade of one node", "rollback to an older level", "clone of an older level",
+			"shared layer", "layer of an ancestor", "thinned object", "read of a thinned object",
 		},
 	}.run(t)
 }
@@ -200,6 +202,19 @@ func (w *world) upgradeUnderSnapshot(v *volume) {
 	for range 3 {
 		pick(w, w.write, w.collect, w.rollback, w.rollback, w.clone, w.clone, w.restore)(v)
 	}
+}
+
+// pinSparse makes a snapshot need little of a large object, and lets collection thin that, often
+// while the snapshot is read or the owner is replaced.
+func (w *world) pinSparse(v *volume) {
+	n := min(blocks, int(w.nodes[0].MaxWriteBytes()/w.blockSize))
+	w.writeSpan(v, n)
+	w.upload(v)
+	w.writeSpan(v, n-w.rng.IntN(n/2))
+	w.snapshot(v)
+	pick(w, w.write, w.rollback, w.snapshot)(v)
+	pick(w, w.collect, w.collect, w.startCollection, w.stallOwner)(v)
+	pick(w, w.readSnapshot, w.rollback, w.clone, w.verify)(v)
 }
 
 func (w *world) flatten(v *volume) {

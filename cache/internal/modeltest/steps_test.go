@@ -52,16 +52,21 @@ func (w *world) create() {
 }
 
 // span picks some blocks, and returns their part of the model.
-func (w *world) span(v *volume) ([]int, cache.Range) {
-	n := 1 + w.rng.IntN(pick(w, 3, 12, 12, blocks/2))
+func (w *world) span(v *volume) ([]int, cache.Range) { return w.spanOf(v, w.spanLength()) }
+
+func (w *world) spanLength() int { return 1 + w.rng.IntN(pick(w, 3, 12, 12, blocks/2)) }
+
+func (w *world) spanOf(v *volume, n int) ([]int, cache.Range) {
 	first := w.rng.IntN(blocks - n + 1)
 	w.tracef("  %d blocks from %d, next stamp %d", n, first, len(w.contents))
 	return v.image[first : first+n], cache.Range{Off: w.offset(first), Len: int64(n) * w.blockSize}
 }
 
-func (w *world) write(v *volume) {
+func (w *world) write(v *volume) { w.writeSpan(v, w.spanLength()) }
+
+func (w *world) writeSpan(v *volume, n int) {
 	defer v.changed(v.served().LastLSN())
-	stamps, r := w.span(v)
+	stamps, r := w.spanOf(v, n)
 	data := make([]byte, 0, r.Len)
 	zeros := pick(w, 0, 0, 0, w.rng.IntN(len(stamps)+1))
 	for i := range stamps {
