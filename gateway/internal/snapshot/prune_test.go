@@ -104,7 +104,7 @@ var nightly = catalog.Schedule{Name: "s", Every: 24 * time.Hour, Offset: 150 * t
 func TestSkippedHourAndDowntime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, "2026-03-27 12:00", 2)
-		s.owners[0].all = []api.Snapshot{{Name: "s-20200101T000000Z"}} // manual
+		s.owners[0].all = []api.Snapshot{{Name: "s-20200101T000000Z", UUID: "m"}} // manual
 		stop := s.start(nightly)
 		s.sleep("2026-03-30 12:00")
 		s.want(1, "0327T1200 0328T0130 0329T0100 0330T0030")
