@@ -40,12 +40,22 @@ func newPlatform(t *testing.T, nodes ...*Node) *platform {
 }
 
 // onEachPlatform runs a test on a standalone node and on a cluster of three.
-func onEachPlatform(t *testing.T, test func(p *platform)) {
+func onEachPlatform(t *testing.T, test func(p *platform)) { onPlatforms(t, true, test) }
+
+// onEachPlatformIfLong leaves the cluster to the long tests.
+func onEachPlatformIfLong(t *testing.T, test func(p *platform)) {
+	onPlatforms(t, os.Getenv("ISERGATE_LONG") != "", test)
+}
+
+func onPlatforms(t *testing.T, cluster bool, test func(p *platform)) {
 	t.Parallel()
 	t.Run("standalone", func(t *testing.T) {
 		t.Parallel()
 		test(newPlatform(t, startNode(t, testConfig(t))))
 	})
+	if !cluster {
+		return
+	}
 	t.Run("cluster", func(t *testing.T) {
 		t.Parallel()
 		nodes, _ := startCluster(t, 3)
@@ -135,7 +145,7 @@ func (p *platform) holds(volume string, b byte) {
 }
 
 func TestAttach(t *testing.T) {
-	onEachPlatform(t, func(p *platform) {
+	onEachPlatformIfLong(t, func(p *platform) {
 		ctx, v := p.Context(), p.create("v")
 		p.create("w")
 		a, b := p.attach("v", hostA), p.attach("w", hostB)
@@ -300,11 +310,8 @@ func TestOwnerRefusesWhatAStaleNodeForwards(t *testing.T) {
 
 // Each call is cancelled at a random moment, and then repeated on another node.
 func TestAttachCyclesLeaveNothing(t *testing.T) {
-	onEachPlatform(t, func(p *platform) {
-		cycles := 200
-		if len(p.nodes) > 1 && os.Getenv("ISERGATE_LONG") == "" {
-			cycles = 10
-		}
+	onEachPlatformIfLong(t, func(p *platform) {
+		const cycles = 200
 		p.create("v")
 		random := rand.New(rand.NewPCG(1, 2))
 		interrupt := func(call func(context.Context) error) {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestFiltersAndPages(t *testing.T) {
-	onEachPlatform(t, func(p *platform) {
+	onEachPlatformIfLong(t, func(p *platform) {
 		ctx := p.Context()
 		for i, name := range []string{"a", "b", "c"} {
 			labels := api.Labels{"all": "x,y=z", "even": []string{"yes", "no"}[i%2]}

@@ -15,7 +15,7 @@ import (
 )
 
 func TestCloneOfALiveVolume(t *testing.T) {
-	onEachPlatform(t, func(p *platform) {
+	onEachPlatformIfLong(t, func(p *platform) {
 		ctx, again, request := p.Context(), api.Idempotent(p.Context()), api.CloneVolume{Name: "copy"}
 		p.create("v")
 		p.create("other")

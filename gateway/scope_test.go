@@ -46,7 +46,7 @@ func (p *platform) remote(token string, nodes ...*Node) *api.Client {
 // Every route is called with every way of naming what lies outside the scope, and with the token's
 // own volumes, which are linked to foreign ones. A route that is added later is covered too.
 func TestScopedTokenOnEveryRoute(t *testing.T) {
-	onEachPlatform(t, func(p *platform) {
+	onEachPlatformIfLong(t, func(p *platform) {
 		ctx, n := p.Context(), p.nodes[len(p.nodes)-1]
 		const target, host = "iqn.2026-11.com.example:foreign", "iqn.2026-11.com.example:foreign-host"
 		foreign, own, trashed, lookalike := p.create("foreign"), p.create("a.own"), p.create("foreign-old"), p.create("a")

@@ -53,7 +53,7 @@ func (p *platform) awaitPurge(v api.Volume) {
 }
 
 func TestDeleteAndUndelete(t *testing.T) {
-	onEachPlatform(t, func(p *platform) {
+	onEachPlatformIfLong(t, func(p *platform) {
 		ctx, again, old := p.Context(), api.Idempotent(p.Context()), p.create("v")
 		p.fill("v", 1)
 		p.ok(errorOf(p.first.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: api.ScheduleSpec{Name: "daily", Volumes: []string{"v"}, EverySeconds: 86400, Keep: 1}})))

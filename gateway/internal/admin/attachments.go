@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"slices"
@@ -52,7 +53,7 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 		}
 		missing := t.ACL(host) == nil
 		if missing {
-			t.ACLs = append(t.ACLs, catalog.ACL{Initiator: host, CHAP: &catalog.CHAP{User: "isergate", Secret: catalog.Secret(rand.Text())}})
+			t.ACLs = append(t.ACLs, catalog.ACL{Initiator: host, CHAP: newHostCHAP()})
 		}
 		out = describeAttachment(s, t, *existingLUN(s, t.Name, want.Unit(), nil))
 		if c := t.ACL(host).CHAP; c != nil {
@@ -84,6 +85,13 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 	}
 	out.Portals = a.paths()
 	return out, nil
+}
+
+// newHostCHAP returns 96 random bits as 16 characters, the longest secret that Windows accepts.
+func newHostCHAP() *catalog.CHAP {
+	random := make([]byte, 12)
+	rand.Read(random)
+	return &catalog.CHAP{User: "isergate", Secret: base64.RawURLEncoding.AppendEncode(nil, random)}
 }
 
 // lunToAttach returns the LUN that a request describes, without its number.

@@ -1,11 +1,22 @@
 package volume_test
 
 import (
+	"os"
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/iser/initiator"
 )
+
+// inBothModesIfLong leaves the cluster, where each crash costs a failover, to the long tests.
+func inBothModesIfLong(t *testing.T, scenario func(t *testing.T, site []*node)) {
+	if os.Getenv("ISERGATE_LONG") != "" {
+		inBothModes(t, scenario)
+		return
+	}
+	t.Parallel()
+	scenario(t, newSite(t, 1, "file://"+t.TempDir()+"/bucket"))
+}
 
 func (n *node) writeContent(volume, data string) {
 	n.t.Helper()
@@ -35,7 +46,7 @@ func (n *node) awaitGone(id string) {
 }
 
 func TestLifecycleTrash(t *testing.T) {
-	inBothModes(t, func(t *testing.T, site []*node) {
+	inBothModesIfLong(t, func(t *testing.T, site []*node) {
 		n := site[0]
 		if len(site) == 1 {
 			n.fill("kept") // its data is only in the journal
@@ -47,9 +58,6 @@ func TestLifecycleTrash(t *testing.T) {
 			n.verify("kept")
 		}
 		all := []string{"trash: due", "purge: tombstoned", "snapshot: deleted"}
-		if len(site) > 1 {
-			all = all[:1] // each crash costs a failover
-		}
 		for name, step := range steps(site, all...) {
 			n.fill(name)
 			id, owner := n.healthy(name).UUID, ownerOf(site, name)
