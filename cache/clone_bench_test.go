@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -54,13 +55,15 @@ func BenchmarkCloneUsable(b *testing.B) {
 		}
 		run(b, v)
 	})
-	b.Run("1TiB-1M-extents", func(b *testing.B) {
-		bucket, m := scatteredVolume(b, 1<<20)
-		e := benchVolume(b, Local, 1<<20, objectstore.NewMem(), forClones).e
-		v, _, err := e.Restore(b.Context(), VolumeConfig{ID: m.Volume, Bucket: wanBucket{bucket}})
-		benchOK(b, err)
-		run(b, v)
-	})
+	for _, millions := range []uint64{1, 16} {
+		b.Run(fmt.Sprintf("1TiB-%dM-extents", millions), func(b *testing.B) {
+			bucket, m := scatteredVolume(b, millions<<20)
+			e := benchVolume(b, Local, 1<<20, objectstore.NewMem(), forClones).e
+			v, _, err := e.Restore(b.Context(), VolumeConfig{ID: m.Volume, Bucket: wanBucket{bucket}})
+			benchOK(b, err)
+			run(b, v)
+		})
+	}
 }
 
 // wanBucket delays each request by a round trip, and transfers 90 MB/s per request.

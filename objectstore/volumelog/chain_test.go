@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -218,6 +219,20 @@ func TestChainWithManyDiscards(t *testing.T) {
 	}
 	m, _ := r.mustWrite(false)
 	r.check(m, r.sectors)
+
+	for _, limit := range []uint64{1, m.Entries / 2, m.Entries + 1} {
+		var n, end uint64
+		err := readInParallel(ctx, r.b, m, func(e Entry) error {
+			if n++; n == limit || e.Offset < end {
+				return io.EOF
+			}
+			end = e.end()
+			return nil
+		})
+		if n != min(limit, m.Entries) || (err == io.EOF) != (limit <= m.Entries) || m.Entries <= rangeEntries {
+			t.Errorf("%d of %d entries with a limit of %d: %v", n, m.Entries, limit, err)
+		}
+	}
 }
 
 func TestLayerSurvivesTheLossOfOneCopy(t *testing.T) {

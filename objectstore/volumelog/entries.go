@@ -113,7 +113,7 @@ func joined(entries entrySeq, whole bool) entrySeq {
 				return err
 			case whole && e.Kind == ExtentZero:
 				continue
-			case run.end() == e.Offset && run.part(e.Offset, e.end()) == e:
+			case run.LSN == e.LSN && run.end() == e.Offset && run.part(e.Offset, e.end()) == e:
 				run.Length += e.Length
 				continue
 			case run.Length > 0:

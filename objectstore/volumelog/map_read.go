@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -87,4 +88,42 @@ func readPart(ctx context.Context, b objectstore.Bucket, key, magic string) (bod
 		return nil, about("read", key, err)
 	}
 	return body, nil
+}
+
+// readInParallel is ReadCheckpoint that decodes in a goroutine of its own, which takes about as long as
+// to load the entries into a map.
+func readInParallel(ctx context.Context, b objectstore.Bucket, m *Manifest, yield func(Entry) error) (err error) {
+	const chunks, chunkEntries = 4, 2048
+	if m.Entries <= rangeEntries {
+		return ReadCheckpoint(ctx, b, m, yield)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	full, free := make(chan []Entry, chunks), make(chan []Entry, chunks)
+	for range chunks {
+		free <- make([]Entry, 0, chunkEntries)
+	}
+	var readErr error
+	go func() {
+		defer close(full)
+		chunk := <-free
+		readErr = ReadCheckpoint(ctx, b, m, func(e Entry) error {
+			if chunk = append(chunk, e); len(chunk) < chunkEntries {
+				return nil
+			}
+			full <- chunk
+			chunk = <-free
+			return ctx.Err()
+		})
+		full <- chunk
+	}()
+	for chunk := range full {
+		for i := 0; i < len(chunk) && err == nil; i++ {
+			if err = yield(chunk[i]); err != nil {
+				cancel()
+			}
+		}
+		free <- chunk[:0]
+	}
+	return cmp.Or(err, readErr)
 }

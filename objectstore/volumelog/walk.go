@@ -259,7 +259,7 @@ func (w *walker) replaceMap(ctx context.Context, m, source *Manifest) error {
 	}
 	if !w.skipEntries {
 		clear(w.referenced)
-		err := ReadCheckpoint(ctx, w.b, source, func(e Entry) error {
+		err := readInParallel(ctx, w.b, source, func(e Entry) error {
 			if w.referenced != nil && e.Kind != ExtentZero {
 				w.referenced[Position{e.Location.Epoch, e.Location.Seq}] = true
 			}
