@@ -98,7 +98,7 @@ func (c *rollingUpgrade) restore(released string, g *gatewayProcess) {
 	}
 	g.start().restoreCrash()
 	g.verify(c.h, 0, oracle.KeepAcked)
-	c.t.Logf("campaign: 3 nodes upgraded, 6 killed in mixed clusters: %d acknowledged operations checked, 0 lost, none failed", c.acked)
+	c.t.Logf("campaign: 3 nodes upgraded under load: %d acknowledged operations checked, 0 lost, none failed", c.acked)
 }
 
 // A cluster of the first release is upgraded node by node under load. It is then finalized, collects
@@ -168,4 +168,90 @@ func TestRollingUpgradeFromSecondRelease(t *testing.T) {
 	c.restore(released, g)
 	g.run("volume", "restore", "--from", g.bucket(), "--all")
 	wantImages(g, "after a restore")
+}
+
+// wasteful returns a script that leaves a sliver of live data in each object of an encrypted volume.
+// A snapshot pins them at all times, so the second release cannot free their garbage.
+func wasteful() (script string, distinctBytes int64) {
+	const rounds, sliver, changed = 12, 32, 128 // KiB
+	script = "volume create waste --size 1MiB --encrypt --compression off\n"
+	for i := range rounds {
+		script += fmt.Sprintf("write waste %d %d %d\nsnapshot create waste s%d --wait\n", 60+i, i*sliver, familySize>>10-i*sliver, i)
+		if i > 0 {
+			script += fmt.Sprintf("snapshot delete waste@s%d\n", i-1)
+		}
+	}
+	script += fmt.Sprintf(`
+		volume clone waste@s%d child
+		write child 80 0 64
+		snapshot create child base --wait
+		volume clone child@base grandchild
+		snapshot delete child@base                            # its clone still needs it
+		write waste 81 512 %d
+		snapshot create waste last --wait
+		volume gc waste --wait --grace 0`, rounds-1, changed)
+	return script, familySize + changed<<10
+}
+
+// A cluster of the second release has garbage that its snapshots and clones pin. It is upgraded under
+// load and finalized, frees the garbage while they all stay, and is restored from its bucket.
+func TestRollingUpgradeFreesWaste(t *testing.T) {
+	released := secondReleaseBinary(t)
+	t.Parallel()
+	key, _ := newMasterKey(t)
+	c := newRollingUpgrade(t, func(g *gatewayProcess) { g.useKeys(key).program = released })
+	first := c.all[0]
+	first.run("volume", "create", "crash", "--size", "16MiB", "--target", crashTarget, "--encrypt")
+	c.inSync("crash", 3)
+	script, distinct := wasteful()
+	f := family{}.build(first, script)
+	wasted := first.audited("waste").Bytes
+	c.underLoad("snapshot and clone the busy volume", func() {
+		first.run("snapshot", "create", "crash", "released", "--wait")
+		first.run("volume", "clone", "crash@released", "crash-child")
+	})
+	_, frozen := first.callAPI("GET", "/v1/volumes/crash@released/image", "")
+	wantImages := func(g *gatewayProcess, when string) {
+		g.describe() // waits for all volumes
+		g.wantImages(when, f)
+		for _, name := range []string{"crash@released", "crash-child"} {
+			if status, image := g.callAPI("GET", "/v1/volumes/"+name+"/image", ""); image != frozen || len(image) != 16<<20 {
+				t.Errorf("%s: %s differs: %d %.200q", when, name, status, image)
+			}
+		}
+	}
+
+	for i, g := range c.all {
+		c.underLoad(fmt.Sprintf("upgrade node %d", i+1), func() { c.switchTo(g, binary) })
+	}
+	c.finalize()
+	c.underLoad("free the waste", func() {
+		first.run("snapshot", "create", "crash", "finalized", "--wait")
+		first.collect("waste", "--grace", "0")
+		first.collect("crash", "--grace", "0")
+	})
+	left := first.audited("waste").Bytes
+	t.Logf("campaign: %d bytes of distinct data took %d bytes under the release, and %d after collection", distinct, wasted, left)
+	if wasted < 5*distinct || left > distinct*16/10 {
+		t.Error("want more than 5 times the data before, and at most 1.6 times after")
+	}
+	wantImages(first, "after collection")
+
+	f = f.build(first, `
+		snapshot create waste,child finalized --wait
+		volume clone waste@last late
+		write late 82 16 32
+		snapshot create late shared --wait
+		volume rollback waste@s11
+		volume flatten grandchild
+		volume gc child --wait --grace 0
+		volume gc waste --wait --grace 0`)
+	wantImages(first, "after the release's snapshots were used")
+	first.run("volume", "wait", "crash", "--level", "object")
+
+	g := newGatewayOn(t, first.bucket(), smallCache, "--open").useKeys(key)
+	c.restore(released, g)
+	g.run("volume", "restore", "--from", g.bucket(), "--all")
+	wantImages(g, "after a restore")
+	g.run("bucket", "inspect", "--verify", g.bucket(), "--key-file", g.dir+"/keys")
 }
