@@ -19,5 +19,8 @@
 // trace. A seed fixes the configuration and the random choices, but not goroutine scheduling or
 // retry jitter, so a failure may need -count to recur. A failing seed saves its trace to a file.
 //
+// TestYear and the tests of costs use the same engines with larger volumes, and a bucket that counts
+// and has no faults. ISERGATE_LONG=1 selects their full length.
+//
 // Replication is idealized, and there is no gateway, no damage and no restore that accepts a loss.
 package modeltest

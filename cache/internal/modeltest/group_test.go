@@ -3,6 +3,7 @@ package modeltest
 import (
 	"bytes"
 	"context"
+	"slices"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -31,6 +32,15 @@ type record struct {
 
 func (g *group) last() cache.LSN          { return g.base + cache.LSN(len(g.records)) }
 func (g *group) at(lsn cache.LSN) *record { return &g.records[lsn-g.base-1] }
+
+// forget drops the records up to lsn, which are in the bucket.
+func (g *group) forget(lsn cache.LSN) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if lsn > g.base {
+		g.records, g.base = slices.Delete(g.records, 0, int(lsn-g.base)), lsn
+	}
+}
 
 // member is a cache.Replicator. A deposed one keeps its role until the test tells it otherwise:
 // it can journal, upload and collect, but has no lease and commits nothing.
