@@ -102,6 +102,7 @@ type VolumeSummary struct {
 	// StoredBytes is VolumeStorage.StoredBytes, or ObjectBytes until that has been measured.
 	StoredBytes int64 `json:"stored_bytes"`
 	Protected   bool  `json:"protected,omitempty"`
+	Trashed     bool  `json:"trashed,omitempty"` // see Volume.Trash
 
 	BucketFullSince *time.Time `json:"bucket_full_since,omitempty"`
 	DestageStalled  bool       `json:"destage_stalled,omitempty"`

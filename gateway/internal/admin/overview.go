@@ -131,7 +131,7 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
 		BucketFullSince: v.BucketFullSince, PinError: v.Cache.PinError, DestageStalled: v.DestageStalled,
 		DamagedSnapshots: v.Snapshots.Damaged, RecoveryPoint: v.RecoveryPoint,
-		Protected: v.Protected, Load: v.Load, StoredBytes: v.Storage.StoredBytes,
+		Protected: v.Protected, Trashed: v.Trash != nil, Load: v.Load, StoredBytes: v.Storage.StoredBytes,
 	}
 	if v.Storage.Measured.IsZero() {
 		s.StoredBytes = v.ObjectBytes
