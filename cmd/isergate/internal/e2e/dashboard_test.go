@@ -55,9 +55,10 @@ func TestDashboardInBrowser(t *testing.T) {
 	if err := store.CreateBucket(t.Context(), "isergate"); err != nil {
 		t.Fatal(err)
 	}
-	c := startNodes(t, behindProxy(t, store, markup), 3, nil, func(g *gatewayProcess) {
+	prepare := func(g *gatewayProcess) {
 		g.env, g.args = store.Env(), append(g.args, "--dashboard", "127.0.0.1:0")
-	})
+	}
+	c := startNodes(t, behindProxy(t, store, markup), 3, nil, prepare)
 
 	watched := c.all[0]
 	var owner *gatewayProcess
@@ -76,6 +77,9 @@ func TestDashboardInBrowser(t *testing.T) {
 			o := watched.options(overTCP, "iqn.2026-11.com.example:host1", arg)
 			o.InitiatorAlias = markup
 			lightLoad(t, o, c.all[0].portal, c.all[1].portal)
+		case "new-node":
+			spare := c.add(watched.bucket(), nil, prepare, func(g *gatewayProcess) { g.args = append(g.args, "--name", "spare") })
+			spare.run(strings.Fields(arg)[1:]...)
 		case "kill-owner":
 			owner.kill()
 		case "start-owner":
@@ -124,7 +128,7 @@ func behindProxy(t *testing.T, store *s3test.Server, message string) string {
 }
 
 // lightLoad reads and writes LUN 0 until the test ends, and tries the next portal after an error.
-func lightLoad(t *testing.T, o initiator.Options, portals ...string) {
+func lightLoad(t testing.TB, o initiator.Options, portals ...string) {
 	ctx, block, tick := t.Context(), []byte(strings.Repeat("data", 1024)), time.Tick(50*time.Millisecond)
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)

@@ -1,22 +1,33 @@
-// Every change that the dashboard can make.
+// Creating volumes and targets, and changing policies and mappings.
 import { call, url } from "./api";
 import { Action, EncryptionField, Field, Select, SizeField, sizeOf, type Values } from "./form";
-import { bytes, count, shortID } from "./format";
-import { nodeUp } from "./health";
+import { bytes } from "./format";
 import { ExportImage } from "./images";
+import { DeleteVolume, Protect, Rename, Undelete } from "./jobs";
 import { usePoll } from "./live";
-import type { ClusterNode, Overview, Policy, Target, VolumeBase } from "./types";
-import { Notice } from "./ui";
+import type { Overview, Policy, Target, Volume } from "./types";
 
 const targetExample = "iqn.2026-11.com.example:storage";
 
-function PolicyFields({ policy, member }: { policy?: Policy; member: boolean }) {
+/** With blank, each field may be left at that choice. */
+export function PolicyFields({
+  policy,
+  blank,
+  overview: o,
+}: {
+  policy?: Policy;
+  blank?: string;
+  overview: Overview;
+}) {
+  const localBucket = o.nodes.some((n) => n.status?.bucket.local);
   const levels = {
-    ...(!policy && { "": `Default (${member ? "quorum" : "local"})` }),
+    ...(blank && { "": blank }),
     memory: "memory: lost in a crash",
     local: "local: survives a power cut",
-    ...(member && { quorum: "quorum: survives the loss of a node" }),
-    object: "object: survives the loss of all nodes",
+    ...(o.member && { quorum: "quorum: on a majority of the replicas" }),
+    object: localBucket
+      ? "object: in the bucket, which is lost with its node"
+      : "object: survives the loss of all nodes",
   };
   return (
     <>
@@ -25,35 +36,51 @@ function PolicyFields({ policy, member }: { policy?: Policy; member: boolean }) 
       <Select
         label="While a level is unreachable"
         name="on_unmet"
-        initial={policy?.on_unmet ?? "block"}
+        initial={policy?.on_unmet}
         options={{
+          ...(blank && { "": blank === unchanged ? blank : "Default (block)" }),
           block: "block: writes wait",
           error: "error: writes fail",
           degrade: "degrade: acknowledge at a lower level",
         }}
       />
+      <Field
+        label="Recovery point in seconds"
+        name="recovery_point"
+        type="number"
+        min={0}
+        step="any"
+        defaultValue={policy?.recovery_point_seconds}
+        placeholder={blank === unchanged ? blank : "Default"}
+        hint="How old data may get before it is uploaded. A longer time needs fewer requests. 0 is the default."
+      />
     </>
   );
 }
 
-const policyOf = (value: Values): Policy => ({
-  ack: value("ack"),
-  flush: value("flush"),
-  on_unmet: value("on_unmet"),
+export const unchanged = "Unchanged";
+
+/** Leaves out an empty recovery point, unless that removes the one in the old policy. */
+export const policyChange = (value: Values, old?: Policy) => ({
+  recovery_point_seconds:
+    value("recovery_point") || old?.recovery_point_seconds ? Number(value("recovery_point")) : undefined,
+  ack: value("ack") || null,
+  flush: value("flush") || null,
+  on_unmet: value("on_unmet") || null,
 });
 
-export function CreateVolume({ member }: { member: boolean }) {
+export function CreateVolume({ overview }: { overview: Overview }) {
   async function submit(value: Values) {
     const name = value("name").trim();
     const encrypt = value("encrypt") === "on";
-    await call("POST", "v1/volumes", { name, size_bytes: sizeOf(value), encrypt, ...policyOf(value) });
+    await call("POST", "v1/volumes", { name, size_bytes: sizeOf(value), encrypt, ...policyChange(value) });
     location.hash = url`/volumes/${name}`;
   }
   return (
     <Action label="Create volume" kind="primary" submit={submit}>
       <Field label="Name" name="name" required />
       <SizeField label="Size" required />
-      <PolicyFields member={member} />
+      <PolicyFields overview={overview} blank={`Default (${overview.member ? "quorum" : "local"})`} />
       <EncryptionField />
     </Action>
   );
@@ -97,12 +124,15 @@ export function MapDisk({ name }: { name: string }) {
   );
 }
 
-export function VolumeActions({ volume: v, member }: { volume: VolumeBase; member: boolean }) {
+export function VolumeActions({ volume: v, overview }: { volume: Volume; overview: Overview }) {
   const path = url`v1/volumes/${v.name}`;
-  async function remove(value: Values) {
-    await call("DELETE", path, { purge: value("objects") === "purge" });
-    location.hash = "/volumes";
-  }
+  if (v.trash)
+    return (
+      <>
+        <Undelete volume={v} />
+        <DeleteVolume volume={v} />
+      </>
+    );
   return (
     <>
       <MapDisk name={v.name} />
@@ -116,21 +146,17 @@ export function VolumeActions({ volume: v, member }: { volume: VolumeBase; membe
       <Action
         label="Change policy"
         title={`Policy of ${v.name}`}
-        submit={(value) => call("PATCH", path, { ...policyOf(value), dirty_budget_bytes: sizeOf(value) })}
+        submit={(value) =>
+          call("PATCH", path, { ...policyChange(value, v.policy), dirty_budget_bytes: sizeOf(value) })
+        }
       >
-        <PolicyFields policy={v.policy} member={member} />
+        <PolicyFields policy={v.policy} overview={overview} />
         <SizeField label="Dirty budget" hint={`Leave empty to keep ${bytes(v.dirty_budget_bytes)}.`} />
       </Action>
+      <Rename volume={v} />
       <ExportImage name={v.name} size={v.size_bytes} />
-      <Action label="Delete" title={`Delete ${v.name}`} kind="danger" confirm={v.name} submit={remove}>
-        {v.mappings.length > 0 && <p>This volume is mapped. Unmap it first.</p>}
-        <p>A purge also deletes its snapshots. Its clones are not affected.</p>
-        <Select
-          label="Objects in the bucket"
-          name="objects"
-          options={{ "": "Keep: the volume can be restored", purge: "Purge: this cannot be undone" }}
-        />
-      </Action>
+      <Protect volume={v} />
+      <DeleteVolume volume={v} />
     </>
   );
 }
@@ -170,86 +196,3 @@ export const DeleteTarget = ({ target }: { target: string }) => (
     <p>This also deletes the target's ACL entries.</p>
   </Action>
 );
-
-const base64 = (text: string) => (text ? btoa(String.fromCharCode(...new TextEncoder().encode(text))) : null);
-
-export function GrantAccess({ target }: { target: string }) {
-  async function submit(value: Values) {
-    const initiator = value("initiator").trim();
-    const targets = await call<Target[]>("GET", "v1/targets");
-    const old = targets
-      .find((t) => t.name === target)
-      ?.acls.find((a) => a.initiator.toLowerCase() === initiator.normalize("NFKC").toLowerCase());
-    if ((old?.chap_user && !value("secret")) || (old?.mutual_user && !value("mutual_secret")))
-      throw new Error(
-        `this would remove ${old.mutual_user ? "mutual " : ""}CHAP from ${initiator}: enter its secrets, or revoke its access first`,
-      );
-    await call("POST", url`v1/targets/${target}/acls`, {
-      initiator,
-      chap_user: value("user"),
-      chap_secret: base64(value("secret")),
-      mutual_user: value("mutual_user"),
-      mutual_secret: base64(value("mutual_secret")),
-    });
-  }
-  return (
-    <Action label="Grant access" submit={submit}>
-      <p>The initiator may use every LUN of {target}. CHAP is optional.</p>
-      <Field
-        label="Initiator name"
-        name="initiator"
-        required
-        hint="An existing entry with this name is replaced."
-      />
-      <div class="pair">
-        <Field label="CHAP user" name="user" />
-        <Field label="CHAP secret" name="secret" type="password" autocomplete="new-password" />
-      </div>
-      <div class="pair">
-        <Field label="Mutual user" name="mutual_user" />
-        <Field label="Mutual secret" name="mutual_secret" type="password" autocomplete="new-password" />
-      </div>
-    </Action>
-  );
-}
-
-export const RevokeAccess = ({ target, initiator }: { target: string; initiator: string }) => (
-  <Action
-    label="Revoke"
-    title="Revoke access"
-    kind="danger"
-    submit={() => call("DELETE", url`v1/targets/${target}/acls/${initiator}`)}
-  >
-    <p>
-      Remove {initiator} from the ACL of {target}?
-    </p>
-  </Action>
-);
-
-export function DrainNode({ node, overview: o }: { node: ClusterNode; overview: Overview }) {
-  const others = o.nodes.filter((n) => n.id !== node.id && n.state === "up" && nodeUp(o, n)).length;
-  const reduced = o.volumes.filter((v) => v.replicas > others).length;
-  const [label, state, effect] =
-    node.state === "draining"
-      ? ["Undrain", "up", "The node may serve volumes again."]
-      : [
-          "Drain",
-          "draining",
-          "The node hands its volumes to other nodes. I/O pauses briefly as each one moves.",
-        ];
-  return (
-    <Action
-      label={label}
-      title={`${label} node ${shortID(node.id)}`}
-      submit={() => call("PATCH", url`v1/cluster/nodes/${node.id}`, { state })}
-    >
-      <p>{effect}</p>
-      {state === "draining" && reduced > 0 && (
-        <Notice>
-          With {count(others, "other node")} in service, {count(reduced, "volume")} will have fewer copies
-          until you undrain this node or add another.
-        </Notice>
-      )}
-    </Action>
-  );
-}

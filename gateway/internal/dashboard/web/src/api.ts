@@ -33,25 +33,43 @@ export const url = (parts: TemplateStringsArray, ...values: (string | number)[])
 
 export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
 
+export const base64 = (text: string) =>
+  text ? btoa(String.fromCharCode(...new TextEncoder().encode(text))) : null;
+
 export async function send(path: string, init: RequestInit): Promise<Response> {
   const id = currentLogin()?.id;
-  const headers = { Authorization: `Bearer ${id ?? ""}`, "Content-Type": "application/json" };
-  const response = await fetch(path, { ...init, headers }).catch(() => {
+  // Authorization is left to the browser, for a reverse proxy with basic authentication.
+  const headers = { "Isergate-Session": id ?? "", "Content-Type": "application/json" };
+  // The page's own URL may contain that proxy's password, which fetch refuses.
+  const address = new URL(path, location.origin + location.pathname);
+  const response = await fetch(address, { ...init, headers }).catch(() => {
     throw new Error("the node is not responding");
   });
   if (response.ok) return response;
-  if (response.status === 401 && path !== "login" && id === currentLogin()?.id)
+  const body = (await response.json().catch(() => ({}))) as { error?: { message: string } };
+  if (response.status === 401 && body.error && path !== "login" && id === currentLogin()?.id)
     setLogin(
       null,
       "your session has ended: it expired, the gateway restarted, or the token was revoked. Log in again.",
     );
-  const body = (await response.json().catch(() => ({}))) as { error?: { message: string } };
   throw new Error(body.error?.message ?? `HTTP status ${response.status}`);
 }
 
+export const readTimeoutMs = 10_000;
+
 export async function call<T>(method: string, path: string, body?: object): Promise<T> {
-  const signal = method === "GET" ? AbortSignal.timeout(10_000) : null;
+  const signal = method === "GET" ? AbortSignal.timeout(readTimeoutMs) : null;
   const response = await send(path, { method, signal, body: JSON.stringify(body) });
   if (method !== "GET") dispatchEvent(new Event("changed"));
   return (await response.json()) as T;
+}
+
+/** Gets something that may take minutes, because the node reads it from a bucket. */
+export const load = async <T>(path: string) => (await (await send(path, {})).json()) as T;
+
+/** Offers data as a download. */
+export function save(name: string, data: Blob) {
+  const href = URL.createObjectURL(data);
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }

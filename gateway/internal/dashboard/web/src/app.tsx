@@ -2,19 +2,23 @@
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { currentLogin, logOut, type Login } from "./api";
-import { clock, shortID, timestamp } from "./format";
-import { problems, verdict } from "./health";
+import { nodeName } from "./fleet";
+import { clock, timestamp } from "./format";
 import { useOverview } from "./live";
+import { AdministrationPage } from "./pages/administration";
 import { ConnectPage } from "./pages/connect";
+import { CostPage } from "./pages/cost";
 import { LoginPage } from "./pages/login";
 import { AuditPage, EventsPage } from "./pages/logs";
 import { NodesPage } from "./pages/nodes";
 import { OverviewPage, UnknownStatePage } from "./pages/overview";
+import { RestorePage } from "./pages/restore";
 import { TargetsPage } from "./pages/targets";
 import { VolumePage } from "./pages/volume";
 import { VolumesPage } from "./pages/volumes";
+import { faults, toneOf } from "./problems";
 import type { Overview } from "./types";
-import { Badge, Empty, Icon, Loaded, Notice, Stale } from "./ui";
+import { Badge, Empty, Icon, Loaded, Nodes, Notice, Stale } from "./ui";
 import "./style.css";
 
 const sections = [
@@ -22,19 +26,25 @@ const sections = [
   ["volumes", "Volumes"],
   ["nodes", "Nodes"],
   ["targets", "Targets"],
+  ["cost", "Cost"],
   ["events", "Events"],
   ["audit", "Audit log"],
+  ["administration", "Administration"],
 ] as const;
+const adminSections = ["audit", "administration"];
+const titles = new Map([...sections, ["restore", "Restore"]]);
 
 interface Route {
   section: string;
   name?: string;
+  query?: string;
 }
 
 function currentRoute(): Route {
   try {
-    const [, section, name] = location.hash.split("/").map(decodeURIComponent);
-    return { section: section || "overview", name };
+    const [path = "", query] = location.hash.split("?");
+    const [, section, name] = path.split("/").map(decodeURIComponent);
+    return { section: section || "overview", name, query };
   } catch {
     return { section: "invalid" };
   }
@@ -50,7 +60,8 @@ function useWindowState<T>(event: string, read: () => T): T {
   return value;
 }
 
-function Page({ section, name, overview }: Route & { overview: Overview }) {
+function Page({ route, overview }: { route: Route; overview: Overview }) {
+  const { section, name } = route;
   if (overview.incomplete && section !== "events" && section !== "audit")
     return <UnknownStatePage overview={overview} />;
   switch (section) {
@@ -60,12 +71,18 @@ function Page({ section, name, overview }: Route & { overview: Overview }) {
       return name ? (
         <VolumePage key={name} name={name} overview={overview} />
       ) : (
-        <VolumesPage overview={overview} />
+        <VolumesPage key={route} query={route.query ?? ""} overview={overview} />
       );
     case "nodes":
       return <NodesPage overview={overview} />;
     case "targets":
-      return name ? <ConnectPage key={name} target={name} /> : <TargetsPage />;
+      return name ? <ConnectPage key={name} target={name} /> : <TargetsPage overview={overview} />;
+    case "cost":
+      return <CostPage />;
+    case "restore":
+      return <RestorePage overview={overview} />;
+    case "administration":
+      return <AdministrationPage />;
     case "events":
       return <EventsPage />;
     case "audit":
@@ -85,9 +102,9 @@ function Frame({ login, route }: { login: Login; route: Route }) {
   const main = useRef<HTMLElement>(null);
   const { data } = live;
   const stale = !!live.error;
-  const found = data ? problems(data) : [];
+  const found = data ? faults(data) : [];
   useEffect(() => {
-    document.title = `${route.name ?? sections.find(([id]) => id === route.section)?.[1] ?? "Not found"} · isergate`;
+    document.title = `${route.name ?? titles.get(route.section) ?? "Not found"} · isergate`;
     main.current?.focus();
     scrollTo(0, 0);
   }, [route]);
@@ -101,13 +118,13 @@ function Frame({ login, route }: { login: Login; route: Route }) {
         </p>
         <nav>
           {sections
-            .filter(([id]) => id !== "audit" || login.role === "admin")
+            .filter(([id]) => !adminSections.includes(id) || login.role === "admin")
             .map(([id, title]) => (
               <a key={id} href={`#/${id}`} aria-current={id === route.section && "page"}>
                 <Icon name={id} />
                 {title}
                 {id === "overview" && found.length > 0 && (
-                  <Badge tone={verdict(found, stale).tone}>{found.length}</Badge>
+                  <Badge tone={stale ? "neutral" : toneOf(data?.verdict)}>{found.length}</Badge>
                 )}
               </a>
             ))}
@@ -117,7 +134,7 @@ function Frame({ login, route }: { login: Login; route: Route }) {
             <small>
               {stale ? "Stale" : "Live"} · {clock(data.time)}
               <br />
-              Node {shortID(data.nodes.find((n) => n.self)?.id)}
+              Node {nodeName(data, data.nodes.find((n) => n.self)?.id)}
             </small>
           )}
           <small>
@@ -145,7 +162,13 @@ function Frame({ login, route }: { login: Login; route: Route }) {
           </Notice>
         )}
         <Stale.Provider value={stale}>
-          <Loaded from={live}>{(overview) => <Page {...route} overview={overview} />}</Loaded>
+          <Loaded from={live}>
+            {(overview) => (
+              <Nodes.Provider value={overview.nodes}>
+                <Page route={route} overview={overview} />
+              </Nodes.Provider>
+            )}
+          </Loaded>
         </Stale.Provider>
       </main>
     </div>

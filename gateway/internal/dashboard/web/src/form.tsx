@@ -7,26 +7,37 @@ import { Notice } from "./ui";
 
 export type Values = (name: string) => string;
 
-interface ActionProps {
+/** For work that takes a while or has a result to show. */
+export interface Progress {
+  /** Replaces the form. The dialog then stays open until the user closes it. */
+  show: (content: Children) => void;
+  /** Aborted when the user stops the work or leaves the dialog. */
+  stop: AbortSignal;
+}
+
+export interface ActionProps {
   label: string;
   title?: string;
   kind?: "primary" | "danger";
+  admin?: boolean;
+  disabled?: boolean;
   /** Text that the user must type before submitting. */
   confirm?: string;
-  submit: (value: Values) => Promise<unknown>;
+  submit: (value: Values, progress: Progress) => Promise<unknown>;
   children: Children;
 }
 
 export const mayChange = () => currentLogin()?.role !== "viewer";
+export const isAdmin = () => currentLogin()?.role === "admin";
 
-/** A button that opens a form. Viewers do not see it. */
+/** A button that opens a form. Users without the role for it do not see it. */
 export function Action(props: ActionProps) {
   // The dialog keeps the props it was opened with, so live updates cannot change what it does.
   const [open, setOpen] = useState<ActionProps>();
-  if (!mayChange()) return null;
+  if (!(props.admin ? isAdmin() : mayChange())) return null;
   return (
     <>
-      <button class={props.kind} onClick={() => setOpen(props)}>
+      <button class={props.kind} disabled={props.disabled} onClick={() => setOpen(props)}>
         {props.label}
       </button>
       {open && <Dialog {...open} onClose={() => setOpen(undefined)} />}
@@ -46,33 +57,57 @@ function Dialog({
   const dialog = useRef<HTMLDialogElement>(null);
   const [state, setState] = useState<{ busy?: boolean; error?: string }>({});
   const [typed, setTyped] = useState("");
+  const [shown, setShown] = useState<{ content: Children }>();
+  const [stopper] = useState(() => new AbortController());
   const close = () => dialog.current?.close();
-  useLayoutEffect(() => dialog.current?.showModal(), []);
+  useLayoutEffect(() => {
+    dialog.current?.showModal();
+    return () => stopper.abort();
+  }, []);
 
-  function onSubmit(event: Event) {
+  async function onSubmit(event: Event) {
     event.preventDefault();
     const data = new FormData(event.currentTarget as HTMLFormElement);
     setState({ busy: true });
-    submit((name) => String(data.get(name) ?? "")).then(close, (e) => setState({ error: messageOf(e) }));
+    let keepOpen = false;
+    function show(content: Children) {
+      keepOpen = true;
+      setShown({ content });
+    }
+    try {
+      await submit((name) => String(data.get(name) ?? ""), { show, stop: stopper.signal });
+      setState({});
+      if (!keepOpen) close();
+    } catch (error) {
+      setState({ error: messageOf(error) });
+    }
   }
 
   return (
     <dialog ref={dialog} aria-label={title} onClose={onClose}>
       <form onSubmit={onSubmit}>
         <h2>{title}</h2>
-        {children}
-        {confirm && (
+        {shown ? shown.content : children}
+        {confirm && !shown && (
           <Field label={`Type ${confirm} to confirm`} onInput={(e) => setTyped(e.currentTarget.value)} />
         )}
         {state.error && <Notice tone="critical">{sentence(state.error)}</Notice>}
-        <div class="actions">
-          <button type="button" onClick={close}>
-            {state.busy ? "Close" : "Cancel"}
-          </button>
-          <button class={kind ?? "primary"} disabled={state.busy || typed !== confirm}>
-            {state.busy ? "Working…" : label}
-          </button>
-        </div>
+        {shown ? (
+          <div class="actions">
+            <button type="button" key={state.busy} onClick={state.busy ? () => stopper.abort() : close}>
+              {state.busy ? "Stop" : "Close"}
+            </button>
+          </div>
+        ) : (
+          <div class="actions">
+            <button type="button" onClick={close}>
+              {state.busy ? "Close" : "Cancel"}
+            </button>
+            <button class={kind ?? "primary"} disabled={state.busy || typed !== confirm}>
+              {state.busy ? "Working…" : label}
+            </button>
+          </div>
+        )}
       </form>
     </dialog>
   );
@@ -105,6 +140,34 @@ export function Field({
         </datalist>
       )}
       {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
+}
+
+export function Lines({
+  label,
+  name,
+  hint,
+  initial,
+}: {
+  label: string;
+  name: string;
+  hint: string;
+  initial?: string;
+}) {
+  const id = useId();
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <textarea
+        id={id}
+        name={name}
+        rows={5}
+        spellcheck={false}
+        aria-describedby={`${id}-hint`}
+        defaultValue={initial}
+      />
+      <small id={`${id}-hint`}>{hint}</small>
     </div>
   );
 }

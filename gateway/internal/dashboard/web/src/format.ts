@@ -16,7 +16,8 @@ export function duration(seconds: number): string {
 }
 
 export const number = (n: number) => n.toLocaleString("en");
-export const compact = (n: number) => (n >= 1000 ? `${round(n / 1000)}k` : round(n));
+export const compact = (n: number) =>
+  n >= 1000 ? `${round(n / 1000)}k` : n < 10 ? String(Number(n.toFixed(1))) : String(Math.round(n));
 export const percent = (ratio: number) => `${Math.round(ratio * 100)}%`;
 export const count = (n: number, noun: string) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
 export const shortID = (id?: string) => id?.slice(0, 8) || "–";

@@ -1,9 +1,9 @@
 // Import and export of disk images.
 import { useRef } from "preact/hooks";
-import { call, send, url } from "./api";
+import { call, save, send, url } from "./api";
 import { Action, EncryptionField, Field, Select, type Values } from "./form";
 import { bytes } from "./format";
-import type { VolumeBase } from "./types";
+import type { Overview } from "./types";
 
 declare global {
   interface Window {
@@ -16,7 +16,7 @@ export function ImportImage() {
   async function submit(value: Values) {
     const name = value("name").trim();
     // A browser may hide an error that arrives during an upload, so check the likeliest one first.
-    if ((await call<VolumeBase[]>("GET", "v1/volumes")).some((v) => v.name === name))
+    if ((await call<Overview>("GET", "v1/overview")).volumes.some((v) => v.name === name))
       throw new Error(`volume ${name} already exists: choose another name`);
     const encrypt = String(value("encrypt") === "on");
     await send(url`v1/volumes/${name}/image?format=${value("format")}&encrypt=${encrypt}`, {
@@ -49,9 +49,7 @@ export function ExportImage({ name, size }: { name: string; size: number }) {
     const suggestedName = `${name}.raw`;
     const download = () => send(url`v1/volumes/${name}/image`, {});
     if (size <= maxBuffered) {
-      const href = URL.createObjectURL(await (await download()).blob());
-      Object.assign(document.createElement("a"), { href, download: suggestedName }).click();
-      setTimeout(() => URL.revokeObjectURL(href), 60_000);
+      save(suggestedName, await (await download()).blob());
     } else if (window.showSaveFilePicker) {
       const file = await window.showSaveFilePicker({ suggestedName });
       await (await download()).body?.pipeTo(await file.createWritable());

@@ -1,6 +1,7 @@
 // Hooks that keep data current, and say when it is not.
 import { useEffect, useState } from "preact/hooks";
-import { call, messageOf, send } from "./api";
+import { messageOf, readTimeoutMs, send } from "./api";
+import { sorted } from "./fleet";
 import type { Overview } from "./types";
 
 /** Data together with an error is stale. Neither means loading. */
@@ -11,30 +12,43 @@ export interface Live<T> {
 
 const staleAfterMs = 10_000;
 const reconnectMs = 2_000;
+const pollBytesPerMs = 50; // before compression
 
-/** Polls a route, and reloads it after every change that this tab makes. */
+/**
+ * Polls a route while the tab is visible, and reloads it after every change that this tab makes.
+ * Long lists are polled less often. With an interval of Infinity, a reply may take any time.
+ */
 export function usePoll<T>(path: string, intervalMs = 5_000): Live<T> {
   const [state, setState] = useState<Live<T> & { path: string }>({ path });
   useEffect(() => {
     let timer = 0;
     let latest = 0;
+    const polled = intervalMs < Infinity;
     async function load() {
       clearTimeout(timer);
       const request = ++latest;
-      const result = await call<T>("GET", path).then(
-        (data) => ({ data }),
-        (e) => ({ error: messageOf(e) }),
-      );
+      const signal = polled ? AbortSignal.timeout(readTimeoutMs) : null;
+      let size = 0;
+      const result = await send(path, { signal })
+        .then(async (response) => {
+          const text = await response.text();
+          size = text.length;
+          return { data: JSON.parse(text) as T };
+        })
+        .catch((e) => ({ error: messageOf(e) }));
       if (request !== latest) return;
       setState((old) => ({ path, data: old.path === path ? old.data : undefined, ...result }));
-      timer = window.setTimeout(load, intervalMs);
+      if (polled) timer = window.setTimeout(refresh, Math.max(intervalMs, size / pollBytesPerMs));
     }
+    const refresh = () => polled && !document.hidden && load();
     void load();
     addEventListener("changed", load);
+    document.addEventListener("visibilitychange", refresh);
     return () => {
       latest++;
       clearTimeout(timer);
       removeEventListener("changed", load);
+      document.removeEventListener("visibilitychange", refresh);
     };
   }, [path, intervalMs]);
   return state.path === path ? state : {};
@@ -44,10 +58,10 @@ export function usePoll<T>(path: string, intervalMs = 5_000): Live<T> {
 function merge(old: Overview | undefined, update: Overview): Overview {
   const volumes = new Map([...(old?.volumes ?? []), ...update.volumes].map((v) => [v.uuid, v]));
   for (const uuid of update.removed ?? []) volumes.delete(uuid);
-  return { ...update, volumes: [...volumes.values()].sort((a, b) => (a.name < b.name ? -1 : 1)) };
+  return { ...update, volumes: sorted([...volumes.values()], { name: (v) => v.name }, "name") };
 }
 
-// Reads the event stream until it ends or stalls. EventSource cannot send a bearer token.
+// Reads the event stream until it ends or stalls. EventSource cannot send the session header.
 async function follow(connection: AbortController, show: (o: Overview) => void) {
   const arm = () => setTimeout(() => connection.abort(), staleAfterMs);
   let watchdog = arm();

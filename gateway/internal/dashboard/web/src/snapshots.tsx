@@ -1,13 +1,13 @@
 // A volume's snapshots, and what can be done with them.
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { MapDisk, Unmap } from "./actions";
-import { call, currentLogin, messageOf, send, url } from "./api";
+import { call, url } from "./api";
 import { Action, Field, mayChange, SizeField, sizeOf, type Values } from "./form";
 import { bytes, count, number, timestamp } from "./format";
 import { ExportImage } from "./images";
-import { usePoll, type Live } from "./live";
+import { usePoll } from "./live";
 import type { Snapshot, SnapshotDiff, Volume } from "./types";
-import { Badge, Card, Loaded, Status, Table, VolumeLink } from "./ui";
+import { Badge, Card, contains, Loaded, Search, Status, Table, VolumeLink } from "./ui";
 
 export const GroupField = ({ initial }: { initial: string[] }) => (
   <Field
@@ -78,23 +78,15 @@ function SnapshotActions({ snapshot: s, mapped }: { snapshot: Snapshot; mapped: 
         submit={() => call("DELETE", `${path}/snapshots/${s.uuid}`)}
       >
         <p>This cannot be undone. Clones of the snapshot are not affected.</p>
+        {s.frees_bytes != null && <p>It frees about {bytes(s.frees_bytes)} in the bucket.</p>}
       </Action>
     </div>
   );
 }
 
-/** Loads once, because a diff reads two maps from the bucket. */
 function Changes({ from, to, close }: { from?: Snapshot; to: Snapshot; close: () => void }) {
   const path = url`v1/volumes/${to.volume}/snapshots/${to.uuid}/diff?from=${from?.uuid ?? ""}`;
-  const [diff, setDiff] = useState<Live<SnapshotDiff>>({});
-  useEffect(() => {
-    send(path, {})
-      .then((response) => response.json())
-      .then(
-        (data) => setDiff({ data: data as SnapshotDiff }),
-        (e) => setDiff({ error: messageOf(e) }),
-      );
-  }, [path]);
+  const diff = usePoll<SnapshotDiff>(path, Infinity); // it reads two maps from the bucket
   return (
     <Card
       title={from ? `Changes from ${from.name} to ${to.name}` : `Data in ${to.name}`}
@@ -126,6 +118,7 @@ function Changes({ from, to, close }: { from?: Snapshot; to: Snapshot; close: ()
 export function Snapshots({ volume: v }: { volume: Volume }) {
   const snapshots = usePoll<Snapshot[]>(url`v1/volumes/${v.name}/snapshots`);
   const [compared, compare] = useState<string>();
+  const [query, setQuery] = useState("");
   const live = snapshots.data?.filter((s) => !s.deleted) ?? [];
   const index = live.findIndex((s) => s.uuid === compared);
   const [from, to] = [live[index - 1], live[index]];
@@ -135,6 +128,9 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
       title="Snapshots"
       actions={
         <>
+          {(live.length > 15 || query) && (
+            <Search label="Filter snapshots" value={query} onInput={setQuery} />
+          )}
           {v.origin && <Flatten volume={v} />}
           <TakeSnapshot volume={v.name} />
         </>
@@ -143,9 +139,16 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
       <Loaded from={snapshots}>
         {(all) => (
           <Table
-            rows={all.toReversed()}
+            rows={all.toReversed().filter((s) => contains([s.name, s.schedule, timestamp(s.created)], query))}
+            size={15}
+            view={query}
+            figures={["Frees"]}
             id={(s) => s.uuid}
-            empty="No snapshots. Take one to clone the volume or to roll it back later."
+            empty={
+              query
+                ? "No snapshot matches the filter."
+                : "No snapshots. Take one to clone the volume or to roll it back later."
+            }
             columns={{
               Name: (s) => (
                 <>
@@ -166,6 +169,8 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
                 ) : (
                   <Status tone={s.level === "object" ? "ok" : "warning"} title={s.level} />
                 ),
+              Frees: (s) =>
+                s.frees_bytes == null ? <span title="Not measured yet">–</span> : bytes(s.frees_bytes),
               Clones: (s) => (s.clones.length > 2 ? number(s.clones.length) : s.clones.join(", ") || "–"),
               Changes: (s) => !s.deleted && <button onClick={() => compare(s.uuid)}>Show</button>,
               Actions:
@@ -192,10 +197,10 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
 }
 
 export function RecoveryDrill({ target }: { target: string }) {
-  if (currentLogin()?.role !== "admin") return null;
   return (
     <Action
       label="Recovery drill"
+      admin
       submit={(value) =>
         call("POST", url`v1/targets/${target}/luns`, {
           from: value("from").trim(),

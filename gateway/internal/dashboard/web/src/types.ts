@@ -4,6 +4,32 @@ export interface Policy {
   ack: string;
   flush: string;
   on_unmet: string;
+  recovery_point_seconds?: number;
+}
+
+export type Severity = "critical" | "warning" | "notice" | "ok";
+
+export interface Problem {
+  id: string;
+  code: string;
+  severity: Severity;
+  since: string;
+  title: string;
+  summary: string;
+  detail?: string;
+  next: string;
+  command?: string;
+  volumes?: string[];
+  action?: "acknowledge" | "dismiss";
+  dismissed?: boolean;
+}
+
+export interface Load {
+  read_iops: number;
+  write_iops: number;
+  read_bytes_per_second: number;
+  write_bytes_per_second: number;
+  latency_seconds: number;
 }
 
 export interface VolumeBase {
@@ -19,33 +45,39 @@ export interface VolumeBase {
   contract_met: boolean;
   dirty_bytes: number;
   dirty_budget_bytes: number;
-  object_bytes: number;
+  writers_slowed?: boolean;
+  bucket_damage?: string;
+  protected?: boolean;
+  recovery_point?: { seconds: number; missed_since?: string; misses: number };
+  survives?: { node_failures: number; all_nodes?: boolean; text: string };
 }
 
 export interface VolumeSummary extends VolumeBase {
   stale?: boolean;
   replicas: number;
-  replicas_in_sync: number;
   rpo_seconds: number;
   full_in_seconds?: number;
-  writers_slowed?: boolean;
-  last_object_error?: string;
-  bucket_damage?: string;
-  damaged_snapshots?: number;
-  destage_failing_since?: string;
-  bucket_down_since?: string;
+  stored_bytes: number;
+  trashed?: boolean;
+  load?: Load;
+  health?: { severity: Severity; title: string };
 }
 
 export interface Volume extends VolumeBase {
   contract: string;
   bucket: string;
   naa: string;
+  trash?: { name: string; purge_at: string; held_by?: string };
   origin?: { volume: string; snapshot: string; deleted?: boolean };
   limits?: { max_iops: number; max_bytes_per_second: number; burst_seconds: number };
   throttled_seconds?: number;
   watermarks: Record<"acked" | "local" | "quorum" | "object", { lsn: number; time: string | null }>;
   replicas?: { node: string; in_sync: boolean; lsn: number }[];
-  cache?: { resident_bytes: number };
+  cache?: { mode: string; pin_error?: string; resident_bytes: number };
+  reservations?: {
+    type: string;
+    registrants: { initiator: string; isid: string; key: string; holder: boolean }[];
+  };
   encoding: { compress: boolean; encrypted: boolean; master_key?: string };
   storage: {
     measured?: string;
@@ -68,8 +100,10 @@ export interface ClusterNode {
   state: string;
   self: boolean;
   leader: boolean;
-  alive: boolean;
-  owns: number;
+  name: string;
+  condition: string;
+  down_since?: string;
+  drain_pending?: string;
   portals: string[] | null;
   reachable: boolean;
   error?: string;
@@ -77,12 +111,8 @@ export interface ClusterNode {
     version: string;
     started: string;
     sessions: number;
-    cluster?: string;
-    peers_unreachable?: string;
-    upgrade_pending?: boolean;
-    key_missing?: string[];
     rdma?: { address: string; device?: string; link?: string; active: boolean; error?: string }[];
-    bucket: { error?: string };
+    bucket: { error?: string; local?: boolean };
   };
   capacity?: {
     journal_bytes: number;
@@ -116,7 +146,10 @@ export interface Operation {
 export interface Overview {
   time: string;
   member: boolean;
-  health?: string;
+  verdict: Severity;
+  problems: Problem[];
+  buckets: { url: string; configured: boolean; error?: string; last_contact?: string }[];
+  refused_logins: RefusedLogin[];
   incomplete?: boolean;
   nodes: ClusterNode[];
   volumes: VolumeSummary[];
@@ -133,6 +166,7 @@ export interface Gathered<T> {
 export interface Snapshot {
   name: string;
   damage?: string;
+  frees_bytes?: number;
   uuid: string;
   volume: string;
   created: string;
@@ -150,14 +184,42 @@ export interface SnapshotDiff {
   next_offset?: number;
 }
 
-export interface Schedule {
+export const tiers = ["hourly", "daily", "weekly", "monthly", "yearly"] as const;
+
+export interface Schedule extends Partial<Record<`keep_${(typeof tiers)[number]}`, number>> {
   name: string;
   volumes: string[];
   every_seconds: number;
   offset_seconds: number;
   keep: number;
+  at?: string;
+  time_zone?: string;
+  would_delete?: string[];
   next: string;
   error?: string;
+}
+
+type CostAmounts = Record<"storage" | "requests" | "egress" | "total", number>;
+
+export interface VolumeCost extends CostAmounts {
+  name: string;
+  uuid: string;
+  stored_bytes: number;
+  put_requests: number;
+  get_requests: number;
+  egress_bytes: number;
+  advice: { setting: string; text: string; command?: string; saving: number }[];
+}
+
+export interface Cost extends CostAmounts {
+  prices: { currency: string } & Record<
+    "storage_per_gib" | "put_per_thousand" | "get_per_thousand" | "egress_per_gib",
+    number
+  >;
+  observed_seconds: number;
+  volumes: VolumeCost[];
+  notes: string[];
+  unreachable: { node: string }[];
 }
 
 export interface Target {
@@ -171,7 +233,68 @@ export interface Target {
     snapshot?: string;
     from?: string;
   }[];
-  acls: { initiator: string; chap_user?: string; mutual_user?: string }[];
+  acls: ACL[];
+}
+
+export interface ACL {
+  initiator: string;
+  chap_user?: string;
+  mutual_user?: string;
+  rotating?: boolean;
+}
+
+export interface RefusedLogin {
+  target: string;
+  initiator: string;
+  address: string;
+  reason: string;
+  count: number;
+  last: string;
+  node: string;
+}
+
+export interface Verification {
+  objects: number;
+  damaged: { bytes: number }[] | null;
+  damaged_snapshots?: Record<string, string>;
+}
+
+export interface Repaired {
+  rewritten_bytes: number;
+  bucket_damage?: string;
+  damaged_snapshots?: string[];
+}
+
+export interface Restorable {
+  from: string;
+  volume: string;
+  as: string;
+}
+
+export interface Restored {
+  lsn: number;
+  time: string;
+  loss?: string;
+  policy_warning?: string;
+}
+
+export interface AccessToken {
+  name: string;
+  role: string;
+  created: string;
+  secret?: string;
+}
+
+export interface Keys {
+  nodes: { node: string; keys: string[] | null; error?: string }[];
+  volumes: { name: string; master_key: string }[];
+}
+
+export interface Upgrade {
+  level: number;
+  finalized: boolean;
+  ready: boolean;
+  nodes: { id: string; supported: number }[];
 }
 
 export interface Session {

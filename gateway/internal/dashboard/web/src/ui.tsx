@@ -2,13 +2,19 @@
 import { createContext, type ComponentChildren as Children } from "preact";
 import { useContext, useState } from "preact/hooks";
 import { url } from "./api";
-import { bytes, number, sentence, shortID } from "./format";
-import type { Problem, Tone } from "./health";
+import { nodeName } from "./fleet";
+import { bytes, number, sentence } from "./format";
 import type { Live } from "./live";
-import type { Gathered } from "./types";
+import type { ClusterNode, Gathered } from "./types";
+
+export type Tone = "ok" | "info" | "warning" | "critical" | "neutral";
 
 /** True inside a part of the page whose data is no longer current. */
 export const Stale = createContext(false);
+
+export const Nodes = createContext<ClusterNode[]>([]);
+
+export const NodeName = ({ id }: { id?: string }) => <>{nodeName({ nodes: useContext(Nodes) }, id)}</>;
 
 const icons = {
   overview: "M3 12h4l3-8 4 16 3-8h4",
@@ -17,6 +23,10 @@ const icons = {
   targets: "M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4",
   events: "M12 3a9 9 0 1 0 .01 0M12 7v5l3 2",
   audit: "M5 3h14v18H5zM9 8h6M9 12h6M9 16h3",
+  cost: "M12 3v18M17 7c-2-3-10-3-10 1 0 5 10 3 10 8 0 4-8 4-10 1",
+  administration: "M4 7h9M17 7h3M4 17h3M11 17h9M15 5a2 2 0 1 0 .01 0M9 15a2 2 0 1 0 .01 0",
+  lock: "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4",
+  info: "M12 3a9 9 0 1 0 .01 0M12 11v5M12 8h.01",
   ok: "M12 3a9 9 0 1 0 .01 0M8 12l3 3 5-6",
   warning: "M12 3 2 20h20zM12 10v4M12 17h.01",
   critical: "M8 3h8l5 5v8l-5 5H8l-5-5V8zM12 8v5M12 16h.01",
@@ -87,6 +97,19 @@ export const Card = ({
   </section>
 );
 
+export function Tile(props: { label: string; value: string; note: string; tone?: Tone }) {
+  const { value, note, tone } = useContext(Stale)
+    ? { value: "Unknown", note: `Last seen: ${props.value}`, tone: "neutral" }
+    : props;
+  return (
+    <section class={`card tile ${tone ?? ""}`}>
+      <h2>{props.label}</h2>
+      <strong>{value}</strong>
+      <small>{note}</small>
+    </section>
+  );
+}
+
 export const Facts = ({ of }: { of: Record<string, Children> }) => (
   <dl class="facts">
     {Object.entries(of).map(
@@ -110,17 +133,26 @@ export const Meter = ({ ratio, warn, children }: { ratio: number; warn?: boolean
   </span>
 );
 
-export const Usage = ({ used, total, warnAt = 0.8 }: { used: number; total: number; warnAt?: number }) => (
-  <Meter ratio={used / total} warn={used / total > warnAt}>
+export const Usage = ({ used, total, warn }: { used: number; total: number; warn?: boolean }) => (
+  <Meter ratio={used / total} warn={warn}>
     {bytes(used)} of {bytes(total)}
   </Meter>
 );
 
-export const Search = ({ label, onInput }: { label: string; onInput: (lowercase: string) => void }) => (
+export const Search = ({
+  label,
+  value,
+  onInput,
+}: {
+  label: string;
+  value?: string;
+  onInput: (lowercase: string) => void;
+}) => (
   <input
     type="search"
     aria-label={label}
     placeholder={label}
+    defaultValue={value}
     onInput={(e) => onInput(e.currentTarget.value.trim().toLowerCase())}
   />
 );
@@ -152,24 +184,56 @@ export function Loaded<T>({
   );
 }
 
-export const Incomplete = ({ list }: { list: Gathered<unknown> }) =>
+export const Incomplete = ({ list }: { list: Pick<Gathered<unknown>, "unreachable"> }) =>
   list.unreachable.length ? (
     <Notice>
-      This list is incomplete. Unreachable nodes: {list.unreachable.map((n) => shortID(n.node)).join(", ")}.
+      This list is incomplete. Unreachable nodes:{" "}
+      {list.unreachable.map((n, i) => [i > 0 && ", ", <NodeName key={n.node} id={n.node} />])}.
     </Notice>
   ) : null;
 
-/** Returns the first page of a list, and a button that shows more. */
-export function usePages<T>(rows: T[], size: number): [T[], Children] {
-  const [limit, setLimit] = useState(size);
+/** Returns one page of a list, and the buttons that turn it. Another view starts on its first page. */
+export function usePages<T>(rows: T[], size: number, view = ""): [T[], Children] {
+  const [turned, turn] = useState({ view, page: 0 });
+  const setPage = (page: number) => turn({ view, page });
+  const wanted = turned.view === view ? turned.page : 0;
+  const page = Math.min(wanted, Math.max(0, Math.ceil(rows.length / size) - 1));
+  const [start, end] = [page * size, Math.min((page + 1) * size, rows.length)];
   return [
-    rows.slice(0, limit),
-    rows.length > limit && (
-      <button class="more" onClick={() => setLimit(limit * 2)}>
-        Show more ({number(rows.length - limit)} left)
-      </button>
+    rows.slice(start, end),
+    rows.length > size && (
+      <div class="pager">
+        {number(start + 1)}–{number(end)} of {number(rows.length)}
+        <button type="button" disabled={!page} onClick={() => setPage(page - 1)}>
+          Previous
+        </button>
+        <button type="button" disabled={end === rows.length} onClick={() => setPage(page + 1)}>
+          Next
+        </button>
+      </div>
     ),
   ];
+}
+
+/** The order is a column's name, after a "-" if it descends. */
+export interface Sorting {
+  order: string;
+  columns: string[];
+  firstOrder: (column: string) => string;
+  set: (order: string) => void;
+}
+
+function ColumnHead({ name, figure, sorting }: { name: string; figure: boolean; sorting?: Sorting }) {
+  const align = figure ? "figure" : undefined;
+  if (!sorting?.columns.includes(name)) return <th class={align}>{name}</th>;
+  const { order, firstOrder, set } = sorting;
+  const direction = order === name ? "ascending" : order === `-${name}` ? "descending" : undefined;
+  const next = direction === "ascending" ? `-${name}` : direction ? name : firstOrder(name);
+  return (
+    <th class={align} aria-sort={direction}>
+      <button onClick={() => set(next)}>{name}</button>
+    </th>
+  );
 }
 
 interface TableProps<T> {
@@ -178,17 +242,39 @@ interface TableProps<T> {
   empty: string;
   /** Required for rows with actions, so that an open dialog stays with its row. */
   id?: (row: T) => string;
+  /** Rows per page. */
+  size?: number;
+  /** The columns of numbers, which are aligned to the right. */
+  figures?: string[];
+  sorting?: Sorting;
+  view?: string;
 }
 
-export function Table<T>({ rows, columns, empty, id }: TableProps<T>) {
-  const [shown, more] = usePages(rows, 50);
+export function Table<T>({
+  rows,
+  columns,
+  empty,
+  id,
+  size = 50,
+  figures = [],
+  sorting,
+  view,
+}: TableProps<T>) {
+  const [shown, pager] = usePages(rows, size, view);
   const cells = Object.entries(columns);
   if (!rows.length) return <Empty>{empty}</Empty>;
   return (
     <>
       <table>
         <thead>
-          <tr>{cells.map(([name, cell]) => cell && <th key={name}>{name}</th>)}</tr>
+          <tr>
+            {cells.map(
+              ([name, cell]) =>
+                cell && (
+                  <ColumnHead key={name} name={name} figure={figures.includes(name)} sorting={sorting} />
+                ),
+            )}
+          </tr>
         </thead>
         <tbody>
           {shown.map((row, i) => (
@@ -196,7 +282,7 @@ export function Table<T>({ rows, columns, empty, id }: TableProps<T>) {
               {cells.map(
                 ([name, cell]) =>
                   cell && (
-                    <td key={name} data-label={name}>
+                    <td key={name} data-label={name} class={figures.includes(name) ? "figure" : undefined}>
                       <div>{cell(row)}</div>
                     </td>
                   ),
@@ -205,36 +291,29 @@ export function Table<T>({ rows, columns, empty, id }: TableProps<T>) {
           ))}
         </tbody>
       </table>
-      {more}
+      {pager}
     </>
   );
 }
 
-export function Problems({ list }: { list: Problem[] }) {
-  if (!list.length) return null;
+export function Copy({ text }: { text: string }) {
+  const [label, setLabel] = useState("Copy");
+  const copy = () =>
+    navigator.clipboard.writeText(text).then(
+      () => setLabel("Copied"),
+      () => setLabel("Copy failed"),
+    );
   return (
-    <Card title="Problems">
-      {list.map((p) => (
-        <article key={p.title} class={`problem ${p.tone}`}>
-          <Icon name={p.tone} />
-          <div>
-            <h3>{p.title}</h3>
-            <p class="inline">
-              {p.volumes.slice(0, 5).map((name) => (
-                <VolumeLink key={name} name={name} />
-              ))}
-              {p.volumes.length > 5 && `and ${number(p.volumes.length - 5)} more`}
-            </p>
-            <small>{p.detail}</small>
-          </div>
-          <div>
-            <p>
-              <b>Next step:</b> {p.next}
-            </p>
-            <kbd>isergate {p.command}</kbd>
-          </div>
-        </article>
-      ))}
-    </Card>
+    <button type="button" aria-live="polite" onClick={copy} onBlur={() => setLabel("Copy")}>
+      {label}
+    </button>
   );
 }
+
+/** A secret that the server returns only once. */
+export const ShownOnce = ({ text }: { text: string }) => (
+  <div class="secret">
+    <pre>{text}</pre>
+    <Copy text={text} />
+  </div>
+);

@@ -69,9 +69,21 @@ export async function fill(fields: Record<string, string>) {
     await page.getByLabel(label, { exact: true }).fill(value);
 }
 
+export const choose = (label: string, value: string) =>
+  page.getByLabel(label, { exact: true }).selectOption(value);
+
+/** Submits the open dialog. */
+export const start = () => page.locator("dialog button").last().press("Enter");
+
+export async function close() {
+  await find("dialog button", /^(Close|Cancel)$/).press("Enter");
+  await gone("dialog");
+}
+
+/** Submits the open dialog, which must close without an error. */
 export async function submit() {
-  await page.locator("dialog button").last().press("Enter");
-  await gone("dialog:not(:has([role=alert]))");
+  await start();
+  await gone("dialog:not(:has(.critical[role=alert]))");
   assert.deepEqual(await page.locator("dialog [role=alert]").allTextContents(), []);
 }
 
@@ -97,7 +109,11 @@ export async function inspect(name: string, usualLook = "light") {
       return list;
     });
     findings.push(...found.map((f) => `${name}, ${look}: ${f}`));
-    if (screenshots) await page.screenshot({ path: `${screenshots}/${name}-${look}.png`, fullPage: true });
+    if (screenshots)
+      await page.screenshot({
+        path: `${screenshots}/${name}-${look}.png`,
+        fullPage: !(await page.locator("dialog").count()),
+      });
   }
 }
 

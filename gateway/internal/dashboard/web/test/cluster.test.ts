@@ -5,6 +5,8 @@ import {
   act,
   actOn,
   ask,
+  choose,
+  close,
   expectErrors,
   fill,
   find,
@@ -16,6 +18,7 @@ import {
   run,
   screenshots,
   see,
+  start,
   submit,
   visit,
 } from "./browser";
@@ -99,14 +102,17 @@ async function useImage() {
   const original = await show();
   await visit("volumes");
   await ask("isergate volume delete golden");
+  await find("a", "Restore").press("Enter");
+  await fill({ "Bucket URL": original.bucket });
+  await press("List volumes");
+  await page.getByLabel("Select golden").check();
   await press("Restore");
-  await fill({
-    "Bucket URL": original.bucket,
-    "Volume name or UUID": "golden",
-    "Type restore to confirm": "restore",
-  });
-  await page.getByLabel("NAA and serial number").selectOption("new");
-  await submit();
+  await fill({ "Type restore to confirm": "restore" });
+  await choose("NAA and serial number", "new");
+  await start();
+  await see("dialog [role=status]", /^1 done$/);
+  await close();
+  await visit("volumes/golden");
   assert.notEqual((await show()).naa, original.naa);
   const [download] = await Promise.all([page.waitForEvent("download"), act("Export")]);
   assert(readFileSync(await download.path()).equals(buffer));
@@ -131,11 +137,11 @@ async function useSnapshots() {
   await see("td", "Written");
   await press("Close");
   await press("Add schedule");
-  await fill({ Name: "db01-hourly" });
+  await fill({ Name: "db01-hourly", Hourly: "24" });
   await inspect("schedule");
   await submit();
-  await actOn("24 snapshots", "Change", { "Snapshots to keep": "48" });
-  await see("tr", /1 hour.*48 snapshots/);
+  await actOn("24 hourly", "Change", { Hourly: "48" });
+  await see("tr", /1 hour.*48 hourly/);
   await actOn("before-upgrade", "Map", { Target: target });
   await actOn("before-upgrade", "Clone", { Name: "trial" });
   await see(".footnote", "clone of snapshot before-upgrade of db01");
@@ -172,18 +178,43 @@ async function surviveFaults() {
   await ask("avoid-owner db01");
   await page.goto(await ask("isergate dashboard"));
   await see(".verdict", "All contracts are met");
+  await see("tr", /db01.*1 node failure/);
+  await ask("isergate volume set db01 --ack local --flush local");
+  await act("Dismiss");
+  await see("summary", "1 dismissed notice");
   await ask("kill-owner");
-  await see(".problem", /Node \w+ is unreachable.*Next step/);
-  await see(".problem", /Replica out of sync.*db01/);
-  await gone(".problem", "State unknown");
-  await gone(".problem", "Opening");
+  await see("[data-code=node_down]", "Next step");
+  await see("[data-code=writes_lost]", "db01");
+  await see(".verdict", "at risk");
   await inspect("node-down");
+  await act("Acknowledge");
+  await gone("[data-code=writes_lost]");
+  await ask("isergate volume set db01 --ack quorum --flush quorum");
+  await visit("nodes");
+  await see("dt", "Down since");
+  await visit("overview");
   await ask("stop-s3");
-  await see(".problem", new RegExp(`Bucket unreachable.*${markup}`));
-  await (screenshots ? tour("degraded") : inspect("degraded", "dark"));
+  await find("[data-code=bucket_unreachable] summary", "Details").press("Enter");
+  await see("[data-code=bucket_unreachable] small", markup);
+  await inspect("degraded", "dark");
   await ask("start-s3");
   await ask("start-owner");
   await see(".verdict", "All contracts are met");
+  await see(".tile", "Nodes up3 of 3");
+}
+
+async function addAndRemoveNode() {
+  await visit("nodes");
+  await press("Add node");
+  await start();
+  const command = await find("dialog pre", "isergate cluster join").innerText();
+  await close();
+  await ask(`new-node ${command}`);
+  await find("section", "spare").getByRole("button", { name: "Remove" }).press("Enter");
+  await fill({ "Type spare to confirm": "spare" });
+  await start();
+  await gone("h2", "spare");
+  await visit("overview");
   await see(".tile", "Nodes up3 of 3");
 }
 
@@ -231,7 +262,7 @@ async function restartWithoutQuorum() {
   await ask("restart-alone");
   await page.goto(await ask("isergate dashboard"));
   await see("h1", "Cluster state unknown");
-  await see(".problem", /No quorum.*Unreachable peers: .*127\./);
+  await see("[data-code=no_quorum]", "127.0.0.1");
   assert.equal(await page.locator(".tile, .empty").count(), 0);
 }
 
@@ -242,6 +273,7 @@ await run([
   observe,
   surviveFaults,
   maintain,
+  addAndRemoveNode,
   loseConnectionAsViewer,
   restartWithoutQuorum,
 ]);

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { url } from "../api";
 import { usePoll } from "../live";
 import type { Target } from "../types";
-import { Card, Heading, Loaded } from "../ui";
+import { Card, Copy, Heading, Loaded } from "../ui";
 
 const kinds = {
   linux: "Linux (TCP)",
@@ -13,20 +13,6 @@ const kinds = {
   esxi: "ESXi",
   windows: "Windows",
 };
-
-function Copy({ text }: { text: string }) {
-  const [label, setLabel] = useState("Copy");
-  const copy = () =>
-    navigator.clipboard.writeText(text).then(
-      () => setLabel("Copied"),
-      () => setLabel("Copy failed"),
-    );
-  return (
-    <button aria-live="polite" onClick={copy} onBlur={() => setLabel("Copy")}>
-      {label}
-    </button>
-  );
-}
 
 export function ConnectPage({ target }: { target: string }) {
   const [kind, setKind] = useState("linux");

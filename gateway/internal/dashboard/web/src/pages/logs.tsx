@@ -1,10 +1,20 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { shortID, timestamp, words } from "../format";
-import type { Tone } from "../health";
+import { timestamp, words } from "../format";
 import { usePoll } from "../live";
 import type { AuditEntry, ClusterEvent, Gathered } from "../types";
-import { Badge, Card, contains, Heading, Incomplete, Loaded, Search, Table } from "../ui";
+import {
+  Badge,
+  Card,
+  contains,
+  Heading,
+  Incomplete,
+  Loaded,
+  NodeName,
+  Search,
+  Table,
+  type Tone,
+} from "../ui";
 
 const tones: Record<string, Tone> = { error: "critical", warning: "warning" };
 
@@ -22,7 +32,7 @@ export const EventTable = ({ events }: { events: ClusterEvent[] }) => (
           <small>{e.text}</small>
         </>
       ),
-      Node: (e) => <code>{shortID(e.node)}</code>,
+      Node: (e) => <NodeName id={e.node} />,
     }}
   />
 );

@@ -1,63 +1,78 @@
-import { DrainNode } from "../actions";
-import { shortID, timestamp, words } from "../format";
-import { nodeUp, noQuorum } from "../health";
+import { url } from "../api";
+import { iops, nodeName, sum, throughput } from "../fleet";
+import { bytes, compact, duration, number, timestamp, words } from "../format";
+import { AddNode, DrainNode, EnterCluster, RemoveNode } from "../membership";
 import type { ClusterNode, Overview } from "../types";
-import { Badge, Card, Facts, Heading, Notice, Status, Usage } from "../ui";
+import { Badge, Card, Facts, Heading, Status, Usage, type Tone } from "../ui";
 
-function status(o: Overview, n: ClusterNode) {
-  if (!nodeUp(o, n)) return <Status tone="critical" title={n.reachable ? "Not serving" : "Unreachable"} />;
-  if (noQuorum(o)) return <Status tone="warning" title="Up, no quorum" />;
-  return <Status tone={n.state === "up" ? "ok" : "warning"} title={words(n.state)} />;
+const tones: Record<string, Tone> = { up: "ok", down: "critical", "no quorum": "critical" };
+
+function NodeCard({ node: n, overview: o }: { node: ClusterNode; overview: Overview }) {
+  const owned = o.volumes.filter((v) => !o.member || v.owner === n.id);
+  return (
+    <Card
+      title={nodeName(o, n.id)}
+      actions={
+        o.member && (
+          <>
+            <DrainNode node={n} overview={o} />
+            <RemoveNode node={n} overview={o} />
+          </>
+        )
+      }
+    >
+      <Facts
+        of={{
+          Status: (
+            <div class="inline">
+              <Status tone={tones[n.condition] ?? "warning"} title={words(n.condition)} />
+              {n.leader && <Badge>Leader</Badge>}
+              {n.self && <Badge>This node</Badge>}
+            </div>
+          ),
+          "Down since":
+            n.down_since &&
+            `${timestamp(n.down_since)} (${duration((Date.parse(o.time) - Date.parse(n.down_since)) / 1000)})`,
+          Cause: n.error,
+          Drain: n.drain_pending,
+          ID: <code>{n.id}</code>,
+          Address: n.address || null,
+          Portals: n.portals?.join(", "),
+          RDMA: n.status?.rdma?.map((l) => (
+            <div key={l.address}>
+              {l.address}
+              {l.device && ` on ${l.device} (verbs, ${l.link})`}: {l.error ?? (l.active ? "up" : "link down")}
+            </div>
+          )),
+          Zone: n.zone,
+          "Volumes owned": (
+            <a href={o.member ? url`#/volumes?owner=${n.id}` : "#/volumes"}>{number(owned.length)}</a>
+          ),
+          Load:
+            n.status &&
+            `${compact(sum(owned, (v) => iops(v.load)))} IOPS, ${bytes(sum(owned, (v) => throughput(v.load)))}/s`,
+          Sessions: n.status?.sessions,
+          "Dirty data": n.capacity && (
+            <Usage used={n.capacity.dirty_bytes} total={n.capacity.journal_bytes} />
+          ),
+          "Read cache": n.capacity && (
+            <Usage used={n.capacity.read_cache_used_bytes} total={n.capacity.read_cache_bytes} />
+          ),
+          Bucket: n.status?.bucket.error,
+          Version: n.status?.version,
+          Started: n.status && timestamp(n.status.started),
+        }}
+      />
+    </Card>
+  );
 }
 
 export const NodesPage = ({ overview: o }: { overview: Overview }) => (
   <>
-    <Heading title="Nodes" />
+    <Heading title="Nodes">{o.member ? <AddNode /> : <EnterCluster />}</Heading>
     <div class="columns nodes">
       {o.nodes.map((n) => (
-        <Card
-          key={n.id}
-          title={`Node ${shortID(n.id)}`}
-          actions={o.member && <DrainNode node={n} overview={o} />}
-        >
-          <Facts
-            of={{
-              Status: (
-                <div class="inline">
-                  {status(o, n)}
-                  {n.leader && <Badge>Leader</Badge>}
-                  {n.self && <Badge>This node</Badge>}
-                </div>
-              ),
-              Address: n.address || null,
-              Portals: n.portals?.join(", "),
-              RDMA: n.status?.rdma?.map((l) => (
-                <div key={l.address}>
-                  {l.address}
-                  {l.device && ` on ${l.device} (verbs, ${l.link})`}:{" "}
-                  {l.error ?? (l.active ? "up" : "link down")}
-                </div>
-              )),
-              Zone: n.zone,
-              "Volumes owned": o.member ? n.owns : o.volumes.length,
-              Sessions: n.status?.sessions,
-              "Dirty data": n.capacity && (
-                <Usage used={n.capacity.dirty_bytes} total={n.capacity.journal_bytes} />
-              ),
-              "Read cache": n.capacity && (
-                <Usage
-                  used={n.capacity.read_cache_used_bytes}
-                  total={n.capacity.read_cache_bytes}
-                  warnAt={Infinity}
-                />
-              ),
-              Version: n.status?.version,
-              Started: n.status && timestamp(n.status.started),
-            }}
-          />
-          {n.error && <Notice tone="critical">{n.error}</Notice>}
-          {n.status?.bucket.error && <Notice>Bucket unreachable: {n.status.bucket.error}</Notice>}
-        </Card>
+        <NodeCard key={n.id} node={n} overview={o} />
       ))}
     </div>
   </>

@@ -1,68 +1,87 @@
-import { useContext } from "preact/hooks";
+import { RefusedLogins } from "../access";
 import { CreateVolume } from "../actions";
-import { bytes, count, duration, number, shortID, words } from "../format";
-import { filling, lagging, nodeUp, problems, verdict, type Tone } from "../health";
-import type { Operation, Overview } from "../types";
-import { Card, Heading, Icon, Meter, Notice, Problems, Stale, Table } from "../ui";
+import { iops, nodeName, sorted, sum, throughput, volumeKeys } from "../fleet";
+import { bytes, clock, compact, count, duration, number, words } from "../format";
+import { Problems, toneOf, Verdict } from "../problems";
+import type { Load, Operation, Overview } from "../types";
+import { Card, Heading, Meter, Notice, Table, Tile } from "../ui";
 import { EventTable } from "./logs";
-import { bySeverity, VolumeTable } from "./volumes";
-
-function Tile(props: { label: string; value: string; note: string; tone: Tone | false }) {
-  const { value, note, tone } = useContext(Stale)
-    ? { value: "Unknown", note: `Last seen: ${props.value}`, tone: "neutral" }
-    : props;
-  return (
-    <section class={`card tile ${tone || ""}`}>
-      <h2>{props.label}</h2>
-      <strong>{value}</strong>
-      <small>{note}</small>
-    </section>
-  );
-}
+import { VolumeTable } from "./volumes";
 
 function Tiles({ overview: o }: { overview: Overview }) {
+  // A tile takes its colour from the worst of the problems that it illustrates.
+  function tone(...codes: string[]) {
+    const worst = o.problems.find((p) => codes.includes(p.code));
+    return worst && toneOf(worst.severity);
+  }
   const known = o.volumes.filter((v) => !v.stale);
   const missing = o.volumes.length - known.length;
-  const met = known.filter((v) => v.contract_met).length;
-  const down = o.nodes.filter((n) => !nodeUp(o, n));
-  const lag = Math.max(0, ...known.map((v) => v.rpo_seconds));
+  const down = o.nodes.filter((n) => n.condition === "down");
   const fullIn = Math.min(...known.map((v) => v.full_in_seconds ?? Infinity));
   const first = known.find((v) => v.full_in_seconds === fullIn);
-  const outage = known.some((v) => v.bucket_down_since);
+  const bucket = o.buckets.find((b) => b.error) ?? o.buckets.find((b) => b.configured);
   const unknown = missing > 0 && { value: "Unknown", note: `${count(missing, "volume")} not reporting` };
+  const partial = missing > 0 && { note: `Without ${count(missing, "volume")} not reporting` };
+  const load = (field: keyof Load) => sum(known, (v) => v.load?.[field]);
   return (
     <div class="tiles">
       <Tile
         label="Contracts met"
-        value={`${number(met)} of ${number(o.volumes.length)}`}
+        value={`${number(known.filter((v) => v.contract_met).length)} of ${number(o.volumes.length)}`}
         note="Volumes that meet their policy"
-        tone={met < o.volumes.length && "critical"}
-      />
-      <Tile
-        label="Bucket behind by"
-        value={duration(lag)}
-        note={`${bytes(known.reduce((sum, v) => sum + v.dirty_bytes, 0))} to upload`}
-        tone={(outage || known.some(lagging)) && "warning"}
-        {...unknown}
-      />
-      <Tile
-        label="Cache full in"
-        value={first ? duration(fullIn) : outage ? "Unknown" : "Not filling"}
-        note={first ? `${first.name} fills first` : outage ? "No estimate yet" : "At the recent write rate"}
-        tone={known.some(filling) && "warning"}
-        {...(!first && unknown)}
+        tone={tone("contract_unmet", "volume_not_served", "no_quorum")}
       />
       <Tile
         label="Nodes up"
         value={`${o.nodes.length - down.length} of ${o.nodes.length}`}
         note={
           down.length
-            ? `Down: ${down.map((n) => shortID(n.id)).join(", ")}`
+            ? `Down: ${down.map((n) => nodeName(o, n.id)).join(", ")}`
             : o.member
-              ? `Leader: ${shortID(o.nodes.find((n) => n.leader)?.id)}`
+              ? `Leader: ${nodeName(o, o.nodes.find((n) => n.leader)?.id)}`
               : "Standalone"
         }
-        tone={down.length > 0 && "warning"}
+        tone={tone("node_down", "no_quorum")}
+      />
+      <Tile
+        label="Bucket behind by"
+        value={duration(Math.max(0, ...known.map((v) => v.rpo_seconds)))}
+        note={`${bytes(sum(known, (v) => v.dirty_bytes))} to upload`}
+        tone={tone("uploads_behind", "recovery_point_missed", "bucket_unreachable", "bucket_full")}
+        {...unknown}
+      />
+      <Tile
+        label="Cache full in"
+        value={first ? duration(fullIn) : bucket?.error ? "Unknown" : "Not filling"}
+        note={
+          first ? `${first.name} fills first` : bucket?.error ? "No estimate yet" : "At the recent write rate"
+        }
+        tone={first && tone("uploads_behind")}
+        {...(!first && unknown)}
+      />
+      <Tile
+        label="IOPS"
+        value={compact(sum(known, (v) => iops(v.load)))}
+        note={`${compact(load("read_iops"))} read, ${compact(load("write_iops"))} write`}
+        {...partial}
+      />
+      <Tile
+        label="Throughput"
+        value={`${bytes(sum(known, (v) => throughput(v.load)))}/s`}
+        note={`${bytes(load("read_bytes_per_second"))}/s read, ${bytes(load("write_bytes_per_second"))}/s write`}
+        {...partial}
+      />
+      <Tile
+        label="Stored in the bucket"
+        value={bytes(sum(known, (v) => v.stored_bytes))}
+        note={`${bytes(sum(o.volumes, (v) => v.size_bytes))} provisioned`}
+        {...partial}
+      />
+      <Tile
+        label="Bucket"
+        value={bucket?.error ? "Unreachable" : bucket?.last_contact ? "Reachable" : "Unknown"}
+        note={bucket?.last_contact ? `Last contact at ${clock(bucket.last_contact)}` : "No contact yet"}
+        tone={tone("bucket_unreachable")}
       />
     </div>
   );
@@ -86,47 +105,45 @@ export const UnknownStatePage = ({ overview }: { overview: Overview }) => (
     <Notice tone="critical">
       Volumes, targets and nodes are unknown until this node is part of a quorum.
     </Notice>
-    <Problems list={problems(overview)} />
+    <Problems overview={overview} />
   </>
 );
 
 export function OverviewPage({ overview: o }: { overview: Overview }) {
-  const found = problems(o);
-  const { tone, title } = verdict(found, useContext(Stale));
-  const size = o.volumes.reduce((sum, v) => sum + v.size_bytes, 0);
+  const busy = o.volumes.filter((v) => v.load && !v.stale);
   return (
     <>
       <Heading title="Overview">
-        <CreateVolume member={o.member} />
+        <CreateVolume overview={o} />
       </Heading>
-      <div class={`verdict ${tone}`} role="status">
-        <Icon name={tone} />
-        <div>
-          <h2>{title}</h2>
-          <p>
-            {found.map((p) => p.title).join(" · ") ||
-              `${count(o.volumes.length, "volume")} on ${count(o.nodes.length, "node")}, ${bytes(size)} provisioned`}
-          </p>
-        </div>
-      </div>
+      <Verdict
+        overview={o}
+        otherwise={`${count(o.volumes.length, "volume")} on ${count(o.nodes.length, "node")}`}
+      />
+      <Problems overview={o} />
       <Tiles overview={o} />
-      <Problems list={found} />
+      <RefusedLogins list={o.refused_logins} />
       {o.operations.length > 0 && (
         <Card title="Operations">
           <Table
             rows={o.operations}
+            size={5}
             empty=""
             columns={{
               Operation: (op) => words(op.kind),
-              Subject: (op) => op.volume ?? shortID(op.node),
+              Subject: (op) => op.volume ?? nodeName(o, op.node),
               Progress: progress,
               State: (op) => op.error ?? words(op.state),
             }}
           />
         </Card>
       )}
-      <Card title="Volumes" actions={<a href="#/volumes">All volumes</a>}>
-        <VolumeTable volumes={bySeverity(o.volumes).slice(0, 6)} member={o.member} />
+      <Card title="Busiest volumes" actions={<a href="#/volumes?sort=-IOPS">All volumes</a>}>
+        <VolumeTable
+          overview={o}
+          volumes={sorted(busy, volumeKeys(o), "-IOPS").slice(0, 5)}
+          empty="All volumes are idle."
+        />
       </Card>
       <Card title="Recent events" actions={<a href="#/events">All events</a>}>
         <EventTable events={o.events.slice(-6)} />

@@ -2,15 +2,18 @@
 import { call, url } from "../api";
 import { Action, Select } from "../form";
 import { bytes, number } from "../format";
+import { Integrity } from "../jobs";
 import type { Volume } from "../types";
 import { Card, Facts } from "../ui";
 
-export function Storage({ volume: { name, storage: s, encoding } }: { volume: Volume }) {
+export function Storage({ volume }: { volume: Volume }) {
+  const { name, storage: s, encoding } = volume;
   const size = (n: number) => (s.measured ? bytes(n) : "Not measured yet");
   return (
-    <Card title="In the bucket">
+    <Card title="In the bucket" actions={<Integrity volume={volume} />}>
       <Facts
         of={{
+          Damage: volume.bucket_damage,
           Stored: size(s.stored_bytes),
           "Live data": size(s.live_bytes),
           Reclaimable: size(s.reclaimable_bytes),

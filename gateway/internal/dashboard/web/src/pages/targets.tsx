@@ -1,11 +1,12 @@
 import { useState } from "preact/hooks";
-import { CreateTarget, DeleteTarget, GrantAccess, RevokeAccess, Unmap } from "../actions";
+import { ACLActions, GrantAccess, RefusedLogins } from "../access";
+import { CreateTarget, DeleteTarget, Unmap } from "../actions";
 import { url } from "../api";
 import { mayChange } from "../form";
-import { shortID, timestamp } from "../format";
+import { timestamp } from "../format";
 import { usePoll } from "../live";
 import { RecoveryDrill } from "../snapshots";
-import type { Gathered, Session, Target } from "../types";
+import type { Gathered, Overview, Session, Target } from "../types";
 import {
   Badge,
   Card,
@@ -14,6 +15,7 @@ import {
   Heading,
   Incomplete,
   Loaded,
+  NodeName,
   Search,
   Table,
   usePages,
@@ -54,7 +56,7 @@ export function Initiators({ targets }: { targets: string[] }) {
                   </div>
                 ),
                 Address: (s) => s.connections.join(", "),
-                Node: (s) => <code>{shortID(s.node)}</code>,
+                Node: (s) => <NodeName id={s.node} />,
                 Since: (s) => <time>{timestamp(s.started)}</time>,
               }}
             />
@@ -82,6 +84,7 @@ const TargetCard = ({ target: t }: { target: Target }) => (
       <div>
         <Table
           rows={t.luns}
+          size={8}
           id={(l) => `${l.number}/${l.uuid}`}
           empty="No LUNs. Map a volume from its page."
           columns={{
@@ -108,12 +111,18 @@ const TargetCard = ({ target: t }: { target: Target }) => (
       <div>
         <Table
           rows={t.acls}
+          size={8}
           id={(a) => a.initiator}
           empty={t.open ? "No ACL entries." : "No initiator may log in. Grant access to one."}
           columns={{
             "Allowed initiator": (a) => a.initiator,
-            Authentication: (a) => (a.mutual_user ? "Mutual CHAP" : a.chap_user ? "CHAP" : "None"),
-            Actions: mayChange() && ((a) => <RevokeAccess target={t.name} initiator={a.initiator} />),
+            Authentication: (a) => (
+              <>
+                {a.mutual_user ? "Mutual CHAP" : a.chap_user ? "CHAP" : "None"}
+                {a.rotating && <small>Rotating</small>}
+              </>
+            ),
+            Actions: mayChange() && ((a) => <ACLActions target={t.name} acl={a} />),
           }}
         />
       </div>
@@ -121,19 +130,20 @@ const TargetCard = ({ target: t }: { target: Target }) => (
   </Card>
 );
 
-export function TargetsPage() {
+export function TargetsPage({ overview }: { overview: Overview }) {
   const targets = usePoll<Target[]>("v1/targets");
   const [query, setQuery] = useState("");
   const matching = (targets.data ?? []).filter((t) =>
     contains([t.name, ...t.luns.map((l) => l.volume), ...t.acls.map((a) => a.initiator)], query),
   );
-  const [shown, more] = usePages(matching, 10);
+  const [shown, pager] = usePages(matching, 10, query);
   return (
     <>
       <Heading title="Targets">
         <Search label="Filter targets" onInput={setQuery} />
         <CreateTarget />
       </Heading>
+      <RefusedLogins list={overview.refused_logins} />
       <Loaded from={targets}>
         {() =>
           shown.length ? (
@@ -141,7 +151,7 @@ export function TargetsPage() {
               {shown.map((t) => (
                 <TargetCard key={t.name} target={t} />
               ))}
-              {more}
+              {pager}
               <Initiators targets={matching.map((t) => t.name)} />
             </>
           ) : (

@@ -2,10 +2,12 @@ import { useContext } from "preact/hooks";
 import { Unmap, VolumeActions } from "../actions";
 import { url } from "../api";
 import { Chart } from "../chart";
-import { bytes, compact, count, duration, number, percent, shortID } from "../format";
-import { volumeProblems, volumeStatus } from "../health";
+import { labelsOf } from "../fleet";
+import { bytes, compact, count, duration, number, percent, timestamp } from "../format";
+import { ChangeLabels, ClearReservations, Pin } from "../jobs";
 import { Limits } from "../limits";
 import { usePoll } from "../live";
+import { Problems, VolumeStatus } from "../problems";
 import { Schedules } from "../schedules";
 import { Snapshots } from "../snapshots";
 import type { History, Overview, Volume } from "../types";
@@ -17,7 +19,8 @@ import {
   Heading,
   Loaded,
   Meter,
-  Problems,
+  NodeName,
+  Notice,
   Stale,
   Status,
   Table,
@@ -25,7 +28,6 @@ import {
 } from "../ui";
 import { Storage } from "./storage";
 import { ConnectLink, Initiators } from "./targets";
-import { labelsOf } from "./volumes";
 
 const stages = [
   ["acked", "memory", "Acknowledged", "Confirmed to the initiator"],
@@ -37,7 +39,16 @@ const stages = [
 function Pipeline({ volume: v, member }: { volume: Volume; member: boolean }) {
   const stale = useContext(Stale);
   return (
-    <Card title="Write pipeline">
+    <Card
+      title="Write pipeline"
+      actions={
+        v.survives && (
+          <p>
+            Survives now: <b>{stale ? "unknown" : v.survives.text}</b>
+          </p>
+        )
+      }
+    >
       <ol class="pipeline">
         {stages
           .filter(([mark]) => member || mark !== "quorum")
@@ -131,18 +142,38 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
   const history = usePoll<History>(url`v1/volumes/${v.name}/history`);
   return (
     <>
+      {v.trash && (
+        <Notice tone="info">
+          Volume {v.trash.name} was deleted. It will be purged on {timestamp(v.trash.purge_at)} or later.
+          {v.trash.held_by && ` Held by: ${v.trash.held_by}.`}
+        </Notice>
+      )}
       <Pipeline volume={v} member={member} />
       <Loaded from={history}>{(h) => <Charts history={h} />}</Loaded>
       <div class="columns">
         <Card title="Where latency goes">
           <Loaded from={history}>{(h) => <Waits history={h} />}</Loaded>
         </Card>
-        <Card title="Space">
+        <Card title="Space" actions={<Pin volume={v} />}>
           <Facts
             of={{
               Size: bytes(v.size_bytes),
-              "Dirty data": <Usage used={v.dirty_bytes} total={v.dirty_budget_bytes} />,
+              "Dirty data": (
+                <Usage used={v.dirty_bytes} total={v.dirty_budget_bytes} warn={v.writers_slowed} />
+              ),
+              "Recovery point": v.recovery_point && (
+                <>
+                  {duration(v.recovery_point.seconds)}{" "}
+                  {v.recovery_point.missed_since && (
+                    <Badge tone="warning">Missed since {timestamp(v.recovery_point.missed_since)}</Badge>
+                  )}
+                  {v.recovery_point.misses > 0 && (
+                    <small>Missed {count(v.recovery_point.misses, "time")}</small>
+                  )}
+                </>
+              ),
               "In the read cache": bytes(v.cache?.resident_bytes ?? 0),
+              Pinned: v.cache?.pin_error ?? (v.cache?.mode === "pinned" ? "Yes" : "No"),
             }}
           />
         </Card>
@@ -152,7 +183,7 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
             rows={v.replicas ?? []}
             empty="A standalone node has no replicas."
             columns={{
-              Node: (r) => <code>{shortID(r.node)}</code>,
+              Node: (r) => <NodeName id={r.node} />,
               Role: (r) => (r.node === v.owner ? "Owner" : "Replica"),
               Status: (r) =>
                 r.in_sync ? (
@@ -164,13 +195,13 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
             }}
           />
         </Card>
-        <Card title="Identity">
+        <Card title="Identity" actions={<ChangeLabels volume={v} />}>
           <Facts
             of={{
               UUID: <code>{v.uuid}</code>,
               NAA: <code>{v.naa}</code>,
               Bucket: <code>{v.bucket.replace(/%3A|%2F/g, decodeURIComponent)}</code>,
-              Labels: labelsOf(v).join(", ") || "None",
+              Labels: v.labels ? labelsOf(v).map((label) => <div key={label}>{label}</div>) : "None",
             }}
           />
         </Card>
@@ -194,6 +225,23 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
           }}
         />
       </Card>
+      {v.reservations && (
+        <Card
+          title={`Persistent reservation: ${v.reservations.type}`}
+          actions={<ClearReservations volume={v} />}
+        >
+          <Table
+            rows={v.reservations.registrants}
+            empty="No initiator is registered."
+            columns={{
+              Initiator: (r) => r.initiator,
+              ISID: (r) => <code>{r.isid}</code>,
+              Key: (r) => <code>{r.key}</code>,
+              Role: (r) => (r.holder ? "Holder" : "Registered"),
+            }}
+          />
+        </Card>
+      )}
       {v.state !== "importing" && v.state !== "deleting" && <Snapshots volume={v} />}
       <Schedules volume={v.name} />
       <Initiators targets={v.mappings.map((m) => m.target)} />
@@ -210,10 +258,18 @@ export function VolumePage({ name, overview: o }: { name: string; overview: Over
     (summary?.stale || volume.data?.state === "standby" ? "the owner is not reporting" : undefined);
   return (
     <>
-      <Heading title={name} status={summary && <Status {...volumeStatus(summary)} />}>
-        {volume.data && <VolumeActions volume={volume.data} member={o.member} />}
+      <Heading
+        title={name}
+        status={
+          <>
+            {summary && <VolumeStatus volume={summary} />}
+            {volume.data?.protected && <Badge>Protected</Badge>}
+          </>
+        }
+      >
+        {volume.data && <VolumeActions volume={volume.data} overview={o} />}
       </Heading>
-      <Problems list={volumeProblems(o, summary ? [summary] : [])} />
+      <Problems overview={o} volume={name} />
       <Loaded from={{ ...volume, error }}>{(v) => <Details volume={v} member={o.member} />}</Loaded>
     </>
   );

@@ -1,60 +1,225 @@
+import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
 import { CreateVolume } from "../actions";
-import { bytes, duration, shortID } from "../format";
-import { volumeStatus } from "../health";
+import { BulkActions, useSelection } from "../bulk";
+import {
+  choices,
+  facetsOf,
+  filterVolumes,
+  iops,
+  labelsOf,
+  nodeName,
+  policyOf,
+  sorted,
+  sum,
+  targetsOf,
+  throughput,
+  volumeKeys,
+  type Facet,
+} from "../fleet";
+import { isAdmin, mayChange } from "../form";
+import { bytes, compact, count, duration, number, sentence } from "../format";
 import { ImportImage } from "../images";
-import { RestoreVolume } from "../restore";
-import type { Overview, VolumeBase, VolumeSummary } from "../types";
-import { Card, contains, Heading, Search, Status, Table, Usage, VolumeLink } from "../ui";
+import { VolumeStatus } from "../problems";
+import type { Overview, VolumeSummary } from "../types";
+import { Card, Heading, Icon, Table, VolumeLink, type Sorting } from "../ui";
 
-export const labelsOf = (v: VolumeBase) => Object.entries(v.labels ?? {}).map((pair) => pair.join("="));
+/** Shows a figure only if the owner has reported it. */
+const reported = (cell: (v: VolumeSummary) => Children) => (v: VolumeSummary) =>
+  (!v.stale && cell(v)) || <span class="muted">–</span>;
 
-export const bySeverity = (volumes: VolumeSummary[]) =>
-  volumes.toSorted((a, b) => volumeStatus(a).rank - volumeStatus(b).rank);
-
-export function VolumeTable({
-  volumes,
-  member,
-  filtered,
-}: {
-  volumes: VolumeSummary[];
-  member: boolean;
-  filtered?: boolean;
-}) {
+function Targets({ volume }: { volume: VolumeSummary }) {
+  const [first, ...others] = targetsOf(volume);
+  if (!first) return <span class="muted">–</span>;
   return (
-    <Table
-      rows={volumes}
-      id={(v) => v.uuid}
-      empty={
-        filtered ? "No volume matches the filter." : "No volumes yet. Create one, then map it to a target."
-      }
-      columns={{
-        Name: (v) => <VolumeLink name={v.name} />,
-        Status: (v) => <Status {...volumeStatus(v)} />,
-        Size: (v) => bytes(v.size_bytes),
-        "Ack / flush": (v) => `${v.policy.ack} / ${v.policy.flush}`,
-        "Dirty data": (v) => (v.stale ? "–" : <Usage used={v.dirty_bytes} total={v.dirty_budget_bytes} />),
-        "Bucket lag": (v) => (v.stale ? "–" : duration(v.rpo_seconds)),
-        "In sync": member && ((v) => (v.stale ? "–" : `${v.replicas_in_sync} of ${v.replicas}`)),
-        Owner: member && ((v) => <code>{shortID(v.owner)}</code>),
-      }}
-    />
+    <span class="clipped" title={[first, ...others].join("\n")}>
+      {first.slice(first.indexOf(":") + 1)}
+      {others.length > 0 && ` +${others.length}`}
+    </span>
   );
 }
 
-export function VolumesPage({ overview: o }: { overview: Overview }) {
-  const [query, setQuery] = useState("");
-  const volumes = o.volumes.filter((v) => contains([v.name, volumeStatus(v).title, ...labelsOf(v)], query));
+interface TableProps {
+  overview: Overview;
+  volumes: VolumeSummary[];
+  empty: string;
+  sorting?: Sorting;
+  view?: string;
+  box?: (v: VolumeSummary) => Children;
+}
+
+export const VolumeTable = ({ overview: o, volumes, empty, sorting, view, box }: TableProps) => (
+  <div class="dense">
+    <Table
+      rows={volumes}
+      id={(v) => v.uuid}
+      empty={o.volumes.length ? empty : "No volumes yet. Create one, then map it to a target."}
+      sorting={sorting}
+      view={view}
+      figures={["IOPS", "Throughput", "Latency", "Size", "Stored", "Lag"]}
+      columns={{
+        Name: (v) => (
+          <div class="check">
+            {box?.(v)}
+            <div>
+              <VolumeLink name={v.name} />
+              {v.protected && (
+                <span role="img" aria-label="Protected" title="Protected">
+                  <Icon name="lock" />
+                </span>
+              )}
+              <small class="clipped" title={labelsOf(v).join("\n")}>
+                {labelsOf(v).join(" ")}
+              </small>
+            </div>
+          </div>
+        ),
+        Status: (v) => <VolumeStatus volume={v} />,
+        Survives: (v) => (
+          <>
+            {v.survives?.text ?? "unknown"}
+            <small>{policyOf(v)}</small>
+          </>
+        ),
+        IOPS: reported((v) => v.load && compact(iops(v.load))),
+        Throughput: reported((v) => v.load && `${bytes(throughput(v.load))}/s`),
+        Latency: reported((v) => v.load && duration(v.load.latency_seconds)),
+        Size: (v) => bytes(v.size_bytes),
+        Stored: reported((v) => bytes(v.stored_bytes)),
+        Lag: reported(
+          (v) =>
+            v.dirty_bytes > 0 && (
+              <>
+                {duration(v.rpo_seconds)}
+                <small>{bytes(v.dirty_bytes)}</small>
+              </>
+            ),
+        ),
+        Owner: o.member && ((v) => <span class="clipped">{nodeName(o, v.owner)}</span>),
+        Target: (v) => <Targets volume={v} />,
+      }}
+    />
+  </div>
+);
+
+interface FilterProps {
+  name: string;
+  facet: Facet;
+  volumes: VolumeSummary[];
+  value: string;
+  choose: (value: string) => void;
+}
+
+function Filter({ name, facet, volumes, value, choose }: FilterProps) {
+  const options = choices(volumes, facet);
+  if (value && !options.some(([option]) => option === value))
+    options.unshift([value, volumes.filter((v) => facet.values(v).includes(value)).length]);
+  return (
+    <select
+      aria-label={sentence(name)}
+      class={value && "chosen"}
+      value={value}
+      onChange={(e) => choose(e.currentTarget.value)}
+    >
+      <option value="">{value ? `Any ${name}` : sentence(name)}</option>
+      {options.map(([option, n]) => (
+        <option key={option} value={option}>
+          {facet.text?.(option) ?? option} ({number(n)})
+        </option>
+      ))}
+    </select>
+  );
+}
+
+export function VolumesPage({ overview: o, query }: { overview: Overview; query: string }) {
+  const [view, setView] = useState(new URLSearchParams(query));
+  // The filters and the order are in the URL, so that a bookmark and the back button keep them.
+  function show(next: URLSearchParams) {
+    history.replaceState(null, "", next.size ? `#/volumes?${next}` : "#/volumes");
+    setView(next);
+  }
+  const choose = (name: string) => (value: string) =>
+    show(
+      new URLSearchParams(
+        Object.entries({ ...Object.fromEntries(view), [name]: value }).filter(([, v]) => v),
+      ),
+    );
+
+  const keys = volumeKeys(o);
+  const order = view.get("sort") ?? "-Status";
+  const volumes = sorted(filterVolumes(o, view), keys, order);
+  const selection = useSelection(volumes);
+  const firstOrder = (column: string) =>
+    ["Name", "Owner", "Target"].includes(column) ? column : `-${column}`;
+  const sorting = { order, columns: Object.keys(keys), firstOrder, set: choose("sort") };
+  const known = volumes.filter((v) => !v.stale);
   return (
     <>
       <Heading title="Volumes">
-        <Search label="Filter volumes" onInput={setQuery} />
-        <RestoreVolume />
+        {isAdmin() && (
+          <a class="button" href="#/restore">
+            Restore
+          </a>
+        )}
         <ImportImage />
-        <CreateVolume member={o.member} />
+        <CreateVolume overview={o} />
       </Heading>
+      <div class="filters" role="search">
+        <input
+          type="search"
+          aria-label="Filter volumes"
+          placeholder="Filter volumes"
+          value={view.get("q") ?? ""}
+          onInput={(e) => choose("q")(e.currentTarget.value)}
+        />
+        {Object.entries(facetsOf(o)).map(([name, facet]) => (
+          <Filter
+            key={name}
+            name={name}
+            facet={facet}
+            volumes={o.volumes}
+            value={view.get(name) ?? ""}
+            choose={choose(name)}
+          />
+        ))}
+        <select
+          class="phone"
+          aria-label="Order"
+          value={firstOrder(order.replace(/^-/, ""))}
+          onChange={(e) => sorting.set(e.currentTarget.value)}
+        >
+          {sorting.columns.map((column) => (
+            <option key={column} value={firstOrder(column)}>
+              Sort by {column}
+            </option>
+          ))}
+        </select>
+        <button disabled={!view.size} onClick={() => show(new URLSearchParams())}>
+          Reset
+        </button>
+      </div>
+      <p class="muted totals">
+        {volumes.length < o.volumes.length && `${number(volumes.length)} of `}
+        {count(o.volumes.length, "volume")} · {bytes(sum(volumes, (v) => v.size_bytes))} provisioned ·{" "}
+        {bytes(sum(known, (v) => v.stored_bytes))} stored · {compact(sum(known, (v) => iops(v.load)))} IOPS ·{" "}
+        {bytes(sum(known, (v) => throughput(v.load)))}/s
+        {known.length < volumes.length && ` · ${number(volumes.length - known.length)} not reporting`}
+      </p>
       <Card>
-        <VolumeTable volumes={bySeverity(volumes)} member={o.member} filtered={!!query} />
+        {mayChange() && (
+          <header class="toolbar">
+            {selection.all}
+            <BulkActions selection={selection} overview={o} />
+          </header>
+        )}
+        <VolumeTable
+          view={String(view)}
+          overview={o}
+          volumes={volumes}
+          sorting={sorting}
+          box={selection.box}
+          empty="No volume matches the filters."
+        />
       </Card>
     </>
   );

@@ -1,0 +1,77 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/objectstore/s3test"
+)
+
+// TestDashboardFleet provides web/test/large.test.ts with many volumes.
+func TestDashboardFleet(t *testing.T) {
+	if os.Getenv("ISERGATE_LONG") == "" {
+		t.Skip("set ISERGATE_LONG=1")
+	}
+	needBrowser(t)
+	t.Run("standalone", func(t *testing.T) {
+		g := newGateway(t, "--open", "--dashboard", "127.0.0.1:0").start()
+		createFleet(g, 1000)
+		startScript(t, "large.test.ts").serve(func(verb, arg string) string {
+			if verb == "volumes" {
+				return "1000"
+			}
+			return g.run(strings.Fields(arg)...)
+		})
+	})
+	t.Run("cluster", func(t *testing.T) {
+		store := s3test.New(t, s3test.Versitygw)
+		if err := store.CreateBucket(t.Context(), "isergate"); err != nil {
+			t.Fatal(err)
+		}
+		started := 0
+		c := startNodes(t, store.URL("isergate", "site"), 3, nil, func(g *gatewayProcess) {
+			started++
+			g.env, g.args = store.Env(), append(g.args, "--dashboard", "127.0.0.1:0", "--name", fmt.Sprint("gw", started))
+		})
+		g := c.all[0]
+		createFleet(g, 200)
+		startScript(t, "large.test.ts").serve(func(verb, arg string) string {
+			switch verb {
+			case "volumes":
+				return "200"
+			case "kill-node":
+				c.all[2].kill()
+			case "stop-s3":
+				store.Kill()
+			default:
+				return g.run(strings.Fields(arg)...)
+			}
+			return ""
+		})
+	})
+}
+
+// createFleet creates n volumes on 20 targets, and loads LUN 0 of five of these.
+func createFleet(g *gatewayProcess, n int) {
+	kinds := []string{"postgres", "vm", "build-cache", "mail", "archive"}
+	target := func(i int) string { return fmt.Sprintf("iqn.2026-11.com.example:host%02d", i%20) }
+	for i := range n {
+		kind, ack := kinds[i%len(kinds)], ""
+		if kind == "build-cache" && i < 40 {
+			ack = "local"
+		}
+		request := fmt.Sprintf(`{"name":"%s-%03d","size_bytes":%d,"target":%q,"ack":%q,"flush":%[5]q,"labels":{"team":%q,"env":%q}}`,
+			kind, i, int64(8<<30)<<(i%7), target(i), ack, []string{"data", "platform", "web", "it"}[i%4], []string{"prod", "prod", "test"}[i%3])
+		if status, reply := g.callAPI("POST", "/v1/volumes", request); status != http.StatusOK {
+			g.t.Fatal(reply)
+		}
+	}
+	for i := range kinds {
+		for session := range 1 + i%2 {
+			lightLoad(g.t, g.options(overTCP, fmt.Sprintf("iqn.2026-11.com.example:client%d", session), target(i)), g.portal)
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
+	"github.com/isergate/isergate/iser/initiator"
+)
+
+// TestDashboardJobs provides web/test/jobs.test.ts with a standalone gateway whose upgrade is not
+// finalized, behind a reverse proxy with basic authentication.
+func TestDashboardJobs(t *testing.T) {
+	t.Parallel()
+	needBrowser(t)
+	need(t, "xz")
+	const newHost = "iqn.2026-11.com.example:new-host"
+	oldKey, _ := newMasterKey(t)
+	g := newFixtureGateway(t).useKeys(oldKey)
+	g.args = append(g.args, "--dashboard", "127.0.0.1:0")
+	must(t, "tar", "-xJf", baseline.First.Path("standalone.tar.xz"), "--no-same-owner", "-C", g.dir)
+	g.start().awaitState("v", "available")
+
+	startScript(t, "jobs.test.ts").serve(func(verb, arg string) string {
+		switch verb {
+		case "isergate":
+			return g.run(strings.Fields(arg)...)
+		case "api":
+			_, reply := g.callAPI("GET", arg, "")
+			return reply
+		case "proxied-link":
+			link, _, _ := strings.Cut(g.run("dashboard"), "\n")
+			return behindBasicAuth(t, link)
+		case "log-in": // TARGET [CHAP secret]
+			name, secret, _ := strings.Cut(arg, " ")
+			o := g.options(overTCP, newHost, name)
+			if secret != "" {
+				o.CHAP = &initiator.CHAP{User: "u", Secret: secret}
+			}
+			s, err := initiator.Dial(t.Context(), o)
+			if err != nil {
+				return "refused"
+			}
+			s.Kill()
+			return "accepted"
+		case "reserve":
+			const register, reserve, writeExclusive = 0, 1, 1
+			p := g.path(arg, newHost)
+			p.reserveOut(register, 0, 0, 0xA, 0)
+			p.reserveOut(reserve, writeExclusive, 0xA, 0, 0)
+		case "write-and-corrupt": // TARGET VOLUME
+			name, volume, _ := strings.Cut(arg, " ")
+			data := make([]byte, 128<<10)
+			_, _ = rand.Read(data)
+			if status := g.path(name, newHost).do([]byte{0x2A, 0, 0, 0, 0, 0, 0, 1, 0, 0}, data, nil); status != 0 {
+				t.Fatalf("WRITE: status %02Xh", status)
+			}
+			g.run("volume", "wait", volume, "--level", "object")
+			g.run("volume", "prefetch", volume)
+			for file := range strings.FieldsSeq(must(t, "find", g.dir+"/bucket", "-size", "+100k", "-path", "*"+g.show(volume).UUID+"*")) {
+				if err := os.WriteFile(file, []byte("XXXX"+fileText(t, file)[4:]), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+		case "add-key":
+			key, id := newMasterKey(t)
+			g.putFile("keys", key+oldKey)
+			return id
+		default:
+			t.Fatalf("unknown request %q", verb)
+		}
+		return ""
+	})
+}
+
+// behindBasicAuth returns the equivalent of a login link at a reverse proxy that requires a
+// password and serves the dashboard below a path.
+func behindBasicAuth(t *testing.T, link string) string {
+	base, fragment, _ := strings.Cut(link, "#")
+	upstream, err := url.Parse(base)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := http.StripPrefix("/storage", &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(upstream) }})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if user, password, _ := r.BasicAuth(); user != "user" || password != "word" {
+			w.Header().Set("WWW-Authenticate", `Basic realm="proxy"`)
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(func() {
+		server.CloseClientConnections() // the overview's stream
+		server.Close()
+	})
+	return fmt.Sprintf("http://user:word@%s/storage/#%s", server.Listener.Addr(), fragment)
+}

@@ -1,0 +1,109 @@
+// Filtering, sorting and totals for the list of volumes.
+import { shortID } from "./format";
+import type { Load, Overview, VolumeBase, VolumeSummary } from "./types";
+
+export const labelsOf = (v: VolumeBase) => Object.entries(v.labels ?? {}).map((pair) => pair.join("="));
+export const targetsOf = (v: VolumeBase) => [...new Set(v.mappings.map((m) => m.target))];
+export const policyOf = ({ policy: p }: VolumeBase) => (p.ack === p.flush ? p.ack : `${p.ack} / ${p.flush}`);
+export const iops = (l?: Load) => (l ? l.read_iops + l.write_iops : 0);
+export const throughput = (l?: Load) => (l ? l.read_bytes_per_second + l.write_bytes_per_second : 0);
+export const sum = <T>(rows: T[], of: (row: T) => number | undefined) =>
+  rows.reduce((total, row) => total + (of(row) ?? 0), 0);
+
+export const nodeName = (o: Pick<Overview, "nodes">, id?: string) =>
+  o.nodes.find((n) => n.id === id)?.name || shortID(id);
+
+/** A property that volumes can be filtered by. */
+export interface Facet {
+  values: (v: VolumeSummary) => string[];
+  text?: (value: string) => string;
+}
+
+export function facetsOf(o: Overview): Record<string, Facet> {
+  const affected = o.problems.map((p) => ({ id: p.id, volumes: new Set(p.volumes) }));
+  return {
+    problem: {
+      values: (v) => affected.filter((p) => p.volumes.has(v.name)).map((p) => p.id),
+      text: (id) => o.problems.find((p) => p.id === id)?.title ?? "Closed problem",
+    },
+    ...(o.member && { owner: { values: (v) => (v.owner ? [v.owner] : []), text: (id) => nodeName(o, id) } }),
+    target: { values: (v) => (v.mappings.length ? targetsOf(v) : ["Not mapped"]) },
+    policy: { values: (v) => [policyOf(v)] },
+    label: { values: labelsOf },
+  };
+}
+
+/** The most common values of a facet with their counts, in alphabetical order. */
+export function choices(volumes: VolumeSummary[], facet: Facet, limit = 200): [string, number][] {
+  const counts = new Map<string, number>();
+  for (const value of volumes.flatMap(facet.values)) counts.set(value, (counts.get(value) ?? 0) + 1);
+  const text = facet.text ?? String;
+  return [...counts]
+    .sort((a, b) => b[1] - a[1])
+    .slice(0, limit)
+    .sort((a, b) => compare(text(a[0]), text(b[0])));
+}
+
+/** Returns the volumes that have every chosen facet value, and contain every word of the parameter q. */
+export function filterVolumes(o: Overview, view: URLSearchParams): VolumeSummary[] {
+  const chosen = Object.entries(facetsOf(o)).filter(([name]) => view.get(name));
+  const words = view.get("q")?.toLowerCase().match(/\S+/g) ?? [];
+  const text = (v: VolumeSummary) =>
+    [
+      v.name,
+      v.uuid,
+      v.trashed ? "in the trash" : v.health?.title,
+      policyOf(v),
+      nodeName(o, v.owner),
+      ...targetsOf(v),
+      ...labelsOf(v),
+    ]
+      .join(" ")
+      .toLowerCase();
+  return o.volumes.filter(
+    (v) =>
+      chosen.every(([name, facet]) => facet.values(v).includes(view.get(name) ?? "")) &&
+      words.every((word) => text(v).includes(word)),
+  );
+}
+
+export type SortKeys<T> = Record<string, (row: T) => string | number>;
+
+const collator = new Intl.Collator("en", { numeric: true });
+const compare = (a: string | number, b: string | number) =>
+  typeof a === "number" && typeof b === "number" ? a - b : collator.compare(String(a), String(b));
+
+/** Sorts by the column named in order; a leading "-" reverses it. Equal rows keep their order. */
+export function sorted<T>(rows: T[], keys: SortKeys<T>, order: string): T[] {
+  const [, key] = Object.entries(keys).find(([name]) => name === order.replace(/^-/, "")) ?? [];
+  const sign = order.startsWith("-") ? -1 : 1;
+  return key ? rows.toSorted((a, b) => sign * compare(key(a), key(b))) : rows;
+}
+
+const severities = ["ok", "notice", "warning", "critical"];
+
+export const volumeKeys = (o: Overview): SortKeys<VolumeSummary> => ({
+  Name: (v) => v.name,
+  Status: (v) => severities.indexOf(v.health?.severity ?? "ok"),
+  Survives: (v) => (v.survives?.all_nodes ? -1000 : -(v.survives?.node_failures ?? 0)),
+  IOPS: (v) => iops(v.load),
+  Throughput: (v) => throughput(v.load),
+  Latency: (v) => v.load?.latency_seconds ?? 0,
+  Size: (v) => v.size_bytes,
+  Stored: (v) => v.stored_bytes,
+  Lag: (v) => v.rpo_seconds,
+  Owner: (v) => nodeName(o, v.owner),
+  Target: (v) => v.mappings[0]?.target ?? "",
+});
+
+/** Parses one KEY=VALUE per line. The server checks the keys and values. */
+export function parseLabels(text: string): Record<string, string> {
+  const lines = text.split(/\r?\n/).filter((line) => line.trim());
+  return Object.fromEntries(
+    lines.map((line) => {
+      const at = line.indexOf("=");
+      if (at < 0) throw new Error(`invalid label "${line}": use KEY=VALUE`);
+      return [line.slice(0, at).trim(), line.slice(at + 1)];
+    }),
+  );
+}

@@ -1,0 +1,150 @@
+// The server's verdict and problems. The dashboard only displays them.
+import { useContext } from "preact/hooks";
+import { call, url } from "./api";
+import { Action } from "./form";
+import { count, number, sentence, timestamp } from "./format";
+import type { Overview, Problem, Severity, VolumeSummary } from "./types";
+import { Badge, Card, Icon, Stale, Status, VolumeLink, type Tone } from "./ui";
+
+export const toneOf = (severity?: Severity): Tone =>
+  severity === "notice" ? "info" : (severity ?? "neutral");
+
+export function VolumeStatus({ volume: { health, stale, trashed } }: { volume: VolumeSummary }) {
+  const tone = toneOf(health?.severity);
+  if (tone === "ok" && (stale || trashed)) return <Badge>{trashed ? "In the trash" : health?.title}</Badge>;
+  return <Status tone={tone} title={health?.title ?? "Unknown"} />;
+}
+
+/** The problems that decide the verdict. */
+export const faults = (o: Overview) => o.problems.filter((p) => p.severity !== "notice");
+
+const verdicts: Partial<Record<Tone, string>> = {
+  ok: "All contracts are met",
+  warning: "Attention needed",
+  critical: "Data or availability is at risk",
+};
+
+export function Verdict({ overview: o, otherwise }: { overview: Overview; otherwise: string }) {
+  const tone = useContext(Stale) ? "neutral" : toneOf(o.verdict);
+  return (
+    <div class={`verdict ${tone}`} role="status">
+      <Icon name={tone} />
+      <div>
+        <h2>{verdicts[tone] ?? "Current state unknown"}</h2>
+        <p>{[...new Set(faults(o).map((p) => p.title))].join(" · ") || otherwise}</p>
+      </div>
+    </div>
+  );
+}
+
+interface Props {
+  overview: Overview;
+  /** Limits the list, and what is acknowledged, to one volume. */
+  volume?: string;
+}
+
+function ProblemAction({ problem: p, overview, volume }: Props & { problem: Problem }) {
+  const path = url`v1/problems/${p.id}`;
+  const volumes = volume ? [volume] : (p.volumes ?? []);
+  if (p.action === "acknowledge")
+    return (
+      <Action
+        label="Acknowledge"
+        title={`Acknowledge: ${p.title}`}
+        submit={() =>
+          call("POST", `${path}/acknowledge`, { volumes: volume ? volumes : [], before: overview.time })
+        }
+      >
+        <p>{sentence(p.next)}</p>
+        <p>
+          This closes the problem for {volumes.length === 1 ? volumes[0] : count(volumes.length, "volume")}.
+          It restores no data.
+        </p>
+      </Action>
+    );
+  if (p.action !== "dismiss" || volume) return null;
+  return (
+    <Action
+      label={p.dismissed ? "Show again" : "Dismiss"}
+      title={p.title}
+      submit={() => call(p.dismissed ? "DELETE" : "POST", `${path}/dismiss`)}
+    >
+      <p>{sentence(p.summary)}</p>
+      <p>This applies to every user. A dismissed notice returns when it affects another volume.</p>
+    </Action>
+  );
+}
+
+const namedVolumes = 3;
+
+function Entry(props: Props & { problem: Problem }) {
+  const p = props.problem;
+  const [tone, volumes] = [toneOf(p.severity), props.volume ? [] : (p.volumes ?? [])];
+  return (
+    <article class={`problem ${p.dismissed ? "dismissed neutral" : tone}`} data-code={p.code}>
+      <Icon name={tone} />
+      <div>
+        <div class="inline">
+          <h3>{p.title}</h3>
+          <time>since {timestamp(p.since)}</time>
+        </div>
+        <p>{sentence(p.summary)}</p>
+        <p class="inline">
+          {volumes.slice(0, namedVolumes).map((name) => (
+            <VolumeLink key={name} name={name} />
+          ))}
+          {volumes.length > namedVolumes && (
+            <a href={url`#/volumes?problem=${p.id}`}>and {number(volumes.length - namedVolumes)} more</a>
+          )}
+        </p>
+        {p.detail && (
+          <details>
+            <summary>Details</summary>
+            <small>{p.detail}</small>
+          </details>
+        )}
+      </div>
+      <div>
+        <p>
+          <b>Next step:</b> {sentence(p.next)}
+        </p>
+        <div class="inline">
+          {p.command && <kbd>{p.command}</kbd>}
+          <div class="actions">
+            {p.code === "node_down" && (
+              <a class="button" href="#/nodes">
+                Nodes
+              </a>
+            )}
+            {p.code === "upgrade_pending" && (
+              <a class="button" href="#/administration">
+                Administration
+              </a>
+            )}
+            <ProblemAction {...props} />
+          </div>
+        </div>
+      </div>
+    </article>
+  );
+}
+
+export function Problems(props: Props) {
+  const { overview, volume } = props;
+  const all = overview.problems.filter((p) => !volume || (!p.dismissed && p.volumes?.includes(volume)));
+  const entries = (dismissed: boolean) =>
+    all.filter((p) => !!p.dismissed === dismissed).map((p) => <Entry key={p.id} problem={p} {...props} />);
+  const [open, dismissed] = [entries(false), entries(true)];
+  if (!all.length) return null;
+  return (
+    <Card>
+      {open}
+      {dismissed.length > 0 && (
+        <details class="folded">
+          <summary>{count(dismissed.length, "dismissed notice")}</summary>
+          {dismissed}
+        </details>
+      )}
+    </Card>
+  );
+}

@@ -1,0 +1,244 @@
+// An administrator's daily jobs on a standalone gateway, for TestDashboardJobs.
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { gunzipSync } from "node:zlib";
+import type { Snapshot, Volume } from "../src/types";
+import {
+  act,
+  actOn,
+  ask,
+  choose,
+  close,
+  expectErrors,
+  fill,
+  find,
+  gone,
+  inspect,
+  markup,
+  page,
+  press,
+  run,
+  screenshots,
+  see,
+  start,
+  submit,
+  visit,
+} from "./browser";
+
+const target = "iqn.2026-11.com.example:jobs";
+const [oldSecret, newSecret] = ["old-secret-0123456", "new-secret-0123456"];
+const api = async <T>(path: string) => JSON.parse(await ask(`api /v1/${path}`)) as T;
+const refusals = /status of 409/;
+
+async function download(button: string, fields = {}) {
+  const [file] = await Promise.all([page.waitForEvent("download"), act(button, fields)]);
+  return readFileSync(await file.path());
+}
+
+async function finalize() {
+  await page.goto(await ask("proxied-link"));
+  await find("[data-code=upgrade_pending] a", "Administration").press("Enter");
+  await act("Finalize", { "Type finalize to confirm": "finalize" });
+  await see(".badge", /^Finalized$/);
+  await visit("overview");
+  await gone("[data-code=upgrade_pending]");
+}
+
+async function grantAccess() {
+  await ask(`isergate volume create a --size 1MiB --encrypt --target ${target}`);
+  assert.equal(await ask(`log-in ${target}`), "refused");
+  await see("tr", /new-host.*Not in the ACL/);
+  if (screenshots) await inspect("refused");
+  await actOn("new-host", "Grant access");
+  assert.equal(await ask(`log-in ${target}`), "accepted");
+}
+
+async function changeVolume() {
+  await visit("volumes/a");
+  expectErrors(/status of 404/); // a poll may use the old name
+  await act("Rename", { "New name": "web1" });
+  await see("dd", "Master key");
+  await see("h1", "web1");
+  await act("Change labels", { Labels: `team=web\nnote=${markup}\nold=1` });
+  await see("dd", "old=1");
+  expectErrors();
+  await act("Change labels", { Labels: `team=web\nnote=${markup}` });
+  await gone("dd", "old=1");
+  await act("Pin");
+  await act("Protect");
+  await act("Change policy", { "Recovery point in seconds": "180" });
+  await see("dd", "3 min");
+  const v = await api<Volume>("volumes/web1");
+  assert.deepEqual([v.labels, v.cache?.mode, v.protected], [{ team: "web", note: markup }, "pinned", true]);
+
+  await ask(`write-and-corrupt ${target} web1`);
+  await press("Verify");
+  await start();
+  await see("dialog [role=alert]", "Missing or corrupt: 1 object");
+  await close();
+  await see("[data-code=bucket_damaged]");
+  await press("Repair");
+  await start();
+  await see("dialog [role=alert]", "Rewrote 128 KiB. No known damage remains.");
+  await close();
+  await gone("[data-code=bucket_damaged]");
+
+  await ask(`reserve ${target}`);
+  await see("tr", /new-host.*Holder/);
+  if (screenshots) await inspect("jobs-volume");
+  await act("Clear reservations", { "Type web1 to confirm": "web1" });
+  await gone("td", "Holder");
+}
+
+async function keepSnapshots() {
+  await ask("isergate snapshot schedule create web1 often --every 1s --keep 4");
+  while ((await api<Snapshot[]>("volumes/web1/snapshots")).length < 4) await page.waitForTimeout(300);
+  await find("tr", "4 latest").getByRole("button", { name: "Change" }).press("Enter");
+  await fill({
+    Latest: "",
+    Daily: "7",
+    Monthly: "12",
+    "Time zone": "Europe/Berlin",
+    "Days begin at": "02:30",
+  });
+  await choose("Take one every", "0");
+  await start();
+  await see("dialog [role=alert]", /delete \d existing snapshots?, such as web1@/);
+  await inspect("retention");
+  await page.getByLabel("Allow deleting existing snapshots").check();
+  await start();
+  await see("tr", /1 day.*02:30 Europe\/Berlin.*7 daily, 12 monthly/);
+  await ask("isergate volume gc web1 --wait");
+  await see("td[data-label=Frees]", /\d .*B/);
+  await visit("cost");
+  await see(".tile", /Estimate for 30 days.*USD/);
+  await see("tr", "web1");
+  await inspect("cost");
+}
+
+async function rotateCHAP() {
+  await visit("targets");
+  await page.getByLabel("Filter targets").fill(target);
+  await find("section", `${target}Connect`).getByRole("button", { name: "Grant access" }).press("Enter");
+  await fill({
+    "Initiator name": "iqn.2026-11.com.example:new-host",
+    "CHAP user": "u",
+    "CHAP secret": oldSecret,
+  });
+  await submit();
+  await act("Rotate secret", { "New CHAP secret": newSecret });
+  const logins = async () => [
+    await ask(`log-in ${target} ${oldSecret}`),
+    await ask(`log-in ${target} ${newSecret}`),
+  ];
+  assert.deepEqual(await logins(), ["accepted", "accepted"]);
+  await act("Finish rotation");
+  assert.deepEqual(await logins(), ["refused", "accepted"]);
+}
+
+async function actOnMany() {
+  for (const name of ["web2", "web10", "db1"]) await ask(`isergate volume create ${name} --size 1MiB`);
+  await visit("volumes");
+  await see("td", "db1");
+  await page.getByLabel("Select all").check();
+  await fill({ "Filter volumes": "web" });
+  await see("label", "3 selected"); // a hidden volume is not acted on
+  await press("Name");
+  await press("Name");
+  await page.reload();
+  await see("th[aria-sort=descending]", "Name");
+  assert.deepEqual(await page.locator("tbody .name").allInnerTexts(), ["web10", "web2", "web1"]);
+
+  await page.getByLabel("Select all").check();
+  await press("Change policy");
+  await choose("Complete flushes at", "object");
+  await start();
+  await see("dialog [role=status]", /^3 done$/);
+  await close();
+  const { policy } = await api<Volume>("volumes/web1");
+  assert.deepEqual(policy, { ack: "local", flush: "object", on_unmet: "block", recovery_point_seconds: 180 });
+
+  expectErrors(refusals);
+  await page.getByLabel("Select all").check();
+  await press("Delete");
+  await fill({ "Type delete 3 to confirm": "delete 3" });
+  await start();
+  await see("dialog [role=status]", /^1 failed, 2 done$/);
+  await see("dialog tr", /web1Failed.*(protected|mapped)/);
+  await inspect("bulk");
+  await close();
+  expectErrors();
+  await see(".totals", "1 of 3 volumes");
+  await see("label", "1 selected");
+}
+
+async function restore() {
+  await find("a", "Restore").press("Enter");
+  await press("List volumes");
+  await page.getByLabel("Select web2").check();
+  await see("label", "1 selected");
+  await inspect("restore");
+  await press("Restore");
+  await fill({ "New name": "web2-again", "Type restore to confirm": "restore" });
+  await start();
+  await see("dialog [role=status]", /^1 done$/);
+  await close();
+  assert.equal((await api<Volume>("volumes/web2-again")).state, "available");
+  await see("label", "Select all 1");
+}
+
+async function useTrash() {
+  await visit("volumes/db1");
+  await press("Delete");
+  await choose("Objects in the bucket", "trash");
+  await fill({ "Type db1 to confirm": "db1" });
+  expectErrors(/status of 404/); // a poll may overlap the deletion
+  await submit();
+  await find("tr", "In the trash").getByRole("link").press("Enter");
+  await act("Undelete");
+  await see("h1", /^db1$/);
+  await see("button", "Resize");
+  expectErrors();
+}
+
+async function administer() {
+  await visit("administration");
+  const key = await ask("add-key");
+  await act("Rotate keys");
+  await see("tr", new RegExp(`${key}.*first.*1 volume`));
+
+  const passphrase = "correct horse battery";
+  const config = String(
+    await download("Export configuration", { Passphrase: passphrase, "Passphrase again": passphrase }),
+  );
+  assert.match(config, /"name": "web1"[^]*"encrypted_secrets"/);
+  assert(!config.includes(newSecret));
+  assert.match(String(gunzipSync(await download("Download bundle"))), /web1/);
+
+  await press("Create token");
+  await fill({ Name: "oncall" });
+  await choose("Role", "admin");
+  await start();
+  const token = await find("dialog pre", "").innerText();
+  await close();
+  await see("tr", /oncall.*admin/);
+  await inspect("administration");
+  await press("Log out");
+  await fill({ "API token": token });
+  await press("Log in");
+  expectErrors(/status of 401/);
+  await actOn("oncall", "Revoke", { "Type oncall to confirm": "oncall" });
+  await see(".login [role=alert]", "Your session has ended");
+}
+
+await run([
+  finalize,
+  grantAccess,
+  changeVolume,
+  keepSnapshots,
+  rotateCHAP,
+  actOnMany,
+  restore,
+  useTrash,
+  administer,
+]);
