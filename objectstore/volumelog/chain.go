@@ -141,7 +141,7 @@ func (c *Chain) Write(ctx context.Context, at Checkpoint, entries iter.Seq2[Entr
 	if err == nil {
 		used, uploaded, err = c.store(ctx, m, d, entries)
 	}
-	if unreadable(err) { // a layer to compare or merge with
+	if unreadable(err) || errors.Is(err, objectstore.ErrArchived) { // a layer to compare or merge with
 		used, uploaded, err = c.store(ctx, m, derivation{}, entries)
 	}
 	if err != nil {

@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -32,7 +33,7 @@ func (c *Collector) readRoots(ctx context.Context, current []Snapshot, w Window)
 		return nil, err
 	}
 	// Unreadable checkpoints only prevent deletion, until two new ones replace them.
-	if err := c.readRetained(ctx, r, w); unreadable(err) {
+	if err := c.readRetained(ctx, r, w); unreadable(err) || errors.Is(err, objectstore.ErrArchived) {
 		r.damaged = true
 	} else if err != nil {
 		return nil, err
@@ -94,7 +95,9 @@ func (c *Collector) readBack(ctx context.Context, retained []*Manifest) (err err
 			case c.intact[s.layer.Attempt]:
 				continue
 			case s.flat == nil:
-				err = s.layer.verify(ctx, c.b)
+				if err = s.layer.verify(ctx, c.b); errors.Is(err, objectstore.ErrArchived) { // a new map replaces it
+					err = corruptf("%v", err)
+				}
 			default:
 				err = ReadCheckpoint(ctx, c.b, m, func(Entry) error { return nil })
 			}

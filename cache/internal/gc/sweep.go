@@ -71,9 +71,10 @@ func (y *cycle) sweepWindow(ctx context.Context, from volumelog.Position) (in *i
 			if home.IsDamage(err) { // the dead objects wait for two new checkpoints
 				c.env.Log.Warn("a retained checkpoint does not read back; nothing is deleted until it is replaced", "err", err)
 				in.waiting.bytes, in.dead, err = in.waiting.bytes+in.dead.bytes, amount{}, nil
-				y.unsettled, in.damaged = true, true
+				in.damaged = true
 			}
 			if in.damaged && !y.DryRun {
+				y.unsettled = true
 				c.home.DistrustLayers()
 			}
 			if errors.Is(cmp.Or(err, y.failure), volumelog.ErrDeleteRefused) {

@@ -3,9 +3,11 @@ package integrity
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/isergate/isergate/cache/internal/home"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -21,7 +23,10 @@ func (c *Checker) repairLayers(ctx context.Context, layers []volumelog.Layer, sh
 		if repaired > 0 {
 			c.env.Event("warning", "bucket_repaired", fmt.Sprintf("%d objects of the volume's map were missing or corrupt, and were replaced from their copies", repaired))
 		}
-		if err != nil && !home.IsDamage(err) {
+		if errors.Is(err, objectstore.ErrArchived) {
+			c.home.DistrustLayers() // a restore must not need it
+			continue
+		} else if err != nil && !home.IsDamage(err) {
 			return err
 		}
 		damage = cmp.Or(damage, err)
