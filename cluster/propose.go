@@ -212,3 +212,12 @@ func (m *Member) HandOver(ctx context.Context, moves ...meta.Move) error {
 func (m *Member) Reconfigure(ctx context.Context, r meta.Reconfigure) error {
 	return m.run(ctx, &meta.Command{Reconfigure: &r})
 }
+
+// Propose has many calls of Reconfigure and TakeOver decided in one log entry, each by itself. Only
+// the state shows which of them took effect. Below format level 4 it returns meta.ErrRefused.
+func (m *Member) Propose(ctx context.Context, b meta.Batch) error {
+	if m.State().Level < meta.LevelFormat4 { // the entry would stop older nodes
+		return fmt.Errorf("%w: a batch needs format level %d", meta.ErrRefused, meta.LevelFormat4)
+	}
+	return m.run(ctx, &meta.Command{Batch: &b})
+}

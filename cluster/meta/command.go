@@ -51,6 +51,7 @@ type Command struct {
 	TakeOver    *TakeOver    `json:"take_over,omitempty"`
 	Reconfigure *Reconfigure `json:"reconfigure,omitempty"`
 	HandOver    *HandOver    `json:"hand_over,omitempty"`
+	Batch       *Batch       `json:"batch,omitempty"`
 }
 
 // Encode returns the command as an entry of the log: one byte, the version, and JSON.
@@ -82,7 +83,7 @@ func Decode(text []byte) (*Command, error) {
 		return nil, fmt.Errorf("%w: command: %w", ErrCorrupt, err)
 	}
 	kinds := 0
-	for _, is := range []bool{c.Update != nil, c.Renew != nil, c.Expire != nil, c.TakeOver != nil, c.Reconfigure != nil, c.HandOver != nil} {
+	for _, is := range []bool{c.Update != nil, c.Renew != nil, c.Expire != nil, c.TakeOver != nil, c.Reconfigure != nil, c.HandOver != nil, c.Batch != nil} {
 		if is {
 			kinds++
 		}

@@ -126,6 +126,8 @@ func (m *Machine) run(c *Command, index, term uint64) (err error) {
 		err = next.reconfigure(c.By, c.Reconfigure)
 	case c.HandOver != nil:
 		err = next.handOver(c.HandOver)
+	case c.Batch != nil:
+		err = next.batch(c.By, c.Batch)
 	}
 	if err != nil {
 		m.pass(index, term)

@@ -102,6 +102,8 @@ type Replicator struct {
 	numbers atomic.Uint64                // of connections
 	headers atomic.Pointer[headerClient] // nil without ShareHeaders
 
+	proposals proposals
+
 	mu      sync.RWMutex // guards all below
 	volumes map[uuid.UUID]*Volume
 	opened  []*Volume // since the last round
@@ -122,6 +124,10 @@ func New(c Cluster, s *link.Stream, opt Options) *Replicator {
 		volumes: make(map[uuid.UUID]*Volume), conns: make(map[*conn]struct{}),
 	}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.proposals.ready = make(chan struct{}, 1)
+	if c, ok := c.(batcher); ok {
+		r.done.Go(func() { r.sendBatches(c) })
+	}
 	r.done.Go(r.run)
 	r.done.Go(r.watch)
 	r.done.Go(r.accept)
@@ -221,14 +227,15 @@ func (r *Replicator) run() {
 	beat := time.NewTicker(r.opt.Protocol.AskAgain / 10)
 	defer beat.Stop()
 	var x round
-	moving := 0 // volumes that are being handed over
+	moving := 0            // volumes that are being handed over
+	var takeover time.Time // when the one in progress began
 	for {
 		all, before, lease := true, x.state, x.lease
 		select {
 		case <-r.ctx.Done():
 			return
 		case <-r.news:
-			all = moving > 0 // a finished handover makes room for the next
+			all = moving > 0 || x.takingOver // both are counted over all volumes
 		case <-beat.C:
 			r.mu.RLock()
 			for c := range r.conns {
@@ -244,12 +251,18 @@ func (r *Replicator) run() {
 		}
 		r.choose(&x, before, all || before == nil || x.lease != lease || !slices.Equal(before.Leases, x.state.Leases))
 		x.room, x.owned = maxMoves-moving, nil
-		moving = 0
+		if !x.takingOver {
+			takeover = time.Now()
+		}
+		moving, x.takingOver = 0, false
+		r.proposals.hold(true)
 		for _, v := range x.volumes {
 			if v.visit(&x) {
 				moving++
 			}
 		}
+		// The changes of a round are one batch, and so are those of a takeover, unless it stalls.
+		r.proposals.hold(x.takingOver && time.Since(takeover) < r.opt.Protocol.AskAgain)
 		clear(x.volumes)
 	}
 }
@@ -283,6 +296,8 @@ type round struct {
 	state   *meta.State   // nil: not known yet
 	peers   []*peer
 	volumes []*Volume
+
+	takingOver bool // see Volume.takingOver; true if it is for any volume
 
 	room  int               // for so many more volumes to be handed over
 	owned map[uuid.UUID]int // volumes of each node; nil: not counted yet

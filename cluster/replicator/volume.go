@@ -1,7 +1,6 @@
 package replicator
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"sync"
@@ -16,9 +15,6 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/replication"
 )
-
-// proposalTimeout bounds a proposal to the cluster. The next one waits for it.
-const proposalTimeout = 5 * time.Second
 
 // Volume is the part of this node in the replication of one volume: it runs the volume's replication.Node. It implements cache.Replicator, whose methods may be called concurrently.
 type Volume struct {
@@ -60,6 +56,7 @@ type Volume struct {
 
 	change    *replication.Change // to be proposed next
 	proposing bool
+	starting  bool // the node has become the owner, and its epoch has not begun
 
 	broken error // of the journal: what the node holds does not count any more
 	closed bool
@@ -318,6 +315,7 @@ func (v *Volume) visit(x *round) (moves bool) {
 	v.work(now)
 	if x.state != nil {
 		v.acknowledge(x.state.Configuration(v.id))
+		x.takingOver = x.takingOver || v.takingOver(x.state)
 	}
 	return moves
 }
@@ -428,6 +426,7 @@ func (v *Volume) learn(x *round, now time.Time) {
 			next.InSync = append(next.InSync, replication.Member{Node: replication.NodeID(m.Node), Incarnation: replication.Incarnation(m.Incarnation)})
 		}
 		v.node.Configured(next)
+		v.starting = c.Owner == v.r.self // stand clears it
 	}
 	if x.lease != v.lease {
 		v.lease, v.until = x.lease, v.now+x.lease.Left(now)
@@ -579,6 +578,7 @@ func (v *Volume) stand(r *replication.Ready, now time.Time) {
 		v.readUntil = r.ReadUntil
 		v.current.Store(&cluster.Lease{From: now, Length: max(0, r.ReadUntil-v.now)})
 	}
+	v.starting = v.starting && r.Epoch == 0 && r.Change == nil && r.Halted == nil
 	serves := replication.Epoch(0)
 	if r.Serving {
 		serves = r.Epoch
@@ -635,43 +635,5 @@ func (v *Volume) loaded(lsn cache.LSN, epoch uint64) {
 	if now := time.Now(); v.broken == nil && v.tick(now) {
 		v.node.Loaded(replication.LSN(lsn), replication.Epoch(epoch))
 		v.work(now)
-	}
-}
-
-// propose has the cluster decide on a change, one at a time. Its outcome shows in the state, and what is not decided is proposed again.
-func (v *Volume) propose(c *replication.Change) {
-	v.change = c
-	if !v.proposing {
-		v.proposing = true
-		v.r.done.Go(v.sendChanges)
-	}
-}
-
-func (v *Volume) sendChanges() {
-	for {
-		v.mu.Lock()
-		c, serves, whole := v.change, v.epoch != 0, v.whole && v.epoch == 0
-		v.change = nil
-		if c == nil || v.closed {
-			v.proposing = false
-			v.mu.Unlock()
-			return
-		}
-		v.mu.Unlock()
-		ctx, cancel := context.WithTimeout(v.r.ctx, proposalTimeout)
-		var err error
-		if c.InSync == nil {
-			err = v.r.cluster.TakeOver(ctx, meta.Move{Volume: v.id, Version: c.Version, Owner: uuid.UUID(c.Owner), Whole: whole})
-		} else {
-			next := meta.Reconfigure{Volume: v.id, Version: c.Version, Compared: serves}
-			for _, m := range c.InSync {
-				next.InSync = append(next.InSync, meta.Member{Node: uuid.UUID(m.Node), Incarnation: uuid.UUID(m.Incarnation)})
-			}
-			err = v.r.cluster.Reconfigure(ctx, next)
-		}
-		cancel()
-		if err != nil {
-			v.r.log.Debug("cannot change the volume's replica configuration", "volume", v.id, "version", c.Version, "err", err)
-		}
 	}
 }

@@ -75,6 +75,10 @@ func (n *node) run(stores []*store) {
 }
 
 func newWorld(t testing.TB, nodes, volumes int, protocol replication.Options) *world {
+	return newWorldAt(t, meta.SupportedLevel(), nodes, volumes, protocol)
+}
+
+func newWorldAt(t testing.TB, level uint8, nodes, volumes int, protocol replication.Options) *world {
 	certificate, key, err := identity.NewAuthority(time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -99,6 +103,7 @@ func newWorld(t testing.TB, nodes, volumes int, protocol replication.Options) *w
 		}
 		w.nodes = append(w.nodes, n)
 	}
+	var records []*meta.Volume
 	for i := range volumes {
 		v := &truth{w: w, i: i, id: uuid.New()}
 		w.volumes = append(w.volumes, v)
@@ -106,11 +111,14 @@ func newWorld(t testing.TB, nodes, volumes int, protocol replication.Options) *w
 		for k := range nodes {
 			place = append(place, w.peers[(i+k)%nodes].ID)
 		}
-		w.nodes[i%nodes].seat.renew() // whoever begins a volume holds a lease
-		w.council.update(func(s *meta.State) {
-			meta.Put(&s.Volumes, &meta.Volume{ID: v.id, Name: v.id.String(), Policy: cache.DefaultPolicy, FirstEpoch: 1, Placement: place})
-		})
+		records = append(records, &meta.Volume{ID: v.id, Name: v.id.String(), Policy: cache.DefaultPolicy, FirstEpoch: 1, Placement: place})
 	}
+	w.council.update(func(s *meta.State) {
+		s.Level = level
+		for _, v := range records {
+			meta.Put(&s.Volumes, v)
+		}
+	})
 	for _, n := range w.nodes {
 		n.start()
 	}
@@ -263,7 +271,8 @@ func (w *world) until(what string, is func() bool) {
 
 // council is the cluster: its state machine, and a leader who counts leases.
 type council struct {
-	t testing.TB
+	t                testing.TB
+	entries, batches atomic.Int64 // lease renewals are not counted
 
 	mu      sync.Mutex // guards all below
 	machine *meta.Machine
@@ -327,6 +336,9 @@ func (c *council) do(by uuid.UUID, command meta.Command) error {
 	if err != nil {
 		panic(err)
 	}
+	if command.Renew == nil {
+		c.entries.Add(1)
+	}
 	close(c.changed)
 	c.changed = make(chan struct{})
 	return out.Err
@@ -353,7 +365,7 @@ func (c *council) join(id uuid.UUID) *seat {
 	s.lease.Store(new(cluster.Lease))
 	s.known.Store(new(meta.State))
 	c.update(func(s *meta.State) {
-		meta.Put(&s.Nodes, &meta.Node{ID: id, Server: id, Name: id.String(), Address: "a:1", State: meta.Up})
+		meta.Put(&s.Nodes, &meta.Node{ID: id, Server: id, Name: id.String(), Address: "a:1", State: meta.Up, Knows: meta.SupportedLevel()})
 	})
 	s.renew()
 	c.mu.Lock()
@@ -403,10 +415,22 @@ func (c *council) lead() {
 		}
 	}
 	state = c.state()
+	var moves []meta.Move
+	var owned map[uuid.UUID]int
 	for _, x := range state.Configurations {
-		if next := state.Successor(x, state.Owned()); state.Ownerless(x) && next != uuid.Nil {
-			_ = c.do(uuid.Nil, meta.Command{TakeOver: &meta.TakeOver{Moves: []meta.Move{{Volume: x.Volume, Version: x.Version, Owner: next}}}})
+		if !state.Ownerless(x) {
+			continue
 		}
+		if owned == nil {
+			owned = state.Owned()
+		}
+		if next := state.Successor(x, owned); next != uuid.Nil {
+			owned[next]++
+			moves = append(moves, meta.Move{Volume: x.Volume, Version: x.Version, Owner: next})
+		}
+	}
+	if moves != nil {
+		_ = c.do(uuid.Nil, meta.Command{TakeOver: &meta.TakeOver{Moves: moves}})
 	}
 }
 
@@ -450,6 +474,14 @@ func (s *seat) TakeOver(_ context.Context, moves ...meta.Move) error {
 		return cluster.ErrUnavailable
 	}
 	return s.c.do(s.id, meta.Command{TakeOver: &meta.TakeOver{Moves: moves, Released: true}})
+}
+
+func (s *seat) Propose(_ context.Context, b meta.Batch) error {
+	if s.cut.Load() {
+		return cluster.ErrUnavailable
+	}
+	s.c.batches.Add(1)
+	return s.c.do(s.id, meta.Command{Batch: &b})
 }
 
 // truth is what really happened to a volume, and its bucket.
@@ -710,7 +742,7 @@ func (s *store) Receive(ctx context.Context, rec journal.Record, _ bool, fill fu
 		case <-time.After(rand.N(5 * time.Millisecond)):
 		}
 	}
-	if rand.IntN(5000) == 0 {
+	if rand.IntN(5000) == 0 && len(s.n.w.volumes) < 100 { // the tests of many volumes cannot wait for a retry
 		return nil, cache.ErrBusy
 	}
 	payload := make([]byte, rec.PayloadBytes)
