@@ -89,7 +89,7 @@ func Find(ctx context.Context, b objectstore.Bucket, nameOrUUID string) (VolumeI
 	if id, err := uuid.Parse(nameOrUUID); err == nil {
 		return Inspect(ctx, b, id, false)
 	}
-	all, err := List(ctx, b, false)
+	all, err := Scan(ctx, b, nil)
 	if err != nil {
 		return VolumeInfo{}, err
 	}
@@ -111,12 +111,16 @@ func Find(ctx context.Context, b objectstore.Bucket, nameOrUUID string) (VolumeI
 }
 
 func listVolumes(ctx context.Context, b objectstore.Bucket) ([]uuid.UUID, error) {
+	return listVolumesUnder(ctx, b, volumesPrefix)
+}
+
+func listVolumesUnder(ctx context.Context, b objectstore.Bucket, prefix string) ([]uuid.UUID, error) {
 	const idLen = 36
 	var ids []uuid.UUID
 	b = steady(b)
 	after := ""
 	for {
-		infos, err := b.List(ctx, volumesPrefix, after, 1)
+		infos, err := b.List(ctx, prefix, after, 1)
 		if err != nil {
 			return nil, about("list", volumesPrefix, err)
 		}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -44,8 +45,19 @@ func (o *operations) startPhased(kind string, v *catalog.Volume) (report func(ph
 	}, o.track(op)
 }
 
+// startCounting starts an operation that reports its own progress in a unit other than bytes.
+func (o *operations) startCounting(kind, unit string) (report func(done, total int), finish func(error)) {
+	op := &operation{Operation: api.Operation{Kind: kind, Unit: unit}}
+	op.done = func() int64 { return op.Done }
+	return func(done, total int) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		op.Done, op.Total = int64(done), int64(total)
+	}, o.track(op)
+}
+
 func (o *operations) track(op *operation) (finish func(error)) {
-	op.ID, op.State, op.Unit, op.Started = uuid.NewString(), "running", "bytes", new(time.Now().UTC())
+	op.ID, op.State, op.Unit, op.Started = uuid.NewString(), "running", cmp.Or(op.Unit, "bytes"), new(time.Now().UTC())
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.all = append(slices.DeleteFunc(o.all, (*operation).expired), op)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
@@ -111,49 +112,73 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 	if err != nil {
 		return nil, err
 	}
-	found, uncopied, err := listWithIncomplete(ctx, bucket)
+	report, finish := a.operations.startCounting("bucket_scan", "volumes")
+	found, err := scanBucket(ctx, bucket, report)
+	finish(err)
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 	}
 	if len(found) == 0 {
 		return nil, notFound("no volumes in %s: check the URL and its prefix", url)
 	}
-	slices.SortFunc(found, func(x, y volumelog.VolumeInfo) int { return lastUsed(y).Compare(lastUsed(x)) })
-	state, out := a.opt.Catalog.State(), []api.RestoreVolume{}
+	slices.SortFunc(found, func(x, y scanned) int { return lastUsed(y.VolumeInfo).Compare(lastUsed(x.VolumeInfo)) })
+	state, taken, out := a.opt.Catalog.State(), map[string]bool{}, []api.RestoreVolume{}
 	for _, v := range found {
 		if state.VolumeByID(v.ID) != nil {
-			if local, stale := a.staleCopy(ctx, v); stale {
+			if local, stale := a.staleCopy(ctx, v.VolumeInfo); stale {
 				out = append(out, api.RestoreVolume{From: url, Volume: local.UUID, As: local.Name})
 			}
 			continue
 		}
-		// Skip an abandoned import. An unfinished copy of a complete one looks the same, and must fail.
-		if disk, _ := volumelog.ReadDisk(ctx, bucket, v.ID); disk.Incomplete && !slices.Contains(uncopied, v.ID) {
+		if v.abandoned {
 			continue
 		}
 		name := cmp.Or(v.Name, "unnamed")
-		if state.Volume(name) != nil {
+		if state.Volume(name) != nil || taken[name] {
 			name = fmt.Sprintf("%.55s-%.8s", name, v.ID)
 		}
-		state.Volumes = append(state.Volumes, catalog.Volume{ID: v.ID, Name: name})
+		taken[name] = true
 		out = append(out, api.RestoreVolume{From: url, Volume: v.ID.String(), As: name})
 	}
 	return out, nil
 }
 
-// listWithIncomplete also lists the volumes of which an unfinished copy has no object yet, so that
+// scanned is a volume of a bucket.
+type scanned struct {
+	volumelog.VolumeInfo
+	abandoned bool // its import did not finish
+}
+
+// scanBucket also lists the volumes of which an unfinished copy has no object yet, so that
 // restoring all volumes fails for them.
-func listWithIncomplete(ctx context.Context, bucket objectstore.Bucket) (found []volumelog.VolumeInfo, incomplete []uuid.UUID, err error) {
-	if incomplete, err = volumelog.IncompleteCopies(ctx, bucket); err != nil {
-		return nil, nil, err
+func scanBucket(ctx context.Context, bucket objectstore.Bucket, progress func(done, total int)) ([]scanned, error) {
+	uncopied, err := volumelog.IncompleteCopies(ctx, bucket)
+	if err != nil {
+		return nil, err
 	}
-	found, err = volumelog.List(ctx, bucket, false)
-	for _, id := range incomplete {
-		if !slices.ContainsFunc(found, func(v volumelog.VolumeInfo) bool { return v.ID == id }) {
-			found = append(found, volumelog.VolumeInfo{ID: id})
+	infos, err := volumelog.Scan(ctx, bucket, progress)
+	if err != nil {
+		return nil, err
+	}
+	found := make([]scanned, len(infos))
+	var reads errgroup.Group
+	reads.SetLimit(api.RestoreParallel)
+	for i, v := range infos {
+		found[i].VolumeInfo = v
+		reads.Go(func() error {
+			// An unfinished copy of a complete import looks abandoned too, and its restore must fail.
+			disk, _ := volumelog.ReadDisk(ctx, bucket, v.ID) // the restore reports an error
+			found[i].abandoned = disk.Incomplete && !slices.Contains(uncopied, v.ID)
+			return nil
+		})
+	}
+	err = reads.Wait()
+	for _, id := range uncopied {
+		if !slices.ContainsFunc(infos, func(v volumelog.VolumeInfo) bool { return v.ID == id }) {
+			found = append(found, scanned{VolumeInfo: volumelog.VolumeInfo{ID: id}})
 		}
 	}
-	return found, incomplete, err
+	return found, err
 }
 
 func lastUsed(v volumelog.VolumeInfo) time.Time {

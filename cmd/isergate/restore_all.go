@@ -1,0 +1,131 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"sync/atomic"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// maxParallelRestores bounds --parallel. More would only queue for the bucket's request slots.
+const maxParallelRestores = 64
+
+// restoreAll restores the volumes named in first, and then the others. It continues past a volume
+// that fails, so that one damaged volume delays no other.
+func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVolume, first []string, parallel int) error {
+	requests, err := c.scanBucket(ctx, node, r.From)
+	if err != nil {
+		return err
+	}
+	urgent, err := moveToFront(ctx, node, requests, first)
+	if err != nil {
+		return err
+	}
+	if r.NewIdentity {
+		c.warnOfKeptIdentities(ctx, node, r.From)
+	}
+	for i := range requests {
+		requests[i].NewIdentity = r.NewIdentity
+	}
+	var ended atomic.Int64
+	stop := c.meter(func() reading {
+		n, total := ended.Load(), int64(len(requests))
+		return reading{text: fmt.Sprintf("restore: %d of %d volumes", n, total), done: n, left: total - n, unit: "volumes"}
+	})
+	done, failed := []api.Restored{}, []string{}
+	for phase, part := range [][]api.RestoreVolume{requests[:urgent], requests[urgent:]} {
+		results := make([]*api.Restored, len(part))
+		api.RestoreEach(ctx, node, part, parallel, func(i int, restored api.Restored, err error) {
+			ended.Add(1)
+			c.warnOfRestored(restored)
+			switch {
+			case err == nil:
+				if results[i] = &restored; phase == 0 {
+					c.note("volume %s is restored", restored.Volume.Name)
+				}
+			case ctx.Err() == nil:
+				c.complain(err)
+			}
+		})
+		for i, restored := range results {
+			if restored == nil {
+				failed = append(failed, part[i].Volume)
+			} else {
+				done = append(done, *restored)
+			}
+		}
+	}
+	stop()
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	err = c.print(done, func(w io.Writer) {
+		if len(requests) == 0 {
+			fmt.Fprintln(w, "This site already has every volume of the bucket.")
+			return
+		}
+		row(w, "NAME", "UUID", "SIZE", "POLICY", "LAST WRITE")
+		for _, r := range done {
+			row(w, r.Volume.Name, r.Volume.UUID, size(r.Volume.SizeBytes), policyOf(r.Volume), when(&r.Time))
+		}
+	})
+	if len(failed) > 0 {
+		return fmt.Errorf("%d of %d volumes were not restored; retry each with --volume: %s", len(failed), len(requests), list(failed))
+	}
+	return err
+}
+
+// scanBucket lists the volumes to restore, and shows how far the gateway's scan is.
+func (c *cli) scanBucket(ctx context.Context, node *api.Client, from string) ([]api.RestoreVolume, error) {
+	defer c.meter(func() reading {
+		all, _ := node.Operations(ctx) // the scan itself reports a failure
+		r := reading{text: "scanning the bucket"}
+		for _, op := range all.Items {
+			if op.Kind == "bucket_scan" && op.State == "running" && op.Total > 0 {
+				r = readingOf("scanning the bucket: ", op)
+			}
+		}
+		return r
+	})()
+	return node.Restorable(ctx, from)
+}
+
+// moveToFront puts the requests for the named volumes first, in that order, and returns their
+// number. A volume that the site already has is no error, so that the command can be repeated.
+func moveToFront(ctx context.Context, node *api.Client, requests []api.RestoreVolume, names []string) (n int, _ error) {
+	for _, name := range names {
+		i := slices.IndexFunc(requests, func(r api.RestoreVolume) bool { return r.As == name || r.Volume == name })
+		if i >= n {
+			r := requests[i]
+			copy(requests[n+1:], requests[n:i])
+			requests[n] = r
+			n++
+		} else if i < 0 {
+			if _, err := node.Volume(ctx, name); api.CodeOf(err) == api.CodeNotFound {
+				return 0, api.Errorf(api.CodeNotFound, "nothing was restored: --first names %q, which is not in the bucket: see \"isergate bucket inspect\"", name).Because(api.ReasonVolumeNotFound)
+			} else if err != nil {
+				return 0, err
+			}
+		}
+	}
+	return n, nil
+}
+
+// warnOfKeptIdentities names the volumes of a bucket that --all skips.
+func (c *cli) warnOfKeptIdentities(ctx context.Context, node *api.Client, from string) {
+	location, _ := objectstore.ParseURL(from) // the gateway has accepted it
+	volumes, _ := node.Volumes(ctx)           // the restores report an unreachable gateway
+	var kept []string
+	for _, v := range volumes {
+		if v.Bucket == location.String() {
+			kept = append(kept, v.Name)
+		}
+	}
+	if len(kept) > 0 {
+		c.warn("volumes that this site already has keep their NAA: %s. To change that, delete them here and restore them again", list(kept))
+	}
+}

@@ -1,0 +1,42 @@
+package main
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestRestoreAllTakesNamedVolumesFirst(t *testing.T) {
+	t.Parallel()
+	lost, site := startShell(t), startShell(t)
+	uuids := map[string]string{}
+	for _, name := range []string{"a", "b", "c", "d", "e"} {
+		uuids[name] = decoded[api.Volume](t, lost.ok("volume create --size 1MiB -o json "+name)).UUID
+		lost.ok("volume wait --level object " + name)
+	}
+	all := "volume restore --all --from file://" + lost.bucket
+	site.exits(exitUsage, all+" --parallel 0", "--parallel")
+	site.exits(exitUsage, "volume restore --volume a --first b --from file://"+lost.bucket, "--all")
+	site.failsWith(exitFailed, api.ReasonVolumeNotFound, all+" --first b,typo")
+	site.ok("volume restore --volume e --from file://" + lost.bucket)
+
+	out, notes := site.exits(exitOK, all+" -o json --first e,b,b --first "+uuids["a"], "volume a is restored", "volume b is restored")
+	var names []string
+	for _, r := range decoded[[]api.Restored](t, out) {
+		names = append(names, r.Volume.Name)
+	}
+	if len(names) != 4 || !slices.Equal(names[:2], []string{"b", "a"}) {
+		t.Fatalf("restored %v\n%s", names, notes)
+	}
+	var order []string
+	for _, e := range decoded[[]api.Event](t, site.ok("events -o json")) {
+		if e.Type == "volume_restored" {
+			order = append(order, e.Volume)
+		}
+	}
+	if len(order) != 5 || !slices.Equal(slices.Sorted(slices.Values(order[1:3])), []string{"a", "b"}) {
+		t.Errorf("the gateway restored %v", order)
+	}
+	site.ok(all+" --first a", "already has every volume")
+}

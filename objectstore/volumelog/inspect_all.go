@@ -1,0 +1,69 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// scanParallel is how many volumes Scan inspects at a time.
+const scanParallel = 16
+
+// Scan is List without verification, for several volumes at a time. Once it knows how many there
+// are, it calls progress, if set, before the first and after each. The calls do not overlap.
+func Scan(ctx context.Context, b objectstore.Bucket, progress func(done, total int)) ([]VolumeInfo, error) {
+	const digits = "0123456789abcdef"
+	var parts [len(digits)][]uuid.UUID
+	group, listing := errgroup.WithContext(ctx)
+	for i := range parts { // each volume costs a request, which names the next
+		group.Go(func() (err error) {
+			parts[i], err = listVolumesUnder(listing, b, volumesPrefix+digits[i:i+1])
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	ids := slices.Concat(parts[:]...)
+	var mu sync.Mutex
+	done := 0
+	advance := func(by int) {
+		mu.Lock()
+		defer mu.Unlock()
+		if done += by; progress != nil {
+			progress(done, len(ids))
+		}
+	}
+	advance(0)
+	found := make([]*VolumeInfo, len(ids))
+	group, ctx = errgroup.WithContext(ctx)
+	group.SetLimit(scanParallel)
+	for i, id := range ids {
+		group.Go(func() error {
+			switch info, err := Inspect(ctx, b, id, false); {
+			case err == nil:
+				found[i] = &info
+			case !errors.Is(err, ErrNoVolume): // purged
+				return err
+			}
+			advance(1)
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	var all []VolumeInfo
+	for _, info := range found {
+		if info != nil {
+			all = append(all, *info)
+		}
+	}
+	return all, nil
+}
