@@ -54,6 +54,8 @@ log:
 # /metrics, /healthz and /readyz, without TLS or a token.
 metrics:
   #listen: 127.0.0.1:9326
+  # Latency histograms cover the whole node. Per volume, they would add 126 series for each.
+  no_volume_histograms: true
 
 # Receives each problem when it opens and closes (reload). Try "isergate webhook test". If the URL
 # holds a secret, give this file group isergate and mode 0640.

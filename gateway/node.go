@@ -219,7 +219,7 @@ func (n *Node) wire(m mode) (err error) {
 	routes := &repoint.Routes{State: n.catalog.State, Open: n.buckets.Open}
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes,
-		FollowLevel: n.followLevel, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess,
+		FollowLevel: n.followLevel, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
 		DataDir: n.cfg.DataDir, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)

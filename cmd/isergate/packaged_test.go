@@ -30,7 +30,7 @@ func TestPackagedConfigIsValid(t *testing.T) {
 	uncommented := regexp.MustCompile(`#(\w|  -)`).ReplaceAll(shipped, []byte("$1"))
 	for _, text := range [][]byte{shipped, uncommented} {
 		c, _, faults := config.Parse(text)
-		if faults = append(faults, c.Complete()...); len(faults) > 0 || c.DataDir != packagedHome {
+		if faults = append(faults, c.Complete()...); len(faults) > 0 || c.DataDir != packagedHome || !c.Metrics.NoVolumeHistograms {
 			t.Errorf("%v in\n%s", faults, text)
 		}
 	}

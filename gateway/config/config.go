@@ -114,6 +114,8 @@ type API struct {
 type Metrics struct {
 	// Listen is a TCP address; empty serves metrics on the API only.
 	Listen string `yaml:"listen"`
+	// NoVolumeHistograms drops the volume label from the latency histogram.
+	NoVolumeHistograms bool `yaml:"no_volume_histograms"`
 }
 
 // Log says what is logged and how.

@@ -39,6 +39,7 @@ api:
   token_file: /etc/isergate/token
 metrics:
   listen: 127.0.0.1:9464
+  no_volume_histograms: true
 log:
   level: debug
   format: json
@@ -117,7 +118,7 @@ func TestLoadFull(t *testing.T) {
 		Open:    true,
 		Memory:  768 * units.MiB,
 		API:     API{"/run/isergate/api.sock", "0.0.0.0:8443", "/etc/isergate/tls.crt", "/etc/isergate/tls.key", "/etc/isergate/token"},
-		Metrics: Metrics{"127.0.0.1:9464"},
+		Metrics: Metrics{"127.0.0.1:9464", true},
 		Log:     Log{"debug", "json"},
 		Debug:   Debug{"127.0.0.1:6060"},
 		ISCSI:   ISCSI{true, 100, 10},

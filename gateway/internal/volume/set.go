@@ -43,6 +43,8 @@ type Options struct {
 	Events     *events.Log
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
+	// NoVolumeHistograms keeps one latency histogram per operation for all volumes together.
+	NoVolumeHistograms bool
 }
 
 // Set is the volumes of a node.
@@ -74,7 +76,7 @@ type Set struct {
 // NewSet returns an empty set; Start fills it.
 func NewSet(o Options) *Set {
 	s := &Set{
-		opt: o, stats: newStatsVecs(o.Registerer), changed: make(chan struct{}),
+		opt: o, stats: newStatsVecs(o.Registerer, !o.NoVolumeHistograms), changed: make(chan struct{}),
 		volumes: map[uuid.UUID]*Volume{}, leaving: map[uuid.UUID]*Volume{}, adding: map[uuid.UUID]string{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())

@@ -41,10 +41,16 @@ type statsVecs struct {
 	operations *prometheus.CounterVec
 	bytes      *prometheus.CounterVec
 	duration   *prometheus.HistogramVec
+	perVolume  bool // duration has the volume label
 }
 
-func newStatsVecs(r prometheus.Registerer) *statsVecs {
+func newStatsVecs(r prometheus.Registerer, perVolume bool) *statsVecs {
+	durationLabels := []string{"op"}
+	if perVolume {
+		durationLabels = []string{"volume", "op"}
+	}
 	s := &statsVecs{
+		perVolume: perVolume,
 		operations: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "isergate_volume_operations_total", Help: "Volume operations, by result.",
 		}, []string{"volume", "op", "result"}),
@@ -54,7 +60,7 @@ func newStatsVecs(r prometheus.Registerer) *statsVecs {
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "isergate_volume_operation_duration_seconds", Help: "Duration of operations; for writes, from reservation to acknowledgement.",
 			Buckets: []float64{.00005, .0001, .0002, .0005, .001, .002, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 20},
-		}, []string{"volume", "op"}),
+		}, durationLabels),
 	}
 	r.MustRegister(s.operations, s.bytes, s.duration)
 	return s
@@ -62,10 +68,15 @@ func newStatsVecs(r prometheus.Registerer) *statsVecs {
 
 // forget drops the series of a volume.
 func (s *statsVecs) forget(name string) {
-	label := prometheus.Labels{"volume": name}
-	s.operations.DeletePartialMatch(label)
-	s.bytes.DeletePartialMatch(label)
-	s.duration.DeletePartialMatch(label)
+	for _, opName := range opNames { // DeletePartialMatch would visit the series of all volumes
+		for _, resultName := range resultNames {
+			s.operations.DeleteLabelValues(name, opName, resultName)
+		}
+		s.bytes.DeleteLabelValues(name, opName)
+		if s.perVolume {
+			s.duration.DeleteLabelValues(name, opName)
+		}
+	}
 }
 
 // volumeStats are the metrics of one volume, looked up once.
@@ -82,7 +93,11 @@ func (s *statsVecs) of(name string) *volumeStats {
 			v.operations[o][r] = s.operations.WithLabelValues(name, opName, resultName)
 		}
 		v.bytes[o] = s.bytes.WithLabelValues(name, opName)
-		v.duration[o] = s.duration.WithLabelValues(name, opName)
+		if s.perVolume {
+			v.duration[o] = s.duration.WithLabelValues(name, opName)
+		} else {
+			v.duration[o] = s.duration.WithLabelValues(opName)
+		}
 	}
 	return v
 }

@@ -49,7 +49,7 @@ func grafanaQueries(t *testing.T) (queries []string) {
 			List []struct{ Type, Query string }
 		}
 	}
-	text := strings.NewReplacer("$job", "isergate", "$volume", ".*", "$__rate_interval", "5m").
+	text := strings.NewReplacer("$job", "isergate", "$volume", ".+", "$__rate_interval", "5m").
 		Replace(fileText(t, repoRoot+"/deploy/grafana/isergate.json"))
 	if err := json.Unmarshal([]byte(text), &dashboard); err != nil || len(dashboard.Panels) == 0 {
 		t.Fatalf("%d panels: %v", len(dashboard.Panels), err)
@@ -167,8 +167,9 @@ func TestPrometheusScrapesCluster(t *testing.T) {
 	targets := []string{freeAddress(t), freeAddress(t), freeAddress(t)}
 	p := startPrometheus(t, targets)
 	bucket := t.TempDir()
+	instances := targets // only the first has histograms per volume
 	c := startNodes(t, "file://"+bucket, len(targets), nil, func(g *gatewayProcess) {
-		config := fmt.Appendf(nil, "%smetrics: {listen: %q}\n", smallCache, targets[0])
+		config := fmt.Appendf(nil, "%smetrics: {listen: %q, no_volume_histograms: %v}\n", smallCache, targets[0], targets[0] != instances[0])
 		targets = targets[1:]
 		if err := os.WriteFile(g.dir+"/isergate.yaml", config, 0o600); err != nil {
 			t.Fatal(err)
@@ -201,8 +202,14 @@ func TestPrometheusScrapesCluster(t *testing.T) {
 	owner.run("volume", "gc", "crash", "--dry-run") // measures the bucket
 	p.await(work, healthy, `rate(isergate_volume_cache_hit_bytes_total[5m]) > 0`)
 
-	rename(bucket, bucket+".away")
 	queries := grafanaQueries(t)
+	latency := queries[slices.IndexFunc(queries, func(q string) bool { return strings.Contains(q, "volume_operation_duration") })]
+	for i, instance := range instances {
+		read := func() { must(t, "qemu-io", "-f", "raw", "-c", "read 0 4k", c.all[i].url(crashTarget, 0)) }
+		p.await(read, strings.Replace(latency, "job=", fmt.Sprintf("instance=%q,job=", instance), 1))
+	}
+
+	rename(bucket, bucket+".away")
 	selector := regexp.MustCompile(`\b(isergate_\w+|process_\w+|up)\b(\{.*?\})?`)
 	for _, r := range alertRules(t) {
 		queries = append(queries, "("+r.Expr+") or vector(0)") // valid, whether active or not
