@@ -22,13 +22,15 @@ type Options struct {
 	Isergate string        `json:"-"` // the binary
 	Dir      string        `json:"-"` // where the data of all targets goes, in a directory that is removed again
 	Rounds   int           `json:"rounds"`
-	Time     time.Duration `json:"time_ns"`         // of one measurement, after a quarter of it to warm up
-	Size     int64         `json:"size_bytes"`      // of each LUN of the first part
-	Journal  int64         `json:"journal_bytes"`   // of a gateway
-	Destage  int64         `json:"destage_bytes"`   // written, destaged and read cold in each round; at least 16 objects
-	TierSize int64         `json:"tier_size_bytes"` // replaces Size in the tier part
-	TierTime time.Duration `json:"tier_time_ns"`    // replaces Time there
-	NoTgt    bool          `json:"-"`               // leave the peer out
+	Time     time.Duration `json:"time_ns"`            // of one measurement, after a quarter of it to warm up
+	Size     int64         `json:"size_bytes"`         // of each LUN of the first part
+	Journal  int64         `json:"journal_bytes"`      // of a gateway
+	Destage  int64         `json:"destage_bytes"`      // written, destaged and read cold in each round; at least 16 objects
+	TierSize int64         `json:"tier_size_bytes"`    // replaces Size in the tier part
+	TierTime time.Duration `json:"tier_time_ns"`       // replaces Time there
+	Volumes  int           `json:"volumes"`            // of the fleet part
+	Lease    time.Duration `json:"lease_ns,omitempty"` // of clusters; 0: the default
+	NoTgt    bool          `json:"-"`                  // leave the peer out
 	Parts    Parts         `json:"parts"`
 	Profile  string        `json:"profile,omitempty"`
 	Cases    string        `json:"cases,omitempty"` // regular expression; empty: all
@@ -42,6 +44,7 @@ type Parts struct {
 	Store      bool `json:"store"`      // destaging and cold reads
 	Transports bool `json:"transports"` // iSER and iSCSI/TCP
 	Replicas   bool `json:"replicas"`   // a write on three nodes and on one
+	Fleet      bool `json:"fleet"`      // creation, failover, restore and boot of many volumes
 }
 
 // Classes of a measurement: what a write that is answered survives.
@@ -151,10 +154,15 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}()
 	h.report.Machine.Isergate = output(o.Isergate, "version")
 	if o.Parts == (Parts{}) {
-		o.Parts = Parts{Tier: true, Targets: true, Store: true, Transports: true, Replicas: true}
+		o.Parts = Parts{Tier: true, Targets: true, Store: true, Transports: true, Replicas: true, Fleet: true}
 	}
 	for round := 0; o.Parts.Tier && round < o.Rounds; round++ {
 		if err := h.tierRound(ctx, round); err != nil {
+			return nil, err
+		}
+	}
+	for round := 0; o.Parts.Fleet && round < o.Rounds; round++ {
+		if err := h.fleetRound(ctx, round); err != nil {
 			return nil, err
 		}
 	}

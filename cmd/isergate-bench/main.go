@@ -5,7 +5,8 @@
 //   - targets: tgt and a bare append and fdatasync loop, with a bucket in a directory;
 //   - store: bare PUTs and ranged GETs, against uploads and cold reads;
 //   - transports: iSER over the software RNIC, iSCSI/TCP and a bare TCP connection;
-//   - replicas: three nodes, one node and two bare replicas.
+//   - replicas: three nodes, one node and two bare replicas;
+//   - fleet: creation, failover, restore and boot of many volumes.
 package main
 
 import (
@@ -76,9 +77,11 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.TextVar(&destage, "destage", destage, "`bytes` that are destaged and read cold in each round")
 	flags.TextVar(&tierSize, "tier-size", tierSize, "`bytes` of a LUN in the tier part")
 	flags.DurationVar(&o.TierTime, "tier-time", 10*time.Second, "length of one measurement in the tier part")
+	flags.IntVar(&o.Volumes, "volumes", 1000, "`number` of volumes in the fleet part; a fifth are restored, and a tenth boot")
+	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: isergate's)")
 	flags.BoolVar(&quick, "quick", false, "a run of about two minutes, to see whether anything broke")
 	flags.StringVar(&o.Cases, "cases", "", "measure only what matches this regular `expression`, such as \"random read depth=32\"")
-	flags.StringVar(&parts, "parts", "tier,targets,store,transports,replicas", "`parts` of the run: tier (an S3 server 30 ms away), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one)")
+	flags.StringVar(&parts, "parts", "tier,targets,store,transports,replicas,fleet", "`parts` of the run: tier (an S3 server 30 ms away), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
 	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")
@@ -97,6 +100,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 		}{
 			{"rounds", func() { o.Rounds = 1 }}, {"time", func() { o.Time = 300 * time.Millisecond }}, {"size", func() { size = 64 * units.MiB }},
 			{"tier-size", func() { tierSize = 64 * units.MiB }}, {"tier-time", func() { o.TierTime = 300 * time.Millisecond }},
+			{"volumes", func() { o.Volumes = 20 }},
 			{"journal", func() { journal = 512 * units.MiB }}, {"destage", func() { destage = 192 * units.MiB }},
 		} {
 			if !given[f.name] {
@@ -154,8 +158,10 @@ func (p *Parts) parse(text string) error {
 			p.Transports = true
 		case "replicas":
 			p.Replicas = true
+		case "fleet":
+			p.Fleet = true
 		default:
-			return fmt.Errorf("-parts %s: %q is none of tier, targets, store, transports and replicas", text, name)
+			return fmt.Errorf("-parts %s: %q is none of tier, targets, store, transports, replicas and fleet", text, name)
 		}
 	}
 	return nil
@@ -194,6 +200,9 @@ func (o *Options) validate() error {
 	}
 	if o.TierTime < 50*time.Millisecond || o.TierTime > time.Hour {
 		errs = append(errs, fmt.Errorf("-tier-time %v is outside 50ms to 1h", o.TierTime))
+	}
+	if o.Volumes < 4 || o.Volumes > 4096 {
+		errs = append(errs, fmt.Errorf("-volumes %d is outside 4 to 4096", o.Volumes))
 	}
 	if o.Journal < 256<<20 {
 		errs = append(errs, errors.New("-journal is less than 256 MiB"))

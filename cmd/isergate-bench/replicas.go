@@ -112,7 +112,11 @@ func (h *harness) newCluster(ctx context.Context, journal int64) (nodes []*gatew
 		if err != nil {
 			return nil, err
 		}
-		g, err := h.newGateway(ctx, fmt.Sprintf("isergate-node%d", i+1), "file://"+filepath.Join(h.dir, "replicas-bucket"), journal, fmt.Sprintf("cluster:\n  listen: 127.0.0.1:%d\n", port), nil)
+		settings := fmt.Sprintf("cluster:\n  listen: 127.0.0.1:%d\n", port)
+		if h.o.Lease > 0 {
+			settings += fmt.Sprintf("  lease: %v\n", h.o.Lease)
+		}
+		g, err := h.newGateway(ctx, fmt.Sprintf("isergate-node%d", i+1), "file://"+filepath.Join(h.dir, "replicas-bucket"), journal, settings, nil)
 		if err != nil {
 			return nil, err
 		}

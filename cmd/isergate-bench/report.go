@@ -110,6 +110,7 @@ type Report struct {
 	Comparisons  []*Comparison `json:"comparisons"`
 	Transports   []*Carried    `json:"transports"`
 	Replicas     []*Replicated `json:"replicas"`
+	Fleet        []*Timing     `json:"fleet"`
 }
 
 func (r *Report) find(id ID) *Series {

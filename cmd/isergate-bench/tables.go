@@ -25,14 +25,19 @@ func (r *Report) sections() (out []section) {
 		if tables = slices.DeleteFunc(tables, func(t table) bool { return len(t) == 1 }); len(tables) == 0 {
 			return
 		}
-		about := fmt.Sprintf("%s, %s, %d cores (%s), Linux %s; %d rounds, %v per workload.",
-			m.Time.Format(time.DateOnly), m.Isergate, m.Cores, m.CPU, m.Kernel, o.Rounds, each)
-		out = append(out, section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, []string{about}})
+		about := fmt.Sprintf("%s, %s, %d cores (%s), Linux %s; %d rounds", m.Time.Format(time.DateOnly), m.Isergate, m.Cores, m.CPU, m.Kernel, o.Rounds)
+		if each > 0 {
+			about += fmt.Sprintf(", %v per workload", each)
+		} else if o.Lease > 0 {
+			about += fmt.Sprintf(", a lease of %v", o.Lease)
+		}
+		out = append(out, section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, []string{about + "."}})
 	}
 	add("bench tier", o.TierTime, r.tierTable(), r.coldTable())
 	add("bench", o.Time, r.tgtTable(), r.baselineTable())
 	add("bench transports", o.Time, r.transportTable())
 	add("bench replicas", o.Time, r.replicaTable())
+	add("bench fleet", 0, r.fleetTable())
 	if len(out) == 0 {
 		out = []section{{begin: "<!-- bench begin -->", end: "<!-- bench end -->"}}
 	}

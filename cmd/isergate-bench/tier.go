@@ -53,7 +53,12 @@ type tier struct {
 	volume, local, s3backer *target // the peers may be nil
 }
 
-func (h *harness) tierRound(ctx context.Context, round int) (err error) {
+func (h *harness) tierRound(ctx context.Context, round int) error {
+	return h.withTier(ctx, round, (*tier).start, (*tier).startPeers, (*tier).cached, (*tier).uncached)
+}
+
+// withTier runs steps in a directory of their own, and then stops what they have started.
+func (h *harness) withTier(ctx context.Context, round int, steps ...func(*tier, context.Context) error) (err error) {
 	t := &tier{harness: *h, number: round}
 	t.o.Size, t.o.Time, t.dir = h.o.TierSize, h.o.TierTime, filepath.Join(h.dir, "t")
 	ctx, cancel := context.WithCancel(ctx)
@@ -69,8 +74,8 @@ func (h *harness) tierRound(ctx context.Context, round int) (err error) {
 	if err := errors.Join(os.Mkdir(t.dir, 0o700), os.Setenv("TMPDIR", h.dir)); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{t.start, t.startPeers, t.cached, t.uncached} {
-		if err := step(ctx); errors.Is(err, s3test.ErrNotInstalled) {
+	for _, step := range steps {
+		if err := step(t, ctx); errors.Is(err, s3test.ErrNotInstalled) {
 			t.skip("The local tier", err)
 			return nil
 		} else if err != nil {

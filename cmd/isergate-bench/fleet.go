@@ -1,0 +1,260 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/initiator"
+	"github.com/isergate/isergate/iser/initiator/bench"
+)
+
+const (
+	lunsPerTarget = 250
+	fleetWriters  = 4
+	// A booting guest reads the first bootShare-th of its disk, in pieces of bootBlock.
+	bootShare, bootBlock, bootDepth = 16, 64 << 10, 4
+)
+
+// Timing is how long one task of the fleet part took in each round.
+type Timing struct {
+	Task    string    `json:"task"`
+	Seconds []float64 `json:"seconds"`
+}
+
+func (h *harness) recordTime(task string, took time.Duration) {
+	h.say("%-70s %8.2f s", task, took.Seconds())
+	i := slices.IndexFunc(h.report.Fleet, func(t *Timing) bool { return t.Task == task })
+	if i < 0 {
+		i, h.report.Fleet = len(h.report.Fleet), append(h.report.Fleet, &Timing{Task: task})
+	}
+	h.report.Fleet[i].Seconds = append(h.report.Fleet[i].Seconds, took.Seconds())
+}
+
+func (h *harness) timed(task string, do func() error) error {
+	began := time.Now()
+	if err := do(); err != nil {
+		return fmt.Errorf("%s: %w", task, err)
+	}
+	h.recordTime(task, time.Since(began))
+	return nil
+}
+
+func (r *Report) fleetTable() table {
+	t := table{{"Task", "Median", "Range"}}
+	for _, x := range r.Fleet {
+		t = append(t, []string{x.Task, fmt.Sprintf("%.1f s", median(x.Seconds)), fmt.Sprintf("%.1f–%.1f", slices.Min(x.Seconds), slices.Max(x.Seconds))})
+	}
+	return t
+}
+
+// fleetRound measures the control plane with many volumes. -cases selects among "cluster",
+// "restore" and "boot".
+func (h *harness) fleetRound(ctx context.Context, round int) (err error) {
+	if h.cases.MatchString("cluster") {
+		err = h.clusterFleet(ctx)
+	}
+	if err == nil && h.cases.MatchString("restore") {
+		err = h.withTier(ctx, round, (*tier).start, (*tier).restoreAll)
+	}
+	if err == nil && h.cases.MatchString("boot") {
+		err = h.withTier(ctx, round, (*tier).start, (*tier).bootStorm)
+	}
+	return err
+}
+
+// cli runs a command against the gateway.
+func (g *gateway) cli(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, g.h.o.Isergate, append([]string{"--api", "unix:" + filepath.Join(g.dir, "data", "api.sock")}, args...)...)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%v: %w: %s", args, err, out)
+	}
+	return nil
+}
+
+// fleetLUN says where the n-th volume of a fleet is mapped.
+func fleetLUN(n int) (name, target string, lun int) {
+	return fmt.Sprint("v", n), fmt.Sprint(targetName, n/lunsPerTarget), n % lunsPerTarget
+}
+
+func (g *gateway) createInFleet(ctx context.Context, n int) error {
+	name, target, lun := fleetLUN(n)
+	return g.cli(ctx, "volume", "create", name, "--size", "16MiB", "--target", target, "--lun", fmt.Sprint(lun))
+}
+
+// writeOnce logs in at this gateway, and writes 4 KiB to the n-th volume. It retries like a host.
+func (g *gateway) writeOnce(ctx context.Context, n int) error {
+	_, target, lun := fleetLUN(n)
+	var last error
+	err := poll(ctx, waitPatience, func() (bool, error) {
+		s, err := initiator.Dial(ctx, initiator.Options{Portal: g.portal, InitiatorName: initiatorName, TargetName: target})
+		if err != nil {
+			return false, err
+		}
+		defer s.Close()
+		var l *initiator.LUN
+		if l, last = s.OpenLUN(ctx, uint16(lun)); last == nil {
+			last = l.Write(ctx, 0, slices.Repeat([]byte{1}, 4096), true)
+		}
+		return last == nil, nil
+	})
+	return errors.Join(err, last)
+}
+
+// forEach calls do for 0 to n-1, parallel at a time.
+func forEach(ctx context.Context, n, parallel int, do func(context.Context, int) error) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallel)
+	for i := range n {
+		group.Go(func() error { return do(ctx, i) })
+	}
+	return group.Wait()
+}
+
+// clusterFleet creates the volumes at three nodes in turn, and writes to each before and after a crash.
+func (h *harness) clusterFleet(ctx context.Context) (err error) {
+	own, count := *h, h.o.Volumes
+	own.dir = filepath.Join(h.dir, "f")
+	if err := os.Mkdir(own.dir, 0o700); err != nil {
+		return err
+	}
+	nodes, err := own.newCluster(ctx, min(h.o.Journal, replicaJournal))
+	defer func() {
+		for _, g := range nodes {
+			g.process.kill()
+		}
+		h.held, err = own.held, errors.Join(err, os.RemoveAll(own.dir))
+	}()
+	for _, g := range nodes {
+		err = errors.Join(err, g.prepared(ctx))
+	}
+	for quarter := 0; err == nil && quarter < 4; quarter++ {
+		from, to := quarter*count/4, (quarter+1)*count/4
+		err = h.timed(fmt.Sprintf("Three nodes: create volumes %d to %d by CLI", from+1, to), func() error {
+			return forEach(ctx, to-from, 1, func(ctx context.Context, i int) error { return nodes[(from+i)%len(nodes)].createInFleet(ctx, from+i) })
+		})
+	}
+	if err != nil {
+		return err
+	}
+	victim, survivor := nodes[0], nodes[1]
+	moved, err := victim.awaitFleet(ctx, len(nodes))
+	if err != nil {
+		return err
+	}
+	writeAll := func() error { return forEach(ctx, count, fleetWriters, survivor.writeOnce) }
+	if err := h.timed(fmt.Sprintf("Three nodes: one write to each of %d volumes, %d at a time", count, fleetWriters), writeAll); err != nil {
+		return err
+	}
+	return h.timed("The same, counted from kill -9 of a node", func() error {
+		victim.process.kill()
+		var group errgroup.Group
+		group.Go(writeAll)
+		failover := h.timed("Failover of one of that node's volumes", func() error { return survivor.writeOnce(ctx, moved) })
+		return errors.Join(failover, group.Wait())
+	})
+}
+
+// awaitFleet waits until all replicas are in sync, and returns the number of a volume that g owns.
+func (g *gateway) awaitFleet(ctx context.Context, replicas int) (owned int, err error) {
+	err = poll(ctx, waitPatience, func() (bool, error) {
+		status, err := g.client.Status(ctx)
+		if err != nil {
+			return false, err
+		}
+		all, err := g.client.Volumes(ctx)
+		owned = -1
+		for _, v := range all {
+			if len(v.Replicas) < replicas || slices.ContainsFunc(v.Replicas, func(r api.Replica) bool { return !r.InSync }) {
+				return false, nil
+			}
+			if v.Owner == status.Node {
+				_, err = fmt.Sscanf(v.Name, "v%d", &owned)
+			}
+		}
+		return owned >= 0, err
+	})
+	return owned, err
+}
+
+// restoreAll restores a fifth of the fleet, with one write each, at a new gateway.
+func (t *tier) restoreAll(ctx context.Context) error {
+	lost, count := t.gateway, max(1, t.o.Volumes/5)
+	err := forEach(ctx, count-1, fleetWriters, func(ctx context.Context, n int) error { // the tier has made one
+		if err := lost.createInFleet(ctx, n); err != nil {
+			return err
+		}
+		return lost.writeOnce(ctx, n)
+	})
+	if err := errors.Join(err, lost.client.Drain(ctx)); err != nil {
+		return err
+	}
+	lost.process.kill()
+	g, err := t.newGateway(ctx, "restored", lost.bucket, t.o.Journal, "", t.server.Env())
+	if err != nil {
+		return err
+	}
+	t.cleanup = append(t.cleanup, g.process.kill)
+	if err := g.prepared(ctx); err != nil {
+		return err
+	}
+	return t.timed(fmt.Sprintf("S3 30 ms away: restore --all of %d volumes", count), func() error {
+		return g.cli(ctx, "volume", "restore", "--all", "--from", g.bucket)
+	})
+}
+
+// bootStorm has a tenth of the fleet, all clones of one image, read the same blocks at once. The
+// read cache starts empty. tgt serves the image from a local file to as many sessions.
+func (t *tier) bootStorm(ctx context.Context) error {
+	g, count := t.gateway, max(1, t.o.Volumes/10)
+	if err := t.fill(ctx, t.volume, t.o.Size); err != nil {
+		return err
+	}
+	if _, err := g.client.CreateSnapshot(ctx, storeVolume, api.CreateSnapshot{Name: "image"}); err != nil {
+		return err
+	}
+	clones := make([]*target, count)
+	if err := forEach(ctx, count, fleetWriters, func(ctx context.Context, n int) error {
+		name, at, lun := fleetLUN(n)
+		clones[n] = &target{name: name, open: bench.OpenLUN(initiator.Options{Portal: g.portal, InitiatorName: initiatorName, TargetName: at}, uint16(lun))}
+		_, err := g.client.CloneVolume(ctx, storeVolume, api.CloneVolume{Snapshot: "image", Name: name, Target: at, LUN: &lun})
+		return err
+	}); err != nil {
+		return err
+	}
+	if err := g.restart(ctx); err != nil {
+		return err
+	}
+	size := uint64(t.o.Size / bootShare)
+	boot := func(where string, disks []*target) error {
+		return t.timed(fmt.Sprintf("%s: %d guests read the same %d MiB", where, count, size>>20), func() error {
+			return forEach(ctx, count, count, func(ctx context.Context, n int) error {
+				_, err := t.bench(ctx, disks[n], bench.Options{Pattern: bench.Read, BlockSize: bootBlock, Depth: bootDepth, Count: size / bootBlock, Size: size})
+				return err
+			})
+		})
+	}
+	if err := boot("S3 30 ms away, clones with a cold cache", clones); err != nil || t.o.NoTgt {
+		return err
+	}
+	peer, err := t.newTgt(ctx, t.o.Size)
+	if errors.Is(err, errNoTgt) {
+		t.skip(peerTgt, err)
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer peer.close()
+	if err := t.fill(ctx, peer.unit(1), t.o.Size); err != nil {
+		return err
+	}
+	return boot("tgt, one local file in the page cache", slices.Repeat([]*target{peer.unit(1)}, count))
+}
