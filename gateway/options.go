@@ -62,7 +62,7 @@ func (n *Node) memberOptions() cluster.Options {
 	c := n.cfg.Cluster
 	o := cluster.Options{
 		Dir: n.clusterDir(), Listen: c.Listen, Advertise: c.Advertise, Zone: c.Zone, Journal: n.engine.JournalIncarnation(), Stalled: n.engine.JournalStalled, Logger: n.log.WithGroup("cluster"),
-		Peers: n.peers,
+		Peers: n.peers, Lease: c.Lease, Heartbeat: c.Heartbeat(),
 	}
 	for _, p := range n.cfg.Portals {
 		if p.Redirect != "" {

@@ -77,6 +77,8 @@ type Cluster struct {
 	Advertise string `yaml:"advertise"`
 	// Zone names what fails together with this node. Replicas of a volume are kept in different zones, if there are any.
 	Zone string `yaml:"zone"`
+	// Lease is how long the node may serve without a quorum, and so how long its failover takes.
+	Lease time.Duration `yaml:"lease"`
 }
 
 // Bucket is the home of the volumes that this node creates.
@@ -464,6 +466,7 @@ func (c *Config) completeBucket(fault faultFunc) {
 }
 
 func (c *Config) completeListeners(fault faultFunc) {
+	c.Cluster.completeLease(fault)
 	if l := &c.Cluster; l.Listen != "" {
 		host, port, err := splitHostPort(l.Listen)
 		if err != nil {

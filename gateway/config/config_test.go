@@ -81,6 +81,7 @@ cluster:
   listen: 0.0.0.0:3262
   advertise: gw1.example.com:3262
   zone: rack1
+  lease: 2s
 encryption:
   key_file: /etc/isergate/master.key
   key_command:
@@ -129,7 +130,7 @@ func TestLoadFull(t *testing.T) {
 			days: [7]bool{time.Monday: true, time.Tuesday: true, time.Wednesday: true, time.Thursday: true, time.Friday: true},
 			from: 8 * 60, to: 18 * 60, rate: 50 << 20, text: "mon-fri 08:00-18:00",
 		}}, nil},
-		Cluster: Cluster{"0.0.0.0:3262", "gw1.example.com:3262", "rack1"},
+		Cluster: Cluster{"0.0.0.0:3262", "gw1.example.com:3262", "rack1", 2 * time.Second},
 	}
 	if c.Destage.zone.String() != "Europe/Berlin" {
 		t.Errorf("%v", c.Destage.zone)

@@ -62,7 +62,11 @@ func (c *nodes) add(bucket string, w *network, prepare ...func(*gatewayProcess))
 		listen, portal = w.host(len(c.all))+":3262", w.host(len(c.all))+":3260"
 		within = []string{"nsenter", "--net=/run/netns/" + w.namespace(len(c.all))} // "ip netns exec" would keep mounts that are to go
 	}
-	g := newGatewayOn(c.t, bucket, smallCache, "--open", "--cluster-listen", listen)
+	settings := smallCache
+	if lease := os.Getenv("ISERGATE_LEASE"); lease != "" {
+		settings += "cluster: {lease: " + lease + "}\n"
+	}
+	g := newGatewayOn(c.t, bucket, settings, "--open", "--cluster-listen", listen)
 	g.within = within
 	for k, a := range g.args { // the portals of a node stay where they are
 		if a == "127.0.0.1:0" {
