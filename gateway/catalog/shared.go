@@ -5,7 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"testing"
+
+	"github.com/isergate/isergate/gateway/internal/invariants"
 )
 
 // Shared returns a Store whose State and Update return the store's own indexed state instead of a
@@ -47,7 +48,7 @@ func publish(s State) *published {
 	s.SnapshotInfos, s.QuotaClaims = slices.Clip(s.SnapshotInfos), slices.Clip(s.QuotaClaims)
 	s.index = newIndex(&s, &s.index)
 	p := &published{State: s}
-	if testing.Testing() && len(s.Volumes)+len(s.Targets)+len(s.Tokens) <= maxFrozen {
+	if invariants.Enabled && len(s.Volumes)+len(s.Targets)+len(s.Tokens) <= maxFrozen {
 		p.frozen = freeze(s)
 	}
 	return p

@@ -1,0 +1,5 @@
+package catalog
+
+import "github.com/isergate/isergate/gateway/internal/invariants"
+
+func init() { invariants.Enabled = true }

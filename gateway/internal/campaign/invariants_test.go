@@ -1,0 +1,5 @@
+package campaign
+
+import "github.com/isergate/isergate/gateway/internal/invariants"
+
+func init() { invariants.Enabled = true }
