@@ -297,6 +297,8 @@ type errorReply struct {
 	Error *Error `json:"error"`
 }
 
+var canceled = regexp.MustCompile(`(volumelog: |objectstore: |context canceled$)`)
+
 // publicError is err as the caller gets it.
 func publicError(err error) *Error {
 	out := &Error{Code: CodeOf(err), Text: err.Error(), Reason: ReasonOf(err), Hint: hintOf(err.Error())}
@@ -304,6 +306,11 @@ func publicError(err error) *Error {
 		out.Hint = cmp.Or(e.Hint, out.Hint)
 	} else if errors.Is(err, context.Canceled) {
 		out.Code, out.Reason = CodeUnavailable, Reason(CodeUnavailable)
+	}
+	// A caller that gets this reply has not canceled the request. Lower layers blame the store.
+	if at := canceled.FindStringIndex(out.Text); at != nil && errors.Is(err, context.Canceled) {
+		out.Text = out.Text[:at[0]] + "interrupted because the gateway is stopping or has closed the volume: retry when it is served again"
+		out.Hint = hintOf(out.Text)
 	}
 	return out
 }

@@ -14,8 +14,8 @@ func (c Config) WithoutSecrets() Config {
 	return c
 }
 
-// MarshalText returns the window as it was written.
-func (w Window) MarshalText() ([]byte, error) { return []byte(w.text), nil }
+// MarshalText is the inverse of ParseWindow.
+func (w Window) MarshalText() ([]byte, error) { return []byte(w.text + " " + w.rate.String()), nil }
 
 // UnmarshalText reads WindowSyntax.
 func (w *Window) UnmarshalText(text []byte) (err error) {

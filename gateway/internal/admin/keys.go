@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -140,12 +139,15 @@ func (a *Service) RotateKeys(ctx context.Context) (api.Keys, error) {
 
 // agreeOnKey reloads the keys of all nodes, and returns the one that all of them list first.
 func (a *Service) agreeOnKey(ctx context.Context) (current string, err error) {
-	for _, node := range a.nodes(ctx) {
+	nodes := a.nodes(ctx)
+	if i := slices.IndexFunc(nodes, func(n api.ClusterNode) bool { return n.Condition == api.NodeDown }); i >= 0 {
+		return "", errDownForRotation(nodes[i])
+	}
+	for _, node := range nodes {
 		ids, err := a.reloadKeysAt(ctx, node)
 		switch {
-		case errors.Is(err, errNodeDown):
-			return "", api.Errorf(api.CodeUnavailable, "node %s at %s is down, and might lack the new key when it returns: "+
-				`start it with the new key first in its list, or remove it with "isergate cluster drain" and "isergate cluster remove", then retry`, node.Name, node.Address)
+		case !node.Self && api.CodeOf(err) == api.CodeUnavailable: // its lease has not ended yet
+			return "", errDownForRotation(node)
 		case err != nil:
 			return "", fmt.Errorf("every node must load the new key first: node %s: %w", node.Name, err)
 		case len(ids) == 0:
@@ -158,24 +160,20 @@ func (a *Service) agreeOnKey(ctx context.Context) (current string, err error) {
 	return current, nil
 }
 
-var errNodeDown = errors.New("the node is down")
+func errDownForRotation(node api.ClusterNode) error {
+	return api.Errorf(api.CodeUnavailable, "node %s at %s is down, and might lack the new key when it returns: "+
+		`start it with the new key first in its list, or remove it with "isergate cluster drain" and "isergate cluster remove", then retry`, node.Name, node.Address)
+}
 
 func (a *Service) reloadKeysAt(ctx context.Context, node api.ClusterNode) ([]string, error) {
 	if node.Self {
 		return a.ReloadNodeKeys(ctx)
 	}
-	if node.Condition == api.NodeDown {
-		return nil, errNodeDown
-	}
 	ctx, cancel := context.WithTimeout(ctx, reloadKeysTimeout)
 	defer cancel()
 	peer := a.opt.Topology.Client(uuid.MustParse(node.ID))
 	defer peer.Close()
-	ids, err := peer.ReloadNodeKeys(ctx)
-	if api.CodeOf(err) == api.CodeUnavailable { // its lease has not ended yet
-		err = errNodeDown
-	}
-	return ids, err
+	return peer.ReloadNodeKeys(ctx)
 }
 
 func (a *Service) rewrapAtOwner(ctx context.Context, id uuid.UUID) error {

@@ -97,44 +97,53 @@ func (h *bucketHealth) note(op objectstore.Op, err error) error {
 	return err
 }
 
+// note ignores a request that was canceled, as at a stop or a handover. Its error may be the
+// caller's cause, and not context.Canceled.
+func (w watched) note(ctx context.Context, op objectstore.Op, err error) error {
+	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
+		return err
+	}
+	return w.health.note(op, err)
+}
+
 // PutIfAbsent implements objectstore.Bucket.
 func (w watched) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	err := w.Bucket.PutIfAbsent(ctx, key, body)
 	if reserve.Usable(ctx) && (err == nil || errors.Is(err, objectstore.ErrFull)) {
 		return err // neither tells whether ordinary uploads have room
 	}
-	return w.health.note(objectstore.OpPut, err)
+	return w.note(ctx, objectstore.OpPut, err)
 }
 
 // Get implements objectstore.Bucket.
 func (w watched) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
 	b, err := w.Bucket.Get(ctx, key, limit)
 	countRead(ctx, len(b))
-	return b, w.health.note(objectstore.OpGet, err)
+	return b, w.note(ctx, objectstore.OpGet, err)
 }
 
 // GetRange implements objectstore.Bucket.
 func (w watched) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
 	n, err := w.Bucket.GetRange(ctx, key, off, into)
 	countRead(ctx, n)
-	return n, w.health.note(objectstore.OpGet, err)
+	return n, w.note(ctx, objectstore.OpGet, err)
 }
 
 // Head implements objectstore.Bucket.
 func (w watched) Head(ctx context.Context, key string) (objectstore.Info, error) {
 	info, err := w.Bucket.Head(ctx, key)
-	return info, w.health.note(objectstore.OpGet, err)
+	return info, w.note(ctx, objectstore.OpGet, err)
 }
 
 // List implements objectstore.Bucket.
 func (w watched) List(ctx context.Context, prefix, startAfter string, max int) ([]objectstore.Info, error) {
 	page, err := w.Bucket.List(ctx, prefix, startAfter, max)
-	return page, w.health.note(objectstore.OpList, err)
+	return page, w.note(ctx, objectstore.OpList, err)
 }
 
 // Delete implements objectstore.Bucket.
 func (w watched) Delete(ctx context.Context, keys ...string) error {
-	return w.health.note(objectstore.OpDelete, w.Bucket.Delete(ctx, keys...))
+	return w.note(ctx, objectstore.OpDelete, w.Bucket.Delete(ctx, keys...))
 }
 
 // An outage is announced when it has lasted for outageAfter, and its end when it is over for as long: a

@@ -2,6 +2,7 @@ package buckets
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -33,4 +34,13 @@ func TestTroubleOfOneKindOfRequest(t *testing.T) {
 	h.by[objectstore.OpPut] = trouble{op: objectstore.OpPut, err: full, since: time.Now().Add(-time.Hour), last: time.Now().Add(-time.Minute)}
 	_ = h.note(objectstore.OpGet, nil)
 	check(nil) // nobody puts any more
+}
+
+func TestCanceledRequestIsNoOutage(t *testing.T) {
+	w, cause := watched{health: new(bucketHealth)}, errors.New("the volume was handed over")
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(cause)
+	if err := w.note(ctx, objectstore.OpGet, cause); err != cause || w.health.now() != nil {
+		t.Errorf("%v, %+v", err, w.health.now())
+	}
 }

@@ -1,0 +1,355 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore/s3test"
+)
+
+// receiver is a webhook that keeps what it is told.
+type receiver struct {
+	*httptest.Server
+	mu     sync.Mutex
+	events map[api.ProblemCode][]string
+}
+
+func newReceiver(t *testing.T) *receiver {
+	r := &receiver{events: map[api.ProblemCode][]string{}}
+	r.Server = httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, request *http.Request) {
+		var m struct {
+			Event   string
+			Problem api.Problem
+		}
+		if err := json.NewDecoder(request.Body).Decode(&m); err != nil {
+			return // the sender was killed
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.events[m.Problem.Code] = append(r.events[m.Problem.Code], m.Event)
+	}))
+	t.Cleanup(r.Close)
+	return r
+}
+
+func (r *receiver) eventsOf(code api.ProblemCode) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.events[code])
+}
+
+// scene sets up the gateways of one case.
+type scene struct {
+	*testing.T
+	hook *receiver
+}
+
+func (s scene) prepare(g *gatewayProcess) {
+	g.configure(fmt.Sprintf("webhook: {url: %q}\ndashboard: {listen: '127.0.0.1:0'}", s.hook.URL))
+}
+
+// gateway starts g with the volume "crash".
+func (s scene) gateway(g *gatewayProcess, create ...string) *gatewayProcess {
+	s.prepare(g)
+	g.start().run(append([]string{"volume", "create", "crash", "--size", "128MiB", "--target", crashTarget}, create...)...)
+	g.run("volume", "wait", "crash", "--level", "object")
+	return g
+}
+
+func (s scene) plain(create ...string) *gatewayProcess {
+	return s.gateway(newGateway(s.T, "--open"), create...)
+}
+
+// cluster returns three nodes with the volume "crash", its owner first.
+func (s scene) cluster() []*gatewayProcess {
+	c := startNodes(s.T, "file://"+s.TempDir(), 3, nil, s.prepare)
+	c.create()
+	owner := c.owner("crash")
+	return append([]*gatewayProcess{owner}, slices.DeleteFunc(c.all, func(g *gatewayProcess) bool { return g == owner })...)
+}
+
+// throttle lets almost nothing reach the bucket, and returns what lifts the limit.
+func throttle(g *gatewayProcess) (lift func()) {
+	unlimited := fileText(g.t, g.dir+"/isergate.yaml")
+	g.configure("destage: {rate: 64KiB/s}").reload()
+	return func() {
+		g.putFile("isergate.yaml", unlimited)
+		g.reload()
+	}
+}
+
+// writeNoise writes data that does not compress, and does not flush it.
+func (g *gatewayProcess) writeNoise(mib int) {
+	must(g.t, "qemu-io", "-f", "raw", "-t", "unsafe", "-c", fmt.Sprintf("write -s %s 0 %dM", g.noise(1, mib<<20), mib), g.url(crashTarget, 0))
+}
+
+// problemCases cause each problem for real. Each returns the gateway to ask, and the remedy.
+var problemCases = []struct {
+	code          api.ProblemCode
+	quick, notice bool
+	cause         func(scene) (g *gatewayProcess, cure func())
+}{
+	{code: api.ProblemWritesLost, quick: true, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain("--ack", "memory")
+		g.writeNoise(1)
+		g.kill()
+		g.start().kill() // the next start finds nothing new
+		return g.start(), func() { g.run("problem", "acknowledge", "writes_lost") }
+	}},
+	{code: api.ProblemLocalBucket, quick: true, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		g := newGateway(s.T)
+		s.prepare(g)
+		configured := g.args
+		at := slices.Index(g.args, "--bucket")
+		g.args = slices.Concat(g.args[:at], g.args[at+2:])
+		return g.start(), func() {
+			g.stop()
+			g.args = configured
+			g.start()
+		}
+	}},
+	{code: api.ProblemNoQuorum, cause: func(s scene) (*gatewayProcess, func()) {
+		nodes := s.cluster()
+		nodes[1].kill()
+		nodes[2].kill()
+		return nodes[0], func() {
+			nodes[0].fails(exitFailed, "not serving: no quorum", "status")
+			nodes[0].fails(exitFailed, "not serving: no quorum", "status", "--wait", "1s")
+			nodes[1].launch()
+			nodes[2].start()
+		}
+	}},
+	{code: api.ProblemNodeDown, cause: func(s scene) (*gatewayProcess, func()) {
+		nodes := s.cluster()
+		nodes[0].kill()
+		return nodes[1], func() {
+			wantWords(s.T, nodes[1].run("cluster", "list")+nodes[1].run("cluster", "events"), "down since", "node_down")
+			wantWords(s.T, nodes[1].run("cluster", "status"), "down since")
+			wantWords(s.T, nodes[1].run("volume", "show", "crash"), "2 of 3 replicas in sync", "none")
+			nodes[0].start()
+		}
+	}},
+	{code: api.ProblemTooFewCopies, cause: func(s scene) (*gatewayProcess, func()) {
+		nodes := s.cluster()
+		var drained api.Status
+		nodes[2].get(&drained, "/v1/status")
+		nodes[0].run("cluster", "drain", drained.Name, "--wait", "2min")
+		return nodes[0], func() { nodes[0].run("cluster", "undrain", drained.Name) }
+	}},
+	{code: api.ProblemWeakPolicy, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.cluster()[1]
+		g.run("volume", "set", "crash", "--ack", "local")
+		return g, func() { g.run("volume", "set", "crash", "--ack", "quorum", "--flush", "quorum") }
+	}},
+	{code: api.ProblemVolumeNotServed, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		newGateway(s.T).start().run("volume", "restore", "--from", g.bucket(), "--all")
+		execute(s.T, nil, "qemu-io", "-f", "raw", "-c", "write 0 4k", g.url(crashTarget, 0)) // its upload meets the fence
+		return g, func() {
+			g.run("lun", "unmap", crashTarget, "0")
+			g.run("volume", "delete", "crash")
+		}
+	}},
+	{code: api.ProblemKeyMissing, cause: func(s scene) (*gatewayProcess, func()) {
+		right, _ := newMasterKey(s.T)
+		wrong, _ := newMasterKey(s.T)
+		g := s.gateway(newGateway(s.T).useKeys(right), "--encrypt")
+		g.stop()
+		g.putFile("keys", wrong)
+		return g.start(), func() {
+			g.putFile("keys", wrong+right)
+			g.reload()
+		}
+	}},
+	{code: api.ProblemBucketDamaged, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		g.corruptFirstWrite()
+		g.try("bucket", "inspect", "--verify", g.bucket())
+		return g, func() { g.run("volume", "accept-loss", "crash") }
+	}},
+	{code: api.ProblemBucketUnreachable, cause: func(s scene) (*gatewayProcess, func()) {
+		server := s3test.New(s.T, s3test.Versitygw)
+		if err := server.CreateBucket(s.Context(), "isergate"); err != nil {
+			s.Fatal(err)
+		}
+		g, proxy := newFaultyGateway(s.T, server, smallCache, "idle", 1)
+		s.gateway(g)
+		time.Sleep(5 * time.Second) // so that only the probe of an idle bucket can find the outage
+		proxy.Down(true)
+		return g, func() {
+			if text := g.run("status") + g.run("events") + g.run("problem", "list"); !strings.Contains(text, "S3 at 127.0.0.1:") || regexp.MustCompile(`objectstore:|%2F`).MatchString(text) {
+				s.Errorf("want plain errors and readable URLs:\n%s", text)
+			}
+			wantWords(s.T, g.run("problem", "list", "--details"), "objectstore:")
+			proxy.Down(false)
+		}
+	}},
+	{code: api.ProblemBucketFull, cause: func(s scene) (*gatewayProcess, func()) {
+		disk := newSmallDisk(s.T, s.TempDir(), 20)
+		g := s.gateway(newGatewayOn(s.T, "file://"+disk.path+"/bucket", smallCache, "--open"))
+		g.writeNoise(24)
+		return g, func() { disk.resize(100) }
+	}},
+	{code: api.ProblemJournalFilling, cause: func(s scene) (*gatewayProcess, func()) {
+		disk, g := newSmallDisk(s.T, s.TempDir(), 2000), newGateway(s.T, "--open")
+		must(s.T, "ln", "-s", disk.path, g.data())
+		s.gateway(g)
+		disk.resize(500)
+		g.writeNoise(40) // more than a segment
+		return g, func() { disk.resize(2000) }
+	}},
+	{code: api.ProblemContractUnmet, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain("--ack", "object", "--on-unmet", "degrade")
+		lift := throttle(g)
+		g.writeNoise(24)
+		return g, lift
+	}},
+	{code: api.ProblemUploadsBehind, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain("--dirty-budget", "64MiB")
+		lift := throttle(g)
+		g.writeNoise(63)
+		return g, lift
+	}},
+	{code: api.ProblemRecoveryPointMissed, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain("--recovery-point", "2s")
+		lift := throttle(g)
+		g.writeNoise(24)
+		return g, lift
+	}},
+	{code: api.ProblemScheduleFailing, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		for i, status := 0, http.StatusOK; status == http.StatusOK; i++ { // up to the limit
+			status, _ = g.callAPI("POST", "/v1/volumes/crash/snapshots", fmt.Sprintf(`{"name":"s%d"}`, i))
+		}
+		g.run("snapshot", "schedule", "create", "crash", "auto", "--every", "1min", "--keep", "1")
+		return g, func() {
+			for i := range 3 {
+				g.run("snapshot", "delete", fmt.Sprint("crash@s", i))
+			}
+		}
+	}},
+	{code: api.ProblemPinFailed, cause: func(s scene) (*gatewayProcess, func()) {
+		g := newGatewayOn(s.T, "", strings.Replace(smallCache, "read_cache: 64MiB", "read_cache: 256MiB", 1))
+		s.gateway(g).run("volume", "set", "crash", "--cache", "pinned")
+		g.stop()
+		g.putFile("isergate.yaml", smallCache)
+		s.prepare(g)
+		return g.start(), func() { g.run("volume", "set", "crash", "--cache", "auto") }
+	}},
+	{code: api.ProblemUpgradePending, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		g := newFixtureGateway(s.T)
+		must(s.T, "tar", "-xJf", baseline.First.Path("standalone.tar.xz"), "--no-same-owner", "-C", g.dir)
+		s.prepare(g)
+		return g.start(), func() { g.run("upgrade", "finalize") }
+	}},
+}
+
+// Each problem opens and closes in the API, the commands, the metrics, the webhook and the browser,
+// and is the only one meanwhile.
+func TestProblems(t *testing.T) {
+	t.Parallel()
+	need(t, "qemu-io", "xz")
+	page, viewing := openBrowser(t), new(sync.Mutex)
+	for _, c := range problemCases {
+		t.Run(string(c.code), func(t *testing.T) {
+			if !c.quick && os.Getenv("ISERGATE_LONG") != "1" {
+				t.Skip("only with ISERGATE_LONG=1")
+			}
+			t.Parallel()
+			hook := newReceiver(t)
+			g, cure := c.cause(scene{t, hook})
+			expect := func(event string, want ...string) {
+				t.Helper()
+				agree := func(where string, codes func() []string) {
+					t.Helper()
+					var got []string
+					if !poll(3*time.Minute, func() bool { got = slices.Compact(codes()); return slices.Equal(got, want) }) {
+						t.Fatalf("%s shows %q, want %q\n%s", where, got, want, g.run("problem", "list", "--details"))
+					}
+				}
+				var h api.Health
+				codes := func() (all []string) {
+					for _, p := range h.Problems {
+						if all = append(all, string(p.Code)); p.Since.IsZero() || p.Summary == "" || p.Next == "" {
+							t.Errorf("incomplete: %+v", p)
+						}
+					}
+					return all
+				}
+				agree("the API", func() []string { h = api.Health{}; g.get(&h, "/v1/problems"); return codes() })
+				if !poll(2*time.Minute, func() bool {
+					events := hook.eventsOf(c.code)
+					return len(events) > 0 && events[len(events)-1] != "closed" == (event == "opened")
+				}) {
+					t.Fatalf("the webhook got %q, want %s", hook.eventsOf(c.code), event)
+				}
+				agree("problem list", func() []string { h = api.Health{}; g.json(&h, "problem", "list"); return codes() })
+				t.Log(g.run("problem", "list", "--details"))
+				agree("the metrics", func() []string {
+					_, text := g.callAPI("GET", "/metrics", "")
+					return submatches(`(?m)^isergate_problems\{code="(\w+)".*\} [1-9]`, text)
+				})
+				wantExit := exitOK
+				if len(want) > 0 && !c.notice {
+					wantExit = exitFailed
+				}
+				check, doctor := g.try("status", "--check"), g.try("doctor")
+				if lines := submatches(`(?m)^isergate: (\w+): `, check.stderr); check.code != wantExit || !c.notice && !slices.Equal(lines, want) {
+					t.Errorf("status --check: %+v", check)
+				}
+				if doctor.code != wantExit || strings.Contains(doctor.stdout, "\n"+string(c.code)+" ") != (len(want) > 0) {
+					t.Errorf("doctor: %+v", doctor)
+				}
+				viewing.Lock()
+				defer viewing.Unlock()
+				page.t = t
+				page.logIn(g)
+				agree("the browser", page.problemCodes)
+			}
+			expect("opened", string(c.code))
+			cure()
+			expect("closed")
+			if events := hook.eventsOf(c.code); events[0] != "opened" {
+				t.Errorf("the webhook got %q", events)
+			}
+		})
+	}
+}
+
+func submatches(pattern, text string) (all []string) {
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		all = append(all, m[1])
+	}
+	return all
+}
+
+// The metrics list every code that the gateway knows.
+func TestEveryProblemHasACaseAndARunbookEntry(t *testing.T) {
+	t.Parallel()
+	_, metrics := newGateway(t).start().callAPI("GET", "/metrics", "")
+	known := submatches(`(?m)^isergate_problem_volumes\{code="(\w+)"`, metrics)
+	var caused []string
+	for _, c := range problemCases {
+		caused = append(caused, string(c.code))
+		if !c.notice && !strings.Contains(fileText(t, alertRulesFile), string(c.code)) {
+			t.Errorf("%s has no alert", c.code)
+		}
+	}
+	documented := submatches(`(?m)^## ([a-z_]+)$`, fileText(t, repoRoot+"/docs/runbook.md"))
+	for what, codes := range map[string][]string{"cases": caused, "runbook entries": documented} {
+		if slices.Sort(codes); !slices.Equal(codes, known) {
+			t.Errorf("%s: %q\ncodes: %q", what, codes, known)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestDoctorExaminesOneGateway(t *testing.T) {
+	s, other := startShell(t), startShell(t)
+	// Its journal and read cache are allocated, so only the reserve and the rest of the latter count.
+	if out := s.ok("doctor", s.bucket, "832 MiB needed"); strings.Contains(out, "isergate-data") {
+		t.Error(out)
+	}
+	file := filepath.Join(t.TempDir(), "other.yaml")
+	if err := os.WriteFile(file, []byte("api: {socket: "+strings.TrimPrefix(other.api, "unix:")+"}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.exits(exitUsage, "doctor --config "+file, "give only one of them")
+	other.ok("doctor --config "+file, other.bucket)
+}
+
+func TestHealthCommands(t *testing.T) {
+	s := startShell(t)
+	s.ok("volume create v --size 1MiB --ack object")
+	s.ok("volume show v", "loss of all nodes")
+	s.ok("problem list", "No problems.")
+	s.ok("status --check -o json", `"verdict": "ok"`, `"problems": []`)
+	s.ok("session refused", "INITIATOR")
+	s.exits(exitFailed, "problem dismiss weak_policy", "there is no problem")
+	s.exits(exitFailed, "webhook test", "set webhook.url")
+	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
+	s.ok("support-bundle "+file, "Wrote")
+	s.exits(exitFailed, "support-bundle "+file, "exists already")
+	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 || info.Size() == 0 {
+		t.Errorf("%v, %v", info, err)
+	}
+}
+
+func TestProblemsPrintNoControlCharacters(t *testing.T) {
+	const text = "a\x1b[2J\nCRITICAL\tb"
+	var out strings.Builder
+	if printProblems(&out, []api.Problem{{Summary: text, Detail: text, Next: text}}, true); strings.ContainsAny(out.String(), "\x1b\t") || strings.Count(out.String(), "\n") != 4 {
+		t.Errorf("%q", &out)
+	}
+}

@@ -1,0 +1,132 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// healthy returns three nodes with 205 volumes at quorum, which node "b" serves.
+func healthy() Input {
+	in := Input{Overview: &api.Overview{Member: true, Time: time.Now()}}
+	var replicas []api.Replica
+	for _, id := range []string{"a", "b", "c"} {
+		node := api.ClusterNode{ID: id, Name: "gw-" + id, Self: id == "a", Alive: true, Voter: true, State: "up", Condition: "up"}
+		in.Overview.Nodes = append(in.Overview.Nodes, api.NodeOverview{ClusterNode: node, Reachable: true, Status: &api.Status{}})
+		replicas = append(replicas, api.Replica{Node: id, InSync: true})
+	}
+	for i := range 205 {
+		name, policy := fmt.Sprint("v", i), api.Policy{Ack: "quorum", Flush: "quorum", OnUnmet: "block"}
+		in.Volumes = append(in.Volumes, api.Volume{Name: name, UUID: name, Policy: policy, Bucket: "s3://b", Replicas: slices.Clone(replicas)})
+		in.Overview.Volumes = append(in.Overview.Volumes, api.VolumeSummary{Name: name, UUID: name, Policy: policy, Owner: "b", State: "available", ContractMet: true})
+	}
+	return in
+}
+
+func TestOneCauseIsOneProblem(t *testing.T) {
+	now := time.Now()
+	kill := func(in *Input, node int) {
+		n := &in.Overview.Nodes[node]
+		n.Reachable, n.Status = false, nil
+	}
+	for name, c := range map[string]struct {
+		site     func(*Input)
+		volume   func(*api.Volume, *api.VolumeSummary)
+		want     string
+		survives string
+	}{
+		"nothing": {survives: "1 node failure"},
+		"a dead replica that is still in the in-sync set": {
+			site: func(in *Input) { kill(in, 2) }, want: "warning node_down:c", survives: "none",
+		},
+		"a dead replica that has left it": {
+			site: func(in *Input) { kill(in, 2) }, volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Replicas[2].InSync = false },
+			want: "warning node_down:c", survives: "none",
+		},
+		"a dead owner": {
+			site: func(in *Input) { kill(in, 1) }, volume: func(_ *api.Volume, s *api.VolumeSummary) { s.Stale, s.ContractMet = true, false },
+			want: "critical node_down:b", survives: "none",
+		},
+		"a replica that is behind": {
+			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Replicas[2].InSync = false }, want: "warning too_few_copies", survives: "none",
+		},
+		"one copy after a recovery": {
+			site: func(in *Input) { in.Overview.Nodes = in.Overview.Nodes[1:2] }, volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Replicas = v.Replicas[1:2] },
+			want: "warning too_few_copies", survives: "none",
+		},
+		"no quorum": {
+			site: func(in *Input) {
+				kill(in, 1)
+				kill(in, 2)
+				in.Cluster = api.Cluster{Health: "cut off", Error: "no quorum"}
+			},
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.Stale, s.State = true, "standby" }, want: "critical no_quorum", survives: "none",
+		},
+		"an outage that blocks writes": {
+			site: func(in *Input) {
+				for _, n := range in.Overview.Nodes {
+					n.Status.Buckets = []api.BucketUse{{URL: "s3://b", Since: &now, Error: "S3 at h refuses connections", Detail: "raw"}}
+				}
+			},
+			volume: func(_ *api.Volume, s *api.VolumeSummary) {
+				s.BucketDownSince, s.DestageFailing, s.WritersSlowed, s.State, s.ContractMet = &now, &now, true, "degraded", false
+			},
+			want: "critical bucket_unreachable:" + bucketSubject("s3://b"), survives: "1 node failure",
+		},
+		"a short miss of the default recovery point": {
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.RecoveryPoint.MissedSince, s.RPOSeconds = &now, 60 }, survives: "1 node failure",
+		},
+		"a long one": {
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.RecoveryPoint.MissedSince, s.RPOSeconds = &now, 1000 },
+			want:   "warning recovery_point_missed", survives: "1 node failure",
+		},
+		"flushes to the bucket": {
+			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Policy.Flush = "object" }, survives: "loss of all nodes (flushed writes only)",
+		},
+		"the same with a bucket in another node's data directory": {
+			site: func(in *Input) {
+				in.Overview.Buckets = []api.BucketUse{{URL: "s3://b", Local: true}}
+				in.Overview.Nodes[2].Status.Buckets = in.Overview.Buckets
+			},
+			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Policy.Flush = "object" }, want: "notice local_bucket", survives: "none",
+		},
+		"a weak policy": {
+			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Policy.Ack = "local" }, want: "notice weak_policy", survives: "1 node failure (flushed writes only)",
+		},
+	} {
+		in := healthy()
+		if c.site != nil {
+			c.site(&in)
+		}
+		for i := range in.Volumes {
+			if c.volume != nil {
+				c.volume(&in.Volumes[i], &in.Overview.Volumes[i])
+			}
+		}
+		newMonitor(t, t.TempDir(), "").Judge(in)
+		var got []string
+		for _, p := range in.Overview.Problems {
+			if got = append(got, fmt.Sprint(p.Severity, " ", p.ID)); len(p.Volumes) != 205 || len(p.Summary) > 200 || p.Since.IsZero() {
+				t.Errorf("%s: %d volumes since %v: %s", name, len(p.Volumes), p.Since, p.Summary)
+			}
+		}
+		if survives := in.Overview.Volumes[0].Survives.Text; strings.Join(got, ", ") != c.want || survives != c.survives {
+			t.Errorf("%s: %q and survives %q, want %q and %q", name, got, survives, c.want, c.survives)
+		}
+		if ok := c.want == "" || strings.HasPrefix(c.want, "notice"); ok != (in.Overview.Verdict == api.SeverityOK) {
+			t.Errorf("%s: verdict %s", name, in.Overview.Verdict)
+		}
+	}
+}
+
+func TestCompactEvents(t *testing.T) {
+	down, up := api.Event{Type: "node_down", Text: "node a is down"}, api.Event{Type: "node_returned", Text: "node a is up again"}
+	other, routine := api.Event{Type: "node_down", Text: "node b is down"}, api.Event{Type: "drained"}
+	if got := CompactEvents([]api.Event{down, other, down, routine, routine, up, up, down}); !slices.Equal(got, []api.Event{down, other, routine, routine, up, down}) {
+		t.Errorf("%+v", got)
+	}
+}
