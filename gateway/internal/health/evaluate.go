@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
 )
 
 const (
+	// fullCopies is the least number of copies with which a quorum survives a node failure.
+	fullCopies = 3
 	// fillingWithin is the forecast below which a filling dirty budget is a problem.
 	fillingWithin = 30 * time.Minute
 	// usualLag is how far the bucket may be behind a volume that has no recovery point of its own.
@@ -344,7 +345,7 @@ func (e *evaluation) copies(v *api.Volume) {
 	if !e.Overview.Member {
 		return
 	}
-	have, want := 0, min(len(v.Replicas), meta.DefaultCopies)
+	have, want := 0, min(len(v.Replicas), fullCopies)
 	for _, r := range v.Replicas {
 		if f := e.down[r.Node]; f != nil {
 			f.affects(v.Name)
@@ -354,7 +355,7 @@ func (e *evaluation) copies(v *api.Volume) {
 		}
 	}
 	if ack, flush := levels(v); ack == cache.Quorum || flush == cache.Quorum {
-		want = meta.DefaultCopies
+		want = fullCopies
 	}
 	if have >= want {
 		return
