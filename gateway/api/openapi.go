@@ -14,7 +14,7 @@ var requiredFields = map[string][]string{
 	"RestoreVolume": {"from", "volume"}, "RepointBucket": {"from", "to"}, "ImportConfig": {"export"},
 	"CreateTarget": {"name"}, "MapLUN": {"volume"}, "AddACL": {"initiator"}, "RotateCHAP": {"chap_secret"},
 	"JoinCluster": {"token"}, "ChangeNode": {"state"}, "CreateAccessToken": {"name", "role"},
-	"CreateSnapshot": {"name"}, "CreateGroupSnapshot": {"volumes", "name"}, "CloneVolume": {"name"},
+	"CreateSnapshot": {"name"}, "CreateGroupSnapshot": {"volumes", "name"}, "CloneVolume": {"snapshot", "name"},
 	"RollbackVolume": {"snapshot"}, "CreateSchedule": {"name", "volumes", "every_seconds", "keep"},
 }
 
