@@ -197,6 +197,9 @@ func compact(volumes ...*scaledVolume) float64 {
 // Two minutes of random 4 KiB writes to 1 GiB, with a grace period of 5 s.
 // BenchmarkSustainedOverwrites does the same at full size.
 func TestCompactionKeepsUp(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
 	for name, c := range map[string]struct {
 		iops, leastIOPS int
 		uplink          int64   // bytes per second; 0: no limit
