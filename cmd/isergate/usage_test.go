@@ -20,6 +20,7 @@ func TestUsageErrors(t *testing.T) {
 		"volume gc a --wait 5m":                   "write --wait=5m",
 		"volume gc a --wait=soon":                 "invalid duration",
 		"status --wait=1":                         "add a unit",
+		"status --wait 30":                        "30s or 30min",
 		"drain node1":                             "isergate cluster drain",
 		"events --since yesterday":                "invalid --since",
 		"volume list --nonsense":                  "unknown flag",

@@ -57,7 +57,7 @@ func (w waitFlag) Set(text string) error {
 // others the next word is an argument, such as a snapshot named 1h.
 func joinWait(root *cobra.Command, args []string) []string {
 	for i := 0; i+1 < len(args) && args[i] != "--"; i++ {
-		if args[i] != "--wait" || !isDuration(args[i+1]) {
+		if args[i] != "--wait" || !isDuration(args[i+1]) && !isDuration(args[i+1]+"s") { // Set explains a missing unit
 			continue
 		}
 		joined := slices.Concat(args[:i], []string{"--wait=" + args[i+1]}, args[i+2:])
