@@ -85,7 +85,7 @@ func TestOldSnapshotAndItsCloneStopPinningGarbage(t *testing.T) {
 			t.Fatalf("%+v: %v", found, err)
 		}
 		succeed(t, r.e.Forget(t.Context(), r.v.id, r.bucket, true))
-		clone.tier.Drop()
+		succeed(t, volumelog.CheckCopy(t.Context(), r.bucket, clone.id, volumelog.Uploaded{}, volumelog.DepthPayloads))
 		succeed(t, clone.Flatten(t.Context(), nil))
 		r.wantContent(clone, old)
 	})
@@ -94,10 +94,12 @@ func TestOldSnapshotAndItsCloneStopPinningGarbage(t *testing.T) {
 func TestThinningKeepsBothSidesOfARollback(t *testing.T) {
 	withRig(t, encryptedOnDemand, func(t *testing.T, r *tierRig) {
 		want := map[string][]byte{"root": r.snapshot("root")}
-		for _, name := range []string{"left", "right"} {
+		for side, name := range []string{"left", "right"} {
 			succeed(t, r.v.Rollback(t.Context(), "root"))
 			copy(r.image, want["root"])
-			r.churn(2)
+			for off := int64(0); off < int64(len(r.image)); off += 256 << 10 { // each keeps another quarter of every object
+				r.write(off+int64(side)*64<<10, 192<<10)
+			}
 			want[name] = r.snapshot(name)
 		}
 		deleted := r.openSnapshot("root")

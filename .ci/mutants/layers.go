@@ -52,7 +52,7 @@ func init() {
 			file: dir + "chain.go",
 			from: "for _, h := range merged {",
 			to:   "for _, h := range merged[:0] {",
-			test: snapshots,
+			test: volumelog("TestChainKeepsEveryMap"),
 		},
 		{
 			name: "layers: a failed attempt is not the base of the next",
@@ -85,8 +85,8 @@ func init() {
 		{
 			name: "thinning: a corrupt version replaces the original",
 			file: dir + "survey.go",
-			from: ".verified {",
-			to:   ".verified && false {",
+			from: "_, err := t.read(ctx, c.b, c.w.keys);",
+			to:   "err := t.readHeader(ctx, c.b, c.w.keys, -1);",
 			test: volumelog("TestCorruptThinnedObjectReplacesNothing"),
 		},
 		{
