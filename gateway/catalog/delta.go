@@ -44,14 +44,6 @@ func diff(was, next *State) *delta {
 	}
 }
 
-// This conversion stops compiling when Target gets a field that sameTarget and slabs do not know.
-var _ = struct {
-	Name        string
-	LUNs        []LUN
-	ACLs        []ACL
-	Host, Scope string
-}(Target{})
-
 func sameTarget(a, b *Target) bool {
 	return a.Name == b.Name && a.Host == b.Host && a.Scope == b.Scope && slices.Equal(a.LUNs, b.LUNs) && slices.EqualFunc(a.ACLs, b.ACLs, func(x, y ACL) bool {
 		secrets := x.CHAP.Equal(y.CHAP) && x.Previous.Equal(y.Previous)

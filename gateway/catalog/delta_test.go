@@ -5,13 +5,16 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	mathrand "math/rand"
 	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
+	"testing/quick"
 	"time"
 
 	"github.com/google/uuid"
@@ -129,9 +132,12 @@ var typicalChanges = map[string]func(s *State, x int){
 }
 
 // Decoding, validating, sealing or encoding a record allocates, so allocations count that work.
-// The allowance is for the parts of large maps and for slices that double.
+// The allowance, for large maps and the logarithm of a search, is a quarter of one per volume.
 func TestWorkPerChangeDoesNotGrow(t *testing.T) {
-	const allowance = 400
+	if testing.Short() {
+		t.Skip("fills two large catalogues")
+	}
+	const allowance = 1000
 	for kind, open := range stores {
 		store, _ := open(t)
 		small, x := map[string]float64{}, 0
@@ -348,5 +354,31 @@ func TestModifiedSharedStatePanics(t *testing.T) {
 			}()
 			_ = store.Close()
 		}()
+	}
+}
+
+// A field that its record's comparison overlooked would never be stored.
+func TestComparisonsSeeEveryField(t *testing.T) {
+	comparesAll(t, sameTarget)
+	comparesAll(t, func(a, b *CHAP) bool { return a.Equal(b) })
+	comparesAll(t, func(a, b *reservation.State) bool { return a.Equal(*b) })
+	comparesAll(t, scheduleList.equal)
+	comparesAll(t, snapshotInfoList.equal)
+}
+
+func comparesAll[T any](t *testing.T, equal func(a, b *T) bool) {
+	for field := range reflect.TypeFor[T]().Fields() {
+		for r := mathrand.New(mathrand.NewSource(1)); ; {
+			var zero, other T
+			value, _ := quick.Value(field.Type, r)
+			if kind := value.Kind(); value.IsZero() || (kind == reflect.Slice || kind == reflect.Map) && value.Len() == 0 {
+				continue
+			}
+			reflect.ValueOf(&other).Elem().FieldByIndex(field.Index).Set(value)
+			if equal(&zero, &other) {
+				t.Errorf("%T.%s is not compared", zero, field.Name)
+			}
+			break
+		}
 	}
 }

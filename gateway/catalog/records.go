@@ -89,11 +89,23 @@ func (r *records) file(s State) ([]byte, error) {
 			body = bytes.Replace(body, fmt.Appendf(nil, ",\n %q: null", t.name), nil, 1)
 		}
 	}
-	parts := [][]byte{body}
+	size := len(body)
 	for _, t := range tables {
-		if len(t.records) > 0 {
-			parts = append(parts, fmt.Appendf(nil, ",\n %q: %c\n  ", t.name, t.brackets[0]), bytes.Join(t.records, []byte(",\n  ")), []byte("\n "+t.brackets[1:]))
+		size += 32
+		for _, record := range t.records {
+			size += len(record) + 4
 		}
 	}
-	return withHeader(version, slices.Concat(append(parts, []byte("\n}\n"))...)), nil
+	body = slices.Grow(body, size)
+	for _, t := range tables {
+		if len(t.records) == 0 {
+			continue
+		}
+		body = fmt.Appendf(body, ",\n %q: %c", t.name, t.brackets[0])
+		for _, record := range t.records {
+			body = append(append(append(body, "\n  "...), record...), ',')
+		}
+		body = append(body[:len(body)-1], '\n', ' ', t.brackets[1])
+	}
+	return withHeader(version, append(body, "\n}\n"...)), nil
 }

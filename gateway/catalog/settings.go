@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -65,6 +64,7 @@ func settingsUnder(s *meta.State, prefix string) []*meta.Setting {
 type settingList[T any, K comparable] struct {
 	prefix string
 	key    func(*T) K
+	equal  func(a, b *T) bool
 	// resolve, if set, removes references to volumes that another node deleted while the record was
 	// written. It reports whether the record still counts.
 	resolve func(*meta.State, *T) bool
@@ -133,7 +133,7 @@ func (l *settingList[T, K]) write(s *meta.State, was, next []T, added []string) 
 }
 
 func (l *settingList[T, K]) match(was, next []T) edits {
-	return match(was, next, l.key, func(a, b *T) bool { return reflect.DeepEqual(a, b) })
+	return match(was, next, l.key, l.equal)
 }
 
 // putSetting deletes the setting if value is empty.

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/google/uuid"
@@ -69,5 +70,8 @@ func (s *State) importSnapshotInfos(from *State) {
 // A cluster keeps each record in a setting. Their names sort like the IDs.
 var snapshotInfoList = settingList[SnapshotInfo, uuid.UUID]{
 	prefix: "snapshot-info/", key: func(x *SnapshotInfo) uuid.UUID { return x.ID },
+	equal: func(a, b *SnapshotInfo) bool {
+		return a.ID == b.ID && a.Volume == b.Volume && a.Retain == b.Retain && maps.Equal(a.Labels, b.Labels)
+	},
 	resolve: func(s *meta.State, x *SnapshotInfo) bool { return s.Volume(x.Volume) != nil },
 }

@@ -28,4 +28,6 @@ func (s *State) Token(name string) *Token {
 }
 
 // A cluster keeps each token in a setting, which older nodes preserve.
-var tokenList = settingList[Token, string]{prefix: "api-token/", key: func(t *Token) string { return t.Name }}
+var tokenList = settingList[Token, string]{
+	prefix: "api-token/", key: func(t *Token) string { return t.Name }, equal: func(a, b *Token) bool { return *a == *b },
+}
