@@ -103,6 +103,9 @@ func startWithoutSockets(t *testing.T, c config.Config) *Node {
 // Time is simulated, so it counts the rounds of requests and nothing else.
 func TestRestoreAllOf200Volumes(t *testing.T) {
 	const volumes, requestsEach, limit = 200, 100, 30 * time.Second
+	if testing.Short() {
+		t.Skip("creates and restores many volumes")
+	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, lostConfig, newConfig := t.Context(), testConfig(t), testConfig(t)

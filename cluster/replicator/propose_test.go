@@ -15,6 +15,9 @@ import (
 // its own volumes, and one for those that it takes over.
 func TestTakeoverNeedsFewEntries(t *testing.T) {
 	for _, volumes := range []int{100, 4096} {
+		if volumes > 100 && testing.Short() {
+			break
+		}
 		// No timeout may expire, however slow the machine is.
 		w := newWorld(t, 3, volumes, replication.Options{SlowAfter: patience, AskAgain: 5 * time.Second})
 		w.until("all volumes have three replicas", w.complete)

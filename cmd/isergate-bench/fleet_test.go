@@ -10,6 +10,9 @@ import (
 )
 
 func TestRunFleet(t *testing.T) {
+	if os.Getenv("ISERGATE_LONG") == "" {
+		t.Skip("starts six gateways: ISERGATE_LONG=1")
+	}
 	s3test.New(t, s3test.Versitygw).Stop() // skips or fails the test if there is none
 	o := small(t)
 	o.Parts.Fleet, o.TierSize, o.Volumes, o.Lease = true, o.Size, 20, 2*time.Second
