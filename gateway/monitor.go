@@ -39,11 +39,14 @@ func (n *Node) newMonitor() {
 	n.monitor = health.New(o)
 }
 
-// assess says what a volume survives now, and names its owner.
+// assess says what a volume survives now, and names its nodes.
 func (n *Node) assess(v *api.Volume) {
 	spare := 0
 	if n.member != nil && v.Owner != "" {
 		spare, v.OwnerName = n.member.SpareVoters(), n.monitor.Name(v.Owner)
+	}
+	if v.LostWrites != nil {
+		v.LostWrites.Reason = n.monitor.NameNodes(v.LostWrites.Reason)
 	}
 	v.Survives = health.Survival(v, spare, n.buckets.Local(v.Bucket))
 }

@@ -36,7 +36,7 @@ have observed. Set the prices in the "cost" section of the configuration.`,
 				return err
 			}
 			for _, n := range cost.Unreachable {
-				c.warn("the estimate lacks the traffic of node %.8s: %s", n.Node, n.Error)
+				c.warn("the estimate lacks the traffic of node %s: %s", c.nameOf(n.Node), n.Error)
 			}
 			return c.print(cost, func(w io.Writer) { printCost(w, cost) })
 		}),

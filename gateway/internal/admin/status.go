@@ -65,7 +65,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 	}
 	out.Forecast, out.Destage = worst(volumes), a.destageLimit()
 	events := a.opt.Events.All()
-	out.Events = apiEvents(events[max(0, len(events)-api.StatusEvents):], &state)
+	out.Events = a.apiEvents(events[max(0, len(events)-api.StatusEvents):], &state)
 	return out
 }
 
@@ -78,7 +78,7 @@ func (a *Service) Sessions(context.Context) ([]api.Session, error) {
 func (a *Service) Events(_ context.Context, volume string) ([]api.Event, error) {
 	state, events := a.opt.Catalog.State(), a.opt.Events.All()
 	if volume == "" {
-		return apiEvents(events, &state), nil
+		return a.apiEvents(events, &state), nil
 	}
 	id, err := uuid.Parse(volume) // of one that is gone, maybe
 	if entry, missing := find(&state, volume); missing == nil {
@@ -86,14 +86,14 @@ func (a *Service) Events(_ context.Context, volume string) ([]api.Event, error) 
 	} else if err != nil {
 		return nil, missing
 	}
-	return apiEvents(slices.DeleteFunc(events, func(e cache.Event) bool { return e.Volume != id }), &state), nil
+	return a.apiEvents(slices.DeleteFunc(events, func(e cache.Event) bool { return e.Volume != id }), &state), nil
 }
 
 // apiEvents are events as the API tells them.
-func apiEvents(events []cache.Event, state *catalog.State) []api.Event {
+func (a *Service) apiEvents(events []cache.Event, state *catalog.State) []api.Event {
 	out := make([]api.Event, 0, len(events))
 	for _, e := range events {
-		event := api.Event{Time: e.Time.UTC(), Severity: e.Severity, Type: e.Type, Text: e.Text}
+		event := api.Event{Time: e.Time.UTC(), Severity: e.Severity, Type: e.Type, Text: a.opt.Health.NameNodes(e.Text)}
 		if entry := state.VolumeByID(e.Volume); entry != nil {
 			event.Volume = entry.Name
 		} else if e.Volume != uuid.Nil {

@@ -391,7 +391,10 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 		return
 	}
 	if s.Stale {
-		return // the owner is up, and has not applied the volume's creation or move yet
+		e.add(api.ProblemVolumeNotServed, "unreported", v.Name, "", advice{
+			"The owner of %s is up, but does not report it.", "This ends within seconds of a creation or a move. If it lasts, read the owner's log.", "volume show NAME",
+		}).on(s.Owner).Severity = api.SeverityWarning
+		return
 	}
 	var outage *finding
 	if s.BucketDownSince != nil {
@@ -483,9 +486,6 @@ func mark(o *api.Overview) {
 	for i := range o.Volumes {
 		v := &o.Volumes[i]
 		title := map[string]string{"importing": "Importing", "deleting": "Deleting"}[v.State]
-		if v.Stale {
-			title = "Not reported yet"
-		}
 		v.Health = cmp.Or(worst[v.Name], api.VolumeHealth{Severity: api.SeverityOK, Title: cmp.Or(title, "Healthy")})
 	}
 }

@@ -51,6 +51,9 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 			site: func(in *Input) { kill(in, 1) }, volume: func(_ *api.Volume, s *api.VolumeSummary) { s.Stale, s.ContractMet = true, false },
 			want: "critical node_down:b", survives: "none",
 		},
+		"an owner that is silent about its volumes": {
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.Stale = true }, want: "warning volume_not_served:unreported", survives: "1 node failure",
+		},
 		"a replica that is behind": {
 			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Replicas[2].InSync = false }, want: "warning too_few_copies", survives: "none",
 		},

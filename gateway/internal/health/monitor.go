@@ -138,7 +138,9 @@ func (m *Monitor) Run(ctx context.Context, overview func(context.Context) api.Ov
 		var o api.Overview
 		_, quorum := m.opt.Members()
 		coordinator := m.Coordinator()
+		var records map[string]string
 		if !quorum || coordinator {
+			records = ledger.shared.Records("")
 			o = overview(ctx)
 		}
 		pause = evaluateEvery + time.Duration(len(o.Volumes))*evaluatePerVolume
@@ -146,7 +148,7 @@ func (m *Monitor) Run(ctx context.Context, overview func(context.Context) api.Ov
 		own.step(ctx, time.Now(), cutOff)
 		if coordinator && len(cutOff) == 0 {
 			shared.step(ctx, time.Now(), o.Problems)
-			m.prune(ctx, &o)
+			m.prune(ctx, records, &o)
 		} else {
 			clear(shared.changing)
 		}
@@ -188,8 +190,9 @@ func (m *Monitor) keepCommitted(ctx context.Context) {
 	}
 }
 
-// prune drops the records of deleted volumes, of removed nodes and of notices that have closed.
-func (m *Monitor) prune(ctx context.Context, o *api.Overview) {
+// prune drops the records of deleted volumes, of removed nodes and of notices that have closed. Its
+// candidates were read before the overview, so that it drops nothing newer.
+func (m *Monitor) prune(ctx context.Context, stale map[string]string, o *api.Overview) {
 	exists := map[string]bool{}
 	for _, v := range o.Volumes {
 		exists[lostPrefix+v.UUID] = true
@@ -203,15 +206,14 @@ func (m *Monitor) prune(ctx context.Context, o *api.Overview) {
 	for _, p := range o.Problems {
 		exists[dismissedPrefix+p.ID] = true
 	}
-	stale := m.opt.Ledger.shared.Records("")
 	maps.DeleteFunc(stale, func(key, value string) bool {
 		switch kind, id, _ := strings.Cut(key, "/"); kind + "/" {
-		case lostPrefix: // the overview may be older than the volume
+		case lostPrefix: // a restore lists its volume late
 			loss := decode[api.LostWrites](value)
 			return exists[key] || loss != nil && o.Time.Sub(loss.Last) < forgetAfter
 		case dismissedPrefix:
 			return exists[key] || m.opened(id) != nil
-		case nodePrefix: // a node that has just joined registers again
+		case nodePrefix:
 			return exists[key]
 		}
 		return true

@@ -56,6 +56,15 @@ func (m *Monitor) Name(node string) string {
 	return fmt.Sprintf("%.8s", node)
 }
 
+// NameNodes replaces the node IDs in a message of the lower layers, which know no names.
+func (m *Monitor) NameNodes(text string) string {
+	for id, name := range *m.names.Load() {
+		text = strings.ReplaceAll(text, "node "+id, "node "+name)
+		text = strings.ReplaceAll(text, "from "+id, "from "+name)
+	}
+	return text
+}
+
 // loadNames reads the names from the ledger. Name is called for each volume, and must be cheap.
 func (m *Monitor) loadNames() {
 	names, holders := map[string]string{}, map[string]int{}

@@ -136,7 +136,7 @@ func checkClusterAPI(t *testing.T, ownerProgram string) {
 	})
 	owner.kill()
 	c.until("the volume is marked stale", func() bool { v := overview().Volumes[0]; return v.Stale && !v.ContractMet })
-	has("down since", "cluster", "status")
+	has(" down ", "cluster", "status")
 	for _, args := range [][]string{{"cluster", "events"}, {"cluster", "sessions"}, {"audit"}, {"operations"}} {
 		if r := g.try(args...); r.code != 0 || !strings.Contains(r.stderr, "is unreachable") {
 			t.Errorf("%s: exit %d: %s", args, r.code, r.stderr)

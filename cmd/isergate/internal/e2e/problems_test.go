@@ -185,7 +185,9 @@ var problemCases = []struct {
 		}
 		g, proxy := newFaultyGateway(s.T, server, smallCache, "idle", 1)
 		s.gateway(g)
-		time.Sleep(5 * time.Second) // so that only the probe of an idle bucket can find the outage
+		for requests := -1; requests != proxy.Total(); time.Sleep(25 * time.Second) { // until only the probe can find an outage
+			requests = proxy.Total()
+		}
 		proxy.Down(true)
 		return g, func() {
 			if text := g.run("status") + g.run("events") + g.run("problem", "list"); !strings.Contains(text, "S3 at 127.0.0.1:") || regexp.MustCompile(`objectstore:|%2F`).MatchString(text) {
@@ -228,7 +230,9 @@ var problemCases = []struct {
 		return g, lift
 	}},
 	{code: api.ProblemScheduleFailing, cause: func(s scene) (*gatewayProcess, func()) {
-		g := s.plain()
+		// Format level 3 has the lower limit of snapshots.
+		g := s.gateway(unpackFixture(s.T, baseline.Second.Path("standalone.tar.xz")).withKeyFile())
+		g.run("problem", "dismiss", "upgrade_pending")
 		for i, status := 0, http.StatusOK; status == http.StatusOK; i++ { // up to the limit
 			status, _ = g.callAPI("POST", "/v1/volumes/crash/snapshots", fmt.Sprintf(`{"name":"s%d"}`, i))
 		}
@@ -248,8 +252,7 @@ var problemCases = []struct {
 		return g.start(), func() { g.run("volume", "set", "crash", "--cache", "auto") }
 	}},
 	{code: api.ProblemUpgradePending, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
-		g := newFixtureGateway(s.T)
-		must(s.T, "tar", "-xJf", baseline.First.Path("standalone.tar.xz"), "--no-same-owner", "-C", g.dir)
+		g := unpackFixture(s.T, baseline.First.Path("standalone.tar.xz"))
 		s.prepare(g)
 		return g.start(), func() { g.run("upgrade", "finalize") }
 	}},
@@ -269,7 +272,7 @@ func TestProblems(t *testing.T) {
 			t.Parallel()
 			hook := newReceiver(t)
 			g, cure := c.cause(scene{t, hook})
-			expect := func(event string, want ...string) {
+			expect := func(want ...string) {
 				t.Helper()
 				agree := func(where string, codes func() []string) {
 					t.Helper()
@@ -281,19 +284,22 @@ func TestProblems(t *testing.T) {
 				var h api.Health
 				codes := func() (all []string) {
 					for _, p := range h.Problems {
-						if all = append(all, string(p.Code)); p.Since.IsZero() || p.Summary == "" || p.Next == "" {
+						if p.Since.IsZero() || p.Summary == "" || p.Next == "" {
 							t.Errorf("incomplete: %+v", p)
+						}
+						if !p.Dismissed {
+							all = append(all, string(p.Code))
 						}
 					}
 					return all
 				}
 				agree("the API", func() []string { h = api.Health{}; g.get(&h, "/v1/problems"); return codes() })
-				if !poll(2*time.Minute, func() bool {
-					events := hook.eventsOf(c.code)
-					return len(events) > 0 && events[len(events)-1] != "closed" == (event == "opened")
-				}) {
-					t.Fatalf("the webhook got %q, want %s", hook.eventsOf(c.code), event)
-				}
+				agree("the webhook", func() []string {
+					if events := hook.eventsOf(c.code); len(events) == 0 || events[len(events)-1] == "closed" {
+						return nil
+					}
+					return []string{string(c.code)}
+				})
 				agree("problem list", func() []string { h = api.Health{}; g.json(&h, "problem", "list"); return codes() })
 				t.Log(g.run("problem", "list", "--details"))
 				agree("the metrics", func() []string {
@@ -317,9 +323,9 @@ func TestProblems(t *testing.T) {
 				page.logIn(g)
 				agree("the browser", page.problemCodes)
 			}
-			expect("opened", string(c.code))
+			expect(string(c.code))
 			cure()
-			expect("closed")
+			expect()
 			if events := hook.eventsOf(c.code); events[0] != "opened" {
 				t.Errorf("the webhook got %q", events)
 			}
