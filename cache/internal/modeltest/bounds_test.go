@@ -95,13 +95,17 @@ func (y *year) checkBounds() {
 		y.enter(f.costs, f.config.Name, "Bytes downloaded a day", used.downloaded, values)
 		// Objects have no bound. They must level off, or grow no faster than the data.
 		f.terms += a.takeovers
-		f.costs[objectCount] = append(f.costs[objectCount], entry{float64(objects - 2*f.terms), float64(data)})
+		f.costs[objectCount] = append(f.costs[objectCount], entry{float64(objects - leftByTakeover*f.terms), float64(data)})
 	}
 	y.enter(y.memory, "node", "Memory of a node", y.engineHeap()/int64(len(y.nodes)),
 		map[string]int64{"M": y.options.MapMemoryBytes, "V": int64(len(y.volumes)), "O": allObjects})
 }
 
-const objectCount = "Objects"
+const (
+	objectCount = "Objects"
+	// Each ownership term leaves a fence, an open object, settings and a wrapped key for good.
+	leftByTakeover = 4
+)
 
 // unmerged returns the bytes in the last 64 small uploads before each snapshot.
 func (y *year) unmerged(f *family) (bytes int64) {

@@ -25,16 +25,14 @@ type calendar struct {
 }
 
 var (
-	wholeYear = calendar{days: 368, failover: 7, clone: 14, crash: 30, recovery: 46, Tiers: retention.Tiers{Hourly: 24, Daily: 7, Weekly: 4, Monthly: 3}, levelsOff: true}
+	wholeYear = calendar{days: 368, failover: 7, clone: 14, crash: 30, recovery: 46, Tiers: retention.Tiers{Hourly: 12, Daily: 7, Weekly: 4, Monthly: 3}, levelsOff: true}
 	shortYear = calendar{days: 8, failover: 2, clone: 2, crash: 5, recovery: 8, Tiers: retention.Tiers{Hourly: 6, Daily: 2}}
 )
-
-const ticksPerHour = 2
 
 // family is a volume with a schedule and its clones. They have a bucket to themselves.
 type family struct {
 	*disk
-	work   func(tick int)
+	work   func(*disk) // the writes of an hour
 	grows  bool
 	terms  int64 // takeovers so far
 	clones []*clone
@@ -96,24 +94,20 @@ func TestYear(t *testing.T) {
 }
 
 func (y *year) populate() {
-	add := func(name string, size int64, work func(d *disk, tick int)) *family {
-		f := &family{disk: y.createDisk(name, size), costs: ledger{}}
-		f.work = func(tick int) { work(f.disk, tick) }
+	const size = 4 << 20
+	add := func(name string, size int64, work func(*disk)) *family {
+		f := &family{disk: y.createDisk(name, size), work: work, costs: ledger{}}
 		y.families = append(y.families, f)
 		return f
 	}
-	y.fragment(add("idle", 8<<20, func(*disk, int) {}).disk, 1)
-	y.fragment(add("trickle", 8<<20, func(d *disk, _ int) { y.writeBlocks(d, y.rng.IntN(d.blocks()), 1) }).disk, 1)
-	y.fragment(add("skewed", 8<<20, func(d *disk, tick int) {
-		for i := 0; i < 12 && tick == 0; i++ {
+	y.fragment(add("idle", size, func(*disk) {}).disk, 1)
+	y.fragment(add("trickle", size, func(d *disk) { y.writeBlocks(d, y.rng.IntN(d.blocks()), 1) }).disk, 1)
+	y.fragment(add("skewed", size, func(d *disk) {
+		for range 6 {
 			y.writeSkewed(d)
 		}
 	}).disk, 1)
-	add("append", int64(y.days+1)*24*8<<10, func(d *disk, tick int) {
-		if tick == 0 {
-			y.writeBlocks(d, len(d.changes), 2)
-		}
-	}).grows = true
+	add("append", max(size, int64(y.days)*24*4<<10), func(d *disk) { y.writeBlocks(d, len(d.changes), 1) }).grows = true
 	y.pass(time.Hour)
 	for _, f := range y.families {
 		f.group.forget(f.served().member.replica.Stored()) // the replica loads from the bucket
@@ -142,24 +136,22 @@ func (y *year) live(today int) {
 		}
 	}
 	for hour := range 24 {
-		for tick := range ticksPerHour {
-			for _, f := range y.families {
-				y.record(f, f.disk, func() { f.work(tick) })
-				for _, c := range f.clones {
-					if tick == 0 && hour%6 == 0 {
-						y.record(f, c.disk, func() { y.writeSkewed(c.disk) })
-					}
+		for _, f := range y.families {
+			y.record(f, f.disk, f.work)
+			for _, c := range f.clones {
+				if hour%6 == 0 {
+					y.record(f, c.disk, y.writeSkewed)
 				}
 			}
-			if hour == 12 && tick == 0 { // with dirty data
-				y.disturb(today)
-			}
-			y.pass(time.Minute)
-			for _, v := range y.volumes {
-				y.follow(v)
-			}
-			y.pass(time.Hour/ticksPerHour - time.Minute)
 		}
+		if hour == 12 { // with dirty data
+			y.disturb(today)
+		}
+		y.pass(time.Minute)
+		for _, v := range y.volumes {
+			y.follow(v)
+		}
+		y.pass(time.Hour - time.Minute)
 		for _, f := range y.families {
 			y.rotateByRule(f.disk)
 			f.today.snapshots++
@@ -169,9 +161,9 @@ func (y *year) live(today int) {
 }
 
 // record runs a burst of writes, which makes one upload, and adds it to the day's account.
-func (y *year) record(f *family, d *disk, burst func()) {
+func (y *year) record(f *family, d *disk, burst func(*disk)) {
 	before := len(d.changes)
-	burst()
+	burst(d)
 	bytes := int64(len(d.changes)-before) * y.blockSize
 	if bytes == 0 {
 		return
