@@ -147,7 +147,7 @@ func TestKeysInACluster(t *testing.T) {
 	g.run("volume", "wait", "crash", "--level", "object")
 
 	// Both other nodes come back with an outdated key file, and one of them becomes the owner.
-	owner, refusal := c.owner("crash"), []string{"no key was rotated", "isergate cluster list"}
+	owner, refusal := c.owner("crash"), []string{"no key was rotated", "is down", "isergate cluster remove"}
 	for _, g := range c.all {
 		if g != owner {
 			g.stop()
