@@ -188,6 +188,10 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusUnauthorized, api.CodeDenied, problem)
 		return
 	}
+	if p.Scope.Prefix != "" {
+		refuse(w, http.StatusForbidden, api.CodeForbidden, "the token is limited to a name prefix, and the dashboard shows all volumes: use a token without a prefix")
+		return
+	}
 	if limiter, ok := s.opt.API.Audit.(api.AuditLimiter); ok {
 		if err := limiter.Admit(p); err != nil {
 			refuse(w, http.StatusServiceUnavailable, api.CodeUnavailable, err.Error())

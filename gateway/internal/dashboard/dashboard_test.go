@@ -42,6 +42,9 @@ func newFixture(t *testing.T) *fixture {
 		Certificate: func() *x509.Certificate { return f.cert },
 		Principal: func(token string) (api.Principal, bool) {
 			role, ok := f.tokens[token]
+			if token == "scoped-secret" {
+				return api.Principal{Name: "k8s", Role: api.RoleOperator, Scope: api.Scope{Prefix: "k8s-"}}, true
+			}
 			return api.Principal{Name: "ops", Role: role}, ok
 		},
 	})
@@ -233,6 +236,7 @@ func TestSessionEnds(t *testing.T) {
 func TestBadLogin(t *testing.T) {
 	f := newFixture(t)
 	f.logIn(401, "token", "guessed-secret")
+	f.logIn(403, "token", "scoped-secret")
 	f.logIn(400, "token", strings.Repeat("x", maxLoginBytes))
 	f.expect(400, "POST /login token=admin-secret")
 }

@@ -32,10 +32,11 @@ func TestDashboardFleet(t *testing.T) {
 			t.Fatal(err)
 		}
 		started := 0
-		c := startNodes(t, store.URL("isergate", "site"), 3, nil, func(g *gatewayProcess) {
+		prepare := func(g *gatewayProcess) {
 			started++
 			g.env, g.args = store.Env(), append(g.args, "--dashboard", "127.0.0.1:0", "--name", fmt.Sprint("gw", started))
-		})
+		}
+		c := startNodes(t, store.URL("isergate", "site"), 3, nil, prepare)
 		g := c.all[0]
 		createFleet(g, 200)
 		startScript(t, "large.test.ts").serve(func(verb, arg string) string {
@@ -46,6 +47,12 @@ func TestDashboardFleet(t *testing.T) {
 				c.all[2].kill()
 			case "stop-s3":
 				store.Kill()
+			case "start-s3":
+				if err := store.Restart(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			case "new-node":
+				return c.add(g.bucket(), nil, prepare).run("dashboard")
 			default:
 				return g.run(strings.Fields(arg)...)
 			}

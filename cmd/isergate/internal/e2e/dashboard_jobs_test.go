@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/iser/initiator"
@@ -68,6 +69,10 @@ func TestDashboardJobs(t *testing.T) {
 				if err := os.WriteFile(file, []byte("XXXX"+fileText(t, file)[4:]), 0o600); err != nil {
 					t.Fatal(err)
 				}
+			}
+		case "await-member":
+			if poll(time.Minute, func() bool { return strings.Contains(g.try("status", "--output", "json").stdout, `"member": true`) }) {
+				return "member"
 			}
 		case "add-key":
 			key, id := newMasterKey(t)

@@ -26,4 +26,9 @@ export const words = (name: string) => sentence(name.replaceAll("_", " "));
 export const clock = (time: string | number) => new Date(time).toTimeString().slice(0, 8);
 
 const day = new Intl.DateTimeFormat("en", { month: "short", day: "numeric" });
-export const timestamp = (time: string) => `${day.format(new Date(time))}, ${clock(time)}`;
+export const date = (time: string) => new Date(time).toLocaleDateString("en", { dateStyle: "medium" });
+
+export function timestamp(time: string): string {
+  const thisYear = new Date(time).getFullYear() === new Date().getFullYear();
+  return `${thisYear ? day.format(new Date(time)) : date(time)}, ${clock(time)}`;
+}

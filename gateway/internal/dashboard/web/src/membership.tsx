@@ -95,7 +95,8 @@ export function RemoveNode(props: Props) {
     await setState(node, "draining");
     for (;;) {
       const { nodes } = await call<{ nodes: ClusterNode[] }>("GET", "v1/cluster");
-      const pending = nodes.find((n) => n.id === node.id)?.drain_pending;
+      const now = nodes.find((n) => n.id === node.id);
+      const pending = now && now.state !== "draining" ? "it has not begun" : now?.drain_pending;
       if (stop.aborted) throw new Error(`${name} was not removed, and is still draining`);
       if (!pending) break;
       show(<p role="status">Draining: {pending}. Keep this dialog open.</p>);

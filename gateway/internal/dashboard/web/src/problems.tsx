@@ -80,6 +80,8 @@ const namedVolumes = 3;
 function Entry(props: Props & { problem: Problem }) {
   const p = props.problem;
   const [tone, volumes] = [toneOf(p.severity), props.volume ? [] : (p.volumes ?? [])];
+  const first = p.volumes?.[0];
+  const forOtherVolume = props.volume && props.volume !== first && p.command?.endsWith(` ${first}`);
   return (
     <article class={`problem ${p.dismissed ? "dismissed neutral" : tone}`} data-code={p.code}>
       <Icon name={tone} />
@@ -109,7 +111,7 @@ function Entry(props: Props & { problem: Problem }) {
           <b>Next step:</b> {sentence(p.next)}
         </p>
         <div class="inline">
-          {p.command && <kbd>{p.command}</kbd>}
+          {p.command && !forOtherVolume && <kbd>{p.command}</kbd>}
           <div class="actions">
             {p.code === "node_down" && (
               <a class="button" href="#/nodes">

@@ -148,7 +148,7 @@ export interface Overview {
   member: boolean;
   verdict: Severity;
   problems: Problem[];
-  buckets: { url: string; configured: boolean; error?: string; last_contact?: string }[];
+  buckets: { url: string; configured: boolean; error?: string; full_since?: string; last_contact?: string }[];
   refused_logins: RefusedLogin[];
   incomplete?: boolean;
   nodes: ClusterNode[];
@@ -283,6 +283,8 @@ export interface AccessToken {
   role: string;
   created: string;
   secret?: string;
+  expires?: string;
+  scope?: { prefix: string; quota_bytes?: number };
 }
 
 export interface Keys {

@@ -149,14 +149,33 @@ async function actOnMany() {
   await see("th[aria-sort=descending]", "Name");
   assert.deepEqual(await page.locator("tbody .name").allInnerTexts(), ["web10", "web2", "web1"]);
 
-  await page.getByLabel("Select all").check();
-  await press("Change policy");
-  await choose("Complete flushes at", "object");
-  await start();
-  await see("dialog [role=status]", /^3 done$/);
-  await close();
-  const { policy } = await api<Volume>("volumes/web1");
-  assert.deepEqual(policy, { ack: "local", flush: "object", on_unmet: "block", recovery_point_seconds: 180 });
+  async function forAll(button: string, fields = {}, choices: Record<string, string> = {}) {
+    await page.getByLabel("Select all").check();
+    await press(button);
+    await fill(fields);
+    for (const [label, value] of Object.entries(choices)) await choose(label, value);
+    await start();
+    await see("dialog [role=status]", /^3 done$/);
+    await close();
+  }
+  await forAll("Change policy", {}, { "Complete flushes at": "object" });
+  await forAll("Change labels", { "Labels to set": "tier=1", "Keys to remove": "team" });
+  await forAll("Set limits", { "Maximum IOPS": "500" });
+  await forAll("Snapshot", { Name: "all" });
+  await forAll("Verify");
+  await forAll("Set protection", {}, { Protection: "off" });
+  const v = await api<Volume>("volumes/web1");
+  assert.deepEqual(v.policy, {
+    ack: "local",
+    flush: "object",
+    on_unmet: "block",
+    recovery_point_seconds: 180,
+  });
+  assert.deepEqual(
+    [v.labels, v.limits?.max_iops, v.protected],
+    [{ note: markup, tier: "1" }, 500, undefined],
+  );
+  assert.equal((await api<Snapshot>("volumes/web2/snapshots/all")).name, "all");
 
   expectErrors(refusals);
   await page.getByLabel("Select all").check();
@@ -164,7 +183,7 @@ async function actOnMany() {
   await fill({ "Type delete 3 to confirm": "delete 3" });
   await start();
   await see("dialog [role=status]", /^1 failed, 2 done$/);
-  await see("dialog tr", /web1Failed.*(protected|mapped)/);
+  await see("dialog tr", /web1Failed.*mapped/);
   await inspect("bulk");
   await close();
   expectErrors();
@@ -216,6 +235,13 @@ async function administer() {
   assert.match(String(gunzipSync(await download("Download bundle"))), /web1/);
 
   await press("Create token");
+  await fill({ Name: "driver", "Name prefix": "k8s-", Quota: "2", "Valid for days": "30" });
+  await choose("Role", "operator");
+  await start();
+  await see("dialog pre");
+  await close();
+  await see("tr", /driver.*k8s-\*Up to 2 GiB(?!.*Never)/);
+  await press("Create token");
   await fill({ Name: "oncall" });
   await choose("Role", "admin");
   await start();
@@ -231,6 +257,15 @@ async function administer() {
   await see(".login [role=alert]", "Your session has ended");
 }
 
+async function createCluster() {
+  await page.goto(await ask("proxied-link"));
+  await see(".verdict");
+  await visit("nodes");
+  expectErrors(/net::ERR_|status of (401|502)/); // the gateway restarts
+  await act("Create cluster");
+  assert.equal(await ask("await-member"), "member");
+}
+
 await run([
   finalize,
   grantAccess,
@@ -241,4 +276,5 @@ await run([
   restore,
   useTrash,
   administer,
+  createCluster,
 ]);

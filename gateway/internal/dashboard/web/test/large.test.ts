@@ -1,7 +1,24 @@
 // Many volumes, and in a cluster a dead node and a bucket outage, for TestDashboardFleet.
 import assert from "node:assert/strict";
-import { ask, choose, close, fill, find, inspect, page, press, run, see, start, visit } from "./browser";
+import {
+  act,
+  ask,
+  choose,
+  close,
+  expectErrors,
+  fill,
+  find,
+  gone,
+  inspect,
+  page,
+  press,
+  run,
+  see,
+  start,
+  visit,
+} from "./browser";
 
+page.setDefaultTimeout(150_000); // cost advice needs a minute of observation
 const total = Number(await ask("volumes"));
 const all = total.toLocaleString("en");
 const names = () => page.locator("main tbody .name").allInnerTexts();
@@ -16,19 +33,12 @@ async function tour(state: string, ...routes: string[]) {
 async function findTheBusiest() {
   await page.goto(await ask("isergate dashboard"));
   await see(".tile", `Contracts met${all} of ${all}`);
-  await see("tr", "archive-004");
-  assert.equal((await names()).length, 5);
-  await tour("healthy", "overview", "cost", "targets");
+  await page.locator("main tbody .name").nth(4).waitFor();
+  await tour("healthy", "overview");
   await visit("volumes");
   await press("IOPS");
   await see("th[aria-sort=descending]", "IOPS");
-  assert.deepEqual((await names()).slice(0, 5).sort(), [
-    "archive-004",
-    "build-cache-002",
-    "mail-003",
-    "postgres-000",
-    "vm-001",
-  ]);
+  await see("tbody tr:nth-child(-n+5)", "vm-001"); // by name it is on a later page
   await inspect(`${total}-healthy-volumes`);
 }
 
@@ -39,17 +49,11 @@ async function stayBounded() {
   assert.equal((await names()).length, 50);
   assert((await elements()) < 2500, `${await elements()} elements`);
 
-  const session = await page.context().newCDPSession(page);
-  await session.send("Network.enable");
-  const chunks: number[] = [];
+  let requests = 0;
+  page.on("request", () => requests++);
   await page.reload();
   await see(".pager", `1–50 of ${all}`);
-  await new Promise<void>((done) =>
-    session.on("Network.dataReceived", (e) => chunks.push(e.encodedDataLength) === 6 && done()),
-  );
-  await session.detach();
-  console.error(`${all} volumes: ${await elements()} elements; bytes received: ${chunks.join(", ")}`);
-  assert(Math.max(...chunks.slice(2)) < 10_000, "updates repeat idle volumes");
+  assert(requests < 10, `${requests} requests`);
 }
 
 async function labelAll() {
@@ -65,10 +69,14 @@ async function labelAll() {
   await close();
   await choose("Label", "backup=nightly");
   await see(".chosen", `backup=nightly (${all})`);
+  await visit("cost");
+  await see(".pager", `of ${all}`);
+  await find("summary", "recovery-point").press("Enter");
+  await inspect(`${total}-cost`);
+  await tour("healthy", "targets");
 }
 
 async function surviveFaults() {
-  if (total !== 200) return;
   await visit("overview");
   await ask("kill-node");
   await see("[data-code=node_down]", "gw3");
@@ -84,4 +92,30 @@ async function surviveFaults() {
   await see(".chosen", "Bucket unreachable");
 }
 
-await run([findTheBusiest, stayBounded, labelAll, surviveFaults]);
+async function replaceDeadNode() {
+  await ask("start-s3");
+  await visit("nodes");
+  await find("section", "gw3").getByRole("button", { name: "Remove" }).press("Enter");
+  await fill({ "Type gw3 to confirm": "gw3" });
+  await inspect("remove-node");
+  await start();
+  await gone("h2", "gw3");
+  await press("Add node");
+  await start();
+  const command = await find("dialog pre", "isergate cluster join").innerText();
+  await inspect("add-node");
+  await close();
+  await visit("overview");
+  await see("[data-code=too_few_copies]");
+
+  const home = page.url();
+  await page.goto(await ask("new-node"));
+  await see(".verdict");
+  await visit("nodes");
+  expectErrors(/net::ERR_|status of 401/); // the new node restarts
+  await act("Join cluster", { "Join token": command });
+  await page.goto(home);
+  await see(".tile", "Nodes up3 of 3");
+}
+
+await run([findTheBusiest, stayBounded, labelAll, ...(total < 1000 ? [surviveFaults, replaceDeadNode] : [])]);

@@ -1,7 +1,7 @@
 // The jobs of an admin that concern the whole site.
 import { base64, call, save, send, url } from "../api";
-import { Action, Field, isAdmin, Select, type Progress, type Values } from "../form";
-import { count, timestamp } from "../format";
+import { Action, Field, isAdmin, Select, SizeField, sizeOf, type Progress, type Values } from "../form";
+import { bytes, count, date } from "../format";
 import { usePoll } from "../live";
 import type { AccessToken, Keys, Upgrade } from "../types";
 import { Card, Empty, Facts, Heading, Loaded, NodeName, Notice, ShownOnce, Status, Table } from "../ui";
@@ -11,6 +11,11 @@ function CreateToken() {
     const token = await call<AccessToken>("POST", "v1/tokens", {
       name: value("name").trim(),
       role: value("role"),
+      valid_seconds: value("days") ? Number(value("days")) * 86400 : undefined,
+      scope:
+        value("prefix") || value("size")
+          ? { prefix: value("prefix").trim(), quota_bytes: sizeOf(value) }
+          : undefined,
     });
     show(
       <>
@@ -32,6 +37,14 @@ function CreateToken() {
           admin: "admin: also manages tokens, nodes and keys",
         }}
       />
+      <Field label="Valid for days" name="days" type="number" min={1} placeholder="No expiry" />
+      <Field
+        label="Name prefix"
+        name="prefix"
+        placeholder="All volumes"
+        hint="For drivers. Such a token cannot log in here."
+      />
+      <SizeField label="Quota" hint="Needs a prefix." />
     </Action>
   );
 }
@@ -50,7 +63,16 @@ function Tokens() {
             columns={{
               Name: (t) => t.name,
               Role: (t) => t.role,
-              Created: (t) => <time>{timestamp(t.created)}</time>,
+              Volumes: ({ scope }) =>
+                scope ? (
+                  <>
+                    {scope.prefix}*{scope.quota_bytes && <small>Up to {bytes(scope.quota_bytes)}</small>}
+                  </>
+                ) : (
+                  "All"
+                ),
+              Created: (t) => <time>{date(t.created)}</time>,
+              Expires: (t) => (t.expires ? <time>{date(t.expires)}</time> : "Never"),
               Actions: (t) => (
                 <Action
                   label="Revoke"
@@ -227,7 +249,9 @@ export const AdministrationPage = () => (
             </p>
           </Card>
           <Card title="Webhook" actions={<TestWebhook />}>
-            <p class="text">A webhook in the configuration file is told when a problem opens or closes.</p>
+            <p class="text">
+              If the configuration names a webhook, the gateway calls it when a problem opens or closes.
+            </p>
           </Card>
           <Card title="Support bundle" actions={<SupportBundle />}>
             <p class="text">

@@ -46,6 +46,11 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
         <Tile label="Requests" value={money(cost.requests)} note={count(sum(volumes, requests), "request")} />
         <Tile label="Egress" value={money(cost.egress)} note={bytes(sum(volumes, (v) => v.egress_bytes))} />
       </div>
+      <div class="muted">
+        {cost.notes.map((note) => (
+          <p key={note}>{sentence(note)}</p>
+        ))}
+      </div>
       <Card title={`Volumes, in ${prices.currency} for 30 days`}>
         <Table
           rows={sorted(
@@ -87,12 +92,7 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
             Egress: `${prices.egress_per_gib} ${prices.currency} per GiB`,
           }}
         />
-        <div class="footnote">
-          <p>The prices come from this node's configuration.</p>
-          {cost.notes.map((note) => (
-            <p key={note}>{sentence(note)}</p>
-          ))}
-        </div>
+        <p class="footnote">The prices come from this node's configuration.</p>
       </Card>
     </>
   );

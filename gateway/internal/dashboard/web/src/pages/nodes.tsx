@@ -1,5 +1,5 @@
 import { url } from "../api";
-import { iops, nodeName, sum, throughput } from "../fleet";
+import { iops, nodeName, sorted, sum, throughput } from "../fleet";
 import { bytes, compact, duration, number, timestamp, words } from "../format";
 import { AddNode, DrainNode, EnterCluster, RemoveNode } from "../membership";
 import type { ClusterNode, Overview } from "../types";
@@ -71,7 +71,7 @@ export const NodesPage = ({ overview: o }: { overview: Overview }) => (
   <>
     <Heading title="Nodes">{o.member ? <AddNode /> : <EnterCluster />}</Heading>
     <div class="columns nodes">
-      {o.nodes.map((n) => (
+      {sorted(o.nodes, { name: (n) => n.name }, "name").map((n) => (
         <NodeCard key={n.id} node={n} overview={o} />
       ))}
     </div>

@@ -16,10 +16,10 @@ function Tiles({ overview: o }: { overview: Overview }) {
   }
   const known = o.volumes.filter((v) => !v.stale);
   const missing = o.volumes.length - known.length;
-  const down = o.nodes.filter((n) => n.condition === "down");
+  const down = o.nodes.filter((n) => n.condition === "down" || n.condition === "unknown");
   const fullIn = Math.min(...known.map((v) => v.full_in_seconds ?? Infinity));
   const first = known.find((v) => v.full_in_seconds === fullIn);
-  const bucket = o.buckets.find((b) => b.error) ?? o.buckets.find((b) => b.configured);
+  const bucket = o.buckets.find((b) => b.error || b.full_since) ?? o.buckets.find((b) => b.configured);
   const unknown = missing > 0 && { value: "Unknown", note: `${count(missing, "volume")} not reporting` };
   const partial = missing > 0 && { note: `Without ${count(missing, "volume")} not reporting` };
   const load = (field: keyof Load) => sum(known, (v) => v.load?.[field]);
@@ -36,7 +36,7 @@ function Tiles({ overview: o }: { overview: Overview }) {
         value={`${o.nodes.length - down.length} of ${o.nodes.length}`}
         note={
           down.length
-            ? `Down: ${down.map((n) => nodeName(o, n.id)).join(", ")}`
+            ? `${words(down[0]?.condition ?? "")}: ${down.map((n) => nodeName(o, n.id)).join(", ")}`
             : o.member
               ? `Leader: ${nodeName(o, o.nodes.find((n) => n.leader)?.id)}`
               : "Standalone"
@@ -56,7 +56,7 @@ function Tiles({ overview: o }: { overview: Overview }) {
         note={
           first ? `${first.name} fills first` : bucket?.error ? "No estimate yet" : "At the recent write rate"
         }
-        tone={first && tone("uploads_behind")}
+        tone={first && tone("uploads_behind", "bucket_unreachable", "bucket_full")}
         {...(!first && unknown)}
       />
       <Tile
@@ -79,9 +79,17 @@ function Tiles({ overview: o }: { overview: Overview }) {
       />
       <Tile
         label="Bucket"
-        value={bucket?.error ? "Unreachable" : bucket?.last_contact ? "Reachable" : "Unknown"}
+        value={
+          bucket?.error
+            ? "Unreachable"
+            : bucket?.full_since
+              ? "Full"
+              : bucket?.last_contact
+                ? "Reachable"
+                : "Unknown"
+        }
         note={bucket?.last_contact ? `Last contact at ${clock(bucket.last_contact)}` : "No contact yet"}
-        tone={tone("bucket_unreachable")}
+        tone={tone("bucket_unreachable", "bucket_full")}
       />
     </div>
   );
