@@ -45,7 +45,7 @@ func (y *cycle) thinVictims(in *inventory) (victims []pinnedObject) {
 			byHolder[o.Holder] = append(byHolder[o.Holder], o)
 		}
 	}
-	table, reads := in.At.Snapshots, int64(1)
+	table, reads, total := in.At.Snapshots, int64(1), int64(0)
 	for _, s := range table.All() {
 		if s.LSN < table.Base.LSN {
 			reads++
@@ -57,12 +57,15 @@ func (y *cycle) thinVictims(in *inventory) (victims []pinnedObject) {
 			gain += o.garbage
 		}
 		switch due := s.Time.Add(thinAge); {
-		case y.kind != cycleFull && gain < max(y.c.opt.MinBytes, thinGain*reads*in.Extents*checkpointEntryBytes):
+		case y.kind != cycleFull && gain <= thinGain*reads*in.Extents*checkpointEntryBytes:
 		case y.kind != cycleFull && due.After(in.usage.MeasuredAt):
 			y.nextThin = earliest(y.nextThin, due.Add(thinAge/4)) // late, to thin for several at once
 		default:
-			victims = append(victims, byHolder[s.ID]...)
+			victims, total = append(victims, byHolder[s.ID]...), total+gain
 		}
+	}
+	if y.kind != cycleFull && total < y.c.opt.MinBytes {
+		return nil
 	}
 	return victims
 }
