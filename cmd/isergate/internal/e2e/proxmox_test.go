@@ -1,0 +1,81 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/lab"
+)
+
+const proxmoxSource = repoRoot + "/deploy/proxmox"
+
+func TestProxmoxPlugin(t *testing.T) {
+	t.Parallel()
+	need(t, "perl", "perlcritic") // .ci/install adds the plugin's modules together with the linter
+	site := newDriverSite(t)
+	token := site.start().scopedToken("pve-", "1GiB")
+	must(t, "env", "-C", proxmoxSource, "perl", "-T", "-Ilib", "-It/lib", "t/plugin.t", site.urls(), site.ca(), token)
+}
+
+// The plugin's calls in a guest with multipathd. ISERGATE_CYCLES sets the number of cycles.
+func TestLinuxProxmox(t *testing.T) {
+	if !long() {
+		t.Skip("needs its own guest: set ISERGATE_LONG=1")
+	}
+	t.Parallel()
+	guest := bootMultipathHost(t, "perl", "libio-socket-ssl-perl", "libjson-perl", "libjson-xs-perl")
+	site := newDriverSite(t)
+	c := site.startForGuest()
+	token := c.all[0].scopedToken("pve-", "1GiB")
+
+	archive := filepath.Join(t.TempDir(), "plugin.tar")
+	must(t, "tar", "-cf", archive, "-C", proxmoxSource, ".")
+	guest.Upload(archive, "/run/plugin.tar")
+	guest.Upload(site.ca(), "/run/ca.pem")
+	guest.Run(`
+mkdir -p /run/plugin /etc/multipath/conf.d
+busybox tar -xf /run/plugin.tar -C /run/plugin
+cp /run/plugin/multipath.conf /etc/multipath/conf.d/
+multipathd reconfigure`)
+	part := func(t *testing.T, args ...any) string {
+		t.Helper()
+		urls := strings.ReplaceAll(site.urls(), "127.0.0.1", lab.Host)
+		return guest.On(t).Run(fmt.Sprintf("cd /run/plugin; LC_ALL=C perl -T -Ilib -It/lib t/host.t %s /run/ca.pem %s ", urls, token) + fmt.Sprintln(args...))
+	}
+	run := func(name string, test func(*testing.T)) {
+		if !t.Run(name, test) {
+			t.FailNow() // the next part needs a host without disks
+		}
+	}
+
+	run("node down", func(t *testing.T) {
+		c.all[0].kill()
+		t.Log(part(t, "node-down"))
+		c.all[0].start()
+		c.until("all nodes are online", func() bool {
+			var cluster api.Cluster
+			c.all[1].get(&cluster, "/v1/cluster")
+			return !slices.ContainsFunc(cluster.Nodes, func(n api.ClusterNode) bool { return !n.Alive })
+		})
+		c.inSync("pve-vm-103-disk-0", 3)
+		t.Log(part(t, "node-back"))
+	})
+	run("cycles", func(t *testing.T) {
+		const batch = 10 // fits into the time limit of a script
+		for left := driverCycles(); left > 0; left -= batch {
+			part(t, "cycles", min(left, batch))
+		}
+	})
+}
+
+func driverCycles() int {
+	cycles, _ := strconv.Atoi(os.Getenv("ISERGATE_CYCLES"))
+	return cmp.Or(cycles, 5)
+}

@@ -1,0 +1,302 @@
+package Isergate::Host;
+
+# The host's side of a disk: iSCSI sessions, one SCSI device per session, a multipath map, and a link
+# to the map. The kernel holds all state, so each function can be repeated after an interruption.
+# Call those that change something within "locked".
+
+use v5.36;
+
+use Exporter qw(import);
+use Fcntl qw(LOCK_EX LOCK_NB);
+use File::Basename qw(dirname);
+use File::Glob qw(bsd_glob);
+use File::Path qw(make_path);
+use IPC::Open3 qw(open3);
+use List::Util qw(any first uniq);
+use Time::HiRes qw(sleep);
+
+our @EXPORT_OK = qw(
+    add_disk checked host_file initiator linked_naa locked logout_if_unused map_of read_file
+    remove_disk set_link targets_of write_file
+);
+
+# Tests put the host's files elsewhere.
+our $ROOT = '';
+
+my $NO_SUCH_OBJECT = 21;    # exit status of iscsiadm
+
+# Returns the value untainted, or dies if it does not match.
+sub checked ($what, $value, $pattern) {
+    ($value // '') =~ /\A($pattern)\z/ or die "isergate: invalid $what '" . ($value // '') . "'\n";
+    return $1;
+}
+
+sub host_file ($path) { return "$ROOT$path" }
+
+sub files ($pattern) { return map { /\A(.*)\z/s } bsd_glob($pattern, 0) }
+
+# Returns the content without trailing space, or '' if the file is gone.
+sub read_file ($file) {
+    open my $handle, '<', $file or return '';
+    my $text = do { local $/ = undef; <$handle> };
+    close $handle;
+    return ($text // '') =~ s/\s+\z//r;
+}
+
+sub write_file ($file, $text) {
+    open my $handle, '>', $file or die "isergate: cannot open $file: $!\n";
+    print {$handle} $text;
+    close $handle or die "isergate: cannot write $file: $!\n";
+    return;
+}
+
+# Returns a command's exit status and output.
+sub run (@command) {
+    local %ENV = (PATH => '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL => 'C');
+    my $pid = open3(my $input, my $output, undef, 'timeout', '60', @command);
+    close $input;
+    my $text = do { local $/ = undef; <$output> };
+    waitpid $pid, 0;
+    return ($? >> 8 || $?, $text =~ s/\s+\z//r);
+}
+
+# The error leaves out the arguments, which may hold a CHAP secret.
+sub must_run (@command) {
+    my ($status, $text) = run(@command);
+    die "isergate: $command[0] failed with status $status: $text\n" if $status;
+    return $text;
+}
+
+sub wait_for ($seconds, $condition) {
+    for my $round (0 .. 10 * $seconds) {
+        return 1 if $condition->($round);
+        sleep 0.1;
+    }
+    return 0;
+}
+
+# Runs code under the host's lock. Unless told to wait, it does nothing while the lock is taken.
+sub locked ($code, $wait = 1) {
+    my $file = "$ROOT/run/isergate-proxmox.lock";
+    open my $lock, '>>', $file or die "isergate: cannot open $file: $!\n";
+    until (flock $lock, LOCK_EX | ($wait ? 0 : LOCK_NB)) {
+        return if $!{EWOULDBLOCK};
+        die "isergate: cannot lock $file: $!\n" if !$!{EINTR};
+    }
+    $code->();
+    close $lock;
+    return;
+}
+
+sub initiator () {
+    my $file = "$ROOT/etc/iscsi/initiatorname.iscsi";
+    read_file($file) =~ /^InitiatorName=(\S+)/m
+        or die "isergate: $file has no initiator name: run 'systemctl start iscsid'\n";
+    return $1;
+}
+
+# Returns the sessions to a target, or to all targets that a gateway has made for this host.
+sub sessions ($target = undef) {
+    my @sessions;
+    for my $dir (files("$ROOT/sys/class/iscsi_session/session*")) {
+        my ($name) = read_file("$dir/targetname") =~ /\A([\w.-]+\.isergate:host\.[\w.]+)\z/a or next;
+        next if $target && $name ne $target;
+        my $connection = $dir =~ s{iscsi_session/session(\d+)\z}{iscsi_connection/connection$1:0}r;
+        push @sessions, {
+            dir => $dir,
+            target => $name,
+            portal => lc join(':', map { read_file("$connection/persistent_$_") } qw(address port)),
+            up => read_file("$dir/state") eq 'LOGGED_IN',
+        };
+    }
+    return @sessions;
+}
+
+# Returns the SCSI devices of some sessions.
+sub paths (@sessions) {
+    my @paths;
+    for my $session (@sessions) {
+        for my $dir (files("$session->{dir}/device/target*/*:*:*:*")) {
+            my ($naa) = read_file("$dir/wwid") =~ /\Anaa\.([[:xdigit:]]{32})\z/;
+            my ($lun) = $dir =~ /(\d+)\z/;
+            push @paths, { dir => $dir, target => $session->{target}, lun => $lun, naa => $naa // '' };
+        }
+    }
+    return @paths;
+}
+
+sub device ($naa) { return "$ROOT/dev/disk/by-id/dm-uuid-mpath-3$naa" }
+
+# Returns the sysfs directory of a disk's multipath map, or undef.
+sub map_of ($naa) {
+    return first { read_file("$_/dm/uuid") eq "mpath-3$naa" } files("$ROOT/sys/block/dm-*");
+}
+
+sub map_name ($map) { return checked('map name', read_file("$map/dm/name"), qr/\w[\w.:+-]*/a) }
+
+# Logs in at one portal. Returns undef, or the reason for the failure.
+sub login ($target, $address, $transport, $chap) {
+    my @node = (qw(iscsiadm -m node -T), $target, '-p', $address, '-I', $transport eq 'iser' ? 'iser' : 'default');
+    my %settings = (
+        'node.startup' => 'manual',
+        'node.session.scan' => 'manual',    # or a reconnect would bring removed devices back
+        'node.session.initial_login_retry_max' => 1,
+        'node.session.auth.authmethod' => $chap ? 'CHAP' : 'None',
+    );
+    my %keys = (user => 'username', secret => 'password', mutual_user => 'username_in', mutual_secret => 'password_in');
+    for my $field (grep { $chap && $chap->{$_} } keys %keys) {
+        ($settings{"node.session.auth.$keys{$field}"}) = $chap->{$field} =~ /\A(.*)\z/s;
+    }
+    must_run(@node, qw(-o new));
+    must_run(@node, qw(-o update), map { ('-n', $_, '-v', $settings{$_}) } sort keys %settings);
+    my ($status, $text) = run(@node, '--login');
+    return if !$status;
+    run(@node, qw(-o delete));
+    return "$address over $transport: " . ($text =~ s/\s*\n/; /gr);
+}
+
+# Logs in at each portal that has no session. Returns the reasons for those that still have none.
+sub login_all ($target, $attachment, $transport) {
+    my $has_rdma = () = files("$ROOT/sys/class/infiniband/*");
+    my @wanted = $transport ne 'auto' ? $transport : $has_rdma ? qw(iser tcp) : 'tcp';
+    my %present = map { $_->{portal} => 1 } sessions($target);
+    my @failures;
+    for my $portal ($attachment->{portals}->@*) {
+        my $address = checked('portal', $portal->{address}, qr/[\w\[][\w.:\]-]*:\d+/a);
+        next if $present{ lc $address =~ tr/[]//dr };
+        if (!$portal->{online}) {
+            push @failures, "$address: the node is offline";
+            next;
+        }
+        my $failure;
+        for my $candidate (@wanted) {
+            next if !any { $_ eq $candidate } $portal->{transports}->@*;
+            warn "isergate: falling back to TCP: $failure\n" if $failure;
+            $failure = login($target, $address, $candidate, $attachment->{chap}) or last;
+        }
+        push @failures, $failure // ();
+    }
+    return @failures;
+}
+
+sub logout_if_unused ($target) {
+    $target = checked('target', $target, qr/\w[\w.:-]*/a);
+    return if paths(sessions($target));
+    for my $action (['--logout'], [qw(-o delete)]) {
+        my ($status, $text) = run(qw(iscsiadm -m node -T), $target, @$action);
+        die "isergate: cannot log out of $target: $text\n" if $status && $status != $NO_SUCH_OBJECT;
+    }
+    return;
+}
+
+# Makes an attachment's map usable, and returns the reasons for any missing paths. $attached lists
+# all attachments of this host: other devices of the target are stale, and are removed.
+sub add_disk ($attachment, $attached, $transport) {
+    my $target = checked('target', $attachment->{target}, qr/\w[\w.:-]*/a);
+    my $naa = checked('NAA', $attachment->{naa}, qr/[0-9a-f]{32}/);
+    my $lun = checked('LUN', $attachment->{lun}, qr/\d+/a);
+
+    my %expected = map { $_->{lun} => $_->{naa} } grep { $_->{target} eq $target } @$attached, $attachment;
+    my $is_current = sub ($path) { $path->{naa} eq ($expected{ $path->{lun} } // 'none') };
+    for my $stale (uniq map { $_->{naa} } grep { !$is_current->($_) } paths(sessions($target))) {
+        remove_disk($stale, $target) or warn "isergate: disk $stale was detached, but is still open\n";
+    }
+
+    must_run(qw(multipath -a), "3$naa");
+    my @failures = login_all($target, $attachment, $transport);
+
+    # A new session also becomes a path of the disks that were active before.
+    my @luns = uniq $lun, map { $_->{lun} } grep { $is_current->($_) } paths(sessions($target));
+    my @paths;
+    for my $session (sessions($target)) {
+        my %has = map { $_->{lun} => 1 } paths($session);
+        if ($session->{up}) {
+            my ($scan) = files("$session->{dir}/device/../scsi_host/*/scan");
+            write_file($scan, "- - $_") for grep { !$has{$_} } @luns;
+        }
+        my $path = first { $_->{lun} == $lun } paths($session);
+        die "isergate: LUN $lun of $target is disk '$path->{naa}', not $naa: close the old disk and retry\n"
+            if $path && $path->{naa} ne $naa;
+        push @paths, $path if $path && $session->{up};
+        push @failures, "$session->{portal}: LUN $lun is not reachable" if !$path;
+    }
+    die "isergate: no path to disk $naa: " . (join('; ', @failures) || "no working session for transport $transport") . "\n"
+        if !@paths;
+
+    await_map($naa, @paths);
+    grow_map($naa, $attachment->{size_bytes}, @paths);
+    return @failures;
+}
+
+sub await_map ($naa, @paths) {
+    my $ready = sub ($round) {
+        my @disks = map { m{(\w+)\z}a } map { files("$_->{dir}/block/*") } @paths;
+        my $map = map_of($naa);
+        my @missing = grep { !$map || !-e "$map/slaves/$_" } @disks;
+        return 1 if @disks == @paths && !@missing && -b device($naa);
+
+        # multipathd adds new devices by itself, but not those left by an interrupted removal.
+        if ($round % 20 == 19) { run(qw(multipathd add path), $_) for @missing }
+        return 0;
+    };
+    wait_for(30, $ready)
+        or die "isergate: disk $naa has no complete multipath map: check that multipathd runs and does not blacklist it\n";
+    return;
+}
+
+sub grow_map ($naa, $bytes, @paths) {
+    my $map = map_of($naa);
+    my $grown = sub (@) { 512 * read_file("$map/size") >= $bytes };
+    return if $grown->();
+    write_file("$_->{dir}/rescan", 1) for @paths;
+    my ($status, $text) = run(qw(multipathd resize map), map_name($map));
+    wait_for($status ? 0 : 10, $grown)
+        or die "isergate: cannot resize the map of disk $naa ($text): retry when all of its paths are up\n";
+    return;
+}
+
+# Removes a disk's map and devices. Returns false, and changes nothing, if the disk is open.
+sub remove_disk ($naa, $target = undef) {
+    $naa = checked('NAA', $naa, qr/[0-9a-f]{32}|/);    # empty for a device that never identified itself
+    my $map = map_of($naa);
+    my @paths = grep { $_->{naa} eq $naa } paths(sessions($target));
+    return 1 if !$map && !@paths;
+
+    my $name = $map && map_name($map);
+    my $closed = sub (@) { must_run(qw(dmsetup info -c --noheadings -o open), $name) =~ /\A\s*0\z/ };
+    return 0 if $map && !wait_for(3, $closed);    # udev opens it briefly after each change
+
+    # Unregister it first, so that multipathd does not create the map again.
+    run(qw(multipath -w), "3$naa") if $naa;
+    my $flushed = sub (@) {
+        my $current = map_of($naa) or return 1;
+        run(qw(multipath -f), map_name($current));
+        return !map_of($naa);
+    };
+    wait_for(3, $flushed) or die "isergate: cannot remove the multipath map of disk $naa: see 'multipath -ll'\n";
+    write_file("$_->{dir}/delete", 1) for @paths;
+    return 1;
+}
+
+sub targets_of ($naa) {
+    return uniq map { $_->{target} } grep { $_->{naa} eq $naa } paths(sessions());
+}
+
+# Returns the NAA that a link leads to, or undef.
+sub linked_naa ($link) {
+    my ($naa) = (readlink($link) // '') =~ /-3([0-9a-f]{32})\z/;
+    return $naa;
+}
+
+# Points a link at a disk. Drops the links of its former names, and those of removed disks.
+sub set_link ($link, $naa) {
+    my $device = device(checked('NAA', $naa, qr/[0-9a-f]{32}/));
+    make_path(dirname($link));
+    unlink grep { $_ ne $link && (!-e $_ || readlink($_) eq $device) } files(dirname($link) . '/*');
+    return if (readlink($link) // '') eq $device;
+    unlink $link;
+    symlink $device, $link or die "isergate: cannot create $link: $!\n";
+    return;
+}
+
+1;

@@ -1,0 +1,432 @@
+package PVE::Storage::Custom::IsergatePlugin;
+
+# The Proxmox VE storage type "isergate": one gateway volume per disk. See docs/proxmox.md.
+#
+# Proxmox adds trailing arguments between releases, so the methods that it calls accept extra ones.
+
+use v5.36;
+
+use parent 'PVE::Storage::Plugin';
+
+use File::Path qw(make_path);
+use JSON ();
+use List::Util qw(first max min uniq);
+use POSIX qw(ceil);
+
+use Isergate::Client;
+use Isergate::Host qw(
+    add_disk checked host_file initiator linked_naa locked logout_if_unused map_of read_file
+    remove_disk set_link targets_of write_file
+);
+
+my $NEWEST_API = 15;
+my $MIB = 1 << 20;
+
+# Proxmox aborts a call that holds the storage lock after 60 s.
+my $CALL_SECONDS = 50;
+my $ROLLBACK_SECONDS = 600;
+my $PATH_RETRY_SECONDS = 60;
+
+# The origin of a template's linked clones. No snapshot of Proxmox has a colon in its name.
+my $BASE_SNAPSHOT = 'pve:base';
+
+my $DISK_NAME = qr/(vm|base)-(\d+)-[\w.-]+/a;
+
+# Configuration
+
+# Proxmox refuses a newer version than its own, and warns of an older one.
+sub api ($class, @) { return min(PVE::Storage::APIVER(), $NEWEST_API) }
+
+sub type ($class, @) { return 'isergate' }
+
+sub plugindata ($class, @) {
+    return {
+        content => [{ images => 1, rootdir => 1 }, { images => 1 }],
+        format => [{ raw => 1 }, 'raw'],
+        'sensitive-properties' => { password => 1 },
+    };
+}
+
+# All storage types share one namespace of properties.
+sub properties ($class, @) {
+    my $text = sub ($description, @more) { return { description => $description, type => 'string', @more } };
+    my $number = sub ($description, @more) { return $text->($description, type => 'integer', minimum => 0, @more) };
+    my @levels = (enum => [qw(memory local quorum object)]);
+    return {
+        'isergate-api' => $text->('API addresses of the gateway nodes, as https://HOST:PORT, separated by commas.'),
+        'isergate-ca' => $text->('File with the certificate authority of the API.'),
+        'isergate-prefix' => $text->('Prefix of the volume names.', pattern => '[A-Za-z0-9][A-Za-z0-9._-]{0,23}'),
+        'isergate-transport' => $text->('Transport of new sessions.', enum => [qw(auto iser tcp)], default => 'auto'),
+        'isergate-ack' => $text->('Persistence level at which new disks acknowledge a write.', @levels),
+        'isergate-flush' => $text->('Persistence level at which new disks acknowledge a flush.', @levels),
+        'isergate-on-unmet' => $text->('What new disks do when a level cannot be reached.', enum => [qw(block error degrade)]),
+        'isergate-recovery-point' => $number->('Seconds within which new disks upload a write.'),
+        'isergate-encrypt' => $text->('Encrypt new disks in the bucket.', type => 'boolean'),
+        'isergate-max-iops' => $number->('IOPS limit of each new disk.'),
+        'isergate-max-bandwidth' => $number->('Bandwidth limit of each new disk, in MiB/s.'),
+        'isergate-purge-after' => $number->('Days for which a deleted disk can be undeleted.', maximum => 3650, default => 7),
+    };
+}
+
+sub options ($class, @) {
+    return {
+        (map { $_ => { optional => 1 } } keys $class->properties->%*, qw(password content format nodes disable shared bwlimit)),
+        'isergate-api' => {},
+        'isergate-prefix' => { fixed => 1 },
+    };
+}
+
+sub on_add_hook ($class, $storeid, $scfg, %sensitive) {
+    die "isergate: no API token: pass it with --password\n" if !defined $sensitive{password};
+    $scfg->{shared} //= 1;
+    $class->on_update_hook($storeid, $scfg, %sensitive);
+
+    # Any name with the prefix shows whether the addresses, the token and its scope are right.
+    return if $scfg->{disable} || eval { client($storeid, $scfg, 0)->if_exists(GET => volume_url($scfg, 'vm-0-check')); 1 };
+    my $error = $@;
+    $class->on_delete_hook($storeid);
+    die $error;
+}
+
+sub on_update_hook ($class, $storeid, $update, %sensitive) {
+    return if !exists $sensitive{password};
+    my ($token) = ($sensitive{password} // '') =~ /\A\s*([!-~]+)\s*\z/
+        or die "isergate: invalid API token: pass the output of 'isergate token create' with --password\n";
+    make_path(token_file($storeid) =~ s{/[^/]+\z}{}r, { mode => oct 700 });
+    write_file(token_file($storeid), "$token\n");
+    return;
+}
+
+sub on_delete_hook ($class, $storeid, @) {
+    unlink token_file($storeid);
+    return;
+}
+
+sub storage_id ($storeid) { return checked('storage ID', $storeid, qr/\w[\w.-]*/a) }
+
+sub token_file ($storeid) { return host_file('/etc/pve/priv/storage/' . storage_id($storeid) . '.pw') }
+
+sub client ($storeid, $scfg, $seconds = $CALL_SECONDS) {
+    my $token = read_file(token_file($storeid))
+        or die "isergate: storage $storeid has no API token: run 'pvesm set $storeid --password TOKEN'\n";
+    return Isergate::Client->new(
+        urls => $scfg->{'isergate-api'},
+        ca => $scfg->{'isergate-ca'},
+        token => $token,
+        seconds => $seconds,
+    );
+}
+
+# The fields that creating and cloning a volume have in common.
+sub policy ($scfg) {
+    my %fields = (
+        limits => {
+            max_iops => 0 + ($scfg->{'isergate-max-iops'} // 0),
+            max_bytes_per_second => $MIB * ($scfg->{'isergate-max-bandwidth'} // 0),
+        },
+    );
+    $fields{tr/-/_/r} = $scfg->{"isergate-$_"} for grep { $scfg->{"isergate-$_"} } qw(ack flush on-unmet);
+    $fields{recovery_point_seconds} = 0 + $scfg->{'isergate-recovery-point'} if $scfg->{'isergate-recovery-point'};
+    return %fields;
+}
+
+# Names
+
+# A linked clone does not depend on its template, so its name does not include the template's.
+sub parse_volname ($class, $volname, @) {
+    my ($name, $kind, $vmid) = $volname =~ /\A($DISK_NAME)\z/
+        or die "isergate: invalid disk name '$volname': use vm-ID-NAME, with letters, digits and '._-'\n";
+    return ('images', $name, $vmid, undef, undef, $kind eq 'base', 'raw');
+}
+
+sub volume_name ($scfg, $volname) {
+    my $name = $scfg->{'isergate-prefix'} . (__PACKAGE__->parse_volname($volname))[1];
+    return checked('volume name (at most 64 characters with the prefix)', $name, qr/[\w.-]{1,64}/a);
+}
+
+sub snapshot_name ($snapname) { return checked('snapshot name', $snapname, qr/\w[\w.:-]*/a) }
+
+sub at_snapshot ($snapname) { return $snapname ? '@' . snapshot_name($snapname) : '' }
+
+sub volume_url ($scfg, $volname) { return '/volumes/' . volume_name($scfg, $volname) }
+
+sub escape ($text) { return $text =~ s/([^\w.:-])/sprintf '%%%02X', ord $1/gaer }
+
+sub bytes ($number) { return 0 + checked('size', $number, qr/\d+/a) }
+
+# Proxmox also asks for the paths of disks that do not exist, so the path is a link that activation
+# points at the disk's NAA.
+sub path ($class, $scfg, $volname, $storeid, $snapname = undef, @) {
+    my ($vtype, $name, $vmid) = $class->parse_volname($volname);
+    my $path = host_file('/dev/isergate/' . storage_id($storeid) . "/$name" . at_snapshot($snapname));
+    return wantarray ? ($path, $vmid, $vtype) : $path;
+}
+
+# Returns the storage's volumes, by their names without the prefix.
+sub volumes ($api, $scfg) {
+    my $prefix = $scfg->{'isergate-prefix'};
+    return { map { $_->{name} =~ /\A\Q$prefix\E([\w.-]+)\z/a ? ($1 => $_) : () } $api->call(GET => '/volumes')->@* };
+}
+
+sub free_name ($volumes, $vmid) {
+    my $number = 0;
+    $number++ while $volumes->{"vm-$vmid-disk-$number"} || $volumes->{"base-$vmid-disk-$number"};
+    return "vm-$vmid-disk-$number";
+}
+
+# The storage
+
+sub status ($class, $storeid, $scfg, @) {
+    my $capacity = client($storeid, $scfg, 0)->call(GET => '/capacity');
+    my $used = bytes($capacity->{provisioned_bytes});
+    my $free = bytes($capacity->{available_bytes} // $capacity->{max_volume_bytes});
+    return (bytes($capacity->{quota_bytes} // $used + $free), $free, $used, 1);
+}
+
+# pvestatd calls this every few seconds. It adds the paths that an activation had to leave out.
+sub activate_storage ($class, $storeid, $scfg, @) {
+    my $marker = missing_paths_marker($storeid);
+    return 1 if !-e $marker || abs(time - (stat _)[9]) < $PATH_RETRY_SECONDS;
+    my $retry = sub {
+        write_file($marker, '');
+        my $api = client($storeid, $scfg, 0);
+        my %active = map { $_->{target} => $_ } grep { map_of($_->{naa}) } attachments($api, host => initiator());
+        my @failures = map { (connect_disk($api, $scfg, attached_disk($_)))[1]->@* } values %active;
+        unlink $marker if !@failures;
+    };
+    eval { locked($retry, 0); 1 } or warn $@;
+    return 1;
+}
+
+sub missing_paths_marker ($storeid) { return host_file('/run/isergate-proxmox.' . storage_id($storeid) . '.missing-paths') }
+
+sub deactivate_storage ($class, @) { return 1 }
+
+sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
+    my $volumes = volumes(client($storeid, $scfg, 0), $scfg);
+    my %wanted = map { $_ => 1 } @{ $vollist // [] };
+    my @images;
+    for my $name (sort keys %$volumes) {
+        my (undef, $owner) = $name =~ /\A$DISK_NAME\z/ or next;
+        next if $vollist ? !$wanted{"$storeid:$name"} : defined $vmid && $owner ne $vmid;
+        push @images, {
+            volid => "$storeid:$name",
+            vmid => $owner,
+            format => 'raw',
+            size => bytes($volumes->{$name}{size_bytes}),
+        };
+    }
+    return \@images;
+}
+
+sub volume_has_feature ($class, $scfg, $feature, $storeid, $volname, $snapname = undef, $running = undef, @) {
+    my $is_base = ($class->parse_volname($volname))[5];
+    return 1 if $feature eq 'copy';
+    return $snapname || !$running if $feature eq 'clone';    # a running VM's disks would differ in time
+    return !$snapname if $feature eq 'sparseinit';
+    return !$is_base if $feature eq 'snapshot';
+    return !$is_base && !$snapname if $feature eq 'template' || $feature eq 'rename';
+    return 0;
+}
+
+# Disks
+
+sub volume_size_info ($class, $scfg, $storeid, $volname, @) {
+    my $size = bytes(client($storeid, $scfg)->call(GET => volume_url($scfg, $volname))->{size_bytes});
+    return wantarray ? ($size, 'raw', $size, undef) : $size;
+}
+
+# Creates a volume under a temporary name and then renames it, so that an aborted call leaves no
+# disk. The caller holds the storage lock, so any other temporary volume is from an aborted call.
+sub add_volume ($api, $scfg, $vmid, $name, $url, %request) {
+    my ($prefix, $volumes) = ($scfg->{'isergate-prefix'}, volumes($api, $scfg));
+    $api->if_exists(DELETE => "/volumes/$prefix$_", { purge => JSON::true })
+        for grep { /\Aincomplete-[0-9a-f]{12}\z/ } keys %$volumes;
+
+    $name = claim_name($volumes, $vmid, $name);
+    my $final = volume_name($scfg, $name);
+    my $temporary = sprintf '%sincomplete-%08x%04x', $prefix, time, ($$ + rand 1 << 16) % (1 << 16);
+    my $volume = $api->call(POST => $url, { policy($scfg), %request, name => $temporary });
+    $api->call(POST => "/volumes/$volume->{uuid}/rename", { name => $final });
+    return $name;
+}
+
+# Returns the requested name of a VM's new disk, or else a free one.
+sub claim_name ($volumes, $vmid, $requested) {
+    my (undef, $name, $owner, undef, undef, $is_base) = __PACKAGE__->parse_volname($requested || free_name($volumes, $vmid));
+    die "isergate: invalid disk name '$name': it must begin with vm-$vmid-\n" if $is_base || $owner ne $vmid;
+    die "isergate: disk $name already exists\n" if $volumes->{$name};
+    return $name;
+}
+
+sub alloc_image ($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
+    die "isergate: unsupported format '$format': use raw\n" if $format ne 'raw';
+    return add_volume(
+        client($storeid, $scfg), $scfg, $vmid, $name, '/volumes',
+        size_bytes => max($MIB, 1024 * ceil($kib)),    # an EFI disk is below the gateway's minimum
+        encrypt => $scfg->{'isergate-encrypt'} ? JSON::true : JSON::false,
+    );
+}
+
+sub clone_image ($class, $scfg, $storeid, $volname, $vmid, $snapname = undef, @) {
+    my $is_base = ($class->parse_volname($volname))[5];
+    return add_volume(
+        client($storeid, $scfg), $scfg, $vmid, undef, volume_url($scfg, $volname) . '/clone',
+        snapshot => $snapname || ($is_base ? $BASE_SNAPSHOT : ''),
+    );
+}
+
+sub free_image ($class, $storeid, $scfg, $volname, @) {
+    my $api = client($storeid, $scfg);
+    my $volume = $api->if_exists(GET => volume_url($scfg, $volname)) or return;
+    die "isergate: disk $volname is protected on the gateway\n" if $volume->{protected};
+    for my $snapname (uniq '', map { $_->{snapshot} // '' } attachments($api, volume => $volume->{uuid})) {
+        $class->detach_everywhere($api, $storeid, $scfg, $volname, $snapname);
+    }
+    my $days = $scfg->{'isergate-purge-after'} // 7;
+    $api->if_exists(DELETE => "/volumes/$volume->{uuid}", $days ? { purge_after_seconds => 86_400 * $days } : { purge => JSON::true });
+    return;
+}
+
+sub create_base ($class, $storeid, $scfg, $volname, @) {
+    my (undef, $name, undef, undef, undef, $is_base) = $class->parse_volname($volname);
+    die "isergate: disk $name is already a template\n" if $is_base;
+    my ($api, $base) = (client($storeid, $scfg), $name =~ s/\Avm-/base-/r);
+    my ($volume, $renamed) = volumes($api, $scfg)->@{ $name, $base };
+    return $base if $renamed && !$volume;    # by an earlier attempt
+    die "isergate: disk $base already exists\n" if $renamed;
+    die "isergate: disk $name does not exist\n" if !$volume;
+
+    $class->deactivate_volume($storeid, $scfg, $name);
+    my $url = "/volumes/$volume->{uuid}";
+    $api->if_exists(DELETE => "$url/snapshots/$BASE_SNAPSHOT");    # that of an earlier attempt may be outdated
+    $api->call(POST => "$url/snapshots", { name => $BASE_SNAPSHOT });
+    $api->call(POST => "$url/rename", { name => volume_name($scfg, $base) });
+    return $base;
+}
+
+sub rename_volume ($class, $scfg, $storeid, $volname, $vmid, $name = undef, @) {
+    my $api = client($storeid, $scfg);
+    my $volumes = volumes($api, $scfg);
+    my $volume = $volumes->{$volname} or die "isergate: disk $volname does not exist\n";
+    $name = claim_name($volumes, $vmid, $name);
+    $class->deactivate_volume($storeid, $scfg, $volname);
+    $api->call(POST => "/volumes/$volume->{uuid}/rename", { name => volume_name($scfg, $name) });
+    return "$storeid:$name";
+}
+
+sub volume_resize ($class, $scfg, $storeid, $volname, $size, $running = undef, $snapname = undef, @) {
+    die "isergate: a snapshot cannot be resized\n" if $snapname;
+    my $api = client($storeid, $scfg);
+    my $volume = $api->call(GET => volume_url($scfg, $volname));
+    $size = max($MIB, bytes($size));
+    die "isergate: disk $volname cannot shrink\n" if $size < $volume->{size_bytes};
+    $api->call(PATCH => "/volumes/$volume->{uuid}", { size_bytes => $size });
+
+    # Proxmox resizes the VM's disk next, so the host must see the new size by then.
+    $class->activate_volume($storeid, $scfg, $volname) if -l $class->path($scfg, $volname, $storeid);
+    return $size;
+}
+
+# Snapshots
+
+sub snapshot_url ($scfg, $volname, $snapname) { return volume_url($scfg, $volname) . '/snapshots/' . snapshot_name($snapname) }
+
+sub volume_snapshot_needs_fsfreeze ($class, @) { return 1 }
+
+sub volume_snapshot ($class, $scfg, $storeid, $volname, $snapname, @) {
+    my $api = client($storeid, $scfg);
+
+    # The gateway would return an existing snapshot, whatever its age.
+    my $existing = $api->if_exists(GET => snapshot_url($scfg, $volname, $snapname));
+    die "isergate: snapshot $snapname of $volname already exists\n" if $existing && !$existing->{deleted};
+    $api->call(POST => volume_url($scfg, $volname) . '/snapshots', { name => $snapname });
+    return;
+}
+
+sub volume_snapshot_delete ($class, $scfg, $storeid, $volname, $snapname, @) {
+    my ($api, $url) = (client($storeid, $scfg), snapshot_url($scfg, $volname, $snapname));
+    $api->if_exists(GET => $url) or return;
+    $class->detach_everywhere($api, $storeid, $scfg, $volname, $snapname);
+    $api->if_exists(DELETE => $url);
+    return;
+}
+
+sub volume_rollback_is_possible ($class, $scfg, $storeid, $volname, $snapname, @) {
+    my $api = client($storeid, $scfg);
+    die "isergate: disk $volname is protected on the gateway\n" if $api->call(GET => volume_url($scfg, $volname))->{protected};
+    my $snapshot = $api->call(GET => snapshot_url($scfg, $volname, $snapname));
+    die "isergate: snapshot $snapname of $volname is damaged: $snapshot->{damage}\n" if $snapshot->{damage};
+    return 1;
+}
+
+sub volume_snapshot_rollback ($class, $scfg, $storeid, $volname, $snapname, @) {
+    my $api = client($storeid, $scfg, $ROLLBACK_SECONDS);
+    my $snapshot = $api->call(GET => snapshot_url($scfg, $volname, $snapname));
+    $class->detach_everywhere($api, $storeid, $scfg, $volname, undef);
+    $api->call(POST => "/volumes/$snapshot->{volume_uuid}/rollback", { snapshot => $snapshot->{uuid} });
+    return;
+}
+
+# Activation
+
+sub attachments ($api, %filter) {
+    my $query = join '&', map { "$_=" . escape($filter{$_}) } sort keys %filter;
+    return @{ $api->if_exists(GET => "/attachments?$query") // [] };
+}
+
+sub attached_disk ($attachment) { return $attachment->{volume_uuid} . at_snapshot($attachment->{snapshot}) }
+
+# Returns the attachment, and the reasons for any missing paths. It is never exclusive, because a
+# live migration activates the disk on a second host.
+sub connect_disk ($api, $scfg, $disk) {
+    my $host = initiator();
+    my @attached = attachments($api, host => $host);
+    my $attachment = $api->call(PUT => "/volumes/$disk/attachments/" . escape($host), {});
+    return ($attachment, [add_disk($attachment, \@attached, $scfg->{'isergate-transport'} // 'auto')]);
+}
+
+sub activate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
+    my $link = $class->path($scfg, $volname, $storeid, $snapname);
+    locked(sub {
+        my ($attachment, $failures) = connect_disk(client($storeid, $scfg), $scfg, volume_name($scfg, $volname) . at_snapshot($snapname));
+        warn "isergate: $volname lacks a path, which will be retried: $_\n" for @$failures;
+        write_file(missing_paths_marker($storeid), '') if @$failures;
+        set_link($link, $attachment->{naa});
+    });
+    return 1;
+}
+
+# Affects only this host, and refuses a disk that is open.
+sub deactivate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
+    my $link = $class->path($scfg, $volname, $storeid, $snapname);
+    my $remove = sub ($naa, @targets) {
+        remove_disk($naa) or die "isergate: disk $volname is still in use on this host: see 'lsblk $link'\n";
+        logout_if_unused($_) for @targets;
+    };
+    locked(sub {
+        # This part needs no gateway, and covers a disk that another host has detached.
+        if (my $naa = linked_naa($link)) {
+            $remove->($naa, targets_of($naa));
+            unlink $link;
+        }
+
+        # An interrupted activation leaves an attachment without a link.
+        my ($api, $host) = (client($storeid, $scfg), initiator());
+        my $attachment = first { ($_->{snapshot} // '') eq ($snapname || '') }
+            attachments($api, volume => volume_name($scfg, $volname), host => $host);
+        return if !$attachment;
+        $remove->($attachment->@{qw(naa target)});
+        $api->if_exists(DELETE => '/volumes/' . attached_disk($attachment) . '/attachments/' . escape($host));
+    });
+    return 1;
+}
+
+# Proxmox leaves disks active on hosts that no longer use them, for example after a crash.
+sub detach_everywhere ($class, $api, $storeid, $scfg, $volname, $snapname) {
+    $class->deactivate_volume($storeid, $scfg, $volname, $snapname);
+    $api->if_exists(POST => volume_url($scfg, $volname) . at_snapshot($snapname) . '/detach-all');
+    return;
+}
+
+1;

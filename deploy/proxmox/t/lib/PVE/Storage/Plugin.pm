@@ -1,0 +1,12 @@
+package PVE::Storage::Plugin;
+
+# A stand-in for the base class of Proxmox VE, which Debian does not package. The plugin calls none
+# of its methods, and needs only the version of the storage API.
+
+use v5.36;
+
+our $APIVER = 12;
+
+sub PVE::Storage::APIVER () { return $APIVER }
+
+1;

@@ -1,0 +1,206 @@
+#!/usr/bin/perl -T
+# The plugin against a gateway, on a host without an initiator. host.t covers the devices.
+
+use v5.36;
+
+use File::Path qw(make_path);
+use File::Temp qw(tempdir);
+use IO::Socket::INET;
+use Test::More;
+
+use Rig qw($PLUGIN $CONFIG add_storage api error_of killed_after);
+use Scalar::Util qw(tainted);
+
+ok(${^TAINT}, 'taint checks are on, as in the daemons of Proxmox');
+local $SIG{__WARN__} = sub ($text) { fail("warning: $text") };
+
+my ($MIB, $HERE, $THERE) = (1 << 20, 'iqn.1993-08.org.debian:01:here', 'iqn.1993-08.org.debian:01:there');
+
+# Tests run as any user, so nothing may reach the real initiator.
+($Isergate::Host::ROOT) = tempdir(CLEANUP => 1) =~ /(.*)/;
+make_path(map { "$Isergate::Host::ROOT/$_" } qw(run etc/iscsi));
+Isergate::Host::write_file("$Isergate::Host::ROOT/etc/iscsi/initiatorname.iscsi", "## comment\nInitiatorName=$HERE\n");
+{
+    no warnings qw(once redefine);
+    *Isergate::Host::run = sub (@) { return (0, '') };
+    *PVE::Storage::Custom::IsergatePlugin::add_disk = sub (@) { return };
+}
+add_storage(@ARGV);
+
+sub names () { return [map { $_->{name} =~ s/^pve-//r } api(GET => '/volumes')->@*] }
+sub volume ($name) { return api(GET => "/volumes/pve-$name") }
+sub snapshots ($name) { return [map { $_->{name} } grep { !$_->{deleted} } api(GET => "/volumes/pve-$name/snapshots")->@*] }
+sub hosts () { return [map { $_->{host} } api(GET => '/attachments')->@*] }
+sub attach_there ($disk) { return api(PUT => "/volumes/pve-$disk/attachments/$THERE", {}) }
+sub alloc ($vmid, $name = undef, $kib = 1024, %more) { return $PLUGIN->alloc_image('gw', { %$CONFIG, %more }, $vmid, 'raw', $name, $kib) }
+sub free (@names) { $PLUGIN->free_image('gw', $CONFIG, $_, 0, 'raw') for @names; return }
+
+subtest 'registration' => sub {
+    for my $case ([10, 10], [12, 12], [15, 15], [16, 15]) {
+        local $PVE::Storage::Plugin::APIVER = $case->[0];
+        is($PLUGIN->api, $case->[1], "host with API $case->[0]");
+    }
+    is_deeply([grep { !/^isergate-/ || !$PLUGIN->options->{$_} } keys $PLUGIN->properties->%*], [], 'properties cannot collide');
+    is($CONFIG->{shared}, 1, 'shared by default');
+    like(error_of(sub { $PLUGIN->on_add_hook('new', {}) }), qr/--password/, 'a token is required');
+    my $foreign = { %$CONFIG, 'isergate-prefix' => 'other-' };
+    like(error_of(sub { $PLUGIN->on_add_hook('new', $foreign, password => $ARGV[2]) }), qr/scope/, 'wrong prefix');
+    like(error_of(sub { $PLUGIN->status('new', $CONFIG) }), qr/has no API token/, 'a refused storage keeps no token');
+    $PLUGIN->on_update_hook('new', {}, password => 'wrong-token-0123456789');
+    like(error_of(sub { $PLUGIN->status('new', $CONFIG) }), qr/token/, 'wrong token');
+    $PLUGIN->on_update_hook('new', {}, password => "$ARGV[2]\n");
+    $PLUGIN->on_update_hook('new', { disable => 1 });
+    is(($PLUGIN->status('new', $CONFIG))[3], 1, 'replaced token');
+    $PLUGIN->on_delete_hook('new', $CONFIG);
+    like(error_of(sub { $PLUGIN->status('new', $CONFIG) }), qr/has no API token/, 'removed token');
+};
+
+subtest 'names' => sub {
+    is_deeply([$PLUGIN->parse_volname('base-7-disk-0')], ['images', 'base-7-disk-0', 7, undef, undef, 1, 'raw']);
+    is(($PLUGIN->parse_volname($_))[2], 100, $_) for qw(vm-100-cloudinit vm-100-state-Before_1 vm-100-fleece-0);
+    like(error_of(sub { $PLUGIN->parse_volname($_) }), qr/invalid disk name/) for 'vm-1-', "vm-1-a\n", 'vm-1-a/../b', 'vm-1-a@b', 'iso/x';
+    like(error_of(sub { alloc(1, 'vm-2-disk-0') }), qr/must begin with vm-1-/);
+    like(error_of(sub { alloc(1, 'vm-1-' . 'x' x 56) }), qr/at most 64/);
+    like(error_of(sub { $PLUGIN->alloc_image('gw', $CONFIG, 1, 'qcow2', undef, 1024) }), qr/use raw/);
+    like(error_of(sub { alloc(1, undef, 2 << 20) }), qr/quota/);
+    is_deeply(names(), [], 'refused calls create nothing');
+
+    my @path = $PLUGIN->path($CONFIG, $ARGV[2] =~ s/.*/vm-1-cloudinit/r, 'gw', 's');
+    is_deeply(\@path, ["$Isergate::Host::ROOT/dev/isergate/gw/vm-1-cloudinit\@s", 1, 'images'], 'path of a future disk');
+    ok(!tainted($path[0]));
+};
+
+subtest 'allocation' => sub {
+    my %options = (ack => 'object', 'on-unmet' => 'error', 'recovery-point' => '30', encrypt => 1, 'max-iops' => '500', 'max-bandwidth' => '9');
+    is(alloc(100, undef, 528), 'vm-100-disk-0');
+    is(alloc(100, undef, 1025, map { ("isergate-$_" => $options{$_}) } keys %options), 'vm-100-disk-1');
+    is(alloc(1000, 'vm-1000-cloudinit'), 'vm-1000-cloudinit');
+    like(error_of(sub { alloc(1000, 'vm-1000-cloudinit') }), qr/already exists/, 'an old disk never passes for an empty one');
+
+    my $volume = volume('vm-100-disk-1');
+    is_deeply($volume->{policy}, { ack => 'object', flush => 'object', on_unmet => 'error', recovery_point_seconds => 30 });
+    is_deeply([$volume->{limits}->@{qw(max_iops max_bytes_per_second)}], [500, 9 * $MIB]);
+    ok($volume->{encoding}{encrypted} && !volume('vm-100-disk-0')->{encoding}{encrypted}, 'encryption');
+
+    my $images = $PLUGIN->list_images('gw', $CONFIG, 100);
+    is_deeply([map { "@$_{qw(volid vmid format size)}" } @$images], ["gw:vm-100-disk-0 100 raw $MIB", 'gw:vm-100-disk-1 100 raw 1049600']);
+    is(scalar $PLUGIN->list_images('gw', $CONFIG, undef, ['gw:vm-1000-cloudinit'])->@*, 1);
+    my @status = $PLUGIN->status('gw', $CONFIG);
+    is_deeply(\@status, [1024 * $MIB, 1021 * $MIB - 1024, 3 * $MIB + 1024, 1], 'the quota is the capacity');
+    my $size = $PLUGIN->volume_size_info($CONFIG, 'gw', 'vm-100-disk-1');
+    is($size, 1049600);
+    ok(!grep({ tainted($_) } $size, @status, map { values %$_ } @$images), 'nothing is tainted');
+
+    like(error_of(sub { $PLUGIN->volume_resize($CONFIG, 'gw', 'vm-100-disk-1', $MIB) }), qr/cannot shrink/);
+    like(error_of(sub { $PLUGIN->volume_resize($CONFIG, 'gw', 'vm-100-disk-1', 2 * $MIB, 0, 's') }), qr/snapshot/);
+
+    free('vm-100-disk-0', 'vm-100-disk-1');
+    $PLUGIN->free_image('gw', { %$CONFIG, 'isergate-purge-after' => 0 }, 'vm-1000-cloudinit');
+    is_deeply([map { $_->{trash}{name} } api(GET => '/volumes?deleted=include')->@*], [qw(pve-vm-100-disk-0 pve-vm-100-disk-1)], 'trash');
+};
+
+subtest 'templates, clones and snapshots' => sub {
+    my $has = sub ($feature, $name, @more) { $PLUGIN->volume_has_feature($CONFIG, $feature, 'gw', $name, @more) };
+    ok($has->($_, 'vm-1-a'), $_) for qw(snapshot clone template copy rename sparseinit);
+    ok($has->('clone', 'base-1-a') && $has->('copy', 'vm-1-a', 's') && $has->('clone', 'vm-1-a', 's', 1));
+    ok(!$has->('replicate', 'vm-1-a') && !$has->('clone', 'vm-1-a', undef, 1) && !$has->('rename', 'base-1-a'));
+
+    is($PLUGIN->create_base('gw', $CONFIG, alloc(200)), 'base-200-disk-0');
+    is(alloc(200), 'vm-200-disk-1', 'a number is not shared with a template');
+    is($PLUGIN->clone_image($CONFIG, 'gw', 'base-200-disk-0', 201), 'vm-201-disk-0');
+    is(volume('vm-201-disk-0')->{origin}{snapshot}, 'pve:base');
+    free('base-200-disk-0');
+
+    $PLUGIN->volume_snapshot($CONFIG, 'gw', 'vm-201-disk-0', 'one');
+    like(error_of(sub { $PLUGIN->volume_snapshot($CONFIG, 'gw', 'vm-201-disk-0', 'one') }), qr/already exists/);
+    is($PLUGIN->clone_image($CONFIG, 'gw', 'vm-201-disk-0', 202, 'one'), 'vm-202-disk-0');
+    is($PLUGIN->clone_image($CONFIG, 'gw', 'vm-201-disk-0', 202), 'vm-202-disk-1');
+    $PLUGIN->volume_snapshot_delete($CONFIG, 'gw', 'vm-201-disk-0', 'one');
+    $PLUGIN->volume_snapshot($CONFIG, 'gw', 'vm-201-disk-0', 'one');
+    is_deeply(snapshots('vm-201-disk-0'), ['one'], 'the name of a cloned snapshot can be reused');
+
+    attach_there('vm-201-disk-0');
+    for my $method (qw(volume_rollback_is_possible volume_snapshot_rollback)) {
+        like(error_of(sub { $PLUGIN->$method($CONFIG, 'gw', 'vm-201-disk-0', 'none') }), qr/snapshot/, $method);
+    }
+    is_deeply(hosts(), [$THERE], 'a refused rollback detaches nothing');
+    like(error_of(sub { $PLUGIN->rename_volume($CONFIG, 'gw', 'vm-201-disk-0', 202, 'vm-202-disk-0') }), qr/already exists/);
+    is($PLUGIN->rename_volume($CONFIG, 'gw', 'vm-201-disk-0', 202), 'gw:vm-202-disk-2');
+    free(names()->@*);
+};
+
+subtest 'live migration' => sub {
+    my $name = alloc(300);
+    my $naa = attach_there($name)->{naa};
+    $PLUGIN->activate_volume('gw', $CONFIG, $name, undef, {}, { hint => 1 });
+    like(readlink $PLUGIN->path($CONFIG, $name, 'gw'), qr/dm-uuid-mpath-3$naa\z/);
+    is_deeply(hosts(), [$HERE, $THERE]);
+    $PLUGIN->deactivate_volume('gw', $CONFIG, $name);
+    is_deeply(hosts(), [$THERE], 'a failed migration leaves the source attached');
+    free($name);
+};
+
+subtest 'unreachable nodes' => sub {
+    my $silent = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Listen => 1) or die $@;
+    my $closed = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Proto => 'tcp') or die $@;
+    my ($hanging, $down) = map { 'https://127.0.0.1:' . $_->sockport } $silent, $closed;
+    my $status = sub (%config) { ($PLUGIN->status('gw', { %$CONFIG, %config }))[3] };
+    is($status->('isergate-api' => "$down, $ARGV[0]"), 1, 'failover');
+    like(error_of(sub { $status->('isergate-api' => $down) }), qr/\Q$down\E.*refused/);
+    like(error_of(sub { $status->('isergate-api' => 'http://127.0.0.1') }), qr/use https/);
+    like(error_of(sub { $status->('isergate-ca' => undef) }), qr/certificate verify|CA bundle/, 'the certificate is checked');
+
+    local $SIG{ALRM} = sub (@) { die "lock timeout\n" };
+    alarm 1;
+    is(error_of(sub { alloc(400, undef, 1024, 'isergate-api' => "$hanging,$ARGV[0]") }), "lock timeout\n", 'Proxmox can abort a call');
+    is_deeply(names(), []);
+};
+
+# Each call is killed after its first step, then after its second, and so on, and is then repeated
+# twice. The state is that of $disk, which has the snapshot "s" and is attached to another host.
+my $disk = 'vm-500-disk-0';
+my $call = sub ($method, @args) { sub { $PLUGIN->$method(@args) } };
+my @interrupted = (
+    { call => $call->(alloc_image => 'gw', $CONFIG, 501, 'raw', 'vm-501-disk-0', 1024), names => [$disk, 'vm-501-disk-0'] },
+    { call => $call->(alloc_image => 'gw', $CONFIG, 501, 'raw', undef, 1024), names => [$disk, 'vm-501-disk-0'], picks_name => 1 },
+    { call => $call->(clone_image => $CONFIG, 'gw', $disk, 501, 's'), names => [$disk, 'vm-501-disk-0'], picks_name => 1 },
+    { call => $call->(create_base => 'gw', $CONFIG, $disk), names => ['base-500-disk-0'], snapshots => ['s', 'pve:base'] },
+    { call => $call->(rename_volume => $CONFIG, 'gw', $disk, 501, undef), names => ['vm-501-disk-0'] },
+    { call => $call->(volume_resize => $CONFIG, 'gw', $disk, 2 * $MIB, 1), size => 2 * $MIB },
+    { call => $call->(volume_snapshot => $CONFIG, 'gw', $disk, 't'), snapshots => ['s', 't'] },
+    { call => $call->(volume_snapshot_delete => $CONFIG, 'gw', $disk, 's'), snapshots => [], hosts => [$THERE] },
+    { call => $call->(volume_snapshot_rollback => $CONFIG, 'gw', $disk, 's'), hosts => [$THERE] },
+    { call => $call->(activate_volume => 'gw', $CONFIG, $disk), hosts => [$HERE, $THERE, $THERE] },
+    { call => $call->(deactivate_volume => 'gw', $CONFIG, $disk), active => 1 },
+    { call => $call->(free_image => 'gw', $CONFIG, $disk), active => 1, names => [], hosts => [] },
+);
+$CONFIG->{'isergate-purge-after'} = 0;
+while (my ($index, $case) = each @interrupted) {
+    for (my ($steps, $killed) = (1, 1); $killed; $steps++) {
+        alloc(500);
+        api(POST => "/volumes/pve-$disk/snapshots", { name => 's' });
+        attach_there($_) for $disk, "$disk\@s";
+        $PLUGIN->activate_volume('gw', $CONFIG, $disk) if $case->{active};
+
+        $killed = killed_after($steps, $case->{call});
+
+        # A call that picks a name is done once its disk is listed: a further call means a further disk.
+        for (1, 2) {
+            next if $case->{picks_name} && $PLUGIN->list_images('gw', $CONFIG, 501)->@*;
+            my $error = error_of($case->{call});
+            fail("case $index, step $steps: $error") if $error !~ /^no error|already exists|does not exist/;
+        }
+        my $names = names();
+        my %got = (names => $names, hosts => hosts());
+        my %want = (names => $case->{names} // [$disk], hosts => $case->{hosts} // [$THERE, $THERE]);
+        if (@$names) {
+            @got{qw(size snapshots)} = (volume($names->[0])->{size_bytes}, snapshots($names->[0]));
+            @want{qw(size snapshots)} = ($case->{size} // $MIB, $case->{snapshots} // ['s']);
+        }
+        is_deeply(\%got, \%want, "case $index, killed after step $steps") or diag explain \%got;
+        free(@$names);
+    }
+}
+is_deeply([names(), hosts(), [glob "$Isergate::Host::ROOT/dev/isergate/gw/*"]], [[], [], []], 'nothing is left');
+
+done_testing();
