@@ -1,6 +1,6 @@
 # make build   the binary, bin/isergate
 # make build-verbs  the same with support for RDMA adapters; needs gcc and the headers of rdma-core
-# make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", in dist/
+# make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", and the platform drivers, in dist/
 # make check   lint and the fast tests; needs no root, packages or guest
 # make test    installs what the tests need (Debian, Ubuntu), then runs all of them
 # make lint    formatting, go.mod, vet, staticcheck, the released Go API, and whether .ci/mutants still fits the code
@@ -37,7 +37,7 @@ check:
 
 # A missing initiator or S3 server is a failure here. The longest steps start first.
 test: install build
-	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest unit race race-e2e disk lint api web
+	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest unit race race-e2e disk lint api web drivers
 
 docs:
 	go test -count=1 -vet=off ./cmd/isergate -run TestReferenceIsCurrent -update-reference

@@ -38,6 +38,17 @@ func TestDist(t *testing.T) {
 			}
 		}
 	})
+	t.Run("drivers", func(t *testing.T) {
+		plugin, dir := onlyFile(t, dist, "isergate-proxmox_*_all.deb"), t.TempDir()
+		t.Log(must(t, "lintian", "--fail-on", "error", plugin))
+		must(t, "dpkg-deb", "-x", plugin, dir)
+		must(t, "perl", "-T", "-I"+dir+"/usr/share/perl5", "-I"+proxmoxSource+"/t/lib", "-MPVE::Storage::Custom::IsergatePlugin", "-e1")
+
+		wheel := onlyFile(t, dist, "isergate_cinder-*-py3-none-any.whl")
+		mentions(t, must(t, "/usr/bin/python3", "-m", "zipfile", "-l", wheel), "isergate_cinder/driver.py", "isergate_cinder/py.typed", "LICENSE")
+		version := must(t, "env", "PYTHONPATH="+wheel, "/usr/bin/python3", "-c", "import isergate_cinder.backend; print(isergate_cinder.__version__)")
+		onlyFile(t, dist, "isergate-"+strings.TrimSpace(version)+"-linux-amd64.tar.gz")
+	})
 	t.Run("manual", func(t *testing.T) {
 		dir := t.TempDir()
 		must(t, "dpkg-deb", "-x", deb, dir)
