@@ -153,6 +153,27 @@ func TestFreedBytesOfSnapshots(t *testing.T) {
 	})
 }
 
+func TestCollectFreesWhatOnlyADeletedSnapshotNeeded(t *testing.T) {
+	withRig(t, encryptedOnDemand, func(t *testing.T, r *tierRig) {
+		r.snapshot("first")
+		for off := int64(0); off < 2<<20; off += 256 << 10 {
+			r.write(off, 40<<10) // too little for automatic thinning
+		}
+		r.snapshot("second")
+		r.collect(CollectOptions{})
+		predicted, before := r.v.Snapshots()[0].FreedBytes, r.stored()
+		clone, err := r.v.Clone(t.Context(), "first", VolumeConfig{ID: r.config(2, 0).ID, Name: "clone"})
+		if succeed(t, err); r.v.Snapshots()[0].FreedBytes != 0 {
+			t.Error("it promises space that a clone holds")
+		}
+		succeed(t, r.e.Forget(t.Context(), clone.id, r.bucket, true))
+		succeed(t, r.v.DeleteSnapshot(t.Context(), "first"))
+		if r.collect(CollectOptions{}); predicted != 320<<10 || before-r.stored() < predicted*9/10 {
+			t.Errorf("%d bytes were freed, and %d predicted", before-r.stored(), predicted)
+		}
+	})
+}
+
 func TestCloneSharesItsParentsMap(t *testing.T) {
 	withRig(t, encryptedOnDemand, func(t *testing.T, r *tierRig) {
 		r.churn(1)

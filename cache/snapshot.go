@@ -32,8 +32,8 @@ type Snapshot struct {
 	// Damage is what a verification or scrub on this node has found, or empty. Only a verification
 	// clears it, and it is not stored.
 	Damage string
-	// FreedBytes estimates the stored bytes that only this snapshot needs. Collection measured it at
-	// FreedAt, which is zero if no cycle has seen the snapshot yet.
+	// FreedBytes estimates the stored bytes that only this snapshot needs; 0 while it has clones.
+	// Collection measured it at FreedAt, which is zero if no cycle has seen the snapshot yet.
 	FreedBytes int64
 	FreedAt    time.Time
 }
@@ -233,7 +233,9 @@ func (v *Volume) Snapshots() (list []Snapshot) {
 func (v *Volume) describeSnapshot(s volumelog.Snapshot) Snapshot {
 	s.Clones = slices.Clone(s.Clones)
 	out := Snapshot{Snapshot: s, Level: Local, Damage: v.integrity.SnapshotDamage(s.ID)}
-	out.FreedBytes, out.FreedAt = v.gc.FreedBy(s.ID)
+	if out.FreedBytes, out.FreedAt = v.gc.FreedBy(s.ID); len(s.Clones) > 0 {
+		out.FreedBytes = 0
+	}
 	switch {
 	case !s.Position.IsZero():
 		out.Level = Object

@@ -146,7 +146,7 @@ func (in *inventory) account(o *volumelog.StoredObject, payload int64, young boo
 			} else {
 				in.freed[o.Holder] += needed.useful - stored(others)
 			}
-			if gain := needed.garbage(); !young && o.Size > minThinBytes && float64(o.Size-gain) < thinUtilization*float64(o.Size) {
+			if gain := needed.garbage(); !young && o.Size > minThinBytes && float64(o.Size-gain) < thinOnRequest*float64(o.Size) {
 				in.sparsePinned = append(in.sparsePinned, pinnedObject{o, gain, max(payload, o.Size)})
 			}
 			if c.Bytes > 0 && !young {

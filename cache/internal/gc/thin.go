@@ -17,6 +17,8 @@ import (
 const (
 	// thinUtilization is below what share of needed data a pinned object is thinned.
 	thinUtilization = 0.7
+	// thinOnRequest replaces it in Collect, whose caller wants the space that deleted snapshots held.
+	thinOnRequest = 0.9
 	// minThinBytes is the size up to which an object is mostly its header.
 	minThinBytes = 4 * volumelog.HeaderBlock
 	// thinAge is how old a snapshot must be. Most younger ones expire before thinning has paid.
@@ -41,7 +43,8 @@ func (y *cycle) thinVictims(in *inventory) (victims []pinnedObject) {
 	}
 	byHolder := map[uuid.UUID][]pinnedObject{}
 	for _, o := range in.sparsePinned {
-		if y.kind == cycleFull || y.unthinnable[o.Position] != o.SnapshotBytes && !y.c.isArchived(o.Position) {
+		if y.kind == cycleFull || float64(o.Size-o.garbage) < thinUtilization*float64(o.Size) &&
+			y.unthinnable[o.Position] != o.SnapshotBytes && !y.c.isArchived(o.Position) {
 			byHolder[o.Holder] = append(byHolder[o.Holder], o)
 		}
 	}
@@ -97,7 +100,7 @@ func (y *cycle) thin(ctx context.Context, in *inventory) error {
 			return y.thinAll(ctx, slices.DeleteFunc(plans, func(t *volumelog.Thinning) bool {
 				// Snapshots on both sides of a rollback may together need much more than any one does.
 				p := t.Object.Position
-				return float64(t.Bytes) >= maxUtilization*float64(sparse[p].payload) || t.Bytes < in.Objects[p].Bytes
+				return float64(t.Bytes) >= thinOnRequest*float64(sparse[p].payload) || t.Bytes < in.Objects[p].Bytes
 			}))
 		})
 		if err != nil && !home.IsUnreadable(err) { // the scrub reports damaged snapshots
