@@ -122,7 +122,7 @@ func (y *year) unmerged(f *family) (bytes int64) {
 
 // checkLevels compares the last quarter with the second. A cost that grew steadily from zero would be
 // more than twice as high. The costs of a growing volume are taken in relation to their bounds.
-func (y *year) checkLevels(days int) {
+func (y *year) checkLevels() {
 	const tolerance = 1.15
 	var table strings.Builder
 	check := func(who string, l ledger, grows bool) {
@@ -130,11 +130,11 @@ func (y *year) checkLevels(days int) {
 			fmt.Fprintf(&table, "\n%-8s %-23s", who, name)
 			var quarters [4]entry
 			for i := range quarters {
-				quarters[i] = mean(l[name][i*days/4 : (i+1)*days/4])
+				quarters[i] = mean(l[name][i*y.days/4 : (i+1)*y.days/4])
 				fmt.Fprintf(&table, " %9.0f", quarters[i].cost)
 			}
 			var worst float64
-			for day := range days {
+			for day := range y.days {
 				e := l.upTo(name, day+1)
 				worst = max(worst, e.cost/e.bound)
 			}
@@ -145,7 +145,7 @@ func (y *year) checkLevels(days int) {
 			if grows {
 				growth /= quarters[3].bound / quarters[1].bound
 			}
-			if growth > tolerance && y.levelsOff && days == y.days {
+			if growth > tolerance && y.levelsOff {
 				y.errorf("%s: %s grew by a factor of %.2f from the second quarter to the last", who, name, growth)
 			}
 		}
@@ -154,7 +154,7 @@ func (y *year) checkLevels(days int) {
 		check(f.config.Name, f.costs, f.grows)
 	}
 	check("node", y.memory, false)
-	y.t.Logf("campaign: %d days, %v; means by quarter:%s", days, y.counts, &table)
+	y.t.Logf("campaign: %d days, %v; means by quarter:%s", y.days, y.counts, &table)
 }
 
 // distinct returns the bytes of the different blocks in a family's volumes and snapshots, including

@@ -82,14 +82,12 @@ func TestYear(t *testing.T) {
 	}, func(s *site) {
 		y := &year{site: s, calendar: c, formulas: documentedBounds(s.t), memory: ledger{}}
 		y.populate()
-		today := 0
-		for today < y.days && !s.t.Failed() {
-			today++
+		for today := 1; today <= y.days; today++ {
 			y.live(today)
 			y.checkBounds()
 			y.checkContent(today)
 		}
-		y.checkLevels(today)
+		y.checkLevels()
 	})
 }
 
