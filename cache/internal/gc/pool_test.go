@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ func compete(p *pool, claims ...*claim) []int {
 	defer cancel()
 	counts := make([]int, len(claims))
 	var running sync.WaitGroup
+	var taken atomic.Int64 // no two slots end together, so a claim is back in line before the next
 	for i, c := range claims {
 		running.Go(func() {
 			for ctx.Err() == nil {
@@ -23,8 +25,9 @@ func compete(p *pool, claims ...*claim) []int {
 					return
 				}
 				counts[i]++
+				hold := time.Second + time.Duration(taken.Add(1))
 				running.Go(func() {
-					time.Sleep(time.Second + time.Duration(kind)*time.Millisecond)
+					time.Sleep(hold)
 					p.give(c, kind)
 				})
 			}
