@@ -64,7 +64,7 @@ func (y *cycle) run(ctx context.Context) error {
 		}
 		var victims []candidate
 		if y.kind == cycleFull || !y.retention.KeepsDeleted {
-			in.thinning = len(y.thinVictims(in)) > 0
+			in.leaveToThinning(y.thinVictims(in))
 			victims = y.affordable(in, in.victims(y.kind, c.opt.MinBytes, c.env.MaxObjectBytes))
 		}
 		compacted = compacted || len(victims) > 0

@@ -73,6 +73,17 @@ func (y *cycle) thinVictims(in *inventory) (victims []pinnedObject) {
 	return victims
 }
 
+// leaveToThinning keeps compaction from copying the live data of objects that are about to be thinned,
+// if their snapshots never expire. It would be stored twice.
+func (in *inventory) leaveToThinning(victims []pinnedObject) {
+	thinned := map[volumelog.Position]bool{}
+	for _, o := range victims {
+		thinned[o.Position] = true
+	}
+	in.thinning = len(victims) > 0
+	in.candidates = slices.DeleteFunc(in.candidates, func(c candidate) bool { return c.lasting && thinned[c.position] })
+}
+
 // thin replaces the victims of one window by thinned objects. The next survey finds the old ones dead.
 func (y *cycle) thin(ctx context.Context, in *inventory) error {
 	c, victims := y.c, y.thinVictims(in)
