@@ -66,8 +66,8 @@ func TestTieredScheduleOverOldSnapshots(t *testing.T) {
 		t.Errorf("import: %+v, %v", imported, err)
 	}
 
-	if _, err := n.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: spec}); err != nil {
-		t.Fatal(err)
+	if got, err := n.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: spec}); err != nil || got.Expired != 2 || got.Replaced != nil {
+		t.Fatalf("adoption: %+v, %v", got, err)
 	}
 	await("20190601 manual 20210601 20220601 now")
 	stopNode(t, n)

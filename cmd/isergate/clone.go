@@ -52,7 +52,7 @@ in use. If that command is interrupted, repeat it: it keeps a clone that is alre
 		if err != nil {
 			return err
 		}
-		return c.printNewVolume(v, how)
+		return c.printNewVolume(ctx, node, v, how)
 	})
 	return cmd
 }

@@ -29,7 +29,7 @@ have observed. Set the prices in the "cost" section of the configuration.`,
 				v, err = node.Volume(ctx, args[0])
 				cost.Volumes = slices.DeleteFunc(cost.Volumes, func(x api.VolumeCost) bool { return x.UUID != v.UUID })
 				for _, x := range cost.Volumes {
-					cost.CostAmounts, cost.ObservedSeconds = x.CostAmounts, x.ObservedSeconds
+					cost.CostAmounts, cost.ObservedSeconds, cost.Notes = x.CostAmounts, x.ObservedSeconds, x.Notes
 				}
 			}
 			if err != nil {
@@ -45,13 +45,24 @@ have observed. Set the prices in the "cost" section of the configuration.`,
 
 func printCost(w io.Writer, cost api.Cost) {
 	money := func(amount float64) string { return fmt.Sprintf("%.2f", amount) }
-	var stored int64
+	line := func(v api.VolumeCost, observed string) {
+		stored, requests, egress, total := size(v.StoredBytes), money(v.Requests), money(v.Egress), money(v.Total)
+		if v.Unmeasured {
+			stored += " (unmeasured)"
+		}
+		if v.Unobserved {
+			requests, egress, total = "-", "-", "-"
+		}
+		row(w, v.Name, stored, money(v.Storage), requests, egress, total, observed)
+	}
+	sum := api.VolumeCost{Name: "(total)", CostAmounts: cost.CostAmounts, Unobserved: len(cost.Volumes) > 0}
 	row(w, "VOLUME", "STORED", "STORAGE", "REQUESTS", "EGRESS", "TOTAL", "OBSERVED")
 	for _, v := range cost.Volumes {
-		stored += v.StoredBytes
-		row(w, v.Name, size(v.StoredBytes), money(v.Storage), money(v.Requests), money(v.Egress), money(v.Total), units.FormatDuration(time.Duration(v.ObservedSeconds)*time.Second))
+		sum.StoredBytes += v.StoredBytes
+		sum.Unmeasured, sum.Unobserved = sum.Unmeasured || v.Unmeasured, sum.Unobserved && v.Unobserved
+		line(v, units.FormatDuration(time.Duration(v.ObservedSeconds)*time.Second))
 	}
-	row(w, "(total)", size(stored), money(cost.Storage), money(cost.Requests), money(cost.Egress), money(cost.Total), "-")
+	line(sum, "-")
 	p := cost.Prices
 	fmt.Fprintf(w, "\nEstimate in %s for 30 days, at %g per GiB stored, %g per 1,000 PUT or LIST, %g per 1,000 GET or HEAD, and %g per GiB downloaded.\n",
 		p.Currency, p.StoragePerGiB, p.PutPerThousand, p.GetPerThousand, p.EgressPerGiB)

@@ -5,7 +5,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 )
@@ -20,7 +22,7 @@ func TestRecoveryPointFlag(t *testing.T) {
 		}
 	}
 	s.ok("volume create db --size 1MiB --recovery-point 60s")
-	s.ok("volume show db", "recovery-point=60s", "within the recovery point of 1m0s")
+	s.ok("volume show db", "recovery-point=1m", "within the recovery point of 1m0s")
 	s.ok("snapshot create db s")
 	s.ok("volume clone db@s heir")
 	s.ok("volume clone db@s usual --recovery-point 0")
@@ -38,7 +40,7 @@ func TestRecoveryPointFlag(t *testing.T) {
 	}
 	s.ok("volume set db --recovery-point 1h")
 	s.ok("volume set heir --recovery-point 10s")
-	s.ok("config import "+export, "volume set db --recovery-point 1m0s", "heir keeps its shorter recovery point")
+	s.ok("config import "+export, "volume set db --recovery-point 1m", "heir keeps its shorter recovery point")
 	want("db", 60)
 	want("heir", 10)
 
@@ -85,4 +87,36 @@ func TestCost(t *testing.T) {
 	}
 	s.ok("cost", "idle", "USD for 30 days", "observed", "directory")
 	s.exits(exitFailed, "cost typo", "no volume")
+	if out := s.ok("cost db"); strings.Contains(out, "idle") || strings.Contains(out, "unmeasured") {
+		t.Error(out)
+	}
+
+	s.ok("snapshot create db s --wait")
+	s.ok("volume clone db@s heir")
+	if v := decoded[api.Cost](t, s.ok("cost heir -o json")).Volumes[0]; v.StoredBytes >= 64<<10 {
+		t.Errorf("the clone is charged for inherited data: %+v", v)
+	}
+	s.ok("snapshot delete db@s", "until its clones are flattened or purged: heir")
+}
+
+func TestCostMarksUnknownFigures(t *testing.T) {
+	var out strings.Builder
+	printCost(&out, api.Cost{Volumes: []api.VolumeCost{{Name: "v", Unmeasured: true, Unobserved: true}}})
+	if strings.Count(out.String(), " (unmeasured)\t0.00\t-\t-\t-\t") != 2 {
+		t.Error(out.String())
+	}
+}
+
+func TestMissedRecoveryPointIsShown(t *testing.T) {
+	v := api.Volume{ContractMet: true, Policy: api.Policy{RecoveryPointSeconds: 86400}, RecoveryPoint: api.RecoveryPoint{Seconds: 86400, MissedSince: new(time.Now())}}
+	var show strings.Builder
+	printVolume(&show, v)
+	status := contractOf(api.Status{RecoveryPointMissed: []string{"b"}}, []api.Problem{{Code: api.ProblemRecoveryPointMissed, Volumes: []string{"a", "b"}}})
+	for want, got := range map[string]string{
+		"but the recovery point is MISSED": show.String(), "1d; MISSED": show.String(), "point MISSED": contractWord(v), "MISSED by volumes a and b": status,
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q lacks %q", got, want)
+		}
+	}
 }

@@ -115,9 +115,27 @@ func printSurvival(w io.Writer, v api.Volume) {
 	}
 }
 
-// warnOfFewCopies corrects what a new volume's policy seems to promise.
-func (c *cli) warnOfFewCopies(v api.Volume) {
-	if v.Policy.Flush == "quorum" && len(v.Replicas) < 3 {
-		c.warn("the policy quorum needs 3 nodes to survive a node failure, and volume %s is on %s: add nodes", v.Name, units.Count(len(v.Replicas), "node"))
+// warnOfFewCopies corrects what a new volume's policy seems to promise. It counts nodes, because the
+// volume's last replica joins a few seconds later.
+func (c *cli) warnOfFewCopies(ctx context.Context, node *api.Client, v api.Volume) {
+	if v.Policy.Flush != "quorum" || len(v.Replicas) >= 3 {
+		return
 	}
+	cluster, err := node.Cluster(ctx)
+	if err != nil {
+		return // the volume exists, and "status" reports too few copies
+	}
+	if n := usableNodes(cluster); n < 3 {
+		c.warn("the policy quorum needs 3 nodes to survive a node failure, and only %s can hold volume %s: add nodes", units.Count(n, "node"), v.Name)
+	}
+}
+
+// usableNodes counts the nodes that take replicas, or will once they have joined.
+func usableNodes(cluster api.Cluster) (n int) {
+	for _, x := range cluster.Nodes {
+		if x.State != api.NodeDraining {
+			n++
+		}
+	}
+	return max(n, 1) // a standalone node
 }

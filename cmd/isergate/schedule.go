@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +29,7 @@ func (c *cli) schedule() *cobra.Command {
 					if s.Error != "" {
 						state = "failing: " + s.Error
 					}
-					row(w, s.Name, list(s.Volumes), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), when(&s.Next), state)
+					row(w, s.Name, list(s.Volumes), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), nextRun(s), state)
 				}
 			})
 		}),
@@ -53,6 +54,18 @@ func interval(s api.ScheduleSpec) string {
 		return "month"
 	}
 	return "year"
+}
+
+// nextRun is in the schedule's time zone, if it has one that this host knows.
+func nextRun(s api.Schedule) string {
+	if s.TimeZone == "" {
+		return when(&s.Next)
+	}
+	zone, err := time.LoadLocation(s.TimeZone)
+	if err != nil {
+		zone = time.UTC
+	}
+	return s.Next.In(zone).Format(time.DateTime + " MST")
 }
 
 var tierNames = []string{"hourly", "daily", "weekly", "monthly", "yearly"}
@@ -86,7 +99,8 @@ func (c *cli) scheduleCreate() *cobra.Command {
 		Long: `Take a snapshot now and at the start of each interval. --keep-daily 7 keeps the first snapshot of each of
 the last 7 days that have one, and the other tiers work alike. --keep keeps the latest snapshots. A snapshot
 stays while any of them keeps it. Several volumes are taken as a group. A schedule deletes only its own
-snapshots, and none that is mapped.`,
+snapshots, and none that is mapped. Schedule names are global: two volumes cannot have separate schedules
+of one name.`,
 		Example: `  isergate snapshot schedule create db auto --keep-hourly 24 --keep-daily 7 --keep-monthly 12 --at 02:30 --time-zone Europe/Berlin
   isergate snapshot schedule create db,db-log often --every 15min --keep 8`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -108,7 +122,7 @@ snapshots, and none that is mapped.`,
 		counts = append(counts, "keep-"+tierNames[i])
 		flags.IntVar(n, counts[i+1], 0, "number of "+tierNames[i]+" snapshots to keep")
 	}
-	flags.BoolVar(&r.Replace, "replace", false, "replace the schedule of this name; snapshots that it no longer keeps are deleted at once")
+	flags.BoolVar(&r.Replace, "replace", false, "replace the schedule of this name, with its volumes and all settings; snapshots that it no longer keeps are deleted at once")
 	flags.BoolVar(&r.DryRun, "dry-run", false, "change nothing, and list the snapshots that would be deleted")
 	flags.Lookup("every").DefValue = ""
 	cmd.MarkFlagsOneRequired(counts...)
@@ -116,18 +130,45 @@ snapshots, and none that is mapped.`,
 	return cmd
 }
 
-func printSchedule(w io.Writer, s api.Schedule, dryRun bool) {
-	timing := "every " + interval(s.ScheduleSpec)
-	if s.TimeZone != "" {
-		timing += fmt.Sprintf(" from %s %s", s.At, s.TimeZone)
+func timingOf(s api.ScheduleSpec) string {
+	if s.TimeZone == "" {
+		return "every " + interval(s)
 	}
-	if !dryRun {
-		fmt.Fprintf(w, "Schedule %s takes a snapshot of %s %s, and keeps %s.\n", s.Name, list(s.Volumes), timing, kept(s.ScheduleSpec))
+	return fmt.Sprintf("every %s from %s %s", interval(s), s.At, s.TimeZone)
+}
+
+func printSchedule(w io.Writer, s api.Schedule, dryRun bool) {
+	timing := timingOf(s.ScheduleSpec)
+	if dryRun {
+		fmt.Fprintf(w, "Schedule %s would take a snapshot of %s %s, keep %s, and delete %s now.\n",
+			s.Name, list(s.Volumes), timing, kept(s.ScheduleSpec), units.Count(len(s.WouldDelete), "snapshot"))
+		printReplaced(w, s, "would replace", "would no longer cover")
+		for _, name := range s.WouldDelete {
+			fmt.Fprintln(w, name)
+		}
 		return
 	}
-	fmt.Fprintf(w, "Schedule %s would take a snapshot of %s %s, keep %s, and delete %s now.\n",
-		s.Name, list(s.Volumes), timing, kept(s.ScheduleSpec), units.Count(len(s.WouldDelete), "snapshot"))
-	for _, name := range s.WouldDelete {
-		fmt.Fprintln(w, name)
+	fmt.Fprintf(w, "Schedule %s takes a snapshot of %s %s, and keeps %s.\n", s.Name, list(s.Volumes), timing, kept(s.ScheduleSpec))
+	printReplaced(w, s, "replaces", "no longer covers")
+	switch expired := units.Count(s.Expired, "snapshot"); {
+	case s.Replaced == nil && s.Expired > 0:
+		fmt.Fprintf(w, "It is new, adopts the snapshots of an earlier schedule %s, and deletes %s now.\n", s.Name, expired)
+	case s.Expired > 0:
+		fmt.Fprintf(w, "It deletes %s now.\n", expired)
+	case s.Replaced == nil:
+		fmt.Fprintln(w, "It is a new schedule.")
+	}
+	fmt.Fprintf(w, "Next run: %s.\n", nextRun(s))
+}
+
+// printReplaced describes the schedule that s replaces, and names the volumes that lose it.
+func printReplaced(w io.Writer, s api.Schedule, replaces, drops string) {
+	old := s.Replaced
+	if old == nil {
+		return
+	}
+	fmt.Fprintf(w, "It %s the schedule that took a snapshot of %s %s, and kept %s.\n", replaces, list(old.Volumes), timingOf(*old), kept(*old))
+	if dropped := slices.DeleteFunc(slices.Clone(old.Volumes), func(v string) bool { return slices.Contains(s.Volumes, v) }); len(dropped) > 0 {
+		fmt.Fprintf(w, "It %s %s, whose existing snapshots are kept.\n", drops, list(dropped))
 	}
 }

@@ -1,6 +1,9 @@
 package main
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestScheduleFlags(t *testing.T) {
 	t.Parallel()
@@ -18,25 +21,44 @@ func TestScheduleFlags(t *testing.T) {
 		s.ok(create+"x --dry-run "+flags, want)
 	}
 	for flags, want := range map[string]string{
-		"--keep 3":                                  "every",
-		"--every 1h":                                "keep",
-		"--every 0s --keep 1":                       "invalid interval",
-		"--keep-daily 0 --at 01:00":                 "cannot keep 0",
-		"--keep-daily 7 --keep-weekly -1":           "cannot keep -1",
-		"--keep-daily 9223372036854775807":          "cannot keep",
-		"--keep-daily 7 --at 24:00":                 "HH:MM",
-		"--keep-daily 7 --at 2pm":                   "HH:MM",
-		"--keep-daily 7 --offset 2h":                "--at",
-		"--keep-daily 7 --every 7h":                 "invalid interval",
-		"--keep-hourly 24 --every 1d":               "omit --every",
-		"--keep-daily 7 --time-zone Berlin":         "unknown time zone",
-		"--keep-daily 7 --time-zone Local":          "unknown time zone",
-		"--keep-daily 7 --time-zone ./localtime":    "unknown time zone",
-		"--keep-daily 7 --time-zone Europe/../Zulu": "unknown time zone",
+		"--keep 3":                                    "every",
+		"--every 1h":                                  "keep",
+		"--every 0s --keep 1":                         "invalid interval",
+		"--keep-daily 0 --at 01:00":                   "cannot keep 0",
+		"--keep-daily 7 --keep-weekly -1":             "cannot keep -1",
+		"--keep-daily 9223372036854775807":            "cannot keep",
+		"--keep-daily 0":                              "cannot keep 0",
+		"--keep-daily 7 --every 5h":                   "interval 5h: with tiers",
+		"--keep-daily 7 --every 1w":                   "interval of 7d cannot fill a tier that keeps one snapshot every 1d",
+		"--keep-daily 7 --time-zone america/new_york": "use America/New_York",
+		"--keep-daily 7 --time-zone utc":              "use UTC",
+		"--keep-daily 7 --at 24:00":                   "HH:MM",
+		"--keep-daily 7 --at 2pm":                     "HH:MM",
+		"--keep-daily 7 --offset 2h":                  "--at",
+		"--keep-daily 7 --every 7h":                   "invalid interval",
+		"--keep-hourly 24 --every 1d":                 "omit --every",
+		"--keep-daily 7 --time-zone Berlin":           "unknown time zone",
+		"--keep-daily 7 --time-zone Local":            "unknown time zone",
+		"--keep-daily 7 --time-zone ./localtime":      "unknown time zone",
+		"--keep-daily 7 --time-zone Europe/../Zulu":   "unknown time zone",
 	} {
 		s.exits(exitUsage, create+"x "+flags, want)
 	}
 	s.ok(create+"auto --keep-hourly 3000 --keep-daily 7 --at 02:30 --time-zone Europe/Berlin", "keeps 3000 hourly, 7 daily")
 	s.exits(exitFailed, create+"more --every 1d --keep 1000", "at most 4000 in all")
-	s.ok("snapshot schedule list", "02:30 Europe/Berlin", "3000 hourly, 7 daily")
+	s.ok("snapshot schedule list", "02:30 Europe/Berlin", ":30:00 CE", "3000 hourly, 7 daily")
+}
+
+func TestScheduleReplacement(t *testing.T) {
+	t.Parallel()
+	s := startShell(t)
+	s.ok("volume create a --size 1MiB")
+	s.ok("volume create b --size 1MiB")
+	s.ok("snapshot schedule create a auto --keep-daily 7 --at 02:30 --time-zone Asia/Tokyo --replace", "a new schedule", "02:30:00 JST")
+	const other = "snapshot schedule create b auto --keep-daily 7"
+	s.exits(exitFailed, other, "exists for volume a", "names are global")
+	s.ok(other+" --replace --dry-run", "would replace", "would no longer cover a,")
+	if out := s.ok(other+" --replace", "replaces", "02:30 Asia/Tokyo", "no longer covers a,"); strings.Contains(out, "new") {
+		t.Error(out)
+	}
 }

@@ -115,7 +115,7 @@ func (c *cli) snapshotWait() *cobra.Command {
 func (c *cli) snapshotList() *cobra.Command {
 	return &cobra.Command{
 		Use: "list [VOLUME]", Short: "List snapshots with the persistence level that each has reached", Args: cobra.MaximumNArgs(1),
-		Long: `List snapshots, oldest first. FREES is what deleting only that snapshot would free in the bucket, as garbage
+		Long: `List snapshots, oldest first. FREES is an estimate of the data that only this snapshot holds, as garbage
 collection last measured it; "isergate volume gc NAME --dry-run" measures it now. Deleting several can free
 more than their sum, because they share data.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
@@ -176,11 +176,15 @@ func (c *cli) snapshotDelete() *cobra.Command {
 		Use: "delete VOLUME@SNAPSHOT", Short: "Delete a snapshot; its clones are not affected", Args: cobra.RangeArgs(1, 2),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			volume, name, err := splitSnapshot(args...)
-			if err == nil {
-				err = node.DeleteSnapshot(ctx, volume, name)
-			}
 			if err != nil {
 				return err
+			}
+			s, _ := node.Snapshot(ctx, volume, name) // only for its clones; the deletion reports errors
+			if err := node.DeleteSnapshot(ctx, volume, name); err != nil {
+				return err
+			}
+			if len(s.Clones) > 0 {
+				return c.done("Snapshot %s@%s deleted. Its space stays in use until its clones are flattened or purged: %s.", volume, name, list(s.Clones))
 			}
 			return c.done("Snapshot %s@%s deleted.", volume, name)
 		}),

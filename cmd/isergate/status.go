@@ -130,10 +130,6 @@ func printStatus(w io.Writer, s api.Status, h api.Health) {
 		states = append(states, fmt.Sprintf("%d %s", s.VolumeStates[state], state))
 		total += s.VolumeStates[state]
 	}
-	contract := "met by every volume"
-	if len(s.ContractUnmet) > 0 {
-		contract = "NOT MET by " + units.Names("volume", s.ContractUnmet)
-	}
 	row(w, "State", stateOf(s))
 	row(w, "Health", cmp.Or(h.Verdict, "unknown"))
 	shown := slices.DeleteFunc(slices.Clone(h.Problems), func(p api.Problem) bool { return p.Dismissed })
@@ -167,7 +163,7 @@ func printStatus(w io.Writer, s api.Status, h api.Health) {
 	}
 	row(w, "Access", access)
 	row(w, "Volumes", fmt.Sprintf("%d (%s)", total, list(states)))
-	row(w, "Contract", contract)
+	row(w, "Contract", contractOf(s, h.Problems))
 	row(w, "Dirty", size(s.DirtyBytes))
 	who := "this node"
 	if s.Member {
@@ -186,4 +182,22 @@ func printStatus(w io.Writer, s api.Status, h api.Health) {
 	if len(s.Events) > 0 {
 		row(w, "", `full list: "isergate events"`)
 	}
+}
+
+// contractOf names the volumes that miss their levels or their recovery point.
+func contractOf(s api.Status, problems []api.Problem) string {
+	var parts []string
+	if len(s.ContractUnmet) > 0 {
+		parts = append(parts, "NOT MET by "+units.Names("volume", s.ContractUnmet))
+	}
+	missed := slices.Clone(s.RecoveryPointMissed)
+	for _, p := range problems { // they cover the other nodes
+		if p.Code == api.ProblemRecoveryPointMissed {
+			missed = append(missed, p.Volumes...)
+		}
+	}
+	if slices.Sort(missed); len(missed) > 0 {
+		parts = append(parts, "recovery point MISSED by "+units.Names("volume", slices.Compact(missed)))
+	}
+	return cmp.Or(strings.Join(parts, "; "), "met by every volume")
 }

@@ -98,13 +98,13 @@ func (c *cli) volumeCreate() *cobra.Command {
 			return err
 		}
 		c.noteRounding(int64(flags.bytes.Size), v)
-		return c.printNewVolume(v, "created")
+		return c.printNewVolume(ctx, node, v, "created")
 	})
 	return cmd
 }
 
-func (c *cli) printNewVolume(v api.Volume, how string) error {
-	c.warnOfFewCopies(v)
+func (c *cli) printNewVolume(ctx context.Context, node *api.Client, v api.Volume, how string) error {
+	c.warnOfFewCopies(ctx, node, v)
 	if v.BucketDownSince != nil {
 		c.warn("bucket unreachable for volume %s; writes stay in this node's journal until it is reachable: see \"isergate status\"", v.Name)
 	}
@@ -140,11 +140,7 @@ func (c *cli) volumeList() *cobra.Command {
 			return c.print(volumes, func(w io.Writer) {
 				row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "SURVIVES", "DIRTY", "MAPPED AT")
 				for _, v := range volumes {
-					contract := "met"
-					if !v.ContractMet {
-						contract = "NOT MET"
-					}
-					row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v), contract, dash(v.Survives.Text), size(v.DirtyBytes), mappings(v))
+					row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v), contractWord(v), dash(v.Survives.Text), size(v.DirtyBytes), mappings(v))
 				}
 			})
 		}),
@@ -184,10 +180,25 @@ func stateWord(v api.Volume) string {
 	return v.State
 }
 
+// contractWord includes a recovery point only if the policy sets one.
+func contractWord(v api.Volume) string {
+	switch {
+	case !v.ContractMet:
+		return "NOT MET"
+	case v.RecoveryPoint.MissedSince != nil && v.Policy.RecoveryPointSeconds > 0:
+		return "recovery point MISSED"
+	}
+	return "met"
+}
+
+func formatSeconds(s float64) string {
+	return units.FormatDuration(time.Duration(math.Round(s * float64(time.Second))))
+}
+
 func policyOf(v api.Volume) string {
 	text := fmt.Sprintf("ack=%s flush=%s on-unmet=%s", v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet)
 	if s := v.Policy.RecoveryPointSeconds; s > 0 {
-		text += fmt.Sprintf(" recovery-point=%gs", s)
+		text += " recovery-point=" + formatSeconds(s)
 	}
 	return text
 }
@@ -195,11 +206,11 @@ func policyOf(v api.Volume) string {
 func printRecoveryPoint(w io.Writer, r api.RecoveryPoint) {
 	switch {
 	case r.MissedSince != nil:
-		row(w, "Recovery point", fmt.Sprintf("%gs; MISSED since %s", r.Seconds, when(r.MissedSince)))
+		row(w, "Recovery point", fmt.Sprintf("%s; MISSED since %s", formatSeconds(r.Seconds), when(r.MissedSince)))
 	case r.Misses > 0:
-		row(w, "Recovery point", fmt.Sprintf("%gs; met now, missed %s", r.Seconds, units.Count(int(r.Misses), "time")))
+		row(w, "Recovery point", fmt.Sprintf("%s; met now, missed %s", formatSeconds(r.Seconds), units.Count(int(r.Misses), "time")))
 	case r.Seconds > 0:
-		row(w, "Recovery point", fmt.Sprintf("%gs", r.Seconds))
+		row(w, "Recovery point", formatSeconds(r.Seconds))
 	}
 }
 
@@ -228,7 +239,11 @@ func printVolume(w io.Writer, v api.Volume) {
 	row(w, "Policy", policy)
 	row(w, "Protected", yes(v.Protected))
 	row(w, "Contract", v.Contract)
-	row(w, "Contract met", yes(v.ContractMet))
+	met := yes(v.ContractMet)
+	if v.ContractMet && v.RecoveryPoint.MissedSince != nil {
+		met += " for ack and flush, but the recovery point is MISSED"
+	}
+	row(w, "Contract met", met)
 	printRecoveryPoint(w, v.RecoveryPoint)
 	printSurvival(w, v)
 	who := "this node"

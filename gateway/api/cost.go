@@ -47,6 +47,10 @@ type VolumeCost struct {
 	UUID string `json:"uuid"`
 	CostAmounts
 	StoredBytes int64 `json:"stored_bytes"` // now
+	// Unmeasured means that StoredBytes and Storage are guesses, which can be far too high or low.
+	Unmeasured bool `json:"unmeasured,omitempty"`
+	// Unobserved means that the owner has no rates yet, so requests and egress are incomplete.
+	Unobserved bool `json:"unobserved,omitempty"`
 	// These are extrapolated to 30 days.
 	PutRequests int64 `json:"put_requests"` // PUT and LIST
 	GetRequests int64 `json:"get_requests"` // GET and HEAD
@@ -54,6 +58,7 @@ type VolumeCost struct {
 	// ObservedSeconds is for how long the owner has observed the rates.
 	ObservedSeconds float64      `json:"observed_seconds"`
 	Advice          []CostAdvice `json:"advice"` // the largest saving first
+	Notes           []string     `json:"notes"`  // those of Cost.Notes that apply to this volume
 }
 
 // CostAdvice names a setting that would lower a volume's cost.
@@ -67,13 +72,22 @@ type CostAdvice struct {
 // BucketTraffic is one node's recent use of a volume's bucket.
 type BucketTraffic struct {
 	UUID            string        `json:"uuid"`
-	Seconds         float64       `json:"seconds"` // in which the next four were counted
+	Seconds         float64       `json:"seconds"` // in which the next five were counted
 	Requests        RequestCounts `json:"requests"`
 	UploadedBytes   int64         `json:"uploaded_bytes"`
 	DownloadedBytes int64         `json:"downloaded_bytes"`
 	MissBytes       int64         `json:"miss_bytes"` // that initiators read from the bucket
-	// Storage is nil unless the node owns the volume.
-	Storage *VolumeStorage `json:"storage,omitempty"`
+	Writes          int64         `json:"writes"`     // commands of initiators
+	// Storage is nil, and Snapshots zero, unless the node owns the volume.
+	Storage   *VolumeStorage `json:"storage,omitempty"`
+	Snapshots SnapshotCounts `json:"snapshots,omitzero"`
+}
+
+// SnapshotCounts divides a volume's snapshots by what keeps them.
+type SnapshotCounts struct {
+	Scheduled int `json:"scheduled"`
+	Manual    int `json:"manual"`  // including those of a schedule that no longer covers the volume
+	Deleted   int `json:"deleted"` // they remain for their clones
 }
 
 // Cost implements CostService.

@@ -42,6 +42,13 @@ type Schedule struct {
 	Error string `json:"error,omitempty"`
 	// WouldDelete lists, after a dry run, the existing snapshots that it would not keep, as VOLUME@SNAPSHOT.
 	WouldDelete []string `json:"would_delete,omitempty"`
+
+	// Only CreateSchedule sets the next two.
+
+	// Replaced is the schedule of the same name that was replaced, or would be.
+	Replaced *ScheduleSpec `json:"replaced,omitempty"`
+	// Expired counts the existing snapshots that the schedule does not keep. It omits volumes whose owner did not answer.
+	Expired int `json:"expired,omitempty"`
 }
 
 // CreateSchedule asks for a schedule.

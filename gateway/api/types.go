@@ -66,6 +66,8 @@ type Status struct {
 	VolumeStates  map[string]int `json:"volume_states"` // number of volumes in each state
 	ContractUnmet []string       `json:"contract_unmet"`
 	WritersSlowed []string       `json:"writers_slowed"` // the volumes whose dirty budget is nearly used up
+	// RecoveryPointMissed are the volumes of this node that miss the recovery point of their policy.
+	RecoveryPointMissed []string `json:"recovery_point_missed,omitempty"`
 	// BucketUnreachable are the volumes whose bucket does not answer now.
 	BucketUnreachable []string `json:"bucket_unreachable"`
 	BucketFull        []string `json:"bucket_full,omitempty"`    // volumes whose store is out of space or quota

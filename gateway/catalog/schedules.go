@@ -6,6 +6,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 	_ "time/tzdata" // for machines that have none
@@ -13,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/retention"
 )
 
@@ -50,6 +52,8 @@ func (s Schedule) Check() error {
 	switch {
 	case !volumeName.MatchString(s.Name) || len(s.Name) > maxScheduleName:
 		return fmt.Errorf("invalid schedule name %.80q: use 1 to %d letters, digits, dots, underscores and dashes, the first a letter or digit", s.Name, maxScheduleName)
+	case s.Keep == 0 && s.Tiers == Tiers{}: // before the interval, which a tier would have implied
+		return s.inUTC().CheckCounts(MaxScheduledLevel4)
 	case s.Zone != "":
 		if err := s.checkCalendar(); err != nil {
 			return err
@@ -57,9 +61,9 @@ func (s Schedule) Check() error {
 	case s.Tiers != Tiers{}:
 		return errors.New("a schedule with tiers needs a time zone")
 	case s.Every < time.Second || s.Every > maxInterval || s.Every%time.Second != 0:
-		return fmt.Errorf("invalid interval %s: use whole seconds, from 1s to 366d", s.Every)
+		return fmt.Errorf("invalid interval %s: use whole seconds, from 1s to 366d", units.FormatDuration(s.Every))
 	case s.Offset < 0 || s.Offset >= s.Every || s.Offset%time.Second != 0:
-		return fmt.Errorf("invalid offset %s: use whole seconds, below the interval", s.Offset)
+		return fmt.Errorf("invalid offset %s: use whole seconds, below the interval", units.FormatDuration(s.Offset))
 	}
 	return s.inUTC().CheckCounts(MaxScheduledLevel4)
 }
@@ -68,11 +72,11 @@ func (s Schedule) checkCalendar() error {
 	divides := func(unit, d time.Duration) bool { return s.Every > 0 && s.Every%unit == 0 && d%s.Every == 0 }
 	switch tier := s.Tiers.Interval(); {
 	case s.Offset < 0 || s.Offset >= retention.Day || s.Offset%time.Minute != 0:
-		return fmt.Errorf("invalid time of day %s: use whole minutes, below 24h", s.Offset)
+		return fmt.Errorf("invalid time of day %s: use whole minutes, below 24h", units.FormatDuration(s.Offset))
 	case s.Every != 0 && s.Every != retention.Week && !divides(time.Second, time.Hour) && !divides(time.Hour, retention.Day):
-		return fmt.Errorf("invalid interval %s: in a time zone, use a divisor of 1h, whole hours that divide 1d, or 1w", s.Every)
+		return fmt.Errorf("invalid interval %s: with tiers, --at or --time-zone, use a divisor of 1h, whole hours that divide 1d, or 1w", units.FormatDuration(s.Every))
 	case s.Tiers != Tiers{} && tier != 0 && s.Every > tier:
-		return fmt.Errorf("an interval of %s cannot fill a tier that keeps one snapshot every %s: omit --every", s.Every, tier)
+		return fmt.Errorf("an interval of %s cannot fill a tier that keeps one snapshot every %s: omit --every", units.FormatDuration(s.Every), units.FormatDuration(tier))
 	}
 	return nil
 }
@@ -104,12 +108,29 @@ var zones sync.Map
 // hostZone matches the names in a host's database that differ between hosts, or count leap seconds.
 var hostZone = regexp.MustCompile(`^(Local|localtime|posixrules|(posix|right)/.*)$`)
 
+var zoneWord = regexp.MustCompile(`[a-z]+`)
+
+// findZone returns nil unless name is the same zone on every host.
+func findZone(name string) *time.Location {
+	zone, err := time.LoadLocation(name)
+	if err != nil || hostZone.MatchString(name) || path.Clean(name) != name {
+		return nil
+	}
+	return zone
+}
+
 func loadZone(name string) (*time.Location, error) {
 	if zone, ok := zones.Load(name); ok {
 		return zone.(*time.Location), nil
 	}
-	zone, err := time.LoadLocation(name)
-	if err != nil || hostZone.MatchString(name) || path.Clean(name) != name {
+	zone := findZone(name)
+	if zone == nil {
+		capitalized := zoneWord.ReplaceAllStringFunc(strings.ToLower(name), func(w string) string { return strings.ToUpper(w[:1]) + w[1:] })
+		for _, guess := range []string{capitalized, strings.ToUpper(name)} {
+			if findZone(guess) != nil {
+				return nil, fmt.Errorf("unknown time zone %.80q: names are case-sensitive, so use %s", name, guess)
+			}
+		}
 		return nil, fmt.Errorf("unknown time zone %.80q: use an IANA name, such as Europe/Berlin or UTC", name)
 	}
 	zones.Store(name, zone)

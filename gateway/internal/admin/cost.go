@@ -19,18 +19,18 @@ func (a *Service) Cost(ctx context.Context) (api.Cost, error) {
 			unreachable = append(unreachable, api.UnreachableNode{Node: x.node.ID, Error: x.err.Error()})
 		}
 	}
-	c := *a.opt.Config
+	c, state := *a.opt.Config, a.opt.Catalog.State()
 	c.Cost = a.opt.Prices()
-	out := cost.Estimate(&c, a.opt.Ownership.Replicated(), a.opt.Catalog.State().Volumes, traffic)
+	out := cost.Estimate(&c, a.opt.Ownership.Replicated(), state.Volumes, state.ActiveSchedules(), traffic)
 	out.Unreachable = unreachable
 	return out, nil
 }
 
 // BucketTraffic implements api.CostService.
 func (a *Service) BucketTraffic(context.Context) ([]api.BucketTraffic, error) {
-	out := []api.BucketTraffic{}
+	out, state := []api.BucketTraffic{}, a.opt.Catalog.State()
 	for _, v := range a.opt.Volumes.All() {
-		out = append(out, v.BucketTraffic())
+		out = append(out, v.BucketTraffic(&state))
 	}
 	return out, nil
 }

@@ -179,7 +179,7 @@ func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.Ch
 // planRecoveryPoint only shortens a recovery point, because a longer one is a weaker policy.
 func (a *Service) planRecoveryPoint(m *merge, v *catalog.Volume, want cache.Policy, change *api.ChangeVolume) {
 	usual := a.opt.Config.Cache.ObjectAge
-	command := fmt.Sprintf("volume set %s --recovery-point %s", v.Name, want.RecoveryPoint)
+	command := fmt.Sprintf("volume set %s --recovery-point %s", v.Name, units.FormatDuration(want.RecoveryPoint))
 	switch {
 	case want.RecoveryPoint == v.Policy.RecoveryPoint:
 	case cmp.Or(want.RecoveryPoint, usual) > cmp.Or(v.Policy.RecoveryPoint, usual):

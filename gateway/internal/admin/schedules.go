@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 var _ api.ScheduleService = (*Service)(nil)
@@ -60,11 +61,11 @@ func scheduleSpec(x catalog.Schedule) api.ScheduleSpec {
 // scheduleFlags returns the flags of "snapshot schedule create" that give x.
 func scheduleFlags(x catalog.Schedule) string {
 	if x.Zone == "" {
-		return fmt.Sprintf("--every %s --offset %s --keep %d", x.Every, x.Offset, x.Keep)
+		return fmt.Sprintf("--every %s --offset %s --keep %d", units.FormatDuration(x.Every), units.FormatDuration(x.Offset), x.Keep)
 	}
 	text := fmt.Sprintf("--at %s --time-zone %s", scheduleSpec(x).At, x.Zone)
 	if x.Every != x.Tiers.Interval() {
-		text += fmt.Sprintf(" --every %s", x.Every)
+		text += " --every " + units.FormatDuration(x.Every)
 	}
 	for i, n := range []int{x.Keep, x.Tiers.Hourly, x.Tiers.Daily, x.Tiers.Weekly, x.Tiers.Monthly, x.Tiers.Yearly} {
 		if n > 0 {
@@ -103,6 +104,9 @@ func (a *Service) Schedules(ctx context.Context) ([]api.Schedule, error) {
 	return out, nil
 }
 
+// expiryTimeout bounds how long an unavailable owner delays the creation of a schedule.
+const expiryTimeout = 3 * time.Second
+
 // CreateSchedule implements api.ScheduleService.
 func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out api.Schedule, err error) {
 	var x catalog.Schedule
@@ -110,14 +114,26 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 		if x, err = parseSchedule(s, r.ScheduleSpec); err != nil {
 			return err
 		}
-		if has := s.Schedule(x.Name); has != nil && !r.Replace && (!api.IsIdempotent(ctx) || !has.Equal(x)) {
-			return conflict("schedule %s already exists: choose another name, or change it with --replace", x.Name).Because(api.ReasonAlreadyExists)
-		}
 		out = describeSchedule(s, x)
+		switch has := s.Schedule(x.Name); {
+		case has == nil:
+		case r.Replace:
+			out.Replaced = new(describeSchedule(s, *has).ScheduleSpec)
+		case !api.IsIdempotent(ctx) || !has.Equal(x):
+			return conflict("schedule %s already exists for %s, and schedule names are global: choose another name, or change it with --replace",
+				x.Name, units.Names("volume", describeSchedule(s, *has).Volumes)).Because(api.ReasonAlreadyExists)
+		}
 		return putSchedule(s, x)
 	}
 	if !r.DryRun {
+		var expired []string
+		if create(new(a.opt.Catalog.State().Clone())) == nil { // count them before the scheduler deletes them
+			ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+			expired, _ = a.wouldExpire(ctx, x) // only for the report
+			cancel()
+		}
 		_, err = a.opt.Volumes.Update(create)
+		out.Expired = len(expired)
 		return out, err
 	}
 	if err = a.opt.Volumes.Refresh(); err == nil {
@@ -125,6 +141,7 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 	}
 	if err == nil {
 		out.WouldDelete, err = a.wouldExpire(ctx, x)
+		out.Expired = len(out.WouldDelete)
 	}
 	return out, err
 }

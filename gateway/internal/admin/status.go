@@ -47,6 +47,9 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 		if !s.ContractMet && (!out.Member || s.Owner == out.Node) {
 			out.ContractUnmet = append(out.ContractUnmet, s.Name)
 		}
+		if s.RecoveryPoint.MissedSince != nil && s.Policy.RecoveryPointSeconds > 0 {
+			out.RecoveryPointMissed = append(out.RecoveryPointMissed, s.Name)
+		}
 		if s.BucketDamage != "" {
 			out.BucketDamaged = append(out.BucketDamaged, s.Name)
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/isergate/isergate/cache"
@@ -19,11 +20,18 @@ const (
 	minShare  = 0.05
 )
 
+// A scheduled snapshot, with its expiry and the collection after it, takes about this many PUTs.
+const (
+	minSnapshotPuts = 3
+	maxSnapshotPuts = 20
+)
+
 type adviser struct {
 	config    *config.Config
 	clustered bool
 	prices    api.Prices
 	volume    catalog.Volume
+	schedules []catalog.Schedule // of the volume
 	usage
 }
 
@@ -32,7 +40,7 @@ func (a adviser) advice(total float64) []api.CostAdvice {
 	if a.storage == nil {
 		return []api.CostAdvice{}
 	}
-	all := slices.DeleteFunc([]api.CostAdvice{a.uploads(), a.snapshots(), a.garbage(), a.misses(), a.scrub()},
+	all := slices.DeleteFunc([]api.CostAdvice{a.uploads(), a.schedule(), a.history(), a.garbage(), a.misses(), a.scrub()},
 		func(x api.CostAdvice) bool { return x.Saving < max(minSaving, minShare*total) })
 	slices.SortStableFunc(all, func(x, y api.CostAdvice) int { return cmp.Compare(y.Saving, x.Saving) })
 	return all
@@ -44,12 +52,52 @@ func (a adviser) command(flags string) string {
 
 // putsSaved returns the price of the PUTs that an upload of partly filled objects at that age saves.
 func (a adviser) putsSaved(age time.Duration) float64 {
-	needed := max(float64(month)/float64(age), a.uploaded/float64(a.config.Cache.Object))
-	return (a.puts - needed) / 1000 * a.prices.PutPerThousand
+	needed := max(float64(month)/float64(age), a.uploaded/float64(a.config.Cache.Object), a.taken()) // a snapshot uploads dirty data
+	return (a.puts - a.scheduledPuts() - needed) / 1000 * a.prices.PutPerThousand
+}
+
+// perMonth returns how many snapshots a schedule takes in a month, and at least one.
+func perMonth(x catalog.Schedule) float64 {
+	return float64(month) / float64(min(cmp.Or(x.Every, month), month))
+}
+
+// taken returns how many snapshots the volume's schedules take in a month.
+func (a adviser) taken() (n float64) {
+	for _, x := range a.schedules {
+		n += perMonth(x)
+	}
+	return n
+}
+
+// scheduledPuts returns the PUTs that schedules cause: those that writes do not explain, within bounds.
+func (a adviser) scheduledPuts() float64 {
+	return min(a.puts, max(minSnapshotPuts*a.taken(), min(a.puts-a.writes, maxSnapshotPuts*a.taken())))
+}
+
+// schedule advises on the volume's most frequent schedule.
+func (a adviser) schedule() api.CostAdvice {
+	if len(a.schedules) == 0 {
+		return api.CostAdvice{}
+	}
+	x := slices.MaxFunc(a.schedules, func(x, y catalog.Schedule) int { return cmp.Compare(perMonth(x), perMonth(y)) })
+	if x.Every == 0 { // monthly or yearly
+		return api.CostAdvice{}
+	}
+	requests := a.scheduledPuts()
+	if a.writes == 0 {
+		requests += a.lists
+	}
+	return api.CostAdvice{
+		Setting: "--every", Command: "isergate snapshot schedule list", Saving: requests * perMonth(x) / a.taken() / 1000 * a.prices.PutPerThousand,
+		Text: fmt.Sprintf("Schedule %s takes a snapshot every %s, and each takes several requests. A longer interval leaves fewer points to return to.", x.Name, units.FormatDuration(x.Every)),
+	}
 }
 
 // uploads advises on small objects: those that each flush forces, or else those of a trickle.
 func (a adviser) uploads() api.CostAdvice {
+	if a.writes == 0 {
+		return api.CostAdvice{}
+	}
 	p := a.volume.Policy
 	point := cmp.Or(p.RecoveryPoint, a.config.Cache.ObjectAge)
 	if p.Flush == cache.Object {
@@ -65,11 +113,11 @@ func (a adviser) uploads() api.CostAdvice {
 	for _, longer := range []struct {
 		time.Duration
 		text string
-	}{{time.Minute, "60s"}, {10 * time.Minute, "10min"}} {
+	}{{time.Minute, "1m"}, {10 * time.Minute, "10m"}} {
 		if saving := a.putsSaved(longer.Duration * 9 / 10); longer.Duration >= 2*point && saving > 0 {
 			return api.CostAdvice{
 				Setting: "--recovery-point", Command: a.command("--recovery-point " + longer.text), Saving: saving,
-				Text: fmt.Sprintf("A recovery point of %s uploads many small objects. With %s, the loss of the site loses writes up to that old.", point, longer.text),
+				Text: fmt.Sprintf("A recovery point of %s uploads many small objects. With %s, the loss of the site loses writes up to that old.", units.FormatDuration(point), longer.text),
 			}
 		}
 	}
@@ -78,10 +126,24 @@ func (a adviser) uploads() api.CostAdvice {
 
 func (a adviser) stored(bytes int64) float64 { return float64(bytes) / gib * a.prices.StoragePerGiB }
 
-func (a adviser) snapshots() api.CostAdvice {
+// history advises on the space of snapshots, with the remedy for each kind that the volume has.
+func (a adviser) history() api.CostAdvice {
+	var settings []string
+	text := fmt.Sprintf("Snapshots and clones hold %s.", units.Size(a.storage.PinnedBytes).Human())
+	remedy := func(n int, setting, kind, format string) {
+		if n > 0 {
+			settings = append(settings, setting)
+			text += fmt.Sprintf(format, units.Count(n, kind+" snapshot"))
+		}
+	}
+	remedy(a.snapshots.Scheduled, "--keep", "scheduled", " Lower counts keep fewer than the present %s.")
+	remedy(a.snapshots.Manual, "snapshot delete", "manual", " No schedule expires its %s.")
+	remedy(a.snapshots.Deleted, "volume flatten", "deleted", " Clones hold %s until they are flattened or purged; flattening copies the data that they use.")
+	if settings == nil {
+		return api.CostAdvice{}
+	}
 	return api.CostAdvice{
-		Setting: "--keep", Command: "isergate snapshot list " + a.volume.Name, Saving: a.stored(a.storage.PinnedBytes),
-		Text: fmt.Sprintf("Snapshots and clones hold %s. Keep fewer; the list shows what deleting each would free.", units.Size(a.storage.PinnedBytes).Human()),
+		Setting: strings.Join(settings, " or "), Command: "isergate snapshot list " + a.volume.Name, Saving: a.stored(a.storage.PinnedBytes), Text: text,
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
@@ -25,15 +27,16 @@ const (
 
 // usage is a volume's use of its bucket in a month, by all nodes.
 type usage struct {
-	puts, lists, gets        float64
-	uploaded, egress, missed float64            // bytes
-	storage                  *api.VolumeStorage // nil if no owner reported
-	seconds                  float64            // that the owner observed
+	puts, lists, gets, writes float64
+	uploaded, egress, missed  float64            // bytes
+	storage                   *api.VolumeStorage // nil if no owner reported
+	snapshots                 api.SnapshotCounts
+	seconds                   float64 // that the owner observed
 }
 
 func (u *usage) add(t api.BucketTraffic) {
 	if t.Storage != nil {
-		u.storage, u.seconds = t.Storage, t.Seconds
+		u.storage, u.snapshots, u.seconds = t.Storage, t.Snapshots, t.Seconds
 	}
 	if t.Seconds < minSeconds {
 		return
@@ -42,13 +45,14 @@ func (u *usage) add(t api.BucketTraffic) {
 	u.puts += monthly(t.Requests.Put)
 	u.lists += monthly(t.Requests.List)
 	u.gets += monthly(t.Requests.Get + t.Requests.Head)
+	u.writes += monthly(t.Writes)
 	u.uploaded += monthly(t.UploadedBytes)
 	u.egress += monthly(t.DownloadedBytes)
 	u.missed += monthly(t.MissBytes)
 }
 
 // Estimate prices the traffic that all nodes have reported. c is complete.
-func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, traffic []api.BucketTraffic) api.Cost {
+func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, schedules []catalog.Schedule, traffic []api.BucketTraffic) api.Cost {
 	p := api.Prices{
 		Currency: c.Cost.Currency, StoragePerGiB: *c.Cost.StoragePerGiB, PutPerThousand: *c.Cost.PutPerThousand,
 		GetPerThousand: *c.Cost.GetPerThousand, EgressPerGiB: *c.Cost.EgressPerGiB,
@@ -59,47 +63,70 @@ func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, traffi
 		u.add(t)
 		used[t.UUID] = u
 	}
-	out := api.Cost{Prices: p, Volumes: []api.VolumeCost{}, Notes: []string{}, Unreachable: []api.UnreachableNode{}}
-	var unowned, unobserved, brief, unmeasured, unbilled int
+	scheduled := map[uuid.UUID][]catalog.Schedule{}
+	for _, x := range schedules {
+		for _, id := range x.Volumes {
+			scheduled[id] = append(scheduled[id], x)
+		}
+	}
+	out := api.Cost{Prices: p, Volumes: []api.VolumeCost{}, Unreachable: []api.UnreachableNode{}}
 	var observed []float64
 	for _, v := range volumes {
 		u := used[v.ID.String()]
 		x := price(p, u)
-		x.Name, x.UUID = v.Name, v.ID.String()
-		x.Advice = adviser{c, clustered, p, v, u}.advice(x.Total)
+		x.Name, x.UUID, x.Notes = v.Name, v.ID.String(), notes([]catalog.Volume{v}, used)
+		x.Advice = adviser{c, clustered, p, v, scheduled[v.ID], u}.advice(x.Total)
 		out.Volumes = append(out.Volumes, x)
 		out.CostAmounts = amounts(out.Storage+x.Storage, out.Requests+x.Requests, out.Egress+x.Egress)
-		if strings.HasPrefix(v.Bucket, "file:") || strings.HasPrefix(v.Bucket, "mem:") {
-			unbilled++
-		}
-		if u.storage == nil {
-			unowned++
-			continue
-		}
-		if observed = append(observed, u.seconds); u.seconds < minSeconds {
-			unobserved++
-		} else if u.seconds < settled.Seconds() {
-			brief++
-		}
-		if u.storage.Measured.IsZero() {
-			unmeasured++
+		if u.storage != nil {
+			observed = append(observed, u.seconds)
 		}
 	}
 	slices.SortFunc(out.Volumes, func(x, y api.VolumeCost) int {
 		return cmp.Or(cmp.Compare(y.Total, x.Total), cmp.Compare(x.Name, y.Name))
 	})
-	note := func(n int, format string) {
-		if n > 0 {
-			out.Notes = append(out.Notes, fmt.Sprintf(format, units.Count(n, "volume")))
-		}
-	}
 	if len(observed) > 0 {
 		out.ObservedSeconds = slices.Min(observed)
 	}
+	out.Notes = notes(volumes, used)
+	return out
+}
+
+// notes states the limits of the estimate for these volumes.
+func notes(volumes []catalog.Volume, used map[string]usage) []string {
+	var unowned, unobserved, brief, unmeasured, unbilled []string
+	for _, v := range volumes {
+		if strings.HasPrefix(v.Bucket, "file:") || strings.HasPrefix(v.Bucket, "mem:") {
+			unbilled = append(unbilled, v.Name)
+		}
+		u := used[v.ID.String()]
+		switch {
+		case u.storage == nil:
+			unowned = append(unowned, v.Name)
+			continue
+		case u.seconds < minSeconds:
+			unobserved = append(unobserved, v.Name)
+		case u.seconds < settled.Seconds():
+			brief = append(brief, v.Name)
+		}
+		if u.storage.Measured.IsZero() {
+			unmeasured = append(unmeasured, v.Name)
+		}
+	}
+	out := []string{}
+	note := func(names []string, format string, args ...any) {
+		if len(names) > 0 {
+			out = append(out, fmt.Sprintf(format, append([]any{units.Names("volume", names)}, args...)...))
+		}
+	}
+	name := "NAME"
+	if len(unmeasured) == 1 {
+		name = unmeasured[0]
+	}
+	note(unmeasured, `The storage of %s is unmeasured, and may be several times too high or too low. To measure it, run "isergate volume gc %s --dry-run".`, name)
 	note(unobserved, "Requests and egress are missing for %s, observed too briefly. Ask again in a minute.")
 	note(brief, "Rates of %s were observed for less than a day, so they may miss or exaggerate nightly jobs, the scrub and garbage collection.")
 	note(unowned, "Storage and uploads are missing for %s, because no owner reported.")
-	note(unmeasured, `Garbage and snapshots of %s are not measured yet: "isergate volume gc NAME --dry-run" measures them.`)
 	note(unbilled, "A directory or memory bucket holds %s. The estimate uses the prices of an object store.")
 	return out
 }
@@ -110,6 +137,7 @@ func amounts(storage, requests, egress float64) api.CostAmounts {
 
 func price(p api.Prices, u usage) api.VolumeCost {
 	x := api.VolumeCost{PutRequests: int64(u.puts + u.lists), GetRequests: int64(u.gets), EgressBytes: int64(u.egress), ObservedSeconds: u.seconds}
+	x.Unmeasured, x.Unobserved = u.storage == nil || u.storage.Measured.IsZero(), u.seconds < minSeconds
 	if u.storage != nil {
 		x.StoredBytes = u.storage.StoredBytes
 	}

@@ -43,7 +43,7 @@ func TestEstimateSumsNodesAndVolumes(t *testing.T) {
 		{UUID: volumes[0].ID.String(), Seconds: 2, Requests: api.RequestCounts{Put: 3}, Storage: &api.VolumeStorage{StoredBytes: 10 << 30}},
 		{UUID: uuid.NewString(), Seconds: day, DownloadedBytes: 1 << 40}, // deleted meanwhile
 	}
-	got := Estimate(configure(t, ""), true, volumes, traffic)
+	got := Estimate(configure(t, ""), true, volumes, nil, traffic)
 	// 360,000 PUTs and LISTs, 3,000,000 GETs and HEADs, 30 GiB of egress.
 	if v := got.Volumes[0]; v.Name != "db" || describe(v.CostAmounts) != "2.30 + 3.00 + 2.70 = 8.00" || v.PutRequests != 360000 || v.ObservedSeconds != day {
 		t.Errorf("%+v", v)
@@ -51,41 +51,56 @@ func TestEstimateSumsNodesAndVolumes(t *testing.T) {
 	if describe(got.CostAmounts) != "2.53 + 3.00 + 2.70 = 8.23" || got.ObservedSeconds != 2 {
 		t.Errorf("%+v", got)
 	}
-	for i, want := range []string{"1 volume, observed too briefly", "1 volume, because no owner", "1 volume are not measured", "bucket holds 1 volume"} {
+	for i, want := range []string{"volume gc new --dry-run", "volume new, observed too briefly", "volume orphan, because no owner", "bucket holds volume orphan"} {
 		if !strings.Contains(got.Notes[i], want) {
 			t.Errorf("note %q lacks %q", got.Notes[i], want)
 		}
 	}
-	got = Estimate(configure(t, "cost: {currency: EUR, storage_per_gib: 0.01, egress_per_gib: 0}"), true, volumes[1:2], traffic)
+	if db, fresh := got.Volumes[0], got.Volumes[1]; db.Unmeasured || db.Unobserved || len(db.Notes) != 0 || !fresh.Unmeasured || !fresh.Unobserved || len(fresh.Notes) != 2 {
+		t.Errorf("%+v, %+v", db, fresh)
+	}
+	got = Estimate(configure(t, "cost: {currency: EUR, storage_per_gib: 0.01, egress_per_gib: 0}"), true, volumes[1:2], nil, traffic)
 	if describe(got.CostAmounts) != "1.00 + 3.00 + 0.00 = 4.00" || got.Prices.Currency != "EUR" || len(got.Notes) != 0 {
 		t.Errorf("%+v", got)
 	}
 	traffic[0].Seconds = 3600
-	if got = Estimate(configure(t, ""), true, volumes[1:2], traffic); len(got.Notes) != 1 || !strings.Contains(got.Notes[0], "less than a day") {
+	if got = Estimate(configure(t, ""), true, volumes[1:2], nil, traffic); len(got.Notes) != 1 || !strings.Contains(got.Notes[0], "less than a day") {
 		t.Errorf("after an hour: %q", got.Notes)
 	}
 }
 
 func TestAdvice(t *testing.T) {
 	puts := func(n, bytes int64) api.BucketTraffic {
-		return api.BucketTraffic{Requests: api.RequestCounts{Put: n}, UploadedBytes: n * bytes, Storage: stored(api.VolumeStorage{})}
+		return api.BucketTraffic{Requests: api.RequestCounts{Put: n}, UploadedBytes: n * bytes, Writes: n, Storage: stored(api.VolumeStorage{})}
 	}
 	sizes := func(s api.VolumeStorage) api.BucketTraffic { return api.BucketTraffic{Storage: stored(s)} }
+	held := func(n api.SnapshotCounts) api.BucketTraffic {
+		return api.BucketTraffic{Snapshots: n, Storage: stored(api.VolumeStorage{StoredBytes: 200 << 30, PinnedBytes: 100 << 30})}
+	}
+	unwritten := puts(2*day, 4096)
+	unwritten.Writes = 0
 	reads := api.BucketTraffic{DownloadedBytes: 12 << 30, MissBytes: 2 << 30, Storage: stored(api.VolumeStorage{StoredBytes: 900 << 30})}
 	garbage := sizes(api.VolumeStorage{StoredBytes: 200 << 30, ReclaimableBytes: 100 << 30})
 	for name, c := range map[string]struct {
 		config  string
 		policy  cache.Policy
+		every   time.Duration
 		traffic api.BucketTraffic
 		want    string
 	}{
 		"idle":             {traffic: puts(3, 4096)},
 		"full objects":     {traffic: puts(day, 8<<20)},
-		"trickle":          {traffic: puts(day/5, 4096), want: "--recovery-point 2.35 isergate volume set v --recovery-point 60s"},
-		"advice followed":  {policy: cache.Policy{RecoveryPoint: time.Minute}, traffic: puts(day/54, 4096), want: "--recovery-point 0.22 isergate volume set v --recovery-point 10min"},
+		"trickle":          {traffic: puts(day/5, 4096), want: "--recovery-point 2.35 isergate volume set v --recovery-point 1m"},
+		"advice followed":  {policy: cache.Policy{RecoveryPoint: time.Minute}, traffic: puts(day/54, 4096), want: "--recovery-point 0.22 isergate volume set v --recovery-point 10m"},
 		"nothing is left":  {policy: cache.Policy{RecoveryPoint: 10 * time.Minute}, traffic: puts(day/570, 4096)},
 		"flushes":          {policy: cache.Policy{Flush: cache.Object}, traffic: puts(day, 4096), want: "--flush 10.37 isergate volume set v --ack local --flush local"},
-		"snapshots":        {traffic: sizes(api.VolumeStorage{StoredBytes: 200 << 30, PinnedBytes: 100 << 30}), want: "--keep 2.30 isergate snapshot list v"},
+		"snapshots":        {traffic: held(api.SnapshotCounts{Scheduled: 3}), want: "--keep 2.30 isergate snapshot list v"},
+		"manual snapshots": {traffic: held(api.SnapshotCounts{Manual: 1}), want: "snapshot delete 2.30 isergate snapshot list v"},
+		"held by a clone":  {traffic: held(api.SnapshotCounts{Deleted: 1}), want: "volume flatten 2.30 isergate snapshot list v"},
+		"no writes":        {traffic: unwritten},
+		"fast schedule":    {every: 2 * time.Second, traffic: unwritten, want: "--every 25.92 isergate snapshot schedule list"},
+		"fast and written": {every: 2 * time.Second, traffic: puts(2*day, 4096), want: "--every 19.44 isergate snapshot schedule list"},
+		"hourly, trickle":  {every: time.Hour, traffic: puts(day/5, 4096), want: "--recovery-point 2.34 isergate volume set v --recovery-point 1m"},
 		"garbage":          {traffic: garbage},
 		"garbage, manual":  {config: "gc: {manual: true}", traffic: garbage, want: "gc.manual 2.30 isergate volume gc v"},
 		"reads":            {traffic: reads, want: "scrub.read_period 27.00 ; --cache 5.40 isergate volume set v --cache pinned"},
@@ -93,7 +108,11 @@ func TestAdvice(t *testing.T) {
 	} {
 		c.traffic.UUID, c.traffic.Seconds = uuid.Nil.String(), day
 		var got []string
-		for _, a := range Estimate(configure(t, c.config), false, []catalog.Volume{{Name: "v", Policy: c.policy}}, []api.BucketTraffic{c.traffic}).Volumes[0].Advice {
+		var schedules []catalog.Schedule
+		if c.every > 0 {
+			schedules = append(schedules, catalog.Schedule{Name: "fast", Volumes: []uuid.UUID{uuid.Nil}, Every: c.every})
+		}
+		for _, a := range Estimate(configure(t, c.config), false, []catalog.Volume{{Name: "v", Policy: c.policy}}, schedules, []api.BucketTraffic{c.traffic}).Volumes[0].Advice {
 			got = append(got, fmt.Sprintf("%s %.2f %s", a.Setting, a.Saving, a.Command))
 		}
 		if got := strings.Join(got, "; "); got != c.want {

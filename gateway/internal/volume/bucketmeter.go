@@ -1,11 +1,13 @@
 package volume
 
 import (
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 // The rates of a cost estimate cover the last day, which includes a pass of the scrub.
@@ -64,26 +66,56 @@ func (v *Volume) bucketCounters() api.BucketTraffic {
 	u := engine.BucketUsage()
 	return api.BucketTraffic{
 		Requests: api.RequestCounts(u.Requests), UploadedBytes: u.UploadedBytes, DownloadedBytes: u.DownloadedBytes,
-		MissBytes: engine.CacheStatus().MissBytes,
+		MissBytes: engine.CacheStatus().MissBytes, Writes: v.traffic[opWrite].count.Load(),
 	}
 }
 
 // BucketTraffic returns this node's recent use of the volume's bucket, without any request to it.
-func (v *Volume) BucketTraffic() api.BucketTraffic {
+func (v *Volume) BucketTraffic(state *catalog.State) api.BucketTraffic {
 	now := time.Now()
 	first, t := v.observeBucket(now), v.bucketCounters()
 	t.UUID, t.Seconds = v.ID.String(), now.Sub(first.at).Seconds()
 	for counter, before := range map[*int64]int64{
 		&t.Requests.Get: first.Requests.Get, &t.Requests.Put: first.Requests.Put, &t.Requests.Head: first.Requests.Head,
 		&t.Requests.List: first.Requests.List, &t.Requests.Delete: first.Requests.Delete,
-		&t.UploadedBytes: first.UploadedBytes, &t.DownloadedBytes: first.DownloadedBytes, &t.MissBytes: first.MissBytes,
+		&t.UploadedBytes: first.UploadedBytes, &t.DownloadedBytes: first.DownloadedBytes, &t.MissBytes: first.MissBytes, &t.Writes: first.Writes,
 	} {
 		*counter = max(0, *counter-before) // the volume may have been reopened just now
 	}
-	if v.Copy.Assigned() && v.Engine() != nil {
+	if engine := v.Engine(); engine != nil && v.Copy.Assigned() {
 		if t.Storage = new(v.Storage()); t.Storage.Measured.IsZero() {
-			t.Storage.StoredBytes = max(t.Storage.StoredBytes, v.Status().ObjectBytes)
+			t.Storage.StoredBytes = guessStored(engine)
 		}
+		t.Snapshots = v.countSnapshots(engine, state)
 	}
 	return t
+}
+
+// guessStored stands in for a measurement. The size of a clone's map includes inherited data, so a
+// clone counts only what this node has uploaded.
+func guessStored(engine *cache.Volume) int64 {
+	if _, clone := engine.Origin(); clone {
+		return engine.BucketUsage().UploadedBytes
+	}
+	return engine.Status().ObjectBytes
+}
+
+func (v *Volume) countSnapshots(engine *cache.Volume, state *catalog.State) (n api.SnapshotCounts) {
+	scheduled := map[string]bool{}
+	for _, x := range state.Schedules {
+		if slices.Contains(x.Volumes, v.ID) {
+			scheduled[x.Name] = true
+		}
+	}
+	for _, s := range engine.Snapshots() {
+		switch {
+		case s.Deleted:
+			n.Deleted++
+		case scheduled[s.Schedule]:
+			n.Scheduled++
+		default:
+			n.Manual++
+		}
+	}
+	return n
 }
