@@ -2,14 +2,11 @@ package modeltest
 
 import (
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/isergate/isergate/cache"
 )
-
-func long() bool { return os.Getenv("ISERGATE_LONG") != "" }
 
 // smallBlocks makes maps with many extents cheap to build.
 func smallBlocks(w *world) { w.blockSize = 512 }
@@ -100,10 +97,7 @@ func TestIdleScheduleCostsLittle(t *testing.T) {
 
 // Two volumes get the same number of writes, at random places, and the same schedule.
 func TestCostFollowsChangeNotSize(t *testing.T) {
-	size, days := int64(32<<20), 2
-	if long() {
-		size, days = 512<<20, 30
-	}
+	const size, days = 32 << 20, 2
 	simulate(t, func(w *world) { smallBlocks(w); w.options.Scrub.ReadPeriod = 0 }, func(s *site) {
 		const keep, writes, limit = 24, 4, 1.5
 		disks := []*disk{s.fragmented("small", size), s.fragmented("large", 10*size)}

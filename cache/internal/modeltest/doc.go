@@ -20,7 +20,7 @@
 // retry jitter, so a failure may need -count to recur. A failing seed saves its trace to a file.
 //
 // TestYear and the tests of costs use the same engines with larger volumes, and a bucket that counts
-// and has no faults. ISERGATE_LONG=1 selects their full length.
+// and has no faults. ISERGATE_LONG=1 selects the whole year.
 //
 // Replication is idealized, and there is no gateway, no damage and no restore that accepts a loss.
 package modeltest

@@ -2,6 +2,7 @@ package modeltest
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -73,7 +74,7 @@ type year struct {
 // TestYear runs volumes with different workloads, and checks their content and their costs every day.
 func TestYear(t *testing.T) {
 	c := shortYear
-	if long() {
+	if os.Getenv("ISERGATE_LONG") != "" {
 		c = wholeYear
 	}
 	simulate(t, func(w *world) {
