@@ -17,6 +17,7 @@ import (
 func (c *cli) schedule() *cobra.Command {
 	show := &cobra.Command{
 		Use: "list", Short: "List snapshot schedules", Args: cobra.NoArgs,
+		Long: "List snapshot schedules. The table abbreviates long lists of volumes; --output json has all of them.",
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			all, err := node.Schedules(ctx)
 			if err != nil {
@@ -29,7 +30,7 @@ func (c *cli) schedule() *cobra.Command {
 					if s.Error != "" {
 						state = "failing: " + s.Error
 					}
-					row(w, s.Name, list(s.Volumes), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), nextRun(s), state)
+					row(w, s.Name, shortList(s.Volumes), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), nextRun(s), state)
 				}
 			})
 		}),

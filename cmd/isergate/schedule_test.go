@@ -44,6 +44,7 @@ func TestScheduleFlags(t *testing.T) {
 	} {
 		s.exits(exitUsage, create+"x "+flags, want)
 	}
+	s.exits(exitUsage, "snapshot schedule create "+strings.Repeat("db,", 65)+" x --keep-daily 7", "consistency group", "several schedules")
 	s.ok(create+"auto --keep-hourly 3000 --keep-daily 7 --at 02:30 --time-zone Europe/Berlin", "keeps 3000 hourly, 7 daily")
 	s.exits(exitFailed, create+"more --every 1d --keep 1000", "at most 4000 in all")
 	s.ok("snapshot schedule list", "02:30 Europe/Berlin", ":30:00 CE", "3000 hourly, 7 daily")

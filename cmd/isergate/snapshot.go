@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 func (c *cli) snapshot() *cobra.Command {
@@ -137,16 +139,52 @@ more than their sum, because they share data.`,
 func allSnapshots(ctx context.Context, node *api.Client) ([]api.Snapshot, error) {
 	all := []api.Snapshot{}
 	volumes, err := node.Volumes(ctx)
+	var failures listFailures
 	for _, v := range volumes {
 		if v.State == "importing" || v.State == "deleting" || v.State == "available" && v.Snapshots == (api.VolumeSnapshots{}) {
 			continue
 		}
 		some, failed := node.Snapshots(ctx, v.UUID)
 		if all = append(all, some...); failed != nil {
-			err = errors.Join(err, fmt.Errorf("cannot list the snapshots of %s: %w", v.Name, failed))
+			failures.add(v, failed)
 		}
 	}
-	return all, err
+	return all, errors.Join(err, failures.err())
+}
+
+// listFailures groups the volumes whose snapshots could not be listed by cause.
+type listFailures []listFailure
+
+type listFailure struct {
+	cause   string // the error, without the volume and numbers such as ports
+	first   error
+	volumes []string
+}
+
+func (all *listFailures) add(v api.Volume, err error) {
+	cause := regexp.MustCompile(regexp.QuoteMeta(v.UUID)+`|\b`+regexp.QuoteMeta(v.Name)+`\b|\d+`).ReplaceAllString(err.Error(), "")
+	for i := range *all {
+		if f := &(*all)[i]; f.cause == cause {
+			f.volumes = append(f.volumes, v.Name)
+			return
+		}
+	}
+	*all = append(*all, listFailure{cause, err, []string{v.Name}})
+}
+
+func (all *listFailures) err() (err error) {
+	for _, f := range *all {
+		err = errors.Join(err, fmt.Errorf("cannot list the snapshots of %s: %w", units.Names("volume", f.volumes), f.first))
+	}
+	return err
+}
+
+// shortList abbreviates a list of more than four names.
+func shortList(names []string) string {
+	if n := len(names); n > 4 {
+		names = append(names[:3:3], fmt.Sprintf("%d more", n-3))
+	}
+	return list(names)
 }
 
 func printSnapshots(w io.Writer, all []api.Snapshot) {
@@ -160,14 +198,11 @@ func printSnapshots(w io.Writer, all []api.Snapshot) {
 		} else if s.Retain {
 			name += " (retained)"
 		}
-		if n := len(s.Clones); n > 4 {
-			s.Clones = append(s.Clones[:3:3], fmt.Sprintf("%d more", n-3))
-		}
 		frees := "-"
 		if s.FreesBytes != nil {
 			frees = size(*s.FreesBytes)
 		}
-		row(w, name, when(&s.Created), size(s.SizeBytes), frees, s.Level, dash(s.Schedule), dash(fmt.Sprintf("%.8s", s.Group)), list(s.Clones), mappings(api.Volume{Mappings: s.Mappings}))
+		row(w, name, when(&s.Created), size(s.SizeBytes), frees, s.Level, dash(s.Schedule), dash(fmt.Sprintf("%.8s", s.Group)), shortList(s.Clones), mappings(api.Volume{Mappings: s.Mappings}))
 	}
 }
 
@@ -184,7 +219,7 @@ func (c *cli) snapshotDelete() *cobra.Command {
 				return err
 			}
 			if len(s.Clones) > 0 {
-				return c.done("Snapshot %s@%s deleted. Its space stays in use until its clones are flattened or purged: %s.", volume, name, list(s.Clones))
+				return c.done("Snapshot %s@%s deleted. Its space stays in use until its clones are flattened or purged: %s.", volume, name, shortList(s.Clones))
 			}
 			return c.done("Snapshot %s@%s deleted.", volume, name)
 		}),

@@ -179,6 +179,9 @@ func parseSchedule(s *catalog.State, r api.ScheduleSpec) (x catalog.Schedule, er
 	if err = cmp.Or(x.Check(), err); err != nil {
 		return x, invalid("%w", err)
 	}
+	if len(r.Volumes) > api.MaxGroup {
+		return x, invalid("a schedule is one consistency group, and cannot have %d volumes: create several schedules of at most %d", len(r.Volumes), api.MaxGroup)
+	}
 	x.Volumes, err = findGroup(s, r.Volumes)
 	return x, err
 }
