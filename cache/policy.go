@@ -151,6 +151,14 @@ func (p Policy) SentenceFor(bucketURL, dataDir string) string {
 	return p.Sentence()
 }
 
+// flushedInFailover says whether a flush protects writes against a failover.
+func (p Policy) flushedInFailover() string {
+	if p.Flush < Quorum || p.OnUnmet == Degrade {
+		return "even if they were flushed"
+	}
+	return "unless they were flushed"
+}
+
 // inside reports whether path lies in dir. It does not access path, which may be on a hung mount.
 func inside(path, dir string) bool {
 	under := func(dir string, err error) bool {

@@ -20,3 +20,15 @@ func TestSentenceForLocalBuckets(t *testing.T) {
 		}
 	}
 }
+
+func TestFlushedInFailover(t *testing.T) {
+	for p, want := range map[Policy]string{
+		{Ack: Local, Flush: Local}:                     "even if",
+		{Ack: Quorum, Flush: Quorum, OnUnmet: Degrade}: "even if",
+		{Ack: Local, Flush: Quorum}:                    "unless",
+	} {
+		if got := p.flushedInFailover(); !strings.HasPrefix(got, want) {
+			t.Errorf("%+v: %s", p, got)
+		}
+	}
+}

@@ -134,7 +134,7 @@ func (r *Replica) Fence(epoch uint64, lsn LSN, mark uint64, whole bool) error {
 	node, was := v.e.opt.Node, v.lastOwner
 	v.mu.RUnlock()
 	if p := v.policy.Load(); !whole && was != uuid.Nil && was != node && (p.Ack < Quorum || p.OnUnmet == Degrade) {
-		return r.FenceAfterLoss(epoch, lsn, mark, fmt.Sprintf("node %s took the volume over from %s: writes after LSN %d that were acknowledged below quorum, and not flushed, may be lost", node, was, lsn-1))
+		return r.FenceAfterLoss(epoch, lsn, mark, fmt.Sprintf("node %s took the volume over from %s: writes after LSN %d that were acknowledged below quorum may be lost, %s", node, was, lsn-1, p.flushedInFailover()))
 	}
 	return r.begin(epoch, lsn, mark, false)
 }

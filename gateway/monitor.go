@@ -44,6 +44,7 @@ func (n *Node) assess(v *api.Volume) {
 	spare := 0
 	if n.member != nil && v.Owner != "" {
 		spare, v.OwnerName = n.member.SpareVoters(), n.monitor.Name(v.Owner)
+		v.Contract += health.FailoverCaveat(v)
 	}
 	if v.LostWrites != nil {
 		v.LostWrites.Reason = n.monitor.NameNodes(v.LostWrites.Reason)

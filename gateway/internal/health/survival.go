@@ -18,6 +18,18 @@ func levels(v *api.Volume) (ack, flush cache.Level) {
 	return ack, flush
 }
 
+// FailoverCaveat returns what a cluster adds to the contract of a volume, or "".
+func FailoverCaveat(v *api.Volume) string {
+	const only = " In a cluster, a write below quorum survives a crash only if the same node resumes the volume: a failover can lose it"
+	switch ack, flush := levels(v); {
+	case flush < cache.Quorum:
+		return only + ", even after a flush."
+	case ack < cache.Quorum:
+		return only + " until it is flushed."
+	}
+	return ""
+}
+
 // noSurvival is that of a volume whose flushed writes depend on one node.
 var noSurvival = api.Survival{Text: "none"}
 
