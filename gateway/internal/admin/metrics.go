@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -84,7 +85,9 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
 	gauge(descBuild, 1, a.opt.Version, runtime.Version())
-	gauge(descUp, boolean(a.opt.Frontend.Accepting()))
+	status := api.Status{State: api.Serving}
+	a.opt.Topology.Describe(&status)
+	gauge(descUp, boolean(a.opt.Frontend.Accepting() && status.State == api.Serving))
 	state, allUp := a.opt.Catalog.State(), true
 	for _, b := range a.opt.Buckets.InUse(state) {
 		gauge(descEachBucket, boolean(b.Since == nil), b.URL)

@@ -60,7 +60,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	for _, x := range s.Nodes {
 		switch l := s.Lease(x.ID); {
 		case x.State == meta.Gone:
-		case l == nil || l.Expired:
+		case l == nil || l.Expired, x.ID != m.ID() && !status.Lease.Holds(time.Now()): // without quorum, no lease is seen to expire
 			nodes[away]++
 		default:
 			nodes[string(x.State)]++
