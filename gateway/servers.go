@@ -75,12 +75,13 @@ type tcpAPI struct {
 	cert, dashboardCert tls.Certificate
 }
 
-// readCredentials reads the files of all TCP listeners and reports everything wrong with them.
+// readCredentials reads the files of all TCP listeners and of the webhook, and reports everything wrong with them.
 func readCredentials(c *config.Config) (tcpAPI, error) {
 	secured, apiErr := readTCP(c.API)
 	cert, err := readDashboardCert(c.Dashboard)
 	secured.dashboardCert = cert
-	return secured, errors.Join(apiErr, err)
+	_, hookErr := c.Webhook.Token()
+	return secured, errors.Join(apiErr, err, hookErr)
 }
 
 // readTCP reads the files of the API on TCP, if it is asked for, and reports all that is wrong with them.

@@ -80,6 +80,7 @@ func (c *cli) cluster() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			c.explainsQuorum = s.Error != ""
 			return c.print(s, func(w io.Writer) { printCluster(w, s) })
 		}),
 	}
@@ -327,7 +328,7 @@ func printCluster(w io.Writer, s api.Cluster) {
 		case n.Voter:
 			role = "voter"
 		}
-		row(w, nodeName(n), shortID(n.ID), n.Address, dash(n.Zone), condition(n), role, n.Owns, n.Copies, list(n.Portals))
+		row(w, nodeName(n), shortID(n.ID), n.Address, dash(n.Zone), condition(n), role, serves(n), n.Copies, list(n.Portals))
 	}
 	if s.Error != "" {
 		fmt.Fprintf(w, "Cluster membership: %s: %s\n", s.Health, s.Error)

@@ -23,7 +23,12 @@ func (c *cli) doctor() *cobra.Command {
 		Use: "doctor", Short: "Check limits, disks, bucket, clock and peers, and suggest remedies", Args: cobra.NoArgs,
 		Long: `Check resource limits, disk space and sync latency, the bucket, the clock, and the problems and
 peers of a running gateway. Run it on the gateway's machine, before the first start or at any
-later time. The exit status is 1 if a check fails; warnings do not change it.`,
+later time.
+
+The exit status is 1 if a check has the result "failed", and otherwise 0. A problem of
+severity critical or warning is "failed", and a notice has the result "warning".
+
+A gateway that is not running is "skipped", so monitor its health with "isergate status --check".`,
 	}
 	file := cmd.Flags().String("config", "", "configuration file of the gateway (default: that of the installed service)")
 	dataDir := cmd.Flags().String("data-dir", "", "data directory of the gateway, if it was given as a flag")
@@ -43,6 +48,12 @@ later time. The exit status is 1 if a check fails; warnings do not change it.`,
 				if f.Remedy != "" {
 					row(w, "", "", "remedy: "+f.Remedy)
 				}
+			}
+			if slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.Result == doctor.Warning }) {
+				fmt.Fprintln(w, `The result "warning" is advice, and does not change the exit status.`)
+			}
+			if slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.Check == "gateway" && f.Result == doctor.Skipped }) {
+				fmt.Fprintln(w, "The gateway is not running, so its health was not checked.")
 			}
 		})
 		if slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.Result == doctor.Failed }) {

@@ -99,6 +99,8 @@ type cli struct {
 
 	mu        sync.Mutex // guards lineShown and writes to stderr
 	lineShown bool       // the terminal shows an updating line
+
+	explainsQuorum bool // the output says that there is no quorum, so no warning has to
 }
 
 // does makes a command's function of f.
@@ -124,7 +126,7 @@ func (c *cli) asks(f func(ctx context.Context, node *api.Client, args []string) 
 		defer node.Close()
 		c.nameOf = nodeNames(ctx, node)
 		err = f(ctx, node, args)
-		if node.Stale() && (err == nil || api.CodeOf(err) == api.CodeNotFound) {
+		if node.Stale() && !c.explainsQuorum && (err == nil || api.CodeOf(err) == api.CodeNotFound) {
 			c.warn(`no quorum: this answer may be out of date; see "isergate cluster list"`)
 		}
 		// Release 0.1.0 sends no reasons.

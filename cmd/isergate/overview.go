@@ -42,6 +42,17 @@ func condition(n api.ClusterNode) string {
 	return cmp.Or(n.Condition, n.State)
 }
 
+// serves is the number of volumes that a node serves. A node that is out of service may still own some.
+func serves(n api.ClusterNode) any {
+	switch n.Condition {
+	case api.NodeNoQuorum:
+		return 0
+	case api.NodeDown, api.NodeUnknown:
+		return "-"
+	}
+	return n.Owns
+}
+
 // nodeName marks the node that was asked.
 func nodeName(n api.ClusterNode) string {
 	if n.Self {
@@ -66,16 +77,16 @@ func (c *cli) clusterStatus() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.Incomplete {
+			if c.explainsQuorum = o.Incomplete; o.Incomplete {
 				c.warn(`the list is incomplete until this node is part of a quorum: see "isergate cluster list"`)
 			}
 			return c.print(o, func(w io.Writer) {
 				row(w, "NODE", "ADDRESS", "STATE", "VERSION", "SERVES", "DIRTY", "SESSIONS")
 				for _, n := range o.Nodes {
 					if s := n.Status; s == nil {
-						row(w, nodeName(n.ClusterNode), n.Address, condition(n.ClusterNode), "-", n.Owns, "-", "-")
+						row(w, nodeName(n.ClusterNode), n.Address, condition(n.ClusterNode), "-", serves(n.ClusterNode), "-", "-")
 					} else {
-						row(w, nodeName(n.ClusterNode), dash(n.Address), condition(n.ClusterNode), s.Version, n.Owns, size(s.DirtyBytes), s.Sessions)
+						row(w, nodeName(n.ClusterNode), dash(n.Address), condition(n.ClusterNode), s.Version, serves(n.ClusterNode), size(s.DirtyBytes), s.Sessions)
 					}
 				}
 				if o.Verdict != "" {

@@ -35,10 +35,20 @@ func (c *cli) problem() *cobra.Command {
 		Use: "acknowledge ID [VOLUME...]", Aliases: []string{"ack"}, Args: cobra.MinimumNArgs(1),
 		Short: "Close the problem writes_lost, for all volumes or the named ones",
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			volumes := args[1:]
+			if len(volumes) == 0 {
+				h, err := node.Health(ctx)
+				if err != nil {
+					return err
+				}
+				if i := slices.IndexFunc(h.Problems, func(p api.Problem) bool { return p.ID == args[0] }); i >= 0 {
+					volumes = h.Problems[i].Volumes
+				}
+			}
 			if err := node.AcknowledgeProblem(ctx, args[0], api.AcknowledgeProblem{Volumes: args[1:]}); err != nil {
 				return err
 			}
-			return c.done("Acknowledged.")
+			return c.done("Acknowledged the lost writes of %s.", units.Names("volume", volumes))
 		}),
 	}
 	act := func(use, short, done string, do func(*api.Client, context.Context, string) error) *cobra.Command {
@@ -102,6 +112,14 @@ func (c *cli) refusedLogins() *cobra.Command {
 			})
 		}),
 	}
+}
+
+// lossMark follows the state of a volume in a list until its loss is acknowledged.
+func lossMark(v api.Volume) string {
+	if v.LostWrites == nil {
+		return ""
+	}
+	return ", WRITES LOST"
 }
 
 // printSurvival adds to a volume's description what it survives, and any unacknowledged loss.

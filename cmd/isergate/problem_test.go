@@ -47,3 +47,22 @@ func TestProblemsPrintNoControlCharacters(t *testing.T) {
 		t.Errorf("%q", &out)
 	}
 }
+
+func TestStatusOfAMember(t *testing.T) {
+	for cluster, want := range map[string]string{"": "2 standby for other nodes", "cut off": "unknown without quorum"} {
+		var out strings.Builder
+		printStatus(&out, api.Status{Member: true, Cluster: cluster, VolumeStates: map[string]int{"standby": 2}}, api.Health{})
+		if text := out.String(); !strings.Contains(text, want) || strings.Contains(text, "are in the bucket") != (cluster == "") {
+			t.Error(text)
+		}
+	}
+}
+
+func TestConfigCheckReadsTheWebhookToken(t *testing.T) {
+	s, dir := startShell(t), t.TempDir()
+	file := filepath.Join(dir, "isergate.yaml")
+	if err := os.WriteFile(file, []byte("webhook: {url: 'http://127.0.0.1:1/', token_file: "+dir+"/missing}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.exits(exitUsage, "config check "+file, "webhook.token_file", "no such file")
+}

@@ -127,8 +127,20 @@ func printStatus(w io.Writer, s api.Status, h api.Health) {
 	var states []string
 	total := 0
 	for _, state := range slices.Sorted(maps.Keys(s.VolumeStates)) {
-		states = append(states, fmt.Sprintf("%d %s", s.VolumeStates[state], state))
+		text := fmt.Sprintf("%d %s", s.VolumeStates[state], state)
+		if state == "standby" && s.Member && s.Cluster == "" {
+			text += " for other nodes"
+		}
+		states = append(states, text)
 		total += s.VolumeStates[state]
+	}
+	who := "this node"
+	if s.Member {
+		who = "every replica"
+	}
+	contract, backlog := contractOf(s, h.Problems), forecast(s.Forecast, who)
+	if s.Cluster != "" {
+		contract, backlog = "unknown without quorum; this node serves no volumes", "unknown without quorum"
 	}
 	row(w, "State", stateOf(s))
 	row(w, "Health", cmp.Or(h.Verdict, "unknown"))
@@ -163,13 +175,9 @@ func printStatus(w io.Writer, s api.Status, h api.Health) {
 	}
 	row(w, "Access", access)
 	row(w, "Volumes", fmt.Sprintf("%d (%s)", total, list(states)))
-	row(w, "Contract", contractOf(s, h.Problems))
+	row(w, "Contract", contract)
 	row(w, "Dirty", size(s.DirtyBytes))
-	who := "this node"
-	if s.Member {
-		who = "every replica"
-	}
-	row(w, "Forecast", forecast(s.Forecast, who))
+	row(w, "Forecast", backlog)
 	row(w, "Destage limit", destageLimit(s.Destage))
 	row(w, "Sessions", s.Sessions)
 	for i, e := range s.Events {

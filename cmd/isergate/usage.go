@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // helpGroups are the sections of a command's help. A subcommand that is not listed appears under
@@ -83,10 +84,28 @@ func explainArguments(check cobra.PositionalArgs) cobra.PositionalArgs {
 			if cmd.Flags().Changed("wait") && isDuration(args[n]) {
 				return fmt.Errorf("unexpected argument %q: write --wait=%[1]s", args[n])
 			}
+			if name := switchGiven(cmd); name != "" && (args[n] == "true" || args[n] == "false") {
+				return fmt.Errorf("unexpected argument %q: write --%s=%[1]s", args[n], name)
+			}
 			return fmt.Errorf("unexpected argument %q: the usage is %q", args[n], usage)
 		}
 		return fmt.Errorf("missing argument: the usage is %q", usage)
 	}
+}
+
+// switchGiven returns the name of the boolean flag on the command line, or FLAG if there are several.
+func switchGiven(cmd *cobra.Command) (name string) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.NoOptDefVal != "true" {
+			return
+		}
+		if name != "" {
+			name = "FLAG"
+		} else {
+			name = f.Name
+		}
+	})
+	return name
 }
 
 // flagErrors rewrite cobra's messages about flags. The last submatch lists the flags' names.

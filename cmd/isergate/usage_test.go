@@ -11,6 +11,7 @@ func TestUsageErrors(t *testing.T) {
 	s := offlineShell(t)
 	for line, want := range map[string]string{
 		"volume show a b":                         `unexpected argument "b": the usage is "isergate volume show NAME"`,
+		"volume set db --protect false":           "write --protect=false",
 		"volume ls a":                             `unexpected argument "a"`,
 		"volume rename a":                         `missing argument: the usage is "isergate volume rename NAME NEW-NAME"`,
 		"volume create a":                         "missing --size:",

@@ -140,7 +140,7 @@ func (c *cli) volumeList() *cobra.Command {
 			return c.print(volumes, func(w io.Writer) {
 				row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "SURVIVES", "DIRTY", "MAPPED AT")
 				for _, v := range volumes {
-					row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v), contractWord(v), dash(v.Survives.Text), size(v.DirtyBytes), mappings(v))
+					row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v)+lossMark(v), contractWord(v), dash(v.Survives.Text), size(v.DirtyBytes), mappings(v))
 				}
 			})
 		}),

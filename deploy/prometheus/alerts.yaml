@@ -70,7 +70,7 @@ groups:
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateNodeDown
-        expr: up{job=~"isergate.*"} == 0 or isergate_serving == 0
+        expr: up{job=~"isergate.*"} == 0 or (isergate_serving == 0 unless on (job, instance) isergate_problems{code="no_quorum"} > 0)
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -154,6 +154,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A snapshot schedule is failing in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
+      - alert: IsergateWebhookFailing
+        expr: max by (job, code) (isergate_problems{code="webhook_failing"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The webhook receives no messages from {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateCollectionWaiting

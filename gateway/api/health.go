@@ -52,6 +52,7 @@ const (
 	ProblemRecoveryPointMissed ProblemCode = "recovery_point_missed"
 	ProblemScheduleFailing     ProblemCode = "schedule_failing"
 	ProblemPinFailed           ProblemCode = "pin_failed"
+	ProblemWebhookFailing      ProblemCode = "webhook_failing"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"
 	ProblemUpgradePending      ProblemCode = "upgrade_pending"

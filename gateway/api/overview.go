@@ -107,6 +107,8 @@ type VolumeSummary struct {
 	BucketFullSince *time.Time `json:"bucket_full_since,omitempty"`
 	DestageStalled  bool       `json:"destage_stalled,omitempty"`
 	PinError        string     `json:"pin_error,omitempty"`
+	// UploadWaitSeconds is how long the volume has had dirty data without completing an upload.
+	UploadWaitSeconds float64 `json:"upload_wait_seconds,omitempty"`
 
 	Health   VolumeHealth `json:"health,omitzero"`
 	Survives Survival     `json:"survives,omitzero"`

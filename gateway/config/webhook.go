@@ -1,6 +1,12 @@
 package config
 
-import "net/url"
+import (
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/isergate/isergate/gateway/textfile"
+)
 
 // Webhook is where problems are posted when they open and close.
 type Webhook struct {
@@ -8,6 +14,22 @@ type Webhook struct {
 	URL string `yaml:"url"`
 	// TokenFile holds a bearer token. It is read for each message.
 	TokenFile string `yaml:"token_file"`
+}
+
+// Token reads the bearer token. It returns "" if none is configured.
+func (w Webhook) Token() (string, error) {
+	if w.TokenFile == "" {
+		return "", nil
+	}
+	text, err := textfile.Read(w.TokenFile)
+	if err != nil {
+		return "", fmt.Errorf("webhook.token_file: %w", err)
+	}
+	token := strings.TrimSpace(string(text))
+	if token == "" {
+		return "", fmt.Errorf("webhook.token_file: %s is empty", w.TokenFile)
+	}
+	return token, nil
 }
 
 func (w Webhook) check(fault faultFunc) {

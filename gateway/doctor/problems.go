@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/health"
@@ -45,7 +46,7 @@ func findings(ctx context.Context, node *api.Client, s api.Status) (failures, wa
 		return []Finding{{"gateway", Failed, err.Error(), "read the gateway's log"}}, nil
 	}
 	for _, p := range h.Problems {
-		switch f := (Finding{string(p.Code), Failed, p.Summary, p.Advice()}); {
+		switch f := (Finding{string(p.Code), Failed, fmt.Sprintf("problem of severity %s: %s", p.Severity, p.Summary), p.Advice()}); {
 		case p.Severity != api.SeverityNotice:
 			failures = append(failures, f)
 		case !p.Dismissed:

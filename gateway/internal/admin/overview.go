@@ -133,6 +133,13 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		DamagedSnapshots: v.Snapshots.Damaged, RecoveryPoint: v.RecoveryPoint,
 		Protected: v.Protected, Trashed: v.Trash != nil, Load: v.Load, StoredBytes: v.Storage.StoredBytes,
 	}
+	if v.OldestDirty != nil {
+		wait := time.Since(*v.OldestDirty)
+		if at := v.Watermarks.Object.Time; at != nil {
+			wait = min(wait, time.Since(*at))
+		}
+		s.UploadWaitSeconds = wait.Seconds()
+	}
 	if v.Storage.Measured.IsZero() {
 		s.StoredBytes = v.ObjectBytes
 	}

@@ -28,7 +28,8 @@ type openRecord struct {
 	Problem api.Problem `json:"problem"` // without the detail, and with at most maxNamed volumes
 	Volumes int         `json:"volumes"`
 	Closed  *time.Time  `json:"closed,omitempty"`
-	Sent    string      `json:"sent,omitempty"` // the revision that the webhook knows as open
+	Sent    string      `json:"sent,omitempty"`    // the revision that the webhook knows as open
+	Failure string      `json:"failure,omitempty"` // why the last delivery failed
 }
 
 // revision changes when an open problem is worth another message.
@@ -83,6 +84,9 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		return true
 	}
 	for _, p := range problems {
+		if p.Code == api.ProblemWebhookFailing { // it would arrive only when it is over
+			continue
+		}
 		r := records[p.ID]
 		if r != nil && r.Closed == nil && revision(&r.Problem) == revision(&p) || !held(&p) {
 			continue
@@ -118,7 +122,9 @@ func (a *announcer) deliver(ctx context.Context, now time.Time, records map[stri
 			a.m.opt.Events.Emit("warning", "webhook_failing", uuid.Nil, err.Error()+"; the gateway keeps trying")
 		}
 		if a.retryAt = (time.Time{}); err != nil {
-			a.retryAt = now.Add(a.pause.Next())
+			if a.retryAt = now.Add(a.pause.Next()); ctx.Err() == nil {
+				r.Failure = err.Error()
+			}
 			return false
 		}
 		a.pause.Reset()
@@ -129,6 +135,7 @@ func (a *announcer) deliver(ctx context.Context, now time.Time, records map[stri
 	}
 	for _, r := range slices.SortedFunc(maps.Values(records), oldestFirst) {
 		if a.m.opt.Webhook().URL == "" {
+			r.Failure = ""
 			// Another node may have a webhook, and be down.
 			if r.Closed != nil && (r.Sent == "" || now.Sub(*r.Closed) > 24*time.Hour) {
 				delete(records, r.Problem.ID)
@@ -151,7 +158,7 @@ func (a *announcer) deliver(ctx context.Context, now time.Time, records map[stri
 			}
 			r.Sent = ""
 		}
-		if r.Closed != nil {
+		if r.Failure = ""; r.Closed != nil {
 			delete(records, r.Problem.ID)
 		}
 	}

@@ -97,8 +97,15 @@ func TestAnnouncements(t *testing.T) {
 			t.Errorf("%d requests, events %+v", n, failing)
 		}
 		restart()
+		in := healthy()
+		if m.Judge(in); in.Overview.Verdict != api.SeverityWarning || in.Overview.Problems[0].Code != api.ProblemWebhookFailing {
+			t.Errorf("with an undelivered message: %+v", in.Overview.Problems)
+		}
 		status.Store(http.StatusOK)
-		lasts(time.Minute, "opened closed")
+		lasts(time.Minute, "opened closed", in.Overview.Problems...)
+		if m.Judge(in); len(in.Overview.Problems) > 0 {
+			t.Errorf("after the delivery: %+v", in.Overview.Problems)
+		}
 	}
 
 	loss := api.Problem{ID: "writes_lost", Code: api.ProblemWritesLost, LastLoss: now.UTC()}

@@ -27,6 +27,7 @@ var Kinds = []Kind{
 	{api.ProblemRecoveryPointMissed, api.SeverityWarning, "Recovery point missed", ""},
 	{api.ProblemScheduleFailing, api.SeverityWarning, "Snapshot schedule failing", ""},
 	{api.ProblemPinFailed, api.SeverityWarning, "Pin failed", ""},
+	{api.ProblemWebhookFailing, api.SeverityWarning, "Webhook failing", ""},
 	{api.ProblemLocalBucket, api.SeverityNotice, "Bucket is on the node", api.ActionDismiss},
 	{api.ProblemWeakPolicy, api.SeverityNotice, "Weak policy", api.ActionDismiss},
 	{api.ProblemUpgradePending, api.SeverityNotice, "Upgrade not finalized", api.ActionDismiss},

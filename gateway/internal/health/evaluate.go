@@ -22,6 +22,12 @@ const (
 	// usualLag is how far the bucket may be behind a volume that has no recovery point of its own.
 	// The default recovery point is seconds, and any heavy load misses it.
 	usualLag = 15 * time.Minute
+	// overdueAfter is the least age of dirty data that is more than a burst.
+	overdueAfter = 30 * time.Second
+	// stuckAfter is how long no upload must have completed for the bucket to be the first suspect.
+	stuckAfter = 10 * time.Second
+	// joinGrace is how long the replicas of a new volume may take to join while it has no dirty data.
+	joinGrace = time.Minute
 )
 
 // Input is what one node knows of its cluster.
@@ -32,6 +38,8 @@ type Input struct {
 	Volumes   []api.Volume
 	Schedules map[string][]string // the volume names of each schedule
 	Demo      bool
+	// WebhookError says why a message is undelivered. Judge sets it.
+	WebhookError string
 }
 
 // Evaluate returns the problems, sorted. A symptom is listed under its cause: a bucket outage or a
@@ -63,8 +71,13 @@ func Evaluate(in Input) []api.Problem {
 			e.found[string(api.ProblemNoQuorum)].affects(v.Name)
 			continue
 		}
-		e.copies(v)
+		e.copies(v, s)
 		e.volume(v, s)
+	}
+	if in.WebhookError != "" {
+		f, _ := e.problem(api.ProblemWebhookFailing, "")
+		f.Summary, f.Detail = "The webhook is not receiving messages, so problems go unannounced.", in.WebhookError
+		f.Next, f.Command = "Check the receiver, webhook.url and webhook.token_file. Messages are kept and retried.", "isergate webhook test"
 	}
 	problems := make([]api.Problem, 0, len(e.found))
 	for _, f := range e.found {
@@ -322,7 +335,7 @@ func (e *evaluation) records(v *api.Volume) {
 	if lost := v.LostWrites; lost != nil {
 		f := e.add(api.ProblemWritesLost, "", v.Name, lost.Reason, advice{
 			"Acknowledged writes may have been lost on %s.",
-			"Check the file systems and applications as after a power cut, then acknowledge the loss.", "problem acknowledge writes_lost",
+			"Committed transactions may be missing. Stop the applications, check the file systems, and recover recent changes from logs or backups. Then acknowledge the loss.", "problem acknowledge writes_lost",
 		}).began(&lost.First)
 		if lost.Last.After(f.LastLoss) {
 			f.LastLoss = lost.Last
@@ -341,7 +354,7 @@ func (e *evaluation) records(v *api.Volume) {
 
 // copies lists a volume under each node that is down, and as short of copies if the return of those
 // nodes would not make up for it.
-func (e *evaluation) copies(v *api.Volume) {
+func (e *evaluation) copies(v *api.Volume, s *api.VolumeSummary) {
 	if !e.Overview.Member {
 		return
 	}
@@ -360,11 +373,15 @@ func (e *evaluation) copies(v *api.Volume) {
 	if have >= want {
 		return
 	}
+	takers := slices.DeleteFunc(slices.Clone(e.Overview.Nodes), func(n api.NodeOverview) bool { return n.State == api.NodeDraining })
+	if len(takers) >= want && s.DirtyBytes == 0 && e.Overview.Time.Sub(v.Created) < joinGrace {
+		return
+	}
 	f := e.add(api.ProblemTooFewCopies, "", v.Name, fmt.Sprintf("%d of %d copies are in sync", have, want), advice{
 		"Too few copies of %s are in sync to survive a node failure.",
 		"Stop no node until the replicas have caught up. If they do not, read the events of their nodes.", "volume show NAME",
 	})
-	if takers := slices.DeleteFunc(slices.Clone(e.Overview.Nodes), func(n api.NodeOverview) bool { return n.State == api.NodeDraining }); len(takers) < want {
+	if len(takers) < want {
 		f.Next = fmt.Sprintf("The policy quorum needs %d nodes, and the cluster has %d that accept volumes. Add or undrain a node.", want, len(takers))
 		f.Command, f.takesVolume = "isergate cluster list", false
 	}
@@ -401,6 +418,8 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 		outage = e.unreachable(api.BucketUse{URL: v.Bucket, Error: s.LastObjectError}).began(s.BucketDownSince).affects(v.Name)
 	} else if s.BucketFullSince != nil {
 		outage = e.full(v.Bucket).began(s.BucketFullSince).affects(v.Name)
+	} else if f := e.found[string(api.ProblemBucketUnreachable)+":"+bucketSubject(v.Bucket)]; f != nil && stuck(s) {
+		outage = f.affects(v.Name) // its owner is still waiting for a request to time out
 	}
 	if s.BucketDamage != "" {
 		e.add(api.ProblemBucketDamaged, "", v.Name, s.BucketDamage, advice{
@@ -433,10 +452,26 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 	case s.ContractMet:
 		e.backlog(s)
 	case s.BucketDamage == "":
-		e.add(api.ProblemContractUnmet, "", v.Name, s.Reason, advice{
+		f := e.add(api.ProblemContractUnmet, "", v.Name, s.Reason, advice{
 			"Writes to %s wait, fail or are less durable than the policy requires.",
 			"Restore the disk, replica or upload bandwidth that the policy needs, or change the policy.", "volume show NAME",
 		}).on(s.Owner)
+		if s.Policy.Flush == cache.Object.String() || s.WritersSlowed {
+			f.suspectBucket(s)
+		}
+	}
+}
+
+// stuck reports whether a volume has dirty data and its uploads make no progress.
+func stuck(s *api.VolumeSummary) bool {
+	return s.DestageStalled || s.UploadWaitSeconds >= stuckAfter.Seconds()
+}
+
+// suspectBucket replaces the next step if a volume is stuck, because less load would not help.
+func (f *finding) suspectBucket(s *api.VolumeSummary) {
+	if stuck(s) {
+		f.Next = "No upload is completing. Check that the bucket responds, and then the bandwidth to it and the destage limit."
+		f.Command, f.takesVolume = "isergate doctor", false
 	}
 }
 
@@ -448,22 +483,22 @@ func (e *evaluation) backlog(s *api.VolumeSummary) {
 		e.add(api.ProblemJournalFilling, "", s.Name, s.Reason, advice{
 			"Journal space is not being reclaimed, so writes to %s will block.", "Free disk space, or remove the cause that the volume names.", "volume show NAME",
 		}).on(s.Owner)
-	case s.DestageFailing != nil || s.DestageStalled:
+	case s.DestageFailing != nil || s.DestageStalled || s.Policy.Ack == cache.Object.String() && s.UploadWaitSeconds > overdueAfter.Seconds():
 		e.add(api.ProblemUploadsBehind, "failing", s.Name, s.LastObjectError, advice{
 			"Uploads of %s are failing or stalled.", "Check the store and the permissions of the bucket. Uploads are retried automatically.", "volume show NAME",
 		}).on(s.Owner).began(s.DestageFailing)
 	case s.RecoveryPoint.MissedSince != nil && (s.Policy.RecoveryPointSeconds > 0 || s.RPOSeconds > usualLag.Seconds()):
 		e.add(api.ProblemRecoveryPointMissed, "", s.Name, "the bucket is "+units.FormatDuration(time.Duration(s.RPOSeconds)*time.Second)+" behind", advice{
 			"The bucket is further behind %s than the recovery point allows.", "Lift the destage limit, add upload bandwidth, or reduce the write load.", "volume show NAME",
-		}).on(s.Owner).began(s.RecoveryPoint.MissedSince)
+		}).on(s.Owner).began(s.RecoveryPoint.MissedSince).suspectBucket(s)
 	case s.WritersSlowed:
 		e.add(api.ProblemUploadsBehind, "throttled", s.Name, "", advice{
 			"Writes to %s are throttled, because the dirty budget is nearly full.", relieve, "volume show NAME",
-		}).on(s.Owner)
-	case s.FullInSeconds != nil && *s.FullInSeconds < fillingWithin.Seconds():
+		}).on(s.Owner).suspectBucket(s)
+	case s.FullInSeconds != nil && *s.FullInSeconds < fillingWithin.Seconds() && s.RPOSeconds > max(overdueAfter.Seconds(), s.RecoveryPoint.Seconds):
 		e.add(api.ProblemUploadsBehind, "filling", s.Name, "", advice{
 			"At this rate the dirty budget of %s fills within 30 minutes, and writes then wait.", relieve, "volume show NAME",
-		}).on(s.Owner)
+		}).on(s.Owner).suspectBucket(s)
 	}
 }
 

@@ -87,6 +87,29 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.RecoveryPoint.MissedSince, s.RPOSeconds = &now, 1000 },
 			want:   "warning recovery_point_missed", survives: "1 node failure",
 		},
+		"a burst that would fill the dirty budget": {
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.FullInSeconds, s.RPOSeconds = new(60.0), 4 }, survives: "1 node failure",
+		},
+		"a lasting load that will": {
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.FullInSeconds, s.RPOSeconds = new(60.0), 40 },
+			want:   "warning uploads_behind:filling", survives: "1 node failure",
+		},
+		"a new volume whose replica is joining": {
+			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Created, v.Replicas[2].InSync = now, false }, survives: "none",
+		},
+		"the same with dirty data": {
+			volume: func(v *api.Volume, s *api.VolumeSummary) {
+				v.Created, v.Replicas[2].InSync, s.DirtyBytes = now, false, 512
+			},
+			want: "warning too_few_copies", survives: "none",
+		},
+		"a hung bucket that only another node has noticed": {
+			site: func(in *Input) {
+				in.Overview.Nodes[0].Status.Buckets = []api.BucketUse{{URL: "s3://b", Since: &now, Error: "S3 at h does not answer", Detail: "raw"}}
+			},
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.UploadWaitSeconds, s.ContractMet = 20, false },
+			want:   "critical bucket_unreachable:" + bucketSubject("s3://b"), survives: "1 node failure",
+		},
 		"flushes to the bucket": {
 			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Policy.Flush = "object" }, survives: "loss of all nodes (flushed writes only)",
 		},
@@ -122,6 +145,34 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 		}
 		if ok := c.want == "" || strings.HasPrefix(c.want, "notice"); ok != (in.Overview.Verdict == api.SeverityOK) {
 			t.Errorf("%s: verdict %s", name, in.Overview.Verdict)
+		}
+	}
+}
+
+func TestStuckUploadsPointToTheBucket(t *testing.T) {
+	for name, change := range map[string]func(*api.VolumeSummary){
+		"unmet":     func(s *api.VolumeSummary) { s.Policy.Flush, s.ContractMet = "object", false },
+		"throttled": func(s *api.VolumeSummary) { s.WritersSlowed = true },
+		"filling":   func(s *api.VolumeSummary) { s.FullInSeconds, s.RPOSeconds = new(60.0), 40 },
+	} {
+		for wait, want := range map[float64]bool{1: false, 40: true} {
+			in := healthy()
+			s := &in.Overview.Volumes[0]
+			s.UploadWaitSeconds = wait
+			change(s)
+			if p := Evaluate(in); len(p) != 1 || strings.Contains(p[0].Next, "bucket responds") != want {
+				t.Errorf("%s after %g s: %+v", name, wait, p)
+			}
+		}
+	}
+}
+
+func TestFailoverCaveat(t *testing.T) {
+	for p, want := range map[api.Policy]string{
+		{Ack: "local", Flush: "local"}: "even after a flush.", {Ack: "local", Flush: "quorum"}: "until it is flushed.", {Ack: "quorum", Flush: "quorum"}: "",
+	} {
+		if got := FailoverCaveat(&api.Volume{Policy: p}); !strings.HasSuffix(got, want) || (got == "") != (want == "") {
+			t.Errorf("%+v: %q", p, got)
 		}
 	}
 }

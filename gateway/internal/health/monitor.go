@@ -73,6 +73,7 @@ func New(o Options) *Monitor {
 // be in the order of in.Volumes.
 func (m *Monitor) Judge(in Input) {
 	reassess(in)
+	in.WebhookError = m.webhookError()
 	o, problems := in.Overview, Evaluate(in)
 	ids := make(map[string]string, len(o.Volumes))
 	for _, v := range o.Volumes {

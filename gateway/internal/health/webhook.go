@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/textfile"
 )
 
 // webhookTimeout bounds one delivery.
@@ -65,12 +64,10 @@ func (m *Monitor) send(ctx context.Context, body message) error {
 	request.Close = true // messages are rare
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("User-Agent", "isergate")
-	if hook.TokenFile != "" {
-		token, err := textfile.Read(hook.TokenFile)
-		if err != nil {
-			return fmt.Errorf("webhook.token_file: %w", err)
-		}
-		request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	if token, err := hook.Token(); err != nil {
+		return err
+	} else if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
 	}
 	reply, err := webhookClient.Do(request)
 	if withURL := (*url.Error)(nil); errors.As(err, &withURL) {
@@ -81,4 +78,17 @@ func (m *Monitor) send(ctx context.Context, body message) error {
 		return fmt.Errorf("the webhook at %s answered %d %s", request.URL.Host, reply.StatusCode, http.StatusText(reply.StatusCode))
 	}
 	return nil
+}
+
+// webhookError returns why a message is undelivered, or "". It reads the ledger, so that every node
+// gives the same answer.
+func (m *Monitor) webhookError() string {
+	for _, records := range []map[string]string{m.opt.Ledger.shared.Records(openPrefix), m.opt.Ledger.own.Records(ownPrefix)} {
+		for _, value := range records {
+			if r := decode[openRecord](value); r != nil && r.Failure != "" {
+				return r.Failure
+			}
+		}
+	}
+	return ""
 }

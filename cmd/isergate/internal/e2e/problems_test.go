@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,13 +22,18 @@ import (
 // receiver is a webhook that keeps what it is told.
 type receiver struct {
 	*httptest.Server
-	mu     sync.Mutex
-	events map[api.ProblemCode][]string
+	refusing atomic.Bool
+	mu       sync.Mutex
+	events   map[api.ProblemCode][]string
 }
 
 func newReceiver(t *testing.T) *receiver {
 	r := &receiver{events: map[api.ProblemCode][]string{}}
-	r.Server = httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, request *http.Request) {
+	r.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		if r.refusing.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
 		var m struct {
 			Event   string
 			Problem api.Problem
@@ -105,7 +111,10 @@ var problemCases = []struct {
 		g.writeNoise(1)
 		g.kill()
 		g.start().kill() // the next start finds nothing new
-		return g.start(), func() { g.run("problem", "acknowledge", "writes_lost") }
+		return g.start(), func() {
+			wantWords(s.T, g.run("volume", "list"), "WRITES LOST")
+			wantWords(s.T, g.run("problem", "acknowledge", "writes_lost"), "volume crash")
+		}
 	}},
 	{code: api.ProblemLocalBucket, quick: true, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		g := newGateway(s.T)
@@ -126,6 +135,13 @@ var problemCases = []struct {
 		return nodes[0], func() {
 			nodes[0].fails(exitFailed, "not serving: no quorum", "status")
 			nodes[0].fails(exitFailed, "not serving: no quorum", "status", "--wait", "1s")
+			wantWords(s.T, nodes[0].try("status").stdout, "unknown without quorum")
+			if serving, up := nodes[0].metric("isergate_serving"), nodes[0].metric(`isergate_cluster_nodes{state="up"}`); serving != "0" || up > "1" {
+				s.Errorf("serving %s, and %s nodes up", serving, up)
+			}
+			if list := nodes[0].try("cluster", "list"); list.stderr != "" {
+				s.Errorf("cluster list: %+v", list)
+			}
 			nodes[1].launch()
 			nodes[2].start()
 		}
@@ -150,6 +166,7 @@ var problemCases = []struct {
 	{code: api.ProblemWeakPolicy, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		g := s.cluster()[1]
 		g.run("volume", "set", "crash", "--ack", "local")
+		wantWords(s.T, g.run("volume", "show", "crash"), "a failover can lose it")
 		return g, func() { g.run("volume", "set", "crash", "--ack", "quorum", "--flush", "quorum") }
 	}},
 	{code: api.ProblemVolumeNotServed, cause: func(s scene) (*gatewayProcess, func()) {
@@ -251,6 +268,18 @@ var problemCases = []struct {
 		s.prepare(g)
 		return g.start(), func() { g.run("volume", "set", "crash", "--cache", "auto") }
 	}},
+	{code: api.ProblemWebhookFailing, cause: func(s scene) (*gatewayProcess, func()) {
+		s.hook.refusing.Store(true)
+		g := s.plain("--ack", "memory")
+		g.writeNoise(1)
+		g.kill()
+		g.start() // the loss is the message
+		if !poll(time.Minute, func() bool { return strings.Contains(g.run("problem", "list"), "webhook_failing") }) {
+			s.Fatal("the refused message is no problem")
+		}
+		g.run("problem", "acknowledge", "writes_lost")
+		return g, func() { s.hook.refusing.Store(false) }
+	}},
 	{code: api.ProblemUpgradePending, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		g := unpackFixture(s.T, baseline.First.Path("standalone.tar.xz"))
 		s.prepare(g)
@@ -272,6 +301,10 @@ func TestProblems(t *testing.T) {
 			t.Parallel()
 			hook := newReceiver(t)
 			g, cure := c.cause(scene{t, hook})
+			announced := c.code
+			if c.code == api.ProblemWebhookFailing { // it is not posted itself
+				announced = api.ProblemWritesLost
+			}
 			expect := func(want ...string) {
 				t.Helper()
 				agree := func(where string, codes func() []string) {
@@ -295,7 +328,7 @@ func TestProblems(t *testing.T) {
 				}
 				agree("the API", func() []string { h = api.Health{}; g.get(&h, "/v1/problems"); return codes() })
 				agree("the webhook", func() []string {
-					if events := hook.eventsOf(c.code); len(events) == 0 || events[len(events)-1] == "closed" {
+					if events := hook.eventsOf(announced); !hook.refusing.Load() && (len(events) == 0 || events[len(events)-1] == "closed") {
 						return nil
 					}
 					return []string{string(c.code)}
@@ -326,7 +359,7 @@ func TestProblems(t *testing.T) {
 			expect(string(c.code))
 			cure()
 			expect()
-			if events := hook.eventsOf(c.code); events[0] != "opened" {
+			if events := hook.eventsOf(announced); len(events) == 0 || events[0] != "opened" {
 				t.Errorf("the webhook got %q", events)
 			}
 		})

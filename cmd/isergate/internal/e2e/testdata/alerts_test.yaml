@@ -331,6 +331,32 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#schedule_failing
       - {alertname: IsergateScheduleFailing, eval_time: 40m, exp_alerts: []}
 
+  - name: WebhookFailing
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="webhook_failing",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateWebhookFailing, eval_time: 19m, exp_alerts: []}
+      - alertname: IsergateWebhookFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: webhook_failing}
+            exp_annotations:
+              summary: The webhook receives no messages from isergate
+              runbook: /usr/share/doc/isergate/runbook.md#webhook_failing
+      - {alertname: IsergateWebhookFailing, eval_time: 40m, exp_alerts: []}
+
+  - name: A node without quorum is not also reported as down
+    interval: 1m
+    input_series:
+      - series: isergate_serving{job="isergate",instance="a"}
+        values: 0x30
+      - series: isergate_problems{job="isergate",instance="a",code="no_quorum",severity="critical"}
+        values: 1x30
+    alert_rule_test:
+      - {alertname: IsergateNodeDown, eval_time: 20m, exp_alerts: []}
+
   - name: IsergateCollectionWaiting
     interval: 1m
     input_series:
