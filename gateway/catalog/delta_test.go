@@ -102,7 +102,7 @@ func deprovision(s *State, n int) {
 func fill(t testing.TB, store Store, volumes int) {
 	for len(store.State().Volumes) < volumes {
 		_, err := store.Update(func(s *State) error {
-			for range min(1024, volumes-len(s.Volumes)) {
+			for range min(256, volumes-len(s.Volumes)) { // a larger update can outlast its deadline on a busy machine
 				provision(s, len(s.Volumes))
 			}
 			return nil
