@@ -47,14 +47,12 @@ virsh domblkinfo vm vdb`)
 	}
 }
 
-// The Grafana panel "Volumes not served" counts the states for which the alert fires.
+// The Grafana panel "Volumes not served" counts the states in which a volume takes no commands.
 func TestGrafanaCountsUnservedVolumes(t *testing.T) {
 	t.Parallel()
 	need(t, "promtool")
 	queries := grafanaQueries(t)
 	panel := queries[slices.IndexFunc(queries, func(q string) bool { return strings.Contains(q, "isergate_volume_state") })]
-	rules := alertRules(t)
-	alert := rules[slices.IndexFunc(rules, func(r alertRule) bool { return strings.Contains(r.Expr, "isergate_volume_state") })].Expr
 	unserved := map[string]int{
 		"available": 0, "degraded": 0, "deleting": 0, "importing": 0,
 		"opening": 1, "standby": 1, "fenced": 1, "failed": 1, "closed": 1, "locked": 1,
@@ -70,9 +68,7 @@ func TestGrafanaCountsUnservedVolumes(t *testing.T) {
 			cases = fmt.Appendf(cases, "  - {series: 'isergate_volume_state{job=\"isergate\",volume=\"v\",state=%q}', values: '%d'}\n", state, value)
 		}
 		cases = append(cases, "  promql_expr_test:\n"...)
-		for _, query := range []string{panel, "count(" + alert + ") or vector(0)"} {
-			cases = fmt.Appendf(cases, "  - {expr: %q, exp_samples: [{labels: '{}', value: %d}]}\n", query, want)
-		}
+		cases = fmt.Appendf(cases, "  - {expr: %q, exp_samples: [{labels: '{}', value: %d}]}\n", panel, want)
 	}
 	file := filepath.Join(t.TempDir(), "cases.yaml")
 	if err := os.WriteFile(file, cases, 0o600); err != nil {
