@@ -183,8 +183,7 @@ func (b *batcher) flush(ctx context.Context) error {
 
 // move writes one object.
 func (r *relocator) move(ctx context.Context, batch []extent.Extent, paid bool) error {
-	slices.SortFunc(batch, func(a, b extent.Extent) int { return cmp.Compare(a.Start, b.Start) })
-	object, err := r.read(ctx, batch)
+	object, err := r.read(ctx, disjoint(batch))
 	if err != nil || len(object.Extents) == 0 {
 		return err
 	}
@@ -198,6 +197,19 @@ func (r *relocator) move(ctx context.Context, batch []extent.Extent, paid bool) 
 		r.progress(min(r.moved, r.total), r.total)
 	}
 	return nil
+}
+
+// disjoint sorts extents, and drops those that overlap an earlier one. They were looked up at different
+// times, between which a rollback may have mapped an address to another victim.
+func disjoint(batch []extent.Extent) []extent.Extent {
+	slices.SortFunc(batch, func(a, b extent.Extent) int { return cmp.Compare(a.Start, b.Start) })
+	kept := batch[:0]
+	for _, x := range batch {
+		if len(kept) == 0 || x.Start >= kept[len(kept)-1].End() {
+			kept = append(kept, x)
+		}
+	}
+	return kept
 }
 
 func (r *relocator) skip(x *extent.Extent, cause error) {

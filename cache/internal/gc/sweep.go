@@ -129,6 +129,10 @@ func (y *cycle) takeInventory(ctx context.Context, from volumelog.Position) (_ *
 	in.usage.MeasuredAt, in.lasting = time.Now(), lastingUpTo(in.At.Snapshots)
 	for i := range in.survey.Objects {
 		o := &in.survey.Objects[i]
+		if next := in.survey.Objects[i+1:]; !o.Dead && len(next) > 0 && next[0].Thinned && next[0].Position == o.Position {
+			in.usage.StoredBytes += o.Size // its data counts with the newest version
+			continue
+		}
 		in.account(o, y.bucket.PayloadBytes(o.Position), y.matures(o).After(in.usage.MeasuredAt))
 	}
 

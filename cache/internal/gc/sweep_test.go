@@ -3,12 +3,14 @@ package gc
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/parttest"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -73,4 +75,30 @@ func TestExpiryStartsACycleOnlyIfItFreesEnough(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestVersionsOfAnObjectCountOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, parttest.Config{Bytes: 1 << 20}, Options{Manual: true, Grace: time.Hour})
+		r.thin()
+		r.snapshot("s", "")
+		_, err := r.c.Collect(t.Context(), Request{})
+		r.Must(err)
+		// With a single checkpoint nothing is dead, not even the originals of thinned objects.
+		checkpoints, err := r.Home.Bucket.List(t.Context(), "volumes/"+r.Env.ID.String()+"/checkpoint/", "", 1)
+		r.Must(err)
+		r.Must(r.Home.Bucket.Delete(t.Context(), checkpoints[0].Key))
+		_, err = r.c.Collect(t.Context(), Request{DryRun: true})
+		if u := r.c.Usage(); err != nil || u.LiveBytes != 1<<20 || u.StoredBytes < 2<<20 {
+			t.Errorf("%+v: %v", u, err)
+		}
+	})
+}
+
+func TestRelocatedExtentsNeverOverlap(t *testing.T) {
+	at := func(start, sectors uint64) extent.Extent { return extent.Extent{Start: start, Sectors: sectors} }
+	got := disjoint([]extent.Extent{at(16, 8), at(0, 16), at(16, 8), at(4, 2), at(8, 12), at(24, 1)})
+	if want := []extent.Extent{at(0, 16), at(16, 8), at(24, 1)}; !slices.Equal(got, want) {
+		t.Errorf("%v, want %v", got, want)
+	}
 }
