@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -214,12 +215,14 @@ func (c *cli) snapshotDelete() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			s, _ := node.Snapshot(ctx, volume, name) // only for its clones; the deletion reports errors
 			if err := node.DeleteSnapshot(ctx, volume, name); err != nil {
 				return err
 			}
-			if len(s.Clones) > 0 {
-				return c.done("Snapshot %s@%s deleted. Its space stays in use until its clones are flattened or purged: %s.", volume, name, shortList(s.Clones))
+			left, _ := node.Snapshots(ctx, volume) // only for the hint
+			for _, s := range slices.Backward(left) {
+				if s.Deleted && (s.Name == name || s.UUID == name) {
+					return c.done("Snapshot %s@%s deleted. Its space stays in use until its clones are flattened or purged: %s.", volume, name, shortList(s.Clones))
+				}
 			}
 			return c.done("Snapshot %s@%s deleted.", volume, name)
 		}),
