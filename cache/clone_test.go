@@ -332,3 +332,33 @@ func TestPinOfUnfinishedCloneIsReleased(t *testing.T) {
 		})
 	}
 }
+
+// beforeGet calls do once, before the first GET of a key.
+type beforeGet struct {
+	objectstore.Bucket
+	key string
+	do  func()
+}
+
+func (b *beforeGet) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
+	if do := b.do; key == b.key && do != nil {
+		b.do = nil
+		do()
+	}
+	return b.Bucket.Get(ctx, key, limit)
+}
+
+func TestRestoreOfCloneRacesItsFlatten(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		clone, site := r.clone(r.v, 2), r.elsewhere()
+		b := &beforeGet{Bucket: site.config(2).Bucket, key: "volumes/" + r.v.id.String() + "/tombstone", do: func() {
+			succeed(t, clone.Flatten(t.Context(), nil))
+			succeed(t, r.v.ReleaseClones(t.Context()))
+		}}
+		restored, _, err := site.e.Restore(t.Context(), VolumeConfig{ID: clone.id, Bucket: b})
+		if succeed(t, err); b.do != nil {
+			t.Fatal("the restore did not check the pin")
+		}
+		site.want(restored, "aaaa")
+	})
+}

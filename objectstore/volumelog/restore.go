@@ -123,6 +123,9 @@ func (r *restorer) prepare(ctx context.Context) error {
 	}
 	ancestor, err := unpinnedAncestor(ctx, r.b, r.id, r.snapshots, false)
 	if ancestor != uuid.Nil {
+		if err := r.checkOvertaken(ctx); err != nil { // its owner may have flattened it meanwhile
+			return err
+		}
 		return badCopyf("the clone's ancestor %v was copied before the clone was made or after it was purged, and may delete the clone's data", ancestor)
 	}
 	return err

@@ -120,7 +120,11 @@ func (w *walker) checkMissing(ctx context.Context, missing []Damage) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	// With two newer checkpoints, the one that the walker began with is no longer a root.
+	return w.checkOvertaken(ctx)
+}
+
+// checkOvertaken returns errOvertaken if the checkpoint that the walker began with is no longer a root.
+func (w *walker) checkOvertaken(ctx context.Context) error {
 	newer, err := listCheckpoints(ctx, w.b, w.id, w.base)
 	if len(newer) >= 2 {
 		return errOvertaken
