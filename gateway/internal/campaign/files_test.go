@@ -144,5 +144,6 @@ func (q *sequence) damage(b *bucket, defect string) (key string, inner bool) {
 	case truncatedObject:
 		q.must(os.Truncate(log[i], 1000))
 	}
-	return keyOf(log[i]), defect != missingTail && i < len(log)-1
+	key, _, _ = strings.Cut(keyOf(log[i]), ".") // errors name a thinned object by its original's key
+	return key, defect != missingTail && i < len(log)-1
 }
