@@ -3,6 +3,7 @@ package gateway
 import (
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -12,7 +13,7 @@ import (
 func TestNoVolumeHistograms(t *testing.T) {
 	t.Parallel()
 	const count = "isergate_volume_operation_duration_seconds_count"
-	perVolume := map[bool]int{}
+	histogram := regexp.MustCompile(`_(bucket|sum|count)\{[^}]*volume="a"`)
 	for setting, want := range map[bool]string{false: count + `{op="write",volume="a"} 1`, true: count + `{op="write"} 2`} {
 		c := testConfig(t)
 		c.Metrics.NoVolumeHistograms = setting
@@ -28,9 +29,10 @@ func TestNoVolumeHistograms(t *testing.T) {
 		if text := w.Body.String(); !strings.Contains(text, want+"\n") || strings.Contains(text, `volume="b"`) {
 			t.Errorf("setting %v: want %s, and no series of the deleted volume", setting, want)
 		}
-		perVolume[setting] = strings.Count(w.Body.String(), `volume="a"`)
-	}
-	if t.Logf("series per volume: %v", perVolume); perVolume[false]-perVolume[true] != 6*21 {
-		t.Error("the setting must remove six histograms of 21 series, and nothing else")
+		// The number of other series varies: some appear only with a forecast or a measurement.
+		all, histograms := strings.Count(w.Body.String(), `volume="a"`), len(histogram.FindAllString(w.Body.String(), -1))
+		if want := map[bool]int{false: 6 * 21}[setting]; histograms != want || all-histograms < 60 {
+			t.Errorf("setting %v: %d of %d series belong to histograms, want %d", setting, histograms, all, want)
+		}
 	}
 }
