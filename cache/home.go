@@ -64,7 +64,10 @@ func (v *Volume) passed(lsn LSN) {
 	}
 	v.mu.Unlock()
 	v.budget.release(charge)
-	v.object.advance(lsn, time.Now()) // last, so that a waiter finds nothing dirty
+	v.object.advance(lsn, time.Now())                        // last, so that a waiter finds nothing dirty
+	if rep, ok := v.replicator().(interface{ Wake() }); ok { // it tells the other replicas
+		rep.Wake()
+	}
 	v.contractReached()
 	v.e.space.wake()
 }

@@ -96,7 +96,7 @@ func (n *Node) Ready() *Ready {
 }
 
 // Tick tells the time: monotonic, from any origin, and running while the machine sleeps. Call it before other methods after each wait, and
-// ten times in Options.AskAgain even if nothing happens.
+// ten times in Options.AskAgain unless the node is Idle.
 func (n *Node) Tick(now time.Duration) {
 	n.now = max(n.now, now)
 	if n.now < n.next {
@@ -109,6 +109,24 @@ func (n *Node) Tick(now time.Duration) {
 	case n.now >= n.claimed+n.opt.AskAgain:
 		n.claim()
 	}
+}
+
+// Idle reports whether Tick has nothing to do, at any time, until another method is called.
+func (n *Node) Idle() bool {
+	o := n.owner
+	if o == nil {
+		return n.cfg.Owner != n.id
+	}
+	for i := range o.peers {
+		p := &o.peers[i]
+		if p.streaming && (p.acked < n.state.Log.End() || p.told != o.news || !slices.Contains(n.cfg.InSync, Member{p.id, p.inc})) {
+			return false
+		}
+		if !p.streaming && slices.ContainsFunc(n.cfg.InSync, func(m Member) bool { return m.Node == p.id }) {
+			return false
+		}
+	}
+	return o.serving() && o.change.set == nil && n.better() == nil
 }
 
 // Configured tells a configuration that the cluster has agreed on. Old ones do no harm.

@@ -186,6 +186,15 @@ func (n *Node) released() {
 	}
 }
 
+// InFlight returns the last record that a replica has acknowledged, and the bytes sent to it since.
+func (n *Node) InFlight(to NodeID) (acked LSN, bytes uint64) {
+	p, log := n.peer(to), &n.state.Log
+	if p == nil || !p.streaming {
+		return 0, 0
+	}
+	return p.acked, log.upTo(p.sent) - log.upTo(p.acked)
+}
+
 // Progress says how far a replica is, for people, and for who decides how long a journal is kept.
 type Progress struct {
 	Node      NodeID

@@ -253,7 +253,11 @@ func (w *world) next() {
 
 // tick tells the process the time. In a traced run it has a lease whenever it can use one.
 func (s *simNode) tick() {
+	idle, messages, change := s.m.Idle(), len(s.m.out.Messages), s.m.out.Change
 	s.m.Tick(s.clock())
+	if idle && (!s.m.Idle() || len(s.m.out.Messages) != messages || s.m.out.Change != change) {
+		s.w.fail("node %d was idle, and a tick had an effect", s.i)
+	}
 	if s.w.trace != nil {
 		s.m.Leased(s.m.state.Promised, 1<<60)
 	}

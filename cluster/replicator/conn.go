@@ -22,8 +22,8 @@ import (
 
 const (
 	writeBuffer = 64 << 10
-	maxTurn     = 1 << 20 // bytes of records of one volume, after which it is the next one's turn
-	littleBytes = 8 << 10 // fits into the buffer of any connection that is not behind
+	maxTurn     = 256 << 10 // bytes of records of one volume, after which it is the next one's turn
+	littleBytes = 8 << 10   // fits into the buffer of any connection that is not behind
 
 	// crowdRecords is how many records a reader takes without leading the journal after others have come while it did.
 	crowdRecords = 64
@@ -37,10 +37,12 @@ type conn struct {
 	link   *link.Conn
 	peer   uuid.UUID
 	owner  bool   // this node has dialled
+	isBulk bool   // of BulkProtocol
 	number uint64 // a later one has a higher number
 	ctx    context.Context
 	cancel context.CancelFunc
 
+	bulk          atomic.Pointer[conn]   // the owner's second connection, once it has been dialled
 	heard         atomic.Bool            // something was read since the last beat
 	reads, writes atomic.Pointer[Volume] // whose replica the reader and the writer may be waiting for
 	beats, quiet  int                    // of Replicator.run
@@ -83,6 +85,7 @@ type lane struct {
 	conn   *conn
 	queue  []replication.Message
 	queued bool // in conn.queue
+	route
 }
 
 func newConn(r *Replicator, l *link.Conn, owner bool) *conn {
@@ -173,7 +176,7 @@ func (c *conn) read() error {
 		if m.Kind == ping {
 			continue
 		}
-		if question := m.Kind == replication.Hello || m.Kind == replication.Append; question == c.owner {
+		if question := m.Kind == replication.Hello || m.Kind == replication.Append; question == c.owner || c.isBulk && m.Kind != replication.Append {
 			return fmt.Errorf("%w: %v from the wrong side", errGarbage, m.Kind)
 		}
 		m.From, m.To = replication.NodeID(c.peer), replication.NodeID(c.r.self)
@@ -250,7 +253,7 @@ func (c *conn) readRecord(v *Volume, m *replication.Message) error {
 // alone reports whether a record has come without others, as far as can be told: those before it are committed. Then the reader does the journal's work, and reads nothing meanwhile.
 func (c *conn) alone(m *replication.Message) bool {
 	c.crowd = max(0, c.crowd-1)
-	return c.crowd == 0 && m.Commit == m.LSN
+	return !c.isBulk && c.crowd == 0 && m.Commit == m.LSN
 }
 
 // lead does the journal's work, and sends the answer.

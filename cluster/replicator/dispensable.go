@@ -4,18 +4,17 @@ package replicator
 // owns it, and the other in-sync replicas that are online are a majority. The engine asks before it
 // gives up a replica that cannot follow its bucket.
 func (v *Volume) Dispensable() bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if v.state == nil {
+	w := v.r.view.Load()
+	if w == nil {
 		return false
 	}
-	c := v.state.Configuration(v.id)
+	c := w.state.Configuration(v.id)
 	if c == nil || c.Owner == v.r.self {
 		return false
 	}
 	others := 0
 	for _, m := range c.InSync {
-		if l := v.state.Lease(m.Node); m.Node != v.r.self && l != nil && !l.Expired {
+		if l := w.state.Lease(m.Node); m.Node != v.r.self && l != nil && !l.Expired {
 			others++
 		}
 	}

@@ -27,9 +27,10 @@ func TestDispensable(t *testing.T) {
 		for _, node := range c.inSync {
 			config.InSync = append(config.InSync, meta.Member{Node: node})
 		}
-		v := &Volume{r: &Replicator{self: self}, state: &meta.State{Configurations: []*meta.Configuration{config}}}
+		v, state := &Volume{r: &Replicator{self: self}}, &meta.State{Configurations: []*meta.Configuration{config}}
+		v.r.view.Store(&view{state: state})
 		for _, node := range all {
-			v.state.Leases = append(v.state.Leases, &meta.Lease{Node: node, Expired: node == c.offline})
+			state.Leases = append(state.Leases, &meta.Lease{Node: node, Expired: node == c.offline})
 		}
 		if got := v.Dispensable(); got != c.want {
 			t.Errorf("%s: got %v", name, got)

@@ -38,10 +38,10 @@ func TestFirstNode(t *testing.T) {
 		s, id := new(stands), uuid.UUID{9}
 		c := &meta.Configuration{Volume: id, Version: 1, Epoch: 1, Owner: self, Replicas: []uuid.UUID{self}, InSync: inSync}
 		v := newVolume(r, id, s, cache.Held{})
-		v.visit(&round{
+		v.visit(&round{view: view{
 			lease: cluster.Lease{From: time.Now(), Length: time.Hour},
 			state: &meta.State{Index: 1, Configurations: []*meta.Configuration{c}, Volumes: []*meta.Volume{{ID: id, Placement: c.Replicas}}},
-		})
+		}})
 		r.done.Wait()
 		return s.incarnation
 	}

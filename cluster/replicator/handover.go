@@ -13,7 +13,7 @@ import (
 
 // handOver begins to hand the volume over if the cluster wants that, or Retire; or goes on to serve it if nobody is wanted any more. It returns whether the volume is on its way to another node.
 func (v *Volume) handOver(x *round) bool {
-	c := x.state.Configuration(v.id)
+	c := v.config
 	if c == nil || c.Owner != v.r.self {
 		v.retires = false
 		return false
@@ -50,7 +50,7 @@ func (v *Volume) Renew() {
 	v.mu.Lock()
 	v.renews = v.epoch
 	v.mu.Unlock()
-	v.r.wake()
+	v.Wake()
 }
 
 // successor spreads volumes that leave this node over the others.

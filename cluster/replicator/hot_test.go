@@ -42,7 +42,7 @@ func owner(t testing.TB) (*Volume, *marked, []*conn, *round) {
 	r.opt.Protocol.AskAgain = time.Second
 	m, id := new(marked), uuid.UUID{9}
 	v := newVolume(r, id, m, cache.Held{Standing: cache.Standing{Incarnation: [16]byte{1}}})
-	x := &round{lease: cluster.Lease{From: time.Now(), Length: time.Hour}}
+	x := &round{view: view{lease: cluster.Lease{From: time.Now(), Length: time.Hour}}}
 	c := &meta.Configuration{Volume: id, Version: 1, Epoch: 1, Owner: r.self}
 	var conns []*conn
 	for i := byte(1); i <= 3; i++ {
@@ -57,6 +57,7 @@ func owner(t testing.TB) (*Volume, *marked, []*conn, *round) {
 		}
 	}
 	x.state = &meta.State{Index: 1, Configurations: []*meta.Configuration{c}, Volumes: []*meta.Volume{{ID: id, Placement: c.Replicas}}}
+	r.view.Store(&x.view)
 	v.visit(x)
 	v.Synced(m.mark)
 	v.Synced(m.mark)
@@ -109,13 +110,5 @@ func BenchmarkAppend(b *testing.B) {
 		if write(b, v, m, conns); n%10000 == 0 {
 			v.Release(m.lsn)
 		}
-	}
-}
-
-// BenchmarkIdle is one of the ten looks at an idle volume in a second.
-func BenchmarkIdle(b *testing.B) {
-	v, _, _, x := owner(b)
-	for b.Loop() {
-		v.visit(x)
 	}
 }

@@ -73,7 +73,7 @@ func (v *Volume) propose(c *replication.Change) {
 		return
 	}
 	v.proposing = true
-	if _, ok := v.r.cluster.(batcher); ok && v.state != nil && v.state.Level >= meta.LevelFormat4 {
+	if _, ok := v.r.cluster.(batcher); ok && v.config != nil && v.r.view.Load().state.Level >= meta.LevelFormat4 {
 		v.r.proposals.add(v)
 	} else {
 		v.r.done.Go(v.sendChanges)
@@ -158,8 +158,7 @@ func (v *Volume) takingOver(s *meta.State) bool {
 	if !v.starting {
 		return false
 	}
-	c := s.Configuration(v.id)
-	return c != nil && slices.ContainsFunc(c.InSync, func(m meta.Member) bool {
+	return v.config != nil && slices.ContainsFunc(v.config.InSync, func(m meta.Member) bool {
 		l := s.Lease(m.Node)
 		return l != nil && l.Expired
 	})

@@ -21,6 +21,7 @@ func TestTakeoverNeedsFewEntries(t *testing.T) {
 		// No timeout may expire, however slow the machine is.
 		w := newWorld(t, 3, volumes, replication.Options{SlowAfter: patience, AskAgain: 5 * time.Second})
 		w.until("all volumes have three replicas", w.complete)
+		w.checkIdleCost()
 		if n := w.killAndCount(0); n > 6 {
 			t.Errorf("the takeover of %d volumes took %d log entries", volumes, n)
 		} else {

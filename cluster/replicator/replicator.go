@@ -3,7 +3,6 @@
 package replicator
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -48,6 +47,7 @@ type Replica interface {
 	// Committed moves the quorum watermark, InBucket what a replica knows of the bucket; Stored tells what this node knows of it.
 	Committed(lsn cache.LSN)
 	InBucket(lsn cache.LSN)
+	// When Stored grows, the replica calls Volume.Wake.
 	Stored() cache.LSN
 	// Load makes the node's copy of the volume anew from the bucket, up to lsn at least. It calls loaded from another goroutine.
 	Load(lsn cache.LSN, loaded func(lsn cache.LSN, epoch uint64))
@@ -69,6 +69,9 @@ type Cluster interface {
 type Options struct {
 	Protocol replication.Options
 	Logger   *slog.Logger // nil: slog.Default
+	// Bulk is a stream of BulkProtocol, which the Replicator then owns. Without it, small writes
+	// share a connection with large ones.
+	Bulk *link.Stream
 }
 
 // What takes time is counted in beats, of which there are ten in replication.Options.AskAgain (1 s).
@@ -102,7 +105,10 @@ type Replicator struct {
 	numbers atomic.Uint64                // of connections
 	headers atomic.Pointer[headerClient] // nil without ShareHeaders
 
+	view atomic.Pointer[view] // nil until the node's first lease
+
 	proposals proposals
+	awake     awake
 
 	mu      sync.RWMutex // guards all below
 	volumes map[uuid.UUID]*Volume
@@ -130,7 +136,10 @@ func New(c Cluster, s *link.Stream, opt Options) *Replicator {
 	}
 	r.done.Go(r.run)
 	r.done.Go(r.watch)
-	r.done.Go(r.accept)
+	r.serve(s, func(l net.Conn) { newConn(r, l.(*link.Conn), false).run(func() {}) })
+	if opt.Bulk != nil {
+		r.serve(opt.Bulk, r.serveBulk)
+	}
 	return r
 }
 
@@ -205,7 +214,7 @@ func (r *Replicator) ask(v *Volume) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for c := range r.conns {
-		if !c.owner {
+		if !c.owner && !c.isBulk {
 			(&lane{volume: v, conn: c}).post(&replication.Message{Kind: again}, true)
 		}
 	}
@@ -220,87 +229,6 @@ func (r *Replicator) watch() {
 		}
 		index = s.Index
 	}
-}
-
-// run looks after all volumes and connections, in one goroutine: ten times in AskAgain, and whenever something has changed.
-func (r *Replicator) run() {
-	beat := time.NewTicker(r.opt.Protocol.AskAgain / 10)
-	defer beat.Stop()
-	var x round
-	moving := 0            // volumes that are being handed over
-	var takeover time.Time // when the one in progress began
-	for {
-		all, before, lease := true, x.state, x.lease
-		select {
-		case <-r.ctx.Done():
-			return
-		case <-r.news:
-			all = moving > 0 || x.takingOver // both are counted over all volumes
-		case <-beat.C:
-			r.mu.RLock()
-			for c := range r.conns {
-				c.beat()
-			}
-			r.mu.RUnlock()
-		case <-r.kick:
-		}
-		// A state from before the first lease may be one of long ago, which the log is just going through.
-		if x.lease = r.cluster.Lease(); !x.lease.From.IsZero() {
-			x.state = r.cluster.State()
-			r.reach(&x)
-		}
-		r.choose(&x, before, all || before == nil || x.lease != lease || !slices.Equal(before.Leases, x.state.Leases))
-		x.room, x.owned = maxMoves-moving, nil
-		if !x.takingOver {
-			takeover = time.Now()
-		}
-		moving, x.takingOver = 0, false
-		r.proposals.hold(true)
-		for _, v := range x.volumes {
-			if v.visit(&x) {
-				moving++
-			}
-		}
-		// The changes of a round are one batch, and so are those of a takeover, unless it stalls.
-		r.proposals.hold(x.takingOver && time.Since(takeover) < r.opt.Protocol.AskAgain)
-		clear(x.volumes)
-	}
-}
-
-// choose fills x.volumes: with all volumes, or with those that were opened or whose records have
-// changed since the state before.
-func (r *Replicator) choose(x *round, before *meta.State, all bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	x.volumes, r.opened = append(x.volumes[:0], r.opened...), nil
-	if all {
-		x.volumes = slices.AppendSeq(x.volumes[:0], maps.Values(r.volumes))
-		return
-	}
-	add := func(id uuid.UUID) {
-		if v := r.volumes[id]; v != nil {
-			x.volumes = append(x.volumes, v)
-		}
-	}
-	for was, is := range meta.Changes(before.Configurations, x.state.Configurations) {
-		add(cmp.Or(is, was).Volume)
-	}
-	for was, is := range meta.Changes(before.Volumes, x.state.Volumes) {
-		add(cmp.Or(is, was).ID)
-	}
-}
-
-// round is what a volume may have to know when it is looked at.
-type round struct {
-	lease   cluster.Lease // read before state
-	state   *meta.State   // nil: not known yet
-	peers   []*peer
-	volumes []*Volume
-
-	takingOver bool // see Volume.takingOver; true if it is for any volume
-
-	room  int               // for so many more volumes to be handed over
-	owned map[uuid.UUID]int // volumes of each node; nil: not counted yet
 }
 
 // peer is another node, to which this one keeps a connection.
@@ -339,6 +267,9 @@ func (r *Replicator) keep(ctx context.Context, p *peer) {
 			c.run(func() {
 				p.gone.Store(false)
 				p.conn.Store(c)
+				if r.opt.Bulk != nil {
+					r.done.Go(c.keepBulk)
+				}
 				r.wake()
 			})
 			end()
@@ -354,17 +285,5 @@ func (r *Replicator) keep(ctx context.Context, p *peer) {
 			retry.Reset()
 		}
 		_ = retry.Wait(ctx) // the loop checks ctx
-	}
-}
-
-// accept serves the connections of other nodes.
-func (r *Replicator) accept() {
-	for {
-		l, err := r.stream.Accept()
-		if err != nil {
-			return
-		}
-		c := newConn(r, l.(*link.Conn), false)
-		r.done.Go(func() { c.run(func() {}) })
 	}
 }

@@ -50,6 +50,9 @@ func (v *truth) write(stop <-chan struct{}) {
 			}
 			rec := journal.Record{Kind: journal.KindData, Offset: 4096 * rand.Uint64N(1000)}
 			payload := make([]byte, 4096*(1+rand.IntN(4)))
+			if rand.IntN(20) == 0 { // changes the connection
+				payload = make([]byte, bulkBytes)
+			}
 			if rand.IntN(10) == 0 {
 				rec.Kind, rec.Length, payload = journal.KindZero, 1<<20, nil
 				rec.Offset = stamps.Add(1) << 20

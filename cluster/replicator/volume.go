@@ -1,6 +1,7 @@
 package replicator
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"sync"
@@ -23,14 +24,16 @@ type Volume struct {
 	replica Replica
 	journal replication.Incarnation
 
-	// current holds while the node owns the volume and nobody else can. Never nil.
-	current atomic.Pointer[cluster.Lease]
+	serving atomic.Uint64 // epoch, for Current
+	awake   atomic.Bool   // it is in Replicator.awake
+	round   uint64        // the last one that chose it; only Replicator.run uses it
 
 	mu      sync.Mutex // guards all below
 	node    *replication.Node
 	clock   clock
-	now     time.Duration // that the node was told last
-	state   *meta.State   // likewise
+	now     time.Duration       // that the node was told last
+	config  *meta.Configuration // likewise; nil while the cluster does not know the volume
+	record  *meta.Volume
 	version uint64        // of its configuration
 	places  []uuid.UUID   // of its placement
 	lease   cluster.Lease // of this node, and until when the clock says that it holds
@@ -41,7 +44,6 @@ type Volume struct {
 	epoch     replication.Epoch // that the replica was told to serve; 0: none
 	committed replication.LSN   // that it was told in this epoch
 	object    replication.LSN   // that it was told
-	readUntil time.Duration     // that current is made from
 	halted    bool
 	lapsed    bool // the replica was told that the lease has run out
 
@@ -67,7 +69,6 @@ type Volume struct {
 func newVolume(r *Replicator, id uuid.UUID, replica Replica, held cache.Held) *Volume {
 	v := &Volume{r: r, id: id, replica: replica, journal: replica.JournalIncarnation(), askAt: -1}
 	v.left.L = &v.mu
-	v.current.Store(new(cluster.Lease))
 	if s := stateOf(&held); s.Incarnation != (replication.Incarnation{}) {
 		v.begin(s)
 	}
@@ -109,7 +110,7 @@ func stateOf(h *cache.Held) (s replication.State) {
 
 func (v *Volume) begin(s replication.State) {
 	v.node = replication.New(replication.NodeID(v.r.self), s, v.r.opt.Protocol)
-	v.version, v.places, v.state = 0, nil, nil
+	v.version, v.places, v.config, v.record = 0, nil, nil, nil
 	for _, l := range v.lanes {
 		if l.conn.owner {
 			v.node.Connected(replication.NodeID(l.conn.peer))
@@ -139,7 +140,7 @@ func (v *Volume) Append(e cache.Entry) error {
 
 func (v *Volume) append(e cache.Entry) (lead journal.Lead, err error) {
 	now := time.Now()
-	if !v.tick(now) || !v.current.Load().Holds(now) || v.heir != uuid.Nil {
+	if !v.tick(now) || !v.serves(now) || v.heir != uuid.Nil {
 		return lead, v.refusal()
 	}
 	lsn, ok := v.node.Append(replication.Record{Bytes: e.Bytes(), Sum: e.Digest(), Data: e})
@@ -196,10 +197,16 @@ func (v *Volume) Known() cache.LSN {
 
 // Current implements cache.Replicator.
 func (v *Volume) Current() error {
-	if !v.current.Load().Holds(time.Now()) {
+	if !v.serves(time.Now()) {
 		return cache.ErrStandby
 	}
 	return nil
+}
+
+// serves reports whether this node serves the volume and no other can. It takes no lock.
+func (v *Volume) serves(now time.Time) bool {
+	epoch, w := v.serving.Load(), v.r.view.Load()
+	return epoch != 0 && w.epochOf(v) == epoch && w.lease.Holds(now)
 }
 
 // Progress says how far the other replicas are, if this node is the owner.
@@ -232,7 +239,7 @@ func (v *Volume) Close() {
 	defer v.mu.Unlock()
 	if !v.closed {
 		v.closed = true
-		v.current.Store(new(cluster.Lease))
+		v.serving.Store(0)
 		if v.epoch != 0 {
 			v.replica.Standby()
 		}
@@ -273,17 +280,29 @@ func (v *Volume) leave() {
 	v.left.Broadcast()
 }
 
-// tick tells the node the time. It returns false if there is no node.
+// tick is advance for an event, after which the volume may have timers to run.
 func (v *Volume) tick(now time.Time) bool {
+	v.Wake()
+	return v.advance(now)
+}
+
+// advance gives the node the time and the newest lease. It returns false if there is no node.
+func (v *Volume) advance(now time.Time) bool {
 	if v.closed || v.node == nil {
 		return false
 	}
 	v.now = v.clock.at(now)
 	v.node.Tick(v.now)
+	if w := v.r.view.Load(); w != nil && w.lease != v.lease {
+		v.lease, v.until = w.lease, v.now+w.lease.Left(now)
+		if epoch := w.epochOf(v); epoch != 0 {
+			v.node.Leased(replication.Epoch(epoch), v.until)
+		}
+	}
 	return true
 }
 
-// visit is called for each volume now and then, and when something has changed that concerns all. It returns whether the volume is being handed over.
+// visit applies cluster state and runs the timers. It returns whether the volume is being handed over.
 func (v *Volume) visit(x *round) (moves bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -294,13 +313,13 @@ func (v *Volume) visit(x *round) (moves bool) {
 		v.first(x.state)
 	}
 	now := time.Now()
-	if !v.tick(now) {
+	if !v.advance(now) {
 		return false
 	}
 	v.connect(x.peers)
 	v.miss(x)
-	if x.state != nil && (x.state != v.state || x.lease != v.lease) {
-		v.learn(x, now)
+	if x.state != nil {
+		v.learn(x.state)
 	}
 	if v.epoch != 0 {
 		v.node.Stored(replication.LSN(v.replica.Stored()))
@@ -314,10 +333,22 @@ func (v *Volume) visit(x *round) (moves bool) {
 	}
 	v.work(now)
 	if x.state != nil {
-		v.acknowledge(x.state.Configuration(v.id))
+		v.acknowledge(v.config)
 		x.takingOver = x.takingOver || v.takingOver(x.state)
 	}
+	if !v.idle() {
+		v.Wake()
+	}
 	return moves
+}
+
+// idle reports whether the volume needs no visit until an event, or a change of its records.
+func (v *Volume) idle() bool {
+	c := v.config
+	if c == nil || v.askAt != 0 || !v.node.Idle() {
+		return false
+	}
+	return c.Owner != v.r.self || !v.lapsed && c.Wanted == uuid.Nil && !c.Recovered && !v.retires && v.renews != v.epoch
 }
 
 // acknowledge takes the mark of a recovered cluster from a volume that is served again: the record that began the epoch says what may be missing, and is committed.
@@ -391,6 +422,7 @@ func (v *Volume) drop(l *lane) {
 func (v *Volume) lost(l *lane) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	l = cmp.Or(l.main, l)
 	if now := time.Now(); slices.Contains(v.lanes, l) && v.tick(now) {
 		v.node.Release(replication.LSN(v.replica.Stored()))
 		v.drop(l)
@@ -409,9 +441,9 @@ func (v *Volume) lane(to uuid.UUID, owner bool) *lane {
 }
 
 // learn tells the node what the cluster has agreed on, and then of its lease.
-func (v *Volume) learn(x *round, now time.Time) {
-	v.state = x.state
-	c, d := x.state.Configuration(v.id), x.state.Volume(v.id)
+func (v *Volume) learn(s *meta.State) {
+	c, d := s.Configuration(v.id), s.Volume(v.id)
+	v.config, v.record = c, d
 	if c == nil || d == nil {
 		return // it was deleted
 	}
@@ -427,9 +459,6 @@ func (v *Volume) learn(x *round, now time.Time) {
 		}
 		v.node.Configured(next)
 		v.starting = c.Owner == v.r.self // stand clears it
-	}
-	if x.lease != v.lease {
-		v.lease, v.until = x.lease, v.now+x.lease.Left(now)
 	}
 	if v.whole = v.whole && c.Owner == v.r.self; c.Owner == v.r.self {
 		v.node.Leased(replication.Epoch(c.Epoch), v.until)
@@ -454,12 +483,12 @@ func (v *Volume) receiveRecord(c *conn, m *replication.Message, e cache.Entry, m
 	now, taken := time.Now(), false
 	if v.tick(now) {
 		l := v.lane(c.peer, c.owner)
-		if !c.owner && (l == nil || l.conn.number < c.number) { // answers go where the newest question came from
+		if !c.owner && !c.isBulk && (l == nil || l.conn.number < c.number) { // answers go where the newest question came from
 			v.lanes = slices.DeleteFunc(v.lanes, func(x *lane) bool { return x == l })
 			l = &lane{volume: v, conn: c}
 			v.lanes = append(v.lanes, l)
 		}
-		if l != nil && l.conn == c { // nothing comes late from a connection that has ended
+		if l != nil && (l.conn == c || c.isBulk) { // nothing comes late from a connection that has ended
 			v.node.Receive(m)
 			taken, lead = v.journaling(now, e, mayLead)
 		}
@@ -493,6 +522,7 @@ func (v *Volume) refuse(err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.r.log.Warn("replicated record rejected", "volume", v.id, "err", err)
+	v.tick(time.Now())
 	v.askAt = v.now + 5*v.r.opt.Protocol.AskAgain
 }
 
@@ -527,7 +557,7 @@ func (v *Volume) journaling(now time.Time, e cache.Entry, mayLead bool) (handed 
 				if s := w.Standing; s != nil {
 					err = v.replica.Stand(cache.Standing{Incarnation: s.Incarnation, Promised: uint64(s.Promised), Base: cache.LSN(s.Base), BaseEpoch: uint64(s.BaseEpoch), End: cache.LSN(s.End)}, uint64(w.Mark))
 				} else {
-					c := v.state.Configuration(v.id)
+					c := v.config
 					whole := c != nil && c.Epoch == uint64(w.Record.Epoch) && c.Whole
 					err = v.replica.Fence(uint64(w.Record.Epoch), cache.LSN(w.Record.LSN), uint64(w.Mark), whole)
 				}
@@ -544,13 +574,16 @@ func (v *Volume) journaling(now time.Time, e cache.Entry, mayLead bool) (handed 
 	for i := range r.Messages {
 		m := &r.Messages[i]
 		if l := v.lane(uuid.UUID(m.To), m.Kind == replication.Hello || m.Kind == replication.Append); l != nil {
-			l.post(m, !lead.Due())
+			l.send(m, !lead.Due())
 		}
+	}
+	for _, l := range v.lanes {
+		l.resume()
 	}
 	if r.Change != nil {
 		v.propose(r.Change)
 	}
-	v.stand(r, now)
+	v.stand(r)
 	switch heir := v.heir; {
 	case heir == uuid.Nil:
 	case v.committed >= v.last || v.now >= v.hurry && !v.answersEarly():
@@ -565,25 +598,21 @@ func (v *Volume) journaling(now time.Time, e cache.Entry, mayLead bool) (handed 
 
 // answersEarly reports whether writes may have been answered that are not committed.
 func (v *Volume) answersEarly() bool {
-	if v.state == nil {
-		return false
-	}
-	d := v.state.Volume(v.id)
+	d := v.record
 	return d != nil && (d.Policy.Effective(d.WriteThrough).Ack < cache.Quorum || d.Policy.OnUnmet == cache.Degrade)
 }
 
 // stand tells the replica where the node stands.
-func (v *Volume) stand(r *replication.Ready, now time.Time) {
-	if r.ReadUntil != v.readUntil {
-		v.readUntil = r.ReadUntil
-		v.current.Store(&cluster.Lease{From: now, Length: max(0, r.ReadUntil-v.now)})
-	}
+func (v *Volume) stand(r *replication.Ready) {
 	v.starting = v.starting && r.Epoch == 0 && r.Change == nil && r.Halted == nil
 	serves := replication.Epoch(0)
 	if r.Serving {
 		serves = r.Epoch
 	}
-	if lapsed := v.epoch != 0 && !v.current.Load().Holds(now); lapsed != v.lapsed {
+	if serves != v.epoch {
+		v.serving.Store(uint64(serves))
+	}
+	if lapsed := v.epoch != 0 && r.ReadUntil == 0; lapsed != v.lapsed {
 		v.lapsed = lapsed
 		v.replica.Lapse(lapsed)
 	}
@@ -618,8 +647,8 @@ func (v *Volume) stand(r *replication.Ready, now time.Time) {
 func (v *Volume) fail(err error) {
 	v.r.log.Error("a replica's journal has failed", "volume", v.id, "err", err)
 	v.broken = err
-	v.current.Store(new(cluster.Lease))
-	v.readUntil = 0
+	v.serving.Store(0)
+	v.Wake()
 	if v.epoch != 0 {
 		v.epoch, v.heir = 0, uuid.Nil
 		v.replica.Standby()

@@ -54,6 +54,10 @@ type node struct {
 	i     int
 	seat  *seat
 	disks []*disk
+	older bool // it does not speak BulkProtocol
+
+	visits    atomic.Int64 // of volumes that it serves
+	receiving atomic.Pointer[func(context.Context, *store, *journal.Record)]
 
 	address  atomic.Pointer[string]
 	endpoint *link.Endpoint
@@ -159,8 +163,14 @@ func (n *node) start() {
 	if err != nil {
 		w.Fatal(err)
 	}
+	var bulk *link.Stream
+	if !n.older {
+		if bulk, err = n.endpoint.Open(BulkProtocol); err != nil {
+			w.Fatal(err)
+		}
+	}
 	n.seat.cut.Store(false)
-	n.r = New(n.seat, s, Options{Protocol: w.protocol, Logger: w.log.With("node", n.i)})
+	n.r = New(n.seat, s, Options{Protocol: w.protocol, Bulk: bulk, Logger: w.log.With("node", n.i)})
 	stores := []*store{}
 	for i, d := range n.disks {
 		stores = append(stores, d.open(n, w.volumes[i]))
@@ -735,6 +745,10 @@ func (e *entry) Journal(epoch uint64, lsn cache.LSN, mark uint64, _ bool) (lead 
 }
 
 func (s *store) Receive(ctx context.Context, rec journal.Record, _ bool, fill func(into [][]byte) error) (cache.Entry, error) {
+	hook := s.n.receiving.Load()
+	if hook != nil {
+		(*hook)(ctx, s, &rec)
+	}
 	if rand.IntN(100) == 0 {
 		select {
 		case <-ctx.Done():
@@ -742,7 +756,7 @@ func (s *store) Receive(ctx context.Context, rec journal.Record, _ bool, fill fu
 		case <-time.After(rand.N(5 * time.Millisecond)):
 		}
 	}
-	if rand.IntN(5000) == 0 && len(s.n.w.volumes) < 100 { // the tests of many volumes cannot wait for a retry
+	if rand.IntN(5000) == 0 && hook == nil && len(s.n.w.volumes) < 100 { // the tests of many volumes cannot wait for a retry
 		return nil, cache.ErrBusy
 	}
 	payload := make([]byte, rec.PayloadBytes)
@@ -838,6 +852,7 @@ func (s *store) InBucket(lsn cache.LSN) {
 }
 
 func (s *store) Stored() cache.LSN {
+	s.n.visits.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.stored

@@ -87,7 +87,10 @@ func Open(o Options) (*Member, error) {
 	if err == nil {
 		m.commands, err = raft.Stream(forward.Protocol)
 	}
-	var warm, headers *link.Stream
+	var warm, headers, bulk *link.Stream
+	if err == nil {
+		bulk, err = raft.Stream(replicator.BulkProtocol)
+	}
 	if err == nil {
 		headers, err = raft.Stream(replicator.HeadersProtocol)
 	}
@@ -97,7 +100,7 @@ func Open(o Options) (*Member, error) {
 	if err != nil {
 		return nil, errors.Join(err, raft.Close())
 	}
-	m.replicator = replicator.New(raft, data, replicator.Options{Logger: m.log.WithGroup("replication")})
+	m.replicator = replicator.New(raft, data, replicator.Options{Bulk: bulk, Logger: m.log.WithGroup("replication")})
 	m.replicator.ShareHeaders(headers)
 	m.replicator.KeepWarm(warm, o.Engine.Volumes)
 	m.forwarder = forward.New(forward.Options{Dial: m.dialForCommands, Patience: o.CommandWait / 2, Logs: m.logOf, Logger: m.log.WithGroup("forwarding")})
