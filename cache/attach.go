@@ -229,6 +229,7 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 	}
 	e.mu.Lock()
 	delete(e.volumes, id)
+	e.open.Store(int64(len(e.volumes)))
 	delete(e.replayed, id)
 	e.mu.Unlock()
 	if v != nil {

@@ -83,21 +83,19 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 	if last > 0 {
 		v.contractReached()
 	}
-	var ahead int64
+	var large, ahead int64
 	for _, en := range run {
 		o := en.User.(*op)
 		if o.mem != nil {
 			o.mem.leave()
 		}
-		ahead += o.ahead
+		large, ahead = large+o.large, ahead+o.ahead
 		if !o.told {
 			o.done <- nil
 		}
 		o.leave()
 	}
-	if ahead > 0 {
-		v.e.ahead.release(ahead)
-	}
+	v.e.giveShared(large, ahead)
 	if v.replicated {
 		v.rep.Synced(mark)
 	}
@@ -138,7 +136,7 @@ func (e *Engine) Failed(batch []*journal.Entry, cause error) {
 		if o.mem != nil {
 			o.mem.leave()
 		}
-		e.ahead.release(o.ahead)
+		e.giveShared(o.large, o.ahead)
 		if !o.told {
 			o.done <- err
 		}

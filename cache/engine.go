@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/tier"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -55,7 +56,9 @@ type Engine struct {
 
 	journalGrows atomic.Uint64 // bytes per second, the bits of a float64
 
-	ahead budget // what ack=memory has acknowledged and no sync covers yet
+	ahead budget       // what ack=memory has acknowledged and no sync covers yet
+	large budget       // memory of writes above smallWriteBytes, until their sync
+	open  atomic.Int64 // len(volumes)
 
 	ops, payloads, loans, fetches sync.Pool // of *op, *payload, *Borrowed, *fetching
 
@@ -160,6 +163,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	}
 	e.arena.SetReclaim(e.journal.DropKept)
 	e.ahead.limit = max(aheadBytes, chargeOf(e.journal.MaxEntryBytes()))
+	e.large.limit = max(e.arena.Size()/8*7, e.journal.MaxEntryBytes())
 	sources := make([]destage.Source, min(max(1, runtime.GOMAXPROCS(0)/2), maxBuilding))
 	for i := range sources {
 		sources[i] = &destage.JournalSource{Journal: e.journal}
@@ -248,6 +252,7 @@ func (e *Engine) register(v *Volume) error {
 		return fmt.Errorf("volume %s is open on this node already", v.id)
 	}
 	e.volumes[v.id] = v
+	e.open.Store(int64(len(e.volumes)))
 	delete(e.replayed, v.id)
 	return nil
 }
@@ -256,6 +261,7 @@ func (e *Engine) unregister(v *Volume) {
 	e.mu.Lock()
 	if e.volumes[v.id] == v {
 		delete(e.volumes, v.id)
+		e.open.Store(int64(len(e.volumes)))
 	}
 	e.destage.Forget(v.destage)
 	e.mu.Unlock()
@@ -267,7 +273,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 		return nil, err
 	}
 	v := &Volume{e: e, id: cfg.ID, cfg: cfg, log: e.log.With("volume", cfg.Name, "uuid", cfg.ID), dirty: extent.NewMap(), replicated: cfg.replicated}
-	v.ctx, v.cancel = context.WithCancel(e.ctx)
+	v.ctx, v.cancel = context.WithCancel(fair.WithFlow(e.ctx, fair.Flow{Volume: v.id}))
 	v.snaps.editing, v.ended = make(chan struct{}, 1), make(chan struct{})
 	v.end = sync.OnceFunc(func() { close(v.ended) })
 	v.size.Store(cfg.SizeBytes)
@@ -288,6 +294,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 
 	v.budget.limit, v.budget.ramp = e.budgetOf(cfg), rampMax
 	v.landing.limit = max(e.arena.Size()/2, chargeOf(e.journal.MaxEntryBytes()))
+	v.queueing.limit = 1
 	v.budget.inLine = v.destage.Wake // there is a reason now not to wait for more records
 	return v, nil
 }

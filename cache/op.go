@@ -15,6 +15,7 @@ type op struct {
 	charge  int64    // bytes of the dirty budget; 0: a note or a fence, nothing was reserved
 	space   int64    // bytes of the journal
 	awaited int64    // bytes of Volume.landing
+	large   int64    // bytes of Engine.large
 	class   journal.Class
 	ahead   int64  // bytes of Engine.ahead; 0: the write is answered after the sync
 	early   bool   // readable since submit
@@ -32,7 +33,7 @@ type op struct {
 
 func (v *Volume) newOp() *op {
 	o := v.e.ops.Get().(*op)
-	o.v = v
+	o.v, o.entry.Independent = v, true
 	o.holders.Store(1)
 	return o
 }

@@ -241,6 +241,7 @@ func (e *Engine) Detach(ctx context.Context, id uuid.UUID) (epoch uint64, err er
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	delete(e.volumes, id)
+	e.open.Store(int64(len(e.volumes)))
 	e.replayed[id] = r
 	return r.epoch, nil
 }

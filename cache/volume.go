@@ -70,6 +70,7 @@ type Volume struct {
 	acked, local, quorum, object mark
 	budget                       budget
 	landing                      budget // memory for writes whose data have not come yet: half of it for all volumes, so that no initiator that stops in the middle of its writes takes that of others
+	queueing                     budget // held by the one write that waits for what volumes share
 
 	replicated bool               // several nodes hold the volume; what follows is of no use otherwise
 	rep        Replicator         // set while mu was held, before anything is journaled
@@ -131,6 +132,7 @@ func (v *Volume) stop(state State, err error) bool {
 	v.object.fail(err)
 	v.budget.fail(err)
 	v.landing.fail(err)
+	v.queueing.fail(err)
 	v.destage.Notify()
 	if state != StateClosed {
 		v.event("error", "volume_"+string(state), err.Error())

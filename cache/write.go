@@ -21,8 +21,7 @@ import (
 //
 // A write becomes readable when it is at `local`, or, under ack=memory, when it is acknowledged: a reader
 // never sees what a crash may still take away, except where the policy says so. What ack=memory has
-// acknowledged ahead of the journal is bounded for all volumes together (Engine.ahead): the journal is one queue, and the
-// next sync of any volume waits behind it.
+// acknowledged ahead of the journal is bounded for all volumes together (Engine.ahead).
 
 // note is the payload of a journal Note: small state that has its place in the order
 // of writes.
@@ -67,14 +66,6 @@ func EpochOf(ctx context.Context) (epoch uint64, ok bool) {
 	return epoch, ok
 }
 
-// class is what room in the journal the volume's new writes take.
-func (v *Volume) class() journal.Class {
-	if v.replicated {
-		return journal.Shared
-	}
-	return journal.Needed
-}
-
 func roundUp(n, to int64) int64 { return (n + to - 1) / to * to }
 
 // chargeOf is what a record with so many bytes of payload takes of the dirty budget.
@@ -113,6 +104,9 @@ func (v *Volume) reserve(ctx context.Context, payload int64) (*op, error) {
 	}
 	o := v.newOp()
 	o.charge, o.space, o.class, o.office = chargeOf(payload), payload, v.class(), office
+	if payload > smallWriteBytes {
+		o.large = payload
+	}
 	p := v.policy.Load()
 	if p.Ack == Memory {
 		o.ahead = o.charge
@@ -148,124 +142,6 @@ func (v *Volume) reserve(ctx context.Context, payload int64) (*op, error) {
 		return nil, fmt.Errorf("%w: %w", ErrJournal, err)
 	}
 	return nil, err
-}
-
-// takeNow takes what the op needs if there is no need to wait for any of it.
-func (o *op) takeNow() bool {
-	v := o.v
-	if !v.budget.tryAcquire(o.charge) {
-		return false
-	}
-	if o.space > 0 && !v.landing.tryAcquire(o.space) {
-		v.budget.release(o.charge)
-		return false
-	}
-	o.awaited = o.space
-	if o.ahead > 0 && !v.e.ahead.tryAcquire(o.ahead) {
-		o.arrived()
-		v.budget.release(o.charge)
-		return false
-	}
-	if o.takeRoomNow() {
-		return true
-	}
-	o.arrived()
-	v.budget.release(o.charge)
-	v.e.ahead.release(o.ahead)
-	return false
-}
-
-// arrived gives back what the op has of its volume's share of the landing memory: the data are there, or will not come.
-func (o *op) arrived() {
-	if o.awaited > 0 {
-		o.v.landing.release(o.awaited)
-		o.awaited = 0
-	}
-}
-
-// takeRoomNow takes room in the journal and memory if there are both.
-func (o *op) takeRoomNow() bool {
-	if !o.v.e.journal.TryReserve(o.space, o.class) {
-		return false
-	}
-	if o.space == 0 {
-		return true
-	}
-	if bufs := o.v.e.arena.TryAlloc(o.space); bufs != nil {
-		o.land(bufs)
-		return true
-	}
-	o.v.e.journal.Unreserve(o.space)
-	return false
-}
-
-// take waits for what the op needs, until the deadline, which shows as context.DeadlineExceeded.
-func (o *op) take(ctx context.Context, deadline time.Time) error {
-	v := o.v
-	if err := v.budget.acquire(ctx, &o.wait, deadline, o.charge); err != nil {
-		return err
-	}
-	if o.space > 0 {
-		if err := v.landing.acquire(ctx, &o.wait, deadline, o.space); err != nil {
-			v.budget.release(o.charge)
-			return err
-		}
-		o.awaited = o.space
-	}
-	if o.ahead > 0 {
-		if err := v.e.ahead.acquire(ctx, &o.wait, deadline, o.ahead); err != nil {
-			o.arrived()
-			v.budget.release(o.charge)
-			return err
-		}
-	}
-	if o.takeRoomNow() {
-		return nil
-	}
-	err := o.takeRoom(ctx, deadline)
-	if err != nil {
-		o.arrived()
-		v.budget.release(o.charge)
-		v.e.ahead.release(o.ahead)
-	}
-	return err
-}
-
-// takeRoom waits for room in the journal and for memory.
-func (o *op) takeRoom(ctx context.Context, deadline time.Time) error {
-	o.v.e.destage.WakeBacklog() // any volume with records may hold up the oldest segment
-	defer o.v.e.space.spill.wantsRoom(o.v)()
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	if err := o.v.e.journal.Reserve(ctx, o.space, o.class); err != nil || o.space == 0 {
-		return err
-	}
-	bufs, err := o.v.e.arena.Alloc(ctx, o.space)
-	if err != nil {
-		o.v.e.journal.Unreserve(o.space)
-		return err
-	}
-	o.land(bufs)
-	return nil
-}
-
-func (o *op) land(bufs [][]byte) {
-	o.mem = o.v.e.newPayload(bufs)
-	o.entry.Payload, o.entry.Memory = bufs, o.mem
-}
-
-// abandon gives everything back; nothing was submitted.
-func (o *op) abandon() {
-	o.arrived()
-	if o.mem != nil {
-		o.mem.leave()
-	}
-	if o.charge > 0 {
-		o.v.e.journal.Unreserve(o.space)
-		o.v.budget.release(o.charge)
-		o.v.e.ahead.release(o.ahead)
-	}
-	o.leave()
 }
 
 // submitLast is submit for who settles the op next: settle may have to do the journal's work.

@@ -1,37 +1,40 @@
 package objectstore
 
-import "context"
+import (
+	"context"
+
+	"github.com/isergate/isergate/internal/fair"
+)
 
 type limited struct {
 	next  Bucket
-	slots chan struct{}
+	slots *fair.Slots
 }
 
 // WithLimit returns b with at most n (at least 1) calls under way at once. A call waits for
 // its turn until its ctx ends; it fails with ErrTransient then, and nothing was sent.
+// The volumes of a cache.Engine get equal shares, and their reads go before background work.
 func WithLimit(b Bucket, n int) Bucket {
-	return &limited{b, make(chan struct{}, max(n, 1))}
+	return &limited{b, fair.NewSlots(n)}
 }
 
 func (l *limited) enter(ctx context.Context, op Op, key string) error {
 	if err := ended(ctx, op, key); err != nil {
 		return err
 	}
-	select {
-	case l.slots <- struct{}{}:
-		return nil
-	case <-ctx.Done():
+	if l.slots.Acquire(ctx, fair.FlowOf(ctx)) != nil {
 		return ended(ctx, op, key)
 	}
+	return nil
 }
 
-func (l *limited) leave() { <-l.slots }
+func (l *limited) leave(ctx context.Context) { l.slots.Release(fair.FlowOf(ctx)) }
 
 func (l *limited) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	if err := l.enter(ctx, OpPut, key); err != nil {
 		return err
 	}
-	defer l.leave()
+	defer l.leave(ctx)
 	return l.next.PutIfAbsent(ctx, key, body)
 }
 
@@ -39,7 +42,7 @@ func (l *limited) Get(ctx context.Context, key string, limit int64) ([]byte, err
 	if err := l.enter(ctx, OpGet, key); err != nil {
 		return nil, err
 	}
-	defer l.leave()
+	defer l.leave(ctx)
 	return l.next.Get(ctx, key, limit)
 }
 
@@ -47,7 +50,7 @@ func (l *limited) GetRange(ctx context.Context, key string, off int64, into []by
 	if err := l.enter(ctx, OpGetRange, key); err != nil {
 		return 0, err
 	}
-	defer l.leave()
+	defer l.leave(ctx)
 	return l.next.GetRange(ctx, key, off, into)
 }
 
@@ -55,7 +58,7 @@ func (l *limited) Head(ctx context.Context, key string) (Info, error) {
 	if err := l.enter(ctx, OpHead, key); err != nil {
 		return Info{}, err
 	}
-	defer l.leave()
+	defer l.leave(ctx)
 	return l.next.Head(ctx, key)
 }
 
@@ -63,7 +66,7 @@ func (l *limited) List(ctx context.Context, prefix, startAfter string, max int) 
 	if err := l.enter(ctx, OpList, prefix); err != nil {
 		return nil, err
 	}
-	defer l.leave()
+	defer l.leave(ctx)
 	return l.next.List(ctx, prefix, startAfter, max)
 }
 
@@ -71,7 +74,7 @@ func (l *limited) Delete(ctx context.Context, keys ...string) error {
 	if err := l.enter(ctx, OpDelete, ""); err != nil {
 		return err
 	}
-	defer l.leave()
+	defer l.leave(ctx)
 	return l.next.Delete(ctx, keys...)
 }
 

@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/isergate/isergate/cache/vfs"
 )
@@ -56,18 +57,20 @@ func (j *Journal) commitLoop() {
 
 // workLocked reports whether there is anything to do now.
 func (j *Journal) workLocked() bool {
-	return j.patience.due && j.head < len(j.queue) || len(j.seals) > 0
+	return j.patience.due && j.queue.len() > 0 || len(j.seals) > 0
 }
 
 // Lead commits in the goroutine of the caller, to whom SubmitToLead gave the lead, until the entry was reported or the journal failed. What was
 // submitted meanwhile is left to the committer.
 func (j *Journal) Lead(l Lead) {
 	for {
+		done := false
 		if j.step() {
+			done = slices.ContainsFunc(j.batch, func(e *Entry) bool { return e.number == l.entry })
 			j.tell(j.batch)
 		}
 		j.mu.Lock()
-		if j.settled >= l.entry || j.failed != nil {
+		if done || j.failed != nil {
 			break
 		}
 		j.mu.Unlock()
@@ -97,7 +100,7 @@ func (j *Journal) step() (synced bool) {
 		}
 		return false
 	}
-	if j.failed != nil || j.head == len(j.queue) {
+	if j.failed != nil || j.queue.len() == 0 {
 		j.mu.Unlock()
 		return false
 	}
@@ -112,7 +115,6 @@ func (j *Journal) step() (synced bool) {
 		}
 		return false
 	}
-	j.settled += uint64(len(j.batch))
 	if err := j.commit(active, header); err != nil {
 		j.fail(err)
 		j.teller.wait()
@@ -125,8 +127,12 @@ func (j *Journal) step() (synced bool) {
 
 // drain fails everything that is queued. It is called with the mutex held and returns without.
 func (j *Journal) drain() {
-	entries, seals, err := slices.Clone(j.queue[j.head:]), j.seals, j.failed
-	j.queue, j.head, j.seals = nil, 0, nil
+	var entries []*Entry
+	for j.queue.len() > 0 {
+		entries = append(entries, j.queue.pop())
+	}
+	seals, err := j.seals, j.failed
+	j.seals = nil
 	j.space.queued = 0
 	j.mu.Unlock()
 	j.teller.wait()
@@ -136,12 +142,20 @@ func (j *Journal) drain() {
 	j.opts.Sink.Failed(entries, err)
 }
 
-// takeLocked moves entries from the queue to j.batch: as many as fit into the active segment and into
-// MaxBatchBytes, but at least one if it fits into the segment. It returns the header that describes them, less the checksum.
+// takeLocked moves entries from the queue to j.batch, and returns their header without its checksum.
+// It takes at least one, if that fits into the active segment. While volumes share the journal, batches
+// are short. Small entries then do not wait for a large one in their own batch, but at most every
+// second batch leaves it out.
 func (j *Journal) takeLocked() batchHeader {
-	active := j.live[len(j.live)-1]
+	active, q := j.live[len(j.live)-1], &j.queue
 	left := uint32(j.space.activeLeft / BlockSize)
-	limit := min(uint64(left), max(1, uint64(j.opts.MaxBatchBytes)/BlockSize))
+	most := uint64(j.opts.MaxBatchBytes) / BlockSize
+	limit := most
+	if q.shared(time.Now()) {
+		limit = min(most, uint64(j.pace.bytes())/BlockSize)
+	}
+	owed := q.owed
+	q.owed = false
 	h := batchHeader{
 		incarnation: j.incarnation,
 		generation:  active.generation,
@@ -152,28 +166,29 @@ func (j *Journal) takeLocked() batchHeader {
 	}
 	j.batch = j.batch[:0]
 	cost := int64(0)
-	for _, e := range j.queue[j.head:] {
+	for q.len() > 0 {
+		e := q.peek()
 		payload := h.payloadBlocks + e.payloadBlocks()
 		header := headerBlocks(h.records+1, payload)
 		total := uint64(header) + uint64(payload)
-		if total > uint64(left) || total > limit && h.records > 0 {
+		if total > uint64(left) || total > most && h.records > 0 {
 			break
 		}
+		if total > limit && h.records > 0 {
+			if short := uint64(h.blocks()) < limit/2; !short || !owed {
+				q.owed = short
+				break
+			}
+		}
 		h.records, h.payloadBlocks, h.headerBlocks = h.records+1, payload, header
-		j.batch = append(j.batch, e)
+		j.batch = append(j.batch, q.pop())
 		cost += e.cost
 	}
 	if len(j.batch) == 0 {
 		return h
 	}
-	clear(j.queue[j.head : j.head+len(j.batch)])
-	j.head += len(j.batch)
-	if j.head == len(j.queue) {
-		j.queue, j.head, j.patience.due = j.queue[:0], 0, false
-	} else if j.head > len(j.queue)/2 {
-		n := copy(j.queue, j.queue[j.head:])
-		clear(j.queue[n:])
-		j.queue, j.head = j.queue[:n], 0
+	if q.len() == 0 {
+		j.patience.due = false
 	}
 	active.next += h.blocks()
 	j.space.activeLeft -= int64(h.blocks()) * BlockSize
@@ -221,7 +236,7 @@ func (j *Journal) commit(s *segment, h batchHeader) error {
 	j.iov = iov
 
 	bytes := int64(h.blocks()) * BlockSize
-	_, err := j.timed(func() error { return writeAll(s, iov, h.block, bytes) })
+	wrote, err := j.timed(func() error { return writeAll(s, iov, h.block, bytes) })
 	clear(iov)
 	if err != nil {
 		return err
@@ -230,6 +245,7 @@ func (j *Journal) commit(s *segment, h batchHeader) error {
 	if err != nil {
 		return err
 	}
+	j.pace.note(bytes, wrote+took)
 	j.metrics.committed(took, bytes, len(j.batch))
 	j.nextNumber++
 	j.prevCRC = crc

@@ -106,7 +106,10 @@ func smallLog(t testing.TB, mem *vfs.Mem, hook vfs.Hook, step func(sink *recorde
 			j.space.queued += e.cost
 		}
 		sink.number(entries...)
-		j.queue, j.patience.due = append(j.queue, entries...), true
+		for _, e := range entries {
+			j.queue.push(e)
+		}
+		j.patience.due = true
 		j.wake.Signal()
 		j.mu.Unlock()
 		sink.wait()

@@ -28,31 +28,29 @@ type Journal struct {
 	spill       spill
 	cached      bool // set by Open: the file system cannot write around the page cache
 
-	mu        sync.Mutex // guards all below, and the fields of segments that say so
-	wake      sync.Cond  // the committer waits here
-	grown     sync.Cond  // who waits for another segment, here
-	busy      bool       // the committer or a leader is at work: what is theirs below is its own
-	queue     []*Entry   // entries to be committed, from head on
-	head      int
-	patience  patience
-	submitted uint64 // entries so far
-	space     space
-	slots     []*segment          // by slot number
-	byGen     map[uint64]*segment // live ones, and released ones that are still pinned
-	live      []*segment          // not released, in order of generation; the last is the active one
-	free      []*segment          // can be overwritten, in the order of use
-	target    int                 // number of segments to have
-	full      bool                // the device had no room for another segment
-	making    bool                // a goroutine makes segments
-	short     shortLog            // of whoever makes segments
-	seals     []chan error        // callers of Seal
-	failed    error               // wraps ErrFailed once set
-	closing   bool
-	stopped   bool // stop is closed
-	closed    bool
+	mu       sync.Mutex // guards all below, and the fields of segments that say so
+	wake     sync.Cond  // the committer waits here
+	grown    sync.Cond  // who waits for another segment, here
+	busy     bool       // the committer or a leader is at work: what is theirs below is its own
+	queue    queue
+	patience patience
+	space    space
+	slots    []*segment          // by slot number
+	byGen    map[uint64]*segment // live ones, and released ones that are still pinned
+	live     []*segment          // not released, in order of generation; the last is the active one
+	free     []*segment          // can be overwritten, in the order of use
+	target   int                 // number of segments to have
+	full     bool                // the device had no room for another segment
+	making   bool                // a goroutine makes segments
+	short    shortLog            // of whoever makes segments
+	seals    []chan error        // callers of Seal
+	failed   error               // wraps ErrFailed once set
+	closing  bool
+	stopped  bool // stop is closed
+	closed   bool
 
 	// Of who commits, set up by Open.
-	settled    uint64 // entries that were reported, or failed with the journal
+	pace       pace
 	nextNumber uint64 // of the next batch
 	prevCRC    uint32 // of the last batch
 	batch      []*Entry
@@ -78,7 +76,7 @@ func (j *Journal) Err() error {
 // Submit queues an entry for commit and returns at once. Data, Zero and Same use up the
 // reservation that the caller got from Reserve for exactly PayloadBytes; Fence and Note draw on a private
 // reserve and fail with ErrFull when that is used up. Entries are committed in the order in which Submit
-// was called. If Submit returns an error the entry stays with the caller, with its reservation, and Sink hears nothing of it;
+// was called, except as Entry.Independent allows. If Submit returns an error the entry stays with the caller, with its reservation, and Sink hears nothing of it;
 // otherwise exactly one of Synced and Failed follows.
 func (j *Journal) Submit(e *Entry) error {
 	_, err := j.submit(e, false)
@@ -118,14 +116,13 @@ func (j *Journal) submit(e *Entry, lead bool) (Lead, error) {
 		return Lead{}, ErrFull
 	}
 	j.space.queued += e.cost
-	j.queue = append(j.queue, e)
-	j.submitted++
+	j.queue.push(e)
 	j.queuedLocked(e)
 	switch {
 	case j.busy || !j.patience.due: // it is found before that ends, or Hurry tells
 	case lead:
 		j.busy = true
-		return Lead{entry: j.submitted}, nil
+		return Lead{entry: e.number}, nil
 	default:
 		j.wake.Signal()
 	}

@@ -38,7 +38,7 @@ func (j *Journal) Hurry() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.patience.ticks = false
-	j.patience.due = j.head < len(j.queue)
+	j.patience.due = j.queue.len() > 0
 	if j.patience.due && !j.busy {
 		j.wake.Signal()
 	}

@@ -110,14 +110,17 @@ type Entry struct {
 	Memory Memory
 	// Patient: nobody waits for it, so it may wait for others; see Journal.Hurry.
 	Patient bool
+	// Independent: it may be committed before earlier entries of other volumes.
+	Independent bool
 	// Final: it is the last one of this process. There is room for one, whatever else is in the journal.
 	Final bool
 	// User is the caller's.
 	User any
 
-	cost   int64    // reservation that it holds
-	summed bool     // sums are those of Payload
-	sums   []uint32 // one per block
+	cost        int64    // reservation that it holds
+	number, tag uint64   // see queue
+	summed      bool     // sums are those of Payload
+	sums        []uint32 // one per block
 }
 
 // Sum takes the checksums of Payload, which must not change any more until Sink or Reset has been called. Submit does it if the caller has

@@ -25,7 +25,7 @@ type space struct {
 	granted int64 // reserved, not submitted
 	queued  int64 // submitted, not written
 
-	lines [classes]struct{ head, tail *spaceWaiter }
+	lines [Heavy + classes]struct{ head, tail *spaceWaiter }
 }
 
 // Class says what an entry is for, and so how much room it leaves to others: each class leaves some to those behind it in this list. Where several nodes hold volumes together, what has to be
@@ -40,17 +40,24 @@ const (
 	classes
 )
 
+// Heavy is added to Shared or Needed for a volume that has much of the journal already. Its writes
+// leave a further sixteenth, so that lighter volumes go on when heavy ones have to wait.
+const Heavy Class = 4
+
 // kept returns how many bytes a class leaves to others.
 func (s *space) kept(c Class) int64 {
 	whole := int64(s.segments) * s.sure(s.usable)
-	switch c {
+	var n int64
+	switch c &^ Heavy {
 	case Shared:
-		return whole / 8
+		n = whole / 8
 	case Received:
-		return whole / 16
-	default:
-		return 0
+		n = whole / 16
 	}
+	if c&Heavy != 0 {
+		n += whole / 16
+	}
+	return n
 }
 
 // entryCost returns the bytes that an entry takes at most: a batch of its own.
@@ -117,8 +124,7 @@ func (s *space) remove(w *spaceWaiter) {
 
 // serve grants room to those who wait, in order, the classes that leave the least first. It is called whenever room appeared.
 func (s *space) serve() {
-	for c := classes; c > 0; {
-		c--
+	for _, c := range [...]Class{Needed, Received, Needed | Heavy, Shared, Received | Heavy, Shared | Heavy} {
 		for w := s.lines[c].head; w != nil && s.fits(w.cost, c); w = s.lines[c].head {
 			s.granted += w.cost
 			s.remove(w)

@@ -40,6 +40,7 @@ type Options struct {
 // Parts are what a run consists of. No part means all of them.
 type Parts struct {
 	Tier       bool `json:"tier"`       // isergate, tgt and s3backer with a distant S3 server
+	Busy       bool `json:"busy"`       // write latency beside a bulk writer, and under sustained load
 	Targets    bool `json:"targets"`    // isergate, tgt and the bare append and fdatasync loop
 	Store      bool `json:"store"`      // destaging and cold reads
 	Transports bool `json:"transports"` // iSER and iSCSI/TCP
@@ -154,10 +155,15 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}()
 	h.report.Machine.Isergate = output(o.Isergate, "version")
 	if o.Parts == (Parts{}) {
-		o.Parts = Parts{Tier: true, Targets: true, Store: true, Transports: true, Replicas: true, Fleet: true}
+		o.Parts = Parts{Tier: true, Busy: true, Targets: true, Store: true, Transports: true, Replicas: true, Fleet: true}
 	}
 	for round := 0; o.Parts.Tier && round < o.Rounds; round++ {
 		if err := h.tierRound(ctx, round); err != nil {
+			return nil, err
+		}
+	}
+	for round := 0; o.Parts.Busy && round < o.Rounds; round++ {
+		if err := h.busyRound(ctx, round); err != nil {
 			return nil, err
 		}
 	}

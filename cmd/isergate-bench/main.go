@@ -2,6 +2,7 @@
 // is a developer's program; "make bench" runs it. Each part measures isergate and a baseline in the
 // same round:
 //   - tier: tgt and s3backer, with an S3 server 30 ms away;
+//   - busy: tgt, with a small and a bulk writer at once;
 //   - targets: tgt and a bare append and fdatasync loop, with a bucket in a directory;
 //   - store: bare PUTs and ranged GETs, against uploads and cold reads;
 //   - transports: iSER over the software RNIC, iSCSI/TCP and a bare TCP connection;
@@ -81,7 +82,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: isergate's)")
 	flags.BoolVar(&quick, "quick", false, "a run of about two minutes, to see whether anything broke")
 	flags.StringVar(&o.Cases, "cases", "", "measure only what matches this regular `expression`, such as \"random read depth=32\"")
-	flags.StringVar(&parts, "parts", "tier,targets,store,transports,replicas,fleet", "`parts` of the run: tier (an S3 server 30 ms away), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes)")
+	flags.StringVar(&parts, "parts", "tier,busy,targets,store,transports,replicas,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
 	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")
@@ -150,6 +151,8 @@ func (p *Parts) parse(text string) error {
 		switch name {
 		case "tier":
 			p.Tier = true
+		case "busy":
+			p.Busy = true
 		case "targets":
 			p.Targets = true
 		case "store":
@@ -161,7 +164,7 @@ func (p *Parts) parse(text string) error {
 		case "fleet":
 			p.Fleet = true
 		default:
-			return fmt.Errorf("-parts %s: %q is none of tier, targets, store, transports, replicas and fleet", text, name)
+			return fmt.Errorf("-parts %s: %q is none of tier, busy, targets, store, transports, replicas and fleet", text, name)
 		}
 	}
 	return nil

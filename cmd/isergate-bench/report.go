@@ -41,6 +41,7 @@ type Sample struct {
 	MBPerSecond float64 `json:"mb_per_second"`
 	P50         float64 `json:"p50_us"` // 0: not measured
 	P99         float64 `json:"p99_us"`
+	Max         float64 `json:"max_us,omitempty"`
 	HitRatio    float64 `json:"hit_ratio,omitempty"` // of isergate's read cache
 	// CPU of the target's process while the load was on.
 	CPUPerOp float64 `json:"cpu_us_per_operation"`
@@ -69,6 +70,7 @@ func rawSample(r rawResult) Sample {
 
 func benchSample(r *bench.Result, cpu time.Duration) Sample {
 	s := rawSample(rawResult{Operations: r.Operations, Bytes: r.Bytes, Elapsed: r.Elapsed, CPU: cpu, P50: r.Latency.P50, P99: r.Latency.P99})
+	s.Max = micros(r.Latency.Max)
 	if r.Operations > 0 {
 		s.ClientCPUPerOp = micros(r.CPU) / float64(r.Operations)
 	}
@@ -157,6 +159,7 @@ func (s *Series) median(n int) Sample {
 		MBPerSecond:     of(func(s *Sample) float64 { return s.MBPerSecond }),
 		P50:             of(func(s *Sample) float64 { return s.P50 }),
 		P99:             of(func(s *Sample) float64 { return s.P99 }),
+		Max:             of(func(s *Sample) float64 { return s.Max }),
 		HitRatio:        of(func(s *Sample) float64 { return s.HitRatio }),
 		CPUPerOp:        of(func(s *Sample) float64 { return s.CPUPerOp }),
 		CPUPerGB:        of(func(s *Sample) float64 { return s.CPUPerGB }),

@@ -34,6 +34,7 @@ func (r *Report) sections() (out []section) {
 		out = append(out, section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, []string{about + "."}})
 	}
 	add("bench tier", o.TierTime, r.tierTable(), r.coldTable())
+	add("bench busy", o.TierTime, r.busyTable())
 	add("bench", o.Time, r.tgtTable(), r.baselineTable())
 	add("bench transports", o.Time, r.transportTable())
 	add("bench replicas", o.Time, r.replicaTable())

@@ -111,18 +111,25 @@ func (t *tier) start(ctx context.Context) (err error) {
 	return t.gateway.prepared(ctx)
 }
 
-func (t *tier) startPeers(ctx context.Context) (err error) {
+func (t *tier) startTgt(ctx context.Context) (err error) {
 	if t.o.NoTgt {
 		return nil
 	}
 	if t.tgt, err = t.newTgt(ctx, t.o.Size); errors.Is(err, errNoTgt) {
-		t.skip(peerS3backer, err)
+		t.skip(peerTgt, err)
 		return nil
 	} else if err != nil {
 		return err
 	}
 	t.cleanup = append(t.cleanup, t.tgt.close)
 	t.local, t.report.Machine.Tgt = t.tgt.unit(2), output("tgtd", "--version")
+	return nil
+}
+
+func (t *tier) startPeers(ctx context.Context) (err error) {
+	if err := t.startTgt(ctx); t.local == nil {
+		return err
+	}
 	if err := s3backerMissing(); err != nil {
 		t.skip(peerS3backer, err)
 		return nil

@@ -2,6 +2,7 @@ package destage
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"math/rand/v2"
 	"testing"
@@ -40,7 +41,13 @@ func TestEncodingBuffersCountAgainstTheBuilders(t *testing.T) {
 	for _, b := range taken {
 		pool.Give(b)
 	}
-	if len(pool.idle) != slots/2 || len(pool.slots) != slots/2 {
-		t.Errorf("%d builders keep two buffers each, and hold %d slots", len(pool.idle), len(pool.slots))
+	idle, free := len(pool.idle), 0
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, err := pool.Take(ended); err == nil; _, err = pool.Take(ended) {
+		free++
+	}
+	if idle != slots/2 || free != slots/2 {
+		t.Errorf("%d builders keep two buffers each, and %d slots are free", idle, free)
 	}
 }

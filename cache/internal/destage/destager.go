@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -21,8 +22,9 @@ type Options struct {
 
 // Node is what the destagers of an engine share. Safe for concurrent use.
 type Node struct {
-	opt     Options
-	sources chan Source // one for each object that may be built at a time
+	opt      Options
+	sources  chan Source // one for each object that may be built at a time
+	building *fair.Slots // as many; the holder of a slot finds a source
 
 	mu      sync.Mutex // guards backlog; no other lock is taken under it
 	backlog map[*Destager]struct{}
@@ -30,7 +32,7 @@ type Node struct {
 
 // NewNode returns a node that builds as many objects at a time as it has sources.
 func NewNode(opt Options, sources ...Source) *Node {
-	n := &Node{opt: opt, sources: make(chan Source, len(sources)), backlog: map[*Destager]struct{}{}}
+	n := &Node{opt: opt, sources: make(chan Source, len(sources)), building: fair.NewSlots(len(sources)), backlog: map[*Destager]struct{}{}}
 	for _, s := range sources {
 		n.sources <- s
 	}

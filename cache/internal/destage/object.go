@@ -35,13 +35,11 @@ func (s *JournalSource) Read(pieces []journal.Piece, filled func(at, n int64)) e
 }
 
 func (n *Node) withSource(ctx context.Context, f func(Source) error) error {
-	select {
-	case s := <-n.sources:
+	return n.building.Do(ctx, func() error {
+		s := <-n.sources
 		defer func() { n.sources <- s }()
 		return f(s)
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	})
 }
 
 // Fill reads extents of the dirty map into b, as the payload of the object with header h.

@@ -4,12 +4,14 @@ import (
 	"context"
 
 	"golang.org/x/time/rate"
+
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // Pacer limits the upload rate of all volumes together. Each object is charged once, not per retry.
 type Pacer struct {
 	rate  func() int64  // bytes per second; 0: no limit
-	line  chan struct{} // held while an object is charged, so that objects keep their order
+	line  *fair.Slots   // held while an object is charged; volumes take turns
 	limit *rate.Limiter // guarded by line
 }
 
@@ -18,7 +20,7 @@ func NewPacer(f func() int64) *Pacer {
 	if f == nil {
 		f = func() int64 { return 0 }
 	}
-	return &Pacer{rate: f, line: make(chan struct{}, 1), limit: rate.NewLimiter(rate.Inf, 0)}
+	return &Pacer{rate: f, line: fair.NewSlots(1), limit: rate.NewLimiter(rate.Inf, 0)}
 }
 
 // rateChecks is how often per second a waiting object asks for the rate.
@@ -29,12 +31,10 @@ func (p *Pacer) Charge(ctx context.Context, n int64) error {
 	if p.rate() <= 0 {
 		return nil
 	}
-	select {
-	case p.line <- struct{}{}:
-		defer func() { <-p.line }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return p.line.Do(ctx, func() error { return p.wait(ctx, n) })
+}
+
+func (p *Pacer) wait(ctx context.Context, n int64) error {
 	for n > 0 {
 		now := p.rate()
 		if now <= 0 {
@@ -55,4 +55,4 @@ func (p *Pacer) Charge(ctx context.Context, n int64) error {
 }
 
 // Busy reports whether an object is waiting for the limit.
-func (p *Pacer) Busy() bool { return len(p.line) > 0 }
+func (p *Pacer) Busy() bool { return p.line.Held() > 0 }

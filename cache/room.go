@@ -1,0 +1,182 @@
+package cache
+
+import (
+	"context"
+	"time"
+
+	"github.com/isergate/isergate/cache/journal"
+)
+
+// A write takes what belongs to its volume (dirty budget, a share of the memory that awaits data), and
+// then what all volumes share (memory, journal space). Each volume has at most one write waiting for the
+// latter, so volumes take turns however deep their queues are.
+
+// smallWriteBytes is the largest write that may use the last eighth of the arena.
+const smallWriteBytes = 64 << 10
+
+// class is what room in the journal the volume's new writes take.
+func (v *Volume) class() journal.Class {
+	c := journal.Needed
+	if v.replicated {
+		c = journal.Shared
+	}
+	if used, _, _ := v.budget.usage(); used > 2*v.e.opt.MaxObjectBytes && v.e.open.Load() > 1 {
+		c |= journal.Heavy
+	}
+	return c
+}
+
+// takeNow takes what the op needs if there is no need to wait for any of it.
+func (o *op) takeNow() bool {
+	v := o.v
+	if !v.budget.tryAcquire(o.charge) {
+		return false
+	}
+	if o.space == 0 || v.landing.tryAcquire(o.space) {
+		o.awaited = o.space
+		if o.takeSharedNow() {
+			return true
+		}
+		o.arrived()
+	}
+	v.budget.release(o.charge)
+	return false
+}
+
+func (o *op) takeSharedNow() bool {
+	e := o.v.e
+	if o.large > 0 && !e.large.tryAcquire(o.large) {
+		return false
+	}
+	if o.ahead > 0 && !e.ahead.tryAcquire(o.ahead) {
+		e.giveShared(o.large, 0)
+		return false
+	}
+	if !o.takeRoomNow() {
+		e.giveShared(o.large, o.ahead)
+		return false
+	}
+	return true
+}
+
+// giveShared returns bytes of Engine.large and Engine.ahead.
+func (e *Engine) giveShared(large, ahead int64) {
+	if large > 0 {
+		e.large.release(large)
+	}
+	if ahead > 0 {
+		e.ahead.release(ahead)
+	}
+}
+
+// arrived gives back the op's share of the memory that awaits data: the data is there, or will not come.
+func (o *op) arrived() {
+	if o.awaited > 0 {
+		o.v.landing.release(o.awaited)
+		o.awaited = 0
+	}
+}
+
+// takeRoomNow takes room in the journal and memory if there are both.
+func (o *op) takeRoomNow() bool {
+	if !o.v.e.journal.TryReserve(o.space, o.class) {
+		return false
+	}
+	if o.space == 0 {
+		return true
+	}
+	if bufs := o.v.e.arena.TryAlloc(o.space); bufs != nil {
+		o.land(bufs)
+		return true
+	}
+	o.v.e.journal.Unreserve(o.space)
+	return false
+}
+
+// take waits for what the op needs, until the deadline, which shows as context.DeadlineExceeded.
+func (o *op) take(ctx context.Context, deadline time.Time) (err error) {
+	v := o.v
+	if err := v.budget.acquire(ctx, &o.wait, deadline, o.charge); err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			o.arrived()
+			v.budget.release(o.charge)
+		}
+	}()
+	if o.space > 0 {
+		if err := v.landing.acquire(ctx, &o.wait, deadline, o.space); err != nil {
+			return err
+		}
+		o.awaited = o.space
+	}
+	if o.takeSharedNow() {
+		return nil
+	}
+	if err := v.queueing.acquire(ctx, &o.wait, deadline, 1); err != nil {
+		return err
+	}
+	defer v.queueing.release(1)
+	return o.takeShared(ctx, deadline)
+}
+
+func (o *op) takeShared(ctx context.Context, deadline time.Time) error {
+	e := o.v.e
+	if o.large > 0 {
+		if err := e.large.acquire(ctx, &o.wait, deadline, o.large); err != nil {
+			return err
+		}
+	}
+	if o.ahead > 0 {
+		if err := e.ahead.acquire(ctx, &o.wait, deadline, o.ahead); err != nil {
+			e.giveShared(o.large, 0)
+			return err
+		}
+	}
+	if o.class = o.v.class(); o.takeRoomNow() {
+		return nil
+	}
+	err := o.takeRoom(ctx, deadline)
+	if err != nil {
+		e.giveShared(o.large, o.ahead)
+	}
+	return err
+}
+
+// takeRoom waits for room in the journal and for memory.
+func (o *op) takeRoom(ctx context.Context, deadline time.Time) error {
+	o.v.e.destage.WakeBacklog() // any volume with records may hold up the oldest segment
+	defer o.v.e.space.spill.wantsRoom(o.v)()
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if err := o.v.e.journal.Reserve(ctx, o.space, o.class); err != nil || o.space == 0 {
+		return err
+	}
+	bufs, err := o.v.e.arena.Alloc(ctx, o.space)
+	if err != nil {
+		o.v.e.journal.Unreserve(o.space)
+		return err
+	}
+	o.land(bufs)
+	return nil
+}
+
+func (o *op) land(bufs [][]byte) {
+	o.mem = o.v.e.newPayload(bufs)
+	o.entry.Payload, o.entry.Memory = bufs, o.mem
+}
+
+// abandon gives everything back; nothing was submitted.
+func (o *op) abandon() {
+	o.arrived()
+	if o.mem != nil {
+		o.mem.leave()
+	}
+	if o.charge > 0 {
+		o.v.e.journal.Unreserve(o.space)
+		o.v.budget.release(o.charge)
+		o.v.e.giveShared(o.large, o.ahead)
+	}
+	o.leave()
+}
