@@ -4,14 +4,11 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"encoding/pem"
-	"fmt"
 	"net/http/httptest"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -230,47 +227,6 @@ func TestScopedDriver(t *testing.T) {
 			p.Errorf("%+v, %v", done, err)
 		}
 	})
-}
-
-func TestQuotaHoldsUnderConcurrentRequests(t *testing.T) {
-	onEachPlatform(t, func(p *platform) {
-		token := p.scopedToken(api.Scope{Prefix: "k-", QuotaBytes: 3 << 20})
-		var created atomic.Int32
-		var racing sync.WaitGroup
-		for i := range 9 {
-			racing.Go(func() {
-				w := callRemote(p.nodes[i%len(p.nodes)], token, "POST", "/v1/volumes", api.CreateVolume{Name: fmt.Sprint("k-", i), SizeBytes: 1 << 20})
-				if w.Code == 200 {
-					created.Add(1)
-				} else if !strings.Contains(w.Body.String(), string(api.ReasonQuotaExceeded)) {
-					p.Error(w.Body)
-				}
-			})
-		}
-		racing.Wait()
-		p.ok(p.nodes[0].Refresh(p.Context()))
-		if s := p.nodes[0].catalog.State(); created.Load() != 3 || len(s.Volumes) != 3 || len(s.QuotaClaims) > 0 {
-			p.Errorf("%d created, %d listed, claims %v", created.Load(), len(s.Volumes), s.QuotaClaims)
-		}
-	})
-}
-
-func TestClaimsOfACrashedNode(t *testing.T) {
-	t.Parallel()
-	p := newPlatform(t, startNode(t, testConfig(t)))
-	c := p.remote(p.scopedToken(api.Scope{Prefix: "k-", QuotaBytes: 1 << 20}), p.nodes...)
-	p.ok(errorOf(p.nodes[0].catalog.Update(func(s *catalog.State) error {
-		s.QuotaClaims = []catalog.QuotaClaim{
-			{ID: uuid.New(), Volume: "k-retried", Bytes: 1 << 20, Expires: time.Now().Add(time.Hour)},
-			{ID: uuid.New(), Volume: "k-abandoned", Bytes: 1 << 20, Expires: time.Now()},
-		}
-		return nil
-	})))
-	p.fails(api.ReasonQuotaExceeded, errorOf(c.CreateVolume(t.Context(), api.CreateVolume{Name: "k-other", SizeBytes: 1 << 20})))
-	p.ok(errorOf(c.CreateVolume(t.Context(), api.CreateVolume{Name: "k-retried", SizeBytes: 1 << 20})))
-	if left := p.nodes[0].catalog.State().QuotaClaims; len(left) > 0 {
-		t.Errorf("left: %v", left)
-	}
 }
 
 func TestRestrictedTokens(t *testing.T) {

@@ -170,6 +170,7 @@ func (c *Client) exchange(ctx context.Context, method, path string, request any,
 	if c.token != "" {
 		r.Header.Set("Authorization", "Bearer "+c.token)
 	}
+	forwardScope(ctx, r.Header)
 	var sent atomic.Bool
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
 	response, err := c.http.Do(r.WithContext(httptrace.WithClientTrace(ctx, trace)))

@@ -23,7 +23,7 @@ var scopeRules = map[string]scopeRule{
 	"GET /v1/volumes":                  nil,
 	"POST /v1/volumes":                 confineCreate,
 	"GET /v1/volumes/{name}":           nil,
-	"PATCH /v1/volumes/{name}":         confineChange,
+	"PATCH /v1/volumes/{name}":         allow(policyFields + "compress max_iops max_bytes_per_second burst_seconds"),
 	"DELETE /v1/volumes/{name}":        allow("purge purge_after_seconds"),
 	undeleteRoute:                      allow("as"),
 	"PATCH /v1/volumes/{name}/labels":  allow("set remove"),
@@ -69,16 +69,14 @@ type scopedCall struct {
 	Scope
 	router Router
 	scopes ScopeRouter
-	volume Volume // that the path names, as Resolve returns it
-
-	// If charged is set, the request gives the volume of that name sizeBytes.
-	charged   string
-	sizeBytes int64
 }
 
 // dispatchInScope is dispatch within the caller's scope.
 func (o *Options) dispatchInScope(e *endpoint, r request) (result any, err error) {
 	if r.principal.Scope == (Scope{}) {
+		if o.Router == nil { // only the handler for peers has none
+			r.ctx = withForwardedScope(r.ctx, r.http.Header)
+		}
 		return o.dispatch(e, r)
 	}
 	c := &scopedCall{request: r, Scope: r.principal.Scope, router: o.Router, scopes: o.Router.(ScopeRouter)}
@@ -86,26 +84,18 @@ func (o *Options) dispatchInScope(e *endpoint, r request) (result any, err error
 	if strings.HasPrefix(e.Path, "/v1/volumes/{name}") && e.pattern() != undeleteRoute {
 		// From here on the volume goes by its UUID, which no other volume can take meanwhile.
 		name, _, _ := strings.Cut(c.args[0], "@")
-		if c.volume, err = c.own(name); err != nil {
+		v, err := c.own(name)
+		if err != nil {
 			return nil, err
 		}
-		c.args = append([]string{c.volume.UUID + c.args[0][len(name):]}, c.args[1:]...)
+		c.args = append([]string{v.UUID + c.args[0][len(name):]}, c.args[1:]...)
 	}
 	if rule := scopeRules[e.pattern()]; rule != nil {
 		if err := rule(c); err != nil {
 			return nil, err
 		}
 	}
-	run := func(ctx context.Context) (err error) {
-		c.ctx = ctx
-		result, err = o.dispatch(e, c.request)
-		return err
-	}
-	if c.charged == "" {
-		err = run(c.ctx)
-	} else {
-		err = c.scopes.WithinQuota(c.ctx, c.Scope, c.charged, c.sizeBytes, run)
-	}
+	result, err = o.dispatch(e, c.request)
 	return c.redact(result), redactError(err)
 }
 
@@ -152,18 +142,10 @@ func (c *scopedCall) requireNew(name string) error {
 
 func confineCreate(c *scopedCall) error {
 	in := c.in.(*CreateVolume)
-	c.charged, c.sizeBytes = in.Name, in.SizeBytes
 	if err := c.requireNew(in.Name); err != nil {
 		return err
 	}
 	return allow(policyFields + "name block_size labels compress encrypt limits")(c)
-}
-
-func confineChange(c *scopedCall) error {
-	if size := c.in.(*ChangeVolume).SizeBytes; size != nil {
-		c.charged, c.sizeBytes = c.volume.Name, *size
-	}
-	return allow(policyFields + "compress max_iops max_bytes_per_second burst_seconds")(c)
 }
 
 func confineRename(c *scopedCall) error {
@@ -188,36 +170,11 @@ func confineGroup(c *scopedCall) error {
 	return allow("volumes name labels retain")(c)
 }
 
-// confineClone fixes the clone's size, so that it cannot differ from what the quota was asked for.
-func confineClone(c *scopedCall) (err error) {
-	in := c.in.(*CloneVolume)
-	if err := c.requireNew(in.Name); err != nil {
+func confineClone(c *scopedCall) error {
+	if err := c.requireNew(c.in.(*CloneVolume).Name); err != nil {
 		return err
 	}
-	if err := allow(policyFields + "snapshot name labels limits")(c); err != nil || c.QuotaBytes == 0 {
-		return err
-	}
-	if in.SizeBytes == 0 {
-		in.SizeBytes, err = c.cloneSize(in)
-	}
-	c.charged, c.sizeBytes = in.Name, in.SizeBytes
-	return err
-}
-
-func (c *scopedCall) cloneSize(in *CloneVolume) (int64, error) {
-	if in.Snapshot == "" {
-		if earlier, found := c.scopes.Resolve(in.Name); found { // the parent may have grown since
-			return min(earlier.SizeBytes, c.volume.SizeBytes), nil
-		}
-		return c.volume.SizeBytes, nil
-	}
-	owner, release, err := c.router.Owner(c.volume.UUID)
-	if err != nil {
-		return 0, err
-	}
-	defer release()
-	s, err := owner.(SnapshotService).Snapshot(c.ctx, c.volume.UUID, in.Snapshot)
-	return s.SizeBytes, err
+	return allow(policyFields + "snapshot name labels limits")(c)
 }
 
 // redact removes what links a reply to the rest of the site: an administrator may have cloned or

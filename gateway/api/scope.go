@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/google/uuid"
@@ -32,24 +34,39 @@ func errOutOfScope(format string, args ...any) error {
 
 type scopeKey struct{}
 
-// ScopeOf returns the scope of the request that a Service is answering. Only the node that received
-// the request knows it.
+// ScopeOf returns the scope of the request that a Service is answering. The Service enforces its
+// quota.
 func ScopeOf(ctx context.Context) Scope {
 	s, _ := ctx.Value(scopeKey{}).(Scope)
 	return s
 }
 
+// scopeHeader carries the scope of a request from the node that has checked it to the volume's owner.
+const scopeHeader = "Isergate-Scope"
+
+func forwardScope(ctx context.Context, h http.Header) {
+	if s := ScopeOf(ctx); s.QuotaBytes > 0 {
+		h.Set(scopeHeader, strconv.FormatInt(s.QuotaBytes, 10)+" "+s.Prefix)
+	}
+}
+
+func withForwardedScope(ctx context.Context, h http.Header) context.Context {
+	quota, prefix, _ := strings.Cut(h.Get(scopeHeader), " ")
+	bytes, err := strconv.ParseInt(quota, 10, 64)
+	if err != nil {
+		return ctx
+	}
+	return context.WithValue(ctx, scopeKey{}, Scope{Prefix: prefix, QuotaBytes: bytes})
+}
+
 // ScopeRouter is implemented by a Router that can confine requests. Without one, a Handler refuses
 // scoped tokens.
 type ScopeRouter interface {
-	// Resolve returns the UUID, name and size of a volume that is given by name or UUID. A deleted
+	// Resolve returns the UUID and name of a volume that is given by name or UUID. A deleted
 	// volume has a Trash with its former name.
 	Resolve(volume string) (Volume, bool)
 	// TargetScope returns the prefix of the token that made a host's target, or "".
 	TargetScope(target string) string
-	// WithinQuota runs grow, which creates the named volume or raises its size, if the quota allows
-	// that size. Concurrent calls on any node take it into account.
-	WithinQuota(ctx context.Context, s Scope, volume string, sizeBytes int64, grow func(context.Context) error) error
 }
 
 // GivenName returns the volume's name, or the one that it had before it was deleted.

@@ -14,23 +14,25 @@ import (
 // or grows it is in flight. It needs format level 4.
 type QuotaClaim struct {
 	ID      uuid.UUID `json:"id"`
-	Volume  string    `json:"volume"` // name
+	For     uuid.UUID `json:"for"`    // the volume, which may not be listed yet
+	Volume  string    `json:"volume"` // its name, which selects the quotas
 	Bytes   int64     `json:"bytes"`
 	Expires time.Time `json:"expires"` // in case the node crashes
 }
 
-// Provisioned returns the size of each volume whose name has the prefix, raised to its claims.
-// Deleted volumes do not count.
-func (s *State) Provisioned(prefix string, now time.Time) map[string]int64 {
-	sizes := map[string]int64{}
-	for i := range s.Volumes {
-		if v := &s.Volumes[i]; !v.Trashed() && strings.HasPrefix(v.Name, prefix) {
-			sizes[v.Name] = v.SizeBytes
-		}
-	}
+// Provisioned returns the size of each volume whose name has the prefix, raised to its claims. A
+// deleted volume counts only while it has a claim. The keys are UUIDs because names move.
+func (s *State) Provisioned(prefix string, now time.Time) map[uuid.UUID]int64 {
+	sizes := map[uuid.UUID]int64{}
 	for _, c := range s.QuotaClaims {
 		if strings.HasPrefix(c.Volume, prefix) && now.Before(c.Expires) {
-			sizes[c.Volume] = max(sizes[c.Volume], c.Bytes)
+			sizes[c.For] = max(sizes[c.For], c.Bytes)
+		}
+	}
+	for i := range s.Volumes {
+		v := &s.Volumes[i]
+		if claimed := sizes[v.ID]; claimed > 0 || !v.Trashed() && strings.HasPrefix(v.Name, prefix) {
+			sizes[v.ID] = max(claimed, v.SizeBytes)
 		}
 	}
 	return sizes

@@ -56,13 +56,14 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	if err := cmp.Or(finishClone(&draft, entry.ID, r), checkIntact(parent, from), a.requireBucket(ctx, parent)); err != nil {
 		return uuid.Nil, err
 	}
-	ctx, finish := a.operations.startReading(ctx, "clone", &entry)
-	if r.Snapshot == "" {
-		err = parent.CloneLive(ctx, entry)
-	} else {
-		err = parent.Clone(ctx, from, entry)
-	}
-	finish(err)
+	err = a.withinQuota(ctx, entry, func(ctx context.Context) (err error) {
+		ctx, finish := a.operations.startReading(ctx, "clone", &entry)
+		defer func() { finish(err) }()
+		if r.Snapshot == "" {
+			return parent.CloneLive(ctx, entry)
+		}
+		return parent.Clone(ctx, from, entry)
+	})
 	if api.IsIdempotent(ctx) && api.ReasonOf(err) == api.ReasonAlreadyExists { // an earlier attempt is still running
 		err = conflict("volume %s is being created: retry", r.Name).Because(api.ReasonInProgress)
 	}

@@ -49,7 +49,8 @@ func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.Undelet
 	}
 	v, err := a.lookup(entry.ID.String())
 	if err == nil {
-		err = router{a}.WithinQuota(ctx, scope, as, entry.SizeBytes, func(context.Context) error { return v.Undelete(as) })
+		want := catalog.Volume{ID: entry.ID, Name: as, SizeBytes: entry.SizeBytes}
+		err = a.withinQuota(ctx, want, func(context.Context) error { return v.Undelete(as) })
 	}
 	if err != nil {
 		return api.Volume{}, err

@@ -106,7 +106,7 @@ func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Vol
 		return api.Volume{}, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
 	a.opt.Buckets.Ask(ctx, entry.Bucket) // so that the reply says whether it is reachable
-	err = a.opt.Volumes.Create(entry, labelAndMap(entry.ID, r))
+	err = a.withinQuota(ctx, entry, func(context.Context) error { return a.opt.Volumes.Create(entry, labelAndMap(entry.ID, r)) })
 	if api.IsIdempotent(ctx) && api.ReasonOf(err) == api.ReasonAlreadyExists {
 		entry.ID, err = a.existingVolume(r, entry)
 	}
@@ -210,7 +210,7 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 		err = a.changeCache(ctx, v, r)
 	}
 	if err == nil && r.SizeBytes != nil {
-		err = v.Resize(ctx, *r.SizeBytes)
+		err = a.resize(ctx, v, *r.SizeBytes)
 	}
 	if err == nil && (r.Ack != nil || r.Flush != nil || r.OnUnmet != nil || r.RecoveryPointSeconds != nil || r.DirtyBudgetBytes != nil) {
 		err = v.ChangePolicy(change)

@@ -190,7 +190,7 @@ func (v *Volume) Resize(ctx context.Context, size int64) error {
 	switch now := v.size.Load(); {
 	case size < now:
 		return api.Errorf(api.CodeInvalid, "volume %s is %s and cannot shrink, because its end may hold data", v.Name(), units.Size(now))
-	case size == now:
+	case size == now && size <= v.Entry().SizeBytes: // after a crash, only the engine may have the size
 		return nil
 	case v.Entry().Trashed():
 		return CheckLive(v.Entry())
@@ -198,6 +198,7 @@ func (v *Volume) Resize(ctx context.Context, size int64) error {
 	if err := engine.Resize(ctx, size); err != nil {
 		return fmt.Errorf("cannot resize volume %s: %w", v.Name(), err)
 	}
+	reached("resize: logged")
 	if _, err := v.set.Update(v.edit(func(entry *catalog.Volume) { entry.SizeBytes = max(entry.SizeBytes, size) })); err != nil {
 		return err
 	}
