@@ -15,6 +15,8 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // newTransport tunes the SDK's transport, which carries the trusted authorities.
@@ -147,6 +149,7 @@ func (p *progress) cause(err error) error {
 type watchedUpload struct {
 	p     *progress
 	whole time.Duration // deadline once all was read
+	turn  fair.Yielder
 
 	mu      sync.Mutex // held while the body's memory is read
 	body    io.ReadCloser
@@ -172,6 +175,7 @@ func (u *watchedUpload) Close() error {
 
 // Read implements io.Reader. There is no WriteTo: what is sent is a copy.
 func (u *watchedUpload) Read(b []byte) (int, error) {
+	u.turn.Step()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.revoked {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -30,6 +31,8 @@ type Builder struct {
 	filled    []int32 // payload bytes of each frame that are known to be in place
 	sealed    int     // frames from the first on that have their checksum
 	sealedSum uint32  // CRC32C of those
+
+	turn fair.Yielder
 }
 
 // headerSlack lets a format 3 header outgrow its estimate without a copy of the payload.
@@ -65,6 +68,7 @@ func (b *Builder) Name(volume uuid.UUID, p Position) {
 // Filled notes that n bytes of payload from byte at on are in place and will not change: the frames that they complete get their checksums, in
 // order, while the processor's cache has them. Filled is told of each byte at most once; of what it is not told, Finish sees to.
 func (b *Builder) Filled(at, n int64) {
+	b.turn.Step()
 	for end := at + n; at < end; {
 		frame := at / FramePayload
 		k := min(end, (frame+1)*FramePayload) - at
@@ -80,6 +84,7 @@ func (b *Builder) Filled(at, n int64) {
 
 // seal gives the next frame, of n bytes with its trailer, its checksum.
 func (b *Builder) seal(n int) {
+	b.turn.Step()
 	at := b.header + b.sealed*FrameBytes
 	frame := b.buf[at : at+n]
 	n -= FrameTrailer

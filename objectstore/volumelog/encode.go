@@ -68,6 +68,7 @@ func (b *Builder) encodeFrames(h *Header) []byte {
 	out := b.encoded[:int(h.HeaderBlocks)*HeaderBlock]
 	h.FramesCRC = 0
 	for i := range frameCount(b.used) {
+		b.turn.Step()
 		body, codec, start := b.Frame(i), codecNone, len(out)
 		if h.FrameLengths != nil && int(h.FrameLengths[i])-overhead < len(body) {
 			n := int(h.FrameLengths[i]) - overhead
@@ -93,6 +94,7 @@ func (b *Builder) encodeFrames(h *Header) []byte {
 func (b *Builder) contentSum(key *dataKey, salt [saltBytes]byte) uint64 {
 	sums := salt[:]
 	for i := range frameCount(b.used) {
+		b.turn.Step()
 		frame := b.Frame(i)
 		sums = append(sums, frame[len(frame):len(frame)+FrameTrailer]...)
 	}

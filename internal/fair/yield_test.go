@@ -1,0 +1,40 @@
+package fair
+
+import (
+	"os"
+	"runtime"
+	"sync/atomic"
+	"testing"
+)
+
+// On one processor, a goroutine whose descriptor became readable runs within a few yields.
+func TestYieldPollsTheNetwork(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	defer w.Close()
+	var received atomic.Int64
+	go func() {
+		for b := make([]byte, 1); ; received.Add(1) {
+			if _, err := r.Read(b); err != nil {
+				return
+			}
+		}
+	}()
+	const messages = 200
+	yields := 0
+	for sent := int64(1); sent <= messages; sent++ {
+		if _, err := w.Write([]byte{0}); err != nil {
+			t.Fatal(err)
+		}
+		for ; received.Load() < sent; yields++ {
+			yield()
+		}
+	}
+	if yields > 5*messages {
+		t.Errorf("%d yields for %d messages", yields, messages)
+	}
+}
