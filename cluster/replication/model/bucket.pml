@@ -17,6 +17,8 @@
  * LATE_DELETES lets a DELETE arrive at any later time, and again, whatever the key holds by then.
  * FOLLOWER adds a replica that reads the log at any pace. Any data object before the newest
  * checkpoint may go here; collect.pml decides which of them must stay.
+ * STANDBY makes writer 3 a standby site: it reads to the end of the log, which no owner has confirmed, and its
+ * restore continues from there instead of from a checkpoint. It needs RESTORE.
  */
 
 #ifndef CLUSTER
@@ -92,6 +94,8 @@ byte seen;                            /* bits: 1 a collected object came back, 2
 #endif
 
 byte i, o, e1, s1, l1, t1;
+byte re = 1, rs, rl;                  /* a follower's next key, and the LSN of its map */
+byte rtag[LSNS];                      /* a standby's map: the record that it holds, per LSN */
 
 /* The record that belongs at LSN l, in the lineage that goes on. */
 #define REOPENED     (phase[OTHER] == RUNNING)
@@ -156,8 +160,15 @@ inline claim(w, l) {
 #define FOREIGN(w, o) (KIND(o) == OPEN && WRITER(o) == OTHER && (w) != OTHER)
 #define FOREIGNCKPT(w) (ckother && (w) != OTHER)
 #endif
+inline load_map() {
+	for (l1 : 1 .. LSNS) { rtag[l1 - 1] = (l1 <= ckl -> olog[l1 - 1] : 0) }
+	l1 = 0
+}
 inline from_checkpoint(w) {
 	fe[w] = cke; fs[w] = cks; fl[w] = ckl;
+#ifdef STANDBY
+	if :: w == OTHER -> load_map() :: else fi;
+#endif
 	if :: cke >= epoch[w] || FOREIGNCKPT(w) -> phase[w] = STOPPED :: else fi
 }
 
@@ -199,7 +210,12 @@ inline OtherCluster() { d_step {
 	:: else -> break
 	od;
 	phase[OTHER] = (epoch[OTHER] > EPOCHS -> STOPPED : FENCING);
+#ifdef STANDBY
+	fe[OTHER] = re; fs[OTHER] = rs; fl[OTHER] = rl;
+	re = 1; rs = 0; rl = 0;
+#else
 	from_checkpoint(OTHER);
+#endif
 	printf("another cluster starts to restore, as epoch %d\n", epoch[OTHER]);
 	i = 0; s1 = 0
 } }
@@ -229,7 +245,14 @@ inline Fence(w) { d_step {
 	o = OBJ(fe[w], fs[w]);
 	if
 	:: FOREIGN(w, o) -> phase[w] = STOPPED
-	:: KIND(o) == DATA -> fl[w] = LSNOF(WRITER(o), fs[w]); fs[w] = fs[w] + 1
+	:: KIND(o) == DATA ->
+#ifdef STANDBY
+		if
+		:: w == OTHER -> assert(LSNOF(WRITER(o), fs[w]) == fl[w] + 1); rtag[fl[w]] = TAG(o)
+		:: else
+		fi;
+#endif
+		fl[w] = LSNOF(WRITER(o), fs[w]); fs[w] = fs[w] + 1
 	:: KIND(o) == OPEN && !FOREIGN(w, o) -> fs[w] = fs[w] + 1
 	:: KIND(o) == FENCE ->
 		/* in place: if a newer checkpoint lies beyond it, the key was missing because it was collected: go on there */
@@ -277,7 +300,14 @@ inline Open(w) { d_step {
 #endif
 		if :: w == OTHER -> base[w] = fl[w]; mine[w] = fl[w] :: else fi;
 		assert(fl[w] <= base[w] || ALLOWAHEAD);                             /* its journal holds what the bucket holds */
-		claim(w, fl[w])
+		claim(w, fl[w]);
+#ifdef STANDBY
+		if                                                                  /* the promoted map is that of the log */
+		:: w == OTHER -> for (l1 : 1 .. LSNS) { assert(l1 > fl[w] || rtag[l1 - 1] == olog[l1 - 1]); rtag[l1 - 1] = 0 }
+		:: else
+		fi;
+		l1 = 0
+#endif
 	:: else ->
 		if
 		:: w == OTHER && epoch[w] < EPOCHS -> epoch[w] = epoch[w] + 1      /* taken: close that one too */
@@ -368,7 +398,6 @@ inline Collect(e, s) { d_step {
 } }
 
 /* ==== a lagging follower ========================================================================================= */
-byte re = 1, rs, rl;                  /* its next key, and the LSN of its map */
 #ifdef BUG_FOLLOWER_TRUSTS_FENCE
 #define JOINS(o) true
 #else
@@ -390,6 +419,38 @@ inline Follow() { d_step {
 	fi;
 	printf("the follower is at (%d, %d), LSN %d\n", re, rs, rl);
 	o = 0
+} }
+
+/* ==== a standby site ============================================================================================= */
+#ifdef BUG_STANDBY_SKIPS_HOLE
+#define SKIPS true
+#else
+#define SKIPS false
+#endif
+/* It takes an object together with the fences and open objects before it, and so never rests behind a fence. */
+inline Standby() { d_step {
+	phase[OTHER] == IDLE ->
+	e1 = re; s1 = rs;
+	do
+	:: e1 > EPOCHS || s1 >= SEQS -> break
+	:: else ->
+		o = OBJ(e1, s1);
+		if
+		:: KIND(o) == DATA ->
+			assert(LSNOF(WRITER(o), s1) == rl + 1 || SKIPS);                /* O5 */
+			rl = LSNOF(WRITER(o), s1); rtag[rl - 1] = TAG(o); re = e1; rs = s1 + 1;
+			break
+		:: KIND(o) == OPEN && JOINS(o) -> s1++
+		:: KIND(o) == FENCE && !(cke == e1 && cks > s1) -> e1++; s1 = 0
+		:: else ->
+			if
+			:: cke > e1 || (cke == e1 && cks > s1) -> re = cke; rs = cks; rl = ckl; load_map(); break
+			:: else -> if :: SKIPS && o == NONE -> s1++ :: else -> break fi
+			fi
+		fi
+	od;
+	printf("the standby is at (%d, %d), LSN %d\n", re, rs, rl);
+	o = 0; e1 = 0; s1 = 0
 } }
 
 /* ==== all together =============================================================================================== */
@@ -450,6 +511,9 @@ init {
 	EACH_KEY(Collect)
 #ifdef FOLLOWER
 	:: Follow()
+#endif
+#ifdef STANDBY
+	:: Standby()
 #endif
 	:: Restore()
 #ifdef GOAL
