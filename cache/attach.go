@@ -199,6 +199,7 @@ func (r *replayed) whole() bool { return r.seen && r.first <= 1 }
 // purge its objects are deleted too, unless a newer owner has them (volumelog.ErrNotOwner).
 // It may be repeated after a failure.
 func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Bucket, purge bool) error {
+	e.endFollower(id)
 	e.mu.Lock()
 	v := e.volumes[id]
 	e.mu.Unlock()

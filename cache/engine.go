@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -65,12 +67,13 @@ type Engine struct {
 	ctx    context.Context // ends when the engine closes
 	cancel context.CancelFunc
 
-	mu       sync.Mutex
-	volumes  map[uuid.UUID]*Volume
-	replayed map[uuid.UUID]*replayed // found in the journal, not opened yet
-	readers  map[uuid.UUID]*Volume   // of open SnapshotReaders
-	closed   bool
-	draining bool
+	mu        sync.Mutex
+	volumes   map[uuid.UUID]*Volume
+	replayed  map[uuid.UUID]*replayed // found in the journal, not opened yet
+	readers   map[uuid.UUID]*Volume   // of open SnapshotReaders
+	followers map[uuid.UUID]*Follower
+	closed    bool
+	draining  bool
 
 	reclaiming sync.Mutex // one reclaim at a time
 
@@ -87,10 +90,11 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	}
 	e := &Engine{
 		opt: opt, log: opt.Logger,
-		volumes:  map[uuid.UUID]*Volume{},
-		readers:  map[uuid.UUID]*Volume{},
-		replayed: map[uuid.UUID]*replayed{},
-		outlets:  map[string]*outlet{},
+		volumes:   map[uuid.UUID]*Volume{},
+		readers:   map[uuid.UUID]*Volume{},
+		replayed:  map[uuid.UUID]*replayed{},
+		followers: map[uuid.UUID]*Follower{},
+		outlets:   map[string]*outlet{},
 
 		node:       work.Node{Pacer: work.NewPacer(opt.DestageRate), MaxObjectBytes: opt.MaxObjectBytes, CommandWait: opt.CommandWait},
 		rebuilders: destage.NewBuilders(2),
@@ -349,7 +353,11 @@ func (e *Engine) Close(ctx context.Context) error {
 	for _, v := range e.readers {
 		v.close()
 	}
+	followers := slices.Collect(maps.Values(e.followers))
 	e.mu.Unlock()
+	for _, f := range followers {
+		f.Close()
+	}
 	var served []*Volume
 	for _, v := range e.all() {
 		if v.serving() == nil {

@@ -11,6 +11,9 @@ import (
 
 // openHome opens the home map as it was last saved.
 func (v *Volume) openHome() error {
+	if !v.followed {
+		v.e.endFollower(v.id)
+	}
 	if err := v.home.Open(); err != nil {
 		return err
 	}
@@ -44,7 +47,7 @@ func (h homeHost) Stamp(meta *home.Meta) {
 		meta.Epoch--
 	}
 	v.mu.RUnlock()
-	meta.Incarnation = v.e.journal.Incarnation()
+	meta.Incarnation, meta.Followed = v.e.journal.Incarnation(), v.followed
 	meta.Lineage, meta.Settings = v.tier.Lineage(), v.destage.SettingsSummary()
 	meta.Lost, meta.Journaled = v.lost.Load(), uint64(v.local.get().LSN)
 }

@@ -47,7 +47,7 @@ type RestoreReport struct {
 
 // Restore takes a volume over from its bucket alone, and serves it: what the bucket holds is a prefix
 // of the volume's writes. Whoever owned it before is fenced. Of cfg, name, size, block size and policy may be
-// zero; they are then as the bucket says, and the report has them.
+// zero; they are then as the bucket says, and the report has them. A Follower's map and cached data are kept.
 func (e *Engine) Restore(ctx context.Context, cfg VolumeConfig) (*Volume, RestoreReport, error) {
 	return e.RestoreWith(ctx, cfg, RestoreOptions{})
 }
@@ -95,12 +95,12 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	if err := v.openHome(); err != nil {
 		return nil, none, err
 	}
-	if err := v.clearHome(); err != nil {
+	options := volumelog.RestoreOptions{CheckData: true, AllowLoss: o.AllowLoss}
+	if err := v.resumeFollowed(ctx, &options); err != nil {
 		return nil, none, err
 	}
 	t := v.takeOver()
-	w, state, err := volumelog.RestoreWith(ctx, v.home.Bucket, cfg.ID, volumelog.NewIdentity(e.opt.Node), t.replay(),
-		volumelog.RestoreOptions{CheckData: true, AllowLoss: o.AllowLoss})
+	w, state, err := volumelog.RestoreWith(ctx, v.home.Bucket, cfg.ID, volumelog.NewIdentity(e.opt.Node), t.replay(), options)
 	if err != nil {
 		return nil, none, err
 	}

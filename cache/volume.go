@@ -83,6 +83,8 @@ type Volume struct {
 	inFlight   inFlight
 	follower   following
 
+	followed bool // the volume is that of a Follower
+
 	lost atomic.Bool // acknowledged writes were lost and no flush has said so yet
 
 	snaps snapshots

@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -30,6 +31,22 @@ func Follow(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from Positi
 	}
 	w := &walker{b: steady(b), id: id, replay: r, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, until: until, pos: from, lsn: fromLSN}
 	return w.follow(ctx)
+}
+
+// FollowAll is Follow for a standby site, which has no owner to name an LSN: it reads to the end of
+// the log, through restores as well. The caller must first check with ReadFork that the bucket holds
+// its history. It keeps the place behind the last object applied, never State.Position, which may lie
+// behind a temporary fence.
+func FollowAll(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from Position, fromLSN uint64, r Replay) (State, error) {
+	w := &walker{b: steady(b), id: id, replay: r, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64}
+	err := w.start(ctx, from, fromLSN)
+	if err == nil {
+		err = w.walk(ctx, math.MaxUint64, nil)
+	}
+	if err != nil || w.attributes == (Attributes{}) {
+		return State{}, cmp.Or(w.checkTombstone(ctx), unstop(err), fmt.Errorf("%w: %v", ErrNoVolume, id))
+	}
+	return w.state(w.pos.Epoch, w.generation), nil
 }
 
 // CheckLog is Follow from the start, but reads no map and hands out nothing.

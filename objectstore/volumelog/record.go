@@ -23,6 +23,9 @@ func recordLimit(magic string) int {
 	if magic == magicKeys || magic == magicTombstone {
 		return 1 << 20 // they list ancestors and clones
 	}
+	if magic == magicSite {
+		return maxSiteRecord
+	}
 	if magic == magicDamage {
 		return maxDamageRecord
 	}

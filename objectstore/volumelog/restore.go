@@ -20,6 +20,13 @@ type RestoreOptions struct {
 	// State.Position, with State.Snapshots, before it serves the volume: readers cannot reach the
 	// new epoch otherwise. It also accepts a clone without its pin, which is otherwise ErrBadCopy.
 	AllowLoss bool
+
+	// From, if set, is how far the caller has followed the log, as in Want. The restore continues
+	// from there, and CheckData then covers only a checkpoint that it has to load. The caller must
+	// have checked with ReadFork that the bucket holds its history.
+	From          Position
+	FromLSN       uint64
+	FromSnapshots *SnapshotTable
 }
 
 // Restore is RestoreWith with the default options.
@@ -43,6 +50,7 @@ func RestoreWith(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer
 		if !errors.Is(err, ErrFenced) || errors.Is(err, ErrPurged) || attempt == restoreAttempts {
 			return w, state, err
 		}
+		o.From = Position{} // the caller's state has moved on
 	}
 }
 
@@ -109,7 +117,8 @@ func (r *restorer) prepare(ctx context.Context) error {
 	if r.options.CheckData {
 		r.referenced = map[Position]bool{}
 	}
-	if err := r.load(ctx); err != nil {
+	r.snapshots = r.options.FromSnapshots
+	if err := r.start(ctx, r.options.From, r.options.FromLSN); err != nil {
 		return err
 	}
 	if r.missing, err = r.missingData(ctx); err == nil {

@@ -32,6 +32,7 @@ type Meta struct {
 	Owner       uuid.UUID          `json:"owner,omitzero"`      // node that began the newest epoch of a replicated volume
 	Journaled   uint64             `json:"journaled,omitempty"` // the journal had synced up to here
 	Lineage     []EpochWriter      `json:"lineage,omitempty"`   // identifies the versions in the read cache
+	Followed    bool               `json:"followed,omitempty"`  // the map is that of a standby site
 	Settings    string             `json:"settings,omitempty"`  // summary of the settings record in the bucket
 
 	Snapshots *volumelog.SnapshotTable `json:"snapshots,omitempty"` // as of LSN
