@@ -115,6 +115,13 @@ var collectionChecks = []modelCheck{
 	{caught, "R11 clone before its pin is stored", "collect", "TAKEOVER SNAPSHOTS CLONE BUG_CLONE_BEFORE_PIN_STORED", false},
 	{caught, "R11 unpin without a tombstone", "collect", "LSNS=6 SNAPSHOTS CLONE BUG_UNPIN_WITHOUT_TOMBSTONE", false},
 	{caught, "R11 unpin right after flattening", "collect", "LSNS=6 SNAPSHOTS CLONE BUG_UNPIN_AT_FLATTEN", false},
+	{holds, "history and relocation, 5 records", "collect", "TAKEOVER RELOCATION SNAPSHOTS HISTORY", false},
+	{holds, "history and a clone, 6 records", "collect", "LSNS=6 TAKEOVER SNAPSHOTS CLONE HISTORY", false},
+	{caught, "R12 log of the window collected", "collect", "SNAPSHOTS HISTORY BUG_WINDOW_COLLECTED", false},
+	{caught, "R12 anchor taken from memory", "collect", "TAKEOVER SNAPSHOTS HISTORY BUG_ANCHOR_FROM_MEMORY", false},
+	{caught, "R13 past state of a deleted anchor", "collect", "LSNS=6 SNAPSHOTS HISTORY BUG_PAST_OF_DELETED_ANCHOR", false},
+	{caught, "R14 replay past a rollback", "collect", "LSNS=7 SNAPSHOTS HISTORY BUG_REPLAY_PAST_ROLLBACK", false},
+	{reached, "a past state outlives its anchor", "collect", "LSNS=7 SNAPSHOTS HISTORY GOAL=(snap[stored]&&held[snap[stored]]!=loc[snap[stored]]&&!anchor[stored]&&doomedData)", false},
 	{reached, "a released snapshot is collected", "collect", "LSNS=6 SNAPSHOTS CLONE GOAL=(clone==INDEPENDENT&&pin[3]&&doomedSnapshot)", false},
 }
 

@@ -1,11 +1,11 @@
 /*
  * collect.pml: which keys may be deleted. It adds references to the log of bucket.pml: a map,
- * relocation, shared parts, snapshots, rollback, a pinned clone and a node with a stale map.
- * README.md lists the rules R1 to R11; each BUG_ switch breaks one.
+ * relocation, shared parts, snapshots, rollback, a pinned clone, history and a node with a stale map.
+ * README.md lists the rules R1 to R14; each BUG_ switch breaks one.
  *
  * bucket.pml shows that all owners extend one log, so here object l holds the record with LSN l,
  * and checkpoint l covers objects 1 to l. The volume has one block, at most one snapshot at a time,
- * and one clone. Owner 0 is replaced by owner 1, but checkpoints and collects for ever.
+ * one anchor and one clone. Owner 0 is replaced by owner 1, but checkpoints and collects for ever.
  *
  * A key is doomed once a DELETE for it was sent. From then on each read may find it or not, which
  * covers late and repeated DELETEs, late PUTs and fences on collected keys.
@@ -19,7 +19,7 @@
 #define UPTO(l)     (BIT((l) + 1) - 2)
 
 /* ---- the log, and the volume after each record ---- */
-mtype = { WRITE, TRIM, MOVE, SNAP, UNSNAP, ROLLBACK, PIN, UNPIN };
+mtype = { WRITE, TRIM, MOVE, SNAP, UNSNAP, ROLLBACK, PIN, UNPIN, ANCHOR, UNANCHOR };
 mtype op[8];
 byte arg[8];                          /* the snapshot of a ROLLBACK */
 byte payload[8];                      /* a write's content is its LSN; 0 is zeros */
@@ -27,6 +27,16 @@ byte truth[8];                        /* what a read must return */
 byte loc[8];                          /* the map: the object that holds the block, or 0 */
 byte snap[8], pin[8];                 /* LSN of the live and of the pinned snapshot, or 0 */
 byte last, stored;                    /* the journal's end and the object watermark */
+
+#ifdef HISTORY
+byte anchor[8];                       /* LSN of the live anchor, or 0 */
+byte held[8], shown[8];               /* a snapshot's map, and what a read of it must return */
+#define HELD(s)  held[s]
+#define SHOWN(s) shown[s]
+#else
+#define HELD(s)  loc[s]
+#define SHOWN(s) truth[s]
+#endif
 
 /* ---- the other keys ---- */
 byte sent, arrived;                   /* checkpoint manifests */
@@ -77,6 +87,9 @@ inline append(kind) {
 	last++; op[last] = kind;
 	truth[last] = truth[stored]; loc[last] = loc[stored];
 	snap[last] = snap[stored]; pin[last] = pin[stored];
+#ifdef HISTORY
+	anchor[last] = anchor[stored];
+#endif
 	printf("owner %d journals LSN %d: %e\n", owner, last, op[last])
 }
 inline Write() { d_step {
@@ -97,6 +110,9 @@ inline Move(l) { d_step {
 inline Snap() { d_step {
 	ROOM && loc[last] && !snap[last] ->
 	append(SNAP); snap[last] = last;
+#ifdef HISTORY
+	held[last] = loc[last]; shown[last] = truth[last];
+#endif
 #ifdef BUG_RECORDED_BASE
 	retained(); base[last] = b
 #endif
@@ -109,8 +125,37 @@ inline Unsnap() { d_step { ROOM && snap[last] -> append(UNSNAP); snap[last] = 0 
 #endif
 inline Rollback(s) { d_step {
 	ROOM && HAS(built, s) && LIVE(s) ->
-	append(ROLLBACK); arg[last] = s; truth[last] = truth[s]; loc[last] = loc[s]
+	append(ROLLBACK); arg[last] = s; truth[last] = SHOWN(s); loc[last] = HELD(s)
 } }
+#ifdef HISTORY
+inline Anchor() { d_step { ROOM && !anchor[last] -> append(ANCHOR); anchor[last] = last } }
+inline Unanchor() { d_step { ROOM && anchor[last] -> append(UNANCHOR); anchor[last] = 0 } }
+
+/* A snapshot of the state after record t: the anchor's map, and the writes since. Relocations are skipped. */
+#ifdef BUG_PAST_OF_DELETED_ANCHOR
+#define ANCHORED(t) anchor[t]
+#else
+#define ANCHORED(t) (anchor[t] && anchor[t] == anchor[last])
+#endif
+inline Past(t) { d_step {
+	ROOM && !snap[last] && t <= stored && ANCHORED(t) ->
+	ok = true; j = loc[anchor[t]];
+	for (i : anchor[t] .. t) {
+		if
+		:: op[i] == WRITE -> j = i
+		:: op[i] == TRIM -> j = 0
+#ifndef BUG_REPLAY_PAST_ROLLBACK
+		:: op[i] == ROLLBACK -> ok = false
+#endif
+		:: else
+		fi
+	}
+	if
+	:: ok -> append(SNAP); snap[last] = last; held[last] = j; shown[last] = truth[t]; printf("it holds LSN %d\n", t)
+	:: else
+	fi
+} }
+#endif
 #ifdef PARTS
 #define STORABLE (op[last] != SNAP || HAS(built, last))    /* the manifest goes first */
 #else
@@ -125,6 +170,9 @@ inline Takeover() { d_step {
 	:: last > stored ->
 		built = built & ~BIT(last);   /* the new owner's manifest has another key */
 		snapshotPart[last] = 0;
+#ifdef HISTORY
+		anchor[last] = 0; held[last] = 0; shown[last] = 0;
+#endif
 		op[last] = 0; arg[last] = 0; payload[last] = 0; truth[last] = 0;
 		loc[last] = 0; snap[last] = 0; pin[last] = 0; last = stored
 	:: else
@@ -223,7 +271,7 @@ inline CloneStep() {
 
 /* ==== collection ==== */
 inline keep_snapshot(s) {
-	keepSnapshot = keepSnapshot | BIT(s); keepData = keepData | BIT(loc[s]);
+	keepSnapshot = keepSnapshot | BIT(s); keepData = keepData | BIT(HELD(s));
 #ifndef BUG_SNAPSHOT_PARTS_IGNORED
 	keepPart = keepPart | BIT(snapshotPart[s]);
 #endif
@@ -248,6 +296,17 @@ inline keep(c) {
 	k = stored;
 #else
 	k = c;
+#endif
+#ifdef HISTORY
+#ifdef BUG_ANCHOR_FROM_MEMORY
+	i = anchor[END(0)];
+#else
+	i = anchor[k];
+#endif
+	keepData = keepData | BIT(loc[i]);
+#ifndef BUG_WINDOW_COLLECTED
+	keepData = keepData | (i -> UPTO(LSNS) & ~UPTO(i - 1) : 0);
+#endif
 #endif
 #ifndef BUG_PIN_IGNORED
 	keep_snapshot(pin[k]);
@@ -291,7 +350,7 @@ inline Follow() { d_step {
 	if
 	:: op[followed] == WRITE || (op[followed] == MOVE && payload[followerLoc] == payload[followed]) -> followerLoc = followed
 	:: op[followed] == TRIM -> followerLoc = 0
-	:: op[followed] == ROLLBACK -> followerLoc = loc[arg[followed]]
+	:: op[followed] == ROLLBACK -> followerLoc = HELD(arg[followed])
 	:: else
 	fi;
 	printf("the follower applies object %d\n", followed)
@@ -334,7 +393,7 @@ inline check_snapshot(s) {
 	for (k : 0 .. s) {
 		ok = ok || (!HAS(built, s) && (k == 0 || HAS(arrived, k)) && LOADABLE(k) && REPLAYABLE(k, s))
 	}
-	assert(ok && !HAS(doomedData, loc[s]))                                               /* O2 */
+	assert(ok && !HAS(doomedData, HELD(s)) && payload[HELD(s)] == SHOWN(s))              /* O2 */
 }
 inline Check() { d_step {
 	assert(payload[loc[last]] == truth[last]);                                           /* O6 */
@@ -345,6 +404,10 @@ inline Check() { d_step {
 		if :: j > a && op[j] == ROLLBACK -> check_snapshot(arg[j]) :: else fi
 	}
 	check_snapshot(snap[stored]);
+#ifdef HISTORY
+	j = anchor[stored];
+	assert(!j || (!HAS(doomedData, loc[j]) && REPLAYABLE(j - 1, stored)));               /* O9 */
+#endif
 	if :: clone == SHARING || clone == FLATTENED -> check_snapshot(origin) :: else fi;
 #ifdef FOLLOWER
 	check_read();
@@ -385,6 +448,11 @@ init {
 	EACH(Build)
 #endif
 	EACH(Rollback)
+#endif
+#ifdef HISTORY
+	:: Anchor()
+	:: Unanchor()
+	EACH(Past)
 #endif
 #ifdef CLONE
 	:: Pin()
