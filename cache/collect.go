@@ -83,6 +83,8 @@ type BucketUsage struct {
 	// PinnedGarbageBytes is the part of PinnedBytes that no snapshot needs. It shares objects with
 	// data that they do need.
 	PinnedGarbageBytes int64
+	// HistoryBytes estimates the part of PinnedBytes that the volume's history keeps.
+	HistoryBytes int64
 
 	// Counters since the volume was opened on this node. UploadedBytes includes the next two.
 	UploadedBytes, RelocatedBytes, CheckpointBytes, DeletedBytes int64
@@ -123,7 +125,7 @@ func (v *Volume) BucketUsage() BucketUsage {
 	u, c := v.gc.Usage(), &v.home.Counters
 	return BucketUsage{
 		MeasuredAt: u.MeasuredAt, LiveBytes: u.LiveBytes, StoredBytes: u.StoredBytes, ReclaimableBytes: u.ReclaimableBytes,
-		PinnedBytes: u.PinnedBytes, PinnedGarbageBytes: u.PinnedGarbageBytes, RetainedBytes: u.RetainedBytes, Waiting: u.Waiting,
+		PinnedBytes: u.PinnedBytes, PinnedGarbageBytes: u.PinnedGarbageBytes, HistoryBytes: u.HistoryBytes, RetainedBytes: u.RetainedBytes, Waiting: u.Waiting,
 		UploadedBytes: c.Uploaded.Load(), RelocatedBytes: c.Relocated.Load(), CheckpointBytes: c.Checkpoints.Load(), DeletedBytes: c.Deleted.Load(),
 		Requests: RequestCounts{c.Get.Load(), c.Put.Load(), c.Head.Load(), c.List.Load(), c.Delete.Load()}, DownloadedBytes: c.Downloaded.Load(),
 	}

@@ -97,6 +97,7 @@ func (v *Volume) own(ctx context.Context) {
 	v.home.Schedule(term)
 	v.integrity.Schedule(term)
 	v.gc.Schedule(term)
+	v.scheduleAnchors(term)
 	v.destage.Run(ctx)
 	term.End()
 	v.gc.Reset()
@@ -140,6 +141,9 @@ func (h destageHost) Stored(ctx context.Context, o home.Object, b *volumelog.Bui
 }
 
 func (h destageHost) Applied(released bool) {
+	if h.v.home.At().Snapshots.Value().History > 0 || released {
+		h.v.snaps.anchoring.Wake()
+	}
 	if released {
 		h.v.gc.Sweep()
 	} else {

@@ -160,7 +160,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	e.journal, err = journal.Open(journal.Options{
 		FS: opt.FS, Dir: filepath.Join(opt.JournalDir, "journal"), SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
 		Sink: e, Registerer: opt.Registerer, Logger: opt.Logger, KeepFree: journalKeepsFree, KeepBytes: e.arena.Size() / 2,
-		SpillKeepFree: spillKeepsFree,
+		SpillKeepFree: spillKeepsFree, Now: opt.Clock,
 	}, e.replay)
 	if err != nil {
 		return nil, err

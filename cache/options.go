@@ -56,6 +56,8 @@ type Options struct {
 
 	// HomeStore replaces the embedded key-value store of the home maps; tests use it.
 	HomeStore homemap.Store
+	// Clock replaces time.Now as the wall clock that dates writes; tests use it.
+	Clock func() time.Time
 
 	// OnServing is called when a replica begins to serve its volume. It must not block, and may be nil.
 	OnServing func(uuid.UUID)
@@ -118,6 +120,9 @@ func (o *Options) EnsureDefaults() {
 	o.FormatLevel = cmp.Or(o.FormatLevel, volumelog.Format2)
 	if o.FS == nil {
 		o.FS = vfs.OS()
+	}
+	if o.Clock == nil {
+		o.Clock = time.Now
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()

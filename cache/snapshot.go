@@ -56,6 +56,9 @@ type snapshots struct {
 	editing  chan struct{}               // a lock, held from the check of an edit until it is in edits
 	readOnly bool                        // the volume belongs to a SnapshotReader
 
+	anchoring work.Task
+	anchors   *anchorJob // belongs to anchoring
+
 	holdMu sync.Mutex // orders changes of hold; taken before Volume.mu
 	hold   atomic.Pointer[writeHold]
 }
@@ -184,7 +187,7 @@ func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
 	case err != nil:
 		return err
 	case e.Op != volumelog.EditCreate:
-	case len(t.All()) > volumelog.MaxSnapshots && v.e.FormatLevel() < formatLevel4:
+	case len(t.All()) > volumelog.MaxSnapshots && !e.New.IsAnchor() && v.e.FormatLevel() < formatLevel4:
 		return fmt.Errorf("%w: the volume has %d snapshots: delete one, or finalize the upgrade", volumelog.ErrSnapshotLimit, volumelog.MaxSnapshots)
 	case !home.CanSave(t):
 		return fmt.Errorf("%w: the names of the volume's %d snapshots take too much room: delete one", volumelog.ErrSnapshotLimit, len(t.All())-1)
@@ -224,7 +227,7 @@ func (v *Volume) DeleteSnapshot(ctx context.Context, name string) error {
 // Snapshots lists the snapshots, oldest first, including deleted ones that clones still need. It
 // does no I/O. A replica's list may lag.
 func (v *Volume) Snapshots() (list []Snapshot) {
-	for _, s := range v.snapshotTable().All() {
+	for _, s := range v.snapshotTable().Visible() {
 		list = append(list, v.describeSnapshot(s))
 	}
 	return list
@@ -249,11 +252,7 @@ func (v *Volume) findSnapshot(name string) (Snapshot, error) {
 	if err := v.serving(); err != nil {
 		return Snapshot{}, err
 	}
-	s, err := v.snapshotTable().Find(name)
-	if err != nil {
-		return Snapshot{}, err
-	}
-	return v.describeSnapshot(s), nil
+	return v.FindSnapshot(name)
 }
 
 // WaitSnapshot returns when the snapshot is in the bucket, and known gaps in the log are bridged.
@@ -329,6 +328,8 @@ func (v *Volume) Rollback(ctx context.Context, name string) error {
 	}
 	if err = v.awaitUploadOrShortage(ctx, lsn); destage.IsShortage(err) {
 		err = fmt.Errorf("the rollback is recorded, and completes when there is space; reads wait until then: %w", err)
+	} else if err == nil && v.History().Keep > 0 {
+		_ = v.updateAnchors(ctx) // before the next write; otherwise the job does it
 	}
 	return err
 }

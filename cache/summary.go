@@ -1,6 +1,11 @@
 package cache
 
-import "time"
+import (
+	"fmt"
+	"time"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
 
 // SnapshotSummary counts a volume's snapshots.
 type SnapshotSummary struct {
@@ -16,7 +21,7 @@ func (v *Volume) SnapshotSummary() (sum SnapshotSummary) {
 	all := v.snapshotTable().All()
 	for i := range all {
 		s := &all[i]
-		if sum.Clones += len(s.Clones); s.Deleted {
+		if sum.Clones += len(s.Clones); s.Deleted || s.IsAnchor() {
 			continue
 		}
 		sum.Count, sum.Latest, sum.LatestTime = sum.Count+1, s.Name, s.Time
@@ -33,6 +38,8 @@ func (v *Volume) FindSnapshot(name string) (Snapshot, error) {
 	s, err := v.snapshotTable().Find(name)
 	if err != nil {
 		return Snapshot{}, err
+	} else if s.IsAnchor() {
+		return Snapshot{}, fmt.Errorf("%w: %.80q", volumelog.ErrNoSnapshot, name)
 	}
 	return v.describeSnapshot(s), nil
 }

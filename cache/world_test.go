@@ -30,6 +30,8 @@ type world struct {
 	collects bool // engines collect garbage all the time, without a grace period
 	spills   bool // engines run at format level 4, with a smaller journal
 
+	clock func() time.Time // of the engines; nil: time.Now
+
 	gate  sync.RWMutex // held for reading by each operation, so that a crash falls between operations
 	dead  bool         // guarded by gate
 	fault atomic.Pointer[func(op string) error]
@@ -119,7 +121,7 @@ func (w *world) options(t *testing.T) Options {
 		level = slog.LevelInfo
 	}
 	o := Options{
-		Dir: "/cache", FS: vfs.Through(w.disk, w.do), HomeStore: gateStore{w.store, w}, Node: testNode,
+		Dir: "/cache", FS: vfs.Through(w.disk, w.do), HomeStore: gateStore{w.store, w}, Node: testNode, Clock: w.clock,
 		SegmentBytes: 1 << 20, JournalBytes: 8 << 20, ArenaBytes: 4 << 20, MapMemoryBytes: 1 << 20,
 		ReadCacheBytes: -1, ReadCacheMemoryBytes: 4 << 20, DirtyBudget: 4 << 20,
 		MaxObjectBytes: 64 << 10, MaxObjectAge: time.Millisecond, DestageParallel: 3, CheckpointObjects: 5,

@@ -130,6 +130,7 @@ type Reach struct {
 	snapshots   map[Position]bool
 	checkpoints map[Position]bool
 	upTo        Position // of the newest unreadable snapshot, which may need any object up to there
+	history     Position // of the oldest anchor, which needs every log object from there on
 }
 
 // use is how the maps of a Reach use the payload of one object.
@@ -155,6 +156,7 @@ func (c *UsageCache) reach(ctx context.Context, b objectstore.Bucket, id uuid.UU
 	}
 	_ = reads.Wait()
 	r := &Reach{data: map[Position]use{}, sources: map[uuid.UUID]*cachedSource{}, snapshots: map[Position]bool{}, checkpoints: map[Position]bool{}}
+	r.history = historyStart(snapshots)
 	t := useTally{Reach: r, runs: map[Position]useRun{}, load: func(s *cachedSource) ([]objectUse, error) {
 		usage, err := c.usage(ctx, b, s)
 		return usage.within(w), err
@@ -271,7 +273,7 @@ func (r *Reach) Layers() (layers []Layer, flat []*Manifest) {
 
 func (r *Reach) has(o *StoredObject) bool {
 	switch {
-	case o.mayBelongTo(r.upTo):
+	case o.mayBelongTo(r.upTo), r.inHistory(o):
 		return true
 	case o.Role == RoleData:
 		return r.data[o.Position].most > 0
@@ -281,6 +283,10 @@ func (r *Reach) has(o *StoredObject) bool {
 		return r.snapshots[o.Position]
 	}
 	return o.Role == RoleManifest && r.checkpoints[o.Position]
+}
+
+func (r *Reach) inHistory(o *StoredObject) bool {
+	return o.Role == RoleData && !r.history.IsZero() && !o.Position.Before(r.history)
 }
 
 // attemptOf returns the attempt in the key of a part.

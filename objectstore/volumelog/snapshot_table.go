@@ -44,6 +44,13 @@ type Snapshot struct {
 	Clones   []uuid.UUID `json:"clones,omitempty"`   // that pin it
 	Deleted  bool        `json:"deleted,omitempty"`  // it remains for its clones only
 	Inherits bool        `json:"inherits,omitempty"` // it may refer to objects of ancestors
+
+	// From is set if the snapshot holds a past state instead. Time and SizeBytes are that state's.
+	From HistoryPoint `json:"from,omitzero"`
+	// Elapsed is an anchor's time by the monotonic clocks of the volume's owners.
+	Elapsed time.Duration `json:"elapsed_ns,omitempty"`
+	// AfterRollback says that no replay leads from the previous anchor to this one.
+	AfterRollback bool `json:"after_rollback,omitempty"`
 }
 
 // Ancestor is a snapshot that a clone descends from.
@@ -73,6 +80,8 @@ type SnapshotTable struct {
 	Ancestors []Ancestor `json:"ancestors,omitempty"` // oldest first; fixed when the clone is made
 	Inherits  bool       `json:"inherits,omitempty"`  // the map may refer to objects of ancestors
 	Base      Base       `json:"base,omitzero"`       // the latest
+
+	History time.Duration `json:"history_ns,omitempty"` // how long past states are kept
 }
 
 var snapshotName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,63}$`)
@@ -178,6 +187,7 @@ const (
 	EditPin      EditOp = "pin"
 	EditUnpin    EditOp = "unpin"
 	EditFlatten  EditOp = "flatten"
+	EditHistory  EditOp = "history"
 )
 
 // TableEdit is one change of a SnapshotTable.
@@ -188,6 +198,8 @@ type TableEdit struct {
 	Clones   []uuid.UUID `json:"clones,omitempty"`  // to pin or unpin
 	// BaseLSN is Base.LSN from before a flatten began. A later rollback voids the flatten.
 	BaseLSN uint64 `json:"base_lsn,omitempty"`
+
+	History time.Duration `json:"history_ns,omitempty"` // to set
 }
 
 // Apply returns the table after the edit with the given LSN. If the edit does not apply, it returns
@@ -210,6 +222,9 @@ func (t *SnapshotTable) apply(e TableEdit, lsn uint64) error {
 		for i, s := range t.Snapshots {
 			t.Snapshots[i].Clones = slices.DeleteFunc(slices.Clone(s.Clones), func(c uuid.UUID) bool { return slices.Contains(e.Clones, c) })
 		}
+		return nil
+	case EditHistory:
+		t.History = e.History
 		return nil
 	case EditFlatten:
 		if e.BaseLSN != t.Base.LSN {
@@ -245,10 +260,20 @@ func (t *SnapshotTable) create(s Snapshot, lsn uint64) error {
 	if _, err := t.Find(s.Name); err == nil {
 		return fmt.Errorf("%w: %q: choose another name", ErrSnapshotExists, s.Name)
 	}
-	if len(t.Snapshots) >= MaxSnapshotsLevel4 {
+	if len(t.Snapshots) >= MaxSnapshotsLevel4 && !s.IsAnchor() && len(t.Visible()) >= MaxSnapshotsLevel4 {
 		return fmt.Errorf("%w: the volume has %d snapshots: delete one", ErrSnapshotLimit, MaxSnapshotsLevel4)
 	}
 	s.LSN, s.Inherits = lsn, t.Inherits
+	if s.IsPast() {
+		anchor, err := t.anchorOf(s.From)
+		if err != nil {
+			return err
+		}
+		s.Inherits = anchor.Inherits
+	} else if s.IsAnchor() {
+		anchors := t.Anchors()
+		s.AfterRollback = len(anchors) > 0 && t.Base.LSN > anchors[len(anchors)-1].LSN
+	}
 	t.Snapshots = append(t.Snapshots, s)
 	return nil
 }

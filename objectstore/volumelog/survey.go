@@ -36,6 +36,7 @@ type StoredObject struct {
 	Role     Role
 	Position Position
 	Pinned   bool // a snapshot needs it
+	History  bool // it is pinned as part of the log since the oldest anchor
 	Dead     bool // nothing needs it, or ever will
 
 	// SnapshotBytes is the most payload, before compression, that one snapshot uses of a pinned data
@@ -110,7 +111,7 @@ func (c *Collector) SurveyWindow(ctx context.Context, snapshots []Snapshot, w Wi
 	err = eachKeyIn(ctx, c.b, c.w.id, w, func(info objectstore.Info) {
 		o := StoredObject{Info: info, Thinned: isThin(c.w.id, info.Key)}
 		o.Role, o.Position = roleOf(c.w.id, info.Key)
-		o.Pinned, o.Dead = r.snapshots.has(&o), r.dead(&o)
+		o.Pinned, o.History, o.Dead = r.snapshots.has(&o), r.snapshots.inHistory(&o), r.dead(&o)
 		if u := r.snapshots.data[o.Position]; o.Role == RoleData && u.most > 0 && !o.mayBelongTo(r.snapshots.upTo) {
 			o.SnapshotBytes, o.SharedBytes, o.Holder = int64(u.most), int64(u.second), snapshots[u.holder].ID
 		}

@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -24,7 +25,8 @@ type Thinning struct {
 //
 // Every later state derives from the older retained checkpoint or from a snapshot that it names.
 // Between rollbacks an object's data only dies, so of the maps since the last rollback, the first one
-// after the object needs all that the others need. Earlier snapshots are all read.
+// after the object needs all that the others need. Earlier snapshots, and those of past states, are
+// all read. The log of the history is not thinned.
 func (c *Collector) PlanThinning(ctx context.Context, s *Survey, objects []*StoredObject) (plans []*Thinning, err error) {
 	if s.Retained == nil || !s.Retained[1].Layered { // older releases stop at that
 		return nil, nil
@@ -33,8 +35,9 @@ func (c *Collector) PlanThinning(ctx context.Context, s *Survey, objects []*Stor
 		return nil, err
 	}
 	root, byObject := s.Retained[0], map[Position]*Thinning{}
+	end := cmp.Or(root.Snapshots.HistoryStart(), root.Position)
 	for _, o := range objects {
-		if o.Role == RoleData && !o.Dead && o.Position.Before(root.Position) {
+		if o.Role == RoleData && !o.Dead && o.Position.Before(end) {
 			plans = append(plans, &Thinning{Object: o, root: root.Position})
 			byObject[o.Position] = plans[len(plans)-1]
 		}
@@ -56,7 +59,7 @@ func (c *Collector) PlanThinning(ctx context.Context, s *Survey, objects []*Stor
 	}
 	for _, snapshot := range root.Snapshots.All() {
 		var from Position
-		if snapshot.LSN > root.Snapshots.Base.LSN {
+		if snapshot.LSN > root.Snapshots.Base.LSN && !snapshot.IsPast() {
 			from, covered = covered, snapshot.Position
 		}
 		if !needed(from, snapshot.Position) {

@@ -2,6 +2,8 @@ package destage
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -22,19 +24,31 @@ func (d *Destager) uploadEdit(ctx context.Context, f *flight) bool {
 	if at.LSN+1 != p.LSN {
 		return false // an earlier flight has given up
 	}
-	edit.New.Position, edit.New.SizeBytes = at.Position, f.sizeAt
+	if edit.New.Position = at.Position; !edit.New.IsPast() {
+		edit.New.SizeBytes = f.sizeAt
+	}
+	if edit.New.IsAnchor() { // no write that it holds has a later time
+		edit.New.Time = time.Unix(0, p.Time).UTC()
+	}
 	var refused error
 	if f.table, refused = at.Snapshots.Apply(edit, p.LSN); refused != nil && edit.Op != volumelog.EditDelete { // a rescue may have stored that
 		d.env.Log.Warn("snapshot operation has no effect", "op", edit.Op, "lsn", p.LSN, "err", refused)
 	}
 	f.released = releases(edit, at.Snapshots)
-	attempts := 0
+	attempts, sent := 0, false
 	err := d.retryFlight(ctx, f, func(ctx context.Context, turn bool) error {
 		if attempts++; edit.Op == volumelog.EditCreate && refused == nil {
-			if err := d.home.StoreSnapshot(ctx, edit.New, attempts > 1); err != nil {
+			switch err := d.home.StoreSnapshot(ctx, edit.New, attempts > 1); {
+			case errors.Is(err, volumelog.ErrNoHistory): // damage must not stop the uploads
+				d.env.Log.Warn("cannot build the snapshot of a past state", "lsn", p.LSN, "err", err)
+				if refused = err; !sent { // otherwise it is listed as a damaged snapshot
+					f.table = at.Snapshots
+				}
+			case err != nil:
 				return err
 			}
 		}
+		sent = true
 		if edit.Op == volumelog.EditRollback { // all reads wait for it
 			ctx = reserve.Use(ctx, reserve.PurgeBytes)
 		}

@@ -58,7 +58,7 @@ type Usage struct {
 	Waiting    string
 
 	LiveBytes, StoredBytes, ReclaimableBytes, RetainedBytes int64
-	PinnedBytes, PinnedGarbageBytes                         int64
+	PinnedBytes, PinnedGarbageBytes, HistoryBytes           int64
 }
 
 // measurement is the result of a survey.
@@ -77,6 +77,7 @@ func (u *Usage) add(w Usage) {
 	u.RetainedBytes += w.RetainedBytes
 	u.PinnedBytes += w.PinnedBytes
 	u.PinnedGarbageBytes += w.PinnedGarbageBytes
+	u.HistoryBytes += w.HistoryBytes
 }
 
 func (m *measurement) add(w *inventory) {

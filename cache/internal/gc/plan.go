@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"sort"
 
 	"github.com/google/uuid"
 
@@ -63,6 +64,7 @@ type inventory struct {
 	usage  Usage
 
 	lasting volumelog.Position // of the newest snapshot that no schedule will delete
+	anchors []volumelog.Snapshot
 
 	uploaded int64 // home.Counters.Uploaded before anything was deleted
 
@@ -133,9 +135,16 @@ func (in *inventory) account(o *volumelog.StoredObject, payload int64, young boo
 		in.occupied += c.size
 	}
 	switch {
+	case o.History: // a rewrite would free nothing
+		u.PinnedBytes, u.HistoryBytes = u.PinnedBytes+garbage, u.HistoryBytes+garbage
+		in.freed[in.anchors[in.anchorsUpTo(o.Position)-1].ID] += garbage
+		return
 	case o.Pinned:
 		if u.PinnedBytes += garbage; o.Role != volumelog.RoleData {
 			in.pinnedMaps += o.Size
+		}
+		if in.heldByAnchor(o) {
+			u.HistoryBytes += garbage
 		}
 		if o.SnapshotBytes > 0 {
 			// An object's data only dies, so its oldest snapshot needs all that the others need.
@@ -167,6 +176,20 @@ func (in *inventory) account(o *volumelog.StoredObject, payload int64, young boo
 		in.candidates = append(in.candidates, c)
 	}
 	u.ReclaimableBytes += garbage
+}
+
+// anchorsUpTo returns the number of anchors that are not after p.
+func (in *inventory) anchorsUpTo(p volumelog.Position) int {
+	return sort.Search(len(in.anchors), func(i int) bool { return p.Before(in.anchors[i].Position) })
+}
+
+// heldByAnchor estimates whether a pinned object outside the history's log counts for the history.
+func (in *inventory) heldByAnchor(o *volumelog.StoredObject) bool {
+	if o.Role != volumelog.RoleData {
+		n := in.anchorsUpTo(o.Position)
+		return n > 0 && in.anchors[n-1].Position == o.Position
+	}
+	return len(in.anchors) > 0 && o.Holder == in.anchors[0].ID
 }
 
 // spaceOf sums the stored and the live bytes of some objects.

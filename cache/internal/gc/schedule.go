@@ -107,7 +107,11 @@ func (j *job) next(now time.Time) (kind cycleKind, at time.Time) {
 		}
 	}
 	churn, allowed := j.churn-j.churnSurveyed, c.collectable() == nil
-	if j.unsettled || churn > j.live/idleFraction || j.blocked && allowed {
+	listed := j.live // what a cycle has to go through
+	if m := c.measured.Load(); m != nil {
+		listed += m.HistoryBytes
+	}
+	if j.unsettled || churn > listed/idleFraction || j.blocked && allowed {
 		consider(cycleIdle, earliest(j.changed.Add(opt.Idle), j.settled.Add(settleEvery)))
 	}
 	if c.sweeps.Load() != j.sweeps {
@@ -117,7 +121,7 @@ func (j *job) next(now time.Time) (kind cycleKind, at time.Time) {
 		consider(cycleDelete, j.settled.Add(opt.Idle)) // the first figures of a term
 	}
 	if allowed {
-		if churn >= max(j.live/busyFraction, busyMinimum*opt.MinBytes) {
+		if churn >= max(listed/busyFraction, busyMinimum*opt.MinBytes) {
 			if c.failure.Load() == nil { // garbage would pile up in the pause between cycles
 				soonest = now
 			}

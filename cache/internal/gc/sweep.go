@@ -117,7 +117,7 @@ func (y *cycle) takeInventory(ctx context.Context, from volumelog.Position) (_ *
 			delete(unlisted, o.Position)
 			// The checkpoints imply this, unless a fault has made the map differ from them.
 			o.Dead = o.Dead && live.Extents == 0
-			pinned := compresses && live.Extents == 0 && o.SnapshotBytes > 0 && o.SnapshotBytes < sparse && o.Size > minThinBytes
+			pinned := compresses && !o.History && live.Extents == 0 && o.SnapshotBytes > 0 && o.SnapshotBytes < sparse && o.Size > minThinBytes
 			if pinned || live.Compressed && live.Bytes < sparse {
 				compressed = append(compressed, o)
 			}
@@ -126,7 +126,7 @@ func (y *cycle) takeInventory(ctx context.Context, from volumelog.Position) (_ *
 	if err := y.bucket.ReadHeaders(ctx, compressed); err != nil {
 		return nil, err
 	}
-	in.usage.MeasuredAt, in.lasting = time.Now(), lastingUpTo(in.At.Snapshots)
+	in.usage.MeasuredAt, in.lasting, in.anchors = time.Now(), lastingUpTo(in.At.Snapshots), in.At.Snapshots.Anchors()
 	for i := range in.survey.Objects {
 		o := &in.survey.Objects[i]
 		if next := in.survey.Objects[i+1:]; !o.Dead && len(next) > 0 && next[0].Thinned && next[0].Position == o.Position {

@@ -191,13 +191,18 @@ func entriesOf(snap *homemap.Snapshot) iter.Seq2[volumelog.Entry, error] {
 
 var errStopWalk = errors.New("walk stopped")
 
-// StoreSnapshot stores the map, which is at the position of s, as that of s. A retry asks the bucket whether that is done,
-// because the bucket may have been exchanged for a copy since.
+// StoreSnapshot stores the map of s: a past one, or else the home map, which is at the position of s.
+// A retry asks the bucket whether that is done, because it may have been exchanged for a copy since.
 func (h *Home) StoreSnapshot(ctx context.Context, s volumelog.Snapshot, retry bool) error {
 	if retry {
 		if _, err := volumelog.ReadSnapshot(ctx, h.Bucket, h.env.ID, s, h.Keys); !errors.Is(err, objectstore.ErrNotFound) {
 			return err
 		}
+	}
+	if at := h.At(); s.IsPast() {
+		_, uploaded, err := h.Writer().WritePast(ctx, volumelog.Checkpoint{Position: at.Position, LSN: at.LSN, Time: at.Time}, at.Snapshots, s)
+		h.Counters.Uploaded.Add(uploaded)
+		return err
 	}
 	return h.checkpointing.Do(ctx, func() error {
 		view, at, err := h.View(ctx)

@@ -1,0 +1,334 @@
+package volumelog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// A volume's history consists of anchors, which are hidden snapshots, and the whole log from the
+// oldest anchor on. A past state is an anchor plus the writes after it. See "History" in DESIGN.md.
+
+const (
+	// AnchorSchedule is the Schedule of an anchor. No real schedule can have this name.
+	AnchorSchedule = "volume:history"
+	// MaxAnchors is the number of anchors that an owner keeps. They do not count as snapshots.
+	MaxAnchors = 512
+
+	// replayWindow is the number of headers that a replay fetches in parallel.
+	replayWindow = 64
+	// clockSlack is by how much a step of the clock may pass for a pause between writes.
+	clockSlack = time.Minute
+)
+
+// ErrNoHistory means that the volume's history has no state for the requested time.
+var ErrNoHistory = errors.New("not in the volume's history")
+
+// HistoryPoint identifies a past state of a volume.
+type HistoryPoint struct {
+	Anchor uuid.UUID `json:"anchor"`
+	End    Position  `json:"end"` // the state holds the objects before this one
+	LSN    uint64    `json:"lsn"`
+}
+
+// IsAnchor reports whether s belongs to the volume's history, and is hidden from users.
+func (s *Snapshot) IsAnchor() bool { return s.Schedule == AnchorSchedule }
+
+// IsPast reports whether s holds an earlier state than that at its own record.
+func (s *Snapshot) IsPast() bool { return s.From.Anchor != uuid.Nil }
+
+// Anchors returns the anchors in log order.
+func (t *SnapshotTable) Anchors() []Snapshot { return t.where(true) }
+
+// Visible returns All without the anchors.
+func (t *SnapshotTable) Visible() []Snapshot { return t.where(false) }
+
+func (t *SnapshotTable) where(anchor bool) (list []Snapshot) {
+	for _, s := range t.All() {
+		if s.IsAnchor() == anchor {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// HistoryStart returns the position from which the history needs every log object, or zero.
+func (t *SnapshotTable) HistoryStart() Position { return historyStart(t.All()) }
+
+func historyStart(snapshots []Snapshot) (start Position) {
+	for i := range snapshots {
+		if s := &snapshots[i]; s.IsAnchor() && !s.Position.IsZero() && (start.IsZero() || s.Position.Before(start)) {
+			start = s.Position
+		}
+	}
+	return start
+}
+
+// AnchorInterval returns the time after which a volume that has changed gets another anchor.
+func (t *SnapshotTable) AnchorInterval() time.Duration {
+	keep := t.Value().History
+	return max(keep/24, min(keep/4, time.Minute))
+}
+
+// anchorOf returns the anchor of a point. Its log is retained as long as it is in the table.
+func (t *SnapshotTable) anchorOf(p HistoryPoint) (Snapshot, error) {
+	for _, s := range t.All() {
+		if s.ID == p.Anchor && s.IsAnchor() {
+			return s, nil
+		}
+	}
+	return Snapshot{}, fmt.Errorf("the state at LSN %d is %w any more", p.LSN, ErrNoHistory)
+}
+
+// errRolledBack ends a replay at a rollback, whose snapshot may be gone. An anchor follows it.
+var errRolledBack = errors.New("the volume was rolled back")
+
+// replay calls visit with the data objects from an anchor's own up to before end. A rollback is
+// visited last. It writes nothing, and is not affected by newer checkpoints.
+func replay(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys, anchor Snapshot, end Position, visit func(*Header) error) error {
+	pos, lsn := anchor.Position, anchor.LSN-1
+	for window := uint64(4); pos.Before(end); window = min(2*window, replayWindow) {
+		if pos.Epoch == end.Epoch {
+			window = min(replayWindow, end.Seq-pos.Seq)
+		}
+		for _, got := range readHeaders(ctx, b, id, pos, window) {
+			h, err := got.h, got.err
+			if err != nil {
+				return err
+			}
+			if h.Kind == KindFence {
+				pos, window = Position{Epoch: h.nextEpoch()}, 2
+				break
+			}
+			if err := keys.authenticateHeader(ctx, b, h); err != nil {
+				return err
+			}
+			if h.FirstLSN != lsn+1 {
+				return corruptf("object %v begins at LSN %d, the log before it ends at %d", pos, h.FirstLSN, lsn)
+			}
+			if pos.Seq, lsn = pos.Seq+1, h.LastLSN; h.Kind != KindData {
+				continue
+			}
+			if err := visit(h); err != nil {
+				return err
+			}
+			if h.replacesMap() {
+				return errRolledBack
+			}
+		}
+	}
+	if pos != end {
+		return corruptf("a fence cuts the log before %v", end)
+	}
+	return nil
+}
+
+func readHeaders(ctx context.Context, b objectstore.Bucket, id uuid.UUID, first Position, n uint64) []fetched {
+	all := make([]fetched, n)
+	var reads sync.WaitGroup
+	for i := range n {
+		reads.Go(func() { all[i].h, all[i].err = readHeader(ctx, b, id, Position{first.Epoch, first.Seq + i}, -1) })
+	}
+	reads.Wait()
+	return all
+}
+
+// PastState is a point of the history, and the volume at that point.
+type PastState struct {
+	HistoryPoint
+	Time      time.Time // of its last record, by the clock of the node that uploaded it
+	SizeBytes int64
+	Latest    bool // the log has nothing after it
+}
+
+// FindPast returns the last state before the log's times pass at. t is the volume's table, and end
+// the position up to which the log is stored. It returns ErrNoHistory if there is no such state.
+//
+// The log's order counts, not that of its times. If the clock showed a time twice, the first
+// occurrence wins. A time that the clock jumped over yields the closest earlier state.
+func FindPast(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys, t *SnapshotTable, end Position, at time.Time) (PastState, error) {
+	anchors := t.Anchors()
+	if len(anchors) == 0 {
+		return PastState{}, fmt.Errorf("%s is %w: it has none", formatTime(at), ErrNoHistory)
+	}
+	s := pastSearch{at: at}
+	for i, a := range anchors {
+		to, until, pause := end, time.Time{}, t.AnchorInterval()
+		if i+1 < len(anchors) {
+			next := anchors[i+1]
+			length := next.Elapsed - a.Elapsed
+			if to, until, pause = next.Position, next.Time, max(pause, length); to.Epoch != a.Position.Epoch {
+				length = pause // a former owner's time after its last anchor is not counted
+			}
+			// The clock may have stepped in between, so judge by its reading at either end.
+			if !within(at, a.Time, until) && !within(at, a.Time, a.Time.Add(length)) && !within(at, until.Add(-length), until) {
+				continue
+			}
+		}
+		if err := s.scan(ctx, steady(b), id, keys, a, to, until, pause+clockSlack); err == errFound {
+			return s.best, nil
+		} else if err != nil {
+			return PastState{}, err
+		}
+	}
+	switch first := anchors[0].Time; {
+	case s.gap != nil:
+		return PastState{}, s.gap
+	case s.best.Anchor == uuid.Nil, at.Before(first) && at.Sub(s.best.Time) > max(t.History, time.Hour):
+		return PastState{}, fmt.Errorf("%s is %w, which begins at %s", formatTime(at), ErrNoHistory, formatTime(first))
+	}
+	return s.best, nil
+}
+
+func within(t, from, to time.Time) bool { return !t.Before(from) && t.Before(to) }
+
+func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+
+// pastSearch is the state of FindPast.
+type pastSearch struct {
+	at   time.Time
+	best PastState
+	gap  error // the time lies in a part of the log that cannot be replayed
+}
+
+var errFound = errors.New("volumelog: found")
+
+// scan searches the states from an anchor up to before end, whose time is until unless the log ends
+// there. It returns errFound if the time lies between two states that are at most pause apart.
+func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys, anchor Snapshot, end Position, until time.Time, pause time.Duration) error {
+	last := PastState{HistoryPoint: HistoryPoint{anchor.ID, anchor.Position, anchor.LSN - 1}, Time: anchor.Time, SizeBytes: anchor.SizeBytes}
+	covers := func(next time.Time) bool { return !s.at.Before(last.Time) && (next.IsZero() || s.at.Before(next)) }
+	consider := func(next time.Time) error {
+		steppedBack := !next.IsZero() && next.Before(last.Time)
+		if !covers(next) && !(steppedBack && covers(time.Time{})) {
+			return nil
+		}
+		if last.Latest = next.IsZero(); !last.Latest && !steppedBack && next.Sub(last.Time) <= pause {
+			s.best = last
+			return errFound
+		}
+		if last.Time.After(s.best.Time) {
+			s.best = last
+		}
+		return nil
+	}
+	err := replay(ctx, b, id, keys, anchor, end, func(h *Header) error {
+		err := consider(h.Time)
+		last = PastState{HistoryPoint: HistoryPoint{anchor.ID, Position{h.Epoch, h.Seq + 1}, h.LastLSN}, Time: h.Time, SizeBytes: int64(h.SizeBytes)}
+		return err
+	})
+	switch {
+	case err == nil:
+		return consider(until)
+	case err != errRolledBack && !unreadable(err) && !errors.Is(err, objectstore.ErrArchived):
+		return err
+	case covers(until):
+		resumes := "the next anchor"
+		if !until.IsZero() {
+			resumes = formatTime(until)
+		}
+		s.gap = fmt.Errorf("%s is %w, which has a gap from %s to %s (%v): choose a time outside it", formatTime(s.at), ErrNoHistory, formatTime(last.Time), resumes, err)
+	}
+	return nil
+}
+
+// WritePast stores the map of s, a past snapshot that is announced at the position of c. t is the
+// volume's table there. The map shares the layers of its anchor. It also returns the bytes of the
+// layer that it uploaded. ErrNoHistory means that another attempt would fail too.
+func (w *Writer) WritePast(ctx context.Context, c Checkpoint, t *SnapshotTable, s Snapshot) (m *Manifest, uploaded int64, err error) {
+	anchor, err := t.anchorOf(s.From)
+	if err != nil {
+		return nil, 0, err
+	}
+	if m, err = w.newMap(c, MapOptions{Snapshot: s.ID, SizeBytes: uint64(s.SizeBytes)}); err != nil {
+		return nil, 0, err
+	}
+	m.Layered = true
+	switch uploaded, err = w.storePast(ctx, m, anchor, s.From.End); {
+	case unreadable(err), err == errRolledBack, errors.Is(err, objectstore.ErrArchived), errors.Is(err, ErrInvalid):
+		return nil, 0, fmt.Errorf("the state at LSN %d is %w: %v", s.From.LSN, ErrNoHistory, err)
+	case err != nil:
+		return nil, 0, err
+	}
+	m, err = w.publish(ctx, m)
+	return m, uploaded, err
+}
+
+func (w *Writer) storePast(ctx context.Context, m *Manifest, anchor Snapshot, end Position) (uploaded int64, err error) {
+	b := steady(w.b)
+	base, err := ReadSnapshot(ctx, b, w.id, anchor, w.keys)
+	if err != nil {
+		return 0, err
+	}
+	var writes entryStack
+	if err := replay(ctx, b, w.id, w.keys, anchor, end, writes.add); err != nil {
+		return 0, err
+	}
+	changes := writes.merge(0)
+	var d derivation
+	if base.Layered {
+		used, err := readObjectUse(ctx, b, base)
+		if err != nil {
+			return 0, err
+		}
+		d = derivation{base: base, used: encodeObjectUse(used), noted: true}
+		for i := range changes {
+			if e := &changes[i]; e.Kind == ExtentZero {
+				d.discards = append(d.discards, discard{start: e.Offset, end: e.end()})
+			}
+		}
+	}
+	old := entriesFrom(func(visit func(Entry) error) error { return ReadCheckpoint(ctx, b, base, visit) })
+	_, uploaded, err = NewChain(w).store(ctx, m, d, overlay(old, entriesOf(changes)))
+	return uploaded, err
+}
+
+// entryStack accumulates the writes of consecutive objects. Each list hides those below it, and is
+// less than half as long as the one before.
+type entryStack [][]Entry
+
+// add skips relocations: the history keeps their sources.
+func (s *entryStack) add(h *Header) error {
+	if h.Sources != nil || len(h.Extents) == 0 {
+		return nil
+	}
+	list := make([]Entry, len(h.Extents))
+	for i, x := range h.Extents {
+		list[i] = Entry{Kind: x.Kind, LSN: x.LSN, Offset: x.Offset, Length: x.Length, BlockLength: x.BlockLength, Location: h.Location(x)}
+	}
+	slices.SortFunc(list, func(a, b Entry) int { return cmp.Compare(a.Offset, b.Offset) })
+	*s = append(*s, list)
+	s.merge(2)
+	return nil
+}
+
+// merge joins the top list with the one below, unless that is over ratio times as long, and repeats.
+// A ratio of 0 joins all. It returns the top list.
+func (s *entryStack) merge(ratio int) (top []Entry) {
+	for n := len(*s) - 1; n >= 0; n-- {
+		if top = (*s)[n]; n == 0 || ratio > 0 && len((*s)[n-1]) > ratio*len(top) {
+			break
+		}
+		merged := make([]Entry, 0, len((*s)[n-1])+len(top))
+		for e := range overlay(entriesOf((*s)[n-1]), entriesOf(top)) { // slices have no errors
+			merged = append(merged, e)
+		}
+		(*s)[n-1], (*s)[n], *s = merged, nil, (*s)[:n]
+	}
+	return top
+}
+
+func entriesOf(list []Entry) entrySeq {
+	return func(yield func(Entry, error) bool) {
+		for i := 0; i < len(list) && yield(list[i], nil); i++ {
+		}
+	}
+}
