@@ -12,6 +12,8 @@
 //   - O6: Relocation changes only locations.
 //   - O7: No key and nonce encrypt two different messages.
 //   - O8: Nothing is written in the formats of a higher level. Below level 3, no log object is deleted.
+//   - O9: The history holds every state in its window. The state for a time has all that was uploaded
+//     by then, and nothing written later.
 //
 // Most seeds start at the newest format level. The others upgrade from level 2 or 3 as they run.
 //

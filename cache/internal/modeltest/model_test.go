@@ -18,11 +18,12 @@ import (
 const defaultSeeds = 60
 
 type campaign struct {
-	steps       []step
-	length      int
-	oldestLevel int32
-	finish      func(*world)
-	required    []string // what defaultSeeds seeds must have exercised
+	steps            []step
+	length           int
+	oldestLevel      int32
+	finish           func(*world)
+	begin, afterStep func(*world) // may be nil
+	required         []string     // what defaultSeeds seeds must have exercised
 }
 
 func TestCollection(t *testing.T) {
@@ -69,13 +70,18 @@ func (c campaign) play(w *world) {
 		deck = append(deck, slices.Repeat([]step{s}, s.weight*pick(w, 1, 1, 3))...)
 	}
 	w.create()
+	if c.begin != nil {
+		c.begin(w)
+	}
 	for range c.length {
 		s, v := pick(w, deck...), pick(w, w.volumes...)
 		w.tracef("%s: %s on node%d at LSN %d", s.name, v.config.Name, v.owner, v.served().LastLSN())
 		s.run(w, v)
 		time.Sleep(w.upTo(pick(w, time.Millisecond, 20*time.Millisecond, 150*time.Millisecond)))
 		synctest.Wait()
-		w.checkStatus()
+		if w.checkStatus(); c.afterStep != nil {
+			c.afterStep(w)
+		}
 	}
 	w.tracef("the faults end")
 	w.store.heal()

@@ -98,7 +98,13 @@ func (w *world) dropSnapshot(v *volume, name string) {
 }
 
 func (w *world) readSnapshot(v *volume) {
-	name, n := w.anySnapshot(v), pick(w, w.nodes[:]...)
+	name := w.anySnapshot(v)
+	w.compare("snapshot "+name, w.snapshotImage(v, name), v.snapshots[name])
+	w.count("snapshot read")
+}
+
+func (w *world) snapshotImage(v *volume, name string) image {
+	n := pick(w, w.nodes[:]...)
 	var r *cache.SnapshotReader
 	w.retry("open snapshot", func() (err error) {
 		if _, err = v.served().WaitSnapshot(w.ctx, name); err == nil {
@@ -107,14 +113,13 @@ func (w *world) readSnapshot(v *volume) {
 		return err
 	})
 	defer r.Close()
-	w.compare("snapshot "+name, w.read(r.Volume()), v.snapshots[name])
-	w.count("snapshot read")
+	return w.read(r.Volume())
 }
 
 // storedSnapshots reads the snapshots that the bucket lists, without an engine.
 func (w *world) storedSnapshots(v *volume, keys *volumelog.Keys, info volumelog.VolumeInfo) map[string]image {
 	images := map[string]image{}
-	for _, s := range info.Snapshots.All() {
+	for _, s := range info.Snapshots.Visible() {
 		if s.Deleted {
 			continue
 		}
@@ -139,12 +144,7 @@ func (w *world) rollback(v *volume) {
 	} else {
 		w.background(w.nodes[v.owner], "rollback", func(ctx context.Context) error { return c.Rollback(ctx, name) })
 		time.Sleep(w.upTo(40 * time.Millisecond))
-		if w.clustered && w.rng.IntN(2) == 0 {
-			w.replica(v)
-			w.serve(v, 1-v.owner)
-		} else {
-			w.reboot(v.owner, pick(w, reboots...))
-		}
+		w.interrupt(v)
 		w.count("interrupted rollback")
 		if w.read(v.served().Volume) == v.image {
 			return // the first read decides the outcome
@@ -158,6 +158,16 @@ func (w *world) rollback(v *volume) {
 	}
 	if w.rng.IntN(2) == 0 { // the map is now the only root of the revived objects
 		w.dropSnapshot(v, name)
+	}
+}
+
+// interrupt ends the owner's term by a failover or a restart.
+func (w *world) interrupt(v *volume) {
+	if w.clustered && w.rng.IntN(2) == 0 {
+		w.replica(v)
+		w.serve(v, 1-v.owner)
+	} else {
+		w.reboot(v.owner, pick(w, reboots...))
 	}
 }
 

@@ -259,7 +259,7 @@ func (w *world) restore(v *volume) {
 	v.history = slices.DeleteFunc(v.history, func(x version) bool { return x.earliest > report.LSN })
 	v.state = w.checkBucket(v)
 	w.checkHistory(v, "the restore", report.LSN, v.state)
-	v.history = []version{{state: v.state}}
+	v.restoredTo(report.LSN)
 	w.adopt(v, opened)
 	w.checkOwner(v)
 	w.count("restore")

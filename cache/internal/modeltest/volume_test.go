@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/isergate/isergate/cache"
 )
@@ -45,6 +46,11 @@ type volume struct {
 	history []version
 	stored  cache.LSN // the highest object watermark that an owner reported
 
+	lineage    []version // like history, but it reaches back beyond restores
+	moments    []moment  // that the volume's history must hold
+	uploadedAt time.Time // when nothing was last seen dirty
+	misdated   cache.LSN // records up to here may have a wrong time
+
 	config cache.VolumeConfig
 	parent *volume
 	levels map[string]int32 // the format level at which each snapshot was taken
@@ -70,6 +76,27 @@ func (v *volume) served() *volumeCopy { return v.copies[v.owner] }
 // changed records the present state, which began after the given LSN.
 func (v *volume) changed(after cache.LSN) {
 	v.history = append(v.history, version{v.state, after + 1, v.served().LastLSN()})
+	v.lineage = append(v.lineage, v.history[len(v.history)-1])
+}
+
+// restoredTo records that the volume continues from lsn, with its present state.
+func (v *volume) restoredTo(lsn cache.LSN) {
+	v.history = []version{{state: v.state}}
+	v.lineage = slices.DeleteFunc(v.lineage, func(x version) bool { return x.earliest > lsn })
+	for i := range v.lineage {
+		v.lineage[i].latest = min(v.lineage[i].latest, lsn+1)
+	}
+	v.lineage = append(v.lineage, version{v.state, lsn, lsn})
+}
+
+// versionsAt returns the versions that may have been current at lsn.
+func versionsAt(all []version, lsn cache.LSN) (found []version) {
+	for i, x := range all {
+		if x.earliest <= lsn && (i+1 == len(all) || lsn < all[i+1].latest) {
+			found = append(found, x)
+		}
+	}
+	return found
 }
 
 // checkHistory fails unless the volume had the observed state at lsn.
@@ -78,11 +105,9 @@ func (w *world) checkHistory(v *volume, source string, lsn cache.LSN, got state)
 		w.fatalf("%s of %s ends at LSN %d, below the object watermark %d", source, v.config.Name, lsn, v.stored)
 	}
 	var want version
-	for i, x := range v.history {
-		if x.earliest <= lsn && (i+1 == len(v.history) || lsn < v.history[i+1].latest) {
-			if want = x; x.image == got.image && maps.Equal(x.snapshots, got.snapshots) {
-				return
-			}
+	for _, want = range versionsAt(v.history, lsn) {
+		if want.image == got.image && maps.Equal(want.snapshots, got.snapshots) {
+			return
 		}
 	}
 	w.fatalf("%s of %s differs from the model at LSN %d:\n got %v\nwant %v", source, v.config.Name, lsn, got, want.state)
@@ -151,7 +176,7 @@ func (w *world) newVolume(owner int, content image) *volume {
 		ID: [16]byte{3: byte(w.names)}, Name: fmt.Sprintf("v%x", w.names), SizeBytes: 2 * pageBytes, BlockSize: int32(w.blockSize),
 		Policy: cache.DefaultPolicy, Compress: w.rng.IntN(2) == 0, Encrypt: w.encrypt,
 	}}
-	v.history = []version{{state: v.state}}
+	v.restoredTo(0)
 	return v
 }
 

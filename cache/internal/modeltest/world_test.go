@@ -37,6 +37,8 @@ type world struct {
 	clustered, encrypt bool
 	sharesHeaders      bool         // owners tell replicas of their uploads
 	level              atomic.Int32 // the format level; see upgrade
+	wrongClocks        bool
+	skew               atomic.Int64 // of the nodes' wall clock
 
 	store    *store
 	nodes    [2]*node
@@ -80,7 +82,7 @@ func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]in
 		Dir: "/cache", SegmentBytes: 1 << 20, JournalBytes: 6 << 20, ArenaBytes: 2 << 20, MapMemoryBytes: 1 << 20,
 		ReadCacheBytes: pick[int64](w, -1, -1, 4<<20), ReadCacheMemoryBytes: 4 << 20, DirtyBudget: 4 << 20,
 		MaxObjectBytes: 128 << 10, MaxObjectAge: pick(w, time.Millisecond, 30*time.Millisecond), DestageParallel: 3,
-		CheckpointObjects: pick(w, 1, 3, 8), MasterKeys: volumelog.NewKeyRing(w.masterKey),
+		CheckpointObjects: pick(w, 1, 3, 8), Clock: w.clock, MasterKeys: volumelog.NewKeyRing(w.masterKey),
 		Collection: cache.CollectionOptions{Grace: cache.NoGrace, MinBytes: 1, Idle: pick(w, 300*time.Millisecond, 5*time.Second)},
 	}
 	w.tracef("clustered %v, encrypted %v, level %d, block size %d, read cache %d", w.clustered, w.encrypt, w.level.Load(), w.blockSize, w.options.ReadCacheBytes)
