@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -120,11 +121,12 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		if s := v.Settings; s != nil {
 			b.Policy = &api.Policy{Ack: s.Ack, Flush: s.Flush, OnUnmet: s.OnUnmet, RecoveryPointSeconds: s.RecoveryPoint.Seconds()}
 		}
-		if len(v.Snapshots.All()) > 0 { // their NAAs depend on the volume's identity
+		b.History = volume.APIHistory(cache.HistoryOf(v.Snapshots, time.Now()), v.Time)
+		if len(v.Snapshots.Visible()) > 0 { // their NAAs depend on the volume's identity
 			disk, err := volumelog.ReadDisk(ctx, raw, v.ID)
 			names.VolumeByID(v.ID).Identity, v.Err = disk.Identity, cmp.Or(v.Err, err)
 		}
-		for _, s := range v.Snapshots.All() {
+		for _, s := range v.Snapshots.Visible() {
 			b.Snapshots = append(b.Snapshots, volume.APISnapshot(&names, names.VolumeByID(v.ID), cache.Snapshot{Snapshot: s, Level: cache.Object}))
 		}
 		if parent, needed := v.Snapshots.Origin(); needed {

@@ -20,8 +20,12 @@ func (c *cli) volumeClone() *cobra.Command {
 the parent's policy, compression and encryption. Deleting the snapshot or the parent does not affect it.
 
 Without a snapshot, the clone holds every write acknowledged before the command, and the volume may be
-in use. If that command is interrupted, repeat it: it keeps a clone that is already complete.`,
+in use. If that command is interrupted, repeat it: it keeps a clone that is already complete.
+
+With --at, the clone holds the volume's state at a past time.
+` + atHelp,
 	}
+	at := addAtFlag(cmd)
 	policy.add(cmd, true)
 	limits := newLimitFlags(cmd)
 	cmd.Flags().Var(&bytes, "size", "size of the clone (default: that of the snapshot)")
@@ -29,7 +33,9 @@ in use. If that command is interrupted, repeat it: it keeps a clone that is alre
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		volume, snapshot, err := splitSnapshot(args[0])
 		how := "cloned from " + args[0]
-		if !strings.Contains(args[0], "@") {
+		if !strings.Contains(args[0], "@") && at.given {
+			err = nil
+		} else if !strings.Contains(args[0], "@") {
 			ctx, err = api.Idempotent(ctx), nil
 			if earlier, err := node.Volume(ctx, args[1]); err == nil {
 				how = fmt.Sprintf("was already %s at %s, and lacks later writes", how, when(&earlier.Created))
@@ -42,15 +48,22 @@ in use. If that command is interrupted, repeat it: it keeps a clone that is alre
 		if err != nil {
 			return err
 		}
+		past, err := at.in(parent)
+		if err != nil {
+			return err
+		}
 		stop := c.follow(ctx, node, "clone", args[1])
 		v, err := node.CloneVolume(ctx, volume, api.CloneVolume{
 			Snapshot: snapshot, Name: args[1], SizeBytes: wholeBlocks(int64(bytes.Size), parent.BlockSize), Target: *target, LUN: lun(), Limits: limits(),
 			Ack: policy.ack, Flush: policy.flush, OnUnmet: policy.onUnmet, DirtyBudgetBytes: int64(policy.budget.Size),
-			RecoveryPointSeconds: policy.changedRecoveryPoint(cmd),
+			RecoveryPointSeconds: policy.changedRecoveryPoint(cmd), At: past,
 		})
 		stop()
 		if err != nil {
 			return err
+		}
+		if past != nil {
+			how += " as of " + exactly(v.AsOf)
 		}
 		return c.printNewVolume(ctx, node, v, how)
 	})
@@ -69,7 +82,9 @@ repeat it to continue. Earlier snapshots of the clone need the origin until they
 			if err != nil {
 				return err
 			}
-			if v.Origin != nil {
+			if v.Origin != nil && v.History.Seconds > 0 {
+				c.warn("the history of %s, and any earlier snapshots, need %s until they expire", v.Name, originOf(v.Origin))
+			} else if v.Origin != nil {
 				c.warn("earlier snapshots of %s still need %s: delete them and flatten again to release it", v.Name, originOf(v.Origin))
 			}
 			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is flattened.\n", v.Name) })
@@ -78,22 +93,38 @@ repeat it to continue. Earlier snapshots of the clone need the origin until they
 }
 
 func (c *cli) volumeRollback() *cobra.Command {
-	return &cobra.Command{
-		Use: "rollback VOLUME@SNAPSHOT", Short: "Return an unmapped volume to a snapshot, discarding later writes", Args: cobra.RangeArgs(1, 2),
-		Long: `Return an unmapped volume to a snapshot. Later writes are discarded, unless another snapshot holds them.
-The volume keeps its size, its NAA and all of its snapshots, including later ones.`,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			volume, snapshot, err := splitSnapshot(args...)
-			if err != nil {
-				return err
-			}
-			stop := c.volumeProgress(ctx, node, "rollback", volume)
-			v, err := node.RollbackVolume(ctx, volume, api.RollbackVolume{Snapshot: snapshot})
-			stop()
-			if err != nil {
-				return err
-			}
-			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is rolled back to snapshot %s.\n", v.Name, snapshot) })
-		}),
+	cmd := &cobra.Command{
+		Use: "rollback VOLUME[@SNAPSHOT]", Short: "Return an unmapped volume to a snapshot or a past time, discarding later writes", Args: cobra.RangeArgs(1, 2),
+		Long: `Return an unmapped volume to a snapshot, or with --at to a past time. Later writes are discarded, unless
+another snapshot or the history holds them. The volume keeps its size, its NAA and all of its snapshots,
+including later ones.
+
+` + atHelp,
 	}
+	at := addAtFlag(cmd)
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		volume, snapshot, err := splitSnapshot(args...)
+		r := api.RollbackVolume{Snapshot: snapshot}
+		if at.given && (err == nil || volume == strings.Join(args, "@")) {
+			var v api.Volume
+			if v, err = node.Volume(ctx, volume); err == nil {
+				r.At, err = at.in(v)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		stop := c.volumeProgress(ctx, node, "rollback", volume)
+		v, err := node.RollbackVolume(ctx, volume, r)
+		stop()
+		if err != nil {
+			return err
+		}
+		state := "snapshot " + snapshot
+		if at.given {
+			state = "its state as of " + exactly(v.AsOf)
+		}
+		return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is rolled back to %s.\n", v.Name, state) })
+	})
+	return cmd
 }

@@ -63,10 +63,13 @@ func printUsage(w io.Writer, s api.VolumeStorage) {
 	if s.RetainedBytes > 0 {
 		text += fmt.Sprintf(" (%s held back by the bucket's retention)", size(s.RetainedBytes))
 	}
-	if s.PinnedBytes > 0 {
-		text += fmt.Sprintf(", %s kept for snapshots and clones", size(s.PinnedBytes))
+	if s.HistoryBytes > 0 {
+		text += fmt.Sprintf(", %s kept for history", size(s.HistoryBytes))
 	}
-	if s.PinnedGarbageBytes > 0 {
+	if s.PinnedBytes > s.HistoryBytes {
+		text += fmt.Sprintf(", %s kept for snapshots and clones", size(s.PinnedBytes-s.HistoryBytes))
+	}
+	if s.PinnedGarbageBytes > 0 && s.HistoryBytes == 0 {
 		text += fmt.Sprintf(" (%s of it is garbage in their objects)", size(s.PinnedGarbageBytes))
 	}
 	if text += "; measured " + when(&s.Measured); s.Measured.IsZero() {

@@ -289,6 +289,9 @@ func printLineage(w io.Writer, v api.Volume) {
 	if v.Origin != nil {
 		row(w, "Origin", originOf(v.Origin))
 	}
+	if v.History.Seconds > 0 {
+		row(w, "History", windowOf(v.History))
+	}
 	if s := v.Snapshots; s.Count > 0 {
 		row(w, "Snapshots", fmt.Sprintf("%d; the latest is %s, of %s", s.Count, s.Latest, when(s.LatestTime)))
 	}
@@ -310,6 +313,7 @@ func printBucketLineage(w io.Writer, volumes []api.BucketVolume) {
 			header = ""
 		}
 	}
+	printBucketHistory(w, volumes)
 	if len(snapshots) > 0 {
 		fmt.Fprintln(w)
 		printSnapshots(w, snapshots)

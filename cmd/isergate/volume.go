@@ -19,7 +19,7 @@ import (
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Create, change, protect and restore volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
 		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport(),
-		c.volumeClone(), c.volumeFlatten(), c.volumeRollback(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments(), c.volumeUndelete())
+		c.volumeClone(), c.volumeFlatten(), c.volumeRollback(), c.volumeHistory(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments(), c.volumeUndelete())
 }
 
 // policyFlags are the flags of a persistence policy.
@@ -431,7 +431,7 @@ func (c *cli) volumeProgress(ctx context.Context, node *api.Client, what, name s
 func (c *cli) volumeSet() *cobra.Command {
 	var policy policyFlags
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Change a volume's persistence policy, protection, cache mode or limits online", Args: cobra.ExactArgs(1),
+		Use: "set NAME", Short: "Change a volume's persistence policy, history, protection, cache mode or limits online", Args: cobra.ExactArgs(1),
 		Long: `Change a volume's persistence policy online. Omitted settings are unchanged, except that a higher
 --ack also raises the flush level. Initiators are notified by a unit attention.`,
 	}
@@ -440,7 +440,10 @@ func (c *cli) volumeSet() *cobra.Command {
 	setLimits := limitFlags(cmd)
 	compress := addCompressionFlag(cmd, "; stored data is not rewritten")
 	protect := cmd.Flags().Bool("protect", false, "refuse to delete, purge or roll back the volume, or to unmap it from a logged-in host; undo with --protect=false")
-	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "recovery-point", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst", "protect")
+	var history time.Duration
+	cmd.Flags().Var(newDuration(&history, 0), "history", "keep past states for this long, 1m to 30d, for clone and rollback with --at; 0 discards them")
+	cmd.Flags().Lookup("history").DefValue = ""
+	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "recovery-point", "history", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst", "protect")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		given := func(name string, value *string) *string {
 			if cmd.Flags().Changed(name) {
@@ -455,6 +458,9 @@ func (c *cli) volumeSet() *cobra.Command {
 		}
 		r.Cache, r.Compress = given("cache", mode), compress.on
 		r.RecoveryPointSeconds = policy.changedRecoveryPoint(cmd)
+		if cmd.Flags().Changed("history") {
+			r.HistorySeconds = new(history.Seconds())
+		}
 		setLimits(&r)
 		var v api.Volume
 		var err error
@@ -476,6 +482,9 @@ func (c *cli) volumeSet() *cobra.Command {
 			}
 			if protects {
 				fmt.Fprintf(w, "Protection of volume %s is %s.\n", v.Name, onOff(*protect))
+			}
+			if r.HistorySeconds != nil {
+				printHistorySet(w, v)
 			}
 			if r.ChangesLimits() {
 				fmt.Fprintf(w, "Limits: %s.\n", limitsOf(v.Limits))

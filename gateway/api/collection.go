@@ -53,7 +53,8 @@ type VolumeStorage struct {
 	Waiting          string    `json:"waiting,omitempty"`   // why collection is held up
 	Retention        string    `json:"retention,omitempty"` // what the bucket keeps or bills after a deletion
 
-	PinnedGarbageBytes int64 `json:"pinned_garbage_bytes"` // the part of PinnedBytes that no snapshot needs
+	PinnedGarbageBytes int64 `json:"pinned_garbage_bytes"`    // the part of PinnedBytes that no snapshot needs
+	HistoryBytes       int64 `json:"history_bytes,omitempty"` // the part of PinnedBytes that the volume's history keeps
 
 	// These begin when the node opens the volume. UploadedBytes includes the next two.
 	UploadedBytes   int64         `json:"uploaded_bytes"`

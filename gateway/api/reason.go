@@ -35,6 +35,7 @@ const (
 	ReasonNodeInUse         Reason = "node_in_use"
 	ReasonInProgress        Reason = "in_progress"
 	ReasonLimitReached      Reason = "limit_reached"
+	ReasonNotInHistory      Reason = "not_in_history"
 	ReasonNoCacheSpace      Reason = "no_cache_space"
 	ReasonBucketDamaged     Reason = "bucket_damaged"
 	ReasonKeyMissing        Reason = "key_missing"

@@ -147,11 +147,14 @@ type CloneVolume struct {
 	Limits           Limits `json:"limits,omitzero"` // as in CreateVolume; the parent's are not inherited
 
 	RecoveryPointSeconds *float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
+
+	At *time.Time `json:"at,omitempty"` // a time in the volume's history, instead of Snapshot
 }
 
 // RollbackVolume asks for a rollback.
 type RollbackVolume struct {
-	Snapshot string `json:"snapshot"`
+	Snapshot string     `json:"snapshot"`
+	At       *time.Time `json:"at,omitempty"` // a time in the volume's history, instead of Snapshot
 }
 
 func snapshotPath(volume, snapshot string) string {

@@ -247,6 +247,10 @@ type Volume struct {
 
 	Snapshots VolumeSnapshots `json:"snapshots"`
 	Origin    *Origin         `json:"origin,omitempty"` // nil unless it is a clone that needs its parent
+
+	History HistoryWindow `json:"history,omitzero"`
+	// AsOf is the time of the state chosen, in the reply to a clone or rollback at a past time.
+	AsOf time.Time `json:"as_of,omitzero"`
 }
 
 // Reservations are the persistent reservations of a volume: what initiators have agreed on by PERSISTENT RESERVE OUT.
@@ -324,6 +328,7 @@ type ChangeVolume struct {
 	Compress         *bool   `json:"compress,omitempty"`
 
 	RecoveryPointSeconds *float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
+	HistorySeconds       *float64 `json:"history_seconds,omitempty"`        // for how long past states are kept; 0: off
 
 	// See Limits.
 	MaxIOPS           *int64   `json:"max_iops,omitempty"`
@@ -483,8 +488,9 @@ type BucketVolume struct {
 	CorruptGarbage int    `json:"corrupt_garbage,omitempty"` // corrupt objects that nothing needs
 	Authenticated  bool   `json:"authenticated,omitempty"`   // that key was given, and what was read is authentic
 
-	Snapshots []Snapshot `json:"snapshots,omitempty"`
-	Origin    *Origin    `json:"origin,omitempty"`
+	Snapshots []Snapshot    `json:"snapshots,omitempty"`
+	Origin    *Origin       `json:"origin,omitempty"`
+	History   HistoryWindow `json:"history,omitzero"`
 
 	Deleted bool `json:"deleted"` // its last owner deleted it without a purge; it can be restored
 	Purging bool `json:"purging"` // a purge has begun and has objects left to delete; it cannot be restored

@@ -15,11 +15,20 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // CloneVolume implements api.SnapshotService.
 func (a *Service) CloneVolume(ctx context.Context, name string, r api.CloneVolume) (api.Volume, error) {
-	id, err := withVolume(a, name, func(parent *volume.Volume, _ *cache.Volume) (uuid.UUID, error) { return a.clone(ctx, parent, r) })
+	var past volumelog.PastState
+	id, err := withVolume(a, name, func(parent *volume.Volume, _ *cache.Volume) (_ uuid.UUID, err error) {
+		if r.At != nil {
+			if past, err = a.findPast(ctx, parent, r.Snapshot, *r.At); err != nil {
+				return uuid.Nil, err
+			}
+		}
+		return a.clone(ctx, parent, r, past)
+	})
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -28,10 +37,13 @@ func (a *Service) CloneVolume(ctx context.Context, name string, r api.CloneVolum
 			return api.Volume{}, fmt.Errorf("volume %s was cloned, but not mapped or labelled: %w", r.Name, err)
 		}
 	}
-	return a.awaitServed(ctx, id)
+	v, err := a.awaitServed(ctx, id)
+	v.AsOf = past.Time.UTC()
+	return v, err
 }
 
-func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneVolume) (uuid.UUID, error) {
+// clone uses past only if the request has a time.
+func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneVolume, past volumelog.PastState) (uuid.UUID, error) {
 	if err := a.opt.Volumes.Refresh(); err != nil {
 		return uuid.Nil, err
 	}
@@ -44,12 +56,18 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	if err != nil {
 		return uuid.Nil, err
 	}
+	isOrigin := func(o *api.Origin) bool { return o.SnapshotUUID == from.ID.String() }
+	if r.At != nil {
+		from.SizeBytes, isOrigin = past.SizeBytes, func(o *api.Origin) bool { return volume.IsPastOrigin(o, past) }
+	} else if r.Snapshot == "" {
+		isOrigin = volume.IsLiveOrigin
+	}
 	entry, err := a.cloneEntry(parent.Entry(), from, r)
 	if err != nil {
 		return uuid.Nil, err
 	}
 	if earlier != nil {
-		return a.existingClone(ctx, entry, parent.ID, from)
+		return a.existingClone(ctx, entry, parent.ID, isOrigin)
 	}
 	draft = draft.Clone()
 	draft.Volumes = append(draft.Volumes, entry) // refuse now what would fail at the end
@@ -59,7 +77,9 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	err = a.withinQuota(ctx, entry, func(ctx context.Context) (err error) {
 		ctx, finish := a.operations.startReading(ctx, "clone", &entry)
 		defer func() { finish(err) }()
-		if r.Snapshot == "" {
+		if r.At != nil {
+			return parent.ClonePast(ctx, past, entry)
+		} else if r.Snapshot == "" {
 			return parent.CloneLive(ctx, entry)
 		}
 		return parent.Clone(ctx, from, entry)
@@ -102,14 +122,14 @@ func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.
 }
 
 // existingClone returns the clone that an earlier attempt of a request created.
-func (a *Service) existingClone(ctx context.Context, want catalog.Volume, parent uuid.UUID, from cache.Snapshot) (uuid.UUID, error) {
+func (a *Service) existingClone(ctx context.Context, want catalog.Volume, parent uuid.UUID, isOrigin func(*api.Origin) bool) (uuid.UUID, error) {
 	id, err := a.existingVolume(api.CreateVolume{Name: want.Name}, want)
 	if err != nil {
 		return id, err
 	}
 	v, err := a.awaitServed(ctx, id)
 	o := v.Origin
-	same := o != nil && (o.SnapshotUUID == from.ID.String() || from.ID == uuid.Nil && o.VolumeUUID == parent.String() && volume.IsLiveOrigin(o))
+	same := o != nil && o.VolumeUUID == parent.String() && isOrigin(o)
 	if err == nil && !same {
 		err = conflict("volume %s already exists with a different origin: choose another name", want.Name).Because(api.ReasonAlreadyExists)
 	}

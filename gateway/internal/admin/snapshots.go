@@ -43,6 +43,7 @@ var snapshotErrors = []struct {
 	{volumelog.ErrNoSnapshot, api.CodeNotFound, api.ReasonSnapshotNotFound, `: see "isergate snapshot list"`},
 	{volumelog.ErrSnapshotExists, api.CodeConflict, api.ReasonAlreadyExists, ""},
 	{volumelog.ErrSnapshotLimit, api.CodeConflict, api.ReasonLimitReached, ""},
+	{volumelog.ErrNoHistory, api.CodeConflict, api.ReasonNotInHistory, `: see "isergate volume history"`},
 	{cache.ErrKeyMissing, api.CodeConflict, api.ReasonKeyMissing, ""},
 	{cache.ErrBucketDamaged, api.CodeConflict, api.ReasonBucketDamaged, `: see "isergate volume verify"`},
 	{objectstore.ErrCorrupt, api.CodeConflict, api.ReasonBucketDamaged, `: see "isergate volume verify"`},
@@ -191,6 +192,9 @@ func addChange(page *api.SnapshotDiff, offset int64, c volumelog.Change) error {
 // RollbackVolume implements api.SnapshotService.
 func (a *Service) RollbackVolume(ctx context.Context, name string, r api.RollbackVolume) (api.Volume, error) {
 	return withVolume(a, name, func(v *volume.Volume, _ *cache.Volume) (api.Volume, error) {
+		if r.At != nil {
+			return a.rollbackToPast(ctx, v, r)
+		}
 		s, err := v.Snapshot(r.Snapshot)
 		if err == nil {
 			err = cmp.Or(checkIntact(v, s), a.requireBucket(ctx, v))

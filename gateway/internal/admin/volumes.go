@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -201,7 +202,7 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 		err = a.allowRecoveryPoint(draft.Policy)
 	}
 	if err == nil {
-		err = a.checkCompression(r.Compress)
+		err = cmp.Or(a.checkCompression(r.Compress), a.checkHistory(r.HistorySeconds))
 	}
 	if err == nil {
 		err = a.checkLimits(&draft, r)
@@ -220,6 +221,11 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	}
 	if err == nil && r.Compress != nil {
 		err = v.SetCompression(*r.Compress)
+	}
+	if err == nil && r.HistorySeconds != nil {
+		_, err = withVolume(a, v.ID.String(), func(v *volume.Volume, _ *cache.Volume) (any, error) {
+			return nil, v.SetHistory(ctx, duration(*r.HistorySeconds))
+		})
 	}
 	if errors.Is(err, cache.ErrStandby) {
 		err = fmt.Errorf("cannot change volume %s: %w", v.Name(), explainStandby(v, err))

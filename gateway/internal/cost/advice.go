@@ -129,7 +129,8 @@ func (a adviser) stored(bytes int64) float64 { return float64(bytes) / gib * a.p
 // history advises on the space of snapshots, with the remedy for each kind that the volume has.
 func (a adviser) history() api.CostAdvice {
 	var settings []string
-	text := fmt.Sprintf("Snapshots and clones hold %s.", units.Size(a.storage.PinnedBytes).Human())
+	pinned := a.storage.PinnedBytes - a.storage.HistoryBytes
+	text := fmt.Sprintf("Snapshots and clones hold %s.", units.Size(pinned).Human())
 	remedy := func(n int, setting, kind, format string) {
 		if n > 0 {
 			settings = append(settings, setting)
@@ -143,7 +144,7 @@ func (a adviser) history() api.CostAdvice {
 		return api.CostAdvice{}
 	}
 	return api.CostAdvice{
-		Setting: strings.Join(settings, " or "), Command: "isergate snapshot list " + a.volume.Name, Saving: a.stored(a.storage.PinnedBytes), Text: text,
+		Setting: strings.Join(settings, " or "), Command: "isergate snapshot list " + a.volume.Name, Saving: a.stored(pinned), Text: text,
 	}
 }
 

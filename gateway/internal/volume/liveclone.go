@@ -25,12 +25,20 @@ func IsLiveOrigin(o *api.Origin) bool { return strings.HasPrefix(o.Snapshot, tem
 // temporary snapshot later.
 func (v *Volume) CloneLive(ctx context.Context, entry catalog.Volume) error {
 	name := temporaryPrefix + entry.ID.String()
-	v.cloning.Store(name, true)
-	from, err := v.CreateSnapshot(ctx, name, cache.SnapshotOptions{Schedule: temporarySchedule})
-	if err == nil {
+	return v.withTemporary(name, func() error {
+		from, err := v.CreateSnapshot(ctx, name, cache.SnapshotOptions{Schedule: temporarySchedule})
+		if err != nil {
+			return err
+		}
 		reached("clone: snapshot taken")
-		err = v.Clone(ctx, from, entry)
-	}
+		return v.Clone(ctx, from, entry)
+	})
+}
+
+// withTemporary runs work, which takes and uses a temporary snapshot, and then deletes that.
+func (v *Volume) withTemporary(name string, work func() error) error {
+	v.cloning.Store(name, true)
+	err := work()
 	v.cloning.Delete(name)
 	ctx, cancel := context.WithTimeout(v.set.ctx, tidyTimeout)
 	defer cancel()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -43,7 +44,11 @@ func (v *Volume) Rollback(ctx context.Context, to cache.Snapshot) error {
 	reached("rollback: marked")
 	if err = v.runRollback(ctx, engine, mark, to); err == nil {
 		reached("rollback: done")
-		v.set.opt.Events.Emit("warning", "volume_rolled_back", v.ID, fmt.Sprintf("volume %s was rolled back to snapshot %s", v.Name(), to.Name))
+		state := "snapshot " + to.Name
+		if to.IsPast() {
+			state = "its state as of " + to.Time.UTC().Format(time.RFC3339Nano)
+		}
+		v.set.opt.Events.Emit("warning", "volume_rolled_back", v.ID, fmt.Sprintf("volume %s was rolled back to %s", v.Name(), state))
 	}
 	return errors.Join(err, v.clearRollback(mark))
 }

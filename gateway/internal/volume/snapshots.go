@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -175,6 +176,7 @@ func (v *Volume) describeSnapshots(state *catalog.State, out *api.Volume) {
 	if parent, needed := engine.Origin(); needed {
 		out.Origin = APIOrigin(state, parent)
 	}
+	out.History = APIHistory(engine.History(), time.Now())
 	s := engine.SnapshotSummary()
 	if out.Snapshots = (api.VolumeSnapshots{Count: s.Count, Clones: s.Clones, Damaged: s.Damaged, Latest: s.Latest}); s.Count > 0 {
 		out.Snapshots.LatestTime = utc(s.LatestTime)

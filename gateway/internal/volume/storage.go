@@ -13,7 +13,7 @@ func (v *Volume) Storage() api.VolumeStorage {
 	u := engine.BucketUsage()
 	return api.VolumeStorage{
 		Measured: u.MeasuredAt.UTC(), LiveBytes: u.LiveBytes, StoredBytes: u.StoredBytes, ReclaimableBytes: u.ReclaimableBytes,
-		PinnedBytes: u.PinnedBytes, PinnedGarbageBytes: u.PinnedGarbageBytes, RetainedBytes: u.RetainedBytes, Waiting: u.Waiting,
+		PinnedBytes: u.PinnedBytes, PinnedGarbageBytes: u.PinnedGarbageBytes, HistoryBytes: u.HistoryBytes, RetainedBytes: u.RetainedBytes, Waiting: u.Waiting,
 		Retention: v.set.opt.Buckets.DescribeRetention(v.Entry().Bucket), Scrubbed: engine.Scrubbed().UTC(),
 		UploadedBytes: u.UploadedBytes, RelocatedBytes: u.RelocatedBytes, CheckpointBytes: u.CheckpointBytes,
 		DeletedBytes: u.DeletedBytes, DownloadedBytes: u.DownloadedBytes, Requests: api.RequestCounts(u.Requests),

@@ -1,0 +1,87 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// A clone or rollback at a past time goes through a temporary snapshot, which is named after that time.
+func pastPrefix(s volumelog.PastState) string {
+	return "at:" + s.Time.UTC().Format("20060102T150405.000Z") + ":"
+}
+
+// IsPastOrigin reports whether a clone was made from the given state.
+func IsPastOrigin(o *api.Origin, s volumelog.PastState) bool {
+	return strings.HasPrefix(o.Snapshot, pastPrefix(s))
+}
+
+// ClonePast is Clone for a state of the volume's history.
+func (v *Volume) ClonePast(ctx context.Context, from volumelog.PastState, entry catalog.Volume) error {
+	return v.withPast(ctx, from, func(s cache.Snapshot) error { return v.Clone(ctx, s, entry) })
+}
+
+// RollbackToPast is Rollback for a state of the volume's history.
+func (v *Volume) RollbackToPast(ctx context.Context, to volumelog.PastState) error {
+	draft := v.set.opt.Catalog.State()
+	draft = draft.Clone()
+	if err := v.markRollback(&draft, uuid.New()); err != nil { // refuse before the snapshot is built
+		return err
+	}
+	return v.withPast(ctx, to, func(s cache.Snapshot) error { return v.Rollback(ctx, s) })
+}
+
+func (v *Volume) withPast(ctx context.Context, state volumelog.PastState, use func(cache.Snapshot) error) error {
+	engine, err := v.Served()
+	if err = cmp.Or(CheckLive(v.Entry()), err); err != nil {
+		return err
+	}
+	name := pastPrefix(state) + uuid.NewString()[:8]
+	return v.withTemporary(name, func() error {
+		s, err := engine.SnapshotPast(ctx, name, state, temporarySchedule)
+		if err != nil {
+			return err
+		}
+		reached("past: snapshot taken")
+		return use(s)
+	})
+}
+
+// SetHistory sets for how long the volume keeps its past states; 0 turns history off.
+func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
+	engine, err := v.Served()
+	if err != nil {
+		return err
+	}
+	old := engine.History().Keep
+	if err := engine.SetHistory(ctx, keep); err != nil || keep == old {
+		return err
+	}
+	severity, text := "info", "volume %s keeps a history of "+units.FormatDuration(keep)
+	if keep == 0 {
+		text = "volume %s keeps no history"
+	}
+	if keep < old {
+		severity, text = "warning", text+"; older states are discarded"
+	}
+	v.set.opt.Events.Emit(severity, "history_changed", v.ID, fmt.Sprintf(text, v.Name()))
+	return nil
+}
+
+// APIHistory is the API's view of a window that ends at the given time.
+func APIHistory(w cache.HistoryWindow, end time.Time) api.HistoryWindow {
+	if w.Keep == 0 {
+		return api.HistoryWindow{}
+	}
+	return api.HistoryWindow{Seconds: w.Keep.Seconds(), Start: w.Start.UTC(), End: end.UTC(), ClockStepped: w.ClockStepped}
+}

@@ -1,0 +1,80 @@
+package gateway
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestRestoreToAPastTime(t *testing.T) {
+	onEachPlatformIfLong(t, func(p *platform) {
+		ctx, again := p.Context(), api.Idempotent(p.Context())
+		keep := func(d time.Duration) error {
+			return errorOf(p.last.ChangeVolume(ctx, "v", api.ChangeVolume{HistorySeconds: new(d.Seconds())}))
+		}
+		fill := func(b byte) *time.Time {
+			p.fill("v", b)
+			p.ok(errorOf(p.first.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"})))
+			return new(time.Now())
+		}
+		p.create("v")
+		before := fill(1)
+		p.fails(api.ReasonNotInHistory, errorOf(p.last.CloneVolume(ctx, "v", api.CloneVolume{Name: "copy", At: before})))
+		for _, d := range []time.Duration{-time.Hour, time.Second, 31 * 24 * time.Hour} {
+			wantCode(p.T, keep(d), api.CodeInvalid, "use 1m to 30d")
+		}
+		p.ok(keep(time.Hour))
+		good := fill(2)
+		p.ok(errorOf(p.first.ChangeVolume(ctx, "v", api.ChangeVolume{SizeBytes: new(int64(2 << 20))})))
+		bad := fill(3)
+
+		request := api.CloneVolume{Name: "copy", At: good}
+		clone, err := p.last.CloneVolume(again, "v", request)
+		if err != nil || !clone.AsOf.After(*before) || clone.AsOf.After(*good) || clone.SizeBytes != 1<<20 || clone.History.Seconds != 0 {
+			p.Fatalf("%+v, %v", clone, err)
+		}
+		p.holds("copy", 2)
+		if same, err := p.first.CloneVolume(again, "v", request); err != nil || same.UUID != clone.UUID || !same.AsOf.Equal(clone.AsOf) {
+			p.Errorf("repeated: %+v, %v", same, err)
+		}
+		p.fails(api.ReasonAlreadyExists, errorOf(p.first.CloneVolume(again, "v", api.CloneVolume{Name: "copy", At: bad})))
+		p.fails(api.ReasonAlreadyExists, errorOf(p.first.CloneVolume(again, "v", api.CloneVolume{Name: "copy"})))
+		p.fails(api.ReasonNotInHistory, errorOf(p.first.RollbackVolume(ctx, "v", api.RollbackVolume{At: before})))
+		p.fails(api.ReasonNotInHistory, errorOf(p.first.RollbackVolume(ctx, "v", api.RollbackVolume{At: new(time.Now().Add(time.Hour))})))
+		wantCode(p.T, errorOf(p.first.RollbackVolume(ctx, "v", api.RollbackVolume{At: good, Snapshot: "s"})), api.CodeInvalid, "not both")
+		p.attach("v", hostA)
+		if _, err := p.last.RollbackVolume(ctx, "v", api.RollbackVolume{At: good}); api.CodeOf(err) != api.CodeConflict {
+			p.Errorf("rollback while attached: %v", err)
+		}
+		p.ok(errorOf(p.first.DetachVolume(ctx, "v", hostA)))
+		p.holds("v", 3)
+
+		for _, step := range []struct {
+			at   *time.Time
+			want byte
+		}{{&clone.AsOf, 2}, {bad, 3}} { // the second undoes the first
+			v, err := p.last.RollbackVolume(ctx, "v", api.RollbackVolume{At: step.at})
+			if err != nil || v.AsOf.IsZero() || v.AsOf.After(*step.at) || v.SizeBytes != 2<<20 {
+				p.Fatalf("%+v, %v", v, err)
+			}
+			p.holds("v", step.want)
+		}
+		if all, err := p.last.Snapshots(ctx, "v"); err != nil || len(all) != 1 || !all[0].Deleted || !strings.HasPrefix(all[0].Name, "at:") {
+			p.Errorf("%+v, %v", all, err)
+		}
+		line, err := p.last.VolumeTimeline(ctx, "v")
+		var written int64
+		for _, w := range line.Writes {
+			written += w.Bytes
+		}
+		if err != nil || written != 2*int64(len(filled(0))) || line.Window.Seconds != 3600 || line.Window.Start.Before(*before) || line.GranularitySeconds == 0 || line.LogBytes == 0 {
+			p.Errorf("%d bytes in %+v, %v", written, line, err)
+		}
+
+		p.ok(keep(0))
+		p.fails(api.ReasonNotInHistory, errorOf(p.last.RollbackVolume(ctx, "v", api.RollbackVolume{At: good})))
+		p.holds("copy", 2)
+	})
+}
