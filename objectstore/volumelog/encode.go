@@ -34,6 +34,7 @@ func (b *Builder) compressFrames(h *Header) {
 	b.encoded = b.encoded[:0]
 	lengths, saved := make([]uint32, frameCount(b.used)), 0
 	for i := range lengths {
+		b.turn.Step()
 		frame, before := b.Frame(i), len(b.encoded)
 		b.encoded = appendCompressed(b.encoded, frame)
 		n := len(b.encoded) - before
@@ -94,7 +95,6 @@ func (b *Builder) encodeFrames(h *Header) []byte {
 func (b *Builder) contentSum(key *dataKey, salt [saltBytes]byte) uint64 {
 	sums := salt[:]
 	for i := range frameCount(b.used) {
-		b.turn.Step()
 		frame := b.Frame(i)
 		sums = append(sums, frame[len(frame):len(frame)+FrameTrailer]...)
 	}

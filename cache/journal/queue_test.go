@@ -1,0 +1,75 @@
+package journal
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+)
+
+// A volume's entries keep their order, and an entry that is not independent follows all earlier ones.
+func TestQueueOrder(t *testing.T) {
+	for seed := range uint64(200) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		var q queue
+		waiting := map[*Entry]bool{}
+		overtaken := 0
+		for step := 0; step < 400 || q.len() > 0; step++ {
+			if step < 400 && (q.len() == 0 || r.IntN(5) < 3) {
+				e := &Entry{Record: Record{Volume: [16]byte{byte(r.IntN(4))}}, Independent: r.IntN(10) > 0, cost: BlockSize << r.IntN(9)}
+				waiting[e] = true
+				q.push(e)
+				continue
+			}
+			e := q.pop()
+			delete(waiting, e)
+			for other := range waiting {
+				if other.number > e.number {
+					continue
+				}
+				if overtaken++; !e.Independent || other.Volume == e.Volume {
+					t.Fatalf("seed %d: entry %d overtook entry %d", seed, e.number, other.number)
+				}
+			}
+		}
+		if overtaken == 0 || len(q.last) != 0 {
+			t.Fatalf("seed %d: %d entries were overtaken, and %d volumes are remembered", seed, overtaken, len(q.last))
+		}
+	}
+}
+
+func TestQueueSharesBytes(t *testing.T) {
+	var q queue
+	push := func(volume byte, cost int64) {
+		q.push(&Entry{Record: Record{Volume: [16]byte{volume}}, Independent: true, cost: cost})
+	}
+	for range 64 {
+		push(1, 1<<20)
+	}
+	push(2, 8<<10)
+	var bytes [3]int64
+	for range 2000 {
+		e := q.pop()
+		bytes[e.Volume[0]] += e.cost
+		push(e.Volume[0], e.cost)
+	}
+	if d := bytes[1] - bytes[2]; d > 1<<20 || d < -1<<20 {
+		t.Errorf("the volumes got %d and %d bytes", bytes[1], bytes[2])
+	}
+}
+
+func TestBatchSizeFollowsTheDevice(t *testing.T) {
+	for _, c := range []struct {
+		sync                time.Duration
+		bytesPerMicro, want int64
+	}{{20 * time.Microsecond, 2000, shortBatch}, {5 * time.Millisecond, 400, 4e6}} {
+		var p pace
+		for range 100 {
+			for _, n := range []int64{8 << 10, 1 << 20} {
+				p.note(n, c.sync+time.Duration(n/c.bytesPerMicro)*time.Microsecond)
+			}
+		}
+		if got := p.bytes(); got < c.want*9/10 || got > c.want*11/10 {
+			t.Errorf("syncs of %v: batches of %d bytes, want about %d", c.sync, got, c.want)
+		}
+	}
+}
