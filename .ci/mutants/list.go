@@ -15,6 +15,35 @@ func volumelog(run string) test { return test{pkg: "./objectstore/volumelog", ru
 
 // The text that is changed must occur exactly once: whoever changes the code brings the list along.
 var mutants = []mutant{
+	// Fair shares.
+	{
+		name: "shares: the journal commits in order of arrival",
+		file: "cache/op.go",
+		from: "o.v, o.entry.Independent = v, true",
+		to:   "o.v = v",
+		test: engine("TestSmallWriteDoesNotWaitBehindBulk"),
+	},
+	{
+		name: "shares: large writes take all memory",
+		file: "cache/engine.go",
+		from: "e.arena.Size()/8*7",
+		to:   "e.arena.Size()*8",
+		test: engine("TestSmallWriteDoesNotWaitBehindBulk"),
+	},
+	{
+		name: "shares: heavy volumes fill the journal",
+		file: "cache/room.go",
+		from: "c |= journal.Heavy",
+		to:   "",
+		test: engine("TestQuietVolumeBesideBacklogs"),
+	},
+	{
+		name: "shares: all volumes upload as one",
+		file: "cache/engine.go",
+		from: "fair.Flow{Volume: v.id}",
+		to:   "fair.Flow{}",
+		test: engine("TestQuietVolumeBesideBacklogs"),
+	},
 	// What a platform driver relies on.
 	{
 		name: "driver: a detach leaves commands running",
