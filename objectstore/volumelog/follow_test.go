@@ -59,6 +59,25 @@ func (f *follower) reaches(until uint64, tags string) State {
 	return state
 }
 
+// The follower reaches a checkpoint that is newer than the one whose LSN it has read.
+func TestFollowAllMeetsANewCheckpoint(t *testing.T) {
+	b, id := newMemBucket(), uuid.New()
+	a, _ := attach(t, b, id, want(1, 1, 0), "a")
+	a.puts(1)
+	a.checkpoint()
+	a.puts(1)
+	state, err := FollowAll(ctx, b, id, Position{1, 2}, 1, Replay{Apply: func(h *Header) error {
+		if h.LastLSN == 2 {
+			a.puts(1)
+			a.checkpoint()
+		}
+		return nil
+	}})
+	if err != nil || state.LSN != 3 {
+		t.Fatalf("LSN %d, %v", state.LSN, err)
+	}
+}
+
 func TestFollowOwners(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	f := newFollower(t, b, id)

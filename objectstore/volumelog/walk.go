@@ -306,7 +306,7 @@ func (w *walker) admitHeader(ctx context.Context, h *Header) error {
 func (w *walker) refresh(ctx context.Context) error {
 	newer, err := listCheckpoints(ctx, w.b, w.id, w.newest)
 	if err == nil && len(newer) > 0 {
-		w.newest = newer[len(newer)-1]
+		w.newest, w.atOK = newer[len(newer)-1], false
 	}
 	return err
 }
