@@ -23,6 +23,7 @@ type store struct {
 	mu       sync.Mutex // guards the rest, and the links' fields
 	rng      *rand.Rand
 	reliable bool
+	outage   time.Time // its end
 	late     []func()
 	deleted  map[string]bool   // keys for which a DELETE was sent
 	salts    map[string]uint32 // checksum of the object that used each salt
@@ -73,7 +74,7 @@ func (l *link) travel(ctx context.Context, verb, key string) error {
 			l.stallUntil = time.Now().Add(l.stall)
 		}
 	}
-	delay, dead := max(0, time.Until(l.stallUntil))+time.Duration(1+l.rng.Int64N(int64(limit))), l.dead
+	delay, dead := max(0, time.Until(l.stallUntil))+time.Duration(1+l.rng.Int64N(int64(limit))), l.dead || time.Now().Before(l.outage)
 	l.mu.Unlock()
 	if err := backoff.Sleep(ctx, delay); err != nil {
 		return err
@@ -87,7 +88,7 @@ func (l *link) travel(ctx context.Context, verb, key string) error {
 // mutate applies a change now, later or both, and may lose the reply.
 func (l *link) mutate(ctx context.Context, verb string, what any, apply func() error) error {
 	err := l.travel(ctx, verb, "")
-	if err != nil || l.fault(8) {
+	if err != nil && !l.down() || l.fault(8) {
 		l.mu.Lock()
 		l.late = append(l.late, func() {
 			l.w.tracef("  late %s %v: %v", verb, what, apply())
@@ -121,11 +122,24 @@ func (s *store) deliverLate(percent int) {
 	}
 }
 
+// failFor refuses all requests for a while.
+func (s *store) failFor(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.outage = time.Now().Add(d)
+}
+
+func (s *store) down() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Now().Before(s.outage)
+}
+
 // heal ends the faults.
 func (s *store) heal() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.reliable = true
+	s.reliable, s.outage = true, time.Time{}
 }
 
 func (l *link) PutIfAbsent(ctx context.Context, key string, body []byte) error {

@@ -8,7 +8,8 @@ import (
 
 func TestDisasters(t *testing.T) {
 	campaign{
-		steps: slices.Concat(volumeSteps, historySteps, []step{
+		steps: slices.Concat(volumeSteps, historySteps, standbySteps, []step{
+			{"outage", 3, (*world).outage},
 			{"snapshot", 2, (*world).snapshot},
 			{"delete snapshot", 4, (*world).deleteSnapshot},
 			{"rollback", 3, (*world).rollback},
@@ -19,6 +20,7 @@ func TestDisasters(t *testing.T) {
 		}),
 		length: 40, oldestLevel: newestLevel, finish: (*world).deleteAll,
 		begin: func(w *world) {
+			w.openStandby(w.store)
 			w.wrongClocks = w.rng.IntN(3) == 0
 			w.keepHistory(w.volumes[0], pick(w, 4*time.Second, 20*time.Second, time.Hour))
 		},
@@ -28,4 +30,11 @@ func TestDisasters(t *testing.T) {
 			"rollback", "clone", "collected object", "relocation", "crash", "restore", "stalled owner",
 		},
 	}.run(t)
+}
+
+// outage takes a bucket away for some seconds, and writes meanwhile.
+func (w *world) outage(v *volume) {
+	w.store.failFor(w.upTo(4 * time.Second))
+	w.write(v)
+	w.count("outage")
 }

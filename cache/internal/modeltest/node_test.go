@@ -38,7 +38,11 @@ type node struct {
 func nodeID(index int) uuid.UUID { return uuid.UUID{15: byte(index + 1)} }
 
 func (w *world) boot(index int, disk *vfs.Mem, maps *homemap.Mem) {
-	n := &node{index: index, disk: disk, maps: maps, link: &link{store: w.store, name: fmt.Sprint("node", index), fetching: make(chan struct{})}}
+	w.nodes[index] = w.newNode(index, w.store, disk, maps)
+}
+
+func (w *world) newNode(index int, s *store, disk *vfs.Mem, maps *homemap.Mem) *node {
+	n := &node{index: index, disk: disk, maps: maps, link: &link{store: s, name: fmt.Sprint("node", index), fetching: make(chan struct{})}}
 	n.ctx, n.cancel = context.WithCancel(w.ctx)
 	o := w.options
 	o.Node, o.FS, o.HomeStore = nodeID(index), vfs.Through(disk, n.powered), maps
@@ -46,7 +50,7 @@ func (w *world) boot(index int, disk *vfs.Mem, maps *homemap.Mem) {
 	var err error
 	n.Engine, err = cache.Open(w.ctx, o)
 	w.must("boot", err)
-	w.nodes[index] = n
+	return n
 }
 
 func (w *world) logger(node int) *slog.Logger {
@@ -72,7 +76,9 @@ func (w *world) halt(n *node, crash bool) (*vfs.Mem, *homemap.Mem) {
 	n.cancel()
 	n.tasks.Wait()
 	for _, v := range w.volumes {
-		v.copies[n.index].leave()
+		if n.index != standbyNode {
+			v.copies[n.index].leave()
+		}
 	}
 	if err := n.Close(context.Background()); err != nil && !crash {
 		w.errorf("shutdown: %v", err)

@@ -239,8 +239,11 @@ func (w *world) reboot(node int, how string) {
 
 // restore takes the volume from its bucket on the other node, while its owner keeps running.
 func (w *world) restore(v *volume) {
-	other := 1 - v.owner
-	w.forget(v, other)
+	w.forget(v, 1-v.owner)
+	w.takeFromBucket(v, 1-v.owner)
+}
+
+func (w *world) takeFromBucket(v *volume, other int) {
 	if w.rng.IntN(2) == 0 { // the owner collects what the restore is about to read or fence
 		c, delay := v.served(), w.upTo(200*time.Millisecond)
 		w.stall(other)

@@ -51,6 +51,9 @@ type volume struct {
 	uploadedAt time.Time // when nothing was last seen dirty
 	misdated   cache.LSN // records up to here may have a wrong time
 
+	follower           *cache.Follower // on the standby
+	followed, mirrored cache.LSN       // the highest watermarks that the standby and the mirror have shown
+
 	config cache.VolumeConfig
 	parent *volume
 	levels map[string]int32 // the format level at which each snapshot was taken

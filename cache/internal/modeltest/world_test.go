@@ -42,6 +42,7 @@ type world struct {
 
 	store    *store
 	nodes    [2]*node
+	standby  *node // nil without a second site
 	volumes  []*volume
 	gone     []*volume // purged, or abandoned while being cloned
 	contents [][]byte  // by stamp
@@ -97,7 +98,7 @@ func (w *world) start(seed uint64, limit time.Duration) {
 	w.t.Cleanup(func() {
 		defer cancel()
 		w.saveTrace(seed)
-		for _, n := range w.nodes {
+		for _, n := range append(w.nodes[:], w.standby) {
 			if n != nil {
 				w.halt(n, false)
 			}
