@@ -125,6 +125,13 @@ var garbageKinds = map[string]func(*quotaRig){
 		r.exhaust()
 		succeed(r.t, r.v.DeleteSnapshot(r.t.Context(), "old"))
 	},
+	"history": func(r *quotaRig) {
+		succeed(r.t, r.e.RaiseFormatLevel(formatLevel4))
+		succeed(r.t, r.v.SetHistory(r.t.Context(), 24*time.Hour))
+		r.fill(0)
+		r.exhaust()
+		succeed(r.t, r.v.SetHistory(r.t.Context(), 0))
+	},
 	"discard": func(r *quotaRig) {
 		r.exhaust()
 		r.snapshot("late")

@@ -45,7 +45,11 @@ func (c *Checker) verifySnapshots(ctx context.Context, inFull bool, intact func(
 		if err != nil && slices.ContainsFunc(c.host.Snapshots().All(), func(now volumelog.Snapshot) bool { return now.ID == s.ID }) {
 			c.snapshots.Store(s.ID, err.Error())
 			damaged = append(damaged, DamagedSnapshot{s.Name, err.Error()})
-			c.env.Event("error", "snapshot_damaged", fmt.Sprintf("snapshot %s: %v: put an intact copy of the object back, or delete the snapshot", s.Name, err))
+			remedy := "delete the snapshot"
+			if s.IsAnchor() {
+				remedy = "shorten the volume's history, or wait until this part of it expires"
+			}
+			c.env.Event("error", "snapshot_damaged", fmt.Sprintf("snapshot %s: %v: put an intact copy of the object back, or %s", s.Name, err, remedy))
 		}
 	}
 	return damaged, nil
