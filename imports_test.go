@@ -200,6 +200,19 @@ func linked(pkgs []pkg) []pkg {
 	return out
 }
 
+// TestGatewayLinksNoGRPC keeps the CSI driver's dependencies out of the gateway, also indirect ones.
+func TestGatewayLinksNoGRPC(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", binary).CombinedOutput()
+	if err != nil {
+		t.Fatalf("go list: %v: %s", err, out)
+	}
+	for path := range strings.FieldsSeq(string(out)) {
+		if matches([]string{"google.golang.org/grpc/...", "k8s.io/...", "github.com/container-storage-interface/...", "cmd/isergate-csi/..."}, path) {
+			t.Errorf("the gateway links %s", path)
+		}
+	}
+}
+
 // matches reports whether path is one of patterns.
 func matches(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {

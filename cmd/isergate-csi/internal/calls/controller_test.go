@@ -1,0 +1,208 @@
+package calls
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// hostSpecs are the tests of csi-sanity that connect disks.
+const hostSpecs = "Node Service|volume lifecycle"
+
+func TestControllerSanity(t *testing.T) { newRig(t).sanity("--ginkgo.skip", hostSpecs) }
+
+func TestControllerParameters(t *testing.T) {
+	r := newRig(t)
+	create := func(request *csi.CreateVolumeRequest, parameters ...string) error {
+		request.Parameters = map[string]string{"csi.storage.k8s.io/pvc/name": "data"}
+		for _, p := range parameters {
+			key, value, _ := strings.Cut(p, "=")
+			request.Parameters[key] = value
+		}
+		return errorOf(r.controller.CreateVolume(t.Context(), request))
+	}
+	check(t, create(request("gold", mib+1, block(shared)),
+		"ack=local", "flush=object", "onUnmet=error", "recoveryPoint=2m", "encrypt=true", "maxIOPS=500", "maxBandwidth=10MiB"))
+	v, err := r.gateway.Volume(t.Context(), "k8s-gold")
+	check(t, err)
+	if v.SizeBytes != 2*mib || v.Policy != (api.Policy{Ack: "local", Flush: "object", OnUnmet: "error", RecoveryPointSeconds: 120}) ||
+		!v.Encoding.Encrypted || v.Limits.MaxIOPS != 500 || v.Limits.MaxBytesPerSecond != 10*mib || v.Labels["csi.claim"] != "data" {
+		t.Errorf("the volume is %+v", v)
+	}
+	if got := r.available(); got != quota-2*mib {
+		t.Errorf("%d bytes are available", got)
+	}
+
+	plain := r.create(request("plain", 2*mib, block(single)))
+	r.fails(codes.AlreadyExists, "parameters", create(request("gold", mib+1, block(shared))))
+	r.fails(codes.InvalidArgument, "maxIOPS or", create(request("x", mib, block(single)), "encrypted=true"))
+	r.fails(codes.InvalidArgument, "whole number", create(request("x", mib, block(single)), "maxIOPS=many"))
+	r.fails(codes.InvalidArgument, "soon", create(request("x", mib, block(single)), "ack=soon"))
+	r.fails(codes.InvalidArgument, "unencrypted", create(fromVolume(request("x", 2*mib, block(single)), plain), "encrypt=true"))
+	r.fails(codes.InvalidArgument, "ext4 or xfs", create(request("x", mib, mounted("ntfs"))))
+	r.fails(codes.ResourceExhausted, "quota", create(request("x", quota, block(single))))
+	r.fails(codes.ResourceExhausted, "quota", r.expand(plain, quota))
+	r.fails(codes.OutOfRange, "at most", create(request("x", 1<<63-1, block(single))))
+	sharedFiles := mounted("ext4")
+	sharedFiles.AccessMode.Mode = shared
+	r.fails(codes.InvalidArgument, "volumeMode Block", create(request("x", mib, sharedFiles)))
+	r.finish(v.UUID, plain)
+}
+
+func TestControllerAttachments(t *testing.T) {
+	r := newRig(t)
+	id := r.create(request("disk", mib, block(shared)))
+	published, err := r.attach(id, thisNode, block(single))
+	check(t, err)
+	a, err := r.gateway.AttachVolume(t.Context(), id, thisNode, api.AttachVolume{Exclusive: true})
+	if err != nil || strings.Contains(fmt.Sprint(published), a.CHAP.Secret) {
+		t.Errorf("the publish context reveals the CHAP secret, or: %v", err)
+	}
+	r.fails(codes.FailedPrecondition, "in use", errorOf(r.attach(id, otherNode, block(single))))
+	r.fails(codes.FailedPrecondition, "in use", r.delete(id))
+	check(t, r.detach(id, thisNode))
+
+	check(t, errorOf(r.attach(id, thisNode, block(shared))))
+	published, err = r.attach(id, otherNode, block(shared))
+	check(t, err)
+	r.fails(codes.InvalidArgument, otherNode, errorOf(r.node.NodeStageVolume(t.Context(),
+		&csi.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: r.dir, VolumeCapability: block(shared), PublishContext: published})))
+	check(t, r.detach(id, ""))
+	r.finish(id)
+}
+
+func TestControllerKeepsDeletedVolumes(t *testing.T) {
+	r := newRig(t, "--purge-after", "7d")
+	id := r.create(request("disk", mib, block(single)))
+	for range 2 {
+		check(t, r.delete(id))
+	}
+	r.fails(codes.NotFound, "", errorOf(r.attach(id, thisNode, block(single))))
+	check(t, errorOf(r.gateway.UndeleteVolume(t.Context(), "k8s-disk", api.UndeleteVolume{})))
+	check(t, r.gateway.DeleteVolume(t.Context(), id, api.DeleteVolume{Purge: true}))
+	r.finish()
+}
+
+func TestControllerReloadsToken(t *testing.T) {
+	r := newRig(t)
+	check(t, os.WriteFile(r.dir+"/token", []byte("expired"), 0o600))
+	r.fails(codes.Unauthenticated, "", errorOf(r.controller.GetCapacity(t.Context(), &csi.GetCapacityRequest{})))
+	check(t, os.WriteFile(r.dir+"/token", []byte(*token+"\n"), 0o600))
+	r.finish()
+}
+
+// Each call is killed while each of its requests is in flight, or just after the gateway has
+// answered it. It is then repeated.
+func TestControllerKilled(t *testing.T) {
+	for _, moment := range []string{"sent", "answered"} {
+		t.Run(moment, func(t *testing.T) { killController(t, moment) })
+	}
+}
+
+func killController(t *testing.T, moment string) {
+	if *programs == "" {
+		t.Skip("run by TestCSI")
+	}
+	var r *rig
+	var left atomic.Int64 // requests until the kill
+	ca, err := os.ReadFile(*caFile)
+	check(t, err)
+	pool := x509.NewCertPool()
+	pool.AppendCertsFromPEM(ca)
+	upstream, err := url.Parse(strings.Split(*urls, ",")[0])
+	check(t, err)
+	reach := func(now string) {
+		if now == moment && left.Add(-1) == 0 {
+			r.controller.kill()
+		}
+	}
+	proxy := httptest.NewTLSServer(&httputil.ReverseProxy{
+		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}},
+		ErrorLog:  log.New(io.Discard, "", 0),
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.SetURL(upstream)
+			trace := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { reach("sent") }}
+			p.Out = p.Out.WithContext(httptrace.WithClientTrace(p.Out.Context(), trace))
+		},
+		ModifyResponse: func(*http.Response) error { reach("answered"); return nil },
+	})
+	t.Cleanup(proxy.Close)
+	proxyCA := t.TempDir() + "/ca.pem"
+	check(t, os.WriteFile(proxyCA, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: proxy.Certificate().Raw}), 0o600))
+	r = newRig(t, "--api", proxy.URL, "--ca-file", proxyCA)
+
+	kills := 0
+	interrupted := func(call func() error) {
+		t.Helper()
+		for n := int64(1); ; n++ {
+			left.Store(n)
+			err := call()
+			left.Store(0)
+			if !r.controller.revive() {
+				if code := status.Code(err); code != codes.Aborted && code != codes.Unavailable {
+					check(t, err)
+				}
+				break
+			}
+			kills++
+		}
+		r.retry(call)
+		check(t, call())
+	}
+	create := func(request *csi.CreateVolumeRequest) (id string) {
+		t.Helper()
+		interrupted(func() error {
+			reply, err := r.controller.CreateVolume(t.Context(), request)
+			id = reply.GetVolume().GetVolumeId()
+			return err
+		})
+		return id
+	}
+	id := create(request("origin", mib, block(single)))
+	var snapshot string
+	interrupted(func() error {
+		reply, err := r.controller.CreateSnapshot(t.Context(), &csi.CreateSnapshotRequest{Name: "snap", SourceVolumeId: id})
+		snapshot = reply.GetSnapshot().GetSnapshotId()
+		return err
+	})
+	clone := create(fromVolume(request("clone", mib, block(single)), id))
+	interrupted(func() error { return r.expand(id, 3*mib) })
+	interrupted(func() error { return errorOf(r.attach(id, thisNode, block(single))) })
+	if all, err := r.gateway.Attachments(t.Context(), "", ""); err != nil || len(all) != 1 || all[0].SizeBytes != 3*mib {
+		t.Errorf("attachments: %+v, %v", all, err)
+	}
+	interrupted(func() error { return r.detach(id, thisNode) })
+	interrupted(func() error { return r.delete(id) })
+
+	// The snapshot outlives its volume, and the volume made from it outlives the snapshot.
+	restored := create(fromSnapshot(request("restored", 2*mib, block(single)), snapshot))
+	interrupted(func() error {
+		return errorOf(r.controller.DeleteSnapshot(t.Context(), &csi.DeleteSnapshotRequest{SnapshotId: snapshot}))
+	})
+	if again := r.create(fromSnapshot(request("restored", 2*mib, block(single)), snapshot)); again != restored {
+		t.Errorf("a late retry returns volume %s instead of %s", again, restored)
+	}
+	interrupted(func() error { return r.delete(clone) })
+	r.finish(restored)
+	if t.Logf("%d kills", kills); kills < 10 {
+		t.Error("not every call was killed")
+	}
+}

@@ -1,0 +1,346 @@
+package calls
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+var (
+	disposable = flag.Bool("disposable-host", false, "allow tests that change this machine")
+	cycles     = flag.Int("cycles", 1, "attach and detach cycles")
+)
+
+const portals = 3
+
+func newHostRig(t *testing.T) *rig {
+	if !*disposable {
+		t.Skip("run by TestLinuxCSI")
+	}
+	return newRig(t)
+}
+
+// disk is a volume with the arguments of its node calls.
+type disk struct {
+	*rig
+	id              string
+	capability      *csi.VolumeCapability
+	published       map[string]string
+	staging, target string
+	readOnly        bool
+}
+
+func (r *rig) disk(request *csi.CreateVolumeRequest) *disk {
+	r.Helper()
+	return &disk{
+		rig: r, id: r.create(request), capability: request.GetVolumeCapabilities()[0],
+		staging: filepath.Join(r.dir, request.GetName()+".staging"), target: filepath.Join(r.dir, request.GetName()),
+	}
+}
+
+func (d *disk) attachHere() (err error) {
+	d.published, err = d.attach(d.id, thisNode, d.capability)
+	return err
+}
+
+func (d *disk) detachHere() error { return d.detach(d.id, thisNode) }
+
+func (d *disk) stage() error {
+	return errorOf(d.node.NodeStageVolume(d.Context(), &csi.NodeStageVolumeRequest{
+		VolumeId: d.id, StagingTargetPath: d.staging, VolumeCapability: d.capability, PublishContext: d.published,
+	}))
+}
+
+func (d *disk) publish() error {
+	return errorOf(d.node.NodePublishVolume(d.Context(), &csi.NodePublishVolumeRequest{
+		VolumeId: d.id, StagingTargetPath: d.staging, TargetPath: d.target, VolumeCapability: d.capability, Readonly: d.readOnly,
+	}))
+}
+
+func (d *disk) unpublish() error {
+	return errorOf(d.node.NodeUnpublishVolume(d.Context(), &csi.NodeUnpublishVolumeRequest{VolumeId: d.id, TargetPath: d.target}))
+}
+
+func (d *disk) unstage() error {
+	return errorOf(d.node.NodeUnstageVolume(d.Context(), &csi.NodeUnstageVolumeRequest{VolumeId: d.id, StagingTargetPath: d.staging}))
+}
+
+func (r *rig) do(calls ...func() error) {
+	r.Helper()
+	for _, call := range calls {
+		r.retry(call)
+	}
+}
+
+func (d *disk) up()   { d.Helper(); d.do(d.attachHere, d.stage, d.publish) }
+func (d *disk) down() { d.Helper(); d.do(d.unpublish, d.unstage, d.detachHere) }
+
+func (d *disk) sizeBytes() int64 {
+	d.Helper()
+	reply, err := d.node.NodeGetVolumeStats(d.Context(), &csi.NodeGetVolumeStatsRequest{VolumeId: d.id, VolumePath: d.target})
+	check(d.T, err)
+	return reply.GetUsage()[0].GetTotal()
+}
+
+func (d *disk) file() string {
+	if d.capability.GetBlock() != nil {
+		return d.target
+	}
+	return d.target + "/data"
+}
+
+func pattern(seed int) []byte {
+	data := make([]byte, 64<<10)
+	_, _ = rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(data) // never fails
+	return data
+}
+
+func (d *disk) write(seed int) error {
+	f, err := os.OpenFile(d.file(), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(errorOf(f.Write(pattern(seed))), f.Sync(), f.Close())
+}
+
+func (d *disk) holds(seed int) {
+	d.Helper()
+	f, err := os.Open(d.file())
+	check(d.T, err)
+	defer f.Close()
+	got := make([]byte, len(pattern(seed)))
+	if _, err := f.ReadAt(got, 0); err != nil || !bytes.Equal(got, pattern(seed)) {
+		d.Fatalf("%s does not hold pattern %d: %v", d.file(), seed, err)
+	}
+}
+
+func files(pattern string) []string {
+	found, _ := filepath.Glob(pattern) // the patterns are valid
+	return found
+}
+
+func pathCount() int { return len(files("/sys/block/dm-*/slaves/*")) }
+
+func (r *rig) shell(script string) string {
+	r.Helper()
+	out, err := exec.Command("bash", "-ec", script).CombinedOutput()
+	if err != nil {
+		r.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return string(out)
+}
+
+// hostIsClean requires that no device, session, record or mount is left.
+func (r *rig) hostIsClean() {
+	r.Helper()
+	var left []string
+	for _, pattern := range []string{"/sys/block/dm-*", "/sys/class/scsi_device/*", "/sys/class/iscsi_session/*", "/etc/iscsi/nodes/*/*/*", r.dir + "/volumes/*"} {
+		left = append(left, files(pattern)...)
+	}
+	for file, pattern := range map[string]string{"/proc/mounts": regexp.QuoteMeta(r.dir) + ".*", "/etc/multipath/wwids": "(?m)^/3.*"} {
+		text, _ := os.ReadFile(file) // absent if nothing was registered
+		left = append(left, regexp.MustCompile(pattern).FindAllString(string(text), -1)...)
+	}
+	if len(left) > 0 {
+		r.Fatalf("left on the host: %q", left)
+	}
+}
+
+func TestHostSanity(t *testing.T) {
+	r := newHostRig(t)
+	r.sanity("--ginkgo.focus", hostSpecs)
+	r.hostIsClean()
+}
+
+// killAt makes a call, and kills the node plugin during the first step that is chosen.
+func (r *rig) killAt(call func() error, chosen func(step string) bool) (killed bool) {
+	p := r.node
+	p.mu.Lock()
+	p.onStep = func(step string) {
+		if chosen(step) {
+			// The delay lets some kills fall into the step, and some after it.
+			time.Sleep(time.Duration(len(step)%4) * 40 * time.Millisecond)
+			p.kill()
+		}
+	}
+	p.mu.Unlock()
+	_ = call() // the caller repeats it
+	p.mu.Lock()
+	p.onStep = nil
+	p.mu.Unlock()
+	time.Sleep(150 * time.Millisecond) // a late kill
+	return p.revive()
+}
+
+// Each node call is killed at each of its steps in turn, and repeated.
+func TestHostKilled(t *testing.T) {
+	r := newHostRig(t)
+	kills := 0
+	interrupted := func(call func() error) {
+		t.Helper()
+		seen := map[string]bool{}
+		for r.killAt(call, func(step string) bool { was := seen[step]; seen[step] = true; return !was }) {
+			kills++
+		}
+		r.retry(call)
+		check(t, call())
+	}
+	d := r.disk(request("files", 16*mib, mounted("ext4")))
+	r.do(d.attachHere)
+	interrupted(d.stage)
+	r.until("all paths are in the map", func() bool { return pathCount() == portals })
+	d.readOnly = true
+	interrupted(d.publish)
+	if err := d.write(1); !errors.Is(err, unix.EROFS) {
+		t.Errorf("writing to a read-only mount: %v", err)
+	}
+	interrupted(d.unpublish)
+	d.readOnly = false
+	r.do(d.publish, func() error { return d.write(1) }, func() error { return r.expand(d.id, 48*mib) })
+	interrupted(func() error {
+		return errorOf(r.node.NodeExpandVolume(t.Context(), &csi.NodeExpandVolumeRequest{
+			VolumeId: d.id, VolumePath: d.target, CapacityRange: &csi.CapacityRange{RequiredBytes: 48 * mib},
+		}))
+	})
+	if size := d.sizeBytes(); size < 40*mib {
+		t.Errorf("the file system has %d bytes after its expansion", size)
+	}
+	r.do(d.unpublish)
+	interrupted(d.unstage)
+	r.hostIsClean()
+
+	// The pod is deleted before the interrupted call is repeated.
+	for _, step := range []string{"-o update", "/scan"} {
+		if !r.killAt(d.stage, func(s string) bool { return strings.Contains(s, step) }) {
+			t.Fatalf("staging has no step %q", step)
+		}
+		r.do(d.unstage)
+		r.hostIsClean()
+	}
+	d.up()
+	d.holds(1)
+	d.down()
+	r.hostIsClean()
+	r.finish(d.id)
+	t.Logf("%d kills", kills)
+}
+
+// A node that is detached by force cannot write. When it gets the volume again, what it had queued is discarded.
+func TestHostDetachedByForce(t *testing.T) {
+	r := newHostRig(t)
+	d := r.disk(request("disk", mib, block(single)))
+	d.up()
+	check(t, d.write(1))
+	check(t, d.detachHere())
+	for _, path := range files("/sys/block/dm-*/slaves/*") {
+		r.shell("! dd if=/dev/zero bs=4k count=1 oflag=direct of=/dev/" + filepath.Base(path) + " 2>/dev/null")
+	}
+	late := make(chan error, 1)
+	go func() { late <- d.write(2) }()
+	r.until("the write is queued", func() bool { return strings.Count(r.shell("dmsetup status"), " F ") == portals })
+	d.up()
+	if err := <-late; err == nil {
+		t.Error("a write after the forced detach succeeded")
+	}
+	d.holds(1)
+	d.down()
+
+	// The usual order: kubelet returns, and unmounts a file system that has dirty data.
+	f := r.disk(request("files", 16*mib, mounted("ext4")))
+	f.up()
+	check(t, f.write(3))
+	check(t, f.detachHere())
+	check(t, os.WriteFile(f.file(), pattern(4), 0o600))
+	r.do(f.unpublish, f.unstage)
+	r.hostIsClean()
+	r.fails(codes.Unavailable, "no path", f.stage()) // with the old publish context
+	r.do(f.unstage)
+	f.up()
+	f.holds(3)
+	f.down()
+	r.hostIsClean()
+	r.finish(d.id, f.id)
+}
+
+// XFS survives an interrupted mkfs, and a larger clone mounts beside its origin. A portal that is
+// unreachable at first becomes a path later.
+func TestHostXFSAndLatePath(t *testing.T) {
+	r := newHostRig(t)
+	d := r.disk(request("xfs", 300*mib, mounted("xfs")))
+	a, err := r.gateway.AttachVolume(t.Context(), d.id, thisNode, api.AttachVolume{Exclusive: true})
+	check(t, err)
+	_, port, err := net.SplitHostPort(a.Portals[0].Address)
+	check(t, err)
+	r.shell("ip rule add ipproto tcp dport " + port + " prohibit")
+	d.capability = block(single)
+	d.up()
+	if n := pathCount(); n != portals-1 {
+		t.Errorf("%d paths while a portal is unreachable", n)
+	}
+	r.shell("ip rule del ipproto tcp dport " + port + " prohibit")
+	unfinished := make([]byte, 512)
+	copy(unfinished, "XFSB")
+	unfinished[126] = 1 // sb_inprogress
+	check(t, os.WriteFile(d.target, unfinished, 0))
+	r.until("the missing path is added", func() bool { return pathCount() == portals })
+	r.do(d.unpublish)
+	d.capability = mounted("xfs")
+	r.do(d.stage, d.publish)
+	check(t, d.write(1))
+
+	clone := r.disk(fromVolume(request("clone", 400*mib, mounted("ext4")), d.id))
+	r.do(clone.attachHere)
+	r.fails(codes.Unavailable, "holds xfs", clone.stage())
+	clone.capability = mounted("xfs")
+	r.do(clone.stage, clone.publish)
+	clone.holds(1)
+	if more := clone.sizeBytes() - d.sizeBytes(); more < 90*mib {
+		t.Errorf("the clone's file system is %d bytes larger", more)
+	}
+	clone.down()
+	d.down()
+	r.hostIsClean()
+	r.finish(d.id, clone.id)
+}
+
+// Each cycle reads what the one before wrote. Another disk holds the sessions, except in the last.
+func TestHostCycles(t *testing.T) {
+	r := newHostRig(t)
+	neighbour, d := r.disk(request("neighbour", mib, block(single))), r.disk(request("disk", mib, block(single)))
+	neighbour.up()
+	check(t, neighbour.write(0))
+	for i := 1; i <= *cycles; i++ {
+		if i == *cycles {
+			neighbour.holds(0)
+			neighbour.down()
+		}
+		d.up()
+		if i > 1 {
+			d.holds(i - 1)
+		}
+		check(t, d.write(i))
+		d.down()
+		if n := len(files("/sys/class/scsi_disk/*")); n > portals {
+			t.Fatalf("%d devices after cycle %d", n, i)
+		}
+	}
+	r.hostIsClean()
+	r.finish(neighbour.id, d.id)
+	fmt.Println(*cycles, "cycles")
+}

@@ -1,0 +1,177 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// configFile sorts first, so that an administrator's files override it.
+const configFile = "/etc/multipath/conf.d/00-isergate-csi.conf"
+
+const config = `# Written by isergate-csi. To override a setting, add a file that sorts after this one.
+devices {
+    device {
+        vendor "ISERGATE"
+        product ".*"
+        path_grouping_policy group_by_prio
+        prio alua
+        failback immediate
+        no_path_retry 30
+        skip_kpartx yes
+    }
+}`
+
+func (h *Host) configureLocked(ctx context.Context) error {
+	if h.configured {
+		return nil
+	}
+	// The marker covers a crash between writing the file and reloading it.
+	const pending = configFile + ".pending"
+	if read(configFile) != config {
+		if err := errors.Join(
+			os.MkdirAll(filepath.Dir(configFile), 0o755),
+			os.WriteFile(pending, nil, 0o644),
+			os.WriteFile(configFile, []byte(config+"\n"), 0o644),
+		); err != nil {
+			return err
+		}
+	}
+	if _, err := os.Stat(pending); err == nil {
+		if err := h.run(ctx, "multipathd", "reconfigure"); err != nil {
+			return fmt.Errorf("%w: install multipath-tools on the node and start multipathd", err)
+		}
+		if err := os.Remove(pending); err != nil {
+			return err
+		}
+	}
+	h.configured = true
+	return nil
+}
+
+// Device is a disk's multipath map.
+type Device struct{ dir string }
+
+func wwid(naa string) string { return "3" + naa }
+
+// Find returns the map of the disk with an NAA.
+func Find(naa string) (Device, bool) {
+	for _, dir := range glob("/sys/block", "dm-*") {
+		if read(dir+"/dm/uuid") == "mpath-"+wwid(naa) {
+			return Device{dir}, true
+		}
+	}
+	return Device{}, false
+}
+
+// Path returns the device's file.
+func (d Device) Path() string { return "/dev/" + filepath.Base(d.dir) }
+
+// SizeBytes returns the size that the host knows.
+func (d Device) SizeBytes() int64 { return sizeOf(d.dir) }
+
+func (d Device) name() string { return read(d.dir + "/dm/name") }
+
+func sizeOf(dir string) int64 {
+	sectors, _ := strconv.ParseInt(read(dir+"/size"), 10, 64) // 0 if the device is gone
+	return 512 * sectors
+}
+
+// awaitMap waits until the map has all of the paths.
+func (h *Host) awaitMap(ctx context.Context, naa string, paths []path) (d Device, err error) {
+	nudged := time.Now()
+	err = await(ctx, deviceTimeout, func() error {
+		var missing []string
+		var exists bool
+		d, exists = Find(naa)
+		for _, p := range paths {
+			if name := p.name(); !exists || name == "" || len(glob(d.dir, "slaves/"+name)) == 0 {
+				missing = append(missing, name)
+			}
+		}
+		if missing == nil && read(d.dir+"/dm/suspended") == "0" && d.SizeBytes() > 0 {
+			return nil
+		}
+		// multipathd adds new devices by itself, but not those left by an interrupted removal.
+		if time.Since(nudged) > 3*time.Second {
+			for _, name := range missing {
+				_ = h.run(ctx, "multipathd", "add", "path", name) // the next round shows the result
+			}
+			nudged = time.Now()
+		}
+		return fmt.Errorf("the multipath map of disk %s lacks %s: check that multipathd runs and does not blacklist it",
+			naa, strings.Join(missing, ", "))
+	})
+	if err != nil {
+		return Device{}, err
+	}
+	for _, p := range paths {
+		if found, err := p.inquire(); err == nil && found != naa {
+			return Device{}, fmt.Errorf("%s leads to disk %q instead of %s", p.name(), found, naa)
+		}
+		// Wait out a stall of the gateway instead of failing after 180 s. Linux before 5.10 cannot.
+		for _, file := range glob(p.dir, "scsi_disk/*/max_retries") {
+			if err := h.write(file, "-1"); err != nil {
+				return Device{}, err
+			}
+		}
+	}
+	return d, nil
+}
+
+// Grow makes a connected disk's map as large as the disk, which must have at least minBytes.
+func (h *Host) Grow(ctx context.Context, a api.Attachment, d Device, minBytes int64) error {
+	for _, p := range pathsOf(a) {
+		if !p.session.up() {
+			return fmt.Errorf("cannot resize disk %s while its path to %s is down", a.NAA, p.session.portal())
+		}
+		if err := h.write(p.dir+"/rescan", "1"); err != nil {
+			return err
+		}
+		minBytes = max(minBytes, sizeOf("/sys/block/"+p.name()))
+	}
+	if d.SizeBytes() >= minBytes {
+		return nil
+	}
+	if err := h.run(ctx, "multipathd", "resize", "map", d.name()); err != nil {
+		return err
+	}
+	return await(ctx, deviceTimeout, func() error {
+		if size := d.SizeBytes(); size < minBytes {
+			return fmt.Errorf("disk %s has %d bytes instead of %d", a.NAA, size, minBytes)
+		}
+		return nil
+	})
+}
+
+// Abandon fails the I/O that waits for a path of a revoked disk, which would block its unmounting.
+func (h *Host) Abandon(ctx context.Context, a api.Attachment) error {
+	d, connected := Find(a.NAA)
+	if !connected {
+		return nil
+	}
+	h.Log.Warn("disk was detached by force; failing its pending I/O", "naa", a.NAA)
+	return h.run(ctx, "multipathd", "disablequeueing", "map", d.name())
+}
+
+func (h *Host) removeMap(ctx context.Context, naa string) error {
+	// udev opens the map briefly after each change.
+	return await(ctx, 10*time.Second, func() error {
+		d, exists := Find(naa)
+		if !exists {
+			return nil
+		}
+		err := h.run(ctx, "multipath", "-f", d.name())
+		if _, exists = Find(naa); exists {
+			return errors.Join(fmt.Errorf("cannot remove %s: close what has it open", d.Path()), err)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,75 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/iser/lab"
+	"github.com/isergate/isergate/iser/lab/labtest"
+)
+
+const csiSource = repoRoot + "/cmd/isergate-csi"
+
+// csiPrograms returns a directory with the driver, csi-sanity, and the tests that call them.
+func csiPrograms(t *testing.T) string {
+	dir := t.TempDir()
+	buildCSI(t, dir)
+	must(t, "env", "CGO_ENABLED=0", "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", dir, csiSource+"/internal/calls")
+	must(t, "cp", strings.TrimSpace(must(t, repoRoot+"/.ci/tool", "csi-sanity")), dir+"/csi-sanity")
+	return dir
+}
+
+func buildCSI(t *testing.T, dir string) {
+	must(t, "env", "CGO_ENABLED=0", "go", "build", "-ldflags=-s -w", "-o", dir, csiSource)
+}
+
+// TestCSI runs csi-sanity's controller tests and our own, none of which needs a disk.
+func TestCSI(t *testing.T) {
+	t.Parallel()
+	dir, site := csiPrograms(t), newDriverSite(t)
+	token := site.start().scopedToken("k8s-", "4GiB")
+	t.Log(must(t, dir+"/calls.test", "-test.v", "-test.run=^TestController", "-programs", dir, "-api", site.urls(), "-ca", site.ca(), "-token", token))
+}
+
+// csiHost is a guest with the driver's tests, and three gateways.
+type csiHost struct {
+	*labtest.Guest
+	command string
+}
+
+func newCSIHost(t *testing.T) csiHost {
+	dir, site := csiPrograms(t), newDriverSite(t)
+	guest := bootMultipathHost(t)
+	token := site.startForGuest().all[0].scopedToken("k8s-", "4GiB")
+	for _, file := range []string{dir + "/isergate-csi", dir + "/csi-sanity", dir + "/calls.test", site.ca()} {
+		guest.Upload(file, "/run/"+filepath.Base(file))
+	}
+	guest.Run("cd /run; chmod +x isergate-csi csi-sanity calls.test")
+	return csiHost{guest, fmt.Sprintf("/run/calls.test -test.v -disposable-host -programs /run -api %s -ca /run/ca.pem -token %s ",
+		strings.ReplaceAll(site.urls(), "127.0.0.1", lab.Host), token)}
+}
+
+// TestLinuxCSI runs csi-sanity's node tests and our own. ISERGATE_CYCLES sets the number of cycles.
+func TestLinuxCSI(t *testing.T) {
+	if !long() {
+		t.Skip("needs its own guest: set ISERGATE_LONG=1")
+	}
+	t.Parallel()
+	host, cycles := newCSIHost(t), cmp.Or(os.Getenv("ISERGATE_CYCLES"), "200")
+	for _, name := range []string{"Sanity", "Killed", "DetachedByForce", "XFSAndLatePath", "Cycles"} {
+		passed := t.Run(name, func(t *testing.T) {
+			// Some take longer than labtest allows a script.
+			out, err := host.Guest.Guest.Run(t.Context(), host.command+fmt.Sprintf("-test.run=^TestHost%s$ -test.timeout=40m -cycles %s", name, cycles))
+			if t.Log(out); err != nil || !strings.Contains(out, "--- PASS") {
+				t.Fatal("failed:", err)
+			}
+		})
+		if !passed {
+			return // the next part needs a host without disks
+		}
+	}
+}
