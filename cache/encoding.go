@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/isergate/isergate/cache/internal/destage"
@@ -63,10 +62,10 @@ func (v *Volume) SetCompression(on bool) {
 
 // storedCompression reports whether the previous owner of a restored volume compressed it. Without
 // a readable record the answer is yes, which is the default for new volumes.
-func (v *Volume) storedCompression(ctx context.Context, w *volumelog.Writer) bool {
+func (v *Volume) storedCompression(w *volumelog.Writer, stored storedSettings) bool {
 	if w.Format() < volumelog.Format3 && v.e.FormatLevel() < volumelog.Format3 {
 		return false
 	}
-	r, _ := volumelog.ReadSettings(ctx, v.home.Bucket, v.id)
+	r, _ := stored()
 	return r == nil || r.Compress
 }

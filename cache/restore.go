@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -59,10 +60,11 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	if err := e.clearOrphan(ctx, cfg.ID, o.AllowLoss); err != nil {
 		return nil, none, err
 	}
+	stored := sync.OnceValues(func() (*volumelog.SettingsRecord, error) { return volumelog.ReadSettings(ctx, cfg.Bucket, cfg.ID) })
 	policy, warning := cfg.Policy, ""
 	if policy == (Policy{}) && cfg.Bucket != nil {
 		var err error
-		if policy, warning, err = e.storedPolicy(ctx, cfg, o.Clustered); err != nil {
+		if policy, warning, err = e.storedPolicy(stored, o.Clustered); err != nil {
 			return nil, none, err
 		}
 		if cfg.Policy = policy; o.Clustered {
@@ -109,7 +111,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	if err := v.integrity.Inherit(ctx, w, true); err != nil {
 		return nil, none, err
 	}
-	compress := cfg.Compress || v.storedCompression(ctx, w)
+	compress := cfg.Compress || v.storedCompression(w, stored)
 	v.mu.Lock()
 	v.cfg.Compress, v.cfg.Encrypt = compress, v.home.Keys.Encrypted()
 	v.generation = state.Generation
@@ -199,9 +201,12 @@ func describeLoss(id uuid.UUID, s volumelog.State) string {
 	return strings.Join(parts, "; ")
 }
 
+// storedSettings reads the settings of a volume that is being restored, once.
+type storedSettings func() (*volumelog.SettingsRecord, error)
+
 // storedPolicy returns the policy for a volume that is being restored, and a warning if that may
 // differ from the policy it had.
-func (e *Engine) storedPolicy(ctx context.Context, cfg VolumeConfig, clustered bool) (p Policy, warning string, err error) {
+func (e *Engine) storedPolicy(stored storedSettings, clustered bool) (p Policy, warning string, err error) {
 	fallback := DefaultPolicy
 	if clustered {
 		fallback = ClusterPolicy
@@ -210,7 +215,7 @@ func (e *Engine) storedPolicy(ctx context.Context, cfg VolumeConfig, clustered b
 	unknown := func(why any) (Policy, string, error) {
 		return fallback, fmt.Sprintf("the previous policy is unknown (%v); using the default, %s", why, levels(fallback)), nil
 	}
-	r, err := volumelog.ReadSettings(ctx, cfg.Bucket, cfg.ID)
+	r, err := stored()
 	switch {
 	case errors.Is(err, objectstore.ErrCorrupt), errors.Is(err, volumelog.ErrVersion):
 		return unknown(err)
