@@ -50,7 +50,8 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 	}
 	adminOnly := strings.Fields(`listRestorable restoreVolume repointBucket repointStep exportConfig importConfig initCluster joinCluster
 		createJoinToken rotateAuthority listTokens createToken revokeToken listAudit listClusterAudit readChunk writeChunk
-		getNodeConfig getSupportBundle finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume snapshotStep uploadVolume`)
+		getNodeConfig getSupportBundle finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume snapshotStep uploadVolume
+		publishSite followSite promoteSite handOverSite stopStandby standbyStep`)
 	before := n.catalog.State()
 	for _, r := range append(api.Routes(), api.Route{Method: "GET", Path: "/metrics"}, api.Route{Method: "GET", Path: "/unknown"}) {
 		for _, token := range []string{"", "wrong", revoked, before.Tokens[0].Hash} {
@@ -98,6 +99,7 @@ func TestNoRouteRevealsASecret(t *testing.T) {
 		"importConfig":  api.ImportConfig{Export: api.Export{Version: 1}, Passphrase: []byte(prefix + "6")},
 		"joinCluster":   api.JoinCluster{Token: prefix + "7"},
 		"restoreVolume": api.RestoreVolume{From: url, Volume: "v"},
+		"followSite":    api.FollowSite{URL: url},
 		"mapLUN":        api.MapLUN{Volume: "v@s", From: url},
 		"repointBucket": api.RepointBucket{From: url, To: url},
 	}

@@ -161,6 +161,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	n.background.Go(func() { admin.WatchHealth(n.ctx, n.service) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })
 	n.background.Go(func() { admin.RunSchedules(n.ctx, n.service) })
+	n.background.Go(func() { admin.RunStandby(n.ctx, n.service) })
 	n.background.Go(func() { admin.RequestUploads(n.ctx, n.service, n.uploadsWanted) })
 	n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
 	if err := n.super.Notify("READY=1"); err != nil {
@@ -236,7 +237,7 @@ func (n *Node) wire(m mode) (err error) {
 		Keys: &n.keys, ReloadKeys: n.reloadKeys,
 		Health: n.monitor, Ledger: n.ledger, Current: n.current, Metrics: n.registry,
 	})
-	n.registry.MustRegister(n.events.Counter, admin.Collector(n.service), admin.HealthCollector(n.service), collectors.NewGoCollector(),
+	n.registry.MustRegister(n.events.Counter, admin.Collector(n.service), admin.HealthCollector(n.service), admin.StandbyCollector(n.service), collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return nil
 }

@@ -57,13 +57,16 @@ func (r *Report) fleetTable() table {
 }
 
 // fleetRound measures the control plane with many volumes. -cases selects among "cluster",
-// "restore" and "boot".
+// "restore", "standby" and "boot".
 func (h *harness) fleetRound(ctx context.Context, round int) (err error) {
 	if h.cases.MatchString("cluster") {
 		err = h.clusterFleet(ctx)
 	}
 	if err == nil && h.cases.MatchString("restore") {
 		err = h.withTier(ctx, round, (*tier).start, (*tier).restoreAll)
+	}
+	if err == nil && h.cases.MatchString("standby") {
+		err = h.withTier(ctx, round, (*tier).start, (*tier).promote)
 	}
 	if err == nil && h.cases.MatchString("boot") {
 		err = h.withTier(ctx, round, (*tier).start, (*tier).bootStorm)

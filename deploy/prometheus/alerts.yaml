@@ -109,6 +109,21 @@ groups:
           summary: Volumes miss their recovery point in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateSiteTakenOver
+        expr: max by (job, code) (isergate_problems{code="site_taken_over"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Another site has taken over from {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
+      - alert: IsergateStandbyBehind
+        expr: max by (job, code) (isergate_problems{code="standby_behind"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The standby site is behind in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateVolumeErrors
         expr: sum by (job, volume) (increase(isergate_volume_operations_total{result="error"}[10m])) > 0
         labels: {severity: warning}

@@ -52,6 +52,8 @@ const (
 	ProblemRecoveryPointMissed ProblemCode = "recovery_point_missed"
 	ProblemScheduleFailing     ProblemCode = "schedule_failing"
 	ProblemPinFailed           ProblemCode = "pin_failed"
+	ProblemSiteTakenOver       ProblemCode = "site_taken_over"
+	ProblemStandbyBehind       ProblemCode = "standby_behind"
 	ProblemWebhookFailing      ProblemCode = "webhook_failing"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"

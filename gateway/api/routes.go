@@ -108,6 +108,15 @@ func table() []endpoint {
 		route("POST /v1/config/export", "exportConfig", RoleAdmin, "Export targets, ACLs and settings", body(SiteService.ExportConfig)),
 		route("POST /v1/config/import", "importConfig", RoleAdmin, "Import an export", body(SiteService.ImportConfig), largeBody, propagate),
 
+		route("GET /v1/standby", "getStandby", RoleViewer, "Get the site's role, and what a promotion would lose", plain(StandbyService.Standby), current),
+		route("POST /v1/standby/publish", "publishSite", RoleAdmin, "Publish the configuration and progress for a standby site", body(StandbyService.PublishSite), current),
+		route("POST /v1/standby/follow", "followSite", RoleAdmin, "Become the standby of the site that publishes in a bucket", body(StandbyService.FollowSite), current),
+		route("POST /v1/standby/promote", "promoteSite", RoleAdmin, "Take over the followed site's volumes and targets", body(StandbyService.PromoteSite), current, propagate),
+		route("POST /v1/standby/handover", "handOverSite", RoleAdmin, "Give all volumes and targets up to the standby site", body(StandbyService.HandOverSite), current),
+		route("DELETE /v1/standby", "stopStandby", RoleAdmin, "Stop publishing or following", do(StandbyService.StopStandby), current, propagate),
+		route("GET /v1/standby/node", "getNodeStandby", RoleViewer, "Get this node's part of the standby's status", plain(StandbyService.NodeStandby), betweenNodes),
+		route("POST /v1/standby/step", "standbyStep", RoleAdmin, "Perform one step of a promotion or a handover", body(StandbyService.StandbyStep), betweenNodes),
+
 		route("GET /v1/cluster", "getCluster", RoleViewer, "List the members", plain(Service.Cluster)),
 		route("GET /v1/cluster/sessions", "listClusterSessions", RoleViewer, "List the sessions of all nodes", plain(OverviewService.ClusterSessions)),
 		route("GET /v1/cluster/events?volume", "listClusterEvents", RoleViewer, "List the events of all nodes", named(OverviewService.ClusterEvents)),

@@ -90,6 +90,8 @@ type Status struct {
 	KeyMissing []string `json:"key_missing,omitempty"`
 	// ScheduleErrors has the last error of each failing snapshot schedule that this node runs.
 	ScheduleErrors map[string]string `json:"schedule_errors,omitempty"`
+	// Standby says what is wrong with this node's publishing for a standby site, or its following.
+	Standby StandbyHealth `json:"standby,omitzero"`
 }
 
 // Forecast says how a backlog goes on, if writers go on as they did over the last minutes. A number is null if it cannot be

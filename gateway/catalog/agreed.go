@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -104,6 +105,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 		}
 		next.importLUNHistories(&from)
 		next.importSnapshotInfos(&from)
+		next.Standby = cmp.Or(next.Standby, from.Standby)
 		return nil
 	}, epochs)
 	return err
@@ -173,6 +175,9 @@ func (a *Agreed) read(s, from *meta.State, was State) State {
 	out.SnapshotInfos = snapshotInfoList.read(s, from, was.SnapshotInfos, listed)
 	if s.Setting(quotaClaimsSetting) != from.Setting(quotaClaimsSetting) {
 		out.QuotaClaims = readQuotaClaims(s)
+	}
+	if s.Setting(standbySetting) != from.Setting(standbySetting) {
+		out.Standby = readStandby(s)
 	}
 	out.index = newIndex(&out, &was.index)
 	return out
@@ -265,6 +270,7 @@ func (a *Agreed) write(s *meta.State, d *delta, epochs map[uuid.UUID]uint64) err
 	scheduleList.write(s, was.Schedules, next.Schedules, added)
 	snapshotInfoList.write(s, was.SnapshotInfos, next.SnapshotInfos, added)
 	writeQuotaClaims(s, next.QuotaClaims)
+	writeStandby(s, was.Standby, next.Standby)
 	return nil
 }
 

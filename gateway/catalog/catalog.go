@@ -66,6 +66,7 @@ type State struct {
 	// SnapshotInfos are sorted by ID. Change them with SetSnapshotInfo.
 	SnapshotInfos []SnapshotInfo `json:"snapshot_infos,omitempty"`
 	QuotaClaims   []QuotaClaim   `json:"quota_claims,omitempty"`
+	Standby       Standby        `json:"standby,omitzero"`
 }
 
 // Reservations are the persistent reservations of a volume.

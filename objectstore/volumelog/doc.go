@@ -19,6 +19,7 @@
 //	volumes/<uuid>/unreadable/list/<epoch>/<revision>         the KnownDamage; the last one counts
 //	volumes/<uuid>/deleted/<epoch>/0                          the Deletion; counts if that owner is the last
 //	volumes/<uuid>/tombstone                                  the volume was purged
+//	site/<name>/<term>/<revision>                             a record for a standby site; see SiteKey
 //
 // uuid is in its usual lower-case form, epoch and seq are 16 lower-case hex digits, n is 8,
 // so that the order of keys is the order of numbers. attempt is a random UUID: a

@@ -126,6 +126,9 @@ func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
 	if len(state.Tokens) > 0 {
 		return conflict("this node has API tokens of its own, which would become valid in the cluster: revoke them first")
 	}
+	if state.Standby.Role != "" {
+		return conflict(`this node publishes for a standby site, or is one: run "isergate standby stop" first`)
+	}
 	// A member takes its cluster's level, which may be lower than that of a new installation.
 	if err := catalog.SetLevel(a.opt.Catalog, 0); err != nil {
 		return err

@@ -38,19 +38,28 @@ func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.E
 	if err := a.opt.Volumes.Refresh(); err != nil { // a node without quorum would export old state
 		return out, err
 	}
-	state, all := a.opt.Catalog.State(), secrets{}
-	out = api.Export{Version: exportVersion, Volumes: []api.ExportedVolume{}, Targets: []api.ExportedTarget{}}
+	state := a.opt.Catalog.State()
+	out, all := a.export(&state)
+	if len(r.Passphrase) > 0 && len(all) > 0 {
+		out.Secrets, err = all.seal(r.Passphrase)
+	}
+	return out, err
+}
+
+func (a *Service) export(state *catalog.State) (api.Export, secrets) {
+	all := secrets{}
+	out := api.Export{Version: exportVersion, Volumes: []api.ExportedVolume{}, Targets: []api.ExportedTarget{}}
 	for _, v := range state.Volumes {
 		if v.Deleting == nil && !v.Importing() {
-			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: volume.APIPolicy(v.Policy), DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits), Trash: volume.APITrash(&state, &v)})
+			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: volume.APIPolicy(v.Policy), DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits), Trash: volume.APITrash(state, &v)})
 		}
 	}
-	out.Snapshots = exportSnapshotInfos(&state)
+	out.Snapshots = exportSnapshotInfos(state)
 	for _, x := range state.Schedules {
 		out.Schedules = append(out.Schedules, scheduleSpec(x))
 	}
 	for _, t := range state.Targets {
-		d := a.describeTarget(&state, &t, 0)
+		d := a.describeTarget(state, &t, 0)
 		out.Targets = append(out.Targets, api.ExportedTarget{Name: d.Name, LUNs: d.LUNs, ACLs: d.ACLs, Host: t.Host, Scope: t.Scope})
 		for _, acl := range t.ACLs {
 			if acl.CHAP != nil {
@@ -58,10 +67,7 @@ func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.E
 			}
 		}
 	}
-	if len(r.Passphrase) > 0 && len(all) > 0 {
-		out.Secrets, err = all.seal(r.Passphrase)
-	}
-	return out, err
+	return out, all
 }
 
 func (s secrets) seal(passphrase []byte) ([]byte, error) {

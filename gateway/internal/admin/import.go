@@ -28,6 +28,10 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 	if err != nil {
 		return none, err
 	}
+	return a.importConfig(ctx, r, known)
+}
+
+func (a *Service) importConfig(ctx context.Context, r api.ImportConfig, known secrets) (none api.Imported, _ error) {
 	if err := a.opt.Volumes.Refresh(); err != nil {
 		return none, err
 	}

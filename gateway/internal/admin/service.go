@@ -96,6 +96,7 @@ type Service struct {
 	overview   overviewCache
 	operations operations
 	scheduler  snapshot.Scheduler
+	standby    standbyState
 	spooling   atomic.Int64 // bytes of the qcow2 images being received
 }
 
@@ -105,6 +106,7 @@ var _ api.Service = (*Service)(nil)
 func New(o Options) *Service {
 	a := &Service{opt: o}
 	a.scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Connect: a.connectGroup, Now: time.Now, Event: o.Events.Emit}
+	a.initStandby()
 	return a
 }
 

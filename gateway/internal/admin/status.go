@@ -36,7 +36,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 			out.OpenTargets = append(out.OpenTargets, t.Name)
 		}
 	}
-	out.ScheduleErrors = a.scheduler.Errors()
+	out.ScheduleErrors, out.Standby = a.scheduler.Errors(), a.standby.health()
 	a.opt.Topology.Describe(&out)
 	if a.opt.Frontend.Stopping() {
 		out.State = "stopping"

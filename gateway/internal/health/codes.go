@@ -14,6 +14,7 @@ type Kind struct {
 var Kinds = []Kind{
 	{api.ProblemNoQuorum, api.SeverityCritical, "No quorum", ""},
 	{api.ProblemWritesLost, api.SeverityCritical, "Writes may be lost", api.ActionAcknowledge},
+	{api.ProblemSiteTakenOver, api.SeverityCritical, "Another site was promoted", ""},
 	{api.ProblemVolumeNotServed, api.SeverityCritical, "Not served", ""},
 	{api.ProblemKeyMissing, api.SeverityCritical, "Master key missing", ""},
 	{api.ProblemBucketDamaged, api.SeverityCritical, "Bucket damaged", ""},
@@ -25,6 +26,7 @@ var Kinds = []Kind{
 	{api.ProblemJournalFilling, api.SeverityWarning, "Journal filling", ""},
 	{api.ProblemUploadsBehind, api.SeverityWarning, "Uploads behind", ""},
 	{api.ProblemRecoveryPointMissed, api.SeverityWarning, "Recovery point missed", ""},
+	{api.ProblemStandbyBehind, api.SeverityWarning, "Standby behind", ""},
 	{api.ProblemScheduleFailing, api.SeverityWarning, "Snapshot schedule failing", ""},
 	{api.ProblemPinFailed, api.SeverityWarning, "Pin failed", ""},
 	{api.ProblemWebhookFailing, api.SeverityWarning, "Webhook failing", ""},

@@ -126,7 +126,7 @@ func differs(a, b *meta.State) bool {
 // importStandalone moves what the node served before "cluster init" to the cluster's catalogue.
 func (m *Member) importStandalone(ctx context.Context) error {
 	own := m.opt.Standalone.State()
-	if len(own.Volumes)+len(own.Targets)+len(own.Tokens)+len(own.LUNHistories) == 0 {
+	if len(own.Volumes)+len(own.Targets)+len(own.Tokens)+len(own.LUNHistories) == 0 && own.Standby == (catalog.Standby{}) {
 		return nil
 	}
 	epochs := map[uuid.UUID]uint64{}
@@ -152,7 +152,7 @@ func (m *Member) importStandalone(ctx context.Context) error {
 	_, err := m.opt.Standalone.Update(func(s *catalog.State) error {
 		s.Volumes, s.Targets, s.Buckets, s.Reservations = nil, nil, nil, nil
 		s.Labels, s.Tokens, s.Schedules, s.LUNHistories = nil, nil, nil, nil
-		s.SnapshotInfos, s.QuotaClaims = nil, nil
+		s.SnapshotInfos, s.QuotaClaims, s.Standby = nil, nil, catalog.Standby{}
 		return nil
 	})
 	return err

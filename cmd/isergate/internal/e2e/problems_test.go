@@ -268,6 +268,26 @@ var problemCases = []struct {
 		s.prepare(g)
 		return g.start(), func() { g.run("volume", "set", "crash", "--cache", "auto") }
 	}},
+	{code: api.ProblemSiteTakenOver, cause: func(s scene) (*gatewayProcess, func()) {
+		g := newGateway(s.T)
+		s.prepare(g)
+		g.start().run("standby", "publish")
+		other := newGateway(s.T).start()
+		other.run("standby", "follow", g.bucket())
+		other.run("standby", "promote")
+		return g, func() { g.run("standby", "follow", g.bucket()) }
+	}},
+	{code: api.ProblemStandbyBehind, cause: func(s scene) (*gatewayProcess, func()) {
+		active, g := newGateway(s.T).start(), newGateway(s.T)
+		active.run("standby", "publish")
+		s.prepare(g)
+		g.start().run("standby", "follow", active.bucket())
+		active.stop()
+		if err := os.RemoveAll(strings.TrimPrefix(active.bucket(), "file://") + "/site"); err != nil {
+			s.Fatal(err)
+		}
+		return g, func() { active.start() }
+	}},
 	{code: api.ProblemWebhookFailing, cause: func(s scene) (*gatewayProcess, func()) {
 		s.hook.refusing.Store(true)
 		g := s.plain("--ack", "memory")

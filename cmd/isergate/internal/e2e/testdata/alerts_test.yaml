@@ -229,6 +229,38 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#isergatevolumeerrors
       - {alertname: IsergateVolumeErrors, eval_time: 40m, exp_alerts: []}
 
+  - name: SiteTakenOver
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="site_taken_over",severity="critical"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateSiteTakenOver, eval_time: 9m, exp_alerts: []}
+      - alertname: IsergateSiteTakenOver
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: isergate, code: site_taken_over}
+            exp_annotations:
+              summary: Another site has taken over from isergate
+              runbook: /usr/share/doc/isergate/runbook.md#site_taken_over
+      - {alertname: IsergateSiteTakenOver, eval_time: 40m, exp_alerts: []}
+
+  - name: StandbyBehind
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="standby_behind",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateStandbyBehind, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateStandbyBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: standby_behind}
+            exp_annotations:
+              summary: The standby site is behind in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#standby_behind
+      - {alertname: IsergateStandbyBehind, eval_time: 40m, exp_alerts: []}
+
   - name: VolumeNotPinned
     interval: 1m
     input_series:

@@ -1,0 +1,46 @@
+package catalog
+
+import (
+	"encoding/json"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// Role is a site's part in a pair of an active site and its standby.
+type Role string
+
+// The roles. A site with none makes no request on behalf of a standby.
+const (
+	Publishing  Role = "publishing"   // it is active, and publishes its configuration and progress
+	HandingOver Role = "handing_over" // its targets are removed, and its volumes are being released
+	Following   Role = "following"
+	Promoting   Role = "promoting" // it has begun to take the volumes over
+)
+
+// Standby is the state of a site's role. It needs format level 4.
+type Standby struct {
+	Role Role `json:"role,omitempty"`
+	// Term counts the promotions. Claim identifies this site in the record that claims it.
+	Term  uint64    `json:"term,omitempty"`
+	Claim uuid.UUID `json:"claim,omitzero"`
+	// URL is the bucket that is followed, or that a handover goes to. Home is the volumes' own bucket
+	// during a handover.
+	URL  string `json:"url,omitempty"`
+	Home string `json:"home,omitempty"`
+}
+
+const standbySetting = "standby"
+
+func readStandby(s *meta.State) (x Standby) {
+	_ = json.Unmarshal([]byte(s.Setting(standbySetting)), &x) // fails if there is no setting
+	return x
+}
+
+func writeStandby(s *meta.State, was, next Standby) {
+	if next != was {
+		text, _ := json.Marshal(next) // strings and numbers always encode
+		putSetting(s, standbySetting, string(text))
+	}
+}

@@ -1,0 +1,293 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+var _ api.StandbyService = (*Service)(nil)
+
+// pollWait bounds how long a status waits for the bucket. It is below peerTimeout.
+const pollWait = 1500 * time.Millisecond
+
+type standbyState struct {
+	publisher *standby.Publisher
+	follower  *standby.Follower
+	changing  sync.Mutex // one change of role at a time
+}
+
+func (a *Service) initStandby() {
+	a.standby.publisher = standby.NewPublisher(standbySource{a}, a.opt.Keys)
+	a.standby.follower = standby.NewFollower(standby.FollowerOptions{
+		State: a.opt.Catalog.State, Nodes: func() []uuid.UUID { return a.standbyNodes(false) }, Engine: a.opt.Engine, Follow: a.opt.Volumes.Follow,
+		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Logger: a.opt.Logger,
+	})
+}
+
+// RunStandby publishes or follows, as the site's role says, until ctx ends.
+func RunStandby(ctx context.Context, a *Service) {
+	var both sync.WaitGroup
+	both.Go(func() { a.standby.publisher.Run(ctx) })
+	a.standby.follower.Run(ctx)
+	both.Wait()
+}
+
+func (s *standbyState) health() api.StandbyHealth {
+	return cmp.Or(s.follower.Health(), s.publisher.Health())
+}
+
+// standbyNodes returns the nodes that may own volumes. A node that is down keeps its share of the
+// followed ones, so that a restart does not empty its cache.
+func (a *Service) standbyNodes(alive bool) (ids []uuid.UUID) {
+	for _, n := range a.nodes(context.Background()) {
+		if n.State == "up" && (n.Alive || !alive) {
+			ids = append(ids, uuid.MustParse(n.ID))
+		}
+	}
+	return ids
+}
+
+// beginRoleChange returns the current role. The caller calls end.
+func (a *Service) beginRoleChange() (role catalog.Standby, end func(), err error) {
+	if !a.standby.changing.TryLock() {
+		return role, nil, conflict("another standby command is running on this node").Because(api.ReasonInProgress)
+	}
+	err = a.opt.Volumes.Refresh()
+	state := a.opt.Catalog.State()
+	if err = cmp.Or(err, requireFormat4(&state, "a standby site")); err != nil {
+		a.standby.changing.Unlock()
+		return role, nil, err
+	}
+	return state.Standby, a.standby.changing.Unlock, nil
+}
+
+// changeRole commits next, and the changes of also, unless a command on another node came first.
+func (a *Service) changeRole(was, next catalog.Standby, also func(*catalog.State) error) error {
+	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
+		if s.Standby != was {
+			return conflict(`another standby command has changed the site's role: see "isergate standby status"`)
+		}
+		if also != nil {
+			if err := also(s); err != nil {
+				return err
+			}
+		}
+		s.Standby = next
+		return nil
+	})
+	a.standby.follower.Apply()
+	return err
+}
+
+func errUnfinished(role catalog.Role) error {
+	if role == catalog.Promoting {
+		return conflict(`a promotion is unfinished: repeat "isergate standby promote"`)
+	}
+	return conflict(`a handover is unfinished: repeat "isergate standby handover", or cancel it with "isergate standby promote"`)
+}
+
+// readSite returns the configuration that is published in a bucket.
+func (a *Service) readSite(ctx context.Context, b objectstore.Bucket) (*standby.Site, error) {
+	site, err := standby.Read(ctx, b, a.opt.Keys)
+	switch {
+	case errors.Is(err, standby.ErrNotPublished):
+		return nil, notFound(`no site publishes its configuration in %s: check the URL, and run "isergate standby publish" at the active site`, b.URL())
+	case errors.Is(err, volumelog.ErrKeyMissing):
+		return nil, conflict("%w", err).Because(api.ReasonKeyMissing)
+	case err != nil:
+		return nil, errBucket(err)
+	case site.Export.Version != exportVersion:
+		return nil, conflict("the active site publishes export version %d, and this gateway reads version %d: upgrade it", site.Export.Version, exportVersion)
+	}
+	return site, nil
+}
+
+func errBucket(err error) error { return api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err)) }
+
+// Standby implements api.StandbyService.
+func (a *Service) Standby(ctx context.Context) (api.Standby, error) {
+	out, _ := a.NodeStandby(ctx) // it never fails
+	own := out
+	out.Volumes = []api.StandbyVolume{}
+	for _, x := range askAll(ctx, a, own, (*api.Client).NodeStandby) {
+		if x.err != nil && out.Role == string(catalog.Following) {
+			out.Warnings = append(out.Warnings, "node "+x.node.Name+" does not answer, so its volumes are not listed, and would be promoted with an empty cache: "+x.err.Error())
+		}
+		out.StandbyHealth, out.Volumes = cmp.Or(out.StandbyHealth, x.value.StandbyHealth), append(out.Volumes, x.value.Volumes...)
+	}
+	slices.SortFunc(out.Volumes, func(x, y api.StandbyVolume) int { return cmp.Compare(x.Name, y.Name) })
+	return out, ctx.Err()
+}
+
+// NodeStandby implements api.StandbyService.
+func (a *Service) NodeStandby(ctx context.Context) (api.Standby, error) {
+	polling, cancel := context.WithTimeout(ctx, pollWait)
+	defer cancel()
+	a.standby.follower.Poll(polling)
+	state, out := a.opt.Catalog.State(), a.standby.follower.Status()
+	out.Role, out.Buckets = cmp.Or(string(state.Standby.Role), "none"), []string{}
+	switch state.Standby.Role {
+	case "":
+	case catalog.Publishing:
+		out.StandbyHealth = a.standby.publisher.Health()
+		for _, d := range (standbySource{a}).Destinations() {
+			if out.Buckets = append(out.Buckets, d.URL); d.Mirror == "" {
+				site := standby.Site{Config: *a.standby.publisher.Config(&state, d, "")}
+				out.Warnings = site.Warnings()
+			}
+		}
+	default:
+		out.Buckets = append(out.Buckets, state.Standby.URL)
+	}
+	out.Warnings = append([]string{}, out.Warnings...)
+	return out, nil
+}
+
+// PublishSite implements api.StandbyService.
+func (a *Service) PublishSite(ctx context.Context, r api.PublishSite) (none api.Standby, _ error) {
+	was, end, err := a.beginRoleChange()
+	if err != nil {
+		return none, err
+	}
+	defer end()
+	switch was.Role {
+	case catalog.Following:
+		return none, conflict(`this site is a standby: run "isergate standby promote", or "isergate standby stop" first`)
+	case catalog.HandingOver, catalog.Promoting:
+		return none, errUnfinished(was.Role)
+	}
+	next := catalog.Standby{Role: catalog.Publishing, Term: was.Term, Claim: was.Claim}
+	if next.Claim == uuid.Nil {
+		next.Term, next.Claim = 1, uuid.New()
+	}
+	source := standbySource{a}
+	for _, d := range source.Destinations() {
+		var term uint64
+		var by uuid.UUID
+		b, err := source.Open(ctx, d)
+		if err == nil {
+			term, by, err = standby.NewestClaim(ctx, b)
+		}
+		switch {
+		case err != nil && d.Mirror == "":
+			return none, errBucket(err)
+		case err != nil || term < next.Term || by == next.Claim: // a mirror is checked when it answers
+		case !r.Force:
+			return none, conflict(`another site publishes in %s, or was promoted there: become its standby with "isergate standby follow"; if that site is gone, replace it with --force`, d.URL)
+		default:
+			next.Term = term + 1
+		}
+	}
+	if err := a.changeRole(was, next, nil); err != nil {
+		return none, err
+	}
+	if was.Role == "" {
+		a.opt.Events.Emit("info", "standby_publishing", uuid.Nil, "the site publishes its configuration and progress for a standby")
+	}
+	warnings := a.publishNow(ctx)
+	out, err := a.Standby(ctx)
+	out.Warnings = append(out.Warnings, warnings...)
+	return out, err
+}
+
+// publishNow returns a warning for each bucket that fails.
+func (a *Service) publishNow(ctx context.Context) (warnings []string) {
+	failed := a.standby.publisher.Publish(ctx, "")
+	for _, url := range slices.Sorted(maps.Keys(failed)) {
+		warnings = append(warnings, "nothing is published in "+url+" yet, and the gateway keeps trying: "+failed[url].Error())
+	}
+	return warnings
+}
+
+// StopStandby implements api.StandbyService. A site keeps its claim, so that it can publish again.
+func (a *Service) StopStandby(context.Context) error {
+	was, end, err := a.beginRoleChange()
+	if err != nil {
+		return err
+	}
+	defer end()
+	if was.Role == catalog.HandingOver {
+		return errUnfinished(was.Role) // only the bucket has the targets
+	} else if was.Role == "" {
+		return nil
+	}
+	next := was
+	next.Role = ""
+	if err := a.changeRole(was, next, nil); err != nil {
+		return err
+	}
+	a.opt.Events.Emit("info", "standby_stopped", uuid.Nil, "the site no longer publishes for a standby, or follows another site")
+	return nil
+}
+
+// standbySource implements standby.Source.
+type standbySource struct{ a *Service }
+
+func (s standbySource) State() catalog.State { return s.a.opt.Catalog.State() }
+func (s standbySource) Refresh() error       { return s.a.opt.Volumes.Refresh() }
+func (s standbySource) Coordinator() bool    { return s.a.opt.Health.Coordinator() }
+
+func (s standbySource) Export(state *catalog.State) (api.Export, map[string]*catalog.CHAP) {
+	return s.a.export(state)
+}
+
+func (s standbySource) Served(id uuid.UUID) *cache.Volume {
+	if v := s.a.opt.Volumes.Get(id); v != nil && v.Copy.Assigned() {
+		return v.Engine()
+	}
+	return nil
+}
+
+// Destinations leaves out the bucket of new volumes unless it is the only one.
+func (s standbySource) Destinations() (all []standby.Destination) {
+	var homes []string
+	for _, v := range s.State().Volumes {
+		if !slices.Contains(homes, v.Bucket) {
+			homes = append(homes, v.Bucket)
+		}
+	}
+	if len(homes) == 0 {
+		homes = append(homes, s.a.opt.Buckets.Main)
+	}
+	for _, home := range homes {
+		all = append(all, standby.Destination{URL: home, Home: home})
+	}
+	return all
+}
+
+func (s standbySource) Open(ctx context.Context, d standby.Destination) (objectstore.Bucket, error) {
+	return s.a.opt.Buckets.Open(ctx, d.URL)
+}
+
+func (s standbySource) Mirrored(d standby.Destination, id uuid.UUID) (uint64, time.Duration) {
+	return 0, 0
+}
+
+// waitMirrored returns when the mirror at url, if it is one, holds all that a volume has uploaded.
+func (a *Service) waitMirrored(ctx context.Context, v *volume.Volume, url string) error {
+	return nil
+}
+
+// TakenOver fences idle volumes, which would otherwise go on serving stale data.
+func (s standbySource) TakenOver(ctx context.Context, d standby.Destination) {
+	unfenced := slices.DeleteFunc(s.a.opt.Volumes.All(), func(v *volume.Volume) bool {
+		return v.Entry().Bucket != d.URL || v.Status().State == cache.StateFenced
+	})
+	_ = s.a.checkOwners(ctx, unfenced...) // each volume reports that it is fenced
+}

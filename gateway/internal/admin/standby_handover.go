@@ -1,0 +1,146 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+const defaultHandoverWait = 10 * time.Minute
+
+// HandOverSite implements api.StandbyService. It uploads while the volumes are still served, stores
+// the configuration, removes the targets, releases each volume once the bucket has all of it, and
+// then tells the standby.
+func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none api.Standby, _ error) {
+	if !(r.TimeoutSeconds >= 0 && r.TimeoutSeconds <= 7*24*3600) {
+		return none, invalid("invalid timeout of %g seconds: use 0 to one week", r.TimeoutSeconds)
+	}
+	role, end, err := a.beginRoleChange()
+	if err != nil {
+		return none, err
+	}
+	defer end()
+	timeout := cmp.Or(duration(r.TimeoutSeconds), defaultHandoverWait)
+	waiting, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	explain := func(err error) error {
+		if waiting.Err() != nil && ctx.Err() == nil {
+			return api.Errorf(api.CodeTimeout, "the uploads did not finish in %s: %w", timeout, err)
+		}
+		return err
+	}
+	switch role.Role {
+	case "":
+		return none, conflict(`this site has no standby: run "isergate standby publish" first`)
+	case catalog.Promoting:
+		return none, errUnfinished(role.Role)
+	case catalog.Following:
+		if out, err := a.Standby(ctx); out.HandedOver || err != nil {
+			return out, err
+		}
+		return none, conflict("this site is a standby: run the command at the active site")
+	case catalog.Publishing:
+		if role, err = a.beginHandover(waiting, role, r); err != nil {
+			return none, fmt.Errorf("nothing was handed over: %w", explain(err))
+		}
+	}
+	if err := a.finishHandover(waiting, role); err != nil {
+		return none, fmt.Errorf(`the handover is unfinished, and the targets are offline: %w; repeat the command, or cancel it with "isergate standby promote"`, explain(err))
+	}
+	return a.beginFollowing(ctx)
+}
+
+func (a *Service) beginHandover(ctx context.Context, was catalog.Standby, r api.HandOverSite) (catalog.Standby, error) {
+	state, publisher := a.opt.Catalog.State(), a.standby.publisher
+	all := standbySource{a}.Destinations()
+	i := slices.IndexFunc(all, func(d standby.Destination) bool { return d.Mirror == r.To })
+	if i < 0 {
+		return was, notFound(`there is no mirror %.80q of the volumes' bucket: see "isergate mirror list"`, r.To)
+	}
+	to := all[i]
+	config := publisher.Config(&state, to, to.URL)
+	if err := cmp.Or(checkMovable(&state, config), a.checkLoggedOut(ctx, r.Force)); err != nil {
+		return was, err
+	}
+	if _, err := a.atOwners(ctx, config.Volumes, api.StandbyStep{Step: stepUpload, URL: to.URL}); err != nil {
+		return was, err
+	}
+	state = a.opt.Catalog.State()
+	config = publisher.Config(&state, to, to.URL)
+	failed := publisher.Publish(ctx, to.URL)
+	if err := cmp.Or(failed[to.URL], failed[to.Home]); err != nil {
+		return was, errBucket(err)
+	}
+	next := was
+	next.Role, next.URL, next.Home = catalog.HandingOver, to.URL, to.Home
+	return next, a.changeRole(was, next, func(s *catalog.State) error {
+		if !reflect.DeepEqual(config, publisher.Config(s, to, to.URL)) {
+			return conflict("the configuration has changed meanwhile: repeat the command")
+		}
+		s.Targets, s.Schedules = nil, nil
+		return checkMovable(s, config)
+	})
+}
+
+// checkMovable refuses a handover that would leave a volume or a secret behind.
+func checkMovable(state *catalog.State, config *standby.Config) error {
+	for i := range state.Volumes {
+		if v := &state.Volumes[i]; v.Deleting != nil || v.Importing() || v.Rollback != uuid.Nil {
+			return conflict("volume %s is being deleted, imported or rolled back: wait for that", v.Name).Because(api.ReasonInProgress)
+		}
+	}
+	if len(config.Volumes) < len(state.Volumes) {
+		return conflict(`the volumes are in several buckets, and a standby follows one: move them with "isergate bucket repoint"`)
+	}
+	if lost := (&standby.Site{Config: *config}).Warnings(); len(lost) > 0 {
+		return conflict("%s", lost[0])
+	}
+	return nil
+}
+
+func (a *Service) checkLoggedOut(ctx context.Context, force bool) error {
+	sessions, err := a.ClusterSessions(ctx)
+	if n := len(sessions.Items); n > 0 && !force {
+		return conflict(`initiators have %s: stop their I/O and log them out, see "isergate session list"; or end the sessions with --force`, units.Count(n, "session")).Because(api.ReasonTargetInUse)
+	}
+	return err
+}
+
+func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) error {
+	b, err := a.opt.Buckets.Open(ctx, role.URL)
+	if err != nil {
+		return errBucket(err)
+	}
+	next := catalog.Standby{Role: catalog.Following, URL: role.URL}
+	if err := standby.Claim(ctx, b, role); errors.Is(err, standby.ErrTakenOver) {
+		return a.changeRole(role, next, nil) // the status names the volumes that are left
+	} else if err != nil {
+		return errBucket(err)
+	}
+	site, err := a.readSite(ctx, b)
+	if err != nil {
+		return err
+	}
+	if _, err := a.atOwners(ctx, a.held(site), api.StandbyStep{Step: stepHandOver, URL: role.URL}); err != nil {
+		return err
+	}
+	if err := standby.MarkHandedOver(ctx, b, a.opt.Keys, role); err != nil {
+		return errBucket(err)
+	}
+	if err := a.changeRole(role, next, nil); err != nil {
+		return err
+	}
+	a.opt.Events.Emit("warning", "standby_handed_over", uuid.Nil, fmt.Sprintf("the site has handed %s over in %s, and is a standby", units.Count(len(site.Volumes), "volume"), role.URL))
+	return nil
+}

@@ -1,0 +1,222 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// The steps on one volume. The node that follows it promotes it, and its owner does the others.
+const (
+	stepPromote  = "promote"
+	stepUpload   = "upload"   // bring its writes to the bucket
+	stepHandOver = "handover" // stop it, upload again and release it
+	stepCompare  = "compare"  // with its history in the bucket
+	stepYield    = "yield"    // release it to the site that has taken it over
+)
+
+const (
+	parallelSteps = 2 * api.RestoreParallel // the local work of some overlaps the requests of others
+	setAsideWait  = 30 * time.Second        // for a diverged volume's own bucket
+)
+
+type stepOutcome struct {
+	api.StandbyStepResult
+	err error
+}
+
+// runSteps runs a step for each volume, on the node that place names. A failure stops no other.
+func (a *Service) runSteps(ctx context.Context, volumes []standby.Volume, step api.StandbyStep, place func(uuid.UUID) uuid.UUID) []stepOutcome {
+	self := a.opt.Catalog.State().Node
+	nodes := map[uuid.UUID]api.StandbyService{self: a, uuid.Nil: a}
+	outcomes := make([]stepOutcome, len(volumes))
+	var steps errgroup.Group
+	steps.SetLimit(parallelSteps)
+	for i, v := range volumes {
+		id := place(v.ID)
+		if nodes[id] == nil {
+			peer := a.opt.Topology.Client(id)
+			defer peer.Close()
+			nodes[id] = peer
+		}
+		node, r := nodes[id], step
+		entry, _ := json.Marshal(v) // it was decoded from JSON, or comes from the catalogue
+		r.Volume, r.Entry = v.ID.String(), string(entry)
+		steps.Go(func() error {
+			o := &outcomes[i]
+			if o.err = ctx.Err(); o.err == nil {
+				o.StandbyStepResult, o.err = node.StandbyStep(ctx, r)
+			}
+			return nil
+		})
+	}
+	_ = steps.Wait() // no function fails
+	return outcomes
+}
+
+// atOwners is runSteps for listed volumes. It returns the first failure too.
+func (a *Service) atOwners(ctx context.Context, volumes []standby.Volume, step api.StandbyStep) ([]stepOutcome, error) {
+	outcomes := a.runSteps(ctx, volumes, step, func(id uuid.UUID) uuid.UUID {
+		owner, _ := a.opt.Topology.Owner(id)
+		return owner
+	})
+	for i, o := range outcomes {
+		if o.err != nil {
+			return outcomes, fmt.Errorf("volume %s: %w", volumes[i].Name, o.err)
+		}
+	}
+	return outcomes, a.opt.Volumes.Refresh()
+}
+
+// StandbyStep implements api.StandbyService. A step that changes the catalogue needs the role that
+// its command has committed.
+func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.StandbyStepResult, err error) {
+	if err := a.opt.Volumes.Refresh(); err != nil {
+		return out, err
+	}
+	site := a.opt.Catalog.State().Standby
+	role, changes := map[string]catalog.Role{stepPromote: catalog.Promoting, stepHandOver: catalog.HandingOver, stepYield: catalog.Following}[r.Step]
+	if changes && (site.Role != role || site.URL != r.URL) {
+		return out, conflict("step %s is refused, because the site's role has changed", r.Step)
+	}
+	if r.Step == stepPromote {
+		return a.promoteVolume(ctx, r)
+	}
+	v, err := a.lookup(r.Volume)
+	if err != nil {
+		return out, err
+	}
+	engine, err := v.Served()
+	if err != nil {
+		return out, err
+	}
+	switch r.Step {
+	case stepUpload:
+		if err := a.checkOwners(ctx, v); err != nil {
+			return out, conflict("%w", err)
+		}
+		return out, a.uploadTo(ctx, v, engine, r.URL)
+	case stepHandOver:
+		resume, err := engine.Retire(ctx)
+		if err != nil {
+			return out, err
+		}
+		if err = a.waitMirrored(ctx, v, r.URL); err == nil {
+			err = v.Release(ctx)
+		}
+		if err != nil {
+			resume()
+		}
+		return out, err
+	case stepCompare:
+		return a.compare(ctx, engine, r.URL)
+	case stepYield:
+		return a.yield(ctx, v, engine, r)
+	}
+	return out, invalid("unknown step %.40q", r.Step)
+}
+
+func (a *Service) uploadTo(ctx context.Context, v *volume.Volume, engine *cache.Volume, url string) error {
+	if err := engine.Wait(ctx, cache.Object); err != nil {
+		return err
+	}
+	for { // a volume without writes may not have opened its log yet
+		stored, err := volumelog.Newest(ctx, engine.Status().Config.Bucket, v.ID)
+		if err != nil {
+			return err
+		} else if stored != nil {
+			return a.waitMirrored(ctx, v, url)
+		}
+		if err := backoff.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+func (a *Service) compare(ctx context.Context, engine *cache.Volume, url string) (out api.StandbyStepResult, err error) {
+	b, err := a.opt.Buckets.OpenReadOnly(ctx, url)
+	if err != nil {
+		return out, err
+	}
+	defer b.Close()
+	c, err := engine.Compare(ctx, b)
+	if errors.Is(err, volumelog.ErrPurged) {
+		return api.StandbyStepResult{Restored: true, Diverged: true}, nil
+	}
+	return api.StandbyStepResult{Restored: c.Restored, Diverged: c.Diverged}, err
+}
+
+// yield compares again once no command can change the volume any more.
+func (a *Service) yield(ctx context.Context, v *volume.Volume, engine *cache.Volume, r api.StandbyStep) (out api.StandbyStepResult, err error) {
+	if err := a.FenceVolume(ctx, r.Volume); err != nil {
+		return out, err
+	}
+	switch out, err = a.compare(ctx, engine, r.URL); {
+	case err != nil:
+		return out, err
+	case !out.Restored:
+		return out, errNotTakenOver([]string{v.Name()})
+	case out.Diverged && !r.SetAside:
+		return out, errDiverged([]string{v.Name()})
+	case out.Diverged:
+		text := "volume " + v.Name() + " had diverged"
+		if home := v.Entry().Bucket; home != r.URL {
+			uploading, cancel := context.WithTimeout(ctx, setAsideWait)
+			defer cancel()
+			_ = engine.Wait(uploading, cache.Object) // the rest is saved below
+			text += "; its own history stays in " + home
+		}
+		dir, err := engine.SetAside(ctx)
+		if err != nil {
+			return out, err
+		} else if dir != "" {
+			text += "; its writes that were not uploaded are saved in " + dir + " on node " + a.nodeName(a.opt.Catalog.State().Node)
+		}
+		out.Warnings = []string{text}
+		a.opt.Events.Emit("warning", "volume_set_aside", v.ID, text)
+	}
+	return out, v.Release(ctx)
+}
+
+// promoteVolume is a restore that continues from the follower's map.
+func (a *Service) promoteVolume(ctx context.Context, r api.StandbyStep) (out api.StandbyStepResult, err error) {
+	var x standby.Volume
+	if err := json.Unmarshal([]byte(r.Entry), &x); err != nil {
+		return out, invalid("invalid entry: %w", err)
+	}
+	a.standby.follower.Apply()
+	entry := catalog.Volume{ID: x.ID, Name: x.Name, Bucket: r.URL, Created: x.Created, Limits: x.Limits, Trash: x.Trash}
+	if state := a.opt.Catalog.State(); state.Volume(x.Name) != nil {
+		entry.Name = fmt.Sprintf("%.55s-%.8s", x.Name, x.ID)
+		out.Warnings = append(out.Warnings, fmt.Sprintf("volume %s is named %s here, because its name is taken", x.Name, entry.Name))
+	}
+	if err := catalog.CheckVolumeName(entry.Name); err != nil {
+		return out, invalid("%w", err)
+	}
+	report, err := a.opt.Volumes.Restore(ctx, entry, false)
+	if errors.Is(err, volumelog.ErrNoVolume) {
+		return api.StandbyStepResult{Absent: true}, nil
+	}
+	for _, text := range []string{report.Loss, report.PolicyWarning} {
+		if text != "" {
+			out.Warnings = append(out.Warnings, "volume "+entry.Name+": "+text)
+		}
+	}
+	if report.LSN > 0 {
+		out.LastWrite = report.Time.UTC()
+	}
+	return out, err
+}

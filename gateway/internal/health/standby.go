@@ -1,0 +1,19 @@
+package health
+
+import "github.com/isergate/isergate/gateway/api"
+
+func (e *evaluation) standby(node string, s api.StandbyHealth) {
+	if s.TakenOverIn != "" {
+		f, _ := e.problem(api.ProblemSiteTakenOver, "")
+		f.Bucket = s.TakenOverIn
+		f.Summary = "Another site was promoted in " + api.ReadableURLs(s.TakenOverIn) + ". It does not get this site's writes any more."
+		f.Next, f.Command = "Stop this site's initiators, and make it the other site's standby.", "isergate standby follow --help"
+		f.on(node)
+	}
+	if s.Behind != "" {
+		f, _ := e.problem(api.ProblemStandbyBehind, "")
+		f.Summary, f.Detail = "The standby site is not kept current, so a promotion may be slow, or bring back an old state.", s.Behind
+		f.Next, f.Command = "Check the active site, and the access of both sites to the bucket.", "isergate standby status"
+		f.on(node).began(s.BehindSince)
+	}
+}

@@ -1,0 +1,297 @@
+package standby
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// FollowerOptions describe a node of the standby site.
+type FollowerOptions struct {
+	State func() catalog.State
+	// Nodes returns the nodes that share the volumes.
+	Nodes  func() []uuid.UUID
+	Engine *cache.Engine
+	// Follow is Engine.Follow, unless the volume is being added to this site.
+	Follow func(cache.VolumeConfig) (*cache.Follower, error)
+	// Open returns a read-only bucket, which the follower closes.
+	Open   func(ctx context.Context, url string) (objectstore.Bucket, error)
+	Keys   *volumelog.KeyRing
+	Event  func(severity, kind string, volume uuid.UUID, text string)
+	Logger *slog.Logger
+}
+
+// Follower keeps one node's share of the volumes current while the site's role is catalog.Following.
+type Follower struct {
+	opt FollowerOptions
+
+	current atomic.Pointer[session] // nil unless the site follows
+
+	turn    chan struct{} // a lock, held while a session begins or ends; guards what follows
+	swept   bool          // no state of followed volumes is left
+	stopped bool
+}
+
+// NewFollower returns a follower that does nothing until Run or Poll.
+func NewFollower(o FollowerOptions) *Follower { return &Follower{opt: o, turn: make(chan struct{}, 1)} }
+
+// Run follows until ctx ends.
+func (f *Follower) Run(ctx context.Context) {
+	for f.Apply(); backoff.Sleep(ctx, interval) == nil; {
+		f.Apply()
+	}
+	f.turn <- struct{}{}
+	f.stopped = true
+	<-f.turn
+	f.Apply()
+}
+
+// Apply starts or ends following, as the catalogue says. No volume is followed when it returns,
+// unless the role is catalog.Following. A promotion finds the saved maps.
+func (f *Follower) Apply() {
+	f.turn <- struct{}{}
+	defer func() { <-f.turn }()
+	state := f.opt.State()
+	role := state.Standby
+	following := role.Role == catalog.Following && !f.stopped
+	if s := f.current.Load(); s != nil && (!following || s.url != role.URL) {
+		f.current.Store(nil)
+		s.close()
+	}
+	switch {
+	case following && f.current.Load() == nil:
+		f.current.Store(newSession(&f.opt, role.URL))
+		f.swept = false
+	case !following && !f.stopped && !f.swept && role.Role != catalog.Promoting && role != (catalog.Standby{}):
+		f.swept = true
+		f.opt.sweep(func(id uuid.UUID) bool { return state.VolumeByID(id) != nil })
+	}
+}
+
+func (o *FollowerOptions) sweep(keep func(uuid.UUID) bool) {
+	if err := o.Engine.DropFollowed(keep); err != nil {
+		o.Logger.Warn("cannot delete the maps of volumes that are no longer followed", "err", err)
+	}
+}
+
+// Poll reads the active site's newest records now. Status reports a failure.
+func (f *Follower) Poll(ctx context.Context) {
+	f.Apply()
+	if s := f.current.Load(); s != nil {
+		s.poll(ctx)
+	}
+}
+
+// NodeOf returns the node that follows a volume. Few volumes move when the nodes change.
+func NodeOf(volume uuid.UUID, nodes []uuid.UUID) (best uuid.UUID) {
+	var highest [sha256.Size]byte
+	for _, node := range nodes {
+		if score := sha256.Sum256(append(volume[:], node[:]...)); bytes.Compare(score[:], highest[:]) > 0 {
+			best, highest = node, score
+		}
+	}
+	return best
+}
+
+// session follows one bucket.
+type session struct {
+	opt     *FollowerOptions
+	url     string
+	began   time.Time
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	catching, warming chan struct{} // slots
+
+	turn      chan struct{} // a lock; guards the rest of this block
+	bucket    objectstore.Bucket
+	configKey volumelog.SiteKey
+	feeds     map[string]*received[feed]
+	hot       map[string]*received[hotSets]
+	swept     bool
+
+	mu       sync.Mutex // guards what follows, and the fields of each volume
+	site     *Site
+	reported time.Time // of the newest feed, on this node's clock
+	changed  time.Time // when a volume last had news
+	err      error     // of the last poll
+	failing  time.Time
+	volumes  map[uuid.UUID]*volume
+}
+
+// received is the newest record of one node of the active site.
+type received[T any] struct {
+	key    volumelog.SiteKey
+	at     time.Time // when it was written, on this node's clock
+	record T
+}
+
+func newSession(o *FollowerOptions, url string) *session {
+	s := &session{
+		opt: o, url: url, began: time.Now(), turn: make(chan struct{}, 1), catching: make(chan struct{}, 16), warming: make(chan struct{}, 8),
+		feeds: map[string]*received[feed]{}, hot: map[string]*received[hotSets]{}, volumes: map[uuid.UUID]*volume{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.running.Go(func() {
+		for s.poll(s.ctx); backoff.Sleep(s.ctx, s.pause()) == nil; {
+			s.poll(s.ctx)
+		}
+	})
+	return s
+}
+
+func (s *session) pause() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.changed) < heartbeat {
+		return interval
+	}
+	return idlePoll
+}
+
+func (s *session) close() {
+	s.cancel()
+	s.turn <- struct{}{} // for good
+	s.running.Wait()
+	if s.bucket != nil {
+		_ = s.bucket.Close() // it only frees connections
+	}
+}
+
+func (s *session) poll(caller context.Context) {
+	ctx, cancel := context.WithTimeout(caller, requestWait)
+	defer cancel()
+	defer context.AfterFunc(s.ctx, cancel)()
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	case <-ctx.Done():
+		return
+	}
+	err := s.read(ctx)
+	if errors.Is(err, objectstore.ErrNotFound) { // replaced since the listing
+		err = s.read(ctx)
+	}
+	if caller.Err() != nil || s.ctx.Err() != nil {
+		return
+	}
+	s.assign()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err = err; err == nil {
+		s.failing = time.Time{}
+	} else if s.failing.IsZero() {
+		s.failing = time.Now()
+	}
+}
+
+// read makes one listing, and fetches the records that are new.
+func (s *session) read(ctx context.Context) (err error) {
+	if s.bucket == nil {
+		if s.bucket, err = s.opt.Open(ctx, s.url); err != nil {
+			return err
+		}
+	}
+	l, err := list(ctx, s.bucket)
+	if err != nil {
+		return err
+	}
+	site := s.site
+	if key := l.newest(configName); site == nil || key != s.configKey || l.newest(claimName).Term > site.Claimed {
+		if site, err = l.site(ctx, s.bucket, s.opt.Keys); err != nil {
+			return err
+		}
+		s.mu.Lock()
+		s.site, s.configKey = site, key
+		s.mu.Unlock()
+	}
+	return errors.Join(
+		receive(ctx, s, l.ofNodes(feedPrefix, site.Term), s.feeds, func(f feed) time.Time { return f.Time }),
+		receive(ctx, s, l.ofNodes(hotPrefix, site.Term), s.hot, func(hotSets) time.Time { return time.Now() }))
+}
+
+// receive brings the records in has up to the listed keys. It trusts the other site's clock only
+// for the age of a node's first record.
+func receive[T any](ctx context.Context, s *session, listed map[string]volumelog.SiteKey, has map[string]*received[T], written func(T) time.Time) (failed error) {
+	maps.DeleteFunc(has, func(name string, _ *received[T]) bool { return listed[name].Term == 0 })
+	for name, key := range listed {
+		if was := has[name]; was == nil || was.key != key {
+			r := &received[T]{key: key, at: time.Now()}
+			if err := key.Read(ctx, s.bucket, &r.record, s.opt.Keys); err != nil {
+				failed = cmp.Or(failed, err)
+				continue
+			}
+			if was == nil {
+				r.at = r.at.Add(-max(0, r.at.Sub(written(r.record))))
+			}
+			has[name] = r
+		}
+	}
+	return failed
+}
+
+// assign starts and stops the volumes of this node's share, and passes the news on to them.
+func (s *session) assign() {
+	if s.site == nil {
+		return
+	}
+	state, nodes, share := s.opt.State(), s.opt.Nodes(), map[uuid.UUID]bool{}
+	s.mu.Lock()
+	for _, r := range s.feeds {
+		if r.at.After(s.reported) {
+			s.reported = r.at
+		}
+	}
+	for _, x := range s.site.Volumes {
+		if NodeOf(x.ID, nodes) != state.Node || state.VolumeByID(x.ID) != nil {
+			continue
+		}
+		if share[x.ID] = true; s.volumes[x.ID] == nil {
+			s.volumes[x.ID] = s.start(x)
+		}
+		if s.volumes[x.ID].hear(x.Name, s.newsOf(x.ID)) {
+			s.changed = time.Now()
+		}
+	}
+	for id, v := range s.volumes {
+		if !share[id] {
+			v.cancel()
+			delete(s.volumes, id)
+		}
+	}
+	s.mu.Unlock()
+	if !s.swept && slices.Contains(nodes, state.Node) { // the share may have changed while this node was down
+		s.swept = true
+		s.opt.sweep(func(id uuid.UUID) bool { return share[id] || state.VolumeByID(id) != nil })
+	}
+}
+
+// newsOf takes the report of a volume's newest owner. A node that has died leaves its last one behind.
+func (s *session) newsOf(id uuid.UUID) (n news) {
+	for name, r := range s.feeds {
+		if p, ok := r.record.Volumes[id]; ok && (n.at.IsZero() || p.Epoch > n.Epoch) {
+			n = news{progress: p, at: r.at}
+			if hot := s.hot[hotPrefix+name[len(feedPrefix):]]; hot != nil {
+				n.hot = hot.record[id]
+			}
+		}
+	}
+	return n
+}

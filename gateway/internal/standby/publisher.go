@@ -1,0 +1,299 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// Destination is a bucket that holds the volumes whose home is Home: that bucket, or a mirror of it.
+type Destination struct {
+	URL, Home string
+	Mirror    string // its name
+}
+
+// Source is the active site, as one of its nodes sees it.
+type Source interface {
+	State() catalog.State
+	// Refresh returns when State shows every change that was committed before the call.
+	Refresh() error
+	// Coordinator reports whether this node is to publish the configuration. Two may for a while.
+	Coordinator() bool
+	// Export returns the configuration in a catalogue, with its secrets.
+	Export(*catalog.State) (api.Export, map[string]*catalog.CHAP)
+	// Served returns the volume if this node serves it.
+	Served(uuid.UUID) *cache.Volume
+
+	Destinations() []Destination
+	Open(context.Context, Destination) (objectstore.Bucket, error)
+	// Mirrored returns the LSN that a mirror holds of a served volume, and the age of what it lacks.
+	Mirrored(Destination, uuid.UUID) (lsn uint64, lag time.Duration)
+	// TakenOver is called after each round that finds another site promoted.
+	TakenOver(context.Context, Destination)
+}
+
+// Publisher writes one node's site records while the site's role is catalog.Publishing.
+type Publisher struct {
+	source Source
+	keys   *volumelog.KeyRing
+	hot    hotScanner
+
+	mu      sync.Mutex // guards outlets, and the health of each
+	outlets map[Destination]*outlet
+}
+
+// outlet is the state of publishing in one bucket.
+type outlet struct {
+	Destination
+	turn chan struct{} // a lock; guards written
+	written
+	busy bool // a background round is running
+
+	err       error
+	failing   time.Time
+	takenOver bool
+}
+
+// written is what this node has last stored in a bucket.
+type written struct {
+	site      catalog.Standby
+	masterKey string
+	claimed   bool
+	checked   time.Time // of the last listing
+	config    *Config
+	configKey volumelog.SiteKey
+	feed      map[uuid.UUID]progress
+	hot       hotSets
+}
+
+// NewPublisher returns a publisher that does nothing until Run or Publish.
+func NewPublisher(source Source, keys *volumelog.KeyRing) *Publisher {
+	return &Publisher{source: source, keys: keys, outlets: map[Destination]*outlet{}}
+}
+
+// Run publishes changes until ctx ends. A slow bucket delays no other.
+func (p *Publisher) Run(ctx context.Context) {
+	var rounds sync.WaitGroup
+	defer rounds.Wait()
+	for backoff.Sleep(ctx, interval) == nil {
+		for _, o := range p.current() {
+			p.mu.Lock()
+			if !o.busy {
+				o.busy = true
+				rounds.Go(func() {
+					_ = p.round(ctx, o, false, "") // Health reports it
+					p.mu.Lock()
+					defer p.mu.Unlock()
+					o.busy = false
+				})
+			}
+			p.mu.Unlock()
+		}
+	}
+}
+
+// current returns the outlets that the catalogue asks for, and forgets the others.
+func (p *Publisher) current() (outlets []*outlet) {
+	var wanted []Destination
+	if p.source.State().Standby.Role == catalog.Publishing {
+		wanted = p.source.Destinations()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.outlets, func(d Destination, _ *outlet) bool { return !slices.Contains(wanted, d) })
+	for _, d := range wanted {
+		if p.outlets[d] == nil {
+			p.outlets[d] = &outlet{Destination: d, turn: make(chan struct{}, 1)}
+		}
+		outlets = append(outlets, p.outlets[d])
+	}
+	return outlets
+}
+
+// Publish writes all records now, the configuration too, and returns the failures by bucket URL.
+// handoverTo announces a handover.
+func (p *Publisher) Publish(ctx context.Context, handoverTo string) map[string]error {
+	outlets := p.current()
+	errs := make([]error, len(outlets))
+	p.hot.expire()
+	var rounds sync.WaitGroup
+	for i, o := range outlets {
+		rounds.Go(func() { errs[i] = p.round(ctx, o, true, handoverTo) })
+	}
+	rounds.Wait()
+	failed := map[string]error{}
+	for i, err := range errs {
+		if err != nil {
+			failed[outlets[i].URL] = err
+		}
+	}
+	return failed
+}
+
+func (p *Publisher) round(ctx context.Context, o *outlet, all bool, handoverTo string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	select {
+	case o.turn <- struct{}{}:
+		defer func() { <-o.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	state := p.source.State()
+	if o.site != state.Standby || o.masterKey != p.keys.Current() || all {
+		o.written = written{site: state.Standby, masterKey: p.keys.Current()}
+	} else if o.takenOver && time.Since(o.checked) < heartbeat {
+		return ErrTakenOver
+	}
+	err := p.write(ctx, o, &state, all || p.source.Coordinator(), handoverTo)
+	p.mu.Lock()
+	if o.err = err; err == nil {
+		o.failing, o.takenOver = time.Time{}, false
+	} else if errors.Is(err, ErrTakenOver) {
+		o.failing, o.takenOver = time.Time{}, true
+	} else if o.failing.IsZero() {
+		o.failing = time.Now()
+	}
+	p.mu.Unlock()
+	if errors.Is(err, ErrTakenOver) {
+		p.source.TakenOver(ctx, o.Destination)
+	}
+	return err
+}
+
+var errRoleChanged = errors.New("the site no longer publishes")
+
+// write stores the records that differ from o.written. It makes no request if none does, until a
+// heartbeat is due.
+func (p *Publisher) write(ctx context.Context, o *outlet, state *catalog.State, withConfig bool, handoverTo string) error {
+	if state.Standby.Role != catalog.Publishing {
+		return errRoleChanged
+	}
+	report, hot := p.report(state, o.Destination), p.hot.scan(state, p.source)
+	var config *Config
+	if withConfig {
+		config = p.Config(state, o.Destination, handoverTo)
+	}
+	newConfig := withConfig && !reflect.DeepEqual(config, o.config)
+	newFeed := !maps.Equal(report, o.feed) || o.feed == nil || time.Since(o.checked) >= heartbeat
+	newHot := !maps.EqualFunc(hot, o.hot, slices.Equal)
+	if !newConfig && !newFeed && !newHot {
+		return nil
+	}
+	b, err := p.source.Open(ctx, o.Destination)
+	if err != nil {
+		return err
+	}
+	l, err := list(ctx, b)
+	if err != nil {
+		return err
+	}
+	o.checked, o.feed = time.Now(), nil
+	if !o.claimed || l.newest(claimName).Term != o.site.Term {
+		err = l.claim(ctx, b, o.site)
+		if o.claimed = err == nil; err != nil {
+			return err
+		}
+	}
+	if newConfig || withConfig && l.newest(configName) != o.configKey {
+		if err := p.writeConfig(ctx, b, l, o, handoverTo); err != nil {
+			return err
+		}
+	}
+	if node := hotPrefix + state.Node.String(); newHot || len(hot) > 0 && l.newest(node).Term != o.site.Term {
+		if _, err := l.replace(ctx, b, node, o.site.Term, hot, p.keys); err != nil {
+			return err
+		}
+		o.hot = hot
+	}
+	if _, err = l.replace(ctx, b, feedPrefix+state.Node.String(), o.site.Term, feed{time.Now().UTC(), report}, p.keys); err == nil {
+		o.feed = report
+	}
+	return err
+}
+
+// writeConfig reads the catalogue after the listing. A node with an outdated catalogue therefore
+// cannot put a revision above a newer one, however late its request arrives.
+func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l listing, o *outlet, handoverTo string) (err error) {
+	if err := p.source.Refresh(); err != nil {
+		return err
+	}
+	state := p.source.State()
+	if state.Standby != o.site {
+		return errRoleChanged
+	}
+	config := p.Config(&state, o.Destination, handoverTo)
+	if o.configKey, err = l.replace(ctx, b, configName, o.site.Term, config, p.keys); err == nil {
+		o.config = config
+	}
+	return err
+}
+
+// Config returns what is published of a catalogue in a bucket.
+func (p *Publisher) Config(state *catalog.State, d Destination, handoverTo string) *Config {
+	c := &Config{HandoverTo: handoverTo}
+	if c.Export, c.Secrets = p.source.Export(state); p.keys.Current() == "" {
+		c.Secrets = nil
+	}
+	c.Export.Volumes = slices.DeleteFunc(c.Export.Volumes, func(v api.ExportedVolume) bool { return v.Trash != nil })
+	if d.Mirror != "" {
+		c.MirrorOf = d.Home
+	}
+	for i := range state.Volumes {
+		if v := &state.Volumes[i]; v.Bucket == d.Home && v.Deleting == nil && !v.Importing() {
+			c.Volumes = append(c.Volumes, Volume{v.ID, v.Name, v.Created, v.Limits, v.Trash})
+		}
+	}
+	return c
+}
+
+func (p *Publisher) report(state *catalog.State, d Destination) map[uuid.UUID]progress {
+	report := map[uuid.UUID]progress{}
+	for i := range state.Volumes {
+		entry := &state.Volumes[i]
+		v := p.source.Served(entry.ID)
+		if v == nil || entry.Bucket != d.Home {
+			continue
+		}
+		s := v.Status()
+		x := progress{Epoch: s.Epoch, Generation: s.Generation, Stored: uint64(s.Watermarks.Object.LSN), DirtyBytes: s.DirtyBytes}
+		if s.DirtyBytes > 0 && !s.OldestDirty.IsZero() {
+			x.Lag = time.Since(s.OldestDirty)
+		}
+		if d.Mirror != "" {
+			lsn, lag := p.source.Mirrored(d, entry.ID)
+			x.Stored, x.Lag = lsn, max(x.Lag, lag)
+		}
+		report[entry.ID] = x
+	}
+	return report
+}
+
+// Health does no I/O.
+func (p *Publisher) Health() (h api.StandbyHealth) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, o := range slices.SortedFunc(maps.Values(p.outlets), func(x, y *outlet) int { return cmp.Compare(x.URL, y.URL) }) {
+		if o.takenOver {
+			h.TakenOverIn = o.URL
+		} else if !o.failing.IsZero() && time.Since(o.failing) >= behindAfter {
+			h.Behind, h.BehindSince = fmt.Sprintf("cannot publish in %s: %v", api.ReadableURLs(o.URL), o.err), new(o.failing.UTC())
+		}
+	}
+	return h
+}

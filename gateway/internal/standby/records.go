@@ -1,0 +1,294 @@
+// Package standby carries a site's configuration, progress and hot set through the bucket to a
+// standby site, and keeps that site's maps and cache current. See DESIGN.md.
+package standby
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// The names of the records. A node's UUID follows the prefixes.
+const (
+	claimName  = "claim"
+	configName = "config"
+	feedPrefix = "feed/"
+	hotPrefix  = "hot/"
+)
+
+const (
+	interval    = 2 * time.Second  // between two reports, and two polls, while volumes change
+	idlePoll    = 10 * time.Second // between two polls otherwise
+	heartbeat   = time.Minute      // between two reports otherwise
+	hotEvery    = 20 * time.Second // between two scans of the read cache, at least
+	behindAfter = time.Minute      // until a failure or a lag is a problem
+	silentAfter = 3 * heartbeat    // until missing reports are one
+	requestWait = 30 * time.Second // bounds one round of publishing or polling
+)
+
+var (
+	// ErrNotPublished means that the bucket holds no configuration.
+	ErrNotPublished = errors.New("no site publishes its configuration there")
+	// ErrTakenOver means that another site has claimed this term or a later one.
+	ErrTakenOver = errors.New("another site has been promoted")
+)
+
+// claim is put once per term, and never deleted.
+type claim struct {
+	Claim uuid.UUID `json:"claim"`
+}
+
+// Config is what a promotion needs to know of a site. Like the other records it is a stored format.
+type Config struct {
+	Export api.Export `json:"export"`
+	// Secrets are by target and initiator. They are left out unless the record is encrypted.
+	Secrets  map[string]*catalog.CHAP `json:"secrets,omitempty"`
+	Volumes  []Volume                 `json:"volumes"` // those that this bucket holds
+	MirrorOf string                   `json:"mirror_of,omitempty"`
+	// HandoverTo is the bucket that a handover goes to. Only there is HandedOver set at its end.
+	HandoverTo string `json:"handover_to,omitempty"`
+	HandedOver bool   `json:"handed_over,omitempty"`
+}
+
+// Volume is what a catalogue entry needs beyond the volume's own records.
+type Volume struct {
+	ID      uuid.UUID      `json:"id"`
+	Name    string         `json:"name"`
+	Created time.Time      `json:"created"`
+	Limits  catalog.Limits `json:"limits,omitzero"`
+	Trash   catalog.Trash  `json:"trash,omitzero"`
+}
+
+// feed is one node's report on the volumes that it owns.
+type feed struct {
+	Time    time.Time              `json:"time"`
+	Volumes map[uuid.UUID]progress `json:"volumes"`
+}
+
+type progress struct {
+	Epoch      uint64        `json:"epoch"`
+	Generation uint64        `json:"generation"`
+	Stored     uint64        `json:"stored"`                // the LSN that this bucket holds
+	Lag        time.Duration `json:"lag_ns,omitempty"`      // the age of the oldest write that it lacks
+	DirtyBytes int64         `json:"dirty_bytes,omitempty"` // not in any bucket
+}
+
+// hotSets has the runs of each volume that a node owns.
+type hotSets map[uuid.UUID]runs
+
+// runs lists hot 64 KiB lines as pairs: the distance from the end of the previous run, and a length.
+type runs []uint32
+
+// maxHotLines bounds the memory that a record can claim: 1 TiB of one volume.
+const maxHotLines = 1 << 24
+
+func runsOf(sorted []uint32) (r runs) {
+	var end uint32
+	for _, line := range sorted[:min(len(sorted), maxHotLines)] {
+		if len(r) > 0 && line == end {
+			r[len(r)-1]++
+		} else {
+			r = append(r, line-end, 1)
+		}
+		end = line + 1
+	}
+	return r
+}
+
+func (r runs) count() (n int) {
+	for i := 1; i < len(r); i += 2 {
+		n = min(n+int(r[i]), maxHotLines)
+	}
+	return n
+}
+
+func (r runs) lines() []uint32 {
+	lines, next := make([]uint32, 0, r.count()), uint32(0)
+	for i := 1; i < len(r); i += 2 {
+		next += r[i-1]
+		for range min(int(r[i]), cap(lines)-len(lines)) {
+			lines, next = append(lines, next), next+1
+		}
+	}
+	return lines
+}
+
+// listing is the keys of a bucket's site records.
+type listing []volumelog.SiteKey
+
+func list(ctx context.Context, b objectstore.Bucket) (listing, error) {
+	return volumelog.ListSite(ctx, b)
+}
+
+// newest returns the zero key if there is no such record.
+func (l listing) newest(name string) volumelog.SiteKey {
+	for _, k := range slices.Backward(l) {
+		if k.Name == name {
+			return k
+		}
+	}
+	return volumelog.SiteKey{}
+}
+
+// ofNodes returns each node's newest record of a kind in a term.
+func (l listing) ofNodes(prefix string, term uint64) map[string]volumelog.SiteKey {
+	found := map[string]volumelog.SiteKey{}
+	for _, k := range l {
+		if k.Term == term && strings.HasPrefix(k.Name, prefix) {
+			found[k.Name] = k
+		}
+	}
+	return found
+}
+
+// Claim makes a site the publisher of its term in a bucket, or returns ErrTakenOver. It may be repeated.
+func Claim(ctx context.Context, b objectstore.Bucket, site catalog.Standby) error {
+	l, err := list(ctx, b)
+	if err != nil {
+		return err
+	}
+	return l.claim(ctx, b, site)
+}
+
+func (l listing) claim(ctx context.Context, b objectstore.Bucket, site catalog.Standby) error {
+	key, found := volumelog.SiteKey{Name: claimName, Term: site.Term}, claim{}
+	switch newest := l.newest(claimName); {
+	case newest.Term > site.Term:
+		return ErrTakenOver
+	case newest != key:
+		if err := key.Put(ctx, b, claim{site.Claim}, nil); !errors.Is(err, volumelog.ErrSiteKeyTaken) {
+			return err
+		}
+	}
+	err := key.Read(ctx, b, &found, nil)
+	if err == nil && found.Claim != site.Claim {
+		return ErrTakenOver
+	}
+	return err
+}
+
+// NewestClaim returns the highest term of a bucket and its claim, or zeros.
+func NewestClaim(ctx context.Context, b objectstore.Bucket) (term uint64, by uuid.UUID, err error) {
+	l, err := list(ctx, b)
+	key, found := l.newest(claimName), claim{}
+	if err == nil && key.Term > 0 {
+		err = key.Read(ctx, b, &found, nil)
+	}
+	return key.Term, found.Claim, err
+}
+
+// Site is the newest configuration in a bucket.
+type Site struct {
+	Config
+	Term    uint64 // in which it was published
+	Claimed uint64 // the highest term; it is above Term during a promotion
+}
+
+// Read returns the newest configuration, or ErrNotPublished.
+func Read(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing) (*Site, error) {
+	for attempt := 1; ; attempt++ {
+		l, err := list(ctx, b)
+		if err != nil {
+			return nil, err
+		}
+		s, err := l.site(ctx, b, keys)
+		if !errors.Is(err, objectstore.ErrNotFound) || attempt == 3 { // replaced since the listing
+			return s, err
+		}
+	}
+}
+
+func (l listing) site(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing) (*Site, error) {
+	key := l.newest(configName)
+	if key.Term == 0 {
+		return nil, ErrNotPublished
+	}
+	s := &Site{Term: key.Term, Claimed: max(key.Term, l.newest(claimName).Term)}
+	if err := key.Read(ctx, b, &s.Config, keys); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Unfenced says why promoting a standby of the site may leave two sites writing, or is empty.
+func (s *Site) Unfenced() string {
+	switch {
+	case s.Claimed > s.Term:
+		return "another site has begun a promotion, and may not have finished"
+	case s.HandedOver:
+		return ""
+	case s.HandoverTo != "":
+		return "the active site has begun a handover to " + api.ReadableURLs(s.HandoverTo) + ", which is unfinished or went to another standby"
+	case s.MirrorOf != "":
+		return "the bucket is a mirror, so a promotion cannot fence the active site, which writes to " + api.ReadableURLs(s.MirrorOf)
+	}
+	return ""
+}
+
+// Warnings lists what a promotion could not bring back.
+func (s *Site) Warnings() (all []string) {
+	if n := len(s.Export.Volumes) - s.exportedHere(); n > 0 {
+		all = append(all, "the active site keeps "+units.Count(n, "volume")+" in other buckets, which a promotion leaves out")
+	}
+	for _, t := range s.Export.Targets {
+		if s.Secrets == nil && slices.ContainsFunc(t.ACLs, func(a api.ACL) bool { return a.CHAPUser != "" }) {
+			return append(all, "CHAP secrets are published only in encrypted form, so a promotion leaves their ACL entries out: give both sites a master key (encryption.key_file)")
+		}
+	}
+	return all
+}
+
+func (s *Site) exportedHere() (n int) {
+	for _, v := range s.Volumes {
+		if v.Trash.Name == "" {
+			n++
+		}
+	}
+	return n
+}
+
+// MarkHandedOver ends a handover in the bucket that it goes to. It may be repeated.
+func MarkHandedOver(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby) error {
+	l, err := list(ctx, b)
+	if err == nil {
+		err = l.claim(ctx, b, site)
+	}
+	if err != nil {
+		return err
+	}
+	s, err := l.site(ctx, b, keys)
+	if err == nil {
+		s.HandoverTo, s.HandedOver = site.URL, true
+		_, err = l.replace(ctx, b, configName, site.Term, s.Config, keys)
+	}
+	return err
+}
+
+// replace puts the next revision of a record, and deletes the listed ones. A new configuration also
+// replaces all records of earlier terms.
+func (l listing) replace(ctx context.Context, b objectstore.Bucket, name string, term uint64, v any, keys *volumelog.KeyRing) (volumelog.SiteKey, error) {
+	key := volumelog.SiteKey{Name: name, Term: term, Revision: l.newest(name).Revision + 1}
+	if err := key.Put(ctx, b, v, keys); err != nil {
+		return key, err
+	}
+	var old []string
+	for _, k := range l {
+		if k.Name == name || name == configName && k.Name != claimName && k.Term < term {
+			old = append(old, k.String())
+		}
+	}
+	if len(old) > 0 {
+		_ = b.Delete(ctx, old[:min(len(old), 1000)]...) // the next revision tries again
+	}
+	return key, nil
+}

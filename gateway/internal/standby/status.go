@@ -1,0 +1,134 @@
+package standby
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+const lineBytes = 64 << 10
+
+// Status describes the followed site, and this node's share of its volumes. It does no I/O.
+func (f *Follower) Status() api.Standby {
+	var out api.Standby
+	s := f.current.Load()
+	if s == nil {
+		return out
+	}
+	state := f.opt.State()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out.StandbyHealth = s.health()
+	if s.err != nil {
+		out.Warnings = append(out.Warnings, "cannot read the active site's records: "+s.err.Error())
+	}
+	if s.site == nil {
+		return out
+	}
+	out.MirrorOf, out.Unfenced, out.HandedOver, out.Targets = s.site.MirrorOf, s.site.Unfenced(), s.site.HandedOver, len(s.site.Export.Targets)
+	out.ReportAgeSeconds = age(s.reported)
+	out.Warnings = append(append(out.Warnings, s.site.Warnings()...), conflicts(s.site, &state)...)
+	for _, v := range s.volumes {
+		out.Volumes = append(out.Volumes, v.describe(state.Node.String()))
+	}
+	return out
+}
+
+// Health is that part of Status.
+func (f *Follower) Health() api.StandbyHealth {
+	s := f.current.Load()
+	if s == nil {
+		return api.StandbyHealth{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.health()
+}
+
+func (s *session) health() api.StandbyHealth {
+	behind := func(since time.Time, format string, args ...any) api.StandbyHealth {
+		return api.StandbyHealth{Behind: fmt.Sprintf(format, args...), BehindSince: new(since.UTC())}
+	}
+	heard := cmp.Or(s.reported, s.began)
+	switch {
+	case !s.failing.IsZero() && time.Since(s.failing) >= behindAfter:
+		return behind(s.failing, "cannot read %s: %v", api.ReadableURLs(s.url), s.err)
+	case s.site != nil && !s.site.HandedOver && time.Since(heard) >= silentAfter:
+		return behind(heard, "the active site has stopped reporting: it is down, cannot reach the bucket, or no longer publishes")
+	}
+	var worst *volume
+	for _, v := range s.volumes {
+		if !v.behind.IsZero() && (worst == nil || v.behind.Before(worst.behind)) {
+			worst = v
+		}
+	}
+	switch {
+	case worst == nil || time.Since(worst.behind) < behindAfter:
+		return api.StandbyHealth{}
+	case worst.err != nil:
+		return behind(worst.behind, "cannot follow volume %s: %v", worst.name, worst.err)
+	}
+	return behind(worst.behind, "the map of volume %s has not caught up with the bucket", worst.name)
+}
+
+func (v *volume) describe(node string) api.StandbyVolume {
+	out := api.StandbyVolume{
+		UUID: v.id.String(), Name: v.name, Node: node, State: "current", HotBytes: int64(v.news.hot.count()) * lineBytes,
+	}
+	if !v.s.site.HandedOver {
+		out.LossSeconds, out.LossBytes, out.ReportAgeSeconds = v.news.Lag.Seconds(), v.news.DirtyBytes, age(v.news.at)
+	}
+	switch err := cmp.Or(v.err, v.warmErr); {
+	case err != nil:
+		out.State, out.Error = "failing", err.Error()
+	case !v.behind.IsZero():
+		out.State = "catching_up"
+	case v.cold > 0:
+		out.State = "warming"
+	}
+	if v.follower != nil {
+		s := v.follower.Status()
+		if out.LSN, out.CachedBytes = uint64(s.LSN), s.CachedBytes; s.LSN > 0 {
+			out.LastWrite = new(s.Time.UTC())
+		}
+	}
+	return out
+}
+
+func age(at time.Time) *float64 {
+	if at.IsZero() {
+		return nil
+	}
+	return new(time.Since(at).Seconds())
+}
+
+// conflicts names what a standby has of its own that is in the way of a promotion.
+func conflicts(site *Site, state *catalog.State) (warnings []string) {
+	var held, named, targets []string
+	for _, v := range site.Volumes {
+		if state.VolumeByID(v.ID) != nil {
+			held = append(held, v.Name)
+		} else if state.Volume(v.Name) != nil {
+			named = append(named, v.Name)
+		}
+	}
+	for _, t := range site.Export.Targets {
+		if state.Target(t.Name) != nil {
+			targets = append(targets, t.Name)
+		}
+	}
+	if len(held) > 0 {
+		warnings = append(warnings, "this site has its own copy of "+units.Names("volume", held)+`, and does not follow that: repeat "isergate standby follow"`)
+	}
+	if len(named) > 0 {
+		warnings = append(warnings, "this site already has the name of "+units.Names("volume", named)+": a promotion appends part of the UUID")
+	}
+	if len(targets) > 0 {
+		warnings = append(warnings, "this site already has "+units.Names("target", targets)+": a promotion keeps its LUNs and ACL entries, and adds the published ones")
+	}
+	return warnings
+}

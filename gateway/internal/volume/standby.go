@@ -1,0 +1,43 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// Follow opens a follower of another site's volume, unless this site has it or is restoring it.
+func (s *Set) Follow(config cache.VolumeConfig) (*cache.Follower, error) {
+	release, err := s.reserve(catalog.Volume{ID: config.ID, Name: config.ID.String()})
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if state := s.opt.Catalog.State(); state.VolumeByID(config.ID) != nil {
+		return nil, fmt.Errorf("this site has volume %s", config.Name)
+	}
+	return s.opt.Engine.Follow(config)
+}
+
+// Release gives an unmapped volume up to another site. It drops all local data, so the caller must
+// have secured the dirty data. Unlike a deletion it ignores protection, and records nothing in the
+// bucket that would allow a purge.
+func (v *Volume) Release(ctx context.Context) error {
+	s := v.set
+	err := s.opt.Ownership.Remove(v.ID, func(state *catalog.State) error {
+		if entry := state.VolumeByID(v.ID); entry != nil {
+			if err := checkUnmapped(state, entry); err != nil {
+				return err
+			}
+			entry.Deleting = &catalog.Deletion{}
+		}
+		return v.remove(state)
+	})
+	if err != nil {
+		return err
+	}
+	s.Reconcile()
+	return s.await(ctx, v.dropped.Load)
+}
