@@ -39,13 +39,32 @@ func (h *harness) recordTime(task string, took time.Duration) {
 	h.report.Fleet[i].Seconds = append(h.report.Fleet[i].Seconds, took.Seconds())
 }
 
-func (h *harness) timed(task string, do func() error) error {
+// timed records how long a task takes. With -profile it also profiles the given gateways.
+func (h *harness) timed(ctx context.Context, task string, profiled []*gateway, do func() error) error {
+	var profiles errgroup.Group
+	running, done := context.WithCancel(ctx)
+	for _, g := range profiled {
+		name := fmt.Sprintf("fleet%d.%s", len(h.report.Fleet)+1, g.name)
+		profiles.Go(func() error { return g.profileWhile(ctx, running, name) })
+	}
 	began := time.Now()
-	if err := do(); err != nil {
+	err := do()
+	took := time.Since(began)
+	done()
+	if err := errors.Join(err, profiles.Wait()); err != nil {
 		return fmt.Errorf("%s: %w", task, err)
 	}
-	h.recordTime(task, time.Since(began))
+	h.recordTime(task, took)
 	return nil
+}
+
+// profileWhile writes a CPU profile for every two seconds until running ends. pprof merges them:
+// "go tool pprof NAME.*.cpu".
+func (g *gateway) profileWhile(ctx, running context.Context, name string) (err error) {
+	for n := 0; err == nil && g.pprof != "" && running.Err() == nil; n++ {
+		err = fetch(ctx, "http://"+g.pprof+"/debug/pprof/profile?seconds=2", filepath.Join(g.h.o.Profile, fmt.Sprintf("%s.%d.cpu", name, n)))
+	}
+	return err
 }
 
 func (r *Report) fleetTable() table {
@@ -141,7 +160,7 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 	}
 	for quarter := 0; err == nil && quarter < 4; quarter++ {
 		from, to := quarter*count/4, (quarter+1)*count/4
-		err = h.timed(fmt.Sprintf("Three nodes: create volumes %d to %d by CLI", from+1, to), func() error {
+		err = h.timed(ctx, fmt.Sprintf("Three nodes: create volumes %d to %d by CLI", from+1, to), nodes, func() error {
 			return forEach(ctx, to-from, 1, func(ctx context.Context, i int) error { return nodes[(from+i)%len(nodes)].createInFleet(ctx, from+i) })
 		})
 	}
@@ -154,14 +173,14 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 		return err
 	}
 	writeAll := func() error { return forEach(ctx, count, fleetWriters, survivor.writeOnce) }
-	if err := h.timed(fmt.Sprintf("Three nodes: one write to each of %d volumes, %d at a time", count, fleetWriters), writeAll); err != nil {
+	if err := h.timed(ctx, fmt.Sprintf("Three nodes: one write to each of %d volumes, %d at a time", count, fleetWriters), nodes, writeAll); err != nil {
 		return err
 	}
-	return h.timed("The same, counted from kill -9 of a node", func() error {
+	return h.timed(ctx, "The same, counted from kill -9 of a node", nodes[1:], func() error {
 		victim.process.kill()
 		var group errgroup.Group
 		group.Go(writeAll)
-		failover := h.timed("Failover of one of that node's volumes", func() error { return survivor.writeOnce(ctx, moved) })
+		failover := h.timed(ctx, "Failover of one of that node's volumes", nil, func() error { return survivor.writeOnce(ctx, moved) })
 		return errors.Join(failover, group.Wait())
 	})
 }
@@ -209,7 +228,7 @@ func (t *tier) restoreAll(ctx context.Context) error {
 	if err := g.prepared(ctx); err != nil {
 		return err
 	}
-	return t.timed(fmt.Sprintf("S3 30 ms away: restore --all of %d volumes", count), func() error {
+	return t.timed(ctx, fmt.Sprintf("S3 30 ms away: restore --all of %d volumes", count), []*gateway{g}, func() error {
 		return g.cli(ctx, "volume", "restore", "--all", "--from", g.bucket)
 	})
 }
@@ -237,15 +256,15 @@ func (t *tier) bootStorm(ctx context.Context) error {
 		return err
 	}
 	size := uint64(t.o.Size / bootShare)
-	boot := func(where string, disks []*target) error {
-		return t.timed(fmt.Sprintf("%s: %d guests read the same %d MiB", where, count, size>>20), func() error {
+	boot := func(where string, disks []*target, profiled ...*gateway) error {
+		return t.timed(ctx, fmt.Sprintf("%s: %d guests read the same %d MiB", where, count, size>>20), profiled, func() error {
 			return forEach(ctx, count, count, func(ctx context.Context, n int) error {
 				_, err := t.bench(ctx, disks[n], bench.Options{Pattern: bench.Read, BlockSize: bootBlock, Depth: bootDepth, Count: size / bootBlock, Size: size})
 				return err
 			})
 		})
 	}
-	if err := boot("S3 30 ms away, clones with a cold cache", clones); err != nil || t.o.NoTgt {
+	if err := boot("S3 30 ms away, clones with a cold cache", clones, g); err != nil || t.o.NoTgt {
 		return err
 	}
 	peer, err := t.newTgt(ctx, t.o.Size)
