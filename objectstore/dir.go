@@ -580,6 +580,16 @@ func (l *dirLister) walk(path, base string) error {
 	if err := l.ctx.Err(); err != nil {
 		return fail(OpList, l.prefix, ErrTransient, err)
 	}
+	// Where the prefix names a subdirectory, its siblings are not read: there is one per volume.
+	if part, _, found := strings.Cut(l.prefix[min(len(base), len(l.prefix)):], "/"); found && part != "" {
+		sub := filepath.Join(path, escapePart(part))
+		if info, err := os.Stat(sub); err == nil && info.IsDir() {
+			return l.walk(sub, base+part+"/")
+		} else if errors.Is(err, fs.ErrNotExist) {
+			_, err = os.Stat(path)
+			return err
+		}
+	}
 	files, err := os.ReadDir(path)
 	if err != nil {
 		return err
