@@ -67,6 +67,13 @@ func (a *Agreed) Update(change func(*State) error) (State, error) {
 
 func (a *Agreed) commit(change func(*State) error) (State, error) { return a.update(change, nil) }
 
+func (a *Agreed) refresh() error {
+	ctx, cancel := context.WithTimeout(context.Background(), agreeWithin)
+	defer cancel()
+	_, err := a.m.Current(ctx)
+	return err
+}
+
 // Import adds what a node has served alone. Epochs are the highest that each of its volumes has had. What is there already stays as it is.
 func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 	_, err := a.update(func(next *State) error {

@@ -389,7 +389,7 @@ func (s *State) check(d *delta) error {
 	if len(s.Targets) > TargetLimit {
 		fault("more than %d targets", TargetLimit)
 	}
-	for _, v := range append(s.index.ids.duplicates(idOf), s.index.names.duplicates(nameOf)...) {
+	for _, v := range append(s.index.ids.duplicates(), s.index.names.duplicates()...) {
 		fault("volume %s (%s) is listed twice", v.Name, v.ID)
 	}
 	for _, i := range d.volumes.put {
@@ -397,7 +397,7 @@ func (s *State) check(d *delta) error {
 			fault("volume %s: %w", s.Volumes[i].Name, err)
 		}
 	}
-	for _, r := range s.index.reserved.duplicates(reservedVolume) {
+	for _, r := range s.index.reserved.duplicates() {
 		fault("reservations of volume %s are listed twice", r.Volume)
 	}
 	for _, id := range d.volumeIDs() {
@@ -417,7 +417,7 @@ func (s *State) check(d *delta) error {
 			fault("schedule %q is invalid or has no volume", x.Name)
 		}
 	}
-	for _, t := range s.index.targets.duplicates(targetName) {
+	for _, t := range s.index.targets.duplicates() {
 		fault("target %s is listed twice", t.Name)
 	}
 	for _, name := range d.targetNames() {

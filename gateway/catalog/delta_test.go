@@ -2,11 +2,12 @@ package catalog
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"math"
-	mathrand "math/rand"
 	"math/rand/v2"
+	mathrand "math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -39,6 +40,7 @@ var stores = map[string]func(testing.TB) (store Store, reread func() State){
 		f, err := OpenFile(dir)
 		check(t, err)
 		check(t, SetLevel(f, meta.SupportedLevel()))
+		padCatalog(t, f)
 		return Shared(f), func() State {
 			text, err := os.ReadFile(filepath.Join(dir, fileName))
 			check(t, err)
@@ -132,15 +134,15 @@ var typicalChanges = map[string]func(s *State, x int){
 }
 
 // Decoding, validating, sealing or encoding a record allocates, so allocations count that work.
-// The allowance, for large maps and the logarithm of a search, is a quarter of one per volume.
+// The allowance is for the logarithm of a search, and for Go's maps, which allocate in pieces.
 func TestWorkPerChangeDoesNotGrow(t *testing.T) {
 	if testing.Short() {
 		t.Skip("fills two large catalogues")
 	}
-	const allowance = 1000
+	const allowance = 200
 	for kind, open := range stores {
 		store, _ := open(t)
-		small, x := map[string]float64{}, 0
+		small, entries, x := map[string]float64{}, map[string]int{}, 0
 		for _, volumes := range []int{100, MaxVolumes - 1} {
 			fill(t, store, volumes)
 			for name, change := range typicalChanges {
@@ -151,6 +153,14 @@ func TestWorkPerChangeDoesNotGrow(t *testing.T) {
 						_, err := store.Update(func(s *State) error { change(s, x); return nil })
 						check(t, err)
 					}))
+				}
+				if agreed, ok := store.(shared).store.(*Agreed); ok {
+					bytes := entryBytes(t, agreed, func(s *State) { x++; change(s, x) })
+					if volumes == 100 {
+						entries[name] = bytes
+					} else if t.Logf("%s: log entries of %d and %d bytes", name, entries[name], bytes); bytes > entries[name]*5/4 {
+						t.Errorf("%s: the log entry grows with the number of volumes", name)
+					}
 				}
 				if volumes == 100 {
 					small[name] = least
@@ -163,6 +173,21 @@ func TestWorkPerChangeDoesNotGrow(t *testing.T) {
 			}
 		}
 	}
+}
+
+// entryBytes returns the size of the Raft updates of two changes in a row.
+func entryBytes(t *testing.T, a *Agreed, change func(*State)) (bytes int) {
+	for range 2 {
+		before := a.m.State()
+		_, err := a.commit(func(s *State) error { change(s); return nil })
+		check(t, err)
+		u, err := before.Diff(a.m.State())
+		check(t, err)
+		text, err := json.Marshal(u)
+		check(t, err)
+		bytes += len(text)
+	}
+	return bytes
 }
 
 func BenchmarkUpdate(b *testing.B) {

@@ -33,7 +33,11 @@ import (
 // else 6 if a volume is pinned, else 5 during a CHAP rotation,
 // else 4 if the first release refuses its names or number of targets, else 3
 // if a volume has a cache notice, else 2 if there are reservations, else 1.
-// A program refuses a version that it does not know. Nothing follows.
+// A program refuses a version that it does not know. Up to version 8, nothing follows.
+//
+// In version 9, lines of type change follow the document, and length includes them. Bytes beyond
+// length are an append that was not committed. So that a file can be extended in place, length has
+// eight digits, and the checksum covers the JSON first.
 const (
 	magic          = "isergate-catalog"
 	version        = 1
@@ -55,8 +59,16 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(version, length int, body []byte) uint32 {
+	if version == withFormat4 {
+		return sealSum(crc32.Checksum(body, castagnoli), length)
+	}
 	sum := crc32.Checksum(fmt.Appendf(nil, "%d %d\n", version, length), castagnoli)
 	return crc32.Update(sum, castagnoli, body)
+}
+
+// sealSum completes the checksum of a body of version 9.
+func sealSum(sum uint32, length int) uint32 {
+	return crc32.Update(sum, castagnoli, fmt.Appendf(nil, "%d %d\n", withFormat4, length))
 }
 
 func versionOf(s State) int {
@@ -99,12 +111,19 @@ func Encode(s State) ([]byte, error) {
 }
 
 func withHeader(version int, body []byte) []byte {
-	text := fmt.Appendf(nil, "%s %d %d %08x\n", magic, version, len(body), checksum(version, len(body), body))
-	return append(text, body...)
+	return append(header(version, len(body), checksum(version, len(body), body)), body...)
+}
+
+func header(version, length int, sum uint32) []byte {
+	digits := 1
+	if version == withFormat4 {
+		digits = 8
+	}
+	return fmt.Appendf(nil, "%s %d %0*d %08x\n", magic, version, digits, length, sum)
 }
 
 // Decode reads a catalogue file. It returns ErrVersion for a version it does not
-// know and ErrCorrupt for everything that Encode does not write.
+// know and ErrCorrupt for everything that neither Encode nor a File writes.
 func Decode(text []byte) (State, error) {
 	corrupt := func(format string, args ...any) (State, error) {
 		return State{}, fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
@@ -129,6 +148,9 @@ func Decode(text []byte) (State, error) {
 		return corrupt("header has %d fields", len(fields))
 	}
 	length, err := strconv.Atoi(fields[2])
+	if number == withFormat4 && length >= 0 && length < len(body) {
+		body = body[:length]
+	}
 	if err != nil || length != len(body) {
 		return corrupt("%d bytes where the header says %q", len(body), fields[2])
 	}
@@ -141,6 +163,15 @@ func Decode(text []byte) (State, error) {
 	var s State
 	if err := decoder.Decode(&s); err != nil {
 		return corrupt("%v", err)
+	}
+	for number == withFormat4 && decoder.More() {
+		var c change
+		if err := decoder.Decode(&c); err != nil {
+			return corrupt("%v", err)
+		}
+		if !c.replay(&s) {
+			return corrupt("the change to revision %d does not fit", c.State.Revision)
+		}
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
 		return corrupt("text after the document")
@@ -162,9 +193,10 @@ type File struct {
 
 	latest atomic.Pointer[published] // replaced under mu
 
-	mu      sync.Mutex // guards what follows, and the files
-	records records    // of latest
-	failed  error      // set once the outcome of a change is unknown
+	mu                sync.Mutex // guards what follows, and the files
+	current, previous written
+	last              []byte // the change between the two
+	failed            error  // set once the outcome of a change is unknown
 }
 
 // OpenFile opens the catalogue in dir, or makes an empty one with a new node identity if there is none.
@@ -188,9 +220,6 @@ func OpenFile(dir string) (*File, error) {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
 	s, err := Decode(text)
-	if err == nil {
-		f.records, err = f.records.update(diff(new(State), &s))
-	}
 	if errors.Is(err, ErrCorrupt) {
 		return nil, fmt.Errorf("%s: %w: to go back to the state before the last change, copy %s over it", path, err, previousName)
 	} else if err != nil {
@@ -243,49 +272,46 @@ func (f *File) commit(change func(*State) error) (State, error) {
 	return f.view(), err
 }
 
-// replaceLocked stores and publishes a change of the latest catalogue.
+// replaceLocked stores and publishes a change of the latest catalogue. Until the last rename the old
+// catalogue is in force; after it, the new one, once the directory is synced.
 func (f *File) replaceLocked(d *delta) error {
-	records, err := f.records.update(d)
-	var text []byte
-	if err == nil {
-		text, err = records.file(*d.next)
-	}
-	if err == nil && len(text) > maxFile {
-		err = fmt.Errorf("the catalogue would be larger than %d bytes", maxFile)
-	}
+	line, err := encodeChange(d)
 	if err != nil {
 		return fmt.Errorf("catalog: change refused: %w", err)
 	}
-	if err := f.writeLocked(text); err != nil {
-		return err
+	var next written
+	if lines := slices.Concat(f.last, line); versionOf(*d.next) == withFormat4 && f.previous.extendable(filepath.Join(f.dir, previousName), len(lines)) {
+		next, err = f.stageByAppending(lines)
+	} else {
+		next, err = f.stageWhole(d.next)
 	}
-	f.records = records
+	f.previous = written{}
+	if err == nil {
+		next.info, err = os.Lstat(f.staged())
+	}
+	if err == nil {
+		err = f.keepPrevious()
+	}
+	if err != nil {
+		_ = f.fs.Remove(f.staged()) // otherwise the next start does
+		return fmt.Errorf("catalog: change not made: %w", err)
+	}
+	if err = f.fs.Rename(f.staged(), filepath.Join(f.dir, fileName)); err == nil {
+		err = f.fs.SyncDir(f.dir)
+	}
+	if err != nil {
+		f.failed = fmt.Errorf("%w: %w", ErrUncertain, err)
+		return f.failed
+	}
+	f.previous, f.current, f.last = f.current, next, line
 	f.latest.Store(publish(*d.next))
 	return nil
 }
 
-// writeLocked replaces the file. Until the last rename the old catalogue is in
-// force; after it, the new one, once the directory is synced.
-func (f *File) writeLocked(text []byte) error {
-	staged := false
-	err := vfs.Replace(f.fs, filepath.Join(f.dir, fileName), newSuffix, 0o600, func(file vfs.File) error {
-		_, err := file.WriteAt(text, 0)
-		if err == nil {
-			err = file.Sync() // a full disk must refuse the change, not leave it uncertain
-		}
-		if err == nil {
-			err = f.keepPrevious()
-		}
-		staged = err == nil
-		return err
-	})
-	switch {
-	case err == nil:
-		return nil
-	case !staged:
-		return fmt.Errorf("catalog: change not made: %w", err)
-	}
-	f.failed = fmt.Errorf("%w: %w", ErrUncertain, err)
+// refresh waits for a change in progress.
+func (f *File) refresh() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return f.failed
 }
 

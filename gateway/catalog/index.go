@@ -1,8 +1,9 @@
 package catalog
 
 import (
+	"hash/maphash"
 	"iter"
-	"slices"
+	"math/bits"
 	"sync"
 
 	"github.com/google/uuid"
@@ -74,10 +75,23 @@ func (s *State) lunsOf(volume uuid.UUID) iter.Seq2[string, LUN] {
 // identical reports whether two slices are the same memory.
 func identical[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
-// lookup gives the position of the first record with each key.
+// lookup gives the position of the first record with each key. It is a hash table of positions with
+// linear probing, which unlike a map is built with one allocation and copies no keys.
 type lookup[T any, K comparable] struct {
 	table []T
-	at    map[K]int32
+	slots []int32 // position plus one, or 0; a power of two, and at most half full
+	twice []int32 // positions of the records whose key an earlier one has
+}
+
+var seed = maphash.MakeSeed()
+
+// slot returns the slot that has k, or the free one where it belongs.
+func (l *lookup[T, K]) slot(k K, key func(*T) K) *int32 {
+	for h := maphash.Comparable(seed, k); ; h++ {
+		if s := &l.slots[h&uint64(len(l.slots)-1)]; *s == 0 || key(&l.table[*s-1]) == k {
+			return s
+		}
+	}
 }
 
 // of returns the lookup for another version of the table.
@@ -87,19 +101,25 @@ func (l *lookup[T, K]) of(table []T, key func(*T) K) lookup[T, K] {
 		same = key(&table[i]) == key(&l.table[i])
 	}
 	if same {
-		return lookup[T, K]{table, l.at}
+		return lookup[T, K]{table, l.slots, l.twice}
 	}
-	at := make(map[K]int32, len(table))
-	for i := range slices.Backward(table) {
-		at[key(&table[i])] = int32(i)
+	next := lookup[T, K]{table: table, slots: make([]int32, 2<<bits.Len(uint(len(table))))}
+	for i := range int32(len(table)) {
+		if s := next.slot(key(&table[i]), key); *s == 0 {
+			*s = i + 1
+		} else {
+			next.twice = append(next.twice, i)
+		}
 	}
-	return lookup[T, K]{table, at}
+	return next
 }
 
 // find returns the record with key k, or nil. The table may be an edited copy of the indexed one.
 func (l *lookup[T, K]) find(table []T, k K, key func(*T) K) *T {
-	if i, ok := l.at[k]; ok && int(i) < len(table) && key(&table[i]) == k {
-		return &table[i]
+	if l.slots != nil {
+		if i := int(*l.slot(k, key)) - 1; i >= 0 && i < len(table) && key(&table[i]) == k {
+			return &table[i]
+		}
 	}
 	if !identical(table, l.table) {
 		for i := range table {
@@ -112,11 +132,9 @@ func (l *lookup[T, K]) find(table []T, k K, key func(*T) K) *T {
 }
 
 // duplicates returns the records whose key an earlier one has.
-func (l *lookup[T, K]) duplicates(key func(*T) K) (records []*T) {
-	for i := 0; len(l.at)+len(records) < len(l.table); i++ {
-		if r := &l.table[i]; int(l.at[key(r)]) != i {
-			records = append(records, r)
-		}
+func (l *lookup[T, K]) duplicates() (records []*T) {
+	for _, i := range l.twice {
+		records = append(records, &l.table[i])
 	}
 	return records
 }

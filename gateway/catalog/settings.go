@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 
 	"github.com/google/uuid"
@@ -70,10 +71,20 @@ type settingList[T any, K comparable] struct {
 	resolve func(*meta.State, *T) bool
 }
 
-func (l *settingList[T, K]) name(record *T) string { return l.prefix + fmt.Sprint(l.key(record)) }
+func (l *settingList[T, K]) name(record *T) string { return l.prefix + l.suffix(record) }
+
+func (l *settingList[T, K]) suffix(record *T) string {
+	switch key := any(l.key(record)).(type) { // a search calls this often, and Sprint allocates
+	case string:
+		return key
+	case uuid.UUID:
+		return key.String()
+	}
+	return fmt.Sprint(l.key(record))
+}
 
 func (l *settingList[T, K]) search(list []T, name string) (int, bool) {
-	return slices.BinarySearchFunc(list, name, func(x T, name string) int { return strings.Compare(l.name(&x), name) })
+	return sort.Find(len(list), func(i int) int { return strings.Compare(name[len(l.prefix):], l.suffix(&list[i])) })
 }
 
 // mentioning returns the names of the settings that contain one of the volumes' UUIDs.

@@ -3,6 +3,7 @@ package catalog
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -23,6 +24,7 @@ func Shared(store Store) Store {
 type sharer interface {
 	Store
 	view() State
+	refresh() error
 	commit(change func(*State) error) (State, error)
 }
 
@@ -31,6 +33,20 @@ type shared struct{ store sharer }
 func (s shared) State() State                                    { return s.store.view() }
 func (s shared) Update(change func(*State) error) (State, error) { return s.store.commit(change) }
 func (s shared) Close() error                                    { return s.store.Close() }
+
+func (s shared) Refresh() error { return s.store.refresh() }
+
+// Refresh returns once the store's State has every change that was committed before the call.
+func Refresh(store Store) error {
+	if s, ok := store.(interface{ Refresh() error }); ok { // spares the draft
+		return s.Refresh()
+	}
+	unchanged := errors.New("unchanged")
+	if _, err := store.Update(func(*State) error { return unchanged }); !errors.Is(err, unchanged) {
+		return err
+	}
+	return nil
+}
 
 // published is a state that is never modified.
 type published struct {
