@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,6 +86,7 @@ func (o *Options) config(server uuid.UUID) *raft.Config {
 	c.HeartbeatTimeout, c.ElectionTimeout = o.Heartbeat, o.Heartbeat
 	c.LeaderLeaseTimeout = o.Heartbeat / 2
 	c.SnapshotThreshold, c.TrailingLogs, c.SnapshotInterval = o.snapshots, 2*o.snapshots, 10*o.Heartbeat
+	c.CommitTimeout = cmp.Or(o.commitTimeout, c.CommitTimeout)
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
 	c.Logger = raftLogger(o.Logger)
@@ -114,7 +116,7 @@ func (m *Member) start(s store) (*engine, error) {
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: layer{e.stream, m.node, make(chan struct{})}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: 10 * m.opt.Heartbeat, Logger: raftLogger(m.opt.Logger),
 	})
-	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, snaps, transport); err != nil {
+	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, snaps, announcer{transport, e}); err != nil {
 		transport.Close()
 		return nil, fmt.Errorf("cluster: %s: %w; to rejoin, see \"isergate cluster leave\"", serverDir(m.opt.Dir, server), errors.Join(err, e.halted))
 	}

@@ -36,9 +36,10 @@ type Options struct {
 	Logger *slog.Logger // nil: slog.Default
 
 	// For tests.
-	dial      func(ctx context.Context, network, address string) (net.Conn, error)
-	disk      func(store) store
-	snapshots uint64 // entries between two snapshots
+	dial          func(ctx context.Context, network, address string) (net.Conn, error)
+	disk          func(store) store
+	snapshots     uint64        // entries between two snapshots
+	commitTimeout time.Duration // Raft's
 
 	// Level is the meta.State.Level with which Init founds a cluster.
 	Level uint8
