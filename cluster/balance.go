@@ -18,10 +18,36 @@ type balance struct {
 	copying map[uuid.UUID]time.Time // volumes with a replica that is being made, since when
 	changes uint64                  // tells whether a configuration has changed
 	calm    time.Time               // since when nothing has
+	still   bool                    // all volumes were in place at the last look
+
+	idle    *meta.State // for which there was nothing to do, ...
+	fitness []fitness   // ... with nodes like these, ...
+	wasCalm bool        // ... and in a cluster that was calm or not
 }
 
 // look takes in a state, and returns what is to be done about it; nil if nothing is.
+// It examines the volumes only if something has changed since it last found nothing to do.
 func (b *balance) look(now time.Time, s *meta.State, seen func(uuid.UUID) fitness) *meta.Command {
+	nodes := make([]fitness, len(s.Nodes))
+	for i, n := range s.Nodes {
+		nodes[i] = seen(n.ID)
+	}
+	if !b.still {
+		b.calm = now
+	}
+	if b.idle != nil && samePlaces(s, b.idle) && slices.Equal(nodes, b.fitness) && b.isCalm(now) == b.wasCalm && len(b.copying) == 0 {
+		return nil
+	}
+	c := b.examine(now, s, seen)
+	if b.idle, b.fitness, b.wasCalm = s, nodes, b.isCalm(now); c != nil {
+		b.idle = nil
+	}
+	return c
+}
+
+func (b *balance) isCalm(now time.Time) bool { return now.Sub(b.calm) >= b.lost/10 }
+
+func (b *balance) examine(now time.Time, s *meta.State, seen func(uuid.UUID) fitness) *meta.Command {
 	if changed := b.replicas(now, s, seen); changed != nil {
 		next := s.Draft()
 		for _, v := range changed {
@@ -36,10 +62,10 @@ func (b *balance) look(now time.Time, s *meta.State, seen func(uuid.UUID) fitnes
 		changes += c.Version
 		still = still && c.Wanted == uuid.Nil && (c.Recovered || s.Settled(s.Volumes[i], c))
 	}
-	if !still || changes != b.changes {
+	if b.still = still; !still || changes != b.changes {
 		b.changes, b.calm = changes, now
 	}
-	if moves := owners(s, seen, now.Sub(b.calm) >= b.lost/10); moves != nil {
+	if moves := owners(s, seen, b.isCalm(now)); moves != nil {
 		return &meta.Command{HandOver: &meta.HandOver{Moves: moves}}
 	}
 	return nil

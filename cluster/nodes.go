@@ -23,12 +23,18 @@ type NodeStatus struct {
 // Nodes returns all nodes that are not gone, in the order of their identities.
 func (m *Member) Nodes() (all []NodeStatus) {
 	s := m.State()
+	return m.nodes(s, s.Loads())
+}
+
+// Roster is Nodes without their Load, which is counted over all volumes.
+func (m *Member) Roster() []NodeStatus { return m.nodes(m.State(), nil) }
+
+func (m *Member) nodes(s *meta.State, loads map[uuid.UUID]meta.Load) (all []NodeStatus) {
 	leader, _ := m.leader()
 	var servers []raft.Server
 	if e := m.engine.Load(); e != nil {
 		servers = e.raft.GetConfiguration().Configuration().Servers
 	}
-	loads := s.Loads()
 	for _, n := range s.Nodes {
 		if n.State == meta.Gone {
 			continue

@@ -182,7 +182,7 @@ func begin(s *meta.State, v *meta.Volume, self uuid.UUID) error {
 	})
 	owned := s.Owned()
 	for _, x := range s.Volumes {
-		if s.Configuration(x.ID) == nil { // as new as this one
+		if x.Revision == 0 && s.Configuration(x.ID) == nil { // as new as this one
 			owned[x.Placement[0]]++
 		}
 	}

@@ -96,12 +96,16 @@ func (w steward) begin(now time.Time, s *meta.State) {
 	}
 }
 
-// look returns what a leader is to do about the state that see took in last, which holds all that was decided before its term; nil if nothing is to be done.
-func (w steward) look(now time.Time, s *meta.State) *meta.Command {
+// look returns what a leader is to do about the state that see took in last, which holds all that
+// was decided before its term; nil if nothing is to be done. It examines the volumes only if asked.
+func (w steward) look(now time.Time, s *meta.State, volumes bool) *meta.Command {
 	for _, l := range s.Leases {
 		if !l.Expired && now.Sub(w[l.Node].renewed) > grace(l.Length) {
 			return &meta.Command{Expire: &meta.Expire{Node: l.Node, Revision: l.Revision}}
 		}
+	}
+	if !volumes {
+		return nil
 	}
 	var t meta.TakeOver
 	var owned map[uuid.UUID]int
@@ -124,6 +128,11 @@ func (w steward) look(now time.Time, s *meta.State) *meta.Command {
 	return nil
 }
 
+// samePlaces reports whether two states have the same volumes, in the same places on the same nodes.
+func samePlaces(a, b *meta.State) bool {
+	return meta.Same(a.Volumes, b.Volumes) && meta.Same(a.Configurations, b.Configurations) && meta.Same(a.Nodes, b.Nodes) && meta.SameLeases(a, b)
+}
+
 // seen returns how a node is. It is steady, and lost, after these times.
 func (w steward) seen(now time.Time, s *meta.State, node uuid.UUID, steady, lost time.Duration) fitness {
 	l, x := s.Lease(node), w[node]
@@ -143,6 +152,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 	m, begun := e.m, false
 	b := balance{moves: m.opt.Moves, lost: m.opt.LostAfter}
 	var balanced time.Time
+	owned := new(meta.State) // the last state in which no volume needed a new owner
 	next := time.NewTimer(0)
 	defer next.Stop()
 	for {
@@ -169,7 +179,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 			begun = true
 			w.begin(now, s)
 		}
-		if c := w.look(now, s); c != nil {
+		if c := w.look(now, s, !samePlaces(s, owned)); c != nil {
 			err := m.run(ctx, c)
 			if c.Expire != nil {
 				m.opt.Logger.Warn("a node's lease has expired", "of_node", c.Expire.Node, "err", err)
@@ -181,6 +191,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 			}
 			continue
 		}
+		owned = s
 		seen := func(node uuid.UUID) fitness { return w.seen(now, s, node, steady, m.opt.LostAfter) }
 		servers := e.raft.GetConfiguration().Configuration().Servers
 		if err := m.tidy(ctx, now, servers, seen); err != nil {

@@ -50,6 +50,19 @@ func Delete[K any, P row[K]](table *[]P, key K) {
 	}
 }
 
+// Same reports whether two versions of a table have the same records. That takes no time if the
+// states share the table.
+func Same[P comparable](a, b []P) bool {
+	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
+}
+
+// SameLeases reports whether the leases of two states differ only by renewals.
+func SameLeases(a, b *State) bool {
+	return slices.EqualFunc(a.Leases, b.Leases, func(x, y *Lease) bool {
+		return x.Node == y.Node && x.Expired == y.Expired && x.Journal == y.Journal
+	})
+}
+
 // Changes yields the old and the new record of each key whose record was replaced, added or
 // deleted between two versions of a table. The one that does not exist is nil.
 func Changes[K any, P row[K]](old, next []P) iter.Seq2[P, P] {

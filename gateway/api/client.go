@@ -98,7 +98,8 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 func NewClientOver(name string, dial func(context.Context) (net.Conn, error)) *Client {
 	return &Client{peer: true, address: name, base: "http://node", http: &http.Client{Transport: &http.Transport{
 		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-		MaxIdleConnsPerHost: 8, // an import writes in parallel
+		MaxIdleConnsPerHost: 8,               // an import writes in parallel
+		IdleConnTimeout:     2 * time.Second, // less than a machine takes to restart and forget the connection
 	}}}
 }
 

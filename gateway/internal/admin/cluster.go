@@ -42,7 +42,7 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 		out.JoinPending = a.opt.Member.Raft.JoinPending()
 	}
 	owned := s.Owned()
-	for _, x := range a.opt.Member.Raft.Nodes() {
+	for _, x := range a.opt.Member.Raft.Roster() {
 		node := api.ClusterNode{
 			ID: x.ID.String(), Address: x.Address, Zone: x.Zone, State: string(x.State), Self: x.ID == a.opt.Member.Raft.ID(), Leader: x.Leader, Voter: x.Voter,
 			Alive: x.Lease != nil && !x.Lease.Expired, Owns: owned[x.ID], Portals: []string{},
@@ -181,7 +181,7 @@ func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, erro
 // findNode returns the node with a name or address, or whose ID has a prefix.
 func (a *Service) findNode(name string) (uuid.UUID, error) {
 	var found []uuid.UUID
-	for _, x := range a.opt.Member.Raft.Nodes() {
+	for _, x := range a.opt.Member.Raft.Roster() {
 		if x.Address == name || strings.EqualFold(a.nodeName(x.ID), name) || name != "" && strings.HasPrefix(x.ID.String(), strings.ToLower(name)) {
 			found = append(found, x.ID)
 		}

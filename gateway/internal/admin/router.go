@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"sync"
 
 	"github.com/google/uuid"
 
@@ -20,7 +21,26 @@ func (r router) Refresh() error { return r.a.opt.Volumes.Refresh() }
 
 // Propagate ignores failures: the change stands, and a node applies it when it can.
 func (r router) Propagate(ctx context.Context) {
-	askAll(ctx, r.a, struct{}{}, func(c *api.Client, ctx context.Context) (struct{}, error) { return struct{}{}, c.Refresh(ctx) })
+	if r.a.opt.Member == nil {
+		return
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	for _, node := range r.a.opt.Member.Raft.Roster() {
+		if node.ID == r.a.opt.Member.Raft.ID() {
+			continue
+		}
+		asking.Go(func() {
+			timeout := peerTimeout
+			if node.Lease == nil || node.Lease.Expired {
+				timeout = expiredTimeout
+			}
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			peer, _ := r.a.refreshers.LoadOrStore(node.ID, r.a.opt.Topology.Client(node.ID))
+			_ = peer.(*api.Client).Refresh(ctx)
+		})
+	}
 }
 
 // Refresh implements api.Refresher.

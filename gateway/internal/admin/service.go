@@ -98,6 +98,7 @@ type Service struct {
 	scheduler  snapshot.Scheduler
 	standby    standbyState
 	spooling   atomic.Int64 // bytes of the qcow2 images being received
+	refreshers sync.Map     // an *api.Client by node, so that a burst of changes shares connections
 }
 
 var _ api.Service = (*Service)(nil)

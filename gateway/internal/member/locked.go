@@ -17,8 +17,8 @@ const lockedPoll = 2 * time.Second
 // yieldLocked hands over the volumes whose master key this node lacks, until ctx ends.
 func (m *Member) yieldLocked(ctx context.Context) {
 	for backoff.Sleep(ctx, lockedPoll) == nil {
-		for _, v := range m.volumes.All() {
-			if engine := v.Engine(); engine != nil && engine.Encoding().Locked {
+		for _, v := range m.volumes.Locked() {
+			if engine := v.Engine(); engine != nil {
 				m.yield(ctx, v, engine.Encoding().MasterKey)
 			}
 		}

@@ -130,7 +130,7 @@ func (m *Member) Retire(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, retireTimeout)
 	defer cancel()
 	m.replicator.Retire(ctx)
-	if m.Raft.Status().Leader == m.Raft.ID() && len(m.Raft.Nodes()) > 1 {
+	if m.Raft.Status().Leader == m.Raft.ID() && len(m.Raft.Roster()) > 1 {
 		_ = m.Raft.Transfer(ctx, uuid.Nil) // they elect one in any case
 	}
 }

@@ -3,7 +3,6 @@ package member
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -31,6 +30,13 @@ func (s store) Update(change func(*catalog.State) error) (catalog.State, error) 
 	}
 	state, err := s.Store.Update(change)
 	return state, Explain(err)
+}
+
+func (s store) Refresh() error {
+	if s.m.Expelled() {
+		return ErrExpelled
+	}
+	return Explain(catalog.Refresh(s.Store))
 }
 
 // View implements volume.Ownership. The catalogue is read last, so its reservations are at least
@@ -83,7 +89,7 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 		}
 		return
 	}
-	was := new(meta.State)
+	was, lease := new(meta.State), m.Raft.Lease()
 	for index := uint64(0); ; {
 		s, err := m.Raft.Watch(ctx, index)
 		if err != nil {
@@ -103,7 +109,8 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 			server.SetOthers(otherPortals(s, m.Raft.ID()))
 			m.dropStale(ctx)
 		}
-		if !slices.Equal(s.Leases, was.Leases) { // a copy fails without any change of the state
+		lapsed := !lease.Holds(time.Now())
+		if lease = m.Raft.Lease(); lapsed || !meta.SameLeases(s, was) { // a failed copy may have been waiting for either
 			for _, v := range m.volumes.All() {
 				if replicaOf(v).replaceable(s) {
 					v.Recheck()
@@ -118,9 +125,9 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 
 // differs ignores lease renewals, which are most entries of the log.
 func differs(a, b *meta.State) bool {
-	return a.Level != b.Level || !slices.Equal(a.Volumes, b.Volumes) || !slices.Equal(a.Configurations, b.Configurations) ||
-		!slices.Equal(a.Targets, b.Targets) || !slices.Equal(a.Reservations, b.Reservations) ||
-		!slices.Equal(a.Nodes, b.Nodes) || !slices.Equal(a.Settings, b.Settings) || !slices.Equal(a.LUNHistories, b.LUNHistories)
+	return a.Level != b.Level || !meta.Same(a.Volumes, b.Volumes) || !meta.Same(a.Configurations, b.Configurations) ||
+		!meta.Same(a.Targets, b.Targets) || !meta.Same(a.Reservations, b.Reservations) ||
+		!meta.Same(a.Nodes, b.Nodes) || !meta.Same(a.Settings, b.Settings) || !meta.Same(a.LUNHistories, b.LUNHistories)
 }
 
 // importStandalone moves what the node served before "cluster init" to the cluster's catalogue.

@@ -77,7 +77,7 @@ func (m *Member) SpareVoters() int {
 		return known.count
 	}
 	voters, alive := 0, 0
-	for _, n := range m.Raft.Nodes() {
+	for _, n := range m.Raft.Roster() {
 		if n.Voter {
 			voters++
 			if online(s, n.ID) {

@@ -23,10 +23,13 @@ func (s *Set) housekeeping(ctx context.Context) {
 	clock := trashClock{}
 	for {
 		changed, wait := s.Changed(), countEvery
-		owned := slices.DeleteFunc(s.All(), func(v *Volume) bool { return v.Entry().Deleting != nil || !v.Copy.Assigned() })
+		owned := slices.DeleteFunc(s.chores.take(s), func(v *Volume) bool { return v.Entry().Deleting != nil || !v.Copy.Assigned() })
 		for _, v := range owned {
 			if v.tidy(ctx) != nil {
 				wait = maxRetry
+			}
+			if v.Entry().Trashed() {
+				s.chores.add(v.ID)
 			}
 		}
 		wait = min(wait, s.expireTrash(clock, owned))
@@ -44,8 +47,13 @@ func (s *Set) housekeeping(ctx context.Context) {
 	}
 }
 
-func (v *Volume) needsTidying() {
+func (v *Volume) markUntidy() {
 	v.tidied.Store(false)
+	v.set.chores.add(v.ID)
+}
+
+func (v *Volume) needsTidying() {
+	v.markUntidy()
 	v.set.notify()
 }
 
@@ -59,7 +67,7 @@ func (v *Volume) tidy(ctx context.Context) (err error) {
 	v.tidiedRetained = retained
 	defer func() {
 		if err != nil {
-			v.tidied.Store(false)
+			v.markUntidy()
 		}
 	}()
 	state := v.set.opt.Catalog.State() // first: a record is only made for a snapshot that exists

@@ -32,8 +32,7 @@ func (s *Set) Update(change func(*catalog.State) error) (catalog.State, error) {
 
 // Refresh applies every change that any node committed before the call. It needs quorum.
 func (s *Set) Refresh() error {
-	unchanged := errors.New("unchanged")
-	if _, err := s.opt.Catalog.Update(func(*catalog.State) error { return unchanged }); !errors.Is(err, unchanged) {
+	if err := catalog.Refresh(s.opt.Catalog); err != nil {
 		return err
 	}
 	s.Reconcile()
@@ -91,6 +90,9 @@ func (s *Set) reconcileVolumes(view *View, ids []uuid.UUID) {
 			v.wake()
 		}
 		done[id] = true
+	}
+	for id := range done {
+		s.chores.add(id)
 	}
 }
 
@@ -211,6 +213,9 @@ func (v *Volume) open(ctx context.Context) error {
 			reached("opened")
 			v.grow(opened.Status().Config.SizeBytes)
 			v.engine.Store(opened)
+			if opened.Encoding().Locked { // its event came too early
+				v.set.locked.add(v.ID)
+			}
 			_ = v.applyPin() // before the node serves; step retries a failure
 			v.set.reconciling.Lock()
 			v.applySettings() // they may have changed meanwhile

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,9 +20,9 @@ import (
 // bystander is a node that holds no copies. It counts what the reconciler does.
 type bystander struct {
 	Ownership
-	store                     catalog.Store
-	moved                     []uuid.UUID
-	applied, woken, published atomic.Int64
+	store                             catalog.Store
+	moved                             []uuid.UUID
+	applied, woken, published, tidied atomic.Int64
 }
 
 func (b *bystander) View() View {
@@ -40,12 +41,18 @@ func (c unwanted) Wanted() bool {
 	return false
 }
 
+func (c unwanted) Assigned() bool {
+	c.b.tidied.Add(1)
+	return false
+}
+
 func TestReconcileVisitsOnlyWhatChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file, err := catalog.OpenFile(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
+		began := time.Now()
 		b := &bystander{store: catalog.Shared(file)}
 		set := NewSet(Options{
 			Catalog: b.store, Ownership: b, Routes: &repoint.Routes{State: b.store.State}, DataDir: t.TempDir(),
@@ -62,11 +69,18 @@ func TestReconcileVisitsOnlyWhatChanged(t *testing.T) {
 			s.Targets = append(s.Targets, catalog.Target{Name: "iqn.2026-11.com.example:" + name, LUNs: []catalog.LUN{{Volume: id}}})
 		}
 		work := func(change func(*catalog.State)) [3]int64 {
+			time.Sleep(stepSeconds*time.Second - time.Since(began)%(stepSeconds*time.Second)) // past the history's sample
+			synctest.Wait()
+			b.tidied.Store(0)
 			if _, err := set.Update(func(s *catalog.State) error { change(s); return nil }); err != nil {
 				t.Fatal(err)
 			}
+			time.Sleep(housekeepingPause)
 			synctest.Wait()
 			b.moved = nil
+			if tidied := b.tidied.Swap(0); tidied != b.applied.Load() {
+				t.Errorf("housekeeping visited %d volumes after a change of %d", tidied, b.applied.Load())
+			}
 			return [3]int64{b.applied.Swap(0), b.woken.Swap(0), b.published.Swap(0)}
 		}
 		for _, volumes := range []int{100, catalog.MaxVolumes - 1} {

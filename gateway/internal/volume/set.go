@@ -60,6 +60,8 @@ type Set struct {
 
 	importing sync.Map // the UUIDs of the imports that this process runs
 
+	chores, locked marks // for housekeeping, and for Locked
+
 	reconciling sync.Mutex // one Reconcile at a time; guards applied
 	applied     View
 
@@ -179,7 +181,7 @@ func (s *Set) await(ctx context.Context, done func() bool) error {
 // OnServing tells the set that the engine has begun to serve a volume. It does not block.
 func (s *Set) OnServing(id uuid.UUID) {
 	if v := s.Get(id); v != nil {
-		v.tidied.Store(false)
+		v.markUntidy()
 		v.wake()
 	}
 }
@@ -206,7 +208,10 @@ func (s *Set) OnEvent(e cache.Event) {
 	}
 	s.opt.Events.Add(e)
 	switch e.Type {
+	case "volume_locked":
+		s.locked.add(v.ID)
 	case "volume_failed":
+		v.wake() // the copy may have to be replaced
 		s.Go(func(ctx context.Context) {
 			if engine := v.Engine(); engine == nil || engine.Status().State == cache.StateFailed { // not replaced yet
 				v.Copy.Fail(ctx, errors.New(e.Text))

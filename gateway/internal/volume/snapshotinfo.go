@@ -62,7 +62,7 @@ func (v *Volume) forgetSnapshot(id uuid.UUID) error {
 		return nil
 	})
 	if err != nil {
-		v.tidied.Store(false)
+		v.markUntidy()
 	}
 	return err
 }
