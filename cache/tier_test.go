@@ -311,6 +311,7 @@ func TestDivergentJournalIsNotCached(t *testing.T) {
 		h, err := volumelog.DecodeHeader(body)
 		succeed(t, err)
 		stale.v.admitFollowed(t.Context(), home.Object{Header: h, Extents: list})
+		stale.v.tier.AwaitFills(t.Context())
 		if s := stale.v.CacheStatus(); s.ResidentBytes != 0 || stale.v.Status().DirtyBytes == 0 {
 			t.Errorf("%+v", s)
 		}

@@ -296,6 +296,7 @@ func (v *Volume) Wait(ctx context.Context, level Level) error {
 	}
 	lsn := v.acked.get().LSN
 	if level == Object {
+		defer v.tier.AwaitFills(ctx)
 		return v.awaitIntact(ctx, v.lastWrite(lsn))
 	}
 	if m := v.markOf(level); m != nil {

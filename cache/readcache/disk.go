@@ -71,23 +71,28 @@ type Disk struct {
 	// use it to tell a concurrent write from corruption.
 	writes   [256]atomic.Uint32
 	wake     chan struct{} // buffered: the writer has work
+	hurry    chan struct{} // buffered: half of the dirty limit is used
 	stop     chan struct{}
 	running  sync.WaitGroup
 	warnings rate.Sometimes
 
 	// Owned by the writer.
 	scratch [pageBytes]byte
+	vector  [][]byte
 	fullAt  time.Time // when the file system last had no room for the file to grow
 
 	mu        sync.Mutex // guards what follows and the volumes; never held across I/O
 	index     index
 	byTag     map[uint64]*DiskVolume
-	pinned    int64         // lines reserved by pinned volumes
-	queue     batch         // waits for the writer
-	queued    uint64        // updates ever queued
-	applied   uint64        // updates ever completed
-	busySince time.Time     // when the writer began its batch; zero while it is idle
-	progress  chan struct{} // closed and replaced when the writer begins or ends a batch
+	pinned    int64     // lines reserved by pinned volumes
+	queue     batch     // waits for the writer
+	queued    uint64    // updates ever queued
+	applied   uint64    // updates ever completed
+	busySince time.Time // when the writer began its batch; zero while it is idle
+	fullSince time.Time // since when every batch has been full; zero if the last was not
+	ended     bool      // the writer has taken its last batch
+	dirty     dirtySet
+	progress  chan struct{} // closed and replaced when a batch begins or ends, or the dirty limit is met again
 }
 
 // OpenDisk opens the persistent tier in the files path and path.index, with at most size bytes in
@@ -96,7 +101,7 @@ type Disk struct {
 func (c *Cache) OpenDisk(fs vfs.FS, path string, size int64) *Disk {
 	d := &Disk{
 		c: c, fs: fs, path: path, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]*DiskVolume{},
-		wake: make(chan struct{}, 1), stop: make(chan struct{}), progress: make(chan struct{}),
+		wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1), stop: make(chan struct{}), progress: make(chan struct{}),
 		warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
 	defer c.disk.Store(d)
@@ -110,7 +115,7 @@ func (c *Cache) OpenDisk(fs vfs.FS, path string, size int64) *Disk {
 	d.up.Store(true)
 	c.stats.mediaUp.Set(1)
 	d.running.Go(d.writeLoop)
-	d.running.Go(d.syncLoop)
+	d.running.Go(d.writeBackLoop)
 	return d
 }
 
@@ -142,6 +147,7 @@ func (d *Disk) open(size int64) error {
 	if err := d.index.init(size); err != nil {
 		return err
 	}
+	d.dirty = dirtySet{groups: make([]uint64, d.maxSlots/groupSlots+1), limit: dirtyLimit()}
 	d.index.grow(slots)
 	d.loadIndex()
 	return nil

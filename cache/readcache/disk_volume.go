@@ -61,6 +61,13 @@ func (v *DiskVolume) Contains(start, n uint64) bool {
 	return true
 }
 
+// HasLine reports whether the line that contains a sector has a slot.
+func (v *DiskVolume) HasLine(sector uint64) bool {
+	v.d.mu.Lock()
+	defer v.d.mu.Unlock()
+	return v.findLocked(sector) != 0
+}
+
 // scanStep is the number of slots or lines that a long operation visits per hold of the lock.
 const scanStep = 4096
 
@@ -106,7 +113,7 @@ func (v *DiskVolume) eachLine(from, to uint64, visit func(s uint32, e *entry)) {
 // Drop frees all lines of the volume. Queued writes still take effect.
 func (v *DiskVolume) Drop() {
 	v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.setBlocks(s, 0) })
-	v.d.wakeWriter()
+	raise(v.d.wake)
 }
 
 // Protect makes the cached lines among n sectors from start on part of the hot set.

@@ -23,24 +23,27 @@ const (
 	// Updates without data.
 	discarded
 	markedRead
+	callback
 )
 
 const (
-	batchBytes   = 2 << 20 // one batch is being written while the next one fills
-	batchUpdates = 4096
+	// One batch is being written while the next one fills.
+	batchBytes   = 16 << 20
+	copiedBytes  = 2 << 20 // the part of batchBytes that is not lent
+	batchUpdates = 8192
 	// stallTimeout is how long the writer may take for a batch before callers stop waiting for it.
 	stallTimeout = 5 * time.Second
-	syncInterval = 30 * time.Second
-	// A sync waits for a second with fewer than busyUpdates, but no longer than maxSyncDelay.
-	busyUpdates  = 256
-	maxSyncDelay = 5*time.Minute - syncInterval
+	// lagTimeout is how long every batch must have been full before the disk counts as lagging.
+	lagTimeout   = time.Second
 	growInterval = 10 * time.Second // between attempts to grow on a full file system
 )
 
-// batch is a list of updates, with their data in the same order.
+// batch is a list of updates.
 type batch struct {
 	updates []update
-	data    []byte
+	copies  []byte // of the data that is not lent
+	bytes   int    // of all data
+	full    bool   // an update did not fit
 }
 
 type update struct {
@@ -48,48 +51,105 @@ type update struct {
 	from, to uint64 // sectors
 	version  uint64
 	source   Source
+	data     []byte
+	call     func()
 }
 
 // Write queues a copy of p. Writes and discards take effect in the order of the calls. If the queue
 // is full, Write waits until ctx ends or the disk stalls. It reports whether p was queued.
 func (v *DiskVolume) Write(ctx context.Context, p Piece, source Source) bool {
+	return v.write(ctx, p, source, len(p.Data))
+}
+
+// Lend is Write without the copy. The data must not change until a later Wait has returned true, or
+// a later AfterWrites has called its function.
+func (v *DiskVolume) Lend(ctx context.Context, p Piece, source Source) bool {
+	return v.write(ctx, p, source, 0)
+}
+
+func (v *DiskVolume) write(ctx context.Context, p Piece, source Source, copied int) bool {
 	if len(p.Data) == 0 || len(p.Data)%sectorBytes != 0 || p.Sector/LineSectors != (p.end()-1)/LineSectors {
 		panic("readcache: a piece must be whole sectors of one line")
 	}
-	return p.Version != 0 && v.d.enqueue(ctx, update{v, p.Sector, p.end(), p.Version, source}, p.Data)
+	return p.Version != 0 && v.d.enqueue(ctx, update{v: v, from: p.Sector, to: p.end(), version: p.Version, source: source, data: p.Data}, copied)
 }
 
 // Discard frees the space of the whole blocks among n sectors from start on. It waits as Write does.
 func (v *DiskVolume) Discard(ctx context.Context, start, n uint64) {
 	from, to := (start+blockSectors-1)&^(blockSectors-1), (start+n)&^(blockSectors-1)
 	if from < to {
-		v.d.enqueue(ctx, update{v: v, from: from, to: to, source: discarded}, nil)
+		v.d.enqueue(ctx, update{v: v, from: from, to: to, source: discarded}, 0)
 	}
 }
 
 // MarkRead counts the miss for which sectors were just queued as their first read. It waits as Write
 // does.
 func (v *DiskVolume) MarkRead(ctx context.Context, start, n uint64) {
-	v.d.enqueue(ctx, update{v: v, from: start, to: start + n, source: markedRead}, nil)
+	v.d.enqueue(ctx, update{v: v, from: start, to: start + n, source: markedRead}, 0)
 }
 
-func (d *Disk) enqueue(ctx context.Context, u update, data []byte) bool {
+// enqueue copies the update's data if copied, its length, is not 0.
+func (d *Disk) enqueue(ctx context.Context, u update, copied int) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	q := &d.queue
-	for len(q.data)+len(data) > batchBytes || len(q.updates) == batchUpdates {
+	for q.bytes+len(u.data) > batchBytes || len(q.copies)+copied > copiedBytes || len(q.updates) >= batchUpdates {
+		if q.full = true; d.fullSince.IsZero() {
+			d.fullSince = time.Now()
+		}
 		if !d.waitLocked(ctx) {
 			d.c.stats.mediaSkipped.Inc()
 			return false
 		}
 	}
-	if !d.Up() {
+	if !d.Up() || d.ended {
 		return false
 	}
-	q.updates, q.data = append(q.updates, u), append(q.data, data...)
-	d.queued++
-	d.wakeWriter()
+	if copied > 0 {
+		q.copies = append(q.copies, u.data...)
+		u.data = q.copies[len(q.copies)-copied:]
+	}
+	d.pushLocked(u)
 	return true
+}
+
+func (d *Disk) pushLocked(u update) {
+	q := &d.queue
+	q.updates, q.bytes = append(q.updates, u), q.bytes+len(u.data)
+	if d.queued++; len(q.updates) == 1 {
+		raise(d.wake)
+	}
+}
+
+// AfterWrites calls f once the writer is done with everything queued so far, even if the disk has
+// failed. It waits only while the disk is being closed. f must not block.
+func (d *Disk) AfterWrites(f func()) {
+	d.mu.Lock()
+	for d.ended && d.applied < d.queued { // the last batch is being written
+		progress := d.progress
+		d.mu.Unlock()
+		<-progress
+		d.mu.Lock()
+	}
+	idle := d.applied == d.queued
+	if !idle {
+		d.pushLocked(update{source: callback, call: f})
+	}
+	d.mu.Unlock()
+	if idle {
+		f()
+	}
+}
+
+// TimeToLag returns how long a caller that must not depend on the disk's speed should wait for room
+// in the queue. It is zero or less once the disk lags, which is when the queue stays full.
+func (d *Disk) TimeToLag() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.fullSince.IsZero() {
+		return lagTimeout
+	}
+	return lagTimeout - time.Since(d.fullSince)
 }
 
 // Wait reports whether everything queued so far has become readable, and would survive the end of
@@ -130,9 +190,10 @@ func (d *Disk) signalLocked() {
 	d.progress = make(chan struct{})
 }
 
-func (d *Disk) wakeWriter() {
+// raise signals a buffered channel without blocking.
+func raise(c chan<- struct{}) {
 	select {
-	case d.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -140,58 +201,64 @@ func (d *Disk) wakeWriter() {
 // writeLoop is the only writer of both files.
 func (d *Disk) writeLoop() {
 	var b batch
-	for last := false; !last && d.Up(); {
+	for last := false; !last; {
 		select {
 		case <-d.wake:
 		case <-d.stop:
 			last = true
 		}
 		d.mu.Lock()
-		b, d.queue = d.queue, batch{b.updates[:0], b.data[:0]}
-		d.busySince = time.Now()
+		if b, d.queue = d.queue, (batch{updates: b.updates[:0], copies: b.copies[:0]}); !b.full {
+			d.fullSince = time.Time{}
+		}
+		d.busySince, d.ended = time.Now(), last
 		d.signalLocked()
 		d.mu.Unlock()
-		if err := d.apply(b); err != nil {
-			d.fail(err)
-		}
+		d.apply(b.updates)
 		d.mu.Lock()
 		d.applied += uint64(len(b.updates))
-		d.busySince = time.Time{}
+		if d.busySince = (time.Time{}); d.applied == d.queued {
+			d.fullSince = time.Time{}
+		}
 		d.signalLocked()
 		d.mu.Unlock()
+		clear(b.updates)
 	}
 }
 
-func (d *Disk) apply(b batch) error {
-	for len(b.updates) > 0 {
-		u, n := b.updates[0], 1 // u grows to cover the updates that continue it in its line
-		if u.source >= discarded {
+// apply only runs the callbacks once the disk has failed.
+func (d *Disk) apply(updates []update) {
+	for len(updates) > 0 {
+		u, n := &updates[0], 1
+		switch {
+		case u.source == callback:
+			u.call()
+		case !d.Up():
+		case u.source >= discarded:
 			u.applyToIndex()
-			b.updates = b.updates[1:]
-			continue
-		}
-		for ; n < len(b.updates) && u.to%LineSectors != 0; n++ {
-			next := &b.updates[n]
-			if next.v != u.v || next.from != u.to || next.source != u.source {
-				break
+		default:
+			for n < len(updates) && updates[n].continues(&updates[n-1]) {
+				n++
 			}
-			u.to = next.to
-		}
-		seals, data := d.scratch[:0], b.data[:(u.to-u.from)*sectorBytes]
-		for _, part := range b.updates[:n] {
-			for sector := part.from; sector < part.to; sector++ {
-				seals = le.AppendUint64(seals, u.v.seal(part.version, sector, data[(sector-u.from)*sectorBytes:]))
+			if err := d.store(updates[:n]); err != nil {
+				d.fail(err)
 			}
 		}
-		if err := d.store(u, data, seals); err != nil {
-			return err
-		}
-		b.updates, b.data = b.updates[n:], b.data[len(data):]
+		updates = updates[n:]
 	}
-	return d.saveIndex()
+	if d.Up() {
+		if err := d.saveIndex(); err != nil {
+			d.fail(err)
+		}
+	}
 }
 
-func (u update) applyToIndex() {
+// continues reports whether u follows prev in the same line.
+func (u *update) continues(prev *update) bool {
+	return u.v == prev.v && u.source == prev.source && u.from == prev.to && u.from%LineSectors != 0
+}
+
+func (u *update) applyToIndex() {
 	if u.source == discarded {
 		u.v.forget(u.from, u.to)
 		return
@@ -201,24 +268,50 @@ func (u update) applyToIndex() {
 
 func (d *Disk) writesOf(slot uint32) *atomic.Uint32 { return &d.writes[slot%uint32(len(d.writes))] }
 
-func (d *Disk) store(u update, data, seals []byte) error {
-	s, err := d.place(u)
+// store writes adjacent updates of one line.
+func (d *Disk) store(run []update) error {
+	u := run[0]
+	u.to = run[len(run)-1].to
+	s, err := d.place(&u)
 	if s == 0 {
 		d.c.stats.mediaSkipped.Inc()
 		return err
 	}
 	dataAt, sealsAt := offsets(s, u.from)
 	d.writesOf(s).Add(1)
-	if _, err = d.file.WriteAt(data, dataAt); err == nil {
+	if err = d.writeData(run, dataAt); err == nil {
+		seals := d.scratch[:0] // after the write, which has brought the data into the processor's cache
+		for i := range run {
+			for part, sector := &run[i], run[i].from; sector < part.to; sector++ {
+				seals = le.AppendUint64(seals, u.v.seal(part.version, sector, part.data[(sector-part.from)*sectorBytes:]))
+			}
+		}
 		_, err = d.file.WriteAt(seals, sealsAt)
 	}
 	d.writesOf(s).Add(1)
 	d.unsynced.Store(true)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.dirtiedLocked(s, overlapMask(u.from/LineSectors, u.from, u.to))
+	return err
+}
+
+func (d *Disk) writeData(run []update, at int64) (err error) {
+	if len(run) == 1 {
+		_, err = d.file.WriteAt(run[0].data, at)
+		return err
+	}
+	d.vector = d.vector[:0]
+	for i := range run {
+		d.vector = append(d.vector, run[i].data)
+	}
+	_, err = d.file.WritevAt(d.vector, at)
+	clear(d.vector)
 	return err
 }
 
 // place enters an update in the index and returns its slot, or 0 if there is no room.
-func (d *Disk) place(u update) (uint32, error) {
+func (d *Disk) place(u *update) (uint32, error) {
 	x, line := &d.index, u.from/LineSectors
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -278,47 +371,4 @@ func (d *Disk) extend(slots uint32) error {
 		return syscall.ENOSPC
 	}
 	return vfs.Extend(d.file, fileBytes(slots))
-}
-
-// syncLoop limits what a power cut takes from the cache. Correctness does not depend on it.
-// A sync writes all dirty pages at once, which stalls a journal on the same device, so a busy cache
-// is left to the kernel's background writeback.
-func (d *Disk) syncLoop() {
-	for d.sleep(syncInterval - time.Second) {
-		for began := time.Now(); ; {
-			before := d.appliedUpdates()
-			if !d.sleep(time.Second) {
-				return
-			}
-			if d.appliedUpdates()-before < busyUpdates || time.Since(began) > maxSyncDelay {
-				break
-			}
-		}
-		d.sync()
-		d.wakeWriter() // reads change the index too
-	}
-}
-
-// sleep reports whether the time passed before the disk was closed.
-func (d *Disk) sleep(duration time.Duration) bool {
-	select {
-	case <-d.stop:
-		return false
-	case <-time.After(duration):
-		return true
-	}
-}
-
-func (d *Disk) appliedUpdates() uint64 {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.applied
-}
-
-func (d *Disk) sync() {
-	if d.Up() && d.unsynced.Swap(false) {
-		if err := errors.Join(d.file.SyncData(), d.indexFile.SyncData()); err != nil {
-			d.fail(err)
-		}
-	}
 }

@@ -1,38 +1,43 @@
 package readcache
 
 import (
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/isergate/isergate/cache/vfs"
 )
 
-func TestSyncWaitsForAQuietSecond(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var synced atomic.Bool
-		v := openDisk(t, vfs.Through(vfs.NewMem(), func(op string, f func() error) error {
-			if op == "syncdata" {
-				synced.Store(true)
-			}
-			return f()
-		}), 8)
-		time.Sleep(time.Second / 2) // between the checks of the sync loop
-		for i, step := range []struct {
-			seconds, updates int
-			want             bool
-		}{{31, 1, true}, {290, busyUpdates, false}, {10, busyUpdates, true}, {60, busyUpdates, false}, {2, 0, true}} {
-			for range step.seconds {
-				writeLines(v, 0, 1, Written)
-				for range step.updates {
-					v.MarkRead(ctx, 0, 8)
+func TestLentDataIsReleasedInOrder(t *testing.T) {
+	for _, fail := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			resume := make(chan struct{})
+			v := openDisk(t, vfs.Faulty(vfs.NewMem(), func(op vfs.Op, _ string, _ int64, _ int) error {
+				if op == vfs.OpWrite || op == vfs.OpWritev {
+					if <-resume; fail {
+						return errors.New("broken")
+					}
 				}
-				time.Sleep(time.Second)
+				return nil
+			}), 8)
+			v.Write(ctx, piece(LineSectors, 8, 1), Written)
+			synctest.Wait()
+			var released atomic.Int32
+			for sector := uint64(0); sector < 32; sector += 8 {
+				p := piece(sector, 8, 1)
+				v.Lend(ctx, p, Written)
+				if sector%16 == 0 {
+					v.d.AfterWrites(func() { clear(p.Data); released.Add(1) })
+				}
 			}
-			if got := synced.Swap(false); got != step.want {
-				t.Errorf("step %d: synced is %v", i, got)
+			if synctest.Wait(); released.Load() != 0 {
+				t.Error("data was released before it was written")
 			}
-		}
-	})
+			close(resume)
+			if synctest.Wait(); released.Load() != 2 || found(t, v, 0, 32, 1) == fail {
+				t.Errorf("disk fails: %v; %d releases", fail, released.Load())
+			}
+		})
+	}
 }

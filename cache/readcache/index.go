@@ -29,6 +29,7 @@ type entry struct {
 	older, newer uint32
 	blocks       uint16 // 4 KiB blocks that hold data
 	read         uint16 // blocks that have been read
+	dirty        uint16 // blocks of the slot that await writeback
 	reuse        uint8  // repeated reads, up to maxFreq
 	list         uint8
 }

@@ -36,6 +36,7 @@ type Config struct {
 	CheckpointObjects int                // default 1000
 	Scrub             time.Duration      // interval and read period; default none
 	Bucket            objectstore.Bucket // default: a new one in memory
+	Disk              vfs.FS             // likewise
 }
 
 // Volume is the home, tier, destager and checker of one standalone volume, at format level 4. Its
@@ -79,7 +80,10 @@ func New(t testing.TB, c Config) *Volume {
 	v.Env.FormatLevel.Store(4)
 	v.Env.Size.Store(c.Bytes)
 
-	h, disk := host{v}, vfs.NewMem()
+	h, disk := host{v}, c.Disk
+	if disk == nil {
+		disk = vfs.NewMem()
+	}
 	v.Home = home.New(&v.Env, h, &home.Options{
 		Store: homemap.NewMem(), Pages: homemap.NewPageCache(homemap.CacheOptions{Bytes: 8 << 20}),
 		Tables: volumelog.NewTableCache(1 << 20), CheckpointObjects: cmp.Or(c.CheckpointObjects, 1000),
@@ -167,6 +171,7 @@ func (v *Volume) AwaitObject(ctx context.Context, d time.Duration, lsn uint64) e
 func (v *Volume) Upload() {
 	v.t.Helper()
 	v.Must(v.AwaitUploads(v.t.Context()))
+	v.Tier.AwaitFills(v.t.Context())
 }
 
 // Read reads uploaded data through the tier. Wrong data fails the test.

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"slices"
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/home"
@@ -35,8 +36,8 @@ func (t *Tier) admit(ctx context.Context, queue func() bool) (ok bool) {
 	return queue()
 }
 
-// queuePart queues a part for the disk, given its frame.
-func (t *Tier) queuePart(ctx context.Context, x *extent.Extent, frame []byte, source readcache.Source) bool {
+// queuePart queues a part for the disk, given its frame. A frame that is lent is not copied.
+func (t *Tier) queuePart(ctx context.Context, x *extent.Extent, frame []byte, lent bool, source readcache.Source) bool {
 	data := payloadIn(frame, x)
 	if data == nil {
 		return false
@@ -46,8 +47,13 @@ func (t *Tier) queuePart(ctx context.Context, x *extent.Extent, frame []byte, so
 		defer wires[0].Put(buf)
 		data = (*buf)[:x.Sectors*work.SectorBytes]
 		copyPart(data, frame, x)
+		lent = false
 	}
-	return t.diskFor(x).Write(ctx, readcache.Piece{Sector: x.Start, Version: t.versionOf(x), Data: data}, source)
+	piece := readcache.Piece{Sector: x.Start, Version: t.versionOf(x), Data: data}
+	if lent {
+		return t.diskFor(x).Lend(ctx, piece, source)
+	}
+	return t.diskFor(x).Write(ctx, piece, source)
 }
 
 // admitFetched admits the data in a range of the volume that comes from the given frames.
@@ -55,7 +61,7 @@ func (t *Tier) admitFetched(ctx context.Context, start, sectors uint64, run *fra
 	return t.admit(ctx, func() bool {
 		list, err := t.LookupClean(start, sectors)
 		for x := range partsOf(list...) {
-			if frame := run.frameFor(&x); frame != nil && !t.queuePart(ctx, &x, frame, source) {
+			if frame := run.frameFor(&x); frame != nil && !t.queuePart(ctx, &x, frame, run.lent, source) {
 				return false
 			}
 		}
@@ -63,10 +69,20 @@ func (t *Tier) admitFetched(ctx context.Context, start, sectors uint64, run *fra
 	})
 }
 
-// Admit admits an object that is in the bucket and whose writes are still in the dirty map.
-// It returns when they are readable from the disk, unless the disk has stalled.
+// Admit queues an object that is in the bucket and whose writes are still in the dirty map. It may
+// take the payload out of b. Unless the volume is pinned, it does not wait for a disk that lags:
+// what is skipped is fetched later.
 func (t *Tier) Admit(ctx context.Context, list []extent.Extent, b *volumelog.Builder) {
-	var dirty []extent.Extent
+	disk := t.node.disk
+	if !disk.Up() {
+		return
+	}
+	if t.disk.Pinned() == 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, disk.TimeToLag())
+		defer cancel()
+	}
+	lent := t.node.buffers.reserve(b)
 	repeats := uint64(t.env.MaxObjectBytes) / work.SectorBytes // limits the expansion of repeated blocks
 	queue := func(x extent.Extent) bool {
 		if x.Kind == extent.Zero || x.Kind == extent.Same && x.Sectors > repeats {
@@ -77,16 +93,19 @@ func (t *Tier) Admit(ctx context.Context, list []extent.Extent, b *volumelog.Bui
 			repeats -= x.Sectors
 		}
 		for part := range partsOf(x) {
-			frame := b.Frame(int(part.Loc.Sector / home.FrameSectors))
-			if !t.queuePart(ctx, &part, frame, readcache.Written) {
+			if !t.queuePart(ctx, &part, b.Frame(int(part.Loc.Sector/home.FrameSectors)), lent, readcache.Written) {
+				t.skip(x)
 				return false
 			}
 		}
 		return true
 	}
+	rest := list
 	t.admit(ctx, func() bool {
+		var dirty []extent.Extent
 		all := true
-		for _, x := range list {
+		for ; len(rest) > 0; rest = rest[1:] {
+			x := &rest[0]
 			dirty = t.host.Dirty(x.Start, x.Sectors, dirty[:0])
 			for _, d := range dirty {
 				if d.LSN == x.LSN && !queue(x.Part(d.Start, d.Sectors)) {
@@ -96,7 +115,17 @@ func (t *Tier) Admit(ctx context.Context, list []extent.Extent, b *volumelog.Bui
 		}
 		return all
 	})
-	t.node.disk.Wait(ctx)
+	for _, x := range rest {
+		if x.Kind == extent.Data {
+			t.skip(x)
+		}
+	}
+	if lent {
+		disk.AfterWrites(t.node.buffers.take(b))
+	}
+	if i := slices.IndexFunc(list, func(x extent.Extent) bool { return x.Kind != extent.Zero }); len(list) > 0 {
+		disk.AfterWrites(t.fills.begin(home.ObjectOf(&list[max(i, 0)])))
+	}
 }
 
 // Learn records the writer of an object, before the object enters the home map.

@@ -23,12 +23,16 @@ const (
 	demand priority = iota // a command waits for it
 	ahead                  // read-ahead
 	bulk                   // prefetch, pinning and warming
+	refill                 // uploaded data that the disk had no time for
 	priorities
 )
 
 func (p priority) source() readcache.Source {
-	if p == bulk {
+	switch p {
+	case bulk:
 		return readcache.Prefetched
+	case refill:
+		return readcache.Written
 	}
 	return readcache.Fetched
 }
@@ -76,6 +80,7 @@ type fetch struct {
 	t      *Tier
 	run    frameRun // its frames are set when it arrives
 	n      int      // frames
+	wanted int      // bytes of them that its first request asks for
 	start  uint64   // the lowest sector of the volume that it was made for
 	pri    priority
 	queued time.Time
@@ -113,6 +118,7 @@ type request struct {
 	t         *Tier
 	pri       priority
 	fetches   []*fetch
+	cached    []want // left out; see submit
 	left      int
 	err       error // the first
 	abandoned bool
@@ -143,8 +149,9 @@ func sortByLocation(wants []want) {
 	})
 }
 
-// submit starts or queues the fetches for wants, which it reorders.
-func (f *Fetcher) submit(t *Tier, wants []want, pri priority) *request {
+// submit starts or queues the fetches for wants, which it reorders. With unlessCached it leaves out
+// those that the disk's index lists, because their fetch may have ended since the caller looked.
+func (f *Fetcher) submit(t *Tier, wants []want, pri priority, unlessCached bool) *request {
 	sortByLocation(wants)
 	r := &request{f: f, t: t, pri: pri, left: len(wants) + 1, done: make(chan struct{})}
 	f.mu.Lock()
@@ -154,6 +161,11 @@ func (f *Fetcher) submit(t *Tier, wants []want, pri priority) *request {
 		w.req = r
 		id := t.frameID(home.FrameOf(&w.part))
 		g := f.byFrame[id]
+		if g == nil && unlessCached && t.diskFor(&w.part).Contains(w.part.Start, w.part.Sectors) {
+			r.cached = append(r.cached, w)
+			r.left--
+			continue
+		}
 		if g == nil {
 			if len(added) == 0 || !f.extendLocked(added[len(added)-1], id.loc) {
 				added = append(added, &fetch{t: t, run: frameRun{first: id.loc}, n: 1, start: w.part.Start, pri: pri, queued: time.Now()})
@@ -161,7 +173,9 @@ func (f *Fetcher) submit(t *Tier, wants []want, pri priority) *request {
 			g = added[len(added)-1]
 			f.byFrame[id] = g
 		}
-		g.wants = append(g.wants, w)
+		if g.wants = append(g.wants, w); len(added) > 0 && g == added[len(added)-1] {
+			g.wanted += home.PayloadOf(&w.part)
+		}
 		if len(r.fetches) == 0 || r.fetches[len(r.fetches)-1] != g {
 			r.fetches = append(r.fetches, g)
 		}
@@ -307,9 +321,9 @@ func (f *Fetcher) startLocked(g *fetch) {
 func (f *Fetcher) execute(ctx context.Context, g *fetch) {
 	began := time.Now()
 	res := f.getHedged(ctx, g)
-	defer res.release()
 	took := time.Since(began)
 	frames, damage := g.verify(res)
+	lent := false // the disk's writer may still read the buffer
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -322,7 +336,7 @@ func (f *Fetcher) execute(ctx context.Context, g *fetch) {
 		f.countFailureLocked(res.err)
 	default:
 		f.failures = 0
-		g.state, g.run.frames, g.err = fetchArrived, frames, damage
+		g.state, g.run.frames, g.run.lent, g.err = fetchArrived, frames, true, damage
 		if res.frames.Thinned() {
 			g.run.thin = res.frames
 		}
@@ -330,8 +344,13 @@ func (f *Fetcher) execute(ctx context.Context, g *fetch) {
 			g.deliverLocked(w)
 		}
 		f.dispatchLocked()
-		f.admitLocked(g)
+		lent = !f.admitLocked(g)
 		f.endLocked(g)
+	}
+	if lent {
+		g.t.node.disk.AfterWrites(res.release)
+	} else {
+		res.release()
 	}
 	f.buffers[g.pri.lane()] -= wireBytes(g.n)
 	f.dispatchLocked()
@@ -342,7 +361,7 @@ func (f *Fetcher) countFailureLocked(err error) {
 		return
 	}
 	if f.failures++; f.failures >= maxFetchFailures {
-		for _, g := range slices.Concat(f.queues[ahead], f.queues[bulk]) {
+		for _, g := range slices.Concat(f.queues[ahead:]...) {
 			if g.state == fetchQueued && g.pri != demand {
 				f.failLocked(g, err)
 			}
@@ -350,14 +369,16 @@ func (f *Fetcher) countFailureLocked(err error) {
 	}
 }
 
-// verify returns the intact frames in the response to a fetch, and keeps the complete ones in memory.
+// verify returns the intact frames in the response to a fetch, and keeps the complete ones in memory,
+// unless all their data goes to a disk that has the room and the time for it.
 func (g *fetch) verify(res response) (frames [][]byte, damage error) {
 	if res.err != nil {
 		return nil, nil
 	}
 	frames, damage = res.frames.Decode()
+	keep := g.wanted < g.n*volumelog.FramePayload || !g.t.node.diskTakesReadAhead()
 	for i, frame := range frames {
-		if frame != nil && res.frames.Has(g.frame(i), len(frame)) {
+		if keep && frame != nil && res.frames.Has(g.frame(i), len(frame)) {
 			g.t.node.Memory.Put(g.t.frameKey(g.frame(i)), frame)
 		}
 	}
@@ -366,8 +387,9 @@ func (g *fetch) verify(res response) (frames [][]byte, damage error) {
 }
 
 // admitLocked writes what a fetch has of the wanted lines to the disk, and completes the background
-// wants. It releases the lock meanwhile, and returns once no wants are left.
-func (f *Fetcher) admitLocked(g *fetch) {
+// wants. It releases the lock meanwhile, and returns once no wants are left. It reports whether
+// the disk is done with the fetch's frames.
+func (f *Fetcher) admitLocked(g *fetch) (written bool) {
 	type volumeLine struct {
 		t    *Tier
 		line uint64
@@ -388,7 +410,7 @@ func (f *Fetcher) admitLocked(g *fetch) {
 			}
 		}
 		var err error
-		if !g.t.node.disk.Wait(g.t.env.Ctx) || !ok {
+		if written = g.t.node.disk.Wait(g.t.env.Ctx); !written || !ok {
 			err = errNotCached
 		}
 		f.mu.Lock()
@@ -398,4 +420,5 @@ func (f *Fetcher) admitLocked(g *fetch) {
 			}
 		}
 	}
+	return written
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
@@ -33,6 +34,10 @@ type Node struct {
 	pinning  sync.Mutex // makes checking and reserving pinned space one step
 	streams  streamCount
 	fetchers atomic.Uint32 // how many were made
+
+	buffers      buffers
+	skippedLines atomic.Int64
+	lastSkip     atomic.Pointer[time.Time]
 
 	mu      sync.Mutex // guards closed
 	closed  bool
@@ -71,6 +76,12 @@ func (n *Node) spawn(f func()) bool {
 
 // Usage describes the disk space.
 func (n *Node) Usage() readcache.DiskUsage { return n.disk.Usage() }
+
+// diskTakesReadAhead reports whether fetched data is as safe on the disk as in memory until it is read.
+func (n *Node) diskTakesReadAhead() bool {
+	usage := n.disk.Usage()
+	return usage.Capacity-usage.Pinned >= n.opt.MemoryBytes && n.disk.TimeToLag() > 0
+}
 
 // Forget frees the space of a volume that is closed for good.
 func (n *Node) Forget(ctx context.Context, id uuid.UUID) {

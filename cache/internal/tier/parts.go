@@ -69,6 +69,7 @@ type frameRun struct {
 	first  volumelog.Location
 	frames [][]byte
 	thin   *volumelog.Frames // set if the frames may lack sectors
+	lent   bool              // the frames do not change until the disk has them
 }
 
 // frameFor returns the frame of a part, or nil if the run does not have it.

@@ -35,6 +35,7 @@ func (t *Tier) Peek(ctx context.Context, list []extent.Extent, data []byte, arch
 		pieces[i] = readcache.Piece{Sector: x.Start, Version: t.versionOf(&x), Data: data[:home.PayloadOf(&x)]}
 		data = data[home.PayloadOf(&x):]
 	}
+	t.awaitFill(list...)
 	t.readDisk(pieces, (*readcache.DiskVolume).Verify)
 	var wants []want
 	for i := range pieces {

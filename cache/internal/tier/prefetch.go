@@ -257,6 +257,7 @@ func (t *Tier) prefetchExtents(ctx context.Context, list []extent.Extent) (fetch
 
 // unverified reads extents from the disk, line by line, and returns the parts that it lacks.
 func (t *Tier) unverified(list []extent.Extent) (missing []extent.Extent) {
+	t.awaitFill(list...)
 	var parts []extent.Extent
 	var pieces []readcache.Piece
 	verify := func() {

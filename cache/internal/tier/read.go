@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/isergate/isergate/cache/extent"
@@ -68,9 +69,15 @@ func (t *Tier) Start(r *Request, off, n int64) (complete bool) {
 // ReadCached fills the parts that are on the disk or in memory, and counts their bytes and those of
 // the others.
 func (t *Tier) ReadCached(r *Request) (hit, missed int64) {
+	fills := t.fills.ended.Load()
 	t.readDisk(r.pieces, (*readcache.DiskVolume).Read)
 	for i := range r.pieces {
 		p := &r.pieces[i]
+		if !p.Found {
+			if t.awaitFill(r.parts[i]); t.fills.ended.Load() != fills {
+				t.readDisk(r.pieces[i:i+1], (*readcache.DiskVolume).Verify)
+			}
+		}
 		if p.Found = p.Found || t.fromMemory(noWait, &r.parts[i], p.Data, demand) || t.fromAncestors(noWait, &r.parts[i], p.Data, demand); p.Found {
 			hit += int64(len(p.Data))
 		} else {
@@ -115,7 +122,14 @@ func (t *Tier) ReadBucket(ctx context.Context, r *Request) error {
 				wants = append(wants, want{part: r.parts[i], into: &r.pieces[i]})
 			}
 		}
-		if err := t.fetcher.submit(t, wants, demand).wait(ctx); err == nil {
+		req := t.fetcher.submit(t, wants, demand, true)
+		for _, w := range req.cached { // a fetch has ended since the disk was read
+			piece := []readcache.Piece{*w.into}
+			t.readDisk(piece, (*readcache.DiskVolume).Verify)
+			w.into.Found = piece[0].Found
+		}
+		stale := t.fetcher.submit(t, slices.DeleteFunc(req.cached, func(w want) bool { return w.into.Found }), demand, false)
+		if cmp.Or(req.wait(ctx), stale.wait(ctx)) == nil {
 			return nil
 		}
 		if err := ctx.Err(); err != nil {

@@ -76,6 +76,7 @@ func (t *Tier) lookupAhead(start, sectors uint64) ([]extent.Extent, error) {
 
 // uncached returns the parts of list that the disk's index does not have.
 func (t *Tier) uncached(list []extent.Extent) (parts []extent.Extent) {
+	t.awaitFill(list...)
 	for x := range partsOf(list...) {
 		if !t.diskFor(&x).Contains(x.Start, x.Sectors) {
 			parts = append(parts, x)
@@ -92,7 +93,7 @@ func (t *Tier) load(ctx context.Context, parts []extent.Extent, pri priority) *r
 			wants = append(wants, want{part: parts[i]})
 		}
 	}
-	return t.fetcher.submit(t, wants, pri)
+	return t.fetcher.submit(t, wants, pri, pri == ahead)
 }
 
 // streamCount divides the disk space for read-ahead among the sequential readers of all volumes.

@@ -122,7 +122,10 @@ func (t *Tier) fromAncestors(ctx context.Context, x *extent.Extent, into []byte,
 	}
 	if !slices.ContainsFunc(*t.images.Load(), func(s sharedImage) bool { return s.holds(x) && read(s.disk, s.version) }) {
 		writer := t.host.Relative(t.home.ObjectVolume(uint64(x.Loc.Epoch)))
-		if writer == nil || writer.home.HasMoved(x) || !read(writer.diskFor(x), writer.versionOf(x)) {
+		if writer == nil || writer.home.HasMoved(x) {
+			return false
+		}
+		if writer.awaitFill(*x); !read(writer.diskFor(x), writer.versionOf(x)) {
 			return false
 		}
 	}

@@ -44,6 +44,7 @@ type Tier struct {
 	private   uuid.UUID                     // see Isolate
 	admitting chan struct{}                 // a lock; see admit
 	prefetch  prefetcher
+	fills     fills
 
 	hits, misses atomic.Int64 // bytes
 
@@ -84,6 +85,7 @@ func (t *Tier) Reset(m *volumelog.Manifest) {
 
 // Drop frees the data that the volume shares with no other.
 func (t *Tier) Drop() {
+	t.AwaitFills(t.env.Ctx)
 	t.disk.Drop()
 	t.node.Memory.DropVolume(cmp.Or(t.private, t.env.ID))
 }
