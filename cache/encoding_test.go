@@ -163,6 +163,7 @@ func TestFollowedObjectsAreCached(t *testing.T) {
 			writeBytes(t, v, 0, data)
 			synctest.Wait()
 			v.admitFollowed(t.Context(), o)
+			v.tier.AwaitFills(t.Context())
 			if n := v.CacheStatus().ResidentBytes; (n > 0) != same {
 				t.Errorf("same data: %t, cached bytes: %d", same, n)
 			}

@@ -378,9 +378,7 @@ func (e *Engine) Close(ctx context.Context) error {
 	if err := e.markClean(ctx); err != nil { // the last record: all that was submitted comes before it
 		errs = append(errs, err)
 	}
-	for _, v := range served {
-		v.saveJournalEnd(ctx)
-	}
+	_ = saveEach(served, func(v *Volume) error { v.saveJournalEnd(ctx); return nil }) // it logs its failures
 	errs = append(errs, e.release())
 	return errors.Join(errs...)
 }

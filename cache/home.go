@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/home"
@@ -55,16 +56,23 @@ func (h homeHost) Stamp(meta *home.Meta) {
 func (h homeHost) Passed(lsn uint64)          { h.v.passed(LSN(lsn)) }
 func (h homeHost) MapDamaged(err error) error { return h.v.homeDamaged(err) }
 
+// cleanRecords is how many records leave the dirty map in one hold of the lock that commands need.
+const cleanRecords = 128
+
 // passed makes the records up to lsn clean, because the bucket and the home map have them.
 func (v *Volume) passed(lsn LSN) {
 	recs, charge := v.destage.Drop(uint64(lsn))
-	v.mu.Lock()
-	v.snaps.storedLocked(v.home.At())
-	for _, p := range recs {
-		if p.IsWrite() {
-			v.dirty.RemoveUpTo(p.Offset/sectorBytes, p.Length/sectorBytes, uint64(lsn))
+	for step := range slices.Chunk(recs, cleanRecords) {
+		v.mu.Lock()
+		for i := range step {
+			if p := &step[i]; p.IsWrite() {
+				v.dirty.RemoveUpTo(p.Offset/sectorBytes, p.Length/sectorBytes, uint64(lsn))
+			}
 		}
+		v.mu.Unlock()
 	}
+	v.mu.Lock()
+	v.snaps.storedLocked(v.home.At()) // after the loop: it ends the wait of lookups for a rollback
 	v.mu.Unlock()
 	v.budget.release(charge)
 	v.object.advance(lsn, time.Now())                        // last, so that a waiter finds nothing dirty

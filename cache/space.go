@@ -10,7 +10,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/homemap"
-	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
@@ -25,7 +24,8 @@ type space struct {
 	kick chan struct{} // buffered
 	done chan struct{} // closed when the loops have ended
 
-	spill spiller
+	spill    spiller
+	nextSave time.Time // guarded by Engine.reclaiming; see saveMaps
 
 	mu      sync.Mutex // guards what follows
 	trouble string     // why journal space cannot be given back; empty while it can
@@ -104,7 +104,7 @@ func (s *space) run(ctx context.Context) {
 			again.Reset(reclaimMost) // it is known later, and nobody says so
 			return
 		}
-		if errors.Is(err, errSpillSoon) {
+		if errors.Is(err, errSpillSoon) || errors.Is(err, errSaveLater) {
 			s.told(nil)
 			again.Reset(spillAfter / 4)
 			return
@@ -140,7 +140,7 @@ func (s *space) run(ctx context.Context) {
 // reclaim releases the oldest segments while nothing in them is needed.
 func (e *Engine) reclaim(ctx context.Context) error {
 	err := e.reclaimHeld(ctx)
-	if errors.Is(err, errHeld) || errors.Is(err, errSpillSoon) || errors.As(err, new(*heldError)) {
+	if errors.Is(err, errHeld) || errors.Is(err, errSpillSoon) || errors.Is(err, errSaveLater) || errors.As(err, new(*heldError)) {
 		return nil
 	}
 	return err
@@ -181,14 +181,12 @@ func (e *Engine) reclaimHeld(ctx context.Context) error {
 // letGo makes the volumes independent of their records in the segments up to gen, which are all in
 // the bucket. It reports whether that is done.
 func (e *Engine) letGo(ctx context.Context, all []*Volume, gen uint64) (done bool, err error) {
-	for _, v := range all {
-		covered, err := v.checkpointHome(ctx, gen)
-		if errors.Is(err, homemap.ErrClosed) {
-			return false, nil // the volume was closed meanwhile
-		}
-		if err != nil || !covered {
-			return false, err
-		}
+	covered, err := e.saveMaps(ctx, all, gen)
+	if errors.Is(err, homemap.ErrClosed) {
+		return false, nil // a volume was closed meanwhile
+	}
+	if err != nil || !covered {
+		return false, err
 	}
 	if err := e.stand(ctx, all, gen); errors.Is(err, ErrClosed) {
 		return false, nil
@@ -258,13 +256,4 @@ func (e *Engine) stand(ctx context.Context, all []*Volume, gen uint64) (err erro
 		return err
 	}
 	return e.logOwn(ctx, uuid.Nil, note{Barrier: true}) // what the Replicators had journaled comes before it
-}
-
-// checkpointHome makes the home map durable up to all that the volume has in the segments up to
-// gen, and reports whether that is so.
-func (v *Volume) checkpointHome(ctx context.Context, gen uint64) (covered bool, err error) {
-	lsn, _ := v.segs.upTo(gen)
-	return v.home.SaveUnless(ctx, func(m home.Meta) bool {
-		return m.Epoch == v.ownership().Epoch && LSN(m.LSN) >= lsn && !m.Loading && m.Lost == v.lost.Load()
-	})
 }

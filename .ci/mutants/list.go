@@ -244,8 +244,8 @@ var mutants = []mutant{
 	{
 		name: "a segment is released before its home maps are saved",
 		file: "cache/space.go",
-		from: "covered, err := v.checkpointHome(ctx, gen)",
-		to:   "covered, err := v != nil, error(nil)",
+		from: "covered, err := e.saveMaps(ctx, all, gen)",
+		to:   "covered, err := true, error(nil)",
 		test: engine("TestRelease"),
 	},
 	{

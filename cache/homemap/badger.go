@@ -64,10 +64,13 @@ type Badger struct {
 	closed bool
 	views  atomic.Int64 // that are open, and keep a Badger that has stopped from being closed
 
-	write   sync.Mutex  // guards what follows, and orders the batches
-	stopped atomic.Bool // Badger could not open a file: it is of no use until it is opened again. Set with write held
-	failed  error       // the first failed write
-	chain   []link      // the batches whose keys are kept, oldest first
+	queue commitQueue
+
+	write      sync.Mutex  // guards what follows, and orders the batches
+	stopped    atomic.Bool // Badger could not open a file: it is of no use until it is opened again. Set with write held
+	failed     error       // the first failed write
+	chain      []link      // the batches whose keys are kept, oldest first
+	chainBytes uint64      // their sum
 }
 
 // link is one batch of the chain.
@@ -387,7 +390,7 @@ func chainKey(n uint64) []byte { return binary.BigEndian.AppendUint64([]byte{cha
 
 // loadChain reads the chain and finds holes in it.
 func (s *Badger) loadChain() error {
-	s.chain = nil
+	s.chain, s.chainBytes = nil, 0
 	err := s.db.View(func(txn *badger.Txn) error {
 		it := txn.NewIterator(badger.IteratorOptions{Prefix: []byte{chainTable}, PrefetchValues: true, PrefetchSize: 100})
 		defer it.Close()
@@ -407,7 +410,7 @@ func (s *Badger) loadChain() error {
 			if k := len(s.chain); k > 0 && s.chain[k-1].number+1 != n.number {
 				return fmt.Errorf("%w: batches %d to %d are missing", ErrDamaged, s.chain[k-1].number+1, n.number-1)
 			}
-			s.chain = append(s.chain, n)
+			s.chain, s.chainBytes = append(s.chain, n), s.chainBytes+n.bytes
 		}
 		return nil
 	})
@@ -616,89 +619,6 @@ func (s *Badger) failLocked(what string, err error) error {
 	}
 	s.failed = fmt.Errorf("homemap: %s %s failed; restart the gateway when its disk is repaired: %w", what, s.dir, err)
 	return s.failed
-}
-
-// Apply implements Store.
-func (s *Badger) Apply(volume uuid.UUID, b *Batch) error {
-	if err := s.enter(); err != nil {
-		return err
-	}
-	defer s.open.RUnlock()
-	s.write.Lock()
-	defer s.write.Unlock()
-	if err := s.writableLocked(b.urgent); err != nil {
-		return err
-	}
-	return s.applyLocked(volume, b.Records, b.Bytes())
-}
-
-func (s *Badger) applyLocked(volume uuid.UUID, records []Record, bytes int) error {
-	txn := s.db.NewTransaction(true)
-	defer txn.Discard()
-	keys := make([]byte, 0, len(records)*keyLen)
-	for i := range records {
-		r := &records[i]
-		at := len(keys)
-		keys = appendKey(keys, volume, r.Table, r.Key)
-		var err error
-		switch {
-		case r.Value == nil:
-			err = txn.Delete(keys[at:len(keys):len(keys)])
-		case len(r.Value) > maxValueBytes:
-			return fmt.Errorf("homemap: value of %d bytes", len(r.Value))
-		default:
-			err = txn.Set(keys[at:len(keys):len(keys)], r.Value)
-		}
-		if err != nil {
-			return fmt.Errorf("homemap: batch of %d records, %d bytes: %w", len(records), bytes, err)
-		}
-	}
-	next := link{number: 1, bytes: uint64(bytes) + chainOverhead}
-	sum := next.bytes
-	keep := len(s.chain)
-	if keep > 0 {
-		next.number = s.chain[keep-1].number + 1
-	}
-	for keep > 0 && sum < chainTables*uint64(s.o.MemTableBytes) {
-		keep--
-		sum += s.chain[keep].bytes
-	}
-	drop := min(keep, 1000)
-	for _, l := range s.chain[:drop] {
-		if err := txn.Delete(chainKey(l.number)); err != nil {
-			return fmt.Errorf("homemap: %w", err)
-		}
-	}
-	if err := txn.Set(chainKey(next.number), binary.BigEndian.AppendUint64(nil, next.bytes)); err != nil {
-		return fmt.Errorf("homemap: %w", err)
-	}
-	if err := txn.Commit(); err != nil {
-		return s.failLocked("write to", err)
-	}
-	s.chain = append(s.chain[drop:], next)
-	return nil
-}
-
-// Drop implements Store.
-func (s *Badger) Drop(volume uuid.UUID) error {
-	if err := s.enter(); err != nil {
-		return err
-	}
-	defer s.open.RUnlock()
-	s.write.Lock()
-	defer s.write.Unlock()
-	if err := s.writableLocked(true); err != nil { // it frees space
-		return err
-	}
-	// Without its meta record the volume does not exist: Open drops the rest.
-	if err := s.applyLocked(volume, []Record{{Meta, 0, nil}}, recordOverhead); err != nil {
-		return err
-	}
-	err := s.db.DropPrefix(appendKey(nil, volume, Pages, 0)[:keyLen-8], appendKey(nil, volume, Presence, 0)[:keyLen-8])
-	if err != nil {
-		return s.failLocked("drop in", err)
-	}
-	return nil
 }
 
 // Volumes implements Store.

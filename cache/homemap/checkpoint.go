@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"runtime"
 	"slices"
 
 	"github.com/isergate/isergate/cache/extent"
@@ -18,39 +20,62 @@ type flushed struct {
 // flushSome writes up to one batch of dirty pages and reports whether there were any.
 // The caller holds flushMu.
 func (m *Map) flushSome() (bool, error) {
-	m.batch.reset()
-	var list []flushed
-	m.mu.Lock()
-	if m.closed != nil {
-		defer m.mu.Unlock()
-		return false, m.closed
+	list, _, err := m.encodeDirty()
+	if len(list) == 0 || err != nil {
+		return false, err
 	}
-	some := len(m.dirty) > 0
-	for num, p := range m.dirty {
-		p.DropZeros() // nothing means zeros
-		m.resizedLocked(p)
-		if p.Len() == 0 {
-			if _, ok := m.coarse.At(num); !ok {
-				m.present.clear(num, num+1)
-				m.addStaleLocked(pageRange{num, num + 1})
-				m.dropPageLocked(p)
-				continue
+	return true, m.storePages(&m.batch, list)
+}
+
+// yieldBytes is how much is encoded between two chances for commands to run.
+const yieldBytes = 128 << 10
+
+// encodeDirty starts a new batch with as many dirty pages as fit, and reports whether that is all of
+// them. Lookups wait for one page at most. The caller holds flushMu.
+func (m *Map) encodeDirty() (list []flushed, all bool, err error) {
+	m.batch.reset()
+	m.mu.RLock()
+	dirty, err := slices.Collect(maps.Values(m.dirty)), m.closed
+	m.mu.RUnlock()
+	for _, p := range dirty {
+		before, fits := m.batch.Bytes(), true
+		m.mu.Lock()
+		if m.dirty[p.num] == p && m.compactLocked(p) {
+			if fits = m.batch.Fits(p.MaxEncodedLen()); fits {
+				m.batch.put(Pages, p.num, func(b []byte) []byte {
+					return p.AppendEncode(b, extent.PageID{Volume: m.volume, Number: p.num})
+				})
+				list = append(list, flushed{p, p.gen})
 			}
 		}
-		if !m.batch.Fits(p.MaxEncodedLen()) {
-			break
+		m.mu.Unlock()
+		if !fits {
+			return list, false, nil
 		}
-		m.batch.put(Pages, num, func(b []byte) []byte {
-			return p.AppendEncode(b, extent.PageID{Volume: m.volume, Number: num})
-		})
-		list = append(list, flushed{p, p.gen})
+		if before/yieldBytes != m.batch.Bytes()/yieldBytes {
+			runtime.Gosched()
+		}
 	}
-	m.mu.Unlock()
-	if len(list) == 0 {
-		return some, nil
+	return list, true, err
+}
+
+// compactLocked removes the zeros from a dirty page, and reports whether the page still needs a record.
+func (m *Map) compactLocked(p *page) bool {
+	p.DropZeros()
+	m.resizedLocked(p)
+	if _, covered := m.coarse.At(p.num); covered || p.Len() > 0 {
+		return true
 	}
-	if err := m.apply(&m.batch); err != nil {
-		return false, err
+	m.present.clear(p.num, p.num+1)
+	m.addStaleLocked(pageRange{p.num, p.num + 1})
+	m.dropPageLocked(p)
+	return false
+}
+
+// storePages applies a batch, and marks those of its pages as clean that have not changed since.
+func (m *Map) storePages(b *Batch, list []flushed) error {
+	if err := m.apply(b); err != nil {
+		return err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -59,7 +84,7 @@ func (m *Map) flushSome() (bool, error) {
 			m.cleanLocked(f.p)
 		}
 	}
-	return true, nil
+	return nil
 }
 
 // spill writes one batch of dirty pages, on behalf of whoever needs the memory.
@@ -84,7 +109,7 @@ func (m *Map) Checkpoint(ctx context.Context, c Checkpoint) error {
 	}
 	// Most of the work while Inserts go on, the rest while they wait.
 	m.mu.RLock()
-	rounds := len(m.dirty)/1024 + 1
+	rounds := len(m.dirty) / 1024
 	m.mu.RUnlock()
 	for range rounds {
 		if err := ctx.Err(); err != nil {
@@ -107,26 +132,31 @@ func (m *Map) Checkpoint(ctx context.Context, c Checkpoint) error {
 	}
 	m.flushMu.Lock()
 	defer m.flushMu.Unlock()
-	for more := true; more; {
+	for {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		var err error
-		if more, err = m.flushSome(); err != nil {
+		list, all, err := m.encodeDirty()
+		if err == nil && all {
+			if err := m.writeMeta(c, list); err != nil {
+				return err
+			}
+			return m.clean()
+		}
+		if err == nil {
+			err = m.storePages(&m.batch, list)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	if err := m.writeMeta(c); err != nil {
-		return err
-	}
-	return m.clean()
 }
 
-// writeMeta writes presence and meta in one batch. The caller holds insertMu and
-// flushMu, and nothing is dirty.
-func (m *Map) writeMeta(c Checkpoint) error {
+// writeMeta writes presence and meta in one batch, with the last dirty pages if there is room. Those
+// are in m.batch. The caller holds insertMu and flushMu.
+func (m *Map) writeMeta(c Checkpoint, list []flushed) error {
 	c.Blob = slices.Clone(c.Blob)
-	m.batch.reset()
+	pages := m.batch
 	m.mu.RLock()
 	d := meta{Checkpoint: c, coarse: m.coarse.Clone(), stale: slices.Clone(m.stale)}
 	var rec []byte
@@ -146,7 +176,13 @@ func (m *Map) writeMeta(c Checkpoint) error {
 	}
 	m.mu.RUnlock()
 	m.batch.put(Meta, 0, func(b []byte) []byte { return d.appendTo(b, m.volume) })
-	if err := m.apply(&m.batch); err != nil {
+	if b := &m.batch; len(list) > 0 && (b.bytes > MaxBatchBytes || len(b.Records) > MaxBatchRecords) {
+		if err := m.storePages(&pages, list); err != nil {
+			return err
+		}
+		b.Records, b.bytes, list = b.Records[len(list):], b.bytes-pages.bytes, nil
+	}
+	if err := m.storePages(&m.batch, list); err != nil {
 		return err
 	}
 	m.mu.Lock()

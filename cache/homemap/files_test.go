@@ -124,12 +124,15 @@ func TestOutOfFiles(t *testing.T) {
 	if err := write(); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Close(); err != nil { // a drop waits for memtables that are being written out
+	if err := s.Close(); err != nil { // no memtable may be on its way to a file
 		t.Fatal(err)
 	}
 	s = mustOpenBadger(t, dir)
-	put(t, s, other, Record{Pages, 2, []byte("x")})
-	fails("drop", func() error { return s.Drop(other) })
+	give = takeFiles(t, 0)
+	if err := s.Drop(other); !errors.Is(err, unix.EMFILE) {
+		t.Errorf("drop with no file left: %v", err)
+	}
+	give()
 	check()
 	if err := s.Drop(other); err != nil {
 		t.Fatal(err)

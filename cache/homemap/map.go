@@ -334,7 +334,7 @@ func (m *Map) Insert(extents ...extent.Extent) error {
 
 func (m *Map) insertLocked(extents []extent.Extent) error {
 	var ranges []extent.Extent // whole pages of one origin
-	var pieces []piece
+	pieces := make([]piece, 0, len(extents))
 	for _, e := range extents {
 		if err := e.Validate(); err != nil {
 			return err
@@ -367,7 +367,9 @@ func (m *Map) insertLocked(extents []extent.Extent) error {
 			return err
 		}
 	}
-	slices.SortStableFunc(pieces, func(a, b piece) int { return cmp.Compare(a.num, b.num) })
+	if byPage := func(a, b piece) int { return cmp.Compare(a.num, b.num) }; !slices.IsSortedFunc(pieces, byPage) {
+		slices.SortStableFunc(pieces, byPage)
+	}
 	for len(pieces) > 0 {
 		k := 1
 		for k < len(pieces) && pieces[k].num == pieces[0].num {
