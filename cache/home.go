@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // openHome opens the home map as it was last saved.
@@ -62,6 +63,7 @@ const cleanRecords = 128
 // passed makes the records up to lsn clean, because the bucket and the home map have them.
 func (v *Volume) passed(lsn LSN) {
 	recs, charge := v.destage.Drop(uint64(lsn))
+	var y fair.Yielder
 	for step := range slices.Chunk(recs, cleanRecords) {
 		v.mu.Lock()
 		for i := range step {
@@ -70,6 +72,7 @@ func (v *Volume) passed(lsn LSN) {
 			}
 		}
 		v.mu.Unlock()
+		y.Step()
 	}
 	v.mu.Lock()
 	v.snaps.storedLocked(v.home.At()) // after the loop: it ends the wait of lookups for a rollback

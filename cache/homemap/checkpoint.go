@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"runtime"
 	"slices"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // flushed is a page that is being written.
@@ -27,9 +27,6 @@ func (m *Map) flushSome() (bool, error) {
 	return true, m.storePages(&m.batch, list)
 }
 
-// yieldBytes is how much is encoded between two chances for commands to run.
-const yieldBytes = 128 << 10
-
 // encodeDirty starts a new batch with as many dirty pages as fit, and reports whether that is all of
 // them. Lookups wait for one page at most. The caller holds flushMu.
 func (m *Map) encodeDirty() (list []flushed, all bool, err error) {
@@ -37,8 +34,9 @@ func (m *Map) encodeDirty() (list []flushed, all bool, err error) {
 	m.mu.RLock()
 	dirty, err := slices.Collect(maps.Values(m.dirty)), m.closed
 	m.mu.RUnlock()
+	var y fair.Yielder
 	for _, p := range dirty {
-		before, fits := m.batch.Bytes(), true
+		fits := true
 		m.mu.Lock()
 		if m.dirty[p.num] == p && m.compactLocked(p) {
 			if fits = m.batch.Fits(p.MaxEncodedLen()); fits {
@@ -52,9 +50,7 @@ func (m *Map) encodeDirty() (list []flushed, all bool, err error) {
 		if !fits {
 			return list, false, nil
 		}
-		if before/yieldBytes != m.batch.Bytes()/yieldBytes {
-			runtime.Gosched()
-		}
+		y.Step()
 	}
 	return list, true, err
 }
@@ -298,6 +294,7 @@ func (s *Snapshot) Walk(yield func(extent.Extent) error) error {
 	}
 	var pos uint64
 	var p extent.Page
+	var y fair.Yielder
 	want, more := s.present.next(0)
 	err := s.view.Scan(s.m.volume, Pages, want, false, func(num uint64, rec []byte) (bool, error) {
 		if more && num < want {
@@ -309,6 +306,7 @@ func (s *Snapshot) Walk(yield func(extent.Extent) error) error {
 		if err := p.Decode(rec, extent.PageID{Volume: s.m.volume, Number: num}); err != nil {
 			return false, fmt.Errorf("%w: volume %s page %d: %w", ErrDamaged, s.m.volume, num, err)
 		}
+		y.Step()
 		base := num << extent.PageShift
 		buf = s.coarse.Append(pos, base, slices.Clone(buf), 0)
 		part = p.Lookup(base, extent.PageSectors, part[:0])

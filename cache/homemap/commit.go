@@ -3,11 +3,12 @@ package homemap
 import (
 	"encoding/binary"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // commitQueue has the batches that wait for Badger. Those that arrive during one commit share the
@@ -138,6 +139,7 @@ func (s *Badger) Drop(volume uuid.UUID) error {
 		return err
 	}
 	b := Batch{urgent: true}
+	var y fair.Yielder
 	for _, t := range []Table{Meta, Presence, Pages} { // without its meta record the volume does not exist
 		for from, more := uint64(0), true; more; {
 			more = false
@@ -145,12 +147,12 @@ func (s *Badger) Drop(volume uuid.UUID) error {
 				if from, more = key, len(b.Records) == dropRecords; !more {
 					b.delete(t, key)
 				}
+				y.Step()
 				return !more, nil
 			})
 			if err == nil && more {
 				err = s.Apply(volume, &b)
 				b.reset()
-				runtime.Gosched()
 			}
 			if err != nil {
 				return err

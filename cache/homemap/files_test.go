@@ -38,6 +38,11 @@ func takeFiles(t *testing.T, but int) (give func()) {
 				all[0].Close()
 				all = all[1:]
 			}
+			if but == 0 { // finalizers may still close files
+				if err := unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: before.Max}); err != nil {
+					t.Fatal(err)
+				}
+			}
 			return give
 		}
 		if err != nil {

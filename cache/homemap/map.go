@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // Options configure a Map.
@@ -370,7 +371,8 @@ func (m *Map) insertLocked(extents []extent.Extent) error {
 	if byPage := func(a, b piece) int { return cmp.Compare(a.num, b.num) }; !slices.IsSortedFunc(pieces, byPage) {
 		slices.SortStableFunc(pieces, byPage)
 	}
-	for len(pieces) > 0 {
+	var y fair.Yielder
+	for ; len(pieces) > 0; y.Step() {
 		k := 1
 		for k < len(pieces) && pieces[k].num == pieces[0].num {
 			k++

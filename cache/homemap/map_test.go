@@ -726,7 +726,7 @@ func TestDirtyAgain(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if err := m.Checkpoint(ctx, Checkpoint{}); err != nil {
+	if err := errors.Join(m.spill(), m.Checkpoint(ctx, Checkpoint{})); err != nil {
 		t.Fatal(err)
 	}
 	m = mustOpen(t, mem.CrashClone(), smallCache(1<<20))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // Source says why data enters a Disk, which decides how long it stays.
@@ -228,7 +229,8 @@ func (d *Disk) writeLoop() {
 
 // apply only runs the callbacks once the disk has failed.
 func (d *Disk) apply(updates []update) {
-	for len(updates) > 0 {
+	var y fair.Yielder
+	for ; len(updates) > 0; y.Step() {
 		u, n := &updates[0], 1
 		switch {
 		case u.source == callback:

@@ -17,13 +17,13 @@ const (
 	blockBytes = blockSectors * sectorBytes
 
 	sweepInterval = 10 * time.Second
-	stepBlocks    = 1 << 20 / blockBytes
+	stepBlocks    = 512 << 10 / blockBytes
 	// After a step the sweep rests restFactor times as long, unless half of the dirty limit is used.
 	restFactor = 15
 	maxRest    = time.Second
 
 	syncInterval  = 30 * time.Second
-	maxSyncBlocks = 4 * stepBlocks // a sync waits until no more than this is dirty
+	maxSyncBlocks = 4 << 20 / blockBytes // a sync waits until no more than this is dirty
 )
 
 // dirtyLimit returns how many blocks may be dirty: a sixteenth of the machine's memory, which is less

@@ -8,6 +8,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -103,8 +104,12 @@ func (t *Tier) Admit(ctx context.Context, list []extent.Extent, b *volumelog.Bui
 	rest := list
 	t.admit(ctx, func() bool {
 		var dirty []extent.Extent
+		var y fair.Yielder
 		all := true
 		for ; len(rest) > 0; rest = rest[1:] {
+			if len(rest)%32 == 0 {
+				y.Step()
+			}
 			x := &rest[0]
 			dirty = t.host.Dirty(x.Start, x.Sectors, dirty[:0])
 			for _, d := range dirty {
