@@ -1,11 +1,13 @@
 package replicator
 
 import (
+	"bufio"
 	"context"
 	"encoding/binary"
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -25,6 +27,7 @@ const (
 	warmRounds  = 10 // replication.Options.AskAgain (1 s) between two rounds
 	warmTimeout = 30 * time.Second
 	maxHotLines = 1 << 16
+	warmBatch   = 64 // requests in one write; they fit into any socket buffer
 )
 
 type hotRequest struct {
@@ -76,16 +79,16 @@ func serveHotLists(c net.Conn, volumes []*cache.Volume) {
 	for _, v := range volumes {
 		byID[v.ID()] = v
 	}
-	for {
+	for in, out := bufio.NewReader(c), bufio.NewWriter(c); ; {
 		var req hotRequest
-		if c.SetDeadline(time.Now().Add(warmTimeout)) != nil || binary.Read(c, binary.LittleEndian, &req) != nil {
+		if c.SetDeadline(time.Now().Add(warmTimeout)) != nil || binary.Read(in, binary.LittleEndian, &req) != nil {
 			return
 		}
 		var l hotList
 		if v := byID[req.Volume]; v != nil {
 			l.lines, l.next = v.HotLines(req.Cursor)
 		}
-		if l.write(c) != nil {
+		if l.write(out) != nil || in.Buffered() == 0 && out.Flush() != nil {
 			return
 		}
 	}
@@ -128,15 +131,22 @@ func (r *Replicator) askHotLists(s *link.Stream, owner uuid.UUID, volumes []*cac
 	if err := c.SetDeadline(time.Now().Add(warmTimeout)); err != nil {
 		return nil, err
 	}
-	for _, v := range volumes {
-		if err := binary.Write(c, binary.LittleEndian, hotRequest{v.ID(), cursors[v.ID()]}); err != nil {
+	in := bufio.NewReader(c)
+	for batch := range slices.Chunk(volumes, warmBatch) {
+		requests := make([]hotRequest, len(batch))
+		for i, v := range batch {
+			requests[i] = hotRequest{v.ID(), cursors[v.ID()]}
+		}
+		if err := binary.Write(c, binary.LittleEndian, requests); err != nil {
 			return lists, err
 		}
-		l, err := readHotList(c)
-		if err != nil {
-			return lists, err
+		for range batch {
+			l, err := readHotList(in)
+			if err != nil {
+				return lists, err
+			}
+			lists = append(lists, l)
 		}
-		lists = append(lists, l)
 	}
 	return lists, nil
 }
