@@ -20,17 +20,12 @@ func (v *Volume) GivenName() string { return cmp.Or(v.Trash.Name, v.Name) }
 
 // ActiveSchedules returns a copy of the schedules without the volumes that are in the trash.
 func (s *State) ActiveSchedules() (active []Schedule) {
-	trashed := map[uuid.UUID]bool{}
-	for i := range s.Volumes {
-		if v := &s.Volumes[i]; v.Trashed() {
-			trashed[v.ID] = true
-		}
-	}
-	if len(trashed) == 0 {
-		return slices.Clone(s.Schedules)
+	trashed := func(id uuid.UUID) bool {
+		v := s.VolumeByID(id)
+		return v != nil && v.Trashed()
 	}
 	for _, x := range s.Schedules {
-		if x.Volumes = slices.DeleteFunc(slices.Clone(x.Volumes), func(id uuid.UUID) bool { return trashed[id] }); len(x.Volumes) > 0 {
+		if x.Volumes = slices.DeleteFunc(slices.Clone(x.Volumes), trashed); len(x.Volumes) > 0 {
 			active = append(active, x)
 		}
 	}
