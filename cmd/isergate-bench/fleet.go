@@ -176,6 +176,9 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 	if err := h.timed(ctx, fmt.Sprintf("Three nodes: one write to each of %d volumes, %d at a time", count, fleetWriters), nodes, writeAll); err != nil {
 		return err
 	}
+	if err := survivor.noteTakeovers(ctx); err != nil {
+		return err
+	}
 	return h.timed(ctx, "The same, counted from kill -9 of a node", nodes[1:], func() error {
 		victim.process.kill()
 		var group errgroup.Group
@@ -183,6 +186,15 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 		failover := h.timed(ctx, "Failover of one of that node's volumes", nil, func() error { return survivor.writeOnce(ctx, moved) })
 		return errors.Join(failover, group.Wait())
 	})
+}
+
+// noteTakeovers reports volumes that have changed owners although no node has failed.
+func (g *gateway) noteTakeovers(ctx context.Context) error {
+	all, err := g.client.Volumes(ctx)
+	if moved := slices.DeleteFunc(all, func(v api.Volume) bool { return v.Epoch <= 1 }); len(moved) > 0 {
+		g.h.report.Notes = append(g.h.report.Notes, fmt.Sprintf("%d volumes of the fleet changed owners before a node was killed.", len(moved)))
+	}
+	return err
 }
 
 // awaitFleet waits until all replicas are in sync, and returns the number of a volume that g owns.
