@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/bench"
 )
@@ -24,19 +26,15 @@ const (
 	bootShare, bootBlock, bootDepth = 16, 64 << 10, 4
 )
 
-// Timing is how long one task of the fleet part took in each round.
+// Timing is how long one task of the fleet part took.
 type Timing struct {
-	Task    string    `json:"task"`
-	Seconds []float64 `json:"seconds"`
+	Task    string  `json:"task"`
+	Seconds float64 `json:"seconds"`
 }
 
 func (h *harness) recordTime(task string, took time.Duration) {
 	h.say("%-70s %8.2f s", task, took.Seconds())
-	i := slices.IndexFunc(h.report.Fleet, func(t *Timing) bool { return t.Task == task })
-	if i < 0 {
-		i, h.report.Fleet = len(h.report.Fleet), append(h.report.Fleet, &Timing{Task: task})
-	}
-	h.report.Fleet[i].Seconds = append(h.report.Fleet[i].Seconds, took.Seconds())
+	h.report.Fleet = append(h.report.Fleet, &Timing{task, took.Seconds()})
 }
 
 // timed records how long a task takes. With -profile it also profiles the given gateways.
@@ -68,27 +66,28 @@ func (g *gateway) profileWhile(ctx, running context.Context, name string) (err e
 }
 
 func (r *Report) fleetTable() table {
-	t := table{{"Task", "Median", "Range"}}
+	t := table{{"Task", "Time"}}
 	for _, x := range r.Fleet {
-		t = append(t, []string{x.Task, fmt.Sprintf("%.1f s", median(x.Seconds)), fmt.Sprintf("%.1f–%.1f", slices.Min(x.Seconds), slices.Max(x.Seconds))})
+		t = append(t, []string{x.Task, fmt.Sprintf("%.1f s", x.Seconds)})
 	}
 	return t
 }
 
-// fleetRound measures the control plane with many volumes. -cases selects among "cluster",
+// fleet measures the control plane with many volumes, once: each task repeats its operation.
+// -cases selects among "cluster",
 // "restore", "standby" and "boot".
-func (h *harness) fleetRound(ctx context.Context, round int) (err error) {
+func (h *harness) fleet(ctx context.Context) (err error) {
 	if h.cases.MatchString("cluster") {
 		err = h.clusterFleet(ctx)
 	}
 	if err == nil && h.cases.MatchString("restore") {
-		err = h.withTier(ctx, round, (*tier).start, (*tier).restoreAll)
+		err = h.withTier(ctx, 0, (*tier).start, (*tier).restoreAll)
 	}
 	if err == nil && h.cases.MatchString("standby") {
-		err = h.withTier(ctx, round, (*tier).start, (*tier).promote)
+		err = h.withTier(ctx, 0, (*tier).start, (*tier).promote)
 	}
 	if err == nil && h.cases.MatchString("boot") {
-		err = h.withTier(ctx, round, (*tier).start, (*tier).bootStorm)
+		err = h.withTier(ctx, 0, (*tier).start, (*tier).bootStorm)
 	}
 	return err
 }
@@ -183,7 +182,7 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 		victim.process.kill()
 		var group errgroup.Group
 		group.Go(writeAll)
-		failover := h.timed(ctx, "Failover of one of that node's volumes", nil, func() error { return survivor.writeOnce(ctx, moved) })
+		failover := h.timed(ctx, fmt.Sprint("Failover of one of that node's volumes, with a lease of ", cmp.Or(h.o.Lease, config.DefaultLease)), nil, func() error { return survivor.writeOnce(ctx, moved) })
 		return errors.Join(failover, group.Wait())
 	})
 }

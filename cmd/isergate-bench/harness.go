@@ -167,8 +167,8 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 			return nil, err
 		}
 	}
-	for round := 0; o.Parts.Fleet && round < o.Rounds; round++ {
-		if err := h.fleetRound(ctx, round); err != nil {
+	if o.Parts.Fleet {
+		if err := h.fleet(ctx); err != nil {
 			return nil, err
 		}
 	}
