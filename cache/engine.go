@@ -100,6 +100,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		rebuilders: destage.NewBuilders(2),
 		integrity: integrity.Node{
 			FS: opt.FS, Dir: filepath.Join(opt.Dir, "damage"), ScrubInterval: opt.Scrub.Interval, ScrubReadPeriod: opt.Scrub.ReadPeriod,
+			Mirrors: opt.Mirrors,
 		},
 	}
 	e.node.FormatLevel.Store(int32(opt.FormatLevel))

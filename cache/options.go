@@ -41,6 +41,7 @@ type Options struct {
 
 	Collection CollectionOptions
 	Scrub      ScrubOptions
+	Mirrors    Mirrors // may be nil
 
 	// FormatLevel selects the stored formats: 2, the default, 3 or 4. See Engine.RaiseFormatLevel.
 	FormatLevel int

@@ -146,7 +146,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	}
 	ok = true
 	// A former owner that is past a cut may still store a checkpoint there, which this one overrides.
-	if state.Truncated != nil || state.Cut.Objects > 0 {
+	if state.Truncated != nil || state.Cut.Objects > 0 || state.Updating {
 		if err := v.home.WriteFirstCheckpoint(ctx); err != nil {
 			return nil, none, errors.Join(err, e.Forget(context.WithoutCancel(ctx), v.id, nil, false))
 		}

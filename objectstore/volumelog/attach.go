@@ -50,6 +50,9 @@ type State struct {
 	// Damaged lists checkpoints that could not be used; the log replaced them.
 	Damaged []Damage
 	Cut     Cut // objects that were left out because they follow a hole
+	// Updating means that the log ended at a temporary fence. The update of the copy may still remove
+	// that, so the caller must write a checkpoint.
+	Updating bool
 	// Snapshots is the table at Position, if the log was read from a checkpoint or from its start.
 	Snapshots *SnapshotTable
 
@@ -221,7 +224,7 @@ func (w *walker) state(epoch, generation uint64) State {
 	return State{
 		Epoch: epoch, Generation: generation, Position: Position{epoch, 1}, LSN: w.lsn, Time: w.time,
 		Attributes: w.attributes, Objects: w.objects, Fences: w.fences, Checkpoint: w.loaded, Damaged: w.damaged, Cut: w.cut,
-		Snapshots: w.snapshots,
+		Snapshots: w.snapshots, Updating: w.updating,
 	}
 }
 

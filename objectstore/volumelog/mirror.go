@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,8 @@ type Mirror struct {
 	Objects, Bytes, TotalBytes atomic.Int64
 	// Present counts the objects that did not have to be copied.
 	Present atomic.Int64
+
+	pair *Pair // nil unless a gateway keeps the copy current
 }
 
 // Mirrored is the outcome for one volume.
@@ -58,8 +61,10 @@ type mirrorPlan struct {
 	objects    []objectstore.Info // in key order
 	manifests  []objectstore.Info // copied last, so that none refers to a missing object
 	present    map[string]objectstore.Info
-	accepted   map[Position]bool // damaged objects whose loss an operator has accepted
-	checkpoint Position          // the source's newest
+	accepted   map[Position]bool  // damaged objects whose loss an operator has accepted
+	checkpoint Position           // the source's newest
+	table      *SnapshotTable     // the source's, at end
+	beyond     []objectstore.Info // the source's log objects from end on
 	records    newestRecords
 	tempFences []Position  // in the destination, in order; present does not list them
 	vanished   atomic.Bool // the source's owner has deleted a listed object
@@ -213,7 +218,7 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	if err := m.checkHistory(ctx, id, source, p.present); err != nil {
 		return nil, err
 	}
-	p.checkpoint, p.records = w.newest, newestRecords{}
+	p.checkpoint, p.table, p.records = w.newest, w.snapshots, newestRecords{}
 	for _, key := range slices.Sorted(maps.Keys(source)) {
 		p.records.add(id, key)
 		revision, isDisk := parsePosition(strings.TrimPrefix(key, diskPrefix(id)))
@@ -223,6 +228,9 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 		copied, present := p.present[key]
 		checkpoint := strings.HasPrefix(key, checkpointPrefix(id))
 		later := checkpoint && key > checkpointKey(id, w.newest) || strings.HasPrefix(key, logPrefix(id)) && key >= LogKey(id, w.pos)
+		if later && !checkpoint {
+			p.beyond = append(p.beyond, source[key])
+		}
 		switch {
 		case present && (!m.Recheck || copied.Size != source[key].Size), later && p.Err == nil, key == tombstoneKey(id):
 		case checkpoint, strings.HasPrefix(key, volumePrefix(id)+"snapshot/"), isDisk && revision.Seq > 1: // the end of an import
@@ -286,7 +294,7 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 		dead := inLog && p.Seq > 0 && collectable(p)
 		if !found {
 			if inLog && !dead || isCheckpoint && !collectable(at) || key == tombstoneKey(id) {
-				return badCopyf("the destination is newer or has a different history: the source lacks %s", key)
+				return &differsError{key, badCopyf("the destination is newer or has a different history: the source lacks %s", key)}
 			}
 			continue
 		}
@@ -307,8 +315,24 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 	return nil
 }
 
+// differsError names the key at which a copy departs from its source.
+type differsError struct {
+	key string
+	error
+}
+
+func (e *differsError) Unwrap() error { return e.error }
+
 func errDiffers(key string) error {
-	return badCopyf("%s differs between the buckets: one is damaged, or they have different histories", key)
+	return &differsError{key, badCopyf("%s differs between the buckets: one is damaged, or they have different histories", key)}
+}
+
+// reserve waits for the memory to copy an object.
+func (m *Mirror) reserve(ctx context.Context, o objectstore.Info) (release func(), err error) {
+	if m.pair == nil {
+		return func() {}, nil
+	}
+	return m.pair.Reserve(ctx, o.Size)
 }
 
 // copyVolume carries out one of the plans of a pass. It may replace and carry out those of clones.
@@ -344,7 +368,12 @@ func (m *Mirror) copyObjects(ctx context.Context, p *mirrorPlan, objects []objec
 	copies, ctx := errgroup.WithContext(ctx)
 	copies.SetLimit(mirrorParallel)
 	for _, o := range objects {
+		release, err := m.reserve(ctx, o)
+		if err != nil {
+			return cmp.Or(copies.Wait(), err)
+		}
 		copies.Go(func() error {
+			defer release()
 			body, err := m.fetch(ctx, p, o)
 			if body == nil {
 				return err
@@ -402,14 +431,17 @@ func (m *Mirror) read(ctx context.Context, p *mirrorPlan, o objectstore.Info) (b
 	return body, err
 }
 
-// write puts an object unless it is present, and reads it back.
+// write puts an object unless it is present, and reads it back. A Pair trusts a put that succeeds, as
+// an upload does.
 func (m *Mirror) write(ctx context.Context, key string, body []byte, present bool) error {
 	if !present {
 		err := m.To.PutIfAbsent(ctx, key, body)
 		if present = errors.Is(err, objectstore.ErrExists); err != nil && !present {
 			return about("put", key, err)
 		}
-		m.Objects.Add(1)
+		if m.Objects.Add(1); m.pair != nil && !present {
+			return nil
+		}
 	}
 	err := certainOf(func() error {
 		got, err := m.To.Get(ctx, key, int64(len(body)))

@@ -218,10 +218,15 @@ func (u *updater) copyRun(ctx context.Context, wanted func(Position) bool) (bool
 		}
 	}
 	for i, o := range run {
-		if runCtx.Err() != nil {
+		release, err := u.reserve(runCtx, o) // in order, because it is held while earlier ones are copied
+		if err != nil {
+			break
+		} else if runCtx.Err() != nil {
+			release()
 			break
 		}
 		copies.Go(func() error {
+			defer release()
 			body, err := u.fetch(runCtx, u.p, o)
 			if err != nil {
 				return err
@@ -329,6 +334,9 @@ func (u *updater) updateClone(ctx context.Context, pin Pin) error {
 	}
 	if needed, err := inherits(); !needed || err != nil {
 		return err
+	}
+	if u.pair != nil && u.pair.Owned(pin.Clone) {
+		return u.halt(fmt.Errorf("%w: its clone %s must be copied first", ErrOutOfTurn, pin.Clone))
 	}
 	p, err := u.plan(ctx, pin.Clone) // the flatten may be newer than an earlier plan
 	if errors.Is(err, ErrBadCopy) {

@@ -87,9 +87,10 @@ func (w *walker) checkPurged(ctx context.Context, highest uint64) error {
 // purger is one attempt to purge a volume.
 type purger struct {
 	walker
-	owner Owner
-	final *tombstone // at the fixed key; nil until that is known
-	last  uint64     // the epoch that still needs a fence; 0 if none does
+	owner     Owner
+	final     *tombstone // at the fixed key; nil until that is known
+	last      uint64     // the epoch that still needs a fence; 0 if none does
+	extraPins []Pin      // of a copy's source
 }
 
 // BeginPurge irrevocably marks the volume as purged, and deletes nothing. It lets a caller settle
@@ -208,7 +209,13 @@ func (p *purger) fence(ctx context.Context) error {
 		return err
 	}
 	parent, _ := table.Origin()
-	p.final, err = putTombstone(ctx, p.b, tombstone{p.id, p.owner.Nodes[0], time.Now().UTC(), parent.Volume, table.Pins()})
+	pins := table.Pins()
+	for _, pin := range p.extraPins {
+		if !slices.Contains(pins, pin) {
+			pins = append(pins, pin)
+		}
+	}
+	p.final, err = putTombstone(ctx, p.b, tombstone{p.id, p.owner.Nodes[0], time.Now().UTC(), parent.Volume, pins})
 	return err
 }
 

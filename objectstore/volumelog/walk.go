@@ -78,6 +78,7 @@ type walker struct {
 	lagging bool
 
 	objects, fences int
+	updating        bool // a temporary fence was passed
 	loaded          *Manifest
 	damaged         []Damage
 	cut             Cut
@@ -472,6 +473,7 @@ func (w *walker) takeFence(ctx context.Context, h *Header) error {
 		w.onFence(w.pos)
 	}
 	w.fences++
+	w.updating = w.updating || h.Writer == tempFencer
 	w.pos = Position{Epoch: h.nextEpoch()}
 	w.writer = Identity{}
 	return nil

@@ -161,11 +161,11 @@ func (h *Home) putMap(ctx context.Context, w *volumelog.Writer, view *homemap.Sn
 	c, chain := volumelog.Checkpoint{Position: at.Position, LSN: at.LSN, Time: at.Time}, h.chain.Load()
 	switch {
 	case chain != nil && h.env.Format4():
-		m, uploaded, err = chain.Write(ctx, c, entriesOf(view), at.Snapshots, o)
+		m, uploaded, err = chain.Write(ctx, c, EntriesOf(view), at.Snapshots, o)
 	case o.Snapshots == nil && o.Snapshot == uuid.Nil:
-		m, err = w.WriteCheckpoint(ctx, c, entriesOf(view))
+		m, err = w.WriteCheckpoint(ctx, c, EntriesOf(view))
 	default:
-		m, err = w.WriteMap(ctx, c, entriesOf(view), o)
+		m, err = w.WriteMap(ctx, c, EntriesOf(view), o)
 	}
 	if err == nil && !m.Layered {
 		uploaded = m.Bytes()
@@ -174,8 +174,8 @@ func (h *Home) putMap(ctx context.Context, w *volumelog.Writer, view *homemap.Sn
 	return m, uploaded, err
 }
 
-// entriesOf yields a map in the form of a checkpoint.
-func entriesOf(snap *homemap.Snapshot) iter.Seq2[volumelog.Entry, error] {
+// EntriesOf yields a map in the form of a checkpoint.
+func EntriesOf(snap *homemap.Snapshot) iter.Seq2[volumelog.Entry, error] {
 	return func(yield func(volumelog.Entry, error) bool) {
 		err := snap.Walk(func(x extent.Extent) error {
 			if !yield(EntryOf(x), nil) {

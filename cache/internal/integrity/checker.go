@@ -29,6 +29,7 @@ type Node struct {
 	Dir string // of the files that list known damage
 
 	ScrubInterval, ScrubReadPeriod time.Duration // see cache.ScrubOptions
+	Mirrors                        Mirrors       // may be nil
 
 	scrubReads sync.Map // scrubRead to *sharedRead
 }

@@ -63,7 +63,7 @@ func (c *Checker) recheckDamage(ctx context.Context) error {
 		if o.Accepted || confirmed == recheckObjects {
 			return false, nil
 		}
-		ok, err := c.home.Intact(ctx, o.Position)
+		ok, err := c.intactOrRepaired(ctx, o.Position)
 		if !ok {
 			confirmed++
 		}

@@ -109,7 +109,15 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 		return err
 	}
 	c.host.Sweep()
-	return c.scrubSnapshots(ctx, share, check)
+	if c.node.Mirrors != nil {
+		c.node.Mirrors.Scrub(c.home.Bucket.URL(), c.env.ID, (&scrubShare{node: c.node, pass: pass}).has)
+	}
+	return c.scrubSnapshots(ctx, share, func(p volumelog.Position) (ok bool, err error) {
+		if ok, err = check(p); !ok && err == nil {
+			ok, err = c.repairFromMirror(ctx, p)
+		}
+		return ok, err
+	})
 }
 
 // scrubShare is what one pass reads. Of the rest it checks that the inventory lists it.

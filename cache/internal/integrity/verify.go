@@ -46,6 +46,13 @@ func (c *Checker) Verify(ctx context.Context) (result Verification, err error) {
 		if err != nil {
 			return err
 		}
+		for p := range bad {
+			if repaired, err := c.repairFromMirror(ctx, p); err != nil {
+				return err
+			} else if repaired {
+				delete(bad, p)
+			}
+		}
 		if err := c.verifyLog(ctx, nil); err != nil {
 			return err
 		}
@@ -58,7 +65,7 @@ func (c *Checker) Verify(ctx context.Context) (result Verification, err error) {
 				return !damaged, nil
 			}
 			result.Objects++
-			return c.home.Intact(ctx, p)
+			return c.intactOrRepaired(ctx, p)
 		})
 		if err != nil {
 			return err
@@ -76,7 +83,7 @@ func (c *Checker) Verify(ctx context.Context) (result Verification, err error) {
 // AcceptLoss stops reporting the objects now known to be damaged, and writes a checkpoint past them.
 func (c *Checker) AcceptLoss(ctx context.Context) (lost []DamagedObject, err error) {
 	err = c.InTask(ctx, &c.recheck, func(ctx context.Context) (err error) {
-		lost, err = c.reconcileDamage(ctx, func(o damagedData) (bool, error) { return c.home.Intact(ctx, o.Position) })
+		lost, err = c.reconcileDamage(ctx, func(o damagedData) (bool, error) { return c.intactOrRepaired(ctx, o.Position) })
 		lost = slices.DeleteFunc(lost, func(o DamagedObject) bool { return o.Accepted })
 		if err != nil || len(lost) == 0 {
 			return err

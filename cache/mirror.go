@@ -1,0 +1,63 @@
+package cache
+
+import (
+	"context"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/internal/home"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// Mirrors gives the scrub access to the mirrors of a bucket, which it names by URL.
+type Mirrors interface {
+	// Repair puts a data object of holder back from a mirror, and reports whether one had it. holder
+	// is the volume or one of its ancestors.
+	Repair(ctx context.Context, bucket string, volume, holder uuid.UUID, p volumelog.Position) (bool, error)
+	// Scrub starts a check of the volume's mirrors that reads the selected objects. It must not block.
+	Scrub(bucket string, volume uuid.UUID, selected func(volumelog.Position) bool)
+}
+
+// BucketURL returns the URL of the bucket that the volume uses now.
+func (v *Volume) BucketURL() string { return v.home.Bucket.URL() }
+
+// BridgeGapIn prepares a copy that lacks uploaded objects to replace the volume's bucket. The copy
+// gets the volume's map, and a damage record for the missing objects. BridgeGapIn returns the size
+// of the live data in those. Uploads must be paused until EndEpoch has returned.
+func (v *Volume) BridgeGapIn(ctx context.Context, copied objectstore.Bucket) (missingBytes int64, err error) {
+	if err := v.serving(); err != nil {
+		return 0, err
+	}
+	view, at, err := v.home.View(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer view.Close()
+	u := v.Uploaded()
+	if u.Position, u.LSN, u.Time = at.Position, at.LSN, at.Time; at.Position.IsZero() {
+		return 0, ErrOpening
+	}
+	return volumelog.BridgeGap(ctx, copied, v.id, volumelog.Gap{
+		Uploaded: u, Attributes: v.home.Attributes(at.Size), Snapshots: at.Snapshots, Entries: home.EntriesOf(view), Keys: v.home.Keys,
+	})
+}
+
+// EndEpoch gives up the epoch that this node has opened in the bucket, if any. The volume stays
+// served, and continues in the next epoch with all that follows the object watermark.
+func (v *Volume) EndEpoch(ctx context.Context) error {
+	w := v.home.Writer()
+	if w == nil {
+		return nil
+	}
+	for (destageHost{v}).RenewEpoch(); v.home.Writer() == w && v.over() == nil; {
+		if err := backoff.Sleep(ctx, epochPoll); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const epochPoll = 10 * time.Millisecond

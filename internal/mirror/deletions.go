@@ -1,0 +1,256 @@
+package mirror
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// The gateway records each of its deletions in the source, before it makes it:
+//
+//	mirrors/<mirror>/deletions/<time>-<volume>-<random>
+//
+// <mirror> derives from the secret, and <time> is in nanoseconds, as 16 hex digits. The object is
+// an HMAC-SHA-256 of key and JSON, and then the JSON of a deletion.
+
+const (
+	maxRecord     = 4 << 20
+	maxUnrecorded = 1 << 10 // records that wait in memory for a source that refuses them
+	sweepRecords  = 256     // of one volume, in one pass
+	// minDelay leaves the source time to carry a recorded deletion out.
+	minDelay = 5 * time.Second
+	listPage = 1000
+)
+
+type deletion struct {
+	key   string
+	Keys  []string         `json:"keys,omitempty"`
+	Purge *volumelog.Owner `json:"purge,omitempty"`
+}
+
+func sign(secret []byte, key string, text []byte) []byte {
+	mac := hmac.New(sha256.New, secret)
+	fmt.Fprintf(mac, "%q%s", key, text)
+	return mac.Sum(nil)
+}
+
+func recordPrefix(secret []byte) string {
+	return fmt.Sprintf("mirrors/%x/deletions/", sign(secret, "id", nil)[:8])
+}
+
+func (m *Mirror) recordKey(volume uuid.UUID) string {
+	return fmt.Sprintf("%s%016x-%s-%.16s", recordPrefix(m.Secret), time.Now().UnixNano(), volume, rand.Text())
+}
+
+// parseRecordName parses the part of a key after the prefix.
+func parseRecordName(name string) (at time.Time, volume uuid.UUID, ok bool) {
+	const uuidLength = 36
+	digits, rest, _ := strings.Cut(name, "-")
+	nanos, err := strconv.ParseInt(digits, 16, 64)
+	if err == nil {
+		volume, err = uuid.Parse(rest[:min(len(rest), uuidLength)])
+	}
+	return time.Unix(0, nanos), volume, err == nil
+}
+
+func (d *deletion) encode(secret []byte) []byte {
+	text, _ := json.Marshal(d) // strings and numbers always encode
+	return append(sign(secret, d.key, text), text...)
+}
+
+func decodeDeletion(secret []byte, key string, body []byte) (*deletion, error) {
+	if len(body) < sha256.Size || !hmac.Equal(body[:sha256.Size], sign(secret, key, body[sha256.Size:])) {
+		return nil, fmt.Errorf("%w: %s fails authentication", objectstore.ErrCorrupt, key)
+	}
+	d := &deletion{key: key}
+	return d, json.Unmarshal(body[sha256.Size:], d)
+}
+
+func (m *Mirror) recordDeletion(ctx context.Context, keys []string) {
+	byVolume := map[uuid.UUID][]string{}
+	for _, key := range keys {
+		if id := volumelog.ParseKey(key).Volume; id != uuid.Nil {
+			byVolume[id] = append(byVolume[id], key)
+		}
+	}
+	for id, keys := range byVolume {
+		m.record(ctx, &deletion{key: m.recordKey(id), Keys: keys})
+	}
+}
+
+func (m *Mirror) recordPurge(ctx context.Context, id uuid.UUID) error {
+	owner, err := volumelog.LastOwner(ctx, m.From, id)
+	if err != nil && !errors.Is(err, objectstore.ErrCorrupt) && !errors.Is(err, objectstore.ErrNotFound) {
+		return err
+	}
+	m.record(ctx, &deletion{key: m.recordKey(id), Purge: &owner})
+	return nil
+}
+
+// record stores d, or keeps it for flushRecords. A lost record only leaves garbage in the mirror.
+func (m *Mirror) record(ctx context.Context, d *deletion) (stored bool) {
+	err := m.From.PutIfAbsent(ctx, d.key, d.encode(m.Secret))
+	if err == nil || errors.Is(err, objectstore.ErrExists) {
+		return true
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.unrecorded) < maxUnrecorded {
+		m.unrecorded = append(m.unrecorded, d)
+	}
+	return false
+}
+
+func (m *Mirror) flushRecords(ctx context.Context) {
+	for {
+		var d *deletion
+		m.mu.Lock()
+		if len(m.unrecorded) > 0 {
+			d, m.unrecorded = m.unrecorded[0], m.unrecorded[1:]
+		}
+		m.mu.Unlock()
+		if d == nil || !m.record(ctx, d) {
+			return
+		}
+	}
+}
+
+// DropRecords deletes the pending deletions of a mirror that has been removed.
+func DropRecords(ctx context.Context, source objectstore.Bucket, secret []byte) error {
+	for {
+		page, err := source.List(ctx, recordPrefix(secret), "", listPage)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		keys := make([]string, len(page))
+		for i, o := range page {
+			keys[i] = o.Key
+		}
+		if err := source.Delete(ctx, keys...); err != nil || len(page) < listPage {
+			return err
+		}
+	}
+}
+
+// sweeper carries out the deletions that are due.
+type sweeper struct {
+	*Mirror
+	every     time.Duration
+	postponed map[uuid.UUID]*postponement
+}
+
+// postponement spaces out the attempts for a volume whose copy still needs deleted objects.
+type postponement struct {
+	retry backoff.Backoff
+	until time.Time
+	last  string // the newest record that was due
+}
+
+func (w *sweeper) sweep(ctx context.Context) error {
+	due, err := w.listDue(ctx)
+	if err != nil {
+		return err
+	}
+	postponed := map[uuid.UUID]*postponement{}
+	for id, records := range due {
+		p, last := w.postponed[id], records[len(records)-1]
+		if p == nil || p.last != last {
+			p = &postponement{retry: backoff.New(w.every, 24*time.Hour), last: last}
+		}
+		if postponed[id] = p; time.Now().Before(p.until) {
+			continue
+		}
+		for ; len(records) > 0 && ctx.Err() == nil; records = records[min(len(records), sweepRecords):] {
+			if err := w.sweepVolume(ctx, id, records[:min(len(records), sweepRecords)]); err != nil && ctx.Err() == nil {
+				w.log.Warn("cannot pass deletions on to the mirror; will retry", "uuid", id, "err", err)
+				break
+			}
+		}
+		p.until = time.Now().Add(p.retry.Next())
+	}
+	w.postponed = postponed
+	return nil
+}
+
+// listDue returns the keys of the records that are due, oldest first.
+func (w *sweeper) listDue(ctx context.Context) (map[uuid.UUID][]string, error) {
+	due, prefix := map[uuid.UUID][]string{}, recordPrefix(w.Secret)
+	for after := ""; ; {
+		page, err := w.From.List(ctx, prefix, after, listPage)
+		if err != nil {
+			return nil, err
+		}
+		for _, o := range page {
+			at, id, ok := parseRecordName(strings.TrimPrefix(o.Key, prefix))
+			if after = o.Key; ok && time.Since(at) < max(w.DeleteAfter, minDelay) {
+				return due, nil
+			} else if ok {
+				due[id] = append(due[id], o.Key)
+			}
+		}
+		if len(page) < listPage {
+			return due, nil
+		}
+	}
+}
+
+// sweepVolume carries out records of one volume, and deletes those that leave nothing to do.
+func (w *sweeper) sweepVolume(ctx context.Context, id uuid.UUID, names []string) error {
+	var records []*deletion
+	var keys, finished []string
+	for _, name := range names {
+		body, err := w.From.Get(ctx, name, maxRecord)
+		var d *deletion
+		if err == nil {
+			d, err = decodeDeletion(w.Secret, name, body)
+		}
+		switch {
+		case errors.Is(err, objectstore.ErrNotFound):
+			continue
+		case errors.Is(err, objectstore.ErrCorrupt), errors.Is(err, objectstore.ErrTooLarge):
+			w.log.Warn("ignoring a record of deletions", "key", name, "err", err)
+			continue
+		case err == nil && d.Purge != nil:
+			err = w.pair.Purge(ctx, id, *d.Purge)
+		}
+		if errors.Is(err, volumelog.ErrDiverged) {
+			w.set.opt.Event("warning", "mirror_diverged", id, fmt.Sprintf("the purge is not passed on to mirror %s: %v", w.Name, err))
+		} else if err != nil {
+			return err
+		}
+		records, keys = append(records, d), append(keys, d.Keys...)
+	}
+	needed := map[string]bool{}
+	if len(keys) > 0 {
+		left, err := w.pair.Delete(ctx, id, keys)
+		if err != nil && !errors.Is(err, volumelog.ErrDiverged) { // its new owner collects it
+			return err
+		}
+		for _, key := range left {
+			needed[key] = true
+		}
+	}
+	for _, d := range records {
+		if !slices.ContainsFunc(d.Keys, func(key string) bool { return needed[key] }) {
+			finished = append(finished, d.key)
+		}
+	}
+	if len(finished) == 0 {
+		return nil
+	}
+	return w.From.Delete(ctx, finished...)
+}

@@ -1,0 +1,131 @@
+package mirror
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+func TestOnlyTheGatewaysDeletionsArePassedOn(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.write(v, 80)
+		r.wait(v)
+		vanished := volumelog.LogKey(v.ID(), volumelog.Position{Epoch: 1, Seq: 1}) // overwritten by now
+		r.must(r.first.Delete(r.ctx, vanished))
+		forged := &deletion{key: r.mirror.recordKey(v.ID()), Keys: []string{vanished}}
+		r.must(r.first.PutIfAbsent(r.ctx, forged.key, forged.encode([]byte("another secret"))))
+		r.collect(v)
+		r.wait(v)
+		deleted := r.onlyIn(r.second, r.first)
+		r.restart()
+		time.Sleep(deleteAfter - time.Minute)
+		if kept := r.onlyIn(r.second, r.first); len(kept) < 10 || !slices.Equal(kept, deleted) {
+			t.Errorf("%d of %d deleted objects are kept during the delay", len(kept), len(deleted))
+		}
+		time.Sleep(deleteAfter)
+		if kept := r.onlyIn(r.second, r.first); !slices.Equal(kept, []string{vanished}) {
+			t.Errorf("after the delay the mirror keeps %v", kept)
+		}
+		if records := r.list(r.first, "mirrors/"); !slices.Equal(records, []string{forged.key}) {
+			t.Errorf("records left: %v", records)
+		}
+	})
+}
+
+func TestEmptiedSourceDeletesNothing(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.write(v, 20)
+		r.wait(v)
+		before := r.list(r.second, "")
+		r.must(r.first.Delete(r.ctx, r.list(r.first, "")...))
+		r.restart()
+		time.Sleep(3 * deleteAfter)
+		if s := r.mirror.Status(v.ID()); s.State != Failing || !slices.Equal(before, r.list(r.second, "")) {
+			t.Errorf("status %+v; the mirror has %d of %d objects", s, len(r.list(r.second, "")), len(before))
+		}
+	})
+}
+
+func TestPurgeIsDelayed(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.write(v, 20)
+		c := r.clone(v, "c")
+		r.wait(v, c)
+		r.unwatch()
+		for _, id := range []uuid.UUID{v.ID(), c.ID()} {
+			r.must(r.engine.Forget(r.ctx, id, r.set.Tap(r.from), true))
+			r.restart()
+			time.Sleep(deleteAfter - time.Minute)
+			r.rehearse(id, cache.RestoreOptions{})
+			time.Sleep(deleteAfter)
+			if _, _, err := volumelog.Restore(r.ctx, r.second, id, volumelog.NewIdentity(uuid.New()), volumelog.Replay{}); !errors.Is(err, volumelog.ErrPurged) {
+				t.Errorf("restore after the delay: %v", err)
+			}
+		}
+		for _, key := range r.list(r.second, "volumes/") {
+			if o, _ := r.second.Head(r.ctx, key); o.Size > volumelog.HeaderBlock {
+				t.Errorf("%s remains", key)
+			}
+		}
+		if records := r.list(r.first, "mirrors/"); len(records) > 0 {
+			t.Errorf("records left: %v", records)
+		}
+	})
+}
+
+func TestParentIsPurgedDuringAnOutage(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.must(r.mirror.Wait(r.ctx, v.ID()))
+		r.to.Down(objectstore.ErrTransient)
+		r.write(v, 20)
+		c := r.clone(v, "c")
+		r.must(r.engine.Forget(r.ctx, v.ID(), r.set.Tap(r.from), true))
+		r.restart()
+		r.to.Down(nil)
+		time.Sleep(deleteAfter / 2)
+		if s := r.mirror.Status(c.ID()); s.State != Failing || s.LSN != 0 {
+			t.Errorf("status %+v before the purge", s)
+		}
+		time.Sleep(deleteAfter)
+		r.wait(c)
+		r.rehearse(c.ID(), cache.RestoreOptions{})
+	})
+}
+
+func TestDeletedVolumeIsCompleted(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		r.to.Down(objectstore.ErrTransient)
+		v := r.create("v")
+		s := v.Status()
+		d, err := volumelog.PrepareDeletion(r.ctx, r.first, v.ID(), volumelog.Owner{Nodes: []uuid.UUID{v.Uploaded().Writer.Node}, Epoch: s.Epoch, Generation: s.Generation})
+		r.must(errors.Join(err, r.engine.Forget(r.ctx, v.ID(), nil, false), d.Put(r.ctx, r.set.Tap(r.from))))
+		r.restart()
+		r.to.Down(nil)
+		time.Sleep(time.Minute)
+		r.rehearse(v.ID(), cache.RestoreOptions{})
+	})
+}
+
+func FuzzRecord(f *testing.F) {
+	secret := []byte("secret")
+	d := &deletion{key: "0000000000000001-" + uuid.Nil.String() + "-x", Keys: []string{"a"}}
+	f.Add(d.key, d.encode(secret))
+	f.Fuzz(func(t *testing.T, key string, body []byte) {
+		parseRecordName(key)
+		volumelog.ParseKey(key)
+		if got, err := decodeDeletion(secret, key, body); err == nil && (key != d.key || !slices.Equal(got.Keys, d.Keys)) {
+			t.Errorf("accepted %q under %q", body, key)
+		}
+	})
+}

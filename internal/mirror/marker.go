@@ -1,0 +1,106 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+// MarkerKey names the object that marks a bucket as a mirror. Each node reads it once a minute, to
+// learn whether the bucket is reachable and has not been emptied.
+const MarkerKey = "mirror-of"
+
+const (
+	probeEvery   = time.Minute
+	probeTimeout = 30 * time.Second
+	maxMarker    = 8 << 10
+)
+
+type marker struct {
+	Source  string    `json:"source"`
+	Name    string    `json:"name"`
+	Created time.Time `json:"created"`
+}
+
+// SourceOf returns the URL of the bucket that b mirrors, or "" if it is not a mirror.
+func SourceOf(ctx context.Context, b objectstore.Bucket) (string, error) {
+	body, err := b.Get(ctx, MarkerKey, maxMarker)
+	if errors.Is(err, objectstore.ErrNotFound) {
+		return "", nil
+	} else if err != nil {
+		return "", err
+	}
+	var found marker
+	if err := json.Unmarshal(body, &found); err != nil {
+		return "", fmt.Errorf("%w: %s: %v", objectstore.ErrCorrupt, MarkerKey, err)
+	}
+	return found.Source, nil
+}
+
+func (m *Mirror) watchBucket() {
+	retry := backoff.New(200*time.Millisecond, 5*time.Second)
+	for {
+		if m.checkMarker(m.ctx) != nil {
+			if retry.Wait(m.ctx) != nil {
+				return
+			}
+			continue
+		}
+		retry.Reset()
+		if backoff.Sleep(m.ctx, time.Second) != nil || !m.probe.wait(m.ctx, probeEvery) {
+			return
+		}
+	}
+}
+
+// checkMarker probes the mirror. A marker that is missing or new voids all watermarks.
+func (m *Mirror) checkMarker(caller context.Context) error {
+	ctx, cancel := context.WithTimeout(caller, probeTimeout)
+	defer cancel()
+	to := objectstore.WithRetry(m.To, objectstore.RetryOptions{Budget: time.Second})
+	body, err := to.Get(ctx, MarkerKey, maxMarker)
+	emptied := errors.Is(err, objectstore.ErrNotFound)
+	if emptied {
+		body, _ = json.Marshal(marker{m.source, m.Name, time.Now().UTC()}) // strings and a current time always encode
+		if err = to.PutIfAbsent(ctx, MarkerKey, body); errors.Is(err, objectstore.ErrExists) {
+			body, err = to.Get(ctx, MarkerKey, maxMarker)
+		}
+	}
+	if caller.Err() != nil {
+		return caller.Err()
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if (m.down == nil) != (err == nil) {
+		m.log.Warn("mirror reachability changed", "reachable", err == nil, "err", err)
+		m.probe.raise()
+		m.chores.raise()
+	}
+	nonce := m.nonce
+	if m.down = err; err == nil {
+		nonce = fmt.Sprint(xxh3.Hash(body))
+	}
+	if m.nonce != "" && (emptied || nonce != m.nonce) {
+		m.rescan = true
+		for _, s := range m.streams {
+			s.forgetLocked()
+		}
+	}
+	m.nonce = nonce
+	m.broadcast()
+	return err
+}
+
+// awaitBucket waits until the last probe has succeeded.
+func (m *Mirror) awaitBucket(ctx context.Context) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.await(ctx, m.mu, func() bool { return m.down == nil && m.nonce != "" })
+}

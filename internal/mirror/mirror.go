@@ -1,0 +1,351 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	parallelSyncs  = 16 // volumes that catch up at a time
+	parallelScrubs = 2
+	parallelPuts   = 64
+	// failingAfter is the lag from which a volume's error is shown. Most pass with a retry.
+	failingAfter = 10 * time.Second
+)
+
+// ErrNotMirrored means that this node does not upload the volume to the mirror's source.
+var ErrNotMirrored = errors.New("this node does not upload the volume to the mirrored bucket")
+
+// Config describes a mirror.
+type Config struct {
+	Name     string
+	From, To objectstore.Bucket // From is not tapped. The caller closes both
+	// DeleteAfter is how long the mirror keeps what the gateway has deleted from the source.
+	DeleteAfter time.Duration
+	// Secret authenticates the records of deletions. All nodes use the same.
+	Secret []byte
+}
+
+// State is the state of a volume in a mirror.
+type State string
+
+// The states.
+const (
+	Unknown  State = "unknown"  // this node has not opened the volume's log
+	Syncing  State = "syncing"  // the first copy, or a comparison with the source
+	Current  State = "current"  // each upload is repeated as it happens
+	Failing  State = "failing"  // it is retried
+	Diverged State = "diverged" // the volume has another history there, and is left alone
+)
+
+// Status describes a volume in a mirror.
+type Status struct {
+	State State
+	// LSN is the watermark: a restore from the mirror reaches at least this write. It is 0 until the
+	// owner has compared the buckets once.
+	LSN  uint64
+	Time time.Time // of LSN
+	// Lag is the age of the oldest upload that the mirror may lack, or of the ownership if that is less.
+	Lag time.Duration
+	Err error // why it is Failing or Diverged
+}
+
+// Mirror is one mirror on one node. Its methods may be called concurrently.
+type Mirror struct {
+	Config
+	// Uploaded counts the bytes put to the mirror, and Downloaded those of them that were read from
+	// the source. Repaired counts the mirror's corrupt objects that were replaced.
+	Uploaded, Downloaded, Repaired atomic.Int64
+
+	set    *Set
+	mu     *sync.Mutex // the set's
+	source string      // the URL of From
+	pair   volumelog.Pair
+	log    *slog.Logger
+
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	syncs, scrubs, downloads *semaphore.Weighted
+	poll, probe, chores      signal
+	polling                  sync.Mutex // orders the calls of reconcile
+
+	// Guarded by mu.
+	condition
+	streams    map[uuid.UUID]*stream
+	held       map[uuid.UUID]int
+	queued     int                // uploads in all streams
+	kept       int64              // bytes of their bodies
+	nonce      string             // of the marker; empty until it has been read
+	down       error              // why the last probe failed
+	rescan     bool               // the source must be searched for deleted volumes again
+	orphans    map[uuid.UUID]bool // deleted volumes to be copied
+	unrecorded []*deletion
+}
+
+func newMirror(s *Set, c Config) *Mirror {
+	m := &Mirror{
+		Config: c, set: s, mu: &s.mu, source: c.From.URL(), log: s.opt.Logger.With("mirror", c.Name),
+		syncs: semaphore.NewWeighted(parallelSyncs), scrubs: semaphore.NewWeighted(parallelScrubs), downloads: semaphore.NewWeighted(s.opt.MemoryBytes / 2),
+		poll: make(signal, 1), probe: make(signal, 1), chores: make(signal, 1),
+		streams: map[uuid.UUID]*stream{}, held: map[uuid.UUID]int{}, orphans: map[uuid.UUID]bool{},
+	}
+	m.ctx, m.cancel = context.WithCancel(s.ctx)
+	to := counted{objectstore.WithLimit(c.To, parallelPuts), &m.Uploaded}
+	m.pair = volumelog.Pair{From: cached{c.From, m}, To: to, Owned: s.opt.Listed, Reserve: m.reserve}
+	return m
+}
+
+// goLocked runs f in the background, unless the mirror has stopped.
+func (m *Mirror) goLocked(f func()) bool {
+	if m.ctx.Err() != nil {
+		return false
+	}
+	m.running.Go(f)
+	return true
+}
+
+func (m *Mirror) reserve(ctx context.Context, bytes int64) (release func(), err error) {
+	bytes = min(bytes, m.set.opt.MemoryBytes/2)
+	if err := m.downloads.Acquire(ctx, bytes); err != nil {
+		return nil, err
+	}
+	return func() { m.downloads.Release(bytes) }, nil
+}
+
+func (m *Mirror) watchVolumes() {
+	for m.reconcile(); m.poll.wait(m.ctx, pollEvery); {
+		m.reconcile()
+	}
+}
+
+// reconcile gives each volume that this node uploads a stream for its epoch, and ends all others.
+func (m *Mirror) reconcile() {
+	m.polling.Lock()
+	defer m.polling.Unlock()
+	owned := map[uuid.UUID]volumelog.Uploaded{}
+	for _, v := range m.set.opt.Volumes() {
+		if u := v.Uploaded(); u.Writer != (volumelog.Identity{}) && v.BucketURL() == m.source {
+			owned[v.ID()] = u
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, s := range m.streams {
+		if owned[id].Writer != s.writer {
+			s.endLocked()
+		}
+	}
+	for id, u := range owned {
+		switch s := m.streams[id]; {
+		case s == nil:
+			s = &stream{m: m, id: id, epoch: u.Epoch, writer: u.Writer, behind: time.Now()}
+			m.streams[id] = s
+			s.resyncLocked()
+			m.broadcast()
+		case !s.running && !s.stale && len(s.queue) == 0 && s.end.Before(u.Position):
+			s.resyncLocked() // an upload has bypassed the tap
+		}
+	}
+}
+
+// Err returns why the mirror's bucket is unreachable from this node, or nil.
+func (m *Mirror) Err() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.down
+}
+
+// Status describes a volume that this node owns. It makes no request.
+func (m *Mirror) Status(id uuid.UUID) Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.streams[id]
+	if s == nil || s.ended {
+		return Status{State: Unknown, Err: m.down}
+	}
+	out := Status{State: Current, LSN: s.lsn, Time: s.time, Err: cmp.Or(m.down, s.err)}
+	if !s.behind.IsZero() {
+		out.Lag = time.Since(s.behind)
+	}
+	switch {
+	case s.diverged():
+		return Status{State: Diverged, Lag: out.Lag, Err: s.err}
+	case m.down != nil, s.err != nil && out.Lag >= failingAfter:
+		out.State = Failing
+	case s.stale || s.syncing || s.err != nil:
+		out.State, out.Err = Syncing, nil
+	}
+	return out
+}
+
+// Wait returns when the mirror has all that this node had uploaded of the volumes at the call. It
+// waits through outages, and for a volume's log to be opened. It returns volumelog.ErrDiverged at once.
+func (m *Mirror) Wait(ctx context.Context, ids ...uuid.UUID) error {
+	m.reconcile()
+	_ = m.checkMarker(ctx) // the bucket may have been emptied; the streams wait out a failure
+	goals := map[*stream]uint64{}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range ids {
+		if s := m.streams[id]; s != nil {
+			goals[s] = s.uploads
+		}
+	}
+	for _, id := range ids {
+		if err := m.waitLocked(ctx, id, goals); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *Mirror) waitLocked(ctx context.Context, id uuid.UUID, goals map[*stream]uint64) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.ctx, cancel)()
+	var s *stream
+	err := m.await(ctx, m.mu, func() bool {
+		s = m.streams[id]
+		return s != nil && !s.ended && (s.diverged() && !s.running || s.copied >= max(goals[s], s.floor))
+	})
+	switch {
+	case err == nil && s.diverged():
+		return s.err
+	case err == nil:
+		return nil
+	case m.ctx.Err() != nil:
+		return errors.New("the mirror was stopped")
+	case s == nil:
+		return fmt.Errorf("%w: %w", ErrNotMirrored, err)
+	case cmp.Or(m.down, s.err) != nil:
+		return fmt.Errorf("%w: %w", cmp.Or(m.down, s.err), err)
+	}
+	return err
+}
+
+// Verify compares a volume with the source, reads all of it in the mirror, and repairs that.
+func (m *Mirror) Verify(ctx context.Context, id uuid.UUID) error {
+	m.reconcile()
+	return m.verify(ctx, id, func(volumelog.Position) bool { return true })
+}
+
+func (m *Mirror) verify(ctx context.Context, id uuid.UUID, selected func(volumelog.Position) bool) error {
+	m.mu.Lock()
+	s := m.streams[id]
+	if s != nil && s.scrubbing && ctx == m.ctx { // an outage must not pile the passes up
+		m.mu.Unlock()
+		return nil
+	} else if s != nil {
+		s.scrubbing = true
+		defer s.change(func() { s.scrubbing = false })
+	}
+	m.mu.Unlock()
+	if err := m.scrubs.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	// First, because a sync cannot get past a corrupt header.
+	repaired, err := m.pair.Verify(ctx, id, selected)
+	m.scrubs.Release(1)
+	m.noteRepairs(id, repaired)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := m.streams[id]; s != nil {
+		s.resyncLocked()
+	}
+	if err != nil || ctx == m.ctx {
+		return err
+	}
+	return m.waitLocked(ctx, id, nil)
+}
+
+func (m *Mirror) noteRepairs(id uuid.UUID, n int) {
+	if n > 0 {
+		m.Repaired.Add(int64(n))
+		m.set.opt.Event("warning", "mirror_repaired", id, fmt.Sprintf("corrupt objects replaced in mirror %s: %d", m.Name, n))
+	}
+}
+
+// Hold stops work on a volume until release is called, so that the caller can change its copy. It
+// first lets the mirror finish what it can: until it is current, fails, or ctx ends.
+func (m *Mirror) Hold(ctx context.Context, id uuid.UUID) (release func()) {
+	m.reconcile()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.streams[id]
+	if s != nil {
+		goal, failures := s.uploads, s.failures
+		s.interruptBackoffLocked()
+		_ = m.await(ctx, m.mu, func() bool { return !s.running || s.copied >= goal || s.failures > failures || m.down != nil })
+	}
+	m.held[id]++
+	if s = m.streams[id]; s != nil {
+		s.interruptLocked()
+		_ = m.await(context.WithoutCancel(ctx), m.mu, func() bool { return !s.running })
+	}
+	return sync.OnceFunc(func() {
+		m.reconcile() // the volume may have left the source
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.held[id]--; m.held[id] == 0 {
+			delete(m.held, id)
+		}
+		if s := m.streams[id]; s != nil {
+			s.startLocked()
+		}
+	})
+}
+
+// counted counts the bytes that are put.
+type counted struct {
+	objectstore.Bucket
+	bytes *atomic.Int64
+}
+
+func (b counted) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	err := b.Bucket.PutIfAbsent(ctx, key, body)
+	if err == nil {
+		b.bytes.Add(int64(len(body)))
+	}
+	return err
+}
+
+// cached is the source. It serves whole objects from the queues where it can.
+type cached struct {
+	objectstore.Bucket
+	m *Mirror
+}
+
+func (b cached) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
+	if body := b.m.queuedBody(key); body != nil && int64(len(body)) <= limit {
+		return append([]byte(nil), body...), nil
+	}
+	body, err := b.Bucket.Get(ctx, key, limit)
+	b.m.Downloaded.Add(int64(len(body)))
+	return body, err
+}
+
+func (m *Mirror) queuedBody(key string) []byte {
+	id := volumelog.ParseKey(key).Volume
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := m.streams[id]; s != nil && s.syncing {
+		if u := s.findLocked(key); u != nil {
+			return u.body
+		}
+	}
+	return nil
+}

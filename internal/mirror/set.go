@@ -1,0 +1,220 @@
+// Package mirror keeps further buckets current with the one that a node's volumes use. It repeats
+// the node's uploads from memory, catches up by comparing the buckets, and passes deletions on after
+// a delay. It keeps no local state. See DESIGN.md.
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// pollEvery is how soon a change of ownership is noticed. The check makes no request.
+const pollEvery = time.Second
+
+// Volume is a volume that this node has open. It is mirrored while Uploaded has a Writer.
+type Volume interface {
+	ID() uuid.UUID
+	BucketURL() string
+	Uploaded() volumelog.Uploaded
+}
+
+// VolumesOf adapts a list of volumes for Options.Volumes.
+func VolumesOf[V Volume](list func() []V) func() []Volume {
+	return func() (all []Volume) {
+		for _, v := range list() {
+			all = append(all, v)
+		}
+		return all
+	}
+}
+
+// Options configures a Set. The functions are called concurrently, with no lock held.
+type Options struct {
+	// Volumes is required. It is called only while the set has a mirror.
+	Volumes func() []Volume
+	// Listed reports whether any node of the site owns a volume. By default only this node does.
+	Listed func(uuid.UUID) bool
+	// Leader reports whether this node does the work that belongs to no volume. Several may overlap.
+	// By default it does.
+	Leader func() bool
+	Event  func(severity, kind string, volume uuid.UUID, text string)
+	Logger *slog.Logger
+	// MemoryBytes bounds each mirror's uploads that are kept in memory. Objects that it downloads
+	// take up to half as much again. The default is 128 MiB.
+	MemoryBytes int64
+}
+
+// Set is the mirrors of one node. Its methods may be called concurrently.
+type Set struct {
+	opt    Options
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	mu      sync.Mutex // guards the rest, and the mutable state of all mirrors and streams
+	mirrors []*Mirror  // replaced, not modified
+	sending map[location]int
+	doubts  int
+
+	// uncertain holds the locations whose put failed. The object may exist all the same.
+	uncertain sync.Map
+}
+
+// location is a key in a bucket.
+type location struct{ url, key string }
+
+// NewSet returns a set without mirrors.
+func NewSet(o Options) *Set {
+	if o.Listed == nil {
+		o.Listed = func(id uuid.UUID) bool {
+			return slices.ContainsFunc(o.Volumes(), func(v Volume) bool { return v.ID() == id })
+		}
+	}
+	if o.Leader == nil {
+		o.Leader = func() bool { return true }
+	}
+	if o.Event == nil {
+		o.Event = func(string, string, uuid.UUID, string) {}
+	}
+	o.Logger, o.MemoryBytes = cmp.Or(o.Logger, slog.Default()), cmp.Or(o.MemoryBytes, 128<<20)
+	s := &Set{opt: o, sending: map[location]int{}}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// Add starts a mirror. It makes no request before it returns.
+func (s *Set) Add(c Config) *Mirror {
+	m := newMirror(s, c)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mirrors = append(slices.Clip(s.mirrors), m)
+	m.goLocked(m.watchVolumes)
+	m.goLocked(m.watchBucket)
+	m.goLocked(m.keepHouse)
+	return m
+}
+
+// Remove stops a mirror and waits for its requests. It changes neither bucket.
+func (s *Set) Remove(m *Mirror) {
+	s.mu.Lock()
+	s.mirrors = slices.DeleteFunc(slices.Clone(s.mirrors), func(other *Mirror) bool { return other == m })
+	m.cancel()
+	s.mu.Unlock()
+	m.running.Wait()
+}
+
+// Close stops all mirrors. What they have not copied is found again by the volumes' next owners.
+func (s *Set) Close() {
+	s.cancel()
+	for _, m := range s.All() {
+		s.Remove(m)
+	}
+}
+
+// All returns the mirrors in the order in which they were added. The caller must not change it.
+func (s *Set) All() []*Mirror {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mirrors
+}
+
+// of returns the mirrors of one bucket.
+func (s *Set) of(url string) (found []*Mirror) {
+	for _, m := range s.All() {
+		if m.source == url {
+			found = append(found, m)
+		}
+	}
+	return found
+}
+
+// Repair puts a data object of a bucket back from one of its mirrors, and reports whether one had
+// it. The object belongs to holder, which is the volume or one of its ancestors.
+func (s *Set) Repair(ctx context.Context, bucket string, volume, holder uuid.UUID, p volumelog.Position) (bool, error) {
+	var errs []error
+	for _, m := range s.of(bucket) {
+		err := m.Err()
+		if err == nil {
+			var repaired bool
+			if repaired, err = m.pair.RepairSource(ctx, volume, holder, p); repaired {
+				return true, nil
+			}
+		}
+		errs = append(errs, err)
+	}
+	return false, errors.Join(errs...)
+}
+
+// Scrub has each mirror of a bucket compare a volume with the source, and read the objects at the
+// selected positions. It returns at once.
+func (s *Set) Scrub(bucket string, volume uuid.UUID, selected func(volumelog.Position) bool) {
+	for _, m := range s.of(bucket) {
+		s.mu.Lock()
+		m.goLocked(func() {
+			if err := m.verify(m.ctx, volume, selected); err != nil && m.ctx.Err() == nil {
+				m.log.Warn("cannot scrub the mirror; the next pass will retry", "uuid", volume, "err", err)
+			}
+		})
+		s.mu.Unlock()
+	}
+}
+
+// signal wakes a loop. It has a capacity of one.
+type signal chan struct{}
+
+func (s signal) raise() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// wait returns false when ctx ends, and otherwise true after the signal or d.
+func (s signal) wait(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-s:
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// condition announces changes of state that a mutex guards. Its methods need that mutex.
+type condition struct{ changed chan struct{} }
+
+func (c *condition) broadcast() {
+	if c.changed != nil {
+		close(c.changed)
+		c.changed = nil
+	}
+}
+
+// await returns when done does. It releases mu while it waits.
+func (c *condition) await(ctx context.Context, mu *sync.Mutex, done func() bool) error {
+	for !done() {
+		if c.changed == nil {
+			c.changed = make(chan struct{})
+		}
+		changed := c.changed
+		mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		mu.Lock()
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,148 @@
+package mirror
+
+import (
+	"context"
+	"slices"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// maxDoubts bounds the failed puts that are remembered. Beyond it, all volumes are compared anew.
+const maxDoubts = 1 << 14
+
+// Tap returns b with its changes passed on to the mirrors of its URL, including later ones. It never
+// waits for a mirror. Every change that the node makes to a volume must go through a tap.
+func (s *Set) Tap(b objectstore.Bucket) objectstore.Bucket { return &tap{b, s} }
+
+type tap struct {
+	objectstore.Bucket
+	set *Set
+}
+
+func (t *tap) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	k := volumelog.ParseKey(key)
+	if k == (volumelog.Key{}) {
+		return t.Bucket.PutIfAbsent(ctx, key, body)
+	}
+	at := location{t.URL(), key}
+	if k.Tombstone {
+		for _, m := range t.set.of(at.url) {
+			if err := m.recordPurge(ctx, k.Volume); err != nil {
+				return err
+			}
+		}
+		return t.Bucket.PutIfAbsent(ctx, key, body)
+	}
+	before := t.set.begin(at, k)
+	err := t.Bucket.PutIfAbsent(ctx, key, body)
+	if err == nil {
+		t.set.stored(at, k, body, before)
+	}
+	t.set.end(at, err)
+	return err
+}
+
+// GetRange is how a writer decides a failed put. If it finds the object, it relies on it from then on.
+func (t *tap) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
+	n, err := t.Bucket.GetRange(ctx, key, off, into)
+	if err == nil && off == 0 {
+		at := location{t.URL(), key}
+		if _, doubted := t.set.uncertain.Load(at); doubted {
+			t.set.stored(at, volumelog.ParseKey(key), nil, nil)
+			t.set.uncertain.Delete(at)
+		}
+	}
+	return n, err
+}
+
+func (t *tap) Delete(ctx context.Context, keys ...string) error {
+	mirrors := t.set.of(t.URL())
+	for _, m := range mirrors {
+		m.recordDeletion(ctx, keys)
+	}
+	err := t.Bucket.Delete(ctx, keys...)
+	for _, m := range mirrors {
+		m.flushRecords(ctx) // a full store has room now
+	}
+	return err
+}
+
+// begin notes a put, and returns how many uploads each of its streams has seen end by now.
+func (s *Set) begin(at location, k volumelog.Key) (before map[*stream]uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sending[at]++
+	for _, m := range s.mirrors {
+		if st := m.streams[k.Volume]; st != nil && m.source == at.url {
+			if before == nil {
+				before = map[*stream]uint64{}
+			}
+			before[st] = st.uploads
+		}
+	}
+	return before
+}
+
+func (s *Set) end(at location, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.sending[at]--; s.sending[at] == 0 {
+		delete(s.sending, at)
+	}
+	if err == nil {
+		s.uncertain.Delete(at)
+		return
+	}
+	if _, known := s.uncertain.Load(at); known || len(s.mirrors) == 0 {
+		return
+	}
+	if s.doubts++; s.doubts > maxDoubts {
+		s.doubts = 0
+		s.uncertain.Clear()
+		for _, m := range s.mirrors {
+			for _, st := range m.streams {
+				st.resyncLocked()
+			}
+		}
+	}
+	s.uncertain.Store(at, nil)
+}
+
+// inFlightLocked reports whether the tap will yet report an object, if it exists.
+func (s *Set) inFlightLocked(at location) bool {
+	_, doubted := s.uncertain.Load(at)
+	return doubted || s.sending[at] > 0
+}
+
+// stored queues an object that the source now has. body is nil if it is not at hand.
+func (s *Set) stored(at location, k volumelog.Key, body []byte, before map[*stream]uint64) {
+	var kept []byte
+	for _, m := range s.of(at.url) {
+		s.mu.Lock()
+		keep := m.streams[k.Volume] != nil && m.kept+int64(len(body)) <= s.opt.MemoryBytes
+		s.mu.Unlock()
+		if keep && kept == nil {
+			kept = slices.Clone(body)
+		}
+		s.mu.Lock()
+		if st := m.streams[k.Volume]; st != nil {
+			u := &upload{key: at.key, log: k.Log, size: int64(len(body)), after: st.uploads}
+			if after, known := before[st]; known {
+				u.after = after
+			}
+			if m.kept+u.size <= s.opt.MemoryBytes {
+				u.body = kept
+			}
+			st.addLocked(u)
+		}
+		if k.Deletion {
+			m.orphans[k.Volume] = true
+			m.chores.raise()
+		}
+		if m.streams[k.Volume] == nil && !k.Log.IsZero() && k.Log.Seq <= 1 {
+			m.poll.raise()
+		}
+		s.mu.Unlock()
+	}
+}

@@ -1,0 +1,159 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// Delete repeats deletions of the source in the copy. It spares a key that the source has again, and
+// one that the copy's own checkpoints still need. It returns the latter, to be tried again later.
+func (b *Pair) Delete(ctx context.Context, id uuid.UUID, keys []string) (needed []string, err error) {
+	from, to := steady(b.From), steady(b.To)
+	owner, err := b.sharedOwner(ctx, id)
+	if errors.Is(err, ErrPurged) {
+		return b.deleteRemains(ctx, id, keys)
+	} else if owner == nil {
+		return nil, err
+	}
+	source, err := listByKey(ctx, from, id)
+	if err != nil {
+		return nil, err
+	}
+	c := NewCollectorFor(to, id, owner.Epoch, owner.Generation, nil)
+	s, err := c.Survey(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	deleted, records := map[string]bool{}, newestRecords{}
+	for _, key := range keys {
+		deleted[key] = true
+	}
+	for _, o := range s.Objects {
+		records.add(id, o.Key)
+	}
+	due := func(o *StoredObject) bool {
+		kept, found := source[o.Key]
+		return deleted[o.Key] && (!found || kept.Size != o.Size) // a late fence may have its key
+	}
+	var obsolete []string
+	for i := range s.Objects {
+		o := &s.Objects[i]
+		marker := strings.HasPrefix(o.Key, unreadablePrefix(id)) && !strings.HasPrefix(o.Key, damagePrefix(id))
+		switch {
+		case !due(o), o.Dead, o.Role == RoleOther && strings.HasPrefix(o.Key, logPrefix(id)): // the last is a fence
+		case marker, records.superseded(o.Key):
+			obsolete = append(obsolete, o.Key)
+		default:
+			needed = append(needed, o.Key)
+		}
+	}
+	if err := c.Delete(ctx, s, due, func(*StoredObject) {}); err != nil {
+		return nil, err
+	}
+	return needed, deleteKeys(ctx, to, obsolete)
+}
+
+// deleteRemains is Delete for a volume that the source has purged. Until Purge, it deletes nothing.
+func (b *Pair) deleteRemains(ctx context.Context, id uuid.UUID, keys []string) (needed []string, err error) {
+	t, err := readTombstone(ctx, steady(b.To), id)
+	if t == nil {
+		return nil, err
+	}
+	if _, err := sweep(ctx, b.sparingClones(), t); err != nil {
+		return nil, err
+	}
+	left, err := listByKey(ctx, steady(b.To), id)
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return left[key].Size <= HeaderBlock }), err
+}
+
+// LastOwner returns the claim of a volume's last owner, also after a purge has begun and until it
+// deletes objects.
+func LastOwner(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (Owner, error) {
+	w := &walker{b: steady(b), id: id}
+	epoch, err := w.highestEpoch(ctx)
+	if err != nil {
+		return Owner{}, err
+	}
+	h, err := w.lastOwner(ctx, epoch)
+	if errors.Is(err, ErrPurged) {
+		h, err = w.lastOwner(ctx, epoch-1)
+	}
+	if h == nil {
+		return Owner{Nodes: []uuid.UUID{toolNode}}, err
+	}
+	return Owner{Nodes: []uuid.UUID{h.Writer.Node}, Epoch: h.Epoch, Generation: h.Generation}, nil
+}
+
+// Purge repeats the source's purge of a volume in the copy, and does nothing if there was none.
+// owner is what LastOwner returned for the source. Snapshots stay while a clone in either bucket needs them.
+func (b *Pair) Purge(ctx context.Context, id uuid.UUID, owner Owner) error {
+	from, to := steady(b.From), b.sparingClones()
+	t, err := readTombstone(ctx, from, id)
+	if t == nil {
+		return err
+	}
+	if found, err := Exists(ctx, to, id); err != nil || !found {
+		return errors.Join(err, UnmarkIncomplete(ctx, to, id))
+	}
+	// The copy may have been restored as often as the source, so after a restore only the node tells.
+	if h, err := (&walker{b: to, id: id}).newestOwner(ctx); h != nil && h.Generation >= LineageStride {
+		owner.Epoch = 0
+	} else if err != nil && !errors.Is(err, ErrPurged) {
+		return err
+	}
+	p, err := beginPurge(ctx, to, id, owner)
+	if errors.Is(err, ErrNotOwner) {
+		return fmt.Errorf("%w: %w", ErrDiverged, err)
+	} else if err != nil {
+		return err
+	}
+	m := &Mirror{From: from, To: to, pair: b}
+	plan := &mirrorPlan{Mirrored: Mirrored{ID: id}, remains: true}
+	present, err := listByKey(ctx, to, id)
+	if err == nil && len(t.Pins) > 0 {
+		err = eachKey(ctx, from, id, func(o objectstore.Info) {
+			if role, _ := roleOf(id, o.Key); present[o.Key].Key == "" && (role == RoleData && o.Size > HeaderBlock || role == RolePart || role == RoleManifest) {
+				plan.objects = append(plan.objects, o)
+			}
+		})
+	}
+	if err == nil {
+		err = m.copyObjects(ctx, plan, plan.objects)
+	}
+	if p.extraPins = t.Pins; err == nil {
+		err = p.fence(ctx)
+	}
+	if err == nil {
+		_, err = sweep(ctx, to, p.final)
+	}
+	if err != nil {
+		return err
+	}
+	return UnmarkIncomplete(ctx, to, id)
+}
+
+// sparingClones returns the copy, except that it takes objects only of volumes that the source has
+// purged. A sweep would otherwise cancel a clone that has not been copied yet.
+func (b *Pair) sparingClones() objectstore.Bucket { return purgedOnly{steady(b.To), steady(b.From)} }
+
+type purgedOnly struct {
+	objectstore.Bucket
+	source objectstore.Bucket
+}
+
+func (b purgedOnly) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	id := ParseKey(key).Volume
+	if t, err := readTombstone(ctx, b.source, id); err != nil {
+		return err
+	} else if t == nil {
+		return fmt.Errorf("%w: clone %s must be copied first", objectstore.ErrInvalid, id)
+	}
+	return b.Bucket.PutIfAbsent(ctx, key, body)
+}

@@ -1,0 +1,102 @@
+package volumelog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// Gap is an owner's state of a volume, for a copy that lacks part of its log.
+type Gap struct {
+	Uploaded   Uploaded // its Position, LSN and Time are those of Entries
+	Attributes Attributes
+	Snapshots  *SnapshotTable
+	Entries    iter.Seq2[Entry, error] // read twice
+	Keys       *Keys
+}
+
+// BridgeGap lets an owner continue in a copy that ends too early. It records the objects that the
+// map needs and the copy lacks as damaged, and writes the map as a checkpoint. It returns the size
+// of the data in those objects. The owner must then begin a new epoch. The call may be repeated.
+func BridgeGap(ctx context.Context, b objectstore.Bucket, id uuid.UUID, g Gap) (missingBytes int64, err error) {
+	b = steady(b)
+	u, at := g.Uploaded, g.Uploaded.Position
+	if err := (&Pair{To: b}).CheckHistory(ctx, id, u); err != nil {
+		return 0, err
+	}
+	if err := g.Keys.SyncCopy(ctx, b, Term{}); err != nil {
+		return 0, err
+	}
+	if err := g.Keys.Load(ctx, b); err != nil {
+		return 0, err
+	}
+	open := &Header{
+		Kind: KindOpen, Volume: id, Epoch: at.Epoch, Generation: u.Generation, Writer: cmp.Or(u.Writer, NewIdentity(toolNode)),
+		FirstLSN: u.LSN + 1, LastLSN: u.LSN, Time: u.Time, Attributes: g.Attributes, Format: Format3,
+	}
+	if h, err := (&walker{b: b, id: id}).newestOwner(ctx); err != nil {
+		return 0, err
+	} else if h != nil && h.Epoch == at.Epoch {
+		open.Generation, open.Writer = h.Generation, h.Writer
+	}
+	w := newWriter(b, id, open, g.Keys)
+	w.next = at.Seq
+
+	damage, err := ReadDamage(ctx, b, id)
+	if err != nil {
+		return 0, err
+	}
+	if damage.Objects == nil {
+		damage.Objects = map[Position]bool{}
+	}
+	inventory := Inventory{Bucket: b}
+	for e, err := range g.Entries {
+		if err != nil {
+			return 0, err
+		} else if e.Kind == ExtentZero {
+			continue
+		}
+		p := e.Location.Position()
+		if found, err := inventory.HasData(ctx, g.Snapshots.Resolve(id, p.Epoch), p); err != nil {
+			return 0, err
+		} else if !found && !damage.Objects[p] {
+			damage.Objects[p] = false
+			missingBytes += int64(e.Length)
+		}
+	}
+	if err := w.PutDamage(ctx, damage); err != nil {
+		return 0, err
+	}
+	if _, err := w.WriteMap(ctx, Checkpoint{at, u.LSN, u.Time}, g.Entries, MapOptions{Snapshots: g.Snapshots}); err != nil {
+		return 0, err
+	}
+	present, err := listByKey(ctx, b, id)
+	if err != nil {
+		return 0, err
+	}
+	fences, err := findTempFences(ctx, objectstore.NewMem(), b, id, present)
+	if err == nil {
+		err = (&Mirror{To: b}).removeTempFences(ctx, &mirrorPlan{Mirrored: Mirrored{ID: id}, tempFences: fences})
+	}
+	if err != nil {
+		return 0, err
+	}
+	key, err := g.Keys.forWriting(ctx, b, id)
+	if err != nil {
+		return 0, err
+	}
+	open.setKey(key)
+	body, err := encodeMark(open)
+	if err == nil {
+		err = putOnce(ctx, b, LogKey(id, open.Position()), body)
+	}
+	if err != nil && !errors.Is(err, errTaken) {
+		return 0, err
+	}
+	return missingBytes, UnmarkIncomplete(ctx, b, id)
+}

@@ -1,0 +1,255 @@
+package volumelog
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// Pair is a bucket and a copy of it that a gateway keeps current. Its methods need no encryption
+// keys, and change nothing in a copy that has diverged. They may be called concurrently.
+type Pair struct {
+	From, To objectstore.Bucket
+	// Owned reports whether some node keeps a volume current. Sync waits for such a parent or
+	// clone, and copies any other itself.
+	Owned func(uuid.UUID) bool
+	// Reserve waits until an object of the given size may be held in memory.
+	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
+}
+
+// Synced is the state of a volume's copy after Pair.Sync.
+type Synced struct {
+	Position Position // of the first object that the copy's log lacks
+	LSN      uint64
+	Time     time.Time // of LSN
+	Pins     []Pin
+	Beyond   []objectstore.Info // in the source, and not copied because they follow an upload in flight
+	Repaired int                // corrupt objects of the copy that were replaced
+}
+
+// Sync copies what the source held of a volume when the call began. It lists the volume in both
+// buckets. The copy stays restorable throughout, or is marked as incomplete if it is the first.
+// Sync returns ErrFenced unless epoch is the source's last. An epoch of 0 matches any.
+func (b *Pair) Sync(ctx context.Context, id uuid.UUID, epoch uint64) (Synced, error) {
+	for round, repaired := 1, 0; ; round++ {
+		s, again, err := b.syncOnce(ctx, id, epoch)
+		if d := (*differsError)(nil); errors.As(err, &d) {
+			if again, err = b.explain(ctx, id, d.key, err); again {
+				repaired++
+			}
+		}
+		if !again || round == mirrorRounds {
+			s.Repaired = repaired
+			return s, err
+		}
+	}
+}
+
+// syncOnce makes one pass. With again, the source has collected what the pass had planned to copy.
+func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Synced, again bool, err error) {
+	m := &Mirror{From: steady(b.From), To: steady(b.To), pair: b}
+	if epoch != 0 {
+		if err := (Term{Epoch: epoch, Open: true}).check(ctx, m.From, id); err != nil {
+			return s, false, err
+		}
+	}
+	if _, err := b.sharedOwner(ctx, id); err != nil && !errors.Is(err, ErrPurged) {
+		return s, false, err
+	}
+	plans, err := m.planAll(ctx, []uuid.UUID{id}, false)
+	if err != nil {
+		return s, false, err
+	}
+	p := plans[id]
+	switch {
+	case p.Err == nil && epoch != 0 && p.end.Epoch != epoch:
+		return s, false, fmt.Errorf("%w: the log has left epoch %d", ErrFenced, epoch)
+	case p.first:
+		err = b.awaitAncestors(ctx, id, p.table)
+	}
+	if err == nil {
+		err = m.copyVolume(ctx, p, plans)
+	}
+	if err != nil {
+		return s, false, err
+	} else if p.Err != nil {
+		return s, p.vanished.Load(), p.Err
+	}
+	if !p.remains {
+		w := &walker{b: m.To, id: id}
+		if err := w.readTable(ctx); err != nil {
+			return s, false, fmt.Errorf("the copy cannot be read: %w", err)
+		}
+		if _, err := b.sharedOwner(ctx, id); err != nil { // a restore may have come in between
+			return s, false, err
+		}
+		if w.pos.Before(p.end) || w.pos.Epoch != p.end.Epoch {
+			return s, false, badCopyf("its log ends at %v instead of %v", w.pos, p.end)
+		}
+		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Pins: w.snapshots.Pins()}
+		s.Beyond = slices.DeleteFunc(p.beyond, func(o objectstore.Info) bool { return o.Key < LogKey(id, w.pos) })
+	}
+	if p.first {
+		err = UnmarkIncomplete(ctx, m.To, id)
+	}
+	return s, false, err
+}
+
+// sharedOwner returns a header of the copy's last owner, or nil if it had none. It returns
+// ErrDiverged unless the source had that owner too, and ErrPurged if the source was purged.
+func (b *Pair) sharedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
+	from, to := &walker{b: steady(b.From), id: id}, &walker{b: steady(b.To), id: id}
+	h, err := to.newestOwner(ctx)
+	if h == nil && !errors.Is(err, ErrPurged) {
+		return nil, err
+	}
+	var there *Header
+	if h != nil {
+		there, err = readHeader(ctx, from.b, id, Position{Epoch: h.Epoch}, -1)
+		if err == nil && there.Kind == KindOpen && there.Writer == h.Writer {
+			return h, nil
+		} else if err != nil && !unreadable(err) {
+			return nil, err
+		}
+	}
+	if err := from.checkTombstone(ctx); err != nil {
+		return nil, err
+	}
+	if h == nil {
+		return nil, fmt.Errorf("%w: the volume was purged there", ErrDiverged)
+	}
+	if there == nil { // the source is older than the copy, or has lost the object
+		ours, err := from.newestOwner(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if ours != nil && ours.Writer == h.Writer {
+			return h, nil
+		} else if ours == nil || ours.Epoch > h.Epoch && ours.Generation >= h.Generation {
+			return nil, fmt.Errorf("the source is damaged: %s is missing or corrupt", LogKey(id, Position{Epoch: h.Epoch}))
+		}
+	}
+	return nil, fmt.Errorf("%w: node %s has taken the volume over there, in epoch %d", ErrDiverged, h.Writer.Node, h.Epoch)
+}
+
+// CheckHistory returns ErrDiverged if the copy has had an owner of its own. Unlike Sync it does not
+// need the source: u is what the owner has uploaded.
+func (b *Pair) CheckHistory(ctx context.Context, id uuid.UUID, u Uploaded) error {
+	h, err := (&walker{b: steady(b.To), id: id}).newestOwner(ctx)
+	switch {
+	case errors.Is(err, ErrPurged):
+		return fmt.Errorf("%w: the volume was purged there", ErrDiverged)
+	case h == nil:
+		return err
+	case h.Epoch > u.Epoch, h.Generation > u.Generation, h.Epoch == u.Epoch && h.Writer != u.Writer:
+		return fmt.Errorf("%w: node %s has taken the volume over there, in epoch %d", ErrDiverged, h.Writer.Node, h.Epoch)
+	}
+	return nil
+}
+
+// explain handles a key that differs between the buckets. It replaces a corrupt object of the copy.
+// Otherwise it returns ErrDiverged if the copy has a foreign object, or else the cause.
+func (b *Pair) explain(ctx context.Context, id uuid.UUID, key string, cause error) (repaired bool, err error) {
+	copied, err := readIntact(ctx, b.To, id, key)
+	h, _ := DecodeHeader(copied)
+	if errors.Is(err, objectstore.ErrCorrupt) {
+		if err := replace(ctx, b.From, b.To, id, key); err != nil {
+			return false, err
+		}
+		return true, cause
+	} else if err != nil {
+		return false, errors.Join(cause, err)
+	}
+	if h != nil && h.Writer == tempFencer { // a late request of an interrupted update
+		if newer, err := listCheckpoints(ctx, steady(b.To), id, h.Position()); err != nil || len(newer) == 0 {
+			return false, errors.Join(cause, err)
+		}
+		return true, errors.Join(cause, b.To.Delete(ctx, key))
+	}
+	original, err := readIntact(ctx, b.From, id, key)
+	if err == nil && !bytes.Equal(original, copied) || errors.Is(err, objectstore.ErrNotFound) && h != nil && h.Kind == KindFence {
+		return false, fmt.Errorf("%w: %s was written there by another gateway", ErrDiverged, key)
+	}
+	return false, cause
+}
+
+// awaitAncestors returns nil once the copy has the snapshots that a clone inherits from, with its pin.
+func (b *Pair) awaitAncestors(ctx context.Context, clone uuid.UUID, t *SnapshotTable) error {
+	if _, needed := t.Origin(); !needed {
+		return nil
+	}
+	for copied := uuid.Nil; ; {
+		behind, err := unpinnedAncestor(ctx, steady(b.To), clone, t, true)
+		if err != nil {
+			return err
+		}
+		incomplete, err := IncompleteCopies(ctx, b.To)
+		if err != nil {
+			return err
+		}
+		for _, a := range t.Ancestors {
+			if behind == uuid.Nil && slices.Contains(incomplete, a.Volume) {
+				behind = a.Volume
+			}
+		}
+		switch {
+		case behind == uuid.Nil:
+			return nil
+		case b.Owned(behind):
+			return fmt.Errorf("%w: its ancestor %s must be copied first", ErrOutOfTurn, behind)
+		case behind == copied:
+			return fmt.Errorf("its ancestor %s was purged before the copy had this clone: flatten the clone, or wait until the purge reaches the copy", behind)
+		}
+		if _, err := b.Sync(ctx, behind, 0); err != nil && !errors.Is(err, ErrBadCopy) {
+			return fmt.Errorf("its ancestor %s: %w", behind, err)
+		}
+		copied = behind
+	}
+}
+
+// ErrOutOfTurn means that Pair.Sync must wait for the copy of a parent or a clone.
+var ErrOutOfTurn = errors.New("waiting for another volume")
+
+// Put stores an object of the source in the copy. The error Is ErrBadCopy if another has its key.
+func (b *Pair) Put(ctx context.Context, key string, body []byte) error {
+	err := putOnce(ctx, steady(b.To), key, body)
+	if errors.Is(err, errTaken) {
+		return errDiffers(key)
+	}
+	return err
+}
+
+// Get returns an object of the source, once its checksums have been verified.
+func (b *Pair) Get(ctx context.Context, key string) ([]byte, error) {
+	return readIntact(ctx, b.From, ParseKey(key).Volume, key)
+}
+
+// Key is what the name of an object says of it.
+type Key struct {
+	Volume    uuid.UUID // uuid.Nil if the object belongs to no volume
+	Log       Position  // zero unless it is a log object, and not a thinned one
+	Tombstone bool      // at its fixed key
+	Deletion  bool      // the record that the volume was deleted without a purge
+}
+
+// ParseKey parses any key of a bucket.
+func ParseKey(key string) (k Key) {
+	name, _, _ := strings.Cut(strings.TrimPrefix(key, volumesPrefix), "/")
+	id, err := uuid.Parse(name)
+	if err != nil || !strings.HasPrefix(key, volumePrefix(id)) {
+		return k
+	}
+	if p, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(id))); inLog {
+		k.Log = p
+	}
+	k.Volume, k.Tombstone, k.Deletion = id, key == tombstoneKey(id), strings.HasPrefix(key, deletionPrefix(id))
+	return k
+}
