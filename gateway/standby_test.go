@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
@@ -350,8 +352,8 @@ func TestHandoverIsCancelled(t *testing.T) {
 		allow()
 		time.Sleep(time.Minute)
 
-		active.link.fault.Store(new(func(key string) error { // once the targets are gone
-			if strings.Contains(key, "config") && len(active.catalog.State().Targets) == 0 {
+		active.link.fault.Store(new(func(key string) error { // once the volumes are gone
+			if strings.Contains(key, "config") && len(active.catalog.State().Volumes) == 0 {
 				return objectstore.ErrTransient
 			}
 			return nil
@@ -422,6 +424,13 @@ func TestPromotionGoesOnPastADamagedVolume(t *testing.T) {
 	})
 }
 
+func (p *platform) describe(volume string) api.Volume {
+	p.Helper()
+	v, err := p.last.Volume(p.Context(), volume)
+	p.ok(err)
+	return v
+}
+
 // The standby is a node or a cluster. Initiators use the same secrets at both sites.
 func TestSwitchOverAndBack(t *testing.T) {
 	onEachPlatform(t, func(second *platform) {
@@ -438,6 +447,12 @@ func TestSwitchOverAndBack(t *testing.T) {
 		first.ok(errorOf(first.first.ProtectVolume(ctx, "a")))
 		first.ok(errorOf(first.first.CreateSnapshot(ctx, "a", api.CreateSnapshot{Name: "s"})))
 		attached := first.attach("a", hostA)
+		first.ok(first.first.Drain(ctx))
+		until(t, "a volume is hot", func() bool {
+			first.holds("d", 1)
+			lines, _ := first.nodes[0].volume(uuid.MustParse(first.describe("d").UUID)).Engine().HotLines(0)
+			return len(lines) == 2
+		})
 		first.ok(errorOf(first.first.PublishSite(ctx, api.PublishSite{})))
 		second.fails(api.ReasonKeyMissing, errorOf(second.first.FollowSite(ctx, api.FollowSite{URL: url})))
 		for _, n := range second.nodes {
@@ -448,7 +463,7 @@ func TestSwitchOverAndBack(t *testing.T) {
 		second.ok(errorOf(second.first.FollowSite(ctx, api.FollowSite{URL: url})))
 		until(t, "the standby has every volume", func() bool {
 			s, _ := second.last.Standby(ctx)
-			return len(s.Volumes) == 5
+			return len(s.Volumes) == 5 && !slices.ContainsFunc(s.Volumes, func(v api.StandbyVolume) bool { return v.State != "current" })
 		})
 
 		from, to := first, second
@@ -471,10 +486,12 @@ func TestSwitchOverAndBack(t *testing.T) {
 				t.Fatalf("round %d: the volume holds %x", round, got[0])
 			}
 			lun.Session().Kill()
-			to.holds("d", 1)
+			if to.holds("d", 1); round == 0 && to.describe("d").Cache.MissBytes > 0 {
+				t.Errorf("the promoted volume was not warm: %+v", to.describe("d").Cache)
+			}
 			to.ok(errorOf(to.last.Snapshot(ctx, "a", "s")))
-			if v, err := to.last.Volume(ctx, "a"); err != nil || !v.Protected || !slices.Equal(to.names(api.VolumeFilter{}), names) {
-				t.Fatalf("%+v, %v; volumes %q", v, err, to.names(api.VolumeFilter{}))
+			if v := to.describe("a"); !v.Protected || !slices.Equal(to.names(api.VolumeFilter{}), names) {
+				t.Fatalf("%+v; volumes %q", v, to.names(api.VolumeFilter{}))
 			}
 			from, to = to, from
 		}

@@ -437,6 +437,22 @@ var mutants = []mutant{
 		test: engine("TestWriteOfAnEpoch"),
 	},
 
+	// The standby site.
+	{
+		name: "a follower continues in a history with another writer",
+		file: "cache/standby.go",
+		from: "case epoch != at.Position.Epoch || !wrote(fork.Writer):",
+		to:   "case epoch != at.Position.Epoch && !wrote(fork.Writer):",
+		test: engine("TestFollowerNeverMixesHistories"),
+	},
+	{
+		name: "a former site's dirty writes do not count as diverged",
+		file: "cache/diverged.go",
+		from: "max(last, v.home.At().LSN) > fork.LSN",
+		to:   "min(last, v.home.At().LSN) > fork.LSN",
+		test: engine("TestCompareWithAnotherSite"),
+	},
+
 	// Limits, and what operators are told.
 	{
 		name: "objects on their way take more memory than they may",

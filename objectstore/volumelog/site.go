@@ -96,7 +96,8 @@ func (k SiteKey) encode(v any, ring *KeyRing) ([]byte, error) {
 	return encodeRecord(magicSite, r)
 }
 
-// Read decodes the record into v. The error Is ErrKeyMissing if the ring lacks its master key.
+// Read decodes the record into v. The error Is ErrKeyMissing if the ring lacks its master key, or
+// has keys although the record is not encrypted.
 func (k SiteKey) Read(ctx context.Context, b objectstore.Bucket, v any, ring *KeyRing) error {
 	var r siteRecord
 	if err := readRecord(ctx, b, k.String(), magicSite, &r); err != nil {
@@ -107,6 +108,9 @@ func (k SiteKey) Read(ctx context.Context, b objectstore.Bucket, v any, ring *Ke
 
 func (r *siteRecord) open(k SiteKey, v any, ring *KeyRing) (err error) {
 	data := r.Data
+	if r.MasterKey == "" && ring.Current() != "" {
+		return fmt.Errorf("%w: %s is not encrypted, so anyone with access to the bucket could have written it; give both sites the same master key", ErrKeyMissing, k)
+	}
 	if r.MasterKey != "" {
 		master, ok := ring.find(r.MasterKey)
 		if !ok {

@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 	"testing"
 
@@ -33,6 +34,11 @@ func TestSiteRecords(t *testing.T) {
 	}
 	wantErr(t, keys[0].Read(ctx, b, &got, nil), ErrKeyMissing)
 	wantErr(t, moved.Read(ctx, b, &got, ring), objectstore.ErrCorrupt)
+	plain := SiteKey{"config", 4, 1}
+	if err := errors.Join(plain.Put(ctx, b, "forged", nil), plain.Read(ctx, b, &got, nil)); err != nil {
+		t.Fatal(err)
+	}
+	wantErr(t, plain.Read(ctx, b, &got, ring), ErrKeyMissing)
 
 	var r siteRecord
 	if err := decodeRecord(body, magicSite, &r); err != nil || bytes.Contains(r.Data, []byte("secret")) {
@@ -51,8 +57,9 @@ func FuzzSiteRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, master string, salt, data []byte) {
 		var v []int
+		_ = (&siteRecord{Data: data}).open(k, &v, nil) // must not panic
 		err := (&siteRecord{master, salt, data}).open(k, &v, ring)
-		if master != "" && err == nil && !slices.Equal(v, []int{1, 2}) {
+		if err == nil && !slices.Equal(v, []int{1, 2}) {
 			t.Fatalf("a changed record reads as %v", v)
 		}
 	})

@@ -148,7 +148,7 @@ func (a *Service) NodeStandby(ctx context.Context) (api.Standby, error) {
 		out.StandbyHealth = a.standby.publisher.Health()
 		for _, d := range (standbySource{a}).Destinations() {
 			if out.Buckets = append(out.Buckets, d.URL); d.Mirror == "" {
-				site := standby.Site{Config: *a.standby.publisher.Config(&state, d, "")}
+				site := standby.Site{Config: *a.standby.publisher.Config(&state, d)}
 				out.Warnings = site.Warnings()
 			}
 		}
@@ -208,7 +208,7 @@ func (a *Service) PublishSite(ctx context.Context, r api.PublishSite) (none api.
 
 // publishNow returns a warning for each bucket that fails.
 func (a *Service) publishNow(ctx context.Context) (warnings []string) {
-	failed := a.standby.publisher.Publish(ctx, "")
+	failed := a.standby.publisher.Publish(ctx)
 	for _, url := range slices.Sorted(maps.Keys(failed)) {
 		warnings = append(warnings, "nothing is published in "+url+" yet, and the gateway keeps trying: "+failed[url].Error())
 	}
@@ -271,12 +271,16 @@ func (s standbySource) Destinations() (all []standby.Destination) {
 	return all
 }
 
+// Open fails while the key command does: records without secrets would replace the complete ones.
 func (s standbySource) Open(ctx context.Context, d standby.Destination) (objectstore.Bucket, error) {
+	if s.a.opt.Current().Encryption.KeyCommand != "" && s.a.opt.Keys.Current() == "" {
+		return nil, errors.New("the master key is not loaded: check encryption.key_command")
+	}
 	return s.a.opt.Buckets.Open(ctx, d.URL)
 }
 
-func (s standbySource) Mirrored(d standby.Destination, id uuid.UUID) (uint64, time.Duration) {
-	return 0, 0
+func (s standbySource) Mirrored(d standby.Destination, id uuid.UUID) (uint64, time.Duration, bool) {
+	return 0, 0, false
 }
 
 // waitMirrored returns when the mirror at url, if it is one, holds all that a volume has uploaded.

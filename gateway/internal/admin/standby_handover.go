@@ -69,7 +69,7 @@ func (a *Service) beginHandover(ctx context.Context, was catalog.Standby, r api.
 		return was, notFound(`there is no mirror %.80q of the volumes' bucket: see "isergate mirror list"`, r.To)
 	}
 	to := all[i]
-	config := publisher.Config(&state, to, to.URL)
+	config := publisher.Config(&state, to)
 	if err := cmp.Or(checkMovable(&state, config), a.checkLoggedOut(ctx, r.Force)); err != nil {
 		return was, err
 	}
@@ -77,15 +77,15 @@ func (a *Service) beginHandover(ctx context.Context, was catalog.Standby, r api.
 		return was, err
 	}
 	state = a.opt.Catalog.State()
-	config = publisher.Config(&state, to, to.URL)
-	failed := publisher.Publish(ctx, to.URL)
+	config = publisher.Config(&state, to)
+	failed := publisher.Publish(ctx)
 	if err := cmp.Or(failed[to.URL], failed[to.Home]); err != nil {
 		return was, errBucket(err)
 	}
 	next := was
 	next.Role, next.URL, next.Home = catalog.HandingOver, to.URL, to.Home
 	return next, a.changeRole(was, next, func(s *catalog.State) error {
-		if !reflect.DeepEqual(config, publisher.Config(s, to, to.URL)) {
+		if !reflect.DeepEqual(config, publisher.Config(s, to)) {
 			return conflict("the configuration has changed meanwhile: repeat the command")
 		}
 		s.Targets, s.Schedules = nil, nil
@@ -123,10 +123,13 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 		return errBucket(err)
 	}
 	next := catalog.Standby{Role: catalog.Following, URL: role.URL}
-	if err := standby.Claim(ctx, b, role); errors.Is(err, standby.ErrTakenOver) {
+	if err := standby.MarkHandover(ctx, b, a.opt.Keys, role, false); errors.Is(err, standby.ErrTakenOver) {
 		return a.changeRole(role, next, nil) // the status names the volumes that are left
 	} else if err != nil {
 		return errBucket(err)
+	}
+	if role.Home != role.URL {
+		a.markHome(ctx, role)
 	}
 	site, err := a.readSite(ctx, b)
 	if err != nil {
@@ -135,7 +138,7 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 	if _, err := a.atOwners(ctx, a.held(site), api.StandbyStep{Step: stepHandOver, URL: role.URL}); err != nil {
 		return err
 	}
-	if err := standby.MarkHandedOver(ctx, b, a.opt.Keys, role); err != nil {
+	if err := standby.MarkHandover(ctx, b, a.opt.Keys, role, true); err != nil {
 		return errBucket(err)
 	}
 	if err := a.changeRole(role, next, nil); err != nil {
@@ -143,4 +146,18 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 	}
 	a.opt.Events.Emit("warning", "standby_handed_over", uuid.Nil, fmt.Sprintf("the site has handed %s over in %s, and is a standby", units.Count(len(site.Volumes), "volume"), role.URL))
 	return nil
+}
+
+// markHome tells a standby of the volumes' own bucket that they are going on in a mirror. The
+// handover does not depend on it, so that it can be finished without that bucket.
+func (a *Service) markHome(ctx context.Context, role catalog.Standby) {
+	ctx, cancel := context.WithTimeout(ctx, formerHomeWait)
+	defer cancel()
+	b, err := a.opt.Buckets.Open(ctx, role.Home)
+	if err == nil {
+		err = standby.MarkHandover(ctx, b, a.opt.Keys, role, false)
+	}
+	if err != nil {
+		a.opt.Logger.Warn("cannot record the handover in the first bucket", "bucket", role.Home, "err", err)
+	}
 }

@@ -33,7 +33,7 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	case "":
 		return out, conflict(`this site is not a standby: run "isergate standby follow URL" first`)
 	case catalog.Publishing:
-		if errors.Is(errors.Join(slices.Collect(maps.Values(a.standby.publisher.Publish(ctx, "")))...), standby.ErrTakenOver) {
+		if errors.Is(errors.Join(slices.Collect(maps.Values(a.standby.publisher.Publish(ctx)))...), standby.ErrTakenOver) {
 			return out, conflict(`another site has been promoted: become its standby with "isergate standby follow URL" first`)
 		}
 		out.Warnings = append(out.Warnings, "this site is already active")

@@ -29,8 +29,8 @@ const (
 )
 
 const (
-	parallelSteps = 2 * api.RestoreParallel // the local work of some overlaps the requests of others
-	setAsideWait  = 30 * time.Second        // for a diverged volume's own bucket
+	parallelSteps  = 2 * api.RestoreParallel // the local work of some overlaps the requests of others
+	formerHomeWait = 30 * time.Second        // for a bucket that the volumes are leaving
 )
 
 type stepOutcome struct {
@@ -174,7 +174,7 @@ func (a *Service) yield(ctx context.Context, v *volume.Volume, engine *cache.Vol
 	case out.Diverged:
 		text := "volume " + v.Name() + " had diverged"
 		if home := v.Entry().Bucket; home != r.URL {
-			uploading, cancel := context.WithTimeout(ctx, setAsideWait)
+			uploading, cancel := context.WithTimeout(ctx, formerHomeWait)
 			defer cancel()
 			_ = engine.Wait(uploading, cache.Object) // the rest is saved below
 			text += "; its own history stays in " + home

@@ -42,7 +42,7 @@ type Source interface {
 	Destinations() []Destination
 	Open(context.Context, Destination) (objectstore.Bucket, error)
 	// Mirrored returns the LSN that a mirror holds of a served volume, and the age of what it lacks.
-	Mirrored(Destination, uuid.UUID) (lsn uint64, lag time.Duration)
+	Mirrored(Destination, uuid.UUID) (lsn uint64, lag time.Duration, diverged bool)
 	// TakenOver is called after each round that finds another site promoted.
 	TakenOver(context.Context, Destination)
 }
@@ -96,7 +96,7 @@ func (p *Publisher) Run(ctx context.Context) {
 			if !o.busy {
 				o.busy = true
 				rounds.Go(func() {
-					_ = p.round(ctx, o, false, "") // Health reports it
+					_ = p.round(ctx, o, false) // Health reports it
 					p.mu.Lock()
 					defer p.mu.Unlock()
 					o.busy = false
@@ -126,14 +126,13 @@ func (p *Publisher) current() (outlets []*outlet) {
 }
 
 // Publish writes all records now, the configuration too, and returns the failures by bucket URL.
-// handoverTo announces a handover.
-func (p *Publisher) Publish(ctx context.Context, handoverTo string) map[string]error {
+func (p *Publisher) Publish(ctx context.Context) map[string]error {
 	outlets := p.current()
 	errs := make([]error, len(outlets))
 	p.hot.expire()
 	var rounds sync.WaitGroup
 	for i, o := range outlets {
-		rounds.Go(func() { errs[i] = p.round(ctx, o, true, handoverTo) })
+		rounds.Go(func() { errs[i] = p.round(ctx, o, true) })
 	}
 	rounds.Wait()
 	failed := map[string]error{}
@@ -145,7 +144,7 @@ func (p *Publisher) Publish(ctx context.Context, handoverTo string) map[string]e
 	return failed
 }
 
-func (p *Publisher) round(ctx context.Context, o *outlet, all bool, handoverTo string) error {
+func (p *Publisher) round(ctx context.Context, o *outlet, all bool) error {
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	select {
@@ -160,7 +159,7 @@ func (p *Publisher) round(ctx context.Context, o *outlet, all bool, handoverTo s
 	} else if o.takenOver && time.Since(o.checked) < heartbeat {
 		return ErrTakenOver
 	}
-	err := p.write(ctx, o, &state, all || p.source.Coordinator(), handoverTo)
+	err := p.write(ctx, o, &state, all || p.source.Coordinator())
 	p.mu.Lock()
 	if o.err = err; err == nil {
 		o.failing, o.takenOver = time.Time{}, false
@@ -180,14 +179,14 @@ var errRoleChanged = errors.New("the site no longer publishes")
 
 // write stores the records that differ from o.written. It makes no request if none does, until a
 // heartbeat is due.
-func (p *Publisher) write(ctx context.Context, o *outlet, state *catalog.State, withConfig bool, handoverTo string) error {
+func (p *Publisher) write(ctx context.Context, o *outlet, state *catalog.State, withConfig bool) error {
 	if state.Standby.Role != catalog.Publishing {
 		return errRoleChanged
 	}
 	report, hot := p.report(state, o.Destination), p.hot.scan(state, p.source)
 	var config *Config
 	if withConfig {
-		config = p.Config(state, o.Destination, handoverTo)
+		config = p.Config(state, o.Destination)
 	}
 	newConfig := withConfig && !reflect.DeepEqual(config, o.config)
 	newFeed := !maps.Equal(report, o.feed) || o.feed == nil || time.Since(o.checked) >= heartbeat
@@ -211,7 +210,7 @@ func (p *Publisher) write(ctx context.Context, o *outlet, state *catalog.State, 
 		}
 	}
 	if newConfig || withConfig && l.newest(configName) != o.configKey {
-		if err := p.writeConfig(ctx, b, l, o, handoverTo); err != nil {
+		if err := p.writeConfig(ctx, b, l, o); err != nil {
 			return err
 		}
 	}
@@ -229,7 +228,7 @@ func (p *Publisher) write(ctx context.Context, o *outlet, state *catalog.State, 
 
 // writeConfig reads the catalogue after the listing. A node with an outdated catalogue therefore
 // cannot put a revision above a newer one, however late its request arrives.
-func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l listing, o *outlet, handoverTo string) (err error) {
+func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l listing, o *outlet) (err error) {
 	if err := p.source.Refresh(); err != nil {
 		return err
 	}
@@ -237,7 +236,7 @@ func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l lis
 	if state.Standby != o.site {
 		return errRoleChanged
 	}
-	config := p.Config(&state, o.Destination, handoverTo)
+	config := p.Config(&state, o.Destination)
 	if o.configKey, err = l.replace(ctx, b, configName, o.site.Term, config, p.keys); err == nil {
 		o.config = config
 	}
@@ -245,8 +244,8 @@ func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l lis
 }
 
 // Config returns what is published of a catalogue in a bucket.
-func (p *Publisher) Config(state *catalog.State, d Destination, handoverTo string) *Config {
-	c := &Config{HandoverTo: handoverTo}
+func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
+	c := new(Config)
 	if c.Export, c.Secrets = p.source.Export(state); p.keys.Current() == "" {
 		c.Secrets = nil
 	}
@@ -276,7 +275,12 @@ func (p *Publisher) report(state *catalog.State, d Destination) map[uuid.UUID]pr
 			x.Lag = time.Since(s.OldestDirty)
 		}
 		if d.Mirror != "" {
-			lsn, lag := p.source.Mirrored(d, entry.ID)
+			lsn, lag, diverged := p.source.Mirrored(d, entry.ID)
+			if diverged {
+				x.Trouble = "the mirror holds another history of the volume than the active site"
+			} else if lsn == 0 && x.Stored > 0 {
+				x.Trouble = "the active site has not finished copying or comparing the volume in the mirror"
+			}
 			x.Stored, x.Lag = lsn, max(x.Lag, lag)
 		}
 		report[entry.ID] = x

@@ -81,6 +81,7 @@ type progress struct {
 	Stored     uint64        `json:"stored"`                // the LSN that this bucket holds
 	Lag        time.Duration `json:"lag_ns,omitempty"`      // the age of the oldest write that it lacks
 	DirtyBytes int64         `json:"dirty_bytes,omitempty"` // not in any bucket
+	Trouble    string        `json:"trouble,omitempty"`     // why a mirror's copy cannot be followed
 }
 
 // hotSets has the runs of each volume that a node owns.
@@ -257,21 +258,25 @@ func (s *Site) exportedHere() (n int) {
 	return n
 }
 
-// MarkHandedOver ends a handover in the bucket that it goes to. It may be repeated.
-func MarkHandedOver(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby) error {
-	l, err := list(ctx, b)
-	if err == nil {
-		err = l.claim(ctx, b, site)
+// MarkHandover adds the state of a handover to the configuration in a bucket. It may be repeated.
+func MarkHandover(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby, complete bool) error {
+	for {
+		l, err := list(ctx, b)
+		if err == nil {
+			err = l.claim(ctx, b, site)
+		}
+		var s *Site
+		if err == nil {
+			s, err = l.site(ctx, b, keys)
+		}
+		if err != nil || s.HandedOver {
+			return err
+		}
+		s.HandoverTo, s.HandedOver = site.URL, complete
+		if _, err = l.replace(ctx, b, configName, site.Term, s.Config, keys); !errors.Is(err, volumelog.ErrSiteKeyTaken) {
+			return err // otherwise a publisher's last revision has arrived meanwhile
+		}
 	}
-	if err != nil {
-		return err
-	}
-	s, err := l.site(ctx, b, keys)
-	if err == nil {
-		s.HandoverTo, s.HandedOver = site.URL, true
-		_, err = l.replace(ctx, b, configName, site.Term, s.Config, keys)
-	}
-	return err
 }
 
 // replace puts the next revision of a record, and deletes the listed ones. A new configuration also

@@ -25,6 +25,11 @@ type news struct {
 	hot runs
 }
 
+// differs reports whether the log has to be read again.
+func (n news) differs(was news) bool {
+	return n.Stored != was.Stored || n.Generation != was.Generation || n.Trouble != was.Trouble
+}
+
 // volume is one followed volume. The session's mu guards the second block.
 type volume struct {
 	s             *session
@@ -69,19 +74,23 @@ func wake(c chan struct{}) {
 	}
 }
 
-// repeat runs step once per wake-up, with a pause after each success, and retries it after a failure.
+// repeat runs step once per wake-up, at least pause apart, and retries it after a failure.
 func repeat(ctx context.Context, woken chan struct{}, pause time.Duration, step func(context.Context) error) {
-	for retry := backoff.New(interval, heartbeat); ctx.Err() == nil; {
+	var again <-chan time.Time
+	for retry := backoff.New(interval, heartbeat); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-woken:
+		case <-again:
 		}
-		if step(ctx) == nil {
+		if again = nil; step(ctx) == nil {
 			retry.Reset()
-			_ = backoff.Sleep(ctx, pause) // the loop ends with ctx
-		} else if backoff.Sleep(ctx, retry.Next()) == nil {
-			wake(woken)
+		} else {
+			again = time.After(retry.Next())
+		}
+		if backoff.Sleep(ctx, pause) != nil {
+			return
 		}
 	}
 }
@@ -90,7 +99,7 @@ func repeat(ctx context.Context, woken chan struct{}, pause time.Duration, step 
 func (v *volume) hear(name string, n news) (changed bool) {
 	was := v.news
 	v.name, v.news = name, n
-	if n.Stored != was.Stored || n.Generation != was.Generation {
+	if n.differs(was) {
 		if v.behind.IsZero() {
 			v.behind = time.Now()
 		}
@@ -115,7 +124,9 @@ func (v *volume) catchUp(ctx context.Context) error {
 	if f == nil {
 		f, err = s.opt.Follow(cache.VolumeConfig{ID: v.id, Name: name, Bucket: s.bucket})
 	}
-	if err == nil && (want.Stored > 0 || want.at.IsZero()) { // a mirror's first copy has no watermark until it is whole
+	if want.Trouble != "" {
+		err = errors.New(want.Trouble)
+	} else if err == nil && (want.Stored > 0 || want.at.IsZero()) {
 		err = f.CatchUp(ctx)
 	}
 	switch {
@@ -132,7 +143,7 @@ func (v *volume) catchUp(ctx context.Context) error {
 	if v.follower, v.err = f, err; err != nil {
 		return err
 	}
-	if v.behind = began; v.news.Stored == want.Stored && v.news.Generation == want.Generation {
+	if v.behind = began; !v.news.differs(want) {
 		v.behind = time.Time{}
 	}
 	v.chill()
