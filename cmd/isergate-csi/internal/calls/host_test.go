@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -146,6 +145,21 @@ func (r *rig) shell(script string) string {
 	return string(out)
 }
 
+// cutPortals attaches the disk, and makes n of its portals unreachable.
+func (d *disk) cutPortals(n int) (restore func()) {
+	a, err := d.gateway.AttachVolume(d.Context(), d.id, thisNode, api.AttachVolume{Exclusive: true})
+	check(d.T, err)
+	rules := func(verb string) {
+		for _, portal := range a.Portals[:n] {
+			_, port, err := net.SplitHostPort(portal.Address)
+			check(d.T, err)
+			d.shell("ip rule " + verb + " ipproto 6 dport " + port + " prohibit")
+		}
+	}
+	rules("add")
+	return func() { rules("del") }
+}
+
 // hostIsClean requires that no device, session, record or mount is left.
 func (r *rig) hostIsClean() {
 	r.Helper()
@@ -278,22 +292,48 @@ func TestHostDetachedByForce(t *testing.T) {
 	r.finish(d.id, f.id)
 }
 
+// The LUN of a disk that was detached by force goes to another disk, read-only, while the old devices exist.
+func TestHostReusedLUN(t *testing.T) {
+	r := newHostRig(t)
+	old, next := r.disk(request("old", mib, block(single))), r.disk(request("next", 16*mib, mounted("ext4")))
+	next.up()
+	check(t, next.write(2))
+	next.down()
+	old.up()
+	check(t, old.write(1))
+	check(t, old.detachHere())
+
+	next.capability.AccessMode.Mode = csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
+	for r.do(next.attachHere); next.published["lun"] != old.published["lun"]; {
+		r.do(next.detachHere, next.attachHere)
+	}
+	r.fails(codes.Unavailable, "instead of "+old.published["naa"], old.stage())
+	next.up()
+	r.do(old.unpublish, old.unstage)
+	if n := pathCount(); n != portals {
+		t.Errorf("the new disk has %d paths", n)
+	}
+	next.holds(2)
+	if err := next.write(3); !errors.Is(err, unix.EROFS) {
+		t.Errorf("writing to a read-only volume: %v", err)
+	}
+	next.down()
+	r.hostIsClean()
+	r.finish(old.id, next.id)
+}
+
 // XFS survives an interrupted mkfs, and a larger clone mounts beside its origin. A portal that is
 // unreachable at first becomes a path later.
 func TestHostXFSAndLatePath(t *testing.T) {
 	r := newHostRig(t)
 	d := r.disk(request("xfs", 300*mib, mounted("xfs")))
-	a, err := r.gateway.AttachVolume(t.Context(), d.id, thisNode, api.AttachVolume{Exclusive: true})
-	check(t, err)
-	_, port, err := net.SplitHostPort(a.Portals[0].Address)
-	check(t, err)
-	r.shell("ip rule add ipproto tcp dport " + port + " prohibit")
+	restore := d.cutPortals(1)
 	d.capability = block(single)
 	d.up()
 	if n := pathCount(); n != portals-1 {
 		t.Errorf("%d paths while a portal is unreachable", n)
 	}
-	r.shell("ip rule del ipproto tcp dport " + port + " prohibit")
+	restore()
 	unfinished := make([]byte, 512)
 	copy(unfinished, "XFSB")
 	unfinished[126] = 1 // sb_inprogress
@@ -319,14 +359,17 @@ func TestHostXFSAndLatePath(t *testing.T) {
 	r.finish(d.id, clone.id)
 }
 
-// Each cycle reads what the one before wrote. Another disk holds the sessions, except in the last.
+// Each cycle reads what the one before wrote. The last five have all paths, and log in and out. To save
+// time, the others have one path, whose session another disk keeps open.
 func TestHostCycles(t *testing.T) {
 	r := newHostRig(t)
 	neighbour, d := r.disk(request("neighbour", mib, block(single))), r.disk(request("disk", mib, block(single)))
+	restore := neighbour.cutPortals(portals - 1)
 	neighbour.up()
 	check(t, neighbour.write(0))
 	for i := 1; i <= *cycles; i++ {
-		if i == *cycles {
+		if i == max(*cycles-4, 1) {
+			restore()
 			neighbour.holds(0)
 			neighbour.down()
 		}
@@ -342,5 +385,5 @@ func TestHostCycles(t *testing.T) {
 	}
 	r.hostIsClean()
 	r.finish(neighbour.id, d.id)
-	fmt.Println(*cycles, "cycles")
+	t.Logf("%d cycles", *cycles)
 }

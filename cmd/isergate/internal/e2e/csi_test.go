@@ -60,7 +60,7 @@ func TestLinuxCSI(t *testing.T) {
 	}
 	t.Parallel()
 	host, cycles := newCSIHost(t), cmp.Or(os.Getenv("ISERGATE_CYCLES"), "200")
-	for _, name := range []string{"Sanity", "Killed", "DetachedByForce", "XFSAndLatePath", "Cycles"} {
+	for _, name := range []string{"Sanity", "Killed", "DetachedByForce", "ReusedLUN", "XFSAndLatePath", "Cycles"} {
 		passed := t.Run(name, func(t *testing.T) {
 			// Some take longer than labtest allows a script.
 			out, err := host.Guest.Guest.Run(t.Context(), host.command+fmt.Sprintf("-test.run=^TestHost%s$ -test.timeout=40m -cycles %s", name, cycles))
