@@ -78,6 +78,7 @@ lab: build
 	go run ./iser/lab/cmd shell
 
 lab-test: install
+	.ci/kubernetes >/dev/null
 	ISERGATE_REQUIRE_ALL=1 ISERGATE_LONG=1 go test -count=1 -v -timeout 60m -run 'TestLinux|TestProblems|TestHypervisor|TestDashboardFleet|TestDist|TestPrometheus|TestGuest|TestKernelAlone|TestLIO' ./cmd/isergate/internal/e2e ./iser/lab ./iser/initiator
 
 fuzz:

@@ -25,7 +25,7 @@ var Layouts = map[string]Layout{
 // buildOnly are of no use without the source.
 var buildOnly = []string{
 	"deploy/dist", "deploy/Containerfile", "deploy/package",
-	"deploy/openstack", "deploy/proxmox/lib", "deploy/proxmox/t", "deploy/proxmox/perlcriticrc", // packaged separately
+	"deploy/kubernetes", "deploy/openstack", "deploy/proxmox/lib", "deploy/proxmox/t", "deploy/proxmox/perlcriticrc", // packaged separately
 }
 
 // place returns where a path of the source tree is in the copy, or false if it is not shipped.

@@ -1,0 +1,90 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ .Release.Name }}-controller
+  namespace: {{ .Release.Namespace }}
+  labels: &labels
+    {{- include "isergate.labels" . | nindent 4 }}
+    app.kubernetes.io/component: controller
+spec:
+  replicas: {{ .Values.controller.replicas }}
+  selector:
+    matchLabels: *labels
+  template:
+    metadata:
+      labels: *labels
+    spec:
+      serviceAccountName: {{ .Release.Name }}-controller
+      priorityClassName: system-cluster-critical
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.controller.nodeSelector }}
+      tolerations: {{ toJson .Values.controller.tolerations }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: *labels
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: driver
+          {{- include "isergate.image" . | nindent 10 }}
+          args:
+            - controller
+            - --socket=/csi/csi.sock
+            - --driver-name={{ .Values.driverName }}
+            - --api={{ required "set api to the API addresses of the gateway's nodes" (join "," .Values.api) }}
+            - --token-file=/etc/isergate/token
+            - --ca-file=/etc/isergate/ca.pem
+            - --attach-key-file=/etc/isergate/attach-key
+            - --prefix={{ .Values.prefix }}
+            - --purge-after={{ .Values.purgeAfter }}
+            - --log-level={{ .Values.logLevel }}
+          {{- include "isergate.controllerContainer" . | nindent 10 }}
+            - {name: secret, mountPath: /etc/isergate, readOnly: true}
+        - name: csi-provisioner
+          image: {{ .Values.sidecars.provisioner }}
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --leader-election-namespace={{ .Release.Namespace }}
+            - --timeout=15m # a clone waits until its origin is in the bucket
+            - --default-fstype=ext4
+            - --extra-create-metadata
+            - --enable-capacity
+            - --capacity-ownerref-level=2
+          env:
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          {{- include "isergate.controllerContainer" . | nindent 10 }}
+        {{- range $name := list "attacher" "resizer" "snapshotter" }}
+        {{- if or (ne $name "snapshotter") $.Values.snapshots.enabled }}
+        - name: csi-{{ $name }}
+          image: {{ get $.Values.sidecars $name }}
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --leader-election-namespace={{ $.Release.Namespace }}
+            - --timeout=1m
+            {{- if eq $name "resizer" }}
+            - --handle-volume-inuse-error=false
+            {{- else if eq $name "snapshotter" }}
+            - --feature-gates=CSIVolumeGroupSnapshot=false
+            {{- end }}
+          {{- include "isergate.controllerContainer" $ | nindent 10 }}
+        {{- end }}
+        {{- end }}
+      volumes:
+        - name: socket
+          emptyDir: {}
+        - name: secret
+          secret:
+            secretName: {{ .Values.secretName }}
