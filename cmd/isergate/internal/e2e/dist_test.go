@@ -49,10 +49,19 @@ func TestDist(t *testing.T) {
 		version := must(t, "env", "PYTHONPATH="+wheel, "/usr/bin/python3", "-c", "import isergate_cinder.backend; print(isergate_cinder.__version__)")
 		onlyFile(t, dist, "isergate-"+strings.TrimSpace(version)+"-linux-amd64.tar.gz")
 	})
+	t.Run("csi", func(t *testing.T) {
+		dir := t.TempDir()
+		must(t, "tar", "-C", dir, "--strip-components=1", "-xf", onlyFile(t, dist, "isergate-csi-*-linux-amd64.tar.gz"))
+		mentions(t, must(t, "ls", dir), "Containerfile", "LICENSE\n", "THIRD-PARTY-LICENSES")
+		version := strings.TrimSpace(must(t, dir+"/isergate-csi", "version"))
+		helm := strings.TrimSpace(must(t, repoRoot+"/.ci/kubernetes")) + "/bin/helm"
+		mentions(t, must(t, helm, "template", onlyFile(t, dist, "isergate-csi-"+version+".tgz"), "--set", "api={https://gw:8443},image.repository=r"),
+			`"r:`+strings.ReplaceAll(version, "+", "_")+`"`)
+	})
 	t.Run("manual", func(t *testing.T) {
 		dir := t.TempDir()
 		must(t, "dpkg-deb", "-x", deb, dir)
-		must(t, "tar", "-C", dir, "-xf", onlyFile(t, dist, "*amd64.tar.gz"))
+		must(t, "tar", "-C", dir, "-xf", onlyFile(t, dist, "isergate-[0-9]*amd64.tar.gz"))
 		for _, readme := range []string{"usr/share/doc/isergate/README.md", "isergate-*/README.md"} {
 			if broken, err := manual.BrokenLinks(os.DirFS(filepath.Dir(onlyFile(t, dir, readme)))); len(broken) > 0 || err != nil {
 				t.Errorf("beside %s: %q, %v", readme, broken, err)
@@ -79,7 +88,7 @@ func TestDist(t *testing.T) {
 	})
 	t.Run("tarball", func(t *testing.T) {
 		dir := t.TempDir()
-		must(t, "tar", "-C", dir, "-xf", onlyFile(t, dist, "*amd64.tar.gz"))
+		must(t, "tar", "-C", dir, "-xf", onlyFile(t, dist, "isergate-[0-9]*amd64.tar.gz"))
 		program := onlyFile(t, dir, "*/isergate")
 		mentions(t, program, "isergate-"+strings.Fields(must(t, program, "version"))[1]+"-linux")
 		runDemo(t, program)
