@@ -81,3 +81,5 @@ api:
 cluster:
   #listen: 192.0.2.11:3262
   #zone: rack-1
+  # Sets the failover time. Use 1s only with dedicated CPUs and disks.
+  #lease: 4s

@@ -74,8 +74,7 @@ func (r *Report) fleetTable() table {
 }
 
 // fleet measures the control plane with many volumes, once: each task repeats its operation.
-// -cases selects among "cluster",
-// "restore", "standby" and "boot".
+// -cases selects among "cluster", "restore", "standby" and "boot".
 func (h *harness) fleet(ctx context.Context) (err error) {
 	if h.cases.MatchString("cluster") {
 		err = h.clusterFleet(ctx)
