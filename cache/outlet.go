@@ -5,6 +5,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/gc"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/tier"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // outlet is what the volumes of one bucket share. A bucket that hangs holds nothing of the others.
@@ -17,6 +18,8 @@ type outlet struct {
 	// room bounds what reads that wait for the bucket hold of the memory for reads: half of it.
 	// Reads of other buckets and of the journal go on in the rest. See shareOf.
 	room budget
+	// roomTurn is held by the one read that waits for room, so that volumes take turns.
+	roomTurn *fair.Slots
 }
 
 func (e *Engine) outletOf(url string) *outlet {
@@ -25,7 +28,7 @@ func (e *Engine) outletOf(url string) *outlet {
 	o := e.outlets[url]
 	if o == nil {
 		o = &outlet{
-			link: home.NewLink(), fetcher: e.tier.NewFetcher(),
+			link: home.NewLink(), fetcher: e.tier.NewFetcher(), roomTurn: fair.NewSlots(1),
 			slots:    gc.NewSlots(min(int(e.opt.ArenaBytes/4/e.opt.MaxObjectBytes), e.opt.DestageParallel)),
 			builders: destage.NewBuilders(int(max(4, e.opt.ArenaBytes/2/e.opt.MaxObjectBytes))),
 		}

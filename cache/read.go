@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/integrity"
 	"github.com/isergate/isergate/cache/internal/tier"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // The path of a read: the dirty map first; what it does not have, the home map; what
@@ -167,7 +168,8 @@ func (v *Volume) read(p *work.Timeout, b *Borrowed, off, n int64) error {
 		return v.tier.ReadBucket(p.Context(), &b.clean)
 	}
 	b.freeMemory()
-	if err := v.outlet.room.acquire(p.Parent, &b.wait, p.Deadline(), share); err != nil {
+	turn := fair.WithFlow(p.Context(), fair.Flow{Volume: v.id})
+	if err := v.outlet.roomTurn.Do(turn, func() error { return v.outlet.room.acquire(p.Parent, &b.wait, p.Deadline(), share) }); err != nil {
 		return err
 	}
 	b.room, b.share = &v.outlet.room, share

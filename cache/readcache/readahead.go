@@ -19,6 +19,7 @@ const (
 	readaheadDepth   = 8         // the same in reads, if that is more
 	readaheadIdle    = 256       // reads by others after which a reader counts as finished
 	readaheadProof   = 2         // reads in a row that make a reader
+	readaheadLarge   = 512 << 10 // one read of this size in a row is enough, and starts a larger window
 )
 
 // stream is one reader.
@@ -71,13 +72,19 @@ func (r *Readahead) Access(off, n int64) (from, count int64) {
 		return 0, 0 // late, or again
 	}
 	s.next = end
-	s.hits++
+	if s.hits++; n >= readaheadLarge {
+		s.hits = max(s.hits, readaheadProof)
+	}
 	if s.hits < readaheadProof {
 		return 0, 0
 	}
 	s.ahead = max(s.ahead, end)
 	if s.window == 0 {
-		s.window = min(max(readaheadStart, 2*n), limit)
+		s.window = max(readaheadStart, 2*n)
+		if n >= readaheadLarge {
+			s.window *= 4
+		}
+		s.window = min(s.window, limit)
 	} else if s.ahead-end > s.window-min(s.window/2, readaheadStep) {
 		return 0, 0
 	} else {

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -24,7 +25,6 @@ const (
 	ahead                  // read-ahead
 	bulk                   // prefetch, pinning and warming
 	refill                 // uploaded data that the disk had no time for
-	priorities
 )
 
 func (p priority) source() readcache.Source {
@@ -55,14 +55,17 @@ type Fetcher struct {
 	requests int            // the bucket's limit
 	memory   int64          // bytes of buffers for background fetches; demand fetches get a third as much
 	window   atomic.Int64   // bytes of read-ahead that cover the bucket's latency
-	peeks    work.Turnstile // GETs of Peek
+	peeks    *fair.Slots    // GETs of Peek
+	turns    [2]*fair.Slots // by lane: one slot, for the queue that starts the next fetch
 
 	mu       sync.Mutex // guards what follows, and all fetches and requests
 	byFrame  map[frameID]*fetch
-	queues   [priorities][]*fetch
-	gets     [2]int   // in flight, by lane
-	buffers  [2]int64 // bytes in use, by lane
-	failures int      // in a row
+	queues   map[queueID][]*fetch
+	waiting  [2]int    // queues, by lane
+	room     sync.Cond // a queued fetch may be able to start, or may have ended
+	gets     [2]int    // in flight, by lane
+	buffers  [2]int64  // bytes in use, by lane
+	failures int       // in a row
 	timing   fetchTiming
 }
 
@@ -129,8 +132,10 @@ type request struct {
 func (n *Node) NewFetcher() *Fetcher {
 	f := &Fetcher{
 		number: n.fetchers.Add(1) - 1, requests: n.opt.BucketRequests, memory: min(n.opt.MemoryBytes/4*3, 96<<20),
-		byFrame: map[frameID]*fetch{}, peeks: make(work.Turnstile, max(n.opt.BucketRequests/4, 1)),
+		byFrame: map[frameID]*fetch{}, queues: map[queueID][]*fetch{},
+		peeks: fair.NewSlots(n.opt.BucketRequests / 4), turns: [2]*fair.Slots{fair.NewSlots(1), fair.NewSlots(1)},
 	}
+	f.room.L = &f.mu
 	f.timing.limit = min(16<<20, f.memory)
 	f.window.Store(minReadAhead)
 	return f
@@ -156,7 +161,7 @@ func (f *Fetcher) submit(t *Tier, wants []want, pri priority, unlessCached bool)
 	r := &request{f: f, t: t, pri: pri, left: len(wants) + 1, done: make(chan struct{})}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var added []*fetch
+	var added, promoted []*fetch
 	for _, w := range wants {
 		w.req = r
 		id := t.frameID(home.FrameOf(&w.part))
@@ -183,19 +188,17 @@ func (f *Fetcher) submit(t *Tier, wants []want, pri priority, unlessCached bool)
 			g.deliverLocked(w)
 		} else if g.state == fetchQueued && pri < g.pri {
 			g.pri = pri // its entry in the other queue is skipped
-			f.queues[pri] = append(f.queues[pri], g)
+			promoted = append(promoted, g)
 		}
 	}
 	slices.SortFunc(added, func(a, b *fetch) int { return cmp.Compare(a.start, b.start) })
-	for _, g := range added {
-		if pri == ahead && len(f.queues[ahead]) >= maxQueuedAhead {
-			f.failLocked(g, work.ErrBusy)
-		} else {
-			f.queues[pri] = append(f.queues[pri], g)
-		}
+	for _, g := range slices.Concat(promoted, added) {
+		f.enqueueLocked(t, g)
+	}
+	if len(promoted) > 0 {
+		f.room.Broadcast()
 	}
 	r.completeLocked(nil)
-	f.dispatchLocked()
 	return r
 }
 
@@ -264,6 +267,7 @@ func (f *Fetcher) failLocked(g *fetch, err error) {
 		w.req.completeLocked(err)
 	}
 	f.endLocked(g)
+	f.room.Broadcast()
 }
 
 func (f *Fetcher) endLocked(g *fetch) {
@@ -278,36 +282,8 @@ func (f *Fetcher) endLocked(g *fetch) {
 	}
 }
 
-// dispatchLocked starts queued fetches as far as the limits allow.
-func (f *Fetcher) dispatchLocked() {
-	for pri := range priorities {
-		for q := &f.queues[pri]; len(*q) > 0; (*q)[0], *q = nil, (*q)[1:] {
-			switch g := (*q)[0]; {
-			case g.state != fetchQueued || g.pri != pri:
-			case pri == ahead && time.Since(g.queued) > readAheadExpiry && !g.awaitedLocked():
-				f.failLocked(g, work.ErrBusy)
-			case f.hasRoomLocked(g):
-				f.startLocked(g)
-			default:
-				return
-			}
-		}
-	}
-}
-
-func (f *Fetcher) hasRoomLocked(g *fetch) bool {
-	used := f.buffers[g.pri.lane()]
-	switch {
-	case used == 0:
-		return true
-	case g.pri == demand:
-		return f.gets[0] < f.requests && used+wireBytes(g.n) <= f.memory/3
-	}
-	return f.gets[0]+f.gets[1] < f.requests*3/4 && used+wireBytes(g.n) <= f.timing.limit
-}
-
 func (f *Fetcher) startLocked(g *fetch) {
-	ctx, cancel := context.WithTimeout(g.t.env.Ctx, fetchTimeout)
+	ctx, cancel := context.WithTimeout(fair.WithFlow(g.t.env.Ctx, fair.Flow{Volume: g.t.env.ID, Urgent: g.pri == demand}), fetchTimeout)
 	g.state, g.cancel = fetchRunning, cancel
 	if !g.t.node.spawn(func() { f.execute(ctx, g) }) {
 		f.failLocked(g, work.ErrClosed)
@@ -343,7 +319,7 @@ func (f *Fetcher) execute(ctx context.Context, g *fetch) {
 		for _, w := range g.wants {
 			g.deliverLocked(w)
 		}
-		f.dispatchLocked()
+		f.room.Broadcast()
 		lent = !f.admitLocked(g)
 		f.endLocked(g)
 	}
@@ -353,7 +329,7 @@ func (f *Fetcher) execute(ctx context.Context, g *fetch) {
 		res.release()
 	}
 	f.buffers[g.pri.lane()] -= wireBytes(g.n)
-	f.dispatchLocked()
+	f.room.Broadcast()
 }
 
 func (f *Fetcher) countFailureLocked(err error) {
@@ -361,9 +337,11 @@ func (f *Fetcher) countFailureLocked(err error) {
 		return
 	}
 	if f.failures++; f.failures >= maxFetchFailures {
-		for _, g := range slices.Concat(f.queues[ahead:]...) {
-			if g.state == fetchQueued && g.pri != demand {
-				f.failLocked(g, err)
+		for _, queue := range f.queues {
+			for _, g := range queue {
+				if g.state == fetchQueued && g.pri != demand {
+					f.failLocked(g, err)
+				}
 			}
 		}
 	}

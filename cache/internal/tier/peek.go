@@ -10,6 +10,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -55,7 +56,7 @@ func (t *Tier) Peek(ctx context.Context, list []extent.Extent, data []byte, arch
 // peekBucket fills the wants, with one GET for all that are close together in an object.
 func (t *Tier) peekBucket(ctx context.Context, wants []want, archived func(volumelog.Position)) error {
 	sortByLocation(wants)
-	reads, ctx := errgroup.WithContext(ctx)
+	reads, ctx := errgroup.WithContext(fair.WithFlow(ctx, fair.Flow{Volume: t.env.ID}))
 	reads.SetLimit(peekReads)
 	for len(wants) > 0 {
 		n := 1

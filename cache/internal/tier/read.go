@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -150,6 +151,7 @@ func (t *Tier) ReadBucket(ctx context.Context, r *Request) error {
 // retryPart fetches the frame of one part until it succeeds, ctx ends, or damage is certain.
 func (t *Tier) retryPart(ctx context.Context, x *extent.Extent, into []byte) error {
 	loc := home.FrameOf(x)
+	ctx = fair.WithFlow(ctx, fair.Flow{Volume: t.env.ID, Urgent: true})
 	get := func(ctx context.Context, frame []byte) (int, error) {
 		wire := wires[0].Get().(*[]byte)
 		defer wires[0].Put(wire)
