@@ -56,7 +56,7 @@ func (v *Volume) attach(ctx context.Context) error {
 type takeOver struct {
 	v     *Volume
 	holds uint64           // the last LSN that the node had when the epoch began: what the bucket has above it is another write
-	recs  []destage.Record // of the journal, while they are not in the destage queue
+	recs  destage.Replayed // of the journal, while they are not in the destage queue
 	load  *home.Load       // nil until the map is emptied
 }
 
@@ -80,8 +80,8 @@ func (t *takeOver) agrees(lsn, epoch uint64, at time.Time) error {
 		}
 		return nil
 	}
-	for i := 0; i < len(t.recs) && t.recs[i].LSN <= lsn; i++ {
-		if err := differs(&t.recs[i].Record); err != nil {
+	for i := 0; i < t.recs.Len() && t.recs.At(i).LSN <= lsn; i++ {
+		if err := differs(&t.recs.At(i).Record); err != nil {
 			return err
 		}
 	}

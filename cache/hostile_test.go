@@ -563,9 +563,9 @@ func TestClockSetBack(t *testing.T) {
 		e = w.open(t)
 		defer closeEngine(t, e)
 		r := e.found(cfg.ID)
-		for i := range r.recs { // as a clock a year ahead would have had it
-			r.recs[i].Time += int64(365 * 24 * time.Hour)
-			r.recs[i].At = time.Unix(0, r.recs[i].Time)
+		for i := range r.recs.Len() { // as a clock a year ahead would have had it
+			r.recs.At(i).Time += int64(365 * 24 * time.Hour)
+			r.recs.At(i).At = time.Unix(0, r.recs.At(i).Time)
 		}
 		v, err := e.Volume(t.Context(), cfg)
 		if err != nil {

@@ -8,7 +8,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -34,9 +33,12 @@ func (r *replayed) olderThan(m home.Meta) bool {
 // contradicts reports whether the journal holds another write than the home map under one LSN. A
 // write is uploaded in its own epoch or a later one, never in an earlier one.
 func (r *replayed) contradicts(m home.Meta) bool {
-	return slices.ContainsFunc(r.recs, func(p destage.Record) bool {
-		return p.LSN <= m.LSN && p.Epoch > m.Position.Epoch
-	})
+	for i := 0; i < r.recs.Len() && r.recs.At(i).LSN <= m.LSN; i++ {
+		if r.recs.At(i).Epoch > m.Position.Epoch {
+			return true
+		}
+	}
+	return false
 }
 
 // verdict is what the home map and the bucket say of the journal's records of a volume.
@@ -133,12 +135,12 @@ func (v *Volume) journalLoss(ctx context.Context, r *replayed) error {
 // setAside copies the records of a superseded journal to files and voids them in the journal.
 func (v *Volume) setAside(ctx context.Context, r *replayed) error {
 	text := fmt.Sprintf("the journal is of generation %d, and the volume has been served without it since: it is not replayed", r.generation)
-	if len(r.recs) > 0 {
+	if r.recs.Len() > 0 {
 		dir := v.e.asideDir(v.id, r)
-		if err := v.e.exportRecords(ctx, dir, r.recs); err != nil {
+		if err := v.e.exportRecords(ctx, dir, r.recs.Copy()); err != nil {
 			return fmt.Errorf("%s, and its writes cannot be saved in %s: %w: correct that and restart", text, dir, err)
 		}
-		text += fmt.Sprintf("; LSN %d to %d are saved in %s", r.recs[0].LSN, r.last, dir)
+		text += fmt.Sprintf("; LSN %d to %d are saved in %s", r.recs.At(0).LSN, r.last, dir)
 	}
 	v.event("error", "journal_superseded", text)
 	if err := v.e.logOwn(ctx, v.id, note{Forget: true, Superseded: true}); err != nil {

@@ -18,7 +18,7 @@ import (
 
 // replayed is what the journal holds of a volume that is not open yet.
 type replayed struct {
-	recs       []destage.Record // consecutive LSNs
+	recs       destage.Replayed // consecutive LSNs
 	seen       bool             // there is any record
 	first      LSN              // of the oldest record, 0 if that is the fence of a new volume
 	last       LSN              // of the newest record
@@ -40,12 +40,16 @@ type replayed struct {
 // flagLost in a fence: acknowledged writes were lost, and no flush has said so yet.
 const flagLost = 1
 
+// noNote stands for the note of other records, which saves an allocation for each. It never changes.
+var noNote note
+
 // replay is called by the journal for each record, oldest first.
 func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 	e.clean = false
-	var n note
+	n := &noNote
 	if rec.Kind == journal.KindNote {
-		if err := json.Unmarshal(rec.Note, &n); err != nil {
+		n = new(note)
+		if err := json.Unmarshal(rec.Note, n); err != nil {
 			return fmt.Errorf("a note in the journal cannot be read: %w: was the data directory written by a newer version?", err)
 		}
 	}
@@ -93,20 +97,20 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 	r.segs = noted(r.segs, loc.Segment, &rec)
 	if rec.Kind == journal.KindFence {
 		if lsn > r.last {
-			r.recs = nil // the journal was stale, and the volume went on from the end of the bucket
+			r.recs = destage.Replayed{} // the journal was stale, and the volume went on from the end of the bucket
 		}
 		r.epoch, r.generation, r.last = rec.Epoch, rec.Offset, max(r.last, lsn)
 		r.lost, r.lostKnown = rec.Flags&flagLost != 0, true
 		return nil
 	}
-	if len(r.recs) > 0 && lsn != r.last+1 {
+	if r.recs.Len() > 0 && lsn != r.last+1 {
 		r.damage = fmt.Errorf("the journal holds LSN %d of volume %s after LSN %d: %w", lsn, id, r.last, ErrDamaged)
 	}
 	r.last, r.epoch = lsn, max(r.epoch, rec.Epoch)
 	rec.Note = nil
 	at := time.Unix(0, rec.Time)
 	if rec.Kind == journal.KindNote {
-		r.recs = append(r.recs, queued(&rec, loc, &n, 0, at))
+		r.recs.Push(queued(&rec, loc, n, 0, at))
 		r.size = max(r.size, n.Size)
 		if b := n.Begin; b != nil {
 			r.generation, r.owner, r.lost, r.lostKnown = b.Generation, b.Node, b.Lost, true
@@ -115,7 +119,7 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 			r.lost, r.lostKnown = false, true
 		}
 	} else {
-		r.recs = append(r.recs, queued(&rec, loc, nil, chargeOf(int64(rec.PayloadBytes)), at))
+		r.recs.Push(queued(&rec, loc, nil, chargeOf(int64(rec.PayloadBytes)), at))
 	}
 	return nil
 }
@@ -123,14 +127,12 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 // stands takes a standing in its place among the records, as Volume.stood does.
 func (r *replayed) stands(s *Standing, segment uint64) {
 	if r.standing != nil && r.standing.Incarnation != s.Incarnation || s.End > r.last {
-		r.recs, r.owner = nil, uuid.Nil // the home map knows who came later
+		r.recs, r.owner = destage.Replayed{}, uuid.Nil // the home map knows who came later
 	}
-	for n := len(r.recs); n > 0 && LSN(r.recs[n-1].LSN) > s.End; n-- {
-		r.recs = r.recs[:n-1]
-	}
+	r.recs.Truncate(uint64(s.End))
 	r.seen, r.last, r.epoch, r.standing = true, s.End, s.BaseEpoch, s
-	if n := len(r.recs); n > 0 {
-		r.epoch = r.recs[n-1].Epoch
+	if n := r.recs.Len(); n > 0 {
+		r.epoch = r.recs.At(n - 1).Epoch
 	}
 	r.segs = standIn(r.segs, segment, s.End)
 }
@@ -149,14 +151,14 @@ func (e *Engine) found(id uuid.UUID) *replayed {
 // behind reports whether records are missing between at, the LSN of a home map, and what the journal
 // holds: the map is older than the journal then.
 func (r *replayed) behind(at LSN) bool {
-	if len(r.recs) > 0 {
-		return LSN(r.recs[0].LSN) > at+1
+	if r.recs.Len() > 0 {
+		return LSN(r.recs.At(0).LSN) > at+1
 	}
 	return r.last > at
 }
 
 // needed: nobody may take what the journal holds of the volume for nothing.
-func (r *replayed) needed() bool { return !r.forgotten && (len(r.recs) > 0 || r.standing != nil) }
+func (r *replayed) needed() bool { return !r.forgotten && (r.recs.Len() > 0 || r.standing != nil) }
 
 // Orphans are the volumes of which the journal holds records and that were not opened
 // since the start.
@@ -287,6 +289,9 @@ func (v *Volume) adopt(r *replayed) error {
 	return nil
 }
 
+// indexBits is what the number of a block of the largest volume leaves of 64 bits.
+const indexBits = 30
+
 // hold is adopt, whatever may be missing before the records.
 func (v *Volume) hold(r *replayed) {
 	at := v.homeLSN()
@@ -297,16 +302,26 @@ func (v *Volume) hold(r *replayed) {
 	v.mu.Lock()
 	v.next = next
 	v.snaps.storedLocked(v.home.At())
-	for _, p := range r.recs {
+	var charge int64
+	stored := 0
+	byAddress := make([]uint64, 0, r.recs.Len())
+	for i := range r.recs.Len() {
+		p := r.recs.At(i)
 		if LSN(p.LSN) <= at {
+			stored++
 			continue
 		}
-		v.insertDirty(&p)
 		v.snaps.journaledLocked(p.Edit(), LSN(p.LSN))
 		p.At = now.Add(-max(0, now.Sub(p.At))) // on the monotonic clock: the other may have been ahead, or be set
-		v.destage.Add([]destage.Record{p})
-		v.budget.force(p.Charge)
+		charge += p.Charge
+		byAddress = append(byAddress, p.Offset/blockBytes<<indexBits|uint64(i))
 	}
+	slices.Sort(byAddress) // the map takes any order, and is many times faster in this one
+	for _, key := range byAddress {
+		v.insertDirty(r.recs.At(int(key % (1 << indexBits))))
+	}
+	v.destage.Adopt(&r.recs, stored)
+	v.budget.force(charge)
 	v.mu.Unlock()
 	v.object.advance(at, v.home.At().Time)
 	v.local.advance(next, now)

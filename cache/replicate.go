@@ -160,8 +160,8 @@ func (e *Engine) remnant(id uuid.UUID) (x Remnant, err error) {
 		saved = home.Meta{}
 	}
 	x = Remnant{r.held(LSN(saved.LSN), e.journal.Incarnation()), saved.Time}
-	if n := len(r.recs); n > 0 {
-		x.Time = r.recs[n-1].At
+	if n := r.recs.Len(); n > 0 {
+		x.Time = r.recs.At(n - 1).At
 	}
 	return x, nil
 }
@@ -172,16 +172,16 @@ func (r *replayed) held(home LSN, incarnation [16]byte) (h Held) {
 		h.Standing = *r.standing
 	} else if r.seen || home > 0 {
 		end := max(home, r.last)
-		if len(r.recs) > 0 {
-			end = LSN(r.recs[0].LSN) - 1
+		if r.recs.Len() > 0 {
+			end = LSN(r.recs.At(0).LSN) - 1
 		}
 		h.Standing = Standing{Incarnation: incarnation, Promised: r.epoch, Base: end, BaseEpoch: r.epoch, End: end}
-		if len(r.recs) > 0 {
-			h.Standing.BaseEpoch = r.recs[0].Epoch
+		if r.recs.Len() > 0 {
+			h.Standing.BaseEpoch = r.recs.At(0).Epoch
 		}
 	}
-	for i := range r.recs {
-		if p := &r.recs[i]; LSN(p.LSN) > h.Standing.Base {
+	for p := range r.recs.All() {
+		if LSN(p.LSN) > h.Standing.Base {
 			h.Records = append(h.Records, HeldRecord{Epoch: p.Epoch, LSN: LSN(p.LSN), Bytes: bytesOf(&p.Record), Digest: p.Digest})
 		}
 	}

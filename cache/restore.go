@@ -175,7 +175,7 @@ func (e *Engine) clearOrphan(ctx context.Context, id uuid.UUID, allowLoss bool) 
 			"put back the catalogue that belongs to this journal, or restore with --allow-loss to set them aside", id)
 	}
 	dir := e.asideDir(id, r)
-	if err := e.exportRecords(ctx, dir, r.recs); err != nil {
+	if err := e.exportRecords(ctx, dir, r.recs.Copy()); err != nil {
 		return fmt.Errorf("cannot save the journal's writes in %s: %w", dir, err)
 	}
 	e.opt.Events(Event{

@@ -234,6 +234,7 @@ func (r *recovery) recoverFrom(newest *segment, through uint64) error {
 		return err
 	}
 	tail := max(end.tail, through+1)
+	defer r.prefetchHeaders(tail, newest.generation)()
 	for g := tail; g < newest.generation; g++ {
 		s := j.byGen[g]
 		if s == nil {

@@ -1,0 +1,16 @@
+package vfs
+
+import "golang.org/x/sys/unix"
+
+// Prefetch starts to read n bytes at off into the page cache, and reports whether it could. It does
+// nothing for a file that has no Prefetch method.
+func Prefetch(f File, off, n int64) bool {
+	p, ok := f.(interface{ Prefetch(off, n int64) bool })
+	return ok && p.Prefetch(off, n)
+}
+
+func (f *osFile) Prefetch(off, n int64) bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return !f.closed && unix.Fadvise(f.fd, off, n, unix.FADV_WILLNEED) == nil
+}
