@@ -65,7 +65,7 @@ func noneLeft(t *testing.T, dir string) {
 
 // small is a run that proves that the harness works, and measures nothing worth knowing.
 func small(t *testing.T) Options {
-	return Options{Isergate: binary, Dir: t.TempDir(), Rounds: 1, Time: 50 * time.Millisecond, Size: 16 << 20, Journal: 256 << 20, Destage: 192 << 20, NoTgt: true}
+	return Options{Isergate: binary, Dir: t.TempDir(), Rounds: 1, Time: 50 * time.Millisecond, Size: 16 << 20, Journal: 256 << 20, Destage: 192 << 20, Dirty: 16 << 20, NoTgt: true}
 }
 
 // complete checks that all measurements are there, and make sense.

@@ -28,6 +28,7 @@ type Options struct {
 	Destage  int64         `json:"destage_bytes"`      // written, destaged and read cold in each round; at least 16 objects
 	TierSize int64         `json:"tier_size_bytes"`    // replaces Size in the tier part
 	TierTime time.Duration `json:"tier_time_ns"`       // replaces Time there
+	Dirty    int64         `json:"dirty_bytes"`        // in the journal of the restart part
 	Volumes  int           `json:"volumes"`            // of the fleet part
 	Lease    time.Duration `json:"lease_ns,omitempty"` // of clusters; 0: the default
 	NoTgt    bool          `json:"-"`                  // leave the peer out
@@ -41,6 +42,8 @@ type Options struct {
 type Parts struct {
 	Tier       bool `json:"tier"`       // isergate, tgt and s3backer with a distant S3 server
 	Busy       bool `json:"busy"`       // write latency beside a bulk writer, and under sustained load
+	Cold       bool `json:"cold"`       // one sequential reader with an empty cache
+	Restart    bool `json:"restart"`    // serving again after kill -9
 	Targets    bool `json:"targets"`    // isergate, tgt and the bare append and fdatasync loop
 	Store      bool `json:"store"`      // destaging and cold reads
 	Transports bool `json:"transports"` // iSER and iSCSI/TCP
@@ -155,10 +158,20 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}()
 	h.report.Machine.Isergate = output(o.Isergate, "version")
 	if o.Parts == (Parts{}) {
-		o.Parts = Parts{Tier: true, Busy: true, Targets: true, Store: true, Transports: true, Replicas: true, Fleet: true}
+		o.Parts = Parts{Tier: true, Busy: true, Cold: true, Restart: true, Targets: true, Store: true, Transports: true, Replicas: true, Fleet: true}
 	}
 	for round := 0; o.Parts.Tier && round < o.Rounds; round++ {
 		if err := h.tierRound(ctx, round); err != nil {
+			return nil, err
+		}
+	}
+	for round := 0; o.Parts.Cold && round < o.Rounds; round++ {
+		if err := h.withTier(ctx, round, (*tier).start, (*tier).cold); err != nil {
+			return nil, err
+		}
+	}
+	if o.Parts.Restart {
+		if err := h.restarts(ctx); err != nil {
 			return nil, err
 		}
 	}

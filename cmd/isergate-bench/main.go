@@ -3,6 +3,8 @@
 // same round:
 //   - tier: tgt and s3backer, with an S3 server 30 ms away;
 //   - busy: tgt, with a small and a bulk writer at once;
+//   - cold: bare GETs, against one sequential reader with an empty cache;
+//   - restart: serving again after kill -9 with a long backlog;
 //   - targets: tgt and a bare append and fdatasync loop, with a bucket in a directory;
 //   - store: bare PUTs and ranged GETs, against uploads and cold reads;
 //   - transports: iSER over the software RNIC, iSCSI/TCP and a bare TCP connection;
@@ -63,7 +65,7 @@ var errUsage = errors.New("wrong command line")
 func command(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o := Options{Progress: stderr}
 	size, journal, destage := 256*units.MiB, 4*units.GiB, 512*units.MiB
-	tierSize := units.GiB
+	tierSize, dirty := units.GiB, 8*units.GiB
 	var quick bool
 	var parts string
 	var jsonFile, markdownFile string
@@ -78,11 +80,12 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.TextVar(&destage, "destage", destage, "`bytes` that are destaged and read cold in each round")
 	flags.TextVar(&tierSize, "tier-size", tierSize, "`bytes` of a LUN in the tier part")
 	flags.DurationVar(&o.TierTime, "tier-time", 10*time.Second, "length of one measurement in the tier part")
+	flags.TextVar(&dirty, "dirty", dirty, "`bytes` of 4 KiB writes in the journal of the restart part")
 	flags.IntVar(&o.Volumes, "volumes", 1000, "`number` of volumes in the fleet part; a fifth are restored, and a tenth boot")
 	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: isergate's)")
 	flags.BoolVar(&quick, "quick", false, "a run of about two minutes, to see whether anything broke")
 	flags.StringVar(&o.Cases, "cases", "", "measure only what matches this regular `expression`, such as \"random read depth=32\"")
-	flags.StringVar(&parts, "parts", "tier,busy,targets,store,transports,replicas,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes)")
+	flags.StringVar(&parts, "parts", "tier,busy,cold,restart,targets,store,transports,replicas,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
 	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")
@@ -101,7 +104,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 		}{
 			{"rounds", func() { o.Rounds = 1 }}, {"time", func() { o.Time = 300 * time.Millisecond }}, {"size", func() { size = 64 * units.MiB }},
 			{"tier-size", func() { tierSize = 64 * units.MiB }}, {"tier-time", func() { o.TierTime = 300 * time.Millisecond }},
-			{"volumes", func() { o.Volumes = 20 }},
+			{"volumes", func() { o.Volumes = 20 }}, {"dirty", func() { dirty = 64 * units.MiB }},
 			{"journal", func() { journal = 512 * units.MiB }}, {"destage", func() { destage = 192 * units.MiB }},
 		} {
 			if !given[f.name] {
@@ -109,7 +112,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 			}
 		}
 	}
-	o.TierSize = int64(tierSize)
+	o.TierSize, o.Dirty = int64(tierSize), int64(dirty)
 	o.Size, o.Journal, o.Destage = int64(size), int64(journal), int64(destage)
 	if err := errors.Join(o.validate(), o.Parts.parse(parts), extra(flags.Args())); err != nil {
 		fmt.Fprintln(stderr, err)
@@ -153,6 +156,10 @@ func (p *Parts) parse(text string) error {
 			p.Tier = true
 		case "busy":
 			p.Busy = true
+		case "cold":
+			p.Cold = true
+		case "restart":
+			p.Restart = true
 		case "targets":
 			p.Targets = true
 		case "store":
@@ -164,7 +171,7 @@ func (p *Parts) parse(text string) error {
 		case "fleet":
 			p.Fleet = true
 		default:
-			return fmt.Errorf("-parts %s: %q is none of tier, busy, targets, store, transports, replicas and fleet", text, name)
+			return fmt.Errorf("-parts %s: %q is none of tier, busy, cold, restart, targets, store, transports, replicas and fleet", text, name)
 		}
 	}
 	return nil
@@ -200,6 +207,9 @@ func (o *Options) validate() error {
 	}
 	if o.TierSize < 16<<20 || o.TierSize%(1<<20) != 0 {
 		errs = append(errs, errors.New("-tier-size must be a multiple of 1 MiB, at least 16 MiB"))
+	}
+	if o.Dirty < 16<<20 || o.Dirty%(1<<20) != 0 {
+		errs = append(errs, errors.New("-dirty must be a multiple of 1 MiB, at least 16 MiB"))
 	}
 	if o.TierTime < 50*time.Millisecond || o.TierTime > time.Hour {
 		errs = append(errs, fmt.Errorf("-tier-time %v is outside 50ms to 1h", o.TierTime))

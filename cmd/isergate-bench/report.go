@@ -112,6 +112,7 @@ type Report struct {
 	Comparisons  []*Comparison `json:"comparisons"`
 	Transports   []*Carried    `json:"transports"`
 	Replicas     []*Replicated `json:"replicas"`
+	Restart      []float64     `json:"restart_seconds,omitempty"`
 	Fleet        []*Timing     `json:"fleet"`
 }
 

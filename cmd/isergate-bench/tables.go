@@ -28,13 +28,15 @@ func (r *Report) sections() (out []section) {
 		about := fmt.Sprintf("%s, %s, %d cores (%s), Linux %s; %d rounds", m.Time.Format(time.DateOnly), m.Isergate, m.Cores, m.CPU, m.Kernel, o.Rounds)
 		if each > 0 {
 			about += fmt.Sprintf(", %v per workload", each)
-		} else if o.Lease > 0 {
+		} else if o.Lease > 0 && mark == "bench fleet" {
 			about += fmt.Sprintf(", a lease of %v", o.Lease)
 		}
 		out = append(out, section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, []string{about + "."}})
 	}
-	add("bench tier", o.TierTime, r.tierTable(), r.coldTable())
+	add("bench tier", o.TierTime, r.tierTable())
 	add("bench busy", o.TierTime, r.busyTable())
+	add("bench cold", 0, r.coldTable())
+	add("bench restart", 0, r.restartTable())
 	add("bench", o.Time, r.tgtTable(), r.baselineTable())
 	add("bench transports", o.Time, r.transportTable())
 	add("bench replicas", o.Time, r.replicaTable())

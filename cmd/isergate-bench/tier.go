@@ -54,7 +54,7 @@ type tier struct {
 }
 
 func (h *harness) tierRound(ctx context.Context, round int) error {
-	return h.withTier(ctx, round, (*tier).start, (*tier).startPeers, (*tier).cached, (*tier).uncached)
+	return h.withTier(ctx, round, (*tier).start, (*tier).startPeers, (*tier).cached, (*tier).skewed)
 }
 
 // withTier runs steps in a directory of their own, and then stops what they have started.
@@ -218,29 +218,15 @@ func iscsiPerf(ctx context.Context, url string, l load, d time.Duration) (Sample
 	return Sample{Operations: iops * seconds, PerSecond: float64(iops), MBPerSecond: float64(iops) * float64(l.block) / 1e6}, err
 }
 
-// uncached rewrites isergate's volume in order, and measures the loads that need the bucket.
-func (t *tier) uncached(ctx context.Context) error {
-	if len(t.selected(coldLoad, skewedLoad)) == 0 {
-		return nil
-	}
+// cold fills the volume, reads it once with an empty cache, and then its objects without a gateway.
+func (t *tier) cold(ctx context.Context) error {
 	s := store{server: t.server, seen: map[string]bool{}}
 	_, err := s.newObjects(ctx)
 	if err := errors.Join(err, t.fill(ctx, t.volume, t.o.Size)); err != nil {
 		return err
 	}
 	objects, err := s.newObjects(ctx)
-	if err == nil && len(t.selected(coldLoad)) > 0 {
-		err = t.cold(ctx, objects)
-	}
-	if err == nil && len(t.selected(skewedLoad)) > 0 {
-		err = t.skewed(ctx)
-	}
-	return err
-}
-
-// cold reads the volume once with an empty cache, and then its objects without a gateway.
-func (t *tier) cold(ctx context.Context, objects []object) error {
-	if err := errors.Join(t.gateway.restart(ctx), syncFS(t.dir)); err != nil {
+	if err := errors.Join(err, t.gateway.restart(ctx), syncFS(t.dir)); err != nil {
 		return err
 	}
 	l := coldLoad
@@ -268,8 +254,15 @@ func (t *tier) cold(ctx context.Context, objects []object) error {
 	return err
 }
 
-// skewed shrinks the caches, lets them learn the hot set, and measures reads.
+// skewed rewrites isergate's volume in order, shrinks the caches, lets them learn the hot set, and
+// measures reads.
 func (t *tier) skewed(ctx context.Context) error {
+	if len(t.selected(skewedLoad)) == 0 {
+		return nil
+	}
+	if err := t.fill(ctx, t.volume, t.o.Size); err != nil {
+		return err
+	}
 	file := filepath.Join(t.gateway.dir, "isergate.yaml")
 	settings, err := os.ReadFile(file)
 	small := fmt.Appendf(nil, "cache:\n  read_cache: %d\n  read_cache_memory: 16MiB\n", t.o.smallCache())

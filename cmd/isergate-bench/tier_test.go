@@ -12,6 +12,7 @@ func TestRunTier(t *testing.T) {
 	s3test.New(t, s3test.Versitygw).Stop() // skips or fails the test if there is none
 	o := small(t)
 	o.Parts.Tier, o.TierSize, o.TierTime = true, o.Size, o.Time
+	o.Parts.Cold, o.Parts.Restart = true, true
 	o.Cases = "70/30|cold|skewed"
 	t.Setenv("TMPDIR", os.TempDir()) // the run changes it
 	r, err := run(t.Context(), o)
@@ -27,7 +28,7 @@ func TestRunTier(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, err := r.replaceIn(string(page)); err != nil || !strings.Contains(text, r.markdown()) || !strings.Contains(r.markdown(), skewedLoad.name) {
+	if text, err := r.replaceIn(string(page)); err != nil || !strings.Contains(text, o.restartTask()) || !strings.Contains(r.markdown(), skewedLoad.name) || !strings.Contains(r.markdown(), coldLoad.name) {
 		t.Errorf("the report does not reach the page: %v\n%s", err, r.markdown())
 	}
 }
