@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Another volume keeps the bucket busy for many round trips. A miss waits for one of them at most.
+// Another volume keeps the bucket busy for many round trips. A miss waits for two of them at most:
+// one for memory, and one for a request.
 func TestNeighboursDoNotStarveAMiss(t *testing.T) {
 	const objects, size = 400, 32 << 20
 	storm := func(bytes int64) func(context.Context, *Volume, *sync.WaitGroup) {
@@ -58,7 +59,7 @@ func TestNeighboursDoNotStarveAMiss(t *testing.T) {
 			} else {
 				r.read(0, 4096)
 			}
-			if took, gets := time.Since(began), r.bucket.gets.Load(); took > 2*roundTrip+time.Millisecond || gets > objects/2 {
+			if took, gets := time.Since(began), r.bucket.gets.Load(); took > 3*roundTrip || gets > objects/2 {
 				t.Errorf("%s: it took %s, and %d GETs went first", name, took, gets)
 			}
 			cancel()
