@@ -51,7 +51,7 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 	adminOnly := strings.Fields(`listRestorable restoreVolume repointBucket repointStep exportConfig importConfig initCluster joinCluster
 		createJoinToken rotateAuthority listTokens createToken revokeToken listAudit listClusterAudit readChunk writeChunk
 		getNodeConfig getSupportBundle finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume snapshotStep uploadVolume
-		publishSite followSite promoteSite handOverSite stopStandby standbyStep`)
+		addMirror changeMirror removeMirror switchToMirror publishSite followSite promoteSite handOverSite stopStandby standbyStep`)
 	before := n.catalog.State()
 	for _, r := range append(api.Routes(), api.Route{Method: "GET", Path: "/metrics"}, api.Route{Method: "GET", Path: "/unknown"}) {
 		for _, token := range []string{"", "wrong", revoked, before.Tokens[0].Hash} {
@@ -101,6 +101,8 @@ func TestNoRouteRevealsASecret(t *testing.T) {
 		"restoreVolume": api.RestoreVolume{From: url, Volume: "v"},
 		"followSite":    api.FollowSite{URL: url},
 		"mapLUN":        api.MapLUN{Volume: "v@s", From: url},
+		"addMirror":     api.AddMirror{Name: "m", URL: url, Source: url},
+		"changeMirror":  api.ChangeMirror{Credentials: &api.MirrorCredentials{AccessKeyID: prefix + "8", SecretAccessKey: prefix + "9"}},
 		"repointBucket": api.RepointBucket{From: url, To: url},
 	}
 	for _, method := range []string{"POST", "PATCH", "GET", "DELETE"} {

@@ -38,7 +38,7 @@ func (n *Node) openMode(ctx context.Context) (mode, error) {
 }
 
 func (n *Node) openStandalone(ctx context.Context) (m mode, err error) {
-	if _, err := n.buckets.Open(ctx, n.cfg.Bucket.URL); err != nil { // fail before a journal is allocated
+	if _, err := n.buckets.Open(ctx, n.buckets.Home()); err != nil { // fail before a journal is allocated
 		return m, err
 	}
 	if n.engine, err = cache.Open(ctx, n.engineOptions()); err != nil {

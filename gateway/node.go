@@ -32,6 +32,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/gateway/internal/masterkey"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
@@ -76,6 +77,7 @@ type Node struct {
 	member   *member.Member // nil on a standalone node
 	buckets  *buckets.Set
 	repoint  *repoint.Service
+	mirrors  *mirrors.Service
 	engine   *cache.Engine
 	volumes  atomic.Pointer[volume.Set]
 	events   *events.Log
@@ -139,6 +141,8 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	if err := n.wire(mode); err != nil {
 		return nil, err
 	}
+	n.mirrors.Apply() // before a resumed purge deletes anything
+	n.background.Go(func() { n.mirrors.Run(n.ctx) })
 	if err := mode.start(ctx); err != nil {
 		return nil, err
 	}
@@ -168,7 +172,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 		n.log.Warn("cannot notify the service manager", "err", err)
 	}
 	state := n.catalog.State()
-	n.log.Info("gateway serves", "node", state.Node, "version", n.version, "bucket", n.buckets.Main,
+	n.log.Info("gateway serves", "node", state.Node, "version", n.version, "bucket", n.buckets.Home(),
 		"portals", n.front.Addresses(), "api", n.cfg.API.Socket, "volumes", len(state.Volumes))
 	return n, nil
 }
@@ -204,6 +208,9 @@ func (n *Node) openDataDir() (err error) {
 		return err
 	}
 	n.buckets, err = buckets.New(n.cfg.Bucket, n.cfg.DataDir, func() catalog.Store { return n.catalog }, metrics, n.events, n.log)
+	if err == nil {
+		n.newMirrors()
+	}
 	return err
 }
 
@@ -219,20 +226,20 @@ func (n *Node) wire(m mode) (err error) {
 	}
 	routes := &repoint.Routes{State: n.catalog.State, Open: n.buckets.Open}
 	volumes := volume.NewSet(volume.Options{
-		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes,
+		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes, Mirrors: n.mirrors.Describe,
 		FollowLevel: n.followLevel, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
 		DataDir: n.cfg.DataDir, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)
 	n.repoint = &repoint.Service{
 		Catalog: n.catalog, Routes: routes, Engine: volumes.Engine, Owner: m.topology.Owner,
-		Peers: m.topology.Peers, Event: n.events.Emit, Go: volumes.Go,
+		Peers: m.topology.Peers, Event: n.events.Emit, Go: volumes.Go, Hold: n.mirrors.Hold,
 	}
 	n.audit = audit.New(n.cfg.DataDir, n.catalog.State().Node.String(), n.log)
 	n.service = admin.New(admin.Options{
 		Config: &n.cfg, Destage: n.destage, Prices: n.prices, Version: n.version, Started: n.started, Catalog: n.catalog,
 		Ownership: m.ownership, Topology: m.topology, Volumes: volumes, Engine: n.engine,
-		Buckets: n.buckets, Repoint: n.repoint, Frontend: n.front, Events: n.events, Logger: n.log,
+		Buckets: n.buckets, Repoint: n.repoint, Mirrors: n.mirrors, Frontend: n.front, Events: n.events, Logger: n.log,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
 		Keys: &n.keys, ReloadKeys: n.reloadKeys,
 		Health: n.monitor, Ledger: n.ledger, Current: n.current, Metrics: n.registry,
@@ -294,6 +301,9 @@ func (n *Node) Stop(ctx context.Context) error {
 	n.background.Wait()
 	if volumes != nil {
 		volumes.Wait()
+	}
+	if n.mirrors != nil {
+		n.mirrors.Close()
 	}
 	if n.engine != nil {
 		errs = append(errs, n.engine.Close(ctx))

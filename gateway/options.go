@@ -11,7 +11,10 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/mirrors"
+	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -26,8 +29,8 @@ func (n *Node) engineOptions() cache.Options {
 		BucketRequests: n.cfg.Bucket.Requests, OnServing: func(id uuid.UUID) { n.volumes.Load().OnServing(id) },
 		FormatLevel: int(n.catalog.State().Level), MasterKeys: &n.keys, Scrub: scrubOptions(n.cfg.Scrub),
 		Collection:     cache.CollectionOptions{Manual: n.cfg.GC.Manual, Grace: n.cfg.GC.Grace, Retention: n.retention, Reserve: n.buckets.GrowReserve},
-		OnUploadWanted: n.wantUpload,
-		Events:         n.onEvent, Registerer: n.registry, Logger: n.log,
+		OnUploadWanted: n.wantUpload, Mirrors: n.mirrors.Set,
+		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
 	}
 }
 
@@ -85,4 +88,19 @@ func (n *Node) onEvent(e cache.Event) {
 	} else {
 		n.events.Add(e)
 	}
+}
+
+// newMirrors taps the buckets. No mirror runs before the engine and the monitor exist.
+func (n *Node) newMirrors() {
+	state := func() catalog.State { return n.catalog.State() }
+	n.mirrors = &mirrors.Service{State: state, Buckets: n.buckets, Set: mirror.NewSet(mirror.Options{
+		Volumes: mirror.VolumesOf(func() []*cache.Volume { return n.engine.Volumes() }),
+		Listed: func(id uuid.UUID) bool {
+			s := state()
+			return s.VolumeByID(id) != nil
+		},
+		Leader: func() bool { return n.monitor.Coordinator() },
+		Event:  n.events.Emit, Logger: n.log,
+	})}
+	n.buckets.Tap = n.mirrors.Set.Tap
 }

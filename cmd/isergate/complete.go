@@ -110,6 +110,11 @@ func (c *cli) names(ctx context.Context, argument string, args []string, typed s
 				names = append(names, p.ID)
 			}
 		}
+	case "MIRROR":
+		mirrors, _ := node.Mirrors(ctx)
+		for _, m := range mirrors {
+			names = append(names, m.Name)
+		}
 	case "SCHEDULE":
 		schedules, _ := node.Schedules(ctx)
 		for _, s := range schedules {

@@ -163,6 +163,22 @@ groups:
           summary: A node lacks a master key in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateMirrorDiverged
+        expr: max by (job, code) (isergate_problems{code="mirror_diverged"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A mirror has another history of a volume in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
+      - alert: IsergateMirrorBehind
+        expr: max by (job, code) (isergate_problems{code="mirror_behind"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A mirror is failing or behind in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateScheduleFailing
         expr: max by (job, code) (isergate_problems{code="schedule_failing"}) > 0
         for: 10m

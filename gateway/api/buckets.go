@@ -26,6 +26,11 @@ type RepointBucket struct {
 type RepointStep struct {
 	RepointBucket
 	Step string `json:"step"` // prepare, probe or switch
+
+	// These are set for a switch to a mirror.
+	Mirror     bool `json:"mirror,omitempty"`
+	SourceLost bool `json:"source_lost,omitempty"` // do not wait for the old bucket
+	AllowLoss  bool `json:"allow_loss,omitempty"`
 }
 
 // Repointed is the result of RepointBucket.
@@ -34,6 +39,8 @@ type Repointed struct {
 	Volumes       []string `json:"volumes"`
 	ObjectsCopied int      `json:"objects_copied"` // uploaded to the old bucket after the copy was made
 	BacklogBytes  int64    `json:"backlog_bytes"`  // not yet uploaded at the switch
+	// MissingBytes is the live data that had been uploaded and that a mirror lacked.
+	MissingBytes int64 `json:"missing_bytes,omitempty"`
 
 	// Copied names the deleted volumes that were brought up to date in the new bucket.
 	Copied []string `json:"copied,omitempty"`

@@ -45,6 +45,8 @@ const (
 	ProblemBucketUnreachable   ProblemCode = "bucket_unreachable"
 	ProblemBucketFull          ProblemCode = "bucket_full"
 	ProblemContractUnmet       ProblemCode = "contract_unmet"
+	ProblemMirrorDiverged      ProblemCode = "mirror_diverged"
+	ProblemMirrorBehind        ProblemCode = "mirror_behind"
 	ProblemNodeDown            ProblemCode = "node_down"
 	ProblemTooFewCopies        ProblemCode = "too_few_copies"
 	ProblemJournalFilling      ProblemCode = "journal_filling"

@@ -96,7 +96,8 @@ type VolumeSummary struct {
 	DestageFailing   *time.Time `json:"destage_failing_since,omitempty"`
 	BucketDownSince  *time.Time `json:"bucket_down_since,omitempty"`
 
-	RecoveryPoint RecoveryPoint `json:"recovery_point,omitzero"`
+	RecoveryPoint RecoveryPoint  `json:"recovery_point,omitzero"`
+	Mirrors       []VolumeMirror `json:"mirrors,omitempty"`
 
 	Load Load `json:"load,omitzero"`
 	// StoredBytes is VolumeStorage.StoredBytes, or ObjectBytes until that has been measured.

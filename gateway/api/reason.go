@@ -20,6 +20,7 @@ const (
 
 	ReasonSnapshotNotFound Reason = "snapshot_not_found"
 	ReasonScheduleNotFound Reason = "schedule_not_found"
+	ReasonMirrorNotFound   Reason = "mirror_not_found"
 	ReasonProblemNotFound  Reason = "problem_not_found"
 
 	ReasonAlreadyExists     Reason = "already_exists"

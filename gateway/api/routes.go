@@ -105,6 +105,13 @@ func table() []endpoint {
 		route("POST /v1/restore", "restoreVolume", RoleAdmin, "Restore a volume from a bucket", body(Service.RestoreVolume)),
 		route("POST /v1/buckets/repoint", "repointBucket", RoleAdmin, "Switch volumes to a copy of their bucket", body(BucketService.RepointBucket)),
 		route("POST /v1/volumes/{name}/repoint", "repointStep", RoleAdmin, "Perform one step of a switch", namedBody(BucketService.RepointStep), betweenNodes),
+		route("GET /v1/mirrors", "listMirrors", RoleViewer, "List the mirrors and their lag", plain(MirrorService.Mirrors), current),
+		route("POST /v1/mirrors", "addMirror", RoleAdmin, "Keep a second bucket current", body(MirrorService.AddMirror), current, repeatable, propagate),
+		route("PATCH /v1/mirrors/{mirror}", "changeMirror", RoleAdmin, "Change a mirror's credentials or delay", namedBody(MirrorService.ChangeMirror), current, propagate),
+		route("DELETE /v1/mirrors/{mirror}", "removeMirror", RoleAdmin, "Stop updating a mirror", doNamed(MirrorService.RemoveMirror), repeatable, propagate),
+		route("POST /v1/mirrors/{mirror}/wait", "waitMirror", RoleOperator, "Wait until a mirror has all writes", namedBody(MirrorService.WaitMirror), current),
+		route("POST /v1/mirrors/{mirror}/wait-here", "waitMirrorHere", RoleOperator, "Perform one node's part of a wait", doNamedBody(MirrorService.WaitMirrorHere), betweenNodes),
+		route("POST /v1/mirrors/{mirror}/switch", "switchToMirror", RoleAdmin, "Replace a bucket with its mirror", namedBody(MirrorService.SwitchToMirror), current, propagate),
 		route("POST /v1/config/export", "exportConfig", RoleAdmin, "Export targets, ACLs and settings", body(SiteService.ExportConfig)),
 		route("POST /v1/config/import", "importConfig", RoleAdmin, "Import an export", body(SiteService.ImportConfig), largeBody, propagate),
 

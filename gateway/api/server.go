@@ -276,7 +276,7 @@ func (o *Options) record(e *endpoint, c request, alreadyAbsent bool, err error) 
 	}
 }
 
-var secretField = regexp.MustCompile(`secret|pass|token|key|export`)
+var secretField = regexp.MustCompile(`secret|pass|token|key|export|credentials`)
 
 // withoutSecrets returns a request body as JSON, without its secret and its unset fields. A request
 // may fail before its bucket URLs are checked for credentials, so a failed one loses those too.
@@ -285,7 +285,7 @@ func withoutSecrets(in any, failed bool) string {
 	text, _ := json.Marshal(in) // it was decoded from a JSON object
 	_ = json.Unmarshal(text, &fields)
 	maps.DeleteFunc(fields, func(name string, value json.RawMessage) bool {
-		unchecked := failed && (name == "from" || name == "to")
+		unchecked := failed && (name == "from" || name == "to" || name == "url" || name == "source")
 		return unchecked || secretField.MatchString(name) || string(value) == "null" || string(value) == `""`
 	})
 	text, _ = json.Marshal(fields)

@@ -245,7 +245,8 @@ type Volume struct {
 	Survives       Survival    `json:"survives,omitzero"`
 	LostWrites     *LostWrites `json:"lost_writes,omitempty"` // nil once acknowledged
 
-	RecoveryPoint RecoveryPoint `json:"recovery_point,omitzero"`
+	RecoveryPoint RecoveryPoint  `json:"recovery_point,omitzero"`
+	Mirrors       []VolumeMirror `json:"mirrors,omitempty"`
 
 	Snapshots VolumeSnapshots `json:"snapshots"`
 	Origin    *Origin         `json:"origin,omitempty"` // nil unless it is a clone that needs its parent

@@ -110,6 +110,11 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 				next.Buckets = append(next.Buckets, b)
 			}
 		}
+		for _, m := range from.Mirrors {
+			if next.Mirror(m.Name) == nil && next.MirrorAt(m.URL) == nil {
+				next.Mirrors = append(next.Mirrors, m)
+			}
+		}
 		next.importLUNHistories(&from)
 		next.importSnapshotInfos(&from)
 		next.Standby = cmp.Or(next.Standby, from.Standby)
@@ -185,6 +190,9 @@ func (a *Agreed) read(s, from *meta.State, was State) State {
 	}
 	if s.Setting(standbySetting) != from.Setting(standbySetting) {
 		out.Standby = readStandby(s)
+	}
+	if s.Setting(mirrorsSetting) != from.Setting(mirrorsSetting) {
+		out.Mirrors = a.readMirrors(s)
 	}
 	out.index = newIndex(&out, &was.index)
 	return out
@@ -277,6 +285,9 @@ func (a *Agreed) write(s *meta.State, d *delta, epochs map[uuid.UUID]uint64) err
 	scheduleList.write(s, was.Schedules, next.Schedules, added)
 	snapshotInfoList.write(s, was.SnapshotInfos, next.SnapshotInfos, added)
 	writeQuotaClaims(s, next.QuotaClaims)
+	if err := a.writeMirrors(s, was.Mirrors, next.Mirrors); err != nil {
+		return err
+	}
 	writeStandby(s, was.Standby, next.Standby)
 	return nil
 }

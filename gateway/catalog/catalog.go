@@ -66,6 +66,7 @@ type State struct {
 	// SnapshotInfos are sorted by ID. Change them with SetSnapshotInfo.
 	SnapshotInfos []SnapshotInfo `json:"snapshot_infos,omitempty"`
 	QuotaClaims   []QuotaClaim   `json:"quota_claims,omitempty"`
+	Mirrors       []Mirror       `json:"mirrors,omitempty"`
 	Standby       Standby        `json:"standby,omitzero"`
 }
 
@@ -220,6 +221,7 @@ func (s State) Clone() State {
 	s.Reservations = slices.Clone(s.Reservations) // what is in them is never written to
 	s.LUNHistories = slices.Clone(s.LUNHistories)
 	s.SnapshotInfos, s.QuotaClaims = slices.Clone(s.SnapshotInfos), slices.Clone(s.QuotaClaims)
+	s.Mirrors = slices.Clone(s.Mirrors) // their secrets are never written to
 	s.Targets = slices.Clone(s.Targets)
 	var memory slabs
 	for i := range s.Targets {

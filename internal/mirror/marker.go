@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/zeebo/xxh3"
 
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // MarkerKey names the object that marks a bucket as a mirror. Each node reads it once a minute, to
@@ -54,6 +56,7 @@ func (m *Mirror) watchBucket() {
 			continue
 		}
 		retry.Reset()
+		m.checkIncomplete(m.ctx)
 		if backoff.Sleep(m.ctx, time.Second) != nil || !m.probe.wait(m.ctx, probeEvery) {
 			return
 		}
@@ -103,4 +106,32 @@ func (m *Mirror) awaitBucket(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.await(ctx, m.mu, func() bool { return m.down == nil && m.nonce != "" })
+}
+
+// IsSource reports whether b is source under another URL. It puts an object to b and deletes it again.
+func IsSource(ctx context.Context, source, b objectstore.Bucket) (same bool, err error) {
+	key := "mirrors/probe-" + uuid.NewString()
+	if err := b.PutIfAbsent(ctx, key, []byte("probe\n")); err != nil && !errors.Is(err, objectstore.ErrExists) {
+		return false, err
+	}
+	_, err = source.Head(ctx, key)
+	if same = err == nil; errors.Is(err, objectstore.ErrNotFound) {
+		err = nil
+	}
+	return same, errors.Join(err, b.Delete(ctx, key))
+}
+
+// checkIncomplete finds the marks that a late request has put on complete copies. A restore would
+// refuse such a volume.
+func (m *Mirror) checkIncomplete(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	marked, _ := volumelog.IncompleteCopies(ctx, m.To) // the next probe repeats it
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range marked {
+		if s := m.streams[id]; s != nil && !s.stale && !s.syncing {
+			s.resyncLocked()
+		}
+	}
 }

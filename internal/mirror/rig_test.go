@@ -25,7 +25,7 @@ import (
 const (
 	volumeBytes = 1 << 20
 	blockBytes  = 32 << 10
-	deleteAfter = time.Hour
+	deleteAfter = 4 * time.Minute
 )
 
 // rig is one engine with a mirror, in simulated time. Both buckets answer after random delays.

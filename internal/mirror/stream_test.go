@@ -26,7 +26,7 @@ func TestUploadsAreRepeatedFromMemory(t *testing.T) {
 		r.keys.Set(volumelog.MasterKey{2}, volumelog.MasterKey{1})
 		r.must(v.RewrapKey(r.ctx))
 		r.wait(v)
-		if d, l := r.mirror.Downloaded.Load()-downloaded, r.to.Calls(objectstore.OpList)-lists; d != 0 || l != 0 {
+		if d, l := r.mirror.Downloaded.Load()-downloaded, r.to.Calls(objectstore.OpList)-lists; d != 0 || l > 2 { // probes list the marks
 			t.Errorf("the mirror downloaded %d bytes and was listed %d times", d, l)
 		}
 		if s := r.mirror.Status(v.ID()); s.State != Current || s.Lag != 0 {
@@ -182,17 +182,17 @@ func TestIdleRequestsDoNotGrowWithVolumes(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			before := requests(r.from) + requests(r.to)
-			time.Sleep(time.Hour)
+			time.Sleep(10 * time.Minute)
 			return requests(r.from) + requests(r.to) - before
 		}
-		if one, many := idle(1), idle(12); many > one+2 || one > 75 {
-			t.Errorf("requests in an hour: %d with one volume, %d with 13", one, many)
+		if one, many := idle(1), idle(12); many > one+2 || one > 45 {
+			t.Errorf("requests in ten minutes: %d with one volume, %d with 13", one, many)
 		}
 	})
 }
 
 func TestScrubRepairsEachBucketFromTheOther(t *testing.T) {
-	const interval = time.Hour
+	const interval = time.Minute
 	run(t, func(o *cache.Options) { o.Scrub = cache.ScrubOptions{Interval: interval, ReadPeriod: interval} }, func(r *rig) {
 		v := r.create("v")
 		r.write(v, 60)
@@ -220,6 +220,18 @@ func TestScrubRepairsEachBucketFromTheOther(t *testing.T) {
 		}
 		if missing := slices.DeleteFunc(live, func(key string) bool { return slices.Contains(r.list(r.first, key), key) }); len(missing) > 0 {
 			t.Errorf("not put back: %v", missing)
+		}
+	})
+}
+
+func TestLateMarkIsRemoved(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.wait(v)
+		r.must(r.second.PutIfAbsent(r.ctx, "incomplete/"+v.ID().String()+".0000000000000001", []byte("late")))
+		time.Sleep(2 * probeEvery)
+		if marks := r.list(r.second, "incomplete/"); len(marks) > 0 {
+			t.Errorf("marks: %v", marks)
 		}
 	})
 }

@@ -156,7 +156,7 @@ func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[
 	m.TotalBytes.Store(total)
 	for _, id := range ids {
 		if plans[id].first {
-			if err := putOnce(ctx, m.To, incompletePrefix+id.String(), []byte("bucket copy in progress\n")); err != nil && !errors.Is(err, errTaken) {
+			if err := putOnce(ctx, m.To, m.incompleteKey(plans[id]), []byte("bucket copy in progress\n")); err != nil && !errors.Is(err, errTaken) {
 				return nil, err
 			}
 		}
@@ -482,11 +482,20 @@ func (m *Mirror) finish(ctx context.Context, p *mirrorPlan) error {
 // interrupted copy could look like an older state of the volume.
 const incompletePrefix = "incomplete/"
 
+// incompleteKey adds the epoch for a Pair, so that a former owner cannot remove its successor's mark.
+func (m *Mirror) incompleteKey(p *mirrorPlan) string {
+	if m.pair == nil || p.remains {
+		return incompletePrefix + p.ID.String()
+	}
+	return fmt.Sprintf("%s%s.%016x", incompletePrefix, p.ID, p.end.Epoch)
+}
+
 // IncompleteCopies returns the volumes that a Mirror has begun to copy to b and not finished.
 func IncompleteCopies(ctx context.Context, b objectstore.Bucket) (ids []uuid.UUID, err error) {
 	err = eachPage(ctx, steady(b), incompletePrefix, "", func(page []objectstore.Info) error {
 		for _, o := range page {
-			if id, err := uuid.Parse(strings.TrimPrefix(o.Key, incompletePrefix)); err == nil {
+			name, _, _ := strings.Cut(strings.TrimPrefix(o.Key, incompletePrefix), ".")
+			if id, err := uuid.Parse(name); err == nil && !slices.Contains(ids[max(0, len(ids)-1):], id) {
 				ids = append(ids, id)
 			}
 		}
@@ -506,5 +515,22 @@ func HasCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (bool, err
 
 // UnmarkIncomplete removes a volume from IncompleteCopies.
 func UnmarkIncomplete(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error {
-	return b.Delete(ctx, incompletePrefix+id.String())
+	return unmarkUpTo(ctx, b, id, math.MaxUint64)
+}
+
+// unmarkUpTo removes a volume's marks, except those of later epochs.
+func unmarkUpTo(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch uint64) error {
+	prefix := incompletePrefix + id.String()
+	keys := []string{prefix}
+	if err := eachPage(ctx, steady(b), prefix+".", "", func(page []objectstore.Info) error {
+		for _, o := range page {
+			if marked, _ := parseHex(strings.TrimPrefix(o.Key, prefix+".")); marked <= epoch {
+				keys = append(keys, o.Key)
+			}
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	return deleteKeys(ctx, b, keys)
 }

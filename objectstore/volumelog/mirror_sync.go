@@ -97,8 +97,10 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Pins: w.snapshots.Pins()}
 		s.Beyond = slices.DeleteFunc(p.beyond, func(o objectstore.Info) bool { return o.Key < LogKey(id, w.pos) })
 	}
-	if p.first {
+	if p.first && p.remains {
 		err = UnmarkIncomplete(ctx, m.To, id)
+	} else if p.first {
+		err = unmarkUpTo(ctx, m.To, id, p.end.Epoch)
 	}
 	return s, false, err
 }

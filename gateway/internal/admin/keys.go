@@ -134,6 +134,9 @@ func (a *Service) RotateKeys(ctx context.Context) (api.Keys, error) {
 			units.Count(len(lost), "volume"), strings.Join(lost, ", "), current, lost[0])
 	}
 	a.opt.Events.Emit("info", "master_key_rotated", uuid.Nil, "all encrypted volumes now use master key "+current)
+	if err := a.awaitMirroredKeys(ctx); err != nil {
+		return api.Keys{}, err
+	}
 	return a.Keys(ctx)
 }
 

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -74,7 +75,7 @@ func (a collector) Describe(out chan<- *prometheus.Desc) {
 	} {
 		out <- d
 	}
-	for _, d := range storageDescs {
+	for _, d := range slices.Concat(storageDescs, mirrorDescs) {
 		out <- d
 	}
 }
@@ -102,6 +103,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 	for name, failing := range a.scheduler.Failing() {
 		gauge(descSchedule, boolean(failing), name)
 	}
+	a.collectMirrors(out)
 	gauge(descUpgrade, boolean(state.UpgradePending()))
 	gauge(descBucketUp, boolean(allUp))
 	gauge(descLimit, float64(a.destageLimit().BytesPerSecond))
@@ -122,6 +124,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 			age = max(0, time.Since(*s.OldestDirty).Seconds())
 		}
 		gauge(descObjectAge, age, s.Name)
+		collectVolumeMirrors(out, &s)
 		if v.Copy.Assigned() {
 			gauge(descMet, boolean(s.ContractMet), s.Name)
 			gauge(descDamaged, boolean(s.BucketDamage != ""), s.Name)

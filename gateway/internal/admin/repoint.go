@@ -15,13 +15,18 @@ func (a *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 		return api.Repointed{}, err
 	}
 	done, err := a.opt.Repoint.RepointBucket(ctx, r)
+	return done, a.reopenRepointed(ctx, done, err)
+}
+
+// reopenRepointed opens the switched volumes that could not be opened before, and adds failures to err.
+func (a *Service) reopenRepointed(ctx context.Context, done api.Repointed, err error) error {
 	a.opt.Volumes.Reconcile()
 	for _, name := range done.Volumes {
 		if v, missing := a.lookup(name); missing == nil && v.OpenErr() != nil {
 			err = errors.Join(err, v.Reopen(ctx))
 		}
 	}
-	return done, err
+	return err
 }
 
 // RepointStep implements api.BucketService.

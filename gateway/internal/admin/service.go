@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/snapshot"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -71,6 +72,7 @@ type Options struct {
 	Engine    *cache.Engine
 	Buckets   *buckets.Set
 	Repoint   *repoint.Service
+	Mirrors   *mirrors.Service
 	Frontend  *frontend.Frontend
 	Events    *events.Log
 	Health    *health.Monitor

@@ -23,7 +23,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 	conditional, single := a.opt.Buckets.Describe()
 	out := api.Status{
 		State: api.Serving, Version: a.opt.Version, Node: state.Node.String(), Started: a.opt.Started.UTC(), DataDir: a.opt.Config.DataDir,
-		Bucket:  api.Bucket{URL: a.opt.Buckets.Main, SingleWriter: single, Conditional: conditional},
+		Bucket:  api.Bucket{URL: a.opt.Buckets.Home(), SingleWriter: single, Conditional: conditional},
 		RDMA:    a.opt.Frontend.RDMALinks(),
 		Portals: a.opt.Frontend.Portals(), Open: a.opt.Config.Open, OpenTargets: []string{}, VolumeStates: map[string]int{}, ContractUnmet: []string{}, WritersSlowed: []string{}, BucketUnreachable: []string{},
 		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.InUse(state), UpgradePending: state.UpgradePending(),

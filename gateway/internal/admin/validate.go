@@ -64,7 +64,7 @@ func (a *Service) newEntry(r api.CreateVolume) (catalog.Volume, error) {
 	}
 	return catalog.Volume{
 		ID: uuid.New(), Name: r.Name, SizeBytes: r.SizeBytes, BlockSize: r.BlockSize, Policy: policy,
-		DirtyBudget: r.DirtyBudgetBytes, Bucket: a.opt.Buckets.Main, Created: time.Now().UTC(), Limits: limits,
+		DirtyBudget: r.DirtyBudgetBytes, Bucket: a.opt.Buckets.Home(), Created: time.Now().UTC(), Limits: limits,
 	}, nil
 }
 

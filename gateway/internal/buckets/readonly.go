@@ -19,7 +19,7 @@ func (b *Set) OpenReadOnly(ctx context.Context, url string) (objectstore.Bucket,
 	if err := CheckExists(location); err != nil {
 		return nil, err
 	}
-	raw, err := b.openURL(ctx, url, objectstore.Options{Logger: b.log, Connections: b.config.Requests})
+	raw, err := b.openURL(ctx, url, b.optionsFor(location.String()))
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "bucket %s cannot be used: %w", location, Advised(err))
 	}

@@ -21,8 +21,10 @@ import (
 
 // Set attaches each bucket once and shares it among the volumes.
 type Set struct {
-	config  config.Bucket
-	Main    string // canonical URL of the bucket of new volumes
+	config config.Bucket
+	Main   string // canonical URL of the configured bucket; see Home
+	// Tap, if set before the first Open, wraps the buckets that Open returns.
+	Tap     func(objectstore.Bucket) objectstore.Bucket
 	metrics *objectstore.Metrics
 	catalog func() catalog.Store // the one in force
 	events  *events.Log
@@ -131,7 +133,7 @@ func (b *Set) Open(ctx context.Context, url string) (objectstore.Bucket, error) 
 
 // attach opens and examines a bucket, decides whether it will do, and wraps it.
 func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
-	options := objectstore.Options{Logger: b.log, Connections: b.config.Requests, Upload: b.config.Upload()}
+	options := b.optionsFor(url)
 	raw, err := b.openKnown(ctx, url, options)
 	if err != nil {
 		return Advised(err)
@@ -159,6 +161,9 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 	seen := watched{a.reserve, &a.health}
 	a.raw, a.seen = raw, seen
 	a.bucket = objectstore.WithLimit(seen, b.config.Requests) // who works on a volume tries again
+	if b.Tap != nil {
+		a.bucket = b.Tap(a.bucket)
+	}
 	return nil
 }
 
@@ -243,9 +248,7 @@ func Advised(err error) error {
 
 // Describe returns what is known of the bucket of new volumes.
 func (b *Set) Describe() (conditional string, singleWriter bool) {
-	b.mu.Lock()
-	a := b.attached[b.Main]
-	b.mu.Unlock()
+	a := b.attachment(b.Home())
 	if a == nil {
 		return "", false
 	}

@@ -16,7 +16,7 @@ import (
 
 // InUse describes the configured bucket, and after it every other one that holds volumes.
 func (b *Set) InUse(state catalog.State) []api.BucketUse {
-	all := []api.BucketUse{{URL: b.Main, Configured: true, Volumes: []string{}}}
+	all := []api.BucketUse{{URL: state.Replacement(b.Main), Configured: true, Volumes: []string{}}}
 	for _, v := range state.Volumes {
 		i := slices.IndexFunc(all, func(u api.BucketUse) bool { return u.URL == v.Bucket })
 		if i < 0 {
@@ -38,7 +38,7 @@ func (b *Set) InUse(state catalog.State) []api.BucketUse {
 
 // used reports whether a bucket is the configured one or holds volumes.
 func (b *Set) used(url string) bool {
-	return url == b.Main || slices.ContainsFunc(b.catalog().State().Volumes, func(v catalog.Volume) bool { return v.Bucket == url })
+	return url == b.Home() || slices.ContainsFunc(b.catalog().State().Volumes, func(v catalog.Volume) bool { return v.Bucket == url })
 }
 
 // objectName matches an object's key or URL in an error. An outage is reported for every volume of
@@ -114,7 +114,7 @@ func (b *Set) WarnOfMismatch() {
 		b.events.Emit("warning", "bucket_mismatch", id, fmt.Sprintf(
 			"the configured bucket is %s, but these volumes use %s: %s; if they belong there, set bucket.url (or --bucket) to it and restart; "+
 				"if they should use the configured bucket, run: isergate bucket repoint --from %s --to %s",
-			b.Main, other.URL, names, Quote(other.URL), Quote(b.Main)))
+			b.Home(), other.URL, names, Quote(other.URL), Quote(b.Home())))
 	}
 }
 

@@ -432,6 +432,7 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 			"A snapshot of %s is damaged.", "Restore its objects from a copy of the bucket, or delete the snapshot.", "volume verify NAME",
 		}).Severity = api.SeverityWarning
 	}
+	e.mirrors(s)
 	if s.PinError != "" {
 		e.add(api.ProblemPinFailed, "", v.Name, s.PinError, advice{
 			"The read cache cannot hold pinned %s, so reads may need the bucket.", "Enlarge cache.read_cache, or unpin a volume.", "volume show NAME",

@@ -157,7 +157,7 @@ func (m *Member) importStandalone(ctx context.Context) error {
 		}
 	}
 	_, err := m.opt.Standalone.Update(func(s *catalog.State) error {
-		s.Volumes, s.Targets, s.Buckets, s.Reservations = nil, nil, nil, nil
+		s.Volumes, s.Targets, s.Buckets, s.Reservations, s.Mirrors = nil, nil, nil, nil, nil
 		s.Labels, s.Tokens, s.Schedules, s.LUNHistories = nil, nil, nil, nil
 		s.SnapshotInfos, s.QuotaClaims, s.Standby = nil, nil, catalog.Standby{}
 		return nil

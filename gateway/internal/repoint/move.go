@@ -23,7 +23,7 @@ var errChanged = api.Errorf(api.CodeConflict, "the volume changed owner or state
 // move is one node's work on one volume.
 type move struct {
 	*Service
-	request api.RepointBucket
+	request api.RepointStep
 	id      uuid.UUID
 	term    uint64
 	engine  *cache.Volume      // nil if the volume is not open
@@ -31,10 +31,15 @@ type move struct {
 	to      objectstore.Bucket
 	result  api.Repointed
 	clones  []uuid.UUID // known to be in the copy
+	release func()      // ends the hold of the mirror
+	gap     bool        // the mirror lacks uploaded data, and the operator accepts that
 }
 
 func (m *move) run(ctx context.Context, step string) error {
-	if step == stepProbe {
+	if step == stepProbe && m.request.AllowLoss {
+		_, err := volumelog.Exists(ctx, m.to, m.id)
+		return err
+	} else if step == stepProbe {
 		if err := cmp.Or(buckets.CheckLayout(ctx, m.to), buckets.CheckCopied(ctx, m.to, m.id)); err != nil {
 			return err
 		}
@@ -57,15 +62,16 @@ func (m *move) run(ctx context.Context, step string) error {
 	if m.engine != nil {
 		defer m.engine.HoldCollection()() // or objects would vanish while they are copied
 	}
+	u, depth := m.uploaded(), volumelog.DepthHeaders
+	m.holdMirror(ctx)
 	m.findOldBucket(ctx)
-	if m.from != nil && moved(ctx, &state, m.from, m.request.To) {
-		if _, err := m.copyMissing(ctx, m.id); err != nil {
+	if m.from != nil && (m.request.Mirror || moved(ctx, &state, m.from, m.request.To)) {
+		if _, err := m.copyMissing(ctx, m.id); err != nil && !m.request.Mirror {
 			return err
 		}
 	}
 
 	// Do the slow part while uploads still run.
-	u, depth := m.uploaded(), volumelog.DepthHeaders
 	u.Ahead = nil
 	if m.request.Verify {
 		depth = volumelog.DepthPayloads
@@ -86,7 +92,12 @@ func (m *move) run(ctx context.Context, step string) error {
 		}
 		m.result.BacklogBytes = m.engine.Status().DirtyBytes
 	}
+	m.holdMirror(ctx)
+	name := state.VolumeByID(m.id).Name
 	err := m.verify(ctx, m.uploaded(), volumelog.Position{}, volumelog.DepthTail)
+	if err == nil && m.gap {
+		err = m.bridgeGap(ctx, name)
+	}
 	if err == nil {
 		err = m.copyClones(ctx)
 	}
@@ -97,12 +108,21 @@ func (m *move) run(ctx context.Context, step string) error {
 		err = m.commit()
 	}
 	if errors.Is(err, catalog.ErrUncertain) {
-		m.Go(func(ctx context.Context) { m.resolve(ctx, resume) })
+		release := m.release
+		m.release = func() {}
+		m.Go(func(ctx context.Context) {
+			defer release()
+			m.resolve(ctx, resume)
+		})
 		return fmt.Errorf("%w; uploads stay paused until the outcome is known", err)
 	}
-	resume()
 	if err == nil {
-		m.result.Volumes = []string{state.VolumeByID(m.id).Name}
+		m.result.Volumes = []string{name}
+	}
+	if err == nil && m.gap {
+		m.resumeAfterGap(ctx, name, resume)
+	} else {
+		resume()
 	}
 	return err
 }
@@ -122,6 +142,9 @@ func (m *move) unchanged(s *catalog.State) bool {
 
 // findOldBucket sets from if the old bucket is reachable and holds the volume.
 func (m *move) findOldBucket(ctx context.Context) {
+	if m.request.SourceLost {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, oldBucketTimeout)
 	defer cancel()
 	if from, err := m.Routes.Open(ctx, m.request.From); err == nil {
@@ -140,12 +163,17 @@ func (m *move) verify(ctx context.Context, u volumelog.Uploaded, until volumelog
 	if m.from != nil && (found || u.Blank()) { // a mistyped URL must not receive the whole volume
 		copied, err := volumelog.CatchUp(ctx, m.from, m.to, m.id, until)
 		m.result.ObjectsCopied += copied
-		if err != nil {
+		if err != nil && !m.request.Mirror { // whose source may be half gone
 			return err
 		}
 	}
 	err = volumelog.CheckCopy(ctx, m.to, m.id, u, depth)
-	if errors.Is(err, volumelog.ErrBadCopy) {
+	if err == nil && m.request.Mirror && errors.Is(buckets.CheckCopied(ctx, m.to, m.id), buckets.ErrIncompleteCopy) {
+		err = fmt.Errorf("%w: its first copy is not finished", volumelog.ErrBadCopy)
+	}
+	if errors.Is(err, volumelog.ErrBadCopy) && m.request.Mirror {
+		return m.acceptGap(ctx, u, err)
+	} else if errors.Is(err, volumelog.ErrBadCopy) {
 		return fmt.Errorf("%w; check the URL, or copy the bucket again", err)
 	}
 	return err
@@ -228,6 +256,9 @@ func (m *move) commit() error {
 func (m *move) resolve(ctx context.Context, resume func()) {
 	for {
 		if err := m.commit(); err == nil || errors.Is(err, errChanged) {
+			if m.gap && m.engine.EndEpoch(ctx) != nil {
+				return
+			}
 			resume()
 			return
 		}

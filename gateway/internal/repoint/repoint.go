@@ -46,11 +46,18 @@ type Service struct {
 	Event func(severity, kind string, volume uuid.UUID, text string)
 	// Go runs f in the background; its context ends when the node stops.
 	Go func(f func(context.Context))
+	// Hold keeps the mirror at a URL, if there is one, off a volume. It may be nil.
+	Hold func(ctx context.Context, url string, volume uuid.UUID) (release func())
 }
 
 // RepointBucket implements api.BucketService. It switches no volume before all are verified.
 func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.Repointed, error) {
-	if err := normalize(&r); err != nil {
+	return s.repoint(ctx, api.RepointStep{RepointBucket: r})
+}
+
+// repoint sends r to the nodes, with each step in turn.
+func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed, error) {
+	if err := normalize(&r.RepointBucket); err != nil {
 		return api.Repointed{}, err
 	}
 	if err := s.refresh(); err != nil {
@@ -64,12 +71,15 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 		nodes[id] = peer
 	}
 	out := api.Repointed{Bucket: r.To}
-	others := &unlisted{Service: s, request: r, site: func(node uuid.UUID) bool { return nodes[node] != nil }}
+	others := &unlisted{Service: s, request: r.RepointBucket, site: func(node uuid.UUID) bool { return nodes[node] != nil }}
+	if r.SourceLost {
+		others.copied, others.lost = map[uuid.UUID]carried{}, errSourceLost
+	}
 	if others.begun(ctx) { // a clone that is copied below may need a deleted parent
 		others.carry(ctx)
 	}
 	if len(volumes) == 0 { // an earlier run may have switched them all
-		if others.report(&out); len(out.Copied)+len(out.Warnings) == 0 {
+		if others.report(&out); len(out.Copied)+len(out.Warnings) == 0 && !r.Mirror {
 			return api.Repointed{}, api.Errorf(api.CodeNotFound, "no volume uses bucket %s: \"isergate status\" lists the buckets in use, and \"isergate bucket copy\" copies deleted volumes", r.From)
 		}
 		out.Volumes = []string{}
@@ -79,11 +89,13 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 		var done api.Repointed
 		var err error = api.Errorf(api.CodeUnavailable, "the owner is offline")
 		if at := nodes[node]; at != nil {
-			done, err = at.RepointStep(ctx, v.ID.String(), api.RepointStep{RepointBucket: r, Step: step})
+			r.Step = step
+			done, err = at.RepointStep(ctx, v.ID.String(), r)
 		}
 		out.ObjectsCopied += done.ObjectsCopied
 		out.BacklogBytes += done.BacklogBytes
-		out.Volumes = append(out.Volumes, done.Volumes...)
+		out.MissingBytes += done.MissingBytes
+		out.Volumes, out.Warnings = append(out.Volumes, done.Volumes...), append(out.Warnings, done.Warnings...)
 		if err == nil {
 			return nil
 		}
@@ -114,6 +126,9 @@ func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 		}
 		others.carry(ctx) // before a switched parent can collect what the copy of a deleted clone needs
 		r.Verify = false
+		if r.AllowLoss { // a parent would cancel a clone that the mirror still lacks
+			slices.Reverse(volumes)
+		}
 		for _, v := range volumes {
 			owner, _ := s.Owner(v.ID)
 			if err := run(owner, v, stepSwitch); err != nil {
@@ -181,10 +196,11 @@ func (s *Service) RepointStep(ctx context.Context, volume string, r api.RepointS
 	if err := normalize(&r.RepointBucket); err != nil {
 		return api.Repointed{}, err
 	}
-	m := &move{Service: s, request: r.RepointBucket, id: id, engine: s.Engine(id), result: api.Repointed{Bucket: r.To}}
+	m := &move{Service: s, request: r, id: id, release: func() {}, engine: s.Engine(id), result: api.Repointed{Bucket: r.To}}
 	_, m.term = s.Owner(id)
 	if m.to, err = s.Routes.Open(ctx, r.To); err == nil {
 		err = m.run(ctx, r.Step)
+		m.release()
 	}
 	switch {
 	case errors.Is(err, volumelog.ErrBadCopy), errors.Is(err, cache.ErrPaused):

@@ -229,7 +229,7 @@ func (u *unlisted) report(out *api.Repointed) {
 		out.Copied = append(out.Copied, v.label)
 	}
 	slices.Sort(out.Copied)
-	out.Warnings = slices.Sorted(maps.Values(u.warnings))
+	out.Warnings = append(out.Warnings, slices.Sorted(maps.Values(u.warnings))...)
 	for _, t := range u.Catalog.State().Targets {
 		for _, lun := range t.LUNs {
 			if lun.Snapshot.Bucket == u.request.From {

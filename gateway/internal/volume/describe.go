@@ -80,6 +80,9 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	v.describeSnapshots(state, &out)
 	v.Copy.Describe(&out)
 	out.LostWrites = v.set.opt.Ledger.LostWrites(v.ID)
+	if mirrors := v.set.opt.Mirrors; mirrors != nil && v.Copy.Assigned() {
+		out.Mirrors = mirrors(v.ID, entry.Bucket)
+	}
 	v.set.opt.Assess(&out)
 	for _, m := range state.MappedAt(v.ID) {
 		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN, ReadOnly: state.Target(m.Target).LUN(m.LUN).ReadOnly})

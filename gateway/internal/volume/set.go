@@ -31,6 +31,7 @@ type Options struct {
 	Engine    *cache.Engine
 	Buckets   *buckets.Set
 	Routes    *repoint.Routes
+	Mirrors   func(volume uuid.UUID, bucket string) []api.VolumeMirror // may be nil
 	Keys      *volumelog.KeyRing
 	DataDir   string
 	// FollowLevel, if set, is given each committed catalogue before the volumes are.

@@ -246,6 +246,27 @@ var problemCases = []struct {
 		g.writeNoise(24)
 		return g, lift
 	}},
+	{code: api.ProblemMirrorDiverged, cause: func(s scene) (*gatewayProcess, func()) {
+		g, url := s.plain(), "file://"+s.TempDir()
+		g.run("mirror", "add", "second", url)
+		g.run("mirror", "wait", "second")
+		newGateway(s.T).start().run("volume", "restore", "--from", url, "--volume", "crash")
+		g.writeNoise(1)
+		return g, func() { g.run("mirror", "remove", "second") }
+	}},
+	{code: api.ProblemMirrorBehind, cause: func(s scene) (*gatewayProcess, func()) {
+		g, dir := s.plain(), s.TempDir()+"/mirror"
+		move := func(from, to string) {
+			if err := os.Rename(from, to); err != nil {
+				s.Fatal(err)
+			}
+		}
+		g.run("mirror", "add", "second", dir)
+		g.run("mirror", "wait", "second")
+		move(dir, dir+".away")
+		g.writeNoise(1)
+		return g, func() { move(dir+".away", dir) }
+	}},
 	{code: api.ProblemScheduleFailing, cause: func(s scene) (*gatewayProcess, func()) {
 		// Format level 3 has the lower limit of snapshots.
 		g := s.gateway(unpackFixture(s.T, baseline.Second.Path("standalone.tar.xz")).withKeyFile())

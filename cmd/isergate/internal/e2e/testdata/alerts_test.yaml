@@ -347,6 +347,38 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#key_missing
       - {alertname: IsergateMasterKeyMissing, eval_time: 40m, exp_alerts: []}
 
+  - name: MirrorDiverged
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="mirror_diverged",severity="critical"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateMirrorDiverged, eval_time: 10m, exp_alerts: []}
+      - alertname: IsergateMirrorDiverged
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: isergate, code: mirror_diverged}
+            exp_annotations:
+              summary: A mirror has another history of a volume in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#mirror_diverged
+      - {alertname: IsergateMirrorDiverged, eval_time: 40m, exp_alerts: []}
+
+  - name: MirrorBehind
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="mirror_behind",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateMirrorBehind, eval_time: 19m, exp_alerts: []}
+      - alertname: IsergateMirrorBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: mirror_behind}
+            exp_annotations:
+              summary: A mirror is failing or behind in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#mirror_behind
+      - {alertname: IsergateMirrorBehind, eval_time: 40m, exp_alerts: []}
+
   - name: ScheduleFailing
     interval: 1m
     input_series:

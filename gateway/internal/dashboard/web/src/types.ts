@@ -72,6 +72,13 @@ export interface Volume extends VolumeBase {
   limits?: { max_iops: number; max_bytes_per_second: number; burst_seconds: number };
   throttled_seconds?: number;
   watermarks: Record<"acked" | "local" | "quorum" | "object", { lsn: number; time: string | null }>;
+  mirrors?: {
+    name: string;
+    state: string;
+    watermark: { lsn: number };
+    lag_seconds: number;
+    error?: string;
+  }[];
   replicas?: { node: string; in_sync: boolean; lsn: number }[];
   cache?: { mode: string; pin_error?: string; resident_bytes: number };
   reservations?: {

@@ -70,6 +70,25 @@ function Pipeline({ volume: v, member }: { volume: Volume; member: boolean }) {
               </li>
             );
           })}
+        {v.mirrors?.map((m) => (
+          <li
+            key={m.name}
+            class={stale ? "neutral" : m.state === "current" && m.lag_seconds < 1 ? "ok" : "behind"}
+          >
+            <h3>Mirror {m.name}</h3>
+            <small>{m.error || m.state}</small>
+            <strong>
+              {stale || m.state === "unknown"
+                ? "Unknown"
+                : m.lag_seconds >= 1
+                  ? `${duration(m.lag_seconds)} behind`
+                  : m.state === "current"
+                    ? "Up to date"
+                    : "Not current"}
+            </strong>
+            <small>Sequence number {number(m.watermark.lsn)}</small>
+          </li>
+        ))}
       </ol>
       <p class="footnote">{v.contract}</p>
     </Card>

@@ -1,0 +1,91 @@
+package catalog
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"reflect"
+	"time"
+
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// MaxMirrors bounds the number of mirrors.
+const MaxMirrors = 8
+
+// Mirror is a second bucket that is kept current with Source. It needs format level 4.
+type Mirror struct {
+	Name        string        `json:"name"`
+	URL         string        `json:"url"`    // canonical, like Source
+	Source      string        `json:"source"` // the bucket that is mirrored
+	DeleteAfter time.Duration `json:"delete_after_ns"`
+	Created     time.Time     `json:"created"`
+	// AccessKey and SecretKey are empty if the node's own credentials apply.
+	AccessKey Secret `json:"access_key,omitempty"`
+	SecretKey Secret `json:"secret_key,omitempty"`
+	// RecordKey authenticates the deletions that the gateway records in Source.
+	RecordKey Secret `json:"record_key"`
+	// Switched means that the mirror has replaced Source, also for new volumes.
+	Switched bool `json:"switched,omitempty"`
+}
+
+// Mirror returns the mirror of that name, or nil. The pointer is into s.
+func (s *State) Mirror(name string) *Mirror {
+	return s.findMirror(func(m *Mirror) bool { return m.Name == name })
+}
+
+// MirrorAt returns the mirror with that URL, or nil. The pointer is into s.
+func (s *State) MirrorAt(url string) *Mirror {
+	return s.findMirror(func(m *Mirror) bool { return m.URL == url })
+}
+
+func (s *State) findMirror(match func(*Mirror) bool) *Mirror {
+	for i := range s.Mirrors {
+		if match(&s.Mirrors[i]) {
+			return &s.Mirrors[i]
+		}
+	}
+	return nil
+}
+
+// Replacement returns the mirror that has taken the place of a bucket, or else that bucket.
+func (s *State) Replacement(url string) string {
+	for range s.Mirrors {
+		if m := s.findMirror(func(m *Mirror) bool { return m.Switched && m.Source == url }); m != nil {
+			url = m.URL
+		}
+	}
+	return url
+}
+
+// A cluster keeps all mirrors in one sealed setting.
+const mirrorsSetting = "mirrors"
+
+func (a *Agreed) readMirrors(s *meta.State) (all []Mirror) {
+	sealed, err := hex.DecodeString(s.Setting(mirrorsSetting))
+	if len(sealed) == 0 {
+		return nil
+	}
+	var plain []byte
+	if err == nil {
+		plain, err = a.m.Unseal(mirrorsSetting, sealed)
+	}
+	if err == nil {
+		err = json.Unmarshal(plain, &all)
+	}
+	if err != nil {
+		a.log.Error("cannot read the list of mirrors, so none is updated: add them again", "err", err)
+	}
+	return all
+}
+
+func (a *Agreed) writeMirrors(s *meta.State, was, next []Mirror) error {
+	if len(was)+len(next) == 0 || reflect.DeepEqual(was, next) {
+		return nil
+	}
+	plain, _ := json.Marshal(next) // strings, numbers and current times always encode
+	sealed, err := a.m.Seal(mirrorsSetting, plain)
+	if err == nil {
+		putSetting(s, mirrorsSetting, hex.EncodeToString(sealed))
+	}
+	return err
+}

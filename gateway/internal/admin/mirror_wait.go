@@ -1,0 +1,204 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	mirrorWaitPoll     = 250 * time.Millisecond
+	mirrorWaitParallel = 64
+	mirrorKeysLimit    = 20 * time.Second
+)
+
+// WaitMirror implements api.MirrorService. It follows volumes through failovers.
+func (a *Service) WaitMirror(ctx context.Context, name string, r api.WaitMirror) (api.Mirror, error) {
+	if !(r.TimeoutSeconds >= 0 && r.TimeoutSeconds <= maxMirrorDelay.Seconds()) {
+		return api.Mirror{}, invalid("invalid timeout of %g seconds", r.TimeoutSeconds)
+	}
+	waiting, limit := ctx, time.Duration(r.TimeoutSeconds*float64(time.Second))
+	if limit > 0 {
+		var cancel context.CancelFunc
+		waiting, cancel = context.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	err := a.waitAtOwners(waiting, name, r)
+	for api.CodeOf(err) == api.CodeUnavailable || api.Unreachable(err) {
+		if backoff.Sleep(waiting, mirrorWaitPoll) != nil {
+			break
+		}
+		err = a.waitAtOwners(waiting, name, r)
+	}
+	if err != nil && (waiting.Err() == nil || ctx.Err() != nil) {
+		return api.Mirror{}, err
+	}
+	m, missing := a.mirror(ctx, name)
+	if err == nil || missing != nil {
+		return m, missing
+	}
+	why := "it is " + m.State
+	if m.Error != "" {
+		why = m.Error
+	} else if m.State == api.MirrorCurrent {
+		why = `uploads are behind: see "isergate status"`
+	}
+	return api.Mirror{}, api.Errorf(api.CodeTimeout, "mirror %s did not catch up in %s: %s", name, units.FormatDuration(limit), why)
+}
+
+func (a *Service) waitAtOwners(ctx context.Context, name string, r api.WaitMirror) error {
+	state := a.opt.Catalog.State()
+	entry, err := findMirror(&state, name)
+	if err != nil {
+		return err
+	} else if entry.Switched {
+		return conflict(`mirror %s has replaced its source: use "isergate volume wait --level object"`, name)
+	}
+	byOwner := map[uuid.UUID][]string{}
+	add := func(id uuid.UUID) {
+		owner, _ := a.opt.Topology.Owner(id)
+		byOwner[owner] = append(byOwner[owner], id.String())
+	}
+	for _, name := range r.Volumes {
+		v, err := find(&state, name)
+		if err != nil {
+			return err
+		} else if v.Bucket != entry.Source {
+			return conflict("volume %s is in %s, which mirror %s does not copy", v.Name, v.Bucket, entry.Name)
+		}
+		add(v.ID)
+	}
+	for _, v := range state.Volumes {
+		if len(r.Volumes) == 0 && v.Bucket == entry.Source && v.Deleting == nil {
+			add(v.ID)
+		}
+	}
+	owners, ctx := errgroup.WithContext(ctx)
+	for _, owner := range slices.Collect(maps.Keys(byOwner)) {
+		owners.Go(func() error {
+			here := api.WaitMirror{Volumes: byOwner[owner], Verify: r.Verify, UploadedOnly: r.UploadedOnly}
+			if owner == state.Node || owner == uuid.Nil {
+				return a.WaitMirrorHere(ctx, name, here)
+			}
+			peer := a.opt.Topology.Client(owner)
+			defer peer.Close()
+			return peer.WaitMirrorHere(ctx, name, here)
+		})
+	}
+	return owners.Wait()
+}
+
+// WaitMirrorHere implements api.MirrorService. CodeUnavailable means that the caller may start over.
+func (a *Service) WaitMirrorHere(ctx context.Context, name string, r api.WaitMirror) error {
+	a.opt.Mirrors.Apply()
+	m := a.opt.Mirrors.Find(name)
+	if m == nil {
+		return api.Errorf(api.CodeUnavailable, "this node does not run mirror %.100q", name)
+	}
+	var volumes []*volume.Volume
+	var ids []uuid.UUID
+	for _, name := range r.Volumes {
+		v, err := a.lookup(name)
+		if err != nil {
+			return api.Errorf(api.CodeUnavailable, "%v", err)
+		}
+		volumes, ids = append(volumes, v), append(ids, v.ID)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		for backoff.Sleep(ctx, mirrorWaitPoll) == nil {
+			if err := a.checkMirrored(m, volumes); err != nil {
+				cancel(err)
+			}
+		}
+	}()
+	var err error
+	if !r.UploadedOnly {
+		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error { return engine.Wait(ctx, cache.Object) })
+	}
+	if err == nil {
+		err = m.Wait(ctx, ids...)
+	}
+	if err == nil && r.Verify {
+		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error { return m.Verify(ctx, engine.ID()) })
+	}
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case errors.Is(err, volumelog.ErrDiverged):
+		for _, v := range volumes {
+			if s := m.Status(v.ID); s.State == mirror.Diverged {
+				return conflict("mirror %s has diverged: volume %s: %s", name, v.Name(), a.opt.Mirrors.Explain(m, s.Err))
+			}
+		}
+	case a.opt.Mirrors.Find(name) != m, errors.Is(err, cache.ErrStandby), errors.Is(err, cache.ErrOpening), errors.Is(err, cache.ErrClosed), api.CodeOf(err) == api.CodeUnavailable:
+		return api.Errorf(api.CodeUnavailable, "%w", err)
+	}
+	return conflict("mirror %s: %s", name, a.opt.Mirrors.Explain(m, err))
+}
+
+// checkMirrored returns an error if one of the volumes has left this node or the mirror's source.
+func (a *Service) checkMirrored(m *mirror.Mirror, volumes []*volume.Volume) error {
+	state := a.opt.Catalog.State()
+	for _, v := range volumes {
+		if entry := state.VolumeByID(v.ID); entry == nil || entry.Bucket != m.From.URL() || !v.Copy.Assigned() {
+			return api.Errorf(api.CodeUnavailable, "volume %s has moved or was deleted", v.Name())
+		}
+	}
+	return nil
+}
+
+func eachEngine(ctx context.Context, volumes []*volume.Volume, f func(context.Context, *cache.Volume) error) error {
+	each, ctx := errgroup.WithContext(ctx)
+	each.SetLimit(mirrorWaitParallel)
+	for _, v := range volumes {
+		each.Go(func() error {
+			engine, err := v.Served()
+			if err == nil {
+				err = f(ctx, engine)
+			}
+			if err != nil {
+				return fmt.Errorf("volume %s: %w", v.Name(), err)
+			}
+			return nil
+		})
+	}
+	return each.Wait()
+}
+
+// awaitMirroredKeys waits for the mirrors after a rotation. Until then they need the old master key.
+func (a *Service) awaitMirroredKeys(ctx context.Context) error {
+	state := a.opt.Catalog.State()
+	for _, m := range state.Mirrors {
+		r := api.WaitMirror{UploadedOnly: true, TimeoutSeconds: mirrorKeysLimit.Seconds()}
+		for _, v := range state.Volumes {
+			if v.Encrypted && v.Deleting == nil && v.Bucket == m.Source && !m.Switched {
+				r.Volumes = append(r.Volumes, v.ID.String())
+			}
+		}
+		if len(r.Volumes) == 0 {
+			continue
+		}
+		if _, err := a.WaitMirror(ctx, m.Name, r); err != nil {
+			return api.Errorf(api.CodeUnavailable, `the keys were rotated, but a mirror still needs the old master key: keep it until "isergate mirror wait %s" succeeds: %v`, m.Name, err)
+		}
+	}
+	return nil
+}

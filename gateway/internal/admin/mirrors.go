@@ -1,0 +1,308 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/mirrors"
+	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/objectstore"
+)
+
+var _ api.MirrorService = (*Service)(nil)
+
+const (
+	maxMirrorDelay   = 10 * 365 * 24 * time.Hour
+	maxMirrorKey     = 1024 // bytes of an access key or a secret key
+	mirrorProbeLimit = 30 * time.Second
+	dropRecordsLimit = 10 * time.Second
+)
+
+// mirrorStates are in order from the best to the worst.
+var mirrorStates = []string{api.MirrorCurrent, api.MirrorSyncing, api.MirrorUnknown, api.MirrorFailing, api.MirrorDiverged}
+
+// Mirrors implements api.MirrorService.
+func (a *Service) Mirrors(ctx context.Context) ([]api.Mirror, error) {
+	state, all := a.opt.Catalog.State(), []api.Mirror{}
+	if len(state.Mirrors) == 0 {
+		return all, nil
+	}
+	a.opt.Mirrors.Apply()
+	volumes := a.buildOverview(ctx).Volumes
+	for _, entry := range state.Mirrors {
+		all = append(all, a.describeMirror(&state, entry, volumes))
+	}
+	slices.SortFunc(all, func(x, y api.Mirror) int { return cmp.Compare(x.Name, y.Name) })
+	return all, nil
+}
+
+func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, volumes []api.VolumeSummary) api.Mirror {
+	out := api.Mirror{
+		Name: entry.Name, URL: entry.URL, Source: entry.Source, DeleteAfterSeconds: entry.DeleteAfter.Seconds(),
+		OwnCredentials: len(entry.AccessKey) > 0, Created: entry.Created, State: api.MirrorCurrent,
+	}
+	if entry.Switched {
+		out.State = api.MirrorSwitched
+		return out
+	}
+	if m := a.opt.Mirrors.Find(entry.Name); m != nil {
+		if err := m.Err(); err != nil {
+			out.State, out.Error = api.MirrorFailing, a.opt.Mirrors.Explain(m, err)
+		}
+	}
+	for _, v := range volumes {
+		if listed := state.VolumeByID(uuid.MustParse(v.UUID)); listed == nil || listed.Bucket != entry.Source || listed.Deleting != nil {
+			continue
+		}
+		there := api.VolumeMirror{State: api.MirrorUnknown}
+		if i := slices.IndexFunc(v.Mirrors, func(m api.VolumeMirror) bool { return m.Name == entry.Name }); i >= 0 {
+			there = v.Mirrors[i]
+		}
+		if out.Volumes++; there.State == api.MirrorCurrent {
+			out.VolumesCurrent++
+		}
+		if slices.Index(mirrorStates, there.State) > slices.Index(mirrorStates, out.State) {
+			if out.State = there.State; there.Error != "" {
+				out.Error = "volume " + v.Name + ": " + there.Error
+			}
+		}
+		out.LagSeconds = max(out.LagSeconds, there.LagSeconds)
+	}
+	return out
+}
+
+func findMirror(state *catalog.State, name string) (*catalog.Mirror, error) {
+	if m := state.Mirror(name); m != nil {
+		return m, nil
+	}
+	return nil, notFound(`there is no mirror %.100q: see "isergate mirror list"`, name).Because(api.ReasonMirrorNotFound)
+}
+
+func (a *Service) mirror(ctx context.Context, name string) (api.Mirror, error) {
+	a.opt.Mirrors.Apply()
+	state := a.opt.Catalog.State()
+	entry, err := findMirror(&state, name)
+	if err != nil {
+		return api.Mirror{}, err
+	}
+	return a.describeMirror(&state, *entry, a.buildOverview(ctx).Volumes), nil
+}
+
+// AddMirror implements api.MirrorService.
+func (a *Service) AddMirror(ctx context.Context, r api.AddMirror) (api.Mirror, error) {
+	entry := catalog.Mirror{Name: r.Name, DeleteAfter: api.DefaultMirrorDelay, Created: time.Now().UTC(), RecordKey: catalog.Secret(rand.Text())}
+	if err := catalog.CheckVolumeName(r.Name); err != nil {
+		return api.Mirror{}, invalid("%s", strings.Replace(err.Error(), "volume", "mirror", 1))
+	}
+	to, toErr := objectstore.ParseURL(r.URL)
+	from, fromErr := objectstore.ParseURL(cmp.Or(r.Source, a.opt.Buckets.Home()))
+	switch err := cmp.Or(toErr, fromErr); {
+	case err != nil:
+		return api.Mirror{}, invalid("%w", err)
+	case to.Scheme == "mem":
+		return api.Mirror{}, invalid("a mirror in mem: would be lost when the gateway stops: use S3 or a directory")
+	case overlap(from, to):
+		return api.Mirror{}, invalid("the mirror overlaps the bucket that it would copy: use another bucket, prefix or directory")
+	}
+	entry.URL, entry.Source = to.String(), from.String()
+	state := a.opt.Catalog.State()
+	if err := cmp.Or(changeMirror(&entry, r.ChangeMirror), a.admitMirror(&state, &entry)); err != nil {
+		return api.Mirror{}, err
+	}
+	if err := a.probeMirror(ctx, &entry, true); err != nil {
+		return api.Mirror{}, err
+	}
+	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+		err := a.admitMirror(s, &entry)
+		s.Mirrors = append(s.Mirrors, entry)
+		return err
+	}); err != nil {
+		return api.Mirror{}, err
+	}
+	a.opt.Events.Emit("info", "mirror_added", uuid.Nil, fmt.Sprintf("mirror %s copies %s to %s", entry.Name, entry.Source, entry.URL))
+	return a.mirror(ctx, entry.Name)
+}
+
+// overlap reports whether two buckets are the same, or one directory holds the other.
+func overlap(a, b objectstore.Location) bool {
+	if a.Scheme == "file" && b.Scheme == "file" {
+		return strings.HasPrefix(a.Dir+"/", b.Dir+"/") || strings.HasPrefix(b.Dir+"/", a.Dir+"/")
+	}
+	return a.Scheme == b.Scheme && a.Endpoint == b.Endpoint && a.Bucket == b.Bucket && a.Prefix == b.Prefix
+}
+
+func (a *Service) admitMirror(s *catalog.State, entry *catalog.Mirror) error {
+	inUse := func(url string) bool {
+		return url == s.Replacement(a.opt.Buckets.Main) || slices.ContainsFunc(s.Volumes, func(v catalog.Volume) bool { return v.Bucket == url })
+	}
+	switch other := s.MirrorAt(entry.URL); {
+	case s.Mirror(entry.Name) != nil:
+		return conflict("mirror %s already exists", entry.Name).Because(api.ReasonAlreadyExists)
+	case other != nil:
+		return conflict("%s is already mirror %s", entry.URL, other.Name).Because(api.ReasonAlreadyExists)
+	case len(s.Mirrors) >= catalog.MaxMirrors:
+		return conflict("there are %d mirrors, which is the limit", len(s.Mirrors)).Because(api.ReasonLimitReached)
+	case inUse(entry.URL):
+		return conflict("this gateway keeps volumes in %s, so it cannot be a mirror", entry.URL)
+	case !inUse(entry.Source):
+		return conflict(`no volume uses %s: "isergate status" lists the buckets in use`, entry.Source)
+	}
+	return s.RequireLevel4("mirrors")
+}
+
+func changeMirror(entry *catalog.Mirror, r api.ChangeMirror) error {
+	if s := r.DeleteAfterSeconds; s != nil {
+		if !(*s >= 0 && *s <= maxMirrorDelay.Seconds()) {
+			return invalid("invalid delay of %g seconds: use 0 to ten years", *s)
+		}
+		entry.DeleteAfter = time.Duration(*s * float64(time.Second))
+	}
+	if c := r.Credentials; c != nil {
+		switch {
+		case (c.AccessKeyID == "") != (c.SecretAccessKey == ""), max(len(c.AccessKeyID), len(c.SecretAccessKey)) > maxMirrorKey:
+			return invalid("credentials need an access key and a secret key, of at most %d bytes each", maxMirrorKey)
+		case c.AccessKeyID != "" && !strings.HasPrefix(entry.URL, "s3:"):
+			return invalid("a directory takes no credentials")
+		}
+		entry.AccessKey, entry.SecretKey = catalog.Secret(c.AccessKeyID), catalog.Secret(c.SecretAccessKey)
+	}
+	return nil
+}
+
+// probeMirror checks that the bucket takes conditional writes with the mirror's credentials. A new
+// mirror must also not be its source under another URL.
+func (a *Service) probeMirror(ctx context.Context, entry *catalog.Mirror, isNew bool) error {
+	ctx, cancel := context.WithTimeout(ctx, mirrorProbeLimit)
+	defer cancel()
+	b, err := a.opt.Buckets.OpenMirror(ctx, entry, isNew)
+	if err == nil {
+		defer b.Close()
+		b = objectstore.WithRetry(b, objectstore.RetryOptions{Budget: 2 * time.Second})
+		_, err = objectstore.Probe(ctx, b)
+	}
+	var same bool
+	if err == nil && isNew {
+		if err := buckets.CheckLayout(ctx, b); err != nil {
+			return err
+		}
+		same, err = mirror.IsSource(ctx, a.opt.Buckets.Untapped(entry.Source), b)
+	}
+	switch {
+	case same:
+		return invalid("%s is another address of %s: use a different bucket", entry.URL, entry.Source)
+	case errors.Is(err, objectstore.ErrNoConditionalPut):
+		return conflict("%s cannot be a mirror: the store does not honour conditional writes, so it could not protect a restore from it", entry.URL)
+	case err != nil:
+		return api.Errorf(api.CodeUnavailable, "%s cannot be used: %s", entry.URL, mirrors.Redact(entry, buckets.Advised(err).Error()))
+	}
+	return nil
+}
+
+// ChangeMirror implements api.MirrorService.
+func (a *Service) ChangeMirror(ctx context.Context, name string, r api.ChangeMirror) (api.Mirror, error) {
+	change := func(s *catalog.State) error {
+		entry, err := findMirror(s, name)
+		if err != nil {
+			return err
+		}
+		return changeMirror(entry, r)
+	}
+	draft := a.opt.Catalog.State().Clone()
+	err := change(&draft)
+	if err == nil && r.Credentials != nil {
+		err = a.probeMirror(ctx, draft.Mirror(name), false)
+	}
+	if err == nil {
+		_, err = a.opt.Catalog.Update(change)
+	}
+	if err != nil {
+		return api.Mirror{}, err
+	}
+	return a.mirror(ctx, name)
+}
+
+// RemoveMirror implements api.MirrorService.
+func (a *Service) RemoveMirror(ctx context.Context, name string) error {
+	var removed catalog.Mirror
+	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+		entry, err := findMirror(s, name)
+		if err != nil {
+			return err
+		}
+		home := s.Replacement(a.opt.Buckets.Main)
+		removed, s.Mirrors = *entry, slices.DeleteFunc(s.Mirrors, func(m catalog.Mirror) bool { return m.Name == name })
+		if s.Replacement(a.opt.Buckets.Main) != home {
+			return conflict("mirror %s has replaced the configured bucket: first set bucket.url to %s on every node, give each its credentials, and restart", name, home)
+		}
+		if removed.URL != a.opt.Buckets.Main && len(removed.AccessKey) > 0 && slices.ContainsFunc(s.Volumes, func(v catalog.Volume) bool { return v.Bucket == removed.URL }) {
+			return conflict("volumes live in mirror %s and need its credentials: move or delete them first", name)
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	a.opt.Mirrors.Apply()
+	a.opt.Events.Emit("info", "mirror_removed", uuid.Nil, fmt.Sprintf("mirror %s is no longer updated; its objects remain in %s", name, removed.URL))
+	if !removed.Switched {
+		a.dropRecords(ctx, &removed)
+	}
+	return nil
+}
+
+// dropRecords deletes the pending deletions of a mirror that no longer needs them, if it can.
+func (a *Service) dropRecords(ctx context.Context, entry *catalog.Mirror) {
+	ctx, cancel := context.WithTimeout(ctx, dropRecordsLimit)
+	defer cancel()
+	if err := mirror.DropRecords(ctx, a.opt.Buckets.Untapped(entry.Source), entry.RecordKey); err != nil {
+		a.opt.Logger.Warn("cannot delete the records of a former mirror; they remain under mirrors/", "bucket", entry.Source, "err", err)
+	}
+}
+
+// SwitchToMirror implements api.MirrorService.
+func (a *Service) SwitchToMirror(ctx context.Context, name string, r api.SwitchToMirror) (api.Repointed, error) {
+	if err := a.opt.Topology.Ready(); err != nil {
+		return api.Repointed{}, err
+	}
+	state := a.opt.Catalog.State()
+	entry, err := findMirror(&state, name)
+	if err != nil {
+		return api.Repointed{}, err
+	}
+	done, err := a.opt.Repoint.Switch(ctx, entry.Source, entry.URL, r.AllowLoss, func() error {
+		_, err := a.opt.Catalog.Update(func(s *catalog.State) error { return markSwitched(s, name) })
+		a.opt.Mirrors.Apply()
+		return err
+	})
+	if err == nil {
+		a.opt.Events.Emit("warning", "mirror_switched", uuid.Nil, fmt.Sprintf("mirror %s has replaced %s", name, entry.Source))
+	}
+	return done, a.reopenRepointed(ctx, done, err)
+}
+
+// markSwitched makes a mirror the replacement of its source. The source's other mirrors follow it.
+func markSwitched(s *catalog.State, name string) error {
+	entry, err := findMirror(s, name)
+	if err != nil {
+		return err
+	}
+	entry.Switched = true
+	from, to := entry.Source, entry.URL
+	for i := range s.Mirrors {
+		if m := &s.Mirrors[i]; !m.Switched && m.Source == from {
+			m.Source = to
+		}
+	}
+	s.Mirrors = slices.DeleteFunc(s.Mirrors, func(m catalog.Mirror) bool { return m.Switched && m.Source == to }) // the way back
+	return nil
+}

@@ -1,0 +1,59 @@
+package buckets
+
+import (
+	"context"
+
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// Home returns the URL of the bucket of new volumes: Main, or the mirror that has replaced it.
+func (b *Set) Home() string {
+	state := b.catalog().State()
+	return state.Replacement(b.Main)
+}
+
+// options returns what a bucket is opened with. The configured upload options name keys and storage
+// classes of one store, so a mirror has none.
+func (b *Set) options(m *catalog.Mirror) objectstore.Options {
+	o := objectstore.Options{Logger: b.log, Connections: b.config.Requests}
+	if m == nil || m.URL == b.Main {
+		o.Upload = b.config.Upload()
+	}
+	if m != nil && len(m.AccessKey) > 0 {
+		o.Credentials = &objectstore.Credentials{AccessKeyID: string(m.AccessKey), SecretAccessKey: string(m.SecretKey)}
+	}
+	return o
+}
+
+func (b *Set) optionsFor(url string) objectstore.Options {
+	state := b.catalog().State()
+	return b.options(state.MirrorAt(url))
+}
+
+// OpenMirror opens a mirror with connections of its own, and makes no request. It creates a missing
+// directory only with create. The caller closes the bucket.
+func (b *Set) OpenMirror(ctx context.Context, m *catalog.Mirror, create bool) (objectstore.Bucket, error) {
+	location, err := objectstore.ParseURL(m.URL)
+	if err == nil && !create {
+		err = CheckExists(location)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b.openURL(ctx, m.URL, b.options(m))
+}
+
+// Untapped returns a bucket without Tap, and outside the request limit of uploads and reads. It is
+// attached on first use.
+func (b *Set) Untapped(url string) objectstore.Bucket {
+	return &Lazy{Location: func() string { return url }, Open: func(ctx context.Context, url string) (objectstore.Bucket, error) {
+		if _, err := b.Open(ctx, url); err != nil {
+			return nil, err
+		}
+		if a := b.attachment(url); a.usable() {
+			return a.seen, nil
+		}
+		return nil, objectstore.ErrClosed
+	}}
+}

@@ -1,0 +1,168 @@
+// Package mirrors runs the mirrors that the catalogue lists on one node.
+package mirrors
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+// sourceRequests bounds a mirror's requests to its source.
+const sourceRequests = 32
+
+// Service keeps Set equal to the catalogue. Its methods may be called concurrently.
+type Service struct {
+	Set     *mirror.Set
+	State   func() catalog.State
+	Buckets *buckets.Set
+
+	applying sync.Mutex // guards running
+	running  map[string]*running
+}
+
+// running is a mirror and its bucket, which is opened on first use.
+type running struct {
+	entry  catalog.Mirror
+	mirror *mirror.Mirror
+
+	mu     sync.Mutex // guards bucket
+	bucket objectstore.Bucket
+}
+
+// Run follows the catalogue until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	for s.Apply(); backoff.Sleep(ctx, time.Second) == nil; {
+		s.Apply()
+	}
+}
+
+// Close stops all mirrors for good.
+func (s *Service) Close() {
+	s.Set.Close()
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	for name := range s.running {
+		s.stopLocked(name)
+	}
+}
+
+// Apply starts and stops mirrors as the catalogue says now.
+func (s *Service) Apply() {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	state := s.State()
+	for name, r := range s.running {
+		if entry := state.Mirror(name); entry == nil || !reflect.DeepEqual(*entry, r.entry) {
+			s.stopLocked(name)
+		}
+	}
+	for _, entry := range state.Mirrors {
+		if !entry.Switched && s.running[entry.Name] == nil {
+			s.startLocked(entry)
+		}
+	}
+}
+
+func (s *Service) startLocked(entry catalog.Mirror) {
+	r := &running{entry: entry}
+	open := func(ctx context.Context, _ string) (_ objectstore.Bucket, err error) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.bucket == nil {
+			var b objectstore.Bucket
+			if b, err = s.Buckets.OpenMirror(ctx, &entry, false); err == nil {
+				r.bucket = b
+			}
+		}
+		return r.bucket, err
+	}
+	r.mirror = s.Set.Add(mirror.Config{
+		Name: entry.Name, DeleteAfter: entry.DeleteAfter, Secret: entry.RecordKey,
+		From: objectstore.WithLimit(s.Buckets.Untapped(entry.Source), sourceRequests),
+		To:   &buckets.Lazy{Location: func() string { return entry.URL }, Open: open},
+	})
+	if s.running == nil {
+		s.running = map[string]*running{}
+	}
+	s.running[entry.Name] = r
+}
+
+func (s *Service) stopLocked(name string) {
+	r := s.running[name]
+	delete(s.running, name)
+	s.Set.Remove(r.mirror)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.bucket != nil {
+		_ = r.bucket.Close() // it only releases connections
+	}
+}
+
+// Find returns a running mirror, or nil.
+func (s *Service) Find(name string) *mirror.Mirror {
+	for _, m := range s.Set.All() {
+		if m.Name == name {
+			return m
+		}
+	}
+	return nil
+}
+
+// Hold is mirror.Mirror.Hold for the mirror at a URL, if there is one.
+func (s *Service) Hold(ctx context.Context, url string, volume uuid.UUID) (release func()) {
+	for _, m := range s.Set.All() {
+		if m.To.URL() == url {
+			return m.Hold(ctx, volume)
+		}
+	}
+	return func() {}
+}
+
+// Describe returns the state of a volume that this node owns in each mirror of its bucket.
+func (s *Service) Describe(volume uuid.UUID, bucket string) (all []api.VolumeMirror) {
+	for _, m := range s.Set.All() {
+		if m.From.URL() != bucket {
+			continue
+		}
+		status := m.Status(volume)
+		out := api.VolumeMirror{Name: m.Name, State: string(status.State), Watermark: api.Watermark{LSN: status.LSN}, LagSeconds: status.Lag.Seconds()}
+		if status.LSN > 0 {
+			out.Watermark.Time = new(status.Time.UTC())
+		}
+		if status.Err != nil {
+			out.Error = s.Explain(m, status.Err)
+		}
+		all = append(all, out)
+	}
+	return all
+}
+
+// Explain describes an error of a mirror. It leaves out the store's own words where it can: they may
+// quote the access key.
+func (s *Service) Explain(m *mirror.Mirror, err error) string {
+	if down := m.Err(); down != nil && errors.Is(err, down) {
+		return buckets.Explain(m.To.URL(), down)
+	}
+	state := s.State()
+	return Redact(state.Mirror(m.Name), strings.ReplaceAll(err.Error(), "volumelog: ", ""))
+}
+
+// Redact removes a mirror's access key from a message. m may be nil.
+func Redact(m *catalog.Mirror, text string) string {
+	if m == nil || len(m.AccessKey) == 0 {
+		return text
+	}
+	return strings.ReplaceAll(text, string(m.AccessKey), m.AccessKey.String())
+}

@@ -1,0 +1,122 @@
+package repoint
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	// drainTimeout is how long a mirror may take to finish its queue before a step takes over.
+	drainTimeout = 10 * time.Second
+	// epochTimeout bounds the waits for an epoch to end, and for the next one to open.
+	epochTimeout = 30 * time.Second
+)
+
+var errSourceLost = errors.New("it is unreachable or empty")
+
+// Switch repoints the volumes of a bucket, which may be lost, to its mirror. Once all are switched it
+// calls switched, which must make the mirror the bucket of new volumes.
+func (s *Service) Switch(ctx context.Context, from, to string, allowLoss bool, switched func() error) (api.Repointed, error) {
+	r := api.RepointStep{RepointBucket: api.RepointBucket{From: from, To: to}, Mirror: true, AllowLoss: allowLoss}
+	r.SourceLost = !(&unlisted{Service: s, request: r.RepointBucket}).open(ctx)
+	out, err := s.repoint(ctx, r)
+	if err == nil {
+		err = switched()
+	}
+	if err != nil || len(s.volumesIn(from)) == 0 {
+		return out, err
+	}
+	late, err := s.repoint(ctx, r) // they were created meanwhile
+	out.Volumes, out.Warnings = append(out.Volumes, late.Volumes...), append(out.Warnings, late.Warnings...)
+	out.BacklogBytes, out.MissingBytes = out.BacklogBytes+late.BacklogBytes, out.MissingBytes+late.MissingBytes
+	return out, err
+}
+
+// holdMirror lets the mirror at the new URL finish its queue, and then keeps it off the volume.
+func (m *move) holdMirror(ctx context.Context) {
+	if m.Hold == nil {
+		return
+	}
+	m.release()
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+	m.release = m.Hold(ctx, m.request.To, m.id)
+}
+
+// acceptGap handles a mirror that has failed its check. It returns nil if the switch goes on.
+func (m *move) acceptGap(ctx context.Context, u volumelog.Uploaded, cause error) error {
+	if m.engine == nil || u.Epoch == 0 {
+		return cause
+	}
+	if err := (&volumelog.Pair{To: m.to}).CheckHistory(ctx, m.id, u); errors.Is(err, volumelog.ErrDiverged) {
+		return api.Errorf(api.CodeConflict, "%w; to continue from the mirror's history, delete the volume with --lost and restore it from the mirror", err)
+	} else if err != nil {
+		return err
+	}
+	if !m.request.AllowLoss {
+		return fmt.Errorf("the mirror lacks data that was uploaded to the old bucket: %w; if that bucket is lost for good, repeat with --allow-loss, "+
+			"which keeps the backlog, and makes the missing blocks unreadable unless the read cache has them", cause)
+	}
+	m.gap = true
+	return nil
+}
+
+// bridgeGap prepares the mirror for a volume whose uploads are paused.
+func (m *move) bridgeGap(ctx context.Context, name string) (err error) {
+	stored, err := volumelog.ListSnapshotManifests(ctx, m.to, m.id)
+	if err != nil {
+		return err
+	}
+	var lost []string
+	for _, s := range m.engine.Snapshots() {
+		if !s.Position.IsZero() && !s.Deleted && !slices.Contains(stored, s.Position) {
+			lost = append(lost, s.Name)
+		}
+	}
+	if len(lost) > 0 {
+		m.result.Warnings = append(m.result.Warnings, fmt.Sprintf("volume %s: the mirror lacks %s: delete what is lost, because it holds collection back", name, units.Names("snapshot", lost)))
+	}
+	m.result.MissingBytes, err = m.engine.BridgeGapIn(ctx, m.to)
+	return err
+}
+
+// resumeAfterGap resumes uploads in a new epoch, which uploads again what had overtaken a hole in the
+// old bucket. It then rewrites what the read cache has of the missing data, and reports the rest.
+func (m *move) resumeAfterGap(ctx context.Context, name string, resume func()) {
+	waiting, cancel := context.WithTimeout(ctx, epochTimeout)
+	defer cancel()
+	if m.engine.EndEpoch(waiting) != nil {
+		m.Go(func(ctx context.Context) {
+			if m.engine.EndEpoch(ctx) == nil {
+				resume()
+			}
+		})
+	} else {
+		resume()
+	}
+	if m.result.MissingBytes == 0 {
+		return
+	}
+	text := fmt.Sprintf("the mirror lacked %s of uploaded data", units.Size(m.result.MissingBytes).Human())
+	m.Event("error", "mirror_incomplete", m.id, text)
+	for m.engine.Uploaded().Writer == (volumelog.Identity{}) && backoff.Sleep(waiting, 10*time.Millisecond) == nil {
+	}
+	repaired, err := int64(0), waiting.Err()
+	if err == nil {
+		repaired, err = m.engine.Repair(ctx)
+	}
+	if err == nil && repaired >= m.result.MissingBytes {
+		text += `; all of it was rewritten from the read cache: check the snapshots with "isergate volume verify ` + name + `"`
+	} else {
+		text += fmt.Sprintf(`; %s was rewritten from the read cache, and the rest cannot be read: see "isergate volume verify %s"`, units.Size(repaired).Human(), name)
+	}
+	m.result.Warnings = append(m.result.Warnings, "volume "+name+": "+text)
+}
