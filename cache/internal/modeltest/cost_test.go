@@ -125,3 +125,28 @@ func TestCostFollowsChangeNotSize(t *testing.T) {
 		}
 	})
 }
+
+// The bucket holds the data and the window's writes, within the bound that docs/history.md gives.
+func TestHistoryCostFollowsWrites(t *testing.T) {
+	const size, keep, bursts = 6 << 20, 12 * time.Hour, 24 // in a window
+	for _, written := range []int64{size / 4, 2 * size} {
+		simulate(t, func(w *world) { w.options.MaxObjectBytes = 256 << 10 }, func(s *site) {
+			d := s.createDisk("v", size)
+			for first := 0; first < d.blocks(); first += 16 {
+				s.writeBlocks(d, first, 16)
+			}
+			s.must("history", d.served().SetHistory(s.ctx, keep))
+			for range 4 * bursts {
+				for range written / bursts / 4096 {
+					s.write4K(d)
+				}
+				s.pass(keep / bursts)
+			}
+			peak := d.bucket.take().peak
+			s.t.Logf("%d KiB of data, %d KiB written in a window: at most %d KiB stored", size>>10, written>>10, peak>>10)
+			if limit := size*5/2 + 2*written; peak > limit {
+				s.t.Errorf("want at most %d KiB", limit>>10)
+			}
+		})
+	}
+}
