@@ -789,10 +789,12 @@ func TestSomeRequestsAreRefused(t *testing.T) {
 	if err != nil || info.Err != nil || info.LSN != 150 {
 		t.Fatalf("%+v, %v", info, err)
 	}
+	n = 0 // a call's first request is not repeated
 	_, state, err := Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{})
 	if err != nil || state.LSN != 150 {
 		t.Fatalf("%+v, %v", state, err)
 	}
+	n = 0
 	if _, state, err = Attach(ctx, b, id, want(state.Epoch+1, state.Generation, 150), Replay{}); err != nil || state.LSN != 150 {
 		t.Fatalf("%+v, %v", state, err)
 	}

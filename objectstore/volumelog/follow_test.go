@@ -78,6 +78,18 @@ func TestFollowAllMeetsANewCheckpoint(t *testing.T) {
 	}
 }
 
+func TestRestoreSkipsTheEpochsOfCopiedSnapshots(t *testing.T) {
+	b, id := newMemBucket(), uuid.New()
+	a, _ := attach(t, b, id, want(1, 1, 0), "a")
+	a.puts(1)
+	if err := b.PutIfAbsent(ctx, SnapshotKey(id, Position{3, 1}), []byte("of the source's later owner")); err != nil {
+		t.Fatal(err)
+	}
+	if _, state, err := Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{}); err != nil || state.Epoch != 4 || state.LSN != 1 {
+		t.Fatalf("%+v, %v", state, err)
+	}
+}
+
 func TestFollowOwners(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	f := newFollower(t, b, id)

@@ -28,11 +28,15 @@ type Fork struct {
 // writes nothing.
 func ReadFork(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch, generation uint64) (Fork, error) {
 	b, f := steady(b), Fork{LSN: math.MaxUint64}
+	w := &walker{b: b, id: id}
 	if epoch > 0 {
 		h, err := readHeader(ctx, b, id, Position{Epoch: epoch}, -1)
 		if errors.Is(err, objectstore.ErrNotFound) {
-			err = (&walker{b: b, id: id}).checkTombstone(ctx)
-		} else if err == nil && h.Kind == KindOpen {
+			if err = w.checkTombstone(ctx); err == nil {
+				h, err = w.lostOpen(ctx, epoch)
+			}
+		}
+		if h != nil && h.Kind == KindOpen {
 			f.Writer = h.Writer
 		}
 		if err != nil {
@@ -40,12 +44,29 @@ func ReadFork(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch, ge
 		}
 	}
 	for {
-		h, err := nextOpen(ctx, b, id, epoch)
-		if err != nil || h == nil {
+		var err error
+		if epoch, err = laterEpoch(ctx, b, id, epoch); err != nil || epoch == 0 {
 			return f, err
 		}
-		if epoch = h.Epoch; h.Generation/LineageStride > generation/LineageStride {
+		h, err := readHeader(ctx, b, id, Position{Epoch: epoch}, -1)
+		if errors.Is(err, objectstore.ErrNotFound) {
+			h, err = w.lostOpen(ctx, epoch)
+		}
+		if err != nil {
+			return f, err
+		}
+		if h != nil && h.Kind == KindOpen && h.Generation/LineageStride > generation/LineageStride {
 			f.Restored, f.LSN = true, min(f.LSN, h.LastLSN)
 		}
 	}
+}
+
+// lostOpen stands in for a missing open object, or returns nil if the epoch has no data. A copy loses
+// one to a late DELETE of the temporary fence that had its key. Its LSN is unknown, and counts as 0.
+func (w *walker) lostOpen(ctx context.Context, epoch uint64) (*Header, error) {
+	h, err := w.anyHeader(ctx, epoch)
+	if h == nil || h.Kind == KindFence {
+		return nil, err
+	}
+	return &Header{Kind: KindOpen, Epoch: epoch, Generation: h.Generation, Writer: h.Writer}, nil
 }

@@ -101,7 +101,10 @@ func replay(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys,
 		}
 		for _, got := range readHeaders(ctx, b, id, pos, window) {
 			h, err := got.h, got.err
-			if err != nil {
+			if pos.Seq == 0 && errors.Is(err, objectstore.ErrNotFound) { // see lostOpen; it held no writes
+				pos.Seq++
+				continue
+			} else if err != nil {
 				return err
 			}
 			if h.Kind == KindFence {

@@ -99,6 +99,13 @@ func (r *restorer) prepare(ctx context.Context) error {
 	if err == nil {
 		err = r.checkPurged(ctx, highest)
 	}
+	if err == nil && highest > 0 {
+		// An interrupted update leaves snapshot manifests ahead of the copy's log. Their keys must stay unused.
+		var ahead []Position
+		if ahead, err = listPositions(ctx, r.b, snapshotPrefix(r.id), "", snapshotPrefix(r.id)+epochDir(highest+1)); len(ahead) > 0 {
+			highest = ahead[len(ahead)-1].Epoch
+		}
+	}
 	switch {
 	case err != nil:
 		return err
@@ -131,7 +138,10 @@ func (r *restorer) prepare(ctx context.Context) error {
 		return err
 	}
 	ancestor, err := unpinnedAncestor(ctx, r.b, r.id, r.snapshots, false)
-	if ancestor != uuid.Nil {
+	if ancestor != uuid.Nil && !r.options.From.IsZero() { // the caller's state may be from before a flatten
+		r.options.From, r.options.FromLSN, r.options.FromSnapshots = Position{}, 0, nil
+		return r.prepare(ctx)
+	} else if ancestor != uuid.Nil {
 		if err := r.checkOvertaken(ctx); err != nil { // its owner may have flattened it meanwhile
 			return err
 		}

@@ -783,7 +783,7 @@ func TestSimulation(t *testing.T) {
 		"a follower is where its owner was", "a follower passes a fence", "a follower begins anew", "a follower comes too late",
 		"the bucket is read and compared", "a claim is compared with the bucket", "a loss", "stored by owner of lineage 0", "stored by owner of lineage 1", "stored by owner of lineage 2",
 	} {
-		if table += fmt.Sprintf("\n%-48s %9d times in %d seeds", g, times[g], goals[g]); goals[g] == 0 && !t.Failed() {
+		if table += fmt.Sprintf("\n%-48s %9d times in %d seeds", g, times[g], goals[g]); goals[g] == 0 && !t.Failed() && !testing.Short() {
 			t.Errorf("never happened: %s", g)
 		}
 	}
