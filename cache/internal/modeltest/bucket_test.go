@@ -26,7 +26,12 @@ type store struct {
 	outage   time.Time // its end
 	late     []func()
 	deleted  map[string]bool   // keys for which a DELETE was sent
+	bridged  []string          // keys for which a mirror has sent a temporary fence
 	salts    map[string]uint32 // checksum of the object that used each salt
+}
+
+func (w *world) newStore(rng *rand.Rand) *store {
+	return &store{Mem: objectstore.NewMem(), w: w, rng: rng, deleted: map[string]bool{}, salts: map[string]uint32{}}
 }
 
 // link is one process's connection to the store.
@@ -172,6 +177,9 @@ func (s *store) checkPut(key string, h *volumelog.Header, body []byte) {
 	if strings.Contains(key, ".") {
 		s.needsLevel4(key, "thinned object")
 	}
+	if temporaryFence(h) {
+		s.bridged = append(s.bridged, key)
+	}
 	if h.Sources != nil {
 		s.w.count("relocation")
 	}
@@ -194,6 +202,20 @@ func (s *store) checkPut(key string, h *volumelog.Header, body []byte) {
 		s.w.errorf("O7: %s reuses a salt for different bytes", key)
 	}
 	s.salts[salt] = sum
+}
+
+func temporaryFence(h *volumelog.Header) bool {
+	return h != nil && h.Kind == volumelog.KindFence && h.Writer.Node == h.Writer.Nonce
+}
+
+// explainsGap reports whether a temporary fence is to blame for a gap in a history. It is still in
+// place, or its late DELETE has removed the missing object.
+func (s *store) explainsGap(v *volume, refusal string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.bridged, func(key string) bool {
+		return strings.Contains(refusal, key) || strings.Contains(key, v.config.ID.String()) && temporaryFence(s.header(key))
+	})
 }
 
 func (s *store) checkManifest(key string, m *volumelog.Manifest) {
@@ -237,6 +259,10 @@ func (s *store) checkDelete(key string) {
 	h := s.header(key)
 	_, err := s.Mem.Head(context.Background(), prefix+"/tombstone")
 	switch purged := err == nil; {
+	case s == s.w.mirror: // it also deletes its temporary fences; restores show that it keeps enough
+		if h != nil && h.Kind == volumelog.KindData {
+			s.w.count("object deleted from the mirror")
+		}
 	case h == nil:
 		s.w.errorf("O4: DELETE of %s, which never held data", key)
 	case h.Kind == volumelog.KindFence, h.Kind == volumelog.KindOpen && !purged:

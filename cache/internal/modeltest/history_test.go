@@ -81,8 +81,8 @@ func (w *world) keepHistory(v *volume, keep time.Duration) {
 	w.retry("set history", func() error { return v.served().SetHistory(w.ctx, keep) })
 }
 
-// findPast asks c for a moment, and checks the LSN of the state that it finds.
-func (w *world) findPast(c *cache.Volume, m moment) (past volumelog.PastState, found bool) {
+// findPast asks c for a moment, and checks the LSN of the state that it finds. excused may be nil.
+func (w *world) findPast(c *cache.Volume, m moment, excused func(refusal string) bool) (past volumelog.PastState, found bool) {
 	var refusal error
 	w.retry("find the past", func() (err error) {
 		if past, err = c.FindPast(w.ctx, m.at); errors.Is(err, volumelog.ErrNoHistory) {
@@ -100,6 +100,8 @@ func (w *world) findPast(c *cache.Volume, m moment) (past volumelog.PastState, f
 	case strings.Contains(refusal.Error(), "rolled back"): // an interrupted rollback's anchor comes late
 		w.count("time just after a rollback")
 	case strings.Contains(refusal.Error(), "future") && w.skew.Load() < 0:
+	case excused != nil && excused(refusal.Error()):
+		w.count("gap at a temporary fence")
 	default:
 		w.fatalf("O9: the history has lost a state: %v", refusal)
 	}
@@ -116,7 +118,7 @@ func (w *world) snapshotPast(v *volume) {
 		w.dropSnapshot(v, name)
 	}
 	c := v.served()
-	past, found := w.findPast(c.Volume, m)
+	past, found := w.findPast(c.Volume, m, nil)
 	if !found {
 		return
 	}

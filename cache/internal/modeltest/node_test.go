@@ -14,6 +14,8 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/objectstore"
 )
 
 // newestLevel is the format level of a new installation.
@@ -30,6 +32,11 @@ type node struct {
 	link  *link
 	off   atomic.Bool
 
+	bucket     objectstore.Bucket // link, tapped for the mirrors
+	mirrors    *mirror.Set
+	mirror     *mirror.Mirror // nil without one
+	mirrorLink *link
+
 	ctx    context.Context // of the tasks
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
@@ -39,14 +46,19 @@ func nodeID(index int) uuid.UUID { return uuid.UUID{15: byte(index + 1)} }
 
 func (w *world) boot(index int, disk *vfs.Mem, maps *homemap.Mem) {
 	w.nodes[index] = w.newNode(index, w.store, disk, maps)
+	if w.mirror != nil {
+		w.startMirror(w.nodes[index])
+	}
 }
 
 func (w *world) newNode(index int, s *store, disk *vfs.Mem, maps *homemap.Mem) *node {
 	n := &node{index: index, disk: disk, maps: maps, link: &link{store: s, name: fmt.Sprint("node", index), fetching: make(chan struct{})}}
 	n.ctx, n.cancel = context.WithCancel(w.ctx)
+	n.mirrors = w.newMirrors(n)
+	n.bucket = n.mirrors.Tap(n.link)
 	o := w.options
 	o.Node, o.FS, o.HomeStore = nodeID(index), vfs.Through(disk, n.powered), maps
-	o.Logger, o.FormatLevel = w.logger(index), int(w.level.Load())
+	o.Logger, o.FormatLevel, o.Mirrors = w.logger(index), int(w.level.Load()), n.mirrors
 	var err error
 	n.Engine, err = cache.Open(w.ctx, o)
 	w.must("boot", err)
@@ -70,11 +82,14 @@ func (w *world) halt(n *node, crash bool) (*vfs.Mem, *homemap.Mem) {
 	disk, maps := n.disk, n.maps
 	if crash {
 		n.off.Store(true)
-		n.link.cut()
+		if n.link.cut(); n.mirrorLink != nil {
+			n.mirrorLink.cut()
+		}
 		disk, maps = disk.CrashClone(w.rng, vfs.CrashOptions{}), maps.CrashClone()
 	}
 	n.cancel()
 	n.tasks.Wait()
+	n.mirrors.Close()
 	for _, v := range w.volumes {
 		if n.index != standbyNode {
 			v.copies[n.index].leave()

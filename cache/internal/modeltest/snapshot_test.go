@@ -245,6 +245,7 @@ func (w *world) deleteVolume(v *volume) {
 func (w *world) remove(v *volume) {
 	w.volumes = slices.DeleteFunc(w.volumes, func(x *volume) bool { return x == v })
 	w.gone = append(w.gone, v)
+	w.listed.Delete(v.config.ID)
 	w.forget(v, v.owner)
 	w.purge(v)
 	w.forget(v, 1-v.owner)
@@ -259,7 +260,7 @@ func (w *world) remove(v *volume) {
 func (w *world) purge(v *volume) {
 	w.tracef("  purge %s", v.config.Name)
 	w.retry("purge", func() error {
-		_, err := volumelog.PurgeOwned(w.ctx, w.nodes[v.owner].link, v.config.ID, volumelog.Owner{Nodes: []uuid.UUID{nodeID(0), nodeID(1)}})
+		_, err := volumelog.PurgeOwned(w.ctx, w.nodes[v.owner].bucket, v.config.ID, volumelog.Owner{Nodes: []uuid.UUID{nodeID(0), nodeID(1)}})
 		return err
 	})
 }

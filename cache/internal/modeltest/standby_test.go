@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"testing/synctest"
 	"time"
 
@@ -39,19 +40,26 @@ func (w *world) restartStandby(*volume) {
 	w.count("standby restart")
 }
 
-// catchUp lets the standby read on for a while, or to the end.
-func (w *world) catchUp(v *volume) {
+func (w *world) followerOf(v *volume) *cache.Follower {
 	if v.follower == nil {
 		var err error
 		v.follower, err = w.standby.Follow(cache.VolumeConfig{ID: v.config.ID, Name: v.config.Name, Bucket: w.standby.link})
 		w.must("follow", err)
 	}
+	return v.follower
+}
+
+// catchUp lets the standby read on for a while, or to the end.
+func (w *world) catchUp(v *volume) {
+	want := w.shownIn(w.standby.link.store, v)
+	if want == 0 { // a first copy may be incomplete
+		return
+	}
 	if w.rng.IntN(4) == 0 {
 		w.standby.link.stallAfter(w.rng.IntN(10), "", w.upTo(2*time.Second))
 		w.startCollection(v)
 	}
-	want := w.shownIn(w.standby.link.store, v)
-	err := w.readOn(v.follower)
+	err := w.readOn(w.followerOf(v))
 	lsn := v.follower.Status().LSN
 	w.tracef("  the standby is at LSN %d: %v", lsn, err)
 	switch {
@@ -60,7 +68,7 @@ func (w *world) catchUp(v *volume) {
 	case err == nil:
 		v.followed = max(v.followed, lsn)
 		w.count("standby caught up")
-	case want > 0 && !temporary(err, context.DeadlineExceeded): // until then a first copy is incomplete
+	case !temporary(err, context.DeadlineExceeded):
 		w.must("standby", err)
 	}
 }
@@ -84,7 +92,6 @@ func (w *world) shownIn(s *store, v *volume) cache.LSN {
 func (w *world) drill(v *volume) {
 	source := w.standby.link.store
 	w.drillFrom(source, v, max(v.followed, w.shownIn(source, v)))
-	v.follower = nil
 }
 
 // drillFrom restores v from the present content of a bucket, and checks it, its snapshots and its history.
@@ -115,6 +122,7 @@ func (w *world) drillFrom(source *store, v *volume, shown cache.LSN) {
 	w.must("forget", n.Forget(w.ctx, v.config.ID, nil, false))
 	if w.count("drill"); v.follower != nil {
 		w.count("drill from a follower's map")
+		v.follower = nil
 	}
 	if source != w.store {
 		w.count("drill from the mirror")
@@ -129,7 +137,9 @@ func (w *world) drillPast(v *volume, restored *cache.Volume, bucket objectstore.
 	}
 	m := pick(w, moments...)
 	m.keep = min(m.keep, restored.History().Keep)
-	past, found := w.findPast(restored, m)
+	past, found := w.findPast(restored, m, func(refusal string) bool {
+		return fromMirror && strings.Contains(refusal, "gap") && w.mirror.explainsGap(v, refusal)
+	})
 	if !found {
 		return
 	}

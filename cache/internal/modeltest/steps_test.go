@@ -277,6 +277,9 @@ func (w *world) rotateKey(*volume) {
 	w.options.MasterKeys.Set(w.masterKey, old)
 	for _, v := range w.volumes {
 		w.retry("rewrap", func() error { return v.served().RewrapKey(w.ctx) })
+		if w.mirror != nil { // it needs the old key until then
+			w.awaitMirror(v)
+		}
 	}
 	w.options.MasterKeys.Set(w.masterKey)
 	w.count("key rotation")

@@ -186,7 +186,7 @@ func (w *world) newVolume(owner int, content image) *volume {
 func (w *world) configAt(v *volume, node int) cache.VolumeConfig {
 	c := v.config
 	if c.Bucket == nil {
-		c.Bucket = w.nodes[node].link
+		c.Bucket = w.nodes[node].bucket
 	}
 	return c
 }
@@ -194,6 +194,7 @@ func (w *world) configAt(v *volume, node int) cache.VolumeConfig {
 // adopt serves a volume that was just created, restored or cloned on its owner.
 func (w *world) adopt(v *volume, opened *cache.Volume) {
 	v.copies[v.owner] = &volumeCopy{Volume: opened}
+	w.listed.Store(v.config.ID, nil)
 	if !w.clustered {
 		return
 	}

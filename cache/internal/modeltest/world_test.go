@@ -40,6 +40,11 @@ type world struct {
 	wrongClocks        bool
 	skew               atomic.Int64 // of the nodes' wall clock
 
+	mirror       *store // nil without one
+	mirrorMemory int64
+	deleteAfter  time.Duration
+	listed       sync.Map // the UUIDs of volumes
+
 	store    *store
 	nodes    [2]*node
 	standby  *node // nil without a second site
@@ -66,7 +71,7 @@ func pick[T any](w *world, from ...T) T { return from[w.rng.IntN(len(from))] }
 // on. Snapshots and encryption need level 3, so only campaigns from level 2 have plaintext seeds.
 func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]int) *world {
 	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 1)), began: time.Now(), counts: counts}
-	w.store = &store{Mem: objectstore.NewMem(), w: w, rng: rand.New(rand.NewPCG(seed, 2)), deleted: map[string]bool{}, salts: map[string]uint32{}}
+	w.store = w.newStore(rand.New(rand.NewPCG(seed, 2)))
 	w.clustered, w.encrypt = seed%4 != 0, oldestLevel > 2 || seed%3 == 0
 	switch {
 	case !w.encrypt && seed%3 == 2 && seed%5 != 0:
@@ -77,6 +82,9 @@ func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]in
 		w.level.Store(newestLevel)
 	}
 	w.sharesHeaders = seed%2 == 1
+	if seed%7 < 2 { // most objects have to be downloaded
+		w.mirrorMemory = 32 << 10
+	}
 	w.blockSize = pick[int64](w, 512, 512, 512, 4096)
 	w.contents = [][]byte{make([]byte, w.blockSize)}
 	w.options = cache.Options{
