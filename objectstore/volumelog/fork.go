@@ -62,11 +62,16 @@ func ReadFork(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch, ge
 }
 
 // lostOpen stands in for a missing open object, or returns nil if the epoch has no data. A copy loses
-// one to a late DELETE of the temporary fence that had its key. Its LSN is unknown, and counts as 0.
+// one to a late DELETE of the temporary fence that had its key. Its LSN counts as 0 if the next
+// object is gone too.
 func (w *walker) lostOpen(ctx context.Context, epoch uint64) (*Header, error) {
 	h, err := w.anyHeader(ctx, epoch)
 	if h == nil || h.Kind == KindFence {
 		return nil, err
 	}
-	return &Header{Kind: KindOpen, Epoch: epoch, Generation: h.Generation, Writer: h.Writer}, nil
+	open := &Header{Kind: KindOpen, Epoch: epoch, Generation: h.Generation, Writer: h.Writer}
+	if h.Seq == 1 {
+		open.LastLSN = h.FirstLSN - 1
+	}
+	return open, nil
 }

@@ -15,6 +15,10 @@
 //   - O9: The history holds every state in its window. The state for a time has all that was uploaded
 //     by then, and nothing written later.
 //
+// TestDisasters adds history, a mirror and a standby site, with wrong clocks and outages of either
+// bucket. It excuses two effects of a mirror's temporary fences, and counts them: a refused time in the
+// history, and a standby that has to start anew.
+//
 // Most seeds start at the newest format level. The others upgrade from level 2 or 3 as they run.
 //
 // ISERGATE_SEEDS=N or FIRST-LAST selects the seeds, and ISERGATE_SEED=N runs one and prints its
