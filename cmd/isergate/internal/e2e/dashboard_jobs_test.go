@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"crypto/rand"
 	"fmt"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -56,6 +58,17 @@ func TestDashboardJobs(t *testing.T) {
 			p := g.path(arg, newHost)
 			p.reserveOut(register, 0, 0, 0xA, 0)
 			p.reserveOut(reserve, writeExclusive, 0xA, 0, 0)
+		case "write": // TARGET VOLUME TIMES
+			words := strings.Fields(arg)
+			times, _ := strconv.Atoi(words[2])
+			p := g.path(words[0], newHost)
+			defer p.Kill()
+			for ; times > 0; times-- {
+				if status := p.do([]byte{0x2A, 0, 0, 0, 0, byte(times), 0, 1, 0, 0}, bytes.Repeat([]byte{1}, 128<<10), nil); status != 0 {
+					t.Fatalf("WRITE: status %02Xh", status)
+				}
+				g.run("volume", "wait", words[1], "--level", "object")
+			}
 		case "write-and-corrupt": // TARGET VOLUME
 			name, volume, _ := strings.Cut(arg, " ")
 			data := make([]byte, 128<<10)

@@ -63,7 +63,28 @@ export interface VolumeSummary extends VolumeBase {
   health?: { severity: Severity; title: string };
 }
 
+export interface HistoryWindow {
+  seconds: number;
+  start?: string;
+  end: string;
+  clock_stepped?: boolean;
+}
+
+export interface Timeline {
+  window: HistoryWindow;
+  granularity_seconds: number;
+  kept_bytes: number;
+  measured?: string;
+  monthly_cost: number;
+  currency: string;
+  writes: { start: string; bytes: number }[];
+  interval_seconds: number;
+  sampled?: boolean;
+}
+
 export interface Volume extends VolumeBase {
+  history?: HistoryWindow;
+  as_of?: string;
   contract: string;
   bucket: string;
   naa: string;
@@ -94,6 +115,7 @@ export interface Volume extends VolumeBase {
     retained_bytes: number;
     pinned_bytes: number;
     pinned_garbage_bytes: number;
+    history_bytes?: number;
     waiting?: string;
     retention?: string;
     requests: Record<string, number>;

@@ -90,6 +90,35 @@ async function changeVolume() {
   await gone("td", "Holder");
 }
 
+async function restoreToATime() {
+  const disk = `${target}-past`;
+  await ask(`isergate volume create past --size 8M --target ${disk}`);
+  await visit("volumes/past");
+  await see(".card", "History is off");
+  await act("Set history", { "Hours to keep": "2" });
+  await see(".facts", "reaches back to");
+  await ask(`isergate acl add ${disk} iqn.2026-11.com.example:new-host`);
+  for (const [i, writes] of [1, 6, 2].entries()) {
+    await ask(`write ${disk} past ${writes}`);
+    await page.waitForTimeout(1100); // the timeline resolves seconds
+    if (i < 2) await act("Take snapshot", { Name: `step${i}` });
+  }
+  await page.getByLabel("Time in the history").press("Home");
+  await page.getByLabel("Time in the history").press("ArrowRight");
+  await press("Clone at a time");
+  await fill({ Name: "past-copy" });
+  await start();
+  await see("dialog p", "holds the state as of");
+  await close();
+  await see(".track .writes");
+  await page.getByRole("img", { name: "Snapshot step1" }).waitFor();
+  await inspect("history");
+  assert.match((await api<Volume>("volumes/past-copy")).origin?.snapshot ?? "", /^at:/);
+  await visit("volumes/web1");
+  await ask(`isergate target delete ${disk}`);
+  for (const name of ["past-copy", "past"]) await ask(`isergate volume delete ${name} --purge`);
+}
+
 async function keepSnapshots() {
   await ask("isergate snapshot schedule create web1 often --every 1s --keep 4");
   while ((await api<Snapshot[]>("volumes/web1/snapshots")).length < 4) await page.waitForTimeout(300);
@@ -270,6 +299,7 @@ await run([
   finalize,
   grantAccess,
   changeVolume,
+  restoreToATime,
   keepSnapshots,
   rotateCHAP,
   actOnMany,

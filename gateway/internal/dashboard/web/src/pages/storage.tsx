@@ -9,6 +9,7 @@ import { Card, Facts } from "../ui";
 export function Storage({ volume }: { volume: Volume }) {
   const { name, storage: s, encoding } = volume;
   const size = (n: number) => (s.measured ? bytes(n) : "Not measured yet");
+  const history = s.history_bytes ?? 0;
   return (
     <Card title="In the bucket" actions={<Integrity volume={volume} />}>
       <Facts
@@ -18,8 +19,10 @@ export function Storage({ volume }: { volume: Volume }) {
           "Live data": size(s.live_bytes),
           Reclaimable: size(s.reclaimable_bytes),
           ...(s.retained_bytes > 0 && { "Held by retention": bytes(s.retained_bytes) }),
-          ...(s.pinned_bytes > 0 && { "Kept for snapshots": bytes(s.pinned_bytes) }),
-          ...(s.pinned_garbage_bytes > 0 && { "Of that, garbage": bytes(s.pinned_garbage_bytes) }),
+          ...(history > 0 && { "Kept for history": bytes(history) }),
+          ...(s.pinned_bytes > history && { "Kept for snapshots": bytes(s.pinned_bytes - history) }),
+          ...(s.pinned_garbage_bytes > 0 &&
+            !history && { "Of that, garbage": bytes(s.pinned_garbage_bytes) }),
           ...(s.retention && { Retention: s.retention }),
           ...(s.waiting && { Collection: s.waiting }),
           Requests: Object.entries(s.requests)

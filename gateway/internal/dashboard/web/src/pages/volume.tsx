@@ -4,6 +4,7 @@ import { url } from "../api";
 import { Chart } from "../chart";
 import { labelsOf } from "../fleet";
 import { bytes, compact, count, duration, number, percent, timestamp } from "../format";
+import { VolumeHistory } from "../history";
 import { ChangeLabels, ClearReservations, Pin } from "../jobs";
 import { Limits } from "../limits";
 import { usePoll } from "../live";
@@ -261,7 +262,12 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
           />
         </Card>
       )}
-      {v.state !== "importing" && v.state !== "deleting" && <Snapshots volume={v} />}
+      {v.state !== "importing" && v.state !== "deleting" && (
+        <>
+          <VolumeHistory volume={v} />
+          <Snapshots volume={v} />
+        </>
+      )}
       <Schedules volume={v.name} />
       <Initiators targets={v.mappings.map((m) => m.target)} />
     </>
