@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 )
 
 // Another volume keeps the bucket busy for many round trips. A miss waits for two of them at most:
@@ -66,4 +68,29 @@ func TestNeighboursDoNotStarveAMiss(t *testing.T) {
 			reads.Wait()
 		})
 	}
+}
+
+func TestColdScanGoesStraightToTheDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 24 << 20
+		metrics := prometheus.NewRegistry()
+		r := newTierRig(t, size, func(o *Options) {
+			o.ReadCacheBytes, o.ReadCacheMemoryBytes, o.Registerer, o.Collection.Manual = 256<<20, 32<<20, metrics, true
+		})
+		r.fill(0)
+		r.chill()
+		r.read(0, size)
+		synctest.Wait()
+		families, err := metrics.Gather()
+		succeed(t, err)
+		values := map[string]float64{}
+		for _, f := range families {
+			values[f.GetName()] = f.Metric[0].GetGauge().GetValue() + f.Metric[0].GetCounter().GetValue()
+		}
+		copied, known := values["isergate_readcache_memory_bytes"]
+		if frames := values["isergate_readcache_misses_total"]; !known || copied != 0 || frames != size>>16 {
+			t.Errorf("%v frames were fetched, and %v bytes copied to memory", frames, copied)
+		}
+		r.wantLocal("after the scan")
+	})
 }

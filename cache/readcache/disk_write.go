@@ -44,7 +44,7 @@ type batch struct {
 	updates []update
 	copies  []byte // of the data that is not lent
 	bytes   int    // of all data
-	full    bool   // an update did not fit
+	full    bool   // written data did not fit
 }
 
 type update struct {
@@ -95,7 +95,7 @@ func (d *Disk) enqueue(ctx context.Context, u update, copied int) bool {
 	defer d.mu.Unlock()
 	q := &d.queue
 	for q.bytes+len(u.data) > batchBytes || len(q.copies)+copied > copiedBytes || len(q.updates) >= batchUpdates {
-		if q.full = true; d.fullSince.IsZero() {
+		if q.full = q.full || u.source == Written; q.full && d.fullSince.IsZero() {
 			d.fullSince = time.Now()
 		}
 		if !d.waitLocked(ctx) {
@@ -112,6 +112,18 @@ func (d *Disk) enqueue(ctx context.Context, u update, copied int) bool {
 	}
 	d.pushLocked(u)
 	return true
+}
+
+// AwaitRoom returns when the queue is less than half full, ctx ends or the disk stalls. A caller that
+// can always fill the queue uses it to leave room for others.
+func (d *Disk) AwaitRoom(ctx context.Context) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for q := &d.queue; q.bytes >= batchBytes/2 || len(q.copies) >= copiedBytes/2 || len(q.updates) >= batchUpdates/2; {
+		if !d.waitLocked(ctx) {
+			return
+		}
+	}
 }
 
 func (d *Disk) pushLocked(u update) {
@@ -143,7 +155,8 @@ func (d *Disk) AfterWrites(f func()) {
 }
 
 // TimeToLag returns how long a caller that must not depend on the disk's speed should wait for room
-// in the queue. It is zero or less once the disk lags, which is when the queue stays full.
+// in the queue. It is zero or less once the disk lags, which is when written data keeps finding
+// the queue full.
 func (d *Disk) TimeToLag() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -59,6 +59,7 @@ func (t *Tier) queuePart(ctx context.Context, x *extent.Extent, frame []byte, le
 
 // admitFetched admits the data in a range of the volume that comes from the given frames.
 func (t *Tier) admitFetched(ctx context.Context, start, sectors uint64, run *frameRun, source readcache.Source) bool {
+	t.node.disk.AwaitRoom(ctx) // not under the lock of admission, which uploads need
 	return t.admit(ctx, func() bool {
 		list, err := t.LookupClean(start, sectors)
 		for x := range partsOf(list...) {

@@ -348,7 +348,7 @@ func (f *Fetcher) countFailureLocked(err error) {
 }
 
 // verify returns the intact frames in the response to a fetch, and keeps the complete ones in memory,
-// unless all their data goes to a disk that has the room and the time for it.
+// unless all their data goes to a disk that works and has room for it.
 func (g *fetch) verify(res response) (frames [][]byte, damage error) {
 	if res.err != nil {
 		return nil, nil
@@ -391,6 +391,7 @@ func (f *Fetcher) admitLocked(g *fetch) (written bool) {
 		if written = g.t.node.disk.Wait(g.t.env.Ctx); !written || !ok {
 			err = errNotCached
 		}
+		g.t.node.diskRefused.Store(err != nil)
 		f.mu.Lock()
 		for _, w := range wants {
 			if w.req.pri != demand {

@@ -41,6 +41,27 @@ func TestQueuedDataIsNotFetched(t *testing.T) {
 	})
 }
 
+// A prefetch keeps the slow disk busy, and an upload still finds room.
+func TestFetchesDoNotMakeUploadsSkip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 32 << 20
+		var delay atomic.Int64
+		v := parttest.New(t, parttest.Config{Disk: slowDisk(&delay), Bytes: size + 4<<20, CacheBytes: 64 << 20, ObjectBytes: 4 << 20})
+		v.Write(0, size)
+		v.Upload()
+		v.Tier.Drop()
+		delay.Store(int64(10 * time.Millisecond))
+		v.Must(v.Tier.StartPrefetch())
+		time.Sleep(100 * time.Millisecond)
+		v.Write(size, 1<<20)
+		v.Upload()
+		if v.Must(v.Read(size, 1<<20)); v.Tier.Status().MissBytes != 0 {
+			t.Errorf("%+v", v.Tier.Status())
+		}
+		delay.Store(0)
+	})
+}
+
 // The disk takes 5 s for 16 MiB.
 func TestLaggingDisk(t *testing.T) {
 	const size = 16 << 20

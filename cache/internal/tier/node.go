@@ -35,6 +35,7 @@ type Node struct {
 	streams  streamCount
 	fetchers atomic.Uint32 // how many were made
 
+	diskRefused  atomic.Bool // the last fetch did not reach the disk
 	buffers      buffers
 	skippedLines atomic.Int64
 	lastSkip     atomic.Pointer[time.Time]
@@ -80,7 +81,7 @@ func (n *Node) Usage() readcache.DiskUsage { return n.disk.Usage() }
 // diskTakesReadAhead reports whether fetched data is as safe on the disk as in memory until it is read.
 func (n *Node) diskTakesReadAhead() bool {
 	usage := n.disk.Usage()
-	return usage.Capacity-usage.Pinned >= n.opt.MemoryBytes && n.disk.TimeToLag() > 0
+	return usage.Capacity-usage.Pinned >= n.opt.MemoryBytes && !n.diskRefused.Load()
 }
 
 // Forget frees the space of a volume that is closed for good.
