@@ -237,8 +237,8 @@ var mutants = []mutant{
 	{
 		name: "the checkpoint of a home map claims one write too many",
 		file: "cache/home.go",
-		from: "meta.Incarnation = v.e.journal.Incarnation()",
-		to:   "meta.Incarnation = v.e.journal.Incarnation()\n\tmeta.LSN = min(meta.LSN+1, uint64(v.local.get().LSN))",
+		from: "meta.Incarnation, meta.Followed = v.e.journal.Incarnation(), v.followed",
+		to:   "meta.Incarnation, meta.Followed = v.e.journal.Incarnation(), v.followed\n\tmeta.LSN = min(meta.LSN+1, uint64(v.local.get().LSN))",
 		test: engineCrash,
 	},
 	{
