@@ -260,13 +260,12 @@ sub remove_disk ($naa, $target = undef) {
     $naa = checked('NAA', $naa, qr/[0-9a-f]{32}|/);    # empty for a device that never identified itself
     my $map = map_of($naa);
     my @paths = grep { $_->{naa} eq $naa } paths(sessions($target));
-    return 1 if !$map && !@paths;
-
     my $name = $map && map_name($map);
     my $closed = sub (@) { must_run(qw(dmsetup info -c --noheadings -o open), $name) =~ /\A\s*0\z/ };
     return 0 if $map && !wait_for(3, $closed);    # udev opens it briefly after each change
 
-    # Unregister it first, so that multipathd does not create the map again.
+    # Unregister it first, so that multipathd does not create the map again. An interrupted
+    # activation may have registered a disk that has no device.
     run(qw(multipath -w), "3$naa") if $naa;
     my $flushed = sub (@) {
         my $current = map_of($naa) or return 1;
