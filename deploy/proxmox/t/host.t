@@ -7,10 +7,11 @@ use v5.36;
 use Test::More;
 
 use Isergate::Host qw(read_file write_file);
-use Rig qw($PLUGIN $CONFIG add_storage api);
+use Rig qw($PLUGIN $CONFIG add_storage api error_of killed_after);
 
 my ($part, @arguments) = add_storage(@ARGV);
 my $MIB = 1 << 20;
+$CONFIG->@{qw(isergate-purge-after isergate-transport)} = (0, 'tcp');
 
 sub alloc ($vmid, $name = undef) { return $PLUGIN->alloc_image('gw', $CONFIG, $vmid, 'raw', $name, 2048) }
 sub free (@names) { $PLUGIN->free_image('gw', $CONFIG, $_) for @names; return }
@@ -20,6 +21,8 @@ sub activate ($name, $snapshot = undef) {
     $PLUGIN->activate_volume('gw', $CONFIG, $name, $snapshot);
     return scalar $PLUGIN->path($CONFIG, $name, 'gw', $snapshot);
 }
+
+sub volumes () { return [map { $_->{name} } api(GET => '/volumes')->@*] }
 
 sub count ($pattern) { return scalar(() = Isergate::Host::files($pattern)) }
 
@@ -41,6 +44,12 @@ sub has_disks ($disks, $when, $nodes = 3) {
     @want{qw(sessions records devices paths)} = (($disks && $nodes) x 2, ($disks * $nodes) x 2);
     my $got = inventory();
     return is_deeply($got, \%want, "$disks disks $when") || diag explain $got;
+}
+
+sub uses ($driver) {
+    my @drivers = map { read_file($_) } Isergate::Host::files('/sys/class/iscsi_session/*/device/../scsi_host/*/proc_name');
+    my @users = map { read_file($_) } Isergate::Host::files('/sys/class/iscsi_session/*/username');
+    return is("@drivers @users", join(' ', ($driver) x 3, ('isergate') x 3), "three sessions of $driver with CHAP");
 }
 
 # The first MiB, which starts with a partition table that the host must ignore.
@@ -76,8 +85,111 @@ $parts{'node-back'} = sub {
     free('vm-103-disk-0');
 };
 
-# One disk stays active, as on a busy host. Each round reads what the previous one wrote.
-$parts{cycles} = sub ($rounds) {
+# Each transport reads what the other one wrote.
+$parts{transports} = sub {
+    my ($disk, $previous) = alloc(100);
+    for my $case ([tcp => 'iscsi_tcp'], [auto => 'iscsi_iser'], [tcp => 'iscsi_tcp']) {
+        local $CONFIG->{'isergate-transport'} = $case->[0];
+        my $device = activate($disk);
+        uses($case->[1]);
+        has_disks(1, "with transport $case->[0]");
+        holds($device, $previous, "data written with transport $previous") if $previous;
+        put($device, $previous = $case->[0]);
+        deactivate($disk);
+    }
+    free($disk);
+    has_disks(0, 'at the end');
+};
+
+$parts{operations} = sub {
+    my $disk = alloc(101);
+    put(my $device = activate($disk), 'first');
+    $PLUGIN->volume_snapshot($CONFIG, 'gw', $disk, 's');
+    put($device, 'second');
+    holds(activate($disk, 's'), 'first', 'snapshot');
+    my $clone = $PLUGIN->clone_image($CONFIG, 'gw', $disk, 102);
+    holds(activate($clone), 'second', 'clone of an active disk');
+    has_disks(3, 'with a snapshot and a clone');
+
+    open my $open, '<', $device or die "$device: $!";
+    $PLUGIN->volume_resize($CONFIG, 'gw', $disk, 3 * $MIB, 1);
+    is(sysseek($open, 0, 2), 3 * $MIB, 'an open disk grows');
+    like(error_of(sub { deactivate($disk) }), qr/still in use/, 'an open disk stays');
+    close $open;
+    $PLUGIN->volume_snapshot_rollback($CONFIG, 'gw', $disk, 's');
+    $PLUGIN->volume_snapshot_delete($CONFIG, 'gw', $disk, 's');
+    my $template = $PLUGIN->create_base('gw', $CONFIG, $disk);
+    my $linked = $PLUGIN->clone_image($CONFIG, 'gw', $template, 103);
+    free($template);
+
+    # Another host takes the clone away, which leaves stale devices here.
+    api(POST => "/volumes/pve-$clone/detach-all");
+    holds(activate($linked), 'first', 'linked clone of a disk that was rolled back');
+    has_disks(1, 'after a forced detach');
+    free($clone, $linked);
+    has_disks(0, 'at the end');
+    is_deeply(volumes(), [], 'no volume is left');
+};
+
+# Each call is killed after its first step, then after its second, and so on, and is then repeated.
+# These include the first login and the last logout.
+$parts{'killed-activation'} = sub {
+    my $disk = alloc(104);
+    put(activate($disk), 'kept');
+    deactivate($disk);
+    for (my ($steps, $killed) = (1, 1); $killed; $steps++) {
+        $killed = killed_after($steps, sub { activate($disk) });
+        holds(activate($disk), 'kept', "activation killed after step $steps");
+        has_disks(1, 'after the repetition');
+        $killed |= killed_after($steps, sub { deactivate($disk) });
+        deactivate($disk);
+        has_disks(0, "after a deactivation killed after step $steps");
+    }
+    free($disk);
+};
+
+# Proxmox cleans up after a failed start by deactivating the disk.
+$parts{'abandoned-activation'} = sub {
+    my $disk = alloc(106);
+    for (my ($steps, $killed) = (1, 1); $killed; $steps++) {
+        $killed = killed_after($steps, sub { activate($disk) });
+        deactivate($disk);
+        has_disks(0, "after an activation abandoned after step $steps");
+    }
+    free($disk);
+};
+
+# The other calls that change devices. Rollback, renaming and templates deactivate as deletion does.
+$parts{'killed-changes'} = sub {
+    my $resident = alloc(107);
+    my $size = 2 * $MIB;
+    activate($resident);
+    for (my ($steps, $killed) = (1, 1); $killed; $steps++) {
+        $size += $MIB;
+        my $resize = sub { $PLUGIN->volume_resize($CONFIG, 'gw', $resident, $size, 1) };
+        $killed = killed_after($steps, $resize);
+        $resize->();
+        is(512 * read_file('/sys/block/dm-0/size'), $size, "resize killed after step $steps");
+
+        activate(my $disk = alloc(108));
+        $killed |= killed_after($steps, sub { free($disk) });
+        free($disk);
+        has_disks(1, "after a deletion killed after step $steps");
+        is_deeply(volumes(), ["pve-$resident"], 'no volume is left');
+    }
+    free($resident);
+    has_disks(0, 'at the end');
+};
+
+# One disk stays active, as on a busy host. Each round reads what the previous one wrote. The
+# host uses only some nodes, because each path is slow to set up under emulation.
+$parts{cycles} = sub ($rounds, $nodes) {
+    my $add_disk = \&Isergate::Host::add_disk;
+    no warnings qw(once redefine);
+    local *PVE::Storage::Custom::IsergatePlugin::add_disk = sub ($attachment, @rest) {
+        splice $attachment->{portals}->@*, $nodes;
+        return $add_disk->($attachment, @rest);
+    };
     my ($resident, $disk) = (alloc(105), alloc(105));
     put(activate($resident), 'resident');
     for my $round (1 .. $rounds) {
@@ -89,10 +201,11 @@ $parts{cycles} = sub ($rounds) {
         close $handle;
         deactivate($disk);
     }
-    has_disks(1, "after $rounds cycles");
+    has_disks(1, "after $rounds cycles", $nodes);
     holds(activate($resident), 'resident', 'the other disk');
     free($resident, $disk);
     has_disks(0, 'at the end');
+    is_deeply(volumes(), [], 'no volume is left');
 };
 
 $parts{$part}->(@arguments);

@@ -80,6 +80,15 @@ func (s *driverSite) startForGuest() *nodes {
 	})
 }
 
+// install copies a driver's source to /run/driver in the guest, and the API's authority to /run/ca.pem.
+func (s *driverSite) install(guest *labtest.Guest, source string) {
+	archive := filepath.Join(s.dir, "driver.tar")
+	must(s.t, "tar", "-cf", archive, "-C", source, ".")
+	guest.Upload(archive, "/run/driver.tar")
+	guest.Upload(s.ca(), "/run/ca.pem")
+	guest.Run("mkdir /run/driver; busybox tar -xf /run/driver.tar -C /run/driver")
+}
+
 // urls lists the API addresses, separated by commas.
 func (s *driverSite) urls() string { return "https://" + strings.Join(s.listens, ",https://") }
 

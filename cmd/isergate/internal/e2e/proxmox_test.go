@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,19 +34,12 @@ func TestLinuxProxmox(t *testing.T) {
 	c := site.startForGuest()
 	token := c.all[0].scopedToken("pve-", "1GiB")
 
-	archive := filepath.Join(t.TempDir(), "plugin.tar")
-	must(t, "tar", "-cf", archive, "-C", proxmoxSource, ".")
-	guest.Upload(archive, "/run/plugin.tar")
-	guest.Upload(site.ca(), "/run/ca.pem")
-	guest.Run(`
-mkdir -p /run/plugin /etc/multipath/conf.d
-busybox tar -xf /run/plugin.tar -C /run/plugin
-cp /run/plugin/multipath.conf /etc/multipath/conf.d/
-multipathd reconfigure`)
-	part := func(t *testing.T, args ...any) string {
+	site.install(guest, proxmoxSource)
+	guest.Run("rnic\n" + installDeployFile(t, "proxmox/multipath.conf", "/etc/multipath/conf.d") + "multipathd reconfigure")
+	part := func(t *testing.T, args ...any) {
 		t.Helper()
 		urls := strings.ReplaceAll(site.urls(), "127.0.0.1", lab.Host)
-		return guest.On(t).Run(fmt.Sprintf("cd /run/plugin; LC_ALL=C perl -T -Ilib -It/lib t/host.t %s /run/ca.pem %s ", urls, token) + fmt.Sprintln(args...))
+		guest.On(t).Follow(fmt.Sprintf("cd /run/driver; LC_ALL=C perl -T -Ilib -It/lib t/host.t %s /run/ca.pem %s ", urls, token) + fmt.Sprintln(args...))
 	}
 	run := func(name string, test func(*testing.T)) {
 		if !t.Run(name, test) {
@@ -55,9 +47,16 @@ multipathd reconfigure`)
 		}
 	}
 
+	run("cycles", func(t *testing.T) {
+		part(t, "cycles", driverCycles(200), 1)
+		part(t, "cycles", 3, 3)
+	})
+	for _, name := range []string{"transports", "operations", "killed-activation", "abandoned-activation", "killed-changes"} {
+		run(name, func(t *testing.T) { part(t, name) })
+	}
 	run("node down", func(t *testing.T) {
 		c.all[0].kill()
-		t.Log(part(t, "node-down"))
+		part(t, "node-down")
 		c.all[0].start()
 		c.until("all nodes are online", func() bool {
 			var cluster api.Cluster
@@ -65,17 +64,11 @@ multipathd reconfigure`)
 			return !slices.ContainsFunc(cluster.Nodes, func(n api.ClusterNode) bool { return !n.Alive })
 		})
 		c.inSync("pve-vm-103-disk-0", 3)
-		t.Log(part(t, "node-back"))
-	})
-	run("cycles", func(t *testing.T) {
-		const batch = 10 // fits into the time limit of a script
-		for left := driverCycles(); left > 0; left -= batch {
-			part(t, "cycles", min(left, batch))
-		}
+		part(t, "node-back")
 	})
 }
 
-func driverCycles() int {
+func driverCycles(usual int) int {
 	cycles, _ := strconv.Atoi(os.Getenv("ISERGATE_CYCLES"))
-	return cmp.Or(cycles, 5)
+	return cmp.Or(cycles, usual)
 }

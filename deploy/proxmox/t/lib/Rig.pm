@@ -30,16 +30,18 @@ sub api (@request) {
 sub error_of ($code) { return eval { $code->(); 1 } ? 'no error' : $@ }
 
 # Runs code in a process that is killed after that many steps: requests, commands and file writes.
-# Returns false if the code needs fewer.
+# One that only repeats for a further path does not count. Returns false if the code needs fewer.
 sub killed_after ($steps, $code) {
     my $pid = fork // die "fork: $!";
     if (!$pid) {
+        my %seen;
         for my $glob (\*HTTP::Tiny::request, \*Isergate::Host::run, \*Isergate::Host::write_file) {
             my $step = *{$glob}{CODE};
             no warnings 'redefine';
             *$glob = sub (@args) {
                 my @result = $step->(@args);
-                kill SIGKILL, $$ if !--$steps;
+                my $is_new = ref $args[0] || !$seen{ "@args" =~ s/\d+//gr }++;
+                kill SIGKILL, $$ if $is_new && !--$steps;
                 return wantarray ? @result : $result[0];
             };
         }
