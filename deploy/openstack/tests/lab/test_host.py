@@ -1,0 +1,117 @@
+"""Cinder's connections with os-brick and multipathd. It changes the host, so run it only in the guest."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import random
+from collections.abc import Iterator
+from pathlib import Path
+
+from os_brick import privileged
+from os_brick.initiator import connector
+from oslo_concurrency import lockutils
+
+from cloud import CloudTest, act, cinder, connect, create, reserve, until, wait
+
+INITIATOR = Path("/etc/iscsi/initiatorname.iscsi").read_text().strip().removeprefix("InitiatorName=")
+DRIVERS = {"tcp": "iscsi_tcp", "iser": "iscsi_iser"}
+SYS = Path("/sys")
+
+privileged.default.set_client_mode(False)  # already root
+lockutils.set_defaults("/run/lock")
+logging.disable(logging.WARNING)
+
+
+class Disk:
+    """An attachment, handled as Nova does. The host "iser" is in isergate_iser_hosts."""
+
+    def __init__(self, volume: str, host: str, multipath: bool = True) -> None:
+        self.attachment = reserve(volume)
+        self.connection = connect(self.attachment, {"host": host, "initiator": INITIATOR, "multipath": multipath})
+        protocol = self.connection["driver_volume_type"]
+        transport = "iser" if protocol == "iser" else "default"
+        self.brick = connector.InitiatorConnector.factory(protocol, None, None, multipath, device_scan_attempts=5, transport=transport)
+
+    def connect(self) -> str:
+        return str(self.brick.connect_volume(self.connection)["path"])
+
+    def disconnect(self) -> None:
+        self.brick.disconnect_volume(self.connection, None)
+
+
+@contextlib.contextmanager
+def attached(volume: str, host: str = "tcp", multipath: bool = True) -> Iterator[str]:
+    disk = Disk(volume, host, multipath)
+    yield disk.connect()
+    disk.disconnect()
+    cinder("DELETE", f"/attachments/{disk.attachment}")
+    print(f"detached from {host}", flush=True)
+
+
+def put(device: str, seed: object, size: int = 1 << 20) -> None:
+    with open(device, "r+b") as disk:
+        disk.write(random.Random(str(seed)).randbytes(size))
+        disk.flush()
+        os.fsync(disk.fileno())
+
+
+def read_all(pattern: str) -> list[str]:
+    return [path.read_text().strip() for path in SYS.glob(pattern)]
+
+
+class HostTest(CloudTest):
+    def tearDown(self) -> None:
+        super().tearDown()
+        self.assert_disks(0)
+
+    def assert_holds(self, device: str, seed: object, size: int = 1 << 20) -> None:
+        with open(device, "rb") as disk:
+            self.assertTrue(disk.read(size) == random.Random(str(seed)).randbytes(size), f"{device} does not hold {seed}")
+
+    def assert_disks(self, disks: int, host: str = "tcp") -> None:
+        def inventory() -> object:
+            return (
+                read_all("class/scsi_host/*/proc_name").count(DRIVERS[host]),
+                read_all("class/iscsi_session/*/username"),
+                [len(list(SYS.glob(pattern))) for pattern in ("class/scsi_device/*", "block/dm-*", "block/dm-*/slaves/*")],
+            )
+
+        sessions = 3 if disks else 0
+        want = (sessions, ["isergate"] * sessions, [3 * disks, disks, 3 * disks])
+        with contextlib.suppress(TimeoutError):  # os-brick returns before multipathd has added every path
+            until("the map is complete", lambda: not disks or inventory() == want, 60)
+        self.assertEqual(inventory(), want)
+
+    def test_data(self) -> None:
+        """Each transport reads what the other one wrote, also through snapshots and clones."""
+        volume = create("volume", size=1)
+        with attached(volume, "tcp") as device:
+            self.assert_disks(1, "tcp")
+            put(device, "first")
+        snapshot = create("snapshot", volume_id=volume)
+        with attached(volume, "iser") as device:
+            self.assert_disks(1, "iser")
+            self.assert_holds(device, "first")
+            put(device, "second")
+            clone = create("volume", size=1, source_volid=volume)
+            with attached(create("volume", size=2, snapshot_id=snapshot), "iser") as restored:
+                self.assert_disks(2, "iser")
+                self.assert_holds(restored, "first")
+                self.assert_no_orphans("with two disks")
+        act(volume, "revert", snapshot_id=snapshot)
+        with attached(clone, "tcp") as cloned, attached(volume, "tcp") as reverted:
+            self.assert_holds(cloned, "second")
+            self.assert_holds(reverted, "first")
+
+    def test_online_extension(self) -> None:
+        volume = create("volume", size=1)
+        disk = Disk(volume, "tcp")
+        device = disk.connect()
+        cinder("POST", f"/volumes/{volume}/action", {"os-extend": {"new_size": 2}})
+        wait("volume", volume, "in-use")
+        disk.brick.extend_volume(disk.connection)
+        with open(device, "rb") as opened:
+            self.assertEqual(opened.seek(0, os.SEEK_END), 2 << 30)
+        disk.disconnect()
