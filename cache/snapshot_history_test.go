@@ -210,8 +210,9 @@ func TestRollbackToThePastCanBeUndone(t *testing.T) {
 // The snapshot needs sectors of an object that an older snapshot has outlived.
 func TestThinningKeepsPastSnapshots(t *testing.T) {
 	withHistory(t, time.Hour, func(t *testing.T, r *historyRig) {
-		at := r.change("bbbb", time.Minute)
-		r.change("_ccc", time.Minute)
+		r.change("bbbb", time.Minute)
+		at := r.change("__cc", time.Minute)
+		r.change("_c__", time.Minute)
 		r.snapshot(r.v, "later")
 		past, err := r.v.FindPast(t.Context(), at)
 		succeed(t, err)
@@ -219,11 +220,11 @@ func TestThinningKeepsPastSnapshots(t *testing.T) {
 		_, err = r.v.SnapshotPast(t.Context(), "kept", past, "")
 		succeed(t, err)
 		r.collect()
-		r.wantPast(at, "bbbb")
+		r.wantPast(at, "bbcc")
 		succeed(t, r.v.SetHistory(t.Context(), 0))
 		r.collect()
 		r.collect()
-		r.wantSnapshot(r.v, "kept", "bbbb")
+		r.wantSnapshot(r.v, "kept", "bbcc")
 	})
 }
 
