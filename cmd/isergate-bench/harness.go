@@ -48,6 +48,7 @@ type Parts struct {
 	Store      bool `json:"store"`      // destaging and cold reads
 	Transports bool `json:"transports"` // iSER and iSCSI/TCP
 	Replicas   bool `json:"replicas"`   // a write on three nodes and on one
+	Mirror     bool `json:"mirror"`     // the lag of a mirror, and its cost in write IOPS
 	Fleet      bool `json:"fleet"`      // creation, failover, restore and boot of many volumes
 }
 
@@ -177,6 +178,11 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}
 	for round := 0; o.Parts.Busy && round < o.Rounds; round++ {
 		if err := h.busyRound(ctx, round); err != nil {
+			return nil, err
+		}
+	}
+	if o.Parts.Mirror {
+		if err := h.mirror(ctx); err != nil {
 			return nil, err
 		}
 	}
