@@ -301,3 +301,19 @@ func TestMirrorHasItsOwnCredentials(t *testing.T) {
 		}
 	}
 }
+
+func TestMirrorFollowsARepoint(t *testing.T) {
+	t.Parallel()
+	ctx, n := t.Context(), startNode(t, testConfig(t))
+	v, url := createVolume(t, n, lettered), addMirror(t, n)
+	writeLetter(t, v, 'a')
+	waitMirror(t, n)
+	moved := BucketCopy{From: n.buckets.Main, To: "file://" + t.TempDir()}
+	noError(t, errorOf(moved.Run(ctx)))
+	noError(t, errorOf(n.RepointBucket(ctx, api.RepointBucket{From: moved.From, To: moved.To})))
+	writeLetter(t, v, 'b')
+	if m := waitMirror(t, n); m.Source != moved.To || m.Volumes != 1 {
+		t.Errorf("mirror %+v", m)
+	}
+	wantLetters(t, restoreElsewhere(t, url, "v"), "ab")
+}

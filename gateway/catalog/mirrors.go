@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/isergate/isergate/cluster/meta"
@@ -55,6 +56,21 @@ func (s *State) Replacement(url string) string {
 		}
 	}
 	return url
+}
+
+// MoveMirrors records that the volumes of one bucket have moved to another. Its mirrors follow them.
+// If one of them is that other bucket, it becomes the replacement.
+func (s *State) MoveMirrors(from, to string) {
+	s.Mirrors = slices.DeleteFunc(s.Mirrors, func(m Mirror) bool { return m.Switched && m.Source == to }) // the way back
+	for i := range s.Mirrors {
+		switch m := &s.Mirrors[i]; {
+		case m.Switched || m.Source != from:
+		case m.URL == to:
+			m.Switched = true
+		default:
+			m.Source = to
+		}
+	}
 }
 
 // A cluster keeps all mirrors in one sealed setting.

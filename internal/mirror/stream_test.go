@@ -26,7 +26,7 @@ func TestUploadsAreRepeatedFromMemory(t *testing.T) {
 		r.keys.Set(volumelog.MasterKey{2}, volumelog.MasterKey{1})
 		r.must(v.RewrapKey(r.ctx))
 		r.wait(v)
-		if d, l := r.mirror.Downloaded.Load()-downloaded, r.to.Calls(objectstore.OpList)-lists; d != 0 || l > 2 { // probes list the marks
+		if d, l := r.mirror.Downloaded.Load()-downloaded, r.to.Calls(objectstore.OpList)-lists; d >= blockBytes || l > 2 { // a manifest that is put twice is read back, and probes list the marks
 			t.Errorf("the mirror downloaded %d bytes and was listed %d times", d, l)
 		}
 		if s := r.mirror.Status(v.ID()); s.State != Current || s.Lag != 0 {

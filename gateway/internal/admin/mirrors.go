@@ -279,30 +279,22 @@ func (a *Service) SwitchToMirror(ctx context.Context, name string, r api.SwitchT
 	if err != nil {
 		return api.Repointed{}, err
 	}
-	done, err := a.opt.Repoint.Switch(ctx, entry.Source, entry.URL, r.AllowLoss, func() error {
-		_, err := a.opt.Catalog.Update(func(s *catalog.State) error { return markSwitched(s, name) })
-		a.opt.Mirrors.Apply()
-		return err
-	})
+	done, err := a.opt.Repoint.Switch(ctx, entry.Source, entry.URL, r.AllowLoss, func() error { return a.moveMirrors(entry.Source, entry.URL) })
 	if err == nil {
 		a.opt.Events.Emit("warning", "mirror_switched", uuid.Nil, fmt.Sprintf("mirror %s has replaced %s", name, entry.Source))
 	}
 	return done, a.reopenRepointed(ctx, done, err)
 }
 
-// markSwitched makes a mirror the replacement of its source. The source's other mirrors follow it.
-func markSwitched(s *catalog.State, name string) error {
-	entry, err := findMirror(s, name)
-	if err != nil {
-		return err
+// moveMirrors has the mirrors of a bucket follow its volumes to another.
+func (a *Service) moveMirrors(from, to string) error {
+	if !slices.ContainsFunc(a.opt.Catalog.State().Mirrors, func(m catalog.Mirror) bool { return m.Source == from || m.Source == to }) {
+		return nil
 	}
-	entry.Switched = true
-	from, to := entry.Source, entry.URL
-	for i := range s.Mirrors {
-		if m := &s.Mirrors[i]; !m.Switched && m.Source == from {
-			m.Source = to
-		}
-	}
-	s.Mirrors = slices.DeleteFunc(s.Mirrors, func(m catalog.Mirror) bool { return m.Switched && m.Source == to }) // the way back
-	return nil
+	defer a.opt.Mirrors.Apply()
+	_, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+		s.MoveMirrors(from, to)
+		return nil
+	})
+	return err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore"
 )
 
 var _ api.BucketService = (*Service)(nil)
@@ -15,6 +16,9 @@ func (a *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 		return api.Repointed{}, err
 	}
 	done, err := a.opt.Repoint.RepointBucket(ctx, r)
+	if from, _ := objectstore.ParseURL(r.From); err == nil {
+		err = a.moveMirrors(from.String(), done.Bucket)
+	}
 	return done, a.reopenRepointed(ctx, done, err)
 }
 

@@ -51,6 +51,7 @@ func (s *Service) FollowDataDir(ctx context.Context, dir string, shared bool) er
 					s.Volumes[i].Bucket = to
 				}
 			}
+			s.MoveMirrors(from, to)
 			return nil
 		}); err != nil {
 			return fmt.Errorf("cannot record the new path of bucket %s: %w", from, err)
