@@ -80,6 +80,7 @@ func (s *simSite) start(c config.Config) {
 	n := startWithoutSockets(s.t, c)
 	noError(s.t, n.reloadKeys(s.t.Context()))
 	n.background.Go(func() { admin.RunStandby(n.ctx, n.service) })
+	n.background.Go(func() { n.mirrors.Run(n.ctx) })
 	s.Node = n
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -263,10 +264,15 @@ func (s standbySource) Destinations() (all []standby.Destination) {
 		}
 	}
 	if len(homes) == 0 {
-		homes = append(homes, s.a.opt.Buckets.Main)
+		homes = append(homes, s.a.opt.Buckets.Home())
 	}
 	for _, home := range homes {
 		all = append(all, standby.Destination{URL: home, Home: home})
+	}
+	for _, m := range s.State().Mirrors {
+		if !m.Switched && slices.Contains(homes, m.Source) && !slices.Contains(homes, m.URL) {
+			all = append(all, standby.Destination{URL: m.URL, Home: m.Source, Mirror: m.Name})
+		}
 	}
 	return all
 }
@@ -276,15 +282,47 @@ func (s standbySource) Open(ctx context.Context, d standby.Destination) (objects
 	if s.a.opt.Current().Encryption.KeyCommand != "" && s.a.opt.Keys.Current() == "" {
 		return nil, errors.New("the master key is not loaded: check encryption.key_command")
 	}
-	return s.a.opt.Buckets.Open(ctx, d.URL)
+	if d.Mirror == "" {
+		return s.a.opt.Buckets.Open(ctx, d.URL)
+	}
+	m, err := s.a.runningMirror(d.URL)
+	if err != nil {
+		return nil, err
+	}
+	return m.To, nil
 }
 
 func (s standbySource) Mirrored(d standby.Destination, id uuid.UUID) (uint64, time.Duration, bool) {
-	return 0, 0, false
+	m := s.a.opt.Mirrors.Find(d.Mirror)
+	if m == nil {
+		return 0, 0, false
+	}
+	status := m.Status(id)
+	return status.LSN, status.Lag, status.State == mirror.Diverged
 }
 
-// waitMirrored returns when the mirror at url, if it is one, holds all that a volume has uploaded.
+func (a *Service) runningMirror(url string) (*mirror.Mirror, error) {
+	a.opt.Mirrors.Apply()
+	for _, m := range a.opt.Mirrors.Set.All() {
+		if m.To.URL() == url {
+			return m, nil
+		}
+	}
+	return nil, conflict("%s is no longer a mirror of this site", url)
+}
+
+// waitMirrored returns when the bucket at url holds all that a volume has uploaded to its own.
 func (a *Service) waitMirrored(ctx context.Context, v *volume.Volume, url string) error {
+	if v.Entry().Bucket == url {
+		return nil
+	}
+	m, err := a.runningMirror(url)
+	if err != nil {
+		return err
+	}
+	if err := m.Wait(ctx, v.ID); err != nil {
+		return api.Errorf(api.CodeUnavailable, "mirror %s: %s", m.Name, a.opt.Mirrors.Explain(m, err))
+	}
 	return nil
 }
 

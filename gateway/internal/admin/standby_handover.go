@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore"
 )
 
 const defaultHandoverWait = 10 * time.Minute
@@ -117,8 +118,16 @@ func (a *Service) checkLoggedOut(ctx context.Context, force bool) error {
 	return err
 }
 
+// handoverBucket returns the bucket that a handover goes to. A mirror has connections of its own.
+func (a *Service) handoverBucket(ctx context.Context, role catalog.Standby) (objectstore.Bucket, error) {
+	if m, err := a.runningMirror(role.URL); err == nil && role.URL != role.Home {
+		return m.To, nil
+	}
+	return a.opt.Buckets.Open(ctx, role.URL)
+}
+
 func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) error {
-	b, err := a.opt.Buckets.Open(ctx, role.URL)
+	b, err := a.handoverBucket(ctx, role)
 	if err != nil {
 		return errBucket(err)
 	}

@@ -106,7 +106,7 @@ func (a *Service) beginPromotion(ctx context.Context, was catalog.Standby, url s
 
 // checkCancel refuses to cancel a handover once the standby may have acted on it.
 func (a *Service) checkCancel(ctx context.Context, role catalog.Standby) error {
-	b, err := a.opt.Buckets.Open(ctx, role.URL)
+	b, err := a.handoverBucket(ctx, role)
 	if err == nil {
 		err = standby.Claim(ctx, b, role)
 	}

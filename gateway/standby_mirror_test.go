@@ -1,0 +1,105 @@
+package gateway
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// mirroredPair returns an active site with volumes v0 and v1 that hold 'a', its link to a mirror,
+// and a standby that follows the mirror.
+func mirroredPair(t *testing.T) (active *simSite, toMirror *siteLink, standby *simSite) {
+	active, standby = newSimSite(t, objectstore.NewMem()), newSimSite(t, objectstore.NewMem())
+	toMirror = &siteLink{Bucket: standby.link.Bucket, url: "file://" + t.TempDir()}
+	distantBuckets.Store(toMirror.url, &distant{Bucket: toMirror})
+	t.Cleanup(func() { distantBuckets.Delete(toMirror.url) })
+	for _, name := range []string{"v0", "v1"} {
+		createVolume(t, active.Node, api.CreateVolume{Name: name, SizeBytes: 1 << 20, BlockSize: 4096, Target: iqn, Encrypt: true})
+		active.write(name, 'a')
+	}
+	noError(t, errorOf(active.AddMirror(t.Context(), api.AddMirror{Name: "far", URL: toMirror.url})))
+	noError(t, errorOf(active.PublishSite(t.Context(), api.PublishSite{})))
+	noError(t, standby.follow(false))
+	time.Sleep(time.Minute)
+	return active, toMirror, standby
+}
+
+// delayVolumes keeps the volumes' objects from a bucket, but not the site records.
+func (l *siteLink) delayVolumes() {
+	l.fault.Store(new(func(key string) error {
+		if strings.HasPrefix(key, "volumes/") {
+			return objectstore.ErrTransient
+		}
+		return nil
+	}))
+}
+
+func TestPromotionInAMirrorDiverges(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, toMirror, second := mirroredPair(t)
+		ctx := t.Context()
+		toMirror.delayVolumes()
+		first.write("v1", 'x')
+		time.Sleep(30 * time.Second)
+		if s := second.status(); s.MirrorOf != first.link.url || s.Unfenced == "" || s.Volumes[0].LossSeconds != 0 || s.Volumes[1].LossSeconds < 20 || s.Volumes[1].State != "current" {
+			t.Fatalf("behind a slow mirror: %+v", s)
+		}
+		wantCode(t, errorOf(second.PromoteSite(ctx, api.PromoteSite{})), api.CodeConflict, "cannot fence")
+		if p, err := second.PromoteSite(ctx, api.PromoteSite{Force: true}); err != nil || p.Lossless || !strings.Contains(strings.Join(p.Warnings, " "), "NOT fenced") {
+			t.Fatalf("%+v, %v", p, err)
+		}
+		second.write("v1", 'y')
+		toMirror.fault.Store(nil)
+		time.Sleep(3 * time.Minute)
+		first.holds("v1", 'x')
+		if p := problemOf(t, first.Node, api.ProblemSiteTakenOver); p == nil || p.Bucket != toMirror.url || second.status().TakenOverIn != "" {
+			t.Fatalf("the former site reports %+v, the new one %+v", p, second.status())
+		}
+
+		follow := api.FollowSite{URL: toMirror.url}
+		wantCode(t, errorOf(first.FollowSite(ctx, follow)), api.CodeConflict, "volume v1 have diverged")
+		follow.SetAside = true
+		noError(t, errorOf(first.FollowSite(ctx, follow)))
+		noError(t, errorOf(second.HandOverSite(ctx, api.HandOverSite{})))
+		first.promote()
+		first.holds("v0", 'a')
+		first.holds("v1", 'y')
+
+		third := newSimSite(t, first.link.Bucket) // the other history is whole
+		noError(t, errorOf(third.RestoreVolume(ctx, api.RestoreVolume{From: third.link.url, Volume: "v1"})))
+		third.holds("v1", 'x')
+	})
+}
+
+func TestHandoverThroughAMirror(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, toMirror, second := mirroredPair(t)
+		ctx, handover := t.Context(), api.HandOverSite{To: "far", TimeoutSeconds: 60}
+		other := newSimSite(t, first.link.Bucket)
+		noError(t, other.follow(false))
+		toMirror.delayVolumes()
+		first.write("v0", 'b')
+		wantCode(t, errorOf(first.HandOverSite(ctx, handover)), api.CodeTimeout, "nothing was handed over")
+		first.write("v1", 'c')
+		time.AfterFunc(10*time.Second, func() { toMirror.fault.Store(nil) })
+		noError(t, errorOf(first.HandOverSite(ctx, handover)))
+		wantCode(t, errorOf(other.PromoteSite(ctx, api.PromoteSite{})), api.CodeConflict, "another standby")
+		if p := second.promote(); !p.Lossless {
+			t.Fatalf("%+v", p)
+		}
+		second.holds("v0", 'b')
+		second.holds("v1", 'c')
+
+		second.write("v0", 'd')
+		noError(t, errorOf(second.HandOverSite(ctx, api.HandOverSite{})))
+		first.promote()
+		time.Sleep(3 * time.Minute)
+		first.holds("v0", 'd')
+		if s := first.status(); s.StandbyHealth != (api.StandbyHealth{}) || len(s.Buckets) != 1 {
+			t.Fatalf("%+v", s)
+		}
+	})
+}
