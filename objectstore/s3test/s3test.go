@@ -150,14 +150,18 @@ func (s *Server) Open(ctx context.Context, bucket, prefix string) (objectstore.B
 	return objectstore.Open(ctx, s.URL(bucket, prefix), objectstore.Options{Credentials: s.Credentials()})
 }
 
-// CreateBucket creates a bucket; one that the server has already is no error.
-func (s *Server) CreateBucket(ctx context.Context, name string) error {
-	client := s3.New(s3.Options{
+func (s *Server) client() *s3.Client {
+	return s3.New(s3.Options{
 		BaseEndpoint: aws.String(s.Endpoint),
 		Region:       s.Region,
 		UsePathStyle: true,
 		Credentials:  credentials.NewStaticCredentialsProvider(s.AccessKey, s.SecretKey, ""),
 	})
+}
+
+// CreateBucket creates a bucket; one that the server has already is no error.
+func (s *Server) CreateBucket(ctx context.Context, name string) error {
+	client := s.client()
 	_, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: &name})
 	if err != nil {
 		if _, herr := client.HeadBucket(ctx, &s3.HeadBucketInput{Bucket: &name}); herr != nil {
@@ -165,6 +169,28 @@ func (s *Server) CreateBucket(ctx context.Context, name string) error {
 		}
 	}
 	return nil
+}
+
+// DeleteBucket deletes a bucket with all its objects, also while a writer adds more.
+func (s *Server) DeleteBucket(ctx context.Context, name string) (err error) {
+	client := s.client()
+	for range 10 {
+		for pages := s3.NewListObjectsV2Paginator(client, &s3.ListObjectsV2Input{Bucket: &name}); pages.HasMorePages(); {
+			page, err := pages.NextPage(ctx)
+			if err != nil {
+				return fmt.Errorf("s3test: list bucket %s: %w", name, err)
+			}
+			for _, o := range page.Contents {
+				if _, err := client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &name, Key: o.Key}); err != nil {
+					return fmt.Errorf("s3test: empty bucket %s: %w", name, err)
+				}
+			}
+		}
+		if _, err = client.DeleteBucket(ctx, &s3.DeleteBucketInput{Bucket: &name}); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("s3test: delete bucket %s: %w", name, err)
 }
 
 // Kill ends the server like a crash. Connections to it are refused until Restart.
