@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -277,7 +276,7 @@ func (c *Controller) ListVolumes(ctx context.Context, r *csi.ListVolumesRequest)
 }
 
 func badToken(token string) error {
-	return status.Error(codes.Aborted, fmt.Sprintf("invalid starting token %.100q", token))
+	return status.Errorf(codes.Aborted, "invalid starting token %.100q", token)
 }
 
 // GetCapacity implements csi.ControllerServer. It reports what is left of the token's quota.

@@ -55,7 +55,8 @@ func (c *Controller) CreateSnapshot(ctx context.Context, r *csi.CreateSnapshotRe
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range earlier {
+	if len(earlier) > 0 {
+		s := earlier[0]
 		if s.VolumeUUID != r.GetSourceVolumeId() {
 			return nil, status.Errorf(codes.AlreadyExists, "snapshot %s exists for volume %s", name, s.Volume)
 		}
