@@ -21,8 +21,8 @@ const MaxHistory = 30 * 24 * time.Hour
 
 // A volume gets an anchor early after so many objects or records, which bounds a replay.
 const (
-	anchorObjects = 512
-	anchorRecords = 1 << 18
+	anchorObjects = 256
+	anchorRecords = 1 << 17
 	anchorPause   = time.Minute // at least, because each anchor walks the map
 )
 
