@@ -317,3 +317,16 @@ func TestMirrorFollowsARepoint(t *testing.T) {
 	}
 	wantLetters(t, restoreElsewhere(t, url, "v"), "ab")
 }
+
+func TestPurgedVolumeIsRestoredFromTheMirror(t *testing.T) {
+	t.Parallel()
+	ctx, n := t.Context(), startNode(t, testConfig(t))
+	writeLetter(t, createVolume(t, n, lettered), 'a')
+	url := addMirror(t, n)
+	waitMirror(t, n)
+	noError(t, n.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}))
+	awaitDeletions(t, n)
+	noError(t, errorOf(n.RestoreVolume(ctx, api.RestoreVolume{From: url, Volume: "v"})))
+	_, v := served(t, "v", n)
+	wantLetters(t, v, "a")
+}

@@ -129,3 +129,17 @@ func FuzzRecord(f *testing.F) {
 		}
 	})
 }
+
+func TestPurgedCloneOutlivesItsPin(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		c := r.clone(v, "c")
+		r.wait(v, c)
+		r.unwatch()
+		r.must(errors.Join(r.engine.Forget(r.ctx, c.ID(), r.set.Tap(r.from), true), v.ReleaseClones(r.ctx), v.DeleteSnapshot(r.ctx, "c")))
+		r.write(v, 60)
+		r.collect(v)
+		r.wait(v)
+		r.rehearse(c.ID(), cache.RestoreOptions{AllowLoss: true})
+	})
+}

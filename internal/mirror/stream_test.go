@@ -235,3 +235,26 @@ func TestLateMarkIsRemoved(t *testing.T) {
 		}
 	})
 }
+
+// The catch-up has made its last check for another owner, and goes on after the restore.
+func TestRestoreDuringACatchUp(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.must(r.mirror.Wait(r.ctx, v.ID()))
+		content := slices.Clone(r.content[v.ID()])
+		r.set.Remove(r.mirror)
+		r.write(v, 120)
+		r.collect(v)
+		gate, began := make(chan struct{}), make(chan struct{}, 1)
+		r.to.Add(faulty.Fault{Op: objectstore.OpPut, Prefix: "volumes/" + v.ID().String() + "/checkpoint/", Action: faulty.Delay, Gate: gate, Began: began})
+		r.start()
+		<-began
+		r.content[v.ID()] = content
+		r.restore(r.second, v.ID(), cache.RestoreOptions{})
+		close(gate)
+		if err := r.mirror.Wait(r.ctx, v.ID()); !errors.Is(err, volumelog.ErrDiverged) {
+			t.Errorf("Wait: %v", err)
+		}
+		r.rehearse(v.ID(), cache.RestoreOptions{})
+	})
+}
