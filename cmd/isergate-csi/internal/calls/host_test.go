@@ -369,6 +369,9 @@ func TestHostCycles(t *testing.T) {
 	check(t, neighbour.write(0))
 	for i := 1; i <= *cycles; i++ {
 		if i == max(*cycles-4, 1) {
+			if n := r.node.logged("--login"); n != portals {
+				t.Errorf("%d logins: each unreachable portal must be tried only once", n)
+			}
 			restore()
 			neighbour.holds(0)
 			neighbour.down()

@@ -116,6 +116,18 @@ func (p *plugin) kill() {
 	}
 }
 
+// logged counts the steps that mention text.
+func (p *plugin) logged(text string) (n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, line := range p.log {
+		if strings.Contains(line, "msg=step") && strings.Contains(line, text) {
+			n++
+		}
+	}
+	return n
+}
+
 // revive starts the process again if it was killed, and reports whether it was.
 func (p *plugin) revive() bool {
 	p.mu.Lock()

@@ -241,7 +241,7 @@ func (n *Node) RepairPaths(ctx context.Context) {
 			n.Plugin.Log.Warn("cannot list staged volumes", "err", err)
 		}
 		for _, e := range entries {
-			if a, err := n.load(e.Name()); err != nil || !host.Incomplete(a) {
+			if a, err := n.load(e.Name()); err != nil || !host.Incomplete(a) || n.Host.Probe(ctx, a) != nil {
 				continue
 			}
 			err := n.Plugin.exclusively(e.Name(), func() error {

@@ -52,7 +52,7 @@ type Host struct {
 	// turn is a lock that a context can give up on. It guards logins, logouts, scans and the fields below.
 	turn       chan struct{}
 	configured bool
-	failed     map[[2]string]time.Time // the last failed login, by target and portal
+	failed     map[[2]string]time.Time // the last failed login or probe, by target and portal
 }
 
 // New returns a Host. It changes nothing until the first Connect.

@@ -19,8 +19,10 @@ const (
 	noSuchObject  = 21
 )
 
-// loginPause keeps a dead portal from delaying every disk by a login timeout.
-const loginPause = 20 * time.Second
+const (
+	probeInterval = 20 * time.Second
+	probeTimeout  = 2 * time.Second
+)
 
 // session is the sysfs directory of an iSCSI session.
 type session string
@@ -51,7 +53,37 @@ func (s session) scsiHost() string {
 	return "/sys/class/scsi_host/" + filepath.Base(filepath.Dir(device))
 }
 
-// loginLocked logs in at each portal that has no session, and returns the failures.
+// Probe lets Connect try a failed portal again once it accepts connections. One without TCP
+// cannot be probed, and is tried anyway.
+func (h *Host) Probe(ctx context.Context, a api.Attachment) error {
+	for _, portal := range a.Portals {
+		key, due := [2]string{a.Target, portal.Address}, false
+		err := h.locked(ctx, func() error {
+			if last, failed := h.failed[key]; failed && time.Since(last) > probeInterval {
+				h.failed[key], due = time.Now(), true
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if !due || slices.Contains(portal.Transports, TCP) && !accepts(ctx, portal.Address) {
+			continue
+		}
+		if err := h.locked(ctx, func() error { delete(h.failed, key); return nil }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func accepts(ctx context.Context, address string) bool {
+	conn, err := (&net.Dialer{Timeout: probeTimeout}).DialContext(ctx, "tcp", address)
+	return err == nil && conn.Close() == nil
+}
+
+// loginLocked logs in at each portal that has no session, and returns the failures. While another
+// portal works, one that has failed is left to Probe: it would delay every disk by a login timeout.
 func (h *Host) loginLocked(ctx context.Context, a api.Attachment) error {
 	transports := []string{h.Transport}
 	if h.Transport == Auto {
@@ -65,7 +97,7 @@ func (h *Host) loginLocked(ctx context.Context, a api.Attachment) error {
 	for _, portal := range a.Portals {
 		key := [2]string{a.Target, portal.Address}
 		if slices.ContainsFunc(sessions, func(s session) bool { return strings.EqualFold(s.portal(), portal.Address) }) ||
-			slices.ContainsFunc(sessions, session.up) && time.Since(h.failed[key]) < loginPause {
+			!h.failed[key].IsZero() && slices.ContainsFunc(sessions, session.up) {
 			continue
 		}
 		var err error
@@ -83,6 +115,8 @@ func (h *Host) loginLocked(ctx context.Context, a api.Attachment) error {
 		if err != nil {
 			h.failed[key] = time.Now()
 			failures = append(failures, err)
+		} else {
+			delete(h.failed, key)
 		}
 	}
 	return errors.Join(failures...)
