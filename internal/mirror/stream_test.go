@@ -258,3 +258,18 @@ func TestRestoreDuringACatchUp(t *testing.T) {
 		r.rehearse(v.ID(), cache.RestoreOptions{})
 	})
 }
+
+// The mark makes the next sync a first copy, which must not spoil the complete one.
+func TestLateMarkKeepsTheCopyRestorable(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.wait(v)
+		r.set.Remove(r.mirror)
+		r.write(v, 60)
+		r.collect(v)
+		r.must(r.second.PutIfAbsent(r.ctx, "incomplete/"+v.ID().String()+".0000000000000001", []byte("late")))
+		r.start()
+		r.wait(v)
+		r.rehearse(v.ID(), cache.RestoreOptions{})
+	})
+}

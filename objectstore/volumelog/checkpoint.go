@@ -109,10 +109,15 @@ func (w *Writer) publish(ctx context.Context, m *Manifest) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	if there.Writer != w.writer && m.Snapshot == uuid.Nil || there.LSN != m.LSN {
+	if !m.sameState(there) {
 		return nil, w.fail(fmt.Errorf("%w: checkpoint %v is of %v at LSN %d", ErrConflict, m.Position, there.Writer, there.LSN))
 	}
 	return there, nil
+}
+
+// sameState reports whether two manifests with one key are attempts to store the same map.
+func (m *Manifest) sameState(other *Manifest) bool {
+	return m.LSN == other.LSN && (m.Writer == other.Writer || m.Snapshot != uuid.Nil)
 }
 
 // ReadCheckpoint yields the entries of m in ascending order of offset, each verified.

@@ -309,10 +309,29 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 			same = unreadable(err) || err == nil && h.Kind == KindFence
 		}
 		if !same {
-			return errDiffers(key)
+			if err := m.checkAttempts(ctx, id, key); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+// checkAttempts returns errDiffers for a key that differs between the buckets, unless both hold a
+// manifest of the same state. A late put can store a second attempt after the first was collected.
+func (m *Mirror) checkAttempts(ctx context.Context, id uuid.UUID, key string) error {
+	if !strings.HasPrefix(key, checkpointPrefix(id)) && !strings.HasPrefix(key, snapshotPrefix(id)) {
+		return errDiffers(key)
+	}
+	var copied *Manifest
+	original, err := readManifestAt(ctx, m.From, key, nil)
+	if err == nil {
+		copied, err = readManifestAt(ctx, m.To, key, nil)
+	}
+	if unreadable(err) || err == nil && !original.sameState(copied) {
+		return errDiffers(key)
+	}
+	return err
 }
 
 // differsError names the key at which a copy departs from its source.
@@ -339,7 +358,7 @@ func (m *Mirror) reserve(ctx context.Context, o objectstore.Info) (release func(
 func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan, plans map[uuid.UUID]*mirrorPlan) (err error) {
 	switch {
 	case p.copied, p.vanished.Load():
-	case p.first:
+	case p.first && !m.mayBeComplete(p):
 		p.copied = true
 		err = m.copyUnordered(ctx, p)
 	case !p.remains || len(p.objects) > 0:
@@ -350,6 +369,12 @@ func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan, plans map[uuid.U
 		return nil
 	}
 	return err
+}
+
+// mayBeComplete reports whether the mark of a first copy may stem from a late request. A gateway may
+// then have shown a watermark for the copy, so it must stay restorable.
+func (m *Mirror) mayBeComplete(p *mirrorPlan) bool {
+	return m.pair != nil && !p.remains && len(p.present) > 0
 }
 
 // copyUnordered copies a volume that cannot be restored from the destination in the meantime.
@@ -452,6 +477,8 @@ func (m *Mirror) write(ctx context.Context, key string, body []byte, present boo
 	}, ErrBadCopy)
 	if errors.Is(err, ErrBadCopy) && !present { // the next run would accept it by its size
 		return errors.Join(err, m.To.Delete(ctx, key))
+	} else if errors.Is(err, ErrBadCopy) {
+		err = m.checkAttempts(ctx, ParseKey(key).Volume, key)
 	}
 	m.Bytes.Add(int64(len(body)))
 	return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -220,4 +221,34 @@ type getHook struct {
 func (b getHook) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
 	b.before(key)
 	return b.Bucket.Get(ctx, key, limit)
+}
+
+// A late PUT can store a second attempt at a checkpoint after the first was copied and collected.
+func TestUpdateAcceptsAnotherAttemptAtACheckpoint(t *testing.T) {
+	for name, change := range map[string]func(*Manifest){
+		"same size":    func(*Manifest) {},
+		"other size":   func(m *Manifest) { m.Name += strings.Repeat("x", 100) },
+		"other writer": func(m *Manifest) { m.Writer = NewIdentity(uuid.New()) },
+	} {
+		from, id := newMemBucket(), uuid.New()
+		o, _ := attach(t, from, id, want(1, 1, 0), "a")
+		o.puts(2)
+		o.checkpoint()
+		to, key := cloneBucket(from), from.keys(checkpointPrefix(id))[0]
+		for range 2 {
+			o.puts(1)
+			o.checkpoint()
+		}
+		m, err := DecodeManifest(from.body(key))
+		wantErr(t, err, nil)
+		m.Attempt = uuid.New()
+		change(m)
+		body, err := m.encodeSigned(nil)
+		wantErr(t, err, nil)
+		from.set(key, body)
+		err = runMirror(t, &Mirror{From: from, To: to, Recheck: true})
+		if foreign := name == "other writer"; foreign && !errors.Is(err, ErrBadCopy) || !foreign && err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
 }
