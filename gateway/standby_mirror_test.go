@@ -103,3 +103,35 @@ func TestHandoverThroughAMirror(t *testing.T) {
 		}
 	})
 }
+
+func TestStandbyOfAReplacedBucketIsNotPromoted(t *testing.T) {
+	for name, move := range map[string]func(*simSite, string) (api.Repointed, error){
+		"switch": func(s *simSite, _ string) (api.Repointed, error) {
+			return s.SwitchToMirror(s.t.Context(), "far", api.SwitchToMirror{})
+		},
+		"repoint": func(s *simSite, to string) (api.Repointed, error) {
+			noError(s.t, s.RemoveMirror(s.t.Context(), "far"))
+			return s.RepointBucket(s.t.Context(), api.RepointBucket{From: s.link.url, To: to})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, func(t *testing.T) {
+				first, toMirror, _ := mirroredPair(t)
+				second := newSimSite(t, first.link.Bucket)
+				noError(t, second.follow(false))
+				if done, err := move(first, toMirror.url); err != nil || !strings.Contains(strings.Join(done.Warnings, " "), "standby follow") {
+					t.Fatalf("%+v, %v", done, err)
+				}
+				first.write("v0", 'b')
+				time.Sleep(30 * time.Second)
+				if s := second.status(); !strings.Contains(s.Behind, toMirror.url) {
+					t.Fatalf("%+v", s)
+				}
+				wantCode(t, errorOf(second.PromoteSite(t.Context(), api.PromoteSite{})), api.CodeConflict, "outdated")
+				noError(t, errorOf(second.FollowSite(t.Context(), api.FollowSite{URL: toMirror.url})))
+				second.promote()
+				second.holds("v0", 'b')
+			})
+		})
+	}
+}

@@ -282,6 +282,7 @@ func (a *Service) SwitchToMirror(ctx context.Context, name string, r api.SwitchT
 	done, err := a.opt.Repoint.Switch(ctx, entry.Source, entry.URL, r.AllowLoss, func() error { return a.moveMirrors(entry.Source, entry.URL) })
 	if err == nil {
 		a.opt.Events.Emit("warning", "mirror_switched", uuid.Nil, fmt.Sprintf("mirror %s has replaced %s", name, entry.Source))
+		done.Warnings = append(done.Warnings, a.redirectStandby(ctx, entry.Source, entry.URL)...)
 	}
 	return done, a.reopenRepointed(ctx, done, err)
 }

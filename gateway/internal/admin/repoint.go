@@ -18,6 +18,7 @@ func (a *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 	done, err := a.opt.Repoint.RepointBucket(ctx, r)
 	if from, _ := objectstore.ParseURL(r.From); err == nil {
 		err = a.moveMirrors(from.String(), done.Bucket)
+		done.Warnings = append(done.Warnings, a.redirectStandby(ctx, from.String(), done.Bucket)...)
 	}
 	return done, a.reopenRepointed(ctx, done, err)
 }

@@ -27,6 +27,9 @@ var _ api.StandbyService = (*Service)(nil)
 // pollWait bounds how long a status waits for the bucket. It is below peerTimeout.
 const pollWait = 1500 * time.Millisecond
 
+// redirectWait bounds how long a switch waits for the old bucket, which may be lost.
+const redirectWait = 5 * time.Second
+
 type standbyState struct {
 	publisher *standby.Publisher
 	follower  *standby.Follower
@@ -214,6 +217,28 @@ func (a *Service) publishNow(ctx context.Context) (warnings []string) {
 		warnings = append(warnings, "nothing is published in "+url+" yet, and the gateway keeps trying: "+failed[url].Error())
 	}
 	return warnings
+}
+
+// redirectStandby tells a standby that the volumes have left the bucket that it follows. Promoted
+// there, it would serve outdated data and fence nothing. It returns a warning for the operator.
+func (a *Service) redirectStandby(ctx context.Context, from, to string) []string {
+	site := a.opt.Catalog.State().Standby
+	if site.Claim == uuid.Nil || slices.ContainsFunc(standbySource{a}.Destinations(), func(d standby.Destination) bool { return d.URL == from }) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, redirectWait)
+	defer cancel()
+	b, err := a.opt.Buckets.Open(ctx, from)
+	if err == nil {
+		err = standby.MarkMoved(ctx, b, a.opt.Keys, site, to)
+	}
+	if err != nil {
+		a.opt.Logger.Warn("cannot record the move in the old bucket", "bucket", from, "err", err)
+	}
+	if site.Role != catalog.Publishing {
+		return nil
+	}
+	return []string{"a standby that follows " + api.ReadableURLs(from) + ` is no longer kept current: run "isergate standby follow" there with the new URL`}
 }
 
 // StopStandby implements api.StandbyService. A site keeps its claim, so that it can publish again.

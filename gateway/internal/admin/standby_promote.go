@@ -63,8 +63,8 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	}
 	out.Targets, out.Lossless = len(site.Export.Targets), site.HandedOver
 	out.Warnings = slices.Concat(out.Warnings, site.Warnings(), imported.Warnings)
-	if site.MirrorOf != "" && !site.HandedOver {
-		out.Warnings = append(out.Warnings, "the former site is NOT fenced: it can go on writing to "+site.MirrorOf+"; stop it, or cut its initiators off")
+	if elsewhere := cmp.Or(site.MovedTo, site.MirrorOf); elsewhere != "" && !site.HandedOver {
+		out.Warnings = append(out.Warnings, "the former site is NOT fenced: it can go on writing to "+elsewhere+"; stop it, or cut its initiators off")
 	}
 	if out.Failed > 0 {
 		return out, nil
@@ -88,7 +88,9 @@ func (a *Service) beginPromotion(ctx context.Context, was catalog.Standby, url s
 		if err := a.checkCancel(ctx, was); err != nil && !force {
 			return was, err
 		}
-	} else if why := site.Unfenced(); why != "" && !force {
+	} else if why := site.Unfenced(); site.MovedTo != "" && !force {
+		return was, conflict("nothing was promoted: %s. If that bucket is lost and no other site serves the volumes, repeat with --force", why)
+	} else if why != "" && !force {
 		return was, conflict("nothing was promoted: %s. Make sure that no other site serves the volumes, then repeat with --force", why)
 	}
 	if held := a.held(site); len(held) > 0 && !cancels {

@@ -233,7 +233,7 @@ func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l lis
 		return err
 	}
 	state := p.source.State()
-	if state.Standby != o.site {
+	if state.Standby != o.site || !slices.Contains(p.source.Destinations(), o.Destination) {
 		return errRoleChanged
 	}
 	config := p.Config(&state, o.Destination)

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -58,6 +59,8 @@ type Config struct {
 	// HandoverTo is the bucket that a handover goes to. Only there is HandedOver set at its end.
 	HandoverTo string `json:"handover_to,omitempty"`
 	HandedOver bool   `json:"handed_over,omitempty"`
+	// MovedTo is the bucket that has replaced this one, which is no longer updated.
+	MovedTo string `json:"moved_to,omitempty"`
 }
 
 // Volume is what a catalogue entry needs beyond the volume's own records.
@@ -226,6 +229,8 @@ func (s *Site) Unfenced() string {
 	switch {
 	case s.Claimed > s.Term:
 		return "another site has begun a promotion, and may not have finished"
+	case s.MovedTo != "":
+		return s.moved()
 	case s.HandedOver:
 		return ""
 	case s.HandoverTo != "":
@@ -234,6 +239,10 @@ func (s *Site) Unfenced() string {
 		return "the bucket is a mirror, so a promotion cannot fence the active site, which writes to " + api.ReadableURLs(s.MirrorOf)
 	}
 	return ""
+}
+
+func (s *Site) moved() string {
+	return "the active site has moved its volumes to " + api.ReadableURLs(s.MovedTo) + `, so this bucket is outdated: run "isergate standby follow" with that URL`
 }
 
 // Warnings lists what a promotion could not bring back.
@@ -275,6 +284,31 @@ func MarkHandover(ctx context.Context, b objectstore.Bucket, keys *volumelog.Key
 		s.HandoverTo, s.HandedOver = site.URL, complete
 		if _, err = l.replace(ctx, b, configName, site.Term, s.Config, keys); !errors.Is(err, volumelog.ErrSiteKeyTaken) {
 			return err // otherwise a publisher's last revision has arrived meanwhile
+		}
+	}
+}
+
+// MarkMoved records in a site's former bucket that its volumes are now in another. It changes nothing
+// if the bucket is empty, or if another site publishes there.
+func MarkMoved(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby, to string) error {
+	for {
+		l, err := list(ctx, b)
+		if err != nil || l.newest(configName).Term != site.Term {
+			return err
+		}
+		if err := l.claim(ctx, b, site); err != nil {
+			return err
+		}
+		s, err := l.site(ctx, b, keys)
+		if err == nil {
+			s.MovedTo = to
+			_, err = l.replace(ctx, b, configName, site.Term, s.Config, keys)
+		}
+		if !errors.Is(err, volumelog.ErrSiteKeyTaken) && !errors.Is(err, objectstore.ErrNotFound) {
+			return err // otherwise a publisher's last revision has arrived meanwhile
+		}
+		if err := backoff.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return err
 		}
 	}
 }

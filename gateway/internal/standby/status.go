@@ -57,6 +57,8 @@ func (s *session) health() api.StandbyHealth {
 	switch {
 	case !s.failing.IsZero() && time.Since(s.failing) >= behindAfter:
 		return behind(s.failing, "cannot read %s: %v", api.ReadableURLs(s.url), s.err)
+	case s.site != nil && s.site.MovedTo != "":
+		return behind(heard, "%s", s.site.moved())
 	case s.site != nil && !s.site.HandedOver && time.Since(heard) >= silentAfter:
 		return behind(heard, "the active site has stopped reporting: it is down, cannot reach the bucket, or no longer publishes")
 	}
