@@ -135,3 +135,25 @@ func TestStandbyOfAReplacedBucketIsNotPromoted(t *testing.T) {
 		})
 	}
 }
+
+func TestHandoverWithoutItsMirrorIsCorrected(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, _, second := mirroredPair(t)
+		ctx, toMirror := t.Context(), api.HandOverSite{To: "far"}
+		first.write("v0", 'b')
+		if s, err := first.HandOverSite(ctx, api.HandOverSite{}); err != nil || !strings.Contains(strings.Join(s.Warnings, " "), "--to NAME") {
+			t.Fatalf("%+v, %v", s, err)
+		}
+		wantCode(t, errorOf(first.HandOverSite(ctx, toMirror)), api.CodeConflict, "not to mirror far")
+		first.promote()
+		for range 2 {
+			if s, err := first.HandOverSite(ctx, toMirror); err != nil || len(s.Warnings) > 0 {
+				t.Fatalf("%+v, %v", s, err)
+			}
+		}
+		if p := second.promote(); !p.Lossless {
+			t.Fatalf("%+v", p)
+		}
+		second.holds("v0", 'b')
+	})
+}

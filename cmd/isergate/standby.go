@@ -99,6 +99,9 @@ The command can be repeated after a failure. "isergate standby promote" at this 
 			if stop(); err != nil {
 				return err
 			}
+			for _, text := range s.Warnings {
+				c.warn("%s", text)
+			}
 			return c.print(s, func(w io.Writer) {
 				fmt.Fprintf(w, "Handed over %s and %s. This site is a standby.\n", units.Count(len(s.Volumes), "volume"), units.Count(s.Targets, "target"))
 				fmt.Fprintln(w, `Run "isergate standby promote" at the other site.`)

@@ -48,9 +48,13 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 		return none, errUnfinished(role.Role)
 	case catalog.Following:
 		if out, err := a.Standby(ctx); out.HandedOver || err != nil {
-			return out, err
+			return out, cmp.Or(err, a.checkRepeatedTo(role, r.To))
 		}
 		return none, conflict("this site is a standby: run the command at the active site")
+	case catalog.HandingOver:
+		if err := a.checkRepeatedTo(role, r.To); err != nil {
+			return none, err
+		}
 	case catalog.Publishing:
 		if role, err = a.beginHandover(waiting, role, r); err != nil {
 			return none, fmt.Errorf("nothing was handed over: %w", explain(err))
@@ -59,7 +63,31 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 	if err := a.finishHandover(waiting, role); err != nil {
 		return none, fmt.Errorf(`the handover is unfinished, and the targets are offline: %w; repeat the command, or cancel it with "isergate standby promote"`, explain(err))
 	}
-	return a.beginFollowing(ctx)
+	out, err := a.beginFollowing(ctx)
+	var passed []string
+	for _, m := range a.opt.Catalog.State().Mirrors {
+		if !m.Switched && m.Source == role.URL {
+			passed = append(passed, m.Name)
+		}
+	}
+	if len(passed) > 0 {
+		out.Warnings = append(out.Warnings, "the handover did not wait for "+units.Names("mirror", passed)+
+			`. If the standby follows a mirror, run "isergate standby promote" here, and hand over again with --to NAME`)
+	}
+	return out, err
+}
+
+// checkRepeatedTo refuses to repeat a handover with another destination, which would have no effect.
+func (a *Service) checkRepeatedTo(role catalog.Standby, to string) error {
+	if to == "" {
+		return nil
+	}
+	state := a.opt.Catalog.State()
+	m, err := findMirror(&state, to)
+	if err == nil && m.URL != role.URL {
+		return conflict(`the handover went to %s, not to mirror %s: cancel it with "isergate standby promote" at this site, and then repeat this command`, api.ReadableURLs(role.URL), to)
+	}
+	return err
 }
 
 func (a *Service) beginHandover(ctx context.Context, was catalog.Standby, r api.HandOverSite) (catalog.Standby, error) {
