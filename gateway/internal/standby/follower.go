@@ -29,7 +29,7 @@ type FollowerOptions struct {
 	Nodes  func() []uuid.UUID
 	Engine *cache.Engine
 	// Follow is Engine.Follow, unless the volume is being added to this site.
-	Follow func(cache.VolumeConfig) (*cache.Follower, error)
+	Follow func(context.Context, cache.VolumeConfig) (*cache.Follower, error)
 	// Open returns a read-only bucket, which the follower closes.
 	Open   func(ctx context.Context, url string) (objectstore.Bucket, error)
 	Keys   *volumelog.KeyRing

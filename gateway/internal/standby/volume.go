@@ -122,7 +122,7 @@ func (v *volume) catchUp(ctx context.Context) error {
 	began, name, want, f := time.Now(), v.name, v.news, v.follower
 	s.mu.Unlock()
 	if f == nil {
-		f, err = s.opt.Follow(cache.VolumeConfig{ID: v.id, Name: name, Bucket: s.bucket})
+		f, err = s.opt.Follow(ctx, cache.VolumeConfig{ID: v.id, Name: name, Bucket: s.bucket})
 	}
 	if want.Trouble != "" {
 		err = errors.New(want.Trouble)

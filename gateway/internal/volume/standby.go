@@ -8,8 +8,16 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 )
 
-// Follow opens a follower of another site's volume, unless this site has it or is restoring it.
-func (s *Set) Follow(config cache.VolumeConfig) (*cache.Follower, error) {
+// Follow opens a follower of another site's volume, unless this site has it or is restoring it. It
+// waits until a copy that this site has given up is dropped.
+func (s *Set) Follow(ctx context.Context, config cache.VolumeConfig) (*cache.Follower, error) {
+	if err := s.await(ctx, func() bool {
+		s.mu.RLock()
+		defer s.mu.RUnlock()
+		return s.volumes[config.ID] == nil && s.leaving[config.ID] == nil
+	}); err != nil {
+		return nil, err
+	}
 	release, err := s.reserve(catalog.Volume{ID: config.ID, Name: config.ID.String()})
 	if err != nil {
 		return nil, err
