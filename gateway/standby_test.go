@@ -504,3 +504,18 @@ func TestSwitchOverAndBack(t *testing.T) {
 		})
 	})
 }
+
+func TestPromotionWarnsOfARunningSite(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		for _, running := range []bool{true, false} {
+			active, standby := simPair(t, 1)
+			if !running {
+				stopNode(t, active.Node)
+			}
+			time.Sleep(170 * time.Second)
+			if p := standby.promote(); strings.Contains(strings.Join(p.Warnings, " "), "may still be running") != running {
+				t.Errorf("running: %v, warnings: %q", running, p.Warnings)
+			}
+		}
+	})
+}

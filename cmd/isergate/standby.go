@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"regexp"
 	"slices"
 	"time"
 
@@ -128,7 +129,7 @@ uploaded are lost: see "isergate standby status" first. The command can be repea
 			if stop(); err != nil {
 				return err
 			}
-			for _, text := range p.Warnings {
+			for _, text := range mergeWarnings(p.Warnings) {
 				c.warn("%s", text)
 			}
 			for _, v := range p.Volumes {
@@ -147,6 +148,28 @@ uploaded are lost: see "isergate standby status" first. The command can be repea
 	return cmd
 }
 
+var volumeWarning = regexp.MustCompile(`^volume ([^ :]+)([ :].*)$`)
+
+// mergeWarnings joins the warnings that differ only in the name of their volume.
+func mergeWarnings(all []string) (merged []string) {
+	names := map[string][]string{}
+	for _, text := range all {
+		if m := volumeWarning.FindStringSubmatch(text); m != nil {
+			names[m[2]] = append(names[m[2]], m[1])
+		}
+	}
+	for _, text := range all {
+		m := volumeWarning.FindStringSubmatch(text)
+		if m == nil || len(names[m[2]]) == 1 {
+			merged = append(merged, text)
+		} else if same := names[m[2]]; same != nil {
+			merged = append(merged, fmt.Sprintf("each of %d volumes%s (%s)", len(same), m[2], list(slices.Sorted(slices.Values(same)))))
+			delete(names, m[2])
+		}
+	}
+	return merged
+}
+
 func printPromoted(w io.Writer, p api.Promoted) {
 	if len(p.Volumes) == 0 && p.Targets == 0 {
 		fmt.Fprintln(w, "This site is active.")
@@ -160,7 +183,7 @@ func printPromoted(w io.Writer, p api.Promoted) {
 	}
 	loss := "Later writes, if any, are not included."
 	if p.Lossless {
-		loss = "The other site had handed over, so nothing is lost."
+		loss = "They had been handed over, so nothing is lost."
 	}
 	fmt.Fprintf(w, "Took over %s and %s. %s\n", units.Count(len(p.Volumes)-p.Failed, "volume"), units.Count(p.Targets, "target"), loss)
 }
@@ -199,7 +222,11 @@ func (c *cli) printStandby(s api.Standby, err error) error {
 
 func printFollowed(w io.Writer, s api.Standby) {
 	var worst api.StandbyVolume
+	ready := 0
 	for _, v := range s.Volumes {
+		if v.State == "current" {
+			ready++
+		}
 		worst.LossSeconds, worst.LossBytes = max(worst.LossSeconds, v.LossSeconds), worst.LossBytes+v.LossBytes
 	}
 	switch {
@@ -211,12 +238,12 @@ func printFollowed(w io.Writer, s api.Standby) {
 		row(w, "Would lose", "unknown")
 	default:
 		row(w, "Active site", "last reported "+wholeSeconds(*s.ReportAgeSeconds)+" ago")
-		row(w, "Would lose", lossOf(worst)+" as of that report, and later writes that have not reached the bucket")
+		row(w, "Would lose", lossOf(worst)+" as of that report; later writes are lost unless they have reached the bucket")
 	}
 	if s.Unfenced != "" {
 		row(w, "Fencing", "NOT possible: "+s.Unfenced)
 	}
-	row(w, "Ready", units.Count(len(s.Volumes), "volume")+", "+units.Count(s.Targets, "target"))
+	row(w, "Ready", fmt.Sprintf("%d of %s, %s", ready, units.Count(len(s.Volumes), "volume"), units.Count(s.Targets, "target")))
 	if len(s.Volumes) == 0 {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
@@ -19,6 +20,9 @@ import (
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
+
+// mayRunAge is the oldest that the last report of a running site gets, with some slack.
+const mayRunAge = 90 * time.Second
 
 // PromoteSite implements api.StandbyService. It commits the role, claims the next term, restores
 // the volumes, imports the configuration and begins to publish. Each of these can be repeated.
@@ -44,6 +48,7 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	if err != nil {
 		return out, err
 	}
+	reportAge := a.standby.follower.Status().ReportAgeSeconds
 	site, err := a.readSite(ctx, bucket)
 	if err == nil && role.Role != catalog.Promoting {
 		role, err = a.beginPromotion(ctx, role, url, site, r.Force)
@@ -65,6 +70,9 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	out.Warnings = slices.Concat(out.Warnings, site.Warnings(), imported.Warnings)
 	if elsewhere := cmp.Or(site.MovedTo, site.MirrorOf); elsewhere != "" && !site.HandedOver {
 		out.Warnings = append(out.Warnings, "the former site is NOT fenced: it can go on writing to "+elsewhere+"; stop it, or cut its initiators off")
+	} else if reportAge != nil && *reportAge < mayRunAge.Seconds() && !site.HandedOver {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("the former site reported %.0fs before the promotion, and may still be running: "+
+			"stop its initiators now, because this site does not get the writes that it still acknowledges", *reportAge))
 	}
 	if out.Failed > 0 {
 		return out, nil
