@@ -110,6 +110,8 @@ including later ones.
 			if v, err = node.Volume(ctx, volume); err == nil {
 				r.At, err = at.in(v)
 			}
+		} else if err != nil && !at.given {
+			err = fmt.Errorf("%w, or VOLUME --at TIME", err)
 		}
 		if err != nil {
 			return err

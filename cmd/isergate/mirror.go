@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +29,7 @@ func (c *cli) mirror() *cobra.Command {
 				row(w, "NAME", "URL", "STATE", "CURRENT", "LAG", "DELETE AFTER", "ERROR")
 				for _, m := range all {
 					row(w, m.Name, api.ReadableURLs(m.URL), m.State, fmt.Sprintf("%d of %d", m.VolumesCurrent, m.Volumes),
-						wholeSeconds(m.LagSeconds), wholeSeconds(m.DeleteAfterSeconds), dash(shorten(m.Error, 200)))
+						wholeSeconds(m.LagSeconds), deleteAfter(m), dash(shorten(m.Error, 200)))
 				}
 			})
 		}),
@@ -43,6 +44,10 @@ func (c *cli) mirror() *cobra.Command {
 		}),
 	}
 	return group("mirror", "Keep a second bucket current", c.mirrorAdd(), show, c.mirrorWait(), c.mirrorSet(), c.mirrorSwitch(), remove)
+}
+
+func deleteAfter(m api.Mirror) string {
+	return units.FormatDuration(time.Duration(m.DeleteAfterSeconds * float64(time.Second)))
 }
 
 // mirrorFlags adds the flags of a mirror's settings. The result returns those that were given.
@@ -114,7 +119,7 @@ waits for the copy. In a cluster, run it once, on any node.`,
 			return err
 		}
 		return c.print(m, func(w io.Writer) {
-			fmt.Fprintf(w, "Mirror %s added; deletions reach it after %s. To wait for the first copy, run: isergate mirror wait %[1]s\n", m.Name, wholeSeconds(m.DeleteAfterSeconds))
+			fmt.Fprintf(w, "Mirror %s added; deletions reach it after %s. To wait for the first copy, run: isergate mirror wait %[1]s\n", m.Name, deleteAfter(m))
 		})
 	})
 	return cmd
@@ -185,7 +190,12 @@ reads of those blocks fail, and the volume is degraded until they are overwritte
 				c.warn("%s", warning)
 			}
 			return c.print(done, func(w io.Writer) {
-				fmt.Fprintf(w, "Switched to %s: %s. Kept a backlog of %s.\n", done.Bucket, list(done.Volumes), size(done.BacklogBytes))
+				if len(done.Volumes) == 0 {
+					fmt.Fprintf(w, "No volume was left to switch to %s.\n", api.ReadableURLs(done.Bucket))
+				} else {
+					names := units.Names("volume", slices.Sorted(slices.Values(done.Volumes)))
+					fmt.Fprintf(w, "Switched %s to %s. Kept a backlog of %s.\n", names, api.ReadableURLs(done.Bucket), size(done.BacklogBytes))
+				}
 				fmt.Fprintln(w, `To have two copies again, run "isergate mirror add" with another bucket.`)
 			})
 		}),
