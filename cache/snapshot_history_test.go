@@ -155,6 +155,21 @@ func TestHistoryUnderWrongClocks(t *testing.T) {
 			})
 		})
 	}
+	t.Run("back after an idle owner's crash", func(t *testing.T) {
+		withHistory(t, 24*time.Hour, func(t *testing.T, r *historyRig) {
+			r.change("b___", 10*time.Hour)
+			idle := r.now()
+			next := r.w.crash(rand.New(rand.NewPCG(1, 1)))
+			_ = r.e.Close(t.Context())
+			next.clock = r.now
+			r.skew.Store(int64(-years))
+			r.familyRig = newFamilySite(t, next)
+			r.v = r.open(1)
+			r.change("c___", 4*time.Hour)
+			r.skew.Store(0)
+			r.wantPast(idle, "baaa")
+		})
+	})
 	t.Run("a time that occurs twice", func(t *testing.T) {
 		withHistory(t, 24*time.Hour, func(t *testing.T, r *historyRig) {
 			first, second := r.change("b___", 20*time.Minute), r.change("c___", 20*time.Minute)

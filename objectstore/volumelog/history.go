@@ -172,7 +172,8 @@ func FindPast(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Key
 				length = pause // a former owner's time after its last anchor is not counted
 			}
 			// The clock may have stepped in between, so judge by its reading at either end.
-			if !within(at, a.Time, until) && !within(at, a.Time, a.Time.Add(length)) && !within(at, until.Add(-length), until) {
+			unbounded := to.Epoch != a.Position.Epoch && until.Before(a.Time) // neither the clock nor Elapsed tells the length
+			if !unbounded && !within(at, a.Time, until) && !within(at, a.Time, a.Time.Add(length)) && !within(at, until.Add(-length), until) {
 				continue
 			}
 		}
