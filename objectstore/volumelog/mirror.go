@@ -53,6 +53,7 @@ type Mirrored struct {
 // mirrorPlan is what one pass copies of a volume.
 type mirrorPlan struct {
 	Mirrored
+	term       Term               // of the owner that makes the copy, if it is one
 	end        Position           // of the source's readable log
 	remains    bool               // no volume to restore: it is purged, or its log was never opened
 	first      bool               // the destination has no complete copy of the volume

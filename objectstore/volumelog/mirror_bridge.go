@@ -57,6 +57,10 @@ func (u *updater) bridge(ctx context.Context) error {
 	} else if key := LogKey(id, Position{Epoch: later}); later != 0 && u.p.present[key].Key == "" && !fenced[key] {
 		return errDiffers(key)
 	}
+	// It would also lead readers past the fences of a successor's update, into a gap.
+	if err := u.p.term.check(ctx, u.From, id); err != nil {
+		return err
+	}
 	if err := u.copyWhere(ctx, func(key string) bool { return key == c.manifest.Key() }); err != nil {
 		return err
 	}

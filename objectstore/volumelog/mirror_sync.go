@@ -56,10 +56,9 @@ func (b *Pair) Sync(ctx context.Context, id uuid.UUID, epoch uint64) (Synced, er
 // syncOnce makes one pass. With again, the source has collected what the pass had planned to copy.
 func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Synced, again bool, err error) {
 	m := &Mirror{From: steady(b.From), To: steady(b.To), pair: b}
-	if epoch != 0 {
-		if err := (Term{Epoch: epoch, Open: true}).check(ctx, m.From, id); err != nil {
-			return s, false, err
-		}
+	term := Term{Epoch: epoch, Open: epoch != 0}
+	if err := term.check(ctx, m.From, id); err != nil {
+		return s, false, err
 	}
 	if _, err := b.sharedOwner(ctx, id); err != nil && !errors.Is(err, ErrPurged) {
 		return s, false, err
@@ -69,6 +68,7 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 		return s, false, err
 	}
 	p := plans[id]
+	p.term = term
 	switch {
 	case p.Err == nil && epoch != 0 && p.end.Epoch != epoch:
 		return s, false, fmt.Errorf("%w: the log has left epoch %d", ErrFenced, epoch)
@@ -100,7 +100,10 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 	if p.first && p.remains {
 		err = UnmarkIncomplete(ctx, m.To, id)
 	} else if p.first {
-		err = unmarkUpTo(ctx, m.To, id, p.end.Epoch)
+		// A successor that has seen the mark makes its own first copy, which no watermark may rely on.
+		if err = unmarkUpTo(ctx, m.To, id, p.end.Epoch); err == nil {
+			err = term.check(ctx, m.From, id)
+		}
 	}
 	return s, false, err
 }

@@ -49,19 +49,24 @@ func (m *Mirror) update(ctx context.Context, p *mirrorPlan, plans map[uuid.UUID]
 
 func (u *updater) run(ctx context.Context) error {
 	id := u.p.ID
-	if err := u.begin(ctx); unreadable(err) { // there is nothing to protect, and the rest may repair it
-		return u.copyUnordered(ctx, u.p)
-	} else if err != nil {
-		return err
-	}
-	if err := u.updateReleasedClones(ctx); err != nil {
-		return err
+	broken := u.begin(ctx)
+	if broken != nil && !unreadable(broken) {
+		return broken
+	} else if broken == nil {
+		if err := u.updateReleasedClones(ctx); err != nil {
+			return err
+		}
 	}
 	// No reader looks at these until the log or a checkpoint refers to them.
 	for _, prefix := range []string{partPrefix(id), snapshotPrefix(id), unreadablePrefix(id), diskPrefix(id) + Position{1, 1}.path()} {
 		if err := u.copyWhere(ctx, func(key string) bool { return strings.HasPrefix(key, prefix) }); err != nil {
 			return err
 		}
+	}
+	if broken != nil { // there is nothing to protect, and the rest may repair it
+		copied := func(o objectstore.Info) bool { return u.missing[o.Key].Key == "" }
+		u.p.objects, u.p.manifests = slices.DeleteFunc(u.p.objects, copied), slices.DeleteFunc(u.p.manifests, copied)
+		return u.copyUnordered(ctx, u.p)
 	}
 	if err := u.bridge(ctx); err != nil {
 		return err

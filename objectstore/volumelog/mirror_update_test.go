@@ -252,3 +252,47 @@ func TestUpdateAcceptsAnotherAttemptAtACheckpoint(t *testing.T) {
 		}
 	}
 }
+
+// syncOvertaken syncs the source of outrun as its owner, and opens the next epoch during the copy.
+func syncOvertaken(t *testing.T, from, to *memBucket, id uuid.UUID) error {
+	failover := sync.OnceFunc(func() { attach(t, from, id, want(5, 1, 18), "d") })
+	pair := &Pair{To: to, Reserve: func(context.Context, int64) (func(), error) { return func() {}, nil }}
+	pair.From = getHook{from, func(key string) {
+		if key == LogKey(id, Position{2, 3}) {
+			failover()
+		}
+	}}
+	_, err := pair.Sync(t.Context(), id, 4)
+	return err
+}
+
+// The successor may have closed the copy's log at another place.
+func TestFormerOwnerPutsNoCheckpointInTheCopy(t *testing.T) {
+	from, to, id := outrun(t, true)
+	wantErr(t, syncOvertaken(t, from, to, id), ErrFenced)
+	if keys := to.keys(checkpointPrefix(id)); len(keys) > 0 {
+		t.Errorf("it put %v", keys)
+	}
+}
+
+// The successor may have begun its own first copy, in any order.
+func TestFormerOwnerReportsNoFirstCopy(t *testing.T) {
+	from, _, id := outrun(t, true)
+	wantErr(t, syncOvertaken(t, from, newMemBucket(), id), ErrFenced)
+}
+
+// Its log may become readable at any point, and must not announce a missing snapshot then.
+func TestRepairOfACopyBeginsWithSnapshots(t *testing.T) {
+	from, to, id := outrun(t, true)
+	to.set(LogKey(id, Position{Epoch: 4}), from.body(LogKey(id, Position{Epoch: 4})))
+	snapshot := SnapshotKey(id, Position{4, 1})
+	from.set(snapshot, []byte("manifest"))
+	synctest.Test(t, func(t *testing.T) {
+		checked := &shuffled{memBucket: to, rng: rand.New(rand.NewPCG(1, 0)), check: func(key string) {
+			if strings.HasPrefix(key, logPrefix(id)) && to.body(snapshot) == nil {
+				t.Errorf("%s precedes the snapshot", key)
+			}
+		}}
+		wantErr(t, runMirror(t, &Mirror{From: from, To: checked}), nil)
+	})
+}

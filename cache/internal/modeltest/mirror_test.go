@@ -3,6 +3,7 @@ package modeltest
 import (
 	"context"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -35,7 +36,7 @@ func (w *world) newMirrors(n *node) *mirror.Set {
 // addMirror gives the first bucket a mirror, which has the same kinds of faults.
 func (w *world) addMirror() {
 	w.mirror = w.newStore(rand.New(rand.NewPCG(w.rng.Uint64(), 3)))
-	w.deleteAfter = pick(w, 0, 0, 2*time.Second, time.Hour)
+	w.deleteAfter = pick(w, 0, 0, 2*time.Second, 5*time.Minute)
 	for _, n := range w.nodes {
 		w.startMirror(n)
 	}
@@ -77,9 +78,17 @@ func (w *world) drillMirror(v *volume) {
 func (w *world) awaitMirror(v *volume) {
 	w.upload(v)
 	stored := v.served().Status().Watermarks.Object.LSN
-	ctx, cancel := context.WithTimeout(w.ctx, timeout)
-	defer cancel()
-	w.must("wait for the mirror", w.nodes[v.owner].mirror.Wait(ctx, v.config.ID))
+	wait := func(d time.Duration) error {
+		ctx, cancel := context.WithTimeout(w.ctx, d)
+		defer cancel()
+		return w.nodes[v.owner].mirror.Wait(ctx, v.config.ID)
+	}
+	err := wait(timeout)
+	if err != nil && strings.Contains(err.Error(), "until the purge reaches the copy") {
+		w.count("clone that waits for its parent's purge")
+		err = wait(w.deleteAfter)
+	}
+	w.must("wait for the mirror", err)
 	if w.noteMirror(); v.mirrored < stored {
 		w.fatalf("after a wait, the mirror of %s shows LSN %d instead of %d", v.config.Name, v.mirrored, stored)
 	}
