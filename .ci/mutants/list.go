@@ -76,8 +76,8 @@ var mutants = []mutant{
 	{
 		name: "driver: a reply names what is outside the scope",
 		file: "gateway/api/confine.go",
-		from: "return c.redact(result), redactError(err)",
-		to:   "return result, redactError(err)",
+		from: "return c.redact(result), redactError(err, v.Name)",
+		to:   "return result, redactError(err, v.Name)",
 		test: test{pkg: "./gateway", run: "TestScopedTokenOnEveryRoute/standalone"},
 	},
 

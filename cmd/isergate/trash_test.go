@@ -23,6 +23,8 @@ func TestTrashCommands(t *testing.T) {
 	if out := s.ok("volume list", "test"); strings.Contains(out, "db") {
 		t.Errorf("a deleted volume is listed:\n%s", out)
 	}
+	s.exits(exitFailed, "volume show db", "volume list --deleted")
+	s.exits(exitFailed, "snapshot label db@s --retain=false", "volume list --deleted")
 	s.ok("volume list --deleted", "db.deleted-")
 	s.exits(exitFailed, "volume undelete none", "volume restore")
 	s.ok("volume undelete db --as back", "Volume back")

@@ -81,11 +81,11 @@ func (o *Options) dispatchInScope(e *endpoint, r request) (result any, err error
 	}
 	c := &scopedCall{request: r, Scope: r.principal.Scope, router: o.Router, scopes: o.Router.(ScopeRouter)}
 	c.ctx = context.WithValue(c.ctx, scopeKey{}, c.Scope)
+	var v Volume // of the path, if any
 	if strings.HasPrefix(e.Path, "/v1/volumes/{name}") && e.pattern() != undeleteRoute {
 		// From here on the volume goes by its UUID, which no other volume can take meanwhile.
 		name, _, _ := strings.Cut(c.args[0], "@")
-		v, err := c.own(name)
-		if err != nil {
+		if v, err = c.own(name); err != nil {
 			return nil, err
 		}
 		c.args = append([]string{v.UUID + c.args[0][len(name):]}, c.args[1:]...)
@@ -96,7 +96,7 @@ func (o *Options) dispatchInScope(e *endpoint, r request) (result any, err error
 		}
 	}
 	result, err = o.dispatch(e, c.request)
-	return c.redact(result), redactError(err)
+	return c.redact(result), redactError(err, v.Name)
 }
 
 // own returns a volume of the scope. A UUID outside it looks like one that does not exist.
@@ -228,11 +228,15 @@ func (c *scopedCall) redactSnapshot(s Snapshot) Snapshot {
 	return s
 }
 
-// redactError replaces the messages that name a target or a host.
-func redactError(err error) error {
+// redactError replaces the messages that name a target or a host. The volume's name may be empty.
+func redactError(err error, volume string) error {
 	switch reason := ReasonOf(err); reason {
 	case ReasonVolumeMapped, ReasonSnapshotMapped, ReasonVolumeAttached:
-		return Errorf(CodeConflict, `the volume or snapshot is in use: see "isergate volume attachments", or ask an administrator to unmap it`).Because(reason)
+		subject := "the volume"
+		if volume != "" {
+			subject = "volume " + volume
+		}
+		return Errorf(CodeConflict, `%s or one of its snapshots is in use: see "isergate volume attachments", or ask an administrator to unmap it`, subject).Because(reason)
 	}
 	return err
 }

@@ -223,12 +223,13 @@ func (a *Service) removeAttachments(ctx context.Context, disk, host string) (out
 		return out, invalid("a volume and a snapshot are required: use VOLUME@SNAPSHOT")
 	}
 	var id uuid.UUID
+	shown := name // which may be a UUID
 	if err := a.update(func(s *catalog.State) error {
 		entry, err := find(s, name)
 		if err != nil {
 			return err
 		}
-		id, out.Removed = entry.ID, nil
+		id, shown, out.Removed = entry.ID, entry.Name, nil
 		for i := range s.Targets {
 			t := &s.Targets[i]
 			if t.Host == "" || host != "" && t.Host != host {
@@ -250,7 +251,7 @@ func (a *Service) removeAttachments(ctx context.Context, disk, host string) (out
 		return api.Detached{}, err
 	}
 	if err := a.fence(ctx, id); err != nil && !isSnapshot {
-		return api.Detached{}, api.Errorf(api.CodeUnavailable, "volume %s is detached, but the host may still write to it: %w: retry", name, err)
+		return api.Detached{}, api.Errorf(api.CodeUnavailable, "volume %s is detached, but the host may still write to it: %w: retry", shown, err)
 	}
 	return out, nil
 }

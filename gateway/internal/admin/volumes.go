@@ -29,6 +29,9 @@ func find(s *catalog.State, name string) (*catalog.Volume, error) {
 		// Not ReasonVolumeNotFound, with which an idempotent deletion would succeed.
 		return nil, notFound(`there is no volume %q, which is a snapshot's name: see "isergate snapshot list" and "isergate snapshot delete"`, name)
 	}
+	if entry == nil && name != "" && slices.ContainsFunc(s.Volumes, func(v catalog.Volume) bool { return v.Trash.Name == name }) {
+		return nil, notFound(`there is no volume %q, but a deleted one had that name: see "isergate volume list --deleted"`, name).Because(api.ReasonVolumeNotFound)
+	}
 	if entry == nil {
 		return nil, notFound("there is no volume %q: see \"isergate volume list\"", name).Because(api.ReasonVolumeNotFound)
 	}
