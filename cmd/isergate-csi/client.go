@@ -1,6 +1,8 @@
 package main
 
 import (
+	"crypto/x509"
+	"fmt"
 	"log/slog"
 	"os"
 	"strings"
@@ -42,6 +44,9 @@ func (s *clientSource) reload() error {
 	options := api.ClientOptions{Token: strings.TrimSpace(string(token)), CAPEM: string(ca)}
 	if err != nil || s.client != nil && options == s.options {
 		return err
+	}
+	if len(ca) > 0 && !x509.NewCertPool().AppendCertsFromPEM(ca) {
+		return fmt.Errorf("%s holds no certificate in PEM form", s.caFile)
 	}
 	client, err := api.NewFailoverClient(s.addresses, options)
 	if err != nil {

@@ -111,6 +111,7 @@ func runController(ctx context.Context, args []string) error {
 	if err := clients.reload(); err != nil {
 		return err
 	}
+	clients.preflight(ctx, *prefix)
 	server := plugin.NewServer()
 	csi.RegisterControllerServer(server, &driver.Controller{Plugin: plugin, Prefix: *prefix, PurgeAfter: delay, Client: clients.current})
 	return serve(ctx, plugin.Log, endpoint{socket, server})

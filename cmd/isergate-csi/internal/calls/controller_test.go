@@ -77,7 +77,7 @@ func TestControllerAttachments(t *testing.T) {
 		t.Errorf("the publish context reveals the CHAP secret, or: %v", err)
 	}
 	r.fails(codes.FailedPrecondition, "in use", errorOf(r.attach(id, otherNode, block(single))))
-	r.fails(codes.FailedPrecondition, "in use", r.delete(id))
+	r.fails(codes.FailedPrecondition, "volume k8s-disk or one of its snapshots is in use", r.delete(id))
 	check(t, r.detach(id, thisNode))
 
 	check(t, errorOf(r.attach(id, thisNode, block(shared))))
@@ -109,6 +109,25 @@ func TestControllerReloadsToken(t *testing.T) {
 	r.finish()
 }
 
+func TestControllerReportsWrongSettings(t *testing.T) {
+	junk := t.TempDir() + "/token"
+	check(t, os.WriteFile(junk, []byte("junk"), 0o600))
+	for want, flags := range map[string][]string{
+		"gateway check passed":            {"--prefix", "k8s-a-"},
+		"is outside the scope":            {"--prefix", "kube-"},
+		"token is missing or wrong":       {"--token-file", junk},
+		"the API's certificate authority": {"--ca-file", ""},
+		"no gateway is reachable at u":    {"--api", *urls + ",unix:" + junk + ".sock"},
+	} {
+		r := newRig(t, flags...)
+		r.until("the log has "+want, func() bool {
+			r.controller.mu.Lock()
+			defer r.controller.mu.Unlock()
+			return strings.Contains(strings.Join(r.controller.log, "\n"), want)
+		})
+	}
+}
+
 // Each call is killed while each of its requests is in flight, or just after the gateway has
 // answered it. It is then repeated.
 func TestControllerKilled(t *testing.T) {
@@ -129,8 +148,9 @@ func killController(t *testing.T, moment string) {
 	pool.AppendCertsFromPEM(ca)
 	upstream, err := url.Parse(strings.Split(*urls, ",")[0])
 	check(t, err)
-	reach := func(now string) {
-		if now == moment && left.Add(-1) == 0 {
+	reach := func(now string, request *http.Request) {
+		// The check at the start belongs to no call.
+		if now == moment && request.URL.Path != "/v1/whoami" && left.Add(-1) == 0 {
 			r.controller.kill()
 		}
 	}
@@ -139,10 +159,10 @@ func killController(t *testing.T, moment string) {
 		ErrorLog:  log.New(io.Discard, "", 0),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(upstream)
-			trace := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { reach("sent") }}
+			trace := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { reach("sent", p.In) }}
 			p.Out = p.Out.WithContext(httptrace.WithClientTrace(p.Out.Context(), trace))
 		},
-		ModifyResponse: func(*http.Response) error { reach("answered"); return nil },
+		ModifyResponse: func(reply *http.Response) error { reach("answered", reply.Request); return nil },
 	})
 	t.Cleanup(proxy.Close)
 	proxyCA := t.TempDir() + "/ca.pem"
