@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -72,16 +74,32 @@ func (c *cli) restore(ctx context.Context, node *api.Client, r api.RestoreVolume
 	stop := c.follow(ctx, node, "restore", cmp.Or(r.As, r.Volume))
 	restored, err := node.RestoreVolume(ctx, r)
 	stop()
-	c.warnOfRestored(restored)
+	c.warnOfLoss(restored)
+	c.warnOfPolicies([]api.Restored{restored})
 	return restored, err
 }
 
-func (c *cli) warnOfRestored(restored api.Restored) {
+func (c *cli) warnOfLoss(restored api.Restored) {
 	if restored.Loss != "" {
 		c.warn("volume %s: %s", restored.Volume.Name, restored.Loss)
 	}
-	if restored.PolicyWarning != "" {
-		c.warn("%s: change it with \"isergate volume set %s\"", restored.PolicyWarning, restored.Volume.Name)
+}
+
+// warnOfPolicies prints each distinct warning once, so that hundreds of them do not hide an error.
+func (c *cli) warnOfPolicies(all []api.Restored) {
+	volumes := map[string][]string{}
+	for _, r := range all {
+		if r.PolicyWarning != "" {
+			volumes[r.PolicyWarning] = append(volumes[r.PolicyWarning], r.Volume.Name)
+		}
+	}
+	for _, warning := range slices.Sorted(maps.Keys(volumes)) {
+		if names := volumes[warning]; len(names) == 1 {
+			c.warn("%s: change it with \"isergate volume set %s\"", warning, names[0])
+		} else {
+			slices.Sort(names)
+			c.warn("%s: change it with \"isergate volume set\" for these %d volumes: %s", warning, len(names), list(names))
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -41,7 +42,7 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 		results := make([]*api.Restored, len(part))
 		api.RestoreEach(ctx, node, part, parallel, func(i int, restored api.Restored, err error) {
 			ended.Add(1)
-			c.warnOfRestored(restored)
+			c.warnOfLoss(restored)
 			switch {
 			case err == nil:
 				if results[i] = &restored; phase == 0 {
@@ -60,6 +61,7 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 		}
 	}
 	stop()
+	c.warnOfPolicies(done)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -69,7 +71,7 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 			return
 		}
 		row(w, "NAME", "UUID", "SIZE", "POLICY", "LAST WRITE")
-		for _, r := range done {
+		for _, r := range slices.SortedFunc(slices.Values(done), func(a, b api.Restored) int { return strings.Compare(a.Volume.Name, b.Volume.Name) }) {
 			row(w, r.Volume.Name, r.Volume.UUID, size(r.Volume.SizeBytes), policyOf(r.Volume), when(&r.Time))
 		}
 	})

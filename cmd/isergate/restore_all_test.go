@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -39,4 +40,18 @@ func TestRestoreAllTakesNamedVolumesFirst(t *testing.T) {
 		t.Errorf("the gateway restored %v", order)
 	}
 	site.ok(all+" --first a", "already has every volume")
+}
+
+func TestEqualPolicyWarningsArePrintedOnce(t *testing.T) {
+	var out strings.Builder
+	restored := func(name, warning string) api.Restored {
+		return api.Restored{Volume: api.Volume{Name: name}, PolicyWarning: warning}
+	}
+	(&cli{stderr: &out}).warnOfPolicies([]api.Restored{restored("b", "weaker"), restored("c", "old"), restored("d", ""), restored("a", "weaker")})
+	want := `isergate: warning: old: change it with "isergate volume set c"
+isergate: warning: weaker: change it with "isergate volume set" for these 2 volumes: a, b
+`
+	if out.String() != want {
+		t.Error(out.String())
+	}
 }
