@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -336,7 +337,25 @@ func printCluster(w io.Writer, s api.Cluster) {
 	if s.PeersUnreachable != "" {
 		fmt.Fprintln(w, "Unreachable peers:", s.PeersUnreachable)
 	}
+	if leases := unequalLeases(s.Nodes); leases != nil {
+		fmt.Fprintf(w, "The nodes differ in cluster.lease, and so in their failover times: %s.\n", list(leases))
+	}
 	if s.RotatingAuthority {
 		fmt.Fprintln(w, "Certificate authority rotation in progress; it completes when every node is online or removed.")
 	}
+}
+
+// unequalLeases lists the leases of the nodes that are up, unless they are all the same.
+func unequalLeases(nodes []api.ClusterNode) (leases []string) {
+	lengths := map[float64]bool{}
+	for _, n := range nodes {
+		if n.Alive && n.LeaseSeconds > 0 {
+			lengths[n.LeaseSeconds] = true
+			leases = append(leases, fmt.Sprintf("%s has %gs", cmp.Or(n.Name, shortID(n.ID)), n.LeaseSeconds))
+		}
+	}
+	if len(lengths) < 2 {
+		return nil
+	}
+	return leases
 }

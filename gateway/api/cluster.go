@@ -58,6 +58,8 @@ type ClusterNode struct {
 	Owns    int      `json:"owns"`   // volumes that it serves
 	Copies  int      `json:"copies"` // volumes that it holds
 	Portals []string `json:"portals"`
+	// LeaseSeconds is the node's cluster.lease, as of its last renewal.
+	LeaseSeconds float64 `json:"lease_seconds,omitempty"`
 	// DrainPending says why a draining node cannot be switched off yet.
 	DrainPending string `json:"drain_pending,omitempty"`
 

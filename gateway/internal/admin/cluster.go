@@ -52,6 +52,9 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 				node.Copies++
 			}
 		}
+		if x.Lease != nil {
+			node.LeaseSeconds = x.Lease.Length.Seconds()
+		}
 		if x.State == meta.Draining {
 			node.DrainPending = a.opt.Member.Raft.DrainPending(x.ID)
 		}
