@@ -64,6 +64,9 @@ attachments. It sees nothing else.`,
 		if err != nil {
 			return err
 		}
+		if r.Scope.Prefix != "" && !cmd.Flags().Changed("role") {
+			c.warn("token %s has the default role, viewer, and cannot create volumes: a driver needs --role operator", r.Name)
+		}
 		return c.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Secret) })
 	})
 	return cmd

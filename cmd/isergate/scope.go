@@ -22,6 +22,9 @@ func restrictionFlags(cmd *cobra.Command) func(*api.CreateAccessToken) error {
 		if flags.Changed("prefix") && *prefix == "" || flags.Changed("quota") && quota.Size == 0 {
 			return api.Errorf(api.CodeInvalid, "--prefix and --quota cannot be empty or 0: leave the flag out for no limit")
 		}
+		if quota.Size > 0 && quota.Size < 1<<20 {
+			return api.Errorf(api.CodeInvalid, "a quota of %s holds no volume: add a unit, as in 20TiB", size(int64(quota.Size)))
+		}
 		r.Scope = api.Scope{Prefix: *prefix, QuotaBytes: int64(quota.Size)}
 		if flags.Changed("expires") {
 			r.ValidSeconds = new(valid.Seconds())
