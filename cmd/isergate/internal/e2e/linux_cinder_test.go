@@ -92,7 +92,7 @@ func startCinder(t *testing.T, site *driverSite, token string) (dir, listen stri
 }
 
 // Cinder's services run the driver against three nodes, and os-brick attaches its connections in a
-// guest with multipathd.
+// guest with multipathd. ISERGATE_CYCLES sets the number of cycles with devices.
 func TestLinuxCinder(t *testing.T) {
 	if !long() {
 		t.Skip("needs Cinder and its own guest: set ISERGATE_LONG=1")
@@ -115,10 +115,10 @@ func TestLinuxCinder(t *testing.T) {
 		site.install(guest, cinderSource)
 		compileOSBrick(t, guest, dir)
 		guest.Run("rnic\n" + installDeployFile(t, "multipath/isergate.conf", "/etc/multipath/conf.d") + "multipathd reconfigure")
-		for _, name := range []string{"data", "online_extension"} {
+		for _, name := range []string{"data", "online_extension", "killed_connections", "device_cycles"} {
 			passed := t.Run(name, func(t *testing.T) {
-				guest.On(t).Follow(fmt.Sprintf("cd /run/driver; %s PYTHONPYCACHEPREFIX=/run/pycache GATEWAY_CA=/run/ca.pem python3 -m unittest test_host.HostTest.test_%s",
-					strings.ReplaceAll(variables, "127.0.0.1", lab.Host), name))
+				guest.On(t).Follow(fmt.Sprintf("cd /run/driver; %s PYTHONPYCACHEPREFIX=/run/pycache GATEWAY_CA=/run/ca.pem CYCLES=%d python3 -m unittest test_host.HostTest.test_%s",
+					strings.ReplaceAll(variables, "127.0.0.1", lab.Host), driverCycles(20), name))
 			})
 			if !passed {
 				t.FailNow() // the next part needs a host without disks

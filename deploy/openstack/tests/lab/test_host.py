@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import logging
 import os
 import random
-from collections.abc import Iterator
+import signal
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 from os_brick import privileged
 from os_brick.initiator import connector
+from os_brick.privileged import rootwrap
 from oslo_concurrency import lockutils
 
-from cloud import CloudTest, act, cinder, connect, create, reserve, until, wait
+from cloud import CloudTest, act, cinder, connect, create, delete, reserve, until, wait
 
 INITIATOR = Path("/etc/iscsi/initiatorname.iscsi").read_text().strip().removeprefix("InitiatorName=")
 DRIVERS = {"tcp": "iscsi_tcp", "iser": "iscsi_iser"}
@@ -59,6 +63,29 @@ def put(device: str, seed: object, size: int = 1 << 20) -> None:
 
 def read_all(pattern: str) -> list[str]:
     return [path.read_text().strip() for path in SYS.glob(pattern)]
+
+
+def killed_after(commands: int, call: Callable[[], object]) -> bool:
+    """Run call in a process that is killed after that many commands. Return False if it needs fewer."""
+    if pid := os.fork():
+        status = os.waitpid(pid, 0)[1]
+        assert status in (0, signal.SIGKILL), f"the call failed with status {status}"
+        return status != 0
+    execute, counter = rootwrap.custom_execute, itertools.count(1)
+
+    def mortal_execute(*args: Any, **kwargs: Any) -> Any:
+        try:
+            return execute(*args, **kwargs)
+        finally:
+            if next(counter) == commands:
+                os.kill(os.getpid(), signal.SIGKILL)
+
+    rootwrap.custom_execute = mortal_execute
+    try:
+        call()
+        os._exit(0)
+    finally:
+        os._exit(1)
 
 
 class HostTest(CloudTest):
@@ -115,3 +142,39 @@ class HostTest(CloudTest):
         with open(device, "rb") as opened:
             self.assertEqual(opened.seek(0, os.SEEK_END), 2 << 30)
         disk.disconnect()
+
+    def test_killed_connections(self) -> None:
+        """os-brick is killed after its 1st, 3rd, 9th... command, and the call is repeated."""
+        volume = create("volume", size=1)
+        with attached(volume) as device:
+            put(device, "kept")
+        for power in itertools.count():
+            disk = Disk(volume, "tcp")
+            killed = killed_after(3**power, disk.connect)
+            self.assert_holds(disk.connect(), "kept")
+            self.assert_disks(1)
+            killed |= killed_after(3**power, disk.disconnect)
+            disk.disconnect()
+            delete("attachment", disk.attachment)
+            self.assert_disks(0)
+            self.assert_no_orphans(f"after a kill at command {3**power}")
+            if not killed:
+                break
+
+    def test_device_cycles(self) -> None:
+        """One disk stays attached, as on a busy host. Each round reads what the previous one wrote.
+
+        Most rounds use one path, because multipath is slow to set up under emulation.
+        """
+        volume = create("volume", size=1)
+        with attached(create("volume", size=1)) as resident:
+            put(resident, "resident")
+            cycles = int(os.environ["CYCLES"])
+            for cycle in range(cycles):
+                with attached(volume, multipath=cycle >= cycles - 2) as device:
+                    if cycle:
+                        self.assert_holds(device, cycle - 1, 4096)
+                    put(device, cycle, 4096)
+            self.assert_disks(1)
+            self.assert_no_orphans(f"after {cycles} cycles")
+            self.assert_holds(resident, "resident")
