@@ -38,8 +38,8 @@ const (
 
 type deletion struct {
 	key   string
-	Keys  []string         `json:"keys,omitempty"`
-	Purge *volumelog.Owner `json:"purge,omitempty"`
+	Keys  []string          `json:"keys,omitempty"`
+	Purge *volumelog.Owners `json:"purge,omitempty"`
 }
 
 func sign(secret []byte, key string, text []byte) []byte {
@@ -93,11 +93,11 @@ func (m *Mirror) recordDeletion(ctx context.Context, keys []string) {
 }
 
 func (m *Mirror) recordPurge(ctx context.Context, id uuid.UUID) error {
-	owner, err := volumelog.LastOwner(ctx, m.From, id)
+	owners, err := volumelog.LastOwners(ctx, m.From, id)
 	if err != nil && !errors.Is(err, objectstore.ErrCorrupt) && !errors.Is(err, objectstore.ErrNotFound) {
 		return err
 	}
-	m.record(ctx, &deletion{key: m.recordKey(id), Purge: &owner})
+	m.record(ctx, &deletion{key: m.recordKey(id), Purge: &owners})
 	return nil
 }
 

@@ -143,3 +143,25 @@ func TestPurgedCloneOutlivesItsPin(t *testing.T) {
 		r.rehearse(c.ID(), cache.RestoreOptions{AllowLoss: true})
 	})
 }
+
+func TestPurgeReachesAMirrorThatMissedARestore(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.must(r.engine.Forget(r.ctx, v.ID(), nil, false))
+		restore := func() uuid.UUID {
+			node := uuid.New()
+			_, _, err := volumelog.Restore(r.ctx, r.first, v.ID(), volumelog.NewIdentity(node), volumelog.Replay{Keys: volumelog.NewKeys(v.ID(), r.keys, false)})
+			r.must(err)
+			return node
+		}
+		restore()
+		_, err := r.mirror.pair.Sync(r.ctx, v.ID(), 0)
+		r.must(err)
+		_, err = volumelog.PurgeOwned(r.ctx, r.set.Tap(r.from), v.ID(), volumelog.Owner{Nodes: []uuid.UUID{restore()}})
+		r.must(err)
+		time.Sleep(2 * deleteAfter)
+		if _, err := volumelog.Newest(r.ctx, r.second, v.ID()); !errors.Is(err, volumelog.ErrPurged) {
+			t.Errorf("the mirror after the delay: %v", err)
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/google/uuid"
 
@@ -73,27 +74,49 @@ func (b *Pair) deleteRemains(ctx context.Context, id uuid.UUID, keys []string) (
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return left[key].Size <= HeaderBlock }), err
 }
 
-// LastOwner returns the claim of a volume's last owner, also after a purge has begun and until it
-// deletes objects.
-func LastOwner(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (Owner, error) {
-	w := &walker{b: steady(b), id: id}
+// recentEpochs is how far back LastOwners reads the log.
+const recentEpochs = 64
+
+// Owners identifies the owners of a volume, so that a copy can be recognized after a purge.
+type Owners struct {
+	Last    Owner      `json:"last"`
+	Writers []Identity `json:"writers,omitempty"` // of the recent epochs
+}
+
+// LastOwners returns a volume's last owners, also after a purge has begun and until it deletes objects.
+func LastOwners(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (Owners, error) {
+	w, o := &walker{b: steady(b), id: id}, Owners{Last: Owner{Nodes: []uuid.UUID{toolNode}}}
 	epoch, err := w.highestEpoch(ctx)
 	if err != nil {
-		return Owner{}, err
+		return o, err
 	}
 	h, err := w.lastOwner(ctx, epoch)
 	if errors.Is(err, ErrPurged) {
 		h, err = w.lastOwner(ctx, epoch-1)
 	}
 	if h == nil {
-		return Owner{Nodes: []uuid.UUID{toolNode}}, err
+		return o, err
 	}
-	return Owner{Nodes: []uuid.UUID{h.Writer.Node}, Epoch: h.Epoch, Generation: h.Generation}, nil
+	o.Last = Owner{Nodes: []uuid.UUID{h.Writer.Node}, Epoch: h.Epoch, Generation: h.Generation}
+	opens := make([]fetched, min(h.Epoch, recentEpochs))
+	var reads sync.WaitGroup
+	for i := range opens {
+		reads.Go(func() { opens[i].h, opens[i].err = readHeader(ctx, w.b, id, Position{Epoch: h.Epoch - uint64(i)}, -1) })
+	}
+	reads.Wait()
+	for _, open := range opens {
+		if open.err == nil && open.h.Kind == KindOpen {
+			o.Writers = append(o.Writers, open.h.Writer)
+		} else if open.err != nil && !unreadable(open.err) && !errors.Is(open.err, ErrPurged) {
+			return o, open.err
+		}
+	}
+	return o, nil
 }
 
 // Purge repeats the source's purge of a volume in the copy, and does nothing if there was none.
-// owner is what LastOwner returned for the source. Snapshots stay while a clone in either bucket needs them.
-func (b *Pair) Purge(ctx context.Context, id uuid.UUID, owner Owner) error {
+// source is what LastOwners returned for it. Snapshots stay while a clone in either bucket needs them.
+func (b *Pair) Purge(ctx context.Context, id uuid.UUID, source Owners) error {
 	from, to := steady(b.From), b.sparingClones()
 	t, err := readTombstone(ctx, from, id)
 	if t == nil {
@@ -102,10 +125,13 @@ func (b *Pair) Purge(ctx context.Context, id uuid.UUID, owner Owner) error {
 	if found, err := Exists(ctx, to, id); err != nil || !found {
 		return errors.Join(err, UnmarkIncomplete(ctx, to, id))
 	}
-	// The copy may have been restored as often as the source, so after a restore only the node tells.
-	if h, err := (&walker{b: to, id: id}).newestOwner(ctx); h != nil && h.Generation >= LineageStride {
+	owner := source.Last
+	switch h, err := (&walker{b: to, id: id}).newestOwner(ctx); {
+	case h != nil && slices.Contains(source.Writers, h.Writer): // the copy may have missed later owners
+		owner = Owner{Nodes: []uuid.UUID{owner.Nodes[0], h.Writer.Node}, Generation: h.Generation}
+	case h != nil && h.Generation >= LineageStride: // it may have been restored as often as the source, so only the node tells
 		owner.Epoch = 0
-	} else if err != nil && !errors.Is(err, ErrPurged) {
+	case err != nil && !errors.Is(err, ErrPurged):
 		return err
 	}
 	p, err := beginPurge(ctx, to, id, owner)
