@@ -20,6 +20,10 @@ import (
 
 func (n *Node) engineOptions() cache.Options {
 	c := n.cfg.Cache
+	var copies cache.Mirrors
+	if n.mirrors != nil { // a stopped node that is inspected has none
+		copies = n.mirrors.Set
+	}
 	return cache.Options{
 		Dir: n.cfg.DataDir, JournalDir: c.JournalDir, ReadCacheDir: c.ReadCacheDir, Node: n.catalog.State().Node,
 		JournalBytes: int64(c.Journal), SegmentBytes: int64(c.Segment), ArenaBytes: int64(c.Arena),
@@ -29,7 +33,7 @@ func (n *Node) engineOptions() cache.Options {
 		BucketRequests: n.cfg.Bucket.Requests, OnServing: func(id uuid.UUID) { n.volumes.Load().OnServing(id) },
 		FormatLevel: int(n.catalog.State().Level), MasterKeys: &n.keys, Scrub: scrubOptions(n.cfg.Scrub),
 		Collection:     cache.CollectionOptions{Manual: n.cfg.GC.Manual, Grace: n.cfg.GC.Grace, Retention: n.retention, Reserve: n.buckets.GrowReserve},
-		OnUploadWanted: n.wantUpload, Mirrors: n.mirrors.Set,
+		OnUploadWanted: n.wantUpload, Mirrors: copies,
 		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
 	}
 }
