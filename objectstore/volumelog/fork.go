@@ -35,6 +35,8 @@ func ReadFork(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch, ge
 			if err = w.checkTombstone(ctx); err == nil {
 				h, err = w.lostOpen(ctx, epoch)
 			}
+		} else if err == nil && h.hidesOpen() {
+			h, err = w.lostOpen(ctx, epoch)
 		}
 		if h != nil && h.Kind == KindOpen {
 			f.Writer = h.Writer
@@ -62,9 +64,12 @@ func ReadFork(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch, ge
 }
 
 // lostOpen stands in for a missing open object, or returns nil if the epoch has no data. A copy loses
-// one to a late DELETE of the temporary fence that had its key. Its LSN counts as 0 if the next
-// object is gone too.
+// one to a late DELETE of the temporary fence that had its key, and lacks it while that fence is in
+// place. Its LSN counts as 0 if the next object is gone too.
 func (w *walker) lostOpen(ctx context.Context, epoch uint64) (*Header, error) {
+	if err := w.refresh(ctx); err != nil { // a checkpoint may be all that is left of the epoch
+		return nil, err
+	}
 	h, err := w.anyHeader(ctx, epoch)
 	if h == nil || h.Kind == KindFence {
 		return nil, err

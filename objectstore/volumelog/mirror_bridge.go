@@ -23,6 +23,9 @@ var toolNode = uuid.MustParse("00000000-0000-4000-8000-000000000001")
 // tempFencer is the writer of temporary fences.
 var tempFencer = Identity{Node: toolNode, Nonce: toolNode}
 
+// hidesOpen reports whether h is a temporary fence on the key of an open object.
+func (h *Header) hidesOpen() bool { return h.Seq == 0 && h.Writer == tempFencer }
+
 // crossing is a checkpoint of the source that the copy lacks, and the objects that it needs.
 type crossing struct {
 	manifest  *Manifest

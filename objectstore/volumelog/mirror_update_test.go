@@ -296,3 +296,21 @@ func TestRepairOfACopyBeginsWithSnapshots(t *testing.T) {
 		wantErr(t, runMirror(t, &Mirror{From: from, To: checked}), nil)
 	})
 }
+
+// A standby may read the copy between a crossing's checkpoint and the removal of its fences.
+func TestForkLooksBehindATemporaryFence(t *testing.T) {
+	from, to, id := outrun(t, true)
+	to.hook = func(op, _ string) error {
+		if op == "delete" {
+			return objectstore.ErrFull
+		}
+		return nil
+	}
+	_, err := CatchUp(t.Context(), from, to, id, Position{})
+	wantErr(t, err, objectstore.ErrFull)
+	original, err := ReadFork(ctx, from, id, 2, 1)
+	wantErr(t, err, nil)
+	if copied, err := ReadFork(ctx, to, id, 2, 1); err != nil || copied != original {
+		t.Errorf("got %+v, %v; want %+v", copied, err, original)
+	}
+}

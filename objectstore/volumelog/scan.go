@@ -118,7 +118,7 @@ func (w *walker) anyHeader(ctx context.Context, epoch uint64) (*Header, error) {
 	}
 	for _, p := range all {
 		var h *Header
-		if h, err = readHeader(ctx, w.b, w.id, p, -1); !unreadable(err) {
+		if h, err = readHeader(ctx, w.b, w.id, p, -1); !unreadable(err) && (err != nil || !h.hidesOpen()) {
 			return h, err
 		}
 	}
