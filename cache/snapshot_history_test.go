@@ -170,6 +170,18 @@ func TestHistoryUnderWrongClocks(t *testing.T) {
 			r.wantPast(idle, "baaa")
 		})
 	})
+	t.Run("corrected within a gap", func(t *testing.T) {
+		withHistory(t, 24*time.Hour, func(t *testing.T, r *historyRig) {
+			r.skew.Store(int64(years))
+			r.change("b___", time.Minute)
+			lost := volumelog.LogKey(r.v.id, r.v.home.At().Position)
+			r.skew.Store(0)
+			at := r.change("c___", time.Minute)
+			r.change("d___", time.Minute)
+			succeed(t, r.w.bucket.Delete(t.Context(), lost))
+			r.wantNoPast(at, "gap")
+		})
+	})
 	t.Run("a time that occurs twice", func(t *testing.T) {
 		withHistory(t, 24*time.Hour, func(t *testing.T, r *historyRig) {
 			first, second := r.change("b___", 20*time.Minute), r.change("c___", 20*time.Minute)

@@ -229,12 +229,14 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 		last = PastState{HistoryPoint: HistoryPoint{anchor.ID, Position{h.Epoch, h.Seq + 1}, h.LastLSN}, Time: h.Time, SizeBytes: int64(h.SizeBytes)}
 		return err
 	})
+	// Where the replay has stopped, the clock may have been ahead, and gone back in the unread part.
+	recurs := until.IsZero() && !s.at.Before(anchor.Time) || s.at.Before(until) && until.Before(last.Time)
 	switch {
 	case err == nil:
 		return consider(until)
 	case err != errRolledBack && !unreadable(err) && !errors.Is(err, objectstore.ErrArchived):
 		return err
-	case covers(until):
+	case covers(until), recurs:
 		resumes := "the next anchor"
 		if !until.IsZero() {
 			resumes = formatTime(until)
