@@ -83,14 +83,16 @@ const (
 
 // pace estimates how large a batch must be to use the device well. It belongs to who commits.
 type pace struct {
-	sync    float64 // seconds of a small batch
-	perByte float64 // seconds of a large one
+	sync    float64 // seconds of a small batch that nothing else delays
+	perByte float64 // seconds of a large one, on average
 }
 
 func (p *pace) note(bytes int64, took time.Duration) {
 	switch {
-	case bytes <= smallBatch:
-		p.sync = follow(p.sync, took.Seconds())
+	case bytes <= smallBatch && p.sync == 0:
+		p.sync = took.Seconds()
+	case bytes <= smallBatch: // near the minimum: a busy machine must not get longer batches
+		p.sync = min(p.sync*1.002, (p.sync+took.Seconds())/2)
 	case bytes >= shortBatch:
 		p.perByte = follow(p.perByte, max(took.Seconds()-p.sync, took.Seconds()/8)/float64(bytes))
 	}

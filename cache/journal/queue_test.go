@@ -63,7 +63,10 @@ func TestBatchSizeFollowsTheDevice(t *testing.T) {
 		bytesPerMicro, want int64
 	}{{20 * time.Microsecond, 2000, shortBatch}, {5 * time.Millisecond, 400, 4e6}} {
 		var p pace
-		for range 100 {
+		for i := range 100 {
+			if i%2 == 1 {
+				p.note(8<<10, 50*c.sync) // something else was in the way
+			}
 			for _, n := range []int64{8 << 10, 1 << 20} {
 				p.note(n, c.sync+time.Duration(n/c.bytesPerMicro)*time.Microsecond)
 			}
