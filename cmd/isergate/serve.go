@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // defaultAPI is the socket of a gateway that was started without configuration in
@@ -115,6 +116,7 @@ func (c *cli) serveNode(ctx context.Context, settings config.Config, clusterPeer
 	if os.Getenv("GOMEMLIMIT") == "" { // the collector works harder before the process outgrows its configuration
 		debug.SetMemoryLimit(int64(settings.Heap()))
 	}
+	go fair.SpareProcessors(ctx)
 	for {
 		node, err := gateway.Start(ctx, gateway.Options{Config: settings, Version: programVersion(), Logger: log, ClusterPeers: clusterPeers})
 		if errors.Is(err, context.Canceled) && ctx.Err() != nil {

@@ -23,6 +23,7 @@ func (y *Yielder) Step() {
 	case y.since.IsZero():
 		y.since = now
 	case now.Sub(y.since) >= quantum:
+		yields.Add(1)
 		yield()
 		y.since = time.Now()
 	}
