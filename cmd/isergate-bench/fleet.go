@@ -177,11 +177,11 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 	if err := survivor.noteTakeovers(ctx); err != nil {
 		return err
 	}
-	return h.timed(ctx, "The same, counted from kill -9 of a node", nodes[1:], func() error {
+	return h.timed(ctx, "One write to each volume, counted from kill -9 of a node", nodes[1:], func() error {
 		victim.process.kill()
 		var group errgroup.Group
 		group.Go(writeAll)
-		failover := h.timed(ctx, fmt.Sprint("Failover of one of that node's volumes, with a lease of ", cmp.Or(h.o.Lease, config.DefaultLease)), nil, func() error { return survivor.writeOnce(ctx, moved) })
+		failover := h.timed(ctx, fmt.Sprint("Failover of one volume after kill -9, with a lease of ", cmp.Or(h.o.Lease, config.DefaultLease)), nil, func() error { return survivor.writeOnce(ctx, moved) })
 		return errors.Join(failover, group.Wait())
 	})
 }

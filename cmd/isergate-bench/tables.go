@@ -25,7 +25,10 @@ func (r *Report) sections() (out []section) {
 		if tables = slices.DeleteFunc(tables, func(t table) bool { return len(t) == 1 }); len(tables) == 0 {
 			return
 		}
-		about := fmt.Sprintf("%s, %s, %d cores (%s), Linux %s; %d rounds", m.Time.Format(time.DateOnly), m.Isergate, m.Cores, m.CPU, m.Kernel, o.Rounds)
+		about := fmt.Sprintf("%s, %s, %d cores (%s), Linux %s", m.Time.Format(time.DateOnly), m.Isergate, m.Cores, m.CPU, m.Kernel)
+		if mark != "bench fleet" { // it runs once
+			about += fmt.Sprintf("; %d rounds", o.Rounds)
+		}
 		if each > 0 {
 			about += fmt.Sprintf(", %v per workload", each)
 		} else if o.Lease > 0 && mark == "bench fleet" {
