@@ -68,6 +68,7 @@ func withMasterKey(t *testing.T, c config.Config) config.Config {
 // newSimSite gives each site its own URL for the bucket, so that its requests can be told apart.
 func newSimSite(t *testing.T, bucket objectstore.Bucket) *simSite {
 	c := withMasterKey(t, testConfig(t))
+	c.Scrub.Disabled = true // its daily turn follows the random UUID, and would add to counted requests
 	s := &simSite{t: t, link: &siteLink{Bucket: bucket, url: c.Bucket.URL}}
 	s.wire = &distant{Bucket: s.link}
 	distantBuckets.Store(c.Bucket.URL, s.wire)
