@@ -105,6 +105,7 @@ func (n *Node) newMirrors() {
 		},
 		Leader: func() bool { return n.monitor.Coordinator() },
 		Event:  n.events.Emit, Logger: n.log,
+		MemoryBytes: int64(n.cfg.MirrorMemory()) * 2 / 3, // the last third is for downloads
 	})}
 	n.buckets.Tap = n.mirrors.Set.Tap
 }

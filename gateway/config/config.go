@@ -543,6 +543,15 @@ func (c *Config) Heap() units.Size {
 	return max(c.Memory, c.neededMemory()) - c.Cache.Arena - c.Cache.ReadCacheMemory - c.ISER.Memory - c.Cache.indexMemory()
 }
 
+// leastMirrorMemory comes out of otherMemory where the other parts leave nothing.
+const leastMirrorMemory = 48 * units.MiB
+
+// MirrorMemory is the part of Heap that all mirrors share: what the other parts leave, up to an eighth
+// of Memory. It is not reserved, so a node without mirrors loses nothing.
+func (c *Config) MirrorMemory() units.Size {
+	return max(leastMirrorMemory, min(c.Memory-c.neededMemory(), c.Memory/8))
+}
+
 // partsMemory is the smallest valid Memory.
 func (c *Config) partsMemory() units.Size {
 	return c.Cache.Arena + max(c.Cache.Arena/2, 4*c.Cache.Object) + c.Cache.MapMemory + c.Cache.ReadCacheMemory + c.ISER.Memory + otherMemory

@@ -421,3 +421,18 @@ func TestLargeIndexWarns(t *testing.T) {
 		}
 	}
 }
+
+func TestMirrorsFitTheMemory(t *testing.T) {
+	for _, c := range []struct{ memory, arena, want units.Size }{
+		{0, 0, 128 * units.MiB},
+		{512 * units.MiB, 0, 48 * units.MiB},
+		{8 * units.GiB, 0, units.GiB},
+		{units.GiB, 300 * units.MiB, 62 * units.MiB},
+		{0, 2 * units.GiB, 48 * units.MiB},
+	} {
+		config := Config{Memory: c.memory, Cache: Cache{Arena: c.arena}}
+		if faults := config.Complete(); faults != nil || config.MirrorMemory() != c.want {
+			t.Errorf("%+v: mirrors get %s; faults %v", c, config.MirrorMemory(), faults)
+		}
+	}
+}

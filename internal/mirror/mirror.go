@@ -118,8 +118,20 @@ func (m *Mirror) goLocked(f func()) bool {
 	return true
 }
 
+// canKeepLocked reports whether an upload fits in the mirror's share of the memory, and in the whole:
+// another mirror may still hold the larger share that it had before this one was added.
+func (m *Mirror) canKeepLocked(bytes int64) bool {
+	all, limit := bytes, m.set.opt.MemoryBytes
+	for _, other := range m.set.mirrors {
+		all += other.kept
+	}
+	return all <= limit && (m.kept+bytes)*int64(len(m.set.mirrors)) <= limit
+}
+
+// reserve admits a download. Each mirror has its own semaphore, so that a hung one blocks no other,
+// and the weight leaves it only its share. One object is always admitted.
 func (m *Mirror) reserve(ctx context.Context, bytes int64) (release func(), err error) {
-	bytes = min(bytes, m.set.opt.MemoryBytes/2)
+	bytes = min(bytes*int64(len(m.set.All())), m.set.opt.MemoryBytes/2)
 	if err := m.downloads.Acquire(ctx, bytes); err != nil {
 		return nil, err
 	}

@@ -48,8 +48,8 @@ type Options struct {
 	Leader func() bool
 	Event  func(severity, kind string, volume uuid.UUID, text string)
 	Logger *slog.Logger
-	// MemoryBytes bounds each mirror's uploads that are kept in memory. Objects that it downloads
-	// take up to half as much again. The default is 128 MiB.
+	// MemoryBytes bounds the uploads that all mirrors together keep in memory. Objects that they
+	// download take up to half as much again. Each mirror gets an equal share. The default is 128 MiB.
 	MemoryBytes int64
 }
 

@@ -120,7 +120,7 @@ func (s *Set) stored(at location, k volumelog.Key, body []byte, before map[*stre
 	var kept []byte
 	for _, m := range s.of(at.url) {
 		s.mu.Lock()
-		keep := m.streams[k.Volume] != nil && m.kept+int64(len(body)) <= s.opt.MemoryBytes
+		keep := m.streams[k.Volume] != nil && m.canKeepLocked(int64(len(body)))
 		s.mu.Unlock()
 		if keep && kept == nil {
 			kept = slices.Clone(body)
@@ -131,7 +131,7 @@ func (s *Set) stored(at location, k volumelog.Key, body []byte, before map[*stre
 			if after, known := before[st]; known {
 				u.after = after
 			}
-			if m.kept+u.size <= s.opt.MemoryBytes {
+			if m.canKeepLocked(u.size) {
 				u.body = kept
 			}
 			st.addLocked(u)
