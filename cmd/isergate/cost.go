@@ -19,7 +19,7 @@ const maxAdvice = 10
 func (c *cli) cost() *cobra.Command {
 	return &cobra.Command{
 		Use: "cost [VOLUME]", Short: "Estimate the monthly cost of the object store, and how to lower it", Args: cobra.MaximumNArgs(1),
-		Long: `Estimate 30 days of storage, requests and egress, for each volume and in total. Storage is what the bucket
+		Long: `Estimate 30 days of storage, requests and egress, for each volume and mirror, and in total. Storage is what the bucket
 holds now. Requests and egress are extrapolated from the last day of all nodes, or from as much of it as they
 have observed. Set the prices in the "cost" section of the configuration.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -30,6 +30,10 @@ have observed. Set the prices in the "cost" section of the configuration.`,
 				cost.Volumes = slices.DeleteFunc(cost.Volumes, func(x api.VolumeCost) bool { return x.UUID != v.UUID })
 				for _, x := range cost.Volumes {
 					cost.CostAmounts, cost.ObservedSeconds, cost.Notes = x.CostAmounts, x.ObservedSeconds, x.Notes
+					cost.Mirrors = x.Mirrors
+					for _, m := range x.Mirrors {
+						cost.CostAmounts = cost.Plus(m.CostAmounts)
+					}
 				}
 			}
 			if err != nil {
@@ -61,6 +65,10 @@ func printCost(w io.Writer, cost api.Cost) {
 		sum.StoredBytes += v.StoredBytes
 		sum.Unmeasured, sum.Unobserved = sum.Unmeasured || v.Unmeasured, sum.Unobserved && v.Unobserved
 		line(v, units.FormatDuration(time.Duration(v.ObservedSeconds)*time.Second))
+	}
+	for _, m := range cost.Mirrors {
+		sum.StoredBytes += m.StoredBytes
+		line(api.VolumeCost{Name: "(mirror " + m.Name + ")", CostAmounts: m.CostAmounts, StoredBytes: m.StoredBytes, Unmeasured: sum.Unmeasured, Unobserved: sum.Unobserved}, "-")
 	}
 	line(sum, "-")
 	p := cost.Prices

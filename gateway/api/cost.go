@@ -18,10 +18,12 @@ type Cost struct {
 	CostAmounts
 	Prices Prices `json:"prices"`
 	// ObservedSeconds is the shortest observation among the volumes. The longest possible is a day.
-	ObservedSeconds float64           `json:"observed_seconds"`
-	Volumes         []VolumeCost      `json:"volumes"`     // the most expensive first
-	Notes           []string          `json:"notes"`       // limits of this estimate, in words
-	Unreachable     []UnreachableNode `json:"unreachable"` // nodes whose traffic is missing
+	ObservedSeconds float64      `json:"observed_seconds"`
+	Volumes         []VolumeCost `json:"volumes"` // the most expensive first
+	// Mirrors are summed over the volumes. The amounts above include them.
+	Mirrors     []MirrorCost      `json:"mirrors,omitempty"`
+	Notes       []string          `json:"notes"`       // limits of this estimate, in words
+	Unreachable []UnreachableNode `json:"unreachable"` // nodes whose traffic is missing
 }
 
 // Prices are those of the node that was asked.
@@ -41,7 +43,8 @@ type CostAmounts struct {
 	Total    float64 `json:"total"`
 }
 
-// VolumeCost is one volume's part of a Cost, summed over all nodes.
+// VolumeCost is one volume's part of a Cost, summed over all nodes. Its amounts are those of its own
+// bucket, without Mirrors.
 type VolumeCost struct {
 	Name string `json:"name"`
 	UUID string `json:"uuid"`
@@ -59,6 +62,22 @@ type VolumeCost struct {
 	ObservedSeconds float64      `json:"observed_seconds"`
 	Advice          []CostAdvice `json:"advice"` // the largest saving first
 	Notes           []string     `json:"notes"`  // those of Cost.Notes that apply to this volume
+	Mirrors         []MirrorCost `json:"mirrors,omitempty"`
+}
+
+// MirrorCost is a mirror's part of a Cost. It is derived from the traffic of the mirror's source.
+type MirrorCost struct {
+	Name string `json:"name"`
+	CostAmounts
+	StoredBytes int64 `json:"stored_bytes"` // with the deletions that it delays
+	PutRequests int64 `json:"put_requests"`
+	GetRequests int64 `json:"get_requests"`
+	EgressBytes int64 `json:"egress_bytes"` // of the scrub
+}
+
+// Plus returns the sum of two costs.
+func (a CostAmounts) Plus(b CostAmounts) CostAmounts {
+	return CostAmounts{a.Storage + b.Storage, a.Requests + b.Requests, a.Egress + b.Egress, a.Total + b.Total}
 }
 
 // CostAdvice names a setting that would lower a volume's cost.
@@ -72,10 +91,11 @@ type CostAdvice struct {
 // BucketTraffic is one node's recent use of a volume's bucket.
 type BucketTraffic struct {
 	UUID            string        `json:"uuid"`
-	Seconds         float64       `json:"seconds"` // in which the next five were counted
+	Seconds         float64       `json:"seconds"` // in which the next six were counted
 	Requests        RequestCounts `json:"requests"`
 	UploadedBytes   int64         `json:"uploaded_bytes"`
 	DownloadedBytes int64         `json:"downloaded_bytes"`
+	DeletedBytes    int64         `json:"deleted_bytes"`
 	MissBytes       int64         `json:"miss_bytes"` // that initiators read from the bucket
 	Writes          int64         `json:"writes"`     // commands of initiators
 	// Storage is nil, and Snapshots zero, unless the node owns the volume.

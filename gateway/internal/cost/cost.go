@@ -27,11 +27,11 @@ const (
 
 // usage is a volume's use of its bucket in a month, by all nodes.
 type usage struct {
-	puts, lists, gets, writes float64
-	uploaded, egress, missed  float64            // bytes
-	storage                   *api.VolumeStorage // nil if no owner reported
-	snapshots                 api.SnapshotCounts
-	seconds                   float64 // that the owner observed
+	puts, lists, gets, writes         float64
+	uploaded, egress, missed, deleted float64            // bytes
+	storage                           *api.VolumeStorage // nil if no owner reported
+	snapshots                         api.SnapshotCounts
+	seconds                           float64 // that the owner observed
 }
 
 func (u *usage) add(t api.BucketTraffic) {
@@ -48,11 +48,12 @@ func (u *usage) add(t api.BucketTraffic) {
 	u.writes += monthly(t.Writes)
 	u.uploaded += monthly(t.UploadedBytes)
 	u.egress += monthly(t.DownloadedBytes)
+	u.deleted += monthly(t.DeletedBytes)
 	u.missed += monthly(t.MissBytes)
 }
 
 // Estimate prices the traffic that all nodes have reported. c is complete.
-func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, schedules []catalog.Schedule, traffic []api.BucketTraffic) api.Cost {
+func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, schedules []catalog.Schedule, mirrors []catalog.Mirror, traffic []api.BucketTraffic) api.Cost {
 	p := api.Prices{
 		Currency: c.Cost.Currency, StoragePerGiB: *c.Cost.StoragePerGiB, PutPerThousand: *c.Cost.PutPerThousand,
 		GetPerThousand: *c.Cost.GetPerThousand, EgressPerGiB: *c.Cost.EgressPerGiB,
@@ -76,8 +77,15 @@ func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, schedu
 		x := price(p, u)
 		x.Name, x.UUID, x.Notes = v.Name, v.ID.String(), notes([]catalog.Volume{v}, used)
 		x.Advice = adviser{c, clustered, p, v, scheduled[v.ID], u}.advice(x.Total)
+		out.CostAmounts = out.Plus(x.CostAmounts)
+		for _, m := range mirrors {
+			if m.Source == v.Bucket && !m.Switched {
+				there := priceMirror(c, p, m, u)
+				x.Mirrors = append(x.Mirrors, there)
+				addMirror(&out, there)
+			}
+		}
 		out.Volumes = append(out.Volumes, x)
-		out.CostAmounts = amounts(out.Storage+x.Storage, out.Requests+x.Requests, out.Egress+x.Egress)
 		if u.storage != nil {
 			observed = append(observed, u.seconds)
 		}

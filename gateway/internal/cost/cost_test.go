@@ -43,7 +43,7 @@ func TestEstimateSumsNodesAndVolumes(t *testing.T) {
 		{UUID: volumes[0].ID.String(), Seconds: 2, Requests: api.RequestCounts{Put: 3}, Storage: &api.VolumeStorage{StoredBytes: 10 << 30}},
 		{UUID: uuid.NewString(), Seconds: day, DownloadedBytes: 1 << 40}, // deleted meanwhile
 	}
-	got := Estimate(configure(t, ""), true, volumes, nil, traffic)
+	got := Estimate(configure(t, ""), true, volumes, nil, nil, traffic)
 	// 360,000 PUTs and LISTs, 3,000,000 GETs and HEADs, 30 GiB of egress.
 	if v := got.Volumes[0]; v.Name != "db" || describe(v.CostAmounts) != "2.30 + 3.00 + 2.70 = 8.00" || v.PutRequests != 360000 || v.ObservedSeconds != day {
 		t.Errorf("%+v", v)
@@ -59,12 +59,12 @@ func TestEstimateSumsNodesAndVolumes(t *testing.T) {
 	if db, fresh := got.Volumes[0], got.Volumes[1]; db.Unmeasured || db.Unobserved || len(db.Notes) != 0 || !fresh.Unmeasured || !fresh.Unobserved || len(fresh.Notes) != 2 {
 		t.Errorf("%+v, %+v", db, fresh)
 	}
-	got = Estimate(configure(t, "cost: {currency: EUR, storage_per_gib: 0.01, egress_per_gib: 0}"), true, volumes[1:2], nil, traffic)
+	got = Estimate(configure(t, "cost: {currency: EUR, storage_per_gib: 0.01, egress_per_gib: 0}"), true, volumes[1:2], nil, nil, traffic)
 	if describe(got.CostAmounts) != "1.00 + 3.00 + 0.00 = 4.00" || got.Prices.Currency != "EUR" || len(got.Notes) != 0 {
 		t.Errorf("%+v", got)
 	}
 	traffic[0].Seconds = 3600
-	if got = Estimate(configure(t, ""), true, volumes[1:2], nil, traffic); len(got.Notes) != 1 || !strings.Contains(got.Notes[0], "less than a day") {
+	if got = Estimate(configure(t, ""), true, volumes[1:2], nil, nil, traffic); len(got.Notes) != 1 || !strings.Contains(got.Notes[0], "less than a day") {
 		t.Errorf("after an hour: %q", got.Notes)
 	}
 }
@@ -112,7 +112,7 @@ func TestAdvice(t *testing.T) {
 		if c.every > 0 {
 			schedules = append(schedules, catalog.Schedule{Name: "fast", Volumes: []uuid.UUID{uuid.Nil}, Every: c.every})
 		}
-		for _, a := range Estimate(configure(t, c.config), false, []catalog.Volume{{Name: "v", Policy: c.policy}}, schedules, []api.BucketTraffic{c.traffic}).Volumes[0].Advice {
+		for _, a := range Estimate(configure(t, c.config), false, []catalog.Volume{{Name: "v", Policy: c.policy}}, schedules, nil, []api.BucketTraffic{c.traffic}).Volumes[0].Advice {
 			got = append(got, fmt.Sprintf("%s %.2f %s", a.Setting, a.Saving, a.Command))
 		}
 		if got := strings.Join(got, "; "); got != c.want {

@@ -65,7 +65,7 @@ func (v *Volume) bucketCounters() api.BucketTraffic {
 	}
 	u := engine.BucketUsage()
 	return api.BucketTraffic{
-		Requests: api.RequestCounts(u.Requests), UploadedBytes: u.UploadedBytes, DownloadedBytes: u.DownloadedBytes,
+		Requests: api.RequestCounts(u.Requests), UploadedBytes: u.UploadedBytes, DownloadedBytes: u.DownloadedBytes, DeletedBytes: u.DeletedBytes,
 		MissBytes: engine.CacheStatus().MissBytes, Writes: v.traffic[opWrite].count.Load(),
 	}
 }
@@ -78,7 +78,8 @@ func (v *Volume) BucketTraffic(state *catalog.State) api.BucketTraffic {
 	for counter, before := range map[*int64]int64{
 		&t.Requests.Get: first.Requests.Get, &t.Requests.Put: first.Requests.Put, &t.Requests.Head: first.Requests.Head,
 		&t.Requests.List: first.Requests.List, &t.Requests.Delete: first.Requests.Delete,
-		&t.UploadedBytes: first.UploadedBytes, &t.DownloadedBytes: first.DownloadedBytes, &t.MissBytes: first.MissBytes, &t.Writes: first.Writes,
+		&t.UploadedBytes: first.UploadedBytes, &t.DownloadedBytes: first.DownloadedBytes, &t.DeletedBytes: first.DeletedBytes,
+		&t.MissBytes: first.MissBytes, &t.Writes: first.Writes,
 	} {
 		*counter = max(0, *counter-before) // the volume may have been reopened just now
 	}
