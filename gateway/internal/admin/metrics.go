@@ -75,7 +75,7 @@ func (a collector) Describe(out chan<- *prometheus.Desc) {
 	} {
 		out <- d
 	}
-	for _, d := range slices.Concat(storageDescs, mirrorDescs) {
+	for _, d := range slices.Concat(storageDescs, mirrorDescs, historyDescs) {
 		out <- d
 	}
 }
@@ -131,6 +131,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 			gauge(descPoint, s.RecoveryPoint.Seconds, s.Name)
 			gauge(descMissed, boolean(s.RecoveryPoint.MissedSince != nil), s.Name)
 			out <- prometheus.MustNewConstMetric(descPointMisses, prometheus.CounterValue, float64(s.RecoveryPoint.Misses), s.Name)
+			collectHistory(out, &s)
 			gauge(descSnapshots, float64(s.Snapshots.Count), s.Name)
 			if at := s.Snapshots.LatestTime; at != nil {
 				gauge(descSnapshotAt, float64(at.Unix()), s.Name)
