@@ -249,6 +249,7 @@ func TestMirrorRefusals(t *testing.T) {
 		"overlaps":        {Name: "m", URL: n.buckets.Main + "/inside"},
 		"another address": {Name: "m", URL: alias},
 		"would be lost":   {Name: "m", URL: "mem:"},
+		"data directory":  {Name: "m", URL: filepath.Join(n.cfg.DataDir, "mirror")},
 		"no volume uses":  {Name: "m", URL: free, Source: url},
 		"invalid delay":   {Name: "m", URL: free, ChangeMirror: api.ChangeMirror{DeleteAfterSeconds: new(-1.0)}},
 		"a secret key":    {Name: "m", URL: free, ChangeMirror: api.ChangeMirror{Credentials: &api.MirrorCredentials{AccessKeyID: "a"}}},

@@ -160,7 +160,12 @@ func (c *cli) mirrorWait() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(m, func(w io.Writer) { fmt.Fprintf(w, "Mirror %s has every write made before this command.\n", m.Name) })
+			return c.print(m, func(w io.Writer) {
+				fmt.Fprintf(w, "Mirror %s has every write made before this command.\n", m.Name)
+				if v := m.Verified; v != nil {
+					fmt.Fprintf(w, "Read %s of %s; replaced %d corrupt and copied %d missing.\n", units.Count(int(v.Objects), "object"), units.Count(v.Volumes, "volume"), v.Replaced, v.Copied)
+				}
+			})
 		}),
 	}
 	cmd.Flags().StringSliceVar(&r.Volumes, "volume", nil, "wait only for these volumes")

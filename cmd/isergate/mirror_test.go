@@ -1,6 +1,10 @@
 package main
 
 import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -31,4 +35,29 @@ func FuzzParseCredentials(f *testing.F) {
 			t.Errorf("%q gave %v", text, c)
 		}
 	})
+}
+
+func TestMirrorCommands(t *testing.T) {
+	s, dir := startShell(t), t.TempDir()
+	s.ok("volume create v --size 1M")
+	s.ok("mirror add far " + dir)
+	s.ok("snapshot create v s --wait")
+	s.ok("mirror wait far")
+	s.ok("cost", "(mirror far)")
+	s.ok("cost v", "(mirror far)")
+	s.ok("mirror wait far --verify", " objects of 1 volume; replaced 0 corrupt and copied 0 missing.")
+
+	var logs, settings []string
+	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, _ error) error {
+		if !d.IsDir() && strings.Contains(path, "/log/") {
+			logs = append(logs, path)
+		} else if !d.IsDir() && strings.Contains(path, "/settings/") {
+			settings = append(settings, path)
+		}
+		return nil
+	})
+	if err := errors.Join(os.Remove(settings[len(settings)-1]), os.Truncate(logs[len(logs)-1], 100)); err != nil {
+		t.Fatal(err)
+	}
+	s.ok("mirror wait far --verify", "replaced 1 corrupt and copied 1 missing.")
 }

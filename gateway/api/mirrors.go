@@ -18,7 +18,7 @@ type MirrorService interface {
 	// WaitMirror returns when the mirror has every write that was acknowledged before the call.
 	WaitMirror(ctx context.Context, name string, r WaitMirror) (Mirror, error)
 	// WaitMirrorHere is WaitMirror for volumes of this node. Nodes call it on each other.
-	WaitMirrorHere(ctx context.Context, name string, r WaitMirror) error
+	WaitMirrorHere(ctx context.Context, name string, r WaitMirror) (MirrorVerified, error)
 	// SwitchToMirror makes the mirror the bucket of its source's volumes, and of new ones. After an
 	// error it may be repeated.
 	SwitchToMirror(ctx context.Context, name string, r SwitchToMirror) (Repointed, error)
@@ -50,6 +50,16 @@ type Mirror struct {
 	VolumesCurrent     int       `json:"volumes_current"`
 	LagSeconds         float64   `json:"lag_seconds"`
 	Error              string    `json:"error,omitempty"`
+	// Verified is only in the answer to a WaitMirror with Verify.
+	Verified *MirrorVerified `json:"verified,omitempty"`
+}
+
+// MirrorVerified counts what a verification has checked and repaired.
+type MirrorVerified struct {
+	Volumes  int   `json:"volumes"`
+	Objects  int64 `json:"objects"`  // read in the mirror
+	Replaced int64 `json:"replaced"` // corrupt objects
+	Copied   int64 `json:"copied"`   // objects that the mirror lacked, including uploads during the comparison
 }
 
 // VolumeMirror is the state of a volume in one mirror. Only the owner reports it.
@@ -129,8 +139,8 @@ func (c *Client) WaitMirror(ctx context.Context, name string, r WaitMirror) (Mir
 }
 
 // WaitMirrorHere implements MirrorService.
-func (c *Client) WaitMirrorHere(ctx context.Context, name string, r WaitMirror) error {
-	return only(call[none](ctx, c, http.MethodPost, mirrorPath(name)+"/wait-here", r))
+func (c *Client) WaitMirrorHere(ctx context.Context, name string, r WaitMirror) (MirrorVerified, error) {
+	return call[MirrorVerified](ctx, c, http.MethodPost, mirrorPath(name)+"/wait-here", r)
 }
 
 // SwitchToMirror implements MirrorService.

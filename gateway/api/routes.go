@@ -110,7 +110,7 @@ func table() []endpoint {
 		route("PATCH /v1/mirrors/{mirror}", "changeMirror", RoleAdmin, "Change a mirror's credentials or delay", namedBody(MirrorService.ChangeMirror), current, propagate),
 		route("DELETE /v1/mirrors/{mirror}", "removeMirror", RoleAdmin, "Stop updating a mirror", doNamed(MirrorService.RemoveMirror), repeatable, propagate),
 		route("POST /v1/mirrors/{mirror}/wait", "waitMirror", RoleOperator, "Wait until a mirror has all writes", namedBody(MirrorService.WaitMirror), current),
-		route("POST /v1/mirrors/{mirror}/wait-here", "waitMirrorHere", RoleOperator, "Perform one node's part of a wait", doNamedBody(MirrorService.WaitMirrorHere), betweenNodes),
+		route("POST /v1/mirrors/{mirror}/wait-here", "waitMirrorHere", RoleOperator, "Perform one node's part of a wait", namedBody(MirrorService.WaitMirrorHere), betweenNodes),
 		route("POST /v1/mirrors/{mirror}/switch", "switchToMirror", RoleAdmin, "Replace a bucket with its mirror", namedBody(MirrorService.SwitchToMirror), current, propagate),
 		route("POST /v1/config/export", "exportConfig", RoleAdmin, "Export targets, ACLs and settings", body(SiteService.ExportConfig)),
 		route("POST /v1/config/import", "importConfig", RoleAdmin, "Import an export", body(SiteService.ImportConfig), largeBody, propagate),

@@ -251,10 +251,25 @@ func (m *Mirror) waitLocked(ctx context.Context, id uuid.UUID, goals map[*stream
 	return err
 }
 
+// Verified counts the objects of a Verify.
+type Verified struct {
+	Read     int64
+	Replaced int64 // they were corrupt
+	Copied   int64 // the mirror lacked them; an upload during the comparison can be among them
+}
+
 // Verify compares a volume with the source, reads all of it in the mirror, and repairs that.
-func (m *Mirror) Verify(ctx context.Context, id uuid.UUID) error {
+func (m *Mirror) Verify(ctx context.Context, id uuid.UUID) (v Verified, err error) {
 	m.reconcile()
-	return m.verify(ctx, id, func(volumelog.Position) bool { return true })
+	m.mu.Lock()
+	s := cmp.Or(m.streams[id], new(stream))
+	filled, replaced := s.filled, s.replaced
+	m.mu.Unlock()
+	err = m.verify(ctx, id, func(volumelog.Position) bool { v.Read++; return true })
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v.Copied, v.Replaced = s.filled-filled, s.replaced-replaced
+	return v, err
 }
 
 func (m *Mirror) verify(ctx context.Context, id uuid.UUID, selected func(volumelog.Position) bool) error {
@@ -278,6 +293,7 @@ func (m *Mirror) verify(ctx context.Context, id uuid.UUID, selected func(volumel
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s := m.streams[id]; s != nil {
+		s.replaced += int64(repaired)
 		s.resyncLocked()
 	}
 	if err != nil || ctx == m.ctx {

@@ -77,6 +77,8 @@ type stream struct {
 	interrupt context.CancelFunc // of the current step
 	err       error
 	failures  int
+
+	filled, replaced int64 // objects that syncs have added to the mirror, and corrupt ones replaced there
 }
 
 func (s *stream) diverged() bool { return errors.Is(s.err, volumelog.ErrDiverged) }
@@ -260,7 +262,7 @@ func (s *stream) sync(ctx context.Context) error {
 	got, err := s.m.pair.Sync(ctx, s.id, s.epoch)
 	s.m.noteRepairs(s.id, got.Repaired)
 	s.change(func() {
-		s.syncing = false
+		s.syncing, s.filled, s.replaced = false, s.filled+got.Copied, s.replaced+int64(got.Repaired)
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			if s.stale = true; !errors.Is(err, volumelog.ErrOutOfTurn) {
 				s.dropLocked(everything) // other volumes can use the memory

@@ -33,6 +33,7 @@ type Synced struct {
 	Pins     []Pin
 	Beyond   []objectstore.Info // in the source, and not copied because they follow an upload in flight
 	Repaired int                // corrupt objects of the copy that were replaced
+	Copied   int64              // objects that the last pass added to the copy
 }
 
 // Sync copies what the source held of a volume when the call began. It lists the volume in both
@@ -94,7 +95,7 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 		if w.pos.Before(p.end) || w.pos.Epoch != p.end.Epoch {
 			return s, false, badCopyf("its log ends at %v instead of %v", w.pos, p.end)
 		}
-		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Pins: w.snapshots.Pins()}
+		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Pins: w.snapshots.Pins(), Copied: m.Objects.Load()}
 		s.Beyond = slices.DeleteFunc(p.beyond, func(o objectstore.Info) bool { return o.Key < LogKey(id, w.pos) })
 	}
 	if p.first && p.remains {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -37,18 +38,23 @@ func (a *Service) WaitMirror(ctx context.Context, name string, r api.WaitMirror)
 		waiting, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	err := a.waitAtOwners(waiting, name, r)
+	var verified verifiedSum
+	err := a.waitAtOwners(waiting, name, r, &verified)
 	for api.CodeOf(err) == api.CodeUnavailable || api.Unreachable(err) {
 		if backoff.Sleep(waiting, mirrorWaitPoll) != nil {
 			break
 		}
-		err = a.waitAtOwners(waiting, name, r)
+		verified.Volumes, verified.Objects = 0, 0 // they are read again, but the repairs are done
+		err = a.waitAtOwners(waiting, name, r, &verified)
 	}
 	if err != nil && (waiting.Err() == nil || ctx.Err() != nil) {
 		return api.Mirror{}, err
 	}
 	m, missing := a.mirror(ctx, name)
 	if err == nil || missing != nil {
+		if r.Verify {
+			m.Verified = &verified.MirrorVerified
+		}
 		return m, missing
 	}
 	why := "it is " + m.State
@@ -60,7 +66,19 @@ func (a *Service) WaitMirror(ctx context.Context, name string, r api.WaitMirror)
 	return api.Mirror{}, api.Errorf(api.CodeTimeout, "mirror %s did not catch up in %s: %s", name, units.FormatDuration(limit), why)
 }
 
-func (a *Service) waitAtOwners(ctx context.Context, name string, r api.WaitMirror) error {
+// verifiedSum adds up the results of concurrent verifications.
+type verifiedSum struct {
+	mu sync.Mutex
+	api.MirrorVerified
+}
+
+func (s *verifiedSum) add(v api.MirrorVerified) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Volumes, s.Objects, s.Replaced, s.Copied = s.Volumes+v.Volumes, s.Objects+v.Objects, s.Replaced+v.Replaced, s.Copied+v.Copied
+}
+
+func (a *Service) waitAtOwners(ctx context.Context, name string, r api.WaitMirror, verified *verifiedSum) error {
 	state := a.opt.Catalog.State()
 	entry, err := findMirror(&state, name)
 	if err != nil {
@@ -92,18 +110,26 @@ func (a *Service) waitAtOwners(ctx context.Context, name string, r api.WaitMirro
 		owners.Go(func() error {
 			here := api.WaitMirror{Volumes: byOwner[owner], Verify: r.Verify, UploadedOnly: r.UploadedOnly}
 			if owner == state.Node || owner == uuid.Nil {
-				return a.WaitMirrorHere(ctx, name, here)
+				return a.waitMirrorHere(ctx, name, here, verified)
 			}
 			peer := a.opt.Topology.Client(owner)
 			defer peer.Close()
-			return peer.WaitMirrorHere(ctx, name, here)
+			there, err := peer.WaitMirrorHere(ctx, name, here)
+			verified.add(there)
+			return err
 		})
 	}
 	return owners.Wait()
 }
 
 // WaitMirrorHere implements api.MirrorService. CodeUnavailable means that the caller may start over.
-func (a *Service) WaitMirrorHere(ctx context.Context, name string, r api.WaitMirror) error {
+func (a *Service) WaitMirrorHere(ctx context.Context, name string, r api.WaitMirror) (api.MirrorVerified, error) {
+	var verified verifiedSum
+	err := a.waitMirrorHere(ctx, name, r, &verified)
+	return verified.MirrorVerified, err
+}
+
+func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMirror, verified *verifiedSum) error {
 	a.opt.Mirrors.Apply()
 	m := a.opt.Mirrors.Find(name)
 	if m == nil {
@@ -135,7 +161,11 @@ func (a *Service) WaitMirrorHere(ctx context.Context, name string, r api.WaitMir
 		err = m.Wait(ctx, ids...)
 	}
 	if err == nil && r.Verify {
-		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error { return m.Verify(ctx, engine.ID()) })
+		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error {
+			v, err := m.Verify(ctx, engine.ID())
+			verified.add(api.MirrorVerified{Volumes: 1, Objects: v.Read, Replaced: v.Replaced, Copied: v.Copied})
+			return err
+		})
 	}
 	switch {
 	case err == nil:

@@ -114,6 +114,8 @@ func (a *Service) AddMirror(ctx context.Context, r api.AddMirror) (api.Mirror, e
 		return api.Mirror{}, invalid("a mirror in mem: would be lost when the gateway stops: use S3 or a directory")
 	case overlap(from, to):
 		return api.Mirror{}, invalid("the mirror overlaps the bucket that it would copy: use another bucket, prefix or directory")
+	case a.opt.Buckets.Local(to.String()):
+		return api.Mirror{}, invalid("a mirror inside the data directory would be lost with it: use S3, or a directory on another disk")
 	}
 	entry.URL, entry.Source = to.String(), from.String()
 	state := a.opt.Catalog.State()
