@@ -276,6 +276,14 @@ func TestWayBackKeepsDivergedWrites(t *testing.T) {
 		if problemOf(t, first.Node, api.ProblemSiteTakenOver) == nil || first.named("v0").Status().State != cache.StateFenced {
 			t.Fatalf("the former site has not noticed: %+v", first.status())
 		}
+		if h, _ := first.Health(t.Context()); len(h.Problems) != 1 || !strings.Contains(h.Problems[0].Summary, "v0") || len(h.Problems[0].Volumes) != 2 {
+			t.Errorf("want one problem that names both volumes: %+v", h.Problems)
+		}
+		for _, e := range first.events.All() {
+			if e.Type == "volume_fenced" && !strings.HasPrefix(e.Text, "another site has taken over volume v") {
+				t.Errorf("event %q does not name its volume", e.Text)
+			}
+		}
 		wantCode(t, errorOf(first.PromoteSite(t.Context(), api.PromoteSite{})), api.CodeConflict, "another site")
 		wantCode(t, errorOf(first.PublishSite(t.Context(), api.PublishSite{})), api.CodeConflict, "another site")
 		wantCode(t, errorOf(first.HandOverSite(t.Context(), api.HandOverSite{})), api.CodeConflict, "nothing was handed over")

@@ -232,6 +232,8 @@ type Volume struct {
 	NAA    string `json:"naa"`
 	Labels Labels `json:"labels,omitempty"`
 	Limits Limits `json:"limits,omitzero"`
+	// WantedPolicy is set while Policy is weaker than at another site, because this one is no cluster.
+	WantedPolicy *Policy `json:"wanted_policy,omitempty"`
 	// Protected volumes cannot be deleted, purged or rolled back. See Protector.
 	Protected bool `json:"protected,omitempty"`
 	// Trash is nil unless the volume is deleted and waits for its purge.

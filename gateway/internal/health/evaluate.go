@@ -348,6 +348,12 @@ func (e *evaluation) records(v *api.Volume) {
 			"Raise the policy, or dismiss this notice if the loss is acceptable.", "volume set --ack quorum --flush quorum NAME",
 		})
 	}
+	if v.WantedPolicy != nil {
+		e.add(api.ProblemWeakPolicy, "lowered", v.Name, "", advice{
+			"The policy of %s was lowered from quorum, because this site is a single node. Losing its disk loses writes that are not uploaded.",
+			"A switch-over to a cluster restores it. Until then, flush to the bucket, or dismiss this notice.", "volume set --flush object NAME",
+		})
+	}
 	if f := e.found[string(api.ProblemLocalBucket)]; f != nil && isLocal(e.Overview, v.Bucket) {
 		f.affects(v.Name)
 	}
@@ -438,9 +444,11 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 			"The read cache cannot hold pinned %s, so reads may need the bucket.", "Enlarge cache.read_cache, or unpin a volume.", "volume show NAME",
 		}).on(s.Owner)
 	}
-	switch {
+	switch takenOver := e.found[string(api.ProblemSiteTakenOver)]; {
 	case state == cache.StateLocked:
 		e.keyMissing(cmp.Or(s.Owner, e.Overview.Nodes[0].ID)).affects(v.Name)
+	case state == cache.StateFenced && takenOver != nil && takenOver.Bucket == v.Bucket:
+		takenOver.affects(v.Name)
 	case outage != nil && (served || state == cache.StateOpening):
 	case !served:
 		a, known := notServed[state]

@@ -120,6 +120,11 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 			},
 			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Policy.Flush = "object" }, want: "notice local_bucket", survives: "none",
 		},
+		"a promoted standby": {
+			site:   func(in *Input) { in.Overview.Nodes[2].Status.Standby.TakenOverIn = "s3://b" },
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.State, s.ContractMet = "fenced", false },
+			want:   "critical site_taken_over", survives: "1 node failure",
+		},
 		"a weak policy": {
 			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Policy.Ack = "local" }, want: "notice weak_policy", survives: "1 node failure (flushed writes only)",
 		},

@@ -6,7 +6,13 @@ func (e *evaluation) standby(node string, s api.StandbyHealth) {
 	if s.TakenOverIn != "" {
 		f, _ := e.problem(api.ProblemSiteTakenOver, "")
 		f.Bucket = s.TakenOverIn
-		f.Summary = "Another site was promoted in " + api.ReadableURLs(s.TakenOverIn) + ". It does not get this site's writes any more."
+		f.summarize = func(volumes string) string {
+			text := "Another site was promoted in " + api.ReadableURLs(s.TakenOverIn)
+			if len(f.Volumes) > 0 {
+				return text + ", so this site no longer serves " + volumes + "."
+			}
+			return text + ". It does not get this site's writes any more."
+		}
 		f.Next, f.Command = "Stop this site's initiators, and make it the other site's standby.", "isergate standby follow --help"
 		f.on(node)
 	}

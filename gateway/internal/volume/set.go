@@ -196,7 +196,9 @@ func (s *Set) OnEvent(e cache.Event) {
 	}
 	if e.Type == "volume_fenced" {
 		state := s.opt.Catalog.State()
-		e.Text += ": " + takeBack(&state, v.Entry())
+		if e.Text += ": " + takeBack(&state, v.Entry()); state.Standby.Role == catalog.Publishing {
+			e.Text = "another site has taken over volume " + v.Name() + `: see "isergate problem list"`
+		}
 	}
 	if v.purging() && (e.Type == "volume_fenced" || e.Type == "volume_failed" || e.Type == "writes_lost") {
 		return // the purge has fenced it, or deleted its data

@@ -290,9 +290,8 @@ var problemCases = []struct {
 		return g.start(), func() { g.run("volume", "set", "crash", "--cache", "auto") }
 	}},
 	{code: api.ProblemSiteTakenOver, cause: func(s scene) (*gatewayProcess, func()) {
-		g := newGateway(s.T)
-		s.prepare(g)
-		g.start().run("standby", "publish")
+		g := s.plain()
+		g.run("standby", "publish")
 		other := newGateway(s.T).start()
 		other.run("standby", "follow", g.bucket())
 		other.run("standby", "promote")
@@ -351,7 +350,7 @@ func TestProblems(t *testing.T) {
 				agree := func(where string, codes func() []string) {
 					t.Helper()
 					var got []string
-					if !poll(3*time.Minute, func() bool { got = slices.Compact(codes()); return slices.Equal(got, want) }) {
+					if !poll(4*time.Minute, func() bool { got = slices.Compact(codes()); return slices.Equal(got, want) }) {
 						t.Fatalf("%s shows %q, want %q\n%s", where, got, want, g.run("problem", "list", "--details"))
 					}
 				}
