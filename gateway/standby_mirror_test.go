@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -128,7 +129,12 @@ func TestStandbyOfAReplacedBucketIsNotPromoted(t *testing.T) {
 					t.Fatalf("%+v", s)
 				}
 				wantCode(t, errorOf(second.PromoteSite(t.Context(), api.PromoteSite{})), api.CodeConflict, "outdated")
-				noError(t, errorOf(second.FollowSite(t.Context(), api.FollowSite{URL: toMirror.url})))
+				for _, warns := range []bool{true, false} {
+					s, err := second.FollowSite(t.Context(), api.FollowSite{URL: toMirror.url})
+					if err != nil || strings.Contains(strings.Join(s.Warnings, " "), "no longer follows "+second.link.url) != warns {
+						t.Fatalf("%q, %v", s.Warnings, err)
+					}
+				}
 				second.promote()
 				second.holds("v0", 'b')
 			})
@@ -155,5 +161,31 @@ func TestHandoverWithoutItsMirrorIsCorrected(t *testing.T) {
 			t.Fatalf("%+v", p)
 		}
 		second.holds("v0", 'b')
+	})
+}
+
+// The records are rewritten while one volume has left the old bucket and the other has not.
+func TestSwitchLeavesWholeRecords(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, toMirror, _ := mirroredPair(t)
+		ctx, switched := t.Context(), make(chan error)
+		read := func(l *siteLink) *standby.Site {
+			site, err := standby.Read(ctx, l.Bucket, &first.keys)
+			noError(t, err)
+			return site
+		}
+		go func() { switched <- errorOf(first.SwitchToMirror(ctx, "far", api.SwitchToMirror{})) }()
+		for first.named("v0").Entry().Bucket != toMirror.url {
+			time.Sleep(time.Millisecond)
+		}
+		noError(t, errorOf(first.PublishSite(ctx, api.PublishSite{})))
+		if old, mirror := read(first.link), read(toMirror); len(old.Volumes) != 1 || len(mirror.Volumes) != 2 || mirror.Unfenced() == "" {
+			t.Errorf("during the switch, the old bucket has %+v, and the mirror %+v", old, mirror)
+		}
+		noError(t, <-switched)
+		time.Sleep(time.Minute)
+		if old, mirror := read(first.link), read(toMirror); len(old.Volumes) != 2 || old.MovedTo != toMirror.url || len(mirror.Volumes) != 2 || mirror.Unfenced() != "" {
+			t.Errorf("after the switch, the old bucket has %+v, and the mirror %+v", old, mirror)
+		}
 	})
 }

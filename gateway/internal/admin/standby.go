@@ -222,7 +222,8 @@ func (a *Service) publishNow(ctx context.Context) (warnings []string) {
 // redirectStandby tells a standby that the volumes have left the bucket that it follows. Promoted
 // there, it would serve outdated data and fence nothing. It returns a warning for the operator.
 func (a *Service) redirectStandby(ctx context.Context, from, to string) []string {
-	site := a.opt.Catalog.State().Standby
+	state := a.opt.Catalog.State()
+	site := state.Standby
 	if site.Claim == uuid.Nil || slices.ContainsFunc(standbySource{a}.Destinations(), func(d standby.Destination) bool { return d.URL == from }) {
 		return nil
 	}
@@ -230,7 +231,7 @@ func (a *Service) redirectStandby(ctx context.Context, from, to string) []string
 	defer cancel()
 	b, err := a.opt.Buckets.Open(ctx, from)
 	if err == nil {
-		err = standby.MarkMoved(ctx, b, a.opt.Keys, site, to)
+		err = standby.MarkMoved(ctx, b, a.opt.Keys, site, to, a.standby.publisher.Config(&state, standby.Destination{URL: to, Home: to}).Volumes)
 	}
 	if err != nil {
 		a.opt.Logger.Warn("cannot record the move in the old bucket", "bucket", from, "err", err)
@@ -238,7 +239,11 @@ func (a *Service) redirectStandby(ctx context.Context, from, to string) []string
 	if site.Role != catalog.Publishing {
 		return nil
 	}
-	return []string{"a standby that follows " + api.ReadableURLs(from) + ` is no longer kept current: run "isergate standby follow" there with the new URL`}
+	text := "a standby that follows " + api.ReadableURLs(from) + ` is no longer kept current: run "isergate standby follow" there with the new URL`
+	if err != nil {
+		text += ". The old bucket could not be marked as outdated, so that standby would not refuse a promotion"
+	}
+	return []string{text}
 }
 
 // StopStandby implements api.StandbyService. A site keeps its claim, so that it can publish again.
@@ -295,7 +300,9 @@ func (s standbySource) Destinations() (all []standby.Destination) {
 		all = append(all, standby.Destination{URL: home, Home: home})
 	}
 	for _, m := range s.State().Mirrors {
-		if !m.Switched && slices.Contains(homes, m.Source) && !slices.Contains(homes, m.URL) {
+		if !m.Switched && slices.Contains(homes, m.Source) {
+			// Some volumes may live there already, as during a switch. One record must list both kinds.
+			all = slices.DeleteFunc(all, func(d standby.Destination) bool { return d.URL == m.URL })
 			all = append(all, standby.Destination{URL: m.URL, Home: m.Source, Mirror: m.Name})
 		}
 	}

@@ -74,6 +74,10 @@ func (a *Service) FollowSite(ctx context.Context, r api.FollowSite) (none api.St
 		return none, fmt.Errorf("the site is a standby, but has not given up all of its volumes: %w; then repeat the command", err)
 	}
 	out, err := a.beginFollowing(ctx)
+	if was.Role == catalog.Following && was.URL != url {
+		out.Warnings = append(out.Warnings, "this standby no longer follows "+api.ReadableURLs(was.URL)+
+			", and drops its maps and cached data of volumes that the new bucket lacks; neither bucket is changed")
+	}
 	for _, o := range outcomes {
 		out.Warnings = append(out.Warnings, o.Warnings...)
 	}

@@ -129,7 +129,7 @@ func checkMovable(state *catalog.State, config *standby.Config) error {
 			return conflict("volume %s is being deleted, imported or rolled back: wait for that", v.Name).Because(api.ReasonInProgress)
 		}
 	}
-	if len(config.Volumes) < len(state.Volumes) {
+	if slices.ContainsFunc(state.Volumes, func(v catalog.Volume) bool { return v.Bucket != state.Volumes[0].Bucket }) {
 		return conflict(`the volumes are in several buckets, and a standby follows one: move them with "isergate bucket repoint"`)
 	}
 	if lost := (&standby.Site{Config: *config}).Warnings(); len(lost) > 0 {

@@ -27,6 +27,9 @@ type Destination struct {
 	Mirror    string // its name
 }
 
+// holds reports whether the bucket has a volume: as its home, or as a mirror.
+func (d Destination) holds(v *catalog.Volume) bool { return v.Bucket == d.Home || v.Bucket == d.URL }
+
 // Source is the active site, as one of its nodes sees it.
 type Source interface {
 	State() catalog.State
@@ -254,7 +257,7 @@ func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
 		c.MirrorOf = d.Home
 	}
 	for i := range state.Volumes {
-		if v := &state.Volumes[i]; v.Bucket == d.Home && v.Deleting == nil && !v.Importing() {
+		if v := &state.Volumes[i]; d.holds(v) && v.Deleting == nil && !v.Importing() {
 			c.Volumes = append(c.Volumes, Volume{v.ID, v.Name, v.Created, v.Limits, v.Trash})
 		}
 	}
@@ -266,7 +269,7 @@ func (p *Publisher) report(state *catalog.State, d Destination) map[uuid.UUID]pr
 	for i := range state.Volumes {
 		entry := &state.Volumes[i]
 		v := p.source.Served(entry.ID)
-		if v == nil || entry.Bucket != d.Home {
+		if v == nil || !d.holds(entry) {
 			continue
 		}
 		s := v.Status()
@@ -274,7 +277,7 @@ func (p *Publisher) report(state *catalog.State, d Destination) map[uuid.UUID]pr
 		if s.DirtyBytes > 0 && !s.OldestDirty.IsZero() {
 			x.Lag = time.Since(s.OldestDirty)
 		}
-		if d.Mirror != "" {
+		if entry.Bucket != d.URL {
 			lsn, lag, diverged := p.source.Mirrored(d, entry.ID)
 			if diverged {
 				x.Trouble = "the mirror holds another history of the volume than the active site"

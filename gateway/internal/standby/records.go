@@ -289,8 +289,9 @@ func MarkHandover(ctx context.Context, b objectstore.Bucket, keys *volumelog.Key
 }
 
 // MarkMoved records in a site's former bucket that its volumes are now in another. It changes nothing
-// if the bucket is empty, or if another site publishes there.
-func MarkMoved(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby, to string) error {
+// if the bucket is empty, or if another site publishes there. It lists the moved volumes again, because
+// a revision from the middle of the move lacks those that had left.
+func MarkMoved(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby, to string, moved []Volume) error {
 	for {
 		l, err := list(ctx, b)
 		if err != nil || l.newest(configName).Term != site.Term {
@@ -301,7 +302,7 @@ func MarkMoved(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRin
 		}
 		s, err := l.site(ctx, b, keys)
 		if err == nil {
-			s.MovedTo = to
+			s.MovedTo, s.Volumes = to, moved
 			_, err = l.replace(ctx, b, configName, site.Term, s.Config, keys)
 		}
 		if !errors.Is(err, volumelog.ErrSiteKeyTaken) && !errors.Is(err, objectstore.ErrNotFound) {
