@@ -120,6 +120,8 @@ type Volume struct {
 	// is in this record so that retaining one conflicts with a concurrent deletion.
 	Trash    Trash `json:"trash,omitzero"`
 	Retained int   `json:"retained,omitempty"`
+	// Lowered needs format level 4. Only a standalone node keeps it.
+	Lowered Lowered `json:"lowered,omitzero"`
 }
 
 // Importing reports whether the volume holds only part of an image, and must not be used.

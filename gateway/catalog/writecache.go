@@ -27,10 +27,11 @@ func (n *CacheNotice) Equal(o *CacheNotice) bool {
 	return n == o || n != nil && o != nil && slices.Equal(n.Informed, o.Informed)
 }
 
-// SetPolicy changes the policy and the initiators' write-through switch, and keeps CacheNotice in
-// step with them.
+// SetPolicy changes the policy and the initiators' write-through switch, and keeps CacheNotice and
+// Lowered in step with them.
 func (v *Volume) SetPolicy(p cache.Policy, writeThrough bool) {
 	was, is := v.Policy.Effective(v.WriteThrough), p.Effective(writeThrough)
+	v.Lowered = Lowered{Ack: v.Lowered.Ack && p.Ack == v.Policy.Ack, Flush: v.Lowered.Flush && p.Flush == v.Policy.Flush}
 	v.Policy, v.WriteThrough = p, writeThrough
 	switch {
 	case is.Ack == is.Flush:

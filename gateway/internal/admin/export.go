@@ -51,7 +51,7 @@ func (a *Service) export(state *catalog.State) (api.Export, secrets) {
 	out := api.Export{Version: exportVersion, Volumes: []api.ExportedVolume{}, Targets: []api.ExportedTarget{}}
 	for _, v := range state.Volumes {
 		if v.Deleting == nil && !v.Importing() {
-			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: volume.APIPolicy(v.Policy), DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits), Trash: volume.APITrash(state, &v)})
+			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: volume.APIPolicy(v.WantedPolicy()), DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits), Trash: volume.APITrash(state, &v)})
 		}
 	}
 	out.Snapshots = exportSnapshotInfos(state)

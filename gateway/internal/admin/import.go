@@ -58,7 +58,14 @@ func (a *Service) importConfig(ctx context.Context, r api.ImportConfig, known se
 	if err == nil {
 		commit := newMerge(r, known)
 		commit.snapshots = plan.snapshots
-		_, err = a.opt.Volumes.Update(commit.targets)
+		_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
+			for id, want := range plan.lowered {
+				if v := s.VolumeByID(id); v != nil && s.RequireLevel4("lowered policies") == nil {
+					v.NoteLowered(want)
+				}
+			}
+			return commit.targets(s)
+		})
 	}
 	if err != nil {
 		return none, fmt.Errorf("the import is incomplete and can be repeated: %w", err)
@@ -86,12 +93,13 @@ type merge struct {
 	api.Imported
 	request   api.ImportConfig
 	secrets   secrets
-	pins      []*catalog.Volume // to be pinned
+	pins      []*catalog.Volume          // to be pinned
+	lowered   map[uuid.UUID]cache.Policy // exported policies that need a cluster
 	snapshots storedSnapshots
 }
 
 func newMerge(r api.ImportConfig, known secrets) *merge {
-	return &merge{Imported: api.Imported{Changes: []string{}, Warnings: []string{}}, request: r, secrets: known}
+	return &merge{Imported: api.Imported{Changes: []string{}, Warnings: []string{}}, request: r, secrets: known, lowered: map[uuid.UUID]cache.Policy{}}
 }
 
 func (m *merge) change(format string, args ...any) {
@@ -151,6 +159,7 @@ func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.Ch
 		case want == has:
 		case want.Validate(a.opt.Ownership.Replicated()) != nil:
 			m.warn("volume %s keeps ack=%s flush=%s: its exported policy needs a cluster", v.Name, has.Ack, has.Flush)
+			m.lowered[v.ID] = want
 		case want.Ack < has.Ack, want.Flush < has.Flush, want.OnUnmet == cache.Degrade && has.OnUnmet != cache.Degrade:
 			m.warn("volume %s keeps its stronger policy; to weaken it, run: isergate volume set %s %s", v.Name, v.Name, flags)
 		default:

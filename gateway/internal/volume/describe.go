@@ -74,6 +74,9 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.Limits, out.ThrottledSeconds = APILimits(entry.Limits), v.Unit.Throttled().Seconds()
 	out.NAA, out.Labels = NAA(entry), maps.Clone(state.Labels[v.ID])
 	out.Cache, out.Protected = v.describeCache(entry), entry.Protected
+	if wanted := entry.WantedPolicy(); wanted != entry.Policy {
+		out.WantedPolicy = new(APIPolicy(wanted))
+	}
 	out.Load = v.history.load()
 	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
 	out.Trash = APITrash(state, entry)
@@ -105,6 +108,9 @@ func identity(entry *catalog.Volume) scsi.Identity {
 // takeBack says how a volume that is fenced here is taken back.
 func takeBack(s *catalog.State, entry *catalog.Volume) string {
 	var b strings.Builder
+	if s.Standby.Role == catalog.Publishing {
+		b.WriteString(`if the standby site was promoted, run "isergate standby follow" here; otherwise `)
+	}
 	b.WriteString("unmap and delete it here first")
 	separator := " ("
 	if entry.Protected {
