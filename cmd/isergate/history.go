@@ -17,6 +17,16 @@ import (
 const atHelp = `TIME is "2026-12-26 13:05:30" or 13:05 in the local zone, RFC 3339, or an age such as "10m ago".
 The state is the last one uploaded up to TIME, and is crash-consistent. See "isergate volume history".`
 
+// historyFlag is a duration that also takes "off".
+type historyFlag struct{ *durationFlag }
+
+func (f historyFlag) Set(text string) error {
+	if strings.EqualFold(text, "off") {
+		text = "0"
+	}
+	return f.durationFlag.Set(text)
+}
+
 // atFlag is a time in a volume's history.
 type atFlag struct {
 	text  string

@@ -38,5 +38,6 @@ func TestHistoryCommands(t *testing.T) {
 	s.ok("lun unmap " + shellTarget + " 0")
 	s.exits(exitFailed, "volume rollback v --at 1h", "begins at")
 	s.ok("volume rollback v --at "+chosen, "rolled back to its state as of "+chosen)
+	s.ok("volume set v --history off", "History is off")
 	s.ok("volume set v --history 0", "History is off")
 }

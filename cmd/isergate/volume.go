@@ -233,6 +233,9 @@ func printVolume(w io.Writer, v api.Volume) {
 	}
 	row(w, "State", state)
 	policy := policyOf(v)
+	if p := v.WantedPolicy; p != nil {
+		policy += fmt.Sprintf(", lowered from ack=%s flush=%s, which needs a cluster", p.Ack, p.Flush)
+	}
 	if v.WriteThrough {
 		policy += ", write cache switched off by an initiator"
 	}
@@ -442,7 +445,7 @@ func (c *cli) volumeSet() *cobra.Command {
 	compress := addCompressionFlag(cmd, "; stored data is not rewritten")
 	protect := cmd.Flags().Bool("protect", false, "refuse to delete, purge or roll back the volume, or to unmap it from a logged-in host; undo with --protect=false")
 	var history time.Duration
-	cmd.Flags().Var(newDuration(&history, 0), "history", "keep past states for this long, 1m to 30d, for clone and rollback with --at; 0 discards them")
+	cmd.Flags().Var(historyFlag{newDuration(&history, 0)}, "history", "keep past states for this long, 1m to 30d, for clone and rollback with --at; off or 0 discards them")
 	cmd.Flags().Lookup("history").DefValue = ""
 	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "recovery-point", "history", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst", "protect")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
