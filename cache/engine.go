@@ -148,6 +148,9 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		Pages:  homemap.NewPageCache(homemap.CacheOptions{Bytes: opt.MapMemoryBytes, Registerer: opt.Registerer}),
 		Tables: volumelog.NewTableCache(opt.MapMemoryBytes / 8),
 	}
+	if opt.Mirrors != nil {
+		e.home.OnLocked = opt.Mirrors.RepairRecords
+	}
 	e.tier, err = tier.Open(tier.Options{
 		FS: opt.FS, Path: filepath.Join(opt.ReadCacheDir, "readcache"), DiskBytes: opt.ReadCacheBytes, MemoryBytes: opt.ReadCacheMemoryBytes,
 		BucketRequests: opt.BucketRequests, Registerer: opt.Registerer, Logger: opt.Logger,

@@ -14,9 +14,10 @@ import (
 
 // Mirrors gives the scrub access to the mirrors of a bucket, which it names by URL.
 type Mirrors interface {
-	// Repair puts a data object of holder back from a mirror, and reports whether one had it. holder
-	// is the volume or one of its ancestors.
-	Repair(ctx context.Context, bucket string, volume, holder uuid.UUID, p volumelog.Position) (bool, error)
+	// Repair puts an object of the volume or an ancestor back from a mirror, and reports whether it did.
+	Repair(ctx context.Context, bucket string, volume uuid.UUID, key string) (bool, error)
+	// RepairRecords starts to put a lost wrapped key back. It must not block.
+	RepairRecords(bucket string, volume uuid.UUID)
 	// Scrub starts a check of the volume's mirrors that reads the selected objects. It must not block.
 	Scrub(bucket string, volume uuid.UUID, selected func(volumelog.Position) bool)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache/internal/integrity"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -67,6 +68,15 @@ func (v *Volume) HistoryLog(ctx context.Context) (volumelog.HistoryLog, error) {
 	return volumelog.ReadHistoryLog(ctx, v.home.Bucket, v.id, at.Snapshots, at.Position)
 }
 
+// HistoryGap is a period of the history whose states need a damaged object.
+type HistoryGap = integrity.HistoryGap
+
+// HistoryGaps returns the gaps that the scrub or Verify has found since the volume was opened on this
+// node, oldest first. It does no I/O.
+func (v *Volume) HistoryGaps() []HistoryGap {
+	return v.integrity.HistoryGaps(v.home.At().Snapshots.Anchors())
+}
+
 // SetHistory makes the volume keep its states of the last keep, from the call on. 0 turns history
 // off, and a shorter one discards older states. Like a snapshot, the setting is stored in the log: the
 // call does not need the bucket, and failovers and restores preserve it. Clones do not inherit it.
@@ -88,7 +98,7 @@ func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
 }
 
 // FindPast returns the last state of the volume's history up to a time, or volumelog.ErrNoHistory. It
-// first waits until the acknowledged writes are in the bucket.
+// first waits until the acknowledged writes are in the bucket. It puts lost objects back from a mirror.
 func (v *Volume) FindPast(ctx context.Context, at time.Time) (none volumelog.PastState, _ error) {
 	if err := v.serving(); err != nil {
 		return none, err
@@ -100,6 +110,13 @@ func (v *Volume) FindPast(ctx context.Context, at time.Time) (none volumelog.Pas
 	}
 	stored := v.home.At()
 	past, err := volumelog.FindPast(ctx, v.home.Bucket, v.id, v.home.Keys, stored.Snapshots, stored.Position, at)
+	for gap, tried := new(volumelog.ObjectError), (volumelog.Position{}); errors.As(err, &gap) && gap.Position != tried; {
+		// An object that has left the window may have been collected.
+		if tried = gap.Position; tried.Before(v.home.At().Snapshots.HistoryStart()) || !v.integrity.PutBack(ctx, volumelog.LogKey(v.id, tried)) {
+			break
+		}
+		past, err = volumelog.FindPast(ctx, v.home.Bucket, v.id, v.home.Keys, stored.Snapshots, stored.Position, at)
+	}
 	if now := v.e.opt.Clock(); err == nil && past.Latest && at.After(now.Add(futureSlack)) {
 		return none, fmt.Errorf("%s is %w: it is in the future, because the gateway's clock shows %s",
 			at.UTC().Format(time.RFC3339), volumelog.ErrNoHistory, now.UTC().Format(time.RFC3339))

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -93,6 +94,9 @@ func NewSet(o Options) *Set {
 // Add starts a mirror. It makes no request before it returns.
 func (s *Set) Add(c Config) *Mirror {
 	m := newMirror(s, c)
+	m.pair.Repaired = func(volume uuid.UUID, key string) {
+		s.opt.Event("warning", "bucket_repaired", volume, fmt.Sprintf("object %s was put back from mirror %s", key, c.Name))
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mirrors = append(slices.Clip(s.mirrors), m)
@@ -136,15 +140,15 @@ func (s *Set) of(url string) (found []*Mirror) {
 	return found
 }
 
-// Repair puts a data object of a bucket back from one of its mirrors, and reports whether one had
-// it. The object belongs to holder, which is the volume or one of its ancestors.
-func (s *Set) Repair(ctx context.Context, bucket string, volume, holder uuid.UUID, p volumelog.Position) (bool, error) {
+// Repair puts an object that a volume needs back from one of the bucket's mirrors, and reports whether
+// one had it. It may belong to an ancestor.
+func (s *Set) Repair(ctx context.Context, bucket string, volume uuid.UUID, key string) (bool, error) {
 	var errs []error
 	for _, m := range s.of(bucket) {
 		err := m.Err()
 		if err == nil {
 			var repaired bool
-			if repaired, err = m.pair.RepairSource(ctx, volume, holder, p); repaired {
+			if repaired, err = m.pair.RepairSource(ctx, volume, key); repaired {
 				return true, nil
 			}
 		}
@@ -153,14 +157,35 @@ func (s *Set) Repair(ctx context.Context, bucket string, volume, holder uuid.UUI
 	return false, errors.Join(errs...)
 }
 
+// RepairRecords has the mirrors of a bucket put a volume's lost wrapped key or disk record back. It
+// returns at once.
+func (s *Set) RepairRecords(bucket string, volume uuid.UUID) {
+	s.goEach(bucket, volume, "cannot check a volume's records against the mirror", func(m *Mirror) error {
+		if m.Err() != nil {
+			return nil
+		}
+		ctx, cancel := context.WithTimeout(m.ctx, time.Minute) // a locked volume keeps asking
+		defer cancel()
+		return m.pair.RepairRecords(ctx, volume)
+	})
+}
+
 // Scrub has each mirror of a bucket compare a volume with the source, and read the objects at the
 // selected positions. It returns at once.
 func (s *Set) Scrub(bucket string, volume uuid.UUID, selected func(volumelog.Position) bool) {
+	s.RepairRecords(bucket, volume)
+	s.goEach(bucket, volume, "cannot scrub the mirror; the next pass will retry", func(m *Mirror) error {
+		return m.verify(m.ctx, volume, selected)
+	})
+}
+
+// goEach runs f in the background for each mirror of a bucket, and logs a failure.
+func (s *Set) goEach(bucket string, volume uuid.UUID, failure string, f func(*Mirror) error) {
 	for _, m := range s.of(bucket) {
 		s.mu.Lock()
 		m.goLocked(func() {
-			if err := m.verify(m.ctx, volume, selected); err != nil && m.ctx.Err() == nil {
-				m.log.Warn("cannot scrub the mirror; the next pass will retry", "uuid", volume, "err", err)
+			if err := f(m); err != nil && m.ctx.Err() == nil {
+				m.log.Warn(failure, "uuid", volume, "err", err)
 			}
 		})
 		s.mu.Unlock()

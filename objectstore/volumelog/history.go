@@ -105,7 +105,7 @@ func replay(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys,
 				pos.Seq++
 				continue
 			} else if err != nil {
-				return err
+				return &ObjectError{pos, err}
 			}
 			if h.Kind == KindFence {
 				pos, window = Position{Epoch: h.nextEpoch()}, 2
@@ -242,6 +242,9 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 			resumes = formatTime(until)
 		}
 		s.gap = fmt.Errorf("%s is %w, which has a gap from %s to %s (%v): choose a time outside it", formatTime(s.at), ErrNoHistory, formatTime(last.Time), resumes, err)
+		if lost := (*ObjectError)(nil); errors.As(err, &lost) {
+			s.gap = &ObjectError{lost.Position, s.gap}
+		}
 	}
 	return nil
 }

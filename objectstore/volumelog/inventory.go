@@ -20,6 +20,7 @@ type Inventory struct {
 // listing is the keys of a volume, in 16 bytes for each data object.
 type listing struct {
 	data []Position // ascending
+	bare []Position // log objects that are only a header, such as fences; ascending
 	maps map[string]bool
 }
 
@@ -34,6 +35,8 @@ func (inv *Inventory) list(ctx context.Context, id uuid.UUID) (*listing, error) 
 			l.maps[o.Key] = true
 		case role == RoleData && (o.Size > HeaderBlock || isThin(id, o.Key)):
 			l.data = append(l.data, p)
+		case o.Size == HeaderBlock && !ParseKey(o.Key).Log.IsZero():
+			l.bare = append(l.bare, ParseKey(o.Key).Log)
 		}
 	})
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -90,61 +89,150 @@ func (b *Pair) Verify(ctx context.Context, id uuid.UUID, selected func(Position)
 	return repaired, nil
 }
 
-// RepairSource puts a missing or corrupt data object back from the copy, and reports whether that
-// had it. The object belongs to holder, which is the volume id or one of its ancestors.
-func (b *Pair) RepairSource(ctx context.Context, id, holder uuid.UUID, p Position) (bool, error) {
-	from, to := steady(b.From), steady(b.To)
-	// An epoch has one writer, so even a diverged copy serves if the same object opened the epoch.
-	opened := Position{Epoch: p.Epoch}
-	if holder != id { // the origin names the snapshot
-		var err error
-		if opened.Epoch, err = laterEpoch(ctx, from, id, 0); err != nil {
+// RepairSource puts a missing or corrupt object back from the copy, and reports whether it did. The
+// volume id must need the object, which may be an ancestor's. For a log key it takes the newest intact
+// version. The put has the effect of a late repetition of the original one.
+func (b *Pair) RepairSource(ctx context.Context, id uuid.UUID, key string) (bool, error) {
+	from, to, k := steady(b.From), steady(b.To), ParseKey(key)
+	if k.Log.IsZero() { // callers do not know which object of a map is damaged
+		if _, err := readIntact(ctx, from, k.Volume, key); !unreadable(err) {
 			return false, err
 		}
 	}
-	if same, err := sameObject(ctx, from, to, LogKey(id, opened)); !same {
-		return false, err
-	}
-	copied, err := versionsOf(ctx, to, holder, p)
+	copied, err := keysFrom(ctx, to, key)
 	if err != nil {
 		return false, err
 	}
-	for _, key := range slices.Backward(copied) {
-		if h, err := readHeader(ctx, to, holder, p, -1); key == LogKey(holder, p) && (err != nil || h.Kind != KindData) {
-			continue
-		}
-		body, err := readIntact(ctx, to, holder, key)
+	for _, version := range slices.Backward(copied) {
+		body, err := readIntact(ctx, to, k.Volume, version)
 		if unreadable(err) {
 			continue
 		} else if err != nil {
 			return false, err
 		}
-		if err := deleteCorrupt(ctx, from, holder, p); err != nil {
+		if shared, err := b.sharesWriter(ctx, id, key); !shared {
 			return false, err
 		}
-		if err = putOnce(ctx, from, key, body); errors.Is(err, errTaken) { // by a fence
+		var h *Header
+		if version == key && !k.Log.IsZero() {
+			if h, err = DecodeHeader(body); err != nil {
+				return false, err
+			}
+			if ok, err := b.continuesLog(ctx, id, h); err != nil {
+				return false, err
+			} else if !ok {
+				continue
+			}
+		}
+		// Even a corrupt fence stops a former owner, whose put could arrive while the key is free.
+		if h == nil || h.Kind != KindFence {
+			err = deleteCorrupt(ctx, from, k.Volume, key)
+		}
+		if err == nil {
+			err = putOnce(ctx, from, version, body)
+		}
+		if errors.Is(err, errTaken) { // by a fence
 			return false, nil
+		} else if err == nil && b.Repaired != nil {
+			b.Repaired(id, version)
 		}
 		return err == nil, err
 	}
 	return false, nil
 }
 
-// versionsOf returns the keys of a data object and of its thinned versions, oldest first.
-func versionsOf(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) ([]string, error) {
-	keys := map[string]bool{}
-	err := eachPage(ctx, b, LogKey(id, p), "", func(page []objectstore.Info) error {
+// sharesWriter reports whether the copy's object under key stems from an owner that the source had.
+// It returns ErrPurged if the source has purged the volume id.
+func (b *Pair) sharesWriter(ctx context.Context, id uuid.UUID, key string) (same bool, err error) {
+	from, holder := steady(b.From), ParseKey(key).Volume
+	if err := (&walker{b: from, id: id}).checkTombstone(ctx); err != nil {
+		return false, err
+	}
+	// An epoch has one writer, so even a diverged copy serves if the same object opened the epoch.
+	_, p := roleOf(holder, key)
+	if holder != id { // the origin names the snapshot
+		p.Epoch, err = laterEpoch(ctx, from, id, 0)
+	}
+	if err == nil && p.Epoch > 0 {
+		same, err = sameObject(ctx, from, steady(b.To), LogKey(id, Position{Epoch: p.Epoch}))
+	}
+	if same || err != nil {
+		return same, err
+	}
+	owner, err := b.sharedOwner(ctx, id)
+	return owner != nil, err
+}
+
+// continuesLog reports whether the source's log leads through h, an object of the copy. It does not
+// lead through writes that a restore has given up, nor through a fence that was put only in the copy.
+func (b *Pair) continuesLog(ctx context.Context, id uuid.UUID, h *Header) (bool, error) {
+	if h.Volume != id || h.Kind == KindOpen {
+		return h.Kind != KindFence, nil
+	}
+	next, err := nextOpen(ctx, steady(b.From), id, h.Epoch)
+	switch {
+	case err != nil && !unreadable(err):
+		return false, err
+	case h.Kind == KindData:
+		return next == nil || h.LastLSN <= next.LastLSN, nil
+	case next == nil, h.Writer == tempFencer, h.LastLSN != next.LastLSN:
+		return false, nil
+	}
+	return sameObject(ctx, steady(b.From), steady(b.To), LogKey(id, next.Position()))
+}
+
+// RepairRecords is RepairSource for a volume's newest wrapped key and disk record, unless the source
+// has a later revision. An owner stores the other records again by itself.
+func (b *Pair) RepairRecords(ctx context.Context, id uuid.UUID) error {
+	for _, prefix := range []string{keyRecordPrefix(id), diskPrefix(id)} {
+		copied, err := keysFrom(ctx, steady(b.To), prefix) // first, because the source is always ahead
+		if err != nil {
+			return err
+		} else if len(copied) == 0 {
+			continue
+		}
+		newest := slices.Max(copied)
+		ours, err := keysFrom(ctx, steady(b.From), prefix)
+		if err == nil && slices.Max(append(ours, newest)) == newest {
+			_, err = b.RepairSource(ctx, id, newest)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// repairUnchecked is RepairSource for the objects whose loss only a comparison of the buckets shows: the
+// first of an epoch, and the newest checkpoint of the caller's epoch.
+func (b *Pair) repairUnchecked(ctx context.Context, id uuid.UUID, epoch uint64, key string) bool {
+	if p, ok := parsePosition(strings.TrimPrefix(key, checkpointPrefix(id))); ok && p.Epoch == epoch {
+		if newer, err := listCheckpoints(ctx, steady(b.To), id, p); err != nil || len(newer) > 0 {
+			return false
+		}
+	} else if p := ParseKey(key).Log; p.IsZero() || p.Seq > 0 {
+		return false
+	}
+	repaired, _ := b.RepairSource(ctx, id, key) // the caller reports the difference
+	return repaired
+}
+
+// keysFrom returns the keys that begin with prefix, in order. For a log key, those are the object and
+// its thinned versions.
+func keysFrom(ctx context.Context, b objectstore.Bucket, prefix string) (keys []string, err error) {
+	err = eachPage(ctx, b, prefix, "", func(page []objectstore.Info) error {
 		for _, o := range page {
-			keys[o.Key] = true
+			keys = append(keys, o.Key)
 		}
 		return nil
 	})
-	return slices.Sorted(maps.Keys(keys)), err
+	return keys, err
 }
 
-func deleteCorrupt(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) error {
-	keys, err := versionsOf(ctx, b, id, p)
-	for _, key := range keys {
+// deleteCorrupt deletes the corrupt versions of an object.
+func deleteCorrupt(ctx context.Context, b objectstore.Bucket, id uuid.UUID, key string) error {
+	versions, err := keysFrom(ctx, b, key)
+	for _, key := range versions {
 		if _, err = readIntact(ctx, b, id, key); errors.Is(err, objectstore.ErrCorrupt) {
 			err = b.Delete(ctx, key)
 		}

@@ -23,6 +23,8 @@ type Pair struct {
 	Owned func(uuid.UUID) bool
 	// Reserve waits until an object of the given size may be held in memory.
 	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
+	// Repaired, if set, is told of each object of a volume that was put back into From.
+	Repaired func(volume uuid.UUID, key string)
 }
 
 // Synced is the state of a volume's copy after Pair.Sync.
@@ -43,7 +45,9 @@ func (b *Pair) Sync(ctx context.Context, id uuid.UUID, epoch uint64) (Synced, er
 	for round, repaired := 1, 0; ; round++ {
 		s, again, err := b.syncOnce(ctx, id, epoch)
 		if d := (*differsError)(nil); errors.As(err, &d) {
-			if again, err = b.explain(ctx, id, d.key, err); again {
+			if b.repairUnchecked(ctx, id, epoch, d.key) {
+				again = true
+			} else if again, err = b.explain(ctx, id, d.key, err); again {
 				repaired++
 			}
 		}

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
@@ -26,6 +28,8 @@ type Options struct {
 	MasterKeys        *volumelog.KeyRing
 	CheckpointObjects int
 	Headers           Headers
+	// OnLocked, if set, is called whenever a volume has failed to load its key. It must not block.
+	OnLocked func(bucket string, volume uuid.UUID)
 }
 
 // Link is what the volumes of one bucket share.

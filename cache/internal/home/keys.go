@@ -29,6 +29,9 @@ func (h *Home) AwaitKey(ctx context.Context, cause error) error {
 	if h.keyError.Swap(&cause) == nil {
 		h.env.Event("error", "volume_locked", cause.Error())
 	}
+	if h.opt.OnLocked != nil {
+		h.opt.OnLocked(h.Bucket.URL(), h.env.ID)
+	}
 	for range keyRetry / KeyPoll {
 		if err := backoff.Sleep(ctx, KeyPoll); err != nil || !slices.Equal(tried, ring.IDs()) {
 			return err

@@ -79,6 +79,7 @@ type Checker struct {
 	needsObject atomic.Bool  // see SetNeedsObject
 	waiters     atomic.Int32 // in AwaitBridge
 	snapshots   sync.Map     // a damaged snapshot's UUID to the reason
+	gaps        sync.Map     // an anchor's UUID to the HistoryGap after it
 }
 
 // New returns the checker of a volume, with the damage that earlier runs have found.

@@ -2,7 +2,6 @@ package integrity
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/google/uuid"
 
@@ -11,7 +10,7 @@ import (
 
 // Mirrors is cache.Mirrors.
 type Mirrors interface {
-	Repair(ctx context.Context, bucket string, volume, holder uuid.UUID, p volumelog.Position) (bool, error)
+	Repair(ctx context.Context, bucket string, volume uuid.UUID, key string) (bool, error)
 	Scrub(bucket string, volume uuid.UUID, selected func(volumelog.Position) bool)
 }
 
@@ -23,20 +22,35 @@ func (c *Checker) intactOrRepaired(ctx context.Context, p volumelog.Position) (b
 	return c.repairFromMirror(ctx, p)
 }
 
-// repairFromMirror reports whether a damaged object is intact again. A failing mirror is no error.
+// repairFromMirror reports whether a damaged data object is intact again.
 func (c *Checker) repairFromMirror(ctx context.Context, p volumelog.Position) (bool, error) {
-	if c.node.Mirrors == nil {
-		return false, nil
-	}
-	repaired, err := c.node.Mirrors.Repair(ctx, c.home.Bucket.URL(), c.env.ID, c.home.ObjectVolume(p.Epoch), p)
-	if err != nil && ctx.Err() == nil {
-		c.env.Log.Warn("cannot repair an object from a mirror", "key", c.home.ObjectKey(p), "err", err)
-	}
-	if !repaired {
+	if !c.PutBack(ctx, c.home.ObjectKey(p)) {
 		return false, ctx.Err()
 	}
-	if repaired, err = c.home.Intact(ctx, p); repaired {
-		c.env.Event("warning", "bucket_repaired", fmt.Sprintf("object %s was put back from a mirror", c.home.ObjectKey(p)))
+	return c.home.Intact(ctx, p)
+}
+
+// PutBack replaces those of the objects that are missing or corrupt from a mirror, and reports whether
+// it replaced any. The volume must need them. A failing mirror is only logged.
+func (c *Checker) PutBack(ctx context.Context, keys ...string) (some bool) {
+	for i := 0; i < len(keys) && c.node.Mirrors != nil; i++ {
+		repaired, err := c.node.Mirrors.Repair(ctx, c.home.Bucket.URL(), c.env.ID, keys[i])
+		if some = some || repaired; err != nil {
+			if ctx.Err() == nil {
+				c.env.Log.Warn("cannot repair an object from a mirror", "key", keys[i], "err", err)
+			}
+			break
+		}
 	}
-	return repaired, err
+	return some
+}
+
+// repairSnapshotMap reports whether it has put back the manifest of a snapshot or any part of its map.
+func (c *Checker) repairSnapshotMap(ctx context.Context, s volumelog.Snapshot) bool {
+	if c.node.Mirrors == nil || !c.hasSnapshot(s.ID) {
+		return false
+	}
+	repaired := c.PutBack(ctx, volumelog.SnapshotKey(c.env.ID, s.Position))
+	m, err := volumelog.ReadSnapshot(ctx, c.home.Bucket, c.env.ID, s, c.home.Keys)
+	return err == nil && (c.PutBack(ctx, m.PartKeys()...) || repaired)
 }

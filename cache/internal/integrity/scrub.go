@@ -86,6 +86,7 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 			c.node.scrubReads.Delete(read)
 		}
 	}
+	stored := c.home.At() // before the inventory lists the volume
 	share := &scrubShare{c.node, pass, volumelog.Inventory{Bucket: c.home.Bucket}}
 	if err := c.RepairRecords(ctx); err != nil {
 		return err
@@ -112,12 +113,11 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 	if c.node.Mirrors != nil {
 		c.node.Mirrors.Scrub(c.home.Bucket.URL(), c.env.ID, (&scrubShare{node: c.node, pass: pass}).has)
 	}
-	return c.scrubSnapshots(ctx, share, func(p volumelog.Position) (ok bool, err error) {
-		if ok, err = check(p); !ok && err == nil {
-			ok, err = c.repairFromMirror(ctx, p)
-		}
-		return ok, err
-	})
+	if err := c.scrubSnapshots(ctx, share, check); err != nil {
+		return err
+	}
+	_, err = c.checkHistory(ctx, stored, share, good)
+	return err
 }
 
 // scrubShare is what one pass reads. Of the rest it checks that the inventory lists it.

@@ -24,25 +24,19 @@ func (c *Checker) SnapshotDamage(id uuid.UUID) string {
 	return ""
 }
 
-// verifySnapshots reads the maps of the snapshots, and checks their objects with intact, once each.
-// Damage is recorded, but does not degrade the volume, whose own data it does not affect. If intact
-// reads each object in full, a snapshot that passes loses its earlier record.
+// verifySnapshots reads the maps of the snapshots, and checks their objects with intact.
+// Damage that no mirror repairs is recorded, but does not degrade the volume, whose own data it does
+// not affect. If intact reads each object in full, a snapshot that passes loses its earlier record.
 func (c *Checker) verifySnapshots(ctx context.Context, inFull bool, intact func(volumelog.Position) (bool, error)) (damaged []DamagedSnapshot, err error) {
-	good := map[volumelog.Position]bool{}
 	for _, s := range c.host.Snapshots().All() {
-		err := c.verifySnapshot(ctx, s, func(p volumelog.Position) (ok bool, err error) {
-			if !good[p] {
-				good[p], err = intact(p)
-			}
-			return good[p], err
-		})
+		err := c.verifySnapshot(ctx, s, intact)
 		if err != nil && !home.IsDamage(err) {
 			return nil, err
 		}
 		if err == nil && inFull {
 			c.snapshots.Delete(s.ID)
 		}
-		if err != nil && slices.ContainsFunc(c.host.Snapshots().All(), func(now volumelog.Snapshot) bool { return now.ID == s.ID }) {
+		if err != nil && c.hasSnapshot(s.ID) {
 			c.snapshots.Store(s.ID, err.Error())
 			damaged = append(damaged, DamagedSnapshot{s.Name, err.Error()})
 			remedy := "delete the snapshot"
@@ -55,19 +49,40 @@ func (c *Checker) verifySnapshots(ctx context.Context, inFull bool, intact func(
 	return damaged, nil
 }
 
+// hasSnapshot reports whether a snapshot is still in the table. Otherwise it may have been collected.
+func (c *Checker) hasSnapshot(id uuid.UUID) bool {
+	return slices.ContainsFunc(c.host.Snapshots().All(), func(s volumelog.Snapshot) bool { return s.ID == id })
+}
+
 func (c *Checker) verifySnapshot(ctx context.Context, s volumelog.Snapshot, intact func(volumelog.Position) (bool, error)) error {
-	m, err := volumelog.ReadSnapshot(ctx, c.home.Bucket, c.env.ID, s, c.home.Keys)
-	if err != nil {
-		return err
+	objects, err := c.readSnapshotMap(ctx, s)
+	if home.IsDamage(err) && c.repairSnapshotMap(ctx, s) {
+		objects, err = c.readSnapshotMap(ctx, s)
 	}
-	objects, err := volumelog.ReadUsage(ctx, c.home.Bucket, m)
 	if err != nil {
 		return err
 	}
 	for p := range objects {
-		if ok, err := intact(p); !ok {
+		ok, err := intact(p)
+		if !ok && err == nil && c.hasSnapshot(s.ID) {
+			ok, err = c.repairFromMirror(ctx, p)
+		}
+		if !ok {
 			return cmp.Or(err, fmt.Errorf("%s is missing or damaged: %w", c.home.ObjectKey(p), objectstore.ErrCorrupt))
 		}
 	}
-	return volumelog.ReadCheckpoint(ctx, c.home.Bucket, m, func(volumelog.Entry) error { return nil })
+	return nil
+}
+
+// readSnapshotMap reads the whole map of a snapshot, and returns the data objects that it needs.
+func (c *Checker) readSnapshotMap(ctx context.Context, s volumelog.Snapshot) (map[volumelog.Position]uint64, error) {
+	m, err := volumelog.ReadSnapshot(ctx, c.home.Bucket, c.env.ID, s, c.home.Keys)
+	if err != nil {
+		return nil, err
+	}
+	objects, err := volumelog.ReadUsage(ctx, c.home.Bucket, m)
+	if err != nil {
+		return nil, err
+	}
+	return objects, volumelog.ReadCheckpoint(ctx, c.home.Bucket, m, func(volumelog.Entry) error { return nil })
 }

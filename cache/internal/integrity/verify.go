@@ -32,7 +32,7 @@ type DamagedObject struct {
 	Accepted          bool
 }
 
-// Verify reads every object that the volume and its snapshots need, and updates the known damage.
+// Verify reads every object that the volume, its snapshots and its history need, and updates the known damage.
 func (c *Checker) Verify(ctx context.Context) (result Verification, err error) {
 	err = c.InTask(ctx, &c.recheck, func(ctx context.Context) error {
 		if err := c.CheckOwner(ctx); err != nil && !home.IsUnreadable(err) { // damage is handled below
@@ -60,14 +60,25 @@ func (c *Checker) Verify(ctx context.Context) (result Verification, err error) {
 			return err
 		}
 		result.Objects = len(live)
-		result.DamagedSnapshots, err = c.verifySnapshots(ctx, true, func(p volumelog.Position) (bool, error) {
-			if _, damaged := bad[p]; live[p].Bytes > 0 {
-				return !damaged, nil
+		good := map[volumelog.Position]bool{}
+		for p := range live {
+			_, damaged := bad[p]
+			good[p] = !damaged
+		}
+		result.DamagedSnapshots, err = c.verifySnapshots(ctx, true, func(p volumelog.Position) (ok bool, err error) {
+			if _, checked := good[p]; !checked {
+				result.Objects++
 			}
-			result.Objects++
-			return c.intactOrRepaired(ctx, p)
+			if !good[p] {
+				good[p], err = c.home.Intact(ctx, p)
+			}
+			return good[p], err
 		})
 		if err != nil {
+			return err
+		}
+		gaps, err := c.checkHistory(ctx, c.home.At(), nil, good)
+		if result.DamagedSnapshots = append(result.DamagedSnapshots, gaps...); err != nil {
 			return err
 		}
 		result.Damaged, err = c.reconcileDamage(ctx, func(o damagedData) (bool, error) {
