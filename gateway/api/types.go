@@ -92,6 +92,8 @@ type Status struct {
 	ScheduleErrors map[string]string `json:"schedule_errors,omitempty"`
 	// Standby says what is wrong with this node's publishing for a standby site, or its following.
 	Standby StandbyHealth `json:"standby,omitzero"`
+	// StandbyRole is Standby.Role of the site; absent for none.
+	StandbyRole string `json:"standby_role,omitempty"`
 }
 
 // Forecast says how a backlog goes on, if writers go on as they did over the last minutes. A number is null if it cannot be

@@ -20,7 +20,7 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 			})
 		case s.BucketDownSince == nil && (m.State == api.MirrorFailing || m.LagSeconds > usualMirrorLag.Seconds()):
 			e.add(api.ProblemMirrorBehind, m.Name, s.Name, m.Error, advice{
-				"Mirror " + m.Name + " is failing or behind, so recent data of %s is in one bucket only.",
+				"Mirror " + m.Name + " is failing or behind, so it may lack recent data of %s.",
 				"Check the mirror's store, network and credentials. It catches up by itself, and a first copy takes time.", "mirror list",
 			}).on(s.Owner)
 		}

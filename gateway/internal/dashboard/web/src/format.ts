@@ -22,6 +22,7 @@ export const percent = (ratio: number) => `${Math.round(ratio * 100)}%`;
 export const count = (n: number, noun: string) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
 export const shortID = (id?: string) => id?.slice(0, 8) || "–";
 export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+export const readableURLs = (text: string) => text.replace(/%3A|%2F/g, decodeURIComponent);
 export const words = (name: string) => sentence(name.replaceAll("_", " "));
 export const clock = (time: string | number) => new Date(time).toTimeString().slice(0, 8);
 

@@ -32,6 +32,35 @@ export interface Load {
   latency_seconds: number;
 }
 
+export interface VolumeMirror {
+  name: string;
+  state: string;
+  watermark: { lsn: number };
+  lag_seconds: number;
+  error?: string;
+}
+
+export interface Standby {
+  role: string;
+  buckets: string[];
+  warnings: string[];
+  unfenced?: string;
+  handed_over: boolean;
+  report_age_seconds: number | null;
+  targets: number;
+  volumes: {
+    uuid: string;
+    name: string;
+    state: string;
+    error?: string;
+    last_write: string | null;
+    loss_seconds: number;
+    report_age_seconds: number | null;
+    hot_bytes: number;
+    cached_bytes: number;
+  }[];
+}
+
 export interface VolumeBase {
   name: string;
   uuid: string;
@@ -48,6 +77,7 @@ export interface VolumeBase {
   writers_slowed?: boolean;
   bucket_damage?: string;
   protected?: boolean;
+  mirrors?: VolumeMirror[];
   recovery_point?: { seconds: number; missed_since?: string; misses: number };
   survives?: { node_failures: number; all_nodes?: boolean; text: string };
 }
@@ -93,13 +123,6 @@ export interface Volume extends VolumeBase {
   limits?: { max_iops: number; max_bytes_per_second: number; burst_seconds: number };
   throttled_seconds?: number;
   watermarks: Record<"acked" | "local" | "quorum" | "object", { lsn: number; time: string | null }>;
-  mirrors?: {
-    name: string;
-    state: string;
-    watermark: { lsn: number };
-    lag_seconds: number;
-    error?: string;
-  }[];
   replicas?: { node: string; in_sync: boolean; lsn: number }[];
   cache?: { mode: string; pin_error?: string; resident_bytes: number };
   reservations?: {
@@ -140,6 +163,7 @@ export interface ClusterNode {
     version: string;
     started: string;
     sessions: number;
+    standby_role?: string;
     rdma?: { address: string; device?: string; link?: string; active: boolean; error?: string }[];
     bucket: { error?: string; local?: boolean };
   };
@@ -230,13 +254,16 @@ export interface Schedule extends Partial<Record<`keep_${(typeof tiers)[number]}
 
 type CostAmounts = Record<"storage" | "requests" | "egress" | "total", number>;
 
-export interface VolumeCost extends CostAmounts {
+export interface BucketCost extends CostAmounts {
   name: string;
-  uuid: string;
   stored_bytes: number;
   put_requests: number;
   get_requests: number;
   egress_bytes: number;
+}
+
+export interface VolumeCost extends BucketCost {
+  uuid: string;
   advice: { setting: string; text: string; command?: string; saving: number }[];
 }
 
@@ -247,6 +274,7 @@ export interface Cost extends CostAmounts {
   >;
   observed_seconds: number;
   volumes: VolumeCost[];
+  mirrors?: BucketCost[];
   notes: string[];
   unreachable: { node: string }[];
 }

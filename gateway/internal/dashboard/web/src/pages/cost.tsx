@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { sorted, sum, type SortKeys } from "../fleet";
 import { bytes, count, duration, number, sentence } from "../format";
 import { usePoll } from "../live";
-import type { Cost, VolumeCost } from "../types";
+import type { BucketCost, Cost, VolumeCost } from "../types";
 import { Card, contains, Facts, Heading, Incomplete, Loaded, Search, Table, Tile, VolumeLink } from "../ui";
 
 const keys: SortKeys<VolumeCost> = {
@@ -27,11 +27,20 @@ const Figure = ({ cost, of }: { cost: number; of: string }) => (
   </>
 );
 
+const requests = (v: BucketCost) => v.put_requests + v.get_requests;
+
+const figures = {
+  Storage: (v: BucketCost) => <Figure cost={v.storage} of={bytes(v.stored_bytes)} />,
+  Requests: (v: BucketCost) => <Figure cost={v.requests} of={number(requests(v))} />,
+  Egress: (v: BucketCost) => <Figure cost={v.egress} of={bytes(v.egress_bytes)} />,
+  Total: (v: BucketCost) => <b>{amount(v.total)}</b>,
+};
+
 function Estimate({ cost, query }: { cost: Cost; query: string }) {
   const [order, set] = useState("-Total");
-  const { prices, volumes } = cost;
+  const { prices, volumes, mirrors = [] } = cost;
+  const all = [...volumes, ...mirrors];
   const money = (n: number) => `${amount(n)} ${prices.currency}`;
-  const requests = (v: VolumeCost) => v.put_requests + v.get_requests;
   const firstOrder = (column: string) => (column === "Volume" ? column : `-${column}`);
   return (
     <>
@@ -42,9 +51,9 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
           value={money(cost.total)}
           note={`From ${duration(cost.observed_seconds)} of observation`}
         />
-        <Tile label="Storage" value={money(cost.storage)} note={bytes(sum(volumes, (v) => v.stored_bytes))} />
-        <Tile label="Requests" value={money(cost.requests)} note={count(sum(volumes, requests), "request")} />
-        <Tile label="Egress" value={money(cost.egress)} note={bytes(sum(volumes, (v) => v.egress_bytes))} />
+        <Tile label="Storage" value={money(cost.storage)} note={bytes(sum(all, (v) => v.stored_bytes))} />
+        <Tile label="Requests" value={money(cost.requests)} note={count(sum(all, requests), "request")} />
+        <Tile label="Egress" value={money(cost.egress)} note={bytes(sum(all, (v) => v.egress_bytes))} />
       </div>
       <div class="muted">
         {cost.notes.map((note) => (
@@ -62,14 +71,11 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
           size={15}
           view={order + query}
           sorting={{ order, set, firstOrder, columns: Object.keys(keys) }}
-          figures={["Storage", "Requests", "Egress", "Total"]}
+          figures={Object.keys(figures)}
           empty={query ? "No volume matches the filter." : "No volumes yet."}
           columns={{
             Volume: (v) => <VolumeLink name={v.name} />,
-            Storage: (v) => <Figure cost={v.storage} of={bytes(v.stored_bytes)} />,
-            Requests: (v) => <Figure cost={v.requests} of={number(requests(v))} />,
-            Egress: (v) => <Figure cost={v.egress} of={bytes(v.egress_bytes)} />,
-            Total: (v) => <b>{amount(v.total)}</b>,
+            ...figures,
             "To lower it": (v) =>
               v.advice.map((a) => (
                 <details key={a.setting} class="advice">
@@ -83,6 +89,16 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
           }}
         />
       </Card>
+      {mirrors.length > 0 && (
+        <Card title={`Mirrors, in ${prices.currency} for 30 days`}>
+          <Table
+            rows={mirrors}
+            empty=""
+            figures={Object.keys(figures)}
+            columns={{ Mirror: (m) => m.name, ...figures }}
+          />
+        </Card>
+      )}
       <Card title="Prices">
         <Facts
           of={{

@@ -2,7 +2,9 @@ import { RefusedLogins } from "../access";
 import { CreateVolume } from "../actions";
 import { iops, nodeName, sorted, sum, throughput, volumeKeys } from "../fleet";
 import { bytes, clock, compact, count, duration, number, words } from "../format";
+import { SiteMirrors } from "../mirrors";
 import { Problems, toneOf, Verdict } from "../problems";
+import { standbyRole, StandbySite } from "../standby";
 import type { Load, Operation, Overview } from "../types";
 import { Card, Heading, Meter, Notice, Table, Tile } from "../ui";
 import { EventTable } from "./logs";
@@ -118,6 +120,7 @@ export const UnknownStatePage = ({ overview }: { overview: Overview }) => (
 );
 
 export function OverviewPage({ overview: o }: { overview: Overview }) {
+  const role = standbyRole(o);
   const busy = o.volumes.filter((v) => v.load && !v.stale);
   return (
     <>
@@ -126,10 +129,13 @@ export function OverviewPage({ overview: o }: { overview: Overview }) {
       </Heading>
       <Verdict
         overview={o}
-        otherwise={`${count(o.volumes.length, "volume")} on ${count(o.nodes.length, "node")}`}
+        otherwise={`${role === "following" ? "Standby site; serves " : ""}${count(o.volumes.length, "volume")} on ${count(o.nodes.length, "node")}`}
       />
       <Problems overview={o} />
+      {role && role !== "publishing" && <StandbySite />}
       <Tiles overview={o} />
+      <SiteMirrors overview={o} />
+      {role === "publishing" && <StandbySite />}
       <RefusedLogins list={o.refused_logins} />
       {o.operations.length > 0 && (
         <Card title="Operations">

@@ -3,11 +3,12 @@ import { Unmap, VolumeActions } from "../actions";
 import { url } from "../api";
 import { Chart } from "../chart";
 import { labelsOf } from "../fleet";
-import { bytes, compact, count, duration, number, percent, timestamp } from "../format";
+import { bytes, compact, count, duration, number, percent, readableURLs, timestamp } from "../format";
 import { VolumeHistory } from "../history";
 import { ChangeLabels, ClearReservations, Pin } from "../jobs";
 import { Limits } from "../limits";
 import { usePoll } from "../live";
+import { VolumeMirrors } from "../mirrors";
 import { Problems, VolumeStatus } from "../problems";
 import { Schedules } from "../schedules";
 import { Snapshots } from "../snapshots";
@@ -71,25 +72,6 @@ function Pipeline({ volume: v, member }: { volume: Volume; member: boolean }) {
               </li>
             );
           })}
-        {v.mirrors?.map((m) => (
-          <li
-            key={m.name}
-            class={stale ? "neutral" : m.state === "current" && m.lag_seconds < 1 ? "ok" : "behind"}
-          >
-            <h3>Mirror {m.name}</h3>
-            <small>{m.error || m.state}</small>
-            <strong>
-              {stale || m.state === "unknown"
-                ? "Unknown"
-                : m.lag_seconds >= 1
-                  ? `${duration(m.lag_seconds)} behind`
-                  : m.state === "current"
-                    ? "Up to date"
-                    : "Not current"}
-            </strong>
-            <small>Sequence number {number(m.watermark.lsn)}</small>
-          </li>
-        ))}
       </ol>
       <p class="footnote">{v.contract}</p>
     </Card>
@@ -169,6 +151,7 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
         </Notice>
       )}
       <Pipeline volume={v} member={member} />
+      <VolumeMirrors volume={v} />
       <Loaded from={history}>{(h) => <Charts history={h} />}</Loaded>
       <div class="columns">
         <Card title="Where latency goes">
@@ -220,7 +203,7 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
             of={{
               UUID: <code>{v.uuid}</code>,
               NAA: <code>{v.naa}</code>,
-              Bucket: <code>{v.bucket.replace(/%3A|%2F/g, decodeURIComponent)}</code>,
+              Bucket: <code>{readableURLs(v.bucket)}</code>,
               Labels: v.labels ? labelsOf(v).map((label) => <div key={label}>{label}</div>) : "None",
             }}
           />

@@ -1,3 +1,4 @@
+import { standbyRole } from "../standby";
 import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
 import { CreateVolume } from "../actions";
@@ -53,7 +54,13 @@ export const VolumeTable = ({ overview: o, volumes, empty, sorting, view, box }:
     <Table
       rows={volumes}
       id={(v) => v.uuid}
-      empty={o.volumes.length ? empty : "No volumes yet. Create one, then map it to a target."}
+      empty={
+        o.volumes.length
+          ? empty
+          : standbyRole(o) === "following"
+            ? "This standby serves no volumes. The overview lists those that it follows."
+            : "No volumes yet. Create one, then map it to a target."
+      }
       sorting={sorting}
       view={view}
       figures={["IOPS", "Throughput", "Latency", "Size", "Stored", "Lag"]}

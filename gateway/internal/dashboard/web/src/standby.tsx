@@ -1,0 +1,97 @@
+// The site's role as a standby or as the active site, and what a promotion would lose.
+import { bytes, count, duration, number, readableURLs, sentence, timestamp, words } from "./format";
+import { usePoll } from "./live";
+import type { Overview, Standby } from "./types";
+import { Card, Facts, Loaded, Notice, Status, Table, type Tone } from "./ui";
+
+const pollMs = 10_000; // each poll lists the followed site's records
+
+export const standbyRole = (o: Overview) => o.nodes.find((n) => n.self)?.status?.standby_role;
+
+const roles: Record<string, [text: string, command?: string]> = {
+  publishing: ["Active; publishes for a standby"],
+  handing_over: ["Handover unfinished. To finish it:", "handover"],
+  following: ["Standby. To take over:", "promote"],
+  promoting: ["Promotion unfinished. To finish it:", "promote"],
+};
+
+const tones: Record<string, Tone> = { current: "ok", failing: "warning" };
+
+function loss(s: Standby, age: number | null, seconds: number) {
+  if (s.handed_over) return "Nothing";
+  if (age === null) return "Unknown";
+  return seconds > 0 ? `${duration(seconds)} of writes` : "Nothing";
+}
+
+function Followed({ standby: s }: { standby: Standby }) {
+  return (
+    <Table
+      rows={s.volumes}
+      id={(v) => v.uuid}
+      size={10}
+      empty="The active site has no volumes."
+      columns={{
+        Volume: (v) => v.name,
+        State: (v) => (
+          <>
+            <Status tone={tones[v.state] ?? "info"} title={words(v.state)} /> {v.error}
+          </>
+        ),
+        "Last write": (v) => (v.last_write ? timestamp(v.last_write) : "None"),
+        "Would lose": (v) => loss(s, v.report_age_seconds, v.loss_seconds),
+        "Hot data": (v) => bytes(v.hot_bytes),
+        Cached: (v) => bytes(v.cached_bytes),
+      }}
+    />
+  );
+}
+
+function Site({ standby: s }: { standby: Standby }) {
+  const [following, age] = [s.role === "following", s.report_age_seconds];
+  const [role, command] = roles[s.role] ?? ["None"];
+  const lost = loss(s, age, Math.max(0, ...s.volumes.map((v) => v.loss_seconds)));
+  const current = s.volumes.filter((v) => v.state === "current").length;
+  return (
+    <>
+      {[s.unfenced ?? [], s.warnings].flat().map((text) => (
+        <Notice key={text}>{sentence(text)}.</Notice>
+      ))}
+      <Facts
+        of={{
+          Role: (
+            <>
+              {role} {command && <kbd>isergate standby {command}</kbd>}
+            </>
+          ),
+          [s.role === "publishing" ? "Publishes in" : "Bucket"]: s.buckets.map((url) => (
+            <div key={url}>
+              <code>{readableURLs(url)}</code>
+            </div>
+          )),
+          ...(following && {
+            "Active site": s.handed_over
+              ? "Has handed over"
+              : age === null
+                ? "Has not reported"
+                : `Last reported ${duration(Math.ceil(age))} ago`,
+            "Would lose":
+              s.handed_over || age === null
+                ? lost
+                : `${lost} as of that report; later writes are lost unless they have reached the bucket`,
+            Ready: `${number(current)} of ${count(s.volumes.length, "volume")}, ${count(s.targets, "target")}`,
+          }),
+        }}
+      />
+      {following && <Followed standby={s} />}
+    </>
+  );
+}
+
+export function StandbySite() {
+  const standby = usePoll<Standby>("v1/standby", pollMs);
+  return (
+    <Card title="Standby site">
+      <Loaded from={standby}>{(s) => <Site standby={s} />}</Loaded>
+    </Card>
+  );
+}
