@@ -190,8 +190,13 @@ func TestPromotionIsWarmAndQuick(t *testing.T) {
 
 		began, before := time.Now(), standby.wire.requests.Load()
 		p := standby.promote()
-		took, limit := time.Since(began), time.Second+time.Duration(volumes)*40*time.Millisecond
-		t.Logf("%d volumes: %d requests in %s", volumes, standby.wire.requests.Load()-before, took)
+		took, limit := time.Since(began), time.Second+time.Duration(volumes)*35*time.Millisecond
+		time.Sleep(time.Second) // the volumes open their epochs in the background
+		sent, most := standby.wire.requests.Load()-before, int64(20+40*volumes)
+		t.Logf("%d volumes: %d requests, served after %s", volumes, sent, took)
+		if sent > most {
+			t.Errorf("%d requests, want at most %d", sent, most)
+		}
 		if took > limit || len(p.Volumes) != volumes || len(standby.catalog.State().Targets[0].LUNs) != volumes {
 			t.Errorf("after %s (limit %s): %+v", took, limit, p)
 		}

@@ -95,7 +95,7 @@ type restorer struct {
 
 // prepare chooses the epoch and loads the checkpoint. It writes nothing.
 func (r *restorer) prepare(ctx context.Context) error {
-	highest, err := r.highestEpoch(ctx)
+	highest, err := r.highestEpochFrom(ctx, r.options.From.Epoch)
 	if err == nil {
 		err = r.checkPurged(ctx, highest)
 	}

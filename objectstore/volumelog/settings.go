@@ -88,6 +88,9 @@ func ReadSettings(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*Set
 // skipLostEpochs returns r, unless the log of its epoch is missing, as in an incomplete copy, and
 // the volume has since continued in a lower epoch. Then it returns that epoch's record.
 func skipLostEpochs(ctx context.Context, b objectstore.Bucket, r *SettingsRecord) (*SettingsRecord, error) {
+	if _, err := b.Head(ctx, LogKey(r.Volume, Position{Epoch: r.Epoch})); err == nil {
+		return r, nil
+	}
 	highest, err := (&walker{b: b, id: r.Volume}).highestEpoch(ctx)
 	if err != nil || r.Epoch <= highest {
 		return r, err

@@ -526,11 +526,14 @@ func laterEpochOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, e u
 }
 
 // highestEpoch returns the highest epoch that has an object or a checkpoint.
-func (w *walker) highestEpoch(ctx context.Context) (uint64, error) {
+func (w *walker) highestEpoch(ctx context.Context) (uint64, error) { return w.highestEpochFrom(ctx, 0) }
+
+// highestEpochFrom is highestEpoch for a caller that knows an epoch to be in use.
+func (w *walker) highestEpochFrom(ctx context.Context, used uint64) (uint64, error) {
 	if err := w.refresh(ctx); err != nil {
 		return 0, err
 	}
-	highest := w.newest.Epoch
+	highest := max(used, w.newest.Epoch)
 	for {
 		e, err := laterEpoch(ctx, w.b, w.id, highest)
 		if err != nil || e == 0 {

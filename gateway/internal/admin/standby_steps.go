@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -206,7 +207,8 @@ func (a *Service) promoteVolume(ctx context.Context, r api.StandbyStep) (out api
 	if err := catalog.CheckVolumeName(entry.Name); err != nil {
 		return out, invalid("%w", err)
 	}
-	report, err := a.opt.Volumes.Restore(ctx, entry, false)
+	// Hosts wait for the last restore, so these go before the background work of restored volumes.
+	report, err := a.opt.Volumes.Restore(fair.WithFlow(ctx, fair.Flow{Urgent: true}), entry, false)
 	if errors.Is(err, volumelog.ErrNoVolume) {
 		return api.StandbyStepResult{Absent: true}, nil
 	}
