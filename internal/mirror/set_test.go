@@ -310,6 +310,30 @@ func TestHistoryGapIsReported(t *testing.T) {
 	})
 }
 
+// What is put back must not let the mirror follow a bucket that has lost its data.
+func TestEmptiedBucketDoesNotSpoilTheMirror(t *testing.T) {
+	for _, lag := range []int{0, 40} {
+		run(t, nil, func(r *rig) {
+			v := r.withSnapshot()
+			r.wait(v)
+			r.set.Remove(r.mirror)
+			r.write(v, lag)
+			r.damage(r.first, false, r.list(r.first, "volumes/")...)
+			r.write(v, 40)
+			for range 2 { // the rig checks the mirror after each change
+				r.restart()
+				time.Sleep(time.Minute)
+				_, err := v.Verify(r.ctx)
+				r.must(err)
+			}
+			if lag == 0 { // the mirror has all that was lost
+				r.unwatch()
+				r.restore(r.first, v.ID(), cache.RestoreOptions{})
+			}
+		})
+	}
+}
+
 func TestRepairRefuses(t *testing.T) {
 	refused := func(r *rig, v *cache.Volume, keys ...string) {
 		r.t.Helper()
