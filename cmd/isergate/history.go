@@ -110,6 +110,13 @@ func printTimeline(w io.Writer, t api.Timeline, snapshots []api.Snapshot) {
 	}
 	row(w, "Window", windowOf(t.Window))
 	row(w, "Granularity", formatSeconds(t.GranularitySeconds)+" or finer (the recovery point)")
+	for _, g := range t.Gaps {
+		end := "now"
+		if !g.To.IsZero() {
+			end = when(&g.To)
+		}
+		row(w, "Gap", fmt.Sprintf("%s to %s: %s", when(&g.From), end, g.Reason))
+	}
 	if len(t.Writes) == 0 {
 		return
 	}

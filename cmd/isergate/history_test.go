@@ -2,10 +2,27 @@ package main
 
 import (
 	"regexp"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 )
+
+func TestTimelineListsGaps(t *testing.T) {
+	var out strings.Builder
+	from := time.Now().Add(-time.Hour)
+	to := from.Add(time.Minute)
+	printTimeline(&out, api.Timeline{
+		Window: api.HistoryWindow{Seconds: 7200, Start: from},
+		Gaps:   []api.HistoryGap{{From: from, To: to, Reason: "a is missing"}, {From: to, Reason: "b is missing"}},
+	}, nil)
+	for _, want := range []string{when(&from) + " to " + when(&to) + ": a is missing", when(&to) + " to now: b is missing"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%q is not in:\n%s", want, &out)
+		}
+	}
+}
 
 func TestHistoryCommands(t *testing.T) {
 	s := startShell(t)

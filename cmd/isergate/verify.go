@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -38,7 +39,11 @@ stays online. The exit code is 1 if there is damage whose loss has not been acce
 					"which saves what is still in the read cache; only then run \"isergate volume accept-loss %[1]s\"", args[0])
 			}
 			for _, name := range slices.Sorted(maps.Keys(result.DamagedSnapshots)) {
-				err = errors.Join(err, fmt.Errorf("snapshot %s is damaged: %s: put the object back, or delete the snapshot", name, result.DamagedSnapshots[name]))
+				if reason := result.DamagedSnapshots[name]; strings.HasPrefix(name, "history:") { // an anchor
+					err = errors.Join(err, fmt.Errorf("the history has a gap: %s: put the object back, or wait until the gap expires", reason))
+				} else {
+					err = errors.Join(err, fmt.Errorf("snapshot %s is damaged: %s: put the object back, or delete the snapshot", name, reason))
+				}
 			}
 			return err
 		}),

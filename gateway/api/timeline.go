@@ -29,6 +29,9 @@ type Timeline struct {
 	// GranularitySeconds is the recovery point: a restore lacks at most that much before its time.
 	GranularitySeconds float64 `json:"granularity_seconds"`
 
+	// Gaps are the periods that the scrub or a verification has found damaged, oldest first.
+	Gaps []HistoryGap `json:"gaps,omitempty"`
+
 	LogObjects int64 `json:"log_objects"` // in the window, whether the volume still needs them or not
 	LogBytes   int64 `json:"log_bytes"`
 	// KeptBytes is what the bucket stores only for the history, as of Measured. Before the first
@@ -42,6 +45,13 @@ type Timeline struct {
 	Writes          []WriteInterval `json:"writes"`
 	IntervalSeconds float64         `json:"interval_seconds"`
 	Sampled         bool            `json:"sampled,omitempty"` // Writes is estimated from some of the objects
+}
+
+// HistoryGap is a period of a history whose states need a damaged object.
+type HistoryGap struct {
+	From   time.Time `json:"from"`
+	To     time.Time `json:"to,omitzero"` // absent while the gap lasts
+	Reason string    `json:"reason"`
 }
 
 // WriteInterval is the data written in one interval of a Timeline, before compression.

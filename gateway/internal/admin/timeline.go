@@ -76,6 +76,9 @@ func (a *Service) VolumeTimeline(ctx context.Context, name string) (api.Timeline
 		if err := a.requireBucket(ctx, v); err != nil {
 			return out, err
 		}
+		for _, g := range engine.HistoryGaps() {
+			out.Gaps = append(out.Gaps, api.HistoryGap{From: g.From.UTC(), To: g.To.UTC(), Reason: g.Reason})
+		}
 		log, err := engine.HistoryLog(ctx)
 		out.LogObjects, out.LogBytes, out.KeptBytes, out.Sampled = log.Objects, log.Bytes, log.Bytes, log.Sampled
 		if s.Storage.Measured.After(s.History.Start) {
