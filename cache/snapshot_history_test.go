@@ -328,6 +328,49 @@ func TestHistoryNeedsFormatLevel4(t *testing.T) {
 	})
 }
 
+// useCloneAt does what a gateway does for a clone at a past time, and makes one write and one read.
+func useCloneAt(t testing.TB, parent *Volume, at time.Time) {
+	ctx, e := t.Context(), parent.e
+	check := func(err error) {
+		if t.Helper(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	past, err := parent.FindPast(ctx, at)
+	check(err)
+	s, err := parent.SnapshotPast(ctx, "s", past, "")
+	check(err)
+	v, err := parent.Clone(ctx, s.Name, VolumeConfig{ID: uuid.New(), Name: "clone"})
+	check(err)
+	check(parent.DeleteSnapshot(ctx, s.Name))
+	_, err = e.Detach(ctx, v.id)
+	check(err)
+	v, err = e.Volume(ctx, v.Status().Config)
+	check(err)
+	writeBytes(t, v, 4096, make([]byte, 4096))
+	readAndRelease(t, v, 0, 8192)
+}
+
+func TestCloneAtTimeRoundTrips(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFamilySite(t, newWorld())
+		config := r.config(1)
+		config.Bucket = wanBucket{config.Bucket}
+		r.v = create(t, r.e, config)
+		defer r.v.HoldCollection()()
+		r.write(r.v, "aaaa")
+		succeed(t, r.v.SetHistory(t.Context(), 24*time.Hour))
+		for range anchorObjects - 2 {
+			putObject(t, r.v, 0, 1)
+		}
+		at := time.Now()
+		useCloneAt(t, r.v, at)
+		if trips := time.Since(at) / roundTrip; trips > 22 {
+			t.Errorf("%d round trips in sequence", trips)
+		}
+	})
+}
+
 // BenchmarkCloneAtTime clones the state that is furthest from its anchor, with the bucket 30 ms away,
 // and makes one write and one read. The volume has a million extents.
 func BenchmarkCloneAtTime(b *testing.B) {
@@ -348,19 +391,7 @@ func BenchmarkCloneAtTime(b *testing.B) {
 			}
 			at := time.Now()
 			for b.Loop() {
-				past, err := parent.FindPast(ctx, at)
-				benchOK(b, err)
-				s, err := parent.SnapshotPast(ctx, "s", past, "")
-				benchOK(b, err)
-				v, err := parent.Clone(ctx, s.Name, VolumeConfig{ID: uuid.New(), Name: "clone"})
-				benchOK(b, err)
-				benchOK(b, parent.DeleteSnapshot(ctx, s.Name))
-				_, err = e.Detach(ctx, v.id)
-				benchOK(b, err)
-				v, err = e.Volume(ctx, v.Status().Config)
-				benchOK(b, err)
-				writeBytes(b, v, 4096, data)
-				readAndRelease(b, v, 0, 8192)
+				useCloneAt(b, parent, at)
 			}
 		})
 	}

@@ -27,7 +27,7 @@ func cachedVolume(b *testing.B, size, overwrites int64, bucket objectstore.Bucke
 	return v
 }
 
-func readAndRelease(b *testing.B, v *Volume, off, n int64) {
+func readAndRelease(b testing.TB, v *Volume, off, n int64) {
 	data, err := v.Read(context.Background(), off, n)
 	if err != nil {
 		b.Fatal(err)

@@ -14,7 +14,7 @@ import (
 type Info struct {
 	Key      string
 	Size     int64     // bytes
-	Modified time.Time // by the store's clock; for people, never for decisions
+	Modified time.Time // by the store's clock; a hint that no stored data may depend on
 }
 
 // Bucket is a flat namespace of immutable objects. Keys are UTF-8 without a

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/objectstore"
 )
@@ -24,9 +25,12 @@ const (
 	MaxAnchors = 512
 
 	// replayWindow is the number of headers that a replay fetches in parallel.
-	replayWindow = 64
+	replayWindow = 128
 	// clockSlack is by how much a step of the clock may pass for a pause between writes.
 	clockSlack = time.Minute
+	// maxRepeat is the longest step back after which a clock is expected to show the same times again.
+	// A longer one is corrected instead.
+	maxRepeat = 31 * 24 * time.Hour
 )
 
 // ErrNoHistory means that the volume's history has no state for the requested time.
@@ -168,11 +172,15 @@ func FindPast(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Key
 		if i+1 < len(anchors) {
 			next := anchors[i+1]
 			length := next.Elapsed - a.Elapsed
-			if to, until, pause = next.Position, next.Time, max(pause, length); to.Epoch != a.Position.Epoch {
-				length = pause // a former owner's time after its last anchor is not counted
+			to, until, pause = next.Position, next.Time, max(pause, length)
+			// A former owner's time after its last anchor is not counted. If the clock has gone back as
+			// well, nothing tells the length.
+			failedOver := to.Epoch != a.Position.Epoch
+			unbounded := failedOver && until.Before(a.Time.Add(max(0, length-time.Second)))
+			if failedOver {
+				length = pause + clockSlack
 			}
 			// The clock may have stepped in between, so judge by its reading at either end.
-			unbounded := to.Epoch != a.Position.Epoch && until.Before(a.Time) // neither the clock nor Elapsed tells the length
 			if !unbounded && !within(at, a.Time, until) && !within(at, a.Time, a.Time.Add(length)) && !within(at, until.Add(-length), until) {
 				continue
 			}
@@ -206,26 +214,37 @@ type pastSearch struct {
 var errFound = errors.New("volumelog: found")
 
 // scan searches the states from an anchor up to before end, whose time is until unless the log ends
-// there. It returns errFound if the time lies between two states that are at most pause apart.
+// there. It returns errFound if the time lies between two states that are at most pause apart,
+// or the clock may have shown it just before a step back.
 func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys, anchor Snapshot, end Position, until time.Time, pause time.Duration) error {
 	last := PastState{HistoryPoint: HistoryPoint{anchor.ID, anchor.Position, anchor.LSN - 1}, Time: anchor.Time, SizeBytes: anchor.SizeBytes}
 	covers := func(next time.Time) bool { return !s.at.Before(last.Time) && (next.IsZero() || s.at.Before(next)) }
-	consider := func(next time.Time) error {
-		steppedBack := !next.IsZero() && next.Before(last.Time)
+	dated := anchor.Position // the first object with the time of last
+	consider := func(next time.Time, object Position) error {
+		step := last.Time.Sub(next)
+		steppedBack := !next.IsZero() && step > 0
 		if !covers(next) && !(steppedBack && covers(time.Time{})) {
 			return nil
 		}
-		if last.Latest = next.IsZero(); !last.Latest && !steppedBack && next.Sub(last.Time) <= pause {
-			s.best = last
-			return errFound
+		if last.Latest = next.IsZero(); steppedBack && step <= maxRepeat {
+			// The clock ran on until the step, which lies somewhere between the two uploads.
+			if ran, err := timeBetween(ctx, b, id, dated, object); err != nil || s.at.Sub(last.Time) >= min(ran+clockSlack, pause) {
+				return err
+			}
+		} else if last.Latest || steppedBack || next.Sub(last.Time) > pause {
+			if last.Time.After(s.best.Time) {
+				s.best = last
+			}
+			return nil
 		}
-		if last.Time.After(s.best.Time) {
-			s.best = last
-		}
-		return nil
+		s.best = last
+		return errFound
 	}
 	err := replay(ctx, b, id, keys, anchor, end, func(h *Header) error {
-		err := consider(h.Time)
+		err := consider(h.Time, h.Position())
+		if !h.Time.Equal(last.Time) {
+			dated = h.Position()
+		}
 		last = PastState{HistoryPoint: HistoryPoint{anchor.ID, Position{h.Epoch, h.Seq + 1}, h.LastLSN}, Time: h.Time, SizeBytes: int64(h.SizeBytes)}
 		return err
 	})
@@ -233,7 +252,7 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 	recurs := until.IsZero() && !s.at.Before(anchor.Time) || s.at.Before(until) && until.Before(last.Time)
 	switch {
 	case err == nil:
-		return consider(until)
+		return consider(until, end)
 	case err != errRolledBack && !unreadable(err) && !errors.Is(err, objectstore.ErrArchived):
 		return err
 	case covers(until), recurs:
@@ -247,6 +266,22 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 		}
 	}
 	return nil
+}
+
+// timeBetween returns how long after one object another was stored, or 0 if either is missing. The
+// store's clock tells that, whatever those of their writers showed. A copy or a repair falsifies it.
+func timeBetween(ctx context.Context, b objectstore.Bucket, id uuid.UUID, first, second Position) (time.Duration, error) {
+	var stored [2]time.Time
+	for i, p := range []Position{first, second} {
+		o, err := b.Head(ctx, LogKey(id, p))
+		if unreadable(err) || errors.Is(err, objectstore.ErrArchived) {
+			return 0, nil
+		} else if err != nil {
+			return 0, about("head", LogKey(id, p), err)
+		}
+		stored[i] = o.Modified
+	}
+	return max(0, stored[1].Sub(stored[0])), nil
 }
 
 // WritePast stores the map of s, a past snapshot that is announced at the position of c. t is the
@@ -273,21 +308,23 @@ func (w *Writer) WritePast(ctx context.Context, c Checkpoint, t *SnapshotTable, 
 
 func (w *Writer) storePast(ctx context.Context, m *Manifest, anchor Snapshot, end Position) (uploaded int64, err error) {
 	b := steady(w.b)
-	base, err := ReadSnapshot(ctx, b, w.id, anchor, w.keys)
-	if err != nil {
-		return 0, err
-	}
 	var writes entryStack
-	if err := replay(ctx, b, w.id, w.keys, anchor, end, writes.add); err != nil {
+	var base *Manifest
+	var used []objectUse
+	reads, reading := errgroup.WithContext(ctx)
+	reads.Go(func() error { return replay(reading, b, w.id, w.keys, anchor, end, writes.add) })
+	reads.Go(func() (err error) {
+		if base, err = ReadSnapshot(reading, b, w.id, anchor, w.keys); err == nil && base.Layered {
+			used, err = readObjectUse(reading, b, base)
+		}
+		return err
+	})
+	if err := reads.Wait(); err != nil {
 		return 0, err
 	}
 	changes := writes.merge(0)
 	var d derivation
 	if base.Layered {
-		used, err := readObjectUse(ctx, b, base)
-		if err != nil {
-			return 0, err
-		}
 		d = derivation{base: base, used: encodeObjectUse(used), noted: true}
 		for i := range changes {
 			if e := &changes[i]; e.Kind == ExtentZero {

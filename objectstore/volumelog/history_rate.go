@@ -45,7 +45,7 @@ func ReadHistoryLog(ctx context.Context, b objectstore.Bucket, id uuid.UUID, t *
 	runs := slices.Collect(slices.Chunk(objects, stride))
 	log.Writes, log.Sampled = make([]HistoryWrite, len(runs)), stride > 1
 	reads, ctx := errgroup.WithContext(ctx)
-	reads.SetLimit(replayWindow / 2)
+	reads.SetLimit(2 * fetchWindow)
 	for i, run := range runs {
 		reads.Go(func() (err error) {
 			log.Writes[i], err = sampleWrites(ctx, b, id, run)

@@ -112,14 +112,17 @@ func (d *Destager) cut(pressed bool) (recs []Record, wait time.Duration) {
 		return nil, maxAge - age
 	}
 	var bytes int64
-	n := 0
+	n, dated := 0, first.Time
 	for n < rest && n < MaxObjectRecords {
 		p := d.queue.at(d.sent + n)
 		b := int64(p.PayloadBytes)
 		if n > 0 && (bytes+b > d.env.MaxObjectBytes || first.alone() || p.alone()) {
 			break
 		}
-		bytes += b
+		if p.Time < dated { // the history must see a step back of the clock
+			break
+		}
+		bytes, dated = bytes+b, p.Time
 		n++
 	}
 	return d.takeLocked(n), 0
