@@ -41,7 +41,12 @@ export function Chart({ title, samples, series, format, max, binary }: Props) {
         legend: { show: false },
         cursor: { y: false, drag: { x: false }, sync: { key: "volume" } },
         scales: {
-          x: { range: (_, first, last) => [Math.min(first, last - 60), last] },
+          x: {
+            range: (plot, first, widened) => {
+              const last = plot.data[0][plot.data[0].length - 1] ?? widened; // uPlot widens a single sample
+              return [Math.min(first, last - 60), last];
+            },
+          },
           y: { range: (_, _low, high) => [0, max ?? (high * 1.15 || 1)] },
         },
         axes: [
