@@ -96,6 +96,28 @@ func TestScrubChecksSnapshots(t *testing.T) {
 	})
 }
 
+func TestScrubReplacesACheckpointThatNeedsALostObject(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		e := w.openScrubbed(t, func(o *Options) { o.CheckpointObjects = 1000 })
+		defer closeEngine(t, e)
+		v := create(t, e, w.config("a", 1))
+		putObject(t, v, 0, 1)
+		succeed(t, v.home.Uploads.Do(t.Context(), v.home.WriteCheckpoint))
+		putObject(t, v, 0, 2)
+		w.breakObject(t, w.dataKey(1), "missing")
+		restorable := func() error {
+			return volumelog.CheckCopy(t.Context(), w.bucket, v.id, v.Uploaded(), volumelog.DepthHeaders)
+		}
+		if restorable() == nil {
+			t.Fatal("a restore does not need the object")
+		}
+		time.Sleep(time.Minute + time.Second)
+		wantNoDamage(t, v)
+		succeed(t, restorable())
+	})
+}
+
 // watchedObject counts the reads of one object, and can fail them as archived.
 type watchedObject struct {
 	objectstore.Bucket

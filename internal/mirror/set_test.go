@@ -323,6 +323,7 @@ func TestEmptiedBucketDoesNotSpoilTheMirror(t *testing.T) {
 			for range 2 { // the rig checks the mirror after each change
 				r.restart()
 				time.Sleep(time.Minute)
+				r.must(v.RepairRecords(r.ctx))
 				_, err := v.Verify(r.ctx)
 				r.must(err)
 			}

@@ -52,11 +52,7 @@ func (c *Checker) checkHistory(ctx context.Context, stored home.Meta, share *scr
 			c.gaps.Delete(anchor)
 		}
 	}
-	inventory := &volumelog.Inventory{Bucket: c.home.Bucket}
-	if share != nil {
-		inventory = &share.Inventory
-	}
-	anchors := stored.Snapshots.Anchors()
+	inventory, anchors := c.inventory(share), stored.Snapshots.Anchors()
 	for i, a := range anchors {
 		known, end := c.gapAfter(a.ID), stored.Position
 		if i+1 < len(anchors) {

@@ -127,6 +127,14 @@ type scrubShare struct {
 	volumelog.Inventory
 }
 
+// inventory returns that of a share, or a new one for a verification, which has no share.
+func (c *Checker) inventory(share *scrubShare) *volumelog.Inventory {
+	if share == nil {
+		return &volumelog.Inventory{Bucket: c.home.Bucket}
+	}
+	return &share.Inventory
+}
+
 // has reports whether the pass reads what is stored at p.
 func (s *scrubShare) has(p volumelog.Position) bool {
 	shares := uint64(max(1, s.node.ScrubReadPeriod/s.node.ScrubInterval))

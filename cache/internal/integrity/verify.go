@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -208,6 +209,9 @@ func (c *Checker) findLogDamage(ctx context.Context, share *scrubShare) (found s
 	} else if err == nil && m != nil && share != nil {
 		err = c.checkFlat(ctx, m, share)
 	}
+	if err == nil && state.Checkpoint != nil {
+		err = c.checkReferenced(ctx, state.Checkpoint, share)
+	}
 	switch {
 	case home.IsDamage(err), errors.Is(err, volumelog.ErrNotReached):
 		return err.Error(), nil
@@ -215,4 +219,29 @@ func (c *Checker) findLogDamage(ctx context.Context, share *scrubShare) (found s
 		return state.Damaged[0].Err.Error(), nil
 	}
 	return "", err
+}
+
+// checkReferenced checks that the objects of a checkpoint exist, other than those known to be damaged.
+// A restore refuses to go on without one, even if its data has been overwritten since.
+func (c *Checker) checkReferenced(ctx context.Context, m *volumelog.Manifest, share *scrubShare) error {
+	objects, err := volumelog.ReadUsage(ctx, c.home.Bucket, m)
+	if err != nil {
+		return err
+	}
+	inventory := c.inventory(share)
+	for p := range objects {
+		if listed, err := inventory.HasData(ctx, c.home.ObjectVolume(p.Epoch), p); err != nil {
+			return err
+		} else if listed {
+			continue
+		}
+		key := c.home.ObjectKey(p)
+		if _, known := c.Damage().Objects[key]; known {
+			continue
+		}
+		if ok, err := c.home.Intact(ctx, p); !ok {
+			return cmp.Or(err, fmt.Errorf("the newest checkpoint needs %s: %w", key, objectstore.ErrNotFound))
+		}
+	}
+	return nil
 }
