@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"hash/crc32"
 	"slices"
 	"strings"
 	"sync"
@@ -142,7 +143,9 @@ func (k *Keeper) fill(ctx context.Context, pieces int) error {
 	put := func(i int) error {
 		body := make([]byte, pieceBytes(i))
 		rand.Read(body) // the store may compress or deduplicate
-		if err := k.Bucket.PutIfAbsent(ctx, pieceKey(i), body); !errors.Is(err, objectstore.ErrExists) {
+		// ctx may carry the checksum of the upload that waits for the reserve.
+		own := objectstore.WithChecksum(ctx, crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)))
+		if err := k.Bucket.PutIfAbsent(own, pieceKey(i), body); !errors.Is(err, objectstore.ErrExists) {
 			return err
 		}
 		return nil

@@ -3,6 +3,7 @@ package reserve_test
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/reserve"
+	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 func held(t *testing.T, b objectstore.Bucket) (bytes int64) {
@@ -102,4 +104,20 @@ func TestConcurrentGrowsShareRequests(t *testing.T) {
 			t.Errorf("%d bytes", n)
 		}
 	})
+}
+
+// An upload's context carries the checksum of its own body, which a real store verifies.
+func TestUploadWithChecksumRestoresTheReserve(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts an S3 server")
+	}
+	store, err := s3test.New(t, s3test.Versitygw).Open(t.Context(), "bucket", "")
+	want(t, err, nil)
+	defer store.Close()
+	body := []byte("data")
+	ctx := objectstore.WithChecksum(t.Context(), crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)))
+	want(t, reserve.Keep(store).PutIfAbsent(ctx, "data", body), nil)
+	if n := held(t, store); n != reserve.MinBytes {
+		t.Errorf("the reserve holds %d bytes", n)
+	}
 }
