@@ -14,8 +14,8 @@ func WithChecksum(ctx context.Context, crc32c uint32) context.Context {
 	return context.WithValue(ctx, checksumKey{}, crc32c)
 }
 
-// checksumOf returns the CRC32C of a body, the caller's if it gave one.
-func checksumOf(ctx context.Context, body []byte) uint32 {
+// ChecksumOf returns the CRC32C of a body, the caller's if it gave one.
+func ChecksumOf(ctx context.Context, body []byte) uint32 {
 	if sum, ok := ctx.Value(checksumKey{}).(uint32); ok {
 		return sum
 	}

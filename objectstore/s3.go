@@ -219,7 +219,7 @@ func (b *s3Bucket) PutIfAbsent(ctx context.Context, key string, body []byte) err
 func (b *s3Bucket) putChecked(ctx context.Context, in *s3.PutObjectInput, body []byte) error {
 	known := b.checksums.Load()
 	if known != checksumsRefused {
-		sum := binary.BigEndian.AppendUint32(nil, checksumOf(ctx, body))
+		sum := binary.BigEndian.AppendUint32(nil, ChecksumOf(ctx, body))
 		in.ChecksumCRC32C = aws.String(base64.StdEncoding.EncodeToString(sum))
 	}
 	_, err := b.client.PutObject(ctx, in, b.putOpts...)

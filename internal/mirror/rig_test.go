@@ -241,6 +241,9 @@ type checked struct {
 }
 
 func (b checked) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	if objectstore.ChecksumOf(ctx, body) != objectstore.ChecksumOf(context.Background(), body) {
+		b.r.t.Errorf("%s is put with another object's checksum", key)
+	}
 	return b.change("put "+key, func() error { return b.Bucket.PutIfAbsent(ctx, key, body) })
 }
 

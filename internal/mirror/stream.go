@@ -34,6 +34,8 @@ type upload struct {
 	body []byte             // nil if it must be downloaded
 	at   time.Time
 
+	crc32c uint32 // of body, as the source was given it
+
 	number uint64 // in the order in which the uploads ended; 0 if a sync has found it
 	after  uint64 // the number of the last upload that ended before this one began
 
@@ -336,6 +338,8 @@ func (s *stream) repeat(ctx context.Context, u *upload) (err error) {
 		} else if err != nil {
 			return err
 		}
+	} else {
+		ctx = objectstore.WithChecksum(ctx, u.crc32c)
 	}
 	var h *volumelog.Header
 	if !u.log.IsZero() {

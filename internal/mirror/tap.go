@@ -37,7 +37,7 @@ func (t *tap) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	before := t.set.begin(at, k)
 	err := t.Bucket.PutIfAbsent(ctx, key, body)
 	if err == nil {
-		t.set.stored(at, k, body, before)
+		t.set.stored(ctx, at, k, body, before)
 	}
 	t.set.end(at, err)
 	return err
@@ -49,7 +49,7 @@ func (t *tap) GetRange(ctx context.Context, key string, off int64, into []byte) 
 	if err == nil && off == 0 {
 		at := location{t.URL(), key}
 		if _, doubted := t.set.uncertain.Load(at); doubted {
-			t.set.stored(at, volumelog.ParseKey(key), nil, nil)
+			t.set.stored(ctx, at, volumelog.ParseKey(key), nil, nil)
 			t.set.uncertain.Delete(at)
 		}
 	}
@@ -116,14 +116,15 @@ func (s *Set) inFlightLocked(at location) bool {
 }
 
 // stored queues an object that the source now has. body is nil if it is not at hand.
-func (s *Set) stored(at location, k volumelog.Key, body []byte, before map[*stream]uint64) {
+func (s *Set) stored(ctx context.Context, at location, k volumelog.Key, body []byte, before map[*stream]uint64) {
 	var kept []byte
+	var sum uint32
 	for _, m := range s.of(at.url) {
 		s.mu.Lock()
 		keep := m.streams[k.Volume] != nil && m.canKeepLocked(int64(len(body)))
 		s.mu.Unlock()
 		if keep && kept == nil {
-			kept = slices.Clone(body)
+			kept, sum = slices.Clone(body), objectstore.ChecksumOf(ctx, body)
 		}
 		s.mu.Lock()
 		if st := m.streams[k.Volume]; st != nil {
@@ -132,7 +133,7 @@ func (s *Set) stored(at location, k volumelog.Key, body []byte, before map[*stre
 				u.after = after
 			}
 			if m.canKeepLocked(u.size) {
-				u.body = kept
+				u.body, u.crc32c = kept, sum
 			}
 			st.addLocked(u)
 		}
