@@ -1,6 +1,6 @@
 /*
  * mirror.pml: a second bucket that follows the first, under collection, failover and promotion.
- * README.md lists the rules M1 to M7; each BUG_ switch breaks one.
+ * README.md lists the rules M1 to M8; each BUG_ switch breaks one.
  *
  * As in collect.pml, all owners extend one log, and checkpoint l covers objects 1 to l. Object 1
  * holds cold data, and each later one overwrites the one before. Two uploads may be in flight.
@@ -22,6 +22,7 @@ byte recorded;                        /* the deletions that the gateway has reco
 
 /* ---- the mirror ---- */
 byte data, temp, fence, manifests;    /* what its keys hold */
+byte announced;                       /* manifests that a crossing may have sent */
 byte sentData, sentManifests;         /* PUTs that may still arrive */
 #define FREE(l) (!HAS(data | temp | fence, l))
 
@@ -44,6 +45,24 @@ inline read() {
 	do :: from > 0 && !HAS(manifests, from) -> from-- :: else -> break od;
 	end = from;
 	do :: HAS(data, end + 1) -> end++ :: else -> break od
+}
+
+/* M8: openEnd finds an end of the log that is not closed, as read from the newest or an announced checkpoint. */
+#ifdef BUG_NO_ANNOUNCEMENT
+#define STARTS(l) (l == from)
+#else
+#define STARTS(l) (l == from || HAS(announced, l))
+#endif
+inline openEnd() {
+	read();
+	k = from;
+	do
+	:: k < target ->
+		end = k;
+		do :: HAS(data, end + 1) -> end++ :: else -> break od;
+		if :: STARTS(k) && end < target && !HAS(temp, end + 1) -> break :: else -> k++ fi
+	:: else -> end = target; break
+	od
 }
 
 inline done() {
@@ -119,6 +138,22 @@ inline sweep(l) {
 }
 #define SWEEP(l) :: d_step { HAS(data, l) && DUE(l) && OURS -> sweep(l) }
 
+inline close(continues) {
+	openEnd();
+	if
+	:: end >= target -> phase = BEHIND
+	:: end < target && HAS(fence, end + 1) -> phase = CATCH_UP
+	:: end < target && FREE(end + 1) && continues -> data = data | (source & BIT(end + 1))
+	:: else ->
+#ifdef BUG_NO_TEMPORARY_FENCE
+		phase = BEHIND
+#else
+		temp = temp | BIT(end + 1)
+#endif
+	fi;
+	done()
+}
+
 active proctype world() {
 	do
 	:: d_step { last < LSNS -> last++; source = source | BIT(last) }
@@ -128,9 +163,11 @@ active proctype world() {
 	EACH(VANISH)
 #endif
 	EACH(ARRIVE)
-	EACH(REPLAY)
 	EACH(COPY_BEHIND)
+#ifndef CROSSINGS_ONLY
+	EACH(REPLAY)
 	EACH(SWEEP)
+#endif
 
 	/* M2: the watermark passes only objects that are known to be ours. */
 #ifdef BUG_TAKEN_IS_STORED
@@ -147,27 +184,16 @@ active proctype world() {
 		read();
 		if :: newer > from -> target = newer; phase = CLOSE :: else -> phase = EXTEND fi;
 		done() }
-	:: d_step { phase == CLOSE ->
-		read();
-		if
-		:: end >= target || HAS(temp | fence, end + 1) -> phase = (HAS(fence, end + 1) -> CATCH_UP : BEHIND)
-		:: end < target && FREE(end + 1) && HAS(NEEDS(target), end + 1) -> data = data | (source & BIT(end + 1))
-		:: else ->
-#ifndef BUG_NO_TEMPORARY_FENCE
-			temp = temp | BIT(end + 1);
-#endif
-			phase = BEHIND
-		fi;
-		done() }
-	:: d_step { phase == BEHIND && (NEEDS(target) & ~data) == 0 && !promoted -> phase = PUBLISH }
+	:: d_step { phase == CLOSE -> close(HAS(source, end + 1)) }
+	:: d_step { phase == CLOSE -> close(HAS(NEEDS(target), end + 1)) } /* it may stop at a change of the snapshots */
+	:: d_step { phase == BEHIND && (NEEDS(target) & ~data) == 0 && !promoted ->
+		announced = announced | (temp -> BIT(target) : 0); phase = PUBLISH }
 	:: d_step { phase == PUBLISH -> manifests = manifests | BIT(target); target = 0; phase = EXTEND; done() }
-#ifdef LATE_CROSSING
 	:: d_step { phase == PUBLISH -> sentManifests = sentManifests | BIT(target); target = 0; phase = CATCH_UP }
-#endif
 	:: d_step { phase == EXTEND ->
 		read();
 		if
-		:: temp & UPTO(from) -> temp = temp & ~UPTO(from)
+		:: temp & UPTO(from) -> temp = temp & ~UPTO(from); announced = announced & ~UPTO(from)
 		:: else ->
 			if
 			:: end == last && temp == 0 -> mark = end; phase = STREAM
