@@ -12,7 +12,6 @@ import (
 
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // MarkerKey names the object that marks a bucket as a mirror. Each node reads it once a minute, to
@@ -56,7 +55,6 @@ func (m *Mirror) watchBucket() {
 			continue
 		}
 		retry.Reset()
-		m.checkIncomplete(m.ctx)
 		if backoff.Sleep(m.ctx, time.Second) != nil || !m.probe.wait(m.ctx, probeEvery) {
 			return
 		}
@@ -119,19 +117,4 @@ func IsSource(ctx context.Context, source, b objectstore.Bucket) (same bool, err
 		err = nil
 	}
 	return same, errors.Join(err, b.Delete(ctx, key))
-}
-
-// checkIncomplete finds the marks that a late request has put on complete copies. A restore would
-// refuse such a volume.
-func (m *Mirror) checkIncomplete(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	marked, _ := volumelog.IncompleteCopies(ctx, m.To) // the next probe repeats it
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, id := range marked {
-		if s := m.streams[id]; s != nil && !s.stale && !s.syncing {
-			s.resyncLocked()
-		}
-	}
 }

@@ -208,9 +208,7 @@ func (m *Mirror) Status(id uuid.UUID) Status {
 // waits through outages, and for a volume's log to be opened. It returns volumelog.ErrDiverged at once.
 func (m *Mirror) Wait(ctx context.Context, ids ...uuid.UUID) error {
 	m.reconcile()
-	if m.checkMarker(ctx) == nil { // the bucket may have been emptied; the streams wait out a failure
-		m.checkIncomplete(ctx)
-	}
+	_ = m.checkMarker(ctx) // the bucket may have been emptied; the streams wait out a failure
 	goals := map[*stream]uint64{}
 	m.mu.Lock()
 	defer m.mu.Unlock()

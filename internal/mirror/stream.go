@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -63,11 +64,12 @@ type stream struct {
 	floor   uint64    // the number that the last request for a sync took
 	behind  time.Time // of the oldest upload that it may lack; zero if there is none
 
-	end   volumelog.Position // the mirror has the log before it
-	lsn   uint64
-	time  time.Time
-	ahead map[uint64]reached // by sequence number, beyond end
-	pins  []volumelog.Pin    // in the mirror
+	end       volumelog.Position // the mirror has the log before it
+	lsn       uint64
+	time      time.Time
+	ahead     map[uint64]reached          // by sequence number, beyond end
+	pins      []volumelog.Pin             // in the mirror
+	snapshots map[volumelog.Position]bool // whose manifests the mirror has
 
 	stale     bool // the queue is not all that the mirror lacks
 	recheck   bool // a sync is wanted even after a divergence
@@ -271,7 +273,9 @@ func (s *stream) sync(ctx context.Context) error {
 			}
 			return
 		}
-		s.end, s.lsn, s.time, s.pins = got.Position, got.LSN, got.Time, got.Pins
+		s.end, s.lsn, s.time = got.Position, got.LSN, got.Time
+		s.snapshots = map[volumelog.Position]bool{}
+		s.noteTableLocked(got.Snapshots, s.end)
 		s.copied, s.behind, s.ahead = covered, began, map[uint64]reached{}
 		s.dropLocked(func(u *upload) bool { return u.number <= covered || !u.log.IsZero() && u.log.Before(s.end) })
 		var found []*upload
@@ -359,6 +363,9 @@ func (s *stream) repeat(ctx context.Context, u *upload) (err error) {
 		if u.done, s.err = true, nil; h != nil && h.Seq >= s.end.Seq {
 			s.ahead[h.Seq] = reached{h.LastLSN, h.Time}
 		}
+		if at := volumelog.ParseKey(u.key).Snapshot; !at.IsZero() {
+			s.snapshots[at] = true
+		}
 		s.advanceLocked()
 	})
 	return nil
@@ -381,9 +388,21 @@ func (s *stream) awaitTurn(ctx context.Context, u *upload, h *volumelog.Header) 
 				return errResync // the mirror's copy of that clone may still need the pin
 			}
 		}
-		s.pins = pins
+		if slices.ContainsFunc(h.Snapshots.All(), func(x volumelog.Snapshot) bool { return !s.snapshots[x.Position] }) {
+			return errResync // the owner has found the manifest of a put that failed, perhaps a predecessor's
+		}
+		s.noteTableLocked(h.Snapshots, h.Position())
 	}
 	return nil
+}
+
+// noteTableLocked records the snapshot table that the mirror has as of a position.
+func (s *stream) noteTableLocked(t *volumelog.SnapshotTable, at volumelog.Position) {
+	s.pins = t.Pins()
+	maps.DeleteFunc(s.snapshots, func(p volumelog.Position, _ bool) bool { return p.Before(at) })
+	for _, x := range t.All() {
+		s.snapshots[x.Position] = true
+	}
 }
 
 // advanceLocked moves the watermark over what is stored without a gap, and shortens the queue.

@@ -26,7 +26,7 @@ func TestUploadsAreRepeatedFromMemory(t *testing.T) {
 		r.keys.Set(volumelog.MasterKey{2}, volumelog.MasterKey{1})
 		r.must(v.RewrapKey(r.ctx))
 		r.wait(v)
-		if d, l := r.mirror.Downloaded.Load()-downloaded, r.to.Calls(objectstore.OpList)-lists; d >= blockBytes || l > 2 { // a manifest that is put twice is read back, and probes list the marks
+		if d, l := r.mirror.Downloaded.Load()-downloaded, r.to.Calls(objectstore.OpList)-lists; d >= blockBytes || l > 0 { // a manifest that is put twice is read back
 			t.Errorf("the mirror downloaded %d bytes and was listed %d times", d, l)
 		}
 		if s := r.mirror.Status(v.ID()); s.State != Current || s.Lag != 0 {
@@ -224,19 +224,62 @@ func TestScrubRepairsEachBucketFromTheOther(t *testing.T) {
 	})
 }
 
-func TestLateMarkIsRemoved(t *testing.T) {
+func TestLateMarkOfAFinishedCopyIsVoid(t *testing.T) {
 	run(t, nil, func(r *rig) {
 		v := r.create("v")
 		r.wait(v)
-		r.must(r.second.PutIfAbsent(r.ctx, "incomplete/"+v.ID().String()+".0000000000000001", []byte("late")))
-		time.Sleep(2 * probeEvery)
-		if marks := r.list(r.second, "incomplete/"); len(marks) > 0 {
-			t.Errorf("marks: %v", marks)
+		r.must(r.second.PutIfAbsent(r.ctx, "incomplete/"+v.ID().String()+".mirror", []byte("late")))
+		if marked, err := volumelog.IncompleteCopies(r.ctx, r.second); err != nil || len(marked) > 0 {
+			t.Errorf("incomplete: %v, %v", marked, err)
+		}
+		r.set.Remove(r.mirror)
+		r.write(v, 60)
+		r.collect(v)
+		r.start()
+		r.wait(v)
+		r.rehearse(v.ID(), cache.RestoreOptions{})
+	})
+}
+
+func TestCopyOfADeletedVolumeIsIncompleteAgain(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.wait(v)
+		r.set.Remove(r.mirror)
+		r.unwatch()
+		r.must(r.second.Delete(r.ctx, r.list(r.second, "volumes/")...))
+		gate, began := make(chan struct{}), make(chan struct{}, 1)
+		r.to.Add(faulty.Fault{Op: objectstore.OpPut, Prefix: "volumes/", Action: faulty.Delay, Gate: gate, Began: began, Times: 1})
+		r.start()
+		<-began
+		if marked, err := volumelog.IncompleteCopies(r.ctx, r.second); err != nil || len(marked) != 1 {
+			t.Errorf("incomplete: %v, %v", marked, err)
+		}
+		close(gate)
+		r.wait(v)
+		r.rehearse(v.ID(), cache.RestoreOptions{})
+	})
+}
+
+// The owner retries a snapshot, and finds the manifest without putting it again.
+func TestSnapshotWhosePutSeemedToFail(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.wait(v)
+		manifests := "volumes/" + v.ID().String() + "/snapshot/"
+		r.from.Add(faulty.Fault{Op: objectstore.OpPut, Prefix: manifests, Action: faulty.WinThenFail, Times: 1})
+		r.from.Add(faulty.Fault{Op: objectstore.OpGetRange, Prefix: manifests, Action: faulty.Fail, Err: objectstore.ErrTransient})
+		_, err := v.CreateSnapshot(r.ctx, "s", cache.SnapshotOptions{})
+		r.must(errors.Join(err, v.Wait(r.ctx, cache.Object)))
+		r.from.Clear()
+		r.wait(v)
+		if missing := r.onlyIn(r.first, r.second); len(missing) > 0 {
+			t.Errorf("the mirror lacks %v", missing)
 		}
 	})
 }
 
-// The catch-up has made its last check for another owner, and goes on after the restore.
+// A restore in the mirror comes just before a catch-up's checkpoint arrives there.
 func TestRestoreDuringACatchUp(t *testing.T) {
 	run(t, nil, func(r *rig) {
 		v := r.create("v")
@@ -255,21 +298,6 @@ func TestRestoreDuringACatchUp(t *testing.T) {
 		if err := r.mirror.Wait(r.ctx, v.ID()); !errors.Is(err, volumelog.ErrDiverged) {
 			t.Errorf("Wait: %v", err)
 		}
-		r.rehearse(v.ID(), cache.RestoreOptions{})
-	})
-}
-
-// The mark makes the next sync a first copy, which must not spoil the complete one.
-func TestLateMarkKeepsTheCopyRestorable(t *testing.T) {
-	run(t, nil, func(r *rig) {
-		v := r.create("v")
-		r.wait(v)
-		r.set.Remove(r.mirror)
-		r.write(v, 60)
-		r.collect(v)
-		r.must(r.second.PutIfAbsent(r.ctx, "incomplete/"+v.ID().String()+".0000000000000001", []byte("late")))
-		r.start()
-		r.wait(v)
 		r.rehearse(v.ID(), cache.RestoreOptions{})
 	})
 }

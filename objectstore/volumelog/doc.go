@@ -18,6 +18,7 @@
 //	volumes/<uuid>/disk/<epoch>/<revision>                    the Disk; the last one counts
 //	volumes/<uuid>/unreadable/list/<epoch>/<revision>         the KnownDamage; the last one counts
 //	volumes/<uuid>/deleted/<epoch>/0                          the Deletion; counts if that owner is the last
+//	volumes/<uuid>/announced/<epoch>/<seq>                    in a copy: an update may have sent this checkpoint
 //	volumes/<uuid>/tombstone                                  the volume was purged
 //	site/<name>/<term>/<revision>                             a record for a standby site; see SiteKey
 //

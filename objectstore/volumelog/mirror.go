@@ -67,7 +67,7 @@ type mirrorPlan struct {
 	table      *SnapshotTable     // the source's, at end
 	beyond     []objectstore.Info // the source's log objects from end on
 	records    newestRecords
-	tempFences []Position  // in the destination, in order; present does not list them
+	tempFences []Position  // in the destination; present does not list them
 	vanished   atomic.Bool // the source's owner has deleted a listed object
 
 	mu      sync.Mutex      // guards Err and skipped while objects are copied
@@ -157,7 +157,7 @@ func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[
 	m.TotalBytes.Store(total)
 	for _, id := range ids {
 		if plans[id].first {
-			if err := putOnce(ctx, m.To, m.incompleteKey(plans[id]), []byte("bucket copy in progress\n")); err != nil && !errors.Is(err, errTaken) {
+			if err := m.markIncomplete(ctx, id); err != nil {
 				return nil, err
 			}
 		}
@@ -251,7 +251,7 @@ func (m *Mirror) planPurged(ctx context.Context, p *mirrorPlan) error {
 	if err != nil {
 		return err
 	}
-	incomplete, err := IncompleteCopies(ctx, m.To)
+	incomplete, err := isIncomplete(ctx, m.To, p.ID)
 	if err != nil {
 		return err
 	}
@@ -259,7 +259,7 @@ func (m *Mirror) planPurged(ctx context.Context, p *mirrorPlan) error {
 	if err != nil && !unreadable(err) && !errors.Is(err, ErrNoVolume) {
 		return err
 	}
-	p.remains, p.first = true, len(p.present) == 0 || slices.Contains(incomplete, p.ID)
+	p.remains, p.first = true, len(p.present) == 0 || incomplete
 	for key, o := range source {
 		_, present := p.present[key]
 		switch at, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(p.ID))); {
@@ -372,8 +372,8 @@ func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan, plans map[uuid.U
 	return err
 }
 
-// mayBeComplete reports whether the mark of a first copy may stem from a late request. A gateway may
-// then have shown a watermark for the copy, so it must stay restorable.
+// mayBeComplete reports whether a former owner may yet declare the first copy finished, so that it must
+// stay restorable.
 func (m *Mirror) mayBeComplete(p *mirrorPlan) bool {
 	return m.pair != nil && !p.remains && len(p.present) > 0
 }
@@ -504,61 +504,4 @@ func (m *Mirror) finish(ctx context.Context, p *mirrorPlan) error {
 		return err
 	}
 	return UnmarkIncomplete(ctx, m.To, p.ID)
-}
-
-// The key incomplete/<uuid> exists until a volume's first copy has been verified. Without it, an
-// interrupted copy could look like an older state of the volume.
-const incompletePrefix = "incomplete/"
-
-// incompleteKey adds the epoch for a Pair, so that a former owner cannot remove its successor's mark.
-func (m *Mirror) incompleteKey(p *mirrorPlan) string {
-	if m.pair == nil || p.remains {
-		return incompletePrefix + p.ID.String()
-	}
-	return fmt.Sprintf("%s%s.%016x", incompletePrefix, p.ID, p.end.Epoch)
-}
-
-// IncompleteCopies returns the volumes that a Mirror has begun to copy to b and not finished.
-func IncompleteCopies(ctx context.Context, b objectstore.Bucket) (ids []uuid.UUID, err error) {
-	err = eachPage(ctx, steady(b), incompletePrefix, "", func(page []objectstore.Info) error {
-		for _, o := range page {
-			name, _, _ := strings.Cut(strings.TrimPrefix(o.Key, incompletePrefix), ".")
-			if id, err := uuid.Parse(name); err == nil && !slices.Contains(ids[max(0, len(ids)-1):], id) {
-				ids = append(ids, id)
-			}
-		}
-		return nil
-	})
-	return ids, err
-}
-
-// HasCopy reports whether b has a log of the volume, other than from an unfinished Mirror.
-func HasCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (bool, error) {
-	if log, err := steady(b).List(ctx, logPrefix(id), "", 1); err != nil || len(log) == 0 {
-		return false, err
-	}
-	incomplete, err := IncompleteCopies(ctx, b)
-	return err == nil && !slices.Contains(incomplete, id), err
-}
-
-// UnmarkIncomplete removes a volume from IncompleteCopies.
-func UnmarkIncomplete(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error {
-	return unmarkUpTo(ctx, b, id, math.MaxUint64)
-}
-
-// unmarkUpTo removes a volume's marks, except those of later epochs.
-func unmarkUpTo(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch uint64) error {
-	prefix := incompletePrefix + id.String()
-	keys := []string{prefix}
-	if err := eachPage(ctx, steady(b), prefix+".", "", func(page []objectstore.Info) error {
-		for _, o := range page {
-			if marked, _ := parseHex(strings.TrimPrefix(o.Key, prefix+".")); marked <= epoch {
-				keys = append(keys, o.Key)
-			}
-		}
-		return nil
-	}); err != nil {
-		return err
-	}
-	return deleteKeys(ctx, b, keys)
 }

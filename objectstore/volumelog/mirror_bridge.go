@@ -15,7 +15,11 @@ import (
 
 // A copy crosses a collected part of the log by a checkpoint. Neither may come first: objects beyond
 // a gap read as damage, and so does a checkpoint without its objects. So the update closes the copy's
-// log with temporary fences, copies the objects behind them, and puts the manifest last.
+// log with temporary fences, copies the objects behind them, and puts the manifest last. Before that
+// it announces the manifest, because the put may arrive during the next update.
+
+// announcedPrefix is followed by the position of a manifest that an update may have sent.
+func announcedPrefix(id uuid.UUID) string { return volumePrefix(id) + "announced/" }
 
 // toolNode stands for the node in objects that are written without a gateway.
 var toolNode = uuid.MustParse("00000000-0000-4000-8000-000000000001")
@@ -28,9 +32,8 @@ func (h *Header) hidesOpen() bool { return h.Seq == 0 && h.Writer == tempFencer 
 
 // crossing is a checkpoint of the source that the copy lacks, and the objects that it needs.
 type crossing struct {
-	manifest  *Manifest
-	required  map[Position]bool // by its map
-	snapshots map[Position]bool // by its snapshots
+	manifest *Manifest
+	required map[Position]bool // by its map
 }
 
 // bridge moves the copy to the source's newest complete checkpoint, if there is a newer one.
@@ -40,8 +43,13 @@ func (u *updater) bridge(ctx context.Context) error {
 		return err
 	}
 	id, at := u.p.ID, c.manifest.Position
-	if err := u.walk(ctx, func(ctx context.Context) (bool, error) { return u.closeLog(ctx, c) }); err != nil {
+	if err := u.walk(ctx, func(ctx context.Context) (bool, error) { return u.closeLog(ctx, c, u.w.pos) }); err != nil {
 		return err
+	}
+	for _, late := range u.p.announced() {
+		if err := u.closeLogFrom(ctx, c, late); err != nil {
+			return err
+		}
 	}
 	fenced := map[string]bool{}
 	for _, p := range u.p.tempFences {
@@ -53,6 +61,12 @@ func (u *updater) bridge(ctx context.Context) error {
 	}
 	if lacks := u.firstAbsent(c, func(key string) bool { return fenced[key] || u.p.skipped[key] }); lacks != "" {
 		return u.halt(fmt.Errorf("the source is damaged: %s is corrupt", lacks))
+	}
+	if key := announcedPrefix(id) + at.path(); len(fenced) > 0 {
+		if err := putMark(ctx, u.To, key, "this checkpoint may arrive"); err != nil {
+			return err
+		}
+		u.p.present[key] = objectstore.Info{Key: key}
 	}
 	// The checkpoint would cut off an owner that has restored the copy in the meantime.
 	if later, err := laterEpoch(ctx, u.To, id, at.Epoch); err != nil {
@@ -106,33 +120,18 @@ func (u *updater) readCrossing(ctx context.Context, key string) (*crossing, erro
 	} else if err != nil {
 		return nil, err
 	}
-	c := &crossing{m, map[Position]bool{}, map[Position]bool{}}
+	c := &crossing{m, map[Position]bool{}}
 	if err := addReferences(ctx, u.To, m, c.required); err != nil {
 		return nil, err
-	}
-	for _, s := range m.Snapshots.All() {
-		var usage map[Position]uint64
-		snapshot, err := ReadSnapshot(ctx, u.To, m.Volume, s, nil)
-		if err == nil {
-			usage, err = ReadUsage(ctx, u.To, snapshot)
-		}
-		if err != nil && !unreadable(err) { // a damaged snapshot does not hold the volume back
-			return nil, err
-		}
-		for p := range usage {
-			c.snapshots[p] = true
-		}
 	}
 	maps.DeleteFunc(c.required, func(p Position, _ bool) bool { return u.p.accepted[p] || m.Snapshots.Inherited(p.Epoch) })
 	for _, keys := range []map[string]objectstore.Info{u.missing, u.p.present} {
 		for key := range keys { // a thinned object has another key, and is copied before the manifest
-			if p, _, thin := parseThin(strings.TrimPrefix(key, logPrefix(m.Volume))); thin && c.required[p] {
+			if p, _, thin := parseThin(strings.TrimPrefix(key, logPrefix(m.Volume))); thin {
 				delete(c.required, p)
-				c.snapshots[p] = true
 			}
 		}
 	}
-	maps.DeleteFunc(c.snapshots, func(p Position, _ bool) bool { return u.p.accepted[p] })
 	return c, nil
 }
 
@@ -146,26 +145,49 @@ func (u *updater) firstAbsent(c *crossing, absent func(key string) bool) (first 
 	return first
 }
 
-// closeLog stores an object at the end of the copy's log, unless that has reached the checkpoint.
-// A temporary fence takes only a key that the checkpoint does not need.
-func (u *updater) closeLog(ctx context.Context, c *crossing) (bool, error) {
-	id, at := u.p.ID, u.w.pos
+// announced returns the positions of the manifests that updates have announced in the copy.
+func (p *mirrorPlan) announced() (positions []Position) {
+	prefix := announcedPrefix(p.ID)
+	for key := range p.present {
+		if at, ok := parsePosition(strings.TrimPrefix(key, prefix)); ok {
+			positions = append(positions, at)
+		}
+	}
+	return positions
+}
+
+// closeLogFrom closes the log as a reader would find it after an announced manifest has arrived.
+// Later epochs are closed already.
+func (u *updater) closeLogFrom(ctx context.Context, c *crossing, at Position) error {
+	for u.w.newest.Before(at) && at.Before(c.manifest.Position) {
+		h, err := readHeader(ctx, u.To, u.p.ID, at, -1)
+		if errors.Is(err, objectstore.ErrNotFound) {
+			if stored, err := u.closeLog(ctx, c, at); !stored {
+				return err
+			}
+		} else if err != nil || h.Kind == KindFence {
+			return err
+		} else {
+			at.Seq++
+		}
+	}
+	return nil
+}
+
+// closeLog stores objects at an end of the copy's log, unless that has reached the checkpoint. It
+// continues the log where it can. A temporary fence never takes the key of data that the source has,
+// because its deletion may arrive after that data.
+func (u *updater) closeLog(ctx context.Context, c *crossing, at Position) (bool, error) {
+	id := u.p.ID
 	if !at.Before(c.manifest.Position) {
 		return false, nil
 	}
-	stored, err := u.copyRun(ctx, func(p Position) bool { return c.required[p] || c.snapshots[p] })
+	stored, err := u.copyRun(ctx, at, c.manifest.Position, func(h *Header) bool { return u.continues(c, h) })
 	if stored || err != nil {
 		return stored, err
 	}
 	if c.required[at] {
 		return false, u.halt(fmt.Errorf("the source is damaged: %s is corrupt", LogKey(id, at)))
-	}
-	if o, found := u.missing[LogKey(id, at)]; found && o.Size <= HeaderBlock {
-		if h, err := readHeader(ctx, u.From, id, at, o.Size); err == nil && h.Kind == KindFence { // it serves as well
-			return u.copyRun(ctx, func(p Position) bool { return p == at })
-		} else if err != nil && !unreadable(err) && !errors.Is(err, ErrPurged) {
-			return false, err
-		}
 	}
 	// The fence is the same in every run, so a late PUT of an earlier run is recognized.
 	_, err = (&walker{b: u.To, id: id, pos: at}).fencer(tempFencer, 1, Attributes{})(ctx)
@@ -174,6 +196,22 @@ func (u *updater) closeLog(ctx context.Context, c *crossing) (bool, error) {
 	}
 	u.p.tempFences = append(u.p.tempFences, at)
 	return err == nil, err
+}
+
+// continues reports whether the copy is restorable when its log ends with the source's object h.
+func (u *updater) continues(c *crossing, h *Header) bool {
+	if h.Kind == KindOpen && (len(u.p.tempFences) > 0 || !u.joins(h)) {
+		return false
+	}
+	// A snapshot that has come and gone since the last update may have been collected.
+	kept := func(at Position) bool {
+		has := func(s Snapshot) bool { return s.Position == at }
+		return slices.ContainsFunc(c.manifest.Snapshots.All(), has) || slices.ContainsFunc(u.w.snapshots.All(), has)
+	}
+	if h.replacesMap() && !kept(h.Snapshots.Base.Position) {
+		return false
+	}
+	return !slices.ContainsFunc(h.Snapshots.All(), func(s Snapshot) bool { return !kept(s.Position) })
 }
 
 // findTempFences returns the temporary fences that an interrupted update has left in the copy, in
@@ -206,11 +244,14 @@ func findTempFences(ctx context.Context, from, to objectstore.Bucket, id uuid.UU
 	return fences, nil
 }
 
-// removeTempFences frees their keys for the source's objects.
+// removeTempFences frees their keys for the source's objects, and deletes the announcements.
 func (m *Mirror) removeTempFences(ctx context.Context, p *mirrorPlan) error {
 	var keys []string
 	for _, at := range p.tempFences {
 		keys = append(keys, LogKey(p.ID, at))
+	}
+	for _, at := range p.announced() {
+		keys = append(keys, announcedPrefix(p.ID)+at.path())
 	}
 	p.tempFences = nil
 	return deleteKeys(ctx, m.To, keys)

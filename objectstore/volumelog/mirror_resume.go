@@ -81,7 +81,7 @@ func BridgeGap(ctx context.Context, b objectstore.Bucket, id uuid.UUID, g Gap) (
 	}
 	fences, err := findTempFences(ctx, objectstore.NewMem(), b, id, present)
 	if err == nil {
-		err = (&Mirror{To: b}).removeTempFences(ctx, &mirrorPlan{Mirrored: Mirrored{ID: id}, tempFences: fences})
+		err = (&Mirror{To: b}).removeTempFences(ctx, &mirrorPlan{Mirrored: Mirrored{ID: id}, present: present, tempFences: fences})
 	}
 	if err != nil {
 		return 0, err
@@ -98,5 +98,5 @@ func BridgeGap(ctx context.Context, b objectstore.Bucket, id uuid.UUID, g Gap) (
 	if err != nil && !errors.Is(err, errTaken) {
 		return 0, err
 	}
-	return missingBytes, UnmarkIncomplete(ctx, b, id)
+	return missingBytes, markComplete(ctx, b, id)
 }

@@ -29,13 +29,13 @@ type Pair struct {
 
 // Synced is the state of a volume's copy after Pair.Sync.
 type Synced struct {
-	Position Position // of the first object that the copy's log lacks
-	LSN      uint64
-	Time     time.Time // of LSN
-	Pins     []Pin
-	Beyond   []objectstore.Info // in the source, and not copied because they follow an upload in flight
-	Repaired int                // corrupt objects of the copy that were replaced
-	Copied   int64              // objects that the last pass added to the copy
+	Position  Position // of the first object that the copy's log lacks
+	LSN       uint64
+	Time      time.Time // of LSN
+	Snapshots *SnapshotTable
+	Beyond    []objectstore.Info // in the source, and not copied because they follow an upload in flight
+	Repaired  int                // corrupt objects of the copy that were replaced
+	Copied    int64              // objects that the last pass added to the copy
 }
 
 // Sync copies what the source held of a volume when the call began. It lists the volume in both
@@ -45,10 +45,8 @@ func (b *Pair) Sync(ctx context.Context, id uuid.UUID, epoch uint64) (Synced, er
 	for round, repaired := 1, 0; ; round++ {
 		s, again, err := b.syncOnce(ctx, id, epoch)
 		if d := (*differsError)(nil); errors.As(err, &d) {
-			if b.repairUnchecked(ctx, id, epoch, d.key) {
-				again = true
-			} else if again, err = b.explain(ctx, id, d.key, err); again {
-				repaired++
+			if again = b.repairUnchecked(ctx, id, epoch, d.key); !again {
+				again, err = b.explain(ctx, id, d.key, err, &repaired)
 			}
 		}
 		if !again || round == mirrorRounds {
@@ -99,15 +97,13 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 		if w.pos.Before(p.end) || w.pos.Epoch != p.end.Epoch {
 			return s, false, badCopyf("its log ends at %v instead of %v", w.pos, p.end)
 		}
-		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Pins: w.snapshots.Pins(), Copied: m.Objects.Load()}
+		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Snapshots: w.snapshots, Copied: m.Objects.Load()}
 		s.Beyond = slices.DeleteFunc(p.beyond, func(o objectstore.Info) bool { return o.Key < LogKey(id, w.pos) })
 	}
-	if p.first && p.remains {
-		err = UnmarkIncomplete(ctx, m.To, id)
-	} else if p.first {
-		// A successor that has seen the mark makes its own first copy, which no watermark may rely on.
-		if err = unmarkUpTo(ctx, m.To, id, p.end.Epoch); err == nil {
-			err = term.check(ctx, m.From, id)
+	if p.first {
+		// A successor that has found nothing makes its own first copy, in any order.
+		if err = term.check(ctx, m.From, id); err == nil {
+			err = markComplete(ctx, m.To, id)
 		}
 	}
 	return s, false, err
@@ -165,15 +161,16 @@ func (b *Pair) CheckHistory(ctx context.Context, id uuid.UUID, u Uploaded) error
 	return nil
 }
 
-// explain handles a key that differs between the buckets. It replaces a corrupt object of the copy.
-// Otherwise it returns ErrDiverged if the copy has a foreign object, or else the cause.
-func (b *Pair) explain(ctx context.Context, id uuid.UUID, key string, cause error) (repaired bool, err error) {
+// explain handles a key that differs between the buckets. It replaces a corrupt object of the copy, and
+// counts that. It returns ErrDiverged if the copy has a foreign object, or else the cause.
+func (b *Pair) explain(ctx context.Context, id uuid.UUID, key string, cause error, repaired *int) (again bool, err error) {
 	copied, err := readIntact(ctx, b.To, id, key)
 	h, _ := DecodeHeader(copied)
 	if errors.Is(err, objectstore.ErrCorrupt) {
 		if err := replace(ctx, b.From, b.To, id, key); err != nil {
 			return false, err
 		}
+		*repaired++
 		return true, cause
 	} else if err != nil {
 		return false, errors.Join(cause, err)
@@ -185,6 +182,12 @@ func (b *Pair) explain(ctx context.Context, id uuid.UUID, key string, cause erro
 		return true, errors.Join(cause, b.To.Delete(ctx, key))
 	}
 	original, err := readIntact(ctx, b.From, id, key)
+	if fence, _ := DecodeHeader(original); h != nil && h.Kind == KindData && fence != nil && fence.Kind == KindFence {
+		// On a collected key, it is a late fence. A former owner has just copied the object, which the next plan accepts.
+		if newer, err := listCheckpoints(ctx, steady(b.From), id, h.Position()); err != nil || len(newer) > 0 {
+			return err == nil, errors.Join(cause, err)
+		}
+	}
 	if err == nil && !bytes.Equal(original, copied) || errors.Is(err, objectstore.ErrNotFound) && h != nil && h.Kind == KindFence {
 		return false, fmt.Errorf("%w: %s was written there by another gateway", ErrDiverged, key)
 	}
@@ -246,6 +249,7 @@ func (b *Pair) Get(ctx context.Context, key string) ([]byte, error) {
 type Key struct {
 	Volume    uuid.UUID // uuid.Nil if the object belongs to no volume
 	Log       Position  // zero unless it is a log object, and not a thinned one
+	Snapshot  Position  // zero unless it is a snapshot's manifest
 	Tombstone bool      // at its fixed key
 	Deletion  bool      // the record that the volume was deleted without a purge
 }
@@ -259,6 +263,8 @@ func ParseKey(key string) (k Key) {
 	}
 	if p, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(id))); inLog {
 		k.Log = p
+	} else if p, found := parsePosition(strings.TrimPrefix(key, snapshotPrefix(id))); found {
+		k.Snapshot = p
 	}
 	k.Volume, k.Tombstone, k.Deletion = id, key == tombstoneKey(id), strings.HasPrefix(key, deletionPrefix(id))
 	return k

@@ -36,12 +36,12 @@ func (m *Mirror) update(ctx context.Context, p *mirrorPlan, plans map[uuid.UUID]
 	for _, o := range slices.Concat(p.objects, p.manifests) {
 		if _, present := p.present[o.Key]; present {
 			recheck = append(recheck, o)
-		} else {
+		} else if !strings.HasPrefix(o.Key, announcedPrefix(p.ID)) { // of a source that was a copy
 			u.missing[o.Key] = o
 		}
 	}
 	err := m.copyObjects(ctx, p, recheck)
-	if err == nil && len(u.missing)+len(p.tempFences) > 0 {
+	if err == nil && len(u.missing)+len(p.tempFences)+len(p.announced()) > 0 {
 		err = u.run(ctx)
 	}
 	return err
@@ -71,7 +71,7 @@ func (u *updater) run(ctx context.Context) error {
 	if err := u.bridge(ctx); err != nil {
 		return err
 	}
-	if n := len(u.p.tempFences); n > 0 && !u.p.tempFences[n-1].Before(u.w.newest) {
+	if slices.ContainsFunc(u.p.tempFences, func(at Position) bool { return !at.Before(u.w.newest) }) {
 		return u.halt(errors.New("the source has no complete checkpoint to continue the copy from"))
 	}
 	if err := u.removeTempFences(ctx, u.p); err != nil {
@@ -171,25 +171,24 @@ func (u *updater) copyWhere(ctx context.Context, match func(key string) bool) er
 
 // extend copies the objects that continue the copy's log in its current epoch.
 func (u *updater) extend(ctx context.Context) (bool, error) {
-	if o, found := u.missing[LogKey(u.p.ID, u.w.pos)]; found && u.w.pos.Seq == 0 {
-		// The epoch before may have ended at a late fence on a collected key.
-		switch h, err := readHeader(ctx, u.From, u.p.ID, u.w.pos, o.Size); {
-		case err != nil && !unreadable(err):
-			return false, err
-		case err == nil && h.Kind != KindFence && h.FirstLSN != u.w.lsn+1:
-			return false, nil
-		}
-	}
-	return u.copyRun(ctx, func(Position) bool { return true })
+	return u.copyRun(ctx, u.w.pos, Position{Epoch: math.MaxUint64}, u.joins)
 }
 
-// copyRun copies the consecutive wanted objects from the end of the copy's log on, and reports
+// joins is false for the start of an epoch if the one before has ended at a late fence on a collected key.
+func (u *updater) joins(h *Header) bool {
+	return h.Seq > 0 || h.Kind == KindFence || h.FirstLSN == u.w.lsn+1
+}
+
+// errUnwanted ends a run before an object.
+var errUnwanted = errors.New("volumelog: the object cannot continue the copy")
+
+// copyRun copies the consecutive wanted objects from an end of the copy's log up to limit, and reports
 // whether it stored the first. An object overtakes only those that it could have overtaken when it
 // was uploaded, so a hole reads as an interrupted upload and not as damage.
-func (u *updater) copyRun(ctx context.Context, wanted func(Position) bool) (bool, error) {
-	id, first := u.p.ID, u.w.pos
+func (u *updater) copyRun(ctx context.Context, first, limit Position, wanted func(*Header) bool) (bool, error) {
+	id := u.p.ID
 	var run []objectstore.Info
-	for p := first; wanted(p) && (first.Seq > 0 || p == first); p.Seq++ { // an epoch is opened alone
+	for p := first; p.Before(limit) && (first.Seq > 0 || p == first); p.Seq++ { // an epoch is opened alone
 		o, found := u.missing[LogKey(id, p)]
 		if !found {
 			break
@@ -239,7 +238,9 @@ func (u *updater) copyRun(ctx context.Context, wanted func(Position) bool) (bool
 				return cmp.Or(await(i), errHalt)
 			}
 			before := i
-			if h, err := DecodeHeader(body); err == nil && h.Kind == KindData {
+			if h, err := DecodeHeader(body); err == nil && !wanted(h) {
+				return cmp.Or(await(i), errUnwanted)
+			} else if err == nil && h.Kind == KindData {
 				before = min(i, int(max(h.Stored, first.Seq)-first.Seq))
 			}
 			if err = await(before); err == nil {
@@ -263,7 +264,7 @@ func (u *updater) copyRun(ctx context.Context, wanted func(Position) bool) (bool
 		delete(u.missing, run[n].Key)
 		err = nil
 	}
-	if err == nil {
+	if err == nil || errors.Is(err, errUnwanted) {
 		err = ctx.Err()
 	}
 	return n > 0, err

@@ -314,3 +314,96 @@ func TestForkLooksBehindATemporaryFence(t *testing.T) {
 		t.Errorf("got %+v, %v; want %+v", copied, err, original)
 	}
 }
+
+// The manifest of an interrupted update arrives after any change of the next one, which crosses a gap behind it.
+func TestManifestArrivesDuringTheNextUpdate(t *testing.T) {
+	from, earlier, id := outrun(t, false)
+	o, _ := attach(t, from, id, want(5, 1, 18), "d")
+	collect := func() {
+		o.puts(3)
+		at, lsn, _ := o.Stored()
+		delete(o.img.entries, lsn-1)
+		from.set(LogKey(id, Position{at.Epoch, at.Seq - 2}), nil)
+		o.checkpoint()
+	}
+	collect()
+	late := from.keys(checkpointPrefix(id))[0]
+	manifest := from.body(late)
+	earlier.hook = func(op, key string) error {
+		if op == "put" && key == late {
+			return objectstore.ErrFull
+		}
+		return nil
+	}
+	if runMirror(t, &Mirror{From: from, To: earlier}) == nil {
+		t.Fatal("the update was not interrupted")
+	}
+	from.set(late, nil)
+	collect()
+	for name, update := range updaters {
+		synctest.Test(t, func(t *testing.T) {
+			to := cloneBucket(earlier)
+			checked := guarded(t, to, id, 1)
+			check := checked.check
+			checked.check = func(key string) {
+				check(key)
+				arrived := cloneBucket(to)
+				arrived.set(late, manifest)
+				if _, state, err := RestoreWith(ctx, arrived, id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{CheckData: true}); err != nil || state.LSN < 21 {
+					t.Errorf("%s, after %s: a restore reaches LSN %d: %v", name, key, state.LSN, err)
+				}
+			}
+			if err := update(t, from, checked, id); err != nil || !sameBuckets(from, to) {
+				t.Errorf("%s: %v; equal: %v", name, err, sameBuckets(from, to))
+			}
+		})
+	}
+}
+
+// The deletion of a temporary fence may arrive after the object that replaces it. History may need
+// that object although the checkpoint does not.
+func TestUpdateDeletesNoKeyThatHoldsData(t *testing.T) {
+	for _, gap := range []bool{false, true} {
+		from, to, id := outrun(t, false)
+		o, _ := attach(t, from, id, want(5, 1, 18), "d")
+		for _, lsn := range []uint64{4, 7, 11} {
+			delete(o.img.entries, lsn)
+		}
+		o.checkpoint()
+		if gap {
+			from.set(LogKey(id, Position{1, 7}), nil)
+		}
+		to.hook = func(op, key string) error {
+			if size := len(from.body(key)); op == "delete" && (size > HeaderBlock || size > 0 && !gap) {
+				t.Errorf("gap %v: DELETE of %s", gap, key)
+			}
+			return nil
+		}
+		if err := runMirror(t, &Mirror{From: from, To: to}); err != nil || !sameBuckets(from, to) {
+			t.Errorf("gap %v: %v; equal: %v", gap, err, sameBuckets(from, to))
+		}
+	}
+}
+
+// The source has collected an object, and a late fence has its key. The former owner copies the object
+// after its successor has listed the copy.
+func TestFormerOwnerFillsAKeyDuringASync(t *testing.T) {
+	from, to, id := outrun(t, true)
+	at := Position{1, 3}
+	key, object := LogKey(id, at), from.body(LogKey(id, at))
+	o, _ := attach(t, from, id, want(5, 1, 18), "d")
+	delete(o.img.entries, 3)
+	o.checkpoint()
+	from.set(key, nil)
+	_, err := (&walker{b: from, id: id, pos: at, lsn: 2}).fencer(NewIdentity(uuid.New()), 1, Attributes{})(ctx)
+	wantErr(t, err, nil)
+	pair := &Pair{To: to, Reserve: func(context.Context, int64) (func(), error) { return func() {}, nil }}
+	pair.From = getHook{from, func(read string) {
+		if read == key {
+			to.set(key, object)
+		}
+	}}
+	if s, err := pair.Sync(t.Context(), id, 5); err != nil || s.LSN != 18 || s.Repaired != 0 {
+		t.Errorf("%+v, %v", s, err)
+	}
+}
