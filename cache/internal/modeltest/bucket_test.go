@@ -92,6 +92,9 @@ func (l *link) travel(ctx context.Context, verb, key string) error {
 
 // mutate applies a change now, later or both, and may lose the reply.
 func (l *link) mutate(ctx context.Context, verb string, what any, apply func() error) error {
+	if l.store == l.w.mirror {
+		apply = l.w.checkedInMirror(verb, what, apply)
+	}
 	err := l.travel(ctx, verb, "")
 	if err != nil && !l.down() || l.fault(8) {
 		l.mu.Lock()

@@ -16,8 +16,9 @@
 //     by then, and nothing written later.
 //
 // TestDisasters adds history, a mirror and a standby site, with wrong clocks and outages of either
-// bucket. It excuses two effects of a mirror's temporary fences, and counts them: a refused time in the
-// history, and a standby that has to start anew.
+// bucket. It audits the mirror after each change. It excuses two effects of a mirror's temporary
+// fences, and counts them: a refused time in the history, and a standby that has to start anew.
+// TestSwitchToTheMirror loses the first bucket for good.
 //
 // Most seeds start at the newest format level. The others upgrade from level 2 or 3 as they run.
 //
@@ -28,5 +29,5 @@
 // TestYear and the tests of costs use the same engines with larger volumes, and a bucket that counts
 // and has no faults. ISERGATE_LONG=1 selects the whole year.
 //
-// Replication is idealized, and there is no gateway, no damage and no restore that accepts a loss.
+// Replication is idealized, and there is no gateway and no restore that accepts a loss.
 package modeltest

@@ -1,6 +1,7 @@
 package modeltest
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 var mirrorSteps = []step{
@@ -57,9 +59,34 @@ func (w *world) noteMirror() {
 			}
 			if cache.LSN(s.LSN) > v.mirrored {
 				v.mirrored = cache.LSN(s.LSN)
+				w.watermarks.Store(v.config.ID, s.LSN)
 				w.tracef("  node%d shows %s mirrored up to LSN %d", n.index, v.config.Name, s.LSN)
 			}
 		}
+	}
+}
+
+// checkedInMirror returns a change of the mirror, after which each volume must reach its watermark
+// there, with all objects of its map and snapshots.
+func (w *world) checkedInMirror(verb string, what any, change func() error) func() error {
+	return func() error {
+		w.changing.Lock()
+		defer w.changing.Unlock()
+		if err := change(); err != nil {
+			return err
+		}
+		for id, lsn := range w.watermarks.Range {
+			if _, listed := w.listed.Load(id); !listed {
+				continue
+			}
+			keys := volumelog.NewKeys(id.(uuid.UUID), w.options.MasterKeys, false)
+			info, err := volumelog.Reader{Keys: keys}.Inspect(context.Background(), w.mirror.Mem, id.(uuid.UUID), true)
+			if err = cmp.Or(err, info.Err); (err != nil || len(info.Damaged) > 0 || info.LSN < lsn.(uint64)) && !w.t.Failed() {
+				w.errorf("the mirror has %s up to LSN %d, with the watermark at %d: %v, damaged: %v, after %s %v", id, info.LSN, lsn, err, info.Damaged, verb, what)
+			}
+			w.count("audit of the mirror after a change")
+		}
+		return nil
 	}
 }
 

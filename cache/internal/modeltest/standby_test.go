@@ -104,6 +104,9 @@ func (w *world) drillFrom(source *store, v *volume, shown cache.LSN) {
 		return
 	}
 	n, bucket := w.standby, w.frozen(source)
+	if marked, err := volumelog.IncompleteCopies(w.ctx, bucket); err != nil || slices.Contains(marked, v.config.ID) {
+		w.fatalf("%s has had a watermark, and is marked as incomplete: %v", v.config.Name, err)
+	}
 	restored, report, err := n.Restore(w.ctx, cache.VolumeConfig{ID: v.config.ID, Policy: cache.DefaultPolicy, Bucket: bucket})
 	w.must("drill", err)
 	release := restored.HoldCollection()

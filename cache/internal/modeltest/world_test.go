@@ -43,7 +43,9 @@ type world struct {
 	mirror       *store // nil without one
 	mirrorMemory int64
 	deleteAfter  time.Duration
-	listed       sync.Map // the UUIDs of volumes
+	listed       sync.Map   // the UUIDs of volumes
+	watermarks   sync.Map   // in the mirror, by UUID
+	changing     sync.Mutex // held while the mirror changes and is checked
 
 	store    *store
 	nodes    [2]*node

@@ -1,0 +1,51 @@
+package main
+
+// These changes break the rules of a mirror in cluster/replication/model/README.md.
+func init() {
+	const dir = "objectstore/volumelog/"
+	mirror := func(run string) test { return test{pkg: "./internal/mirror", run: run} }
+	mutants = append(mutants, []mutant{
+		{
+			name: "M1: uploads are repeated in any order",
+			file: "internal/mirror/stream.go",
+			from: "s.queue[0].number > u.after",
+			to:   "true",
+			test: mirror("TestUploadsAreRepeatedFromMemory"),
+		},
+		{
+			name: "M1: a snapshot is announced without its manifest",
+			file: "internal/mirror/stream.go",
+			from: "return !s.snapshots[x.Position]",
+			to:   "return false",
+			test: mirror("TestSnapshotWhosePutSeemedToFail"),
+		},
+		{
+			name: "M3: a temporary fence takes the key of data",
+			file: dir + "mirror_bridge.go",
+			from: "return u.continues(c, h)",
+			to:   "return c.required[h.Position()]",
+			test: volumelog("TestUpdateDeletesNoKeyThatHoldsData"),
+		},
+		{
+			name: "M3: the log is extended to a collected snapshot",
+			file: dir + "mirror_bridge.go",
+			from: "return !kept(s.Position)",
+			to:   "return false",
+			test: modelled("TestDisasters$"),
+		},
+		{
+			name: "M8: an announced manifest is ignored",
+			file: dir + "mirror_bridge.go",
+			from: "for u.w.newest.Before(at) &&",
+			to:   "for false &&",
+			test: volumelog("TestManifestArrivesDuringTheNextUpdate"),
+		},
+		{
+			name: "mirror: a late mark counts",
+			file: dir + "mirror_marks.go",
+			from: "if !void {",
+			to:   "if !void || byPair {",
+			test: mirror("TestLateMarkOfAFinishedCopyIsVoid"),
+		},
+	}...)
+}
