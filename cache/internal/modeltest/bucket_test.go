@@ -221,15 +221,6 @@ func (s *store) explainsGap(v *volume, refusal string) bool {
 	})
 }
 
-// lostOpen reports whether the late DELETE of a temporary fence has removed an open object.
-func (s *store) lostOpen(v *volume) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.bridged, func(key string) bool {
-		return strings.Contains(key, v.config.ID.String()) && strings.HasSuffix(key, "/0000000000000000") && s.header(key) == nil
-	})
-}
-
 func (s *store) checkManifest(key string, m *volumelog.Manifest) {
 	if m.Layered {
 		s.needsLevel4(key, "layered map")

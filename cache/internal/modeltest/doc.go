@@ -16,9 +16,8 @@
 //     by then, and nothing written later.
 //
 // TestDisasters adds history, a mirror and a standby site, with wrong clocks and outages of either
-// bucket. It audits the mirror after each change. It excuses two effects of a mirror's temporary
-// fences, and counts them: a refused time in the history, and a standby that has to start anew.
-// TestSwitchToTheMirror loses the first bucket for good.
+// bucket. It audits the mirror after each change. The mirror's history may refuse a time because of a
+// temporary fence, which is counted. TestSwitchToTheMirror loses the first bucket for good.
 //
 // Most seeds start at the newest format level. The others upgrade from level 2 or 3 as they run.
 //

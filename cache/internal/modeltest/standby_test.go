@@ -68,10 +68,6 @@ func (w *world) catchUp(v *volume) {
 	case err == nil:
 		v.followed = max(v.followed, lsn)
 		w.count("standby caught up")
-	case errors.Is(err, volumelog.ErrDiverged) && w.standby.link.store.lostOpen(v): // it cannot tell, and starts anew
-		w.must("drop", v.follower.Drop())
-		v.follower = nil
-		w.count("false divergence")
 	case !temporary(err, context.DeadlineExceeded):
 		w.must("standby", err)
 	}
