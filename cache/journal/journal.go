@@ -73,11 +73,11 @@ func (j *Journal) Err() error {
 	return j.failed
 }
 
-// Submit queues an entry for commit and returns at once. Data, Zero and Same use up the
-// reservation that the caller got from Reserve for exactly PayloadBytes; Fence and Note draw on a private
-// reserve and fail with ErrFull when that is used up. Entries are committed in the order in which Submit
-// was called, except as Entry.Independent allows. If Submit returns an error the entry stays with the caller, with its reservation, and Sink hears nothing of it;
-// otherwise exactly one of Synced and Failed follows.
+// Submit queues an entry for commit and returns at once. Data, Zero and Same consume the caller's
+// reservation of exactly PayloadBytes. Fence and Note use a private reserve, and fail with ErrFull
+// when that is empty. Entries are committed in order, except as Entry.Independent allows.
+// After an error, the caller keeps the entry and its reservation. Otherwise Sink gets exactly one
+// call of Synced or Failed.
 func (j *Journal) Submit(e *Entry) error {
 	_, err := j.submit(e, false)
 	return err

@@ -77,7 +77,7 @@ func (t *tier) neighbours(ctx context.Context) error {
 	return nil
 }
 
-// sustained looks for stalls, with uploads, map saves and collection under way.
+// sustained measures the slowest write while uploads, map saves and collection run.
 func (t *tier) sustained(ctx context.Context) error {
 	if err := errors.Join(t.fill(ctx, t.volume, t.o.Size), syncFS(t.dir)); err != nil {
 		return err

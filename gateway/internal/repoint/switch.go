@@ -51,7 +51,7 @@ func (m *move) holdMirror(ctx context.Context) {
 	m.release = m.Hold(ctx, m.request.To, m.id)
 }
 
-// acceptGap handles a mirror that has failed its check. It returns nil if the switch goes on.
+// acceptGap handles a mirror that has failed its check. It returns nil if the loss is accepted.
 func (m *move) acceptGap(ctx context.Context, u volumelog.Uploaded, cause error) error {
 	if m.engine == nil || u.Epoch == 0 {
 		return cause
