@@ -225,7 +225,9 @@ func (c *Checker) findLogDamage(ctx context.Context, share *scrubShare) (found s
 // A restore refuses to go on without one, even if its data has been overwritten since.
 func (c *Checker) checkReferenced(ctx context.Context, m *volumelog.Manifest, share *scrubShare) error {
 	objects, err := volumelog.ReadUsage(ctx, c.home.Bucket, m)
-	if err != nil {
+	if errors.Is(err, objectstore.ErrArchived) { // see repairLayers
+		return nil
+	} else if err != nil {
 		return err
 	}
 	inventory := c.inventory(share)
