@@ -56,3 +56,15 @@ func TestRepeatedTimeSelectsItsFirstOccurrence(t *testing.T) {
 		}
 	}
 }
+
+func TestSmallStepHidesNoLaterState(t *testing.T) {
+	withHistory(t, 24*time.Hour, func(t *testing.T, r *historyRig) {
+		r.change("b___", 0)
+		r.skew.Store(int64(-200 * time.Millisecond))
+		r.change("c___", 0)
+		time.Sleep(10 * time.Second)
+		at := r.change("d___", time.Second)
+		r.change("e___", time.Minute)
+		r.wantPast(at, "daaa")
+	})
+}

@@ -28,6 +28,8 @@ const (
 	replayWindow = 128
 	// clockSlack is by how much a step of the clock may pass for a pause between writes.
 	clockSlack = time.Minute
+	// storeClockSlack is the error in the difference of two upload times, which are whole seconds.
+	storeClockSlack = 2 * time.Second
 	// maxRepeat is the longest step back after which a clock is expected to show the same times again.
 	// A longer one is corrected instead.
 	maxRepeat = 31 * 24 * time.Hour
@@ -227,8 +229,10 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 			return nil
 		}
 		if last.Latest = next.IsZero(); steppedBack && step <= maxRepeat {
-			// The clock ran on until the step, which lies somewhere between the two uploads.
-			if ran, err := timeBetween(ctx, b, id, dated, object); err != nil || s.at.Sub(last.Time) >= min(ran+clockSlack, pause) {
+			// The clock ran on until the step, which lies somewhere between the two uploads. A small
+			// step must not hide the states of the next minute.
+			slack := min(step+storeClockSlack, clockSlack)
+			if ran, err := timeBetween(ctx, b, id, dated, object); err != nil || s.at.Sub(last.Time) >= min(ran+slack, pause) {
 				return err
 			}
 		} else if last.Latest || steppedBack || next.Sub(last.Time) > pause {

@@ -2,6 +2,7 @@ package destage
 
 import (
 	"context"
+	"sort"
 )
 
 // The host calls Prepare, Attach, Rewind and Reset only while Run is not running.
@@ -40,6 +41,22 @@ func (d *Destager) Attached() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.head = d.nextSeq
+	if d.env.Replicated {
+		d.redateLocked(at.Position.Epoch, at.Time.UnixNano())
+	}
+}
+
+// redateLocked dates the records of earlier epochs no earlier than the end of the log. A predecessor
+// that received its records late has dated them late, and the history would take the difference for a
+// step back of the clock. If this epoch began before that time, the clock is indeed behind.
+func (d *Destager) redateLocked(epoch uint64, stored int64) {
+	own := sort.Search(d.queue.len(), func(i int) bool { return d.queue.at(i).Epoch >= epoch })
+	if own == d.queue.len() || d.queue.at(own).Time < stored {
+		return
+	}
+	for i := range own {
+		d.queue.at(i).Time = max(d.queue.at(i).Time, stored)
+	}
 }
 
 func (d *Destager) opened() {

@@ -113,3 +113,30 @@ func TestVerifyWaitsForTheNewOwnersMap(t *testing.T) {
 		w.checkStatus()
 	})
 }
+
+// A replica receives two writes late, takes over, and uploads the first. The former owner uploads the
+// second, which it has dated long before. No clock has gone back.
+func TestLateReplicaCausesNoClockStep(t *testing.T) {
+	scenario(t, func(w *world, v *volume) {
+		w.keepHistory(v, time.Hour)
+		w.upload(v)
+		w.nodes[0].link.stallAfter(0, "PUT", 20*time.Second)
+		w.write(v)
+		w.snapshot(v) // ends an object
+		w.write(v)
+		time.Sleep(10 * time.Second)
+		w.replica(v)
+		w.nodes[1].link.stallAfter(0, "/snapshot/", time.Minute)
+		w.serve(v, 1)
+		time.Sleep(11 * time.Second)
+		w.serve(v, 0)
+		w.write(v)
+		w.upload(v)
+		w.noteMoments()
+		w.write(v)
+		w.upload(v)
+		if _, found := w.findPast(v.served().Volume, v.moments[0], nil); !found {
+			w.fatalf("the history lacks the state")
+		}
+	})
+}
