@@ -190,8 +190,8 @@ func TestPromotionIsWarmAndQuick(t *testing.T) {
 
 		began, before := time.Now(), standby.wire.requests.Load()
 		p := standby.promote()
-		took, limit := time.Since(began), time.Second+time.Duration(volumes)*35*time.Millisecond
-		time.Sleep(time.Second) // the volumes open their epochs in the background
+		took, limit := time.Since(began), time.Second+time.Duration(volumes)*30*time.Millisecond
+		time.Sleep(3 * time.Second) // the volumes open their epochs in the background
 		sent, most := standby.wire.requests.Load()-before, int64(20+40*volumes)
 		t.Logf("%d volumes: %d requests, served after %s", volumes, sent, took)
 		if sent > most {

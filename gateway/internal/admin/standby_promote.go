@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -33,6 +34,7 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		return out, err
 	}
 	defer end()
+	ctx = urgent(ctx)
 	switch role.Role {
 	case "":
 		return out, conflict(`this site is not a standby: run "isergate standby follow URL" first`)
@@ -88,6 +90,9 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	out.Warnings = append(out.Warnings, a.publishNow(ctx)...)
 	return out, nil
 }
+
+// urgent lets a promotion's requests go before the background work of the volumes that it has restored.
+func urgent(ctx context.Context) context.Context { return fair.WithFlow(ctx, fair.Flow{Urgent: true}) }
 
 // beginPromotion makes the checks that a repeated promotion skips, and commits the role.
 func (a *Service) beginPromotion(ctx context.Context, was catalog.Standby, url string, site *standby.Site, force bool) (catalog.Standby, error) {

@@ -15,7 +15,6 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
-	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -30,8 +29,9 @@ const (
 )
 
 const (
-	parallelSteps  = 2 * api.RestoreParallel // the local work of some overlaps the requests of others
-	formerHomeWait = 30 * time.Second        // for a bucket that the volumes are leaving
+	// parallelSteps keeps the requests of three nodes busy while some steps do local work.
+	parallelSteps  = 4 * api.RestoreParallel
+	formerHomeWait = 30 * time.Second // for a bucket that the volumes are leaving
 )
 
 type stepOutcome struct {
@@ -207,8 +207,7 @@ func (a *Service) promoteVolume(ctx context.Context, r api.StandbyStep) (out api
 	if err := catalog.CheckVolumeName(entry.Name); err != nil {
 		return out, invalid("%w", err)
 	}
-	// Hosts wait for the last restore, so these go before the background work of restored volumes.
-	report, err := a.opt.Volumes.Restore(fair.WithFlow(ctx, fair.Flow{Urgent: true}), entry, false)
+	report, err := a.opt.Volumes.Restore(urgent(ctx), entry, false)
 	if errors.Is(err, volumelog.ErrNoVolume) {
 		return api.StandbyStepResult{Absent: true}, nil
 	}
