@@ -10,7 +10,7 @@
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make lab-test the kernel's initiator against the gateway over TCP and iSER, every check; the packages
 # make fuzz    each fuzz target for FUZZTIME=2m
-# make bench   figures beside a peer and the raw limits, in about 45 minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/performance.md"
+# make bench   figures beside a peer and the raw limits, in about 50 minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/performance.md"
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:

@@ -22,7 +22,7 @@ func TestRunFleet(t *testing.T) {
 		t.Fatal(err)
 	}
 	noneLeft(t, o.Dir)
-	if len(r.Fleet) != 11 { // four of creation, three of writes, the restore, two of the standby and the boot storm
+	if len(r.Fleet) != 12 { // four of creation, three of writes, the restore, three of the standby and the boot storm
 		t.Errorf("%d timings:\n%s", len(r.Fleet), r.markdown())
 	}
 	page, err := os.ReadFile("../../docs/performance.md")

@@ -159,7 +159,7 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}()
 	h.report.Machine.Isergate = output(o.Isergate, "version")
 	if o.Parts == (Parts{}) {
-		o.Parts = Parts{Tier: true, Busy: true, Cold: true, Restart: true, Targets: true, Store: true, Transports: true, Replicas: true, Fleet: true}
+		o.Parts = Parts{Tier: true, Busy: true, Cold: true, Restart: true, Targets: true, Store: true, Transports: true, Replicas: true, Mirror: true, Fleet: true}
 	}
 	for round := 0; o.Parts.Tier && round < o.Rounds; round++ {
 		if err := h.tierRound(ctx, round); err != nil {
@@ -181,8 +181,8 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 			return nil, err
 		}
 	}
-	if o.Parts.Mirror {
-		if err := h.mirror(ctx); err != nil {
+	for round := 0; o.Parts.Mirror && round < o.Rounds; round++ {
+		if err := h.mirrorRound(ctx, round); err != nil {
 			return nil, err
 		}
 	}

@@ -10,7 +10,7 @@
 //   - transports: iSER over the software RNIC, iSCSI/TCP and a bare TCP connection;
 //   - replicas: three nodes, one node and two bare replicas;
 //   - fleet: creation, failover, restore and boot of many volumes;
-//   - mirror: the same gateway without a mirror.
+//   - mirror: a gateway without a mirror, against one whose mirror works or hangs.
 package main
 
 import (
@@ -86,7 +86,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: isergate's)")
 	flags.BoolVar(&quick, "quick", false, "a run of about two minutes, to see whether anything broke")
 	flags.StringVar(&o.Cases, "cases", "", "measure only what matches this regular `expression`, such as \"random read depth=32\"")
-	flags.StringVar(&parts, "parts", "tier,busy,cold,restart,targets,store,transports,replicas,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes), mirror (its lag and cost)")
+	flags.StringVar(&parts, "parts", "tier,busy,cold,restart,targets,store,transports,replicas,mirror,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes), mirror (its lag and cost)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
 	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")

@@ -4,76 +4,197 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/isergate/isergate/iser/initiator/bench"
+	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 const (
-	mirrorName = "second"
-	mirrorRate = 50_000_000 // bytes per second at which the lag is measured
+	classMirror = "mirrored"
+	mirrorName  = "second"
+	mirrorRate  = 50_000_000 // bytes per second of steadyLoad
+	// steadyTimes is the length of steadyLoad in measurements: a minute by default.
+	steadyTimes = 6
 )
 
-func (h *harness) mirror(ctx context.Context) error {
-	return h.withTier(ctx, 0, (*tier).storeInMemory, (*tier).start, (*tier).mirrorCost, (*tier).mirrorLag)
-}
+// The targets of the mirror part. Each is a new gateway with new servers.
+const (
+	noMirror   = "no mirror"
+	liveMirror = "mirror"
+	hungMirror = "hung mirror" // its server is suspended
+)
 
-// addMirror adds a mirror at the same distance as the first bucket, and waits for it.
-func (t *tier) addMirror(ctx context.Context) error {
-	return errors.Join(t.gateway.cli(ctx, "mirror", "add", mirrorName, t.distant.URL(bucketName, mirrorName)), t.gateway.cli(ctx, "mirror", "wait", mirrorName))
-}
+var (
+	mirrorTargets = []string{noMirror, liveMirror, hungMirror}
+	mirroredLoad  = load{"4 KiB random write", bench.RandWrite, 4 << 10, 32}
+	steadyLoad    = load{"1 MiB sequential write, limited to 50 MB/s", bench.Write, 1 << 20, 4}
+)
 
-func (t *tier) note(format string, args ...any) {
-	t.say(format, args...)
-	t.report.Notes = append(t.report.Notes, fmt.Sprintf(format, args...))
-}
+func (l load) mirrorID(target string) ID { return ID{l.name, l.depth, classMirror, target} }
 
-// mirrorCost compares random writes with a mirror to the mean of a run before and a run after it.
-func (t *tier) mirrorCost(ctx context.Context) error {
-	var iops [3]float64
-	remove := func(ctx context.Context) error {
-		return errors.Join(t.gateway.cli(ctx, "mirror", "wait", mirrorName), t.gateway.cli(ctx, "mirror", "remove", mirrorName))
+// mirrorRound measures what a mirror costs, in an order that rotates by round. The long steady
+// load runs in the first round only.
+func (h *harness) mirrorRound(ctx context.Context, round int) error {
+	run := func(l load, target string) error {
+		if !h.cases.MatchString(l.mirrorID(target).String()) {
+			return nil
+		}
+		return h.withTier(ctx, round, (*tier).storeInMemory, (*tier).start, func(t *tier, ctx context.Context) error {
+			return t.mirrored(ctx, l, target)
+		})
 	}
-	for i, next := range []func(context.Context) error{t.addMirror, remove, t.gateway.client.Drain} {
-		r, err := t.bench(ctx, t.volume, bench.Options{Pattern: bench.RandWrite, BlockSize: 4 << 10, Depth: 32, Duration: t.o.Time / 2})
-		if err != nil {
+	for i := range mirrorTargets {
+		if err := run(mirroredLoad, mirrorTargets[(i+round)%len(mirrorTargets)]); err != nil {
 			return err
 		}
-		if err := next(ctx); err != nil {
-			return err
-		}
-		iops[i] = r.IOPS
 	}
-	t.note("4 KiB random writes at depth 32: %.0f IOPS with a mirror, and %.0f before and %.0f after it. The mirror costs %.0f %%.",
-		iops[1], iops[0], iops[2], 100*(1-2*iops[1]/(iops[0]+iops[2])))
-	return nil
+	if round > 0 {
+		return nil
+	}
+	return run(steadyLoad, liveMirror)
 }
 
-// mirrorLag samples the lag under a steady stream of writes.
-func (t *tier) mirrorLag(ctx context.Context) error {
-	if err := errors.Join(t.addMirror(ctx), t.gateway.cli(ctx, "volume", "set", storeVolume, "--max-bandwidth", fmt.Sprint(mirrorRate))); err != nil {
+// addMirror adds a mirror on a second server, as distant as the first.
+func (t *tier) addMirror(ctx context.Context) (*s3test.Server, error) {
+	server, distant, err := t.startServer(ctx)
+	if err != nil {
+		return nil, err
+	}
+	keys := filepath.Join(t.dir, "mirror.env")
+	if err := os.WriteFile(keys, []byte(strings.Join(server.Env()[:2], "\n")), 0o600); err != nil {
+		return nil, err
+	}
+	return server, t.gateway.cli(ctx, "mirror", "add", mirrorName, distant.URL(bucketName, gatewayPrefix), "--credentials-file", keys)
+}
+
+// mirrored fills the volume and records one load.
+func (t *tier) mirrored(ctx context.Context, l load, target string) (err error) {
+	var second *s3test.Server
+	if target != noMirror {
+		if second, err = t.addMirror(ctx); err != nil {
+			return err
+		}
+	}
+	err = t.fill(ctx, t.volume, t.o.Size)
+	if err == nil && second != nil {
+		err = t.gateway.cli(ctx, "mirror", "wait", mirrorName)
+	}
+	if err == nil && target == hungMirror {
+		err = second.Suspend()
+	}
+	if err := errors.Join(err, syncFS(t.dir)); err != nil {
 		return err
 	}
-	var r *bench.Result
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		r, err = t.bench(ctx, t.volume, bench.Options{Pattern: bench.Write, BlockSize: 1 << 20, Depth: 4, Duration: 2 * t.o.Time})
-		done <- err
-	}()
-	for lag := 0.0; ; {
-		v, err := t.gateway.client.Volume(ctx, storeVolume)
-		if err != nil || len(v.Mirrors) == 0 {
-			return errors.Join(errors.New("the volume reports no mirror"), err, <-done)
+	var s Sample
+	measure := func() (err error) {
+		if l == steadyLoad {
+			s, err = t.steady(ctx)
+		} else {
+			s, err = t.measure(ctx, t.volume, l, strings.ReplaceAll(target, " ", "-"), t.number)
 		}
-		lag = max(lag, v.Mirrors[0].LagSeconds)
-		select {
-		case err := <-done:
-			if err == nil {
-				t.note("At %.0f MB/s, with both buckets 30 ms away, the mirror lagged at most %.1f s.", r.MBps, lag)
+		return err
+	}
+	var copied MirrorSample
+	if target == liveMirror {
+		copied, err = t.watchMirror(ctx, measure)
+		s.Mirror = &copied
+	} else {
+		err = measure()
+	}
+	if err == nil {
+		t.record(t.number, l.mirrorID(target), s)
+	}
+	return err
+}
+
+func (t *tier) steady(ctx context.Context) (Sample, error) {
+	if err := t.gateway.cli(ctx, "volume", "set", storeVolume, "--max-bandwidth", fmt.Sprint(mirrorRate)); err != nil {
+		return Sample{}, err
+	}
+	l := steadyLoad
+	r, err := t.bench(ctx, t.volume, bench.Options{Pattern: l.pattern, BlockSize: l.block, Depth: l.depth, Duration: steadyTimes * t.o.Time})
+	if err != nil {
+		return Sample{}, err
+	}
+	return benchSample(r, 0), nil
+}
+
+// MirrorSample describes a mirror from the start of a load until it has all of its writes.
+type MirrorSample struct {
+	LagSeconds      float64 `json:"largest_lag_seconds"`
+	UploadedBytes   uint64  `json:"uploaded_bytes"`
+	DownloadedBytes uint64  `json:"downloaded_bytes"` // from the first bucket
+}
+
+// watchMirror samples the mirror's lag during a load, and until the mirror has caught up.
+func (t *tier) watchMirror(ctx context.Context, load func() error) (s MirrorSample, err error) {
+	g := t.gateway
+	traffic := func() (up, down uint64, err error) {
+		up, upErr := g.metric(ctx, `isergate_mirror_uploaded_bytes_total{mirror="`+mirrorName+`"}`)
+		down, downErr := g.metric(ctx, `isergate_mirror_downloaded_bytes_total{mirror="`+mirrorName+`"}`)
+		return up, down, errors.Join(upErr, downErr)
+	}
+	upBefore, downBefore, err := traffic()
+	if err != nil {
+		return s, err
+	}
+	done := make(chan struct{})
+	var sampler errgroup.Group
+	sampler.Go(func() error {
+		for {
+			v, err := g.client.Volume(ctx, storeVolume)
+			if err != nil || len(v.Mirrors) == 0 {
+				return errors.Join(errors.New("the volume reports no mirror"), err)
 			}
-			return err
-		case <-time.After(50 * time.Millisecond):
+			s.LagSeconds = max(s.LagSeconds, v.Mirrors[0].LagSeconds)
+			select {
+			case <-done:
+				return nil
+			case <-time.After(100 * time.Millisecond):
+			}
+		}
+	})
+	if err = load(); err == nil {
+		err = g.cli(ctx, "mirror", "wait", mirrorName)
+	}
+	close(done)
+	if err := errors.Join(err, sampler.Wait()); err != nil {
+		return s, err
+	}
+	up, down, err := traffic()
+	s.UploadedBytes, s.DownloadedBytes = up-upBefore, down-downBefore
+	return s, err
+}
+
+// mirrorTable gives the largest lag of all rounds, and the traffic of all rounds together.
+func (r *Report) mirrorTable() table {
+	t := table{{"Workload", "Depth", ours, "With", "p99", "Ratio", "Largest lag", "Downloaded"}}
+	for _, l := range []load{mirroredLoad, steadyLoad} {
+		for _, target := range mirrorTargets {
+			s := r.find(l.mirrorID(target))
+			if s == nil {
+				continue
+			}
+			ratio, lag, downloaded := "-", "-", "-"
+			if target != noMirror {
+				ratio = s.spread(r.beside(s, noMirror))
+			}
+			if target == liveMirror {
+				var all MirrorSample
+				for _, x := range s.Samples {
+					m := x.Mirror
+					all = MirrorSample{max(all.LagSeconds, m.LagSeconds), all.UploadedBytes + m.UploadedBytes, all.DownloadedBytes + m.DownloadedBytes}
+				}
+				lag, downloaded = fmt.Sprintf("%.1f s", all.LagSeconds), fmt.Sprintf("%d of %d MB", all.DownloadedBytes/1e6, all.UploadedBytes/1e6)
+			}
+			t = append(t, s.row(target, micro(s.Median.P99), ratio, lag, downloaded))
 		}
 	}
+	return t
 }

@@ -53,6 +53,8 @@ type Sample struct {
 	// Allocations on the heap of the target's process, and of the load generator; measured with the transports only.
 	AllocsPerOp       float64 `json:"allocations_per_operation,omitempty"`
 	ClientAllocsPerOp float64 `json:"client_allocations_per_operation,omitempty"`
+
+	Mirror *MirrorSample `json:"mirror,omitempty"` // not in medians
 }
 
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }

@@ -17,8 +17,8 @@ const (
 	standbyHot  = 256 << 10 // of that, read often enough to be hot
 )
 
-// promote has a standby follow a fifth of the fleet, kills the active gateway, and reads the hot
-// data of every volume after a promotion.
+// promote has a standby follow a fifth of the fleet, kills the active gateway, and uses every
+// volume after a promotion.
 func (t *tier) promote(ctx context.Context) error {
 	active, count := t.gateway, max(1, t.o.Volumes/5)
 	if err := forEach(ctx, count, fleetWriters, func(ctx context.Context, n int) error {
@@ -56,15 +56,19 @@ func (t *tier) promote(ctx context.Context) error {
 	active.process.kill()
 
 	began := time.Now()
-	if err := g.cli(ctx, "standby", "promote"); err != nil {
+	if err := t.timed(ctx, fmt.Sprintf("S3 30 ms away: standby promote of %d volumes", count), []*gateway{g}, func() error {
+		return g.cli(ctx, "standby", "promote")
+	}); err != nil {
 		return err
 	}
-	t.recordTime(fmt.Sprintf("S3 30 ms away: standby promote of %d volumes", count), time.Since(began))
 	if err := g.eachInFleet(ctx, count, read); err != nil {
 		return err
 	}
 	t.recordTime("The same, until the hot data of each has been read", time.Since(began))
 	volumes, err := g.client.Volumes(ctx)
+	if err != nil {
+		return err
+	}
 	var hits, misses int64
 	for _, v := range volumes {
 		hits, misses = hits+v.Cache.HitBytes, misses+v.Cache.MissBytes
@@ -73,7 +77,12 @@ func (t *tier) promote(ctx context.Context) error {
 	if t.say("%s", note); !slices.Contains(t.report.Notes, note) {
 		t.report.Notes = append(t.report.Notes, note)
 	}
-	return err
+	touch := func(l *initiator.LUN) error { return l.Write(ctx, 0, slices.Repeat([]byte{1}, 4096), false) }
+	if err := errors.Join(g.eachInFleet(ctx, count, touch), g.client.Drain(ctx)); err != nil {
+		return err
+	}
+	t.recordTime("The same, until a write to each has then reached the bucket", time.Since(began))
+	return nil
 }
 
 // eachInFleet calls do with each of the first count volumes, in a session of its own.

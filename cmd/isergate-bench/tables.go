@@ -43,6 +43,7 @@ func (r *Report) sections() (out []section) {
 	add("bench", o.Time, r.tgtTable(), r.baselineTable())
 	add("bench transports", o.Time, r.transportTable())
 	add("bench replicas", o.Time, r.replicaTable())
+	add("bench mirror", o.TierTime, r.mirrorTable())
 	add("bench fleet", 0, r.fleetTable())
 	if len(out) == 0 {
 		out = []section{{begin: "<!-- bench begin -->", end: "<!-- bench end -->"}}

@@ -91,16 +91,20 @@ func (t *tier) skip(what string, why error) {
 	}
 }
 
+// startServer starts an S3 server with a bucket. distant is the same server behind the delay.
+func (t *tier) startServer(ctx context.Context) (server *s3test.Server, distant s3test.Server, err error) {
+	if server, err = s3test.Start(ctx, s3test.Versitygw); err != nil {
+		return nil, distant, err
+	}
+	t.cleanup = append(t.cleanup, server.Stop)
+	address, err := startDelay(ctx, strings.TrimPrefix(server.Endpoint, "http://"), tierDelay)
+	return server, s3test.Server{Endpoint: "http://" + address, Region: server.Region}, errors.Join(err, server.CreateBucket(ctx, bucketName))
+}
+
 func (t *tier) start(ctx context.Context) (err error) {
-	if t.server, err = s3test.Start(ctx, s3test.Versitygw); err != nil {
+	if t.server, t.distant, err = t.startServer(ctx); err != nil {
 		return err
 	}
-	t.cleanup = append(t.cleanup, t.server.Stop)
-	address, err := startDelay(ctx, strings.TrimPrefix(t.server.Endpoint, "http://"), tierDelay)
-	if err := errors.Join(err, t.server.CreateBucket(ctx, bucketName)); err != nil {
-		return err
-	}
-	t.distant = s3test.Server{Endpoint: "http://" + address, Region: t.server.Region}
 	if t.gateway, err = t.newGateway(ctx, ours, t.distant.URL(bucketName, gatewayPrefix), t.o.Journal, "", t.server.Env()); err != nil {
 		return err
 	}

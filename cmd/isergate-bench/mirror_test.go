@@ -1,0 +1,36 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/objectstore/s3test"
+)
+
+func TestRunMirror(t *testing.T) {
+	if os.Getenv("ISERGATE_LONG") == "" {
+		t.Skip("starts four gateways and seven S3 servers: ISERGATE_LONG=1")
+	}
+	s3test.New(t, s3test.Versitygw).Stop() // skips or fails the test if there is none
+	o := small(t)
+	o.Parts.Mirror, o.TierSize, o.TierTime = true, o.Size, o.Time
+	t.Setenv("TMPDIR", os.TempDir()) // the run changes it
+	r, err := run(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	noneLeft(t, o.Dir)
+	complete(t, r, len(mirrorTargets)+1)
+	s := r.find(steadyLoad.mirrorID(liveMirror)).Samples[0]
+	if written := s.Operations * uint64(steadyLoad.block); s.Mirror.UploadedBytes < min(written, uint64(o.Size))/2 {
+		t.Errorf("%d bytes were written, and the mirror got %+v", written, s.Mirror)
+	}
+	page, err := os.ReadFile("../../docs/performance.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text, err := r.replaceIn(string(page)); err != nil || !strings.Contains(text, r.markdown()) || !strings.Contains(r.markdown(), hungMirror) {
+		t.Errorf("the report does not reach the page: %v\n%s", err, r.markdown())
+	}
+}
