@@ -257,6 +257,8 @@ func Advice(err error) string {
 		return "The store's certificate is signed by an unknown authority: set AWS_CA_BUNDLE to a file with the authority's certificate."
 	case errors.As(err, &host):
 		return "The store's certificate is for another host name: check the endpoint in the bucket URL, and add path_style=true if the bucket name is put in front of the host."
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return "The store does not speak TLS at this address: correct the port or the scheme of endpoint= in the bucket URL."
 	case errors.As(err, &dns) && dns.IsNotFound:
 		return "The store's host name does not resolve: check the endpoint in the bucket URL, DNS, and add path_style=true if the bucket name is put in front of the host."
 	case errors.Is(err, ErrNoBucket) && errors.Is(err, fs.ErrNotExist):

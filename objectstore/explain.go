@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/http"
 	"net/url"
 	"regexp"
 	"syscall"
@@ -52,6 +53,8 @@ func (l Location) symptom(err error) string {
 		return "has a host name that does not resolve"
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return "has a certificate that this node does not trust"
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return "does not speak TLS"
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return "does not answer in time"
 	case Classify(err) == ClassTransient && !Answered(err):

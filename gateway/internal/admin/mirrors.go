@@ -113,7 +113,7 @@ func (a *Service) AddMirror(ctx context.Context, r api.AddMirror) (api.Mirror, e
 	case to.Scheme == "mem":
 		return api.Mirror{}, invalid("a mirror in mem: would be lost when the gateway stops: use S3 or a directory")
 	case overlap(from, to):
-		return api.Mirror{}, invalid("the mirror overlaps the bucket that it would copy: use another bucket, prefix or directory")
+		return api.Mirror{}, invalid("the mirror overlaps the bucket that it would copy, and would be lost with it: use another bucket or disk")
 	case a.opt.Buckets.Local(to.String()):
 		return api.Mirror{}, invalid("a mirror inside the data directory would be lost with it: use S3, or a directory on another disk")
 	}
@@ -136,12 +136,11 @@ func (a *Service) AddMirror(ctx context.Context, r api.AddMirror) (api.Mirror, e
 	return a.mirror(ctx, entry.Name)
 }
 
-// overlap reports whether two buckets are the same, or one directory holds the other.
+// overlap reports whether two buckets are the same, or one's directory or prefix holds the other.
 func overlap(a, b objectstore.Location) bool {
-	if a.Scheme == "file" && b.Scheme == "file" {
-		return strings.HasPrefix(a.Dir+"/", b.Dir+"/") || strings.HasPrefix(b.Dir+"/", a.Dir+"/")
-	}
-	return a.Scheme == b.Scheme && a.Endpoint == b.Endpoint && a.Bucket == b.Bucket && a.Prefix == b.Prefix
+	holds := func(outer, inner string) bool { return outer == "" || strings.HasPrefix(inner+"/", outer+"/") }
+	x, y := a.Dir+a.Prefix, b.Dir+b.Prefix
+	return a.Scheme == b.Scheme && a.Endpoint == b.Endpoint && a.Bucket == b.Bucket && (holds(x, y) || holds(y, x))
 }
 
 func (a *Service) admitMirror(s *catalog.State, entry *catalog.Mirror) error {
@@ -206,9 +205,19 @@ func (a *Service) probeMirror(ctx context.Context, entry *catalog.Mirror, isNew 
 	case errors.Is(err, objectstore.ErrNoConditionalPut):
 		return conflict("%s cannot be a mirror: the store does not honour conditional writes, so it could not protect a restore from it", entry.URL)
 	case err != nil:
-		return api.Errorf(api.CodeUnavailable, "%s cannot be used: %s", entry.URL, mirrors.Redact(entry, buckets.Advised(err).Error()))
+		return api.Errorf(api.CodeUnavailable, "%s cannot be used: %s", entry.URL, mirrors.Redact(entry, keyAdvice(entry).Replace(buckets.Advised(err).Error())))
 	}
 	return nil
+}
+
+// keyAdvice makes the advice on refused credentials name the place that a mirror's keys come from.
+func keyAdvice(entry *catalog.Mirror) *strings.Replacer {
+	if len(entry.AccessKey) == 0 {
+		return strings.NewReplacer()
+	}
+	return strings.NewReplacer(
+		"the AWS credential chain (environment, profile, role)", "the keys from --credentials-file",
+		"the secret key is wrong", "the secret key from --credentials-file is wrong")
 }
 
 // ChangeMirror implements api.MirrorService.
@@ -243,7 +252,8 @@ func (a *Service) RemoveMirror(ctx context.Context, name string) error {
 			return err
 		}
 		home := s.Replacement(a.opt.Buckets.Main)
-		removed, s.Mirrors = *entry, slices.DeleteFunc(s.Mirrors, func(m catalog.Mirror) bool { return m.Name == name })
+		removed = *entry // the deletion overwrites it
+		s.Mirrors = slices.DeleteFunc(s.Mirrors, func(m catalog.Mirror) bool { return m.Name == name })
 		if s.Replacement(a.opt.Buckets.Main) != home {
 			return conflict("mirror %s has replaced the configured bucket: first set bucket.url to %s on every node, give each its credentials, and restart", name, home)
 		}
