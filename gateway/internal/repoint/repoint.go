@@ -85,6 +85,7 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 		out.Volumes = []string{}
 		return out, nil
 	}
+	var gaps []string
 	run := func(node uuid.UUID, v catalog.Volume, step string) error {
 		var done api.Repointed
 		var err error = api.Errorf(api.CodeUnavailable, "the owner is offline")
@@ -98,6 +99,12 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 		out.Volumes, out.Warnings = append(out.Volumes, done.Volumes...), append(out.Warnings, done.Warnings...)
 		if err == nil {
 			return nil
+		}
+		if api.ReasonOf(err) == reasonGap {
+			if gaps = append(gaps, v.Name+": "+err.Error()); step == stepSwitch {
+				return refuseGaps(gaps, out.Volumes)
+			}
+			return nil // the operator is to see the whole loss before accepting it
 		}
 		if api.CodeOf(err) == api.CodeNotFound { // RepointStep never returns it: the route is unknown
 			err = api.Errorf(api.CodeConflict, "its version cannot repoint: upgrade every node first")
@@ -116,13 +123,16 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 			owner, _ := s.Owner(v.ID)
 			err := run(owner, v, stepPrepare)
 			for node := range nodes {
-				if err == nil && node != owner {
+				if err == nil && node != owner && len(gaps) == 0 {
 					err = run(node, v, stepProbe)
 				}
 			}
 			if err != nil {
 				return out, err
 			}
+		}
+		if len(gaps) > 0 {
+			return out, refuseGaps(gaps, out.Volumes)
 		}
 		others.carry(ctx) // before a switched parent can collect what the copy of a deleted clone needs
 		r.Verify = false

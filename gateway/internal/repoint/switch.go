@@ -20,6 +20,9 @@ const (
 	epochTimeout = 30 * time.Second
 )
 
+// reasonGap marks a step's refusal that --allow-loss would lift. Its text describes the gap.
+const reasonGap = api.ReasonBucketDamaged
+
 var errSourceLost = errors.New("it is unreachable or empty")
 
 // Switch repoints the volumes of a bucket, which may be lost, to its mirror. Once all are switched it
@@ -62,11 +65,36 @@ func (m *move) acceptGap(ctx context.Context, u volumelog.Uploaded, cause error)
 		return err
 	}
 	if !m.request.AllowLoss {
-		return fmt.Errorf("the mirror lacks data that was uploaded to the old bucket: %w; if that bucket is lost for good, repeat with --allow-loss, "+
-			"which keeps the backlog, and makes the missing blocks unreadable unless the read cache has them", cause)
+		return api.Errorf(api.CodeConflict, "%s", m.describeGap(ctx, u, cause)).Because(reasonGap)
 	}
 	m.gap = true
 	return nil
+}
+
+// describeGap says how far the mirror is behind, or else why it has failed its check.
+func (m *move) describeGap(ctx context.Context, u volumelog.Uploaded, cause error) string {
+	there, err := volumelog.Inspect(ctx, m.to, m.id, false)
+	switch {
+	case errors.Is(err, volumelog.ErrNoVolume):
+		return "the mirror has nothing of it"
+	case err != nil, there.Err != nil, there.LSN >= u.LSN:
+		return cause.Error()
+	}
+	text := fmt.Sprintf("the mirror ends at LSN %d of %d", there.LSN, u.LSN)
+	if !there.Time.IsZero() && !u.Time.IsZero() {
+		text += fmt.Sprintf(", and lacks writes made between %s and %s", there.Time.UTC().Format(time.RFC3339), u.Time.UTC().Format(time.RFC3339))
+	}
+	return text
+}
+
+// refuseGaps returns the error for the volumes that the mirror lacks data of. gaps has a line for each.
+func refuseGaps(gaps, switched []string) error {
+	outcome := "nothing was switched"
+	if len(switched) > 0 {
+		outcome = "the switch stopped after " + units.Names("volume", switched)
+	}
+	return api.Errorf(api.CodeConflict, "%s, because the mirror lacks uploaded data of %s:%s\nif the old bucket is lost for good, repeat with --allow-loss, "+
+		"which keeps the backlog, and makes the missing blocks unreadable unless the read cache has them", outcome, units.Count(len(gaps), "volume"), units.Lines(gaps))
 }
 
 // bridgeGap prepares the mirror for a volume whose uploads are paused.
