@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -26,7 +27,7 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	if err != nil {
 		return api.Restored{}, err
 	}
-	found, err := findInBucket(ctx, bucket, r.Volume)
+	found, err := a.findInBucket(ctx, bucket, r.Volume)
 	named, _ := uuid.Parse(r.Volume)
 	if id := cmp.Or(found.ID, named); id != uuid.Nil && !r.AllowLoss {
 		err = cmp.Or(buckets.CheckCopied(ctx, bucket, id), err)
@@ -74,7 +75,7 @@ func apiRestored(v api.Volume, r cache.RestoreReport) api.Restored {
 }
 
 // findInBucket returns the one volume of a bucket that has that name or UUID.
-func findInBucket(ctx context.Context, bucket objectstore.Bucket, name string) (volumelog.VolumeInfo, error) {
+func (a *Service) findInBucket(ctx context.Context, bucket objectstore.Bucket, name string) (volumelog.VolumeInfo, error) {
 	found, err := volumelog.Find(ctx, bucket, name)
 	switch {
 	case err == nil:
@@ -84,16 +85,54 @@ func findInBucket(ctx context.Context, bucket objectstore.Bucket, name string) (
 	case errors.Is(err, volumelog.ErrNoVolume):
 		return found, notFound("there is no volume %q in %s: see \"isergate bucket inspect %s\"", name, bucket.URL(), buckets.Quote(bucket.URL())).Because(api.ReasonVolumeNotFound)
 	case errors.Is(err, volumelog.ErrAmbiguous):
-		return found, conflict("%w: name it by its UUID", err)
+		return found, conflict("several volumes in %s are named %q, because a deleted volume keeps its name: name it by its UUID%s",
+			bucket.URL(), name, a.listNamesakes(ctx, bucket, name))
 	}
 	return found, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 }
 
-// openSource opens an existing bucket to restore from, and returns its canonical URL.
-func (a *Service) openSource(ctx context.Context, from string) (objectstore.Bucket, string, error) {
+// listNamesakes returns a line for each volume of that name, beginning with the one used last.
+func (a *Service) listNamesakes(ctx context.Context, bucket objectstore.Bucket, name string) string {
+	all, err := volumelog.Scan(ctx, bucket, nil)
+	if err != nil {
+		return `; see "isergate bucket inspect"`
+	}
+	all = slices.DeleteFunc(all, func(v volumelog.VolumeInfo) bool { return v.Name != name })
+	slices.SortFunc(all, func(x, y volumelog.VolumeInfo) int { return lastUsed(y).Compare(lastUsed(x)) })
+	state, lines := a.opt.Catalog.State(), make([]string, len(all))
+	for i, v := range all {
+		used := "never written"
+		if !v.Time.IsZero() {
+			used = "last write " + v.Time.UTC().Format(time.RFC3339)
+		} else if at := lastUsed(v); !at.IsZero() {
+			used += ", last used " + at.UTC().Format(time.RFC3339)
+		}
+		lines[i] = fmt.Sprintf("%s: %s, %s", v.ID, units.Size(v.SizeBytes).Human(), used)
+		if own := state.VolumeByID(v.ID); own != nil {
+			lines[i] += "; this site has it as " + own.Name
+		}
+	}
+	return units.Lines(lines)
+}
+
+// parseSource parses the value of --from.
+func (a *Service) parseSource(from string) (objectstore.Location, error) {
+	state := a.opt.Catalog.State()
+	if m := state.Mirror(from); m != nil {
+		return objectstore.Location{}, invalid("--from takes a URL, not the name of a mirror: use --from %s", buckets.Quote(m.URL))
+	}
 	location, err := objectstore.ParseURL(from)
 	if err != nil {
-		return nil, "", invalid("--from: %w", err)
+		return location, invalid("--from: %w", err)
+	}
+	return location, nil
+}
+
+// openSource opens an existing bucket to restore from, and returns its canonical URL.
+func (a *Service) openSource(ctx context.Context, from string) (objectstore.Bucket, string, error) {
+	location, err := a.parseSource(from)
+	if err != nil {
+		return nil, "", err
 	}
 	if err := buckets.CheckExists(location); err != nil {
 		return nil, "", err

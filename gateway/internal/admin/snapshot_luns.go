@@ -15,7 +15,6 @@ import (
 	"github.com/isergate/isergate/gateway/diskimage"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/volume"
-	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -50,16 +49,16 @@ func (a *Service) awaitSnapshot(ctx context.Context, id uuid.UUID, snapshot stri
 
 // resolveDrill describes a LUN of a snapshot in another site's bucket, which it only reads.
 func (a *Service) resolveDrill(ctx context.Context, from, name, snapshot string) (none catalog.LUN, _ error) {
-	location, err := objectstore.ParseURL(from)
+	location, err := a.parseSource(from)
 	if err != nil {
-		return none, invalid("--from: %w", err)
+		return none, err
 	}
 	bucket, err := a.opt.Buckets.OpenReadOnly(ctx, from)
 	if err != nil {
 		return none, err
 	}
 	defer bucket.Close()
-	stored, err := findInBucket(ctx, bucket, name)
+	stored, err := a.findInBucket(ctx, bucket, name)
 	if err == nil {
 		err = cmp.Or(a.checkReadable(ctx, stored), buckets.CheckCopied(ctx, bucket, stored.ID))
 	}

@@ -104,7 +104,8 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	if errors.Is(err, objectstore.ErrCorrupt) && !allowLoss {
 		err = fmt.Errorf("%w: put an intact copy of the object back and retry, or restore what is readable with --allow-loss", err)
 	} else if errors.Is(err, volumelog.ErrBadCopy) {
-		err = api.Errorf(api.CodeConflict, "%w: restore it with --allow-loss, and run \"isergate volume flatten\" at once", err)
+		err = api.Errorf(api.CodeConflict, "%w; a mirror or a copy keeps purged clones in this state, so you may not need it: "+
+			"to get it back, restore it with --allow-loss, and run \"isergate volume flatten\" at once", err)
 	}
 	if err != nil {
 		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
