@@ -29,12 +29,13 @@ const DefaultMirrorDelay = 7 * 24 * time.Hour
 
 // The states of a mirror, and of a volume in it, from the best to the worst.
 const (
-	MirrorCurrent  = "current"  // each upload is repeated as it happens
-	MirrorSyncing  = "syncing"  // the first copy, or a comparison with the source
-	MirrorUnknown  = "unknown"  // no owner has opened the volume in the source
-	MirrorFailing  = "failing"  // it is retried
-	MirrorDiverged = "diverged" // the volume was restored or purged there, and is left alone
-	MirrorSwitched = "switched" // of a mirror only: it has replaced its source
+	MirrorCurrent    = "current"    // each upload is repeated as it happens
+	MirrorSyncing    = "syncing"    // the first copy, or a comparison with the source
+	MirrorUnknown    = "unknown"    // no owner has opened the volume in the source
+	MirrorFailing    = "failing"    // it is retried
+	MirrorUnmirrored = "unmirrored" // the volume lives in the mirror's bucket, and has no other copy
+	MirrorDiverged   = "diverged"   // the volume was restored or purged there, and is left alone
+	MirrorSwitched   = "switched"   // of a mirror only: it has replaced its source
 )
 
 // Mirror describes a mirror. State, LagSeconds and Error are those of the volume that is worst off.

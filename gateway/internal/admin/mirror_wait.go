@@ -51,6 +51,9 @@ func (a *Service) WaitMirror(ctx context.Context, name string, r api.WaitMirror)
 		return api.Mirror{}, err
 	}
 	m, missing := a.mirror(ctx, name)
+	if err == nil && m.State == api.MirrorUnmirrored && len(r.Volumes) == 0 {
+		return api.Mirror{}, conflict(`mirror %s has only the volumes of its source: %s: see "isergate problem list"`, name, m.Error)
+	}
 	if err == nil || missing != nil {
 		if r.Verify {
 			m.Verified = &verified.MirrorVerified

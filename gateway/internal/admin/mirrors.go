@@ -30,7 +30,7 @@ const (
 )
 
 // mirrorStates are in order from the best to the worst.
-var mirrorStates = []string{api.MirrorCurrent, api.MirrorSyncing, api.MirrorUnknown, api.MirrorFailing, api.MirrorDiverged}
+var mirrorStates = []string{api.MirrorCurrent, api.MirrorSyncing, api.MirrorUnknown, api.MirrorFailing, api.MirrorUnmirrored, api.MirrorDiverged}
 
 // Mirrors implements api.MirrorService.
 func (a *Service) Mirrors(ctx context.Context) ([]api.Mirror, error) {
@@ -62,12 +62,13 @@ func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, vol
 		}
 	}
 	for _, v := range volumes {
-		if listed := state.VolumeByID(uuid.MustParse(v.UUID)); listed == nil || listed.Bucket != entry.Source || listed.Deleting != nil {
-			continue
-		}
 		there := api.VolumeMirror{State: api.MirrorUnknown}
 		if i := slices.IndexFunc(v.Mirrors, func(m api.VolumeMirror) bool { return m.Name == entry.Name }); i >= 0 {
 			there = v.Mirrors[i]
+		}
+		listed := state.VolumeByID(uuid.MustParse(v.UUID))
+		if listed == nil || listed.Deleting != nil || listed.Bucket != entry.Source && there.State != api.MirrorUnmirrored {
+			continue
 		}
 		if out.Volumes++; there.State == api.MirrorCurrent {
 			out.VolumesCurrent++

@@ -18,6 +18,11 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 				"Mirror " + m.Name + " has another history of %s, and is no longer updated with it.",
 				"Find out who restored, promoted or purged it there. If that site is in use, stop the hosts of one of the two.", "mirror list",
 			})
+		case m.State == api.MirrorUnmirrored:
+			e.add(api.ProblemMirrorBehind, m.Name+":unmirrored", s.Name, "", advice{
+				"The bucket of mirror " + m.Name + " has the only copy of %s, after a restore, promotion or unfinished switch there.",
+				"Add a mirror of that bucket, or finish the switch. Remove mirror " + m.Name + " if its source is no longer used.", "mirror add NAME URL --from BUCKET",
+			})
 		case s.BucketDownSince == nil && (m.State == api.MirrorFailing || m.LagSeconds > usualMirrorLag.Seconds()):
 			e.add(api.ProblemMirrorBehind, m.Name, s.Name, m.Error, advice{
 				"Mirror " + m.Name + " is failing or behind, so it may lack recent data of %s.",

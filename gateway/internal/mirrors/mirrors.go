@@ -130,7 +130,8 @@ func (s *Service) Hold(ctx context.Context, url string, volume uuid.UUID) (relea
 	return func() {}
 }
 
-// Describe returns the state of a volume that this node owns in each mirror of its bucket.
+// Describe returns the state of a volume that this node owns in each mirror of its bucket. If there
+// is none because the volume lives in a mirror, it says that.
 func (s *Service) Describe(volume uuid.UUID, bucket string) (all []api.VolumeMirror) {
 	for _, m := range s.Set.All() {
 		if m.From.URL() != bucket {
@@ -145,6 +146,11 @@ func (s *Service) Describe(volume uuid.UUID, bucket string) (all []api.VolumeMir
 			out.Error = s.Explain(m, status.Err)
 		}
 		all = append(all, out)
+	}
+	for _, m := range s.Set.All() {
+		if len(all) == 0 && m.To.URL() == bucket {
+			all = append(all, api.VolumeMirror{Name: m.Name, State: api.MirrorUnmirrored, Error: "it lives in the mirror's bucket, and has no other copy"})
+		}
 	}
 	return all
 }

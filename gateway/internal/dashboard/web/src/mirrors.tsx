@@ -9,6 +9,7 @@ const tones: Record<string, Tone> = {
   syncing: "info",
   unknown: "neutral",
   failing: "warning",
+  unmirrored: "warning",
   diverged: "critical",
 };
 const rank = (m: VolumeMirror) => Object.keys(tones).indexOf(m.state);
@@ -19,6 +20,7 @@ const State = ({ state }: { state: string }) => (
 
 function lag(m: VolumeMirror) {
   if (m.state === "diverged") return "No longer updated";
+  if (m.state === "unmirrored") return "No second copy";
   if (m.state === "unknown") return "Unknown";
   return m.lag_seconds > 0 ? duration(m.lag_seconds) : "None";
 }
