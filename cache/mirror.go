@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/google/uuid"
@@ -62,3 +63,13 @@ func (v *Volume) EndEpoch(ctx context.Context) error {
 }
 
 const epochPoll = 10 * time.Millisecond
+
+// ResumeAfterGap follows BridgeGapIn, EndEpoch and Repair. It starts the history anew from the present
+// state, and marks the snapshots and the past states that the copy lacks.
+func (v *Volume) ResumeAfterGap(ctx context.Context) error {
+	err := v.snaps.anchoring.Do(ctx, v.serving, func(ctx context.Context) error {
+		v.snaps.anchors.due = v.History().Keep > 0
+		return v.snaps.anchors.update(ctx)
+	})
+	return errors.Join(err, v.integrity.FindLostSnapshots(ctx))
+}

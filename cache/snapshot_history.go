@@ -164,6 +164,7 @@ type anchorJob struct {
 	elapsed time.Duration // at since
 	since   time.Time
 	changes int64 // see changed; -1 before the term's first anchor
+	due     bool  // the log since the last anchor cannot be replayed
 
 	notBefore time.Time
 	retry     backoff.Backoff
@@ -212,7 +213,7 @@ func (j *anchorJob) update(ctx context.Context) error {
 			return err
 		}
 		if e.Op == volumelog.EditCreate {
-			j.changes = changes
+			j.changes, j.due = changes, false
 		}
 	}
 }
@@ -244,7 +245,7 @@ func (j *anchorJob) next(now time.Time) (e volumelog.TableEdit, wait time.Durati
 	if last.Elapsed > elapsed { // an earlier owner's
 		j.elapsed, j.since, elapsed = last.Elapsed, now, last.Elapsed
 	}
-	if t.Base.LSN > last.LSN {
+	if t.Base.LSN > last.LSN || j.due {
 		return create, 0
 	}
 	if len(anchors) > 1 {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -137,6 +138,7 @@ func TestSwitchToAMirrorThatIsBehind(t *testing.T) {
 	r := lettered
 	r.Encrypt = true
 	writeLetter(t, createVolume(t, n, r), 'a')
+	noError(t, errorOf(n.ChangeVolume(ctx, "v", api.ChangeVolume{HistorySeconds: new(86400.0)})))
 	url := addMirror(t, n)
 	waitMirror(t, n)
 	quotas.Store(url, int64(0))
@@ -158,6 +160,15 @@ func TestSwitchToAMirrorThatIsBehind(t *testing.T) {
 	done, err := n.SwitchToMirror(ctx, "second", api.SwitchToMirror{AllowLoss: true})
 	if text := strings.Join(done.Warnings, "\n"); err != nil || done.MissingBytes != 64<<10 || !strings.Contains(text, "cannot be read") || !strings.Contains(text, "snapshot late") {
 		t.Fatalf("switch: %+v, %v", done, err)
+	} else if !strings.Contains(text, "history has a gap") {
+		t.Errorf("warnings: %s", text)
+	}
+	if got, _ := n.Volume(ctx, "v"); got.Snapshots.Damaged != 1 {
+		t.Errorf("snapshots: %+v", got.Snapshots)
+	}
+	_, v = served(t, "v", n)
+	if _, err := v.Engine().FindPast(ctx, time.Now()); err != nil {
+		t.Errorf("the history does not continue after the switch: %v", err)
 	}
 	stopNode(t, n)
 	n = startNode(t, n.cfg)
@@ -330,4 +341,17 @@ func TestPurgedVolumeIsRestoredFromTheMirror(t *testing.T) {
 	noError(t, errorOf(n.RestoreVolume(ctx, api.RestoreVolume{From: url, Volume: "v"})))
 	_, v := served(t, "v", n)
 	wantLetters(t, v, "a")
+
+	if all, err := n.Mirrors(ctx); err != nil || all[0].State != api.MirrorUnmirrored || all[0].Volumes != 1 {
+		t.Errorf("mirrors: %+v, %v", all, err)
+	}
+	wantCode(t, errorOf(n.WaitMirror(ctx, "second", api.WaitMirror{})), api.CodeConflict, "no other copy")
+	if problemOf(t, n, api.ProblemMirrorBehind) == nil {
+		t.Error("no problem is open")
+	}
+	noError(t, errorOf(n.AddMirror(ctx, api.AddMirror{Name: "third", URL: "file://" + t.TempDir(), Source: url})))
+	if p := problemOf(t, n, api.ProblemMirrorBehind); p != nil {
+		t.Errorf("with a mirror of that bucket: %+v", p)
+	}
+	waitMirror(t, n)
 }

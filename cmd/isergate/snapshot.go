@@ -90,6 +90,8 @@ func (c *cli) awaitSnapshots(ctx context.Context, node *api.Client, all []api.Sn
 		}
 		if err != nil {
 			return fmt.Errorf("snapshot %s@%s was taken, but is not in the bucket yet: %w: see \"isergate volume show %[1]s\"", s.Volume, s.Name, err)
+		} else if all[i].Damage != "" {
+			return fmt.Errorf("snapshot %s@%s is damaged: %s: see \"isergate volume verify %[1]s\"", s.Volume, s.Name, all[i].Damage)
 		}
 	}
 	return nil

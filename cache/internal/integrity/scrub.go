@@ -87,18 +87,13 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 		}
 	}
 	stored := c.home.At() // before the inventory lists the volume
-	share := &scrubShare{c.node, pass, volumelog.Inventory{Bucket: c.home.Bucket}}
+	share := &scrubShare{node: c.node, pass: pass, Inventory: volumelog.Inventory{Bucket: c.home.Bucket}}
 	if err := c.RepairRecords(ctx); err != nil {
 		return err
 	}
 	var suspects []volumelog.Position // collection may have deleted them meanwhile
 	good := map[volumelog.Position]bool{}
-	check := func(p volumelog.Position) (ok bool, err error) {
-		if !good[p] {
-			good[p], err = c.scrubObject(ctx, share, p)
-		}
-		return good[p], err
-	}
+	check := c.scrubOnce(ctx, share, good)
 	for p := range live {
 		if ok, err := check(p); err != nil {
 			return err
@@ -120,10 +115,32 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 	return err
 }
 
+// scrubOnce returns scrubObject for the objects that are not in good yet.
+func (c *Checker) scrubOnce(ctx context.Context, share *scrubShare, good map[volumelog.Position]bool) func(volumelog.Position) (bool, error) {
+	return func(p volumelog.Position) (ok bool, err error) {
+		if !good[p] {
+			good[p], err = c.scrubObject(ctx, share, p)
+		}
+		return good[p], err
+	}
+}
+
+// FindLostSnapshots records the snapshots and the parts of the history whose objects are not listed.
+func (c *Checker) FindLostSnapshots(ctx context.Context) error {
+	stored, good := c.home.At(), map[volumelog.Position]bool{}
+	share := &scrubShare{node: c.node, empty: true, Inventory: volumelog.Inventory{Bucket: c.home.Bucket}}
+	if err := c.scrubSnapshots(ctx, share, c.scrubOnce(ctx, share, good)); err != nil {
+		return err
+	}
+	_, err := c.checkHistory(ctx, stored, share, good)
+	return err
+}
+
 // scrubShare is what one pass reads. Of the rest it checks that the inventory lists it.
 type scrubShare struct {
-	node *Node
-	pass uint64
+	node  *Node
+	pass  uint64
+	empty bool
 	volumelog.Inventory
 }
 
@@ -137,8 +154,11 @@ func (c *Checker) inventory(share *scrubShare) *volumelog.Inventory {
 
 // has reports whether the pass reads what is stored at p.
 func (s *scrubShare) has(p volumelog.Position) bool {
+	if s.empty || s.node.ScrubReadPeriod <= 0 {
+		return false
+	}
 	shares := uint64(max(1, s.node.ScrubReadPeriod/s.node.ScrubInterval))
-	return s.node.ScrubReadPeriod > 0 && (p.Epoch+p.Seq)%shares == s.pass%shares
+	return (p.Epoch+p.Seq)%shares == s.pass%shares
 }
 
 // reads reports whether the pass must read the manifest or the parts that are stored at p under the

@@ -130,19 +130,24 @@ func (m *move) resumeAfterGap(ctx context.Context, name string, resume func()) {
 	} else {
 		resume()
 	}
+	for m.engine.Uploaded().Writer == (volumelog.Identity{}) && backoff.Sleep(waiting, 10*time.Millisecond) == nil {
+	}
+	repaired, err := int64(0), waiting.Err()
+	if err == nil && m.result.MissingBytes > 0 {
+		repaired, err = m.engine.Repair(ctx)
+	}
+	if m.engine.Uploaded().Writer == (volumelog.Identity{}) || m.engine.ResumeAfterGap(ctx) != nil {
+		m.result.Warnings = append(m.result.Warnings, fmt.Sprintf(`volume %s: its snapshots and history were not checked: run "isergate volume verify %[1]s"`, name))
+	} else if gaps := m.engine.HistoryGaps(); len(gaps) > 0 {
+		m.result.Warnings = append(m.result.Warnings, fmt.Sprintf("volume %s: its history has a gap from %s until now", name, gaps[0].From.UTC().Format(time.RFC3339)))
+	}
 	if m.result.MissingBytes == 0 {
 		return
 	}
 	text := fmt.Sprintf("the mirror lacked %s of uploaded data", units.Size(m.result.MissingBytes).Human())
 	m.Event("error", "mirror_incomplete", m.id, text)
-	for m.engine.Uploaded().Writer == (volumelog.Identity{}) && backoff.Sleep(waiting, 10*time.Millisecond) == nil {
-	}
-	repaired, err := int64(0), waiting.Err()
-	if err == nil {
-		repaired, err = m.engine.Repair(ctx)
-	}
 	if err == nil && repaired >= m.result.MissingBytes {
-		text += `; all of it was rewritten from the read cache: check the snapshots with "isergate volume verify ` + name + `"`
+		text += `; all of it was rewritten from the read cache`
 	} else {
 		text += fmt.Sprintf(`; %s was rewritten from the read cache, and the rest cannot be read: see "isergate volume verify %s"`, units.Size(repaired).Human(), name)
 	}

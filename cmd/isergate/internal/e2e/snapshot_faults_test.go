@@ -148,6 +148,7 @@ func TestKnownSnapshotDamageIsShown(t *testing.T) {
 
 		g.fails(exitFailed, "snapshot s is damaged", "volume", "verify", "db")
 		g.fails(exitFailed, "cannot be repaired: s", "volume", "repair", "db")
+		g.fails(exitFailed, "snapshot db@s is damaged", "snapshot", "wait", "db@s")
 		g.fails(exitFailed, "snapshot db@s is damaged", "volume", "clone", "db@s", "vm")
 		g.fails(exitFailed, "snapshot db@s is damaged", "volume", "rollback", "db@s")
 		wantWords(t, g.try("status", "--check").stderr, "bucket_damaged: A snapshot of")
