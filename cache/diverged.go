@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/isergate/isergate/cache/internal/destage"
+	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -32,16 +35,93 @@ func (v *Volume) Compare(ctx context.Context, b objectstore.Bucket) (Comparison,
 	if err != nil {
 		return Comparison{}, err
 	}
-	var last uint64
-	for _, p := range v.destage.Records() { // before the map, into which they move
-		if p.IsWrite() {
-			last = p.LSN
+	records := v.destage.Records() // before the map, into which they move
+	at := v.home.At()
+	var last destage.Record
+	for _, p := range records {
+		if isChange(&p, at.Snapshots) {
+			last = p
 		}
 	}
-	if !wrote(fork.Writer) {
-		return Comparison{Restored: fork.Restored || fork.Writer != volumelog.Identity{}, Diverged: true}, nil
+	if wrote(fork.Writer) && (at.LSN <= fork.LSN || last.LSN > fork.LSN) {
+		return Comparison{fork.Restored, last.LSN > fork.LSN}, nil
 	}
-	return Comparison{fork.Restored, max(last, v.home.At().LSN) > fork.LSN}, nil
+	// A restart or a failover adds an epoch and an LSN without changing anything.
+	if epoch, common, ok := v.unchangedSinceFork(ctx, b, at); ok && common.Restored {
+		return Comparison{true, last.LSN > common.LSN || last.Epoch > epoch}, nil
+	}
+	return Comparison{Restored: fork.Restored || !wrote(fork.Writer) && fork.Writer != volumelog.Identity{}, Diverged: true}, ctx.Err()
+}
+
+// isChange reports whether a record changes the data, the size or a snapshot other than an anchor.
+func isChange(r *destage.Record, t *volumelog.SnapshotTable) bool {
+	if e := r.Edit(); e != nil {
+		deletes := func(s volumelog.Snapshot) bool {
+			return e.Op == volumelog.EditDelete && s.ID == e.Snapshot && s.IsAnchor()
+		}
+		return !e.New.IsAnchor() && !slices.ContainsFunc(t.All(), deletes)
+	}
+	return r.IsWrite() || r.Effect != nil && r.Effect.Size > 0
+}
+
+// holdsChange is isChange for a log object, apart from the size. It takes the deletion of an anchor
+// for a change.
+func holdsChange(h *volumelog.Header) bool {
+	added := func(s volumelog.Snapshot) bool { return s.IsAnchor() && s.LSN == h.LastLSN }
+	return len(h.Extents) > len(h.Sources) || h.Snapshots != nil && !slices.ContainsFunc(h.Snapshots.All(), added)
+}
+
+// ownLogWait bounds the reading of the volume's own bucket, which may be lost.
+const ownLogWait = 30 * time.Second
+
+// unchangedSinceFork reads the volume's own log backwards, from the map's position to the newest
+// point that b shares. It returns that point's epoch and fork. ok is false if an object on the way
+// holds a change, or is missing or unreadable.
+func (v *Volume) unchangedSinceFork(ctx context.Context, b objectstore.Bucket, at home.Meta) (epoch uint64, fork volumelog.Fork, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, ownLogWait)
+	defer cancel()
+	log, err := v.listLog(ctx, at.Position)
+	if err != nil {
+		return 0, fork, false
+	}
+	lsn, shared := at.LSN, false // nothing has changed after lsn
+	for _, p := range slices.Backward(log) {
+		h, err := volumelog.ReadHeader(ctx, v.home.Bucket, v.id, p)
+		if err == nil && h.Kind == volumelog.KindFence {
+			continue
+		}
+		if err == nil && !shared && p.Epoch != epoch {
+			fork, err = volumelog.ReadFork(ctx, b, v.id, p.Epoch, v.ownership().Generation)
+			epoch, shared = p.Epoch, fork.Writer == h.Writer
+		}
+		if err != nil || int64(h.SizeBytes) != at.Size {
+			break
+		} else if shared && lsn <= fork.LSN {
+			return epoch, fork, true
+		} else if h.LastLSN != lsn || holdsChange(h) {
+			break
+		}
+		lsn = h.FirstLSN - 1
+	}
+	return 0, fork, false
+}
+
+// listLog returns the positions of the log objects before end, in ascending order.
+func (v *Volume) listLog(ctx context.Context, end volumelog.Position) (log []volumelog.Position, _ error) {
+	const most = 1000
+	prefix := path.Dir(path.Dir(volumelog.LogKey(v.id, end))) + "/"
+	for after := ""; ; {
+		page, err := v.home.Bucket.List(ctx, prefix, after, most)
+		for _, o := range page {
+			if p := volumelog.ParseKey(o.Key).Log; !p.IsZero() && p.Before(end) {
+				log = append(log, p)
+			}
+			after = o.Key
+		}
+		if err != nil || len(page) < most {
+			return log, err
+		}
+	}
 }
 
 // SetAside fences the volume, and copies its dirty writes to a directory under superseded/ in the

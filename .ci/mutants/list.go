@@ -448,8 +448,8 @@ var mutants = []mutant{
 	{
 		name: "a former site's dirty writes do not count as diverged",
 		file: "cache/diverged.go",
-		from: "max(last, v.home.At().LSN) > fork.LSN",
-		to:   "min(last, v.home.At().LSN) > fork.LSN",
+		from: "Comparison{fork.Restored, last.LSN > fork.LSN}",
+		to:   "Comparison{fork.Restored, false}",
 		test: engine("TestCompareWithAnotherSite"),
 	},
 
