@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -186,6 +187,95 @@ func TestSwitchLeavesWholeRecords(t *testing.T) {
 		time.Sleep(time.Minute)
 		if old, mirror := read(first.link), read(toMirror); len(old.Volumes) != 2 || old.MovedTo != toMirror.url || len(mirror.Volumes) != 2 || mirror.Unfenced() != "" {
 			t.Errorf("after the switch, the old bucket has %+v, and the mirror %+v", old, mirror)
+		}
+	})
+}
+
+func TestStandbyOfARemovedMirrorIsOutdated(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, toMirror, second := mirroredPair(t)
+		ctx := t.Context()
+		noError(t, first.RemoveMirror(ctx, "far"))
+		time.Sleep(15 * time.Second)
+		if s := second.status(); !strings.Contains(s.Behind, "removed this mirror") || s.Volumes[0].ReportAgeSeconds != nil || problemOf(t, second.Node, api.ProblemStandbyBehind) == nil {
+			t.Fatalf("%+v", s)
+		}
+		wantCode(t, errorOf(second.PromoteSite(ctx, api.PromoteSite{})), api.CodeConflict, "outdated")
+		noError(t, errorOf(first.AddMirror(ctx, api.AddMirror{Name: "again", URL: toMirror.url})))
+		time.Sleep(time.Minute)
+		if s := second.status(); s.Behind != "" {
+			t.Fatalf("after the mirror was added again: %+v", s)
+		}
+		if p, err := second.PromoteSite(ctx, api.PromoteSite{Force: true}); err != nil || !strings.Contains(strings.Join(p.Warnings, " "), "had mirror again, but this site has no mirror") {
+			t.Fatalf("%+v, %v", p, err)
+		}
+	})
+}
+
+// The former site returns after a promotion in its mirror, and opens new epochs in its own bucket.
+func TestOnlyChangedVolumesDiverge(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, toMirror, second := mirroredPair(t)
+		ctx := t.Context()
+		changes := map[string]func(name string){
+			"written": func(name string) { first.write(name, 'x') },
+			"grown": func(name string) {
+				noError(t, errorOf(first.ChangeVolume(ctx, name, api.ChangeVolume{SizeBytes: new(int64(2 << 20))})))
+			},
+			"snapped": func(name string) { noError(t, errorOf(first.CreateSnapshot(ctx, name, api.CreateSnapshot{Name: "t"}))) },
+			"pruned":  func(name string) { noError(t, first.named(name).Engine().DeleteSnapshot(ctx, "s")) },
+		}
+		want := []string{}
+		for kind := range changes {
+			want = append(want, kind+"-before", kind+"-after")
+		}
+		for _, name := range append([]string{"idle"}, want...) {
+			createVolume(t, first.Node, api.CreateVolume{Name: name, SizeBytes: 1 << 20, BlockSize: 4096})
+			first.write(name, 'a')
+			noError(t, errorOf(first.CreateSnapshot(ctx, name, api.CreateSnapshot{Name: "s"})))
+		}
+		createVolume(t, first.Node, api.CreateVolume{Name: "empty", SizeBytes: 1 << 20})
+		time.Sleep(time.Minute)
+		toMirror.delayVolumes()
+		for kind, change := range changes {
+			change(kind + "-before")
+		}
+		stopNode(t, first.Node)
+		noError(t, errorOf(second.PromoteSite(ctx, api.PromoteSite{Force: true})))
+		toMirror.fault.Store(nil)
+		first.start(first.cfg)
+		time.Sleep(time.Minute)
+		first.restart()
+		time.Sleep(20 * time.Minute)
+		for kind, change := range changes {
+			change(kind + "-after")
+		}
+		s, err := first.FollowSite(ctx, api.FollowSite{URL: toMirror.url, SetAside: true})
+		noError(t, err)
+		var got []string
+		for _, text := range s.Warnings {
+			if name, _, found := strings.Cut(strings.TrimPrefix(text, "volume "), " had diverged"); found {
+				got = append(got, name)
+			}
+		}
+		if slices.Sort(want); !slices.Equal(got, want) {
+			t.Errorf("diverged: %q, want %q", got, want)
+		}
+	})
+}
+
+// After a switch-over through a mirror and back, new volumes still go to the first bucket.
+func TestNoVolumeIsLeftOutOfAMirrorThatIsAHome(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, _, second := mirroredPair(t)
+		noError(t, errorOf(first.HandOverSite(t.Context(), api.HandOverSite{To: "far"})))
+		second.promote()
+		noError(t, errorOf(second.HandOverSite(t.Context(), api.HandOverSite{})))
+		first.promote()
+		createVolume(t, first.Node, api.CreateVolume{Name: "new", SizeBytes: 1 << 20})
+		time.Sleep(time.Minute)
+		if active, standby := first.status(), second.status(); len(active.Buckets) != 2 || len(active.Warnings) > 0 || standby.TotalVolumes != 3 {
+			t.Errorf("%+v\n%+v", active, standby)
 		}
 	})
 }

@@ -37,7 +37,7 @@ func (c *cli) mirror() *cobra.Command {
 	remove := &cobra.Command{
 		Use: "remove MIRROR", Short: "Stop updating a mirror; its objects are kept", Args: cobra.ExactArgs(1),
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			if err := node.RemoveMirror(ctx, args[0]); err != nil {
+			if err := c.warnOfStandby(ctx, node, func() error { return node.RemoveMirror(ctx, args[0]) }); err != nil {
 				return err
 			}
 			return c.done("Mirror %s removed; its objects are kept.", args[0])

@@ -72,7 +72,7 @@ func (c *cli) standbyStatus() *cobra.Command {
 		for {
 			s, err := node.Standby(ctx)
 			if err != nil || !*wait || !slices.ContainsFunc(s.Volumes, func(v api.StandbyVolume) bool { return v.State != "current" }) {
-				return c.printStandby(s, err)
+				return c.printStandbyRows(s, err, math.MaxInt)
 			}
 			if err := backoff.Sleep(ctx, time.Second); err != nil {
 				return err
@@ -104,7 +104,7 @@ The command can be repeated after a failure. "isergate standby promote" at this 
 				c.warn("%s", text)
 			}
 			return c.print(s, func(w io.Writer) {
-				fmt.Fprintf(w, "Handed over %s and %s. This site is a standby.\n", units.Count(len(s.Volumes), "volume"), units.Count(s.Targets, "target"))
+				fmt.Fprintf(w, "Handed over %s and %s. This site is a standby.\n", units.Count(s.TotalVolumes, "volume"), units.Count(s.Targets, "target"))
 				fmt.Fprintln(w, `Run "isergate standby promote" at the other site.`)
 			})
 		}),
@@ -163,7 +163,11 @@ func mergeWarnings(all []string) (merged []string) {
 		if m == nil || len(names[m[2]]) == 1 {
 			merged = append(merged, text)
 		} else if same := names[m[2]]; same != nil {
-			merged = append(merged, fmt.Sprintf("each of %d volumes%s (%s)", len(same), m[2], list(slices.Sorted(slices.Values(same)))))
+			shown := slices.Sorted(slices.Values(same))
+			if len(shown) > briefRows {
+				shown = append(shown[:3], "...")
+			}
+			merged = append(merged, fmt.Sprintf("each of %d volumes%s (%s)", len(same), m[2], list(shown)))
 			delete(names, m[2])
 		}
 	}
@@ -175,11 +179,21 @@ func printPromoted(w io.Writer, p api.Promoted) {
 		fmt.Fprintln(w, "This site is active.")
 		return
 	}
-	row(w, "NAME", "UUID", "LAST WRITE")
-	for _, v := range p.Volumes {
-		if v.Error == "" {
-			row(w, v.Name, v.UUID, when(v.LastWrite))
+	if len(p.Volumes) <= briefRows {
+		row(w, "NAME", "UUID", "LAST WRITE")
+		for _, v := range p.Volumes {
+			if v.Error == "" {
+				row(w, v.Name, v.UUID, when(v.LastWrite))
+			}
 		}
+	} else {
+		var newest *time.Time
+		for _, v := range p.Volumes {
+			if v.LastWrite != nil && (newest == nil || v.LastWrite.After(*newest)) {
+				newest = v.LastWrite
+			}
+		}
+		row(w, "Last write", when(newest))
 	}
 	loss := "Later writes, if any, are not included."
 	if p.Lossless {
@@ -196,11 +210,33 @@ var standbyRoles = map[string]string{
 	"promoting":    `promotion unfinished: repeat "isergate standby promote"`,
 }
 
+// briefRows is the most volumes that a command other than "standby status" lists.
+const briefRows = 20
+
+// warnOfStandby runs a change, and warns of each bucket in which the site no longer publishes then.
+func (c *cli) warnOfStandby(ctx context.Context, node *api.Client, change func() error) error {
+	before, _ := node.Standby(ctx) // the change reports a failure
+	if err := change(); err != nil || before.Role != "publishing" {
+		return err
+	}
+	after, err := node.Standby(ctx)
+	for _, url := range before.Buckets {
+		if err == nil && !slices.Contains(after.Buckets, url) {
+			c.warn(`a standby that follows %s is no longer kept current: run "isergate standby follow" there with another URL`, api.ReadableURLs(url))
+		}
+	}
+	return nil
+}
+
 func (c *cli) printStandby(s api.Standby, err error) error {
+	return c.printStandbyRows(s, err, briefRows)
+}
+
+func (c *cli) printStandbyRows(s api.Standby, err error, rows int) error {
 	if err != nil {
 		return err
 	}
-	for _, text := range s.Warnings {
+	for _, text := range mergeWarnings(s.Warnings) {
 		c.warn("%s", text)
 	}
 	return c.print(s, func(w io.Writer) {
@@ -215,17 +251,20 @@ func (c *cli) printStandby(s api.Standby, err error) error {
 			row(w, "WARNING", s.Behind)
 		}
 		if s.Role == "following" {
-			printFollowed(w, s)
+			printFollowed(w, s, rows)
 		}
 	})
 }
 
-func printFollowed(w io.Writer, s api.Standby) {
+func printFollowed(w io.Writer, s api.Standby, rows int) {
 	var worst api.StandbyVolume
-	ready := 0
+	total, ready, known := max(s.TotalVolumes, len(s.Volumes)), 0, 0
 	for _, v := range s.Volumes {
 		if v.State == "current" {
 			ready++
+		}
+		if v.ReportAgeSeconds != nil {
+			known++
 		}
 		worst.LossSeconds, worst.LossBytes = max(worst.LossSeconds, v.LossSeconds), worst.LossBytes+v.LossBytes
 	}
@@ -238,16 +277,26 @@ func printFollowed(w io.Writer, s api.Standby) {
 		row(w, "Would lose", "unknown")
 	default:
 		row(w, "Active site", "last reported "+wholeSeconds(*s.ReportAgeSeconds)+" ago")
-		row(w, "Would lose", lossOf(worst)+" as of that report; later writes are lost unless they have reached the bucket")
+		loss := lossOf(worst) + " as of that report; later writes are lost unless they have reached the bucket"
+		if known == 0 && total > 0 {
+			loss = "unknown"
+		} else if known < total {
+			loss = fmt.Sprintf("unknown for %d of %d volumes; for the others, %s", total-known, total, loss)
+		}
+		row(w, "Would lose", loss)
 	}
 	if s.Unfenced != "" {
 		row(w, "Fencing", "NOT possible: "+s.Unfenced)
 	}
-	row(w, "Ready", fmt.Sprintf("%d of %s, %s", ready, units.Count(len(s.Volumes), "volume"), units.Count(s.Targets, "target")))
+	row(w, "Ready", fmt.Sprintf("%d of %s, %s", ready, units.Count(total, "volume"), units.Count(s.Targets, "target")))
 	if len(s.Volumes) == 0 {
 		return
 	}
 	fmt.Fprintln(w)
+	if len(s.Volumes) > rows {
+		fmt.Fprintln(w, `"isergate standby status" lists the volumes.`)
+		return
+	}
 	row(w, "NAME", "STATE", "LAST WRITE", "WOULD LOSE", "HOT", "CACHED")
 	for _, v := range s.Volumes {
 		loss := lossOf(v)

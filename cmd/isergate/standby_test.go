@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -18,8 +19,26 @@ func TestMergeWarnings(t *testing.T) {
 
 func TestOnlyCurrentVolumesAreReady(t *testing.T) {
 	var out strings.Builder
-	printFollowed(&out, api.Standby{Targets: 1, Volumes: []api.StandbyVolume{{State: "current"}, {State: "failing"}, {State: "catching_up"}}})
+	printFollowed(&out, api.Standby{Targets: 1, Volumes: []api.StandbyVolume{{State: "current"}, {State: "failing"}, {State: "catching_up"}}}, briefRows)
 	if !strings.Contains(out.String(), "1 of 3 volumes, 1 target") {
 		t.Error(out.String())
+	}
+}
+
+func TestManyVolumesAreSummarized(t *testing.T) {
+	s := api.Standby{ReportAgeSeconds: new(1.0), TotalVolumes: 200, Volumes: make([]api.StandbyVolume, 138)}
+	var warnings []string
+	for i := range 100 {
+		s.Volumes[i].ReportAgeSeconds = new(1.0)
+		warnings = append(warnings, fmt.Sprintf("volume v%02d had diverged", 99-i))
+	}
+	var out strings.Builder
+	printFollowed(&out, s, briefRows)
+	printPromoted(&out, api.Promoted{Volumes: make([]api.PromotedVolume, 200)})
+	if text := out.String(); strings.Count(text, "\n") > 8 || !strings.Contains(text, "unknown for 100 of 200 volumes") || !strings.Contains(text, "0 of 200 volumes, ") {
+		t.Error(text)
+	}
+	if got := mergeWarnings(warnings); !slices.Equal(got, []string{"each of 100 volumes had diverged (v00, v01, v02, ...)"}) {
+		t.Error(got)
 	}
 }

@@ -71,6 +71,8 @@ type Standby struct {
 	ReportAgeSeconds *float64        `json:"report_age_seconds"`
 	Targets          int             `json:"targets"`
 	Volumes          []StandbyVolume `json:"volumes"`
+	// TotalVolumes also counts the volumes of nodes that do not answer, which Volumes lacks.
+	TotalVolumes int `json:"total_volumes"`
 }
 
 // StandbyHealth is what is wrong with publishing or following.
@@ -78,6 +80,10 @@ type StandbyHealth struct {
 	Behind      string     `json:"behind,omitempty"` // why the standby is not kept current
 	BehindSince *time.Time `json:"behind_since,omitempty"`
 	TakenOverIn string     `json:"taken_over_in,omitempty"` // the bucket in which another site was promoted
+	// Unfinished is "promote" or "handover" in a node's status, from the start of that command until
+	// it has succeeded. Running means that this node is executing it.
+	Unfinished string `json:"unfinished,omitempty"`
+	Running    bool   `json:"running,omitempty"`
 }
 
 // StandbyVolume is a followed volume.
@@ -95,7 +101,7 @@ type StandbyVolume struct {
 	// them were dirty; it does not count those that only a mirror lacked.
 	LossSeconds float64 `json:"loss_seconds"`
 	LossBytes   int64   `json:"loss_bytes"`
-	// ReportAgeSeconds is the age of that report; null if there is none.
+	// ReportAgeSeconds is the age of that report; null if there is none, or the bucket is no longer updated.
 	ReportAgeSeconds *float64 `json:"report_age_seconds"`
 	HotBytes         int64    `json:"hot_bytes"` // at its owner
 	CachedBytes      int64    `json:"cached_bytes"`
@@ -106,7 +112,7 @@ type Promoted struct {
 	Volumes  []PromotedVolume `json:"volumes"`
 	Targets  int              `json:"targets"`
 	Failed   int              `json:"failed"`
-	Lossless bool             `json:"lossless"` // the other site had handed over
+	Lossless bool             `json:"lossless"` // the other site had handed over, and no volume reports lost writes
 	Warnings []string         `json:"warnings"`
 }
 

@@ -28,17 +28,23 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 	if err != nil {
 		return none, err
 	}
-	return a.importConfig(ctx, r, known)
+	return a.importConfig(ctx, r, known, false)
 }
 
-func (a *Service) importConfig(ctx context.Context, r api.ImportConfig, known secrets) (none api.Imported, _ error) {
+// importConfig raises a schedule's retention to cover the existing snapshots, unless the export is
+// current, as that of a promotion is.
+func (a *Service) importConfig(ctx context.Context, r api.ImportConfig, known secrets, current bool) (none api.Imported, _ error) {
 	if err := a.opt.Volumes.Refresh(); err != nil {
 		return none, err
 	}
 	plan, draft := newMerge(r, known), a.opt.Catalog.State().Clone()
 	changes, err := a.planSettings(plan, &draft)
 	if err == nil {
-		plan.snapshots, err = a.findSnapshots(ctx, r.Export)
+		wanted := r.Export
+		if current {
+			wanted.Schedules = nil
+		}
+		plan.snapshots, err = a.findSnapshots(ctx, wanted)
 	}
 	if err == nil {
 		err = plan.targets(&draft)

@@ -268,6 +268,7 @@ func (a *Service) RemoveMirror(ctx context.Context, name string) error {
 	a.opt.Mirrors.Apply()
 	a.opt.Events.Emit("info", "mirror_removed", uuid.Nil, fmt.Sprintf("mirror %s is no longer updated; its objects remain in %s", name, removed.URL))
 	if !removed.Switched {
+		a.abandonStandby(ctx, &removed)
 		a.dropRecords(ctx, &removed)
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -15,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/internal/mirror"
@@ -33,10 +35,13 @@ const redirectWait = 5 * time.Second
 type standbyState struct {
 	publisher *standby.Publisher
 	follower  *standby.Follower
-	changing  sync.Mutex // one change of role at a time
+	changing  sync.Mutex  // one change of role at a time
+	running   atomic.Bool // changing is held
+	state     func() catalog.State
 }
 
 func (a *Service) initStandby() {
+	a.standby.state = a.opt.Catalog.State
 	a.standby.publisher = standby.NewPublisher(standbySource{a}, a.opt.Keys)
 	a.standby.follower = standby.NewFollower(standby.FollowerOptions{
 		State: a.opt.Catalog.State, Nodes: func() []uuid.UUID { return a.standbyNodes(false) }, Engine: a.opt.Engine, Follow: a.opt.Volumes.Follow,
@@ -53,6 +58,13 @@ func RunStandby(ctx context.Context, a *Service) {
 }
 
 func (s *standbyState) health() api.StandbyHealth {
+	running := s.running.Load() // before the role, which a command changes before it ends
+	switch s.state().Standby.Role {
+	case catalog.Promoting:
+		return api.StandbyHealth{Unfinished: "promote", Running: running || s.running.Load()}
+	case catalog.HandingOver:
+		return api.StandbyHealth{Unfinished: "handover", Running: running || s.running.Load()}
+	}
 	return cmp.Or(s.follower.Health(), s.publisher.Health())
 }
 
@@ -78,7 +90,11 @@ func (a *Service) beginRoleChange() (role catalog.Standby, end func(), err error
 		a.standby.changing.Unlock()
 		return role, nil, err
 	}
-	return state.Standby, a.standby.changing.Unlock, nil
+	a.standby.running.Store(true)
+	return state.Standby, func() {
+		a.standby.running.Store(false)
+		a.standby.changing.Unlock()
+	}, nil
 }
 
 // changeRole commits next, and the changes of also, unless a command on another node came first.
@@ -133,6 +149,7 @@ func (a *Service) Standby(ctx context.Context) (api.Standby, error) {
 		if x.err != nil && out.Role == string(catalog.Following) {
 			out.Warnings = append(out.Warnings, "node "+x.node.Name+" does not answer, so its volumes are not listed, and would be promoted with an empty cache: "+x.err.Error())
 		}
+		out.TotalVolumes = max(out.TotalVolumes, x.value.TotalVolumes)
 		out.StandbyHealth, out.Volumes = cmp.Or(out.StandbyHealth, x.value.StandbyHealth), append(out.Volumes, x.value.Volumes...)
 	}
 	slices.SortFunc(out.Volumes, func(x, y api.StandbyVolume) int { return cmp.Compare(x.Name, y.Name) })
@@ -150,12 +167,14 @@ func (a *Service) NodeStandby(ctx context.Context) (api.Standby, error) {
 	case "":
 	case catalog.Publishing:
 		out.StandbyHealth = a.standby.publisher.Health()
+		var fullest *standby.Config // a standby of any other bucket warns of what that lacks
 		for _, d := range (standbySource{a}).Destinations() {
-			if out.Buckets = append(out.Buckets, d.URL); d.Mirror == "" {
-				site := standby.Site{Config: *a.standby.publisher.Config(&state, d)}
-				out.Warnings = site.Warnings()
+			out.Buckets = append(out.Buckets, d.URL)
+			if c := a.standby.publisher.Config(&state, d); fullest == nil || len(c.Volumes) > len(fullest.Volumes) {
+				fullest = c
 			}
 		}
+		out.Warnings = (&standby.Site{Config: *fullest}).Warnings()
 	default:
 		out.Buckets = append(out.Buckets, state.Standby.URL)
 	}
@@ -244,6 +263,26 @@ func (a *Service) redirectStandby(ctx context.Context, from, to string) []string
 		text += ". The old bucket could not be marked as outdated, so that standby would not refuse a promotion"
 	}
 	return []string{text}
+}
+
+// abandonStandby tells a standby that the mirror which it follows has been removed.
+func (a *Service) abandonStandby(ctx context.Context, removed *catalog.Mirror) {
+	site := a.opt.Catalog.State().Standby
+	if site.Claim == uuid.Nil || site.Role != catalog.Publishing && site.Role != "" ||
+		slices.ContainsFunc(standbySource{a}.Destinations(), func(d standby.Destination) bool { return d.URL == removed.URL }) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, redirectWait)
+	defer cancel()
+	b, err := a.opt.Buckets.OpenMirror(ctx, removed, false)
+	if err == nil {
+		defer b.Close()
+		err = standby.MarkRemoved(ctx, b, a.opt.Keys, site)
+	}
+	if err != nil && !errors.Is(err, standby.ErrTakenOver) {
+		a.opt.Logger.Warn("cannot mark a former mirror as outdated; a standby that follows it only sees the reports stop",
+			"mirror", removed.Name, "err", mirrors.Redact(removed, err.Error()))
+	}
 }
 
 // StopStandby implements api.StandbyService. A site keeps its claim, so that it can publish again.

@@ -78,9 +78,11 @@ func (a *Service) FollowSite(ctx context.Context, r api.FollowSite) (none api.St
 		out.Warnings = append(out.Warnings, "this standby no longer follows "+api.ReadableURLs(was.URL)+
 			", and drops its maps and cached data of volumes that the new bucket lacks; neither bucket is changed")
 	}
+	general := len(out.Warnings)
 	for _, o := range outcomes {
 		out.Warnings = append(out.Warnings, o.Warnings...)
 	}
+	slices.Sort(out.Warnings[general:])
 	return out, err
 }
 

@@ -64,13 +64,7 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 		return none, fmt.Errorf(`the handover is unfinished, and the targets are offline: %w; repeat the command, or cancel it with "isergate standby promote"`, explain(err))
 	}
 	out, err := a.beginFollowing(ctx)
-	var passed []string
-	for _, m := range a.opt.Catalog.State().Mirrors {
-		if !m.Switched && m.Source == role.URL {
-			passed = append(passed, m.Name)
-		}
-	}
-	if len(passed) > 0 {
+	if passed := standby.MirrorsOf(a.opt.Catalog.State().Mirrors, role.URL); len(passed) > 0 {
 		out.Warnings = append(out.Warnings, "the handover did not wait for "+units.Names("mirror", passed)+
 			`. If the standby follows a mirror, run "isergate standby promote" here, and hand over again with --to NAME`)
 	}

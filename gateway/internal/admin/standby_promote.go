@@ -64,12 +64,21 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	if err != nil {
 		return out, err
 	}
-	imported, err := a.importConfig(ctx, api.ImportConfig{Export: site.Export, SkipMissing: true}, site.Secrets)
+	imported, err := a.importConfig(ctx, api.ImportConfig{Export: site.Export, SkipMissing: true}, site.Secrets, true)
 	if err != nil {
-		return out, fmt.Errorf("the volumes are taken over, but not the targets: %w; then repeat the promotion", err)
+		return out, fmt.Errorf("the promotion is unfinished, with %d of %s taken over, and must be repeated: cannot import the targets: %w",
+			len(out.Volumes)-out.Failed, units.Count(len(out.Volumes), "volume"), err)
 	}
 	out.Targets, out.Lossless = len(site.Export.Targets), site.HandedOver
 	out.Warnings = slices.Concat(out.Warnings, site.Warnings(), imported.Warnings)
+	if lost := a.withLostWrites(out.Volumes); len(lost) > 0 {
+		out.Lossless = false
+		out.Warnings = append(out.Warnings, "this site reports lost writes on "+units.Names("volume", lost)+`: see "isergate problem list"`)
+	}
+	if len(site.Mirrors) > 0 && len(standby.MirrorsOf(a.opt.Catalog.State().Mirrors, url)) == 0 {
+		out.Warnings = append(out.Warnings, "the former site had "+units.Names("mirror", site.Mirrors)+", but this site has no mirror of "+
+			api.ReadableURLs(url)+`: add one with "isergate mirror add"`)
+	}
 	if elsewhere := cmp.Or(site.MovedTo, site.MirrorOf); elsewhere != "" && !site.HandedOver {
 		out.Warnings = append(out.Warnings, "the former site is NOT fenced: it can go on writing to "+elsewhere+"; stop it, or cut its initiators off")
 	} else if reportAge != nil && *reportAge < mayRunAge.Seconds() && !site.HandedOver {
@@ -89,6 +98,15 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		units.Count(len(out.Volumes), "volume"), units.Count(out.Targets, "target"), url))
 	out.Warnings = append(out.Warnings, a.publishNow(ctx)...)
 	return out, nil
+}
+
+func (a *Service) withLostWrites(volumes []api.PromotedVolume) (names []string) {
+	for _, v := range volumes {
+		if a.opt.Ledger.LostWrites(uuid.MustParse(v.UUID)) != nil {
+			names = append(names, v.Name)
+		}
+	}
+	return names
 }
 
 // urgent lets a promotion's requests go before the background work of the volumes that it has restored.

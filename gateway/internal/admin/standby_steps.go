@@ -199,7 +199,7 @@ func (a *Service) promoteVolume(ctx context.Context, r api.StandbyStep) (out api
 		return out, invalid("invalid entry: %w", err)
 	}
 	a.standby.follower.Apply()
-	entry := catalog.Volume{ID: x.ID, Name: x.Name, Bucket: r.URL, Created: x.Created, Limits: x.Limits, Trash: x.Trash}
+	entry := catalog.Volume{ID: x.ID, Name: x.Name, Bucket: r.URL, Created: x.Created, Limits: x.Limits, Trash: x.Trash, Lowered: x.Lowered}
 	if state := a.opt.Catalog.State(); state.Volume(x.Name) != nil {
 		entry.Name = fmt.Sprintf("%.55s-%.8s", x.Name, x.ID)
 		out.Warnings = append(out.Warnings, fmt.Sprintf("volume %s is named %s here, because its name is taken", x.Name, entry.Name))
@@ -211,10 +211,8 @@ func (a *Service) promoteVolume(ctx context.Context, r api.StandbyStep) (out api
 	if errors.Is(err, volumelog.ErrNoVolume) {
 		return api.StandbyStepResult{Absent: true}, nil
 	}
-	for _, text := range []string{report.Loss, report.PolicyWarning} {
-		if text != "" {
-			out.Warnings = append(out.Warnings, "volume "+entry.Name+": "+text)
-		}
+	if report.Loss != "" { // the import that follows warns of the policy
+		out.Warnings = append(out.Warnings, "volume "+entry.Name+": "+report.Loss)
 	}
 	if report.LSN > 0 {
 		out.LastWrite = report.Time.UTC()

@@ -1,6 +1,10 @@
 package health
 
-import "github.com/isergate/isergate/gateway/api"
+import (
+	"slices"
+
+	"github.com/isergate/isergate/gateway/api"
+)
 
 func (e *evaluation) standby(node string, s api.StandbyHealth) {
 	if s.TakenOverIn != "" {
@@ -14,6 +18,16 @@ func (e *evaluation) standby(node string, s api.StandbyHealth) {
 			return text + ". It does not get this site's writes any more."
 		}
 		f.Next, f.Command = "Stop this site's initiators, and make it the other site's standby.", "isergate standby follow --help"
+		f.on(node)
+	}
+	running := func(n api.NodeOverview) bool { return n.Status != nil && n.Status.Standby.Running }
+	if s.Unfinished != "" && !slices.ContainsFunc(e.Overview.Nodes, running) {
+		f, _ := e.problem(api.ProblemVolumeNotServed, "standby")
+		f.Summary = "A promotion is unfinished, so some or all LUNs are not served."
+		if s.Unfinished == "handover" {
+			f.Summary = "A handover is unfinished, so no LUN is served."
+		}
+		f.Next, f.Command = "Repeat the command on any node.", "isergate standby "+s.Unfinished
 		f.on(node)
 	}
 	if s.Behind != "" {

@@ -248,7 +248,7 @@ func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l lis
 
 // Config returns what is published of a catalogue in a bucket.
 func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
-	c := new(Config)
+	c := &Config{Mirrors: MirrorsOf(state.Mirrors, d.Home)}
 	if c.Export, c.Secrets = p.source.Export(state); p.keys.Current() == "" {
 		c.Secrets = nil
 	}
@@ -258,10 +258,20 @@ func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
 	}
 	for i := range state.Volumes {
 		if v := &state.Volumes[i]; d.holds(v) && v.Deleting == nil && !v.Importing() {
-			c.Volumes = append(c.Volumes, Volume{v.ID, v.Name, v.Created, v.Limits, v.Trash})
+			c.Volumes = append(c.Volumes, Volume{v.ID, v.Name, v.Created, v.Limits, v.Trash, v.Lowered})
 		}
 	}
 	return c
+}
+
+// MirrorsOf returns the names of the mirrors that copy a bucket.
+func MirrorsOf(all []catalog.Mirror, url string) (names []string) {
+	for _, m := range all {
+		if !m.Switched && m.Source == url {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 func (p *Publisher) report(state *catalog.State, d Destination) map[uuid.UUID]progress {

@@ -61,15 +61,19 @@ type Config struct {
 	HandedOver bool   `json:"handed_over,omitempty"`
 	// MovedTo is the bucket that has replaced this one, which is no longer updated.
 	MovedTo string `json:"moved_to,omitempty"`
+	// Removed means that this bucket was a mirror, and is no longer updated.
+	Removed bool     `json:"removed,omitempty"`
+	Mirrors []string `json:"mirrors,omitempty"` // the names of the site's mirrors of these volumes
 }
 
 // Volume is what a catalogue entry needs beyond the volume's own records.
 type Volume struct {
-	ID      uuid.UUID      `json:"id"`
-	Name    string         `json:"name"`
-	Created time.Time      `json:"created"`
-	Limits  catalog.Limits `json:"limits,omitzero"`
-	Trash   catalog.Trash  `json:"trash,omitzero"`
+	ID      uuid.UUID       `json:"id"`
+	Name    string          `json:"name"`
+	Created time.Time       `json:"created"`
+	Limits  catalog.Limits  `json:"limits,omitzero"`
+	Trash   catalog.Trash   `json:"trash,omitzero"`
+	Lowered catalog.Lowered `json:"lowered,omitzero"`
 }
 
 // feed is one node's report on the volumes that it owns.
@@ -229,8 +233,8 @@ func (s *Site) Unfenced() string {
 	switch {
 	case s.Claimed > s.Term:
 		return "another site has begun a promotion, and may not have finished"
-	case s.MovedTo != "":
-		return s.moved()
+	case s.outdated() != "":
+		return s.outdated()
 	case s.HandedOver:
 		return ""
 	case s.HandoverTo != "":
@@ -241,8 +245,15 @@ func (s *Site) Unfenced() string {
 	return ""
 }
 
-func (s *Site) moved() string {
-	return "the active site has moved its volumes to " + api.ReadableURLs(s.MovedTo) + `, so this bucket is outdated: run "isergate standby follow" with that URL`
+// outdated says why the active site no longer updates the bucket, or is empty.
+func (s *Site) outdated() string {
+	switch {
+	case s.MovedTo != "":
+		return "the active site has moved its volumes to " + api.ReadableURLs(s.MovedTo) + `, so this bucket is outdated: run "isergate standby follow" with that URL`
+	case s.Removed:
+		return `the active site has removed this mirror, so it is outdated: run "isergate standby follow" with the URL of another mirror, or of ` + api.ReadableURLs(s.MirrorOf)
+	}
+	return ""
 }
 
 // Warnings lists what a promotion could not bring back.
@@ -292,6 +303,16 @@ func MarkHandover(ctx context.Context, b objectstore.Bucket, keys *volumelog.Key
 // if the bucket is empty, or if another site publishes there. It lists the moved volumes again, because
 // a revision from the middle of the move lacks those that had left.
 func MarkMoved(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby, to string, moved []Volume) error {
+	return mark(ctx, b, keys, site, func(c *Config) { c.MovedTo, c.Volumes = to, moved })
+}
+
+// MarkRemoved records in a former mirror that it is no longer updated. Like MarkMoved, it changes only
+// this site's record.
+func MarkRemoved(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby) error {
+	return mark(ctx, b, keys, site, func(c *Config) { c.Removed = true })
+}
+
+func mark(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRing, site catalog.Standby, change func(*Config)) error {
 	for {
 		l, err := list(ctx, b)
 		if err != nil || l.newest(configName).Term != site.Term {
@@ -302,7 +323,7 @@ func MarkMoved(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRin
 		}
 		s, err := l.site(ctx, b, keys)
 		if err == nil {
-			s.MovedTo, s.Volumes = to, moved
+			change(&s.Config)
 			_, err = l.replace(ctx, b, configName, site.Term, s.Config, keys)
 		}
 		if !errors.Is(err, volumelog.ErrSiteKeyTaken) && !errors.Is(err, objectstore.ErrNotFound) {

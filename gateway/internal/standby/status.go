@@ -30,7 +30,7 @@ func (f *Follower) Status() api.Standby {
 		return out
 	}
 	out.MirrorOf, out.Unfenced, out.HandedOver, out.Targets = s.site.MirrorOf, s.site.Unfenced(), s.site.HandedOver, len(s.site.Export.Targets)
-	out.ReportAgeSeconds = age(s.reported)
+	out.ReportAgeSeconds, out.TotalVolumes = age(s.reported), len(s.site.Volumes)
 	out.Warnings = append(append(out.Warnings, s.site.Warnings()...), conflicts(s.site, &state)...)
 	for _, v := range s.volumes {
 		out.Volumes = append(out.Volumes, v.describe(state.Node.String()))
@@ -57,8 +57,8 @@ func (s *session) health() api.StandbyHealth {
 	switch {
 	case !s.failing.IsZero() && time.Since(s.failing) >= behindAfter:
 		return behind(s.failing, "cannot read %s: %v", api.ReadableURLs(s.url), s.err)
-	case s.site != nil && s.site.MovedTo != "":
-		return behind(heard, "%s", s.site.moved())
+	case s.site != nil && s.site.outdated() != "":
+		return behind(heard, "%s", s.site.outdated())
 	case s.site != nil && !s.site.HandedOver && time.Since(heard) >= silentAfter:
 		return behind(heard, "the active site has stopped reporting: it is down, cannot reach the bucket, or no longer publishes")
 	}
@@ -81,7 +81,7 @@ func (v *volume) describe(node string) api.StandbyVolume {
 	out := api.StandbyVolume{
 		UUID: v.id.String(), Name: v.name, Node: node, State: "current", HotBytes: int64(v.news.hot.count()) * lineBytes,
 	}
-	if !v.s.site.HandedOver {
+	if !v.s.site.HandedOver && v.s.site.outdated() == "" {
 		out.LossSeconds, out.LossBytes, out.ReportAgeSeconds = v.news.Lag.Seconds(), v.news.DirtyBytes, age(v.news.at)
 	}
 	switch err := cmp.Or(v.err, v.warmErr); {

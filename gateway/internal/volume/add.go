@@ -112,6 +112,12 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	}
 	reached("restore: loaded")
 	entry.SizeBytes, entry.BlockSize, entry.Policy = report.SizeBytes, report.BlockSize, report.Policy
+	wanted := entry.WantedPolicy() // a promotion passes the levels that a single node has lowered
+	if entry.Lowered = (catalog.Lowered{}); s.opt.Ownership.Replicated() {
+		entry.Policy = wanted
+	} else {
+		entry.NoteLowered(wanted)
+	}
 	entry.Compress, entry.Encrypted = report.Compress && engine.FormatLevel() >= volumelog.Format3, report.Encrypted
 	epoch, err := engine.Detach(ctx, entry.ID)
 	if err == nil && engine.FormatLevel() >= volumelog.Format3 { // even if unchanged: it overrides a former owner's late record
