@@ -28,8 +28,8 @@ If objects are missing, the restore names the first one and fails without fencin
 --allow-loss is given.
 
 --all restores every volume of the bucket that this site does not have. That includes deleted volumes
-that were not purged, and those of any other site that shares the bucket and prefix. It scans the bucket,
-restores the volumes named by --first, and then the others.`,
+that were not purged, purged ones that a mirror still holds, and those of any other site that shares the
+bucket and prefix. It scans the bucket, restores the volumes named by --first, and then the others.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			if all && r.AllowLoss {
 				return api.Errorf(api.CodeInvalid, "--allow-loss applies to one volume at a time: run --all without it, then use --volume for each that fails")
