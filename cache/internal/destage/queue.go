@@ -164,16 +164,19 @@ func (d *Destager) Drop(lsn uint64) (recs []Record, charge int64) {
 // Drained returns the charge of all records that Drop has removed.
 func (d *Destager) Drained() int64 { return d.drained.Load() }
 
-// Truncate removes the records after lsn, none of which may have been sent. If there were any, it
-// returns the remaining records and the charge of the removed ones.
+// Truncate removes the records after lsn. If there were any, it returns the remaining records and the
+// charge of the removed ones. A former owner may have sent some, and not have called Reset yet.
 func (d *Destager) Truncate(lsn uint64) (kept []Record, charge int64, changed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n := d.queue.len()
 	for ; n > 0 && d.queue.at(n-1).LSN > lsn; n-- {
 		charge += d.queue.at(n - 1).Charge
-		d.unsent -= int64(d.queue.at(n - 1).PayloadBytes)
+		if n > d.sent {
+			d.unsent -= int64(d.queue.at(n - 1).PayloadBytes)
+		}
 	}
+	d.sent = min(d.sent, n)
 	if n == d.queue.len() {
 		return nil, 0, false
 	}

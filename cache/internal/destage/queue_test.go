@@ -146,3 +146,17 @@ func TestLastFreeing(t *testing.T) {
 		}
 	}
 }
+
+// A former owner that wakes up can be told to drop its records before its uploads have ended.
+func TestTruncateBelowSentRecords(t *testing.T) {
+	for keep := range 6 {
+		d := bare(1 << 20)
+		d.Add(writes(1, 3))
+		d.cut(true)
+		d.Add(writes(4, 5))
+		d.Truncate(uint64(keep))
+		if sent := min(keep, 3); d.sent != sent || d.unsent != int64(keep-sent)*512 {
+			t.Errorf("keeping %d records leaves %d sent, and %d bytes unsent", keep, d.sent, d.unsent)
+		}
+	}
+}
