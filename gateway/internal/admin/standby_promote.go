@@ -237,5 +237,6 @@ func namesWhere(volumes []standby.Volume, outcomes []stepOutcome, is func(stepOu
 			names = append(names, volumes[i].Name)
 		}
 	}
+	slices.Sort(names)
 	return names
 }
