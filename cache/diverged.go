@@ -47,8 +47,8 @@ func (v *Volume) Compare(ctx context.Context, b objectstore.Bucket) (Comparison,
 		return Comparison{fork.Restored, last.LSN > fork.LSN}, nil
 	}
 	// A restart or a failover adds an epoch and an LSN without changing anything.
-	if epoch, common, ok := v.unchangedSinceFork(ctx, b, at); ok && common.Restored {
-		return Comparison{true, last.LSN > common.LSN || last.Epoch > epoch}, nil
+	if epoch, shared, changed := v.sinceFork(ctx, b, at); shared.Restored {
+		return Comparison{true, changed || last.LSN > shared.LSN || last.Epoch > epoch}, nil
 	}
 	return Comparison{Restored: fork.Restored || !wrote(fork.Writer) && fork.Writer != volumelog.Identity{}, Diverged: true}, ctx.Err()
 }
@@ -74,36 +74,42 @@ func holdsChange(h *volumelog.Header) bool {
 // ownLogWait bounds the reading of the volume's own bucket, which may be lost.
 const ownLogWait = 30 * time.Second
 
-// unchangedSinceFork reads the volume's own log backwards, from the map's position to the newest
-// point that b shares. It returns that point's epoch and fork. ok is false if an object on the way
-// holds a change, or is missing or unreadable.
-func (v *Volume) unchangedSinceFork(ctx context.Context, b objectstore.Bucket, at home.Meta) (epoch uint64, fork volumelog.Fork, ok bool) {
+// sinceFork reads the volume's own log backwards, from the map's position to the newest point that b
+// shares. It returns that point's epoch and fork, or zeros if it finds none. changed is set if an
+// object on the way holds a change, or is missing or unreadable.
+func (v *Volume) sinceFork(ctx context.Context, b objectstore.Bucket, at home.Meta) (epoch uint64, shared volumelog.Fork, changed bool) {
 	ctx, cancel := context.WithTimeout(ctx, ownLogWait)
 	defer cancel()
 	log, err := v.listLog(ctx, at.Position)
 	if err != nil {
-		return 0, fork, false
+		return 0, shared, true
 	}
-	lsn, shared := at.LSN, false // nothing has changed after lsn
+	lsn := at.LSN // unless changed is set, nothing has changed after it
 	for _, p := range slices.Backward(log) {
-		h, err := volumelog.ReadHeader(ctx, v.home.Bucket, v.id, p)
-		if err == nil && h.Kind == volumelog.KindFence {
+		if changed && epoch != 0 {
+			break
+		} else if changed && p.Seq != 0 { // only the shared epoch is still wanted
 			continue
 		}
-		if err == nil && !shared && p.Epoch != epoch {
-			fork, err = volumelog.ReadFork(ctx, b, v.id, p.Epoch, v.ownership().Generation)
-			epoch, shared = p.Epoch, fork.Writer == h.Writer
+		h, err := volumelog.ReadHeader(ctx, v.home.Bucket, v.id, p)
+		if err != nil || h.Kind == volumelog.KindFence {
+			changed = changed || err != nil
+			continue
 		}
-		if err != nil || int64(h.SizeBytes) != at.Size {
-			break
-		} else if shared && lsn <= fork.LSN {
-			return epoch, fork, true
-		} else if h.LastLSN != lsn || holdsChange(h) {
-			break
+		if epoch == 0 {
+			fork, err := volumelog.ReadFork(ctx, b, v.id, p.Epoch, v.ownership().Generation)
+			if err != nil {
+				break
+			} else if fork.Writer == h.Writer {
+				epoch, shared = p.Epoch, fork
+			}
 		}
-		lsn = h.FirstLSN - 1
+		if changed = changed || int64(h.SizeBytes) != at.Size; epoch != 0 && lsn <= shared.LSN {
+			return epoch, shared, changed
+		}
+		changed, lsn = changed || h.LastLSN != lsn || holdsChange(h), h.FirstLSN-1
 	}
-	return 0, fork, false
+	return epoch, shared, true
 }
 
 // listLog returns the positions of the log objects before end, in ascending order.

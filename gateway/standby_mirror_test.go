@@ -229,7 +229,7 @@ func TestOnlyChangedVolumesDiverge(t *testing.T) {
 		}
 		want := []string{}
 		for kind := range changes {
-			want = append(want, kind+"-before", kind+"-after")
+			want = append(want, kind+"-before", kind+"-uploaded", kind+"-after")
 		}
 		for _, name := range append([]string{"idle"}, want...) {
 			createVolume(t, first.Node, api.CreateVolume{Name: name, SizeBytes: 1 << 20, BlockSize: 4096})
@@ -246,8 +246,13 @@ func TestOnlyChangedVolumesDiverge(t *testing.T) {
 		noError(t, errorOf(second.PromoteSite(ctx, api.PromoteSite{Force: true})))
 		toMirror.fault.Store(nil)
 		first.start(first.cfg)
-		time.Sleep(time.Minute)
-		first.restart()
+		for range 3 {
+			time.Sleep(time.Minute)
+			first.restart()
+		}
+		for kind, change := range changes { // in an epoch above that of the promotion
+			change(kind + "-uploaded")
+		}
 		time.Sleep(20 * time.Minute)
 		for kind, change := range changes {
 			change(kind + "-after")
@@ -296,7 +301,9 @@ func TestRestartOfAClusterIsNoDivergence(t *testing.T) {
 	cluster.ok(errorOf(cluster.first.WaitMirror(ctx, "far", api.WaitMirror{})))
 	cluster.ok(errorOf(cluster.first.PublishSite(ctx, api.PublishSite{})))
 	noError(t, errorOf(single.FollowSite(ctx, api.FollowSite{URL: mirror})))
-	noError(t, errorOf(single.PromoteSite(ctx, api.PromoteSite{Force: true})))
+	if p, err := single.PromoteSite(ctx, api.PromoteSite{Force: true}); err != nil || p.Failed > 0 || len(p.Volumes) != len(names) {
+		t.Fatalf("%+v, %v", p, err)
+	}
 	cluster.fill("c", 2) // the restart's objects follow these changes in the log
 	cluster.ok(errorOf(cluster.first.CreateSnapshot(ctx, "d", api.CreateSnapshot{Name: "s"})))
 	for _, name := range names {
