@@ -248,6 +248,7 @@ func (c *conn) logout(p *PDU) {
 		c.loggedOut.Store(true)
 		s.srv.workers.start(func() {
 			s.quiesce(nil)
+			s.loseNexusEarly()
 			respond(c.sayLast)
 			c.linger()
 			s.end(scsi.SessionClosed, true)
@@ -270,6 +271,22 @@ func (c *conn) logout(p *PDU) {
 			respond(c.say)
 		})
 	}
+}
+
+// loseNexusEarly ends the nexus of a session that has logged out, so that its reservation is released
+// before the initiator gets the response. While another connection can bring commands, end does that.
+func (s *session) loseNexusEarly() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.established || s.ended || len(s.conns) > 1 {
+		return
+	}
+	s.established = false
+	s.running++ // a new session with this key waits
+	s.mu.Unlock()
+	s.units.NexusLost(s.nexus, scsi.SessionClosed)
+	s.mu.Lock()
+	s.leaveLocked()
 }
 
 // quiesce aborts the commands of a connection, of all if c is nil, and waits until they have left (ISCSI-75).

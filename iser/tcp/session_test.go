@@ -350,6 +350,16 @@ func TestStagingBudget(t *testing.T) {
 
 // ISCSI-75.
 func TestLogout(t *testing.T) {
+	t.Run("the reservation is released before the response", func(t *testing.T) {
+		r := newRig(t)
+		a, b, reserve6 := r.ready(), r.dial(), []byte{0x16, 0, 0, 0, 0, 0}
+		b.isid[5] = 7
+		b.login()
+		b.tur()
+		a.good(reserve6, 0, nil)
+		a.logout(pdu.CloseSession, 0)
+		b.good(reserve6, 0, nil)
+	})
 	t.Run("session", func(t *testing.T) {
 		r := newRig(t)
 		c := r.ready()
