@@ -98,6 +98,7 @@ func (r *quotaRig) wantResumed(within time.Duration) *tierRig {
 	}
 	r.write(0, 512)
 	succeed(r.t, r.v.Wait(ctx, Object))
+	synctest.Wait() // or collection changes the bucket between the two listings
 	if n := r.used() - r.stored(); n != reserve.MinBytes {
 		r.t.Errorf("the reserve has %d bytes", n)
 	}

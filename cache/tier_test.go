@@ -229,6 +229,8 @@ func TestDataThatFitsIsNeverFetched(t *testing.T) {
 
 		r.fill(10)
 		r.write(4096, 2<<20)
+		synctest.Wait()
+		r.v.tier.Settle(t.Context()) // what still waits for the cache's disk may be lost
 		killed := r.w.crash(r.rng)
 		killed.disk = r.w.disk // the page cache survives the process
 		r.restart(killed)

@@ -23,6 +23,9 @@ func TestHoldsACatalogue(t *testing.T) {
 // unknown field. The cluster tests of each feature cover them.
 var inSettings = map[string]bool{"Volume.CacheNotice": true, "Volume.Pinned": true, "ACL.Previous": true}
 
+// standaloneOnly are the fields that a cluster has no use for.
+var standaloneOnly = map[string]bool{"Volume.Lowered": true}
+
 func holds(t *testing.T, from, to reflect.Type) {
 	for from.Kind() == reflect.Slice || from.Kind() == reflect.Pointer {
 		if to.Kind() != from.Kind() {
@@ -42,7 +45,7 @@ func holds(t *testing.T, from, to reflect.Type) {
 		if f.Anonymous {
 			continue // its fields come, too
 		}
-		if inSettings[from.Name()+"."+f.Name] {
+		if name := from.Name() + "." + f.Name; inSettings[name] || standaloneOnly[name] {
 			continue
 		}
 		other, ok := to.FieldByName(f.Name)

@@ -51,11 +51,10 @@ func TestFailoverIsWarm(t *testing.T) {
 	f.until("no node has dirty data", func() bool {
 		return !slices.ContainsFunc(f.machines, func(m *machine) bool { return at(m).Status().DirtyBytes > 0 })
 	})
-	for _, m := range f.machines { // without this, fetched frames would produce hits too
-		if got, want := at(m).CacheStatus().ResidentBytes, at(owner()).CacheStatus().ResidentBytes; got != want {
-			t.Errorf("node %d caches %d bytes, the owner %d", m.i, got, want)
-		}
-	}
+	f.until("all nodes cache the same", func() bool { // without this, fetched frames would produce hits too
+		want := at(owner()).CacheStatus().ResidentBytes
+		return !slices.ContainsFunc(f.machines, func(m *machine) bool { return at(m).CacheStatus().ResidentBytes != want })
+	})
 	first := owner()
 	first.halt(rng)
 	wantWarm("after a failover")

@@ -112,7 +112,8 @@ func TestPinThatNoLongerFits(t *testing.T) {
 	g.setReadCache("64MiB")
 	g.start().fails(exitFailed, "needs 80 MiB", "volume", "prefetch", "v")
 	wantWords(t, g.try("status", "--check").stderr, "pin_failed")
-	wantWords(t, g.try("doctor").stdout, "pin_failed", "832 MiB needed")
+	wantWords(t, g.try("doctor").stdout, "pin_failed")
+	await(t, "doctor asks for 832 MiB, once the cache's files are allocated", func() bool { return strings.Contains(g.try("doctor").stdout, "832 MiB needed") })
 }
 
 func TestPinnedReplicas(t *testing.T) {
