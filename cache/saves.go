@@ -26,7 +26,7 @@ func saveEach(volumes []*Volume, save func(*Volume) error) error {
 // A save writes whole pages, and random writes change all pages of a map between two segments. So the
 // reclaimer rests after a large save, and the next one releases many segments.
 const (
-	largeSaveBytes     = 1 << 20 // of dirty pages in memory
+	largeSaveBytes     = 1 << 20 // of pages, as they are in memory
 	saveBytesPerSecond = 4 << 20
 	maxSaveRest        = 10 * time.Second
 )
@@ -49,7 +49,7 @@ func (e *Engine) saveMaps(ctx context.Context, all []*Volume, gen uint64) (cover
 	if used, capacity := e.journal.Usage(); time.Now().Before(e.space.nextSave) && used < capacity/2 && !e.pressed() && e.journal.SpillBytes() == 0 {
 		return false, errSaveLater
 	}
-	dirty, errBehind := e.home.Pages.DirtyBytes(), errors.New("behind")
+	before, errBehind := e.home.Pages.WrittenBytes(), errors.New("behind")
 	err = saveEach(behind, func(v *Volume) error {
 		covered, err := v.home.SaveUnless(ctx, v.covers(gen))
 		if err == nil && !covered {
@@ -57,7 +57,7 @@ func (e *Engine) saveMaps(ctx context.Context, all []*Volume, gen uint64) (cover
 		}
 		return err
 	})
-	if saved := dirty - e.home.Pages.DirtyBytes(); saved >= largeSaveBytes {
+	if saved := e.home.Pages.WrittenBytes() - before; saved >= largeSaveBytes {
 		e.space.nextSave = time.Now().Add(min(time.Duration(saved)*time.Second/saveBytesPerSecond, maxSaveRest))
 	}
 	if err == errBehind {

@@ -20,13 +20,18 @@ type syncingStore struct {
 	mu      sync.Mutex
 	syncs   map[time.Time]bool
 	batches int
+	during  func() // if set, runs within each batch
 }
 
 func (s *syncingStore) Apply(id uuid.UUID, b *homemap.Batch) error {
 	s.mu.Lock()
 	s.syncs[time.Now()] = true
 	s.batches++
+	during := s.during
 	s.mu.Unlock()
+	if during != nil {
+		during()
+	}
 	time.Sleep(time.Millisecond)
 	return s.Store.Apply(id, b)
 }
@@ -75,7 +80,8 @@ func TestMapsAreSavedTogether(t *testing.T) {
 	})
 }
 
-// The map has over 1 MiB of pages, and every segment changes all of them.
+// The map has over 1 MiB of pages, and every segment changes all of them. Another volume dirties as
+// many pages during each save, which must not make that save look small.
 func TestRandomWritesSaveTheMapSeldom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pages = 10
@@ -90,9 +96,26 @@ func TestRandomWritesSaveTheMapSeldom(t *testing.T) {
 		cfg := w.config("a", 1)
 		cfg.SizeBytes = pages << 22
 		v := create(t, e, cfg)
-		for off := int64(0); off < cfg.SizeBytes; off += 1024 { // 4096 extents a page
-			succeed(t, v.home.Map.Insert(extent.Extent{Start: uint64(off) / sectorBytes, Sectors: 1, Kind: extent.Data, Loc: extent.Location{Epoch: 1}}))
+		fill := func(v *Volume, from int64) {
+			for off := from; off < from+cfg.SizeBytes; off += 1024 { // 4096 extents a page
+				if err := v.home.Map.Insert(extent.Extent{Start: uint64(off) / sectorBytes, Sectors: 1, Kind: extent.Data, Loc: extent.Location{Epoch: 1}}); err != nil {
+					t.Error(err)
+					return
+				}
+			}
 		}
+		fill(v, 0)
+		large := w.config("b", 2)
+		large.SizeBytes = 2 * cfg.SizeBytes
+		other, filled := create(t, e, large), int64(0)
+		store.mu.Lock()
+		store.during = func() {
+			if filled < large.SizeBytes {
+				filled += cfg.SizeBytes
+				fill(other, filled-cfg.SizeBytes)
+			}
+		}
+		store.mu.Unlock()
 		rng := rand.New(rand.NewPCG(1, 1))
 		store.count()
 		for range 12 * 128 { // 12 segments in 150 ms

@@ -76,6 +76,7 @@ func (m *Map) storePages(b *Batch, list []flushed) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, f := range list {
+		m.cache.wrote.Add(f.p.size)
 		if m.pages[f.p.num] == f.p && f.p.gen == f.gen {
 			m.cleanLocked(f.p)
 		}

@@ -24,6 +24,7 @@ type PageCache struct {
 	limit int64
 	used  atomic.Int64 // bytes of cached pages
 	dirty atomic.Int64 // of these, dirty
+	wrote atomic.Int64 // see WrittenBytes
 
 	mu   sync.Mutex // guards what follows; taken after a Map's mu, never before
 	ring []*page
@@ -79,6 +80,9 @@ func (c *PageCache) Bytes() int64 { return c.used.Load() }
 
 // DirtyBytes is the part of Bytes that the stores do not have yet.
 func (c *PageCache) DirtyBytes() int64 { return c.dirty.Load() }
+
+// WrittenBytes is the total size in memory of all pages written to the stores so far.
+func (c *PageCache) WrittenBytes() int64 { return c.wrote.Load() }
 
 func (c *PageCache) attach(m *Map) {
 	c.mu.Lock()
