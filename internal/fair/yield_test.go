@@ -8,6 +8,7 @@ import (
 )
 
 // On one processor, a goroutine whose descriptor became readable runs within a few yields.
+// There are exceptions, because a thread of the runtime can poll first and then be preempted.
 func TestYieldPollsTheNetwork(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	r, w, err := os.Pipe()
@@ -25,16 +26,20 @@ func TestYieldPollsTheNetwork(t *testing.T) {
 		}
 	}()
 	const messages = 200
-	yields := 0
+	late := 0
 	for sent := int64(1); sent <= messages; sent++ {
 		if _, err := w.Write([]byte{0}); err != nil {
 			t.Fatal(err)
 		}
+		yields := 0
 		for ; received.Load() < sent; yields++ {
 			yield()
 		}
+		if yields > 5 {
+			late++
+		}
 	}
-	if yields > 5*messages {
-		t.Errorf("%d yields for %d messages", yields, messages)
+	if late > messages/10 {
+		t.Errorf("%d of %d messages took over 5 yields", late, messages)
 	}
 }
