@@ -203,15 +203,18 @@ func (u *updater) continues(c *crossing, h *Header) bool {
 	if h.Kind == KindOpen && (len(u.p.tempFences) > 0 || !u.joins(h)) {
 		return false
 	}
-	// A snapshot that has come and gone since the last update may have been collected.
-	kept := func(at Position) bool {
-		has := func(s Snapshot) bool { return s.Position == at }
-		return slices.ContainsFunc(c.manifest.Snapshots.All(), has) || slices.ContainsFunc(u.w.snapshots.All(), has)
+	if !h.replacesMap() && len(h.Snapshots.All()) == 0 {
+		return true
 	}
-	if h.replacesMap() && !kept(h.Snapshots.Base.Position) {
+	// A snapshot that has come and gone since the last update may have been collected.
+	kept := map[Position]bool{}
+	for _, s := range slices.Concat(c.manifest.Snapshots.All(), u.w.snapshots.All()) {
+		kept[s.Position] = true
+	}
+	if h.replacesMap() && !kept[h.Snapshots.Base.Position] {
 		return false
 	}
-	return !slices.ContainsFunc(h.Snapshots.All(), func(s Snapshot) bool { return !kept(s.Position) })
+	return !slices.ContainsFunc(h.Snapshots.All(), func(s Snapshot) bool { return !kept[s.Position] })
 }
 
 // findTempFences returns the temporary fences that an interrupted update has left in the copy, in
