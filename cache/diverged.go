@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
@@ -64,19 +66,44 @@ func isChange(r *destage.Record, t *volumelog.SnapshotTable) bool {
 	return r.IsWrite() || r.Effect != nil && r.Effect.Size > 0
 }
 
-// holdsChange is isChange for a log object, apart from the size. It takes the deletion of an anchor
-// for a change.
-func holdsChange(h *volumelog.Header) bool {
+// editsTable reports whether a log object changes the snapshot table, other than by adding an anchor.
+// It does not say how: an anchor may have expired, or a snapshot may have been deleted.
+func editsTable(h *volumelog.Header) bool {
 	added := func(s volumelog.Snapshot) bool { return s.IsAnchor() && s.LSN == h.LastLSN }
-	return len(h.Extents) > len(h.Sources) || h.Snapshots != nil && !slices.ContainsFunc(h.Snapshots.All(), added)
+	return h.Snapshots != nil && !slices.ContainsFunc(h.Snapshots.All(), added)
+}
+
+// tableAhead reports whether own may have an edit after the LSN fork that other lacks, apart from anchors.
+func tableAhead(own, other *volumelog.SnapshotTable, fork uint64) bool {
+	theirs := map[uuid.UUID]volumelog.Snapshot{}
+	for _, s := range other.Visible() {
+		if s.LSN <= fork {
+			theirs[s.ID] = s
+		}
+	}
+	for _, s := range own.Visible() {
+		t := theirs[s.ID]
+		unknown := func(clone uuid.UUID) bool { return !slices.Contains(t.Clones, clone) }
+		if s.LSN > fork || slices.ContainsFunc(s.Clones, unknown) {
+			return true
+		} else if !s.Deleted {
+			delete(theirs, s.ID)
+		}
+	}
+	for _, t := range theirs {
+		if !t.Deleted {
+			return true
+		}
+	}
+	return own.Value().Base.LSN > fork || own.Value().History != other.Value().History
 }
 
 // ownLogWait bounds the reading of the volume's own bucket, which may be lost.
 const ownLogWait = 30 * time.Second
 
 // sinceFork reads the volume's own log backwards, from the map's position to the newest point that b
-// shares. It returns that point's epoch and fork, or zeros if it finds none. changed is set if an
-// object on the way holds a change, or is missing or unreadable.
+// shares. It returns that point's epoch and fork, or zeros if it finds none. changed is set if the
+// objects on the way hold a change that b lacks, or one is missing or unreadable.
 func (v *Volume) sinceFork(ctx context.Context, b objectstore.Bucket, at home.Meta) (epoch uint64, shared volumelog.Fork, changed bool) {
 	ctx, cancel := context.WithTimeout(ctx, ownLogWait)
 	defer cancel()
@@ -84,7 +111,7 @@ func (v *Volume) sinceFork(ctx context.Context, b objectstore.Bucket, at home.Me
 	if err != nil {
 		return 0, shared, true
 	}
-	lsn := at.LSN // unless changed is set, nothing has changed after it
+	lsn, edited := at.LSN, false // unless changed is set, only the table has changed after lsn
 	for _, p := range slices.Backward(log) {
 		if changed && epoch != 0 {
 			break
@@ -105,9 +132,14 @@ func (v *Volume) sinceFork(ctx context.Context, b objectstore.Bucket, at home.Me
 			}
 		}
 		if changed = changed || int64(h.SizeBytes) != at.Size; epoch != 0 && lsn <= shared.LSN {
+			if edited && !changed {
+				other, err := volumelog.ReadSnapshotTable(ctx, b, v.id, nil)
+				changed = err != nil || tableAhead(at.Snapshots, other, shared.LSN)
+			}
 			return epoch, shared, changed
 		}
-		changed, lsn = changed || h.LastLSN != lsn || holdsChange(h), h.FirstLSN-1
+		changed = changed || h.LastLSN != lsn || len(h.Extents) > len(h.Sources)
+		lsn, edited = h.FirstLSN-1, edited || editsTable(h)
 	}
 	return epoch, shared, true
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -224,3 +226,47 @@ func TestCompareWithAnotherSite(t *testing.T) {
 		})
 	}
 }
+
+func TestCompareSnapshotTables(t *testing.T) {
+	for name, c := range map[string]struct {
+		here, there func(r *familyRig, v *Volume)
+		diverged    bool
+	}{
+		"anchors expire":        {},
+		"a snapshot there":      {there: func(r *familyRig, v *Volume) { r.snapshot(v, "new") }},
+		"a deletion there":      {there: deleteS},
+		"a deletion at both":    {here: deleteS, there: deleteS},
+		"a deletion here":       {here: deleteS, diverged: true},
+		"a snapshot here":       {here: func(r *familyRig, v *Volume) { r.snapshot(v, "new") }, diverged: true},
+		"a clone here":          {here: func(r *familyRig, v *Volume) { r.clone(v, 2) }, diverged: true},
+		"a rollback here":       {here: func(r *familyRig, v *Volume) { succeed(r.t, v.Rollback(r.t.Context(), "s")) }, diverged: true},
+		"a longer history here": {here: func(r *familyRig, v *Volume) { succeed(r.t, v.SetHistory(r.t.Context(), 2*time.Minute)) }, diverged: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newStandbySite(t, newWorld()) // with the default grace period: a collected log counts as a change
+			r.v = create(t, r.e, r.config(1))
+			r.snapshot(r.v, "s")
+			succeed(t, r.v.SetHistory(t.Context(), time.Minute))
+			r.upload(r.v, "b")
+			time.Sleep(10 * time.Second)
+			before, mirror := r.v.History().Start, copyOfBucket(t, r.w.bucket)
+			site := standbyOf(t, mirror)
+			if v := site.restore(1); c.there != nil {
+				c.there(site, v)
+				succeed(t, v.Wait(t.Context(), Object))
+			}
+			if c.here != nil {
+				c.here(r, r.v)
+			}
+			time.Sleep(3 * time.Minute)
+			if !r.v.History().Start.After(before) {
+				t.Fatalf("%s: no anchor has expired", name)
+			}
+			if got, err := r.v.Compare(t.Context(), mirror); got != (Comparison{true, c.diverged}) || err != nil {
+				t.Errorf("%s: %+v, %v", name, got, err)
+			}
+		})
+	}
+}
+
+func deleteS(r *familyRig, v *Volume) { succeed(r.t, v.DeleteSnapshot(r.t.Context(), "s")) }
