@@ -41,11 +41,13 @@ func checkBucket(ctx context.Context, c config.Bucket) (f Finding, skew time.Dur
 	}
 	switch {
 	case err != nil:
-		detail := location.Explain(err)
-		if class := objectstore.Classify(err); class != objectstore.ClassTransient && class != objectstore.ClassDenied {
+		detail, remedy := location.Explain(err), strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)
+		if class := objectstore.Classify(err); class == objectstore.ClassDenied {
+			remedy += "; doctor uses its own environment, so run it with the gateway's credentials"
+		} else if class != objectstore.ClassTransient {
 			detail += ": " + err.Error() // it names the step of the probe that the store fails
 		}
-		return Finding{"bucket", Failed, detail, strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)}, 0
+		return Finding{"bucket", Failed, detail, remedy}, 0
 	case single:
 		return Finding{"bucket", Warning, api.ReadableURLs(c.URL) + " has no conditional writes", "make sure that no other gateway can write to it"}, found.Clock
 	}

@@ -51,6 +51,7 @@ func TestDeniedBucket(t *testing.T) {
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
 	f, _ := checkBucket(t.Context(), config.Bucket{URL: "s3://bucket?endpoint=" + store.URL})
 	expect(t, Failed, "403", f)
+	expect(t, Failed, "the gateway's credentials", f)
 }
 
 func TestThresholds(t *testing.T) {
