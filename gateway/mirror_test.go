@@ -314,6 +314,28 @@ func TestMirrorHasItsOwnCredentials(t *testing.T) {
 	}
 }
 
+func TestMirrorStaysUntilTheNodeHasItsCredentials(t *testing.T) {
+	ctx, store := t.Context(), s3test.New(t, s3test.Versitygw)
+	noError(t, store.CreateBucket(ctx, "second"))
+	keys, cfg := store.Credentials(), testConfig(t)
+	t.Setenv("AWS_ACCESS_KEY_ID", keys.AccessKeyID)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "that of the first bucket")
+	n := startNode(t, cfg)
+	createVolume(t, n, lettered)
+	m, err := n.AddMirror(ctx, api.AddMirror{Name: "second", URL: store.URL("second", "p"), ChangeMirror: api.ChangeMirror{
+		Credentials: &api.MirrorCredentials{AccessKeyID: keys.AccessKeyID, SecretAccessKey: keys.SecretAccessKey},
+	}})
+	noError(t, err)
+	waitMirror(t, n)
+	noError(t, errorOf(n.SwitchToMirror(ctx, "second", api.SwitchToMirror{})))
+	stopNode(t, n)
+	cfg.Bucket.URL = m.URL
+	n = startNode(t, cfg)
+	wantCode(t, n.RemoveMirror(ctx, "second"), api.CodeConflict, "does not work without its credentials")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", keys.SecretAccessKey)
+	noError(t, n.RemoveMirror(ctx, "second"))
+}
+
 func TestMirrorFollowsARepoint(t *testing.T) {
 	t.Parallel()
 	ctx, n := t.Context(), startNode(t, testConfig(t))

@@ -246,6 +246,9 @@ func (a *Service) ChangeMirror(ctx context.Context, name string, r api.ChangeMir
 
 // RemoveMirror implements api.MirrorService.
 func (a *Service) RemoveMirror(ctx context.Context, name string) error {
+	if err := a.checkOwnCredentials(ctx, name); err != nil {
+		return err
+	}
 	var removed catalog.Mirror
 	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
 		entry, err := findMirror(s, name)
@@ -259,7 +262,8 @@ func (a *Service) RemoveMirror(ctx context.Context, name string) error {
 			return conflict("mirror %s has replaced the configured bucket: first set bucket.url to %s on every node, give each its credentials, and restart", name, home)
 		}
 		if removed.URL != a.opt.Buckets.Main && len(removed.AccessKey) > 0 && slices.ContainsFunc(s.Volumes, func(v catalog.Volume) bool { return v.Bucket == removed.URL }) {
-			return conflict("volumes live in mirror %s and need its credentials: move or delete them first", name)
+			return conflict("volumes live in mirror %s and need its credentials: first set bucket.url to %s on every node, give each its credentials, and restart; "+
+				"or move or delete the volumes", name, removed.URL)
 		}
 		return nil
 	}); err != nil {
@@ -270,6 +274,19 @@ func (a *Service) RemoveMirror(ctx context.Context, name string) error {
 	if !removed.Switched {
 		a.abandonStandby(ctx, &removed)
 		a.dropRecords(ctx, &removed)
+	}
+	return nil
+}
+
+// checkOwnCredentials refuses to drop a mirror's keys while the configured bucket works only with them.
+func (a *Service) checkOwnCredentials(ctx context.Context, name string) error {
+	state := a.opt.Catalog.State()
+	entry := state.Mirror(name)
+	if entry == nil || entry.URL != a.opt.Buckets.Main || len(entry.AccessKey) == 0 {
+		return nil
+	}
+	if err := a.probeMirror(ctx, &catalog.Mirror{Name: name, URL: entry.URL}, false); err != nil {
+		return conflict("mirror %s is kept, because the configured bucket does not work without its credentials: %v", name, err)
 	}
 	return nil
 }
