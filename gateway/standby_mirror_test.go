@@ -330,3 +330,47 @@ func TestRestartOfAClusterIsNoDivergence(t *testing.T) {
 	cluster.fill("b", 2)
 	wantCode(t, errorOf(cluster.first.FollowSite(ctx, api.FollowSite{URL: mirror})), api.CodeConflict, "of volumes b, c and d have diverged")
 }
+
+// The steps of the manual after a promotion in a mirror leave every volume mirrored.
+func TestMirroringResumesAfterAPromotionInAMirror(t *testing.T) {
+	for name, created := range map[string][]string{"empty first bucket": nil, "new volume": {"new"}} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, func(t *testing.T) {
+				first, _, second := mirroredPair(t)
+				ctx := t.Context()
+				noError(t, errorOf(first.HandOverSite(ctx, api.HandOverSite{To: "far"})))
+				second.promote()
+				noError(t, errorOf(second.HandOverSite(ctx, api.HandOverSite{})))
+				first.promote()
+				create := func(name string) {
+					createVolume(t, first.Node, api.CreateVolume{Name: name, SizeBytes: 1 << 20, BlockSize: 4096, Encrypt: true})
+					first.write(name, 'a')
+				}
+				for _, name := range created { // in the first bucket
+					create(name)
+				}
+
+				noError(t, errorOf(first.SwitchToMirror(ctx, "far", api.SwitchToMirror{})))
+				third := newSimSite(t, objectstore.NewMem())
+				noError(t, errorOf(first.AddMirror(ctx, api.AddMirror{Name: "third", URL: third.link.url})))
+				create("later")
+				noError(t, errorOf(first.WaitMirror(ctx, "third", api.WaitMirror{})))
+				time.Sleep(time.Minute)
+
+				all := append([]string{"v0", "v1", "later"}, created...)
+				for _, code := range []api.ProblemCode{api.ProblemMirrorBehind, api.ProblemWeakPolicy} {
+					if p := problemOf(t, first.Node, code); p != nil {
+						t.Errorf("%+v", p)
+					}
+				}
+				if s := second.status(); s.TotalVolumes != len(all) || s.Behind != "" || s.Unfenced != "" {
+					t.Errorf("the standby: %+v", s)
+				}
+				for _, name := range all {
+					noError(t, errorOf(third.RestoreVolume(ctx, api.RestoreVolume{From: third.link.url, Volume: name})))
+					third.holds(name, 'a')
+				}
+			})
+		})
+	}
+}
