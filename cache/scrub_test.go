@@ -96,6 +96,58 @@ func TestScrubChecksSnapshots(t *testing.T) {
 	})
 }
 
+func TestSnapshotDamageOutlivesItsOwner(t *testing.T) {
+	for _, ending := range []string{"repair", "deletion"} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld()
+			verify := func(v *Volume) {
+				_, err := v.Verify(t.Context())
+				succeed(t, err)
+			}
+			restart := func(f func(*Volume)) {
+				e := w.openScrubbed(t, nil)
+				defer closeEngine(t, e)
+				v, err := e.Volume(t.Context(), w.config("a", 1))
+				succeed(t, err)
+				time.Sleep(time.Second)
+				f(v)
+			}
+			want := func(damaged int, when string) func(*Volume) {
+				return func(v *Volume) {
+					if got := v.SnapshotSummary().Damaged; got != damaged {
+						t.Errorf("%d damaged snapshots after %s", got, when)
+					}
+				}
+			}
+			e := w.openScrubbed(t, nil)
+			v := create(t, e, w.config("a", 1))
+			putObject(t, v, 0, 1)
+			_, err := v.CreateSnapshot(t.Context(), "s", SnapshotOptions{})
+			succeed(t, err)
+			putObject(t, v, 0, 2)
+			repair := w.breakObject(t, w.dataKey(1), "corrupt")
+			verify(v)
+			closeEngine(t, e)
+
+			combine(t, w, w, w).restoreElsewhere(t, want(1, "a restore"))
+			restart(func(v *Volume) {
+				want(1, "a restart")(v)
+				if ending == "repair" {
+					repair()
+				} else {
+					succeed(t, v.DeleteSnapshot(t.Context(), "s"))
+					succeed(t, v.e.Drain(t.Context()))
+				}
+				verify(v)
+			})
+			restart(want(0, "the "+ending))
+			if d, err := volumelog.ReadDamage(t.Context(), w.bucket, v.id); err != nil || !d.Past.Empty() {
+				t.Errorf("recorded after the %s: %+v, %v", ending, d, err)
+			}
+		})
+	}
+}
+
 func TestScrubReplacesACheckpointThatNeedsALostObject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()

@@ -71,8 +71,7 @@ func (v *Volume) HistoryLog(ctx context.Context) (volumelog.HistoryLog, error) {
 // HistoryGap is a period of the history whose states need a damaged object.
 type HistoryGap = integrity.HistoryGap
 
-// HistoryGaps returns the gaps that the scrub or Verify has found since the volume was opened on this
-// node, oldest first. It does no I/O.
+// HistoryGaps returns the gaps that the scrub or Verify has found, oldest first. It does no I/O.
 func (v *Volume) HistoryGaps() []HistoryGap {
 	return v.integrity.HistoryGaps(v.home.At().Snapshots.Anchors())
 }

@@ -9,11 +9,12 @@ import (
 
 // SnapshotSummary counts a volume's snapshots.
 type SnapshotSummary struct {
-	Count      int // without deleted ones
-	Clones     int // including those of deleted snapshots
-	Damaged    int
-	Latest     string
-	LatestTime time.Time
+	Count       int // without deleted ones
+	Clones      int // including those of deleted snapshots
+	Damaged     int
+	HistoryGaps int // see Volume.HistoryGaps
+	Latest      string
+	LatestTime  time.Time
 }
 
 // SnapshotSummary summarizes Snapshots without copying them, for callers that poll every volume.
@@ -21,6 +22,9 @@ func (v *Volume) SnapshotSummary() (sum SnapshotSummary) {
 	all := v.snapshotTable().All()
 	for i := range all {
 		s := &all[i]
+		if s.IsAnchor() && v.integrity.GapAfter(*s).Reason != "" {
+			sum.HistoryGaps++
+		}
 		if sum.Clones += len(s.Clones); s.Deleted || s.IsAnchor() {
 			continue
 		}

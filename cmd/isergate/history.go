@@ -70,6 +70,9 @@ func windowOf(h api.HistoryWindow) string {
 	if h.Start.IsZero() {
 		text = formatSeconds(h.Seconds) + "; not in the bucket yet"
 	}
+	if h.Gaps > 0 {
+		text += "; " + units.Count(h.Gaps, "gap")
+	}
 	if h.ClockStepped {
 		text += "; the clock was stepped, so some times are out of order"
 	}

@@ -20,6 +20,8 @@ type HistoryWindow struct {
 	End     time.Time `json:"end,omitzero"`   // the owner's clock now; in a bucket, the time of the last write
 	// ClockStepped says that times in the window are out of order, or in the future.
 	ClockStepped bool `json:"clock_stepped,omitempty"`
+	// Gaps counts the known gaps, in a Volume. Timeline.Gaps lists them.
+	Gaps int `json:"gaps,omitempty"`
 }
 
 // Timeline describes a volume's history.

@@ -192,12 +192,17 @@ func (r *rig) restore(b objectstore.Bucket, id uuid.UUID, o cache.RestoreOptions
 // rehearse is restore from a copy of the mirror.
 func (r *rig) rehearse(id uuid.UUID, o cache.RestoreOptions) *cache.Volume {
 	r.t.Helper()
+	return r.restore(r.copyOf(r.second), id, o)
+}
+
+func (r *rig) copyOf(source objectstore.Bucket) objectstore.Bucket {
+	r.t.Helper()
 	b := objectstore.NewMem()
-	for _, key := range r.list(r.second, "") {
-		body, err := r.second.Get(r.ctx, key, 1<<30)
+	for _, key := range r.list(source, "") {
+		body, err := source.Get(r.ctx, key, 1<<30)
 		r.must(errors.Join(err, b.PutIfAbsent(r.ctx, key, body)))
 	}
-	return r.restore(b, id, o)
+	return b
 }
 
 func (r *rig) list(b objectstore.Bucket, prefix string) (keys []string) {

@@ -301,9 +301,16 @@ func TestHistoryGapIsReported(t *testing.T) {
 		if found, err := v.Verify(r.ctx); err != nil || len(found.DamagedSnapshots) != 1 {
 			t.Errorf("verification: %+v, %v", found, err)
 		}
+		succeeding := func() *cache.Volume { return r.restore(r.copyOf(r.first), v.ID(), cache.RestoreOptions{}) }
+		sameGap := func(a, b cache.HistoryGap) bool {
+			return a.From.Equal(b.From) && a.To.Equal(b.To) && a.Reason == b.Reason
+		}
+		if next := succeeding(); !slices.EqualFunc(next.HistoryGaps(), gaps, sameGap) || next.SnapshotSummary().HistoryGaps != 1 {
+			t.Errorf("the next owner knows of %+v", next.HistoryGaps())
+		}
 		r.start()
 		time.Sleep(2 * scrubEvery)
-		if gaps := v.HistoryGaps(); len(gaps) > 0 {
+		if gaps := append(v.HistoryGaps(), succeeding().HistoryGaps()...); len(gaps) > 0 {
 			t.Errorf("gaps after the repair: %+v", gaps)
 		}
 		r.wantPast(v, at, content)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -32,14 +33,37 @@ type KnownDamage struct {
 	Objects map[Position]bool
 	// Log describes damage that cuts a restore short until a checkpoint follows it.
 	Log string
+	// Past does not affect the volume's present state.
+	Past PastDamage
 }
 
-func (d KnownDamage) empty() bool { return len(d.Objects) == 0 && d.Log == "" }
+func (d KnownDamage) empty() bool { return len(d.Objects) == 0 && d.Log == "" && d.Past.Empty() }
+
+// PastDamage is what is wrong with a volume's snapshots and its history.
+type PastDamage struct {
+	Snapshots map[uuid.UUID]string `json:"snapshots,omitempty"` // the first fault of each
+	Gaps      map[uuid.UUID]LogGap `json:"gaps,omitempty"`      // by the anchor that they follow
+}
+
+// LogGap is the first object after an anchor that cannot be read.
+type LogGap struct {
+	Lost Position  `json:"lost"`
+	From time.Time `json:"from"` // of the last state before it
+}
+
+// Empty reports whether there is no damage.
+func (d PastDamage) Empty() bool { return len(d.Snapshots)+len(d.Gaps) == 0 }
+
+// Equal reports whether both name the same faults.
+func (d PastDamage) Equal(o PastDamage) bool {
+	return maps.Equal(d.Snapshots, o.Snapshots) && maps.EqualFunc(d.Gaps, o.Gaps, func(a, b LogGap) bool { return a.Lost == b.Lost })
+}
 
 type damageRecord struct {
 	Damaged  []Position `json:"damaged,omitempty"`
 	Accepted []Position `json:"accepted,omitempty"`
 	Log      string     `json:"log,omitempty"`
+	PastDamage
 }
 
 // storedDamage is one listing of a volume's damage records and markers.
@@ -70,7 +94,7 @@ func readDamage(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (s stor
 		if err := readRecord(ctx, b, damagePrefix(id)+s.newest.path(), magicDamage, &r); err != nil {
 			return err
 		}
-		s.record = KnownDamage{Objects: map[Position]bool{}, Log: r.Log}
+		s.record = KnownDamage{Objects: map[Position]bool{}, Log: r.Log, Past: r.PastDamage}
 		for i, p := range slices.Concat(r.Damaged, r.Accepted) {
 			s.record.Objects[p] = i >= len(r.Damaged)
 		}
@@ -88,7 +112,7 @@ func ReadDamage(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (KnownD
 	if err != nil {
 		return KnownDamage{}, err
 	}
-	d := KnownDamage{Objects: s.markers, Log: s.record.Log}
+	d := KnownDamage{Objects: s.markers, Log: s.record.Log, Past: s.record.Past}
 	if !s.newest.IsZero() {
 		for p := range d.Objects {
 			d.Objects[p] = false
@@ -108,9 +132,9 @@ func (w *Writer) PutDamage(ctx context.Context, d KnownDamage) error {
 		return err
 	}
 	var obsolete []string
-	same := maps.Equal(d.Objects, s.record.Objects) && d.Log == s.record.Log
+	same := maps.Equal(d.Objects, s.record.Objects) && d.Log == s.record.Log && d.Past.Equal(s.record.Past)
 	if !same || !d.empty() && s.newest.Epoch < w.epoch {
-		r := damageRecord{Log: d.Log}
+		r := damageRecord{Log: d.Log, PastDamage: d.Past}
 		for p, accepted := range d.Objects {
 			if accepted {
 				r.Accepted = append(r.Accepted, p)

@@ -40,7 +40,8 @@ func TestDamageRecordAndOlderMarkers(t *testing.T) {
 
 func FuzzDamageRecord(f *testing.F) {
 	id := uuid.UUID{1}
-	body, err := encodeRecord(magicDamage, damageRecord{Damaged: []Position{{1, 1}}, Accepted: []Position{{1, 2}}, Log: "gap"})
+	past := PastDamage{Snapshots: map[uuid.UUID]string{id: "lost"}, Gaps: map[uuid.UUID]LogGap{id: {Lost: Position{1, 3}}}}
+	body, err := encodeRecord(magicDamage, damageRecord{Damaged: []Position{{1, 1}}, Accepted: []Position{{1, 2}}, Log: "gap", PastDamage: past})
 	noError(f, err)
 	f.Add(body)
 	f.Fuzz(func(t *testing.T, body []byte) {

@@ -78,13 +78,13 @@ type Checker struct {
 
 	needsObject atomic.Bool  // see SetNeedsObject
 	waiters     atomic.Int32 // in AwaitBridge
-	snapshots   sync.Map     // a damaged snapshot's UUID to the reason
-	gaps        sync.Map     // an anchor's UUID to the HistoryGap after it
+	past        pastState
 }
 
 // New returns the checker of a volume, with the damage that earlier runs have found.
 func New(env *work.Env, host Host, h *home.Home, d *destage.Destager, node *Node) *Checker {
 	c := &Checker{env: env, host: host, home: h, destage: d, node: node, recording: make(work.Turnstile, 1)}
+	c.past.known = union()
 	c.load()
 	return c
 }

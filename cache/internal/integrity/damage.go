@@ -172,7 +172,8 @@ func (c *Checker) Inherit(ctx context.Context, w *volumelog.Writer, replayed boo
 		c.update(func(s *Damage) { s.Log = cmp.Or(s.Log, found.Log) })
 	}
 	c.noteDamaged(found.Objects)
-	if w == nil || found.Log == "" && c.Damage().empty() {
+	c.past.inherit(found.Past)
+	if w == nil || found.Log == "" && c.Damage().empty() && c.past.clone().Empty() {
 		return nil
 	}
 	return c.recordDamageWith(ctx, w, nil)
@@ -190,16 +191,24 @@ func (c *Checker) recordDamage(ctx context.Context, accepted map[volumelog.Posit
 	return c.ExplainFenced(ctx, c.recordDamageWith(ctx, w, accepted))
 }
 
+// tryRecordDamage is recordDamage for a check, whose result counts even if the store refuses the record.
+func (c *Checker) tryRecordDamage(ctx context.Context) {
+	if err := c.recordDamage(ctx, nil); err != nil && ctx.Err() == nil {
+		c.env.Log.Warn("cannot record the known damage in the bucket", "err", err)
+	}
+}
+
 func (c *Checker) recordDamageWith(ctx context.Context, w *volumelog.Writer, accepted map[volumelog.Position]bool) error {
 	return c.recording.Do(ctx, func() error {
 		s := c.Damage()
-		d := volumelog.KnownDamage{Objects: map[volumelog.Position]bool{}, Log: s.Log}
+		d := volumelog.KnownDamage{Objects: map[volumelog.Position]bool{}, Log: s.Log, Past: c.past.clone()}
 		for _, o := range s.Objects {
 			d.Objects[o.Position] = o.Accepted || accepted[o.Position]
 		}
 		err := w.PutDamage(ctx, d)
 		if err == nil {
 			c.noteDamaged(accepted)
+			c.past.noteRecorded(d.Past)
 		}
 		return err
 	})

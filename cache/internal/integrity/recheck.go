@@ -116,9 +116,7 @@ func (c *Checker) reconcileDamage(ctx context.Context, repaired func(damagedData
 			s.Log = cmp.Or(s.Log, "the log has a gap, and no checkpoint follows it yet")
 		}
 	})
-	if err := c.recordDamage(ctx, nil); err != nil && ctx.Err() == nil {
-		c.env.Log.Warn("cannot record the known damage in the bucket", "err", err)
-	}
+	c.tryRecordDamage(ctx)
 	return remaining, nil
 }
 

@@ -108,10 +108,16 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 	if c.node.Mirrors != nil {
 		c.node.Mirrors.Scrub(c.home.Bucket.URL(), c.env.ID, (&scrubShare{node: c.node, pass: pass}).has)
 	}
-	if err := c.scrubSnapshots(ctx, share, check); err != nil {
+	return c.scrubPast(ctx, stored, share, good)
+}
+
+// scrubPast checks the snapshots and the history.
+func (c *Checker) scrubPast(ctx context.Context, stored home.Meta, share *scrubShare, good map[volumelog.Position]bool) error {
+	defer c.recordPast(ctx)
+	if err := c.scrubSnapshots(ctx, share, c.scrubOnce(ctx, share, good)); err != nil {
 		return err
 	}
-	_, err = c.checkHistory(ctx, stored, share, good)
+	_, err := c.checkHistory(ctx, stored, share, good)
 	return err
 }
 
@@ -127,13 +133,8 @@ func (c *Checker) scrubOnce(ctx context.Context, share *scrubShare, good map[vol
 
 // FindLostSnapshots records the snapshots and the parts of the history whose objects are not listed.
 func (c *Checker) FindLostSnapshots(ctx context.Context) error {
-	stored, good := c.home.At(), map[volumelog.Position]bool{}
 	share := &scrubShare{node: c.node, empty: true, Inventory: volumelog.Inventory{Bucket: c.home.Bucket}}
-	if err := c.scrubSnapshots(ctx, share, c.scrubOnce(ctx, share, good)); err != nil {
-		return err
-	}
-	_, err := c.checkHistory(ctx, stored, share, good)
-	return err
+	return c.scrubPast(ctx, c.home.At(), share, map[volumelog.Position]bool{})
 }
 
 // scrubShare is what one pass reads. Of the rest it checks that the inventory lists it.

@@ -18,10 +18,8 @@ type DamagedSnapshot struct{ Name, Reason string }
 
 // SnapshotDamage returns what a verification or scrub has found wrong with a snapshot, or "".
 func (c *Checker) SnapshotDamage(id uuid.UUID) string {
-	if reason, found := c.snapshots.Load(id); found {
-		return reason.(string)
-	}
-	return ""
+	fault, _ := c.past.at(id)
+	return fault
 }
 
 // verifySnapshots reads the maps of the snapshots, and checks their objects with intact.
@@ -34,10 +32,10 @@ func (c *Checker) verifySnapshots(ctx context.Context, inFull bool, intact func(
 			return nil, err
 		}
 		if err == nil && inFull {
-			c.snapshots.Delete(s.ID)
+			c.past.change(func(d volumelog.PastDamage) { delete(d.Snapshots, s.ID) })
 		}
 		if err != nil && c.hasSnapshot(s.ID) {
-			c.snapshots.Store(s.ID, err.Error())
+			c.past.change(func(d volumelog.PastDamage) { d.Snapshots[s.ID] = err.Error() })
 			damaged = append(damaged, DamagedSnapshot{s.Name, err.Error()})
 			remedy := "delete the snapshot"
 			if s.IsAnchor() {

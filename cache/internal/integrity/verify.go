@@ -66,6 +66,7 @@ func (c *Checker) Verify(ctx context.Context) (result Verification, err error) {
 			_, damaged := bad[p]
 			good[p] = !damaged
 		}
+		defer c.recordPast(ctx)
 		result.DamagedSnapshots, err = c.verifySnapshots(ctx, true, func(p volumelog.Position) (ok bool, err error) {
 			if _, checked := good[p]; !checked {
 				result.Objects++

@@ -130,7 +130,7 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		RPOSeconds: v.Forecast.RPOSeconds, FullInSeconds: v.Forecast.FullInSeconds, WritersSlowed: v.WritersSlowed,
 		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
 		BucketFullSince: v.BucketFullSince, PinError: v.Cache.PinError, DestageStalled: v.DestageStalled,
-		DamagedSnapshots: v.Snapshots.Damaged, Mirrors: v.Mirrors, RecoveryPoint: v.RecoveryPoint,
+		DamagedSnapshots: v.Snapshots.Damaged, HistoryGaps: v.History.Gaps, Mirrors: v.Mirrors, RecoveryPoint: v.RecoveryPoint,
 		Protected: v.Protected, Trashed: v.Trash != nil, Load: v.Load, StoredBytes: v.Storage.StoredBytes,
 	}
 	if v.OldestDirty != nil {

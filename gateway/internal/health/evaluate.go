@@ -74,6 +74,7 @@ func Evaluate(in Input) []api.Problem {
 		e.copies(v, s)
 		e.volume(v, s)
 	}
+	e.leftOut(summaries)
 	if in.WebhookError != "" {
 		f, _ := e.problem(api.ProblemWebhookFailing, "")
 		f.Summary, f.Detail = "The webhook is not receiving messages, so problems go unannounced.", in.WebhookError
@@ -436,6 +437,10 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 	} else if s.DamagedSnapshots > 0 {
 		e.add(api.ProblemBucketDamaged, "snapshots", v.Name, "", advice{
 			"A snapshot of %s is damaged.", "Restore its objects from a copy of the bucket, or delete the snapshot.", "volume verify NAME",
+		}).Severity = api.SeverityWarning
+	} else if s.HistoryGaps > 0 {
+		e.add(api.ProblemBucketDamaged, "history", v.Name, "", advice{
+			"The history of %s has a gap.", "Restore its objects from a copy of the bucket, or shorten the history to exclude the gap.", "volume history NAME",
 		}).Severity = api.SeverityWarning
 	}
 	e.mirrors(s)

@@ -54,6 +54,19 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 		"an owner that is silent about its volumes": {
 			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.Stale = true }, want: "warning volume_not_served:unreported", survives: "1 node failure",
 		},
+		"a bucket that the mirror does not copy": {
+			site: func(in *Input) {
+				other := in.Volumes[0]
+				other.Name, other.UUID, other.Bucket = "other", "other", "s3://other"
+				s := in.Overview.Volumes[0]
+				s.Name, s.UUID, s.Mirrors = "other", "other", []api.VolumeMirror{{Name: "m", State: api.MirrorCurrent}}
+				in.Volumes, in.Overview.Volumes = append(in.Volumes, other), append(in.Overview.Volumes, s)
+			},
+			want: "notice weak_policy:unmirrored", survives: "1 node failure",
+		},
+		"a gap in the history": {
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.HistoryGaps = 1 }, want: "warning bucket_damaged:history", survives: "1 node failure",
+		},
 		"a replica that is behind": {
 			volume: func(v *api.Volume, _ *api.VolumeSummary) { v.Replicas[2].InSync = false }, want: "warning too_few_copies", survives: "none",
 		},

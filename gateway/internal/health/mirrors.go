@@ -31,3 +31,22 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 		}
 	}
 }
+
+// leftOut finds the volumes that no mirror copies, at a site that mirrors others.
+func (e *evaluation) leftOut(summaries map[string]*api.VolumeSummary) {
+	mirrored := map[string]bool{} // by bucket
+	for i := range e.Volumes {
+		if s := summaries[e.Volumes[i].UUID]; s != nil && len(s.Mirrors) > 0 {
+			mirrored[e.Volumes[i].Bucket] = true
+		}
+	}
+	for i := 0; i < len(e.Volumes) && len(mirrored) > 0; i++ {
+		v := &e.Volumes[i]
+		if s := summaries[v.UUID]; s != nil && !s.Stale && s.State == "available" && !mirrored[v.Bucket] {
+			e.add(api.ProblemWeakPolicy, "unmirrored", v.Name, "", advice{
+				"No mirror copies the bucket of %s, although this site has mirrors.",
+				"Add a mirror of that bucket, move its volumes to a mirrored one, or dismiss this notice.", "mirror add NAME URL --from BUCKET",
+			})
+		}
+	}
+}

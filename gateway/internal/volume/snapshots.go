@@ -178,6 +178,7 @@ func (v *Volume) describeSnapshots(state *catalog.State, out *api.Volume) {
 	}
 	out.History = APIHistory(engine.History(), time.Now())
 	s := engine.SnapshotSummary()
+	out.History.Gaps = s.HistoryGaps
 	if out.Snapshots = (api.VolumeSnapshots{Count: s.Count, Clones: s.Clones, Damaged: s.Damaged, Latest: s.Latest}); s.Count > 0 {
 		out.Snapshots.LatestTime = utc(s.LatestTime)
 	}

@@ -4,9 +4,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 )
 
-// The dashboard shows a current, a failing and a diverged mirror, a history, and a standby site.
+// The dashboard shows a current, a failing and a diverged mirror, a history with and without a gap, and a standby site.
 func TestDashboardRecovery(t *testing.T) {
 	if os.Getenv("ISERGATE_LONG") != "1" {
 		t.Skip("only with ISERGATE_LONG=1")
@@ -14,7 +15,7 @@ func TestDashboardRecovery(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io")
 	needBrowser(t)
-	sites := map[string]*gatewayProcess{"active": newGateway(t, "--open"), "standby": newGateway(t)}
+	sites := map[string]*gatewayProcess{"active": newGateway(t, "--open"), "standby": newGateway(t), "damaged": newGateway(t, "--open")}
 	for _, g := range sites {
 		g.configure("dashboard: {listen: '127.0.0.1:0'}").start()
 	}
@@ -38,5 +39,24 @@ func TestDashboardRecovery(t *testing.T) {
 	}
 	g.writeNoise(2)
 	g.run("mirror", "wait", "good")
+	loseSomeHistory(t, sites["damaged"])
 	startScript(t, "recovery.test.ts").serve(func(_, site string) string { return strings.TrimSpace(sites[site].run("dashboard")) })
+}
+
+// loseSomeHistory makes volume db, whose history has a gap that a restart has not made it forget.
+func loseSomeHistory(t *testing.T, g *gatewayProcess) {
+	g.run("volume", "create", "db", "--size", "1MiB", "--target", target, "--flush", "object")
+	g.run("volume", "set", "db", "--history", "1h")
+	g.onLUN(0, "write -P 1 0 64k")
+	g.onLUN(0, "write -P 2 0 64k")
+	g.hideFirstData("db")
+	g.fails(exitFailed, "history", "volume", "verify", "db")
+	g.stop()
+	g.start()
+	if !poll(90*time.Second, func() bool {
+		return strings.Contains(g.try("status", "--check").stderr, "bucket_damaged: The history of")
+	}) {
+		t.Errorf("the gap is not reported: %+v", g.try("status", "--check"))
+	}
+	wantWords(t, g.run("volume", "show", "db"), "1 gap")
 }

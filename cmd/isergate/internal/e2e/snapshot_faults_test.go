@@ -126,6 +126,21 @@ func TestUnansweredChangeHasUnknownOutcome(t *testing.T) {
 	}
 }
 
+// hideFirstData is hideObjects for the oldest data object of a volume.
+func (g *gatewayProcess) hideFirstData(volume string) (putBack func()) {
+	b, err := objectstore.Open(g.t.Context(), g.bucket(), objectstore.Options{})
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	defer b.Close()
+	log, err := b.List(g.t.Context(), "volumes/"+g.show(volume).UUID+"/log/", "", 100)
+	first := slices.IndexFunc(log, func(o objectstore.Info) bool { return o.Size > volumelog.HeaderBlock })
+	if first < 0 {
+		g.t.Fatalf("no data in %v: %v", log, err)
+	}
+	return g.hideObjects(log[first].Key)
+}
+
 func TestKnownSnapshotDamageIsShown(t *testing.T) {
 	t.Parallel()
 	inBothModes(t, func(t *testing.T, g, _ *gatewayProcess, _ bool) {
@@ -134,17 +149,7 @@ func TestKnownSnapshotDamageIsShown(t *testing.T) {
 		g.run("snapshot", "create", "db", "s", "--wait")
 		g.onLUN(0, "write -P 2 0 64k")
 		g.run("volume", "gc", "db", "--grace", "0", "--wait") // now only the snapshot needs the first write
-		b, err := objectstore.Open(t.Context(), g.bucket(), objectstore.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer b.Close()
-		log, err := b.List(t.Context(), "volumes/"+g.show("db").UUID+"/log/", "", 100)
-		first := slices.IndexFunc(log, func(o objectstore.Info) bool { return o.Size > volumelog.HeaderBlock })
-		if first < 0 {
-			t.Fatalf("no data in %v: %v", log, err)
-		}
-		putBack := g.hideObjects(log[first].Key)
+		putBack := g.hideFirstData("db")
 
 		g.fails(exitFailed, "snapshot s is damaged", "volume", "verify", "db")
 		g.fails(exitFailed, "cannot be repaired: s", "volume", "repair", "db")

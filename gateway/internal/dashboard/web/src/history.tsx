@@ -130,6 +130,16 @@ function Track({ timeline: t, snapshots, at, select }: TrackProps) {
               <i key={x.start} class="writes" style={{ ...box, height: `${(100 * x.bytes) / peak}%` }} />
             );
           })}
+        {t.gaps?.map((g) => (
+          <i
+            key={g.from}
+            class="gap"
+            style={{
+              left: `${share(Date.parse(g.from))}%`,
+              right: `${100 - share(Date.parse(g.to ?? w.end))}%`,
+            }}
+          />
+        ))}
         <i class="cursor" style={{ left: `${share(at)}%` }} />
         <input
           type="range"
@@ -183,6 +193,11 @@ function Window({ volume: v, window: w }: { volume: Volume; window: HistoryWindo
       <Loaded from={timeline}>
         {(t) => (
           <>
+            {t.gaps?.map((g) => (
+              <Notice key={g.from}>
+                The history has a gap from {timestamp(g.from)} to {g.to ? timestamp(g.to) : "now"}: {g.reason}
+              </Notice>
+            ))}
             {t.window.start && (
               <Track timeline={t} snapshots={snapshots.data ?? []} at={at} select={select} />
             )}

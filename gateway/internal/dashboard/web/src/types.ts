@@ -103,6 +103,7 @@ export interface HistoryWindow {
 export interface Timeline {
   window: HistoryWindow;
   granularity_seconds: number;
+  gaps?: { from: string; to?: string; reason: string }[];
   kept_bytes: number;
   measured?: string;
   monthly_cost: number;

@@ -39,4 +39,12 @@ async function standby() {
   await see(".empty", "This standby serves no volumes");
 }
 
-await run([mirrors, standby]);
+async function gap() {
+  await open("damaged");
+  await visit("volumes/db");
+  await see(".card .notice", /history has a gap from .* to now: .* is missing/);
+  await page.locator(".track .gap").waitFor();
+  await inspect("recovery-gap");
+}
+
+await run([mirrors, standby, gap]);
