@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -132,10 +133,14 @@ uploaded are lost: see "isergate standby status" first. The command can be repea
 			for _, text := range mergeWarnings(p.Warnings) {
 				c.warn("%s", text)
 			}
+			var failures []string
 			for _, v := range p.Volumes {
 				if v.Error != "" {
-					c.complain(fmt.Errorf("volume %s: %s", v.Name, v.Error))
+					failures = append(failures, "volume "+v.Name+": "+v.Error)
 				}
+			}
+			for _, text := range mergeWarnings(failures) {
+				c.complain(errors.New(text))
 			}
 			err = c.print(p, func(w io.Writer) { printPromoted(w, p) })
 			if p.Failed > 0 {
@@ -196,7 +201,9 @@ func printPromoted(w io.Writer, p api.Promoted) {
 		row(w, "Last write", when(newest))
 	}
 	loss := "Later writes, if any, are not included."
-	if p.Lossless {
+	if p.Failed > 0 {
+		loss = "The promotion is unfinished."
+	} else if p.Lossless {
 		loss = "They had been handed over, so nothing is lost."
 	}
 	fmt.Fprintf(w, "Took over %s and %s. %s\n", units.Count(len(p.Volumes)-p.Failed, "volume"), units.Count(p.Targets, "target"), loss)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -70,6 +71,11 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 			len(out.Volumes)-out.Failed, units.Count(len(out.Volumes), "volume"), err)
 	}
 	out.Targets, out.Lossless = len(site.Export.Targets), site.HandedOver
+	for _, v := range out.Volumes {
+		if v.Error != "" { // which says more than that the import has skipped it
+			imported.Warnings = slices.DeleteFunc(imported.Warnings, func(text string) bool { return strings.Contains(text, "("+v.UUID+")") })
+		}
+	}
 	out.Warnings = slices.Concat(out.Warnings, site.Warnings(), imported.Warnings)
 	if lost := a.withLostWrites(out.Volumes); len(lost) > 0 {
 		out.Lossless = false
