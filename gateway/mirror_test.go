@@ -336,6 +336,25 @@ func TestMirrorStaysUntilTheNodeHasItsCredentials(t *testing.T) {
 	noError(t, n.RemoveMirror(ctx, "second"))
 }
 
+func TestSwitchedMirrorStaysUntilEveryNodeIsReconfigured(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	nodes, _ := startCluster(t, 3)
+	url := addMirror(t, nodes[0])
+	noError(t, errorOf(nodes[0].SwitchToMirror(ctx, "second", api.SwitchToMirror{})))
+	for i, n := range nodes {
+		cfg := n.cfg
+		cfg.Bucket.URL = url
+		stopNode(t, n)
+		nodes[i] = startNode(t, cfg)
+		until(t, "the node is ready", func() bool { return nodes[i].member.Ready() == nil })
+		if i == 0 {
+			wantCode(t, nodes[0].RemoveMirror(ctx, "second"), api.CodeConflict, "has another bucket.url")
+		}
+	}
+	until(t, "the mirror is removed", func() bool { return nodes[0].RemoveMirror(ctx, "second") == nil })
+}
+
 func TestMirrorFollowsARepoint(t *testing.T) {
 	t.Parallel()
 	ctx, n := t.Context(), startNode(t, testConfig(t))

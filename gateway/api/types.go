@@ -124,6 +124,7 @@ const (
 // Bucket describes the home of new volumes.
 type Bucket struct {
 	URL          string     `json:"url"`
+	Configured   string     `json:"configured,omitempty"`   // bucket.url, if a mirror has replaced that bucket
 	SingleWriter bool       `json:"single_writer"`          // the store was accepted without conditional writes
 	Conditional  string     `json:"conditional"`            // what the probe found
 	Error        string     `json:"error,omitempty"`        // why it does not answer now

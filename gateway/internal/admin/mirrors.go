@@ -246,7 +246,7 @@ func (a *Service) ChangeMirror(ctx context.Context, name string, r api.ChangeMir
 
 // RemoveMirror implements api.MirrorService.
 func (a *Service) RemoveMirror(ctx context.Context, name string) error {
-	if err := a.checkOwnCredentials(ctx, name); err != nil {
+	if err := a.checkReconfigured(ctx, name); err != nil {
 		return err
 	}
 	var removed catalog.Mirror
@@ -278,11 +278,20 @@ func (a *Service) RemoveMirror(ctx context.Context, name string) error {
 	return nil
 }
 
-// checkOwnCredentials refuses to drop a mirror's keys while the configured bucket works only with them.
-func (a *Service) checkOwnCredentials(ctx context.Context, name string) error {
+// checkReconfigured refuses to remove a mirror that has become this node's bucket.url, while another node
+// has the old one, or the bucket works only with the mirror's keys.
+func (a *Service) checkReconfigured(ctx context.Context, name string) error {
 	state := a.opt.Catalog.State()
 	entry := state.Mirror(name)
-	if entry == nil || entry.URL != a.opt.Buckets.Main || len(entry.AccessKey) == 0 {
+	if entry == nil || entry.URL != a.opt.Buckets.Main {
+		return nil
+	}
+	for _, n := range a.buildOverview(ctx).Nodes {
+		if n.Status == nil || cmp.Or(n.Status.Bucket.Configured, n.Status.Bucket.URL) != entry.URL {
+			return conflict("node %s is down or has another bucket.url: first set that to %s on every node, give each its credentials, and restart", cmp.Or(n.Name, n.ID), entry.URL)
+		}
+	}
+	if len(entry.AccessKey) == 0 {
 		return nil
 	}
 	if err := a.probeMirror(ctx, &catalog.Mirror{Name: name, URL: entry.URL}, false); err != nil {

@@ -28,6 +28,9 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 		Portals: a.opt.Frontend.Portals(), Open: a.opt.Config.Open, OpenTargets: []string{}, VolumeStates: map[string]int{}, ContractUnmet: []string{}, WritersSlowed: []string{}, BucketUnreachable: []string{},
 		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.InUse(state), UpgradePending: state.UpgradePending(),
 	}
+	if out.Bucket.URL != a.opt.Buckets.Main {
+		out.Bucket.Configured = a.opt.Buckets.Main
+	}
 	main := &out.Buckets[0]
 	out.Bucket.Since, out.Bucket.Error, out.Bucket.Detail, out.Bucket.FullSince = main.Since, main.Error, main.Detail, main.FullSince
 	out.Name, out.Bucket.Local = a.nodeName(state.Node), main.Local
