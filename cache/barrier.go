@@ -33,7 +33,7 @@ func (v *Volume) awaitIntact(ctx context.Context, lsn LSN) error {
 		return err
 	}
 	if v.integrity.Damage().Summary() != "" {
-		_ = work.Within(ctx, v.e.opt.CommandWait, v.integrity.Recheck) // if it fails, the damage stands
+		_ = work.Within(ctx, v.e.opt.CommandWait, v.integrity.Settle) // if it fails, the damage stands
 	}
 	return v.integrity.Damage().Err()
 }

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/integrity"
@@ -91,6 +92,28 @@ func (v *Volume) CheckOwner(ctx context.Context) error { return v.integrity.Chec
 // Term returns the ownership term under which this node writes records to the volume's bucket. It
 // fails if the node neither serves the volume nor has opened an epoch.
 func (v *Volume) Term() (volumelog.Term, error) { return v.integrity.Term() }
+
+// ProbeBuckets makes one request to each bucket in which this node has opened an epoch. If that shows an
+// object to be missing, its volume gets a scrub pass, and the next volume is probed. This finds an
+// emptied bucket, which still accepts uploads. It does nothing if the scrub is off.
+func (e *Engine) ProbeBuckets(ctx context.Context) {
+	byBucket := map[string][]*Volume{}
+	for _, v := range e.all() { // in varying order
+		url := v.home.Bucket.URL()
+		byBucket[url] = append(byBucket[url], v)
+	}
+	var probes sync.WaitGroup
+	for _, volumes := range byBucket {
+		probes.Go(func() {
+			for _, v := range volumes {
+				if v.integrity.Probe(ctx) {
+					return
+				}
+			}
+		})
+	}
+	probes.Wait()
+}
 
 // integrityHost implements integrity.Host.
 type integrityHost struct{ v *Volume }

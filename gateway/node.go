@@ -36,6 +36,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -162,6 +163,7 @@ func Start(ctx context.Context, o Options) (_ *Node, err error) {
 	n.served = true
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
 	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
+	n.background.Go(n.probeBuckets)
 	n.background.Go(func() { admin.WatchHealth(n.ctx, n.service) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })
 	n.background.Go(func() { admin.RunSchedules(n.ctx, n.service) })
@@ -328,4 +330,14 @@ func (n *Node) Stop(ctx context.Context) error {
 		n.log.Info("gateway stopped", "took", took)
 	}
 	return err
+}
+
+// bucketProbe is just under the minute after which an idle bucket would get a request anyway.
+const bucketProbe = 58 * time.Second
+
+// probeBuckets looks for emptied buckets until the node stops.
+func (n *Node) probeBuckets() {
+	for backoff.Sleep(n.ctx, bucketProbe) == nil {
+		n.engine.ProbeBuckets(n.ctx)
+	}
 }

@@ -82,6 +82,7 @@ func (s *simSite) start(c config.Config) {
 	noError(s.t, n.reloadKeys(s.t.Context()))
 	n.background.Go(func() { admin.RunStandby(n.ctx, n.service) })
 	n.background.Go(func() { n.mirrors.Run(n.ctx) })
+	n.background.Go(n.probeBuckets)
 	s.Node = n
 }
 

@@ -342,6 +342,33 @@ func TestEmptiedBucketDoesNotSpoilTheMirror(t *testing.T) {
 	}
 }
 
+func TestOneLostObjectStartsASurvey(t *testing.T) {
+	run(t, func(o *cache.Options) { o.Scrub.Interval = 100 * 365 * 24 * time.Hour }, func(r *rig) {
+		v := r.create("v")
+		r.write(v, 60)
+		r.must(r.mirror.Wait(r.ctx, v.ID(), r.create("other").ID()))
+		r.collect(v)
+		time.Sleep(time.Minute)
+		before := requests(r.from)
+		if r.engine.ProbeBuckets(r.ctx); requests(r.from) != before+1 {
+			t.Errorf("a probe of two intact volumes took %d requests", requests(r.from)-before)
+		}
+
+		r.damage(r.first, false, slices.DeleteFunc(r.list(r.first, dirOf(v, "log/")), func(key string) bool {
+			return len(r.get(r.first, key)) <= volumelog.HeaderBlock
+		})...)
+		for off := int64(0); v.Status().BucketDamage == ""; off += blockBytes {
+			if got, err := v.Read(r.ctx, off, blockBytes); err == nil {
+				got.Release()
+			} else if off == volumeBytes {
+				t.Fatal("no read has missed an object")
+			}
+		}
+		r.must(v.Wait(r.ctx, cache.Object))
+		r.restore(r.copyOf(r.first), v.ID(), cache.RestoreOptions{})
+	})
+}
+
 func TestRepairRefuses(t *testing.T) {
 	refused := func(r *rig, v *cache.Volume, keys ...string) {
 		r.t.Helper()

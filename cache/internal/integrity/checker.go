@@ -73,6 +73,8 @@ type Checker struct {
 	found     atomic.Bool // new damage since the last recheck
 	bridge    work.Trigger
 	scrub     work.Task
+	survey    work.Trigger
+	lostEpoch atomic.Uint64 // see Probe
 	scrubbed  atomic.Pointer[time.Time]
 	recording work.Turnstile // held while the record in the bucket is written
 
@@ -98,6 +100,7 @@ func (c *Checker) Schedule(term *work.Term) {
 	term.OnRaise(&c.bridge, c.runBridge)
 	if c.node.ScrubInterval > 0 {
 		term.Add(&c.scrub, c.newScrubJob(time.Now()))
+		term.OnRaise(&c.survey, c.runSurvey)
 	}
 }
 

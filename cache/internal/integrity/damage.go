@@ -26,10 +26,11 @@ type Damage struct {
 	Attach  string                 `json:"attach,omitempty"`  // why the log cannot be continued
 	Log     string                 `json:"log,omitempty"`     // damage that a checkpoint repairs
 
-	key     string // why the bucket has no usable wrapped key
-	gap     bool   // a restore may not reach the end of the log
-	count   int    // of Objects whose loss is not accepted
-	summary string // empty if there is nothing to report
+	key        string // why the bucket has no usable wrapped key
+	suspicions int    // calls of suspect that no survey has followed yet
+	gap        bool   // a restore may not reach the end of the log
+	count      int    // of Objects whose loss is not accepted
+	summary    string // empty if there is nothing to report
 
 	// attachable ends when an attach fails on damage: waiting for uploads is pointless then.
 	attachable context.Context
@@ -61,6 +62,9 @@ func (s *Damage) summarize() {
 		objects = fmt.Sprintf("object %s and %d more are missing or corrupt", slices.Min(keys), s.count-1)
 	}
 	s.summary = cmp.Or(s.Attach, s.key, objects, s.Log)
+	if s.summary == "" && s.suspicions > 0 {
+		s.summary = "an object was lost, and the others are being checked"
+	}
 }
 
 // Summary describes the damage. It is empty if there is nothing to report.

@@ -63,7 +63,12 @@ func (c *Checker) recheckDamage(ctx context.Context) error {
 		if o.Accepted || confirmed == recheckObjects {
 			return false, nil
 		}
-		ok, err := c.intactOrRepaired(ctx, o.Position)
+		ok, err := c.home.Intact(ctx, o.Position)
+		if !ok && err == nil {
+			if ok, err = c.repairFromMirror(ctx, o.Position); ok {
+				c.suspect() // before the damage is cleared
+			}
+		}
 		if !ok {
 			confirmed++
 		}

@@ -56,7 +56,7 @@ func (j *scrubJob) Next(time.Time) time.Time {
 }
 
 func (j *scrubJob) Run(ctx context.Context) {
-	err := j.c.scrubPass(ctx, j.pass)
+	err := j.c.scrubPass(ctx, j.c.newShare(j.pass, false))
 	now := time.Now()
 	if err != nil {
 		if j.at = now.Add(j.retry.Next()); ctx.Err() == nil {
@@ -70,7 +70,7 @@ func (j *scrubJob) Run(ctx context.Context) {
 	_, j.at = j.c.scrubClock(now)
 }
 
-func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
+func (c *Checker) scrubPass(ctx context.Context, share *scrubShare) error {
 	if err := c.AwaitAttached(ctx); err != nil {
 		return err
 	}
@@ -82,12 +82,11 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 		return err
 	}
 	for read := range c.node.scrubReads.Range {
-		if read.(scrubRead).pass+2 < pass {
+		if read.(scrubRead).pass+2 < share.pass {
 			c.node.scrubReads.Delete(read)
 		}
 	}
 	stored := c.home.At() // before the inventory lists the volume
-	share := &scrubShare{node: c.node, pass: pass, Inventory: volumelog.Inventory{Bucket: c.home.Bucket}}
 	if err := c.RepairRecords(ctx); err != nil {
 		return err
 	}
@@ -106,7 +105,7 @@ func (c *Checker) scrubPass(ctx context.Context, pass uint64) error {
 	}
 	c.host.Sweep()
 	if c.node.Mirrors != nil {
-		c.node.Mirrors.Scrub(c.home.Bucket.URL(), c.env.ID, (&scrubShare{node: c.node, pass: pass}).has)
+		c.node.Mirrors.Scrub(c.home.Bucket.URL(), c.env.ID, c.newShare(share.pass, share.empty).has)
 	}
 	return c.scrubPast(ctx, stored, share, good)
 }
@@ -133,8 +132,7 @@ func (c *Checker) scrubOnce(ctx context.Context, share *scrubShare, good map[vol
 
 // FindLostSnapshots records the snapshots and the parts of the history whose objects are not listed.
 func (c *Checker) FindLostSnapshots(ctx context.Context) error {
-	share := &scrubShare{node: c.node, empty: true, Inventory: volumelog.Inventory{Bucket: c.home.Bucket}}
-	return c.scrubPast(ctx, c.home.At(), share, map[volumelog.Position]bool{})
+	return c.scrubPast(ctx, c.home.At(), c.newShare(0, true), map[volumelog.Position]bool{})
 }
 
 // scrubShare is what one pass reads. Of the rest it checks that the inventory lists it.
@@ -143,6 +141,10 @@ type scrubShare struct {
 	pass  uint64
 	empty bool
 	volumelog.Inventory
+}
+
+func (c *Checker) newShare(pass uint64, empty bool) *scrubShare {
+	return &scrubShare{node: c.node, pass: pass, empty: empty, Inventory: volumelog.Inventory{Bucket: c.home.Bucket}}
 }
 
 // inventory returns that of a share, or a new one for a verification, which has no share.

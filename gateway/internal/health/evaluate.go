@@ -429,6 +429,9 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 	} else if f := e.found[string(api.ProblemBucketUnreachable)+":"+bucketSubject(v.Bucket)]; f != nil && stuck(s) {
 		outage = f.affects(v.Name) // its owner is still waiting for a request to time out
 	}
+	if outage != nil && len(s.Mirrors) > 0 && s.Mirrors[0].State != api.MirrorUnmirrored && s.BucketFullSince == nil && !strings.HasSuffix(outage.Next, switchAdvice) {
+		outage.Next += switchAdvice
+	}
 	if s.BucketDamage != "" {
 		e.add(api.ProblemBucketDamaged, "", v.Name, s.BucketDamage, advice{
 			"Objects of %s are missing or corrupt in the bucket.",

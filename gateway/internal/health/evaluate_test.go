@@ -27,6 +27,18 @@ func healthy() Input {
 	return in
 }
 
+func TestOutageNamesTheSwitchIfThereIsAMirror(t *testing.T) {
+	for want, mirrors := range [][]api.VolumeMirror{nil, {{Name: "m", State: api.MirrorCurrent}}} {
+		in := healthy()
+		for i := range in.Overview.Volumes {
+			in.Overview.Volumes[i].BucketDownSince, in.Overview.Volumes[i].Mirrors = &in.Overview.Time, mirrors
+		}
+		if p := Evaluate(in); len(p) != 1 || strings.Count(p[0].Next, "mirror switch") != want {
+			t.Errorf("with mirrors %v: %+v", mirrors, p)
+		}
+	}
+}
+
 func TestOneCauseIsOneProblem(t *testing.T) {
 	now := time.Now()
 	kill := func(in *Input, node int) {

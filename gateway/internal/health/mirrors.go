@@ -9,6 +9,9 @@ import (
 // usualMirrorLag is how far a mirror that works may be behind.
 const usualMirrorLag = 5 * time.Minute
 
+// switchAdvice ends the next step for an unreachable bucket that has a mirror.
+const switchAdvice = ` If the bucket is lost for good, run "isergate mirror switch" instead of creating it again.`
+
 // mirrors finds the problems of a volume's mirrors. An outage of its own bucket explains a lag.
 func (e *evaluation) mirrors(s *api.VolumeSummary) {
 	for _, m := range s.Mirrors {
