@@ -342,6 +342,25 @@ func TestEmptiedBucketDoesNotSpoilTheMirror(t *testing.T) {
 	}
 }
 
+// The volumes are idle, and the engine has no read cache on disk.
+func TestEmptiedBucketIsFilledFromTheMirror(t *testing.T) {
+	run(t, func(o *cache.Options) { o.Scrub.Interval = 100 * 365 * 24 * time.Hour }, func(r *rig) {
+		v := r.withSnapshot()
+		all := []*cache.Volume{v, r.clone(v, "c"), r.create("empty")}
+		r.wait(all...)
+		r.damage(r.first, false, r.list(r.first, "")...)
+		r.engine.ProbeBuckets(r.ctx)
+		time.Sleep(time.Minute)
+		for _, v := range all {
+			if s := v.Status(); s.BucketDamage != "" || v.SnapshotSummary().Damaged > 0 {
+				t.Errorf("volume %s: %q, %+v", s.Config.Name, s.BucketDamage, v.SnapshotSummary())
+			}
+			r.restore(r.copyOf(r.first), v.ID(), cache.RestoreOptions{})
+		}
+		r.wait(all...)
+	})
+}
+
 func TestOneLostObjectStartsASurvey(t *testing.T) {
 	run(t, func(o *cache.Options) { o.Scrub.Interval = 100 * 365 * 24 * time.Hour }, func(r *rig) {
 		v := r.create("v")

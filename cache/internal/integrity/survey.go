@@ -22,7 +22,7 @@ func (c *Checker) suspect() {
 
 func (c *Checker) runSurvey(ctx context.Context) error {
 	for pending := c.Damage().suspicions; pending > 0; pending = c.Damage().suspicions {
-		if err := c.scrubPass(ctx, c.newShare(0, true)); err != nil {
+		if err := c.surveyOnce(ctx); err != nil {
 			c.survey.Raise()
 			if ctx.Err() == nil {
 				c.env.Log.Warn("cannot check the bucket for more lost objects; will retry", "err", err)
@@ -32,6 +32,16 @@ func (c *Checker) runSurvey(ctx context.Context) error {
 		c.update(func(s *Damage) { s.suspicions -= pending })
 	}
 	return nil
+}
+
+func (c *Checker) surveyOnce(ctx context.Context) error {
+	// A mirror repairs only a log whose owner it knows, and an emptied one names none.
+	if c.lostEpoch.Load() == c.host.Ownership().Epoch {
+		if err := c.host.Advance(ctx); err != nil {
+			return err
+		}
+	}
+	return c.scrubPass(ctx, c.newShare(0, true))
 }
 
 // Settle is Recheck that also finishes a survey.
