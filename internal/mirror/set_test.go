@@ -349,6 +349,10 @@ func TestEmptiedBucketIsFilledFromTheMirror(t *testing.T) {
 		all := []*cache.Volume{v, r.clone(v, "c"), r.create("empty")}
 		r.wait(all...)
 		r.damage(r.first, false, r.list(r.first, "")...)
+		r.must(all[2].RepairRecords(r.ctx))
+		if found, err := volumelog.Inspect(r.ctx, r.first, all[2].ID(), true); err != nil || len(found.Damaged) == 0 {
+			t.Errorf("a volume without a log: %+v, %v", found, err)
+		}
 		r.engine.ProbeBuckets(r.ctx)
 		time.Sleep(time.Minute)
 		for _, v := range all {

@@ -209,6 +209,9 @@ func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.U
 	if v.Epoch, err = w.highestEpoch(ctx); err != nil {
 		return v, err
 	}
+	if v.Epoch == 0 && v.Settings != nil { // they follow the opening of an epoch
+		v.Damaged = append(v.Damaged, Damage{logPrefix(id), corruptf("the log is missing")})
+	}
 	if v.Err == nil && w.pos.Epoch > v.Epoch+1 { // the log ends with a range fence
 		v.Epoch = w.pos.Epoch - 1
 	}
