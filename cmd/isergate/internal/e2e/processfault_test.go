@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -83,6 +84,10 @@ func TestOutOfDescriptors(t *testing.T) {
 	acked, stop := g.writer(h, rng.Uint64(), overTCP, overISER)
 	g.progress(acked, 50)
 
+	g.until("the journal has its last segment", func() error { // new ones would keep the spare descriptors for good
+		_, err := os.Stat(filepath.Join(g.data(), "journal", "000007"))
+		return err
+	})
 	lift := g.limitFiles(8)
 	var connections []net.Conn
 	defer func() {
