@@ -71,6 +71,8 @@ func TestPromotionInAMirrorDiverges(t *testing.T) {
 		first.promote()
 		first.holds("v0", 'a')
 		first.holds("v1", 'y')
+		noError(t, errorOf(first.SwitchToMirror(ctx, "far", api.SwitchToMirror{}))) // as the manual says
+		first.holds("v1", 'y')
 
 		third := newSimSite(t, first.link.Bucket) // the other history is whole
 		noError(t, errorOf(third.RestoreVolume(ctx, api.RestoreVolume{From: third.link.url, Volume: "v1"})))

@@ -29,7 +29,7 @@ func init() {
 		{
 			name: "M3: the log is extended to a collected snapshot",
 			file: dir + "mirror_bridge.go",
-			from: "return !kept(s.Position)",
+			from: "return !kept[s.Position]",
 			to:   "return false",
 			test: modelled("TestDisasters$"),
 		},
