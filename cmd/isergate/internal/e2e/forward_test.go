@@ -256,5 +256,9 @@ func TestLinuxForwarded(t *testing.T) {
 	c.until("it writes", func() bool { return via.show("crash").Watermarks.Acked.LSN > before+100 })
 	owner.kill()
 	t.Log(fio.Wait())
-	t.Log(guest.Run(script("until_true 120 eval \"dmesg | grep -A9 'access state changed' | grep 'alua: port group'\"; ! dmesg | grep 'I/O error'")))
+	seen := "dmesg | grep -A9 'access state changed'"
+	if c.owner("crash") == via { // the kernel logs a port group only if its state differs
+		seen += " | grep 'alua: port group'"
+	}
+	t.Log(guest.Run(script("until_true 120 eval \"" + seen + "\"; ! dmesg | grep 'I/O error'")))
 }

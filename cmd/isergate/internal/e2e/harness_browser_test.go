@@ -42,7 +42,11 @@ func startScript(t testing.TB, name string) *script {
 	needBrowser(t)
 	bundle := "node_modules/.cache/" + rand.Text() + ".mjs" // where Node.js finds the packages
 	must(t, esbuild, dashboardSource+"/test/"+name, "--bundle", "--packages=external", "--format=esm", "--outfile="+dashboardSource+"/"+bundle)
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
+	limit := 20 * time.Minute
+	if long() { // parallel subtests wait for their turn behind the guests
+		limit = 2 * time.Hour
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	cmd := exec.CommandContext(ctx, "node", bundle, markup)
 	cmd.Dir, cmd.Stderr = dashboardSource, os.Stderr
 	in, _ := cmd.StdinPipe()

@@ -128,7 +128,7 @@ func TestLinuxKubernetes(t *testing.T) {
 	if !long() {
 		t.Skip("needs its own guest: set ISERGATE_LONG=1")
 	}
-	t.Parallel()
+	// Not parallel: beside three other emulated guests, this one misses the kubelet's own deadlines.
 	programs, site := t.TempDir(), newDriverSite(t)
 	buildCSI(t, programs)
 	k := startKubernetes(t, site)

@@ -182,6 +182,12 @@ var problemCases = []struct {
 		right, _ := newMasterKey(s.T)
 		wrong, _ := newMasterKey(s.T)
 		g := s.gateway(newGateway(s.T).useKeys(right), "--encrypt")
+		g.until("the data key is stored", func() error { // a volume without writes has nothing to wait for
+			if r := g.try("bucket", "inspect", g.bucket()); !strings.Contains(r.stdout, "crash") {
+				return fmt.Errorf("%+v", r)
+			}
+			return nil
+		})
 		g.stop()
 		g.putFile("keys", wrong)
 		return g.start(), func() {
