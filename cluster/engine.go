@@ -59,6 +59,7 @@ type engine struct {
 	running  atomic.Bool   // Raft has started
 
 	committed atomic.Pointer[committedServers]
+	confirmed confirmations
 
 	ctx    context.Context
 	cancel context.CancelFunc

@@ -63,6 +63,8 @@ type node struct {
 	disk   *testDisk
 	// stalled is for how long the journal has not answered.
 	stalled atomic.Int64
+	// onReply, if set, runs before the node sees what arrived on a connection that it dialled.
+	onReply atomic.Pointer[func()]
 }
 
 // safeBuffer is a log that can be read while it is written.
@@ -323,12 +325,16 @@ func (n *node) isolate(cut bool) {
 // wire is a connection that may be cut without a word.
 type wire struct {
 	net.Conn
-	cut func() bool
+	cut     func() bool
+	onReply *atomic.Pointer[func()]
 }
 
 func (w wire) Read(b []byte) (int, error) {
 	for {
 		if n, err := w.Conn.Read(b); err != nil || !w.cut() {
+			if hook := w.onReply.Load(); hook != nil && err == nil {
+				(*hook)()
+			}
 			return n, err
 		}
 	}
@@ -358,7 +364,7 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	return wire{c, cut}, nil
+	return wire{c, cut, &n.onReply}, nil
 }
 
 // testDisk is a store whose writes can be held up or fail.

@@ -167,11 +167,8 @@ func (m *Member) readIndex(ctx context.Context, _ []byte) answer {
 		return answer{Later: "the leader is new"}
 	}
 	index := e.raft.CommitIndex()
-	if err := await(ctx, e.raft.VerifyLeader); err != nil {
+	if err := e.confirmLeader(ctx, term); err != nil {
 		return answer{Later: err.Error()}
-	}
-	if e.raft.CurrentTerm() != term {
-		return answer{Later: "the leader has changed"}
 	}
 	return answer{Index: index}
 }
