@@ -44,6 +44,7 @@ func TestEmptiedSourceDeletesNothing(t *testing.T) {
 	run(t, nil, func(r *rig) {
 		v := r.create("v")
 		r.write(v, 20)
+		time.Sleep(time.Minute) // a checkpoint may still be in flight
 		r.wait(v)
 		before := r.list(r.second, "")
 		r.must(r.first.Delete(r.ctx, r.list(r.first, "")...))
