@@ -48,6 +48,7 @@ func (v *Volume) attach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	v.integrity.Continued(at.Position)
 	t.finish(w, state, tail)
 	return nil
 }

@@ -40,6 +40,7 @@ type rig struct {
 	set      *Set
 	mirror   *Mirror
 	engine   *cache.Engine
+	options  cache.Options // of engine
 	content  map[uuid.UUID][]byte
 
 	mu      sync.Mutex // held while the second bucket changes and is checked
@@ -61,6 +62,7 @@ func run(t *testing.T, tune func(*cache.Options), test func(*rig)) {
 			if o.Mirrors = r.set; tune != nil {
 				tune(o)
 			}
+			r.options = *o
 		})
 		defer r.set.Close()
 		r.start()

@@ -344,7 +344,7 @@ func TestEmptiedBucketDoesNotSpoilTheMirror(t *testing.T) {
 
 // The volumes are idle, and the engine has no read cache on disk.
 func TestEmptiedBucketIsFilledFromTheMirror(t *testing.T) {
-	run(t, func(o *cache.Options) { o.Scrub.Interval = 100 * 365 * 24 * time.Hour }, func(r *rig) {
+	run(t, withoutScheduledScrub, func(r *rig) {
 		v := r.withSnapshot()
 		all := []*cache.Volume{v, r.clone(v, "c"), r.create("empty")}
 		r.wait(all...)
@@ -366,7 +366,7 @@ func TestEmptiedBucketIsFilledFromTheMirror(t *testing.T) {
 }
 
 func TestOneLostObjectStartsASurvey(t *testing.T) {
-	run(t, func(o *cache.Options) { o.Scrub.Interval = 100 * 365 * 24 * time.Hour }, func(r *rig) {
+	run(t, withoutScheduledScrub, func(r *rig) {
 		v := r.create("v")
 		r.write(v, 60)
 		r.must(r.mirror.Wait(r.ctx, v.ID(), r.create("other").ID()))
@@ -377,16 +377,7 @@ func TestOneLostObjectStartsASurvey(t *testing.T) {
 			t.Errorf("a probe of two intact volumes took %d requests", requests(r.from)-before)
 		}
 
-		r.damage(r.first, false, slices.DeleteFunc(r.list(r.first, dirOf(v, "log/")), func(key string) bool {
-			return len(r.get(r.first, key)) <= volumelog.HeaderBlock
-		})...)
-		for off := int64(0); v.Status().BucketDamage == ""; off += blockBytes {
-			if got, err := v.Read(r.ctx, off, blockBytes); err == nil {
-				got.Release()
-			} else if off == volumeBytes {
-				t.Fatal("no read has missed an object")
-			}
-		}
+		r.loseData(v)
 		r.must(v.Wait(r.ctx, cache.Object))
 		r.restore(r.copyOf(r.first), v.ID(), cache.RestoreOptions{})
 	})

@@ -33,11 +33,15 @@ type KnownDamage struct {
 	Objects map[Position]bool
 	// Log describes damage that cuts a restore short until a checkpoint follows it.
 	Log string
+	// Survey says that an object was lost, and the others have not been checked yet.
+	Survey bool
 	// Past does not affect the volume's present state.
 	Past PastDamage
 }
 
-func (d KnownDamage) empty() bool { return len(d.Objects) == 0 && d.Log == "" && d.Past.Empty() }
+func (d KnownDamage) empty() bool {
+	return len(d.Objects) == 0 && d.Log == "" && !d.Survey && d.Past.Empty()
+}
 
 // PastDamage is what is wrong with a volume's snapshots and its history.
 type PastDamage struct {
@@ -63,6 +67,7 @@ type damageRecord struct {
 	Damaged  []Position `json:"damaged,omitempty"`
 	Accepted []Position `json:"accepted,omitempty"`
 	Log      string     `json:"log,omitempty"`
+	Survey   bool       `json:"survey,omitempty"`
 	PastDamage
 }
 
@@ -94,7 +99,7 @@ func readDamage(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (s stor
 		if err := readRecord(ctx, b, damagePrefix(id)+s.newest.path(), magicDamage, &r); err != nil {
 			return err
 		}
-		s.record = KnownDamage{Objects: map[Position]bool{}, Log: r.Log, Past: r.PastDamage}
+		s.record = KnownDamage{Objects: map[Position]bool{}, Log: r.Log, Survey: r.Survey, Past: r.PastDamage}
 		for i, p := range slices.Concat(r.Damaged, r.Accepted) {
 			s.record.Objects[p] = i >= len(r.Damaged)
 		}
@@ -112,7 +117,7 @@ func ReadDamage(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (KnownD
 	if err != nil {
 		return KnownDamage{}, err
 	}
-	d := KnownDamage{Objects: s.markers, Log: s.record.Log, Past: s.record.Past}
+	d := KnownDamage{Objects: s.markers, Log: s.record.Log, Survey: s.record.Survey, Past: s.record.Past}
 	if !s.newest.IsZero() {
 		for p := range d.Objects {
 			d.Objects[p] = false
@@ -132,9 +137,10 @@ func (w *Writer) PutDamage(ctx context.Context, d KnownDamage) error {
 		return err
 	}
 	var obsolete []string
-	same := maps.Equal(d.Objects, s.record.Objects) && d.Log == s.record.Log && d.Past.Equal(s.record.Past)
+	same := maps.Equal(d.Objects, s.record.Objects) && d.Log == s.record.Log && d.Survey == s.record.Survey &&
+		d.Past.Equal(s.record.Past)
 	if !same || !d.empty() && s.newest.Epoch < w.epoch {
-		r := damageRecord{Log: d.Log, PastDamage: d.Past}
+		r := damageRecord{Log: d.Log, Survey: d.Survey, PastDamage: d.Past}
 		for p, accepted := range d.Objects {
 			if accepted {
 				r.Accepted = append(r.Accepted, p)

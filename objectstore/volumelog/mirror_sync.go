@@ -140,6 +140,11 @@ func (b *Pair) sharedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
 		if ours != nil && ours.Writer == h.Writer {
 			return h, nil
 		} else if ours == nil || ours.Epoch > h.Epoch && ours.Generation >= h.Generation {
+			if there, err = from.anyHeader(ctx, h.Epoch); err != nil && !unreadable(err) {
+				return nil, err
+			} else if there != nil && there.Kind == KindData && there.Writer == h.Writer {
+				return h, nil
+			}
 			return nil, fmt.Errorf("the source is damaged: %s is missing or corrupt", LogKey(id, Position{Epoch: h.Epoch}))
 		}
 	}

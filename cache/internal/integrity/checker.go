@@ -74,6 +74,7 @@ type Checker struct {
 	bridge    work.Trigger
 	scrub     work.Task
 	survey    work.Trigger
+	continued atomic.Uint64 // an epoch; see Probe
 	lostEpoch atomic.Uint64 // see Probe
 	scrubbed  atomic.Pointer[time.Time]
 	recording work.Turnstile // held while the record in the bucket is written
@@ -98,9 +99,9 @@ func (c *Checker) Damage() *Damage { return c.state.Load() }
 func (c *Checker) Schedule(term *work.Term) {
 	term.Add(&c.recheck, &recheckJob{c: c, retry: backoff.New(recheckFirst, recheckMax)})
 	term.OnRaise(&c.bridge, c.runBridge)
+	term.OnRaise(&c.survey, c.runSurvey)
 	if c.node.ScrubInterval > 0 {
 		term.Add(&c.scrub, c.newScrubJob(time.Now()))
-		term.OnRaise(&c.survey, c.runSurvey)
 	}
 }
 

@@ -25,12 +25,13 @@ type Damage struct {
 	Objects map[string]damagedData `json:"objects,omitempty"` // by key
 	Attach  string                 `json:"attach,omitempty"`  // why the log cannot be continued
 	Log     string                 `json:"log,omitempty"`     // damage that a checkpoint repairs
+	// Surveys counts the calls of suspect that no survey has followed yet.
+	Surveys int `json:"surveys,omitempty"`
 
-	key        string // why the bucket has no usable wrapped key
-	suspicions int    // calls of suspect that no survey has followed yet
-	gap        bool   // a restore may not reach the end of the log
-	count      int    // of Objects whose loss is not accepted
-	summary    string // empty if there is nothing to report
+	key     string // why the bucket has no usable wrapped key
+	gap     bool   // a restore may not reach the end of the log
+	count   int    // of Objects whose loss is not accepted
+	summary string // empty if there is nothing to report
 
 	// attachable ends when an attach fails on damage: waiting for uploads is pointless then.
 	attachable context.Context
@@ -44,7 +45,9 @@ type damagedData struct {
 	bridged bool // a checkpoint follows it
 }
 
-func (s *Damage) empty() bool { return len(s.Objects) == 0 && s.Attach == "" && s.Log == "" }
+func (s *Damage) empty() bool {
+	return len(s.Objects) == 0 && s.Attach == "" && s.Log == "" && s.Surveys == 0
+}
 
 func (s *Damage) summarize() {
 	var keys []string
@@ -62,7 +65,7 @@ func (s *Damage) summarize() {
 		objects = fmt.Sprintf("object %s and %d more are missing or corrupt", slices.Min(keys), s.count-1)
 	}
 	s.summary = cmp.Or(s.Attach, s.key, objects, s.Log)
-	if s.summary == "" && s.suspicions > 0 {
+	if s.summary == "" && s.Surveys > 0 {
 		s.summary = "an object was lost, and the others are being checked"
 	}
 }
@@ -94,6 +97,9 @@ func (c *Checker) load() {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.env.Log.Warn("cannot read the list of damaged objects; using the markers in the bucket", "err", err)
+	}
+	if s.Surveys > 0 {
+		c.survey.Raise()
 	}
 	s.summarize()
 	s.attachable, s.block = context.WithCancel(context.Background())
@@ -127,7 +133,7 @@ func (c *Checker) update(change func(*Damage)) {
 	maps.Copy(s.Objects, old.Objects)
 	change(&s)
 	s.summarize()
-	if s.Attach != old.Attach || s.Log != old.Log || !maps.Equal(s.Objects, old.Objects) {
+	if s.Attach != old.Attach || s.Log != old.Log || s.Surveys != old.Surveys || !maps.Equal(s.Objects, old.Objects) {
 		if err := c.node.save(c.env.ID, &s); err != nil {
 			c.env.Log.Warn("cannot save the list of damaged objects", "err", err)
 		}
@@ -175,6 +181,9 @@ func (c *Checker) Inherit(ctx context.Context, w *volumelog.Writer, replayed boo
 	if found.Log != "" && !replayed {
 		c.update(func(s *Damage) { s.Log = cmp.Or(s.Log, found.Log) })
 	}
+	if found.Survey && c.Damage().Surveys == 0 {
+		c.requireSurvey()
+	}
 	c.noteDamaged(found.Objects)
 	c.past.inherit(found.Past)
 	if w == nil || found.Log == "" && c.Damage().empty() && c.past.clone().Empty() {
@@ -205,7 +214,7 @@ func (c *Checker) tryRecordDamage(ctx context.Context) {
 func (c *Checker) recordDamageWith(ctx context.Context, w *volumelog.Writer, accepted map[volumelog.Position]bool) error {
 	return c.recording.Do(ctx, func() error {
 		s := c.Damage()
-		d := volumelog.KnownDamage{Objects: map[volumelog.Position]bool{}, Log: s.Log, Past: c.past.clone()}
+		d := volumelog.KnownDamage{Objects: map[volumelog.Position]bool{}, Log: s.Log, Survey: s.Surveys > 0, Past: c.past.clone()}
 		for _, o := range s.Objects {
 			d.Objects[o.Position] = o.Accepted || accepted[o.Position]
 		}

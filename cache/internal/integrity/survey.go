@@ -1,6 +1,7 @@
 package integrity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -10,18 +11,22 @@ import (
 
 // Objects are often lost together: a bucket is emptied, or a lifecycle rule expires them. A loss that
 // the known damage would not show therefore starts a survey, which is a scrub pass that reads no share
-// of the data. The volume counts as damaged until that has finished.
+// of the data. The volume counts as damaged until that has finished, also after a restart or failover.
 
 // suspect starts a survey, unless the scrub is off.
 func (c *Checker) suspect() {
 	if c.node.ScrubInterval > 0 {
-		c.update(func(s *Damage) { s.suspicions++ })
-		c.survey.Raise()
+		c.requireSurvey()
 	}
 }
 
+func (c *Checker) requireSurvey() {
+	c.update(func(s *Damage) { s.Surveys++ })
+	c.survey.Raise()
+}
+
 func (c *Checker) runSurvey(ctx context.Context) error {
-	for pending := c.Damage().suspicions; pending > 0; pending = c.Damage().suspicions {
+	for pending := c.Damage().Surveys; pending > 0; pending = c.Damage().Surveys {
 		if err := c.surveyOnce(ctx); err != nil {
 			c.survey.Raise()
 			if ctx.Err() == nil {
@@ -29,12 +34,14 @@ func (c *Checker) runSurvey(ctx context.Context) error {
 			}
 			return err
 		}
-		c.update(func(s *Damage) { s.suspicions -= pending })
+		c.update(func(s *Damage) { s.Surveys -= pending })
+		c.tryRecordDamage(ctx)
 	}
 	return nil
 }
 
 func (c *Checker) surveyOnce(ctx context.Context) error {
+	c.tryRecordDamage(ctx)
 	// A mirror repairs only a log whose owner it knows, and an emptied one names none.
 	if c.lostEpoch.Load() == c.host.Ownership().Epoch {
 		if err := c.host.Advance(ctx); err != nil {
@@ -46,26 +53,36 @@ func (c *Checker) surveyOnce(ctx context.Context) error {
 
 // Settle is Recheck that also finishes a survey.
 func (c *Checker) Settle(ctx context.Context) error {
-	if err := c.Recheck(ctx); err != nil || c.Damage().suspicions == 0 {
+	if err := c.Recheck(ctx); err != nil || c.Damage().Surveys == 0 {
 		return err
 	}
 	return c.InTask(ctx, &c.survey.Task, c.runSurvey)
 }
 
-// Probe reads the object that opens the volume's epoch, and starts a survey if that is missing. It
-// makes no request if the node has opened no epoch, or has reported this object before. answered says
-// that the bucket has the object, or is unreachable.
+// Continued notes that the node's epoch continues the log at p, whose start it has not read.
+func (c *Checker) Continued(p volumelog.Position) {
+	if p.Seq > 0 {
+		c.continued.CompareAndSwap(0, p.Epoch)
+	}
+}
+
+// Probe reads the object that opens an epoch, which is never collected, and starts a survey if that is
+// missing. It prefers the epoch that the node has continued, because the bucket may have been emptied
+// just before its own began. It makes no request if the node has opened no epoch, or has reported the
+// start of its own as lost. answered says that the bucket has the object, or is unreachable.
 func (c *Checker) Probe(ctx context.Context) (answered bool) {
 	w := c.home.Writer()
 	if w == nil || c.node.ScrubInterval == 0 || c.env.Serving() != nil || c.lostEpoch.Load() == w.Term().Epoch {
 		return false
 	}
-	_, err := volumelog.ReadHeader(ctx, c.home.Bucket, c.env.ID, volumelog.Position{Epoch: w.Term().Epoch})
+	epoch := cmp.Or(c.continued.Load(), w.Term().Epoch)
+	_, err := volumelog.ReadHeader(ctx, c.home.Bucket, c.env.ID, volumelog.Position{Epoch: epoch})
 	if !errors.Is(err, objectstore.ErrNotFound) {
 		return true
 	}
 	if c.ConfirmOwner(ctx) == nil && c.home.Writer() == w {
-		c.lostEpoch.Store(w.Term().Epoch)
+		c.continued.Store(0)
+		c.lostEpoch.Store(epoch)
 		c.suspect()
 	}
 	return false
