@@ -53,7 +53,10 @@ func (v *Volume) RewrapKey(ctx context.Context) error {
 			return cmp.Or(v.home.Locked(), err)
 		}
 		if !v.home.Keys.Loaded() { // the first record, under the old master key, may be in flight
-			err = v.home.Keys.Create(ctx, v.home.Bucket, nil)
+			err = v.home.Keys.Prepare(ctx, v.home.Bucket, v.home.At().Position)
+		}
+		if err == nil && !v.home.Keys.Loaded() {
+			err = fmt.Errorf("%w: the bucket has no wrapped key of volume %s", ErrKeyMissing, v.id)
 		}
 		if err == nil {
 			err = v.home.Keys.Rotate(ctx, v.home.Bucket, term)

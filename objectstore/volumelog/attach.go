@@ -107,10 +107,8 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 	}
 	if replay.Keys == nil {
 		w.replay.Keys = NewKeys(id, nil, false) // fails at the first encrypted object
-	} else if replay.Keys.Encrypted() {
-		if err := replay.Keys.Create(ctx, b, nil); err != nil {
-			return nil, err
-		}
+	} else if err := replay.Keys.Prepare(ctx, b, want.From); err != nil {
+		return nil, err
 	}
 	if err := w.start(ctx, want.From, want.FromLSN); err != nil {
 		return nil, unstop(err)

@@ -84,6 +84,18 @@ func (k *Keys) adopt(r *keyRecord) error {
 	return nil
 }
 
+// Prepare is Create for an owner that knows the log up to stored, and does nothing without
+// encryption. It creates no key once an object is known, because an emptied bucket has no log either.
+func (k *Keys) Prepare(ctx context.Context, b objectstore.Bucket, stored Position) error {
+	switch {
+	case !k.Encrypted():
+		return nil
+	case stored.IsZero() || k.Loaded():
+		return k.Create(ctx, b, nil)
+	}
+	return k.Load(ctx, b)
+}
+
 // Create loads the data keys, or stores a new one if the volume has no log yet. A clone also gets
 // copies of the keys of its parent, which is nil for other volumes. Concurrent callers agree.
 func (k *Keys) Create(ctx context.Context, b objectstore.Bucket, parent *Keys) error {

@@ -184,13 +184,19 @@ func (k *Keys) rewrap(ctx context.Context, b objectstore.Bucket, t Term, s keyRe
 	return deleteKeys(ctx, b, older)
 }
 
-// SyncCopy stores the loaded keys in a copy of the bucket that lacks the owner's latest record.
+// SyncCopy stores the loaded keys in a copy of the bucket that lacks the owner's latest record. The
+// error Is ErrBadCopy if the copy's log was written with another key, whose record must survive.
 func (k *Keys) SyncCopy(ctx context.Context, b objectstore.Bucket, t Term) error {
 	if !k.Loaded() {
 		return nil
 	}
 	b = steady(b)
 	return k.update(ctx, b, func(s keyRecords) error {
+		if !s.usable {
+			if err := k.fitsLog(ctx, b); err != nil {
+				return err
+			}
+		}
 		master := k.MasterKey()
 		if _, ok := k.ring.find(master); !ok {
 			master = k.ring.Current()
@@ -199,6 +205,20 @@ func (k *Keys) SyncCopy(ctx context.Context, b objectstore.Bucket, t Term) error
 		}
 		return k.rewrap(ctx, b, t, s, master)
 	})
+}
+
+// fitsLog returns ErrBadCopy if the first object in b is intact, and was not written with the loaded keys.
+func (k *Keys) fitsLog(ctx context.Context, b objectstore.Bucket) error {
+	first, err := nextOpen(ctx, b, k.id, 0)
+	if unreadable(err) || first == nil && err == nil {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if k.authenticateHeader(ctx, b, first) != nil {
+		return badCopyf("it was written with another data key")
+	}
+	return nil
 }
 
 // Rewrap is Rotate for a caller that knows that the volume has no newer owner.

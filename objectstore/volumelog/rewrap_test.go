@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
 )
 
 // A rotation at the former owner, to a key that the restoring site lacks, runs before each request
@@ -69,6 +71,28 @@ func TestRepairKeepsTheMasterKey(t *testing.T) {
 			noError(t, Reader{Keys: NewKeys(o.id, NewKeyRing(c.needs), true)}.VerifyData(ctx, b, o.id, Position{1, 1}))
 		})
 	}
+}
+
+func TestOwnerCreatesNoSecondKey(t *testing.T) {
+	b, o := encryptedVolume(t)
+	loseKey(b, o)
+	w := want(2, 1, 3)
+	w.From, w.FromLSN = o.Uploaded().Position, 3
+	for b, expected := range map[*memBucket]error{b: ErrKeyMissing, newMemBucket(): objectstore.ErrCorrupt} {
+		before := b.keys("")
+		_, _, err := Attach(ctx, b, o.id, w, Replay{Keys: testKeys(o.id, true)})
+		if !errors.Is(err, expected) || !slices.Equal(before, b.keys("")) {
+			t.Errorf("%v, want %v; the bucket holds %v", err, expected, b.keys(""))
+		}
+	}
+}
+
+// An owner that knew of no upload has started again in an emptied bucket, with a new data key.
+func TestCopyKeepsTheKeyOfItsOwnLog(t *testing.T) {
+	copied, first := encryptedVolume(t)
+	again := attach3(t, newMemBucket(), first.id, true, true)
+	wantErr(t, again.keys.SyncCopy(ctx, copied, Term{}), ErrBadCopy)
+	noError(t, Reader{Keys: testKeys(first.id, true)}.VerifyData(ctx, copied, first.id, Position{1, 1}))
 }
 
 func loseKey(b *memBucket, o *owner) { b.set(keyRecordKey(o.id, 1), nil) }
