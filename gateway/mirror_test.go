@@ -12,9 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -129,6 +131,39 @@ func TestSwitchToMirrorKeepsTheBacklog(t *testing.T) {
 	}
 	wantLetters(t, restoreElsewhere(t, url, "v"), "abc")
 	wantLetters(t, restoreElsewhere(t, url, "c"), "a")
+}
+
+func TestSwitchAfterARestartOnAnEmptiedBucket(t *testing.T) {
+	t.Parallel()
+	ctx, n := t.Context(), startNode(t, withMasterKey(t, testConfig(t)))
+	r := lettered
+	r.Encrypt = true
+	writeLetter(t, createVolume(t, n, r), 'a')
+	url := addMirror(t, n)
+	waitMirror(t, n)
+	stopNode(t, n)
+	first, err := objectstore.Open(ctx, n.buckets.Main, objectstore.Options{})
+	noError(t, err)
+	stored, err := first.List(ctx, "volumes/", "", 1000)
+	noError(t, err)
+	for _, o := range stored {
+		noError(t, first.Delete(ctx, o.Key))
+	}
+
+	n = startNode(t, n.cfg)
+	_, v := served(t, "v", n)
+	until(t, "the damage is reported", func() bool {
+		p := problemOf(t, n, api.ProblemBucketDamaged)
+		return p != nil && strings.Contains(p.Next, "isergate mirror switch")
+	})
+	if err := v.Engine().RewrapKey(ctx); !errors.Is(err, cache.ErrKeyMissing) {
+		t.Errorf("a rotation without the data key: %v", err)
+	}
+	noError(t, errorOf(n.SwitchToMirror(ctx, "second", api.SwitchToMirror{})))
+	writeLetter(t, v, 'b')
+	until(t, "uploads resume", func() bool { return v.Engine().Status().BucketDamage == "" })
+	uploaded(t, n, "v")
+	wantLetters(t, restoreElsewhere(t, url, "v"), "ab")
 }
 
 // The mirror has a, lacks b, which was uploaded in a later epoch, and c is dirty.

@@ -75,7 +75,8 @@ func (a *Service) checkDamage(name, action string, f func(*cache.Volume, *catalo
 		return err
 	}
 	if err := f(engine, v.Entry()); errors.Is(err, cache.ErrBucketDamaged) {
-		return conflict("cannot %s volume %s: %w: put the object back, or delete the volume with --lost and restore it with --allow-loss", action, v.Name(), err).Because(api.ReasonBucketDamaged)
+		return conflict(`cannot %s volume %s: %w: put the object back, for example from a mirror with "isergate bucket copy", or switch to a mirror; `+
+			"as a last resort, delete the volume with --lost and restore it with --allow-loss", action, v.Name(), err).Because(api.ReasonBucketDamaged)
 	} else if err != nil {
 		return api.Errorf(api.CodeUnavailable, "cannot %s volume %s: %w%s", action, v.Name(), explainStandby(v, err), fencedHint(v))
 	}

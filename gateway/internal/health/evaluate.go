@@ -429,14 +429,14 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 	} else if f := e.found[string(api.ProblemBucketUnreachable)+":"+bucketSubject(v.Bucket)]; f != nil && stuck(s) {
 		outage = f.affects(v.Name) // its owner is still waiting for a request to time out
 	}
-	if outage != nil && len(s.Mirrors) > 0 && s.Mirrors[0].State != api.MirrorUnmirrored && s.BucketFullSince == nil && !strings.HasSuffix(outage.Next, switchAdvice) {
-		outage.Next += switchAdvice
+	if outage != nil && s.BucketFullSince == nil {
+		outage.adviseIfMirrored(s, switchAdvice)
 	}
 	if s.BucketDamage != "" {
 		e.add(api.ProblemBucketDamaged, "", v.Name, s.BucketDamage, advice{
 			"Objects of %s are missing or corrupt in the bucket.",
 			"Keep the data directories, stop whatever deletes objects, and restore them from a copy of the bucket.", "volume verify NAME",
-		})
+		}).adviseIfMirrored(s, refillAdvice)
 	} else if s.DamagedSnapshots > 0 {
 		e.add(api.ProblemBucketDamaged, "snapshots", v.Name, "", advice{
 			"A snapshot of %s is damaged.", "Restore its objects from a copy of the bucket, or delete the snapshot.", "volume verify NAME",

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"strings"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -11,6 +12,15 @@ const usualMirrorLag = 5 * time.Minute
 
 // switchAdvice ends the next step for an unreachable bucket that has a mirror.
 const switchAdvice = ` If the bucket is lost for good, run "isergate mirror switch" instead of creating it again.`
+
+// refillAdvice ends the next step for a damaged bucket that has a mirror.
+const refillAdvice = ` The mirror repairs this by itself unless uploads are stopped: then run "isergate mirror switch", or copy the mirror back with "isergate bucket copy".`
+
+func (f *finding) adviseIfMirrored(s *api.VolumeSummary, advice string) {
+	if len(s.Mirrors) > 0 && s.Mirrors[0].State != api.MirrorUnmirrored && !strings.HasSuffix(f.Next, advice) {
+		f.Next += advice
+	}
+}
 
 // mirrors finds the problems of a volume's mirrors. An outage of its own bucket explains a lag.
 func (e *evaluation) mirrors(s *api.VolumeSummary) {
@@ -24,7 +34,7 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 		case m.State == api.MirrorUnmirrored:
 			e.add(api.ProblemMirrorBehind, m.Name+":unmirrored", s.Name, "", advice{
 				"The bucket of mirror " + m.Name + " has the only copy of %s, after a restore, promotion or unfinished switch there.",
-				"Add a mirror of that bucket, or finish the switch. Remove mirror " + m.Name + " if its source is no longer used.", "mirror add NAME URL --from BUCKET",
+				`Add a mirror of that bucket, or repeat an unfinished "isergate mirror switch". Remove mirror ` + m.Name + " if its source is no longer used.", "mirror add NAME URL --from BUCKET",
 			})
 		case s.BucketDownSince == nil && (m.State == api.MirrorFailing || m.LagSeconds > usualMirrorLag.Seconds()):
 			e.add(api.ProblemMirrorBehind, m.Name, s.Name, m.Error, advice{
