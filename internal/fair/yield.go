@@ -3,7 +3,6 @@ package fair
 import (
 	"os"
 	"runtime"
-	"sync"
 	"syscall"
 	"time"
 )
@@ -32,14 +31,17 @@ func (y *Yielder) Step() {
 // yield returns after the runtime has polled the network. runtime.Gosched would resume the caller
 // first, so it waits for a pipe of its own instead.
 func yield() {
-	p, _ := pipes.Get().(*pipe)
+	p := <-pipes // if all are in use, this also waits for a poll
+	if p == nil {
+		p = newPipe()
+	}
 	if p == nil {
 		runtime.Gosched() // no descriptors are left
-		return
+	} else {
+		p.sent = false
+		_ = p.read.Read(p.echo) // it fails only on a closed file
 	}
-	if p.sent = false; p.read.Read(p.echo) == nil {
-		pipes.Put(p)
-	}
+	pipes <- p
 }
 
 type pipe struct {
@@ -48,8 +50,17 @@ type pipe struct {
 	sent bool
 }
 
-// pipes relies on the finalizers of files to close those that it drops.
-var pipes = sync.Pool{New: func() any {
+// pipes has a fixed number of slots, so that many yielding goroutines cannot use up the descriptors.
+// A slot is nil until its first use.
+var pipes = func() chan *pipe {
+	slots := make(chan *pipe, max(4, runtime.NumCPU()))
+	for range cap(slots) {
+		slots <- nil
+	}
+	return slots
+}()
+
+func newPipe() *pipe {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil
@@ -68,4 +79,4 @@ var pipes = sync.Pool{New: func() any {
 		return err != nil
 	}
 	return p
-}}
+}

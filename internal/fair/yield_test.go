@@ -3,6 +3,7 @@ package fair
 import (
 	"os"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"testing"
 )
@@ -41,5 +42,28 @@ func TestYieldPollsTheNetwork(t *testing.T) {
 	}
 	if late > messages/10 {
 		t.Errorf("%d of %d messages took over 5 yields", late, messages)
+	}
+}
+
+func TestManyYieldersShareFewDescriptors(t *testing.T) {
+	open := func() int {
+		all, err := os.ReadDir("/proc/self/fd")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(all)
+	}
+	before := open()
+	var yielders sync.WaitGroup
+	for range 100 * cap(pipes) {
+		yielders.Go(func() {
+			for range 10 {
+				yield()
+			}
+		})
+	}
+	yielders.Wait()
+	if more := open() - before; more > 2*cap(pipes) {
+		t.Errorf("%d more descriptors are open", more)
 	}
 }

@@ -39,6 +39,16 @@ func (g *gatewayProcess) limitFiles(more int) (lift func()) {
 	return func() { set(&before, nil) }
 }
 
+func (g *gatewayProcess) openSockets() (n int) {
+	open, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", g.cmd.Process.Pid)) // the pattern is valid
+	for _, fd := range open {
+		if target, _ := os.Readlink(fd); strings.HasPrefix(target, "socket:") {
+			n++
+		}
+	}
+	return n
+}
+
 // writer runs the writer until stop is called, which returns how it ended.
 func (g *gatewayProcess) writer(h *oracle.History, seed uint64, by ...transport) (acked *atomic.Int64, stop func() error) {
 	ctx, cancel := context.WithCancel(g.t.Context())
@@ -84,10 +94,11 @@ func TestOutOfDescriptors(t *testing.T) {
 	acked, stop := g.writer(h, rng.Uint64(), overTCP, overISER)
 	g.progress(acked, 50)
 
-	g.until("the journal has its last segment", func() error { // new ones would keep the spare descriptors for good
+	g.until("the journal has its last segment", func() error { // the writer could not go on without it
 		_, err := os.Stat(filepath.Join(g.data(), "journal", "000007"))
 		return err
 	})
+	sockets := g.openSockets()
 	lift := g.limitFiles(8)
 	var connections []net.Conn
 	defer func() {
@@ -113,6 +124,13 @@ func TestOutOfDescriptors(t *testing.T) {
 	for _, c := range connections {
 		c.Close()
 	}
+	g.until("the gateway has closed them too", func() error {
+		if n := g.openSockets(); n > sockets {
+			return fmt.Errorf("%d sockets instead of %d", n, sockets)
+		}
+		return nil
+	})
+	lift() // background work may have taken the freed descriptors
 	g.until("an initiator logs in", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -122,7 +140,6 @@ func TestOutOfDescriptors(t *testing.T) {
 		}
 		return err
 	})
-	lift()
 	g.progress(acked, 50)
 	if told := g.countEvents("error", "files_used_up"); told != "1" {
 		t.Errorf("files_used_up was told %s times", told)
