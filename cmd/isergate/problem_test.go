@@ -5,14 +5,19 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 )
 
 func TestDoctorExaminesOneGateway(t *testing.T) {
 	s, other := startShell(t), startShell(t)
-	// Its journal and read cache are allocated, so only the reserve and the rest of the latter count.
-	if out := s.ok("doctor", s.bucket, "832 MiB needed"); strings.Contains(out, "isergate-data") {
+	// Once the journal is allocated, in the background, only the reserve and the read cache count.
+	const needed = "832 MiB needed"
+	for end := time.Now().Add(time.Minute); !strings.Contains(s.ok("doctor"), needed) && time.Now().Before(end); {
+		time.Sleep(10 * time.Millisecond)
+	}
+	if out := s.ok("doctor", s.bucket, needed); strings.Contains(out, "isergate-data") {
 		t.Error(out)
 	}
 	file := filepath.Join(t.TempDir(), "other.yaml")

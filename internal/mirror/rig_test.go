@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,7 +41,8 @@ type rig struct {
 	set      *Set
 	mirror   *Mirror
 	engine   *cache.Engine
-	options  cache.Options // of engine
+	polled   atomic.Pointer[cache.Engine] // engine, for the mirror's goroutines
+	options  cache.Options                // of engine
 	content  map[uuid.UUID][]byte
 
 	mu      sync.Mutex // held while the second bucket changes and is checked
@@ -57,13 +59,14 @@ func run(t *testing.T, tune func(*cache.Options), test func(*rig)) {
 		r.ctx, cancel = context.WithTimeout(t.Context(), 30*24*time.Hour)
 		defer cancel()
 		r.from, r.to = faulty.Wrap(distant{r.first}), faulty.Wrap(distant{checked{r.second, r}})
-		r.set = NewSet(Options{Volumes: VolumesOf(func() []*cache.Volume { return r.engine.Volumes() }), Logger: slog.New(slog.DiscardHandler)})
+		r.set = NewSet(Options{Volumes: VolumesOf(func() []*cache.Volume { return r.polled.Load().Volumes() }), Logger: slog.New(slog.DiscardHandler)})
 		r.engine = r.newEngine(func(o *cache.Options) {
 			if o.Mirrors = r.set; tune != nil {
 				tune(o)
 			}
 			r.options = *o
 		})
+		r.polled.Store(r.engine)
 		defer r.set.Close()
 		r.start()
 		test(r)

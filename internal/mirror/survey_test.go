@@ -36,6 +36,7 @@ func (r *rig) reopen(v *cache.Volume, whileDown func()) *cache.Volume {
 		whileDown()
 	}
 	r.engine = r.newEngine(func(o *cache.Options) { *o = r.options })
+	r.polled.Store(r.engine)
 	v, err := r.engine.Volume(r.ctx, cfg)
 	r.must(err)
 	return v
