@@ -66,6 +66,10 @@ const (
 	DepthPayloads              // every byte of all those objects
 )
 
+// DepthListing is DepthHeaders, except that a data object only has to be listed, and that
+// only the usage tables of snapshots' maps are read.
+const DepthListing Depth = -1
+
 // CheckCopy verifies that b holds the history of a volume that its owner has uploaded, all of it,
 // and nothing from a newer owner. It changes nothing. The error Is ErrBadCopy, or is the store's.
 func CheckCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
@@ -146,15 +150,13 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 			return badCopyf("it holds a different history: %s is not the object that was uploaded", LogKey(id, last))
 		}
 	}
-	if depth > DepthTail {
+	if depth != DepthTail {
 		if err := checkPinned(ctx, b, id, w.snapshots); err != nil {
 			return err
 		}
 	}
-	if damaged, err := w.checkSnapshots(ctx, needed); err != nil {
+	if err := w.addSnapshotObjects(ctx, needed, depth); err != nil {
 		return err
-	} else if len(damaged) > 0 {
-		return damaged[0].Err
 	}
 	for _, p := range u.Ahead {
 		needed[p] = true
@@ -164,7 +166,38 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 		return err
 	}
 	maps.DeleteFunc(needed, func(p Position, _ bool) bool { return marked[p] }) // accepted losses
+	if depth == DepthListing {
+		inventory := Inventory{Bucket: b}
+		for p := range needed {
+			if listed, err := inventory.HasData(ctx, w.snapshots.Resolve(id, p.Epoch), p); err != nil {
+				return err
+			} else if listed {
+				delete(needed, p)
+			}
+		}
+	}
 	return checkObjects(ctx, b, id, w.snapshots, slices.Collect(maps.Keys(needed)), depth)
+}
+
+// addSnapshotObjects adds the objects that the snapshots need, and fails if a snapshot is damaged.
+func (w *walker) addSnapshotObjects(ctx context.Context, needed map[Position]bool, depth Depth) error {
+	if depth == DepthListing {
+		reach, err := new(UsageCache).Reach(ctx, w.b, w.id, w.snapshots.All(), nil, Window{})
+		if err != nil {
+			return err
+		}
+		if reach.Complete() { // otherwise checkSnapshots names the damage
+			for p := range reach.Objects() {
+				needed[p] = true
+			}
+			return nil
+		}
+	}
+	damaged, err := w.checkSnapshots(ctx, needed)
+	if len(damaged) > 0 {
+		return damaged[0].Err
+	}
+	return err
 }
 
 // checkObjects returns the error of one of the objects that are missing or damaged.

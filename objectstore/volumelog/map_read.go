@@ -31,9 +31,9 @@ func readParts(ctx context.Context, b objectstore.Bucket, parts []PartRef, magic
 }
 
 // readAhead calls visit with n objects in order. It fetches up to partWindow of them ahead.
-func readAhead(ctx context.Context, n int, fetch func(context.Context, int) ([]byte, error), visit func(int, []byte) error) error {
+func readAhead[T any](ctx context.Context, n int, fetch func(context.Context, int) (T, error), visit func(int, T) error) error {
 	type result struct {
-		body []byte
+		body T
 		err  error
 	}
 	var running sync.WaitGroup

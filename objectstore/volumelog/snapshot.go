@@ -97,16 +97,26 @@ func (w *walker) loadBase(ctx context.Context, h *Header, source *Manifest) erro
 // checkSnapshots reads the manifests of the volume's snapshots, and returns the damaged ones. Unless
 // skipEntries is set, it also reads their maps and adds the objects that they refer to.
 func (w *walker) checkSnapshots(ctx context.Context, objects map[Position]bool) (damaged []Damage, err error) {
-	for _, s := range w.snapshots.All() {
-		m, err := ReadSnapshot(ctx, w.b, w.id, s, w.replay.Keys)
-		if err == nil && !w.skipEntries {
-			err = addReferences(ctx, w.b, m, objects)
+	type result struct {
+		manifest *Manifest
+		err      error
+	}
+	all := w.snapshots.All()
+	err = readAhead(ctx, len(all), func(ctx context.Context, i int) (r result, _ error) {
+		r.manifest, r.err = ReadSnapshot(ctx, w.b, w.id, all[i], w.replay.Keys)
+		return r, nil
+	}, func(i int, r result) error {
+		if r.err == nil && !w.skipEntries {
+			r.err = addReferences(ctx, w.b, r.manifest, objects)
 		}
-		if unreadable(err) {
-			damaged = append(damaged, Damage{SnapshotKey(w.id, s.Position), corruptf("snapshot %q: %v", s.Name, err)})
-		} else if err != nil {
-			return nil, err
+		if !unreadable(r.err) {
+			return r.err
 		}
+		damaged = append(damaged, Damage{SnapshotKey(w.id, all[i].Position), corruptf("snapshot %q: %v", all[i].Name, r.err)})
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
 	return damaged, nil
 }

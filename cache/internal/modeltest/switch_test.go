@@ -51,7 +51,7 @@ func (w *world) switchToMirror(v *volume) {
 	w.must("pause", err)
 	gap := false
 	w.retry("switch", func() error {
-		err := volumelog.CheckCopy(w.ctx, to, v.config.ID, c.Uploaded(), volumelog.DepthHeaders)
+		err := volumelog.CheckCopy(w.ctx, to, v.config.ID, c.Uploaded(), volumelog.DepthListing)
 		complete := false
 		if err == nil {
 			complete, err = volumelog.HasCopy(w.ctx, to, v.config.ID)
