@@ -173,21 +173,19 @@ func TestHandoverWithoutItsMirrorIsCorrected(t *testing.T) {
 func TestSwitchLeavesWholeRecords(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		first, toMirror, _ := mirroredPair(t)
-		ctx, switched := t.Context(), make(chan error)
+		ctx := t.Context()
 		read := func(l *siteLink) *standby.Site {
 			site, err := standby.Read(ctx, l.Bucket, &first.keys)
 			noError(t, err)
 			return site
 		}
-		go func() { switched <- errorOf(first.SwitchToMirror(ctx, "far", api.SwitchToMirror{})) }()
-		for first.named("v0").Entry().Bucket != toMirror.url {
-			time.Sleep(time.Millisecond)
-		}
+		step := api.RepointStep{RepointBucket: api.RepointBucket{From: first.link.url, To: toMirror.url}, Step: "switch", Mirror: true}
+		noError(t, errorOf(first.RepointStep(ctx, first.named("v0").ID.String(), step)))
 		noError(t, errorOf(first.PublishSite(ctx, api.PublishSite{})))
 		if old, mirror := read(first.link), read(toMirror); len(old.Volumes) != 1 || len(mirror.Volumes) != 2 || mirror.Unfenced() == "" {
 			t.Errorf("during the switch, the old bucket has %+v, and the mirror %+v", old, mirror)
 		}
-		noError(t, <-switched)
+		noError(t, errorOf(first.SwitchToMirror(ctx, "far", api.SwitchToMirror{})))
 		time.Sleep(time.Minute)
 		if old, mirror := read(first.link), read(toMirror); len(old.Volumes) != 2 || old.MovedTo != toMirror.url || len(mirror.Volumes) != 2 || mirror.Unfenced() != "" {
 			t.Errorf("after the switch, the old bucket has %+v, and the mirror %+v", old, mirror)

@@ -25,7 +25,7 @@ type RepointBucket struct {
 // RepointStep is one step of a RepointBucket request for one volume.
 type RepointStep struct {
 	RepointBucket
-	Step string `json:"step"` // prepare, probe or switch
+	Step string `json:"step"` // origin, prepare, probe or switch
 
 	// These are set for a switch to a mirror.
 	Mirror     bool `json:"mirror,omitempty"`
@@ -41,6 +41,8 @@ type Repointed struct {
 	BacklogBytes  int64    `json:"backlog_bytes"`  // not yet uploaded at the switch
 	// MissingBytes is the live data that had been uploaded and that a mirror lacked.
 	MissingBytes int64 `json:"missing_bytes,omitempty"`
+	// OriginEpoch is the result of the step "origin": the epoch of the snapshot that a clone was made from.
+	OriginEpoch uint64 `json:"origin_epoch,omitempty"`
 
 	// Copied names the deleted volumes that were brought up to date in the new bucket.
 	Copied []string `json:"copied,omitempty"`

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -18,6 +19,8 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
+const parallelCopies = 4
+
 var errChanged = api.Errorf(api.CodeConflict, "the volume changed owner or state during the command: retry")
 
 // move is one node's work on one volume.
@@ -29,13 +32,18 @@ type move struct {
 	engine  *cache.Volume      // nil if the volume is not open
 	from    objectstore.Bucket // nil if unreachable
 	to      objectstore.Bucket
+	mu      sync.Mutex // guards result while clones are copied
 	result  api.Repointed
-	clones  []uuid.UUID // known to be in the copy
-	release func()      // ends the hold of the mirror
-	gap     bool        // the mirror lacks uploaded data, and the operator accepts that
+	clones  sync.Map // the UUIDs of those known to be in the copy
+	release func()   // ends the hold of the mirror
+	gap     bool     // the mirror lacks uploaded data, and the operator accepts that
 }
 
 func (m *move) run(ctx context.Context, step string) error {
+	if step == stepOrigin {
+		m.result.OriginEpoch = m.origin(ctx).Position.Epoch
+		return nil
+	}
 	if step == stepProbe && m.request.AllowLoss {
 		_, err := volumelog.Exists(ctx, m.to, m.id)
 		return err
@@ -75,6 +83,8 @@ func (m *move) run(ctx context.Context, step string) error {
 	u.Ahead = nil
 	if m.request.Verify {
 		depth = volumelog.DepthPayloads
+	} else if m.request.Mirror && m.from == nil { // there is no better copy, and the backlog is growing
+		depth = volumelog.DepthListing
 	}
 	until := volumelog.Position{Epoch: max(u.Position.Epoch, 1), Seq: u.Position.Seq}
 	if err := m.verify(ctx, u, until, depth); err != nil || step == stepPrepare {
@@ -127,6 +137,27 @@ func (m *move) run(ctx context.Context, step string) error {
 	return err
 }
 
+// origin returns the snapshot that the volume was cloned from, if any.
+func (m *move) origin(ctx context.Context) (parent volumelog.Ancestor) {
+	if m.engine != nil && m.engine.Serving() == nil {
+		parent, _ = m.engine.Origin()
+	} else if table, err := volumelog.ReadSnapshotTable(ctx, m.to, m.id, nil); err == nil { // verify reports errors
+		parent, _ = table.Origin()
+	}
+	return parent
+}
+
+// admitCopy limits the volumes that this node copies at a time, because each holds objects in memory.
+func (s *Service) admitCopy(ctx context.Context) (release func(), err error) {
+	s.initCopies.Do(func() { s.copies = make(chan struct{}, parallelCopies) })
+	select {
+	case s.copies <- struct{}{}:
+		return func() { <-s.copies }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
 func (m *move) uploaded() volumelog.Uploaded {
 	if m.engine == nil {
 		return volumelog.Uploaded{}
@@ -161,7 +192,12 @@ func (m *move) verify(ctx context.Context, u volumelog.Uploaded, until volumelog
 		return err
 	}
 	if m.from != nil && (found || u.Blank()) { // a mistyped URL must not receive the whole volume
+		release, err := m.admitCopy(ctx)
+		if err != nil {
+			return err
+		}
 		copied, err := volumelog.CatchUp(ctx, m.from, m.to, m.id, until)
+		release()
 		m.result.ObjectsCopied += copied
 		if err != nil && !m.request.Mirror { // whose source may be half gone
 			return err
@@ -195,9 +231,16 @@ func (m *move) copyMissing(ctx context.Context, id uuid.UUID) (bool, error) {
 	if found, err := volumelog.HasCopy(ctx, m.to, id); found || err != nil || m.from == nil {
 		return found, err
 	}
+	release, err := m.admitCopy(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer release()
 	mirror := volumelog.Mirror{From: m.from, To: m.to}
 	done, err := mirror.RunOn(ctx, id)
+	m.mu.Lock()
 	m.result.ObjectsCopied += int(mirror.Objects.Load())
+	m.mu.Unlock()
 	for _, v := range done {
 		err = cmp.Or(err, v.Err)
 	}
@@ -214,24 +257,26 @@ func (m *move) copyClones(ctx context.Context) error {
 		return nil
 	}
 	state := m.Catalog.State()
+	var clones []uuid.UUID
 	for _, s := range m.engine.Snapshots() {
-		for _, id := range s.Clones {
-			if slices.Contains(m.clones, id) {
-				continue
-			}
-			switch found, err := m.copyMissing(ctx, id); {
-			case err != nil:
-				return fmt.Errorf("clone %s: %w", id, err)
-			case found:
-				m.clones = append(m.clones, id)
-			case m.from != nil:
-				return api.Errorf(api.CodeConflict, "its clone %s is not finished: retry, or run \"isergate volume gc\" if the clone was interrupted", id)
-			case movable(state.VolumeByID(id), m.request.From):
-				return api.Errorf(api.CodeConflict, "the copy lacks its clone %s: retry when the old bucket is reachable", id)
-			}
-		}
+		clones = append(clones, s.Clones...)
 	}
-	return nil
+	return inParallel(clones, parallelVolumes, func(id uuid.UUID) error {
+		if _, known := m.clones.Load(id); known {
+			return nil
+		}
+		switch found, err := m.copyMissing(ctx, id); {
+		case err != nil:
+			return fmt.Errorf("clone %s: %w", id, err)
+		case found:
+			m.clones.Store(id, nil)
+		case m.from != nil:
+			return api.Errorf(api.CodeConflict, "its clone %s is not finished: retry, or run \"isergate volume gc\" if the clone was interrupted", id)
+		case movable(state.VolumeByID(id), m.request.From):
+			return api.Errorf(api.CodeConflict, "the copy lacks its clone %s: retry when the old bucket is reachable", id)
+		}
+		return nil
+	})
 }
 
 // commit records the new URL and applies it. It is idempotent.

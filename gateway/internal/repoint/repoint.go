@@ -11,7 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -19,12 +19,14 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // The values of api.RepointStep.Step.
 const (
+	stepOrigin  = "origin"  // the owner reports the epoch of a clone's origin
 	stepPrepare = "prepare" // the owner catches the copy up and verifies it
 	stepProbe   = "probe"   // another node checks that it sees the copy
 	stepSwitch  = "switch"  // the owner verifies again with uploads paused, and commits
@@ -48,6 +50,9 @@ type Service struct {
 	Go func(f func(context.Context))
 	// Hold keeps the mirror at a URL, if there is one, off a volume. It may be nil.
 	Hold func(ctx context.Context, url string, volume uuid.UUID) (release func())
+
+	initCopies sync.Once
+	copies     chan struct{} // see admitCopy
 }
 
 // RepointBucket implements api.BucketService. It switches no volume before all are verified.
@@ -63,15 +68,13 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 	if err := s.refresh(); err != nil {
 		return api.Repointed{}, err
 	}
-	state := s.Catalog.State()
 	volumes := s.volumesIn(r.From)
-	nodes := map[uuid.UUID]api.BucketService{state.Node: s}
+	c := &coordinator{Service: s, request: r, nodes: map[uuid.UUID]api.BucketService{s.Catalog.State().Node: s}, out: api.Repointed{Bucket: r.To}}
 	for id, peer := range s.Peers() {
 		defer peer.Close()
-		nodes[id] = peer
+		c.nodes[id] = peer
 	}
-	out := api.Repointed{Bucket: r.To}
-	others := &unlisted{Service: s, request: r.RepointBucket, site: func(node uuid.UUID) bool { return nodes[node] != nil }}
+	others := &unlisted{Service: s, request: r.RepointBucket, site: func(node uuid.UUID) bool { return c.nodes[node] != nil }}
 	if r.SourceLost {
 		others.copied, others.lost = map[uuid.UUID]carried{}, errSourceLost
 	}
@@ -79,82 +82,33 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 		others.carry(ctx)
 	}
 	if len(volumes) == 0 { // an earlier run may have switched them all
-		if others.report(&out); len(out.Copied)+len(out.Warnings) == 0 && !r.Mirror {
+		if others.report(&c.out); len(c.out.Copied)+len(c.out.Warnings) == 0 && !r.Mirror {
 			return api.Repointed{}, api.Errorf(api.CodeNotFound, "no volume uses bucket %s: \"isergate status\" lists the buckets in use, and \"isergate bucket copy\" copies deleted volumes", r.From)
 		}
-		out.Volumes = []string{}
-		return out, nil
+		c.out.Volumes = []string{}
+		return c.out, nil
 	}
-	var gaps []string
-	run := func(node uuid.UUID, v catalog.Volume, step string) error {
-		var done api.Repointed
-		var err error = api.Errorf(api.CodeUnavailable, "the owner is offline")
-		if at := nodes[node]; at != nil {
-			r.Step = step
-			done, err = at.RepointStep(ctx, v.ID.String(), r)
+	for ; len(volumes) > 0; volumes = s.volumesIn(r.From) { // some may be new
+		waves := c.waves(ctx, volumes)
+		if err := c.prepare(ctx, waves); err != nil {
+			return c.out, err
 		}
-		out.ObjectsCopied += done.ObjectsCopied
-		out.BacklogBytes += done.BacklogBytes
-		out.MissingBytes += done.MissingBytes
-		out.Volumes, out.Warnings = append(out.Volumes, done.Volumes...), append(out.Warnings, done.Warnings...)
-		if err == nil {
-			return nil
+		if others.open(ctx) {
+			others.carry(ctx) // before a switched parent can collect what the copy of a deleted clone needs
 		}
-		if api.ReasonOf(err) == reasonGap {
-			if gaps = append(gaps, v.Name+": "+err.Error()); step == stepSwitch {
-				return refuseGaps(gaps, out.Volumes)
-			}
-			return nil // the operator is to see the whole loss before accepting it
-		}
-		if api.CodeOf(err) == api.CodeNotFound { // RepointStep never returns it: the route is unknown
-			err = api.Errorf(api.CodeConflict, "its version cannot repoint: upgrade every node first")
-		}
-		if node != state.Node {
-			err = fmt.Errorf("node %s: %w", node, err)
-		}
-		if len(out.Volumes) > 0 {
-			err = fmt.Errorf("%w (already switched: %s; repeat the command for the rest)", err, strings.Join(out.Volumes, ", "))
-		}
-		return fmt.Errorf("cannot repoint volume %s to %s: %w", v.Name, r.To, err)
-	}
-	for verify := r.Verify; len(volumes) > 0; volumes = s.volumesIn(r.From) { // some may be new
-		r.Verify = verify
-		for _, v := range volumes {
-			owner, _ := s.Owner(v.ID)
-			err := run(owner, v, stepPrepare)
-			for node := range nodes {
-				if err == nil && node != owner && len(gaps) == 0 {
-					err = run(node, v, stepProbe)
-				}
-			}
-			if err != nil {
-				return out, err
-			}
-		}
-		if len(gaps) > 0 {
-			return out, refuseGaps(gaps, out.Volumes)
-		}
-		others.carry(ctx) // before a switched parent can collect what the copy of a deleted clone needs
-		r.Verify = false
-		if r.AllowLoss { // a parent would cancel a clone that the mirror still lacks
-			slices.Reverse(volumes)
-		}
-		for _, v := range volumes {
-			owner, _ := s.Owner(v.ID)
-			if err := run(owner, v, stepSwitch); err != nil {
-				return out, err
-			}
+		if err := c.switchAll(ctx, waves); err != nil {
+			return c.out, err
 		}
 		if err := s.refresh(); err != nil {
-			return out, fmt.Errorf("the volumes were switched, but the check for new ones failed: %w; repeat the command", err)
+			return c.out, fmt.Errorf("the volumes were switched, but the check for new ones failed: %w; repeat the command", err)
 		}
 	}
 	others.carry(ctx) // some may have been deleted meanwhile
-	others.report(&out)
-	return out, nil
+	others.report(&c.out)
+	return c.out, nil
 }
 
-// volumesIn returns the movable volumes of a bucket, oldest first, so that clones follow their parents.
+// volumesIn returns the movable volumes of a bucket, oldest first.
 func (s *Service) volumesIn(bucket string) []catalog.Volume {
 	volumes := slices.DeleteFunc(slices.Clone(s.Catalog.State().Volumes), func(v catalog.Volume) bool { return !movable(&v, bucket) })
 	slices.SortStableFunc(volumes, func(a, b catalog.Volume) int { return a.Created.Compare(b.Created) })
@@ -200,12 +154,13 @@ func normalize(r *api.RepointBucket) error {
 // RepointStep implements api.BucketService. The volume is named by UUID.
 func (s *Service) RepointStep(ctx context.Context, volume string, r api.RepointStep) (api.Repointed, error) {
 	id, err := uuid.Parse(volume)
-	if err != nil || r.Step != stepPrepare && r.Step != stepProbe && r.Step != stepSwitch {
+	if err != nil || !slices.Contains([]string{stepOrigin, stepPrepare, stepProbe, stepSwitch}, r.Step) {
 		return api.Repointed{}, api.Errorf(api.CodeInvalid, "invalid volume UUID %q or step %q", volume, r.Step)
 	}
 	if err := normalize(&r.RepointBucket); err != nil {
 		return api.Repointed{}, err
 	}
+	ctx = fair.WithFlow(ctx, fair.Flow{Urgent: true}) // ahead of the backlogs of switched volumes
 	m := &move{Service: s, request: r, id: id, release: func() {}, engine: s.Engine(id), result: api.Repointed{Bucket: r.To}}
 	_, m.term = s.Owner(id)
 	if m.to, err = s.Routes.Open(ctx, r.To); err == nil {

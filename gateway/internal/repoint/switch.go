@@ -38,8 +38,7 @@ func (s *Service) Switch(ctx context.Context, from, to string, allowLoss bool, s
 		return out, err
 	}
 	late, err := s.repoint(ctx, r) // they were created meanwhile
-	out.Volumes, out.Warnings = append(out.Volumes, late.Volumes...), append(out.Warnings, late.Warnings...)
-	out.BacklogBytes, out.MissingBytes = out.BacklogBytes+late.BacklogBytes, out.MissingBytes+late.MissingBytes
+	add(&out, late)
 	return out, err
 }
 

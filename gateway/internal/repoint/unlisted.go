@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/google/uuid"
 
@@ -193,13 +194,17 @@ func (u *unlisted) nameUnchecked(ctx context.Context) error {
 	text := fmt.Sprintf("%s cannot be read (%v), so deleted volumes and those of other sites were not brought up to date. "+
 		"If the bucket still exists, repeat the command before you retire it", u.request.From, u.lost)
 	ids, err := u.pending(ctx, u.to)
-	for _, id := range ids {
+	var mu sync.Mutex
+	interrupted := inParallel(ids, parallelVolumes, func(id uuid.UUID) error {
 		if v, err := volumelog.Inspect(ctx, u.to, id, false); !errors.Is(err, volumelog.ErrNoVolume) {
+			mu.Lock()
+			defer mu.Unlock()
 			u.warnings[id] = fmt.Sprintf("volume %s may be stale in %s", label(v.Name, id), u.request.To)
 		}
-	}
+		return ctx.Err()
+	})
 	u.warnings[uuid.Nil] = text
-	return err
+	return cmp.Or(err, interrupted)
 }
 
 func (u *unlisted) copyCommand(id uuid.UUID) string {

@@ -1,0 +1,206 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// mirroredSite is a site in simulated time with the mirror "second", which is also 30 ms away.
+type mirroredSite struct {
+	*simSite
+	toMirror *siteLink
+	mirror   *distant
+	names    []string
+}
+
+// newMirroredSite has encrypted volumes that hold 'a'. Every second one is a clone of v0 or of a clone.
+func newMirroredSite(t *testing.T, volumes int) *mirroredSite {
+	s := &mirroredSite{simSite: newSimSite(t, objectstore.NewMem())}
+	s.toMirror = &siteLink{Bucket: objectstore.NewMem(), url: "file://" + t.TempDir()}
+	s.mirror = &distant{Bucket: s.toMirror}
+	distantBuckets.Store(s.toMirror.url, s.mirror)
+	t.Cleanup(func() { distantBuckets.Delete(s.toMirror.url) })
+	for i := range volumes {
+		name := fmt.Sprint("v", i)
+		if i%2 == 1 {
+			s.clone(fmt.Sprint("v", i/2%2), name)
+			continue
+		}
+		createVolume(t, s.Node, api.CreateVolume{Name: name, SizeBytes: 1 << 20, BlockSize: 4096, Encrypt: true})
+		s.write(name, 'a')
+		s.names = append(s.names, name)
+	}
+	noError(t, errorOf(s.AddMirror(t.Context(), api.AddMirror{Name: "second", URL: s.toMirror.url})))
+	noError(t, errorOf(s.WaitMirror(t.Context(), "second", api.WaitMirror{TimeoutSeconds: 600})))
+	return s
+}
+
+func (s *mirroredSite) clone(parent, name string) {
+	noError(s.t, errorOf(s.CloneVolume(s.t.Context(), parent, api.CloneVolume{Name: name})))
+	s.names = append(s.names, name)
+}
+
+// collect also writes a checkpoint.
+func (s *mirroredSite) collect(name string) {
+	noError(s.t, errorOf(s.named(name).Engine().Collect(s.t.Context(), cache.CollectOptions{Grace: cache.NoGrace})))
+}
+
+func (s *mirroredSite) loseBucket() { noError(s.t, s.link.Bucket.Close()) }
+
+// switchAll returns the simulated time of a switch, and its requests to the mirror.
+func (s *mirroredSite) switchAll(r api.SwitchToMirror) (time.Duration, int64) {
+	s.t.Helper()
+	began, before := time.Now(), s.mirror.requests.Load()
+	done, err := s.SwitchToMirror(s.t.Context(), "second", r)
+	if err != nil || len(done.Volumes) != len(s.names) {
+		s.t.Fatalf("switched %d of %d volumes: %v", len(done.Volumes), len(s.names), err)
+	}
+	took, sent := time.Since(began), s.mirror.requests.Load()-before
+	s.t.Logf("%d volumes: %s, %d requests", len(s.names), took, sent)
+	return took, sent
+}
+
+// wantInMirror collects garbage, and then restores every volume at another site.
+func (s *mirroredSite) wantInMirror(letters string) {
+	s.t.Helper()
+	ctx := s.t.Context()
+	noError(s.t, s.Drain(ctx))
+	for _, name := range s.names {
+		s.collect(name)
+	}
+	stopNode(s.t, s.Node)
+	other := newSimSite(s.t, s.toMirror.Bucket)
+	for _, name := range s.names {
+		noError(s.t, errorOf(other.RestoreVolume(ctx, api.RestoreVolume{From: other.link.url, Volume: s.id(name)})))
+		other.holds(name, 'a')
+		wantLetters(s.t, other.named(name), letters)
+	}
+}
+
+func (s *mirroredSite) id(name string) string {
+	state := s.catalog.State()
+	return state.Volume(name).ID.String()
+}
+
+// Time is simulated, so the limits count rounds of requests.
+func TestFleetSwitchesInParallel(t *testing.T) {
+	volumes := 32
+	if os.Getenv("ISERGATE_LONG") != "" {
+		volumes = 200
+	}
+	for bucket, each := range map[string]time.Duration{"lost": 100 * time.Millisecond, "intact": 300 * time.Millisecond} {
+		t.Run(bucket, func(t *testing.T) {
+			simulated(t, func(t *testing.T) {
+				s := newMirroredSite(t, volumes)
+				if bucket == "lost" {
+					s.loseBucket()
+				}
+				for _, name := range s.names {
+					writeLetter(t, s.named(name), 'b')
+				}
+				limit := 20*time.Second + time.Duration(volumes)*each
+				if took, _ := s.switchAll(api.SwitchToMirror{}); took > limit {
+					t.Errorf("the switch took %s, want at most %s", took, limit)
+				}
+				s.wantInMirror("b")
+			})
+		})
+	}
+}
+
+func TestSwitchMakesNoRequestPerObject(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		requests := func(objects uint64) int64 {
+			s := newMirroredSite(t, 1)
+			for i := range objects {
+				writeBlocks(t, s.named("v0").Medium(), 2+i, []byte(strings.Repeat("x", 4096)))
+				uploaded(t, s.Node, "v0")
+			}
+			s.clone("v0", "clone")
+			s.collect("v0")
+			waitMirror(t, s.Node)
+			s.loseBucket()
+			_, sent := s.switchAll(api.SwitchToMirror{})
+			return sent
+		}
+		if few, many := requests(20), requests(200); many > few+20 {
+			t.Errorf("%d requests for 20 objects, and %d for 200", few, many)
+		}
+	})
+}
+
+// Only a snapshot of v0 and the two clones still need the object.
+func TestSwitchFindsAnOldObjectMissing(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		ctx, s := t.Context(), newMirroredSite(t, 4)
+		s.write("v0", 'b')
+		s.collect("v0")
+		waitMirror(t, s.Node)
+		s.loseBucket()
+		noError(t, s.toMirror.Delete(ctx, volumelog.LogKey(s.named("v0").ID, volumelog.Position{Epoch: 1, Seq: 1})))
+		_, err := s.SwitchToMirror(ctx, "second", api.SwitchToMirror{})
+		wantCode(t, err, api.CodeConflict, "nothing was switched, because the mirror lacks uploaded data of 3 volumes")
+	})
+}
+
+func TestInterruptedSwitchIsRepeated(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		s := newMirroredSite(t, 8)
+		s.loseBucket()
+		for _, name := range s.names {
+			writeLetter(t, s.named(name), 'b')
+		}
+		ctx, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+		s.repoint.Event = func(string, string, uuid.UUID, string) { interrupt() } // at the first commit
+		first, err := s.SwitchToMirror(ctx, "second", api.SwitchToMirror{})
+		if err == nil || !strings.Contains(err.Error(), "repeat the command") {
+			t.Fatalf("%+v, %v", first, err)
+		}
+		s.restart()
+		rest, err := s.SwitchToMirror(t.Context(), "second", api.SwitchToMirror{})
+		if err != nil || len(first.Volumes)+len(rest.Volumes) != len(s.names) {
+			t.Fatalf("switched %v, and then %v: %v", first.Volumes, rest.Volumes, err)
+		}
+		s.wantInMirror("b")
+	})
+}
+
+// The mirror lacks a clone and its clone, and a wrong clock has dated each before its parent.
+func TestSwitchOrdersClonesByAncestry(t *testing.T) {
+	for _, bucket := range []string{"lost", "intact"} {
+		t.Run(bucket, func(t *testing.T) {
+			simulated(t, func(t *testing.T) {
+				s := newMirroredSite(t, 1)
+				s.toMirror.delayVolumes()
+				s.clone("v0", "child")
+				s.clone("child", "grandchild")
+				noError(t, errorOf(s.catalog.Update(func(state *catalog.State) error {
+					for i, name := range s.names {
+						state.Volume(name).Created = time.Now().Add(-time.Duration(i) * time.Hour)
+					}
+					return nil
+				})))
+				time.Sleep(time.Minute)
+				if bucket == "lost" {
+					s.loseBucket()
+				}
+				s.toMirror.fault.Store(nil)
+				s.switchAll(api.SwitchToMirror{AllowLoss: bucket == "lost"})
+				s.wantInMirror("")
+			})
+		})
+	}
+}
