@@ -74,7 +74,7 @@ func (r *Report) fleetTable() table {
 }
 
 // fleet measures the control plane with many volumes, once: each task repeats its operation.
-// -cases selects among "cluster", "restore", "standby" and "boot".
+// -cases selects among "cluster", "restore", "standby", "switch" and "boot".
 func (h *harness) fleet(ctx context.Context) (err error) {
 	if h.cases.MatchString("cluster") {
 		err = h.clusterFleet(ctx)
@@ -84,6 +84,9 @@ func (h *harness) fleet(ctx context.Context) (err error) {
 	}
 	if err == nil && h.cases.MatchString("standby") {
 		err = h.withTier(ctx, 0, (*tier).start, (*tier).promote)
+	}
+	if err == nil && h.cases.MatchString("switch") {
+		err = h.withTier(ctx, 0, (*tier).start, (*tier).switchToMirror)
 	}
 	if err == nil && h.cases.MatchString("boot") {
 		err = h.withTier(ctx, 0, (*tier).start, (*tier).bootStorm)

@@ -11,7 +11,7 @@ import (
 
 func TestRunFleet(t *testing.T) {
 	if os.Getenv("ISERGATE_LONG") == "" {
-		t.Skip("starts six gateways: ISERGATE_LONG=1")
+		t.Skip("starts seven gateways: ISERGATE_LONG=1")
 	}
 	s3test.New(t, s3test.Versitygw).Stop() // skips or fails the test if there is none
 	o := small(t)
@@ -22,7 +22,7 @@ func TestRunFleet(t *testing.T) {
 		t.Fatal(err)
 	}
 	noneLeft(t, o.Dir)
-	if len(r.Fleet) != 12 { // four of creation, three of writes, the restore, three of the standby and the boot storm
+	if len(r.Fleet) != 13 { // four of creation, three of writes, the restore, three of the standby, the switch and the boot storm
 		t.Errorf("%d timings:\n%s", len(r.Fleet), r.markdown())
 	}
 	page, err := os.ReadFile("../../docs/performance.md")

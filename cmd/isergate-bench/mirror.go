@@ -73,6 +73,28 @@ func (t *tier) addMirror(ctx context.Context) (*s3test.Server, error) {
 	return server, t.gateway.cli(ctx, "mirror", "add", mirrorName, distant.URL(bucketName, gatewayPrefix), "--credentials-file", keys)
 }
 
+// switchToMirror suspends the first bucket's server, gives a fifth of the fleet a backlog, and
+// switches it to the mirror.
+func (t *tier) switchToMirror(ctx context.Context) error {
+	g := t.gateway
+	if _, err := t.addMirror(ctx); err != nil {
+		return err
+	}
+	count, err := t.fillFleet(ctx)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(g.cli(ctx, "mirror", "wait", mirrorName), t.server.Suspend(), g.touchFleet(ctx, count)); err != nil {
+		return err
+	}
+	return t.timed(ctx, fmt.Sprintf("S3 30 ms away: mirror switch of %d volumes, until their backlog is uploaded", count), []*gateway{g}, func() error {
+		if err := g.cli(ctx, "mirror", "switch", mirrorName); err != nil {
+			return err
+		}
+		return g.client.Drain(ctx)
+	})
+}
+
 // mirrored fills the volume and records one load.
 func (t *tier) mirrored(ctx context.Context, l load, target string) (err error) {
 	var second *s3test.Server

@@ -17,26 +17,38 @@ const (
 	standbyHot  = 256 << 10 // of that, read often enough to be hot
 )
 
-// promote has a standby follow a fifth of the fleet, kills the active gateway, and uses every
-// volume after a promotion.
-func (t *tier) promote(ctx context.Context) error {
-	active, count := t.gateway, max(1, t.o.Volumes/5)
+// fillFleet creates a fifth of the fleet, and uploads standbyData of each volume.
+func (t *tier) fillFleet(ctx context.Context) (count int, err error) {
+	g, count := t.gateway, max(1, t.o.Volumes/5)
 	if err := forEach(ctx, count, fleetWriters, func(ctx context.Context, n int) error {
 		name, target, lun := fleetLUN(n)
-		_, err := active.client.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: 16 << 20, Target: target, LUN: &lun})
+		_, err := g.client.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: 16 << 20, Target: target, LUN: &lun})
 		return err
 	}); err != nil {
-		return err
+		return 0, err
 	}
 	write := func(l *initiator.LUN) error {
 		data := make([]byte, standbyData)
 		rand.Read(data)
 		return l.Write(ctx, 0, data, false)
 	}
-	read := func(l *initiator.LUN) error { return l.Read(ctx, 0, make([]byte, standbyHot)) }
-	if err := errors.Join(active.eachInFleet(ctx, count, write), active.client.Drain(ctx)); err != nil {
+	return count, errors.Join(g.eachInFleet(ctx, count, write), g.client.Drain(ctx))
+}
+
+// touchFleet writes a block to each of the first count volumes.
+func (g *gateway) touchFleet(ctx context.Context, count int) error {
+	return g.eachInFleet(ctx, count, func(l *initiator.LUN) error { return l.Write(ctx, 0, slices.Repeat([]byte{1}, 4096), false) })
+}
+
+// promote has a standby follow a fifth of the fleet, kills the active gateway, and uses every
+// volume after a promotion.
+func (t *tier) promote(ctx context.Context) error {
+	active := t.gateway
+	count, err := t.fillFleet(ctx)
+	if err != nil {
 		return err
 	}
+	read := func(l *initiator.LUN) error { return l.Read(ctx, 0, make([]byte, standbyHot)) }
 	for range 3 {
 		if err := active.eachInFleet(ctx, count, read); err != nil {
 			return err
@@ -77,8 +89,7 @@ func (t *tier) promote(ctx context.Context) error {
 	if t.say("%s", note); !slices.Contains(t.report.Notes, note) {
 		t.report.Notes = append(t.report.Notes, note)
 	}
-	touch := func(l *initiator.LUN) error { return l.Write(ctx, 0, slices.Repeat([]byte{1}, 4096), false) }
-	if err := errors.Join(g.eachInFleet(ctx, count, touch), g.client.Drain(ctx)); err != nil {
+	if err := errors.Join(g.touchFleet(ctx, count), g.client.Drain(ctx)); err != nil {
 		return err
 	}
 	t.recordTime("The same, until a write to each has then reached the bucket", time.Since(began))
