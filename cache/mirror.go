@@ -26,6 +26,15 @@ type Mirrors interface {
 // BucketURL returns the URL of the bucket that the volume uses now.
 func (v *Volume) BucketURL() string { return v.home.Bucket.URL() }
 
+// LacksKeyIn reports whether the volume is encrypted, and its data key is neither in memory nor in a
+// copy of its bucket. It cannot continue in such a copy: a replica may still hold the key, and
+// would replace a new one.
+func (v *Volume) LacksKeyIn(ctx context.Context, copied objectstore.Bucket) (bool, error) {
+	keys := v.home.Keys
+	err := keys.Load(ctx, copied)
+	return err == nil && keys.Encrypted() && !keys.Loaded(), err
+}
+
 // BridgeGapIn prepares a copy that lacks uploaded objects to replace the volume's bucket. The copy
 // gets the volume's map, and a damage record for the missing objects. BridgeGapIn returns the size
 // of the live data in those. Uploads must be paused until EndEpoch has returned.

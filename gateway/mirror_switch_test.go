@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -203,4 +204,35 @@ func TestSwitchOrdersClonesByAncestry(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSwitchNamesAVolumeWhoseKeyIsLost(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		ctx, s := t.Context(), newMirroredSite(t, 2)
+		s.toMirror.delayVolumes()
+		v := createVolume(t, s.Node, api.CreateVolume{Name: "late", SizeBytes: 1 << 20, BlockSize: 4096, Encrypt: true})
+		s.write("late", 'a')
+		uploaded(t, s.Node, "late")
+		time.Sleep(time.Minute)
+		s.loseBucket()
+		s.write("late", 'b')
+		s.restart()
+		s.toMirror.fault.Store(nil)
+
+		for _, allowLoss := range []bool{false, true} {
+			_, err := s.SwitchToMirror(ctx, "second", api.SwitchToMirror{AllowLoss: allowLoss})
+			wantCode(t, err, api.CodeConflict, "nothing was switched")
+			wantCode(t, err, api.CodeConflict, "late: the mirror lacks its data key")
+		}
+		if _, err := s.named("late").Engine().BridgeGapIn(ctx, s.toMirror); !errors.Is(err, volumelog.ErrKeyMissing) {
+			t.Errorf("a bridge without the key: %v", err)
+		}
+		if stored, err := s.toMirror.List(ctx, "volumes/"+v.ID.String(), "", 10); err != nil || len(stored) > 0 {
+			t.Errorf("the mirror has %v: %v", stored, err)
+		}
+		s.holds("late", 'b')
+		noError(t, s.DeleteVolume(ctx, "late", api.DeleteVolume{Lost: true}))
+		s.switchAll(api.SwitchToMirror{})
+		s.wantInMirror("")
+	})
 }

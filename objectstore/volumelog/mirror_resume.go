@@ -35,6 +35,10 @@ func BridgeGap(ctx context.Context, b objectstore.Bucket, id uuid.UUID, g Gap) (
 	if err := g.Keys.Load(ctx, b); err != nil {
 		return 0, err
 	}
+	key, err := g.Keys.forWriting(ctx, b, id) // before any change, or the checkpoint would be unsigned
+	if err != nil {
+		return 0, err
+	}
 	open := &Header{
 		Kind: KindOpen, Volume: id, Epoch: at.Epoch, Generation: u.Generation, Writer: cmp.Or(u.Writer, NewIdentity(toolNode)),
 		FirstLSN: u.LSN + 1, LastLSN: u.LSN, Time: u.Time, Attributes: g.Attributes, Format: Format3,
@@ -83,10 +87,6 @@ func BridgeGap(ctx context.Context, b objectstore.Bucket, id uuid.UUID, g Gap) (
 	if err == nil {
 		err = (&Mirror{To: b}).removeTempFences(ctx, &mirrorPlan{Mirrored: Mirrored{ID: id}, present: present, tempFences: fences})
 	}
-	if err != nil {
-		return 0, err
-	}
-	key, err := g.Keys.forWriting(ctx, b, id)
 	if err != nil {
 		return 0, err
 	}

@@ -47,6 +47,9 @@ func (w *world) switchToMirror(v *volume) {
 	time.Sleep(10 * time.Second) // outages and stalls end
 	c, to := v.served(), w.nodes[v.owner].mirrorLink
 	w.watermarks.Clear()
+	if w.keyIsLost(v, to) {
+		return
+	}
 	resume, err := c.PauseUploads()
 	w.must("pause", err)
 	gap := false
@@ -89,6 +92,32 @@ func (w *world) switchToMirror(v *volume) {
 	w.checkOwner(v)
 	w.upload(v)
 	w.drillFrom(w.store, v, v.stored)
+}
+
+// keyIsLost reports whether the owner has restarted after the loss, and the mirror never got the data
+// key. The switch must then fail, and write nothing.
+func (w *world) keyIsLost(v *volume, to *link) (lost bool) {
+	c := v.served()
+	w.retry("load the key", func() (err error) {
+		lost, err = c.LacksKeyIn(w.ctx, to)
+		return err
+	})
+	if !lost {
+		return false
+	}
+	copied := w.frozen(w.mirror)
+	if complete, err := volumelog.HasCopy(w.ctx, copied, v.config.ID); complete || err != nil {
+		w.fatalf("the mirror has a complete copy without its key: %v", err)
+	}
+	before, err := copied.List(w.ctx, "", "", 1000)
+	w.must("list", err)
+	_, refusal := c.BridgeGapIn(w.ctx, copied)
+	after, err := copied.List(w.ctx, "", "", 1000)
+	if w.must("list", err); !errors.Is(refusal, volumelog.ErrKeyMissing) || len(after) != len(before) {
+		w.fatalf("a switch without the key has added %d objects: %v", len(after)-len(before), refusal)
+	}
+	w.count("switch refused without a key")
+	return true
 }
 
 // replaceLostBlocks checks each block, and then does what the manual says about a loss.

@@ -96,7 +96,7 @@ func (c *coordinator) each(waves [][]catalog.Volume, limit int, do func(catalog.
 	slices.Sort(c.gaps)
 	switch {
 	case len(c.gaps) > 0 && (err == nil || api.ReasonOf(err) == reasonGap):
-		return refuseGaps(c.gaps, c.out.Volumes)
+		return refuseGaps(c.gaps, c.out.Volumes, c.request.AllowLoss)
 	case err != nil && len(c.out.Volumes) > 0:
 		return fmt.Errorf("%w (already switched: %s; repeat the command for the rest)", err, units.Names("volume", c.out.Volumes))
 	}

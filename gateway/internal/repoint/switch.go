@@ -20,7 +20,7 @@ const (
 	epochTimeout = 30 * time.Second
 )
 
-// reasonGap marks a step's refusal that --allow-loss would lift. Its text describes the gap.
+// reasonGap marks a step's refusal because of what the mirror lacks. Its text describes the gap.
 const reasonGap = api.ReasonBucketDamaged
 
 var errSourceLost = errors.New("it is unreachable or empty")
@@ -63,6 +63,12 @@ func (m *move) acceptGap(ctx context.Context, u volumelog.Uploaded, cause error)
 	} else if err != nil {
 		return err
 	}
+	if lacks, err := m.engine.LacksKeyIn(ctx, m.to); err != nil {
+		return err
+	} else if lacks {
+		return api.Errorf(api.CodeConflict, "the mirror lacks its data key, so --allow-loss cannot switch it: "+
+			"if the old bucket is lost for good, save what can still be read, and delete the volume with --lost").Because(reasonGap)
+	}
 	if !m.request.AllowLoss {
 		return api.Errorf(api.CodeConflict, "%s", m.describeGap(ctx, u, cause)).Because(reasonGap)
 	}
@@ -87,13 +93,17 @@ func (m *move) describeGap(ctx context.Context, u volumelog.Uploaded, cause erro
 }
 
 // refuseGaps returns the error for the volumes that the mirror lacks data of. gaps has a line for each.
-func refuseGaps(gaps, switched []string) error {
+func refuseGaps(gaps, switched []string, allowLoss bool) error {
 	outcome := "nothing was switched"
 	if len(switched) > 0 {
 		outcome = "the switch stopped after " + units.Names("volume", switched)
 	}
-	return api.Errorf(api.CodeConflict, "%s, because the mirror lacks uploaded data of %s:%s\nif the old bucket is lost for good, repeat with --allow-loss, "+
-		"which keeps the backlog, and makes the missing blocks unreadable unless the read cache has them", outcome, units.Count(len(gaps), "volume"), units.Lines(gaps))
+	text := fmt.Sprintf("%s, because the mirror lacks uploaded data of %s:%s", outcome, units.Count(len(gaps), "volume"), units.Lines(gaps))
+	if !allowLoss {
+		text += "\nif the old bucket is lost for good, repeat with --allow-loss, " +
+			"which keeps the backlog, and makes the missing blocks unreadable unless the read cache has them"
+	}
+	return api.Errorf(api.CodeConflict, "%s", text)
 }
 
 // bridgeGap prepares the mirror for a volume whose uploads are paused.
