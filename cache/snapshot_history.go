@@ -116,6 +116,9 @@ func (v *Volume) FindPast(ctx context.Context, at time.Time) (none volumelog.Pas
 		}
 		past, err = volumelog.FindPast(ctx, v.home.Bucket, v.id, v.home.Keys, stored.Snapshots, stored.Position, at)
 	}
+	if err == nil {
+		err = v.integrity.CheckPast(ctx, stored.Snapshots.Anchors(), past.HistoryPoint)
+	}
 	if now := v.e.opt.Clock(); err == nil && past.Latest && at.After(now.Add(futureSlack)) {
 		return none, fmt.Errorf("%s is %w: it is in the future, because the gateway's clock shows %s",
 			at.UTC().Format(time.RFC3339), volumelog.ErrNoHistory, now.UTC().Format(time.RFC3339))

@@ -2,7 +2,9 @@ package cache
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -393,6 +395,47 @@ func BenchmarkCloneAtTime(b *testing.B) {
 			for b.Loop() {
 				useCloneAt(b, parent, at)
 			}
+		})
+	}
+}
+
+// A replay notices neither fault: the anchor's data is missing, or a payload after it is corrupt.
+func TestKnownGapIsRefusedAndCopied(t *testing.T) {
+	for _, inAnchor := range []bool{true, false} {
+		withHistory(t, 24*time.Hour, func(t *testing.T, r *historyRig) {
+			ctx := t.Context()
+			inside := r.change("b___", time.Minute)
+			lost := r.v.Uploaded().Position
+			if lost.Seq--; inAnchor {
+				lost.Seq = 1
+			}
+			r.change("cccc", time.Minute)
+			later := r.change("d___", 4*time.Hour)
+			r.collect()
+			key := volumelog.LogKey(r.v.id, lost)
+			body, err := r.w.bucket.Get(ctx, key, 1<<30)
+			succeed(t, errors.Join(err, r.w.bucket.Delete(ctx, key)))
+			if bad := slices.Clone(body); !inAnchor {
+				bad[len(bad)-1] ^= 1
+				succeed(t, r.w.bucket.PutIfAbsent(ctx, key, bad))
+			}
+			_, err = r.v.Verify(ctx)
+			succeed(t, err)
+			r.wantNoPast(inside, "gap")
+
+			copied := newWorld()
+			if done, err := (&volumelog.Mirror{From: r.w.bucket, To: copied.bucket}).Run(ctx); err != nil || done[0].Err != nil {
+				t.Fatal(err, done)
+			}
+			site := newFamilySite(t, copied)
+			site.v = site.restore(1)
+			site.wantNoPast(inside, "gap")
+			site.wantPast(later, "dccc")
+
+			succeed(t, errors.Join(r.w.bucket.Delete(ctx, key), r.w.bucket.PutIfAbsent(ctx, key, body)))
+			_, err = r.v.Verify(ctx)
+			succeed(t, err)
+			r.wantPast(inside, "baaa")
 		})
 	}
 }

@@ -155,17 +155,21 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 			return err
 		}
 	}
+	known, err := ReadDamage(ctx, b, id)
+	if err != nil {
+		return err
+	}
+	// A recorded gap in the history goes along with the copy, and expires there.
+	table := w.snapshots.Value()
+	table.Snapshots = slices.DeleteFunc(slices.Clone(table.Snapshots), func(s Snapshot) bool { return s.IsAnchor() && known.Past.Snapshots[s.ID] != "" })
+	w.snapshots = &table
 	if err := w.addSnapshotObjects(ctx, needed, depth); err != nil {
 		return err
 	}
 	for _, p := range u.Ahead {
 		needed[p] = true
 	}
-	marked, err := ListUnreadable(ctx, b, id)
-	if err != nil {
-		return err
-	}
-	maps.DeleteFunc(needed, func(p Position, _ bool) bool { return marked[p] }) // accepted losses
+	maps.DeleteFunc(needed, func(p Position, _ bool) bool { return known.Objects[p] }) // accepted losses
 	if depth == DepthListing {
 		inventory := Inventory{Bucket: b}
 		for p := range needed {

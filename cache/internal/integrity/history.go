@@ -3,6 +3,7 @@ package integrity
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/home"
@@ -39,6 +40,26 @@ func (c *Checker) GapAfter(anchor volumelog.Snapshot) HistoryGap {
 		return HistoryGap{From: gap.From, Reason: c.gapReason(gap.Lost)}
 	}
 	return HistoryGap{}
+}
+
+// CheckPast returns volumelog.ErrNoHistory if a state lies in a known gap. A replay does not find all of
+// them, because it reads neither the anchor's data nor payloads.
+func (c *Checker) CheckPast(ctx context.Context, anchors []volumelog.Snapshot, p volumelog.HistoryPoint) error {
+	i := slices.IndexFunc(anchors, func(a volumelog.Snapshot) bool { return a.ID == p.Anchor })
+	if fault, gap := c.past.at(p.Anchor); fault == "" {
+		if gap.Lost.IsZero() || !gap.Lost.Before(p.End) {
+			return nil
+		}
+		if _, err := c.readLogObject(ctx, anchors[i], gap.Lost); !home.IsDamage(err) {
+			return err
+		}
+	}
+	gap, until := c.GapAfter(anchors[i]), "the next anchor"
+	if i+1 < len(anchors) {
+		until = anchors[i+1].Time.UTC().Format(time.RFC3339)
+	}
+	return fmt.Errorf("that time is %w, which has a gap from %s to %s (%s): choose a time outside it, or repair the object and verify the volume",
+		volumelog.ErrNoHistory, gap.From.UTC().Format(time.RFC3339), until, gap.Reason)
 }
 
 func (c *Checker) gapReason(lost volumelog.Position) string {
