@@ -21,7 +21,10 @@ import (
 
 const parallelCopies = 4
 
-var errChanged = api.Errorf(api.CodeConflict, "the volume changed owner or state during the command: retry")
+// reasonMoving marks a step's failure that passes once the volume's next owner serves it.
+const reasonMoving = api.ReasonInProgress
+
+var errChanged = api.Errorf(api.CodeConflict, "the volume changed owner or state during the command: retry").Because(reasonMoving)
 
 // move is one node's work on one volume.
 type move struct {

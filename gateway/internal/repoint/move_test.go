@@ -154,6 +154,36 @@ func TestFailoverBeforeTheCommitKeepsTheOldBucket(t *testing.T) {
 	})
 }
 
+func TestOneChangeOfOwnerIsFollowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.beforeCommit = func() error {
+			r.term.Store(1)
+			return nil
+		}
+		_, err := r.service.RepointBucket(t.Context(), request)
+		r.must(err)
+		r.wantHome(r.copied)
+	})
+}
+
+func TestVolumeDeletedDuringTheCommandIsCopied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.beforeCommit = func() error {
+			r.volume = nil
+			_, err := r.Store.Update(func(s *catalog.State) error {
+				s.Volumes = nil
+				return nil
+			})
+			return err
+		}
+		if done, err := r.service.RepointBucket(t.Context(), request); err != nil || len(done.Volumes) != 0 || len(done.Copied) != 1 {
+			t.Fatalf("%+v, %v", done, err)
+		}
+	})
+}
+
 func TestUncertainCommitHoldsUploads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

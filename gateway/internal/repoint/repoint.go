@@ -69,7 +69,7 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 		return api.Repointed{}, err
 	}
 	volumes := s.volumesIn(r.From)
-	c := &coordinator{Service: s, request: r, nodes: map[uuid.UUID]api.BucketService{s.Catalog.State().Node: s}, out: api.Repointed{Bucket: r.To}}
+	c := &coordinator{Service: s, request: r, nodes: map[uuid.UUID]api.BucketService{s.Catalog.State().Node: s}, out: api.Repointed{Bucket: r.To, Volumes: []string{}}}
 	for id, peer := range s.Peers() {
 		defer peer.Close()
 		c.nodes[id] = peer
@@ -85,7 +85,6 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 		if others.report(&c.out); len(c.out.Copied)+len(c.out.Warnings) == 0 && !r.Mirror {
 			return api.Repointed{}, api.Errorf(api.CodeNotFound, "no volume uses bucket %s: \"isergate status\" lists the buckets in use, and \"isergate bucket copy\" copies deleted volumes", r.From)
 		}
-		c.out.Volumes = []string{}
 		return c.out, nil
 	}
 	for ; len(volumes) > 0; volumes = s.volumesIn(r.From) { // some may be new
@@ -170,6 +169,8 @@ func (s *Service) RepointStep(ctx context.Context, volume string, r api.RepointS
 	switch {
 	case errors.Is(err, volumelog.ErrBadCopy), errors.Is(err, cache.ErrPaused):
 		err = api.Errorf(api.CodeConflict, "%w", err)
+	case errors.Is(err, cache.ErrStandby), errors.Is(err, cache.ErrOpening):
+		err = api.Errorf(api.CodeUnavailable, "%w", err).Because(reasonMoving)
 	case err != nil && api.CodeOf(err) == api.CodeInternal:
 		err = api.Errorf(api.CodeUnavailable, "%w", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
@@ -13,10 +14,14 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // parallelVolumes matches the default of bucket.requests, because a step mostly sends one at a time.
 const parallelVolumes = 32
+
+// ownerAttempts, a second apart, outlast a failover with the default lease.
+const ownerAttempts = 10
 
 // coordinator sends the steps of one command to the nodes, and collects their results.
 type coordinator struct {
@@ -60,9 +65,8 @@ func (c *coordinator) prepare(ctx context.Context, waves [][]catalog.Volume) err
 		limit = 1
 	}
 	return c.each(waves, limit, func(v catalog.Volume) error {
-		owner, _ := c.Owner(v.ID)
-		err := c.run(ctx, owner, v, stepPrepare)
-		if api.ReasonOf(err) == reasonGap {
+		owner, err := c.runAtOwner(ctx, v, stepPrepare)
+		if api.ReasonOf(err) == reasonGap || !c.remains(v) {
 			return nil
 		}
 		for node := range c.nodes {
@@ -79,8 +83,8 @@ func (c *coordinator) switchAll(ctx context.Context, waves [][]catalog.Volume) e
 		slices.Reverse(waves)
 	}
 	return c.each(waves, parallelVolumes, func(v catalog.Volume) error {
-		owner, _ := c.Owner(v.ID)
-		return c.run(ctx, owner, v, stepSwitch)
+		_, err := c.runAtOwner(ctx, v, stepSwitch)
+		return err
 	})
 }
 
@@ -101,6 +105,23 @@ func (c *coordinator) each(waves [][]catalog.Volume, limit int, do func(catalog.
 		return fmt.Errorf("%w (already switched: %s; repeat the command for the rest)", err, units.Names("volume", c.out.Volumes))
 	}
 	return err
+}
+
+// runAtOwner follows a volume that is changing its owner, and skips one that was deleted meanwhile.
+func (c *coordinator) runAtOwner(ctx context.Context, v catalog.Volume, step string) (owner uuid.UUID, err error) {
+	for attempt := 1; c.remains(v); attempt++ {
+		owner, _ = c.Owner(v.ID)
+		err = c.run(ctx, owner, v, step)
+		if api.ReasonOf(err) != reasonMoving || attempt == ownerAttempts || backoff.Sleep(ctx, time.Second) != nil {
+			return owner, err
+		}
+	}
+	return owner, nil
+}
+
+func (c *coordinator) remains(v catalog.Volume) bool {
+	state := c.Catalog.State()
+	return movable(state.VolumeByID(v.ID), c.request.From)
 }
 
 // run sends a step and records its result.

@@ -67,7 +67,7 @@ func (m *move) acceptGap(ctx context.Context, u volumelog.Uploaded, cause error)
 		return err
 	} else if lacks {
 		return api.Errorf(api.CodeConflict, "the mirror lacks its data key, so --allow-loss cannot switch it: "+
-			"if the old bucket is lost for good, save what can still be read, and delete the volume with --lost").Because(reasonGap)
+			"if the old bucket is lost for good, try to export the volume, and then delete it with --lost").Because(reasonGap)
 	}
 	if !m.request.AllowLoss {
 		return api.Errorf(api.CodeConflict, "%s", m.describeGap(ctx, u, cause)).Because(reasonGap)
