@@ -374,3 +374,37 @@ func TestMirroringResumesAfterAPromotionInAMirror(t *testing.T) {
 		})
 	}
 }
+
+func TestStandbyOfAHalfMovedSiteIsRefused(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, toMirror, _ := mirroredPair(t)
+		ctx, second := t.Context(), newSimSite(t, first.link.Bucket)
+		noError(t, second.follow(false))
+		step := api.RepointStep{RepointBucket: api.RepointBucket{From: first.link.url, To: toMirror.url}, Step: "switch", Mirror: true}
+		noError(t, errorOf(first.RepointStep(ctx, first.named("v0").ID.String(), step)))
+		time.Sleep(15 * time.Second)
+		if problemOf(t, second.Node, api.ProblemStandbyBehind) == nil {
+			t.Error("no problem is open")
+		}
+		wantCode(t, errorOf(second.PromoteSite(ctx, api.PromoteSite{})), api.CodeConflict, "1 volume in other buckets")
+		if p, err := second.PromoteSite(ctx, api.PromoteSite{Force: true}); err != nil || len(p.Volumes) != 1 {
+			t.Errorf("%+v, %v", p, err)
+		}
+	})
+}
+
+// After a restart without its bucket, the active site cannot tell what the mirror lacks.
+func TestLossIsUnknownUntilTheMirrorIsCompared(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		first, toMirror, second := mirroredPair(t)
+		toMirror.delayVolumes()
+		first.write("v0", 'b')
+		uploaded(t, first.Node, "v0")
+		noError(t, first.link.Bucket.Close())
+		first.restart()
+		time.Sleep(30 * time.Second)
+		if v := second.status().Volumes[0]; v.ReportAgeSeconds != nil {
+			t.Errorf("the loss counts as known: %+v", v)
+		}
+	})
+}

@@ -101,7 +101,7 @@ type StandbyVolume struct {
 	// them were dirty; it does not count those that only a mirror lacked.
 	LossSeconds float64 `json:"loss_seconds"`
 	LossBytes   int64   `json:"loss_bytes"`
-	// ReportAgeSeconds is the age of that report; null if there is none, or the bucket is no longer updated.
+	// ReportAgeSeconds is the age of that report; null if the loss is unknown.
 	ReportAgeSeconds *float64 `json:"report_age_seconds"`
 	HotBytes         int64    `json:"hot_bytes"` // at its owner
 	CachedBytes      int64    `json:"cached_bytes"`

@@ -242,6 +242,14 @@ func (s *Site) Unfenced() string {
 	case s.MirrorOf != "":
 		return "the bucket is a mirror, so a promotion cannot fence the active site, which writes to " + api.ReadableURLs(s.MirrorOf)
 	}
+	return s.partial()
+}
+
+// partial says how many of the active site's volumes the bucket lacks, or is empty.
+func (s *Site) partial() string {
+	if n := len(s.Export.Volumes) - s.exportedHere(); n > 0 {
+		return "the active site keeps " + units.Count(n, "volume") + " in other buckets, which a promotion leaves out"
+	}
 	return ""
 }
 
@@ -258,8 +266,8 @@ func (s *Site) outdated() string {
 
 // Warnings lists what a promotion could not bring back.
 func (s *Site) Warnings() (all []string) {
-	if n := len(s.Export.Volumes) - s.exportedHere(); n > 0 {
-		all = append(all, "the active site keeps "+units.Count(n, "volume")+" in other buckets, which a promotion leaves out")
+	if text := s.partial(); text != "" {
+		all = append(all, text)
 	}
 	for _, t := range s.Export.Targets {
 		if s.Secrets == nil && slices.ContainsFunc(t.ACLs, func(a api.ACL) bool { return a.CHAPUser != "" }) {

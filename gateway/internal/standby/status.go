@@ -61,6 +61,8 @@ func (s *session) health() api.StandbyHealth {
 		return behind(heard, "%s", s.site.outdated())
 	case s.site != nil && !s.site.HandedOver && time.Since(heard) >= silentAfter:
 		return behind(heard, "the active site has stopped reporting: it is down, cannot reach the bucket, or no longer publishes")
+	case s.site != nil && s.site.partial() != "":
+		return behind(heard, `%s: move them with "isergate bucket repoint", or finish an interrupted repoint or mirror switch`, s.site.partial())
 	}
 	var worst *volume
 	for _, v := range s.volumes {
@@ -83,6 +85,9 @@ func (v *volume) describe(node string) api.StandbyVolume {
 	}
 	if !v.s.site.HandedOver && v.s.site.outdated() == "" {
 		out.LossSeconds, out.LossBytes, out.ReportAgeSeconds = v.news.Lag.Seconds(), v.news.DirtyBytes, age(v.news.at)
+	}
+	if v.news.Trouble != "" || v.err != nil { // the bucket may lack more than the report says
+		out.ReportAgeSeconds = nil
 	}
 	switch err := cmp.Or(v.err, v.warmErr); {
 	case err != nil:
