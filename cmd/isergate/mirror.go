@@ -29,7 +29,7 @@ func (c *cli) mirror() *cobra.Command {
 				row(w, "NAME", "URL", "STATE", "CURRENT", "LAG", "DELETE AFTER", "ERROR")
 				for _, m := range all {
 					row(w, m.Name, api.ReadableURLs(m.URL), m.State, fmt.Sprintf("%d of %d", m.VolumesCurrent, m.Volumes),
-						wholeSeconds(m.LagSeconds), deleteAfter(m), dash(shorten(m.Error, 200)))
+						mirrorLag(m.State, m.LagSeconds), deleteAfter(m), dash(shorten(m.Error, 200)))
 				}
 			})
 		}),
@@ -209,9 +209,17 @@ reads of those blocks fail, and the volume is degraded until they are overwritte
 	return cmd
 }
 
+// mirrorLag shows a lag of zero only if it was measured.
+func mirrorLag(state string, seconds float64) string {
+	if state == api.MirrorUnknown || state == api.MirrorFailing && seconds == 0 {
+		return "unknown"
+	}
+	return wholeSeconds(seconds)
+}
+
 func printVolumeMirrors(w io.Writer, all []api.VolumeMirror) {
 	for _, m := range all {
-		text := fmt.Sprintf("%s, LSN %d, %s, lag %s", m.State, m.Watermark.LSN, when(m.Watermark.Time), wholeSeconds(m.LagSeconds))
+		text := fmt.Sprintf("%s, LSN %d, %s, lag %s", m.State, m.Watermark.LSN, when(m.Watermark.Time), mirrorLag(m.State, m.LagSeconds))
 		if m.Error != "" {
 			text += ": " + m.Error
 		}

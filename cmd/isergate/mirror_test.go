@@ -61,3 +61,11 @@ func TestMirrorCommands(t *testing.T) {
 	}
 	s.ok("mirror wait far --verify", "replaced 1 corrupt and copied 1 missing.")
 }
+
+func TestUnmeasuredLagIsUnknown(t *testing.T) {
+	for state, want := range map[string]string{api.MirrorCurrent: "0s", api.MirrorUnknown: "unknown", api.MirrorFailing: "unknown"} {
+		if got := mirrorLag(state, 0); got != want {
+			t.Errorf("a mirror that is %s has the lag %s, want %s", state, got, want)
+		}
+	}
+}

@@ -58,6 +58,7 @@ func TestDeletionTellsLoss(t *testing.T) {
 	}{
 		{api.Volume{State: "available"}, false, "Volume v deleted; the bucket keeps it."},
 		{api.Volume{State: "available", DirtyBytes: 4096}, false, "Volume v deleted; the bucket keeps it."}, // they were brought there first
+		{api.Volume{BucketDownSince: new(time.Now())}, false, "Volume v deleted. Its bucket was unreachable; if that is lost, only what a mirror or copy has remains."},
 		{api.Volume{State: "fenced"}, false, "Volume v deleted; the bucket keeps it."},
 		{api.Volume{State: "fenced", DirtyBytes: 4096}, false, "Volume v deleted here; the bucket keeps the newer owner's data. 4 KiB that only this node's journal held are lost."},
 		{api.Volume{State: "fenced", DirtyBytes: 4096}, true, "Volume v deleted and its objects purged."},

@@ -414,6 +414,8 @@ func deleted(name string, v api.Volume, purge bool) string {
 		return fmt.Sprintf("Volume %s deleted and its objects purged.", name)
 	case v.State == "fenced" && v.DirtyBytes > 0:
 		return fmt.Sprintf("Volume %s deleted here; the bucket keeps the newer owner's data. %s that only this node's journal held are lost.", name, size(v.DirtyBytes))
+	case v.BucketDownSince != nil:
+		return fmt.Sprintf("Volume %s deleted. Its bucket was unreachable; if that is lost, only what a mirror or copy has remains.", name)
 	}
 	return fmt.Sprintf("Volume %s deleted; the bucket keeps it.", name)
 }

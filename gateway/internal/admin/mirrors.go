@@ -214,7 +214,7 @@ func (a *Service) probeMirror(ctx context.Context, entry *catalog.Mirror, isNew 
 // keyAdvice makes the advice on refused credentials name the place that a mirror's keys come from.
 func keyAdvice(entry *catalog.Mirror) *strings.Replacer {
 	if len(entry.AccessKey) == 0 {
-		return strings.NewReplacer()
+		return strings.NewReplacer("check the AWS credential chain", "give the mirror's keys with --credentials-file, or check the AWS credential chain")
 	}
 	return strings.NewReplacer(
 		"the AWS credential chain (environment, profile, role)", "the keys from --credentials-file",
