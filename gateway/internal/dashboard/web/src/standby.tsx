@@ -1,4 +1,5 @@
 // The site's role as a standby or as the active site, and what a promotion would lose.
+import { unknownLosses } from "./fleet";
 import { bytes, count, duration, number, readableURLs, sentence, timestamp, words } from "./format";
 import { usePoll } from "./live";
 import type { Overview, Standby } from "./types";
@@ -49,7 +50,11 @@ function Followed({ standby: s }: { standby: Standby }) {
 function Site({ standby: s }: { standby: Standby }) {
   const [following, age] = [s.role === "following", s.report_age_seconds];
   const [role, command] = roles[s.role] ?? ["None"];
-  const lost = loss(s, age, Math.max(0, ...s.volumes.map((v) => v.loss_seconds)));
+  const unknown = unknownLosses(s);
+  const lost =
+    unknown > 0
+      ? `Unknown for ${count(unknown, "volume")}`
+      : loss(s, age, Math.max(0, ...s.volumes.map((v) => v.loss_seconds)));
   const current = s.volumes.filter((v) => v.state === "current").length;
   return (
     <>
@@ -75,10 +80,10 @@ function Site({ standby: s }: { standby: Standby }) {
                 ? "Has not reported"
                 : `Last reported ${duration(Math.ceil(age))} ago`,
             "Would lose":
-              s.handed_over || age === null
+              s.handed_over || age === null || unknown > 0
                 ? lost
                 : `${lost} as of that report; later writes are lost unless they have reached the bucket`,
-            Ready: `${number(current)} of ${count(s.volumes.length, "volume")}, ${count(s.targets, "target")}`,
+            Ready: `${number(current)} of ${count(s.total_volumes, "volume")}, ${count(s.targets, "target")}`,
           }),
         }}
       />

@@ -48,6 +48,7 @@ export interface Standby {
   handed_over: boolean;
   report_age_seconds: number | null;
   targets: number;
+  total_volumes: number;
   volumes: {
     uuid: string;
     name: string;

@@ -1,8 +1,16 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import { runBatch } from "../src/batch";
-import { choices, filterVolumes, labelsOf, parseLabels, sorted, volumeKeys } from "../src/fleet";
-import type { Overview } from "../src/types";
+import {
+  choices,
+  filterVolumes,
+  labelsOf,
+  parseLabels,
+  sorted,
+  unknownLosses,
+  volumeKeys,
+} from "../src/fleet";
+import type { Overview, Standby } from "../src/types";
 
 const fleet = {
   member: true,
@@ -78,4 +86,13 @@ test("a batch is bounded, goes on after a failure, and can be stopped", async ()
   assert.deepEqual(outcomes[3], { item: 3, state: "failed", text: "refused" });
   assert.deepEqual(outcomes[49], { item: 49, state: "done", text: "job 49" });
   assert.equal(outcomes.filter((o) => o.state === "skipped").length, 950);
+});
+
+test("a standby's loss is unknown for unreported and unlisted volumes", () => {
+  const standby = {
+    total_volumes: 3,
+    volumes: [{ report_age_seconds: 0 }, { report_age_seconds: null }],
+  } as Standby;
+  assert.equal(unknownLosses(standby), 2);
+  assert.equal(unknownLosses({ ...standby, handed_over: true }), 0);
 });
