@@ -157,9 +157,12 @@ func TestFailoverBeforeTheCommitKeepsTheOldBucket(t *testing.T) {
 func TestOneChangeOfOwnerIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		r.beforeCommit = func() error {
-			r.term.Store(1)
-			return nil
+		good := r.copied.Bucket
+		r.service.Hold = func(context.Context, string, uuid.UUID) func() {
+			if r.copied.Bucket = good; r.term.Swap(1) == 0 {
+				r.copied.Bucket = objectstore.NewMem() // the former owner's check fails
+			}
+			return func() {}
 		}
 		_, err := r.service.RepointBucket(t.Context(), request)
 		r.must(err)

@@ -166,7 +166,9 @@ func (s *Service) RepointStep(ctx context.Context, volume string, r api.RepointS
 		err = m.run(ctx, r.Step)
 		m.release()
 	}
-	switch {
+	switch state := s.Catalog.State(); {
+	case err != nil && r.Step != stepProbe && !errors.Is(err, catalog.ErrUncertain) && !m.unchanged(&state):
+		err = errChanged // to a former owner, its successor's uploads look like a bad copy
 	case errors.Is(err, volumelog.ErrBadCopy), errors.Is(err, cache.ErrPaused):
 		err = api.Errorf(api.CodeConflict, "%w", err)
 	case errors.Is(err, cache.ErrStandby), errors.Is(err, cache.ErrOpening):
