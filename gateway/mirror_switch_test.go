@@ -60,6 +60,18 @@ func (s *mirroredSite) collect(name string) {
 
 func (s *mirroredSite) loseBucket() { noError(s.t, s.link.Bucket.Close()) }
 
+func (s *simSite) emptyBucket() {
+	for {
+		page, err := s.link.List(s.t.Context(), "", "", 1000)
+		if noError(s.t, err); len(page) == 0 {
+			return
+		}
+		for _, o := range page {
+			noError(s.t, s.link.Delete(s.t.Context(), o.Key))
+		}
+	}
+}
+
 // switchAll returns the simulated time of a switch, and its requests to the mirror.
 func (s *mirroredSite) switchAll(r api.SwitchToMirror) (time.Duration, int64) {
 	s.t.Helper()
@@ -101,16 +113,19 @@ func TestFleetSwitchesInParallel(t *testing.T) {
 	if os.Getenv("ISERGATE_LONG") != "" {
 		volumes = 200
 	}
-	for bucket, each := range map[string]time.Duration{"lost": 100 * time.Millisecond, "intact": 300 * time.Millisecond} {
+	for bucket, each := range map[string]time.Duration{"lost": 100 * time.Millisecond, "intact": 300 * time.Millisecond, "emptied": 300 * time.Millisecond} {
 		t.Run(bucket, func(t *testing.T) {
 			simulated(t, func(t *testing.T) {
 				s := newMirroredSite(t, volumes)
 				if bucket == "lost" {
 					s.loseBucket()
+				} else if bucket == "emptied" {
+					s.emptyBucket()
 				}
 				for _, name := range s.names {
 					writeLetter(t, s.named(name), 'b')
 				}
+				time.Sleep(10 * time.Second) // uploads begin to fail, or to arrive in the emptied bucket
 				limit := 20*time.Second + time.Duration(volumes)*each
 				if took, _ := s.switchAll(api.SwitchToMirror{}); took > limit {
 					t.Errorf("the switch took %s, want at most %s", took, limit)
@@ -235,4 +250,39 @@ func TestSwitchNamesAVolumeWhoseKeyIsLost(t *testing.T) {
 		s.switchAll(api.SwitchToMirror{})
 		s.wantInMirror("")
 	})
+}
+
+// In an emptied bucket, every clone looks like one whose creation was interrupted.
+func TestEmptiedBucketCancelsNoClone(t *testing.T) {
+	for _, clone := range []string{"live", "unmirrored", "deleted", "purged"} {
+		t.Run(clone, func(t *testing.T) {
+			simulated(t, func(t *testing.T) {
+				ctx, s := t.Context(), newMirroredSite(t, 4) // v1 is a clone of v0, and v3 of v1
+				id := s.named("v1").ID
+				switch clone {
+				case "unmirrored":
+					noError(t, s.RemoveMirror(ctx, "second"))
+				case "deleted", "purged":
+					noError(t, s.DeleteVolume(ctx, "v1", api.DeleteVolume{Purge: clone == "purged"}))
+					s.names = []string{"v0", "v2", "v3"}
+					time.Sleep(time.Minute)
+				}
+				s.emptyBucket()
+				parent := s.named("v0").Engine()
+				noError(t, parent.ReleaseClones(ctx))
+				if remains, err := volumelog.ReadRemains(ctx, s.link, id); remains != nil || err != nil {
+					t.Fatalf("the clone was purged: %v", err)
+				}
+				if n := parent.SnapshotSummary().Clones; n != 1 {
+					t.Fatalf("the parent has %d clones", n)
+				}
+				if clone != "unmirrored" {
+					s.write("v0", 'a')
+					time.Sleep(10 * time.Minute)
+					s.switchAll(api.SwitchToMirror{})
+					s.wantInMirror("")
+				}
+			})
+		})
+	}
 }

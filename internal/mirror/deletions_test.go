@@ -166,3 +166,22 @@ func TestPurgeReachesAMirrorThatMissedARestore(t *testing.T) {
 		}
 	})
 }
+
+func TestInterruptedCloneIsCancelledOnceTheMirrorAnswers(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		released := func() int {
+			pins, err := volumelog.ReleasedPins(r.ctx, r.set.Tap(r.from), []volumelog.Pin{{Clone: uuid.New(), Snapshot: volumelog.Position{Epoch: 1, Seq: 1}}})
+			r.must(err)
+			return len(pins)
+		}
+		dead := objectstore.NewMem()
+		r.must(dead.Close())
+		m := r.set.Add(Config{Name: "dead", From: r.from, To: dead})
+		if released() != 0 {
+			t.Error("a clone was cancelled that an unreachable mirror may have")
+		}
+		if r.set.Remove(m); released() != 1 {
+			t.Error("a clone that exists nowhere keeps its pin")
+		}
+	})
+}

@@ -3,6 +3,9 @@ package mirror
 import (
 	"context"
 	"slices"
+	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -11,8 +14,11 @@ import (
 // maxDoubts bounds the failed puts that are remembered. Beyond it, all volumes are compared anew.
 const maxDoubts = 1 << 14
 
-// Tap returns b with its changes passed on to the mirrors of its URL, including later ones. It never
-// waits for a mirror. Every change that the node makes to a volume must go through a tap.
+const lookupTimeout = 10 * time.Second
+
+// Tap returns b with its changes passed on to the mirrors of its URL, including later ones. Every change
+// that the node makes to a volume must go through a tap. Only the cancellation of a clone waits for
+// the mirrors, because the tap refuses it for a clone that has existed.
 func (s *Set) Tap(b objectstore.Bucket) objectstore.Bucket { return &tap{b, s} }
 
 type tap struct {
@@ -26,6 +32,9 @@ func (t *tap) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 		return t.Bucket.PutIfAbsent(ctx, key, body)
 	}
 	at := location{t.URL(), key}
+	if volumelog.CancelsClone(ctx) && t.set.mayExist(ctx, at.url, k.Volume) {
+		return volumelog.ErrCloneMayExist
+	}
 	if k.Tombstone {
 		for _, m := range t.set.of(at.url) {
 			if err := m.recordPurge(ctx, k.Volume); err != nil {
@@ -41,6 +50,19 @@ func (t *tap) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	}
 	t.set.end(at, err)
 	return err
+}
+
+// mayExist reports whether a volume that a bucket lacks is listed, or may be in a mirror.
+func (s *Set) mayExist(ctx context.Context, url string, id uuid.UUID) bool {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	return s.opt.Listed(id) || slices.ContainsFunc(s.of(url), func(m *Mirror) bool {
+		if m.Err() != nil {
+			return true
+		}
+		found, err := volumelog.HasCopy(ctx, m.To, id)
+		return found || err != nil
+	})
 }
 
 // GetRange is how a writer decides a failed put. If it finds the object, it relies on it from then on.

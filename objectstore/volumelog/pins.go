@@ -3,6 +3,7 @@ package volumelog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -73,6 +74,15 @@ func (p Pin) released(ctx context.Context, b objectstore.Bucket) (bool, error) {
 	return parent.Position == p.Snapshot && !needed, nil
 }
 
+// ErrCloneMayExist is how a bucket refuses a put for which CancelsClone is true. The pin then holds.
+var ErrCloneMayExist = fmt.Errorf("%w: the clone may have lost its objects, and is not cancelled", objectstore.ErrInvalid)
+
+type cancelKey struct{}
+
+// CancelsClone reports whether a put with this context purges a clone because the bucket has no log
+// of it. That is also how a clone looks in an emptied bucket, which only the caller can know.
+func CancelsClone(ctx context.Context) bool { return ctx.Value(cancelKey{}) != nil }
+
 // cancel purges a clone whose creation was interrupted, and reports whether this is one. The
 // tombstone competes for the key of the origin, which may still be in flight.
 func (p Pin) cancel(ctx context.Context, b objectstore.Bucket) (bool, error) {
@@ -84,9 +94,9 @@ func (p Pin) cancel(ctx context.Context, b objectstore.Bucket) (bool, error) {
 		}
 		var body []byte
 		if body, err = encodeRecord(magicTombstone, t); err == nil {
-			err = putOnce(ctx, b, LogKey(p.Clone, origin), body)
+			err = putOnce(context.WithValue(ctx, cancelKey{}, true), b, LogKey(p.Clone, origin), body)
 		}
-		if errors.Is(err, errTaken) {
+		if errors.Is(err, errTaken) || errors.Is(err, ErrCloneMayExist) {
 			return false, nil
 		} else if err != nil {
 			return false, err
