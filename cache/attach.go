@@ -149,7 +149,7 @@ func (v *Volume) ownedBy(node uuid.UUID, epoch, generation uint64) {
 // has its fence record: until then a crash may make the next start choose it again.
 func (v *Volume) loadHome(ctx context.Context, r *replayed) error {
 	bucket := v.home.Bucket
-	newest, err := volumelog.Newest(ctx, bucket, v.id)
+	newest, err := volumelog.NewestWriter(ctx, bucket, v.id)
 	if err != nil {
 		return err
 	}

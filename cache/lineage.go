@@ -49,7 +49,7 @@ type verdict struct {
 // judgeJournal compares the journal with the bucket, and with m, the saved home map if that was
 // complete. It changes nothing, so a refusal can be undone by mounting the right disk or bucket.
 func (v *Volume) judgeJournal(ctx context.Context, r *replayed, m home.Meta) (verdict, error) {
-	newest, err := volumelog.Newest(ctx, v.home.Bucket, v.id)
+	newest, err := volumelog.NewestWriter(ctx, v.home.Bucket, v.id)
 	if err != nil {
 		return verdict{}, err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -92,6 +93,24 @@ func TestBucketEmptiedJustBeforeARestart(t *testing.T) {
 		v = r.reopen(v, nil)
 		time.Sleep(time.Minute)
 		r.engine.ProbeBuckets(r.ctx)
+		r.wantHealed(v)
+	})
+}
+
+// In a former mirror, a late deletion of a temporary fence can remove the object that opens an epoch.
+func TestMapIsRebuiltWithoutTheOpenObject(t *testing.T) {
+	run(t, withoutScheduledScrub, func(r *rig) {
+		r.set.Remove(r.mirror)
+		v := r.create("v")
+		r.collect(v)
+		open := volumelog.LogKey(v.ID(), volumelog.Position{Epoch: v.Status().Epoch})
+		v = r.reopen(v, func() {
+			r.damage(r.first, false, open)
+			r.options.HomeStore = homemap.NewMem()
+		})
+		time.Sleep(time.Minute)
+		r.must(v.Serving())
+		r.write(v, 2)
 		r.wantHealed(v)
 	})
 }

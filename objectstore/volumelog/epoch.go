@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"context"
+	"errors"
 	"math"
 
 	"github.com/google/uuid"
@@ -19,4 +20,25 @@ func Newest(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*Header, e
 		return nil, err
 	}
 	return ReadHeader(ctx, b, id, Position{Epoch: highest})
+}
+
+// NewestWriter is Newest for a caller that needs only the kind, epoch, generation and writer. If the
+// open object is missing, it takes those from another object of the epoch.
+func NewestWriter(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*Header, error) {
+	h, missing := Newest(ctx, b, id)
+	if !errors.Is(missing, objectstore.ErrNotFound) {
+		return h, missing
+	}
+	w := &walker{b: steady(b), id: id}
+	if err := w.checkTombstone(ctx); err != nil {
+		return nil, err
+	}
+	highest, err := w.highestEpoch(ctx)
+	if err == nil {
+		h, err = w.lostOpen(ctx, highest)
+	}
+	if h == nil && err == nil {
+		return nil, missing
+	}
+	return h, err
 }

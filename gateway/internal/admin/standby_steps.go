@@ -135,7 +135,7 @@ func (a *Service) uploadTo(ctx context.Context, v *volume.Volume, engine *cache.
 		return err
 	}
 	for { // a volume without writes may not have opened its log yet
-		stored, err := volumelog.Newest(ctx, engine.Status().Config.Bucket, v.ID)
+		stored, err := volumelog.NewestWriter(ctx, engine.Status().Config.Bucket, v.ID)
 		if err != nil {
 			return err
 		} else if stored != nil {

@@ -134,7 +134,7 @@ func (u *unlisted) carryOne(ctx context.Context, id uuid.UUID) error {
 	}
 	delete(u.copied, id)
 	if deleted == nil { // an older release leaves no record
-		last, err := volumelog.Newest(ctx, u.from, id)
+		last, err := volumelog.NewestWriter(ctx, u.from, id)
 		if err != nil || last == nil { // without a log it holds no data
 			return err
 		}
