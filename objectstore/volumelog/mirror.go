@@ -64,7 +64,7 @@ type mirrorPlan struct {
 	present    map[string]objectstore.Info
 	accepted   map[Position]bool  // damaged objects whose loss an operator has accepted
 	checkpoint Position           // the source's newest
-	table      *SnapshotTable     // the source's, at end
+	ancestry   *SnapshotTable     // the ancestors, and whether a restore reads their objects
 	beyond     []objectstore.Info // the source's log objects from end on
 	records    newestRecords
 	tempFences []Position  // in the destination; present does not list them
@@ -182,6 +182,9 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	if err = w.checkTombstone(ctx); err == nil {
 		err = w.start(ctx, Position{}, 0)
 	}
+	// A restore begins at the checkpoint, or else at a clone's origin, whatever a later flatten says.
+	_, inherits := w.snapshots.Origin()
+	inherits = inherits || w.loaded == nil
 	if err == nil {
 		err = w.walk(ctx, math.MaxUint64, nil)
 	}
@@ -219,7 +222,8 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	if err := m.checkHistory(ctx, id, source, p.present); err != nil {
 		return nil, err
 	}
-	p.checkpoint, p.table, p.records = w.newest, w.snapshots, newestRecords{}
+	p.checkpoint, p.records = w.newest, newestRecords{}
+	p.ancestry = &SnapshotTable{Ancestors: w.snapshots.Value().Ancestors, Inherits: inherits}
 	for _, key := range slices.Sorted(maps.Keys(source)) {
 		p.records.add(id, key)
 		revision, isDisk := parsePosition(strings.TrimPrefix(key, diskPrefix(id)))

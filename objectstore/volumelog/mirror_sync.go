@@ -76,7 +76,7 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 	case p.Err == nil && epoch != 0 && p.end.Epoch != epoch:
 		return s, false, fmt.Errorf("%w: the log has left epoch %d", ErrFenced, epoch)
 	case p.first:
-		err = b.awaitAncestors(ctx, id, p.table)
+		err = b.awaitAncestors(ctx, id, p.ancestry)
 	}
 	if err == nil {
 		err = m.copyVolume(ctx, p, plans)
