@@ -109,6 +109,7 @@ waits for the copy. In a cluster, run it once, on any node.`,
 	}
 	settings := mirrorFlags(cmd, units.FormatDuration(api.DefaultMirrorDelay))
 	cmd.Flags().StringVar(&r.Source, "from", "", "`URL` of the bucket to copy, if it is not that of new volumes")
+	cmd.Flags().BoolVar(&r.Force, "force", false, "add the bucket although another running site mirrors to it")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
 		r.Name, r.URL = args[0], args[1]
 		if r.ChangeMirror, err = settings(); err != nil {
@@ -117,6 +118,9 @@ waits for the copy. In a cluster, run it once, on any node.`,
 		m, err := node.AddMirror(ctx, r)
 		if err != nil {
 			return err
+		}
+		if m.Error != "" {
+			c.warn("mirror %s: %s", m.Name, m.Error)
 		}
 		return c.print(m, func(w io.Writer) {
 			fmt.Fprintf(w, "Mirror %s added; deletions reach it after %s. To wait for the first copy, run: isergate mirror wait %[1]s\n", m.Name, deleteAfter(m))
@@ -211,7 +215,7 @@ reads of those blocks fail, and the volume is degraded until they are overwritte
 
 // mirrorLag shows a lag of zero only if it was measured.
 func mirrorLag(state string, seconds float64) string {
-	if state == api.MirrorUnknown || state == api.MirrorFailing && seconds == 0 {
+	if state == api.MirrorUnknown || state == api.MirrorInactive || state == api.MirrorFailing && seconds == 0 {
 		return "unknown"
 	}
 	return wholeSeconds(seconds)

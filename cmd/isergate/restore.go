@@ -58,6 +58,7 @@ bucket and prefix. It scans the bucket, restores the volumes named by --first, a
 	flags.IntVar(&parallel, "parallel", api.RestoreParallel, "with --all: `number` of volumes to restore at a time")
 	flags.BoolVar(&r.AllowLoss, "allow-loss", false, "restore despite missing or corrupt objects, discarding the writes after a hole in the log")
 	flags.BoolVar(&r.NewIdentity, "new-identity", false, "assign a new NAA and serial number, so that hosts tell a copy from its original")
+	flags.BoolVar(&r.Force, "force", false, "restore from a mirror although its site is still running")
 	flags.StringVar(&r.As, "as", "", "new name (default: its name in the bucket)")
 	if err := cmd.MarkFlagRequired("from"); err != nil {
 		panic(err) // the flag is defined above

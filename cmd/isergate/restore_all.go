@@ -30,8 +30,10 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 		c.warnOfKeptIdentities(ctx, node, r.From)
 	}
 	for i := range requests {
-		requests[i].NewIdentity = r.NewIdentity
+		requests[i].NewIdentity, requests[i].Force = r.NewIdentity, r.Force
 	}
+	ctx, refuse := context.WithCancelCause(ctx)
+	defer refuse(nil)
 	var ended atomic.Int64
 	stop := c.meter(func() reading {
 		n, total := ended.Load(), int64(len(requests))
@@ -48,6 +50,8 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 				if results[i] = &restored; phase == 0 {
 					c.note("volume %s is restored", restored.Volume.Name)
 				}
+			case api.ReasonOf(err) == api.ReasonMirrorInUse: // it holds for all volumes
+				refuse(err)
 			case ctx.Err() == nil:
 				c.complain(err)
 			}
@@ -62,7 +66,9 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 	}
 	stop()
 	c.warnOfPolicies(done)
-	if ctx.Err() != nil {
+	if err := context.Cause(ctx); api.ReasonOf(err) == api.ReasonMirrorInUse {
+		return err
+	} else if err != nil {
 		return ctx.Err()
 	}
 	err = c.print(done, func(w io.Writer) {

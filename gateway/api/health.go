@@ -60,6 +60,7 @@ const (
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"
 	ProblemUpgradePending      ProblemCode = "upgrade_pending"
+	ProblemPurgeWithheld       ProblemCode = "purge_withheld"
 )
 
 // What an operator can do with a problem, besides removing its cause.

@@ -36,6 +36,7 @@ const (
 	MirrorUnmirrored = "unmirrored" // the volume lives in the mirror's bucket, and has no other copy
 	MirrorDiverged   = "diverged"   // the volume was restored or purged there, and is left alone
 	MirrorSwitched   = "switched"   // of a mirror only: it has replaced its source
+	MirrorInactive   = "inactive"   // of a mirror only: this site is a standby, or has had no quorum yet
 )
 
 // Mirror describes a mirror. State, LagSeconds and Error are those of the volume that is worst off.
@@ -53,6 +54,17 @@ type Mirror struct {
 	Error              string    `json:"error,omitempty"`
 	// Verified is only in the answer to a WaitMirror with Verify.
 	Verified *MirrorVerified `json:"verified,omitempty"`
+}
+
+// MirrorHealth is what a node knows to be wrong with a mirror as a whole.
+type MirrorHealth struct {
+	Name string `json:"name"`
+	// UnsafeRule describes a lifecycle rule that expires or archives the mirror's objects.
+	UnsafeRule string `json:"unsafe_rule,omitempty"`
+	// WithheldPurges has a line for each purged volume that the mirror keeps beyond the delay.
+	WithheldPurges []string `json:"withheld_purges,omitempty"`
+	// OnlyCopy means that the mirror has replaced its source, and has no mirror of its own.
+	OnlyCopy bool `json:"only_copy,omitempty"`
 }
 
 // MirrorVerified counts what a verification has checked and repaired.
@@ -86,6 +98,7 @@ type AddMirror struct {
 	Name   string `json:"name"`
 	URL    string `json:"url"`
 	Source string `json:"source,omitempty"` // default: the bucket of new volumes
+	Force  bool   `json:"force,omitempty"`  // even if another running site mirrors to that bucket
 	ChangeMirror
 }
 

@@ -34,6 +34,7 @@ const (
 	ReasonLUNInUse          Reason = "lun_in_use"
 	ReasonTargetInUse       Reason = "target_in_use"
 	ReasonNodeInUse         Reason = "node_in_use"
+	ReasonMirrorInUse       Reason = "mirror_in_use"
 	ReasonInProgress        Reason = "in_progress"
 	ReasonLimitReached      Reason = "limit_reached"
 	ReasonNotInHistory      Reason = "not_in_history"

@@ -94,6 +94,8 @@ type Status struct {
 	Standby StandbyHealth `json:"standby,omitzero"`
 	// StandbyRole is Standby.Role of the site; absent for none.
 	StandbyRole string `json:"standby_role,omitempty"`
+	// MirrorHealth lists the mirrors that have a problem which belongs to no volume.
+	MirrorHealth []MirrorHealth `json:"mirror_health,omitempty"`
 }
 
 // Forecast says how a backlog goes on, if writers go on as they did over the last minutes. A number is null if it cannot be
@@ -369,6 +371,8 @@ type RestoreVolume struct {
 	AllowLoss bool `json:"allow_loss,omitempty"`
 	// NewIdentity gives the volume a new NAA and serial number, which later restores keep.
 	NewIdentity bool `json:"new_identity,omitempty"`
+	// Force restores from a mirror although its site is still running.
+	Force bool `json:"force,omitempty"`
 }
 
 // Restored says what a restore reached.

@@ -34,6 +34,7 @@ var Kinds = []Kind{
 	{api.ProblemWebhookFailing, api.SeverityWarning, "Webhook failing", ""},
 	{api.ProblemLocalBucket, api.SeverityNotice, "Bucket is on the node", api.ActionDismiss},
 	{api.ProblemWeakPolicy, api.SeverityNotice, "Weak policy", api.ActionDismiss},
+	{api.ProblemPurgeWithheld, api.SeverityNotice, "Mirror keeps a purged volume", api.ActionDismiss},
 	{api.ProblemUpgradePending, api.SeverityNotice, "Upgrade not finalized", api.ActionDismiss},
 }
 

@@ -276,6 +276,7 @@ func (e *evaluation) status(n *api.NodeOverview) {
 			f.on(n.ID)
 		}
 	}
+	e.wholeMirrors(s.MirrorHealth)
 	e.standby(n.ID, s.Standby)
 	if len(s.KeyMissing) > 0 {
 		e.keyMissing(n.ID).affects(s.KeyMissing...)

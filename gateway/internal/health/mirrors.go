@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 // usualMirrorLag is how far a mirror that works may be behind.
@@ -41,6 +42,28 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 				"Mirror " + m.Name + " is failing or behind, so it may lack recent data of %s.",
 				"Check the mirror's store, network and credentials. It catches up by itself, and a first copy takes time.", "mirror list",
 			}).on(s.Owner)
+		}
+	}
+}
+
+// wholeMirrors finds the problems of a node's mirrors that belong to no volume.
+func (e *evaluation) wholeMirrors(all []api.MirrorHealth) {
+	for _, m := range all {
+		if m.UnsafeRule != "" {
+			f, _ := e.problem(api.ProblemMirrorBehind, m.Name+":lifecycle")
+			f.Summary, f.Detail = "The bucket of mirror "+m.Name+" expires or archives objects, so a restore from it may fail.", m.UnsafeRule
+			f.Next, f.Command = "Remove the lifecycle rule, bring archived objects back, and verify the mirror.", "isergate mirror wait "+m.Name+" --verify"
+		}
+		if n := len(m.WithheldPurges); n > 0 {
+			f, _ := e.problem(api.ProblemPurgeWithheld, m.Name)
+			f.Summary = "Mirror " + m.Name + " keeps " + units.Count(n, "purged volume") + " whose copy is in use, held, or newer than what was purged."
+			f.Detail = strings.Join(m.WithheldPurges[:min(n, 10)], "; ")
+			f.Next, f.Command = "Restore what you need from the mirror, and purge there what no site uses.", "isergate bucket purge --help"
+		}
+		if m.OnlyCopy {
+			f, _ := e.problem(api.ProblemWeakPolicy, "switched:"+m.Name)
+			f.Summary = "Mirror " + m.Name + " has replaced the first bucket, so only one copy is left."
+			f.Next, f.Command = "Add a mirror with another bucket, or dismiss this notice.", "isergate mirror add NAME URL"
 		}
 	}
 }
