@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cluster/identity"
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/network"
 )
 
 // Errors of a Member, besides those of package meta.
@@ -111,7 +112,7 @@ func Open(o Options) (*Member, error) {
 	m.copied, m.markCopied = context.WithCancelCause(context.Background())
 	m.published.Store(&published{new(meta.State), make(chan struct{})})
 	m.lease.Store(new(Lease))
-	socket, err := net.Listen("tcp", o.Listen)
+	socket, err := network.Listen(o.Listen)
 	if err != nil {
 		m.cancel()
 		return nil, fmt.Errorf("cluster: %w", err)

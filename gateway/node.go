@@ -70,6 +70,7 @@ type Node struct {
 	peers    []string // Options.ClusterPeers
 	log      *slog.Logger
 	started  time.Time
+	machine  machine
 
 	lock     *host.DirLock
 	disks    disks.Locks
@@ -108,11 +109,13 @@ var _ api.Service = (*Node)(nil)
 
 // Start brings a node up: when it returns, initiators and the API are served. ctx bounds the
 // start only. On an error nothing is left running.
-func Start(ctx context.Context, o Options) (_ *Node, err error) {
+func Start(ctx context.Context, o Options) (*Node, error) { return startOn(ctx, machine{}, o) }
+
+func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n := &Node{
 		cfg: o.Config, version: o.Version, peers: o.ClusterPeers, log: o.Logger, started: time.Now(), events: events.New(o.Logger),
 		registry: prometheus.NewRegistry(), super: host.NewSupervisor(os.Getenv), again: make(chan struct{}),
-		uploadsWanted: make(chan uuid.UUID, catalog.MaxVolumes),
+		uploadsWanted: make(chan uuid.UUID, catalog.MaxVolumes), machine: m,
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	defer func() {
@@ -211,6 +214,7 @@ func (n *Node) openDataDir() (err error) {
 	}
 	n.buckets, err = buckets.New(n.cfg.Bucket, n.cfg.DataDir, func() catalog.Store { return n.catalog }, metrics, n.events, n.log)
 	if err == nil {
+		n.buckets.OpenWith(n.machine.openBucket)
 		n.newMirrors()
 	}
 	return err

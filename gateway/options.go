@@ -24,7 +24,7 @@ func (n *Node) engineOptions() cache.Options {
 	if n.mirrors != nil { // a stopped node that is inspected has none
 		copies = n.mirrors.Set
 	}
-	return cache.Options{
+	o := cache.Options{
 		Dir: n.cfg.DataDir, JournalDir: c.JournalDir, ReadCacheDir: c.ReadCacheDir, Node: n.catalog.State().Node,
 		JournalBytes: int64(c.Journal), SegmentBytes: int64(c.Segment), ArenaBytes: int64(c.Arena),
 		MapMemoryBytes: int64(c.MapMemory), ReadCacheBytes: int64(c.ReadCache), ReadCacheMemoryBytes: int64(c.ReadCacheMemory),
@@ -36,6 +36,10 @@ func (n *Node) engineOptions() cache.Options {
 		OnUploadWanted: n.wantUpload, Mirrors: copies,
 		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
 	}
+	if n.machine.engine != nil {
+		n.machine.engine(&o)
+	}
+	return o
 }
 
 func (n *Node) wantUpload(id uuid.UUID) {

@@ -127,11 +127,11 @@ func startServers(n *Node, topology admin.Topology, secured tcpAPI) (_ *servers,
 		start(listener, s.dashboard)
 		n.log.Info("dashboard", "url", s.dashboard.URL())
 	}
-	listener, err := listenSocket(s.socket)
+	listener, handler, err := n.machine.listenSocket(s.socket, n.withProbes(topology, dashboard.WithLinks(s.dashboard, api.Handler(s.options))))
 	if err != nil {
 		return nil, err
 	}
-	start(listener, n.withProbes(topology, dashboard.WithLinks(s.dashboard, api.Handler(s.options))))
+	start(listener, handler)
 
 	if n.member != nil {
 		// The link has authenticated the peer, which has checked and audited its own caller.

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/isergate/isergate/cluster/identity"
+	"github.com/isergate/isergate/internal/network"
 )
 
 // Limits of what strangers can do.
@@ -70,7 +71,7 @@ type Endpoint struct {
 // Listen makes an endpoint of l, which it owns from then on. A nil dial is that of the system.
 func Listen(l net.Listener, c *identity.Credentials, log *slog.Logger, dial func(ctx context.Context, network, address string) (net.Conn, error)) *Endpoint {
 	if dial == nil {
-		dial = (&net.Dialer{}).DialContext
+		dial = network.At(l.Addr().String()).DialContext
 	}
 	e := &Endpoint{l: l, log: log, dial: dial, protocols: make(map[string]*Stream), refusals: rate.Sometimes{First: 10, Interval: 10 * time.Second}}
 	e.cred.Store(c)
@@ -400,7 +401,7 @@ func DialOpen(ctx context.Context, address, protocol, authority string, certific
 	if certificate != nil {
 		config.Certificates = []tls.Certificate{*certificate}
 	}
-	t, err := connect(ctx, (&net.Dialer{}).DialContext, address, config)
+	t, err := connect(ctx, network.At(address).DialContext, address, config)
 	if err != nil {
 		return nil, fmt.Errorf("link: %s: %w", address, err)
 	}

@@ -4,7 +4,8 @@ package backoff
 
 import (
 	"context"
-	"math/rand/v2"
+	"crypto/rand"
+	"encoding/binary"
 	"time"
 )
 
@@ -22,7 +23,9 @@ func New(first, limit time.Duration) Backoff {
 func (b *Backoff) Next() time.Duration {
 	d := b.bound
 	b.bound += min(d, b.limit-d)
-	return d - rand.N(d/2+1)
+	var random [8]byte
+	rand.Read(random[:]) // tests can seed this source, unlike that of math/rand/v2
+	return d - time.Duration(binary.LittleEndian.Uint64(random[:])%uint64(d/2+1))
 }
 
 // Reset returns to the first bound.

@@ -10,6 +10,13 @@ import (
 // bucket a quota.
 var OpenHook func(objectstore.Bucket) objectstore.Bucket
 
+// OpenWith replaces objectstore.Open for this set, unless f is nil. Call it before the first Open.
+func (b *Set) OpenWith(f func(context.Context, string, objectstore.Options) (objectstore.Bucket, error)) {
+	if f != nil {
+		b.openURL = f
+	}
+}
+
 func open(ctx context.Context, url string, o objectstore.Options) (objectstore.Bucket, error) {
 	b, err := objectstore.Open(ctx, url, o)
 	if err == nil && OpenHook != nil {

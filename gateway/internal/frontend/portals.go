@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cache/arena"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/network"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/portal"
 	"github.com/isergate/isergate/iser/verbs"
@@ -111,7 +112,7 @@ func listenPortal(p config.Portal) (net.Listener, error) {
 			return nil, fmt.Errorf("portal %s: provider=verbs: %w", p.Listen, err)
 		}
 	}
-	l, err := net.Listen("tcp", p.Listen)
+	l, err := network.Listen(p.Listen)
 	if err == nil {
 		return l, nil
 	}

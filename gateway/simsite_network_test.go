@@ -1,0 +1,255 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/internal/network"
+)
+
+// The ports of a simulated node.
+const (
+	simPortalPort = 23260 + iota
+	simClusterPort
+	simAPIPort
+)
+
+var (
+	simSubnets    sync.Map // the subnets in use, so that parallel worlds have different addresses
+	simInterfaces sync.Map // *simInterface by netip.Addr
+)
+
+func init() {
+	network.Simulated = func(address string) network.Host {
+		a, _ := netip.ParseAddrPort(address)
+		if i, ok := simInterfaces.Load(a.Addr()); ok {
+			return i.(*simInterface)
+		}
+		return nil
+	}
+}
+
+// simNetwork is a network in memory without latency. Its addresses are 127.subnet.x.y. A failure
+// resets connections; no packet is dropped silently.
+type simNetwork struct {
+	mu         sync.Mutex // guards the network, its interfaces and its listeners
+	subnet     byte
+	interfaces []*simInterface
+	listeners  map[string]*simListener
+}
+
+func newSimNetwork(t *testing.T) *simNetwork {
+	n := &simNetwork{subnet: 64, listeners: map[string]*simListener{}}
+	for ; ; n.subnet++ {
+		if _, taken := simSubnets.LoadOrStore(n.subnet, true); !taken {
+			break
+		}
+	}
+	t.Cleanup(func() {
+		for _, i := range n.interfaces {
+			simInterfaces.Delete(i.ip)
+		}
+		simSubnets.Delete(n.subnet)
+	})
+	return n
+}
+
+// simInterface connects one machine. It implements network.Host.
+type simInterface struct {
+	net           *simNetwork
+	ip            netip.Addr
+	off, isolated bool
+	dialed        uint16
+	conns         []*simConn
+}
+
+func (n *simNetwork) newInterface() *simInterface {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	number := len(n.interfaces) + 1
+	i := &simInterface{net: n, ip: netip.AddrFrom4([4]byte{127, n.subnet, byte(number >> 8), byte(number)})}
+	n.interfaces = append(n.interfaces, i)
+	simInterfaces.Store(i.ip, i)
+	return i
+}
+
+func (i *simInterface) address(port uint16) string { return netip.AddrPortFrom(i.ip, port).String() }
+
+func (i *simInterface) power(on bool) { i.change(func() { i.off = !on }) }
+
+func (i *simInterface) isolate(on bool) { i.change(func() { i.isolated = on }) }
+
+func (i *simInterface) blocks(port uint16) bool { return i.off || i.isolated && port == simClusterPort }
+
+// change calls f, and ends the connections that are blocked afterwards.
+func (i *simInterface) change(f func()) {
+	i.net.mu.Lock()
+	defer i.net.mu.Unlock()
+	f()
+	blocked := slices.DeleteFunc(slices.Clone(i.conns), func(c *simConn) bool {
+		return !i.blocks(c.local.Port()) && !i.blocks(c.remote.Port())
+	})
+	for _, c := range blocked { // first, so that no reaction to the failure gets out
+		c.out.end(io.EOF)
+	}
+	for _, c := range blocked {
+		c.in.end(syscall.ECONNRESET)
+	}
+}
+
+func (i *simInterface) Listen(_, address string) (net.Listener, error) {
+	i.net.mu.Lock()
+	defer i.net.mu.Unlock()
+	if i.net.listeners[address] != nil {
+		return nil, syscall.EADDRINUSE
+	}
+	l := &simListener{at: i, address: netip.MustParseAddrPort(address), backlog: make(chan *simConn, 256)}
+	i.net.listeners[address] = l
+	return l, nil
+}
+
+func (i *simInterface) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	i.net.mu.Lock()
+	defer i.net.mu.Unlock()
+	l := i.net.listeners[address]
+	if l == nil || i.blocks(l.address.Port()) || l.at.blocks(l.address.Port()) || len(l.backlog) == cap(l.backlog) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	}
+	i.dialed++
+	near := &simConn{at: i, local: netip.AddrPortFrom(i.ip, 1<<15|i.dialed), remote: l.address, in: newSimPipe(), out: newSimPipe()}
+	far := &simConn{at: l.at, local: near.remote, remote: near.local, in: near.out, out: near.in}
+	i.conns = append(i.conns, near)
+	l.at.conns = append(l.at.conns, far)
+	l.backlog <- far
+	return near, nil
+}
+
+type simListener struct {
+	at      *simInterface
+	address netip.AddrPort
+	backlog chan *simConn
+	closing sync.Once
+}
+
+func (l *simListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.address) }
+
+func (l *simListener) Accept() (net.Conn, error) {
+	if c, ok := <-l.backlog; ok {
+		return c, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (l *simListener) Close() error {
+	l.closing.Do(func() {
+		l.at.net.mu.Lock()
+		delete(l.at.net.listeners, l.address.String())
+		l.at.net.mu.Unlock()
+		close(l.backlog)
+		for c := range l.backlog {
+			_ = c.Close()
+		}
+	})
+	return nil
+}
+
+// simPipe is one direction of a connection. Unlike net.Pipe it never blocks a writer, which may
+// hold a mutex.
+type simPipe struct {
+	mu       sync.Mutex
+	changed  sync.Cond
+	data     bytes.Buffer
+	err      error // for the reader; only io.EOF lets it read the remaining data
+	deadline time.Time
+}
+
+func newSimPipe() *simPipe {
+	p := new(simPipe)
+	p.changed.L = &p.mu
+	return p
+}
+
+func (p *simPipe) change(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+	p.changed.Broadcast()
+}
+
+func (p *simPipe) end(err error) {
+	p.change(func() {
+		if p.err == nil || err != io.EOF {
+			p.err = err
+		}
+	})
+}
+
+type simConn struct {
+	at            *simInterface
+	local, remote netip.AddrPort
+	in, out       *simPipe
+}
+
+func (c *simConn) Read(b []byte) (int, error) {
+	p := c.in
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for {
+		switch {
+		case p.err != nil && p.err != io.EOF:
+			return 0, &net.OpError{Op: "read", Net: "tcp", Err: p.err}
+		case !p.deadline.IsZero() && time.Until(p.deadline) <= 0:
+			return 0, os.ErrDeadlineExceeded
+		case p.data.Len() > 0 || p.err != nil || len(b) == 0:
+			return p.data.Read(b)
+		case p.deadline.IsZero():
+			p.changed.Wait()
+		default:
+			timer := time.AfterFunc(time.Until(p.deadline), func() { p.change(func() {}) })
+			p.changed.Wait()
+			timer.Stop()
+		}
+	}
+}
+
+func (c *simConn) Write(b []byte) (n int, err error) {
+	c.out.change(func() {
+		if c.out.err != nil {
+			err = &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
+		} else {
+			n, err = c.out.data.Write(b)
+		}
+	})
+	return n, err
+}
+
+func (c *simConn) Close() error {
+	c.at.net.mu.Lock()
+	defer c.at.net.mu.Unlock()
+	c.at.conns = slices.DeleteFunc(c.at.conns, func(x *simConn) bool { return x == c })
+	c.in.end(net.ErrClosed)
+	c.out.end(io.EOF)
+	return nil
+}
+
+func (c *simConn) SetReadDeadline(t time.Time) error {
+	c.in.change(func() { c.in.deadline = t })
+	return nil
+}
+
+func (c *simConn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
+func (c *simConn) SetWriteDeadline(time.Time) error { return nil }
+func (c *simConn) LocalAddr() net.Addr              { return net.TCPAddrFromAddrPort(c.local) }
+func (c *simConn) RemoteAddr() net.Addr             { return net.TCPAddrFromAddrPort(c.remote) }
