@@ -33,7 +33,7 @@ func TestDashboardRecovery(t *testing.T) {
 	}
 	g.run("standby", "publish")
 	sites["standby"].run("standby", "follow", dir+"/good")
-	newGateway(t).start().run("volume", "restore", "--from", "file://"+dir+"/restored", "--volume", "crash")
+	newGateway(t).start().run("volume", "restore", "--from", "file://"+dir+"/restored", "--volume", "crash", "--force")
 	if err := os.Rename(dir+"/lost", dir+"/away"); err != nil {
 		t.Fatal(err)
 	}

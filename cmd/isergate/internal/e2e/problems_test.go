@@ -256,7 +256,7 @@ var problemCases = []struct {
 		g, url := s.plain(), "file://"+s.TempDir()
 		g.run("mirror", "add", "second", url)
 		g.run("mirror", "wait", "second")
-		newGateway(s.T).start().run("volume", "restore", "--from", url, "--volume", "crash")
+		newGateway(s.T).start().run("volume", "restore", "--from", url, "--volume", "crash", "--force")
 		g.writeNoise(1)
 		return g, func() { g.run("mirror", "remove", "second") }
 	}},
