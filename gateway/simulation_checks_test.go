@@ -1,0 +1,195 @@
+package gateway
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/diskimage"
+)
+
+// checkStored checks that a bucket has lost nothing of a volume since the last check.
+func (s *simulation) checkStored(v *modelVolume, b *modelBucket) trialRestore {
+	r, stored := s.tryRestore(v, b), v.in(b)
+	switch {
+	case r.err == nil && !v.states.has(r.content):
+		s.failf("bucket %s restores %s as %s, which it never held", b.name, v.name, r)
+	case stored.damaged:
+		return r
+	case r.err != nil && (stored.floor == nil || v.mayBePurged(b)):
+		stored.floor, stored.snapshots = nil, nil
+		return r
+	case r.err != nil || stored.floor != nil && !v.since(stored.floor...).has(r.content):
+		s.failf("bucket %s held %s as %v, and now restores %s", b.name, v.name, stored.floor, r)
+	}
+	owed := stored.snapshots
+	stored.floor, stored.snapshots = modelImages{r.content}, nil
+	for _, x := range v.snapshots {
+		switch got, ok := r.snapshots[x.name]; {
+		case ok && !x.content.has(got):
+			s.failf("bucket %s holds %s@%s as %v, want %v", b.name, v.name, x.name, got, x.content)
+		case ok:
+			stored.snapshots = append(stored.snapshots, x)
+		case !x.deleted && slices.Contains(owed, x):
+			s.failf("bucket %s has lost %s@%s", b.name, v.name, x.name)
+		}
+	}
+	s.counts["check: a bucket keeps what it had"]++
+	return r
+}
+
+// checkClaim checks a gateway's claim that a bucket has all of a copy.
+func (s *simulation) checkClaim(claim string, c *modelCopy, b *modelBucket) {
+	if c.mayPurge() || c.fenced && c.mayBePurged(b) {
+		return
+	}
+	r := s.checkStored(c.modelVolume, b)
+	if want := either(c.fenced, c.since(c.content...), c.content); r.err != nil || !want.has(r.content) {
+		s.failf("%s was untrue: %s holds %v, but bucket %s restores %s", claim, c, c.content, b.name, r)
+	}
+	for _, x := range c.kept {
+		if _, ok := r.snapshots[x.name]; !ok && !x.deleted {
+			s.failf("%s was untrue: bucket %s lacks snapshot %s of %s", claim, b.name, x.name, c)
+		}
+	}
+	s.counts["check: "+claim]++
+}
+
+// checkUploaded checks a wait for level object. That level means that the bucket has accepted the
+// uploads, and says nothing of a later rollback, or of a volume that was never written.
+func (t simTurn) checkUploaded(c *modelCopy) {
+	if !c.damaged && (!c.content.has(modelImage{}) || len(c.kept) > 0) {
+		t.checkClaim("a wait for level object", c, c.bucket)
+	}
+}
+
+// checkDisk reads a volume or snapshot through its gateway.
+func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (got modelImage, ok bool) {
+	excused := c.mayFail() || c.site.impaired()
+	err := s.persist(c.site, either(excused, 0, 90*time.Second), func(ctx context.Context, client *api.Client) error {
+		return client.ExportImage(ctx, c.id+suffix, func(disk diskimage.Source) error {
+			got = modelImage{}
+			return diskimage.Each(ctx, disk, func(chunk diskimage.Chunk) error {
+				for off := chunk.Offset; off < min(chunk.End(), int64(len(got))*modelBlock); off += modelBlock {
+					got[off/modelBlock] = stampOf(chunk.Data[off-chunk.Offset:])
+				}
+				return nil
+			})
+		})
+	})
+	switch {
+	case err != nil && !excused && !c.mayFail():
+		s.failf("%s%s at %s is unreadable: %v", c.name, suffix, c.site.name, err)
+	case err != nil:
+		s.counts["reads that a fault explains"]++
+	case !want.has(got):
+		s.failf("%s%s at %s reads %v, want %v", c.name, suffix, c.site.name, got, want)
+	default:
+		s.counts["check: a disk reads right"]++
+	}
+	return got, err == nil
+}
+
+func (s *simulation) checkCopy(c *modelCopy) {
+	if c.listed.Trash == nil {
+		if got, ok := s.checkDisk(c, "", c.content); ok && c.unread {
+			c.content, c.unread = modelImages{got}, false
+		}
+	}
+	for _, x := range c.kept {
+		s.checkDisk(c, "@"+x.name, x.content)
+	}
+}
+
+// checkHealth checks that a site without problems can be restored up to the watermarks that it shows.
+// A gateway need not notice a rollback or a fence before it has verified the volume.
+func (t simTurn) checkHealth(verified bool) {
+	t.observe(t.site)
+	health, err := t.api.Health(t.ctx)
+	var problems []string
+	for _, p := range health.Problems {
+		problems = append(problems, p.ID)
+	}
+	if !t.did(err, health.Verdict, problems) || health.Verdict != api.SeverityOK {
+		return
+	}
+	for _, c := range t.site.copies {
+		acked := c.listed.Watermarks.Acked.LSN
+		if c.listed.State != "available" || c.listed.Watermarks.Object.LSN < acked || acked == 0 || c.leaving || c.lossAccepted || !verified && c.mayFail() {
+			continue
+		}
+		t.checkClaim("green health", c, c.bucket)
+		other := t.otherBucket(c.bucket)
+		for _, m := range c.listed.Mirrors {
+			if m.State == api.MirrorCurrent && m.Watermark.LSN >= acked && (verified || !c.in(other).damaged && c.in(other).owner == nil) {
+				t.checkClaim("green health of a mirror", c, other)
+			}
+		}
+	}
+}
+
+func (s *simulation) checkBuckets() {
+	for _, v := range s.volumes {
+		for _, b := range s.buckets {
+			s.checkStored(v, b)
+		}
+	}
+}
+
+// finish ends all faults, lets every delay expire, and checks all sites and buckets.
+func (s *simulation) finish() {
+	s.tracef("all faults end")
+	s.checkBuckets()
+	for _, site := range s.sites {
+		site.endOutages()
+		s.start(site)
+	}
+	time.Sleep(2*longestDelay + 20*time.Second) // a purge, and then its way to the mirror
+	for _, site := range s.sites {
+		if s.observe(site); len(site.copies) > 0 {
+			s.finishSite(simTurn{simulation: s, site: site})
+		}
+	}
+	s.checkBuckets()
+	s.rebuild()
+}
+
+func (s *simulation) finishSite(t simTurn) {
+	for _, t.c = range t.site.copies {
+		s.checkCopy(t.c)
+		if t.c.mayFail() {
+			t.perform("verifyVolume", simTurn.verify)
+		}
+	}
+	if t.c = nil; t.hasMirror() {
+		t.perform("waitMirror", func(t simTurn) { t.waitMirror(true) })
+	}
+	t.perform("health", func(t simTurn) { t.checkHealth(true) })
+}
+
+// rebuild loses all sites, and restores at an empty gateway what the buckets owe.
+func (s *simulation) rebuild() {
+	s.tracef("all sites are lost")
+	for _, site := range s.sites {
+		s.destroy(site)
+	}
+	t := simTurn{simulation: s, site: s.sites[2]}
+	s.start(t.site)
+	for _, v := range s.volumes {
+		owing := those(s.buckets[:], func(b *modelBucket) bool { return v.in(b).floor != nil && !v.mayBePurged(b) })
+		if len(owing) == 0 {
+			continue
+		}
+		t.perform("restoreVolume", func(t simTurn) {
+			b := oneOf(s, owing...)
+			if err := t.restore(v, b, api.RestoreVolume{}); err != nil {
+				s.failf("an empty gateway cannot restore %s from %s: %v", v.name, b.name, err)
+			}
+		})
+	}
+	s.observe(t.site)
+	for _, c := range t.site.copies {
+		s.checkCopy(c)
+	}
+}

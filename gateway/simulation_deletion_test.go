@@ -1,0 +1,59 @@
+package gateway
+
+import (
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func deletionActions() []simAction {
+	isSuspect := func(t simTurn) bool { return t.c.fenced || t.c.damaged || len(t.c.copies) > 1 && !t.publishes() }
+	return []simAction{
+		{"deleteVolume", themeDeletion, when(isSuspect, 5, 0.8), func(t simTurn) {
+			t.delete(oneOf(t.simulation, []api.DeleteVolume{{}, {Purge: true}, {Purge: true}, {Lost: true}, {Lost: true}}...))
+		}},
+		{"deleteVolume", themeTrash, when(simTurn.isLive, 1.5, 0.1), func(t simTurn) {
+			t.delete(api.DeleteVolume{PurgeAfterSeconds: new(t.delay().Seconds())})
+		}},
+		{"undeleteVolume", themeTrash, when(simTurn.isLive, 0.05, 2), func(t simTurn) {
+			if t.did(errorOf(t.api.UndeleteVolume(t.ctx, t.c.id, api.UndeleteVolume{}))) {
+				t.c.purgeAt = time.Time{}
+			}
+		}},
+		{"protectVolume", themeTrash, when(simTurn.isLive, 0.3, 1.5), func(t simTurn) {
+			if t.did(errorOf(t.api.ProtectVolume(t.ctx, t.c.id))) {
+				t.c.protected = true
+			}
+		}},
+		{"unprotectVolume", themeTrash, when(func(t simTurn) bool { return t.c.listed.Protected }, 0.5, 0.05), func(t simTurn) {
+			err := errorOf(t.api.UnprotectVolume(t.ctx, t.c.id))
+			t.did(err)
+			t.c.protected = t.c.protected && wasRefused(err)
+		}},
+	}
+}
+
+func (t simTurn) delete(r api.DeleteVolume) {
+	if t.chance(0.9) {
+		t.as("unmapLUN").unmap()
+	}
+	c, began := t.c, time.Now()
+	err := t.api.DeleteVolume(t.ctx, c.id, r)
+	done := t.did(err, r)
+	switch {
+	case wasRefused(err):
+	case r.PurgeAfterSeconds != nil:
+		if at := began.Add(time.Duration(*r.PurgeAfterSeconds) * time.Second); c.purgeAt.IsZero() || at.Before(c.purgeAt) {
+			c.purgeAt = at
+		}
+	case c.protected || c.held() && !r.Lost:
+		if done {
+			t.failf("%s was deleted, although it was held", c)
+		}
+	default:
+		if done && !r.Purge && !r.Lost && !c.fenced {
+			t.checkUploaded(c)
+		}
+		c.leaving, c.purging = true, c.purging || r.Purge
+	}
+}

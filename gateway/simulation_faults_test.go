@@ -1,0 +1,117 @@
+package gateway
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+func faultActions() []simAction {
+	inUse := func(t simTurn) bool { return t.hasVolumes() || t.follows() }
+	hasStandby := func(t simTurn) bool { return t.publishes() && t.othersAre(simTurn.follows) }
+	whole := func(t simTurn) bool { return t.isCluster() && len(t.site.working()) == len(t.site.nodes) }
+	return []simAction{
+		{"crash and start", themeCrashes, when(inUse, 0.4, 0), func(t simTurn) {
+			t.did(nil)
+			t.site.crash()
+			t.start(t.site)
+		}},
+		{"stop and start", themeCrashes, when(inUse, 0.2, 0), func(t simTurn) {
+			t.did(t.site.stop())
+			t.start(t.site)
+		}},
+		{"crash and stay down", themeStandby, when(hasStandby, 0.4, 0), func(t simTurn) {
+			t.did(nil)
+			t.site.crash()
+			t.site.down = true
+		}},
+		{"lose the site", themeRestore, when(func(t simTurn) bool { return t.hasVolumes() && !t.isCluster() }, 0.15, 0), func(t simTurn) {
+			t.did(nil)
+			t.destroy(t.site)
+		}},
+		{"crash a node", themeCluster, when(whole, 0.7, 0), func(t simTurn) {
+			i := t.rng.IntN(len(t.site.nodes))
+			t.did(nil, i)
+			t.site.nodes[i].crash()
+		}},
+		{"isolate a node", themeCluster, when(whole, 0.4, 0), func(t simTurn) {
+			i := t.rng.IntN(len(t.site.nodes))
+			t.did(nil, i)
+			t.site.isolated = t.site.nodes[i]
+			t.site.isolated.isolate(true)
+		}},
+		{"outage", themeOutages, when(inUse, 0.5, 0), simTurn.beginOutage},
+		{"end the faults", themeData, when(func(t simTurn) bool { return t.site.impaired() }, 4, 0), func(t simTurn) {
+			t.did(nil)
+			t.site.endOutages()
+			t.start(t.site)
+		}},
+		{"back up the buckets", themeRollbacks, func(t simTurn) float64 {
+			return either(t.hasVolumes(), either(t.buckets[0].backup == nil, 2, 0.3), 0)
+		}, func(t simTurn) {
+			t.did(nil)
+			for _, b := range t.buckets {
+				b.backup = b.shared.backup()
+			}
+		}},
+		{"roll back", themeRollbacks, when(func(t simTurn) bool { return t.hasVolumes() && t.buckets[0].backup != nil }, 0.4, 0), simTurn.rollBackBucket},
+	}
+}
+
+func (t simTurn) startSite() {
+	t.did(nil)
+	t.start(t.site)
+}
+
+// crashSoon cuts a node's power during the next command, or shortly after it.
+func (s *simulation) crashSoon(site *modelSite) (restart func()) {
+	n, crashed := s.node(site), make(chan struct{})
+	after := time.Duration(s.rng.Int64N(int64(oneOf[time.Duration](s, 30, 200, 1000) * time.Millisecond)))
+	s.tracef("%s: a node will crash in %s", site.name, after)
+	time.AfterFunc(after, func() {
+		n.crash()
+		close(crashed)
+	})
+	return func() {
+		<-crashed
+		s.start(site)
+	}
+}
+
+func (t simTurn) beginOutage() {
+	b := oneOf(t.simulation, t.buckets[:]...)
+	t.site.outages = append(t.site.outages, b)
+	if link := t.site.link(b.shared); t.chance(0.25) {
+		t.did(nil, b.name, "fails some requests")
+		link.flaky(0.15)
+	} else {
+		keys := oneOf(t.simulation, "", "", "volumes/", either(t.publishes(), "site/", ""), either(t.publishes(), "site/", ""))
+		t.did(nil, b.name, keys+"*")
+		link.cut(keys)
+	}
+}
+
+func (site *modelSite) endOutages() {
+	for _, b := range site.outages {
+		site.link(b.shared).heal()
+	}
+	if site.isolated != nil {
+		site.isolated.isolate(false)
+	}
+	site.outages, site.isolated = nil, nil
+}
+
+// rollBackBucket damages exactly the volumes whose objects change, and their clones.
+func (t simTurn) rollBackBucket() {
+	t.checkBuckets()
+	b, prefix := oneOf(t.simulation, t.buckets[:]...), oneOf(t.simulation, "", "volumes/")
+	changed := strings.Join(b.rollBack(prefix), " ")
+	var names []string
+	for _, v := range t.volumes { // parents come first
+		if strings.Contains(changed, v.id) || v.parent != nil && slices.Contains(names, v.parent.name) {
+			v.damage(b)
+			names = append(names, v.name)
+		}
+	}
+	t.did(nil, b.name, prefix+"*", "which affects", names)
+}

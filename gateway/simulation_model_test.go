@@ -1,0 +1,195 @@
+package gateway
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// The model records what the gateways owe. A command that may destroy something is permitted to as
+// soon as it is sent, unless it is refused. A command that promises something counts once it succeeds.
+
+const modelBlock = 4096
+
+// modelImage is the stamp of each block that hosts write. Every write has a new stamp.
+type modelImage [4]uint32
+
+func stampedBlock(stamp uint32) []byte {
+	return bytes.Repeat(binary.BigEndian.AppendUint32(nil, stamp), modelBlock/4)
+}
+
+// stampOf returns a stamp that no write has if the block is garbled.
+func stampOf(block []byte) uint32 {
+	if !bytes.Equal(block[4:modelBlock], block[:modelBlock-4]) {
+		return math.MaxUint32
+	}
+	return binary.BigEndian.Uint32(block)
+}
+
+// modelImages is the contents that a disk may have. A command with an unknown outcome adds one.
+type modelImages []modelImage
+
+func (m modelImages) has(image modelImage) bool { return slices.Contains(m, image) }
+
+func (m modelImages) with(more ...modelImage) modelImages {
+	m = slices.Clone(m)
+	for _, image := range more {
+		if !m.has(image) {
+			m = append(m, image)
+		}
+	}
+	return m
+}
+
+// modelVolume is a volume in all sites and buckets.
+type modelVolume struct {
+	id, name     string // every later name begins with name
+	parent       *modelVolume
+	states       modelImages // all that it has had anywhere
+	next         map[modelImage]modelImages
+	lossAccepted bool // an operator has silenced its damage
+	snapshots    []*modelSnapshot
+	copies       []*modelCopy // oldest first
+	published    *modelCopy   // the newest at a site that publishes
+	stored       [2]modelStored
+}
+
+func (v *modelVolume) in(b *modelBucket) *modelStored { return &v.stored[b.index] }
+
+// since returns the given states and all that have followed from them.
+func (v *modelVolume) since(states ...modelImage) modelImages {
+	all := modelImages(states)
+	for i := 0; i < len(all); i++ {
+		all = all.with(v.next[all[i]]...)
+	}
+	return all
+}
+
+// modelSnapshot is a snapshot that an action has taken.
+type modelSnapshot struct {
+	name    string
+	content modelImages
+	deleted bool // some site may have deleted it
+}
+
+// modelStored is what a bucket owes of a volume. Once a restore has been seen to reach a state or a
+// snapshot, every later one must, until the bucket is rolled back or the volume may be purged.
+type modelStored struct {
+	floor     modelImages // nil: nothing is owed
+	snapshots []*modelSnapshot
+	owner     *modelCopy // the last to take the volume over in this bucket
+	damaged   bool       // by a rollback or an accepted loss
+}
+
+// mayBePurged reports whether an operator has ordered the purge of what a bucket holds. A purge
+// reaches a mirror too, but not a volume that has been taken over there.
+func (v *modelVolume) mayBePurged(b *modelBucket) bool {
+	owner := v.in(b).owner
+	for i, c := range v.copies {
+		replaced := owner == nil || owner.bucket != b || owner.gone && slices.Index(v.copies, owner) < i
+		if c.mayPurge() && (c == owner || replaced) {
+			return true
+		}
+	}
+	return false
+}
+
+// modelHolds decides whether a copy may be purged without a further command.
+type modelHolds struct {
+	protected bool
+	retained  []*modelSnapshot
+	purgeAt   time.Time // zero unless it may be in the trash
+}
+
+func (h modelHolds) held() bool { return h.protected || len(h.retained) > 0 }
+
+func (h modelHolds) expired(at time.Time) bool {
+	return !h.purgeAt.IsZero() && !at.Before(h.purgeAt) && !h.held()
+}
+
+// modelCopy is a volume at one site, from its creation, restore or promotion until it is unlisted.
+type modelCopy struct {
+	*modelVolume
+	modelHolds
+	site    *modelSite
+	bucket  *modelBucket
+	listed  api.Volume // as last seen; it guides the choice of actions
+	content modelImages
+	kept    []*modelSnapshot
+	past    []modelMoment
+
+	unread  bool // a restore has chosen one of content, and the first read tells which
+	fenced  bool // another site may have taken it over in its bucket
+	damaged bool // its bucket may lack uploaded data
+	leaving bool // a command may unlist it
+	purging bool // a command may purge it
+	gone    bool
+
+	contested [2]bool // another site may have taken it over in that bucket
+}
+
+// modelMoment is a time at which all of a copy's writes were in the bucket.
+type modelMoment struct {
+	at      time.Time
+	content modelImages
+}
+
+func (c *modelCopy) String() string { return c.name + " at " + c.site.name }
+
+func (c *modelCopy) mayPurge() bool { return c.purging || !c.gone && c.expired(time.Now()) }
+
+// mayFail reports whether the copy may be unreadable for good. It must never return wrong data.
+func (c *modelCopy) mayFail() bool { return c.fenced || c.damaged || c.leaving || c.mayPurge() }
+
+// change records a write or a rollback, which has perhaps not happened unless it is certain.
+func (c *modelCopy) change(certain bool, apply func(modelImage) modelImages) {
+	var after modelImages
+	for _, image := range c.content {
+		results := apply(image)
+		c.next[image] = c.next[image].with(results...)
+		after = after.with(results...)
+	}
+	if !certain {
+		after, c.unread = after.with(c.content...), false
+	}
+	c.content, c.states = after, c.states.with(after...)
+}
+
+// takeOver makes the copy the volume's owner in a bucket.
+func (c *modelCopy) takeOver(b *modelBucket) {
+	c.fenceOthers(c.site, b)
+	c.bucket, c.in(b).owner = b, c
+}
+
+func (v *modelVolume) fenceOthers(by *modelSite, b *modelBucket) {
+	for _, c := range v.copies {
+		c.fenced = c.fenced || c.site != by && c.bucket == b
+		c.contested[b.index] = c.contested[b.index] || c.site != by
+	}
+}
+
+// damage releases a bucket, and the copies in it, from what they owe of the volume.
+func (v *modelVolume) damage(b *modelBucket) {
+	*v.in(b) = modelStored{damaged: true}
+	for _, c := range v.copies {
+		c.damaged = c.damaged || c.bucket == b
+	}
+}
+
+// unlist ends the copy.
+func (c *modelCopy) unlist() {
+	c.purging, c.gone = c.mayPurge(), true
+	c.site.copies = except(c.site.copies, c)
+}
+
+func except[T comparable](list []T, item T) []T {
+	return those(list, func(x T) bool { return x != item })
+}
+
+func those[T any](list []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(x T) bool { return !keep(x) })
+}

@@ -1,0 +1,131 @@
+package gateway
+
+import (
+	"encoding/hex"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const clusterEvery = 20 // seeds
+
+// modelSite is a site, and what the model knows of it.
+type modelSite struct {
+	*worldSite
+	configured *modelBucket
+	copies     []*modelCopy
+	arrivals   []*modelArrival
+	state      catalog.State // as last seen; it guides the choice of actions
+	afterwards []func()      // checks that need the site's state after the current action
+	outages    []*modelBucket
+	isolated   *simNode
+	down       bool
+}
+
+func simulate(t *testing.T, seed uint64, counts map[string]int) {
+	runWorld(t, seed, func(w *simWorld) {
+		s := &simulation{
+			t: w.t, world: w, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(),
+			counts: counts, weights: map[simTheme]float64{},
+		}
+		defer s.report()
+		defer s.countRoutes()()
+		s.build()
+		s.run()
+	})
+}
+
+func (s *simulation) report() {
+	alone := os.Getenv("ISERGATE_SEED") != ""
+	if s.t.Failed() || alone {
+		s.t.Logf("repeat with ISERGATE_SEED=%d; the steps were:\n%s", s.seed, strings.Join(s.trace, "\n"))
+	}
+	if alone {
+		s.t.Logf("the gateways logged:\n%s", s.world.logs())
+	}
+}
+
+func (s *simulation) build() {
+	for i, name := range []string{"first", "second"} {
+		b := s.world.newBucket(name)
+		s.buckets[i] = &modelBucket{index: i, name: name, url: b.url, shared: b}
+	}
+	if s.chance(0.4) {
+		s.masterKeys = []volumelog.MasterKey{{1}}
+	}
+	level, grace, clustered := oneOf(s, 4, 5, 5), oneOf(s, time.Second, 20*time.Second), s.rng.IntN(2)
+	s.tracef("format level %d, %d master keys, gc.grace %s", level, len(s.masterKeys), grace)
+	for i, name := range []string{"a", "b", "c"} {
+		b := either(i == 0, s.buckets[0], oneOf(s, s.buckets[:]...))
+		o := siteOptions{
+			bucket: b.shared, nodes: either(s.seed%clusterEvery == 0 && i == clustered, 3, 1), level: either(level == 4, 4, 0),
+			keys: s.keyFile(), configure: func(c *config.Config) { c.GC.Grace = grace },
+		}
+		s.sites = append(s.sites, &modelSite{worldSite: s.world.newSite(name, o), configured: b})
+		s.tracef("site %s: %d nodes, bucket %s", name, o.nodes, b.name)
+	}
+}
+
+func (s *simulation) keyFile() (lines []string) {
+	for _, key := range s.masterKeys {
+		lines = append(lines, hex.EncodeToString(key[:]))
+	}
+	return lines
+}
+
+func (s *simulation) distributeKeys() {
+	for _, site := range s.sites {
+		site.setKeys(s.keyFile()...)
+		for _, n := range those(site.nodes, (*simNode).running) {
+			noError(s.t, n.reload())
+		}
+	}
+}
+
+func (t simTurn) isCluster() bool { return len(t.site.nodes) > 1 }
+
+func (site *modelSite) working() []*simNode {
+	return those(site.nodes, func(n *simNode) bool { return n.running() && n != site.isolated })
+}
+
+// impaired reports whether a present fault may keep the site from serving.
+func (site *modelSite) impaired() bool {
+	return len(site.outages) > 0 || len(site.working()) < len(site.nodes)
+}
+
+func (s *simulation) node(site *modelSite) *simNode {
+	working := site.working()
+	return oneOf(s, either(len(working) > 0, working, site.nodes)...)
+}
+
+func (s *simulation) client(site *modelSite) *api.Client { return s.node(site).client }
+
+func (site *modelSite) catalogOf(c *api.Client) catalog.State {
+	return site.nodes[slices.IndexFunc(site.nodes, func(n *simNode) bool { return n.client == c })].gateway().catalog.State()
+}
+
+func (s *simulation) start(site *modelSite) {
+	if err := site.start(); err != nil {
+		s.failf("site %s does not start: %v", site.name, err)
+	}
+	site.down = false
+}
+
+// destroy loses a site with its disks. It can be started again, empty.
+func (s *simulation) destroy(site *modelSite) {
+	site.crash()
+	site.wipe()
+	for _, c := range site.copies {
+		c.unlist()
+	}
+	site.down, site.state = true, catalog.State{}
+	s.sessions = those(s.sessions, func(x *modelSession) bool { return x.site != site })
+}

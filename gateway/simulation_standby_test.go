@@ -1,0 +1,214 @@
+package gateway
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// modelHandover is an attempt to hand a site over. Its copies do not change once they are gone.
+type modelHandover struct {
+	from   *modelSite
+	copies []*modelCopy
+}
+
+func (t simTurn) follows() bool   { return t.site.state.Standby.Role == catalog.Following }
+func (t simTurn) publishes() bool { return t.site.state.Standby.Role == catalog.Publishing }
+
+func (t simTurn) othersAre(role func(simTurn) bool) bool {
+	return slices.ContainsFunc(t.sites, func(site *modelSite) bool { return site != t.site && !site.down && role(simTurn{site: site}) })
+}
+
+func (t simTurn) publishedBuckets() []*modelBucket {
+	return those(t.buckets[:], func(b *modelBucket) bool {
+		records, _ := b.shared.raw().List(t.t.Context(), "site/", "", 1)
+		return len(records) > 0
+	})
+}
+
+func standbyActions() []simAction {
+	return []simAction{
+		{"publishSite", themeStandby, when(func(t simTurn) bool {
+			return t.hasVolumes() && t.site.state.Standby.Role == "" && !t.othersAre(simTurn.publishes)
+		}, 6, 0.04), func(t simTurn) {
+			r := api.PublishSite{Force: t.chance(0.3)}
+			t.did(errorOf(t.api.PublishSite(t.ctx, r)), r)
+		}},
+		{"followSite", themeStandby, func(t simTurn) float64 {
+			if len(t.publishedBuckets()) == 0 {
+				return 0
+			} else if t.follows() || t.publishes() && !t.othersAre(simTurn.publishes) {
+				return 0.1
+			}
+			return either(t.othersAre(simTurn.follows), 0.4, 3)
+		}, simTurn.follow},
+		{"handOverSite", themeStandby, func(t simTurn) float64 {
+			if t.site.state.Standby.Role == catalog.HandingOver {
+				return 5
+			}
+			return either(t.publishes() && t.othersAre(simTurn.follows), 1.2, 0.03)
+		}, simTurn.handOver},
+		{"promoteSite", themeStandby, func(t simTurn) float64 {
+			switch t.site.state.Standby.Role {
+			case catalog.Promoting, catalog.HandingOver:
+				return 2
+			case catalog.Following:
+				return either(t.othersAre(simTurn.publishes), 0.3, either(t.site == t.lastSite, 2.0, 10))
+			}
+			return 0.02
+		}, simTurn.promote},
+		{"stopStandby", themeStandby, when(func(t simTurn) bool { return t.site.state.Standby.Role == catalog.Promoting }, 1, 0.06), func(t simTurn) {
+			t.did(t.api.StopStandby(t.ctx))
+		}},
+	}
+}
+
+func (t simTurn) follow() {
+	b := oneOf(t.simulation, t.publishedBuckets()...)
+	r := api.FollowSite{URL: b.url, SetAside: t.chance(0.4)}
+	err := errorOf(t.api.FollowSite(t.ctx, r))
+	t.did(err, r)
+	for _, c := range t.site.copies { // it gives up only what another site has taken over
+		if !c.fenced && !c.contested[b.index] {
+			continue
+		}
+		if err == nil && !r.SetAside && !c.leaving && !c.damaged && !c.in(b).damaged {
+			t.site.afterwards = append(t.site.afterwards, func() {
+				if c.gone {
+					c.fenced = true
+					t.checkClaim("following without --set-aside", c, b)
+				}
+			})
+		}
+		c.leaving = true
+	}
+}
+
+func (t simTurn) handOver() {
+	r, to := api.HandOverSite{Force: t.chance(0.9), TimeoutSeconds: 10}, t.home()
+	if t.hasMirror() && t.othersAre(func(o simTurn) bool { return o.site.state.Standby.URL == t.mirror().URL }) != t.chance(0.1) {
+		r.To, to = t.mirror().Name, t.bucketAt(t.mirror().URL)
+	}
+	begins, copies := t.publishes(), t.site.copies
+	if !begins {
+		to = t.bucketAt(t.site.state.Standby.URL)
+	}
+	t.did(errorOf(t.api.HandOverSite(t.ctx, r)), r)
+	staying := those(copies, func(c *modelCopy) bool { return !c.leaving })
+	for _, c := range staying {
+		c.leaving = true
+	}
+	t.site.afterwards = append(t.site.afterwards, func() {
+		if begins && !t.publishes() {
+			to.handovers = append(either(to.rolledBack, to.handovers, nil), &modelHandover{t.site, staying})
+		}
+		for _, c := range staying {
+			if c.leaving = false; c.gone && !c.lossAccepted {
+				t.checkClaim("a handover", c, to)
+			}
+		}
+	})
+}
+
+func (t simTurn) promote() {
+	role := t.site.state.Standby
+	b := t.bucketAt(cmp.Or(role.Home, role.URL))
+	var arrivals []*modelArrival
+	for _, v := range t.absentVolumes() {
+		arrivals = append(arrivals, t.expectFrom(b, v))
+	}
+	r := api.PromoteSite{Force: t.chance(0.6)}
+	result, err := t.api.PromoteSite(t.ctx, r)
+	t.did(err, b.name, r, result)
+	for _, a := range arrivals {
+		i := slices.IndexFunc(result.Volumes, func(v api.PromotedVolume) bool { return v.UUID == a.id })
+		a.announced = i >= 0 && result.Volumes[i].Error == ""
+		if i >= 0 || err != nil && !wasRefused(err) {
+			a.fenceOthers(t.site, b)
+		}
+		t.inheritTrash(a)
+	}
+	if err != nil || role.Role == catalog.Publishing {
+		return
+	}
+	if result.Lossless {
+		t.checkLossless(b, arrivals)
+	} else if role.Role == catalog.Following {
+		t.checkNamed(b, arrivals, result)
+	}
+}
+
+// inheritTrash lets the purge of a volume go on if the volume was handed over while in the trash.
+// After any other promotion, a purge needs a confirmation.
+func (t simTurn) inheritTrash(a *modelArrival) {
+	for _, b := range t.buckets {
+		for _, h := range b.handovers {
+			for _, c := range h.copies {
+				if c.modelVolume == a.modelVolume && !c.purgeAt.IsZero() && !c.held() {
+					a.purgeAt = c.purgeAt
+				}
+			}
+		}
+	}
+	// It may be purged before the site lists it again.
+	if !a.purgeAt.IsZero() {
+		t.site.afterwards = append(t.site.afterwards, func() {
+			if a.site == nil && a.mayPurge() {
+				a.site, a.copies = t.site, append(a.copies, &a.modelCopy)
+				a.unlist()
+				t.site.arrivals = except(t.site.arrivals, a)
+			}
+		})
+	}
+}
+
+// checkLossless checks "nothing is lost": the site has all that the other one had at its handover.
+func (t simTurn) checkLossless(b *modelBucket, arrivals []*modelArrival) {
+	if len(b.handovers) == 0 {
+		t.failf(`"nothing is lost" was untrue: no site has handed over in %s`, b.name)
+	} else if len(b.handovers) > 1 {
+		return // a rollback may have made an earlier handover the last
+	}
+	h := b.handovers[0]
+	for _, a := range arrivals {
+		for _, was := range h.copies {
+			if was.modelVolume == a.modelVolume && !was.purging {
+				a.content, a.kept, a.modelHolds, a.announced = was.content, was.kept, was.modelHolds, true
+				if !a.lossAccepted {
+					a.site = t.site
+					t.checkClaim(`"nothing is lost"`, &a.modelCopy, b)
+					a.site = nil
+				}
+			}
+		}
+	}
+	t.moveSessions(h.from)
+}
+
+// checkNamed checks that a promotion after a disaster names each volume of the former site that it
+// leaves out although the bucket has it, or that it serves with writes from elsewhere.
+func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api.Promoted) {
+	said := strings.Join(result.Warnings, "\n")
+	for _, v := range result.Volumes {
+		said += either(v.Error != "", v.UUID, "")
+	}
+	for _, a := range arrivals {
+		was := a.published
+		if was == nil || was.leaving || was.mayPurge() || a.in(b).floor == nil || a.mayBePurged(b) {
+			continue
+		}
+		t.counts["check: a promotion names what differs"]++
+		if strings.Contains(said, a.name) || strings.Contains(said, a.id) {
+			continue
+		}
+		if !a.announced && was == a.copies[len(a.copies)-1] {
+			t.failf("the promotion has left out %s, which bucket %s has, and does not name it", a.name, b.name)
+		}
+		if a.announced && !b.rolledBack && !slices.ContainsFunc(a.since(a.in(b).floor...), was.content.has) {
+			t.failf("the promotion serves %s as %v, which %s never held, and does not name it", a.name, a.in(b).floor, was)
+		}
+	}
+}

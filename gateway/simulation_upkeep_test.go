@@ -1,0 +1,90 @@
+package gateway
+
+import (
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+func upkeepActions() []simAction {
+	rarely := when(simTurn.hasVolumes, 0.4, 0.02)
+	return []simAction{
+		{"health", themeData, when(simTurn.hasVolumes, 1, 0), func(t simTurn) { t.checkHealth(false) }},
+		{"pause", themeData, constantly(0.3), func(t simTurn) {
+			pause := oneOf[time.Duration](t.simulation, 3, 6, 12) * time.Second
+			t.tracef("%s pass", pause)
+			time.Sleep(pause)
+			t.checkBuckets()
+		}},
+		{"drain", themeData, rarely, func(t simTurn) {
+			if t.did(t.api.Drain(t.ctx)) && !t.isCluster() { // there it covers one node's volumes
+				for _, c := range those(t.site.copies, func(c *modelCopy) bool { return !c.mayFail() }) {
+					t.checkUploaded(c)
+				}
+			}
+		}},
+		{"acknowledgeProblem", themeData, rarely, func(t simTurn) {
+			p := t.problem(api.ActionAcknowledge)
+			err := t.api.AcknowledgeProblem(t.ctx, p.ID, api.AcknowledgeProblem{})
+			if t.did(err, p.ID); p.Code == "purge_suspended" && !wasRefused(err) {
+				for _, c := range those(t.site.copies, func(c *modelCopy) bool { return c.listed.Trash != nil }) {
+					c.purgeAt = time.Now()
+				}
+			}
+		}},
+		{"dismissProblem", themeSettings, rarely, func(t simTurn) { t.did(t.api.DismissProblem(t.ctx, t.problem(api.ActionDismiss).ID)) }},
+		{"restoreProblem", themeSettings, rarely, func(t simTurn) { t.did(t.api.RestoreProblem(t.ctx, t.problem(api.ActionDismiss).ID)) }},
+		{"finalizeUpgrade", themeSettings, constantly(0.2), func(t simTurn) { t.did(errorOf(t.api.FinalizeUpgrade(t.ctx))) }},
+		{"rotateKeys", themeSettings, when(func(t simTurn) bool { return len(t.masterKeys) > 0 && t.hasVolumes() }, 1, 0.02), func(t simTurn) {
+			if n := len(t.masterKeys); n > 0 {
+				t.masterKeys = slices.Insert(t.masterKeys, 0, volumelog.MasterKey{byte(n + 1)})
+				t.distributeKeys()
+			}
+			t.did(errorOf(t.api.RotateKeys(t.ctx)))
+		}},
+		{"exportConfig", themeSettings, rarely, func(t simTurn) {
+			if export, err := t.api.ExportConfig(t.ctx, api.ExportConfig{Passphrase: []byte(simSecret)}); t.did(err) {
+				t.export = &export
+			}
+		}},
+		{"importConfig", themeSettings, when(func(t simTurn) bool { return t.export != nil }, 0.4, 0), func(t simTurn) {
+			result, err := t.api.ImportConfig(t.ctx, api.ImportConfig{Export: *t.export, Passphrase: []byte(simSecret), SkipMissing: true})
+			t.did(err, result)
+		}},
+		{"createToken", themeSettings, rarely, func(t simTurn) {
+			t.did(errorOf(t.api.CreateAccessToken(t.ctx, api.CreateAccessToken{Name: "backup", Role: api.RoleOperator})))
+		}},
+		{"revokeToken", themeSettings, rarely, func(t simTurn) { t.did(t.api.RevokeAccessToken(t.ctx, "backup")) }},
+	}
+}
+
+// problem returns an open problem that allows an action, or else one that is not open.
+func (t simTurn) problem(action string) api.Problem {
+	health, _ := t.api.Health(t.ctx)
+	if open := those(health.Problems, func(p api.Problem) bool { return p.Action == action }); len(open) > 0 {
+		return oneOf(t.simulation, open...)
+	}
+	return api.Problem{ID: string(api.ProblemWritesLost)}
+}
+
+func clusterActions() []simAction {
+	member := func(t simTurn) api.ClusterNode {
+		if cluster, _ := t.api.Cluster(t.ctx); len(cluster.Nodes) > 0 {
+			return oneOf(t.simulation, cluster.Nodes...)
+		}
+		return api.ClusterNode{ID: "unknown"}
+	}
+	sometimes := when(simTurn.isCluster, 0.5, 0)
+	return []simAction{
+		{"changeNode", themeCluster, sometimes, func(t simTurn) {
+			node := member(t)
+			r := api.ChangeNode{State: either(node.State == "up", "draining", "up")}
+			t.did(t.api.ChangeNode(t.ctx, node.ID, r), node.Name, r)
+		}},
+		{"transferLeadership", themeCluster, sometimes, func(t simTurn) { t.did(t.api.TransferLeadership(t.ctx, member(t).ID)) }},
+		{"rotateAuthority", themeCluster, when(simTurn.isCluster, 0.2, 0), func(t simTurn) { t.did(t.api.RotateAuthority(t.ctx)) }},
+		{"createJoinToken", themeCluster, when(simTurn.isCluster, 0.2, 0), func(t simTurn) { t.did(errorOf(t.api.NewToken(t.ctx, api.NewToken{}))) }},
+	}
+}
