@@ -15,6 +15,8 @@ type machine struct {
 	engine     func(*cache.Options)
 	openBucket func(context.Context, string, objectstore.Options) (objectstore.Bucket, error)
 	listenAPI  func(http.Handler) (net.Listener, http.Handler, error)
+
+	sharesProcess bool // the node does not watch the process's file descriptors
 }
 
 // listenSocket opens the API's socket, and returns the handler to serve on it.

@@ -172,7 +172,9 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { admin.RunSchedules(n.ctx, n.service) })
 	n.background.Go(func() { admin.RunStandby(n.ctx, n.service) })
 	n.background.Go(func() { admin.RequestUploads(n.ctx, n.service, n.uploadsWanted) })
-	n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
+	if !m.sharesProcess {
+		n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
+	}
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)
 	}

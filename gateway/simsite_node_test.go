@@ -199,7 +199,7 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 	n := p.node
 	m := machine{
 		engine:     func(o *cache.Options) { o.FS, o.HomeStore = n.disk, n.maps },
-		openBucket: p.openBucket, listenAPI: p.listenAPI,
+		openBucket: p.openBucket, listenAPI: p.listenAPI, sharesProcess: true,
 	}
 	o := Options{Config: n.cfg, Version: "test", Logger: slog.New(slog.NewTextHandler(p, nil)).With("at", n.name)}
 	for {
