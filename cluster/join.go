@@ -42,6 +42,8 @@ type application struct {
 	Portals []meta.Portal   `json:"portals"`
 	Knows   uint8           `json:"knows"`
 	Request []byte          `json:"request"` // for a certificate, PKCS 10: it proves that the node has the key; none if the operator issues certificates
+	// Releases up to 0.3.0 neither send nor read Bucket.
+	Bucket Bucket `json:"bucket,omitzero"`
 }
 
 // admission is the answer.
@@ -97,7 +99,7 @@ func Join(ctx context.Context, o Options, node uuid.UUID, token string) error {
 	if err := s.Close(); err != nil {
 		return err
 	}
-	a := application{Token: t.ID, Secret: t.Secret, Node: id.Node, Server: server, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, Knows: meta.SupportedLevel()}
+	a := application{Token: t.ID, Secret: t.Secret, Node: id.Node, Server: server, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, Knows: meta.SupportedLevel(), Bucket: o.Bucket}
 	if certificate == nil {
 		key, err := x509.ParsePKCS8PrivateKey(id.Key)
 		if err != nil {
@@ -236,6 +238,10 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 	refuse := func(format string, args ...any) error {
 		return meta.Refusal("cluster: refused: "+fmt.Sprintf(format, args...), false)
 	}
+	var wrongBucket error // revealed only to the holder of a token
+	if m.opt.CheckBucket != nil && a.Bucket.URL != "" {
+		wrongBucket = m.opt.CheckBucket(m, a.Bucket)
+	}
 	var n meta.Node
 	var public any
 	enter := func(s *meta.State) error {
@@ -271,6 +277,8 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 				return errLeased
 			}
 			n = *was
+		} else if wrongBucket != nil { // a former member may hold the last copy of a volume
+			return refuse("%v", wrongBucket)
 		}
 		n.Server, n.Address, n.Zone, n.Portals, n.Knows = a.Server, a.Address, a.Zone, a.Portals, a.Knows
 		meta.Put(&s.Nodes, &n)

@@ -45,6 +45,16 @@ type Options struct {
 	Level uint8
 	// Peers are further addresses at which to look for the other nodes while there is no leader.
 	Peers []string
+	// Bucket is what Join tells the cluster about this node's bucket.
+	Bucket Bucket
+	// CheckBucket returns an error if m must refuse a new node with that bucket. Nil admits all.
+	CheckBucket func(m *Member, b Bucket) error
+}
+
+// Bucket is where a node is configured to store new volumes.
+type Bucket struct {
+	URL   string `json:"url"`
+	Local bool   `json:"local,omitempty"` // in the node's memory or data directory
 }
 
 func (o *Options) ensureDefaults() {

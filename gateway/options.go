@@ -74,6 +74,7 @@ func (n *Node) memberOptions() cluster.Options {
 	o := cluster.Options{
 		Dir: n.clusterDir(), Listen: c.Listen, Advertise: c.Advertise, Zone: c.Zone, Journal: n.engine.JournalIncarnation(), Stalled: n.engine.JournalStalled, Logger: n.log.WithGroup("cluster"),
 		Peers: n.peers, Lease: c.Lease, Heartbeat: c.Heartbeat(),
+		Bucket: cluster.Bucket{URL: n.buckets.Main, Local: n.buckets.Local(n.buckets.Main)}, CheckBucket: n.checkJoiningBucket,
 	}
 	for _, p := range n.cfg.Portals {
 		if p.Redirect != "" {

@@ -187,6 +187,14 @@ groups:
           summary: A snapshot schedule is failing in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateBucketsDiffer
+        expr: max by (job, code) (isergate_problems{code="buckets_differ"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The nodes of {{ $labels.job }} use different buckets
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateWebhookFailing
         expr: max by (job, code) (isergate_problems{code="webhook_failing"}) > 0
         for: 10m

@@ -53,6 +53,7 @@ const (
 	ProblemUploadsBehind       ProblemCode = "uploads_behind"
 	ProblemRecoveryPointMissed ProblemCode = "recovery_point_missed"
 	ProblemScheduleFailing     ProblemCode = "schedule_failing"
+	ProblemBucketsDiffer       ProblemCode = "buckets_differ"
 	ProblemPinFailed           ProblemCode = "pin_failed"
 	ProblemSiteTakenOver       ProblemCode = "site_taken_over"
 	ProblemStandbyBehind       ProblemCode = "standby_behind"

@@ -76,18 +76,24 @@ func (s *State) MoveMirrors(from, to string) {
 // A cluster keeps all mirrors in one sealed setting.
 const mirrorsSetting = "mirrors"
 
-func (a *Agreed) readMirrors(s *meta.State) (all []Mirror) {
+// ClusterMirrors returns the mirrors in a cluster's state. unseal is like cluster.Member.Unseal.
+func ClusterMirrors(s *meta.State, unseal func(place string, sealed []byte) ([]byte, error)) (all []Mirror, _ error) {
 	sealed, err := hex.DecodeString(s.Setting(mirrorsSetting))
 	if len(sealed) == 0 {
-		return nil
+		return nil, nil
 	}
 	var plain []byte
 	if err == nil {
-		plain, err = a.m.Unseal(mirrorsSetting, sealed)
+		plain, err = unseal(mirrorsSetting, sealed)
 	}
 	if err == nil {
 		err = json.Unmarshal(plain, &all)
 	}
+	return all, err
+}
+
+func (a *Agreed) readMirrors(s *meta.State) []Mirror {
+	all, err := ClusterMirrors(s, a.m.Unseal)
 	if err != nil {
 		a.log.Error("cannot read the list of mirrors, so none is updated: add them again", "err", err)
 	}

@@ -24,6 +24,7 @@ var Kinds = []Kind{
 	{api.ProblemMirrorDiverged, api.SeverityCritical, "Mirror diverged", ""},
 	{api.ProblemNodeDown, api.SeverityWarning, "Node down", ""},
 	{api.ProblemTooFewCopies, api.SeverityWarning, "Too few copies", ""},
+	{api.ProblemBucketsDiffer, api.SeverityWarning, "Nodes use different buckets", ""},
 	{api.ProblemJournalFilling, api.SeverityWarning, "Journal filling", ""},
 	{api.ProblemUploadsBehind, api.SeverityWarning, "Uploads behind", ""},
 	{api.ProblemRecoveryPointMissed, api.SeverityWarning, "Recovery point missed", ""},

@@ -57,6 +57,7 @@ func Evaluate(in Input) []api.Problem {
 			e.status(n)
 		}
 	}
+	e.compareBuckets()
 	summaries := make(map[string]*api.VolumeSummary, len(in.Overview.Volumes))
 	for i, s := range in.Overview.Volumes {
 		summaries[s.UUID] = &in.Overview.Volumes[i]

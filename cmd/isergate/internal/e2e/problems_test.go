@@ -156,6 +156,15 @@ var problemCases = []struct {
 			nodes[0].start()
 		}
 	}},
+	{code: api.ProblemBucketsDiffer, cause: func(s scene) (*gatewayProcess, func()) {
+		nodes := s.cluster()
+		use := func(bucket string) {
+			nodes[2].args = append(nodes[2].args, "--bucket", bucket)
+			nodes[2].restartAs(binary)
+		}
+		use("file://" + nodes[2].dir + "/other")
+		return nodes[0], func() { use(nodes[0].bucket()) }
+	}},
 	{code: api.ProblemTooFewCopies, cause: func(s scene) (*gatewayProcess, func()) {
 		nodes := s.cluster()
 		var drained api.Status

@@ -395,6 +395,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#schedule_failing
       - {alertname: IsergateScheduleFailing, eval_time: 40m, exp_alerts: []}
 
+  - name: BucketsDiffer
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="buckets_differ",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateBucketsDiffer, eval_time: 19m, exp_alerts: []}
+      - alertname: IsergateBucketsDiffer
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: buckets_differ}
+            exp_annotations:
+              summary: The nodes of isergate use different buckets
+              runbook: /usr/share/doc/isergate/runbook.md#buckets_differ
+      - {alertname: IsergateBucketsDiffer, eval_time: 40m, exp_alerts: []}
+
   - name: WebhookFailing
     interval: 1m
     input_series:

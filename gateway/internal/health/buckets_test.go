@@ -1,0 +1,36 @@
+package health
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestBucketsDiffer(t *testing.T) {
+	at := func(url string) api.Status { return api.Status{DataDir: "/c", Bucket: api.Bucket{URL: url}} }
+	site, local := at("s3://bar/site1"), api.Status{Bucket: api.Bucket{URL: "file:///a/bucket", Local: true}}
+	for name, c := range map[string]struct {
+		others, third api.Status
+		differ        bool
+	}{
+		"same":            {site, site, false},
+		"prefix":          {site, at("s3://bar/site3"), true},
+		"endpoint":        {site, at("s3://bar/site1?endpoint=https://s3.example.com"), true},
+		"no bucket.url":   {site, local, true},
+		"older spelling":  {at("s3://bar/site1?path_style=false"), site, false},
+		"default buckets": {local, at("file:///c/bucket"), false},
+		"mirror switch":   {site, api.Status{Bucket: api.Bucket{URL: "s3://bar/site1", Configured: "s3://old"}}, false},
+		"missed a switch": {site, api.Status{Bucket: api.Bucket{URL: "s3://old"}, Cluster: "cut off"}, false},
+	} {
+		in := healthy()
+		nodes := in.Overview.Nodes
+		nodes[0].Status, nodes[1].Status, nodes[2].Status = &c.others, &c.others, &c.third
+		problems := Evaluate(in)
+		i := slices.IndexFunc(problems, func(p api.Problem) bool { return p.Code == api.ProblemBucketsDiffer })
+		if i >= 0 != c.differ || c.differ && !strings.Contains(problems[i].Detail, c.third.Bucket.URL+" on node gw-c") {
+			t.Errorf("%s: %+v", name, problems)
+		}
+	}
+}
