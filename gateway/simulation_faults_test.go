@@ -95,10 +95,7 @@ func (site *modelSite) endOutages() {
 	for _, b := range site.outages {
 		site.link(b.shared).heal()
 	}
-	if site.isolated != nil {
-		site.isolated.isolate(false)
-	}
-	site.outages, site.isolated = nil, nil
+	site.outages = nil
 }
 
 // rollBackBucket damages exactly the volumes whose objects change, and their clones.

@@ -112,11 +112,15 @@ func (site *modelSite) catalogOf(c *api.Client) catalog.State {
 	return site.nodes[slices.IndexFunc(site.nodes, func(n *simNode) bool { return n.client == c })].gateway().catalog.State()
 }
 
+// start brings all of a site's nodes back.
 func (s *simulation) start(site *modelSite) {
+	if site.isolated != nil {
+		site.isolated.isolate(false)
+	}
 	if err := site.start(); err != nil {
 		s.failf("site %s does not start: %v", site.name, err)
 	}
-	site.down = false
+	site.down, site.isolated = false, nil
 }
 
 // destroy loses a site with its disks. It can be started again, empty.
