@@ -66,6 +66,9 @@ const (
 // a round trip but keeps a connection reset from hiding a refusal.
 type awaitContinue struct{}
 
+// probeBody is never written, so it takes no memory.
+var probeBody [probeUploadBytes]byte
+
 // ProbeUpload complements Probe with one upload of realistic size, which finds a proxy's limit on
 // request bodies. Only a refusal for size is an error: a slow link does not make a store unfit.
 // It does nothing unless b is an S3 bucket.
@@ -76,7 +79,7 @@ func ProbeUpload(ctx context.Context, b Bucket) error {
 	key := "probe/" + rand.Text() + "/large"
 	uploading, cancel := context.WithTimeout(context.WithValue(ctx, awaitContinue{}, true), probeUploadTimeout)
 	defer cancel()
-	if err := b.PutIfAbsent(uploading, key, make([]byte, probeUploadBytes)); errors.Is(err, ErrTooLarge) {
+	if err := b.PutIfAbsent(uploading, key, probeBody[:]); errors.Is(err, ErrTooLarge) {
 		return fmt.Errorf("test upload of %d MiB: %w", probeUploadBytes>>20, err)
 	}
 	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), probeUploadTimeout)

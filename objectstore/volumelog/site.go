@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 
 	"github.com/isergate/isergate/objectstore"
 )
@@ -81,9 +82,14 @@ func (k SiteKey) Put(ctx context.Context, b objectstore.Bucket, v any, ring *Key
 	return nil
 }
 
+// siteCompressors saves an allocation of about 1 MiB for each record.
+var siteCompressors = sync.Pool{New: func() any { return infallible(flate.NewWriter(nil, flate.BestSpeed)) }}
+
 func (k SiteKey) encode(v any, ring *KeyRing) ([]byte, error) {
 	var packed bytes.Buffer
-	w := infallible(flate.NewWriter(&packed, flate.BestSpeed))
+	w := siteCompressors.Get().(*flate.Writer)
+	defer siteCompressors.Put(w)
+	w.Reset(&packed)
 	if err := cmp.Or(json.NewEncoder(w).Encode(v), w.Close()); err != nil {
 		return nil, err
 	}
