@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cluster/identity"
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/network"
 )
 
@@ -56,7 +57,7 @@ type Member struct {
 	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
 	unreachable atomic.Pointer[string] // see Status.Unreachable; nil while a leader is known
 
-	asking      sync.Mutex // held by askAround; guards what follows
+	asking      fair.Mutex // held by askAround; guards what follows
 	peersLogged time.Time  // when unreachable was last logged
 	hints       []string   // addresses at which other nodes dial their peers
 

@@ -208,6 +208,9 @@ func (s simStore) URL() string  { return s.bucket.url }
 func (s simStore) Close() error { return nil }
 
 func (s simStore) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	if strings.HasPrefix(key, "probe/") && strings.HasSuffix(key, "/large") {
+		body = nil // it is costly to copy, and never read
+	}
 	return s.request(ctx, objectstore.OpPut, func(b objectstore.Bucket) error { return b.PutIfAbsent(ctx, key, body) }, key)
 }
 

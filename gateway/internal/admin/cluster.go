@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/internal/network"
 )
 
 func (a *Service) inCluster() error {
@@ -91,7 +91,7 @@ func (a *Service) mayEnter() error {
 	case a.opt.Config.Demo:
 		return conflict("a gateway started with --demo cannot be a cluster member: restart it without --demo")
 	}
-	l, err := net.Listen("tcp", a.opt.Config.Cluster.Listen)
+	l, err := network.Listen(a.opt.Config.Cluster.Listen)
 	if err != nil { // the start anew would fail, of a node that is a member by then
 		return conflict("cannot listen for cluster traffic: %w: start the gateway with a free local address (--cluster-listen ADDR:PORT)", err)
 	}

@@ -3,12 +3,12 @@ package admin
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 var _ api.OverviewService = (*Service)(nil)
@@ -18,7 +18,7 @@ var _ api.OverviewService = (*Service)(nil)
 const overviewMaxAge = time.Second
 
 type overviewCache struct {
-	sync.Mutex
+	fair.Mutex
 	value api.Overview
 	built time.Time
 	of    <-chan struct{} // volume.Set.Changed before it was built

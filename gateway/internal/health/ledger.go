@@ -6,12 +6,12 @@ import (
 	"maps"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // Store holds records by key. Methods may be called concurrently.
@@ -53,7 +53,7 @@ func decode[T any](text string) *T {
 type Ledger struct {
 	own    *file
 	shared Store      // own on a standalone node
-	moving sync.Mutex // so that commit cannot bring back a loss that was acknowledged meanwhile
+	moving fair.Mutex // so that commit cannot bring back a loss that was acknowledged meanwhile
 }
 
 // OpenLedger reads the file of a data directory. After an error the ledger is empty and usable.
