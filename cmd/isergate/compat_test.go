@@ -90,7 +90,7 @@ func TestCompatJSONFields(t *testing.T) {
 	types := []reflect.Type{
 		reflect.TypeFor[api.Error](), reflect.TypeFor[api.BucketVolume](), reflect.TypeFor[benchResult](),
 		reflect.TypeFor[gateway.Remains](), reflect.TypeFor[gateway.Recovery](), reflect.TypeFor[gateway.PersistencePage](),
-		reflect.TypeFor[gateway.CopyResult](), reflect.TypeFor[doctor.Finding](),
+		reflect.TypeFor[gateway.CopyResult](), reflect.TypeFor[doctor.Finding](), reflect.TypeFor[gateway.PurgeResult](),
 	}
 	for m := range reflect.TypeFor[*api.Client]().Methods() {
 		types = slices.AppendSeq(slices.AppendSeq(types, m.Type.Ins()), m.Type.Outs())
@@ -121,7 +121,7 @@ func TestCompatRoles(t *testing.T) {
 func TestCompatRareNames(t *testing.T) {
 	literal := regexp.MustCompile(`"(?:isergate_)?(\w+)"`)
 	found := map[string]bool{}
-	for _, dir := range []string{"cache", "cluster", "gateway", "iser", "objectstore"} {
+	for _, dir := range []string{"cache", "cluster", "gateway", "internal", "iser", "objectstore"} {
 		err := filepath.WalkDir("../../"+dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err

@@ -19,10 +19,11 @@ type Release string
 const (
 	First  Release = "50aa463"
 	Second Release = "b410fa3"
+	Third  Release = "e038ac4"
 )
 
 // Releases lists the released versions, oldest first.
-func Releases() []Release { return []Release{First, Second} }
+func Releases() []Release { return []Release{First, Second, Third} }
 
 // Path returns the path of one of the release's records in a test package.
 func (r Release) Path(name string) string { return filepath.Join("testdata", string(r), name) }

@@ -22,7 +22,7 @@ func TestCompatAPI(t *testing.T) {
 	g := c.add("", nil, func(g *gatewayProcess) { g.useKeys(key) })
 	var routes []string
 	call := func(script string) {
-		expand := strings.NewReplacer("TARGET", crashTarget, "HOST", host, "BUCKET", g.bucket(), "NODE", g.status().Node)
+		expand := strings.NewReplacer("TARGET", crashTarget, "HOST", host, "BUCKET", g.bucket(), "MIRROR", g.bucket()+"-mirror", "NODE", g.status().Node)
 		for line := range strings.Lines(strings.TrimSpace(script)) {
 			if line = strings.TrimSpace(line); line == "" {
 				continue
@@ -63,19 +63,23 @@ func TestCompatAPI(t *testing.T) {
 		GET /v1/events?volume=v
 		POST /v1/drain`)
 	call(secondReleaseCalls)
+	call(thirdReleaseCalls)
 	baseline.Check(t, "openapi.txt", openAPIShapes(g))
 
 	var output []string
 	for _, command := range []string{
 		"version", "drain", "acl list", "target create " + target, "target delete " + target, "key generate",
 		"audit", "cluster events", "cluster status", "snapshot list", "snapshot create w cli", "snapshot diff w one cli",
+		"status", "lun list", "support-bundle " + g.dir + "/bundle",
 	} {
 		var reply any
 		g.json(&reply, strings.Fields(command)...)
+		command = strings.ReplaceAll(command, g.dir, "DIR")
 		if list, ok := reply.([]any); ok && len(list) > 0 {
 			command, reply = command+" []", list[0]
 		}
 		fields, _ := reply.(map[string]any)
+		delete(fields, "frees_bytes") // present only once it is measured
 		for name := range fields {
 			output = append(output, command+": "+name)
 		}
@@ -94,6 +98,7 @@ func TestCompatAPI(t *testing.T) {
 		DELETE /v1/targets/TARGET/acls/HOST
 		DELETE /v1/targets/TARGET/luns/0
 		DELETE /v1/targets/TARGET
+		DELETE /v1/mirrors/m
 		POST /v1/cluster/init`)
 	c.until("the node has restarted as a cluster member", func() bool {
 		return g.try("cluster", "token").code == exitOK && g.try("volume", "list").code == exitOK
@@ -108,7 +113,24 @@ func TestCompatAPI(t *testing.T) {
 		PATCH /v1/cluster/nodes/missing {"state":"up"}
 		GET /v1/refresh
 		POST /v1/cluster/authority/rotate`)
-	if baseline.Second.Recording() {
+	metrics = append(metrics, metricShapes(g)...)
+
+	g = newGateway(t).start()
+	call(`
+		POST /v1/volumes {"name":"site","size_bytes":1048576}
+		POST /v1/standby/promote {"force":false}
+		POST /v1/standby/publish {}
+		POST /v1/standby/handover {"timeout_seconds":60}
+		POST /v1/standby/follow {"url":"BUCKET"}`)
+	g.run("standby", "status", "--wait=60s")
+	metrics = append(metrics, metricShapes(g)...)
+	call(`
+		POST /v1/standby/promote {}
+		DELETE /v1/standby
+		POST /v1/mirrors {"name":"next","url":"MIRROR"}
+		POST /v1/mirrors/next/wait {}
+		POST /v1/mirrors/next/switch {}`)
+	if baseline.Third.Recording() {
 		wantEveryRoute(t, routes)
 	}
 	baseline.Check(t, "routes.txt", routes)
@@ -208,6 +230,57 @@ const secondReleaseCalls = `
 	DELETE /v1/tokens/missing
 	GET /v1/audit
 	GET /v1/cluster/audit`
+
+// thirdReleaseCalls covers the routes that the third release added, except for those that change a
+// site's role or bucket.
+const thirdReleaseCalls = `
+	GET /v1/cost
+	GET /v1/cost/traffic
+	GET /v1/node/config
+	GET /v1/support-bundle
+	GET /v1/refused-logins
+	GET /v1/snapshots
+	GET /v1/targets/TARGET
+	GET /v1/problems
+	POST /v1/problems/missing/acknowledge {}
+	POST /v1/problems/missing/dismiss
+	DELETE /v1/problems/missing/dismiss
+	POST /v1/webhook/test
+	POST /v1/tokens {"name":"scoped","role":"operator","scope":{"prefix":"k-","quota_bytes":1048576},"valid_seconds":3600}
+
+	POST /v1/volumes {"name":"h","size_bytes":1048576,"recovery_point_seconds":60}
+	PATCH /v1/volumes/h {"history_seconds":3600}
+	POST /v1/volumes/h/wait {"level":"object"}
+	GET /v1/volumes/h/timeline
+	POST /v1/volumes/h/clone {"name":"past","at":"2001-01-01T00:00:00Z"}
+	POST /v1/volumes/h/clone {"name":"live"}
+	POST /v1/volumes/h/snapshots {"name":"kept","retain":true}
+	PATCH /v1/volumes/h/snapshots/kept {"set":{"a":"b"},"retain":false}
+	POST /v1/volumes/h/upload
+
+	PUT /v1/volumes/h/attachments/HOST {"exclusive":true}
+	PUT /v1/volumes/h/attachments/HOST-2 {}
+	GET /v1/attachments
+	DELETE /v1/volumes/h/attachments/HOST
+	POST /v1/volumes/h/detach-all
+	POST /v1/volumes/h/fence
+	PUT /v1/volumes/h/protection
+	DELETE /v1/volumes/h {"purge":true}
+	DELETE /v1/volumes/h/protection
+	DELETE /v1/volumes/h {"purge_after_seconds":3600}
+	POST /v1/volumes/h/undelete {}
+	POST /v1/volumes/missing/undelete {}
+
+	POST /v1/mirrors {"name":"m","url":"BUCKET"}
+	POST /v1/mirrors {"name":"m","url":"MIRROR"}
+	PATCH /v1/mirrors/m {"delete_after_seconds":3600}
+	POST /v1/mirrors/m/wait {"verify":true,"timeout_seconds":60}
+	POST /v1/mirrors/m/wait-here {"volumes":["h"]}
+	GET /v1/mirrors
+	DELETE /v1/mirrors/missing
+	GET /v1/standby
+	GET /v1/standby/node
+	POST /v1/standby/step {"step":"unknown"}`
 
 // wantEveryRoute keeps a release from being recorded with calls that miss one of its routes.
 func wantEveryRoute(t *testing.T, calls []string) {
