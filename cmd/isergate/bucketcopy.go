@@ -24,6 +24,7 @@ when the command began. Repeat the command to resume or update a copy.
 No data in the destination is replaced or deleted, and an earlier copy stays restorable if the update is
 interrupted. To move running volumes to the copy, follow with "isergate bucket repoint".`,
 		RunE: c.does(func(ctx context.Context, args []string) error {
+			c.defaultToServiceEnvironment()
 			job.From, job.To = args[0], args[1]
 			stop := c.meter(func() reading {
 				if done, total := job.Progress(); done < total {

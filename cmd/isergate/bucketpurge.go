@@ -31,6 +31,7 @@ or if it was deleted while the bucket was unreachable. First make sure that no
 site uses the volume: a gateway that still serves it is fenced, and its data is gone. Protection
 ("isergate volume set --protect") applies only if the gateway named by --api has the volume.`,
 		RunE: c.does(func(ctx context.Context, args []string) error {
+			c.defaultToServiceEnvironment()
 			job.URL, job.UUID = args[0], args[len(args)-1]
 			if len(args) == 1 {
 				if strings.Contains(args[0], "://") {

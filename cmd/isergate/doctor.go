@@ -79,9 +79,9 @@ func (c *cli) doctorConfig(ctx context.Context, file, dataDir string) (config.Co
 	}
 	if file == packagedConfig { // resolve paths and credentials as the service does
 		_ = os.Chdir(packagedHome)
-		if os.Getenv("AWS_SHARED_CREDENTIALS_FILE") == "" {
-			_ = os.Setenv("AWS_SHARED_CREDENTIALS_FILE", packagedCredentials)
-		}
+		c.useServiceEnvironment()
+	} else {
+		c.defaultToServiceEnvironment()
 	}
 	var flags config.Flags
 	if dataDir != "" {

@@ -152,6 +152,7 @@ func (c *cli) bucket() *cobra.Command {
 	cmd = &cobra.Command{
 		Use: "inspect URL", Short: "List the volumes of a bucket, without a gateway and without changing anything", Args: cobra.ExactArgs(1),
 		RunE: c.does(func(ctx context.Context, args []string) error {
+			c.defaultToServiceEnvironment()
 			var read gateway.ReadSoFar
 			stop := c.meter(func() reading { return reading{text: inspected(&read), done: read.Bytes.Load(), unit: "bytes"} })
 			volumes, err := gateway.InspectBucketWithKeys(ctx, args[0], verify, &read, keys)

@@ -13,6 +13,7 @@ import (
 const (
 	packagedConfig      = "/etc/isergate/isergate.yaml"
 	packagedCredentials = "/etc/isergate/credentials"
+	packagedEnvironment = "/etc/isergate/environment"
 	packagedHome        = "/var/lib/isergate"
 )
 

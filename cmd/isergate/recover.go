@@ -27,6 +27,7 @@ func (c *cli) stoppedNode(cmd *cobra.Command) func() (gateway.Options, error) {
 	cmd.Flags().StringVar(&file, "config", "", "configuration file of the gateway")
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data directory of the gateway (default ./"+config.DefaultDataDir+")")
 	return func() (gateway.Options, error) {
+		c.defaultToServiceEnvironment()
 		var f config.Flags
 		if dataDir != "" {
 			f.DataDir = &dataDir

@@ -85,6 +85,9 @@ an adapter, and provider=iwarp uses none.`,
 		if flags.Changed("no-send-invalidate") {
 			f.NoSendInvalidate = &noSendInvalidate
 		}
+		if sameFile(file, packagedConfig) && os.Getenv("INVOCATION_ID") == "" { // started by hand, not by systemd
+			c.defaultToServiceEnvironment()
+		}
 		load := func() (config.Config, error) { return config.Load(file, f) }
 		settings, err := load()
 		if err != nil {
