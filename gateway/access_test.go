@@ -50,7 +50,7 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 	}
 	adminOnly := strings.Fields(`listRestorable restoreVolume repointBucket repointStep exportConfig importConfig initCluster joinCluster
 		createJoinToken rotateAuthority listTokens createToken revokeToken listAudit listClusterAudit readChunk writeChunk
-		getNodeConfig getSupportBundle finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume snapshotStep uploadVolume
+		getNodeConfig probeBucket getSupportBundle finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume snapshotStep uploadVolume
 		addMirror changeMirror removeMirror switchToMirror publishSite followSite promoteSite handOverSite stopStandby standbyStep`)
 	before := n.catalog.State()
 	for _, r := range append(api.Routes(), api.Route{Method: "GET", Path: "/metrics"}, api.Route{Method: "GET", Path: "/unknown"}) {

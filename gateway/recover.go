@@ -203,7 +203,11 @@ func RecoverCluster(ctx context.Context, o Options, others []Remains, do bool) (
 			}
 		}
 	}
-	there, err := allStored(ctx, s.Volumes)
+	mirrors, err := catalog.StoredMirrors(n.cfg.DataDir)
+	if err != nil {
+		n.log.Error("cannot read the stored keys of mirrors; using this command's own credentials", "err", err)
+	}
+	there, err := allStored(ctx, s.Volumes, &catalog.State{Mirrors: mirrors})
 	if err != nil {
 		return out, err
 	}
@@ -287,8 +291,9 @@ func noneRuns(ctx context.Context, left *cluster.Remains) error {
 	return errors.Join(errs...)
 }
 
-// allStored calls stored for each volume, several at a time.
-func allStored(ctx context.Context, volumes []*meta.Volume) (all []volumelog.VolumeInfo, err error) {
+// allStored calls stored for each volume, several at a time. A bucket that is one of the site's
+// mirrors is opened with that mirror's keys.
+func allStored(ctx context.Context, volumes []*meta.Volume, site *catalog.State) (all []volumelog.VolumeInfo, err error) {
 	opened := map[string]objectstore.Bucket{}
 	defer func() {
 		for _, b := range opened {
@@ -300,7 +305,7 @@ func allStored(ctx context.Context, volumes []*meta.Volume) (all []volumelog.Vol
 	for i, v := range volumes { // the first volume of each bucket opens it
 		if opened[v.Bucket] != nil {
 			rest = append(rest, i)
-		} else if all[i], err = stored(ctx, opened, v); err != nil {
+		} else if all[i], err = stored(ctx, opened, v, site); err != nil {
 			return nil, err
 		}
 	}
@@ -308,7 +313,7 @@ func allStored(ctx context.Context, volumes []*meta.Volume) (all []volumelog.Vol
 	g.SetLimit(16)
 	for _, i := range rest {
 		g.Go(func() (err error) {
-			all[i], err = stored(ctx, opened, volumes[i])
+			all[i], err = stored(ctx, opened, volumes[i], site)
 			return err
 		})
 	}
@@ -316,7 +321,7 @@ func allStored(ctx context.Context, volumes []*meta.Volume) (all []volumelog.Vol
 }
 
 // stored returns what a volume's bucket tells, as far as it can be read; the zero value if it holds nothing of it. Buckets that were opened are kept.
-func stored(ctx context.Context, opened map[string]objectstore.Bucket, v *meta.Volume) (volumelog.VolumeInfo, error) {
+func stored(ctx context.Context, opened map[string]objectstore.Bucket, v *meta.Volume, site *catalog.State) (volumelog.VolumeInfo, error) {
 	fail := func(err error) (volumelog.VolumeInfo, error) {
 		return volumelog.VolumeInfo{}, fmt.Errorf("volume %s: cannot determine the last write in its bucket: %w", v.Name, buckets.Advised(err))
 	}
@@ -327,7 +332,7 @@ func stored(ctx context.Context, opened map[string]objectstore.Bucket, v *meta.V
 			err = buckets.CheckExists(location)
 		}
 		if err == nil {
-			b, err = objectstore.Open(ctx, v.Bucket, objectstore.Options{})
+			b, err = objectstore.Open(ctx, v.Bucket, objectstore.Options{Credentials: buckets.Credentials(site.MirrorAt(v.Bucket))})
 		}
 		if err != nil {
 			return fail(err)

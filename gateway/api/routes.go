@@ -26,6 +26,7 @@ func table() []endpoint {
 		route("GET /v1/refused-logins", "listRefusedLogins", RoleViewer, "List the recently refused logins of all nodes", plain(HealthService.RefusedLogins)),
 		route("POST /v1/webhook/test", "testWebhook", RoleOperator, "Send a test message to this node's webhook", do(SupportService.TestWebhook)),
 		route("GET /v1/node/config", "getNodeConfig", RoleAdmin, "Get this node's configuration, without secrets", plain(SupportService.NodeConfig)),
+		route("POST /v1/node/bucket-probe", "probeBucket", RoleAdmin, "Probe the bucket of new volumes with this node's keys", plain(ProbeService.ProbeBucket)),
 		route("GET /v1/support-bundle", "getSupportBundle", RoleAdmin, "Download status, events, configuration and profiles, without secrets", raw(octetStream, serveSupportBundle)),
 
 		route("GET /v1/overview", "getOverview", RoleViewer, "Get the state of all nodes and volumes", plain(OverviewService.Overview)),

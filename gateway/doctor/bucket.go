@@ -12,13 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/objectstore"
 )
 
 // checkBucket probes the bucket, and returns how far the store's clock is ahead if it could tell.
-func checkBucket(ctx context.Context, c config.Bucket) (f Finding, skew time.Duration) {
-	location, _ := objectstore.ParseURL(c.URL)
+func checkBucket(ctx context.Context, c store) (f Finding, skew time.Duration) {
+	location, _ := objectstore.ParseURL(c.url)
 	switch location.Scheme {
 	case "mem":
 		return Finding{"bucket", Warning, "mem: loses all data when the gateway stops", "set bucket.url to an S3 bucket"}, 0
@@ -35,27 +34,29 @@ func checkBucket(ctx context.Context, c config.Bucket) (f Finding, skew time.Dur
 	defer cancel()
 	start := time.Now()
 	found, err := probe(ctx, c, false)
-	single := c.SingleWriter && errors.Is(err, objectstore.ErrNoConditionalPut)
+	single := c.singleWriter && errors.Is(err, objectstore.ErrNoConditionalPut)
 	if single {
 		found, err = probe(ctx, c, true)
 	}
 	switch {
 	case err != nil:
 		detail, remedy := location.Explain(err), strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)
-		if class := objectstore.Classify(err); class == objectstore.ClassDenied {
+		if class := objectstore.Classify(err); class == objectstore.ClassDenied && c.keys != nil {
+			remedy += `; replace the stored keys with "isergate mirror set NAME --credentials-file FILE"`
+		} else if class == objectstore.ClassDenied {
 			remedy += "; doctor uses its own environment, so run it with the gateway's credentials"
 		} else if class != objectstore.ClassTransient {
 			detail += ": " + err.Error() // it names the step of the probe that the store fails
 		}
 		return Finding{"bucket", Failed, detail, remedy}, 0
 	case single:
-		return Finding{"bucket", Warning, api.ReadableURLs(c.URL) + " has no conditional writes", "make sure that no other gateway can write to it"}, found.Clock
+		return Finding{"bucket", Warning, api.ReadableURLs(c.url) + " has no conditional writes", "make sure that no other gateway can write to it"}, found.Clock
 	}
-	return Finding{"bucket", OK, fmt.Sprintf("%s: probe passed in %v", api.ReadableURLs(c.URL), time.Since(start).Round(time.Millisecond)), ""}, found.Clock
+	return Finding{"bucket", OK, fmt.Sprintf("%s: probe passed in %v", api.ReadableURLs(c.url), time.Since(start).Round(time.Millisecond)), ""}, found.Clock
 }
 
-func probe(ctx context.Context, c config.Bucket, singleWriter bool) (objectstore.Capabilities, error) {
-	b, err := objectstore.Open(ctx, c.URL, objectstore.Options{SingleWriter: singleWriter, Upload: c.Upload()})
+func probe(ctx context.Context, c store, singleWriter bool) (objectstore.Capabilities, error) {
+	b, err := objectstore.Open(ctx, c.url, objectstore.Options{SingleWriter: singleWriter, Upload: c.upload, Credentials: c.keys})
 	if err != nil {
 		return objectstore.Capabilities{}, err
 	}

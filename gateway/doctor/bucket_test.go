@@ -3,15 +3,14 @@ package doctor
 import (
 	"testing"
 
-	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/internal/mockstore"
 )
 
-func mockBucket(t *testing.T, o mockstore.Options) config.Bucket {
+func mockBucket(t *testing.T, o mockstore.Options) store {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	t.Setenv("AWS_ACCESS_KEY_ID", mockstore.AccessKey)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", mockstore.SecretKey)
-	return config.Bucket{URL: mockstore.Start(t, o).URL}
+	return store{url: mockstore.Start(t, o).URL}
 }
 
 func TestBucketLimitsChangesOfAKey(t *testing.T) {

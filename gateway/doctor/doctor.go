@@ -37,11 +37,7 @@ const Timeout = 15 * time.Second
 // only temporary files and probe objects, and removes them.
 func Run(ctx context.Context, c *config.Config) []Finding {
 	gateway := checkGateway(ctx, c.API.Socket)
-	bucket, skew := checkBucket(ctx, c.Bucket)
-	store := []Finding{bucket}
-	if bucket.Result != Failed {
-		store = append(store, checkRetention(ctx, c.Bucket)...)
-	}
+	store, skew := checkStore(ctx, c)
 	return slices.Concat(checkLimits(c), checkRDMA(ctx, c), checkDisks(ctx, c), store, []Finding{checkClock(clockSynchronized(), skew)}, checkKeys(ctx, c.Encryption), gateway)
 }
 

@@ -44,12 +44,12 @@ func TestRunBeforeFirstStartCreatesNothing(t *testing.T) {
 }
 
 func TestDeniedBucket(t *testing.T) {
-	store := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
-	defer store.Close()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
+	defer server.Close()
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
-	f, _ := checkBucket(t.Context(), config.Bucket{URL: "s3://bucket?endpoint=" + store.URL})
+	f, _ := checkBucket(t.Context(), store{url: "s3://bucket?endpoint=" + server.URL})
 	expect(t, Failed, "403", f)
 	expect(t, Failed, "the gateway's credentials", f)
 }

@@ -5,20 +5,19 @@ import (
 	"context"
 	"strings"
 
-	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/objectstore"
 )
 
 // checkRetention reports what an S3 bucket keeps after garbage collection, or deletes or archives by
 // itself.
-func checkRetention(ctx context.Context, c config.Bucket) []Finding {
-	if !strings.HasPrefix(c.URL, "s3:") {
+func checkRetention(ctx context.Context, c store) []Finding {
+	if !strings.HasPrefix(c.url, "s3:") {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	var r objectstore.Retention
-	b, err := objectstore.Open(ctx, c.URL, objectstore.Options{Upload: c.Upload()})
+	b, err := objectstore.Open(ctx, c.url, objectstore.Options{Upload: c.upload, Credentials: c.keys})
 	if err == nil {
 		defer b.Close()
 		r, err = objectstore.DetectRetention(ctx, b)

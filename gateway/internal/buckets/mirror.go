@@ -16,14 +16,19 @@ func (b *Set) Home() string {
 // options returns what a bucket is opened with. The configured upload options name keys and storage
 // classes of one store, so a mirror has none.
 func (b *Set) options(m *catalog.Mirror) objectstore.Options {
-	o := objectstore.Options{Logger: b.log, Connections: b.config.Requests}
+	o := objectstore.Options{Logger: b.log, Connections: b.config.Requests, Credentials: Credentials(m)}
 	if m == nil || m.URL == b.Main {
 		o.Upload = b.config.Upload()
 	}
-	if m != nil && len(m.AccessKey) > 0 {
-		o.Credentials = &objectstore.Credentials{AccessKeyID: string(m.AccessKey), SecretAccessKey: string(m.SecretKey)}
-	}
 	return o
+}
+
+// Credentials returns the stored keys of a mirror, or nil if the node's own apply. m may be nil.
+func Credentials(m *catalog.Mirror) *objectstore.Credentials {
+	if m == nil || len(m.AccessKey) == 0 {
+		return nil
+	}
+	return &objectstore.Credentials{AccessKeyID: string(m.AccessKey), SecretAccessKey: string(m.SecretKey)}
 }
 
 func (b *Set) optionsFor(url string) objectstore.Options {
