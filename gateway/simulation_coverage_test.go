@@ -20,7 +20,6 @@ const seedsForCoverage = 1000
 // exemptRoutes says why a route that is no GET has no action of its own.
 var exemptRoutes = map[string]string{
 	"testWebhook": "it changes nothing",
-	"initCluster": "it runs only while a seed's cluster is formed",
 	"joinCluster": "it runs only while a seed's cluster is formed",
 
 	"uploadVolume":   "a replica sends it when its journal fills",

@@ -66,7 +66,7 @@ func (t simTurn) startSite() {
 // crashSoon cuts a node's power during the next command, or shortly after it.
 func (s *simulation) crashSoon(site *modelSite) (restart func()) {
 	n, crashed := s.node(site), make(chan struct{})
-	after := time.Duration(s.rng.Int64N(int64(oneOf[time.Duration](s, 30, 200, 1000) * time.Millisecond)))
+	after := s.soon()
 	s.tracef("%s: a node will crash in %s", site.name, after)
 	time.AfterFunc(after, func() {
 		n.crash()

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"slices"
+	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
@@ -162,6 +163,43 @@ func (t simTurn) connect() (*modelSession, bool) {
 	return x, true
 }
 
+func (t simTurn) newWrite(x *modelSession) (send func() error, effect func(modelImage) modelImages) {
+	t.serial++
+	stamp, first, count := t.serial, t.rng.IntN(len(modelImage{})), 1
+	if t.chance(0.3) || len(t.c.content) > 2 { // which leaves only garbage in older objects
+		first, count = 0, len(modelImage{})
+	}
+	send = func() error {
+		return x.disk.write(int64(first)*modelBlock, slices.Repeat(stampedBlock(stamp), count), true)
+	}
+	return send, func(image modelImage) modelImages {
+		copy(image[first:], slices.Repeat([]uint32{stamp}, count))
+		return modelImages{image}
+	}
+}
+
+// writeSoon has a host write during the next command, or shortly after it.
+func (t simTurn) writeSoon() (wait func()) {
+	attached := those(t.sessions, func(x *modelSession) bool { return x.site == t.site && x.presented() == x.volume.id })
+	if len(attached) == 0 {
+		return func() {}
+	}
+	x := oneOf(t.simulation, attached...)
+	if t.c = t.site.copyOf(x.volume.id); t.c == nil || t.c.unread || x.session.reconnect(t.node(t.site)) != nil {
+		return func() {}
+	}
+	send, effect := t.newWrite(x)
+	t.c.change(false, effect)
+	result := make(chan error, 1)
+	time.AfterFunc(t.soon(), func() { result <- send() })
+	return func() {
+		defer x.session.close()
+		err := <-result
+		t.c.change(err == nil, effect)
+		t.as("write meanwhile").did(err, "by", x.name, t.c.content)
+	}
+}
+
 func (t simTurn) write() {
 	if t.c.unread {
 		t.checkCopy(t.c)
@@ -173,16 +211,9 @@ func (t simTurn) write() {
 	if t.chance(0.8) {
 		defer x.session.close()
 	}
-	t.serial++
-	first, count := t.rng.IntN(len(modelImage{})), 1
-	if t.chance(0.3) || len(t.c.content) > 2 { // which leaves only garbage in older objects
-		first, count = 0, len(modelImage{})
-	}
-	err := x.disk.write(int64(first)*modelBlock, slices.Repeat(stampedBlock(t.serial), count), true)
-	t.c.change(err == nil, func(image modelImage) modelImages {
-		copy(image[first:], slices.Repeat([]uint32{t.serial}, count))
-		return modelImages{image}
-	})
+	send, effect := t.newWrite(x)
+	err := send()
+	t.c.change(err == nil, effect)
 	if !t.did(err, "by", x.name, t.c.content) {
 		return
 	}

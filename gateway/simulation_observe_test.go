@@ -62,8 +62,9 @@ func (s *simulation) observe(site *modelSite) {
 	if err := s.persist(site, time.Minute, func(ctx context.Context, c *api.Client) (err error) {
 		if volumes, err = c.ListVolumes(ctx, api.VolumeFilter{Deleted: api.DeletedInclude}); err == nil && c.Stale() {
 			return errors.New("no quorum")
+		} else if err == nil {
+			site.state = site.catalogOf(c)
 		}
-		site.state = site.catalogOf(c)
 		return err
 	}); err != nil {
 		s.failf("site %s does not list its volumes: %v", site.name, err)

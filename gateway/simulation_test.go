@@ -170,11 +170,15 @@ func (s *simulation) step(a simAction, t simTurn) {
 	if s.lastSite = t.site; t.c != nil {
 		s.lastVolume = t.c.modelVolume
 	}
-	restart := func() {}
+	awaitWrite, restart := func() {}, func() {}
+	if isCommand(a) && a.name != "rollbackVolume" && s.chance(0.2) {
+		awaitWrite = t.writeSoon()
+	}
 	if isCommand(a) && s.chance(0.04*s.weights[themeCrashes]) {
 		restart = s.crashSoon(t.site)
 	}
 	t.perform(a.name, a.run)
+	awaitWrite()
 	restart()
 	s.observe(t.site)
 	for _, check := range t.site.afterwards {
@@ -255,6 +259,11 @@ func (s *simulation) chance(p float64) bool { return s.rng.Float64() < p }
 func (s *simulation) newName(kind string) string {
 	s.serial++
 	return fmt.Sprintf("%s%03d", kind, s.serial)
+}
+
+// soon returns a time within a short or a long command.
+func (s *simulation) soon() time.Duration {
+	return time.Duration(s.rng.IntN(oneOf(s, 30, 300, 1500)*1000)) * time.Microsecond
 }
 
 func (s *simulation) delay() time.Duration {

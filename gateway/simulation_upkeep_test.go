@@ -78,6 +78,10 @@ func clusterActions() []simAction {
 	}
 	sometimes := when(simTurn.isCluster, 0.5, 0)
 	return []simAction{
+		{"initCluster", themeCluster, when(simTurn.hasVolumes, 0.01, 0), func(t simTurn) {
+			t.did(t.api.InitCluster(t.ctx))
+			time.Sleep(5 * time.Second) // the gateway restarts itself
+		}},
 		{"changeNode", themeCluster, sometimes, func(t simTurn) {
 			node := member(t)
 			r := api.ChangeNode{State: either(node.State == "up", "draining", "up")}

@@ -297,17 +297,18 @@ func (b *Set) all() map[string]*attachment {
 	return maps.Clone(b.attached)
 }
 
-// Close closes all of them. No open may be under way.
+// Close closes all of them. It waits for opens in flight, which take the lock if they fail.
 func (b *Set) Close() error {
 	b.mu.Lock()
-	defer b.mu.Unlock()
+	attached := b.attached
+	b.attached = map[string]*attachment{}
+	b.mu.Unlock()
 	var errs []error
-	for key, a := range b.attached {
+	for _, a := range attached {
 		<-a.ready
 		if a.bucket != nil {
 			errs = append(errs, a.bucket.Close())
 		}
-		delete(b.attached, key)
 	}
 	return errors.Join(errs...)
 }

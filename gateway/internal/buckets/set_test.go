@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -120,4 +121,34 @@ func mustMetrics(t *testing.T) *objectstore.Metrics {
 		t.Fatal(err)
 	}
 	return m
+}
+
+func TestCloseDuringAFailingOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		catalogue, err := catalog.OpenFile(t.TempDir())
+		if err != nil {
+			t.Fatal(err)
+		}
+		log := slog.New(slog.DiscardHandler)
+		b, err := New(config.Bucket{URL: "mem://closing", Requests: 4}, t.TempDir(), func() catalog.Store { return catalogue }, mustMetrics(t), events.New(log), log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.openURL = func(context.Context, string, objectstore.Options) (objectstore.Bucket, error) {
+			time.Sleep(time.Second)
+			return nil, errDown
+		}
+		opened := make(chan error)
+		go func() {
+			_, err := b.Open(t.Context(), b.Main)
+			opened <- err
+		}()
+		synctest.Wait()
+		if err := b.Close(); err != nil {
+			t.Error(err)
+		}
+		if err := <-opened; !errors.Is(err, errDown) {
+			t.Errorf("the open has returned %v", err)
+		}
+	})
 }
