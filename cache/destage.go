@@ -135,6 +135,8 @@ func (h destageHost) Pressed() bool {
 	return waiting || h.v.e.pressed()
 }
 
+func (h destageHost) KeepsHistory() bool { return h.v.snapshotTable().Value().History > 0 }
+
 func (h destageHost) Stored(ctx context.Context, o home.Object, b *volumelog.Builder) {
 	h.v.tier.Learn(o.Header)
 	h.v.tier.Admit(ctx, o.Extents, b)

@@ -67,6 +67,8 @@ type Host interface {
 	Attach(ctx context.Context) error
 	// Pressed reports whether to upload without waiting for more records.
 	Pressed() bool
+	// KeepsHistory reports whether history is on at the end of the journal.
+	KeepsHistory() bool
 	// Stored reports an object that is in the bucket and not in the home map yet. b has its payload.
 	Stored(ctx context.Context, o home.Object, b *volumelog.Builder)
 	// Applied reports that objects have entered the home map, which may have released a snapshot

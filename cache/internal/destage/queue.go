@@ -91,7 +91,9 @@ func (d *Destager) LastWrite(lsn uint64) uint64 {
 
 // cut takes the next object's records if they fill one, are old enough, or are waited for.
 // Otherwise it returns how long to wait; 0 means until the next Wake.
-func (d *Destager) cut(pressed bool) (recs []Record, wait time.Duration) {
+//
+// An object stores only its final state. With history, it therefore spans less than a recovery point.
+func (d *Destager) cut(pressed, history bool) (recs []Record, wait time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	rest := d.queue.len() - d.sent
@@ -113,6 +115,7 @@ func (d *Destager) cut(pressed bool) (recs []Record, wait time.Duration) {
 	}
 	var bytes int64
 	n, dated := 0, first.Time
+	span := max(d.settings.RecoveryPoint, maxAge)
 	for n < rest && n < MaxObjectRecords {
 		p := d.queue.at(d.sent + n)
 		b := int64(p.PayloadBytes)
@@ -120,6 +123,9 @@ func (d *Destager) cut(pressed bool) (recs []Record, wait time.Duration) {
 			break
 		}
 		if p.Time < dated { // the history must see a step back of the clock
+			break
+		}
+		if history && n > 0 && time.Duration(p.Time-first.Time) >= span {
 			break
 		}
 		bytes, dated = bytes+b, p.Time

@@ -31,7 +31,7 @@ func TestCut(t *testing.T) {
 		case 2:
 			pressed := rng.IntN(4) == 0
 			waiting := d.unsent
-			recs, wait := d.cut(pressed)
+			recs, wait := d.cut(pressed, false)
 			if recs == nil {
 				if pressed && cut < next || waiting >= most || (wait == 0) != (cut == next) {
 					t.Fatalf("nothing was cut of %d bytes, LSN %d to %d, pressed %v, wait %v", waiting, cut, next-1, pressed, wait)
@@ -96,11 +96,11 @@ func TestOnlyCommittedRecordsAreCut(t *testing.T) {
 	d.env.Replicated = true
 	d.Add(writes(1, 5))
 	woken(d)
-	if recs, _ := d.cut(true); recs != nil {
+	if recs, _ := d.cut(true, false); recs != nil {
 		t.Fatalf("%d records were cut before a commit", len(recs))
 	}
 	d.Commit(3)
-	if recs, _ := d.cut(true); !woken(d) || len(recs) != 3 {
+	if recs, _ := d.cut(true, false); !woken(d) || len(recs) != 3 {
 		t.Errorf("%d records were cut, or the commit did not wake the loop", len(recs))
 	}
 }
@@ -152,7 +152,7 @@ func TestTruncateBelowSentRecords(t *testing.T) {
 	for keep := range 6 {
 		d := bare(1 << 20)
 		d.Add(writes(1, 3))
-		d.cut(true)
+		d.cut(true, false)
 		d.Add(writes(4, 5))
 		d.Truncate(uint64(keep))
 		if sent := min(keep, 3); d.sent != sent || d.unsent != int64(keep-sent)*512 {

@@ -77,7 +77,7 @@ func (d *Destager) uploadQueue(ctx context.Context) {
 				}
 				continue // the bucket may hold more than we knew
 			}
-			recs, wait = d.cut(d.host.Pressed())
+			recs, wait = d.cut(d.host.Pressed(), d.host.KeepsHistory())
 		}
 		if d.syncSettings(ctx) != nil {
 			return

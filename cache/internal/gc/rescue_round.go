@@ -67,6 +67,9 @@ const lookupSectors = 4 << 30 / work.SectorBytes
 // throughDiscard finds the most useful run of records that ends with a discard of uploaded data,
 // and that fits into one object once its later records have overwritten the earlier ones.
 func (c *Collector) throughDiscard(recs []destage.Record) (records int, payload int64, err error) {
+	if !c.home.At().Snapshots.HistoryStart().IsZero() {
+		return 0, 0, nil // the discard would free nothing, and the history would lose the merged states
+	}
 	for len(recs) > 0 && recs[len(recs)-1].Kind != journal.KindZero {
 		recs = recs[:len(recs)-1]
 	}

@@ -87,6 +87,7 @@ func (h host) Advance(ctx context.Context) error {
 	return h.AwaitUploads(ctx)
 }
 
+func (h host) KeepsHistory() bool                        { return false }
 func (h host) Pressed() bool                             { return false }
 func (h host) LoadRollback(context.Context, uint64) bool { return false }
 func (h host) RenewEpoch()                               { h.t.Error("the epoch cannot be renewed") }
