@@ -33,10 +33,12 @@ func (c *Controller) snapshot(ctx context.Context, id string) (api.Snapshot, err
 	return s, err
 }
 
+// describeSnapshot reports a snapshot as ready once it is in the bucket. No call waits for that: the
+// application may be frozen until CreateSnapshot returns, and the caller polls.
 func describeSnapshot(s api.Snapshot) *csi.Snapshot {
 	return &csi.Snapshot{
 		SnapshotId: s.Cursor(), SourceVolumeId: s.VolumeUUID, SizeBytes: s.SizeBytes,
-		CreationTime: timestamppb.New(s.Created), ReadyToUse: true,
+		CreationTime: timestamppb.New(s.Created), ReadyToUse: s.Level == "object",
 	}
 }
 
