@@ -140,6 +140,85 @@ subtest 'live migration' => sub {
     free($name);
 };
 
+sub listed ($storeid, $scfg) { return [map { $_->{volid} } $PLUGIN->list_images($storeid, $scfg)->@*] }
+sub disown ($name) { return api(PATCH => "/volumes/pve-$name/labels", { remove => ['pve.cluster'] }) }
+
+subtest 'two storages with one prefix' => sub {
+    my ($storages, $name) = (PVE::Storage::config()->{ids}, alloc(600));
+    my $add = sub (%config) { error_of(sub { $PLUGIN->on_add_hook('safe', { %$CONFIG, %config }, password => $ARGV[2]) }) };
+    my $respelled = $ARGV[0] =~ s/:(\d+)\z/:0$1/r;
+    like($add->(%$_), qr/storage gw already uses the prefix/) for {}, { disable => 1 }, { 'isergate-api' => $respelled };
+    is($add->('isergate-prefix' => 'pve-b-'), 'no error', 'a longer prefix can share the token');
+
+    local $storages->{safe} = my $safe = { %$CONFIG, 'isergate-api' => "$respelled, $ARGV[0]/" };
+    my $path = $PLUGIN->path($CONFIG, $name, 'gw');
+    is(scalar $PLUGIN->path($safe, $name, 'safe'), $path, 'an existing alias has the same path');
+    my $old_link = $path =~ s{/gw/}{/safe/}r;
+    Isergate::Host::set_link($old_link, Isergate::Host::checked('NAA', volume($name)->{naa}, qr/\w+/));
+    $PLUGIN->volume_resize($safe, 'safe', $name, 2 * $MIB);
+    ok(-l $path, 'a disk that was active before the upgrade is resized on the host');
+    $PLUGIN->deactivate_volume('safe', $safe, $name);
+    ok(!-l $path && !-l $old_link, 'deactivation removes both links');
+
+    $safe->{'isergate-api'} = $respelled;
+    isnt(scalar $PLUGIN->path($safe, $name, 'safe'), $path, 'other addresses may be those of another gateway');
+    is_deeply(listed('safe', $safe), [], 'the label then hides the disk');
+    like(error_of(sub { $PLUGIN->free_image('safe', $safe, $name) }), qr/belongs to storage gw/);
+    delete local $storages->{gw};
+    is_deeply(listed('safe', $safe), ["safe:$name"], 'a storage that replaces another gets its disks');
+    free($name);
+};
+
+subtest 'two clusters with one prefix' => sub {
+    my ($name, $old) = (alloc(700), alloc(700));
+    my $labels = volume($name)->{labels};
+    $PLUGIN->volume_snapshot($CONFIG, 'gw', $name, 's');
+    $PLUGIN->clone_image($CONFIG, 'gw', $name, 700, 's');
+    api(POST => '/volumes', { name => 'pve-incomplete-0123456789ab', size_bytes => 0 + $MIB, labels => $labels });
+    attach_there($name);
+
+    $PLUGIN->activate_volume('gw', $CONFIG, $old);
+    disown($old);
+    unlink "$Isergate::Host::ROOT/run/isergate-proxmox.gw.adopted";
+    $PLUGIN->status('gw', $CONFIG);
+    is_deeply(volume($old)->{labels}, $labels, 'a disk that was active before the upgrade is adopted');
+    $PLUGIN->deactivate_volume('gw', $CONFIG, $old);
+
+    my ($pve, $before) = ("$Isergate::Host::ROOT/etc/pve", names());
+    Isergate::Host::write_file("$pve/pve-root-ca.pem", 'another authority');
+    is(scalar listed('gw', $CONFIG)->@*, 3, 'the ID outlives the certificate authority');
+    unlink "$pve/isergate-cluster-id";
+    is_deeply(listed('gw', $CONFIG), [], 'another cluster lists none of the disks');
+    for my $case (
+        (map { [$_, 'gw', $CONFIG, $name] } qw(free_image create_base)),
+        (map { [$_, $CONFIG, 'gw', $name, 's'] } qw(volume_snapshot volume_snapshot_delete volume_rollback_is_possible volume_snapshot_rollback)),
+        [rename_volume => $CONFIG, 'gw', $name, 701],
+        [volume_resize => $CONFIG, 'gw', $name, 2 * $MIB],
+    ) {
+        my ($method, @args) = @$case;
+        like(error_of(sub { $PLUGIN->$method(@args) }), qr/belongs to Proxmox cluster $labels->{'pve.cluster'}/, $method);
+    }
+    is(alloc(700), 'vm-700-disk-3');
+    free('vm-700-disk-3');
+    is_deeply([names(), hosts(), snapshots($name)], [$before, [$THERE], ['s']], 'the first cluster has lost nothing');
+
+    my @warnings;
+    local $SIG{__WARN__} = sub ($text) { push @warnings, $text };
+    $PLUGIN->on_add_hook('gw', $CONFIG, password => $ARGV[2]);
+    $PLUGIN->activate_volume('gw', $CONFIG, $name);
+    like("@warnings", qr/are hidden.*belongs to/s);
+    is_deeply([hosts(), volume($name)->{labels}], [[$HERE, $THERE], $labels], 'a rebuilt cluster can start the guest');
+
+    disown($old);
+    is_deeply(listed('gw', $CONFIG), ["gw:$old"], 'a disk without an owner is listed');
+    $PLUGIN->activate_volume('gw', $CONFIG, $old);
+    is(volume($old)->{labels}{'pve.cluster'}, Isergate::Host::read_file("$pve/isergate-cluster-id"), 'activation adopts it');
+    free($old);
+    Isergate::Host::write_file("$pve/isergate-cluster-id", "$labels->{'pve.cluster'}\n");
+    free(alloc(700), $name, 'vm-700-disk-2');
+    is_deeply(names(), [], 'the old ID takes over all disks');
+};
+
 subtest 'unreachable nodes' => sub {
     my $silent = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Listen => 1) or die $@;
     my $closed = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Proto => 'tcp') or die $@;

@@ -19,6 +19,7 @@ our $CONFIG;
 sub add_storage ($urls, $ca, $token, @rest) {
     $CONFIG = { type => 'isergate', 'isergate-api' => $urls, 'isergate-ca' => $ca, 'isergate-prefix' => 'pve-' };
     $PLUGIN->on_add_hook('gw', $CONFIG, password => $token);
+    PVE::Storage::config()->{ids}{gw} = $CONFIG;
     return @rest;
 }
 

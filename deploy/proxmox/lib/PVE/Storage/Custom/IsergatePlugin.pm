@@ -8,9 +8,10 @@ use v5.36;
 
 use parent 'PVE::Storage::Plugin';
 
+use Digest::SHA qw(sha256_hex);
 use File::Path qw(make_path);
 use JSON ();
-use List::Util qw(first max min uniq);
+use List::Util qw(any first max min minstr uniq);
 use POSIX qw(ceil);
 
 use Isergate::Client;
@@ -81,11 +82,34 @@ sub on_add_hook ($class, $storeid, $scfg, %sensitive) {
     $scfg->{shared} //= 1;
     $class->on_update_hook($storeid, $scfg, %sensitive);
 
-    # Any name with the prefix shows whether the addresses, the token and its scope are right.
-    return if $scfg->{disable} || eval { client($storeid, $scfg, 0)->if_exists(GET => volume_url($scfg, 'vm-0-check')); 1 };
+    return if eval { check_new_storage($storeid, $scfg); 1 };
     my $error = $@;
     $class->on_delete_hook($storeid);
     die $error;
+}
+
+sub check_new_storage ($storeid, $scfg) {
+    my $refuse = sub ($other) {
+        die "isergate: storage $other already uses the prefix $scfg->{'isergate-prefix'} on this gateway: "
+            . "choose another, such as $scfg->{'isergate-prefix'}b-\n";
+    };
+    $refuse->($_) for aliases($storeid, $scfg);
+    return if $scfg->{disable};
+
+    # Any name with the prefix shows whether the addresses, the token and its scope are right.
+    my $api = client($storeid, $scfg, 0);
+    $api->if_exists(GET => volume_url($scfg, 'vm-0-check'));
+
+    # Different addresses can lead to one gateway. A storage that does not answer proves nothing.
+    my %volumes = map { $_->{uuid} => $_ } values volumes($api, $scfg)->%*;
+    my $others = with_same_prefix($storeid, $scfg);
+    for my $id (grep { !$others->{$_}{disable} } sort keys %$others) {
+        my $theirs = eval { volumes(client($id, $others->{$id}, 0), $scfg) } or next;
+        $refuse->($id) if any { $volumes{ $_->{uuid} } } values %$theirs;
+    }
+    warn "isergate: some disks with this prefix are hidden, because they belong to $_\n"
+        for uniq map { other_owner($storeid, $scfg, $_) } values %volumes;
+    return;
 }
 
 sub on_update_hook ($class, $storeid, $update, %sensitive) {
@@ -130,6 +154,78 @@ sub policy ($scfg) {
     return %fields;
 }
 
+# Ownership
+
+# Returns the configurations of this cluster's other storages with the same prefix, by ID.
+sub with_same_prefix ($storeid, $scfg) {
+    my $all = PVE::Storage::config()->{ids};
+    my @ids = grep { $_ ne $storeid && ($all->{$_}{'isergate-prefix'} // '') eq $scfg->{'isergate-prefix'} } keys %$all;
+    return { $all->%{@ids} };
+}
+
+sub addresses ($scfg) { return map { lc s{[\s/]}{}gr } split /,/, $scfg->{'isergate-api'} }
+
+# Returns the IDs of the other storages that are configured for the same volumes.
+sub aliases ($storeid, $scfg) {
+    my $others = with_same_prefix($storeid, $scfg);
+    my %known = map { $_ => 1 } addresses($scfg);
+    my @ids;
+    while (my $id = first { any { $known{$_} } addresses($others->{$_}) } sort keys %$others) {
+        $known{$_} = 1 for addresses(delete $others->{$id});
+        push @ids, $id;
+    }
+    return @ids;
+}
+
+# The ID is derived from the cluster's certificate authority, so hosts that create the file at the
+# same time agree. The file preserves it when the authority is replaced.
+sub cluster_id () {
+    my $file = host_file('/etc/pve/isergate-cluster-id');
+    my $id = read_file($file);
+    if ($id eq '') {
+        $id = substr sha256_hex(read_file(host_file('/etc/pve/pve-root-ca.pem'))), 0, 16;
+        eval { write_file($file, "$id\n"); 1 } or warn $@;    # read-only without quorum
+    }
+    return checked("cluster ID in $file", $id, qr/[\w.-]{1,64}/a);
+}
+
+sub owner_labels ($storeid) { return { 'pve.cluster' => cluster_id(), 'pve.storage' => $storeid } }
+
+# Describes the owner of a volume, or returns nothing if this storage may change it.
+sub other_owner ($storeid, $scfg, $volume) {
+    my ($cluster, $storage) = $volume->{labels}->@{qw(pve.cluster pve.storage)};
+    return if !defined $cluster;
+    return "Proxmox cluster $cluster" if $cluster ne cluster_id();
+    return if !defined $storage || $storage eq $storeid;
+    my $other = with_same_prefix($storeid, $scfg)->{$storage};
+    return if !$other || $other->{disable} || any { $_ eq $storage } aliases($storeid, $scfg);
+    return "storage $storage";
+}
+
+# Returns the volume, or dies if it has another owner.
+sub owned ($storeid, $scfg, $volume) {
+    my $owner = other_owner($storeid, $scfg, $volume) or return $volume;
+    die "isergate: volume $volume->{name} belongs to $owner: if it is no longer used there, "
+        . "run 'isergate volume label $volume->{name} pve.cluster-' on the gateway\n";
+}
+
+# Labels a volume that this host uses, unless it has an owner.
+sub adopt ($api, $storeid, $volume) {
+    return if defined $volume->{labels}{'pve.cluster'};
+    $api->if_exists(PATCH => "/volumes/$volume->{uuid}/labels", { set => owner_labels($storeid) });
+    return;
+}
+
+# Adopts the disks that were already active when the plugin was upgraded. It runs once per boot.
+sub adopt_active ($api, $storeid, $scfg) {
+    my $marker = host_file('/run/isergate-proxmox.' . storage_id($storeid) . '.adopted');
+    return if -e $marker;
+    my $volumes = volumes($api, $scfg);
+    adopt($api, $storeid, $volumes->{$_}) for grep { /\A$DISK_NAME\z/ && -l link_path($storeid, $_) } sort keys %$volumes;
+    write_file($marker, '');
+    return;
+}
+
 # Names
 
 # A linked clone does not depend on its template, so its name does not include the template's.
@@ -155,12 +251,20 @@ sub escape ($text) { return $text =~ s/([^\w.:-])/sprintf '%%%02X', ord $1/gaer 
 sub bytes ($number) { return 0 + checked('size', $number, qr/\d+/a) }
 
 # Proxmox also asks for the paths of disks that do not exist, so the path is a link that activation
-# points at the disk's NAA.
+# points at the disk's NAA. Proxmox takes equal paths for one disk, so aliases share a directory.
 sub path ($class, $scfg, $volname, $storeid, $snapname = undef, @) {
     my ($vtype, $name, $vmid) = $class->parse_volname($volname);
-    my $path = host_file('/dev/isergate/' . storage_id($storeid) . "/$name" . at_snapshot($snapname));
+    my $path = link_path(minstr($storeid, aliases($storeid, $scfg)), $name, $snapname);
     return wantarray ? ($path, $vmid, $vtype) : $path;
 }
+
+sub link_path ($storeid, $volname, $snapname = undef) {
+    my $name = (__PACKAGE__->parse_volname($volname))[1];
+    return host_file('/dev/isergate/' . storage_id($storeid) . "/$name" . at_snapshot($snapname));
+}
+
+# Returns a disk's links on this host. Earlier releases made one for each alias.
+sub links ($storeid, $scfg, @disk) { return grep { -l } map { link_path($_, @disk) } $storeid, aliases($storeid, $scfg) }
 
 # Returns the storage's volumes, by their names without the prefix.
 sub volumes ($api, $scfg) {
@@ -177,7 +281,9 @@ sub free_name ($volumes, $vmid) {
 # The storage
 
 sub status ($class, $storeid, $scfg, @) {
-    my $capacity = client($storeid, $scfg, 0)->call(GET => '/capacity');
+    my $api = client($storeid, $scfg, 0);
+    my $capacity = $api->call(GET => '/capacity');
+    eval { adopt_active($api, $storeid, $scfg); 1 } or warn $@;
     my $used = bytes($capacity->{provisioned_bytes});
     my $free = bytes($capacity->{available_bytes} // $capacity->{max_volume_bytes});
     return (bytes($capacity->{quota_bytes} // $used + $free), $free, $used, 1);
@@ -209,6 +315,7 @@ sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
     for my $name (sort keys %$volumes) {
         my (undef, $owner) = $name =~ /\A$DISK_NAME\z/ or next;
         next if $vollist ? !$wanted{"$storeid:$name"} : defined $vmid && $owner ne $vmid;
+        next if !$vollist && other_owner($storeid, $scfg, $volumes->{$name});
         push @images, {
             volid => "$storeid:$name",
             vmid => $owner,
@@ -237,16 +344,17 @@ sub volume_size_info ($class, $scfg, $storeid, $volname, @) {
 }
 
 # Creates a volume under a temporary name and then renames it, so that an aborted call leaves no
-# disk. The caller holds the storage lock, so any other temporary volume is from an aborted call.
-sub add_volume ($api, $scfg, $vmid, $name, $url, %request) {
+# disk. The caller holds the storage lock, so its other temporary volumes are from aborted calls.
+sub add_volume ($storeid, $scfg, $vmid, $name, $url, %request) {
+    my $api = client($storeid, $scfg);
     my ($prefix, $volumes) = ($scfg->{'isergate-prefix'}, volumes($api, $scfg));
     $api->if_exists(DELETE => "/volumes/$prefix$_", { purge => JSON::true })
-        for grep { /\Aincomplete-[0-9a-f]{12}\z/ } keys %$volumes;
+        for grep { /\Aincomplete-[0-9a-f]{12}\z/ && !other_owner($storeid, $scfg, $volumes->{$_}) } keys %$volumes;
 
     $name = claim_name($volumes, $vmid, $name);
     my $final = volume_name($scfg, $name);
     my $temporary = sprintf '%sincomplete-%08x%04x', $prefix, time, ($$ + rand 1 << 16) % (1 << 16);
-    my $volume = $api->call(POST => $url, { policy($scfg), %request, name => $temporary });
+    my $volume = $api->call(POST => $url, { policy($scfg), %request, name => $temporary, labels => owner_labels($storeid) });
     $api->call(POST => "/volumes/$volume->{uuid}/rename", { name => $final });
     return $name;
 }
@@ -262,7 +370,7 @@ sub claim_name ($volumes, $vmid, $requested) {
 sub alloc_image ($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
     die "isergate: unsupported format '$format': use raw\n" if $format ne 'raw';
     return add_volume(
-        client($storeid, $scfg), $scfg, $vmid, $name, '/volumes',
+        $storeid, $scfg, $vmid, $name, '/volumes',
         size_bytes => max($MIB, 1024 * ceil($kib)),    # an EFI disk is below the gateway's minimum
         encrypt => $scfg->{'isergate-encrypt'} ? JSON::true : JSON::false,
     );
@@ -271,7 +379,7 @@ sub alloc_image ($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
 sub clone_image ($class, $scfg, $storeid, $volname, $vmid, $snapname = undef, @) {
     my $is_base = ($class->parse_volname($volname))[5];
     return add_volume(
-        client($storeid, $scfg), $scfg, $vmid, undef, volume_url($scfg, $volname) . '/clone',
+        $storeid, $scfg, $vmid, undef, volume_url($scfg, $volname) . '/clone',
         snapshot => $snapname || ($is_base ? $BASE_SNAPSHOT : ''),
     );
 }
@@ -279,6 +387,7 @@ sub clone_image ($class, $scfg, $storeid, $volname, $vmid, $snapname = undef, @)
 sub free_image ($class, $storeid, $scfg, $volname, @) {
     my $api = client($storeid, $scfg);
     my $volume = $api->if_exists(GET => volume_url($scfg, $volname)) or return;
+    owned($storeid, $scfg, $volume);
     die "isergate: disk $volname is protected on the gateway\n" if $volume->{protected};
     for my $snapname (uniq '', map { $_->{snapshot} // '' } attachments($api, volume => $volume->{uuid})) {
         $class->detach_everywhere($api, $storeid, $scfg, $volname, $snapname);
@@ -296,6 +405,7 @@ sub create_base ($class, $storeid, $scfg, $volname, @) {
     return $base if $renamed && !$volume;    # by an earlier attempt
     die "isergate: disk $base already exists\n" if $renamed;
     die "isergate: disk $name does not exist\n" if !$volume;
+    owned($storeid, $scfg, $volume);
 
     $class->deactivate_volume($storeid, $scfg, $name);
     my $url = "/volumes/$volume->{uuid}";
@@ -309,6 +419,7 @@ sub rename_volume ($class, $scfg, $storeid, $volname, $vmid, $name = undef, @) {
     my $api = client($storeid, $scfg);
     my $volumes = volumes($api, $scfg);
     my $volume = $volumes->{$volname} or die "isergate: disk $volname does not exist\n";
+    owned($storeid, $scfg, $volume);
     $name = claim_name($volumes, $vmid, $name);
     $class->deactivate_volume($storeid, $scfg, $volname);
     $api->call(POST => "/volumes/$volume->{uuid}/rename", { name => volume_name($scfg, $name) });
@@ -318,13 +429,13 @@ sub rename_volume ($class, $scfg, $storeid, $volname, $vmid, $name = undef, @) {
 sub volume_resize ($class, $scfg, $storeid, $volname, $size, $running = undef, $snapname = undef, @) {
     die "isergate: a snapshot cannot be resized\n" if $snapname;
     my $api = client($storeid, $scfg);
-    my $volume = $api->call(GET => volume_url($scfg, $volname));
+    my $volume = owned($storeid, $scfg, $api->call(GET => volume_url($scfg, $volname)));
     $size = max($MIB, bytes($size));
     die "isergate: disk $volname cannot shrink\n" if $size < $volume->{size_bytes};
     $api->call(PATCH => "/volumes/$volume->{uuid}", { size_bytes => $size });
 
     # Proxmox resizes the VM's disk next, so the host must see the new size by then.
-    $class->activate_volume($storeid, $scfg, $volname) if -l $class->path($scfg, $volname, $storeid);
+    $class->activate_volume($storeid, $scfg, $volname) if links($storeid, $scfg, $volname);
     return $size;
 }
 
@@ -336,6 +447,7 @@ sub volume_snapshot_needs_fsfreeze ($class, @) { return 1 }
 
 sub volume_snapshot ($class, $scfg, $storeid, $volname, $snapname, @) {
     my $api = client($storeid, $scfg);
+    owned($storeid, $scfg, $api->call(GET => volume_url($scfg, $volname)));
 
     # The gateway would return an existing snapshot, whatever its age.
     my $existing = $api->if_exists(GET => snapshot_url($scfg, $volname, $snapname));
@@ -347,6 +459,7 @@ sub volume_snapshot ($class, $scfg, $storeid, $volname, $snapname, @) {
 sub volume_snapshot_delete ($class, $scfg, $storeid, $volname, $snapname, @) {
     my ($api, $url) = (client($storeid, $scfg), snapshot_url($scfg, $volname, $snapname));
     $api->if_exists(GET => $url) or return;
+    owned($storeid, $scfg, $api->call(GET => volume_url($scfg, $volname)));
     $class->detach_everywhere($api, $storeid, $scfg, $volname, $snapname);
     $api->if_exists(DELETE => $url);
     return;
@@ -354,7 +467,8 @@ sub volume_snapshot_delete ($class, $scfg, $storeid, $volname, $snapname, @) {
 
 sub volume_rollback_is_possible ($class, $scfg, $storeid, $volname, $snapname, @) {
     my $api = client($storeid, $scfg);
-    die "isergate: disk $volname is protected on the gateway\n" if $api->call(GET => volume_url($scfg, $volname))->{protected};
+    my $volume = owned($storeid, $scfg, $api->call(GET => volume_url($scfg, $volname)));
+    die "isergate: disk $volname is protected on the gateway\n" if $volume->{protected};
     my $snapshot = $api->call(GET => snapshot_url($scfg, $volname, $snapname));
     die "isergate: snapshot $snapname of $volname is damaged: $snapshot->{damage}\n" if $snapshot->{damage};
     return 1;
@@ -362,6 +476,7 @@ sub volume_rollback_is_possible ($class, $scfg, $storeid, $volname, $snapname, @
 
 sub volume_snapshot_rollback ($class, $scfg, $storeid, $volname, $snapname, @) {
     my $api = client($storeid, $scfg, $ROLLBACK_SECONDS);
+    owned($storeid, $scfg, $api->call(GET => volume_url($scfg, $volname)));
     my $snapshot = $api->call(GET => snapshot_url($scfg, $volname, $snapname));
     $class->detach_everywhere($api, $storeid, $scfg, $volname, undef);
     $api->call(POST => "/volumes/$snapshot->{volume_uuid}/rollback", { snapshot => $snapshot->{uuid} });
@@ -394,6 +509,10 @@ sub activate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
         write_file(missing_paths_marker($storeid), '') if @$failures;
         set_link($link, $attachment->{naa});
     });
+
+    # Ownership never stops a guest: a rebuilt cluster must be able to start those of the lost one.
+    my $api = client($storeid, $scfg, 0);
+    eval { adopt($api, $storeid, owned($storeid, $scfg, $api->call(GET => volume_url($scfg, $volname)))); 1 } or warn $@;
     return 1;
 }
 
@@ -406,9 +525,10 @@ sub deactivate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) 
     };
     locked(sub {
         # This part needs no gateway, and covers a disk that another host has detached.
-        if (my $naa = linked_naa($link)) {
+        for my $existing (links($storeid, $scfg, $volname, $snapname)) {
+            my $naa = linked_naa($existing) or next;
             $remove->($naa, targets_of($naa));
-            unlink $link;
+            unlink $existing;
         }
 
         # An interrupted activation leaves an attachment without a link.

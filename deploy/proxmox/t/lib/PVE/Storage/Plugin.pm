@@ -1,12 +1,15 @@
 package PVE::Storage::Plugin;
 
 # A stand-in for the base class of Proxmox VE, which Debian does not package. The plugin calls none
-# of its methods, and needs only the version of the storage API.
+# of its methods, and needs only the version of the storage API and the configured storages.
 
 use v5.36;
 
 our $APIVER = 12;
+our %STORAGES;
 
 sub PVE::Storage::APIVER () { return $APIVER }
+
+sub PVE::Storage::config () { return { ids => \%STORAGES } }
 
 1;
