@@ -58,3 +58,19 @@ func TestHistoryCommands(t *testing.T) {
 	s.ok("volume set v --history off", "History is off")
 	s.ok("volume set v --history 0", "History is off")
 }
+
+func TestProtectionKeepsHistory(t *testing.T) {
+	s := startShell(t)
+	s.ok("volume create v --size 1M")
+	s.ok("volume set v --history 1d --protect")
+	for _, flags := range []string{"off", "0", "23h", "1h --protect", "1h --max-iops 500"} {
+		s.failsWith(exitFailed, api.ReasonVolumeProtected, "volume set v --history "+flags)
+	}
+	s.exits(exitUsage, "volume set v --history 10s --protect=false")
+	if v := decoded[api.Volume](t, s.ok("volume show v -o json")); v.History.Seconds != 86400 || !v.Protected || v.Limits.MaxIOPS != 0 {
+		t.Fatalf("a refused command has changed the volume: %+v", v)
+	}
+	s.ok("volume set v --history 1d")
+	s.ok("volume set v --history 2d", "history of 2d")
+	s.ok("volume set v --history off --protect=false", "History is off", "Protection of volume v is off")
+}

@@ -445,7 +445,7 @@ func (c *cli) volumeSet() *cobra.Command {
 	mode := cmd.Flags().String("cache", "", "pinned keeps the whole volume in the read cache; auto allows eviction")
 	setLimits := limitFlags(cmd)
 	compress := addCompressionFlag(cmd, "; stored data is not rewritten")
-	protect := cmd.Flags().Bool("protect", false, "refuse to delete, purge or roll back the volume, or to unmap it from a logged-in host; undo with --protect=false")
+	protect := cmd.Flags().Bool("protect", false, "refuse to delete, purge or roll back the volume, to shorten its history, or to unmap it from a logged-in host; undo with --protect=false")
 	var history time.Duration
 	cmd.Flags().Var(historyFlag{newDuration(&history, 0)}, "history", "keep past states for this long, 1m to 30d, for clone and rollback with --at; off or 0 discards them")
 	cmd.Flags().Lookup("history").DefValue = ""
@@ -474,7 +474,12 @@ func (c *cli) volumeSet() *cobra.Command {
 		if changes || !protects {
 			v, err = node.ChangeVolume(ctx, args[0], r)
 		}
-		if err == nil && protects && *protect {
+		// Protection is lifted first only for a request that is otherwise valid.
+		if protects && !*protect && api.ReasonOf(err) == api.ReasonVolumeProtected {
+			if _, err = node.UnprotectVolume(ctx, args[0]); err == nil {
+				v, err = node.ChangeVolume(ctx, args[0], r)
+			}
+		} else if err == nil && protects && *protect {
 			v, err = node.ProtectVolume(ctx, args[0])
 		} else if err == nil && protects {
 			v, err = node.UnprotectVolume(ctx, args[0])

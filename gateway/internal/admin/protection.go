@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -81,6 +82,21 @@ func (m *merge) protection(s *catalog.State) {
 			m.change("volume set %s --protect", v.Name)
 		}
 	}
+}
+
+// checkHistoryProtection refuses to shorten the history of a protected volume.
+func (a *Service) checkHistoryProtection(v *volume.Volume, keep time.Duration) error {
+	if engine := v.Engine(); engine == nil || keep >= engine.History().Keep {
+		return nil
+	}
+	if err := a.opt.Volumes.Refresh(); err != nil { // another node may have just protected it
+		return err
+	}
+	state := a.opt.Catalog.State()
+	if entry := state.VolumeByID(v.ID); entry != nil && entry.Protected {
+		return api.ErrProtected("shorten the history of", entry.Name)
+	}
+	return nil
 }
 
 // checkUnmap refuses to take a protected volume from hosts that are logged in to its target.

@@ -210,6 +210,9 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	if err == nil {
 		err = a.checkLimits(&draft, r)
 	}
+	if err == nil && r.HistorySeconds != nil {
+		err = a.checkHistoryProtection(v, duration(*r.HistorySeconds))
+	}
 	if err == nil {
 		err = a.changeCache(ctx, v, r)
 	}
@@ -227,7 +230,11 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	}
 	if err == nil && r.HistorySeconds != nil {
 		_, err = withVolume(a, v.ID.String(), func(v *volume.Volume, _ *cache.Volume) (any, error) {
-			return nil, v.SetHistory(ctx, duration(*r.HistorySeconds))
+			keep := duration(*r.HistorySeconds)
+			if err := a.checkHistoryProtection(v, keep); err != nil { // the steps above may have waited
+				return nil, err
+			}
+			return nil, v.SetHistory(ctx, keep)
 		})
 	}
 	if errors.Is(err, cache.ErrStandby) {
