@@ -23,7 +23,7 @@ func (c *cli) key() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return errors.Join(c.print(keys, func(w io.Writer) { c.printKeys(w, keys) }), c.checkKeys(keys))
+			return errors.Join(c.print(keys, func(w io.Writer) { c.printKeys(w, keys) }), c.checkKeys(keys), c.checkMirrorKeys(keys))
 		})
 	}
 	return group("key", "Manage the master keys of encrypted volumes", &cobra.Command{
@@ -35,7 +35,7 @@ func (c *cli) key() *cobra.Command {
 			return c.print(map[string]string{"id": key.ID(), "key": text}, func(w io.Writer) { fmt.Fprintf(w, "%s # ID %s\n", text, key.ID()) })
 		}),
 	}, &cobra.Command{
-		Use: "status", Short: "Show which keys the nodes have and the volumes need; exit 1 if one is missing", Args: cobra.NoArgs,
+		Use: "status", Short: "Show which keys the nodes have and the volumes and mirrors need; exit 1 if one is missing or unknown", Args: cobra.NoArgs,
 		RunE: show((*api.Client).Keys),
 	}, &cobra.Command{
 		Use: "rotate", Short: "Switch all encrypted volumes to the first master key, online", Args: cobra.NoArgs,
@@ -65,6 +65,43 @@ func (c *cli) printKeys(w io.Writer, keys api.Keys) {
 	for _, v := range keys.Volumes {
 		row(w, cmp.Or(v.Name, "(only in the bucket)"), v.UUID, dash(v.MasterKey))
 	}
+	for _, m := range keys.Mirrors {
+		row(w)
+		row(w, "IN MIRROR "+m.Name, "UUID", "MASTER KEY")
+		if m.Error != "" {
+			row(w, "(all volumes)", "-", "unknown")
+		}
+		for _, v := range m.Volumes {
+			row(w, cmp.Or(v.Name, "(only in the bucket)"), v.UUID, dash(v.MasterKey))
+		}
+	}
+}
+
+// checkMirrorKeys fails if a mirror's keys are unknown, or if no node has the key of a volume's copy.
+// It warns of copies that need an earlier key.
+func (c *cli) checkMirrorKeys(keys api.Keys) (err error) {
+	loaded, current := map[string]bool{}, map[string]bool{}
+	for _, n := range keys.Nodes {
+		for i, id := range n.Keys {
+			loaded[id], current[id] = true, current[id] || i == 0
+		}
+	}
+	for _, m := range keys.Mirrors {
+		if m.Error != "" && len(loaded)+len(keys.Volumes) > 0 {
+			err = errors.Join(err, fmt.Errorf("cannot tell which master keys mirror %s needs: %s: keep all keys until it can be read", m.Name, m.Error))
+		}
+		for _, v := range m.Volumes {
+			switch name := cmp.Or(v.Name, v.UUID); {
+			case v.MasterKey == "":
+				c.warn("mirror %s has no readable wrapped key of volume %s, so that copy cannot be restored", m.Name, name)
+			case v.Name != "" && !loaded[v.MasterKey]:
+				err = errors.Join(err, fmt.Errorf(`mirror %s needs master key %s for volume %s, and no node has it: add it, or run "isergate mirror wait %[1]s"`, m.Name, v.MasterKey, name))
+			case !current[v.MasterKey]:
+				c.warn("mirror %s still needs master key %s for volume %s: keep that key", m.Name, v.MasterKey, name)
+			}
+		}
+	}
+	return err
 }
 
 // checkKeys fails if a node lacks the key of a volume, and warns of volumes that rotations skip.

@@ -30,8 +30,16 @@ type KeyService interface {
 
 // Keys describes the use of master keys.
 type Keys struct {
-	Nodes   []NodeKeys  `json:"nodes"`
+	Nodes   []NodeKeys   `json:"nodes"`
+	Volumes []VolumeKey  `json:"volumes"`
+	Mirrors []MirrorKeys `json:"mirrors,omitempty"`
+}
+
+// MirrorKeys names the master keys that a restore from a mirror needs, as read from that mirror.
+type MirrorKeys struct {
+	Name    string      `json:"name"`
 	Volumes []VolumeKey `json:"volumes"`
+	Error   string      `json:"error,omitempty"` // the mirror is unreadable, and may need any earlier key
 }
 
 // NodeKeys are the IDs of one node's master keys. The first one wraps.

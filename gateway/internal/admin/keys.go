@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -21,6 +23,9 @@ var _ api.KeyService = (*Service)(nil)
 
 // reloadKeysTimeout exceeds the time that a key command may take.
 const reloadKeysTimeout = 30 * time.Second
+
+// mirrorKeysOpenTimeout is how long a mirror may be silent before its keys are reported as unknown.
+const mirrorKeysOpenTimeout = 10 * time.Second
 
 // NodeKeys implements api.KeyService.
 func (a *Service) NodeKeys(context.Context) ([]string, error) {
@@ -71,7 +76,7 @@ func errNoKey(node string) error {
 	return conflict("node %s has no master key: set encryption.key_file or encryption.key_command, and reload", node).Because(api.ReasonKeyMissing)
 }
 
-// Keys implements api.KeyService. It asks the buckets, which also hold volumes that were deleted.
+// Keys implements api.KeyService. It asks the buckets and mirrors, which also hold deleted volumes.
 func (a *Service) Keys(ctx context.Context) (api.Keys, error) {
 	state := a.opt.Catalog.State()
 	out := api.Keys{Nodes: a.keysOfNodes(ctx), Volumes: []api.VolumeKey{}}
@@ -94,9 +99,53 @@ func (a *Service) Keys(ctx context.Context) (api.Keys, error) {
 			out.Volumes = append(out.Volumes, api.VolumeKey{UUID: id.String(), MasterKey: key})
 		}
 	}
-	slices.SortFunc(out.Volumes, func(x, y api.VolumeKey) int { return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.UUID, y.UUID)) })
-	out.Volumes = slices.Compact(out.Volumes)
+	slices.SortFunc(out.Volumes, compareVolumeKeys)
+	out.Volumes, out.Mirrors = slices.Compact(out.Volumes), a.keysOfMirrors(ctx, &state)
 	return out, nil
+}
+
+func compareVolumeKeys(x, y api.VolumeKey) int {
+	return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.UUID, y.UUID))
+}
+
+// keysOfMirrors leaves out a mirror that has replaced its source, which is now a bucket in use.
+func (a *Service) keysOfMirrors(ctx context.Context, state *catalog.State) []api.MirrorKeys {
+	mirrors := slices.DeleteFunc(slices.Clone(state.Mirrors), func(m catalog.Mirror) bool { return m.Switched })
+	out := make([]api.MirrorKeys, len(mirrors))
+	var reads sync.WaitGroup
+	for i, m := range mirrors {
+		reads.Go(func() {
+			out[i] = api.MirrorKeys{Name: m.Name, Volumes: []api.VolumeKey{}}
+			needs, err := a.readMirrorKeys(ctx, m.URL)
+			if err != nil {
+				out[i].Error = buckets.Explain(m.URL, err)
+			}
+			for id, key := range needs {
+				v := api.VolumeKey{UUID: id.String(), MasterKey: key}
+				if entry := state.VolumeByID(id); entry != nil && entry.Bucket == m.Source {
+					v.Name = entry.Name
+				}
+				out[i].Volumes = append(out[i].Volumes, v)
+			}
+			slices.SortFunc(out[i].Volumes, compareVolumeKeys)
+		})
+	}
+	reads.Wait()
+	return out
+}
+
+func (a *Service) readMirrorKeys(ctx context.Context, url string) (map[uuid.UUID]string, error) {
+	opening, cancel := context.WithTimeout(ctx, mirrorKeysOpenTimeout)
+	defer cancel()
+	bucket, err := a.opt.Buckets.OpenReadOnly(opening, url)
+	if err != nil {
+		return nil, err
+	}
+	defer bucket.Close()
+	if _, err := bucket.List(opening, "volumes/", "", 1); err != nil {
+		return nil, err
+	}
+	return volumelog.ListMasterKeys(ctx, bucket)
 }
 
 // RotateKeys implements api.KeyService.
