@@ -130,7 +130,7 @@ func TestCloseDuringAFailingOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 		log := slog.New(slog.DiscardHandler)
-		b, err := New(config.Bucket{URL: "mem://closing", Requests: 4}, t.TempDir(), func() catalog.Store { return catalogue }, mustMetrics(t), events.New(log), log)
+		b, err := New(config.Bucket{URL: "mem:", Requests: 4}, t.TempDir(), func() catalog.Store { return catalogue }, mustMetrics(t), events.New(log), log)
 		if err != nil {
 			t.Fatal(err)
 		}
