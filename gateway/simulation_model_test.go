@@ -90,7 +90,7 @@ type modelStored struct {
 func (v *modelVolume) mayBePurged(b *modelBucket) bool {
 	owner := v.in(b).owner
 	for i, c := range v.copies {
-		replaced := owner == nil || owner.bucket != b || owner.gone && slices.Index(v.copies, owner) < i
+		replaced := owner == nil || owner.bucket != b || (owner.gone || owner.fenced) && slices.Index(v.copies, owner) < i
 		if c.mayPurge() && (c == owner || replaced) {
 			return true
 		}

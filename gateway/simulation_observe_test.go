@@ -95,9 +95,23 @@ func (s *simulation) observe(site *modelSite) {
 			s.failf("%s has lost its protection", c)
 		}
 	}
+	s.spreadFences()
 	for _, a := range site.arrivals {
 		if a.announced && !a.mayPurge() {
 			s.failf("site %s does not list %s, although the command has succeeded", site.name, a.name)
+		}
+	}
+}
+
+// spreadFences notes that a mirror copies a takeover too, and so fences an earlier owner in its bucket.
+func (s *simulation) spreadFences() {
+	for _, site := range s.sites {
+		for _, m := range site.state.Mirrors {
+			for _, other := range except(s.sites, site) {
+				for _, c := range other.copies {
+					c.fenced = c.fenced || !m.Switched && c.bucket.url == m.URL && c.contested[s.bucketAt(m.Source).index]
+				}
+			}
 		}
 	}
 }

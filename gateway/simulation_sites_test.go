@@ -127,6 +127,7 @@ func (s *simulation) start(site *modelSite) {
 func (s *simulation) destroy(site *modelSite) {
 	site.crash()
 	site.wipe()
+	site.endOutages() // a new gateway needs its bucket to start
 	for _, c := range site.copies {
 		c.unlist()
 	}

@@ -128,8 +128,8 @@ func (t simTurn) promote() {
 		a.announced = i >= 0 && result.Volumes[i].Error == ""
 		if i >= 0 || err != nil && !wasRefused(err) {
 			a.fenceOthers(t.site, b)
+			t.inheritTrash(a, b)
 		}
-		t.inheritTrash(a)
 	}
 	if err != nil || role.Role == catalog.Publishing {
 		return
@@ -143,7 +143,7 @@ func (t simTurn) promote() {
 
 // inheritTrash lets the purge of a volume go on if the volume was handed over while in the trash.
 // After any other promotion, a purge needs a confirmation.
-func (t simTurn) inheritTrash(a *modelArrival) {
+func (t simTurn) inheritTrash(a *modelArrival, in *modelBucket) {
 	for _, b := range t.buckets {
 		for _, h := range b.handovers {
 			for _, c := range h.copies {
@@ -158,6 +158,7 @@ func (t simTurn) inheritTrash(a *modelArrival) {
 		t.site.afterwards = append(t.site.afterwards, func() {
 			if a.site == nil && a.mayPurge() {
 				a.site, a.copies = t.site, append(a.copies, &a.modelCopy)
+				a.takeOver(in)
 				a.unlist()
 				t.site.arrivals = except(t.site.arrivals, a)
 			}
