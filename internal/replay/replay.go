@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -28,6 +29,9 @@ func Draw(seed uint64, parts ...any) uint64 {
 // Seed derives UUIDs, nonces, keys and retry jitter from a seed until the test ends. It affects the
 // whole process, so neither the test nor its parents may be parallel.
 func Seed(t *testing.T, seed uint64) {
+	if os.Getenv("GOGC") == "off" { // as in .ci/replay: a collection during the test would reorder goroutines
+		runtime.GC()
+	}
 	t.Cleanup(func() { uuid.SetRand(nil) }) // runs after cryptotest has restored the reader
 	cryptotest.SetGlobalRandom(t, seed)
 	cryptorand.Reader = &source{seed: seed, reads: map[read]int{}}
