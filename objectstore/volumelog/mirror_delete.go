@@ -41,7 +41,8 @@ func (b *Pair) Delete(ctx context.Context, id uuid.UUID, keys []string) (needed 
 	}
 	due := func(o *StoredObject) bool {
 		kept, found := source[o.Key]
-		return deleted[o.Key] && (!found || kept.Size != o.Size) // a late fence may have its key
+		return deleted[o.Key] && (!found || kept.Size != o.Size) || // a late fence may have its key
+			o.Dead && !found && strings.HasPrefix(o.Key, keptPinPrefix(id))
 	}
 	var obsolete []string
 	for i := range s.Objects {
@@ -116,6 +117,7 @@ func LastOwners(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (Owners
 
 // Purge repeats the source's purge of a volume in the copy, and does nothing if there was none.
 // source is what LastOwners returned for it. Snapshots stay while a clone in either bucket needs them.
+// It changes nothing and returns ErrDiverged if the copy has a writer or writes that the source lacked.
 func (b *Pair) Purge(ctx context.Context, id uuid.UUID, source Owners) error {
 	from, to := steady(b.From), b.sparingClones()
 	t, err := readTombstone(ctx, from, id)
@@ -125,13 +127,8 @@ func (b *Pair) Purge(ctx context.Context, id uuid.UUID, source Owners) error {
 	if found, err := Exists(ctx, to, id); err != nil || !found {
 		return errors.Join(err, UnmarkIncomplete(ctx, to, id))
 	}
-	owner := source.Last
-	switch h, err := (&walker{b: to, id: id}).newestOwner(ctx); {
-	case h != nil && slices.Contains(source.Writers, h.Writer): // the copy may have missed later owners
-		owner = Owner{Nodes: []uuid.UUID{owner.Nodes[0], h.Writer.Node}, Generation: h.Generation}
-	case h != nil && h.Generation >= LineageStride: // it may have been restored as often as the source, so only the node tells
-		owner.Epoch = 0
-	case err != nil && !errors.Is(err, ErrPurged):
+	owner, err := b.claim(ctx, id, t.Node, source.Writers)
+	if err != nil {
 		return err
 	}
 	p, err := beginPurge(ctx, to, id, owner)
@@ -141,15 +138,7 @@ func (b *Pair) Purge(ctx context.Context, id uuid.UUID, source Owners) error {
 		return err
 	}
 	m := &Mirror{From: from, To: to, pair: b}
-	plan := &mirrorPlan{Mirrored: Mirrored{ID: id}, remains: true}
-	present, err := listByKey(ctx, to, id)
-	if err == nil && len(t.Pins) > 0 {
-		err = eachKey(ctx, from, id, func(o objectstore.Info) {
-			if role, _ := roleOf(id, o.Key); present[o.Key].Key == "" && (role == RoleData && o.Size > HeaderBlock || role == RolePart || role == RoleManifest) {
-				plan.objects = append(plan.objects, o)
-			}
-		})
-	}
+	plan, err := b.planRemains(ctx, t)
 	if err == nil {
 		err = m.copyObjects(ctx, plan, plan.objects)
 	}
@@ -163,6 +152,24 @@ func (b *Pair) Purge(ctx context.Context, id uuid.UUID, source Owners) error {
 		return err
 	}
 	return UnmarkIncomplete(ctx, to, id)
+}
+
+// claim returns the claim with which node may purge the copy. The copy's last writer must be one of
+// the source's, and its log must not be longer.
+func (b *Pair) claim(ctx context.Context, id, node uuid.UUID, writers []Identity) (Owner, error) {
+	owner := Owner{Nodes: []uuid.UUID{node}}
+	h, err := (&walker{b: steady(b.To), id: id}).newestOwner(ctx)
+	switch {
+	case errors.Is(err, ErrPurged):
+		return owner, nil
+	case h == nil:
+		return owner, err
+	case !slices.Contains(writers, h.Writer):
+		return owner, errTakenOver(h)
+	}
+	owner.Epoch, owner.Generation = h.Epoch+1, h.Generation // the successor of that writer, and of no later one
+	_, err = b.endsWithinSource(ctx, id, h.Epoch)
+	return owner, err
 }
 
 // sparingClones returns the copy, except that it takes objects only of volumes that the source has

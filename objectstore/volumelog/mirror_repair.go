@@ -33,7 +33,7 @@ func readIntact(ctx context.Context, b objectstore.Bucket, id uuid.UUID, key str
 }
 
 func checkStored(id uuid.UUID, key string, body []byte) error {
-	if strings.HasPrefix(key, unreadablePrefix(id)) && !strings.HasPrefix(key, damagePrefix(id)) {
+	if strings.HasPrefix(key, unreadablePrefix(id)) && !strings.HasPrefix(key, damagePrefix(id)) || strings.HasPrefix(key, keptPinPrefix(id)) {
 		return nil // a marker has no content
 	}
 	magic := string(body[:min(len(body), len(magicLog))])
@@ -61,7 +61,8 @@ func replace(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, key
 }
 
 // Verify reads the copy's objects at the selected positions, and replaces corrupt ones from the
-// source. Records count as being at the zero position. Sync finds missing objects.
+// source. Records count as being at the zero position. Sync finds missing objects. If the store has
+// archived objects, it reads the others and returns objectstore.ErrArchived.
 func (b *Pair) Verify(ctx context.Context, id uuid.UUID, selected func(Position) bool) (repaired int, err error) {
 	if _, err := b.sharedOwner(ctx, id); err != nil {
 		return 0, err
@@ -74,9 +75,12 @@ func (b *Pair) Verify(ctx context.Context, id uuid.UUID, selected func(Position)
 	}); err != nil {
 		return 0, err
 	}
+	var archived error
 	for _, key := range keys {
 		_, err := readIntact(ctx, b.To, id, key)
-		if errors.Is(err, objectstore.ErrCorrupt) {
+		if errors.Is(err, objectstore.ErrArchived) {
+			archived = err
+		} else if errors.Is(err, objectstore.ErrCorrupt) {
 			if err = replace(ctx, b.From, b.To, id, key); err == nil {
 				repaired++
 			}
@@ -86,7 +90,7 @@ func (b *Pair) Verify(ctx context.Context, id uuid.UUID, selected func(Position)
 			return repaired, err
 		}
 	}
-	return repaired, nil
+	return repaired, archived
 }
 
 // RepairSource puts a missing or corrupt object back from the copy, and reports whether it did. The

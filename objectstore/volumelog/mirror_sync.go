@@ -2,6 +2,7 @@ package volumelog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,9 @@ type Pair struct {
 	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
 	// Repaired, if set, is told of each object of a volume that was put back into From.
 	Repaired func(volume uuid.UUID, key string)
+	// KeepsPins, if set, reports whether the copy may store pins that the source's log does not
+	// give it. That needs format level 5.
+	KeepsPins func() bool
 }
 
 // Synced is the state of a volume's copy after Pair.Sync.
@@ -36,6 +40,7 @@ type Synced struct {
 	Beyond    []objectstore.Info // in the source, and not copied because they follow an upload in flight
 	Repaired  int                // corrupt objects of the copy that were replaced
 	Copied    int64              // objects that the last pass added to the copy
+	Newest    objectstore.Info   // of the objects that the copy had before the last pass
 }
 
 // Sync copies what the source held of a volume when the call began. It lists the volume in both
@@ -72,10 +77,11 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 	}
 	p := plans[id]
 	p.term = term
+	parent, _ := p.ancestry.Origin()
 	switch {
 	case p.Err == nil && epoch != 0 && p.end.Epoch != epoch:
 		return s, false, fmt.Errorf("%w: the log has left epoch %d", ErrFenced, epoch)
-	case p.first:
+	case p.first, p.present[LogKey(id, originOf(parent.Position))].Key == "": // or the copy was rolled back
 		err = b.awaitAncestors(ctx, id, p.ancestry)
 	}
 	if err == nil {
@@ -98,6 +104,11 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 			return s, false, badCopyf("its log ends at %v instead of %v", w.pos, p.end)
 		}
 		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Snapshots: w.snapshots, Copied: m.Objects.Load()}
+		for _, o := range p.present {
+			if role, _ := roleOf(id, o.Key); role != RoleOther && cmp.Or(o.Modified.Compare(s.Newest.Modified), cmp.Compare(o.Key, s.Newest.Key)) > 0 {
+				s.Newest = o
+			}
+		}
 		s.Beyond = slices.DeleteFunc(p.beyond, func(o objectstore.Info) bool { return o.Key < LogKey(id, w.pos) })
 	}
 	if p.first {
@@ -148,7 +159,7 @@ func (b *Pair) sharedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
 			return nil, fmt.Errorf("the source is damaged: %s is missing or corrupt", LogKey(id, Position{Epoch: h.Epoch}))
 		}
 	}
-	return nil, fmt.Errorf("%w: node %s has taken the volume over there, in epoch %d", ErrDiverged, h.Writer.Node, h.Epoch)
+	return nil, errTakenOver(h)
 }
 
 // CheckHistory returns ErrDiverged if the copy has had an owner of its own. Unlike Sync it does not
@@ -161,7 +172,7 @@ func (b *Pair) CheckHistory(ctx context.Context, id uuid.UUID, u Uploaded) error
 	case h == nil:
 		return err
 	case h.Epoch > u.Epoch, h.Generation > u.Generation, h.Epoch == u.Epoch && h.Writer != u.Writer:
-		return fmt.Errorf("%w: node %s has taken the volume over there, in epoch %d", ErrDiverged, h.Writer.Node, h.Epoch)
+		return errTakenOver(h)
 	}
 	return nil
 }
@@ -224,12 +235,16 @@ func (b *Pair) awaitAncestors(ctx context.Context, clone uuid.UUID, t *SnapshotT
 		case b.Owned(behind):
 			return fmt.Errorf("%w: its ancestor %s must be copied first", ErrOutOfTurn, behind)
 		case behind == copied:
-			return fmt.Errorf("its ancestor %s was purged before the copy had this clone: flatten the clone, or wait until the purge reaches the copy", behind)
+			return fmt.Errorf("its ancestor %s was purged before the copy had this clone: flatten the clone, finalize a pending upgrade, or wait until the purge reaches the copy", behind)
 		}
 		if _, err := b.Sync(ctx, behind, 0); err != nil && !errors.Is(err, ErrBadCopy) {
 			return fmt.Errorf("its ancestor %s: %w", behind, err)
 		}
-		copied = behind
+		if copied = behind; b.keepsPins() {
+			if err := b.graftRemains(ctx, behind); err != nil { // not wrapped: the clone itself has not diverged
+				return fmt.Errorf("its purged ancestor %s: %v", behind, err)
+			}
+		}
 	}
 }
 

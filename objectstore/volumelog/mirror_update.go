@@ -319,6 +319,9 @@ func (u *updater) updateReleasedClones(ctx context.Context) error {
 }
 
 func (u *updater) updateClone(ctx context.Context, pin Pin) error {
+	if u.pair.keepsPins() {
+		return keepPin(ctx, u.To, u.p.ID, pin)
+	}
 	inherits := func() (bool, error) {
 		t, err := ReadSnapshotTable(ctx, u.To, pin.Clone, nil)
 		if unreadable(err) || errors.Is(err, ErrNoVolume) {
@@ -347,7 +350,12 @@ func (u *updater) updateClone(ctx context.Context, pin Pin) error {
 	p, err := u.plan(ctx, pin.Clone) // the flatten may be newer than an earlier plan
 	if errors.Is(err, ErrBadCopy) {
 		return u.halt(fmt.Errorf("clone %s: %w", pin.Clone, err))
-	} else if err != nil || p.remains || p.first {
+	} else if err == nil && p.remains && u.pair != nil {
+		if _, err = u.pair.purgedOwner(ctx, pin.Clone); errors.Is(err, ErrDiverged) {
+			return u.halt(fmt.Errorf("its clone %s was restored in the copy, and would lose its pin: finalize the upgrade, or flatten or purge that clone", pin.Clone))
+		}
+	}
+	if err != nil || p.remains || p.first {
 		return err
 	}
 	u.plans[p.ID] = p

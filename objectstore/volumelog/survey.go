@@ -149,6 +149,9 @@ func (c *Collector) SurveyWindow(ctx context.Context, snapshots []Snapshot, w Wi
 			o.Role, o.Dead = RoleOther, false
 		}
 	}
+	if err := c.spareKeptPins(ctx, s, w); err != nil {
+		return nil, err
+	}
 	return s, nil
 }
 

@@ -1,0 +1,173 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// A parent's log releases a pin on evidence in the source. The copy may still have the clone, so it
+// gets a mark before it gets that part of the log:
+//
+//	volumes/<parent>/pinned/<position of the snapshot>/<clone>
+//
+// Collection, purges and restores treat such a kept pin like one in the log. It needs format level 5.
+
+func keptPinPrefix(id uuid.UUID) string { return volumePrefix(id) + "pinned/" }
+
+func keptPinKey(id uuid.UUID, p Pin) string {
+	return keptPinPrefix(id) + p.Snapshot.path() + "/" + p.Clone.String()
+}
+
+// parseKeptPin assumes that the snapshot inherits, which can only keep more data.
+func parseKeptPin(id uuid.UUID, key string) (Pin, bool) {
+	name := strings.TrimPrefix(key, keptPinPrefix(id))
+	at, _ := parsePosition(path.Dir(name))
+	clone, _ := uuid.Parse(path.Base(name))
+	p := Pin{Clone: clone, Snapshot: at, Inherits: true}
+	return p, keptPinKey(id, p) == key
+}
+
+func listKeptPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (pins []Pin, err error) {
+	keys, err := keysFrom(ctx, b, keptPinPrefix(id))
+	for _, key := range keys {
+		if p, ok := parseKeptPin(id, key); ok {
+			pins = append(pins, p)
+		}
+	}
+	return pins, err
+}
+
+// withKeptPins returns t with a deleted snapshot for each kept pin that it lacks.
+func withKeptPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID, t *SnapshotTable) (*SnapshotTable, error) {
+	kept, err := listKeptPins(ctx, b, id)
+	next, logged := t.Value(), t.Pins()
+	next.Snapshots = slices.Clip(next.Snapshots)
+	for _, p := range kept {
+		if !pinsClone(logged, p.Clone) {
+			next.Snapshots = append(next.Snapshots, Snapshot{Position: p.Snapshot, Clones: []uuid.UUID{p.Clone}, Deleted: true, Inherits: p.Inherits})
+		}
+	}
+	return &next, err
+}
+
+func pinsClone(pins []Pin, clone uuid.UUID) bool {
+	return slices.ContainsFunc(pins, func(p Pin) bool { return p.Clone == clone })
+}
+
+// holdsIn is the opposite of released, except that it cancels no clone.
+func (p Pin) holdsIn(ctx context.Context, b objectstore.Bucket) (bool, error) {
+	released, err := p.released(ctx, dryRun{b})
+	if unreadable(err) || errors.Is(err, errDryRun) {
+		return true, nil
+	}
+	return !released, err
+}
+
+func putKeptPin(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Pin) error {
+	return putMark(ctx, b, keptPinKey(id, p), "a clone in this bucket needs this snapshot")
+}
+
+// keepPin marks a pin if the bucket has its clone, and that still needs it.
+func keepPin(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Pin) error {
+	if found, err := Exists(ctx, b, p.Clone); err != nil || !found {
+		return err
+	}
+	if holds, err := p.holdsIn(ctx, b); err != nil || !holds {
+		return err
+	}
+	return putKeptPin(ctx, b, id, p)
+}
+
+// KeepPins makes the pins that a copy of a volume has now hold until their clones are purged or
+// flattened in that copy, whatever log is added to it. It skips those that the volume's current table
+// has. It needs format level 5.
+func KeepPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID, current *SnapshotTable) error {
+	if manifests, err := steady(b).List(ctx, snapshotPrefix(id), "", 1); len(manifests) == 0 {
+		return err
+	}
+	pins, err := readPins(ctx, steady(b), id)
+	if err != nil && !unreadable(err) && !errors.Is(err, ErrNoVolume) {
+		return err
+	}
+	logged := current.Pins()
+	for _, p := range slices.DeleteFunc(pins, func(p Pin) bool { return pinsClone(logged, p.Clone) }) {
+		if err := keepPin(ctx, steady(b), id, p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *Pair) keepsPins() bool { return b != nil && b.KeepsPins != nil && b.KeepsPins() }
+
+// spareKeptPins marks what kept pins need as pinned, in every version: the source thins objects
+// without regard to them. The mark of a released pin is dead.
+func (c *Collector) spareKeptPins(ctx context.Context, s *Survey, w Window) error {
+	id := c.w.id
+	isMark := func(o StoredObject) bool {
+		return o.Role == RoleOther && strings.HasPrefix(o.Key, keptPinPrefix(id))
+	}
+	if w.To.IsZero() && !slices.ContainsFunc(s.Objects, isMark) { // the marks sort into the last window
+		return nil
+	}
+	pins, err := listKeptPins(ctx, c.b, id)
+	if err != nil || len(pins) == 0 {
+		return err
+	}
+	var snapshots []Snapshot
+	released := map[string]bool{}
+	for _, p := range pins {
+		if holds, err := p.holdsIn(ctx, c.b); err != nil {
+			return err
+		} else if !holds {
+			released[keptPinKey(id, p)] = true
+			continue
+		} else if n := len(snapshots); n > 0 && snapshots[n-1].Position == p.Snapshot {
+			continue
+		}
+		snapshot := Snapshot{Name: p.Snapshot.String(), Position: p.Snapshot}
+		// Without its ID the snapshot counts as unreadable, and keeps all earlier objects.
+		if m, err := readManifestAt(ctx, c.b, SnapshotKey(id, p.Snapshot), nil); err == nil {
+			snapshot.ID = m.Snapshot
+		}
+		snapshots = append(snapshots, snapshot)
+	}
+	needed, err := new(UsageCache).reach(ctx, c.b, id, snapshots, nil, nil, w)
+	if err != nil {
+		return err
+	}
+	for i := range s.Objects {
+		if o := &s.Objects[i]; needed.has(o) {
+			o.Pinned, o.Dead, o.Superseded, o.SnapshotBytes, o.SharedBytes = true, false, false, 0, 0
+		} else if released[o.Key] {
+			o.Dead = true
+		}
+	}
+	return nil
+}
+
+// Unpinned returns the ancestors of a clone in the copy if one of them lacks its pin there. That
+// happens below format level 5. Nothing of them may be deleted while the clone remains.
+func (b *Pair) Unpinned(ctx context.Context, clone uuid.UUID) (ancestors []uuid.UUID, err error) {
+	to := steady(b.To)
+	t, err := ReadSnapshotTable(ctx, to, clone, nil)
+	if errors.Is(err, ErrPurged) || errors.Is(err, ErrNoVolume) {
+		return nil, nil
+	} else if err != nil && !unreadable(err) {
+		return nil, err
+	}
+	if lacking, err := unpinnedAncestor(ctx, to, clone, t, false); lacking == uuid.Nil {
+		return nil, err
+	}
+	for _, a := range t.Ancestors {
+		ancestors = append(ancestors, a.Volume)
+	}
+	return ancestors, nil
+}

@@ -1,0 +1,157 @@
+package volumelog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// A purge leaves the volume's fences, and the snapshots that clones need. The fences still tell
+// where each epoch ended and who ended it, so a copy can be compared with the purged log.
+
+// lastFence returns the last fence of an epoch, or nil.
+func lastFence(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch uint64) (*Header, error) {
+	var small []Position
+	if err := eachPage(ctx, b, logPrefix(id)+epochDir(epoch), "", func(page []objectstore.Info) error {
+		for _, o := range page {
+			if at := ParseKey(o.Key).Log; !at.IsZero() && o.Size <= HeaderBlock {
+				small = append(small, at)
+			}
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	for _, at := range slices.Backward(small) {
+		if h, err := readHeader(ctx, b, id, at, -1); err == nil && h.Kind == KindFence {
+			return h, nil
+		} else if err != nil && !unreadable(err) && !errors.Is(err, ErrPurged) {
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+// endsWithinSource reports whether an epoch is known to end no later in the copy than in the purged
+// source. It returns ErrDiverged if the copy goes on, as after the source was rolled back.
+func (b *Pair) endsWithinSource(ctx context.Context, id uuid.UUID, epoch uint64) (bool, error) {
+	fence, err := lastFence(ctx, steady(b.From), id, epoch)
+	if fence == nil {
+		return false, err
+	}
+	h, err := readHeader(ctx, steady(b.To), id, fence.Position(), -1)
+	if err != nil && !unreadable(err) {
+		return false, err
+	}
+	longer := err == nil && h.Kind != KindFence
+	later, err := listCheckpoints(ctx, steady(b.To), id, fence.Position())
+	if longer || len(later) > 0 && later[0].Epoch == epoch {
+		return false, fmt.Errorf("%w: the copy has writes that the purged volume lacked, from object %v on", ErrDiverged, fence.Position())
+	}
+	return err == nil, err
+}
+
+// purgedOwner is sharedOwner for a purged source. A new owner first fences the previous epoch, so the
+// source must have that fence. The header is nil if the fences prove nothing.
+func (b *Pair) purgedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
+	to := steady(b.To)
+	h, err := (&walker{b: to, id: id}).newestOwner(ctx)
+	if h == nil || h.Epoch == 1 || h.isOrigin() { // a volume has one creator
+		return h, err
+	}
+	fence, err := lastFence(ctx, to, id, h.Epoch-1)
+	if fence == nil || fence.Writer != h.Writer {
+		return nil, err
+	}
+	if same, err := sameObject(ctx, steady(b.From), to, LogKey(id, fence.Position())); err != nil {
+		return nil, err
+	} else if !same {
+		return nil, errTakenOver(h)
+	}
+	return h, nil
+}
+
+func errTakenOver(h *Header) error {
+	return fmt.Errorf("%w: node %s has taken the volume over there, in epoch %d", ErrDiverged, h.Writer.Node, h.Epoch)
+}
+
+// planRemains plans to copy the snapshots that a purged source keeps for clones.
+func (b *Pair) planRemains(ctx context.Context, t *tombstone) (p *mirrorPlan, err error) {
+	p = &mirrorPlan{Mirrored: Mirrored{ID: t.Volume}, remains: true}
+	if len(t.Pins) == 0 {
+		return p, nil
+	}
+	if p.present, err = listByKey(ctx, steady(b.To), p.ID); err != nil {
+		return nil, err
+	}
+	return p, eachKey(ctx, steady(b.From), p.ID, func(o objectstore.Info) {
+		if role, _ := roleOf(p.ID, o.Key); p.present[o.Key].Key == "" && (role == RoleData && o.Size > HeaderBlock || role == RolePart || role == RoleManifest) {
+			p.objects = append(p.objects, o)
+		}
+	})
+}
+
+// graftRemains adds the pinned snapshots of a purged volume to an older copy of it, so that its
+// clones can be copied. It deletes nothing, and needs no record of the purge. The older copy stays
+// restorable, because fences close its log before the snapshots' objects arrive.
+func (b *Pair) graftRemains(ctx context.Context, id uuid.UUID) error {
+	m := &Mirror{From: steady(b.From), To: steady(b.To), pair: b}
+	t, err := readTombstone(ctx, m.From, id)
+	if t == nil || len(t.Pins) == 0 {
+		return err
+	}
+	owner, err := b.purgedOwner(ctx, id)
+	if errors.Is(err, ErrPurged) {
+		return nil
+	} else if owner == nil {
+		return err
+	}
+	if within, err := b.endsWithinSource(ctx, id, owner.Epoch); !within {
+		return err
+	}
+	p, err := b.planRemains(ctx, t)
+	if err != nil {
+		return err
+	}
+	u := &updater{Mirror: m, p: p, missing: map[string]objectstore.Info{}}
+	c := &crossing{&Manifest{Snapshots: new(SnapshotTable)}, map[Position]bool{}}
+	var pins []Pin
+	for _, pin := range t.Pins {
+		if holds, err := pin.holdsIn(ctx, m.From); err != nil {
+			return err
+		} else if holds {
+			pins = append(pins, pin)
+			c.manifest.Position = slices.MaxFunc([]Position{c.manifest.Position, pin.Snapshot}, Position.Compare)
+		}
+	}
+	for _, o := range p.objects {
+		// An unfinished purge has left checkpoints and later objects too.
+		if role, at := roleOf(id, o.Key); o.Key != checkpointKey(id, at) && (&StoredObject{Role: role, Position: at}).mayBelongTo(c.manifest.Position) {
+			u.missing[o.Key], c.required[ParseKey(o.Key).Log] = o, true
+		}
+	}
+	if err := errors.Join(KeepPins(ctx, m.To, id, nil), u.rewind(ctx)); err != nil {
+		return err
+	}
+	err = u.walk(ctx, func(ctx context.Context) (bool, error) {
+		if u.w.written > owner.Epoch {
+			return false, fmt.Errorf("%w: the volume was restored there", ErrDiverged)
+		}
+		return u.closeLog(ctx, c, u.w.pos)
+	})
+	if err == nil {
+		err = u.copyWhere(ctx, func(string) bool { return true })
+	}
+	if p.Err != nil {
+		return p.Err
+	}
+	for i := 0; i < len(pins) && err == nil; i++ {
+		err = putKeptPin(ctx, m.To, id, pins[i])
+	}
+	return err
+}
