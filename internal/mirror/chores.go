@@ -23,9 +23,11 @@ func (m *Mirror) keepHouse() {
 		if m.ctx.Err() != nil {
 			return
 		}
-		leads := m.set.opt.Leader()
+		leads := m.leads()
 		m.mu.Lock()
-		m.rescan = leads && (m.rescan || !led)
+		if m.rescan = leads && (m.rescan || !led); !leads {
+			m.withheld = nil
+		}
 		m.mu.Unlock()
 		if led = leads; time.Now().Before(notBefore) {
 			continue

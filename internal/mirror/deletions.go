@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -8,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -158,32 +160,72 @@ type postponement struct {
 	retry backoff.Backoff
 	until time.Time
 	last  string // the newest record that was due
+
+	withheld error       // why the volume's purge was not passed on
+	unpinned []uuid.UUID // the ancestors that its copy needs without a pin
 }
+
+// errLivesThere withholds the purge of a volume that this site has restored from the mirror.
+var errLivesThere = fmt.Errorf("%w: this site keeps the volume there", volumelog.ErrDiverged)
 
 func (w *sweeper) sweep(ctx context.Context) error {
 	due, err := w.listDue(ctx)
 	if err != nil {
 		return err
 	}
-	postponed := map[uuid.UUID]*postponement{}
-	for id, records := range due {
-		p, last := w.postponed[id], records[len(records)-1]
-		if p == nil || p.last != last {
-			p = &postponement{retry: backoff.New(w.every, 24*time.Hour), last: last}
+	ids := slices.SortedFunc(maps.Keys(due), func(a, b uuid.UUID) int { return strings.Compare(due[a][0], due[b][0]) })
+	postponed, spared, now := map[uuid.UUID]*postponement{}, map[uuid.UUID]bool{}, time.Now()
+	for _, id := range ids {
+		p, last := cmp.Or(w.postponed[id], new(postponement)), due[id][len(due[id])-1]
+		if p.last != last {
+			p.retry, p.last, p.until = backoff.New(w.every, 24*time.Hour), last, time.Time{}
 		}
-		if postponed[id] = p; time.Now().Before(p.until) {
-			continue
-		}
-		for ; len(records) > 0 && ctx.Err() == nil; records = records[min(len(records), sweepRecords):] {
-			if err := w.sweepVolume(ctx, id, records[:min(len(records), sweepRecords)]); err != nil && ctx.Err() == nil {
-				w.log.Warn("cannot pass deletions on to the mirror; will retry", "uuid", id, "err", err)
-				break
+		// A clone's purge is due before the deletions that the release of its pin has allowed.
+		if postponed[id] = p; !now.Before(p.until) && !w.set.opt.LivesIn(id, w.source) {
+			if p.unpinned, err = w.pair.Unpinned(ctx, id); err != nil {
+				return err
 			}
 		}
-		p.until = time.Now().Add(p.retry.Next())
+		for _, ancestor := range p.unpinned {
+			spared[ancestor] = true
+		}
 	}
-	w.postponed = postponed
+	var withheld []string
+	for _, id := range ids {
+		p := postponed[id]
+		if !now.Before(p.until) && !spared[id] && w.leads() {
+			w.attempt(ctx, id, due[id], p)
+		}
+		if p.withheld != nil && p.withheld != errLivesThere {
+			withheld = append(withheld, fmt.Sprintf("volume %s: %v", id, p.withheld))
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.postponed, w.withheld = postponed, withheld
 	return nil
+}
+
+// attempt carries out a volume's records. A withheld purge keeps them, so that it stays visible.
+func (w *sweeper) attempt(ctx context.Context, id uuid.UUID, records []string, p *postponement) {
+	var err error
+	for batch := range slices.Chunk(records, sweepRecords) {
+		if err = w.sweepVolume(ctx, id, batch); err != nil {
+			break
+		}
+	}
+	switch delay := p.retry.Next(); {
+	case errors.Is(err, volumelog.ErrDiverged):
+		if p.withheld == nil {
+			w.set.opt.Event("warning", "mirror_diverged", id, fmt.Sprintf("the purge is not passed on to mirror %s: %v", w.Name, err))
+		}
+		p.withheld, p.until = err, time.Now().Add(min(delay, time.Hour))
+	case err == nil:
+		p.withheld, p.until = nil, time.Now().Add(delay)
+	case ctx.Err() == nil:
+		w.log.Warn("cannot pass deletions on to the mirror; will retry", "uuid", id, "err", err)
+		p.until = time.Now().Add(delay)
+	}
 }
 
 // listDue returns the keys of the records that are due, oldest first.
@@ -212,6 +254,7 @@ func (w *sweeper) listDue(ctx context.Context) (map[uuid.UUID][]string, error) {
 func (w *sweeper) sweepVolume(ctx context.Context, id uuid.UUID, names []string) error {
 	var records []*deletion
 	var keys, finished []string
+	livesThere := w.set.opt.LivesIn(id, w.To.URL()) && !w.set.opt.LivesIn(id, w.source)
 	for _, name := range names {
 		body, err := w.From.Get(ctx, name, maxRecord)
 		var d *deletion
@@ -224,18 +267,18 @@ func (w *sweeper) sweepVolume(ctx context.Context, id uuid.UUID, names []string)
 		case errors.Is(err, objectstore.ErrCorrupt), errors.Is(err, objectstore.ErrTooLarge):
 			w.log.Warn("ignoring a record of deletions", "key", name, "err", err)
 			continue
+		case err == nil && d.Purge != nil && livesThere:
+			err = errLivesThere
 		case err == nil && d.Purge != nil:
 			err = w.pair.Purge(ctx, id, *d.Purge)
 		}
-		if errors.Is(err, volumelog.ErrDiverged) {
-			w.set.opt.Event("warning", "mirror_diverged", id, fmt.Sprintf("the purge is not passed on to mirror %s: %v", w.Name, err))
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 		records, keys = append(records, d), append(keys, d.Keys...)
 	}
 	needed := map[string]bool{}
-	if len(keys) > 0 {
+	if len(keys) > 0 && !livesThere {
 		left, err := w.pair.Delete(ctx, id, keys)
 		if err != nil && !errors.Is(err, volumelog.ErrDiverged) { // its new owner collects it
 			return err

@@ -185,3 +185,78 @@ func TestInterruptedCloneIsCancelledOnceTheMirrorAnswers(t *testing.T) {
 		}
 	})
 }
+
+// rollBack gives a bucket the contents of an earlier copy.
+func (r *rig) rollBack(b, earlier objectstore.Bucket) {
+	r.must(b.Delete(r.ctx, r.list(b, "")...))
+	for _, key := range r.list(earlier, "") {
+		r.must(b.PutIfAbsent(r.ctx, key, r.get(earlier, key)))
+	}
+}
+
+func TestPurgeSparesACopyThatIsNotThePurgedLog(t *testing.T) {
+	for _, newer := range []bool{false, true} { // otherwise the same node has restored it in both buckets
+		run(t, nil, func(r *rig) {
+			v, node := r.create("v"), uuid.New()
+			backup := r.copyOf(r.first)
+			r.write(v, 4)
+			r.must(errors.Join(r.mirror.Wait(r.ctx, v.ID()), r.engine.Forget(r.ctx, v.ID(), nil, false)))
+			time.Sleep(2 * pollEvery)
+			restore := func(b objectstore.Bucket) {
+				_, _, err := volumelog.Restore(r.ctx, b, v.ID(), volumelog.NewIdentity(node), volumelog.Replay{Keys: volumelog.NewKeys(v.ID(), r.keys, false)})
+				r.must(err)
+			}
+			if newer {
+				r.rollBack(r.first, backup)
+			} else {
+				restore(r.second)
+			}
+			restore(r.first)
+			_, err := volumelog.PurgeOwned(r.ctx, r.set.Tap(r.from), v.ID(), volumelog.Owner{Nodes: []uuid.UUID{node}})
+			r.must(err)
+			for range 2 {
+				time.Sleep(2 * deleteAfter)
+				r.rehearse(v.ID(), cache.RestoreOptions{})
+				r.wantWithheld(1)
+				r.restart()
+			}
+		})
+	}
+}
+
+func TestPurgeSparesAVolumeThatTheSiteListsInTheMirror(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.wait(v)
+		r.set.Remove(r.mirror)
+		r.set.opt.LivesIn = func(_ uuid.UUID, url string) bool { return url == r.to.URL() }
+		r.start()
+		r.purge(v)
+		time.Sleep(2 * deleteAfter)
+		r.rehearse(v.ID(), cache.RestoreOptions{})
+	})
+}
+
+func TestOnlyTheActiveSiteDeletes(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.wait(v)
+		r.purge(v)
+		r.duty.Store(int32(CopyOnly))
+		time.Sleep(2 * deleteAfter)
+		r.duty.Store(int32(Inactive))
+		r.restart()
+		before := requests(r.to)
+		other := r.create("other")
+		if time.Sleep(2 * deleteAfter); requests(r.to) != before {
+			t.Errorf("an inactive site has made %d requests", requests(r.to)-before)
+		}
+		r.unwatch()
+		r.duty.Store(int32(Full))
+		r.wait(other)
+		time.Sleep(deleteAfter)
+		if _, err := volumelog.Newest(r.ctx, r.second, v.ID()); !errors.Is(err, volumelog.ErrPurged) {
+			t.Errorf("once the site is active: %v", err)
+		}
+	})
+}

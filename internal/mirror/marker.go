@@ -20,6 +20,7 @@ const MarkerKey = "mirror-of"
 
 const (
 	probeEvery   = time.Minute
+	rulesEvery   = time.Hour
 	probeTimeout = 30 * time.Second
 	maxMarker    = 8 << 10
 )
@@ -32,7 +33,7 @@ type marker struct {
 
 // SourceOf returns the URL of the bucket that b mirrors, or "" if it is not a mirror.
 func SourceOf(ctx context.Context, b objectstore.Bucket) (string, error) {
-	body, err := b.Get(ctx, MarkerKey, maxMarker)
+	body, err := objectstore.WithRetry(b, objectstore.RetryOptions{Budget: time.Second}).Get(ctx, MarkerKey, maxMarker)
 	if errors.Is(err, objectstore.ErrNotFound) {
 		return "", nil
 	} else if err != nil {
@@ -47,7 +48,8 @@ func SourceOf(ctx context.Context, b objectstore.Bucket) (string, error) {
 
 func (m *Mirror) watchBucket() {
 	retry := backoff.New(200*time.Millisecond, 5*time.Second)
-	for {
+	var rulesRead time.Time
+	for m.awaitActive() {
 		if m.checkMarker(m.ctx) != nil {
 			if retry.Wait(m.ctx) != nil {
 				return
@@ -55,14 +57,43 @@ func (m *Mirror) watchBucket() {
 			continue
 		}
 		retry.Reset()
+		if time.Since(rulesRead) >= rulesEvery && m.CheckRules(m.ctx) == nil {
+			rulesRead = time.Now()
+		}
 		if backoff.Sleep(m.ctx, time.Second) != nil || !m.probe.wait(m.ctx, probeEvery) {
 			return
 		}
 	}
 }
 
+// awaitActive returns false if the mirror stops first.
+func (m *Mirror) awaitActive() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.await(m.ctx, m.mu, func() bool { return m.active }) == nil
+}
+
+// CheckRules reads the mirror's lifecycle rules for Warnings. After an error the last answer holds.
+func (m *Mirror) CheckRules(ctx context.Context) error {
+	if m.Rules == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	r, err := m.Rules(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil || r.Unsafe() {
+		m.rule = objectstore.Retention{ExpiresCurrent: r.ExpiresCurrent, Archives: r.Archives}.String()
+	}
+	return err
+}
+
 // checkMarker probes the mirror. A marker that is missing or new voids all watermarks.
 func (m *Mirror) checkMarker(caller context.Context) error {
+	if m.duty() == Inactive {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(caller, probeTimeout)
 	defer cancel()
 	to := objectstore.WithRetry(m.To, objectstore.RetryOptions{Budget: time.Second})
@@ -89,21 +120,18 @@ func (m *Mirror) checkMarker(caller context.Context) error {
 		nonce = fmt.Sprint(xxh3.Hash(body))
 	}
 	if m.nonce != "" && (emptied || nonce != m.nonce) {
-		m.rescan = true
-		for _, s := range m.streams {
-			s.forgetLocked()
-		}
+		m.forgetLocked()
 	}
 	m.nonce = nonce
 	m.broadcast()
 	return err
 }
 
-// awaitBucket waits until the last probe has succeeded.
+// awaitBucket waits until the site is active and the last probe has succeeded.
 func (m *Mirror) awaitBucket(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.await(ctx, m.mu, func() bool { return m.down == nil && m.nonce != "" })
+	return m.await(ctx, m.mu, func() bool { return m.active && m.down == nil && m.nonce != "" })
 }
 
 // IsSource reports whether b is source under another URL. It puts an object to b and deletes it again.

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -36,7 +38,31 @@ type Config struct {
 	DeleteAfter time.Duration
 	// Secret authenticates the records of deletions. All nodes use the same.
 	Secret []byte
+	// Duty, if set, returns the site's present duty. It is called with no lock held.
+	Duty func() Duty
+	// Rules, if set, reads the lifecycle rules of To.
+	Rules func(context.Context) (objectstore.Retention, error)
 }
+
+// Duty is how much of a mirror's work falls to this site.
+type Duty int
+
+// The duties. Under each, the site records its own deletions.
+const (
+	Full     Duty = iota
+	CopyOnly      // it copies its own volumes, and another site deletes
+	Inactive      // it makes no request
+)
+
+func (m *Mirror) duty() Duty {
+	if m.Duty == nil {
+		return Full
+	}
+	return m.Duty()
+}
+
+// leads reports whether this node does the work that belongs to no volume.
+func (m *Mirror) leads() bool { return m.duty() == Full && m.set.opt.Leader() }
 
 // State is the state of a volume in a mirror.
 type State string
@@ -79,9 +105,9 @@ type Mirror struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	syncs, scrubs, downloads *semaphore.Weighted
-	poll, probe, chores      signal
-	polling                  sync.Mutex // orders the calls of reconcile
+	syncs, scrubs, downloads    *semaphore.Weighted
+	poll, probe, chores, audits signal
+	polling                     sync.Mutex // orders the calls of reconcile
 
 	// Guarded by mu.
 	condition
@@ -94,18 +120,23 @@ type Mirror struct {
 	rescan     bool               // the source must be searched for deleted volumes again
 	orphans    map[uuid.UUID]bool // deleted volumes to be copied
 	unrecorded []*deletion
+	ledger     ledger
+	active     bool     // the duty is not Inactive
+	rule       string   // the lifecycle rule that endangers the mirror's objects
+	withheld   []string // a line for each purge that was not passed on
 }
 
 func newMirror(s *Set, c Config) *Mirror {
 	m := &Mirror{
 		Config: c, set: s, mu: &s.mu, source: c.From.URL(), log: s.opt.Logger.With("mirror", c.Name),
 		syncs: semaphore.NewWeighted(parallelSyncs), scrubs: semaphore.NewWeighted(parallelScrubs), downloads: semaphore.NewWeighted(s.opt.MemoryBytes / 2),
-		poll: make(signal, 1), probe: make(signal, 1), chores: make(signal, 1),
+		poll: make(signal, 1), probe: make(signal, 1), chores: make(signal, 1), audits: make(signal, 1),
+		ledger:  ledger{puts: map[string]time.Time{}},
 		streams: map[uuid.UUID]*stream{}, held: map[uuid.UUID]int{}, orphans: map[uuid.UUID]bool{},
 	}
 	m.ctx, m.cancel = context.WithCancel(s.ctx)
-	to := counted{objectstore.WithLimit(c.To, parallelPuts), &m.Uploaded}
-	m.pair = volumelog.Pair{From: cached{c.From, m}, To: to, Owned: s.opt.Listed, Reserve: m.reserve}
+	to := noted{objectstore.WithLimit(c.To, parallelPuts), m}
+	m.pair = volumelog.Pair{From: cached{c.From, m}, To: to, Owned: s.opt.Listed, Reserve: m.reserve, KeepsPins: s.opt.Level5}
 	return m
 }
 
@@ -148,14 +179,20 @@ func (m *Mirror) watchVolumes() {
 func (m *Mirror) reconcile() {
 	m.polling.Lock()
 	defer m.polling.Unlock()
-	owned := map[uuid.UUID]volumelog.Uploaded{}
+	owned, active := map[uuid.UUID]volumelog.Uploaded{}, m.duty() != Inactive
 	for _, v := range m.set.opt.Volumes() {
-		if u := v.Uploaded(); u.Writer != (volumelog.Identity{}) && v.BucketURL() == m.source {
+		if u := v.Uploaded(); active && u.Writer != (volumelog.Identity{}) && v.BucketURL() == m.source {
 			owned[v.ID()] = u
 		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.active != active {
+		m.active, m.down, m.nonce, m.withheld = active, nil, "", nil
+		m.forgetLocked() // another site changes the mirror while this one is inactive
+		m.probe.raise()
+		m.broadcast()
+	}
 	for id, s := range m.streams {
 		if owned[id].Writer != s.writer {
 			s.endLocked()
@@ -164,7 +201,7 @@ func (m *Mirror) reconcile() {
 	for id, u := range owned {
 		switch s := m.streams[id]; {
 		case s == nil:
-			s = &stream{m: m, id: id, epoch: u.Epoch, writer: u.Writer, behind: time.Now()}
+			s = &stream{m: m, id: id, epoch: u.Epoch, generation: u.Generation, writer: u.Writer, behind: time.Now()}
 			m.streams[id] = s
 			s.resyncLocked()
 			m.broadcast()
@@ -179,6 +216,14 @@ func (m *Mirror) Err() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.down
+}
+
+// Warnings returns the lifecycle rule that endangers the mirror's objects, if there is one, and a
+// line for each purge that this node has not passed on. It makes no request.
+func (m *Mirror) Warnings() (rule string, withheld []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.rule, m.withheld
 }
 
 // Status describes a volume that this node owns. It makes no request.
@@ -198,31 +243,66 @@ func (m *Mirror) Status(id uuid.UUID) Status {
 		return Status{State: Diverged, Lag: out.Lag, Err: s.err}
 	case m.down != nil, s.err != nil && out.Lag >= failingAfter:
 		out.State = Failing
+	case s.archived != nil:
+		out.State, out.Err = Failing, s.archived
 	case s.stale || s.syncing || s.err != nil:
 		out.State, out.Err = Syncing, nil
 	}
 	return out
 }
 
-// Wait returns when the mirror has all that this node had uploaded of the volumes at the call. It
-// waits through outages, and for a volume's log to be opened. It returns volumelog.ErrDiverged at once.
+// Wait returns when it has read in the mirror that it has all that this node had uploaded of the
+// volumes at the call. It waits through outages, and for a volume's log to be opened. It returns
+// volumelog.ErrDiverged and objectstore.ErrArchived at once.
 func (m *Mirror) Wait(ctx context.Context, ids ...uuid.UUID) error {
 	m.reconcile()
 	_ = m.checkMarker(ctx) // the bucket may have been emptied; the streams wait out a failure
 	goals := map[*stream]uint64{}
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	for _, id := range ids {
 		if s := m.streams[id]; s != nil {
 			goals[s] = s.uploads
 		}
 	}
-	for _, id := range ids {
-		if err := m.waitLocked(ctx, id, goals); err != nil {
+	m.mu.Unlock()
+	for retry := backoff.New(100*time.Millisecond, 10*time.Second); ; {
+		var err error
+		m.mu.Lock()
+		for i := 0; i < len(ids) && err == nil; i++ {
+			err = m.waitLocked(ctx, ids[i], goals)
+		}
+		m.mu.Unlock()
+		if err != nil {
 			return err
 		}
+		if ids, err = m.confirm(ctx, ids); err == nil {
+			return nil
+		} else if stopped := cmp.Or(m.ctx.Err(), retry.Wait(ctx)); stopped != nil {
+			return fmt.Errorf("%v: %w", err, stopped)
+		}
 	}
-	return nil
+}
+
+// confirm checks the watermarks of volumes in the mirror, and returns those that have failed.
+func (m *Mirror) confirm(ctx context.Context, ids []uuid.UUID) (failed []uuid.UUID, err error) {
+	if err := m.confirmPuts(ctx); err != nil {
+		return ids, err
+	}
+	var checks errgroup.Group
+	checks.SetLimit(parallelSyncs)
+	for _, id := range ids {
+		checks.Go(func() error {
+			err := m.checkReceipt(ctx, id)
+			if err != nil {
+				m.mu.Lock()
+				defer m.mu.Unlock()
+				failed = append(failed, id)
+			}
+			return err
+		})
+	}
+	err = checks.Wait()
+	return failed, err
 }
 
 func (m *Mirror) waitLocked(ctx context.Context, id uuid.UUID, goals map[*stream]uint64) error {
@@ -238,7 +318,7 @@ func (m *Mirror) waitLocked(ctx context.Context, id uuid.UUID, goals map[*stream
 	case err == nil && s.diverged():
 		return s.err
 	case err == nil:
-		return nil
+		return s.archived
 	case m.ctx.Err() != nil:
 		return errors.New("the mirror was stopped")
 	case s == nil:
@@ -277,7 +357,9 @@ func (m *Mirror) verify(ctx context.Context, id uuid.UUID, selected func(volumel
 		m.mu.Unlock()
 		return nil
 	} else if s != nil {
-		s.scrubbing = true
+		if s.scrubbing = true; s.archived != nil && ctx == m.ctx { // only a full pass can clear it
+			selected = func(volumelog.Position) bool { return true }
+		}
 		defer s.change(func() { s.scrubbing = false })
 	}
 	m.mu.Unlock()
@@ -291,7 +373,9 @@ func (m *Mirror) verify(ctx context.Context, id uuid.UUID, selected func(volumel
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s := m.streams[id]; s != nil {
-		s.replaced += int64(repaired)
+		if s.replaced += int64(repaired); err == nil || errors.Is(err, objectstore.ErrArchived) {
+			s.archived = err
+		}
 		s.resyncLocked()
 	}
 	if err != nil || ctx == m.ctx {
@@ -335,20 +419,6 @@ func (m *Mirror) Hold(ctx context.Context, id uuid.UUID) (release func()) {
 			s.startLocked()
 		}
 	})
-}
-
-// counted counts the bytes that are put.
-type counted struct {
-	objectstore.Bucket
-	bytes *atomic.Int64
-}
-
-func (b counted) PutIfAbsent(ctx context.Context, key string, body []byte) error {
-	err := b.Bucket.PutIfAbsent(ctx, key, body)
-	if err == nil {
-		b.bytes.Add(int64(len(body)))
-	}
-	return err
 }
 
 // cached is the source. It serves whole objects from the queues where it can.

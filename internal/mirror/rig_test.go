@@ -44,6 +44,8 @@ type rig struct {
 	polled   atomic.Pointer[cache.Engine] // engine, for the mirror's goroutines
 	options  cache.Options                // of engine
 	content  map[uuid.UUID][]byte
+	level5   atomic.Bool
+	duty     atomic.Int32
 
 	mu      sync.Mutex // held while the second bucket changes and is checked
 	watched []uuid.UUID
@@ -59,7 +61,7 @@ func run(t *testing.T, tune func(*cache.Options), test func(*rig)) {
 		r.ctx, cancel = context.WithTimeout(t.Context(), 30*24*time.Hour)
 		defer cancel()
 		r.from, r.to = faulty.Wrap(distant{r.first}), faulty.Wrap(distant{checked{r.second, r}})
-		r.set = NewSet(Options{Volumes: VolumesOf(func() []*cache.Volume { return r.polled.Load().Volumes() }), Logger: slog.New(slog.DiscardHandler)})
+		r.set = NewSet(Options{Volumes: VolumesOf(func() []*cache.Volume { return r.polled.Load().Volumes() }), Level5: r.level5.Load, Logger: slog.New(slog.DiscardHandler)})
 		r.engine = r.newEngine(func(o *cache.Options) {
 			if o.Mirrors = r.set; tune != nil {
 				tune(o)
@@ -88,7 +90,8 @@ func (r *rig) newEngine(tune func(*cache.Options)) *cache.Engine {
 }
 
 func (r *rig) start() {
-	r.mirror = r.set.Add(Config{Name: "second", From: r.from, To: r.to, DeleteAfter: deleteAfter, Secret: []byte("secret")})
+	r.mirror = r.set.Add(Config{Name: "second", From: r.from, To: r.to, DeleteAfter: deleteAfter, Secret: []byte("secret"),
+		Duty: func() Duty { return Duty(r.duty.Load()) }})
 }
 
 // restart loses all that the mirror has in memory.
@@ -249,6 +252,8 @@ type checked struct {
 	objectstore.Bucket
 	r *rig
 }
+
+func (checked) URL() string { return "mem:second" }
 
 func (b checked) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	if objectstore.ChecksumOf(ctx, body) != objectstore.ChecksumOf(context.Background(), body) {

@@ -44,6 +44,11 @@ type Options struct {
 	Volumes func() []Volume
 	// Listed reports whether any node of the site owns a volume. By default only this node does.
 	Listed func(uuid.UUID) bool
+	// LivesIn reports whether the site lists a volume with the bucket at a URL. By default only this
+	// node's volumes count.
+	LivesIn func(volume uuid.UUID, url string) bool
+	// Level5 reports whether the site has format level 5. By default it does not.
+	Level5 func() bool
 	// Leader reports whether this node does the work that belongs to no volume. Several may overlap.
 	// By default it does.
 	Leader func() bool
@@ -79,6 +84,14 @@ func NewSet(o Options) *Set {
 			return slices.ContainsFunc(o.Volumes(), func(v Volume) bool { return v.ID() == id })
 		}
 	}
+	if o.LivesIn == nil {
+		o.LivesIn = func(id uuid.UUID, url string) bool {
+			return slices.ContainsFunc(o.Volumes(), func(v Volume) bool { return v.ID() == id && v.BucketURL() == url })
+		}
+	}
+	if o.Level5 == nil {
+		o.Level5 = func() bool { return false }
+	}
 	if o.Leader == nil {
 		o.Leader = func() bool { return true }
 	}
@@ -103,10 +116,12 @@ func (s *Set) Add(c Config) *Mirror {
 	m.goLocked(m.watchVolumes)
 	m.goLocked(m.watchBucket)
 	m.goLocked(m.keepHouse)
+	m.goLocked(m.audit)
+	m.goLocked(m.beat)
 	return m
 }
 
-// Remove stops a mirror and waits for its requests. It changes neither bucket.
+// Remove stops a mirror and waits for its requests. It changes no volume in either bucket.
 func (s *Set) Remove(m *Mirror) {
 	s.mu.Lock()
 	s.mirrors = slices.DeleteFunc(slices.Clone(s.mirrors), func(other *Mirror) bool { return other == m })

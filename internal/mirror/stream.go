@@ -52,10 +52,11 @@ type reached struct {
 // A stream mirrors one epoch of a volume. It has a goroutine only while it has work. The set's
 // mutex guards its fields.
 type stream struct {
-	m      *Mirror
-	id     uuid.UUID
-	epoch  uint64
-	writer volumelog.Identity
+	m          *Mirror
+	id         uuid.UUID
+	epoch      uint64
+	generation uint64
+	writer     volumelog.Identity
 	condition
 
 	queue   []*upload
@@ -80,6 +81,7 @@ type stream struct {
 	ended     bool
 	interrupt context.CancelFunc // of the current step
 	err       error
+	archived  error // of the last verification, if the store has archived an object
 	failures  int
 
 	filled, replaced int64 // objects that syncs have added to the mirror, and corrupt ones replaced there
@@ -274,6 +276,7 @@ func (s *stream) sync(ctx context.Context) error {
 			return
 		}
 		s.end, s.lsn, s.time = got.Position, got.LSN, got.Time
+		s.m.ledger.adopt(got.Newest)
 		s.snapshots = map[volumelog.Position]bool{}
 		s.noteTableLocked(got.Snapshots, s.end)
 		s.copied, s.behind, s.ahead = covered, began, map[uint64]reached{}
@@ -359,6 +362,7 @@ func (s *stream) repeat(ctx context.Context, u *upload) (err error) {
 	} else if err != nil {
 		return err
 	}
+	s.m.notePut(u.key) // its reply may have been lost
 	s.change(func() {
 		if u.done, s.err = true, nil; h != nil && h.Seq >= s.end.Seq {
 			s.ahead[h.Seq] = reached{h.LastLSN, h.Time}

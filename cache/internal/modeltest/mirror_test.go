@@ -32,6 +32,7 @@ func (w *world) newMirrors(n *node) *mirror.Set {
 			return listed
 		},
 		Leader: func() bool { return n.index == 0 },
+		Level5: func() bool { return w.deleteAfter != 2*time.Second }, // both ways of keeping pins
 	})
 }
 

@@ -1,0 +1,222 @@
+package mirror
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// A store that is rolled back fails no request. So each object is looked up once after its put, and
+// the newest one, the witness, at every audit. A rollback that takes a confirmed object also takes
+// the witness.
+
+// maxUnconfirmed is the number of puts that starts an audit early.
+const maxUnconfirmed = 1 << 16
+
+// ledger lists the objects that the next audit must find in the mirror.
+type ledger struct {
+	puts    map[string]time.Time
+	witness objectstore.Info // Modified is set only if a sync has found it
+}
+
+// adopt makes an object that a sync has found the witness, unless a newer one is known.
+func (l *ledger) adopt(o objectstore.Info) {
+	if w := l.witness; o.Key != "" && (w.Key == "" || !w.Modified.IsZero() && o.Modified.After(w.Modified)) {
+		if !w.Modified.IsZero() {
+			delete(l.puts, w.Key)
+		}
+		l.witness, l.puts[o.Key] = o, time.Time{}
+	}
+}
+
+func (l *ledger) drop(key string) {
+	if delete(l.puts, key); l.witness.Key == key {
+		l.witness = objectstore.Info{}
+	}
+}
+
+// noted is the mirror's bucket. It counts the bytes that are put, and keeps the ledger.
+type noted struct {
+	objectstore.Bucket
+	m *Mirror
+}
+
+func (b noted) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	err := b.Bucket.PutIfAbsent(ctx, key, body)
+	if err == nil {
+		b.m.Uploaded.Add(int64(len(body)))
+	}
+	if err == nil || errors.Is(err, objectstore.ErrExists) {
+		b.m.notePut(key)
+	}
+	return err
+}
+
+func (m *Mirror) notePut(key string) {
+	if volumelog.ParseKey(key).Volume == uuid.Nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ledger.puts[key], m.ledger.witness = time.Now(), objectstore.Info{Key: key}
+	if len(m.ledger.puts) >= maxUnconfirmed {
+		m.audits.raise()
+	}
+}
+
+func (b noted) Delete(ctx context.Context, keys ...string) error {
+	b.m.mu.Lock()
+	for _, key := range keys {
+		b.m.ledger.drop(key)
+	}
+	b.m.mu.Unlock()
+	return b.Bucket.Delete(ctx, keys...)
+}
+
+// audit looks for changes that others have made to the mirror. Its requests follow the uploads.
+func (m *Mirror) audit() {
+	var turn uuid.UUID
+	for m.audits.wait(m.ctx, probeEvery) && m.awaitBucket(m.ctx) == nil {
+		ctx, cancel := context.WithTimeout(m.ctx, 5*probeEvery)
+		suspects, err := listRestored(ctx, m.To)
+		turn = m.nextStream(turn)
+		for _, id := range append(suspects, turn) {
+			err = errors.Join(err, m.checkIdle(ctx, id))
+		}
+		if err = errors.Join(err, m.confirmPuts(ctx)); err != nil && m.ctx.Err() == nil {
+			m.log.Warn("cannot check the mirror's contents; will retry", "err", err)
+			_ = backoff.Sleep(m.ctx, time.Second) // the loop sees a stop
+		}
+		cancel()
+	}
+}
+
+// nextStream returns the volume whose turn follows that of another.
+func (m *Mirror) nextStream(after uuid.UUID) uuid.UUID {
+	compare := func(a, b uuid.UUID) int { return bytes.Compare(a[:], b[:]) }
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	ids := slices.SortedFunc(maps.Keys(m.streams), compare)
+	if len(ids) == 0 {
+		return uuid.Nil
+	}
+	return ids[max(0, slices.IndexFunc(ids, func(id uuid.UUID) bool { return compare(id, after) > 0 }))]
+}
+
+// checkIdle starts a comparison if another gateway has added to the log of an idle volume.
+func (m *Mirror) checkIdle(ctx context.Context, id uuid.UUID) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.streams[id]
+	if s == nil || s.running || s.stale || s.end.IsZero() {
+		return nil
+	}
+	end, uploads := s.end, s.uploads
+	m.mu.Unlock()
+	foreign, err := m.pair.Continues(ctx, id, end)
+	m.mu.Lock()
+	if foreign && s.uploads == uploads {
+		s.resyncLocked()
+	}
+	return err
+}
+
+// confirmPuts looks up the ledger's objects. If one is lost, it voids all watermarks.
+func (m *Mirror) confirmPuts(ctx context.Context) error {
+	m.mu.Lock()
+	puts, witness := maps.Clone(m.ledger.puts), m.ledger.witness.Key
+	m.mu.Unlock()
+	byVolume := map[uuid.UUID][]string{}
+	for key := range puts {
+		id := volumelog.ParseKey(key).Volume
+		byVolume[id] = append(byVolume[id], key)
+	}
+	var checks errgroup.Group
+	checks.SetLimit(parallelSyncs)
+	for id, keys := range byVolume {
+		checks.Go(func() error {
+			missing, err := m.pair.Lacks(ctx, id, keys)
+			if err != nil {
+				return err
+			}
+			for _, key := range missing {
+				m.noteMissing(ctx, key, puts[key])
+			}
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			for _, key := range keys {
+				if key != witness && key != m.ledger.witness.Key && m.ledger.puts[key].Equal(puts[key]) {
+					delete(m.ledger.puts, key)
+				}
+			}
+			return nil
+		})
+	}
+	return checks.Wait()
+}
+
+// noteMissing handles an object that was put at the given time, and that the mirror lacks.
+func (m *Mirror) noteMissing(ctx context.Context, key string, put time.Time) {
+	expected := func() bool {
+		at, found := m.ledger.puts[key]
+		return found && at.Equal(put)
+	}
+	m.mu.Lock()
+	lost := expected()
+	m.mu.Unlock()
+	if lost && time.Since(put) >= m.DeleteAfter { // another node may have passed its deletion on
+		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+		_, err := m.From.Head(ctx, key)
+		cancel()
+		lost = !errors.Is(err, objectstore.ErrNotFound)
+	}
+	m.mu.Lock()
+	if lost = lost && expected(); lost {
+		m.forgetLocked()
+	} else if expected() {
+		m.ledger.drop(key)
+	}
+	m.mu.Unlock()
+	if lost {
+		m.set.opt.Event("warning", "mirror_lost_objects", uuid.Nil, fmt.Sprintf("mirror %s has lost %s, as after a rollback of its store; all volumes are compared again", m.Name, key))
+	}
+}
+
+// forgetLocked voids all that is known of the mirror's contents.
+func (m *Mirror) forgetLocked() {
+	m.rescan, m.ledger = true, ledger{puts: map[string]time.Time{}}
+	for _, s := range m.streams {
+		s.forgetLocked()
+	}
+}
+
+// checkReceipt reads in the mirror that a volume's log reaches its watermark. If it does not, a
+// comparison finds the reason.
+func (m *Mirror) checkReceipt(ctx context.Context, id uuid.UUID) error {
+	m.mu.Lock()
+	s := m.streams[id]
+	if s == nil || s.ended || s.copied < s.floor {
+		m.mu.Unlock()
+		return errCompared
+	}
+	u := volumelog.Uploaded{Position: s.end, LSN: s.lsn, Time: s.time, Epoch: s.epoch, Generation: s.generation, Writer: s.writer}
+	m.mu.Unlock()
+	err := volumelog.CheckCopy(ctx, m.pair.To, id, u, volumelog.DepthTail)
+	if errors.Is(err, volumelog.ErrBadCopy) {
+		s.change(s.resyncLocked)
+	}
+	return err
+}
+
+var errCompared = errors.New("the buckets are being compared")

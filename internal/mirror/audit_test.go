@@ -1,0 +1,121 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+func TestRolledBackMirrorIsFilledAgain(t *testing.T) {
+	for _, c := range []struct {
+		confirmed, restart, wait bool
+		laterWrites              int // 20 put the gap behind a checkpoint
+	}{
+		{laterWrites: 20}, {laterWrites: 20, wait: true}, {confirmed: true, laterWrites: 2},
+		{confirmed: true}, {confirmed: true, wait: true}, {confirmed: true, restart: true},
+	} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			run(t, nil, func(r *rig) {
+				v, idle := r.create("v"), r.create("idle")
+				r.must(r.mirror.Wait(r.ctx, v.ID(), idle.ID()))
+				earlier := r.copyOf(r.second)
+				r.write(v, 10)
+				if time.Sleep(5 * time.Second); c.restart {
+					r.restart()
+				}
+				if c.confirmed {
+					time.Sleep(3 * probeEvery)
+				}
+				r.rollBack(r.second, earlier)
+				if r.write(v, c.laterWrites); c.wait {
+					r.must(r.mirror.Wait(r.ctx, v.ID()))
+				} else {
+					time.Sleep(probeEvery + 10*time.Second)
+				}
+				r.rehearse(v.ID(), cache.RestoreOptions{})
+			})
+		})
+	}
+}
+
+func TestDivergenceOfAnIdleVolumeIsNoticed(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		var all []*cache.Volume
+		for i := range 6 {
+			all = append(all, r.create(fmt.Sprint("v", i)))
+			r.must(r.mirror.Wait(r.ctx, all[i].ID()))
+			r.restore(r.second, all[i].ID(), cache.RestoreOptions{})
+		}
+		if err := r.mirror.Wait(r.ctx, all[0].ID()); !errors.Is(err, volumelog.ErrDiverged) {
+			t.Errorf("Wait: %v", err)
+		}
+		r.must(errors.Join(AnnounceRestore(r.ctx, r.second, all[1].ID()), AnnounceRestore(r.ctx, r.second, all[2].ID())))
+		for i, noticed := range [][]*cache.Volume{all[:3], all} { // the others in their turn
+			time.Sleep(probeEvery * time.Duration(1+i*len(all)))
+			for _, v := range noticed {
+				if s := r.mirror.Status(v.ID()); s.State != Diverged {
+					t.Errorf("round %d: %s is %s", i, v.Status().Config.Name, s.State)
+				}
+			}
+		}
+	})
+}
+
+func TestArchivedObjectFailsVerification(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.wait(v)
+		r.to.Add(faulty.Fault{Op: objectstore.OpGet, Prefix: dirOf(v, "log/"), Action: faulty.Fail, Err: objectstore.ErrArchived})
+		if _, err := r.mirror.Verify(r.ctx, v.ID()); !errors.Is(err, objectstore.ErrArchived) {
+			t.Errorf("Verify: %v", err)
+		}
+		r.write(v, 1)
+		r.set.Scrub(r.from.URL(), v.ID(), func(volumelog.Position) bool { return false })
+		time.Sleep(time.Minute)
+		if s, err := r.mirror.Status(v.ID()), r.mirror.Wait(r.ctx, v.ID()); s.State != Failing || !errors.Is(err, objectstore.ErrArchived) {
+			t.Errorf("status %+v; Wait: %v", s, err)
+		}
+		r.to.Clear()
+		_, err := r.mirror.Verify(r.ctx, v.ID())
+		r.must(err)
+		r.wait(v)
+	})
+}
+
+func TestLifecycleRulesAreReadHourly(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		var reads atomic.Int64
+		r.set.Remove(r.mirror)
+		m := r.set.Add(Config{From: r.from, To: r.to, DeleteAfter: time.Hour, Rules: func(context.Context) (objectstore.Retention, error) {
+			return objectstore.Retention{ExpiresCurrent: reads.Add(1) == 2}, nil
+		}})
+		for hour := range 3 {
+			time.Sleep(rulesEvery - 5*time.Minute)
+			if rule, _ := m.Warnings(); (rule != "") != (hour == 1) {
+				t.Errorf("hour %d: %q", hour, rule)
+			}
+		}
+	})
+}
+
+func TestRollbackTakesThePurgedParentOfAClone(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		r.level5.Store(true)
+		r.must(r.mirror.Wait(r.ctx))
+		earlier := r.copyOf(r.second)
+		v, c := r.family()
+		r.purge(v)
+		r.rollBack(r.second, earlier)
+		r.write(c, 20)
+		r.wait(c)
+		r.rehearse(c.ID(), cache.RestoreOptions{})
+	})
+}

@@ -1,0 +1,105 @@
+package mirror
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// family returns a mirrored volume and its clone, which alone keeps its snapshot.
+func (r *rig) family() (parent, clone *cache.Volume) {
+	parent = r.create("v")
+	r.write(parent, 30)
+	clone = r.clone(parent, "c")
+	r.must(errors.Join(parent.DeleteSnapshot(r.ctx, "c"), r.mirror.Wait(r.ctx, parent.ID(), clone.ID())))
+	return parent, clone
+}
+
+func (r *rig) purge(v *cache.Volume) {
+	r.t.Helper()
+	r.must(r.engine.Forget(r.ctx, v.ID(), r.set.Tap(r.from), true))
+}
+
+// churn releases pins, and overwrites and collects most of a volume.
+func (r *rig) churn(v *cache.Volume) {
+	r.t.Helper()
+	r.must(v.ReleaseClones(r.ctx))
+	for range 2 {
+		r.write(v, 30)
+		r.collect(v)
+	}
+}
+
+func TestPinHoldsWhileTheMirrorHasTheClone(t *testing.T) {
+	for name, then := range map[string]func(*rig, *cache.Volume){
+		"collected": func(*rig, *cache.Volume) {},
+		"purged":    (*rig).purge,
+		"restored": func(r *rig, v *cache.Volume) {
+			there, _, err := r.newEngine(func(*cache.Options) {}).Restore(r.ctx, cache.VolumeConfig{ID: v.ID(), Bucket: r.second})
+			r.must(err)
+			r.churn(there)
+		},
+	} {
+		for _, level5 := range []bool{false} {
+			t.Run(fmt.Sprint("parent ", name, ", level 5 ", level5), func(t *testing.T) {
+				run(t, nil, func(r *rig) {
+					r.level5.Store(level5)
+					v, c := r.family()
+					r.restore(r.second, c.ID(), cache.RestoreOptions{})
+					r.purge(c)
+					r.to.Add(faulty.Fault{Op: objectstore.OpPut, Prefix: dirOf(v, "pinned/")})
+					r.churn(v)
+					r.restart()
+					r.to.Clear()
+					time.Sleep(2 * time.Minute)
+					if s := r.mirror.Status(v.ID()); (s.State == Current) != level5 {
+						t.Errorf("the parent is %+v", s)
+					}
+					then(r, v)
+					time.Sleep(3 * deleteAfter)
+					r.rehearse(c.ID(), cache.RestoreOptions{})
+				})
+			})
+		}
+	}
+}
+
+func TestCloneRestoredAfterItsPurgeKeepsItsData(t *testing.T) {
+	for _, level5 := range []bool{false} {
+		run(t, nil, func(r *rig) {
+			r.level5.Store(level5)
+			v, c := r.family()
+			r.purge(c)
+			r.churn(v)
+			r.must(r.mirror.Wait(r.ctx, v.ID()))
+			options := cache.RestoreOptions{AllowLoss: !level5}
+			r.restore(r.second, c.ID(), options)
+			time.Sleep(3 * deleteAfter)
+			r.rehearse(c.ID(), options)
+			r.wantWithheld(1)
+
+			_, err := volumelog.PurgeDeleted(r.ctx, r.second, c.ID(), true)
+			r.must(err)
+			time.Sleep(10 * deleteAfter)
+			r.wantWithheld(0)
+			if left := r.onlyIn(r.second, r.first); slices.ContainsFunc(left, func(key string) bool { return strings.HasPrefix(key, dirOf(v, "")) }) {
+				t.Errorf("garbage stays after the clone's purge in the mirror: %v", left)
+			}
+		})
+	}
+}
+
+func (r *rig) wantWithheld(n int) {
+	r.t.Helper()
+	if _, withheld := r.mirror.Warnings(); len(withheld) != n {
+		r.t.Errorf("withheld purges: %q, want %d", withheld, n)
+	}
+}
