@@ -82,7 +82,7 @@ func loseBucket(t *testing.T, url string) {
 func restoreElsewhere(t *testing.T, url, name string) *volume.Volume {
 	t.Helper()
 	other := startNode(t, withMasterKey(t, testConfig(t)))
-	noError(t, errorOf(other.RestoreVolume(t.Context(), api.RestoreVolume{From: url, Volume: name})))
+	noError(t, errorOf(other.RestoreVolume(t.Context(), api.RestoreVolume{From: url, Volume: name, Force: true})))
 	_, v := served(t, name, other)
 	return v
 }
@@ -126,7 +126,7 @@ func TestSwitchToMirrorKeepsTheBacklog(t *testing.T) {
 		t.Errorf("a new volume is in %s: %v", created.Bucket, err)
 	}
 	noError(t, n.Drain(ctx))
-	if h, _ := n.Health(ctx); len(h.Problems) > 0 {
+	if h, _ := n.Health(ctx); len(h.Problems) != 1 || h.Problems[0].ID != "weak_policy:switched:second" {
 		t.Errorf("problems: %+v", h.Problems)
 	}
 	wantLetters(t, restoreElsewhere(t, url, "v"), "abc")

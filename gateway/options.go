@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
@@ -108,9 +109,20 @@ func (n *Node) newMirrors() {
 			s := state()
 			return s.VolumeByID(id) != nil
 		},
+		LivesIn: func(id uuid.UUID, url string) bool {
+			s := state()
+			v := s.VolumeByID(id)
+			return v != nil && v.Bucket == url
+		},
+		Level5: func() bool {
+			s := state()
+			return s.KeepsMirrorRecords()
+		},
 		Leader: func() bool { return n.monitor.Coordinator() },
 		Event:  n.events.Emit, Logger: n.log,
 		MemoryBytes: int64(n.cfg.MirrorMemory()) * 2 / 3, // the last third is for downloads
 	})}
+	n.mirrors.Ready = func() bool { return n.member == nil || n.member.Ready() == nil }
+	n.mirrors.Superseded = func() bool { return admin.Superseded(n.service) }
 	n.buckets.Tap = n.mirrors.Set.Tap
 }

@@ -166,7 +166,7 @@ func TestClientMeetsServer(t *testing.T) {
 		}
 	}
 	want := []string{"Status", "Volumes", "Volume a b", "CreateVolume v 9", "ChangeVolume v 5", "DeleteVolume v {Lost:true Purge:true PurgeAfterSeconds:<nil>}",
-		"WaitVolume v {Level:object TimeoutSeconds:1.5}", "RestoreVolume {From:mem: Volume:v As: AllowLoss:false NewIdentity:false}", "ClearReservations a/b", "Targets",
+		"WaitVolume v {Level:object TimeoutSeconds:1.5}", "RestoreVolume {From:mem: Volume:v As: AllowLoss:false NewIdentity:false Force:false}", "ClearReservations a/b", "Targets",
 		"CreateTarget {Name:" + iqn + "}", "DeleteTarget " + iqn, "MapLUN " + iqn + " v 3", "UnmapLUN " + iqn + " 255",
 		"AddACL " + iqn + " i s", "RemoveACL " + iqn + " iqn.x:/y", "Sessions", "Events a/../b&c", "Drain"}
 	if !reflect.DeepEqual(r.calls, want) {

@@ -29,6 +29,9 @@ type Mirror struct {
 	Switched bool `json:"switched,omitempty"`
 }
 
+// KeepsMirrorRecords reports whether mirrors may hold pins, heartbeats and notes of restores.
+func (s *State) KeepsMirrorRecords() bool { return s.Level > meta.LevelFormat4 }
+
 // Mirror returns the mirror of that name, or nil. The pointer is into s.
 func (s *State) Mirror(name string) *Mirror {
 	return s.findMirror(func(m *Mirror) bool { return m.Name == name })

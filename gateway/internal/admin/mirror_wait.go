@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -88,6 +89,8 @@ func (a *Service) waitAtOwners(ctx context.Context, name string, r api.WaitMirro
 		return err
 	} else if entry.Switched {
 		return conflict(`mirror %s has replaced its source: use "isergate volume wait --level object"`, name)
+	} else if a.opt.Mirrors.Duty(entry) == mirror.Inactive {
+		return a.whyInactive()
 	}
 	byOwner := map[uuid.UUID][]string{}
 	add := func(id uuid.UUID) {
@@ -156,6 +159,9 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 			}
 		}
 	}()
+	if r.Verify {
+		_ = m.CheckRules(ctx) // the probe repeats it
+	}
 	var err error
 	if !r.UploadedOnly {
 		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error { return engine.Wait(ctx, cache.Object) })
@@ -163,7 +169,7 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 	if err == nil {
 		err = m.Wait(ctx, ids...)
 	}
-	if err == nil && r.Verify {
+	if (err == nil || errors.Is(err, objectstore.ErrArchived)) && r.Verify { // they may be readable again
 		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error {
 			v, err := m.Verify(ctx, engine.ID())
 			verified.add(api.MirrorVerified{Volumes: 1, Objects: v.Read, Replaced: v.Replaced, Copied: v.Copied})

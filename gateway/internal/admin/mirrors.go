@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
+	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 )
@@ -56,9 +57,15 @@ func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, vol
 		out.State = api.MirrorSwitched
 		return out
 	}
+	if a.opt.Mirrors.Duty(&entry) == mirror.Inactive {
+		out.State, out.Error = api.MirrorInactive, a.whyInactive().Error()
+		return out
+	}
 	if m := a.opt.Mirrors.Find(entry.Name); m != nil {
 		if err := m.Err(); err != nil {
 			out.State, out.Error = api.MirrorFailing, a.opt.Mirrors.Explain(m, err)
+		} else if rule, _ := m.Warnings(); rule != "" {
+			out.State, out.Error = api.MirrorFailing, "check the bucket's lifecycle rules: "+rule
 		}
 	}
 	for _, v := range volumes {
@@ -81,6 +88,13 @@ func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, vol
 		out.LagSeconds = max(out.LagSeconds, there.LagSeconds)
 	}
 	return out
+}
+
+func (a *Service) whyInactive() error {
+	if err := a.opt.Topology.Ready(); err != nil {
+		return err
+	}
+	return conflict("this site is a standby, and does not update the mirror: ask the active site")
 }
 
 func findMirror(state *catalog.State, name string) (*catalog.Mirror, error) {
@@ -126,6 +140,11 @@ func (a *Service) AddMirror(ctx context.Context, r api.AddMirror) (api.Mirror, e
 	if err := a.probeMirror(ctx, &entry, true); err != nil {
 		return api.Mirror{}, err
 	}
+	if !r.Force {
+		if err := a.checkUnshared(ctx, &entry); err != nil {
+			return api.Mirror{}, err
+		}
+	}
 	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
 		err := a.admitMirror(s, &entry)
 		s.Mirrors = append(s.Mirrors, entry)
@@ -134,6 +153,10 @@ func (a *Service) AddMirror(ctx context.Context, r api.AddMirror) (api.Mirror, e
 		return api.Mirror{}, err
 	}
 	a.opt.Events.Emit("info", "mirror_added", uuid.Nil, fmt.Sprintf("mirror %s copies %s to %s", entry.Name, entry.Source, entry.URL))
+	a.opt.Mirrors.Apply()
+	if m := a.opt.Mirrors.Find(entry.Name); m != nil {
+		_ = m.CheckRules(ctx) // the probe repeats it
+	}
 	return a.mirror(ctx, entry.Name)
 }
 
@@ -273,7 +296,9 @@ func (a *Service) RemoveMirror(ctx context.Context, name string) error {
 	a.opt.Events.Emit("info", "mirror_removed", uuid.Nil, fmt.Sprintf("mirror %s is no longer updated; its objects remain in %s", name, removed.URL))
 	if !removed.Switched {
 		a.abandonStandby(ctx, &removed)
-		a.dropRecords(ctx, &removed)
+		if a.opt.Mirrors.Duty(&removed) == mirror.Full { // otherwise the active site needs them
+			a.dropRecords(ctx, &removed)
+		}
 	}
 	return nil
 }
@@ -319,8 +344,11 @@ func (a *Service) SwitchToMirror(ctx context.Context, name string, r api.SwitchT
 	if err != nil {
 		return api.Repointed{}, err
 	}
+	if a.opt.Mirrors.Duty(entry) == mirror.Inactive {
+		return api.Repointed{}, a.whyInactive()
+	}
 	done, err := a.opt.Repoint.Switch(ctx, entry.Source, entry.URL, r.AllowLoss, func() error { return a.moveMirrors(entry.Source, entry.URL) })
-	if err == nil {
+	if err == nil || errors.Is(err, repoint.ErrLeftBehind) {
 		a.opt.Events.Emit("warning", "mirror_switched", uuid.Nil, fmt.Sprintf("mirror %s has replaced %s", name, entry.Source))
 		done.Warnings = append(done.Warnings, a.redirectStandby(ctx, entry.Source, entry.URL)...)
 	}

@@ -48,6 +48,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	if err := catalog.CheckVolumeName(name); err != nil {
 		return api.Restored{}, invalid("%w: choose one with --as", err)
 	}
+	if err := a.admitRestore(ctx, bucket, url, found.ID, r.Force); err != nil {
+		return api.Restored{}, err
+	}
 	entry := catalog.Volume{ID: found.ID, Name: name, Bucket: url, Created: time.Now().UTC()}
 	if r.NewIdentity {
 		entry.Identity = uuid.New()

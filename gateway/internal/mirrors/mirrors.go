@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -27,8 +29,15 @@ type Service struct {
 	Set     *mirror.Set
 	State   func() catalog.State
 	Buckets *buckets.Set
+	// Ready reports whether State has been current since the node started. Before the first quorum
+	// it may be from before a change of role.
+	Ready func() bool
+	// Superseded reports whether another site is known to have been promoted.
+	Superseded func() bool
+	// Others finds out whether another site updates a mirror.
+	Others mirror.Watcher
 
-	applying sync.Mutex // guards running
+	applying fair.Mutex // guards running
 	running  map[string]*running
 }
 
@@ -92,11 +101,53 @@ func (s *Service) startLocked(entry catalog.Mirror) {
 		Name: entry.Name, DeleteAfter: entry.DeleteAfter, Secret: entry.RecordKey,
 		From: objectstore.WithLimit(s.Buckets.Untapped(entry.Source), sourceRequests),
 		To:   &buckets.Lazy{Location: func() string { return entry.URL }, Open: open},
+		Duty: func() mirror.Duty { return s.Duty(&entry) },
+		Rules: func(ctx context.Context) (objectstore.Retention, error) {
+			b, err := open(ctx, entry.URL)
+			if err != nil {
+				return objectstore.Retention{}, err
+			}
+			return objectstore.DetectRetention(ctx, b)
+		},
 	})
 	if s.running == nil {
 		s.running = map[string]*running{}
 	}
 	s.running[entry.Name] = r
+}
+
+// Duty returns this site's share of a mirror's work. A standby keeps the entries of the active
+// site's mirrors, and copies only volumes of its own.
+func (s *Service) Duty(entry *catalog.Mirror) mirror.Duty {
+	if !s.Ready() {
+		return mirror.Inactive
+	}
+	state := s.State()
+	following := state.Standby.Role == catalog.Following
+	switch {
+	case following && !slices.ContainsFunc(state.Volumes, func(v catalog.Volume) bool { return v.Bucket == entry.Source }):
+		return mirror.Inactive
+	case following && (state.Standby.URL == entry.Source || state.Standby.URL == entry.URL), s.Superseded():
+		return mirror.CopyOnly
+	}
+	return mirror.Full
+}
+
+// Health describes the mirrors that have a problem which belongs to no volume.
+func (s *Service) Health() (all []api.MirrorHealth) {
+	state := s.State()
+	for _, entry := range state.Mirrors {
+		h := api.MirrorHealth{Name: entry.Name}
+		if m := s.Find(entry.Name); m != nil && s.Duty(&entry) != mirror.Inactive {
+			h.UnsafeRule, h.WithheldPurges = m.Warnings()
+		}
+		h.OnlyCopy = entry.Switched && state.Standby.Role != catalog.Following &&
+			!slices.ContainsFunc(state.Mirrors, func(m catalog.Mirror) bool { return m.Source == entry.URL })
+		if h.UnsafeRule != "" || len(h.WithheldPurges) > 0 || h.OnlyCopy {
+			all = append(all, h)
+		}
+	}
+	return all
 }
 
 func (s *Service) stopLocked(name string) {

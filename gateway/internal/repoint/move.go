@@ -117,6 +117,11 @@ func (m *move) run(ctx context.Context, step string) error {
 	if err == nil && m.engine != nil {
 		err = m.engine.UpdateKeyIn(ctx, m.to)
 	}
+	if err == nil && !m.request.Mirror { // the copy is verified, and the mark would refuse a restore
+		if err = buckets.CheckCopied(ctx, m.to, m.id); errors.Is(err, buckets.ErrIncompleteCopy) {
+			err = volumelog.UnmarkIncomplete(ctx, m.to, m.id)
+		}
+	}
 	if err == nil {
 		err = m.commit()
 	}
@@ -195,6 +200,9 @@ func (m *move) verify(ctx context.Context, u volumelog.Uploaded, until volumelog
 		return err
 	}
 	if m.from != nil && (found || u.Blank()) { // a mistyped URL must not receive the whole volume
+		if err := m.keepPins(ctx); err != nil {
+			return err
+		}
 		release, err := m.admitCopy(ctx)
 		if err != nil {
 			return err

@@ -70,6 +70,7 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 	}
 	volumes := s.volumesIn(r.From)
 	c := &coordinator{Service: s, request: r, nodes: map[uuid.UUID]api.BucketService{s.Catalog.State().Node: s}, out: api.Repointed{Bucket: r.To, Volumes: []string{}}}
+	c.diverged = map[uuid.UUID]string{}
 	for id, peer := range s.Peers() {
 		defer peer.Close()
 		c.nodes[id] = peer
@@ -87,7 +88,7 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 		}
 		return c.out, nil
 	}
-	for ; len(volumes) > 0; volumes = s.volumesIn(r.From) { // some may be new
+	for ; len(volumes) > 0; volumes = c.pending() { // some may be new
 		waves := c.waves(ctx, volumes)
 		if err := c.prepare(ctx, waves); err != nil {
 			return c.out, err
@@ -104,7 +105,7 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 	}
 	others.carry(ctx) // some may have been deleted meanwhile
 	others.report(&c.out)
-	return c.out, nil
+	return c.out, c.reportDiverged()
 }
 
 // volumesIn returns the movable volumes of a bucket, oldest first.

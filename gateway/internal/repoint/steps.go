@@ -29,9 +29,10 @@ type coordinator struct {
 	request api.RepointStep
 	nodes   map[uuid.UUID]api.BucketService
 
-	mu   sync.Mutex // guards the rest while steps run
-	out  api.Repointed
-	gaps []string // a line for each volume that a mirror lacks data of
+	mu       sync.Mutex // guards the rest while steps run
+	out      api.Repointed
+	gaps     []string             // a line for each volume that a mirror lacks data of
+	diverged map[uuid.UUID]string // a line for each that has another history there, and is left out
 }
 
 // waves groups volumes so that each is in a later wave than its ancestors. A step changes only the
@@ -121,7 +122,14 @@ func (c *coordinator) runAtOwner(ctx context.Context, v catalog.Volume, step str
 
 func (c *coordinator) remains(v catalog.Volume) bool {
 	state := c.Catalog.State()
-	return movable(state.VolumeByID(v.ID), c.request.From)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return movable(state.VolumeByID(v.ID), c.request.From) && c.diverged[v.ID] == ""
+}
+
+// pending returns the volumes that are still to be switched.
+func (c *coordinator) pending() []catalog.Volume {
+	return slices.DeleteFunc(c.volumesIn(c.request.From), func(v catalog.Volume) bool { return c.diverged[v.ID] != "" })
 }
 
 // run sends a step and records its result.
@@ -132,6 +140,9 @@ func (c *coordinator) run(ctx context.Context, node uuid.UUID, v catalog.Volume,
 	add(&c.out, done)
 	switch {
 	case err == nil:
+		return nil
+	case api.ReasonOf(err) == reasonDiverged:
+		c.diverged[v.ID] = v.Name + ": " + err.Error()
 		return nil
 	case api.ReasonOf(err) == reasonGap:
 		c.gaps = append(c.gaps, v.Name+": "+err.Error())

@@ -1,9 +1,11 @@
 package repoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -23,16 +25,22 @@ const (
 // reasonGap marks a step's refusal because of what the mirror lacks. Its text describes the gap.
 const reasonGap = api.ReasonBucketDamaged
 
+// reasonDiverged marks a step's refusal because the volume has another history in the mirror.
+const reasonDiverged api.Reason = "mirror_diverged"
+
+// ErrLeftBehind means that a switch is complete except for volumes that have diverged in the mirror.
+var ErrLeftBehind = errors.New("the other volumes were switched")
+
 var errSourceLost = errors.New("it is unreachable or empty")
 
-// Switch repoints the volumes of a bucket, which may be lost, to its mirror. Once all are switched it
-// calls switched, which must make the mirror the bucket of new volumes.
+// Switch repoints the volumes of a bucket, which may be lost, to its mirror. Once all are switched that
+// can be, it calls switched, which must make the mirror the bucket of new volumes.
 func (s *Service) Switch(ctx context.Context, from, to string, allowLoss bool, switched func() error) (api.Repointed, error) {
 	r := api.RepointStep{RepointBucket: api.RepointBucket{From: from, To: to}, Mirror: true, AllowLoss: allowLoss}
 	r.SourceLost = !(&unlisted{Service: s, request: r.RepointBucket}).open(ctx)
 	out, err := s.repoint(ctx, r)
-	if err == nil {
-		err = switched()
+	if err == nil || errors.Is(err, ErrLeftBehind) {
+		err = cmp.Or(switched(), err)
 	}
 	if err != nil || len(s.volumesIn(from)) == 0 {
 		return out, err
@@ -59,7 +67,7 @@ func (m *move) acceptGap(ctx context.Context, u volumelog.Uploaded, cause error)
 		return cause
 	}
 	if err := (&volumelog.Pair{To: m.to}).CheckHistory(ctx, m.id, u); errors.Is(err, volumelog.ErrDiverged) {
-		return api.Errorf(api.CodeConflict, "%w; to continue from the mirror's history, delete the volume with --lost and restore it from the mirror", err)
+		return api.Errorf(api.CodeConflict, "%w", err).Because(reasonDiverged)
 	} else if err != nil {
 		return err
 	}
@@ -106,6 +114,35 @@ func refuseGaps(gaps, switched []string, allowLoss bool) error {
 	return api.Errorf(api.CodeConflict, "%s", text)
 }
 
+// reportDiverged returns the error for the volumes that the switch has left out, if there are any.
+func (c *coordinator) reportDiverged() error {
+	if len(c.diverged) == 0 {
+		return nil
+	}
+	outcome := ErrLeftBehind
+	if len(c.volumesIn(c.request.To)) == 0 {
+		outcome = errors.New("nothing was switched")
+	}
+	return api.Errorf(api.CodeConflict, "%w; the mirror has another history of %s, left in the old bucket:%s\n"+
+		`to keep this site's data, copy it to a new volume with "isergate volume export" and "isergate volume import"; `+
+		"only if the mirror's history is the right one, delete the volume with --lost and restore it from the mirror",
+		outcome, units.Count(len(c.diverged), "volume"), units.Lines(slices.Sorted(maps.Values(c.diverged))))
+}
+
+// keepPins protects the mirror's clones from releases of pins that it has not seen yet.
+func (m *move) keepPins(ctx context.Context) error {
+	if state := m.Catalog.State(); state.MirrorAt(m.request.To) == nil || !state.KeepsMirrorRecords() {
+		return nil
+	}
+	var current volumelog.SnapshotTable
+	if m.engine != nil {
+		for _, s := range m.engine.Snapshots() {
+			current.Snapshots = append(current.Snapshots, s.Snapshot)
+		}
+	}
+	return volumelog.KeepPins(ctx, m.to, m.id, &current)
+}
+
 // bridgeGap prepares the mirror for a volume whose uploads are paused.
 func (m *move) bridgeGap(ctx context.Context, name string) (err error) {
 	stored, err := volumelog.ListSnapshotManifests(ctx, m.to, m.id)
@@ -120,6 +157,9 @@ func (m *move) bridgeGap(ctx context.Context, name string) (err error) {
 	}
 	if len(lost) > 0 {
 		m.result.Warnings = append(m.result.Warnings, fmt.Sprintf("volume %s: the mirror lacks %s: delete what is lost, because it holds collection back", name, units.Names("snapshot", lost)))
+	}
+	if err := m.keepPins(ctx); err != nil {
+		return err
 	}
 	m.result.MissingBytes, err = m.engine.BridgeGapIn(ctx, m.to)
 	return err

@@ -269,6 +269,16 @@ var problemCases = []struct {
 		g.writeNoise(1)
 		return g, func() { g.run("mirror", "remove", "second") }
 	}},
+	{code: api.ProblemPurgeWithheld, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		g, other, url := s.plain(), newGateway(s.T).start(), "file://"+s.TempDir()
+		g.run("volume", "create", "old", "--size", "1MiB")
+		g.run("mirror", "add", "second", url)
+		g.run("mirror", "wait", "second")
+		g.run("volume", "delete", "old", "--purge")
+		other.run("volume", "restore", "--from", url, "--volume", "old", "--force")
+		g.run("mirror", "set", "second", "--delete-after", "0")
+		return g, func() { other.run("volume", "delete", "old", "--purge") }
+	}},
 	{code: api.ProblemMirrorBehind, cause: func(s scene) (*gatewayProcess, func()) {
 		g, dir := s.plain(), s.TempDir()+"/mirror"
 		move := func(from, to string) {

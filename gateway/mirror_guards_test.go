@@ -1,0 +1,143 @@
+package gateway
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// linkTo returns another way to a bucket, with its own URL.
+func linkTo(t *testing.T, b objectstore.Bucket) *siteLink {
+	l := &siteLink{Bucket: b, url: "file://" + t.TempDir()}
+	dir, err := objectstore.Open(t.Context(), l.url, objectstore.Options{}) // a restore looks for the directory
+	noError(t, err)
+	noError(t, dir.Close())
+	distantBuckets.Store(l.url, &distant{Bucket: l})
+	t.Cleanup(func() { distantBuckets.Delete(l.url) })
+	return l
+}
+
+// mirrorAndStranger returns a site with volumes v0 and v1 that hold 'a', an unrelated site, and the
+// link of each to the first one's mirror.
+func mirrorAndStranger(t *testing.T) (site, stranger *simSite, own, foreign *siteLink) {
+	site, stranger = newSimSite(t, objectstore.NewMem()), newSimSite(t, objectstore.NewMem())
+	for _, s := range []*simSite{site, stranger} {
+		noError(t, catalog.SetLevel(s.catalog, 5))
+	}
+	own = linkTo(t, objectstore.NewMem())
+	for _, name := range []string{"v0", "v1"} {
+		createVolume(t, site.Node, api.CreateVolume{Name: name, SizeBytes: 1 << 20, BlockSize: 4096, Encrypt: true})
+		site.write(name, 'a')
+	}
+	noError(t, errorOf(site.CreateSnapshot(t.Context(), "v0", api.CreateSnapshot{Name: "s"})))
+	noError(t, errorOf(site.AddMirror(t.Context(), api.AddMirror{Name: "far", URL: own.url, ChangeMirror: api.ChangeMirror{DeleteAfterSeconds: new(60.0)}})))
+	noError(t, errorOf(site.WaitMirror(t.Context(), "far", api.WaitMirror{})))
+	return site, stranger, own, linkTo(t, own.Bucket)
+}
+
+func TestMirrorOfARunningSiteIsGuarded(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		_, stranger, own, foreign := mirrorAndStranger(t)
+		ctx, restore, add := t.Context(), api.RestoreVolume{From: foreign.url, Volume: "v0"}, api.AddMirror{Name: "m", URL: foreign.url}
+		createVolume(t, stranger.Node, api.CreateVolume{Name: "own", SizeBytes: 1 << 20, BlockSize: 4096, Target: iqn})
+		noError(t, errorOf(stranger.MapLUN(ctx, iqn, api.MapLUN{Volume: "v0@s", From: foreign.url})))
+		if time.Sleep(time.Minute); foreign.changes.Load() > 0 {
+			t.Errorf("a drill has made %d changes in the mirror", foreign.changes.Load())
+		}
+		wantCode(t, errorOf(stranger.RestoreVolume(ctx, restore)), api.CodeConflict, "still running")
+		wantCode(t, errorOf(stranger.AddMirror(ctx, add)), api.CodeConflict, "a running site")
+		add.Force = true
+		noError(t, errorOf(stranger.AddMirror(ctx, add)))
+		noError(t, stranger.RemoveMirror(ctx, "m"))
+		time.Sleep(time.Minute)
+
+		own.fault.Store(new(func(string) error { return objectstore.ErrTransient })) // the site is lost
+		noError(t, errorOf(stranger.RestoreVolume(ctx, restore)))
+		stranger.holds("v0", 'a')
+		began := time.Now()
+		noError(t, errorOf(stranger.RestoreVolume(ctx, api.RestoreVolume{From: foreign.url, Volume: "v1"})))
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("the second restore has waited for a heartbeat too: %s of simulated time", took)
+		}
+	})
+}
+
+func TestSwitchLeavesOnlyADivergedVolumeBehind(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, stranger, own, foreign := mirrorAndStranger(t)
+		ctx := t.Context()
+		noError(t, errorOf(stranger.RestoreVolume(ctx, api.RestoreVolume{From: foreign.url, Volume: "v1", Force: true})))
+		stranger.write("v1", 'x')
+		if time.Sleep(70 * time.Second); problemOf(t, site.Node, api.ProblemMirrorDiverged) == nil {
+			t.Error("the divergence of an idle volume is not reported")
+		}
+		for range 2 {
+			wantCode(t, errorOf(site.SwitchToMirror(ctx, "far", api.SwitchToMirror{})), api.CodeConflict, "the other volumes were switched")
+		}
+		if v0, v1 := site.named("v0").Entry().Bucket, site.named("v1").Entry().Bucket; v0 != own.url || v1 != site.link.url {
+			t.Errorf("v0 is in %s, and v1 in %s", v0, v1)
+		}
+		site.holds("v1", 'a')
+		stranger.write("v1", 'y')
+		noError(t, stranger.Drain(ctx))
+		if p := problemOf(t, site.Node, api.ProblemWeakPolicy); p == nil || !strings.Contains(p.Summary, "one copy") {
+			t.Errorf("notice: %+v", p)
+		}
+	})
+}
+
+func TestRestoreFromTheMirrorWithholdsThePurge(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, stranger, own, foreign := mirrorAndStranger(t)
+		ctx := t.Context()
+		noError(t, errorOf(site.CloneVolume(ctx, "v0", api.CloneVolume{Name: "c"})))
+		noError(t, errorOf(site.WaitMirror(ctx, "far", api.WaitMirror{})))
+		for _, name := range []string{"c", "v0", "v1"} {
+			noError(t, site.DeleteVolume(ctx, name, api.DeleteVolume{Purge: true}))
+		}
+		noError(t, errorOf(site.RestoreVolume(ctx, api.RestoreVolume{From: own.url, Volume: "c"})))
+		noError(t, errorOf(stranger.RestoreVolume(ctx, api.RestoreVolume{From: foreign.url, Volume: "v1", Force: true})))
+		time.Sleep(3 * time.Minute)
+		site.holds("c", 'a')
+		stranger.holds("v1", 'a')
+		if p := problemOf(t, site.Node, api.ProblemPurgeWithheld); p == nil || !strings.Contains(p.Summary, "1 purged volume") {
+			t.Errorf("notice: %+v", p)
+		}
+	})
+}
+
+func TestFormerSiteMakesNoClaimOfItsMirror(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, _, own, _ := mirrorAndStranger(t)
+		ctx := t.Context()
+		noError(t, errorOf(site.PublishSite(ctx, api.PublishSite{})))
+		noError(t, errorOf(site.HandOverSite(ctx, api.HandOverSite{})))
+		time.Sleep(5 * time.Second)
+		own.changes.Store(0)
+		time.Sleep(time.Minute)
+		if all, err := site.Mirrors(ctx); err != nil || all[0].State != api.MirrorInactive || own.changes.Load() > 0 {
+			t.Errorf("%+v, %v, after %d changes", all, err, own.changes.Load())
+		}
+		wantCode(t, errorOf(site.WaitMirror(ctx, "far", api.WaitMirror{})), api.CodeConflict, "standby")
+		site.promote()
+		site.write("v0", 'b')
+		noError(t, errorOf(site.WaitMirror(ctx, "far", api.WaitMirror{TimeoutSeconds: 60})))
+	})
+}
+
+func TestRepointClearsTheMarkOfAnUnfinishedCopy(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, stranger, own, foreign := mirrorAndStranger(t)
+		ctx, id := t.Context(), site.named("v0").ID.String()
+		noError(t, site.RemoveMirror(ctx, "far"))
+		noError(t, own.Delete(ctx, "complete/"+id))
+		noError(t, own.PutIfAbsent(ctx, "incomplete/"+id+".mirror", []byte("in progress")))
+		noError(t, errorOf(site.RepointBucket(ctx, api.RepointBucket{From: site.link.url, To: own.url})))
+		noError(t, errorOf(stranger.RestoreVolume(ctx, api.RestoreVolume{From: foreign.url, Volume: "v0"})))
+		stranger.holds("v0", 'a')
+	})
+}
