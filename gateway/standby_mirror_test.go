@@ -367,7 +367,7 @@ func TestMirroringResumesAfterAPromotionInAMirror(t *testing.T) {
 					t.Errorf("the standby: %+v", s)
 				}
 				for _, name := range all {
-					noError(t, errorOf(third.RestoreVolume(ctx, api.RestoreVolume{From: third.link.url, Volume: name})))
+					noError(t, errorOf(third.RestoreVolume(ctx, api.RestoreVolume{From: third.link.url, Volume: name, Force: true})))
 					third.holds(name, 'a')
 				}
 			})

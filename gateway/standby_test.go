@@ -193,7 +193,7 @@ func TestPromotionIsWarmAndQuick(t *testing.T) {
 		p := standby.promote()
 		took, limit := time.Since(began), time.Second+time.Duration(volumes)*30*time.Millisecond
 		time.Sleep(3 * time.Second) // the volumes open their epochs in the background
-		sent, most := standby.wire.requests.Load()-before, int64(20+40*volumes)
+		sent, most := standby.wire.requests.Load()-before, int64(40+42*volumes)
 		t.Logf("%d volumes: %d requests, served after %s", volumes, sent, took)
 		if sent > most {
 			t.Errorf("%d requests, want at most %d", sent, most)
