@@ -76,7 +76,7 @@ func TestFileVersionFollowsLevel(t *testing.T) {
 			t.Fatalf("level %d: %.20q, %v", level, text, err)
 		}
 		got, err := Decode(text)
-		if err != nil || !got.Finalized() || got.UpgradePending() != (level < meta.LevelFormat4) {
+		if err != nil || !got.Finalized() || got.UpgradePending() != (level < meta.SupportedLevel()) {
 			t.Errorf("level %d was read as %d, pending: %v, %v", level, got.Level, got.UpgradePending(), err)
 		}
 	}
