@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/isergate/isergate/internal/replay"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -18,7 +19,8 @@ import (
 // store is the bucket. It checks every PUT and DELETE that is sent, and delivers some of them late.
 type store struct {
 	*objectstore.Mem
-	w *world
+	w    *world
+	seed uint64
 
 	mu       sync.Mutex // guards the rest, and the links' fields
 	rng      *rand.Rand
@@ -31,7 +33,7 @@ type store struct {
 }
 
 func (w *world) newStore(rng *rand.Rand) *store {
-	return &store{Mem: objectstore.NewMem(), w: w, rng: rng, deleted: map[string]bool{}, salts: map[string]uint32{}}
+	return &store{Mem: objectstore.NewMem(), w: w, seed: rng.Uint64(), rng: rng, deleted: map[string]bool{}, salts: map[string]uint32{}}
 }
 
 // link is one process's connection to the store.
@@ -61,16 +63,22 @@ func (l *link) cut() {
 	l.dead = true
 }
 
-func (s *store) fault(percent int) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return !s.reliable && s.rng.IntN(100) < percent
+// draw hashes a request and its time, so the order of other requests does not change the result.
+func (l *link) draw(request ...any) uint64 {
+	return replay.Draw(l.seed, l.name, time.Now().UnixNano(), request)
+}
+
+func (l *link) fault(percent uint64, request ...any) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.reliable && l.draw(request...)%100 < percent
 }
 
 // travel delays a request, and sometimes fails it.
-func (l *link) travel(ctx context.Context, verb, key string) error {
+func (l *link) travel(ctx context.Context, verb, key string, detail ...any) error {
+	what := []any{key, detail}
 	limit := 10 * time.Millisecond
-	if l.fault(1) {
+	if l.fault(1, "slow", verb, what) {
 		limit = time.Second
 	}
 	l.mu.Lock()
@@ -79,12 +87,12 @@ func (l *link) travel(ctx context.Context, verb, key string) error {
 			l.stallUntil = time.Now().Add(l.stall)
 		}
 	}
-	delay, dead := max(0, time.Until(l.stallUntil))+time.Duration(1+l.rng.Int64N(int64(limit))), l.dead || time.Now().Before(l.outage)
+	delay, dead := max(0, time.Until(l.stallUntil))+time.Duration(1+l.draw("delay", verb, what)%uint64(limit)), l.dead || time.Now().Before(l.outage)
 	l.mu.Unlock()
 	if err := backoff.Sleep(ctx, delay); err != nil {
 		return err
 	}
-	if dead || l.fault(1) {
+	if dead || l.fault(1, "refused", verb, what) {
 		return objectstore.ErrTransient
 	}
 	return nil
@@ -95,8 +103,8 @@ func (l *link) mutate(ctx context.Context, verb string, what any, apply func() e
 	if l.store == l.w.mirror {
 		apply = l.w.checkedInMirror(verb, what, apply)
 	}
-	err := l.travel(ctx, verb, "")
-	if err != nil && !l.down() || l.fault(8) {
+	err := l.travel(ctx, verb, "", what)
+	if err != nil && !l.down() || l.fault(8, "late", verb, what) {
 		l.mu.Lock()
 		l.late = append(l.late, func() {
 			l.w.tracef("  late %s %v: %v", verb, what, apply())
@@ -107,7 +115,7 @@ func (l *link) mutate(ctx context.Context, verb string, what any, apply func() e
 	if err == nil {
 		err = apply()
 		l.w.tracef("  %s %s %v: %v", l.name, verb, what, err)
-		if !l.fault(2) {
+		if !l.fault(2, "unanswered", verb, what) {
 			return err
 		}
 	}
@@ -244,7 +252,7 @@ func (l *link) Delete(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
 		l.checkDelete(key)
 	}
-	if len(keys) > 1 && l.fault(3) { // a failed batch may delete any subset
+	if len(keys) > 1 && l.fault(3, "partial", keys) { // a failed batch may delete any subset
 		_ = l.Delete(ctx, keys[len(keys)/2:]...)
 		return objectstore.ErrUnknown
 	}

@@ -22,8 +22,8 @@
 // Most seeds start at the newest format level. The others upgrade from level 2 or 3 as they run.
 //
 // ISERGATE_SEEDS=N or FIRST-LAST selects the seeds, and ISERGATE_SEED=N runs one and prints its
-// trace. A seed fixes the configuration and the random choices, but not goroutine scheduling or
-// retry jitter, so a failure may need -count to recur. A failing seed saves its trace to a file.
+// trace. A seed fixes the configuration, identities, faults and retry jitter; .ci/replay also fixes
+// goroutine scheduling. A failing seed saves its trace to a file.
 //
 // TestYear and the tests of costs use the same engines with larger volumes, and a bucket that counts
 // and has no faults. ISERGATE_LONG=1 selects the whole year.

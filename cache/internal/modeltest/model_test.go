@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/isergate/isergate/internal/replay"
 )
 
 const defaultSeeds = 60
@@ -41,11 +43,14 @@ func TestCollection(t *testing.T) {
 func (c campaign) run(t *testing.T) {
 	// One thread is faster in simulated time, and repeats a seed more closely.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	if os.Getenv("GOGC") == "" {
+		defer debug.SetGCPercent(debug.SetGCPercent(400))
+	}
 	first, last := seeds(t)
 	counts := map[string]int{}
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			replay.Seed(t, seed)
 			synctest.Test(t, func(t *testing.T) { c.play(newWorld(t, seed, c.oldestLevel, counts)) })
 		})
 	}

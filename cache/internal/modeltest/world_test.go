@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/replay"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -140,11 +141,10 @@ func (w *world) Write(line []byte) (int, error) {
 var padding = regexp.MustCompile(`volumes/|-0000-0000-0000-0{12}|\b0{6,15}|time=\S+ `)
 
 func (w *world) saveTrace(seed uint64) {
+	replay.Save(w.t, w.traceText)
 	if !w.t.Failed() && os.Getenv("ISERGATE_SEED") == "" {
 		return
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	out := w.t.Output()
 	if w.t.Failed() {
 		if f, err := os.CreateTemp("", fmt.Sprintf("isergate-model-%d-", seed)); err == nil {
@@ -153,9 +153,17 @@ func (w *world) saveTrace(seed uint64) {
 			out = f
 		}
 	}
+	fmt.Fprint(out, w.traceText())
+}
+
+func (w *world) traceText() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	out := new(strings.Builder)
 	for _, l := range w.trace {
 		fmt.Fprintf(out, "%.3f %s\n", l.at.Seconds(), padding.ReplaceAllString(fmt.Sprintf(l.format, l.args...), ""))
 	}
+	return out.String()
 }
 
 func (w *world) errorf(format string, args ...any) {
