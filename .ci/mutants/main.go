@@ -31,8 +31,11 @@ type mutant struct {
 	name     string // what is broken
 	file     string // relative to the root of the module
 	from, to string // from occurs exactly once in the file
+	also     []edit // further changes, where several guards overlap
 	test     test
 }
+
+type edit struct{ file, from, to string }
 
 // test is a run of go test.
 type test struct {
@@ -151,34 +154,43 @@ func runTest(ctx context.Context, t test, overlay string) (o outcome, err error)
 	return o, nil
 }
 
-// apply returns the changed file.
-func (m *mutant) apply(root string) ([]byte, error) {
-	path := filepath.Join(root, m.file)
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
+// apply returns the changed files by path.
+func (m *mutant) apply(root string) (map[string][]byte, error) {
+	files := map[string][]byte{}
+	for _, e := range append([]edit{{m.file, m.from, m.to}}, m.also...) {
+		path := filepath.Join(root, e.file)
+		if files[path] == nil {
+			var err error
+			if files[path], err = os.ReadFile(path); err != nil {
+				return nil, err
+			}
+		}
+		if n := bytes.Count(files[path], []byte(e.from)); n != 1 {
+			return nil, fmt.Errorf("%s: the text to change occurs %d times, not once: %q", e.file, n, e.from)
+		}
+		files[path] = bytes.Replace(files[path], []byte(e.from), []byte(e.to), 1)
+		if _, err := parser.ParseFile(token.NewFileSet(), path, files[path], parser.SkipObjectResolution); err != nil {
+			return nil, err
+		}
 	}
-	if n := bytes.Count(b, []byte(m.from)); n != 1 {
-		return nil, fmt.Errorf("%s: the text to change occurs %d times, not once: %q", m.file, n, m.from)
-	}
-	b = bytes.Replace(b, []byte(m.from), []byte(m.to), 1)
-	if _, err := parser.ParseFile(token.NewFileSet(), path, b, parser.SkipObjectResolution); err != nil {
-		return nil, err
-	}
-	return b, nil
+	return files, nil
 }
 
-// overlay writes the changed file, and what tells the compiler about it, to dir.
+// overlay writes the changed files, and what tells the compiler about them, to dir.
 func (m *mutant) overlay(root, dir string) (string, error) {
-	b, err := m.apply(root)
+	files, err := m.apply(root)
 	if err != nil {
 		return "", err
 	}
-	changed := filepath.Join(dir, "changed.go")
-	if err := os.WriteFile(changed, b, 0o600); err != nil {
-		return "", err
+	replace := map[string]string{}
+	for path, b := range files {
+		changed := filepath.Join(dir, fmt.Sprintf("changed%d.go", len(replace)))
+		if err := os.WriteFile(changed, b, 0o600); err != nil {
+			return "", err
+		}
+		replace[path] = changed
 	}
-	j, err := json.Marshal(map[string]map[string]string{"Replace": {filepath.Join(root, m.file): changed}})
+	j, err := json.Marshal(map[string]map[string]string{"Replace": replace})
 	if err != nil {
 		return "", err
 	}
