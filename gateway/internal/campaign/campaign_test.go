@@ -1,5 +1,7 @@
 // Package campaign runs seeded sequences of operator actions and accidents against gateways that run
 // as child processes. It uses only what an operator has: the admin API, iSCSI and the file system.
+// It covers what the simulation in package gateway lacks: kill -9, full and tampered file systems,
+// offline commands and missing keys. Its other commands build the states that those faults strike.
 //
 // After every action each site must serve the right data, or refuse or report a loss with the cause.
 // A refusal or loss that no earlier action explains is a failure too. A sequence ends by restoring
@@ -61,23 +63,6 @@ func TestOperatorActions(t *testing.T) {
 			t.Errorf("no sequence ran the action %q", a.name)
 		}
 	}
-}
-
-// A cluster whose volume another site has restored must say so, not wait for a member to take over.
-func TestClusterLearnsOfRestoreElsewhere(t *testing.T) {
-	if testing.Short() {
-		t.Skip("forming a cluster takes seconds")
-	}
-	t.Parallel()
-	q := newSequence(t, 0, newTally(t, "restore away from a cluster"))
-	home := q.newBucket()
-	old := q.newSite("A", 3, home)
-	old.create()
-	q.newSite("B", 1, home).restore(home)
-	old.write(1)
-	old.barrier()
-	old.wantEvent("volume_fenced", "has restored it")
-	old.restore(home)
 }
 
 // subtests returns a function that starts subtests, more at a time than -parallel would allow.

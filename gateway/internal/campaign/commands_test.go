@@ -56,28 +56,8 @@ func (s *site) run(what string, c command) {
 	}
 }
 
-// try is run for a command on the main volume, and reports whether it succeeded. A former owner
-// may refuse the command, but must answer.
-func (s *site) try(what string, c command) bool {
-	s.Helper()
-	if s.owns() {
-		s.run(what, c)
-		return true
-	}
-	s.note("former owner: " + what)
-	err := s.ask(c)
-	if err != nil {
-		s.note("outcome: a former owner refuses a command", err)
-	}
-	return err == nil
-}
-
-// takesCommands reports whether the outcome of a command on the main volume can be predicted: the
-// site's files are intact, or another site has the volume.
-func (s *site) takesCommands() bool { return s.sound() || s.holds && !s.owns() }
-
 func (s *site) changePolicy() bool {
-	if !s.takesCommands() {
+	if !s.sound() {
 		return false
 	}
 	ack := pick(s.sequence, "memory", "local", "object", "object")
@@ -92,15 +72,12 @@ func (s *site) changePolicy() bool {
 }
 
 func (s *site) setPolicy(r api.ChangeVolume) {
-	if s.owns() {
-		s.bucket.policies = append(s.bucket.policies, *r.Ack)
-	}
-	if s.try("change policy", func(ctx context.Context) error {
+	s.bucket.policies = append(s.bucket.policies, *r.Ack)
+	s.run("change policy", func(ctx context.Context) error {
 		_, err := s.admin().ChangeVolume(ctx, volumeName, r)
 		return err
-	}) {
-		s.ack = *r.Ack
-	}
+	})
+	s.ack = *r.Ack
 }
 
 // collectCommand runs a full cycle without a grace period, which uploads the backlog first.
@@ -112,46 +89,26 @@ func (s *site) collectCommand(volume string) command {
 }
 
 func (s *site) collect() bool {
-	if !s.takesCommands() {
+	if !s.sound() {
 		return false
 	}
-	if s.try("collect", s.collectCommand(volumeName)); s.owns() {
-		s.barrier()
-	}
+	s.run("collect", s.collectCommand(volumeName))
+	s.barrier()
 	return true
 }
 
-func (s *site) verify() bool {
-	if !s.takesCommands() {
-		return false
-	}
-	var found api.Verification
-	ok := s.try("verify", func(ctx context.Context) (err error) {
-		found, err = s.admin().VerifyVolume(ctx, volumeName)
+func (s *site) verify() {
+	s.run("verify", func(ctx context.Context) error {
+		found, err := s.admin().VerifyVolume(ctx, volumeName)
+		if len(found.Damaged)+len(found.DamagedSnapshots) > 0 {
+			s.Fatalf("site %s finds damage without an accident: %+v", s.name, found)
+		}
 		return err
 	})
-	if s.owns() && len(found.Damaged)+len(found.DamagedSnapshots) > 0 {
-		s.Fatalf("site %s finds damage without an accident: %+v", s.name, found)
-	}
-	if ok && !s.owns() {
-		s.Fatalf("verify at site %s does not find the newer owner", s.name)
-	}
-	return true
 }
 
-func (s *site) repair() bool {
-	if !s.takesCommands() {
-		return false
-	}
-	s.try("repair", func(ctx context.Context) error {
-		_, err := s.admin().RepairVolume(ctx, volumeName)
-		return err
-	})
-	return true
-}
-
-// splitBrain restores the volume at the other site. This site is not told, and goes on as if it
-// owned the volume. The new owner must notice nothing of that, even after a restart.
+// splitBrain restores the volume at the other site. This site is not told, and rotates a key
+// that the other lacks. The new owner must notice nothing of that, even after a restart.
 func (s *site) splitBrain() bool {
 	o := s.other()
 	if !s.sound() || o.holds {
@@ -166,18 +123,11 @@ func (s *site) splitBrain() bool {
 		neighbour = s.neighbour()
 	}
 	o.restore(s.bucket)
-	for range 2 {
-		pick(s.sequence, (*site).rotateKey, (*site).takeSnapshot, (*site).deleteSnapshot, (*site).collect, (*site).changePolicy)(o)
-		o.write(1)
+	if s.rng.IntN(2) == 0 {
+		o.rotateKey()
 	}
-	// Most commands reveal the new owner, after which the others do little. So any may come first.
-	commands := []func(*site) bool{
-		(*site).rotateKey, (*site).rotateKey, (*site).collect, (*site).takeSnapshot, (*site).deleteSnapshot, (*site).rollBackToSnapshot,
-		(*site).clone, (*site).repair, (*site).verify, (*site).changePolicy, (*site).purge,
-	}
-	for _, i := range s.rng.Perm(len(commands))[:5] {
-		commands[i](s)
-	}
+	o.write(1)
+	s.rotateKey()
 	if neighbour != nil { // the records of the fenced volume can never be uploaded
 		s.note("former owner: flood the neighbour")
 		s.must(s.flood(neighbour, moreThanJournal))
@@ -188,7 +138,9 @@ func (s *site) splitBrain() bool {
 		o.start()
 	}
 	o.check()
-	o.verify()
+	if o.sound() {
+		o.verify()
+	}
 	o.readSnapshots()
 	return true
 }

@@ -64,17 +64,21 @@ func (s *site) archiveKeys() {
 
 // rotateKey follows the manual, and retires the old keys. No other site gets a former owner's new key.
 func (s *site) rotateKey() bool {
-	if !s.encrypted || !s.takesCommands() {
+	if !s.encrypted || !s.holds || s.owns() && !s.sound() {
 		return false
 	}
 	fresh := s.newKey()
 	s.setKeys(fresh.with(s.keys))
 	s.archiveKeys()
 	var status api.Keys
-	if !s.try("rotate the master key", func(ctx context.Context) (err error) {
+	rotate := func(ctx context.Context) (err error) {
 		status, err = s.admin().RotateKeys(ctx)
 		return err
-	}) {
+	}
+	if s.owns() {
+		s.run("rotate the master key", rotate)
+	} else if err := s.ask(rotate); err != nil {
+		s.note("outcome: a former owner refuses a rotation", err)
 		return true
 	}
 	for _, v := range status.Volumes {

@@ -88,12 +88,11 @@ func (s *site) clone() bool {
 		ack = "quorum"
 	}
 	var created api.Volume
-	if s.try("clone", func(ctx context.Context) (err error) {
+	s.run("clone", func(ctx context.Context) (err error) {
 		created, err = s.admin().CloneVolume(ctx, volumeName, api.CloneVolume{Snapshot: snapshot, Name: v.name, Ack: ack})
 		return err
-	}) {
-		s.register(v, created) // also a former owner's clone must last
-	}
+	})
+	s.register(v, created)
 	return true
 }
 

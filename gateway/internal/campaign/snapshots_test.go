@@ -23,12 +23,12 @@ func (s *site) newSnapshot() (string, command) {
 }
 
 func (s *site) takeSnapshot() bool {
-	if !s.takesCommands() {
+	if !s.sound() {
 		return false
 	}
-	if name, create := s.newSnapshot(); s.try("snapshot create", create) {
-		s.snapshots = append(s.snapshots, name)
-	}
+	name, create := s.newSnapshot()
+	s.run("snapshot create", create)
+	s.snapshots = append(s.snapshots, name)
 	return true
 }
 
@@ -43,17 +43,14 @@ func (s *site) trySnapshot() {
 }
 
 func (s *site) deleteSnapshot() bool {
-	if !s.takesCommands() || len(s.snapshots) == 0 {
+	if !s.sound() || len(s.snapshots) == 0 {
 		return false
 	}
 	i := s.rng.IntN(len(s.snapshots))
 	name := s.snapshots[i]
-	if s.owns() {
-		s.bucket.snapshots[name] = possible
-	}
-	if s.try("snapshot delete", func(ctx context.Context) error { return s.admin().DeleteSnapshot(ctx, volumeName, name) }) {
-		s.snapshots = slices.Delete(s.snapshots, i, i+1)
-	}
+	s.bucket.snapshots[name] = possible
+	s.run("snapshot delete", func(ctx context.Context) error { return s.admin().DeleteSnapshot(ctx, volumeName, name) })
+	s.snapshots = slices.Delete(s.snapshots, i, i+1)
 	return true
 }
 
@@ -63,7 +60,7 @@ func (s *site) someSnapshot() (name string, ok bool) {
 		s.takeSnapshot()
 		s.write(2)
 	}
-	if !s.takesCommands() || len(s.snapshots) == 0 {
+	if !s.sound() || len(s.snapshots) == 0 {
 		return "", false
 	}
 	return pick(s.sequence, s.snapshots...), true
@@ -75,26 +72,19 @@ func (s *site) rollBackToSnapshot() bool {
 		return false
 	}
 	s.unmapAt(0)
-	ok = s.try("roll back to a snapshot", func(ctx context.Context) error {
+	s.run("roll back to a snapshot", func(ctx context.Context) error {
 		_, err := s.admin().RollbackVolume(ctx, volumeName, api.RollbackVolume{Snapshot: name})
 		return err
 	})
 	s.mapLUN()
-	if !ok {
-		s.unsure = s.snapshotContent[name]
-		return true
-	}
 	s.content = s.snapshotContent[name]
-	if s.owns() {
-		s.barrier()
-	}
-	return true
+	return s.barrier()
 }
 
 // readSnapshots maps each snapshot and compares its content.
-func (s *site) readSnapshots() bool {
-	if !s.sound() || len(s.snapshots) == 0 {
-		return false
+func (s *site) readSnapshots() {
+	if !s.sound() {
+		return
 	}
 	for _, name := range s.snapshots {
 		s.run("read a snapshot", func(ctx context.Context) error {
@@ -113,7 +103,6 @@ func (s *site) readSnapshots() bool {
 		}
 		s.unmapAt(number)
 	}
-	return true
 }
 
 // listSnapshots returns the names of the snapshots, oldest first.
