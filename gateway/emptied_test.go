@@ -29,7 +29,7 @@ func TestEmptiedBucketIsNoticed(t *testing.T) {
 					noError(t, errorOf(site.AddMirror(ctx, api.AddMirror{Name: "far", URL: newSimSite(t, objectstore.NewMem()).link.url})))
 				}
 				time.Sleep(time.Minute)
-				site.cfg.Scrub.Disabled = false
+				site.node.cfg.Scrub.Disabled = false
 				site.restart() // drops what is cached in memory
 				time.Sleep(time.Minute)
 				objects, err := bucket.List(ctx, "", "", 1000)

@@ -10,17 +10,6 @@ import (
 	"github.com/isergate/isergate/objectstore"
 )
 
-// linkTo returns another way to a bucket, with its own URL.
-func linkTo(t *testing.T, b objectstore.Bucket) *siteLink {
-	l := &siteLink{Bucket: b, url: "file://" + t.TempDir()}
-	dir, err := objectstore.Open(t.Context(), l.url, objectstore.Options{}) // a restore looks for the directory
-	noError(t, err)
-	noError(t, dir.Close())
-	distantBuckets.Store(l.url, &distant{Bucket: l})
-	t.Cleanup(func() { distantBuckets.Delete(l.url) })
-	return l
-}
-
 // mirrorAndStranger returns a site with volumes v0 and v1 that hold 'a', an unrelated site, and the
 // link of each to the first one's mirror.
 func mirrorAndStranger(t *testing.T) (site, stranger *simSite, own, foreign *siteLink) {
@@ -55,7 +44,7 @@ func TestMirrorOfARunningSiteIsGuarded(t *testing.T) {
 		noError(t, stranger.RemoveMirror(ctx, "m"))
 		time.Sleep(time.Minute)
 
-		own.fault.Store(new(func(string) error { return objectstore.ErrTransient })) // the site is lost
+		own.beforePut(func(string) error { return objectstore.ErrTransient }) // the site is lost
 		noError(t, errorOf(stranger.RestoreVolume(ctx, restore)))
 		stranger.holds("v0", 'a')
 		began := time.Now()

@@ -22,17 +22,13 @@ import (
 type mirroredSite struct {
 	*simSite
 	toMirror *siteLink
-	mirror   *distant
 	names    []string
 }
 
 // newMirroredSite has encrypted volumes that hold 'a'. Every second one is a clone of v0 or of a clone.
 func newMirroredSite(t *testing.T, volumes int) *mirroredSite {
 	s := &mirroredSite{simSite: newSimSite(t, objectstore.NewMem())}
-	s.toMirror = &siteLink{Bucket: objectstore.NewMem(), url: "file://" + t.TempDir()}
-	s.mirror = &distant{Bucket: s.toMirror}
-	distantBuckets.Store(s.toMirror.url, s.mirror)
-	t.Cleanup(func() { distantBuckets.Delete(s.toMirror.url) })
+	s.toMirror = linkTo(t, objectstore.NewMem())
 	for i := range volumes {
 		name := fmt.Sprint("v", i)
 		if i%2 == 1 {
@@ -75,12 +71,12 @@ func (s *simSite) emptyBucket() {
 // switchAll returns the simulated time of a switch, and its requests to the mirror.
 func (s *mirroredSite) switchAll(r api.SwitchToMirror) (time.Duration, int64) {
 	s.t.Helper()
-	began, before := time.Now(), s.mirror.requests.Load()
+	began, before := time.Now(), s.toMirror.requests.Load()
 	done, err := s.SwitchToMirror(s.t.Context(), "second", r)
 	if err != nil || len(done.Volumes) != len(s.names) {
 		s.t.Fatalf("switched %d of %d volumes: %v", len(done.Volumes), len(s.names), err)
 	}
-	took, sent := time.Since(began), s.mirror.requests.Load()-before
+	took, sent := time.Since(began), s.toMirror.requests.Load()-before
 	s.t.Logf("%d volumes: %s, %d requests", len(s.names), took, sent)
 	return took, sent
 }
@@ -213,7 +209,7 @@ func TestSwitchOrdersClonesByAncestry(t *testing.T) {
 				if bucket == "lost" {
 					s.loseBucket()
 				}
-				s.toMirror.fault.Store(nil)
+				s.toMirror.heal()
 				s.switchAll(api.SwitchToMirror{AllowLoss: bucket == "lost"})
 				s.wantInMirror("")
 			})
@@ -232,7 +228,7 @@ func TestSwitchNamesAVolumeWhoseKeyIsLost(t *testing.T) {
 		s.loseBucket()
 		s.write("late", 'b')
 		s.restart()
-		s.toMirror.fault.Store(nil)
+		s.toMirror.heal()
 
 		for _, allowLoss := range []bool{false, true} {
 			_, err := s.SwitchToMirror(ctx, "second", api.SwitchToMirror{AllowLoss: allowLoss})

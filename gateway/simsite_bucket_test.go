@@ -14,11 +14,15 @@ import (
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
+// roundTrip is the longest latency of a bucket.
+const roundTrip = 30 * time.Millisecond
+
 // simBucket is a bucket that all sites reach under one URL.
 type simBucket struct {
 	w         *simWorld
 	name, url string
 	store     objectstore.Bucket
+	onlyLink  *simLink   // if set, all sites share it
 	mu        sync.Mutex // makes a backup or a rollback atomic for the sites
 }
 
@@ -93,6 +97,9 @@ type linkFaults struct {
 }
 
 func (s *worldSite) link(b *simBucket) *simLink {
+	if b.onlyLink != nil {
+		return b.onlyLink
+	}
 	l, _ := s.links.LoadOrStore(b, &simLink{bucket: b})
 	return l.(*simLink)
 }

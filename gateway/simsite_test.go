@@ -31,6 +31,7 @@ type simWorld struct {
 	net     *simNetwork
 	sites   []*worldSite
 	buckets sync.Map // *simBucket by URL
+	aliases int      // buckets that linkTo has made
 
 	// onAPI sees each request that a node has answered on its API socket.
 	onAPI func(n *simNode, method, path string, status int)

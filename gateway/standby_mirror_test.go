@@ -17,9 +17,7 @@ import (
 // and a standby that follows the mirror.
 func mirroredPair(t *testing.T) (active *simSite, toMirror *siteLink, standby *simSite) {
 	active, standby = newSimSite(t, objectstore.NewMem()), newSimSite(t, objectstore.NewMem())
-	toMirror = &siteLink{Bucket: standby.link.Bucket, url: "file://" + t.TempDir()}
-	distantBuckets.Store(toMirror.url, &distant{Bucket: toMirror})
-	t.Cleanup(func() { distantBuckets.Delete(toMirror.url) })
+	toMirror = linkTo(t, standby.link.Bucket)
 	for _, name := range []string{"v0", "v1"} {
 		createVolume(t, active.Node, api.CreateVolume{Name: name, SizeBytes: 1 << 20, BlockSize: 4096, Target: iqn, Encrypt: true})
 		active.write(name, 'a')
@@ -33,12 +31,12 @@ func mirroredPair(t *testing.T) (active *simSite, toMirror *siteLink, standby *s
 
 // delayVolumes keeps the volumes' objects from a bucket, but not the site records.
 func (l *siteLink) delayVolumes() {
-	l.fault.Store(new(func(key string) error {
+	l.beforePut(func(key string) error {
 		if strings.HasPrefix(key, "volumes/") {
 			return objectstore.ErrTransient
 		}
 		return nil
-	}))
+	})
 }
 
 func TestPromotionInAMirrorDiverges(t *testing.T) {
@@ -56,7 +54,7 @@ func TestPromotionInAMirrorDiverges(t *testing.T) {
 			t.Fatalf("%+v, %v", p, err)
 		}
 		second.write("v1", 'y')
-		toMirror.fault.Store(nil)
+		toMirror.heal()
 		time.Sleep(3 * time.Minute)
 		first.holds("v1", 'x')
 		if p := problemOf(t, first.Node, api.ProblemSiteTakenOver); p == nil || p.Bucket != toMirror.url || second.status().TakenOverIn != "" {
@@ -90,7 +88,7 @@ func TestHandoverThroughAMirror(t *testing.T) {
 		first.write("v0", 'b')
 		wantCode(t, errorOf(first.HandOverSite(ctx, handover)), api.CodeTimeout, "nothing was handed over")
 		first.write("v1", 'c')
-		time.AfterFunc(10*time.Second, func() { toMirror.fault.Store(nil) })
+		time.AfterFunc(10*time.Second, func() { toMirror.heal() })
 		noError(t, errorOf(first.HandOverSite(ctx, handover)))
 		wantCode(t, errorOf(other.PromoteSite(ctx, api.PromoteSite{})), api.CodeConflict, "another standby")
 		if p := second.promote(); !p.Lossless {
@@ -130,13 +128,13 @@ func TestStandbyOfAReplacedBucketIsNotPromoted(t *testing.T) {
 				}
 				first.write("v0", 'b')
 				time.Sleep(30 * time.Second)
-				if s := second.status(); !strings.Contains(s.Behind, toMirror.url) {
+				if s := second.status(); !strings.Contains(s.Behind, api.ReadableURLs(toMirror.url)) {
 					t.Fatalf("%+v", s)
 				}
 				wantCode(t, errorOf(second.PromoteSite(t.Context(), api.PromoteSite{})), api.CodeConflict, "outdated")
 				for _, warns := range []bool{true, false} {
 					s, err := second.FollowSite(t.Context(), api.FollowSite{URL: toMirror.url})
-					if err != nil || strings.Contains(strings.Join(s.Warnings, " "), "no longer follows "+second.link.url) != warns {
+					if err != nil || strings.Contains(strings.Join(s.Warnings, " "), "no longer follows "+api.ReadableURLs(second.link.url)) != warns {
 						t.Fatalf("%q, %v", s.Warnings, err)
 					}
 				}
@@ -244,8 +242,8 @@ func TestOnlyChangedVolumesDiverge(t *testing.T) {
 		}
 		stopNode(t, first.Node)
 		noError(t, errorOf(second.PromoteSite(ctx, api.PromoteSite{Force: true})))
-		toMirror.fault.Store(nil)
-		first.start(first.cfg)
+		toMirror.heal()
+		first.restart()
 		for range 3 {
 			time.Sleep(time.Minute)
 			first.restart()

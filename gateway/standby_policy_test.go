@@ -89,15 +89,15 @@ func TestUnfinishedCommandsAreProblems(t *testing.T) {
 				t.Fatalf("%+v, want %q", p, want)
 			}
 		}
-		first.link.fault.Store(new(func(key string) error {
+		first.link.beforePut(func(key string) error {
 			if strings.Contains(key, "config") && len(first.catalog.State().Volumes) == 0 {
 				return objectstore.ErrTransient
 			}
 			return nil
-		}))
+		})
 		wantCode(t, errorOf(first.HandOverSite(ctx, api.HandOverSite{TimeoutSeconds: 5})), api.CodeUnavailable, "unfinished")
 		check(first, "handover")
-		first.link.fault.Store(nil)
+		first.link.heal()
 		noError(t, errorOf(first.HandOverSite(ctx, api.HandOverSite{})))
 		check(first, "")
 

@@ -16,79 +16,19 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
-	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/masterkey"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// siteLink is one site's way to a bucket that sites share.
-type siteLink struct {
-	objectstore.Bucket
-	url     string
-	changes atomic.Int64
-	// fault, if set, is called before each put, and may fail it.
-	fault atomic.Pointer[func(key string) error]
-}
-
-func (l *siteLink) URL() string { return l.url }
-
-func (l *siteLink) PutIfAbsent(ctx context.Context, key string, body []byte) error {
-	if fault := l.fault.Load(); fault != nil {
-		if err := (*fault)(key); err != nil {
-			return err
-		}
-	}
-	l.changes.Add(1)
-	return l.Bucket.PutIfAbsent(ctx, key, body)
-}
-
-func (l *siteLink) Delete(ctx context.Context, keys ...string) error {
-	l.changes.Add(1)
-	return l.Bucket.Delete(ctx, keys...)
-}
-
-// simSite is a standalone site in simulated time, 30 ms from its bucket.
-type simSite struct {
-	*Node
-	t    *testing.T
-	link *siteLink
-	wire *distant
-}
-
 func withMasterKey(t *testing.T, c config.Config) config.Config {
 	c.Encryption.KeyFile = filepath.Join(t.TempDir(), "key")
 	noError(t, os.WriteFile(c.Encryption.KeyFile, []byte(strings.Repeat("1", 64)), 0o600))
 	return c
-}
-
-// newSimSite gives each site its own URL for the bucket, so that its requests can be told apart.
-func newSimSite(t *testing.T, bucket objectstore.Bucket) *simSite {
-	c := withMasterKey(t, testConfig(t))
-	c.Scrub.Disabled = true // its daily turn follows the random UUID, and would add to counted requests
-	s := &simSite{t: t, link: &siteLink{Bucket: bucket, url: c.Bucket.URL}}
-	s.wire = &distant{Bucket: s.link}
-	distantBuckets.Store(c.Bucket.URL, s.wire)
-	t.Cleanup(func() { distantBuckets.Delete(c.Bucket.URL) })
-	s.start(c)
-	return s
-}
-
-func (s *simSite) start(c config.Config) {
-	n := startWithoutSockets(s.t, c)
-	noError(s.t, n.reloadKeys(s.t.Context()))
-	n.background.Go(func() { admin.RunStandby(n.ctx, n.service) })
-	n.background.Go(func() { n.mirrors.Run(n.ctx) })
-	n.background.Go(n.probeBuckets)
-	s.Node = n
-}
-
-func (s *simSite) restart() {
-	stopNode(s.t, s.Node)
-	s.start(s.cfg)
 }
 
 // simPair returns an active site with volumes v0, v1, ... that hold 'a', and its standby.
@@ -147,13 +87,13 @@ func (s *simSite) promote() api.Promoted {
 
 // refuse fails the puts of keys that contain part.
 func (s *simSite) refuse(part string) (allow func()) {
-	s.link.fault.Store(new(func(key string) error {
+	s.link.beforePut(func(key string) error {
 		if strings.Contains(key, part) {
 			return objectstore.ErrTransient
 		}
 		return nil
-	}))
-	return func() { s.link.fault.Store(nil) }
+	})
+	return func() { s.link.heal() }
 }
 
 func simulated(t *testing.T, test func(t *testing.T)) {
@@ -189,11 +129,11 @@ func TestPromotionIsWarmAndQuick(t *testing.T) {
 		noError(t, active.named("v0").Engine().CheckOwner(t.Context()))
 		stopNode(t, active.Node)
 
-		began, before := time.Now(), standby.wire.requests.Load()
+		began, before := time.Now(), standby.link.requests.Load()
 		p := standby.promote()
 		took, limit := time.Since(began), time.Second+time.Duration(volumes)*30*time.Millisecond
 		time.Sleep(3 * time.Second) // the volumes open their epochs in the background
-		sent, most := standby.wire.requests.Load()-before, int64(40+42*volumes)
+		sent, most := standby.link.requests.Load()-before, int64(40+42*volumes)
 		t.Logf("%d volumes: %d requests, served after %s", volumes, sent, took)
 		if sent > most {
 			t.Errorf("%d requests, want at most %d", sent, most)
@@ -216,11 +156,11 @@ func TestIdleStandbyCostsTheSameForAnyVolumes(t *testing.T) {
 		idle := func(sites ...*simSite) (requests []int64) {
 			time.Sleep(3 * time.Minute)
 			for _, s := range sites {
-				s.wire.requests.Store(0)
+				s.link.requests.Store(0)
 			}
 			time.Sleep(5 * time.Minute)
 			for _, s := range sites {
-				requests = append(requests, s.wire.requests.Load())
+				requests = append(requests, s.link.requests.Load())
 			}
 			return requests
 		}
@@ -230,7 +170,8 @@ func TestIdleStandbyCostsTheSameForAnyVolumes(t *testing.T) {
 		createVolume(t, alone.Node, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
 		got := idle(oneActive, active, oneStandby, standby, alone)
 		t.Logf("requests in five minutes: %v", got)
-		if max(got[0], got[1]) > 18 || max(got[2], got[3]) > 37 || got[4] > 0 {
+		const probes = 5 // every node checks an idle bucket once a minute
+		if max(got[0], got[1]) > 18 || max(got[2], got[3]) > 37+probes || got[4] > probes {
 			t.Errorf("requests of the active sites, the standbys, and a site without one: %v", got)
 		}
 	})
@@ -299,10 +240,10 @@ func TestWayBackKeepsDivergedWrites(t *testing.T) {
 		}
 
 		noError(t, first.follow(true))
-		saved, _ := filepath.Glob(filepath.Join(first.cfg.DataDir, "*", "superseded", "*", "data"))
-		if more, _ := filepath.Glob(filepath.Join(first.cfg.DataDir, "superseded", "*", "data")); len(append(saved, more...)) != 1 {
-			t.Fatalf("saved writes: %v %v", saved, more)
-		} else if data, _ := os.ReadFile(append(saved, more...)[0]); !bytes.Equal(data, bytes.Repeat([]byte{'x'}, 8192)) {
+		dir := filepath.Join(first.cfg.DataDir, "superseded")
+		if saved, err := first.node.disk.ReadDir(dir); len(saved) != 1 {
+			t.Fatalf("saved writes: %v, %v", saved, err)
+		} else if data, _ := vfs.ReadFile(first.node.disk, filepath.Join(dir, saved[0].Name, "data"), 1<<20); !bytes.Equal(data, bytes.Repeat([]byte{'x'}, 8192)) {
 			t.Fatalf("the saved write is %.8q", data)
 		}
 		noError(t, errorOf(second.HandOverSite(t.Context(), api.HandOverSite{})))
@@ -320,19 +261,19 @@ func TestSwitchOverSurvivesInterruptions(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var puts atomic.Int64
-			s.link.fault.Store(new(func(string) error {
+			s.link.beforePut(func(string) error {
 				if puts.Add(1) > after {
 					cancel()
 					return objectstore.ErrTransient
 				}
 				return nil
-			}))
+			})
 			_ = command(ctx) // the repetition must succeed
 			if interrupted = ctx.Err() != nil; interrupted {
 				stopNode(t, s.Node)
 			}
-			if s.link.fault.Store(nil); interrupted {
-				s.start(s.cfg)
+			if s.link.heal(); interrupted {
+				s.restart()
 			}
 			noError(t, command(t.Context()))
 			return interrupted
@@ -368,12 +309,12 @@ func TestHandoverIsCancelled(t *testing.T) {
 		allow()
 		time.Sleep(time.Minute)
 
-		active.link.fault.Store(new(func(key string) error { // once the volumes are gone
+		active.link.beforePut(func(key string) error { // once the volumes are gone
 			if strings.Contains(key, "config") && len(active.catalog.State().Volumes) == 0 {
 				return objectstore.ErrTransient
 			}
 			return nil
-		}))
+		})
 		wantCode(t, errorOf(active.HandOverSite(ctx, brief)), api.CodeUnavailable, "unfinished")
 		allow()
 		wantCode(t, errorOf(standby.PromoteSite(ctx, api.PromoteSite{})), api.CodeConflict, "--force")
