@@ -79,7 +79,7 @@ lab: build
 
 lab-test: install
 	.ci/kubernetes >/dev/null
-	ISERGATE_REQUIRE_ALL=1 ISERGATE_LONG=1 go test -count=1 -v -timeout 2h -run 'TestLinux|TestProblems|TestRecoveryTutorial|TestHypervisor|TestDashboardFleet|TestDashboardRecovery|TestDist|TestPrometheus|TestGuest|TestKernelAlone|TestLIO' ./cmd/isergate/internal/e2e ./iser/lab ./iser/initiator
+	ISERGATE_REQUIRE_ALL=1 ISERGATE_LONG=1 go test -count=1 -v -timeout 2h -run 'TestLinux|TestProblems|TestRecoveryTutorial|TestSwitchOverUnderWrites|TestHypervisor|TestDashboardFleet|TestDashboardRecovery|TestDist|TestPrometheus|TestGuest|TestKernelAlone|TestLIO' ./cmd/isergate/internal/e2e ./iser/lab ./iser/initiator
 
 fuzz:
 	.ci/fuzz
