@@ -88,20 +88,18 @@ func (t simTurn) follow() {
 }
 
 func (t simTurn) handOver() {
-	r, to := api.HandOverSite{Force: t.chance(0.9), TimeoutSeconds: 10}, t.home()
+	r := api.HandOverSite{Force: t.chance(0.9), TimeoutSeconds: 10}
 	if t.hasMirror() && t.othersAre(func(o simTurn) bool { return o.site.state.Standby.URL == t.mirror().URL }) != t.chance(0.1) {
-		r.To, to = t.mirror().Name, t.bucketAt(t.mirror().URL)
+		r.To = t.mirror().Name
 	}
 	begins, copies := t.publishes(), t.site.copies
-	if !begins {
-		to = t.bucketAt(t.site.state.Standby.URL)
-	}
 	t.did(errorOf(t.api.HandOverSite(t.ctx, r)), r)
 	staying := those(copies, func(c *modelCopy) bool { return !c.leaving })
 	for _, c := range staying {
 		c.leaving = true
 	}
 	t.site.afterwards = append(t.site.afterwards, func() {
+		to := t.bucketAt(t.site.state.Standby.URL)
 		if begins && !t.publishes() {
 			to.handovers = append(either(to.rolledBack, to.handovers, nil), &modelHandover{t.site, staying})
 		}
