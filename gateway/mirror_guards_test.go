@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/objectstore"
@@ -128,5 +129,32 @@ func TestRepointClearsTheMarkOfAnUnfinishedCopy(t *testing.T) {
 		noError(t, errorOf(site.RepointBucket(ctx, api.RepointBucket{From: site.link.url, To: own.url})))
 		noError(t, errorOf(stranger.RestoreVolume(ctx, api.RestoreVolume{From: foreign.url, Volume: "v0"})))
 		stranger.holds("v0", 'a')
+	})
+}
+
+func TestRepointRefusesALogThatGoesOnPastTheFork(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, stranger, _, foreign := mirrorAndStranger(t)
+		ctx := t.Context()
+		noError(t, errorOf(stranger.RestoreVolume(ctx, api.RestoreVolume{From: foreign.url, Volume: "v1", Force: true})))
+		for _, s := range []*simSite{site, site, stranger} {
+			s.write("v1", 'b')
+			noError(t, s.Drain(ctx))
+		}
+		noError(t, errorOf(stranger.named("v1").Engine().Collect(ctx, cache.CollectOptions{})))
+		first := linkTo(t, site.link.Bucket)
+		wantCode(t, errorOf(stranger.RepointBucket(ctx, api.RepointBucket{From: foreign.url, To: first.url})), api.CodeConflict, "different history")
+		noError(t, site.named("v1").Engine().CheckOwner(ctx))
+	})
+}
+
+func TestSecondPublisherIsRefusedWithoutAHeartbeat(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, stranger, _, foreign := mirrorAndStranger(t)
+		for _, s := range []*simSite{site, stranger} {
+			noError(t, errorOf(s.PublishSite(t.Context(), api.PublishSite{})))
+		}
+		stopNode(t, site.Node)
+		wantCode(t, errorOf(stranger.AddMirror(t.Context(), api.AddMirror{Name: "m", URL: foreign.url})), api.CodeConflict, "publishes")
 	})
 }

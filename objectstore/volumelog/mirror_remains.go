@@ -37,7 +37,7 @@ func lastFence(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch ui
 	return nil, nil
 }
 
-// endsWithinSource reports whether an epoch is known to end no later in the copy than in the purged
+// endsWithinSource reports whether an epoch is known to end no later in the copy than in the
 // source. It returns ErrDiverged if the copy goes on, as after the source was rolled back.
 func (b *Pair) endsWithinSource(ctx context.Context, id uuid.UUID, epoch uint64) (bool, error) {
 	fence, err := lastFence(ctx, steady(b.From), id, epoch)
@@ -51,7 +51,7 @@ func (b *Pair) endsWithinSource(ctx context.Context, id uuid.UUID, epoch uint64)
 	longer := err == nil && h.Kind != KindFence
 	later, err := listCheckpoints(ctx, steady(b.To), id, fence.Position())
 	if longer || len(later) > 0 && later[0].Epoch == epoch {
-		return false, fmt.Errorf("%w: the copy has writes that the purged volume lacked, from object %v on", ErrDiverged, fence.Position())
+		return false, fmt.Errorf("%w: the copy has writes that the source's log lacks, from object %v on", ErrDiverged, fence.Position())
 	}
 	return err == nil, err
 }

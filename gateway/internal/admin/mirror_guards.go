@@ -10,9 +10,9 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // checkUnshared refuses a new mirror to which a running site copies another bucket.
@@ -27,8 +27,13 @@ func (a *Service) checkUnshared(ctx context.Context, entry *catalog.Mirror) erro
 		source, err = mirror.SourceOf(ctx, b)
 	}
 	if source != "" && source != entry.Source {
-		// Below format level 5, only a site that publishes shows that it runs.
-		running, err = a.opt.Mirrors.Others.Running(ctx, b, mirror.HeartbeatPrefix, volumelog.SitePrefix)
+		// This site would take the other's claim for a promotion, whether or not that site runs.
+		role := a.opt.Catalog.State().Standby
+		if term, by, err := standby.NewestClaim(ctx, b); err == nil && role.Role == catalog.Publishing && term >= role.Term && by != role.Claim {
+			return conflict("%s is the mirror of %.300q, whose site publishes there for a standby, as this one would: use another bucket or prefix",
+				entry.URL, source).Because(api.ReasonMirrorInUse)
+		}
+		running, err = a.opt.Mirrors.Others.Running(ctx, b, mirror.HeartbeatPrefix)
 	}
 	switch {
 	case running:
