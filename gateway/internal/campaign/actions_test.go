@@ -294,8 +294,6 @@ func (s *site) delete() bool {
 	return s.deleteAs(how)
 }
 
-func (s *site) purge() bool { return s.deleteAs("delete --purge") }
-
 func (s *site) deleteAs(how string) bool {
 	r := api.DeleteVolume{Lost: how == "delete --lost", Purge: how == "delete --purge"}
 	if !s.holds {
