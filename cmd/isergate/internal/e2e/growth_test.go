@@ -127,7 +127,7 @@ func TestRemovedNode(t *testing.T) {
 	other := newGatewayOn(t, "file://"+t.TempDir(), smallCache, "--open", "--cluster-listen", freeAddress(t))
 	other.fixPortal()
 	other.start()
-	if r := other.try("cluster", "join", strings.TrimSpace(left.run("cluster", "token"))); r.code != exitOK || !strings.Contains(r.stderr, "the same --bucket") {
-		t.Errorf("a node with another bucket joins: exit %d\n%s", r.code, r.stderr)
+	if r := other.try("cluster", "join", strings.TrimSpace(left.run("cluster", "token"))); r.code == exitOK || !strings.Contains(r.stderr, "set bucket.url") {
+		t.Errorf("a node with another bucket is not refused with advice: exit %d\n%s", r.code, r.stderr)
 	}
 }
