@@ -254,7 +254,14 @@ func (m *Mirror) Status(id uuid.UUID) Status {
 // Wait returns when it has read in the mirror that it has all that this node had uploaded of the
 // volumes at the call. It waits through outages, and for a volume's log to be opened. It returns
 // volumelog.ErrDiverged and objectstore.ErrArchived at once.
-func (m *Mirror) Wait(ctx context.Context, ids ...uuid.UUID) error {
+func (m *Mirror) Wait(ctx context.Context, ids ...uuid.UUID) error { return m.wait(ctx, ids, true) }
+
+// WaitSent is Wait without the check in the mirror, whose repairs a later Verify would not count.
+func (m *Mirror) WaitSent(ctx context.Context, ids ...uuid.UUID) error {
+	return m.wait(ctx, ids, false)
+}
+
+func (m *Mirror) wait(ctx context.Context, ids []uuid.UUID, confirm bool) error {
 	m.reconcile()
 	_ = m.checkMarker(ctx) // the bucket may have been emptied; the streams wait out a failure
 	goals := map[*stream]uint64{}
@@ -272,7 +279,7 @@ func (m *Mirror) Wait(ctx context.Context, ids ...uuid.UUID) error {
 			err = m.waitLocked(ctx, ids[i], goals)
 		}
 		m.mu.Unlock()
-		if err != nil {
+		if err != nil || !confirm {
 			return err
 		}
 		if ids, err = m.confirm(ctx, ids); err == nil {

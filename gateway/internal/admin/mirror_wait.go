@@ -166,8 +166,8 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 	if !r.UploadedOnly {
 		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error { return engine.Wait(ctx, cache.Object) })
 	}
-	if err == nil {
-		err = m.Wait(ctx, ids...)
+	if err == nil && r.Verify {
+		err = m.WaitSent(ctx, ids...)
 	}
 	if (err == nil || errors.Is(err, objectstore.ErrArchived)) && r.Verify { // they may be readable again
 		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error {
@@ -175,6 +175,9 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 			verified.add(api.MirrorVerified{Volumes: 1, Objects: v.Read, Replaced: v.Replaced, Copied: v.Copied})
 			return err
 		})
+	}
+	if err == nil {
+		err = m.Wait(ctx, ids...)
 	}
 	switch {
 	case err == nil:
