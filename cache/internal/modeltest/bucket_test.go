@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/isergate/isergate/internal/replay"
@@ -41,6 +42,9 @@ type link struct {
 	*store
 	name     string
 	fetching chan struct{} // tells a waiting receiver that a ranged GET has begun
+	// switches publishes a new store, which is set while all goroutines wait. A request loads it at
+	// its start and after its delay, because a timer alone does not order it after the change.
+	switches atomic.Int32
 
 	dead       bool
 	trigger    string
@@ -76,6 +80,7 @@ func (l *link) fault(percent uint64, request ...any) bool {
 
 // travel delays a request, and sometimes fails it.
 func (l *link) travel(ctx context.Context, verb, key string, detail ...any) error {
+	l.switches.Load()
 	what := []any{key, detail}
 	limit := 10 * time.Millisecond
 	if l.fault(1, "slow", verb, what) {
@@ -89,7 +94,8 @@ func (l *link) travel(ctx context.Context, verb, key string, detail ...any) erro
 	}
 	delay, dead := max(0, time.Until(l.stallUntil))+time.Duration(1+l.draw("delay", verb, what)%uint64(limit)), l.dead || time.Now().Before(l.outage)
 	l.mu.Unlock()
-	if err := backoff.Sleep(ctx, delay); err != nil {
+	err := backoff.Sleep(ctx, delay)
+	if l.switches.Load(); err != nil {
 		return err
 	}
 	if dead || l.fault(1, "refused", verb, what) {
@@ -159,6 +165,7 @@ func (s *store) heal() {
 }
 
 func (l *link) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	l.switches.Load()
 	body = bytes.Clone(body)
 	what := []any{key}
 	h, _ := volumelog.DecodeHeader(body)
@@ -248,6 +255,7 @@ func (s *store) needsLevel4(key, what string) {
 }
 
 func (l *link) Delete(ctx context.Context, keys ...string) error {
+	l.switches.Load()
 	keys = slices.Clone(keys)
 	for _, key := range keys {
 		l.checkDelete(key)
@@ -305,6 +313,7 @@ func (l *link) Get(ctx context.Context, key string, limit int64) ([]byte, error)
 }
 
 func (l *link) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
+	l.switches.Load()
 	select {
 	case l.fetching <- struct{}{}:
 	default:

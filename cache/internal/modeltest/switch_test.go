@@ -72,6 +72,7 @@ func (w *world) switchToMirror(v *volume) {
 	w.store, w.mirror = w.mirror, nil
 	for _, n := range w.nodes {
 		n.link.store = w.store
+		n.link.switches.Add(1)
 	}
 	if gap && w.clustered {
 		w.serve(v, v.owner)
