@@ -7,8 +7,11 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// formatLevel4 is the highest format level. Levels 2 and 3 are also the versions of the object format.
-const formatLevel4 = 4
+// Format levels. Levels 2 and 3 are also the versions of the object format.
+const (
+	formatLevel4 = 4
+	formatLevel5 = 5
+)
 
 // FormatLevel returns the level of the stored formats that the engine may write.
 func (e *Engine) FormatLevel() int { return int(e.node.FormatLevel.Load()) }
@@ -29,8 +32,8 @@ func (e *Engine) RaiseFormatLevel(level int) error {
 }
 
 func checkFormatLevel(level int) error {
-	if level < volumelog.Format2 || level > formatLevel4 {
-		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel4)
+	if level < volumelog.Format2 || level > formatLevel5 {
+		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel5)
 	}
 	return nil
 }

@@ -16,13 +16,15 @@ const (
 	// LevelFormat4 adds the formats that docs/compatibility.md lists for level 4. Like LevelFormat3,
 	// it is used only once State.Level has been raised to it.
 	LevelFormat4 = 4
+	// LevelFormat5 adds the formats listed for level 5, under the same rule.
+	LevelFormat5 = 5
 	// Level is the feature level of the second release. A released constant cannot change, so use
 	// SupportedLevel for that of this program.
 	Level = LevelFormat3
 )
 
 // SupportedLevel returns the feature level of this program.
-func SupportedLevel() uint8 { return LevelFormat4 }
+func SupportedLevel() uint8 { return LevelFormat5 }
 
 // NodesBelow returns the addresses of the members, online or not, that lack a feature level.
 func (s *State) NodesBelow(level uint8) (addresses []string) {

@@ -49,17 +49,18 @@ func TestLevel4AddsAField(t *testing.T) {
 	r := newRig(t, 1)
 	r.update(func(s *State) {
 		n := *s.Nodes[0]
-		n.Knows = LevelFormat4
+		n.Knows = SupportedLevel()
 		Put(&s.Nodes, &n)
 	})
-	for _, level := range []uint8{LevelFormat3, LevelFormat4} {
+	for _, level := range []uint8{LevelFormat3, LevelFormat4, LevelFormat5} {
 		next := r.m.State().Draft()
 		next.Level = level
 		u, err := r.m.State().Diff(next)
 		r.want(err, nil)
 		r.want(r.do(0, Command{Update: u}), nil)
 		for _, stored := range []any{u, r.m.Snapshot()} {
-			if text, err := json.Marshal(stored); err != nil || bytes.Contains(text, []byte(`"format4"`)) != (level == LevelFormat4) {
+			if text, err := json.Marshal(stored); err != nil || bytes.Contains(text, []byte(`"format4"`)) != (level >= LevelFormat4) ||
+				bytes.Contains(text, []byte(`"format5"`)) != (level >= LevelFormat5) {
 				t.Errorf("at level %d: %s, %v", level, text, err)
 			}
 		}

@@ -21,6 +21,8 @@ type State struct {
 	Level uint8 `json:"level,omitempty"`
 	// Format4 is set from LevelFormat4 on. The second release accepts any Level, and stops at this field.
 	Format4 bool `json:"format4,omitempty"`
+	// Format5 is set from LevelFormat5 on, and stops the third release.
+	Format5 bool `json:"format5,omitempty"`
 
 	Nodes          []*Node          `json:"nodes"`
 	Leases         []*Lease         `json:"leases"`

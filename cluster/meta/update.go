@@ -25,6 +25,8 @@ type Update struct {
 	Level uint8 `json:"level,omitempty"`
 	// Format4 accompanies a Level of LevelFormat4 or more. See State.Format4.
 	Format4 bool `json:"format4,omitempty"`
+	// Format5 does the same for LevelFormat5.
+	Format5 bool `json:"format5,omitempty"`
 }
 
 // Owned is a volume in an epoch.
@@ -61,7 +63,7 @@ func (s *State) Diff(next *State) (*Update, error) {
 		}
 	}
 	if next.Level > s.Level {
-		u.Level, u.Format4 = next.Level, next.Level >= LevelFormat4
+		u.Level, u.Format4, u.Format5 = next.Level, next.Level >= LevelFormat4, next.Level >= LevelFormat5
 	}
 	if u.Level == 0 && len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings)+len(u.LUNHistories) == 0 {
 		return nil, nil
@@ -108,7 +110,7 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 		}
 	}
 	s.Level = max(s.Level, u.Level)
-	s.Format4 = s.Level >= LevelFormat4
+	s.Format4, s.Format5 = s.Level >= LevelFormat4, s.Level >= LevelFormat5
 	if s.editsHold(u) {
 		return nil
 	}

@@ -19,6 +19,7 @@ const minDocument = 32 << 10
 // written describes a catalogue file that this process has written. The zero value is any other file.
 type written struct {
 	info             fs.FileInfo
+	version          int
 	document, length int    // bytes of the document, and of the whole body
 	sum              uint32 // of the body
 }
@@ -50,7 +51,7 @@ func (f *File) stageByAppending(lines []byte) (written, error) {
 		err = f.fs.Rename(previous, f.staged())
 	}
 	if err == nil {
-		err = writeAndSync(file, header(withFormat4, w.length, sealSum(w.sum, w.length)))
+		err = writeAndSync(file, header(w.version, w.length, sealSum(w.version, w.sum, w.length)))
 	}
 	return w, errors.Join(err, file.Close())
 }
@@ -69,8 +70,8 @@ func (f *File) stageWhole(s *State) (written, error) {
 		return written{}, err
 	}
 	var w written
-	if _, body, _ := bytes.Cut(text, []byte("\n")); versionOf(*s) == withFormat4 {
-		w = written{document: len(body), length: len(body), sum: crc32.Checksum(body, castagnoli)}
+	if _, body, _ := bytes.Cut(text, []byte("\n")); versionOf(*s) >= withFormat4 {
+		w = written{version: versionOf(*s), document: len(body), length: len(body), sum: crc32.Checksum(body, castagnoli)}
 	}
 	return w, errors.Join(writeAndSync(file, text), file.Close())
 }

@@ -29,13 +29,13 @@ import (
 //
 // version, length and crc32c are decimal, decimal and eight hexadecimal digits; the
 // checksum (Castagnoli) covers "version SP length LF" and the JSON. The version says what a program
-// must know to read the JSON: 9 at format level 4, 8 at level 3, else 7 with labels or API tokens,
+// must know to read the JSON: 10 at format level 5, 9 at level 4, 8 at level 3, else 7 with labels or API tokens,
 // else 6 if a volume is pinned, else 5 during a CHAP rotation,
 // else 4 if the first release refuses its names or number of targets, else 3
 // if a volume has a cache notice, else 2 if there are reservations, else 1.
 // A program refuses a version that it does not know. Up to version 8, nothing follows.
 //
-// In version 9, lines of type change follow the document, and length includes them. Bytes beyond
+// From version 9 on, lines of type change follow the document, and length includes them. Bytes beyond
 // length are an append that was not committed. So that a file can be extended in place, length has
 // eight digits, and the checksum covers the JSON first.
 const (
@@ -49,6 +49,7 @@ const (
 	withLabels     = 7
 	withFormat3    = 8
 	withFormat4    = 9
+	withFormat5    = 10
 	maxFile        = 64 << 20
 	maxHeader      = 128
 	fileName       = "catalog"
@@ -59,19 +60,22 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(version, length int, body []byte) uint32 {
-	if version == withFormat4 {
-		return sealSum(crc32.Checksum(body, castagnoli), length)
+	if version >= withFormat4 {
+		return sealSum(version, crc32.Checksum(body, castagnoli), length)
 	}
 	sum := crc32.Checksum(fmt.Appendf(nil, "%d %d\n", version, length), castagnoli)
 	return crc32.Update(sum, castagnoli, body)
 }
 
-// sealSum completes the checksum of a body of version 9.
-func sealSum(sum uint32, length int) uint32 {
-	return crc32.Update(sum, castagnoli, fmt.Appendf(nil, "%d %d\n", withFormat4, length))
+// sealSum completes the checksum of a body of version 9 or later.
+func sealSum(version int, sum uint32, length int) uint32 {
+	return crc32.Update(sum, castagnoli, fmt.Appendf(nil, "%d %d\n", version, length))
 }
 
 func versionOf(s State) int {
+	if s.Level >= meta.LevelFormat5 {
+		return withFormat5
+	}
 	if s.Level >= meta.LevelFormat4 {
 		return withFormat4
 	}
@@ -116,7 +120,7 @@ func withHeader(version int, body []byte) []byte {
 
 func header(version, length int, sum uint32) []byte {
 	digits := 1
-	if version == withFormat4 {
+	if version >= withFormat4 {
 		digits = 8
 	}
 	return fmt.Appendf(nil, "%s %d %0*d %08x\n", magic, version, digits, length, sum)
@@ -141,14 +145,14 @@ func Decode(text []byte) (State, error) {
 	if err != nil {
 		return corrupt("version %q", fields[1])
 	}
-	if number < version || number > withFormat4 {
-		return State{}, fmt.Errorf("%w: %d, this program supports %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withFormat4)
+	if number < version || number > withFormat5 {
+		return State{}, fmt.Errorf("%w: %d, this program supports %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withFormat5)
 	}
 	if len(fields) != 4 {
 		return corrupt("header has %d fields", len(fields))
 	}
 	length, err := strconv.Atoi(fields[2])
-	if number == withFormat4 && length >= 0 && length < len(body) {
+	if number >= withFormat4 && length >= 0 && length < len(body) {
 		body = body[:length]
 	}
 	if err != nil || length != len(body) {
@@ -164,7 +168,7 @@ func Decode(text []byte) (State, error) {
 	if err := decoder.Decode(&s); err != nil {
 		return corrupt("%v", err)
 	}
-	for number == withFormat4 && decoder.More() {
+	for number >= withFormat4 && decoder.More() {
 		var c change
 		if err := decoder.Decode(&c); err != nil {
 			return corrupt("%v", err)
@@ -280,7 +284,7 @@ func (f *File) replaceLocked(d *delta) error {
 		return fmt.Errorf("catalog: change refused: %w", err)
 	}
 	var next written
-	if lines := slices.Concat(f.last, line); versionOf(*d.next) == withFormat4 && f.previous.extendable(filepath.Join(f.dir, previousName), len(lines)) {
+	if lines := slices.Concat(f.last, line); versionOf(*d.next) == f.previous.version && f.previous.extendable(filepath.Join(f.dir, previousName), len(lines)) {
 		next, err = f.stageByAppending(lines)
 	} else {
 		next, err = f.stageWhole(d.next)

@@ -30,7 +30,7 @@ type Mirror struct {
 }
 
 // KeepsMirrorRecords reports whether mirrors may hold pins, heartbeats and notes of restores.
-func (s *State) KeepsMirrorRecords() bool { return s.Level > meta.LevelFormat4 }
+func (s *State) KeepsMirrorRecords() bool { return s.Level >= meta.LevelFormat5 }
 
 // Mirror returns the mirror of that name, or nil. The pointer is into s.
 func (s *State) Mirror(name string) *Mirror {

@@ -21,18 +21,24 @@ func (s *State) UpgradePending() bool { return s.Level < meta.SupportedLevel() }
 
 // RequireFinalized returns ErrUpgrade, naming the feature, unless the catalogue is Finalized.
 func (s *State) RequireFinalized(feature string) error {
-	if s.Finalized() {
-		return nil
-	}
-	return fmt.Errorf("%w: format level %d is required for %s: run \"isergate upgrade finalize\"", ErrUpgrade, meta.LevelFormat3, feature)
+	return s.requireLevel(meta.LevelFormat3, feature)
 }
 
 // RequireLevel4 returns ErrUpgrade, naming the feature, below format level 4.
 func (s *State) RequireLevel4(feature string) error {
-	if s.Level >= meta.LevelFormat4 {
+	return s.requireLevel(meta.LevelFormat4, feature)
+}
+
+// RequireLevel5 returns ErrUpgrade, naming the feature, below format level 5.
+func (s *State) RequireLevel5(feature string) error {
+	return s.requireLevel(meta.LevelFormat5, feature)
+}
+
+func (s *State) requireLevel(level uint8, feature string) error {
+	if s.Level >= level {
 		return nil
 	}
-	return fmt.Errorf("%w: format level %d is required for %s: run \"isergate upgrade finalize\"", ErrUpgrade, meta.LevelFormat4, feature)
+	return fmt.Errorf("%w: format level %d is required for %s: run \"isergate upgrade finalize\"", ErrUpgrade, level, feature)
 }
 
 // SetLevel stores a format level. A cluster's level is never lowered.

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
@@ -48,7 +50,7 @@ func TestPinHoldsWhileTheMirrorHasTheClone(t *testing.T) {
 			r.churn(there)
 		},
 	} {
-		for _, level5 := range []bool{false} {
+		for _, level5 := range []bool{false, true} {
 			t.Run(fmt.Sprint("parent ", name, ", level 5 ", level5), func(t *testing.T) {
 				run(t, nil, func(r *rig) {
 					r.level5.Store(level5)
@@ -73,7 +75,7 @@ func TestPinHoldsWhileTheMirrorHasTheClone(t *testing.T) {
 }
 
 func TestCloneRestoredAfterItsPurgeKeepsItsData(t *testing.T) {
-	for _, level5 := range []bool{false} {
+	for _, level5 := range []bool{false, true} {
 		run(t, nil, func(r *rig) {
 			r.level5.Store(level5)
 			v, c := r.family()
@@ -101,5 +103,39 @@ func (r *rig) wantWithheld(n int) {
 	r.t.Helper()
 	if _, withheld := r.mirror.Warnings(); len(withheld) != n {
 		r.t.Errorf("withheld purges: %q, want %d", withheld, n)
+	}
+}
+
+func TestCloneIsCopiedWithoutARecordOfItsParentsPurge(t *testing.T) {
+	for _, restored := range []bool{false, true} {
+		run(t, nil, func(r *rig) {
+			r.level5.Store(true)
+			v := r.create("v")
+			r.must(v.EndEpoch(r.ctx))
+			r.write(v, 1)
+			r.must(r.mirror.Wait(r.ctx, v.ID()))
+			r.set.Remove(r.mirror)
+			var there *cache.Volume
+			if restored {
+				there = r.restore(r.second, v.ID(), cache.RestoreOptions{})
+			} else {
+				r.watched = []uuid.UUID{v.ID()}
+			}
+			r.churn(v)
+			r.must(v.EndEpoch(r.ctx))
+			r.write(v, 5)
+			c := r.clone(v, "c")
+			r.purge(v)
+			r.start()
+			if time.Sleep(2 * time.Minute); restored {
+				r.write(there, 1) // it is not fenced
+				if s := r.mirror.Status(c.ID()); s.State != Failing {
+					t.Errorf("the clone is %+v", s)
+				}
+				return
+			}
+			r.wait(c)
+			r.rehearse(c.ID(), cache.RestoreOptions{})
+		})
 	}
 }

@@ -44,6 +44,19 @@ func listKeptPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (pins
 	return pins, err
 }
 
+// withKeptPins returns t with a deleted snapshot for each kept pin that it lacks.
+func withKeptPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID, t *SnapshotTable) (*SnapshotTable, error) {
+	kept, err := listKeptPins(ctx, b, id)
+	next, logged := t.Value(), t.Pins()
+	next.Snapshots = slices.Clip(next.Snapshots)
+	for _, p := range kept {
+		if !pinsClone(logged, p.Clone) {
+			next.Snapshots = append(next.Snapshots, Snapshot{Position: p.Snapshot, Clones: []uuid.UUID{p.Clone}, Deleted: true, Inherits: p.Inherits})
+		}
+	}
+	return &next, err
+}
+
 func pinsClone(pins []Pin, clone uuid.UUID) bool {
 	return slices.ContainsFunc(pins, func(p Pin) bool { return p.Clone == clone })
 }

@@ -191,8 +191,12 @@ func unpinnedAncestor(ctx context.Context, b objectstore.Bucket, clone uuid.UUID
 		if err != nil && !errors.Is(err, ErrNoVolume) && !unreadable(err) {
 			return uuid.Nil, err
 		}
-		if (err == nil || strict) && !slices.ContainsFunc(pins, func(p Pin) bool { return p.Clone == clone }) {
-			return a.Volume, nil
+		if (err == nil || strict) && !pinsClone(pins, clone) {
+			if kept, err := exists(ctx, b, keptPinKey(a.Volume, Pin{Clone: clone, Snapshot: a.Position})); err != nil {
+				return uuid.Nil, err
+			} else if !kept {
+				return a.Volume, nil
+			}
 		}
 		clone = a.Volume
 	}
@@ -239,7 +243,10 @@ func finalTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, last ui
 	if err == nil && (fence.Epoch != last || len(beyond) > 0) {
 		err = w.recoverPins(ctx)
 	}
-	return w.snapshots, err
+	if err != nil {
+		return nil, err
+	}
+	return withKeptPins(ctx, b, id, w.snapshots)
 }
 
 // recoverPins adds the pins that the unread part of a damaged log may hold. It finds them in the

@@ -19,7 +19,7 @@ import (
 )
 
 // newestLevel is the format level of a new installation.
-const newestLevel = 4
+const newestLevel = 5
 
 var errPowerOff = errors.New("power is off")
 
