@@ -73,7 +73,11 @@ const DepthListing Depth = -1
 // CheckCopy verifies that b holds the history of a volume that its owner has uploaded, all of it,
 // and nothing from a newer owner. It changes nothing. The error Is ErrBadCopy, or is the store's.
 func CheckCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
-	err := checkCopy(ctx, steady(b), id, u, depth)
+	return copyVerdict(checkCopy(ctx, steady(b), id, u, depth))
+}
+
+// copyVerdict marks the errors that come from a bucket's content, and not from its store.
+func copyVerdict(err error) error {
 	if unreadable(err) || errors.Is(err, ErrPurged) || errors.Is(err, ErrKeyMissing) {
 		return badCopyf("%w", err)
 	}
@@ -100,6 +104,38 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 		return badCopyf("node %s has taken the volume over in epoch %d", newest.Writer.Node, newest.Epoch)
 	}
 
+	needed, err := w.walkCopy(ctx, depth)
+	switch {
+	case err != nil:
+		return err
+	case w.pos.Before(u.Position):
+		return badCopyf("%s is missing: the log ends at LSN %d, and LSN %d has been uploaded", LogKey(id, w.pos), w.lsn, u.LSN)
+	case u.Epoch != 0 && w.pos.Epoch > u.Epoch:
+		return badCopyf("another node, or an interrupted update of the copy, has fenced epoch %d", u.Epoch)
+	case u.Epoch != 0 && w.written < u.Epoch && u.Writer == Identity{} && w.lsn > u.Holds:
+		return badCopyf("it holds a different history, up to LSN %d", w.lsn)
+	}
+	// The object before a format 3 checkpoint may have been collected.
+	m := w.loaded
+	checkpointed := m != nil && m.Format >= Format3 && m.Position == u.Position && m.LSN == u.LSN && m.Time.Equal(u.Time)
+	if u.Position.Seq > 0 && !checkpointed {
+		last := Position{u.Position.Epoch, u.Position.Seq - 1}
+		h, err := readHeader(ctx, b, id, last, -1)
+		if err != nil {
+			return err
+		}
+		if h.Kind == KindFence || h.LastLSN != u.LSN || h.Kind == KindData && !h.Time.Equal(u.Time) {
+			return badCopyf("it holds a different history: %s is not the object that was uploaded", LogKey(id, last))
+		}
+	}
+	for _, p := range u.Ahead {
+		needed[p] = true
+	}
+	return w.checkNeeded(ctx, needed, depth)
+}
+
+// walkCopy reads the log to its end, and returns the data objects to check at the given depth.
+func (w *walker) walkCopy(ctx context.Context, depth Depth) (_ map[Position]bool, err error) {
 	needed := map[Position]bool{}
 	w.replay = Replay{
 		Reset: func(*Manifest) error {
@@ -122,32 +158,18 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 	if err = w.start(ctx, Position{}, 0); err == nil {
 		err = w.walk(ctx, math.MaxUint64, nil)
 	}
-	switch {
-	case err != nil:
-		return fmt.Errorf("at %s: %w", LogKey(id, w.pos), err)
-	case w.pos.Before(u.Position):
-		return badCopyf("%s is missing: the log ends at LSN %d, and LSN %d has been uploaded", LogKey(id, w.pos), w.lsn, u.LSN)
-	case u.Epoch != 0 && w.pos.Epoch > u.Epoch:
-		return badCopyf("another node, or an interrupted update of the copy, has fenced epoch %d", u.Epoch)
-	case u.Epoch != 0 && w.written < u.Epoch && u.Writer == Identity{} && w.lsn > u.Holds:
-		return badCopyf("it holds a different history, up to LSN %d", w.lsn)
+	if err != nil {
+		return nil, fmt.Errorf("at %s: %w", LogKey(w.id, w.pos), err)
 	}
+	return needed, nil
+}
+
+// checkNeeded verifies what a log that has been walked refers to: key, parent, snapshots and data.
+func (w *walker) checkNeeded(ctx context.Context, needed map[Position]bool, depth Depth) error {
+	b, id := w.b, w.id
 	if w.encrypted {
 		if r, _, err := newestKeyRecord(ctx, b, id); r == nil {
 			return cmp.Or(err, lostKeyRecord(id, "is missing"))
-		}
-	}
-	// The object before a format 3 checkpoint may have been collected.
-	m := w.loaded
-	checkpointed := m != nil && m.Format >= Format3 && m.Position == u.Position && m.LSN == u.LSN && m.Time.Equal(u.Time)
-	if u.Position.Seq > 0 && !checkpointed {
-		last := Position{u.Position.Epoch, u.Position.Seq - 1}
-		h, err := readHeader(ctx, b, id, last, -1)
-		if err != nil {
-			return err
-		}
-		if h.Kind == KindFence || h.LastLSN != u.LSN || h.Kind == KindData && !h.Time.Equal(u.Time) {
-			return badCopyf("it holds a different history: %s is not the object that was uploaded", LogKey(id, last))
 		}
 	}
 	if depth != DepthTail {
@@ -165,9 +187,6 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 	w.snapshots = &table
 	if err := w.addSnapshotObjects(ctx, needed, depth); err != nil {
 		return err
-	}
-	for _, p := range u.Ahead {
-		needed[p] = true
 	}
 	maps.DeleteFunc(needed, func(p Position, _ bool) bool { return known.Objects[p] }) // accepted losses
 	if depth == DepthListing {

@@ -1,0 +1,87 @@
+package volumelog
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+)
+
+// Receipt says how far one writer has taken a volume's log. Epochs and LSNs recur in copies of a
+// bucket, but a writer's nonce does not, so a receipt can be checked against any of them.
+type Receipt struct {
+	Volume     uuid.UUID `json:"volume"`
+	Writer     Identity  `json:"writer"` // that opened the epoch of Position
+	Generation uint64    `json:"generation"`
+	Position   Position  `json:"position"` // every object before it is stored
+	LSN        uint64    `json:"lsn"`      // the last one before Position
+	Time       time.Time `json:"time"`     // of LSN
+}
+
+// Receipt returns the receipt for what has been uploaded of volume id. Until the owner has opened
+// its epoch, it names no writer and matches no log.
+func (u Uploaded) Receipt(id uuid.UUID) Receipt {
+	return Receipt{id, u.Writer, u.Generation, u.Position, u.LSN, u.Time.UTC()}
+}
+
+// Check verifies that b holds the writer's log at least as far as the receipt, and that nobody has
+// restored the volume there since. It writes nothing. The error Is ErrDiverged or ErrBadCopy, or
+// is the store's. If the log is readable, end is the receipt of its last writer.
+func (r Receipt) Check(ctx context.Context, b objectstore.Bucket, depth Depth) (end Receipt, err error) {
+	w := &walker{b: steady(b), id: r.Volume, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: depth == DepthTail}
+	if err := w.checkTombstone(ctx); err != nil {
+		return end, copyVerdict(err)
+	}
+	w.onFence = func(at Position) {
+		if w.writer != (Identity{}) {
+			end = Receipt{w.id, w.writer, w.generation, at, w.lsn, w.time.UTC()}
+		}
+	}
+	needed, err := w.walkCopy(ctx, depth)
+	if err != nil {
+		return Receipt{}, copyVerdict(err)
+	}
+	w.onFence(w.pos)
+	if err = r.reachedBy(ctx, w.b, end); err == nil {
+		err = w.checkNeeded(ctx, needed, depth)
+	}
+	return end, copyVerdict(err)
+}
+
+// reachedBy returns an error unless the log in b that stops at end includes the receipt.
+func (r Receipt) reachedBy(ctx context.Context, b objectstore.Bucket, end Receipt) error {
+	switch {
+	case end == Receipt{}:
+		return badCopyf("no objects under %s", logPrefix(r.Volume))
+	case end.Generation/LineageStride > r.Generation/LineageStride:
+		return fmt.Errorf("%w: node %v has restored it there", ErrDiverged, end.Writer.Node)
+	}
+	if end.Writer != r.Writer && end.Position.Epoch >= r.Position.Epoch {
+		fork, err := ReadFork(ctx, b, r.Volume, r.Position.Epoch, r.Generation)
+		if err != nil {
+			return err
+		} else if fork.Writer != r.Writer {
+			return fmt.Errorf("%w: node %v has continued it without the writer of epoch %d", ErrDiverged, end.Writer.Node, r.Position.Epoch)
+		}
+	}
+	// A takeover that lost writes raises the generation, and uses their LSNs again.
+	for epoch := r.Position.Epoch; end.Generation > r.Generation; {
+		open, err := nextOpen(ctx, b, r.Volume, epoch)
+		if err != nil {
+			return err
+		} else if open == nil || open.LastLSN >= r.LSN {
+			break
+		} else if open.Generation > r.Generation {
+			return fmt.Errorf("%w: node %v has continued it from LSN %d, and LSN %d had been uploaded", ErrDiverged, open.Writer.Node, open.LastLSN, r.LSN)
+		}
+		epoch = open.Epoch
+	}
+	if end.LSN < r.LSN || end.Position.Before(r.Position) {
+		return badCopyf("%s is missing: the log ends at LSN %d, and LSN %d has been uploaded", LogKey(r.Volume, end.Position), end.LSN, r.LSN)
+	}
+	return nil
+}
