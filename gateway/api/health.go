@@ -57,6 +57,7 @@ const (
 	ProblemPinFailed           ProblemCode = "pin_failed"
 	ProblemSiteTakenOver       ProblemCode = "site_taken_over"
 	ProblemStandbyBehind       ProblemCode = "standby_behind"
+	ProblemStandbyNotReady     ProblemCode = "standby_not_ready"
 	ProblemWebhookFailing      ProblemCode = "webhook_failing"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"

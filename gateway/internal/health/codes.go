@@ -29,6 +29,7 @@ var Kinds = []Kind{
 	{api.ProblemUploadsBehind, api.SeverityWarning, "Uploads behind", ""},
 	{api.ProblemRecoveryPointMissed, api.SeverityWarning, "Recovery point missed", ""},
 	{api.ProblemStandbyBehind, api.SeverityWarning, "Standby behind", ""},
+	{api.ProblemStandbyNotReady, api.SeverityWarning, "Standby not ready", ""},
 	{api.ProblemMirrorBehind, api.SeverityWarning, "Mirror behind", ""},
 	{api.ProblemScheduleFailing, api.SeverityWarning, "Snapshot schedule failing", ""},
 	{api.ProblemPinFailed, api.SeverityWarning, "Pin failed", ""},

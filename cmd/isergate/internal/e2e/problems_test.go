@@ -319,7 +319,7 @@ var problemCases = []struct {
 		g.run("standby", "publish")
 		other := newGateway(s.T).start()
 		other.run("standby", "follow", g.bucket())
-		other.run("standby", "promote")
+		other.run("standby", "promote", "--force")
 		return g, func() { g.run("standby", "follow", g.bucket()) }
 	}},
 	{code: api.ProblemStandbyBehind, cause: func(s scene) (*gatewayProcess, func()) {
@@ -332,6 +332,18 @@ var problemCases = []struct {
 			s.Fatal(err)
 		}
 		return g, func() { active.start() }
+	}},
+	{code: api.ProblemStandbyNotReady, cause: func(s scene) (*gatewayProcess, func()) {
+		active, g := newGateway(s.T).start(), newGateway(s.T)
+		active.run("token", "create", "driver", "--role", "operator") // without a master key it is not published
+		active.run("mirror", "add", "far", "file://"+s.TempDir())
+		active.run("standby", "publish")
+		s.prepare(g)
+		g.start().run("standby", "follow", active.bucket())
+		return g, func() {
+			active.run("token", "revoke", "driver")
+			active.run("mirror", "remove", "far")
+		}
 	}},
 	{code: api.ProblemWebhookFailing, cause: func(s scene) (*gatewayProcess, func()) {
 		s.hook.refusing.Store(true)

@@ -261,6 +261,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#standby_behind
       - {alertname: IsergateStandbyBehind, eval_time: 40m, exp_alerts: []}
 
+  - name: StandbyNotReady
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="standby_not_ready",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateStandbyNotReady, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateStandbyNotReady
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: standby_not_ready}
+            exp_annotations:
+              summary: The standby site cannot take over in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#standby_not_ready
+      - {alertname: IsergateStandbyNotReady, eval_time: 40m, exp_alerts: []}
+
   - name: VolumeNotPinned
     interval: 1m
     input_series:
