@@ -8,6 +8,7 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -123,8 +124,12 @@ func (c *cli) standbyPromote() *cobra.Command {
 		Long: `Take over all volumes and targets of the followed site, and publish for a standby in turn.
 
 This fences the other site. Unless it has run "isergate standby handover", the writes that it has not
-uploaded are lost: see "isergate standby status" first. The command can be repeated after a failure.`,
+uploaded are lost: see "isergate standby status" first. The promotion is refused while that site goes
+on reporting writes. It serves all that it can, names the rest, and can be repeated.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+			if r.DryRun {
+				return c.printRehearsal(node.PromoteSite(ctx, r))
+			}
 			stop := c.progress(func() string { return "promote: taking the volumes over" })
 			p, err := node.PromoteSite(ctx, r)
 			if stop(); err != nil {
@@ -149,8 +154,29 @@ uploaded are lost: see "isergate standby status" first. The command can be repea
 			return err
 		}),
 	}
-	cmd.Flags().BoolVar(&r.Force, "force", false, "promote although the other site cannot be fenced, as in a mirror")
+	cmd.Flags().BoolVar(&r.Force, "force", false, "promote although the other site is running or cannot be fenced, or the bucket lacks writes that were handed over")
+	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "only check keys, write access, secrets, conflicts and logs; exit with 1 if there is an obstacle")
 	return cmd
+}
+
+func (c *cli) printRehearsal(p api.Promoted, err error) error {
+	if err != nil && strings.Contains(err.Error(), `unknown field "dry_run"`) {
+		return errors.New("nothing was checked or promoted: --dry-run needs a gateway of release 0.4.0 or later")
+	} else if err != nil {
+		return err
+	}
+	for _, text := range mergeWarnings(p.Warnings) {
+		c.warn("%s", text)
+	}
+	err = c.print(p, func(w io.Writer) {
+		if len(p.Obstacles) == 0 {
+			fmt.Fprintf(w, "Ready to take over %s and %s. Nothing was changed.\n", units.Count(len(p.Volumes), "volume"), units.Count(p.Targets, "target"))
+		}
+	})
+	if len(p.Obstacles) > 0 {
+		return fmt.Errorf("this standby is not ready for a promotion:%s", units.Lines(mergeWarnings(p.Obstacles)))
+	}
+	return err
 }
 
 var volumeWarning = regexp.MustCompile(`^volume ([^ :]+)([ :].*)$`)
@@ -205,6 +231,8 @@ func printPromoted(w io.Writer, p api.Promoted) {
 		loss = "The promotion is unfinished."
 	} else if p.Lossless {
 		loss = "They had been handed over, so nothing is lost."
+	} else if p.HandedOver {
+		loss = "They had been handed over, but are not proved complete: see the warnings."
 	}
 	fmt.Fprintf(w, "Took over %s and %s. %s\n", units.Count(len(p.Volumes)-p.Failed, "volume"), units.Count(p.Targets, "target"), loss)
 }
@@ -257,6 +285,9 @@ func (c *cli) printStandbyRows(s api.Standby, err error, rows int) error {
 		if s.Behind != "" {
 			row(w, "WARNING", s.Behind)
 		}
+		if s.NotReady != "" {
+			row(w, "WARNING", s.NotReady)
+		}
 		if s.Role == "following" {
 			printFollowed(w, s, rows)
 		}
@@ -276,6 +307,9 @@ func printFollowed(w io.Writer, s api.Standby, rows int) {
 		worst.LossSeconds, worst.LossBytes = max(worst.LossSeconds, v.LossSeconds), worst.LossBytes+v.LossBytes
 	}
 	switch {
+	case s.HandedOver && slices.ContainsFunc(s.Volumes, func(v api.StandbyVolume) bool { return v.Error != "" }):
+		row(w, "Active site", "has handed over")
+		row(w, "Would lose", "unknown")
 	case s.HandedOver:
 		row(w, "Active site", "has handed over")
 		row(w, "Would lose", "nothing")
@@ -307,7 +341,7 @@ func printFollowed(w io.Writer, s api.Standby, rows int) {
 	row(w, "NAME", "STATE", "LAST WRITE", "WOULD LOSE", "HOT", "CACHED")
 	for _, v := range s.Volumes {
 		loss := lossOf(v)
-		if v.ReportAgeSeconds == nil && !s.HandedOver {
+		if v.ReportAgeSeconds == nil && (!s.HandedOver || v.Error != "") {
 			loss = "unknown"
 		}
 		row(w, v.Name, v.State, when(v.LastWrite), loss, size(v.HotBytes), size(v.CachedBytes))

@@ -42,3 +42,12 @@ func TestManyVolumesAreSummarized(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestUnprovedHandoverClaimsNothing(t *testing.T) {
+	var out strings.Builder
+	printFollowed(&out, api.Standby{HandedOver: true, Volumes: []api.StandbyVolume{{State: "failing", Error: "the bucket ends early"}}}, briefRows)
+	printPromoted(&out, api.Promoted{HandedOver: true, Targets: 1})
+	if text := out.String(); strings.Contains(text, "nothing") || !strings.Contains(text, "not proved complete") {
+		t.Error(text)
+	}
+}

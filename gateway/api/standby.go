@@ -42,7 +42,9 @@ type FollowSite struct {
 
 // PromoteSite asks for a promotion.
 type PromoteSite struct {
-	Force bool `json:"force"` // although another site may go on writing
+	Force bool `json:"force"` // although another site may go on writing, or the bucket lacks writes that were handed over
+	// DryRun only lists the obstacles. A server that does not know the field refuses the request.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // HandOverSite asks for a planned switch-over.
@@ -84,6 +86,9 @@ type StandbyHealth struct {
 	// it has succeeded. Running means that this node is executing it.
 	Unfinished string `json:"unfinished,omitempty"`
 	Running    bool   `json:"running,omitempty"`
+	NotReady   string `json:"not_ready,omitempty"`  // the first obstacles to a promotion
+	Unpromoted bool   `json:"unpromoted,omitempty"` // a handover has waited a minute for its promotion
+	Unmirrored string `json:"unmirrored,omitempty"` // the bucket that a promotion has left without a mirror
 }
 
 // StandbyVolume is a followed volume.
@@ -109,11 +114,15 @@ type StandbyVolume struct {
 
 // Promoted is the result of a promotion. It is unfinished, and can be repeated, if any volume failed.
 type Promoted struct {
-	Volumes  []PromotedVolume `json:"volumes"`
-	Targets  int              `json:"targets"`
-	Failed   int              `json:"failed"`
-	Lossless bool             `json:"lossless"` // the other site had handed over, and no volume reports lost writes
-	Warnings []string         `json:"warnings"`
+	Volumes    []PromotedVolume `json:"volumes"`
+	Targets    int              `json:"targets"`
+	Failed     int              `json:"failed"`
+	Lossless   bool             `json:"lossless"` // every volume matches the receipt of its handover, and none reports lost writes
+	Warnings   []string         `json:"warnings"`
+	HandedOver bool             `json:"handed_over,omitempty"` // by the other site
+	// DryRun means that nothing was changed. Obstacles are what would fail or be left out.
+	DryRun    bool     `json:"dry_run,omitempty"`
+	Obstacles []string `json:"obstacles,omitempty"`
 }
 
 // PromotedVolume is a volume that a promotion has taken over, or failed to.
@@ -141,6 +150,9 @@ type StandbyStepResult struct {
 	Absent    bool      `json:"absent,omitempty"` // from the bucket
 	LastWrite time.Time `json:"last_write,omitzero"`
 	Warnings  []string  `json:"warnings,omitempty"`
+	// LSN and Generation are those of a volume that has just been promoted.
+	LSN        uint64 `json:"lsn,omitempty"`
+	Generation uint64 `json:"generation,omitempty"`
 }
 
 // Standby implements StandbyService.

@@ -25,8 +25,9 @@ type Standby struct {
 	// Term counts the promotions. Claim identifies this site in the record that claims it.
 	Term  uint64    `json:"term,omitempty"`
 	Claim uuid.UUID `json:"claim,omitzero"`
-	// URL is the bucket that is followed, or that a handover goes to. Home is the volumes' own bucket
-	// during a handover.
+	// URL is the bucket that is followed, or that a handover goes to. While publishing, it is the bucket
+	// that the promotion has left without a mirror, if any. Home is the volumes' own bucket during a
+	// handover, and during the promotion that cancels one.
 	URL  string `json:"url,omitempty"`
 	Home string `json:"home,omitempty"`
 }

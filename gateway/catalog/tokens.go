@@ -15,6 +15,8 @@ type Token struct {
 	Expires    time.Time `json:"expires,omitzero"`
 	Prefix     string    `json:"prefix,omitempty"`
 	QuotaBytes int64     `json:"quota_bytes,omitempty"`
+	// HandedOver marks a token of a standby that the active site has taken over. It needs format level 5.
+	HandedOver bool `json:"handed_over,omitempty"`
 }
 
 // Token returns the token of that name, or nil. The pointer is into s.

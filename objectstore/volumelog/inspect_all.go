@@ -18,6 +18,15 @@ const scanParallel = 16
 // Scan is List without verification, for several volumes at a time. Once it knows how many there
 // are, it calls progress, if set, before the first and after each. The calls do not overlap.
 func Scan(ctx context.Context, b objectstore.Bucket, progress func(done, total int)) ([]VolumeInfo, error) {
+	return scanVolumes(ctx, b, func(uuid.UUID) bool { return false }, progress)
+}
+
+// ScanExcept is Scan without the volumes that skip accepts. Each of those costs one request.
+func ScanExcept(ctx context.Context, b objectstore.Bucket, skip func(uuid.UUID) bool) ([]VolumeInfo, error) {
+	return scanVolumes(ctx, b, skip, nil)
+}
+
+func scanVolumes(ctx context.Context, b objectstore.Bucket, skip func(uuid.UUID) bool, progress func(done, total int)) ([]VolumeInfo, error) {
 	const digits = "0123456789abcdef"
 	var parts [len(digits)][]uuid.UUID
 	group, listing := errgroup.WithContext(ctx)
@@ -30,7 +39,7 @@ func Scan(ctx context.Context, b objectstore.Bucket, progress func(done, total i
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	ids := slices.Concat(parts[:]...)
+	ids := slices.DeleteFunc(slices.Concat(parts[:]...), skip)
 	var mu sync.Mutex
 	done := 0
 	advance := func(by int) {

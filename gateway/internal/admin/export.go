@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -26,7 +27,7 @@ const (
 // secrets holds CHAP credentials by secretKey.
 type secrets map[string]*catalog.CHAP
 
-func secretKey(target, initiator string) string { return target + " " + initiator }
+func secretKey(target, initiator string) string { return standby.SecretKey(target, initiator) }
 
 var _ api.SiteService = (*Service)(nil)
 

@@ -32,19 +32,21 @@ func (a *Service) ImportConfig(ctx context.Context, r api.ImportConfig) (none ap
 }
 
 // importConfig raises a schedule's retention to cover the existing snapshots, unless the export is
-// current, as that of a promotion is.
+// current, as that of a promotion is. It then also commits all that does not conflict, before it
+// returns the conflicts as an error.
 func (a *Service) importConfig(ctx context.Context, r api.ImportConfig, known secrets, current bool) (none api.Imported, _ error) {
 	if err := a.opt.Volumes.Refresh(); err != nil {
 		return none, err
 	}
 	plan, draft := newMerge(r, known), a.opt.Catalog.State().Clone()
+	plan.partial = current
 	changes, err := a.planSettings(plan, &draft)
 	if err == nil {
 		wanted := r.Export
 		if current {
 			wanted.Schedules = nil
 		}
-		plan.snapshots, err = a.findSnapshots(ctx, wanted)
+		plan.snapshots, err = a.findSnapshots(ctx, plan, wanted)
 	}
 	if err == nil {
 		err = plan.targets(&draft)
@@ -57,13 +59,13 @@ func (a *Service) importConfig(ctx context.Context, r api.ImportConfig, known se
 		return plan.Imported, nil
 	}
 	for id, change := range changes {
-		if err = a.changeAtOwner(ctx, id, change); err != nil {
+		if err = plan.postpone(a.changeAtOwner(ctx, id, change)); err != nil {
 			break
 		}
 	}
+	commit := newMerge(r, known)
 	if err == nil {
-		commit := newMerge(r, known)
-		commit.snapshots = plan.snapshots
+		commit.snapshots, commit.partial, commit.conflicts = plan.snapshots, current, plan.conflicts
 		_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
 			for id, want := range plan.lowered {
 				if v := s.VolumeByID(id); v != nil && s.RequireLevel4("lowered policies") == nil {
@@ -78,6 +80,9 @@ func (a *Service) importConfig(ctx context.Context, r api.ImportConfig, known se
 	}
 	a.importPins(ctx, plan)
 	a.opt.Events.Emit("info", "config_imported", uuid.Nil, "an imported configuration made "+units.Count(len(plan.Changes), "change"))
+	if len(commit.conflicts) > 0 {
+		return none, conflict("the configuration is in place, except for:%s", units.Lines(commit.conflicts))
+	}
 	return plan.Imported, nil
 }
 
@@ -102,6 +107,19 @@ type merge struct {
 	pins      []*catalog.Volume          // to be pinned
 	lowered   map[uuid.UUID]cache.Policy // exported policies that need a cluster
 	snapshots storedSnapshots
+	partial   bool // go on after a conflict
+	conflicts []string
+}
+
+// postpone notes an error of a partial merge, and returns that of any other.
+func (m *merge) postpone(err error) error {
+	if err == nil || !m.partial {
+		return err
+	}
+	if !slices.Contains(m.conflicts, err.Error()) {
+		m.conflicts = append(m.conflicts, err.Error())
+	}
+	return nil
 }
 
 func newMerge(r api.ImportConfig, known secrets) *merge {
@@ -235,41 +253,48 @@ func (m *merge) labels(s *catalog.State) error {
 // targets adds the missing protection, labels, schedules, targets, LUNs and ACL entries.
 func (m *merge) targets(s *catalog.State) error {
 	m.protection(s)
-	if err := cmp.Or(m.labels(s), m.snapshotInfos(s)); err != nil {
+	if err := cmp.Or(m.postpone(m.labels(s)), m.postpone(m.snapshotInfos(s))); err != nil {
 		return err
 	}
 	for _, x := range m.request.Export.Schedules {
-		if err := m.schedule(s, x); err != nil {
+		if err := m.postpone(m.schedule(s, x)); err != nil {
 			return err
 		}
 	}
 	for _, x := range m.request.Export.Targets {
-		name, err := catalog.CheckName(x.Name)
-		if err != nil {
-			return invalid("%w", err)
-		}
-		if s.Target(name) == nil {
-			if err := addTarget(s, name); err != nil {
-				return err
-			}
-			if err := m.hostTarget(s, s.Target(name), x); err != nil {
-				return err
-			}
-			m.change("target create %s", name)
-		}
-		for _, lun := range x.LUNs {
-			if err := m.lun(s, s.Target(name), lun); err != nil {
-				return err
-			}
-		}
-		for _, acl := range x.ACLs {
-			if err := m.acl(s.Target(name), acl); err != nil {
-				return err
-			}
+		if err := m.postpone(m.target(s, x)); err != nil {
+			return err
 		}
 	}
 	if err := s.Check(); err != nil {
 		return invalid("%w", err)
+	}
+	return nil
+}
+
+func (m *merge) target(s *catalog.State, x api.ExportedTarget) error {
+	name, err := catalog.CheckName(x.Name)
+	if err != nil {
+		return invalid("%w", err)
+	}
+	if s.Target(name) == nil {
+		if err := addTarget(s, name); err != nil {
+			return fmt.Errorf("target %s: %w", name, err)
+		}
+		if err := m.hostTarget(s, s.Target(name), x); err != nil {
+			return err
+		}
+		m.change("target create %s", name)
+	}
+	for _, lun := range x.LUNs {
+		if err := m.postpone(m.lun(s, s.Target(name), lun)); err != nil {
+			return err
+		}
+	}
+	for _, acl := range x.ACLs {
+		if err := m.postpone(m.acl(s.Target(name), acl)); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -285,6 +310,9 @@ func (m *merge) lun(s *catalog.State, t *catalog.Target, x api.LUN) error {
 			m.warn("LUN %d of %s keeps read-only=%t, which differs from the export", x.Number, t.Name, has.ReadOnly)
 		}
 		return nil
+	} else if has != nil && m.partial {
+		s.DisputeLUN(catalog.LUNAddress{Target: t.Name, Number: x.Number})
+		return conflict(`volume %s, because %s has its LUN here: run "isergate lun unmap %s %d"`, name, describeLUN(s, *has).Disk(), t.Name, x.Number)
 	} else if has != nil {
 		return conflict("LUN %d of %s is volume %s here, and %s in the export: unmap it, or edit the export", x.Number, t.Name, describeLUN(s, *has).Disk(), name)
 	}

@@ -20,7 +20,7 @@ type storedSnapshots struct {
 	scheduled map[string][][]time.Time // by schedule and volume: when its snapshots were taken
 }
 
-func (a *Service) findSnapshots(ctx context.Context, x api.Export) (storedSnapshots, error) {
+func (a *Service) findSnapshots(ctx context.Context, m *merge, x api.Export) (storedSnapshots, error) {
 	found := storedSnapshots{map[api.LUN]catalog.LUN{}, map[string][][]time.Time{}}
 	for _, t := range x.Targets {
 		for _, l := range t.LUNs {
@@ -30,7 +30,9 @@ func (a *Service) findSnapshots(ctx context.Context, x api.Export) (storedSnapsh
 			if lun, err := a.resolveLUN(ctx, l.From, l.UUID, l.SnapshotUUID); err == nil {
 				found.luns[l] = lun
 			} else if api.CodeOf(err) != api.CodeNotFound && l.From == "" { // a drill's bucket may be gone
-				return found, err
+				if err := m.postpone(fmt.Errorf("snapshot %s: %w", l.Disk(), err)); err != nil {
+					return found, err
+				}
 			}
 		}
 	}
@@ -73,12 +75,22 @@ func (m *merge) resolve(s *catalog.State, x api.LUN) (catalog.LUN, error) {
 	return catalog.LUN{Volume: v.ID, ReadOnly: x.ReadOnly, Exclusive: x.Exclusive}, nil
 }
 
+// exportedName returns the name that a volume has in the export, or else its UUID.
+func (m *merge) exportedName(id string) string {
+	for _, v := range m.request.Export.Volumes {
+		if v.UUID == id {
+			return v.Name
+		}
+	}
+	return id
+}
+
 // schedule adds a missing schedule. The export may predate a longer retention, so the schedule
 // keeps all the snapshots that it finds.
 func (m *merge) schedule(s *catalog.State, spec api.ScheduleSpec) error {
 	var present uuid.UUIDs
 	for _, id := range spec.Volumes {
-		if v, err := m.volume(s, id, "in schedule "+spec.Name); err != nil {
+		if v, err := m.volume(s, id, m.exportedName(id)); err != nil {
 			return err
 		} else if v != nil {
 			present = append(present, v.ID)

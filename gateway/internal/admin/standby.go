@@ -38,14 +38,18 @@ type standbyState struct {
 	changing  sync.Mutex  // one change of role at a time
 	running   atomic.Bool // changing is held
 	state     func() catalog.State
+	ready     func() error
 }
 
 func (a *Service) initStandby() {
-	a.standby.state = a.opt.Catalog.State
+	a.standby.state, a.standby.ready = a.opt.Catalog.State, standbySource{a}.Ready
 	a.standby.publisher = standby.NewPublisher(standbySource{a}, a.opt.Keys)
 	a.standby.follower = standby.NewFollower(standby.FollowerOptions{
 		State: a.opt.Catalog.State, Nodes: func() []uuid.UUID { return a.standbyNodes(false) }, Engine: a.opt.Engine, Follow: a.opt.Volumes.Follow,
 		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Logger: a.opt.Logger,
+		OpenWritable: func(ctx context.Context, m *catalog.Mirror) (objectstore.Bucket, error) {
+			return a.opt.Buckets.OpenMirror(ctx, m, false)
+		},
 	})
 }
 
@@ -58,14 +62,20 @@ func RunStandby(ctx context.Context, a *Service) {
 }
 
 func (s *standbyState) health() api.StandbyHealth {
+	if s.ready() != nil { // the role may be outdated
+		return api.StandbyHealth{}
+	}
 	running := s.running.Load() // before the role, which a command changes before it ends
-	switch s.state().Standby.Role {
+	state := s.state()
+	switch state.Standby.Role {
 	case catalog.Promoting:
 		return api.StandbyHealth{Unfinished: "promote", Running: running || s.running.Load()}
 	case catalog.HandingOver:
 		return api.StandbyHealth{Unfinished: "handover", Running: running || s.running.Load()}
 	}
-	return cmp.Or(s.follower.Health(), s.publisher.Health())
+	h := cmp.Or(s.follower.Health(), s.publisher.Health())
+	h.Unmirrored = unmirrored(&state)
+	return h
 }
 
 // standbyNodes returns the nodes that may own volumes. A node that is down keeps its share of the
@@ -84,7 +94,7 @@ func (a *Service) beginRoleChange() (role catalog.Standby, end func(), err error
 	if !a.standby.changing.TryLock() {
 		return role, nil, conflict("another standby command is running on this node").Because(api.ReasonInProgress)
 	}
-	err = a.opt.Volumes.Refresh()
+	err = cmp.Or(a.opt.Volumes.Refresh(), a.opt.Topology.Ready())
 	state := a.opt.Catalog.State()
 	if err = cmp.Or(err, requireFormat4(&state, "a standby site")); err != nil {
 		a.standby.changing.Unlock()
@@ -108,6 +118,7 @@ func (a *Service) changeRole(was, next catalog.Standby, also func(*catalog.State
 				return err
 			}
 		}
+		a.markTokens(s, next.Role)
 		s.Standby = next
 		return nil
 	})
@@ -166,7 +177,7 @@ func (a *Service) NodeStandby(ctx context.Context) (api.Standby, error) {
 	switch state.Standby.Role {
 	case "":
 	case catalog.Publishing:
-		out.StandbyHealth = a.standby.publisher.Health()
+		out.StandbyHealth = a.standby.health()
 		var fullest *standby.Config // a standby of any other bucket warns of what that lacks
 		for _, d := range (standbySource{a}).Destinations() {
 			out.Buckets = append(out.Buckets, d.URL)
@@ -298,7 +309,9 @@ func (a *Service) StopStandby(context.Context) error {
 		return nil
 	}
 	next := was
-	next.Role = ""
+	if next.Role = ""; was.Role == catalog.Publishing {
+		next.URL = ""
+	}
 	if err := a.changeRole(was, next, nil); err != nil {
 		return err
 	}
@@ -311,6 +324,7 @@ type standbySource struct{ a *Service }
 
 func (s standbySource) State() catalog.State { return s.a.opt.Catalog.State() }
 func (s standbySource) Refresh() error       { return s.a.opt.Volumes.Refresh() }
+func (s standbySource) Ready() error         { return s.a.opt.Topology.Ready() }
 func (s standbySource) Coordinator() bool    { return s.a.opt.Health.Coordinator() }
 
 func (s standbySource) Export(state *catalog.State) (api.Export, map[string]*catalog.CHAP) {

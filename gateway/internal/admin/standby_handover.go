@@ -166,7 +166,13 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 	if err != nil {
 		return err
 	}
-	if _, err := a.atOwners(ctx, a.held(site), api.StandbyStep{Step: stepHandOver, URL: role.URL}); err != nil {
+	held := a.held(site)
+	for _, v := range a.opt.Catalog.State().Volumes {
+		if v.Deleting == nil && !slices.ContainsFunc(held, func(x standby.Volume) bool { return x.ID == v.ID }) {
+			return conflict("volume %s would be left behind, because the configuration in the bucket is older", v.Name)
+		}
+	}
+	if _, err := a.atOwners(ctx, held, api.StandbyStep{Step: stepHandOver, URL: role.URL}); err != nil {
 		return err
 	}
 	if err := standby.MarkHandover(ctx, b, a.opt.Keys, role, true); err != nil {

@@ -11,16 +11,13 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // mayRunAge is the oldest that the last report of a running site gets, with some slack.
@@ -29,6 +26,9 @@ const mayRunAge = 90 * time.Second
 // PromoteSite implements api.StandbyService. It commits the role, claims the next term, restores
 // the volumes, imports the configuration and begins to publish. Each of these can be repeated.
 func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promoted, error) {
+	if r.DryRun {
+		return a.rehearsePromotion(ctx)
+	}
 	out := api.Promoted{Volumes: []api.PromotedVolume{}, Warnings: []string{}}
 	role, end, err := a.beginRoleChange()
 	if err != nil {
@@ -51,26 +51,48 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	if err != nil {
 		return out, err
 	}
-	reportAge := a.standby.follower.Status().ReportAgeSeconds
+	if f := a.standby.follower; !r.Force && f.Status().Unfenced == "" && f.StillWriting(ctx) {
+		return out, conflict(`nothing was promoted: the active site is running, and reports writes that a promotion would lose. ` +
+			`Run "isergate standby handover" there first, or stop it, or repeat with --force`)
+	}
+	reportAge, resumed := a.standby.follower.Status().ReportAgeSeconds, role.Role == catalog.Promoting
 	site, err := a.readSite(ctx, bucket)
-	if err == nil && role.Role != catalog.Promoting {
+	if err == nil && !resumed {
 		role, err = a.beginPromotion(ctx, role, url, site, r.Force)
 	}
 	if err == nil {
 		err = a.claim(ctx, bucket, role)
 	}
+	t := takeover{Service: a, bucket: bucket, role: role, site: site, resumed: resumed, force: r.Force}
 	if err == nil {
-		err = a.promoteVolumes(ctx, bucket, url, site, &out)
+		err = t.run(ctx, &out)
 	}
 	if err != nil {
 		return out, err
 	}
-	imported, err := a.importConfig(ctx, api.ImportConfig{Export: site.Export, SkipMissing: true}, site.Secrets, true)
-	if err != nil {
-		return out, fmt.Errorf("the promotion is unfinished, with %d of %s taken over, and must be repeated: cannot import the targets: %w",
-			len(out.Volumes)-out.Failed, units.Count(len(out.Volumes), "volume"), err)
+	var imported api.Imported
+	inherited, err := a.inherit(site, url)
+	if out.Warnings = append(out.Warnings, inherited...); err == nil {
+		imported, err = a.importConfig(ctx, api.ImportConfig{Export: site.Export, SkipMissing: true}, site.Secrets, true)
 	}
-	out.Targets, out.Lossless = len(site.Export.Targets), site.HandedOver
+	if err != nil {
+		err = fmt.Errorf("the promotion is unfinished, with %d of %s taken over, and must be repeated: %w",
+			len(out.Volumes)-out.Failed, units.Count(len(out.Volumes), "volume"), err)
+		if len(out.Warnings) > 0 { // a repetition would not give them again
+			err = fmt.Errorf("%w\nWarnings:%s", err, units.Lines(out.Warnings))
+		}
+		return out, err
+	}
+	out.Targets, out.HandedOver = len(site.Export.Targets), site.HandedOver
+	for _, text := range t.unknownVolumes(ctx) {
+		out.Warnings = append(out.Warnings, text)
+		a.opt.Events.Emit("warning", "volume_left_out", uuid.Nil, text)
+	}
+	if text := site.LacksTokens(); text != "" && role.Home == "" {
+		out.Warnings = append(out.Warnings, text)
+	} else if !site.Whole && role.Home == "" {
+		out.Warnings = append(out.Warnings, "the former site was below format level 5, so it has published no receipts, API tokens or reused LUN numbers: log all hosts out and in")
+	}
 	for _, v := range out.Volumes {
 		if v.Error != "" { // which says more than that the import has skipped it
 			imported.Warnings = slices.DeleteFunc(imported.Warnings, func(text string) bool { return strings.Contains(text, "("+v.UUID+")") })
@@ -79,9 +101,11 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	out.Warnings = slices.Concat(out.Warnings, site.Warnings(), imported.Warnings)
 	if lost := a.withLostWrites(out.Volumes); len(lost) > 0 {
 		out.Lossless = false
-		out.Warnings = append(out.Warnings, "this site reports lost writes on "+units.Names("volume", lost)+`: see "isergate problem list"`)
+		out.Warnings = append(out.Warnings, "acknowledged writes may be lost on "+units.Names("volume", lost)+`: see "isergate problem list"`)
 	}
+	active := catalog.Standby{Role: catalog.Publishing, Term: role.Term, Claim: role.Claim}
 	if len(site.Mirrors) > 0 && len(standby.MirrorsOf(a.opt.Catalog.State().Mirrors, url)) == 0 {
+		active.URL = url
 		out.Warnings = append(out.Warnings, "the former site had "+units.Names("mirror", site.Mirrors)+", but this site has no mirror of "+
 			api.ReadableURLs(url)+`: add one with "isergate mirror add"`)
 	}
@@ -97,7 +121,7 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	if err := a.claim(ctx, bucket, role); err != nil { // a rival may have fenced some volumes again
 		return out, err
 	}
-	if err := a.changeRole(role, catalog.Standby{Role: catalog.Publishing, Term: role.Term, Claim: role.Claim}, nil); err != nil {
+	if err := a.changeRole(role, active, nil); err != nil {
 		return out, err
 	}
 	a.opt.Events.Emit("warning", "standby_promoted", uuid.Nil, fmt.Sprintf("the site has taken over %s and %s from %s",
@@ -130,16 +154,12 @@ func (a *Service) beginPromotion(ctx context.Context, was catalog.Standby, url s
 	} else if why != "" && !force {
 		return was, conflict("nothing was promoted: %s. Make sure that no other site serves the volumes, then repeat with --force", why)
 	}
-	if held := a.held(site); len(held) > 0 && !cancels {
-		outcomes, err := a.atOwners(ctx, held, api.StandbyStep{Step: stepCompare, URL: url})
-		if err != nil {
-			return was, fmt.Errorf("nothing was promoted: %w", err)
-		}
-		if stale := namesWhere(held, outcomes, func(o stepOutcome) bool { return o.Restored }); len(stale) > 0 {
-			return was, conflict(`nothing was promoted: this site has an outdated copy of %s: repeat "isergate standby follow" first`, units.Names("volume", stale))
-		}
-	}
 	next := catalog.Standby{Role: catalog.Promoting, URL: url, Term: site.Claimed + 1, Claim: uuid.New()}
+	if cancels {
+		next.Home = url
+	} else if err := a.checkHeld(ctx, site, url); err != nil {
+		return was, fmt.Errorf("nothing was promoted: %w", err)
+	}
 	return next, a.changeRole(was, next, nil)
 }
 
@@ -174,61 +194,14 @@ func (a *Service) claim(ctx context.Context, b objectstore.Bucket, role catalog.
 	return nil
 }
 
-// promoteVolumes restores the volumes that the site lacks, and waits until all are served.
-func (a *Service) promoteVolumes(ctx context.Context, b objectstore.Bucket, url string, site *standby.Site, out *api.Promoted) error {
-	uncopied, err := volumelog.IncompleteCopies(ctx, b)
-	if err != nil {
-		return errBucket(err)
+// checkHeld fails if this site still lists a volume that the followed site has taken over.
+func (a *Service) checkHeld(ctx context.Context, site *standby.Site, url string) error {
+	held := a.held(site)
+	outcomes, err := a.atOwners(ctx, held, api.StandbyStep{Step: stepCompare, URL: url})
+	if stale := namesWhere(held, outcomes, func(o stepOutcome) bool { return o.Restored }); len(stale) > 0 {
+		return conflict(`this site has an outdated copy of %s: repeat "isergate standby follow" first`, units.Names("volume", stale))
 	}
-	state := a.opt.Catalog.State()
-	missing := slices.DeleteFunc(slices.Clone(site.Volumes), func(v standby.Volume) bool {
-		return state.VolumeByID(v.ID) != nil || slices.Contains(uncopied, v.ID)
-	})
-	alive := a.standbyNodes(true)
-	outcomes := map[uuid.UUID]stepOutcome{}
-	for i, o := range a.runSteps(ctx, missing, api.StandbyStep{Step: stepPromote, URL: url}, func(id uuid.UUID) uuid.UUID { return standby.NodeOf(id, alive) }) {
-		outcomes[missing[i].ID] = o
-	}
-	if err := cmp.Or(ctx.Err(), a.opt.Volumes.Refresh()); err != nil {
-		return err
-	}
-	results := make([]api.PromotedVolume, len(site.Volumes))
-	var serving errgroup.Group
-	serving.SetLimit(parallelSteps)
-	for i, v := range site.Volumes {
-		o := outcomes[v.ID]
-		if out.Warnings = append(out.Warnings, o.Warnings...); o.Absent {
-			out.Warnings = append(out.Warnings, "volume "+v.Name+" is left out: it has not reached the bucket, or was purged")
-			continue
-		}
-		if state.VolumeByID(v.ID) == nil && slices.Contains(uncopied, v.ID) {
-			o.err = buckets.ErrIncompleteCopy
-		}
-		serving.Go(func() error {
-			result := &results[i]
-			if result.UUID, result.Name = v.ID.String(), v.Name; !o.LastWrite.IsZero() {
-				result.LastWrite = &o.LastWrite
-			}
-			if o.err == nil {
-				_, o.err = a.awaitServed(ctx, v.ID)
-			}
-			if o.err != nil {
-				result.Error = o.err.Error()
-			}
-			return nil
-		})
-	}
-	_ = serving.Wait() // no function fails
-	for _, result := range results {
-		if result.UUID != "" {
-			out.Volumes = append(out.Volumes, result)
-		}
-		if result.Error != "" {
-			out.Failed++
-		}
-	}
-	slices.SortFunc(out.Volumes, func(x, y api.PromotedVolume) int { return cmp.Compare(x.Name, y.Name) })
-	return ctx.Err()
+	return err
 }
 
 // held returns the volumes of another site's configuration that this site lists too.

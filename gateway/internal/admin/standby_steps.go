@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -25,6 +26,7 @@ const (
 	stepUpload   = "upload"   // bring its writes to the bucket
 	stepHandOver = "handover" // stop it, upload again and release it
 	stepCompare  = "compare"  // with its history in the bucket
+	stepAccess   = "access"   // of a node, not a volume: check its keys and permissions
 	stepYield    = "yield"    // release it to the site that has taken it over
 )
 
@@ -96,6 +98,9 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 	if r.Step == stepPromote {
 		return a.promoteVolume(ctx, r)
 	}
+	if r.Step == stepAccess {
+		return api.StandbyStepResult{Warnings: a.checkAccess(ctx, site.URL)}, nil
+	}
 	v, err := a.lookup(r.Volume)
 	if err != nil {
 		return out, err
@@ -109,13 +114,22 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 		if err := a.checkOwners(ctx, v); err != nil {
 			return out, conflict("%w", err)
 		}
-		return out, a.uploadTo(ctx, v, engine, r.URL)
+		if err = engine.Wait(ctx, cache.Object); err == nil {
+			_, _, err = a.confirmStored(ctx, v, engine, r.URL)
+		}
+		return out, err
 	case stepHandOver:
 		resume, err := engine.Retire(ctx)
 		if err != nil {
 			return out, err
 		}
-		if err = a.waitMirrored(ctx, v, r.URL); err == nil {
+		receipt, b, err := a.confirmStored(ctx, v, engine, r.URL)
+		if state := a.opt.Catalog.State(); err == nil && state.RequireLevel5("receipts") == nil {
+			if err = standby.PutReceipt(ctx, b, a.opt.Keys, site.Term, receipt); err != nil {
+				err = errBucket(err)
+			}
+		}
+		if err == nil {
 			err = v.Release(ctx)
 		}
 		if err != nil {
@@ -130,21 +144,39 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 	return out, invalid("unknown step %.40q", r.Step)
 }
 
-func (a *Service) uploadTo(ctx context.Context, v *volume.Volume, engine *cache.Volume, url string) error {
-	if err := engine.Wait(ctx, cache.Object); err != nil {
-		return err
+// confirmStored returns a receipt for all that a volume has uploaded, once it has read in the bucket at
+// url that the log and the data objects are there.
+func (a *Service) confirmStored(ctx context.Context, v *volume.Volume, engine *cache.Volume, url string) (r volumelog.Receipt, _ objectstore.Bucket, _ error) {
+	b, err := a.handoverBucket(ctx, catalog.Standby{URL: url, Home: v.Entry().Bucket})
+	if err != nil {
+		return r, nil, errBucket(err)
 	}
-	for { // a volume without writes may not have opened its log yet
-		stored, err := volumelog.NewestWriter(ctx, engine.Status().Config.Bucket, v.ID)
-		if err != nil {
-			return err
-		} else if stored != nil {
-			return a.waitMirrored(ctx, v, url)
+	for mismatches := 0; ; {
+		if s := engine.Status(); s.State == cache.StateFenced || s.State == cache.StateFailed {
+			return r, nil, conflict(`its state is %s: see "isergate volume show %s"`, s.State, v.Name())
+		}
+		if r = engine.Uploaded().Receipt(v.ID); r.Writer != (volumelog.Identity{}) { // otherwise it is still opening its log
+			if err := a.waitMirrored(ctx, v, url); err != nil {
+				return r, nil, err
+			}
+			if _, err = r.Check(ctx, b, volumelog.DepthListing); err == nil {
+				return r, b, nil
+			} else if !standby.Mismatched(err) {
+				return r, nil, errBucket(err)
+			}
+			if mismatches++; mismatches == 3 { // a collection during the check can cause one
+				break
+			}
 		}
 		if err := backoff.Sleep(ctx, 100*time.Millisecond); err != nil {
-			return err
+			return r, nil, err
 		}
 	}
+	remedy := `this site may have the last copy: put the missing objects back, or save it with "isergate volume export"`
+	if url != v.Entry().Bucket {
+		remedy = `repair the mirror with "isergate mirror wait NAME --verify", or replace it`
+	}
+	return r, nil, conflict("%s does not hold what this site has uploaded: %v; %s", api.ReadableURLs(url), err, remedy)
 }
 
 func (a *Service) compare(ctx context.Context, engine *cache.Volume, url string) (out api.StandbyStepResult, err error) {
@@ -198,8 +230,12 @@ func (a *Service) promoteVolume(ctx context.Context, r api.StandbyStep) (out api
 	if err := json.Unmarshal([]byte(r.Entry), &x); err != nil {
 		return out, invalid("invalid entry: %w", err)
 	}
-	a.standby.follower.Apply()
-	entry := catalog.Volume{ID: x.ID, Name: x.Name, Bucket: r.URL, Created: x.Created, Limits: x.Limits, Trash: x.Trash, Lowered: x.Lowered}
+	if a.standby.follower.Apply(); x.Reload {
+		if err := a.opt.Engine.DropFollowed(func(id uuid.UUID) bool { return id != x.ID }); err != nil {
+			return out, err
+		}
+	}
+	entry := catalog.Volume{ID: x.ID, Name: x.Name, Bucket: r.URL, Created: x.Created, Limits: x.Limits, Trash: x.Trash, Lowered: x.Lowered, Protected: x.Protected}
 	if state := a.opt.Catalog.State(); state.Volume(x.Name) != nil {
 		entry.Name = fmt.Sprintf("%.55s-%.8s", x.Name, x.ID)
 		out.Warnings = append(out.Warnings, fmt.Sprintf("volume %s is named %s here, because its name is taken", x.Name, entry.Name))
@@ -207,14 +243,14 @@ func (a *Service) promoteVolume(ctx context.Context, r api.StandbyStep) (out api
 	if err := catalog.CheckVolumeName(entry.Name); err != nil {
 		return out, invalid("%w", err)
 	}
-	report, err := a.opt.Volumes.Restore(urgent(ctx), entry, false)
+	report, err := a.opt.Volumes.Promote(urgent(ctx), entry, volume.Inherited{Snapshots: x.Snapshots, Planned: x.Planned})
 	if errors.Is(err, volumelog.ErrNoVolume) {
 		return api.StandbyStepResult{Absent: true}, nil
 	}
 	if report.Loss != "" { // the import that follows warns of the policy
 		out.Warnings = append(out.Warnings, "volume "+entry.Name+": "+report.Loss)
 	}
-	if report.LSN > 0 {
+	if out.LSN, out.Generation = uint64(report.LSN), report.Generation; report.LSN > 0 {
 		out.LastWrite = report.Time.UTC()
 	}
 	return out, err

@@ -30,6 +30,24 @@ func (e *evaluation) standby(node string, s api.StandbyHealth) {
 		f.Next, f.Command = "Repeat the command on any node.", "isergate standby "+s.Unfinished
 		f.on(node)
 	}
+	if s.Unpromoted {
+		f, _ := e.problem(api.ProblemVolumeNotServed, "handover")
+		f.Summary = "The volumes were handed over, but no site has finished a promotion, so they may not be served."
+		f.Next, f.Command = "Promote the site that is to serve them.", "isergate standby promote"
+		f.on(node)
+	}
+	if s.NotReady != "" {
+		f, _ := e.problem(api.ProblemStandbyNotReady, "")
+		f.Summary, f.Detail = "A promotion of this standby would fail, or leave part of the active site out.", s.NotReady
+		f.Next, f.Command = "Remove each obstacle that the dry run lists.", "isergate standby promote --dry-run"
+		f.on(node)
+	}
+	if s.Unmirrored != "" {
+		f, _ := e.problem(api.ProblemMirrorBehind, "site:promoted")
+		f.Summary = "The former site had a mirror, but none has copied " + api.ReadableURLs(s.Unmirrored) + " since the promotion."
+		f.Next, f.Command = `Add a mirror, or run "isergate standby publish" to go on without one.`, "isergate mirror add NAME URL"
+		f.on(node)
+	}
 	if s.Behind != "" {
 		f, _ := e.problem(api.ProblemStandbyBehind, "")
 		f.Summary, f.Detail = "The standby site is not kept current, so a promotion may be slow, or bring back an old state.", s.Behind

@@ -31,10 +31,12 @@ type FollowerOptions struct {
 	// Follow is Engine.Follow, unless the volume is being added to this site.
 	Follow func(context.Context, cache.VolumeConfig) (*cache.Follower, error)
 	// Open returns a read-only bucket, which the follower closes.
-	Open   func(ctx context.Context, url string) (objectstore.Bucket, error)
-	Keys   *volumelog.KeyRing
-	Event  func(severity, kind string, volume uuid.UUID, text string)
-	Logger *slog.Logger
+	Open func(ctx context.Context, url string) (objectstore.Bucket, error)
+	// OpenWritable opens a bucket without a request. The follower closes it, and changes nothing there.
+	OpenWritable func(context.Context, *catalog.Mirror) (objectstore.Bucket, error)
+	Keys         *volumelog.KeyRing
+	Event        func(severity, kind string, volume uuid.UUID, text string)
+	Logger       *slog.Logger
 }
 
 // Follower keeps one node's share of the volumes current while the site's role is catalog.Following.
@@ -98,6 +100,26 @@ func (f *Follower) Poll(ctx context.Context) {
 	}
 }
 
+// StillWriting reports whether the followed site goes on reporting writes. A site that has just failed
+// has a recent report too, so it waits for later ones. It returns at once if the site is idle or silent.
+func (f *Follower) StillWriting(ctx context.Context) bool {
+	f.Poll(ctx)
+	s, began := f.current.Load(), time.Now()
+	for s != nil {
+		s.mu.Lock()
+		busy, handedOver := s.busy, s.site != nil && s.site.HandedOver
+		s.mu.Unlock()
+		if busy.Sub(began) > interval { // an earlier report may have been in flight
+			return true
+		}
+		if handedOver || time.Since(busy) >= busyFor || backoff.Sleep(ctx, interval/8) != nil {
+			break
+		}
+		s.poll(ctx)
+	}
+	return false
+}
+
 // NodeOf returns the node that follows a volume. Few volumes move when the nodes change.
 func NodeOf(volume uuid.UUID, nodes []uuid.UUID) (best uuid.UUID) {
 	var highest [sha256.Size]byte
@@ -127,13 +149,16 @@ type session struct {
 	hot       map[string]*received[hotSets]
 	swept     bool
 
-	mu       sync.Mutex // guards what follows, and the fields of each volume
-	site     *Site
-	reported time.Time // of the newest feed, on this node's clock
-	changed  time.Time // when a volume last had news
-	err      error     // of the last poll
-	failing  time.Time
-	volumes  map[uuid.UUID]*volume
+	mu         sync.Mutex // guards what follows, and the fields of each volume
+	site       *Site
+	reported   time.Time // of the newest feed, on this node's clock
+	changed    time.Time // when a volume last had news
+	busy       time.Time // of the newest feed that shows writes
+	configured time.Time // when site was read
+	denied     []string  // the keys and permissions that this node lacks
+	err        error     // of the last poll
+	failing    time.Time
+	volumes    map[uuid.UUID]*volume
 }
 
 // received is the newest record of one node of the active site.
@@ -154,6 +179,7 @@ func newSession(o *FollowerOptions, url string) *session {
 			s.poll(s.ctx)
 		}
 	})
+	s.running.Go(s.watchAccess)
 	return s
 }
 
@@ -219,12 +245,30 @@ func (s *session) read(ctx context.Context) (err error) {
 			return err
 		}
 		s.mu.Lock()
-		s.site, s.configKey = site, key
+		s.site, s.configKey, s.configured = site, key, time.Now()
 		s.mu.Unlock()
 	}
+	defer s.noteWrites(maps.Clone(s.feeds))
 	return errors.Join(
 		receive(ctx, s, l.ofNodes(feedPrefix, site.Term), s.feeds, func(f feed) time.Time { return f.Time }),
 		receive(ctx, s, l.ofNodes(hotPrefix, site.Term), s.hot, func(hotSets) time.Time { return time.Now() }))
+}
+
+// noteWrites advances s.busy for each new feed that shows writes. A node's first feed counts if it has dirty data.
+func (s *session) noteWrites(before map[string]*received[feed]) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, r := range s.feeds {
+		was := before[name]
+		if was == r || !r.at.After(s.busy) {
+			continue
+		}
+		for id, p := range r.record.Volumes {
+			if p.DirtyBytes > 0 || was != nil && p != was.record.Volumes[id] {
+				s.busy = r.at
+			}
+		}
+	}
 }
 
 // receive brings the records in has up to the listed keys. It trusts the other site's clock only
@@ -266,7 +310,11 @@ func (s *session) assign() {
 		if share[x.ID] = true; s.volumes[x.ID] == nil {
 			s.volumes[x.ID] = s.start(x)
 		}
-		if s.volumes[x.ID].hear(x.Name, s.newsOf(x.ID)) {
+		n := s.newsOf(x.ID)
+		if x.HasReceipt() {
+			n.Stored, n.Trouble = x.Receipt.LSN, ""
+		}
+		if s.volumes[x.ID].hear(x.Name, n) {
 			s.changed = time.Now()
 		}
 	}

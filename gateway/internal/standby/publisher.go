@@ -35,6 +35,8 @@ type Source interface {
 	State() catalog.State
 	// Refresh returns when State shows every change that was committed before the call.
 	Refresh() error
+	// Ready fails until the node has had a quorum. Until then State may be arbitrarily old.
+	Ready() error
 	// Coordinator reports whether this node is to publish the configuration. Two may for a while.
 	Coordinator() bool
 	// Export returns the configuration in a catalogue, with its secrets.
@@ -113,7 +115,7 @@ func (p *Publisher) Run(ctx context.Context) {
 // current returns the outlets that the catalogue asks for, and forgets the others.
 func (p *Publisher) current() (outlets []*outlet) {
 	var wanted []Destination
-	if p.source.State().Standby.Role == catalog.Publishing {
+	if p.source.Ready() == nil && p.source.State().Standby.Role == catalog.Publishing {
 		wanted = p.source.Destinations()
 	}
 	p.mu.Lock()
@@ -163,6 +165,11 @@ func (p *Publisher) round(ctx context.Context, o *outlet, all bool) error {
 		return ErrTakenOver
 	}
 	err := p.write(ctx, o, &state, all || p.source.Coordinator())
+	if errors.Is(err, ErrTakenOver) && !o.takenOver { // a node that is cut off may have missed its own site's promotion
+		if stale := p.source.Refresh(); stale != nil || p.source.State().Standby != state.Standby {
+			err = cmp.Or(stale, errRoleChanged)
+		}
+	}
 	p.mu.Lock()
 	if o.err = err; err == nil {
 		o.failing, o.takenOver = time.Time{}, false
@@ -248,7 +255,7 @@ func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l lis
 
 // Config returns what is published of a catalogue in a bucket.
 func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
-	c := &Config{Mirrors: MirrorsOf(state.Mirrors, d.Home)}
+	c := &Config{Mirrors: MirrorsOf(state.Mirrors, d.Home), Whole: state.RequireLevel5("a whole site") == nil}
 	if c.Export, c.Secrets = p.source.Export(state); p.keys.Current() == "" {
 		c.Secrets = nil
 	}
@@ -258,7 +265,20 @@ func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
 	}
 	for i := range state.Volumes {
 		if v := &state.Volumes[i]; d.holds(v) && v.Deleting == nil && !v.Importing() {
-			c.Volumes = append(c.Volumes, Volume{v.ID, v.Name, v.Created, v.Limits, v.Trash, v.Lowered})
+			c.Volumes = append(c.Volumes, Volume{
+				ID: v.ID, Name: v.Name, Created: v.Created, Limits: v.Limits, Trash: v.Trash, Lowered: v.Lowered, Protected: c.Whole && v.Protected,
+			})
+		}
+	}
+	if c.Whole { // append makes an empty list nil, so that equal configurations compare equal
+		c.LUNHistories, c.Tokens = append(c.LUNHistories, state.LUNHistories...), len(state.Tokens)
+	}
+	if c.Whole && p.keys.Current() != "" {
+		c.Private = &Private{Tokens: append([]catalog.Token(nil), state.Tokens...)}
+		for _, m := range state.Mirrors {
+			if !m.Switched && m.Source == d.Home && m.URL != d.URL {
+				c.Private.Mirrors = append(c.Private.Mirrors, m)
+			}
 		}
 	}
 	return c
@@ -290,7 +310,7 @@ func (p *Publisher) report(state *catalog.State, d Destination) map[uuid.UUID]pr
 		if entry.Bucket != d.URL {
 			lsn, lag, diverged := p.source.Mirrored(d, entry.ID)
 			if diverged {
-				x.Trouble = "the mirror holds another history of the volume than the active site"
+				x.Trouble = troubleDiverged
 			} else if lsn == 0 && x.Stored > 0 {
 				x.Trouble = "the active site has not finished copying or comparing the volume in the mirror"
 			}

@@ -19,12 +19,13 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// The names of the records. A node's UUID follows the prefixes.
+// The names of the records. The UUID of a node follows a prefix, or that of a receipt's volume.
 const (
-	claimName  = "claim"
-	configName = "config"
-	feedPrefix = "feed/"
-	hotPrefix  = "hot/"
+	claimName     = "claim"
+	configName    = "config"
+	feedPrefix    = "feed/"
+	hotPrefix     = "hot/"
+	receiptPrefix = "receipt/"
 )
 
 const (
@@ -34,6 +35,7 @@ const (
 	hotEvery    = 20 * time.Second // between two scans of the read cache, at least
 	behindAfter = time.Minute      // until a failure or a lag is a problem
 	silentAfter = 3 * heartbeat    // until missing reports are one
+	busyFor     = 5 * time.Second  // within which a site that takes writes reports again
 	requestWait = 30 * time.Second // bounds one round of publishing or polling
 )
 
@@ -64,6 +66,52 @@ type Config struct {
 	// Removed means that this bucket was a mirror, and is no longer updated.
 	Removed bool     `json:"removed,omitempty"`
 	Mirrors []string `json:"mirrors,omitempty"` // the names of the site's mirrors of these volumes
+
+	// Whole means that the site is at format level 5. Only then does it publish the following fields,
+	// and its volumes' protection and receipts.
+	Whole        bool                  `json:"whole,omitempty"`
+	LUNHistories []*catalog.LUNHistory `json:"lun_histories,omitempty"`
+	Tokens       int                   `json:"tokens,omitempty"` // the number of API tokens
+	Private      *Private              `json:"private,omitempty"`
+}
+
+// Private is written and read only with a master key. Otherwise anyone with access to the bucket could
+// read the mirrors' keys, add a token, or have the volumes copied elsewhere.
+type Private struct {
+	Tokens  []catalog.Token  `json:"tokens,omitempty"`
+	Mirrors []catalog.Mirror `json:"mirrors,omitempty"` // except this bucket
+}
+
+// SecretKey returns the key of an ACL entry in Config.Secrets.
+func SecretKey(target, initiator string) string { return target + " " + initiator }
+
+// CarriedMirrors returns the mirrors that a promotion adds.
+func (c *Config) CarriedMirrors() []catalog.Mirror {
+	if c.Private == nil {
+		return nil
+	}
+	return c.Private.Mirrors
+}
+
+// Inheritances returns a copy of the volumes, with the fields that their promotion needs. Below format
+// level 5 not all holds are published, so no promotion counts as planned.
+func (c *Config) Inheritances(planned bool) []Volume {
+	snapshots, protected := map[string][]catalog.SnapshotInfo{}, map[string]bool{}
+	for _, x := range c.Export.Snapshots {
+		id, idErr := uuid.Parse(x.UUID)
+		if volume, err := uuid.Parse(x.VolumeUUID); err == nil && idErr == nil { // the import reports an invalid one
+			snapshots[x.VolumeUUID] = append(snapshots[x.VolumeUUID], catalog.SnapshotInfo{ID: id, Volume: volume, Labels: x.Labels, Retain: x.Retain})
+		}
+	}
+	for _, x := range c.Export.Volumes {
+		protected[x.UUID] = x.Protected
+	}
+	all := slices.Clone(c.Volumes)
+	for i := range all {
+		v, id := &all[i], all[i].ID.String()
+		v.Protected, v.Snapshots, v.Planned = v.Protected || protected[id], snapshots[id], planned && c.Whole
+	}
+	return all
 }
 
 // Volume is what a catalogue entry needs beyond the volume's own records.
@@ -74,6 +122,14 @@ type Volume struct {
 	Limits  catalog.Limits  `json:"limits,omitzero"`
 	Trash   catalog.Trash   `json:"trash,omitzero"`
 	Lowered catalog.Lowered `json:"lowered,omitzero"`
+
+	Protected bool              `json:"protected,omitempty"`
+	Receipt   volumelog.Receipt `json:"receipt,omitzero"` // once it is handed over
+
+	// These are sent to the node that promotes the volume, and not stored.
+	Snapshots []catalog.SnapshotInfo `json:"snapshots,omitempty"`
+	Planned   bool                   `json:"planned,omitempty"`
+	Reload    bool                   `json:"reload,omitempty"` // the followed map may be ahead of the bucket
 }
 
 // feed is one node's report on the volumes that it owns.
@@ -90,6 +146,8 @@ type progress struct {
 	DirtyBytes int64         `json:"dirty_bytes,omitempty"` // not in any bucket
 	Trouble    string        `json:"trouble,omitempty"`     // why a mirror's copy cannot be followed
 }
+
+const troubleDiverged = "the mirror holds another history of the volume than the active site"
 
 // hotSets has the runs of each volume that a node owns.
 type hotSets map[uuid.UUID]runs
@@ -222,8 +280,12 @@ func (l listing) site(ctx context.Context, b objectstore.Bucket, keys *volumelog
 		return nil, ErrNotPublished
 	}
 	s := &Site{Term: key.Term, Claimed: max(key.Term, l.newest(claimName).Term)}
+	authenticated := keys.Current() != ""
 	if err := key.Read(ctx, b, &s.Config, keys); err != nil {
 		return nil, err
+	}
+	if !authenticated {
+		s.Private = nil
 	}
 	return s, nil
 }
@@ -269,12 +331,28 @@ func (s *Site) Warnings() (all []string) {
 	if text := s.partial(); text != "" {
 		all = append(all, text)
 	}
-	for _, t := range s.Export.Targets {
-		if s.Secrets == nil && slices.ContainsFunc(t.ACLs, func(a api.ACL) bool { return a.CHAPUser != "" }) {
-			return append(all, "CHAP secrets are published only in encrypted form, so a promotion leaves their ACL entries out: give both sites a master key (encryption.key_file)")
-		}
+	if text := s.lacksSecrets(); text != "" {
+		all = append(all, text)
 	}
 	return all
+}
+
+// LacksTokens says why a promotion cannot bring the site's API tokens, or is empty.
+func (s *Site) LacksTokens() string {
+	if s.Tokens == 0 || s.Private != nil {
+		return ""
+	}
+	return "API tokens are published only in encrypted form, so a promotion leaves " + units.Count(s.Tokens, "token") +
+		" out: give both sites a master key (encryption.key_file), or create tokens at the standby"
+}
+
+func (s *Site) lacksSecrets() string {
+	for _, t := range s.Export.Targets {
+		if s.Secrets == nil && slices.ContainsFunc(t.ACLs, func(a api.ACL) bool { return a.CHAPUser != "" }) {
+			return "CHAP secrets are published only in encrypted form, so a promotion leaves their ACL entries out: give both sites a master key (encryption.key_file)"
+		}
+	}
+	return ""
 }
 
 func (s *Site) exportedHere() (n int) {
@@ -297,11 +375,25 @@ func MarkHandover(ctx context.Context, b objectstore.Bucket, keys *volumelog.Key
 		if err == nil {
 			s, err = l.site(ctx, b, keys)
 		}
+		if err == nil && s.Term != site.Term {
+			err = errors.New("the bucket has lost this site's configuration")
+		}
 		if err != nil || s.HandedOver {
 			return err
 		}
+		var receipts []string
+		if complete {
+			if receipts, err = l.addReceipts(ctx, b, keys, s); err != nil {
+				return err
+			}
+		}
 		s.HandoverTo, s.HandedOver = site.URL, complete
-		if _, err = l.replace(ctx, b, configName, site.Term, s.Config, keys); !errors.Is(err, volumelog.ErrSiteKeyTaken) {
+		if _, err = l.replace(ctx, b, configName, site.Term, s.Config, keys); err == nil {
+			for some := range slices.Chunk(receipts, 1000) {
+				_ = b.Delete(ctx, some...) // the next term's configuration tries again
+			}
+		}
+		if !errors.Is(err, volumelog.ErrSiteKeyTaken) {
 			return err // otherwise a publisher's last revision has arrived meanwhile
 		}
 	}

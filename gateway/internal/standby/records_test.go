@@ -1,10 +1,15 @@
 package standby
 
 import (
+	"encoding/json"
 	"slices"
 	"testing"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 func FuzzRuns(f *testing.F) {
@@ -45,4 +50,35 @@ func TestOnlyALostNodesVolumesMove(t *testing.T) {
 			t.Fatalf("shares: %v", share)
 		}
 	}
+}
+
+func TestUnauthenticatedRecordBringsNoTokenOrMirror(t *testing.T) {
+	b, c := objectstore.NewMem(), Config{Whole: true, Private: &Private{Tokens: []catalog.Token{{Name: "t"}}, Mirrors: []catalog.Mirror{{Name: "m"}}}}
+	if err := (volumelog.SiteKey{Name: configName, Term: 1}).Put(t.Context(), b, c, nil); err != nil {
+		t.Fatal(err)
+	}
+	if site, err := Read(t.Context(), b, nil); err != nil || !site.Whole || site.Private != nil {
+		t.Fatalf("%+v, %v", site, err)
+	}
+}
+
+func FuzzConfig(f *testing.F) {
+	f.Add(`{"lun_histories":[null,{"target":"u","attachments":[{}]},{"target":"a"}],"volumes":[{"planned":true}],` +
+		`"export":{"snapshots":[{"uuid":"x"}],"targets":[{"name":"t","luns":[{}],"acls":[{}]}]}}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		var site Site
+		if json.Unmarshal([]byte(text), &site.Config) != nil {
+			return
+		}
+		state := catalog.State{Targets: []catalog.Target{{Name: "t", LUNs: []catalog.LUN{{}}, ACLs: []catalog.ACL{{}}}}}
+		site.Obstacles(&state, "")
+		for _, h := range site.LUNHistories {
+			if state.InheritLUNHistory(h); h != nil && state.LUNHistory(h.LUNAddress) == nil {
+				t.Fatalf("%+v is missing", h)
+			}
+		}
+		if slices.ContainsFunc(site.Inheritances(false), func(v Volume) bool { return v.Planned }) {
+			t.Fatal("the record has made a promotion planned")
+		}
+	})
 }

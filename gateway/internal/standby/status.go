@@ -3,6 +3,7 @@ package standby
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -22,7 +23,7 @@ func (f *Follower) Status() api.Standby {
 	state := f.opt.State()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out.StandbyHealth = s.health()
+	out.StandbyHealth = s.health(&state)
 	if s.err != nil {
 		out.Warnings = append(out.Warnings, "cannot read the active site's records: "+s.err.Error())
 	}
@@ -31,7 +32,7 @@ func (f *Follower) Status() api.Standby {
 	}
 	out.MirrorOf, out.Unfenced, out.HandedOver, out.Targets = s.site.MirrorOf, s.site.Unfenced(), s.site.HandedOver, len(s.site.Export.Targets)
 	out.ReportAgeSeconds, out.TotalVolumes = age(s.reported), len(s.site.Volumes)
-	out.Warnings = append(append(out.Warnings, s.site.Warnings()...), conflicts(s.site, &state)...)
+	out.Warnings = append(append(out.Warnings, s.site.Warnings()...), s.site.Overlaps(&state)...)
 	for _, v := range s.volumes {
 		out.Volumes = append(out.Volumes, v.describe(state.Node.String()))
 	}
@@ -44,12 +45,24 @@ func (f *Follower) Health() api.StandbyHealth {
 	if s == nil {
 		return api.StandbyHealth{}
 	}
+	state := f.opt.State()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.health()
+	return s.health(&state)
 }
 
-func (s *session) health() api.StandbyHealth {
+func (s *session) health(state *catalog.State) api.StandbyHealth {
+	h := s.lag()
+	if s.site == nil {
+		return h
+	}
+	obstacles := append(s.site.Obstacles(state, s.url), s.denied...)
+	h.NotReady = strings.Join(obstacles[:min(len(obstacles), 3)], "; ")
+	h.Unpromoted = s.site.HandedOver && len(s.site.Volumes) > 0 && time.Since(s.configured) >= behindAfter && s.err == nil
+	return h
+}
+
+func (s *session) lag() api.StandbyHealth {
 	behind := func(since time.Time, format string, args ...any) api.StandbyHealth {
 		return api.StandbyHealth{Behind: fmt.Sprintf(format, args...), BehindSince: new(since.UTC())}
 	}
@@ -113,17 +126,17 @@ func age(at time.Time) *float64 {
 	return new(time.Since(at).Seconds())
 }
 
-// conflicts names what a standby has of its own that is in the way of a promotion.
-func conflicts(site *Site, state *catalog.State) (warnings []string) {
+// Overlaps names the volumes and targets that a standby has too.
+func (s *Site) Overlaps(state *catalog.State) (warnings []string) {
 	var held, named, targets []string
-	for _, v := range site.Volumes {
+	for _, v := range s.Volumes {
 		if state.VolumeByID(v.ID) != nil {
 			held = append(held, v.Name)
 		} else if state.Volume(v.Name) != nil {
 			named = append(named, v.Name)
 		}
 	}
-	for _, t := range site.Export.Targets {
+	for _, t := range s.Export.Targets {
 		if state.Target(t.Name) != nil {
 			targets = append(targets, t.Name)
 		}
