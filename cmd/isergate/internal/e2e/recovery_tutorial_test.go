@@ -58,7 +58,7 @@ func TestRecoveryTutorial(t *testing.T) {
 	script = strings.NewReplacer("127.0.0.1:3260", freeAddress(t), "127.0.0.1:3261", freeAddress(t)).Replace(script)
 	out := runManual(t, dir, aws+script, env...)
 	t.Log(out)
-	wantWords(t, out, "Took over 1 volume and 1 target. Later writes", "so nothing is lost", "cloned from vm as of", "\nThe guest has booted.")
+	wantWords(t, out, "Ready to take over 1 volume", "Took over 1 volume and 1 target. Later writes", "so nothing is lost", "cloned from vm as of", "\nThe guest has booted.")
 	if n := strings.Count(out, "Images are identical."); n != 4 {
 		t.Errorf("%d comparisons succeeded, want 4", n)
 	}
