@@ -108,7 +108,7 @@ func TestPromotionBringsHolds(t *testing.T) {
 			time.AfterFunc(5*time.Second, p.b.link(p.bucket).heal)
 			p.promote(p.b, api.PromoteSite{})
 			p.promote(p.b, api.PromoteSite{})
-			time.Sleep(2 * time.Minute)
+			time.Sleep(20 * time.Minute) // beyond the next countdown
 			for name, id := range ids {
 				if all, err := p.b.client().Snapshots(ctx, id); !slices.ContainsFunc(all, func(s api.Snapshot) bool { return s.Name == "s" }) {
 					t.Errorf("level %d: volume %s has lost its snapshot: %v", level, name, err)
