@@ -226,7 +226,7 @@ func (g *gatewayProcess) finalizeAndCrash() {
 func TestCompatStoredSites(t *testing.T) {
 	t.Parallel()
 	need(t, "xz")
-	_, dirty := sitesContent()
+	uploaded, dirty := sitesContent()
 	for _, kind := range []string{"standalone", "cluster"} {
 		if baseline.Third.Recording() {
 			recordSites(t, baseline.Third.Path(kind+".tar.xz"), kind == "cluster")
@@ -279,5 +279,27 @@ func TestCompatStoredSites(t *testing.T) {
 			s.wantServed(g.start(), "switched to the mirror", continued)
 			g.wantUndeleted()
 		})
+		for _, finalized := range []bool{false, true} {
+			start := func(g *gatewayProcess) *gatewayProcess {
+				if g.start().describe(); finalized {
+					g.run("upgrade", "finalize")
+				}
+				return g
+			}
+			run(fmt.Sprint("promotion/finalized=", finalized), func(_ *testing.T, s *sites) {
+				start(s.standby).run("standby", "promote")
+				s.wantServed(s.standby, "promoted", uploaded)
+				s.standby.finalizeAndCrash()
+				s.wantServed(s.standby, "restarted", uploaded)
+				s.standby.wantUndeleted()
+			})
+			run(fmt.Sprint("switch-over/finalized=", finalized), func(_ *testing.T, s *sites) {
+				start(s.standby)
+				start(s.active).run("standby", "handover")
+				s.standby.run("standby", "promote")
+				s.wantServed(s.standby, "switched over", dirty)
+				s.standby.wantUndeleted()
+			})
+		}
 	}
 }

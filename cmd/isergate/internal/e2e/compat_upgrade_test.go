@@ -170,6 +170,62 @@ func TestRollingUpgradeFromSecondRelease(t *testing.T) {
 	wantImages(g, "after a restore")
 }
 
+// The same from the third release, with history, a mirror, a standby and held volumes. The standby
+// runs the release until the cluster is upgraded, and is promoted at the end.
+func TestRollingUpgradeFromThirdRelease(t *testing.T) {
+	released := thirdReleaseBinary(t)
+	t.Parallel()
+	key, _ := newMasterKey(t)
+	mirror := "file://" + t.TempDir()
+	c := newRollingUpgrade(t, func(g *gatewayProcess) { g.useKeys(key).program = released })
+	c.create()
+	first := c.all[0]
+	f := family{}.build(first, strings.ReplaceAll(sitesPast, fixtureMirror, mirror)+sitesUploaded+sitesDeleted)
+	protected := first.show("protected").UUID
+	first.run("volume", "delete", "retained", "--purge-after", "1s")
+	first.run("volume", "delete", "protected", "--purge-after", "20s")
+	first.run("volume", "set", protected, "--protect")
+	first.run("mirror", "set", "offsite", "--delete-after", "0")
+	standby := newGatewayOn(t, first.bucket(), smallCache, "--open").useKeys(key)
+	standby.program = released
+	standby.start().run("standby", "follow", first.bucket())
+
+	c.upgradeNodes(func(g *gatewayProcess, volume string) {
+		g.describe() // waits for all volumes
+		f = f.build(g, strings.ReplaceAll(`
+			snapshot create db NAME --retain --wait
+			volume clone db NAME-clone
+			volume delete NAME-clone --purge-after 1h
+			volume undelete NAME-clone
+			volume attach NAME-clone `+hypervisor+`
+			volume detach NAME-clone --all
+			volume set NAME-clone --protect
+			mirror wait offsite --timeout 2m
+			key status`, "NAME", volume))
+		f[volume+"-clone"] = f["db"]
+	})
+	standby.run("standby", "status", "--wait=2m")
+	c.underLoad("downgrade the owner, and upgrade it again", func() {
+		owner := c.owner("crash")
+		c.switchTo(owner, released)
+		c.switchTo(owner, binary)
+	})
+	standby.restartAs(binary)
+	standby.run("upgrade", "finalize")
+	c.finalize()
+	first.describe()
+	first.run("mirror", "wait", "offsite", "--verify")
+	first.run("standby", "handover")
+	for _, g := range c.all {
+		g.kill()
+		g.wantRefusedBy(released)
+	}
+	standby.run("standby", "promote")
+	standby.verify(c.h, 0, oracle.KeepAcked)
+	standby.wantUndeleted()
+	standby.wantImages("after the switch-over", f)
+}
+
 // wasteful returns a script that leaves a sliver of live data in each object of an encrypted volume.
 // A snapshot pins them at all times, so the second release cannot free their garbage.
 func wasteful() (script string, distinctBytes int64) {

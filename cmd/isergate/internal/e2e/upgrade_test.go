@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 // Data directories of the release stay at format 2 until the upgrade is finalized.
@@ -38,7 +39,9 @@ func TestFinalizeReleasedData(t *testing.T) {
 			before := g.audited("v")
 			wantWords(t, g.run("upgrade", "finalize"), "is finalized")
 			g.kill()
-			wantWords(t, fileText(t, g.data()+"/catalog"), "isergate-catalog 9 ")
+			if s, err := catalog.Decode([]byte(fileText(t, g.data()+"/catalog"))); err != nil || s.UpgradePending() {
+				t.Errorf("the catalogue is at level %d: %v", s.Level, err)
+			}
 			g.start().awaitState("v", "available")
 			g.run("upgrade", "finalize")
 			g.run(restore...)
@@ -54,6 +57,8 @@ func TestFinalizeReleasedData(t *testing.T) {
 func releasedBinary(t *testing.T) string { return binaryFrom(t, "ISERGATE_RELEASED_BINARY") }
 
 func secondReleaseBinary(t *testing.T) string { return binaryFrom(t, "ISERGATE_SECOND_RELEASE_BINARY") }
+
+func thirdReleaseBinary(t *testing.T) string { return binaryFrom(t, "ISERGATE_THIRD_RELEASE_BINARY") }
 
 func binaryFrom(t *testing.T, variable string) string {
 	path := os.Getenv(variable)
@@ -151,10 +156,53 @@ func TestDowngradeToSecondRelease(t *testing.T) {
 	}
 }
 
-// A node that misses the finalization and returns with the second release stops before it
-// serves anything, and works once it is upgraded again. Nor can such a node join.
+// Until they are finalized, the third release can run both sites again after this version has
+// switched over. This version also takes over from the release's handover, which names no holds.
+func TestDowngradeToThirdRelease(t *testing.T) {
+	released := thirdReleaseBinary(t)
+	t.Parallel()
+	need(t, "xz")
+	_, dirty := sitesContent()
+	for _, kind := range []string{"standalone", "cluster"} {
+		t.Run(kind, func(t *testing.T) {
+			s := unpackSites(t, kind)
+			a, b := s.active.start(), s.standby.start()
+			s.wantServed(a, "upgraded", dirty)
+			a.run("standby", "handover")
+			b.run("standby", "promote")
+			f := dirty.build(b, "write churn 50 0 8\nsnapshot create churn late --retain\nvolume set churn --protect")
+			for _, g := range []*gatewayProcess{a, b} {
+				g.kill()
+				g.program = released
+				g.start()
+			}
+			s.wantServed(b, "downgraded", f)
+			a.run("standby", "status", "--wait=60s")
+
+			a.restartAs(binary)
+			b.run("standby", "handover")
+			a.run("standby", "promote")
+			s.wantServed(a, "handed over by the release", f)
+			a.finalizeAndCrash()
+			s.wantServed(a, "finalized", f)
+			a.wantUndeleted()
+			a.stop()
+			a.wantRefusedBy(released)
+		})
+	}
+}
+
 func TestUpgradeLeavesSecondReleaseBehind(t *testing.T) {
-	released := secondReleaseBinary(t)
+	leaveBehind(t, secondReleaseBinary(t), "Format level 3")
+}
+
+func TestUpgradeLeavesThirdReleaseBehind(t *testing.T) {
+	leaveBehind(t, thirdReleaseBinary(t), "Format level 4")
+}
+
+// A node that misses the finalization and returns with a released program stops before it
+// serves anything, and works once it is upgraded again. Nor can such a node join.
+func leaveBehind(t *testing.T, released, level string) {
 	t.Parallel()
 	asReleased := func(g *gatewayProcess) { g.program = released }
 	c := startNodes(t, "file://"+t.TempDir(), 1, nil, asReleased)
@@ -165,7 +213,7 @@ func TestUpgradeLeavesSecondReleaseBehind(t *testing.T) {
 	c.vote(c.all...)
 	c.inSync("v", 3)
 	g := c.all[1]
-	wantWords(t, g.run("upgrade", "status"), "Format level 3", "Upgrade or remove") // new nodes take the cluster's level
+	wantWords(t, g.run("upgrade", "status"), level, "Upgrade or remove") // new nodes take the cluster's level
 
 	old.restartAs(binary)
 	c.until("all nodes are ready", func() bool { return strings.Contains(g.run("upgrade", "status"), "All nodes support") })
