@@ -7,7 +7,6 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -15,9 +14,6 @@ import (
 // link of each to the first one's mirror.
 func mirrorAndStranger(t *testing.T) (site, stranger *simSite, own, foreign *siteLink) {
 	site, stranger = newSimSite(t, objectstore.NewMem()), newSimSite(t, objectstore.NewMem())
-	for _, s := range []*simSite{site, stranger} {
-		noError(t, catalog.SetLevel(s.catalog, 5))
-	}
 	own = linkTo(t, objectstore.NewMem())
 	for _, name := range []string{"v0", "v1"} {
 		createVolume(t, site.Node, api.CreateVolume{Name: name, SizeBytes: 1 << 20, BlockSize: 4096, Encrypt: true})
