@@ -1,0 +1,92 @@
+// Package testtier lets a test declare that it, or a longer form of it, runs outside "make test".
+//
+// A test belongs to each tier that it names, directly or through a helper in its package. The make
+// targets find these tests with .ci/tiers.
+package testtier
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// Tier is a set of tests with a make target.
+type Tier string
+
+// The value of each tier is its name in lower case.
+const (
+	Long     Tier = "long"     // large sizes, long waits, and every variant of a test
+	Lab      Tier = "lab"      // needs a guest, a hypervisor or a platform's software
+	Models   Tier = "models"   // exhaustive model checks
+	Releases Tier = "releases" // runs the binaries of earlier releases
+	Peers    Tier = "peers"    // compares other storage servers
+	Soak     Tier = "soak"     // random campaigns with many seeds or rounds
+)
+
+// All lists the tiers.
+var All = []Tier{Long, Lab, Models, Releases, Peers, Soak}
+
+// SeedsVariable is the environment variable that overrides the counts given to Seeds.
+const SeedsVariable = "ISERGATE_SEEDS"
+
+// Variable returns the environment variable that selects the tier when it is 1.
+func (tier Tier) Variable() string { return "ISERGATE_" + strings.ToUpper(string(tier)) }
+
+// On reports whether the tier is selected.
+func (tier Tier) On() bool { return os.Getenv(tier.Variable()) == "1" }
+
+// Only skips the test unless the tier is selected.
+func (tier Tier) Only(t testing.TB) {
+	t.Helper()
+	if !tier.On() {
+		t.Skipf("run make test-%s, or set %s=1", tier, tier.Variable())
+	}
+}
+
+// Pick returns selected if the tier is selected, and usual otherwise.
+func (tier Tier) Pick(usual, selected int) int {
+	if tier.On() {
+		return selected
+	}
+	return usual
+}
+
+// Any reports whether a tier or a set of seeds is selected. Calling it puts a test in no tier.
+func Any() bool { return slices.ContainsFunc(All, Tier.On) || os.Getenv(SeedsVariable) != "" }
+
+// Seeds puts a random test in the Soak tier, and returns its first and last seed. The arguments are
+// the numbers of seeds with -short, by default, and in that tier. ISERGATE_SEED=N overrides them
+// with one seed, and ISERGATE_SEEDS with a count or a range.
+func Seeds(t testing.TB, short, usual, soak int) (first, last uint64) {
+	t.Helper()
+	if testing.Short() {
+		usual = short
+	}
+	text := cmp.Or(os.Getenv(SeedsVariable), strconv.Itoa(Soak.Pick(usual, soak)))
+	if one := os.Getenv("ISERGATE_SEED"); one != "" {
+		text = one + "-" + one
+	}
+	first, last, err := parseSeeds(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return first, last
+}
+
+func parseSeeds(text string) (first, last uint64, err error) {
+	from, to, isRange := strings.Cut(text, "-")
+	if !isRange {
+		from, to = "1", from
+	}
+	if first, err = strconv.ParseUint(from, 10, 63); err == nil {
+		last, err = strconv.ParseUint(to, 10, 63)
+	}
+	if err != nil || last < first {
+		return 0, 0, fmt.Errorf("invalid seeds %q: set ISERGATE_SEED to a number, or %s to a count or a range such as 101-200", text, SeedsVariable)
+	}
+	return first, last, nil
+}
