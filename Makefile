@@ -4,13 +4,13 @@
 # make check   lint and the fast tests; needs no root, packages or guest
 # make test    installs what the tests need (Debian, Ubuntu), then runs all of them
 # make lint    formatting, go.mod, vet, staticcheck, the released Go API, and whether .ci/mutants still fits the code
-# make docs    regenerates docs/cli.md from the help text
+# make docs    regenerates docs/reference/cli.md from the help text
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
 # make soak    power cuts, kill -9, faults of disks and of the object store, longer
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make lab-test the kernel's initiator against the gateway over TCP and iSER, every check; the packages
 # make fuzz    each fuzz target for FUZZTIME=2m
-# make bench   figures beside a peer and the raw limits, in about 50 minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/performance.md"
+# make bench   figures beside a peer and the raw limits, in about 50 minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/reference/performance.md"
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:

@@ -1,5 +1,5 @@
 # isergate configuration. Commented values are examples. In the manual (/usr/share/doc/isergate),
-# production.md leads through a first installation, and configuration.md lists every key.
+# start/production.md leads through a first installation, and reference/configuration.md lists every key.
 #
 # Validate with "isergate config check /etc/isergate/isergate.yaml". Keys marked (reload) take
 # effect on "systemctl reload isergate"; the others need a restart.

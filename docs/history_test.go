@@ -2,8 +2,8 @@ package docs_test
 
 import (
 	"os"
-	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -13,12 +13,11 @@ var (
 	oldRelease = regexp.MustCompile(`(?i)\b(first|second)\s+release\b|\b0\.[12]\.0\b[^.]`)
 )
 
+// nameReleases are the other pages whose subject is older releases.
+var nameReleases = []string{"../CHANGELOG.md", "operate/upgrading.md", "develop/testing.md"}
+
 func TestHistoryIsOnTheCompatibilityPageOnly(t *testing.T) {
-	pages, err := filepath.Glob("*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, page := range append(pages, "../README.md", "../SECURITY.md", "../CHANGELOG.md") {
+	for _, page := range append(pages(t), "../README.md", "../SECURITY.md", "../CHANGELOG.md") {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
@@ -30,7 +29,7 @@ func TestHistoryIsOnTheCompatibilityPageOnly(t *testing.T) {
 				t.Errorf("%s names the commit %s: move that to compatibility.md", page, m[1])
 			}
 		}
-		if m := oldRelease.Find(text); m != nil && page != "../CHANGELOG.md" {
+		if m := oldRelease.Find(text); m != nil && !slices.Contains(nameReleases, page) {
 			t.Errorf("%s mentions %q: move that to compatibility.md", page, m)
 		}
 	}

@@ -29,21 +29,30 @@ func TestBrokenLinksAreFound(t *testing.T) {
 	}
 }
 
-func TestReadmeListsEveryPage(t *testing.T) {
-	repo := os.DirFS("..")
-	pages, err := fs.Glob(repo, "docs/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("no pages found: %v", err)
-	}
-	readme, err := fs.ReadFile(repo, "README.md")
+func TestIndexListsEveryPage(t *testing.T) {
+	index, err := os.ReadFile("index.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range pages {
-		if !strings.Contains(string(readme), "]("+page+")") {
-			t.Errorf("README.md does not link to %s", page)
+	for _, page := range pages(t) {
+		if page != "index.md" && !strings.Contains(string(index), "]("+page+")") {
+			t.Errorf("index.md does not link to %s", page)
 		}
 	}
+}
+
+func pages(t *testing.T) (names []string) {
+	t.Helper()
+	err := fs.WalkDir(os.DirFS("."), ".", func(name string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(name, ".md") {
+			names = append(names, name)
+		}
+		return err
+	})
+	if err != nil || len(names) == 0 {
+		t.Fatalf("no pages found: %v", err)
+	}
+	return names
 }
 
 func brokenLinks(t *testing.T, tree fs.FS) []string {

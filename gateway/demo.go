@@ -78,7 +78,7 @@ Commands to paste, from another terminal:
   iscsiadm -m node -T %[1]s -p %[4]s:%[5]s --login
   lsblk -S
   iscsiadm -m node -T %[1]s -p %[4]s:%[5]s --logout
-  # the same over iSER: with -I iser, through an iWARP adapter or the software one (siw); see docs/initiators.md
+  # the same over iSER: with -I iser, through an iWARP adapter or the software one (siw); see docs/hosts/initiators.md
 
   # iSER and iSCSI with the built-in initiator
   %[10]s bench iser://%[2]s/%[1]s/%[6]d --rw randread --depth 32 --time 5s

@@ -24,10 +24,10 @@ const (
 )
 
 // TestSimulation runs random commands, faults and mistakes against three sites and two buckets, and
-// compares the sites and the buckets with a model. See docs/testing.md.
+// compares the sites and the buckets with a model. See docs/develop/testing.md.
 func TestSimulation(t *testing.T) {
 	if os.Getenv("ISERGATE_SEED")+os.Getenv("ISERGATE_SEEDS") == "" {
-		t.Skip("some seeds fail on the known faults in docs/standby.md: set ISERGATE_SEEDS to run it")
+		t.Skip("some seeds fail on the known faults in docs/recover/standby.md: set ISERGATE_SEEDS to run it")
 	}
 	first, last := simulationSeeds(t)
 	counts := map[string]int{}

@@ -25,7 +25,7 @@ func TestRunFleet(t *testing.T) {
 	if len(r.Fleet) != 13 { // four of creation, three of writes, the restore, three of the standby, the switch and the boot storm
 		t.Errorf("%d timings:\n%s", len(r.Fleet), r.markdown())
 	}
-	page, err := os.ReadFile("../../docs/performance.md")
+	page, err := os.ReadFile("../../docs/reference/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Command isergate-bench produces the tables of docs/performance.md, which describes the method. It
+// Command isergate-bench produces the tables of docs/reference/performance.md, which describes the method. It
 // is a developer's program; "make bench" runs it. Each part measures isergate and a baseline in the
 // same round:
 //   - tier: tgt and s3backer, with an S3 server 30 ms away;
@@ -89,7 +89,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.StringVar(&parts, "parts", "tier,busy,cold,restart,targets,store,transports,replicas,mirror,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes), mirror (its lag and cost)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
-	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")
+	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/reference/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return err

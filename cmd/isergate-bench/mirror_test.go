@@ -26,7 +26,7 @@ func TestRunMirror(t *testing.T) {
 	if written := s.Operations * uint64(steadyLoad.block); s.Mirror.UploadedBytes < min(written, uint64(o.Size))/2 {
 		t.Errorf("%d bytes were written, and the mirror got %+v", written, s.Mirror)
 	}
-	page, err := os.ReadFile("../../docs/performance.md")
+	page, err := os.ReadFile("../../docs/reference/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}

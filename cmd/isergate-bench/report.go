@@ -266,7 +266,7 @@ func (r *Report) text(w io.Writer) error {
 	return nil
 }
 
-// markdown returns the section for docs/performance.md, marks included.
+// markdown returns the section for docs/reference/performance.md, marks included.
 func (s section) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n", s.begin)
@@ -286,7 +286,7 @@ func (s section) markdown() string {
 	return b.String()
 }
 
-// markdown returns the report for docs/performance.md.
+// markdown returns the report for docs/reference/performance.md.
 func (r *Report) markdown() string {
 	var b strings.Builder
 	for _, s := range r.sections() {

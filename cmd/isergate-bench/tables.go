@@ -11,7 +11,7 @@ import (
 // report has the remaining figures.
 type table [][]string
 
-// section is a part of the report that goes between two marks in docs/performance.md.
+// section is a part of the report that goes between two marks in docs/reference/performance.md.
 type section struct {
 	begin, end string
 	tables     []table

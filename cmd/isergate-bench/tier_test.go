@@ -24,7 +24,7 @@ func TestRunTier(t *testing.T) {
 	if p50 := r.find(coldLoad.tierID(rawGet)).Median.P50; p50 < micros(tierDelay) {
 		t.Errorf("a GET took %v µs, less than the delay", p50)
 	}
-	page, err := os.ReadFile("../../docs/performance.md")
+	page, err := os.ReadFile("../../docs/reference/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}

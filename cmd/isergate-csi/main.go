@@ -1,4 +1,4 @@
-// Command isergate-csi is the Container Storage Interface driver. docs/kubernetes.md describes it.
+// Command isergate-csi is the Container Storage Interface driver. docs/hosts/kubernetes.md describes it.
 package main
 
 import (

@@ -1,4 +1,4 @@
-# Not tested on Windows. Logs in to every gateway node with MPIO; see docs/hypervisors.md.
+# Not tested on Windows. Logs in to every gateway node with MPIO; see docs/hosts/hypervisors.md.
 # After downloading this file, run Unblock-File on it.
 [CmdletBinding(DefaultParameterSetName = 'NoChap')]
 param(

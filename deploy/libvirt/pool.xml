@@ -1,4 +1,4 @@
-<!-- Lists the LUNs of one target. Set the host and both names; see docs/hypervisors.md. -->
+<!-- Lists the LUNs of one target. Set the host and both names; see docs/hosts/hypervisors.md. -->
 <pool type='iscsi-direct'>
   <name>isergate</name>
   <source>

@@ -8,7 +8,7 @@ import (
 // Reason tells apart errors of one Code. An error without a specific reason has its Code as one.
 type Reason string
 
-// The specific reasons. docs/api.md describes them.
+// The specific reasons. docs/reference/api.md describes them.
 const (
 	ReasonVolumeNotFound Reason = "volume_not_found"
 	ReasonTargetNotFound Reason = "target_not_found"

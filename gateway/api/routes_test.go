@@ -8,7 +8,7 @@ import (
 )
 
 func TestTable(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/api.md")
+	manual, err := os.ReadFile("../../docs/reference/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +24,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("%s: the OpenAPI document must list exactly the public routes", e.ID)
 		}
 		if !strings.Contains(string(manual), "`"+e.Path) {
-			t.Errorf("docs/api.md lacks %s", e.Path)
+			t.Errorf("docs/reference/api.md lacks %s", e.Path)
 		}
 		for f := range e.in.Fields() {
 			if f.Type == reflect.TypeFor[[]byte]() && !secretField.MatchString(f.Tag.Get("json")) {

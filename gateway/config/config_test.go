@@ -383,14 +383,14 @@ func FuzzPortal(f *testing.F) {
 
 // The manual lists every key with its real default.
 func TestManualListsTheDefaults(t *testing.T) {
-	page, err := os.ReadFile("../../docs/configuration.md")
+	page, err := os.ReadFile("../../docs/reference/configuration.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, rest, _ := strings.Cut(string(page), "\n```yaml\n")
 	block, _, found := strings.Cut(rest, "\n```\n")
 	if !found {
-		t.Fatal("no configuration in docs/configuration.md")
+		t.Fatal("no configuration in docs/reference/configuration.md")
 	}
 	t.Chdir(t.TempDir())
 	got, lines, faults := Parse([]byte(block))
@@ -407,7 +407,7 @@ func TestManualListsTheDefaults(t *testing.T) {
 	_, all, _ := Parse([]byte(full))
 	for key := range all {
 		if lines[key] == 0 {
-			t.Errorf("%s is not in docs/configuration.md", key)
+			t.Errorf("%s is not in docs/reference/configuration.md", key)
 		}
 	}
 }

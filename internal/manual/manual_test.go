@@ -12,7 +12,7 @@ func TestPackagedManualsHaveNoBrokenLinks(t *testing.T) {
 		if err := layout.Copy(os.DirFS("../.."), dir); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		for _, file := range []string{layout["docs"] + "/initiators.md", layout["deploy"] + "/udev/99-isergate.rules"} {
+		for _, file := range []string{layout["docs"] + "/hosts/initiators.md", layout["deploy"] + "/udev/99-isergate.rules"} {
 			if _, err := os.Stat(filepath.Join(dir, file)); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}

@@ -126,7 +126,7 @@ func TestCostFollowsChangeNotSize(t *testing.T) {
 	})
 }
 
-// The bucket holds the data and the window's writes, within the bound that docs/history.md gives.
+// The bucket holds the data and the window's writes, within the bound that docs/volumes/snapshots.md gives.
 func TestHistoryCostFollowsWrites(t *testing.T) {
 	const size, keep, bursts = 6 << 20, 12 * time.Hour, 24 // in a window
 	for _, written := range []int64{size / 4, 2 * size} {

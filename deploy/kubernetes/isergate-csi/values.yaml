@@ -1,4 +1,4 @@
-# docs/kubernetes.md describes these values.
+# docs/hosts/kubernetes.md describes these values.
 
 # Required: the API addresses of all gateway nodes, such as https://gw1:8443.
 api: []

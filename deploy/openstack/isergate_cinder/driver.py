@@ -1,4 +1,4 @@
-"""The class that Cinder loads. See docs/openstack.md."""
+"""The class that Cinder loads. See docs/hosts/openstack.md."""
 
 from __future__ import annotations
 

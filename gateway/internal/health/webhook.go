@@ -15,7 +15,7 @@ import (
 // webhookTimeout bounds one delivery.
 const webhookTimeout = 10 * time.Second
 
-// message is the body of a webhook request. docs/health.md describes it.
+// message is the body of a webhook request. docs/operate/monitoring.md describes it.
 type message struct {
 	Event       string       `json:"event"` // opened, updated, closed or test
 	Time        time.Time    `json:"time"`

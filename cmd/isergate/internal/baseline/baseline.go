@@ -1,5 +1,5 @@
 // Package baseline lets tests compare the program's interfaces with those of the released versions.
-// docs/compatibility.md describes the gate.
+// docs/develop/testing.md describes the gate.
 package baseline
 
 import (

@@ -26,7 +26,7 @@ type nodes struct {
 	more func(n uint64)
 }
 
-// newCluster starts n gateways, makes a cluster of them by the commands of docs/clustering.md, and a volume that all of them hold.
+// newCluster starts n gateways, makes a cluster of them by the commands of docs/operate/clustering.md, and a volume that all of them hold.
 func newCluster(t *testing.T, n int) *nodes {
 	c := startNodes(t, "file://"+t.TempDir(), n, nil)
 	c.create()

@@ -102,7 +102,7 @@ func manualBlocks(t *testing.T, page string) []string {
 
 func TestHypervisorTutorial(t *testing.T) {
 	t.Parallel()
-	out := newVMHost(t, freeAddress(t)).run(strings.Join(manualBlocks(t, "virtual-machines.md"), "\n"))
+	out := newVMHost(t, freeAddress(t)).run(strings.Join(manualBlocks(t, "start/virtual-machines.md"), "\n"))
 	var got []string
 	for _, m := range regexp.MustCompile(`(unit:\S+)|disk holds: (.*)|Images are (identical)`).FindAllStringSubmatch(out, -1) {
 		got = append(got, strings.Join(m[1:], ""))
@@ -127,13 +127,13 @@ func TestHypervisorLibvirtRecipe(t *testing.T) {
 	h := newVMHost(t, portal)
 	g := newGateway(t)
 	g.args[slices.Index(g.args, "--portal")+1] = portal
-	h.run(manualBlocks(t, "virtual-machines.md")[0])
+	h.run(manualBlocks(t, "start/virtual-machines.md")[0])
 	g.start().run("volume", "import", h.dir+"/vm-tutorial/golden.qcow2", "vm1", "--target", vms)
 	g.run("volume", "create", "data", "--size", "1GiB", "--target", vms)
 	g.run("acl", "add", vms, hypervisor)
 
 	defer h.run("virsh destroy vm1 || true")
-	blocks := manualBlocks(t, "hypervisors.md")
+	blocks := manualBlocks(t, "hosts/hypervisors.md")
 	recipe := blocks[slices.IndexFunc(blocks, func(b string) bool { return strings.HasPrefix(b, "virsh") })]
 	if out := h.run(recipe); strings.Count(out, "unit:0:0:") != 2 {
 		t.Errorf("the pool does not list both LUNs:\n%s", out)

@@ -7,7 +7,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
-// A host follows docs/drivers.md, and is then detached without its cooperation.
+// A host follows docs/reference/api.md, and is then detached without its cooperation.
 func TestLinuxAttach(t *testing.T) {
 	if !long() {
 		t.Skip("needs its own guest: set ISERGATE_LONG=1")

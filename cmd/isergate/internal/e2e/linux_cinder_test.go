@@ -14,7 +14,7 @@ import (
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
 
-// cinderConfig has the backend section of docs/openstack.md. The rest lets Cinder run without a
+// cinderConfig has the backend section of docs/hosts/openstack.md. The rest lets Cinder run without a
 // message broker, Keystone or Nova.
 const cinderConfig = `
 [DEFAULT]

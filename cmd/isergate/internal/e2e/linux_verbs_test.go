@@ -61,10 +61,10 @@ func TestLinuxVerbs(t *testing.T) {
 			"memlock", "stop",
 		}
 	}
-	manual, err := os.ReadFile(repoRoot + "/docs/rdma.md")
+	manual, err := os.ReadFile(repoRoot + "/docs/hosts/rdma.md")
 	fio := regexp.MustCompile(`(?m)^fio (.*\\\n)*.*`).Find(manual)
 	if fio == nil {
-		t.Fatalf("no fio command in docs/rdma.md: %v", err)
+		t.Fatalf("no fio command in docs/hosts/rdma.md: %v", err)
 	}
 	recipe := "recipe() { " + string(fio) + " \"$@\"; }\n"
 	for _, kind := range kinds {

@@ -19,7 +19,7 @@ import (
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
-// guideSite runs the blocks of docs/production.md. Its machines are directories on this one, and
+// guideSite runs the blocks of docs/start/production.md. Its machines are directories on this one, and
 // testdata/machine.sh stands in for apt, ssh and systemd. The S3 server is real.
 type guideSite struct {
 	t      *testing.T
@@ -106,7 +106,7 @@ func (s *guideSite) run(machine, block string) string {
 
 // follow runs the whole guide, and passes the blocks of the host to onHost.
 func (s *guideSite) follow(onHost func(block string)) {
-	t, page := s.t, fileText(s.t, repoRoot+"/docs/production.md")
+	t, page := s.t, fileText(s.t, repoRoot+"/docs/start/production.md")
 	if err := os.WriteFile(s.dir+"/mon/etc/prometheus/prometheus.yml", []byte(s.edits["mon"].Replace(fenced(page, "yaml")[0])), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func guideUnderSystemd(t *testing.T, deb string) {
 	for _, name := range []string{"BUCKET", "WEBHOOK"} {
 		s.values[name] = strings.Replace(s.values[name], "127.0.0.1", lab.Host, 1)
 	}
-	block := strings.ReplaceAll(s.fill("gw1", manualBlocks(t, "production.md")[0]), ": 4GiB", ": 256MiB")
+	block := strings.ReplaceAll(s.fill("gw1", manualBlocks(t, "start/production.md")[0]), ": 4GiB", ": 256MiB")
 	t.Log(g.Run(systemdLibrary + `
 apt() { install_deb; }
 systemctl() { inside systemctl "$@"; }

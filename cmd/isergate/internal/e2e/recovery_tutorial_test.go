@@ -54,7 +54,7 @@ func TestRecoveryTutorial(t *testing.T) {
 			}
 		}
 	})
-	script := strings.Join(fenced(fileText(t, repoRoot+"/docs/recovery-tutorial.md"), "sh"), "\n")
+	script := strings.Join(fenced(fileText(t, repoRoot+"/docs/start/recovery-tutorial.md"), "sh"), "\n")
 	script = strings.NewReplacer("127.0.0.1:3260", freeAddress(t), "127.0.0.1:3261", freeAddress(t)).Replace(script)
 	out := runManual(t, dir, aws+script, env...)
 	t.Log(out)

@@ -52,7 +52,7 @@ func runManual(t *testing.T, dir, script string, env ...string) string {
 func TestTutorial(t *testing.T) {
 	t.Parallel()
 	need(t, "bash", "iscsi-inq", "qemu-img", "qemu-io")
-	text, err := os.ReadFile(repoRoot + "/docs/getting-started.md")
+	text, err := os.ReadFile(repoRoot + "/docs/start/getting-started.md")
 	if err != nil {
 		t.Fatal(err)
 	}

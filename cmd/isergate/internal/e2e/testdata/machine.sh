@@ -1,4 +1,4 @@
-# Stand-ins for a machine of docs/production.md. Each machine is a directory in $site.
+# Stand-ins for a machine of docs/start/production.md. Each machine is a directory in $site.
 root=$PWD
 export ISERGATE_API=unix:$root/data/api.sock AWS_SHARED_CREDENTIALS_FILE=$root/etc/isergate/credentials
 

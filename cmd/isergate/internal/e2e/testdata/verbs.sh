@@ -102,7 +102,7 @@ step_sizes() {
 	[ "$(grep -c 'msg=login.*discovery=false' $dir/log)" = 1 ]
 }
 
-# step_qualify [off]: the caller defines recipe as the fio command of docs/rdma.md. siw has no
+# step_qualify [off]: the caller defines recipe as the fio command of docs/hosts/rdma.md. siw has no
 # Send with Invalidate.
 invalidating() { metric isergate_iser_send_invalidate_connections_total; }
 step_qualify() {

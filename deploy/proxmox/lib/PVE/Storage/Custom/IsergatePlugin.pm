@@ -1,6 +1,6 @@
 package PVE::Storage::Custom::IsergatePlugin;
 
-# The Proxmox VE storage type "isergate": one gateway volume per disk. See docs/proxmox.md.
+# The Proxmox VE storage type "isergate": one gateway volume per disk. See docs/hosts/proxmox.md.
 #
 # Proxmox adds trailing arguments between releases, so the methods that it calls accept extra ones.
 
