@@ -186,7 +186,7 @@ func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
 	switch t, err := v.snapshotTable().Apply(e, 0); {
 	case err != nil:
 		return err
-	case e.Op != volumelog.EditCreate:
+	case e.Op != volumelog.EditCreate && len(e.Retain) == 0:
 	case len(t.All()) > volumelog.MaxSnapshots && !e.New.IsAnchor() && v.e.FormatLevel() < formatLevel4:
 		return fmt.Errorf("%w: the volume has %d snapshots: delete one, or finalize the upgrade", volumelog.ErrSnapshotLimit, volumelog.MaxSnapshots)
 	case !home.CanSave(t):

@@ -18,7 +18,7 @@ type BucketPurge struct {
 	URL, UUID string
 	// Options are those that the bucket is opened with. A purge writes tombstones and fences.
 	Options objectstore.Options
-	// Force also purges a volume that is not recorded as deleted. A gateway that still serves it is fenced.
+	// Force also purges a volume that has holds, or is not recorded as deleted. A gateway that still serves it is fenced.
 	Force bool
 }
 
@@ -94,6 +94,8 @@ func explainPurge(err error, url string, id uuid.UUID) error {
 	case errors.Is(err, volumelog.ErrInUse):
 		return api.Errorf(api.CodeConflict, "volume %s was not purged: %w: use \"isergate volume delete --purge\" on its gateway; "+
 			"if that gateway is lost, or no longer lists the volume, repeat with --force", id, err)
+	case errors.Is(err, volumelog.ErrHeld):
+		return api.Errorf(api.CodeConflict, "volume %s was not purged: %w: restore it to keep that data, or repeat with --force", id, err)
 	case errors.Is(err, volumelog.ErrNotOwner):
 		return api.Errorf(api.CodeConflict, "volume %s was not purged: %w: it has just been restored or reopened", id, err)
 	case errors.Is(err, volumelog.ErrNoVolume):

@@ -33,7 +33,7 @@ func (c *cli) problem() *cobra.Command {
 	show.Flags().BoolVar(&details, "details", false, "add the underlying errors and every affected volume")
 	acknowledge := &cobra.Command{
 		Use: "acknowledge ID [VOLUME...]", Aliases: []string{"ack"}, Args: cobra.MinimumNArgs(1),
-		Short: "Close the problem writes_lost, for all volumes or the named ones",
+		Short: "Close the problem writes_lost or purge_suspended, for all volumes or the named ones",
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			volumes := args[1:]
 			if len(volumes) == 0 {
@@ -47,6 +47,9 @@ func (c *cli) problem() *cobra.Command {
 			}
 			if err := node.AcknowledgeProblem(ctx, args[0], api.AcknowledgeProblem{Volumes: args[1:]}); err != nil {
 				return err
+			}
+			if args[0] == string(api.ProblemPurgeSuspended) {
+				return c.done("Resumed the purge of deleted %s.", units.Names("volume", volumes))
 			}
 			return c.done("Acknowledged the lost writes of %s.", units.Names("volume", volumes))
 		}),

@@ -132,6 +132,14 @@ groups:
           summary: The standby site cannot take over in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergatePurgeSuspended
+        expr: max by (job, code) (isergate_problems{code="purge_suspended"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Purges of deleted volumes wait for an operator in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateVolumeErrors
         expr: sum by (job, volume) (increase(isergate_volume_operations_total{result="error"}[10m])) > 0
         labels: {severity: warning}

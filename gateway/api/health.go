@@ -58,6 +58,7 @@ const (
 	ProblemSiteTakenOver       ProblemCode = "site_taken_over"
 	ProblemStandbyBehind       ProblemCode = "standby_behind"
 	ProblemStandbyNotReady     ProblemCode = "standby_not_ready"
+	ProblemPurgeSuspended      ProblemCode = "purge_suspended"
 	ProblemWebhookFailing      ProblemCode = "webhook_failing"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"

@@ -24,6 +24,8 @@ type Trash struct {
 	// PurgeAt is an estimate. Time during which no node owns the volume does not count.
 	PurgeAt time.Time `json:"purge_at"`
 	HeldBy  string    `json:"held_by,omitempty"` // what postpones the purge, such as retained snapshots
+	// Suspended means that the purge waits until an operator acknowledges ProblemPurgeSuspended.
+	Suspended bool `json:"suspended,omitempty"`
 }
 
 // UndeleteVolume implements TrashService.

@@ -19,6 +19,21 @@ const (
 	Promoting   Role = "promoting" // it has begun to take the volumes over
 )
 
+// Changing reports whether a handover or a promotion is unfinished.
+func (r Role) Changing() bool { return r == HandingOver || r == Promoting }
+
+// SetStandby changes the site's role. An abandoned handover or promotion may leave deleted volumes
+// without their holds, so it suspends all purges.
+func (s *State) SetStandby(next Standby) {
+	was := s.Standby.Role
+	if finished := was == Promoting && next.Role == Publishing; was.Changing() && !next.Role.Changing() && !finished {
+		for i := range s.Volumes {
+			s.Volumes[i].SuspendPurge()
+		}
+	}
+	s.Standby = next
+}
+
 // Standby is the state of a site's role. It needs format level 4.
 type Standby struct {
 	Role Role `json:"role,omitempty"`

@@ -106,8 +106,9 @@ func deletionBy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, h *Head
 }
 
 // PurgeDeleted is PurgeOwned for a caller that does not own the volume. It purges a volume that is
-// recorded as deleted, or finishes a purge that has begun. Any other volume is ErrInUse, unless
-// force is set. Even then, an owner that appears during the call wins, with ErrNotOwner.
+// recorded as deleted, or finishes a purge that has begun. Any other volume is ErrInUse, and one
+// with holds ErrHeld, unless force is set.
+// Even then, an owner that appears during the call wins, with ErrNotOwner.
 func PurgeDeleted(ctx context.Context, b objectstore.Bucket, id uuid.UUID, force bool) (int, error) {
 	w := &walker{b: steady(b), id: id}
 	if found, err := Exists(ctx, w.b, id); err != nil {
@@ -115,7 +116,7 @@ func PurgeDeleted(ctx context.Context, b objectstore.Bucket, id uuid.UUID, force
 	} else if !found {
 		return 0, fmt.Errorf("%w: %v", ErrNoVolume, id)
 	}
-	owner := Owner{Nodes: []uuid.UUID{toolNode}}
+	owner := Owner{Nodes: []uuid.UUID{toolNode}, IgnoreHolds: force}
 	var h *Header
 	err := w.checkTombstone(ctx)
 	if err == nil {

@@ -24,6 +24,16 @@ type Owner struct {
 	// Since is the epoch at which the caller got the volume, or zero if unknown. A restore after
 	// that epoch voids the claim, even one by a former member.
 	Since uint64
+	// Writer opened Epoch for the caller, or is zero. Epochs recur in a bucket that was rolled back.
+	Writer Identity
+
+	// LiftedBefore says that the caller knows the log before this LSN, and has lifted its holds. So a
+	// purge needs no upload, which a full store would refuse.
+	LiftedBefore uint64
+	// OnlyTrashed is for a purge that nobody attends: the log must record the volume as deleted.
+	OnlyTrashed bool
+	// IgnoreHolds purges the volume whatever its log says. The pins of clones still count.
+	IgnoreHolds bool
 }
 
 // tombstone records who purged a volume.
@@ -107,7 +117,7 @@ func BeginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 // Snapshots that clones still need remain too, until the last of them is purged or flattened.
 //
 // After ErrPurgeIncomplete the caller must not serve the volume again, and should retry. After any
-// other error, such as ErrNotOwner, this call has changed nothing.
+// other error, such as ErrNotOwner or ErrHeld, this call has changed nothing.
 func PurgeOwned(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner Owner) (n int, err error) {
 	ctx = reserve.Use(ctx, 0) // a full store must take the tombstones and fences
 	p, err := beginPurge(ctx, b, id, owner)
@@ -123,7 +133,8 @@ func PurgeOwned(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 	return n, nil
 }
 
-// beginPurge puts the tombstone where the next epoch would be opened. Every later owner must
+// beginPurge decides every purge, by the owner and the holds that it reads in the bucket.
+// It puts the tombstone where the next epoch would be opened. Every later owner must
 // take that same key, so the store's put-if-absent decides between them.
 func beginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner Owner) (*purger, error) {
 	if id == uuid.Nil || len(owner.Nodes) == 0 {
@@ -145,6 +156,9 @@ func beginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 			err = p.checkOwner(ctx)
 		}
 		if err == nil {
+			err = p.checkHolds(ctx)
+		}
+		if err == nil {
 			sent = true
 			err = putOnce(ctx, p.b, LogKey(id, Position{Epoch: p.last + 1}), body)
 		}
@@ -155,7 +169,7 @@ func beginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 			p.last--
 			return p, nil
 		case errors.Is(err, errTaken):
-		case sent && !errors.Is(err, ErrNotOwner):
+		case sent && !errors.Is(err, ErrNotOwner) && !errors.Is(err, ErrHeld):
 			return nil, fmt.Errorf("%w: %w", ErrPurgeIncomplete, err)
 		default:
 			return nil, err
@@ -175,6 +189,9 @@ func (p *purger) checkOwner(ctx context.Context) error {
 	owns := slices.Contains(o.Nodes, h.Writer.Node)
 	if o.Generation != 0 {
 		owns = h.Generation <= o.Generation && (owns || h.Epoch < o.Epoch)
+	}
+	if o.Writer != (Identity{}) && h.Epoch == o.Epoch && h.Writer != o.Writer {
+		owns = false
 	}
 	if owns && o.Since != 0 && h.Generation >= LineageStride {
 		first, err := p.lastOwner(ctx, min(o.Since, h.Epoch))

@@ -44,6 +44,7 @@ type Snapshot struct {
 	Clones   []uuid.UUID `json:"clones,omitempty"`   // that pin it
 	Deleted  bool        `json:"deleted,omitempty"`  // it remains for its clones only
 	Inherits bool        `json:"inherits,omitempty"` // it may refer to objects of ancestors
+	Retain   bool        `json:"retain,omitempty"`   // it prevents the volume's purge
 
 	// From is set if the snapshot holds a past state instead. Time and SizeBytes are that state's.
 	From HistoryPoint `json:"from,omitzero"`
@@ -82,6 +83,7 @@ type SnapshotTable struct {
 	Base      Base       `json:"base,omitzero"`       // the latest
 
 	History time.Duration `json:"history_ns,omitempty"` // how long past states are kept
+	Holds   Holds         `json:"holds,omitzero"`
 }
 
 var snapshotName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,63}$`)
@@ -188,6 +190,7 @@ const (
 	EditUnpin    EditOp = "unpin"
 	EditFlatten  EditOp = "flatten"
 	EditHistory  EditOp = "history"
+	EditHolds    EditOp = "holds"
 )
 
 // TableEdit is one change of a SnapshotTable.
@@ -200,6 +203,10 @@ type TableEdit struct {
 	BaseLSN uint64 `json:"base_lsn,omitempty"`
 
 	History time.Duration `json:"history_ns,omitempty"` // to set
+
+	Holds   Holds       `json:"holds,omitzero"`    // to set
+	Retain  []uuid.UUID `json:"retain,omitempty"`  // snapshots
+	Release []uuid.UUID `json:"release,omitempty"` // snapshots that are no longer retained
 }
 
 // Apply returns the table after the edit with the given LSN. If the edit does not apply, it returns
@@ -225,6 +232,9 @@ func (t *SnapshotTable) apply(e TableEdit, lsn uint64) error {
 		return nil
 	case EditHistory:
 		t.History = e.History
+		return nil
+	case EditHolds:
+		t.setHolds(e)
 		return nil
 	case EditFlatten:
 		if e.BaseLSN != t.Base.LSN {

@@ -56,7 +56,7 @@ func (a *Service) actOn(ctx context.Context, id, action string) (volumes map[str
 	case i < 0:
 		return nil, notFound(`there is no problem %.100q: see "isergate problem list --all"`, id).Because(api.ReasonProblemNotFound)
 	case o.Problems[i].Action != action:
-		return nil, conflict("cannot %s problem %s: only lost writes are acknowledged and only notices dismissed; any other problem closes with its cause", action, id)
+		return nil, conflict("cannot %s problem %s: only lost writes and suspended purges are acknowledged and only notices dismissed; any other problem closes with its cause", action, id)
 	}
 	volumes = map[string]string{}
 	for _, v := range o.Volumes {
@@ -92,7 +92,7 @@ func (a *Service) AcknowledgeProblem(ctx context.Context, id string, r api.Ackno
 			return err
 		}
 		if affected[entry.Name] == "" {
-			return conflict("volume %s has no unacknowledged loss, so nothing was acknowledged", entry.Name)
+			return conflict("problem %s does not affect volume %s, so nothing was acknowledged", id, entry.Name)
 		}
 		ids = append(ids, entry.ID)
 	}
@@ -102,6 +102,9 @@ func (a *Service) AcknowledgeProblem(ctx context.Context, id string, r api.Ackno
 		}
 	}
 	return a.changeLedger(ctx, func(ctx context.Context) error {
+		if id == string(api.ProblemPurgeSuspended) {
+			return a.opt.Volumes.ResumePurges(ids)
+		}
 		if err := a.opt.Ledger.Acknowledge(ctx, ids, r.Before); err != nil {
 			return err
 		}

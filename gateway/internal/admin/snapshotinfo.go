@@ -80,9 +80,11 @@ func (m *merge) snapshotInfos(s *catalog.State) error {
 			return invalid("invalid snapshot UUID %.80q", x.UUID)
 		}
 		v, err := find(s, x.VolumeUUID)
-		if err != nil || v.Deleting != nil || s.SnapshotInfo(id).ID == id {
+		was := s.SnapshotInfo(id) // a restore retains a snapshot, but does not know its labels
+		if err != nil || v.Deleting != nil || len(was.Labels) > 0 || was.Retain && len(x.Labels) == 0 {
 			continue
 		}
+		x.Retain = x.Retain || was.Retain
 		if err := requireFormat4(s, snapshotInfoFeature); err != nil {
 			return err
 		}

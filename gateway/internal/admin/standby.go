@@ -119,7 +119,7 @@ func (a *Service) changeRole(was, next catalog.Standby, also func(*catalog.State
 			}
 		}
 		a.markTokens(s, next.Role)
-		s.Standby = next
+		s.SetStandby(next)
 		return nil
 	})
 	a.standby.follower.Apply()

@@ -43,6 +43,7 @@ func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume)
 	}
 	waiting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	_ = v.StoreHolds(waiting) // so that they are uploaded too; its worker retries a failure
 	err = engine.Wait(waiting, level)
 	if err == nil && level == cache.Object {
 		a.opt.Buckets.Ask(waiting, v.Entry().Bucket) // if nothing was dirty, nobody asked it

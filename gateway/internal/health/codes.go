@@ -31,6 +31,7 @@ var Kinds = []Kind{
 	{api.ProblemStandbyBehind, api.SeverityWarning, "Standby behind", ""},
 	{api.ProblemStandbyNotReady, api.SeverityWarning, "Standby not ready", ""},
 	{api.ProblemMirrorBehind, api.SeverityWarning, "Mirror behind", ""},
+	{api.ProblemPurgeSuspended, api.SeverityWarning, "Purges suspended", api.ActionAcknowledge},
 	{api.ProblemScheduleFailing, api.SeverityWarning, "Snapshot schedule failing", ""},
 	{api.ProblemPinFailed, api.SeverityWarning, "Pin failed", ""},
 	{api.ProblemWebhookFailing, api.SeverityWarning, "Webhook failing", ""},

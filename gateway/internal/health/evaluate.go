@@ -336,6 +336,12 @@ func (e *evaluation) keyMissing(node string) *finding {
 
 // records finds the problems that the catalogue and the ledger show, whoever serves the volume.
 func (e *evaluation) records(v *api.Volume) {
+	if v.Trash != nil && v.Trash.Suspended {
+		e.add(api.ProblemPurgeSuspended, "", v.Name, "", advice{
+			"The purge of deleted %s is suspended, because the site's role has changed without a verified handover.",
+			"Undelete the volumes that are still needed. Then acknowledge this problem, and the others are purged when they are due.", "volume list --deleted",
+		})
+	}
 	if lost := v.LostWrites; lost != nil {
 		f := e.add(api.ProblemWritesLost, "", v.Name, lost.Reason, advice{
 			"Acknowledged writes may have been lost on %s.",

@@ -71,8 +71,8 @@ func (m *Member) Create(_ uuid.UUID, add func(*catalog.State) error) error {
 }
 
 // Import implements volume.Ownership.
-func (m *Member) Import(entry catalog.Volume, epoch uint64) error {
-	return Explain(m.agreed.Import(catalog.State{Volumes: []catalog.Volume{entry}}, map[uuid.UUID]uint64{entry.ID: epoch}))
+func (m *Member) Import(entry catalog.Volume, epoch uint64, snapshots ...catalog.SnapshotInfo) error {
+	return Explain(m.agreed.Import(catalog.State{Volumes: []catalog.Volume{entry}, SnapshotInfos: snapshots}, map[uuid.UUID]uint64{entry.ID: epoch}))
 }
 
 // Remove implements volume.Ownership. A node that misses the removal drops its copy in dropStale.

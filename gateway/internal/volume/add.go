@@ -80,10 +80,19 @@ func (s *Set) Create(entry catalog.Volume, also func(*catalog.State) error) erro
 }
 
 // Restore fences a volume's former owner, loads its map from the bucket, and lists it. The
-// reconciler then opens it. Size, block size and policy come from the bucket. A restore that is
+// reconciler then opens it. Size, block size, policy and holds come from the bucket. A restore that is
 // interrupted before the commit leaves the volume whole in the bucket, and can be repeated.
 // An Identity in the entry replaces the one in the bucket.
-func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool) (report cache.RestoreReport, err error) {
+func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool) (cache.RestoreReport, error) {
+	return s.restore(ctx, entry, Inherited{}, allowLoss)
+}
+
+// Promote is Restore for a standby site that takes over.
+func (s *Set) Promote(ctx context.Context, entry catalog.Volume, in Inherited) (cache.RestoreReport, error) {
+	return s.restore(ctx, entry, in, false)
+}
+
+func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, allowLoss bool) (report cache.RestoreReport, err error) {
 	release, err := s.reserve(entry)
 	if err != nil {
 		return report, err
@@ -100,7 +109,7 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
 	}
 	engine := s.opt.Engine
-	_, report, err = engine.RestoreWith(ctx, config, cache.RestoreOptions{AllowLoss: allowLoss, Clustered: s.opt.Ownership.Replicated()})
+	restored, report, err := engine.RestoreWith(ctx, config, cache.RestoreOptions{AllowLoss: allowLoss, Clustered: s.opt.Ownership.Replicated()})
 	if errors.Is(err, objectstore.ErrCorrupt) && !allowLoss {
 		err = fmt.Errorf("%w: put an intact copy of the object back and retry, or restore what is readable with --allow-loss", err)
 	} else if errors.Is(err, volumelog.ErrBadCopy) {
@@ -119,6 +128,7 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 		entry.NoteLowered(wanted)
 	}
 	entry.Compress, entry.Encrypted = report.Compress && engine.FormatLevel() >= volumelog.Format3, report.Encrypted
+	snapshots := in.apply(new(s.opt.Catalog.State()), &entry, restored)
 	epoch, err := engine.Detach(ctx, entry.ID)
 	if err == nil && engine.FormatLevel() >= volumelog.Format3 { // even if unchanged: it overrides a former owner's late record
 		term := volumelog.Term{Epoch: report.Epoch, Generation: report.Generation, Open: true}
@@ -126,7 +136,7 @@ func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool)
 	}
 	if err == nil {
 		reached("restore: detached")
-		err = s.opt.Ownership.Import(entry, epoch)
+		err = s.opt.Ownership.Import(entry, epoch, snapshots...)
 	}
 	if errors.Is(err, catalog.ErrUncertain) { // it may be listed, and need the loaded map
 		return report, err

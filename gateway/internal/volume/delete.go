@@ -177,7 +177,7 @@ func (v *Volume) attemptDeletion(d *deletion) (abort bool, err error) {
 		if before.Snapshots.Clones > 0 {
 			outcome += ", except those that its clones need"
 		}
-		if err := v.purge(d.ctx); err != nil && d.request.Lost && !d.request.Purge {
+		if err := v.purge(d); err != nil && d.request.Lost && !d.request.Purge {
 			outcome = fmt.Sprintf("its purge was abandoned, and objects may remain under volumes/%s in %s", v.ID, before.Bucket)
 		} else if err != nil {
 			return v.purgeFailure(d, err)

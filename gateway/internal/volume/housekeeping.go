@@ -75,6 +75,7 @@ func (v *Volume) tidy(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	v.wake() // to store the holds
 	ctx, cancel := context.WithTimeout(ctx, tidyTimeout)
 	defer cancel()
 	exists := make(map[uuid.UUID]bool, len(all))

@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/iser/scsi/reservation"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -36,7 +37,7 @@ type Local struct {
 	catalog catalog.Store
 	engine  *cache.Engine
 
-	opening sync.Mutex // opening draws on the journal's small reserve, so volumes take turns
+	opening fair.Mutex // opening draws on the journal's small reserve, so volumes take turns
 }
 
 // NewLocal finishes the deletions that a crash interrupted after their commit, and reports other
@@ -97,8 +98,13 @@ func (l *Local) Create(id uuid.UUID, add func(*catalog.State) error) error {
 }
 
 // Import implements Ownership.
-func (l *Local) Import(entry catalog.Volume, _ uint64) error {
-	_, err := l.catalog.Update(func(s *catalog.State) error { return addEntry(s, entry) })
+func (l *Local) Import(entry catalog.Volume, _ uint64, snapshots ...catalog.SnapshotInfo) error {
+	_, err := l.catalog.Update(func(s *catalog.State) error {
+		for _, info := range snapshots { // first, because the entry has counted them
+			s.SetSnapshotInfo(info)
+		}
+		return addEntry(s, entry)
+	})
 	return err
 }
 

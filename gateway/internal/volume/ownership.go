@@ -26,8 +26,9 @@ type Ownership interface {
 
 	// Create commits a catalogue change that adds a new, empty volume.
 	Create(id uuid.UUID, add func(*catalog.State) error) error
-	// Import lists a volume that this node has loaded from a bucket, in the given epoch.
-	Import(entry catalog.Volume, epoch uint64) error
+	// Import lists a volume that this node has loaded from a bucket, in the given epoch, and in the
+	// same commit the records of its snapshots.
+	Import(entry catalog.Volume, epoch uint64, snapshots ...catalog.SnapshotInfo) error
 	// Remove commits a catalogue change that removes a volume. Every copy is dropped
 	// afterwards, even if its node crashes first.
 	Remove(id uuid.UUID, remove func(*catalog.State) error) error

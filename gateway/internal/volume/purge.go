@@ -1,12 +1,12 @@
 package volume
 
 import (
-	"context"
 	"errors"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/objectstore"
@@ -15,7 +15,8 @@ import (
 
 // purge is the only place where the gateway deletes a volume's objects. The bucket decides whether
 // this site still owns them before the local copy is dropped.
-func (v *Volume) purge(ctx context.Context) error {
+func (v *Volume) purge(d *deletion) error {
+	ctx := d.ctx
 	// A node that was cut off may still see a mark that has been cleared since.
 	if err := v.set.Refresh(); err != nil {
 		return err
@@ -28,6 +29,10 @@ func (v *Volume) purge(ctx context.Context) error {
 		return err
 	}
 	claim := v.claim()
+	if d.resumed && v.Entry().Trashed() { // its delay is over, and only the bucket can confirm that
+		claim.LiftedBefore, claim.OnlyTrashed = 0, v.set.opt.Engine.FormatLevel() >= meta.LevelFormat5
+	}
+	claim.IgnoreHolds = d.request.Lost && d.request.Purge
 	if err := volumelog.BeginPurge(ctx, bucket, v.ID, claim); err != nil {
 		return err
 	}
@@ -49,6 +54,12 @@ func (v *Volume) claim() volumelog.Owner {
 	v.Copy.Claim(&o)
 	if s := v.Status(); v.Copy.Assigned() && s.State != cache.StateOpening && s.State != cache.StateStandby {
 		o.Epoch, o.Generation = s.Epoch, s.Generation
+		if engine := v.Engine(); engine != nil {
+			o.LiftedBefore = uint64(s.Watermarks.Acked.LSN) + 1 // a volume with holds is not marked for a purge
+			if u := engine.Uploaded(); u.Epoch == o.Epoch {
+				o.Writer = u.Writer
+			}
+		}
 	}
 	return o
 }
@@ -58,6 +69,8 @@ func (v *Volume) purgeFailure(d *deletion, err error) (abort bool, _ error) {
 	switch {
 	case errors.Is(err, volumelog.ErrNotOwner) && !v.tombstoned:
 		return true, api.Errorf(api.CodeUnavailable, "volume %s was not deleted: %w: delete it here with --lost and without --purge", v.Name(), err)
+	case errors.Is(err, volumelog.ErrHeld):
+		return !d.begun, api.Errorf(api.CodeConflict, "volume %s was not purged: %w: wait until it is served and uploaded, or delete it with --purge --lost", v.Name(), err)
 	case errors.Is(err, objectstore.ErrFull) && errors.Is(err, volumelog.ErrPurgeIncomplete):
 		return false, api.Errorf(api.CodeUnavailable, "volume %s is not deleted yet: %w: the bucket's reserve does not make room for the purge's tombstones: "+
 			"add space or raise the quota until 1 MiB is free; the gateway keeps retrying", v.Name(), err)

@@ -198,7 +198,8 @@ func (v *Volume) step(ctx context.Context) (err error) {
 			v.wake() // a damaged copy is replaced by a new one
 		}
 	}
-	if d := v.nextDeletion(ctx); d != nil {
+	d := v.nextDeletion(ctx) // first, so that the holds are as new as its mark
+	if err = errors.Join(err, v.StoreHolds(ctx)); d != nil {
 		return v.runDeletion(d)
 	}
 	return errors.Join(err, v.applyPin(), v.abandonImport(), v.abandonRollback(ctx))

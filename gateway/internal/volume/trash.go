@@ -96,6 +96,19 @@ func (v *Volume) Undelete(name string) error {
 	return nil
 }
 
+// ResumePurges lets the suspended purges of volumes take place when they are due.
+func (s *Set) ResumePurges(ids []uuid.UUID) error {
+	_, err := s.Update(func(state *catalog.State) error {
+		for _, id := range ids {
+			if entry := state.VolumeByID(id); entry != nil {
+				entry.Trash.Remaining = entry.UntilPurge()
+			}
+		}
+		return nil
+	})
+	return err
+}
+
 // CheckLive refuses a change of a volume that is in the trash.
 func CheckLive(entry *catalog.Volume) error {
 	if entry == nil || !entry.Trashed() {
@@ -110,7 +123,7 @@ func APITrash(s *catalog.State, entry *catalog.Volume) *api.Trash {
 	if !entry.Trashed() {
 		return nil
 	}
-	return &api.Trash{Name: t.Name, Deleted: t.Deleted, PurgeAt: t.Counted.Add(t.Remaining), HeldBy: heldBy(s, entry)}
+	return &api.Trash{Name: t.Name, Deleted: t.Deleted, PurgeAt: t.Counted.Add(entry.UntilPurge()), HeldBy: heldBy(s, entry), Suspended: entry.PurgeSuspended()}
 }
 
 // heldBy says what keeps a deleted volume from being purged, or is empty.
@@ -123,6 +136,12 @@ func heldBy(s *catalog.State, entry *catalog.Volume) string {
 	}
 	for range s.SnapshotLUNs(entry.ID) {
 		return "a mapped snapshot"
+	}
+	if s.Standby.Role.Changing() { // the mappings of snapshots are missing meanwhile
+		return "an unfinished handover or promotion"
+	}
+	if entry.PurgeSuspended() {
+		return "the problem " + string(api.ProblemPurgeSuspended)
 	}
 	return ""
 }
@@ -202,7 +221,7 @@ func (v *Volume) countDown(s *catalog.State, seen catalog.Trash, remaining time.
 		return
 	}
 	entry.Trash.Remaining, entry.Trash.Counted = remaining, time.Now().UTC()
-	if remaining == 0 && v.mark(s, &deletion{request: api.DeleteVolume{Purge: true}}) == nil {
+	if remaining == 0 && heldBy(s, entry) == "" && v.mark(s, &deletion{request: api.DeleteVolume{Purge: true}}) == nil {
 		entry.Trash.Remaining = purgeRetry
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/writecache"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -42,10 +43,12 @@ type Volume struct {
 	pinFailed  bool      // and was reported
 	yielded    time.Time // when it last asked another node to take over
 
-	settings sync.Mutex // held while the engine and the catalogue may disagree on a setting
-	pinning  sync.Mutex // the same for Pinned
+	settings fair.Mutex // held while the engine and the catalogue may disagree on a setting
+	pinning  fair.Mutex // the same for Pinned
 
-	deletingSnapshot sync.Mutex               // held from the check for mappings until the snapshot is gone
+	storingHolds fair.Mutex // held from reading the holds in the catalogue until they are journaled
+
+	deletingSnapshot fair.Mutex               // held from the check for mappings until the snapshot is gone
 	rollingBack      atomic.Bool              // set before a rollback's mark is committed
 	rollback         atomic.Pointer[rollback] // set after that
 

@@ -333,6 +333,18 @@ var problemCases = []struct {
 		}
 		return g, func() { active.start() }
 	}},
+	{code: api.ProblemPurgeSuspended, cause: func(s scene) (*gatewayProcess, func()) {
+		active, g := newGateway(s.T).start(), newGateway(s.T)
+		active.run("volume", "create", "old", "--size", "1MiB")
+		active.run("volume", "delete", "old", "--purge-after", "1h")
+		active.run("drain")
+		active.run("standby", "publish")
+		s.prepare(g)
+		g.start().run("standby", "follow", active.bucket())
+		g.run("standby", "promote", "--force")
+		g.run("problem", "acknowledge", "writes_lost")
+		return g, func() { g.run("problem", "acknowledge", "purge_suspended") }
+	}},
 	{code: api.ProblemStandbyNotReady, cause: func(s scene) (*gatewayProcess, func()) {
 		active, g := newGateway(s.T).start(), newGateway(s.T)
 		active.run("token", "create", "driver", "--role", "operator") // without a master key it is not published

@@ -277,6 +277,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#standby_not_ready
       - {alertname: IsergateStandbyNotReady, eval_time: 40m, exp_alerts: []}
 
+  - name: PurgeSuspended
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="purge_suspended",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergatePurgeSuspended, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergatePurgeSuspended
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: purge_suspended}
+            exp_annotations:
+              summary: Purges of deleted volumes wait for an operator in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#purge_suspended
+      - {alertname: IsergatePurgeSuspended, eval_time: 40m, exp_alerts: []}
+
   - name: VolumeNotPinned
     interval: 1m
     input_series:
