@@ -2,13 +2,13 @@
 # make build-verbs  the same with support for RDMA adapters; needs gcc and the headers of rdma-core
 # make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", and the platform drivers, in dist/
 # make check   lint and the fast tests; needs no root, packages or guest
-# make test    installs what the tests need (Debian, Ubuntu), then runs all of them
+# make test    installs what the tests need (Debian, Ubuntu), then runs the quick form of every kind of test
 # make lint    formatting, go.mod, vet, staticcheck, the released Go API, and whether .ci/mutants still fits the code
 # make docs    regenerates docs/reference/cli.md from the help text
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
-# make soak    power cuts, kill -9, faults of disks and of the object store, longer
+# make test-long, test-lab, test-models, test-releases, test-soak  the tiers that make test leaves out
+# make test-race  all fast tests under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
-# make lab-test the kernel's initiator against the gateway over TCP and iSER, every check; the packages
 # make fuzz    each fuzz target for FUZZTIME=2m
 # make bench   figures beside a peer and the raw limits, in about 50 minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/reference/performance.md"
 SHELL := /bin/bash
@@ -21,6 +21,7 @@ export CGO_ENABLED := 0
 export GOFLAGS := -trimpath -tags=netgo,osusergo $(GOFLAGS)
 
 .PHONY: build build-verbs check dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
+.PHONY: test-long test-lab test-models test-releases test-soak test-race
 
 build:
 	go build -o bin/isergate ./cmd/isergate
@@ -77,16 +78,20 @@ lab: build
 	echo "The gateway, from another terminal here: export ISERGATE_API=$$ISERGATE_API; its log: $$dir/log. Both are deleted at the end."
 	go run ./iser/lab/cmd shell
 
-lab-test: install
-	.ci/kubernetes >/dev/null
-	ISERGATE_REQUIRE_ALL=1 ISERGATE_LONG=1 go test -count=1 -v -timeout 2h -run 'TestLinux|TestProblems|TestRecoveryTutorial|TestSwitchOverUnderWrites|TestHypervisor|TestDashboardFleet|TestDashboardRecovery|TestDist|TestPrometheus|TestGuest|TestKernelAlone|TestLIO' ./cmd/isergate/internal/e2e ./iser/lab ./iser/initiator
+test-long test-lab test-models test-releases: install
+	.ci/test $(@:test-%=%)
+
+test-soak: install
+	.ci/soak
+
+test-race: install
+	ISERGATE_REQUIRE_ALL=1 .ci/test race-all
+
+lab-test: test-lab
+soak: test-soak
 
 fuzz:
 	.ci/fuzz
-
-# Two hours and some minutes; each part by itself with .ci/soak PART. MINUTES, ROUNDS and SEEDS say how much.
-soak: install
-	.ci/soak
 
 # As root, for tgtd. Nothing else should run on the machine.
 bench: build

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -194,8 +195,8 @@ func (r *backupRig) restoreBackup(current bool) {
 }
 
 func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
-	from, to := seeds(t, 4, 1)
-	for seed := from; seed < to; seed++ {
+	from, to := testtier.Seeds(t, 1, 4, 200)
+	for seed := from; seed <= to; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withFamily(t, func(t *testing.T, site *familyRig) {
 				r := &backupRig{

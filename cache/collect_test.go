@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -13,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/s3test"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -389,7 +389,7 @@ func TestCollectionOnRealBuckets(t *testing.T) {
 	})
 	for _, kind := range s3test.Kinds {
 		t.Run(string(kind), func(t *testing.T) {
-			if testing.Short() || kind != s3test.Versitygw && os.Getenv("ISERGATE_LONG") == "" {
+			if testing.Short() || kind != s3test.Versitygw && !testtier.Long.On() {
 				t.Skip("starts an S3 server; set ISERGATE_LONG=1 and omit -short")
 			}
 			s := s3test.New(t, kind)
@@ -404,7 +404,7 @@ func TestCollectionOnRealBuckets(t *testing.T) {
 // With ISERGATE_LONG=1 the volume has 1 GiB, and objects and thresholds have their default sizes.
 func TestBucketSettlesWithoutCommands(t *testing.T) {
 	size, tune := int64(4<<20), collecting
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		size, tune = 1<<30, func(o *Options) {
 			o.FormatLevel, o.Collection, o.ReadCacheBytes = formatLevel4, CollectionOptions{}, -1
 			o.MaxObjectBytes, o.MaxObjectAge, o.CheckpointObjects, o.MapMemoryBytes = 0, 0, 0, 0

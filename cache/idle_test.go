@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"os"
 	"regexp"
 	"runtime"
 	"testing"
@@ -14,13 +13,14 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
 // TestIdleVolumes: many volumes of which nobody wants anything take next to no memory, and are served soon after a restart. With
 // ISERGATE_LONG=1 there are 1,000, and the figures are held to what is promised: 64 KiB each.
 func TestIdleVolumes(t *testing.T) {
-	n, long := 40, os.Getenv("ISERGATE_LONG") != ""
+	n, long := 40, testtier.Long.On()
 	if long {
 		n = 1000
 	}

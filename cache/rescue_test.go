@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/reserve"
@@ -247,7 +247,7 @@ func TestAnotherVolumeMakesRoom(t *testing.T) {
 // had, and another rescue finishes the work. Without ISERGATE_LONG=1 it tries a few requests.
 func TestRescueSurvivesACrashAtAnyRequest(t *testing.T) {
 	next := func(n int64) int64 { return 2*n + 3 }
-	if os.Getenv("ISERGATE_LONG") == "1" {
+	if testtier.Long.On() {
 		next = func(n int64) int64 { return n + 1 }
 	}
 	for _, name := range []string{"partly overwritten", "snapshot", "discard"} {

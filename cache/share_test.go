@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 )
@@ -30,9 +30,7 @@ func (r remoteBucket) PutIfAbsent(ctx context.Context, key string, body []byte) 
 // TestDrainLeavesForeground measures, on the disk of this machine, the writes of a volume while the backlog of another one piles up, and while it drains. It
 // prints figures; ISERGATE_LONG=1 runs it.
 func TestDrainLeavesForeground(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") == "" {
-		t.Skip("ISERGATE_LONG=1 runs it")
-	}
+	testtier.Long.Only(t)
 	e, err := Open(t.Context(), Options{Dir: t.TempDir(), Node: uuid.New(), JournalBytes: 3 << 29, ReadCacheBytes: -1})
 	if err != nil {
 		t.Fatal(err)

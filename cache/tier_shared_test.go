@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -35,7 +35,7 @@ func (b *payloadCounter) GetRange(ctx context.Context, key string, off int64, in
 
 func TestClonesShareObjectsAndFetches(t *testing.T) {
 	size, clones := int64(8<<20), 10
-	if os.Getenv("ISERGATE_LONG") == "1" {
+	if testtier.Long.On() {
 		size, clones = 1<<30, 100
 	}
 	synctest.Test(t, func(t *testing.T) {

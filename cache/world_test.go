@@ -6,8 +6,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,6 +15,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -117,7 +116,7 @@ var testNode = uuid.MustParse("00000000-0000-4000-8000-000000000001")
 // options of a small engine on w.
 func (w *world) options(t *testing.T) Options {
 	level := slog.LevelError + 1
-	if testing.Verbose() && os.Getenv("ISERGATE_SEEDS") == "" {
+	if testing.Verbose() && !testtier.Any() {
 		level = slog.LevelInfo
 	}
 	o := Options{
@@ -166,29 +165,8 @@ func (w *world) config(name string, id byte) VolumeConfig {
 	return VolumeConfig{ID: u, Name: name, SizeBytes: 4 << 20, BlockSize: 512, Policy: DefaultPolicy, Bucket: gateBucket{w.bucket, w}}
 }
 
-// seeds returns the seeds of a randomized test: ISERGATE_SEED; as many as ISERGATE_SEEDS says, or from the first to the last that it names
-// (5001-6000); or full, or few with -short.
+// seeds returns the seeds of a randomized test as a half-open range: full of them, or few with -short.
 func seeds(t *testing.T, full, few int) (from, to uint64) {
-	number := func(name, s string) uint64 {
-		v, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
-		return v
-	}
-	if s := os.Getenv("ISERGATE_SEED"); s != "" {
-		from = number("ISERGATE_SEED", s)
-		return from, from + 1
-	}
-	if s := os.Getenv("ISERGATE_SEEDS"); s != "" {
-		first, last, isRange := strings.Cut(s, "-")
-		if !isRange {
-			first, last = "1", s
-		}
-		return number("ISERGATE_SEEDS", first), number("ISERGATE_SEEDS", last) + 1
-	}
-	if testing.Short() {
-		full = few
-	}
-	return 1, uint64(full) + 1
+	first, last := testtier.Seeds(t, few, full, 7000)
+	return first, last + 1
 }

@@ -3,9 +3,7 @@ package cluster
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
@@ -13,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // duty is what the owner of a volume has to do next (DESIGN.md, "What an owner does"), if there is nothing to copy; nil if nothing is. Up tells which nodes it reaches.
@@ -238,14 +237,7 @@ func (w *country) settled() error {
 
 // TestVolumesFindTheirPlaces has nodes join, drain, fail and return at random. After that the volumes come to rest where they should be, and stay there.
 func TestVolumesFindTheirPlaces(t *testing.T) {
-	first, last := uint64(1), uint64(10)
-	if text := os.Getenv("ISERGATE_SEEDS"); text != "" {
-		n, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		last = n
-	}
+	first, last := testtier.Seeds(t, 10, 10, 500)
 	lost, longest := 0, time.Duration(0)
 	for seed := first; seed <= last; seed++ {
 		w := &country{clockwork: clockwork{T: t, Rand: rand.New(rand.NewPCG(seed, 1)), machine: meta.NewMachine()},

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"reflect"
 	"slices"
 	"sync"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 	client "github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/scsi"
 )
@@ -44,7 +44,7 @@ func onEachPlatform(t *testing.T, test func(p *platform)) { onPlatforms(t, true,
 
 // onEachPlatformIfLong leaves the cluster to the long tests.
 func onEachPlatformIfLong(t *testing.T, test func(p *platform)) {
-	onPlatforms(t, os.Getenv("ISERGATE_LONG") != "", test)
+	onPlatforms(t, testtier.Long.On(), test)
 }
 
 func onPlatforms(t *testing.T, cluster bool, test func(p *platform)) {

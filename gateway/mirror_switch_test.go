@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -106,7 +106,7 @@ func (s *mirroredSite) id(name string) string {
 // Time is simulated, so the limits count rounds of requests.
 func TestFleetSwitchesInParallel(t *testing.T) {
 	volumes := 32
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		volumes = 200
 	}
 	for bucket, each := range map[string]time.Duration{"lost": 100 * time.Millisecond, "intact": 300 * time.Millisecond, "emptied": 300 * time.Millisecond} {

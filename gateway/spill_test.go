@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // One node of a cluster restarts with the wrong master key. It must keep taking an unencrypted
@@ -24,7 +25,7 @@ func TestLockedReplicaStopsNoNeighbour(t *testing.T) {
 		t.Skip("runs a cluster")
 	}
 	t.Run("cannot spill", func(t *testing.T) { lockReplica(t, false, "replica_replaced") })
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		t.Run("spills", func(t *testing.T) { lockReplica(t, true, "journal_spill_ended") })
 	}
 }
@@ -101,7 +102,7 @@ func lockReplica(t *testing.T, spills bool, event string) {
 	})
 	until(t, "only the locked replica is out of sync", func() bool { return len(inSync(plain)) == 3 && len(inSync(secret)) == 2 })
 
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		setKey(locked, "1")
 		until(t, "all nodes have both volumes again", complete)
 	}

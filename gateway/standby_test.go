@@ -21,6 +21,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/masterkey"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -105,7 +106,7 @@ func simulated(t *testing.T, test func(t *testing.T)) {
 func TestPromotionIsWarmAndQuick(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		volumes := 40
-		if os.Getenv("ISERGATE_LONG") != "" {
+		if testtier.Long.On() {
 			volumes = 200
 		}
 		active, standby := simPair(t, volumes)
@@ -279,7 +280,7 @@ func TestSwitchOverSurvivesInterruptions(t *testing.T) {
 			return interrupted
 		}
 		stride := int64(3)
-		if os.Getenv("ISERGATE_LONG") != "" {
+		if testtier.Long.On() {
 			stride = 1
 		}
 		for step, more := int64(0), true; more; step += stride {

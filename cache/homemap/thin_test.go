@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 const (
@@ -69,7 +70,7 @@ func TestThin(t *testing.T) {
 		return
 	}
 	extents := uint64(*extentsFlag)
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		extents = 4_000_000
 	} else if testing.Short() {
 		extents /= 6

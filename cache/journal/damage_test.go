@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // contents reads all segment files.
@@ -313,7 +314,7 @@ func TestRot(t *testing.T) {
 				continue
 			}
 			step, fine := 331, 1
-			if os.Getenv("ISERGATE_LONG") == "1" {
+			if testtier.Long.On() {
 				step = 41
 			} else if testing.Short() {
 				fine = 9

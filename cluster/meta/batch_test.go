@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"testing"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // The model of the replication protocol has single changes. A batch must be a sequence of them.
 func TestBatchEqualsItsChanges(t *testing.T) {
-	first, last := seeds(t, 12)
+	first, last := testtier.Seeds(t, 12, 12, 1000)
 	applied, skipped := 0, 0
 	for seed := first; seed <= last; seed++ {
 		w := newWorld(seed)

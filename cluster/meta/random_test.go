@@ -5,16 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"reflect"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // id returns the n-th identity of a kind.
@@ -201,26 +200,10 @@ func encoded(t *testing.T, m *Machine) []byte {
 	return text
 }
 
-// seeds returns how many random runs to make, and the first seed: ISERGATE_SEEDS=N or FIRST-LAST.
-func seeds(t *testing.T, usual uint64) (first, last uint64) {
-	text := os.Getenv("ISERGATE_SEEDS")
-	if text == "" {
-		return 1, usual
-	}
-	if _, err := fmt.Sscanf(text, "%d-%d", &first, &last); err == nil {
-		return first, last
-	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return 1, n
-}
-
 // TestReplicasAgree runs random commands on two machines, one of which is saved and restored now and then. They agree byte for byte, every state
 // keeps the rules, a command that is refused changes nothing, and ownership moves by the rules of DESIGN.md alone.
 func TestReplicasAgree(t *testing.T) {
-	first, last := seeds(t, 12)
+	first, last := testtier.Seeds(t, 12, 12, 1000)
 	done := map[string]int{}
 	for seed := first; seed <= last; seed++ {
 		w, other := newWorld(seed), NewMachine()

@@ -2,13 +2,13 @@ package replication
 
 import (
 	"fmt"
-	"os"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // counter is something that runs of the simulation do.
@@ -69,29 +69,9 @@ func (c *tally) String() string {
 	return strings.Join(s, ", ")
 }
 
-// simSeeds are the seeds of a campaign: ISERGATE_SEED, or 1 to ISERGATE_SEEDS, or 1 to most.
-func simSeeds(t *testing.T, most uint64) (from, to uint64) {
-	for _, name := range []string{"ISERGATE_SEED", "ISERGATE_SEEDS"} {
-		if s := os.Getenv(name); s != "" {
-			n, err := strconv.ParseUint(s, 10, 64)
-			if err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
-			if name == "ISERGATE_SEED" {
-				return n, n
-			}
-			return 1, n
-		}
-	}
-	if testing.Short() {
-		most = min(most, 500)
-	}
-	return 1, most
-}
-
 // TestSimulation runs many seeds, and tells the story of the first that breaks a rule.
 func TestSimulation(t *testing.T) {
-	from, to := simSeeds(t, 4000)
+	from, to := testtier.Seeds(t, 500, 4000, 210_000)
 	if from == to {
 		w := simulate(from, true)
 		t.Logf("the story of seed %d:\n%s", from, strings.Join(w.story, "\n"))

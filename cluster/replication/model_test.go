@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // expectation is what a search of a model has to find.
@@ -26,7 +28,7 @@ const (
 type modelCheck struct {
 	want              expectation
 	name, model, defs string
-	short             bool // part of every run; the others need ISERGATE_LONG=1
+	short             bool // part of every run; the others need ISERGATE_MODELS=1
 }
 
 var modelChecks = []modelCheck{
@@ -127,13 +129,13 @@ var collectionChecks = []modelCheck{
 
 func TestModelOfCollection(t *testing.T) { runChecks(t, collectionChecks) }
 
-// TestModel has spin visit every state of the models in model/, and find the bugs that are planted there. ISERGATE_LONG=1 runs all of it; that takes half an hour on 2 cores that are shared, and 8 GiB.
+// TestModel has spin visit every state of the models in model/, and find the bugs that are planted there. ISERGATE_MODELS=1 runs all of it; that takes half an hour on 2 cores that are shared, and 8 GiB.
 func TestModel(t *testing.T) { runChecks(t, modelChecks) }
 
 func runChecks(t *testing.T, checks []modelCheck) {
 	needSpin(t)
 	for _, c := range checks {
-		if !c.short && os.Getenv("ISERGATE_LONG") != "1" {
+		if !c.short && !testtier.Models.On() {
 			continue
 		}
 		t.Run(c.model+"/"+c.name, func(t *testing.T) {
@@ -146,7 +148,7 @@ func runChecks(t *testing.T, checks []modelCheck) {
 // TestTraces replays runs of this program in the model: that takes each step of theirs, breaks no invariant, and ends where they do.
 func TestTraces(t *testing.T) {
 	needSpin(t)
-	from, to := simSeeds(t, 2000)
+	from, to := testtier.Seeds(t, 500, 2000, 2000)
 	var steps []string
 	for seed := from; seed <= to; seed++ {
 		r := traced(seed, 3, 3)

@@ -21,6 +21,7 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -323,7 +324,7 @@ func TestEngines(t *testing.T) {
 	t.Logf("ISERGATE_SEED=%d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	steps := 6
-	if os.Getenv("ISERGATE_LONG") == "1" {
+	if testtier.Long.On() {
 		steps = 300
 	}
 	f := newFleet(t, 3, 2)

@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/replication"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 var testProtocol = replication.Options{Window: 256 << 10, SlowAfter: 300 * time.Millisecond, ReturnAfter: 50 * time.Millisecond, AskAgain: 100 * time.Millisecond}
@@ -98,7 +99,7 @@ func TestFaults(t *testing.T) {
 	t.Logf("ISERGATE_SEED=%d", seed) // of the faults; what meets them is the scheduler's
 	r := rand.New(rand.NewPCG(seed, 0))
 	steps := 8
-	if os.Getenv("ISERGATE_LONG") == "1" {
+	if testtier.Long.On() {
 		steps = 400
 	}
 	w := newWorld(t, 3, 3, testProtocol)

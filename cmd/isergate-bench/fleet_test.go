@@ -6,13 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 func TestRunFleet(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") == "" {
-		t.Skip("starts seven gateways: ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	s3test.New(t, s3test.Versitygw).Stop() // skips or fails the test if there is none
 	o := small(t)
 	o.Parts.Fleet, o.TierSize, o.Volumes, o.Lease = true, o.Size, 20, 2*time.Second

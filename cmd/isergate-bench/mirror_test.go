@@ -5,13 +5,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 func TestRunMirror(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") == "" {
-		t.Skip("starts four gateways and seven S3 servers: ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	s3test.New(t, s3test.Versitygw).Stop() // skips or fails the test if there is none
 	o := small(t)
 	o.Parts.Mirror, o.TierSize, o.TierTime = true, o.Size, o.Time

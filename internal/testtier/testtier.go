@@ -23,12 +23,11 @@ const (
 	Lab      Tier = "lab"      // needs a guest, a hypervisor or a platform's software
 	Models   Tier = "models"   // exhaustive model checks
 	Releases Tier = "releases" // runs the binaries of earlier releases
-	Peers    Tier = "peers"    // compares other storage servers
 	Soak     Tier = "soak"     // random campaigns with many seeds or rounds
 )
 
 // All lists the tiers.
-var All = []Tier{Long, Lab, Models, Releases, Peers, Soak}
+var All = []Tier{Long, Lab, Models, Releases, Soak}
 
 // SeedsVariable is the environment variable that overrides the counts given to Seeds.
 const SeedsVariable = "ISERGATE_SEEDS"

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
@@ -25,7 +25,7 @@ type way struct {
 	workers int
 	// fetches says that the target can issue RDMA Reads. Soft-iWARP that accepts takes ORD 0 from a request of MPA revision 1, and cannot.
 	fetches bool
-	// long: only with ISERGATE_LONG=1. Soft-iWARP's errors end a part of the sessions with CRC, whatever we do.
+	// long: only with ISERGATE_LAB=1. Soft-iWARP's errors end a part of the sessions with CRC, whatever we do.
 	long bool
 }
 
@@ -44,7 +44,7 @@ func (w way) options(t testing.TB, l *labtest.LIO) initiator.Options {
 }
 
 // The kernel's target over the kernel's soft-iWARP in a guest: discovery, login, I/O with the block oracle, task management, logout.
-// ISERGATE_LONG=1 adds CRC, which LIO's side does not always survive, a cut, and a second guest.
+// ISERGATE_LAB=1 adds CRC, which LIO's side does not always survive, a cut, and a second guest.
 func TestLIO(t *testing.T) {
 	iser := &initiator.ISER{LaxStatSN: true}
 	for _, boot := range []struct {
@@ -68,7 +68,7 @@ func TestLIO(t *testing.T) {
 			{"peer to peer", iwarp.Options{PeerToPeer: true, NoCRC: true}, iser, 1, true, true},
 		}},
 	} {
-		long := os.Getenv("ISERGATE_LONG") == "1"
+		long := testtier.Lab.On()
 		if boot.name != "defaults" && !long {
 			continue
 		}

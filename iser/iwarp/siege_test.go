@@ -16,14 +16,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/rdma"
 )
 
 // Attacks that only count by their number. Each of them runs beside a connection of the same protection domain, which must not notice, and everything that they
 // made us hold must be given back.
-
-// long asks for the full number where it takes minutes.
-func long() bool { return os.Getenv("ISERGATE_LONG") == "1" }
 
 // held is what the process holds for connections.
 type held struct{ goroutines, descriptors int }
@@ -336,7 +334,7 @@ func TestGuessesAtTags(t *testing.T) {
 // The same over connections of TCP: each has 2 windows, gets one guess, and ends by the Terminate for it. ISERGATE_LONG=1 makes it 10^6 connections.
 func TestGuessesOverConnections(t *testing.T) {
 	guesses := 2000
-	if long() {
+	if testtier.Long.On() {
 		guesses = 1_000_000
 	} else if testing.Short() {
 		guesses = 300

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -72,6 +73,7 @@ func checkClock(t *testing.T, g *labtest.Guest) {
 
 // What scripts do is theirs; that they run, end and are ended is the lab's.
 func TestGuest(t *testing.T) {
+	testtier.Lab.Only(t)
 	g := labtest.Boot(t, lab.Options{})
 
 	if out := g.Run("uname -s; echo to stderr >&2"); out != "Linux\nto stderr\n" {
@@ -126,6 +128,7 @@ func TestGuest(t *testing.T) {
 
 // The kernel's initiator and target have each other in one guest: what fails here is the lab.
 func TestKernelAlone(t *testing.T) {
+	testtier.Lab.Only(t)
 	l := labtest.ServeLIO(t, labtest.LIOOptions{})
 	out := l.Run(`
 initiator

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/iwarp"
 )
@@ -19,7 +19,7 @@ import (
 func TestFreshSessions(t *testing.T) {
 	const blocks, size = 64, 4096
 	sessions, workers := 8, 4
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		sessions = 2000
 	}
 	for _, crc := range []bool{true, false} {

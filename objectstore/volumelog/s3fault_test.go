@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"sync"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/s3test"
 	"github.com/isergate/isergate/objectstore/s3test/faultproxy"
@@ -33,26 +33,9 @@ type s3Faults struct {
 }
 
 // faultSeeds are the seeds of a run: ISERGATE_SEED, or 1 to ISERGATE_SEEDS.
-func faultSeeds(t *testing.T, full, few uint64) (from, to uint64) {
-	if testing.Short() {
-		full = few
-	}
-	for name, set := range map[string]func(n uint64){
-		"ISERGATE_SEEDS": func(n uint64) { from, to = 1, n+1 },
-		"ISERGATE_SEED":  func(n uint64) { from, to = n, n+1 },
-	} {
-		if s := os.Getenv(name); s != "" && to-from != 1 {
-			n, err := strconv.ParseUint(s, 10, 64)
-			if err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
-			set(n)
-		}
-	}
-	if to == 0 {
-		return 1, full + 1
-	}
-	return from, to
+func faultSeeds(t *testing.T, full, few int) (from, to uint64) {
+	first, last := testtier.Seeds(t, few, full, 700)
+	return first, last + 1
 }
 
 func newS3Faults(t *testing.T, server *s3test.Server, seed uint64) *s3Faults {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -31,7 +32,7 @@ import (
 //   - an owner that has attached has exactly what the bucket held;
 //   - a follower has exactly what the owners of its cluster had at the LSN that one of them told.
 var (
-	simSeeds = flag.Int("sim.seeds", 400, "number of seeds of the simulation")
+	simSeeds = flag.Int("sim.seeds", testtier.Soak.Pick(400, 21_000), "number of seeds of the simulation")
 	simSeed  = flag.Uint64("sim.seed", 0, "run only this seed, with a log of its steps")
 )
 

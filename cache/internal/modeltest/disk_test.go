@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -36,7 +37,7 @@ func simulate(t *testing.T, tune func(*world), play func(*site)) {
 	}
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
-		first, _ := seeds(t)
+		first, _ := testtier.Seeds(t, 1, 1, 1)
 		w := &world{t: t, rng: rand.New(rand.NewPCG(first, 1)), began: time.Now(), counts: map[string]int{}, blockSize: 4096, encrypt: true, sharesHeaders: true}
 		w.store = &store{w: w}
 		w.level.Store(newestLevel)

@@ -1,20 +1,19 @@
 package modeltest
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/isergate/isergate/internal/replay"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 const defaultSeeds = 60
@@ -46,7 +45,7 @@ func (c campaign) run(t *testing.T) {
 	if os.Getenv("GOGC") == "" {
 		defer debug.SetGCPercent(debug.SetGCPercent(400))
 	}
-	first, last := seeds(t)
+	first, last := testtier.Seeds(t, 4, defaultSeeds, 10_000)
 	counts := map[string]int{}
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -97,22 +96,4 @@ func (c campaign) play(w *world) {
 		w.checkBucket(v)
 	}
 	c.finish(w)
-}
-
-func seeds(t *testing.T) (first, last uint64) {
-	from, to, isRange := strings.Cut(os.Getenv("ISERGATE_SEEDS"), "-")
-	if !isRange {
-		from, to = "1", from
-	}
-	number := func(s string) uint64 {
-		n, err := strconv.ParseUint(cmp.Or(os.Getenv("ISERGATE_SEED"), s), 10, 64)
-		if err != nil {
-			t.Fatalf("invalid ISERGATE_SEED or ISERGATE_SEEDS: %v", err)
-		}
-		return n
-	}
-	if testing.Short() {
-		to = cmp.Or(to, "4")
-	}
-	return number(from), number(cmp.Or(to, strconv.Itoa(defaultSeeds)))
 }

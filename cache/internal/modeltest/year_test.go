@@ -2,7 +2,6 @@ package modeltest
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/retention"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -74,7 +74,7 @@ type year struct {
 // TestYear runs volumes with different workloads, and checks their content and their costs every day.
 func TestYear(t *testing.T) {
 	c := shortYear
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		c = wholeYear
 	}
 	simulate(t, func(w *world) {

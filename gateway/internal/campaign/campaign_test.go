@@ -10,18 +10,16 @@
 package campaign
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -36,18 +34,9 @@ const (
 // TestOperatorActions runs the seeds that ISERGATE_SEEDS names: a count, or a range such as 7-7.
 func TestOperatorActions(t *testing.T) {
 	t.Parallel()
-	usual := "12"
-	if testing.Short() {
-		usual = "2-5" // no cluster
-	}
-	from, to, isRange := strings.Cut(cmp.Or(os.Getenv("ISERGATE_SEEDS"), usual), "-")
-	if !isRange {
-		from, to = "1", from
-	}
-	first, _ := strconv.ParseUint(from, 10, 64)
-	last, _ := strconv.ParseUint(to, 10, 64)
-	if first == 0 || last < first {
-		t.Fatal("invalid ISERGATE_SEEDS: use a count, or a range such as 101-200")
+	first, last := testtier.Seeds(t, 5, 12, 2000)
+	if testing.Short() && first == 1 && last > 1 {
+		first++ // no cluster
 	}
 	total := newTally(t, fmt.Sprintf("seeds %d to %d", first, last))
 	if cannotMount != nil {

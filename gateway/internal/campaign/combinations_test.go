@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // era is a copy of a stopped gateway with its bucket inside, and with a backlog.
@@ -48,7 +49,7 @@ func TestDirectoryCombinations(t *testing.T) {
 	origin := q.newPath("origin")
 	eras := slices.Concat(q.recordEras(origin, "old", "current"), q.recordEras(origin, "foreign"), []*era{{name: "empty"}})
 	step := 23
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		step = 1
 	}
 	run, wait := subtests(t)

@@ -1,16 +1,16 @@
 package volume_test
 
 import (
-	"os"
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 )
 
 // inBothModesIfLong leaves the cluster, where each crash costs a failover, to the long tests.
 func inBothModesIfLong(t *testing.T, scenario func(t *testing.T, site []*node)) {
-	if os.Getenv("ISERGATE_LONG") != "" {
+	if testtier.Long.On() {
 		inBothModes(t, scenario)
 		return
 	}

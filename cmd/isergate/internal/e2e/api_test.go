@@ -78,10 +78,7 @@ func TestAnyNodeDescribesTheCluster(t *testing.T) {
 }
 
 func TestUpgradeAPIWithAReleasedOwner(t *testing.T) {
-	released := os.Getenv("ISERGATE_RELEASED_BINARY")
-	if released == "" {
-		t.Skip("needs ISERGATE_RELEASED_BINARY: run .ci/soak upgrade")
-	}
+	released := releasedBinary(t)
 	t.Parallel()
 	checkClusterAPI(t, released)
 }

@@ -4,12 +4,12 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func TestLinuxChartRefusesWrongValues(t *testing.T) {
-	if !long() {
-		t.Skip("needs Helm: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	helm := strings.TrimSpace(must(t, repoRoot+"/.ci/kubernetes")) + "/bin/helm"
 	args := []string{"template", chart, "--set", "api={https://gw:8443},image.repository=registry:5000/csi", "--set"}
 	for _, right := range []string{"purgeAfter=0", "purgeAfter=1h30m", "image.tag=1", "node.nodeSelector.rack=a"} {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
@@ -16,7 +17,7 @@ func TestOwnerKilled(t *testing.T) {
 		t.Skip("its times mean little under the race detector; TestNemesis kills owners there")
 	}
 	t.Parallel()
-	rounds, rng := crashRounds(t, 1)
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(1, 60))
 	c := newCluster(t, 3)
 	for i, g := range c.all { // a slow machine keeps the contract from being met for a while
 		c.until(fmt.Sprintf("node %d, which may stand by, has nothing to complain of", i+1), func() bool {

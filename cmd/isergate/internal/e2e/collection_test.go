@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/s3test"
@@ -163,10 +164,10 @@ func TestCollectedVolumeMoves(t *testing.T) {
 	for _, kind := range append([]s3test.Kind{"directory"}, s3test.Kinds...) {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
-			if kind == s3test.Radosgw && !long() || testing.Short() {
+			if kind == s3test.Radosgw && !testtier.Long.On() || testing.Short() {
 				t.Skip("slow; radosgw needs ISERGATE_LONG=1")
 			}
-			rounds, rng := crashRounds(t, 1)
+			rounds, rng := crashRounds(t, testtier.Soak.Pick(1, 30))
 			key, _ := newMasterKey(t)
 			g, h := newGateway(t, "--open").useKeys(key), newHistory(t, rng)
 			to := "file://" + g.dir + "/second"

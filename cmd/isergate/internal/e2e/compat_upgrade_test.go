@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
@@ -60,6 +61,9 @@ func (c *rollingUpgrade) upgradeNodes(use func(g *gatewayProcess, volume string)
 		}
 		next.fails(exitFailed, "upgrade or remove", "upgrade", "finalize")
 		for k, g := range c.all {
+			if k != 2*i && !testtier.Releases.On() {
+				continue // only the node whose version is in the minority takes a turn
+			}
 			c.underLoad(fmt.Sprintf("node %d leads, changes the configuration and is killed", k+1), func() {
 				c.until("the node leads", func() bool { return g.try("cluster", "transfer", g.status().Node).code == exitOK })
 				name := fmt.Sprintf("v%d-%d", i, k)
@@ -173,7 +177,7 @@ func TestRollingUpgradeFromSecondRelease(t *testing.T) {
 // The same from the third release, with history, a mirror, a standby and held volumes. The standby
 // runs the release until the cluster is upgraded, and is promoted at the end.
 func TestRollingUpgradeFromThirdRelease(t *testing.T) {
-	released := thirdReleaseBinary(t)
+	released := testtier.ThirdRelease.BinaryInEveryRun(t)
 	t.Parallel()
 	key, _ := newMasterKey(t)
 	mirror := "file://" + t.TempDir()

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
@@ -42,10 +43,8 @@ func crashRounds(t *testing.T, byDefault int) (rounds int, rng *rand.Rand) {
 	name := fnv.New64a()
 	_, _ = name.Write([]byte(t.Name()))
 	seed := name.Sum64() >> 1
-	for _, campaign := range []string{"ISERGATE_CRASH_ROUNDS", "ISERGATE_FAULT_ROUNDS", "ISERGATE_FAILOVERS", "ISERGATE_LONG"} {
-		if os.Getenv(campaign) != "" {
-			seed = rand.Uint64() >> 1
-		}
+	if testtier.Any() || os.Getenv("ISERGATE_CRASH_ROUNDS") != "" {
+		seed = rand.Uint64() >> 1
 	}
 	seed = get("ISERGATE_SEED", seed)
 	t.Logf("seed: ISERGATE_SEED=%d", seed)
@@ -179,7 +178,7 @@ func TestKillWhileWriting(t *testing.T) {
 		{"object over all", "object", 3, []transport{overISER, overTCP, onStream}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			rounds, rng := crashRounds(t, c.rounds)
+			rounds, rng := crashRounds(t, testtier.Soak.Pick(c.rounds, 30))
 			g := newGateway(t, "--open").start()
 			g.run("volume", "create", "crash", "--size", "16MiB", "--ack", c.level, "--flush", c.level, "--target", crashTarget)
 			h := newHistory(t, rng)
@@ -208,7 +207,7 @@ func TestDataDirectoryLost(t *testing.T) {
 	t.Parallel()
 	for level, keep := range map[string]oracle.Keep{"local": oracle.KeepPrefix, "object": oracle.KeepAcked} {
 		t.Run(level, func(t *testing.T) {
-			rounds, rng := crashRounds(t, 2)
+			rounds, rng := crashRounds(t, testtier.Soak.Pick(2, 30))
 			g := newGateway(t, "--open").start()
 			g.run("volume", "create", "crash", "--size", "16MiB", "--ack", level, "--flush", level, "--target", crashTarget)
 			h := newHistory(t, rng)

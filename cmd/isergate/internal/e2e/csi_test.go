@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -55,9 +56,7 @@ func newCSIHost(t *testing.T) csiHost {
 
 // TestLinuxCSI runs csi-sanity's node tests and our own. ISERGATE_CYCLES sets the number of cycles.
 func TestLinuxCSI(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	host, cycles := newCSIHost(t), cmp.Or(os.Getenv("ISERGATE_CYCLES"), "200")
 	for _, name := range []string{"Sanity", "Killed", "DetachedByForce", "ReusedLUN", "XFSAndLatePath", "Cycles"} {

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -159,9 +160,7 @@ func TestWrongCatalogueKeepsDirtyData(t *testing.T) {
 // The owner starts once without its journal, and then with it again.
 func TestReturningJournalInCluster(t *testing.T) {
 	t.Parallel()
-	if os.Getenv("ISERGATE_LONG") == "" {
-		t.Skip("set ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	need(t, "qemu-io")
 	c := newCluster(t, 3)
 	c.vote(c.all...)

@@ -3,18 +3,16 @@ package e2e
 import (
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 // TestDashboardFleet provides web/test/large.test.ts with many volumes.
 func TestDashboardFleet(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") == "" {
-		t.Skip("set ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	needBrowser(t)
 	t.Run("standalone", func(t *testing.T) {
 		g := newGateway(t, "--open", "--dashboard", "127.0.0.1:0").start()

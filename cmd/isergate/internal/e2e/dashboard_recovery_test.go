@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // The dashboard shows a current, a failing and a diverged mirror, a history with and without a gap, and a standby site.
 func TestDashboardRecovery(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") != "1" {
-		t.Skip("only with ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	t.Parallel()
 	need(t, "qemu-io")
 	needBrowser(t)

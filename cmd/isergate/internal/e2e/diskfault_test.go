@@ -8,10 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,6 +17,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/iser/lab"
@@ -26,7 +25,7 @@ import (
 )
 
 // The campaign below the gateway: the running program in a guest, its data on ext4 on a disk that fails, does not answer, forgets, mixes up
-// or changes what it holds, while initiators with oracles work over TCP and iSER. Its bucket is on another disk. ISERGATE_FAULT_ROUNDS is the
+// or changes what it holds, while initiators with oracles work over TCP and iSER. Its bucket is on another disk. ISERGATE_CRASH_ROUNDS is the
 // number of guests, each of which meets every fault once, ISERGATE_SEED repeats the choices.
 
 // diskFault is one kind of fault.
@@ -715,16 +714,9 @@ func tail(text string, lines int) string {
 // Whatever a disk does to the gateway, a read returns what was written or an error, and nothing acknowledged is lost, but for what `local` alone had
 // when the operator gives the journal up, which then is a prefix, and announced.
 func TestDiskFaults(t *testing.T) {
-	s := os.Getenv("ISERGATE_FAULT_ROUNDS")
-	if s == "" {
-		t.Skip("a campaign: set ISERGATE_FAULT_ROUNDS=1")
-	}
-	rounds, err := strconv.Atoi(s)
-	if err != nil {
-		t.Fatalf("ISERGATE_FAULT_ROUNDS: %v", err)
-	}
+	testtier.Soak.Only(t)
 	t.Parallel()
-	_, rng := crashRounds(t, 1)
+	rounds, rng := crashRounds(t, 1)
 	tallies := map[string]*diskTally{}
 	for range rounds {
 		t.Run("guest", func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/internal/manual"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -15,9 +16,7 @@ import (
 // TestDist installs isergate in the ways that the manual describes. ISERGATE_DIST names the output
 // of an earlier "make dist" to test instead of a new build.
 func TestDist(t *testing.T) {
-	if !long() {
-		t.Skip("only with ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	need(t, "git", "make", "lintian", "rpm", "qemu-io")
 	dist := os.Getenv("ISERGATE_DIST")

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
@@ -171,15 +171,12 @@ func mountDisk(g *gatewayProcess) {
 	must(g.t, "mount", "-o", "loop", filepath.Join(g.dir, "disk"), g.data())
 }
 
-// TestFailovers measures for how long a volume takes no writes when something happens to a node, 32 of them being under way. ISERGATE_FAILOVERS says how often each is done.
+// TestFailovers measures for how long a volume takes no writes when something happens to a node, 32 of them being under way. ISERGATE_CRASH_ROUNDS says how often each is done.
 func TestFailovers(t *testing.T) {
-	rounds, _ := strconv.Atoi(os.Getenv("ISERGATE_FAILOVERS"))
-	if rounds == 0 {
-		t.Skip("a measurement: ISERGATE_FAILOVERS=N")
-	}
+	testtier.Soak.Only(t)
 	for _, f := range failovers {
 		t.Run(f.name, func(t *testing.T) {
-			_, rng := crashRounds(t, 0)
+			rounds, rng := crashRounds(t, 10)
 			w := newNetwork(t)
 			c := startNodes(t, "file://"+t.TempDir(), machines, w, f.prepare...)
 			c.depth = 32

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/iser/lab"
@@ -97,7 +98,7 @@ func TestForwardedWrites(t *testing.T) {
 		t.Skip("TestNemesis forwards too")
 	}
 	t.Parallel()
-	rounds, rng := crashRounds(t, 1)
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(1, 10))
 	c := newCluster(t, 3)
 	owner, ctx := c.owner("crash"), t.Context()
 	paths := []*initiator.LUN{owner.lun("iqn.2026-11.com.example:a")}
@@ -235,11 +236,9 @@ func TestSuspendedForwarder(t *testing.T) {
 	}
 }
 
-// Linux's own initiator, logged in to one node alone, keeps its disk and its data when the node that serves the volume is killed. With ISERGATE_LONG=1.
+// Linux's own initiator, logged in to one node alone, keeps its disk and its data when the node that serves the volume is killed. With ISERGATE_LAB=1.
 func TestLinuxForwarded(t *testing.T) {
-	if !long() {
-		t.Skip("a guest for one check")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	guest := labtest.Boot(t, lab.Options{})
 	c := newCluster(t, 3)

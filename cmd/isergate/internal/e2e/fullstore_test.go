@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -47,9 +48,7 @@ func (d *smallDisk) resize(mib int) {
 
 // Every way of freeing space works in a store of 60 MiB that refuses uploads.
 func TestFullStore(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") != "1" {
-		t.Skip("only with ISERGATE_LONG=1; gateway.TestFullBucket is the short variant")
-	}
+	testtier.Long.Only(t)
 	need(t, "qemu-io", "qemu-img")
 	onS3 := func(t *testing.T, server *s3test.Server) *gatewayProcess {
 		if err := server.CreateBucket(t.Context(), "isergate"); err != nil {
@@ -207,9 +206,7 @@ func TestLowDisk(t *testing.T) {
 
 // A replica with a low disk follows a rollback that the owner has accepted, and can take over.
 func TestLowDiskOnAReplica(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") != "1" {
-		t.Skip("only with ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	t.Parallel()
 	need(t, "qemu-io", "qemu-img")
 	c, disks := newCluster(t, 3), map[*gatewayProcess]*smallDisk{}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
@@ -55,7 +56,7 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	under("two nodes join", func() { grow(); grow(); c.inSync("crash", 3) })
 	first.run("volume", "set", "crash", "--ack", "quorum", "--flush", "quorum")
 	restarted := c.all[:1]
-	if long() {
+	if testtier.Long.On() {
 		under("two more join", func() { grow(); grow() })
 		restarted = c.all
 	}
@@ -68,7 +69,7 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 			c.inSync("crash", 3)
 		})
 	}
-	if !long() { // TestNemesis loses owners too
+	if !testtier.Long.On() { // TestNemesis loses owners too
 		return
 	}
 	under("the owner is lost, and replaced", func() {

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 const (
@@ -43,7 +45,7 @@ func startScript(t testing.TB, name string) *script {
 	bundle := "node_modules/.cache/" + rand.Text() + ".mjs" // where Node.js finds the packages
 	must(t, esbuild, dashboardSource+"/test/"+name, "--bundle", "--packages=external", "--format=esm", "--outfile="+dashboardSource+"/"+bundle)
 	limit := 20 * time.Minute
-	if long() { // parallel subtests wait for their turn behind the guests
+	if testtier.Any() { // parallel subtests wait for their turn behind the guests
 		limit = 2 * time.Hour
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // vmHost runs commands from the manual beside a libvirt daemon of its own.
@@ -24,9 +26,7 @@ type vmHost struct {
 }
 
 func newVMHost(t *testing.T, portal string) *vmHost {
-	if !long() {
-		t.Skip("set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	need(t, "libvirtd", "virtlogd", "virsh", "qemu-system-x86_64", "qemu-img", "as", "ld")
 	dir, err := os.MkdirTemp("", "isergate-vm-") // short: a socket's path is limited
 	if err != nil {

@@ -15,12 +15,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
-
-// long reports whether the long variants of tests were asked for.
-func long() bool { return os.Getenv("ISERGATE_LONG") == "1" }
 
 // ext4Image makes an ext4 file system of that many MiB, two thirds full with a part of /usr, and returns its path.
 // It is made without root and without mounting anything.
@@ -108,7 +106,7 @@ func TestFilesystemImage(t *testing.T) {
 	dir := t.TempDir()
 	images := make(map[int]string)
 	stores := []string{"file", string(s3test.Versitygw)}
-	if long() { // TestRealS3 sends an image through it in every run
+	if testtier.Long.On() { // TestRealS3 sends an image through it in every run
 		stores = append(stores, string(s3test.Radosgw))
 	}
 	for _, store := range stores {
@@ -116,7 +114,7 @@ func TestFilesystemImage(t *testing.T) {
 		switch {
 		case testing.Short():
 			size = 32
-		case long():
+		case testtier.Long.On():
 			size = 1024
 		case store != "file":
 			size = 32

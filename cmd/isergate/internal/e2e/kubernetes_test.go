@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
 
@@ -125,9 +126,7 @@ func (k *kubernetes) result(pod string) string {
 // TestLinuxKubernetes writes over TCP during a snapshot, a clone, an expansion and a failover, and
 // reads everything back over iSER.
 func TestLinuxKubernetes(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	// Not parallel: beside three other emulated guests, this one misses the kubelet's own deadlines.
 	programs, site := t.TempDir(), newDriverSite(t)
 	buildCSI(t, programs)

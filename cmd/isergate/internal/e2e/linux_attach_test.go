@@ -5,13 +5,12 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // A host follows docs/reference/api.md, and is then detached without its cooperation.
 func TestLinuxAttach(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	l := newLinux(t)
 	for _, transport := range []string{"tcp", "iser"} {

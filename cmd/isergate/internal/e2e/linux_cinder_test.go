@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -94,9 +95,7 @@ func startCinder(t *testing.T, site *driverSite, token string) (dir, listen stri
 // Cinder's services run the driver against three nodes, and os-brick attaches its connections in a
 // guest with multipathd. ISERGATE_CYCLES sets the number of cycles with devices.
 func TestLinuxCinder(t *testing.T) {
-	if !long() {
-		t.Skip("needs Cinder and its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	need(t, "debugfs", "/usr/bin/python3", "mypy")
 	site := newDriverSite(t)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -52,7 +53,7 @@ func (l *linux) reusedLUN(transport string) {
 	disk := strings.TrimSpace(l.run(transport, reuseFunctions+"disk=$(enter node.session.iscsi.DefaultTime2Wait=0); put $disk x; echo $disk"))
 	run := func(script string) { l.t.Helper(); l.run(transport, reuseFunctions+"disk="+disk+"\n"+script) }
 	restart := func() {
-		if long() {
+		if testtier.Lab.On() {
 			g.kill()
 			g.start()
 		}
@@ -76,9 +77,7 @@ holds $(disk $transport $target) ''`)
 
 // The volume below a multipath map is replaced, while multipathd keeps checking the paths.
 func TestLinuxReusedLUNWithMultipath(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	l, c := startMultipathHost(t)
 	c.all[0].createXY()
@@ -170,9 +169,7 @@ brick() {
 
 // A forced detach leaves the device of x on the host, and os-brick then takes it for y.
 func TestLinuxReusedLUNWithOSBrick(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	guest := labtest.Boot(t, lab.Options{Packages: []string{"python3-os-brick", "tzdata"}})
 	listen := freeAddress(t)

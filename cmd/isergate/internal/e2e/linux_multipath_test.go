@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -86,9 +87,7 @@ advance() {
 // A host attaches a cluster with the printed commands. ext4, XFS, and btrfs on LVM stay mounted and
 // lose nothing when the owner of their volumes is killed under load, and fstrim frees bucket space.
 func TestLinuxMultipath(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	const secret, mutualSecret, ballast = "forward-secret-1", "reverse-secret-2", 16 << 20
 	l, c := startMultipathHost(t, "btrfs-progs", "lvm2")

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -53,9 +54,7 @@ for n, (transport, driver) in enumerate([("default", "iscsi_tcp"), ("iser", "isc
 // OpenStack's os-brick attaches LUN 1 without scanning LUN 0. The data passes from QEMU to TCP, from
 // TCP to iSER, and back to QEMU.
 func TestLinuxOSBrick(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	need(t, "qemu-io", "qemu-img")
 	const name, secret = "iqn.2004-10.com.example:Compute_01", "the-host-secret"

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -109,7 +110,7 @@ func (l *linux) linuxPolicies() (volumes []*policyVolume) {
 	for i, ack := range levels {
 		for _, flush := range levels[i:] {
 			name := ack + "-" + flush
-			if !long() && !slices.Contains([]string{"memory-local", "local-object"}, name) {
+			if !testtier.Lab.On() && !slices.Contains([]string{"memory-local", "local-object"}, name) {
 				continue
 			}
 			v := &policyVolume{name, ack, flush, len(volumes), 1}

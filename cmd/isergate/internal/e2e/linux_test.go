@@ -10,13 +10,14 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
 
 // The kernel's own initiator, in a guest, against the program: iscsi_tcp, and ib_iser over
 // soft-iWARP. One guest and one gateway serve all checks, which follow one another. With
-// ISERGATE_LONG=1 all of them run over both.
+// ISERGATE_LAB=1 all of them run over both.
 
 const (
 	linuxTarget    = "iqn.2026-11.io.isergate:linux"
@@ -48,7 +49,7 @@ func newLinux(t *testing.T) *linux {
 // step runs f as a subtest over one transport; no session is left behind. The transport is
 // essential, or it is left to long runs.
 func (l *linux) step(name, transport string, essential bool, f func(l *linux, transport string)) {
-	if !essential && !long() {
+	if !essential && !testtier.Lab.On() {
 		return
 	}
 	l.t.Run(name+"/"+transport, func(t *testing.T) {
@@ -66,7 +67,7 @@ func (l *linux) step(name, transport string, essential bool, f func(l *linux, tr
 // transport is logged in to already if the script begins so.
 func (l *linux) script(transport, script string) string {
 	part := 4 // of the bytes that fio moves in a long run: an emulated processor takes minutes for all
-	if long() {
+	if testtier.Lab.On() {
 		part = 1
 	}
 	return fmt.Sprintf("transport=%s portal=%s target=%s part=%d\n", transport, labtest.Portal(l.t, l.gateway.portal), linuxTarget, part) + `
@@ -249,7 +250,7 @@ func (l *linux) switches(transport string) {
 	}
 	defer func() { _, _ = l.Try("rmmod ib_iser; modprobe ib_iser; rnic") }()
 	for _, c := range cases {
-		if !c.essential && !long() {
+		if !c.essential && !testtier.Lab.On() {
 			continue
 		}
 		l.t.Run(c.name, func(t *testing.T) {

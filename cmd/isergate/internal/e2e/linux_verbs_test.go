@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 )
@@ -51,7 +52,7 @@ func runVerbs(t testing.TB, g *labtest.Guest, kind, script string) string {
 func TestLinuxVerbs(t *testing.T) {
 	t.Parallel()
 	kinds, steps := []string{"rxe"}, []string{"start", "sizes 128", "qualify", "logout", "stop"}
-	if long() {
+	if testtier.Lab.On() {
 		kinds = append(kinds, "siw")
 		steps = []string{
 			"start", "suite", "sizes", "qualify", "no_invalidate", "ext4", "reset", "abort", "kill", "removal", "logout",
@@ -70,7 +71,7 @@ func TestLinuxVerbs(t *testing.T) {
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			g := verbsGuest(t)
-			if long() {
+			if testtier.Lab.On() {
 				installVerbs(t, g, "verbs.test", "iser/verbs", "test", "-c", "-vet=off")
 			}
 			for _, step := range steps {

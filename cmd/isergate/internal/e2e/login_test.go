@@ -15,6 +15,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 )
@@ -132,7 +133,7 @@ func TestLoginWithOneSecret(t *testing.T) {
 func TestLoginStorm(t *testing.T) {
 	t.Parallel()
 	count := 300
-	if long() {
+	if testtier.Long.On() {
 		count = 1000
 	}
 	g := newGateway(t, "--open").start()
@@ -249,10 +250,7 @@ func TestLoginAtTheTargetLimit(t *testing.T) {
 
 // A node of the first release could change nothing if the catalogue held a name that it rejects.
 func TestRollingUpgradeDefersNewNames(t *testing.T) {
-	released := os.Getenv("ISERGATE_RELEASED_BINARY")
-	if released == "" {
-		t.Skip("needs ISERGATE_RELEASED_BINARY: run .ci/soak upgrade")
-	}
+	released := releasedBinary(t)
 	t.Parallel()
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.program = released })
 	first, last := c.all[0], c.all[2]

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 const alertRulesFile = repoRoot + "/deploy/prometheus/alerts.yaml"
@@ -218,7 +220,7 @@ func TestPrometheusScrapesCluster(t *testing.T) {
 	t.Logf("checking %d queries", len(queries))
 	p.await(work, append(queries, active("ObjectStoreDown"), active("DirtyBudgetFilling"))...)
 	rename(bucket+".away", bucket)
-	if os.Getenv("ISERGATE_LONG") == "" {
+	if !testtier.Long.On() {
 		return
 	}
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
@@ -170,11 +171,7 @@ func (n *nemesis) watch(ctx context.Context) {
 // are never two nodes that serve the volume, and in the end all are in sync. ISERGATE_CRASH_ROUNDS, or ISERGATE_LONG=1, says for how many faults.
 func TestNemesis(t *testing.T) {
 	t.Parallel()
-	byDefault := 2
-	if os.Getenv("ISERGATE_LONG") == "1" {
-		byDefault = 60
-	}
-	rounds, rng := crashRounds(t, byDefault)
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(testtier.Long.Pick(2, 2*len(faults)), 60))
 	home := t.TempDir() + "/bucket"
 	w := newNetwork(t)
 	n := &nemesis{nodes: startNodes(t, "file://"+home, machines, w, ownDisk), w: w, rng: rng, bucket: home, brief: rounds <= 2}
@@ -192,6 +189,9 @@ func TestNemesis(t *testing.T) {
 	done := make([]int, len(faults))
 	for round := range rounds {
 		kind, node := rng.IntN(len(faults)), rng.IntN(len(n.all))
+		for done[kind] > slices.Min(done) { // every fault occurs before one repeats
+			kind = (kind + 1) % len(faults)
+		}
 		if rng.IntN(2) == 0 { // every other time the one that matters most
 			node = slices.Index(n.all, n.owner("crash"))
 		}

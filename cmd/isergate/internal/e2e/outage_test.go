@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
@@ -121,7 +122,7 @@ func accuracy(all []said, happened time.Time, least time.Duration) (worst, media
 // ISERGATE_OUTAGE is how long the store is away: from 2m on the forecasts are compared.
 func TestOutage(t *testing.T) {
 	t.Parallel()
-	outage := 15 * time.Second
+	outage := time.Duration(testtier.Long.Pick(15, 120)) * time.Second
 	if s := os.Getenv("ISERGATE_OUTAGE"); s != "" {
 		var err error
 		if outage, err = time.ParseDuration(s); err != nil || outage < 10*time.Second {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
@@ -90,7 +91,7 @@ func TestInterruptedWrite(t *testing.T) {
 func TestQEMUThroughFailovers(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io")
-	rounds, rng := crashRounds(t, 1)
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(1, 20))
 	c := newCluster(t, 3)
 	shared := &registers{nodes: c, seed: rng.Uint64(), before: make([]uint64, registerCount)}
 	via := c.owner("crash")
@@ -194,10 +195,7 @@ func TestFUAWriteReportsLoss(t *testing.T) {
 
 // Nodes of this version and of the first release forward to each other, also through a failover.
 func TestForwardingWithRelease(t *testing.T) {
-	release := os.Getenv("ISERGATE_RELEASED_BINARY")
-	if release == "" {
-		t.Skip("set ISERGATE_RELEASED_BINARY to the absolute path of a build of the first release")
-	}
+	release := releasedBinary(t)
 	t.Parallel()
 	_, rng := crashRounds(t, 1)
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.program = release })

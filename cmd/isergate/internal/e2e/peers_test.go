@@ -16,6 +16,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/iser/lab"
@@ -352,11 +353,9 @@ func (y *score) rounds(t *testing.T, c contestant, rng *rand.Rand, rounds int) {
 }
 
 // TestPeers puts the same writer before isergate and before others who keep blocks, kills each without warning or cuts the power of its machine, again and again, and prints what of the
-// acknowledged and of the flushed writes is gone. Only isergate is judged. ISERGATE_LONG=1; s3backer comes by apt install s3backer, and root mounts it.
+// acknowledged and of the flushed writes is gone. Only isergate is judged. ISERGATE_LAB=1; s3backer comes by apt install s3backer, and root mounts it.
 func TestPeers(t *testing.T) {
-	if !long() {
-		t.Skip("a comparison: ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	need(t, "tgtd", "tgtadm", "s3backer", "mke2fs")
 	if os.Geteuid() != 0 {
 		t.Skip("tgtd and a mount of s3backer need root")

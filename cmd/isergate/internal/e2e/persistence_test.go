@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
@@ -307,7 +308,7 @@ func (g *gatewayProcess) countEvents(severity, kind string) string {
 // between two writes, still off after a restart, and on again.
 func TestPoliciesKilled(t *testing.T) {
 	t.Parallel()
-	rounds, rng := crashRounds(t, 4)
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(4, 12))
 	c := newCampaign(t, rng)
 	lost := make(map[string]uint64)
 	var acked uint64
@@ -346,7 +347,7 @@ func TestPoliciesKilled(t *testing.T) {
 // acknowledged at `object` is there after a restore, of the rest a suffix is gone.
 func TestPoliciesDirectoryLost(t *testing.T) {
 	t.Parallel()
-	rounds, rng := crashRounds(t, 2)
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(2, 6))
 	c := newCampaign(t, rng)
 	bucket := c.dir + "/bucket"
 	lost := make(map[string]uint64)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 	"github.com/isergate/isergate/objectstore/s3test"
@@ -184,9 +185,7 @@ func TestGETsOfASequentialRead(t *testing.T) {
 // ext4 on a pinned volume works through a five-minute outage of S3 that includes a restart.
 func TestLinuxPinnedThroughOutage(t *testing.T) {
 	t.Parallel()
-	if !long() {
-		t.Skip("set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	const outage = 5 * time.Minute
 	guest := labtest.Boot(t, lab.Options{})
 	server := s3test.New(t, s3test.Versitygw)

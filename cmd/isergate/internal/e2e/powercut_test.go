@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/iser/lab"
@@ -118,7 +119,7 @@ func TestPowerCut(t *testing.T) {
 		t.Skip("a guest takes long")
 	}
 	t.Parallel()
-	rounds, rng := crashRounds(t, 1)
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(1, 10))
 	d := newMachineDisk(t)
 
 	type volume struct {

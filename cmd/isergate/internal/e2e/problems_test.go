@@ -16,6 +16,7 @@ import (
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -384,8 +385,8 @@ func TestProblems(t *testing.T) {
 	page, viewing := openBrowser(t), new(sync.Mutex)
 	for _, c := range problemCases {
 		t.Run(string(c.code), func(t *testing.T) {
-			if !c.quick && os.Getenv("ISERGATE_LONG") != "1" {
-				t.Skip("only with ISERGATE_LONG=1")
+			if !c.quick {
+				testtier.Long.Only(t)
 			}
 			t.Parallel()
 			hook := newReceiver(t)

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
 	"github.com/isergate/isergate/objectstore/s3test"
@@ -164,9 +165,7 @@ qemu-img convert -n -f raw --target-image-opts disk.raw \
 
 // The host is a guest with Debian's open-iscsi and multipath-tools.
 func TestLinuxProductionGuide(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	guest, s := bootMultipathHost(t), newGuideSite(t, true)
 	s.follow(func(block string) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 )
 
@@ -25,9 +26,7 @@ func TestProxmoxPlugin(t *testing.T) {
 
 // The plugin's calls in a guest with multipathd. ISERGATE_CYCLES sets the number of cycles.
 func TestLinuxProxmox(t *testing.T) {
-	if !long() {
-		t.Skip("needs its own guest: set ISERGATE_LONG=1")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	guest := bootMultipathHost(t, "perl", "libio-socket-ssl-perl", "libjson-perl", "libjson-xs-perl")
 	site := newDriverSite(t)

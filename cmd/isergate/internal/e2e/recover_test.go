@@ -14,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -291,9 +292,7 @@ func TestSurvivorJoinsAgain(t *testing.T) {
 
 // Two of four nodes are lost, and the one that knows the cluster best has no copy of the volume: it goes on with the cluster, and the other one, when it has joined again, with the volume. ISERGATE_LONG=1 runs it.
 func TestOtherSurvivorHasTheVolume(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") == "" {
-		t.Skip("ISERGATE_LONG=1 runs it")
-	}
+	testtier.Long.Only(t)
 	t.Parallel()
 	_, rng := crashRounds(t, 1)
 	c := newCluster(t, 3)

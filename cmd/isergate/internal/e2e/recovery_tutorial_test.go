@@ -10,15 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 // The commands run as written, apart from the ports. The test deletes the bucket in place of the AWS CLI.
 func TestRecoveryTutorial(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") != "1" {
-		t.Skip("only with ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	t.Parallel()
 	need(t, "bash", "qemu-img", "qemu-io", "qemu-system-x86_64")
 	dir, err := os.MkdirTemp("", "recovery-")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
@@ -60,11 +61,9 @@ func TestRedirectingPortals(t *testing.T) {
 }
 
 // Linux's own initiator logs in at a portal that redirects, over TCP and iSER, and has its session with the owner of the volume. When that is killed it comes to the next one by
-// the same portal, and its disk and its data are still there. With ISERGATE_LONG=1.
+// the same portal, and its disk and its data are still there. With ISERGATE_LAB=1.
 func TestLinuxRedirected(t *testing.T) {
-	if !long() {
-		t.Skip("a guest for one check")
-	}
+	testtier.Lab.Only(t)
 	t.Parallel()
 	guest := labtest.Boot(t, lab.Options{})
 	redirecting := map[*gatewayProcess]string{}

@@ -7,14 +7,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 func TestLockedBucketIsDetected(t *testing.T) {
 	t.Parallel()
-	if !long() {
-		t.Skip("set ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	server, name := s3test.New(t, s3test.Radosgw), new("locked")
 	client := s3.New(s3.Options{
 		BaseEndpoint: &server.Endpoint, Region: server.Region, UsePathStyle: true,

@@ -15,13 +15,14 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/objectstore/s3test"
 	"github.com/isergate/isergate/objectstore/s3test/faultproxy"
 )
 
 // The campaign between gateway and object store: the running program, a real S3 server, and between them a proxy that spoils
-// requests, while a writer with an oracle works and the program is killed. ISERGATE_FAULT_ROUNDS is the number of rounds of each
+// requests, while a writer with an oracle works and the program is killed. ISERGATE_CRASH_ROUNDS is the number of rounds of each
 // gateway, ISERGATE_SEED repeats the choices of one.
 
 // newFaultyGateway prepares a gateway whose bucket is behind a proxy of its own.
@@ -50,7 +51,7 @@ var damaging = []faultproxy.Fault{faultproxy.CorruptGet, faultproxy.ShortAnswer}
 // storeRules are the faults of one round: much of some, and a little of all.
 func storeRules(rng *rand.Rand, much []faultproxy.Fault) []faultproxy.Rule {
 	hold, share := time.Duration(50+rng.IntN(500))*time.Millisecond, 250
-	if os.Getenv("ISERGATE_LONG") == "1" && rng.IntN(10) == 0 {
+	if testtier.Long.On() && rng.IntN(10) == 0 {
 		hold, share = time.Duration(1+rng.IntN(100))*time.Second, 1 // beyond the gateway's own time-outs, and therefore few
 	}
 	var rules []faultproxy.Rule
@@ -125,24 +126,15 @@ func TestStoreFaults(t *testing.T) {
 	if err := server.CreateBucket(t.Context(), "isergate"); err != nil {
 		t.Fatal(err)
 	}
-	_, rng := crashRounds(t, 1)
 	faults := slices.Clone(faultproxy.Faults)
-	rng.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
 	const together = 2 // faults of which there is much in one round
 	gateways := 4
 	rounds := (len(faults) + gateways*together - 1) / (gateways * together)
 	if testing.Short() {
 		gateways, rounds = 2, 1
 	}
-	if s := os.Getenv("ISERGATE_FAULT_ROUNDS"); s != "" {
-		n, err := strconv.Atoi(s)
-		if err != nil {
-			t.Fatalf("ISERGATE_FAULT_ROUNDS: %v", err)
-		}
-		rounds = n
-	} else if os.Getenv("ISERGATE_LONG") == "1" {
-		rounds = 50
-	}
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(rounds, 15))
+	rng.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
 	tally := &faultTally{injected: map[faultproxy.Fault]int{}}
 	t.Run("gateways", func(t *testing.T) {
 		for n := range gateways {
@@ -371,8 +363,8 @@ func TestStoreRefusals(t *testing.T) {
 		{"outage", nil, "", "check the endpoint, the network and the store", false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if c.long && os.Getenv("ISERGATE_LONG") != "1" {
-				t.Skip("only with ISERGATE_LONG=1")
+			if c.long {
+				testtier.Long.Only(t)
 			}
 			t.Parallel()
 			g, p := newFaultyGateway(t, server, smallCache, c.name[:4]+strconv.Itoa(len(c.name)), 1)
@@ -412,7 +404,7 @@ func TestStoreRefusals(t *testing.T) {
 				return nil
 			})
 			before, began, lasts := p.Total(), time.Now(), 2*time.Second
-			if os.Getenv("ISERGATE_LONG") == "1" {
+			if testtier.Long.On() {
 				lasts = 2 * time.Minute // pauses are as long as they become
 			}
 			<-time.After(lasts)

@@ -2,21 +2,19 @@ package e2e
 
 import (
 	"fmt"
-	"os"
 	"strconv"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/bench"
 )
 
 // Three volumes that one node owns have three owners after a while, and so three nodes do their work. What that brings is measured.
 func TestOwnersShare(t *testing.T) {
-	if os.Getenv("ISERGATE_LONG") != "1" {
-		t.Skip("it takes minutes: ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	volumes := []string{"a", "b", "c"}
 	c := startNodes(t, "file://"+t.TempDir(), len(volumes), nil)
 	for i, v := range volumes {

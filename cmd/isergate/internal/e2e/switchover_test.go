@@ -11,14 +11,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
 
 // Two clusters swap roles twice. The hosts go on writing until each handover takes their target away.
 func TestSwitchOverUnderWrites(t *testing.T) {
-	if !long() {
-		t.Skip("runs seven gateways: set ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	t.Parallel()
 	need(t, "qemu-io")
 	trips, rng := crashRounds(t, 1)

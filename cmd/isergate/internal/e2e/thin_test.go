@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 )
 
@@ -49,7 +50,7 @@ func thinAt(seed uint64, i int) (lba uint64, block int) {
 // The map is filled while the gateway is stopped, with places of the blocks that were written through it: so the reads see real data.
 func TestThinVolume(t *testing.T) {
 	extents, reads := 20_000, 5_000
-	if long() {
+	if testtier.Long.On() {
 		extents, reads = 4_000_000, 400_000
 	}
 	_, rng := crashRounds(t, 1)

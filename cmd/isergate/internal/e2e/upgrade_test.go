@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +8,7 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // Data directories of the release stay at format 2 until the upgrade is finalized.
@@ -53,20 +53,9 @@ func TestFinalizeReleasedData(t *testing.T) {
 	}
 }
 
-// releasedBinary returns the program of the first release, or skips the test.
-func releasedBinary(t *testing.T) string { return binaryFrom(t, "ISERGATE_RELEASED_BINARY") }
-
-func secondReleaseBinary(t *testing.T) string { return binaryFrom(t, "ISERGATE_SECOND_RELEASE_BINARY") }
-
-func thirdReleaseBinary(t *testing.T) string { return binaryFrom(t, "ISERGATE_THIRD_RELEASE_BINARY") }
-
-func binaryFrom(t *testing.T, variable string) string {
-	path := os.Getenv(variable)
-	if path == "" {
-		t.Skipf("needs %s: run .ci/soak upgrade", variable)
-	}
-	return path
-}
+func releasedBinary(t *testing.T) string      { return testtier.FirstRelease.Binary(t) }
+func secondReleaseBinary(t *testing.T) string { return testtier.SecondRelease.Binary(t) }
+func thirdReleaseBinary(t *testing.T) string  { return testtier.ThirdRelease.Binary(t) }
 
 func (g *gatewayProcess) restartAs(program string) {
 	g.t.Helper()

@@ -1,9 +1,10 @@
 package e2e
 
 import (
-	"os"
 	"slices"
 	"testing"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // readWithoutMisses checks the first 8 MiB of the volume, which must come from the cache's disk.
@@ -36,9 +37,7 @@ func TestReadCacheSurvivesTheProcess(t *testing.T) {
 
 func TestReplicasFetchTheHotSet(t *testing.T) {
 	t.Parallel()
-	if os.Getenv("ISERGATE_LONG") == "" {
-		t.Skip("set ISERGATE_LONG=1")
-	}
+	testtier.Long.Only(t)
 	need(t, "qemu-io")
 	c := newCluster(t, 3)
 	c.vote(c.all...)
