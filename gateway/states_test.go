@@ -64,7 +64,7 @@ func TestRefusalsAreAsRecorded(t *testing.T) {
 			s.link.beforePut(func(string) error { <-wait; return nil })
 			s.write("v", 'a')
 			go verb()
-			synctest.Wait()
+			time.Sleep(time.Second) // requests to the bucket take simulated time
 			return nil
 		}
 		remove := func() error { return s.DeleteVolume(ctx, id, api.DeleteVolume{}) }

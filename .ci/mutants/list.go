@@ -477,9 +477,9 @@ var mutants = []mutant{
 	},
 	{
 		name: "a UUID goes before the name of a volume",
-		file: "gateway/internal/admin/volumes.go",
+		file: "gateway/internal/rules/volumes.go",
 		from: "entry := s.Volume(name)\n\tif entry == nil {\n\t\tif id, err := uuid.Parse(name); err == nil {\n\t\t\tentry = s.VolumeByID(id)\n\t\t}\n\t}",
 		to:   "id, err := uuid.Parse(name)\n\tentry := s.VolumeByID(id)\n\tif err != nil || entry == nil {\n\t\tentry = s.Volume(name)\n\t}",
-		test: test{pkg: "./gateway/internal/admin", run: "TestNameThatIsAUUID"},
+		test: test{pkg: "./gateway/internal/rules", run: "TestNameThatIsAUUID"},
 	},
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
 var _ api.AccessService = (*Service)(nil)
@@ -66,7 +67,7 @@ func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) 
 		return none, err
 	}
 	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
-		switch err := requireFormat4(s, "tokens with a scope or an expiry"); {
+		switch err := rules.Require(s, rules.RestrictedTokens); {
 		case err != nil && strings.HasPrefix(t.Hash, restrictedHash):
 			return err
 		case s.Token(t.Name) != nil:

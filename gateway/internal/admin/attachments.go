@@ -15,7 +15,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -30,10 +30,6 @@ func (a *Service) update(change func(*catalog.State) error) error {
 		return err
 	}
 	return nil
-}
-
-func requireFormat4(s *catalog.State, feature string) error {
-	return member.Explain(s.RequireLevel4(feature))
 }
 
 // AttachVolume implements api.AttachService.
@@ -55,7 +51,7 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 		if missing {
 			t.ACLs = append(t.ACLs, catalog.ACL{Initiator: host, CHAP: newHostCHAP()})
 		}
-		out = describeAttachment(s, t, *existingLUN(s, t.Name, want.Unit(), nil))
+		out = describeAttachment(s, t, *rules.ExistingLUN(s, t.Name, want.Unit(), nil))
 		if c := t.ACL(host).CHAP; c != nil {
 			out.CHAP = &api.Credentials{User: c.User, Secret: string(c.Secret), MutualUser: c.MutualUser, MutualSecret: string(c.MutualSecret)}
 		}
@@ -103,7 +99,7 @@ func (a *Service) lunToAttach(ctx context.Context, disk string, r api.AttachVolu
 		return a.resolveLUN(ctx, "", name, snapshot)
 	}
 	state := a.opt.Catalog.State()
-	entry, err := find(&state, disk)
+	entry, err := rules.Find(&state, disk)
 	if err != nil {
 		return catalog.LUN{}, err
 	}
@@ -112,7 +108,7 @@ func (a *Service) lunToAttach(ctx context.Context, disk string, r api.AttachVolu
 
 // attach returns the host's target that has the LUN, and reports whether it had to add the LUN.
 func attach(s *catalog.State, site, scope, host string, want catalog.LUN) (_ *catalog.Target, added bool, _ error) {
-	if err := requireFormat4(s, "attachments"); err != nil {
+	if err := rules.Require(s, rules.Attachments); err != nil {
 		return nil, false, err
 	}
 	var room *catalog.Target
@@ -121,7 +117,7 @@ func attach(s *catalog.State, site, scope, host string, want catalog.LUN) (_ *ca
 		if t.Host != host {
 			continue
 		}
-		if has := existingLUN(s, t.Name, want.Unit(), nil); has != nil {
+		if has := rules.ExistingLUN(s, t.Name, want.Unit(), nil); has != nil {
 			return t, false, checkSameAttachment(s, t, *has, want, scope)
 		}
 		if t.Scope == scope && len(t.LUNs) < catalog.DisksPerHostTarget && (room == nil || t.Name < room.Name) {
@@ -131,13 +127,13 @@ func attach(s *catalog.State, site, scope, host string, want catalog.LUN) (_ *ca
 	if room == nil {
 		t := s.NewHostTarget(site, scope, host)
 		reclaimHostTarget(s, scope)
-		if err := addTarget(s, t.Name); err != nil {
+		if err := rules.AddTarget(s, t.Name); err != nil {
 			return nil, false, err
 		}
 		room = s.Target(t.Name)
 		*room = t
 	}
-	_, err := mapLUN(s, room.Name, want, new(int(s.LeastRecentLUN(room))))
+	_, err := rules.MapLUN(s, room.Name, want, new(int(s.LeastRecentLUN(room))))
 	return room, true, err
 }
 
@@ -158,7 +154,7 @@ func checkSameAttachment(s *catalog.State, t *catalog.Target, has, want catalog.
 	}
 	if has.ReadOnly != want.ReadOnly || has.Exclusive != want.Exclusive {
 		return conflict("volume %s is attached to %s with exclusive=%t and read-only=%t: detach it first",
-			describeLUN(s, has).Disk(), t.Host, has.Exclusive, has.ReadOnly).Because(api.ReasonAlreadyMapped)
+			rules.DescribeLUN(s, has).Disk(), t.Host, has.Exclusive, has.ReadOnly).Because(api.ReasonAlreadyMapped)
 	}
 	return nil
 }
@@ -171,27 +167,8 @@ func checkAttachedWithin(t *catalog.Target, scope api.Scope) error {
 	return conflict("the volume was attached outside this token's scope").Because(api.ReasonVolumeAttached)
 }
 
-// checkExclusive refuses a LUN that an exclusive attachment forbids, or that cannot be exclusive.
-func checkExclusive(s *catalog.State, entry *catalog.Volume, lun catalog.LUN) error {
-	if lun.IsSnapshot() {
-		return nil
-	}
-	for i := range s.Targets {
-		t := &s.Targets[i]
-		switch other := t.VolumeLUN(entry.ID); {
-		case other == nil, !other.Exclusive && !lun.Exclusive:
-		case t.Host == "":
-			return conflict("volume %s is mapped: isergate lun unmap %s %d", entry.Name, t.Name, other.Number).Because(api.ReasonVolumeMapped)
-		default:
-			return conflict(`volume %s is attached to %s, and an exclusive attachment allows no other: run "isergate volume detach %[1]s %[2]s" first`,
-				entry.Name, t.Host).Because(api.ReasonVolumeAttached)
-		}
-	}
-	return nil
-}
-
 func describeAttachment(s *catalog.State, t *catalog.Target, lun catalog.LUN) api.Attachment {
-	d := describeLUN(s, lun)
+	d := rules.DescribeLUN(s, lun)
 	out := api.Attachment{
 		Volume: d.Volume, VolumeUUID: d.UUID, Snapshot: d.Snapshot, Host: t.Host, Target: t.Name, LUN: lun.Number,
 		NAA: d.SnapshotNAA, SizeBytes: lun.Snapshot.SizeBytes, BlockSize: lun.Snapshot.BlockSize, Exclusive: lun.Exclusive, ReadOnly: lun.ReadOnly,
@@ -225,7 +202,7 @@ func (a *Service) removeAttachments(ctx context.Context, disk, host string) (out
 	var id uuid.UUID
 	shown := name // which may be a UUID
 	if err := a.update(func(s *catalog.State) error {
-		entry, err := find(s, name)
+		entry, err := rules.Find(s, name)
 		if err != nil {
 			return err
 		}
@@ -235,7 +212,7 @@ func (a *Service) removeAttachments(ctx context.Context, disk, host string) (out
 			if t.Host == "" || host != "" && t.Host != host {
 				continue
 			}
-			if j := slices.IndexFunc(t.LUNs, func(l catalog.LUN) bool { return l.Volume == id && presents(describeLUN(s, l), disk) }); j >= 0 {
+			if j := slices.IndexFunc(t.LUNs, func(l catalog.LUN) bool { return l.Volume == id && presents(rules.DescribeLUN(s, l), disk) }); j >= 0 {
 				if err := checkAttachedWithin(t, api.ScopeOf(ctx)); err != nil {
 					return err
 				}
@@ -261,7 +238,7 @@ func (a *Service) Attachments(ctx context.Context, name, host string) (_ []api.A
 	state, out := a.opt.Catalog.State(), []api.Attachment{}
 	var only *catalog.Volume
 	if name != "" {
-		if only, err = findInScope(&state, api.ScopeOf(ctx), name); err != nil {
+		if only, err = rules.FindInScope(&state, api.ScopeOf(ctx), name); err != nil {
 			return nil, err
 		}
 	}
@@ -296,5 +273,5 @@ func (m *merge) hostTarget(s *catalog.State, t *catalog.Target, x api.ExportedTa
 		return invalid("target %s cannot belong to the host %.230q", t.Name, x.Host)
 	}
 	t.Scope = x.Scope
-	return requireFormat4(s, "attachments")
+	return rules.Require(s, rules.Attachments)
 }

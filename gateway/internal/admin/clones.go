@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -98,7 +99,7 @@ func cloneSource(s *catalog.State, parent *volume.Volume, snapshot string, earli
 	if from.SizeBytes = parent.Entry().SizeBytes; earlier != nil { // the parent may have grown since
 		from.SizeBytes = min(from.SizeBytes, earlier.SizeBytes)
 	}
-	return from, requireFormat4(s, "clones of live volumes")
+	return from, rules.Require(s, rules.LiveClones)
 }
 
 func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.CloneVolume) (catalog.Volume, error) {
@@ -138,13 +139,13 @@ func (a *Service) existingClone(ctx context.Context, want catalog.Volume, parent
 
 // finishClone adds the labels and the mapping of a request. It can be repeated.
 func finishClone(s *catalog.State, id uuid.UUID, r api.CloneVolume) error {
-	if entry := s.VolumeByID(id); entry == nil || entry.Deleting != nil {
+	if !rules.Allows(s.VolumeByID(id), rules.Manage) {
 		return conflict("it was deleted meanwhile")
 	}
-	if _, err := changeLabels(s, id, api.ChangeLabels{Set: r.Labels}); err != nil || existingLUN(s, r.Target, id, r.LUN) != nil {
+	if _, err := rules.ChangeLabels(s, id, api.ChangeLabels{Set: r.Labels}); err != nil || rules.ExistingLUN(s, r.Target, id, r.LUN) != nil {
 		return err
 	}
-	return addMapping(s, id, r.Target, r.LUN)
+	return rules.AddMapping(s, id, r.Target, r.LUN)
 }
 
 // FlattenVolume implements api.SnapshotService.

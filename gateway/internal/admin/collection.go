@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
 )
@@ -25,7 +26,7 @@ func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectV
 	}
 	v, err := a.volumeByName(name)
 	if err == nil && !r.DryRun {
-		err = a.requireFinalized("garbage collection")
+		err = a.opt.Volumes.Require(rules.Collection)
 	}
 	if err != nil {
 		return out, err
@@ -85,7 +86,7 @@ func (a *Service) checkCollectable(v *volume.Volume, r api.CollectVolume) error 
 
 // RepairVolume implements api.Collector.
 func (a *Service) RepairVolume(ctx context.Context, name string) (out api.Repaired, err error) {
-	if err := a.requireFinalized("repair"); err != nil {
+	if err := a.opt.Volumes.Require(rules.Repair); err != nil {
 		return out, err
 	}
 	err = a.checkDamage(name, "repair", func(v *cache.Volume, entry *catalog.Volume) (err error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/connect"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -20,14 +21,14 @@ func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (
 		return out, invalid("unknown kind of host %q: use one of %s; Proxmox hosts are linux or multipath", kind, strings.Join(kinds, ", "))
 	}
 	state := a.opt.Catalog.State()
-	t, err := findTarget(&state, target)
+	t, err := rules.FindTarget(&state, target)
 	if err != nil {
 		return out, err
 	}
 	h := connect.Host{Target: a.describeTarget(&state, t, 0)}
 	for _, lun := range t.LUNs {
 		if lun.IsSnapshot() {
-			h.NAAs = append(h.NAAs, volume.SnapshotNAA(lun))
+			h.NAAs = append(h.NAAs, rules.SnapshotNAA(lun))
 		} else if v := state.VolumeByID(lun.Volume); v != nil {
 			h.NAAs = append(h.NAAs, volume.NAA(v))
 		}
@@ -40,7 +41,7 @@ func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (
 		h.Initiator = t.ACLs[0].Initiator
 	}
 	if acl := t.ACL(h.Initiator); acl != nil {
-		h.ACL = describeACL(*acl)
+		h.ACL = rules.DescribeACL(*acl)
 	}
 	transport := config.TransportTCP
 	if out.Kind == "linux-iser" {

@@ -7,13 +7,14 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // chooseEncoding sets compression and encryption in the entry of a new volume.
 func (a *Service) chooseEncoding(ctx context.Context, entry *catalog.Volume, r api.CreateVolume) error {
 	if r.Encrypt {
-		if err := cmp.Or(a.requireFinalized("encryption"), a.requireKey(ctx, "")); err != nil {
+		if err := cmp.Or(a.opt.Volumes.Require(rules.Encryption), a.requireKey(ctx, "")); err != nil {
 			return err
 		}
 	}
@@ -24,7 +25,7 @@ func (a *Service) chooseEncoding(ctx context.Context, entry *catalog.Volume, r a
 
 func (a *Service) checkCompression(on *bool) error {
 	if on != nil && *on {
-		return a.requireFinalized("compression")
+		return a.opt.Volumes.Require(rules.Compression)
 	}
 	return nil
 }
@@ -32,7 +33,7 @@ func (a *Service) checkCompression(on *bool) error {
 // checkReadable refuses, before anything is fenced, a stored volume that some node could not read.
 func (a *Service) checkReadable(ctx context.Context, stored volumelog.VolumeInfo) error {
 	if stored.Format >= volumelog.Format3 || stored.Encrypted {
-		if err := a.requireFinalized(fmt.Sprintf("volume %q", stored.Name)); err != nil {
+		if err := a.opt.Volumes.Require(rules.Format3Volume(stored.Name)); err != nil {
 			return err
 		}
 	}

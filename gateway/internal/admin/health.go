@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -87,7 +88,7 @@ func (a *Service) AcknowledgeProblem(ctx context.Context, id string, r api.Ackno
 	var ids []uuid.UUID
 	state := a.opt.Catalog.State()
 	for _, name := range r.Volumes {
-		entry, err := find(&state, name)
+		entry, err := rules.Find(&state, name)
 		if err != nil {
 			return err
 		}

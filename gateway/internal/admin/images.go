@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/diskimage"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -34,7 +35,7 @@ func (a *Service) ImportImage(ctx context.Context, r api.ImportImage, image io.R
 			err = invalid("%w", err)
 		}
 	}()
-	if err := a.requireFinalized("image import"); err != nil {
+	if err := a.opt.Volumes.Require(rules.ImageImport); err != nil {
 		return api.Volume{}, err
 	}
 	source, err := a.openImage(r, image)
@@ -234,15 +235,7 @@ func (a *Service) exportable(name string) (*volume.Volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	return v, checkImported(v.Entry())
-}
-
-// checkImported refuses to use the content of a volume before its import has finished.
-func checkImported(entry *catalog.Volume) error {
-	if entry.Importing() {
-		return conflict("volume %s is still being imported: wait for that, or delete it", entry.Name).Because(api.ReasonInProgress)
-	}
-	return nil
+	return v, rules.Allow(v.Entry(), rules.Read)
 }
 
 type exported struct {

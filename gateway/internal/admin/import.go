@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -68,7 +69,7 @@ func (a *Service) importConfig(ctx context.Context, r api.ImportConfig, known se
 		commit.snapshots, commit.partial, commit.conflicts = plan.snapshots, current, plan.conflicts
 		_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
 			for id, want := range plan.lowered {
-				if v := s.VolumeByID(id); v != nil && s.RequireLevel4("lowered policies") == nil {
+				if v := s.VolumeByID(id); v != nil && rules.Require(s, rules.LoweredPolicies) == nil {
 					v.NoteLowered(want)
 				}
 			}
@@ -151,7 +152,7 @@ func (m *merge) volume(s *catalog.State, id, name string) (*catalog.Volume, erro
 	if err != nil {
 		return nil, invalid("volume %q has the invalid UUID %q", name, id)
 	}
-	if v := s.VolumeByID(parsed); v != nil && v.Deleting == nil {
+	if v := s.VolumeByID(parsed); rules.Allows(v, rules.Manage) {
 		return v, nil
 	}
 	return nil, m.missing(fmt.Sprintf("volume %q (%s) does not exist here", name, parsed), `run "isergate volume restore --all" first`)
@@ -240,8 +241,8 @@ func parsePolicy(text api.Policy) (p cache.Policy, err error) {
 // labels gives the exported labels to volumes that have none.
 func (m *merge) labels(s *catalog.State) error {
 	for _, x := range m.request.Export.Volumes {
-		if v, err := find(s, x.UUID); err == nil && len(x.Labels) > 0 && len(s.Labels[v.ID]) == 0 {
-			if _, err := changeLabels(s, v.ID, api.ChangeLabels{Set: x.Labels}); err != nil {
+		if v, err := rules.Find(s, x.UUID); err == nil && len(x.Labels) > 0 && len(s.Labels[v.ID]) == 0 {
+			if _, err := rules.ChangeLabels(s, v.ID, api.ChangeLabels{Set: x.Labels}); err != nil {
 				return fmt.Errorf("volume %s: %w", v.Name, err)
 			}
 			m.change("volume label %s", v.Name)
@@ -278,7 +279,7 @@ func (m *merge) target(s *catalog.State, x api.ExportedTarget) error {
 		return invalid("%w", err)
 	}
 	if s.Target(name) == nil {
-		if err := addTarget(s, name); err != nil {
+		if err := rules.AddTarget(s, name); err != nil {
 			return fmt.Errorf("target %s: %w", name, err)
 		}
 		if err := m.hostTarget(s, s.Target(name), x); err != nil {
@@ -304,7 +305,7 @@ func (m *merge) lun(s *catalog.State, t *catalog.Target, x api.LUN) error {
 	if lun.Volume == uuid.Nil {
 		return err
 	}
-	name := describeLUN(s, lun).Disk()
+	name := rules.DescribeLUN(s, lun).Disk()
 	if has := t.LUN(x.Number); has != nil && has.Unit() == lun.Unit() {
 		if has.ReadOnly != x.ReadOnly {
 			m.warn("LUN %d of %s keeps read-only=%t, which differs from the export", x.Number, t.Name, has.ReadOnly)
@@ -312,11 +313,11 @@ func (m *merge) lun(s *catalog.State, t *catalog.Target, x api.LUN) error {
 		return nil
 	} else if has != nil && m.partial {
 		s.DisputeLUN(catalog.LUNAddress{Target: t.Name, Number: x.Number})
-		return conflict(`volume %s, because %s has its LUN here: run "isergate lun unmap %s %d"`, name, describeLUN(s, *has).Disk(), t.Name, x.Number)
+		return conflict(`volume %s, because %s has its LUN here: run "isergate lun unmap %s %d"`, name, rules.DescribeLUN(s, *has).Disk(), t.Name, x.Number)
 	} else if has != nil {
-		return conflict("LUN %d of %s is volume %s here, and %s in the export: unmap it, or edit the export", x.Number, t.Name, describeLUN(s, *has).Disk(), name)
+		return conflict("LUN %d of %s is volume %s here, and %s in the export: unmap it, or edit the export", x.Number, t.Name, rules.DescribeLUN(s, *has).Disk(), name)
 	}
-	if _, err := mapLUN(s, t.Name, lun, new(int(x.Number))); err != nil {
+	if _, err := rules.MapLUN(s, t.Name, lun, new(int(x.Number))); err != nil {
 		return fmt.Errorf("volume %s: %w", name, err)
 	}
 	flag := ""
@@ -338,7 +339,7 @@ func (m *merge) acl(t *catalog.Target, x api.ACL) error {
 	chap := m.secrets[secretKey(t.Name, initiator)]
 	switch has := t.ACL(initiator); {
 	case has != nil:
-		if describeACL(*has).CHAPUser != x.CHAPUser || chap != nil && !reflect.DeepEqual(chap, has.CHAP) {
+		if rules.DescribeACL(*has).CHAPUser != x.CHAPUser || chap != nil && !reflect.DeepEqual(chap, has.CHAP) {
 			m.warn("%s keeps its credentials at %s, which differ from the export", initiator, t.Name)
 		}
 		return nil

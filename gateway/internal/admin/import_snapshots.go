@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/snapshot"
 )
 
@@ -66,10 +67,10 @@ func (m *merge) resolve(s *catalog.State, x api.LUN) (catalog.LUN, error) {
 	if v == nil {
 		return catalog.LUN{}, err
 	}
-	if v.Trashed() {
+	if !rules.Allows(v, rules.Modify) {
 		return catalog.LUN{}, m.missing(fmt.Sprintf("volume %q is deleted", x.Volume), `run "isergate volume undelete" first`)
 	}
-	if err := requireFormat4(s, "attachments"); err != nil && x.Exclusive {
+	if err := rules.Require(s, rules.Attachments); err != nil && x.Exclusive {
 		return catalog.LUN{}, err
 	}
 	return catalog.LUN{Volume: v.ID, ReadOnly: x.ReadOnly, Exclusive: x.Exclusive}, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -150,7 +151,7 @@ func (a *Service) readMirrorKeys(ctx context.Context, url string) (map[uuid.UUID
 
 // RotateKeys implements api.KeyService.
 func (a *Service) RotateKeys(ctx context.Context) (api.Keys, error) {
-	if err := a.requireFinalized("encryption"); err != nil {
+	if err := a.opt.Volumes.Require(rules.Encryption); err != nil {
 		return api.Keys{}, err
 	}
 	current, err := a.agreeOnKey(ctx)
@@ -163,7 +164,7 @@ func (a *Service) RotateKeys(ctx context.Context) (api.Keys, error) {
 	var failed []error
 	var lost []string
 	for _, v := range a.opt.Catalog.State().Volumes {
-		if !v.Encrypted || v.Deleting != nil {
+		if !v.Encrypted || !rules.Allows(&v, rules.Manage) {
 			continue
 		}
 		if err := a.rewrapAtOwner(ctx, v.ID); err == nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
 var _ api.LookupService = (*Service)(nil)
@@ -17,7 +18,7 @@ var _ api.LookupService = (*Service)(nil)
 // Target implements api.LookupService.
 func (a *Service) Target(_ context.Context, name string) (api.Target, error) {
 	state := a.opt.Catalog.State()
-	t, err := findTarget(&state, name)
+	t, err := rules.FindTarget(&state, name)
 	if err != nil {
 		return api.Target{}, err
 	}
@@ -58,7 +59,7 @@ func (a *Service) ListSnapshots(ctx context.Context, f api.SnapshotFilter) ([]ap
 func volumesToSearch(s *catalog.State, scope api.Scope, f api.SnapshotFilter) (volumes []*catalog.Volume, err error) {
 	var only *catalog.Volume
 	if f.Volume != "" {
-		if only, err = findInScope(s, scope, f.Volume); err != nil {
+		if only, err = rules.FindInScope(s, scope, f.Volume); err != nil {
 			return nil, err
 		}
 	}
@@ -69,23 +70,11 @@ func volumesToSearch(s *catalog.State, scope api.Scope, f api.SnapshotFilter) (v
 	first, _, _ := strings.Cut(f.After, "@")
 	for i := range s.Volumes {
 		switch v := &s.Volumes[i]; {
-		case only != nil && v != only, !scope.Includes(v.GivenName()), v.Deleting != nil, v.Importing():
+		case only != nil && v != only, !scope.Includes(v.GivenName()), !rules.Allows(v, rules.Read):
 		case v.ID.String() >= first && (len(f.Labels) == 0 || labelled[v.ID]):
 			volumes = append(volumes, v)
 		}
 	}
 	slices.SortFunc(volumes, func(x, y *catalog.Volume) int { return slices.Compare(x.ID[:], y.ID[:]) })
 	return volumes, nil
-}
-
-// findInScope is find for a name that the Handler has not checked.
-func findInScope(s *catalog.State, scope api.Scope, name string) (*catalog.Volume, error) {
-	if err := scope.Require(name); err != nil {
-		return nil, err
-	}
-	entry, err := find(s, name)
-	if err == nil && !scope.Includes(entry.GivenName()) {
-		return find(new(catalog.State), name) // the same error as if it did not exist
-	}
-	return entry, err
 }

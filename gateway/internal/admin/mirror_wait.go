@@ -14,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/mirror"
@@ -98,7 +99,7 @@ func (a *Service) waitAtOwners(ctx context.Context, name string, r api.WaitMirro
 		byOwner[owner] = append(byOwner[owner], id.String())
 	}
 	for _, name := range r.Volumes {
-		v, err := find(&state, name)
+		v, err := rules.Find(&state, name)
 		if err != nil {
 			return err
 		} else if v.Bucket != entry.Source {
@@ -107,7 +108,7 @@ func (a *Service) waitAtOwners(ctx context.Context, name string, r api.WaitMirro
 		add(v.ID)
 	}
 	for _, v := range state.Volumes {
-		if len(r.Volumes) == 0 && v.Bucket == entry.Source && v.Deleting == nil {
+		if len(r.Volumes) == 0 && v.Bucket == entry.Source && rules.Allows(&v, rules.Manage) {
 			add(v.ID)
 		}
 	}
@@ -231,7 +232,7 @@ func (a *Service) awaitMirroredKeys(ctx context.Context) error {
 	for _, m := range state.Mirrors {
 		r := api.WaitMirror{UploadedOnly: true, TimeoutSeconds: mirrorKeysLimit.Seconds()}
 		for _, v := range state.Volumes {
-			if v.Encrypted && v.Deleting == nil && v.Bucket == m.Source && !m.Switched {
+			if v.Encrypted && rules.Allows(&v, rules.Manage) && v.Bucket == m.Source && !m.Switched {
 				r.Volumes = append(r.Volumes, v.ID.String())
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/repoint"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 )
@@ -74,7 +75,7 @@ func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, vol
 			there = v.Mirrors[i]
 		}
 		listed := state.VolumeByID(uuid.MustParse(v.UUID))
-		if listed == nil || listed.Deleting != nil || listed.Bucket != entry.Source && there.State != api.MirrorUnmirrored {
+		if !rules.Allows(listed, rules.Manage) || listed.Bucket != entry.Source && there.State != api.MirrorUnmirrored {
 			continue
 		}
 		if out.Volumes++; there.State == api.MirrorCurrent {
@@ -183,7 +184,7 @@ func (a *Service) admitMirror(s *catalog.State, entry *catalog.Mirror) error {
 	case !inUse(entry.Source):
 		return conflict(`no volume uses %s: "isergate status" lists the buckets in use`, entry.Source)
 	}
-	return s.RequireLevel4("mirrors")
+	return rules.Require(s, rules.Mirrors)
 }
 
 func changeMirror(entry *catalog.Mirror, r api.ChangeMirror) error {

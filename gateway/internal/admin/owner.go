@@ -9,6 +9,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -27,7 +28,7 @@ func (a *Service) checkOwners(ctx context.Context, volumes ...*volume.Volume) er
 	failed, slots := make([]error, len(volumes)), make(chan struct{}, ownerCheckParallel)
 	for i, v := range volumes {
 		engine := v.Engine()
-		if down, _ := a.opt.Buckets.Outage(v.Entry().Bucket); engine == nil || down != nil || v.Entry().Deleting != nil || ctx.Err() != nil {
+		if down, _ := a.opt.Buckets.Outage(v.Entry().Bucket); engine == nil || down != nil || !rules.Allows(v.Entry(), rules.Manage) || ctx.Err() != nil {
 			continue
 		}
 		slots <- struct{}{}

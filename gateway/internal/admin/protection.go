@@ -1,16 +1,15 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
-
-	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -31,7 +30,7 @@ func (a *Service) UnprotectVolume(ctx context.Context, name string) (api.Volume,
 func (a *Service) setProtection(ctx context.Context, name string, protected bool) (api.Volume, error) {
 	var before catalog.Volume
 	if _, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		entry, err := find(s, name)
+		entry, err := rules.Find(s, name)
 		if err != nil {
 			return err
 		}
@@ -54,15 +53,8 @@ func (a *Service) setProtection(ctx context.Context, name string, protected bool
 
 // protect refuses a volume whose data may be discarded by an operation that has already begun.
 func protect(s *catalog.State, entry *catalog.Volume) error {
-	switch {
-	case s.Level < meta.LevelFormat4:
-		return conflict(`protection needs format level %d: run "isergate upgrade finalize"`, meta.LevelFormat4).Because(api.ReasonUpgradeIncomplete)
-	case entry.Deleting != nil:
-		return conflict("volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
-	case entry.Importing():
-		return conflict("volume %s is being imported: retry when that has finished", entry.Name).Because(api.ReasonInProgress)
-	case entry.Rollback != uuid.Nil:
-		return volume.ErrRollingBack(entry.Name)
+	if err := cmp.Or(rules.Require(s, rules.Protection), rules.Allow(entry, rules.Protect)); err != nil {
+		return err
 	}
 	entry.Protected = true
 	return nil
@@ -74,7 +66,7 @@ func (m *merge) protection(s *catalog.State) {
 		if !x.Protected {
 			continue
 		}
-		if v, err := find(s, x.UUID); err != nil || v.Protected {
+		if v, err := rules.Find(s, x.UUID); err != nil || v.Protected {
 			continue
 		} else if err := protect(s, v); err != nil {
 			m.warn("volume %s stays unprotected: %v", v.Name, err)
@@ -93,16 +85,13 @@ func (a *Service) checkHistoryProtection(v *volume.Volume, keep time.Duration) e
 		return err
 	}
 	state := a.opt.Catalog.State()
-	if entry := state.VolumeByID(v.ID); entry != nil && entry.Protected {
-		return api.ErrProtected("shorten the history of", entry.Name)
-	}
-	return nil
+	return rules.Allow(state.VolumeByID(v.ID), rules.ShortenHistory)
 }
 
 // checkUnmap refuses to take a protected volume from hosts that are logged in to its target.
 func (a *Service) checkUnmap(ctx context.Context, target string, number uint16) error {
 	state := a.opt.Catalog.State()
-	t, err := findTarget(&state, target)
+	t, err := rules.FindTarget(&state, target)
 	if err != nil || t.LUN(number) == nil || t.LUN(number).IsSnapshot() {
 		return nil // the unmap reports what is missing
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/iser/iscsi"
 )
 
@@ -50,7 +51,7 @@ func (a *Service) FinishCHAPRotation(_ context.Context, target, initiator string
 func (a *Service) changeCHAP(target, initiator string, change func(*catalog.ACL) error) (api.ACL, error) {
 	var acl *catalog.ACL
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := findTarget(s, target)
+		t, err := rules.FindTarget(s, target)
 		if err != nil {
 			return err
 		}
@@ -65,5 +66,5 @@ func (a *Service) changeCHAP(target, initiator string, change func(*catalog.ACL)
 	if err != nil {
 		return api.ACL{}, err
 	}
-	return describeACL(*acl), nil
+	return rules.DescribeACL(*acl), nil
 }

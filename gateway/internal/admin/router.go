@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -48,7 +49,7 @@ func (a *Service) Refresh(context.Context) error { return a.opt.Volumes.Refresh(
 
 func (r router) Owner(name string) (api.Service, func(), error) {
 	state := r.a.opt.Catalog.State()
-	entry, err := find(&state, name)
+	entry, err := rules.Find(&state, name)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -67,7 +68,7 @@ func (r router) Orphaned(name string) bool {
 
 func (r router) Complete(v api.Volume) api.Volume {
 	state := r.a.opt.Catalog.State()
-	if entry, err := find(&state, v.UUID); err == nil {
+	if entry, err := rules.Find(&state, v.UUID); err == nil {
 		v.NAA, v.Labels, v.Protected = volume.NAA(entry), state.Labels[entry.ID], entry.Protected
 	}
 	return v

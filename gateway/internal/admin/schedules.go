@@ -12,7 +12,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -188,12 +188,12 @@ func parseSchedule(s *catalog.State, r api.ScheduleSpec) (x catalog.Schedule, er
 
 // putSchedule adds or replaces a schedule.
 func putSchedule(s *catalog.State, x catalog.Schedule) error {
-	err := s.RequireFinalized("snapshots")
+	err := rules.Require(s, rules.Snapshots)
 	if err == nil && (x.Zone != "" || x.Keep > catalog.MaxScheduled) {
-		err = s.RequireLevel4(fmt.Sprintf("tiers, time zones and more than %d snapshots", catalog.MaxScheduled))
+		err = rules.Require(s, rules.Tiers)
 	}
 	if err != nil {
-		return member.Explain(err)
+		return err
 	}
 	removeSchedule(s, x.Name)
 	if s.Schedules = append(s.Schedules, x); len(s.Schedules) > catalog.MaxSchedules {

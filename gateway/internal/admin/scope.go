@@ -5,6 +5,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
 const (
@@ -52,7 +53,7 @@ var _ api.ScopeRouter = router{}
 
 func (r router) Resolve(name string) (api.Volume, bool) {
 	state := r.a.opt.Catalog.State()
-	entry, err := find(&state, name)
+	entry, err := rules.Find(&state, name)
 	if err != nil {
 		return api.Volume{}, false
 	}
@@ -69,12 +70,4 @@ func (r router) TargetScope(target string) string {
 		return t.Scope
 	}
 	return ""
-}
-
-// checkTargetScope keeps other volumes off a scope's target, whose CHAP secret its tokens can read.
-func checkTargetScope(s *catalog.State, t *catalog.Target, lun catalog.LUN) error {
-	if v := s.VolumeByID(lun.Volume); t.Scope != "" && (lun.IsDrill() || !(api.Scope{Prefix: t.Scope}).Includes(v.GivenName())) {
-		return conflict("target %s only takes volumes that begin with %q: use another target", t.Name, t.Scope)
-	}
-	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/snapshot"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -36,7 +37,7 @@ func findGroup(s *catalog.State, names []string) (ids []uuid.UUID, _ error) {
 		return nil, invalid("a group cannot have %d volumes: use 1 to %d", len(names), api.MaxGroup)
 	}
 	for _, name := range names {
-		entry, err := find(s, name)
+		entry, err := rules.Find(s, name)
 		if err != nil {
 			return nil, err
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/diskimage"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
@@ -22,7 +23,7 @@ import (
 func (a *Service) resolveSnapshot(ctx context.Context, name, snapshot string) (none catalog.LUN, _ error) {
 	v, err := a.volumeByName(name)
 	if err == nil {
-		err = cmp.Or(a.requireFinalized("snapshots"), checkImported(v.Entry()), a.requireBucket(ctx, v))
+		err = cmp.Or(a.opt.Volumes.Require(rules.Snapshots), rules.Allow(v.Entry(), rules.Read), a.requireBucket(ctx, v))
 	}
 	if err != nil {
 		return none, err
@@ -101,11 +102,11 @@ func (a *Service) mapSnapshot(ctx context.Context, target, name, snapshot string
 	var lun catalog.LUN
 	var existed bool
 	state, err := a.opt.Volumes.Update(func(s *catalog.State) (err error) {
-		has := existingLUN(s, target, want.Unit(), r.LUN)
+		has := rules.ExistingLUN(s, target, want.Unit(), r.LUN)
 		if existed = has != nil && api.IsIdempotent(ctx); existed {
 			lun = *has
 		} else {
-			lun, err = mapLUN(s, target, want, r.LUN)
+			lun, err = rules.MapLUN(s, target, want, r.LUN)
 		}
 		return err
 	})
@@ -113,10 +114,10 @@ func (a *Service) mapSnapshot(ctx context.Context, target, name, snapshot string
 		return api.LUN{}, err
 	}
 	if err = a.confirmSnapshot(ctx, lun); err == nil {
-		return describeLUN(&state, lun), nil
+		return rules.DescribeLUN(&state, lun), nil
 	}
 	_, failed := a.opt.Volumes.Update(func(s *catalog.State) error {
-		if t, _ := findTarget(s, target); t != nil && !existed {
+		if t, _ := rules.FindTarget(s, target); t != nil && !existed {
 			t.LUNs = slices.DeleteFunc(t.LUNs, func(l catalog.LUN) bool { return l == lun })
 		}
 		return nil
@@ -149,7 +150,7 @@ func (a *Service) exportSnapshot(ctx context.Context, name, snapshot string, rea
 	}
 	defer release()
 	state := a.opt.Catalog.State()
-	what := &catalog.Volume{ID: lun.Volume, Name: describeLUN(&state, lun).Disk()}
+	what := &catalog.Volume{ID: lun.Volume, Name: rules.DescribeLUN(&state, lun).Disk()}
 	source, finish := a.trackImage("export", what, snapshotImage{blocks, lun.Snapshot.SizeBytes})
 	err = read(source)
 	finish(err)

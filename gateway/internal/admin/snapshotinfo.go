@@ -9,17 +9,16 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
 var _ api.SnapshotLabeler = (*Service)(nil)
 
-const snapshotInfoFeature = "labelled and retained snapshots"
-
 // ChangeSnapshot implements api.SnapshotLabeler.
 func (a *Service) ChangeSnapshot(_ context.Context, name, snapshot string, r api.ChangeSnapshot) (api.Snapshot, error) {
 	state := a.opt.Catalog.State()
-	if err := requireFormat4(&state, snapshotInfoFeature); err != nil {
+	if err := rules.Require(&state, rules.SnapshotInfo); err != nil {
 		return api.Snapshot{}, err
 	}
 	return withVolume(a, name, func(v *volume.Volume, _ *cache.Volume) (api.Snapshot, error) {
@@ -41,7 +40,7 @@ func (a *Service) takeLabelled(ctx context.Context, labels *api.Labels, retain b
 		return take()
 	}
 	state := a.opt.Catalog.State()
-	if err := requireFormat4(&state, snapshotInfoFeature); err != nil {
+	if err := rules.Require(&state, rules.SnapshotInfo); err != nil {
 		return nil, err
 	}
 	if err := catalog.CheckLabels(change.Set); err != nil {
@@ -79,13 +78,13 @@ func (m *merge) snapshotInfos(s *catalog.State) error {
 		if err != nil || id == uuid.Nil {
 			return invalid("invalid snapshot UUID %.80q", x.UUID)
 		}
-		v, err := find(s, x.VolumeUUID)
+		v, err := rules.Find(s, x.VolumeUUID)
 		was := s.SnapshotInfo(id) // a restore retains a snapshot, but does not know its labels
-		if err != nil || v.Deleting != nil || len(was.Labels) > 0 || was.Retain && len(x.Labels) == 0 {
+		if err != nil || !rules.Allows(v, rules.Manage) || len(was.Labels) > 0 || was.Retain && len(x.Labels) == 0 {
 			continue
 		}
 		x.Retain = x.Retain || was.Retain
-		if err := requireFormat4(s, snapshotInfoFeature); err != nil {
+		if err := rules.Require(s, rules.SnapshotInfo); err != nil {
 			return err
 		}
 		if err := volume.ChangeSnapshotInfo(s, v.ID, id, api.ChangeSnapshot{Set: x.Labels, Retain: &x.Retain}); err != nil {

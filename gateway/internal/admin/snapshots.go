@@ -10,6 +10,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -24,7 +25,7 @@ func withVolume[T any](a *Service, name string, f func(*volume.Volume, *cache.Vo
 		return none, err
 	}
 	engine, err := v.Served()
-	if err = cmp.Or(checkImported(v.Entry()), err); err != nil {
+	if err = cmp.Or(rules.Allow(v.Entry(), rules.Read), err); err != nil {
 		return none, err
 	}
 	out, err := f(v, engine)
@@ -113,7 +114,7 @@ func (a *Service) checkNewSnapshot(name string) error {
 	if _, err := uuid.Parse(name); err == nil {
 		return invalid("invalid snapshot name %q: it must not be a UUID", name)
 	}
-	return a.requireFinalized("snapshots")
+	return a.opt.Volumes.Require(rules.Snapshots)
 }
 
 // CreateSnapshot implements api.SnapshotService.

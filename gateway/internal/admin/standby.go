@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/internal/mirror"
@@ -96,7 +97,7 @@ func (a *Service) beginRoleChange() (role catalog.Standby, end func(), err error
 	}
 	err = cmp.Or(a.opt.Volumes.Refresh(), a.opt.Topology.Ready())
 	state := a.opt.Catalog.State()
-	if err = cmp.Or(err, requireFormat4(&state, "a standby site")); err != nil {
+	if err = cmp.Or(err, rules.Require(&state, rules.Standby)); err != nil {
 		a.standby.changing.Unlock()
 		return role, nil, err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
@@ -119,8 +120,8 @@ func (a *Service) beginHandover(ctx context.Context, was catalog.Standby, r api.
 // checkMovable refuses a handover that would leave a volume or a secret behind.
 func checkMovable(state *catalog.State, config *standby.Config) error {
 	for i := range state.Volumes {
-		if v := &state.Volumes[i]; v.Deleting != nil || v.Importing() || v.Rollback != uuid.Nil {
-			return conflict("volume %s is being deleted, imported or rolled back: wait for that", v.Name).Because(api.ReasonInProgress)
+		if err := rules.Allow(&state.Volumes[i], rules.HandOver); err != nil {
+			return err
 		}
 	}
 	if slices.ContainsFunc(state.Volumes, func(v catalog.Volume) bool { return v.Bucket != state.Volumes[0].Bucket }) {
@@ -168,7 +169,7 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 	}
 	held := a.held(site)
 	for _, v := range a.opt.Catalog.State().Volumes {
-		if v.Deleting == nil && !slices.ContainsFunc(held, func(x standby.Volume) bool { return x.ID == v.ID }) {
+		if rules.Allows(&v, rules.Manage) && !slices.ContainsFunc(held, func(x standby.Volume) bool { return x.ID == v.ID }) {
 			return conflict("volume %s would be left behind, because the configuration in the bucket is older", v.Name)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -60,7 +61,7 @@ func inheritTokens(s *catalog.State, published []catalog.Token) (warnings []stri
 // markTokens notes which tokens have gone to the other site, so that a revocation there holds after the way back.
 func (a *Service) markTokens(s *catalog.State, next catalog.Role) {
 	active := s.Standby.Role == catalog.Publishing || s.Standby.Role == catalog.HandingOver
-	leaves := active && next == catalog.Following && a.opt.Keys.Current() != "" && s.RequireLevel5("published tokens") == nil
+	leaves := active && next == catalog.Following && a.opt.Keys.Current() != "" && rules.Require(s, rules.PublishedTokens) == nil
 	if leaves || next == catalog.Publishing || next == "" {
 		for i := range s.Tokens {
 			s.Tokens[i].HandedOver = leaves

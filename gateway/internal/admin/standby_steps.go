@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
@@ -124,7 +125,7 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 			return out, err
 		}
 		receipt, b, err := a.confirmStored(ctx, v, engine, r.URL)
-		if state := a.opt.Catalog.State(); err == nil && state.RequireLevel5("receipts") == nil {
+		if state := a.opt.Catalog.State(); err == nil && rules.Require(&state, rules.Receipts) == nil {
 			if err = standby.PutReceipt(ctx, b, a.opt.Keys, site.Term, receipt); err != nil {
 				err = errBucket(err)
 			}

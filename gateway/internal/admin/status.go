@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
 // Status implements api.Service.
@@ -89,7 +90,7 @@ func (a *Service) Events(_ context.Context, volume string) ([]api.Event, error) 
 		return a.apiEvents(events, &state), nil
 	}
 	id, err := uuid.Parse(volume) // of one that is gone, maybe
-	if entry, missing := find(&state, volume); missing == nil {
+	if entry, missing := rules.Find(&state, volume); missing == nil {
 		id = entry.ID
 	} else if err != nil {
 		return nil, missing

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,127 +10,19 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/gateway/internal/member"
-	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/iscsi"
 )
-
-// findTarget returns the entry of a target.
-func findTarget(s *catalog.State, name string) (*catalog.Target, error) {
-	if t := s.Target(iscsi.NormalizeName(name)); t != nil {
-		return t, nil
-	}
-	return nil, notFound("there is no target %q: see \"isergate target list\", or create it with \"isergate target create\"", name).Because(api.ReasonTargetNotFound)
-}
-
-// addTarget adds a target to the catalogue.
-func addTarget(s *catalog.State, name string) error {
-	if s.Target(name) != nil {
-		return conflict("target %s already exists", name).Because(api.ReasonAlreadyExists)
-	}
-	if len(s.Targets) >= catalog.TargetLimit {
-		return conflict("the limit of %d targets is reached: delete one, or map the volume at an existing target", catalog.TargetLimit).Because(api.ReasonLimitReached)
-	}
-	s.Targets = append(s.Targets, catalog.Target{Name: name})
-	return nil
-}
-
-func checkLUN(number int) error {
-	if number < 0 || number > catalog.MaxLUN {
-		return fmt.Errorf("LUN %d is outside 0 to %d", number, catalog.MaxLUN)
-	}
-	return nil
-}
-
-func checkMappable(s *catalog.State, lun catalog.LUN) error {
-	if lun.IsDrill() {
-		return nil
-	}
-	entry, err := find(s, lun.Volume.String())
-	switch {
-	case err != nil:
-		return err
-	case entry.Deleting != nil:
-		return conflict("volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
-	case entry.Trashed() && !lun.IsSnapshot():
-		return volume.CheckLive(entry)
-	case entry.Rollback != uuid.Nil && !lun.IsSnapshot():
-		return volume.ErrRollingBack(entry.Name)
-	}
-	return cmp.Or(checkImported(entry), checkExclusive(s, entry, lun))
-}
-
-// mapLUN maps a volume at a target of the catalogue, at the lowest free number if none is given.
-func mapLUN(s *catalog.State, target string, lun catalog.LUN, number *int) (catalog.LUN, error) {
-	t, err := findTarget(s, target)
-	if err != nil {
-		return catalog.LUN{}, err
-	}
-	if err := checkMappable(s, lun); err != nil {
-		return catalog.LUN{}, err
-	}
-	if err := checkTargetScope(s, t, lun); err != nil {
-		return catalog.LUN{}, err
-	}
-	if err := s.RequireFinalized("read-only LUNs"); err != nil && lun.ReadOnly {
-		return catalog.LUN{}, member.Explain(err)
-	}
-	if number == nil {
-		free, ok := t.FreeLUN()
-		if !ok {
-			return catalog.LUN{}, conflict("target %s has no free LUN: use another target", t.Name).Because(api.ReasonLimitReached)
-		}
-		lun.Number = free
-	} else {
-		if err := checkLUN(*number); err != nil {
-			return catalog.LUN{}, invalid("%w", err)
-		}
-		lun.Number = uint16(*number)
-	}
-	if taken := t.LUN(lun.Number); taken != nil && taken.Unit() == lun.Unit() {
-		return catalog.LUN{}, conflict("LUN %d of target %s is in use by this volume already", lun.Number, t.Name).Because(api.ReasonLUNInUse)
-	} else if taken != nil {
-		return catalog.LUN{}, conflict("LUN %d of target %s is in use: choose another, or leave --lun out", lun.Number, t.Name).Because(api.ReasonLUNInUse)
-	}
-	for _, other := range t.LUNs {
-		if other.Unit() == lun.Unit() {
-			return catalog.LUN{}, conflict("the volume is mapped at target %s already, as LUN %d", t.Name, other.Number).Because(api.ReasonAlreadyMapped)
-		}
-	}
-	t.LUNs = append(t.LUNs, lun)
-	slices.SortFunc(t.LUNs, func(a, b catalog.LUN) int { return int(a.Number) - int(b.Number) })
-	return lun, nil
-}
 
 // describeTarget is the API's view of a target.
 func (a *Service) describeTarget(s *catalog.State, t *catalog.Target, sessions int) api.Target {
 	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, ACLs: []api.ACL{}, Open: a.opt.Frontend.Open(t.Name), Sessions: sessions, Host: t.Host}
 	for _, lun := range t.LUNs {
-		out.LUNs = append(out.LUNs, describeLUN(s, lun))
+		out.LUNs = append(out.LUNs, rules.DescribeLUN(s, lun))
 	}
 	for _, acl := range t.ACLs {
-		out.ACLs = append(out.ACLs, describeACL(acl))
-	}
-	return out
-}
-
-func describeLUN(s *catalog.State, lun catalog.LUN) api.LUN {
-	out := api.LUN{Number: lun.Number, UUID: lun.Volume.String(), ReadOnly: lun.ReadOnly, Exclusive: lun.Exclusive}
-	if v := s.VolumeByID(lun.Volume); v != nil {
-		out.Volume = v.Name
-	}
-	if m := lun.Snapshot; lun.IsSnapshot() {
-		out.Volume, out.From = cmp.Or(m.VolumeName, out.Volume), m.Bucket
-		out.Snapshot, out.SnapshotUUID, out.SnapshotNAA = m.Name, m.ID.String(), volume.SnapshotNAA(lun)
-	}
-	return out
-}
-
-func describeACL(acl catalog.ACL) api.ACL {
-	out := api.ACL{Initiator: acl.Initiator, Rotating: acl.Previous != nil}
-	if acl.CHAP != nil {
-		out.CHAPUser, out.MutualUser = acl.CHAP.User, acl.CHAP.MutualUser
+		out.ACLs = append(out.ACLs, rules.DescribeACL(acl))
 	}
 	return out
 }
@@ -158,7 +49,7 @@ func (a *Service) CreateTarget(ctx context.Context, r api.CreateTarget) (api.Tar
 		if api.IsIdempotent(ctx) && s.Target(name) != nil {
 			return nil
 		}
-		return addTarget(s, name)
+		return rules.AddTarget(s, name)
 	})
 	if err != nil {
 		return api.Target{}, err
@@ -169,7 +60,7 @@ func (a *Service) CreateTarget(ctx context.Context, r api.CreateTarget) (api.Tar
 // DeleteTarget implements api.Service.
 func (a *Service) DeleteTarget(_ context.Context, target string) error {
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := findTarget(s, target)
+		t, err := rules.FindTarget(s, target)
 		if err != nil {
 			return err
 		}
@@ -190,21 +81,21 @@ func (a *Service) MapLUN(ctx context.Context, target string, r api.MapLUN) (api.
 	}
 	var lun catalog.LUN
 	state, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		entry, err := find(s, r.Volume)
+		entry, err := rules.Find(s, r.Volume)
 		if err != nil {
 			return err
 		}
-		if has := existingLUN(s, target, entry.ID, r.LUN); has != nil && has.ReadOnly == r.ReadOnly && api.IsIdempotent(ctx) {
+		if has := rules.ExistingLUN(s, target, entry.ID, r.LUN); has != nil && has.ReadOnly == r.ReadOnly && api.IsIdempotent(ctx) {
 			lun = *has
 			return nil
 		}
-		lun, err = mapLUN(s, target, catalog.LUN{Volume: entry.ID, ReadOnly: r.ReadOnly}, r.LUN)
+		lun, err = rules.MapLUN(s, target, catalog.LUN{Volume: entry.ID, ReadOnly: r.ReadOnly}, r.LUN)
 		return err
 	})
 	if err != nil {
 		return api.LUN{}, err
 	}
-	return describeLUN(&state, lun), nil
+	return rules.DescribeLUN(&state, lun), nil
 }
 
 // UnmapLUN implements api.Service.
@@ -218,14 +109,14 @@ func (a *Service) UnmapVolume(ctx context.Context, target string, number uint16,
 		return err
 	}
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := findTarget(s, target)
+		t, err := rules.FindTarget(s, target)
 		if err != nil {
 			return err
 		}
 		if t.LUN(number) == nil {
 			return notFound("target %s has no LUN %d: see \"isergate target list\"", t.Name, number).Because(api.ReasonLUNNotFound)
 		}
-		if volume != "" && !presents(describeLUN(s, *t.LUN(number)), volume) {
+		if volume != "" && !presents(rules.DescribeLUN(s, *t.LUN(number)), volume) {
 			return notFound("LUN %d of target %s does not map volume %q", number, t.Name, volume).Because(api.ReasonLUNNotFound)
 		}
 		t.LUNs = slices.DeleteFunc(t.LUNs, func(l catalog.LUN) bool { return l.Number == number })
@@ -253,7 +144,7 @@ func presents(l api.LUN, disk string) bool {
 // Initiators implements api.InitiatorService.
 func (a *Service) Initiators(ctx context.Context, target string) ([]string, error) {
 	state := a.opt.Catalog.State()
-	t, err := findTarget(&state, target)
+	t, err := rules.FindTarget(&state, target)
 	if err != nil {
 		return nil, err
 	}
@@ -281,18 +172,18 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 			return api.ACL{}, invalid("%w", err)
 		}
 	}
-	added := describeACL(acl)
+	added := rules.DescribeACL(acl)
 	_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := findTarget(s, target)
+		t, err := rules.FindTarget(s, target)
 		if err != nil {
 			return err
 		}
 		if old := t.ACL(initiator); old != nil {
 			if api.IsIdempotent(ctx) && old.CHAP.Equal(acl.CHAP) {
-				added = describeACL(*old)
+				added = rules.DescribeACL(*old)
 				return nil
 			}
-			was := describeACL(*old)
+			was := rules.DescribeACL(*old)
 			*old, added.Replaced = acl, &was
 			return nil
 		}
@@ -319,7 +210,7 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 func (a *Service) RemoveACL(_ context.Context, target, initiator string) error {
 	initiator = iscsi.NormalizeName(initiator)
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := findTarget(s, target)
+		t, err := rules.FindTarget(s, target)
 		if err != nil {
 			return err
 		}

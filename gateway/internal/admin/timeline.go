@@ -7,6 +7,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -31,7 +32,7 @@ func (a *Service) checkHistory(seconds *float64) error {
 		return err
 	}
 	state := a.opt.Catalog.State()
-	return requireFormat4(&state, "restores to a past time")
+	return rules.Require(&state, rules.History)
 }
 
 // findPast returns the state that a request for a time gets.

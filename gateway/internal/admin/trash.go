@@ -3,11 +3,11 @@ package admin
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -23,7 +23,7 @@ func (a *Service) trashVolume(v *volume.Volume, r api.DeleteVolume) error {
 		return invalid("invalid time until the purge, %g seconds: use 1s to 3650d, or --purge to purge the volume now", seconds)
 	}
 	state := a.opt.Catalog.State()
-	if err := requireFormat4(&state, "--purge-after"); err != nil {
+	if err := rules.Require(&state, rules.DelayedPurge); err != nil {
 		return err
 	}
 	return v.Trash(time.Duration(*r.PurgeAfterSeconds * float64(time.Second)))
@@ -32,7 +32,7 @@ func (a *Service) trashVolume(v *volume.Volume, r api.DeleteVolume) error {
 // UndeleteVolume implements api.TrashService.
 func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.UndeleteVolume) (api.Volume, error) {
 	state, scope := a.opt.Catalog.State(), api.ScopeOf(ctx)
-	entry, err := findTrashed(&state, scope, name)
+	entry, err := rules.FindTrashed(&state, scope, name)
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -58,37 +58,13 @@ func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.Undelet
 	return a.describeAtOwner(ctx, entry.ID)
 }
 
-// findTrashed is find, except that a deleted volume's former name takes precedence.
-func findTrashed(s *catalog.State, scope api.Scope, name string) (found *catalog.Volume, err error) {
-	if err := scope.Require(name); err != nil {
-		return nil, err
-	}
-	var names []string
-	for i := range s.Volumes {
-		if v := &s.Volumes[i]; v.Trashed() && v.Trash.Name == name {
-			found, names = v, append(names, v.Name)
-		}
-	}
-	switch {
-	case len(names) > 1:
-		return nil, conflict(`%d deleted volumes were named %s: choose one from "isergate volume list --deleted", such as %s`,
-			len(names), name, strings.Join(names[:2], " or "))
-	case found != nil:
-		return found, nil
-	}
-	if found, err = findInScope(s, scope, name); err != nil {
-		return nil, notFound(`there is no deleted volume %.80q: see "isergate volume list --deleted"; one that was deleted without a purge needs "isergate volume restore"`, name).Because(api.ReasonVolumeNotFound)
-	}
-	return found, nil
-}
-
 // trash only warns of a volume that the export has in the trash, because an import deletes nothing.
 // It reports whether the volume's settings are to be skipped.
 func (m *merge) trash(s *catalog.State, x api.ExportedVolume) bool {
 	if x.Trash == nil {
 		return false
 	}
-	v, err := find(s, x.UUID)
+	v, err := rules.Find(s, x.UUID)
 	if err == nil && !v.Trashed() && v.Name == x.Name {
 		m.warn("volume %s was deleted before the export; to delete it here too, run: isergate volume delete %[1]s --purge-after 7d", v.Name)
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/gateway/internal/member"
 )
 
 var _ api.UpgradeService = (*Service)(nil)
@@ -55,18 +54,4 @@ func (a *Service) FinalizeUpgrade(ctx context.Context) (api.Upgrade, error) {
 		a.opt.Events.Emit("info", "upgrade_finalized", uuid.Nil, fmt.Sprintf("the format level is now %d; a downgrade is no longer possible", meta.SupportedLevel()))
 	}
 	return a.Upgrade(ctx)
-}
-
-// requireFinalized refuses a feature that older versions do not support until the upgrade is
-// finalized. When it returns nil, this node has applied the level.
-func (a *Service) requireFinalized(feature string) error {
-	if state := a.opt.Catalog.State(); state.Finalized() {
-		a.opt.Volumes.Reconcile()
-		return nil
-	}
-	if err := a.opt.Volumes.Refresh(); err != nil { // another node may have just finalized
-		return err
-	}
-	state := a.opt.Catalog.State()
-	return member.Explain(state.RequireFinalized(feature))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -49,7 +50,7 @@ func (a *Service) newEntry(r api.CreateVolume) (catalog.Volume, error) {
 		fault(err)
 	}
 	if r.LUN != nil {
-		fault(checkLUN(*r.LUN))
+		fault(rules.CheckLUN(*r.LUN))
 	}
 	if faults != nil {
 		return catalog.Volume{}, invalid("%s", strings.Join(faults, "; "))
@@ -58,7 +59,7 @@ func (a *Service) newEntry(r api.CreateVolume) (catalog.Volume, error) {
 		return catalog.Volume{}, err
 	}
 	if limits != (catalog.Limits{}) {
-		if err := a.requireFinalized("IOPS and bandwidth limits"); err != nil {
+		if err := a.opt.Volumes.Require(rules.Limits); err != nil {
 			return catalog.Volume{}, err
 		}
 	}
@@ -82,7 +83,7 @@ func (a *Service) allowRecoveryPoint(p cache.Policy) error {
 		return err
 	}
 	state := a.opt.Catalog.State()
-	return member.Explain(state.RequireLevel4("a recovery point"))
+	return member.Explain(rules.Require(&state, rules.RecoveryPoint))
 }
 
 func nonEmpty(s string) *string {

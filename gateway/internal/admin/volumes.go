@@ -14,34 +14,14 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
-
-// find returns the entry of a volume by name, or by UUID.
-func find(s *catalog.State, name string) (*catalog.Volume, error) {
-	entry := s.Volume(name)
-	if entry == nil {
-		if id, err := uuid.Parse(name); err == nil {
-			entry = s.VolumeByID(id)
-		}
-	}
-	if entry == nil && strings.Contains(name, "@") {
-		// Not ReasonVolumeNotFound, with which an idempotent deletion would succeed.
-		return nil, notFound(`there is no volume %q, which is a snapshot's name: see "isergate snapshot list" and "isergate snapshot delete"`, name)
-	}
-	if entry == nil && name != "" && slices.ContainsFunc(s.Volumes, func(v catalog.Volume) bool { return v.Trash.Name == name }) {
-		return nil, notFound(`there is no volume %q, but a deleted one had that name: see "isergate volume list --deleted"`, name).Because(api.ReasonVolumeNotFound)
-	}
-	if entry == nil {
-		return nil, notFound("there is no volume %q: see \"isergate volume list\"", name).Because(api.ReasonVolumeNotFound)
-	}
-	return entry, nil
-}
 
 // lookup returns a volume by name or UUID.
 func (a *Service) lookup(name string) (*volume.Volume, error) {
 	state := a.opt.Catalog.State()
-	entry, err := find(&state, name)
+	entry, err := rules.Find(&state, name)
 	if err != nil {
 		return nil, err
 	}
@@ -57,10 +37,10 @@ func (a *Service) lookup(name string) (*volume.Volume, error) {
 // volumeByName is lookup for verbs that refuse a volume that is being deleted.
 func (a *Service) volumeByName(name string) (*volume.Volume, error) {
 	v, err := a.lookup(name)
-	if err == nil && v.Entry().Deleting != nil {
-		return nil, conflict("volume %s is being deleted", v.Name()).Because(api.ReasonInProgress)
+	if err != nil {
+		return nil, err
 	}
-	return v, err
+	return v, rules.Allow(v.Entry(), rules.Manage)
 }
 
 func (a *Service) describe(v *volume.Volume) api.Volume {
@@ -124,33 +104,12 @@ func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Vol
 func labelAndMap(id uuid.UUID, r api.CreateVolume) func(*catalog.State) error {
 	return func(s *catalog.State) error {
 		if r.Labels != nil {
-			if _, err := changeLabels(s, id, api.ChangeLabels{Set: *r.Labels}); err != nil {
+			if _, err := rules.ChangeLabels(s, id, api.ChangeLabels{Set: *r.Labels}); err != nil {
 				return err
 			}
 		}
-		return addMapping(s, id, r.Target, r.LUN)
+		return rules.AddMapping(s, id, r.Target, r.LUN)
 	}
-}
-
-// addMapping maps a volume at a target, if one is named. A missing target is created.
-func addMapping(s *catalog.State, id uuid.UUID, target string, lun *int) error {
-	if target == "" {
-		if lun != nil {
-			return invalid("a LUN needs a target: name it with --target")
-		}
-		return nil
-	}
-	target, err := catalog.CheckName(target)
-	if err != nil {
-		return invalid("%w", err)
-	}
-	if s.Target(target) == nil {
-		if err := addTarget(s, target); err != nil {
-			return err
-		}
-	}
-	_, err = mapLUN(s, target, catalog.LUN{Volume: id}, lun)
-	return err
 }
 
 // serveTimeout bounds the wait for a new volume to be served with its contract met.
@@ -250,7 +209,7 @@ func (a *Service) checkLimits(entry *catalog.Volume, r api.ChangeVolume) error {
 	if _, err := volume.ChangedLimits(entry.Limits, r); err != nil || !r.ChangesLimits() {
 		return err
 	}
-	return a.requireFinalized("IOPS and bandwidth limits")
+	return a.opt.Volumes.Require(rules.Limits)
 }
 
 // RenameVolume implements api.Renamer.

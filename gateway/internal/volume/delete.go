@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/scsi/reservation"
 )
@@ -100,17 +101,14 @@ func (v *Volume) mark(state *catalog.State, d *deletion) error {
 	if entry == nil {
 		return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name()).Because(api.ReasonVolumeNotFound)
 	}
-	if entry.Protected {
-		return api.ErrProtected("delete", entry.Name)
-	}
-	if err := cmp.Or(checkUnmapped(state, entry), checkRetained(entry, d.request)); err != nil {
+	if err := cmp.Or(rules.Allow(entry, rules.Delete), checkUnmapped(state, entry), checkRetained(entry, d.request)); err != nil {
 		return err
 	}
 	for target, lun := range state.SnapshotLUNs(v.ID) {
 		return v.errSnapshotMapped(target, lun)
 	}
 	if v.rollingBack.Load() {
-		return ErrRollingBack(entry.Name)
+		return rules.ErrRollingBack(entry.Name)
 	}
 	d.begun = entry.Deleting != nil && entry.Deleting.Purge
 	entry.Deleting = &catalog.Deletion{Purge: d.request.Purge || d.begun || entry.Importing()}

@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -43,7 +44,7 @@ func (v *Volume) RollbackToPast(ctx context.Context, to volumelog.PastState) err
 
 func (v *Volume) withPast(ctx context.Context, state volumelog.PastState, use func(cache.Snapshot) error) error {
 	engine, err := v.Served()
-	if err = cmp.Or(CheckLive(v.Entry()), err); err != nil {
+	if err = cmp.Or(rules.Allow(v.Entry(), rules.Modify), err); err != nil {
 		return err
 	}
 	name := pastPrefix(state) + uuid.NewString()[:8]

@@ -10,19 +10,14 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
 // rollback is an attempt that this node runs. Its mark in the catalogue keeps the volume unmapped.
 type rollback struct {
 	mark   uuid.UUID
 	cancel context.CancelFunc
-}
-
-// ErrRollingBack refuses a verb during a volume's rollback.
-func ErrRollingBack(name string) error {
-	return api.Errorf(api.CodeConflict, "volume %s is being rolled back: retry when that has finished", name).Because(api.ReasonInProgress)
 }
 
 // Rollback replaces the content of an unmapped volume with a snapshot's. An interrupted rollback
@@ -33,7 +28,7 @@ func (v *Volume) Rollback(ctx context.Context, to cache.Snapshot) error {
 		return err
 	}
 	if !v.rollingBack.CompareAndSwap(false, true) {
-		return ErrRollingBack(v.Name())
+		return rules.ErrRollingBack(v.Name())
 	}
 	defer v.wake() // the worker clears a mark that is left
 	defer v.rollingBack.Store(false)
@@ -58,11 +53,8 @@ func (v *Volume) markRollback(s *catalog.State, mark uuid.UUID) error {
 	if entry == nil || entry.Deleting != nil {
 		return v.errDeleted()
 	}
-	if entry.Protected {
-		return api.ErrProtected("roll back", entry.Name)
-	}
 	entry.Rollback = mark
-	return cmp.Or(CheckLive(entry), checkUnmapped(s, entry))
+	return cmp.Or(rules.Allow(entry, rules.RollBack), checkUnmapped(s, entry))
 }
 
 func (v *Volume) runRollback(ctx context.Context, engine *cache.Volume, mark uuid.UUID, to cache.Snapshot) error {

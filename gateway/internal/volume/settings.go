@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/scsi"
 )
@@ -167,7 +168,7 @@ func (v *Volume) Rename(name string) error {
 	}
 	defer release()
 	if _, err := v.set.Update(func(s *catalog.State) error {
-		if err := cmp.Or(CheckLive(s.VolumeByID(v.ID)), checkStaysInScope(s, v.ID, name)); err != nil {
+		if err := cmp.Or(rules.Allow(s.VolumeByID(v.ID), rules.Modify), checkStaysInScope(s, v.ID, name)); err != nil {
 			return err
 		}
 		if s.Volume(name) != nil {
@@ -193,7 +194,7 @@ func (v *Volume) Resize(ctx context.Context, size int64) error {
 	case size == now && size <= v.Entry().SizeBytes: // after a crash, only the engine may have the size
 		return nil
 	case v.Entry().Trashed():
-		return CheckLive(v.Entry())
+		return rules.Allow(v.Entry(), rules.Modify)
 	}
 	if err := engine.Resize(ctx, size); err != nil {
 		return fmt.Errorf("cannot resize volume %s: %w", v.Name(), err)

@@ -13,7 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -93,7 +93,7 @@ func (v *Volume) errSnapshotMapped(target string, lun catalog.LUN) error {
 // CreateSnapshot takes a snapshot.
 func (v *Volume) CreateSnapshot(ctx context.Context, name string, o cache.SnapshotOptions) (cache.Snapshot, error) {
 	engine, err := v.Served()
-	if err = cmp.Or(CheckLive(v.Entry()), err); err != nil {
+	if err = cmp.Or(rules.Allow(v.Entry(), rules.Modify), err); err != nil {
 		return cache.Snapshot{}, err
 	}
 	s, err := engine.CreateSnapshot(ctx, name, o)
@@ -136,7 +136,7 @@ func APISnapshots(state *catalog.State, of *catalog.Volume, all []cache.Snapshot
 			Name: s.Name, UUID: s.ID.String(), Volume: of.Name, VolumeUUID: volume, Created: s.Time.UTC(),
 			SizeBytes: s.SizeBytes, LSN: s.LSN, Level: s.Level.String(), Schedule: s.Schedule, Deleted: s.Deleted, Damage: s.Damage,
 			Clones: []string{}, Mappings: append([]api.Mapping{}, mapped[s.ID]...),
-			NAA: SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID, Identity: of.Identity}}),
+			NAA: rules.SnapshotNAA(catalog.LUN{Snapshot: catalog.MappedSnapshot{ID: s.ID, Identity: of.Identity}}),
 		}
 		info := state.SnapshotInfo(s.ID)
 		out.Labels, out.Retain = maps.Clone(info.Labels), info.Retain
@@ -152,11 +152,6 @@ func APISnapshots(state *catalog.State, of *catalog.Volume, all []cache.Snapshot
 		list[i] = out
 	}
 	return list
-}
-
-// SnapshotNAA returns the SCSI identifier of a snapshot's LUN in hexadecimal.
-func SnapshotNAA(lun catalog.LUN) string {
-	return fmt.Sprintf("%x", scsi.Identity{UUID: lun.Unit()}.NAA())
 }
 
 // APIOrigin is the API's view of a clone's parent.

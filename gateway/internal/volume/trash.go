@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -32,7 +34,7 @@ func (v *Volume) Trash(keep time.Duration) error {
 		if entry.Trashed() {
 			return nil
 		}
-		if err := checkTrashable(s, entry); err != nil {
+		if err := cmp.Or(rules.Allow(entry, rules.Trash), checkUnmapped(s, entry)); err != nil {
 			return err
 		}
 		now := time.Now().UTC()
@@ -45,20 +47,6 @@ func (v *Volume) Trash(keep time.Duration) error {
 		v.set.opt.Events.Emit("info", "volume_trashed", v.ID, fmt.Sprintf("volume %s was deleted, and can be undeleted for %s", name, units.FormatDuration(keep)))
 	}
 	return err
-}
-
-func checkTrashable(s *catalog.State, entry *catalog.Volume) error {
-	switch {
-	case entry.Protected:
-		return api.ErrProtected("delete", entry.Name)
-	case entry.Deleting != nil:
-		return api.Errorf(api.CodeConflict, "volume %s is being deleted", entry.Name).Because(api.ReasonInProgress)
-	case entry.Importing():
-		return api.Errorf(api.CodeConflict, "volume %s is being imported: delete it without --purge-after", entry.Name).Because(api.ReasonInProgress)
-	case entry.Rollback != uuid.Nil:
-		return ErrRollingBack(entry.Name)
-	}
-	return checkUnmapped(s, entry)
 }
 
 // trashName frees a volume's name for a successor, here and in the bucket.
@@ -107,14 +95,6 @@ func (s *Set) ResumePurges(ids []uuid.UUID) error {
 		return nil
 	})
 	return err
-}
-
-// CheckLive refuses a change of a volume that is in the trash.
-func CheckLive(entry *catalog.Volume) error {
-	if entry == nil || !entry.Trashed() {
-		return nil
-	}
-	return api.Errorf(api.CodeConflict, `volume %s is deleted: run "isergate volume undelete %s" first`, entry.Trash.Name, entry.Name).Because(api.ReasonVolumeDeleted)
 }
 
 // APITrash is the API's view of a deleted volume, or nil.

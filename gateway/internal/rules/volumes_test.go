@@ -1,4 +1,4 @@
-package admin
+package rules
 
 import (
 	"testing"
@@ -13,11 +13,11 @@ func TestNameThatIsAUUID(t *testing.T) {
 	a, b := uuid.New(), uuid.New()
 	s := &catalog.State{Volumes: []catalog.Volume{{ID: a, Name: "a"}, {ID: b, Name: a.String()}}}
 	for name, want := range map[string]uuid.UUID{"a": a, a.String(): b, b.String(): b} {
-		if v, err := find(s, name); err != nil || v.ID != want {
+		if v, err := Find(s, name); err != nil || v.ID != want {
 			t.Errorf("%s: %+v, %v; want %s", name, v, err, want)
 		}
 	}
-	if v, err := find(s, uuid.NewString()); err == nil {
+	if v, err := Find(s, uuid.NewString()); err == nil {
 		t.Errorf("found %+v", v)
 	}
 }

@@ -1,0 +1,57 @@
+package rules
+
+import (
+	"fmt"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+// Feature is something that older releases cannot store or serve.
+type Feature struct {
+	name  string
+	level func(*catalog.State, string) error
+}
+
+var level3, level4, level5 = (*catalog.State).RequireFinalized, (*catalog.State).RequireLevel4, (*catalog.State).RequireLevel5
+
+// The features, by format level.
+var (
+	Collection   = Feature{"garbage collection", level3}
+	Compression  = Feature{"compression", level3}
+	Encryption   = Feature{"encryption", level3}
+	ImageImport  = Feature{"image import", level3}
+	Limits       = Feature{"IOPS and bandwidth limits", level3}
+	ReadOnlyLUNs = Feature{"read-only LUNs", level3}
+	Repair       = Feature{"repair", level3}
+	Snapshots    = Feature{"snapshots", level3}
+
+	Attachments      = Feature{"attachments", level4}
+	DelayedPurge     = Feature{"--purge-after", level4}
+	History          = Feature{"restores to a past time", level4}
+	LiveClones       = Feature{"clones of live volumes", level4}
+	LoweredPolicies  = Feature{"lowered policies", level4}
+	Mirrors          = Feature{"mirrors", level4}
+	Protection       = Feature{"protection", level4}
+	RecoveryPoint    = Feature{"a recovery point", level4}
+	RestrictedTokens = Feature{"tokens with a scope or an expiry", level4}
+	SnapshotInfo     = Feature{"labelled and retained snapshots", level4}
+	Standby          = Feature{"a standby site", level4}
+	Tiers            = Feature{fmt.Sprintf("tiers, time zones and more than %d snapshots", catalog.MaxScheduled), level4}
+
+	PublishedTokens = Feature{"published tokens", level5}
+	Receipts        = Feature{"receipts", level5}
+)
+
+// Format3Volume is the feature of opening a stored volume that has object format 3.
+func Format3Volume(name string) Feature { return Feature{fmt.Sprintf("volume %q", name), level3} }
+
+// Require refuses the first feature that the catalogue's format level lacks.
+func Require(s *catalog.State, features ...Feature) error {
+	for _, f := range features {
+		if err := f.level(s, f.name); err != nil {
+			return Conflict("%w", err).Because(api.ReasonUpgradeIncomplete)
+		}
+	}
+	return nil
+}
