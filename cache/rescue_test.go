@@ -126,6 +126,13 @@ var garbageKinds = map[string]func(*quotaRig){
 		r.exhaust()
 		succeed(r.t, r.v.DeleteSnapshot(r.t.Context(), "old"))
 	},
+	"snapshot of a settled volume": func(r *quotaRig) { // its collector has nothing scheduled
+		r.snapshot("old")
+		r.fill(0)
+		time.Sleep(2 * time.Hour)
+		r.exhaust()
+		succeed(r.t, r.v.DeleteSnapshot(r.t.Context(), "old"))
+	},
 	"history": func(r *quotaRig) {
 		succeed(r.t, r.e.RaiseFormatLevel(formatLevel4))
 		succeed(r.t, r.v.SetHistory(r.t.Context(), 24*time.Hour))
@@ -179,6 +186,20 @@ func TestFullStoreIsFreed(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A change of holds in the backlog must not keep a rescue from the discard behind it, nor get lost.
+func TestRescueStoresHolds(t *testing.T) {
+	withQuota(t, collecting, func(t *testing.T, r *quotaRig) {
+		succeed(t, r.e.RaiseFormatLevel(formatLevel5))
+		r.exhaust()
+		succeed(t, r.v.SetHolds(t.Context(), volumelog.Holds{Protected: true}, nil))
+		clear(r.image[64<<10:])
+		succeed(t, r.v.Deallocate(t.Context(), []Range{{64 << 10, 2<<20 - 64<<10}}, false))
+		if holds, _ := r.wantResumed(3 * time.Hour).v.Holds(); !holds.Protected {
+			t.Error("the restored volume is not protected")
+		}
+	})
 }
 
 // Dead objects need no upload, so they go even if the store refuses every put, before an epoch is open.

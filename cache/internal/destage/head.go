@@ -93,6 +93,8 @@ type Backlog struct {
 	// Table is the home map's table after the deletions and unpins in the queue, or nil if they
 	// change nothing. Once it is stored, these edits are no-ops.
 	Table *volumelog.SnapshotTable
+	// Holds is the same for the changes of holds. Until it is stored, Records ends before them.
+	Holds *volumelog.SnapshotTable
 }
 
 // Backlog returns the queue up to the committed LSN.
@@ -103,10 +105,12 @@ func (d *Destager) Backlog(committed uint64) Backlog {
 	d.mu.Unlock()
 	recs = slices.DeleteFunc(recs, func(p Record) bool { return p.LSN > committed })
 
-	table, used, deleted := stored, map[uuid.UUID]bool{}, map[uuid.UUID]bool{}
+	table, holds, used, deleted := stored, stored, map[uuid.UUID]bool{}, map[uuid.UUID]bool{}
 	for _, p := range recs {
 		switch e := p.Edit(); {
 		case e == nil:
+		case e.Op == volumelog.EditHolds:
+			holds, _ = holds.Apply(*e, p.LSN) // it always applies
 		case e.Op == volumelog.EditPin, e.Op == volumelog.EditRollback:
 			used[e.Snapshot] = true
 		case e.Op == volumelog.EditUnpin, e.Op == volumelog.EditDelete && !used[e.Snapshot]:
@@ -114,8 +118,14 @@ func (d *Destager) Backlog(committed uint64) Backlog {
 			table, _ = table.Apply(*e, p.LSN) // a refused edit is a no-op
 		}
 	}
+	if holds.Value().Holds == stored.Value().Holds && slices.Equal(holds.Retained(), stored.Retained()) {
+		holds = nil
+	}
 	if end := slices.IndexFunc(recs, func(p Record) bool {
 		e := p.Edit()
+		if e != nil && e.Op == volumelog.EditHolds {
+			return holds != nil
+		}
 		return e != nil && e.Op != volumelog.EditUnpin && e.Op != volumelog.EditDelete && (e.Op != volumelog.EditCreate || !deleted[e.New.ID])
 	}); end >= 0 {
 		recs = recs[:end]
@@ -124,7 +134,7 @@ func (d *Destager) Backlog(committed uint64) Backlog {
 		!slices.ContainsFunc(stored.All(), func(s volumelog.Snapshot) bool { return deleted[s.ID] && !s.Deleted }) {
 		table = nil
 	}
-	return Backlog{recs, table}
+	return Backlog{recs, table, holds}
 }
 
 // LastFreeing returns the LSN of the last queued record that may free space, or 0.

@@ -17,6 +17,14 @@ type Shortage struct {
 	mu      sync.Mutex
 	err     error
 	changed chan struct{} // closed by the next note; nil until needed
+	onFull  func()
+}
+
+// OnFull sets the function that is called when the store becomes full. It must not block.
+func (s *Shortage) OnFull(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.onFull = f
 }
 
 // IsShortage reports whether err means a lack of space.
@@ -34,6 +42,9 @@ func (s *Shortage) note(err error) {
 	if s.changed != nil && (err != nil || s.err != nil) {
 		close(s.changed)
 		s.changed = nil
+	}
+	if s.onFull != nil && errors.Is(err, objectstore.ErrFull) && !errors.Is(s.err, objectstore.ErrFull) {
+		s.onFull()
 	}
 	s.err = err
 }

@@ -45,12 +45,15 @@ func (y *cycle) planRescue(ctx context.Context, in *inventory) (*rescuePlan, err
 	})
 	slices.SortFunc(victims, func(a, b candidate) int { return cmp.Compare(a.useful, b.useful) })
 	size, useful := spaceOf(victims)
-	compacts := len(victims) > 0 && int64(size-useful) >= least && (len(b.Records) > 0 || c.destage.Idle())
+	sparse := len(victims) > 0 && int64(size-useful) >= least
+	compacts := sparse && (len(b.Records) > 0 || c.destage.Idle())
 	switch {
 	case records > 0 && (!compacts || payload <= victims[0].useful):
 		return &rescuePlan{records: records}, nil
 	case compacts:
 		return &rescuePlan{victims: victims}, nil
+	case b.Holds != nil && (sparse || c.destage.LastFreeing() > 0): // the records behind them may help
+		return &rescuePlan{table: b.Holds}, nil
 	}
 	return nil, nil
 }
