@@ -17,7 +17,7 @@ import (
 
 // documentedBounds returns the formulas in the manual, by the name of the cost that they bound.
 func documentedBounds(t *testing.T) map[string]string {
-	page, err := os.ReadFile("../../../docs/operate/bucket-space.md")
+	page, err := os.ReadFile("../../../docs/develop/architecture.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -71,7 +71,7 @@ func newGuideSite(t *testing.T, advertise bool) *guideSite {
 			"/etc/", root+"/etc/", "/var/lib/isergate", root+"/data", "/usr/share/doc/isergate/examples", deploy, " -g isergate", "",
 			"isergate doctor", "isergate doctor --config etc/isergate/isergate.yaml", ": 4GiB", ": 256MiB",
 			"$ADDRESS:3260", announced, "$ADDRESS:3262", freeAddress(t), "$ADDRESS:9326", metrics[name], "127.0.0.1:3260", portal,
-			"10.0.0.1:9326", metrics["gw1"], "10.0.0.2:9326", metrics["gw2"], "10.0.0.3:9326", metrics["gw3"],
+			"10.0.0.1:9326", metrics["gw1"], "10.0.0.2:9326", metrics["gw2"], "10.0.0.3:9326", metrics["gw3"], "127.0.0.1:8444", freeAddress(t),
 		)
 	}
 	t.Cleanup(func() {
