@@ -27,7 +27,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/gateway/internal/volume"
-	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/sitetest"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -37,29 +37,10 @@ const (
 	initiator = "iqn.2026-11.com.example:i"
 )
 
-// testConfig is a small node in a directory of its own, on a free port.
-func testConfig(t testing.TB) config.Config {
-	t.Helper()
-	dir := t.TempDir()
-	c := config.Config{
-		DataDir: filepath.Join(dir, "data"), Bucket: config.Bucket{URL: "file://" + dir + "/bucket"},
-		Portals: []config.Portal{{Listen: "127.0.0.1:0"}}, API: config.API{Socket: filepath.Join(dir, "s")},
-		Cache: config.Cache{Journal: 128 * units.MiB, Segment: 32 * units.MiB, Arena: 32 * units.MiB, MapMemory: 16 * units.MiB,
-			ReadCache: 64 * units.MiB, ReadCacheMemory: 16 * units.MiB, ObjectAge: 50 * time.Millisecond},
-	}
-	if faults := c.Complete(); faults != nil {
-		t.Fatal(faults)
-	}
-	return c
-}
+var testConfig = sitetest.Config
 
 func tryNode(t testing.TB, c config.Config, log io.Writer) (*Node, error) {
-	t.Helper()
-	n, err := Start(t.Context(), Options{Config: c, Version: "test", Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
-	if err == nil {
-		t.Cleanup(func() { _ = n.Stop(context.Background()) })
-	}
-	return n, err
+	return sitetest.Start(t, Start, Options{Config: c, Version: "test", Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
 }
 
 func startNode(t testing.TB, c config.Config) *Node {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"log/slog"
 	"os"
@@ -12,8 +11,7 @@ import (
 
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/config"
-	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/sitetest"
 	"github.com/isergate/isergate/iser/initiator"
 )
 
@@ -33,21 +31,12 @@ func offlineShell(t *testing.T) shell {
 
 func startShell(t *testing.T) shell {
 	t.Helper()
-	dir := t.TempDir()
-	c := config.Config{
-		DataDir: dir + "/data", Bucket: config.Bucket{URL: dir + "/bucket"}, Open: true,
-		Portals: []config.Portal{{Listen: "127.0.0.1:0"}}, API: config.API{Socket: dir + "/s"},
-		Cache: config.Cache{Journal: 128 * units.MiB, Segment: 32 * units.MiB, Arena: 32 * units.MiB, ReadCache: 64 * units.MiB, ObjectAge: 50 * time.Millisecond},
-	}
-	if faults := c.Complete(); faults != nil {
-		t.Fatal(faults)
-	}
-	n, err := gateway.Start(t.Context(), gateway.Options{Config: c, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
+	c := sitetest.Config(t)
+	c.Open = true
+	if _, err := sitetest.Start(t, gateway.Start, gateway.Options{Config: c, Logger: slog.New(slog.DiscardHandler)}); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = n.Stop(context.Background()) })
-	return shell{t, "unix:" + c.API.Socket, dir + "/bucket"}
+	return shell{t, "unix:" + c.API.Socket, strings.TrimPrefix(c.Bucket.URL, "file://")}
 }
 
 // exits runs a command line, which must exit with code and print each of words.

@@ -7,26 +7,19 @@ import (
 	"runtime/debug"
 	"syscall"
 	"testing"
+
+	"github.com/isergate/isergate/internal/sitetest"
 )
 
-// The test binary runs itself again with one of these set.
-const (
-	gatewayEnv   = "ISERGATE_CAMPAIGN_GATEWAY"   // be a gateway with these settings
-	namespaceEnv = "ISERGATE_CAMPAIGN_NAMESPACE" // the process has a mount namespace of its own
-)
+// namespaceEnv is set once the test binary has a mount namespace of its own.
+const namespaceEnv = "ISERGATE_CAMPAIGN_NAMESPACE"
 
 // cannotMount says why the tests cannot mount file systems, if they cannot.
 var cannotMount error
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // heaps are small here, and collecting them takes a sixth of the time
-	if text := os.Getenv(gatewayEnv); text != "" {
-		if err := serve(text); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		return
-	}
+	sitetest.ServeIfChild[settings]()
 	if os.Getenv(namespaceEnv) == "" {
 		cannotMount = fmt.Errorf("full file systems need a private mount namespace: %w", enterNamespace())
 		if os.Getenv("ISERGATE_REQUIRE_ALL") != "" {

@@ -1,23 +1,19 @@
 package campaign
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/sitetest"
 )
 
 const journalSize = 4 * units.MiB
@@ -29,7 +25,7 @@ type settings struct {
 	ReadCache                              int64
 }
 
-func (s settings) config() (config.Config, error) {
+func (s settings) Config() (config.Config, error) {
 	c := config.Config{DataDir: s.DataDir, Open: true, Portals: []config.Portal{{Listen: "127.0.0.1:0", Transport: config.TransportTCP}}}
 	c.API.Socket, c.Bucket.URL, c.Encryption.KeyFile = s.Socket, s.Bucket, s.KeyFile
 	if s.Host != "" {
@@ -45,30 +41,9 @@ func (s settings) config() (config.Config, error) {
 	return c, nil
 }
 
-// serve is the child process. It prints a line once it has started, reloads and prints another for
-// each line of input, and stops cleanly at the end of the input. So it never outlives the test.
-func serve(text string) error {
-	var s settings
-	if err := json.Unmarshal([]byte(text), &s); err != nil {
-		return err
-	}
-	c, err := s.config()
-	if err != nil {
-		return err
-	}
-	ctx := context.Background()
+func (s settings) Start(ctx context.Context, c config.Config) (sitetest.Node, error) {
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", s.Name)
-	n, err := gateway.Start(ctx, gateway.Options{Config: c, Logger: log})
-	if err != nil {
-		return err
-	}
-	fmt.Println()
-	for input := bufio.NewScanner(os.Stdin); input.Scan(); fmt.Println() {
-		if _, err := n.Reload(ctx, s.config); err != nil {
-			return err
-		}
-	}
-	return n.Stop(ctx)
+	return gateway.Start(ctx, gateway.Options{Config: c, Logger: log})
 }
 
 // node is one gateway.
@@ -77,10 +52,8 @@ type node struct {
 	settings
 	backups []backup
 
-	process *exec.Cmd // nil while it is stopped
+	process *sitetest.Child // nil while it is stopped
 	portal  string
-	input   io.WriteCloser
-	output  io.Reader
 }
 
 // backup is a copy of a stopped node's files.
@@ -92,69 +65,28 @@ type backup struct {
 func (n *node) path(part string) string { return filepath.Join(n.DataDir, part) }
 
 func (n *node) start(log io.Writer) (err error) {
-	text, _ := json.Marshal(n.settings)
-	cmd := exec.Command("/proc/self/exe")
-	cmd.Env, cmd.Stderr = append(os.Environ(), gatewayEnv+"="+string(text)), log
-	if n.input, err = cmd.StdinPipe(); err != nil {
-		return err
-	}
-	if n.output, err = cmd.StdoutPipe(); err != nil {
-		return err
-	}
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	n.process = cmd
-	if err := n.awaitReply(); err != nil {
-		return fmt.Errorf("gateway %s did not start: %w", n.Name, errors.Join(err, n.stop()))
-	}
-	return nil
+	n.process, err = sitetest.StartChild(n.settings, log)
+	return n.named(err)
 }
 
-// watchdog makes a gateway that hangs log its stacks and exit.
-func (n *node) watchdog() *time.Timer {
-	p := n.process.Process
-	return time.AfterFunc(timeout, func() { _ = p.Signal(syscall.SIGQUIT) })
-}
+func (n *node) reload() error { return n.named(n.process.Reload()) }
+func (n *node) stop() error   { return n.end((*sitetest.Child).Stop) }
+func (n *node) kill() error   { return n.end((*sitetest.Child).Kill) }
 
-func (n *node) awaitReply() error {
-	defer n.watchdog().Stop()
-	_, err := n.output.Read(make([]byte, 1))
-	return err
-}
-
-func (n *node) reload() error {
-	if _, err := fmt.Fprintln(n.input); err != nil {
-		return err
-	}
-	return n.awaitReply()
-}
-
-// stop returns an error unless the gateway ran until now, and stopped cleanly.
-func (n *node) stop() error {
+func (n *node) end(how func(*sitetest.Child) error) error {
 	if n.process == nil {
 		return nil
 	}
-	defer n.watchdog().Stop()
+	n.Close() // an idle connection could delay the stop
+	err := how(n.process)
 	n.Close()
-	_ = n.input.Close()
-	err := n.process.Wait()
 	n.process = nil
-	if err != nil {
-		return fmt.Errorf("gateway %s: %w", n.Name, err)
-	}
-	return nil
+	return n.named(err)
 }
 
-// kill sends SIGKILL. It returns an error if the gateway had already ended in another way.
-func (n *node) kill() error {
-	cmd := n.process
-	_ = cmd.Process.Kill()
-	_ = cmd.Wait()
-	n.Close()
-	n.process = nil
-	if cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
-		return fmt.Errorf("gateway %s: %v", n.Name, cmd.ProcessState)
+func (n *node) named(err error) error {
+	if err != nil {
+		return fmt.Errorf("gateway %s: %w", n.Name, err)
 	}
 	return nil
 }

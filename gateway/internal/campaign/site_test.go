@@ -3,13 +3,11 @@ package campaign
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
-	"net"
-	"slices"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/sitetest"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
@@ -47,7 +45,7 @@ func (q *sequence) newSite(name string, nodes int, b *bucket) *site {
 	for i := range nodes {
 		n := &node{settings: settings{Name: fmt.Sprint(name, i), DataDir: q.onNewDisk("data"), Socket: q.newPath("socket"), KeyFile: q.newPath("keys")}}
 		if nodes > 1 {
-			n.Host = q.reserveHost()
+			n.Host = sitetest.FreeHost(q.T)
 		}
 		n.ReadCache = pick(q, -1, int64(4*units.MiB)) // one on disk can go stale, but hides bucket damage
 		var err error
@@ -63,42 +61,13 @@ func (q *sequence) newSite(name string, nodes int, b *bucket) *site {
 	return s
 }
 
-// reserveHost returns a loopback address that no other sequence uses, in any process.
-func (q *sequence) reserveHost() (host string) {
-	q.eventually(func() error {
-		host = fmt.Sprintf("127.253.%d.%d", rand.IntN(256), 1+rand.IntN(254))
-		l, err := net.Listen("tcp", host+":7500")
-		if err == nil {
-			q.Cleanup(func() { _ = l.Close() })
-		}
-		return err
-	})
-	return host
-}
-
 func (s *site) formCluster() {
 	s.start()
-	for i, n := range s.nodes {
-		s.eventually(func() error {
-			if i == 0 {
-				return n.InitCluster(s.Context())
-			}
-			token, err := s.nodes[0].NewToken(s.Context(), api.NewToken{})
-			if err != nil {
-				return err
-			}
-			return n.JoinCluster(s.Context(), api.JoinCluster{Token: token.Token})
-		})
-		s.stopNode(n)
-		s.start()
+	var clients []*api.Client
+	for _, n := range s.nodes {
+		clients = append(clients, n.Client)
 	}
-	s.eventually(func() error {
-		c, err := s.nodes[0].Cluster(s.Context())
-		if slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter || n.State != "up" }) {
-			return fmt.Errorf("the cluster has not formed: %+v", c)
-		}
-		return err
-	})
+	sitetest.FormCluster(s.T, clients...)
 }
 
 func (s *site) clustered() bool { return len(s.nodes) > 1 }

@@ -5,14 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"math/rand/v2"
-	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -22,53 +19,46 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/sitetest"
 	"github.com/isergate/isergate/iser/initiator"
 )
 
-// nodeEnv makes the test binary run one gateway, so that a test can kill it at a lifecycle step.
-const nodeEnv = "ISERGATE_LIFECYCLE_NODE"
-
 func TestMain(m *testing.M) {
-	if os.Getenv(nodeEnv) == "" {
-		os.Exit(m.Run())
-	}
-	go func() { // the parent holds the other end
-		_, _ = io.Copy(io.Discard, os.Stdin)
-		os.Exit(1)
-	}()
-	fmt.Fprintln(os.Stderr, serve(os.Args[1], os.Args[2], os.Args[3]))
-	os.Exit(1)
+	sitetest.ServeIfChild[child]()
+	m.Run()
 }
 
-func serve(dir, address, bucket string) error {
-	volume.StepHook = func(step string) {
-		_, _ = os.ReadFile(filepath.Join(dir, step+".fifo")) // see pauseAt
-		if os.Remove(filepath.Join(dir, step)) == nil {
-			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
-			select {}
-		}
+// child is a gateway that a test can pause or kill at a lifecycle step.
+type child struct{ Dir, Address, Bucket string }
+
+var hookOnce sync.Once
+
+func (s child) Start(ctx context.Context, c config.Config) (sitetest.Node, error) {
+	hookOnce.Do(func() { volume.StepHook = s.atStep })
+	return gateway.Start(ctx, gateway.Options{Config: c, Logger: slog.Default()})
+}
+
+func (s child) atStep(step string) {
+	_, _ = os.ReadFile(filepath.Join(s.Dir, step+".fifo")) // see pauseAt
+	if os.Remove(filepath.Join(s.Dir, step)) == nil {
+		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+		select {}
 	}
+}
+
+func (s child) Config() (config.Config, error) {
 	c := config.Config{
-		DataDir: filepath.Join(dir, "data"), Bucket: config.Bucket{URL: bucket}, Open: true,
-		Portals: []config.Portal{{Listen: address + ":7401", Transport: config.TransportTCP}},
-		Cluster: config.Cluster{Listen: address + ":7400"}, API: config.API{Socket: filepath.Join(dir, "s")},
+		DataDir: filepath.Join(s.Dir, "data"), Bucket: config.Bucket{URL: s.Bucket}, Open: true,
+		Portals: []config.Portal{{Listen: s.Address + ":7401", Transport: config.TransportTCP}},
+		Cluster: config.Cluster{Listen: s.Address + ":7400"}, API: config.API{Socket: filepath.Join(s.Dir, "s")},
 	}
 	if faults := c.Complete(); faults != nil {
-		return fmt.Errorf("%v", faults)
+		return c, fmt.Errorf("%v", faults)
 	}
 	c.Cache.Journal, c.Cache.Segment, c.Cache.DirtyBudget = 32*units.MiB, 4*units.MiB, 16*units.MiB
 	c.Cache.Arena, c.Cache.ReadCache, c.Cache.ReadCacheMemory = 32*units.MiB, 16*units.MiB, 16*units.MiB
 	c.Cache.ObjectAge = time.Hour // writes stay dirty until something asks for them
-	for {
-		n, err := gateway.Start(context.Background(), gateway.Options{Config: c, Logger: slog.Default()})
-		if err != nil {
-			return err
-		}
-		<-n.Again()
-		if err := n.Stop(context.Background()); err != nil {
-			return err
-		}
-	}
+	return c, nil
 }
 
 // node is a gateway in a process of its own.
@@ -76,17 +66,17 @@ type node struct {
 	*api.Client
 	t                    *testing.T
 	dir, address, bucket string
-	exited               chan struct{}
+	process              *sitetest.Child
 }
 
 // newSite starts a standalone gateway, or a cluster if size is above one.
 func newSite(t *testing.T, size int, bucket string) []*node {
 	var nodes []*node
-	subnet := reserveSubnet(t)
+	var clients []*api.Client
 	for i := range size {
 		dir, err := os.MkdirTemp("", "site") // short enough for a socket
 		check(t, err)
-		n := &node{t: t, dir: dir, address: fmt.Sprint(subnet, i+1), bucket: bucket}
+		n := &node{t: t, dir: dir, address: sitetest.FreeHost(t), bucket: bucket}
 		n.Client, err = api.NewClient("unix:"+dir+"/s", api.ClientOptions{})
 		check(t, err)
 		t.Cleanup(func() {
@@ -97,57 +87,22 @@ func newSite(t *testing.T, size int, bucket string) []*node {
 			_ = os.RemoveAll(dir)
 		})
 		n.start()
-		nodes = append(nodes, n)
-		switch {
-		case size == 1:
-			return nodes
-		case i == 0:
-			check(t, n.InitCluster(t.Context()))
-		default:
-			token, err := nodes[0].NewToken(t.Context(), api.NewToken{})
-			check(t, err)
-			check(t, n.JoinCluster(t.Context(), api.JoinCluster{Token: token.Token}))
-		}
-		eventually(t, "the node is a member", func() bool {
-			s, err := n.Status(t.Context())
-			return err == nil && s.Member && s.State == api.Serving
-		})
+		nodes, clients = append(nodes, n), append(clients, n.Client)
 	}
-	eventually(t, "every node votes", func() bool {
-		c, err := nodes[0].Cluster(t.Context())
-		return err == nil && !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter || n.State != "up" })
-	})
+	if size > 1 {
+		sitetest.FormCluster(t, clients...)
+	}
 	return nodes
-}
-
-// reserveSubnet returns a loopback prefix that no other test process uses.
-func reserveSubnet(t *testing.T) string {
-	for {
-		subnet := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250))
-		if l, err := net.Listen("tcp", subnet+"254:7400"); !errors.Is(err, syscall.EADDRINUSE) {
-			check(t, err)
-			t.Cleanup(func() { _ = l.Close() })
-			return subnet
-		}
-	}
 }
 
 func (n *node) start() {
 	log, err := os.OpenFile(n.dir+"/log", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	check(n.t, err)
 	defer log.Close()
-	cmd := exec.CommandContext(n.t.Context(), os.Args[0], n.dir, n.address, n.bucket)
-	cmd.Env, cmd.Stderr = append(os.Environ(), nodeEnv+"=1", "GORACE=halt_on_error=1"), log
-	_, err = cmd.StdinPipe()
+	process, err := sitetest.StartChild(child{n.dir, n.address, n.bucket}, log)
 	check(n.t, err)
-	check(n.t, cmd.Start())
-	exited := make(chan struct{})
-	n.exited = exited
-	go func() {
-		_ = cmd.Wait()
-		close(exited)
-	}()
-	n.t.Cleanup(func() { <-exited })
+	n.process = process
+	n.t.Cleanup(func() { _ = process.Kill() })
 	eventually(n.t, "the node serves", func() bool {
 		if n.dead() {
 			n.t.Fatal("the node has exited")
@@ -157,14 +112,7 @@ func (n *node) start() {
 	})
 }
 
-func (n *node) dead() bool {
-	select {
-	case <-n.exited:
-		return true
-	default:
-		return false
-	}
-}
+func (n *node) dead() bool { return n.process.Exited() }
 
 // crashAt runs verb and has the node killed when it reaches the step.
 func (n *node) crashAt(step string, verb func() error) {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/sitetest"
 )
 
 // image makes a raw image of that many MiB with random data, zeros and holes, and returns its path.
@@ -286,8 +288,9 @@ func TestStopWithSession(t *testing.T) {
 		if twice {
 			_ = g.cmd.Process.Signal(syscall.SIGTERM)
 			_ = g.cmd.Process.Signal(syscall.SIGINT)
-			<-g.exited
-			_ = g.log.Close()
+			if err := g.cmd.Wait(); errors.Is(err, sitetest.ErrHung) {
+				t.Error(err)
+			}
 			g.cmd = nil
 		} else if code := g.stop(); code != exitOK {
 			t.Errorf("exit %d", code)

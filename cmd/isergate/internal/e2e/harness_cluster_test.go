@@ -215,7 +215,7 @@ func (c *nodes) through(h *oracle.History, rng *rand.Rand, fault func()) (l load
 				c.t.Fatalf("the writer has ended: %v", <-done)
 			}
 			for i, g := range c.all {
-				if g.cmd != nil && len(g.exited) > 0 {
+				if g.cmd != nil && g.cmd.Exited() {
 					c.t.Fatalf("node %d has ended by itself", i+1)
 				}
 			}

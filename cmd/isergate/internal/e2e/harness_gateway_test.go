@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -12,11 +13,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/sitetest"
 )
 
 // gatewayProcess is one running gateway with a directory of its own.
@@ -26,13 +26,13 @@ type gatewayProcess struct {
 	program string // runs the gateway and its commands
 	args    []string
 	env     []string
-	within  []string // a command that runs it
-	home    string   // URL of the bucket
-	cmd     *exec.Cmd
-	log     *os.File
-	exited  chan error
+	within  []string          // a command that runs it
+	home    string            // URL of the bucket
+	cmd     *sitetest.Process // nil while it is stopped
 	portal  string
 }
+
+var freePort, freeAddress = sitetest.FreePort, sitetest.FreeAddress
 
 // smallCache keeps test machines from being filled.
 const smallCache = `
@@ -112,43 +112,32 @@ func (g *gatewayProcess) start() *gatewayProcess {
 // launch runs the gateway.
 func (g *gatewayProcess) launch() {
 	g.t.Helper()
-	var err error
-	if g.log, err = os.OpenFile(filepath.Join(g.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600); err != nil {
+	log, err := os.OpenFile(filepath.Join(g.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
 		g.t.Fatal(err)
 	}
+	defer log.Close()
 	command := append(append(slices.Clone(g.within), g.program), g.args...)
-	g.cmd = exec.Command(command[0], command[1:]...)
-	g.cmd.Env = append(os.Environ(), g.env...)
-	g.cmd.Stdout, g.cmd.Stderr = g.log, g.log
-	if err := g.cmd.Start(); err != nil {
-		g.cmd = nil // there is nothing to kill
+	cmd := exec.Command(command[0], command[1:]...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), g.env...), log, log
+	if g.cmd, err = sitetest.Launch(cmd); err != nil {
 		g.t.Fatal(err)
 	}
-	g.exited = make(chan error, 1)
-	go func() { g.exited <- g.cmd.Wait() }()
 }
 
 // kill ends the gateway without warning.
 func (g *gatewayProcess) kill() {
-	_ = g.cmd.Process.Kill()
-	<-g.exited
-	_ = g.log.Close()
+	_ = g.cmd.Kill()
 	g.cmd = nil
 }
 
 // stop asks the gateway to stop, and returns its exit code.
 func (g *gatewayProcess) stop() int {
 	g.t.Helper()
-	if err := g.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+	if err := g.cmd.Stop(); err != nil && !errors.As(err, new(*exec.ExitError)) {
 		g.t.Fatal(err)
 	}
-	select {
-	case <-g.exited:
-	case <-time.After(time.Minute):
-		g.t.Fatal("the gateway does not stop")
-	}
 	code := g.cmd.ProcessState.ExitCode()
-	_ = g.log.Close()
 	g.cmd = nil
 	return code
 }

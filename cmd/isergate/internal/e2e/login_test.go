@@ -210,7 +210,7 @@ func TestLoginLimitsAreLogged(t *testing.T) {
 	}
 	for _, want := range []string{"too many sessions: the limit is 4", "limit=16 limit_per_address=8"} {
 		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			if text, _ := os.ReadFile(g.log.Name()); strings.Contains(string(text), want) {
+			if text, _ := os.ReadFile(g.dir + "/log"); strings.Contains(string(text), want) {
 				break
 			} else if time.Now().After(deadline) {
 				t.Fatalf("the log lacks %q", want)

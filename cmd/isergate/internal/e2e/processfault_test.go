@@ -112,7 +112,7 @@ func TestOutOfDescriptors(t *testing.T) {
 			return err
 		}
 		connections = append(connections, c)
-		text, err := os.ReadFile(g.log.Name())
+		text, err := os.ReadFile(g.dir + "/log")
 		for _, want := range []string{"connection refused: too many open files", "type=files_used_up"} {
 			if err == nil && !strings.Contains(string(text), want) {
 				err = fmt.Errorf("%q is not in %s", want, digest(string(text)))

@@ -1,4 +1,4 @@
-package e2e
+package sitetest
 
 import (
 	"fmt"
@@ -22,9 +22,9 @@ func reservePort(t testing.TB, port int) bool {
 	return err == nil && l.Close() == nil
 }
 
-// freePort reserves a port, and the ports at the given offsets from it. They lie below the ephemeral
+// FreePort reserves a port, and the ports at the given offsets from it. They lie below the ephemeral
 // range, and below the ports from 12000 up that the tests of other packages choose.
-func freePort(t testing.TB, offsets ...int) int {
+func FreePort(t testing.TB, offsets ...int) int {
 	t.Helper()
 	for range 1000 {
 		port := 7600 + rand.IntN(4000)
@@ -37,15 +37,22 @@ func freePort(t testing.TB, offsets ...int) int {
 	return 0
 }
 
-// freeAddress reserves a port and returns its loopback address.
-func freeAddress(t testing.TB) string {
+// FreeAddress reserves a port and returns its loopback address.
+func FreeAddress(t testing.TB) string {
 	t.Helper()
-	return fmt.Sprintf("127.0.0.1:%d", freePort(t))
+	return fmt.Sprintf("127.0.0.1:%d", FreePort(t))
 }
 
-func TestReservedPortIsNotGivenAgain(t *testing.T) {
-	first := freePort(t, 1)
-	if reservePort(t, first) || reservePort(t, first+1) {
-		t.Errorf("port %d or the next was reserved twice", first)
-	}
+// FreeHost reserves a loopback address, with all its ports, until the test ends.
+func FreeHost(t testing.TB) (host string) {
+	t.Helper()
+	retry(t, func() error {
+		host = fmt.Sprintf("127.253.%d.%d", rand.IntN(256), 1+rand.IntN(254))
+		lock, err := net.Listen("unix", "@isergate-test-host-"+host)
+		if err == nil {
+			t.Cleanup(func() { _ = lock.Close() })
+		}
+		return err
+	})
+	return host
 }

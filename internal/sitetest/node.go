@@ -1,0 +1,48 @@
+// Package sitetest starts gateways for tests: in the test's process (Start), in a copy of the test
+// binary (StartChild), or as a program (Launch).
+//
+// It does not import package gateway, so that the tests of that package can use it.
+package sitetest
+
+import (
+	"context"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// Node is the part of gateway.Node that this package uses.
+type Node interface {
+	Again() <-chan struct{}
+	Reload(ctx context.Context, load func() (config.Config, error)) (config.Config, error)
+	Stop(ctx context.Context) error
+}
+
+// Config configures a small node on a free port. Its data directory, bucket and socket are side by
+// side in a temporary directory.
+func Config(t testing.TB) config.Config {
+	t.Helper()
+	dir := t.TempDir()
+	c := config.Config{
+		DataDir: filepath.Join(dir, "data"), Bucket: config.Bucket{URL: "file://" + dir + "/bucket"},
+		Portals: []config.Portal{{Listen: "127.0.0.1:0"}}, API: config.API{Socket: filepath.Join(dir, "s")},
+		Cache: config.Cache{Journal: 128 * units.MiB, Segment: 32 * units.MiB, Arena: 32 * units.MiB, MapMemory: 16 * units.MiB,
+			ReadCache: 64 * units.MiB, ReadCacheMemory: 16 * units.MiB, ObjectAge: 50 * time.Millisecond},
+	}
+	if faults := c.Complete(); faults != nil {
+		t.Fatal(faults)
+	}
+	return c
+}
+
+// Start runs a node in this process until the test ends. Pass gateway.Start and its options.
+func Start[O any, N Node](t testing.TB, start func(context.Context, O) (N, error), options O) (N, error) {
+	n, err := start(t.Context(), options)
+	if err == nil {
+		t.Cleanup(func() { _ = n.Stop(context.Background()) })
+	}
+	return n, err
+}
