@@ -210,10 +210,10 @@ func (m *Mirror) checkReceipt(ctx context.Context, id uuid.UUID) error {
 		m.mu.Unlock()
 		return errCompared
 	}
-	u := volumelog.Uploaded{Position: s.end, LSN: s.lsn, Time: s.time, Epoch: s.epoch, Generation: s.generation, Writer: s.writer}
+	r := volumelog.Receipt{Volume: id, Writer: s.writer, Generation: s.generation, Position: s.end, LSN: s.lsn, Time: s.time}
 	m.mu.Unlock()
-	err := volumelog.CheckCopy(ctx, m.pair.To, id, u, volumelog.DepthTail)
-	if errors.Is(err, volumelog.ErrBadCopy) {
+	_, err := r.Check(ctx, m.pair.To, volumelog.DepthTail)
+	if errors.Is(err, volumelog.ErrBadCopy) || errors.Is(err, volumelog.ErrDiverged) {
 		s.change(s.resyncLocked)
 	}
 	return err

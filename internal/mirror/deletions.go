@@ -215,7 +215,7 @@ func (w *sweeper) attempt(ctx context.Context, id uuid.UUID, records []string, p
 		}
 	}
 	switch delay := p.retry.Next(); {
-	case errors.Is(err, volumelog.ErrDiverged):
+	case errors.Is(err, volumelog.ErrDiverged), errors.Is(err, volumelog.ErrHeld):
 		if p.withheld == nil {
 			w.set.opt.Event("warning", "mirror_diverged", id, fmt.Sprintf("the purge is not passed on to mirror %s: %v", w.Name, err))
 		}

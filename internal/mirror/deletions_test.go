@@ -260,3 +260,28 @@ func TestOnlyTheActiveSiteDeletes(t *testing.T) {
 		}
 	})
 }
+
+func TestPurgeIgnoresHoldsOnlyInAPrefix(t *testing.T) {
+	for withheld := range 2 {
+		run(t, func(o *cache.Options) { o.FormatLevel = 5 }, func(r *rig) {
+			v := r.create("v")
+			protect := func(on bool) {
+				r.must(v.SetHolds(r.ctx, volumelog.Holds{Protected: on}, nil))
+				r.write(v, 1)
+			}
+			protect(true)
+			r.must(r.mirror.Wait(r.ctx, v.ID()))
+			release := r.mirror.Hold(r.ctx, v.ID())
+			protect(false)
+			r.purge(v)
+			if release(); withheld == 1 { // without its fences, the source proves nothing
+				r.must(r.first.Delete(r.ctx, r.list(r.first, dirOf(v, "log/"))...))
+			}
+			time.Sleep(2 * deleteAfter)
+			r.wantWithheld(withheld)
+			if _, err := volumelog.Newest(r.ctx, r.second, v.ID()); errors.Is(err, volumelog.ErrPurged) == (withheld == 1) {
+				t.Errorf("%d withheld: the mirror after the delay: %v", withheld, err)
+			}
+		})
+	}
+}

@@ -313,11 +313,12 @@ func (m *Mirror) planCatchUp(ctx context.Context, id uuid.UUID, until Position) 
 		if !same {
 			return nil, err
 		}
-		// Objects that the source lacks may also be writes that followed a fork, beyond its fence.
-		if _, err := (&Pair{From: m.From, To: m.To}).endsWithinSource(ctx, id, end.Epoch); errors.Is(err, ErrDiverged) {
-			return nil, badCopyf("%v", err)
-		} else if err != nil {
+		if later, err := laterEpoch(ctx, m.From, id, end.Epoch); err != nil {
 			return nil, err
+		} else if later != 0 {
+			if err := m.checkFork(ctx, id); err != nil {
+				return nil, err
+			}
 		}
 	}
 	if !until.IsZero() && until.Before(p.checkpoint) {

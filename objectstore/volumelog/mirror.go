@@ -292,6 +292,7 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 	}
 	collectable := func(p Position) bool { return len(checkpoints) > 0 && p.Before(checkpoints[len(checkpoints)-1]) }
 	keys := slices.Sorted(maps.Keys(copied))
+	var doubted uint64 // the last epoch with an object that passes as collected
 	for i, key := range keys {
 		original, found := source[key]
 		p, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(id)))
@@ -301,6 +302,7 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 			if inLog && !dead || isCheckpoint && !collectable(at) || key == tombstoneKey(id) {
 				return &differsError{key, badCopyf("the destination is newer or has a different history: the source lacks %s", key)}
 			}
+			doubted = max(doubted, p.Epoch, at.Epoch)
 			continue
 		}
 		same := original.Size == copied[key].Size
@@ -311,12 +313,17 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 		}
 		if !same && dead { // it was collected just now or is corrupt, or a late fence has taken its key
 			h, err := readHeader(ctx, m.From, id, p, original.Size)
-			same = unreadable(err) || err == nil && h.Kind == KindFence
+			same, doubted = unreadable(err) || err == nil && h.Kind == KindFence, max(doubted, p.Epoch)
 		}
 		if !same {
 			if err := m.checkAttempts(ctx, id, key); err != nil {
 				return err
 			}
+		}
+	}
+	for key := range source {
+		if at := ParseKey(key).Log; doubted != 0 && at.Epoch > doubted && at.Seq == 0 && copied[key].Key == "" {
+			return m.checkFork(ctx, id)
 		}
 	}
 	return nil

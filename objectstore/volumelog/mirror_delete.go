@@ -117,7 +117,8 @@ func LastOwners(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (Owners
 
 // Purge repeats the source's purge of a volume in the copy, and does nothing if there was none.
 // source is what LastOwners returned for it. Snapshots stay while a clone in either bucket needs them.
-// It changes nothing and returns ErrDiverged if the copy has a writer or writes that the source lacked.
+// It changes nothing and returns ErrDiverged if the copy has a writer or writes that the source lacked,
+// and ErrHeld if that is unknown and the copy has holds.
 func (b *Pair) Purge(ctx context.Context, id uuid.UUID, source Owners) error {
 	from, to := steady(b.From), b.sparingClones()
 	t, err := readTombstone(ctx, from, id)
@@ -154,21 +155,18 @@ func (b *Pair) Purge(ctx context.Context, id uuid.UUID, source Owners) error {
 	return UnmarkIncomplete(ctx, to, id)
 }
 
-// claim returns the claim with which node may purge the copy. The copy's last writer must be one of
-// the source's, and its log must not be longer.
+// claim returns the claim with which node may purge the copy. The holds in a prefix of the purged log
+// are outdated, because the source's purge has checked later ones.
 func (b *Pair) claim(ctx context.Context, id, node uuid.UUID, writers []Identity) (Owner, error) {
 	owner := Owner{Nodes: []uuid.UUID{node}}
-	h, err := (&walker{b: steady(b.To), id: id}).newestOwner(ctx)
-	switch {
-	case errors.Is(err, ErrPurged):
+	end, err := readReceipt(ctx, steady(b.To), id)
+	if errors.Is(err, ErrPurged) {
 		return owner, nil
-	case h == nil:
+	} else if err != nil || end == (Receipt{}) {
 		return owner, err
-	case !slices.Contains(writers, h.Writer):
-		return owner, errTakenOver(h)
 	}
-	owner.Epoch, owner.Generation = h.Epoch+1, h.Generation // the successor of that writer, and of no later one
-	_, err = b.endsWithinSource(ctx, id, h.Epoch)
+	owner.Epoch, owner.Generation = end.Position.Epoch+1, end.Generation // the successor of that writer, and of no later one
+	owner.IgnoreHolds, err = end.checkPurged(ctx, steady(b.From), writers...)
 	return owner, err
 }
 

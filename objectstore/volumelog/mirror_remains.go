@@ -37,25 +37,6 @@ func lastFence(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch ui
 	return nil, nil
 }
 
-// endsWithinSource reports whether an epoch is known to end no later in the copy than in the
-// source. It returns ErrDiverged if the copy goes on, as after the source was rolled back.
-func (b *Pair) endsWithinSource(ctx context.Context, id uuid.UUID, epoch uint64) (bool, error) {
-	fence, err := lastFence(ctx, steady(b.From), id, epoch)
-	if fence == nil {
-		return false, err
-	}
-	h, err := readHeader(ctx, steady(b.To), id, fence.Position(), -1)
-	if err != nil && !unreadable(err) {
-		return false, err
-	}
-	longer := err == nil && h.Kind != KindFence
-	later, err := listCheckpoints(ctx, steady(b.To), id, fence.Position())
-	if longer || len(later) > 0 && later[0].Epoch == epoch {
-		return false, fmt.Errorf("%w: the copy has writes that the source's log lacks, from object %v on", ErrDiverged, fence.Position())
-	}
-	return err == nil, err
-}
-
 // purgedOwner is sharedOwner for a purged source. A new owner first fences the previous epoch, so the
 // source must have that fence. The header is nil if the fences prove nothing.
 func (b *Pair) purgedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
@@ -111,7 +92,11 @@ func (b *Pair) graftRemains(ctx context.Context, id uuid.UUID) error {
 	} else if owner == nil {
 		return err
 	}
-	if within, err := b.endsWithinSource(ctx, id, owner.Epoch); !within {
+	end, err := readReceipt(ctx, m.To, id)
+	if err != nil {
+		return err
+	}
+	if included, err := end.checkPurged(ctx, m.From, owner.Writer); !included {
 		return err
 	}
 	p, err := b.planRemains(ctx, t)

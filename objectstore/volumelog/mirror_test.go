@@ -169,3 +169,21 @@ func TestMirrorNeverCompletesAPartialImport(t *testing.T) {
 		}
 	}
 }
+
+func TestUpdateSparesACopyThatGoesOnPastAFork(t *testing.T) {
+	to, id := newMemBucket(), uuid.New()
+	o, _ := attach(t, to, id, want(1, 1, 0), "a")
+	o.puts(2)
+	from := cloneBucket(to)
+	o.puts(2)
+	fork, _ := restore(t, from, id, "b")
+	fork.puts(3)
+	fork.checkpoint()
+	before := cloneBucket(to)
+	wantErr(t, runMirror(t, &Mirror{From: from, To: to}), ErrBadCopy)
+	pair := &Pair{From: from, To: to, Reserve: func(context.Context, int64) (func(), error) { return func() {}, nil }}
+	_, err := pair.Sync(t.Context(), id, 0)
+	if wantErr(t, err, ErrDiverged); !sameBuckets(before, to) {
+		t.Error("the copy was changed")
+	}
+}

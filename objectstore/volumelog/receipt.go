@@ -36,11 +36,7 @@ func (r Receipt) Check(ctx context.Context, b objectstore.Bucket, depth Depth) (
 	if err := w.checkTombstone(ctx); err != nil {
 		return end, copyVerdict(err)
 	}
-	w.onFence = func(at Position) {
-		if w.writer != (Identity{}) {
-			end = Receipt{w.id, w.writer, w.generation, at, w.lsn, w.time.UTC()}
-		}
-	}
+	w.trackEnd(&end)
 	needed, err := w.walkCopy(ctx, depth)
 	if err != nil {
 		return Receipt{}, copyVerdict(err)
@@ -68,20 +64,37 @@ func (r Receipt) reachedBy(ctx context.Context, b objectstore.Bucket, end Receip
 			return fmt.Errorf("%w: node %v has continued it without the writer of epoch %d", ErrDiverged, end.Writer.Node, r.Position.Epoch)
 		}
 	}
-	// A takeover that lost writes raises the generation, and uses their LSNs again.
-	for epoch := r.Position.Epoch; end.Generation > r.Generation; {
-		open, err := nextOpen(ctx, b, r.Volume, epoch)
-		if err != nil {
+	if end.Generation > r.Generation {
+		if err := r.checkContinued(ctx, b); err != nil {
 			return err
-		} else if open == nil || open.LastLSN >= r.LSN {
-			break
-		} else if open.Generation > r.Generation {
-			return fmt.Errorf("%w: node %v has continued it from LSN %d, and LSN %d had been uploaded", ErrDiverged, open.Writer.Node, open.LastLSN, r.LSN)
 		}
-		epoch = open.Epoch
 	}
 	if end.LSN < r.LSN || end.Position.Before(r.Position) {
 		return badCopyf("%s is missing: the log ends at LSN %d, and LSN %d has been uploaded", LogKey(r.Volume, end.Position), end.LSN, r.LSN)
 	}
 	return nil
+}
+
+// checkContinued returns ErrDiverged if a later owner in b has continued the log from before the
+// receipt. A takeover that lost writes raises the generation, and uses their LSNs again.
+func (r Receipt) checkContinued(ctx context.Context, b objectstore.Bucket) error {
+	for epoch := r.Position.Epoch; ; {
+		open, err := nextOpen(ctx, b, r.Volume, epoch)
+		if err != nil || open == nil || open.LastLSN >= r.LSN {
+			return err
+		} else if open.Generation > r.Generation {
+			return fmt.Errorf("%w: node %v has continued it from LSN %d, and LSN %d had been uploaded", ErrDiverged, open.Writer.Node, open.LastLSN, r.LSN)
+		}
+		epoch = open.Epoch
+	}
+}
+
+// trackEnd makes each fence set end to the receipt of the writer that it stops. After the walk, the
+// caller passes the end of the log to onFence.
+func (w *walker) trackEnd(end *Receipt) {
+	w.onFence = func(at Position) {
+		if w.writer != (Identity{}) {
+			*end = Receipt{w.id, w.writer, w.generation, at, w.lsn, w.time.UTC()}
+		}
+	}
 }
