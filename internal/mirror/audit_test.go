@@ -119,3 +119,23 @@ func TestRollbackTakesThePurgedParentOfAClone(t *testing.T) {
 		r.rehearse(c.ID(), cache.RestoreOptions{})
 	})
 }
+
+func TestWaitFailsIfBothBucketsLackAnUpload(t *testing.T) {
+	for _, whole := range []bool{false, true} { // otherwise only its last writes
+		run(t, nil, func(r *rig) {
+			r.set.Remove(r.mirror)
+			earlier, v := r.copyOf(r.first), r.create("v")
+			if !whole {
+				earlier = r.copyOf(r.first)
+			}
+			r.write(v, 2)
+			r.rollBack(r.first, earlier)
+			r.start()
+			ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+			defer cancel()
+			if err, s := r.mirror.Wait(ctx, v.ID()), r.mirror.Status(v.ID()); err == nil || s.State != Failing {
+				t.Errorf("status %+v; Wait: %v", s, err)
+			}
+		})
+	}
+}

@@ -179,10 +179,14 @@ func (m *Mirror) watchVolumes() {
 func (m *Mirror) reconcile() {
 	m.polling.Lock()
 	defer m.polling.Unlock()
-	owned, active := map[uuid.UUID]volumelog.Uploaded{}, m.duty() != Inactive
+	type ownership struct {
+		volumelog.Uploaded
+		by Volume
+	}
+	owned, active := map[uuid.UUID]ownership{}, m.duty() != Inactive
 	for _, v := range m.set.opt.Volumes() {
 		if u := v.Uploaded(); active && u.Writer != (volumelog.Identity{}) && v.BucketURL() == m.source {
-			owned[v.ID()] = u
+			owned[v.ID()] = ownership{u, v}
 		}
 	}
 	m.mu.Lock()
@@ -201,7 +205,7 @@ func (m *Mirror) reconcile() {
 	for id, u := range owned {
 		switch s := m.streams[id]; {
 		case s == nil:
-			s = &stream{m: m, id: id, epoch: u.Epoch, generation: u.Generation, writer: u.Writer, behind: time.Now()}
+			s = &stream{m: m, id: id, owner: u.by, epoch: u.Epoch, generation: u.Generation, writer: u.Writer, behind: time.Now()}
 			m.streams[id] = s
 			s.resyncLocked()
 			m.broadcast()

@@ -54,6 +54,7 @@ type reached struct {
 type stream struct {
 	m          *Mirror
 	id         uuid.UUID
+	owner      Volume
 	epoch      uint64
 	generation uint64
 	writer     volumelog.Identity
@@ -265,7 +266,12 @@ func (s *stream) sync(ctx context.Context) error {
 	var covered uint64
 	began := time.Now()
 	s.change(func() { covered, s.stale, s.recheck, s.syncing = s.uploads, false, false, true })
+	owed := s.owner.Uploaded()
 	got, err := s.m.pair.Sync(ctx, s.id, s.epoch)
+	if err == nil && owed.Writer == s.writer && got.Position.Before(owed.Position) {
+		err = fmt.Errorf(`the source is damaged: its log ends before object %v, which was uploaded: run "isergate volume verify"`,
+			volumelog.Position{Epoch: s.epoch, Seq: owed.Position.Seq - 1})
+	}
 	s.m.noteRepairs(s.id, got.Repaired)
 	s.change(func() {
 		s.syncing, s.filled, s.replaced = false, s.filled+got.Copied, s.replaced+int64(got.Repaired)
