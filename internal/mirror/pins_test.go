@@ -139,3 +139,19 @@ func TestCloneIsCopiedWithoutARecordOfItsParentsPurge(t *testing.T) {
 		})
 	}
 }
+
+func TestVerifyFindsACloneWithoutItsPin(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v, c := r.family()
+		r.purge(c)
+		r.must(v.ReleaseClones(r.ctx))
+		r.write(v, 1)
+		r.must(r.mirror.Wait(r.ctx, v.ID()))
+		there := r.restore(r.second, c.ID(), cache.RestoreOptions{AllowLoss: true})
+		if _, err := there.Verify(r.ctx); err != nil || !strings.Contains(there.Status().BucketDamage, "flatten") {
+			t.Errorf("Verify: %v; damage: %q", err, there.Status().BucketDamage)
+		}
+		r.must(errors.Join(there.Flatten(r.ctx, nil), there.Wait(r.ctx, cache.Object)))
+		r.rehearse(c.ID(), cache.RestoreOptions{})
+	})
+}

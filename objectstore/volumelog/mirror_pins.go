@@ -171,3 +171,13 @@ func (b *Pair) Unpinned(ctx context.Context, clone uuid.UUID) (ancestors []uuid.
 	}
 	return ancestors, nil
 }
+
+// CheckPins returns ErrBadCopy if a restore would refuse a clone with table t, because an ancestor in
+// b lacks its pin. It makes no request for a volume that inherits nothing.
+func CheckPins(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable) error {
+	ancestor, err := unpinnedAncestor(ctx, steady(b), clone, t, false)
+	if ancestor == uuid.Nil {
+		return err
+	}
+	return badCopyf("the clone's ancestor %v has no record of it in this bucket, and may delete its data", ancestor)
+}

@@ -29,6 +29,7 @@ type Damage struct {
 	Surveys int `json:"surveys,omitempty"`
 
 	key     string // why the bucket has no usable wrapped key
+	pin     string // why an ancestor may delete data that this clone inherits
 	gap     bool   // a restore may not reach the end of the log
 	count   int    // of Objects whose loss is not accepted
 	summary string // empty if there is nothing to report
@@ -64,7 +65,7 @@ func (s *Damage) summarize() {
 	} else if s.count > 1 {
 		objects = fmt.Sprintf("object %s and %d more are missing or corrupt", slices.Min(keys), s.count-1)
 	}
-	s.summary = cmp.Or(s.Attach, s.key, objects, s.Log)
+	s.summary = cmp.Or(s.Attach, s.key, objects, s.Log, s.pin)
 	if s.summary == "" && s.Surveys > 0 {
 		s.summary = "an object was lost, and the others are being checked"
 	}

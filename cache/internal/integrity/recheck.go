@@ -58,6 +58,11 @@ func (c *Checker) recheckDamage(ctx context.Context) error {
 			return err
 		}
 	}
+	if c.Damage().pin != "" {
+		if err := c.checkPins(ctx); err != nil {
+			return err
+		}
+	}
 	confirmed := 0
 	_, err := c.reconcileDamage(ctx, func(o damagedData) (bool, error) {
 		if o.Accepted || confirmed == recheckObjects {

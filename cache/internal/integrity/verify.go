@@ -195,6 +195,24 @@ func (c *Checker) verifyLog(ctx context.Context, share *scrubShare) error {
 		c.update(func(s *Damage) { s.Log = found })
 		break
 	}
+	if share == nil || share.has(volumelog.Position{}) {
+		return c.checkPins(ctx)
+	}
+	return nil
+}
+
+// checkPins finds a clone that a restore would refuse. It can lose its pin in a copy of a bucket.
+func (c *Checker) checkPins(ctx context.Context) error {
+	found := ""
+	if err := volumelog.CheckPins(ctx, c.home.Bucket, c.env.ID, c.host.Snapshots()); err != nil && !errors.Is(err, volumelog.ErrBadCopy) {
+		return err
+	} else if _, inherits := c.host.Snapshots().Origin(); err != nil && inherits { // or it was flattened meanwhile
+		if err := c.ConfirmOwner(ctx); err != nil {
+			return err
+		}
+		found = err.Error() + ": flatten the clone, and delete its older snapshots"
+	}
+	c.update(func(s *Damage) { s.pin = found })
 	return nil
 }
 
