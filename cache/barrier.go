@@ -38,6 +38,14 @@ func (v *Volume) awaitIntact(ctx context.Context, lsn LSN) error {
 	return v.integrity.Damage().Err()
 }
 
+// WaitRestorable is Wait for level Object that also waits for a volume without writes to reach its bucket.
+func (v *Volume) WaitRestorable(ctx context.Context) error {
+	if err := v.Wait(ctx, Object); err != nil || v.Uploaded().LSN > 0 {
+		return err
+	}
+	return v.integrity.WhileAttachable(ctx, v.destage.AwaitFirstSettings)
+}
+
 // awaitRestorable is awaitIntact that also waits for a volume without writes to reach its bucket.
 func (v *Volume) awaitRestorable(ctx context.Context, lsn LSN) error {
 	if err := v.awaitIntact(ctx, lsn); err != nil || lsn > 0 {

@@ -44,8 +44,9 @@ func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume)
 	waiting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_ = v.StoreHolds(waiting) // so that they are uploaded too; its worker retries a failure
-	err = engine.Wait(waiting, level)
-	if err == nil && level == cache.Object {
+	if level != cache.Object {
+		err = engine.Wait(waiting, level)
+	} else if err = engine.WaitRestorable(waiting); err == nil {
 		a.opt.Buckets.Ask(waiting, v.Entry().Bucket) // if nothing was dirty, nobody asked it
 		err = a.checkOwners(waiting, v)
 	}
