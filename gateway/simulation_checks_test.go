@@ -57,9 +57,9 @@ func (s *simulation) checkClaim(claim string, c *modelCopy, b *modelBucket) {
 }
 
 // checkUploaded checks a wait for level object. That level means that the bucket has accepted the
-// uploads, and says nothing of a later rollback, or of a volume that was never written.
+// uploads, and says nothing of a later rollback.
 func (t simTurn) checkUploaded(c *modelCopy) {
-	if !c.damaged && (!c.content.has(modelImage{}) || len(c.kept) > 0) {
+	if !c.damaged {
 		t.checkClaim("a wait for level object", c, c.bucket)
 	}
 }

@@ -71,8 +71,9 @@ func (t simTurn) follow() {
 	r := api.FollowSite{URL: b.url, SetAside: t.chance(0.4)}
 	err := errorOf(t.api.FollowSite(t.ctx, r))
 	t.did(err, r)
-	for _, c := range t.site.copies { // it gives up only what another site has taken over
-		if !c.fenced && !c.contested[b.index] {
+	for _, c := range t.site.copies { // it gives up only what another site has taken over, or a fork that stays in its bucket
+		forked := c.bucket != b && slices.ContainsFunc(c.copies, func(x *modelCopy) bool { return x.bucket == b })
+		if !c.fenced && !c.contested[b.index] && (!forked || !r.SetAside) {
 			continue
 		}
 		if err == nil && !r.SetAside && !c.leaving && !c.damaged && !c.in(b).damaged {

@@ -1,19 +1,17 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -26,32 +24,12 @@ const (
 // TestSimulation runs random commands, faults and mistakes against three sites and two buckets, and
 // compares the sites and the buckets with a model. See docs/develop/testing.md.
 func TestSimulation(t *testing.T) {
-	if os.Getenv("ISERGATE_SEED")+os.Getenv("ISERGATE_SEEDS") == "" {
-		t.Skip("some seeds fail on the known faults in docs/recover/standby.md: set ISERGATE_SEEDS to run it")
-	}
-	first, last := simulationSeeds(t)
+	first, last := testtier.Seeds(t, 4, 12, 3000)
 	counts := map[string]int{}
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { simulate(t, seed, counts) })
 	}
 	checkCoverage(t, counts)
-}
-
-func simulationSeeds(t *testing.T) (first, last uint64) {
-	usual := "12"
-	if testing.Short() {
-		usual = "4"
-	}
-	from, to, isRange := strings.Cut(cmp.Or(os.Getenv("ISERGATE_SEEDS"), usual), "-")
-	if !isRange {
-		from, to = "1", from
-	}
-	first, _ = strconv.ParseUint(cmp.Or(os.Getenv("ISERGATE_SEED"), from), 10, 64)
-	last, _ = strconv.ParseUint(cmp.Or(os.Getenv("ISERGATE_SEED"), to), 10, 64)
-	if first == 0 || last < first {
-		t.Fatal("invalid ISERGATE_SEED or ISERGATE_SEEDS: use a positive number, or a range such as 1-3000")
-	}
-	return first, last
 }
 
 // simulation is the run of one seed.

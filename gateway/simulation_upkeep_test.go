@@ -20,8 +20,10 @@ func upkeepActions() []simAction {
 		}},
 		{"drain", themeData, rarely, func(t simTurn) {
 			if t.did(t.api.Drain(t.ctx)) && !t.isCluster() { // there it covers one node's volumes
-				for _, c := range those(t.site.copies, func(c *modelCopy) bool { return !c.mayFail() }) {
-					t.checkUploaded(c)
+				for _, c := range t.site.copies { // it promises writes, not empty volumes
+					if !c.mayFail() && (!c.content.has(modelImage{}) || len(c.kept) > 0) {
+						t.checkUploaded(c)
+					}
 				}
 			}
 		}},
