@@ -8,7 +8,9 @@ import (
 
 func deletionActions() []simAction {
 	isSuspect := func(t simTurn) bool { return t.c.fenced || t.c.damaged || len(t.c.copies) > 1 && !t.publishes() }
+	isForked := func(t simTurn) bool { return t.hasMirror() && t.c.contested[t.otherBucket(t.c.bucket).index] }
 	return []simAction{
+		{"deleteVolume", themeMirror, when(isForked, 1.5, 0), func(t simTurn) { t.delete(api.DeleteVolume{Purge: true}) }},
 		{"deleteVolume", themeDeletion, when(isSuspect, 5, 0.8), func(t simTurn) {
 			t.delete(oneOf(t.simulation, []api.DeleteVolume{{}, {Purge: true}, {Purge: true}, {Lost: true}, {Lost: true}}...))
 		}},

@@ -49,7 +49,8 @@ func standbyActions() []simAction {
 			if t.site.state.Standby.Role == catalog.HandingOver {
 				return 5
 			}
-			return either(t.publishes() && t.othersAre(simTurn.follows), 1.2, 0.03)
+			suspect := slices.ContainsFunc(t.site.copies, func(c *modelCopy) bool { return c.damaged })
+			return either(t.publishes() && t.othersAre(simTurn.follows), either(suspect, 2.5, 1.2), 0.03)
 		}, simTurn.handOver},
 		{"promoteSite", themeStandby, func(t simTurn) float64 {
 			switch t.site.state.Standby.Role {
