@@ -6,7 +6,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
-	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -16,7 +16,7 @@ import (
 // once.
 type mode struct {
 	ownership   volume.Ownership
-	topology    admin.Topology
+	topology    fleet.Topology
 	paths       frontend.Paths
 	pausedSince func(time.Time) bool
 	start       func(context.Context) error // starts the reconciler
@@ -46,7 +46,7 @@ func (n *Node) openStandalone(ctx context.Context) (m mode, err error) {
 	}
 	local, err := volume.NewLocal(ctx, n.cfg.DataDir, n.catalog, n.engine, n.events)
 	return mode{
-		ownership: local, topology: admin.Standalone(n.catalog.State().Node), paths: frontend.SinglePath{},
+		ownership: local, topology: fleet.Standalone(n.catalog.State().Node), paths: frontend.SinglePath{},
 		start: func(ctx context.Context) error {
 			n.checkBucketURLs(ctx)
 			return n.volumes.Load().Start(ctx)
@@ -72,7 +72,7 @@ func (n *Node) openMember(ctx context.Context) (m mode, err error) {
 		start: func(context.Context) error {
 			n.volumes.Load().Reconcile() // publishes the targets; volumes follow once there is quorum
 			n.member.GuardForwarded(n.front.AdmitForwarded)
-			n.member.Run(n.ctx, n.volumes.Load(), n.front.Server, n.checkBucketURLs)
+			n.member.Run(n.ctx, n.volumes.Load(), n.fleet, n.front.Server, n.checkBucketURLs)
 			return nil
 		},
 	}, nil

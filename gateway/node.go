@@ -27,6 +27,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/disks"
 	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/host"
@@ -78,6 +79,7 @@ type Node struct {
 	own      catalog.Store  // the file in the data directory; the same as catalog on a standalone node
 	member   *member.Member // nil on a standalone node
 	buckets  *buckets.Set
+	fleet    *fleet.Fleet
 	repoint  *repoint.Service
 	mirrors  *mirrors.Service
 	engine   *cache.Engine
@@ -239,14 +241,15 @@ func (n *Node) wire(m mode) (err error) {
 		DataDir: n.cfg.DataDir, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)
+	n.fleet = &fleet.Fleet{Topology: m.topology, Self: n.catalog.State().Node}
 	n.repoint = &repoint.Service{
-		Catalog: n.catalog, Routes: routes, Engine: volumes.Engine, Owner: m.topology.Owner,
-		Peers: m.topology.Peers, Event: n.events.Emit, Go: volumes.Go, Hold: n.mirrors.Hold,
+		Catalog: n.catalog, Routes: routes, Engine: volumes.Engine, Fleet: n.fleet,
+		Event: n.events.Emit, Go: volumes.Go, Hold: n.mirrors.Hold,
 	}
 	n.audit = audit.New(n.cfg.DataDir, n.catalog.State().Node.String(), n.log)
 	n.service = admin.New(admin.Options{
 		Config: &n.cfg, Destage: n.destage, Prices: n.prices, Version: n.version, Started: n.started, Catalog: n.catalog,
-		Ownership: m.ownership, Topology: m.topology, Volumes: volumes, Engine: n.engine,
+		Ownership: m.ownership, Fleet: n.fleet, Volumes: volumes, Engine: n.engine,
 		Buckets: n.buckets, Repoint: n.repoint, Mirrors: n.mirrors, Frontend: n.front, Events: n.events, Logger: n.log,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
 		Keys: &n.keys, ReloadKeys: n.reloadKeys,

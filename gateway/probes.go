@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 )
 
 // unhealthyAfter is how long the journal disk may hang before the probes fail.
@@ -15,7 +15,7 @@ const unhealthyAfter = time.Minute
 
 // withProbes serves /healthz and /readyz in front of next. They need no token, so they do constant
 // work and reveal no names or addresses.
-func (n *Node) withProbes(topology admin.Topology, next http.Handler) http.Handler {
+func (n *Node) withProbes(topology fleet.Topology, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var problem string
 		switch r.URL.Path {
@@ -43,7 +43,7 @@ func (n *Node) unhealthy() string {
 	return ""
 }
 
-func (n *Node) unready(topology admin.Topology) string {
+func (n *Node) unready(topology fleet.Topology) string {
 	if n.stopping.Load() {
 		return "stopping"
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/dashboard"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/textfile"
 )
 
@@ -98,7 +99,7 @@ func readTCP(c config.API) (tcpAPI, error) {
 }
 
 // startServers serves what the configuration asks for.
-func startServers(n *Node, topology admin.Topology, secured tcpAPI) (_ *servers, err error) {
+func startServers(n *Node, topology fleet.Topology, secured tcpAPI) (_ *servers, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &servers{cancel: cancel, socket: n.cfg.API.Socket, service: n.service}
 	s.secure(secured)

@@ -1,9 +1,13 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"math"
 	"net/http"
 	"strings"
+	"time"
 )
 
 // Router lets a Handler send requests about a volume to its owner. The Handler that other nodes
@@ -70,19 +74,62 @@ func (o *Options) dispatch(e *endpoint, c request) (result any, err error) {
 	return result, err
 }
 
-func (o *Options) askOwner(e *endpoint, c request) (any, error) {
-	owner, release, err := o.Router.Owner(c.args[0])
-	if err != nil {
-		return nil, err
+// follower is a Router that follows a volume through a failover. The modes are those of fleet.Mode.
+type follower interface {
+	AtOwner(ctx context.Context, volume, mode string, call func(context.Context, Service) error) error
+}
+
+func (e *endpoint) ownerMode(c request) string {
+	switch {
+	case e.is(orHere):
+		return "immediate"
+	case strings.HasSuffix(e.Path, "/wait"):
+		return "wait"
+	case e.Method == http.MethodGet, IsIdempotent(c.ctx):
+		return "repeatable"
 	}
-	defer release()
-	result, err := e.invoke(owner, c)
+	return "once"
+}
+
+// waitGrace lets the owner report the timeout of a wait, because it knows the cause.
+const waitGrace = 2 * time.Second
+
+func (o *Options) invokeAtOwner(e *endpoint, c request) (result any, err error) {
+	f, follows := o.Router.(follower)
+	if !follows {
+		owner, release, err := o.Router.Owner(c.args[0])
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+		return e.invoke(owner, c)
+	}
+	ctx, began, timeout := c.ctx, time.Now(), time.Duration(0)
+	wait, _ := c.in.(*WaitVolume)
+	if wait != nil { // the owner refuses an invalid timeout
+		timeout = cmp.Or(time.Duration(min(max(0, wait.TimeoutSeconds), math.MaxInt32)*float64(time.Second)), time.Minute)
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout+waitGrace)
+		defer cancel()
+	}
+	err = f.AtOwner(ctx, c.args[0], e.ownerMode(c), func(ctx context.Context, owner Service) (err error) {
+		if spent := time.Since(began).Truncate(time.Second); wait != nil && spent > 0 {
+			c.in = &WaitVolume{Level: wait.Level, TimeoutSeconds: max(timeout-spent, time.Millisecond).Seconds()}
+		}
+		c.ctx = ctx
+		result, err = e.invoke(owner, c)
+		return err
+	})
+	if wait != nil && err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		err = Errorf(CodeTimeout, "volume %s did not reach level %s in %s, because no owner served it: %w", c.args[0], wait.Level, timeout, err)
+	}
+	return result, err
+}
+
+func (o *Options) askOwner(e *endpoint, c request) (any, error) {
+	result, err := o.invokeAtOwner(e, c)
 	if CodeOf(err) == CodeUnavailable && (e.is(orHere) || e.is(orHereIfOrphaned) && o.Router.Orphaned(c.args[0])) {
 		return e.invoke(o.Service, c)
-	}
-	if CodeOf(err) == CodeNotFound && strings.HasPrefix(err.Error(), "no such call") || ReasonOf(err) == ReasonRouteNotFound {
-		// The first release sends no reasons. A 404 would tell the caller that the volume is gone.
-		err = Errorf(CodeConflict, "the owner of volume %s runs an older release: upgrade it first", c.args[0]).Because(ReasonUpgradeIncomplete)
 	}
 	if err != nil {
 		return nil, err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
@@ -29,7 +30,7 @@ func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
 	if fileToken != "" && subtle.ConstantTimeCompare(hash, []byte(hashToken(fileToken))) == 1 {
 		return api.Principal{Name: "@token-file", Role: api.RoleAdmin}, true
 	}
-	if secret == "" || a.opt.Topology.Ready() != nil { // old state may hold revoked tokens
+	if secret == "" || a.opt.Fleet.Ready() != nil { // old state may hold revoked tokens
 		return api.Principal{}, false
 	}
 	for _, t := range a.opt.Catalog.State().Tokens {
@@ -42,7 +43,7 @@ func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
 
 // AccessTokens implements api.AccessService.
 func (a *Service) AccessTokens(context.Context) ([]api.AccessToken, error) {
-	if err := a.opt.Topology.Ready(); err != nil {
+	if err := a.opt.Fleet.Ready(); err != nil {
 		return nil, err
 	}
 	out := []api.AccessToken{}
@@ -103,6 +104,6 @@ func (a *Service) Audit(context.Context) ([]api.AuditEntry, error) { return a.op
 // ClusterAudit implements api.AccessService.
 func (a *Service) ClusterAudit(ctx context.Context) (api.Gathered[api.AuditEntry], error) {
 	own, err := a.Audit(ctx)
-	answers := askAll(ctx, a, own, (*api.Client).Audit)
-	return gather(answers, func(e *api.AuditEntry) (*string, time.Time) { return &e.Node, e.Time }), err
+	answers := fleet.EachNode(ctx, a.opt.Fleet, own, fleet.Node.Audit)
+	return fleet.Gather(answers, func(e *api.AuditEntry) (*string, time.Time) { return &e.Node, e.Time }), err
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -105,10 +106,8 @@ func (a *Service) checkPinEverywhere(ctx context.Context, v *volume.Volume, r ap
 		if replica.Node == now.Owner {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, peerTimeout)
-		peer := a.opt.Topology.Client(uuid.MustParse(replica.Node))
-		err := peer.CheckPin(ctx, now.UUID, r)
-		peer.Close()
+		ctx, cancel := context.WithTimeout(ctx, fleet.PeerTimeout)
+		err := a.opt.Fleet.AtNode(uuid.MustParse(replica.Node)).CheckPin(ctx, now.UUID, r)
 		cancel()
 		if api.CodeOf(err) == api.CodeConflict {
 			return conflict("cannot keep volume %s pinned on node %s: %w", now.Name, replica.Node, err)

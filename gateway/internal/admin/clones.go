@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
@@ -76,7 +77,7 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 		return uuid.Nil, err
 	}
 	err = a.withinQuota(ctx, entry, func(ctx context.Context) (err error) {
-		ctx, finish := a.operations.startReading(ctx, "clone", &entry)
+		ctx, finish := a.opt.Fleet.Operations.StartReading(ctx, "clone", &entry)
 		defer func() { finish(err) }()
 		if r.At != nil {
 			return parent.ClonePast(ctx, past, entry)
@@ -175,7 +176,7 @@ func (a *Service) flatten(ctx context.Context, v *volume.Volume, engine *cache.V
 	err := engine.Flatten(ctx, func(done, total int64) {
 		copied.Store(done)
 		listed.Do(func() {
-			finish = a.operations.start(api.Operation{Kind: "flatten", Volume: v.Name(), VolumeUUID: v.ID.String(), Total: total}, copied.Load)
+			finish = a.opt.Fleet.Operations.Start(api.Operation{Kind: "flatten", Volume: v.Name(), VolumeUUID: v.ID.String(), Total: total}, copied.Load)
 		})
 	})
 	listed.Do(func() {}) // a cancelled copy may still report
@@ -188,14 +189,12 @@ const releaseTimeout = 10 * time.Second
 
 // releaseClones tells a volume's owner that a clone may no longer need its snapshot.
 func (a *Service) releaseClones(ctx context.Context, parent uuid.UUID) {
-	owner, release, err := a.snapshotOwner(parent.String())
-	if err != nil {
-		return // this site does not have the parent
-	}
-	defer release()
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	if _, err := owner.SnapshotStep(ctx, parent.String(), api.SnapshotStep{Action: api.StepRelease}); err != nil {
+	if err := a.opt.Fleet.AtOwner(ctx, parent, fleet.Immediate, func(ctx context.Context, n fleet.Node) error {
+		_, err := n.SnapshotStep(ctx, parent.String(), api.SnapshotStep{Action: api.StepRelease})
+		return err
+	}); err != nil && api.ReasonOf(err) != api.ReasonVolumeNotFound { // this site may not have the parent
 		a.opt.Logger.Warn("cannot release a clone's snapshot yet", "parent", parent, "err", err)
 	}
 }

@@ -38,7 +38,7 @@ func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectV
 	if err := a.checkCollectable(v, r); err != nil {
 		return out, err
 	}
-	progress, finish := a.operations.startPhased("collection", v.Entry())
+	progress, finish := a.opt.Fleet.Operations.StartPhased("collection", v.Entry())
 	run := func(ctx context.Context) (cache.CollectReport, error) {
 		report, err := engine.Collect(ctx, cache.CollectOptions{
 			DryRun: r.DryRun, Grace: cmp.Or(time.Duration(out.GraceSeconds*float64(time.Second)), cache.NoGrace),

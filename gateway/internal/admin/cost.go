@@ -5,6 +5,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/cost"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 )
 
 var _ api.CostService = (*Service)(nil)
@@ -14,9 +15,9 @@ func (a *Service) Cost(ctx context.Context) (api.Cost, error) {
 	own, _ := a.BucketTraffic(ctx) // it never fails
 	var traffic []api.BucketTraffic
 	unreachable := []api.UnreachableNode{}
-	for _, x := range askAll(ctx, a, own, (*api.Client).BucketTraffic) {
-		if traffic = append(traffic, x.value...); x.err != nil {
-			unreachable = append(unreachable, api.UnreachableNode{Node: x.node.ID, Error: x.err.Error()})
+	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, own, fleet.Node.BucketTraffic) {
+		if traffic = append(traffic, x.Value...); x.Err != nil {
+			unreachable = append(unreachable, api.UnreachableNode{Node: x.Node.ID, Error: x.Err.Error()})
 		}
 	}
 	c, state := *a.opt.Config, a.opt.Catalog.State()

@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 )
 
 // fenceTimeout bounds the wait for a volume's owner.
@@ -20,15 +21,13 @@ func (a *Service) fence(ctx context.Context, id uuid.UUID) error {
 	if err := a.FenceVolume(ctx, id.String()); err != nil {
 		return err
 	}
-	ask := func(c *api.Client, ctx context.Context) (struct{}, error) {
+	ask := func(c fleet.Node, ctx context.Context) (struct{}, error) {
 		return struct{}{}, c.FenceVolume(ctx, id.String())
 	}
-	owner, _ := a.opt.Topology.Owner(id)
-	for _, x := range askAll(ctx, a, struct{}{}, ask) {
-		if x.err != nil && x.node.ID == owner.String() { // askAll allows less time
-			c := a.opt.Topology.Client(owner)
-			defer c.Close()
-			return c.FenceVolume(ctx, id.String())
+	owner, _ := a.opt.Fleet.Owner(id)
+	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, struct{}{}, ask) {
+		if x.Err != nil && x.Node.ID == owner.String() { // EachNode allows less time
+			return a.opt.Fleet.AtOwner(ctx, id, fleet.Repeatable, func(ctx context.Context, n fleet.Node) error { return n.FenceVolume(ctx, id.String()) })
 		}
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
@@ -48,7 +49,7 @@ func (a *Service) Health(ctx context.Context) (api.Health, error) {
 
 // actOn finds an open problem that allows an action, and the UUIDs of its volumes by name.
 func (a *Service) actOn(ctx context.Context, id, action string) (volumes map[string]string, err error) {
-	if err := a.opt.Topology.Ready(); err != nil {
+	if err := a.opt.Fleet.Ready(); err != nil {
 		return nil, err
 	}
 	o := a.buildOverview(ctx)
@@ -143,11 +144,11 @@ func (a *Service) RestoreProblem(ctx context.Context, id string) error {
 
 // RefusedLogins implements api.HealthService.
 func (a *Service) RefusedLogins(ctx context.Context) (api.Gathered[api.RefusedLogin], error) {
-	ask := func(c *api.Client, ctx context.Context) ([]api.RefusedLogin, error) {
+	ask := func(c fleet.Node, ctx context.Context) ([]api.RefusedLogin, error) {
 		r, err := c.Report(ctx)
 		return r.RefusedLogins, err
 	}
-	return gather(askAll(ctx, a, a.opt.Frontend.RefusedLogins(), ask), refusalFields), nil
+	return fleet.Gather(fleet.EachNode(ctx, a.opt.Fleet, a.opt.Frontend.RefusedLogins(), ask), refusalFields), nil
 }
 
 func refusalFields(r *api.RefusedLogin) (*string, time.Time) { return &r.Node, r.Last }

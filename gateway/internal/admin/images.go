@@ -10,12 +10,14 @@ import (
 	"os"
 	"strings"
 
+	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/diskimage"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
@@ -158,11 +160,9 @@ func (a *Service) spool(image io.Reader, length int64) (diskimage.Source, error)
 // volume grows with a streamed disk, unless the request has a size.
 func (a *Service) fill(ctx context.Context, entry *catalog.Volume, r api.CreateVolume, source diskimage.Source, body io.Reader) error {
 	id, size := entry.ID.String(), entry.SizeBytes
-	owner := &ownerLink{a: a, volume: id}
-	defer owner.close()
 	generationAt := func(level string) (generation uint64, err error) {
-		err = owner.do(ctx, func(s chunkOwner) error {
-			v, err := s.WaitVolume(ctx, id, api.WaitVolume{Level: level})
+		err = a.opt.Fleet.AtOwner(ctx, entry.ID, fleet.Transfer, func(ctx context.Context, n fleet.Node) error {
+			v, err := n.WaitVolume(ctx, id, api.WaitVolume{Level: level})
 			generation = v.Generation
 			return err
 		})
@@ -175,7 +175,7 @@ func (a *Service) fill(ctx context.Context, entry *catalog.Volume, r api.CreateV
 	writes, writing := errgroup.WithContext(ctx)
 	writes.SetLimit(importDepth)
 	write := func(c diskimage.Chunk) error {
-		return owner.do(writing, func(s chunkOwner) error { return s.WriteChunk(writing, id, c) })
+		return a.opt.Fleet.AtOwner(writing, entry.ID, fleet.Transfer, func(ctx context.Context, n fleet.Node) error { return n.WriteChunk(ctx, id, c) })
 	}
 	err = diskimage.Each(writing, source, func(c diskimage.Chunk) (err error) {
 		if source.Size() > size {
@@ -205,7 +205,7 @@ func (a *Service) fill(ctx context.Context, entry *catalog.Volume, r api.CreateV
 }
 
 func (a *Service) trackImage(kind string, v *catalog.Volume, source diskimage.Source) (_ diskimage.Source, finish func(error)) {
-	report, finish := a.operations.startPhased(kind, v)
+	report, finish := a.opt.Fleet.Operations.StartPhased(kind, v)
 	report("", 0, source.Size())
 	return diskimage.WithProgress(source, func(done int64) { report("", done, source.Size()) }), finish
 }
@@ -222,9 +222,8 @@ func (a *Service) ExportImage(ctx context.Context, name string, read func(diskim
 	if err != nil {
 		return err
 	}
-	owner, g := &ownerLink{a: a, volume: v.ID.String()}, v.Medium().Geometry()
-	defer owner.close()
-	source, finish := a.trackImage("export", v.Entry(), exported{owner, int64(g.Blocks) * int64(g.BlockSize)})
+	g := v.Medium().Geometry()
+	source, finish := a.trackImage("export", v.Entry(), exported{a.opt.Fleet, v.ID, int64(g.Blocks) * int64(g.BlockSize)})
 	err = read(source)
 	finish(err)
 	return err
@@ -239,15 +238,16 @@ func (a *Service) exportable(name string) (*volume.Volume, error) {
 }
 
 type exported struct {
-	owner *ownerLink
-	size  int64
+	fleet  *fleet.Fleet
+	volume uuid.UUID
+	size   int64
 }
 
 func (e exported) Size() int64 { return e.size }
 
 func (e exported) Next(ctx context.Context, off int64) (c diskimage.Chunk, err error) {
-	err = e.owner.do(ctx, func(s chunkOwner) error {
-		c, err = s.ReadChunk(ctx, e.owner.volume, off)
+	err = e.fleet.AtOwner(ctx, e.volume, fleet.Transfer, func(ctx context.Context, n fleet.Node) error {
+		c, err = n.ReadChunk(ctx, e.volume.String(), off)
 		return err
 	})
 	c.Offset = min(c.Offset, e.size) // the volume may grow meanwhile

@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/snapshot"
 )
@@ -39,12 +40,12 @@ func (a *Service) findSnapshots(ctx context.Context, m *merge, x api.Export) (st
 	}
 	for _, schedule := range x.Schedules {
 		for _, id := range schedule.Volumes {
-			owner, release, err := a.snapshotOwner(id)
+			entry, err := rules.Find(new(a.opt.Catalog.State()), id)
 			if err != nil {
 				continue // the merge reports the missing volume
 			}
-			all, err := owner.Snapshots(ctx, id)
-			if release(); err != nil {
+			all, err := fleet.Ask(ctx, a.opt.Fleet, entry.ID, fleet.Repeatable, fleet.Node.Snapshots)
+			if err != nil {
 				return found, err
 			}
 			own := slices.DeleteFunc(all, func(s api.Snapshot) bool { return s.Deleted || s.Schedule != schedule.Name || len(s.Mappings) > 0 })

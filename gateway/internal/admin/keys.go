@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -42,10 +43,10 @@ func (a *Service) ReloadNodeKeys(ctx context.Context) ([]string, error) {
 }
 
 func (a *Service) keysOfNodes(ctx context.Context) (out []api.NodeKeys) {
-	for _, answer := range askAll(ctx, a, a.opt.Keys.IDs(), (*api.Client).NodeKeys) {
-		n := api.NodeKeys{Node: answer.node.ID, Keys: append([]string{}, answer.value...)}
-		if answer.err != nil {
-			n.Error = answer.err.Error()
+	for _, answer := range fleet.EachNode(ctx, a.opt.Fleet, a.opt.Keys.IDs(), fleet.Node.NodeKeys) {
+		n := api.NodeKeys{Node: answer.Node.ID, Keys: append([]string{}, answer.Value...)}
+		if answer.Err != nil {
+			n.Error = answer.Err.Error()
 		}
 		out = append(out, n)
 	}
@@ -167,7 +168,8 @@ func (a *Service) RotateKeys(ctx context.Context) (api.Keys, error) {
 		if !v.Encrypted || !rules.Allows(&v, rules.Manage) {
 			continue
 		}
-		if err := a.rewrapAtOwner(ctx, v.ID); err == nil {
+		rewrap := func(ctx context.Context, n fleet.Node) error { return n.RewrapVolume(ctx, v.ID.String()) }
+		if err := a.opt.Fleet.AtOwner(ctx, v.ID, fleet.Repeatable, rewrap); err == nil {
 			continue
 		} else if now, _ := a.describeAtOwner(ctx, v.ID); cache.State(now.State) == cache.StateFenced {
 			lost = append(lost, v.Name)
@@ -197,7 +199,9 @@ func (a *Service) agreeOnKey(ctx context.Context) (current string, err error) {
 		return "", errDownForRotation(nodes[i])
 	}
 	for _, node := range nodes {
-		ids, err := a.reloadKeysAt(ctx, node)
+		ctx, cancel := context.WithTimeout(ctx, reloadKeysTimeout)
+		ids, err := a.opt.Fleet.AtNode(uuid.MustParse(node.ID)).ReloadNodeKeys(ctx)
+		cancel()
 		switch {
 		case !node.Self && api.CodeOf(err) == api.CodeUnavailable: // its lease has not ended yet
 			return "", errDownForRotation(node)
@@ -216,26 +220,6 @@ func (a *Service) agreeOnKey(ctx context.Context) (current string, err error) {
 func errDownForRotation(node api.ClusterNode) error {
 	return api.Errorf(api.CodeUnavailable, "node %s at %s is down, and might lack the new key when it returns: "+
 		`start it with the new key first in its list, or remove it with "isergate cluster drain" and "isergate cluster remove", then retry`, node.Name, node.Address)
-}
-
-func (a *Service) reloadKeysAt(ctx context.Context, node api.ClusterNode) ([]string, error) {
-	if node.Self {
-		return a.ReloadNodeKeys(ctx)
-	}
-	ctx, cancel := context.WithTimeout(ctx, reloadKeysTimeout)
-	defer cancel()
-	peer := a.opt.Topology.Client(uuid.MustParse(node.ID))
-	defer peer.Close()
-	return peer.ReloadNodeKeys(ctx)
-}
-
-func (a *Service) rewrapAtOwner(ctx context.Context, id uuid.UUID) error {
-	owner, release, err := router{a}.Owner(id.String())
-	if err != nil {
-		return err
-	}
-	defer release()
-	return owner.(api.KeyService).RewrapVolume(ctx, id.String())
 }
 
 // RewrapVolume implements api.KeyService.

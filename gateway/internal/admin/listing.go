@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
@@ -32,15 +33,8 @@ func (a *Service) ListSnapshots(ctx context.Context, f api.SnapshotFilter) ([]ap
 	if err != nil {
 		return nil, err
 	}
-	owners := map[uuid.UUID]api.SnapshotService{state.Node: a, uuid.Nil: a}
 	for _, v := range volumes {
-		node, _ := a.opt.Topology.Owner(v.ID)
-		if owners[node] == nil {
-			c := a.opt.Topology.Client(node)
-			defer c.Close()
-			owners[node] = c
-		}
-		all, err := owners[node].Snapshots(ctx, v.ID.String())
+		all, err := fleet.Ask(ctx, a.opt.Fleet, v.ID, fleet.Repeatable, fleet.Node.Snapshots)
 		if err != nil && api.ReasonOf(err) != api.ReasonVolumeNotFound {
 			return nil, fmt.Errorf("cannot list the snapshots of volume %s: %w", v.Name, err)
 		}

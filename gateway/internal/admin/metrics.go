@@ -87,7 +87,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(descBuild, 1, a.opt.Version, runtime.Version())
 	status := api.Status{State: api.Serving}
-	a.opt.Topology.Describe(&status)
+	a.opt.Fleet.Describe(&status)
 	gauge(descUp, boolean(a.opt.Frontend.Accepting() && status.State == api.Serving))
 	state, allUp := a.opt.Catalog.State(), true
 	for _, b := range a.opt.Buckets.InUse(state) {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -14,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
@@ -41,14 +40,14 @@ func (a *Service) WaitMirror(ctx context.Context, name string, r api.WaitMirror)
 		defer cancel()
 	}
 	var verified verifiedSum
-	err := a.waitAtOwners(waiting, name, r, &verified)
-	for api.CodeOf(err) == api.CodeUnavailable || api.Unreachable(err) {
-		if backoff.Sleep(waiting, mirrorWaitPoll) != nil {
-			break
-		}
-		verified.Volumes, verified.Objects = 0, 0 // they are read again, but the repairs are done
-		err = a.waitAtOwners(waiting, name, r, &verified)
-	}
+	err := a.opt.Fleet.EachOwner(waiting, func() ([]uuid.UUID, error) {
+		verified.Volumes, verified.Objects = 0, 0 // a retry reads them again, but the repairs are done
+		return a.mirroredVolumes(name, r)
+	}, func(ctx context.Context, n fleet.Node, ids []uuid.UUID) error {
+		there, err := n.WaitMirrorHere(ctx, name, api.WaitMirror{Volumes: uuid.UUIDs(ids).Strings(), Verify: r.Verify, UploadedOnly: r.UploadedOnly})
+		verified.add(there)
+		return err
+	})
 	if err != nil && (waiting.Err() == nil || ctx.Err() != nil) {
 		return api.Mirror{}, err
 	}
@@ -83,50 +82,32 @@ func (s *verifiedSum) add(v api.MirrorVerified) {
 	s.Volumes, s.Objects, s.Replaced, s.Copied = s.Volumes+v.Volumes, s.Objects+v.Objects, s.Replaced+v.Replaced, s.Copied+v.Copied
 }
 
-func (a *Service) waitAtOwners(ctx context.Context, name string, r api.WaitMirror, verified *verifiedSum) error {
+// mirroredVolumes returns the volumes that a wait covers.
+func (a *Service) mirroredVolumes(name string, r api.WaitMirror) (ids []uuid.UUID, _ error) {
 	state := a.opt.Catalog.State()
 	entry, err := findMirror(&state, name)
 	if err != nil {
-		return err
+		return nil, err
 	} else if entry.Switched {
-		return conflict(`mirror %s has replaced its source: use "isergate volume wait --level object"`, name)
+		return nil, conflict(`mirror %s has replaced its source: use "isergate volume wait --level object"`, name)
 	} else if a.opt.Mirrors.Duty(entry) == mirror.Inactive {
-		return a.whyInactive()
-	}
-	byOwner := map[uuid.UUID][]string{}
-	add := func(id uuid.UUID) {
-		owner, _ := a.opt.Topology.Owner(id)
-		byOwner[owner] = append(byOwner[owner], id.String())
+		return nil, a.whyInactive()
 	}
 	for _, name := range r.Volumes {
 		v, err := rules.Find(&state, name)
 		if err != nil {
-			return err
+			return nil, err
 		} else if v.Bucket != entry.Source {
-			return conflict("volume %s is in %s, which mirror %s does not copy", v.Name, v.Bucket, entry.Name)
+			return nil, conflict("volume %s is in %s, which mirror %s does not copy", v.Name, v.Bucket, entry.Name)
 		}
-		add(v.ID)
+		ids = append(ids, v.ID)
 	}
 	for _, v := range state.Volumes {
 		if len(r.Volumes) == 0 && v.Bucket == entry.Source && rules.Allows(&v, rules.Manage) {
-			add(v.ID)
+			ids = append(ids, v.ID)
 		}
 	}
-	owners, ctx := errgroup.WithContext(ctx)
-	for _, owner := range slices.Collect(maps.Keys(byOwner)) {
-		owners.Go(func() error {
-			here := api.WaitMirror{Volumes: byOwner[owner], Verify: r.Verify, UploadedOnly: r.UploadedOnly}
-			if owner == state.Node || owner == uuid.Nil {
-				return a.waitMirrorHere(ctx, name, here, verified)
-			}
-			peer := a.opt.Topology.Client(owner)
-			defer peer.Close()
-			there, err := peer.WaitMirrorHere(ctx, name, here)
-			verified.add(there)
-			return err
-		})
-	}
-	return owners.Wait()
+	return ids, nil
 }
 
 // WaitMirrorHere implements api.MirrorService. CodeUnavailable means that the caller may start over.

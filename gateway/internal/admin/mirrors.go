@@ -92,7 +92,7 @@ func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, vol
 }
 
 func (a *Service) whyInactive() error {
-	if err := a.opt.Topology.Ready(); err != nil {
+	if err := a.opt.Fleet.Ready(); err != nil {
 		return err
 	}
 	return conflict("this site is a standby, and does not update the mirror: ask the active site")
@@ -337,7 +337,7 @@ func (a *Service) dropRecords(ctx context.Context, entry *catalog.Mirror) {
 
 // SwitchToMirror implements api.MirrorService.
 func (a *Service) SwitchToMirror(ctx context.Context, name string, r api.SwitchToMirror) (api.Repointed, error) {
-	if err := a.opt.Topology.Ready(); err != nil {
+	if err := a.opt.Fleet.Ready(); err != nil {
 		return api.Repointed{}, err
 	}
 	state := a.opt.Catalog.State()

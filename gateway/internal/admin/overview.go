@@ -7,6 +7,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/internal/fair"
 )
@@ -37,26 +38,26 @@ func (a *Service) Overview(ctx context.Context) (api.Overview, error) {
 }
 
 func (a *Service) buildOverview(ctx context.Context) api.Overview {
-	incomplete := a.opt.Topology.Ready() != nil
+	incomplete := a.opt.Fleet.Ready() != nil
 	cluster, _ := a.Cluster(ctx) // neither call fails
 	volumes, _ := a.Volumes(ctx)
 	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Incomplete: incomplete, Operations: []api.Operation{}}
-	var events []answer[[]api.Event]
-	var refusals []answer[[]api.RefusedLogin]
+	var events []fleet.Answer[[]api.Event]
+	var refusals []fleet.Answer[[]api.RefusedLogin]
 	reported := make(map[[2]string]*api.VolumeSummary, len(volumes))
-	for _, x := range askAll(ctx, a, a.report(volumes), peerReport) {
-		if x.node.State == "draining" {
-			out.Operations = append(out.Operations, nodeDrain(x.node, len(volumes)))
+	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, a.report(volumes), peerReport) {
+		if x.Node.State == "draining" {
+			out.Operations = append(out.Operations, nodeDrain(x.Node, len(volumes)))
 		}
-		if x.err != nil {
-			out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.node, Error: x.err.Error()})
+		if x.Err != nil {
+			out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.Node, Error: x.Err.Error()})
 			continue
 		}
-		r := x.value
-		events = append(events, answer[[]api.Event]{node: x.node, value: r.Status.Events})
-		refusals = append(refusals, answer[[]api.RefusedLogin]{node: x.node, value: r.RefusedLogins})
+		r := x.Value
+		events = append(events, fleet.Answer[[]api.Event]{Node: x.Node, Value: r.Status.Events})
+		refusals = append(refusals, fleet.Answer[[]api.RefusedLogin]{Node: x.Node, Value: r.RefusedLogins})
 		r.Status.Events = []api.Event{}
-		out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.node, Reachable: true, Status: &r.Status, Capacity: r.Capacity})
+		out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.Node, Reachable: true, Status: &r.Status, Capacity: r.Capacity})
 		out.Operations = append(out.Operations, r.Operations...)
 		for i, v := range r.Volumes {
 			reported[[2]string{v.UUID, v.Owner}] = &r.Volumes[i]
@@ -72,17 +73,17 @@ func (a *Service) buildOverview(ctx context.Context) api.Overview {
 		s.Labels = v.Labels
 		out.Volumes[i] = *s
 	}
-	all := health.CompactEvents(gather(events, eventFields).Items)
+	all := health.CompactEvents(fleet.Gather(events, eventFields).Items)
 	out.Events = all[max(0, len(all)-api.StatusEvents):]
-	out.RefusedLogins, out.Buckets = gather(refusals, refusalFields).Items, combineBuckets(out.Nodes)
+	out.RefusedLogins, out.Buckets = fleet.Gather(refusals, refusalFields).Items, combineBuckets(out.Nodes)
 	a.judge(&out, cluster, volumes)
 	return out
 }
 
 // peerReport builds the report of a node of the first release from the routes that it has.
-func peerReport(c *api.Client, ctx context.Context) (api.Report, error) {
+func peerReport(c fleet.Node, ctx context.Context) (api.Report, error) {
 	r, err := c.Report(ctx)
-	if api.CodeOf(err) != api.CodeNotFound {
+	if !fleet.Older(err) {
 		return r, err
 	}
 	if r.Status, err = c.Status(ctx); err != nil {
@@ -104,7 +105,7 @@ func (a *Service) report(volumes []api.Volume) api.Report {
 	for i := range r.Status.Buckets {
 		r.Status.Buckets[i].Volumes = []string{}
 	}
-	r.Volumes, r.Operations = ownedBy(r.Status.Node, volumes), slices.Concat(a.operations.list(), prefetches(volumes))
+	r.Volumes, r.Operations = ownedBy(r.Status.Node, volumes), slices.Concat(a.opt.Fleet.Operations.List(), prefetches(volumes))
 	for i := range r.Operations {
 		op := &r.Operations[i]
 		op.Node, op.ID = r.Status.Node, r.Status.Node+"/"+op.ID

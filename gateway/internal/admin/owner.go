@@ -7,8 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -62,13 +65,10 @@ func (a *Service) staleCopy(ctx context.Context, stored volumelog.VolumeInfo) (l
 // volume's own bucket, and not a copy, it has the volume fenced.
 func (a *Service) refuseStale(ctx context.Context, local api.Volume, from string) error {
 	why := "a newer owner has restored it: unmap it and delete it here with --lost, which discards its dirty data, then restore it"
-	if owner, release, err := Router(a).Owner(local.UUID); err == nil {
-		defer release()
-		if verifier, ok := owner.(api.Verifier); ok && local.Bucket == from {
-			_, _ = verifier.VerifyVolume(ctx, local.UUID) // fences it before reading any data
-			if now, err := owner.Volume(ctx, local.UUID); err == nil && cache.State(now.State) == cache.StateFenced {
-				why = now.Reason
-			}
+	if id := uuid.MustParse(local.UUID); local.Bucket == from {
+		_, _ = fleet.Ask(ctx, a.opt.Fleet, id, fleet.Immediate, fleet.Node.VerifyVolume) // fences it before reading any data
+		if now, err := a.describeAtOwner(ctx, id); err == nil && cache.State(now.State) == cache.StateFenced {
+			why = now.Reason
 		}
 	}
 	return conflict("volume %s already exists here, but is out of date: %s", local.Name, why).Because(api.ReasonAlreadyExists)

@@ -12,7 +12,7 @@ var _ api.BucketService = (*Service)(nil)
 
 // RepointBucket implements api.BucketService.
 func (a *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.Repointed, error) {
-	if err := a.opt.Topology.Ready(); err != nil {
+	if err := a.opt.Fleet.Ready(); err != nil {
 		return api.Repointed{}, err
 	}
 	done, err := a.opt.Repoint.RepointBucket(ctx, r)

@@ -55,7 +55,7 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	if r.NewIdentity {
 		entry.Identity = uuid.New()
 	}
-	ctx, finish := a.operations.startReading(ctx, "restore", &entry)
+	ctx, finish := a.opt.Fleet.Operations.StartReading(ctx, "restore", &entry)
 	report, err := a.opt.Volumes.Restore(ctx, entry, r.AllowLoss)
 	finish(err)
 	if err != nil {
@@ -154,7 +154,7 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 	if err != nil {
 		return nil, err
 	}
-	report, finish := a.operations.startCounting("bucket_scan", "volumes")
+	report, finish := a.opt.Fleet.Operations.StartCounting("bucket_scan", "volumes")
 	found, err := scanBucket(ctx, bucket, report)
 	finish(err)
 	if err != nil {

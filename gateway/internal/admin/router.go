@@ -2,11 +2,11 @@ package admin
 
 import (
 	"context"
-	"sync"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
@@ -17,48 +17,29 @@ type router struct{ a *Service }
 // Router returns the api.Router of a node.
 func Router(a *Service) api.Router { return router{a} }
 
-func (r router) Ready() error   { return r.a.opt.Topology.Ready() }
-func (r router) Refresh() error { return r.a.opt.Volumes.Refresh() }
-
-// Propagate ignores failures: the change stands, and a node applies it when it can.
-func (r router) Propagate(ctx context.Context) {
-	if r.a.opt.Member == nil {
-		return
-	}
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	for _, node := range r.a.opt.Member.Raft.Roster() {
-		if node.ID == r.a.opt.Member.Raft.ID() {
-			continue
-		}
-		asking.Go(func() {
-			timeout := peerTimeout
-			if node.Lease == nil || node.Lease.Expired {
-				timeout = expiredTimeout
-			}
-			ctx, cancel := context.WithTimeout(ctx, timeout)
-			defer cancel()
-			peer, _ := r.a.refreshers.LoadOrStore(node.ID, r.a.opt.Topology.Client(node.ID))
-			_ = peer.(*api.Client).Refresh(ctx)
-		})
-	}
-}
+func (r router) Ready() error                  { return r.a.opt.Fleet.Ready() }
+func (r router) Refresh() error                { return r.a.opt.Volumes.Refresh() }
+func (r router) Propagate(ctx context.Context) { r.a.opt.Fleet.Propagate(ctx) }
 
 // Refresh implements api.Refresher.
 func (a *Service) Refresh(context.Context) error { return a.opt.Volumes.Refresh() }
 
-func (r router) Owner(name string) (api.Service, func(), error) {
+// Owner completes api.Router. The Handler uses AtOwner instead.
+func (r router) Owner(name string) (owner api.Service, release func(), err error) {
+	err = r.AtOwner(context.Background(), name, string(fleet.Immediate), func(_ context.Context, s api.Service) error {
+		owner = s
+		return nil
+	})
+	return owner, func() {}, err
+}
+
+func (r router) AtOwner(ctx context.Context, name, mode string, call func(context.Context, api.Service) error) error {
 	state := r.a.opt.Catalog.State()
 	entry, err := rules.Find(&state, name)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
-	owner, _ := r.a.opt.Topology.Owner(entry.ID)
-	if owner == state.Node || owner == uuid.Nil {
-		return r.a, func() {}, nil
-	}
-	c := r.a.opt.Topology.Client(owner)
-	return c, c.Close, nil
+	return r.a.opt.Fleet.AtOwner(ctx, entry.ID, fleet.Mode(mode), func(ctx context.Context, n fleet.Node) error { return call(ctx, n) })
 }
 
 func (r router) Orphaned(name string) bool {
@@ -80,9 +61,9 @@ func (r router) Volumes(ctx context.Context) ([]api.Volume, error) {
 	for i := range all {
 		index[all[i].UUID] = i
 	}
-	for _, answer := range askAll(ctx, r.a, nil, (*api.Client).Volumes) {
-		for _, v := range answer.value {
-			if i, listed := index[v.UUID]; listed && all[i].Owner == answer.node.ID {
+	for _, answer := range fleet.EachNode(ctx, r.a.opt.Fleet, nil, fleet.Node.Volumes) {
+		for _, v := range answer.Value {
+			if i, listed := index[v.UUID]; listed && all[i].Owner == answer.Node.ID {
 				v.NAA, v.Labels, v.Mappings = all[i].NAA, all[i].Labels, all[i].Mappings // the owner may lag
 				v.Name, v.Trash = all[i].Name, all[i].Trash
 				all[i] = v
@@ -94,12 +75,7 @@ func (r router) Volumes(ctx context.Context) ([]api.Volume, error) {
 
 // describeAtOwner returns the owner's view of a volume, or this node's if the owner is unavailable.
 func (a *Service) describeAtOwner(ctx context.Context, id uuid.UUID) (api.Volume, error) {
-	owner, release, err := router{a}.Owner(id.String())
-	if err != nil {
-		return api.Volume{}, err
-	}
-	defer release()
-	v, err := owner.Volume(ctx, id.String())
+	v, err := fleet.Ask(ctx, a.opt.Fleet, id, fleet.Immediate, fleet.Node.Volume)
 	if api.CodeOf(err) == api.CodeUnavailable {
 		return a.Volume(ctx, id.String())
 	}
@@ -107,10 +83,8 @@ func (a *Service) describeAtOwner(ctx context.Context, id uuid.UUID) (api.Volume
 }
 
 func (a *Service) changeAtOwner(ctx context.Context, id uuid.UUID, r api.ChangeVolume) error {
-	owner, release, err := router{a}.Owner(id.String())
-	if err == nil {
-		defer release()
-		_, err = owner.ChangeVolume(ctx, id.String(), r)
-	}
-	return err
+	return a.opt.Fleet.AtOwner(ctx, id, fleet.Repeatable, func(ctx context.Context, n fleet.Node) error {
+		_, err := n.ChangeVolume(ctx, id.String(), r)
+		return err
+	})
 }

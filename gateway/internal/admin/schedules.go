@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -96,9 +97,9 @@ func (a *Service) Schedules(ctx context.Context) ([]api.Schedule, error) {
 	if len(out) == 0 {
 		return out, nil
 	}
-	for _, node := range askAll(ctx, a, api.Status{ScheduleErrors: a.scheduler.Errors()}, (*api.Client).Status) {
+	for _, node := range fleet.EachNode(ctx, a.opt.Fleet, api.Status{ScheduleErrors: a.scheduler.Errors()}, fleet.Node.Status) {
 		for i := range out {
-			out[i].Error = cmp.Or(out[i].Error, node.value.ScheduleErrors[out[i].Name])
+			out[i].Error = cmp.Or(out[i].Error, node.Value.ScheduleErrors[out[i].Name])
 		}
 	}
 	return out, nil
@@ -147,12 +148,7 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 }
 
 func (a *Service) wouldExpire(ctx context.Context, x catalog.Schedule) (names []string, _ error) {
-	group, release, err := a.connectGroup(x.Volumes)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	expired, err := group.WouldExpire(ctx, x, time.Now())
+	expired, err := a.group(x.Volumes).WouldExpire(ctx, x, time.Now())
 	for _, s := range expired {
 		names = append(names, s.Volume+"@"+s.Name)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/snapshot"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -24,12 +25,7 @@ func (a *Service) CreateGroupSnapshot(ctx context.Context, r api.CreateGroupSnap
 	if err = cmp.Or(a.checkNewSnapshot(r.Name), err); err != nil {
 		return nil, err
 	}
-	group, release, err := a.connectGroup(ids)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	return a.takeLabelled(ctx, &r.Labels, r.Retain, func() ([]api.Snapshot, error) { return group.Take(ctx, r.Name, "") })
+	return a.takeLabelled(ctx, &r.Labels, r.Retain, func() ([]api.Snapshot, error) { return a.group(ids).Take(ctx, r.Name, "") })
 }
 
 func findGroup(s *catalog.State, names []string) (ids []uuid.UUID, _ error) {
@@ -49,30 +45,35 @@ func findGroup(s *catalog.State, names []string) (ids []uuid.UUID, _ error) {
 	return ids, nil
 }
 
-func (a *Service) snapshotOwner(volume string) (_ api.SnapshotService, release func(), _ error) {
-	owner, release, err := router{a}.Owner(volume)
-	if err != nil {
-		return nil, nil, err
+func (a *Service) group(ids []uuid.UUID) (g snapshot.Group) {
+	for _, id := range ids {
+		g = append(g, snapshot.Member{Volume: id.String(), Owner: groupOwner{a.opt.Fleet, id}})
 	}
-	return owner.(api.SnapshotService), release, nil
+	return g
 }
 
-func (a *Service) connectGroup(ids []uuid.UUID) (g snapshot.Group, release func(), _ error) {
-	var releases []func()
-	release = func() {
-		for _, f := range releases {
-			f()
-		}
+// groupOwner implements snapshot.Owner with the current owner of a volume.
+type groupOwner struct {
+	fleet *fleet.Fleet
+	id    uuid.UUID
+}
+
+func (o groupOwner) Snapshots(ctx context.Context, _ string) ([]api.Snapshot, error) {
+	return fleet.Ask(ctx, o.fleet, o.id, fleet.Repeatable, fleet.Node.Snapshots)
+}
+
+func (o groupOwner) DeleteSnapshot(ctx context.Context, volume, snapshot string) error {
+	return o.fleet.AtOwner(ctx, o.id, fleet.Immediate, func(ctx context.Context, n fleet.Node) error { return n.DeleteSnapshot(ctx, volume, snapshot) })
+}
+
+func (o groupOwner) SnapshotStep(ctx context.Context, _ string, r api.SnapshotStep) (api.Snapshot, error) {
+	mode := fleet.Immediate // a failover takes longer than the other volumes hold their writes
+	if r.Action == api.StepAbort {
+		mode = fleet.Repeatable
 	}
-	for _, id := range ids {
-		owner, done, err := a.snapshotOwner(id.String())
-		if err != nil {
-			release()
-			return nil, nil, err
-		}
-		g, releases = append(g, snapshot.Member{Volume: id.String(), Owner: owner}), append(releases, done)
-	}
-	return g, release, nil
+	return fleet.Ask(ctx, o.fleet, o.id, mode, func(n fleet.Node, ctx context.Context, volume string) (api.Snapshot, error) {
+		return n.SnapshotStep(ctx, volume, r)
+	})
 }
 
 // SnapshotStep implements api.SnapshotService.

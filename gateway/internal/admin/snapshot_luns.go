@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/diskimage"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -39,10 +40,8 @@ func (a *Service) resolveSnapshot(ctx context.Context, name, snapshot string) (n
 
 // awaitSnapshot waits until a snapshot is in the bucket, through a failover if necessary.
 func (a *Service) awaitSnapshot(ctx context.Context, id uuid.UUID, snapshot string) (s api.Snapshot, err error) {
-	link := &ownerLink{a: a, volume: id.String()}
-	defer link.close()
-	err = link.do(ctx, func(owner chunkOwner) (err error) {
-		s, err = owner.WaitSnapshot(ctx, link.volume, snapshot)
+	err = a.opt.Fleet.AtOwner(ctx, id, fleet.Transfer, func(ctx context.Context, n fleet.Node) (err error) {
+		s, err = n.WaitSnapshot(ctx, id.String(), snapshot)
 		return err
 	})
 	return s, err
@@ -92,7 +91,7 @@ func (a *Service) resolveLUN(ctx context.Context, from, name, snapshot string) (
 
 // mapSnapshot returns when this node serves the snapshot. If it cannot, the mapping is removed.
 func (a *Service) mapSnapshot(ctx context.Context, target, name, snapshot string, r api.MapLUN) (api.LUN, error) {
-	if err := cmp.Or(a.opt.Topology.Ready(), a.opt.Volumes.Refresh()); err != nil {
+	if err := cmp.Or(a.opt.Fleet.Ready(), a.opt.Volumes.Refresh()); err != nil {
 		return api.LUN{}, err
 	}
 	want, err := a.resolveLUN(ctx, r.From, name, snapshot)
@@ -130,12 +129,10 @@ func (a *Service) confirmSnapshot(ctx context.Context, lun catalog.LUN) error {
 	if err := a.opt.Volumes.AwaitSnapshot(ctx, lun); err != nil || lun.IsDrill() {
 		return err
 	}
-	owner, release, err := a.snapshotOwner(lun.Volume.String())
-	if err == nil {
-		defer release()
-		_, err = owner.Snapshot(ctx, lun.Volume.String(), lun.Snapshot.ID.String())
-	}
-	return err
+	return a.opt.Fleet.AtOwner(ctx, lun.Volume, fleet.Repeatable, func(ctx context.Context, n fleet.Node) error {
+		_, err := n.Snapshot(ctx, lun.Volume.String(), lun.Snapshot.ID.String())
+		return err
+	})
 }
 
 // exportSnapshot reads the snapshot on this node, so a failover does not affect it.

@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
@@ -51,12 +52,10 @@ func (a *Service) takeLabelled(ctx context.Context, labels *api.Labels, retain b
 		return nil, err
 	}
 	for i, s := range taken {
-		owner, release, err := router{a}.Owner(s.VolumeUUID)
-		if err == nil {
-			taken[i], err = owner.(api.SnapshotLabeler).ChangeSnapshot(ctx, s.VolumeUUID, s.UUID, change)
-			release()
-		}
-		if err != nil {
+		if err := a.opt.Fleet.AtOwner(ctx, uuid.MustParse(s.VolumeUUID), fleet.Repeatable, func(ctx context.Context, n fleet.Node) (err error) {
+			taken[i], err = n.ChangeSnapshot(ctx, s.VolumeUUID, s.UUID, change)
+			return err
+		}); err != nil {
 			return nil, fmt.Errorf("snapshot %s@%s was taken, but not labelled or retained: %w", s.Volume, s.Name, err)
 		}
 	}

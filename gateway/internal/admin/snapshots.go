@@ -203,7 +203,7 @@ func (a *Service) RollbackVolume(ctx context.Context, name string, r api.Rollbac
 		if err != nil {
 			return api.Volume{}, err
 		}
-		ctx, finish := a.operations.startReading(ctx, "rollback", v.Entry())
+		ctx, finish := a.opt.Fleet.Operations.StartReading(ctx, "rollback", v.Entry())
 		err = v.Rollback(ctx, s)
 		finish(err)
 		return a.describe(v), err

@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
@@ -27,7 +28,7 @@ import (
 
 var _ api.StandbyService = (*Service)(nil)
 
-// pollWait bounds how long a status waits for the bucket. It is below peerTimeout.
+// pollWait bounds how long a status waits for the bucket. It is below fleet.PeerTimeout.
 const pollWait = 1500 * time.Millisecond
 
 // redirectWait bounds how long a switch waits for the old bucket, which may be lost.
@@ -95,7 +96,7 @@ func (a *Service) beginRoleChange() (role catalog.Standby, end func(), err error
 	if !a.standby.changing.TryLock() {
 		return role, nil, conflict("another standby command is running on this node").Because(api.ReasonInProgress)
 	}
-	err = cmp.Or(a.opt.Volumes.Refresh(), a.opt.Topology.Ready())
+	err = cmp.Or(a.opt.Volumes.Refresh(), a.opt.Fleet.Ready())
 	state := a.opt.Catalog.State()
 	if err = cmp.Or(err, rules.Require(&state, rules.Standby)); err != nil {
 		a.standby.changing.Unlock()
@@ -157,12 +158,12 @@ func (a *Service) Standby(ctx context.Context) (api.Standby, error) {
 	out, _ := a.NodeStandby(ctx) // it never fails
 	own := out
 	out.Volumes = []api.StandbyVolume{}
-	for _, x := range askAll(ctx, a, own, (*api.Client).NodeStandby) {
-		if x.err != nil && out.Role == string(catalog.Following) {
-			out.Warnings = append(out.Warnings, "node "+x.node.Name+" does not answer, so its volumes are not listed, and would be promoted with an empty cache: "+x.err.Error())
+	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, own, fleet.Node.NodeStandby) {
+		if x.Err != nil && out.Role == string(catalog.Following) {
+			out.Warnings = append(out.Warnings, "node "+x.Node.Name+" does not answer, so its volumes are not listed, and would be promoted with an empty cache: "+x.Err.Error())
 		}
-		out.TotalVolumes = max(out.TotalVolumes, x.value.TotalVolumes)
-		out.StandbyHealth, out.Volumes = cmp.Or(out.StandbyHealth, x.value.StandbyHealth), append(out.Volumes, x.value.Volumes...)
+		out.TotalVolumes = max(out.TotalVolumes, x.Value.TotalVolumes)
+		out.StandbyHealth, out.Volumes = cmp.Or(out.StandbyHealth, x.Value.StandbyHealth), append(out.Volumes, x.Value.Volumes...)
 	}
 	slices.SortFunc(out.Volumes, func(x, y api.StandbyVolume) int { return cmp.Compare(x.Name, y.Name) })
 	return out, ctx.Err()
@@ -325,7 +326,7 @@ type standbySource struct{ a *Service }
 
 func (s standbySource) State() catalog.State { return s.a.opt.Catalog.State() }
 func (s standbySource) Refresh() error       { return s.a.opt.Volumes.Refresh() }
-func (s standbySource) Ready() error         { return s.a.opt.Topology.Ready() }
+func (s standbySource) Ready() error         { return s.a.opt.Fleet.Ready() }
 func (s standbySource) Coordinator() bool    { return s.a.opt.Health.Coordinator() }
 
 func (s standbySource) Export(state *catalog.State) (api.Export, map[string]*catalog.CHAP) {

@@ -69,7 +69,7 @@ func (a *Service) FollowSite(ctx context.Context, r api.FollowSite) (none api.St
 	if was != next {
 		a.opt.Events.Emit("info", "standby_following", uuid.Nil, "the site is a standby, and follows "+url)
 	}
-	outcomes, err := a.atOwners(ctx, held, api.StandbyStep{Step: stepYield, URL: url, SetAside: r.SetAside})
+	outcomes, err := a.stepVolumes(ctx, held, api.StandbyStep{Step: stepYield, URL: url, SetAside: r.SetAside})
 	if err != nil {
 		return none, fmt.Errorf("the site is a standby, but has not given up all of its volumes: %w; then repeat the command", err)
 	}
@@ -88,14 +88,14 @@ func (a *Service) FollowSite(ctx context.Context, r api.FollowSite) (none api.St
 
 // beginFollowing returns the status once every node has had the chance to read the bucket.
 func (a *Service) beginFollowing(ctx context.Context) (api.Standby, error) {
-	router{a}.Propagate(ctx)
+	a.opt.Fleet.Propagate(ctx)
 	a.standby.follower.Poll(ctx)
 	return a.Standby(ctx)
 }
 
 // checkYield refuses to give up volumes that no other site has, or that hold changes which it lacks.
 func (a *Service) checkYield(ctx context.Context, held []standby.Volume, url string, setAside bool) error {
-	outcomes, err := a.atOwners(ctx, held, api.StandbyStep{Step: stepCompare, URL: url})
+	outcomes, err := a.stepVolumes(ctx, held, api.StandbyStep{Step: stepCompare, URL: url})
 	if err != nil {
 		return fmt.Errorf(`cannot compare the two sites' histories: %w; retry, or discard this site's copy with "isergate volume delete --lost"`, err)
 	}

@@ -97,7 +97,7 @@ func (a *Service) beginHandover(ctx context.Context, was catalog.Standby, r api.
 	if err := cmp.Or(checkMovable(&state, config), a.checkLoggedOut(ctx, r.Force)); err != nil {
 		return was, err
 	}
-	if _, err := a.atOwners(ctx, config.Volumes, api.StandbyStep{Step: stepUpload, URL: to.URL}); err != nil {
+	if _, err := a.stepVolumes(ctx, config.Volumes, api.StandbyStep{Step: stepUpload, URL: to.URL}); err != nil {
 		return was, err
 	}
 	state = a.opt.Catalog.State()
@@ -173,7 +173,7 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 			return conflict("volume %s would be left behind, because the configuration in the bucket is older", v.Name)
 		}
 	}
-	if _, err := a.atOwners(ctx, held, api.StandbyStep{Step: stepHandOver, URL: role.URL}); err != nil {
+	if _, err := a.stepVolumes(ctx, held, api.StandbyStep{Step: stepHandOver, URL: role.URL}); err != nil {
 		return err
 	}
 	if err := standby.MarkHandover(ctx, b, a.opt.Keys, role, true); err != nil {

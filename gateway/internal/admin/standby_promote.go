@@ -197,7 +197,7 @@ func (a *Service) claim(ctx context.Context, b objectstore.Bucket, role catalog.
 // checkHeld fails if this site still lists a volume that the followed site has taken over.
 func (a *Service) checkHeld(ctx context.Context, site *standby.Site, url string) error {
 	held := a.held(site)
-	outcomes, err := a.atOwners(ctx, held, api.StandbyStep{Step: stepCompare, URL: url})
+	outcomes, err := a.stepVolumes(ctx, held, api.StandbyStep{Step: stepCompare, URL: url})
 	if stale := namesWhere(held, outcomes, func(o stepOutcome) bool { return o.Restored }); len(stale) > 0 {
 		return conflict(`this site has an outdated copy of %s: repeat "isergate standby follow" first`, units.Names("volume", stale))
 	}

@@ -75,13 +75,7 @@ func (a *Service) rehearsePromotion(ctx context.Context) (api.Promoted, error) {
 // checkNodes runs checkAccess on each node that would take volumes over.
 func (a *Service) checkNodes(ctx context.Context) (obstacles []string) {
 	for _, id := range a.standbyNodes(true) {
-		var node api.StandbyService = a
-		if id != a.opt.Catalog.State().Node {
-			peer := a.opt.Topology.Client(id)
-			defer peer.Close()
-			node = peer
-		}
-		found, err := node.StandbyStep(ctx, api.StandbyStep{Step: stepAccess})
+		found, err := a.opt.Fleet.AtNode(id).StandbyStep(ctx, api.StandbyStep{Step: stepAccess})
 		if err != nil {
 			found.Warnings = []string{"cannot check its keys and permissions, which needs release 0.4.0: " + err.Error()}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -37,46 +38,42 @@ const (
 	formerHomeWait = 30 * time.Second // for a bucket that the volumes are leaving
 )
 
+// stepModes covers the owner's steps. Only the first reply to stepYield says what was set aside.
+var stepModes = map[string]fleet.Mode{stepUpload: fleet.Wait, stepHandOver: fleet.Wait, stepCompare: fleet.Repeatable, stepYield: fleet.Once}
+
 type stepOutcome struct {
 	api.StandbyStepResult
 	err error
 }
 
-// runSteps runs a step for each volume, on the node that place names. A failure stops no other.
-func (a *Service) runSteps(ctx context.Context, volumes []standby.Volume, step api.StandbyStep, place func(uuid.UUID) uuid.UUID) []stepOutcome {
-	self := a.opt.Catalog.State().Node
-	nodes := map[uuid.UUID]api.StandbyService{self: a, uuid.Nil: a}
-	outcomes := make([]stepOutcome, len(volumes))
+// stepVolumes runs a step for each volume, and returns the first failure too. A failure stops no other.
+func (a *Service) stepVolumes(ctx context.Context, volumes []standby.Volume, step api.StandbyStep) ([]stepOutcome, error) {
+	outcomes, alive := make([]stepOutcome, len(volumes)), a.standbyNodes(true)
 	var steps errgroup.Group
 	steps.SetLimit(parallelSteps)
 	for i, v := range volumes {
-		id := place(v.ID)
-		if nodes[id] == nil {
-			peer := a.opt.Topology.Client(id)
-			defer peer.Close()
-			nodes[id] = peer
-		}
-		node, r := nodes[id], step
+		o, r := &outcomes[i], step
 		entry, _ := json.Marshal(v) // it was decoded from JSON, or comes from the catalogue
 		r.Volume, r.Entry = v.ID.String(), string(entry)
+		call := func(ctx context.Context, n fleet.Node) (err error) {
+			if err = ctx.Err(); err == nil {
+				o.StandbyStepResult, err = n.StandbyStep(ctx, r)
+			}
+			if r.Step == stepHandOver && api.ReasonOf(err) == api.ReasonVolumeNotFound {
+				return nil // the previous owner released it, and its reply was lost
+			}
+			return err
+		}
 		steps.Go(func() error {
-			o := &outcomes[i]
-			if o.err = ctx.Err(); o.err == nil {
-				o.StandbyStepResult, o.err = node.StandbyStep(ctx, r)
+			if r.Step == stepPromote {
+				o.err = call(ctx, a.opt.Fleet.AtNode(standby.NodeOf(v.ID, alive)))
+			} else {
+				o.err = a.opt.Fleet.AtOwner(ctx, v.ID, stepModes[r.Step], call)
 			}
 			return nil
 		})
 	}
 	_ = steps.Wait() // no function fails
-	return outcomes
-}
-
-// atOwners is runSteps for listed volumes. It returns the first failure too.
-func (a *Service) atOwners(ctx context.Context, volumes []standby.Volume, step api.StandbyStep) ([]stepOutcome, error) {
-	outcomes := a.runSteps(ctx, volumes, step, func(id uuid.UUID) uuid.UUID {
-		owner, _ := a.opt.Topology.Owner(id)
-		return owner
-	})
 	for i, o := range outcomes {
 		if o.err != nil {
 			return outcomes, fmt.Errorf("volume %s: %w", volumes[i].Name, o.err)

@@ -104,8 +104,8 @@ func (t *takeover) run(ctx context.Context, out *api.Promoted) error {
 	if err := t.opt.Ledger.Save(ctx); err != nil { // a repeated promotion skips listed volumes
 		return err
 	}
-	alive := t.standbyNodes(true)
-	for i, o := range t.runSteps(ctx, missing, api.StandbyStep{Step: stepPromote, URL: t.role.URL}, func(id uuid.UUID) uuid.UUID { return standby.NodeOf(id, alive) }) {
+	outcomes, _ := t.stepVolumes(ctx, missing, api.StandbyStep{Step: stepPromote, URL: t.role.URL}) // each has its error
+	for i, o := range outcomes {
 		id := missing[i].ID
 		x := of[id]
 		if x.stepOutcome = o; o.err != nil || x.loss != "" || o.Generation == 0 { // an older node reports no generation

@@ -43,7 +43,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 	out.ScheduleErrors, out.Standby = a.scheduler.Errors(), a.standby.health()
 	out.StandbyRole = string(state.Standby.Role)
 	out.MirrorHealth = a.opt.Mirrors.Health()
-	a.opt.Topology.Describe(&out)
+	a.opt.Fleet.Describe(&out)
 	if a.opt.Frontend.Stopping() {
 		out.State = "stopping"
 	}

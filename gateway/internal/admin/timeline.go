@@ -58,7 +58,7 @@ func (a *Service) rollbackToPast(ctx context.Context, v *volume.Volume, r api.Ro
 	if err != nil {
 		return api.Volume{}, err
 	}
-	ctx, finish := a.operations.startReading(ctx, "rollback", v.Entry())
+	ctx, finish := a.opt.Fleet.Operations.StartReading(ctx, "rollback", v.Entry())
 	err = v.RollbackToPast(ctx, past)
 	finish(err)
 	out := a.describe(v)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
@@ -39,7 +40,7 @@ func RequestUploads(ctx context.Context, a *Service, wanted <-chan uuid.UUID) {
 				case <-ctx.Done():
 					return
 				case id := <-wanted:
-					if err := a.requestUpload(ctx, id.String()); err != nil { // the journal spills the records instead
+					if err := a.requestUpload(ctx, id); err != nil { // the journal spills the records instead
 						a.opt.Logger.Debug("the owner did not upload on request", "volume", id, "err", err)
 					}
 				}
@@ -48,13 +49,8 @@ func RequestUploads(ctx context.Context, a *Service, wanted <-chan uuid.UUID) {
 	}
 }
 
-func (a *Service) requestUpload(ctx context.Context, id string) error {
-	owner, release, err := router{a}.Owner(id)
-	if err != nil {
-		return err
-	}
-	defer release()
+func (a *Service) requestUpload(ctx context.Context, id uuid.UUID) error {
 	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
-	return owner.(api.Uploader).UploadVolume(ctx, id)
+	return a.opt.Fleet.AtOwner(ctx, id, fleet.Immediate, func(ctx context.Context, n fleet.Node) error { return n.UploadVolume(ctx, id.String()) })
 }

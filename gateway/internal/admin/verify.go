@@ -18,7 +18,7 @@ var _ api.Verifier = (*Service)(nil)
 func (a *Service) VerifyVolume(ctx context.Context, name string) (api.Verification, error) {
 	var result cache.Verification
 	err := a.checkDamage(name, "verify", func(v *cache.Volume, entry *catalog.Volume) (err error) {
-		ctx, finish := a.operations.startReading(ctx, "verify", entry)
+		ctx, finish := a.opt.Fleet.Operations.StartReading(ctx, "verify", entry)
 		if err = a.repairRecords(ctx, v, entry); err == nil {
 			result, err = v.Verify(ctx)
 		}

@@ -88,7 +88,7 @@ func (a *Service) fencedHints() (hints string) {
 // Drain implements api.Service.
 func (a *Service) Drain(ctx context.Context) error {
 	total := a.dirtyBytes()
-	finish := a.operations.start(api.Operation{Kind: "drain", Total: total}, func() int64 { return max(0, total-a.dirtyBytes()) })
+	finish := a.opt.Fleet.Operations.Start(api.Operation{Kind: "drain", Total: total}, func() int64 { return max(0, total-a.dirtyBytes()) })
 	err := a.opt.Engine.Drain(ctx)
 	finish(err)
 	if errors.Is(err, cache.ErrKept) {

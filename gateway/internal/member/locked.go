@@ -43,8 +43,7 @@ func (m *Member) yield(ctx context.Context, v *volume.Volume, key string) {
 
 // canUnlock asks another node. key is empty if the volume has no wrapped data key yet.
 func (m *Member) canUnlock(ctx context.Context, node uuid.UUID, name, key string) bool {
-	peer := m.Client(node)
-	defer peer.Close()
+	peer := m.fleet.AtNode(node)
 	keys, err := peer.NodeKeys(ctx)
 	if err != nil || len(keys) == 0 || key != "" && !slices.Contains(keys, key) {
 		return false

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,10 +19,10 @@ import (
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/replicator"
-	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/forward"
 	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/scsi"
@@ -58,7 +59,8 @@ type Member struct {
 	commands   *link.Stream // forwarded SCSI commands
 	forwarder  *forward.Forwarder
 	executor   *forward.Owner
-	volumes    *volume.Set // set by Run
+	volumes    *volume.Set  // set by Run
+	fleet      *fleet.Fleet // likewise
 	pauses     *pauseDetector
 	background sync.WaitGroup
 
@@ -112,8 +114,8 @@ func Open(o Options) (*Member, error) {
 
 // Run starts applying committed cluster state to the volumes and the iSCSI server, until ctx ends.
 // prepare is called once, when the state is current and before any volume is opened.
-func (m *Member) Run(ctx context.Context, volumes *volume.Set, server *iscsi.Server, prepare func(context.Context)) {
-	m.volumes = volumes
+func (m *Member) Run(ctx context.Context, volumes *volume.Set, f *fleet.Fleet, server *iscsi.Server, prepare func(context.Context)) {
+	m.volumes, m.fleet = volumes, f
 	m.background.Go(m.executeForwarded)
 	m.background.Go(func() { m.follow(ctx, server, prepare) })
 	m.background.Go(func() { m.watchSessions(ctx, server) })
@@ -151,20 +153,27 @@ func (m *Member) Close() error {
 // Calls accepts the admin calls of other nodes.
 func (m *Member) Calls() net.Listener { return m.calls }
 
-// Client returns the API of another node. The caller closes it.
-func (m *Member) Client(node uuid.UUID) *api.Client {
-	return api.NewClientOver("node "+node.String(), func(ctx context.Context) (net.Conn, error) { return m.calls.Dial(ctx, node) })
+// Dial connects to the API of another node.
+func (m *Member) Dial(ctx context.Context, node uuid.UUID) (net.Conn, error) {
+	return m.calls.Dial(ctx, node)
 }
 
-// Peers returns clients for the other nodes that are online. The caller closes them.
-func (m *Member) Peers() map[uuid.UUID]*api.Client {
-	peers := map[uuid.UUID]*api.Client{}
-	for _, l := range m.Raft.State().Leases {
-		if l.Node != m.Raft.ID() && !l.Expired {
-			peers[l.Node] = m.Client(l.Node)
+// Peers reports for each other node whether it is online.
+func (m *Member) Peers() map[uuid.UUID]bool {
+	s, peers := m.Raft.State(), map[uuid.UUID]bool{}
+	for _, n := range s.Nodes {
+		if n.ID != m.Raft.ID() && n.State != meta.Gone {
+			peers[n.ID] = online(s, n.ID)
 		}
 	}
 	return peers
+}
+
+// CanFailOver implements fleet.Topology.
+func (m *Member) CanFailOver(id uuid.UUID) bool {
+	s := m.Raft.State()
+	c := s.Configuration(id)
+	return c != nil && m.leased() && slices.ContainsFunc(c.InSync, func(r meta.Member) bool { return online(s, r.Node) })
 }
 
 // Owner returns the owner of a volume and its epoch, or zeros if there is no such volume.

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -175,7 +176,7 @@ func (m *move) uploaded() volumelog.Uploaded {
 
 // unchanged reports whether this node still owns the volume as it did when the step began.
 func (m *move) unchanged(s *catalog.State) bool {
-	owner, term := m.Owner(m.id)
+	owner, term := m.Fleet.Owner(m.id)
 	return movable(s.VolumeByID(m.id), m.request.From) && owner == s.Node && term == m.term && m.Engine(m.id) == m.engine
 }
 
@@ -272,7 +273,7 @@ func (m *move) copyClones(ctx context.Context) error {
 	for _, s := range m.engine.Snapshots() {
 		clones = append(clones, s.Clones...)
 	}
-	return inParallel(clones, parallelVolumes, func(id uuid.UUID) error {
+	return fleet.EachVolume(clones, parallelVolumes, func(id uuid.UUID) error {
 		if _, known := m.clones.Load(id); known {
 			return nil
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -70,6 +71,25 @@ func (r *rig) must(err error) {
 	}
 }
 
+// terms is a single node whose ownership term a test can change.
+type terms struct {
+	fleet.Topology
+	rig *rig
+}
+
+func (t terms) Owner(uuid.UUID) (uuid.UUID, uint64) {
+	return t.rig.service.Fleet.Self, t.rig.term.Load()
+}
+
+type local struct {
+	fleet.Node
+	rig *rig
+}
+
+func (l local) RepointStep(ctx context.Context, volume string, r api.RepointStep) (api.Repointed, error) {
+	return l.rig.service.RepointStep(ctx, volume, r)
+}
+
 func newRig(t *testing.T) *rig { return newEncryptedRig(t, nil) }
 
 // newEncryptedRig encrypts the volume unless ring is nil.
@@ -90,8 +110,7 @@ func newEncryptedRig(t *testing.T, ring *volumelog.KeyRing) *rig {
 		Catalog: r,
 		Routes:  &Routes{State: r.State, Open: func(_ context.Context, url string) (objectstore.Bucket, error) { return buckets[url], nil }},
 		Engine:  func(id uuid.UUID) *cache.Volume { return cmp.Or(r.others[id], r.volume) },
-		Owner:   func(uuid.UUID) (uuid.UUID, uint64) { return state.Node, r.term.Load() },
-		Peers:   func() map[uuid.UUID]*api.Client { return nil },
+		Fleet:   &fleet.Fleet{Topology: terms{fleet.Standalone(state.Node), r}, Self: state.Node, Local: local{rig: r}},
 		Event:   func(string, string, uuid.UUID, string) {},
 		Go:      func(f func(context.Context)) { go f(t.Context()) },
 	}

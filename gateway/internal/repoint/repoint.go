@@ -19,6 +19,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -41,11 +42,8 @@ type Service struct {
 	Routes  *Routes
 	// Engine returns the open volume, or nil if it could not be opened.
 	Engine func(volume uuid.UUID) *cache.Volume
-	// Owner returns the node that owns a volume, and a number that changes with each new owner.
-	Owner func(volume uuid.UUID) (node uuid.UUID, term uint64)
-	// Peers returns new clients for the other nodes that are online.
-	Peers func() map[uuid.UUID]*api.Client
-	Event func(severity, kind string, volume uuid.UUID, text string)
+	Fleet  *fleet.Fleet
+	Event  func(severity, kind string, volume uuid.UUID, text string)
 	// Go runs f in the background; its context ends when the node stops.
 	Go func(f func(context.Context))
 	// Hold keeps the mirror at a URL, if there is one, off a volume. It may be nil.
@@ -69,13 +67,9 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 		return api.Repointed{}, err
 	}
 	volumes := s.volumesIn(r.From)
-	c := &coordinator{Service: s, request: r, nodes: map[uuid.UUID]api.BucketService{s.Catalog.State().Node: s}, out: api.Repointed{Bucket: r.To, Volumes: []string{}}}
+	c := &coordinator{Service: s, request: r, out: api.Repointed{Bucket: r.To, Volumes: []string{}}}
 	c.diverged = map[uuid.UUID]string{}
-	for id, peer := range s.Peers() {
-		defer peer.Close()
-		c.nodes[id] = peer
-	}
-	others := &unlisted{Service: s, request: r.RepointBucket, site: func(node uuid.UUID) bool { return c.nodes[node] != nil }}
+	others := &unlisted{Service: s, request: r.RepointBucket, site: s.Fleet.Online}
 	if r.SourceLost {
 		others.copied, others.lost = map[uuid.UUID]carried{}, errSourceLost
 	}
@@ -162,7 +156,7 @@ func (s *Service) RepointStep(ctx context.Context, volume string, r api.RepointS
 	}
 	ctx = fair.WithFlow(ctx, fair.Flow{Urgent: true}) // ahead of the backlogs of switched volumes
 	m := &move{Service: s, request: r, id: id, release: func() {}, engine: s.Engine(id), result: api.Repointed{Bucket: r.To}}
-	_, m.term = s.Owner(id)
+	_, m.term = s.Fleet.Owner(id)
 	if m.to, err = s.Routes.Open(ctx, r.To); err == nil {
 		err = m.run(ctx, r.Step)
 		m.release()

@@ -2,32 +2,27 @@ package repoint
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/google/uuid"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/units"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // parallelVolumes matches the default of bucket.requests, because a step mostly sends one at a time.
 const parallelVolumes = 32
 
-// ownerAttempts, a second apart, outlast a failover with the default lease.
-const ownerAttempts = 10
-
 // coordinator sends the steps of one command to the nodes, and collects their results.
 type coordinator struct {
 	*Service
 	request api.RepointStep
-	nodes   map[uuid.UUID]api.BucketService
 
 	mu       sync.Mutex // guards the rest while steps run
 	out      api.Repointed
@@ -42,9 +37,9 @@ type coordinator struct {
 // If an owner does not report it, as an older release does not, each volume gets its own wave.
 func (c *coordinator) waves(ctx context.Context, oldestFirst []catalog.Volume) (waves [][]catalog.Volume) {
 	byOrigin := map[uint64][]catalog.Volume{}
-	if err := inParallel(oldestFirst, parallelVolumes, func(v catalog.Volume) error {
-		owner, _ := c.Owner(v.ID)
-		done, err := c.send(ctx, owner, v, stepOrigin)
+	if err := fleet.EachVolume(oldestFirst, parallelVolumes, func(v catalog.Volume) error {
+		var done api.Repointed
+		err := c.Fleet.AtOwner(ctx, v.ID, fleet.Repeatable, c.call(v, stepOrigin, &done))
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		byOrigin[done.OriginEpoch] = append(byOrigin[done.OriginEpoch], v)
@@ -66,16 +61,13 @@ func (c *coordinator) prepare(ctx context.Context, waves [][]catalog.Volume) err
 		limit = 1
 	}
 	return c.each(waves, limit, func(v catalog.Volume) error {
-		owner, err := c.runAtOwner(ctx, v, stepPrepare)
+		err := c.run(ctx, v, stepPrepare)
 		if api.ReasonOf(err) == reasonGap || !c.remains(v) {
 			return nil
+		} else if err != nil {
+			return err
 		}
-		for node := range c.nodes {
-			if err == nil && node != owner {
-				err = c.run(ctx, node, v, stepProbe)
-			}
-		}
-		return err
+		return c.run(ctx, v, stepProbe)
 	})
 }
 
@@ -83,16 +75,13 @@ func (c *coordinator) switchAll(ctx context.Context, waves [][]catalog.Volume) e
 	if c.request.AllowLoss { // a parent would cancel a clone that the mirror still lacks
 		slices.Reverse(waves)
 	}
-	return c.each(waves, parallelVolumes, func(v catalog.Volume) error {
-		_, err := c.runAtOwner(ctx, v, stepSwitch)
-		return err
-	})
+	return c.each(waves, parallelVolumes, func(v catalog.Volume) error { return c.run(ctx, v, stepSwitch) })
 }
 
 // each calls do for the volumes, wave by wave, and returns the command's error.
 func (c *coordinator) each(waves [][]catalog.Volume, limit int, do func(catalog.Volume) error) (err error) {
 	for _, wave := range waves {
-		if err = inParallel(wave, limit, do); err != nil {
+		if err = fleet.EachVolume(wave, limit, do); err != nil {
 			break
 		}
 	}
@@ -108,18 +97,6 @@ func (c *coordinator) each(waves [][]catalog.Volume, limit int, do func(catalog.
 	return err
 }
 
-// runAtOwner follows a volume that is changing its owner, and skips one that was deleted meanwhile.
-func (c *coordinator) runAtOwner(ctx context.Context, v catalog.Volume, step string) (owner uuid.UUID, err error) {
-	for attempt := 1; c.remains(v); attempt++ {
-		owner, _ = c.Owner(v.ID)
-		err = c.run(ctx, owner, v, step)
-		if api.ReasonOf(err) != reasonMoving || attempt == ownerAttempts || backoff.Sleep(ctx, time.Second) != nil {
-			return owner, err
-		}
-	}
-	return owner, nil
-}
-
 func (c *coordinator) remains(v catalog.Volume) bool {
 	state := c.Catalog.State()
 	c.mu.Lock()
@@ -132,9 +109,33 @@ func (c *coordinator) pending() []catalog.Volume {
 	return slices.DeleteFunc(c.volumesIn(c.request.From), func(v catalog.Volume) bool { return c.diverged[v.ID] != "" })
 }
 
+// call returns a step that skips a volume that was deleted meanwhile.
+func (c *coordinator) call(v catalog.Volume, step string, done *api.Repointed) fleet.Call {
+	r := c.request
+	r.Step, r.Verify = step, r.Verify && step == stepPrepare
+	return func(ctx context.Context, n fleet.Node) (err error) {
+		if c.remains(v) {
+			*done, err = n.RepointStep(ctx, v.ID.String(), r)
+		}
+		if state := c.Catalog.State(); step == stepSwitch && !errors.Is(err, catalog.ErrUncertain) && len(done.Volumes) == 0 && movable(state.VolumeByID(v.ID), r.To) { // its reply was lost
+			if done.Volumes, err = []string{v.Name}, nil; r.AllowLoss {
+				done.Warnings = []string{fmt.Sprintf(`volume %s changed owner during the switch, so its loss is unknown: run "isergate volume verify %[1]s"`, v.Name)}
+			}
+		} else if api.ReasonOf(err) == reasonMoving && !c.remains(v) {
+			return nil
+		}
+		return err
+	}
+}
+
 // run sends a step and records its result.
-func (c *coordinator) run(ctx context.Context, node uuid.UUID, v catalog.Volume, step string) error {
-	done, err := c.send(ctx, node, v, step)
+func (c *coordinator) run(ctx context.Context, v catalog.Volume, step string) (err error) {
+	var done api.Repointed
+	if step == stepProbe {
+		err = c.Fleet.AtOthers(ctx, v.ID, c.call(v, step, &done))
+	} else {
+		err = c.Fleet.AtOwner(ctx, v.ID, fleet.Repeatable, c.call(v, step, &done))
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	add(&c.out, done)
@@ -147,22 +148,13 @@ func (c *coordinator) run(ctx context.Context, node uuid.UUID, v catalog.Volume,
 	case api.ReasonOf(err) == reasonGap:
 		c.gaps = append(c.gaps, v.Name+": "+err.Error())
 		return err
-	case api.CodeOf(err) == api.CodeNotFound: // RepointStep never returns it: the route is unknown
-		err = api.Errorf(api.CodeConflict, "its version cannot repoint: upgrade every node first")
+	case fleet.Older(err):
+		err = api.Errorf(api.CodeConflict, "a node's version cannot repoint: upgrade every node first")
 	}
-	if node != c.Catalog.State().Node {
-		err = fmt.Errorf("node %s: %w", node, err)
+	if owner, _ := c.Fleet.Owner(v.ID); step != stepProbe && owner != c.Fleet.Self {
+		err = fmt.Errorf("node %s: %w", owner, err)
 	}
 	return fmt.Errorf("cannot repoint volume %s to %s: %w", v.Name, c.request.To, err)
-}
-
-func (c *coordinator) send(ctx context.Context, node uuid.UUID, v catalog.Volume, step string) (api.Repointed, error) {
-	if c.nodes[node] == nil {
-		return api.Repointed{}, api.Errorf(api.CodeUnavailable, "the owner is offline")
-	}
-	r := c.request
-	r.Step, r.Verify = step, r.Verify && step == stepPrepare
-	return c.nodes[node].RepointStep(ctx, v.ID.String(), r)
 }
 
 func add(sum *api.Repointed, part api.Repointed) {
@@ -170,20 +162,4 @@ func add(sum *api.Repointed, part api.Repointed) {
 	sum.BacklogBytes += part.BacklogBytes
 	sum.MissingBytes += part.MissingBytes
 	sum.Volumes, sum.Warnings = append(sum.Volumes, part.Volumes...), append(sum.Warnings, part.Warnings...)
-}
-
-// inParallel returns the first error of do. After an error it starts no more calls, but lets the
-// running ones finish, so that their outcome is known.
-func inParallel[T any](items []T, limit int, do func(T) error) error {
-	calls, failed := errgroup.WithContext(context.Background())
-	calls.SetLimit(limit)
-	for _, item := range items {
-		calls.Go(func() error {
-			if failed.Err() != nil {
-				return nil
-			}
-			return do(item)
-		})
-	}
-	return calls.Wait()
 }

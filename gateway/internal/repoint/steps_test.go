@@ -10,11 +10,12 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 )
 
 // origins is an owner that reports origin epochs. It refuses other volumes, as an older release does.
 type origins struct {
-	api.BucketService
+	fleet.Node
 	epochs map[string]uint64
 }
 
@@ -25,17 +26,21 @@ func (o origins) RepointStep(_ context.Context, volume string, r api.RepointStep
 	return api.Repointed{}, api.Errorf(api.CodeInvalid, "invalid step %q", r.Step)
 }
 
+type listed struct {
+	catalog.Store
+	volumes []catalog.Volume
+}
+
+func (l listed) State() catalog.State { return catalog.State{Volumes: l.volumes} }
+
 func TestWaves(t *testing.T) {
 	owner := origins{epochs: map[string]uint64{}}
-	c := &coordinator{
-		Service: &Service{Owner: func(uuid.UUID) (uuid.UUID, uint64) { return uuid.Nil, 0 }},
-		nodes:   map[uuid.UUID]api.BucketService{uuid.Nil: owner},
-	}
 	var volumes []catalog.Volume
 	for i, epoch := range []uint64{7, 0, 2, 0, 2} {
 		volumes = append(volumes, catalog.Volume{ID: uuid.New(), Name: "abcde"[i : i+1]})
 		owner.epochs[volumes[i].ID.String()] = epoch
 	}
+	c := &coordinator{Service: &Service{Catalog: listed{volumes: volumes}, Fleet: &fleet.Fleet{Topology: fleet.Standalone(uuid.Nil), Local: owner}}}
 	check := func(want string) {
 		t.Helper()
 		var got [][]string

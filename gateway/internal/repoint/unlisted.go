@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -195,7 +196,7 @@ func (u *unlisted) nameUnchecked(ctx context.Context) error {
 		"If the bucket still exists, repeat the command before you retire it", u.request.From, u.lost)
 	ids, err := u.pending(ctx, u.to)
 	var mu sync.Mutex
-	interrupted := inParallel(ids, parallelVolumes, func(id uuid.UUID) error {
+	interrupted := fleet.EachVolume(ids, parallelVolumes, func(id uuid.UUID) error {
 		if v, err := volumelog.Inspect(ctx, u.to, id, false); !errors.Is(err, volumelog.ErrNoVolume) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -60,7 +60,7 @@ func (s *site) start(x catalog.Schedule) (stop func()) {
 	}
 	scheduler := &Scheduler{
 		Assigned: func() ([]catalog.Schedule, <-chan struct{}) { return []catalog.Schedule{x}, nil },
-		Connect:  func([]uuid.UUID) (Group, func(), error) { return g, func() {}, nil },
+		Group:    func([]uuid.UUID) Group { return g },
 		Event:    func(string, string, uuid.UUID, string) {},
 		Now:      s.now,
 		Confirm: func(catalog.Schedule) error {

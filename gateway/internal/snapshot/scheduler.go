@@ -34,10 +34,10 @@ type Scheduler struct {
 	Assigned func() ([]catalog.Schedule, <-chan struct{})
 	// Confirm fails unless the schedule is as the cluster has last committed it.
 	Confirm func(catalog.Schedule) error
-	// Connect returns the current owners of volumes.
-	Connect func([]uuid.UUID) (g Group, release func(), err error)
-	Event   func(severity, kind string, volume uuid.UUID, text string)
-	Now     func() time.Time // the wall clock
+	// Group returns volumes with their owners.
+	Group func([]uuid.UUID) Group
+	Event func(severity, kind string, volume uuid.UUID, text string)
+	Now   func() time.Time // the wall clock
 
 	mu   sync.Mutex // guards jobs
 	jobs map[string]*job
@@ -160,11 +160,7 @@ func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Ti
 	if err != nil {
 		return false, err
 	}
-	g, release, err := s.Connect(x.Volumes)
-	if err != nil {
-		return false, err
-	}
-	defer release()
+	g := s.Group(x.Volumes)
 	lists, err := g.list(ctx)
 	if err != nil {
 		return false, err

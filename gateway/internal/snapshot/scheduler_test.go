@@ -21,7 +21,7 @@ func TestScheduler(t *testing.T) {
 		start := func() (*Scheduler, context.CancelFunc) {
 			s := &Scheduler{
 				Assigned: func() ([]catalog.Schedule, <-chan struct{}) { return []catalog.Schedule{hourly}, nil },
-				Connect:  func([]uuid.UUID) (Group, func(), error) { return Group{{"a", a}, {"b", b}}, func() {}, nil },
+				Group:    func([]uuid.UUID) Group { return Group{{"a", a}, {"b", b}} },
 				Event:    func(_, kind string, _ uuid.UUID, _ string) { events <- kind },
 				Confirm:  func(catalog.Schedule) error { return nil },
 				Now:      time.Now,
@@ -95,7 +95,7 @@ func TestFailingSchedulePrunes(t *testing.T) {
 			for _, o := range c.owners {
 				g = append(g, Member{Owner: o})
 			}
-			s := &Scheduler{Connect: func([]uuid.UUID) (Group, func(), error) { return g, func() {}, nil }, Confirm: func(catalog.Schedule) error { return nil }}
+			s := &Scheduler{Group: func([]uuid.UUID) Group { return g }, Confirm: func(catalog.Schedule) error { return nil }}
 			x, now := catalog.Schedule{Name: "h", Every: time.Hour, Keep: 2}, time.Date(2000, 1, 1, 9, 0, 0, 0, time.UTC)
 			if _, err := s.runOnce(t.Context(), x, now, false); err == nil {
 				t.Error("the failure was not reported")
