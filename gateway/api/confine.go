@@ -10,53 +10,17 @@ import (
 // scopeRule checks the parts of a request that do not follow from its path.
 type scopeRule func(*scopedCall) error
 
-// scopeRules lists the routes that a scoped token may call. Every other route is closed to it. Before
-// you add one, check that its reply and its errors name nothing outside the scope: see redact.
-//
-// A nil rule is enough for a route without a body whose path begins with /v1/volumes/{name}, and for
-// one whose handler uses ScopeOf.
-var scopeRules = map[string]scopeRule{
-	"GET /v1/openapi.json": nil,
-	"GET /v1/whoami":       nil,
-	"GET /v1/capacity":     nil,
+type scopeRules []scopeRule
 
-	"GET /v1/volumes":                  nil,
-	"POST /v1/volumes":                 confineCreate,
-	"GET /v1/volumes/{name}":           nil,
-	"PATCH /v1/volumes/{name}":         allow(policyFields + "compress max_iops max_bytes_per_second burst_seconds"),
-	"DELETE /v1/volumes/{name}":        allow("purge purge_after_seconds"),
-	undeleteRoute:                      allow("as"),
-	"PATCH /v1/volumes/{name}/labels":  allow("set remove"),
-	"POST /v1/volumes/{name}/rename":   confineRename,
-	"POST /v1/volumes/{name}/wait":     allow("level timeout_seconds"),
-	"POST /v1/volumes/{name}/clone":    confineClone,
-	"POST /v1/volumes/{name}/rollback": allow("snapshot"),
-	"POST /v1/volumes/{name}/flatten":  nil,
+func (r scopeRules) apply(e *endpoint) { e.traits, e.scopeRules = append(e.traits, scoped), r }
 
-	"GET /v1/snapshots":                                 nil,
-	"POST /v1/group-snapshots":                          confineGroup,
-	"GET /v1/volumes/{name}/snapshots":                  nil,
-	"POST /v1/volumes/{name}/snapshots":                 allow("name labels retain"),
-	"GET /v1/volumes/{name}/snapshots/{snapshot}":       nil,
-	"PATCH /v1/volumes/{name}/snapshots/{snapshot}":     allow("set remove retain"),
-	"DELETE /v1/volumes/{name}/snapshots/{snapshot}":    nil,
-	"POST /v1/volumes/{name}/snapshots/{snapshot}/wait": nil,
-	"GET /v1/volumes/{name}/snapshots/{snapshot}/diff":  nil,
-
-	"GET /v1/attachments":                          nil,
-	"PUT /v1/volumes/{name}/attachments/{host}":    allow("exclusive read_only"),
-	"DELETE /v1/volumes/{name}/attachments/{host}": nil,
-	"POST /v1/volumes/{name}/detach-all":           nil,
-}
-
-// undeleteRoute takes former names too, so its handler looks the volume up and checks the scope.
-const undeleteRoute = "POST /v1/volumes/{name}/undelete"
+// scopedBody opens a route with a body to scoped tokens, which may set only the given fields.
+func scopedBody(fields string, rules ...scopeRule) scopeRules { return append(rules, allow(fields)) }
 
 func (e *endpoint) pattern() string { return e.Method + " " + e.Path }
 
 // requireOpen refuses a scoped caller, unless the route is open to it.
-func (o *Options) requireOpen(p Principal, pattern string) error {
-	_, open := scopeRules[pattern]
+func (o *Options) requireOpen(p Principal, open bool) error {
 	if _, confines := o.Router.(ScopeRouter); p.Scope == (Scope{}) || open && confines {
 		return nil
 	}
@@ -82,7 +46,7 @@ func (o *Options) dispatchInScope(e *endpoint, r request) (result any, err error
 	c := &scopedCall{request: r, Scope: r.principal.Scope, router: o.Router, scopes: o.Router.(ScopeRouter)}
 	c.ctx = context.WithValue(c.ctx, scopeKey{}, c.Scope)
 	var v Volume // of the path, if any
-	if strings.HasPrefix(e.Path, "/v1/volumes/{name}") && e.pattern() != undeleteRoute {
+	if strings.HasPrefix(e.Path, "/v1/volumes/{name}") && !e.is(byFormerName) {
 		// From here on the volume goes by its UUID, which no other volume can take meanwhile.
 		name, _, _ := strings.Cut(c.args[0], "@")
 		if v, err = c.own(name); err != nil {
@@ -90,7 +54,7 @@ func (o *Options) dispatchInScope(e *endpoint, r request) (result any, err error
 		}
 		c.args = append([]string{v.UUID + c.args[0][len(name):]}, c.args[1:]...)
 	}
-	if rule := scopeRules[e.pattern()]; rule != nil {
+	for _, rule := range e.scopeRules {
 		if err := rule(c); err != nil {
 			return nil, err
 		}
@@ -133,29 +97,16 @@ func allow(fields string) scopeRule {
 // policyFields leaves out the dirty budget and pinning, which take space that all volumes share.
 const policyFields = "size_bytes ack flush on_unmet recovery_point_seconds "
 
-func (c *scopedCall) requireNew(name string) error {
+// newName checks the Name that the body gives to a volume.
+func newName(c *scopedCall) error {
+	name := reflect.ValueOf(c.in).Elem().FieldByName("Name").String()
 	if !c.Includes(name) {
 		return errOutOfScope("the name %.80q is outside the token's scope: use a name that begins with %q", name, c.Prefix)
 	}
 	return nil
 }
 
-func confineCreate(c *scopedCall) error {
-	in := c.in.(*CreateVolume)
-	if err := c.requireNew(in.Name); err != nil {
-		return err
-	}
-	return allow(policyFields + "name block_size labels compress encrypt limits")(c)
-}
-
-func confineRename(c *scopedCall) error {
-	if err := c.requireNew(c.in.(*RenameVolume).Name); err != nil {
-		return err
-	}
-	return allow("name")(c)
-}
-
-func confineGroup(c *scopedCall) error {
+func ownGroup(c *scopedCall) error {
 	in := c.in.(*CreateGroupSnapshot)
 	if len(in.Volumes) > MaxGroup {
 		return Errorf(CodeInvalid, "a group cannot have %d volumes: use 1 to %d", len(in.Volumes), MaxGroup)
@@ -167,14 +118,7 @@ func confineGroup(c *scopedCall) error {
 		}
 		in.Volumes[i] = v.UUID
 	}
-	return allow("volumes name labels retain")(c)
-}
-
-func confineClone(c *scopedCall) error {
-	if err := c.requireNew(c.in.(*CloneVolume).Name); err != nil {
-		return err
-	}
-	return allow(policyFields + "snapshot name labels limits")(c)
+	return nil
 }
 
 // redact removes what links a reply to the rest of the site: an administrator may have cloned or

@@ -4,20 +4,17 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"testing"
 )
 
 func TestScopeRules(t *testing.T) {
-	all := table()
-	for pattern, rule := range scopeRules {
-		i := slices.IndexFunc(all, func(e endpoint) bool { return e.pattern() == pattern })
-		if i < 0 {
-			t.Fatalf("there is no route %s", pattern)
+	for _, e := range table() {
+		if !e.is(scoped) {
+			continue
 		}
-		e := all[i]
-		if e.hasBody() != (rule != nil) {
-			t.Errorf("%s needs a rule if, and only if, it has a body", pattern)
+		pattern := e.pattern()
+		if e.hasBody() != (e.scopeRules != nil) {
+			t.Errorf("%s needs scopedBody if, and only if, it has a body", pattern)
 		}
 		if e.serve != nil && e.ID != "getOpenAPI" {
 			t.Errorf("%s writes its own reply, so nothing would confine it", pattern)

@@ -26,6 +26,15 @@ func Routes() (routes []Route) {
 	return routes
 }
 
+// option is a trait, requires or scopedBody.
+type option interface{ apply(*endpoint) }
+
+// requires lists, for the OpenAPI document, the fields of the body without which every request fails.
+type requires string
+
+func (r requires) apply(e *endpoint) { e.required = strings.Fields(string(r)) }
+func (t trait) apply(e *endpoint)    { e.traits = append(e.traits, t) }
+
 // trait changes how a route is served.
 type trait int
 
@@ -42,6 +51,8 @@ const (
 	binaryBody                    // the handler reads the body itself, at any length
 	strictQuery                   // an unknown query parameter is an error, because ignoring it gives wrong data
 	betweenNodes                  // left out of the OpenAPI document
+	scoped                        // open to scoped tokens: the path names the volume, or the handler uses ScopeOf
+	byFormerName                  // {name} may be a deleted volume's, so the handler checks the scope
 )
 
 // endpoint is a row of the table.
@@ -50,6 +61,8 @@ type endpoint struct {
 	binding
 	pathParams, queryParams []string
 	traits                  []trait
+	required                []string
+	scopeRules              scopeRules
 }
 
 func (e *endpoint) is(t trait) bool { return slices.Contains(e.traits, t) }
@@ -58,10 +71,13 @@ func (e *endpoint) is(t trait) bool { return slices.Contains(e.traits, t) }
 func (e *endpoint) audited() bool { return e.Method != http.MethodGet || e.contentType == octetStream }
 
 // route takes a pattern of the form "METHOD /path/{parameter}?query&query".
-func route(pattern, id string, role Role, summary string, b binding, traits ...trait) endpoint {
+func route(pattern, id string, role Role, summary string, b binding, options ...option) endpoint {
 	method, rest, _ := strings.Cut(pattern, " ")
 	path, query, hasQuery := strings.Cut(rest, "?")
-	e := endpoint{Route: Route{method, path, id, role, summary}, binding: b, traits: traits}
+	e := endpoint{Route: Route{method, path, id, role, summary}, binding: b}
+	for _, o := range options {
+		o.apply(&e)
+	}
 	for segment := range strings.SplitSeq(path, "/") {
 		if strings.HasPrefix(segment, "{") {
 			e.pathParams = append(e.pathParams, strings.Trim(segment, "{}"))

@@ -89,8 +89,8 @@ type VolumeMirror struct {
 
 // MirrorCredentials are the S3 keys of a mirror. No route returns them.
 type MirrorCredentials struct {
-	AccessKeyID     string `json:"access_key_id"`
-	SecretAccessKey string `json:"secret_access_key"`
+	AccessKeyID     string `json:"access_key_id" required:"false"`
+	SecretAccessKey string `json:"secret_access_key" required:"false"`
 }
 
 // AddMirror asks for a mirror.

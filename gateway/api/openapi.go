@@ -8,16 +8,6 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 )
 
-// requiredFields are the fields of request bodies that have no default.
-var requiredFields = map[string][]string{
-	"CreateVolume": {"name", "size_bytes"}, "RenameVolume": {"name"}, "WaitVolume": {"level"},
-	"RestoreVolume": {"from", "volume"}, "RepointBucket": {"from", "to"}, "ImportConfig": {"export"},
-	"CreateTarget": {"name"}, "MapLUN": {"volume"}, "AddACL": {"initiator"}, "RotateCHAP": {"chap_secret"},
-	"JoinCluster": {"token"}, "ChangeNode": {"state"}, "CreateAccessToken": {"name", "role"},
-	"CreateSnapshot": {"name"}, "CreateGroupSnapshot": {"volumes", "name"}, "CloneVolume": {"snapshot", "name"},
-	"RollbackVolume": {"snapshot"}, "CreateSchedule": {"name", "volumes", "every_seconds", "keep"},
-}
-
 // openAPI describes the route table. Only the schemas come from huma: its handlers would change the
 // released status codes and error bodies.
 func openAPI() *huma.OpenAPI {
@@ -49,13 +39,12 @@ func (e *endpoint) operation(schemas huma.Registry) *huma.Operation {
 	}
 	op := &huma.Operation{
 		Method: e.Method, Path: e.Path, OperationID: e.ID, Summary: e.Summary,
-		Description: "Requires the role " + string(e.Role) + ".", Extensions: map[string]any{"x-role": e.Role},
+		Description: "Requires the role " + string(e.Role) + ".", Extensions: map[string]any{"x-role": e.Role, "x-scoped": e.is(scoped)},
 		Responses: map[string]*huma.Response{
 			"200":     {Description: "Success", Content: content(e.contentType, e.out)},
 			"default": {Description: "Failure", Content: content("application/json", reflect.TypeFor[errorReply]())},
 		},
 	}
-	_, op.Extensions["x-scoped"] = scopeRules[e.pattern()]
 	if e.Method == http.MethodGet {
 		op.Responses["200"].Headers = map[string]*huma.Param{StaleHeader: {
 			Schema: &huma.Schema{Type: huma.TypeBoolean}, Description: "No quorum: the reply may lack completed changes.",
@@ -85,7 +74,7 @@ func (e *endpoint) operation(schemas huma.Registry) *huma.Operation {
 	}
 	if e.hasBody() {
 		op.RequestBody = &huma.RequestBody{Required: e.Method != http.MethodDelete, Content: content("application/json", e.in)}
-		schemas.Schema(e.in, false, "").Required = requiredFields[e.in.Name()]
+		schemas.Schema(e.in, false, "").Required = e.required
 	}
 	return op
 }

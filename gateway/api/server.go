@@ -45,11 +45,11 @@ type Options struct {
 func Handler(o Options) http.Handler {
 	mux := http.NewServeMux()
 	handle := func(pattern string, role Role, serve func(http.ResponseWriter, *http.Request, Principal) error) {
-		mux.HandleFunc(pattern, o.guard(role, serve))
+		mux.HandleFunc(pattern, o.guard(role, false, serve))
 	}
 	for _, e := range table() {
 		if o.Service != nil && reflect.TypeOf(o.Service).Implements(e.service) {
-			serve := o.guard(e.Role, func(w http.ResponseWriter, r *http.Request, p Principal) error {
+			serve := o.guard(e.Role, e.is(scoped), func(w http.ResponseWriter, r *http.Request, p Principal) error {
 				return o.serve(&e, w, r, p)
 			})
 			mux.HandleFunc(e.pattern(), func(w http.ResponseWriter, r *http.Request) {
@@ -71,11 +71,11 @@ func Handler(o Options) http.Handler {
 }
 
 // guard checks the caller's role, and writes the reply of a failure.
-func (o *Options) guard(role Role, serve func(http.ResponseWriter, *http.Request, Principal) error) http.HandlerFunc {
+func (o *Options) guard(role Role, openToScopes bool, serve func(http.ResponseWriter, *http.Request, Principal) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p, err := o.authorize(r, role)
 		if err == nil {
-			err = o.requireOpen(p, r.Pattern)
+			err = o.requireOpen(p, openToScopes)
 		}
 		if err == nil {
 			err = serve(w, r, p)

@@ -340,7 +340,7 @@ func openAPIShapes(g *gatewayProcess) (shapes []string) {
 				add("parameter %s in %s required=%t", p.Name, p.In, p.Required)
 			}
 			for kind, c := range op.RequestBody.Content {
-				add("takes %s %s required=%v", kind, name(c.Schema), doc.Components.Schemas[name(c.Schema)].Required)
+				add("takes %s %s required=%v", kind, name(c.Schema), beforeRelaxation(name(c.Schema), doc.Components.Schemas[name(c.Schema)].Required))
 			}
 			for kind, c := range op.Responses["200"].Content {
 				add("returns %s %s", kind, name(c.Schema))
