@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"os"
-	"path"
 	"reflect"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
@@ -120,8 +120,8 @@ func openAPIChanges(at string, released, current jsonObject, inRequests map[stri
 	lacks := func(l, v any) bool {
 		return !slices.ContainsFunc(list(l), func(x any) bool { return reflect.DeepEqual(x, v) })
 	}
-	dir, name := path.Split(at)
-	request := dir == "/components/schemas/" && inRequests[name]
+	name := strings.TrimPrefix(at, "/components/schemas/")
+	request := inRequests[name]
 	if was, is := list(released["required"]), list(current["required"]); request && beforeRelaxation(name, was) != beforeRelaxation(name, is) {
 		changes = append(changes, fmt.Sprintf("%s required %v, and now requires %v", at, was, is))
 	}
