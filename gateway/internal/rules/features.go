@@ -39,6 +39,7 @@ var (
 	Standby          = Feature{"a standby site", level4}
 	Tiers            = Feature{fmt.Sprintf("tiers, time zones and more than %d snapshots", catalog.MaxScheduled), level4}
 
+	StoredHolds     = Feature{"holds in the log", level5}
 	PublishedTokens = Feature{"published tokens", level5}
 	Receipts        = Feature{"receipts", level5}
 )

@@ -9,20 +9,24 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
 // Holds are protection, the trash and retained snapshots. Requests change them in the catalogue, and
 // the owner copies them to the volume's log. A site that gets the volume takes them from there.
 
-// holdsTimeout bounds the wait for the journal, during which the worker does nothing else.
+// holdsTimeout bounds the wait for the journal or an upload, during which the worker does nothing else.
 const holdsTimeout = 3 * time.Second
+
+func (s *Set) storesHolds() bool {
+	return rules.Require(&catalog.State{Level: uint8(s.opt.Engine.FormatLevel())}, rules.StoredHolds) == nil
+}
 
 // StoreHolds journals the catalogue's holds, if this node serves the volume and its log lacks them.
 func (v *Volume) StoreHolds(ctx context.Context) error {
 	engine := v.Engine()
-	if engine == nil || engine.Encoding().Locked || v.set.opt.Engine.FormatLevel() < meta.LevelFormat5 || !v.Copy.Assigned() {
+	if engine == nil || engine.Encoding().Locked || !v.set.storesHolds() || !v.Copy.Assigned() {
 		return nil
 	}
 	v.storingHolds.Lock()
@@ -56,7 +60,7 @@ type Inherited struct {
 // apply gives a restored volume's entry its holds, and returns the records of its snapshots. Without a
 // handover either source may be outdated, so the holds of both count, and no purge is due.
 func (in Inherited) apply(site *catalog.State, entry *catalog.Volume, restored *cache.Volume) []catalog.SnapshotInfo {
-	if site.Level < meta.LevelFormat4 {
+	if rules.Require(site, rules.Protection, rules.SnapshotInfo) != nil {
 		return nil
 	}
 	var records catalog.State

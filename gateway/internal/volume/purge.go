@@ -1,12 +1,12 @@
 package volume
 
 import (
+	"context"
 	"errors"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/objectstore"
@@ -29,8 +29,13 @@ func (v *Volume) purge(d *deletion) error {
 		return err
 	}
 	claim := v.claim()
-	if d.resumed && v.Entry().Trashed() { // its delay is over, and only the bucket can confirm that
-		claim.LiftedBefore, claim.OnlyTrashed = 0, v.set.opt.Engine.FormatLevel() >= meta.LevelFormat5
+	if d.resumed && v.Entry().Trashed() && v.set.storesHolds() { // nobody attends it, so only the bucket counts
+		claim.LiftedBefore, claim.OnlyTrashed = 0, true
+		if engine, err := v.Served(); err == nil {
+			uploading, cancel := context.WithTimeout(ctx, holdsTimeout)
+			_ = engine.Wait(uploading, cache.Object) // BeginPurge finds out whether enough has arrived
+			cancel()
+		}
 	}
 	claim.IgnoreHolds = d.request.Lost && d.request.Purge
 	if err := volumelog.BeginPurge(ctx, bucket, v.ID, claim); err != nil {
