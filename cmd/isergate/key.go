@@ -35,7 +35,7 @@ func (c *cli) key() *cobra.Command {
 			return c.print(map[string]string{"id": key.ID(), "key": text}, func(w io.Writer) { fmt.Fprintf(w, "%s # ID %s\n", text, key.ID()) })
 		}),
 	}, &cobra.Command{
-		Use: "status", Short: "Show which keys the nodes have and the volumes and mirrors need; exit 1 if one is missing or unknown", Args: cobra.NoArgs,
+		Use: "status", Short: "Show which keys the nodes have and the volumes and mirrors need; exit 1 if one is missing", Args: cobra.NoArgs,
 		RunE: show((*api.Client).Keys),
 	}, &cobra.Command{
 		Use: "rotate", Short: "Switch all encrypted volumes to the first master key, online", Args: cobra.NoArgs,
@@ -69,7 +69,7 @@ func (c *cli) printKeys(w io.Writer, keys api.Keys) {
 		row(w)
 		row(w, "IN MIRROR "+m.Name, "UUID", "MASTER KEY")
 		if m.Error != "" {
-			row(w, "(all volumes)", "-", "unknown")
+			row(w, "(all volumes)", "-", "unknown: keep all keys")
 		}
 		for _, v := range m.Volumes {
 			row(w, cmp.Or(v.Name, "(only in the bucket)"), v.UUID, dash(v.MasterKey))
@@ -77,8 +77,8 @@ func (c *cli) printKeys(w io.Writer, keys api.Keys) {
 	}
 }
 
-// checkMirrorKeys fails if a mirror's keys are unknown, or if no node has the key of a volume's copy.
-// It warns of copies that need an earlier key.
+// checkMirrorKeys fails if no node has the key of a volume's copy. It warns of copies that need an
+// earlier key, and of mirrors whose keys are unknown.
 func (c *cli) checkMirrorKeys(keys api.Keys) (err error) {
 	loaded, current := map[string]bool{}, map[string]bool{}
 	for _, n := range keys.Nodes {
@@ -88,7 +88,7 @@ func (c *cli) checkMirrorKeys(keys api.Keys) (err error) {
 	}
 	for _, m := range keys.Mirrors {
 		if m.Error != "" && len(loaded)+len(keys.Volumes) > 0 {
-			err = errors.Join(err, fmt.Errorf("cannot tell which master keys mirror %s needs: %s: keep all keys until it can be read", m.Name, m.Error))
+			c.warn("the master keys that mirror %s needs are unknown: %s: keep all keys until it can be read", m.Name, m.Error)
 		}
 		for _, v := range m.Volumes {
 			switch name := cmp.Or(v.Name, v.UUID); {

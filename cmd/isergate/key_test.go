@@ -23,7 +23,7 @@ func TestKeyStatusJudgesMirrors(t *testing.T) {
 		{"new", needs("v", "old"), true, "no node has it"},
 		{"new", needs("", "old"), false, "still needs master key old for volume id"},
 		{"new", needs("v", ""), false, "no readable wrapped key"},
-		{"new old", api.MirrorKeys{Error: "down"}, true, "keep all keys"},
+		{"new old", api.MirrorKeys{Error: "down"}, false, "are unknown: down: keep all keys"},
 		{"", api.MirrorKeys{Error: "down"}, false, ""},
 	} {
 		var said strings.Builder
