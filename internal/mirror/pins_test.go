@@ -155,3 +155,21 @@ func TestVerifyFindsACloneWithoutItsPin(t *testing.T) {
 		r.rehearse(c.ID(), cache.RestoreOptions{})
 	})
 }
+
+func TestCopyByHandKeepsThePinOfARestoredClone(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v, c := r.family()
+		r.set.Remove(r.mirror)
+		r.restore(r.second, c.ID(), cache.RestoreOptions{})
+		r.purge(c)
+		r.must(v.ReleaseClones(r.ctx))
+		r.write(v, 1)
+		if done, err := (&volumelog.Mirror{From: r.first, To: r.second}).RunOn(r.ctx, v.ID()); err != nil || !errors.Is(done[0].Err, volumelog.ErrPinNeeded) {
+			t.Errorf("copy: %+v, %v", done, err)
+		}
+		if _, err := volumelog.CatchUp(r.ctx, r.first, r.second, v.ID(), volumelog.Position{}); !errors.Is(err, volumelog.ErrPinNeeded) {
+			t.Errorf("CatchUp: %v", err)
+		}
+		r.rehearse(c.ID(), cache.RestoreOptions{})
+	})
+}

@@ -3,6 +3,7 @@ package volumelog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -89,20 +90,63 @@ func keepPin(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Pin) err
 // flattened in that copy, whatever log is added to it. It skips those that the volume's current table
 // has. It needs format level 5.
 func KeepPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID, current *SnapshotTable) error {
-	if manifests, err := steady(b).List(ctx, snapshotPrefix(id), "", 1); len(manifests) == 0 {
+	return eachRelease(ctx, steady(b), id, current, func(p Pin) error { return keepPin(ctx, steady(b), id, p) })
+}
+
+// eachRelease visits the pins that a copy of a volume has, and its current table lacks.
+func eachRelease(ctx context.Context, b objectstore.Bucket, id uuid.UUID, current *SnapshotTable, visit func(Pin) error) error {
+	if manifests, err := b.List(ctx, snapshotPrefix(id), "", 1); len(manifests) == 0 {
 		return err
 	}
-	pins, err := readPins(ctx, steady(b), id)
+	pins, err := readPins(ctx, b, id)
 	if err != nil && !unreadable(err) && !errors.Is(err, ErrNoVolume) {
 		return err
 	}
 	logged := current.Pins()
 	for _, p := range slices.DeleteFunc(pins, func(p Pin) bool { return pinsClone(logged, p.Clone) }) {
-		if err := keepPin(ctx, steady(b), id, p); err != nil {
+		if err := visit(p); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// ErrPinNeeded means that a copy cannot take the release of a pin, because the clone lives on there.
+var ErrPinNeeded = errors.New("was restored in the copy, and would lose its pin")
+
+// CheckReleases replaces KeepPins where pins cannot be kept. It returns ErrPinNeeded for a clone that
+// the caller serves from the copy, or that has an owner there which From never had. From may be nil.
+func (b *Pair) CheckReleases(ctx context.Context, id uuid.UUID, current *SnapshotTable, served []uuid.UUID) error {
+	return eachRelease(ctx, steady(b.To), id, current, func(p Pin) error { return b.checkRelease(ctx, id, p, served) })
+}
+
+func (b *Pair) checkRelease(ctx context.Context, id uuid.UUID, p Pin, served []uuid.UUID) error {
+	to := steady(b.To)
+	if kept, err := exists(ctx, to, keptPinKey(id, p)); kept || err != nil {
+		return err
+	}
+	if holds, err := p.holdsIn(ctx, to); !holds || err != nil {
+		return err
+	}
+	var err error
+	if b.From != nil {
+		_, err = b.purgedOwner(ctx, p.Clone)
+	}
+	if errors.Is(err, ErrDiverged) || slices.Contains(served, p.Clone) {
+		return fmt.Errorf("its clone %s %w: flatten or purge that clone; a mirror keeps the pin once the upgrade is finalized", p.Clone, ErrPinNeeded)
+	} else if err != nil && !unreadable(err) && !errors.Is(err, ErrPurged) {
+		return err
+	}
+	pins, err := readPins(ctx, to, p.Clone)
+	if unreadable(err) || errors.Is(err, ErrNoVolume) || errors.Is(err, ErrPurged) {
+		err = nil
+	}
+	for _, q := range pins { // they depend on this pin too
+		if err == nil && q.Inherits && q.Snapshot.Epoch > p.Snapshot.Epoch {
+			err = b.checkRelease(ctx, id, q, served)
+		}
+	}
+	return err
 }
 
 func (b *Pair) keepsPins() bool { return b != nil && b.KeepsPins != nil && b.KeepsPins() }

@@ -46,13 +46,15 @@ func (b *Pair) purgedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
 		return h, err
 	}
 	fence, err := lastFence(ctx, to, id, h.Epoch-1)
-	if fence == nil || fence.Writer != h.Writer {
+	if fence == nil || fence.Writer == tempFencer {
 		return nil, err
 	}
 	if same, err := sameObject(ctx, steady(b.From), to, LogKey(id, fence.Position())); err != nil {
 		return nil, err
 	} else if !same {
 		return nil, errTakenOver(h)
+	} else if fence.Writer != h.Writer {
+		return nil, nil
 	}
 	return h, nil
 }

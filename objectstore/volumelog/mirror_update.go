@@ -309,19 +309,24 @@ func (u *updater) updateReleasedClones(ctx context.Context) error {
 		return err
 	}
 	for _, pin := range pins {
-		if !slices.ContainsFunc(held, func(h Pin) bool { return h.Clone == pin.Clone }) {
-			if err := u.updateClone(ctx, pin); err != nil {
-				return err
-			}
+		if pinsClone(held, pin.Clone) {
+			continue
+		}
+		if u.pair.keepsPins() {
+			err = keepPin(ctx, u.To, u.p.ID, pin)
+		} else if err = (&Pair{From: u.From, To: u.To}).checkRelease(ctx, u.p.ID, pin, nil); errors.Is(err, ErrPinNeeded) {
+			err = u.halt(err)
+		} else if err == nil {
+			err = u.updateClone(ctx, pin)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
 func (u *updater) updateClone(ctx context.Context, pin Pin) error {
-	if u.pair.keepsPins() {
-		return keepPin(ctx, u.To, u.p.ID, pin)
-	}
 	inherits := func() (bool, error) {
 		t, err := ReadSnapshotTable(ctx, u.To, pin.Clone, nil)
 		if unreadable(err) || errors.Is(err, ErrNoVolume) {
@@ -350,10 +355,6 @@ func (u *updater) updateClone(ctx context.Context, pin Pin) error {
 	p, err := u.plan(ctx, pin.Clone) // the flatten may be newer than an earlier plan
 	if errors.Is(err, ErrBadCopy) {
 		return u.halt(fmt.Errorf("clone %s: %w", pin.Clone, err))
-	} else if err == nil && p.remains && u.pair != nil {
-		if _, err = u.pair.purgedOwner(ctx, pin.Clone); errors.Is(err, ErrDiverged) {
-			return u.halt(fmt.Errorf("its clone %s was restored in the copy, and would lose its pin: finalize the upgrade, or flatten or purge that clone", pin.Clone))
-		}
 	}
 	if err != nil || p.remains || p.first {
 		return err
