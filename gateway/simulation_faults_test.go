@@ -48,13 +48,15 @@ func faultActions() []simAction {
 		}},
 		{"back up the buckets", themeRollbacks, func(t simTurn) float64 {
 			return either(t.hasVolumes(), either(t.buckets[0].backup == nil, 2, 0.3), 0)
-		}, func(t simTurn) {
-			t.did(nil)
-			for _, b := range t.buckets {
-				b.backup = b.shared.backup()
-			}
-		}},
+		}, simTurn.backUp},
 		{"roll back", themeRollbacks, when(func(t simTurn) bool { return t.hasVolumes() && t.buckets[0].backup != nil }, 0.4, 0), simTurn.rollBackBucket},
+		{"lose the newest uploads", themeStandby, when(func(t simTurn) bool { return hasStandby(t) && t.hasVolumes() && t.weights[themeRollbacks] >= 1 }, 0.4, 0), func(t simTurn) {
+			t.c = oneOf(t.simulation, t.site.copies...)
+			t.as("back up the buckets").backUp()
+			t.as("write").write()
+			t.as("waitVolume").waitVolume()
+			t.rollBack(t.c.bucket, "volumes/")
+		}},
 	}
 }
 
@@ -98,10 +100,20 @@ func (site *modelSite) endOutages() {
 	site.outages = nil
 }
 
-// rollBackBucket damages exactly the volumes whose objects change, and their clones.
+func (t simTurn) backUp() {
+	t.did(nil)
+	for _, b := range t.buckets {
+		b.backup = b.shared.backup()
+	}
+}
+
 func (t simTurn) rollBackBucket() {
+	t.rollBack(oneOf(t.simulation, t.buckets[:]...), oneOf(t.simulation, "", "volumes/"))
+}
+
+// rollBack damages exactly the volumes whose objects change, and their clones.
+func (t simTurn) rollBack(b *modelBucket, prefix string) {
 	t.checkBuckets()
-	b, prefix := oneOf(t.simulation, t.buckets[:]...), oneOf(t.simulation, "", "volumes/")
 	changed := strings.Join(b.rollBack(prefix), " ")
 	var names []string
 	for _, v := range t.volumes { // parents come first

@@ -39,6 +39,10 @@ func creationActions() []simAction {
 			t.expectNew(r.Volume.Name, either(err == nil, modelImages{{t.serial}}, modelImages{{t.serial}, {}}), err)
 		}},
 		{"restoreVolume", themeRestore, simTurn.restoreWeight, simTurn.restoreAny},
+		{"restoreVolume", themeClones, when(func(t simTurn) bool { return len(t.mirroredClones()) > 0 }, 0.5, 0), func(t simTurn) {
+			v := oneOf(t.simulation, t.mirroredClones()...)
+			_ = t.restore(v, t.otherBucket(v.copies[0].bucket), api.RestoreVolume{Force: true})
+		}},
 	}
 }
 
@@ -51,6 +55,13 @@ func (t simTurn) newVolume() api.CreateVolume {
 
 func (t simTurn) absentVolumes() []*modelVolume {
 	return those(t.volumes, func(v *modelVolume) bool { return t.site.copyOf(v.id) == nil })
+}
+
+// mirroredClones returns the clones of other sites that have a mirror, and were never restored.
+func (t simTurn) mirroredClones() []*modelVolume {
+	return those(t.absentVolumes(), func(v *modelVolume) bool {
+		return v.parent != nil && len(v.copies) == 1 && !v.copies[0].gone && simTurn{site: v.copies[0].site}.hasMirror()
+	})
 }
 
 // restoreWeight prefers a volume that the site has just lost. Any other restore is a test or a mistake.
