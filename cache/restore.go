@@ -44,6 +44,9 @@ type RestoreReport struct {
 	// Compress and Encrypted are for the caller to keep, like Policy.
 	Compress  bool `json:"compress,omitempty"`
 	Encrypted bool `json:"encrypted,omitempty"`
+
+	// StoredPolicy is the policy in the bucket, if it was read. It may need a cluster.
+	StoredPolicy Policy `json:"stored_policy,omitzero"`
 }
 
 // Restore takes a volume over from its bucket alone, and serves it: what the bucket holds is a prefix
@@ -61,10 +64,10 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 		return nil, none, err
 	}
 	stored := sync.OnceValues(func() (*volumelog.SettingsRecord, error) { return volumelog.ReadSettings(ctx, cfg.Bucket, cfg.ID) })
-	policy, warning := cfg.Policy, ""
+	policy, was, warning := cfg.Policy, Policy{}, ""
 	if policy == (Policy{}) && cfg.Bucket != nil {
 		var err error
-		if policy, warning, err = e.storedPolicy(stored, o.Clustered); err != nil {
+		if policy, was, warning, err = e.storedPolicy(stored, o.Clustered); err != nil {
 			return nil, none, err
 		}
 		if cfg.Policy = policy; o.Clustered {
@@ -159,7 +162,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	return v, RestoreReport{
 		LSN: LSN(state.LSN), Time: state.Time, Epoch: state.Epoch, Generation: state.Generation, Objects: state.Objects,
 		Name: cfg.Name, SizeBytes: cfg.SizeBytes, BlockSize: cfg.BlockSize, Compress: cfg.Compress, Encrypted: cfg.Encrypt,
-		Gap: gap, Policy: policy, PolicyWarning: warning, BeyondCut: state.Cut.Objects, Loss: loss,
+		Gap: gap, Policy: policy, StoredPolicy: was, PolicyWarning: warning, BeyondCut: state.Cut.Objects, Loss: loss,
 	}, nil
 }
 
@@ -204,23 +207,23 @@ func describeLoss(id uuid.UUID, s volumelog.State) string {
 // storedSettings reads the settings of a volume that is being restored, once.
 type storedSettings func() (*volumelog.SettingsRecord, error)
 
-// storedPolicy returns the policy for a volume that is being restored, and a warning if that may
-// differ from the policy it had.
-func (e *Engine) storedPolicy(stored storedSettings, clustered bool) (p Policy, warning string, err error) {
+// storedPolicy returns the policy for a volume that is being restored, the one that it had, and a
+// warning if the two may differ.
+func (e *Engine) storedPolicy(stored storedSettings, clustered bool) (p, was Policy, warning string, err error) {
 	fallback := DefaultPolicy
 	if clustered {
 		fallback = ClusterPolicy
 	}
 	levels := func(p Policy) string { return fmt.Sprintf("ack=%s flush=%s", p.Ack, p.Flush) }
-	unknown := func(why any) (Policy, string, error) {
-		return fallback, fmt.Sprintf("the previous policy is unknown (%v); using the default, %s", why, levels(fallback)), nil
+	unknown := func(why any) (Policy, Policy, string, error) {
+		return fallback, Policy{}, fmt.Sprintf("the previous policy is unknown (%v); using the default, %s", why, levels(fallback)), nil
 	}
 	r, err := stored()
 	switch {
 	case errors.Is(err, objectstore.ErrCorrupt), errors.Is(err, volumelog.ErrVersion):
 		return unknown(err)
 	case err != nil:
-		return p, "", err
+		return p, was, "", err
 	case r == nil:
 		return unknown("the bucket has no record of it")
 	}
@@ -231,7 +234,7 @@ func (e *Engine) storedPolicy(stored storedSettings, clustered bool) (p Policy, 
 	if err != nil {
 		return unknown(err)
 	}
-	was := p
+	was = p
 	for _, level := range []*Level{&p.Ack, &p.Flush} {
 		if *level == Quorum && !clustered {
 			*level = Local
@@ -247,5 +250,5 @@ func (e *Engine) storedPolicy(stored storedSettings, clustered bool) (p Policy, 
 		warning = strings.TrimPrefix(fmt.Sprintf("%s; the recovery point of %s needs a finalized upgrade; using the default", warning, p.RecoveryPoint), "; ")
 		p.RecoveryPoint = 0
 	}
-	return p, warning, nil
+	return p, was, warning, nil
 }

@@ -74,6 +74,9 @@ func spaceError(err error) error {
 // otherwise ErrNoCacheDisk or a *CacheSpaceError.
 func (v *Volume) CheckCacheSpace(size int64) error { return spaceError(v.tier.CheckSpace(size)) }
 
+// CheckCacheSpace is Volume.CheckCacheSpace for a volume that does not exist yet.
+func (e *Engine) CheckCacheSpace(size int64) error { return spaceError(e.tier.CheckSpace(size, 0)) }
+
 // SetPinned keeps the whole volume in this node's read cache, or stops doing so. Pinning reserves
 // the volume's full size, or fails as CheckCacheSpace does. It starts a prefetch, and repeats it
 // whenever data turns out to be missing. The setting is not stored: the caller applies it each time

@@ -12,7 +12,6 @@ import (
 )
 
 func (c *cli) volumeClone() *cobra.Command {
-	var policy policyFlags
 	var bytes sizeFlag
 	cmd := &cobra.Command{
 		Use: "clone VOLUME[@SNAPSHOT] NEW", Short: "Create a writable copy of a volume or snapshot, without copying data", Args: cobra.ExactArgs(2),
@@ -26,8 +25,7 @@ With --at, the clone holds the volume's state at a past time.
 ` + atHelp,
 	}
 	at := addAtFlag(cmd)
-	policy.add(cmd, true)
-	limits := newLimitFlags(cmd)
+	flags := addSettingFlags(cmd)
 	cmd.Flags().Var(&bytes, "size", "size of the clone (default: that of the snapshot)")
 	target, lun := cmd.Flags().String("target", "", "map the clone to this target, creating the target if needed"), lunFlag(cmd)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -53,11 +51,10 @@ With --at, the clone holds the volume's state at a past time.
 			return err
 		}
 		stop := c.follow(ctx, node, "clone", args[1])
-		v, err := node.CloneVolume(ctx, volume, api.CloneVolume{
-			Snapshot: snapshot, Name: args[1], SizeBytes: wholeBlocks(int64(bytes.Size), parent.BlockSize), Target: *target, LUN: lun(), Limits: limits(),
-			Ack: policy.ack, Flush: policy.flush, OnUnmet: policy.onUnmet, DirtyBudgetBytes: int64(policy.budget.Size),
-			RecoveryPointSeconds: policy.changedRecoveryPoint(cmd), At: past,
-		})
+		r := flags.clone()
+		r.Snapshot, r.At, r.Name, r.SizeBytes = snapshot, past, args[1], wholeBlocks(int64(bytes.Size), parent.BlockSize)
+		r.Target, r.LUN = *target, lun()
+		v, err := node.CloneVolume(ctx, volume, r)
 		stop()
 		if err != nil {
 			return err

@@ -5,19 +5,11 @@ import (
 	"io"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/isergate/isergate/gateway/api"
 )
 
 // compressionFlag is --compression; on is nil unless it was given.
 type compressionFlag struct{ on *bool }
-
-func addCompressionFlag(cmd *cobra.Command, note string) *compressionFlag {
-	f := new(compressionFlag)
-	cmd.Flags().Var(f, "compression", "compress with zstd and leave out zeros"+note)
-	return f
-}
 
 func (*compressionFlag) String() string { return "" }
 func (*compressionFlag) Type() string   { return "on|off" }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
 	"maps"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 func (c *cli) volumeLabel() *cobra.Command {
@@ -47,4 +49,21 @@ func parseLabelChanges(args []string) (api.ChangeLabels, error) {
 		}
 	}
 	return change, nil
+}
+
+// labelsFlag collects the values of --label.
+type labelsFlag struct{ set api.Labels }
+
+func (*labelsFlag) String() string { return "" }
+func (*labelsFlag) Type() string   { return "KEY=VALUE" }
+
+func (f *labelsFlag) Set(text string) error {
+	key, value, ok := strings.Cut(text, "=")
+	if !ok {
+		return errors.New("use KEY=VALUE")
+	} else if f.set == nil {
+		f.set = api.Labels{}
+	}
+	f.set[key] = value
+	return catalog.CheckLabels(f.set)
 }

@@ -4,10 +4,6 @@ import (
 	"fmt"
 	"io"
 	"regexp"
-	"strings"
-	"time"
-
-	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
@@ -29,42 +25,6 @@ func (b *bandwidthFlag) Set(text string) error {
 	rate, err := config.ParseRate(text)
 	b.Size = units.Size(rate)
 	return err
-}
-
-// limitFlags adds the flags of a volume's limits. The result copies those that were given.
-func limitFlags(cmd *cobra.Command) func(*api.ChangeVolume) {
-	var bandwidth bandwidthFlag
-	var burst time.Duration
-	flags := cmd.Flags()
-	iops := flags.Int64("max-iops", 0, "limit on reads and writes per second; 0 removes it")
-	flags.Var(&bandwidth, "max-bandwidth", "limit on bytes read and written per second, such as 100MiB; 0 removes it")
-	flags.Var(newDuration(&burst, 0), "burst", "how much unused allowance accumulates, as time at the limits; 1s at first")
-	flags.Lookup("burst").DefValue = "" // an omitted flag changes nothing
-	return func(r *api.ChangeVolume) {
-		if flags.Changed("max-iops") {
-			r.MaxIOPS = iops
-		}
-		if flags.Changed("max-bandwidth") {
-			r.MaxBytesPerSecond = new(int64(bandwidth.Size))
-		}
-		if flags.Changed("burst") {
-			r.BurstSeconds = new(burst.Seconds())
-		}
-	}
-}
-
-// newLimitFlags is limitFlags for a command that creates a volume.
-func newLimitFlags(cmd *cobra.Command) func() api.Limits {
-	given := limitFlags(cmd)
-	for _, name := range []string{"max-iops", "max-bandwidth"} {
-		flag := cmd.Flags().Lookup(name)
-		flag.Usage = strings.TrimSuffix(flag.Usage, "; 0 removes it")
-	}
-	return func() (l api.Limits) {
-		r := api.ChangeVolume{MaxIOPS: new(int64), MaxBytesPerSecond: new(int64), BurstSeconds: new(float64)}
-		given(&r)
-		return api.Limits{MaxIOPS: *r.MaxIOPS, MaxBytesPerSecond: *r.MaxBytesPerSecond, BurstSeconds: *r.BurstSeconds}
-	}
 }
 
 func limitsOf(l api.Limits) string {

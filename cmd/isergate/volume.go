@@ -22,68 +22,30 @@ func (c *cli) volume() *cobra.Command {
 		c.volumeClone(), c.volumeFlatten(), c.volumeRollback(), c.volumeHistory(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments(), c.volumeUndelete())
 }
 
-// policyFlags are the flags of a persistence policy.
-type policyFlags struct {
-	ack, flush, onUnmet string
-	budget              sizeFlag
-	recoveryPoint       time.Duration
-}
-
-// add adds them to a command that makes a volume, or changes one: what is not given stays as it is there.
-func (p *policyFlags) add(cmd *cobra.Command, changes bool) {
-	usual := func(text string) string {
-		if changes {
-			return ""
-		}
-		return " (default " + text + ")"
-	}
-	flags := cmd.Flags()
-	flags.StringVar(&p.ack, "ack", "", "level at which a write is acknowledged: memory, local, quorum or object"+usual("local; in a cluster, quorum"))
-	flags.StringVar(&p.flush, "flush", "", "level that a flush or FUA write reaches, not below ack"+usual("local; in a cluster, quorum; ack if that is higher"))
-	flags.StringVar(&p.onUnmet, "on-unmet", "", "action when a level is unavailable: block, error or degrade"+usual("block"))
-	flags.Var(&p.budget, "dirty-budget", "limit on acknowledged data not yet uploaded; 0 uses the configured value, or else a quarter of the journal")
-	flags.Var(newDuration(&p.recoveryPoint, 0), "recovery-point", "how old data may get before it is in the bucket, 1s to 24h; 0 uses cache.object_age"+usual("5s"))
-	flags.Lookup("recovery-point").DefValue = ""
-}
-
-// changedRecoveryPoint returns the recovery point in seconds, or nil if the flag was not given.
-func (p *policyFlags) changedRecoveryPoint(cmd *cobra.Command) *float64 {
-	if !cmd.Flags().Changed("recovery-point") {
-		return nil
-	}
-	return new(p.recoveryPoint.Seconds())
-}
-
 // createFlags are the flags of a command that creates a volume.
 type createFlags struct {
-	policyFlags
-	bytes  sizeFlag
-	block  blockFlag
-	target string
-	lun    func() *int
-	limits func() api.Limits
-
-	compress *compressionFlag
-	encrypt  bool
+	*settingFlags
+	bytes   sizeFlag
+	block   blockFlag
+	target  string
+	lun     func() *int
+	encrypt bool
 }
 
 func addCreateFlags(cmd *cobra.Command, sizeUsage string) *createFlags {
-	f := &createFlags{block: 512, lun: lunFlag(cmd), limits: newLimitFlags(cmd)}
+	f := &createFlags{block: 512, lun: lunFlag(cmd), settingFlags: addSettingFlags(cmd)}
 	cmd.Flags().Var(&f.bytes, "size", sizeUsage)
 	cmd.Flags().Var(&f.block, "block-size", "logical block `SIZE`: 512 or 4K")
 	cmd.Flags().StringVar(&f.target, "target", "", "map the volume to this target, creating the target if needed")
-	f.compress = addCompressionFlag(cmd, " (default on)")
 	cmd.Flags().BoolVar(&f.encrypt, "encrypt", false, "encrypt the data in the bucket; needs a master key, and cannot be changed later")
-	f.add(cmd, false)
 	return f
 }
 
 func (f *createFlags) request(name string) api.CreateVolume {
-	return api.CreateVolume{
-		Name: name, SizeBytes: wholeBlocks(int64(f.bytes.Size), int32(f.block)), BlockSize: int32(f.block),
-		Ack: f.ack, Flush: f.flush, OnUnmet: f.onUnmet, DirtyBudgetBytes: int64(f.budget.Size), Target: f.target, LUN: f.lun(),
-		Compress: f.compress.on, Encrypt: f.encrypt, Limits: f.limits(), RecoveryPointSeconds: f.recoveryPoint.Seconds(),
-	}
+	r := f.create()
+	r.Name, r.SizeBytes, r.BlockSize = name, wholeBlocks(int64(f.bytes.Size), int32(f.block)), int32(f.block)
+	r.Target, r.LUN, r.Encrypt = f.target, f.lun(), f.encrypt
+	return r
 }
 
 func (c *cli) volumeCreate() *cobra.Command {
@@ -435,54 +397,35 @@ func (c *cli) volumeProgress(ctx context.Context, node *api.Client, what, name s
 }
 
 func (c *cli) volumeSet() *cobra.Command {
-	var policy policyFlags
 	cmd := &cobra.Command{
 		Use: "set NAME", Short: "Change a volume's persistence policy, history, protection, cache mode or limits online", Args: cobra.ExactArgs(1),
 		Long: `Change a volume's persistence policy online. Omitted settings are unchanged, except that a higher
 --ack also raises the flush level. Initiators are notified by a unit attention.`,
 	}
-	policy.add(cmd, true)
-	mode := cmd.Flags().String("cache", "", "pinned keeps the whole volume in the read cache; auto allows eviction")
-	setLimits := limitFlags(cmd)
-	compress := addCompressionFlag(cmd, "; stored data is not rewritten")
-	protect := cmd.Flags().Bool("protect", false, "refuse to delete, purge or roll back the volume, to shorten its history, or to unmap it from a logged-in host; undo with --protect=false")
-	var history time.Duration
-	cmd.Flags().Var(historyFlag{newDuration(&history, 0)}, "history", "keep past states for this long, 1m to 30d, for clone and rollback with --at; off or 0 discards them")
-	cmd.Flags().Lookup("history").DefValue = ""
-	cmd.MarkFlagsOneRequired("ack", "flush", "on-unmet", "recovery-point", "history", "dirty-budget", "cache", "compression", "max-iops", "max-bandwidth", "burst", "protect")
+	f := addSettingFlags(cmd)
+	cmd.MarkFlagsOneRequired(f.names()...)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		given := func(name string, value *string) *string {
-			if cmd.Flags().Changed(name) {
-				return value
-			}
-			return nil
-		}
-		r := api.ChangeVolume{Ack: given("ack", &policy.ack), Flush: given("flush", &policy.flush), OnUnmet: given("on-unmet", &policy.onUnmet)}
-		if cmd.Flags().Changed("dirty-budget") {
-			n := int64(policy.budget.Size)
-			r.DirtyBudgetBytes = &n
-		}
-		r.Cache, r.Compress = given("cache", mode), compress.on
-		r.RecoveryPointSeconds = policy.changedRecoveryPoint(cmd)
-		if cmd.Flags().Changed("history") {
-			r.HistorySeconds = new(history.Seconds())
-		}
-		setLimits(&r)
+		r := f.change()
 		var v api.Volume
 		var err error
 		changes, protects := r != api.ChangeVolume{}, cmd.Flags().Changed("protect")
-		if changes || !protects {
+		if changes {
 			v, err = node.ChangeVolume(ctx, args[0], r)
 		}
 		// Protection is lifted first only for a request that is otherwise valid.
-		if protects && !*protect && api.ReasonOf(err) == api.ReasonVolumeProtected {
+		if protects && !f.protect && api.ReasonOf(err) == api.ReasonVolumeProtected {
 			if _, err = node.UnprotectVolume(ctx, args[0]); err == nil {
 				v, err = node.ChangeVolume(ctx, args[0], r)
 			}
-		} else if err == nil && protects && *protect {
+		} else if err == nil && protects && f.protect {
 			v, err = node.ProtectVolume(ctx, args[0])
 		} else if err == nil && protects {
 			v, err = node.UnprotectVolume(ctx, args[0])
+		} else if !changes {
+			v, err = node.Volume(ctx, args[0])
+		}
+		if err == nil && f.labels.set != nil {
+			v.Labels, err = node.ChangeLabels(ctx, args[0], api.ChangeLabels{Set: f.labels.set})
 		}
 		if err != nil {
 			return err
@@ -492,7 +435,7 @@ func (c *cli) volumeSet() *cobra.Command {
 				fmt.Fprintf(w, "Volume %s has %s, and a dirty budget of %s.\n%s\n", v.Name, policyOf(v), size(v.DirtyBudgetBytes), v.Contract)
 			}
 			if protects {
-				fmt.Fprintf(w, "Protection of volume %s is %s.\n", v.Name, onOff(*protect))
+				fmt.Fprintf(w, "Protection of volume %s is %s.\n", v.Name, onOff(f.protect))
 			}
 			if r.HistorySeconds != nil {
 				printHistorySet(w, v)
@@ -500,10 +443,11 @@ func (c *cli) volumeSet() *cobra.Command {
 			if r.ChangesLimits() {
 				fmt.Fprintf(w, "Limits: %s.\n", limitsOf(v.Limits))
 			}
-			if compress.on != nil {
+			if r.Compress != nil {
 				fmt.Fprintf(w, "Compression of new data is %s.\n", onOff(v.Encoding.Compress))
 			}
-			switch *mode {
+			printLabels(w, f.labels.set)
+			switch f.cache {
 			case api.CachePinned:
 				fmt.Fprintf(w, "It is pinned, and loads in the background. To wait for that: isergate volume prefetch %s\n", v.Name)
 			case api.CacheAuto:

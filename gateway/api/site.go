@@ -37,19 +37,6 @@ type Export struct {
 	Snapshots []ExportedSnapshot `json:"snapshots,omitempty"` // those with labels or retention
 }
 
-// ExportedVolume is the settings of a volume. The UUID identifies it; the name is for readers.
-type ExportedVolume struct {
-	UUID             string `json:"uuid"`
-	Name             string `json:"name"`
-	Policy           Policy `json:"policy"`
-	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
-	Pinned           bool   `json:"pinned,omitempty"`
-	Protected        bool   `json:"protected,omitempty"`
-	Labels           Labels `json:"labels,omitempty"`
-	Limits           Limits `json:"limits,omitzero"`
-	Trash            *Trash `json:"trash,omitempty"`
-}
-
 // ExportedTarget is a target with its LUN map and ACL.
 type ExportedTarget struct {
 	Name string `json:"name"`

@@ -132,25 +132,6 @@ type SnapshotStep struct {
 	Schedule string `json:"schedule,omitempty"`
 }
 
-// CloneVolume asks for a clone. Omitted policy fields are the parent's.
-type CloneVolume struct {
-	Snapshot         string `json:"snapshot"` // empty: the volume's current content
-	Name             string `json:"name"`
-	SizeBytes        int64  `json:"size_bytes"` // 0: the snapshot's; it may be larger
-	Ack              string `json:"ack"`
-	Flush            string `json:"flush"`
-	OnUnmet          string `json:"on_unmet"`
-	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
-	Target           string `json:"target"`             // as in CreateVolume
-	LUN              *int   `json:"lun"`
-	Labels           Labels `json:"labels,omitempty"`
-	Limits           Limits `json:"limits,omitzero"` // as in CreateVolume; the parent's are not inherited
-
-	RecoveryPointSeconds *float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
-
-	At *time.Time `json:"at,omitempty"` // a time in the volume's history, instead of Snapshot
-}
-
 // RollbackVolume asks for a rollback.
 type RollbackVolume struct {
 	Snapshot string     `json:"snapshot"`

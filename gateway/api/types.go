@@ -325,6 +325,46 @@ type CreateVolume struct {
 	Limits           Limits  `json:"limits,omitzero"` // a burst of 0 is 1 second
 
 	RecoveryPointSeconds float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
+	HistorySeconds       float64 `json:"history_seconds,omitempty"`        // 0: off
+	Cache                string  `json:"cache,omitempty"`                  // empty: CacheAuto
+	Protected            bool    `json:"protected,omitempty"`
+}
+
+// CloneVolume asks for a clone. Omitted policy fields are the parent's.
+type CloneVolume struct {
+	Snapshot         string `json:"snapshot"` // empty: the volume's current content
+	Name             string `json:"name"`
+	SizeBytes        int64  `json:"size_bytes"` // 0: the snapshot's; it may be larger
+	Ack              string `json:"ack"`
+	Flush            string `json:"flush"`
+	OnUnmet          string `json:"on_unmet"`
+	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
+	Target           string `json:"target"`             // as in CreateVolume
+	LUN              *int   `json:"lun"`
+	Labels           Labels `json:"labels,omitempty"`
+	Limits           Limits `json:"limits,omitzero"` // as in CreateVolume; the parent's are not inherited
+
+	RecoveryPointSeconds *float64 `json:"recovery_point_seconds,omitempty"` // 0: the node's default
+
+	At *time.Time `json:"at,omitempty"` // a time in the volume's history, instead of Snapshot
+
+	Compress       *bool   `json:"compress,omitempty"`        // nil: as the parent
+	HistorySeconds float64 `json:"history_seconds,omitempty"` // 0: off
+	Cache          string  `json:"cache,omitempty"`           // empty: CacheAuto
+	Protected      bool    `json:"protected,omitempty"`
+}
+
+// ExportedVolume is the settings of a volume. The UUID identifies it; the name is for readers.
+type ExportedVolume struct {
+	UUID             string `json:"uuid"`
+	Name             string `json:"name"`
+	Policy           Policy `json:"policy"`
+	DirtyBudgetBytes int64  `json:"dirty_budget_bytes"` // 0: the node's default
+	Pinned           bool   `json:"pinned,omitempty"`
+	Protected        bool   `json:"protected,omitempty"`
+	Labels           Labels `json:"labels,omitempty"`
+	Limits           Limits `json:"limits,omitzero"`
+	Trash            *Trash `json:"trash,omitempty"`
 }
 
 // ChangeVolume changes what is not nil.

@@ -210,10 +210,11 @@ func readVolume(s *meta.State, v *meta.Volume) Volume {
 	entry := Volume{
 		ID: v.ID, Name: v.Name, SizeBytes: v.SizeBytes, BlockSize: v.BlockSize, Policy: v.Policy, DirtyBudget: v.DirtyBudget,
 		WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
-		Pinned: readPinned(s, v), Compress: v.Compress, Encrypted: v.Encrypted,
+		Compress: v.Compress, Encrypted: v.Encrypted,
 		Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer, Rollback: v.Rollback, Protected: v.Protected,
 		Trash: v.Trash, Retained: v.Retained,
 	}
+	readFields(s, &entry)
 	if v.Deleting != nil {
 		entry.Deleting = &Deletion{Purge: v.Deleting.Purge}
 	}
@@ -312,7 +313,7 @@ func (a *Agreed) writeVolume(s *meta.State, v *Volume, epochs map[uuid.UUID]uint
 	}
 	meta.Put(&s.Volumes, &n)
 	writeNotice(s, v)
-	writePinned(s, v)
+	writeFields(s, v)
 	return nil
 }
 

@@ -120,7 +120,7 @@ type Volume struct {
 	// is in this record so that retaining one conflicts with a concurrent deletion.
 	Trash    Trash `json:"trash,omitzero"`
 	Retained int   `json:"retained,omitempty"`
-	// Lowered needs format level 4. Only a standalone node keeps it.
+	// Lowered needs format level 4, and level 5 in a cluster.
 	Lowered Lowered `json:"lowered,omitzero"`
 }
 

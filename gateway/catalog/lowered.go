@@ -2,8 +2,8 @@ package catalog
 
 import "github.com/isergate/isergate/cache"
 
-// Lowered marks the levels that were quorum at another site, and are weaker because this one is no
-// cluster. Changing a level clears its mark.
+// Lowered marks the levels that were quorum at another site, and are weaker because this one was no
+// cluster when it got the volume. Changing a level clears its mark.
 type Lowered struct {
 	Ack   bool `json:"ack,omitempty"`
 	Flush bool `json:"flush,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"sort"
 	"strings"
@@ -15,8 +16,43 @@ import (
 
 // A cluster keeps some parts of the catalogue in settings, which older nodes preserve.
 
+// volumeFields are the fields of a Volume that are kept as JSON, unless they are zero. Below its
+// format level a field is not stored.
+var volumeFields = []struct {
+	prefix string
+	level  uint8
+	field  func(*Volume) any
+}{
+	{"pinned/", 0, func(v *Volume) any { return &v.Pinned }},
+	{"lowered/", meta.LevelFormat5, func(v *Volume) any { return &v.Lowered }},
+}
+
 // volumePrefixes begin the names of the settings that belong to a volume. Its UUID follows.
-var volumePrefixes = []string{noticePrefix, pinnedPrefix, labelsPrefix}
+var volumePrefixes = func() []string {
+	all := []string{noticePrefix, labelsPrefix}
+	for _, f := range volumeFields {
+		all = append(all, f.prefix)
+	}
+	return all
+}()
+
+func readFields(s *meta.State, v *Volume) {
+	for _, f := range volumeFields {
+		if text := s.Setting(f.prefix + v.ID.String()); text != "" {
+			_ = json.Unmarshal([]byte(text), f.field(v)) // writeFields has encoded it
+		}
+	}
+}
+
+func writeFields(s *meta.State, v *Volume) {
+	for _, f := range volumeFields {
+		var text []byte
+		if s.Level >= f.level && !reflect.ValueOf(f.field(v)).Elem().IsZero() {
+			text, _ = json.Marshal(f.field(v)) // plain values always encode
+		}
+		putSetting(s, f.prefix+v.ID.String(), string(text))
+	}
+}
 
 // touched names the volumes and targets whose settings have changed.
 type touched struct {

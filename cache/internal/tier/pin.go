@@ -24,12 +24,15 @@ func (e *SpaceError) Error() string {
 
 // CheckSpace returns nil if size bytes of the volume could be pinned on this node, and
 // otherwise ErrNoDisk or a *SpaceError.
-func (t *Tier) CheckSpace(size int64) error {
-	disk := t.node.disk
+func (t *Tier) CheckSpace(size int64) error { return t.node.CheckSpace(size, t.disk.Pinned()) }
+
+// CheckSpace is Tier.CheckSpace for a volume that has pinned the given number of bytes.
+func (n *Node) CheckSpace(size, pinned int64) error {
+	disk := n.disk
 	if !disk.Up() {
 		return ErrNoDisk
 	}
-	e := &SpaceError{NeededBytes: size, LimitBytes: disk.PinLimit(), PinnedBytes: disk.Usage().Pinned - t.disk.Pinned()}
+	e := &SpaceError{NeededBytes: size, LimitBytes: disk.PinLimit(), PinnedBytes: disk.Usage().Pinned - pinned}
 	if e.NeededBytes > e.LimitBytes-e.PinnedBytes {
 		return e
 	}

@@ -263,15 +263,3 @@ func (a *Service) Attachments(ctx context.Context, name, host string) (_ []api.A
 	})
 	return out, nil
 }
-
-// hostTarget gives a target that an import has created the host and scope of the export.
-func (m *merge) hostTarget(s *catalog.State, t *catalog.Target, x api.ExportedTarget) (err error) {
-	if x.Host == "" {
-		return nil
-	}
-	if t.Host, err = catalog.CheckInitiatorName(x.Host); err != nil || !catalog.IsHostTarget(t.Name) {
-		return invalid("target %s cannot belong to the host %.230q", t.Name, x.Host)
-	}
-	t.Scope = x.Scope
-	return rules.Require(s, rules.Attachments)
-}

@@ -61,40 +61,6 @@ func (a *Service) withEngine(name string, f func(*cache.Volume) error) (api.Volu
 	return a.describe(v), nil
 }
 
-func checkCacheMode(mode string) error {
-	if mode != api.CacheAuto && mode != api.CachePinned {
-		return invalid("invalid cache mode %q: use auto or pinned", mode)
-	}
-	return nil
-}
-
-// changeCache applies the cache mode of a request. It refuses to pin a volume, or to grow a pinned
-// one, if the result would not fit.
-func (a *Service) changeCache(ctx context.Context, v *volume.Volume, r api.ChangeVolume) error {
-	entry := *v.Entry()
-	if r.Cache != nil {
-		if err := checkCacheMode(*r.Cache); err != nil {
-			return err
-		}
-		entry.Pinned = *r.Cache == api.CachePinned
-	}
-	if r.SizeBytes != nil {
-		if *r.SizeBytes < entry.SizeBytes {
-			return nil // Resize refuses the request
-		}
-		entry.SizeBytes = *r.SizeBytes
-	}
-	if entry.Pinned && (r.Cache != nil || r.SizeBytes != nil) {
-		if err := a.checkPinEverywhere(ctx, v, api.CheckPin{SizeBytes: entry.SizeBytes}); err != nil {
-			return err
-		}
-	}
-	if r.Cache == nil {
-		return nil
-	}
-	return v.SetPinned(entry.Pinned)
-}
-
 // checkPinEverywhere asks each node that holds the volume. A replica that cannot answer does not
 // block the change: it reports a lack of space itself.
 func (a *Service) checkPinEverywhere(ctx context.Context, v *volume.Volume, r api.CheckPin) error {

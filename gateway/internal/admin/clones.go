@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -39,7 +40,7 @@ func (a *Service) CloneVolume(ctx context.Context, name string, r api.CloneVolum
 			return api.Volume{}, fmt.Errorf("volume %s was cloned, but not mapped or labelled: %w", r.Name, err)
 		}
 	}
-	v, err := a.awaitServed(ctx, id)
+	v, err := a.finishNew(ctx, id, settings.ForClone(r))
 	v.AsOf = past.Time.UTC()
 	return v, err
 }
@@ -64,12 +65,16 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	} else if r.Snapshot == "" {
 		isOrigin = volume.IsLiveOrigin
 	}
-	entry, err := a.cloneEntry(parent.Entry(), from, r)
+	patch, of := settings.ForClone(r), parent.Entry()
+	entry, err := a.newEntry(ctx, api.CreateVolume{Name: r.Name, SizeBytes: cmp.Or(r.SizeBytes, from.SizeBytes), BlockSize: of.BlockSize}, patch, of)
 	if err != nil {
 		return uuid.Nil, err
 	}
+	if entry.Bucket = of.Bucket; entry.SizeBytes < from.SizeBytes {
+		return uuid.Nil, invalid("the origin holds a disk of %s: choose at least that size", units.Size(from.SizeBytes))
+	}
 	if earlier != nil {
-		return a.existingClone(ctx, entry, parent.ID, isOrigin)
+		return a.existingClone(ctx, patch, entry, parent.ID, isOrigin)
 	}
 	draft = draft.Clone()
 	draft.Volumes = append(draft.Volumes, entry) // refuse now what would fail at the end
@@ -103,29 +108,9 @@ func cloneSource(s *catalog.State, parent *volume.Volume, snapshot string, earli
 	return from, rules.Require(s, rules.LiveClones)
 }
 
-func (a *Service) cloneEntry(parent *catalog.Volume, from cache.Snapshot, r api.CloneVolume) (catalog.Volume, error) {
-	entry, err := a.newEntry(api.CreateVolume{
-		Name: r.Name, SizeBytes: cmp.Or(r.SizeBytes, from.SizeBytes), BlockSize: parent.BlockSize, DirtyBudgetBytes: r.DirtyBudgetBytes, Limits: r.Limits,
-	})
-	if err != nil {
-		return entry, err
-	}
-	if entry.SizeBytes < from.SizeBytes {
-		return entry, invalid("the origin holds a disk of %s: choose at least that size", units.Size(from.SizeBytes))
-	}
-	entry.Bucket, entry.Policy, entry.Compress, entry.Encrypted = parent.Bucket, parent.Policy, parent.Compress, parent.Encrypted
-	if r.RecoveryPointSeconds != nil {
-		entry.Policy.RecoveryPoint = duration(*r.RecoveryPointSeconds)
-	}
-	if err := a.changePolicy(&entry.Policy, nonEmpty(r.Ack), nonEmpty(r.Flush), nonEmpty(r.OnUnmet)); err != nil {
-		return entry, invalid("%w", err)
-	}
-	return entry, a.allowRecoveryPoint(entry.Policy)
-}
-
 // existingClone returns the clone that an earlier attempt of a request created.
-func (a *Service) existingClone(ctx context.Context, want catalog.Volume, parent uuid.UUID, isOrigin func(*api.Origin) bool) (uuid.UUID, error) {
-	id, err := a.existingVolume(api.CreateVolume{Name: want.Name}, want)
+func (a *Service) existingClone(ctx context.Context, p settings.Patch, want catalog.Volume, parent uuid.UUID, isOrigin func(*api.Origin) bool) (uuid.UUID, error) {
+	id, err := a.existingVolume(api.CreateVolume{Name: want.Name}, p, want)
 	if err != nil {
 		return id, err
 	}

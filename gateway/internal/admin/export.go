@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
 )
@@ -53,7 +54,9 @@ func (a *Service) export(state *catalog.State) (api.Export, secrets) {
 	out := api.Export{Version: exportVersion, Volumes: []api.ExportedVolume{}, Targets: []api.ExportedTarget{}}
 	for _, v := range state.Volumes {
 		if rules.Allows(&v, rules.Read) {
-			out.Volumes = append(out.Volumes, api.ExportedVolume{UUID: v.ID.String(), Name: v.Name, Policy: volume.APIPolicy(v.WantedPolicy()), DirtyBudgetBytes: v.DirtyBudget, Pinned: v.Pinned, Protected: v.Protected, Labels: state.Labels[v.ID], Limits: volume.APILimits(v.Limits), Trash: volume.APITrash(state, &v)})
+			x := settings.Export(state, &v)
+			x.Trash = volume.APITrash(state, &v)
+			out.Volumes = append(out.Volumes, x)
 		}
 	}
 	out.Snapshots = exportSnapshotInfos(state)

@@ -19,6 +19,7 @@ import (
 	"github.com/isergate/isergate/gateway/diskimage"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -58,10 +59,8 @@ func (a *Service) ImportImage(ctx context.Context, r api.ImportImage, image io.R
 	if create.SizeBytes, err = volumeSizeFor(r.Volume, source.Size()); err != nil {
 		return api.Volume{}, err
 	}
-	entry, err := a.newEntry(create)
-	if err == nil {
-		err = a.chooseEncoding(ctx, &entry, create)
-	}
+	patch := settings.ForCreate(create)
+	entry, err := a.newEntry(ctx, create, patch, nil)
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -71,7 +70,7 @@ func (a *Service) ImportImage(ctx context.Context, r api.ImportImage, image io.R
 	if err != nil {
 		return api.Volume{}, err
 	}
-	return a.awaitServed(ctx, entry.ID)
+	return a.finishNew(ctx, entry.ID, patch)
 }
 
 // chooseBlockSize makes the block size that of the image's GPT, if it has one.

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -15,7 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/rules"
-	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -158,8 +157,7 @@ func (m *merge) volume(s *catalog.State, id, name string) (*catalog.Volume, erro
 	return nil, m.missing(fmt.Sprintf("volume %q (%s) does not exist here", name, parsed), `run "isergate volume restore --all" first`)
 }
 
-// planSettings returns the changes that give the volumes their exported settings. An export may be
-// older than the policy that a restore brought back, so it never weakens one.
+// planSettings returns the changes that give the volumes their exported settings.
 func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.ChangeVolume, error) {
 	changes := map[uuid.UUID]api.ChangeVolume{}
 	for _, x := range m.request.Export.Volumes {
@@ -172,70 +170,22 @@ func (a *Service) planSettings(m *merge, s *catalog.State) (map[uuid.UUID]api.Ch
 		} else if v == nil {
 			continue
 		}
-		want, err := parsePolicy(x.Policy)
+		plan, err := settings.PlanMerge(a.settingsSite(), s, v, x)
 		if err != nil {
-			return nil, invalid("volume %s: %w", v.Name, err)
+			return nil, err
 		}
-		var change api.ChangeVolume
-		a.planRecoveryPoint(m, v, want, &change)
-		want.RecoveryPoint = v.Policy.RecoveryPoint
-		flags := fmt.Sprintf("--ack %s --flush %s --on-unmet %s", want.Ack, want.Flush, want.OnUnmet)
-		switch has := v.Policy; {
-		case want == has:
-		case want.Validate(a.opt.Ownership.Replicated()) != nil:
-			m.warn("volume %s keeps ack=%s flush=%s: its exported policy needs a cluster", v.Name, has.Ack, has.Flush)
-			m.lowered[v.ID] = want
-		case want.Ack < has.Ack, want.Flush < has.Flush, want.OnUnmet == cache.Degrade && has.OnUnmet != cache.Degrade:
-			m.warn("volume %s keeps its stronger policy; to weaken it, run: isergate volume set %s %s", v.Name, v.Name, flags)
-		default:
-			change.Ack, change.Flush, change.OnUnmet = &x.Policy.Ack, &x.Policy.Flush, &x.Policy.OnUnmet
-			m.change("volume set %s %s", v.Name, flags)
-		}
-		if err := a.checkBudget(x.DirtyBudgetBytes); err != nil {
-			m.warn("volume %s keeps its dirty budget: %v", v.Name, err)
-		} else if x.DirtyBudgetBytes != v.DirtyBudget {
-			change.DirtyBudgetBytes = &x.DirtyBudgetBytes
-			m.change("volume set %s --dirty-budget %s", v.Name, units.Size(x.DirtyBudgetBytes))
-		}
-		if l := x.Limits; l != (api.Limits{}) && l != volume.APILimits(v.Limits) {
-			change.MaxIOPS, change.MaxBytesPerSecond, change.BurstSeconds = &l.MaxIOPS, &l.MaxBytesPerSecond, &l.BurstSeconds
-			if err := a.checkLimits(v, change); err != nil {
-				return nil, fmt.Errorf("volume %s: %w", v.Name, err)
-			}
-			m.change("volume set %s --max-iops %d --max-bandwidth %s --burst %gs", v.Name, l.MaxIOPS, units.Size(l.MaxBytesPerSecond), l.BurstSeconds)
+		m.Changes, m.Warnings = append(m.Changes, plan.Changes...), append(m.Warnings, plan.Warnings...)
+		if plan.Lowered != nil {
+			m.lowered[v.ID] = *plan.Lowered
 		}
 		if x.Pinned && !v.Pinned {
 			m.pins = append(m.pins, v)
 		}
-		if change != (api.ChangeVolume{}) {
-			changes[v.ID] = change
+		if plan.ChangeVolume != (api.ChangeVolume{}) {
+			changes[v.ID] = plan.ChangeVolume
 		}
 	}
 	return changes, nil
-}
-
-// planRecoveryPoint only shortens a recovery point, because a longer one is a weaker policy.
-func (a *Service) planRecoveryPoint(m *merge, v *catalog.Volume, want cache.Policy, change *api.ChangeVolume) {
-	usual := a.opt.Config.Cache.ObjectAge
-	command := fmt.Sprintf("volume set %s --recovery-point %s", v.Name, units.FormatDuration(want.RecoveryPoint))
-	switch {
-	case want.RecoveryPoint == v.Policy.RecoveryPoint:
-	case cmp.Or(want.RecoveryPoint, usual) > cmp.Or(v.Policy.RecoveryPoint, usual):
-		m.warn("volume %s keeps its shorter recovery point; to lengthen it, run: isergate %s", v.Name, command)
-	default:
-		if err := a.allowRecoveryPoint(want); err != nil {
-			m.warn("volume %s keeps its recovery point: %v", v.Name, err)
-			return
-		}
-		change.RecoveryPointSeconds = new(want.RecoveryPoint.Seconds())
-		m.change("%s", command)
-	}
-}
-
-func parsePolicy(text api.Policy) (p cache.Policy, err error) {
-	p.RecoveryPoint = duration(text.RecoveryPointSeconds)
-	err = errors.Join(p.Ack.UnmarshalText([]byte(text.Ack)), p.Flush.UnmarshalText([]byte(text.Flush)), p.OnUnmet.UnmarshalText([]byte(text.OnUnmet)))
-	return p, cmp.Or(err, p.Validate(true))
 }
 
 // labels gives the exported labels to volumes that have none.
@@ -358,4 +308,45 @@ func (m *merge) acl(t *catalog.Target, x api.ACL) error {
 	t.ACLs = append(t.ACLs, catalog.ACL{Initiator: initiator, CHAP: chap})
 	m.change("acl add %s %s", t.Name, initiator)
 	return nil
+}
+
+// protection protects the volumes that are protected in the export. It never removes protection.
+func (m *merge) protection(s *catalog.State) {
+	for _, x := range m.request.Export.Volumes {
+		if !x.Protected {
+			continue
+		}
+		if v, err := rules.Find(s, x.UUID); err != nil || v.Protected {
+			continue
+		} else if err := rules.SetProtected(s, v); err != nil {
+			m.warn("volume %s stays unprotected: %v", v.Name, err)
+		} else {
+			m.change("volume set %s --protect", v.Name)
+		}
+	}
+}
+
+// trash only warns of a volume that the export has in the trash, because an import deletes nothing.
+// It reports whether the volume's settings are to be skipped.
+func (m *merge) trash(s *catalog.State, x api.ExportedVolume) bool {
+	if x.Trash == nil {
+		return false
+	}
+	v, err := rules.Find(s, x.UUID)
+	if err == nil && rules.Allows(v, rules.Modify) && v.Name == x.Name {
+		m.warn("volume %s was deleted before the export; to delete it here too, run: isergate volume delete %[1]s --purge-after 7d", v.Name)
+	}
+	return err != nil
+}
+
+// hostTarget gives a target that an import has created the host and scope of the export.
+func (m *merge) hostTarget(s *catalog.State, t *catalog.Target, x api.ExportedTarget) (err error) {
+	if x.Host == "" {
+		return nil
+	}
+	if t.Host, err = catalog.CheckInitiatorName(x.Host); err != nil || !catalog.IsHostTarget(t.Name) {
+		return invalid("target %s cannot belong to the host %.230q", t.Name, x.Host)
+	}
+	t.Scope = x.Scope
+	return rules.Require(s, rules.Attachments)
 }

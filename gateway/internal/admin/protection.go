@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -36,7 +35,7 @@ func (a *Service) setProtection(ctx context.Context, name string, protected bool
 		}
 		before = *entry
 		if protected {
-			return protect(s, entry)
+			return rules.SetProtected(s, entry)
 		}
 		entry.Protected = false
 		return nil
@@ -49,31 +48,6 @@ func (a *Service) setProtection(ctx context.Context, name string, protected bool
 		a.opt.Events.Emit("info", "volume_unprotected", before.ID, fmt.Sprintf("volume %s is no longer protected", before.Name))
 	}
 	return a.describeAtOwner(ctx, before.ID)
-}
-
-// protect refuses a volume whose data may be discarded by an operation that has already begun.
-func protect(s *catalog.State, entry *catalog.Volume) error {
-	if err := cmp.Or(rules.Require(s, rules.Protection), rules.Allow(entry, rules.Protect)); err != nil {
-		return err
-	}
-	entry.Protected = true
-	return nil
-}
-
-// protection protects the volumes that are protected in the export. It never removes protection.
-func (m *merge) protection(s *catalog.State) {
-	for _, x := range m.request.Export.Volumes {
-		if !x.Protected {
-			continue
-		}
-		if v, err := rules.Find(s, x.UUID); err != nil || v.Protected {
-			continue
-		} else if err := protect(s, v); err != nil {
-			m.warn("volume %s stays unprotected: %v", v.Name, err)
-		} else {
-			m.change("volume set %s --protect", v.Name)
-		}
-	}
 }
 
 // checkHistoryProtection refuses to shorten the history of a protected volume.

@@ -6,17 +6,18 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 )
 
 // existingVolume returns the volume that an earlier attempt of the request created. want is the
 // entry that the request describes.
-func (a *Service) existingVolume(r api.CreateVolume, want catalog.Volume) (uuid.UUID, error) {
+func (a *Service) existingVolume(r api.CreateVolume, p settings.Patch, want catalog.Volume) (uuid.UUID, error) {
 	s := a.opt.Catalog.State()
 	has := s.Volume(r.Name)
 	if !rules.Allows(has, rules.Read) {
 		return uuid.Nil, conflict("volume %s is being created or deleted: retry", r.Name).Because(api.ReasonInProgress)
 	}
-	var differs string
+	differs := p.Differs(has, &want)
 	switch {
 	case !rules.Allows(has, rules.Modify):
 		differs = "state"
@@ -24,12 +25,7 @@ func (a *Service) existingVolume(r api.CreateVolume, want catalog.Volume) (uuid.
 		differs = "size"
 	case has.BlockSize != want.BlockSize:
 		differs = "block size"
-	case has.Policy != want.Policy || has.DirtyBudget != want.DirtyBudget:
-		differs = "policy or dirty budget"
-	case has.Encrypted != want.Encrypted || r.Compress != nil && has.Compress != want.Compress:
-		differs = "encryption or compression"
-	case want.Limits != (catalog.Limits{}) && has.Limits != want.Limits:
-		differs = "limit"
+	case differs != "":
 	case r.Target != "" && rules.ExistingLUN(&s, r.Target, has.ID, r.LUN) == nil:
 		differs = "mapping"
 	case r.Labels != nil:
@@ -40,7 +36,11 @@ func (a *Service) existingVolume(r api.CreateVolume, want catalog.Volume) (uuid.
 		}
 	}
 	if differs != "" {
-		return uuid.Nil, conflict("volume %s already exists with a different %s: choose another name", r.Name, differs).Because(api.ReasonAlreadyExists)
+		return uuid.Nil, errExistsWith(r.Name, differs)
 	}
 	return has.ID, nil
+}
+
+func errExistsWith(name, differs string) error {
+	return conflict("volume %s already exists with a different %s: choose another name", name, differs).Because(api.ReasonAlreadyExists)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -157,7 +158,7 @@ func (a *Service) wouldExpire(ctx context.Context, x catalog.Schedule) (names []
 
 func parseSchedule(s *catalog.State, r api.ScheduleSpec) (x catalog.Schedule, err error) {
 	x = catalog.Schedule{
-		Name: r.Name, Every: duration(r.EverySeconds), Offset: duration(r.OffsetSeconds), Keep: r.Keep,
+		Name: r.Name, Every: settings.Duration(r.EverySeconds), Offset: settings.Duration(r.OffsetSeconds), Keep: r.Keep,
 		Tiers: catalog.Tiers{Hourly: r.KeepHourly, Daily: r.KeepDaily, Weekly: r.KeepWeekly, Monthly: r.KeepMonthly, Yearly: r.KeepYearly},
 	}
 	if x.Tiers != (catalog.Tiers{}) || r.At != "" || r.TimeZone != "" {

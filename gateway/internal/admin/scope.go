@@ -6,6 +6,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 )
 
 const (
@@ -35,7 +36,7 @@ func restrict(t *catalog.Token, r api.CreateAccessToken) error {
 		return invalid("an admin cannot have a scope: use the role operator or viewer")
 	}
 	if r.ValidSeconds != nil {
-		t.Expires = t.Created.Add(duration(*r.ValidSeconds))
+		t.Expires = t.Created.Add(settings.Duration(*r.ValidSeconds))
 	}
 	t.Prefix, t.QuotaBytes, t.Hash = r.Scope.Prefix, r.Scope.QuotaBytes, restrictedHash+t.Hash
 	return nil

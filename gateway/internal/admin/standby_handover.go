@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
@@ -33,7 +34,7 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 		return none, err
 	}
 	defer end()
-	timeout := cmp.Or(duration(r.TimeoutSeconds), defaultHandoverWait)
+	timeout := cmp.Or(settings.Duration(r.TimeoutSeconds), defaultHandoverWait)
 	waiting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	explain := func(err error) error {

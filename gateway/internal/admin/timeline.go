@@ -7,7 +7,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -15,25 +15,7 @@ import (
 
 var _ api.TimelineService = (*Service)(nil)
 
-const (
-	minHistory        = time.Minute
-	timelineIntervals = 120 // at most
-)
-
-// checkHistory validates the history of a request, which may be nil.
-func (a *Service) checkHistory(seconds *float64) error {
-	if seconds == nil || *seconds == 0 {
-		return nil
-	}
-	if keep := duration(*seconds); keep < minHistory || keep > cache.MaxHistory {
-		return invalid("invalid history %s: use %s to %s, or 0 to turn it off", units.FormatDuration(keep), units.FormatDuration(minHistory), units.FormatDuration(cache.MaxHistory))
-	}
-	if err := a.opt.Volumes.Refresh(); err != nil { // another node may have just finalized
-		return err
-	}
-	state := a.opt.Catalog.State()
-	return rules.Require(&state, rules.History)
-}
+const timelineIntervals = 120 // at most
 
 // findPast returns the state that a request for a time gets.
 func (a *Service) findPast(ctx context.Context, v *volume.Volume, snapshot string, at time.Time) (volumelog.PastState, error) {
@@ -94,7 +76,7 @@ func (a *Service) VolumeTimeline(ctx context.Context, name string) (api.Timeline
 // writeIntervals sums writes in round intervals that cover the window. Writes that a wrong clock has
 // dated outside it are left out.
 func writeIntervals(w api.HistoryWindow, writes []volumelog.HistoryWrite) (list []api.WriteInterval, seconds float64) {
-	start, keep := w.Start, duration(w.Seconds)
+	start, keep := w.Start, settings.Duration(w.Seconds)
 	if start.After(w.End) || w.End.Sub(start) > keep+cache.MaxHistory {
 		start = w.End.Add(-keep)
 	}

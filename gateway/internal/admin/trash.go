@@ -57,16 +57,3 @@ func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.Undelet
 	}
 	return a.describeAtOwner(ctx, entry.ID)
 }
-
-// trash only warns of a volume that the export has in the trash, because an import deletes nothing.
-// It reports whether the volume's settings are to be skipped.
-func (m *merge) trash(s *catalog.State, x api.ExportedVolume) bool {
-	if x.Trash == nil {
-		return false
-	}
-	v, err := rules.Find(s, x.UUID)
-	if err == nil && !v.Trashed() && v.Name == x.Name {
-		m.warn("volume %s was deleted before the export; to delete it here too, run: isergate volume delete %[1]s --purge-after 7d", v.Name)
-	}
-	return err != nil
-}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -15,7 +16,9 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 // lookup returns a volume by name or UUID.
@@ -79,10 +82,8 @@ func (a *Service) VolumeHistory(_ context.Context, name string) (api.History, er
 
 // CreateVolume implements api.Service.
 func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Volume, error) {
-	entry, err := a.newEntry(r)
-	if err == nil {
-		err = a.chooseEncoding(ctx, &entry, r)
-	}
+	patch := settings.ForCreate(r)
+	entry, err := a.newEntry(ctx, r, patch, nil)
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -92,12 +93,29 @@ func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Vol
 	a.opt.Buckets.Ask(ctx, entry.Bucket) // so that the reply says whether it is reachable
 	err = a.withinQuota(ctx, entry, func(context.Context) error { return a.opt.Volumes.Create(entry, labelAndMap(entry.ID, r)) })
 	if api.IsIdempotent(ctx) && api.ReasonOf(err) == api.ReasonAlreadyExists {
-		entry.ID, err = a.existingVolume(r, entry)
+		entry.ID, err = a.existingVolume(r, patch, entry)
 	}
 	if err != nil {
 		return api.Volume{}, err
 	}
-	return a.awaitServed(ctx, entry.ID)
+	return a.finishNew(ctx, entry.ID, patch)
+}
+
+// finishNew waits until a new volume is served, and starts its history, which only its log can store.
+// A repeated request completes this step, but never changes a history that is running.
+func (a *Service) finishNew(ctx context.Context, id uuid.UUID, p settings.Patch) (api.Volume, error) {
+	v, err := a.awaitServed(ctx, id)
+	switch {
+	case err != nil, p.HistorySeconds == nil, math.Abs(v.History.Seconds-*p.HistorySeconds) < 1:
+		return v, err
+	case v.History.Seconds != 0:
+		return api.Volume{}, errExistsWith(v.Name, "history")
+	}
+	if err := a.changeAtOwner(ctx, id, api.ChangeVolume{HistorySeconds: p.HistorySeconds}); err != nil {
+		return v, fmt.Errorf(`volume %s was created, but its history has not started: %w: run "isergate volume set %[1]s --history %[3]s"`,
+			v.Name, err, units.FormatDuration(settings.Duration(*p.HistorySeconds)))
+	}
+	return a.describeAtOwner(ctx, id)
 }
 
 // labelAndMap returns the change that gives a new volume the labels and mapping of its request.
@@ -141,55 +159,16 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	if err != nil {
 		return api.Volume{}, err
 	}
-	change := func(entry *catalog.Volume) error {
-		if r.RecoveryPointSeconds != nil {
-			entry.Policy.RecoveryPoint = duration(*r.RecoveryPointSeconds)
-		}
-		err := a.changePolicy(&entry.Policy, r.Ack, r.Flush, r.OnUnmet)
-		if err == nil && r.DirtyBudgetBytes != nil {
-			entry.DirtyBudget = *r.DirtyBudgetBytes
-			err = a.checkBudget(entry.DirtyBudget)
-		}
-		if err == nil && r.SizeBytes != nil {
-			err = checkSize(*r.SizeBytes, entry.BlockSize)
-		}
-		if err != nil {
-			return invalid("%w", err)
-		}
-		return nil
-	}
-	draft := *v.Entry()
-	err = change(&draft)
-	if err == nil && r.RecoveryPointSeconds != nil {
-		err = a.allowRecoveryPoint(draft.Policy)
-	}
-	if err == nil {
-		err = cmp.Or(a.checkCompression(r.Compress), a.checkHistory(r.HistorySeconds))
-	}
-	if err == nil {
-		err = a.checkLimits(&draft, r)
-	}
-	if err == nil && r.HistorySeconds != nil {
-		err = a.checkHistoryProtection(v, duration(*r.HistorySeconds))
-	}
-	if err == nil {
-		err = a.changeCache(ctx, v, r)
-	}
-	if err == nil && r.SizeBytes != nil {
+	patch := settings.Patch{ChangeVolume: r}
+	if err = a.checkChange(ctx, v, patch); err == nil && r.SizeBytes != nil {
 		err = a.resize(ctx, v, *r.SizeBytes)
 	}
-	if err == nil && (r.Ack != nil || r.Flush != nil || r.OnUnmet != nil || r.RecoveryPointSeconds != nil || r.DirtyBudgetBytes != nil) {
-		err = v.ChangePolicy(change)
-	}
-	if err == nil && r.ChangesLimits() {
-		err = v.ChangeLimits(r)
-	}
-	if err == nil && r.Compress != nil {
-		err = v.SetCompression(*r.Compress)
+	if err == nil {
+		err = v.Change(a.settingsSite(), patch)
 	}
 	if err == nil && r.HistorySeconds != nil {
 		_, err = withVolume(a, v.ID.String(), func(v *volume.Volume, _ *cache.Volume) (any, error) {
-			keep := duration(*r.HistorySeconds)
+			keep := settings.Duration(*r.HistorySeconds)
 			if err := a.checkHistoryProtection(v, keep); err != nil { // the steps above may have waited
 				return nil, err
 			}
@@ -205,11 +184,21 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	return a.describe(v), nil
 }
 
-func (a *Service) checkLimits(entry *catalog.Volume, r api.ChangeVolume) error {
-	if _, err := volume.ChangedLimits(entry.Limits, r); err != nil || !r.ChangesLimits() {
-		return err
+// checkChange validates a whole request. A volume that it pins, or grows while pinned, must fit.
+func (a *Service) checkChange(ctx context.Context, v *volume.Volume, p settings.Patch) error {
+	draft := *v.Entry()
+	err := p.Apply(a.settingsSite(), &draft)
+	if err == nil {
+		err = a.opt.Volumes.Require(p.Features()...)
 	}
-	return a.opt.Volumes.Require(rules.Limits)
+	if err == nil && p.HistorySeconds != nil {
+		err = cmp.Or(rules.Allow(&draft, rules.Read), a.checkHistoryProtection(v, settings.Duration(*p.HistorySeconds)))
+	}
+	size := *cmp.Or(p.SizeBytes, &draft.SizeBytes) // Resize refuses a smaller one
+	if err == nil && draft.Pinned && (p.Cache != nil || p.SizeBytes != nil) && size >= draft.SizeBytes {
+		err = a.checkPinEverywhere(ctx, v, api.CheckPin{SizeBytes: size})
+	}
+	return err
 }
 
 // RenameVolume implements api.Renamer.

@@ -357,7 +357,7 @@ func (e *evaluation) records(v *api.Volume) {
 			"Raise the policy, or dismiss this notice if the loss is acceptable.", "volume set --ack quorum --flush quorum NAME",
 		})
 	}
-	if v.WantedPolicy != nil {
+	if v.WantedPolicy != nil && !e.Overview.Member {
 		e.add(api.ProblemWeakPolicy, "lowered", v.Name, "", advice{
 			"The policy of %s was lowered from quorum, because this site is a single node. Losing its disk loses writes that are not uploaded.",
 			"A switch-over to a cluster restores it. Until then, flush to the bucket, or dismiss this notice.", "volume set --flush object NAME",

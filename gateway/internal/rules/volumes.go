@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -81,4 +82,13 @@ func ChangeLabels(s *catalog.State, id uuid.UUID, r api.ChangeLabels) (api.Label
 	}
 	s.SetLabels(id, maps.Clone(labels))
 	return labels, nil
+}
+
+// SetProtected protects a volume, unless an operation that may discard its data has begun.
+func SetProtected(s *catalog.State, entry *catalog.Volume) error {
+	if err := cmp.Or(Require(s, Protection), Allow(entry, Protect)); err != nil {
+		return err
+	}
+	entry.Protected = true
+	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -120,13 +121,8 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
 	}
 	reached("restore: loaded")
-	entry.SizeBytes, entry.BlockSize, entry.Policy = report.SizeBytes, report.BlockSize, report.Policy
-	wanted := entry.WantedPolicy() // a promotion passes the levels that a single node has lowered
-	if entry.Lowered = (catalog.Lowered{}); s.opt.Ownership.Replicated() {
-		entry.Policy = wanted
-	} else {
-		entry.NoteLowered(wanted)
-	}
+	entry.SizeBytes, entry.BlockSize = report.SizeBytes, report.BlockSize
+	settings.RestorePolicy(new(s.opt.Catalog.State()), &entry, report, s.opt.Ownership.Replicated())
 	entry.Compress, entry.Encrypted = report.Compress && engine.FormatLevel() >= volumelog.Format3, report.Encrypted
 	snapshots := in.apply(new(s.opt.Catalog.State()), &entry, restored)
 	epoch, err := engine.Detach(ctx, entry.ID)

@@ -8,9 +8,9 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 )
 
-// SetPinned stores whether the volume is pinned. It reserves this node's cache space first, so that
-// two volumes cannot be granted the same space.
-func (v *Volume) SetPinned(pinned bool) error {
+// pinAround calls store, which pins or unpins the entry. It reserves this node's cache space first,
+// so that two volumes cannot be granted the same space.
+func (v *Volume) pinAround(pinned bool, store func() error) error {
 	engine, err := v.Served()
 	if err != nil {
 		return err
@@ -23,8 +23,7 @@ func (v *Volume) SetPinned(pinned bool) error {
 			return api.Errorf(api.CodeConflict, "cannot pin volume %s: %w", v.Name(), err).Because(api.ReasonNoCacheSpace)
 		}
 	}
-	_, err = v.set.opt.Catalog.Update(v.edit(func(entry *catalog.Volume) { entry.Pinned = pinned }))
-	if err == nil && !pinned {
+	if err = store(); err == nil && !pinned {
 		err = engine.SetPinned(false)
 	}
 	return err
@@ -33,7 +32,7 @@ func (v *Volume) SetPinned(pinned bool) error {
 // applyPin makes the engine follow the catalogue. A volume that does not fit is served unpinned.
 func (v *Volume) applyPin() (err error) {
 	if !v.pinning.TryLock() {
-		return nil // SetPinned wakes the worker when it ends
+		return nil // pinAround wakes the worker when it ends
 	}
 	defer v.pinning.Unlock()
 	if engine := v.Engine(); engine != nil && engine.CacheStatus().Pinned != v.Entry().Pinned {

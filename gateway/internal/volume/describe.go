@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -25,7 +26,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	}
 	out := api.Volume{
 		Name: entry.Name, UUID: entry.ID.String(), SizeBytes: v.size.Load(), BlockSize: entry.BlockSize,
-		Policy:       APIPolicy(entry.Policy),
+		Policy:       settings.APIPolicy(entry.Policy),
 		WriteThrough: entry.WriteThrough, Contract: entry.Policy.Effective(entry.WriteThrough).SentenceFor(entry.Bucket, v.set.opt.DataDir),
 		ContractMet: s.ContractMet, State: string(s.State), Reason: s.Reason, Epoch: s.Epoch, Generation: s.Generation,
 		Watermarks: api.Watermarks{
@@ -71,11 +72,11 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		}
 		v.mu.Unlock()
 	}
-	out.Limits, out.ThrottledSeconds = APILimits(entry.Limits), v.Unit.Throttled().Seconds()
+	out.Limits, out.ThrottledSeconds = settings.APILimits(entry.Limits), v.Unit.Throttled().Seconds()
 	out.NAA, out.Labels = NAA(entry), maps.Clone(state.Labels[v.ID])
 	out.Cache, out.Protected = v.describeCache(entry), entry.Protected
 	if wanted := entry.WantedPolicy(); wanted != entry.Policy {
-		out.WantedPolicy = new(APIPolicy(wanted))
+		out.WantedPolicy = new(settings.APIPolicy(wanted))
 	}
 	out.Load = v.history.load()
 	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
@@ -91,11 +92,6 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN, ReadOnly: state.Target(m.Target).LUN(m.LUN).ReadOnly})
 	}
 	return out
-}
-
-// APIPolicy is a policy as the API shows it.
-func APIPolicy(p cache.Policy) api.Policy {
-	return api.Policy{Ack: p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), RecoveryPointSeconds: p.RecoveryPoint.Seconds()}
 }
 
 // NAA returns the SCSI identifier of a volume in hexadecimal.

@@ -37,6 +37,8 @@ func (s *Set) Import(ctx context.Context, entry catalog.Volume, fill func() erro
 }
 
 func (s *Set) runImport(ctx context.Context, entry catalog.Volume, fill func() error, also func(*catalog.State) error) error {
+	protected := entry.Protected
+	entry.Protected = false // until the end, so that an unfinished import can be deleted
 	if err := s.Create(entry, func(state *catalog.State) error {
 		draft := state.Clone() // refuse now what would fail at the end
 		draft.VolumeByID(entry.ID).Importer = uuid.Nil
@@ -58,7 +60,7 @@ func (s *Set) runImport(ctx context.Context, entry catalog.Volume, fill func() e
 		if now == nil || now.Deleting != nil {
 			return errImportCancelled
 		}
-		now.Importer = uuid.Nil
+		now.Importer, now.Protected = uuid.Nil, protected
 		return also(state)
 	})
 	if err == nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/iser/scsi"
 )
@@ -32,13 +33,16 @@ func (v *Volume) policy() cache.Policy {
 
 // edit turns a change of the volume's entry into a change of the catalogue.
 func (v *Volume) edit(change func(*catalog.Volume)) func(*catalog.State) error {
+	return v.tryEdit(func(entry *catalog.Volume) error { change(entry); return nil })
+}
+
+func (v *Volume) tryEdit(change func(*catalog.Volume) error) func(*catalog.State) error {
 	return func(s *catalog.State) error {
 		entry := s.VolumeByID(v.ID)
 		if entry == nil {
 			return v.errDeleted()
 		}
-		change(entry)
-		return nil
+		return change(entry)
 	}
 }
 
@@ -83,8 +87,27 @@ func matches(engine *cache.Volume, entry *catalog.Volume) bool {
 	return now.Policy == entry.Policy && now.DirtyBudget == entry.DirtyBudget && now.WriteThrough == entry.WriteThrough
 }
 
-// ChangePolicy stores and applies the Policy, DirtyBudget and WriteThrough that change sets.
-func (v *Volume) ChangePolicy(change func(*catalog.Volume) error) error {
+// Change stores the settings of a patch in one commit, and applies them. Size and history are left out.
+func (v *Volume) Change(site settings.Site, p settings.Patch) error {
+	if p.SizeBytes, p.HistorySeconds = nil, nil; p == (settings.Patch{}) {
+		return nil
+	}
+	change := func(entry *catalog.Volume) error { return p.Apply(site, entry) }
+	store := func() error {
+		if p.ChangesPolicy() {
+			return v.changePolicy(change)
+		}
+		_, err := v.set.Update(v.tryEdit(change))
+		return err
+	}
+	if p.Cache != nil {
+		return v.pinAround(p.Pins(), store)
+	}
+	return store()
+}
+
+// changePolicy stores a change of the entry, and applies its Policy, DirtyBudget and WriteThrough.
+func (v *Volume) changePolicy(change func(*catalog.Volume) error) error {
 	engine, err := v.Served()
 	if err != nil {
 		return err
@@ -100,7 +123,7 @@ func (v *Volume) ChangePolicy(change func(*catalog.Volume) error) error {
 	if err := change(&changed); err != nil {
 		return err
 	}
-	if err := v.putPolicy(engine, old, &changed); err != nil {
+	if err := v.putPolicy(engine, old, &changed, change); err != nil {
 		return err
 	}
 	if changed.Policy != old.Policy {
@@ -112,12 +135,9 @@ func (v *Volume) ChangePolicy(change func(*catalog.Volume) error) error {
 
 // putPolicy stores a weaker policy before it applies it, and a stronger one after. An unclean
 // stop is judged by the catalogue, which must admit a loss for as long as one is possible.
-func (v *Volume) putPolicy(engine *cache.Volume, old, changed *catalog.Volume) error {
+func (v *Volume) putPolicy(engine *cache.Volume, old, changed *catalog.Volume, change func(*catalog.Volume) error) error {
 	store := func() error {
-		state, err := v.set.opt.Catalog.Update(v.edit(func(entry *catalog.Volume) {
-			entry.SetPolicy(changed.Policy, changed.WriteThrough)
-			entry.DirtyBudget = changed.DirtyBudget
-		}))
+		state, err := v.set.opt.Catalog.Update(v.tryEdit(change))
 		v.WriteCache.Reconcile(state.VolumeByID(v.ID))
 		return err
 	}
@@ -146,8 +166,8 @@ func (v *Volume) setWriteCache(enabled bool) error {
 	if v.Engine() == nil || v.unlisted.Load() {
 		return scsi.ErrNotReady
 	}
-	err := v.ChangePolicy(func(entry *catalog.Volume) error {
-		entry.WriteThrough = !enabled
+	err := v.changePolicy(func(entry *catalog.Volume) error {
+		entry.SetPolicy(entry.Policy, !enabled)
 		return nil
 	})
 	if err == nil {

@@ -1,10 +1,13 @@
-package volume
+package settings
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 const (
@@ -19,8 +22,8 @@ func APILimits(l catalog.Limits) api.Limits {
 	return api.Limits{MaxIOPS: l.IOPS, MaxBytesPerSecond: l.BytesPerSecond, BurstSeconds: l.Burst.Seconds()}
 }
 
-// ChangedLimits returns l with the changes of a request.
-func ChangedLimits(l catalog.Limits, r api.ChangeVolume) (catalog.Limits, error) {
+// changedLimits returns l with the changes of a request.
+func changedLimits(l catalog.Limits, r api.ChangeVolume) (catalog.Limits, error) {
 	if l == (catalog.Limits{}) {
 		l.Burst = defaultBurst
 	}
@@ -49,27 +52,13 @@ func ChangedLimits(l catalog.Limits, r api.ChangeVolume) (catalog.Limits, error)
 	return catalog.Limits{}, nil
 }
 
-// ChangeLimits stores and applies the limits of a request.
-func (v *Volume) ChangeLimits(r api.ChangeVolume) error {
-	_, err := v.set.Update(func(s *catalog.State) (err error) {
-		entry := s.VolumeByID(v.ID)
-		if entry == nil {
-			return v.errDeleted()
-		}
-		entry.Limits, err = ChangedLimits(entry.Limits, r)
-		return err
-	})
-	return err
-}
-
-// NewLimits returns the limits of a new volume.
-func NewLimits(l api.Limits) (catalog.Limits, error) {
-	var r api.ChangeVolume
-	if l.MaxIOPS != 0 || l.MaxBytesPerSecond != 0 {
-		r.MaxIOPS, r.MaxBytesPerSecond = &l.MaxIOPS, &l.MaxBytesPerSecond
+func mergeLimits(m *Merge, v *catalog.Volume, x api.ExportedVolume) error {
+	l := x.Limits
+	if l == (api.Limits{}) || l == APILimits(v.Limits) {
+		return nil
 	}
-	if l.BurstSeconds != 0 {
-		r.BurstSeconds = &l.BurstSeconds
-	}
-	return ChangedLimits(catalog.Limits{}, r)
+	m.MaxIOPS, m.MaxBytesPerSecond, m.BurstSeconds = &l.MaxIOPS, &l.MaxBytesPerSecond, &l.BurstSeconds
+	m.set("--max-iops %d --max-bandwidth %s --burst %gs", l.MaxIOPS, units.Size(l.MaxBytesPerSecond), l.BurstSeconds)
+	_, err := changedLimits(v.Limits, m.ChangeVolume)
+	return cmp.Or(err, rules.Require(m.state, rules.Limits))
 }
