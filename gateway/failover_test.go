@@ -170,7 +170,7 @@ func TestWaitsAndGroupsInAFailover(t *testing.T) {
 		}
 		site.rejoin()
 		noError(t, errorOf(site.client().ChangeVolume(ctx, "v", api.ChangeVolume{Ack: new("local")})))
-		if _, err := wait(); err == nil || !strings.Contains(err.Error(), "may have lost") {
+		if _, err := wait(); api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), "may have lost") {
 			t.Errorf("with ack local: %v", err)
 		}
 

@@ -42,11 +42,12 @@ func classify(err error, mode Mode) class {
 }
 
 // checkLoss compares this node's view of a volume at the start of a wait with the new owner's.
-// A node without a replica knows no generation.
+// A node without a replica knows no generation. The error is a conflict, because a client would
+// repeat an unavailable wait at another node, where it would succeed.
 func checkLoss(before, now api.Volume) error {
 	if before.Generation != 0 && now.Generation > before.Generation ||
 		now.LostWrites != nil && (before.LostWrites == nil || now.LostWrites.Last.After(before.LostWrites.Last)) {
-		return api.Errorf(api.CodeUnavailable, `volume %s failed over during the wait, and may have lost acknowledged writes: see "isergate problem list"`, now.Name)
+		return api.Errorf(api.CodeConflict, `volume %s failed over during the wait, and may have lost acknowledged writes: see "isergate problem list"`, now.Name)
 	}
 	return nil
 }
