@@ -120,19 +120,44 @@ var rules = []rule{
 		Why:   "imports point downwards",
 	},
 	{
-		From:  []string{"gateway/internal/..."},
+		From:   []string{"gateway/internal/..."},
+		Except: []string{"gateway/internal/admin/..."},
+		Never:  []string{"gateway", "gateway/internal/admin/..."},
+		Why:    "only the root package wires a node and its verbs",
+	},
+	{
+		From:  []string{"gateway/internal/admin/..."},
 		Never: []string{"gateway", "gateway/internal/admin"},
-		Why:   "only the root package wires a node and its verbs",
+		Why:   "a part of admin declares what it needs",
+	},
+	verbImports("base"),
+	verbImports("volumes"),
+	verbImports("hosts"),
+	verbImports("stores"),
+	verbImports("report"),
+	verbImports("snapshots", "volumes"),
+	verbImports("images", "volumes", "snapshots"),
+	verbImports("siteconfig", "snapshots"),
+	verbImports("switchover", "volumes", "siteconfig"),
+	{
+		From:  []string{"gateway/internal/admin/hosts"},
+		Never: []string{"cluster", "cluster/link", "cluster/replicator", "gateway/forward", "gateway/internal/member"},
+		Why:   "hosts knows only the cluster's record types",
+	},
+	{
+		From:  []string{"gateway/internal/rules", "gateway/internal/settings"},
+		Never: []string{"gateway/internal/fleet", "gateway/internal/buckets", "context", "net/...", "os/..."},
+		Why:   "rules and settings do no I/O",
 	},
 	{
 		From:   []string{"gateway/internal/..."},
-		Except: []string{"gateway/internal/admin", "gateway/internal/member"},
+		Except: []string{"gateway/internal/admin", "gateway/internal/admin/hosts", "gateway/internal/member"},
 		Never:  []string{"cluster/...", "gateway/forward", "gateway/internal/member"},
 		Why:    "one node and a cluster share this code; what differs is behind volume.Ownership",
 	},
 	{
 		From:   []string{"gateway/internal/..."},
-		Except: []string{"gateway/internal/admin", "gateway/internal/member"},
+		Except: []string{"gateway/internal/admin/...", "gateway/internal/member"},
 		Never:  []string{"gateway/internal/volume", "gateway/internal/frontend"},
 		Why:    "the reconciler and the frontend stand above the other packages, and apart",
 	},
@@ -169,6 +194,30 @@ func partImports(part string, allowed ...string) rule {
 		}
 	}
 	return r
+}
+
+// verbImports returns the rule that a part of admin imports only base and the given other parts.
+func verbImports(part string, allowed ...string) rule {
+	r := rule{From: []string{"gateway/internal/admin/" + part}, Why: "the parts of admin are layered"}
+	for _, other := range []string{"volumes", "hosts", "snapshots", "images", "siteconfig", "stores", "switchover", "report"} {
+		if !slices.Contains(allowed, other) {
+			r.Never = append(r.Never, "gateway/internal/admin/"+other)
+		}
+	}
+	return r
+}
+
+// TestOnlyFleetCreatesPeerClients checks a rule that imports cannot express.
+func TestOnlyFleetCreatesPeerClients(t *testing.T) {
+	out, err := exec.Command("grep", "-rlE", "--include=*.go", "--exclude=*_test.go", "--exclude-dir=node_modules", `api\.(NewClientOver|ReasonRouteNotFound)|no such call`, "gateway").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file := range strings.FieldsSeq(string(out)) {
+		if !strings.HasPrefix(file, "gateway/internal/fleet/") {
+			t.Errorf("%s creates a client for a peer, or recognizes an older one: use package fleet", file)
+		}
+	}
 }
 
 // binary is the package that users run.
@@ -332,6 +381,12 @@ func TestImportRulesCatch(t *testing.T) {
 		{"gateway", "cmd/isergate", true},
 		{"gateway", "cache", false},
 		{"gateway/internal/admin", "gateway", true},
+		{"gateway/internal/admin/report", "gateway/internal/admin", true},
+		{"gateway/internal/admin/volumes", "gateway/internal/admin/snapshots", true},
+		{"gateway/internal/admin/snapshots", "gateway/internal/admin/volumes", false},
+		{"gateway/internal/admin/hosts", "gateway/internal/member", true},
+		{"gateway/internal/fleet", "gateway/internal/admin/base", true},
+		{"gateway/internal/rules", "gateway/internal/fleet", true},
 		{"gateway/internal/member", "gateway/internal/admin", true},
 		{"gateway/internal/member", "gateway/internal/volume", false},
 		{"gateway/internal/volume", "cluster/meta", true},

@@ -22,6 +22,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/attach"
 	"github.com/isergate/isergate/gateway/internal/audit"
 	"github.com/isergate/isergate/gateway/internal/buckets"
@@ -64,6 +65,7 @@ type service = admin.Service
 // api, for this node alone: requests are not routed to a volume's owner.
 type Node struct {
 	*service
+	parts *admin.Parts
 
 	cfg      config.Config                 // at the start
 	reloaded atomic.Pointer[config.Config] // see current
@@ -169,11 +171,11 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
 	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
 	n.background.Go(n.probeBuckets)
-	n.background.Go(func() { admin.WatchHealth(n.ctx, n.service) })
+	n.background.Go(func() { n.monitor.Run(n.ctx, n.parts.Report.BuildOverview) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })
-	n.background.Go(func() { admin.RunSchedules(n.ctx, n.service) })
-	n.background.Go(func() { admin.RunStandby(n.ctx, n.service) })
-	n.background.Go(func() { admin.RequestUploads(n.ctx, n.service, n.uploadsWanted) })
+	n.background.Go(func() { n.parts.Snapshots.Scheduler.Run(n.ctx) })
+	n.background.Go(func() { n.parts.Switchover.Run(n.ctx) })
+	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
 	if !m.sharesProcess {
 		n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
 	}
@@ -247,16 +249,15 @@ func (n *Node) wire(m mode) (err error) {
 		Event: n.events.Emit, Go: volumes.Go, Hold: n.mirrors.Hold,
 	}
 	n.audit = audit.New(n.cfg.DataDir, n.catalog.State().Node.String(), n.log)
-	n.service = admin.New(admin.Options{
-		Config: &n.cfg, Destage: n.destage, Prices: n.prices, Version: n.version, Started: n.started, Catalog: n.catalog,
-		Ownership: m.ownership, Fleet: n.fleet, Volumes: volumes, Engine: n.engine,
-		Buckets: n.buckets, Repoint: n.repoint, Mirrors: n.mirrors, Frontend: n.front, Events: n.events, Logger: n.log,
+	n.service, n.parts = admin.New(admin.Options{
+		Node:    &base.Node{Config: &n.cfg, Catalog: n.catalog, Fleet: n.fleet, Volumes: volumes, Buckets: n.buckets, Events: n.events, Health: n.monitor, Logger: n.log},
+		Destage: n.destage, Prices: n.prices, Current: n.current, Version: n.version, Started: n.started,
+		Ownership: m.ownership, Engine: n.engine, Repoint: n.repoint, Mirrors: n.mirrors, Frontend: n.front,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
-		Keys: &n.keys, ReloadKeys: n.reloadKeys,
-		Health: n.monitor, Ledger: n.ledger, Current: n.current, Metrics: n.registry,
+		Keys: &n.keys, ReloadKeys: n.reloadKeys, Ledger: n.ledger, Metrics: n.registry,
 	})
-	n.registry.MustRegister(n.events.Counter, admin.Collector(n.service), admin.HealthCollector(n.service), admin.StandbyCollector(n.service), collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	n.registry.MustRegister(n.parts.Report.Collectors()...)
+	n.registry.MustRegister(n.events.Counter, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return nil
 }
 

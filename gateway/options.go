@@ -13,7 +13,6 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
-	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
@@ -123,6 +122,6 @@ func (n *Node) newMirrors() {
 		MemoryBytes: int64(n.cfg.MirrorMemory()) * 2 / 3, // the last third is for downloads
 	})}
 	n.mirrors.Ready = func() bool { return n.member == nil || n.member.Ready() == nil }
-	n.mirrors.Superseded = func() bool { return admin.Superseded(n.service) }
+	n.mirrors.Superseded = func() bool { return n.parts.Switchover.Superseded() }
 	n.buckets.Tap = n.mirrors.Set.Tap
 }

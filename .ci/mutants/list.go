@@ -47,7 +47,7 @@ var mutants = []mutant{
 	// What a platform driver relies on.
 	{
 		name: "driver: a detach leaves commands running",
-		file: "gateway/internal/admin/fence.go",
+		file: "gateway/internal/admin/hosts/fence.go",
 		from: "return v.Unit.AbortCommands(ctx, a.opt.Frontend.Detached(v.ID))",
 		to:   "_ = v\n\treturn nil",
 		test: test{pkg: "./gateway", run: "TestDetachEndsCommandsInFlight"},

@@ -57,10 +57,10 @@ func (a *Service) AccessTokens(context.Context) ([]api.AccessToken, error) {
 // CreateAccessToken implements api.AccessService.
 func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) (none api.AccessToken, _ error) {
 	if !tokenName.MatchString(r.Name) {
-		return none, invalid(`invalid token name %q: use 1 to 64 letters, digits and "._@-", starting with a letter or digit`, r.Name)
+		return none, rules.Invalid(`invalid token name %q: use 1 to 64 letters, digits and "._@-", starting with a letter or digit`, r.Name)
 	}
 	if !r.Role.Includes(api.RoleViewer) {
-		return none, invalid("invalid role %q: use viewer, operator or admin", r.Role)
+		return none, rules.Invalid("invalid role %q: use viewer, operator or admin", r.Role)
 	}
 	secret := "isergate_" + rand.Text()
 	t := catalog.Token{Name: r.Name, Role: string(r.Role), Hash: hashToken(secret), Created: time.Now().UTC()}
@@ -72,9 +72,9 @@ func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) 
 		case err != nil && strings.HasPrefix(t.Hash, restrictedHash):
 			return err
 		case s.Token(t.Name) != nil:
-			return conflict("token %s already exists: revoke it first, or choose another name", t.Name).Because(api.ReasonAlreadyExists)
+			return rules.Conflict("token %s already exists: revoke it first, or choose another name", t.Name).Because(api.ReasonAlreadyExists)
 		case len(s.Tokens) >= catalog.MaxTokens:
-			return conflict("the limit of %d tokens is reached: revoke one", catalog.MaxTokens).Because(api.ReasonLimitReached)
+			return rules.Conflict("the limit of %d tokens is reached: revoke one", catalog.MaxTokens).Because(api.ReasonLimitReached)
 		}
 		s.Tokens = append(s.Tokens, t)
 		return nil
@@ -90,7 +90,7 @@ func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) 
 func (a *Service) RevokeAccessToken(_ context.Context, name string) error {
 	_, err := a.opt.Catalog.Update(func(s *catalog.State) error {
 		if s.Token(name) == nil {
-			return notFound("there is no token %q: see \"isergate token list\"", name).Because(api.ReasonTokenNotFound)
+			return rules.NotFound("there is no token %q: see \"isergate token list\"", name).Because(api.ReasonTokenNotFound)
 		}
 		s.Tokens = slices.DeleteFunc(s.Tokens, func(t catalog.Token) bool { return t.Name == name })
 		return nil

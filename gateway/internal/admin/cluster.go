@@ -14,14 +14,16 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/internal/network"
 )
 
 func (a *Service) inCluster() error {
 	switch {
 	case a.opt.Member == nil:
-		return conflict("this node is not in a cluster: create one with \"isergate cluster init\", or join one with \"isergate cluster join TOKEN\"").Because(api.ReasonNotMember)
+		return rules.Conflict("this node is not in a cluster: create one with \"isergate cluster init\", or join one with \"isergate cluster join TOKEN\"").Because(api.ReasonNotMember)
 	case a.opt.Member.Expelled():
 		return member.ErrExpelled
 	}
@@ -70,7 +72,7 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 func (a *Service) checkNotRestarting() error {
 	select {
 	case <-a.opt.Again:
-		return conflict("this node is restarting as a cluster member")
+		return rules.Conflict("this node is restarting as a cluster member")
 	default:
 	}
 	return nil
@@ -85,15 +87,15 @@ func (a *Service) mayEnter() error {
 	case a.opt.Member != nil && a.opt.Member.Expelled():
 		return member.ErrExpelled
 	case a.opt.Member != nil:
-		return conflict("this node is a member of a cluster already")
+		return rules.Conflict("this node is a member of a cluster already")
 	case a.opt.Config.Cluster.Listen == "":
-		return conflict("this node has no cluster address: start the gateway with --cluster-listen ADDR:PORT, or cluster.listen in the configuration")
+		return rules.Conflict("this node has no cluster address: start the gateway with --cluster-listen ADDR:PORT, or cluster.listen in the configuration")
 	case a.opt.Config.Demo:
-		return conflict("a gateway started with --demo cannot be a cluster member: restart it without --demo")
+		return rules.Conflict("a gateway started with --demo cannot be a cluster member: restart it without --demo")
 	}
 	l, err := network.Listen(a.opt.Config.Cluster.Listen)
 	if err != nil { // the start anew would fail, of a node that is a member by then
-		return conflict("cannot listen for cluster traffic: %w: start the gateway with a free local address (--cluster-listen ADDR:PORT)", err)
+		return rules.Conflict("cannot listen for cluster traffic: %w: start the gateway with a free local address (--cluster-listen ADDR:PORT)", err)
 	}
 	return l.Close()
 }
@@ -108,7 +110,7 @@ func (a *Service) InitCluster(context.Context) error {
 	options, state := a.opt.Cluster, a.opt.Catalog.State()
 	options.Level = state.Level
 	if err := cluster.Init(options, state.Node); err != nil {
-		return invalid("%w", err)
+		return rules.Invalid("%w", err)
 	}
 	a.opt.Events.Emit("info", "cluster_begun", uuid.Nil, "this node created a cluster")
 	close(a.opt.Again)
@@ -124,13 +126,13 @@ func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
 	}
 	state := a.opt.Catalog.State()
 	if len(state.Volumes)+len(state.Targets) > 0 {
-		return conflict("this node serves volumes or targets of its own, which the cluster does not know: delete them, or join with another data directory")
+		return rules.Conflict("this node serves volumes or targets of its own, which the cluster does not know: delete them, or join with another data directory")
 	}
 	if len(state.Tokens) > 0 {
-		return conflict("this node has API tokens of its own, which would become valid in the cluster: revoke them first")
+		return rules.Conflict("this node has API tokens of its own, which would become valid in the cluster: revoke them first")
 	}
 	if state.Standby.Role != "" {
-		return conflict(`this node publishes for a standby site, or is one: run "isergate standby stop" first`)
+		return rules.Conflict(`this node publishes for a standby site, or is one: run "isergate standby stop" first`)
 	}
 	// A member takes its cluster's level, which may be lower than that of a new installation.
 	if err := catalog.SetLevel(a.opt.Catalog, 0); err != nil {
@@ -142,19 +144,16 @@ func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
 	}
 	switch {
 	case errors.Is(err, meta.ErrRefused):
-		return conflict("the cluster rejected this node: %w", err)
+		return rules.Conflict("the cluster rejected this node: %w", err)
 	case errors.Is(err, cluster.ErrUnavailable):
 		return api.Errorf(api.CodeUnavailable, "no cluster node is reachable: %w", err)
 	case err != nil:
-		return invalid("%w", err)
+		return rules.Invalid("%w", err)
 	}
 	a.opt.Events.Emit("info", "cluster_joined", uuid.Nil, "this node has joined a cluster")
 	close(a.opt.Again)
 	return nil
 }
-
-// decideWithin bounds how long a person waits for a majority to decide: a leader may have to be elected first.
-const decideWithin = 15 * time.Second
 
 // tokenValid is for how long a token is good if nothing else is said.
 const tokenValid = time.Hour
@@ -169,9 +168,9 @@ func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, erro
 		valid = time.Duration(r.ValidSeconds * float64(time.Second))
 	}
 	if valid < time.Second || valid > 30*24*time.Hour {
-		return api.Token{}, invalid("the token lifetime must be 1 second to 30 days, not %s", valid)
+		return api.Token{}, rules.Invalid("the token lifetime must be 1 second to 30 days, not %s", valid)
 	}
-	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	ctx, cancel := context.WithTimeout(ctx, base.DecideWithin)
 	defer cancel()
 	expires := time.Now().Add(valid).UTC()
 	text, err := a.opt.Member.Raft.NewToken(ctx, valid, r.Reusable)
@@ -185,20 +184,18 @@ func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, erro
 func (a *Service) findNode(name string) (uuid.UUID, error) {
 	var found []uuid.UUID
 	for _, x := range a.opt.Member.Raft.Roster() {
-		if x.Address == name || strings.EqualFold(a.nodeName(x.ID), name) || name != "" && strings.HasPrefix(x.ID.String(), strings.ToLower(name)) {
+		if x.Address == name || strings.EqualFold(a.opt.NodeName(x.ID), name) || name != "" && strings.HasPrefix(x.ID.String(), strings.ToLower(name)) {
 			found = append(found, x.ID)
 		}
 	}
 	switch len(found) {
 	case 0:
-		return uuid.Nil, notFound("there is no node %q: see \"isergate cluster list\"", name).Because(api.ReasonNodeNotFound)
+		return uuid.Nil, rules.NotFound("there is no node %q: see \"isergate cluster list\"", name).Because(api.ReasonNodeNotFound)
 	case 1:
 		return found[0], nil
 	}
-	return uuid.Nil, conflict("%d nodes match %q: use a longer prefix of the ID, or the address", len(found), name)
+	return uuid.Nil, rules.Conflict("%d nodes match %q: use a longer prefix of the ID, or the address", len(found), name)
 }
-
-func (a *Service) nodeName(id uuid.UUID) string { return a.opt.Health.Name(id.String()) }
 
 // ChangeNode implements api.Service.
 func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode) error {
@@ -209,8 +206,8 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 	if err != nil {
 		return err
 	}
-	name = a.nodeName(node) // a removed node has none
-	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	name = a.opt.NodeName(node) // a removed node has none
+	ctx, cancel := context.WithTimeout(ctx, base.DecideWithin)
 	defer cancel()
 	switch meta.NodeState(r.State) {
 	case meta.Draining:
@@ -221,16 +218,16 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 		s := a.opt.Member.Raft.State()
 		for _, v := range s.Volumes {
 			if slices.Contains(v.Placement, node) || slices.Contains(s.Configuration(v.ID).Replicas, node) {
-				return conflict("node %s is still assigned volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; if no other node can take the volume, add a node first", name, v.Name).Because(api.ReasonNodeInUse)
+				return rules.Conflict("node %s is still assigned volume %s: drain it first, and wait until \"isergate cluster list\" shows that it holds none; if no other node can take the volume, add a node first", name, v.Name).Because(api.ReasonNodeInUse)
 			}
 		}
-		release, cancel := context.WithTimeout(ctx, decideWithin*2/3)
+		release, cancel := context.WithTimeout(ctx, base.DecideWithin*2/3)
 		defer cancel()
 		if err = a.opt.Member.Raft.ReleaseVote(release, node); err == nil {
 			err = a.opt.Member.Raft.Remove(ctx, node)
 		}
 	default:
-		return invalid("invalid state %q: use draining, up or gone", r.State)
+		return rules.Invalid("invalid state %q: use draining, up or gone", r.State)
 	}
 	if err == nil {
 		a.opt.Events.Emit("info", "node_"+r.State, uuid.Nil, fmt.Sprintf("node %s is %s", name, r.State))
@@ -247,7 +244,7 @@ func (a *Service) TransferLeadership(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	ctx, cancel := context.WithTimeout(ctx, base.DecideWithin)
 	defer cancel()
 	return member.Explain(a.opt.Member.Raft.Transfer(ctx, node))
 }
@@ -257,11 +254,26 @@ func (a *Service) RotateAuthority(ctx context.Context) error {
 	if err := a.inCluster(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, decideWithin)
+	ctx, cancel := context.WithTimeout(ctx, base.DecideWithin)
 	defer cancel()
 	if err := a.opt.Member.Raft.RotateAuthority(ctx); err != nil {
 		return member.Explain(err)
 	}
 	a.opt.Events.Emit("info", "authority_rotation_started", uuid.Nil, "the cluster is switching to a new certificate authority")
 	return nil
+}
+
+// nodes lists the members, and this node even if it is not one.
+func (a *Service) nodes(ctx context.Context) []api.ClusterNode {
+	c, _ := a.Cluster(ctx) // it never fails
+	if slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Self }) {
+		return c.Nodes
+	}
+	state := a.opt.Catalog.State()
+	self := api.ClusterNode{ID: state.Node.String(), Self: true, State: "joining", Portals: a.opt.Frontend.Addresses()}
+	if !c.Member {
+		self.State, self.Alive, self.Owns, self.Copies = "up", true, len(state.Volumes), len(state.Volumes)
+	}
+	a.opt.Health.Describe(&self, !c.Member)
+	return append(c.Nodes, self)
 }

@@ -3,12 +3,9 @@ package admin
 import (
 	"context"
 
-	"github.com/google/uuid"
-
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
-	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
 // router locates volumes for the route table of package api.
@@ -17,9 +14,10 @@ type router struct{ a *Service }
 // Router returns the api.Router of a node.
 func Router(a *Service) api.Router { return router{a} }
 
-func (r router) Ready() error                  { return r.a.opt.Fleet.Ready() }
-func (r router) Refresh() error                { return r.a.opt.Volumes.Refresh() }
-func (r router) Propagate(ctx context.Context) { r.a.opt.Fleet.Propagate(ctx) }
+func (r router) Ready() error                     { return r.a.opt.Fleet.Ready() }
+func (r router) Refresh() error                   { return r.a.opt.Volumes.Refresh() }
+func (r router) Complete(v api.Volume) api.Volume { return r.a.opt.Complete(v) }
+func (r router) Propagate(ctx context.Context)    { r.a.opt.Fleet.Propagate(ctx) }
 
 // Refresh implements api.Refresher.
 func (a *Service) Refresh(context.Context) error { return a.opt.Volumes.Refresh() }
@@ -43,16 +41,8 @@ func (r router) AtOwner(ctx context.Context, name, mode string, call func(contex
 }
 
 func (r router) Orphaned(name string) bool {
-	v, err := r.a.lookup(name)
+	v, err := r.a.opt.Lookup(name)
 	return err == nil && v.Copy.Orphaned()
-}
-
-func (r router) Complete(v api.Volume) api.Volume {
-	state := r.a.opt.Catalog.State()
-	if entry, err := rules.Find(&state, v.UUID); err == nil {
-		v.NAA, v.Labels, v.Protected = volume.NAA(entry), state.Labels[entry.ID], entry.Protected
-	}
-	return v
 }
 
 func (r router) Volumes(ctx context.Context) ([]api.Volume, error) {
@@ -71,20 +61,4 @@ func (r router) Volumes(ctx context.Context) ([]api.Volume, error) {
 		}
 	}
 	return all, err
-}
-
-// describeAtOwner returns the owner's view of a volume, or this node's if the owner is unavailable.
-func (a *Service) describeAtOwner(ctx context.Context, id uuid.UUID) (api.Volume, error) {
-	v, err := fleet.Ask(ctx, a.opt.Fleet, id, fleet.Immediate, fleet.Node.Volume)
-	if api.CodeOf(err) == api.CodeUnavailable {
-		return a.Volume(ctx, id.String())
-	}
-	return router{a}.Complete(v), err
-}
-
-func (a *Service) changeAtOwner(ctx context.Context, id uuid.UUID, r api.ChangeVolume) error {
-	return a.opt.Fleet.AtOwner(ctx, id, fleet.Repeatable, func(ctx context.Context, n fleet.Node) error {
-		_, err := n.ChangeVolume(ctx, id.String(), r)
-		return err
-	})
 }

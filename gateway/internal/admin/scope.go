@@ -24,16 +24,16 @@ func restrict(t *catalog.Token, r api.CreateAccessToken) error {
 	case s == api.Scope{} && r.ValidSeconds == nil:
 		return nil
 	case r.ValidSeconds != nil && !(*r.ValidSeconds >= 1 && *r.ValidSeconds <= maxTokenValidity.Seconds()):
-		return invalid("invalid lifetime of %g seconds: use 1s to 3650d", *r.ValidSeconds)
+		return rules.Invalid("invalid lifetime of %g seconds: use 1s to 3650d", *r.ValidSeconds)
 	case s == api.Scope{}:
 	case s.Prefix == "":
-		return invalid("a quota needs a scope: set --prefix")
+		return rules.Invalid("a quota needs a scope: set --prefix")
 	case len(s.Prefix) > maxPrefix || catalog.CheckVolumeName(s.Prefix) != nil:
-		return invalid("invalid prefix %.80q: use the first 1 to %d characters of a volume name", s.Prefix, maxPrefix)
+		return rules.Invalid("invalid prefix %.80q: use the first 1 to %d characters of a volume name", s.Prefix, maxPrefix)
 	case s.QuotaBytes < 0:
-		return invalid("invalid quota of %d bytes: use a positive size, or 0 for none", s.QuotaBytes)
+		return rules.Invalid("invalid quota of %d bytes: use a positive size, or 0 for none", s.QuotaBytes)
 	case r.Role == api.RoleAdmin:
-		return invalid("an admin cannot have a scope: use the role operator or viewer")
+		return rules.Invalid("an admin cannot have a scope: use the role operator or viewer")
 	}
 	if r.ValidSeconds != nil {
 		t.Expires = t.Created.Add(settings.Duration(*r.ValidSeconds))

@@ -1,58 +1,53 @@
 // Package admin implements the verbs of the API. A verb validates its request, records the intent
-// in the catalogue, and waits for the reconciler in package volume.
+// in the catalogue, and waits for the reconciler in package volume. This package wires the parts
+// below it, and keeps the verbs for tokens, membership, upgrade and support.
 package admin
 
 import (
 	"context"
-	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
-	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/admin/base"
+	"github.com/isergate/isergate/gateway/internal/admin/hosts"
+	"github.com/isergate/isergate/gateway/internal/admin/images"
+	"github.com/isergate/isergate/gateway/internal/admin/report"
+	"github.com/isergate/isergate/gateway/internal/admin/siteconfig"
+	"github.com/isergate/isergate/gateway/internal/admin/snapshots"
+	"github.com/isergate/isergate/gateway/internal/admin/stores"
+	"github.com/isergate/isergate/gateway/internal/admin/switchover"
+	"github.com/isergate/isergate/gateway/internal/admin/volumes"
 	"github.com/isergate/isergate/gateway/internal/audit"
-	"github.com/isergate/isergate/gateway/internal/buckets"
-	"github.com/isergate/isergate/gateway/internal/events"
-	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/repoint"
-	"github.com/isergate/isergate/gateway/internal/snapshot"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // Options of a Service.
 type Options struct {
-	Config    *config.Config
+	*base.Node
 	Destage   func() *config.Destage // in force now: a reload changes it
 	Prices    func() config.Cost     // likewise
 	Current   func() *config.Config  // likewise
 	Version   string
 	Started   time.Time
-	Catalog   catalog.Store
 	Ownership volume.Ownership
-	Fleet     *fleet.Fleet
-	Volumes   *volume.Set
 	Engine    *cache.Engine
-	Buckets   *buckets.Set
 	Repoint   *repoint.Service
 	Mirrors   *mirrors.Service
 	Frontend  *frontend.Frontend
-	Events    *events.Log
-	Health    *health.Monitor
 	Ledger    *health.Ledger
 	Metrics   prometheus.Gatherer
 	Audit     *audit.Log
-	Logger    *slog.Logger
 
 	Keys       *volumelog.KeyRing
 	ReloadKeys func(context.Context) error
@@ -66,33 +61,60 @@ type Options struct {
 // Service answers for this node alone; see Router. gateway.Node embeds it, so its exported methods
 // are public API.
 type Service struct {
-	opt       Options
-	entering  sync.Mutex // one "cluster init" or "cluster join" at a time
-	overview  overviewCache
-	scheduler snapshot.Scheduler
-	standby   standbyState
-	spooling  atomic.Int64 // bytes of the qcow2 images being received
+	volumeVerbs
+	hostVerbs
+	snapshotVerbs
+	imageVerbs
+	configVerbs
+	storeVerbs
+	standbyVerbs
+	reportVerbs
+
+	opt      Options
+	entering sync.Mutex // one "cluster init" or "cluster join" at a time
 }
 
-var _ api.Service = (*Service)(nil)
+// Parts are the packages that hold the verbs. The node runs their background work.
+type Parts struct {
+	Volumes    volumes.Service
+	Hosts      hosts.Service
+	Snapshots  snapshots.Service
+	Images     images.Service
+	SiteConfig siteconfig.Service
+	Stores     stores.Service
+	Switchover switchover.Service
+	Report     report.Service
+}
 
 // New returns the service of a node, and makes it the local node of the fleet.
-func New(o Options) *Service {
-	a := &Service{opt: o}
+func New(o Options) (*Service, *Parts) {
+	p := new(Parts)
+	a := &Service{
+		opt: o, volumeVerbs: &p.Volumes, hostVerbs: &p.Hosts, snapshotVerbs: &p.Snapshots, imageVerbs: &p.Images,
+		configVerbs: &p.SiteConfig, storeVerbs: &p.Stores, standbyVerbs: &p.Switchover, reportVerbs: &p.Report,
+	}
 	o.Fleet.Local, o.Fleet.Nodes = a, a.nodes
-	a.scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Group: a.group, Now: time.Now, Event: o.Events.Emit}
-	a.initStandby()
-	return a
-}
-
-func invalid(format string, args ...any) error {
-	return api.Errorf(api.CodeInvalid, format, args...)
-}
-
-func notFound(format string, args ...any) *api.Error {
-	return api.Errorf(api.CodeNotFound, format, args...)
-}
-
-func conflict(format string, args ...any) *api.Error {
-	return api.Errorf(api.CodeConflict, format, args...)
+	p.Volumes.Init(volumes.Options{Node: o.Node, Engine: o.Engine, Ownership: o.Ownership, Destage: o.Destage, Stores: &p.Stores})
+	p.Snapshots.Init(snapshots.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Prices: o.Prices})
+	p.Images.Init(images.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Snapshots: &p.Snapshots})
+	p.Hosts.Init(hosts.Options{
+		Node: o.Node, Frontend: o.Frontend, Paths: a.paths, OwnPortals: a.ownPortals, ClusterSessions: p.Report.ClusterSessions, Snapshots: &p.Snapshots,
+	})
+	p.SiteConfig.Init(siteconfig.Options{
+		Catalog: o.Catalog, Fleet: o.Fleet, Volumes: o.Volumes, Event: o.Events.Emit,
+		Site: p.Volumes.SettingsSite(), ChangeAtOwner: o.ChangeAtOwner, ResolveLUN: p.Snapshots.ResolveLUN,
+	})
+	p.Stores.Init(stores.Options{
+		Node: o.Node, Mirrors: o.Mirrors, Repoint: o.Repoint, Keys: o.Keys, ReloadKeys: o.ReloadKeys,
+		BuildOverview: p.Report.BuildOverview, Standby: &p.Switchover,
+	})
+	p.Switchover.Init(switchover.Options{
+		Node: o.Node, Engine: o.Engine, Mirrors: o.Mirrors, Ledger: o.Ledger, Keys: o.Keys, Current: o.Current, VolumeVerbs: &p.Volumes,
+		SiteConfig: &p.SiteConfig, AdmitMirror: p.Stores.AdmitMirror, FenceVolume: p.Hosts.FenceVolume, ClusterSessions: p.Report.ClusterSessions,
+	})
+	p.Report.Init(report.Options{
+		Node: o.Node, Version: o.Version, Started: o.Started, Destage: o.Destage, Prices: o.Prices, Ownership: o.Ownership, Frontend: o.Frontend,
+		Mirrors: o.Mirrors, Ledger: o.Ledger, Cluster: a.Cluster, Scheduler: &p.Snapshots.Scheduler, VolumeVerbs: &p.Volumes, Standby: &p.Switchover,
+	})
+	return a, p
 }

@@ -35,3 +35,15 @@ func DescribeACL(acl catalog.ACL) api.ACL {
 func SnapshotNAA(lun catalog.LUN) string {
 	return fmt.Sprintf("%x", scsi.Identity{UUID: lun.Unit()}.NAA())
 }
+
+// DescribeTarget is the API's view of a target.
+func DescribeTarget(s *catalog.State, t *catalog.Target, open bool, sessions int) api.Target {
+	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, ACLs: []api.ACL{}, Open: open, Sessions: sessions, Host: t.Host}
+	for _, lun := range t.LUNs {
+		out.LUNs = append(out.LUNs, DescribeLUN(s, lun))
+	}
+	for _, acl := range t.ACLs {
+		out.ACLs = append(out.ACLs, DescribeACL(acl))
+	}
+	return out
+}

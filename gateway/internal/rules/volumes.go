@@ -92,3 +92,11 @@ func SetProtected(s *catalog.State, entry *catalog.Volume) error {
 	entry.Protected = true
 	return nil
 }
+
+// FindMirror returns the mirror of that name.
+func FindMirror(state *catalog.State, name string) (*catalog.Mirror, error) {
+	if m := state.Mirror(name); m != nil {
+		return m, nil
+	}
+	return nil, NotFound(`there is no mirror %.100q: see "isergate mirror list"`, name).Because(api.ReasonMirrorNotFound)
+}

@@ -1,0 +1,264 @@
+package hosts
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/admin/base"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+// errUnchanged ends a change of the catalogue that has nothing to commit.
+var errUnchanged = errors.New("unchanged")
+
+// update is Volumes.Update for a change that may return errUnchanged.
+func (a *Service) update(change func(*catalog.State) error) error {
+	if _, err := a.opt.Volumes.Update(change); !errors.Is(err, errUnchanged) {
+		return err
+	}
+	return nil
+}
+
+// AttachVolume implements api.AttachService.
+func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.AttachVolume) (out api.Attachment, err error) {
+	if host, err = catalog.CheckInitiatorName(host); err != nil {
+		return out, rules.Invalid("%w", err)
+	}
+	want, err := a.lunToAttach(ctx, disk, r)
+	if err != nil {
+		return out, err
+	}
+	var added bool
+	change := func(s *catalog.State) (err error) {
+		var t *catalog.Target
+		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want); err != nil {
+			return err
+		}
+		missing := t.ACL(host) == nil
+		if missing {
+			t.ACLs = append(t.ACLs, catalog.ACL{Initiator: host, CHAP: newHostCHAP()})
+		}
+		out = describeAttachment(s, t, *rules.ExistingLUN(s, t.Name, want.Unit(), nil))
+		if c := t.ACL(host).CHAP; c != nil {
+			out.CHAP = &api.Credentials{User: c.User, Secret: string(c.Secret), MutualUser: c.MutualUser, MutualSecret: string(c.MutualSecret)}
+		}
+		if !added && !missing {
+			return errUnchanged
+		}
+		return nil
+	}
+	if err = a.update(change); errors.Is(err, meta.ErrRefused) { // it lost a race, and now learns to what
+		err = a.update(change)
+	}
+	if err != nil {
+		return api.Attachment{}, err
+	}
+	if want.IsSnapshot() {
+		if err := a.opt.Snapshots.ConfirmSnapshot(ctx, want); err != nil {
+			if added {
+				_, failed := a.removeAttachments(ctx, disk, host)
+				err = errors.Join(err, failed)
+			}
+			return api.Attachment{}, fmt.Errorf("cannot attach snapshot %s: %w", want.Snapshot.Name, base.ExplainSnapshot(out.Volume, err))
+		}
+	}
+	// This also makes the LUN appear on the other nodes. An earlier detach may have failed to fence.
+	if err := a.fence(ctx, want.Volume); err != nil && want.Exclusive {
+		return api.Attachment{}, api.Errorf(api.CodeUnavailable, "volume %s is attached, but a previous host may still write to it: %w: retry", out.Volume, err)
+	}
+	out.Portals = a.opt.Paths()
+	return out, nil
+}
+
+// newHostCHAP returns 96 random bits as 16 characters, the longest secret that Windows accepts.
+func newHostCHAP() *catalog.CHAP {
+	random := make([]byte, 12)
+	rand.Read(random)
+	return &catalog.CHAP{User: "isergate", Secret: base64.RawURLEncoding.AppendEncode(nil, random)}
+}
+
+// lunToAttach returns the LUN that a request describes, without its number.
+func (a *Service) lunToAttach(ctx context.Context, disk string, r api.AttachVolume) (catalog.LUN, error) {
+	if name, snapshot, found := strings.Cut(disk, "@"); found {
+		if r.Exclusive {
+			return catalog.LUN{}, rules.Invalid("a snapshot is read-only, and cannot be attached exclusively")
+		}
+		return a.opt.Snapshots.ResolveLUN(ctx, "", name, snapshot)
+	}
+	state := a.opt.Catalog.State()
+	entry, err := rules.Find(&state, disk)
+	if err != nil {
+		return catalog.LUN{}, err
+	}
+	return catalog.LUN{Volume: entry.ID, ReadOnly: r.ReadOnly, Exclusive: r.Exclusive}, nil
+}
+
+// attach returns the host's target that has the LUN, and reports whether it had to add the LUN.
+func attach(s *catalog.State, site, scope, host string, want catalog.LUN) (_ *catalog.Target, added bool, _ error) {
+	if err := rules.Require(s, rules.Attachments); err != nil {
+		return nil, false, err
+	}
+	var room *catalog.Target
+	for i := range s.Targets {
+		t := &s.Targets[i]
+		if t.Host != host {
+			continue
+		}
+		if has := rules.ExistingLUN(s, t.Name, want.Unit(), nil); has != nil {
+			return t, false, checkSameAttachment(s, t, *has, want, scope)
+		}
+		if t.Scope == scope && len(t.LUNs) < catalog.DisksPerHostTarget && (room == nil || t.Name < room.Name) {
+			room = t
+		}
+	}
+	if room == nil {
+		t := s.NewHostTarget(site, scope, host)
+		reclaimHostTarget(s, scope)
+		if err := rules.AddTarget(s, t.Name); err != nil {
+			return nil, false, err
+		}
+		room = s.Target(t.Name)
+		*room = t
+	}
+	_, err := rules.MapLUN(s, room.Name, want, new(int(s.LeastRecentLUN(room))))
+	return room, true, err
+}
+
+// reclaimHostTarget makes room for a target by deleting that of a host without disks. Such targets
+// otherwise stay, so that a host's credentials do not change under its sessions.
+func reclaimHostTarget(s *catalog.State, scope string) {
+	if len(s.Targets) < catalog.TargetLimit {
+		return
+	}
+	if i := slices.IndexFunc(s.Targets, func(t catalog.Target) bool { return t.Host != "" && t.Scope == scope && len(t.LUNs) == 0 }); i >= 0 {
+		s.Targets = slices.Delete(s.Targets, i, i+1)
+	}
+}
+
+func checkSameAttachment(s *catalog.State, t *catalog.Target, has, want catalog.LUN, scope string) error {
+	if err := checkAttachedWithin(t, api.Scope{Prefix: scope}); err != nil {
+		return err
+	}
+	if has.ReadOnly != want.ReadOnly || has.Exclusive != want.Exclusive {
+		return rules.Conflict("volume %s is attached to %s with exclusive=%t and read-only=%t: detach it first",
+			rules.DescribeLUN(s, has).Disk(), t.Host, has.Exclusive, has.ReadOnly).Because(api.ReasonAlreadyMapped)
+	}
+	return nil
+}
+
+// checkAttachedWithin keeps a scoped token from another's target, and from its CHAP secret.
+func checkAttachedWithin(t *catalog.Target, scope api.Scope) error {
+	if scope.Includes(t.Scope) {
+		return nil
+	}
+	return rules.Conflict("the volume was attached outside this token's scope").Because(api.ReasonVolumeAttached)
+}
+
+func describeAttachment(s *catalog.State, t *catalog.Target, lun catalog.LUN) api.Attachment {
+	d := rules.DescribeLUN(s, lun)
+	out := api.Attachment{
+		Volume: d.Volume, VolumeUUID: d.UUID, Snapshot: d.Snapshot, Host: t.Host, Target: t.Name, LUN: lun.Number,
+		NAA: d.SnapshotNAA, SizeBytes: lun.Snapshot.SizeBytes, BlockSize: lun.Snapshot.BlockSize, Exclusive: lun.Exclusive, ReadOnly: lun.ReadOnly,
+	}
+	if v := s.VolumeByID(lun.Volume); v != nil && !lun.IsSnapshot() {
+		out.NAA, out.SizeBytes, out.BlockSize = volume.NAA(v), v.SizeBytes, v.BlockSize
+	}
+	return out
+}
+
+// DetachVolume implements api.AttachService.
+func (a *Service) DetachVolume(ctx context.Context, disk, host string) (api.Detached, error) {
+	host, err := catalog.CheckInitiatorName(host)
+	if err != nil {
+		return api.Detached{}, rules.Invalid("%w", err)
+	}
+	return a.removeAttachments(ctx, disk, host)
+}
+
+// DetachAll implements api.AttachService.
+func (a *Service) DetachAll(ctx context.Context, disk string) (api.Detached, error) {
+	return a.removeAttachments(ctx, disk, "")
+}
+
+// removeAttachments fences even if it removes nothing, because an earlier attempt may have failed to.
+func (a *Service) removeAttachments(ctx context.Context, disk, host string) (out api.Detached, err error) {
+	name, snapshot, isSnapshot := strings.Cut(disk, "@")
+	if isSnapshot && snapshot == "" {
+		return out, rules.Invalid("a volume and a snapshot are required: use VOLUME@SNAPSHOT")
+	}
+	var id uuid.UUID
+	shown := name // which may be a UUID
+	if err := a.update(func(s *catalog.State) error {
+		entry, err := rules.Find(s, name)
+		if err != nil {
+			return err
+		}
+		id, shown, out.Removed = entry.ID, entry.Name, nil
+		for i := range s.Targets {
+			t := &s.Targets[i]
+			if t.Host == "" || host != "" && t.Host != host {
+				continue
+			}
+			if j := slices.IndexFunc(t.LUNs, func(l catalog.LUN) bool { return l.Volume == id && presents(rules.DescribeLUN(s, l), disk) }); j >= 0 {
+				if err := checkAttachedWithin(t, api.ScopeOf(ctx)); err != nil {
+					return err
+				}
+				out.Removed = append(out.Removed, describeAttachment(s, t, t.LUNs[j]))
+				t.LUNs = slices.Delete(t.LUNs, j, j+1)
+			}
+		}
+		if out.Removed == nil {
+			return errUnchanged
+		}
+		return nil
+	}); err != nil {
+		return api.Detached{}, err
+	}
+	if err := a.fence(ctx, id); err != nil && !isSnapshot {
+		return api.Detached{}, api.Errorf(api.CodeUnavailable, "volume %s is detached, but the host may still write to it: %w: retry", shown, err)
+	}
+	return out, nil
+}
+
+// Attachments implements api.AttachService.
+func (a *Service) Attachments(ctx context.Context, name, host string) (_ []api.Attachment, err error) {
+	state, out := a.opt.Catalog.State(), []api.Attachment{}
+	var only *catalog.Volume
+	if name != "" {
+		if only, err = rules.FindInScope(&state, api.ScopeOf(ctx), name); err != nil {
+			return nil, err
+		}
+	}
+	if host != "" {
+		if host, err = catalog.CheckInitiatorName(host); err != nil {
+			return nil, rules.Invalid("%w", err)
+		}
+	}
+	for i := range state.Targets {
+		t := &state.Targets[i]
+		if t.Host == "" || host != "" && t.Host != host || !api.ScopeOf(ctx).Includes(t.Scope) {
+			continue
+		}
+		for _, lun := range t.LUNs {
+			if only == nil || lun.Volume == only.ID {
+				out = append(out, describeAttachment(&state, t, lun))
+			}
+		}
+	}
+	slices.SortFunc(out, func(x, y api.Attachment) int {
+		return cmp.Or(strings.Compare(x.Volume, y.Volume), strings.Compare(x.Snapshot, y.Snapshot), strings.Compare(x.Host, y.Host))
+	})
+	return out, nil
+}

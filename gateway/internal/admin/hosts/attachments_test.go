@@ -1,0 +1,64 @@
+package hosts
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/catalog"
+)
+
+const testHost = "iqn.2026-11.com.example:host"
+
+func TestHostWithAThousandDisks(t *testing.T) {
+	s := &catalog.State{Level: meta.LevelFormat4}
+	for i := range 1000 {
+		id := uuid.New()
+		s.Volumes = append(s.Volumes, catalog.Volume{ID: id, Name: fmt.Sprint("v", i)})
+		if _, added, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}); err != nil || !added {
+			t.Fatalf("disk %d: %v, %v", i, added, err)
+		}
+	}
+	disks := map[uuid.UUID]bool{}
+	for _, target := range s.Targets {
+		for _, l := range target.LUNs {
+			disks[s.DiskAt(catalog.LUNAddress{Target: target.Name, Number: l.Number})] = true
+		}
+	}
+	if len(s.Targets) != 5 || len(disks) != 1000 {
+		t.Errorf("%d disks at %d targets", len(disks), len(s.Targets))
+	}
+}
+
+func TestAttachTakesTheLeastRecentNumber(t *testing.T) {
+	s := &catalog.State{Level: meta.LevelFormat4, Volumes: []catalog.Volume{{ID: uuid.New(), Name: "v"}}}
+	s.Targets = append(s.Targets, s.NewHostTarget("site", "", testHost))
+	const oldest = 77
+	for n := range uint16(catalog.MaxLUN + 1) {
+		at := catalog.LUNAddress{Target: s.Targets[0].Name, Number: n}
+		s.LUNHistories = append(s.LUNHistories, &catalog.LUNHistory{LUNAddress: at, Sequence: uint64(uint8(n - oldest))})
+	}
+	if target, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: s.Volumes[0].ID}); err != nil || target.LUNs[0].Number != oldest {
+		t.Errorf("%+v, %v", target, err)
+	}
+}
+
+func TestAttachReclaimsAnIdleTargetAtTheLimit(t *testing.T) {
+	id := uuid.New()
+	s := &catalog.State{Level: meta.LevelFormat4, Volumes: []catalog.Volume{{ID: id, Name: "v"}}}
+	for i := range catalog.TargetLimit {
+		s.Targets = append(s.Targets, catalog.Target{Name: fmt.Sprint("t", i)})
+	}
+	s.Targets[1].Host, s.Targets[1].LUNs = "busy", []catalog.LUN{{Volume: id}}
+	s.Targets[2].Host, s.Targets[2].Scope = "idle", "other-"
+	if _, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}); err == nil {
+		t.Fatal("a target that is in use or in another scope was reclaimed")
+	}
+	s.Targets[3].Host = "idle"
+	if _, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}); err != nil || slices.ContainsFunc(s.Targets, func(t catalog.Target) bool { return t.Name == "t3" }) {
+		t.Error(err)
+	}
+}

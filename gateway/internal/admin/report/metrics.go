@@ -1,0 +1,179 @@
+package report
+
+import (
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/volume"
+)
+
+// collector reads the state of a node when it is asked to.
+type collector struct{ *Service }
+
+// Collectors returns the metrics of a node.
+func (a *Service) Collectors() []prometheus.Collector {
+	return []prometheus.Collector{collector{a}, healthCollector{a}, standbyCollector{a}}
+}
+
+func desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("isergate_"+name, help, labels, nil)
+}
+
+var (
+	descBuild       = desc("build_info", "Version of the program; always 1.", "version", "goversion")
+	descUp          = desc("serving", "1 while the node accepts commands.")
+	descUpgrade     = desc("upgrade_pending", "1 until the upgrade is finalized; features that need a new format wait for that.")
+	descBucketUp    = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable and not full, and destage is not stalled.")
+	descEachBucket  = desc("bucket_up", "1 while a bucket is reachable from this node.", "bucket")
+	descBucketFull  = desc("bucket_full", "1 while a bucket's store refuses this node's uploads for lack of space or quota.", "bucket")
+	descWatermark   = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
+	descObjectAge   = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
+	descMet         = desc("volume_contract_met", "1 while the persistence contract holds.", "volume")
+	descDamaged     = desc("volume_bucket_damaged", "1 while an object that the volume needs is known to be missing or corrupt.", "volume")
+	descKeyMissing  = desc("volume_key_missing", "1 while this node lacks the master key of a volume.", "volume")
+	descState       = desc("volume_state", "1 for the state that a volume is in, 0 for the others.", "volume", "state")
+	descSize        = desc("volume_size_bytes", "Size of a volume.", "volume")
+	descObject      = desc("volume_object_bytes", "Bytes in the bucket that a volume refers to.", "volume")
+	descDirty       = desc("cache_dirty_bytes", "Bytes acknowledged and not in the bucket.", "volume")
+	descDirtyLimit  = desc("cache_dirty_limit_bytes", "Dirty budget.", "volume")
+	descSlowed      = desc("volume_writers_slowed", "1 while writes are throttled because the dirty budget is nearly exhausted.", "volume")
+	descWriteRate   = desc("volume_write_bytes_per_second", "Rate at which writes add dirty data, averaged over recent minutes; absent if unknown.", "volume")
+	descDrainRate   = desc("volume_destage_bytes_per_second", "Rate at which dirty data is destaged, averaged over recent minutes; absent if unknown.", "volume")
+	descFullIn      = desc("volume_budget_full_seconds", "Estimated time until the dirty budget is full; absent if never or unknown.", "volume")
+	descDrainedIn   = desc("volume_drained_seconds", "Estimated time until all dirty data is uploaded; absent if never or unknown.", "volume")
+	descLimit       = desc("destage_limit_bytes_per_second", "Current destage rate limit for all volumes together; 0 means unlimited.")
+	descResident    = desc("volume_cache_resident_bytes", "Space that a volume takes in this node's read cache.", "volume")
+	descHits        = desc("volume_cache_hit_bytes_total", "Bytes of destaged data read from the cache.", "volume")
+	descMisses      = desc("volume_cache_miss_bytes_total", "Bytes read that had to come from the bucket.", "volume")
+	descPinned      = desc("volume_cache_pinned", "For a pinned volume: 1 while this node has room for it, else 0.", "volume")
+	descThrottled   = desc("volume_throttled_seconds_total", "Time for which IOPS or bandwidth limits kept commands waiting.", "volume")
+	descSnapshots   = desc("volume_snapshots", "Snapshots of a volume, reported by its owner.", "volume")
+	descSnapshotAt  = desc("volume_last_snapshot_timestamp_seconds", "When the newest snapshot was taken; absent if there is none.", "volume")
+	descSchedule    = desc("snapshot_schedule_failing", "1 while a schedule that this node runs cannot take or delete snapshots.", "schedule")
+	descPoint       = desc("volume_recovery_point_seconds", "How old a volume's dirty data may get.", "volume")
+	descMissed      = desc("volume_recovery_point_missed", "1 while dirty data is older than the recovery point allows.", "volume")
+	descPointMisses = desc("volume_recovery_point_misses_total", "Times that the recovery point was missed.", "volume")
+	descEpoch       = desc("volume_epoch", "Ownership epoch of a volume.", "volume")
+	descGeneration  = desc("volume_generation", "Generation of a volume; increases when acknowledged writes are lost.", "volume")
+)
+
+var volumeStates = []string{
+	string(cache.StateOpening), string(cache.StateAvailable), string(cache.StateDegraded), string(cache.StateStandby), string(cache.StateFenced),
+	string(cache.StateFailed), string(cache.StateClosed), string(cache.StateLocked), volume.StateDeleting, volume.StateImporting,
+}
+
+// Describe implements prometheus.Collector.
+func (a collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{
+		descBuild, descUp, descUpgrade, descBucketUp, descEachBucket, descBucketFull, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
+		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
+		descResident, descHits, descMisses, descPinned, descKeyMissing, descThrottled, descSnapshots, descSnapshotAt, descSchedule,
+		descPoint, descMissed, descPointMisses,
+	} {
+		out <- d
+	}
+	for _, d := range slices.Concat(storageDescs, mirrorDescs, historyDescs) {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (a collector) Collect(out chan<- prometheus.Metric) {
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	gauge(descBuild, 1, a.opt.Version, runtime.Version())
+	status := api.Status{State: api.Serving}
+	a.opt.Fleet.Describe(&status)
+	gauge(descUp, boolean(a.opt.Frontend.Accepting() && status.State == api.Serving))
+	state, allUp := a.opt.Catalog.State(), true
+	for _, b := range a.opt.Buckets.InUse(state) {
+		gauge(descEachBucket, boolean(b.Since == nil), b.URL)
+		gauge(descBucketFull, boolean(b.FullSince != nil), b.URL)
+		allUp = allUp && b.Since == nil && b.FullSince == nil
+	}
+	for _, v := range a.opt.Volumes.All() {
+		if engine := v.Engine(); engine != nil && engine.DestageStalled() {
+			allUp = false
+		}
+	}
+	for name, failing := range a.opt.Scheduler.Failing() {
+		gauge(descSchedule, boolean(failing), name)
+	}
+	a.collectMirrors(out)
+	gauge(descUpgrade, boolean(state.UpgradePending()))
+	gauge(descBucketUp, boolean(allUp))
+	gauge(descLimit, float64(a.destageLimit().BytesPerSecond))
+	for _, v := range a.opt.Volumes.All() {
+		s := v.Describe(&state)
+		for _, w := range []struct {
+			stage string
+			lsn   uint64
+		}{
+			{"acked", s.Watermarks.Acked.LSN}, {"local", s.Watermarks.Local.LSN},
+			{"quorum", s.Watermarks.Quorum.LSN}, {"object", s.Watermarks.Object.LSN},
+		} {
+			gauge(descWatermark, float64(w.lsn), s.Name, w.stage)
+		}
+		out <- prometheus.MustNewConstMetric(descThrottled, prometheus.CounterValue, s.ThrottledSeconds, s.Name)
+		age := 0.0
+		if s.OldestDirty != nil {
+			age = max(0, time.Since(*s.OldestDirty).Seconds())
+		}
+		gauge(descObjectAge, age, s.Name)
+		collectVolumeMirrors(out, &s)
+		if v.Copy.Assigned() {
+			gauge(descMet, boolean(s.ContractMet), s.Name)
+			gauge(descDamaged, boolean(s.BucketDamage != ""), s.Name)
+			gauge(descPoint, s.RecoveryPoint.Seconds, s.Name)
+			gauge(descMissed, boolean(s.RecoveryPoint.MissedSince != nil), s.Name)
+			out <- prometheus.MustNewConstMetric(descPointMisses, prometheus.CounterValue, float64(s.RecoveryPoint.Misses), s.Name)
+			collectHistory(out, &s)
+			gauge(descSnapshots, float64(s.Snapshots.Count), s.Name)
+			if at := s.Snapshots.LatestTime; at != nil {
+				gauge(descSnapshotAt, float64(at.Unix()), s.Name)
+			}
+		}
+		for _, state := range volumeStates {
+			gauge(descState, boolean(s.State == state), s.Name, state)
+		}
+		gauge(descKeyMissing, boolean(s.Encoding.KeyMissing), s.Name)
+		gauge(descSize, float64(s.SizeBytes), s.Name)
+		gauge(descObject, float64(s.ObjectBytes), s.Name)
+		gauge(descDirty, float64(s.DirtyBytes), s.Name)
+		gauge(descDirtyLimit, float64(s.DirtyBudgetBytes), s.Name)
+		gauge(descSlowed, boolean(s.WritersSlowed), s.Name)
+		for _, m := range []struct {
+			desc  *prometheus.Desc
+			value *float64
+		}{
+			{descWriteRate, s.Forecast.WriteBytesPerSecond}, {descDrainRate, s.Forecast.DestageBytesPerSecond},
+			{descFullIn, s.Forecast.FullInSeconds}, {descDrainedIn, s.Forecast.DrainedInSeconds},
+		} {
+			if m.value != nil {
+				gauge(m.desc, *m.value, s.Name)
+			}
+		}
+		gauge(descResident, float64(s.Cache.ResidentBytes), s.Name)
+		out <- prometheus.MustNewConstMetric(descHits, prometheus.CounterValue, float64(s.Cache.HitBytes), s.Name)
+		out <- prometheus.MustNewConstMetric(descMisses, prometheus.CounterValue, float64(s.Cache.MissBytes), s.Name)
+		if engine := v.Engine(); engine != nil && v.Entry().Pinned {
+			gauge(descPinned, boolean(engine.CacheStatus().Pinned && s.Cache.PinError == ""), s.Name)
+		}
+		collectStorage(out, s.Name, &s.Storage, v.Copy.Assigned())
+		gauge(descEpoch, float64(s.Epoch), s.Name)
+		gauge(descGeneration, float64(s.Generation), s.Name)
+	}
+}
+
+func boolean(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}

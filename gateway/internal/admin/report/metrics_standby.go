@@ -1,0 +1,37 @@
+package report
+
+import "github.com/prometheus/client_golang/prometheus"
+
+var (
+	descStandbyLoss   = desc("standby_loss_seconds", "On a standby: the longest stretch of writes that the bucket lacked at the active site's last report, of this node's volumes.")
+	descStandbyReport = desc("standby_report_age_seconds", "On a standby: the time since the active site's last report.")
+	descStandbyStates = desc("standby_volumes", "On a standby: the volumes that this node follows.", "state")
+)
+
+// standbyCollector has the metrics of a standby site. Other sites have none.
+type standbyCollector struct{ *Service }
+
+// Describe implements prometheus.Collector.
+func (standbyCollector) Describe(out chan<- *prometheus.Desc) {
+	out <- descStandbyLoss
+	out <- descStandbyReport
+	out <- descStandbyStates
+}
+
+// Collect implements prometheus.Collector.
+func (a standbyCollector) Collect(out chan<- prometheus.Metric) {
+	s := a.opt.Standby.FollowerStatus()
+	if s.ReportAgeSeconds == nil {
+		return
+	}
+	loss, states := 0.0, map[string]int{"current": 0, "warming": 0, "catching_up": 0, "failing": 0}
+	for _, v := range s.Volumes {
+		loss = max(loss, v.LossSeconds)
+		states[v.State]++
+	}
+	out <- prometheus.MustNewConstMetric(descStandbyLoss, prometheus.GaugeValue, loss)
+	out <- prometheus.MustNewConstMetric(descStandbyReport, prometheus.GaugeValue, *s.ReportAgeSeconds)
+	for state, n := range states {
+		out <- prometheus.MustNewConstMetric(descStandbyStates, prometheus.GaugeValue, float64(n), state)
+	}
+}

@@ -1,0 +1,174 @@
+package report
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/internal/fair"
+)
+
+// overviewMaxAge makes the cost of the overview independent of the number of viewers. A change of
+// the volumes or targets ends it early.
+const overviewMaxAge = time.Second
+
+type overviewCache struct {
+	fair.Mutex
+	value api.Overview
+	built time.Time
+	of    <-chan struct{} // volume.Set.Changed before it was built
+}
+
+// Overview implements api.OverviewService.
+func (a *Service) Overview(ctx context.Context) (api.Overview, error) {
+	a.overview.Lock()
+	defer a.overview.Unlock()
+	if changed := a.opt.Volumes.Changed(); changed != a.overview.of || time.Since(a.overview.built) > overviewMaxAge {
+		a.overview.of = changed
+		a.overview.value = a.BuildOverview(context.WithoutCancel(ctx)) // other callers share the result
+		a.overview.built = time.Now()
+	}
+	return a.overview.value, nil
+}
+
+// BuildOverview asks all nodes, without the cache of Overview.
+func (a *Service) BuildOverview(ctx context.Context) api.Overview {
+	incomplete := a.opt.Fleet.Ready() != nil
+	cluster, _ := a.opt.Cluster(ctx) // neither call fails
+	volumes, _ := a.opt.VolumeVerbs.Volumes(ctx)
+	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Incomplete: incomplete, Operations: []api.Operation{}}
+	var events []fleet.Answer[[]api.Event]
+	var refusals []fleet.Answer[[]api.RefusedLogin]
+	reported := make(map[[2]string]*api.VolumeSummary, len(volumes))
+	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, a.report(volumes), peerReport) {
+		if x.Node.State == "draining" {
+			out.Operations = append(out.Operations, nodeDrain(x.Node, len(volumes)))
+		}
+		if x.Err != nil {
+			out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.Node, Error: x.Err.Error()})
+			continue
+		}
+		r := x.Value
+		events = append(events, fleet.Answer[[]api.Event]{Node: x.Node, Value: r.Status.Events})
+		refusals = append(refusals, fleet.Answer[[]api.RefusedLogin]{Node: x.Node, Value: r.RefusedLogins})
+		r.Status.Events = []api.Event{}
+		out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.Node, Reachable: true, Status: &r.Status, Capacity: r.Capacity})
+		out.Operations = append(out.Operations, r.Operations...)
+		for i, v := range r.Volumes {
+			reported[[2]string{v.UUID, v.Owner}] = &r.Volumes[i]
+		}
+	}
+	out.Volumes = make([]api.VolumeSummary, len(volumes))
+	for i, v := range volumes {
+		s := reported[[2]string{v.UUID, v.Owner}]
+		if s == nil {
+			s = new(summarize(&v))
+			s.Stale, s.ContractMet = true, false
+		}
+		s.Labels = v.Labels
+		out.Volumes[i] = *s
+	}
+	all := health.CompactEvents(fleet.Gather(events, eventFields).Items)
+	out.Events = all[max(0, len(all)-api.StatusEvents):]
+	out.RefusedLogins, out.Buckets = fleet.Gather(refusals, refusalFields).Items, combineBuckets(out.Nodes)
+	a.judge(&out, cluster, volumes)
+	return out
+}
+
+// peerReport builds the report of a node of the first release from the routes that it has.
+func peerReport(c fleet.Node, ctx context.Context) (api.Report, error) {
+	r, err := c.Report(ctx)
+	if !fleet.Older(err) {
+		return r, err
+	}
+	if r.Status, err = c.Status(ctx); err != nil {
+		return r, err
+	}
+	volumes, err := c.Volumes(ctx)
+	r.Volumes, r.Status.Buckets = ownedBy(r.Status.Node, volumes), []api.BucketUse{}
+	return r, err
+}
+
+// Report implements api.OverviewService.
+func (a *Service) Report(ctx context.Context) (api.Report, error) {
+	volumes, err := a.opt.VolumeVerbs.Volumes(ctx)
+	return a.report(volumes), err
+}
+
+func (a *Service) report(volumes []api.Volume) api.Report {
+	r := api.Report{Status: a.status(volumes), Capacity: new(a.capacity(volumes)), RefusedLogins: a.opt.Frontend.RefusedLogins()}
+	for i := range r.Status.Buckets {
+		r.Status.Buckets[i].Volumes = []string{}
+	}
+	r.Volumes, r.Operations = ownedBy(r.Status.Node, volumes), slices.Concat(a.opt.Fleet.Operations.List(), prefetches(volumes))
+	for i := range r.Operations {
+		op := &r.Operations[i]
+		op.Node, op.ID = r.Status.Node, r.Status.Node+"/"+op.ID
+	}
+	return r
+}
+
+func ownedBy(node string, volumes []api.Volume) (out []api.VolumeSummary) {
+	for i := range volumes {
+		if v := &volumes[i]; v.Owner == node || v.Owner == "" {
+			out = append(out, summarize(v))
+		}
+	}
+	return out
+}
+
+// summarize leaves out the labels, which every node knows.
+func summarize(v *api.Volume) api.VolumeSummary {
+	s := api.VolumeSummary{
+		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Policy: v.Policy, Mappings: v.Mappings, Owner: v.Owner,
+		State: v.State, Reason: v.Reason, ContractMet: v.ContractMet, Replicas: len(v.Replicas),
+		DirtyBytes: v.DirtyBytes, DirtyBudgetBytes: v.DirtyBudgetBytes, ObjectBytes: v.ObjectBytes,
+		RPOSeconds: v.Forecast.RPOSeconds, FullInSeconds: v.Forecast.FullInSeconds, WritersSlowed: v.WritersSlowed,
+		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
+		BucketFullSince: v.BucketFullSince, PinError: v.Cache.PinError, DestageStalled: v.DestageStalled,
+		DamagedSnapshots: v.Snapshots.Damaged, HistoryGaps: v.History.Gaps, Mirrors: v.Mirrors, RecoveryPoint: v.RecoveryPoint,
+		Protected: v.Protected, Trashed: v.Trash != nil, Load: v.Load, StoredBytes: v.Storage.StoredBytes,
+	}
+	if v.OldestDirty != nil {
+		wait := time.Since(*v.OldestDirty)
+		if at := v.Watermarks.Object.Time; at != nil {
+			wait = min(wait, time.Since(*at))
+		}
+		s.UploadWaitSeconds = wait.Seconds()
+	}
+	if v.Storage.Measured.IsZero() {
+		s.StoredBytes = v.ObjectBytes
+	}
+	for _, r := range v.Replicas {
+		if r.InSync {
+			s.ReplicasInSync++
+		}
+	}
+	return s
+}
+
+// Capacity implements api.OverviewService.
+func (a *Service) Capacity(ctx context.Context) (api.Capacity, error) {
+	if scope := api.ScopeOf(ctx); scope.Prefix != "" {
+		return a.opt.VolumeVerbs.ScopeCapacity(scope), nil
+	}
+	volumes, err := a.opt.VolumeVerbs.Volumes(ctx)
+	return a.capacity(volumes), err
+}
+
+func (a *Service) capacity(volumes []api.Volume) api.Capacity {
+	c := api.Capacity{
+		Volumes: len(volumes), MaxVolumes: catalog.MaxVolumes, MinVolumeBytes: catalog.MinVolumeBytes, MaxVolumeBytes: catalog.MaxVolumeBytes,
+		JournalBytes: int64(a.opt.Config.Cache.Journal), ReadCacheBytes: max(0, int64(a.opt.Config.Cache.ReadCache)),
+	}
+	for i := range volumes {
+		c.ProvisionedBytes += volumes[i].SizeBytes
+		c.DirtyBytes += volumes[i].DirtyBytes
+		c.ReadCacheUsedBytes += volumes[i].Cache.ResidentBytes
+	}
+	return c
+}

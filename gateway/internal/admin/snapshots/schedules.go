@@ -1,0 +1,224 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// assignedSchedules returns the schedules whose first volume this node owns.
+func (a *Service) assignedSchedules() ([]catalog.Schedule, <-chan struct{}) {
+	changed, state := a.opt.Volumes.Changed(), a.opt.Catalog.State()
+	return slices.DeleteFunc(state.ActiveSchedules(), func(x catalog.Schedule) bool {
+		v := a.opt.Volumes.Get(x.Volumes[0])
+		return v == nil || !v.Copy.Assigned()
+	}), changed
+}
+
+// confirmSchedule fails unless x is the committed form of its schedule.
+func (a *Service) confirmSchedule(x catalog.Schedule) error {
+	if err := a.opt.Volumes.Refresh(); err != nil {
+		return err
+	}
+	state := a.opt.Catalog.State()
+	if !slices.ContainsFunc(state.ActiveSchedules(), x.Equal) {
+		return rules.Conflict("schedule %s has changed", x.Name)
+	}
+	return nil
+}
+
+const timeOfDay = "15:04"
+
+// ScheduleSpec names the volumes by UUID.
+func ScheduleSpec(x catalog.Schedule) api.ScheduleSpec {
+	spec := api.ScheduleSpec{
+		Name: x.Name, Volumes: uuid.UUIDs(x.Volumes).Strings(), EverySeconds: x.Every.Seconds(), Keep: x.Keep, TimeZone: x.Zone,
+		KeepHourly: x.Tiers.Hourly, KeepDaily: x.Tiers.Daily, KeepWeekly: x.Tiers.Weekly, KeepMonthly: x.Tiers.Monthly, KeepYearly: x.Tiers.Yearly,
+	}
+	if x.Zone == "" {
+		spec.OffsetSeconds = x.Offset.Seconds()
+	} else {
+		spec.At = time.Time{}.Add(x.Offset).Format(timeOfDay)
+	}
+	return spec
+}
+
+// ScheduleFlags returns the flags of "snapshot schedule create" that give x.
+func ScheduleFlags(x catalog.Schedule) string {
+	if x.Zone == "" {
+		return fmt.Sprintf("--every %s --offset %s --keep %d", units.FormatDuration(x.Every), units.FormatDuration(x.Offset), x.Keep)
+	}
+	text := fmt.Sprintf("--at %s --time-zone %s", ScheduleSpec(x).At, x.Zone)
+	if x.Every != x.Tiers.Interval() {
+		text += " --every " + units.FormatDuration(x.Every)
+	}
+	for i, n := range []int{x.Keep, x.Tiers.Hourly, x.Tiers.Daily, x.Tiers.Weekly, x.Tiers.Monthly, x.Tiers.Yearly} {
+		if n > 0 {
+			text += fmt.Sprintf(" --keep%s %d", []string{"", "-hourly", "-daily", "-weekly", "-monthly", "-yearly"}[i], n)
+		}
+	}
+	return text
+}
+
+// DescribeSchedule is the API's view of a schedule.
+func DescribeSchedule(s *catalog.State, x catalog.Schedule) api.Schedule {
+	out := api.Schedule{ScheduleSpec: ScheduleSpec(x)}
+	_, out.Next = x.Period(time.Now())
+	for i, id := range x.Volumes {
+		if v := s.VolumeByID(id); v != nil {
+			out.Volumes[i] = v.Name
+		}
+	}
+	return out
+}
+
+// Schedules implements api.ScheduleService.
+func (a *Service) Schedules(ctx context.Context) ([]api.Schedule, error) {
+	state, out := a.opt.Catalog.State(), []api.Schedule{}
+	for _, x := range state.Schedules {
+		out = append(out, DescribeSchedule(&state, x))
+	}
+	slices.SortFunc(out, func(x, y api.Schedule) int { return strings.Compare(x.Name, y.Name) })
+	if len(out) == 0 {
+		return out, nil
+	}
+	for _, node := range fleet.EachNode(ctx, a.opt.Fleet, api.Status{ScheduleErrors: a.Scheduler.Errors()}, fleet.Node.Status) {
+		for i := range out {
+			out[i].Error = cmp.Or(out[i].Error, node.Value.ScheduleErrors[out[i].Name])
+		}
+	}
+	return out, nil
+}
+
+// expiryTimeout bounds how long an unavailable owner delays the creation of a schedule.
+const expiryTimeout = 3 * time.Second
+
+// CreateSchedule implements api.ScheduleService.
+func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out api.Schedule, err error) {
+	var x catalog.Schedule
+	create := func(s *catalog.State) (err error) {
+		if x, err = ParseSchedule(s, r.ScheduleSpec); err != nil {
+			return err
+		}
+		out = DescribeSchedule(s, x)
+		switch has := s.Schedule(x.Name); {
+		case has == nil:
+		case r.Replace:
+			out.Replaced = new(DescribeSchedule(s, *has).ScheduleSpec)
+		case !api.IsIdempotent(ctx) || !has.Equal(x):
+			return rules.Conflict("schedule %s already exists for %s, and schedule names are global: choose another name, or change it with --replace",
+				x.Name, units.Names("volume", DescribeSchedule(s, *has).Volumes)).Because(api.ReasonAlreadyExists)
+		}
+		return PutSchedule(s, x)
+	}
+	if !r.DryRun {
+		var expired []string
+		if create(new(a.opt.Catalog.State().Clone())) == nil { // count them before the scheduler deletes them
+			ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+			expired, _ = a.wouldExpire(ctx, x) // only for the report
+			cancel()
+		}
+		_, err = a.opt.Volumes.Update(create)
+		out.Expired = len(expired)
+		return out, err
+	}
+	if err = a.opt.Volumes.Refresh(); err == nil {
+		err = create(new(a.opt.Catalog.State().Clone()))
+	}
+	if err == nil {
+		out.WouldDelete, err = a.wouldExpire(ctx, x)
+		out.Expired = len(out.WouldDelete)
+	}
+	return out, err
+}
+
+func (a *Service) wouldExpire(ctx context.Context, x catalog.Schedule) (names []string, _ error) {
+	expired, err := a.group(x.Volumes).WouldExpire(ctx, x, time.Now())
+	for _, s := range expired {
+		names = append(names, s.Volume+"@"+s.Name)
+	}
+	return names, err
+}
+
+// ParseSchedule validates a schedule, and resolves its volumes.
+func ParseSchedule(s *catalog.State, r api.ScheduleSpec) (x catalog.Schedule, err error) {
+	x = catalog.Schedule{
+		Name: r.Name, Every: settings.Duration(r.EverySeconds), Offset: settings.Duration(r.OffsetSeconds), Keep: r.Keep,
+		Tiers: catalog.Tiers{Hourly: r.KeepHourly, Daily: r.KeepDaily, Weekly: r.KeepWeekly, Monthly: r.KeepMonthly, Yearly: r.KeepYearly},
+	}
+	if x.Tiers != (catalog.Tiers{}) || r.At != "" || r.TimeZone != "" {
+		at, err := time.Parse(timeOfDay, cmp.Or(r.At, "00:00"))
+		if err != nil {
+			return x, rules.Invalid("invalid time of day %.80q: use HH:MM, from 00:00 to 23:59", r.At)
+		}
+		if x.Offset != 0 {
+			return x, rules.Invalid("--offset does not work with tiers or a time zone: give the time of day with --at")
+		}
+		x.Offset = time.Duration(at.Hour())*time.Hour + time.Duration(at.Minute())*time.Minute
+		x.Zone, x.Every = cmp.Or(r.TimeZone, "UTC"), cmp.Or(x.Every, x.Tiers.Interval())
+	}
+	_, err = x.Rule()
+	if err = cmp.Or(x.Check(), err); err != nil {
+		return x, rules.Invalid("%w", err)
+	}
+	if len(r.Volumes) > api.MaxGroup {
+		return x, rules.Invalid("a schedule is one consistency group, and cannot have %d volumes: create several schedules of at most %d", len(r.Volumes), api.MaxGroup)
+	}
+	x.Volumes, err = findGroup(s, r.Volumes)
+	return x, err
+}
+
+// PutSchedule adds or replaces a schedule.
+func PutSchedule(s *catalog.State, x catalog.Schedule) error {
+	err := rules.Require(s, rules.Snapshots)
+	if err == nil && (x.Zone != "" || x.Keep > catalog.MaxScheduled) {
+		err = rules.Require(s, rules.Tiers)
+	}
+	if err != nil {
+		return err
+	}
+	removeSchedule(s, x.Name)
+	if s.Schedules = append(s.Schedules, x); len(s.Schedules) > catalog.MaxSchedules {
+		return rules.Conflict("the limit of %d schedules is reached: delete one", catalog.MaxSchedules).Because(api.ReasonLimitReached)
+	}
+	for _, id := range x.Volumes {
+		kept := 0
+		for _, other := range s.Schedules {
+			if slices.Contains(other.Volumes, id) {
+				kept += other.Most()
+			}
+		}
+		if kept > s.ScheduledLimit() {
+			return rules.Conflict("the schedules of volume %s would keep %d snapshots: use at most %d in all", s.VolumeByID(id).Name, kept, s.ScheduledLimit()).Because(api.ReasonLimitReached)
+		}
+	}
+	return nil
+}
+
+func removeSchedule(s *catalog.State, name string) {
+	s.Schedules = slices.DeleteFunc(s.Schedules, func(x catalog.Schedule) bool { return x.Name == name })
+}
+
+// DeleteSchedule implements api.ScheduleService.
+func (a *Service) DeleteSchedule(_ context.Context, name string) error {
+	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
+		if s.Schedule(name) == nil {
+			return rules.NotFound(`there is no schedule %q: see "isergate snapshot schedule list"`, name).Because(api.ReasonScheduleNotFound)
+		}
+		removeSchedule(s, name)
+		return nil
+	})
+	return err
+}

@@ -1,0 +1,98 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/admin/base"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const timelineIntervals = 120 // at most
+
+// findPast returns the state that a request for a time gets.
+func (a *Service) findPast(ctx context.Context, v *volume.Volume, snapshot string, at time.Time) (volumelog.PastState, error) {
+	if snapshot != "" {
+		return volumelog.PastState{}, rules.Invalid("give a snapshot or a time, not both")
+	}
+	engine, err := v.Served()
+	if err != nil {
+		return volumelog.PastState{}, err
+	}
+	if engine.Serving() == nil && engine.History().Keep == 0 {
+		return volumelog.PastState{}, rules.Conflict(`volume %s keeps no history: use a snapshot, and run "isergate volume set %[1]s --history 24h" for the future`, v.Name()).Because(api.ReasonNotInHistory)
+	}
+	if err := a.requireBucket(ctx, v); err != nil {
+		return volumelog.PastState{}, err
+	}
+	return engine.FindPast(ctx, at)
+}
+
+func (a *Service) rollbackToPast(ctx context.Context, v *volume.Volume, r api.RollbackVolume) (api.Volume, error) {
+	past, err := a.findPast(ctx, v, r.Snapshot, *r.At)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	ctx, finish := a.opt.Fleet.Operations.StartReading(ctx, "rollback", v.Entry())
+	err = v.RollbackToPast(ctx, past)
+	finish(err)
+	out := a.opt.Describe(v)
+	out.AsOf = past.Time.UTC()
+	return out, err
+}
+
+// VolumeTimeline implements api.TimelineService.
+func (a *Service) VolumeTimeline(ctx context.Context, name string) (api.Timeline, error) {
+	return base.WithVolume(a.opt.Node, name, func(v *volume.Volume, engine *cache.Volume) (api.Timeline, error) {
+		s, prices := a.opt.Describe(v), a.opt.Prices()
+		out := api.Timeline{Volume: s.Name, Window: s.History, GranularitySeconds: s.RecoveryPoint.Seconds, Currency: prices.Currency, Writes: []api.WriteInterval{}}
+		if err := engine.Serving(); err != nil || s.History.Start.IsZero() {
+			return out, err
+		}
+		if err := a.requireBucket(ctx, v); err != nil {
+			return out, err
+		}
+		for _, g := range engine.HistoryGaps() {
+			out.Gaps = append(out.Gaps, api.HistoryGap{From: g.From.UTC(), To: g.To.UTC(), Reason: g.Reason})
+		}
+		log, err := engine.HistoryLog(ctx)
+		out.LogObjects, out.LogBytes, out.KeptBytes, out.Sampled = log.Objects, log.Bytes, log.Bytes, log.Sampled
+		if s.Storage.Measured.After(s.History.Start) {
+			out.KeptBytes, out.Measured = s.Storage.HistoryBytes, s.Storage.Measured
+		}
+		out.MonthlyCost = float64(out.KeptBytes) / float64(units.GiB) * *prices.StoragePerGiB
+		out.Writes, out.IntervalSeconds = writeIntervals(s.History, log.Writes)
+		return out, err
+	})
+}
+
+// writeIntervals sums writes in round intervals that cover the window. Writes that a wrong clock has
+// dated outside it are left out.
+func writeIntervals(w api.HistoryWindow, writes []volumelog.HistoryWrite) (list []api.WriteInterval, seconds float64) {
+	start, keep := w.Start, settings.Duration(w.Seconds)
+	if start.After(w.End) || w.End.Sub(start) > keep+cache.MaxHistory {
+		start = w.End.Add(-keep)
+	}
+	var width time.Duration
+	for _, s := range []time.Duration{1, 5, 15, 30, 60, 2 * 60, 5 * 60, 15 * 60, 30 * 60, 3600, 3 * 3600, 6 * 3600, 24 * 3600} {
+		if s *= time.Second; w.End.Sub(start.Truncate(s)) < timelineIntervals*s {
+			width = cmp.Or(width, s)
+		}
+	}
+	for at := start.Truncate(width); !at.After(w.End); at = at.Add(width) {
+		list = append(list, api.WriteInterval{Start: at})
+	}
+	for _, x := range writes {
+		if !x.Time.Before(list[0].Start) && !x.Time.After(w.End) {
+			list[x.Time.Sub(list[0].Start)/width].Bytes += x.Bytes
+		}
+	}
+	return list, width.Seconds()
+}

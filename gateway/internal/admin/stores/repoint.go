@@ -1,0 +1,38 @@
+package stores
+
+import (
+	"context"
+	"errors"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// RepointBucket implements api.BucketService.
+func (a *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.Repointed, error) {
+	if err := a.opt.Fleet.Ready(); err != nil {
+		return api.Repointed{}, err
+	}
+	done, err := a.opt.Repoint.RepointBucket(ctx, r)
+	if from, _ := objectstore.ParseURL(r.From); err == nil {
+		err = a.moveMirrors(from.String(), done.Bucket)
+		done.Warnings = append(done.Warnings, a.opt.Standby.RedirectStandby(ctx, from.String(), done.Bucket)...)
+	}
+	return done, a.reopenRepointed(ctx, done, err)
+}
+
+// reopenRepointed opens the switched volumes that could not be opened before, and adds failures to err.
+func (a *Service) reopenRepointed(ctx context.Context, done api.Repointed, err error) error {
+	a.opt.Volumes.Reconcile()
+	for _, name := range done.Volumes {
+		if v, missing := a.opt.Lookup(name); missing == nil && v.OpenErr() != nil {
+			err = errors.Join(err, v.Reopen(ctx))
+		}
+	}
+	return err
+}
+
+// RepointStep implements api.BucketService.
+func (a *Service) RepointStep(ctx context.Context, volume string, r api.RepointStep) (api.Repointed, error) {
+	return a.opt.Repoint.RepointStep(ctx, volume, r)
+}

@@ -1,0 +1,222 @@
+package switchover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// mayRunAge is the oldest that the last report of a running site gets, with some slack.
+const mayRunAge = 90 * time.Second
+
+// PromoteSite implements api.StandbyService. It commits the role, claims the next term, restores
+// the volumes, imports the configuration and begins to publish. Each of these can be repeated.
+func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promoted, error) {
+	if r.DryRun {
+		return a.rehearsePromotion(ctx)
+	}
+	out := api.Promoted{Volumes: []api.PromotedVolume{}, Warnings: []string{}}
+	role, end, err := a.beginRoleChange()
+	if err != nil {
+		return out, err
+	}
+	defer end()
+	ctx = urgent(ctx)
+	switch role.Role {
+	case "":
+		return out, rules.Conflict(`this site is not a standby: run "isergate standby follow URL" first`)
+	case catalog.Publishing:
+		if errors.Is(errors.Join(slices.Collect(maps.Values(a.publisher.Publish(ctx)))...), standby.ErrTakenOver) {
+			return out, rules.Conflict(`another site has been promoted: become its standby with "isergate standby follow URL" first`)
+		}
+		out.Warnings = append(out.Warnings, "this site is already active")
+		return out, nil
+	}
+	url := cmp.Or(role.Home, role.URL)
+	bucket, _, err := a.opt.VolumeVerbs.OpenSource(ctx, url)
+	if err != nil {
+		return out, err
+	}
+	if f := a.follower; !r.Force && f.Status().Unfenced == "" && f.StillWriting(ctx) {
+		return out, rules.Conflict(`nothing was promoted: the active site is running, and reports writes that a promotion would lose. ` +
+			`Run "isergate standby handover" there first, or stop it, or repeat with --force`)
+	}
+	reportAge, resumed := a.follower.Status().ReportAgeSeconds, role.Role == catalog.Promoting
+	site, err := a.readSite(ctx, bucket)
+	if err == nil && !resumed {
+		role, err = a.beginPromotion(ctx, role, url, site, r.Force)
+	}
+	if err == nil {
+		err = a.claim(ctx, bucket, role)
+	}
+	t := takeover{Service: a, bucket: bucket, role: role, site: site, resumed: resumed, force: r.Force}
+	if err == nil {
+		err = t.run(ctx, &out)
+	}
+	if err != nil {
+		return out, err
+	}
+	var imported api.Imported
+	inherited, err := a.inherit(site, url)
+	if out.Warnings = append(out.Warnings, inherited...); err == nil {
+		imported, err = a.opt.SiteConfig.Import(ctx, api.ImportConfig{Export: site.Export, SkipMissing: true}, site.Secrets, true)
+	}
+	if err != nil {
+		err = fmt.Errorf("the promotion is unfinished, with %d of %s taken over, and must be repeated: %w",
+			len(out.Volumes)-out.Failed, units.Count(len(out.Volumes), "volume"), err)
+		if len(out.Warnings) > 0 { // a repetition would not give them again
+			err = fmt.Errorf("%w\nWarnings:%s", err, units.Lines(out.Warnings))
+		}
+		return out, err
+	}
+	out.Targets, out.HandedOver = len(site.Export.Targets), site.HandedOver
+	for _, text := range t.unknownVolumes(ctx) {
+		out.Warnings = append(out.Warnings, text)
+		a.opt.Events.Emit("warning", "volume_left_out", uuid.Nil, text)
+	}
+	if text := site.LacksTokens(); text != "" && role.Home == "" {
+		out.Warnings = append(out.Warnings, text)
+	} else if !site.Whole && role.Home == "" {
+		out.Warnings = append(out.Warnings, "the former site was below format level 5, so it has published no receipts, API tokens or reused LUN numbers: log all hosts out and in")
+	}
+	for _, v := range out.Volumes {
+		if v.Error != "" { // which says more than that the import has skipped it
+			imported.Warnings = slices.DeleteFunc(imported.Warnings, func(text string) bool { return strings.Contains(text, "("+v.UUID+")") })
+		}
+	}
+	out.Warnings = slices.Concat(out.Warnings, site.Warnings(), imported.Warnings)
+	if lost := a.withLostWrites(out.Volumes); len(lost) > 0 {
+		out.Lossless = false
+		out.Warnings = append(out.Warnings, "acknowledged writes may be lost on "+units.Names("volume", lost)+`: see "isergate problem list"`)
+	}
+	active := catalog.Standby{Role: catalog.Publishing, Term: role.Term, Claim: role.Claim}
+	if len(site.Mirrors) > 0 && len(standby.MirrorsOf(a.opt.Catalog.State().Mirrors, url)) == 0 {
+		active.URL = url
+		out.Warnings = append(out.Warnings, "the former site had "+units.Names("mirror", site.Mirrors)+", but this site has no mirror of "+
+			api.ReadableURLs(url)+`: add one with "isergate mirror add"`)
+	}
+	if elsewhere := cmp.Or(site.MovedTo, site.MirrorOf); elsewhere != "" && !site.HandedOver {
+		out.Warnings = append(out.Warnings, "the former site is NOT fenced: it can go on writing to "+elsewhere+"; stop it, or cut its initiators off")
+	} else if reportAge != nil && *reportAge < mayRunAge.Seconds() && !site.HandedOver {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("the former site reported %.0fs before the promotion, and may still be running: "+
+			"stop its initiators now, because this site does not get the writes that it still acknowledges", *reportAge))
+	}
+	if out.Failed > 0 {
+		return out, nil
+	}
+	if err := a.claim(ctx, bucket, role); err != nil { // a rival may have fenced some volumes again
+		return out, err
+	}
+	if err := a.changeRole(role, active, nil); err != nil {
+		return out, err
+	}
+	a.opt.Events.Emit("warning", "standby_promoted", uuid.Nil, fmt.Sprintf("the site has taken over %s and %s from %s",
+		units.Count(len(out.Volumes), "volume"), units.Count(out.Targets, "target"), url))
+	out.Warnings = append(out.Warnings, a.publishNow(ctx)...)
+	return out, nil
+}
+
+func (a *Service) withLostWrites(volumes []api.PromotedVolume) (names []string) {
+	for _, v := range volumes {
+		if a.opt.Ledger.LostWrites(uuid.MustParse(v.UUID)) != nil {
+			names = append(names, v.Name)
+		}
+	}
+	return names
+}
+
+// urgent lets a promotion's requests go before the background work of the volumes that it has restored.
+func urgent(ctx context.Context) context.Context { return fair.WithFlow(ctx, fair.Flow{Urgent: true}) }
+
+// beginPromotion makes the checks that a repeated promotion skips, and commits the role.
+func (a *Service) beginPromotion(ctx context.Context, was catalog.Standby, url string, site *standby.Site, force bool) (catalog.Standby, error) {
+	cancels := was.Role == catalog.HandingOver
+	if cancels {
+		if err := a.checkCancel(ctx, was); err != nil && !force {
+			return was, err
+		}
+	} else if why := site.Unfenced(); site.MovedTo != "" && !force {
+		return was, rules.Conflict("nothing was promoted: %s. If that bucket is lost and no other site serves the volumes, repeat with --force", why)
+	} else if why != "" && !force {
+		return was, rules.Conflict("nothing was promoted: %s. Make sure that no other site serves the volumes, then repeat with --force", why)
+	}
+	next := catalog.Standby{Role: catalog.Promoting, URL: url, Term: site.Claimed + 1, Claim: uuid.New()}
+	if cancels {
+		next.Home = url
+	} else if err := a.checkHeld(ctx, site, url); err != nil {
+		return was, fmt.Errorf("nothing was promoted: %w", err)
+	}
+	return next, a.changeRole(was, next, nil)
+}
+
+// checkCancel refuses to cancel a handover once the standby may have acted on it.
+func (a *Service) checkCancel(ctx context.Context, role catalog.Standby) error {
+	b, err := a.handoverBucket(ctx, role)
+	if err == nil {
+		err = standby.Claim(ctx, b, role)
+	}
+	var site *standby.Site
+	if err == nil {
+		site, err = a.readSite(ctx, b)
+	}
+	if err == nil && site.HandedOver {
+		err = errors.New("it is complete there")
+	}
+	if err != nil {
+		return rules.Conflict(`cannot cancel the handover to %s: %w: repeat "isergate standby handover"; or make sure that the standby is not promoted, and use --force`, role.URL, err)
+	}
+	return nil
+}
+
+// claim makes the site a standby again if another site's promotion has won.
+func (a *Service) claim(ctx context.Context, b objectstore.Bucket, role catalog.Standby) error {
+	err := standby.Claim(ctx, b, role)
+	if errors.Is(err, standby.ErrTakenOver) {
+		return cmp.Or(a.changeRole(role, catalog.Standby{Role: catalog.Following, URL: role.URL}, nil),
+			error(rules.Conflict(`another site has been promoted meanwhile, and this site is its standby: see "isergate standby status"`)))
+	} else if err != nil {
+		return errBucket(err)
+	}
+	return nil
+}
+
+// checkHeld fails if this site still lists a volume that the followed site has taken over.
+func (a *Service) checkHeld(ctx context.Context, site *standby.Site, url string) error {
+	held := a.held(site)
+	outcomes, err := a.stepVolumes(ctx, held, api.StandbyStep{Step: stepCompare, URL: url})
+	if stale := namesWhere(held, outcomes, func(o stepOutcome) bool { return o.Restored }); len(stale) > 0 {
+		return rules.Conflict(`this site has an outdated copy of %s: repeat "isergate standby follow" first`, units.Names("volume", stale))
+	}
+	return err
+}
+
+// held returns the volumes of another site's configuration that this site lists too.
+func (a *Service) held(site *standby.Site) []standby.Volume {
+	state := a.opt.Catalog.State()
+	return slices.DeleteFunc(slices.Clone(site.Volumes), func(v standby.Volume) bool { return state.VolumeByID(v.ID) == nil })
+}
+
+func namesWhere(volumes []standby.Volume, outcomes []stepOutcome, is func(stepOutcome) bool) (names []string) {
+	for i, o := range outcomes {
+		if is(o) {
+			names = append(names, volumes[i].Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}

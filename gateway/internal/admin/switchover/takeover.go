@@ -1,0 +1,195 @@
+package switchover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// scanWait bounds a promotion's search for volumes that the configuration lacks.
+const scanWait = time.Minute
+
+// takeover is one attempt to promote the volumes of a site.
+type takeover struct {
+	*Service
+	bucket  objectstore.Bucket
+	role    catalog.Standby
+	site    *standby.Site
+	reports standby.Reports
+	resumed bool // an earlier attempt may have restored volumes
+	force   bool
+}
+
+// planned reports whether the site has handed over, or this site cancels its own handover.
+func (t *takeover) planned() bool { return t.site.HandedOver || t.role.Home != "" }
+
+// verdict is what a promotion knows of one volume.
+type verdict struct {
+	stepOutcome
+	loss string // evidence that it lacks the former site's data
+}
+
+// verify compares each volume in the bucket with what the former site has recorded of it.
+func (t *takeover) verify(ctx context.Context) []verdict {
+	var own []uuid.UUID
+	if t.resumed {
+		own = t.standbyNodes(false)
+	}
+	state, found := t.opt.Catalog.State(), make([]verdict, len(t.site.Volumes))
+	var checks errgroup.Group
+	checks.SetLimit(parallelSteps)
+	for i, v := range t.site.Volumes {
+		checks.Go(func() error {
+			switch x, listed := &found[i], state.VolumeByID(v.ID); {
+			case listed == nil:
+				x.loss, x.err = t.site.Verify(ctx, t.bucket, v, t.reports, own)
+			case listed.Bucket != t.role.URL:
+				x.loss = "this site serves its own copy, from " + api.ReadableURLs(listed.Bucket)
+			case v.HasReceipt():
+				_, x.loss, x.err = v.RestoredAt(ctx, t.bucket)
+			}
+			return nil
+		})
+	}
+	_ = checks.Wait() // no function fails
+	return found
+}
+
+// run restores the volumes that the site lacks, and waits until all are served. After a handover it
+// verifies them first. After a disaster it compares them afterwards, which takes no request.
+func (t *takeover) run(ctx context.Context, out *api.Promoted) error {
+	uncopied, err := volumelog.IncompleteCopies(ctx, t.bucket)
+	if err == nil {
+		t.reports, err = t.site.ReadReports(ctx, t.bucket, t.opt.Keys)
+	}
+	if err != nil {
+		return errBucket(err)
+	}
+	state, found := t.opt.Catalog.State(), make([]verdict, len(t.site.Volumes))
+	if t.planned() {
+		found = t.verify(ctx)
+	}
+	var missing []standby.Volume
+	of, unknownLoss := map[uuid.UUID]*verdict{}, t.unknownLosses()
+	for i, v := range t.site.Inheritances(t.planned()) {
+		x, unlisted := &found[i], state.VolumeByID(v.ID) == nil
+		switch {
+		case unlisted && slices.Contains(uncopied, v.ID):
+			x.err = buckets.ErrIncompleteCopy
+		case unlisted && x.loss != "" && !t.force:
+			x.err = fmt.Errorf("the bucket does not hold what was handed over: %s; complete the bucket, or accept the loss with --force", x.loss)
+		case x.loss != "":
+			v.Planned, v.Reload = false, true
+			t.opt.Ledger.RecordLoss(v.ID, time.Now(), x.loss)
+		case unlisted && unknownLoss[v.ID.String()]:
+			t.opt.Ledger.RecordLoss(v.ID, time.Now(), "the site was promoted without a handover, so writes that had not reached the bucket are lost")
+		}
+		if unlisted && x.err == nil {
+			missing, of[v.ID] = append(missing, v), x
+		}
+	}
+	if err := t.opt.Ledger.Save(ctx); err != nil { // a repeated promotion skips listed volumes
+		return err
+	}
+	outcomes, _ := t.stepVolumes(ctx, missing, api.StandbyStep{Step: stepPromote, URL: t.role.URL}) // each has its error
+	for i, o := range outcomes {
+		id := missing[i].ID
+		x := of[id]
+		if x.stepOutcome = o; o.err != nil || x.loss != "" || o.Generation == 0 { // an older node reports no generation
+			continue
+		}
+		if t.planned() { // the bucket may have changed since it was verified
+			x.loss = t.reports.Mismatch(id, o.LSN, 0)
+		} else {
+			x.loss = cmp.Or(t.reports.Mismatch(id, o.LSN, o.Generation-volumelog.LineageStride), t.reports.Pending(id, o.LSN))
+		}
+		if x.loss != "" {
+			t.opt.Ledger.RecordLoss(id, time.Now(), x.loss)
+		}
+	}
+	if err := cmp.Or(ctx.Err(), t.opt.Ledger.Save(ctx), t.opt.Volumes.Refresh()); err != nil {
+		return err
+	}
+	t.await(ctx, found, out)
+	return ctx.Err()
+}
+
+// unknownLosses returns the UUIDs of the volumes that may have acknowledged writes since their last report.
+func (t *takeover) unknownLosses() map[string]bool {
+	all, fenced := map[string]bool{}, t.site.MirrorOf == "" && t.site.MovedTo == ""
+	for _, v := range t.site.Export.Volumes {
+		all[v.UUID] = !t.planned() && (!fenced || v.Policy.Ack != cache.Object.String() || v.Policy.OnUnmet == cache.Degrade.String())
+	}
+	return all
+}
+
+// await waits until the volumes are served, and adds their verdicts to out.
+func (t *takeover) await(ctx context.Context, found []verdict, out *api.Promoted) {
+	var serving errgroup.Group
+	serving.SetLimit(parallelSteps)
+	for i, v := range t.site.Volumes {
+		if x := &found[i]; x.err == nil && !x.Absent {
+			serving.Go(func() error {
+				_, x.err = t.opt.AwaitServed(ctx, v.ID)
+				return nil
+			})
+		}
+	}
+	_ = serving.Wait() // no function fails
+	out.Lossless = t.site.HandedOver
+	for i, v := range t.site.Volumes {
+		x, result := found[i], api.PromotedVolume{UUID: v.ID.String(), Name: v.Name}
+		out.Lossless = out.Lossless && v.HasReceipt() && x.loss == "" && x.err == nil && !x.Absent
+		out.Warnings = append(out.Warnings, x.Warnings...)
+		switch {
+		case x.Absent:
+			out.Warnings = append(out.Warnings, "volume "+v.Name+" is left out: it has not reached the bucket, or was purged")
+			continue
+		case x.err != nil:
+			result.Error = x.err.Error()
+			out.Failed++
+		case x.loss != "":
+			out.Warnings = append(out.Warnings, "volume "+v.Name+": "+x.loss)
+		}
+		if !x.LastWrite.IsZero() {
+			result.LastWrite = &x.LastWrite
+		}
+		out.Volumes = append(out.Volumes, result)
+	}
+	slices.SortFunc(out.Volumes, func(x, y api.PromotedVolume) int { return cmp.Compare(x.Name, y.Name) })
+}
+
+// unknownVolumes warns of each volume in the bucket that neither site lists, and that is not deleted.
+// It may be newer than the configuration, or belong to a third site, so only an operator restores it.
+func (t *takeover) unknownVolumes(ctx context.Context) (warnings []string) {
+	ctx, cancel := context.WithTimeout(ctx, scanWait)
+	defer cancel()
+	state, published := t.opt.Catalog.State(), map[uuid.UUID]bool{}
+	for _, v := range t.site.Volumes {
+		published[v.ID] = true
+	}
+	found, err := volumelog.ScanExcept(ctx, t.bucket, func(id uuid.UUID) bool { return published[id] || state.VolumeByID(id) != nil })
+	if err != nil {
+		return []string{fmt.Sprintf(`cannot search the bucket for volumes that the published configuration lacks: %v; see "isergate bucket inspect"`, err)}
+	}
+	for _, v := range found {
+		if deleted, _ := volumelog.ReadDeletion(ctx, t.bucket, v.ID); deleted == nil { // in doubt it is named
+			warnings = append(warnings, fmt.Sprintf("volume %q is in the bucket but not in the published configuration, so it is left out; "+
+				"unless it was deleted or another site serves it, run: isergate volume restore --from %s --volume %s", v.Name, buckets.Quote(t.role.URL), v.ID))
+		}
+	}
+	return warnings
+}

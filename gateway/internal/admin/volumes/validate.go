@@ -1,0 +1,52 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
+)
+
+// SettingsSite returns what the validation of settings needs to know of this node.
+func (a *Service) SettingsSite() settings.Site {
+	c := a.opt.Config.Cache
+	return settings.Site{Clustered: a.opt.Ownership.Replicated(), JournalBytes: int64(c.Journal), RecoveryPoint: c.ObjectAge}
+}
+
+// NewEntry makes the entry of a new volume, with the name and geometry of r and the settings of p.
+// The parent is nil unless the volume is a clone.
+func (a *Service) NewEntry(ctx context.Context, r api.CreateVolume, p settings.Patch, parent *catalog.Volume) (catalog.Volume, error) {
+	entry := catalog.Volume{ID: uuid.New(), Name: r.Name, SizeBytes: r.SizeBytes, BlockSize: cmp.Or(r.BlockSize, 512), Bucket: a.opt.Buckets.Home(), Created: time.Now().UTC()}
+	faults := []error{catalog.CheckVolumeName(r.Name)}
+	if entry.BlockSize != 512 && entry.BlockSize != 4096 {
+		faults = append(faults, fmt.Errorf("block size %d is neither 512 nor 4096", r.BlockSize))
+		entry.BlockSize = 1 // every size is a multiple
+	}
+	unsupported := a.opt.Volumes.Require(p.Features()...) // first, because the defaults follow the level
+	state := a.opt.Catalog.State()
+	faults = append(faults, p.Init(a.SettingsSite(), &state, &entry, parent))
+	if r.Target != "" {
+		_, err := catalog.CheckName(r.Target)
+		faults = append(faults, err)
+	}
+	if r.LUN != nil {
+		faults = append(faults, rules.CheckLUN(*r.LUN))
+	}
+	err := cmp.Or(settings.Invalid(faults...), unsupported)
+	if err == nil && p.Encrypt {
+		err = a.opt.Stores.RequireKey(ctx, "")
+	}
+	if err == nil && entry.Pinned && state.Volume(r.Name) == nil { // a repeated request needs no more space
+		if err := a.opt.Engine.CheckCacheSpace(entry.SizeBytes); err != nil {
+			return entry, rules.Conflict("cannot pin volume %s: %w", r.Name, err).Because(api.ReasonNoCacheSpace)
+		}
+	}
+	return entry, err
+}
