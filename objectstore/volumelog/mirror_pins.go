@@ -115,12 +115,12 @@ func eachRelease(ctx context.Context, b objectstore.Bucket, id uuid.UUID, curren
 var ErrPinNeeded = errors.New("was restored in the copy, and would lose its pin")
 
 // CheckReleases replaces KeepPins where pins cannot be kept. It returns ErrPinNeeded for a clone that
-// the caller serves from the copy, or that has an owner there which From never had. From may be nil.
-func (b *Pair) CheckReleases(ctx context.Context, id uuid.UUID, current *SnapshotTable, served []uuid.UUID) error {
-	return eachRelease(ctx, steady(b.To), id, current, func(p Pin) error { return b.checkRelease(ctx, id, p, served) })
+// is Owned in the copy, or that has an owner there which From never had. From may be nil.
+func (b *Pair) CheckReleases(ctx context.Context, id uuid.UUID, current *SnapshotTable) error {
+	return eachRelease(ctx, steady(b.To), id, current, func(p Pin) error { return b.checkRelease(ctx, id, p) })
 }
 
-func (b *Pair) checkRelease(ctx context.Context, id uuid.UUID, p Pin, served []uuid.UUID) error {
+func (b *Pair) checkRelease(ctx context.Context, id uuid.UUID, p Pin) error {
 	to := steady(b.To)
 	if kept, err := exists(ctx, to, keptPinKey(id, p)); kept || err != nil {
 		return err
@@ -132,7 +132,7 @@ func (b *Pair) checkRelease(ctx context.Context, id uuid.UUID, p Pin, served []u
 	if b.From != nil {
 		_, err = b.purgedOwner(ctx, p.Clone)
 	}
-	if errors.Is(err, ErrDiverged) || slices.Contains(served, p.Clone) {
+	if errors.Is(err, ErrDiverged) || b.Owned != nil && b.Owned(p.Clone) {
 		return fmt.Errorf("its clone %s %w: flatten or purge that clone; a mirror keeps the pin once the upgrade is finalized", p.Clone, ErrPinNeeded)
 	} else if err != nil && !unreadable(err) && !errors.Is(err, ErrPurged) {
 		return err
@@ -143,7 +143,7 @@ func (b *Pair) checkRelease(ctx context.Context, id uuid.UUID, p Pin, served []u
 	}
 	for _, q := range pins { // they depend on this pin too
 		if err == nil && q.Inherits && q.Snapshot.Epoch > p.Snapshot.Epoch {
-			err = b.checkRelease(ctx, id, q, served)
+			err = b.checkRelease(ctx, id, q)
 		}
 	}
 	return err

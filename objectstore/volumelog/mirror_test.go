@@ -187,3 +187,24 @@ func TestUpdateSparesACopyThatGoesOnPastAFork(t *testing.T) {
 		t.Error("the copy was changed")
 	}
 }
+
+func TestUpdateSparesARestoreThatOvertakesIt(t *testing.T) {
+	from, id := newMemBucket(), uuid.New()
+	o, _ := attach(t, from, id, want(1, 1, 0), "a")
+	o.puts(2)
+	earlier := cloneBucket(from)
+	o, _ = restore(t, from, id, "a")
+	o.puts(2)
+	for n, lists := 1, 1; n <= lists; n++ {
+		to := cloneBucket(earlier)
+		lists = 0
+		_ = runMirror(t, &Mirror{From: from, To: listHook{to, func() {
+			if lists++; lists == n {
+				restore(t, to, id, "b")
+			}
+		}}})
+		if lists++; lists > n {
+			noError(t, CheckCopy(t.Context(), to, id, Uploaded{}, DepthPayloads))
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"path"
 	"slices"
 	"strings"
 
@@ -122,7 +123,31 @@ func (u *updater) begin(ctx context.Context) error {
 // rewind reads the copy to the end of its log.
 func (u *updater) rewind(ctx context.Context) error {
 	u.w = &walker{b: u.To, id: u.p.ID}
-	return u.w.readTable(ctx)
+	if err := u.w.readTable(ctx); err != nil {
+		return err
+	}
+	return u.checkEpochs(ctx)
+}
+
+// checkEpochs fails if the copy's log has reached an epoch that a restore has opened since the plan.
+// The source's objects of that epoch would corrupt the restored volume.
+func (u *updater) checkEpochs(ctx context.Context) error {
+	passed, first := u.logBefore(u.w.pos), path.Base(Position{}.path())
+	for key := range u.missing {
+		if !passed(key) || !strings.HasSuffix(key, first) {
+			continue
+		}
+		h, err := readHeader(ctx, u.To, u.p.ID, ParseKey(key).Log, -1)
+		if unreadable(err) || err == nil && h.Kind != KindOpen {
+			continue
+		} else if err != nil {
+			return err
+		}
+		if same, err := sameObject(ctx, u.From, u.To, key); !same {
+			return cmp.Or(err, errDiffers(key))
+		}
+	}
+	return nil
 }
 
 // walk continues along the copy's log, and calls supply wherever the next object is missing. It
@@ -136,6 +161,9 @@ func (u *updater) walk(ctx context.Context, supply func(context.Context) (bool, 
 		if err := u.w.walk(ctx, math.MaxUint64, nil); unreadable(err) {
 			return u.halt(badCopyf("%w", err))
 		} else if err != nil {
+			return err
+		}
+		if err := u.checkEpochs(ctx); err != nil {
 			return err
 		}
 	}
@@ -314,7 +342,7 @@ func (u *updater) updateReleasedClones(ctx context.Context) error {
 		}
 		if u.pair.keepsPins() {
 			err = keepPin(ctx, u.To, u.p.ID, pin)
-		} else if err = (&Pair{From: u.From, To: u.To}).checkRelease(ctx, u.p.ID, pin, nil); errors.Is(err, ErrPinNeeded) {
+		} else if err = (&Pair{From: u.From, To: u.To}).checkRelease(ctx, u.p.ID, pin); errors.Is(err, ErrPinNeeded) {
 			err = u.halt(err)
 		} else if err == nil {
 			err = u.updateClone(ctx, pin)

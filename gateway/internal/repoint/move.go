@@ -197,13 +197,13 @@ func (m *move) findOldBucket(ctx context.Context) {
 // verify catches the copy up from the old bucket, if that is reachable, and checks it.
 func (m *move) verify(ctx context.Context, u volumelog.Uploaded, until volumelog.Position, depth volumelog.Depth) error {
 	found, err := volumelog.Exists(ctx, m.to, m.id)
+	if found {
+		err = m.keepPins(ctx)
+	}
 	if err != nil {
 		return err
 	}
 	if m.from != nil && (found || u.Blank()) { // a mistyped URL must not receive the whole volume
-		if err := m.keepPins(ctx); err != nil {
-			return err
-		}
 		release, err := m.admitCopy(ctx)
 		if err != nil {
 			return err

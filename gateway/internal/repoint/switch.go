@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -129,18 +131,29 @@ func (c *coordinator) reportDiverged() error {
 		outcome, units.Count(len(c.diverged), "volume"), units.Lines(slices.Sorted(maps.Values(c.diverged))))
 }
 
-// keepPins protects the mirror's clones from releases of pins that it has not seen yet.
+// keepPins protects the copy's clones from releases of pins that it has not seen yet.
 func (m *move) keepPins(ctx context.Context) error {
-	if state := m.Catalog.State(); state.MirrorAt(m.request.To) == nil || !state.KeepsMirrorRecords() {
-		return nil
-	}
 	var current volumelog.SnapshotTable
 	if m.engine != nil {
 		for _, s := range m.engine.Snapshots() {
 			current.Snapshots = append(current.Snapshots, s.Snapshot)
 		}
 	}
-	return volumelog.KeepPins(ctx, m.to, m.id, &current)
+	state := m.Catalog.State()
+	if state.MirrorAt(m.request.To) != nil && state.KeepsMirrorRecords() {
+		return volumelog.KeepPins(ctx, m.to, m.id, &current)
+	} else if m.engine == nil { // its table is unknown, and CatchUp checks the log
+		return nil
+	}
+	served := func(clone uuid.UUID) bool {
+		v := state.VolumeByID(clone)
+		return v != nil && v.Bucket == m.request.To
+	}
+	err := (&volumelog.Pair{From: m.from, To: m.to, Owned: served}).CheckReleases(ctx, m.id, &current)
+	if errors.Is(err, volumelog.ErrPinNeeded) {
+		return api.Errorf(api.CodeConflict, "%w", err)
+	}
+	return err
 }
 
 // bridgeGap prepares the mirror for a volume whose uploads are paused.
@@ -157,9 +170,6 @@ func (m *move) bridgeGap(ctx context.Context, name string) (err error) {
 	}
 	if len(lost) > 0 {
 		m.result.Warnings = append(m.result.Warnings, fmt.Sprintf("volume %s: the mirror lacks %s: delete what is lost, because it holds collection back", name, units.Names("snapshot", lost)))
-	}
-	if err := m.keepPins(ctx); err != nil {
-		return err
 	}
 	m.result.MissingBytes, err = m.engine.BridgeGapIn(ctx, m.to)
 	return err
