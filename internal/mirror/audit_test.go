@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
@@ -138,4 +140,31 @@ func TestWaitFailsIfBothBucketsLackAnUpload(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRecordsOfAnotherNodesImportAreCopied(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		var finished atomic.Bool
+		volume, c := r.config("v"), r.mirror.Config
+		c.Imports = func() []uuid.UUID {
+			if finished.Load() {
+				return nil
+			}
+			return []uuid.UUID{volume.ID}
+		}
+		r.set.Remove(r.mirror)
+		r.mirror, r.content[volume.ID] = r.set.Add(c), make([]byte, volumeBytes)
+		v, err := r.engine.Create(r.ctx, volume)
+		r.must(err)
+		r.wait(v)
+		for _, incomplete := range []bool{true, false} {
+			r.must(volumelog.PutDisk(r.ctx, r.first, v.ID(), volumelog.Disk{Incomplete: incomplete}))
+			finished.Store(!incomplete)
+			r.write(v, 1)
+			r.wait(v)
+			if d, err := volumelog.ReadDisk(r.ctx, r.second, v.ID()); err != nil || d.Incomplete != incomplete {
+				t.Errorf("the mirror has %+v (%v), want incomplete: %t", d, err, incomplete)
+			}
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,9 @@ type Config struct {
 	Secret []byte
 	// Duty, if set, returns the site's present duty. It is called with no lock held.
 	Duty func() Duty
+	// Imports, if set, returns the volumes that other nodes are importing. Such a node stores a record
+	// before and after the data, which the owner's tap does not see. It is called with no lock held.
+	Imports func() []uuid.UUID
 	// Rules, if set, reads the lifecycle rules of To.
 	Rules func(context.Context) (objectstore.Retention, error)
 }
@@ -189,6 +193,10 @@ func (m *Mirror) reconcile() {
 			owned[v.ID()] = ownership{u, v}
 		}
 	}
+	var imports []uuid.UUID
+	if m.Imports != nil {
+		imports = m.Imports()
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.active != active {
@@ -206,9 +214,12 @@ func (m *Mirror) reconcile() {
 		switch s := m.streams[id]; {
 		case s == nil:
 			s = &stream{m: m, id: id, owner: u.by, epoch: u.Epoch, generation: u.Generation, writer: u.Writer, behind: time.Now()}
-			m.streams[id] = s
+			m.streams[id], s.importing = s, slices.Contains(imports, id)
 			s.resyncLocked()
 			m.broadcast()
+		case s.importing && !slices.Contains(imports, id):
+			s.importing = false
+			s.resyncLocked()
 		case !s.running && !s.stale && len(s.queue) == 0 && s.end.Before(u.Position):
 			s.resyncLocked() // an upload has bypassed the tap
 		}

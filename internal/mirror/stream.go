@@ -75,6 +75,8 @@ type stream struct {
 
 	stale     bool // the queue is not all that the mirror lacks
 	recheck   bool // a sync is wanted even after a divergence
+	importing bool // see Config.Imports
+	marked    bool // a sync follows the record of that import's start
 	syncing   bool
 	scrubbing bool
 	running   bool
@@ -389,6 +391,10 @@ func (s *stream) awaitTurn(ctx context.Context, u *upload, h *volumelog.Header) 
 		return err
 	}
 	if s.stale || s.ended || h != nil && h.Stored > s.end.Seq {
+		return errResync
+	}
+	if s.importing && !s.marked && h != nil && len(h.Extents) > 0 {
+		s.marked, s.stale = true, true
 		return errResync
 	}
 	if h != nil && h.Snapshots != nil {

@@ -102,6 +102,15 @@ func (s *Service) startLocked(entry catalog.Mirror) {
 		From: objectstore.WithLimit(s.Buckets.Untapped(entry.Source), sourceRequests),
 		To:   &buckets.Lazy{Location: func() string { return entry.URL }, Open: open},
 		Duty: func() mirror.Duty { return s.Duty(&entry) },
+		Imports: func() (ids []uuid.UUID) {
+			state := s.State()
+			for i := range state.Volumes {
+				if v := &state.Volumes[i]; v.Importing() && v.Importer != state.Node {
+					ids = append(ids, v.ID)
+				}
+			}
+			return ids
+		},
 		Rules: func(ctx context.Context) (objectstore.Retention, error) {
 			b, err := open(ctx, entry.URL)
 			if err != nil {
