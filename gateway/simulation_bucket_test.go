@@ -123,6 +123,9 @@ func (s *simulation) tryRestore(v *modelVolume, from *modelBucket) (r trialResto
 	if r.err = buckets.CheckCopied(ctx, b, id); r.err != nil {
 		return r
 	}
+	if disk, _ := volumelog.ReadDisk(ctx, b, id); disk.Incomplete {
+		return trialRestore{err: errors.New("its import has not finished")}
+	}
 	var blocks trialMap
 	keys := volumelog.NewKeys(id, volumelog.NewKeyRing(s.masterKeys...), false)
 	replay := volumelog.Replay{Keys: keys, Entry: blocks.add, Apply: blocks.apply, Reset: func(*volumelog.Manifest) error {

@@ -16,10 +16,10 @@ type modelArrival struct {
 }
 
 // expectNew notes a command that creates a volume.
-func (t simTurn) expectNew(name string, content modelImages, err error) {
+func (t simTurn) expectNew(name string, protected bool, content modelImages, err error) {
 	v := &modelVolume{name: name, states: content, next: map[modelImage]modelImages{}}
 	a := &modelArrival{modelCopy{modelVolume: v, content: content, purging: err != nil}, err == nil}
-	if t.c != nil {
+	if a.protected = protected && err == nil; t.c != nil {
 		v.parent, a.damaged = t.c.modelVolume, t.c.damaged
 	}
 	t.site.arrivals = append(t.site.arrivals, a)

@@ -60,12 +60,14 @@ func snapshotActions() []simAction {
 		}},
 		{"cloneVolume", themeClones, func(t simTurn) float64 { return min(2, 3*t.room()) }, func(t simTurn) {
 			r, content := api.CloneVolume{Name: t.newName("vol")}, t.c.content
+			r.Cache, r.HistorySeconds, r.Protected = t.firstSettings()
+			r.Compress = oneOf(t.simulation, nil, nil, new(true), new(false))
 			if t.hasPast() && t.chance(0.7) {
 				r.Snapshot, r.At, content = t.pastState()
 			}
 			err := errorOf(t.api.CloneVolume(t.ctx, t.c.id, r))
 			t.did(err, r)
-			t.expectNew(r.Name, content, err)
+			t.expectNew(r.Name, r.Protected, content, err)
 		}},
 		{"flattenVolume", themeClones, when(func(t simTurn) bool { return t.c.listed.Origin != nil }, 0.6, 0.02), func(t simTurn) {
 			t.did(errorOf(t.api.FlattenVolume(t.ctx, t.c.id)))

@@ -193,6 +193,12 @@ func (t simTurn) checkLossless(b *modelBucket, arrivals []*modelArrival) {
 // leaves out although the bucket has it, or that it serves with writes from elsewhere.
 func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api.Promoted) {
 	said := strings.Join(result.Warnings, "\n")
+	if strings.Contains(said, ", ...)") { // a warning lists three volumes, and refers to the problem
+		health, _ := t.api.Health(t.ctx)
+		for _, p := range health.Problems {
+			said += either(p.Code == api.ProblemWritesLost, strings.Join(p.Volumes, " "), "")
+		}
+	}
 	for _, v := range result.Volumes {
 		said += either(v.Error != "", v.UUID, "")
 	}

@@ -30,13 +30,13 @@ func creationActions() []simAction {
 			r := t.newVolume()
 			err := errorOf(t.api.CreateVolume(t.ctx, r))
 			t.did(err, r)
-			t.expectNew(r.Name, modelImages{{}}, err)
+			t.expectNew(r.Name, r.Protected, modelImages{{}}, err)
 		}},
 		{"importImage", themeData, func(t simTurn) float64 { return t.room() / 3 }, func(t simTurn) {
 			r := api.ImportImage{Volume: t.newVolume(), Format: diskimage.Raw, Length: modelBlock}
 			err := errorOf(t.api.ImportImage(t.ctx, r, bytes.NewReader(stampedBlock(t.serial))))
 			t.did(err, r.Volume)
-			t.expectNew(r.Volume.Name, either(err == nil, modelImages{{t.serial}}, modelImages{{t.serial}, {}}), err)
+			t.expectNew(r.Volume.Name, r.Volume.Protected, either(err == nil, modelImages{{t.serial}}, modelImages{{t.serial}, {}}), err)
 		}},
 		{"restoreVolume", themeRestore, simTurn.restoreWeight, simTurn.restoreAny},
 		{"restoreVolume", themeClones, when(func(t simTurn) bool { return len(t.mirroredClones()) > 0 }, 0.5, 0), func(t simTurn) {
@@ -47,10 +47,16 @@ func creationActions() []simAction {
 }
 
 func (t simTurn) newVolume() api.CreateVolume {
-	return api.CreateVolume{
+	r := api.CreateVolume{
 		Name: t.newName("vol"), SizeBytes: 1 << 20, BlockSize: modelBlock, Flush: either(t.chance(0.3), "object", ""),
 		Encrypt: len(t.masterKeys) > 0 && t.chance(0.7),
 	}
+	r.Cache, r.HistorySeconds, r.Protected = t.firstSettings()
+	return r
+}
+
+func (t simTurn) firstSettings() (cache string, history float64, protected bool) {
+	return either(t.chance(0.1), api.CachePinned, ""), either(t.chance(0.1), 60.0, 0), t.chance(0.1)
 }
 
 func (t simTurn) absentVolumes() []*modelVolume {
