@@ -41,7 +41,7 @@ test: install build
 	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest unit race race-e2e disk lint api web drivers
 
 docs:
-	go test -count=1 -vet=off ./cmd/isergate -run TestReferenceIsCurrent -update-reference
+	go test -count=1 -vet=off ./cmd/isergate ./gateway/api ./gateway/internal/settings -run TestReferenceIsCurrent -update-reference
 
 web := gateway/internal/dashboard/web
 
