@@ -7,15 +7,18 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/internal/testtier"
+	"github.com/isergate/isergate/objectstore"
 )
 
-// The dashboard shows a current, a failing and a diverged mirror, a history with and without a gap, and a standby site.
+// The dashboard shows a current, a failing and a diverged mirror, a history with and without a gap, and a standby site
+// before and after a handover.
 func TestDashboardRecovery(t *testing.T) {
 	testtier.Long.Only(t)
 	t.Parallel()
 	need(t, "qemu-io")
 	needBrowser(t)
 	sites := map[string]*gatewayProcess{"active": newGateway(t, "--open"), "standby": newGateway(t), "damaged": newGateway(t, "--open")}
+	sites["successor"] = newGateway(t)
 	for _, g := range sites {
 		g.configure("dashboard: {listen: '127.0.0.1:0'}").start()
 	}
@@ -40,6 +43,7 @@ func TestDashboardRecovery(t *testing.T) {
 	g.writeNoise(2)
 	g.run("mirror", "wait", "good")
 	loseSomeHistory(t, sites["damaged"])
+	handOverIncompletely(t, sites["successor"])
 	startScript(t, "recovery.test.ts").serve(func(_, site string) string { return strings.TrimSpace(sites[site].run("dashboard")) })
 }
 
@@ -59,4 +63,30 @@ func loseSomeHistory(t *testing.T, g *gatewayProcess) {
 		t.Errorf("the gap is not reported: %+v", g.try("status", "--check"))
 	}
 	wantWords(t, g.run("volume", "show", "db"), "1 gap")
+}
+
+// handOverIncompletely lets a site follow a handover that lacks an API token and the data of volume short.
+func handOverIncompletely(t *testing.T, successor *gatewayProcess) {
+	g := newGateway(t, "--open").start()
+	g.run("volume", "create", "short", "--size", "1MiB", "--target", target, "--flush", "object")
+	g.run("volume", "create", "whole", "--size", "1MiB")
+	g.run("token", "create", "driver", "--role", "operator")
+	g.onLUN(0, "write -P 1 0 64k")
+	id := g.show("short").UUID
+	g.run("standby", "publish")
+	g.run("standby", "handover", "--force")
+	g.stop()
+	b, err := objectstore.Open(t.Context(), g.bucket(), objectstore.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	log, err := b.List(t.Context(), "volumes/"+id+"/log/", "", 100)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, o := range log[1:] {
+		g.hideObjects(o.Key)
+	}
+	successor.run("standby", "follow", g.bucket())
 }

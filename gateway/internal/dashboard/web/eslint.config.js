@@ -2,6 +2,7 @@ import js from "@eslint/js";
 import ts from "typescript-eslint";
 
 export default [
+  { ignores: ["generated"] },
   js.configs.recommended,
   ...ts.configs.strict,
   {

@@ -1,6 +1,6 @@
 // Filtering, sorting and totals for the list of volumes.
 import { shortID } from "./format";
-import type { Load, Overview, Standby, VolumeBase, VolumeSummary } from "./types";
+import type { Load, Overview, Standby, StandbyVolume, VolumeBase, VolumeSummary } from "./types";
 
 export const labelsOf = (v: VolumeBase) => Object.entries(v.labels ?? {}).map((pair) => pair.join("="));
 export const targetsOf = (v: VolumeBase) => [...new Set(v.mappings.map((m) => m.target))];
@@ -10,9 +10,13 @@ export const throughput = (l?: Load) => (l ? l.read_bytes_per_second + l.write_b
 export const sum = <T>(rows: T[], of: (row: T) => number | undefined) =>
   rows.reduce((total, row) => total + (of(row) ?? 0), 0);
 
+/** After a handover, a volume's loss is known once the standby has read its whole log without error. */
+export const lossIsKnown = (s: Standby, v: StandbyVolume) =>
+  s.handed_over ? ["current", "warming"].includes(v.state) : v.report_age_seconds !== null;
+
 /** The number of volumes for which a standby cannot tell what a promotion would lose. */
 export const unknownLosses = (s: Standby) =>
-  s.handed_over ? 0 : s.total_volumes - s.volumes.filter((v) => v.report_age_seconds !== null).length;
+  s.total_volumes - s.volumes.filter((v) => lossIsKnown(s, v)).length;
 
 export const nodeName = (o: Pick<Overview, "nodes">, id?: string) =>
   o.nodes.find((n) => n.id === id)?.name || shortID(id);

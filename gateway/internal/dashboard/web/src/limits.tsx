@@ -62,7 +62,7 @@ export const Limits = ({ volume: v }: { volume: Volume }) => (
           Bandwidth: v.limits.max_bytes_per_second
             ? `${bytes(v.limits.max_bytes_per_second)}/s`
             : "Unlimited",
-          Burst: duration(v.limits.burst_seconds),
+          Burst: duration(v.limits.burst_seconds ?? 0),
           "Time throttled": duration(v.throttled_seconds ?? 0),
         }}
       />

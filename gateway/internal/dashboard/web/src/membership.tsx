@@ -3,11 +3,11 @@ import { call, url } from "./api";
 import { nodeName } from "./fleet";
 import { Action, Field, type Progress, type Values } from "./form";
 import { count, timestamp } from "./format";
-import type { ClusterNode, Overview } from "./types";
+import type { ClusterNode, NodeOverview, Overview } from "./types";
 import { Notice, ShownOnce } from "./ui";
 
 interface Props {
-  node: ClusterNode;
+  node: NodeOverview;
   overview: Overview;
 }
 
@@ -59,7 +59,7 @@ export const EnterCluster = () => (
   </>
 );
 
-const setState = (node: ClusterNode, state: string) =>
+const setState = (node: NodeOverview, state: string) =>
   call("PATCH", url`v1/cluster/nodes/${node.id}`, { state });
 
 function FewerCopies({ node, overview: o }: Props) {

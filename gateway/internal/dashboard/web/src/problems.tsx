@@ -3,11 +3,12 @@ import { useContext } from "preact/hooks";
 import { call, url } from "./api";
 import { Action } from "./form";
 import { count, number, sentence, timestamp } from "./format";
-import type { Overview, Problem, Severity, VolumeSummary } from "./types";
+import type { Overview, Problem, VolumeSummary } from "./types";
 import { Badge, Card, Icon, Stale, Status, VolumeLink, type Tone } from "./ui";
 
-export const toneOf = (severity?: Severity): Tone =>
-  severity === "notice" ? "info" : (severity ?? "neutral");
+const tones: Record<string, Tone> = { ok: "ok", notice: "info", warning: "warning", critical: "critical" };
+
+export const toneOf = (severity = "") => tones[severity] ?? "neutral";
 
 export function VolumeStatus({ volume: { health, stale, trashed } }: { volume: VolumeSummary }) {
   const tone = toneOf(health?.severity);
@@ -57,8 +58,10 @@ function ProblemAction({ problem: p, overview, volume }: Props & { problem: Prob
       >
         <p>{sentence(p.next)}</p>
         <p>
-          This closes the problem for {volumes.length === 1 ? volumes[0] : count(volumes.length, "volume")}.
-          It restores no data.
+          This closes the problem for {volumes.length === 1 ? volumes[0] : count(volumes.length, "volume")}.{" "}
+          {p.code === "purge_suspended"
+            ? "Each volume is then purged for good when its delay ends."
+            : "It restores no data."}
         </p>
       </Action>
     );

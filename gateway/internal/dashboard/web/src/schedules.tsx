@@ -4,8 +4,10 @@ import { Action, Field, mayChange, Select, type Values } from "./form";
 import { count, number, sentence, timestamp } from "./format";
 import { usePoll } from "./live";
 import { GroupField, groupOf } from "./snapshots";
-import { tiers, type Schedule } from "./types";
+import type { Schedule } from "./types";
 import { Card, Loaded, Notice, Table } from "./ui";
+
+const tiers = ["hourly", "daily", "weekly", "monthly", "yearly"] as const;
 
 function interval(seconds: number) {
   const units = Object.entries({ week: 604800, day: 86400, hour: 3600, minute: 60 });

@@ -1,5 +1,5 @@
 // The site's role as a standby or as the active site, and what a promotion would lose.
-import { unknownLosses } from "./fleet";
+import { lossIsKnown, unknownLosses } from "./fleet";
 import { bytes, count, duration, number, readableURLs, sentence, timestamp, words } from "./format";
 import { usePoll } from "./live";
 import type { Overview, Standby } from "./types";
@@ -18,10 +18,18 @@ const roles: Record<string, [text: string, command?: string]> = {
 
 const tones: Record<string, Tone> = { current: "ok", failing: "warning" };
 
-function loss(s: Standby, age: number | null, seconds: number) {
-  if (s.handed_over) return "Nothing";
-  if (age === null) return "Unknown";
+function loss(known: boolean, seconds: number) {
+  if (!known) return "Unknown";
   return seconds > 0 ? `${duration(seconds)} of writes` : "Nothing";
+}
+
+function siteLoss(s: Standby) {
+  const unknown = unknownLosses(s);
+  if (unknown > 0) return `Unknown for ${count(unknown, "volume")}`;
+  if (s.handed_over) return "Nothing is known to be missing; the promotion reports whether that is proved";
+  if (s.report_age_seconds === null) return "Unknown";
+  const worst = loss(true, Math.max(0, ...s.volumes.map((v) => v.loss_seconds)));
+  return `${worst} as of that report; later writes are lost unless they have reached the bucket`;
 }
 
 function Followed({ standby: s }: { standby: Standby }) {
@@ -39,7 +47,7 @@ function Followed({ standby: s }: { standby: Standby }) {
           </>
         ),
         "Last write": (v) => (v.last_write ? timestamp(v.last_write) : "None"),
-        "Would lose": (v) => loss(s, v.report_age_seconds, v.loss_seconds),
+        "Would lose": (v) => loss(lossIsKnown(s, v), v.loss_seconds),
         "Hot data": (v) => bytes(v.hot_bytes),
         Cached: (v) => bytes(v.cached_bytes),
       }}
@@ -50,17 +58,20 @@ function Followed({ standby: s }: { standby: Standby }) {
 function Site({ standby: s }: { standby: Standby }) {
   const [following, age] = [s.role === "following", s.report_age_seconds];
   const [role, command] = roles[s.role] ?? ["None"];
-  const unknown = unknownLosses(s);
-  const lost =
-    unknown > 0
-      ? `Unknown for ${count(unknown, "volume")}`
-      : loss(s, age, Math.max(0, ...s.volumes.map((v) => v.loss_seconds)));
   const current = s.volumes.filter((v) => v.state === "current").length;
   return (
     <>
-      {[s.unfenced ?? [], s.warnings].flat().map((text) => (
-        <Notice key={text}>{sentence(text)}.</Notice>
-      ))}
+      {[s.unfenced ?? [], s.warnings]
+        .flat()
+        .filter((text) => !s.not_ready?.includes(text))
+        .map((text) => (
+          <Notice key={text}>{sentence(text)}.</Notice>
+        ))}
+      {s.not_ready && (
+        <Notice>
+          Not ready: {s.not_ready}. To list all obstacles: <kbd>isergate standby promote --dry-run</kbd>
+        </Notice>
+      )}
       <Facts
         of={{
           Role: (
@@ -79,10 +90,7 @@ function Site({ standby: s }: { standby: Standby }) {
               : age === null
                 ? "Has not reported"
                 : `Last reported ${duration(Math.ceil(age))} ago`,
-            "Would lose":
-              s.handed_over || age === null || unknown > 0
-                ? lost
-                : `${lost} as of that report; later writes are lost unless they have reached the bucket`,
+            "Would lose": siteLoss(s),
             Ready: `${number(current)} of ${count(s.total_volumes, "volume")}, ${count(s.targets, "target")}`,
           }),
         }}

@@ -5,14 +5,14 @@ import { url } from "./api";
 import { nodeName } from "./fleet";
 import { bytes, number, sentence } from "./format";
 import type { Live } from "./live";
-import type { ClusterNode, Gathered } from "./types";
+import type { NodeOverview, Gathered } from "./types";
 
 export type Tone = "ok" | "info" | "warning" | "critical" | "neutral";
 
 /** True inside a part of the page whose data is no longer current. */
 export const Stale = createContext(false);
 
-export const Nodes = createContext<ClusterNode[]>([]);
+export const Nodes = createContext<NodeOverview[]>([]);
 
 export const NodeName = ({ id }: { id?: string }) => <>{nodeName({ nodes: useContext(Nodes) }, id)}</>;
 

@@ -94,5 +94,9 @@ test("a standby's loss is unknown for unreported and unlisted volumes", () => {
     volumes: [{ report_age_seconds: 0 }, { report_age_seconds: null }],
   } as Standby;
   assert.equal(unknownLosses(standby), 2);
-  assert.equal(unknownLosses({ ...standby, handed_over: true }), 0);
+});
+
+test("after a handover, the loss is unknown for failing, unread and unlisted volumes", () => {
+  const volumes = ["current", "warming", "catching_up", "failing"].map((state) => ({ state }));
+  assert.equal(unknownLosses({ handed_over: true, total_volumes: 5, volumes } as Standby), 3);
 });

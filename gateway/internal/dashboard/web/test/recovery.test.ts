@@ -30,7 +30,8 @@ async function mirrors() {
 
 async function standby() {
   await open("standby");
-  await see(".verdict", "Standby site");
+  await see(".verdict", "Standby not ready");
+  await see(".card .notice", "would not bring mirrors");
   await see(".notice", "cannot fence the active site");
   await see(".facts", "2 of 2 volumes, 1 target");
   await row("Standby site", /crash.*Current.*Nothing/);
@@ -47,4 +48,13 @@ async function gap() {
   await inspect("recovery-gap");
 }
 
-await run([mirrors, standby, gap]);
+async function handover() {
+  await open("successor");
+  await see(".facts", /Has handed over.*Unknown for 1 volume/);
+  await row("Standby site", /short.*Failing.*Unknown/);
+  await row("Standby site", /whole.*Current.*Nothing/);
+  await see(".card .notice", /Not ready: .*API tokens.*--dry-run/);
+  await inspect("recovery-handover");
+}
+
+await run([mirrors, standby, gap, handover]);

@@ -2,7 +2,7 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { timestamp, words } from "../format";
 import { usePoll } from "../live";
-import type { AuditEntry, ClusterEvent, Gathered } from "../types";
+import type { AuditEntry, Event, Gathered } from "../types";
 import {
   Badge,
   Card,
@@ -18,7 +18,7 @@ import {
 
 const tones: Record<string, Tone> = { error: "critical", warning: "warning" };
 
-export const EventTable = ({ events }: { events: ClusterEvent[] }) => (
+export const EventTable = ({ events }: { events: Event[] }) => (
   <Table
     rows={events.toReversed()}
     empty="No events to show."
@@ -71,7 +71,7 @@ function LogPage<T extends object>({
 }
 
 export const EventsPage = () => (
-  <LogPage<ClusterEvent> title="Events" path="v1/cluster/events">
+  <LogPage<Event> title="Events" path="v1/cluster/events">
     {(events) => <EventTable events={events} />}
   </LogPage>
 );

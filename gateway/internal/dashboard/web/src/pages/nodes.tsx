@@ -2,12 +2,12 @@ import { url } from "../api";
 import { iops, nodeName, sorted, sum, throughput } from "../fleet";
 import { bytes, compact, duration, number, timestamp, words } from "../format";
 import { AddNode, DrainNode, EnterCluster, RemoveNode } from "../membership";
-import type { ClusterNode, Overview } from "../types";
+import type { NodeOverview, Overview } from "../types";
 import { Badge, Card, Facts, Heading, Status, Usage, type Tone } from "../ui";
 
 const tones: Record<string, Tone> = { up: "ok", down: "critical", "no quorum": "critical" };
 
-function NodeCard({ node: n, overview: o }: { node: ClusterNode; overview: Overview }) {
+function NodeCard({ node: n, overview: o }: { node: NodeOverview; overview: Overview }) {
   const owned = o.volumes.filter((v) => !o.member || v.owner === n.id);
   return (
     <Card

@@ -5,17 +5,17 @@ import { BulkAction, useSelection } from "../bulk";
 import { Field, Select, type Values } from "../form";
 import { sentence, timestamp } from "../format";
 import type { Live } from "../live";
-import type { Overview, Restorable, Restored } from "../types";
+import type { Overview, RestoreVolume, Restored } from "../types";
 import { Card, contains, Empty, Heading, Notice, Search, Table } from "../ui";
 
-function Choices({ list, overview: o }: { list: Restorable[]; overview: Overview }) {
+function Choices({ list, overview: o }: { list: RestoreVolume[]; overview: Overview }) {
   const [query, setQuery] = useState("");
   const here = new Map(o.volumes.map((v) => [v.uuid, v.state]));
   const rows = list
-    .map((r) => ({ ...r, uuid: r.volume, name: r.as }))
+    .map((r) => ({ ...r, uuid: r.volume, name: r.as ?? r.volume }))
     .filter((r) => (here.get(r.uuid) ?? "fenced") === "fenced" && contains([r.name, r.uuid], query));
   const selection = useSelection(rows);
-  const restore = (value: Values) => async (r: Restorable) => {
+  const restore = (value: Values) => async (r: RestoreVolume) => {
     const request = {
       from: r.from,
       volume: r.volume,
@@ -69,13 +69,13 @@ function Choices({ list, overview: o }: { list: Restorable[]; overview: Overview
 
 export function RestorePage({ overview: o }: { overview: Overview }) {
   const [from, setFrom] = useState(o.buckets.find((b) => b.configured)?.url ?? "");
-  const [found, setFound] = useState<Live<Restorable[]>>();
+  const [found, setFound] = useState<Live<RestoreVolume[]>>();
   const latest = useRef(0);
   async function scan(event: Event) {
     event.preventDefault();
     const request = ++latest.current;
     setFound({});
-    const result = await load<Restorable[]>(url`v1/restore?from=${from.trim()}`).then(
+    const result = await load<RestoreVolume[]>(url`v1/restore?from=${from.trim()}`).then(
       (data) => ({ data }),
       (e) => ({ error: messageOf(e) }),
     );
