@@ -170,3 +170,18 @@ func TestChangeIsOneCommit(t *testing.T) {
 		}
 	})
 }
+
+// A new volume is no way around what a scoped token cannot set on an existing one.
+func TestSettingsOfAScopedToken(t *testing.T) {
+	t.Parallel()
+	p, ctx := newPlatform(t, startNode(t, testConfig(t))), t.Context()
+	c, v := p.remote(p.scopedToken(api.Scope{Prefix: "k-"}), p.nodes...), p.create("k-v")
+	for _, r := range []api.CreateVolume{{Protected: true}, {Cache: api.CachePinned}, {HistorySeconds: 60}} {
+		r.Name, r.SizeBytes = "k-w", 1<<20
+		p.fails(api.ReasonOutOfScope, errorOf(c.CreateVolume(ctx, r)))
+		p.fails(api.ReasonOutOfScope, errorOf(c.CloneVolume(ctx, v.Name, api.CloneVolume{Name: r.Name, Protected: r.Protected, Cache: r.Cache, HistorySeconds: r.HistorySeconds})))
+	}
+	if clone, err := c.CloneVolume(ctx, v.Name, api.CloneVolume{Name: "k-w", Compress: new(false)}); err != nil || clone.Encoding.Compress {
+		t.Errorf("%+v, %v", clone.Encoding, err)
+	}
+}
