@@ -38,7 +38,7 @@ check:
 
 # A missing initiator or S3 server is a failure here. The longest steps start first.
 test: install build
-	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest unit race race-e2e disk lint api web drivers
+	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest race unit race-e2e disk -- race-build lint api web drivers
 
 docs:
 	go test -count=1 -vet=off ./cmd/isergate ./gateway/api ./gateway/internal/settings -run TestReferenceIsCurrent -update-reference

@@ -195,6 +195,7 @@ func (r *backupRig) restoreBackup(current bool) {
 }
 
 func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	from, to := testtier.Seeds(t, 1, 4, 200)
 	for seed := from; seed <= to; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -70,6 +71,7 @@ func TestPurgeFamilyInAnyOrder(t *testing.T) {
 }
 
 func TestCloneCrash(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	atEveryCrashPoint(t, func(t *testing.T, r *familyRig, interrupt func(func(context.Context) error) bool) {
 		r.snapshot(r.v, "s")
 		r.write(r.v, "bbbb")
@@ -136,6 +138,7 @@ func TestFencedOwnerCannotClone(t *testing.T) {
 }
 
 func TestPurgeOfFamilyCrash(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, last := range []bool{false, true} {
 		atEveryCrashPoint(t, func(t *testing.T, r *familyRig, interrupt func(func(context.Context) error) bool) {
 			r.write(r.clone(r.v, 2), "b")
@@ -176,6 +179,7 @@ func TestCloneSurvivesLossOfItsPin(t *testing.T) {
 }
 
 func TestFlattenCrash(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	atEveryCrashPoint(t, func(t *testing.T, r *familyRig, interrupt func(func(context.Context) error) bool) {
 		clone := r.clone(r.v, 2)
 		r.write(clone, "_b")

@@ -403,6 +403,7 @@ func TestCollectionOnRealBuckets(t *testing.T) {
 
 // With ISERGATE_LONG=1 the volume has 1 GiB, and objects and thresholds have their default sizes.
 func TestBucketSettlesWithoutCommands(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	size, tune := int64(4<<20), collecting
 	if testtier.Long.On() {
 		size, tune = 1<<30, func(o *Options) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -233,6 +234,7 @@ func TestCompactionKeepsUp(t *testing.T) {
 }
 
 func TestCompactionRunsInParallel(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, c := range []struct {
 		volumes, neighbourIOPS int
 		cacheBytes             int64

@@ -5,11 +5,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 )
 
 func TestHistoryKeepsTheStatesOfABacklog(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for name, c := range map[string]struct{ late, crash, spill bool }{
 		"outage":                  {},
 		"turned on in the outage": {late: true},

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 )
@@ -37,6 +38,7 @@ func (s *slowBucket) PutIfAbsent(ctx context.Context, key string, body []byte) e
 // before, none of them fails, the neighbour on another bucket does not notice, and what has piled up goes to the bucket oldest first, by itself,
 // while writers go on.
 func TestLongOutage(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, enough := range []bool{true, false} {
 		t.Run(fmt.Sprintf("budget is enough=%v", enough), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { longOutage(t, enough) })

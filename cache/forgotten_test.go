@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 )
@@ -138,6 +139,7 @@ func TestLossAndAnAbortedFlush(t *testing.T) {
 
 // A node with a full journal starts as often as it has to, and goes on when the bucket is back.
 func TestRestartsWithAFullJournal(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		bucket := faulty.Wrap(w.bucket)

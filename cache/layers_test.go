@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -61,6 +62,7 @@ func (r *tierRig) keysWith(part string) (keys []string) {
 }
 
 func TestOldSnapshotAndItsCloneStopPinningGarbage(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	withRig(t, func(o *Options) { encryptedOnDemand(o); o.Collection = CollectionOptions{MinBytes: 16 << 10} }, func(t *testing.T, r *tierRig) {
 		release := r.v.HoldCollection()
 		r.churn(5)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -143,6 +144,7 @@ func wantLoss(t *testing.T, v *Volume) {
 // Each combination ends with the newest data of which any part knows, with an earlier state and a
 // reported loss, or with a refusal. The bucket never goes back and never mixes two histories.
 func TestJournalMapsAndBucketInEveryCombination(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	names := []string{"empty", "foreign", "superseded", "old", "current"}
 	acked := []string{"", "", "222", "143", "546"}
 	uploaded := []string{"", "", "111", "113", "543"}

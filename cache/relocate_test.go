@@ -13,11 +13,13 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/destage"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 func TestCollectionSurvivesACrashAtEveryStep(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for step, finished := int64(1), false; !finished && !t.Failed(); step++ {
 		synctest.Test(t, func(t *testing.T) {
 			r := newTierRig(t, 1<<20, onDemand)

@@ -161,6 +161,7 @@ var garbageKinds = map[string]func(*quotaRig){
 }
 
 func TestFullStoreIsFreed(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for name, prepare := range garbageKinds {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/restart=%v", name, restart), func(t *testing.T) {
@@ -190,6 +191,7 @@ func TestFullStoreIsFreed(t *testing.T) {
 
 // A change of holds in the backlog must not keep a rescue from the discard behind it, nor get lost.
 func TestRescueStoresHolds(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	withQuota(t, collecting, func(t *testing.T, r *quotaRig) {
 		succeed(t, r.e.RaiseFormatLevel(formatLevel5))
 		r.exhaust()
@@ -234,6 +236,7 @@ func TestRescueWithoutRoomNamesTheCause(t *testing.T) {
 
 // A volume whose data is all live costs neither epochs nor the reserve, however long it waits.
 func TestNothingToRescue(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	withQuota(t, collecting, func(t *testing.T, r *quotaRig) {
 		time.Sleep(time.Hour)
 		r.exhaust()
@@ -267,6 +270,7 @@ func TestAnotherVolumeMakesRoom(t *testing.T) {
 // After a power cut at any request of a rescue, the bucket alone holds a state that the volume once
 // had, and another rescue finishes the work. Without ISERGATE_LONG=1 it tries a few requests.
 func TestRescueSurvivesACrashAtAnyRequest(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	next := func(n int64) int64 { return 2*n + 3 }
 	if testtier.Long.On() {
 		next = func(n int64) int64 { return n + 1 }

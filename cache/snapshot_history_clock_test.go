@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // failOver continues on a node whose clock is behind by step.
@@ -19,6 +21,7 @@ func (r *historyRig) failOver(step time.Duration) {
 
 // The clock shows a time between the last write and the step, and again after later writes.
 func TestRepeatedTimeSelectsItsFirstOccurrence(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, c := range []struct{ sinceAnchor, idle, step time.Duration }{
 		{time.Minute, 2 * time.Second, 3 * time.Second}, // both writes are dirty at once
 		{time.Minute, 20 * time.Second, 30 * time.Second},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -105,6 +106,7 @@ func TestHistorySurvivesCollectionAndTheSite(t *testing.T) {
 }
 
 func TestHistoryExpires(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	withHistory(t, time.Hour, func(t *testing.T, r *historyRig) {
 		first, second := r.change("bbbb", 10*time.Minute), r.change("cccc", 10*time.Minute)
 		time.Sleep(time.Until(first.Add(time.Hour - 2*time.Second)))

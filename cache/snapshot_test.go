@@ -19,6 +19,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -244,6 +245,7 @@ func TestSnapshotsDuringOutage(t *testing.T) {
 }
 
 func TestSnapshotCrash(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	atEveryCrashPoint(t, func(t *testing.T, r *familyRig, interrupt func(func(context.Context) error) bool) {
 		done := interrupt(func(ctx context.Context) error {
 			_, err := r.v.CreateSnapshot(ctx, "s", SnapshotOptions{})
@@ -280,6 +282,7 @@ func TestCollectionContinuesWithSnapshots(t *testing.T) {
 }
 
 func TestRollbackCrash(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	atEveryCrashPoint(t, func(t *testing.T, r *familyRig, interrupt func(func(context.Context) error) bool) {
 		r.snapshot(r.v, "old")
 		succeed(t, r.v.Resize(t.Context(), 8<<20))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/faulty"
@@ -221,6 +222,7 @@ func TestLaggingVolumeStopsNoNeighbour(t *testing.T) {
 
 // An older release would ignore spill files, so none is written before the upgrade is finalized.
 func TestHolderIsNamedBelowLevel4(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	withEachLagFault(t, volumelog.Format3, func(r *lagRig, cfg VolumeConfig, _ *Volume, cause string, _ func()) {
 		err := r.flood(nil)
 		if !errors.Is(err, ErrBusy) || !strings.Contains(err.Error(), cause) || !strings.Contains(err.Error(), "upgrade finalize") {

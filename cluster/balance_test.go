@@ -237,6 +237,7 @@ func (w *country) settled() error {
 
 // TestVolumesFindTheirPlaces has nodes join, drain, fail and return at random. After that the volumes come to rest where they should be, and stay there.
 func TestVolumesFindTheirPlaces(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	first, last := testtier.Seeds(t, 10, 10, 500)
 	lost, longest := 0, time.Duration(0)
 	for seed := first; seed <= last; seed++ {

@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/raftlog"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func TestGrowAndShrink(t *testing.T) {
@@ -540,6 +541,7 @@ func (f *farm) settled1(n *node) {
 // TestLogBehindSnapshot has a leader end with entries that nobody else has, while the others take snapshots and forget what came before. Without its new start Raft would
 // send it the snapshot for ever.
 func TestLogBehindSnapshot(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	f := founded(t, 3)
 	leader := f.leader(f.nodes...)
 	others := without(f.nodes, leader)

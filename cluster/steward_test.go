@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func nodeID(n int) uuid.UUID { return uuid.UUID{0: 'n', 15: byte(n + 1)} }
@@ -97,6 +98,7 @@ func (w *clockwork) update(change func(*meta.State)) {
 
 // TestLeasesExclude holds what the leader does with leases against what nodes take them for: at no moment do two of them serve a volume.
 func TestLeasesExclude(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	const length, step = time.Second, 10 * time.Millisecond
 	var taken, idle int
 	for seed := range uint64(60) {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func newAccessToken(t *testing.T, n *Node, role api.Role) string {
@@ -41,6 +42,7 @@ func callRemote(n *Node, token, method, path string, body any) *httptest.Respons
 }
 
 func TestEveryRouteChecksTheRole(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	t.Parallel()
 	n := startNode(t, testConfig(t))
 	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: iqn})
@@ -81,6 +83,7 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 }
 
 func TestNoRouteRevealsASecret(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	t.Parallel()
 	var seen syncBuffer
 	n, err := tryNode(t, testConfig(t), &seen)
@@ -192,6 +195,7 @@ func TestAuditOmitsCredentialsOfARefusedDrill(t *testing.T) {
 
 // Long failing requests neither remove an entry nor take much space.
 func TestAuditEntriesAreBounded(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	t.Parallel()
 	n := startNode(t, testConfig(t))
 	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})

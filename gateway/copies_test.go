@@ -12,6 +12,8 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/internal/sitetest"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // rot changes a byte wherever the files below dir have the pattern.
@@ -51,7 +53,7 @@ func rot(t *testing.T, dir string, pattern []byte) (places int) {
 // Bits rot in the journal of a volume's owner, in what the bucket does not have yet: another node serves the volume, and this one takes a new copy from there. Nobody has to help.
 func TestDamagedCopyIsReplaced(t *testing.T) {
 	t.Parallel()
-	nodes, configs := startCluster(t, 3)
+	nodes, configs := startCluster(t, 3, sitetest.FullJournal)
 	created := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 64 << 20, BlockSize: 4096, Ack: "quorum"})
 	id := created.ID
 	owner := func() int {
@@ -95,6 +97,7 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 
 // A replica is damaged while nobody writes: it does not count as in sync any more, and is replaced.
 func TestDamagedCopyOfAnIdleVolume(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	t.Parallel()
 	nodes, _ := startCluster(t, 3)
 	id := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 8 << 20, Ack: "quorum"}).ID

@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/sitetest"
 )
 
 // A rate of destage holds, is shown, and is what a wait for the object level names.
@@ -20,6 +21,7 @@ func TestDestageLimitIsShown(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Destage.Windows, c.Destage.TimeZone = []config.Window{window}, "Asia/Tokyo"
+	sitetest.FullJournal(&c)
 	if faults := c.Complete(); faults != nil {
 		t.Fatal(faults)
 	}

@@ -33,11 +33,14 @@ func ownNet(t testing.TB) string {
 }
 
 // startCluster starts the members of a cluster, which have one bucket.
-func startCluster(t testing.TB, members int) (nodes []*Node, configs []config.Config) {
+func startCluster(t testing.TB, members int, tune ...func(*config.Config)) (nodes []*Node, configs []config.Config) {
 	t.Helper()
 	own := ownNet(t)
 	for i := range members {
 		c := testConfig(t)
+		for _, change := range tune {
+			change(&c)
+		}
 		c.Cluster.Listen, c.Portals[0].Listen = fmt.Sprintf("%s.%d:7400", own, 1+i), fmt.Sprintf("%s.%d:7401", own, 1+i)
 		if i > 0 {
 			c.Bucket = configs[0].Bucket

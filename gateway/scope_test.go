@@ -16,6 +16,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func (p *platform) scopedToken(scope api.Scope) string {
@@ -43,6 +44,7 @@ func (p *platform) remote(token string, nodes ...*Node) *api.Client {
 // Every route is called with every way of naming what lies outside the scope, and with the token's
 // own volumes, which are linked to foreign ones. A route that is added later is covered too.
 func TestScopedTokenOnEveryRoute(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	onEachPlatformIfLong(t, func(p *platform) {
 		ctx, n := p.Context(), p.nodes[len(p.nodes)-1]
 		const target, host = "iqn.2026-11.com.example:foreign", "iqn.2026-11.com.example:foreign-host"

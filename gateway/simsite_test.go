@@ -20,6 +20,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/internal/replay"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // simWorld holds sites, buckets and hosts in one synctest bubble. The gateways are real and run all
@@ -104,6 +105,7 @@ func watchForStall(name string, clock *atomic.Int64) (stop func()) {
 
 // newWorld makes a world in the caller's bubble. Hosts and replay need runWorld instead.
 func newWorld(t *testing.T, seed uint64) *simWorld {
+	testtier.SlowUnderRace(t)
 	return &simWorld{t: t, seed: seed, began: time.Now(), net: newSimNetwork(t)}
 }
 

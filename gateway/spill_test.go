@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/sitetest"
 	"github.com/isergate/isergate/internal/testtier"
 )
 
@@ -32,7 +33,7 @@ func TestLockedReplicaStopsNoNeighbour(t *testing.T) {
 
 // lockReplica writes until the locked node reports the event that its replica's records are gone.
 func lockReplica(t *testing.T, spills bool, event string) {
-	nodes, configs := startCluster(t, 3)
+	nodes, configs := startCluster(t, 3, sitetest.FullJournal)
 	setKey := func(i int, digit string) {
 		configs[i].Encryption.KeyFile = filepath.Join(t.TempDir(), "key")
 		err := os.WriteFile(configs[i].Encryption.KeyFile, []byte(strings.Repeat(digit, 64)), 0o600)

@@ -10,6 +10,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -214,6 +215,7 @@ func TestStandbyOfARemovedMirrorIsOutdated(t *testing.T) {
 
 // The former site returns after a promotion in its mirror, and opens new epochs in its own bucket.
 func TestOnlyChangedVolumesDiverge(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	simulated(t, func(t *testing.T) {
 		first, toMirror, second := mirroredPair(t)
 		ctx := t.Context()

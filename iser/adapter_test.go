@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser"
 	"github.com/isergate/isergate/iser/internal/rdmatest"
 	"github.com/isergate/isergate/iser/iscsi"
@@ -22,6 +23,7 @@ import (
 // TestStrict repeats the datamover's tests on the strict provider, which newRig selects by the
 // name of the test.
 func TestStrict(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, test := range []func(*testing.T){
 		TestAloneCommandWaits, TestAloneCommandNeverEnds, TestAttacks, TestAttacksBeforeLogin, TestRejects,
 		TestKindsOfSend, TestHelloOnTheWire, TestOverrun, TestCommandsTogetherWait, TestCommandsTogetherAreAnswered,

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
@@ -194,6 +195,7 @@ func TestBadgerNoSpace(t *testing.T) {
 // TestBadgerViewAcrossCompaction: a view sees its state though only one version of a
 // key is kept.
 func TestBadgerViewAcrossCompaction(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	s := mustOpenBadger(t, t.TempDir())
 	defer s.Close()
 	write := func(round int) {
@@ -238,6 +240,7 @@ func TestBadgerViewAcrossCompaction(t *testing.T) {
 // TestBadgerChain: a batch that is missing before others is damage; missing ones at the
 // end are what a crash leaves.
 func TestBadgerChain(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	dir := t.TempDir()
 	s := mustOpenBadger(t, dir)
 	for i := range uint64(10) {
@@ -262,6 +265,7 @@ func TestBadgerChain(t *testing.T) {
 
 // TestBadgerChainStaysShort: the chain does not grow for ever.
 func TestBadgerChainStaysShort(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	dir := t.TempDir()
 	s := mustOpenBadger(t, dir)
 	value := make([]byte, 900<<10)
@@ -329,6 +333,7 @@ func sparseSize(b []byte) int {
 // TestBadgerDamage flips bits in, cuts and removes each of the files. What must come out
 // is damage, or a state at which a crash could have left the store: never wrong data.
 func TestBadgerDamage(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	seed := newSeed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	dirs := map[string]string{}

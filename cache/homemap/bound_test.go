@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 var extentsFlag = flag.Int("extents", 60_000, "extents in the memory bound test; 4000000 is the full one")
@@ -13,6 +14,7 @@ var extentsFlag = flag.Int("extents", 60_000, "extents in the memory bound test;
 // TestMemoryBound inserts random 4-KiB extents all over 16 TiB and looks some up; the
 // page cache stays within its budget, whatever happens.
 func TestMemoryBound(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	seed := newSeed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	s := mustOpenBadger(t, t.TempDir())

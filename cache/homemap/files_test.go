@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // takeFiles opens all files that the process may have open but for some, until give is called.
@@ -55,6 +57,7 @@ func takeFiles(t *testing.T, but int) (give func()) {
 // A process that has used up its file descriptors writes no maps, and goes on when it has some again: nothing that was durable is lost, nobody reads anything
 // else, and nobody takes the store for damaged.
 func TestOutOfFiles(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	dir := t.TempDir()
 	s := mustOpenBadger(t, dir)
 	defer func() { s.Close() }()

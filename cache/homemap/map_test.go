@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 var (
@@ -187,6 +188,7 @@ func replay(r *rand.Rand, s Store, log [][]extent.Extent, between func(*Map, uin
 }
 
 func TestMapModel(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	seed, rounds := newSeed(t), *roundsFlag
 	if testing.Short() { // one goroutine: the race detector has nothing to find
 		rounds = 1
@@ -399,6 +401,7 @@ func TestManyCoarse(t *testing.T) {
 
 // TestManyStale: the list of stale ranges stays bounded and covers what it must.
 func TestManyStale(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	m := mustOpen(t, NewMem(), smallCache(64<<20))
 	const pages = 4 * maxStale
 	var list, holes []extent.Extent

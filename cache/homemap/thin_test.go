@@ -65,6 +65,7 @@ func resident(t testing.TB) (own, files, most int64) {
 // process that ends without closing anything. It must be found whole, and its pages stay within their budget. With ISERGATE_LONG=1 there are 4 million, and
 // the figures are printed: memory, CPU of a lookup, time to open.
 func TestThin(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	if dir := os.Getenv("HOMEMAP_THIN"); dir != "" {
 		thinWriter(t, dir)
 		return

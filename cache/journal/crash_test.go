@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 var (
@@ -303,6 +304,7 @@ func (l *life) checkReplay(j *Journal, got []replayed) error {
 // TestPowerCut cuts the power at random moments of several lives in a row: everything reported as synced is replayed,
 // in order and unchanged, and nothing that a recovery dropped ever comes back.
 func TestPowerCut(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	first, n := uint64(1), *seedsFlag
 	if *seedFlag != 0 {
 		first, n = *seedFlag, 1

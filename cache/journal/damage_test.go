@@ -132,6 +132,7 @@ func smallLog(t testing.TB, mem *vfs.Mem, hook vfs.Hook, step func(sink *recorde
 // TestTear cuts the power at every sync and tries the tears of everything that was in flight: every subset
 // of its sectors when they are few, else every prefix, every single sector and every single gap.
 func TestTear(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	mem := vfs.NewMem()
 	type moment struct {
 		before, after map[string][]byte
@@ -231,6 +232,7 @@ func TestTear(t *testing.T) {
 // TestRot damages every part of a log. Whatever was durable must be replayed and readable, or be refused; only the
 // last batch, which cannot be told from a torn one, may be dropped.
 func TestRot(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	mem := vfs.NewMem()
 	lastSynced, beforeLast := uint64(0), uint64(0)
 	smallLog(t, mem, nil, func(s *recorder) { beforeLast, lastSynced = lastSynced, s.syncedLSN() })

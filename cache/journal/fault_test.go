@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // workload opens a journal, writes through several segments, and closes it. It stops at the first error, which it returns
@@ -63,6 +64,7 @@ func workload(fs vfs.FS) (sink *recorder, opened bool, err error) {
 // TestFaultAtEveryOperation lets each operation of a run fail in each way. What was reported as synced must be there
 // after a power cut, whatever failed.
 func TestFaultAtEveryOperation(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	count := 0
 	var mu sync.Mutex
 	counter := func(vfs.Op, string, int64, int) error {

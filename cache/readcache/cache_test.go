@@ -19,6 +19,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 var seedFlag = flag.Uint64("seed", 1, "seed of the randomized tests")
@@ -514,6 +515,7 @@ func (b *backend) hitRate(t testing.TB, c *Cache, from, n int) float64 {
 // TestScan: the hot set survives a scan of four times the cache, whether the scan reads
 // whole chunks or small blocks in a row, in memory and on media.
 func TestScan(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, reads := range []int{1, 16} {
 		for _, media := range []int64{0, 16 << 20} {
 			o := Options{MemoryBytes: 4 << 20}

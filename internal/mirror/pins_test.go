@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -41,6 +42,7 @@ func (r *rig) churn(v *cache.Volume) {
 }
 
 func TestPinHoldsWhileTheMirrorHasTheClone(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for name, then := range map[string]func(*rig, *cache.Volume){
 		"collected": func(*rig, *cache.Volume) {},
 		"purged":    (*rig).purge,

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -100,6 +101,7 @@ func (r *rig) wantIntact(v *cache.Volume) {
 }
 
 func TestScrubPutsBackWhatTheOwnerCannotRewrite(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for name, keys := range map[string]func(*rig, *cache.Volume) []string{
 		"snapshot and its layers": func(r *rig, v *cache.Volume) []string {
 			s, err := v.FindSnapshot("s")
@@ -344,6 +346,7 @@ func TestEmptiedBucketDoesNotSpoilTheMirror(t *testing.T) {
 
 // The volumes are idle, and the engine has no read cache on disk.
 func TestEmptiedBucketIsFilledFromTheMirror(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	run(t, withoutScheduledScrub, func(r *rig) {
 		v := r.withSnapshot()
 		all := []*cache.Volume{v, r.clone(v, "c"), r.create("empty")}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -57,6 +58,7 @@ func (r *rig) wantHealed(v *cache.Volume) {
 }
 
 func TestSurveyOutlastsARestart(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for after := time.Duration(0); after < 200*time.Millisecond; after += 40 * time.Millisecond {
 		t.Run(fmt.Sprint(after), func(t *testing.T) {
 			run(t, withoutScheduledScrub, func(r *rig) {

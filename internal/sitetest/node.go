@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // Node is the part of gateway.Node that this package uses.
@@ -29,13 +30,24 @@ func Config(t testing.TB) config.Config {
 	c := config.Config{
 		DataDir: filepath.Join(dir, "data"), Bucket: config.Bucket{URL: "file://" + dir + "/bucket"},
 		Portals: []config.Portal{{Listen: "127.0.0.1:0"}}, API: config.API{Socket: filepath.Join(dir, "s")},
-		Cache: config.Cache{Journal: 128 * units.MiB, Segment: 32 * units.MiB, Arena: 32 * units.MiB, MapMemory: 16 * units.MiB,
+		Cache: config.Cache{Arena: 32 * units.MiB, MapMemory: 16 * units.MiB,
 			ReadCache: 64 * units.MiB, ReadCacheMemory: 16 * units.MiB, ObjectAge: 50 * time.Millisecond},
 	}
+	FullJournal(&c)
 	if faults := c.Complete(); faults != nil {
 		t.Fatal(faults)
 	}
+	if testtier.Any() {
+		return c
+	}
+	// Below the configurable minimum, because zeroing the journal is much of a short test's work.
+	c.Cache.Journal, c.Cache.Segment, c.Cache.DirtyBudget = 32*units.MiB, 8*units.MiB, 16*units.MiB
 	return c
+}
+
+// FullJournal gives a configuration the smallest journal that users can configure.
+func FullJournal(c *config.Config) {
+	c.Cache.Journal, c.Cache.Segment, c.Cache.DirtyBudget = 128*units.MiB, 32*units.MiB, 32*units.MiB
 }
 
 // Start runs a node in this process until the test ends. Pass gateway.Start and its options.

@@ -57,6 +57,16 @@ func (tier Tier) Pick(usual, selected int) int {
 // Any reports whether a tier or a set of seeds is selected. Calling it puts a test in no tier.
 func Any() bool { return slices.ContainsFunc(All, Tier.On) || os.Getenv(SeedsVariable) != "" }
 
+// SlowUnderRace leaves a test out of the race detector's quick run in "make test", which still runs it
+// without the detector. It is for tests of size, many seeds or simulated sites, which the detector
+// slows many times. "make test-race" includes them.
+func SlowUnderRace(t testing.TB) {
+	t.Helper()
+	if os.Getenv("ISERGATE_QUICK_RACE") == "1" {
+		t.Skip("slow under the race detector: run make test-race")
+	}
+}
+
 // Seeds puts a random test in the Soak tier, and returns its first and last seed. The arguments are
 // the numbers of seeds with -short, by default, and in that tier. ISERGATE_SEED=N overrides them
 // with one seed, and ISERGATE_SEEDS with a count or a range.

@@ -176,6 +176,7 @@ func (e *end) flush(n int) {
 // 10,000 peers that stop after their MPA request, or within it: some stay, some close, some reset. What they cost is bounded while they are there and nothing
 // when they are gone, and the connections of others work.
 func TestPeersThatStop(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	const all, wave, keep = 10_000, 500, 32
 	e := newEnd(t, Options{MaxPending: 64})
 	other := newBystander(t, e)

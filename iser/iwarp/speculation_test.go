@@ -7,12 +7,14 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/rdma"
 )
 
 // Responses in segments of sizes that change all the time, with other messages in between, in pieces of any size: whatever was guessed of what comes, every
 // sink holds what its response carried, and nothing else is written.
 func TestGuesses(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	rnd := rand.New(rand.NewPCG(1, 0))
 	for range 400 {
 		m := newMachine(t, true, 0)

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/rdma"
 )
 
@@ -327,6 +328,7 @@ func traffic(i, r *end, wrongRead bool) map[opcode]int {
 
 // tshark reads every frame of ours, with and without CRC, of all sizes of segments, and finds nothing wrong: the same lengths and opcodes that we sent. One bit more or less, and it complains.
 func TestTshark(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, tt := range []struct {
 		name      string
 		opt       Options
@@ -395,6 +397,7 @@ func TestTshark(t *testing.T) {
 
 // tshark counts in the captures of the kernel's sessions what we count.
 func TestTsharkCaptures(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, c := range captures {
 		got := dissect(t, unpack(t, c.name))
 		if got.requests != 2 || got.replies != 2 || !maps.Equal(got.opcodes, c.fpdus) {

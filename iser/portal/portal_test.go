@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/portal"
@@ -345,6 +346,7 @@ func TestClose(t *testing.T) {
 
 // Ten thousand connections that stop after their MPA request: bounded, and none of their memory stays.
 func TestManyRequests(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	n := 10000
 	if testing.Short() {
 		n = 1000

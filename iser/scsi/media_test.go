@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/iser/scsi/scsitest"
 )
@@ -29,6 +30,7 @@ type mediaCase struct {
 const capacity = 300
 
 func TestMediaCommands(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, size := range []int{512, 4096} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			for _, c := range mediaCases(size) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/iser/scsi/scsitest"
 )
@@ -155,6 +156,7 @@ func randomCommand(rng *rand.Rand, blocks, size int) command {
 
 // Random commands do to a medium exactly what they do to an array of bytes.
 func TestAgainstByteArray(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	t.Logf("-seed %d", *seedFlag)
 	rng := rand.New(rand.NewPCG(*seedFlag, 0))
 	for _, size := range []int{512, 4096} {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/iser/scsi/reservation"
 	"github.com/isergate/isergate/iser/scsi/scsitest"
@@ -144,6 +145,7 @@ func (m *reservationModel) out(who string, action, kind byte, key, actionKey uin
 
 // Random commands of four nexuses do to the unit what they do to the model, through restarts too.
 func TestPersistentReservationsAgainstModel(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	t.Logf("-seed %d", *seedFlag)
 	rng := rand.New(rand.NewPCG(*seedFlag, 0))
 	names := []string{"a", "b", "c", "d"}

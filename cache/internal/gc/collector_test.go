@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/parttest"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -169,6 +170,7 @@ func (r *rig) stored() (bytes int64) {
 
 // Each hour an eighth of the volume is written, nine tenths of that to a tenth of its blocks.
 func TestCompactionUnderRollingSnapshots(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size, blocks, keep = 8 << 20, 2048, 2
 		r, rng := newRig(t, parttest.Config{Bytes: size, ObjectBytes: size / 32}, Options{Grace: 15 * time.Minute, MinBytes: size / 64}), rand.New(rand.NewPCG(1, 1))

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
@@ -31,7 +32,7 @@ func fixtureWrites() (uploaded, dirty []string) {
 
 func newFixtureGateway(t *testing.T) *gatewayProcess {
 	settings := strings.NewReplacer("journal: 256MiB", "journal: 128MiB", "object_age: 200ms", "object_age: 10m", "unmet_after: 2s", "unmet_after: 10s")
-	g := newGatewayOn(t, fixtureBucket, settings.Replace(smallCache), "--cluster-listen", freeAddress(t))
+	g := newGatewayOn(t, fixtureBucket, settings.Replace(roomyCache), "--cluster-listen", freeAddress(t))
 	g.within = []string{"env", "-C", g.dir}
 	g.fixPortal()
 	return g
@@ -79,8 +80,23 @@ func (g *gatewayProcess) pack(archive string, parts ...string) {
 // unpackFixture prepares a gateway on parts of a fixture, or on all of it.
 func unpackFixture(t *testing.T, archive string, parts ...string) *gatewayProcess {
 	g := newFixtureGateway(t)
-	must(t, "tar", append([]string{"-xJf", archive, "--no-same-owner", "-C", g.dir}, parts...)...)
+	must(t, "tar", append([]string{"-xf", sparseArchive(t, archive), "--no-same-owner", "-C", g.dir}, parts...)...)
 	return g
+}
+
+var sparseArchives sync.Mutex
+
+// sparseArchive repacks a fixture once per run, with holes for the zeros that fill its journals.
+func sparseArchive(t *testing.T, archive string) string {
+	sparseArchives.Lock()
+	defer sparseArchives.Unlock()
+	path := filepath.Join(filepath.Dir(binary), strings.ReplaceAll(archive, "/", "-")+".tar")
+	if _, err := os.Stat(path); err != nil {
+		must(t, "sh", "-ec", `tar -xJf "$1" --no-same-owner -C "$2"; cd "$2"
+			find . -type f -size +1M -print0 | xargs -0n1 fallocate --dig-holes
+			tar --sparse --remove-files -cf "$3" $(ls -A)`, "sh", archive, t.TempDir(), path)
+	}
+	return path
 }
 
 // The data directories and buckets of the first release open with all their data and settings.

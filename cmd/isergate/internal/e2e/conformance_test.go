@@ -114,7 +114,7 @@ func TestConformance(t *testing.T) {
 	need(t, "iscsi-test-cu")
 	families := suiteTests(t)
 	all := families["ALL"]
-	g := newGateway(t, "--portal", "127.0.0.2:0").start()
+	g := newGatewayOn(t, "", roomyCache, "--portal", "127.0.0.2:0").start()
 	var s api.Status
 	g.json(&s, "status")
 	for name, secret := range map[string]string{"one": "forward-secret-1", "two": "reverse-secret-2"} {

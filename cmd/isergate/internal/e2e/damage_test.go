@@ -113,7 +113,7 @@ func TestWrongCatalogueKeepsDirtyData(t *testing.T) {
 		}
 		return b
 	}
-	settings := strings.NewReplacer("200ms", "10m", "256MiB", "128MiB").Replace(smallCache)
+	settings := strings.NewReplacer("200ms", "10m", "256MiB", "128MiB").Replace(roomyCache)
 	other := newGatewayOn(t, "", settings).start()
 	other.run("volume", "create", "other", "--size", "16MiB")
 	other.stop()

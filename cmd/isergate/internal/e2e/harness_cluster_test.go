@@ -63,6 +63,9 @@ func (c *nodes) add(bucket string, w *network, prepare ...func(*gatewayProcess))
 		within = []string{"nsenter", "--net=/run/netns/" + w.namespace(len(c.all))} // "ip netns exec" would keep mounts that are to go
 	}
 	settings := smallCache
+	if w != nil { // these nodes are cut off under load
+		settings = roomyCache
+	}
 	if lease := os.Getenv("ISERGATE_LEASE"); lease != "" {
 		settings += "cluster: {lease: " + lease + "}\n"
 	}

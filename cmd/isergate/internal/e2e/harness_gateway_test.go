@@ -17,6 +17,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/internal/sitetest"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // gatewayProcess is one running gateway with a directory of its own.
@@ -34,8 +35,16 @@ type gatewayProcess struct {
 
 var freePort, freeAddress = sitetest.FreePort, sitetest.FreeAddress
 
-// smallCache keeps test machines from being filled.
-const smallCache = `
+// smallCache has the smallest journal, because zeroing it is a large part of a quick test's work.
+var smallCache = func() string {
+	if testtier.Any() {
+		return roomyCache
+	}
+	return strings.Replace(roomyCache, "journal: 256MiB", "journal: 128MiB", 1)
+}()
+
+// roomyCache is for tests that write a lot, or write during an outage of the bucket.
+const roomyCache = `
 cache:
   journal: 256MiB
   segment: 32MiB

@@ -36,7 +36,7 @@ func newLinux(t *testing.T) *linux {
 	t.Helper()
 	guest := labtest.Boot(t, lab.Options{}) // first: it may skip the test
 	portal := freeAddress(t)
-	g := newGateway(t, "--open")
+	g := newGatewayOn(t, "", roomyCache, "--open")
 	g.args[slices.Index(g.args, "--portal")+1] = portal + ",advertise=" + labtest.Portal(t, portal)
 	g.start()
 	for lun, volume := range []string{"one", "two"} {

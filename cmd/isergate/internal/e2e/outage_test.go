@@ -137,7 +137,7 @@ func TestOutage(t *testing.T) {
 	if err := server.CreateBucket(t.Context(), "isergate"); err != nil {
 		t.Fatal(err)
 	}
-	settings := smallCache
+	settings := roomyCache
 	if exact { // the backlog drains in a fifth of the outage
 		settings += fmt.Sprintf("destage:\n  rate: %dKiB/s\n", int64(rate*1.6/0.2)>>10)
 	}

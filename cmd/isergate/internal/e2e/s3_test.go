@@ -99,10 +99,10 @@ func newGatewayOnServer(t *testing.T, server *s3test.Server, args ...string) *ga
 		t.Fatal(err)
 	}
 	url := server.URL("isergate", "a/prefix")
-	g := newGatewayOn(t, url, smallCache, args...)
+	g := newGatewayOn(t, url, roomyCache, args...)
 	g.env = server.Env()
 	if refused(t, g) {
-		g = newGatewayOn(t, url, smallCache+singleWriter, args...)
+		g = newGatewayOn(t, url, roomyCache+singleWriter, args...)
 		g.env = server.Env()
 	}
 	return g
@@ -160,7 +160,7 @@ func TestDegradeIsAnnounced(t *testing.T) {
 	if err := server.CreateBucket(t.Context(), "isergate"); err != nil {
 		t.Fatal(err)
 	}
-	g := newGatewayOn(t, server.URL("isergate", "p"), smallCache, "--open")
+	g := newGatewayOn(t, server.URL("isergate", "p"), roomyCache, "--open")
 	g.env = server.Env()
 	g.start()
 	for i, rule := range []string{"degrade", "error"} {
@@ -214,7 +214,7 @@ func TestAPIOverTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	address := freeAddress(t)
-	settings := smallCache + fmt.Sprintf("api: {listen: %q, tls_cert: %q, tls_key: %q, token_file: %q}\n", address, in("cert"), in("key"), in("token"))
+	settings := roomyCache + fmt.Sprintf("api: {listen: %q, tls_cert: %q, tls_key: %q, token_file: %q}\n", address, in("cert"), in("key"), in("token"))
 	newGatewayOn(t, "", settings).start()
 	flags := []string{"status", "--api", "https://" + address, "--api-ca", in("cert")}
 	if r := execute(t, []string{"ISERGATE_TOKEN=a-token-that-is-long-enough"}, binary, flags...); r.code != exitOK {

@@ -143,7 +143,7 @@ func TestStoreFaults(t *testing.T) {
 			t.Run(fmt.Sprintf("%d %s", n, level), func(t *testing.T) {
 				t.Parallel()
 				c := &faultCampaign{level: level, rng: rand.New(rand.NewPCG(seed, 1)), tally: tally}
-				c.g, c.p = newFaultyGateway(t, server, smallCache, fmt.Sprint(n), seed)
+				c.g, c.p = newFaultyGateway(t, server, roomyCache, fmt.Sprint(n), seed)
 				c.run(t, rounds, func(round int) (much []faultproxy.Fault) {
 					for i := range together {
 						much = append(much, faults[((round*gateways+n)*together+i)%len(faults)])
@@ -367,7 +367,7 @@ func TestStoreRefusals(t *testing.T) {
 				testtier.Long.Only(t)
 			}
 			t.Parallel()
-			g, p := newFaultyGateway(t, server, smallCache, c.name[:4]+strconv.Itoa(len(c.name)), 1)
+			g, p := newFaultyGateway(t, server, roomyCache, c.name[:4]+strconv.Itoa(len(c.name)), 1)
 			g.start()
 			for i, name := range []string{"v", "w"} {
 				g.run("volume", "create", name, "--size", "16MiB", "--target", crashTarget, "--lun", strconv.Itoa(i))

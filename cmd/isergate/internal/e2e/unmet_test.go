@@ -14,7 +14,7 @@ import (
 )
 
 // Waits are short, so that each rule shows what it does at their end.
-var shortWaits = strings.Replace(smallCache, "unmet_after: 2s", "unmet_after: 3s\n  command_wait: 4s", 1)
+var shortWaits = strings.Replace(roomyCache, "unmet_after: 2s", "unmet_after: 3s\n  command_wait: 4s", 1)
 
 // witness is a session that sees each status of one LUN, unit attentions too.
 type witness struct {
