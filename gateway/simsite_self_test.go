@@ -64,7 +64,7 @@ func TestWorldCrashInMidCommand(t *testing.T) {
 		}
 		noError(t, n.start())
 		d.mustHoldAt(n, 'a')
-		if state := n.gateway().catalog.State(); len(state.Targets) != 1 || state.UpgradePending() {
+		if state := n.gateway().catalog.State(); len(state.Targets) != 1 || state.Level != 4 {
 			t.Fatalf("catalogue after the crash: %+v", state)
 		}
 	})

@@ -296,18 +296,21 @@ func (c *cli) printStandbyRows(s api.Standby, err error, rows int) error {
 
 func printFollowed(w io.Writer, s api.Standby, rows int) {
 	var worst api.StandbyVolume
+	lossKnown := func(v api.StandbyVolume) bool {
+		return v.ReportAgeSeconds != nil || s.HandedOver && (v.State == "current" || v.State == "warming")
+	}
 	total, ready, known := max(s.TotalVolumes, len(s.Volumes)), 0, 0
 	for _, v := range s.Volumes {
 		if v.State == "current" {
 			ready++
 		}
-		if v.ReportAgeSeconds != nil {
+		if lossKnown(v) {
 			known++
 		}
 		worst.LossSeconds, worst.LossBytes = max(worst.LossSeconds, v.LossSeconds), worst.LossBytes+v.LossBytes
 	}
 	switch {
-	case s.HandedOver && slices.ContainsFunc(s.Volumes, func(v api.StandbyVolume) bool { return v.Error != "" }):
+	case s.HandedOver && known < total:
 		row(w, "Active site", "has handed over")
 		row(w, "Would lose", "unknown")
 	case s.HandedOver:
@@ -341,7 +344,7 @@ func printFollowed(w io.Writer, s api.Standby, rows int) {
 	row(w, "NAME", "STATE", "LAST WRITE", "WOULD LOSE", "HOT", "CACHED")
 	for _, v := range s.Volumes {
 		loss := lossOf(v)
-		if v.ReportAgeSeconds == nil && (!s.HandedOver || v.Error != "") {
+		if !lossKnown(v) {
 			loss = "unknown"
 		}
 		row(w, v.Name, v.State, when(v.LastWrite), loss, size(v.HotBytes), size(v.CachedBytes))

@@ -46,6 +46,8 @@ func TestManyVolumesAreSummarized(t *testing.T) {
 func TestUnprovedHandoverClaimsNothing(t *testing.T) {
 	var out strings.Builder
 	printFollowed(&out, api.Standby{HandedOver: true, Volumes: []api.StandbyVolume{{State: "failing", Error: "the bucket ends early"}}}, briefRows)
+	printFollowed(&out, api.Standby{HandedOver: true, Volumes: []api.StandbyVolume{{State: "catching_up"}}}, briefRows)
+	printFollowed(&out, api.Standby{HandedOver: true, TotalVolumes: 1}, briefRows)
 	printPromoted(&out, api.Promoted{HandedOver: true, Targets: 1})
 	if text := out.String(); strings.Contains(text, "nothing") || !strings.Contains(text, "not proved complete") {
 		t.Error(text)
