@@ -175,3 +175,18 @@ func TestCopyByHandKeepsThePinOfARestoredClone(t *testing.T) {
 		r.rehearse(c.ID(), cache.RestoreOptions{})
 	})
 }
+
+func TestPinHoldsThroughAFlattenedClone(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		r.level5.Store(true)
+		v, middle := r.family()
+		c := r.clone(middle, "d")
+		r.must(errors.Join(middle.DeleteSnapshot(r.ctx, "d"), r.mirror.Wait(r.ctx, c.ID())))
+		r.restore(r.second, c.ID(), cache.RestoreOptions{})
+		r.purge(c)
+		r.must(errors.Join(middle.ReleaseClones(r.ctx), middle.Flatten(r.ctx, nil)))
+		r.churn(v)
+		time.Sleep(3 * deleteAfter)
+		r.rehearse(c.ID(), cache.RestoreOptions{})
+	})
+}

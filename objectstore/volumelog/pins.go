@@ -70,8 +70,18 @@ func (p Pin) released(ctx context.Context, b objectstore.Bucket) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	parent, needed := older.Snapshots.Origin()
-	return parent.Position == p.Snapshot && !needed, nil
+	if parent, needed := older.Snapshots.Origin(); parent.Position != p.Snapshot || needed {
+		return false, nil
+	}
+	kept, err := listKeptPins(ctx, b, p.Clone) // in a mirror, its own clones may still inherit
+	for _, q := range kept {
+		if q.Snapshot.Epoch <= p.Snapshot.Epoch {
+			return false, corruptf("%s names a snapshot from before the clone", keptPinKey(p.Clone, q))
+		} else if holds, err := q.holdsIn(ctx, b); holds {
+			return false, err
+		}
+	}
+	return err == nil, err
 }
 
 // ErrCloneMayExist is how a bucket refuses a put for which CancelsClone is true. The pin then holds.
