@@ -154,3 +154,15 @@ func TestSecondPublisherIsRefusedWithoutAHeartbeat(t *testing.T) {
 		wantCode(t, errorOf(stranger.AddMirror(t.Context(), api.AddMirror{Name: "m", URL: foreign.url})), api.CodeConflict, "publishes")
 	})
 }
+
+func TestFollowGivesUpNothingForAnUnfinishedCopy(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		former, standby := simPair(t, 1)
+		noError(t, errorOf(standby.PromoteSite(t.Context(), api.PromoteSite{Force: true})))
+		mark := "incomplete/" + former.named("v0").ID.String()
+		noError(t, former.link.PutIfAbsent(t.Context(), mark, []byte("x")))
+		wantCode(t, former.follow(false), api.CodeConflict, "not finished")
+		noError(t, former.link.Delete(t.Context(), mark))
+		noError(t, former.follow(false))
+	})
+}

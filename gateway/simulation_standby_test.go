@@ -204,6 +204,9 @@ func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api
 	}
 	for _, a := range arrivals {
 		was := a.published
+		if result.HandedOver && len(b.handovers) == 1 { // a later site may publish in the other bucket
+			was = cmp.Or((&modelSite{copies: b.handovers[0].copies}).copyOf(a.id), was)
+		}
 		if was == nil || was.leaving || was.mayPurge() || a.in(b).floor == nil || a.mayBePurged(b) {
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
@@ -183,6 +184,11 @@ func (a *Service) compare(ctx context.Context, engine *cache.Volume, url string)
 		return out, err
 	}
 	defer b.Close()
+	if err := buckets.CheckCopied(ctx, b, engine.ID()); errors.Is(err, buckets.ErrIncompleteCopy) { // it may lack the fork
+		return out, rules.Conflict("its first copy to %s is not finished", api.ReadableURLs(url))
+	} else if err != nil {
+		return out, err
+	}
 	c, err := engine.Compare(ctx, b)
 	if errors.Is(err, volumelog.ErrPurged) {
 		return api.StandbyStepResult{Restored: true, Diverged: true}, nil
