@@ -120,8 +120,10 @@ func (h tierHost) WithCompleteMap(t *work.Timeout, lookup func() error) error {
 func (h tierHost) Relative(id uuid.UUID) *tier.Tier {
 	e := h.v.e
 	e.mu.Lock()
-	defer e.mu.Unlock()
-	if r := e.volumes[id]; r != nil && r.outlet == h.v.outlet && (r.serving() == nil || r.env.In(work.Standby)) {
+	r := e.volumes[id]
+	open := r != nil && (r.serving() == nil || r.env.In(work.Standby))
+	e.mu.Unlock()
+	if open && r.home.Bucket.URL() == h.v.home.Bucket.URL() { // a repoint changes the URL, but not the outlet
 		return r.tier
 	}
 	return nil

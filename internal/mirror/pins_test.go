@@ -190,3 +190,23 @@ func TestPinHoldsThroughAFlattenedClone(t *testing.T) {
 		r.rehearse(c.ID(), cache.RestoreOptions{})
 	})
 }
+
+func TestCloneDoesNotReadAnotherHistoryOfItsParent(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.must(r.mirror.Wait(r.ctx, v.ID()))
+		ours, theirs := r.restore(r.first, v.ID(), cache.RestoreOptions{}), r.restore(r.second, v.ID(), cache.RestoreOptions{})
+		shared, config := slices.Clone(r.content[v.ID()]), r.config("c")
+		r.write(theirs, 1)
+		_, err := theirs.CreateSnapshot(r.ctx, "s", cache.SnapshotOptions{})
+		r.must(err)
+		config.Bucket = r.second
+		_, err = theirs.Clone(r.ctx, "s", config)
+		r.must(err)
+		r.content[config.ID], r.content[v.ID()] = r.content[v.ID()], shared
+		r.write(ours, 1) // into an object of the same name
+		e := r.newEngine(func(*cache.Options) {})
+		r.restoreOn(e, r.first, v.ID(), cache.RestoreOptions{})
+		r.restoreOn(e, r.to, config.ID, cache.RestoreOptions{})
+	})
+}

@@ -184,7 +184,12 @@ func (r *rig) unwatch() {
 // restore restores a volume from b on another engine, and compares it with what was written.
 func (r *rig) restore(b objectstore.Bucket, id uuid.UUID, o cache.RestoreOptions) *cache.Volume {
 	r.t.Helper()
-	v, _, err := r.newEngine(func(*cache.Options) {}).RestoreWith(r.ctx, cache.VolumeConfig{ID: id, Bucket: b}, o)
+	return r.restoreOn(r.newEngine(func(*cache.Options) {}), b, id, o)
+}
+
+func (r *rig) restoreOn(e *cache.Engine, b objectstore.Bucket, id uuid.UUID, o cache.RestoreOptions) *cache.Volume {
+	r.t.Helper()
+	v, _, err := e.RestoreWith(r.ctx, cache.VolumeConfig{ID: id, Bucket: b}, o)
 	r.must(err)
 	for off := int64(0); off < volumeBytes; off += blockBytes {
 		got, err := v.Read(r.ctx, off, blockBytes)

@@ -36,8 +36,8 @@ func (h *Home) Inherited(epoch uint64) bool {
 	return a != nil && a.Inherited(epoch)
 }
 
-// ObjectVolume returns the volume that holds the objects of an epoch. Object keys, checksums,
-// encryption keys and cached frames all follow from it.
+// ObjectVolume returns the volume that holds the objects of an epoch. Object keys, checksums
+// and encryption keys all follow from it.
 func (h *Home) ObjectVolume(epoch uint64) uuid.UUID {
 	if a := h.ancestors.Load(); a != nil {
 		return a.Resolve(h.env.ID, epoch)

@@ -88,8 +88,14 @@ func (t *Tier) ReadCached(r *Request) (hit, missed int64) {
 	return hit, missed
 }
 
+// frameKey names an inherited frame after the origin snapshot. The ancestor's UUID would not do:
+// this node may serve another history of it, with other data under the same object names.
 func (t *Tier) frameKey(loc volumelog.Location) readcache.Key {
-	return readcache.Key{Volume: cmp.Or(t.private, t.home.ObjectVolume(loc.Epoch)), Epoch: loc.Epoch, Seq: loc.Seq, Chunk: loc.Sector / home.FrameSectors, Home: t.fetcher.number}
+	owner := t.env.ID
+	if t.home.Inherited(loc.Epoch) {
+		owner = t.image().id
+	}
+	return readcache.Key{Volume: cmp.Or(t.private, owner), Epoch: loc.Epoch, Seq: loc.Seq, Chunk: loc.Sector / home.FrameSectors, Home: t.fetcher.number}
 }
 
 // fromMemory takes a part from a frame that was fetched earlier, and reports whether it could.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/google/uuid"
 	"github.com/zeebo/xxh3"
 
 	"github.com/isergate/isergate/cache/extent"
@@ -18,6 +19,7 @@ import (
 
 // sharedImage is a snapshot's part of the cache's disk.
 type sharedImage struct {
+	id      uuid.UUID
 	disk    *readcache.DiskVolume
 	version uint64 // of all its sectors
 	lsn     uint64 // of the snapshot; a descendant's own writes have higher ones
@@ -32,7 +34,7 @@ func (t *Tier) SetAncestors(table *volumelog.SnapshotTable) {
 		if t.Isolated() {
 			place, version = t.env.ID, t.private
 		}
-		images = append(images, sharedImage{t.node.disk.Volume(place), xxh3.Hash(version[:]) | 1, x.LSN})
+		images = append(images, sharedImage{x.Snapshot, t.node.disk.Volume(place), xxh3.Hash(version[:]) | 1, x.LSN})
 	}
 	if len(images) > 0 {
 		t.images.Store(&images)
