@@ -8,6 +8,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // mirrorAndStranger returns a site with volumes v0 and v1 that hold 'a', an unrelated site, and the
@@ -164,5 +165,20 @@ func TestFollowGivesUpNothingForAnUnfinishedCopy(t *testing.T) {
 		wantCode(t, former.follow(false), api.CodeConflict, "not finished")
 		noError(t, former.link.Delete(t.Context(), mark))
 		noError(t, former.follow(false))
+	})
+}
+
+func TestLostEndOfAnImportIsFoundAndRepaired(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, _, own, _ := mirrorAndStranger(t)
+		ctx := t.Context()
+		for _, b := range []objectstore.Bucket{site.link, own} {
+			noError(t, volumelog.PutDisk(ctx, b, site.named("v0").ID, volumelog.Disk{Incomplete: true}))
+		}
+		noError(t, errorOf(site.PublishSite(ctx, api.PublishSite{})))
+		wantCode(t, errorOf(site.HandOverSite(ctx, api.HandOverSite{})), api.CodeConflict, "import's end")
+		wantCode(t, errorOf(site.WaitMirror(ctx, "far", api.WaitMirror{})), api.CodeConflict, "import's end")
+		noError(t, errorOf(site.VerifyVolume(ctx, "v0")))
+		noError(t, errorOf(site.WaitMirror(ctx, "far", api.WaitMirror{})))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -144,6 +145,7 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 	if r.Verify {
 		_ = m.CheckRules(ctx) // the probe repeats it
 	}
+	complete := slices.DeleteFunc(slices.Clone(volumes), func(v *volume.Volume) bool { return r.UploadedOnly || v.Entry().Importing() })
 	var err error
 	if !r.UploadedOnly {
 		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error { return engine.Wait(ctx, cache.Object) })
@@ -160,6 +162,11 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 	}
 	if err == nil {
 		err = m.Wait(ctx, ids...)
+	}
+	if err == nil {
+		err = eachEngine(ctx, complete, func(ctx context.Context, engine *cache.Volume) error {
+			return volume.CheckImported(ctx, m.To, engine.ID())
+		})
 	}
 	switch {
 	case err == nil:

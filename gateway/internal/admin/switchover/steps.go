@@ -114,7 +114,10 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 			return out, rules.Conflict("%w", err)
 		}
 		if err = engine.Wait(ctx, cache.Object); err == nil {
-			_, _, err = a.confirmStored(ctx, v, engine, r.URL)
+			var b objectstore.Bucket
+			if _, b, err = a.confirmStored(ctx, v, engine, r.URL); err == nil && !v.Entry().Importing() {
+				err = volume.CheckImported(ctx, b, v.ID)
+			}
 		}
 		return out, err
 	case stepHandOver:

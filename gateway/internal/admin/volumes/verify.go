@@ -51,7 +51,9 @@ func (a *Service) repairRecords(ctx context.Context, v *cache.Volume, entry *cat
 		return err
 	}
 	bucket := v.Status().Config.Bucket
-	if disk, err := volumelog.ReadDisk(ctx, bucket, entry.ID); !errors.Is(err, objectstore.ErrCorrupt) && (err != nil || disk.Identity == entry.Identity) {
+	disk, err := volumelog.ReadDisk(ctx, bucket, entry.ID)
+	current := disk.Identity == entry.Identity && (!disk.Incomplete || entry.Importing())
+	if !errors.Is(err, objectstore.ErrCorrupt) && (err != nil || current) {
 		return err
 	}
 	term, err := v.Term()
@@ -59,7 +61,7 @@ func (a *Service) repairRecords(ctx context.Context, v *cache.Volume, entry *cat
 		err = term.PutDisk(ctx, bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
 	}
 	if err == nil {
-		a.opt.Events.Emit("warning", "bucket_repaired", entry.ID, "the disk identity was missing or corrupt, and has been stored again")
+		a.opt.Events.Emit("warning", "bucket_repaired", entry.ID, "the disk identity or the end of the import was missing or corrupt, and has been stored again")
 	}
 	return err
 }
