@@ -41,7 +41,10 @@ func TestLifecycleClone(t *testing.T) {
 			parent := "parent-" + name
 			n.fillAndSnapshot(parent, name)
 			n.awaitOpen()
-			n.crashAt(step, func() error { return other.clone(parent, name) })
+			n.crashAt(step, func() error { // not idempotent, or the next owner would complete it
+				_, err := other.CloneVolume(t.Context(), parent, api.CloneVolume{Snapshot: "s", Name: name})
+				return err
+			})
 			n.start()
 			n.awaitClonesSettled()
 			if committed := step == "clone: listed" || step == "opened"; n.lists(name) != committed || !committed && n.inBucket(name) != 0 {
