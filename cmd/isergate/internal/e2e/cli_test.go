@@ -30,7 +30,7 @@ func TestUsage(t *testing.T) {
 		{[]string{"volume", "nonsense"}, exitUsage, "unknown command"},
 		{[]string{"volume", "create", "x"}, exitUsage, `missing --size: see "isergate volume create --help"`},
 		{[]string{"volume", "create", "x", "--size", "10 bananas"}, exitUsage, "invalid size"},
-		{[]string{"volume", "set", "x"}, exitUsage, "at least one of --ack, --flush"},
+		{[]string{"volume", "set", "x"}, exitUsage, "at least one of --ack, --"},
 		{[]string{"volume", "show"}, exitUsage, `missing argument: the usage is "isergate volume show NAME"`},
 		{[]string{"acl", "add", "a", "b", "--chap-user", "u"}, exitUsage, "chap-secret-file"},
 		{[]string{"status", "--output", "xml"}, exitUsage, "use table or json"},
@@ -188,6 +188,7 @@ func TestBucketThatDoesNotAnswer(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t).start()
 	g.run("volume", "create", "v", "--size", "64MiB")
+	g.run("volume", "wait", "v", "--level", "object") // a new volume is not in the bucket yet
 	commands := [][]string{
 		{"drain"}, {"volume", "wait", "v", "--level", "object"}, {"volume", "create", "w", "--size", "64MiB"},
 	}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
@@ -21,7 +22,11 @@ type rollingUpgrade struct {
 
 func newRollingUpgrade(t *testing.T, prepare func(*gatewayProcess)) *rollingUpgrade {
 	_, rng := crashRounds(t, 1)
-	return &rollingUpgrade{nodes: startNodes(t, "file://"+t.TempDir(), 3, nil, prepare), t: t, rng: rng, h: newHistory(t, rng)}
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, prepare)
+	if !testtier.Releases.On() {
+		c.rest = 100 * time.Millisecond // at full speed, the writer takes a core for the whole test
+	}
+	return &rollingUpgrade{nodes: c, t: t, rng: rng, h: newHistory(t, rng)}
 }
 
 // underLoad fails the test if an operation of the writer fails, or an acknowledged write is lost.

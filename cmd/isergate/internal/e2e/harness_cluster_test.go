@@ -22,6 +22,8 @@ type nodes struct {
 	via *gatewayProcess // if set, initiators know this node alone
 	// depth is how many operations through has under way.
 	depth int
+	// rest is how long each worker of through pauses after a write.
+	rest time.Duration
 	// more waits for so many acknowledged writes more; set by through.
 	more func(n uint64)
 }
@@ -203,6 +205,7 @@ func (c *nodes) through(h *oracle.History, rng *rand.Rand, fault func()) (l load
 			History: h, Workers: c.depth, Sessions: 2, Seed: seed, Until: enough, MaxBlocks: 8, // so that the dirty budget lasts while the bucket is away
 			ZeroShare: 30, UnmapShare: 50, SameShare: 30, FlushShare: 30, ReadShare: 100, FUAShare: 50,
 			OnAck: func(uint64) {
+				defer time.Sleep(c.rest)
 				mu.Lock()
 				defer mu.Unlock()
 				now := time.Now()

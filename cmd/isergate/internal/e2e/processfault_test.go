@@ -88,7 +88,7 @@ func (g *gatewayProcess) progress(acked *atomic.Int64, more int64) {
 func TestOutOfDescriptors(t *testing.T) {
 	t.Parallel()
 	_, rng := crashRounds(t, 1)
-	g := newGateway(t, "--open").start()
+	g := newGatewayOn(t, "", roomyCache, "--open").start()
 	g.run("volume", "create", "crash", "--size", "16MiB", "--target", crashTarget)
 	h := newHistory(t, rng)
 	acked, stop := g.writer(h, rng.Uint64(), overTCP, overISER)
