@@ -9,7 +9,12 @@ import (
 func deletionActions() []simAction {
 	isSuspect := func(t simTurn) bool { return t.c.fenced || t.c.damaged || len(t.c.copies) > 1 && !t.publishes() }
 	isForked := func(t simTurn) bool { return t.hasMirror() && t.c.contested[t.otherBucket(t.c.bucket).index] }
+	isJustBack := func(t simTurn) bool {
+		n := len(t.c.copies)
+		return t.c.unread && n > 1 && t.c.copies[n-2].site == t.site && t.hasMirror() && t.mirror().Source == t.c.bucket.url
+	}
 	return []simAction{
+		{"deleteVolume", themeRestore, when(isJustBack, 12, 0), func(t simTurn) { t.delete(api.DeleteVolume{Purge: true}) }},
 		{"deleteVolume", themeMirror, when(isForked, 1.5, 0), func(t simTurn) { t.delete(api.DeleteVolume{Purge: true}) }},
 		{"deleteVolume", themeDeletion, when(isSuspect, 5, 0.8), func(t simTurn) {
 			t.delete(oneOf(t.simulation, []api.DeleteVolume{{}, {Purge: true}, {Purge: true}, {Lost: true}, {Lost: true}}...))
@@ -22,7 +27,9 @@ func deletionActions() []simAction {
 				t.c.purgeAt = time.Time{}
 			}
 		}},
-		{"protectVolume", themeTrash, when(simTurn.isLive, 0.3, 1.5), func(t simTurn) {
+		{"protectVolume", themeTrash, func(t simTurn) float64 {
+			return either(t.isLive() || t.c.listed.Protected, 0.3, either(t.publishes(), 5, 1.5))
+		}, func(t simTurn) {
 			if t.did(errorOf(t.api.ProtectVolume(t.ctx, t.c.id))) {
 				t.c.protected = true
 			}

@@ -1,10 +1,14 @@
 package gateway
 
 import (
+	"cmp"
 	"slices"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 func (t simTurn) hasMirror() bool { return len(t.site.state.Mirrors) > 0 }
@@ -55,6 +59,7 @@ func mirrorActions() []simAction {
 				t.as("removeMirror").did(t.api.RemoveMirror(t.ctx, t.mirror().Name))
 			}
 			r := api.RepointBucket{From: t.home().url, To: t.otherBucket(t.home()).url, Verify: t.chance(0.5)}
+			defer t.noteFences(t.bucketAt(r.To))()
 			t.did(errorOf(t.api.RepointBucket(t.ctx, r)), r)
 		}},
 	}
@@ -85,6 +90,26 @@ func (t simTurn) switchToMirror() {
 			c.damaged = true
 		}
 	}
+	defer t.noteFences(b)()
 	result, err := t.api.SwitchToMirror(t.ctx, m.Name, r)
 	t.did(err, m.Name, r, result)
+}
+
+// noteFences finds the takeovers that a move copies to its destination, even if it then fails.
+func (t simTurn) noteFences(to *modelBucket) (after func()) {
+	lineages := func() (all []uint64) {
+		for _, c := range t.site.copies {
+			h, _ := volumelog.Newest(t.t.Context(), to.shared.raw(), uuid.MustParse(c.id))
+			all = append(all, cmp.Or(h, new(volumelog.Header)).Generation/volumelog.LineageStride)
+		}
+		return all
+	}
+	before := lineages()
+	return func() {
+		for i, now := range lineages() {
+			if now > before[i] {
+				t.site.copies[i].fenceOthers(t.site, to)
+			}
+		}
+	}
 }
