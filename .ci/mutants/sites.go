@@ -1,0 +1,31 @@
+package main
+
+// simulated finds a bug by random sequences of the whole-system simulation. It ends at the first.
+var simulated = test{pkg: "./gateway", run: "TestSimulation$", env: []string{"ISERGATE_SEEDS=600", "GOMAXPROCS=1"}}
+
+// These changes let a mirror delete on evidence from another bucket.
+func init() {
+	const dir, sweeper = "objectstore/volumelog/", "internal/mirror/deletions.go"
+	mutants = append(mutants, []mutant{
+		{
+			name: "sites: a mirror's deletions ignore a clone that lives there",
+			file: dir + "mirror_pins.go",
+			from: "if found, err := Exists(ctx, b, p.Clone); err != nil || !found {",
+			to:   "if _, err := Exists(ctx, b, p.Clone); true {",
+			also: []edit{
+				{dir + "mirror_pins.go", "lacking == uuid.Nil {", "true || lacking == uuid.Nil {"},
+				{dir + "mirror_pins.go", "kept || err != nil {", "true || kept || err != nil {"},
+			},
+			test: simulated,
+		},
+		{
+			name: "sites: a delayed purge knows the writer only by node and generation",
+			file: dir + "mirror_delete.go",
+			from: "owner, err := b.claim(ctx, id, t.Node, source.Writers)",
+			to: `owner, err := b.claim(ctx, id, t.Node, source.Writers)
+				if err != nil { owner, err = Owner{Nodes: source.Last.Nodes, Generation: source.Last.Generation, IgnoreHolds: true}, nil }`,
+			also: []edit{{sweeper, "livesThere := ", "livesThere := false && "}},
+			test: simulated,
+		},
+	}...)
+}
