@@ -33,7 +33,7 @@ type budgetWaiter struct {
 }
 
 // rampStart is the share of the limit from which on writers are slowed down, and
-// rampMax the longest delay of a volume's writers.
+// rampMax the longest delay of a volume's writers, apart from pacing (pacing.go).
 const (
 	rampStart = 0.8
 	rampMax   = 25 * time.Millisecond

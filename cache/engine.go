@@ -302,7 +302,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 
 	v.budget.limit, v.budget.ramp = e.budgetOf(cfg), rampMax
 	v.landing.limit = max(e.arena.Size()/2, chargeOf(e.journal.MaxEntryBytes()))
-	v.queueing.limit = 1
+	v.queueing.limit, v.pacing.turn.limit = 1, 1
 	v.budget.inLine = v.destage.Wake // there is a reason now not to wait for more records
 	return v, nil
 }

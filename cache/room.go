@@ -96,6 +96,9 @@ func (o *op) takeRoomNow() bool {
 // take waits for what the op needs, until the deadline, which shows as context.DeadlineExceeded.
 func (o *op) take(ctx context.Context, deadline time.Time) (err error) {
 	v := o.v
+	if err := o.pace(ctx, deadline); err != nil {
+		return err
+	}
 	if err := v.budget.acquire(ctx, &o.wait, deadline, o.charge); err != nil {
 		return err
 	}

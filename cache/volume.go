@@ -70,6 +70,7 @@ type Volume struct {
 	acked, local, quorum, object mark
 	budget                       budget
 	landing                      budget // memory for writes whose data have not come yet: half of it for all volumes, so that no initiator that stops in the middle of its writes takes that of others
+	pacing                       pacing
 	queueing                     budget // held by the one write that waits for what volumes share
 
 	replicated bool               // several nodes hold the volume; what follows is of no use otherwise

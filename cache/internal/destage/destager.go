@@ -117,6 +117,7 @@ type Destager struct {
 	stall     stall
 	vacancies vacancies
 	misses    misses
+	uplink    uplink
 
 	// These belong to the loop, or to the rescue that has paused it.
 	nextSeq uint64

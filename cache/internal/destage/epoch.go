@@ -78,6 +78,7 @@ func (d *Destager) Rewind() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.attaching = true
+	d.uplink = uplink{}
 	for ; d.sent > 0; d.sent-- {
 		d.unsent += int64(d.queue.at(d.sent - 1).PayloadBytes)
 	}

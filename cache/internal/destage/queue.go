@@ -116,10 +116,11 @@ func (d *Destager) cut(pressed, history bool) (recs []Record, wait time.Duration
 	var bytes int64
 	n, dated := 0, first.Time
 	span := max(d.settings.RecoveryPoint, maxAge)
+	most := d.objectBytesLocked()
 	for n < rest && n < MaxObjectRecords {
 		p := d.queue.at(d.sent + n)
 		b := int64(p.PayloadBytes)
-		if n > 0 && (bytes+b > d.env.MaxObjectBytes || first.alone() || p.alone()) {
+		if n > 0 && (bytes+b > most || first.alone() || p.alone()) {
 			break
 		}
 		if p.Time < dated { // the history must see a step back of the clock
@@ -158,6 +159,7 @@ func (d *Destager) Drop(lsn uint64) (recs []Record, charge int64) {
 	recs = d.queue.copy(0, n)
 	d.queue.drop(n)
 	d.vacancies.drop(lsn)
+	d.uplink.drop(lsn)
 	d.sent = max(0, d.sent-n)
 	if d.freeing <= lsn {
 		d.freeing = 0

@@ -160,6 +160,7 @@ func (d *Destager) succeeded() {
 	d.Shortage.note(nil)
 	if d.failing {
 		d.failing = false
+		d.uplink.recovered = time.Now()
 		d.notifyLocked()
 	}
 	d.mu.Unlock()

@@ -110,6 +110,7 @@ func (d *Destager) uploadQueue(ctx context.Context) {
 			return
 		}
 		f := d.newFlight(recs)
+		d.depart(recs)
 		flying.Add(1)
 		go func() {
 			defer flying.Done()
@@ -148,9 +149,11 @@ func (d *Destager) put(ctx context.Context, f *flight, turn bool) error {
 		}
 		f.paid = true
 	}
+	sent := time.Now()
 	if err := d.home.Writer().Put(objectstore.WithChecksum(ctx, b.CRC32C()), f.seq, body); err != nil {
 		return err
 	}
+	d.measurePut(f.recs, int64(len(body)), time.Since(sent))
 	f.object = object
 	d.home.Uploaded(object, body)
 	d.host.Stored(ctx, object, &b.Builder)
