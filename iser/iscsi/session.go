@@ -54,6 +54,7 @@ type session struct {
 	executing   int   // commands whose responses are not on their way; guarded by mu
 	proved      *CHAP // what every connection so far has authenticated with; nil if they differ
 	established bool
+	crowding    crowding
 	ended       bool          // takes no more connections and commands
 	orphan      *time.Timer   // ends it, when it has no connection
 	retained    time.Time     // since when it has none, within Time2Retain; else zero
@@ -174,6 +175,7 @@ func (s *session) deliver(a arrival, receiver bool) {
 	s.running++
 	s.executing++
 	alone := s.executing == 1
+	t.refused = !s.admitLocked(t)
 	s.mu.Unlock()
 	s.commands.Add(1)
 	switch {
@@ -182,7 +184,9 @@ func (s *session) deliver(a arrival, receiver bool) {
 	case t.Read:
 		s.reads.Add(1)
 	}
-	s.units.Admit(s.nexus, uint64(t.LUN), &t.cmd)
+	if !t.refused {
+		s.units.Admit(s.nexus, uint64(t.LUN), &t.cmd)
+	}
 	if receiver && a.c.turn.takes(a.c, t, alone) {
 		return
 	}
@@ -236,6 +240,7 @@ func (s *session) complete(t *Task, res *scsi.Result) {
 	closed := pdu.Serial(s.max.Load()).Before(pdu.Serial(s.exp.Load()))
 	s.mu.Lock()
 	s.executing--
+	t.uncountLocked()
 	respond := t.state == taskRunning ||
 		t.state == taskAbortedOther && (res.Status == scsi.TaskAborted || res.Status == scsi.Good || res.Status == scsi.ConditionMet)
 	if respond {
@@ -367,6 +372,9 @@ func (s *session) end(why scsi.LossReason, graceful bool) {
 	}
 	s.ended = true
 	close(s.dying)
+	if s.crowding.timer != nil {
+		s.crowding.timer.Stop()
+	}
 	if s.orphan != nil {
 		s.orphan.Stop()
 	}

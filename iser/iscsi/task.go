@@ -42,6 +42,8 @@ type Task struct {
 	clipped   [][]byte           // scratch of Send
 	loan      scsi.Borrowed      // to be released after the Datamover's Release; nil: none
 	moves     atomic.Uint32      // odd: in a call of the Datamover
+	fate      atomic.Uint32      // see fateOpen
+	refused   bool               // its LUN has no room, and never sees it
 
 	// The fields below are guarded by s.mu.
 	state taskState
@@ -53,6 +55,10 @@ type Task struct {
 	hurried time.Time // since when its end is watched; zero: it is not
 	moved   uint32    // moves at that time
 	next    *Task     // in s.free
+
+	arrived   uint64       // crowding.ticks at that time
+	counted   *stalledLUN  // whose share it takes, or nil
+	afterShed *taskContext // takes the place of ctx once the task is shed
 
 	ctx taskContext
 }
@@ -97,6 +103,9 @@ func (t *Task) Receive(ctx context.Context, into [][]byte, off int64) error {
 	if off < 0 || off+n > t.OutLength() {
 		return transferSense(ErrRange)
 	}
+	if !t.keep() {
+		return t.errShed()
+	}
 	if off+n > t.came {
 		t.ctx.WillWait(false)
 	}
@@ -124,6 +133,9 @@ func (t *Task) Send(ctx context.Context, from [][]byte, off int64) error {
 	}
 	if n == 0 {
 		return nil
+	}
+	if !t.keep() {
+		return t.errShed()
 	}
 	if n > largeSend {
 		t.ctx.WillWait(false)
@@ -206,6 +218,7 @@ func newTask(c *conn, cmd *pdu.SCSICommand, p *PDU, ahs *pdu.AHS) *Task {
 		t.cmd.Data, t.cmd.Abort, t.ctx.s = t, t.abortedByUnit, s
 	}
 	t.state = taskRunning
+	t.fate.Store(fateOpen)
 	t.cmd.Serial = t.serial
 	s.mu.Unlock()
 	t.ITT, t.LUN, t.CmdSN, t.Read, t.Write = cmd.ITT, cmd.LUN, cmd.CmdSN, cmd.Read, cmd.Write
@@ -241,7 +254,7 @@ func (t *Task) abortedByUnit(serial uint64) {
 	defer t.s.mu.Unlock()
 	if t.serial == serial && t.state == taskRunning {
 		t.state = taskAbortedOther
-		t.ctx.cancel()
+		t.cancelLocked()
 		t.hurryLocked()
 	}
 }
@@ -254,9 +267,16 @@ func (t *Task) abortLocked() bool {
 		return false
 	case taskRunning, taskAbortedOther:
 		t.state = taskAborted
-		t.ctx.cancel()
+		t.cancelLocked()
 	}
 	return true
+}
+
+func (t *Task) cancelLocked() {
+	t.ctx.cancel()
+	if t.afterShed != nil {
+		t.afterShed.cancel()
+	}
 }
 
 // leftLocked returns a channel that is closed when the task has left.
@@ -268,9 +288,9 @@ func (t *Task) leftLocked() <-chan struct{} {
 
 // run executes the task and sends its status. It is the worker's whole job.
 func (t *Task) run() {
-	res := t.s.units.Execute(&t.ctx, t.s.nexus, uint64(t.LUN), &t.cmd)
+	res, ctx := t.execute()
 	t.enterMover()
-	err := t.c.dm.Finish(&t.ctx, t)
+	err := t.c.dm.Finish(ctx, t)
 	t.leaveMover()
 	if t.faulted && err == nil {
 		err = ErrDataDigest
