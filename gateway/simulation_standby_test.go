@@ -12,6 +12,7 @@ import (
 // modelHandover is an attempt to hand a site over. Its copies do not change once they are gone.
 type modelHandover struct {
 	from   *modelSite
+	level  uint8
 	copies []*modelCopy
 }
 
@@ -103,7 +104,7 @@ func (t simTurn) handOver() {
 	t.site.afterwards = append(t.site.afterwards, func() {
 		to := t.bucketAt(t.site.state.Standby.URL)
 		if begins && !t.publishes() {
-			to.handovers = append(either(to.rolledBack, to.handovers, nil), &modelHandover{t.site, staying})
+			to.handovers = append(either(to.rolledBack, to.handovers, nil), &modelHandover{t.site, t.site.state.Level, staying})
 		}
 		for _, c := range staying {
 			if c.leaving = false; c.gone && !c.lossAccepted {
@@ -135,7 +136,7 @@ func (t simTurn) promote() {
 		return
 	}
 	if result.Lossless {
-		t.checkLossless(b, arrivals)
+		t.checkLossless(b, arrivals, result)
 	} else if role.Role == catalog.Following {
 		t.checkNamed(b, arrivals, result)
 	}
@@ -167,7 +168,7 @@ func (t simTurn) inheritTrash(a *modelArrival, in *modelBucket) {
 }
 
 // checkLossless checks "nothing is lost": the site has all that the other one had at its handover.
-func (t simTurn) checkLossless(b *modelBucket, arrivals []*modelArrival) {
+func (t simTurn) checkLossless(b *modelBucket, arrivals []*modelArrival, result api.Promoted) {
 	if len(b.handovers) == 0 {
 		t.failf(`"nothing is lost" was untrue: no site has handed over in %s`, b.name)
 	} else if len(b.handovers) > 1 {
@@ -186,7 +187,10 @@ func (t simTurn) checkLossless(b *modelBucket, arrivals []*modelArrival) {
 			}
 		}
 	}
-	t.moveSessions(h.from)
+	// Format level 4 publishes no LUN histories, and the operator follows the warning.
+	if h.level >= 5 || !strings.Contains(strings.Join(result.Warnings, "\n"), "log all hosts out") {
+		t.moveSessions(h.from)
+	}
 }
 
 // checkNamed checks that a promotion after a disaster names each volume of the former site that it
