@@ -16,17 +16,11 @@ var tokenSecret = regexp.MustCompile(`^isergate_[A-Z2-7]{26,}$`)
 func (c *cli) token() *cobra.Command {
 	return group("token", "Manage API tokens", c.tokenCreate(), &cobra.Command{
 		Use: "list", Short: "List API tokens", Args: cobra.NoArgs,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			tokens, err := node.AccessTokens(ctx)
-			if err != nil {
-				return err
+		RunE: shows(c, (*api.Client).AccessTokens, func(w io.Writer, tokens []api.AccessToken) {
+			row(w, "NAME", "ROLE", "CREATED", "EXPIRES", "PREFIX", "QUOTA")
+			for _, t := range tokens {
+				row(w, t.Name, t.Role, when(&t.Created), expiryOf(t), dash(t.Scope.Prefix), quotaOf(t.Scope))
 			}
-			return c.print(tokens, func(w io.Writer) {
-				row(w, "NAME", "ROLE", "CREATED", "EXPIRES", "PREFIX", "QUOTA")
-				for _, t := range tokens {
-					row(w, t.Name, t.Role, when(&t.Created), expiryOf(t), dash(t.Scope.Prefix), quotaOf(t.Scope))
-				}
-			})
 		}),
 	}, &cobra.Command{
 		Use: "revoke TOKEN-NAME", Short: "Revoke an API token", Args: cobra.ExactArgs(1),
@@ -75,17 +69,11 @@ attachments. It sees nothing else.`,
 func (c *cli) audit() *cobra.Command {
 	return &cobra.Command{
 		Use: "audit", Short: "Show who changed what, on all nodes, newest last", Args: cobra.NoArgs,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			log, err := node.ClusterAudit(ctx)
-			if err != nil {
-				return err
+		RunE: shows(c, gathered(c, (*api.Client).ClusterAudit), func(w io.Writer, log []api.AuditEntry) {
+			row(w, "TIME", "NODE", "WHO", "FROM", "ACTION", "OUTCOME", "PATH", "REQUEST")
+			for _, e := range log {
+				row(w, when(&e.Time), c.nameOf(e.Node), e.Principal, dash(e.Remote), e.Action, e.Outcome, e.Path, dash(e.Request))
 			}
-			return c.print(itemsOf(c, log), func(w io.Writer) {
-				row(w, "TIME", "NODE", "WHO", "FROM", "ACTION", "OUTCOME", "PATH", "REQUEST")
-				for _, e := range log.Items {
-					row(w, when(&e.Time), c.nameOf(e.Node), e.Principal, dash(e.Remote), e.Action, e.Outcome, e.Path, dash(e.Request))
-				}
-			})
 		}),
 	}
 }

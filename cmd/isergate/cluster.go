@@ -15,6 +15,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 func (c *cli) cluster() *cobra.Command {
@@ -86,12 +87,9 @@ func (c *cli) cluster() *cobra.Command {
 		}),
 	}
 	change := func(use, short, state, done string) *cobra.Command {
-		return &cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(1), RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			if err := node.ChangeNode(ctx, args[0], api.ChangeNode{State: state}); err != nil {
-				return err
-			}
-			return c.done(done, args[0])
-		})}
+		return &cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(1), RunE: c.acts(func(node *api.Client, ctx context.Context, name string) error {
+			return node.ChangeNode(ctx, name, api.ChangeNode{State: state})
+		}, done)}
 	}
 	var wait time.Duration
 	drain := &cobra.Command{
@@ -113,12 +111,7 @@ func (c *cli) cluster() *cobra.Command {
 	drain.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the drain to finish, showing progress")
 	transfer := &cobra.Command{
 		Use: "transfer NODE", Short: "Transfer cluster leadership to a node", Args: cobra.ExactArgs(1),
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			if err := node.TransferLeadership(ctx, args[0]); err != nil {
-				return err
-			}
-			return c.done("Node %s is the leader.", args[0])
-		}),
+		RunE: c.acts((*api.Client).TransferLeadership, "Node %s is the leader."),
 	}
 	g := group("cluster", "Manage a cluster that replicates volumes across nodes", c.clusterStatus(), c.clusterEvents(), c.clusterSessions(),
 		begin, token, join, list,
@@ -176,10 +169,8 @@ func (c *cli) poll(ctx context.Context, command string, pending func() (string, 
 		if ctx.Err() == nil {
 			last.Store(&text)
 		}
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
 			return *last.Load(), ctx.Err()
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }

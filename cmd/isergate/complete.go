@@ -121,35 +121,29 @@ func (c *cli) names(ctx context.Context, argument string, args []string, typed s
 			names = append(names, s.Name)
 		}
 	case "NAME", "VOLUME", "LUN|VOLUME":
-		var volumes []api.Volume
-		if volumes, err = node.Volumes(ctx); err == nil {
-			for _, v := range volumes {
-				names = append(names, typed[:strings.LastIndexByte(typed, ',')+1]+v.Name)
-			}
+		volumes, _ := node.Volumes(ctx)
+		for _, v := range volumes {
+			names = append(names, typed[:strings.LastIndexByte(typed, ',')+1]+v.Name)
 		}
 	case "IQN":
-		var targets []api.Target
-		if targets, err = node.Targets(ctx); err == nil {
-			for _, t := range targets {
-				names = append(names, t.Name)
-			}
+		targets, _ := node.Targets(ctx)
+		for _, t := range targets {
+			names = append(names, t.Name)
 		}
 	case "URL":
 		var status api.Status
 		if status, err = node.Status(ctx); err != nil || len(status.Portals) == 0 {
 			return nil
 		}
-		var targets []api.Target
-		if targets, err = node.Targets(ctx); err == nil {
-			for _, t := range targets {
-				for _, l := range t.LUNs {
-					lun := fmt.Sprintf("://%s/%s/%d", status.Portals[0].Listen, t.Name, l.Number)
-					if status.Portals[0].Transport != config.TransportISER {
-						names = append(names, "iscsi"+lun)
-					}
-					if status.Portals[0].Transport != config.TransportTCP {
-						names = append(names, "iser"+lun)
-					}
+		targets, _ := node.Targets(ctx)
+		for _, t := range targets {
+			for _, l := range t.LUNs {
+				lun := fmt.Sprintf("://%s/%s/%d", status.Portals[0].Listen, t.Name, l.Number)
+				if status.Portals[0].Transport != config.TransportISER {
+					names = append(names, "iscsi"+lun)
+				}
+				if status.Portals[0].Transport != config.TransportTCP {
+					names = append(names, "iser"+lun)
 				}
 			}
 		}

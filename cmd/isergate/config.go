@@ -38,9 +38,7 @@ reported, and the exit status is then 2. To check the disks and the bucket, use 
 			if text := settings.MemoryWarning(); text != "" {
 				c.warn("%s", text)
 			}
-			return c.print(struct {
-				Valid bool `json:"valid"`
-			}{true}, func(w io.Writer) { fmt.Fprintf(w, "%s is valid.\n", args[0]) })
+			return c.print(map[string]bool{"valid": true}, func(w io.Writer) { fmt.Fprintf(w, "%s is valid.\n", args[0]) })
 		}),
 	}
 }

@@ -15,13 +15,7 @@ func (c *cli) dashboard() *cobra.Command {
 		Use: "dashboard", Short: "Print a login link for the dashboard", Args: cobra.NoArgs,
 		Long: `Print a link that logs one browser in to this node's dashboard as an admin. The link works once,
 within 15 minutes. The command needs the node's unix socket; elsewhere, log in with an API token.`,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			link, err := node.NewDashboardLink(ctx)
-			if err != nil {
-				return err
-			}
-			return c.print(link, func(w io.Writer) { fmt.Fprintln(w, link.URL) })
-		}),
+		RunE: shows(c, (*api.Client).NewDashboardLink, func(w io.Writer, link api.DashboardLink) { fmt.Fprintln(w, link.URL) }),
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Of what a dev-cluster serves.
@@ -143,10 +144,7 @@ func (d *devNodes) run(ctx context.Context) error {
 					return
 				}
 				d.c.warn("%w. Restarting it in %s", err, startAgain)
-				select {
-				case <-ctx.Done():
-				case <-time.After(startAgain):
-				}
+				_ = backoff.Sleep(ctx, startAgain) // the loop checks ctx
 			}
 		})
 	}
@@ -247,10 +245,8 @@ func (d *devNodes) assemble(ctx context.Context) error {
 		return err
 	}
 	for end := time.Now().Add(servedWithin); time.Now().Before(end) && slices.ContainsFunc(clients, func(node *api.Client) bool { return !served(ctx, node) }); {
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
 			return ctx.Err()
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 	return nil
@@ -291,10 +287,8 @@ func (d *devNodes) alive(ctx context.Context, node *api.Client) (string, error) 
 				return s.Nodes[at].ID, nil
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
 			return "", ctx.Err()
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }

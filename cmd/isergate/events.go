@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // followInterval is how often --follow asks for events.
@@ -85,10 +86,8 @@ func (c *cli) followEvents(ctx context.Context, events []api.Event, fetch func()
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, followInterval) != nil {
 			return nil
-		case <-time.After(followInterval):
 		}
 		var err error
 		switch events, err = fetch(); {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -14,7 +13,6 @@ import (
 
 func (c *cli) volumeGC() *cobra.Command {
 	var r api.CollectVolume
-	var grace time.Duration
 	cmd := &cobra.Command{
 		Use: "gc NAME", Short: "Collect a volume's garbage in the bucket now", Args: cobra.ExactArgs(1),
 		Long: `Run a full cycle of garbage collection: upload dirty data, compact sparse and small objects, write
@@ -23,13 +21,10 @@ runs automatically. To free space at once, use --grace 0 --wait. That also works
 full: it then frees space before the dirty data is uploaded.`,
 	}
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "estimate the result and change nothing")
-	cmd.Flags().Var(newDuration(&grace, 0), "grace", "how long dead objects are kept (default: gc.grace in the configuration)")
-	cmd.Flags().Lookup("grace").DefValue = ""
+	grace := secondsFlag(cmd.Flags(), "grace", "how long dead objects are kept (default: gc.grace in the configuration)")
 	cmd.Flags().BoolVar(&r.Wait, "wait", false, "wait for the cycle, though not for the grace period; after this long, stop it with exit code 1")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		if cmd.Flags().Changed("grace") {
-			r.GraceSeconds = new(grace.Seconds())
-		}
+		r.GraceSeconds = grace()
 		stop := c.follow(ctx, node, "collection", args[0])
 		result, err := node.CollectVolume(ctx, args[0], r)
 		stop()

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/textfile"
 	"github.com/isergate/isergate/gateway/units"
@@ -65,6 +67,22 @@ func (d *durationFlag) Set(text string) error {
 	value, err := units.ParseDuration(text)
 	*d = durationFlag(value)
 	return err
+}
+
+// ifGiven returns nil for a flag that was omitted.
+func ifGiven[T any](flags *pflag.FlagSet, name string, value T) *T {
+	if !flags.Changed(name) {
+		return nil
+	}
+	return &value
+}
+
+// secondsFlag adds a duration without a default. The result returns nil if it was omitted.
+func secondsFlag(flags *pflag.FlagSet, name, usage string) func() *float64 {
+	var d time.Duration
+	flags.Var(newDuration(&d, 0), name, usage)
+	flags.Lookup(name).DefValue = ""
+	return func() *float64 { return ifGiven(flags, name, d.Seconds()) }
 }
 
 // wholeBlocks rounds a size up to a block. Invalid values are left for the gateway to refuse.

@@ -2,6 +2,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,6 +138,32 @@ func (c *cli) asks(f func(ctx context.Context, node *api.Client, args []string) 
 	})
 }
 
+// showsNamed makes a command's function that prints the reply to one request about its argument.
+func showsNamed[T any](c *cli, ask func(*api.Client, context.Context, string) (T, error), table func(io.Writer, T)) func(*cobra.Command, []string) error {
+	return c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		reply, err := ask(node, ctx, cmp.Or(args...))
+		if err != nil {
+			return err
+		}
+		return c.print(reply, func(w io.Writer) { table(w, reply) })
+	})
+}
+
+// shows is showsNamed for a command without arguments.
+func shows[T any](c *cli, ask func(*api.Client, context.Context) (T, error), table func(io.Writer, T)) func(*cobra.Command, []string) error {
+	return showsNamed(c, func(node *api.Client, ctx context.Context, _ string) (T, error) { return ask(node, ctx) }, table)
+}
+
+// acts makes a command's function that sends one request about its argument, which done formats.
+func (c *cli) acts(do func(*api.Client, context.Context, string) error, done string) func(*cobra.Command, []string) error {
+	return c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		if err := do(node, ctx, args[0]); err != nil {
+			return err
+		}
+		return c.done(done, args[0])
+	})
+}
+
 // connect makes the client that the flags and the environment describe.
 func (c *cli) connect() (*api.Client, error) {
 	token := []byte(os.Getenv("ISERGATE_TOKEN"))
@@ -165,10 +192,7 @@ disks and are uploaded in order to an S3 bucket. A volume can be restored from t
 		SilenceUsage:  true,
 	}
 	root.SetVersionTemplate("isergate {{.Version}}\n")
-	address := os.Getenv("ISERGATE_API")
-	if address == "" {
-		address = defaultAPI
-	}
+	address := cmp.Or(os.Getenv("ISERGATE_API"), defaultAPI)
 	flags := root.PersistentFlags()
 	flags.StringVar(&c.api, "api", address, "address of the gateway's API: unix:PATH or https://HOST:PORT (environment: ISERGATE_API)")
 	c.apiGiven = func() bool { return flags.Changed("api") || os.Getenv("ISERGATE_API") != "" }

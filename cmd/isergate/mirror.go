@@ -20,18 +20,12 @@ func (c *cli) mirror() *cobra.Command {
 	show := &cobra.Command{
 		Use: "list", Short: "List mirrors and their lag", Args: cobra.NoArgs,
 		Long: `List mirrors, each with the state and lag of the volume that is worst off. "isergate volume show" has a volume's own.`,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			all, err := node.Mirrors(ctx)
-			if err != nil {
-				return err
+		RunE: shows(c, (*api.Client).Mirrors, func(w io.Writer, all []api.Mirror) {
+			row(w, "NAME", "URL", "STATE", "CURRENT", "LAG", "DELETE AFTER", "ERROR")
+			for _, m := range all {
+				row(w, m.Name, api.ReadableURLs(m.URL), m.State, fmt.Sprintf("%d of %d", m.VolumesCurrent, m.Volumes),
+					mirrorLag(m.State, m.LagSeconds), formatSeconds(m.DeleteAfterSeconds), dash(shorten(m.Error, 200)))
 			}
-			return c.print(all, func(w io.Writer) {
-				row(w, "NAME", "URL", "STATE", "CURRENT", "LAG", "DELETE AFTER", "ERROR")
-				for _, m := range all {
-					row(w, m.Name, api.ReadableURLs(m.URL), m.State, fmt.Sprintf("%d of %d", m.VolumesCurrent, m.Volumes),
-						mirrorLag(m.State, m.LagSeconds), deleteAfter(m), dash(shorten(m.Error, 200)))
-				}
-			})
 		}),
 	}
 	remove := &cobra.Command{
@@ -46,20 +40,13 @@ func (c *cli) mirror() *cobra.Command {
 	return group("mirror", "Keep a second bucket current", c.mirrorAdd(), show, c.mirrorWait(), c.mirrorSet(), c.mirrorSwitch(), remove)
 }
 
-func deleteAfter(m api.Mirror) string {
-	return units.FormatDuration(time.Duration(m.DeleteAfterSeconds * float64(time.Second)))
-}
-
 // mirrorFlags adds the flags of a mirror's settings. The result returns those that were given.
 func mirrorFlags(cmd *cobra.Command, defaultDelay string) func() (api.ChangeMirror, error) {
-	var delay time.Duration
 	file := cmd.Flags().String("credentials-file", "", "`FILE` with the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...; without one, each node uses its own credentials")
-	cmd.Flags().Var(newDuration(&delay, 0), "delete-after", "how long the mirror keeps what the gateway has deleted or purged")
+	delay := secondsFlag(cmd.Flags(), "delete-after", "how long the mirror keeps what the gateway has deleted or purged")
 	cmd.Flags().Lookup("delete-after").DefValue = defaultDelay
 	return func() (r api.ChangeMirror, err error) {
-		if cmd.Flags().Changed("delete-after") {
-			r.DeleteAfterSeconds = new(delay.Seconds())
-		}
+		r.DeleteAfterSeconds = delay()
 		if cmd.Flags().Changed("credentials-file") {
 			r.Credentials = new(api.MirrorCredentials)
 		}
@@ -123,7 +110,7 @@ waits for the copy. In a cluster, run it once, on any node.`,
 			c.warn("mirror %s: %s", m.Name, m.Error)
 		}
 		return c.print(m, func(w io.Writer) {
-			fmt.Fprintf(w, "Mirror %s added; deletions reach it after %s. To wait for the first copy, run: isergate mirror wait %[1]s\n", m.Name, deleteAfter(m))
+			fmt.Fprintf(w, "Mirror %s added; deletions reach it after %s. To wait for the first copy, run: isergate mirror wait %[1]s\n", m.Name, formatSeconds(m.DeleteAfterSeconds))
 		})
 	})
 	return cmd

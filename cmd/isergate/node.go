@@ -74,21 +74,15 @@ func destageLimit(l api.DestageLimit) string {
 func (c *cli) session() *cobra.Command {
 	return group("session", "Inspect initiator sessions", c.refusedLogins(), &cobra.Command{
 		Use: "list", Short: "List sessions", Args: cobra.NoArgs,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			sessions, err := node.Sessions(ctx)
-			if err != nil {
-				return err
-			}
-			return c.print(sessions, func(w io.Writer) {
-				row(w, "TARGET", "INITIATOR", "ISID", "TSIH", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
-				for _, s := range sessions {
-					target := s.Target
-					if s.Discovery {
-						target = "(discovery)"
-					}
-					row(w, target, s.Initiator, s.ISID, s.TSIH, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
+		RunE: shows(c, (*api.Client).Sessions, func(w io.Writer, sessions []api.Session) {
+			row(w, "TARGET", "INITIATOR", "ISID", "TSIH", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
+			for _, s := range sessions {
+				target := s.Target
+				if s.Discovery {
+					target = "(discovery)"
 				}
-			})
+				row(w, target, s.Initiator, s.ISID, s.TSIH, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
+			}
 		}),
 	})
 }
@@ -136,9 +130,7 @@ keeps serving its volumes. To move them to other nodes, use "isergate cluster dr
 			if s, err := node.Status(ctx); err == nil && (s.Bucket.Error != "" || len(s.BucketUnreachable) > 0) {
 				c.warn("bucket unreachable: see \"isergate status\"")
 			}
-			return c.print(struct {
-				Drained bool `json:"drained"`
-			}{true}, func(w io.Writer) { fmt.Fprintln(w, "All acknowledged writes are in the bucket.") })
+			return c.print(map[string]bool{"drained": true}, func(w io.Writer) { fmt.Fprintln(w, "All acknowledged writes are in the bucket.") })
 		}),
 	}
 	cmd.Flags().BoolVar(&wait, "wait", true, "give up after this long, with exit code 1; the uploads continue")
@@ -148,8 +140,7 @@ keeps serving its volumes. To move them to other nodes, use "isergate cluster dr
 func (c *cli) bucket() *cobra.Command {
 	var verify bool
 	var keys config.Encryption
-	var cmd *cobra.Command
-	cmd = &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "inspect URL", Short: "List the volumes of a bucket, without a gateway and without changing anything", Args: cobra.ExactArgs(1),
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			c.defaultToServiceEnvironment()
@@ -166,7 +157,7 @@ func (c *cli) bucket() *cobra.Command {
 			if verify && len(volumes) == 0 {
 				c.warn("nothing to verify: the bucket has no volumes; check the URL and its prefix")
 			} else if verify {
-				c.reportDamage(ctx, cmd, args[0], volumes)
+				c.reportDamage(ctx, args[0], volumes)
 			}
 			for _, v := range volumes {
 				if v.Purging {

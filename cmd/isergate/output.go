@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -53,12 +54,7 @@ func yes(b bool) string {
 }
 
 // dash prints text, or a dash for none.
-func dash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
-}
+func dash(text string) string { return cmp.Or(text, "-") }
 
 // shorten cuts text at the last word that fits into so many characters.
 func shorten(text string, most int) string {

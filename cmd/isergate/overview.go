@@ -69,6 +69,14 @@ func itemsOf[T any](c *cli, g api.Gathered[T]) []T {
 	return g.Items
 }
 
+// gathered applies itemsOf to the reply of a request.
+func gathered[T any](c *cli, ask func(*api.Client, context.Context) (api.Gathered[T], error)) func(*api.Client, context.Context) ([]T, error) {
+	return func(node *api.Client, ctx context.Context) ([]T, error) {
+		all, err := ask(node, ctx)
+		return itemsOf(c, all), err
+	}
+}
+
 func (c *cli) clusterStatus() *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Show the status of every node", Args: cobra.NoArgs,
@@ -116,17 +124,11 @@ func (c *cli) clusterEvents() *cobra.Command {
 func (c *cli) clusterSessions() *cobra.Command {
 	return &cobra.Command{
 		Use: "sessions", Short: "List the sessions of all nodes", Args: cobra.NoArgs,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			sessions, err := node.ClusterSessions(ctx)
-			if err != nil {
-				return err
+		RunE: shows(c, gathered(c, (*api.Client).ClusterSessions), func(w io.Writer, sessions []api.Session) {
+			row(w, "NODE", "TARGET", "INITIATOR", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
+			for _, s := range sessions {
+				row(w, c.nameOf(s.Node), cmp.Or(s.Target, "(discovery)"), s.Initiator, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
 			}
-			return c.print(itemsOf(c, sessions), func(w io.Writer) {
-				row(w, "NODE", "TARGET", "INITIATOR", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
-				for _, s := range sessions.Items {
-					row(w, c.nameOf(s.Node), cmp.Or(s.Target, "(discovery)"), s.Initiator, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
-				}
-			})
 		}),
 	}
 }
@@ -134,17 +136,11 @@ func (c *cli) clusterSessions() *cobra.Command {
 func (c *cli) operations() *cobra.Command {
 	return &cobra.Command{
 		Use: "operations", Short: "Show the progress of restores, prefetches, verifications and drains", Args: cobra.NoArgs,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			all, err := node.Operations(ctx)
-			if err != nil {
-				return err
+		RunE: shows(c, gathered(c, (*api.Client).Operations), func(w io.Writer, all []api.Operation) {
+			row(w, "KIND", "NODE", "VOLUME", "STATE", "PROGRESS", "ERROR")
+			for _, op := range all {
+				row(w, op.Kind, c.nameOf(op.Node), dash(op.Volume), op.State, progressOf(op), dash(op.Error))
 			}
-			return c.print(itemsOf(c, all), func(w io.Writer) {
-				row(w, "KIND", "NODE", "VOLUME", "STATE", "PROGRESS", "ERROR")
-				for _, op := range all.Items {
-					row(w, op.Kind, c.nameOf(op.Node), dash(op.Volume), op.State, progressOf(op), dash(op.Error))
-				}
-			})
 		}),
 	}
 }

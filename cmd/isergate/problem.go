@@ -55,12 +55,7 @@ func (c *cli) problem() *cobra.Command {
 		}),
 	}
 	act := func(use, short, done string, do func(*api.Client, context.Context, string) error) *cobra.Command {
-		return &cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(1), RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			if err := do(node, ctx, args[0]); err != nil {
-				return err
-			}
-			return c.done(done, args[0])
-		})}
+		return &cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(1), RunE: c.acts(do, done)}
 	}
 	return group("problem", "List problems, acknowledge lost writes and dismiss notices", show, acknowledge,
 		act("dismiss ID", "Hide a notice about a set-up that you have chosen", "Notice %s is dismissed.", (*api.Client).DismissProblem),

@@ -18,31 +18,20 @@ func (c *cli) schedule() *cobra.Command {
 	show := &cobra.Command{
 		Use: "list", Short: "List snapshot schedules", Args: cobra.NoArgs,
 		Long: "List snapshot schedules. The table abbreviates long lists of volumes; --output json has all of them.",
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			all, err := node.Schedules(ctx)
-			if err != nil {
-				return err
-			}
-			return c.print(all, func(w io.Writer) {
-				row(w, "NAME", "VOLUMES", "EVERY", "AT", "KEEP", "NEXT", "STATE")
-				for _, s := range all {
-					state := "ok"
-					if s.Error != "" {
-						state = "failing: " + s.Error
-					}
-					row(w, s.Name, shortList(s.Volumes), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), nextRun(s), state)
+		RunE: shows(c, (*api.Client).Schedules, func(w io.Writer, all []api.Schedule) {
+			row(w, "NAME", "VOLUMES", "EVERY", "AT", "KEEP", "NEXT", "STATE")
+			for _, s := range all {
+				state := "ok"
+				if s.Error != "" {
+					state = "failing: " + s.Error
 				}
-			})
+				row(w, s.Name, shortList(s.Volumes), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), nextRun(s), state)
+			}
 		}),
 	}
 	remove := &cobra.Command{
 		Use: "delete SCHEDULE", Short: "Delete a schedule; its snapshots are kept", Args: cobra.ExactArgs(1),
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			if err := node.DeleteSchedule(ctx, args[0]); err != nil {
-				return err
-			}
-			return c.done("Schedule %s deleted; its snapshots are kept.", args[0])
-		}),
+		RunE: c.acts((*api.Client).DeleteSchedule, "Schedule %s deleted; its snapshots are kept."),
 	}
 	return group("schedule", "Take snapshots periodically", c.scheduleCreate(), show, remove)
 }

@@ -11,12 +11,10 @@ import (
 // restrictionFlags adds the flags of a token's scope and expiry. The result copies them.
 func restrictionFlags(cmd *cobra.Command) func(*api.CreateAccessToken) error {
 	var quota sizeFlag
-	var valid time.Duration
 	flags := cmd.Flags()
 	prefix := flags.String("prefix", "", "limit the token to the volumes whose names begin with this, such as k8s-")
 	flags.Var(&quota, "quota", "limit on the sum of their sizes")
-	flags.Var(newDuration(&valid, 0), "expires", "how long the token is valid, such as 90d (default: until it is revoked)")
-	flags.Lookup("expires").DefValue = ""
+	valid := secondsFlag(flags, "expires", "how long the token is valid, such as 90d (default: until it is revoked)")
 	return func(r *api.CreateAccessToken) error {
 		// An unset shell variable must not give a token more than was intended.
 		if flags.Changed("prefix") && *prefix == "" || flags.Changed("quota") && quota.Size == 0 {
@@ -26,9 +24,7 @@ func restrictionFlags(cmd *cobra.Command) func(*api.CreateAccessToken) error {
 			return api.Errorf(api.CodeInvalid, "a quota of %s holds no volume: add a unit, as in 20TiB", size(int64(quota.Size)))
 		}
 		r.Scope = api.Scope{Prefix: *prefix, QuotaBytes: int64(quota.Size)}
-		if flags.Changed("expires") {
-			r.ValidSeconds = new(valid.Seconds())
-		}
+		r.ValidSeconds = valid()
 		return nil
 	}
 }

@@ -64,26 +64,13 @@ an adapter, and provider=iwarp uses none.`,
 	flags.StringVar(&logFormat, "log-format", "", "text or json (default text)")
 	flags.StringVar(&logLevel, "log-level", "", "debug, info, warn or error (default info)")
 	cmd.RunE = c.does(func(ctx context.Context, _ []string) error {
-		given := func(name string, value *string) *string {
-			if flags.Changed(name) {
-				return value
-			}
-			return nil
-		}
 		f := config.Flags{
-			DataDir: given("data-dir", &dataDir), Bucket: given("bucket", &bucket), Portals: portals,
-			LogFormat: given("log-format", &logFormat), LogLevel: given("log-level", &logLevel),
-			ClusterListen: given("cluster-listen", &clusterListen), Zone: given("zone", &zone),
-			Dashboard: given("dashboard", &dashboard), Name: given("name", &name),
-		}
-		if flags.Changed("demo") {
-			f.Demo = &demo
-		}
-		if flags.Changed("open") {
-			f.Open = &open
-		}
-		if flags.Changed("no-send-invalidate") {
-			f.NoSendInvalidate = &noSendInvalidate
+			DataDir: ifGiven(flags, "data-dir", dataDir), Bucket: ifGiven(flags, "bucket", bucket), Portals: portals,
+			LogFormat: ifGiven(flags, "log-format", logFormat), LogLevel: ifGiven(flags, "log-level", logLevel),
+			ClusterListen: ifGiven(flags, "cluster-listen", clusterListen), Zone: ifGiven(flags, "zone", zone),
+			Dashboard: ifGiven(flags, "dashboard", dashboard), Name: ifGiven(flags, "name", name),
+			Demo: ifGiven(flags, "demo", demo), Open: ifGiven(flags, "open", open),
+			NoSendInvalidate: ifGiven(flags, "no-send-invalidate", noSendInvalidate),
 		}
 		if sameFile(file, packagedConfig) && os.Getenv("INVOCATION_ID") == "" { // started by hand, not by systemd
 			c.defaultToServiceEnvironment()

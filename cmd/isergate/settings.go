@@ -56,28 +56,20 @@ func (f *settingFlags) names() (all []string) {
 	return all
 }
 
-// ifGiven returns nil for a flag that was omitted.
-func ifGiven[T any](f *settingFlags, name string, value T) *T {
-	if !f.flags.Changed(name) {
-		return nil
-	}
-	return &value
-}
-
 // change leaves out protection and labels, which have their own requests.
 func (f *settingFlags) change() api.ChangeVolume {
 	return api.ChangeVolume{
-		Ack: ifGiven(f, "ack", f.ack), Flush: ifGiven(f, "flush", f.flush), OnUnmet: ifGiven(f, "on-unmet", f.onUnmet),
-		DirtyBudgetBytes: ifGiven(f, "dirty-budget", int64(f.budget.Size)), RecoveryPointSeconds: ifGiven(f, "recovery-point", f.recoveryPoint.Seconds()),
-		HistorySeconds: ifGiven(f, "history", f.history.Seconds()), Cache: ifGiven(f, "cache", f.cache), Compress: f.compress.on,
-		MaxIOPS: ifGiven(f, "max-iops", f.iops), MaxBytesPerSecond: ifGiven(f, "max-bandwidth", int64(f.bandwidth.Size)), BurstSeconds: ifGiven(f, "burst", f.burst.Seconds()),
+		Ack: ifGiven(f.flags, "ack", f.ack), Flush: ifGiven(f.flags, "flush", f.flush), OnUnmet: ifGiven(f.flags, "on-unmet", f.onUnmet),
+		DirtyBudgetBytes: ifGiven(f.flags, "dirty-budget", int64(f.budget.Size)), RecoveryPointSeconds: ifGiven(f.flags, "recovery-point", f.recoveryPoint.Seconds()),
+		HistorySeconds: ifGiven(f.flags, "history", f.history.Seconds()), Cache: ifGiven(f.flags, "cache", f.cache), Compress: f.compress.on,
+		MaxIOPS: ifGiven(f.flags, "max-iops", f.iops), MaxBytesPerSecond: ifGiven(f.flags, "max-bandwidth", int64(f.bandwidth.Size)), BurstSeconds: ifGiven(f.flags, "burst", f.burst.Seconds()),
 	}
 }
 
 func (f *settingFlags) create() api.CreateVolume {
 	return api.CreateVolume{
 		Ack: f.ack, Flush: f.flush, OnUnmet: f.onUnmet, DirtyBudgetBytes: int64(f.budget.Size), RecoveryPointSeconds: f.recoveryPoint.Seconds(),
-		HistorySeconds: f.history.Seconds(), Cache: f.cache, Compress: f.compress.on, Protected: f.protect, Labels: ifGiven(f, "label", f.labels.set),
+		HistorySeconds: f.history.Seconds(), Cache: f.cache, Compress: f.compress.on, Protected: f.protect, Labels: ifGiven(f.flags, "label", f.labels.set),
 		Limits: api.Limits{MaxIOPS: f.iops, MaxBytesPerSecond: int64(f.bandwidth.Size), BurstSeconds: f.burst.Seconds()},
 	}
 }

@@ -25,10 +25,7 @@ func (c *cli) snapshotLabel() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		change := api.ChangeSnapshot{Set: labels.Set, Remove: labels.Remove}
-		if cmd.Flags().Changed("retain") {
-			change.Retain = retain
-		}
+		change := api.ChangeSnapshot{Set: labels.Set, Remove: labels.Remove, Retain: ifGiven(cmd.Flags(), "retain", *retain)}
 		var s api.Snapshot
 		if len(args) == 1 && change.Retain == nil {
 			s, err = node.Snapshot(ctx, volume, name)

@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 func (c *cli) status() *cobra.Command {
@@ -93,9 +94,7 @@ func (c *cli) awaitServing(ctx context.Context, node *api.Client, wait time.Dura
 		if err == nil || api.CodeOf(err) != api.CodeUnavailable || time.Now().After(deadline) {
 			return s, err
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, 100*time.Millisecond) != nil {
 			return s, ctx.Err()
 		}
 	}

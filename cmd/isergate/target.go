@@ -25,22 +25,11 @@ func (c *cli) target() *cobra.Command {
 	}
 	list := &cobra.Command{
 		Use: "list", Short: "List targets with their LUNs", Args: cobra.NoArgs,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			targets, err := node.Targets(ctx)
-			if err != nil {
-				return err
-			}
-			return c.print(targets, func(w io.Writer) { printTargets(w, targets) })
-		}),
+		RunE: shows(c, (*api.Client).Targets, printTargets),
 	}
 	remove := &cobra.Command{
 		Use: "delete IQN", Short: "Delete a target, its LUN map and its ACL; volumes are kept", Args: cobra.ExactArgs(1),
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			if err := node.DeleteTarget(ctx, args[0]); err != nil {
-				return err
-			}
-			return c.done("Target %s deleted.", args[0])
-		}),
+		RunE: c.acts((*api.Client).DeleteTarget, "Target %s deleted."),
 	}
 	return group("target", "Manage iSCSI and iSER targets", create, list, c.targetShow(), remove, c.targetConnect())
 }
@@ -123,20 +112,13 @@ func readOnlyMark(readOnly bool) string {
 
 // done prints what was done, as a sentence or as JSON.
 func (c *cli) done(format string, args ...any) error {
-	return c.print(struct {
-		Done bool `json:"done"`
-	}{true}, func(w io.Writer) { fmt.Fprintf(w, format+"\n", args...) })
+	return c.print(map[string]bool{"done": true}, func(w io.Writer) { fmt.Fprintf(w, format+"\n", args...) })
 }
 
 // lunFlag is --lun, which has no default.
 func lunFlag(cmd *cobra.Command) func() *int {
 	number := cmd.Flags().Int("lun", 0, "logical unit number (default: the lowest that is free)")
-	return func() *int {
-		if cmd.Flags().Changed("lun") {
-			return number
-		}
-		return nil
-	}
+	return func() *int { return ifGiven(cmd.Flags(), "lun", *number) }
 }
 
 func (c *cli) lun() *cobra.Command {

@@ -4,25 +4,11 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
 )
-
-// purgeAfterFlag adds --purge-after. The result returns its seconds, or nil if it was not given.
-func purgeAfterFlag(cmd *cobra.Command) func() *float64 {
-	var keep time.Duration
-	cmd.Flags().Var(newDuration(&keep, 0), "purge-after", `keep it for "volume undelete" this long, such as 7d, and then purge it`)
-	cmd.Flags().Lookup("purge-after").DefValue = ""
-	return func() *float64 {
-		if !cmd.Flags().Changed("purge-after") {
-			return nil
-		}
-		return new(keep.Seconds())
-	}
-}
 
 // trashVolume deletes v with a delayed purge, and says what becomes of it.
 func trashVolume(ctx context.Context, node *api.Client, v api.Volume, r api.DeleteVolume) (string, error) {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 
@@ -12,18 +11,9 @@ import (
 )
 
 func (c *cli) upgrade() *cobra.Command {
-	show := func(ask func(*api.Client, context.Context) (api.Upgrade, error)) func(*cobra.Command, []string) error {
-		return c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			u, err := ask(node, ctx)
-			if err != nil {
-				return err
-			}
-			return c.print(u, func(w io.Writer) { c.printUpgrade(w, u) })
-		})
-	}
 	return group("upgrade", "Check and finalize an upgrade", &cobra.Command{
 		Use: "status", Short: "Show the format level and what each node supports", Args: cobra.NoArgs,
-		RunE: show((*api.Client).Upgrade),
+		RunE: shows(c, (*api.Client).Upgrade, c.printUpgrade),
 	}, &cobra.Command{
 		Use: "finalize", Short: "Enable the new storage format; this rules out a downgrade", Args: cobra.NoArgs,
 		Long: `Raise the format level. This enables the features that need a new stored format; the
@@ -32,7 +22,7 @@ the data directories or join the cluster, and may be unable to restore from the 
 
 In a cluster, run it once, on any node. Every member must have run this version, including members
 that are offline now.`,
-		RunE: show((*api.Client).FinalizeUpgrade),
+		RunE: shows(c, (*api.Client).FinalizeUpgrade, c.printUpgrade),
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
@@ -82,15 +81,9 @@ func (c *cli) volumeAcceptLoss() *cobra.Command {
 		Long: `Stop reporting the objects now known to be missing or corrupt. No data is changed: reads of lost
 blocks fail until they are overwritten, and until then a restore may need --allow-loss. Run
 "isergate volume verify" first to find all damage.`,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			lost, err := node.AcceptLoss(ctx, args[0])
-			if err != nil {
-				return err
-			}
-			return c.print(lost, func(w io.Writer) {
-				printDamaged(w, lost)
-				fmt.Fprintf(w, "Accepted the loss of %s.\n", units.Count(int64(len(lost)), "object"))
-			})
+		RunE: showsNamed(c, (*api.Client).AcceptLoss, func(w io.Writer, lost []api.DamagedObject) {
+			printDamaged(w, lost)
+			fmt.Fprintf(w, "Accepted the loss of %s.\n", units.Count(int64(len(lost)), "object"))
 		}),
 	}
 }
@@ -106,9 +99,9 @@ func printDamaged(w io.Writer, objects []api.DamagedObject) {
 
 // reportDamage has the gateway verify the volumes that an inspection of its bucket found damaged.
 // An inspection needs no gateway, so only one that the user has named is contacted.
-func (c *cli) reportDamage(ctx context.Context, cmd *cobra.Command, url string, volumes []api.BucketVolume) {
+func (c *cli) reportDamage(ctx context.Context, url string, volumes []api.BucketVolume) {
 	location, err := objectstore.ParseURL(url)
-	if err != nil || !cmd.Flags().Changed("api") && os.Getenv("ISERGATE_API") == "" {
+	if err != nil || !c.apiGiven() {
 		return
 	}
 	node, err := c.connect()

@@ -123,13 +123,7 @@ func mappings(v api.Volume) string {
 func (c *cli) volumeShow() *cobra.Command {
 	return &cobra.Command{
 		Use: "show NAME", Short: "Show a volume's persistence contract and the progress of each level", Args: cobra.ExactArgs(1),
-		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			v, err := node.Volume(ctx, args[0])
-			if err != nil {
-				return err
-			}
-			return c.print(v, func(w io.Writer) { printVolume(w, v) })
-		}),
+		RunE: showsNamed(c, (*api.Client).Volume, printVolume),
 	}
 }
 
@@ -341,7 +335,7 @@ If one of several volumes cannot be deleted, the others still are, and the exit 
 			return c.done("")
 		}),
 	}
-	purgeAfter = purgeAfterFlag(cmd)
+	purgeAfter = secondsFlag(cmd.Flags(), "purge-after", `keep it for "volume undelete" this long, such as 7d, and then purge it`)
 	cmd.Flags().BoolVar(&lost, "lost", false, "force deletion, discarding writes not yet uploaded, even if no in-sync replica is online")
 	cmd.Flags().BoolVar(&purge, "purge", false, "delete its objects and snapshots in the bucket too; its clones are not affected")
 	return cmd
