@@ -256,7 +256,7 @@ func (n *Node) wire(m mode) (err error) {
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
 		Keys: &n.keys, ReloadKeys: n.reloadKeys, Ledger: n.ledger, Metrics: n.registry,
 	})
-	n.registry.MustRegister(n.parts.Report.Collectors()...)
+	n.registry.MustRegister(n.parts.Report.Collector())
 	n.registry.MustRegister(n.events.Counter, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return nil
 }

@@ -182,18 +182,8 @@ var (
 	descContact        = desc("bucket_last_contact_timestamp_seconds", "When a bucket last answered any node; absent if it has not yet.", "bucket")
 )
 
-// healthCollector has the metrics of the problem list, which describe the whole cluster.
-type healthCollector struct{ *Service }
-
-// Describe implements prometheus.Collector.
-func (healthCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descProblems, descProblemVolumes, descSurvives, descContact} {
-		out <- d
-	}
-}
-
-// Collect implements prometheus.Collector.
-func (a healthCollector) Collect(out chan<- prometheus.Metric) {
+// collectHealth reports the problem list, which describes the whole cluster.
+func (a collector) collectHealth(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}

@@ -2,7 +2,6 @@ package report
 
 import (
 	"runtime"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,13 +14,16 @@ import (
 // collector reads the state of a node when it is asked to.
 type collector struct{ *Service }
 
-// Collectors returns the metrics of a node.
-func (a *Service) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{collector{a}, healthCollector{a}, standbyCollector{a}}
-}
+// Collector returns the metrics of a node.
+func (a *Service) Collector() prometheus.Collector { return collector{a} }
+
+// descs lists every metric that desc has declared.
+var descs []*prometheus.Desc
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("isergate_"+name, help, labels, nil)
+	d := prometheus.NewDesc("isergate_"+name, help, labels, nil)
+	descs = append(descs, d)
+	return d
 }
 
 var (
@@ -69,21 +71,15 @@ var volumeStates = []string{
 
 // Describe implements prometheus.Collector.
 func (a collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
-		descBuild, descUp, descUpgrade, descBucketUp, descEachBucket, descBucketFull, descWatermark, descObjectAge, descMet, descDamaged, descState, descSize, descObject,
-		descDirty, descDirtyLimit, descSlowed, descWriteRate, descDrainRate, descFullIn, descDrainedIn, descLimit, descEpoch, descGeneration,
-		descResident, descHits, descMisses, descPinned, descKeyMissing, descThrottled, descSnapshots, descSnapshotAt, descSchedule,
-		descPoint, descMissed, descPointMisses,
-	} {
-		out <- d
-	}
-	for _, d := range slices.Concat(storageDescs, mirrorDescs, historyDescs) {
+	for _, d := range descs {
 		out <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
 func (a collector) Collect(out chan<- prometheus.Metric) {
+	a.collectHealth(out)
+	a.collectStandby(out)
 	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}

@@ -10,8 +10,6 @@ var (
 	descHistorySet   = desc("volume_history_seconds", "Length of the history that a volume is set to keep; absent if history is off.", "volume")
 	descHistoryKept  = desc("volume_history_kept_seconds", "Age of the oldest state in a volume's history; 0 until the first is in the bucket.", "volume")
 	descHistoryBytes = desc("volume_history_bytes", "Bytes stored only for a volume's history.", "volume")
-
-	historyDescs = []*prometheus.Desc{descHistorySet, descHistoryKept, descHistoryBytes}
 )
 
 // collectHistory reports a volume that this node owns. A volume without history has no series.

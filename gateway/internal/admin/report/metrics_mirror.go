@@ -14,10 +14,6 @@ var (
 	descMirrorWatermark  = desc("volume_mirror_watermark_sequence", "LSN that a restore from a mirror reaches at least; 0 if unknown.", "volume", "mirror")
 	descMirrorLag        = desc("volume_mirror_lag_seconds", "Age of the oldest upload that a mirror may lack.", "volume", "mirror")
 	descMirrorDiverged   = desc("volume_mirror_diverged", "1 if a volume was restored or purged in a mirror, which is then left alone.", "volume", "mirror")
-
-	mirrorDescs = []*prometheus.Desc{
-		descMirrorUp, descMirrorUploaded, descMirrorDownloaded, descMirrorRepaired, descMirrorWatermark, descMirrorLag, descMirrorDiverged,
-	}
 )
 
 func (a collector) collectMirrors(out chan<- prometheus.Metric) {

@@ -8,18 +8,8 @@ var (
 	descStandbyStates = desc("standby_volumes", "On a standby: the volumes that this node follows.", "state")
 )
 
-// standbyCollector has the metrics of a standby site. Other sites have none.
-type standbyCollector struct{ *Service }
-
-// Describe implements prometheus.Collector.
-func (standbyCollector) Describe(out chan<- *prometheus.Desc) {
-	out <- descStandbyLoss
-	out <- descStandbyReport
-	out <- descStandbyStates
-}
-
-// Collect implements prometheus.Collector.
-func (a standbyCollector) Collect(out chan<- prometheus.Metric) {
+// collectStandby reports a standby site. Other sites have no such metrics.
+func (a collector) collectStandby(out chan<- prometheus.Metric) {
 	s := a.opt.Standby.FollowerStatus()
 	if s.ReportAgeSeconds == nil {
 		return

@@ -20,11 +20,6 @@ var (
 	descDeleted     = desc("volume_deleted_bytes_total", "Bytes deleted by garbage collection.", "volume")
 	descDownloaded  = desc("volume_downloaded_bytes_total", "Bytes that this node has downloaded from the bucket.", "volume")
 	descRequests    = desc("volume_object_requests_total", "This node's requests to the bucket.", "volume", "op")
-
-	storageDescs = []*prometheus.Desc{
-		descLive, descStored, descReclaimable, descHeld, descRetained, descWaiting, descScrubbed,
-		descUploaded, descRelocated, descCheckpoints, descDeleted, descDownloaded, descRequests,
-	}
 )
 
 // collectStorage reports a volume's use of its bucket. Only the owner knows the sizes.
