@@ -256,12 +256,7 @@ func (s *State) SetReservations(volume uuid.UUID, r reservation.State) {
 
 // Bucket returns what is known of a bucket, or nil. The pointer is into s.
 func (s *State) Bucket(url string) *Bucket {
-	for i := range s.Buckets {
-		if s.Buckets[i].URL == url {
-			return &s.Buckets[i]
-		}
-	}
-	return nil
+	return firstMatch(s.Buckets, func(x *Bucket) bool { return x.URL == url })
 }
 
 // Target returns the target of that name, or nil. The pointer is into s.
@@ -269,22 +264,12 @@ func (s *State) Target(name string) *Target { return s.index.targets.find(s.Targ
 
 // ACL returns the entry of that initiator, or nil. The pointer is into t.
 func (t *Target) ACL(initiator string) *ACL {
-	for i := range t.ACLs {
-		if t.ACLs[i].Initiator == initiator {
-			return &t.ACLs[i]
-		}
-	}
-	return nil
+	return firstMatch(t.ACLs, func(x *ACL) bool { return x.Initiator == initiator })
 }
 
 // LUN returns the mapping with that number, or nil. The pointer is into t.
 func (t *Target) LUN(number uint16) *LUN {
-	for i := range t.LUNs {
-		if t.LUNs[i].Number == number {
-			return &t.LUNs[i]
-		}
-	}
-	return nil
+	return firstMatch(t.LUNs, func(x *LUN) bool { return x.Number == number })
 }
 
 // FreeLUN returns the lowest number that is not in use, or false when all are.

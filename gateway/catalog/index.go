@@ -138,3 +138,13 @@ func (l *lookup[T, K]) duplicates() (records []*T) {
 	}
 	return records
 }
+
+// firstMatch searches a table that has no index. It returns nil if no record matches.
+func firstMatch[T any](table []T, match func(*T) bool) *T {
+	for i := range table {
+		if match(&table[i]) {
+			return &table[i]
+		}
+	}
+	return nil
+}

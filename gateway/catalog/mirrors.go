@@ -34,27 +34,18 @@ func (s *State) KeepsMirrorRecords() bool { return s.Level >= meta.LevelFormat5 
 
 // Mirror returns the mirror of that name, or nil. The pointer is into s.
 func (s *State) Mirror(name string) *Mirror {
-	return s.findMirror(func(m *Mirror) bool { return m.Name == name })
+	return firstMatch(s.Mirrors, func(m *Mirror) bool { return m.Name == name })
 }
 
 // MirrorAt returns the mirror with that URL, or nil. The pointer is into s.
 func (s *State) MirrorAt(url string) *Mirror {
-	return s.findMirror(func(m *Mirror) bool { return m.URL == url })
-}
-
-func (s *State) findMirror(match func(*Mirror) bool) *Mirror {
-	for i := range s.Mirrors {
-		if match(&s.Mirrors[i]) {
-			return &s.Mirrors[i]
-		}
-	}
-	return nil
+	return firstMatch(s.Mirrors, func(m *Mirror) bool { return m.URL == url })
 }
 
 // Replacement returns the mirror that has taken the place of a bucket, or else that bucket.
 func (s *State) Replacement(url string) string {
 	for range s.Mirrors {
-		if m := s.findMirror(func(m *Mirror) bool { return m.Switched && m.Source == url }); m != nil {
+		if m := firstMatch(s.Mirrors, func(m *Mirror) bool { return m.Switched && m.Source == url }); m != nil {
 			url = m.URL
 		}
 	}

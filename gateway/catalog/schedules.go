@@ -154,12 +154,7 @@ func (s *State) ScheduledLimit() int {
 
 // Schedule returns the schedule of that name, or nil. The pointer is into s.
 func (s *State) Schedule(name string) *Schedule {
-	for i := range s.Schedules {
-		if s.Schedules[i].Name == name {
-			return &s.Schedules[i]
-		}
-	}
-	return nil
+	return firstMatch(s.Schedules, func(x *Schedule) bool { return x.Name == name })
 }
 
 // Unschedule takes a volume out of all schedules, and removes those that have no other.

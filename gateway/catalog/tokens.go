@@ -21,12 +21,7 @@ type Token struct {
 
 // Token returns the token of that name, or nil. The pointer is into s.
 func (s *State) Token(name string) *Token {
-	for i := range s.Tokens {
-		if s.Tokens[i].Name == name {
-			return &s.Tokens[i]
-		}
-	}
-	return nil
+	return firstMatch(s.Tokens, func(x *Token) bool { return x.Name == name })
 }
 
 // A cluster keeps each token in a setting, which older nodes preserve.

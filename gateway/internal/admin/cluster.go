@@ -182,6 +182,9 @@ func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, erro
 
 // findNode returns the node with a name or address, or whose ID has a prefix.
 func (a *Service) findNode(name string) (uuid.UUID, error) {
+	if err := a.inCluster(); err != nil {
+		return uuid.Nil, err
+	}
 	var found []uuid.UUID
 	for _, x := range a.opt.Member.Raft.Roster() {
 		if x.Address == name || strings.EqualFold(a.opt.NodeName(x.ID), name) || name != "" && strings.HasPrefix(x.ID.String(), strings.ToLower(name)) {
@@ -199,9 +202,6 @@ func (a *Service) findNode(name string) (uuid.UUID, error) {
 
 // ChangeNode implements api.Service.
 func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode) error {
-	if err := a.inCluster(); err != nil {
-		return err
-	}
 	node, err := a.findNode(name)
 	if err != nil {
 		return err
@@ -237,9 +237,6 @@ func (a *Service) ChangeNode(ctx context.Context, name string, r api.ChangeNode)
 
 // TransferLeadership implements api.Service.
 func (a *Service) TransferLeadership(ctx context.Context, name string) error {
-	if err := a.inCluster(); err != nil {
-		return err
-	}
 	node, err := a.findNode(name)
 	if err != nil {
 		return err

@@ -39,25 +39,21 @@ type Answer[T any] struct {
 func EachNode[T any](ctx context.Context, f *Fleet, own T, ask func(Node, context.Context) (T, error)) []Answer[T] {
 	nodes := f.Nodes(ctx)
 	answers := make([]Answer[T], len(nodes))
-	var asking sync.WaitGroup
-	for i, node := range nodes {
+	ForAll(nodes, len(nodes), func(i int, node api.ClusterNode) {
 		if node.Self {
 			answers[i] = Answer[T]{node, own, nil}
-			continue
+			return
 		}
-		asking.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, timeoutFor(node.Alive))
-			defer cancel()
-			value, err := ask(f.AtNode(uuid.MustParse(node.ID)), ctx)
-			if err != nil && ctx.Err() != nil {
-				err = fmt.Errorf("no reply within %s", timeoutFor(node.Alive))
-			} else if api.Unreachable(err) {
-				err = fmt.Errorf("connection to %s refused", node.Address)
-			}
-			answers[i] = Answer[T]{node, value, err}
-		})
-	}
-	asking.Wait()
+		ctx, cancel := context.WithTimeout(ctx, timeoutFor(node.Alive))
+		defer cancel()
+		value, err := ask(f.AtNode(uuid.MustParse(node.ID)), ctx)
+		if err != nil && ctx.Err() != nil {
+			err = fmt.Errorf("no reply within %s", timeoutFor(node.Alive))
+		} else if api.Unreachable(err) {
+			err = fmt.Errorf("connection to %s refused", node.Address)
+		}
+		answers[i] = Answer[T]{node, value, err}
+	})
 	return answers
 }
 
@@ -134,4 +130,17 @@ func EachVolume[T any](items []T, limit int, do func(T) error) error {
 		})
 	}
 	return calls.Wait()
+}
+
+// ForAll is EachVolume for calls that record their own outcome, so that a failure stops no other.
+func ForAll[T any](items []T, limit int, do func(int, T)) {
+	var calls errgroup.Group
+	calls.SetLimit(limit)
+	for i, item := range items {
+		calls.Go(func() error {
+			do(i, item)
+			return nil
+		})
+	}
+	_ = calls.Wait() // no function fails
 }

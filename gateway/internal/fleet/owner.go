@@ -96,6 +96,11 @@ func Ask[T any](ctx context.Context, f *Fleet, id uuid.UUID, mode Mode, method f
 	return out, err
 }
 
+// AskWith is Ask for a method that also takes an argument.
+func AskWith[A, T any](ctx context.Context, f *Fleet, id uuid.UUID, mode Mode, method func(Node, context.Context, string, A) (T, error), arg A) (T, error) {
+	return Ask(ctx, f, id, mode, func(n Node, ctx context.Context, volume string) (T, error) { return method(n, ctx, volume, arg) })
+}
+
 // probe reports whether a node is reachable and has finished taking a volume over.
 func (f *Fleet) probe(ctx context.Context, id, node uuid.UUID) (v api.Volume, served bool) {
 	_, err := f.send(ctx, id, node, func(ctx context.Context, n Node) (err error) {

@@ -19,6 +19,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // What the system lets the process have, against what it needs.
@@ -68,15 +69,8 @@ type fileWatch struct {
 // WatchFiles announces that no file can be opened, and that some can again, until ctx ends.
 func WatchFiles(ctx context.Context, log *events.Log) {
 	var w fileWatch
-	tick := time.NewTicker(filesPoll)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-tick.C:
-			announceFiles(log, &w, probeFiles(), now)
-		}
+	for backoff.Sleep(ctx, filesPoll) == nil {
+		announceFiles(log, &w, probeFiles(), time.Now())
 	}
 }
 

@@ -82,23 +82,15 @@ func Open(o Options) (*Member, error) {
 	}
 	m := &Member{Raft: raft, opt: o, log: o.Logger, agreed: catalog.NewAgreed(raft, o.Logger), pauses: newPauseDetector()}
 	m.catalog = catalog.Shared(m.agreed)
-	data, err := raft.Stream(replicator.Protocol)
-	if err == nil {
-		m.calls, err = raft.Stream("admin")
+	stream := func(protocol string) (s *link.Stream) {
+		if err == nil {
+			s, err = raft.Stream(protocol)
+		}
+		return s
 	}
-	if err == nil {
-		m.commands, err = raft.Stream(forward.Protocol)
-	}
-	var warm, headers, bulk *link.Stream
-	if err == nil {
-		bulk, err = raft.Stream(replicator.BulkProtocol)
-	}
-	if err == nil {
-		headers, err = raft.Stream(replicator.HeadersProtocol)
-	}
-	if err == nil {
-		warm, err = raft.Stream(replicator.WarmProtocol)
-	}
+	data := stream(replicator.Protocol)
+	m.calls, m.commands = stream("admin"), stream(forward.Protocol)
+	bulk, headers, warm := stream(replicator.BulkProtocol), stream(replicator.HeadersProtocol), stream(replicator.WarmProtocol)
 	if err != nil {
 		return nil, errors.Join(err, raft.Close())
 	}
@@ -160,12 +152,8 @@ func (m *Member) Dial(ctx context.Context, node uuid.UUID) (net.Conn, error) {
 
 // Peers reports for each other node whether it is online.
 func (m *Member) Peers() map[uuid.UUID]bool {
-	s, peers := m.Raft.State(), map[uuid.UUID]bool{}
-	for _, n := range s.Nodes {
-		if n.ID != m.Raft.ID() && n.State != meta.Gone {
-			peers[n.ID] = online(s, n.ID)
-		}
-	}
+	peers, _ := m.Members()
+	delete(peers, m.Raft.ID())
 	return peers
 }
 

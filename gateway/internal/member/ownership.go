@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 var _ volume.Ownership = (*Member)(nil)
@@ -150,10 +151,8 @@ func (m *Member) importStandalone(ctx context.Context) error {
 			break
 		}
 		m.log.Warn("the cluster does not serve this node's volumes yet", "err", err)
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, time.Second) != nil {
 			return ctx.Err()
-		case <-time.After(time.Second):
 		}
 	}
 	_, err := m.opt.Standalone.Update(func(s *catalog.State) error {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // sessionPoll is how often a node of a cluster looks whether initiators wait for it that others could serve.
@@ -13,15 +14,8 @@ const sessionPoll = 200 * time.Millisecond
 // watchSessions ends sessions that others can serve and this node cannot, nor tell their initiators so: all when the cluster goes on without it; and when it has no lease any more, those whose commands the journal's device
 // holds. With commands that other nodes have forwarded it ends the connection, and they tell.
 func (m *Member) watchSessions(ctx context.Context, server *iscsi.Server) {
-	tick := time.NewTicker(sessionPoll)
-	defer tick.Stop()
 	ended := make(map[uint16]bool)
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for backoff.Sleep(ctx, sessionPoll) == nil {
 		stalled, expelled := m.opt.Engine.JournalStalled(), m.Expelled()
 		why := "the journal device is unresponsive"
 		switch {

@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -319,10 +320,8 @@ func (m *move) resolve(ctx context.Context, resume func()) {
 			resume()
 			return
 		}
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, time.Second) != nil {
 			return
-		case <-time.After(time.Second):
 		}
 	}
 }

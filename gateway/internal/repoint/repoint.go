@@ -63,7 +63,7 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 	if err := normalize(&r.RepointBucket); err != nil {
 		return api.Repointed{}, err
 	}
-	if err := s.refresh(); err != nil {
+	if err := catalog.Refresh(s.Catalog); err != nil {
 		return api.Repointed{}, err
 	}
 	volumes := s.volumesIn(r.From)
@@ -93,7 +93,7 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 		if err := c.switchAll(ctx, waves); err != nil {
 			return c.out, err
 		}
-		if err := s.refresh(); err != nil {
+		if err := catalog.Refresh(s.Catalog); err != nil {
 			return c.out, fmt.Errorf("the volumes were switched, but the check for new ones failed: %w; repeat the command", err)
 		}
 	}
@@ -107,16 +107,6 @@ func (s *Service) volumesIn(bucket string) []catalog.Volume {
 	volumes := slices.DeleteFunc(slices.Clone(s.Catalog.State().Volumes), func(v catalog.Volume) bool { return !movable(&v, bucket) })
 	slices.SortStableFunc(volumes, func(a, b catalog.Volume) int { return a.Created.Compare(b.Created) })
 	return volumes
-}
-
-// refresh waits until this node's catalogue has every change that other nodes have committed. An
-// update reads the latest state first; this one is then abandoned.
-func (s *Service) refresh() error {
-	abandon := errors.New("read only")
-	if _, err := s.Catalog.Update(func(*catalog.State) error { return abandon }); !errors.Is(err, abandon) {
-		return err
-	}
-	return nil
 }
 
 // movable reports whether v uses the bucket and is not being purged from it.

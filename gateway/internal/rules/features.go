@@ -22,6 +22,7 @@ var (
 	Encryption   = Feature{"encryption", level3}
 	ImageImport  = Feature{"image import", level3}
 	Limits       = Feature{"IOPS and bandwidth limits", level3}
+	NewIdentity  = Feature{"a volume with a new identity", level3}
 	ReadOnlyLUNs = Feature{"read-only LUNs", level3}
 	Repair       = Feature{"repair", level3}
 	Snapshots    = Feature{"snapshots", level3}

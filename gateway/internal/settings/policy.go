@@ -2,6 +2,7 @@ package settings
 
 import (
 	"cmp"
+	"encoding"
 	"errors"
 	"fmt"
 	"time"
@@ -42,29 +43,14 @@ func applyPolicy(s Site, v *catalog.Volume, p Patch) error {
 // changePolicy sets what is given. A higher ack takes flush along if that is not given; nothing else
 // follows by itself, and nothing is ever lowered unasked.
 func (s Site) changePolicy(p *cache.Policy, ack, flush, onUnmet *string) error {
-	var errs []error
-	set := func(text *string, level *cache.Level) {
+	set := func(value encoding.TextUnmarshaler, text *string) error {
 		if text == nil {
-			return
+			return nil
 		}
-		parsed, err := cache.ParseLevel(*text)
-		if err != nil {
-			errs = append(errs, err)
-			return
-		}
-		*level = parsed
+		return value.UnmarshalText([]byte(*text))
 	}
-	set(ack, &p.Ack)
-	set(flush, &p.Flush)
-	if onUnmet != nil {
-		parsed, err := cache.ParseOnUnmet(*onUnmet)
-		if err != nil {
-			errs = append(errs, err)
-		}
-		p.OnUnmet = parsed
-	}
-	if errs != nil {
-		return errors.Join(errs...)
+	if err := errors.Join(set(&p.Ack, ack), set(&p.Flush, flush), set(&p.OnUnmet, onUnmet)); err != nil {
+		return err
 	}
 	if p.Flush < p.Ack && flush == nil {
 		p.Flush = p.Ack

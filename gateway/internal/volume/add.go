@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
@@ -158,10 +159,7 @@ func (s *Set) readDisk(ctx context.Context, bucket objectstore.Bucket, entry *ca
 		return api.Errorf(api.CodeConflict, "its import did not finish: import the image again")
 	}
 	if entry.Identity = cmp.Or(entry.Identity, disk.Identity); entry.Identity != uuid.Nil {
-		state := s.opt.Catalog.State()
-		if err := state.RequireFinalized("a volume with a new identity"); err != nil {
-			return api.Errorf(api.CodeConflict, "%w", err).Because(api.ReasonUpgradeIncomplete)
-		}
+		return rules.Require(new(s.opt.Catalog.State()), rules.NewIdentity)
 	}
 	return nil
 }

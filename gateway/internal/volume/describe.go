@@ -45,19 +45,13 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		out.OldestDirty = &s.OldestDirty
 	}
 	out.Forecast, out.BucketDamage = APIForecast(s.Forecast), s.BucketDamage
-	if !s.DestageFailingSince.IsZero() {
-		out.DestageFailing = utc(s.DestageFailingSince)
-	}
+	out.DestageFailing = utc(s.DestageFailingSince)
 	out.RecoveryPoint = api.RecoveryPoint{Seconds: cmp.Or(entry.Policy.RecoveryPoint, s.RecoveryPoint).Seconds(), Misses: s.RecoveryPointMisses}
-	if !s.RecoveryPointMissedSince.IsZero() {
-		out.RecoveryPoint.MissedSince = utc(s.RecoveryPointMissedSince)
-	}
+	out.RecoveryPoint.MissedSince = utc(s.RecoveryPointMissedSince)
 	if engine := v.Engine(); engine != nil {
 		out.DestageStalled = engine.DestageStalled()
 	}
-	if !s.WritersSlowedSince.IsZero() {
-		out.WritersSlowed, out.WritersSlowedSince = true, utc(s.WritersSlowedSince)
-	}
+	out.WritersSlowed, out.WritersSlowedSince = !s.WritersSlowedSince.IsZero(), utc(s.WritersSlowedSince)
 	if s.State == cache.StateFenced {
 		out.Reason += ": " + takeBack(state, entry)
 	}
@@ -124,16 +118,15 @@ func takeBack(s *catalog.State, entry *catalog.Volume) string {
 
 // APIWatermark is a watermark as the API shows it.
 func APIWatermark(w cache.Watermark) api.Watermark {
-	out := api.Watermark{LSN: uint64(w.LSN)}
-	if !w.Time.IsZero() {
-		out.Time = utc(w.Time)
-	}
-	return out
+	return api.Watermark{LSN: uint64(w.LSN), Time: utc(w.Time)}
 }
 
+// utc returns nil for the zero time.
 func utc(at time.Time) *time.Time {
-	at = at.UTC()
-	return &at
+	if at.IsZero() {
+		return nil
+	}
+	return new(at.UTC())
 }
 
 // APIForecast is a forecast as the API tells it.

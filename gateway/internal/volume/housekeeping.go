@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 const (
@@ -33,10 +34,8 @@ func (s *Set) housekeeping(ctx context.Context) {
 			}
 		}
 		wait = min(wait, s.expireTrash(clock, owned))
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, housekeepingPause) != nil {
 			return
-		case <-time.After(housekeepingPause):
 		}
 		select {
 		case <-ctx.Done():

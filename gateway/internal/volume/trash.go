@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/google/uuid"
@@ -152,11 +153,7 @@ func (c trashClock) observe(s *catalog.State, entries []*catalog.Volume, now tim
 			due[entry.ID] = max(0, t.Remaining-elapsed)
 		}
 	}
-	for id := range c {
-		if !seen[id] {
-			delete(c, id)
-		}
-	}
+	maps.DeleteFunc(c, func(id uuid.UUID, _ sighting) bool { return !seen[id] })
 	return due, next
 }
 

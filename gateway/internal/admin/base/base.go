@@ -96,10 +96,8 @@ func (a *Node) Complete(v api.Volume) api.Volume {
 
 // ChangeAtOwner sends a change of settings to a volume's owner.
 func (a *Node) ChangeAtOwner(ctx context.Context, id uuid.UUID, r api.ChangeVolume) error {
-	return a.Fleet.AtOwner(ctx, id, fleet.Repeatable, func(ctx context.Context, n fleet.Node) error {
-		_, err := n.ChangeVolume(ctx, id.String(), r)
-		return err
-	})
+	_, err := fleet.AskWith(ctx, a.Fleet, id, fleet.Repeatable, fleet.Node.ChangeVolume, r)
+	return err
 }
 
 // serveTimeout bounds the wait for a new volume to be served with its contract met.

@@ -48,11 +48,7 @@ func (a *Service) FinishCHAPRotation(_ context.Context, target, initiator string
 // changeCHAP commits a change to an ACL entry that uses CHAP.
 func (a *Service) changeCHAP(target, initiator string, change func(*catalog.ACL) error) (api.ACL, error) {
 	var acl *catalog.ACL
-	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := rules.FindTarget(s, target)
-		if err != nil {
-			return err
-		}
+	err := a.changeTarget(target, func(_ *catalog.State, t *catalog.Target) error {
 		if acl = t.ACL(iscsi.NormalizeName(initiator)); acl == nil {
 			return rules.NotFound("target %s has no ACL entry for %q: see \"isergate acl list\"", t.Name, initiator).Because(api.ReasonACLNotFound)
 		}

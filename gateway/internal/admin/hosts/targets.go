@@ -74,13 +74,20 @@ func (a *Service) CreateTarget(ctx context.Context, r api.CreateTarget) (api.Tar
 	return a.describeTarget(&state, state.Target(name), a.opt.Frontend.SessionsOf(name)), nil
 }
 
-// DeleteTarget implements api.Service.
-func (a *Service) DeleteTarget(_ context.Context, target string) error {
-	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := rules.FindTarget(s, target)
+// changeTarget commits a change to an existing target.
+func (a *Service) changeTarget(name string, change func(*catalog.State, *catalog.Target) error) error {
+	return a.update(func(s *catalog.State) error {
+		t, err := rules.FindTarget(s, name)
 		if err != nil {
 			return err
 		}
+		return change(s, t)
+	})
+}
+
+// DeleteTarget implements api.Service.
+func (a *Service) DeleteTarget(_ context.Context, target string) error {
+	return a.changeTarget(target, func(s *catalog.State, t *catalog.Target) error {
 		if used := a.opt.Frontend.SessionsOf(t.Name); used > 0 {
 			return rules.Conflict("target %s has %s: log the initiators out first, see \"isergate session list\"", t.Name, units.Count(used, "session")).Because(api.ReasonTargetInUse)
 		}
@@ -88,7 +95,6 @@ func (a *Service) DeleteTarget(_ context.Context, target string) error {
 		s.Targets = slices.DeleteFunc(s.Targets, func(t catalog.Target) bool { return t.Name == name })
 		return nil
 	})
-	return err
 }
 
 // MapLUN implements api.Service.
@@ -125,11 +131,7 @@ func (a *Service) UnmapVolume(ctx context.Context, target string, number uint16,
 	if err := a.checkUnmap(ctx, target, number); err != nil {
 		return err
 	}
-	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := rules.FindTarget(s, target)
-		if err != nil {
-			return err
-		}
+	err := a.changeTarget(target, func(s *catalog.State, t *catalog.Target) error {
 		if t.LUN(number) == nil {
 			return rules.NotFound("target %s has no LUN %d: see \"isergate target list\"", t.Name, number).Because(api.ReasonLUNNotFound)
 		}
@@ -190,11 +192,7 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 		}
 	}
 	added := rules.DescribeACL(acl)
-	_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := rules.FindTarget(s, target)
-		if err != nil {
-			return err
-		}
+	err = a.changeTarget(target, func(_ *catalog.State, t *catalog.Target) error {
 		if old := t.ACL(initiator); old != nil {
 			if api.IsIdempotent(ctx) && old.CHAP.Equal(acl.CHAP) {
 				added = rules.DescribeACL(*old)
@@ -226,11 +224,7 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 // RemoveACL implements api.Service.
 func (a *Service) RemoveACL(_ context.Context, target, initiator string) error {
 	initiator = iscsi.NormalizeName(initiator)
-	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
-		t, err := rules.FindTarget(s, target)
-		if err != nil {
-			return err
-		}
+	err := a.changeTarget(target, func(_ *catalog.State, t *catalog.Target) error {
 		if t.ACL(initiator) == nil {
 			return rules.NotFound("target %s has no ACL entry for %s", t.Name, initiator).Because(api.ReasonACLNotFound)
 		}

@@ -180,15 +180,7 @@ func (a *Service) spool(image io.Reader, length int64) (diskimage.Source, error)
 // volume grows with a streamed disk, unless the request has a size.
 func (a *Service) fill(ctx context.Context, entry *catalog.Volume, r api.CreateVolume, source diskimage.Source, body io.Reader) error {
 	id, size := entry.ID.String(), entry.SizeBytes
-	generationAt := func(level string) (generation uint64, err error) {
-		err = a.opt.Fleet.AtOwner(ctx, entry.ID, fleet.Transfer, func(ctx context.Context, n fleet.Node) error {
-			v, err := n.WaitVolume(ctx, id, api.WaitVolume{Level: level})
-			generation = v.Generation
-			return err
-		})
-		return generation, err
-	}
-	before, err := generationAt("object")
+	before, err := fleet.AskWith(ctx, a.opt.Fleet, entry.ID, fleet.Transfer, fleet.Node.WaitVolume, api.WaitVolume{Level: "object"})
 	if err != nil {
 		return err
 	}
@@ -217,8 +209,8 @@ func (a *Service) fill(ctx context.Context, entry *catalog.Volume, r api.CreateV
 	if n, _ := io.CopyN(io.Discard, body, 1); n > 0 { // at its end, ctx begins to notice a lost client
 		return rules.Invalid("the request continues after the end of the image")
 	}
-	after, err := generationAt("object")
-	if err == nil && after != before {
+	after, err := fleet.AskWith(ctx, a.opt.Fleet, entry.ID, fleet.Transfer, fleet.Node.WaitVolume, api.WaitVolume{Level: "object"})
+	if err == nil && after.Generation != before.Generation {
 		err = api.Errorf(api.CodeUnavailable, "a failover lost part of the image: import it again")
 	}
 	return err
@@ -265,11 +257,8 @@ type exported struct {
 
 func (e exported) Size() int64 { return e.size }
 
-func (e exported) Next(ctx context.Context, off int64) (c diskimage.Chunk, err error) {
-	err = e.fleet.AtOwner(ctx, e.volume, fleet.Transfer, func(ctx context.Context, n fleet.Node) error {
-		c, err = n.ReadChunk(ctx, e.volume.String(), off)
-		return err
-	})
+func (e exported) Next(ctx context.Context, off int64) (diskimage.Chunk, error) {
+	c, err := fleet.AskWith(ctx, e.fleet, e.volume, fleet.Transfer, fleet.Node.ReadChunk, off)
 	c.Offset = min(c.Offset, e.size) // the volume may grow meanwhile
 	c.Data = c.Data[:min(int64(len(c.Data)), e.size-c.Offset)]
 	return c, err

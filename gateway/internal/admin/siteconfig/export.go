@@ -51,10 +51,8 @@ const (
 	minPassphrase = 12
 )
 
-// secrets holds CHAP credentials by secretKey.
+// secrets holds CHAP credentials by standby.SecretKey.
 type secrets map[string]*catalog.CHAP
-
-func secretKey(target, initiator string) string { return standby.SecretKey(target, initiator) }
 
 // ExportConfig implements api.SiteService.
 func (a *Service) ExportConfig(_ context.Context, r api.ExportConfig) (out api.Export, err error) {
@@ -92,7 +90,7 @@ func Export(state *catalog.State) (api.Export, secrets) {
 		out.Targets = append(out.Targets, api.ExportedTarget{Name: d.Name, LUNs: d.LUNs, ACLs: d.ACLs, Host: t.Host, Scope: t.Scope})
 		for _, acl := range t.ACLs {
 			if acl.CHAP != nil {
-				all[secretKey(t.Name, acl.Initiator)] = acl.CHAP
+				all[standby.SecretKey(t.Name, acl.Initiator)] = acl.CHAP
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -286,7 +287,7 @@ func (m *merge) acl(t *catalog.Target, x api.ACL) error {
 	if err != nil {
 		return rules.Invalid("%w", err)
 	}
-	chap := m.secrets[secretKey(t.Name, initiator)]
+	chap := m.secrets[standby.SecretKey(t.Name, initiator)]
 	switch has := t.ACL(initiator); {
 	case has != nil:
 		if rules.DescribeACL(*has).CHAPUser != x.CHAPUser || chap != nil && !reflect.DeepEqual(chap, has.CHAP) {

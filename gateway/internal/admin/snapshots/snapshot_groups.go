@@ -72,9 +72,7 @@ func (o groupOwner) SnapshotStep(ctx context.Context, _ string, r api.SnapshotSt
 	if r.Action == api.StepAbort {
 		mode = fleet.Repeatable
 	}
-	return fleet.Ask(ctx, o.fleet, o.id, mode, func(n fleet.Node, ctx context.Context, volume string) (api.Snapshot, error) {
-		return n.SnapshotStep(ctx, volume, r)
-	})
+	return fleet.AskWith(ctx, o.fleet, o.id, mode, fleet.Node.SnapshotStep, r)
 }
 
 // SnapshotStep implements api.SnapshotService.

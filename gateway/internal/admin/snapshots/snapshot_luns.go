@@ -26,22 +26,13 @@ func (a *Service) resolveSnapshot(ctx context.Context, name, snapshot string) (n
 	if err != nil {
 		return none, err
 	}
-	s, err := a.awaitSnapshot(ctx, v.ID, snapshot)
+	s, err := fleet.AskWith(ctx, a.opt.Fleet, v.ID, fleet.Transfer, fleet.Node.WaitSnapshot, snapshot)
 	if err != nil {
 		return none, err
 	}
 	id, err := uuid.Parse(s.UUID)
 	mapped := catalog.MappedSnapshot{ID: id, Name: s.Name, SizeBytes: s.SizeBytes, BlockSize: v.Entry().BlockSize, Identity: v.Entry().Identity}
 	return catalog.LUN{Volume: v.ID, ReadOnly: true, Snapshot: mapped}, err
-}
-
-// awaitSnapshot waits until a snapshot is in the bucket, through a failover if necessary.
-func (a *Service) awaitSnapshot(ctx context.Context, id uuid.UUID, snapshot string) (s api.Snapshot, err error) {
-	err = a.opt.Fleet.AtOwner(ctx, id, fleet.Transfer, func(ctx context.Context, n fleet.Node) (err error) {
-		s, err = n.WaitSnapshot(ctx, id.String(), snapshot)
-		return err
-	})
-	return s, err
 }
 
 // resolveDrill describes a LUN of a snapshot in another site's bucket, which it only reads.
@@ -127,8 +118,6 @@ func (a *Service) ConfirmSnapshot(ctx context.Context, lun catalog.LUN) error {
 	if err := a.opt.Volumes.AwaitSnapshot(ctx, lun); err != nil || lun.IsDrill() {
 		return err
 	}
-	return a.opt.Fleet.AtOwner(ctx, lun.Volume, fleet.Repeatable, func(ctx context.Context, n fleet.Node) error {
-		_, err := n.Snapshot(ctx, lun.Volume.String(), lun.Snapshot.ID.String())
-		return err
-	})
+	_, err := fleet.AskWith(ctx, a.opt.Fleet, lun.Volume, fleet.Repeatable, fleet.Node.Snapshot, lun.Snapshot.ID.String())
+	return err
 }

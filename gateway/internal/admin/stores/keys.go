@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -112,25 +111,21 @@ func compareVolumeKeys(x, y api.VolumeKey) int {
 func (a *Service) keysOfMirrors(ctx context.Context, state *catalog.State) []api.MirrorKeys {
 	mirrors := slices.DeleteFunc(slices.Clone(state.Mirrors), func(m catalog.Mirror) bool { return m.Switched })
 	out := make([]api.MirrorKeys, len(mirrors))
-	var reads sync.WaitGroup
-	for i, m := range mirrors {
-		reads.Go(func() {
-			out[i] = api.MirrorKeys{Name: m.Name, Volumes: []api.VolumeKey{}}
-			needs, err := a.readMirrorKeys(ctx, m.URL)
-			if err != nil {
-				out[i].Error = buckets.Explain(m.URL, err)
+	fleet.ForAll(mirrors, len(mirrors), func(i int, m catalog.Mirror) {
+		out[i] = api.MirrorKeys{Name: m.Name, Volumes: []api.VolumeKey{}}
+		needs, err := a.readMirrorKeys(ctx, m.URL)
+		if err != nil {
+			out[i].Error = buckets.Explain(m.URL, err)
+		}
+		for id, key := range needs {
+			v := api.VolumeKey{UUID: id.String(), MasterKey: key}
+			if entry := state.VolumeByID(id); entry != nil && entry.Bucket == m.Source {
+				v.Name = entry.Name
 			}
-			for id, key := range needs {
-				v := api.VolumeKey{UUID: id.String(), MasterKey: key}
-				if entry := state.VolumeByID(id); entry != nil && entry.Bucket == m.Source {
-					v.Name = entry.Name
-				}
-				out[i].Volumes = append(out[i].Volumes, v)
-			}
-			slices.SortFunc(out[i].Volumes, compareVolumeKeys)
-		})
-	}
-	reads.Wait()
+			out[i].Volumes = append(out[i].Volumes, v)
+		}
+		slices.SortFunc(out[i].Volumes, compareVolumeKeys)
+	})
 	return out
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
@@ -50,9 +49,7 @@ type stepOutcome struct {
 // stepVolumes runs a step for each volume, and returns the first failure too. A failure stops no other.
 func (a *Service) stepVolumes(ctx context.Context, volumes []standby.Volume, step api.StandbyStep) ([]stepOutcome, error) {
 	outcomes, alive := make([]stepOutcome, len(volumes)), a.standbyNodes(true)
-	var steps errgroup.Group
-	steps.SetLimit(parallelSteps)
-	for i, v := range volumes {
+	fleet.ForAll(volumes, parallelSteps, func(i int, v standby.Volume) {
 		o, r := &outcomes[i], step
 		entry, _ := json.Marshal(v) // it was decoded from JSON, or comes from the catalogue
 		r.Volume, r.Entry = v.ID.String(), string(entry)
@@ -65,16 +62,12 @@ func (a *Service) stepVolumes(ctx context.Context, volumes []standby.Volume, ste
 			}
 			return err
 		}
-		steps.Go(func() error {
-			if r.Step == stepPromote {
-				o.err = call(ctx, a.opt.Fleet.AtNode(standby.NodeOf(v.ID, alive)))
-			} else {
-				o.err = a.opt.Fleet.AtOwner(ctx, v.ID, stepModes[r.Step], call)
-			}
-			return nil
-		})
-	}
-	_ = steps.Wait() // no function fails
+		if r.Step == stepPromote {
+			o.err = call(ctx, a.opt.Fleet.AtNode(standby.NodeOf(v.ID, alive)))
+		} else {
+			o.err = a.opt.Fleet.AtOwner(ctx, v.ID, stepModes[r.Step], call)
+		}
+	})
 	for i, o := range outcomes {
 		if o.err != nil {
 			return outcomes, fmt.Errorf("volume %s: %w", volumes[i].Name, o.err)

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -49,22 +49,16 @@ func (t *takeover) verify(ctx context.Context) []verdict {
 		own = t.standbyNodes(false)
 	}
 	state, found := t.opt.Catalog.State(), make([]verdict, len(t.site.Volumes))
-	var checks errgroup.Group
-	checks.SetLimit(parallelSteps)
-	for i, v := range t.site.Volumes {
-		checks.Go(func() error {
-			switch x, listed := &found[i], state.VolumeByID(v.ID); {
-			case listed == nil:
-				x.loss, x.err = t.site.Verify(ctx, t.bucket, v, t.reports, own)
-			case listed.Bucket != t.role.URL:
-				x.loss = "this site serves its own copy, from " + api.ReadableURLs(listed.Bucket)
-			case v.HasReceipt():
-				_, x.loss, x.err = v.RestoredAt(ctx, t.bucket)
-			}
-			return nil
-		})
-	}
-	_ = checks.Wait() // no function fails
+	fleet.ForAll(t.site.Volumes, parallelSteps, func(i int, v standby.Volume) {
+		switch x, listed := &found[i], state.VolumeByID(v.ID); {
+		case listed == nil:
+			x.loss, x.err = t.site.Verify(ctx, t.bucket, v, t.reports, own)
+		case listed.Bucket != t.role.URL:
+			x.loss = "this site serves its own copy, from " + api.ReadableURLs(listed.Bucket)
+		case v.HasReceipt():
+			_, x.loss, x.err = v.RestoredAt(ctx, t.bucket)
+		}
+	})
 	return found
 }
 
@@ -138,17 +132,11 @@ func (t *takeover) unknownLosses() map[string]bool {
 
 // await waits until the volumes are served, and adds their verdicts to out.
 func (t *takeover) await(ctx context.Context, found []verdict, out *api.Promoted) {
-	var serving errgroup.Group
-	serving.SetLimit(parallelSteps)
-	for i, v := range t.site.Volumes {
+	fleet.ForAll(t.site.Volumes, parallelSteps, func(i int, v standby.Volume) {
 		if x := &found[i]; x.err == nil && !x.Absent {
-			serving.Go(func() error {
-				_, x.err = t.opt.AwaitServed(ctx, v.ID)
-				return nil
-			})
+			_, x.err = t.opt.AwaitServed(ctx, v.ID)
 		}
-	}
-	_ = serving.Wait() // no function fails
+	})
 	out.Lossless = t.site.HandedOver
 	for i, v := range t.site.Volumes {
 		x, result := found[i], api.PromotedVolume{UUID: v.ID.String(), Name: v.Name}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -27,26 +26,20 @@ const (
 func (a *Service) CheckOwners(ctx context.Context, volumes ...*volume.Volume) error {
 	ctx, cancel := context.WithTimeout(ctx, ownerCheckTimeout)
 	defer cancel()
-	var checks sync.WaitGroup
-	failed, slots := make([]error, len(volumes)), make(chan struct{}, ownerCheckParallel)
-	for i, v := range volumes {
+	failed := make([]error, len(volumes))
+	fleet.ForAll(volumes, ownerCheckParallel, func(i int, v *volume.Volume) {
 		engine := v.Engine()
 		if down, _ := a.opt.Buckets.Outage(v.Entry().Bucket); engine == nil || down != nil || !rules.Allows(v.Entry(), rules.Manage) || ctx.Err() != nil {
-			continue
+			return
 		}
-		slots <- struct{}{}
-		checks.Go(func() {
-			defer func() { <-slots }()
-			if err := engine.CheckOwner(ctx); errors.Is(err, cache.ErrFenced) {
+		if err := engine.CheckOwner(ctx); errors.Is(err, cache.ErrFenced) {
+			failed[i] = err
+		} else if err == nil {
+			if err := engine.RepairKey(ctx); errors.Is(err, cache.ErrWrappedKeyLost) {
 				failed[i] = err
-			} else if err == nil {
-				if err := engine.RepairKey(ctx); errors.Is(err, cache.ErrWrappedKeyLost) {
-					failed[i] = err
-				}
 			}
-		})
-	}
-	checks.Wait()
+		}
+	})
 	return cmp.Or(failed...)
 }
 

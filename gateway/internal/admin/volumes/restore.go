@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
@@ -42,10 +42,7 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	if local, stale := a.staleCopy(ctx, found); stale {
 		return api.Restored{}, a.refuseStale(ctx, local, url)
 	}
-	name := r.As
-	if name == "" {
-		name = found.Name
-	}
+	name := cmp.Or(r.As, found.Name)
 	if err := catalog.CheckVolumeName(name); err != nil {
 		return api.Restored{}, rules.Invalid("%w: choose one with --as", err)
 	}
@@ -204,24 +201,18 @@ func scanBucket(ctx context.Context, bucket objectstore.Bucket, progress func(do
 		return nil, err
 	}
 	found := make([]scanned, len(infos))
-	var reads errgroup.Group
-	reads.SetLimit(api.RestoreParallel)
-	for i, v := range infos {
+	fleet.ForAll(infos, api.RestoreParallel, func(i int, v volumelog.VolumeInfo) {
 		found[i].VolumeInfo = v
-		reads.Go(func() error {
-			// An unfinished copy of a complete import looks abandoned too, and its restore must fail.
-			disk, _ := volumelog.ReadDisk(ctx, bucket, v.ID) // the restore reports an error
-			found[i].abandoned = disk.Incomplete && !slices.Contains(uncopied, v.ID)
-			return nil
-		})
-	}
-	err = reads.Wait()
+		// An unfinished copy of a complete import looks abandoned too, and its restore must fail.
+		disk, _ := volumelog.ReadDisk(ctx, bucket, v.ID) // the restore reports an error
+		found[i].abandoned = disk.Incomplete && !slices.Contains(uncopied, v.ID)
+	})
 	for _, id := range uncopied {
 		if !slices.ContainsFunc(infos, func(v volumelog.VolumeInfo) bool { return v.ID == id }) {
 			found = append(found, scanned{VolumeInfo: volumelog.VolumeInfo{ID: id}})
 		}
 	}
-	return found, err
+	return found, nil
 }
 
 func lastUsed(v volumelog.VolumeInfo) time.Time {

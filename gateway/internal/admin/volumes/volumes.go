@@ -224,10 +224,8 @@ const releaseTimeout = 10 * time.Second
 func (a *Service) ReleaseClones(ctx context.Context, parent uuid.UUID) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	if err := a.opt.Fleet.AtOwner(ctx, parent, fleet.Immediate, func(ctx context.Context, n fleet.Node) error {
-		_, err := n.SnapshotStep(ctx, parent.String(), api.SnapshotStep{Action: api.StepRelease})
-		return err
-	}); err != nil && api.ReasonOf(err) != api.ReasonVolumeNotFound { // this site may not have the parent
+	_, err := fleet.AskWith(ctx, a.opt.Fleet, parent, fleet.Immediate, fleet.Node.SnapshotStep, api.SnapshotStep{Action: api.StepRelease})
+	if err != nil && api.ReasonOf(err) != api.ReasonVolumeNotFound { // this site may not have the parent
 		a.opt.Logger.Warn("cannot release a clone's snapshot yet", "parent", parent, "err", err)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -12,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
@@ -98,11 +98,8 @@ func (a *Service) Drain(ctx context.Context) error {
 	} else if err != nil {
 		return api.Errorf(api.CodeUnavailable, "some writes were not uploaded: %w%s", err, a.fencedHints())
 	}
-	var asked sync.WaitGroup
-	for _, b := range a.opt.Buckets.InUse(a.opt.Catalog.State()) { // if nothing was dirty, nobody asked them
-		asked.Go(func() { a.opt.Buckets.Ask(ctx, b.URL) })
-	}
-	asked.Wait()
+	used := a.opt.Buckets.InUse(a.opt.Catalog.State()) // if nothing was dirty, nobody asked them
+	fleet.ForAll(used, len(used), func(_ int, b api.BucketUse) { a.opt.Buckets.Ask(ctx, b.URL) })
 	if err := a.CheckOwners(ctx, a.opt.Volumes.All()...); err != nil {
 		return api.Errorf(api.CodeUnavailable, "%w%s", err, a.fencedHints())
 	}
