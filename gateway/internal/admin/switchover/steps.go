@@ -108,7 +108,7 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 		}
 		if err = engine.Wait(ctx, cache.Object); err == nil {
 			var b objectstore.Bucket
-			if _, b, err = a.confirmStored(ctx, v, engine, r.URL); err == nil && !v.Entry().Importing() {
+			if _, b, err = a.confirmStored(ctx, v, engine, r.URL); err == nil && rules.Allows(v.Entry(), rules.Read) {
 				err = volume.CheckImported(ctx, b, v.ID)
 			}
 		}

@@ -42,7 +42,7 @@ func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.Undelet
 		return api.Volume{}, err
 	}
 	// Only a UUID shows that a live volume is the one that an earlier attempt brought back.
-	if !entry.Trashed() && api.IsIdempotent(ctx) && entry.Name == as && name != entry.Name {
+	if rules.Allows(entry, rules.Modify) && api.IsIdempotent(ctx) && entry.Name == as && name != entry.Name {
 		return a.opt.DescribeAtOwner(ctx, entry.ID)
 	}
 	v, err := a.opt.Lookup(entry.ID.String())
