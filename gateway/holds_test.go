@@ -57,7 +57,7 @@ func TestPromotionTakesHoldsFromTheLog(t *testing.T) {
 				p.upload(id)
 			}
 			p.a.crash()
-			p.promote(p.b, api.PromoteSite{})
+			promoted := p.promote(p.b, api.PromoteSite{})
 			p.b.crash()
 			noError(t, p.b.start())
 			time.Sleep(16 * time.Minute) // beyond the next countdown
@@ -68,7 +68,10 @@ func TestPromotionTakesHoldsFromTheLog(t *testing.T) {
 			wantCode(t, b.AcknowledgeProblem(ctx, "purge_suspended", confirm), api.CodeConflict, "nothing was acknowledged")
 			if confirm.Volumes = confirm.Volumes[:1]; o.level != 4 { // there only the operator knows of the holds
 				confirm.Volumes = nil
-				noError(t, errorOf(b.Volume(ctx, "back")))
+				wantText(t, promoted.Warnings, "volume back had been undeleted")
+				if v, err := b.Volume(ctx, "back"); v.LostWrites == nil {
+					t.Fatalf("its possible loss is not reported: %v", err)
+				}
 			}
 			noError(t, b.AcknowledgeProblem(ctx, "purge_suspended", confirm))
 			time.Sleep(30 * time.Second)
@@ -130,6 +133,12 @@ func TestPurgeWithoutAGatewayReadsHolds(t *testing.T) {
 		noError(t, errorOf(a.ProtectVolume(ctx, lifted)))
 		p.upload(held)
 		p.upload(lifted)
+		if _, err := volumelog.PurgeDeleted(ctx, p.bucket.raw(), uuid.MustParse(lifted), false); !errors.Is(err, volumelog.ErrInUse) || !errors.Is(err, volumelog.ErrHeld) {
+			t.Fatalf("the refusal must name all that force would override: %v", err)
+		}
+		if table, err := volumelog.ReadSnapshotTable(ctx, p.bucket.raw(), uuid.MustParse(held), nil); strings.Join(holdsOf(table), " ") != "retained_snapshots" {
+			t.Fatalf("%+v, %v", table, err)
+		}
 		noError(t, a.DeleteVolume(ctx, held, api.DeleteVolume{Lost: true}))
 		noError(t, errorOf(a.UnprotectVolume(ctx, lifted)))
 		noError(t, a.DeleteVolume(ctx, lifted, api.DeleteVolume{}))
@@ -156,5 +165,17 @@ func TestTimedPurgeNeedsItsDeletionInTheBucket(t *testing.T) {
 		noError(t, p.a.start())
 		time.Sleep(time.Minute)
 		p.wantPurged(id, true)
+	})
+}
+
+func TestPurgedVolumeIsNotAdvisedToRestore(t *testing.T) {
+	runPair(t, siteOptions{}, func(t *testing.T, p *sitePair) {
+		ctx, id := t.Context(), p.spare("old")
+		p.upload(id)
+		noError(t, errorOf(volumelog.PurgeDeleted(ctx, p.bucket.raw(), uuid.MustParse(id), true)))
+		_, _ = p.a.client().WaitVolume(ctx, id, api.WaitVolume{Level: "object"}) // finds the purge
+		if v, err := p.a.client().Volume(ctx, id); !strings.Contains(v.Reason, "cannot restore it") {
+			t.Errorf("%q, %v", v.Reason, err)
+		}
 	})
 }

@@ -132,7 +132,7 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		if parent, needed := v.Snapshots.Origin(); needed {
 			b.Origin = volume.APIOrigin(&names, parent)
 		}
-		if v.Err != nil {
+		if b.Holds = holdsOf(v.Snapshots); v.Err != nil {
 			b.Error = v.Err.Error()
 		}
 		out = append(out, b)
@@ -141,6 +141,19 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 	}
 	return markIncomplete(ctx, raw, out)
+}
+
+func holdsOf(t *volumelog.SnapshotTable) (names []string) {
+	if t.Value().Holds.Protected {
+		names = append(names, "protected")
+	}
+	if len(t.Retained()) > 0 {
+		names = append(names, "retained_snapshots")
+	}
+	if t.Value().Holds.Trashed() {
+		names = append(names, "purge_after")
+	}
+	return names
 }
 
 // markDeleted marks the deleted volumes, and adds those whose purge is unfinished.

@@ -129,3 +129,34 @@ func TestImportNamesAScheduledVolumeOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestLostWritesMoveWithTheSite(t *testing.T) {
+	runPair(t, siteOptions{}, func(t *testing.T, p *sitePair) {
+		noError(t, errorOf(p.a.client().ChangeVolume(t.Context(), "v", api.ChangeVolume{Ack: new("memory")})))
+		p.disk.mustFill('b')
+		p.a.crash()
+		noError(t, p.a.start())
+		p.wantProblem(p.a, api.ProblemWritesLost, true)
+		if p.switchOver(p.a, p.b).Lossless {
+			t.Error("the promotion hides the earlier loss")
+		}
+		noError(t, p.b.client().AcknowledgeProblem(t.Context(), "writes_lost", api.AcknowledgeProblem{}))
+		if out := p.switchOver(p.b, p.a); !out.Lossless {
+			t.Errorf("an acknowledged loss has come back: %+v", out)
+		}
+	})
+}
+
+func TestFormerSiteNamesTheBucketOfThePromotion(t *testing.T) {
+	runPair(t, sharedKey, func(t *testing.T, p *sitePair) {
+		noError(t, errorOf(p.a.client().AddMirror(t.Context(), api.AddMirror{Name: "m", URL: p.newBucket("second").url})))
+		time.Sleep(10 * time.Second)
+		p.a.crash()
+		p.promote(p.b, api.PromoteSite{})
+		noError(t, p.a.start())
+		time.Sleep(10 * time.Second)
+		if s, err := p.a.client().Standby(t.Context()); s.TakenOverIn != p.bucket.url {
+			t.Errorf("%+v, %v", s, err)
+		}
+	})
+}

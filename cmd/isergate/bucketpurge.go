@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,8 +29,9 @@ no master key, and can be repeated.
 
 A volume that the bucket does not record as deleted is refused. Use --force if its gateway is lost,
 or if it was deleted while the bucket was unreachable. First make sure that no
-site uses the volume: a gateway that still serves it is fenced, and its data is gone. Protection
-("isergate volume set --protect") applies only if the gateway named by --api has the volume.`,
+site uses the volume: a gateway that still serves it is fenced, and its data is gone. --force also
+overrides protection and retained snapshots, unless the gateway named by --api has the volume, or is
+the standby of a site that still reports it.`,
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			c.defaultToServiceEnvironment()
 			job.URL, job.UUID = args[0], args[len(args)-1]
@@ -58,7 +60,7 @@ site uses the volume: a gateway that still serves it is fenced, and its data is 
 		}),
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&job.Force, "force", false, "purge a volume that is not recorded as deleted, because its gateway is lost or left no record")
+	flags.BoolVar(&job.Force, "force", false, "purge a volume that has holds, or is not recorded as deleted because its gateway is lost or left no record")
 	flags.BoolVar(&job.Options.SingleWriter, "single-writer", false, "accept a bucket without conditional writes")
 	flags.StringVar(&job.Options.Upload.SSE, "sse", "", "server-side encryption of the tombstones: AES256, aws:kms or aws:kms:dsse")
 	flags.StringVar(&job.Options.Upload.KMSKeyID, "sse-kms-key-id", "", "KMS key for --sse")
@@ -93,6 +95,18 @@ func (c *cli) refuseListed(ctx context.Context, url, volume string) error {
 		}
 		if v.UUID == id.String() && v.Bucket == location.String() {
 			return api.Errorf(api.CodeConflict, "volume %s (%s) was not purged, because the gateway still has it: run \"isergate volume delete %s --purge\"", v.Name, v.UUID, v.Name)
+		}
+	}
+	site, _ := node.Standby(ctx)
+	return refuseFollowed(site, location.String(), id)
+}
+
+// refuseFollowed refuses a volume that a running site has just reported, or that waits for a promotion.
+func refuseFollowed(s api.Standby, url string, id uuid.UUID) error {
+	live := s.HandedOver || s.ReportAgeSeconds != nil && *s.ReportAgeSeconds < 90
+	for _, v := range s.Volumes {
+		if live && v.UUID == id.String() && v.Error == "" && (slices.Contains(s.Buckets, url) || s.MirrorOf == url) {
+			return api.Errorf(api.CodeConflict, "volume %s (%s) was not purged, because this gateway is the standby of a site that still has it: delete it at the active site", v.Name, v.UUID)
 		}
 	}
 	return nil

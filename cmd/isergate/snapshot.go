@@ -148,7 +148,7 @@ func allSnapshots(ctx context.Context, node *api.Client) ([]api.Snapshot, error)
 			continue
 		}
 		some, failed := node.Snapshots(ctx, v.UUID)
-		if all = append(all, some...); failed != nil {
+		if all = append(all, some...); failed != nil && api.ReasonOf(failed) != api.ReasonVolumeNotFound { // deleted meanwhile
 			failures.add(v, failed)
 		}
 	}
@@ -312,6 +312,13 @@ func printBucketLineage(w io.Writer, volumes []api.BucketVolume) {
 	for _, v := range volumes {
 		if snapshots = append(snapshots, v.Snapshots...); v.Origin != nil {
 			row(w, header+v.Name, originOf(v.Origin))
+			header = ""
+		}
+	}
+	header = "\nVOLUME\tHOLDS\n"
+	for _, v := range volumes {
+		if len(v.Holds) > 0 {
+			row(w, header+v.Name, list(v.Holds))
 			header = ""
 		}
 	}

@@ -139,7 +139,11 @@ func PurgeDeleted(ctx context.Context, b objectstore.Bucket, id uuid.UUID, force
 	if d, err := deletionBy(ctx, w.b, id, h); err != nil {
 		return 0, err
 	} else if d == nil {
-		return 0, fmt.Errorf("%w: node %v may still serve it (epoch %d, generation %d)", ErrInUse, h.Writer.Node, h.Epoch, h.Generation)
+		err = fmt.Errorf("%w: node %v may still serve it (epoch %d, generation %d)", ErrInUse, h.Writer.Node, h.Epoch, h.Generation)
+		if held := (&purger{walker: *w, last: h.Epoch}).checkHolds(ctx); errors.Is(held, ErrHeld) { // force would override both
+			err = fmt.Errorf("%w, and %w", err, held)
+		}
+		return 0, err
 	}
 	return PurgeOwned(ctx, b, id, owner)
 }

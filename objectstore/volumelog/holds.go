@@ -11,7 +11,7 @@ import (
 )
 
 // ErrHeld means that a purge was refused because of what the volume's log records.
-var ErrHeld = errors.New("the bucket holds the volume back")
+var ErrHeld = errors.New("the bucket records a hold")
 
 // Holds is what a volume's log says about purging it, beside its retained snapshots and the pins
 // of its clones. It needs format level 5. Clones do not inherit it.
@@ -56,9 +56,9 @@ func (p *purger) checkHolds(ctx context.Context) error {
 	switch holds := w.snapshots.Value().Holds; {
 	case w.lsn < p.owner.LiftedBefore:
 	case holds.Protected:
-		return fmt.Errorf("%w: it is protected", ErrHeld)
+		return fmt.Errorf("%w: %q is protected", ErrHeld, w.attributes.Name)
 	case len(w.snapshots.Retained()) > 0:
-		return fmt.Errorf("%w: it has retained snapshots", ErrHeld)
+		return fmt.Errorf("%w: %q has retained snapshots", ErrHeld, w.attributes.Name)
 	case p.owner.OnlyTrashed && !holds.Trashed():
 		return fmt.Errorf("%w: its deletion has not been uploaded", ErrHeld)
 	}

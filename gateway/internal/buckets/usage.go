@@ -75,7 +75,7 @@ func (b *Set) Simplify(url, message string) string {
 			return message[:at[0]] + ": " + Explain(url, t.err)
 		}
 	}
-	return message
+	return strings.ReplaceAll(message, "objectstore: ", "") // the outage may not be known yet
 }
 
 // Outage returns since when a bucket has been unreachable, and why; nil if it is reachable.

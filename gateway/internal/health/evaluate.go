@@ -405,7 +405,7 @@ func (e *evaluation) copies(v *api.Volume, s *api.VolumeSummary) {
 
 var notServed = map[cache.State]advice{
 	cache.StateFenced: {
-		"Another site has taken over %s in the bucket.", "Find the site that restored it before you change anything.", "volume show NAME",
+		"Another site has taken over or purged %s in the bucket.", "Find that site before you change anything.", "volume show NAME",
 	},
 	cache.StateFailed: {
 		"A disk error, corrupt data or a failure to open has stopped %s.", "Remove the cause, and restart the node after a disk error. Do not delete the journal.", "volume show NAME",

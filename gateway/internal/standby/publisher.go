@@ -43,6 +43,8 @@ type Source interface {
 	Export(*catalog.State) (api.Export, map[string]*catalog.CHAP)
 	// Served returns the volume if this node serves it.
 	Served(uuid.UUID) *cache.Volume
+	// LostWrites returns the losses of a volume that nobody has acknowledged, or nil.
+	LostWrites(uuid.UUID) *api.LostWrites
 
 	Destinations() []Destination
 	Open(context.Context, Destination) (objectstore.Bucket, error)
@@ -272,6 +274,9 @@ func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
 	}
 	if c.Whole { // append makes an empty list nil, so that equal configurations compare equal
 		c.LUNHistories, c.Tokens = append(c.LUNHistories, state.LUNHistories...), len(state.Tokens)
+		for i, v := range c.Volumes {
+			c.Volumes[i].LostWrites = p.source.LostWrites(v.ID)
+		}
 	}
 	if c.Whole && p.keys.Current() != "" {
 		c.Private = &Private{Tokens: append([]catalog.Token(nil), state.Tokens...)}
@@ -327,7 +332,9 @@ func (p *Publisher) Health() (h api.StandbyHealth) {
 	defer p.mu.Unlock()
 	for _, o := range slices.SortedFunc(maps.Values(p.outlets), func(x, y *outlet) int { return cmp.Compare(x.URL, y.URL) }) {
 		if o.takenOver {
-			h.TakenOverIn = o.URL
+			if h.TakenOverIn == "" || o.Mirror == "" { // the promoted site also claims the mirrors that it has inherited
+				h.TakenOverIn = o.URL
+			}
 		} else if !o.failing.IsZero() && time.Since(o.failing) >= behindAfter {
 			h.Behind, h.BehindSince = fmt.Sprintf("cannot publish in %s: %v", api.ReadableURLs(o.URL), o.err), new(o.failing.UTC())
 		}

@@ -123,8 +123,9 @@ type Volume struct {
 	Trash   catalog.Trash   `json:"trash,omitzero"`
 	Lowered catalog.Lowered `json:"lowered,omitzero"`
 
-	Protected bool              `json:"protected,omitempty"`
-	Receipt   volumelog.Receipt `json:"receipt,omitzero"` // once it is handed over
+	Protected  bool              `json:"protected,omitempty"`
+	Receipt    volumelog.Receipt `json:"receipt,omitzero"`      // once it is handed over
+	LostWrites *api.LostWrites   `json:"lost_writes,omitempty"` // that nobody has acknowledged
 
 	// These are sent to the node that promotes the volume, and not stored.
 	Snapshots []catalog.SnapshotInfo `json:"snapshots,omitempty"`

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // StateDeleting is the state of a volume of which the node is letting go.
@@ -53,7 +54,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	}
 	out.WritersSlowed, out.WritersSlowedSince = !s.WritersSlowedSince.IsZero(), utc(s.WritersSlowedSince)
 	if s.State == cache.StateFenced {
-		out.Reason += ": " + takeBack(state, entry)
+		out.Reason += ": " + takeBack(state, entry, s.Reason)
 	}
 	if entry.Importing() && s.State == cache.StateAvailable {
 		out.State, out.Reason = StateImporting, fmt.Sprintf(`node %.8s is receiving the image; if that node is down, use "volume delete" and import again`, entry.Importer)
@@ -96,7 +97,10 @@ func identity(entry *catalog.Volume) scsi.Identity {
 }
 
 // takeBack says how a volume that is fenced here is taken back.
-func takeBack(s *catalog.State, entry *catalog.Volume) string {
+func takeBack(s *catalog.State, entry *catalog.Volume, reason string) string {
+	if strings.Contains(reason, volumelog.ErrPurged.Error()) {
+		return "this bucket cannot restore it: unmap and delete it here, and restore it from a mirror or a copy if there is one"
+	}
 	var b strings.Builder
 	if s.Standby.Role == catalog.Publishing {
 		b.WriteString(`if the standby site was promoted, run "isergate standby follow" here; otherwise `)

@@ -196,7 +196,7 @@ func (s *Set) OnEvent(e cache.Event) {
 	}
 	if e.Type == "volume_fenced" {
 		state := s.opt.Catalog.State()
-		if e.Text += ": " + takeBack(&state, v.Entry()); state.Standby.Role == catalog.Publishing {
+		if e.Text += ": " + takeBack(&state, v.Entry(), e.Text); state.Standby.Role == catalog.Publishing {
 			e.Text = "another site has taken over volume " + v.Name() + `: see "isergate problem list"`
 		}
 	}
@@ -206,7 +206,7 @@ func (s *Set) OnEvent(e cache.Event) {
 	switch e.Type {
 	case "writes_lost":
 		s.opt.Ledger.RecordLoss(e.Volume, e.Time, e.Text)
-	case "destage_failing", "contract_unmet", "contract_degraded":
+	case "destage_failing", "collection_failing", "contract_unmet", "contract_degraded":
 		e.Text = s.opt.Buckets.Simplify(v.Entry().Bucket, e.Text)
 	}
 	s.opt.Events.Add(e)

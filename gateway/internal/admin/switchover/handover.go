@@ -62,10 +62,19 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 			return none, fmt.Errorf("nothing was handed over: %w", explain(err))
 		}
 	}
+	var lost []string
+	for _, v := range a.opt.Catalog.State().Volumes {
+		if a.opt.Ledger.LostWrites(v.ID) != nil {
+			lost = append(lost, v.Name)
+		}
+	}
 	if err := a.finishHandover(waiting, role); err != nil {
 		return none, fmt.Errorf(`the handover is unfinished, and the targets are offline: %w; repeat the command, or cancel it with "isergate standby promote"`, explain(err))
 	}
 	out, err := a.beginFollowing(ctx)
+	if len(lost) > 0 {
+		out.Warnings = append(out.Warnings, "nobody has acknowledged the writes that "+units.Names("volume", lost)+" may have lost earlier: check the data after the promotion")
+	}
 	if passed := standby.MirrorsOf(a.opt.Catalog.State().Mirrors, role.URL); len(passed) > 0 {
 		out.Warnings = append(out.Warnings, "the handover did not wait for "+units.Names("mirror", passed)+
 			`. If the standby follows a mirror, run "isergate standby promote" here, and hand over again with --to NAME`)
@@ -182,6 +191,15 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 	}
 	if err := a.changeRole(role, next, nil); err != nil {
 		return err
+	}
+	var passedOn []uuid.UUID
+	for _, v := range site.Volumes {
+		if v.LostWrites != nil && reflect.DeepEqual(v.LostWrites, a.opt.Ledger.LostWrites(v.ID)) {
+			passedOn = append(passedOn, v.ID)
+		}
+	}
+	if len(passedOn) > 0 {
+		_ = a.opt.Ledger.Acknowledge(ctx, passedOn, nil) // otherwise they are reported again after the way back
 	}
 	a.opt.Events.Emit("warning", "standby_handed_over", uuid.Nil, fmt.Sprintf("the site has handed %s over in %s, and is a standby", units.Count(len(site.Volumes), "volume"), role.URL))
 	return nil

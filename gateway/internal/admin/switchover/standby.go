@@ -357,6 +357,8 @@ func (s standbySource) Export(state *catalog.State) (api.Export, map[string]*cat
 	return siteconfig.Export(state)
 }
 
+func (s standbySource) LostWrites(id uuid.UUID) *api.LostWrites { return s.a.opt.Ledger.LostWrites(id) }
+
 func (s standbySource) Served(id uuid.UUID) *cache.Volume {
 	if v := s.a.opt.Volumes.Get(id); v != nil && v.Copy.Assigned() {
 		return v.Engine()

@@ -22,6 +22,8 @@ import (
 // scanWait bounds a promotion's search for volumes that the configuration lacks.
 const scanWait = time.Minute
 
+const unplannedLoss = "the site was promoted without a handover, so writes that had not reached the bucket are lost"
+
 // takeover is one attempt to promote the volumes of a site.
 type takeover struct {
 	*Service
@@ -89,7 +91,10 @@ func (t *takeover) run(ctx context.Context, out *api.Promoted) error {
 			v.Planned, v.Reload = false, true
 			t.opt.Ledger.RecordLoss(v.ID, time.Now(), x.loss)
 		case unlisted && unknownLoss[v.ID.String()]:
-			t.opt.Ledger.RecordLoss(v.ID, time.Now(), "the site was promoted without a handover, so writes that had not reached the bucket are lost")
+			t.opt.Ledger.RecordLoss(v.ID, time.Now(), unplannedLoss)
+		}
+		if lost := v.LostWrites; unlisted && lost != nil {
+			t.opt.Ledger.RecordLoss(v.ID, lost.Last, lost.Reason)
 		}
 		if unlisted && x.err == nil {
 			missing, of[v.ID] = append(missing, v), x
@@ -114,11 +119,24 @@ func (t *takeover) run(ctx context.Context, out *api.Promoted) error {
 			t.opt.Ledger.RecordLoss(id, time.Now(), x.loss)
 		}
 	}
-	if err := cmp.Or(ctx.Err(), t.opt.Ledger.Save(ctx), t.opt.Volumes.Refresh()); err != nil {
+	if err := cmp.Or(ctx.Err(), t.opt.Volumes.Refresh(), t.noteUndeleted(ctx, missing, out)); err != nil {
 		return err
 	}
 	t.await(ctx, found, out)
 	return ctx.Err()
+}
+
+// noteUndeleted reports the restored volumes that have left the trash since the configuration was
+// published, and saves the ledger.
+func (t *takeover) noteUndeleted(ctx context.Context, restored []standby.Volume, out *api.Promoted) error {
+	state := t.opt.Catalog.State()
+	for _, v := range restored {
+		if entry := state.VolumeByID(v.ID); entry != nil && entry.Trash.Name != v.Trash.Name {
+			t.opt.Ledger.RecordLoss(v.ID, time.Now(), unplannedLoss)
+			out.Warnings = append(out.Warnings, "volume "+entry.Name+" had been undeleted at the former site, and is not mapped here")
+		}
+	}
+	return t.opt.Ledger.Save(ctx)
 }
 
 // unknownLosses returns the UUIDs of the volumes that may have acknowledged writes since their last report.
