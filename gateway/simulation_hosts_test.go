@@ -266,3 +266,13 @@ func (t simTurn) drill() {
 		}
 	}
 }
+
+// clearReservations first has a host register a key, or there would be nothing to clear.
+func (t simTurn) clearReservations() {
+	if x, ok := t.as("login").connect(); ok {
+		defer x.session.close()
+		cdb, key := []byte{0x5f, 0x06, 8: 24, 9: 0}, []byte{15: 1, 23: 0} // REGISTER AND IGNORE EXISTING KEY
+		t.as("register").did(x.disk.command(cdb, key, nil), "by", x.name)
+	}
+	t.did(errorOf(t.api.ClearReservations(t.ctx, t.c.id)))
+}

@@ -136,7 +136,7 @@ func volumeActions() []simAction {
 		{"changeLabels", themeSettings, constantly(0.3), func(t simTurn) {
 			t.did(errorOf(t.api.ChangeLabels(t.ctx, t.c.id, api.ChangeLabels{Set: api.Labels{"team": t.newName("team")}})))
 		}},
-		{"clearReservations", themeSettings, constantly(0.3), func(t simTurn) { t.did(errorOf(t.api.ClearReservations(t.ctx, t.c.id))) }},
+		{"clearReservations", themeSettings, constantly(0.3), simTurn.clearReservations},
 		{"startPrefetch", themeSettings, constantly(0.3), func(t simTurn) { t.did(errorOf(t.api.StartPrefetch(t.ctx, t.c.id))) }},
 		{"cancelPrefetch", themeSettings, constantly(0.3), func(t simTurn) { t.did(errorOf(t.api.CancelPrefetch(t.ctx, t.c.id))) }},
 	}
