@@ -198,7 +198,7 @@ func (b *s3Bucket) PutIfAbsent(ctx context.Context, key string, body []byte) err
 	if b.cutOff.Load() {
 		ctx = context.WithValue(ctx, awaitContinue{}, true)
 	}
-	err = b.putChecked(ctx, in, body)
+	err = b.putChecked(context.WithValue(ctx, putBody{}, body), in, body)
 	if len(body) >= continueBytes && ctx.Err() == nil && (err == nil || !Answered(err)) {
 		b.cutOff.Store(err != nil)
 	}

@@ -22,7 +22,7 @@ import (
 // newTransport tunes the SDK's transport, which carries the trusted authorities.
 func newTransport(client *awshttp.BuildableClient, o Options) *http.Transport {
 	t := client.GetTransport()
-	t.DialContext = client.GetDialer().DialContext
+	dialUploadConns(t, client.GetDialer())
 	t.MaxIdleConns = o.Connections
 	t.MaxIdleConnsPerHost = o.Connections
 	t.ResponseHeaderTimeout = o.ResponseHeaderTimeout
@@ -78,6 +78,10 @@ func (w *watchdog) RoundTrip(req *http.Request) (*http.Response, error) {
 	out := req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {
 		upload := &watchedUpload{body: req.Body, p: p, left: req.ContentLength, whole: w.stall + w.header}
+		// The length differs if the SDK has framed the body to append a checksum.
+		if memory, _ := ctx.Value(putBody{}).([]byte); int64(len(memory)) == req.ContentLength {
+			upload.memory = memory
+		}
 		defer upload.revoke()
 		out.Body = upload
 		out.GetBody = nil
@@ -153,7 +157,8 @@ type watchedUpload struct {
 
 	mu      sync.Mutex // held while the body's memory is read
 	body    io.ReadCloser
-	left    int64
+	memory  []byte // all of the body, if known; it is then read in place of body
+	left    int64  // only the sending goroutine uses it
 	revoked bool
 }
 
@@ -173,15 +178,38 @@ func (u *watchedUpload) Close() error {
 	return u.body.Close()
 }
 
-// Read implements io.Reader. There is no WriteTo: what is sent is a copy.
-func (u *watchedUpload) Read(b []byte) (int, error) {
-	u.turn.Step()
+// lend passes the next piece of the memory to take, which returns how much it used and must not block.
+func (u *watchedUpload) lend(take func([]byte) (int, error)) (int, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.revoked {
 		return 0, errRevoked
 	}
-	n, err := u.body.Read(b)
+	n, err := take(u.unsent()[:min(u.left, sendBytes)])
+	if err == nil {
+		u.left -= int64(n)
+	}
+	return n, err
+}
+
+func (u *watchedUpload) unsent() []byte { return u.memory[int64(len(u.memory))-u.left:] }
+
+// Read implements io.Reader, for what uploadConn does not send from memory.
+func (u *watchedUpload) Read(b []byte) (n int, err error) {
+	if u.memory != nil && u.left == 0 {
+		return 0, io.EOF
+	}
+	u.turn.Step()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	switch {
+	case u.revoked:
+		return 0, errRevoked
+	case u.memory != nil:
+		n = copy(b, u.unsent())
+	default:
+		n, err = u.body.Read(b)
+	}
 	u.left -= int64(n)
 	if u.left <= 0 || err != nil {
 		u.p.extend(u.whole)
