@@ -199,7 +199,7 @@ func (b *Builder) Finish(h *Header) ([]byte, error) {
 		h.Format = Format3
 	}
 	h.Extents, h.Sources, h.PayloadBytes, h.FrameLengths = b.extents, b.sources, uint64(b.used), nil
-	if h.compress {
+	if h.compress && !h.zerosOnly {
 		b.compressFrames(h)
 	}
 	if err := h.validate(); err != nil {

@@ -181,6 +181,7 @@ type Header struct {
 	contentSum uint64 // see Builder.contentSum
 	signature  signature
 	compress   bool     // tells Builder.Finish to try
+	zerosOnly  bool     // with compress: leave zeros out, but compress no frames
 	key        *dataKey // tells Builder.Finish to encrypt
 }
 

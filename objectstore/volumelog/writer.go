@@ -39,8 +39,9 @@ type Writer struct {
 // frozenObject holds the choices that must stay the same when an object is built again.
 type frozenObject struct {
 	Encoding
-	stored uint64
-	salt   [saltBytes]byte
+	zerosOnly bool
+	stored    uint64
+	salt      [saltBytes]byte
 }
 
 type sentObject struct {
@@ -102,13 +103,19 @@ func (w *Writer) Format() int {
 // Header returns the header of data object seq, complete but for FirstLSN, LastLSN,
 // Time and what Builder.Finish sets. Its encoding, salt and watermark stay the same until the
 // object is stored, so a retry builds the same bytes. Put sends no others under that salt.
-func (w *Writer) Header(seq uint64) Header {
+func (w *Writer) Header(seq uint64) Header { return w.header(seq, false) }
+
+// UncompressedHeader is Header for an object whose frames are not compressed. Zeros are still left
+// out if the encoding says so. The first call of either method for seq decides.
+func (w *Writer) UncompressedHeader(seq uint64) Header { return w.header(seq, true) }
+
+func (w *Writer) header(seq uint64, zerosOnly bool) Header {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	key := w.keys.loaded()[w.id]
 	f, ok := w.frozen[seq]
 	if !ok {
-		f = frozenObject{Encoding: w.encoding, stored: min(w.next, seq)}
+		f = frozenObject{Encoding: w.encoding, zerosOnly: zerosOnly, stored: min(w.next, seq)}
 		if key != nil {
 			rand.Read(f.salt[:])
 		}
@@ -121,6 +128,7 @@ func (w *Writer) Header(seq uint64) Header {
 	}
 	if f.Format >= Format3 {
 		h.Format, h.Stored, h.Salt, h.compress = f.Format, f.stored, f.salt, f.Compress
+		h.zerosOnly = f.zerosOnly
 		h.setKey(key)
 	}
 	return h

@@ -17,6 +17,7 @@ type Builder struct {
 	into    [][]byte        // their destinations
 	flow    fair.Flow       // that has taken it
 	doubled bool            // its second buffer holds a slot
+	sending sending
 }
 
 // Builders bounds and reuses the memory of the objects that are being built or sent to one bucket.
@@ -28,6 +29,7 @@ type Builders struct {
 	mu      sync.Mutex // guards what follows
 	idle    []*Builder
 	doubled int
+	rates   rates
 }
 
 // NewBuilders returns a pool of n builders.
@@ -55,6 +57,8 @@ func (c *Builders) Take(ctx context.Context) (*Builder, error) {
 func (c *Builders) Give(b *Builder) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.rates.sent(b.sending)
+	b.sending = sending{}
 	switch {
 	case b.doubled || b.EncodedCapacity() < 1<<20:
 		c.idle = append(c.idle, b)

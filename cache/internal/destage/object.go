@@ -58,9 +58,17 @@ func (d *Destager) build(b *Builder, s Source, f *flight) ([]byte, home.Object, 
 		}
 	}
 	list := slices.Collect(m.Walk())
-	w := d.home.Writer()
-	w.SetEncoding(volumelog.Encoding{Format: min(int(d.env.FormatLevel.Load()), volumelog.Format3), Compress: d.Settings().Compress})
-	h := w.Header(f.seq)
+	payload := 0 // of writes, so none in a relocation
+	for i := range list {
+		payload += home.PayloadOf(&list[i])
+	}
+	w, compress := d.home.Writer(), d.Settings().Compress
+	w.SetEncoding(volumelog.Encoding{Format: min(int(d.env.FormatLevel.Load()), volumelog.Format3), Compress: compress})
+	header := w.Header
+	if compress && d.skipsCompression(f, payload) {
+		header, compress = w.UncompressedHeader, false
+	}
+	h := header(f.seq) // the writer keeps the first attempt's choice
 	h.Attributes, h.Snapshots = attrs, f.table
 	if n := len(f.recs); n > 0 {
 		h.FirstLSN, h.LastLSN, h.Time = f.recs[0].LSN, f.recs[n-1].LSN, time.Unix(0, f.recs[n-1].Time)
@@ -77,9 +85,16 @@ func (d *Destager) build(b *Builder, s Source, f *flight) ([]byte, home.Object, 
 	if err != nil {
 		return nil, home.Object{}, err
 	}
+	filled := time.Now()
 	body, err := b.Finish(&h)
 	if err != nil {
 		return nil, home.Object{}, err
+	}
+	if payload >= minRatedBytes {
+		b.sending = sending{f, len(body), time.Now()}
+		if compress {
+			d.builders.compressed(payload, time.Since(filled))
+		}
 	}
 	h.Extents = slices.Clone(h.Extents) // the builder is reused before the object enters the map
 	o, err := home.NewObject(&h)

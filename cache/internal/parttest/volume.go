@@ -48,7 +48,8 @@ type Volume struct {
 	Destage   *destage.Destager
 	Integrity *integrity.Checker
 	Term      *work.Term
-	Image     []byte // what the volume should hold
+	Image     []byte      // what the volume should hold
+	Backlog   atomic.Bool // whether writers count as short of room
 
 	t        testing.TB
 	noise    *rand.ChaCha8
@@ -127,10 +128,19 @@ func (v *Volume) Must(err error) {
 func (v *Volume) Write(off, n int64) {
 	for data := range slices.Chunk(v.Image[off:off+n], int(v.Env.MaxObjectBytes)) {
 		_, _ = v.noise.Read(data) // never fails
-		v.add(journal.Record{Kind: journal.KindData, Offset: uint64(off), Length: uint64(len(data))}, slices.Clone(data), nil)
+		v.WriteData(off, data)
 		off += int64(len(data))
 	}
 }
+
+// WriteData queues one record.
+func (v *Volume) WriteData(off int64, data []byte) {
+	copy(v.Image[off:], data)
+	v.add(journal.Record{Kind: journal.KindData, Offset: uint64(off), Length: uint64(len(data))}, slices.Clone(data), nil)
+}
+
+// Backlogged implements destage.Backlogger.
+func (h host) Backlogged() bool { return h.Backlog.Load() }
 
 // Note queues a note, and returns its LSN.
 func (v *Volume) Note(e destage.Effect) uint64 {
