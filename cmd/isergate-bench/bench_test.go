@@ -104,10 +104,11 @@ func TestRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	noneLeft(t, o.Dir)
-	complete(t, r, len(targetLoads)+2) // and the raw journal at both depths
-	if len(r.Comparisons) != 2 {
-		t.Errorf("%d comparisons, want the 2 with the raw journal", len(r.Comparisons))
+	complete(t, r, len(targetLoads))
+	for _, s := range r.Measurements { // the table needs a peer, and tgt needs root
+		r.add(ID{s.Load, s.Depth, s.Class, peerTgt}, s.Median)
 	}
+	r.complete()
 	var text, encoded bytes.Buffer
 	if err := errors.Join(r.text(&text), r.json(&encoded)); err != nil {
 		t.Fatal(err)
@@ -116,7 +117,7 @@ func TestRun(t *testing.T) {
 	if err := json.Unmarshal(encoded.Bytes(), &back); err != nil || len(back.Measurements) != len(r.Measurements) {
 		t.Errorf("JSON: %v", err)
 	}
-	if !strings.Contains(text.String(), rawJournal) || !strings.Contains(r.markdown(), "| 4 KiB random write |") {
+	if !strings.Contains(text.String(), peerTgt) || !strings.Contains(r.markdown(), "| 4 KiB random write |") {
 		t.Errorf("%s\n%s", text.String(), r.markdown())
 	}
 }

@@ -42,9 +42,10 @@ type Options struct {
 type Parts struct {
 	Tier       bool `json:"tier"`       // isergate, tgt and s3backer with a distant S3 server
 	Busy       bool `json:"busy"`       // write latency beside a bulk writer, and under sustained load
+	Writes     bool `json:"writes"`     // the cost of a write, against the floor and tgt
 	Cold       bool `json:"cold"`       // one sequential reader with an empty cache
 	Restart    bool `json:"restart"`    // serving again after kill -9
-	Targets    bool `json:"targets"`    // isergate, tgt and the bare append and fdatasync loop
+	Targets    bool `json:"targets"`    // isergate and tgt
 	Store      bool `json:"store"`      // destaging and cold reads
 	Transports bool `json:"transports"` // iSER and iSCSI/TCP
 	Replicas   bool `json:"replicas"`   // a write on three nodes and on one
@@ -97,6 +98,7 @@ const (
 type target struct {
 	url     string // as libiscsi takes it
 	name    string
+	pid     int // of the process whose I/O is counted; 0: none
 	cpu     func() (time.Duration, error)
 	open    func(ctx context.Context) (*bench.Opened, error)
 	settle  func(ctx context.Context) error
@@ -115,7 +117,6 @@ type harness struct {
 
 	gateway  *gateway
 	tgt      *tgt               // nil: not measured
-	rawFile  string             // pre-zeroed
 	readable *target            // of gateway: filled, in the bucket, and in the read cache
 	durable  *target            // of gateway: ack=local
 	peer     map[string]*target // by class
@@ -159,7 +160,7 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}()
 	h.report.Machine.Isergate = output(o.Isergate, "version")
 	if o.Parts == (Parts{}) {
-		o.Parts = Parts{Tier: true, Busy: true, Cold: true, Restart: true, Targets: true, Store: true, Transports: true, Replicas: true, Mirror: true, Fleet: true}
+		o.Parts = Parts{Tier: true, Busy: true, Writes: true, Cold: true, Restart: true, Targets: true, Store: true, Transports: true, Replicas: true, Mirror: true, Fleet: true}
 	}
 	for round := 0; o.Parts.Tier && round < o.Rounds; round++ {
 		if err := h.tierRound(ctx, round); err != nil {
@@ -168,6 +169,11 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}
 	for round := 0; o.Parts.Cold && round < o.Rounds; round++ {
 		if err := h.withTier(ctx, round, (*tier).start, (*tier).cold); err != nil {
+			return nil, err
+		}
+	}
+	if o.Parts.Writes {
+		if err := h.withTier(ctx, 0, (*tier).writeCosts); err != nil {
 			return nil, err
 		}
 	}
@@ -292,10 +298,6 @@ func (h *harness) prepare(ctx context.Context) (err error) {
 			}
 		}
 	}
-	h.rawFile = filepath.Join(h.dir, "raw")
-	if err := zeroFile(h.rawFile, h.o.Size); err != nil {
-		return err
-	}
 	if err := h.gateway.prepared(ctx); err != nil {
 		return err
 	}
@@ -378,12 +380,6 @@ func (h *harness) round(ctx context.Context, round int) error {
 			add(classRead, h.readable)
 			add(classRead, h.peer[classRead])
 		}
-		if l.pattern == bench.RandWrite {
-			steps = append(steps, step{classDurable, rawJournal, func() (Sample, error) {
-				r, err := h.rawLimit(ctx, task{Kind: "journal", Path: h.rawFile, Direct: true, Depth: l.depth, Duration: h.o.Time}, nil)
-				return rawSample(r), err
-			}})
-		}
 		for i := range steps {
 			s := steps[(i+round)%len(steps)]
 			id := ID{Load: l.name, Depth: l.depth, Class: s.class, Target: s.target}
@@ -414,6 +410,7 @@ func (h *harness) tell(round int, id ID, s Sample) {
 func (h *harness) measure(ctx context.Context, t *target, l load, class string, round int) (Sample, error) {
 	o := bench.Options{Pattern: l.pattern, BlockSize: l.block, Depth: l.depth, Size: uint64(h.o.Size),
 		Seed: uint64(round + 1), Duration: h.o.Time / 4, Count: uint64(t.most/4) / uint64(l.block)}
+	firstCalls, firstBytes := t.ioCounts(h.dir)
 	first, err := t.cpu()
 	if err != nil {
 		return Sample{}, err
@@ -455,10 +452,12 @@ func (h *harness) measure(ctx context.Context, t *target, l load, class string, 
 		if err != nil {
 			return Sample{}, err
 		}
-		s.CPUPerOpSettled = micros(last-first) / float64(warm.Operations+r.Operations)
 		if err := syncFS(h.dir); err != nil {
 			return Sample{}, err
 		}
+		calls, bytes := t.ioCounts(h.dir)
+		writes := float64(warm.Operations + r.Operations)
+		s.CPUPerOpSettled, s.CallsPerOp, s.DiskBytesPerOp = micros(last-first)/writes, (calls-firstCalls)/writes, (bytes-firstBytes)/writes
 	}
 	return s, nil
 }

@@ -3,9 +3,10 @@
 // same round:
 //   - tier: tgt and s3backer, with an S3 server 30 ms away;
 //   - busy: tgt, with a small and a bulk writer at once;
+//   - writes: a minimal target and tgt, with the CPU, calls and disk bytes of a write;
 //   - cold: bare GETs, against one sequential reader with an empty cache;
 //   - restart: serving again after kill -9 with a long backlog;
-//   - targets: tgt and a bare append and fdatasync loop, with a bucket in a directory;
+//   - targets: tgt, with a bucket in a directory;
 //   - store: bare PUTs and ranged GETs, against uploads and cold reads;
 //   - transports: iSER over the software RNIC, iSCSI/TCP and a bare TCP connection;
 //   - replicas: three nodes, one node and two bare replicas;
@@ -48,7 +49,7 @@ func helperMain() {
 	if len(os.Args) != 2 {
 		return
 	}
-	role, known := map[string]func(io.Reader, io.Writer) error{workerArg: worker, streamArg: streamTarget}[os.Args[1]]
+	role, known := map[string]func(io.Reader, io.Writer) error{workerArg: worker, streamArg: streamTarget, floorArg: serveFloor, standInArg: serveStandIn}[os.Args[1]]
 	if !known {
 		return
 	}
@@ -79,14 +80,14 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.TextVar(&size, "size", size, "`bytes` of a LUN")
 	flags.TextVar(&journal, "journal", journal, "`bytes` of isergate's journal")
 	flags.TextVar(&destage, "destage", destage, "`bytes` that are destaged and read cold in each round")
-	flags.TextVar(&tierSize, "tier-size", tierSize, "`bytes` of a LUN in the tier part")
-	flags.DurationVar(&o.TierTime, "tier-time", 10*time.Second, "length of one measurement in the tier part")
+	flags.TextVar(&tierSize, "tier-size", tierSize, "`bytes` of a LUN in the tier and writes parts")
+	flags.DurationVar(&o.TierTime, "tier-time", 10*time.Second, "length of one measurement in the tier and writes parts")
 	flags.TextVar(&dirty, "dirty", dirty, "`bytes` of 4 KiB writes in the journal of the restart part")
 	flags.IntVar(&o.Volumes, "volumes", 1000, "`number` of volumes in the fleet part; a fifth are restored, and a tenth boot")
 	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: isergate's)")
 	flags.BoolVar(&quick, "quick", false, "a run of about two minutes, to see whether anything broke")
 	flags.StringVar(&o.Cases, "cases", "", "measure only what matches this regular `expression`, such as \"random read depth=32\"")
-	flags.StringVar(&parts, "parts", "tier,busy,cold,restart,targets,store,transports,replicas,mirror,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate, tgt, the append loop), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes), mirror (its lag and cost)")
+	flags.StringVar(&parts, "parts", "tier,busy,writes,cold,restart,targets,store,transports,replicas,mirror,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), writes (their cost, against a minimal target), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate and tgt), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes), mirror (its lag and cost)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
 	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/reference/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")
@@ -157,6 +158,8 @@ func (p *Parts) parse(text string) error {
 			p.Tier = true
 		case "busy":
 			p.Busy = true
+		case "writes":
+			p.Writes = true
 		case "cold":
 			p.Cold = true
 		case "restart":
@@ -174,7 +177,7 @@ func (p *Parts) parse(text string) error {
 		case "fleet":
 			p.Fleet = true
 		default:
-			return fmt.Errorf("-parts %s: %q is none of tier, busy, cold, restart, targets, store, transports, replicas, fleet and mirror", text, name)
+			return fmt.Errorf("-parts %s: %q is none of tier, busy, writes, cold, restart, targets, store, transports, replicas, fleet and mirror", text, name)
 		}
 	}
 	return nil

@@ -27,12 +27,9 @@ const workerArg = "raw-limit-worker"
 
 // task is what a worker does.
 type task struct {
-	Kind     string        `json:"kind"` // journal, put or get
+	Kind     string        `json:"kind"` // put or get
 	Depth    int           `json:"depth"`
-	Duration time.Duration `json:"duration"` // of journal, and of get if it is random
-
-	Path   string `json:"path,omitempty"`   // journal: a pre-zeroed file
-	Direct bool   `json:"direct,omitempty"` // journal: around the page cache, if that can be
+	Duration time.Duration `json:"duration"` // of get, if it is random
 
 	URL     string   `json:"url,omitempty"` // put, get
 	Objects []object `json:"objects,omitempty"`
@@ -99,8 +96,6 @@ func worker(in io.Reader, out io.Writer) error {
 	var r rawResult
 	var err error
 	switch t.Kind {
-	case "journal":
-		r, err = journalLimit(t)
 	case "put":
 		r, err = putLimit(context.Background(), t)
 	case "get":
@@ -123,65 +118,8 @@ func ownCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// rawBlock is what one writer of journalLimit writes at once.
+// rawBlock is the unit of direct writes.
 const rawBlock = 4096
-
-// appendLoop is the bare group commit: all blocks that wait are written with one call and synced with one, to a pre-zeroed
-// file that is used from its beginning again when it is full. It has no headers, checksums or index.
-type appendLoop struct {
-	file *os.File
-	size int64
-
-	mu      sync.Mutex
-	waiting []*rawWriter  // guarded by mu
-	kick    chan struct{} // buffered: someone waits
-}
-
-type rawWriter struct {
-	block []byte
-	done  chan struct{} // buffered
-	hist  bench.Histogram
-}
-
-// commit serves the writers until quit is closed. Its error is that of the first write or sync that failed.
-func (l *appendLoop) commit(quit <-chan struct{}) error {
-	var batch []*rawWriter
-	var buffer []byte
-	var at int64
-	for {
-		select {
-		case <-quit:
-			return nil
-		case <-l.kick:
-		}
-		l.mu.Lock()
-		batch, l.waiting = l.waiting, batch[:0]
-		l.mu.Unlock()
-		if len(batch) == 0 { // they went with the batch before
-			continue
-		}
-		if n := len(batch) * len(batch[0].block); cap(buffer) < n {
-			buffer = vfs.AlignedBytes(n)
-		}
-		buffer = buffer[:0]
-		for _, w := range batch {
-			buffer = append(buffer, w.block...)
-		}
-		if at+int64(len(buffer)) > l.size {
-			at = 0
-		}
-		if _, err := l.file.WriteAt(buffer, at); err != nil {
-			return err
-		}
-		if err := unix.Fdatasync(int(l.file.Fd())); err != nil {
-			return err
-		}
-		at += int64(len(buffer))
-		for _, w := range batch {
-			w.done <- struct{}{}
-		}
-	}
-}
 
 // openRaw opens a pre-zeroed file, around the page cache if that is asked for and can be, and returns its size in bytes.
 func openRaw(path string, direct bool) (*os.File, int64, error) {
@@ -202,70 +140,6 @@ func openRaw(path string, direct bool) (*os.File, int64, error) {
 		return nil, 0, err
 	}
 	return f, info.Size(), nil
-}
-
-func journalLimit(t task) (rawResult, error) {
-	f, size, err := openRaw(t.Path, t.Direct)
-	if err != nil {
-		return rawResult{}, err
-	}
-	defer f.Close()
-	if size < int64(t.Depth)*rawBlock {
-		return rawResult{}, fmt.Errorf("%s holds %d bytes, less than %d blocks", t.Path, size, t.Depth)
-	}
-	l := &appendLoop{file: f, size: size, kick: make(chan struct{}, 1)}
-	quit, failed := make(chan struct{}), make(chan struct{})
-	var failure error
-	var committer, running sync.WaitGroup
-	committer.Go(func() {
-		if failure = l.commit(quit); failure != nil {
-			close(failed)
-		}
-	})
-	var stop atomic.Bool
-	timer := time.AfterFunc(t.Duration, func() { stop.Store(true) })
-	defer timer.Stop()
-	writers := make([]*rawWriter, t.Depth)
-	begin, used := time.Now(), ownCPU()
-	for i := range writers {
-		w := &rawWriter{block: make([]byte, rawBlock), done: make(chan struct{}, 1)}
-		writers[i] = w
-		running.Go(func() {
-			rng := rand.NewChaCha8([32]byte{byte(i), byte(i >> 8)})
-			_, _ = rng.Read(w.block)
-			for !stop.Load() {
-				start := time.Now()
-				l.mu.Lock()
-				l.waiting = append(l.waiting, w)
-				l.mu.Unlock()
-				select {
-				case l.kick <- struct{}{}:
-				default:
-				}
-				select {
-				case <-w.done:
-				case <-failed:
-					return
-				}
-				w.hist.Record(time.Since(start))
-			}
-		})
-	}
-	running.Wait()
-	r := rawResult{Elapsed: time.Since(begin), CPU: ownCPU() - used}
-	close(quit)
-	committer.Wait()
-	if failure != nil {
-		return rawResult{}, failure
-	}
-	var all bench.Histogram
-	for _, w := range writers {
-		all.Merge(&w.hist)
-	}
-	r.Operations = all.Count()
-	r.Bytes = r.Operations * rawBlock
-	r.P50, r.P99 = all.Quantile(0.5), all.Quantile(0.99)
-	return r, nil
 }
 
 // window measures from the end of the first operations that it is told to skip to the end of the last one.

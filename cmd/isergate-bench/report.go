@@ -15,11 +15,10 @@ import (
 
 // Names of targets.
 const (
-	ours       = "isergate"
-	peerTgt    = "tgt"
-	rawJournal = "append+fdatasync"
-	rawPut     = "SDK PUT"
-	rawGet     = "SDK ranged GET"
+	ours    = "isergate"
+	peerTgt = "tgt"
+	rawPut  = "SDK PUT"
+	rawGet  = "SDK ranged GET"
 )
 
 // ID names a measurement.
@@ -48,6 +47,9 @@ type Sample struct {
 	CPUPerGB float64 `json:"cpu_s_per_gb"`
 	// CPUPerOpSettled is what a write has cost in the end: until it is destaged to the bucket (isergate), or flushed (tgt). 0 for reads.
 	CPUPerOpSettled float64 `json:"cpu_us_per_operation_settled,omitempty"`
+	// Read and write calls, and bytes written to disk, over the same time; measured in the writes part only.
+	CallsPerOp     float64 `json:"calls_per_operation,omitempty"`
+	DiskBytesPerOp float64 `json:"disk_bytes_per_operation,omitempty"`
 	// ClientCPUPerOp is the CPU of the load generator.
 	ClientCPUPerOp float64 `json:"client_cpu_us_per_operation,omitempty"`
 	// Allocations on the heap of the target's process, and of the load generator; measured with the transports only.
@@ -167,6 +169,8 @@ func (s *Series) median(n int) Sample {
 		CPUPerOp:        of(func(s *Sample) float64 { return s.CPUPerOp }),
 		CPUPerGB:        of(func(s *Sample) float64 { return s.CPUPerGB }),
 		CPUPerOpSettled: of(func(s *Sample) float64 { return s.CPUPerOpSettled }),
+		CallsPerOp:      of(func(s *Sample) float64 { return s.CallsPerOp }),
+		DiskBytesPerOp:  of(func(s *Sample) float64 { return s.DiskBytesPerOp }),
 		ClientCPUPerOp:  of(func(s *Sample) float64 { return s.ClientCPUPerOp }),
 
 		AllocsPerOp:       of(func(s *Sample) float64 { return s.AllocsPerOp }),
@@ -186,7 +190,7 @@ func (r *Report) complete() {
 	r.Transports, r.Replicas = r.carried(), r.replicated()
 	r.Comparisons = nil
 	for _, other := range r.Measurements {
-		if other.Target == ours || other.Class == classTier {
+		if other.Target == ours || other.Class == classTier || other.Class == classWrites {
 			continue
 		}
 		if s := r.find(ID{other.Load, other.Depth, other.Class, ours}); s != nil {
@@ -204,7 +208,7 @@ func (r *Report) complete() {
 }
 
 // peers is the order of the comparisons.
-var peers = []string{peerTgt, rawJournal, rawPut, rawGet}
+var peers = []string{peerTgt, rawPut, rawGet}
 
 // compare sets isergate's series against another.
 func compare(ours, other *Series) *Comparison {

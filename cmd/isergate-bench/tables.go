@@ -38,6 +38,7 @@ func (r *Report) sections() (out []section) {
 	}
 	add("bench tier", o.TierTime, r.tierTable())
 	add("bench busy", o.TierTime, r.busyTable())
+	add("bench writes", o.TierTime, r.writesTable())
 	add("bench cold", 0, r.coldTable())
 	add("bench restart", 0, r.restartTable())
 	add("bench", o.Time, r.tgtTable(), r.baselineTable())
@@ -111,11 +112,10 @@ func (r *Report) transportTable() table {
 }
 
 func (r *Report) replicaTable() table {
-	t := table{{"Workload", "Depth", "Three nodes", "One node", "Ratio", "Added latency", "Bare replicas"}}
+	t := table{{"Workload", "Depth", "Three nodes", "Added latency", "Bare replicas"}}
 	for _, c := range r.Replicas {
 		s := r.find(ID{c.Load, c.Depth, classReplicated, threeNodes})
-		one := r.beside(s, oneNode)
-		t = append(t, s.row(one.rate(), s.spread(one), micro(c.Added), micro(c.Bare)))
+		t = append(t, s.row(micro(c.Added), micro(c.Bare)))
 	}
 	return t
 }

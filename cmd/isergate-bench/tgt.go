@@ -123,13 +123,18 @@ func (t *tgt) unit(lun uint16) *target {
 	return &target{
 		url:  fmt.Sprintf("iscsi://%s/%s/%d", t.portal, targetName, lun),
 		name: peerTgt, cpu: func() (time.Duration, error) { return cpu(t.process.cmd.Process.Pid) }, open: open,
-		settle: func(ctx context.Context) error {
-			u, err := open(ctx)
-			if err != nil {
-				return err
-			}
-			defer u.Close()
-			return u.Unit.Flush(ctx)
-		},
+		settle: flusher(open),
+	}
+}
+
+// flusher returns a function that sends SYNCHRONIZE CACHE in a session of its own.
+func flusher(open func(context.Context) (*bench.Opened, error)) func(context.Context) error {
+	return func(ctx context.Context) error {
+		u, err := open(ctx)
+		if err != nil {
+			return err
+		}
+		defer u.Close()
+		return u.Unit.Flush(ctx)
 	}
 }

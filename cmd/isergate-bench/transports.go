@@ -64,7 +64,7 @@ type transports struct {
 // helper is this program in another role, in a process of its own that ends with its standard input.
 type helper struct {
 	process *process
-	stdin   io.Closer
+	stdin   io.WriteCloser
 }
 
 func (h *harness) newHelper(name, arg string, into any) (*helper, error) {
