@@ -78,8 +78,9 @@ func (w *watchdog) RoundTrip(req *http.Request) (*http.Response, error) {
 	out := req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {
 		upload := &watchedUpload{body: req.Body, p: p, left: req.ContentLength, whole: w.stall + w.header}
-		// The length differs if the SDK has framed the body to append a checksum.
-		if memory, _ := ctx.Value(putBody{}).([]byte); int64(len(memory)) == req.ContentLength {
+		// The length differs if the SDK has framed the body to append a checksum. A refresh of
+		// credentials shares the context, but is no PUT.
+		if memory, _ := ctx.Value(putBody{}).([]byte); req.Method == http.MethodPut && int64(len(memory)) == req.ContentLength {
 			upload.memory = memory
 		}
 		defer upload.revoke()
