@@ -17,8 +17,7 @@ import (
 
 // ChangeSnapshot implements api.SnapshotLabeler.
 func (a *Service) ChangeSnapshot(_ context.Context, name, snapshot string, r api.ChangeSnapshot) (api.Snapshot, error) {
-	state := a.opt.Catalog.State()
-	if err := rules.Require(&state, rules.SnapshotInfo); err != nil {
+	if err := a.opt.Volumes.Require(rules.SnapshotInfo); err != nil {
 		return api.Snapshot{}, err
 	}
 	return base.WithVolume(a.opt.Node, name, func(v *volume.Volume, _ *cache.Volume) (api.Snapshot, error) {
@@ -39,8 +38,7 @@ func (a *Service) takeLabelled(ctx context.Context, labels *api.Labels, retain b
 	} else if len(change.Set) == 0 {
 		return take()
 	}
-	state := a.opt.Catalog.State()
-	if err := rules.Require(&state, rules.SnapshotInfo); err != nil {
+	if err := a.opt.Volumes.Require(rules.SnapshotInfo); err != nil {
 		return nil, err
 	}
 	if err := catalog.CheckLabels(change.Set); err != nil {

@@ -20,8 +20,7 @@ func (a *Service) trashVolume(v *volume.Volume, r api.DeleteVolume) error {
 	case !(seconds >= 1 && seconds <= maxPurgeAfter.Seconds()):
 		return rules.Invalid("invalid time until the purge, %g seconds: use 1s to 3650d, or --purge to purge the volume now", seconds)
 	}
-	state := a.opt.Catalog.State()
-	if err := rules.Require(&state, rules.DelayedPurge); err != nil {
+	if err := a.opt.Volumes.Require(rules.DelayedPurge); err != nil {
 		return err
 	}
 	return v.Trash(time.Duration(*r.PurgeAfterSeconds * float64(time.Second)))
