@@ -182,3 +182,20 @@ func TestLostEndOfAnImportIsFoundAndRepaired(t *testing.T) {
 		noError(t, errorOf(site.WaitMirror(ctx, "far", api.WaitMirror{})))
 	})
 }
+
+func TestClusterKeepsTheMirrorOfItsFounder(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		ctx, bucket := w.t.Context(), w.newBucket("first")
+		var both worldSite
+		for _, name := range []string{"founder", "joiner"} {
+			s := w.newSite(name, siteOptions{bucket: bucket})
+			noError(w.t, errorOf(s.client().AddMirror(ctx, api.AddMirror{Name: name, URL: w.newBucket(name).url})))
+			both.nodes = append(both.nodes, s.nodes[0])
+		}
+		noError(w.t, both.form(ctx))
+		time.Sleep(20 * time.Second)
+		if all, err := both.nodes[1].client.Mirrors(ctx); len(all) != 1 || all[0].Name != "founder" {
+			w.t.Errorf("%+v, %v", all, err)
+		}
+	})
+}

@@ -135,7 +135,15 @@ func differs(a, b *meta.State) bool {
 func (m *Member) importStandalone(ctx context.Context) error {
 	own := m.opt.Standalone.State()
 	if len(own.Volumes)+len(own.Targets)+len(own.Tokens)+len(own.LUNHistories) == 0 && own.Standby == (catalog.Standby{}) {
-		return nil
+		for len(own.Mirrors) > 0 && catalog.Refresh(m.agreed) != nil {
+			if err := backoff.Sleep(ctx, 100*time.Millisecond); err != nil {
+				return err
+			}
+		}
+		// Only the founder's mirrors count. It has the first portal group.
+		if self := m.Raft.State().Node(own.Node); len(own.Mirrors) == 0 || self == nil || self.Group != 1 {
+			return nil
+		}
 	}
 	epochs := map[uuid.UUID]uint64{}
 	for _, v := range own.Volumes {
