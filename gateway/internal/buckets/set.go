@@ -186,9 +186,11 @@ func (b *Set) openKnown(ctx context.Context, url string, options objectstore.Opt
 	if location.Scheme != "file" || !inUse || !isMissing(location.Dir) {
 		return b.openURL(ctx, url, options)
 	}
-	return &missingDir{dir: location.Dir, url: url, open: func(ctx context.Context) (objectstore.Bucket, error) {
+	m := &missingDir{dir: location.Dir, open: func(ctx context.Context) (objectstore.Bucket, error) {
 		return b.openURL(ctx, url, options)
-	}}, nil
+	}}
+	m.Lazy = Lazy{Location: func() string { return url }, Open: m.find}
+	return m, nil
 }
 
 // examine finds out what the store does with conditional writes: by asking it, or, if it does
@@ -248,16 +250,10 @@ func Advised(err error) error {
 
 // Describe returns what is known of the bucket of new volumes.
 func (b *Set) Describe() (conditional string, singleWriter bool) {
-	a := b.attachment(b.Home())
-	if a == nil {
-		return "", false
-	}
-	select {
-	case <-a.ready:
+	if a := b.attachment(b.Home()); a.usable() {
 		return a.conditional, a.singleWriter
-	default:
-		return "", false
 	}
+	return "", false
 }
 
 // trouble says why the bucket of a URL does not answer, and since when; it is nil when it does.
