@@ -58,7 +58,7 @@ func (n *Node) PrintDemo(w io.Writer, self, client string) error {
 	cli := strings.TrimSpace(self + " " + client)
 	url := fmt.Sprintf("iscsi://%s/%s/%d", portal, DemoTarget, lun)
 	_, err = fmt.Fprintf(w, `
-isergate serves LUN %[6]d of %[1]s at %[2]s, open to every local process.
+isergate serves LUN %[5]d of %[1]s at %[2]s, open to every local process.
 Commands to paste, from another terminal:
 
   # libiscsi (Debian: libiscsi-bin)
@@ -74,28 +74,21 @@ Commands to paste, from another terminal:
 
   # the kernel's initiator (Debian: open-iscsi), as root; start iscsid if it is not running
   systemctl start iscsid || iscsid
-  iscsiadm -m discovery -t sendtargets -p %[4]s:%[5]s
-  iscsiadm -m node -T %[1]s -p %[4]s:%[5]s --login
+  iscsiadm -m discovery -t sendtargets -p %[4]s
+  iscsiadm -m node -T %[1]s -p %[4]s --login
   lsblk -S
-  iscsiadm -m node -T %[1]s -p %[4]s:%[5]s --logout
+  iscsiadm -m node -T %[1]s -p %[4]s --logout
   # the same over iSER: with -I iser, through an iWARP adapter or the software one (siw); see docs/hosts/initiators.md
 
   # iSER and iSCSI with the built-in initiator
-  %[10]s bench iser://%[2]s/%[1]s/%[6]d --rw randread --depth 32 --time 5s
-  %[10]s bench %[3]s --rw randread --depth 32 --time 5s
+  %[9]s bench iser://%[2]s/%[1]s/%[5]d --rw randread --depth 32 --time 5s
+  %[9]s bench %[3]s --rw randread --depth 32 --time 5s
 
   # the volume's persistence contract and upload progress
-  %[7]s volume show %[8]s
-  %[7]s volume wait %[8]s --level object
+  %[6]s volume show %[7]s
+  %[6]s volume wait %[7]s --level object
 
-Ctrl-C stops it; the data stays in %[9]s.
-`, DemoTarget, portal, url, bracketed(host), port, lun, cli, volume, n.cfg.DataDir, self)
+Ctrl-C stops it; the data stays in %[8]s.
+`, DemoTarget, portal, url, net.JoinHostPort(host, port), lun, cli, volume, n.cfg.DataDir, self)
 	return err
-}
-
-func bracketed(host string) string {
-	if strings.Contains(host, ":") {
-		return "[" + host + "]"
-	}
-	return host
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
@@ -269,7 +270,7 @@ func (n *Node) Again() <-chan struct{} { return n.again }
 func (n *Node) alive() bool { return n.engine.JournalStalled() < n.super.Watchdog }
 
 // Metrics serves the node's metrics.
-func (n *Node) Metrics() http.Handler { return metricsHandler(n.registry) }
+func (n *Node) Metrics() http.Handler { return promhttp.HandlerFor(n.registry, promhttp.HandlerOpts{}) }
 
 // Stop takes no more commands, journals everything that was accepted, and gives the data directory
 // back. It destages nothing. It is bounded by ctx and by stopTimeout. It may be called after a failed start.

@@ -24,6 +24,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/disks"
 	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -268,26 +269,16 @@ func mayRecover(ctx context.Context, left *cluster.Remains, others []Remains) er
 func noneRuns(ctx context.Context, left *cluster.Remains) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	answers := make(chan error, len(left.State.Nodes))
-	for _, x := range left.State.Nodes {
+	errs := make([]error, len(left.State.Nodes))
+	fleet.ForAll(left.State.Nodes, len(errs), func(i int, x *meta.Node) {
 		if x.ID == left.Node || x.State == meta.Gone {
-			answers <- nil
-			continue
+			return
 		}
-		go func() {
-			c, err := new(net.Dialer).DialContext(ctx, "tcp", x.Address)
-			if err != nil {
-				answers <- nil
-				return
-			}
+		if c, err := new(net.Dialer).DialContext(ctx, "tcp", x.Address); err == nil {
 			_ = c.Close()
-			answers <- api.Errorf(api.CodeConflict, "node %s is still running at %s: if it can form a quorum with other nodes, start them; otherwise stop it and pass its file (\"isergate cluster recover --save FILE\" there)", x.ID, x.Address)
-		}()
-	}
-	var errs []error
-	for range left.State.Nodes {
-		errs = append(errs, <-answers)
-	}
+			errs[i] = api.Errorf(api.CodeConflict, "node %s is still running at %s: if it can form a quorum with other nodes, start them; otherwise stop it and pass its file (\"isergate cluster recover --save FILE\" there)", x.ID, x.Address)
+		}
+	})
 	return errors.Join(errs...)
 }
 

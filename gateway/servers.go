@@ -16,8 +16,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -64,10 +62,6 @@ func (s *servers) remoteHandler() http.Handler {
 
 func (s *servers) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return &s.remote.Load().cert, nil
-}
-
-func metricsHandler(registry *prometheus.Registry) http.Handler {
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
 // tcpAPI is what the API on TCP and the dashboard are served with.

@@ -327,9 +327,7 @@ func (c *Config) Complete() (faults []Fault) {
 		*path = full
 	}
 
-	if c.DataDir == "" {
-		c.DataDir = DefaultDataDir
-	}
+	c.DataDir = cmp.Or(c.DataDir, DefaultDataDir)
 	absolute(&c.DataDir, "data_dir")
 	separate := func(dir *string, key string) {
 		absolute(dir, key)
@@ -341,9 +339,7 @@ func (c *Config) Complete() (faults []Fault) {
 	}
 	separate(&c.Cache.JournalDir, "cache.journal_dir")
 	separate(&c.Cache.ReadCacheDir, "cache.read_cache_dir")
-	if c.Bucket.URL == "" {
-		c.Bucket.URL = filepath.Join(c.DataDir, "bucket")
-	}
+	c.Bucket.URL = cmp.Or(c.Bucket.URL, filepath.Join(c.DataDir, "bucket"))
 	if strings.HasPrefix(c.Bucket.URL, "/") && !strings.HasPrefix(c.Bucket.URL, "//") || homePrefix.MatchString(c.Bucket.URL) {
 		absolute(&c.Bucket.URL, "bucket.url")
 		c.Bucket.URL = (&url.URL{Scheme: "file", Path: c.Bucket.URL}).String()
@@ -365,9 +361,7 @@ func (c *Config) Complete() (faults []Fault) {
 	seen := map[string]bool{}
 	for i := range c.Portals {
 		p := &c.Portals[i]
-		if p.Transport == "" {
-			p.Transport = TransportAuto
-		}
+		p.Transport = cmp.Or(p.Transport, TransportAuto)
 		if seen[p.Listen] && !strings.HasSuffix(p.Listen, ":0") {
 			fault("portals", "%s is listed twice", p.Listen)
 		}
@@ -377,9 +371,7 @@ func (c *Config) Complete() (faults []Fault) {
 		}
 	}
 
-	if c.API.Socket == "" {
-		c.API.Socket = filepath.Join(c.DataDir, SocketName)
-	}
+	c.API.Socket = cmp.Or(c.API.Socket, filepath.Join(c.DataDir, SocketName))
 	absolute(&c.API.Socket, "api.socket")
 	if len(c.API.Socket) > maxSocketPath {
 		fault("api.socket", "%s is longer than the %d bytes that a unix socket may have: set a shorter one", c.API.Socket, maxSocketPath)
@@ -398,16 +390,12 @@ func (c *Config) Complete() (faults []Fault) {
 	c.Webhook.check(fault)
 	c.checkName(fault)
 
-	if c.Log.Level == "" {
-		c.Log.Level = "info"
-	}
+	c.Log.Level = cmp.Or(c.Log.Level, "info")
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(c.Log.Level)); err != nil {
 		fault("log.level", "invalid level %q: use debug, info, warn or error", c.Log.Level)
 	}
-	if c.Log.Format = strings.ToLower(c.Log.Format); c.Log.Format == "" {
-		c.Log.Format = "text"
-	}
+	c.Log.Format = cmp.Or(strings.ToLower(c.Log.Format), "text")
 	if c.Log.Format != "text" && c.Log.Format != "json" {
 		fault("log.format", "invalid format %q: use text or json", c.Log.Format)
 	}
@@ -457,9 +445,7 @@ func (c *Config) completeBucket(fault faultFunc) {
 	if err := (objectstore.UploadOptions{StorageClass: c.Bucket.StorageClass}).Validate(); err != nil {
 		fault("bucket.storage_class", "%v", err)
 	}
-	if c.Bucket.Requests == 0 {
-		c.Bucket.Requests = 32
-	}
+	c.Bucket.Requests = cmp.Or(c.Bucket.Requests, 32)
 	if c.Bucket.Requests < 1 || c.Bucket.Requests > 1024 {
 		fault("bucket.requests", "%d is outside 1 to 1024", c.Bucket.Requests)
 	}
@@ -523,9 +509,7 @@ func (c *Config) completeListeners(fault faultFunc) {
 
 // complete fills in the default of a size, and checks it.
 func complete(value *units.Size, key string, usual, least, most units.Size, fault faultFunc) {
-	if *value == 0 {
-		*value = usual
-	}
+	*value = cmp.Or(*value, usual)
 	if *value < least || *value > most {
 		fault(key, "%s is outside %s to %s", *value, least, most)
 	}
@@ -617,16 +601,12 @@ func (c *Cache) complete(demo bool, memory units.Size, fault faultFunc) {
 		{"cache.command_wait", &c.CommandWait, 20 * time.Second, 10 * time.Millisecond, time.Minute},
 	}
 	for _, d := range times {
-		if *d.value == 0 {
-			*d.value = d.usual
-		}
+		*d.value = cmp.Or(*d.value, d.usual)
 		if *d.value < d.least || *d.value > d.most {
 			fault(d.key, "%s is outside %s to %s", *d.value, d.least, d.most)
 		}
 	}
-	if c.DestageParallel == 0 {
-		c.DestageParallel = 8
-	}
+	c.DestageParallel = cmp.Or(c.DestageParallel, 8)
 	if c.DestageParallel < 1 || c.DestageParallel > 256 {
 		fault("cache.destage_parallel", "%d is outside 1 to 256", c.DestageParallel)
 	}

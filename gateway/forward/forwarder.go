@@ -293,10 +293,7 @@ func (f *Forwarder) keep(p *peer) {
 		if f.ctx.Err() == nil {
 			f.opt.Logger.Debug("no connection for forwarded commands", "peer", p.node, "err", err)
 		}
-		select {
-		case <-time.After(retry.Next()):
-		case <-f.ctx.Done():
-		}
+		_ = retry.Wait(f.ctx) // the loop checks f.ctx
 	}
 }
 

@@ -17,8 +17,6 @@ import (
 	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
-var _ api.AccessService = (*Service)(nil)
-
 var tokenName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 
 // hashToken needs no salt or stretching, because a secret has 128 random bits.

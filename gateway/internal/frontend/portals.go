@@ -147,11 +147,7 @@ func CheckPortals(dir string, list []config.Portal) error {
 func (f *Frontend) Addresses() []string {
 	var out []string
 	for _, p := range f.portals.list {
-		if p.Advertise != "" {
-			out = append(out, p.Advertise)
-		} else {
-			out = append(out, p.Listen)
-		}
+		out = append(out, cmp.Or(p.Advertise, p.Listen))
 	}
 	return out
 }

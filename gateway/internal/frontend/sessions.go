@@ -1,12 +1,12 @@
 package frontend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
@@ -27,10 +27,7 @@ func (f *Frontend) Sessions() []api.Session {
 		out = append(out, session)
 	}
 	slices.SortFunc(out, func(a, b api.Session) int {
-		if c := strings.Compare(a.Target, b.Target); c != 0 {
-			return c
-		}
-		return strings.Compare(a.Initiator+a.ISID, b.Initiator+b.ISID)
+		return cmp.Or(cmp.Compare(a.Target, b.Target), cmp.Compare(a.Initiator+a.ISID, b.Initiator+b.ISID))
 	})
 	return out
 }

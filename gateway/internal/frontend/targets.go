@@ -18,10 +18,7 @@ type target struct {
 	inventory *scsi.Inventory
 }
 
-var (
-	_ iscsi.Backend          = (*Frontend)(nil)
-	_ iscsi.CredentialSource = (*Frontend)(nil)
-)
+var _ iscsi.CredentialSource = (*Frontend)(nil)
 
 // Authorize implements iscsi.Backend.
 func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.Access, error) {

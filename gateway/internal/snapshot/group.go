@@ -7,12 +7,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -44,11 +44,7 @@ func each[T any](ctx context.Context, g Group, ask func(context.Context, int) (T
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	out, errs := make([]T, len(g)), make([]error, len(g))
-	var asking sync.WaitGroup
-	for i := range g {
-		asking.Go(func() { out[i], errs[i] = ask(ctx, i) })
-	}
-	asking.Wait()
+	fleet.ForAll(g, len(g), func(i int, _ Member) { out[i], errs[i] = ask(ctx, i) })
 	return out, cmp.Or(errs...)
 }
 

@@ -205,13 +205,12 @@ func (s *session) poll(caller context.Context) {
 	ctx, cancel := context.WithTimeout(caller, requestWait)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
+	release, err := take(ctx, s.turn)
+	if err != nil {
 		return
 	}
-	err := s.read(ctx)
+	defer release()
+	err = s.read(ctx)
 	if errors.Is(err, objectstore.ErrNotFound) { // replaced since the listing
 		err = s.read(ctx)
 	}

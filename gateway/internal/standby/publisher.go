@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -137,11 +138,7 @@ func (p *Publisher) Publish(ctx context.Context) map[string]error {
 	outlets := p.current()
 	errs := make([]error, len(outlets))
 	p.hot.expire()
-	var rounds sync.WaitGroup
-	for i, o := range outlets {
-		rounds.Go(func() { errs[i] = p.round(ctx, o, true) })
-	}
-	rounds.Wait()
+	fleet.ForAll(outlets, len(outlets), func(i int, o *outlet) { errs[i] = p.round(ctx, o, true) })
 	failed := map[string]error{}
 	for i, err := range errs {
 		if err != nil {
@@ -154,19 +151,18 @@ func (p *Publisher) Publish(ctx context.Context) map[string]error {
 func (p *Publisher) round(ctx context.Context, o *outlet, all bool) error {
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
-	select {
-	case o.turn <- struct{}{}:
-		defer func() { <-o.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
+	release, err := take(ctx, o.turn)
+	if err != nil {
+		return err
 	}
+	defer release()
 	state := p.source.State()
 	if o.site != state.Standby || o.masterKey != p.keys.Current() || all {
 		o.written = written{site: state.Standby, masterKey: p.keys.Current()}
 	} else if o.takenOver && time.Since(o.checked) < heartbeat {
 		return ErrTakenOver
 	}
-	err := p.write(ctx, o, &state, all || p.source.Coordinator())
+	err = p.write(ctx, o, &state, all || p.source.Coordinator())
 	if errors.Is(err, ErrTakenOver) && !o.takenOver { // a node that is cut off may have missed its own site's promotion
 		if stale := p.source.Refresh(); stale != nil || p.source.State().Standby != state.Standby {
 			err = cmp.Or(stale, errRoleChanged)

@@ -328,14 +328,8 @@ func (s *Site) outdated() string {
 }
 
 // Warnings lists what a promotion could not bring back.
-func (s *Site) Warnings() (all []string) {
-	if text := s.partial(); text != "" {
-		all = append(all, text)
-	}
-	if text := s.lacksSecrets(); text != "" {
-		all = append(all, text)
-	}
-	return all
+func (s *Site) Warnings() []string {
+	return slices.DeleteFunc([]string{s.partial(), s.lacksSecrets()}, func(text string) bool { return text == "" })
 }
 
 // LacksTokens says why a promotion cannot bring the site's API tokens, or is empty.

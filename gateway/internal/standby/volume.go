@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -100,9 +101,7 @@ func (v *volume) hear(name string, n news) (changed bool) {
 	was := v.news
 	v.name, v.news = name, n
 	if n.differs(was) {
-		if v.behind.IsZero() {
-			v.behind = time.Now()
-		}
+		v.behind = cmp.Or(v.behind, time.Now())
 		wake(v.logged)
 	}
 	if !slices.Equal(n.hot, was.hot) {

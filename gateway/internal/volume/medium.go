@@ -22,8 +22,6 @@ type medium struct {
 	v *Volume
 }
 
-var _ scsi.Medium = medium{}
-
 // open returns the engine's volume. During a rollback it refuses the commands that a node with an
 // outdated LUN map may still forward.
 func (m medium) open() (*cache.Volume, error) {

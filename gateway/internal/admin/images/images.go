@@ -297,3 +297,21 @@ func (s snapshotImage) Next(ctx context.Context, off int64) (diskimage.Chunk, er
 		}
 	}
 }
+
+// ReadChunk implements api.ChunkService.
+func (a *Service) ReadChunk(ctx context.Context, name string, off int64) (diskimage.Chunk, error) {
+	v, err := a.exportable(name)
+	if err != nil {
+		return diskimage.Chunk{}, err
+	}
+	return volume.ReadChunk(ctx, v.Medium(), off)
+}
+
+// WriteChunk implements api.ChunkService.
+func (a *Service) WriteChunk(ctx context.Context, name string, c diskimage.Chunk) error {
+	v, err := a.opt.VolumeByName(name)
+	if err != nil {
+		return err
+	}
+	return v.WriteChunk(ctx, c)
+}

@@ -107,15 +107,10 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 	gauge(descLimit, float64(a.destageLimit().BytesPerSecond))
 	for _, v := range a.opt.Volumes.All() {
 		s := v.Describe(&state)
-		for _, w := range []struct {
-			stage string
-			lsn   uint64
-		}{
-			{"acked", s.Watermarks.Acked.LSN}, {"local", s.Watermarks.Local.LSN},
-			{"quorum", s.Watermarks.Quorum.LSN}, {"object", s.Watermarks.Object.LSN},
-		} {
-			gauge(descWatermark, float64(w.lsn), s.Name, w.stage)
-		}
+		gauge(descWatermark, float64(s.Watermarks.Acked.LSN), s.Name, "acked")
+		gauge(descWatermark, float64(s.Watermarks.Local.LSN), s.Name, "local")
+		gauge(descWatermark, float64(s.Watermarks.Quorum.LSN), s.Name, "quorum")
+		gauge(descWatermark, float64(s.Watermarks.Object.LSN), s.Name, "object")
 		out <- prometheus.MustNewConstMetric(descThrottled, prometheus.CounterValue, s.ThrottledSeconds, s.Name)
 		age := 0.0
 		if s.OldestDirty != nil {
@@ -144,15 +139,12 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 		gauge(descDirty, float64(s.DirtyBytes), s.Name)
 		gauge(descDirtyLimit, float64(s.DirtyBudgetBytes), s.Name)
 		gauge(descSlowed, boolean(s.WritersSlowed), s.Name)
-		for _, m := range []struct {
-			desc  *prometheus.Desc
-			value *float64
-		}{
-			{descWriteRate, s.Forecast.WriteBytesPerSecond}, {descDrainRate, s.Forecast.DestageBytesPerSecond},
-			{descFullIn, s.Forecast.FullInSeconds}, {descDrainedIn, s.Forecast.DrainedInSeconds},
+		for d, value := range map[*prometheus.Desc]*float64{
+			descWriteRate: s.Forecast.WriteBytesPerSecond, descDrainRate: s.Forecast.DestageBytesPerSecond,
+			descFullIn: s.Forecast.FullInSeconds, descDrainedIn: s.Forecast.DrainedInSeconds,
 		} {
-			if m.value != nil {
-				gauge(m.desc, *m.value, s.Name)
+			if value != nil {
+				gauge(d, *value, s.Name)
 			}
 		}
 		gauge(descResident, float64(s.Cache.ResidentBytes), s.Name)

@@ -229,3 +229,15 @@ func (a *Service) ReleaseClones(ctx context.Context, parent uuid.UUID) {
 		a.opt.Logger.Warn("cannot release a clone's snapshot yet", "parent", parent, "err", err)
 	}
 }
+
+// ChangeLabels implements api.Labeler.
+func (a *Service) ChangeLabels(_ context.Context, name string, r api.ChangeLabels) (labels api.Labels, err error) {
+	_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
+		entry, err := rules.Find(s, name)
+		if err == nil {
+			labels, err = rules.ChangeLabels(s, entry.ID, r)
+		}
+		return err
+	})
+	return labels, err
+}
