@@ -199,3 +199,17 @@ func TestClusterKeepsTheMirrorOfItsFounder(t *testing.T) {
 		}
 	})
 }
+
+func TestSwitchWithoutVolumesNeedsTheMirror(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		ctx, site, far := t.Context(), newSimSite(t, objectstore.NewMem()), linkTo(t, objectstore.NewMem())
+		noError(t, errorOf(site.AddMirror(ctx, api.AddMirror{Name: "far", URL: far.url})))
+		far.cut("")
+		wantCode(t, errorOf(site.SwitchToMirror(ctx, "far", api.SwitchToMirror{})), api.CodeUnavailable, "nothing was switched")
+		far.heal()
+		noError(t, errorOf(site.SwitchToMirror(ctx, "far", api.SwitchToMirror{})))
+		far.cut("")
+		createVolume(t, site.Node, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, BlockSize: 4096})
+		site.restart()
+	})
+}

@@ -363,6 +363,9 @@ func (a *Service) SwitchToMirror(ctx context.Context, name string, r api.SwitchT
 	if a.opt.Mirrors.Duty(entry) == mirror.Inactive {
 		return api.Repointed{}, a.whyInactive()
 	}
+	if _, err := a.opt.Buckets.Open(ctx, entry.URL); err != nil { // without volumes, no step would examine it
+		return api.Repointed{}, api.Errorf(api.CodeUnavailable, "nothing was switched: %w", err)
+	}
 	done, err := a.opt.Repoint.Switch(ctx, entry.Source, entry.URL, r.AllowLoss, func() error { return a.moveMirrors(entry.Source, entry.URL) })
 	if err == nil || errors.Is(err, repoint.ErrLeftBehind) {
 		a.opt.Events.Emit("warning", "mirror_switched", uuid.Nil, fmt.Sprintf("mirror %s has replaced %s", name, entry.Source))
