@@ -174,3 +174,10 @@ func (s *simulation) readStamp(b objectstore.Bucket, keys *volumelog.Keys, id uu
 	}
 	return stampOf(payloads[0][off:]), nil
 }
+
+// hasAcceptedLoss reports whether an operator's acceptance of a loss has reached a bucket. A mirror
+// then follows its source past the missing object, and a restore needs --allow-loss.
+func (s *simulation) hasAcceptedLoss(v *modelVolume, b *modelBucket) bool {
+	accepted, _ := volumelog.ListUnreadable(s.t.Context(), b.shared.raw(), uuid.MustParse(v.id))
+	return v.lossAccepted && slices.Contains(slices.Collect(maps.Values(accepted)), true)
+}

@@ -17,7 +17,7 @@ func (s *simulation) checkStored(v *modelVolume, b *modelBucket) trialRestore {
 		s.failf("bucket %s restores %s as %s, which it never held", b.name, v.name, r)
 	case stored.damaged:
 		return r
-	case r.err != nil && (stored.floor == nil || v.mayBePurged(b)):
+	case r.err != nil && (stored.floor == nil || v.mayBePurged(b) || s.hasAcceptedLoss(v, b)):
 		stored.floor, stored.snapshots = nil, nil
 		return r
 	case r.err != nil || stored.floor != nil && !v.since(stored.floor...).has(r.content):
