@@ -219,7 +219,8 @@ func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api
 			continue
 		}
 		deletedThere := a.in(b).owner != nil && a.in(b).owner.leaving
-		if !a.announced && !deletedThere && was == a.copies[len(a.copies)-1] {
+		blind := slices.Contains(t.site.outages, b) && strings.Contains(said, "cannot search the bucket")
+		if !a.announced && !deletedThere && !blind && was == a.copies[len(a.copies)-1] {
 			t.failf("the promotion has left out %s, which bucket %s has, and does not name it", a.name, b.name)
 		}
 		if a.announced && !b.rolledBack && !slices.ContainsFunc(a.since(a.in(b).floor...), was.content.has) {
