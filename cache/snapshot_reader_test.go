@@ -28,10 +28,11 @@ func TestSnapshotAtAnotherSite(t *testing.T) {
 		wantErrorIs(t, v.Resize(t.Context(), 8<<20), ErrReadOnly)
 		succeed(t, v.Flush(t.Context()))
 
+		id := r.v.Snapshots()[0].ID
 		succeed(t, r.v.DeleteSnapshot(t.Context(), "s"))
 		r.settle()
 		r.want(r.v, "bbbbb")
-		site.e.tier.Memory.DropVolume(r.v.id)
+		site.e.tier.Memory.DropVolume(id)
 		_, err = reader.Read(t.Context(), 0, 512)
 		wantErrorIs(t, err, ErrUnreadable)
 		reader.Close()

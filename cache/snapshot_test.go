@@ -108,6 +108,7 @@ func (r *familyRig) want(v *Volume, contents ...string) string {
 	for id := range byte(5) {
 		v.e.tier.Memory.DropVolume(r.config(id).ID)
 	}
+	dropInheritedFrames(v)
 	b, err := v.Read(r.t.Context(), 0, int64(len(contents[0]))*letterBytes)
 	succeed(r.t, err)
 	defer b.Release()
@@ -448,4 +449,9 @@ func TestSnapshotsSurviveLossOfHomeMap(t *testing.T) {
 		r.wantSnapshot(clone, "stored", "baaa")
 		r.wantSnapshot(clone, "journaled", "bcaa")
 	})
+}
+
+func dropInheritedFrames(v *Volume) {
+	origin, _ := v.home.At().Snapshots.Origin()
+	v.e.tier.Memory.DropVolume(origin.Snapshot)
 }

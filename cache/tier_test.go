@@ -189,6 +189,7 @@ func (r *tierRig) wantLocal(when string) {
 	r.t.Helper()
 	synctest.Wait()
 	r.e.tier.Memory.DropVolume(r.v.id)
+	dropInheritedFrames(r.v)
 	gets, before := r.bucket.gets.Load(), r.v.CacheStatus()
 	r.read(0, int64(len(r.image)))
 	synctest.Wait()
