@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -54,7 +55,10 @@ func (c *confirmations) quorum(servers []raft.Server, leader raft.ServerAddress,
 func (e *engine) confirmLeader(ctx context.Context, term uint64) error {
 	since := confirmation{e.confirmed.sent.Load(), term}
 	self := raft.ServerAddress(e.m.node.String())
-	for {
+	for attempt := 0; ; attempt++ {
+		if attempt > 1 { // a nonvoter can answer at once while a voter is down
+			time.Sleep(time.Millisecond)
+		}
 		if err := await(ctx, e.raft.VerifyLeader); err != nil {
 			return err
 		}
