@@ -427,7 +427,7 @@ var mutants = []mutant{
 		file: "gateway/forward/forwarder.go",
 		from: "case e = <-c.events: // it came just before",
 		to:   "case e = <-c.events:\n\t\t\t\tif e.kind != result {\n\t\t\t\t\tcontinue\n\t\t\t\t}",
-		test: forwarding,
+		test: test{pkg: "./gateway/forward", run: "TestDataThatArrivedBeforeACut"},
 	},
 	{
 		name: "forwarding: a write is executed in another epoch than it was sent for",

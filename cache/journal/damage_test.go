@@ -252,6 +252,7 @@ func TestRot(t *testing.T) {
 	}
 	j.Close()
 	oldest = got[0].rec.LSN
+	written := got
 	if end := got[len(got)-1].rec.LSN; end != lastSynced || len(got) < 5 {
 		t.Fatalf("replayed %d records to %d, synced %d", len(got), end, lastSynced)
 	}
@@ -279,6 +280,9 @@ func TestRot(t *testing.T) {
 		for i, r := range got {
 			if r.rec.LSN != got[0].rec.LSN+uint64(i) {
 				t.Fatalf("%s: LSN %d is missing", what, got[0].rec.LSN+uint64(i))
+			}
+			if r.rec.LSN >= oldest && (r.rec.Volume != written[0].rec.Volume || r.rec.Offset != written[r.rec.LSN-oldest].rec.Offset) {
+				t.Fatalf("%s: a changed record is replayed: %+v", what, r.rec)
 			}
 			if err := checkPayload(j, r); errors.Is(err, ErrCorrupt) {
 				bad = true
@@ -327,6 +331,9 @@ func TestRot(t *testing.T) {
 			}
 			for i := 0; i < batchFixedBytes; i += fine {
 				trial(fmt.Sprintf("block %d, byte %d", block, i), func(b []byte) { b[at+i] ^= 1 << rng.IntN(8) })
+			}
+			for i := batchFixedBytes; i < batchFixedBytes+64; i += 8 { // the first record
+				trial(fmt.Sprintf("block %d, byte %d", block, i), func(b []byte) { b[at+i] ^= 1 })
 			}
 			trial(fmt.Sprintf("block %d zeroed", block), func(b []byte) { clear(b[at : at+BlockSize]) })
 			trial(fmt.Sprintf("block %d random", block), func(b []byte) { fill(uint64(block), b[at:at+BlockSize]) })

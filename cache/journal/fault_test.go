@@ -99,7 +99,9 @@ func TestFaultAtEveryOperation(t *testing.T) {
 				}
 				return nil
 			})
+			hung := time.AfterFunc(time.Minute, func() { panic(fmt.Sprintf("the journal hangs after %s at operation %d", name, at)) })
 			sink, opened, err := workload(fs)
+			hung.Stop()
 			what := fmt.Sprintf("%s at operation %d (%s)", name, at, failedOp)
 			sink.check(t)
 			if opened && (failedOp == vfs.OpWritev || failedOp == vfs.OpSyncData) && !errors.Is(err, ErrFailed) {
