@@ -49,10 +49,13 @@ func (v *Volume) Compare(ctx context.Context, b objectstore.Bucket) (Comparison,
 		return Comparison{fork.Restored, last.LSN > fork.LSN}, nil
 	}
 	// A restart or a failover adds an epoch and an LSN without changing anything.
-	if epoch, shared, changed := v.sinceFork(ctx, b, at); shared.Restored {
-		return Comparison{true, changed || last.LSN > shared.LSN || last.Epoch > epoch}, nil
+	common, shared, changed := v.sinceFork(ctx, b, at)
+	if shared.Restored {
+		return Comparison{true, changed || last.LSN > shared.LSN || last.Epoch > common}, nil
 	}
-	return Comparison{Restored: fork.Restored || !wrote(fork.Writer) && fork.Writer != volumelog.Identity{}, Diverged: true}, ctx.Err()
+	// The tier knows no writer of a log without data, so the logs themselves have the last word.
+	foreign := common < epoch && !wrote(fork.Writer) && fork.Writer != volumelog.Identity{}
+	return Comparison{Restored: fork.Restored || foreign, Diverged: true}, ctx.Err()
 }
 
 // isChange reports whether a record changes the data, the size or a snapshot other than an anchor.

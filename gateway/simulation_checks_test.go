@@ -20,6 +20,8 @@ func (s *simulation) checkStored(v *modelVolume, b *modelBucket) trialRestore {
 	case r.err != nil && (stored.floor == nil || v.mayBePurged(b) || s.hasAcceptedLoss(v, b)):
 		stored.floor, stored.snapshots = nil, nil
 		return r
+	case r.err == nil && v.unfenced: // the newer owner wins in the end, also in the mirror
+		stored.snapshots = nil
 	case r.err != nil || stored.floor != nil && !v.since(stored.floor...).has(r.content):
 		s.failf("bucket %s held %s as %v, and now restores %s", b.name, v.name, stored.floor, r)
 	}

@@ -118,6 +118,7 @@ func (t simTurn) rollBack(b *modelBucket, prefix string) {
 	var names []string
 	for _, v := range t.volumes { // parents come first
 		if strings.Contains(changed, v.id) || v.parent != nil && slices.Contains(names, v.parent.name) {
+			v.unfenced = v.unfenced || len(those(v.copies, func(c *modelCopy) bool { return !c.gone && c.bucket == b })) > 1
 			v.damage(b)
 			names = append(names, v.name)
 		}

@@ -52,6 +52,7 @@ type modelVolume struct {
 	states       modelImages // all that it has had anywhere
 	next         map[modelImage]modelImages
 	lossAccepted bool // an operator has silenced its damage
+	unfenced     bool // a rollback may have removed the fence of a former owner that still lists it
 	snapshots    []*modelSnapshot
 	copies       []*modelCopy // oldest first
 	published    *modelCopy   // the newest at a site that publishes

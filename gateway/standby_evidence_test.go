@@ -334,3 +334,15 @@ func TestNodeThatMissedASwitchOverReportsNoTakeover(t *testing.T) {
 		}
 	})
 }
+
+// The volume's log has a snapshot and no data, and its former site still publishes it.
+func TestFollowingKeepsAVolumeThatThisSiteRestored(t *testing.T) {
+	runPair(t, siteOptions{}, func(t *testing.T, p *sitePair) {
+		ctx, id := t.Context(), p.spare("empty")
+		time.Sleep(10 * time.Second)
+		c := p.newSite("c", p.b.options).client()
+		noError(t, errorOf(c.RestoreVolume(ctx, api.RestoreVolume{From: p.bucket.url, Volume: id, Force: true})))
+		time.Sleep(5 * time.Second)
+		wantCode(t, errorOf(c.FollowSite(ctx, api.FollowSite{URL: p.bucket.url, SetAside: true})), api.CodeConflict, "still owns")
+	})
+}
