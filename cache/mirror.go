@@ -80,5 +80,8 @@ func (v *Volume) ResumeAfterGap(ctx context.Context) error {
 		v.snaps.anchors.due = v.History().Keep > 0
 		return v.snaps.anchors.update(ctx)
 	})
+	if err == nil && v.History().Keep > 0 { // the new anchor may need lost objects too
+		err = v.awaitUploadOrShortage(ctx, v.acked.get().LSN)
+	}
 	return errors.Join(err, v.integrity.FindLostSnapshots(ctx))
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -195,15 +196,15 @@ func TestSwitchToAMirrorThatIsBehind(t *testing.T) {
 	done, err := n.SwitchToMirror(ctx, "second", api.SwitchToMirror{AllowLoss: true})
 	if text := strings.Join(done.Warnings, "\n"); err != nil || done.MissingBytes != 64<<10 || !strings.Contains(text, "cannot be read") || !strings.Contains(text, "snapshot late") {
 		t.Fatalf("switch: %+v, %v", done, err)
-	} else if !strings.Contains(text, "history has a gap") {
+	} else if !strings.Contains(text, "until the lost blocks are overwritten") {
 		t.Errorf("warnings: %s", text)
 	}
 	if got, _ := n.Volume(ctx, "v"); got.Snapshots.Damaged != 1 {
 		t.Errorf("snapshots: %+v", got.Snapshots)
 	}
 	_, v = served(t, "v", n)
-	if _, err := v.Engine().FindPast(ctx, time.Now()); err != nil {
-		t.Errorf("the history does not continue after the switch: %v", err)
+	if _, err := v.Engine().FindPast(ctx, time.Now()); !errors.Is(err, volumelog.ErrNoHistory) {
+		t.Errorf("a state with lost blocks: %v", err)
 	}
 	stopNode(t, n)
 	n = startNode(t, n.cfg)
@@ -227,6 +228,7 @@ func TestMirrorOfACluster(t *testing.T) {
 	createVolume(t, nodes[0], lettered)
 	owner, v := served(t, "v", nodes...)
 	others := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return n == owner })
+	noError(t, errorOf(owner.ChangeVolume(ctx, "v", api.ChangeVolume{HistorySeconds: new(86400.0)})))
 	url := addMirror(t, others[0])
 	writeLetter(t, v, 'a')
 	waitMirror(t, others[0])
@@ -256,8 +258,11 @@ func TestMirrorOfACluster(t *testing.T) {
 	if err != nil || done.MissingBytes != 64<<10 || !strings.Contains(strings.Join(done.Warnings, "\n"), "all of it was rewritten") {
 		t.Fatalf("switch: %+v, %v", done, err)
 	}
-	owner, _ = served(t, "v", others...)
+	owner, v = served(t, "v", others...)
 	uploaded(t, owner, "v")
+	if _, err := v.Engine().FindPast(ctx, time.Now()); err != nil {
+		t.Errorf("the history does not continue after the switch: %v", err)
+	}
 	wantLetters(t, restoreElsewhere(t, url, "v"), "abcd")
 }
 

@@ -198,7 +198,11 @@ func (m *move) resumeAfterGap(ctx context.Context, name string, resume func()) {
 	if m.engine.Uploaded().Writer == (volumelog.Identity{}) || m.engine.ResumeAfterGap(ctx) != nil {
 		m.result.Warnings = append(m.result.Warnings, fmt.Sprintf(`volume %s: its snapshots and history were not checked: run "isergate volume verify %[1]s"`, name))
 	} else if gaps := m.engine.HistoryGaps(); len(gaps) > 0 {
-		m.result.Warnings = append(m.result.Warnings, fmt.Sprintf("volume %s: its history has a gap from %s until now", name, gaps[0].From.UTC().Format(time.RFC3339)))
+		until := "now"
+		if gaps[len(gaps)-1].To.IsZero() {
+			until = "the lost blocks are overwritten"
+		}
+		m.result.Warnings = append(m.result.Warnings, fmt.Sprintf("volume %s: its history has a gap from %s until %s", name, gaps[0].From.UTC().Format(time.RFC3339), until))
 	}
 	if m.result.MissingBytes == 0 {
 		return
