@@ -90,9 +90,7 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 			o.mem.leave()
 		}
 		large, ahead = large+o.large, ahead+o.ahead
-		if !o.told {
-			o.done <- nil
-		}
+		o.journaled(nil, now)
 		o.leave()
 	}
 	v.e.giveShared(large, ahead)
@@ -137,9 +135,7 @@ func (e *Engine) Failed(batch []*journal.Entry, cause error) {
 			o.mem.leave()
 		}
 		e.giveShared(o.large, o.ahead)
-		if !o.told {
-			o.done <- err
-		}
+		o.journaled(err, time.Now())
 		o.leave()
 	}
 }

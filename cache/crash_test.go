@@ -236,7 +236,18 @@ func (h *history) write(ctx context.Context, v *Volume, rng *rand.Rand) error {
 				rest = rest[copy(b, rest):]
 			}
 			h.note(w)
-			lsn, err = o.submit(journal.Record{Kind: w.kind, Offset: uint64(w.off), Length: uint64(w.n), PayloadBytes: uint32(w.n)}, due, false)
+			l, batched := Landing{o, w.off, w.n}, false
+			if ready := make(chan bool, 1); w.off/bs%2 == 1 {
+				var batch Batch
+				if batch, batched, err = l.Submit(fua, func(reached bool) { ready <- reached }); batched {
+					lsn, due = LSN(o.entry.LSN), o.batch.due
+					batch.Start()
+					<-ready
+				}
+			}
+			if !batched && err == nil {
+				lsn, err = o.submit(l.record(), due, false)
+			}
 		}
 	}
 	if err != nil {
@@ -251,7 +262,11 @@ func (h *history) finish(ctx context.Context, w *histWrite, o *op, due Level, ls
 	h.mu.Lock()
 	w.lsn = lsn
 	h.mu.Unlock()
-	if err := o.finish(ctx, due, lsn); err != nil {
+	if o.batch.ready != nil {
+		if err := o.finishBatched(ctx, false); err != nil {
+			return err
+		}
+	} else if err := o.finish(ctx, due, lsn); err != nil {
 		return err
 	}
 	h.mu.Lock()

@@ -41,6 +41,9 @@ func tryPut(ctx context.Context, v *Volume, off, n int64, fill byte, fua bool) e
 			b[i] = fill
 		}
 	}
+	if fill%2 == 1 {
+		return commitBatched(ctx, l, fua)
+	}
 	return l.Commit(ctx, fua)
 }
 

@@ -29,6 +29,7 @@ type op struct {
 	wait    budgetWaiter
 	holders atomic.Int32
 	landing Landing
+	batch   batched
 }
 
 func (v *Volume) newOp() *op {

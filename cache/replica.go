@@ -90,6 +90,7 @@ func (v *Volume) whileServed(ctx context.Context) (context.Context, context.Canc
 // Committed moves the quorum watermark.
 func (r *Replica) Committed(lsn LSN) {
 	r.v.quorum.advance(lsn, time.Now())
+	r.v.uncommitted.commit(lsn)
 	r.v.destage.Commit(uint64(lsn))
 	r.v.contractReached()
 }

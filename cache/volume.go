@@ -73,16 +73,17 @@ type Volume struct {
 	pacing                       pacing
 	queueing                     budget // held by the one write that waits for what volumes share
 
-	replicated bool               // several nodes hold the volume; what follows is of no use otherwise
-	rep        Replicator         // set while mu was held, before anything is journaled
-	role       *role              // guarded by mu
-	term       context.Context    // guarded by mu: ends when the node may not answer for the volume any more. Commands wait for room until then
-	endTerm    context.CancelFunc // guarded by mu; may be called again
-	standing   Standing           // guarded by mu: the newest that the journal has
-	lastOwner  uuid.UUID          // guarded by mu: node that began the newest epoch
-	history    logHistory         // guarded by mu
-	inFlight   inFlight
-	follower   following
+	replicated  bool               // several nodes hold the volume; what follows is of no use otherwise
+	rep         Replicator         // set while mu was held, before anything is journaled
+	role        *role              // guarded by mu
+	term        context.Context    // guarded by mu: ends when the node may not answer for the volume any more. Commands wait for room until then
+	endTerm     context.CancelFunc // guarded by mu; may be called again
+	standing    Standing           // guarded by mu: the newest that the journal has
+	lastOwner   uuid.UUID          // guarded by mu: node that began the newest epoch
+	history     logHistory         // guarded by mu
+	inFlight    inFlight
+	uncommitted uncommitted
+	follower    following
 
 	followed bool // the volume is that of a Follower
 

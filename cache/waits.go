@@ -34,5 +34,6 @@ func (w *waitCounters) of(level Level) *waitCounter {
 
 type waitCounter struct{ nanoseconds atomic.Int64 }
 
-func (c *waitCounter) addSince(began time.Time) { c.nanoseconds.Add(int64(time.Since(began))) }
+func (c *waitCounter) add(d time.Duration)      { c.nanoseconds.Add(int64(d)) }
+func (c *waitCounter) addSince(began time.Time) { c.add(time.Since(began)) }
 func (c *waitCounter) total() time.Duration     { return time.Duration(c.nanoseconds.Load()) }

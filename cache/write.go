@@ -172,7 +172,7 @@ func (o *op) submit(rec journal.Record, due Level, last bool) (LSN, error) {
 	o.entry.Record, o.entry.User = rec, o
 	o.early = o.ahead > 0 && v.policy.Load().Ack == Memory
 	o.told = o.early && due == Memory
-	o.entry.Patient = o.told
+	o.entry.Patient = o.entry.Patient || o.told
 	o.holders.Add(1)
 	var err error
 	if last && !o.told {
@@ -201,7 +201,7 @@ func (o *op) submit(rec journal.Record, due Level, last bool) (LSN, error) {
 // settle waits until the op is answered. The journal's answer is waited for whatever happens to the command: when settle
 // returns, the write is visible or never will be, and a device that stalls holds the command.
 func (o *op) settle() error {
-	if !o.told && o.charge > 0 { // notes and fences are not commands
+	if !o.told && o.charge > 0 && o.batch.ready == nil { // notes and fences are not commands
 		defer o.v.waits.journal.addSince(time.Now())
 	}
 	var err error
@@ -279,12 +279,19 @@ func (l *Landing) Abort() { l.o.abandon() }
 // is visible then, or never will be.
 func (l *Landing) Commit(ctx context.Context, fua bool) error {
 	o := l.o
+	if o.batch.ready != nil {
+		return o.finishBatched(ctx, fua)
+	}
 	due := o.v.Due(fua)
-	lsn, err := o.submitLast(journal.Record{Kind: journal.KindData, Offset: uint64(l.off), Length: uint64(l.n), PayloadBytes: uint32(l.n)}, due)
+	lsn, err := o.submitLast(l.record(), due)
 	if err != nil {
 		return err
 	}
 	return o.finishWrite(ctx, due, lsn, fua)
+}
+
+func (l *Landing) record() journal.Record {
+	return journal.Record{Kind: journal.KindData, Offset: uint64(l.off), Length: uint64(l.n), PayloadBytes: uint32(l.n)}
 }
 
 // Range is a range of bytes of a volume.

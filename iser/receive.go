@@ -66,7 +66,14 @@ func (c *Conn) receive() (*iscsi.PDU, error) {
 }
 
 // Pending implements iscsi.Datamover.
-func (c *Conn) Pending() bool { return c.wcNext < c.wcCount }
+func (c *Conn) Pending() bool {
+	if c.wcNext == c.wcCount {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.transfers) == 0 // or it may be a Data-Out, which Receive does not return
+}
 
 // more waits for messages.
 func (c *Conn) more() error {

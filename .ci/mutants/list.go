@@ -127,6 +127,20 @@ var mutants = []mutant{
 		test: engineCrash,
 	},
 	{
+		name: "a batch is answered before its sync",
+		file: "cache/batch.go",
+		from: "_, err = o.submit(l.record(), due, false)",
+		to:   "o.batch.ready = func(bool) {}\n\tif _, err = o.submit(l.record(), due, false); err == nil {\n\t\to.told = true\n\t\tready(true)\n\t}",
+		test: engineCrash,
+	},
+	{
+		name: "a batch is answered before its quorum",
+		file: "cache/batch.go",
+		from: "return b.lsn <= lsn",
+		to:   "return b.lsn <= lsn+1",
+		test: test{pkg: "./cache", run: "TestBatchSharesASync"},
+	},
+	{
 		name: "FUA is taken for a plain write",
 		file: "cache/write.go",
 		from: "if fua {\n\t\treturn p.Flush",

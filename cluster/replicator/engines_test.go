@@ -249,6 +249,14 @@ func (v *file) write(rng *rand.Rand) error {
 		stamp := rng.Uint64() | 1
 		fill(stamp, l.Buffers())
 		v.blocks[block] = append(v.blocks[block], stamp)
+		if ready := make(chan bool, 1); block%2 == 1 {
+			if batch, submitted, err := l.Submit(false, func(reached bool) { ready <- reached }); err != nil {
+				return err
+			} else if submitted {
+				batch.Start()
+				<-ready
+			}
+		}
 		if err := l.Commit(context.Background(), false); err != nil {
 			return err
 		}

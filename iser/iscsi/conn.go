@@ -39,6 +39,8 @@ type conn struct {
 	turn turn
 	full bool // login is over
 
+	durable durable
+
 	gone      bool        // guarded by s.mu: takes no more commands
 	replaced  bool        // guarded by s.mu: another connection takes its place
 	hurry     *time.Timer // guarded by s.mu: calls hurryUp; nil: none of its tasks is watched
@@ -106,6 +108,7 @@ func (c *conn) run() {
 	if passed {
 		return
 	}
+	c.turn.writes.start()
 	c.turn.timer.Stop()
 	c.pinger.stop()
 	c.ended(err)
@@ -308,6 +311,7 @@ func (c *conn) respondLogin(resp *pdu.LoginResponse, text []byte) error {
 // serve is full feature phase: it reads requests until the connection ends, or until another goroutine goes on with that: passed.
 func (c *conn) serve() (err error, passed bool) {
 	for {
+		c.turn.writes.beforeReceive(c.dm)
 		p, err := c.dm.Receive()
 		if err != nil {
 			return err, false

@@ -149,7 +149,11 @@ func (t *Task) execute() (scsi.Result, *taskContext) {
 	if t.refused {
 		return scsi.Result{Status: scsi.TaskSetFull}, &t.ctx
 	}
-	res := t.s.units.Execute(&t.ctx, t.s.nexus, uint64(t.LUN), &t.cmd)
+	return t.unlessShed(t.s.units.Execute(&t.ctx, t.s.nexus, uint64(t.LUN), &t.cmd))
+}
+
+// unlessShed replaces the result and the context of a task that was shed.
+func (t *Task) unlessShed(res scsi.Result) (scsi.Result, *taskContext) {
 	if t.keep() {
 		return res, &t.ctx
 	}

@@ -45,6 +45,15 @@ type Task struct {
 	fate      atomic.Uint32      // see fateOpen
 	refused   bool               // its LUN has no room, and never sees it
 
+	// Of batched writes; see batch.go.
+	whole     bool // all data-out is in the command PDU
+	submitted bool
+	reached   bool
+	holds     atomic.Int32
+	readyFunc func(bool) // t.ready, for life
+	result    scsi.Result
+	follower  *Task
+
 	// The fields below are guarded by s.mu.
 	state taskState
 	// serial counts the commands that the Task was. One that is over has another serial, by which an abort that comes late
@@ -215,7 +224,7 @@ func newTask(c *conn, cmd *pdu.SCSICommand, p *PDU, ahs *pdu.AHS) *Task {
 		s.free, t.next = t.next, nil
 	} else {
 		t = &Task{s: s}
-		t.cmd.Data, t.cmd.Abort, t.ctx.s = t, t.abortedByUnit, s
+		t.cmd.Data, t.cmd.Abort, t.ctx.s, t.readyFunc = t, t.abortedByUnit, s, t.ready
 	}
 	t.state = taskRunning
 	t.fate.Store(fateOpen)
@@ -224,6 +233,7 @@ func newTask(c *conn, cmd *pdu.SCSICommand, p *PDU, ahs *pdu.AHS) *Task {
 	t.ITT, t.LUN, t.CmdSN, t.Read, t.Write = cmd.ITT, cmd.LUN, cmd.CmdSN, cmd.Read, cmd.Write
 	t.EDTL, t.BidiRead, t.Transfer = cmd.EDTL, ahs.BidiReadLength, p.Transfer
 	t.came = int64(p.Header.DataLength())
+	t.whole, t.submitted = t.came > 0 && t.came == t.OutLength() && p.Header.Final(), false
 	t.c, t.immediate, t.faulted, t.cdb = c, cmd.Immediate, p.Fault != 0, cmd.CDB
 	t.cmd.CDB, t.cmd.Attribute = t.cdb[:], scsi.TaskAttribute(cmd.Attr)
 	if s.params.FollowsOwner {
@@ -288,7 +298,15 @@ func (t *Task) leftLocked() <-chan struct{} {
 
 // run executes the task and sends its status. It is the worker's whole job.
 func (t *Task) run() {
-	res, ctx := t.execute()
+	if t.submitted {
+		t.respond(t.cmd.Finish(&t.ctx), &t.ctx)
+	} else {
+		t.respond(t.execute())
+	}
+}
+
+// respond ends a task that has left its unit.
+func (t *Task) respond(res scsi.Result, ctx *taskContext) {
 	t.enterMover()
 	err := t.c.dm.Finish(ctx, t)
 	t.leaveMover()

@@ -38,6 +38,9 @@ type turn struct {
 
 	follows bool          // the command follows one whose response is still queued
 	overrun time.Duration // see maxOverrun
+
+	submits bool // taken may join a batch
+	writes  submissions
 }
 
 const (
@@ -82,6 +85,10 @@ func (u *turn) takes(c *conn, t *Task, alone bool) bool {
 	} else {
 		u.solo++
 	}
+	if u.submits = u.solo <= soloAfter && u.writes.tries(t); u.submits {
+		u.taken, u.count = t, count-1
+		return true
+	}
 	if u.wary > 0 {
 		u.wary--
 		return false
@@ -114,11 +121,23 @@ func (c *conn) executeTaken() bool {
 	batched := t.Batched // t may be another command when it has run
 	inBatch := batched || u.follows
 	solitary := u.solo > soloAfter
+	submits, skip := u.submits, u.writes.skipOf(t)
 	t.ctx.solitary.Store(solitary)
 	t.ctx.receiver.Store(c)
 	n := u.n.Add(1)
 	if u.ticking.CompareAndSwap(false, true) {
 		u.timer.Reset(watchTick)
+	}
+	if submits {
+		batch := t.submit()
+		receives := u.n.CompareAndSwap(n, n+1)
+		if batch != nil && receives {
+			*skip = 0
+			u.writes.add(batch)
+		} else if batch != nil {
+			batch.Start()
+		}
+		return receives
 	}
 	began := time.Since(clock)
 	t.run()

@@ -21,18 +21,22 @@ type worker struct {
 	next chan job // capacity 1; the zero job ends it
 }
 
-// job is what a worker does: it runs a task, or receives a connection.
+// job is what a worker does: it runs a task, receives a connection, or answers its durable writes.
 type job struct {
-	task *Task
-	conn *conn
+	task   *Task
+	conn   *conn
+	answer *conn
 }
 
 func (j job) do() {
-	if j.task != nil {
+	switch {
+	case j.task != nil:
 		j.task.run()
-		return
+	case j.answer != nil:
+		j.answer.answer()
+	default:
+		j.conn.run()
 	}
-	j.conn.run()
 }
 
 // workerIdle is how long an idle worker stays: twice as long at most.

@@ -157,6 +157,9 @@ func (c *call) write(ctx context.Context, lba, blocks uint64, fua bool) Result {
 			landing.Abort()
 			return Result{}, err
 		}
+		if e.Blocks == blocks && c.submit(landing, blocks, fua) {
+			return Result{}, nil
+		}
 		defer c.unit.locks.release(&c.lock)
 		return Result{}, c.commit(ctx, landing, fua)
 	})

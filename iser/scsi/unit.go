@@ -245,6 +245,7 @@ type call struct {
 	moved      bool // the command met a change of owner
 	lock       rangeLock
 	geometry   Geometry
+	pending    pendingWrite
 
 	waited     bool // for its turn or for a limit
 	beforeWait *nexusState
@@ -267,12 +268,21 @@ func (c *call) execute(ctx context.Context) Result {
 			res = Result{Status: TaskAborted}
 		}
 	}
+	if c.pending.batch != nil {
+		return res // Command.Finish continues
+	}
+	return c.leave(res)
+}
+
+// leave takes the call out of the task set and recycles it.
+func (c *call) leave(res Result) Result {
+	u := c.unit
 	if u.tasks.remove(&c.task) {
 		res = Result{Status: TaskAborted}
 	}
 	c.task.cmd.call = nil
 	c.task, c.op, c.cdb, c.inv, c.one[0], c.extents = task{}, nil, nil, nil, nil, c.extents[:0]
-	c.waited, c.beforeWait = false, nil
+	c.waited, c.beforeWait, c.pending = false, nil, pendingWrite{}
 	u.calls.Put(c)
 	return res
 }

@@ -19,6 +19,7 @@ const (
 	closeTimeout = 2 * time.Second // a graceful Close sends what is queued within this
 	lingerTime   = 2 * time.Second // and reads until the peer closes, so that no reset destroys what it has not read
 	readBuffer   = 16 << 10        // bytes
+	wideBuffer   = 144 << 10       // bytes, while small writes queue up: room for 32 of 4 KiB
 	largeOut     = 32 << 10        // bytes of a Data-Out whose header is worth a read of its own
 	keepControl  = 64 << 10        // bytes of control data a connection keeps memory for
 	past         = int64(1)        // a deadline that is over
@@ -31,6 +32,7 @@ type Conn struct {
 	received atomic.Uint64
 	live     atomic.Int32 // commands that were received and not released
 	w        writer
+	spare    *sync.Pool   // of *transfer
 	reads    atomic.Int32 // a readState
 
 	// The fields below belong to the goroutine that calls Receive.
@@ -72,9 +74,9 @@ const (
 func NewConn(nc net.Conn) *Conn {
 	c := &Conn{
 		nc: nc, limit: loginSegment, done: make(chan struct{}),
-		transfers: make(map[pdu.TaskTag]*transfer),
+		transfers: make(map[pdu.TaskTag]*transfer), spare: &sync.Pool{New: newTransfer},
 	}
-	c.r.c = c
+	c.r.c, c.r.buf = c, make([]byte, readBuffer)
 	c.r.sys = newSystem(nc, c.r.ahead)
 	c.w.init(nc, c.r.sys)
 	c.w.failed = func() { c.Close(false) }
@@ -171,17 +173,18 @@ func (c *Conn) linger() {
 // reader reads from the connection through a small buffer, which large reads bypass.
 type reader struct {
 	c        *Conn
-	buf      [readBuffer]byte
+	buf      []byte
 	from, to int
 	// exact: nothing is read ahead, so that no payload passes through buf.
 	exact bool
+	wide  bool    // the last write was small and brought its data
 	sys   *system // nil: package net reads, and how much is decided before there is something
 }
 
 // full fills p, which is not a logical unit's memory.
 func (r *reader) full(p []byte) error {
 	for len(p) > 0 {
-		if r.from == r.to && len(p) < len(r.buf) && !r.exact {
+		if r.from == r.to && len(p) < readBuffer && !r.exact {
 			if err := r.fill(len(p)); err != nil {
 				return err
 			}
@@ -201,7 +204,14 @@ func (r *reader) full(p []byte) error {
 
 // fill reads into the empty buffer. need is how much the caller needs next.
 func (r *reader) fill(need int) error {
-	n, err := r.readInto(r.buf[:], need)
+	size := readBuffer
+	if r.wide {
+		if r.to == readBuffer && len(r.buf) < wideBuffer {
+			r.buf = make([]byte, wideBuffer)
+		}
+		size = len(r.buf)
+	}
+	n, err := r.readInto(r.buf[:size], need)
 	r.from, r.to = 0, n
 	return err
 }

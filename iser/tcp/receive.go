@@ -75,7 +75,7 @@ func (c *Conn) Pending() bool {
 	if c.headerDigest {
 		size += pdu.DigestLen
 	}
-	return len(b) >= size
+	return len(b) >= size && h.Opcode() != pdu.OpDataOut // which Receive does not return
 }
 
 // expectsLarge reports whether the next PDU is likely to be a large Data-Out that answers an R2T.
@@ -118,9 +118,9 @@ func (c *Conn) readData(dest [][]byte, n int) (ok bool, err error) {
 	for _, p := range dest {
 		for len(p) > 0 {
 			var k int
-			if c.r.from == c.r.to && len(p) < len(c.r.buf) && !c.r.exact {
+			if c.r.from == c.r.to && len(p) < readBuffer && !c.r.exact {
 				lands := c.lands()
-				if err := c.r.fill(len(c.r.buf)); err != nil {
+				if err := c.r.fill(wideBuffer); err != nil {
 					return false, err
 				}
 				if lands && !c.lands() {
@@ -170,7 +170,7 @@ func (c *Conn) digestLength(n int) int {
 func (c *Conn) skip(n int) error {
 	for n > 0 {
 		if c.r.from == c.r.to {
-			if err := c.r.fill(len(c.r.buf)); err != nil {
+			if err := c.r.fill(wideBuffer); err != nil {
 				return err
 			}
 		}
@@ -192,8 +192,11 @@ func (c *Conn) command(p *iscsi.PDU) error {
 	edtl := int(uint32(h[20])<<24 | uint32(h[21])<<16 | uint32(h[22])<<8 | uint32(h[23]))
 	most := min(edtl, int(c.params.FirstBurstLength)) // without an R2T
 
+	if write {
+		c.r.wide = n == edtl && n <= readBuffer
+	}
 	c.live.Add(1)
-	tr := transfers.Get().(*transfer)
+	tr := c.spare.Get().(*transfer)
 	tr.itt, tr.lun, tr.bidi = h.ITT(), h.LUN(), read && write
 	p.Transfer = tr
 	switch {

@@ -3,7 +3,6 @@ package tcp
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/isergate/isergate/iser/iscsi"
@@ -63,7 +62,7 @@ type burst struct {
 	dead   bool // its data is thrown away
 }
 
-var transfers = sync.Pool{New: func() any { return &transfer{wake: make(chan struct{}, 1)} }}
+func newTransfer() any { return &transfer{wake: make(chan struct{}, 1)} }
 
 func (tr *transfer) notify() {
 	select {
@@ -374,7 +373,7 @@ func (c *Conn) release(tr *transfer) {
 	*tr = transfer{
 		wake: tr.wake, pieces: tr.pieces[:0], vector: tr.vector[:0], store: tr.store[:0], asked: tr.asked[:0], free: tr.free[:min(len(tr.free), maxFree)],
 	}
-	transfers.Put(tr)
+	c.spare.Put(tr)
 }
 
 // maxFree is how many bursts a transfer keeps for its next command.

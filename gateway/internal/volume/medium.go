@@ -141,6 +141,9 @@ type landing struct {
 	v     *Volume
 	bytes int64
 	began time.Time
+
+	submitted bool
+	failed    error // of Submit
 }
 
 // landings recycles what ended, so that a write allocates nothing.
@@ -154,16 +157,30 @@ func (l *landing) end() landing {
 	return was
 }
 
+// Submit implements scsi.BatchLanding. The engine batches nothing while a loss is unreported.
+func (l *landing) Submit(fua bool, ready func(reached bool)) scsi.Batch {
+	batch, submitted, err := l.Landing.Submit(fua, ready)
+	if !submitted && err == nil {
+		return nil
+	}
+	if l.submitted, l.failed = true, err; err != nil {
+		ready(false)
+	}
+	return batch
+}
+
 // Commit implements scsi.Landing.
 func (l *landing) Commit(ctx context.Context, fua bool) error {
 	was := l.end()
-	m := medium{was.v}
-	m.announce(ctx, fua)
-	err := m.reportLoss(ctx, fua)
+	m, err := medium{was.v}, was.failed
+	if !was.submitted {
+		m.announce(ctx, fua)
+		if err = m.reportLoss(ctx, fua); err != nil {
+			was.Landing.Abort()
+		}
+	}
 	if err == nil {
 		err = was.Landing.Commit(ctx, fua)
-	} else {
-		was.Landing.Abort()
 	}
 	err = was.v.toSCSI(err)
 	was.v.done(opWrite, was.bytes, was.began, err)
@@ -188,7 +205,7 @@ func (m medium) Reserve(ctx context.Context, e scsi.Extent) (scsi.Landing, error
 		return nil, err
 	}
 	landed := landings.Get().(*landing)
-	*landed = landing{l, m.v, n, began}
+	*landed = landing{Landing: l, v: m.v, bytes: n, began: began}
 	return landed, nil
 }
 

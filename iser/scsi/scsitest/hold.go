@@ -36,6 +36,7 @@ type Hold struct {
 // Hold sets Before to keep the first command in op for which at returns true; nil: for any.
 func (m *Medium) Hold(op Op, how Stall, at func(scsi.Extent) bool) *Hold {
 	h := &Hold{Op: op, How: how, Entered: make(chan bool, 1024), Open: make(chan struct{})}
+	m.holdsCommit = op == OpCommit
 	m.Before = func(ctx context.Context, op Op, e scsi.Extent) error {
 		if op != h.Op || at != nil && !at(e) || h.Held.Load() {
 			return nil

@@ -33,6 +33,9 @@ type Medium struct {
 	// extent is zero where an operation has none.
 	Before func(ctx context.Context, op Op, e scsi.Extent) error
 
+	journal     *Journal // or nil
+	holdsCommit bool     // see Hold
+
 	mu       sync.RWMutex // guards all below
 	geometry scsi.Geometry
 	contract scsi.Contract

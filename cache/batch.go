@@ -1,0 +1,132 @@
+package cache
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/isergate/isergate/cache/journal"
+)
+
+// A batched write has no goroutine while it waits for the journal and the replicas. Only success is
+// handled here. After an error or a delay, Commit waits and applies the policy as for any other write.
+
+// quorumPatience is how long batched writes wait for a quorum. It delays their abort by up to twice that.
+const quorumPatience = 25 * time.Millisecond
+
+// Batch stands for the writes that were submitted to an engine.
+type Batch struct{ journal *journal.Journal }
+
+// Start begins their commit, and does not wait. Without it, they wait up to 2 ms for more.
+func (b Batch) Start() { b.journal.Hurry() }
+
+// batched is the state of an op after Landing.Submit.
+type batched struct {
+	ready   func(reached bool) // nil: the op is not batched
+	due     Level
+	lsn     LSN
+	since   time.Time // when the current wait began
+	reached bool
+}
+
+// Submit is the first half of Commit, and does not wait. If it returns true, ready is called once,
+// possibly before Submit returns, and must not block or call the engine. The caller then calls
+// Commit, which does not wait if reached is true.
+//
+// If Submit returns false and no error, the write cannot be batched, and nothing was done. An error
+// ends the Landing.
+func (l *Landing) Submit(fua bool, ready func(reached bool)) (_ Batch, submitted bool, err error) {
+	o, v := l.o, l.o.v
+	due, b := v.Due(fua), Batch{v.e.journal}
+	if due == Object || due == Memory && !v.replicated || v.lost.Load() || due == Quorum && v.isDegraded(0) {
+		return b, false, nil
+	}
+	o.batch = batched{ready: ready, due: due, since: time.Now()}
+	o.entry.Patient = true
+	_, err = o.submit(l.record(), due, false)
+	return b, err == nil, err
+}
+
+// journaled tells whoever waits for the op that the journal has synced or failed it.
+func (o *op) journaled(err error, now time.Time) {
+	b := &o.batch
+	if !o.told {
+		o.done <- err
+	}
+	if b.ready == nil {
+		return
+	}
+	o.v.waits.journal.add(now.Sub(b.since))
+	b.lsn, b.since = LSN(o.entry.LSN), now
+	if err == nil && b.due == Quorum {
+		o.v.uncommitted.add(o)
+	} else {
+		o.wake(err == nil)
+	}
+}
+
+// wake hands the op back to its command, which may recycle it at once.
+func (o *op) wake(reached bool) {
+	o.batch.reached = reached
+	o.batch.ready(reached)
+}
+
+func (o *op) finishBatched(ctx context.Context, fua bool) error {
+	due := o.batch.due
+	if o.batch.reached {
+		due = Memory // nothing is left to wait for, even if a failover has since reset the watermarks
+	}
+	return o.finishWrite(ctx, due, o.batch.lsn, fua)
+}
+
+// uncommitted holds a volume's batched writes that are in its journal and wait for a quorum.
+type uncommitted struct {
+	mu      sync.Mutex
+	ops     []*op // oldest first
+	timer   *time.Timer
+	ticking bool
+}
+
+func (u *uncommitted) add(o *op) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if o.v.quorum.get().LSN >= o.batch.lsn {
+		o.wake(true)
+		return
+	}
+	u.ops = append(u.ops, o)
+	if u.timer == nil {
+		u.timer = time.AfterFunc(quorumPatience, u.expire)
+	} else if !u.ticking {
+		u.timer.Reset(quorumPatience)
+	}
+	u.ticking = true
+}
+
+// commit follows an advance of the quorum watermark to lsn.
+func (u *uncommitted) commit(lsn LSN) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.wakeLocked(true, func(b *batched) bool { return b.lsn <= lsn })
+}
+
+func (u *uncommitted) expire() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.wakeLocked(false, func(b *batched) bool { return time.Since(b.since) >= quorumPatience })
+	if u.ticking = len(u.ops) > 0; u.ticking {
+		u.timer.Reset(quorumPatience)
+	}
+}
+
+// wakeLocked wakes the oldest writes for which done holds.
+func (u *uncommitted) wakeLocked(reached bool, done func(*batched) bool) {
+	n, now := 0, time.Now()
+	for ; n < len(u.ops) && done(&u.ops[n].batch); n++ {
+		o := u.ops[n]
+		o.v.waits.replication.add(now.Sub(o.batch.since))
+		o.wake(reached)
+	}
+	u.ops = slices.Delete(u.ops, 0, n)
+}
