@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"regexp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -258,7 +259,8 @@ func (n *Node) wire(m mode) (err error) {
 		Keys: &n.keys, ReloadKeys: n.reloadKeys, Ledger: n.ledger, Metrics: n.registry,
 	})
 	n.registry.MustRegister(n.parts.Report.Collector())
-	n.registry.MustRegister(n.events.Counter, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	schedulerLatency := collectors.WithGoCollectorRuntimeMetrics(collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile("^/sched/latencies:")})
+	n.registry.MustRegister(n.events.Counter, collectors.NewGoCollector(schedulerLatency), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return nil
 }
 

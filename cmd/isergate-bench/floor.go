@@ -5,16 +5,15 @@ import (
 	"context"
 	byteorder "encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"sync"
 
 	"github.com/zeebo/xxh3"
-	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
@@ -29,20 +28,21 @@ const largeSegment = 1 << 20
 
 // floorConfig is the floor's standard input.
 type floorConfig struct {
-	Journal string // a pre-zeroed file, as large as the LUN
-	Bucket  string
+	Journal  string // a pre-zeroed file, as large as the LUN
+	Bucket   string
+	Replicas []*floorReplica
 }
 
 // floor does the least that a durable gateway must: it hashes, appends, syncs, answers and uploads
 // writes. It has no maps and cannot read. It serves one session of this program's initiator at a
 // time, whose writes are immediate data. SYNCHRONIZE CACHE waits for the uploads.
 type floor struct {
-	journal *os.File
-	size    int64
-	bucket  objectstore.Bucket
-	free    chan []byte // empty objects
-	batches chan floorBatch
-	failed  chan error
+	journal  floorJournal
+	replicas []*floorReplica
+	bucket   objectstore.Bucket
+	free     chan []byte // empty objects
+	batches  chan floorBatch
+	failed   chan error
 
 	// These belong to the receiver.
 	object []byte
@@ -72,8 +72,14 @@ func serveFloor(in io.Reader, out io.Writer) error {
 		return err
 	}
 	f := &floor{free: make(chan []byte, destageParallel+1), batches: make(chan floorBatch, 128), failed: make(chan error)}
-	if f.journal, f.size, err = openRaw(config.Journal, true); err != nil {
+	if f.journal, err = openFloorJournal(config.Journal); err != nil {
 		return err
+	}
+	f.replicas = config.Replicas
+	for _, r := range f.replicas {
+		if err := r.dial(); err != nil {
+			return err
+		}
 	}
 	if f.bucket, err = objectstore.Open(context.Background(), config.Bucket, objectstore.Options{Credentials: standInServer("").Credentials()}); err != nil {
 		return err
@@ -167,7 +173,7 @@ func (f *floor) execute(request *pdu.Header, data []byte, batch *floorBatch) (an
 	switch op := c.CDB[0]; {
 	case c.Read && c.EDTL <= largeSegment:
 		payload = make([]byte, max(c.EDTL, 12))
-		switch last := uint64(f.size/sector - 1); op {
+		switch last := uint64(f.journal.size/sector - 1); op {
 		case readCapacity10:
 			byteorder.BigEndian.PutUint32(payload, uint32(min(last, 1<<32-1)))
 			byteorder.BigEndian.PutUint32(payload[4:], sector)
@@ -218,7 +224,6 @@ func floorLogin(request *pdu.Header, data []byte) (answer pdu.Header, text []byt
 // commit stores all queued batches with one write and one sync, and answers them with one send.
 func (f *floor) commit() error {
 	var uploads sync.WaitGroup
-	var at int64
 	for number := 0; ; number++ {
 		b := <-f.batches
 		for b.upload == nil && len(f.batches) > 0 {
@@ -226,17 +231,10 @@ func (f *floor) commit() error {
 			next.data, next.answers = b.data[:len(b.data)+len(next.data)], append(b.answers, next.answers...)
 			b = next
 		}
-		if n := int64(len(b.data)); n > 0 {
-			if at+n > f.size {
-				at = 0
-			}
-			if _, err := f.journal.WriteAt(b.data, at); err != nil {
+		if len(b.data) > 0 {
+			if err := f.store(b.data); err != nil {
 				return err
 			}
-			if err := unix.Fdatasync(int(f.journal.Fd())); err != nil {
-				return err
-			}
-			at += n
 		}
 		if b.upload != nil {
 			uploads.Go(func() { f.upload(number, b.upload) })
@@ -246,6 +244,18 @@ func (f *floor) commit() error {
 		}
 		_, _ = b.conn.Write(b.answers) // the initiator reports missing answers
 	}
+}
+
+// store syncs data here and on the replicas at the same time.
+func (f *floor) store(data []byte) (err error) {
+	for _, r := range f.replicas {
+		err = errors.Join(err, r.send(data))
+	}
+	err = errors.Join(err, f.journal.commit(data))
+	for _, r := range f.replicas {
+		err = errors.Join(err, r.await())
+	}
+	return err
 }
 
 // upload hashes an object's frames, and puts it with a CRC.

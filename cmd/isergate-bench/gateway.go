@@ -177,6 +177,8 @@ func (g *gateway) putBytes(ctx context.Context) (int64, error) {
 	return int64(n), err
 }
 
+var errNoMetric = errors.New("the gateway has no metric")
+
 // metric returns the value of one metric, which is a whole number.
 func (g *gateway) metric(ctx context.Context, name string) (uint64, error) {
 	socket := filepath.Join(g.dir, "data", "api.sock")
@@ -193,7 +195,7 @@ func (g *gateway) metric(ctx context.Context, name string) (uint64, error) {
 			return uint64(n), err
 		}
 	}
-	return 0, fmt.Errorf("the gateway has no metric %s", name)
+	return 0, fmt.Errorf("%w %s", errNoMetric, name)
 }
 
 // profile records for about the duration where CPU time goes, and at both ends what has been allocated so far, into files

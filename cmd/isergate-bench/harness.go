@@ -20,6 +20,7 @@ import (
 // Options say what is measured, and how long. Sizes are bytes.
 type Options struct {
 	Isergate string        `json:"-"` // the binary
+	Against  string        `json:"-"` // a second binary for the tier part; empty: none
 	Dir      string        `json:"-"` // where the data of all targets goes, in a directory that is removed again
 	Rounds   int           `json:"rounds"`
 	Time     time.Duration `json:"time_ns"`            // of one measurement, after a quarter of it to warm up
@@ -98,7 +99,8 @@ const (
 type target struct {
 	url     string // as libiscsi takes it
 	name    string
-	pid     int // of the process whose I/O is counted; 0: none
+	pids    []int      // of the processes whose I/O is counted
+	nodes   []*gateway // whose metrics are counted
 	cpu     func() (time.Duration, error)
 	open    func(ctx context.Context) (*bench.Opened, error)
 	settle  func(ctx context.Context) error
@@ -410,7 +412,7 @@ func (h *harness) tell(round int, id ID, s Sample) {
 func (h *harness) measure(ctx context.Context, t *target, l load, class string, round int) (Sample, error) {
 	o := bench.Options{Pattern: l.pattern, BlockSize: l.block, Depth: l.depth, Size: uint64(h.o.Size),
 		Seed: uint64(round + 1), Duration: h.o.Time / 4, Count: uint64(t.most/4) / uint64(l.block)}
-	firstCalls, firstBytes := t.ioCounts(h.dir)
+	start := t.counts(ctx, h.dir)
 	first, err := t.cpu()
 	if err != nil {
 		return Sample{}, err
@@ -455,9 +457,10 @@ func (h *harness) measure(ctx context.Context, t *target, l load, class string, 
 		if err := syncFS(h.dir); err != nil {
 			return Sample{}, err
 		}
-		calls, bytes := t.ioCounts(h.dir)
+		end := t.counts(ctx, h.dir)
 		writes := float64(warm.Operations + r.Operations)
-		s.CPUPerOpSettled, s.CallsPerOp, s.DiskBytesPerOp = micros(last-first)/writes, (calls-firstCalls)/writes, (bytes-firstBytes)/writes
+		s.CPUPerOpSettled, s.CallsPerOp = micros(last-first)/writes, (end.calls-start.calls)/writes
+		s.DiskBytesPerOp, s.SwitchesPerOp = (end.diskBytes-start.diskBytes)/writes, (end.switches-start.switches)/writes
 	}
 	return s, nil
 }

@@ -3,7 +3,7 @@
 // same round:
 //   - tier: tgt and s3backer, with an S3 server 30 ms away;
 //   - busy: tgt, with a small and a bulk writer at once;
-//   - writes: a minimal target and tgt, with the CPU, calls and disk bytes of a write;
+//   - writes: a minimal target and tgt, with the cost of a write on one node and on three;
 //   - cold: bare GETs, against one sequential reader with an empty cache;
 //   - restart: serving again after kill -9 with a long backlog;
 //   - targets: tgt, with a bucket in a directory;
@@ -74,6 +74,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags := flag.NewFlagSet("isergate-bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&o.Isergate, "isergate", "bin/isergate", "the `binary` to measure")
+	flags.StringVar(&o.Against, "against", "", "a second isergate `binary` to compare with, in the cached loads of the tier part")
 	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data of all targets, several GiB (default $TMPDIR)")
 	flags.IntVar(&o.Rounds, "rounds", 3, "rounds; figures are medians of them")
 	flags.DurationVar(&o.Time, "time", 1500*time.Millisecond, "length of one measurement")

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/iser/initiator/bench"
@@ -58,24 +57,7 @@ func (h *harness) newReplicas(ctx context.Context) (_ *replicas, err error) {
 	if r.three, err = nodes[0].create(ctx, "three", h.o.Size, "quorum", 0); err != nil {
 		return nil, err
 	}
-	r.three.cpu = func() (sum time.Duration, err error) {
-		for _, g := range nodes {
-			used, failed := cpu(g.process.cmd.Process.Pid)
-			sum, err = sum+used, errors.Join(err, failed)
-		}
-		return sum, err
-	}
-	r.three.profile = func(ctx context.Context, name string, d time.Duration) error {
-		errs := make(chan error, len(nodes))
-		for i, g := range nodes {
-			go func() { errs <- g.profile(ctx, fmt.Sprintf("%s.node%d", name, i+1), d) }()
-		}
-		var failed error
-		for range nodes {
-			failed = errors.Join(failed, <-errs)
-		}
-		return failed
-	}
+	r.three.countNodes(nodes...)
 	r.one.name, r.three.name, r.gateways = oneNode, threeNodes, []*gateway{one, nodes[0]}
 	if err := nodes[0].replicated(ctx, "three", len(nodes)); err != nil {
 		return nil, err
@@ -105,8 +87,13 @@ func (h *harness) newReplicas(ctx context.Context) (_ *replicas, err error) {
 	return r, syncFS(h.dir)
 }
 
-// newCluster starts three nodes with one bucket.
-func (h *harness) newCluster(ctx context.Context, journal int64) (nodes []*gateway, err error) {
+// newCluster starts three nodes with a directory as their bucket.
+func (h *harness) newCluster(ctx context.Context, journal int64) ([]*gateway, error) {
+	return h.newClusterAt(ctx, "file://"+filepath.Join(h.dir, "replicas-bucket"), journal, "", nil)
+}
+
+// newClusterAt starts three nodes. The arguments are those of newGateway.
+func (h *harness) newClusterAt(ctx context.Context, bucket string, journal int64, more string, env []string) (nodes []*gateway, err error) {
 	for i := range 3 {
 		port, err := h.holdPort()
 		if err != nil {
@@ -116,7 +103,7 @@ func (h *harness) newCluster(ctx context.Context, journal int64) (nodes []*gatew
 		if h.o.Lease > 0 {
 			settings += fmt.Sprintf("  lease: %v\n", h.o.Lease)
 		}
-		g, err := h.newGateway(ctx, fmt.Sprintf("isergate-node%d", i+1), "file://"+filepath.Join(h.dir, "replicas-bucket"), journal, settings, nil)
+		g, err := h.newGateway(ctx, fmt.Sprintf("isergate-node%d", i+1), bucket, journal, settings+more, env)
 		if err != nil {
 			return nil, err
 		}

@@ -47,8 +47,9 @@ type Sample struct {
 	CPUPerGB float64 `json:"cpu_s_per_gb"`
 	// CPUPerOpSettled is what a write has cost in the end: until it is destaged to the bucket (isergate), or flushed (tgt). 0 for reads.
 	CPUPerOpSettled float64 `json:"cpu_us_per_operation_settled,omitempty"`
-	// Read and write calls, and bytes written to disk, over the same time; measured in the writes part only.
+	// Read and write calls, goroutine switches and bytes written to disk, over the same time; measured in the writes part only.
 	CallsPerOp     float64 `json:"calls_per_operation,omitempty"`
+	SwitchesPerOp  float64 `json:"switches_per_operation,omitempty"`
 	DiskBytesPerOp float64 `json:"disk_bytes_per_operation,omitempty"`
 	// ClientCPUPerOp is the CPU of the load generator.
 	ClientCPUPerOp float64 `json:"client_cpu_us_per_operation,omitempty"`
@@ -170,6 +171,7 @@ func (s *Series) median(n int) Sample {
 		CPUPerGB:        of(func(s *Sample) float64 { return s.CPUPerGB }),
 		CPUPerOpSettled: of(func(s *Sample) float64 { return s.CPUPerOpSettled }),
 		CallsPerOp:      of(func(s *Sample) float64 { return s.CallsPerOp }),
+		SwitchesPerOp:   of(func(s *Sample) float64 { return s.SwitchesPerOp }),
 		DiskBytesPerOp:  of(func(s *Sample) float64 { return s.DiskBytesPerOp }),
 		ClientCPUPerOp:  of(func(s *Sample) float64 { return s.ClientCPUPerOp }),
 

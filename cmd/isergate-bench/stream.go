@@ -37,6 +37,8 @@ type shape struct {
 	TLS     bool `json:"tls"` // both go encrypted
 
 	File string `json:"file,omitempty"` // pre-zeroed: the far end appends the requests and syncs them, all that have come at once, before it answers
+
+	Batches bool `json:"batches,omitempty"` // the near end is a floorReplica, and only File counts
 }
 
 // encrypted is the far end of a connection as nodes have them, less the question who is there.
@@ -89,11 +91,14 @@ func answer(c net.Conn) error {
 	if err := json.Unmarshal(line, &s); err != nil {
 		return err
 	}
-	if s.Request < 1 || s.Answer < 1 || r.Buffered() > 0 {
+	if !s.Batches && (s.Request < 1 || s.Answer < 1) || r.Buffered() > 0 {
 		return errors.New("not the shape of a stream")
 	}
 	if _, err := c.Write([]byte{'\n'}); err != nil { // requests may come
 		return err
+	}
+	if s.Batches {
+		return answerBatches(c, s.File)
 	}
 	answers := make([]byte, max(s.Answer, 1<<20/s.Answer*s.Answer))
 	if s.File != "" {

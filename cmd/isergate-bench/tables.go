@@ -36,7 +36,7 @@ func (r *Report) sections() (out []section) {
 		}
 		out = append(out, section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, []string{about + "."}})
 	}
-	add("bench tier", o.TierTime, r.tierTable())
+	add("bench tier", o.TierTime, r.tierTable(), r.secondTable())
 	add("bench busy", o.TierTime, r.busyTable())
 	add("bench writes", o.TierTime, r.writesTable())
 	add("bench cold", 0, r.coldTable())
@@ -63,6 +63,16 @@ func (r *Report) tierTable() table {
 		if s := r.find(l.tierID(ours)); s != nil {
 			tgt, s3backer := r.beside(s, peerTgt), r.beside(s, peerS3backer)
 			t = append(t, s.row(micro(s.Median.P99), tgt.rate(), s.spread(tgt), s3backer.rate(), number(ratios(s, s3backer, perSecond))))
+		}
+	}
+	return t
+}
+
+func (r *Report) secondTable() table {
+	t := table{{"Workload", "Depth", ours, peerSecond, "Ratio"}}
+	for _, l := range cachedLoads {
+		if s, second := r.find(l.tierID(ours)), r.find(l.tierID(peerSecond)); s != nil && second != nil {
+			t = append(t, s.row(second.rate(), s.spread(second)))
 		}
 	}
 	return t

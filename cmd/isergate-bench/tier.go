@@ -20,9 +20,10 @@ import (
 )
 
 const (
-	classTier = "tier"
-	tierDelay = 30 * time.Millisecond
-	tierCache = 4 << 30 // isergate's default
+	classTier  = "tier"
+	peerSecond = "second isergate"
+	tierDelay  = 30 * time.Millisecond
+	tierCache  = 4 << 30 // isergate's default
 )
 
 var (
@@ -50,11 +51,11 @@ type tier struct {
 	distant s3test.Server // the same server behind the delay
 	cleanup []func()
 
-	volume, local, s3backer *target // the peers may be nil
+	volume, local, s3backer, second *target // the peers may be nil
 }
 
 func (h *harness) tierRound(ctx context.Context, round int) error {
-	return h.withTier(ctx, round, (*tier).start, (*tier).startPeers, (*tier).cached, (*tier).skewed)
+	return h.withTier(ctx, round, (*tier).start, (*tier).startPeers, (*tier).startSecond, (*tier).cached, (*tier).skewed)
 }
 
 // withTier runs steps in a directory of their own, and then stops what they have started.
@@ -142,11 +143,33 @@ func (t *tier) startPeers(ctx context.Context) (err error) {
 	return err
 }
 
+// startSecond starts the binary of -against.
+func (t *tier) startSecond(ctx context.Context) error {
+	if t.o.Against == "" {
+		return nil
+	}
+	h := t.harness
+	h.o.Isergate, h.o.Profile = t.o.Against, ""
+	g, err := h.newGateway(ctx, "second", t.distant.URL(bucketName, "second"), t.o.Journal, "", t.server.Env())
+	if t.held = h.held; err != nil {
+		return err
+	}
+	t.cleanup = append(t.cleanup, g.process.kill)
+	if t.second, err = g.create(ctx, storeVolume, t.o.Size, "local", 0); err != nil {
+		return err
+	}
+	t.second.name = peerSecond
+	return g.prepared(ctx)
+}
+
 func (l load) tierID(target string) ID { return ID{l.name, l.depth, classTier, target} }
 
 // selected returns the targets on which one of the loads is wanted. The order rotates by round.
 func (t *tier) selected(loads ...load) (out []*target) {
 	all := []*target{t.volume, t.local, t.s3backer}
+	if t.second != nil {
+		all = append(all, t.second)
+	}
 	for i := range all {
 		u := all[(i+t.number)%len(all)]
 		if u != nil && slices.ContainsFunc(loads, func(l load) bool { return t.cases.MatchString(l.tierID(u.name).String()) }) {
@@ -261,6 +284,7 @@ func (t *tier) cold(ctx context.Context) error {
 // skewed rewrites isergate's volume in order, shrinks the caches, lets them learn the hot set, and
 // measures reads.
 func (t *tier) skewed(ctx context.Context) error {
+	t.second = nil // its cache stays large
 	if len(t.selected(skewedLoad)) == 0 {
 		return nil
 	}

@@ -5,14 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/bench"
@@ -23,6 +21,9 @@ import (
 const (
 	classWrites      = "writes"
 	peerFloor        = "floor"
+	floorThree       = peerFloor + ", three nodes"
+	oursThree        = ours + ", three nodes"
+	oursISER         = ours + ", iSER"
 	oursHTTPS        = ours + ", HTTPS"
 	oursCompressible = ours + ", compressible"
 	oursRealServer   = ours + ", versitygw"
@@ -33,8 +34,8 @@ var writeCases = []struct {
 	load
 	targets []string
 }{
-	{load{"4 KiB random write", bench.RandWrite, 4 << 10, 32}, []string{ours, peerFloor, peerTgt}},
-	{load{"1 MiB sequential write", bench.Write, 1 << 20, 16}, []string{ours, oursHTTPS, oursCompressible, oursRealServer, peerFloor, peerTgt}},
+	{load{"4 KiB random write", bench.RandWrite, 4 << 10, 32}, []string{ours, oursISER, peerFloor, peerTgt, oursThree, floorThree}},
+	{load{"1 MiB sequential write", bench.Write, 1 << 20, 16}, []string{ours, oursHTTPS, oursCompressible, oursRealServer, peerFloor, peerTgt, oursThree, floorThree}},
 }
 
 func (l load) writesID(target string) ID { return ID{l.name, l.depth, classWrites, target} }
@@ -47,7 +48,8 @@ func (t *tier) writeCosts(ctx context.Context) error {
 		return err
 	}
 	t.cleanup = append(t.cleanup, store.process.kill)
-	targets := map[string]*target{} // nil: not installed
+	targets := map[string]*target{}   // nil: not installed
+	downloads := map[string]float64{} // bytes
 	for round := range t.o.Rounds {
 		for _, c := range writeCases {
 			for i := range c.targets {
@@ -73,8 +75,18 @@ func (t *tier) writeCosts(ctx context.Context) error {
 					return err
 				}
 				t.record(round, id, s)
+				if round == t.o.Rounds-1 && u.nodes != nil { // reading would change the cache for later rounds
+					if downloads[id.Target], err = t.downloaded(ctx, u); err != nil {
+						return err
+					}
+					t.say("   downloaded so far: %.1f MiB", downloads[id.Target]/(1<<20))
+				}
 			}
 		}
+	}
+	if len(downloads) > 0 {
+		most := slices.Max(slices.Collect(maps.Values(downloads)))
+		t.report.Notes = append(t.report.Notes, fmt.Sprintf("Writing and reading back downloaded at most %.1f MiB per target.", most/(1<<20)))
 	}
 	return nil
 }
@@ -88,7 +100,28 @@ func (t *tier) startWriteTarget(ctx context.Context, name string, store standInE
 	plain := standInServer(store.HTTP)
 	switch name {
 	case peerFloor:
-		return t.startFloor(plain)
+		return t.startFloor(plain, 0)
+	case floorThree:
+		return t.startFloor(plain, 2)
+	case oursThree:
+		nodes, err := t.newClusterAt(ctx, plain.URL(bucketName, "three"), t.o.Journal, writerSettings, plain.Env())
+		if err != nil {
+			return nil, err
+		}
+		u, err := t.createWritten(ctx, "quorum", nodes...)
+		if err != nil {
+			return nil, err
+		}
+		return u, nodes[0].replicated(ctx, storeVolume, len(nodes))
+	case oursISER:
+		u, err := t.startWriter(ctx, "iser", plain, plain.Env())
+		if err != nil {
+			return nil, err
+		}
+		o := initiator.Options{Portal: u.nodes[0].portal, InitiatorName: initiatorName, TargetName: targetName}
+		err = bench.Carry(&o, bench.ISER, false)
+		u.open = bench.OpenLUN(o, 0)
+		return u, err
 	case peerTgt:
 		return t.startLargeTgt(ctx)
 	case oursHTTPS:
@@ -119,25 +152,50 @@ func (t *tier) startWriteTarget(ctx context.Context, name string, store standInE
 	return t.startWriter(ctx, "http", plain, plain.Env())
 }
 
-// startWriter starts a gateway that neither collects nor scrubs, because the stand-in forgets old objects.
+// writerSettings turn collection and scrubbing off, because the stand-in forgets old objects.
+const writerSettings = "gc:\n  manual: true\nscrub:\n  disabled: true\n"
+
 func (t *tier) startWriter(ctx context.Context, name string, store *s3test.Server, env []string) (*target, error) {
-	g, err := t.newGateway(ctx, name, store.URL(bucketName, name), t.o.Journal, "gc:\n  manual: true\nscrub:\n  disabled: true\n", env)
+	g, err := t.newGateway(ctx, name, store.URL(bucketName, name), t.o.Journal, writerSettings, env)
 	if err != nil {
 		return nil, err
 	}
-	t.cleanup = append(t.cleanup, g.process.kill)
-	u, err := g.create(ctx, storeVolume, t.o.Size, "local", 0)
-	if err != nil {
-		return nil, err
-	}
-	u.pid = g.process.cmd.Process.Pid
-	return u, g.prepared(ctx)
+	return t.createWritten(ctx, "local", g)
 }
 
-func (t *tier) startFloor(store *s3test.Server) (*target, error) {
-	config := floorConfig{Journal: filepath.Join(t.dir, peerFloor), Bucket: store.URL(bucketName, peerFloor)}
+// createWritten creates a volume at the first node, and counts the costs of all.
+func (t *tier) createWritten(ctx context.Context, ack string, nodes ...*gateway) (*target, error) {
+	u, err := nodes[0].create(ctx, storeVolume, t.o.Size, ack, 0)
+	for _, g := range nodes {
+		t.cleanup = append(t.cleanup, g.process.kill)
+		err = errors.Join(err, g.prepared(ctx))
+	}
+	if err != nil {
+		return nil, err
+	}
+	u.countNodes(nodes...)
+	uploaded := u.settle
+	u.settle = func(ctx context.Context) error { return errors.Join(uploaded(ctx), u.awaitIdle(t.o.Time/10)) }
+	return u, nil
+}
+
+func (t *tier) startFloor(store *s3test.Server, replicas int) (*target, error) {
+	name := fmt.Sprint(peerFloor, replicas)
+	config := floorConfig{Journal: filepath.Join(t.dir, name), Bucket: store.URL(bucketName, name)}
 	if err := zeroFile(config.Journal, t.o.Size); err != nil {
 		return nil, err
+	}
+	var processes []*process
+	for i := range replicas {
+		b, err := t.newBareStream(fmt.Sprint(config.Journal, ".", i))
+		if err != nil {
+			return nil, err
+		}
+		t.cleanup, processes = append(t.cleanup, b.process.kill), append(processes, b.process)
+		if err := zeroFile(b.file, t.o.Size); err != nil {
+			return nil, err
+		}
+		config.Replicas = append(config.Replicas, &floorReplica{Address: b.address, Journal: b.file})
 	}
 	var portal string
 	p, err := t.newHelper(peerFloor, floorArg, &portal)
@@ -145,7 +203,7 @@ func (t *tier) startFloor(store *s3test.Server) (*target, error) {
 		return nil, err
 	}
 	t.cleanup = append(t.cleanup, p.process.kill)
-	return largeSegmentTarget(portal, 0, p.process), json.NewEncoder(p.stdin).Encode(config)
+	return largeSegmentTarget(portal, 0, append(processes, p.process)...), json.NewEncoder(p.stdin).Encode(config)
 }
 
 func (t *tier) startLargeTgt(ctx context.Context) (*target, error) {
@@ -161,10 +219,11 @@ func (t *tier) startLargeTgt(ctx context.Context) (*target, error) {
 }
 
 // largeSegmentTarget returns a LUN that gets each write in one PDU.
-func largeSegmentTarget(portal string, lun uint16, p *process) *target {
+func largeSegmentTarget(portal string, lun uint16, processes ...*process) *target {
 	open := bench.OpenLUN(initiator.Options{Portal: portal, InitiatorName: initiatorName, TargetName: targetName, FirstBurstLength: largeSegment}, lun)
-	pid := p.cmd.Process.Pid
-	return &target{pid: pid, cpu: func() (time.Duration, error) { return cpu(pid) }, open: open, settle: flusher(open)}
+	u := &target{open: open, settle: flusher(open)}
+	u.countProcesses(processes...)
+	return u
 }
 
 // programUnit writes pieces of a program in place of the generated data.
@@ -198,37 +257,28 @@ func (t *target) writeProgram(path string) error {
 	return nil
 }
 
-// ioCounts returns the read and write calls of a target's process, and the bytes written to the
-// device of dir. The process's own byte count would include all of each large page that it dirties.
-// A count is 0 without a pid, or if the kernel does not keep it.
-func (t *target) ioCounts(dir string) (calls, diskBytes float64) {
-	var s unix.Stat_t
-	if t.pid == 0 || unix.Stat(dir, &s) != nil {
-		return 0, 0
-	}
-	process, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", t.pid))
-	device, _ := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(uint64(s.Dev)), unix.Minor(uint64(s.Dev))))
-	var other, reads, writes, sectors uint64
-	_, _ = fmt.Sscanf(string(process), "rchar: %d\nwchar: %d\nsyscr: %d\nsyscw: %d", &other, &other, &reads, &writes)
-	_, _ = fmt.Sscan(string(device), &other, &other, &other, &other, &other, &other, &sectors)
-	return float64(reads + writes), float64(sectors * 512)
-}
-
+// writesTable compares each row with the floor on as many nodes.
 func (r *Report) writesTable() table {
-	t := table{{"Workload", "Depth", "Target", "Rate", "Ratio", "CPU µs", "Calls", "Disk KiB"}}
+	t := table{{"Workload", "Target", "Rate", "Ratio", "CPU µs (ratio)", "Calls", "Switches", "Disk KiB"}}
 	for _, c := range writeCases {
-		first := len(t)
+		workload := fmt.Sprintf("%s, depth %d", c.name, c.depth)
 		for _, name := range c.targets {
 			s := r.find(c.writesID(name))
 			if s == nil {
 				continue
 			}
-			m := s.Median
-			row := s.row(number(ratios(s, r.beside(s, peerFloor), perSecond)), number(m.CPUPerOpSettled), number(m.CallsPerOp), number(m.DiskBytesPerOp/1024))
-			if len(t) > first {
-				row[0], row[1] = "", ""
+			floor := r.beside(s, peerFloor)
+			if name == oursThree || name == floorThree {
+				floor = r.beside(s, floorThree)
 			}
-			t = append(t, slices.Insert(row, 2, name))
+			m := s.Median
+			cpu := number(m.CPUPerOpSettled)
+			if ratio := ratios(s, floor, func(s *Sample) float64 { return s.CPUPerOpSettled }); ratio > 0 && s != floor {
+				cpu += " (" + number(ratio) + ")"
+			}
+			row := s.row(number(ratios(s, floor, perSecond)), cpu, number(m.CallsPerOp), number(m.SwitchesPerOp), number(m.DiskBytesPerOp/1024))
+			row[0], row[1], workload = workload, name, ""
+			t = append(t, row)
 		}
 	}
 	return t

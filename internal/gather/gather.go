@@ -1,0 +1,106 @@
+// Package gather saves system calls below crypto/tls, which otherwise makes one for each record of
+// 16 KiB.
+package gather
+
+import (
+	"net"
+	"sync"
+)
+
+// Bytes is how much plain text a caller should write during one hold, at most. It is also the size
+// of the read buffer.
+const Bytes = 512 << 10
+
+// memory has room for Bytes and the overhead of their records.
+var memory = sync.Pool{New: func() any { return new(make([]byte, 0, Bytes+Bytes/64)) }}
+
+// Conn goes between a tls.Conn and its socket. It passes everything through until Hold or ReadAhead
+// is called. One goroutine at a time may hold it, and one may read.
+type Conn struct {
+	net.Conn
+
+	mu   sync.Mutex
+	held *[]byte // nil: writes pass through
+
+	in, unread []byte // in is nil without ReadAhead
+	empty      func()
+}
+
+// Hold gathers writes until After or Flush ends the hold. That includes the alerts and key updates
+// of other goroutines, which keeps all records in order.
+func (c *Conn) Hold() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.held == nil {
+		c.held = memory.Get().(*[]byte)
+		*c.held = (*c.held)[:0]
+	}
+}
+
+// After returns the gathered bytes that follow the first n, for the caller to send. If there are
+// none, it ends the hold.
+func (c *Conn) After(n int) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.held == nil {
+		return nil
+	}
+	if n < len(*c.held) {
+		return (*c.held)[n:]
+	}
+	memory.Put(c.held)
+	c.held = nil
+	return nil
+}
+
+// Flush sends the gathered bytes and ends the hold. After an error the connection must be closed.
+// It stays held, so that closing TLS does not wait for a full socket.
+func (c *Conn) Flush() error {
+	for sent := 0; ; {
+		rest := c.After(sent)
+		if rest == nil {
+			return nil
+		}
+		if _, err := c.Conn.Write(rest); err != nil {
+			return err
+		}
+		sent += len(rest)
+	}
+}
+
+// Write implements io.Writer.
+func (c *Conn) Write(b []byte) (int, error) {
+	c.mu.Lock()
+	if c.held == nil {
+		c.mu.Unlock()
+		return c.Conn.Write(b)
+	}
+	defer c.mu.Unlock()
+	*c.held = append(*c.held, b...)
+	return len(b), nil
+}
+
+// ReadAhead makes Read take all that has arrived from the socket, up to Bytes. If empty is not nil,
+// Read calls it before each read of the socket, and so before it can block. Only the reader may
+// call ReadAhead, once.
+func (c *Conn) ReadAhead(empty func()) { c.in, c.empty = make([]byte, Bytes), empty }
+
+// Read implements io.Reader.
+func (c *Conn) Read(p []byte) (int, error) {
+	if c.in == nil {
+		return c.Conn.Read(p)
+	}
+	if len(c.unread) == 0 {
+		if c.empty != nil {
+			c.empty()
+		}
+		n, err := c.Conn.Read(c.in)
+		if n == 0 { // a socket returns either bytes or an error
+			return 0, err
+		}
+		c.unread = c.in[:n]
+	}
+	n := copy(p, c.unread)
+	c.unread = c.unread[n:]
+	return n, nil
+}
