@@ -156,6 +156,9 @@ func TestAttach(t *testing.T) {
 			p.Errorf("repeated: %+v, %v", again, err)
 		}
 		for _, path := range a.Portals {
+			if !slices.Equal(path.Fabrics, []string{"iWARP"}) {
+				p.Errorf("fabrics of %+v", path)
+			}
 			lun := p.open(loginOptions(a, path.Address), a.LUN)
 			p.ok(lun.Write(ctx, 0, filled(1), false))
 			page, err := lun.InquiryPage(ctx, 0x83)

@@ -298,3 +298,21 @@ func TestFailoverClientOutlivesANode(t *testing.T) {
 	})
 	p.ok(p.open(loginOptions(a, nodes[1].front.Addresses()[0]), a.LUN).Write(ctx, 0, filled(1), false))
 }
+
+func TestScopedTokenSetsHistoryAndPins(t *testing.T) {
+	onEachPlatformIfLong(t, func(p *platform) {
+		ctx := p.Context()
+		plain := p.remote(p.scopedToken(api.Scope{Prefix: "k"}), p.nodes...)
+		pinning := p.remote(p.scopedToken(api.Scope{Prefix: "k-", AllowPinning: true}), p.nodes...)
+		request := api.CreateVolume{Name: "k-v", SizeBytes: 1 << 20, HistorySeconds: 3600, Cache: api.CachePinned}
+		p.fails(api.ReasonOutOfScope, errorOf(plain.CreateVolume(ctx, request)))
+		v, err := pinning.CreateVolume(ctx, request)
+		if err != nil || v.Cache.Mode != api.CachePinned || v.History.Seconds != 3600 {
+			p.Fatalf("%+v, %v", v, err)
+		}
+		p.fails(api.ReasonOutOfScope, errorOf(plain.CloneVolume(ctx, v.Name, api.CloneVolume{Name: "k-w", Cache: api.CachePinned})))
+		p.ok(errorOf(plain.ChangeVolume(ctx, v.Name, api.ChangeVolume{HistorySeconds: new(7200.0)})))
+		p.ok(errorOf(p.first.ProtectVolume(ctx, v.Name)))
+		p.fails(api.ReasonVolumeProtected, errorOf(plain.ChangeVolume(ctx, v.Name, api.ChangeVolume{HistorySeconds: new(0.0)})))
+	})
+}

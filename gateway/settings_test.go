@@ -176,10 +176,10 @@ func TestSettingsOfAScopedToken(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t, startNode(t, testConfig(t))), t.Context()
 	c, v := p.remote(p.scopedToken(api.Scope{Prefix: "k-"}), p.nodes...), p.create("k-v")
-	for _, r := range []api.CreateVolume{{Protected: true}, {Cache: api.CachePinned}, {HistorySeconds: 60}} {
+	for _, r := range []api.CreateVolume{{Protected: true}, {Cache: api.CachePinned}} {
 		r.Name, r.SizeBytes = "k-w", 1<<20
 		p.fails(api.ReasonOutOfScope, errorOf(c.CreateVolume(ctx, r)))
-		p.fails(api.ReasonOutOfScope, errorOf(c.CloneVolume(ctx, v.Name, api.CloneVolume{Name: r.Name, Protected: r.Protected, Cache: r.Cache, HistorySeconds: r.HistorySeconds})))
+		p.fails(api.ReasonOutOfScope, errorOf(c.CloneVolume(ctx, v.Name, api.CloneVolume{Name: r.Name, Protected: r.Protected, Cache: r.Cache})))
 	}
 	if clone, err := c.CloneVolume(ctx, v.Name, api.CloneVolume{Name: "k-w", Compress: new(false)}); err != nil || clone.Encoding.Compress {
 		t.Errorf("%+v, %v", clone.Encoding, err)

@@ -38,6 +38,9 @@ func printAttachment(w io.Writer, a api.Attachment) {
 	row(w, "Access", accessOf(a))
 	for _, p := range a.Portals {
 		note := strings.Join(p.Transports, ", ")
+		if len(p.Fabrics) > 0 {
+			note += "; iSER over " + strings.Join(p.Fabrics, " or ")
+		}
 		if !p.Online {
 			note += "; offline"
 		}

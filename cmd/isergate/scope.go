@@ -14,6 +14,7 @@ func restrictionFlags(cmd *cobra.Command) func(*api.CreateAccessToken) error {
 	flags := cmd.Flags()
 	prefix := flags.String("prefix", "", "limit the token to the volumes whose names begin with this, such as k8s-")
 	flags.Var(&quota, "quota", "limit on the sum of their sizes")
+	pinning := flags.Bool("allow-pinning", false, "let a token with a prefix pin its volumes in the shared read cache")
 	valid := secondsFlag(flags, "expires", "how long the token is valid, such as 90d (default: until it is revoked)")
 	return func(r *api.CreateAccessToken) error {
 		// An unset shell variable must not give a token more than was intended.
@@ -23,7 +24,7 @@ func restrictionFlags(cmd *cobra.Command) func(*api.CreateAccessToken) error {
 		if quota.Size > 0 && quota.Size < 1<<20 {
 			return api.Errorf(api.CodeInvalid, "a quota of %s holds no volume: add a unit, as in 20TiB", size(int64(quota.Size)))
 		}
-		r.Scope = api.Scope{Prefix: *prefix, QuotaBytes: int64(quota.Size)}
+		r.Scope = api.Scope{Prefix: *prefix, QuotaBytes: int64(quota.Size), AllowPinning: *pinning}
 		r.ValidSeconds = valid()
 		return nil
 	}

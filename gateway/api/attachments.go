@@ -55,6 +55,9 @@ type Path struct {
 	Transports []string `json:"transports"` // iser, tcp or both
 	Node       string   `json:"node"`
 	Online     bool     `json:"online"`
+	// Fabrics are those over which the portal serves iSER: RoCE, InfiniBand or iWARP. A host needs an
+	// adapter for one of them. Nil means unknown.
+	Fabrics []string `json:"fabrics,omitzero"`
 }
 
 // Credentials are what a host logs in with.

@@ -89,13 +89,16 @@ func allow(fields string) scopeRule {
 			if !value.IsZero() && !slices.Contains(strings.Fields(fields), name) {
 				return errOutOfScope("a token with a scope cannot set %s", name)
 			}
+			if name == "cache" && !value.IsZero() && !c.AllowPinning {
+				return errOutOfScope("this token cannot set cache: use one that was created with --allow-pinning")
+			}
 		}
 		return nil
 	}
 }
 
-// policyFields leaves out the dirty budget and pinning, which take space that all volumes share.
-const policyFields = "size_bytes ack flush on_unmet recovery_point_seconds "
+// policyFields leaves out the dirty budget, which takes space that all volumes share.
+const policyFields = "size_bytes ack flush on_unmet recovery_point_seconds history_seconds cache "
 
 // newName checks the Name that the body gives to a volume.
 func newName(c *scopedCall) error {

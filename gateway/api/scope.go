@@ -14,6 +14,8 @@ type Scope struct {
 	Prefix string `json:"prefix"`
 	// QuotaBytes bounds the sum of their sizes, in the token's own requests. 0 is unlimited.
 	QuotaBytes int64 `json:"quota_bytes,omitempty"`
+	// AllowPinning lets the token set a volume's cache mode. Pins take space that all volumes share.
+	AllowPinning bool `json:"allow_pinning,omitempty"`
 }
 
 // Includes reports whether a volume's name, or another scope's prefix, is in the scope.

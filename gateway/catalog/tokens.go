@@ -17,6 +17,8 @@ type Token struct {
 	QuotaBytes int64     `json:"quota_bytes,omitempty"`
 	// HandedOver marks a token of a standby that the active site has taken over. It needs format level 5.
 	HandedOver bool `json:"handed_over,omitempty"`
+	// AllowPinning needs format level 5.
+	AllowPinning bool `json:"allow_pinning,omitempty"`
 }
 
 // Token returns the token of that name, or nil. The pointer is into s.

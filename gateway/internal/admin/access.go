@@ -66,6 +66,9 @@ func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) 
 		return none, err
 	}
 	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+		if err := rules.Require(s, rules.PinningTokens); err != nil && t.AllowPinning {
+			return err
+		}
 		switch err := rules.Require(s, rules.RestrictedTokens); {
 		case err != nil && strings.HasPrefix(t.Hash, restrictedHash):
 			return err

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"net"
 	"os"
 
@@ -11,13 +12,13 @@ import (
 )
 
 // paths returns the portals of all nodes, including those that are offline.
-func (a *Service) paths() (paths []api.Path) {
+func (a *Service) paths(ctx context.Context) (paths []api.Path) {
 	if a.opt.Member == nil {
 		node := a.opt.Catalog.State().Node.String()
 		for _, p := range a.ownPortals("") {
 			paths = append(paths, api.Path{Address: p.Address, Transports: transports(p.Transport), Node: node, Online: true})
 		}
-		return paths
+		return a.addFabrics(ctx, paths)
 	}
 	s := a.opt.Member.Raft.State()
 	for _, n := range s.Nodes {
@@ -29,7 +30,7 @@ func (a *Service) paths() (paths []api.Path) {
 			paths = append(paths, api.Path{Address: p.Address, Transports: transports(p.Transport), Node: n.ID.String(), Online: lease != nil && !lease.Expired})
 		}
 	}
-	return paths
+	return a.addFabrics(ctx, paths)
 }
 
 func transports(configured string) []string {

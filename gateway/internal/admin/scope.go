@@ -26,6 +26,8 @@ func restrict(t *catalog.Token, r api.CreateAccessToken) error {
 	case r.ValidSeconds != nil && !(*r.ValidSeconds >= 1 && *r.ValidSeconds <= maxTokenValidity.Seconds()):
 		return rules.Invalid("invalid lifetime of %g seconds: use 1s to 3650d", *r.ValidSeconds)
 	case s == api.Scope{}:
+	case s.Prefix == "" && s.AllowPinning:
+		return rules.Invalid("--allow-pinning needs a scope: set --prefix")
 	case s.Prefix == "":
 		return rules.Invalid("a quota needs a scope: set --prefix")
 	case len(s.Prefix) > maxPrefix || catalog.CheckVolumeName(s.Prefix) != nil:
@@ -39,11 +41,12 @@ func restrict(t *catalog.Token, r api.CreateAccessToken) error {
 		t.Expires = t.Created.Add(settings.Duration(*r.ValidSeconds))
 	}
 	t.Prefix, t.QuotaBytes, t.Hash = r.Scope.Prefix, r.Scope.QuotaBytes, restrictedHash+t.Hash
+	t.AllowPinning = r.Scope.AllowPinning
 	return nil
 }
 
 func describeToken(t catalog.Token) api.AccessToken {
-	out := api.AccessToken{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, Scope: api.Scope{Prefix: t.Prefix, QuotaBytes: t.QuotaBytes}}
+	out := api.AccessToken{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, Scope: api.Scope{Prefix: t.Prefix, QuotaBytes: t.QuotaBytes, AllowPinning: t.AllowPinning}}
 	if !t.Expires.IsZero() {
 		out.Expires = &t.Expires
 	}

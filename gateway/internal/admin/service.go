@@ -72,6 +72,8 @@ type Service struct {
 
 	opt      Options
 	entering sync.Mutex // one "cluster init" or "cluster join" at a time
+
+	peerListeners sync.Map // a *peerListeners by node
 }
 
 // Parts are the packages that hold the verbs. The node runs their background work.

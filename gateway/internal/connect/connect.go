@@ -6,6 +6,7 @@ import (
 	_ "embed"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
 	"text/template"
 
@@ -18,6 +19,7 @@ type Host struct {
 	ACL       api.ACL  // the zero value if the initiator has no entry
 	Initiator string   // empty if unknown
 	Portals   []string // HOST:PORT; at least one
+	Fabrics   []string // of the first portal, for iSER; nil if unknown
 	NAAs      []string // of the target's LUNs
 }
 
@@ -38,8 +40,10 @@ func Text(kind string, h Host) (string, error) {
 	data := struct {
 		Host
 		Kind, Portal string
+		Adapter      string
+		IWARP        bool
 		Loopback     bool
-	}{h, kind, h.Portals[0], net.ParseIP(host).IsLoopback()}
+	}{h, kind, h.Portals[0], cmp.Or(strings.Join(h.Fabrics, " or "), "RDMA"), h.Fabrics == nil || slices.Contains(h.Fabrics, "iWARP"), net.ParseIP(host).IsLoopback()}
 	err := cmp.Or(templates.ExecuteTemplate(&b, "notes", data), templates.ExecuteTemplate(&b, kind, data))
 	return strings.TrimSpace(b.String()) + "\n", err
 }

@@ -14,7 +14,7 @@ import (
 func TestNamesStayText(t *testing.T) {
 	const user = `a'$(exit)"<b>,;’`
 	acl := api.ACL{Initiator: "iqn.x", CHAPUser: user, MutualUser: "m"}
-	h := Host{api.Target{Name: "iqn.2026-11.com.example:t", LUNs: []api.LUN{{Number: 1, Volume: "v"}}}, acl, acl.Initiator, []string{"[::1]:3260", "b:3261"}, []string{"6a"}}
+	h := Host{api.Target{Name: "iqn.2026-11.com.example:t", LUNs: []api.LUN{{Number: 1, Volume: "v"}}}, acl, acl.Initiator, []string{"[::1]:3260", "b:3261"}, nil, []string{"6a"}}
 	escaped := map[string]string{"qemu": `a'$(exit)"<b>,,;’`, "libvirt": "a&#39;$(exit)&#34;&lt;b&gt;,;’", "windows": `'a''$(exit)"<b>,;’’'`}
 	for _, kind := range api.ConnectKinds() {
 		text, err := Text(kind, h)
@@ -69,5 +69,14 @@ func TestProxmoxStorageHasNoISCSIEntry(t *testing.T) {
 func TestMultipathExplainsISER(t *testing.T) {
 	if text, err := Text("multipath", Host{Portals: []string{"a:3260"}}); err != nil || !strings.Contains(text, "-I iser") {
 		t.Errorf("%v: no note on iSER in:\n%s", err, text)
+	}
+}
+
+func TestSoftwareAdapterNeedsAnIWARPPortal(t *testing.T) {
+	for fabric, want := range map[string]bool{"iWARP": true, "RoCE": false} {
+		text, err := Text("linux-iser", Host{Portals: []string{"192.0.2.1:3260"}, Fabrics: []string{fabric}})
+		if err != nil || !strings.Contains(text, "fabric: "+fabric) || strings.Contains(text, "siw") != want {
+			t.Errorf("%s: %v\n%s", fabric, err, text)
+		}
 	}
 }

@@ -78,7 +78,7 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 	if err := a.fence(ctx, want.Volume); err != nil && want.Exclusive {
 		return api.Attachment{}, api.Errorf(api.CodeUnavailable, "volume %s is attached, but a previous host may still write to it: %w: retry", out.Volume, err)
 	}
-	out.Portals = a.opt.Paths()
+	out.Portals = a.opt.Paths(ctx)
 	return out, nil
 }
 

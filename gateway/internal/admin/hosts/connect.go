@@ -50,6 +50,13 @@ func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (
 	if h.Portals, err = a.portalsFor(ctx, transport); err != nil {
 		return out, err
 	}
+	if transport == config.TransportISER {
+		for _, p := range a.opt.Paths(ctx) {
+			if p.Address == h.Portals[0] {
+				h.Fabrics = p.Fabrics
+			}
+		}
+	}
 	out.Text, err = connect.Text(out.Kind, h)
 	return out, err
 }

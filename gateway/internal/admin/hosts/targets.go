@@ -23,7 +23,7 @@ import (
 type Options struct {
 	*base.Node
 	Frontend        *frontend.Frontend
-	Paths           func() []api.Path
+	Paths           func(context.Context) []api.Path
 	OwnPortals      func(transport string) []meta.Portal
 	ClusterSessions func(ctx context.Context) (api.Gathered[api.Session], error)
 	Snapshots       interface {
