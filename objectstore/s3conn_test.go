@@ -2,6 +2,7 @@ package objectstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -36,20 +38,15 @@ type hookedSocket struct {
 
 func (s hookedSocket) Write(f func(uintptr) bool) error { return s.write(f) }
 
+var schemes = map[string]func(http.Handler) *httptest.Server{"http": httptest.NewServer, "https": httptest.NewTLSServer}
+
 // overBothSchemes runs test with a bucket on a server that h implements. It must use one connection.
 func overBothSchemes(t *testing.T, stall time.Duration, h http.HandlerFunc, test func(*testing.T, *s3Bucket, *countedSocket)) {
-	for scheme, start := range map[string]func(http.Handler) *httptest.Server{"http": httptest.NewServer, "https": httptest.NewTLSServer} {
+	for scheme, start := range schemes {
 		t.Run(scheme, func(t *testing.T) {
 			server := start(h)
 			defer server.Close()
-			opened, err := Open(t.Context(), "s3://bucket?endpoint="+server.URL, Options{
-				Credentials: &Credentials{AccessKeyID: "a", SecretAccessKey: "s"}, StallTimeout: stall,
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer opened.Close()
-			b, counts := opened.(*s3Bucket), new(countedSocket)
+			b, counts := openEndpoint(t, server.URL, stall), new(countedSocket)
 			if scheme == "https" {
 				var untrusted x509.UnknownAuthorityError
 				b.transport.TLSClientConfig.RootCAs = x509.NewCertPool()
@@ -141,4 +138,92 @@ func TestPartialWritesAreProgress(t *testing.T) {
 			}
 		}
 	})
+}
+
+// openEndpoint opens a bucket on a server of the test.
+func openEndpoint(t *testing.T, endpoint string, stall time.Duration) *s3Bucket {
+	b, err := Open(t.Context(), "s3://bucket?endpoint="+endpoint, Options{
+		Credentials: &Credentials{AccessKeyID: "a", SecretAccessKey: "s"}, StallTimeout: stall,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { b.Close() })
+	return b.(*s3Bucket)
+}
+
+// forwardProxy passes requests and tunnels on to one server, and counts them.
+func forwardProxy(to *httptest.Server, requests *atomic.Int64) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if requests.Add(1); r.Method != http.MethodConnect {
+			to.Config.Handler.ServeHTTP(w, r)
+			return
+		}
+		far, err := net.Dial("tcp", to.Listener.Addr().String())
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+			return
+		}
+		defer far.Close()
+		if near, _, err := http.NewResponseController(w).Hijack(); err == nil { // the client reports a broken tunnel
+			defer near.Close()
+			go func() { _, _ = io.Copy(near, io.MultiReader(strings.NewReader("HTTP/1.1 200 OK\r\n\r\n"), far)) }()
+			_, _ = io.Copy(far, near)
+		}
+	}
+}
+
+func TestUploadThroughAProxy(t *testing.T) {
+	body := make([]byte, 2*sendBytes+123)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(body) // never fails
+	for storeScheme, startStore := range schemes {
+		for proxyScheme, startProxy := range schemes {
+			t.Run(storeScheme+" through "+proxyScheme, func(t *testing.T) {
+				var intact, proxied atomic.Int64
+				store := startStore(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+					if got, err := io.ReadAll(r.Body); err == nil && bytes.Equal(got, body) {
+						intact.Add(1)
+					}
+				}))
+				defer store.Close()
+				proxy := startProxy(forwardProxy(store, &proxied))
+				defer proxy.Close()
+				b, trusted := openEndpoint(t, store.URL, 0), x509.NewCertPool()
+				if c := cmp.Or(store.Certificate(), proxy.Certificate()); c != nil { // both have the same
+					trusted.AddCert(c)
+				}
+				b.transport.TLSClientConfig.RootCAs = trusted
+				b.transport.Proxy = func(*http.Request) (*url.URL, error) { return url.Parse(proxy.URL) } // HTTP_PROXY exempts loopback
+				err := errors.Join(b.PutIfAbsent(t.Context(), "a", body), b.PutIfAbsent(t.Context(), "b", body))
+				if err != nil || intact.Load() != 2 || proxied.Load() == 0 {
+					t.Errorf("%d of 2 objects arrived intact, with %d requests to the proxy: %v", intact.Load(), proxied.Load(), err)
+				}
+			})
+		}
+	}
+}
+
+func TestHungHandshakeTimesOut(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	b := openEndpoint(t, "https://"+silent.Addr().String(), time.Hour)
+	if b.transport.TLSHandshakeTimeout <= 0 {
+		t.Fatal("handshakes have no timeout by default")
+	}
+	b.transport.TLSHandshakeTimeout = 10 * time.Millisecond
+	if err := b.PutIfAbsent(t.Context(), "k", []byte("x")); !errors.Is(err, ErrUnknown) || errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "TLS handshake") {
+		t.Errorf("%v, want a retryable timeout of the handshake", err)
+	}
+	c, err := silent.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(time.Minute)) // fails only on a closed connection
+	if _, err := io.Copy(io.Discard, c); err != nil {
+		t.Errorf("the client did not close its connection: %v", err)
+	}
 }
