@@ -15,7 +15,7 @@ var (
 		e := infallible(zstd.NewWriter(nil,
 			zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithAllLitEntropyCompression(true),
 			zstd.WithWindowSize(FramePayload), zstd.WithEncoderCRC(false), zstd.WithLowerEncoderMem(true),
-			zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), 8))))
+			zstd.WithEncoderConcurrency(runtime.GOMAXPROCS(0))))
 		e.EncodeAll([]byte{0}, nil)
 		return e
 	}()
