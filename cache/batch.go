@@ -16,10 +16,18 @@ import (
 const quorumPatience = 25 * time.Millisecond
 
 // Batch stands for the writes that were submitted to an engine.
-type Batch struct{ journal *journal.Journal }
+type Batch struct {
+	journal *journal.Journal
+	sender  Sender // nil without replicas
+}
 
 // Start begins their commit, and does not wait. Without it, they wait up to 2 ms for more.
-func (b Batch) Start() { b.journal.Hurry() }
+func (b Batch) Start() {
+	if b.sender != nil {
+		b.sender.Send()
+	}
+	b.journal.Hurry()
+}
 
 // batched is the state of an op after Landing.Submit.
 type batched struct {
@@ -38,7 +46,7 @@ type batched struct {
 // ends the Landing.
 func (l *Landing) Submit(fua bool, ready func(reached bool)) (_ Batch, submitted bool, err error) {
 	o, v := l.o, l.o.v
-	due, b := v.Due(fua), Batch{v.e.journal}
+	due, b := v.Due(fua), Batch{v.e.journal, v.sender()}
 	if due == Object || due == Memory && !v.replicated || v.lost.Load() || due == Quorum && v.isDegraded(0) {
 		return b, false, nil
 	}

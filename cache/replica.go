@@ -249,6 +249,9 @@ func (o *op) Digest() uint32 { return digestOf(&o.entry.Record, o.note) }
 // Abandon implements Entry.
 func (o *op) Abandon() { o.abandon() }
 
+// MoreFollow implements BatchEntry.
+func (o *op) MoreFollow() { o.entry.Patient = true }
+
 // Journal implements Entry.
 func (o *op) Journal(epoch uint64, lsn LSN, mark uint64, mayLead bool) (lead journal.Lead, err error) {
 	v, waited := o.v, !o.told // by the command, which holds the op; else it may be gone once it is submitted
@@ -300,6 +303,34 @@ func (o *op) repeatsStandingLocked() bool {
 // Lead does the journal's work until the record is synced for which Entry.Journal returned a lead that is due. What that calls of the Replicator it calls in this goroutine.
 func (r *Replica) Lead(lead journal.Lead) { r.v.e.journal.Lead(lead) }
 
+// BatchReplicator is a Replicator that can send several writes together.
+type BatchReplicator interface {
+	// Queue is Append, but may hold the record back until Sender.Send, or until the journal has synced it.
+	Queue(e Entry) error
+	// Sender returns a comparable value that is the same for all volumes of the node.
+	Sender() Sender
+}
+
+// Sender ends a batch of BatchReplicator.Queue calls.
+type Sender interface {
+	// Send starts sending all queued records. It does not wait.
+	Send()
+}
+
+// BatchEntry is an Entry that can share a sync with the entries after it.
+type BatchEntry interface {
+	// MoreFollow is called before Journal if another record is journaled right afterwards.
+	MoreFollow()
+}
+
+// sender returns nil if the volume's records are never held back.
+func (v *Volume) sender() Sender {
+	if batcher, ok := v.rep.(BatchReplicator); ok {
+		return batcher.Sender()
+	}
+	return nil
+}
+
 // replicate has the Replicator give a write of this node's its place.
 func (o *op) replicate(rec journal.Record) (LSN, error) {
 	if o.office != o.v.offices.Load() { // another node may have taken the same write since, and newer ones
@@ -308,7 +339,13 @@ func (o *op) replicate(rec journal.Record) (LSN, error) {
 	}
 	o.entry.Record = rec
 	o.entry.TakeDigest()
-	if err := o.v.rep.Append(o); err != nil {
+	var err error
+	if batcher, ok := o.v.rep.(BatchReplicator); ok && o.entry.Patient {
+		err = batcher.Queue(o)
+	} else {
+		err = o.v.rep.Append(o)
+	}
+	if err != nil {
 		o.abandon()
 		if errors.Is(err, ErrStandby) {
 			err = ErrNotTaken

@@ -8,8 +8,9 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"sync"
 	"syscall"
+
+	"github.com/isergate/isergate/internal/gather"
 )
 
 // net/http copies a body through a 32 KiB buffer, unless the connection is an io.ReaderFrom. The
@@ -18,7 +19,7 @@ import (
 
 // sendBytes is the most of a body that one system call sends. It takes about as long as background
 // work may run without yielding.
-const sendBytes = 512 << 10
+const sendBytes = gather.Bytes
 
 // putBody is the context key of a PUT's body, as a []byte.
 type putBody struct{}
@@ -39,7 +40,7 @@ func dialUploadConns(t *http.Transport, dialer *net.Dialer) {
 		if err != nil {
 			return nil, err
 		}
-		records := &recordBuffer{Conn: c}
+		records := &gather.Conn{Conn: c}
 		secure, err := handshake(ctx, t, records, address)
 		if err != nil {
 			c.Close()
@@ -78,7 +79,7 @@ func handshake(ctx context.Context, t *http.Transport, c net.Conn, address strin
 type uploadConn struct {
 	net.Conn
 	socket  syscall.RawConn
-	records *recordBuffer // between TLS and the socket; nil without TLS
+	records *gather.Conn // between TLS and the socket; nil without TLS
 }
 
 // ReadFrom implements io.ReaderFrom.
@@ -118,12 +119,12 @@ func (c *uploadConn) send(u *watchedUpload) error {
 // sendEncrypted encrypts the next piece of u, and sends its records together. After an error the
 // records stay held, so that closing TLS does not wait for a full socket.
 func (c *uploadConn) sendEncrypted(u *watchedUpload) error {
-	c.records.hold()
+	c.records.Hold()
 	if _, err := u.lend(c.Write); err != nil {
 		return err
 	}
 	for sent := 0; ; {
-		rest := c.records.after(sent)
+		rest := c.records.After(sent)
 		if rest == nil {
 			return nil
 		}
@@ -151,46 +152,4 @@ func (c *uploadConn) writeSome(p *progress, write func(fd int) (int, error)) (n 
 	}
 	p.move(n)
 	return n, nil
-}
-
-// recordBuffer gathers TLS records while it is held. That includes the alerts and key updates of
-// other goroutines, which keeps all records in order.
-type recordBuffer struct {
-	net.Conn
-
-	mu   sync.Mutex
-	held *[]byte // nil: writes pass through
-}
-
-var recordMemory = sync.Pool{New: func() any { return new(make([]byte, 0, sendBytes+sendBytes/64)) }}
-
-func (r *recordBuffer) hold() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.held = recordMemory.Get().(*[]byte)
-	*r.held = (*r.held)[:0]
-}
-
-// after returns the gathered bytes that follow the first n. If there are none, it ends the hold.
-func (r *recordBuffer) after(n int) []byte {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if n < len(*r.held) {
-		return (*r.held)[n:]
-	}
-	recordMemory.Put(r.held)
-	r.held = nil
-	return nil
-}
-
-// Write implements io.Writer.
-func (r *recordBuffer) Write(b []byte) (int, error) {
-	r.mu.Lock()
-	if r.held == nil {
-		r.mu.Unlock()
-		return r.Conn.Write(b)
-	}
-	defer r.mu.Unlock()
-	*r.held = append(*r.held, b...)
-	return len(b), nil
 }

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/isergate/isergate/cluster/identity"
+	"github.com/isergate/isergate/internal/gather"
 	"github.com/isergate/isergate/internal/network"
 )
 
@@ -42,6 +43,15 @@ type Conn struct {
 	*tls.Conn
 	Peer uuid.UUID // the node at the other end; zero on an open stream
 	end  func()
+}
+
+// NetConn returns the socket. That of the embedded connection is a layer above it, with which a
+// protocol of this module can send and receive many TLS records per system call.
+func (c *Conn) NetConn() net.Conn {
+	if records, ok := c.Conn.NetConn().(*gather.Conn); ok {
+		return records.Conn
+	}
+	return c.Conn.NetConn()
 }
 
 // Close ends the stream. It is idempotent.
@@ -167,7 +177,7 @@ func (e *Endpoint) greet(c net.Conn) {
 	defer e.leave(c)
 	ctx, cancel := context.WithTimeout(context.Background(), HandshakeTimeout)
 	defer cancel()
-	t := tls.Server(c, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: e.config})
+	t := tls.Server(&gather.Conn{Conn: c}, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: e.config})
 	err := t.HandshakeContext(ctx)
 	if err != nil {
 		c.Close()
@@ -379,7 +389,7 @@ func connect(ctx context.Context, dial func(ctx context.Context, network, addres
 	if err != nil {
 		return nil, err
 	}
-	t := tls.Client(c, config)
+	t := tls.Client(&gather.Conn{Conn: c}, config)
 	if err = t.HandshakeContext(ctx); err == nil && t.ConnectionState().NegotiatedProtocol == "" {
 		err = errors.New("no supported protocol")
 	}

@@ -1,7 +1,6 @@
 package replicator
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -18,20 +17,18 @@ import (
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/replication"
+	"github.com/isergate/isergate/internal/gather"
 )
 
 const (
-	writeBuffer = 64 << 10
 	maxTurn     = 256 << 10 // bytes of records of one volume, after which it is the next one's turn
 	littleBytes = 8 << 10   // fits into the buffer of any connection that is not behind
-
-	// crowdRecords is how many records a reader takes without leading the journal after others have come while it did.
-	crowdRecords = 64
+	fewAnswers  = 512       // bytes that may be unacknowledged on a connection that is not behind
 )
 
 var errSilent = errors.New("replicator: the peer timed out, or there is no space for its records")
 
-// conn is a connection to another node, for all volumes. Who dialled it speaks as an owner, and the other one answers. One goroutine reads, one writes.
+// conn is a connection to another node, for all volumes of a stream. Who dialled it speaks as an owner, and the other one answers. One goroutine reads, one writes.
 type conn struct {
 	r      *Replicator
 	link   *link.Conn
@@ -47,31 +44,30 @@ type conn struct {
 	reads, writes atomic.Pointer[Volume] // whose replica the reader and the writer may be waiting for
 	beats, quiet  int                    // of Replicator.run
 
-	mu    sync.Mutex // guards all below, and the lanes of this connection
-	wake  sync.Cond  // the writer waits here
-	awake bool       // it does not, or was told: all that is to be said is its business
-	queue []*lane    // with something to say, each once
-	leads bool       // the reader leads the journal, and calls help then: the writer need not wake up for an answer
-	ping  bool
-	over  error // why it ended
+	mu      sync.Mutex // guards all below, and the lanes of this connection
+	wake    sync.Cond  // the writer waits here
+	awake   bool       // it does not, or was told: all that is to be said is its business
+	queue   []*lane    // with something to say, each once
+	leads   bool       // the reader leads the journal, and calls help then: the writer need not wake up for an answer
+	batched bool       // the queue has records of Volume.Queue, which are left to the writer
+	ping    bool
+	over    error // why it ended
 
 	// Of the reader.
 	from    io.Reader // link
 	in      [headerBytes]byte
 	left    int // bytes of payload that are still to be read
 	lost    error
-	records [1]replication.Record
 	fill    func([][]byte) error
-	unread  backlog
-	due     journal.Lead // of the last record
-	crowd   int          // so many records are left to the committer
+	inFrame bool // a part of a frame has been read
+	batch   batch
 
 	// Of the writer, who holds pen while it writes: its goroutine, or who helps.
 	pen     sync.Mutex
 	hurry   bool    // who writes is not to be held up
 	spare   []*lane // memory of queue
 	unsent  backlog
-	w       *bufio.Writer
+	w       *gather.Writer
 	out     [headerBytes + recordBytes]byte
 	sending replication.Message // the records behind LSN are still to be sent
 	turn    int                 // bytes sent of it
@@ -89,11 +85,14 @@ type lane struct {
 }
 
 func newConn(r *Replicator, l *link.Conn, owner bool) *conn {
-	c := &conn{r: r, link: l, peer: l.Peer, owner: owner, number: r.numbers.Add(1), from: l, w: bufio.NewWriterSize(l, writeBuffer)}
+	records := l.Conn.NetConn().(*gather.Conn)
+	c := &conn{r: r, link: l, peer: l.Peer, owner: owner, number: r.numbers.Add(1), from: l, w: gather.NewWriter(l, records)}
 	c.wake.L = &c.mu
 	c.ctx, c.cancel = context.WithCancel(r.ctx)
 	c.fill, c.visit = c.fillFrom, c.sendRecord
-	c.unread.of(l.NetConn(), unix.SIOCINQ)
+	if !owner {
+		records.ReadAhead(c.drained)
+	}
 	c.unsent.of(l.NetConn(), unix.SIOCOUTQ)
 	return c
 }
@@ -156,6 +155,7 @@ func (c *conn) beat() {
 // Read implements io.Reader.
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.from.Read(p)
+	c.inFrame = true
 	if !c.heard.Load() {
 		c.heard.Store(true)
 	}
@@ -164,8 +164,10 @@ func (c *conn) Read(p []byte) (int, error) {
 
 // read takes what the other end says.
 func (c *conn) read() error {
+	defer c.submit(false)
 	var m replication.Message
 	for {
+		c.inFrame = false
 		if _, err := io.ReadFull(c, c.in[:]); err != nil {
 			return err
 		}
@@ -181,17 +183,15 @@ func (c *conn) read() error {
 		}
 		m.From, m.To = replication.NodeID(c.peer), replication.NodeID(c.r.self)
 		v := c.r.volume(volume)
-		switch {
-		case m.Kind == replication.Hello:
-			m.Lineage.Spans, err = spans(c, count)
-		case m.Kind == replication.Append && count > 0:
+		if m.Kind == replication.Append && count > 0 {
 			if err := c.readRecord(v, &m); err != nil {
 				return err
 			}
-			if c.due.Due() {
-				c.lead(v) // v may be closed meanwhile: a disk that stalls does not hold that up
-			}
 			continue
+		}
+		c.submit(false)
+		if m.Kind == replication.Hello {
+			m.Lineage.Spans, err = spans(c, count)
 		}
 		switch {
 		case err != nil:
@@ -205,67 +205,12 @@ func (c *conn) read() error {
 	}
 }
 
-// readRecord takes an Append with a record.
-func (c *conn) readRecord(v *Volume, m *replication.Message) error {
-	if _, err := io.ReadFull(c, c.in[:recordBytes]); err != nil {
-		return err
-	}
-	rec, err := record(c.in[:])
-	if err != nil {
-		return err
-	}
-	c.left = int(rec.PayloadBytes)
-	c.reads.Store(v)
-	defer c.reads.Store(nil)
-	if v == nil {
-		return c.skip()
-	}
-	needed, ok := v.expects(m.LSN + 1)
-	if !ok {
-		return c.skip()
-	}
-	defer v.leave()
-	if v.news(m) { // what waits for room may wait for this
-		v.receive(c, m)
-	}
-	e, err := v.replica.Receive(c.ctx, rec, needed, c.fill)
-	switch {
-	case c.lost != nil:
-		return c.lost
-	case err != nil && c.ctx.Err() != nil:
-		return c.ctx.Err()
-	case errors.Is(err, cache.ErrRange):
-		return fmt.Errorf("%w: volume %s: %w", errGarbage, v.id, err)
-	case err != nil:
-		v.refuse(err)
-		return c.skip()
-	case c.left > 0 || e.Digest() != rec.Digest:
-		e.Abandon()
-		return fmt.Errorf("%w: volume %s: LSN %d of epoch %d has digest %08x, not %08x", errGarbage, v.id, m.LSN+1, rec.Epoch, e.Digest(), rec.Digest)
-	}
-	c.records[0] = replication.Record{Epoch: replication.Epoch(rec.Epoch), LSN: m.LSN + 1, Bytes: e.Bytes(), Sum: rec.Digest, Data: e}
-	m.Records = c.records[:]
-	c.due = v.receiveRecord(c, m, e, c.alone(m))
-	m.Records, c.records[0].Data = nil, nil
-	return nil
-}
-
-// alone reports whether a record has come without others, as far as can be told: those before it are committed. Then the reader does the journal's work, and reads nothing meanwhile.
-func (c *conn) alone(m *replication.Message) bool {
-	c.crowd = max(0, c.crowd-1)
-	return !c.isBulk && c.crowd == 0 && m.Commit == m.LSN
-}
-
 // lead does the journal's work, and sends the answer.
-func (c *conn) lead(v *Volume) {
+func (c *conn) lead(v *Volume, lead journal.Lead) {
 	c.mu.Lock()
 	c.leads = true
 	c.mu.Unlock()
-	v.replica.Lead(c.due)
-	c.due = journal.Lead{}
-	if c.unread.bytes() != 0 { // others wait: their records are to share a sync
-		c.crowd = crowdRecords
-	}
+	v.replica.Lead(lead)
 	c.mu.Lock()
 	c.leads = false
 	c.mu.Unlock()
@@ -294,7 +239,7 @@ func (c *conn) skip() error {
 	return err
 }
 
-// post puts a message behind those that wait, and wakes the writer, unless the caller calls help then.
+// post puts a message behind those that wait, and wakes the writer, unless the caller calls help then, or is Volume.Queue.
 func (l *lane) post(m *replication.Message, wake bool) {
 	c := l.conn
 	c.mu.Lock()
@@ -309,7 +254,9 @@ func (l *lane) post(m *replication.Message, wake bool) {
 	if n := len(l.queue); n == 0 || !follows(&l.queue[n-1], m) {
 		l.queue = append(l.queue, *m)
 	}
-	if c.enqueue(l); wake && !c.leads {
+	if c.enqueue(l); m.Kind == replication.Append && l.volume.queuing {
+		c.batched = true
+	} else if wake && !c.leads {
 		c.rouse()
 	}
 }
@@ -351,10 +298,10 @@ func (c *conn) enqueue(l *lane) {
 // help does the writer's work in this goroutine if nobody has woken it, and nothing is on its way: what was posted for the caller, then, whose record is in memory. Else it wakes the writer.
 func (c *conn) help() {
 	c.mu.Lock()
-	asleep := !c.awake && len(c.queue) > 0
+	asleep := !c.awake && !c.batched && len(c.queue) > 0
 	c.mu.Unlock()
 	if asleep && c.pen.TryLock() {
-		if c.w.Buffered() == 0 && c.unsent.bytes() == 0 {
+		if unsent := c.unsent.bytes(); c.w.Buffered() == 0 && unsent >= 0 && unsent <= fewAnswers {
 			c.hurry = true
 			err := c.turns()
 			if err == nil {
@@ -367,11 +314,7 @@ func (c *conn) help() {
 		}
 		c.pen.Unlock()
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.queue) > 0 {
-		c.rouse()
-	}
+	c.sendQueued()
 }
 
 // write sends what the lanes have, until the connection ends.
@@ -423,12 +366,12 @@ func (c *conn) writeAll() error {
 // turns gives each lane that has something to say its turn. The caller has the pen.
 func (c *conn) turns() error {
 	c.mu.Lock()
-	if c.hurry && c.awake { // more has come since
+	if c.hurry && (c.awake || c.batched) { // more has come since
 		c.mu.Unlock()
 		return nil
 	}
 	lanes, quiet := c.queue, c.ping
-	c.queue, c.spare, c.ping = c.spare, nil, false
+	c.queue, c.spare, c.ping, c.batched = c.spare, nil, false, false
 	c.mu.Unlock()
 	if quiet {
 		putHeader(c.out[:], uuid.Nil, &replication.Message{Kind: ping}, 0)

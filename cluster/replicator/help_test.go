@@ -1,7 +1,6 @@
 package replicator
 
 import (
-	"bufio"
 	"context"
 	"io"
 	"net"
@@ -15,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cluster/replication"
+	"github.com/isergate/isergate/internal/gather"
 )
 
 // kept is a journal that has every record, with the same payload.
@@ -30,6 +30,11 @@ func (k *kept) Fetch(after, last cache.LSN, visit func(*journal.Record, [][]byte
 		}
 	}
 	return nil
+}
+
+func plainWriter(c net.Conn) *gather.Writer {
+	records := &gather.Conn{Conn: c}
+	return gather.NewWriter(records, records)
 }
 
 // TestHelp: who waits for a write sends it if it is little and nothing is on its way. Everything else is the writer's, who hears of it. What the writer was woken for may have to be read from the disk:
@@ -53,7 +58,7 @@ func TestHelp(t *testing.T) {
 
 	k := new(kept)
 	v := newVolume(&Replicator{self: uuid.UUID{1}}, uuid.UUID{9}, k, cache.Held{Standing: cache.Standing{Incarnation: [16]byte{1}}})
-	c := &conn{owner: true, w: bufio.NewWriterSize(near, writeBuffer)}
+	c := &conn{owner: true, w: plainWriter(near)}
 	c.ctx, c.cancel = context.WithCancel(t.Context())
 	c.wake.L = &c.mu
 	c.visit = c.sendRecord
@@ -89,7 +94,8 @@ func TestHelp(t *testing.T) {
 		{"the writer was woken for it", 512, func() { post(true) }, false},
 		{"the writer was woken for another one", 512, func() { post(true); post(false) }, false},
 		{"the writer writes", 512, func() { post(false); c.pen.Lock() }, false},
-		{"something is left to flush", 512, func() { post(false); _ = c.w.WriteByte(0) }, false},
+		{"something is left to flush", 512, func() { post(false); _, _ = c.w.Write([]byte{0}) }, false},
+		{"a batch is queued", 512, func() { v.queuing = true; post(true); v.queuing = false; post(false) }, false},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			idle()
@@ -134,7 +140,7 @@ func TestHelpIsShort(t *testing.T) {
 			defer near.Close()
 			k := &kept{payload: make([]byte, 4096)}
 			v := newVolume(&Replicator{self: uuid.UUID{1}}, uuid.UUID{9}, k, cache.Held{Standing: cache.Standing{Incarnation: [16]byte{1}}})
-			c := &conn{owner: true, w: bufio.NewWriterSize(near, writeBuffer)}
+			c := &conn{owner: true, w: plainWriter(near)}
 			c.wake.L, c.visit = &c.mu, c.sendRecord
 			lanes := []*lane{{volume: v, conn: c}, {volume: v, conn: c}}
 			c.unsent.raw, c.unsent.count = control{}, func(uintptr) { // help has found that there is little to do

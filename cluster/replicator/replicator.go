@@ -5,9 +5,11 @@ package replicator
 import (
 	"context"
 	"errors"
+	"hash/crc32"
 	"log/slog"
 	"maps"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -34,6 +36,7 @@ type Replica interface {
 	Stand(s cache.Standing, mark uint64) error
 	Fence(epoch uint64, lsn cache.LSN, mark uint64, whole bool) error
 	// Receive makes a record ready for the journal, when there is room for it, and soon; fill puts the payload there. For what is needed there is more room. cache.ErrRange: no volume has such a record.
+	// If ctx is cancelled and there is no room, it returns context.Canceled without calling fill.
 	Receive(ctx context.Context, rec journal.Record, needed bool, fill func(into [][]byte) error) (cache.Entry, error)
 	// Lead does the journal's work where Entry.Journal has returned a lead. It waits for the device, and calls Volume.Synced. It may go on when Volume.Close has returned: it is about the journal, not the volume.
 	Lead(lead journal.Lead)
@@ -72,7 +75,16 @@ type Options struct {
 	// Bulk is a stream of BulkProtocol, which the Replicator then owns. Without it, small writes
 	// share a connection with large ones.
 	Bulk *link.Stream
+	// Streams is how many connections of each protocol the node dials to each other node. Nodes
+	// need not agree on it. The default is one for every four cores, up to 16.
+	Streams int
 }
+
+// A stream can keep a core busy at each end, and a node has at least two peers.
+const (
+	coresPerStream = 4
+	maxStreams     = 16
+)
 
 // What takes time is counted in beats, of which there are ten in replication.Options.AskAgain (1 s).
 const (
@@ -121,6 +133,9 @@ type Replicator struct {
 func New(c Cluster, s *link.Stream, opt Options) *Replicator {
 	if opt.Protocol.AskAgain == 0 {
 		opt.Protocol.AskAgain = time.Second
+	}
+	if opt.Streams <= 0 {
+		opt.Streams = min(max(1, runtime.GOMAXPROCS(0)/coresPerStream), maxStreams)
 	}
 	if opt.Logger == nil {
 		opt.Logger = slog.Default()
@@ -231,30 +246,42 @@ func (r *Replicator) watch() {
 	}
 }
 
-// peer is another node, to which this one keeps a connection.
+// peer is one stream to another node, for which this one keeps a connection.
 type peer struct {
-	id   uuid.UUID
-	conn atomic.Pointer[conn] // nil while there is none
-	gone atomic.Bool          // its machine says that nobody listens there
-	end  context.CancelFunc   // nil: it was called
+	id     uuid.UUID
+	stream int
+	conn   atomic.Pointer[conn] // nil while there is none
+	gone   atomic.Bool          // its machine says that nobody listens there
+	end    context.CancelFunc
 }
 
-// reach has a connection kept to every other node.
+// reach has the streams kept to every other node.
 func (r *Replicator) reach(x *round) {
 	for _, n := range x.state.Nodes {
-		i := slices.IndexFunc(x.peers, func(p *peer) bool { return p.id == n.ID })
-		switch gone := n.State == meta.Gone; {
-		case gone && i >= 0 && x.peers[i].end != nil: // for ever
-			x.peers[i].end()
-			x.peers[i].end = nil
-		case !gone && i < 0 && n.ID != r.self:
-			p := &peer{id: n.ID}
+		known, gone := false, n.State == meta.Gone
+		for _, p := range x.peers {
+			if p.id == n.ID {
+				if known = true; gone { // for ever
+					p.end()
+				}
+			}
+		}
+		if known || gone || n.ID == r.self {
+			continue
+		}
+		for stream := range r.opt.Streams {
+			ctx, end := context.WithCancel(r.ctx)
+			p := &peer{id: n.ID, stream: stream, end: end}
 			x.peers = append(x.peers, p)
-			var ctx context.Context
-			ctx, p.end = context.WithCancel(r.ctx)
 			r.done.Go(func() { r.keep(ctx, p) })
 		}
 	}
+}
+
+// streamOf returns the stream of a volume. It must not change while the Replicator runs, because a
+// replica ignores a volume's messages on all but the newest connection that has carried any.
+func streamOf(volume uuid.UUID, streams int) int {
+	return int(crc32.ChecksumIEEE(volume[:]) % uint32(max(1, streams)))
 }
 
 // keep dials a node for as long as ctx lasts.

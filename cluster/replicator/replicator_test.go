@@ -61,7 +61,11 @@ func (v *truth) write(stop <-chan struct{}) {
 				binary.LittleEndian.PutUint64(payload, stamps.Add(1))
 				rec.PayloadBytes, rec.Length = uint32(len(payload)), uint64(len(payload))
 			}
-			if e := s.entry(rec, payload); volume.Append(e) != nil && e.mark == 0 {
+			submit := volume.Append
+			if rand.IntN(2) == 0 {
+				submit = volume.Queue
+			}
+			if e := s.entry(rec, payload); submit(e) != nil && e.mark == 0 {
 				e.Abandon()
 			}
 		}

@@ -23,6 +23,7 @@ type Volume struct {
 	id      uuid.UUID
 	replica Replica
 	journal replication.Incarnation
+	stream  int // carries its records to each peer
 
 	serving atomic.Uint64 // epoch, for Current
 	awake   atomic.Bool   // it is in Replicator.awake
@@ -40,6 +41,7 @@ type Volume struct {
 	until   time.Duration
 	askAt   time.Duration // the owners are to say Hello; 0: they need not
 	lanes   []*lane       // to replicas that are connected, and, for answers, to owners
+	queuing bool          // Queue is running
 
 	epoch     replication.Epoch // that the replica was told to serve; 0: none
 	committed replication.LSN   // that it was told in this epoch
@@ -68,6 +70,7 @@ type Volume struct {
 
 func newVolume(r *Replicator, id uuid.UUID, replica Replica, held cache.Held) *Volume {
 	v := &Volume{r: r, id: id, replica: replica, journal: replica.JournalIncarnation(), askAt: -1}
+	v.stream = streamOf(id, r.opt.Streams)
 	v.left.L = &v.mu
 	if s := stateOf(&held); s.Incarnation != (replication.Incarnation{}) {
 		v.begin(s)
@@ -149,7 +152,7 @@ func (v *Volume) append(e cache.Entry) (lead journal.Lead, err error) {
 		return lead, cache.ErrStandby
 	}
 	v.last = lsn
-	if _, lead = v.journaling(now, e, true); lead.Due() {
+	if lead = v.journaling(now, nil, !v.queuing); lead.Due() {
 		return lead, nil
 	}
 	return lead, v.broken
@@ -169,6 +172,7 @@ func (v *Volume) Synced(mark uint64) {
 	if now := time.Now(); v.broken == nil && v.tick(now) {
 		v.node.Synced(replication.Mark(mark))
 		v.work(now)
+		v.sendQueued() // if nobody has called Send
 	}
 }
 
@@ -366,7 +370,7 @@ func (v *Volume) acknowledge(c *meta.Configuration) {
 // miss tells the node which others are not there.
 func (v *Volume) miss(x *round) {
 	for _, p := range x.peers {
-		if p.gone.Load() {
+		if p.stream == v.stream && p.gone.Load() {
 			v.node.Absent(replication.NodeID(p.id))
 		}
 	}
@@ -397,6 +401,9 @@ func (v *Volume) first(s *meta.State) {
 // connect tells the node which others it can reach.
 func (v *Volume) connect(peers []*peer) {
 	for _, p := range peers {
+		if p.stream != v.stream {
+			continue
+		}
 		c := p.conn.Load()
 		l := v.lane(p.id, true)
 		if l == nil && c == nil || l != nil && l.conn == c {
@@ -474,14 +481,13 @@ func nodes(ids []uuid.UUID) []replication.NodeID {
 }
 
 // receive takes a message that came on a connection.
-func (v *Volume) receive(c *conn, m *replication.Message) { v.receiveRecord(c, m, nil, false) }
+func (v *Volume) receive(c *conn, m *replication.Message) { v.receiveRecords(c, m, false) }
 
-// receiveRecord takes a message with a record, whose entry is e. With mayLead the lead may be due: then the caller must call Replica.Lead.
-func (v *Volume) receiveRecord(c *conn, m *replication.Message, e cache.Entry, mayLead bool) (lead journal.Lead) {
+// receiveRecords takes a message, and journals or abandons each of its records. With mayLead the lead may be due: then the caller must call Replica.Lead.
+func (v *Volume) receiveRecords(c *conn, m *replication.Message, mayLead bool) (lead journal.Lead) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	now, taken := time.Now(), false
-	if v.tick(now) {
+	if now := time.Now(); v.tick(now) {
 		l := v.lane(c.peer, c.owner)
 		if !c.owner && !c.isBulk && (l == nil || l.conn.number < c.number) { // answers go where the newest question came from
 			v.lanes = slices.DeleteFunc(v.lanes, func(x *lane) bool { return x == l })
@@ -490,31 +496,27 @@ func (v *Volume) receiveRecord(c *conn, m *replication.Message, e cache.Entry, m
 		}
 		if l != nil && (l.conn == c || c.isBulk) { // nothing comes late from a connection that has ended
 			v.node.Receive(m)
-			taken, lead = v.journaling(now, e, mayLead)
+			lead = v.journaling(now, m.Records, mayLead)
 		}
 	}
-	if e != nil && !taken {
-		e.Abandon()
+	for i := range m.Records {
+		if e, left := m.Records[i].Data.(cache.Entry); left {
+			e.Abandon()
+		}
 	}
 	return lead
 }
 
-// expects is enter for a record of another node's. It returns ok false if that would not be taken, and whether the owner needs it here before it serves the volume.
-func (v *Volume) expects(lsn replication.LSN) (needed, ok bool) {
+// expects is enter for another node's records. It returns false if they would not be taken. It also
+// returns the first LSN of the owner's epoch, and how far the replica knows the bucket to be.
+func (v *Volume) expects() (fence, stored replication.LSN, ok bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.closed || v.broken != nil || v.askAt != 0 {
-		return false, false
+		return 0, 0, false
 	}
 	v.users++
-	return lsn <= v.node.Fence(), true
-}
-
-// news reports whether a message says more of the bucket than a replica knows.
-func (v *Volume) news(m *replication.Message) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return m.Object > v.object
+	return v.node.Fence(), v.object, true
 }
 
 // refuse tells that a record could not be taken. Those behind it are of no use then: the owner is to begin anew, but not at once.
@@ -526,11 +528,11 @@ func (v *Volume) refuse(err error) {
 	v.askAt = v.now + 5*v.r.opt.Protocol.AskAgain
 }
 
-// greet has the node begin a connection to a replica anew, which has asked for that.
+// greet has the node begin a connection to a replica anew, which has asked for that on every stream.
 func (v *Volume) greet(c *conn) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if now := time.Now(); v.lane(c.peer, true) != nil && v.tick(now) {
+	if now, l := time.Now(), v.lane(c.peer, true); l != nil && l.conn == c && v.tick(now) {
 		v.node.Connected(replication.NodeID(c.peer))
 		v.work(now)
 	}
@@ -539,8 +541,9 @@ func (v *Volume) greet(c *conn) {
 // work does what the node has to do, after each call of it but Tick.
 func (v *Volume) work(now time.Time) { v.journaling(now, nil, false) }
 
-// journaling is work, where e may be among what is to be journaled. It returns whether it was handed to the journal, and, with mayLead, whether the caller is to lead that.
-func (v *Volume) journaling(now time.Time, e cache.Entry, mayLead bool) (handed bool, lead journal.Lead) {
+// journaling is work after a call that may have taken records. It clears the Data of each received
+// record that it hands to the journal. With mayLead, the caller must lead the journal if that is due.
+func (v *Volume) journaling(now time.Time, received []replication.Record, mayLead bool) (lead journal.Lead) {
 	r := v.node.Ready()
 	if v.broken == nil {
 		for i := range r.Writes {
@@ -548,10 +551,15 @@ func (v *Volume) journaling(now time.Time, e cache.Entry, mayLead bool) (handed 
 			var err error
 			switch x := w.Record.Data.(type) {
 			case cache.Entry:
-				mine := x == e
+				if len(received) > 0 {
+					received[w.Record.LSN-received[0].LSN].Data = nil
+				}
+				if b, ok := x.(cache.BatchEntry); ok && !mayLead && i < len(r.Writes)-1 {
+					b.MoreFollow()
+				}
 				var l journal.Lead
-				if l, err = x.Journal(uint64(w.Record.Epoch), cache.LSN(w.Record.LSN), uint64(w.Mark), mine && mayLead); mine {
-					handed, lead = true, l
+				if l, err = x.Journal(uint64(w.Record.Epoch), cache.LSN(w.Record.LSN), uint64(w.Mark), mayLead); l.Due() {
+					lead = l // the journal now waits for the caller, so the other records join this one
 				}
 			default:
 				if s := w.Standing; s != nil {
@@ -564,7 +572,7 @@ func (v *Volume) journaling(now time.Time, e cache.Entry, mayLead bool) (handed 
 			}
 			if err != nil {
 				v.fail(err)
-				return handed, lead
+				return lead
 			}
 		}
 		if r.Load != 0 {
@@ -593,7 +601,7 @@ func (v *Volume) journaling(now time.Time, e cache.Entry, mayLead bool) (handed 
 	case v.now >= v.hurry: // what was answered already would be lost
 		v.heir, v.stays = uuid.Nil, v.now+v.r.opt.Protocol.AskAgain
 	}
-	return handed, lead
+	return lead
 }
 
 // answersEarly reports whether writes may have been answered that are not committed.

@@ -50,11 +50,12 @@ type world struct {
 
 // node is one machine: what it keeps, and its process.
 type node struct {
-	w     *world
-	i     int
-	seat  *seat
-	disks []*disk
-	older bool // it does not speak BulkProtocol
+	w       *world
+	i       int
+	seat    *seat
+	disks   []*disk
+	older   bool // it does not speak BulkProtocol
+	streams int
 
 	visits    atomic.Int64 // of volumes that it serves
 	receiving atomic.Pointer[func(context.Context, *store, *journal.Record)]
@@ -101,7 +102,10 @@ func newWorldAt(t testing.TB, level uint8, nodes, volumes int, protocol replicat
 	for i := range nodes {
 		id := uuid.New()
 		w.peers = append(w.peers, identity.Peer{ID: id, Name: fmt.Sprintf("node-%d", i), Address: fmt.Sprint(i)})
-		n := &node{w: w, i: i, seat: w.council.join(id)}
+		n := &node{w: w, i: i, seat: w.council.join(id), streams: 1}
+		if nodes > 2 {
+			n.streams += i % 3 // nodes need not agree
+		}
 		for range volumes {
 			n.disks = append(n.disks, new(disk))
 		}
@@ -109,7 +113,7 @@ func newWorldAt(t testing.TB, level uint8, nodes, volumes int, protocol replicat
 	}
 	var records []*meta.Volume
 	for i := range volumes {
-		v := &truth{w: w, i: i, id: uuid.New()}
+		v := &truth{w: w, i: i, id: uuid.NewSHA1(uuid.Nil, fmt.Append(nil, i))} // the same stream in every run
 		w.volumes = append(w.volumes, v)
 		var place []uuid.UUID
 		for k := range nodes {
@@ -170,7 +174,7 @@ func (n *node) start() {
 		}
 	}
 	n.seat.cut.Store(false)
-	n.r = New(n.seat, s, Options{Protocol: w.protocol, Bulk: bulk, Logger: w.log.With("node", n.i)})
+	n.r = New(n.seat, s, Options{Protocol: w.protocol, Bulk: bulk, Streams: n.streams, Logger: w.log.With("node", n.i)})
 	stores := []*store{}
 	for i, d := range n.disks {
 		stores = append(stores, d.open(n, w.volumes[i]))
@@ -745,16 +749,16 @@ func (e *entry) Journal(epoch uint64, lsn cache.LSN, mark uint64, _ bool) (lead 
 }
 
 func (s *store) Receive(ctx context.Context, rec journal.Record, _ bool, fill func(into [][]byte) error) (cache.Entry, error) {
-	hook := s.n.receiving.Load()
-	if hook != nil {
-		(*hook)(ctx, s, &rec)
-	}
 	if rand.IntN(100) == 0 {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-time.After(rand.N(5 * time.Millisecond)):
 		}
+	}
+	hook := s.n.receiving.Load()
+	if hook != nil {
+		(*hook)(ctx, s, &rec)
 	}
 	if rand.IntN(5000) == 0 && hook == nil && len(s.n.w.volumes) < 100 { // the tests of many volumes cannot wait for a retry
 		return nil, cache.ErrBusy

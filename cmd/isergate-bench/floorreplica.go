@@ -44,9 +44,9 @@ func (j *floorJournal) commit(data []byte) error {
 type floorReplica struct {
 	Address, Journal string
 
-	records *gather.Conn
-	secure  net.Conn
-	word    [8]byte
+	out    *gather.Writer
+	secure net.Conn
+	word   [8]byte
 }
 
 func (r *floorReplica) dial() error {
@@ -54,22 +54,16 @@ func (r *floorReplica) dial() error {
 	if err != nil {
 		return err
 	}
-	r.records = &gather.Conn{Conn: c}
-	secure := tls.Client(r.records, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}) // this program started the peer
-	r.secure = secure
+	records := &gather.Conn{Conn: c}
+	secure := tls.Client(records, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}) // this program started the peer
+	r.secure, r.out = secure, gather.NewWriter(secure, records)
 	return secure.Handshake()
 }
 
 func (r *floorReplica) send(data []byte) error {
-	r.records.Hold()
-	_, err := r.secure.Write(byteorder.LittleEndian.AppendUint64(r.word[:0], uint64(len(data))))
-	for n := 0; err == nil && len(data) > 0; data = data[n:] {
-		r.records.Hold()
-		if n, err = r.secure.Write(data[:min(len(data), gather.Bytes)]); err == nil {
-			err = r.records.Flush()
-		}
-	}
-	return err
+	_, _ = r.out.Write(byteorder.LittleEndian.AppendUint64(r.word[:0], uint64(len(data)))) // Flush repeats an error
+	_, _ = r.out.Write(data)
+	return r.out.Flush()
 }
 
 func (r *floorReplica) await() error {

@@ -3,6 +3,8 @@
 package gather
 
 import (
+	"bufio"
+	"io"
 	"net"
 	"sync"
 )
@@ -26,7 +28,7 @@ type Conn struct {
 	empty      func()
 }
 
-// Hold gathers writes until After or Flush ends the hold. That includes the alerts and key updates
+// Hold gathers writes until After ends the hold. That includes the alerts and key updates
 // of other goroutines, which keeps all records in order.
 func (c *Conn) Hold() {
 	c.mu.Lock()
@@ -53,9 +55,9 @@ func (c *Conn) After(n int) []byte {
 	return nil
 }
 
-// Flush sends the gathered bytes and ends the hold. After an error the connection must be closed.
+// flush sends the gathered bytes and ends the hold. After an error the connection must be closed.
 // It stays held, so that closing TLS does not wait for a full socket.
-func (c *Conn) Flush() error {
+func (c *Conn) flush() error {
 	for sent := 0; ; {
 		rest := c.After(sent)
 		if rest == nil {
@@ -103,4 +105,59 @@ func (c *Conn) Read(p []byte) (int, error) {
 	n := copy(p, c.unread)
 	c.unread = c.unread[n:]
 	return n, nil
+}
+
+// recordBytes is the most plain text in a TLS record.
+const recordBytes = 16 << 10
+
+// Writer packs plain text into full TLS records, and sends them with one call for every Bytes and
+// one for each Flush. It is for one goroutine at a time. After an error the connection must be closed.
+type Writer struct {
+	plain  *bufio.Writer // to sealer
+	sealer sealer
+}
+
+// NewWriter returns a Writer to secure, which is TLS on c and has completed its handshake.
+func NewWriter(secure io.Writer, c *Conn) *Writer {
+	w := &Writer{sealer: sealer{secure: secure, conn: c}}
+	w.plain = bufio.NewWriterSize(&w.sealer, recordBytes)
+	return w
+}
+
+// Write implements io.Writer.
+func (w *Writer) Write(p []byte) (int, error) { return w.plain.Write(p) }
+
+// Buffered returns how many bytes have been written and not sent.
+func (w *Writer) Buffered() int { return w.plain.Buffered() + w.sealer.held }
+
+// Flush sends all that has been written.
+func (w *Writer) Flush() error {
+	if err := w.plain.Flush(); err != nil {
+		return err
+	}
+	return w.sealer.flush()
+}
+
+// sealer encrypts into a held Conn.
+type sealer struct {
+	secure io.Writer
+	conn   *Conn
+	held   int // bytes of plain text
+}
+
+// Write implements io.Writer.
+func (s *sealer) Write(p []byte) (done int, err error) {
+	for n := 0; done < len(p) && err == nil; done += n {
+		s.conn.Hold()
+		n, err = s.secure.Write(p[done:min(len(p), done+Bytes-s.held)])
+		if s.held += n; s.held == Bytes && err == nil {
+			err = s.flush()
+		}
+	}
+	return done, err
+}
+
+func (s *sealer) flush() error {
+	s.held = 0
+	return s.conn.flush()
 }
