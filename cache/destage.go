@@ -139,7 +139,7 @@ func (h destageHost) KeepsHistory() bool { return h.v.snapshotTable().Value().Hi
 
 func (h destageHost) Stored(ctx context.Context, o home.Object, b *volumelog.Builder) {
 	h.v.tier.Learn(o.Header)
-	h.v.tier.Admit(ctx, o.Extents, b)
+	h.v.tier.Admit(ctx, h.v.tier.Keep(o.Extents), b)
 }
 
 func (h destageHost) Applied(released bool) {

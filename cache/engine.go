@@ -151,21 +151,22 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	if opt.Mirrors != nil {
 		e.home.OnLocked = opt.Mirrors.RepairRecords
 	}
-	e.tier, err = tier.Open(tier.Options{
-		FS: opt.FS, Path: filepath.Join(opt.ReadCacheDir, "readcache"), DiskBytes: opt.ReadCacheBytes, MemoryBytes: opt.ReadCacheMemoryBytes,
-		BucketRequests: opt.BucketRequests, Registerer: opt.Registerer, Logger: opt.Logger,
-		OnDiskFailure: func(err error) {
-			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache now uses memory only: " + err.Error()})
-		},
-	})
-	if err != nil {
-		return nil, err
-	}
 	e.journal, err = journal.Open(journal.Options{
 		FS: opt.FS, Dir: filepath.Join(opt.JournalDir, "journal"), SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
 		Sink: e, Registerer: opt.Registerer, Logger: opt.Logger, KeepFree: journalKeepsFree, KeepBytes: e.arena.Size() / 2,
 		SpillKeepFree: spillKeepsFree, Now: opt.Clock,
 	}, e.replay)
+	if err != nil {
+		return nil, err
+	}
+	e.tier, err = tier.Open(tier.Options{
+		FS: opt.FS, Path: filepath.Join(opt.ReadCacheDir, "readcache"), DiskBytes: opt.ReadCacheBytes, MemoryBytes: opt.ReadCacheMemoryBytes,
+		BucketRequests: opt.BucketRequests, Registerer: opt.Registerer, Logger: opt.Logger,
+		Journal: e.journal.Blocks(), Incarnation: e.journal.Incarnation(), Volume: e.tierOf,
+		OnDiskFailure: func(err error) {
+			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache now uses memory only: " + err.Error()})
+		},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -294,6 +295,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	v.home = home.New(&v.env, homeHost{v}, &e.home, v.outlet.link, cfg.Bucket, volumelog.NewKeys(cfg.ID, e.opt.MasterKeys, cfg.Encrypt))
 	v.home.Describe(cfg.Name, cfg.BlockSize)
 	v.tier = tier.New(&v.env, tierHost{v}, v.home, e.tier, v.outlet.fetcher)
+	v.segs.entered = e.tier.JournalAdvanced
 	v.destage = destage.New(&v.env, destageHost{v}, v.home, e.destage, v.outlet.builders, settingsOf(cfg.Name, cfg.Policy, cfg.Compress))
 	v.integrity = integrity.New(&v.env, integrityHost{v}, v.home, v.destage, &e.integrity)
 	v.integrity.SetNeedsObject(eff.Flush == Object)

@@ -13,6 +13,8 @@ import (
 type segments struct {
 	mu   sync.Mutex
 	list []segmentMark // ascending
+
+	entered func() // called when a record may be the first in its segment; must not block
 }
 
 type segmentMark struct {
@@ -35,8 +37,12 @@ func noted(list []segmentMark, gen uint64, rec *journal.Record) []segmentMark {
 func (s *segments) add(run []*journal.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	before := len(s.list)
 	for _, en := range run {
 		s.list = noted(s.list, en.Loc.Segment, &en.Record)
+	}
+	if len(s.list) > before {
+		s.entered()
 	}
 }
 
@@ -45,6 +51,7 @@ func (s *segments) stand(gen uint64, end LSN) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.list = standIn(s.list, gen, end)
+	s.entered()
 }
 
 func standIn(list []segmentMark, gen uint64, end LSN) []segmentMark {

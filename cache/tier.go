@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -24,7 +25,7 @@ type CacheStatus struct {
 	// HitBytes and MissBytes count the reads of destaged data since the volume was opened. A miss
 	// waited for the bucket. Dirty and unmapped blocks count as neither.
 	HitBytes, MissBytes int64
-	ResidentBytes       int64 // on the cache's disk, including what a clone shares
+	ResidentBytes       int64 // on the cache's disk or, once uploaded, in the journal; including what a clone shares
 	Pinned              bool
 	Prefetch            PrefetchStatus
 }
@@ -117,13 +118,25 @@ func (h tierHost) WithCompleteMap(t *work.Timeout, lookup func() error) error {
 	return h.v.withCompleteMap(t, lookup)
 }
 
-func (h tierHost) Relative(id uuid.UUID) *tier.Tier {
-	e := h.v.e
+// running returns a volume that this node serves or follows, or nil.
+func (e *Engine) running(id uuid.UUID) *Volume {
 	e.mu.Lock()
-	r := e.volumes[id]
-	open := r != nil && (r.serving() == nil || r.env.In(work.Standby))
-	e.mu.Unlock()
-	if open && r.home.Bucket.URL() == h.v.home.Bucket.URL() { // a repoint changes the URL, but not the outlet
+	defer e.mu.Unlock()
+	if v := e.volumes[id]; v != nil && (v.serving() == nil || v.env.In(work.Standby)) {
+		return v
+	}
+	return nil
+}
+
+func (e *Engine) tierOf(id uuid.UUID) *tier.Tier {
+	if v := e.running(id); v != nil {
+		return v.tier
+	}
+	return nil
+}
+
+func (h tierHost) Relative(id uuid.UUID) *tier.Tier {
+	if r := h.v.e.running(id); r != nil && r.home.Bucket.URL() == h.v.home.Bucket.URL() { // a repoint changes the URL, but not the outlet
 		return r.tier
 	}
 	return nil
@@ -152,6 +165,14 @@ func (v *Volume) admitFollowed(ctx context.Context, o home.Object) {
 	if v.tier.Learn(o.Header); !v.tier.HasDisk() {
 		return
 	}
+	rest, proven := o.Extents, v.holdsRecordsOf(o.Header)
+	if proven {
+		rest = v.tier.Keep(rest)
+		if !slices.ContainsFunc(rest, func(x extent.Extent) bool { return x.Kind != extent.Zero }) {
+			v.tier.Admit(ctx, rest, new(volumelog.Builder))
+			return
+		}
+	}
 	b, err := v.e.rebuilders.Take(ctx)
 	if err != nil {
 		return
@@ -159,10 +180,22 @@ func (v *Volume) admitFollowed(ctx context.Context, o home.Object) {
 	defer v.e.rebuilders.Give(b)
 	if err := v.rebuildObject(ctx, b, o.Header); err != nil {
 		v.log.Debug("object not cached", "position", o.Header.Position(), "err", err)
-		v.tier.Discard(ctx, o.Extents)
+		v.tier.Discard(ctx, rest)
 		return
 	}
-	v.tier.Admit(ctx, o.Extents, &b.Builder)
+	if !proven {
+		rest = v.tier.Keep(rest)
+	}
+	v.tier.Admit(ctx, rest, &b.Builder)
+}
+
+// holdsRecordsOf reports whether a replica's records are certain to be those of an object: its owner
+// has announced the upload, and made the records in the object's epoch. An epoch uses an LSN once.
+func (v *Volume) holdsRecordsOf(h *volumelog.Header) bool {
+	first, hasFirst := v.destage.Find(h.FirstLSN)
+	last, hasLast := v.destage.Find(h.LastLSN)
+	sameEpoch := hasFirst && hasLast && first.Epoch == h.Epoch && last.Epoch == h.Epoch
+	return sameEpoch && h.Generation == v.ownership().Generation && v.follower.behind(LSN(h.LastLSN-1))
 }
 
 var errOtherRecords = errors.New("the journal has different writes under the object's LSNs")

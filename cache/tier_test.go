@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,11 +20,13 @@ import (
 
 var readCacheFiles = []string{"/cache/readcache", "/cache/readcache.index"}
 
+var recentFiles = []string{"/cache/readcache.recent0", "/cache/readcache.recent1"}
+
 // openWithReadCache opens the engine of a crash campaign. The read cache has another size each time,
 // and its files may have been damaged or deleted.
 func (w *world) openWithReadCache(t *testing.T, rng *rand.Rand, count *tally) *Engine {
 	t.Helper()
-	for _, name := range readCacheFiles {
+	for _, name := range slices.Concat(readCacheFiles, recentFiles) {
 		info, err := w.disk.Stat(name)
 		switch fate := rng.IntN(12); {
 		case err != nil || info.Size == 0:
@@ -39,6 +42,9 @@ func (w *world) openWithReadCache(t *testing.T, rng *rand.Rand, count *tally) *E
 	}
 	o := w.options(t)
 	o.ReadCacheBytes = 1 << (20 + rng.IntN(4))
+	if w.collects {
+		o.FormatLevel = formatLevel5
+	}
 	e, err := Open(t.Context(), o)
 	succeed(t, err)
 	e.arena.SetMangle(true)

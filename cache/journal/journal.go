@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,7 +39,7 @@ type Journal struct {
 	slots    []*segment          // by slot number
 	byGen    map[uint64]*segment // live ones, and released ones that are still pinned
 	live     []*segment          // not released, in order of generation; the last is the active one
-	free     []*segment          // can be overwritten, in the order of use
+	free     []*segment          // can be overwritten, in the order of use: by former generation
 	target   int                 // number of segments to have
 	full     bool                // the device had no room for another segment
 	making   bool                // a goroutine makes segments
@@ -295,12 +296,14 @@ func (j *Journal) recycleLocked(s *segment) {
 		return
 	}
 	delete(j.byGen, s.generation)
+	s.former = s.generation
 	s.generation, s.next, s.sealed, s.unneeded, s.released = 0, 0, false, false, false
 	j.freeLocked(s)
 }
 
 func (j *Journal) freeLocked(s *segment) {
-	j.free = append(j.free, s)
+	at, _ := j.findFreeLocked(s.former + 1)
+	j.free = slices.Insert(j.free, at, s)
 	j.space.free++
 	j.wake.Signal()
 }
@@ -355,6 +358,7 @@ type segment struct {
 
 	// Guarded by Journal.mu.
 	generation uint64 // 0: free
+	former     uint64 // of a free slot: the generation whose blocks it has, or 0
 	next       uint32 // first block that is not written
 	pins       int
 	sealed     bool // its last batch says that nothing follows

@@ -280,7 +280,7 @@ func (r *recovery) recoverFrom(newest *segment, through uint64) error {
 	for g, s := range j.byGen {
 		if g < tail {
 			delete(j.byGen, g)
-			s.generation = 0
+			s.generation, s.former = 0, g
 		}
 	}
 	j.nextNumber, j.prevCRC = c.number, c.prev

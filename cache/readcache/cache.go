@@ -482,6 +482,9 @@ func (c *Cache) Put(key Key, data []byte) bool {
 // CountMisses adds n chunks that the caller fetched itself to the metric of misses.
 func (c *Cache) CountMisses(n int) { c.stats.misses.Add(float64(n)) }
 
+// CountMediaHit adds a chunk that the caller found elsewhere on local media to the metric of hits.
+func (c *Cache) CountMediaHit() { c.stats.mediaHits.Inc() }
+
 // DropVolume forgets all chunks of a volume.
 func (c *Cache) DropVolume(volume uuid.UUID) {
 	c.mu.Lock()

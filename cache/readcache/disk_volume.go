@@ -184,3 +184,23 @@ func (v *DiskVolume) Grow(size int64) {
 		v.pinned, d.pinned = lines, d.pinned+lines-v.pinned
 	}
 }
+
+// IsHot reports whether the line that contains a sector is part of the hot set.
+func (v *DiskVolume) IsHot(sector uint64) bool {
+	v.d.mu.Lock()
+	defer v.d.mu.Unlock()
+	s := v.findLocked(sector)
+	return s != 0 && v.d.index.entries[s].list != listProbation
+}
+
+// Touch counts a read that was served elsewhere. blocks has a bit for each 4 KiB of the sector's line.
+func (v *DiskVolume) Touch(sector uint64, blocks uint16) {
+	v.eachLine(sector, sector+1, func(s uint32, _ *entry) { v.d.index.touch(s, blocks) })
+}
+
+// Outdate is Discard that takes effect at once, ahead of queued writes, and causes no I/O of its own.
+func (v *DiskVolume) Outdate(start, n uint64) {
+	if from, to := (start+blockSectors-1)&^(blockSectors-1), (start+n)&^(blockSectors-1); from < to {
+		v.forget(from, to)
+	}
+}

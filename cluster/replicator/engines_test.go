@@ -139,7 +139,7 @@ func (m *machine) boot(f *fleet) {
 		SegmentBytes: 1 << 20, JournalBytes: 8 << 20, ArenaBytes: 8 << 20, MapMemoryBytes: 1 << 20,
 		ReadCacheBytes: 2 << 20, ReadCacheMemoryBytes: 4 << 20, DirtyBudget: 4 << 20,
 		MaxObjectBytes: 64 << 10, MaxObjectAge: 20 * time.Millisecond, DestageParallel: 2, CheckpointObjects: 5,
-		FormatLevel: 4, Collection: cache.CollectionOptions{Grace: cache.NoGrace, Idle: 200 * time.Millisecond, MinBytes: 1},
+		FormatLevel: 5, Collection: cache.CollectionOptions{Grace: cache.NoGrace, Idle: 200 * time.Millisecond, MinBytes: 1},
 		UnmetAfter: 5 * time.Second, CommandWait: 10 * time.Second,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", m.i),
 	})

@@ -76,7 +76,7 @@ func (t *Tier) admitFetched(ctx context.Context, start, sectors uint64, run *fra
 // what is skipped is fetched later.
 func (t *Tier) Admit(ctx context.Context, list []extent.Extent, b *volumelog.Builder) {
 	disk := t.node.disk
-	if !disk.Up() {
+	if !disk.Up() || len(list) == 0 {
 		return
 	}
 	if t.disk.Pinned() == 0 {
@@ -129,9 +129,8 @@ func (t *Tier) Admit(ctx context.Context, list []extent.Extent, b *volumelog.Bui
 	if lent {
 		disk.AfterWrites(t.node.buffers.take(b))
 	}
-	if i := slices.IndexFunc(list, func(x extent.Extent) bool { return x.Kind != extent.Zero }); len(list) > 0 {
-		disk.AfterWrites(t.fills.begin(home.ObjectOf(&list[max(i, 0)])))
-	}
+	i := slices.IndexFunc(list, func(x extent.Extent) bool { return x.Kind != extent.Zero })
+	disk.AfterWrites(t.fills.begin(home.ObjectOf(&list[max(i, 0)])))
 }
 
 // Learn records the writer of an object, before the object enters the home map.
@@ -142,6 +141,7 @@ func (t *Tier) HasDisk() bool { return t.node.disk.Up() }
 
 // Discard frees the outdated data under the extents of an object that cannot be admitted.
 func (t *Tier) Discard(ctx context.Context, list []extent.Extent) {
+	t.node.recent.Remove(t.env.ID, list...)
 	for _, x := range list {
 		t.disk.Discard(ctx, x.Start, x.Sectors)
 	}

@@ -19,7 +19,7 @@ import (
 // queue, and lines that were skipped because the disk lagged.
 type fills struct {
 	pending atomic.Int32  // objects in the queue
-	ended   atomic.Uint32 // objects that have left it
+	ended   atomic.Uint32 // objects and moves that have left it
 
 	mu      sync.Mutex                 // guards what follows
 	objects map[volumelog.Position]int // in the queue
@@ -60,11 +60,12 @@ func (t *Tier) awaitFill(list ...extent.Extent) {
 	}
 }
 
-// AwaitFills waits until the disk has the objects that were admitted, unless it has stalled.
+// AwaitFills waits until the disk has the objects that were admitted or kept, unless it has stalled.
 func (t *Tier) AwaitFills(ctx context.Context) {
 	if t.fills.pending.Load() > 0 {
 		t.node.disk.Wait(ctx)
 	}
+	t.node.recent.Settle(ctx)
 }
 
 // Objects of at least minLentBytes stay in their builder's buffer until the disk has them, which
@@ -189,5 +190,5 @@ func (t *Tier) refetchStep(ctx context.Context, lines []uint32) error {
 		}
 		list = append(list, more...)
 	}
-	return t.load(ctx, t.unverified(list), refill).wait(ctx)
+	return t.load(ctx, t.unverified(slices.DeleteFunc(list, t.inJournal)), refill).wait(ctx)
 }

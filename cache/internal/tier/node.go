@@ -2,6 +2,8 @@ package tier
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -10,6 +12,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/internal/recent"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/cache/vfs"
 )
@@ -23,6 +27,11 @@ type Options struct {
 	OnDiskFailure          func(error)
 	Registerer             prometheus.Registerer
 	Logger                 *slog.Logger
+
+	// Keep needs these.
+	Journal     recent.Journal
+	Incarnation uuid.UUID             // of the journal
+	Volume      func(uuid.UUID) *Tier // returns nil unless the volume is open
 }
 
 // Node is the read cache that all volumes of an engine share. Safe for concurrent use.
@@ -34,6 +43,11 @@ type Node struct {
 	pinning  sync.Mutex // makes checking and reserving pinned space one step
 	streams  streamCount
 	fetchers atomic.Uint32 // how many were made
+
+	recent   *recent.Index
+	advanced chan struct{} // buffered; see JournalAdvanced
+	moving   chan struct{} // a slot for each step of a move
+	stop     chan struct{}
 
 	diskRefused  atomic.Bool // the last fetch did not reach the disk
 	buffers      buffers
@@ -53,15 +67,34 @@ func Open(opt Options) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Node{Memory: memory, opt: opt, disk: memory.OpenDisk(opt.FS, opt.Path, opt.DiskBytes)}, nil
+	if _, err := opt.FS.Stat(opt.Path); errors.Is(err, fs.ErrNotExist) || opt.DiskBytes <= 0 {
+		recent.Delete(opt.FS, opt.Path) // deleting the file empties the whole cache
+	}
+	n := &Node{
+		Memory: memory, opt: opt, disk: memory.OpenDisk(opt.FS, opt.Path, opt.DiskBytes),
+		advanced: make(chan struct{}, 1), moving: make(chan struct{}, moveSteps), stop: make(chan struct{}),
+		recent: recent.Open(recent.Options{
+			FS: opt.FS, Path: opt.Path, Journal: opt.Journal, Incarnation: opt.Incarnation, Logger: opt.Logger,
+			MaxLines: int(opt.MemoryBytes / memoryPerRecentLine),
+		}),
+	}
+	// The disk's index may have been saved before these ranges were overwritten.
+	n.recent.Each(func(id uuid.UUID, x extent.Extent) { n.disk.Volume(id).Outdate(x.Start, x.Sectors) })
+	n.spawn(n.expireLoop)
+	return n, nil
 }
+
+// memoryPerRecentLine limits the journal's index to about half of Options.MemoryBytes.
+const memoryPerRecentLine = 128
 
 // Close waits for background work. The contexts of all volumes must have ended.
 func (n *Node) Close() error {
 	n.mu.Lock()
 	n.closed = true
 	n.mu.Unlock()
+	close(n.stop)
 	n.running.Wait()
+	n.recent.Close()
 	return n.Memory.Close()
 }
 
@@ -87,6 +120,7 @@ func (n *Node) diskTakesReadAhead() bool {
 // Forget frees the space of a volume that is closed for good.
 func (n *Node) Forget(ctx context.Context, id uuid.UUID) {
 	n.Memory.DropVolume(id)
+	n.recent.Drop(id)
 	n.disk.Wait(ctx)
 	n.pinning.Lock()
 	defer n.pinning.Unlock()

@@ -36,8 +36,7 @@ func (t *Tier) Peek(ctx context.Context, list []extent.Extent, data []byte, arch
 		pieces[i] = readcache.Piece{Sector: x.Start, Version: t.versionOf(&x), Data: data[:home.PayloadOf(&x)]}
 		data = data[home.PayloadOf(&x):]
 	}
-	t.awaitFill(list...)
-	t.readDisk(pieces, (*readcache.DiskVolume).Verify)
+	t.peekLocal(parts, pieces, true)
 	var wants []want
 	for i := range pieces {
 		if pieces[i].Found {

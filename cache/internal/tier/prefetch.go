@@ -228,6 +228,10 @@ func (t *Tier) prefetchPass(ctx context.Context) error {
 // prefetchExtents brings extents onto the disk, and returns how many bytes were missing. It retries
 // for as long as a command would.
 func (t *Tier) prefetchExtents(ctx context.Context, list []extent.Extent) (fetched int64, err error) {
+	if len(list) > 0 {
+		start := list[0].Start
+		t.move(ctx, t.node.recent.Lookup(t.env.ID, start, list[len(list)-1].End()-start, nil), readcache.Prefetched)
+	}
 	for _, x := range list {
 		t.diskFor(&x).Protect(x.Start, x.Sectors)
 	}

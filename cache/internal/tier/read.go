@@ -67,11 +67,12 @@ func (t *Tier) Start(r *Request, off, n int64) (complete bool) {
 	return missed == 0
 }
 
-// ReadCached fills the parts that are on the disk or in memory, and counts their bytes and those of
-// the others.
+// ReadCached fills the parts that are on the disk, in the journal or in memory, and counts their
+// bytes and those of the others.
 func (t *Tier) ReadCached(r *Request) (hit, missed int64) {
 	fills := t.fills.ended.Load()
 	t.readDisk(r.pieces, (*readcache.DiskVolume).Read)
+	t.readJournal(r)
 	for i := range r.pieces {
 		p := &r.pieces[i]
 		if !p.Found {

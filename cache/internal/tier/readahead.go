@@ -74,11 +74,11 @@ func (t *Tier) lookupAhead(start, sectors uint64) ([]extent.Extent, error) {
 	return append(list, rest...), err
 }
 
-// uncached returns the parts of list that the disk's index does not have.
+// uncached returns the parts of list that neither index has.
 func (t *Tier) uncached(list []extent.Extent) (parts []extent.Extent) {
 	t.awaitFill(list...)
 	for x := range partsOf(list...) {
-		if !t.diskFor(&x).Contains(x.Start, x.Sectors) {
+		if !t.inJournal(x) && !t.diskFor(&x).Contains(x.Start, x.Sectors) {
 			parts = append(parts, x)
 		}
 	}

@@ -127,7 +127,8 @@ func (t *Tier) fromAncestors(ctx context.Context, x *extent.Extent, into []byte,
 		if writer == nil || writer.home.HasMoved(x) {
 			return false
 		}
-		if writer.awaitFill(*x); !read(writer.diskFor(x), writer.versionOf(x)) {
+		piece := []readcache.Piece{{Sector: x.Start, Version: writer.versionOf(x), Data: into}}
+		if writer.peekLocal([]extent.Extent{*x}, piece, false); !piece[0].Found {
 			return false
 		}
 	}

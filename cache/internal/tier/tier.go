@@ -18,7 +18,7 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// Host is the rest of a volume. Only Dirty is called with a lock held, that of admission.
+// Host is the rest of a volume. Only Dirty is called with a lock held, that of admission or of Keep.
 type Host interface {
 	// Dirty appends the extents of the dirty map in a range to out.
 	Dirty(start, sectors uint64, out []extent.Extent) []extent.Extent
@@ -38,13 +38,15 @@ type Tier struct {
 	node    *Node
 	fetcher *Fetcher
 
-	disk      *readcache.DiskVolume
-	lineage   lineage
-	images    atomic.Pointer[[]sharedImage] // one for each ancestor; nil unless it is a clone
-	private   uuid.UUID                     // see Isolate
-	admitting chan struct{}                 // a lock; see admit
-	prefetch  prefetcher
-	fills     fills
+	disk       *readcache.DiskVolume
+	lineage    lineage
+	images     atomic.Pointer[[]sharedImage] // one for each ancestor; nil unless it is a clone
+	private    uuid.UUID                     // see Isolate
+	admitting  chan struct{}                 // a lock; see admit
+	prefetch   prefetcher
+	fills      fills
+	keeper     keeper
+	promotions promotions
 
 	hits, misses atomic.Int64 // bytes
 
@@ -85,6 +87,7 @@ func (t *Tier) Reset(m *volumelog.Manifest) {
 
 // Drop frees the data that the volume shares with no other.
 func (t *Tier) Drop() {
+	t.node.recent.Drop(t.env.ID)
 	t.AwaitFills(t.env.Ctx)
 	t.disk.Drop()
 	t.node.Memory.DropVolume(cmp.Or(t.private, t.env.ID))
@@ -102,12 +105,12 @@ type Status struct {
 
 // Status does no I/O.
 func (t *Tier) Status() Status {
-	resident := t.disk.ResidentBytes()
+	resident := t.disk.ResidentBytes() + t.node.recent.Bytes(t.env.ID)
 	if shared := t.sharedDisk(); shared != t.disk {
-		resident = min(resident+shared.ResidentBytes(), t.env.Size.Load())
+		resident += shared.ResidentBytes()
 	}
 	return Status{
-		HitBytes: t.hits.Load(), MissBytes: t.misses.Load(), ResidentBytes: resident,
+		HitBytes: t.hits.Load(), MissBytes: t.misses.Load(), ResidentBytes: min(resident, t.env.Size.Load()),
 		Pinned: t.disk.Pinned() > 0, Prefetch: t.prefetch.snapshot(),
 	}
 }

@@ -42,7 +42,7 @@ func (t *Tier) Warm(ctx context.Context, lines []uint32) (more bool, err error) 
 	if full {
 		budget = warmLinesFull
 	}
-	var missing []extent.Extent
+	var missing, local []extent.Extent
 	for _, line := range lines {
 		start := uint64(line) * readcache.LineSectors
 		if start*work.SectorBytes >= uint64(t.env.Size.Load()) {
@@ -59,11 +59,14 @@ func (t *Tier) Warm(ctx context.Context, lines []uint32) (more bool, err error) 
 		if err != nil {
 			return false, err
 		}
-		if parts := t.uncached(list); len(parts) > 0 {
+		before := len(local)
+		local = t.node.recent.Lookup(t.env.ID, start, readcache.LineSectors, local)
+		if parts := t.uncached(list); len(parts) > 0 || len(local) > before {
 			missing = append(missing, parts...)
 			budget--
 		}
 	}
+	t.move(ctx, local, readcache.Prefetched)
 	err = t.load(ctx, missing, bulk).wait(ctx)
 	return err == nil && budget == 0 && !full, err
 }

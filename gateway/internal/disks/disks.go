@@ -102,7 +102,9 @@ func Claim(fsys vfs.FS, c *config.Config, node uuid.UUID) error {
 		old := filepath.Join(c.DataDir, "readcache")
 		if info, err := fsys.Stat(old); err == nil && !info.Dir {
 			_ = fsys.Remove(old) // it only wastes space
-			_ = fsys.Remove(old + ".index")
+			for _, suffix := range []string{".index", ".recent0", ".recent1"} {
+				_ = fsys.Remove(old + suffix)
+			}
 		}
 	}
 	dir := c.Cache.JournalDir

@@ -1,0 +1,319 @@
+package recent
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/zeebo/xxh3"
+
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/vfs"
+)
+
+// DESIGN.md gives the format of the log.
+const (
+	formatName  = "isergate recent 1"
+	headerBytes = 20
+
+	opVolume, opAdd, opRemove = 1, 2, 3
+
+	// maxPending bounds the changes that wait for a stalled disk. Further ones are not saved.
+	maxPending   = 8 << 20
+	stallTimeout = 5 * time.Second
+	syncAfter    = 10 * time.Second
+)
+
+var (
+	le       = binary.LittleEndian
+	suffixes = [2]string{".recent0", ".recent1"}
+)
+
+// changeLog saves the changes of an Index. After Open, only writeLoop uses its files.
+type changeLog struct {
+	current, previous logFile
+	seed              uint64
+
+	wake       chan struct{}      // buffered
+	settle     chan chan struct{} // each is closed after the next write
+	stop, done chan struct{}
+}
+
+type logFile struct {
+	path     string
+	file     vfs.File // nil until it exists
+	size     int64
+	round    uint64 // the current file has the higher one
+	newest   uint64 // it refers to no later generation
+	unsynced bool
+}
+
+// Delete removes the saved index that belongs to the read cache at path.
+func Delete(fsys vfs.FS, path string) {
+	for _, suffix := range suffixes {
+		_ = fsys.Remove(path + suffix) // an index that stays is still correct
+	}
+}
+
+// Open loads the index, as far as it is intact. It creates no file before the first Add.
+func Open(opt Options) *Index {
+	ix := newIndex(opt)
+	l := &ix.log
+	*l = changeLog{
+		current: logFile{path: opt.Path + suffixes[0]}, previous: logFile{path: opt.Path + suffixes[1]},
+		seed: xxh3.HashString(formatName + opt.Incarnation.String()),
+		wake: make(chan struct{}, 1), settle: make(chan chan struct{}), stop: make(chan struct{}), done: make(chan struct{}),
+	}
+	ix.warnUnsaved(errors.Join(l.open(opt.FS, &l.previous), l.open(opt.FS, &l.current)))
+	if l.previous.round > l.current.round {
+		l.previous, l.current = l.current, l.previous
+	}
+	for _, f := range []*logFile{&l.previous, &l.current} {
+		if f.file == nil {
+			continue
+		}
+		for frame := l.readFrame(f); frame != nil && le.Uint64(frame[8:]) == f.round && ix.replay(frame[headerBytes:]); frame = l.readFrame(f) {
+			f.size += int64(len(frame))
+		}
+		f.newest = ix.newest
+		ix.warnUnsaved(f.file.Truncate(f.size))
+	}
+	go ix.writeLoop()
+	return ix
+}
+
+func (l *changeLog) open(fsys vfs.FS, f *logFile) error {
+	file, err := fsys.OpenFile(f.path, os.O_RDWR, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	f.file, f.unsynced = file, true // the last process may have been killed
+	if frame := l.readFrame(f); frame != nil {
+		f.round = le.Uint64(frame[8:])
+	}
+	return nil
+}
+
+// readFrame returns the frame at f.size, or nil unless it is intact.
+func (l *changeLog) readFrame(f *logFile) []byte {
+	var header [headerBytes]byte
+	if n, _ := f.file.ReadAt(header[:], f.size); n < headerBytes || le.Uint32(header[16:]) > 2*maxPending {
+		return nil
+	}
+	frame := make([]byte, headerBytes+le.Uint32(header[16:]))
+	if n, _ := f.file.ReadAt(frame, f.size); n < len(frame) || le.Uint64(frame) != xxh3.HashSeed(frame[8:], l.seed) {
+		return nil
+	}
+	return frame
+}
+
+// logLocked records that x was added or, without seals, removed.
+func (ix *Index) logLocked(id uuid.UUID, x extent.Extent, seals []uint32) {
+	b := ix.pending
+	if len(b) > maxPending {
+		return
+	}
+	if ix.unsaved.IsZero() {
+		ix.unsaved = time.Now()
+	}
+	if len(b) == 0 || id != ix.changed {
+		b = append(append(b, opVolume), id[:]...)
+	}
+	fields := []uint64{opAdd, x.Start, x.Sectors, x.LSN, x.Loc.Ref, uint64(x.Loc.Sector)}
+	if seals == nil {
+		fields[0], fields = opRemove, fields[:4]
+	}
+	for _, n := range fields {
+		b = binary.AppendUvarint(b, n)
+	}
+	for _, seal := range seals {
+		b = le.AppendUint32(b, seal)
+	}
+	ix.pending, ix.changed = b, id
+}
+
+// replay applies the changes of a frame, and reports whether all were valid.
+func (ix *Index) replay(b []byte) bool {
+	var id uuid.UUID
+	valid := true
+	next := func(most uint64) uint64 {
+		v, n := binary.Uvarint(b)
+		b, valid = b[max(n, 0):], valid && n > 0 && v <= most
+		return v
+	}
+	for len(b) > 0 {
+		op := next(opRemove)
+		if op == opVolume && len(b) >= len(id) {
+			b = b[copy(id[:], b):]
+			continue
+		}
+		x := extent.Extent{Kind: extent.Data, Start: next(extent.MaxSectors)}
+		x.Sectors, x.LSN = next(extent.MaxSectors-x.Start), next(math.MaxUint64)
+		if !valid || op < opAdd || x.Sectors == 0 {
+			return false
+		}
+		if op == opRemove {
+			ix.removeLocked(id, x.Start, x.Sectors, x.LSN)
+			continue
+		}
+		x.Loc.Ref, x.Loc.Sector = next(math.MaxUint64), uint32(next(maxBlocks*blockSectors))
+		first, end := blocksOf(&x)
+		if !valid || x.Sectors > maxBlocks*blockSectors || len(b) < 4*int(end-first) {
+			return false
+		}
+		for ix.seals = ix.seals[:0]; first < end; first++ {
+			ix.seals, b = append(ix.seals, le.Uint32(b)), b[4:]
+		}
+		if ix.opt.Journal.Holds(x.Loc.Ref) {
+			ix.addLocked(id, x, ix.seals)
+		}
+	}
+	return true
+}
+
+// Save has the changes written in the background.
+func (ix *Index) Save() {
+	select {
+	case ix.log.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Settle waits until the changes would survive the end of the process, ctx ends or the disk stalls.
+func (ix *Index) Settle(ctx context.Context) {
+	ix.mu.RLock()
+	since := ix.unsaved
+	ix.mu.RUnlock()
+	if since.IsZero() {
+		return
+	}
+	ctx, cancel := context.WithDeadline(ctx, since.Add(stallTimeout))
+	defer cancel()
+	written := make(chan struct{})
+	select {
+	case ix.log.settle <- written:
+	case <-ix.log.done:
+		return
+	case <-ctx.Done():
+	}
+	select {
+	case <-written:
+	case <-ctx.Done():
+	}
+}
+
+// Close makes the index durable.
+func (ix *Index) Close() {
+	close(ix.log.stop)
+	<-ix.log.done
+}
+
+func (ix *Index) writeLoop() {
+	l := &ix.log
+	defer close(l.done)
+	var syncDue <-chan time.Time
+	for {
+		if syncDue == nil && (l.current.unsynced || l.previous.unsynced) {
+			syncDue = time.After(syncAfter)
+		}
+		select {
+		case <-l.wake:
+			ix.warnUnsaved(ix.write())
+		case written := <-l.settle:
+			ix.warnUnsaved(ix.write())
+			close(written)
+		case <-syncDue:
+			syncDue = nil
+			ix.warnUnsaved(errors.Join(l.previous.sync(), l.current.sync()))
+		case <-l.stop:
+			ix.warnUnsaved(errors.Join(ix.write(), l.previous.close(), l.current.close()))
+			return
+		}
+	}
+}
+
+// write appends the pending changes as one frame. It changes files once the other has nothing of use.
+func (ix *Index) write() error {
+	l := &ix.log
+	ix.mu.Lock()
+	changes, newest, obsolete := ix.pending, ix.newest, true
+	ix.pending = nil
+	for generation := range ix.segments {
+		obsolete = obsolete && generation > l.previous.newest
+	}
+	ix.mu.Unlock()
+	if len(changes) == 0 {
+		return nil
+	}
+	defer func() {
+		ix.mu.Lock()
+		defer ix.mu.Unlock()
+		if ix.unsaved = (time.Time{}); len(ix.pending) > 0 {
+			ix.unsaved = time.Now()
+		}
+	}()
+	f := &l.current
+	if obsolete && f.size > 0 {
+		l.previous, l.current = l.current, l.previous
+		f.size = 0
+	}
+	if f.size == 0 {
+		if err := f.begin(ix.opt.FS, l.previous.round+1); err != nil {
+			return err
+		}
+	}
+	frame := append(make([]byte, headerBytes, headerBytes+len(changes)), changes...)
+	le.PutUint64(frame[8:], f.round)
+	le.PutUint32(frame[16:], uint32(len(changes)))
+	le.PutUint64(frame, xxh3.HashSeed(frame[8:], l.seed))
+	if _, err := f.file.WriteAt(frame, f.size); err != nil {
+		return err
+	}
+	f.size, f.newest, f.unsynced = f.size+int64(len(frame)), newest, true
+	return nil
+}
+
+// begin empties or creates the file.
+func (f *logFile) begin(fsys vfs.FS, round uint64) error {
+	if f.round = round; f.file != nil {
+		return f.file.Truncate(0)
+	}
+	file, err := fsys.OpenFile(f.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	f.file = file
+	return fsys.SyncDir(filepath.Dir(f.path))
+}
+
+func (f *logFile) sync() error {
+	if !f.unsynced {
+		return nil
+	}
+	f.unsynced = false
+	return f.file.SyncData()
+}
+
+func (f *logFile) close() error {
+	if f.file == nil {
+		return nil
+	}
+	return cmp.Or(f.sync(), f.file.Close())
+}
+
+func (ix *Index) warnUnsaved(err error) {
+	if err != nil {
+		ix.warnings.Do(func() {
+			ix.opt.Logger.Warn("read cache: cannot save the index of the journal; a restart may fetch recent writes from the bucket", "err", err)
+		})
+	}
+}

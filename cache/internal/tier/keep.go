@@ -1,0 +1,102 @@
+package tier
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/internal/fair"
+)
+
+// keepLevel is the format level from which uploaded data stays in the journal. An older release
+// would not find it there.
+const keepLevel = 5
+
+// keeper is the state of Keep.
+type keeper struct {
+	mu    sync.Mutex // makes checking the dirty map and changing the index one step
+	spent int64      // bytes of hits that have paid for a copy, or have lapsed
+}
+
+// Keep caches the extents of an uploaded object where they are, in the journal. The dirty map must
+// have the same writes under their LSNs. It does no I/O, and returns the extents that need Admit.
+func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
+	index, k := t.node.recent, &t.keeper
+	if !t.node.disk.Up() {
+		return nil
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	defer index.Save()
+	if t.disk.Pinned() > 0 || t.env.FormatLevel.Load() < keepLevel {
+		index.Remove(t.env.ID, list...)
+		return list
+	}
+	if len(index.Due()) > 0 {
+		t.node.JournalAdvanced()
+	}
+	hits := t.hits.Load()
+	k.spent = max(k.spent, hits-t.env.Size.Load())
+	var dirty []extent.Extent
+	var y fair.Yielder
+	for i, x := range list {
+		if i%32 == 31 {
+			y.Step()
+		}
+		// Hot lines stay complete, so that their reads stay fast. Each byte read pays for one copied.
+		hot := x.Kind == extent.Data && k.spent < hits && t.disk.IsHot(x.Start)
+		if hot {
+			k.spent += int64(x.Sectors) * work.SectorBytes
+		}
+		if hot || x.Kind != extent.Data {
+			index.Remove(t.env.ID, x)
+			rest = append(rest, x)
+			continue
+		}
+		dirty = t.host.Dirty(x.Start, x.Sectors, dirty[:0])
+		for _, d := range dirty {
+			switch {
+			case d.LSN != x.LSN:
+			case index.Add(t.env.ID, d, t.versionOf(&x)):
+				t.disk.Outdate(d.Start, d.Sectors)
+			default:
+				index.Remove(t.env.ID, d)
+				rest = append(rest, x.Part(d.Start, d.Sectors))
+			}
+		}
+	}
+	t.Refill() // the volume may have been pinned meanwhile
+	return rest
+}
+
+// inJournal reports whether the index lists a part. Data moves from the journal to the disk, so a
+// caller that asks both asks this first.
+func (t *Tier) inJournal(x extent.Extent) bool {
+	_, ok := t.node.recent.Find(t.env.ID, &x)
+	return ok
+}
+
+// readJournal fills the missing pieces of a command from the journal, and has their lines moved.
+func (t *Tier) readJournal(r *Request) {
+	if slices.ContainsFunc(r.pieces, func(p readcache.Piece) bool { return !p.Found }) {
+		t.node.recent.Read(t.env.ID, r.parts, r.pieces, false, func(start, sectors uint64) {
+			t.node.Memory.CountMediaHit()
+			t.promote(start, sectors)
+		})
+	}
+}
+
+// peekLocal fills pieces from the disk or the journal, without an effect on either.
+func (t *Tier) peekLocal(parts []extent.Extent, pieces []readcache.Piece, direct bool) {
+	t.awaitFill(parts...)
+	fills := t.fills.ended.Load()
+	t.readDisk(pieces, (*readcache.DiskVolume).Verify)
+	t.node.recent.Read(t.env.ID, parts, pieces, direct, nil)
+	for i := range pieces {
+		if !pieces[i].Found && t.fills.ended.Load() != fills {
+			t.readDisk(pieces[i:i+1], (*readcache.DiskVolume).Verify)
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package tier
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/internal/recent"
+	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/cache/readcache"
+)
+
+// Data moves from the journal to the disk when it is read or prefetched, or its segment is due.
+
+const (
+	moveBytes    = 2 << 20 // in one step
+	moveSteps    = 4       // at a time, on a node
+	promoteLines = moveSteps * moveBytes / lineBytes
+	blockSectors = readcache.LineSectors / 16
+)
+
+var moveBuffers = sync.Pool{New: func() any { return new([moveBytes]byte) }}
+
+// JournalAdvanced reports that the journal may have begun a segment. It does not block.
+func (n *Node) JournalAdvanced() {
+	select {
+	case n.advanced <- struct{}{}:
+	default:
+	}
+}
+
+// expireLoop moves the live data out of the segments that are due. The journal does not wait for it.
+func (n *Node) expireLoop() {
+	for {
+		select {
+		case <-n.stop:
+			return
+		case <-n.advanced:
+		}
+		for _, generation := range n.recent.Due() {
+			for _, id := range n.recent.Volumes(generation) {
+				if t := n.opt.Volume(id); t != nil {
+					n.recent.Expire(id, generation, func(list []extent.Extent) bool {
+						t.move(t.env.Ctx, list, readcache.Written)
+						return t.env.Ctx.Err() == nil // otherwise the next start goes on
+					})
+				} else if !n.opt.Journal.Holds(generation) { // until then the volume may be opened
+					n.recent.Expire(id, generation, func([]extent.Extent) bool { return true })
+				}
+			}
+			n.recent.Save()
+		}
+	}
+}
+
+// promotions are the lines that were read from the journal and have not been moved yet.
+type promotions struct {
+	mu    sync.Mutex
+	lines map[uint32]lineReads // nil unless promoteLoop is running
+}
+
+type lineReads struct {
+	blocks uint16
+	again  bool // a block was read twice
+}
+
+// promote has the line of a part moved in the background.
+func (t *Tier) promote(start, sectors uint64) {
+	if !t.node.disk.Up() {
+		return
+	}
+	p, line, from := &t.promotions, uint32(start/readcache.LineSectors), start%readcache.LineSectors
+	below := func(sector uint64) uint16 { return 1<<((sector+blockSectors-1)/blockSectors) - 1 }
+	blocks := below(from+sectors) &^ below(from)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.lines == nil {
+		p.lines = map[uint32]lineReads{}
+		t.node.spawn(t.promoteLoop)
+	}
+	was := p.lines[line]
+	p.lines[line] = lineReads{was.blocks | blocks, was.again || was.blocks&blocks != 0}
+}
+
+func (t *Tier) promoteLoop() {
+	p, ctx := &t.promotions, t.env.Ctx
+	for {
+		p.mu.Lock()
+		lines := slices.Collect(maps.Keys(p.lines))
+		if len(lines) == 0 || ctx.Err() != nil {
+			p.lines = nil
+			p.mu.Unlock()
+			return
+		}
+		p.mu.Unlock()
+		slices.Sort(lines)
+		for step := range slices.Chunk(lines, promoteLines) {
+			var list []extent.Extent
+			for _, line := range step {
+				list = t.node.recent.Lookup(t.env.ID, uint64(line)*readcache.LineSectors, readcache.LineSectors, list)
+			}
+			t.move(ctx, list, readcache.Fetched)
+			for _, line := range step {
+				t.countReads(line)
+			}
+		}
+	}
+}
+
+// countReads ends the promotion of a line, and tells the disk of its reads.
+func (t *Tier) countReads(line uint32) {
+	p, start := &t.promotions, uint64(line)*readcache.LineSectors
+	p.mu.Lock()
+	reads := p.lines[line]
+	delete(p.lines, line)
+	p.mu.Unlock()
+	t.disk.Touch(start, reads.blocks)
+	if reads.again {
+		t.disk.Touch(start, reads.blocks)
+	}
+}
+
+// move copies extents of the journal's index to the disk, unless they have been overwritten. It then
+// removes them from the index.
+func (t *Tier) move(ctx context.Context, list []extent.Extent, source readcache.Source) {
+	parts := t.liveParts(list)
+	slices.SortFunc(parts, recent.ByLocation)
+	var steps sync.WaitGroup
+	defer steps.Wait()
+	for len(parts) > 0 && ctx.Err() == nil && t.node.disk.Up() {
+		n := 0
+		for room := uint64(moveBytes / work.SectorBytes); n < len(parts) && parts[n].Sectors <= room; n++ {
+			room -= parts[n].Sectors
+		}
+		step := parts[:n]
+		parts = parts[n:]
+		t.node.moving <- struct{}{}
+		steps.Go(func() {
+			defer func() { <-t.node.moving }()
+			t.moveStep(ctx, step, source)
+		})
+	}
+}
+
+// liveParts returns what a read would return of list, split into lines.
+func (t *Tier) liveParts(list []extent.Extent) (parts []extent.Extent) {
+	var now []extent.Extent
+	for _, x := range list {
+		now = t.host.Dirty(x.Start, x.Sectors, now[:0]) // its object may wait for an earlier one
+		clean, _ := t.LookupClean(x.Start, x.Sectors)   // a reader will see the error
+		now = append(now, clean...)
+		for _, live := range now {
+			for at := live.Start; at < live.End() && live.LSN == x.LSN; {
+				n := min(live.End()-at, readcache.LineSectors-at%readcache.LineSectors)
+				parts, at = append(parts, x.Part(at, n)), at+n
+			}
+		}
+	}
+	return parts
+}
+
+func (t *Tier) moveStep(ctx context.Context, parts []extent.Extent, source readcache.Source) {
+	index, disk, buf := t.node.recent, t.node.disk, moveBuffers.Get().(*[moveBytes]byte)
+	slices.SortFunc(parts, func(a, b extent.Extent) int { return cmp.Compare(a.Start, b.Start) })
+	pieces, free := make([]readcache.Piece, len(parts)), buf[:]
+	for i := range parts {
+		size := parts[i].Sectors * work.SectorBytes
+		pieces[i], free = readcache.Piece{Sector: parts[i].Start, Version: t.versionOf(&parts[i]), Data: free[:size]}, free[size:]
+	}
+	index.Read(t.env.ID, parts, pieces, source != readcache.Fetched, nil)
+	disk.AwaitRoom(ctx)
+	var moved, changed []extent.Extent
+	queued := t.admit(ctx, func() bool {
+		for i, x := range parts {
+			from := len(moved)
+			moved = index.Lookup(t.env.ID, x.Start, x.Sectors, moved) // Keep has removed what is outdated by now
+			moved = moved[:from+len(slices.DeleteFunc(moved[from:], func(y extent.Extent) bool { return y.LSN != x.LSN }))]
+			if !pieces[i].Found {
+				moved, changed = moved[:from], append(changed, moved[from:]...)
+			}
+			for _, y := range moved[from:] {
+				piece := pieces[i]
+				piece.Sector, piece.Data = y.Start, piece.Data[(y.Start-x.Start)*work.SectorBytes:][:y.Sectors*work.SectorBytes]
+				if !t.disk.Lend(ctx, piece, source) {
+					return false
+				}
+			}
+		}
+		return true
+	})
+	written := disk.Wait(ctx)
+	if written {
+		moveBuffers.Put(buf)
+	}
+	if written && queued {
+		t.fills.ended.Add(1) // a read that misses both places tries the disk again
+		index.Remove(t.env.ID, moved...)
+		index.Save()
+	}
+	for i, x := range parts {
+		if !written || !queued || !pieces[i].Found {
+			t.skip(x)
+			t.Refill()
+		}
+	}
+	if len(changed) > 0 { // partly overwritten before they were read
+		t.moveStep(ctx, changed, source)
+	}
+}

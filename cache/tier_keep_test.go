@@ -1,0 +1,287 @@
+package cache
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/cache/vfs"
+)
+
+// keepRig is a tierRig at format level 5, with a journal of 8 MiB, that counts disk operations.
+type keepRig struct {
+	*tierRig
+	lineBytes, indexWrites, journalReads atomic.Int64
+	hung                                 atomic.Bool // writes of the read cache's files wait
+}
+
+func newKeepRig(t *testing.T, size int64, tune ...func(*Options)) *keepRig {
+	r := &keepRig{}
+	r.tierRig = newTierRig(t, size, func(o *Options) {
+		onDemand(o)
+		o.FormatLevel, o.FS = formatLevel5, vfs.Faulty(o.FS, r.count)
+		for _, f := range tune {
+			f(o)
+		}
+	})
+	synctest.Wait() // for the journal's segments
+	return r
+}
+
+func (r *keepRig) count(op vfs.Op, name string, _ int64, n int) error {
+	switch {
+	case op == vfs.OpRead && strings.Contains(name, "journal"):
+		r.journalReads.Add(1)
+	case (op == vfs.OpWrite || op == vfs.OpWritev) && strings.Contains(name, "readcache"):
+		for r.hung.Load() {
+			time.Sleep(time.Second)
+		}
+		if strings.HasSuffix(name, "readcache") {
+			r.lineBytes.Add(int64(n))
+		} else {
+			r.indexWrites.Add(1)
+		}
+	}
+	return nil
+}
+
+// upload writes a range, and lets all background work end after each 512 KiB.
+func (r *keepRig) upload(off, n int64) {
+	for end := off + n; off < end; off += 512 << 10 {
+		r.write(off, min(end-off, 512<<10))
+		succeed(r.t, r.v.awaitUpload(r.t.Context(), r.v.LastLSN()))
+		synctest.Wait()
+	}
+}
+
+// lap overwrites the first 512 KiB until the journal has reused every segment.
+func (r *keepRig) lap() {
+	for range 18 {
+		r.upload(0, 512<<10)
+	}
+}
+
+// wantCopied checks how much data has entered lines since the last call.
+func (r *keepRig) wantCopied(when string, n int64) {
+	r.t.Helper()
+	synctest.Wait()
+	if got := r.lineBytes.Swap(0) / 65 * 64; got != n { // without the seals
+		r.t.Errorf("%s: %d bytes were copied, want %d", when, got, n)
+	}
+}
+
+func TestWrittenDataIsStoredOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 2<<20)
+		for _, block := range r.rng.Perm(512) {
+			r.write(int64(block)*4096, 4096)
+		}
+		succeed(t, r.v.Wait(t.Context(), Object))
+		r.wantCopied("after the upload", 0)
+		if n, s := r.indexWrites.Load(), r.v.CacheStatus(); uint64(n) > r.v.home.At().Position.Seq || s.ResidentBytes != 2<<20 {
+			t.Errorf("%d writes of indexes, want at most one for each object: %+v", n, s)
+		}
+		r.lap()
+		r.wantCopied("after a lap", 3<<19) // only what was not overwritten
+		r.lap()
+		r.wantCopied("after another lap", 0)
+		r.wantLocal("after two laps")
+		r.wantCopied("after a read", 1<<19)
+		if n, s := r.bucket.gets.Load(), r.v.CacheStatus(); n != 0 || s.ResidentBytes != 2<<20 {
+			t.Errorf("%d GETs: %+v", n, s)
+		}
+	})
+}
+
+func TestDataInTheJournalStaysLocal(t *testing.T) {
+	for name, event := range map[string]func(*keepRig){
+		"restart": func(r *keepRig) { r.restart(r.w) },
+		"kill": func(r *keepRig) {
+			killed := r.w.crash(r.rng)
+			killed.disk = r.w.disk
+			r.restart(killed)
+		},
+		"power cut": func(r *keepRig) {
+			time.Sleep(time.Minute)
+			r.restart(r.w.crash(r.rng))
+		},
+		"restart and lap": func(r *keepRig) {
+			r.restart(r.w)
+			r.lap()
+		},
+		"clone": func(r *keepRig) {
+			_, err := r.v.CreateSnapshot(r.t.Context(), "s", SnapshotOptions{})
+			succeed(r.t, err)
+			r.v, err = r.v.Clone(r.t.Context(), "s", r.config(3, 2<<20))
+			succeed(r.t, err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newKeepRig(t, 2<<20, func(o *Options) { o.ReadCacheDir, o.MasterKeys = "/other", testRing() })
+				r.lap()
+				r.fill(12)
+				r.wantCopied("before", 0)
+				event(r)
+				r.wantLocal("after")
+			})
+		})
+	}
+}
+
+func TestCompactionReadsTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 1<<20)
+		r.noise = rand.NewChaCha8([32]byte{})
+		r.fill(0)
+		r.churn(1)
+		if report := r.collect(CollectOptions{}); report.RelocatedBytes == 0 || r.bucket.gets.Load() != 0 {
+			t.Errorf("%d GETs: %+v", r.bucket.gets.Load(), report)
+		}
+		r.wantCopied("after compaction", 0)
+		r.wantLocal("after compaction")
+		r.restored()
+	})
+}
+
+func TestReadsPayForCopiesToHotLines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 1<<20)
+		r.upload(0, 1<<20)
+		r.wantLocal("first read")
+		r.wantCopied("first read", 1<<20)
+		r.wantLocal("second read")
+		r.upload(0, 1<<20)
+		r.wantCopied("hot lines", 1<<20)
+		r.upload(0, 1<<20)
+		r.wantCopied("without further reads", 0)
+		r.wantLocal("at the end")
+	})
+}
+
+func TestPinnedDataLeavesTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 1<<20)
+		r.upload(0, 1<<20)
+		succeed(t, r.v.SetPinned(true))
+		r.wantCopied("after pinning", 1<<20)
+		r.upload(0, 1<<20)
+		r.wantCopied("after an upload", 1<<20)
+		if n := r.bucket.gets.Load(); n != 0 {
+			t.Errorf("%d GETs", n)
+		}
+	})
+}
+
+func TestNothingStaysInTheJournalBelowLevel5(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 1<<20, func(o *Options) { o.FormatLevel = formatLevel4 })
+		r.upload(0, 1<<20)
+		r.wantCopied("at level 4", 1<<20)
+		for _, name := range recentFiles {
+			if _, err := r.w.disk.Stat(name); err == nil {
+				t.Errorf("%s exists", name)
+			}
+		}
+		succeed(t, r.e.RaiseFormatLevel(formatLevel5))
+		r.upload(512, 100<<10)
+		r.wantCopied("at level 5", 0)
+		r.wantLocal("at level 5")
+	})
+}
+
+func TestWritersDoNotWaitForMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 3<<20)
+		r.hung.Store(true)
+		began := time.Now()
+		r.upload(0, 3<<20)
+		r.lap()
+		if took := time.Since(began); took >= time.Second {
+			t.Errorf("the writes took %s", took)
+		}
+		r.hung.Store(false)
+		time.Sleep(time.Minute)
+		if r.bucket.gets.Load() == 0 {
+			t.Error("the data that the journal has overwritten was not fetched")
+		}
+		r.wantLocal("after the disk has recovered")
+	})
+}
+
+func TestCorruptDataInTheJournalIsFetched(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 1<<20)
+		r.fill(0)
+		r.restart(r.w)
+		succeed(t, r.w.disk.Corrupt("/cache/journal/000000", 64<<10, []byte{1}))
+		r.read(0, 1<<20)
+		if s := r.v.CacheStatus(); s.MissBytes != 64<<10 {
+			t.Errorf("one line should miss: %+v", s)
+		}
+		r.wantLocal("after the fetch")
+	})
+}
+
+func TestDeletingTheCacheFileEmptiesTheCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 1<<20)
+		r.fill(0)
+		closeEngine(t, r.e)
+		succeed(t, r.w.disk.Remove(readCacheFiles[0]))
+		if r.restart(r.w); r.v.CacheStatus().ResidentBytes != 0 {
+			t.Errorf("%+v", r.v.CacheStatus())
+		}
+		r.read(0, 1<<20)
+	})
+}
+
+// The owner uploads a write of epoch 2. The replica has that write, or a former owner's under its LSN.
+func TestReplicaKeepsOnlyTheOwnersRecords(t *testing.T) {
+	for _, epoch := range []uint64{1, 2} {
+		t.Run(fmt.Sprint("epoch ", epoch), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				owner := newKeepRig(t, 1<<20)
+				owner.restart(owner.w)
+				owner.upload(0, 4096)
+
+				r, f := &keepRig{}, &follower{alone: alone{epoch: epoch}}
+				o := newWorld().options(t)
+				o.Node, o.FormatLevel, o.ReadCacheBytes, o.FS = uuid.UUID{2}, formatLevel5, 8<<20, vfs.Faulty(o.FS, r.count)
+				e, err := Open(t.Context(), o)
+				succeed(t, err)
+				defer e.Close(context.Background())
+				v, err := e.Replicate(t.Context(), owner.config(1, 1<<20), func(replica *Replica, _ Held) Replicator {
+					f.r = replica
+					return f
+				})
+				succeed(t, err)
+				rec := journal.Record{Kind: journal.KindData, Length: 4096, PayloadBytes: 4096}
+				entry, err := f.r.Receive(t.Context(), rec, false, func(into [][]byte) error {
+					copy(into[0], owner.image[2-epoch:])
+					return nil
+				})
+				succeed(t, err)
+				succeed(t, f.Append(notLeading{entry}))
+				time.Sleep(time.Second)
+				e.journal.DropKept()
+				r.journalReads.Store(0)
+				f.r.InBucket(1)
+				time.Sleep(time.Second)
+
+				resident, reads := v.CacheStatus().ResidentBytes, r.journalReads.Load()
+				if same := epoch == 2; v.homeLSN() != 1 || (resident > 0) != same || (reads == 0) != same || r.lineBytes.Load() != 0 {
+					t.Errorf("at LSN %d: %d bytes resident, %d copied, %d reads of the journal", v.homeLSN(), resident, r.lineBytes.Load(), reads)
+				}
+			})
+		})
+	}
+}
