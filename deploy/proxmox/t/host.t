@@ -7,7 +7,7 @@ use v5.36;
 use Test::More;
 
 use Isergate::Host qw(read_file write_file);
-use Rig qw($PLUGIN $CONFIG add_storage api error_of killed_after);
+use Rig qw($PLUGIN $CONFIG add_storage api error_of export_disk import_disk killed_after);
 
 my ($part, @arguments) = add_storage(@ARGV);
 my $MIB = 1 << 20;
@@ -82,6 +82,13 @@ $parts{'node-back'} = sub {
     has_disks(1, 'on three nodes');
     ok(!-e $marker, 'no further retry');
     holds(scalar $PLUGIN->path($CONFIG, 'vm-103-disk-0', 'gw'), 'degraded', 'data');
+};
+
+$parts{'path-down'} = sub {
+    my $naa = api(GET => '/volumes/pve-vm-103-disk-0')->{naa};
+    ok(Isergate::Host::wait_for(60, sub (@) { Isergate::Host::down_portals($naa) }), 'a path is down');
+    like(error_of(sub { $PLUGIN->volume_resize($CONFIG, 'gw', 'vm-103-disk-0', 3 * $MIB, 1) }), qr/path is down/);
+    is(api(GET => '/volumes/pve-vm-103-disk-0')->{size_bytes}, 2 * $MIB, 'the volume has not grown');
     free('vm-103-disk-0');
 };
 
@@ -99,6 +106,45 @@ $parts{transports} = sub {
     }
     free($disk);
     has_disks(0, 'at the end');
+};
+
+# The host has only a RoCE adapter, and the portals only iWARP.
+$parts{fallback} = sub {
+    local $CONFIG->{'isergate-transport'} = 'auto';
+    my ($disk, @warnings) = alloc(109);
+    local $SIG{__WARN__} = sub ($text) { push @warnings, $text };
+    is_deeply([Isergate::Host::fabrics()], ['RoCE']);
+    put(activate($disk), 'direct');
+    uses('iscsi_tcp');
+    is_deeply(\@warnings, [], 'iSER is not tried on another fabric');
+    deactivate($disk);
+
+    # A node that does not report its fabrics is tried.
+    no warnings qw(once redefine);
+    local *PVE::Storage::Custom::IsergatePlugin::add_disk = sub ($attachment, @rest) {
+        delete $attachment->{portals}[0]{fabrics};
+        return Isergate::Host::add_disk($attachment, @rest);
+    };
+    holds(activate($disk), 'direct', 'data after a failed iSER login');
+    uses('iscsi_tcp');
+    is(scalar(grep { /falling back to TCP/ } @warnings), 1, 'one fallback');
+    has_disks(1, 'after the fallback');
+    free($disk);
+    has_disks(0, 'at the end');
+};
+
+$parts{streams} = sub {
+    my $stream = pack 'Q</a*', pattern('head') . "\0" x (6 * $MIB) . pattern('tail');
+    my $disk = import_disk('vm-110-disk-0', $stream) =~ s/^gw://r;
+    has_disks(0, 'after an import');
+    $PLUGIN->volume_snapshot($CONFIG, 'gw', $disk, 's');
+    ok(export_disk($disk, 's') eq $stream, 'export of a snapshot');
+    my $used = ($PLUGIN->volume_size_info($CONFIG, 'gw', $disk))[2];
+    ok($used > 0 && $used < 5 * $MIB, "the disk uses $used bytes");
+    like(error_of(sub { import_disk($disk, substr($stream, 0, $MIB), 1) }), qr/ends after/);
+    has_disks(0, 'after an export and a failed import');
+    free($disk);
+    is_deeply(volumes(), [], 'no volume is left');
 };
 
 $parts{operations} = sub {

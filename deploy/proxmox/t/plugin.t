@@ -8,7 +8,7 @@ use File::Temp qw(tempdir);
 use IO::Socket::INET;
 use Test::More;
 
-use Rig qw($PLUGIN $CONFIG add_storage api error_of killed_after);
+use Rig qw($PLUGIN $CONFIG add_storage api error_of export_disk import_disk killed_after);
 use Scalar::Util qw(tainted);
 
 ok(${^TAINT}, 'taint checks are on, as in the daemons of Proxmox');
@@ -86,7 +86,7 @@ subtest 'allocation' => sub {
     is_deeply([map { "@$_{qw(volid vmid format size)}" } @$images], ["gw:vm-100-disk-0 100 raw $MIB", 'gw:vm-100-disk-1 100 raw 1049600']);
     is(scalar $PLUGIN->list_images('gw', $CONFIG, undef, ['gw:vm-1000-cloudinit'])->@*, 1);
     my @status = $PLUGIN->status('gw', $CONFIG);
-    is_deeply(\@status, [1024 * $MIB, 1021 * $MIB - 1024, 3 * $MIB + 1024, 1], 'the quota is the capacity');
+    is_deeply([@status[0, 1, 3]], [1024 * $MIB, 1021 * $MIB - 1024, 1], 'the quota is the capacity');
     my $size = $PLUGIN->volume_size_info($CONFIG, 'gw', 'vm-100-disk-1');
     is($size, 1049600);
     ok(!grep({ tainted($_) } $size, @status, map { values %$_ } @$images), 'nothing is tainted');
@@ -138,6 +138,187 @@ subtest 'live migration' => sub {
     $PLUGIN->deactivate_volume('gw', $CONFIG, $name);
     is_deeply(hosts(), [$THERE], 'a failed migration leaves the source attached');
     free($name);
+};
+
+# Runs code while $hook sees each request before it is sent, and returns a function to edit the reply.
+sub intercept ($hook, $code) {
+    my $request = \&Isergate::Client::request;
+    no warnings 'redefine';
+    local *Isergate::Client::request = sub ($client, $method, $path, $body) {
+        my $edit = $hook->("$method $path", $body);
+        my @result = $request->($client, $method, $path, $body);
+        $edit->($result[0]) if ref $edit;
+        return @result;
+    };
+    return $code->();
+}
+
+sub in_trash ($vmid) { return [sort map { $_->{trash}{name} =~ /^pve-vm-$vmid-(.*)/ } api(GET => '/volumes?deleted=only')->@*] }
+
+subtest 'labels, history, pinning and temporary disks' => sub {
+    local $CONFIG->@{qw(isergate-labels isergate-history isergate-cache)} = ('tier=gold, note=a=b', '3600', 'pinned');
+    my $settings = sub ($v) { [$v->{labels}->@{qw(tier note)}, $v->{history}{seconds}, $v->{cache}{mode}] };
+    my $name = alloc(800);
+    my $clone = $PLUGIN->clone_image($CONFIG, 'gw', $name, 800);
+    is_deeply($settings->(volume($_)), ['gold', 'a=b', 3600, 'pinned'], $_) for $name, $clone;
+    is_deeply($settings->(volume(alloc(800, "vm-800-$_"))), [undef, undef, undef, 'auto'], $_) for qw(fleece-0 fleece-1 state-s state-db);
+    like(error_of(sub { $PLUGIN->on_update_hook('gw', { 'isergate-labels' => $_ }) }), qr/invalid label/, $_)
+        for 'gold', '=a', 'a b=c', 'pve.temporary=true';
+
+    $PLUGIN->rename_volume($CONFIG, 'gw', $clone, 800, 'vm-800-state-renamed');
+    $PLUGIN->rename_volume($CONFIG, 'gw', 'vm-800-fleece-1', 800, 'vm-800-kept');
+    $PLUGIN->volume_snapshot($CONFIG, 'gw', 'vm-800-state-db', 's');
+    free(names()->@*);
+    is_deeply(in_trash(800), [qw(disk-0 kept state-db state-renamed)], 'only the temporary disks are purged');
+};
+
+subtest 'a purge during a bucket outage' => sub {
+    my ($name, $request, @delays) = (alloc(805, 'vm-805-fleece-0'), \&Isergate::Client::request);
+    no warnings 'redefine';
+    local *Isergate::Client::request = sub ($client, $method, $path, $body) {
+        return (undef, { reason => 'unavailable', message => 'store unavailable' }) if $body && $body->{purge};
+        if ($body && $body->{purge_after_seconds}) {
+            push @delays, $body->{purge_after_seconds};
+            $body = { purge => JSON::true };    # so that no purge runs during the next tests
+        }
+        return $request->($client, $method, $path, $body);
+    };
+    free($name);
+    is_deeply([names(), \@delays], [[], [1]], 'it is left to the gateway');
+};
+
+subtest 'usage' => sub {
+    my ($name, $listings) = alloc(810, undef, 4096);
+    my $hook = sub ($request, @) {
+        $listings++ if $request eq 'GET /volumes';
+        return sub ($reply) { $_->@{qw(object_bytes dirty_bytes)} = ($MIB, 512) for ref $reply eq 'ARRAY' ? @$reply : $reply };
+    };
+    utime 0, 0, "$Isergate::Host::ROOT/run/isergate-proxmox.gw.usage";
+    intercept($hook, sub {
+        is_deeply([$PLUGIN->status('gw', $CONFIG)], [1024 * $MIB, 1020 * $MIB, $MIB + 512, 1]) for 1, 2;
+        is($listings, 1, 'a repeated status lists no volumes');
+        is($PLUGIN->list_images('gw', $CONFIG)->[0]{used}, $MIB + 512);
+        is(($PLUGIN->volume_size_info($CONFIG, 'gw', $name))[2], $MIB + 512);
+    });
+    free($name);
+};
+
+subtest 'resizing' => sub {
+    my $name = alloc(820);
+    my $size = sub ($disk) { $PLUGIN->volume_size_info($CONFIG, 'gw', $disk) / $MIB };
+    my $grow = sub { $PLUGIN->volume_resize($CONFIG, 'gw', $name, ($size->($name) + 1) * $MIB, 1) };
+    my $fail = sub {
+        no warnings qw(once redefine);
+        local *PVE::Storage::Custom::IsergatePlugin::add_disk = sub (@) { die "path lost\n" };
+        is(error_of($grow), "path lost\n");
+    };
+    $PLUGIN->activate_volume('gw', $CONFIG, $name);
+    $fail->() for 1, 2;
+    $PLUGIN->activate_volume('gw', $CONFIG, $name);
+    is($size->($name), 1, 'Proxmox sees that the resize has failed');
+    $grow->();
+    is($size->($name), 2, 'a repeated increment counts once');
+    $fail->();
+    $PLUGIN->deactivate_volume('gw', $CONFIG, $name);
+    is($size->($name), 3, 'a stopped guest gets the new size');
+
+    $name = $PLUGIN->create_base('gw', $CONFIG, $name);
+    $grow->();
+    is($size->($PLUGIN->clone_image($CONFIG, 'gw', $name, 821)), 4, 'a linked clone has the size of its template');
+    free(names()->@*);
+};
+
+# Time is simulated: each pause takes a minute.
+subtest 'a backup behind an upload backlog' => sub {
+    my ($name, $minutes, $stalled, %locked) = (alloc(830), 0, 0);
+    $PLUGIN->volume_snapshot($CONFIG, 'gw', $name, 'vzdump');
+    api(POST => "/volumes/pve-$name/snapshots/vzdump/wait");
+    no warnings qw(once redefine);
+    local *Isergate::Client::now = sub () { 60 * $minutes };
+    local *Time::HiRes::sleep = sub : prototype(;@) { $minutes++ };
+    my $hook = sub ($request, @) {
+        my $free;
+        Isergate::Host::locked(sub { $free = 1 }, 0);
+        $locked{$request} = $minutes if !$free;
+        return sub ($snapshot) { $snapshot->{level} = 'local' if $stalled || $minutes < 10 } if $request =~ m{/snapshots/};
+        return sub ($volume) { $volume->{watermarks}{object}{lsn} = $stalled || $minutes } if $request eq "GET /volumes/pve-$name";
+        return;
+    };
+    my $run = sub ($method) { error_of(sub { intercept($hook, sub { $PLUGIN->$method('gw', $CONFIG, $name, 'vzdump') }) }) };
+    open my $log, '>', \my $progress or die $!;
+    local *STDERR = $log;
+    is($run->($_), 'no error', $_) for qw(activate_volume deactivate_volume);
+    is_deeply(\%locked, { "GET /attachments?host=$HERE" => 10 }, 'the host is locked for one request, after the upload');
+    like($progress, qr/MiB left/);
+    $stalled = 1;
+    like($run->('activate_volume'), qr/upload has stalled/);
+    close $log;
+    free($name);
+};
+
+subtest 'export and import' => sub {
+    make_path("$Isergate::Host::ROOT/dev/disk/by-id");
+    no warnings qw(once redefine);
+    local *PVE::Storage::Custom::IsergatePlugin::add_disk = sub ($attachment, @) {
+        my ($naa, $size) = "@$attachment{qw(naa size_bytes)}" =~ /(\w+) (\d+)/;
+        my $file = Isergate::Host::device($naa);
+        Isergate::Host::write_file($file, "\0" x $size) if !-e $file;
+        return;
+    };
+    is_deeply([$PLUGIN->volume_export_formats($CONFIG, 'gw', 'vm-1-a', 's', undef, 0)], ['raw+size']);
+    is_deeply([$PLUGIN->volume_import_formats($CONFIG, 'gw', 'vm-1-a', 's', @$_)], []) for ['base', 0], [undef, 1];
+    like(error_of(sub { $PLUGIN->volume_export($CONFIG, 'gw', undef, 'vm-1-a', 'zfs') }), qr/use the format raw\+size/);
+
+    my $stream = pack 'Q</a*', 'a' . "\0" x $MIB . 'z' x 1023;
+    is(import_disk('vm-840-disk-0', $stream), 'gw:vm-840-disk-0');
+    like(error_of(sub { import_disk('vm-840-disk-0', $stream) }), qr/already exists/);
+    is(import_disk('vm-840-disk-0', pack('Q</a*', 'odd'), 1), 'gw:vm-840-disk-1');
+    ok(export_disk('vm-840-disk-0') eq $stream, 'round trip');
+    ok(export_disk('vm-840-disk-1') eq pack("Q< a$MIB", $MIB, 'odd'), 'a small disk is padded');
+    is(import_disk('base-840-disk-2', $stream), 'gw:base-840-disk-2');
+    is_deeply(snapshots('base-840-disk-2'), ['pve:base'], 'an imported template can be cloned');
+
+    my $before = names();
+    srand 1;
+    for my $bad (substr($stream, 0, -1), "${stream}x", map { pack 'C*', map { rand 256 } 1 .. $_ } 0 .. 16) {
+        like(error_of(sub { import_disk('vm-840-disk-0', $bad, 1) }), qr/\Aisergate: .*(?:export|size)/, 'invalid stream');
+    }
+    is_deeply([names(), hosts(), in_trash(840)], [$before, [], []], 'nothing is left behind');
+    $PLUGIN->activate_volume('gw', $CONFIG, 'vm-840-disk-0');
+    export_disk('vm-840-disk-0');
+    is_deeply(hosts(), [$HERE], 'an active disk stays active');
+    free(@$before);
+};
+
+subtest 'fabrics' => sub {
+    make_path((my $device = "$Isergate::Host::ROOT/sys/class/infiniband/a") . '/ports/1');
+    for my $case (
+        ['1: CA', 'Ethernet', '4: ACTIVE', ['iWARP'], 'tcp'],
+        ['1: CA', 'Ethernet', '4: ACTIVE', ['RoCE', 'iWARP'], 'iser tcp'],
+        ['1: CA', 'Ethernet', '1: DOWN', ['RoCE'], 'tcp'],
+        ['1: CA', 'InfiniBand', '4: ACTIVE', ['RoCE'], 'tcp'],
+        ['1: CA', 'InfiniBand', '4: ACTIVE', undef, 'iser tcp'],
+        ['4: RNIC', 'Ethernet', '4: ACTIVE', ['iWARP'], 'iser tcp'],
+        ['4: RNIC', 'Ethernet', '4: ACTIVE', [], 'tcp'],
+    ) {
+        Isergate::Host::write_file("$device/$_", shift @$case) for qw(node_type ports/1/link_layer ports/1/state);
+        my $portal = { transports => [qw(iser tcp)], fabrics => $case->[0] };
+        is(join(' ', Isergate::Host::transports_for($portal, 'auto')), $case->[1]);
+        is(join(' ', Isergate::Host::transports_for($portal, 'iser')), 'iser');
+    }
+};
+
+subtest 'silent nodes, in simulated time' => sub {
+    my $seconds;
+    local $CONFIG->{'isergate-api'} = join ',', ($ARGV[0]) x 3;
+    no warnings qw(once redefine);
+    local *Isergate::Client::now = sub () { $seconds };
+    local *HTTP::Tiny::request = sub ($http, @) { $seconds += $http->timeout; return { status => 599, content => 'timeout' } };
+    for my $case ([status => 6], [deactivate_volume => 11]) {
+        ($seconds, my ($method, $limit)) = (0, @$case);
+        like(error_of(sub { $PLUGIN->$method('gw', $CONFIG, 'vm-1-a') }), qr/timeout/);
+        cmp_ok($seconds, '<', $limit, $method);
+    }
 };
 
 sub listed ($storeid, $scfg) { return [map { $_->{volid} } $PLUGIN->list_images($storeid, $scfg)->@*] }

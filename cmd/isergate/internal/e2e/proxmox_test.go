@@ -20,7 +20,7 @@ func TestProxmoxPlugin(t *testing.T) {
 	t.Parallel()
 	need(t, "perl", "perlcritic") // .ci/install adds the plugin's modules together with the linter
 	site := newDriverSite(t)
-	token := site.start().scopedToken("pve-", "1GiB")
+	token := site.start().pinningToken("pve-", "1GiB")
 	must(t, "env", "-C", proxmoxSource, "perl", "-T", "-Ilib", "-It/lib", "t/plugin.t", site.urls(), site.ca(), token)
 }
 
@@ -50,9 +50,13 @@ func TestLinuxProxmox(t *testing.T) {
 		part(t, "cycles", driverCycles(200), 1)
 		part(t, "cycles", 3, 3)
 	})
-	for _, name := range []string{"transports", "operations", "killed-activation", "abandoned-activation", "killed-changes"} {
+	for _, name := range []string{"transports", "operations", "streams", "killed-activation", "abandoned-activation", "killed-changes"} {
 		run(name, func(t *testing.T) { part(t, name) })
 	}
+	run("fallback", func(t *testing.T) {
+		guest.On(t).Run("rdma link delete siw0; soft_rdma rxe")
+		part(t, "fallback")
+	})
 	run("node down", func(t *testing.T) {
 		c.all[0].kill()
 		part(t, "node-down")
@@ -64,7 +68,14 @@ func TestLinuxProxmox(t *testing.T) {
 		})
 		c.inSync("pve-vm-103-disk-0", 3)
 		part(t, "node-back")
+		c.all[0].kill()
+		part(t, "path-down")
 	})
+}
+
+func (g *gatewayProcess) pinningToken(prefix, quota string) string {
+	g.t.Helper()
+	return strings.TrimSpace(g.run("token", "create", "driver", "--role", "operator", "--prefix", prefix, "--quota", quota, "--allow-pinning"))
 }
 
 func driverCycles(usual int) int {

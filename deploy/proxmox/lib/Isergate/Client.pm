@@ -19,7 +19,7 @@ my %preferred;
 sub now () { return clock_gettime(CLOCK_MONOTONIC) }
 
 # Takes urls (separated by commas), token, ca (a file; optional) and seconds. With 0 seconds, each
-# node is tried once.
+# node is tried once. With round_seconds, the nodes share that much time for each try of a request.
 sub new ($class, %self) {
     my @nodes = map {
         m{\A\s*(https://(?:[\w.-]+|\[[[:xdigit:]:.]+\])(?::\d+)?)/?\s*\z}a
@@ -55,8 +55,9 @@ sub request ($self, $method, $path, $body) {
     $path .= '?idempotent=true' if $method ne 'GET';
     for (my $pause = 0.1;; $pause = min(2 * $pause, 2)) {
         my $first = $preferred{ $self->{urls} } // '';
-        my (@failures, $temporary);
+        my ($began, @failures, $temporary) = now();
         for my $node (sort { ($b eq $first) <=> ($a eq $first) } $self->{nodes}->@*) {
+            $self->{http}->timeout($self->timeout($method, now() - $began, $self->{nodes}->@* - @failures));
             my ($reply, $error) = $self->attempt($node, $method, $path, $body);
             my $reason = $error ? $error->{reason} : '';
             my $retry = $error && ($error->{code} eq 'unavailable' || $reason eq 'in_progress');
@@ -77,13 +78,17 @@ sub request ($self, $method, $path, $body) {
     return;
 }
 
+sub timeout ($self, $method, $elapsed, $nodes_left) {
+    return max(0.5, ($self->{round_seconds} - $elapsed) / $nodes_left) if $self->{round_seconds};
+    return $method eq 'GET' ? $READ_SECONDS : max(1, $self->{deadline} - now());
+}
+
 sub attempt ($self, $node, $method, $path, $body) {
     my %options = (headers => { authorization => "Bearer $self->{token}" });
     if ($body) {
         $options{headers}{'content-type'} = 'application/json';
         $options{content} = encode_json($body);
     }
-    $self->{http}->timeout($method eq 'GET' ? $READ_SECONDS : max(1, $self->{deadline} - now()));
 
     # Proxmox ends a task by dying in a signal handler. HTTP::Tiny would report that as a network
     # error, and a retry would outlive the storage lock.

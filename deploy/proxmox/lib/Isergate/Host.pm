@@ -16,8 +16,8 @@ use List::Util qw(any first uniq);
 use Time::HiRes qw(sleep);
 
 our @EXPORT_OK = qw(
-    add_disk checked host_file initiator linked_naa locked logout_if_unused map_of read_file
-    remove_disk set_link targets_of write_file
+    add_disk checked disk_locked down_portals host_file initiator linked_naa locked logout_if_unused
+    map_of read_file remove_disk set_link targets_of write_file
 );
 
 # Tests put the host's files elsewhere.
@@ -76,8 +76,15 @@ sub wait_for ($seconds, $condition) {
 }
 
 # Runs code under the host's lock. Unless told to wait, it does nothing while the lock is taken.
-sub locked ($code, $wait = 1) {
-    my $file = "$ROOT/run/isergate-proxmox.lock";
+sub locked ($code, $wait = 1) { return with_lock("$ROOT/run/isergate-proxmox.lock", $code, $wait) }
+
+# Runs code under the lock of one disk. Take it before the host's lock.
+sub disk_locked ($disk, $code) {
+    make_path(my $dir = "$ROOT/run/isergate-proxmox.locks");
+    return with_lock("$dir/$disk", $code, 1);
+}
+
+sub with_lock ($file, $code, $wait) {
     open my $lock, '>>', $file or die "isergate: cannot open $file: $!\n";
     until (flock $lock, LOCK_EX | ($wait ? 0 : LOCK_NB)) {
         return if $!{EWOULDBLOCK};
@@ -155,10 +162,25 @@ sub login ($target, $address, $transport, $chap) {
     return "$address over $transport: " . ($text =~ s/\s*\n/; /gr);
 }
 
+# Returns the fabrics of this host's active RDMA ports, as the gateway names them.
+sub fabrics () {
+    my @ports = grep { read_file("$_/state") =~ /\bACTIVE\z/ } files("$ROOT/sys/class/infiniband/*/ports/*");
+    return map {
+        read_file("$_/../../node_type") =~ /RNIC\z/ ? 'iWARP' : read_file("$_/link_layer") eq 'InfiniBand' ? 'InfiniBand' : 'RoCE'
+    } @ports;
+}
+
+# Returns the transports to try at a portal, in order. A portal without fabrics may have any.
+sub transports_for ($portal, $transport) {
+    my %offered = map { $_ => 1 } $portal->{transports}->@*;
+    return grep { $offered{$_} } $transport if $transport ne 'auto';
+    my %own = map { $_ => 1 } fabrics();
+    my $shared = any { $own{$_} } @{ $portal->{fabrics} // [keys %own] };
+    return grep { $offered{$_} } $shared ? qw(iser tcp) : 'tcp';
+}
+
 # Logs in at each portal that has no session. Returns the reasons for those that still have none.
 sub login_all ($target, $attachment, $transport) {
-    my $has_rdma = () = files("$ROOT/sys/class/infiniband/*");
-    my @wanted = $transport ne 'auto' ? $transport : $has_rdma ? qw(iser tcp) : 'tcp';
     my %present = map { $_->{portal} => 1 } sessions($target);
     my @failures;
     for my $portal ($attachment->{portals}->@*) {
@@ -169,8 +191,7 @@ sub login_all ($target, $attachment, $transport) {
             next;
         }
         my $failure;
-        for my $candidate (@wanted) {
-            next if !any { $_ eq $candidate } $portal->{transports}->@*;
+        for my $candidate (transports_for($portal, $transport)) {
             warn "isergate: falling back to TCP: $failure\n" if $failure;
             $failure = login($target, $address, $candidate, $attachment->{chap}) or last;
         }
@@ -242,6 +263,11 @@ sub await_map ($naa, @paths) {
     wait_for(30, $ready)
         or die "isergate: disk $naa has no complete multipath map: check that multipathd runs and does not blacklist it\n";
     return;
+}
+
+# Returns the portals of a disk's paths that are down. multipathd cannot grow a map that has any.
+sub down_portals ($naa) {
+    return map { $_->{portal} } grep { !$_->{up} && any { $_->{naa} eq $naa } paths($_) } sessions();
 }
 
 sub grow_map ($naa, $bytes, @paths) {

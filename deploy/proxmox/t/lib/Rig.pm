@@ -6,11 +6,12 @@ package Rig;
 use v5.36;
 
 use Exporter qw(import);
+use File::Temp qw(tempfile);
 use POSIX qw(SIGKILL _exit);
 
 use PVE::Storage::Custom::IsergatePlugin;
 
-our @EXPORT_OK = qw($PLUGIN $CONFIG add_storage api error_of killed_after);
+our @EXPORT_OK = qw($PLUGIN $CONFIG add_storage api error_of export_disk import_disk killed_after);
 
 our $PLUGIN = 'PVE::Storage::Custom::IsergatePlugin';
 our $CONFIG;
@@ -29,6 +30,22 @@ sub api (@request) {
 }
 
 sub error_of ($code) { return eval { $code->(); 1 } ? 'no error' : $@ }
+
+# Returns the stream of a disk.
+sub export_disk ($name, $snapshot = undef) {
+    my $file = tempfile();
+    $PLUGIN->volume_export($CONFIG, 'gw', $file, $name, 'raw+size', $snapshot, undef, 0);
+    sysseek $file, 0, 0;
+    sysread $file, my ($stream), -s $file;
+    return $stream;
+}
+
+sub import_disk ($name, $stream, $may_rename = 0) {
+    my $file = tempfile();
+    syswrite $file, $stream;
+    sysseek $file, 0, 0;
+    return $PLUGIN->volume_import($CONFIG, 'gw', $file, $name, 'raw+size', undef, undef, 0, $may_rename);
+}
 
 # Runs code in a process that is killed after that many steps: requests, commands and file writes.
 # One that only repeats for a further path does not count. Returns false if the code needs fewer.

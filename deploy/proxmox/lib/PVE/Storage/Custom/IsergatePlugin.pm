@@ -11,14 +11,16 @@ use parent 'PVE::Storage::Plugin';
 use Digest::SHA qw(sha256_hex);
 use File::Path qw(make_path);
 use JSON ();
-use List::Util qw(any first max min minstr uniq);
+use List::Util qw(any first max min minstr sum0 uniq);
 use POSIX qw(ceil);
+use Time::HiRes ();
 
 use Isergate::Client;
 use Isergate::Host qw(
-    add_disk checked host_file initiator linked_naa locked logout_if_unused map_of read_file
-    remove_disk set_link targets_of write_file
+    add_disk checked disk_locked down_portals host_file initiator linked_naa locked logout_if_unused
+    map_of read_file remove_disk set_link targets_of write_file
 );
+use Isergate::Stream qw(read_size receive_disk send_disk);
 
 my $NEWEST_API = 15;
 my $MIB = 1 << 20;
@@ -27,11 +29,26 @@ my $MIB = 1 << 20;
 my $CALL_SECONDS = 50;
 my $ROLLBACK_SECONDS = 600;
 my $PATH_RETRY_SECONDS = 60;
+my $PURGE_SECONDS = 30;
+my $DETACH_SECONDS = 10;
+
+# pvestatd polls all storages and guests in turn, every 10 s.
+my $STATUS_SECONDS = 5;
+my $USAGE_CACHE_SECONDS = 300;
+
+# The wait for a snapshot's upload ends after this long without progress.
+my $STALL_SECONDS = 300;
+my $PROGRESS_SECONDS = 30;
 
 # The origin of a template's linked clones. No snapshot of Proxmox has a colon in its name.
 my $BASE_SNAPSHOT = 'pve:base';
 
 my $DISK_NAME = qr/(vm|base)-(\d+)-[\w.-]+/a;
+
+# Proxmox's names for the scratch disks of a backup, and for saved RAM.
+my $TEMPORARY_NAME = qr/\Avm-\d+-(?:fleece-\d+\z|state-)/a;
+
+my $STREAM_FORMAT = 'raw+size';
 
 # Configuration
 
@@ -65,6 +82,9 @@ sub properties ($class, @) {
         'isergate-encrypt' => $text->('Encrypt new disks in the bucket.', type => 'boolean'),
         'isergate-max-iops' => $number->('IOPS limit of each new disk.'),
         'isergate-max-bandwidth' => $number->('Bandwidth limit of each new disk, in MiB/s.'),
+        'isergate-labels' => $text->('Labels of new disks, as KEY=VALUE, separated by commas.'),
+        'isergate-history' => $number->('Seconds for which new disks keep their past states.'),
+        'isergate-cache' => $text->('Whether new disks are pinned in the read cache.', enum => [qw(auto pinned)]),
         'isergate-purge-after' => $number->('Days for which a deleted disk can be undeleted.', maximum => 3650, default => 7),
     };
 }
@@ -113,6 +133,7 @@ sub check_new_storage ($storeid, $scfg) {
 }
 
 sub on_update_hook ($class, $storeid, $update, %sensitive) {
+    configured_labels($update);
     return if !exists $sensitive{password};
     my ($token) = ($sensitive{password} // '') =~ /\A\s*([!-~]+)\s*\z/
         or die "isergate: invalid API token: pass the output of 'isergate token create' with --password\n";
@@ -130,7 +151,7 @@ sub storage_id ($storeid) { return checked('storage ID', $storeid, qr/\w[\w.-]*/
 
 sub token_file ($storeid) { return host_file('/etc/pve/priv/storage/' . storage_id($storeid) . '.pw') }
 
-sub client ($storeid, $scfg, $seconds = $CALL_SECONDS) {
+sub client ($storeid, $scfg, $seconds = $CALL_SECONDS, $round_seconds = undef) {
     my $token = read_file(token_file($storeid))
         or die "isergate: storage $storeid has no API token: run 'pvesm set $storeid --password TOKEN'\n";
     return Isergate::Client->new(
@@ -138,6 +159,7 @@ sub client ($storeid, $scfg, $seconds = $CALL_SECONDS) {
         ca => $scfg->{'isergate-ca'},
         token => $token,
         seconds => $seconds,
+        round_seconds => $round_seconds,
     );
 }
 
@@ -151,6 +173,25 @@ sub policy ($scfg) {
     );
     $fields{tr/-/_/r} = $scfg->{"isergate-$_"} for grep { $scfg->{"isergate-$_"} } qw(ack flush on-unmet);
     $fields{recovery_point_seconds} = 0 + $scfg->{'isergate-recovery-point'} if $scfg->{'isergate-recovery-point'};
+    return %fields;
+}
+
+sub configured_labels ($scfg) {
+    my %labels;
+    for my $pair (split /,/, $scfg->{'isergate-labels'} // '') {
+        my ($key, $value) = $pair =~ m{\A\s*((?!pve\.)[[:alnum:]][\w./-]*)=([ -~]*?)\s*\z}a
+            or die "isergate: invalid label '$pair': use KEY=VALUE in ASCII, with a key that does not begin with 'pve.'\n";
+        $labels{$key} = $value;
+    }
+    return %labels;
+}
+
+# Returns the labels, history and cache mode of a new disk. A temporary one gets none of the user's.
+sub disk_settings ($storeid, $scfg, $name) {
+    return (labels => { owner_labels($storeid)->%*, 'pve.temporary' => 'true' }) if $name =~ $TEMPORARY_NAME;
+    my %fields = (labels => { owner_labels($storeid)->%*, configured_labels($scfg) });
+    $fields{history_seconds} = 0 + $scfg->{'isergate-history'} if $scfg->{'isergate-history'};
+    $fields{cache} = 'pinned' if ($scfg->{'isergate-cache'} // '') eq 'pinned';
     return %fields;
 }
 
@@ -280,13 +321,27 @@ sub free_name ($volumes, $vmid) {
 
 # The storage
 
+# Data that a linked clone shares with its origin counts for the origin.
+sub used_bytes ($volume) { return bytes(min($volume->{size_bytes}, $volume->{object_bytes} + $volume->{dirty_bytes})) }
+
+# Returns the space that the disks use, or undef. It is cached, because it takes a list of all volumes.
+sub storage_usage ($api, $storeid, $scfg) {
+    my $file = host_file('/run/isergate-proxmox.' . storage_id($storeid) . '.usage');
+    my ($used) = read_file($file) =~ /\A(\d+)\z/a;
+    return $used if -e $file && abs(time - (stat _)[9]) < $USAGE_CACHE_SECONDS;
+    eval { $used = sum0 map { used_bytes($_) } values volumes($api, $scfg)->%*; 1 } or warn $@;
+    write_file($file, $used // '');
+    return $used;
+}
+
+# The free space is what can still be allocated: the quota bounds the sizes of disks, not their data.
 sub status ($class, $storeid, $scfg, @) {
-    my $api = client($storeid, $scfg, 0);
+    my $api = client($storeid, $scfg, 0, $STATUS_SECONDS);
     my $capacity = $api->call(GET => '/capacity');
     eval { adopt_active($api, $storeid, $scfg); 1 } or warn $@;
-    my $used = bytes($capacity->{provisioned_bytes});
+    my $used = min(bytes($capacity->{provisioned_bytes}), storage_usage($api, $storeid, $scfg) // ());
     my $free = bytes($capacity->{available_bytes} // $capacity->{max_volume_bytes});
-    return (bytes($capacity->{quota_bytes} // $used + $free), $free, $used, 1);
+    return (bytes($capacity->{quota_bytes} // $used + $free), $free, 0 + $used, 1);
 }
 
 # pvestatd calls this every few seconds. It adds the paths that an activation had to leave out.
@@ -295,9 +350,9 @@ sub activate_storage ($class, $storeid, $scfg, @) {
     return 1 if !-e $marker || abs(time - (stat _)[9]) < $PATH_RETRY_SECONDS;
     my $retry = sub {
         write_file($marker, '');
-        my $api = client($storeid, $scfg, 0);
+        my $api = client($storeid, $scfg, 0, $STATUS_SECONDS);
         my %active = map { $_->{target} => $_ } grep { map_of($_->{naa}) } attachments($api, host => initiator());
-        my @failures = map { (connect_disk($api, $scfg, attached_disk($_)))[1]->@* } values %active;
+        my @failures = map { connect_disk($api, $scfg, attach($api, attached_disk($_))) } values %active;
         unlink $marker if !@failures;
     };
     eval { locked($retry, 0); 1 } or warn $@;
@@ -321,6 +376,7 @@ sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
             vmid => $owner,
             format => 'raw',
             size => bytes($volumes->{$name}{size_bytes}),
+            used => used_bytes($volumes->{$name}),
         };
     }
     return \@images;
@@ -338,9 +394,19 @@ sub volume_has_feature ($class, $scfg, $feature, $storeid, $volname, $snapname =
 
 # Disks
 
+# The file holds a disk's old size, and those tried since, until this host completes a resize.
+sub resize_marker ($naa) { return host_file('/run/isergate-proxmox.' . checked('NAA', $naa, qr/[0-9a-f]{32}/) . '.resizing') }
+
+# Returns the size that the guest knows. After a failed resize that is the old one: with the new
+# one, Proxmox would skip a repeated resize, or add an increment twice.
+sub guest_size ($volume) {
+    my ($old, @tried) = split ' ', read_file(resize_marker($volume->{naa}));
+    return bytes((any { $_ == $volume->{size_bytes} } @tried) ? $old : $volume->{size_bytes});
+}
+
 sub volume_size_info ($class, $scfg, $storeid, $volname, @) {
-    my $size = bytes(client($storeid, $scfg)->call(GET => volume_url($scfg, $volname))->{size_bytes});
-    return wantarray ? ($size, 'raw', $size, undef) : $size;
+    my $volume = client($storeid, $scfg)->call(GET => volume_url($scfg, $volname));
+    return wantarray ? (guest_size($volume), 'raw', used_bytes($volume), undef) : guest_size($volume);
 }
 
 # Creates a volume under a temporary name and then renames it, so that an aborted call leaves no
@@ -354,7 +420,7 @@ sub add_volume ($storeid, $scfg, $vmid, $name, $url, %request) {
     $name = claim_name($volumes, $vmid, $name);
     my $final = volume_name($scfg, $name);
     my $temporary = sprintf '%sincomplete-%08x%04x', $prefix, time, ($$ + rand 1 << 16) % (1 << 16);
-    my $volume = $api->call(POST => $url, { policy($scfg), %request, name => $temporary, labels => owner_labels($storeid) });
+    my $volume = $api->call(POST => $url, { policy($scfg), disk_settings($storeid, $scfg, $name), %request, name => $temporary });
     $api->call(POST => "/volumes/$volume->{uuid}/rename", { name => $final });
     return $name;
 }
@@ -381,6 +447,9 @@ sub clone_image ($class, $scfg, $storeid, $volname, $vmid, $snapname = undef, @)
     return add_volume(
         $storeid, $scfg, $vmid, undef, volume_url($scfg, $volname) . '/clone',
         snapshot => $snapname || ($is_base ? $BASE_SNAPSHOT : ''),
+
+        # A template may have grown since its snapshot.
+        size_bytes => $is_base && !$snapname ? scalar $class->volume_size_info($scfg, $storeid, $volname) : 0,
     );
 }
 
@@ -392,8 +461,18 @@ sub free_image ($class, $storeid, $scfg, $volname, @) {
     for my $snapname (uniq '', map { $_->{snapshot} // '' } attachments($api, volume => $volume->{uuid})) {
         $class->detach_everywhere($api, $storeid, $scfg, $volname, $snapname);
     }
-    my $days = $scfg->{'isergate-purge-after'} // 7;
-    $api->if_exists(DELETE => "/volumes/$volume->{uuid}", $days ? { purge_after_seconds => 86_400 * $days } : { purge => JSON::true });
+
+    # The name alone is no proof: a guest's disk can be renamed to it. Proxmox snapshots neither kind.
+    my $temporary = $volname =~ $TEMPORARY_NAME && $volume->{labels}{'pve.temporary'} && !$volume->{snapshots}{count};
+    my $seconds = $temporary ? 0 : 86_400 * ($scfg->{'isergate-purge-after'} // 7);
+    if (!$seconds && !$volume->{bucket_down_since}) {
+        my (undef, $error) = client($storeid, $scfg, $PURGE_SECONDS)->request(DELETE => "/volumes/$volume->{uuid}", { purge => JSON::true });
+        return if !$error || $error->{reason} eq 'volume_not_found';
+        die "isergate: $error->{message}\n" if $error->{reason} ne 'unavailable';
+    }
+
+    # A purge needs the bucket. With the shortest delay, the gateway completes it after an outage.
+    $api->if_exists(DELETE => "/volumes/$volume->{uuid}", { purge_after_seconds => $seconds || 1 });
     return;
 }
 
@@ -431,12 +510,79 @@ sub volume_resize ($class, $scfg, $storeid, $volname, $size, $running = undef, $
     my $api = client($storeid, $scfg);
     my $volume = owned($storeid, $scfg, $api->call(GET => volume_url($scfg, $volname)));
     $size = max($MIB, bytes($size));
-    die "isergate: disk $volname cannot shrink\n" if $size < $volume->{size_bytes};
-    $api->call(PATCH => "/volumes/$volume->{uuid}", { size_bytes => $size });
+    die "isergate: disk $volname cannot shrink below $volume->{size_bytes} bytes\n" if $size < $volume->{size_bytes};
+    if (my @down = down_portals($volume->{naa})) {
+        die "isergate: cannot resize $volname while a path is down (@down): retry when it is back, or stop the guest\n";
+    }
+    my $active = links($storeid, $scfg, $volname);
+    write_file(resize_marker($volume->{naa}), join ' ', guest_size($volume), $volume->{size_bytes}, $size) if $active;
+    $api->call(PATCH => "/volumes/$volume->{uuid}", { size_bytes => 0 + $size });
 
     # Proxmox resizes the VM's disk next, so the host must see the new size by then.
-    $class->activate_volume($storeid, $scfg, $volname) if links($storeid, $scfg, $volname);
+    $class->activate_volume($storeid, $scfg, $volname) if $active;
+    unlink resize_marker($volume->{naa});
     return $size;
+}
+
+# Export and import
+
+sub stream_formats ($base_snapshot, $with_snapshots) { return defined $base_snapshot || $with_snapshots ? () : $STREAM_FORMAT }
+
+sub check_stream ($format, @options) {
+    return if any { $_ eq $format } stream_formats(@options);
+    die "isergate: unsupported stream: use the format $STREAM_FORMAT, without --with-snapshots and --base\n";
+}
+
+sub volume_export_formats ($class, $scfg, $storeid, $volname, $snapname = undef, $base = undef, $with_snapshots = 0, @) {
+    return stream_formats($base, $with_snapshots);
+}
+
+sub volume_import_formats ($class, @arguments) { return $class->volume_export_formats(@arguments) }
+
+# Passes a disk's device to $code. The disk stays active only if it was before.
+sub with_device ($class, $storeid, $scfg, $volname, $snapname, $code) {
+    my $was_active = links($storeid, $scfg, $volname, $snapname);
+    my $succeeded = eval {
+        $class->activate_volume($storeid, $scfg, $volname, $snapname);
+        $code->(scalar $class->path($scfg, $volname, $storeid, $snapname));
+        1;
+    };
+    my $error = $@;
+    eval { $class->deactivate_volume($storeid, $scfg, $volname, $snapname) if !$was_active; 1 } or warn $@;
+    die $error if !$succeeded;
+    return;
+}
+
+sub volume_export ($class, $scfg, $storeid, $stream, $volname, $format, $snapname = undef, $base = undef, $with_snapshots = 0, @) {
+    check_stream($format, $base, $with_snapshots);
+    $class->with_device($storeid, $scfg, $volname, $snapname, sub ($device) { send_disk($device, $stream) });
+    return;
+}
+
+# Proxmox calls this without the storage lock. A template arrives as a plain disk, and is converted.
+sub volume_import (
+    $class, $scfg, $storeid, $stream, $volname, $format,
+    $snapname = undef, $base = undef, $with_snapshots = 0, $may_rename = 0, @
+) {
+    check_stream($format, $base, $with_snapshots);
+    my (undef, $wanted, $vmid, undef, undef, $is_base) = $class->parse_volname($volname);
+    my $size = bytes(read_size($stream));
+    my $exclusively = sub ($code) { $class->cluster_lock_storage($storeid, $scfg->{shared}, undef, $code) };
+    my $name = $exclusively->(sub {
+        my ($volumes, $plain) = (volumes(client($storeid, $scfg), $scfg), $wanted =~ s/\Abase-/vm-/r);
+        my $taken = first { $volumes->{$_} } $wanted, $plain;
+        die "isergate: disk $taken already exists\n" if $taken && !$may_rename;
+        return $class->alloc_image($storeid, $scfg, $vmid, 'raw', $taken ? undef : $plain, $size / 1024);
+    });
+    my $succeeded = eval {
+        $class->with_device($storeid, $scfg, $name, undef, sub ($device) { receive_disk($stream, $size, $device) });
+        $name = $exclusively->(sub { $class->create_base($storeid, $scfg, $name) }) if $is_base;
+        1;
+    };
+    return "$storeid:$name" if $succeeded;
+    my $error = $@;
+    eval { $exclusively->(sub { $class->free_image($storeid, { %$scfg, 'isergate-purge-after' => 0 }, $name) }); 1 } or warn $@;
+    die $error;
 }
 
 # Snapshots
@@ -492,26 +638,57 @@ sub attachments ($api, %filter) {
 
 sub attached_disk ($attachment) { return $attachment->{volume_uuid} . at_snapshot($attachment->{snapshot}) }
 
-# Returns the attachment, and the reasons for any missing paths. It is never exclusive, because a
-# live migration activates the disk on a second host.
-sub connect_disk ($api, $scfg, $disk) {
-    my $host = initiator();
-    my @attached = attachments($api, host => $host);
-    my $attachment = $api->call(PUT => "/volumes/$disk/attachments/" . escape($host), {});
-    return ($attachment, [add_disk($attachment, \@attached, $scfg->{'isergate-transport'} // 'auto')]);
+# An attachment is never exclusive, because a live migration activates the disk on a second host.
+sub attach ($api, $disk) { return $api->call(PUT => "/volumes/$disk/attachments/" . escape(initiator()), {}) }
+
+# Returns the reasons for any missing paths. Call it under the host's lock: a list of attachments from
+# before the lock could lack a disk that was activated since, whose devices would be removed.
+sub connect_disk ($api, $scfg, $attachment) {
+    return add_disk($attachment, [attachments($api, host => initiator())], $scfg->{'isergate-transport'} // 'auto');
+}
+
+# Waits until a snapshot is in the bucket, from which the gateway serves it.
+sub await_upload ($storeid, $scfg, $volname, $snapname) {
+    my ($uploaded, $advanced, $reported) = (-1, (Isergate::Client::now()) x 2);
+    for (my $pause = 0.05;; $pause = min(2 * $pause, 2)) {
+        my $api = client($storeid, $scfg);
+        last if $api->call(GET => snapshot_url($scfg, $volname, $snapname))->{level} eq 'object';
+        my ($volume, $now) = ($api->call(GET => volume_url($scfg, $volname)), Isergate::Client::now());
+        my $lsn = $volume->{watermarks}{object}{lsn};
+        ($uploaded, $advanced) = ($lsn, $now) if $lsn > $uploaded;
+        die "isergate: cannot read snapshot $snapname of $volname: its upload has stalled for $STALL_SECONDS s: "
+            . "run 'isergate status' on the gateway\n"
+            if $now - $advanced > $STALL_SECONDS;
+        if ($now - $reported >= $PROGRESS_SECONDS) {
+            my $left = ceil($volume->{dirty_bytes} / $MIB);
+            say {*STDERR} "isergate: waiting for the upload of $volname\@$snapname: at most $left MiB left";
+            $reported = $now;
+        }
+        Time::HiRes::sleep($pause);
+    }
+    return;
 }
 
 sub activate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
     my $link = $class->path($scfg, $volname, $storeid, $snapname);
-    locked(sub {
-        my ($attachment, $failures) = connect_disk(client($storeid, $scfg), $scfg, volume_name($scfg, $volname) . at_snapshot($snapname));
-        warn "isergate: $volname lacks a path, which will be retried: $_\n" for @$failures;
-        write_file(missing_paths_marker($storeid), '') if @$failures;
-        set_link($link, $attachment->{naa});
+    my $disk = volume_name($scfg, $volname) . at_snapshot($snapname);
+    await_upload($storeid, $scfg, $volname, $snapname) if $snapname;
+
+    # Reading first moves the client off a node that hangs, before a request with a long timeout.
+    my $api = client($storeid, $scfg);
+    attachments($api, volume => volume_name($scfg, $volname));
+    disk_locked($disk, sub {
+        my $attachment = attach($api, $disk);
+        locked(sub {
+            my @failures = connect_disk($api, $scfg, $attachment);
+            warn "isergate: $volname lacks a path, which will be retried: $_\n" for @failures;
+            write_file(missing_paths_marker($storeid), '') if @failures;
+            set_link($link, $attachment->{naa});
+        });
     });
 
     # Ownership never stops a guest: a rebuilt cluster must be able to start those of the lost one.
-    my $api = client($storeid, $scfg, 0);
+    $api = client($storeid, $scfg, 0);
     eval { adopt($api, $storeid, owned($storeid, $scfg, $api->call(GET => volume_url($scfg, $volname)))); 1 } or warn $@;
     return 1;
 }
@@ -521,23 +698,23 @@ sub deactivate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) 
     my $link = $class->path($scfg, $volname, $storeid, $snapname);
     my $remove = sub ($naa, @targets) {
         remove_disk($naa) or die "isergate: disk $volname is still in use on this host: see 'lsblk $link'\n";
+        unlink resize_marker($naa);
         logout_if_unused($_) for @targets;
     };
-    locked(sub {
+    disk_locked(volume_name($scfg, $volname) . at_snapshot($snapname), sub {
         # This part needs no gateway, and covers a disk that another host has detached.
         for my $existing (links($storeid, $scfg, $volname, $snapname)) {
             my $naa = linked_naa($existing) or next;
-            $remove->($naa, targets_of($naa));
-            unlink $existing;
+            locked(sub { $remove->($naa, targets_of($naa)); unlink $existing });
         }
 
         # An interrupted activation leaves an attachment without a link.
-        my ($api, $host) = (client($storeid, $scfg), initiator());
+        my ($api, $host) = (client($storeid, $scfg, $DETACH_SECONDS, $DETACH_SECONDS), initiator());
         my $attachment = first { ($_->{snapshot} // '') eq ($snapname || '') }
             attachments($api, volume => volume_name($scfg, $volname), host => $host);
         return if !$attachment;
-        $remove->($attachment->@{qw(naa target)});
-        $api->if_exists(DELETE => '/volumes/' . attached_disk($attachment) . '/attachments/' . escape($host));
+        locked(sub { $remove->($attachment->@{qw(naa target)}) });
+        client($storeid, $scfg)->if_exists(DELETE => '/volumes/' . attached_disk($attachment) . '/attachments/' . escape($host));
     });
     return 1;
 }
