@@ -16,6 +16,7 @@ import unittest
 import uuid
 from collections.abc import Callable, Mapping
 from typing import Any
+from unittest import mock
 
 from isergate_cinder import specs
 from isergate_cinder.backend import GIB, Backend
@@ -24,6 +25,7 @@ from isergate_cinder.client import Client, GatewayError
 URL, CA, KEY, TOKEN = (os.environ[f"GATEWAY_{name}"] for name in ("URL", "CA", "KEY", "TOKEN"))
 HOST, OTHER_HOST = "iqn.1993-08.org.debian:01:a", "iqn.1993-08.org.debian:01:b/c"
 VOLUME, CLONE, SNAPSHOT, LATER = (str(uuid.UUID(int=n)) for n in range(1, 5))
+GOLD = {"isergate:ack": "object", "isergate:max_iops": "500", "isergate:history_seconds": "3600", "isergate:labels": "tier=gold"}
 
 
 class Killed(BaseException):
@@ -55,6 +57,11 @@ class BackendTest(unittest.TestCase):
             self.api.call("DELETE", f"/volumes/{snapshot['volume_uuid']}/snapshots/{snapshot['uuid']}")
         for volume in self.api.call("GET", "/volumes"):
             self.backend.delete(volume["name"].removeprefix("cinder-"))
+        for volume in self.trash():
+            self.api.call("DELETE", f"/volumes/{volume['uuid']}", {"purge": True})
+
+    def trash(self) -> Any:
+        return self.api.call("GET", "/volumes?deleted=only")
 
     def volume(self, volume: str) -> Any:
         return self.api.call("GET", f"/volumes/cinder-{volume}")
@@ -104,8 +111,8 @@ class BackendTest(unittest.TestCase):
     def test_random_specs_fail_cleanly(self) -> None:
         rng = random.Random(1)
         for _ in range(2000):
-            key = "isergate:" + rng.choice(["encrypt", "max_iops", "recovery_point_seconds", "limits", ""])
-            text = "".join(rng.choices(["<is>", " ", "True", "7", "-", "²", "٣", ".", "\0"], k=rng.randrange(4)))
+            key = "isergate:" + rng.choice(["encrypt", "max_iops", "recovery_point_seconds", "limits", "labels", ""])
+            text = "".join(rng.choices(["<is>", " ", "True", "7", "-", "²", "٣", ".", "=", ",", "\0"], k=rng.randrange(4)))
             try:
                 self.assertEqual(len(specs.parse({key: text})), 1)
             except GatewayError as error:
@@ -120,6 +127,98 @@ class BackendTest(unittest.TestCase):
         for field in ("target_iqn", "auth_password"):
             self.assertNotEqual(first["data"][field], second["data"][field])
 
+    def test_iser_needs_a_shared_fabric(self) -> None:
+        self.backend.create(VOLUME, 1, {})
+        for fabric, want in {"iwarp": "iser", "roce": "iscsi", "infiniband": "iscsi"}.items():
+            self.assertEqual(self.backend.attach(VOLUME, HOST, True, fabric)["driver_volume_type"], want)
+
+    def settings(self, volume: str) -> list[Any]:
+        found = self.volume(volume)
+        return [found["policy"]["flush"], found.get("limits", {}).get("max_iops"), found.get("history", {}).get("seconds"), found["labels"]]
+
+    def test_retype(self) -> None:
+        self.backend.create(VOLUME, 1, GOLD)
+        self.backend.create_snapshot(VOLUME, SNAPSHOT)
+        self.api.call("PATCH", f"/volumes/cinder-{VOLUME}/labels", {"set": {"by": "operator"}})
+        self.api.call("PATCH", f"/volumes/cinder-{VOLUME}", {"on_unmet": "error"})
+        gold = ["object", 500, 3600, {"tier": "gold", "by": "operator"}]
+        self.assertFalse(self.backend.retype(VOLUME, GOLD, {"isergate:encrypt": "true"}))
+        for refused in {"isergate:ack": "fast"}, {"isergate:labels": "cinder.temporary=true"}:
+            self.assertRaises(GatewayError, self.backend.retype, VOLUME, GOLD, refused)
+        self.assertEqual(self.settings(VOLUME), gold)
+        for _ in range(2):
+            self.assertTrue(self.backend.retype(VOLUME, GOLD, {}))
+            self.assertEqual(self.settings(VOLUME), ["local", None, None, {"by": "operator"}])
+        self.assertTrue(self.backend.retype(VOLUME, {}, GOLD))
+        self.assertEqual((self.settings(VOLUME), self.volume(VOLUME)["policy"]["on_unmet"]), (gold, "error"))
+
+    def test_pinning(self) -> None:
+        pinned = {"isergate:cache": "pinned"}
+        with self.assertRaises(GatewayError) as refusal:
+            self.backend.create(VOLUME, 9, pinned)
+        self.assertEqual(refusal.exception.reason, "no_cache_space")
+        self.api.call("POST", "/volumes", {"name": f"cinder-{VOLUME}", "size_bytes": 1 << 20})
+        self.backend.retype(VOLUME, {}, pinned)
+        self.assertEqual(self.volume(VOLUME)["cache"]["mode"], "pinned")
+        self.backend.retype(VOLUME, pinned, {})
+        self.assertEqual(self.volume(VOLUME)["cache"]["mode"], "auto")
+
+    def test_lower_limit_applies(self) -> None:
+        for qos, want in {"100": 100, "900": 500, "0": 500}.items():
+            self.assertEqual(specs.parse(specs.with_qos(GOLD, {"total_iops_sec": qos}))["limits"], {"max_iops": want})
+        self.assertRaisesRegex(GatewayError, "total_bytes_sec", specs.with_qos, {}, {"total_bytes_sec": "1M"})
+
+    def test_only_temporary_volumes_are_purged(self) -> None:
+        backend = Backend(self.api, "cinder-", 7)
+        backend.create(VOLUME, 1, {})
+        for created, deleted, kept in (True, True, 0), (False, True, 1), (True, False, 2):
+            backend.clone(CLONE, 1, GOLD, VOLUME, temporary=created)
+            self.assertEqual(self.settings(CLONE)[2:], [None, {"cinder.temporary": "true"}] if created else [3600, {"tier": "gold"}])
+            backend.delete(CLONE, temporary=deleted)
+            self.assertEqual(len(self.trash()), kept)
+
+    def test_purge_is_left_to_the_gateway_in_an_outage(self) -> None:
+        self.backend.create(VOLUME, 1, {})
+        found = self.volume(VOLUME)
+        known, new = [{**found, "bucket_down_since": "now"}, {}, {}], [found, {}, GatewayError("store", "unavailable"), {}]
+        for replies in known, new:
+            with mock.patch.object(self.api, "call", side_effect=replies) as call:
+                self.backend.delete(VOLUME)
+            call.assert_called_with("DELETE", f"/volumes/{found['uuid']}", {"purge_after_seconds": 1})
+
+    def test_manage(self) -> None:
+        found = self.api.call("POST", "/volumes", {"name": "cinder-old", "size_bytes": GIB + 512, "history_seconds": 7200})
+        old = {"source-name": "cinder-old"}
+        self.backend.attach("old", HOST, False)
+        self.assertRaisesRegex(GatewayError, "in use", self.backend.manage, VOLUME, old, {})
+        self.backend.detach("old", HOST)
+        self.assertRaisesRegex(GatewayError, "set source-name", self.backend.manage, VOLUME, {}, {})
+        self.assertRaisesRegex(GatewayError, "sees no volume", self.backend.manage, VOLUME, {"source-name": "other"}, {})
+        self.assertRaisesRegex(GatewayError, "not encrypted", self.backend.manage, VOLUME, old, {"isergate:encrypt": "true"})
+        self.assertEqual(self.backend.manageable_size(old), 2)
+        self.assertRaisesRegex(GatewayError, "fast", self.backend.manage, VOLUME, old, {"isergate:ack": "fast"})
+        self.backend.delete(VOLUME)  # as an operator does after a failure
+
+        self.backend.manage(VOLUME, old, GOLD)
+        self.assertEqual((self.state()["sizes"], self.settings(VOLUME)), ([2], ["object", 500, 7200, {"tier": "gold"}]))
+        self.assertRaisesRegex(GatewayError, "unmanage it", self.backend.manage, CLONE, {"source-id": found["uuid"]}, {})
+        self.backend.unmanage(VOLUME)
+        (entry,) = self.backend.manageable()
+        self.backend.manage(CLONE, entry["reference"], {})
+        self.assertEqual(self.volume(CLONE)["uuid"], found["uuid"])
+
+    def test_interrupted_recovery_of_a_deleted_volume(self) -> None:
+        reference = {"source-name": f"cinder-{VOLUME}"}
+        for requests in range(1, 7):
+            self.backend.create(VOLUME, 1, {})
+            identity = self.volume(VOLUME)["uuid"]
+            Backend(self.api, "cinder-", 7).delete(VOLUME)
+            self.api.remaining = requests
+            self.assertRaises(Killed, self.backend.manage, CLONE, reference, GOLD)
+            self.backend.manage(CLONE, reference, GOLD)
+            self.assertEqual((self.volume(CLONE)["uuid"], self.settings(CLONE)), (identity, ["object", 500, 3600, {"tier": "gold"}]))
+            self.clear()
+
     def test_cycles_leave_no_attachment(self) -> None:
         self.backend.create(VOLUME, 1, {})
         for _ in range(200):
@@ -131,7 +230,7 @@ class BackendTest(unittest.TestCase):
         self.backend.create(VOLUME, 1, {})
         self.backend.create_snapshot(VOLUME, SNAPSHOT)
         Backend(self.api, "cinder-", 7).delete(VOLUME)
-        (deleted,) = self.api.call("GET", "/volumes?deleted=only")
+        (deleted,) = self.trash()
         self.assertEqual(deleted["trash"]["name"], f"cinder-{VOLUME}")
         self.assertEqual([s["retain"] for s in self.snapshots()], [True])
         for _ in range(2):

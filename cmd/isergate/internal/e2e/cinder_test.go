@@ -8,7 +8,7 @@ func TestCinderBackend(t *testing.T) {
 	t.Parallel()
 	need(t, "/usr/bin/python3", "mypy") // .ci/install adds the driver's modules together with the checker
 	site := newDriverSite(t)
-	token := site.start().scopedToken("cinder-", "10GiB")
+	token := site.start().pinningToken("cinder-", "10GiB")
 	must(t, "env", "-C", cinderSource, "GATEWAY_URL="+site.urls(), "GATEWAY_CA="+site.ca(), "GATEWAY_KEY="+site.key(), "GATEWAY_TOKEN="+token,
 		"/usr/bin/python3", "-B", "-m", "unittest", "tests/test_backend.py")
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
@@ -38,7 +39,7 @@ lock_path = {dir}
 volume_driver = isergate_cinder.driver.IsergateDriver
 isergate_api = {urls}
 isergate_token = {token}
-isergate_iser_hosts = iser
+isergate_iser_hosts = iser=iWARP,roce=RoCE
 driver_ssl_cert_verify = true
 driver_ssl_cert_path = {ca}
 `
@@ -103,18 +104,29 @@ func TestLinuxCinder(t *testing.T) {
 	dir, listen := startCinder(t, site, token)
 	variables := fmt.Sprintf("PYTHONPATH=.:tests/lab CINDER_URL=http://%s GATEWAY_URL=%s GATEWAY_TOKEN=%s", listen, site.urls(), token)
 
-	for _, name := range []string{"volume_types", "multiattach", "killed_calls", "cycles"} {
+	for _, name := range []string{"volume_types", "retype", "manage", "multiattach", "killed_calls", "cycles"} {
 		t.Run(name, func(t *testing.T) {
 			t.Log(must(t, "env", slices.Concat([]string{"-C", cinderSource, "GATEWAY_CA=" + site.ca(), "CINDER_STATE=" + dir},
 				strings.Fields(variables), []string{"/usr/bin/python3", "-B", "-m", "unittest", "test_services.ServicesTest.test_" + name})...))
 		})
 	}
+	t.Run("driver", func(t *testing.T) {
+		if !poll(2*time.Minute, func() bool {
+			conn, err := net.Dial("tcp", listen)
+			return err == nil && conn.Close() == nil
+		}) {
+			t.Fatal("Cinder has not started")
+		}
+		if out, err := unpackedPython(dir, "pycache", "tests/lab/test_driver.py", dir).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+	})
 	t.Run("host", func(t *testing.T) {
 		guest := bootMultipathHost(t, "python3-os-brick", "tzdata")
 		site.install(guest, cinderSource)
 		compileOSBrick(t, guest, dir)
-		guest.Run("rnic\n" + installDeployFile(t, "multipath/isergate.conf", "/etc/multipath/conf.d") + "multipathd reconfigure")
-		for _, name := range []string{"data", "online_extension", "killed_connections", "device_cycles"} {
+		guest.Run("rnic\n" + installDeployFile(t, "multipath/openstack.conf", "/etc/multipath/conf.d") + "multipathd reconfigure")
+		for _, name := range []string{"data", "fallback", "online_extension", "killed_connections", "device_cycles"} {
 			passed := t.Run(name, func(t *testing.T) {
 				guest.On(t).Follow(fmt.Sprintf("cd /run/driver; %s PYTHONPYCACHEPREFIX=/run/pycache GATEWAY_CA=/run/ca.pem CYCLES=%d python3 -m unittest test_host.HostTest.test_%s",
 					strings.ReplaceAll(variables, "127.0.0.1", lab.Host), driverCycles(20), name))

@@ -29,7 +29,7 @@ logging.disable(logging.WARNING)
 
 
 class Disk:
-    """An attachment, handled as Nova does. The host "iser" is in isergate_iser_hosts."""
+    """An attachment, handled as Nova does. The hosts "iser" and "roce" are in isergate_iser_hosts."""
 
     def __init__(self, volume: str, host: str, multipath: bool = True) -> None:
         self.attachment = reserve(volume)
@@ -131,6 +131,13 @@ class HostTest(CloudTest):
         with attached(clone, "tcp") as cloned, attached(volume, "tcp") as reverted:
             self.assert_holds(cloned, "second")
             self.assert_holds(reverted, "first")
+
+    def test_fallback(self) -> None:
+        """A RoCE host uses TCP, because the portals have only iWARP."""
+        with attached(create("volume", size=1), "roce") as device:
+            self.assert_disks(1, "tcp")
+            put(device, "fallback")
+            self.assert_holds(device, "fallback")
 
     def test_online_extension(self) -> None:
         volume = create("volume", size=1)

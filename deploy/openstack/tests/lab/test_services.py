@@ -21,6 +21,10 @@ def kill_during(method: str, path: str, body: dict[str, object] | None = None) -
     until("the services are back", is_ready)
 
 
+def volume_type(name: str, **specs: str) -> str:
+    return str(cinder("POST", "/types", {"volume_type": {"name": name, "extra_specs": specs}})["volume_type"]["id"])
+
+
 class ServicesTest(CloudTest):
     def test_killed_calls(self) -> None:
         """After each kill, the test does what an operator would: delete or reset the item, and try again."""
@@ -64,15 +68,44 @@ class ServicesTest(CloudTest):
         self.assert_no_orphans("after a killed detach")
 
     def test_volume_types(self) -> None:
-        def volume_type(name: str, **specs: str) -> str:
-            cinder("POST", "/types", {"volume_type": {"name": name, "extra_specs": specs}})
-            return name
-
         volume = create("volume", size=1, volume_type=volume_type("safe", **{"isergate:ack": "object", "isergate:encrypt": "true"}))
         found = self.gateway.call("GET", f"/volumes/cinder-{volume}")
         self.assertEqual((found["policy"]["ack"], found["encoding"]["encrypted"]), ("object", True))
         with self.assertRaisesRegex(Refused, "status error"):
             create("volume", size=1, volume_type=volume_type("misspelled", **{"isergate:encrpyt": "true"}))
+
+    def test_retype(self) -> None:
+        """Cinder cannot copy a volume that has a snapshot, so these changes happen in place."""
+        gold = volume_type("gold", **{"isergate:ack": "object", "isergate:labels": "tier=gold", "isergate:history_seconds": "3600"})
+        plain = volume_type("plain")
+        for target, consumer in (gold, "back-end"), (plain, "front-end"):
+            qos = cinder("POST", "/qos-specs", {"qos_specs": {"name": consumer, "consumer": consumer, "total_iops_sec": "700"}})
+            cinder("GET", f"/qos-specs/{qos['qos_specs']['id']}/associate?vol_type_id={target}")
+        volume = create("volume", size=1, volume_type=gold)
+        create("snapshot", volume_id=volume)
+        for target, want in (plain, ("quorum", None, None, False)), (gold, ("object", 700, {"tier": "gold"}, True)):
+            act(volume, "os-retype", new_type=target, migration_policy="never")
+            v = self.gateway.call("GET", f"/volumes/cinder-{volume}")
+            self.assertEqual((v["policy"]["flush"], v.get("limits", {}).get("max_iops"), v.get("labels"), "history" in v), want)
+
+    def test_manage(self) -> None:
+        host = cinder("GET", "/scheduler-stats/get_pools")["pools"][0]["name"]
+
+        def manage(name: str) -> str:
+            request = {"volume": {"host": host, "ref": {"source-name": name}}}
+            return wait("volume", cinder("POST", "/manageable_volumes", request)["volume"]["id"])
+
+        identity = self.gateway.call("POST", "/volumes", {"name": "cinder-old", "size_bytes": 1 << 20})["uuid"]
+        volume = manage("cinder-old")
+        self.assert_no_orphans("after managing a volume")
+        entries = cinder("GET", "/manageable_volumes/detail?host=lab@isergate")["manageable-volumes"]
+        self.assertEqual([entry["cinder_id"] for entry in entries if not entry["safe_to_manage"]], [volume])
+        self.assertRaisesRegex(Refused, "status error", manage, f"cinder-{volume}")
+        cinder("POST", f"/volumes/{volume}/action", {"os-unmanage": None})
+        volume = manage("cinder-unmanaged-" + wait("volume", volume, "deleted"))
+        delete("volume", volume)
+        volume = manage(f"cinder-{volume}")
+        self.assertEqual(self.gateway.call("GET", f"/volumes/cinder-{volume}")["uuid"], identity)
 
     def test_multiattach(self) -> None:
         cinder("POST", "/types", {"volume_type": {"name": "shared", "extra_specs": {"multiattach": "<is> True"}}})
