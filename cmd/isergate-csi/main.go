@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
+	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -48,10 +49,12 @@ func main() {
 		err = runController(ctx, os.Args[2:])
 	case "node":
 		err = runNode(ctx, os.Args[2:])
+	case "probe":
+		err = runProbe(ctx, os.Args[2:])
 	case "version":
 		fmt.Println(cmp.Or(version, "devel"))
 	default:
-		fmt.Fprintln(os.Stderr, "usage: isergate-csi controller|node|version [--help]")
+		fmt.Fprintln(os.Stderr, "usage: isergate-csi controller|node|probe|version [--help]")
 		os.Exit(2)
 	}
 	if err != nil {
@@ -93,6 +96,7 @@ func runController(ctx context.Context, args []string) error {
 	caFile := flags.String("ca-file", "", "`file` with the API's certificate authority (default: the system's)")
 	prefix := flags.String("prefix", "k8s-", "prefix of the volume names, as in the token's scope")
 	purgeAfter := flags.String("purge-after", "7d", "`duration` for which a deleted volume is kept; 0s purges it at once")
+	metrics := flags.String("metrics-listen", "", "`address` that serves the health of volumes at /metrics, without authentication (default: none)")
 	plugin, socket, err := parse(flags, args)
 	if err != nil {
 		return err
@@ -112,8 +116,20 @@ func runController(ctx context.Context, args []string) error {
 		return err
 	}
 	clients.preflight(ctx, *prefix)
+	controller := &driver.Controller{Plugin: plugin, Prefix: *prefix, PurgeAfter: delay, Client: clients.current}
+	if *metrics != "" {
+		listener, err := net.Listen("tcp", *metrics)
+		if err != nil {
+			return fmt.Errorf("cannot serve metrics: %w", err)
+		}
+		mux := http.NewServeMux()
+		mux.HandleFunc("GET /metrics", controller.ServeMetrics)
+		web := &http.Server{Handler: mux, ReadTimeout: time.Minute}
+		defer web.Close()
+		go func() { plugin.Log.Info("metrics server stopped", "reason", web.Serve(listener)) }()
+	}
 	server := plugin.NewServer()
-	csi.RegisterControllerServer(server, &driver.Controller{Plugin: plugin, Prefix: *prefix, PurgeAfter: delay, Client: clients.current})
+	csi.RegisterControllerServer(server, controller)
 	return serve(ctx, plugin.Log, endpoint{socket, server})
 }
 
@@ -123,6 +139,8 @@ func runNode(ctx context.Context, args []string) error {
 	transport := flags.String("transport", host.Auto, "iser, tcp, or auto: iSER if it works, otherwise TCP")
 	root := flags.String("host-root", "", "`directory` with the host's file system; all paths but the key's are inside it")
 	registry := flags.String("registry-dir", "", "kubelet's plugins_registry `directory` (default: do not register)")
+	configure := flags.Bool("configure-multipath", true, "write multipathd's settings for the gateway's disks to /etc/multipath")
+	trimInterval := flags.String("trim-interval", "1d", "`duration` between trims of a mounted file system; 0s turns them off")
 	plugin, socket, err := parse(flags, args)
 	if err != nil {
 		return err
@@ -130,11 +148,13 @@ func runNode(ctx context.Context, args []string) error {
 	if !slices.Contains([]string{host.Auto, host.ISER, host.TCP}, *transport) {
 		return fmt.Errorf("invalid transport %q: use auto, iser or tcp", *transport)
 	}
-	if *root != "" {
-		// The host's programs match its daemons and its kernel.
-		if err := errors.Join(syscall.Chroot(*root), os.Chdir("/")); err != nil {
-			return fmt.Errorf("cannot enter %s: %w", *root, err)
-		}
+	interval, err := units.ParseDuration(*trimInterval)
+	if err != nil || interval != 0 && interval < time.Second {
+		return fmt.Errorf("invalid --trim-interval %q: use a duration such as 1d, or 0s", *trimInterval)
+	}
+	// The host's programs match its daemons and its kernel.
+	if err := enter(*root); err != nil {
+		return err
 	}
 	initiator, err := host.ReadInitiator(*nameFile)
 	if err != nil {
@@ -143,7 +163,7 @@ func runNode(ctx context.Context, args []string) error {
 	node := &driver.Node{
 		Initiator: initiator,
 		Plugin:    plugin,
-		Host:      host.New(host.Options{Transport: *transport, Log: plugin.Log}),
+		Host:      host.New(host.Options{Transport: *transport, ExternalConfig: !*configure, Log: plugin.Log}),
 		Mounter:   driver.NewMounter(plugin.Log),
 		StateDir:  filepath.Join(filepath.Dir(socket), "volumes"),
 	}
@@ -162,10 +182,24 @@ func runNode(ctx context.Context, args []string) error {
 		endpoints = append(endpoints, endpoint{filepath.Join(*registry, plugin.Name+"-reg.sock"), registrar})
 	}
 	go node.RepairPaths(ctx)
+	if interval > 0 {
+		go node.Trim(ctx, interval)
+	}
 	if err := serve(ctx, plugin.Log, endpoints...); err != nil || !errors.Is(context.Cause(ctx), refused) {
 		return err
 	}
 	return context.Cause(ctx)
+}
+
+// enter changes the root directory, unless root is empty.
+func enter(root string) error {
+	if root == "" {
+		return nil
+	}
+	if err := errors.Join(syscall.Chroot(root), os.Chdir("/")); err != nil {
+		return fmt.Errorf("cannot enter %s: %w", root, err)
+	}
+	return nil
 }
 
 type endpoint struct {

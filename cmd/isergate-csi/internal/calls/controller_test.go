@@ -13,6 +13,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -65,6 +66,87 @@ func TestControllerParameters(t *testing.T) {
 	sharedFiles.AccessMode.Mode = shared
 	r.fails(codes.InvalidArgument, "volumeMode Block", create(request("x", mib, sharedFiles)))
 	r.finish(v.UUID, plain)
+}
+
+func TestControllerChangesSettings(t *testing.T) {
+	r := newRig(t)
+	has := func(id, want string) {
+		t.Helper()
+		v, err := r.gateway.Volume(t.Context(), id)
+		got := fmt.Sprintln(v.Limits.MaxIOPS, v.Limits.MaxBytesPerSecond, v.History.Seconds, v.Cache.Mode, v.Labels["team"], v.Labels["tier"])
+		if err != nil || got != want+"\n" {
+			t.Errorf("got %q, %v, want %q", got, err, want)
+		}
+	}
+	classed := func(name string) *csi.CreateVolumeRequest {
+		c := request(name, mib, block(single))
+		c.Parameters = map[string]string{"maxIOPS": "100", "maxBandwidth": "1MiB", "history": "1h", "cache": "pinned", "labels": "team=db, tier=none"}
+		c.MutableParameters = map[string]string{"maxIOPS": "200", "labels": "tier=silver"}
+		return c
+	}
+	id := r.create(classed("disk"))
+	clone := r.create(fromVolume(classed("clone"), id))
+	for _, wrong := range []string{"encrypt=true", "temporary=true", "labels=csi.temporary=true", "labels=a b=c", "history=1s", "cache=hot", "iops=1"} {
+		key, value, _ := strings.Cut(wrong, "=")
+		parameters := map[string]string{"maxIOPS": "999", "labels": "tier=wrong"}
+		parameters[key] = value
+		r.fails(codes.InvalidArgument, key, r.modify(id, parameters))
+	}
+	has(id, "200 1048576 3600 pinned db silver")
+	has(clone, "200 1048576 3600 pinned db silver")
+	check(t, r.modify(id, map[string]string{"maxIOPS": "300", "labels": "tier=gold"}))
+	has(id, "300 1048576 3600 pinned db gold")
+	check(t, r.modify(id, map[string]string{"maxIOPS": "0", "maxBandwidth": "0", "history": "off", "cache": "auto"}))
+	has(id, "0 0 0 auto db gold")
+
+	other := classed("disk")
+	other.Parameters["history"] = "2h"
+	r.fails(codes.AlreadyExists, "parameters", errorOf(r.controller.CreateVolume(t.Context(), other)))
+	r.finish(clone, id)
+}
+
+func TestControllerPurgesOnlyTemporaryVolumes(t *testing.T) {
+	r := newRig(t, "--purge-after", "7d")
+	const uid = "0f8fad5b-d9cb-469f-a165-70867728950e"
+	claim := func(name string, temporary bool) *csi.CreateVolumeRequest {
+		c := request(name, mib, block(single))
+		c.Parameters = map[string]string{"csi.storage.k8s.io/pvc/name": name, "temporary": fmt.Sprint(temporary)}
+		return c
+	}
+	backup, held := r.create(claim("backup", true)), r.create(claim("held", true))
+	check(t, r.gateway.DeleteVolume(t.Context(), held, api.DeleteVolume{PurgeAfterSeconds: new(3600.0)})) // by an operator
+	kept := []string{held, r.create(fromVolume(claim("copy", false), backup))}
+	for _, name := range []string{"db-scratch", "prime-" + uid, "tmp-pvc-" + uid} {
+		kept = append(kept, r.create(claim(name, false)))
+	}
+	temporary := []string{backup, r.create(claim("prime-"+uid+"-scratch", false)), r.create(claim("tmp-source-pvc-"+uid, false))}
+	for _, id := range append(temporary, kept...) {
+		for range 2 {
+			r.retry(func() error { return r.delete(id) })
+		}
+	}
+	for _, id := range temporary {
+		r.until("a temporary volume is purged", func() bool { return api.CodeOf(errorOf(r.gateway.Volume(t.Context(), id))) == api.CodeNotFound })
+	}
+	for _, id := range kept {
+		check(t, errorOf(r.gateway.UndeleteVolume(t.Context(), id, api.UndeleteVolume{})))
+		check(t, r.gateway.DeleteVolume(t.Context(), id, api.DeleteVolume{Purge: true}))
+	}
+	r.finish()
+}
+
+// An unreachable gateway does not fail the probe, because a restart would not help.
+func TestControllerProbe(t *testing.T) {
+	r := newRig(t, "--api", "unix:"+t.TempDir()+"/absent")
+	probe := func() error {
+		return exec.Command(*programs+"/isergate-csi", "probe", "--socket", r.controller.socket).Run()
+	}
+	check(t, probe())
+	r.controller.kill()
+	<-r.controller.ended
+	if probe() == nil {
+		t.Error("the probe passes without a plugin")
+	}
 }
 
 func TestControllerAttachments(t *testing.T) {
@@ -205,6 +287,10 @@ func killController(t *testing.T, moment string) {
 	})
 	clone := create(fromVolume(request("clone", mib, block(single)), id))
 	interrupted(func() error { return r.expand(id, 3*mib) })
+	interrupted(func() error { return r.modify(id, map[string]string{"maxIOPS": "700", "labels": "tier=gold"}) })
+	if v, err := r.gateway.Volume(t.Context(), id); err != nil || v.Limits.MaxIOPS != 700 || v.Labels["tier"] != "gold" {
+		t.Errorf("after the change: %+v, %v", v, err)
+	}
 	interrupted(func() error { return errorOf(r.attach(id, thisNode, block(single))) })
 	if all, err := r.gateway.Attachments(t.Context(), "", ""); err != nil || len(all) != 1 || all[0].SizeBytes != 3*mib {
 		t.Errorf("attachments: %+v, %v", all, err)

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"flag"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -95,6 +97,16 @@ func (d *disk) sizeBytes() int64 {
 	reply, err := d.node.NodeGetVolumeStats(d.Context(), &csi.NodeGetVolumeStatsRequest{VolumeId: d.id, VolumePath: d.target})
 	check(d.T, err)
 	return reply.GetUsage()[0].GetTotal()
+}
+
+// reports waits until the node reports exactly these problems.
+func (d *disk) reports(want ...string) {
+	d.Helper()
+	d.until(fmt.Sprint("the node reports ", want), func() bool {
+		reply, err := d.node.NodeGetVolumeHealth(d.Context(), &csi.NodeGetVolumeHealthRequest{VolumeId: d.id, VolumePublishPath: d.target})
+		check(d.T, err)
+		return slices.EqualFunc(reply.VolumeHealth.HealthStatuses, want, func(e *csi.VolumeHealth_VolumeHealthEntry, reason string) bool { return e.Reason == reason })
+	})
 }
 
 func (d *disk) file() string {
@@ -262,6 +274,7 @@ func TestHostDetachedByForce(t *testing.T) {
 	d.up()
 	check(t, d.write(1))
 	check(t, d.detachHere())
+	d.reports("Detached")
 	for _, path := range files("/sys/block/dm-*/slaves/*") {
 		r.shell("! dd if=/dev/zero bs=4k count=1 oflag=direct of=/dev/" + filepath.Base(path) + " 2>/dev/null")
 	}
@@ -284,6 +297,7 @@ func TestHostDetachedByForce(t *testing.T) {
 	r.do(f.unpublish, f.unstage)
 	r.hostIsClean()
 	r.fails(codes.Unavailable, "no path", f.stage()) // with the old publish context
+	f.reports("NoPath")
 	r.do(f.unstage)
 	f.up()
 	f.holds(3)
@@ -333,13 +347,16 @@ func TestHostXFSAndLatePath(t *testing.T) {
 	if n := pathCount(); n != portals-1 {
 		t.Errorf("%d paths while a portal is unreachable", n)
 	}
+	d.reports("PathsDown")
 	restore()
 	unfinished := make([]byte, 512)
 	copy(unfinished, "XFSB")
 	unfinished[126] = 1 // sb_inprogress
 	check(t, os.WriteFile(d.target, unfinished, 0))
 	r.until("the missing path is added", func() bool { return pathCount() == portals })
+	d.reports()
 	r.do(d.unpublish)
+	d.reports("NotMounted")
 	d.capability = mounted("xfs")
 	r.do(d.stage, d.publish)
 	check(t, d.write(1))
@@ -357,6 +374,104 @@ func TestHostXFSAndLatePath(t *testing.T) {
 	d.down()
 	r.hostIsClean()
 	r.finish(d.id, clone.id)
+}
+
+// The gateway has only software iWARP.
+func TestHostFabrics(t *testing.T) {
+	r := newHostRig(t)
+	d := r.disk(request("disk", mib, block(single)))
+	for i, c := range []struct {
+		adapter, driver string
+		iserLogins      int
+	}{
+		{"rxe test0 eth0", "iscsi_tcp", 0},
+		{"siw test0 lo", "iscsi_tcp", portals}, // the right fabric on another network
+		{"siw test0 eth0", "iscsi_iser", portals},
+	} {
+		r.shell("soft_rdma " + c.adapter + "; until_true 60 grep ACTIVE /sys/class/infiniband/test0/ports/1/state")
+		before := r.node.logged("-I iser --login")
+		d.up()
+		drivers := r.shell("cat /sys/class/iscsi_session/*/device/../scsi_host/*/proc_name")
+		if n := r.node.logged("-I iser --login") - before; n != c.iserLogins || drivers != strings.Repeat(c.driver+"\n", portals) {
+			t.Errorf("%s: %d iSER logins, and sessions over %q", c.adapter, n, drivers)
+		}
+		if i > 0 {
+			d.holds(i - 1)
+		}
+		check(t, d.write(i))
+		d.down()
+		r.hostIsClean()
+		r.shell("rdma link delete test0")
+	}
+	r.finish(d.id)
+}
+
+// A deleted file's blocks are discarded without any mount option, and other files stay.
+func TestHostTrim(t *testing.T) {
+	r := newHostRig(t)
+	r.node.restart("--trim-interval", "2s")
+	for _, kind := range []string{"ext4", "xfs"} {
+		d := r.disk(request(kind, 16*mib, mounted(kind)))
+		d.up()
+		check(t, d.write(1))
+		check(t, os.Rename(d.file(), d.target+"/deleted"))
+		check(t, d.write(2))
+		sector := strings.TrimSpace(r.shell(`filefrag -e -b512 ` + d.target + `/deleted | awk -F: '$1 ~ /^ *0$/ {print int($3)}'`))
+		stored := func() bool {
+			return r.shell("dd if=$(echo /dev/dm-*) iflag=direct count=1 status=none skip="+sector) == string(pattern(1)[:512])
+		}
+		if !stored() {
+			t.Fatalf("%s: the file is not at sector %s", kind, sector)
+		}
+		r.shell("rm " + d.target + "/deleted; sync")
+		r.until("the file's blocks are discarded", func() bool { return !stored() })
+		r.shell("echo 1 >/proc/sys/vm/drop_caches")
+		d.holds(2)
+		if kind == "ext4" {
+			r.shell("echo test >/sys/fs/ext4/dm-*/trigger_fs_error")
+			d.reports("FileSystemErrors")
+		}
+		d.down()
+		r.hostIsClean()
+		r.finish(d.id)
+	}
+}
+
+// Like Talos, the host has a read-only /etc/multipath, no mount(8), and the settings of talos.yaml.
+func TestHostImmutable(t *testing.T) {
+	r := newHostRig(t)
+	r.shell(`
+modprobe dm-round-robin
+sed '1,/content: |/d' /run/talos.yaml >/etc/multipath.conf
+mkdir -p /etc/multipath /run/few
+mount -t tmpfs -o ro none /etc/multipath
+multipathd reconfigure
+ln -s $(type -P iscsiadm multipath multipathd blkid mkfs.ext4 e2fsck resize2fs) /run/few`)
+	defer r.shell("umount /etc/multipath; rm -r /etc/multipath.conf /run/few; multipathd reconfigure")
+	capability := mounted("ext4")
+	capability.GetMount().MountFlags = []string{"noexec,noatime", "commit=7"}
+	d, raw := r.disk(request("files", 16*mib, capability)), r.disk(request("raw", mib, block(single)))
+	r.do(d.attachHere)
+	r.fails(codes.Unavailable, "node.configureMultipath=false", d.stage())
+	path := os.Getenv("PATH")
+	t.Setenv("PATH", "/run/few")
+	r.node.restart("--configure-multipath=false")
+	t.Setenv("PATH", path)
+
+	raw.up()
+	check(t, raw.write(2))
+	d.up()
+	check(t, d.write(1))
+	d.down()
+	d.readOnly = true
+	d.up()
+	d.holds(1)
+	raw.holds(2)
+	r.shell("grep '" + d.target + " ext4 ro,noexec,noatime.*commit=7' /proc/mounts; dmsetup table | grep 'queue_if_no_path.*round-robin'")
+	d.down()
+	raw.down()
+	r.hostIsClean()
+	r.finish(d.id, raw.id)
 }
 
 // Each cycle reads what the one before wrote. The last five have all paths, and log in and out. To save

@@ -26,7 +26,7 @@ var (
 	programs = flag.String("programs", "", "directory with isergate-csi and csi-sanity")
 	urls     = flag.String("api", "", "API addresses")
 	caFile   = flag.String("ca", "", "file with the API's certificate")
-	token    = flag.String("token", "", "token for the prefix k8s- with a quota of 4 GiB")
+	token    = flag.String("token", "", "token for the prefix k8s- that may pin, with a quota of 4 GiB")
 )
 
 const (
@@ -139,6 +139,13 @@ func (p *plugin) revive() bool {
 		p.start()
 	}
 	return killed
+}
+
+// restart starts the process again with more flags.
+func (p *plugin) restart(flags ...string) {
+	p.kill()
+	p.args = append(p.args, flags...)
+	p.revive()
 }
 
 // rig has a controller, a node plugin, and a direct client of the gateway.
@@ -266,6 +273,10 @@ func (r *rig) expand(id string, size int64) error {
 	return errorOf(r.controller.ControllerExpandVolume(r.Context(), &csi.ControllerExpandVolumeRequest{VolumeId: id, CapacityRange: &csi.CapacityRange{RequiredBytes: size}}))
 }
 
+func (r *rig) modify(id string, parameters map[string]string) error {
+	return errorOf(r.controller.ControllerModifyVolume(r.Context(), &csi.ControllerModifyVolumeRequest{VolumeId: id, MutableParameters: parameters}))
+}
+
 // finish deletes volumes, and requires that the gateway has nothing left.
 func (r *rig) finish(ids ...string) {
 	r.Helper()
@@ -291,7 +302,9 @@ func (r *rig) available() int64 {
 
 func (r *rig) sanity(flags ...string) {
 	r.Helper()
+	check(r.T, os.WriteFile(r.dir+"/mutable.yaml", []byte(`maxIOPS: "100000"`), 0o600))
 	out, err := exec.Command(filepath.Join(*programs, "csi-sanity"), append([]string{
+		"--csi.testvolumemutableparameters", r.dir + "/mutable.yaml",
 		"--csi.endpoint", r.node.socket, "--csi.controllerendpoint", r.controller.socket,
 		"--csi.mountdir", r.dir + "/target", "--csi.stagingdir", r.dir + "/staging",
 		"--csi.testvolumesize", "16777216", "--csi.testvolumeexpandsize", "33554432",

@@ -3,7 +3,7 @@ package driver
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,9 +17,11 @@ import (
 )
 
 const (
+	ownLabels      = "csi."        // begins the labels that a class cannot set
 	requestLabel   = "csi.request" // a digest of the parameters and source that a volume was made with
 	claimLabel     = "csi.claim"
 	namespaceLabel = "csi.namespace"
+	temporaryLabel = "csi.temporary"
 
 	volumeToken = "after:" // begins a token of ListVolumes
 )
@@ -49,6 +51,9 @@ func (c *Controller) ControllerGetCapabilities(context.Context, *csi.ControllerG
 		csi.ControllerServiceCapability_RPC_LIST_SNAPSHOTS,
 		csi.ControllerServiceCapability_RPC_CLONE_VOLUME,
 		csi.ControllerServiceCapability_RPC_EXPAND_VOLUME,
+		csi.ControllerServiceCapability_RPC_MODIFY_VOLUME,
+		csi.ControllerServiceCapability_RPC_GET_VOLUME_HEALTH,
+		csi.ControllerServiceCapability_RPC_LIST_VOLUME_HEALTH,
 	} {
 		reply.Capabilities = append(reply.Capabilities, &csi.ControllerServiceCapability{
 			Type: &csi.ControllerServiceCapability_Rpc{Rpc: &csi.ControllerServiceCapability_RPC{Type: t}},
@@ -81,26 +86,12 @@ func (c *Controller) CreateVolume(ctx context.Context, r *csi.CreateVolumeReques
 	if err := cmp.Or(required("the name", r.GetName()), checkCapabilities(r.GetVolumeCapabilities()...)); err != nil {
 		return nil, err
 	}
-	if len(r.GetMutableParameters()) > 0 {
-		return nil, invalid("volume attribute classes are not supported")
-	}
-	request, err := parseParameters(r.GetParameters())
+	request, err := createRequest(r)
 	if err != nil {
 		return nil, err
 	}
-	from, capacity := r.GetVolumeContentSource(), r.GetCapacityRange()
-	identity, err := json.Marshal([]any{request.Ack, request.Flush, request.OnUnmet, request.RecoveryPointSeconds, request.Encrypt,
-		request.Limits.MaxIOPS, request.Limits.MaxBytesPerSecond, from.GetSnapshot().GetSnapshotId(), from.GetVolume().GetVolumeId()})
-	if err != nil {
-		return nil, err
-	}
-	labels := api.Labels{requestLabel: digest(string(identity))}
-	for label, key := range map[string]string{claimLabel: "pvc/name", namespaceLabel: "pvc/namespace"} {
-		if value := r.GetParameters()[kubernetesKeys+key]; value != "" {
-			labels[label] = value
-		}
-	}
-	request.Name, request.Labels = gatewayName(c.Prefix, r.GetName()), &labels
+	request.Name = gatewayName(c.Prefix, r.GetName())
+	from, capacity, labels := r.GetVolumeContentSource(), r.GetCapacityRange(), *request.Labels
 
 	// An earlier call may have succeeded, and its source may be gone or larger by now.
 	v, err := c.Client().Volume(ctx, request.Name)
@@ -157,12 +148,33 @@ func (c *Controller) clone(ctx context.Context, r api.CreateVolume, from *csi.Vo
 	}
 	request := api.CloneVolume{
 		Snapshot: snapshot.UUID, Name: r.Name, SizeBytes: size, Labels: *r.Labels,
-		Ack: r.Ack, Flush: r.Flush, OnUnmet: r.OnUnmet, Limits: r.Limits,
+		Ack: r.Ack, Flush: r.Flush, OnUnmet: r.OnUnmet, Limits: r.Limits, HistorySeconds: r.HistorySeconds, Cache: r.Cache,
 	}
 	if r.RecoveryPointSeconds != 0 {
 		request.RecoveryPointSeconds = &r.RecoveryPointSeconds
 	}
 	return c.Client().CloneVolume(ctx, parent.UUID, request)
+}
+
+const uidPattern = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
+
+// importerClaim matches the claims of KubeVirt's importer that only ever hold a working copy. The
+// volumes of prime-UID and tmp-pvc-UID pass to the user's claim, and NAME-scratch may be a user's own.
+var importerClaim = regexp.MustCompile(`^(prime-` + uidPattern + `-scratch|tmp-source-pvc-` + uidPattern + `)$`)
+
+// purgeDelay returns how long a volume is kept after its deletion.
+func (c *Controller) purgeDelay(ctx context.Context, id string) (time.Duration, error) {
+	if c.PurgeAfter == 0 {
+		return 0, nil
+	}
+	switch v, err := c.volume(ctx, id); {
+	case codeOf(err) == codes.NotFound: // or in the trash, where it keeps its delay
+	case err != nil:
+		return 0, err
+	case v.Labels[temporaryLabel] == "true" || importerClaim.MatchString(v.Labels[claimLabel]):
+		return 0, nil
+	}
+	return c.PurgeAfter, nil
 }
 
 // DeleteVolume implements csi.ControllerServer. The volume's snapshots outlive it.
@@ -171,12 +183,16 @@ func (c *Controller) DeleteVolume(ctx context.Context, r *csi.DeleteVolumeReques
 	if !isID(id) {
 		return &csi.DeleteVolumeResponse{}, required("the volume ID", id)
 	}
-	if c.PurgeAfter == 0 {
+	delay, err := c.purgeDelay(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	if delay == 0 {
 		if err := c.Client().DeleteVolume(ctx, id, api.DeleteVolume{Purge: true}); api.ReasonOf(err) != api.ReasonSnapshotRetained {
 			return &csi.DeleteVolumeResponse{}, err
 		}
 	}
-	seconds := max(c.PurgeAfter.Seconds(), 1)
+	seconds := max(delay.Seconds(), 1)
 	return &csi.DeleteVolumeResponse{}, c.Client().DeleteVolume(ctx, id, api.DeleteVolume{PurgeAfterSeconds: &seconds})
 }
 
@@ -252,27 +268,54 @@ func (c *Controller) ControllerExpandVolume(ctx context.Context, r *csi.Controll
 	return &csi.ControllerExpandVolumeResponse{CapacityBytes: v.SizeBytes, NodeExpansionRequired: true}, err
 }
 
-// ListVolumes implements csi.ControllerServer.
-func (c *Controller) ListVolumes(ctx context.Context, r *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
-	after, valid := strings.CutPrefix(r.GetStartingToken(), volumeToken)
-	if !valid && after != "" {
-		return nil, badToken(after)
+// ControllerModifyVolume implements csi.ControllerServer. Settings and labels that the
+// VolumeAttributesClass does not name stay as they are.
+func (c *Controller) ControllerModifyVolume(ctx context.Context, r *csi.ControllerModifyVolumeRequest) (*csi.ControllerModifyVolumeResponse, error) {
+	p, err := parseParameters(nil, r.GetMutableParameters())
+	if err := cmp.Or(required("the volume ID", r.GetVolumeId()), err); err != nil {
+		return nil, err
 	}
-	page := api.Page{After: after, Limit: int(r.GetMaxEntries())}
-	volumes, err := c.Client().ListVolumes(ctx, api.VolumeFilter{Page: page, Labels: api.Selector{requestLabel}})
+	v, err := c.volume(ctx, r.GetVolumeId())
 	if err != nil {
 		return nil, err
 	}
-	reply := new(csi.ListVolumesResponse)
-	for _, v := range volumes {
-		if strings.HasPrefix(v.Name, c.Prefix) {
-			reply.Entries = append(reply.Entries, &csi.ListVolumesResponse_Entry{Volume: c.describe(v, nil)})
+	if orZero(p.Cache) == v.Cache.Mode {
+		p.Cache = nil // a token that may not pin cannot send the field
+	}
+	if p.ChangeVolume != (api.ChangeVolume{}) {
+		_, err = c.Client().ChangeVolume(ctx, v.UUID, p.ChangeVolume)
+	}
+	if err == nil && len(p.labels) > 0 {
+		if _, err = c.Client().ChangeLabels(ctx, v.UUID, api.ChangeLabels{Set: p.labels}); api.CodeOf(err) == api.CodeInvalid {
+			// After InvalidArgument, Kubernetes would assume that nothing has changed.
+			err = status.Error(codes.FailedPrecondition, err.Error())
 		}
 	}
-	if n := len(volumes); n > 0 && n == page.Limit {
-		reply.NextToken = volumeToken + volumes[n-1].Name
+	return &csi.ControllerModifyVolumeResponse{}, err
+}
+
+// volumes returns a page of the driver's volumes, and the token of the next page.
+func (c *Controller) volumes(ctx context.Context, token string, limit int32) (volumes []api.Volume, next string, err error) {
+	after, valid := strings.CutPrefix(token, volumeToken)
+	if !valid && after != "" {
+		return nil, "", badToken(after)
 	}
-	return reply, nil
+	page := api.Page{After: after, Limit: int(limit)}
+	volumes, err = c.Client().ListVolumes(ctx, api.VolumeFilter{Page: page, Labels: api.Selector{requestLabel}})
+	if n := len(volumes); n > 0 && n == page.Limit {
+		next = volumeToken + volumes[n-1].Name
+	}
+	return slices.DeleteFunc(volumes, func(v api.Volume) bool { return !strings.HasPrefix(v.Name, c.Prefix) }), next, err
+}
+
+// ListVolumes implements csi.ControllerServer.
+func (c *Controller) ListVolumes(ctx context.Context, r *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
+	volumes, next, err := c.volumes(ctx, r.GetStartingToken(), r.GetMaxEntries())
+	reply := &csi.ListVolumesResponse{NextToken: next}
+	for _, v := range volumes {
+		reply.Entries = append(reply.Entries, &csi.ListVolumesResponse_Entry{Volume: c.describe(v, nil)})
+	}
+	return reply, err
 }
 
 func badToken(token string) error {

@@ -79,7 +79,8 @@ func (p *Plugin) exclusively(subject string, f func() error) error {
 // subjectOf returns what a request changes, or "" if it may overlap with others.
 func subjectOf(request any) string {
 	switch r := request.(type) {
-	case *csi.NodeGetVolumeStatsRequest, *csi.ValidateVolumeCapabilitiesRequest:
+	case *csi.NodeGetVolumeStatsRequest, *csi.ValidateVolumeCapabilitiesRequest,
+		*csi.NodeGetVolumeHealthRequest, *csi.ControllerGetVolumeHealthRequest:
 		return ""
 	case *csi.DeleteSnapshotRequest:
 		return r.GetSnapshotId()

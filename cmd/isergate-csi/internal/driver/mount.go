@@ -26,7 +26,11 @@ type Mounter struct {
 
 // NewMounter returns a Mounter that uses the programs in PATH.
 func NewMounter(log *slog.Logger) *Mounter {
-	return &Mounter{mount.NewSafeFormatAndMount(mount.NewWithoutSystemd(""), exec.New()), log}
+	mounts, programs := mount.NewWithoutSystemd(""), exec.New()
+	if _, err := programs.LookPath("mount"); err != nil {
+		mounts = directMounter{mounts}
+	}
+	return &Mounter{mount.NewSafeFormatAndMount(mounts, programs), log}
 }
 
 // leadsTo reports whether path is the device, or is on its file system.

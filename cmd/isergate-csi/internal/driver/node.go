@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -34,6 +35,8 @@ type Node struct {
 	Mounter   *Mounter
 	// StateDir has the attachment of each volume, from before it is connected until after it is disconnected.
 	StateDir string
+
+	trimming atomic.Pointer[runningTrim] // the latest
 }
 
 func (n *Node) save(a api.Attachment) error {
@@ -66,6 +69,20 @@ func (n *Node) load(id string) (a api.Attachment, err error) {
 	return a, json.Unmarshal(text, &a)
 }
 
+// staged returns the IDs of the staged volumes.
+func (n *Node) staged() (ids []string) {
+	entries, err := os.ReadDir(n.StateDir)
+	if err != nil {
+		n.Plugin.Log.Warn("cannot list staged volumes", "err", err)
+	}
+	for _, e := range entries {
+		if isID(e.Name()) {
+			ids = append(ids, e.Name())
+		}
+	}
+	return ids
+}
+
 // device returns a staged volume's device. If path is set, the device must be mounted there.
 func (n *Node) device(id, path string) (api.Attachment, host.Device, error) {
 	a, err := n.load(id)
@@ -94,6 +111,7 @@ func (n *Node) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequ
 		csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME,
 		csi.NodeServiceCapability_RPC_GET_VOLUME_STATS,
 		csi.NodeServiceCapability_RPC_EXPAND_VOLUME,
+		csi.NodeServiceCapability_RPC_GET_VOLUME_HEALTH,
 	} {
 		reply.Capabilities = append(reply.Capabilities, &csi.NodeServiceCapability{
 			Type: &csi.NodeServiceCapability_Rpc{Rpc: &csi.NodeServiceCapability_RPC{Type: t}},
@@ -151,6 +169,9 @@ func (n *Node) unstage(ctx context.Context, a api.Attachment, staging string, re
 		if err := n.Host.Abandon(ctx, a); err != nil {
 			return err
 		}
+	}
+	if err := n.stopTrim(ctx, a.VolumeUUID); err != nil {
+		return err
 	}
 	if err := n.Mounter.unmount(staging); err != nil {
 		return err
@@ -236,23 +257,19 @@ func (n *Node) RepairPaths(ctx context.Context) {
 			return
 		case <-time.After(repairInterval):
 		}
-		entries, err := os.ReadDir(n.StateDir)
-		if err != nil {
-			n.Plugin.Log.Warn("cannot list staged volumes", "err", err)
-		}
-		for _, e := range entries {
-			if a, err := n.load(e.Name()); err != nil || !host.Incomplete(a) || n.Host.Probe(ctx, a) != nil {
+		for _, id := range n.staged() {
+			if a, err := n.load(id); err != nil || !host.Incomplete(a) || n.Host.Probe(ctx, a) != nil {
 				continue
 			}
-			err := n.Plugin.exclusively(e.Name(), func() error {
-				a, err := n.load(e.Name()) // it may have been unstaged meanwhile
+			err := n.Plugin.exclusively(id, func() error {
+				a, err := n.load(id) // it may have been unstaged meanwhile
 				if err == nil && host.Incomplete(a) {
 					_, err = n.Host.Connect(ctx, a)
 				}
 				return err
 			})
 			if err != nil && status.Code(err) != codes.Aborted {
-				n.Plugin.Log.Warn("cannot repair paths", "volume", e.Name(), "err", err)
+				n.Plugin.Log.Warn("cannot repair paths", "volume", id, "err", err)
 			}
 		}
 	}

@@ -3,21 +3,14 @@ package driver
 import (
 	"cmp"
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"maps"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/units"
 )
 
 const (
@@ -28,47 +21,7 @@ const (
 
 	ext4 = "ext4"
 	xfs  = "xfs"
-
-	// kubernetesKeys begins the parameters that the sidecars add or use themselves.
-	kubernetesKeys = "csi.storage.k8s.io/"
 )
-
-// parseParameters turns a StorageClass's parameters into a request. A misspelled one is an error,
-// not a weaker policy. The gateway checks the names of levels and the ranges of numbers.
-func parseParameters(parameters map[string]string) (r api.CreateVolume, err error) {
-	for _, key := range slices.Sorted(maps.Keys(parameters)) {
-		switch text := parameters[key]; key {
-		case "ack":
-			r.Ack = text
-		case "flush":
-			r.Flush = text
-		case "onUnmet":
-			r.OnUnmet = text
-		case "recoveryPoint":
-			d, failure := units.ParseDuration(text)
-			r.RecoveryPointSeconds, err = d.Seconds(), failure
-		case "encrypt":
-			if r.Encrypt, err = strconv.ParseBool(text); err != nil {
-				err = errors.New("use true or false")
-			}
-		case "maxIOPS":
-			if r.Limits.MaxIOPS, err = strconv.ParseInt(text, 10, 64); err != nil {
-				err = errors.New("use a whole number")
-			}
-		case "maxBandwidth":
-			size, failure := units.ParseSize(strings.TrimSuffix(text, "/s"))
-			r.Limits.MaxBytesPerSecond, err = int64(size), failure
-		default:
-			if !strings.HasPrefix(key, kubernetesKeys) {
-				err = errors.New("use ack, flush, onUnmet, recoveryPoint, encrypt, maxIOPS or maxBandwidth")
-			}
-		}
-		if err != nil {
-			return r, invalid("invalid parameter %.80q: %v", key, err)
-		}
-	}
-	return r, nil
-}
 
 // checkCapabilities refuses an empty list, and any use of a volume that could corrupt it.
 func checkCapabilities(all ...*csi.VolumeCapability) error {

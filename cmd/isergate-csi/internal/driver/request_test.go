@@ -16,7 +16,7 @@ func FuzzRequest(f *testing.F) {
 	f.Add("recoveryPoint", "soon", int64(1<<63-1), int64(1<<63-1))
 	f.Add("encrypt", strings.Repeat("é", 64), int64(mib+1), int64(mib+2))
 	f.Fuzz(func(t *testing.T, key, text string, required, limit int64) {
-		if _, err := parseParameters(map[string]string{key: text}); err != nil && status.Code(err) != codes.InvalidArgument {
+		if _, err := parseParameters(map[string]string{key: text}, nil); err != nil && status.Code(err) != codes.InvalidArgument {
 			t.Errorf("parameter: %v", err)
 		}
 		if name := gatewayName("k8s-", text); !plainName.MatchString(name) || !strings.HasPrefix(name, "k8s-") {

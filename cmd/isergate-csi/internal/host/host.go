@@ -19,7 +19,7 @@ import (
 
 // The values of Options.Transport.
 const (
-	Auto = "auto" // iSER if the host has an RDMA device and the login works, otherwise TCP
+	Auto = "auto" // iSER if the host is on the portal's fabric and the login works, otherwise TCP
 	ISER = "iser"
 	TCP  = "tcp"
 )
@@ -32,7 +32,9 @@ const (
 // Options configure a Host.
 type Options struct {
 	Transport string
-	Log       *slog.Logger
+	// ExternalConfig says that the administrator configures multipathd, and /etc may be read-only.
+	ExternalConfig bool
+	Log            *slog.Logger
 }
 
 // ReadInitiator returns the name in open-iscsi's initiatorname.iscsi.
@@ -78,13 +80,16 @@ func (h *Host) Connect(ctx context.Context, a api.Attachment) (Device, error) {
 			return err
 		}
 		if _, mapped := Find(a.NAA); !mapped {
-			if err := h.run(ctx, "multipath", "-a", wwid(a.NAA)); err != nil {
+			if err := h.run(ctx, "multipath", "-a", wwid(a.NAA)); err != nil && !h.ExternalConfig {
 				return err
 			}
 		}
 		loginErr := h.loginLocked(ctx, a)
 		paths, err = h.scanLocked(a)
 		if err = errors.Join(loginErr, err); len(paths) == 0 {
+			if err == nil {
+				err = errors.New("no portal offers a transport and RDMA fabric that this node can use")
+			}
 			return errors.Join(fmt.Errorf("no path to disk %s over transport %s", a.NAA, h.Transport), err)
 		} else if err != nil {
 			h.Log.Warn("disk lacks paths", "naa", a.NAA, "err", err)
@@ -119,7 +124,7 @@ func (h *Host) Disconnect(ctx context.Context, a api.Attachment) error {
 	}
 	return h.locked(ctx, func() error {
 		// Status 1 also means that the disk was not registered.
-		if err := h.run(ctx, "multipath", "-w", wwid(a.NAA)); err != nil && exitStatus(err) != 1 {
+		if err := h.run(ctx, "multipath", "-w", wwid(a.NAA)); err != nil && exitStatus(err) != 1 && !h.ExternalConfig {
 			return err
 		}
 		return h.logoutIfUnusedLocked(ctx, a.Target)

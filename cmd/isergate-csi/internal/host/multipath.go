@@ -30,7 +30,7 @@ devices {
 }`
 
 func (h *Host) configureLocked(ctx context.Context) error {
-	if h.configured {
+	if h.configured || h.ExternalConfig {
 		return nil
 	}
 	// The marker covers a crash between writing the file and reloading it.
@@ -41,7 +41,7 @@ func (h *Host) configureLocked(ctx context.Context) error {
 			os.WriteFile(pending, nil, 0o644),
 			os.WriteFile(configFile, []byte(config+"\n"), 0o644),
 		); err != nil {
-			return err
+			return fmt.Errorf("%w: if /etc is read-only, configure multipathd yourself and set node.configureMultipath=false", err)
 		}
 	}
 	if _, err := os.Stat(pending); err == nil {
@@ -76,6 +76,12 @@ func (d Device) Path() string { return "/dev/" + filepath.Base(d.dir) }
 
 // SizeBytes returns the size that the host knows.
 func (d Device) SizeBytes() int64 { return sizeOf(d.dir) }
+
+// HasExt4Errors reports whether the device has a mounted ext4 with errors since its last check.
+func (d Device) HasExt4Errors() bool {
+	count := read("/sys/fs/ext4/" + filepath.Base(d.dir) + "/errors_count")
+	return count != "" && count != "0"
+}
 
 func (d Device) name() string { return read(d.dir + "/dm/name") }
 

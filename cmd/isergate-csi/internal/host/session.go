@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/verbs"
 )
 
 // Exit statuses of iscsiadm.
@@ -85,13 +86,6 @@ func accepts(ctx context.Context, address string) bool {
 // loginLocked logs in at each portal that has no session, and returns the failures. While another
 // portal works, one that has failed is left to Probe: it would delay every disk by a login timeout.
 func (h *Host) loginLocked(ctx context.Context, a api.Attachment) error {
-	transports := []string{h.Transport}
-	if h.Transport == Auto {
-		transports = []string{TCP}
-		if len(glob("/sys/class/infiniband", "*")) > 0 {
-			transports = []string{ISER, TCP}
-		}
-	}
 	sessions := sessionsOf(a.Target)
 	var failures []error
 	for _, portal := range a.Portals {
@@ -101,10 +95,7 @@ func (h *Host) loginLocked(ctx context.Context, a api.Attachment) error {
 			continue
 		}
 		var err error
-		for _, transport := range transports {
-			if !slices.Contains(portal.Transports, transport) {
-				continue
-			}
+		for _, transport := range transportsFor(h.Transport, portal, verbs.Links()) {
 			if err != nil {
 				h.Log.Warn("iSER login failed; trying TCP", "err", err)
 			}

@@ -28,11 +28,15 @@ func buildCSI(t *testing.T, dir string) {
 	must(t, "env", "CGO_ENABLED=0", "go", "build", "-ldflags=-s -w", "-o", dir, csiSource)
 }
 
+func (g *gatewayProcess) csiToken() string {
+	return strings.TrimSpace(g.run("token", "create", "driver", "--role", "operator", "--prefix", "k8s-", "--quota", "4GiB", "--allow-pinning"))
+}
+
 // TestCSI runs csi-sanity's controller tests and our own, none of which needs a disk.
 func TestCSI(t *testing.T) {
 	t.Parallel()
 	dir, site := csiPrograms(t), newDriverSite(t)
-	token := site.start().scopedToken("k8s-", "4GiB")
+	token := site.start().csiToken()
 	t.Log(must(t, dir+"/calls.test", "-test.v", "-test.run=^TestController", "-programs", dir, "-api", site.urls(), "-ca", site.ca(), "-token", token))
 }
 
@@ -45,8 +49,8 @@ type csiHost struct {
 func newCSIHost(t *testing.T) csiHost {
 	dir, site := csiPrograms(t), newDriverSite(t)
 	guest := bootMultipathHost(t)
-	token := site.startForGuest().all[0].scopedToken("k8s-", "4GiB")
-	for _, file := range []string{dir + "/isergate-csi", dir + "/csi-sanity", dir + "/calls.test", site.ca()} {
+	token := site.startForGuest().all[0].csiToken()
+	for _, file := range []string{dir + "/isergate-csi", dir + "/csi-sanity", dir + "/calls.test", site.ca(), chart + "/../talos.yaml"} {
 		guest.Upload(file, "/run/"+filepath.Base(file))
 	}
 	guest.Run("cd /run; chmod +x isergate-csi csi-sanity calls.test")
@@ -59,7 +63,7 @@ func TestLinuxCSI(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
 	host, cycles := newCSIHost(t), cmp.Or(os.Getenv("ISERGATE_CYCLES"), "200")
-	for _, name := range []string{"Sanity", "Killed", "DetachedByForce", "ReusedLUN", "XFSAndLatePath", "Cycles"} {
+	for _, name := range []string{"Sanity", "Killed", "DetachedByForce", "ReusedLUN", "XFSAndLatePath", "Fabrics", "Trim", "Immutable", "Cycles"} {
 		passed := t.Run(name, func(t *testing.T) {
 			// Some take longer than labtest allows a script.
 			out, err := host.Guest.Guest.Run(t.Context(), host.command+fmt.Sprintf("-test.run=^TestHost%s$ -test.timeout=40m -cycles %s", name, cycles))
