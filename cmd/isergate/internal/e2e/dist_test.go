@@ -56,6 +56,13 @@ func TestDist(t *testing.T) {
 		helm := strings.TrimSpace(must(t, repoRoot+"/.ci/kubernetes")) + "/bin/helm"
 		mentions(t, must(t, helm, "template", onlyFile(t, dist, "isergate-csi-"+version+".tgz"), "--set", "api={https://gw:8443},image.repository=r"),
 			`"r:`+strings.ReplaceAll(version, "+", "_")+`"`)
+		image := t.TempDir()
+		must(t, "tar", "-C", image, "-xf", onlyFile(t, dist, "isergate-csi-"+version+"-image-amd64.tar"))
+		mentions(t, fileText(t, image+"/manifest.json"), `"localhost/isergate-csi:`+strings.ReplaceAll(version, "+", "_")+`"`)
+		must(t, "tar", "-C", image, "-xf", image+"/layer.tar")
+		for _, file := range []string{"/isergate-csi", "/LICENSE", "/THIRD-PARTY-LICENSES"} {
+			must(t, "cmp", dir+file, image+file)
+		}
 	})
 	t.Run("manual", func(t *testing.T) {
 		dir := t.TempDir()
