@@ -1,21 +1,25 @@
-# docs/hosts/kubernetes.md describes these values.
+# docs/hosts/kubernetes.md describes the installation. Helm refuses unknown values.
 
 # Required: the API addresses of all gateway nodes, such as https://gw1:8443.
 api: []
-# The Secret with the keys token, ca.pem and attach-key.
+# The Secret with the keys token, ca.pem and attach-key. Changes of the first two need no restart.
 secretName: isergate-csi
-# The prefix of the token's scope.
+# The prefix of the token's scope. Each installation needs its own.
 prefix: k8s-
 # How long a deleted volume can be undeleted. 0s purges it at once.
 purgeAfter: 7d
-# Each release in a Kubernetes cluster needs its own.
+# To install the chart again for another gateway, change this and the names of the classes.
 driverName: csi.isergate.io
 logLevel: info
+# Let OpenShift choose the controller's user, and grant the node plugin the privileged SCC.
+openshift: false
+# Restart containers that stop answering. The sidecars then listen on ports 29800 to 29803 of their pod.
+probes: true
 
 image:
   # Required: where you pushed the image.
   repository: ""
-  # Default: the chart's version.
+  # Default: the chart's version, with _ for +.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -32,9 +36,13 @@ snapshots:
   # Needs the snapshot CRDs and controller.
   enabled: true
   className: isergate
+  # Use the class for snapshots that name none.
+  default: false
 
 controller:
   replicas: 2
+  # Serves isergate_csi_volume_problem at /metrics, without authentication. 0 is off.
+  metricsPort: 0
   nodeSelector: {}
   tolerations: []
   # For each container.
@@ -42,9 +50,14 @@ controller:
     requests: {cpu: 10m, memory: 32Mi}
 
 node:
-  # auto, iser or tcp.
+  # iser, tcp, or auto: iSER if the node shares the portal's fabric and the login works, otherwise TCP.
+  # A change applies once the node has had no volume.
   transport: auto
   kubeletDir: /var/lib/kubelet
+  # Time between trims of a mounted file system. Default: 1d. 0s turns trimming off.
+  trimInterval: ""
+  # false if you configure multipathd yourself, as on Talos.
+  configureMultipath: true
   nodeSelector:
     kubernetes.io/os: linux
   tolerations:

@@ -15,9 +15,32 @@ func TestLinuxChartRefusesWrongValues(t *testing.T) {
 	for _, right := range []string{"purgeAfter=0", "purgeAfter=1h30m", "image.tag=1", "node.nodeSelector.rack=a"} {
 		must(t, helm, append(args, right)...)
 	}
-	for _, wrong := range []string{"prefx=a-", "purgeAfter=7", "api={gw:8443}", "node.transport=rdma", "image.repository=r/csi:1", "storageClasses[0].params.ack=local"} {
+	for _, wrong := range []string{"prefx=a-", "node.trimInterval=0", "purgeAfter=7", "api={gw:8443}", "node.transport=rdma", "image.repository=r/csi:1", "storageClasses[0].params.ack=local"} {
 		if out, err := exec.Command(helm, append(args, wrong)...).CombinedOutput(); err == nil || !strings.Contains(string(out), "schema") {
 			t.Errorf("%s: %v\n%.500s", wrong, err, out)
+		}
+	}
+}
+
+func TestLinuxChartSettings(t *testing.T) {
+	testtier.Lab.Only(t)
+	helm := strings.TrimSpace(must(t, repoRoot+"/.ci/kubernetes")) + "/bin/helm"
+	const newFlags = "--trim-interval --configure-multipath --metrics-listen "
+	for _, c := range []struct{ values, present, absent string }{
+		{"logLevel=info", "runAsUser startupProbe /healthz/leader-election", "scc:privileged is-default-class"},
+		{"openshift=true", "scc:privileged runAsNonRoot", "runAsUser runAsGroup"},
+		{"node.configureMultipath=false,node.trimInterval=0s", "--configure-multipath=false --trim-interval=0s", ""},
+		{"image.tag=0.3.0", "/healthz/leader-election", newFlags + `"probe"`},
+		// What "helm upgrade --reuse-values" makes of an installation of 0.3.0.
+		{"probes=null,openshift=null,snapshots.default=null,controller.metricsPort=null,node.trimInterval=null,node.configureMultipath=null",
+			"runAsUser", newFlags + "Probe"},
+	} {
+		out := must(t, helm, "template", chart, "--kube-version", "1.31.0", "--set", "api={https://gw:8443},image.repository=r,"+c.values)
+		mentions(t, out, strings.Fields(c.present)...)
+		for _, text := range strings.Fields(c.absent) {
+			if strings.Contains(out, text) {
+				t.Errorf("with %s, the chart has %s", c.values, text)
+			}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -19,8 +20,8 @@ const chart = repoRoot + "/deploy/kubernetes/isergate-csi"
 
 // installChart installs the chart. The node plugin runs from its DaemonSet. The controller's pod is
 // too heavy for the guest, so its containers run here, with their arguments and service account.
-// It returns the files with their output.
-func (k *kubernetes) installChart(programs, token string) (logs []string) {
+// It returns the files with their output, and the URLs of their probes and metrics.
+func (k *kubernetes) installChart(programs, token string) (logs, pages []string) {
 	k.write("token", token)
 	k.write("ca.pem", fileText(k.t, k.site.ca()))
 	k.write("attach-key", rand.Text()+rand.Text())
@@ -29,10 +30,12 @@ func (k *kubernetes) installChart(programs, token string) (logs []string) {
 		"--from-file", k.dir+"/token", "--from-file", k.dir+"/ca.pem", "--from-file", k.dir+"/attach-key")
 	must(k.t, "env", "HOME="+k.dir, k.tool("helm"), "--kubeconfig", k.admin, "install", "-n", "isergate", "isergate-csi", chart, "-f", k.write("values.yaml", `
 api: [`+k.site.urls()+`]
-image: {repository: localhost/isergate-csi, tag: "1", pullPolicy: Never}
+image: {repository: localhost/isergate-csi, pullPolicy: Never}
 purgeAfter: 0s
-controller: {replicas: 1, nodeSelector: {absent: "true"}}
-storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, maxIOPS: 1000000}}]`))
+snapshots: {default: true}
+node: {trimInterval: 20s}
+controller: {replicas: 1, metricsPort: 9808, nodeSelector: {absent: "true"}}
+storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, maxIOPS: 1000000, history: 1h, cache: auto, labels: team=db}}]`))
 
 	const pods = "pods -n isergate -l app.kubernetes.io/component=controller"
 	k.awaitField(pods, "{.items[*].status.phase}", "Pending")
@@ -41,8 +44,14 @@ storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, max
 		Spec     struct {
 			ServiceAccountName string
 			Containers         []struct {
-				Name, Image string
-				Args        []string
+				Name, Image   string
+				Args          []string
+				LivenessProbe struct {
+					HTTPGet struct {
+						Path string
+						Port int
+					}
+				}
 			}
 		}
 	}
@@ -52,7 +61,10 @@ storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, max
 	account := k.kubeconfig("controller", "127.0.0.1", k.kubectl("-n", "isergate", "create", "token", pod.Spec.ServiceAccountName, "--duration", "3h"))
 	paths := strings.NewReplacer("=/csi/", "="+k.dir+"/", "=/etc/isergate/", "="+k.dir+"/")
 	for _, c := range pod.Spec.Containers {
-		program, args := programs+"/isergate-csi", strings.Fields(paths.Replace(strings.Join(c.Args, " ")))
+		probe, address := c.LivenessProbe.HTTPGet, freeAddress(k.t)
+		line := strings.Replace(strings.Join(c.Args, " "), fmt.Sprint("=:", cmp.Or(probe.Port, 9808)), "="+address, 1)
+		pages = append(pages, "http://"+address+cmp.Or(probe.Path, "/metrics"))
+		program, args := programs+"/isergate-csi", strings.Fields(paths.Replace(line))
 		if c.Name != "driver" {
 			program, args = k.tool(c.Name), append(args, "--kubeconfig", account)
 			_, version, _ := strings.Cut(c.Image, ":")
@@ -60,7 +72,7 @@ storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, max
 		}
 		logs = append(logs, k.start([]string{"NAMESPACE=isergate", "POD_NAME=" + pod.Metadata.Name}, program, args...))
 	}
-	return logs
+	return logs, pages
 }
 
 func claim(name, size, more string) string {
@@ -131,7 +143,7 @@ func TestLinuxKubernetes(t *testing.T) {
 	programs, site := t.TempDir(), newDriverSite(t)
 	buildCSI(t, programs)
 	k := startKubernetes(t, site)
-	guest := k.bootNode(k.image("isergate-csi", programs+"/isergate-csi", "/isergate-csi"))
+	guest := k.bootNode(k.write("driver.tar", must(t, chart+"/../image", programs, "0.0.0", "amd64")))
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := guest.Guest.Run(context.Background(), "tail -n 30 /var/log/kubelet.log /var/log/pods/*/*/*.log; multipath -ll")
@@ -139,8 +151,9 @@ func TestLinuxKubernetes(t *testing.T) {
 		}
 	})
 	c := site.startForGuest()
-	logs := k.installChart(programs, c.all[0].scopedToken("k8s-", "1GiB"))
+	logs, pages := k.installChart(programs, c.all[0].scopedToken("k8s-", "1GiB"))
 	k.awaitField("csistoragecapacities -A", "{.items[*].capacity}", "1Gi")
+	k.awaitField("daemonset -n isergate isergate-csi-node", "{.status.numberReady}", "1") // the probe has passed
 
 	const once = "accessModes: [ReadWriteOnce]"
 	k.apply(claim("files", "32Mi", once) + claim("disk", "8Mi", "accessModes: [ReadWriteMany], volumeMode: Block") +
@@ -154,12 +167,30 @@ func TestLinuxKubernetes(t *testing.T) {
 	}
 	writesGoOn()
 	requirePaths(guest, "iscsi_tcp", 2)
-	if v := c.all[0].show("k8s-" + files); !v.Encoding.Encrypted || v.Limits.MaxIOPS != 1000000 || v.Labels["csi.claim"] != "files" {
+	if v := c.all[0].show("k8s-" + files); !v.Encoding.Encrypted || v.Limits.MaxIOPS != 1000000 || v.Labels["csi.claim"] != "files" ||
+		v.Labels["team"] != "db" || v.History.Seconds != 3600 {
 		t.Errorf("the volume does not follow its class: %+v", v)
+	}
+	for _, page := range pages {
+		c.until(page+" reports no problem", func() bool {
+			r := execute(t, nil, "curl", "-sf", page)
+			return r.code == 0 && !strings.Contains(r.stdout, "problem{")
+		})
+	}
+	guest.Run(`until_true 200 awk '{discards += $12} END {exit !discards}' /sys/block/dm-*/stat`)
+	if strings.Contains(k.kubectl("get", "--raw", "/apis/storage.k8s.io/v1"), "VolumeAttributesClass") { // since 1.34
+		k.apply(`{apiVersion: storage.k8s.io/v1, kind: VolumeAttributesClass, metadata: {name: gold},
+  driverName: csi.isergate.io, parameters: {maxIOPS: "20000", cache: auto, labels: tier=gold}}`)
+		k.kubectl("patch", "pvc", "files", "-p", `{"spec": {"volumeAttributesClassName": "gold"}}`)
+		k.awaitField("pvc files", "{.status.currentVolumeAttributesClassName}", "gold")
+		c.until("the volume follows its new class", func() bool {
+			v := c.all[0].show("k8s-" + files)
+			return v.Limits.MaxIOPS == 20000 && v.Labels["tier"] == "gold" && v.Labels["team"] == "db"
+		})
 	}
 
 	k.apply(`{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: snap},
-  spec: {volumeSnapshotClassName: isergate, source: {persistentVolumeClaimName: files}}}`)
+  spec: {source: {persistentVolumeClaimName: files}}}`)
 	k.awaitField("volumesnapshot snap", "{.status.readyToUse}", "true")
 	k.kubectl("patch", "pvc", "files", "-p", `{"spec": {"resources": {"requests": {"storage": "96Mi"}}}}`)
 	k.kubectl("patch", "pvc", "disk", "-p", `{"spec": {"resources": {"requests": {"storage": "16Mi"}}}}`)

@@ -18,3 +18,22 @@ securityContext:
 volumeMounts:
   - {name: socket, mountPath: /csi}
 {{- end }}
+
+{{/*
+The driver's probes, given the root context and the probe's arguments. An image.tag may hold on to
+0.3, which has no such command.
+*/}}
+{{- define "isergate.probes" -}}
+{{- $values := (first .).Values }}
+{{- if and $values.probes (not (regexMatch "^v?0\\.3(\\.|$)" (toString $values.image.tag))) }}
+{{- $command := concat (list "/isergate-csi" "probe") (rest .) | toJson -}}
+startupProbe: {exec: {command: {{ $command }}}, timeoutSeconds: 30, periodSeconds: 5, failureThreshold: 60}
+livenessProbe: {exec: {command: {{ $command }}}, timeoutSeconds: 30, periodSeconds: 60, failureThreshold: 3}
+{{- end }}
+{{- end }}
+
+{{/* A sidecar's last argument and its probe, given a port. It restarts a leader that cannot renew its lease. */}}
+{{- define "isergate.sidecarProbe" }}
+  - --http-endpoint=:{{ . }}
+livenessProbe: {httpGet: {path: /healthz/leader-election, port: {{ . }}}, timeoutSeconds: 10, periodSeconds: 30, failureThreshold: 5}
+{{- end }}

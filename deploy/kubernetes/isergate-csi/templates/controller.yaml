@@ -29,8 +29,10 @@ spec:
                   matchLabels: *labels
       securityContext:
         runAsNonRoot: true
+        {{- if not .Values.openshift }}
         runAsUser: 65532
         runAsGroup: 65532
+        {{- end }}
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: driver
@@ -46,6 +48,11 @@ spec:
             - --prefix={{ .Values.prefix }}
             - --purge-after={{ .Values.purgeAfter }}
             - --log-level={{ .Values.logLevel }}
+          {{- with .Values.controller.metricsPort }}
+            - --metrics-listen=:{{ . }}
+          ports: [{name: metrics, containerPort: {{ . }}}]
+          {{- end }}
+          {{- include "isergate.probes" (list . "--socket=/csi/csi.sock") | nindent 10 }}
           {{- include "isergate.controllerContainer" . | nindent 10 }}
             - {name: secret, mountPath: /etc/isergate, readOnly: true}
         - name: csi-provisioner
@@ -59,13 +66,16 @@ spec:
             - --extra-create-metadata
             - --enable-capacity
             - --capacity-ownerref-level=2
+          {{- if .Values.probes }}
+          {{- include "isergate.sidecarProbe" 29800 | nindent 10 }}
+          {{- end }}
           env:
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           {{- include "isergate.controllerContainer" . | nindent 10 }}
-        {{- range $name := list "attacher" "resizer" "snapshotter" }}
+        {{- range $i, $name := list "attacher" "resizer" "snapshotter" }}
         {{- if or (ne $name "snapshotter") $.Values.snapshots.enabled }}
         - name: csi-{{ $name }}
           image: {{ get $.Values.sidecars $name }}
@@ -79,6 +89,9 @@ spec:
             {{- else if eq $name "snapshotter" }}
             - --feature-gates=CSIVolumeGroupSnapshot=false
             {{- end }}
+          {{- if $.Values.probes }}
+          {{- include "isergate.sidecarProbe" (add 29801 $i) | nindent 10 }}
+          {{- end }}
           {{- include "isergate.controllerContainer" $ | nindent 10 }}
         {{- end }}
         {{- end }}

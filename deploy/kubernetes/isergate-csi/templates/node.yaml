@@ -1,3 +1,4 @@
+{{- $socket := printf "--socket=%s/plugins/%s/csi.sock" .Values.node.kubeletDir .Values.driverName -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -17,6 +18,9 @@ spec:
       hostNetwork: true
       hostPID: true
       hostIPC: true
+      {{- if .Values.openshift }}
+      serviceAccountName: {{ .Release.Name }}-node
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       priorityClassName: system-node-critical
@@ -29,12 +33,20 @@ spec:
           args:
             - node
             - --host-root=/host
-            - --socket={{ .Values.node.kubeletDir }}/plugins/{{ .Values.driverName }}/csi.sock
+            - {{ $socket }}
             - --registry-dir={{ .Values.node.kubeletDir }}/plugins_registry
             - --driver-name={{ .Values.driverName }}
             - --transport={{ .Values.node.transport }}
             - --attach-key-file=/etc/isergate/attach-key
             - --log-level={{ .Values.logLevel }}
+            {{- /* Both values are absent after "helm upgrade --reuse-values". */}}
+            {{- if eq (toString .Values.node.configureMultipath) "false" }}
+            - --configure-multipath=false
+            {{- end }}
+            {{- with .Values.node.trimInterval }}
+            - --trim-interval={{ . }}
+            {{- end }}
+          {{- include "isergate.probes" (list . "--host-root=/host" $socket) | nindent 10 }}
           resources: {{ toJson .Values.node.resources }}
           securityContext:
             privileged: true

@@ -38,6 +38,10 @@ metadata:
   name: {{ .Values.snapshots.className | quote }}
   labels:
     {{- include "isergate.labels" . | nindent 4 }}
+  {{- if .Values.snapshots.default }}
+  annotations:
+    snapshot.storage.kubernetes.io/is-default-class: "true"
+  {{- end }}
 driver: {{ .Values.driverName }}
 deletionPolicy: Delete
 {{- end }}
