@@ -173,7 +173,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	e.arena.SetReclaim(e.journal.DropKept)
 	e.ahead.limit = max(aheadBytes, chargeOf(e.journal.MaxEntryBytes()))
 	e.large.limit = max(e.arena.Size()/8*7, e.journal.MaxEntryBytes())
-	sources := make([]destage.Source, min(max(1, runtime.GOMAXPROCS(0)/2), maxBuilding))
+	sources := make([]destage.Source, opt.building(runtime.GOMAXPROCS(0)))
 	for i := range sources {
 		sources[i] = &destage.JournalSource{Journal: e.journal}
 	}
@@ -184,9 +184,12 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	return e, nil
 }
 
-// Objects are built on half of the processors, which leaves the rest to commands, and on at most
-// maxBuilding, which is more than any store takes.
-const maxBuilding = 8
+// building returns how many objects are built at a time: one on every second core, which leaves the
+// rest to commands, and no more than a bucket has buffers for.
+func (o *Options) building(cores int) int { return min(max(1, cores/2), o.objectBuffers()) }
+
+// objectBuffers returns how many objects of one bucket may be in memory.
+func (o *Options) objectBuffers() int { return int(max(4, o.ArenaBytes/2/o.MaxObjectBytes)) }
 
 // aheadBytes bounds Engine.ahead. It is twice what one batch of the journal takes, so that the device is never idle,
 // and a sync waits for no more than that.

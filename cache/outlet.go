@@ -30,7 +30,7 @@ func (e *Engine) outletOf(url string) *outlet {
 		o = &outlet{
 			link: home.NewLink(), fetcher: e.tier.NewFetcher(), roomTurn: fair.NewSlots(1),
 			slots:    gc.NewSlots(min(int(e.opt.ArenaBytes/4/e.opt.MaxObjectBytes), e.opt.DestageParallel)),
-			builders: destage.NewBuilders(int(max(4, e.opt.ArenaBytes/2/e.opt.MaxObjectBytes))),
+			builders: destage.NewBuilders(e.opt.objectBuffers()),
 		}
 		o.room.limit = allMemory / 2
 		e.outlets[url] = o
