@@ -113,9 +113,12 @@ func (g *gateway) createInFleet(ctx context.Context, n int) error {
 	return g.cli(ctx, "volume", "create", name, "--size", "16MiB", "--target", target, "--lun", fmt.Sprint(lun))
 }
 
-// writeOnce logs in at this gateway, and writes 4 KiB to the n-th volume. It retries like a host.
-func (g *gateway) writeOnce(ctx context.Context, n int) error {
-	_, target, lun := fleetLUN(n)
+// writeOnce logs in at this gateway, and writes 4 KiB to the n-th volume.
+func (g *gateway) writeOnce(ctx context.Context, n int) error { return g.writeEach(ctx, n, n+1) }
+
+// writeEach writes 4 KiB to consecutive volumes of one target, in one session. It retries like a host.
+func (g *gateway) writeEach(ctx context.Context, from, to int) error {
+	_, target, _ := fleetLUN(from)
 	var last error
 	err := poll(ctx, waitPatience, func() (bool, error) {
 		s, err := initiator.Dial(ctx, initiator.Options{Portal: g.portal, InitiatorName: initiatorName, TargetName: target})
@@ -123,11 +126,17 @@ func (g *gateway) writeOnce(ctx context.Context, n int) error {
 			return false, err
 		}
 		defer s.Close()
-		var l *initiator.LUN
-		if l, last = s.OpenLUN(ctx, uint16(lun)); last == nil {
-			last = l.Write(ctx, 0, slices.Repeat([]byte{1}, 4096), true)
+		for ; from < to; from++ {
+			_, _, lun := fleetLUN(from)
+			var l *initiator.LUN
+			if l, last = s.OpenLUN(ctx, uint16(lun)); last == nil {
+				last = l.Write(ctx, 0, slices.Repeat([]byte{1}, 4096), true)
+			}
+			if last != nil {
+				return false, nil
+			}
 		}
-		return last == nil, nil
+		return true, nil
 	})
 	return errors.Join(err, last)
 }
@@ -142,7 +151,8 @@ func forEach(ctx context.Context, n, parallel int, do func(context.Context, int)
 	return group.Wait()
 }
 
-// clusterFleet creates the volumes at three nodes in turn, and writes to each before and after a crash.
+// clusterFleet creates the volumes at one of three nodes, which thus owns them. It writes to each
+// through another node, before and after the owner crashes.
 func (h *harness) clusterFleet(ctx context.Context) (err error) {
 	own, count := *h, h.o.Volumes
 	own.dir = filepath.Join(h.dir, "f")
@@ -162,7 +172,7 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 	for quarter := 0; err == nil && quarter < 4; quarter++ {
 		from, to := quarter*count/4, (quarter+1)*count/4
 		err = h.timed(ctx, fmt.Sprintf("Three nodes: create volumes %d to %d by CLI", from+1, to), nodes, func() error {
-			return forEach(ctx, to-from, 1, func(ctx context.Context, i int) error { return nodes[(from+i)%len(nodes)].createInFleet(ctx, from+i) })
+			return forEach(ctx, to-from, 1, func(ctx context.Context, i int) error { return nodes[0].createInFleet(ctx, from+i) })
 		})
 	}
 	if err != nil {
@@ -173,14 +183,19 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	writeAll := func() error { return forEach(ctx, count, fleetWriters, survivor.writeOnce) }
-	if err := h.timed(ctx, fmt.Sprintf("Three nodes: one write to each of %d volumes, %d at a time", count, fleetWriters), nodes, writeAll); err != nil {
+	targets := (count + lunsPerTarget - 1) / lunsPerTarget
+	writeAll := func() error {
+		return forEach(ctx, targets, targets, func(ctx context.Context, n int) error {
+			return survivor.writeEach(ctx, n*lunsPerTarget, min(count, (n+1)*lunsPerTarget))
+		})
+	}
+	if err := h.timed(ctx, fmt.Sprintf("Three nodes: one write to each of %d volumes, %d at a time", count, targets), nodes, writeAll); err != nil {
 		return err
 	}
 	if err := survivor.noteTakeovers(ctx); err != nil {
 		return err
 	}
-	return h.timed(ctx, "One write to each volume, counted from kill -9 of a node", nodes[1:], func() error {
+	return h.timed(ctx, "One write to each volume, counted from kill -9 of their owner", nodes[1:], func() error {
 		victim.process.kill()
 		var group errgroup.Group
 		group.Go(writeAll)
