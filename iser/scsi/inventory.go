@@ -71,7 +71,7 @@ type Inventory struct {
 
 // NewInventory returns one without LUNs.
 func NewInventory() *Inventory {
-	v := &Inventory{ops: newOperations(), nexuses: make(map[Nexus]struct{})}
+	v := &Inventory{ops: commandTable, nexuses: make(map[Nexus]struct{})}
 	v.slots.taken = make(map[Nexus]map[*LogicalUnit]int)
 	v.luns.Store(&map[uint16]LUN{})
 	return v

@@ -212,6 +212,9 @@ const (
 	b1BYTCH = 0x06 // VERIFY, WRITE AND VERIFY
 )
 
+// commandTable is shared by all logical units, and never modified.
+var commandTable = newOperations()
+
 func newOperations() *operations {
 	const (
 		free  = freeOfReserve | freeOfPersistent

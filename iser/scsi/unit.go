@@ -180,7 +180,7 @@ func NewLogicalUnit(opt Options) (*LogicalUnit, error) {
 	if err := opt.validate(); err != nil {
 		return nil, err
 	}
-	u := &LogicalUnit{opt: opt, ops: newOperations(), nexuses: make(map[Nexus]*nexusState)}
+	u := &LogicalUnit{opt: opt, ops: commandTable, nexuses: make(map[Nexus]*nexusState)}
 	u.name.Store(&unitName{opt.Identity, opt.Identity.NAA()})
 	u.calls.New = func() any { return new(call) }
 	u.unknown.Init(1, 10*time.Second)
