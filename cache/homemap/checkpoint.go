@@ -188,7 +188,7 @@ func (m *Map) writeMeta(c Checkpoint, list []flushed) error {
 		if w {
 			m.present.dirty[i] = false
 			if m.present.empty(i) {
-				m.present.chunks[i] = nil
+				m.present.setChunk(uint64(i), nil)
 			}
 		}
 	}

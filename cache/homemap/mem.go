@@ -14,7 +14,8 @@ import (
 // leaves: see CrashClone.
 type Mem struct {
 	mu      sync.RWMutex
-	records map[string][]byte // never changed in place, so that views may share values
+	records map[memKey]*memTable
+	clones  int // a table from before the latest clone is shared, and copied before it changes
 	closed  bool
 
 	// Fault, if set, is called before and after each change takes effect; an error
@@ -23,14 +24,36 @@ type Mem struct {
 	Fault func(op string, applied bool) error
 }
 
+type memKey struct {
+	volume uuid.UUID
+	table  Table
+}
+
+type memTable struct {
+	values map[uint64][]byte // never changed in place
+	clones int               // Mem.clones when it was made
+}
+
 // NewMem returns an empty store.
-func NewMem() *Mem { return &Mem{records: make(map[string][]byte)} }
+func NewMem() *Mem { return &Mem{records: make(map[memKey]*memTable)} }
 
 // CrashClone is the store as a crash at this moment leaves it.
 func (s *Mem) CrashClone() *Mem {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return &Mem{records: maps.Clone(s.records)}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cloneLocked()
+}
+
+func (s *Mem) cloneLocked() *Mem {
+	s.clones++
+	return &Mem{records: maps.Clone(s.records), clones: s.clones}
+}
+
+func (s *Mem) valuesLocked(k memKey) map[uint64][]byte {
+	if t := s.records[k]; t != nil {
+		return t.values
+	}
+	return nil
 }
 
 const keyLen = 1 + 16 + 8
@@ -48,25 +71,24 @@ func (s *Mem) Get(volume uuid.UUID, t Table, key uint64, dst []byte) ([]byte, bo
 	if s.closed {
 		return dst, false, ErrClosed
 	}
-	v, ok := s.records[string(appendKey(nil, volume, t, key))]
+	v, ok := s.valuesLocked(memKey{volume, t})[key]
 	return append(dst, v...), ok, nil
 }
 
 // Scan implements Reader.
 func (s *Mem) Scan(volume uuid.UUID, t Table, from uint64, keysOnly bool, fn func(uint64, []byte) (bool, error)) error {
-	prefix := appendKey(nil, volume, t, 0)[:keyLen-8]
-	first := string(appendKey(nil, volume, t, from))
 	s.mu.RLock()
-	var keys []string
-	for k := range s.records {
-		if bytes.HasPrefix([]byte(k), prefix) && k >= first {
+	table := s.valuesLocked(memKey{volume, t})
+	var keys []uint64
+	for k := range table {
+		if k >= from {
 			keys = append(keys, k)
 		}
 	}
 	slices.Sort(keys)
 	values := make([][]byte, len(keys))
 	for i, k := range keys {
-		values[i] = s.records[k]
+		values[i] = table[k]
 	}
 	closed := s.closed
 	s.mu.RUnlock()
@@ -78,7 +100,7 @@ func (s *Mem) Scan(volume uuid.UUID, t Table, from uint64, keysOnly bool, fn fun
 		if keysOnly {
 			v = nil
 		}
-		if more, err := fn(binary.BigEndian.Uint64([]byte(k[keyLen-8:])), v); !more || err != nil {
+		if more, err := fn(k, v); !more || err != nil {
 			return err
 		}
 	}
@@ -103,11 +125,17 @@ func (s *Mem) Apply(volume uuid.UUID, b *Batch) error {
 		return ErrClosed
 	}
 	for _, r := range b.Records {
-		k := string(appendKey(nil, volume, r.Table, r.Key))
-		if r.Value == nil {
+		k := memKey{volume, r.Table}
+		t := s.records[k]
+		if t == nil || t.clones != s.clones {
+			t = &memTable{map[uint64][]byte{}, s.clones}
+			maps.Copy(t.values, s.valuesLocked(k))
+			s.records[k] = t
+		}
+		if r.Value != nil {
+			t.values[r.Key] = bytes.Clone(r.Value)
+		} else if delete(t.values, r.Key); len(t.values) == 0 {
 			delete(s.records, k)
-		} else {
-			s.records[k] = bytes.Clone(r.Value)
 		}
 	}
 	s.mu.Unlock()
@@ -120,9 +148,8 @@ func (s *Mem) Drop(volume uuid.UUID) error {
 		if err := s.fault("drop", false); err != nil {
 			return err
 		}
-		prefix := string(appendKey(nil, volume, t, 0)[:keyLen-8])
 		s.mu.Lock()
-		maps.DeleteFunc(s.records, func(k string, _ []byte) bool { return k[:keyLen-8] == prefix })
+		delete(s.records, memKey{volume, t})
 		s.mu.Unlock()
 		if err := s.fault("drop", true); err != nil {
 			return err
@@ -137,8 +164,8 @@ func (s *Mem) Volumes() ([]uuid.UUID, error) {
 	defer s.mu.RUnlock()
 	var out []uuid.UUID
 	for k := range s.records {
-		if Table(k[0]) == Meta {
-			out = append(out, uuid.UUID([]byte(k[1:17])))
+		if k.table == Meta {
+			out = append(out, k.volume)
 		}
 	}
 	return out, nil
@@ -150,12 +177,12 @@ func (memView) Close() {}
 
 // View implements Store.
 func (s *Mem) View() (View, error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if s.closed {
 		return nil, ErrClosed
 	}
-	return memView{&Mem{records: maps.Clone(s.records)}}, nil
+	return memView{s.cloneLocked()}, nil
 }
 
 // Close implements Store.

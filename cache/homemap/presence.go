@@ -22,19 +22,33 @@ const (
 // presence says which pages of a volume have content of their own, in the cache or in
 // the store: one bit each, in chunks that exist where a bit was ever set.
 type presence struct {
-	chunks [chunkCount]*[chunkWords]uint64
-	dirty  [chunkCount]bool // differs from the store
+	chunks []*[chunkWords]uint64 // up to the highest that has existed
+	dirty  [chunkCount]bool      // differs from the store
+}
+
+func (p *presence) chunk(i uint64) *[chunkWords]uint64 {
+	if i < uint64(len(p.chunks)) {
+		return p.chunks[i]
+	}
+	return nil
+}
+
+func (p *presence) setChunk(i uint64, c *[chunkWords]uint64) {
+	for uint64(len(p.chunks)) <= i {
+		p.chunks = append(p.chunks, nil)
+	}
+	p.chunks[i] = c
 }
 
 func (p *presence) has(page uint64) bool {
-	c := p.chunks[page/chunkPages]
+	c := p.chunk(page / chunkPages)
 	return c != nil && c[page%chunkPages/64]&(1<<(page%64)) != 0
 }
 
 func (p *presence) set(page uint64) {
 	i := page / chunkPages
-	if p.chunks[i] == nil {
-		p.chunks[i] = new([chunkWords]uint64)
+	if p.chunk(i) == nil {
+		p.setChunk(i, new([chunkWords]uint64))
 	}
 	w, bit := &p.chunks[i][page%chunkPages/64], uint64(1)<<(page%64)
 	if *w&bit == 0 {
@@ -48,7 +62,7 @@ func (p *presence) clear(from, to uint64) (cleared int) {
 	for from < to {
 		i := from / chunkPages
 		end := min(to, (i+1)*chunkPages)
-		c := p.chunks[i]
+		c := p.chunk(i)
 		if c == nil {
 			from = end
 			continue
@@ -82,7 +96,7 @@ func (p *presence) count() (n int) {
 // next returns the first present page from page on.
 func (p *presence) next(page uint64) (uint64, bool) {
 	for page < extent.MaxPages {
-		c := p.chunks[page/chunkPages]
+		c := p.chunk(page / chunkPages)
 		if c == nil {
 			page = (page/chunkPages + 1) * chunkPages
 			continue
@@ -100,14 +114,14 @@ func (p *presence) clone() *presence {
 	for i, c := range p.chunks {
 		if c != nil {
 			d := *c
-			q.chunks[i] = &d
+			q.setChunk(uint64(i), &d)
 		}
 	}
 	return q
 }
 
 func (c *presence) empty(i int) bool {
-	if c.chunks[i] == nil {
+	if c.chunk(uint64(i)) == nil {
 		return true
 	}
 	return *c.chunks[i] == [chunkWords]uint64{}
@@ -156,7 +170,7 @@ func (p *presence) decodeChunk(rec []byte, volume [16]byte, i uint64) error {
 	for k := range c {
 		c[k] = le.Uint64(rec[40+8*k:])
 	}
-	p.chunks[i] = c
+	p.setChunk(i, c)
 	return nil
 }
 
