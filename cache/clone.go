@@ -152,3 +152,27 @@ func (v *Volume) Flatten(ctx context.Context, progress func(done, total int64)) 
 // ReleaseClones drops the pins of clones that were purged, flattened or never created. Collect does
 // the same, and automatic collection does it for deleted snapshots.
 func (v *Volume) ReleaseClones(ctx context.Context) error { return v.gc.ReleaseClones(ctx) }
+
+// ReleaseClonesAmong drops the pins of those of the given clones that were purged or flattened. It
+// asks the bucket about no other clone. A clone that the bucket lacks keeps its pin.
+func (v *Volume) ReleaseClonesAmong(ctx context.Context, clones ...uuid.UUID) error {
+	return v.gc.ReleaseAmong(ctx, clones)
+}
+
+// Pins returns the pins of the volume's clones. It does no I/O.
+func (v *Volume) Pins() []volumelog.Pin { return v.snapshotTable().Pins() }
+
+// CloneDepth returns the number of ancestors that a new snapshot would depend on. It does no I/O.
+func (v *Volume) CloneDepth() int {
+	if t := v.snapshotTable(); t != nil && t.Inherits {
+		return len(t.Ancestors)
+	}
+	return 0
+}
+
+func (e *Engine) maxClones() int {
+	if e.FormatLevel() < formatLevel5 {
+		return volumelog.MaxClones
+	}
+	return volumelog.MaxClonesLevel5
+}

@@ -366,3 +366,34 @@ func TestRestoreOfCloneRacesItsFlatten(t *testing.T) {
 		site.want(restored, "aaaa")
 	})
 }
+
+func TestMoreClonesNeedLevel5(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		r.e.node.FormatLevel.Store(formatLevel4)
+		r.snapshot(r.v, "s")
+		pin := volumelog.TableEdit{Op: volumelog.EditPin, Snapshot: r.v.Snapshots()[0].ID}
+		for range volumelog.MaxClones {
+			if pin.Clones = append(pin.Clones, uuid.New()); len(pin.Clones) == 64 {
+				succeed(t, r.v.uploadEdit(t.Context(), pin))
+				pin.Clones = nil
+			}
+		}
+		if _, err := r.v.Clone(t.Context(), "s", r.config(2)); !errors.Is(err, volumelog.ErrSnapshotLimit) || !strings.Contains(err.Error(), "finalize") {
+			t.Fatal(err)
+		}
+		r.e.node.FormatLevel.Store(formatLevel5)
+		r.clone(r.v, 3)
+	})
+}
+
+func TestReleaseClonesAmongNeedsEvidence(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		live, purged, absent := r.clone(r.v, 2).id, r.clone(r.v, 3).id, uuid.New()
+		r.purge(3)
+		succeed(t, r.v.pinFor(t.Context(), r.v.Snapshots()[0].Snapshot, absent))
+		succeed(t, r.v.ReleaseClonesAmong(t.Context(), live, purged, absent))
+		if pins := r.v.Pins(); len(pins) != 2 || pins[0].Clone != live || pins[1].Clone != absent {
+			t.Errorf("%v remain", pins)
+		}
+	})
+}

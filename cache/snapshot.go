@@ -186,6 +186,10 @@ func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
 	switch t, err := v.snapshotTable().Apply(e, 0); {
 	case err != nil:
 		return err
+	case e.Op == volumelog.EditPin && t.PinCount() > v.e.maxClones():
+		return fmt.Errorf("%w: the volume has %d clones, including deleted ones: purge or flatten one, or finalize the upgrade", volumelog.ErrSnapshotLimit, t.PinCount()-1)
+	case e.Op == volumelog.EditPin && t.PinCount() > volumelog.MaxClones && !home.CanSave(t):
+		return fmt.Errorf("%w: the volume's %d snapshots and %d clones take too much room: delete a snapshot, or purge a clone", volumelog.ErrSnapshotLimit, len(t.All()), t.PinCount()-1)
 	case e.Op != volumelog.EditCreate && len(e.Retain) == 0:
 	case len(t.All()) > volumelog.MaxSnapshots && !e.New.IsAnchor() && v.e.FormatLevel() < formatLevel4:
 		return fmt.Errorf("%w: the volume has %d snapshots: delete one, or finalize the upgrade", volumelog.ErrSnapshotLimit, volumelog.MaxSnapshots)

@@ -398,11 +398,8 @@ func (s *stream) awaitTurn(ctx context.Context, u *upload, h *volumelog.Header) 
 		return errResync
 	}
 	if h != nil && h.Snapshots != nil {
-		pins := h.Snapshots.Pins()
-		for _, held := range s.pins {
-			if !slices.ContainsFunc(pins, func(p volumelog.Pin) bool { return p.Clone == held.Clone }) {
-				return errResync // the mirror's copy of that clone may still need the pin
-			}
+		if len(volumelog.DroppedPins(s.pins, h.Snapshots.Pins())) > 0 {
+			return errResync // the mirror's copy of that clone may still need the pin
 		}
 		if slices.ContainsFunc(h.Snapshots.All(), func(x volumelog.Snapshot) bool { return !s.snapshots[x.Position] }) {
 			return errResync // the owner has found the manifest of a put that failed, perhaps a predecessor's

@@ -102,8 +102,7 @@ func eachRelease(ctx context.Context, b objectstore.Bucket, id uuid.UUID, curren
 	if err != nil && !unreadable(err) && !errors.Is(err, ErrNoVolume) {
 		return err
 	}
-	logged := current.Pins()
-	for _, p := range slices.DeleteFunc(pins, func(p Pin) bool { return pinsClone(logged, p.Clone) }) {
+	for _, p := range DroppedPins(pins, current.Pins()) {
 		if err := visit(p); err != nil {
 			return err
 		}

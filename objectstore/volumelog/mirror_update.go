@@ -336,10 +336,7 @@ func (u *updater) updateReleasedClones(ctx context.Context) error {
 	if err != nil && !unreadable(err) && !errors.Is(err, ErrNoVolume) {
 		return err
 	}
-	for _, pin := range pins {
-		if pinsClone(held, pin.Clone) {
-			continue
-		}
+	for _, pin := range DroppedPins(pins, held) {
 		if u.pair.keepsPins() {
 			err = keepPin(ctx, u.To, u.p.ID, pin)
 		} else if err = (&Pair{From: u.From, To: u.To}).checkRelease(ctx, u.p.ID, pin); errors.Is(err, ErrPinNeeded) {

@@ -146,17 +146,35 @@ func sweep(ctx context.Context, b objectstore.Bucket, t *tombstone) (deleted int
 	return deleted, nil
 }
 
+// heldPins returns at least one pin on each snapshot that is still needed. The purge of every clone
+// asks, so it skips the other pins of such a snapshot. The newest clones are the likeliest to remain.
+func heldPins(ctx context.Context, b objectstore.Bucket, pins []Pin) (held []Pin, _ error) {
+	for pins = slices.Clone(pins); len(pins) > 0; {
+		from := max(0, len(pins)-fetchWindow)
+		released, err := ReleasedPins(ctx, b, pins[from:])
+		if err != nil {
+			return nil, err
+		}
+		found := slices.DeleteFunc(pins[from:], func(p Pin) bool { return slices.Contains(released, p) })
+		held = append(held, found...)
+		pins = slices.DeleteFunc(pins[:from], func(p Pin) bool {
+			return slices.ContainsFunc(found, func(q Pin) bool { return q.Snapshot == p.Snapshot })
+		})
+	}
+	return held, nil
+}
+
 // sweepOne deletes all of a purged volume but fences, tombstones and pinned snapshots.
 func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, error) {
-	released, err := ReleasedPins(ctx, b, t.Pins)
+	held, err := heldPins(ctx, b, t.Pins)
 	if err != nil {
 		return 0, err
 	}
 	pinned := map[string]bool{}
 	var upTo Position // of the newest unreadable snapshot, whose clone may need any earlier object
-	for _, p := range t.Pins {
+	for _, p := range held {
 		key := SnapshotKey(t.Volume, p.Snapshot)
-		if pinned[key] || slices.Contains(released, p) {
+		if pinned[key] {
 			continue
 		}
 		var usage map[Position]uint64

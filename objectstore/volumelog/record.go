@@ -20,8 +20,11 @@ const (
 )
 
 func recordLimit(magic string) int {
-	if magic == magicKeys || magic == magicTombstone {
-		return 1 << 20 // they list ancestors and clones
+	if magic == magicKeys {
+		return 1 << 20 // it lists ancestors
+	}
+	if magic == magicTombstone {
+		return 8 << 20 // it lists clones, and in a mirror also those that the source has released
 	}
 	if magic == magicSite {
 		return maxSiteRecord

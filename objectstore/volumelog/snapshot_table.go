@@ -20,6 +20,10 @@ const (
 // MaxSnapshotsLevel4 replaces MaxSnapshots at format level 4. A SnapshotTable enforces only this one.
 const MaxSnapshotsLevel4 = 4096
 
+// MaxClonesLevel5 replaces MaxClones at format level 5, and adds room for all the deleted volumes
+// that a site can have. A SnapshotTable enforces only this one.
+const MaxClonesLevel5 = MaxClones + 12288
+
 // Errors of snapshots and clones.
 var (
 	// ErrNoSnapshot means that the volume has no snapshot of that name.
@@ -271,7 +275,8 @@ func (t *SnapshotTable) create(s Snapshot, lsn uint64) error {
 		return fmt.Errorf("%w: %q: choose another name", ErrSnapshotExists, s.Name)
 	}
 	if len(t.Snapshots) >= MaxSnapshotsLevel4 && !s.IsAnchor() && len(t.Visible()) >= MaxSnapshotsLevel4 {
-		return fmt.Errorf("%w: the volume has %d snapshots: delete one", ErrSnapshotLimit, MaxSnapshotsLevel4)
+		return fmt.Errorf("%w: the volume has %d snapshots, including deleted ones that clones need: delete one, or purge or flatten such a clone",
+			ErrSnapshotLimit, MaxSnapshotsLevel4)
 	}
 	s.LSN, s.Inherits = lsn, t.Inherits
 	if s.IsPast() {
@@ -289,12 +294,12 @@ func (t *SnapshotTable) create(s Snapshot, lsn uint64) error {
 }
 
 func (t *SnapshotTable) pin(s *Snapshot, clones []uuid.UUID) error {
-	pins := t.Pins()
+	isNew := func(c uuid.UUID) bool { return slices.Contains(clones, c) }
 	switch {
-	case slices.ContainsFunc(pins, func(p Pin) bool { return slices.Contains(clones, p.Clone) }):
+	case slices.ContainsFunc(t.Snapshots, func(x Snapshot) bool { return slices.ContainsFunc(x.Clones, isNew) }):
 		return invalidf("the UUID belongs to an earlier clone")
-	case len(pins)+len(clones) > MaxClones:
-		return fmt.Errorf("%w: the volume has %d clones: purge or flatten one", ErrSnapshotLimit, MaxClones)
+	case t.PinCount()+len(clones) > MaxClonesLevel5:
+		return fmt.Errorf("%w: the volume has %d clones, including deleted ones: purge or flatten one", ErrSnapshotLimit, MaxClonesLevel5)
 	case s.Inherits && len(t.Ancestors) >= MaxCloneDepth:
 		return fmt.Errorf("%w: the volume has %d ancestors: flatten it and take a new snapshot", ErrSnapshotLimit, MaxCloneDepth)
 	}
@@ -311,10 +316,29 @@ type Pin struct {
 
 // Pins returns the pins on all snapshots.
 func (t *SnapshotTable) Pins() (pins []Pin) {
+	pins = slices.Grow(pins, t.PinCount())
 	for _, s := range t.All() {
 		for _, c := range s.Clones {
 			pins = append(pins, Pin{c, s.Position, s.Inherits})
 		}
 	}
 	return pins
+}
+
+// PinCount returns the length of Pins.
+func (t *SnapshotTable) PinCount() (n int) {
+	all := t.All()
+	for i := range all {
+		n += len(all[i].Clones)
+	}
+	return n
+}
+
+// DroppedPins returns the pins of was whose clones have none in now.
+func DroppedPins(was, now []Pin) []Pin {
+	kept := make(map[uuid.UUID]bool, len(now))
+	for _, p := range now {
+		kept[p.Clone] = true
+	}
+	return slices.DeleteFunc(slices.Clone(was), func(p Pin) bool { return kept[p.Clone] })
 }

@@ -43,9 +43,16 @@ func TestSnapshotTableLimits(t *testing.T) {
 		_, err := create(i)
 		noError(t, err)
 	}
-	reach(MaxClones, func(i int) error { return pin(table.Snapshots[i%MaxSnapshots]) })
+	for i := range MaxClones {
+		noError(t, pin(table.Snapshots[i%MaxSnapshots]))
+	}
 	if n := recordsBytes(withTable(nil, table)); n > 280<<10 {
 		t.Fatalf("the largest table has %d bytes", n)
+	}
+	table.Snapshots[0].Clones = append(table.Snapshots[0].Clones, make([]uuid.UUID, MaxClonesLevel5-MaxClones-1)...)
+	reach(1, func(int) error { return pin(table.Snapshots[0]) })
+	if _, err := encodeRecord(magicTombstone, tombstone{Pins: table.Pins()}); err != nil {
+		t.Fatalf("a volume with the most clones cannot be purged: %v", err)
 	}
 	table = &SnapshotTable{Snapshots: make([]Snapshot, MaxSnapshotsLevel4-1)}
 	for i := range table.Snapshots {

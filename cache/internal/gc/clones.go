@@ -55,6 +55,26 @@ func (c *Collector) ReleaseClones(ctx context.Context) error {
 	return c.releasePins(ctx, c.host.Snapshots().Pins())
 }
 
+// ReleaseAmong is ReleaseClones for the given clones. It cancels none: one that the bucket lacks may
+// be yet to be copied there.
+func (c *Collector) ReleaseAmong(ctx context.Context, clones []uuid.UUID) error {
+	if err := c.env.Serving(); err != nil {
+		return err
+	}
+	var pins []volumelog.Pin
+	for _, p := range c.host.Snapshots().Pins() {
+		if !slices.Contains(clones, p.Clone) {
+			continue
+		}
+		if exists, err := volumelog.Exists(ctx, c.home.Bucket, p.Clone); err != nil {
+			return err
+		} else if exists {
+			pins = append(pins, p)
+		}
+	}
+	return c.releasePins(ctx, pins)
+}
+
 // releaseDeleted is ReleaseClones for deleted snapshots, the only ones that it can free.
 func (c *Collector) releaseDeleted(ctx context.Context) error {
 	return c.releasePins(ctx, pinsOfDeleted(c.host.Snapshots()))

@@ -59,18 +59,25 @@ func (p *packedTable) pack(t *volumelog.SnapshotTable) ([]byte, error) {
 // maxPackedTable leaves room in homemap.MaxLargeBlob for pins, positions and the rest of a Meta.
 const maxPackedTable = 320 << 10
 
-// CanSave reports whether a Meta has room for a table with this many snapshots and such names.
+// Upper bounds of what one snapshot and one pin add to a packed table.
+const packedSnapshot, packedPin = 512, 23
+
+func needsPacking(t *volumelog.SnapshotTable) bool {
+	return len(t.All()) > volumelog.MaxSnapshots || t.PinCount() > volumelog.MaxClones
+}
+
+// CanSave reports whether a Meta has room for a table with these snapshots, names and pins.
 func CanSave(t *volumelog.SnapshotTable) bool {
-	if len(t.All()) <= volumelog.MaxSnapshots {
+	if !needsPacking(t) || len(t.All())*packedSnapshot+t.PinCount()*packedPin <= maxPackedTable {
 		return true
 	}
 	b, err := new(packedTable).pack(t)
 	return err == nil && len(b) <= maxPackedTable
 }
 
-// encode returns m as JSON. A table of a size that needs format level 4 follows that, packed.
+// encode returns m as JSON. A table of a size that needs format level 4 or 5 follows that, packed.
 func (m Meta) encode(cache *packedTable) ([]byte, error) {
-	if len(m.Snapshots.All()) <= volumelog.MaxSnapshots {
+	if !needsPacking(m.Snapshots) {
 		*cache = packedTable{}
 		return json.Marshal(m)
 	}

@@ -43,6 +43,18 @@ func TestMetaHoldsTheMostSnapshots(t *testing.T) {
 	}
 }
 
+func TestMetaHoldsTheMostClones(t *testing.T) {
+	s := volumelog.Snapshot{ID: uuid.New(), Name: "image"}
+	for range volumelog.MaxClonesLevel5 {
+		s.Clones = append(s.Clones, uuid.New())
+	}
+	want, got := Meta{Snapshots: &volumelog.SnapshotTable{Snapshots: []volumelog.Snapshot{s}}}, Meta{}
+	b, err := want.encode(new(packedTable))
+	if err = errors.Join(err, got.decode(b)); err != nil || len(b) > len(s.Clones)*packedPin || !CanSave(want.Snapshots) || !reflect.DeepEqual(got, want) {
+		t.Errorf("%d bytes did not read back: %v", len(b), err)
+	}
+}
+
 func FuzzDecodeMeta(f *testing.F) {
 	table, _ := new(packedTable).pack(&volumelog.SnapshotTable{Inherits: true})
 	f.Add(append([]byte(`{"epoch":1}`), table...))
