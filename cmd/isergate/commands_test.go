@@ -215,8 +215,8 @@ func TestImportNamesTheMistake(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer node.Close()
-	_, err = node.ImportConfig(t.Context(), api.ImportConfig{Export: api.Export{Version: 1, Volumes: make([]api.ExportedVolume, 4097)}})
-	if api.CodeOf(err) != api.CodeInvalid || !strings.Contains(err.Error(), "export.volumes: more than 4096") {
+	_, err = node.ImportConfig(t.Context(), api.ImportConfig{Export: api.Export{Version: 1, Volumes: make([]api.ExportedVolume, 16385)}})
+	if api.CodeOf(err) != api.CodeInvalid || !strings.Contains(err.Error(), "export.volumes: more than 16384") {
 		t.Error(err)
 	}
 }

@@ -140,6 +140,14 @@ groups:
           summary: Purges of deleted volumes wait for an operator in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateLimitNear
+        expr: max by (job, code) (isergate_problems{code="limit_near"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A limit is nearly reached in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateVolumeErrors
         expr: sum by (job, volume) (increase(isergate_volume_operations_total{result="error"}[10m])) > 0
         labels: {severity: warning}

@@ -44,7 +44,7 @@ func TestExportErrorsNameLineAndField(t *testing.T) {
 }
 
 func TestExportLimitsAreTheCatalogues(t *testing.T) {
-	want := map[string]int{"volumes": catalog.MaxVolumes, "targets": catalog.TargetLimit, "luns": catalog.MaxLUN + 1, "acls": catalog.MaxACLsPerTarget}
+	want := map[string]int{"volumes": catalog.MaxVolumes + catalog.MaxTrashed, "targets": catalog.TargetLimit, "luns": catalog.MaxLUN + 1, "acls": catalog.MaxACLsPerTarget}
 	if !reflect.DeepEqual(exportLimits, want) {
 		t.Errorf("got %v, want %v", exportLimits, want)
 	}
@@ -60,7 +60,7 @@ func TestOversizedExportIsRefusedUndecoded(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	_, err := ParseExport(text)
 	runtime.ReadMemStats(&after)
-	if used := after.TotalAlloc - before.TotalAlloc; err == nil || !strings.Contains(err.Error(), "volumes: more than 4096 entries") || used > 64<<20 {
+	if used := after.TotalAlloc - before.TotalAlloc; err == nil || !strings.Contains(err.Error(), "volumes: more than 16384 entries") || used > 64<<20 {
 		t.Errorf("%v, after allocating %d bytes", err, used)
 	}
 }

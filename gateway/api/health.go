@@ -59,6 +59,7 @@ const (
 	ProblemStandbyBehind       ProblemCode = "standby_behind"
 	ProblemStandbyNotReady     ProblemCode = "standby_not_ready"
 	ProblemPurgeSuspended      ProblemCode = "purge_suspended"
+	ProblemLimitNear           ProblemCode = "limit_near"
 	ProblemWebhookFailing      ProblemCode = "webhook_failing"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"

@@ -93,6 +93,7 @@ type VolumeSummary struct {
 	LastObjectError  string     `json:"last_object_error,omitempty"`
 	BucketDamage     string     `json:"bucket_damage,omitempty"`
 	DamagedSnapshots int        `json:"damaged_snapshots,omitempty"`
+	NearLimit        string     `json:"near_limit,omitempty"` // see VolumeSnapshots
 	HistoryGaps      int        `json:"history_gaps,omitempty"`
 	DestageFailing   *time.Time `json:"destage_failing_since,omitempty"`
 	BucketDownSince  *time.Time `json:"bucket_down_since,omitempty"`

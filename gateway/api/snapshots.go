@@ -74,6 +74,8 @@ type VolumeSnapshots struct {
 	Damaged    int        `json:"damaged,omitempty"` // how many of Count are known to be damaged
 	Latest     string     `json:"latest,omitempty"`
 	LatestTime *time.Time `json:"latest_time,omitempty"`
+	// NearLimit says which limit of snapshots, clones or ancestors the volume has nearly reached.
+	NearLimit string `json:"near_limit,omitempty"`
 }
 
 // Origin is the snapshot with which a clone shares data.

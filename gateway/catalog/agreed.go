@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -74,8 +75,17 @@ func (a *Agreed) refresh() error {
 	return err
 }
 
+const importBatch = 256 // volumes
+
 // Import adds what a node has served alone. Epochs are the highest that each of its volumes has had. What is there already stays as it is.
 func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
+	if len(from.Volumes) > MaxVolumes { // too many for one Raft command
+		for batch := range slices.Chunk(from.Volumes, importBatch) {
+			if err := a.Import(State{Volumes: batch, Labels: from.Labels, Reservations: from.Reservations}, epochs); err != nil {
+				return err
+			}
+		}
+	}
 	_, err := a.update(func(next *State) error {
 		added := map[uuid.UUID]bool{}
 		for _, v := range from.Volumes {

@@ -211,7 +211,9 @@ type Store interface {
 // Clone returns a deep copy.
 func (s State) Clone() State {
 	s.index = index{}
-	s.Volumes = slices.Clone(s.Volumes)
+	if s.Volumes != nil { // with room for one more, which would otherwise copy them all again
+		s.Volumes = append(make([]Volume, 0, len(s.Volumes)+1), s.Volumes...)
+	}
 	for i := range s.Volumes {
 		if d := s.Volumes[i].Deleting; d != nil {
 			deletion := *d
@@ -372,8 +374,9 @@ func (s *State) check(d *delta) error {
 	if s.Node == uuid.Nil {
 		fault("the node has no identity")
 	}
-	if len(s.Volumes) > MaxVolumes {
-		fault("more than %d volumes", MaxVolumes)
+	// Concurrent requests at several nodes can exceed the limit. Other changes must still pass then.
+	if limit := s.entryLimit(); len(s.Volumes) > max(limit, len(d.was.Volumes)) {
+		fault("more than %d volumes", limit)
 	}
 	if len(s.Targets) > TargetLimit {
 		fault("more than %d targets", TargetLimit)

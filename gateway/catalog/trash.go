@@ -16,6 +16,36 @@ type Trash = meta.Trash
 // Trashed reports whether the volume is deleted and waits for its purge.
 func (v *Volume) Trashed() bool { return v.Trash.Name != "" }
 
+// MaxTrashed limits the volumes that wait for their purge. Below format level 5 they count toward
+// MaxVolumes instead, because older releases refuse a catalogue with more entries.
+const MaxTrashed = 3 * MaxVolumes
+
+// CountVolumes returns how many volumes count toward MaxVolumes, and how many are in the trash.
+func (s *State) CountVolumes() (counted, trashed int) {
+	for i := range s.Volumes {
+		if s.Volumes[i].Trashed() {
+			trashed++
+		}
+	}
+	if s.TrashCounts() {
+		return len(s.Volumes), trashed
+	}
+	return len(s.Volumes) - trashed, trashed
+}
+
+// TrashCounts reports whether deleted volumes count toward MaxVolumes.
+func (s *State) TrashCounts() bool { return s.Level < meta.LevelFormat5 }
+
+func (s *State) entryLimit() int {
+	if s.TrashCounts() {
+		return MaxVolumes
+	}
+	return MaxVolumes + MaxTrashed
+}
+
+// WantsPin reports whether the volume is to be kept in the read cache. A deleted one gives its space back.
+func (v *Volume) WantsPin() bool { return v.Pinned && !v.Trashed() }
+
 // GivenName returns the volume's name, or the one that it had before it was deleted.
 func (v *Volume) GivenName() string { return cmp.Or(v.Trash.Name, v.Name) }
 

@@ -32,6 +32,7 @@ var Kinds = []Kind{
 	{api.ProblemStandbyNotReady, api.SeverityWarning, "Standby not ready", ""},
 	{api.ProblemMirrorBehind, api.SeverityWarning, "Mirror behind", ""},
 	{api.ProblemPurgeSuspended, api.SeverityWarning, "Purges suspended", api.ActionAcknowledge},
+	{api.ProblemLimitNear, api.SeverityWarning, "Limit nearly reached", ""},
 	{api.ProblemScheduleFailing, api.SeverityWarning, "Snapshot schedule failing", ""},
 	{api.ProblemPinFailed, api.SeverityWarning, "Pin failed", ""},
 	{api.ProblemWebhookFailing, api.SeverityWarning, "Webhook failing", ""},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -37,6 +38,7 @@ type Input struct {
 	// Volumes is the node's own view, which has the catalogue's fields of every volume.
 	Volumes   []api.Volume
 	Schedules map[string][]string // the volume names of each schedule
+	Limits    []rules.Limit
 	Demo      bool
 	// WebhookError says why a message is undelivered. Judge sets it.
 	WebhookError string
@@ -76,6 +78,7 @@ func Evaluate(in Input) []api.Problem {
 		e.volume(v, s)
 	}
 	e.leftOut(summaries)
+	e.limits()
 	if in.WebhookError != "" {
 		f, _ := e.problem(api.ProblemWebhookFailing, "")
 		f.Summary, f.Detail = "The webhook is not receiving messages, so problems go unannounced.", in.WebhookError

@@ -19,8 +19,16 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// addEntry lists a volume, unless its name or UUID is taken.
+// addEntry lists a volume, unless its name or UUID is taken or a limit is reached.
 func addEntry(s *catalog.State, entry catalog.Volume) error {
+	err := checkNew(s, entry)
+	if err == nil {
+		s.Volumes = append(s.Volumes, entry)
+	}
+	return err
+}
+
+func checkNew(s *catalog.State, entry catalog.Volume) error {
 	if other := s.VolumeByID(entry.ID); other != nil {
 		return api.Errorf(api.CodeConflict, "volume %s already exists here as %q: for a second disk, clone it or restore at another site; to replace it, unmap and delete it first", entry.ID, other.Name).Because(api.ReasonAlreadyExists)
 	}
@@ -29,11 +37,10 @@ func addEntry(s *catalog.State, entry catalog.Volume) error {
 	} else if other != nil {
 		return errNameTaken(entry.Name)
 	}
-	if len(s.Volumes) >= catalog.MaxVolumes {
-		return api.Errorf(api.CodeConflict, "the limit of %d volumes is reached", catalog.MaxVolumes).Because(api.ReasonLimitReached)
+	if entry.Trashed() && !s.TrashCounts() { // a promotion brings deleted volumes too
+		return rules.TrashLimit(s).Admit()
 	}
-	s.Volumes = append(s.Volumes, entry)
-	return nil
+	return rules.VolumeLimit(s).Admit()
 }
 
 func errNameTaken(name string) error {
@@ -170,8 +177,7 @@ func (s *Set) admit(ctx context.Context, entry catalog.Volume) error {
 	if err := s.Refresh(); err != nil {
 		return err
 	}
-	draft := s.opt.Catalog.State().Clone()
-	if err := addEntry(&draft, entry); err != nil {
+	if err := checkNew(new(s.opt.Catalog.State()), entry); err != nil {
 		return err
 	}
 	return s.await(ctx, func() bool {

@@ -28,9 +28,10 @@ type bucketMeter struct {
 
 // conditions are what the rates depend on most. The observation restarts when they change.
 type conditions struct {
-	engine *cache.Volume // its counters begin at 0
-	owned  bool
-	policy cache.Policy
+	engine  *cache.Volume // its counters begin at 0
+	owned   bool
+	policy  cache.Policy
+	trashed bool // its rates no longer change, so one reading is enough
 }
 
 type reading struct {
@@ -47,14 +48,14 @@ func (m *bucketMeter) observe(now time.Time, c conditions, read func() api.Bucke
 	} else if !m.warm && len(m.readings) > 0 && now.Sub(m.readings[0].at) >= meterWarmUp {
 		m.warm, m.readings = true, nil
 	}
-	if n := len(m.readings); n == 0 || now.Sub(m.readings[n-1].at) >= meterStep {
+	if n := len(m.readings); n == 0 || !c.trashed && now.Sub(m.readings[n-1].at) >= meterStep {
 		m.readings = append(m.readings[max(0, n+1-meterSteps):], reading{now, read()})
 	}
 	return m.readings[0]
 }
 
 func (v *Volume) observeBucket(now time.Time) reading {
-	c := conditions{v.Engine(), v.Copy.Assigned(), v.Entry().Policy}
+	c := conditions{v.Engine(), v.Copy.Assigned(), v.Entry().Policy, v.Entry().Trashed()}
 	return v.bucketMeter.observe(now, c, v.bucketCounters)
 }
 

@@ -35,9 +35,9 @@ func (v *Volume) applyPin() (err error) {
 		return nil // pinAround wakes the worker when it ends
 	}
 	defer v.pinning.Unlock()
-	if engine := v.Engine(); engine != nil && engine.CacheStatus().Pinned != v.Entry().Pinned {
+	if engine := v.Engine(); engine != nil && engine.CacheStatus().Pinned != v.Entry().WantsPin() {
 		if entry := v.latest(); entry != nil && entry.Deleting == nil {
-			err = engine.SetPinned(entry.Pinned)
+			err = engine.SetPinned(entry.WantsPin())
 		}
 	}
 	if err != nil && !v.pinFailed {
@@ -64,7 +64,7 @@ func (v *Volume) describeCache(entry *catalog.Volume) api.VolumeCache {
 	if s.Prefetch != (cache.PrefetchStatus{}) {
 		out.Prefetch = new(api.Prefetch(s.Prefetch))
 	}
-	if entry.Pinned { // checked now, because the disk may have failed or filled since
+	if entry.WantsPin() { // checked now, because the disk may have failed or filled since
 		if err := engine.CheckCacheSpace(v.size.Load()); err != nil {
 			out.PinError = err.Error()
 		}

@@ -63,7 +63,7 @@ func (s *Set) sampleHistory(ctx context.Context) {
 		now := time.Now()
 		if step := int(now.Sub(began).Seconds()/stepSeconds + 0.5); step > last {
 			for _, v := range s.All() {
-				v.history.add(now, step-last, v.totals(), v.Copy.Assigned())
+				v.history.add(now, step-last, v.totals(), v.Copy.Assigned() && !v.Entry().Trashed())
 				v.observeBucket(now)
 			}
 			last = step

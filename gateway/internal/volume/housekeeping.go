@@ -31,6 +31,8 @@ func (s *Set) housekeeping(ctx context.Context) {
 			}
 			if v.Entry().Trashed() {
 				s.chores.add(v.ID)
+			} else {
+				v.flattenIfDeep()
 			}
 		}
 		wait = min(wait, s.expireTrash(clock, owned))
@@ -79,6 +81,9 @@ func (v *Volume) tidy(ctx context.Context) (err error) {
 	defer cancel()
 	exists := make(map[uuid.UUID]bool, len(all))
 	for _, s := range all {
+		if len(s.Clones) > 0 {
+			v.set.pins.due.raise() // the former owner may have missed a purge
+		}
 		if exists[s.ID] = !s.Deleted; !s.Deleted && s.Schedule == temporarySchedule {
 			err = errors.Join(err, v.deleteTemporary(ctx, s.Name))
 		}

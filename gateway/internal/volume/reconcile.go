@@ -132,28 +132,34 @@ func (s *Set) list(entry catalog.Volume, apply func(*Volume)) {
 
 // unlist has the worker drop a volume that the catalogue no longer lists.
 func (s *Set) unlist(id uuid.UUID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if v := s.volumes[id]; v != nil {
-		delete(s.volumes, id)
-		s.leaving[id] = v
-		s.stats.forget(v.Name())
-		v.unlisted.Store(true)
-		v.wake()
+	v := s.Get(id)
+	if v == nil {
+		return
 	}
+	s.mu.Lock()
+	delete(s.volumes, id)
+	s.leaving[id] = v
+	s.stats.forget(v.Name())
+	v.unlisted.Store(true)
+	s.mu.Unlock()
+	v.wake()
+	s.pins.recheck(id)
 }
 
 // Recheck has the volume's worker ask its Copy again whether it is wanted.
 func (v *Volume) Recheck() { v.wake() }
 
+// wake has the worker take another step. The caller must not hold Set.mu.
 func (v *Volume) wake() {
-	select {
-	case v.kick <- struct{}{}:
-	default:
+	if v.kick.raise(); v.idle.CompareAndSwap(true, false) {
+		v.set.Go(func(ctx context.Context) {
+			v.kick.clear()
+			v.work(ctx)
+		})
 	}
 }
 
-// work reconciles one volume until it is dropped or ctx ends.
+// work reconciles one volume until it has nothing left to do or ctx ends.
 func (v *Volume) work(ctx context.Context) {
 	for pause, last := backoff.New(minRetry, maxRetry), ""; ; {
 		err := v.step(ctx)
@@ -163,6 +169,10 @@ func (v *Volume) work(ctx context.Context) {
 		}
 		var retry <-chan time.Time
 		if err == nil {
+			if v.idle.Store(true); len(v.kick) == 0 || !v.idle.CompareAndSwap(true, false) {
+				return // wake starts another worker
+			}
+			v.kick.raise() // another worker may have come and gone meanwhile
 			pause.Reset()
 			last = ""
 		} else {

@@ -63,6 +63,10 @@ type Set struct {
 
 	chores, locked marks // for housekeeping, and for Locked
 
+	deep      marks // for FlattenDeep
+	deepFound signal
+	pins      pinChecks
+
 	reconciling sync.Mutex // one Reconcile at a time; guards applied
 	applied     View
 
@@ -80,11 +84,13 @@ type Set struct {
 func NewSet(o Options) *Set {
 	s := &Set{
 		opt: o, stats: newStatsVecs(o.Registerer, !o.NoVolumeHistograms), changed: make(chan struct{}),
+		deepFound: make(signal, 1), pins: pinChecks{due: make(signal, 1)},
 		volumes: map[uuid.UUID]*Volume{}, leaving: map[uuid.UUID]*Volume{}, adding: map[uuid.UUID]string{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.Go(s.sampleHistory)
 	s.Go(s.housekeeping)
+	s.Go(s.releasePins)
 	s.abandonClones()
 	return s
 }

@@ -177,4 +177,5 @@ func (v *Volume) describeSnapshots(state *catalog.State, out *api.Volume) {
 	if out.Snapshots = (api.VolumeSnapshots{Count: s.Count, Clones: s.Clones, Damaged: s.Damaged, Latest: s.Latest}); s.Count > 0 {
 		out.Snapshots.LatestTime = utc(s.LatestTime)
 	}
+	out.Snapshots.NearLimit = rules.NearLimit(s, engine.CloneDepth())
 }

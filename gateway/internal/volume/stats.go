@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -86,8 +87,12 @@ type volumeStats struct {
 	duration   [ops]prometheus.Observer
 }
 
-func (s *statsVecs) of(name string) *volumeStats {
-	v := &volumeStats{}
+// of returns nil for a deleted volume. It cannot be mapped, and its series would be most of its memory.
+func (s *statsVecs) of(entry *catalog.Volume) *volumeStats {
+	if entry.Trashed() {
+		return nil
+	}
+	v, name := &volumeStats{}, entry.Name
 	for o, opName := range opNames {
 		for r, resultName := range resultNames {
 			v.operations[o][r] = s.operations.WithLabelValues(name, opName, resultName)
@@ -104,6 +109,9 @@ func (s *statsVecs) of(name string) *volumeStats {
 
 // done counts one operation.
 func (s *volumeStats) done(o op, bytes int64, took time.Duration, err error) {
+	if s == nil {
+		return
+	}
 	r := resultOK
 	switch {
 	case err == nil:

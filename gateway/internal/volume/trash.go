@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -20,6 +21,8 @@ const (
 	countEvery = 15 * time.Minute
 	// purgeRetry is the time until a purge is tried again that the bucket has refused.
 	purgeRetry = 24 * time.Hour
+	// countBatch is how many volumes one commit counts down. It keeps a Raft command within its limit.
+	countBatch = 1024
 )
 
 // Trash renames an unmapped volume, and has it purged later. Until then it stays open, so that its
@@ -35,7 +38,7 @@ func (v *Volume) Trash(keep time.Duration) error {
 		if entry.Trashed() {
 			return nil
 		}
-		if err := cmp.Or(rules.Allow(entry, rules.Trash), checkUnmapped(s, entry)); err != nil {
+		if err := cmp.Or(rules.Allow(entry, rules.Trash), checkUnmapped(s, entry), rules.TrashLimit(s).Admit()); err != nil {
 			return err
 		}
 		now := time.Now().UTC()
@@ -75,6 +78,9 @@ func (v *Volume) Undelete(name string) error {
 			return api.Errorf(api.CodeConflict, "volume %s is not deleted", entry.Name)
 		case other != nil && other != entry:
 			return api.Errorf(api.CodeConflict, "another volume is now named %s: choose another name with --as", name).Because(api.ReasonAlreadyExists)
+		}
+		if err := rules.VolumeLimit(s).Admit(); err != nil && !s.TrashCounts() {
+			return err
 		}
 		entry.Name, entry.Trash = name, catalog.Trash{}
 		return checkStaysInScope(s, v.ID, name)
@@ -141,13 +147,16 @@ type sighting struct {
 func (c trashClock) observe(s *catalog.State, entries []*catalog.Volume, now time.Time) (due map[uuid.UUID]time.Duration, next time.Duration) {
 	due, next = map[uuid.UUID]time.Duration{}, countEvery
 	seen := make(map[uuid.UUID]bool, len(entries))
+	round := false // all are counted together, so that the commits do not grow with their number
 	for _, entry := range entries {
-		t := entry.Trash
-		if seen[entry.ID] = true; c[entry.ID].trash != t {
-			c[entry.ID] = sighting{t, now}
+		if seen[entry.ID] = true; c[entry.ID].trash != entry.Trash {
+			c[entry.ID] = sighting{entry.Trash, now}
 		}
-		elapsed := now.Sub(c[entry.ID].since)
-		if wait := min(t.Remaining, countEvery) - elapsed; wait > 0 {
+		round = round || entry.Trash.Remaining > 0 && now.Sub(c[entry.ID].since) >= countEvery
+	}
+	for _, entry := range entries {
+		t, elapsed := entry.Trash, now.Sub(c[entry.ID].since)
+		if wait := min(t.Remaining, countEvery) - elapsed; wait > 0 && !round {
 			next = min(next, wait)
 		} else if t.Remaining > 0 || heldBy(s, entry) == "" {
 			due[entry.ID] = max(0, t.Remaining-elapsed)
@@ -175,18 +184,19 @@ func (s *Set) expireTrash(clock trashClock, owned []*Volume) time.Duration {
 		return next
 	}
 	reached("trash: due")
-	if _, err := s.Update(func(state *catalog.State) error {
-		for _, v := range owned {
-			if remaining, ok := due[v.ID]; ok {
-				v.countDown(state, clock[v.ID].trash, remaining)
+	owned = slices.DeleteFunc(owned, func(v *Volume) bool { _, ok := due[v.ID]; return !ok })
+	for batch := range slices.Chunk(owned, countBatch) {
+		if _, err := s.Update(func(state *catalog.State) error {
+			for _, v := range batch {
+				v.countDown(state, clock[v.ID].trash, due[v.ID])
 			}
+			return nil
+		}); err != nil {
+			if s.ctx.Err() == nil {
+				s.opt.Logger.Warn("cannot count down the deleted volumes; retrying", "err", err)
+			}
+			return maxRetry
 		}
-		return nil
-	}); err != nil {
-		if s.ctx.Err() == nil {
-			s.opt.Logger.Warn("cannot count down the deleted volumes; retrying", "err", err)
-		}
-		return maxRetry
 	}
 	return next
 }

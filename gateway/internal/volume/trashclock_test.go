@@ -29,3 +29,24 @@ func TestTrashClockAcrossRestarts(t *testing.T) {
 		t.Errorf("purged after %s and %d commits", passed, stores)
 	}
 }
+
+func TestTrashClockCountsAllVolumesTogether(t *testing.T) {
+	start, clock, commits := time.Now(), trashClock{}, 0
+	var entries []*catalog.Volume
+	for passed := time.Duration(0); passed <= 4*countEvery; passed += time.Minute {
+		entries = append(entries, &catalog.Volume{ID: uuid.New(), Trash: catalog.Trash{Name: "v", Remaining: 24 * time.Hour}})
+		due, _ := clock.observe(new(catalog.State), entries, start.Add(passed))
+		commits += min(1, len(due))
+		for i, entry := range entries {
+			if remaining, ok := due[entry.ID]; ok {
+				entry.Trash.Remaining = remaining
+			}
+			if age := passed - time.Duration(i)*time.Minute; entry.Trash.Remaining < 24*time.Hour-age {
+				t.Fatalf("%s are left after %s", entry.Trash.Remaining, age)
+			}
+		}
+	}
+	if commits < 3 || commits > 4 {
+		t.Errorf("%d commits", commits)
+	}
+}

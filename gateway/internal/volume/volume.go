@@ -33,9 +33,10 @@ type Volume struct {
 	history     history
 	bucketMeter bucketMeter
 
-	kick     chan struct{} // wakes the worker
-	unlisted atomic.Bool   // the catalogue no longer lists the volume
-	dropped  atomic.Bool   // and the worker has ended
+	kick     signal      // wakes the worker
+	idle     atomic.Bool // the worker has no goroutine
+	unlisted atomic.Bool // the catalogue no longer lists the volume
+	dropped  atomic.Bool // and the worker has ended
 
 	// Only the worker uses these.
 	dropping   bool      // a drop has begun and not finished
@@ -66,11 +67,11 @@ type Volume struct {
 func (s *Set) newVolume(entry catalog.Volume) (*Volume, error) {
 	v := &Volume{
 		ID: entry.ID, WriteCache: writecache.New(s.opt.Catalog, &entry),
-		set: s, blockSize: entry.BlockSize, kick: make(chan struct{}, 1),
+		set: s, blockSize: entry.BlockSize, kick: make(signal, 1),
 	}
 	v.size.Store(entry.SizeBytes)
 	v.entry.Store(&entry)
-	v.stats.Store(s.stats.of(entry.Name))
+	v.stats.Store(s.stats.of(&entry))
 	v.Copy = s.opt.Ownership.Bind(v)
 	options := scsi.Options{
 		Medium:       v.Medium(),
@@ -92,9 +93,9 @@ func (v *Volume) Entry() *catalog.Volume { return v.entry.Load() }
 
 func (v *Volume) setEntry(entry catalog.Volume) {
 	v.WriteCache.Reconcile(&entry)
-	if old := v.entry.Swap(&entry); old.Name != entry.Name {
+	if old := v.entry.Swap(&entry); old.Name != entry.Name || old.Trashed() != entry.Trashed() {
 		v.set.stats.forget(old.Name)
-		v.stats.Store(v.set.stats.of(entry.Name))
+		v.stats.Store(v.set.stats.of(&entry))
 	}
 	v.checkRollback()
 	v.grow(entry.SizeBytes)

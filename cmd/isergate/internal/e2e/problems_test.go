@@ -16,6 +16,7 @@ import (
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
@@ -345,6 +346,19 @@ var problemCases = []struct {
 		g.run("standby", "promote", "--force")
 		g.run("problem", "acknowledge", "writes_lost")
 		return g, func() { g.run("problem", "acknowledge", "purge_suspended") }
+	}},
+	{code: api.ProblemLimitNear, cause: func(s scene) (*gatewayProcess, func()) {
+		g := newGateway(s.T)
+		s.prepare(g)
+		g.start()
+		for i := range catalog.MaxTokens*9/10 + 1 {
+			g.run("token", "create", fmt.Sprint("t", i), "--role", "viewer")
+		}
+		return g, func() {
+			for i := range 10 {
+				g.run("token", "revoke", fmt.Sprint("t", i))
+			}
+		}
 	}},
 	{code: api.ProblemStandbyNotReady, cause: func(s scene) (*gatewayProcess, func()) {
 		active, g := newGateway(s.T).start(), newGateway(s.T)

@@ -34,7 +34,7 @@ func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volu
 			}
 		}
 	}
-	a.opt.Health.Judge(health.Input{Overview: o, Cluster: cluster, Volumes: volumes, Schedules: schedules, Demo: a.opt.Config.Demo})
+	a.opt.Health.Judge(health.Input{Overview: o, Cluster: cluster, Volumes: volumes, Schedules: schedules, Limits: rules.SiteLimits(&state), Demo: a.opt.Config.Demo})
 }
 
 // Health implements api.HealthService. Unlike Overview it is never old.

@@ -150,7 +150,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 		gauge(descResident, float64(s.Cache.ResidentBytes), s.Name)
 		out <- prometheus.MustNewConstMetric(descHits, prometheus.CounterValue, float64(s.Cache.HitBytes), s.Name)
 		out <- prometheus.MustNewConstMetric(descMisses, prometheus.CounterValue, float64(s.Cache.MissBytes), s.Name)
-		if engine := v.Engine(); engine != nil && v.Entry().Pinned {
+		if engine := v.Engine(); engine != nil && v.Entry().WantsPin() {
 			gauge(descPinned, boolean(engine.CacheStatus().Pinned && s.Cache.PinError == ""), s.Name)
 		}
 		collectStorage(out, s.Name, &s.Storage, v.Copy.Assigned())

@@ -131,7 +131,7 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
 		BucketFullSince: v.BucketFullSince, PinError: v.Cache.PinError, DestageStalled: v.DestageStalled,
 		DamagedSnapshots: v.Snapshots.Damaged, HistoryGaps: v.History.Gaps, Mirrors: v.Mirrors, RecoveryPoint: v.RecoveryPoint,
-		Protected: v.Protected, Trashed: v.Trash != nil, Load: v.Load, StoredBytes: v.Storage.StoredBytes,
+		Protected: v.Protected, Trashed: v.Trash != nil, Load: v.Load, StoredBytes: v.Storage.StoredBytes, NearLimit: v.Snapshots.NearLimit,
 	}
 	if v.OldestDirty != nil {
 		wait := time.Since(*v.OldestDirty)
@@ -161,8 +161,9 @@ func (a *Service) Capacity(ctx context.Context) (api.Capacity, error) {
 }
 
 func (a *Service) capacity(volumes []api.Volume) api.Capacity {
+	counted, _ := new(a.opt.Catalog.State()).CountVolumes()
 	c := api.Capacity{
-		Volumes: len(volumes), MaxVolumes: catalog.MaxVolumes, MinVolumeBytes: catalog.MinVolumeBytes, MaxVolumeBytes: catalog.MaxVolumeBytes,
+		Volumes: counted, MaxVolumes: catalog.MaxVolumes, MinVolumeBytes: catalog.MinVolumeBytes, MaxVolumeBytes: catalog.MaxVolumeBytes,
 		JournalBytes: int64(a.opt.Config.Cache.Journal), ReadCacheBytes: max(0, int64(a.opt.Config.Cache.ReadCache)),
 	}
 	for i := range volumes {

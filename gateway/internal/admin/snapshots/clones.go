@@ -40,6 +40,9 @@ func (a *Service) CloneVolume(ctx context.Context, name string, r api.CloneVolum
 		}
 	}
 	v, err := a.opt.VolumeVerbs.FinishNew(ctx, id, settings.ForClone(r))
+	if err == nil {
+		a.opt.Volumes.AwaitFlatten(ctx, id)
+	}
 	v.AsOf = past.Time.UTC()
 	return v, err
 }
@@ -75,9 +78,12 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	if earlier != nil {
 		return a.existingClone(ctx, patch, entry, parent.ID, isOrigin)
 	}
-	draft = draft.Clone()
-	draft.Volumes = append(draft.Volumes, entry) // refuse now what would fail at the end
-	if err := cmp.Or(finishClone(&draft, entry.ID, r), checkIntact(parent, from), a.requireBucket(ctx, parent)); err != nil {
+	if r.Target != "" || r.LUN != nil || len(r.Labels) > 0 { // refuse now what would fail at the end
+		draft = draft.Clone()
+		draft.Volumes = append(draft.Volumes, entry)
+		err = finishClone(&draft, entry.ID, r)
+	}
+	if err := cmp.Or(err, checkIntact(parent, from), a.requireBucket(ctx, parent)); err != nil {
 		return uuid.Nil, err
 	}
 	err = a.opt.VolumeVerbs.WithinQuota(ctx, entry, func(ctx context.Context) (err error) {
@@ -115,6 +121,10 @@ func (a *Service) existingClone(ctx context.Context, p settings.Patch, want cata
 	}
 	v, err := a.opt.AwaitServed(ctx, id)
 	o := v.Origin
+	if engine := a.opt.Volumes.Engine(id); o == nil && engine != nil { // it may have been flattened since
+		ancestor, _ := engine.Origin()
+		o = volume.APIOrigin(new(a.opt.Catalog.State()), ancestor)
+	}
 	same := o != nil && o.VolumeUUID == parent.String() && isOrigin(o)
 	if err == nil && !same {
 		err = rules.Conflict("volume %s already exists with a different origin: choose another name", want.Name).Because(api.ReasonAlreadyExists)
@@ -147,7 +157,7 @@ func (a *Service) FlattenVolume(ctx context.Context, name string) (api.Volume, e
 			return api.Volume{}, err
 		}
 		a.opt.Events.Emit("info", "volume_flattened", v.ID, fmt.Sprintf("volume %s was flattened", v.Name()))
-		a.opt.VolumeVerbs.ReleaseClones(ctx, origin.Volume)
+		a.opt.VolumeVerbs.ReleaseClones(ctx, origin.Volume, v.ID)
 		return a.opt.Describe(v), nil
 	})
 }

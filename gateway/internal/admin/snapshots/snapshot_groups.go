@@ -100,6 +100,9 @@ func (a *Service) SnapshotStep(ctx context.Context, name string, r api.SnapshotS
 			}
 			return none, err
 		case api.StepRelease:
+			if clone, err := uuid.Parse(r.Name); err == nil { // older nodes name none
+				return none, engine.ReleaseClonesAmong(ctx, clone)
+			}
 			return none, engine.ReleaseClones(ctx)
 		}
 		return none, rules.Invalid("unknown action %q", r.Action)

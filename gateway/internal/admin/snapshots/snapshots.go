@@ -37,6 +37,7 @@ type Service struct {
 func (a *Service) Init(o Options) {
 	a.opt = o
 	a.Scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Group: a.group, Now: time.Now, Event: o.Events.Emit}
+	o.Volumes.Go(func(ctx context.Context) { o.Volumes.FlattenDeep(ctx, a.FlattenVolume) })
 }
 
 // requireBucket refuses at once what would otherwise wait for the end of an outage.

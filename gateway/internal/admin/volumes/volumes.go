@@ -200,7 +200,7 @@ func (a *Service) DeleteVolume(ctx context.Context, name string, r api.DeleteVol
 	}
 	origin := a.opt.Describe(v).Origin
 	if err = v.Delete(ctx, r); err == nil && r.Purge && origin != nil {
-		a.ReleaseClones(ctx, uuid.MustParse(origin.VolumeUUID))
+		a.ReleaseClones(ctx, uuid.MustParse(origin.VolumeUUID), v.ID)
 	}
 	if errors.Is(err, cache.ErrStandby) {
 		return fmt.Errorf("volume %s was not deleted: %w", v.Name(), base.ExplainStandby(v, err))
@@ -221,10 +221,10 @@ func (a *Service) ClearReservations(ctx context.Context, name string) (api.Reser
 const releaseTimeout = 10 * time.Second
 
 // ReleaseClones tells a volume's owner that a clone may no longer need its snapshot.
-func (a *Service) ReleaseClones(ctx context.Context, parent uuid.UUID) {
+func (a *Service) ReleaseClones(ctx context.Context, parent, clone uuid.UUID) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	_, err := fleet.AskWith(ctx, a.opt.Fleet, parent, fleet.Immediate, fleet.Node.SnapshotStep, api.SnapshotStep{Action: api.StepRelease})
+	_, err := fleet.AskWith(ctx, a.opt.Fleet, parent, fleet.Immediate, fleet.Node.SnapshotStep, api.SnapshotStep{Action: api.StepRelease, Name: clone.String()})
 	if err != nil && api.ReasonOf(err) != api.ReasonVolumeNotFound { // this site may not have the parent
 		a.opt.Logger.Warn("cannot release a clone's snapshot yet", "parent", parent, "err", err)
 	}

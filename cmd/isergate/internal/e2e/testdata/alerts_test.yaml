@@ -293,6 +293,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#purge_suspended
       - {alertname: IsergatePurgeSuspended, eval_time: 40m, exp_alerts: []}
 
+  - name: LimitNear
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="limit_near",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateLimitNear, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateLimitNear
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: limit_near}
+            exp_annotations:
+              summary: A limit is nearly reached in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#limit_near
+      - {alertname: IsergateLimitNear, eval_time: 40m, exp_alerts: []}
+
   - name: VolumeNotPinned
     interval: 1m
     input_series:

@@ -1,0 +1,104 @@
+package volume
+
+import (
+	"context"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	// flattenDepth is the number of ancestors from which a clone is flattened in the background.
+	flattenDepth = volumelog.MaxCloneDepth / 4
+	// A snapshot from before the end of the flatten continues the chain. So from throttleDepth on, a
+	// request for a clone waits up to throttleWait for that.
+	throttleDepth = volumelog.MaxCloneDepth / 2
+	throttleWait  = 10 * time.Second
+
+	flattenCheck    = time.Second // how often a running flatten is checked for being wanted
+	maxFlattenRetry = 10 * time.Minute
+)
+
+func (v *Volume) depth() int {
+	if engine := v.Engine(); engine != nil {
+		return engine.CloneDepth()
+	}
+	return 0
+}
+
+func (v *Volume) wantsFlatten() bool {
+	entry := v.Entry()
+	return !entry.Trashed() && entry.Deleting == nil && !v.unlisted.Load() && v.Copy.Assigned()
+}
+
+func (v *Volume) flattenIfDeep() {
+	if v.depth() >= flattenDepth {
+		v.set.deep.add(v.ID)
+		v.set.deepFound.raise()
+	}
+}
+
+// mayFlatten reports whether the copy would not compete with more urgent uploads.
+func (v *Volume) mayFlatten() bool {
+	o, bucket := &v.set.opt, v.Entry().Bucket
+	down, _ := o.Buckets.Outage(bucket)
+	return down == nil && o.Buckets.FullSince(bucket) == nil && !o.Catalog.State().Standby.Role.Changing()
+}
+
+// FlattenDeep flattens this node's deep clones, one at a time, until ctx ends. flatten is given a UUID.
+func (s *Set) FlattenDeep(ctx context.Context, flatten func(context.Context, string) (api.Volume, error)) {
+	for pause := backoff.New(flattenCheck, maxFlattenRetry); ; {
+		unfinished := false
+		for _, v := range s.deep.take(s) {
+			if v.depth() >= flattenDepth && v.wantsFlatten() && !(v.mayFlatten() && v.tryFlatten(ctx, flatten)) {
+				s.deep.add(v.ID)
+				unfinished = true
+			}
+		}
+		var retry <-chan time.Time
+		if unfinished {
+			retry = time.After(pause.Next())
+		} else {
+			pause.Reset()
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.deepFound:
+		case <-retry:
+		}
+	}
+}
+
+// tryFlatten gives up once the copy is not wanted or has to wait. The next attempt continues it.
+func (v *Volume) tryFlatten(ctx context.Context, flatten func(context.Context, string) (api.Volume, error)) (done bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	v.set.Go(func(context.Context) {
+		for backoff.Sleep(ctx, flattenCheck) == nil {
+			if !v.wantsFlatten() || !v.mayFlatten() {
+				cancel()
+			}
+		}
+	})
+	_, err := flatten(ctx, v.ID.String())
+	if err != nil && ctx.Err() == nil {
+		v.set.opt.Logger.Warn("cannot flatten a deep clone; retrying", "volume", v.Name(), "err", err)
+	}
+	v.set.notify()
+	return err == nil
+}
+
+// AwaitFlatten delays the request that has made a clone, if its chain outruns FlattenDeep.
+func (s *Set) AwaitFlatten(ctx context.Context, id uuid.UUID) {
+	if v := s.Get(id); v != nil && v.depth() >= throttleDepth {
+		v.flattenIfDeep()
+		ctx, cancel := context.WithTimeout(ctx, throttleWait)
+		defer cancel()
+		_ = s.await(ctx, func() bool { return v.depth() == 0 || !v.wantsFlatten() }) // the clone is usable anyway
+	}
+}
