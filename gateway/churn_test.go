@@ -164,11 +164,12 @@ func (s churnSite) measure(ctx context.Context) footprint {
 	return f
 }
 
-// churn is a platform's daily routine. The idle hours are left out: a day lasts churnDay, and the time
-// until a purge and the grace period of collection are shortened to match.
-type churn struct{ nodes, days, keepDays, disks, machines int }
-
-const churnDay = time.Minute
+// churn is a platform's daily routine. The idle hours are left out: a day is just long enough for its
+// requests, and the time until a purge and the grace period of collection are shortened to match.
+type churn struct {
+	nodes, days, keepDays, disks, machines int
+	day                                    time.Duration
+}
 
 func (c churn) run(t *testing.T) (byDay []footprint) {
 	o := siteOptions{nodes: c.nodes, configure: func(c *config.Config) { c.GC.Grace = time.Second }}
@@ -177,10 +178,10 @@ func (c churn) run(t *testing.T) (byDay []footprint) {
 		s.image()
 		s.each(c.disks, func(i int) error { return s.create(fmt.Sprint("disk", i)) })
 		for day := range c.days {
-			night := time.After(churnDay)
+			night := time.After(c.day)
 			s.each(c.machines, func(i int) error {
 				vm := fmt.Sprint("vm", i)
-				return errors.Join(s.clone("image", vm), s.write(vm, 1, 2), client.DeleteVolume(ctx, vm, purgeAfter(time.Duration(c.keepDays)*churnDay)))
+				return errors.Join(s.clone("image", vm), s.write(vm, 1, 2), client.DeleteVolume(ctx, vm, purgeAfter(time.Duration(c.keepDays)*c.day)))
 			})
 			s.each(c.disks, func(i int) error {
 				disk, backup, fill := fmt.Sprint("disk", i), fmt.Sprint("backup", i), byte(day+1)
@@ -191,7 +192,7 @@ func (c churn) run(t *testing.T) (byDay []footprint) {
 			f, kept := s.measure(ctx), int64(min(day+1, c.keepDays)*c.machines)
 			t.Logf("day %d: %v", day+1, f)
 			if f["pins"] != kept || f["volumes"] != kept+int64(c.disks)+1 {
-				t.Fatalf("want %d deleted clones", kept)
+				t.Errorf("want %d deleted clones", kept)
 			}
 			byDay = append(byDay, f)
 		}
@@ -218,14 +219,14 @@ func wantLevel(t *testing.T, byDay []footprint, names ...string) {
 
 func TestChurnLevelsOff(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
-		wantLevel(t, churn{nodes: nodes, days: 3, keepDays: 1, disks: 2, machines: 3}.run(t), "catalogue bytes")
+		wantLevel(t, churn{nodes: nodes, days: 3, keepDays: 1, disks: 2, machines: 3, day: time.Minute}.run(t), "catalogue bytes")
 	}
 }
 
 func TestNinetyDaysOfChurn(t *testing.T) {
 	testtier.Soak.Only(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // saves a quarter of the time
-	byDay := churn{nodes: 1, days: 90, keepDays: 7, disks: 600, machines: 200}.run(t)
+	byDay := churn{nodes: 1, days: 90, keepDays: 7, disks: 600, machines: 200, day: 2 * time.Minute}.run(t)
 	wantLevel(t, byDay, "memory", "catalogue bytes", "objects", "bucket bytes")
 }
 
