@@ -143,9 +143,15 @@ class HostTest(CloudTest):
         volume = create("volume", size=1)
         disk = Disk(volume, "tcp")
         device = disk.connect()
+        # os-brick rescans only the paths that udev has linked, and multipathd drops a map whose paths differ in size.
+        self.assert_disks(1)
+        until("udev has linked every path", lambda: len(disk.brick.get_volume_paths(disk.connection)) == 3)
         cinder("POST", f"/volumes/{volume}/action", {"os-extend": {"new_size": 2}})
         wait("volume", volume, "in-use")
-        disk.brick.extend_volume(disk.connection)
+        try:
+            disk.brick.extend_volume(disk.connection)
+        finally:
+            self.assertEqual(read_all("block/sd*/size"), [str((2 << 30) // 512)] * 3)
         with open(device, "rb") as opened:
             self.assertEqual(opened.seek(0, os.SEEK_END), 2 << 30)
         disk.disconnect()
