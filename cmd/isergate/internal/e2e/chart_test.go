@@ -28,7 +28,7 @@ func TestLinuxChartSettings(t *testing.T) {
 	const newFlags = "--trim-interval --configure-multipath --metrics-listen "
 	for _, c := range []struct{ values, present, absent string }{
 		{"logLevel=info", "runAsUser startupProbe /healthz/leader-election", "scc:privileged is-default-class"},
-		{"openshift=true", "scc:privileged runAsNonRoot", "runAsUser runAsGroup"},
+		{"openshift=true", "scc:privileged runAsNonRoot serviceAccount:", "runAsUser runAsGroup"},
 		{"node.configureMultipath=false,node.trimInterval=0s", "--configure-multipath=false --trim-interval=0s", ""},
 		{"image.tag=0.3.0", "/healthz/leader-election", newFlags + `"probe"`},
 		// What "helm upgrade --reuse-values" makes of an installation of 0.3.0.

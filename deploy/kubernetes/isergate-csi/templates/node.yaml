@@ -20,6 +20,8 @@ spec:
       hostIPC: true
       {{- if .Values.openshift }}
       serviceAccountName: {{ .Release.Name }}-node
+      # The API server fills in this alias. Unless Helm owns it, it outlives a rollback.
+      serviceAccount: {{ .Release.Name }}-node
       {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
