@@ -110,7 +110,7 @@ func (k *kubernetes) kubectl(args ...string) string {
 
 func (k *kubernetes) apply(manifest string) {
 	k.t.Helper()
-	k.kubectl("create", "--validate=false", "-f", k.write("manifest.yaml", manifest))
+	k.kubectl("create", "--validate=false", "-f", k.write("manifest.yaml", "---\n"+manifest)) // older releases read a leading { as JSON
 }
 
 // await repeats a kubectl command until it prints want.
