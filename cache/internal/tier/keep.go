@@ -14,10 +14,14 @@ import (
 // would not find it there.
 const keepLevel = 5
 
+// copiesPerHit is how many bytes may be copied to hot lines for each byte that was read. A read of one
+// block from the journal would move as much: its whole line.
+const copiesPerHit = readcache.LineSectors / blockSectors
+
 // keeper is the state of Keep.
 type keeper struct {
 	mu    sync.Mutex // makes checking the dirty map and changing the index one step
-	spent int64      // bytes of hits that have paid for a copy, or have lapsed
+	spent int64      // of the bytes that hits have earned: copied, or lapsed
 }
 
 // Keep caches the extents of an uploaded object where they are, in the journal. The dirty map must
@@ -37,16 +41,16 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 	if len(index.Due()) > 0 {
 		t.node.JournalAdvanced()
 	}
-	hits := t.hits.Load()
-	k.spent = max(k.spent, hits-t.env.Size.Load())
+	earned := t.hits.Load() * copiesPerHit
+	k.spent = max(k.spent, earned-t.env.Size.Load())
 	var dirty []extent.Extent
 	var y fair.Yielder
 	for i, x := range list {
 		if i%32 == 31 {
 			y.Step()
 		}
-		// Hot lines stay complete, so that their reads stay fast. Each byte read pays for one copied.
-		hot := x.Kind == extent.Data && k.spent < hits && t.disk.IsHot(x.Start)
+		// Hot lines stay complete, so that their reads stay fast.
+		hot := x.Kind == extent.Data && k.spent < earned && t.disk.IsHot(x.Start)
 		if hot {
 			k.spent += int64(x.Sectors) * work.SectorBytes
 		}
@@ -89,11 +93,11 @@ func (t *Tier) readJournal(r *Request) {
 }
 
 // peekLocal fills pieces from the disk or the journal, without an effect on either.
-func (t *Tier) peekLocal(parts []extent.Extent, pieces []readcache.Piece, direct bool) {
+func (t *Tier) peekLocal(parts []extent.Extent, pieces []readcache.Piece) {
 	t.awaitFill(parts...)
 	fills := t.fills.ended.Load()
 	t.readDisk(pieces, (*readcache.DiskVolume).Verify)
-	t.node.recent.Read(t.env.ID, parts, pieces, direct, nil)
+	t.node.recent.Read(t.env.ID, parts, pieces, false, nil)
 	for i := range pieces {
 		if !pieces[i].Found && t.fills.ended.Load() != fills {
 			t.readDisk(pieces[i:i+1], (*readcache.DiskVolume).Verify)

@@ -36,7 +36,7 @@ func (t *Tier) Peek(ctx context.Context, list []extent.Extent, data []byte, arch
 		pieces[i] = readcache.Piece{Sector: x.Start, Version: t.versionOf(&x), Data: data[:home.PayloadOf(&x)]}
 		data = data[home.PayloadOf(&x):]
 	}
-	t.peekLocal(parts, pieces, true)
+	t.peekLocal(parts, pieces)
 	var wants []want
 	for i := range pieces {
 		if pieces[i].Found {

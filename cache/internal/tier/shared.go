@@ -128,7 +128,7 @@ func (t *Tier) fromAncestors(ctx context.Context, x *extent.Extent, into []byte,
 			return false
 		}
 		piece := []readcache.Piece{{Sector: x.Start, Version: writer.versionOf(x), Data: into}}
-		if writer.peekLocal([]extent.Extent{*x}, piece, false); !piece[0].Found {
+		if writer.peekLocal([]extent.Extent{*x}, piece); !piece[0].Found {
 			return false
 		}
 	}
