@@ -69,8 +69,9 @@ func TestFailoverIsWarm(t *testing.T) {
 		}
 		m.r.KeepWarm(s, m.engine.Volumes)
 	}
-	hot := at(owner()).CacheStatus().ResidentBytes
-	f.until("the replaced node has the hot set", func() bool { return f.complete() && at(first).CacheStatus().ResidentBytes == hot })
+	f.until("the replaced node has the hot set", func() bool {
+		return f.complete() && at(first).CacheStatus().ResidentBytes == at(owner()).CacheStatus().ResidentBytes
+	})
 	f.until("the volume is handed over", func() bool { return f.council.handOver(v.config.ID, first.seat.id) })
 	wantWarm("on a node with a new disk")
 }
