@@ -470,9 +470,9 @@ var mutants = []mutant{
 	// Limits, and what operators are told.
 	{
 		name: "objects on their way take more memory than they may",
-		file: "cache/outlet.go",
-		from: "e.opt.ArenaBytes/2/e.opt.MaxObjectBytes",
-		to:   "e.opt.ArenaBytes/e.opt.MaxObjectBytes",
+		file: "cache/engine.go",
+		from: "o.ArenaBytes/2/o.MaxObjectBytes",
+		to:   "o.ArenaBytes/o.MaxObjectBytes",
 		test: engine("TestObjectMemory"),
 	},
 	{
