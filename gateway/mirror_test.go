@@ -17,8 +17,8 @@ import (
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/volumelog"
 	"github.com/isergate/isergate/objectstore/s3test"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 func addMirror(t *testing.T, n *Node) (url string) {
