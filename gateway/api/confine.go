@@ -24,7 +24,7 @@ func (o *Options) requireOpen(p Principal, open bool) error {
 	if _, confines := o.Router.(ScopeRouter); p.Scope == (Scope{}) || open && confines {
 		return nil
 	}
-	return errOutOfScope("%s is limited to the volumes that begin with %q: use a token without a scope", p.Name, p.Scope.Prefix)
+	return errOutOfScope("%s is limited to the volumes that begin with %q, and to some operations on them: use a token without a scope", p.Name, p.Scope.Prefix)
 }
 
 // scopedCall is a request of a scoped token.
