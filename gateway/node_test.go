@@ -61,9 +61,12 @@ func stopNode(t testing.TB, n *Node) {
 
 func createVolume(t *testing.T, n *Node, r api.CreateVolume) *volume.Volume {
 	t.Helper()
-	if _, err := n.CreateVolume(t.Context(), r); err != nil {
-		t.Fatal(err)
-	}
+	var err error
+	until(t, "the cluster has a leader", func() bool { // on a starved machine, elections can outlast a request
+		_, err = n.CreateVolume(t.Context(), r)
+		return err == nil || !strings.Contains(err.Error(), "no leader is reachable")
+	})
+	noError(t, err)
 	state := n.catalog.State()
 	return n.volume(state.Volume(r.Name).ID)
 }
