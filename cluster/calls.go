@@ -72,6 +72,7 @@ func (m *Member) listen() (err error) {
 	})
 	calls.HandleFunc("POST /peers", m.hearPeer)
 	calls.HandleFunc("POST /process", m.tellProcess)
+	calls.HandleFunc("POST /report", m.hearReport)
 	m.serve(m.calls, calls)
 	join := http.NewServeMux()
 	join.HandleFunc("POST /join", m.admit)

@@ -70,6 +70,7 @@ type Member struct {
 	resigned  chan struct{} // closed when it has ended so
 	joins     chan struct{} // taken by each application that is under way
 	joinLog   rate.Sometimes
+	reporting reporting
 
 	changing sync.Mutex // held while a new identity is derived and saved
 	using    sync.Mutex // held by useIdentity
@@ -140,6 +141,7 @@ func Open(o Options) (*Member, error) {
 	}
 	m.done.Go(func() { m.supervise(e, store) })
 	m.done.Go(m.keepLease)
+	m.done.Go(m.keepReporting)
 	m.done.Go(m.keepCredentials)
 	return m, nil
 }

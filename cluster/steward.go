@@ -152,6 +152,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 	m, begun := e.m, false
 	b := balance{moves: m.opt.Moves, lost: m.opt.LostAfter}
 	var balanced time.Time
+	detector := slowDetector{slow: m.Slow()}
 	owned := new(meta.State) // the last state in which no volume needed a new owner
 	next := time.NewTimer(0)
 	defer next.Stop()
@@ -207,6 +208,8 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		}
 		if now.Sub(balanced) >= m.opt.Heartbeat { // it looks at all volumes
 			balanced = now
+			slow := detector.judge(now, s, m.recentReports())
+			m.reporting.issued.Store(&dated[guidance]{guidance{Slow: slow}, now})
 			if c := b.look(now, s, seen); c != nil {
 				err := m.run(ctx, c)
 				m.opt.Logger.Info("moving volumes", "replicas", c.Update != nil, "err", err)

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"slices"
 
 	"github.com/google/uuid"
@@ -219,6 +220,17 @@ func (s *State) Successor(c *Configuration, owned map[uuid.UUID]int) uuid.UUID {
 		best = m.Node
 	}
 	return best
+}
+
+// DefaultSuccessor returns the replica that keeps a warm cache unless the leader names another, or
+// zero. Rendezvous hashing spreads the choice, and keeps it stable while other volumes move.
+func (s *State) DefaultSuccessor(c *Configuration) uuid.UUID {
+	ranks := make(map[uuid.UUID]int, len(c.InSync))
+	for _, m := range c.InSync {
+		sum := sha256.Sum256(slices.Concat(c.Volume[:], m.Node[:]))
+		ranks[m.Node] = int(sum[0])<<16 | int(sum[1])<<8 | int(sum[2])
+	}
+	return s.Successor(c, ranks)
 }
 
 // Leaving returns how soon a node is to give up what it has of a volume: 0 not at all, 1 when it has drained, 2 now, since it is not in the placement.
