@@ -163,6 +163,9 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		FS: opt.FS, Path: filepath.Join(opt.ReadCacheDir, "readcache"), DiskBytes: opt.ReadCacheBytes, MemoryBytes: opt.ReadCacheMemoryBytes,
 		BucketRequests: opt.BucketRequests, Registerer: opt.Registerer, Logger: opt.Logger,
 		Journal: e.journal.Blocks(), Incarnation: e.journal.Incarnation(), Volume: e.tierOf,
+		OnTruncation: func(err error) {
+			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_truncated", Text: err.Error() + ": its data is fetched from the bucket again; check the disk, and keep other programs out of this directory"})
+		},
 		OnDiskFailure: func(err error) {
 			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache now uses memory only: " + err.Error()})
 		},

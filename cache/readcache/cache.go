@@ -73,6 +73,9 @@ type Options struct {
 	// OnMediaFailure is called once, from a goroutine of the cache, when the local media
 	// failed and is not used any more. It may be nil.
 	OnMediaFailure func(error)
+	// OnTruncation is called, from a goroutine of the cache, when the Disk finds that its file has been
+	// truncated. The Disk stays in use. It may be nil.
+	OnTruncation func(error)
 	// Registerer gets the metrics; nil means none.
 	Registerer prometheus.Registerer
 	// Logger; nil means slog.Default.
@@ -175,6 +178,7 @@ type Cache struct {
 	flights map[ckey]*flight
 	idle    []*flight // to be used again: nobody else has seen them
 	volumes map[uuid.UUID]uint32
+	numbers uint32                   // given to volumes so far
 	homes   map[uint32]chan struct{} // one element per fetch from that store that is under way or due
 	// prefetches counts the flights that Prefetch began: those that have no turn yet are not in fetches.
 	prefetches int
@@ -246,7 +250,8 @@ func (c *Cache) hash(k ckey) uint64 { return maphash.Comparable(c.seed, k) | 1 }
 func (c *Cache) keyLocked(k Key) ckey {
 	v, ok := c.volumes[k.Volume]
 	if !ok {
-		v = uint32(len(c.volumes))
+		v = c.numbers
+		c.numbers++
 		c.volumes[k.Volume] = v
 	}
 	return ckey{epoch: k.Epoch, seq: k.Seq, volume: v, chunk: k.Chunk}
@@ -493,6 +498,7 @@ func (c *Cache) DropVolume(volume uuid.UUID) {
 	if !ok {
 		return
 	}
+	delete(c.volumes, volume)
 	for k, s := range c.index {
 		if k.volume == v {
 			c.dropLocked(&c.frames[s])

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/google/uuid"
 	"github.com/zeebo/xxh3"
@@ -64,9 +65,11 @@ type Disk struct {
 	path            string
 	maxSlots        uint32
 	file, indexFile vfs.File
+	packsFile       vfs.File // nil until there are packs; the writer sets it under mu
 
 	up       atomic.Bool // changed under mu; the index must not be searched once it is false
 	unsynced atomic.Bool
+	packing  atomic.Bool
 	// writes counts, by slot modulo its length, the writes that began and those that ended. Readers
 	// use it to tell a concurrent write from corruption.
 	writes   [256]atomic.Uint32
@@ -79,11 +82,14 @@ type Disk struct {
 	// Owned by the writer.
 	scratch [pageBytes]byte
 	vector  [][]byte
+	moves   [maxPackedBlocks]blockMove
 	fullAt  time.Time // when the file system last had no room for the file to grow
 
 	mu        sync.Mutex // guards what follows and the volumes; never held across I/O
 	index     index
-	byTag     map[uint64]*DiskVolume
+	byTag     map[uint64]volumeRef
+	numbers   []uint32  // free places in index.volumes
+	pruneAt   int       // a length of byTag
 	pinned    int64     // lines reserved by pinned volumes
 	queue     batch     // waits for the writer
 	queued    uint64    // updates ever queued
@@ -100,7 +106,7 @@ type Disk struct {
 // cache. If size is 0 or the files are unusable, the Disk stores nothing. Call it at most once.
 func (c *Cache) OpenDisk(fs vfs.FS, path string, size int64) *Disk {
 	d := &Disk{
-		c: c, fs: fs, path: path, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]*DiskVolume{},
+		c: c, fs: fs, path: path, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]volumeRef{},
 		wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1), stop: make(chan struct{}), progress: make(chan struct{}),
 		warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
@@ -124,6 +130,7 @@ func (d *Disk) open(size int64) error {
 	if err := d.fs.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+	_, missing := d.fs.Stat(d.path)
 	f, err := d.fs.OpenFile(d.path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -137,10 +144,12 @@ func (d *Disk) open(size int64) error {
 	if err != nil {
 		return err
 	}
+	if missing == nil {
+		d.checkSizeAtOpen(found)
+	}
 	// Either file may have been deleted, or the configured size reduced.
 	slots := uint32(slotsIn(min(found, size)))
-	pages := (int64(slots) + pageEntries - 1) / pageEntries
-	err = errors.Join(d.file.Truncate(fileBytes(slots)), d.indexFile.Truncate(pages*pageBytes), d.fs.SyncDir(dir))
+	err = errors.Join(d.file.Truncate(fileBytes(slots)), d.indexFile.Truncate(indexFileBytes(slots)), d.fs.SyncDir(dir))
 	if err != nil {
 		return err
 	}
@@ -149,8 +158,9 @@ func (d *Disk) open(size int64) error {
 	}
 	d.dirty = dirtySet{groups: make([]uint64, d.maxSlots/groupSlots+1), limit: dirtyLimit()}
 	d.index.grow(slots)
+	d.index.packed.limit = uint32(min(int64(d.maxSlots), d.c.o.MemoryBytes/memoryPerCell/packCells, 1<<27))
 	d.loadIndex()
-	return nil
+	return d.loadPacks()
 }
 
 // fail stops the use of the disk until the next start.
@@ -173,7 +183,7 @@ func (d *Disk) close() {
 	d.index.release()
 	d.signalLocked()
 	d.mu.Unlock()
-	for _, f := range []vfs.File{d.file, d.indexFile} {
+	for _, f := range []vfs.File{d.file, d.indexFile, d.packsFile} {
 		if f != nil {
 			_ = f.Close() // at worst, cached data is lost
 		}
@@ -188,7 +198,8 @@ type DiskUsage struct {
 	Capacity int64
 	Used     int64 // by lines that hold any data
 	Pinned   int64 // reserved by pinned volumes
-	Hot      int64 // used by lines that scans cannot evict
+	Hot      int64 // used by lines that scans cannot evict, other than warm ones
+	Warm     int64 // used by warm lines
 }
 
 // Usage returns the current usage.
@@ -204,6 +215,7 @@ func (d *Disk) Usage() DiskUsage {
 		Used:     int64(x.slots-x.lists[listFree].n) * lineBytes,
 		Pinned:   d.pinned * lineBytes,
 		Hot:      int64(x.lists[listProtected].n+x.lists[listPinned].n) * lineBytes,
+		Warm:     int64(x.lists[listWarm].n) * lineBytes,
 	}
 }
 
@@ -211,15 +223,45 @@ func (d *Disk) Usage() DiskUsage {
 func (d *Disk) Volume(id uuid.UUID) *DiskVolume {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if len(d.byTag) >= d.pruneAt {
+		d.pruneLocked()
+	}
 	return d.volumeLocked(xxh3.Hash(id[:]))
 }
 
+// volumeRef is weak, because clones share the DiskVolume of a snapshot and none of them knows when it is
+// the last. index.volumes keeps a volume alive while it has data or a reservation.
+type volumeRef struct {
+	weak.Pointer[DiskVolume]
+	number uint32
+}
+
 func (d *Disk) volumeLocked(tag uint64) *DiskVolume {
-	v := d.byTag[tag]
-	if v == nil {
-		v = &DiskVolume{d: d, tag: tag, number: uint32(len(d.index.volumes))}
-		d.byTag[tag] = v
-		d.index.volumes = append(d.index.volumes, v)
+	ref, known := d.byTag[tag]
+	v := ref.Value()
+	switch last := len(d.numbers) - 1; {
+	case v != nil:
+		return v
+	case known:
+	case last >= 0:
+		ref.number, d.numbers = d.numbers[last], d.numbers[:last]
+	default:
+		ref.number, d.index.volumes = uint32(len(d.index.volumes)), append(d.index.volumes, nil)
 	}
+	v = &DiskVolume{d: d, tag: tag, number: ref.number}
+	d.byTag[tag], d.index.volumes[v.number] = volumeRef{weak.Make(v), v.number}, v
 	return v
+}
+
+// pruneLocked releases the empty volumes, and forgets those that no caller has any more.
+func (d *Disk) pruneLocked() {
+	for tag, ref := range d.byTag {
+		if v := ref.Value(); v == nil {
+			delete(d.byTag, tag)
+			d.numbers = append(d.numbers, ref.number)
+		} else if v.blocks == 0 && v.packed.Load() == 0 && v.pinned == 0 {
+			d.index.volumes[v.number] = nil
+		}
+	}
+	d.pruneAt = len(d.byTag) + len(d.byTag)/4 + 16
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"runtime"
+	"slices"
 	"sync"
 
 	"github.com/zeebo/xxh3"
@@ -61,28 +62,25 @@ func (v *DiskVolume) read(pieces []Piece, use bool) {
 // reuses it meanwhile, the seals do not match.
 func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
 	d, from, to := v.d, pieces[0].Sector, pieces[len(pieces)-1].end()
-	line := from / LineSectors
-	d.mu.Lock()
-	s := v.findLocked(from)
-	if s == 0 || d.index.entries[s].blocks&overlapMask(line, from, to) == 0 {
-		d.mu.Unlock()
+	var room [packCells]span
+	spans := v.locate(from, to, use, room[:0])
+	if len(spans) == 0 {
 		return
 	}
-	if use {
-		d.index.touch(s, blockMask(line, from, to))
-	}
-	d.mu.Unlock()
-
 	buf := sealBuffers.Get().(*[lineSeals]byte)
 	defer sealBuffers.Put(buf)
 	seals := buf[:(to-from)*sealBytes]
-	dataAt, sealsAt := offsets(s, from)
-	writes := d.writesOf(s).Load()
-	if err := d.readSealed(data, seals, dataAt, sealsAt); err != nil {
-		d.c.stats.mediaErrors.Inc()
-		d.warn(dataAt, err)
-		v.forget(from, to)
-		return
+	clear(seals) // for the sectors that no span covers
+	for i := range spans {
+		s := &spans[i]
+		s.writes = d.writesOf(s.slot).Load()
+		dataAt, sealsAt := offsets(s.slot, uint64(s.at))
+		lo, hi := int(s.from), int(s.to)
+		if err := d.readSealed(data[lo*sectorBytes:hi*sectorBytes], seals[lo*sealBytes:hi*sealBytes], dataAt, sealsAt); err != nil {
+			d.readFailed(dataAt, err)
+			v.forget(from, to)
+			return
+		}
 	}
 	hit := false
 	for i := range pieces {
@@ -94,7 +92,8 @@ func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
 		}
 		p.Found = diff == 0
 		hit = hit || p.Found
-		if !p.Found && diff>>contentBits == 0 && writes%2 == 0 && writes == d.writesOf(s).Load() {
+		if !p.Found && diff>>contentBits == 0 && !slices.ContainsFunc(spans, d.wasWritten) {
+			dataAt, _ := offsets(spans[0].slot, uint64(spans[0].at))
 			d.c.stats.corrupt.Inc()
 			d.warn(dataAt, errChecksum)
 			v.forget(p.Sector, p.end())
@@ -103,6 +102,52 @@ func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
 	if hit && use {
 		d.c.stats.mediaHits.Inc()
 	}
+}
+
+// span is a part of a read that is contiguous in one slot.
+type span struct {
+	slot     uint32
+	writes   uint32 // Disk.writesOf the slot before the read
+	at       uint8  // sector of the slot
+	from, to uint8  // sectors of the read
+}
+
+func (d *Disk) wasWritten(s span) bool {
+	return s.writes%2 != 0 || s.writes != d.writesOf(s.slot).Load()
+}
+
+// locate appends where the sectors [from, to) of one line may be. With use, it records a read.
+func (v *DiskVolume) locate(from, to uint64, use bool, spans []span) []span {
+	x, line := &v.d.index, from/LineSectors
+	wanted := overlapMask(line, from, to)
+	v.d.mu.Lock()
+	defer v.d.mu.Unlock()
+	if s := v.findLocked(from); s != 0 && x.entries[s].blocks&wanted != 0 {
+		if use {
+			x.touch(s, blockMask(line, from, to))
+		}
+		spans = append(spans, span{slot: s, at: uint8(from % LineSectors), to: uint8(to - from)})
+		if wanted &^= x.entries[s].blocks; wanted == 0 {
+			return spans
+		}
+	}
+	packed, cells := x.packed.find(v, line, wanted)
+	for block := range eachBit(packed) { // read over what the line's slot has there
+		if use {
+			x.packed.cell(cells[block]).reuse = maxFreq
+		}
+		start := line*LineSectors + uint64(block)*blockSectors
+		lo, hi := max(start, from), min(start+blockSectors, to)
+		slot, at := x.packed.locate(cells[block], lo)
+		spans = append(spans, span{slot: slot, at: uint8(at), from: uint8(lo - from), to: uint8(hi - from)})
+	}
+	return spans
+}
+
+func (d *Disk) readFailed(offset int64, err error) {
+	d.c.stats.mediaErrors.Inc()
+	d.warn(offset, err)
+	raise(d.wake) // the writer looks for a truncation
 }
 
 // readSealed reads data and its seals. If both come from the disk, they are read concurrently.
@@ -135,4 +180,5 @@ func (v *DiskVolume) forget(from, to uint64) {
 	v.eachLine(from, to, func(s uint32, e *entry) {
 		v.d.index.setBlocks(s, e.blocks&^overlapMask(uint64(e.line), from, to))
 	})
+	v.eachCell(from, to, v.d.index.clearCell)
 }

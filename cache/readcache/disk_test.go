@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -242,4 +243,26 @@ func TestDiskLeavesTheReserveFree(t *testing.T) {
 		t.Errorf("%d bytes are free, and %d may be pinned", free, v.d.PinLimit())
 	}
 	wantLines(t, v, 900, 100, 100)
+}
+
+func TestDiskForgetsDeletedVolumes(t *testing.T) {
+	empty := openDisk(t, vfs.NewMem(), 8)
+	d := empty.d
+	writeLines(d.Volume(uuid.UUID{2}), 0, 1, Written)
+	for i := range 400 {
+		id := uuid.New()
+		writeLines(d.Volume(id), 0, 1, Written)
+		d.c.Put(Key{Volume: id}, nil)
+		d.Volume(id).Drop()
+		d.c.DropVolume(id)
+		if i%20 == 0 {
+			runtime.GC()
+		}
+	}
+	if n := max(len(d.byTag), len(d.index.volumes), len(d.c.volumes)); n > 150 {
+		t.Errorf("%d volumes are remembered", n)
+	}
+	writeLines(empty, 0, 1, Written)
+	wantLines(t, d.Volume(vol), 0, 1, 1)
+	wantLines(t, d.Volume(uuid.UUID{2}), 0, 1, 1)
 }

@@ -3,6 +3,7 @@ package readcache
 import (
 	"math"
 	"path/filepath"
+	"sync/atomic"
 )
 
 // DiskVolume is one volume's part of a Disk. All methods may be called concurrently.
@@ -10,9 +11,10 @@ type DiskVolume struct {
 	d      *Disk
 	tag    uint64
 	number uint32
+	packed atomic.Int64 // blocks in packs; changed under d.mu
 
 	// Guarded by d.mu.
-	blocks int64 // that hold data
+	blocks int64 // that hold data in its lines' slots
 	pinned int64 // lines reserved
 }
 
@@ -23,7 +25,7 @@ func (v *DiskVolume) ResidentBytes() int64 {
 	if !v.d.Up() {
 		return 0
 	}
-	return v.blocks * blockSectors * sectorBytes
+	return (v.blocks + v.packed.Load()) * blockSectors * sectorBytes
 }
 
 // findLocked returns the slot of the line that holds a sector, or 0.
@@ -53,8 +55,7 @@ func (v *DiskVolume) Contains(start, n uint64) bool {
 	v.d.mu.Lock()
 	defer v.d.mu.Unlock()
 	for line := start / LineSectors; line*LineSectors < start+n; line++ {
-		s := v.findLocked(line * LineSectors)
-		if s == 0 || overlapMask(line, start, start+n)&^v.d.index.entries[s].blocks != 0 {
+		if !v.d.Up() || overlapMask(line, start, start+n)&^v.d.index.blocksOf(v, line) != 0 {
 			return false
 		}
 	}
@@ -113,12 +114,14 @@ func (v *DiskVolume) eachLine(from, to uint64, visit func(s uint32, e *entry)) {
 // Drop frees all lines of the volume. Queued writes still take effect.
 func (v *DiskVolume) Drop() {
 	v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.setBlocks(s, 0) })
+	v.scanCells(v.d.index.clearCell)
 	raise(v.d.wake)
 }
 
 // Protect makes the cached lines among n sectors from start on part of the hot set.
 func (v *DiskVolume) Protect(start, n uint64) {
 	v.eachLine(start, start+n, func(s uint32, _ *entry) { v.d.index.protect(s) })
+	v.eachCell(start, start+n, func(c uint32) { v.d.index.packed.cell(c).reuse = maxFreq })
 }
 
 // HotLines returns the numbers of the volume's hot lines in one part of the disk (4 GiB), and the
@@ -165,7 +168,11 @@ func (v *DiskVolume) Pin(size int64) {
 	d.mu.Lock()
 	was := v.pinned
 	v.pinned, d.pinned = lines, d.pinned+lines-was
+	d.index.volumes[v.number] = v
 	d.mu.Unlock()
+	if lines > 0 {
+		v.scanCells(d.index.clearCell) // packs can be evicted
+	}
 	if was > 0 && lines == 0 {
 		v.eachSlot(1, math.MaxUint32, func(s uint32, e *entry) {
 			if e.list == listPinned {
@@ -185,12 +192,14 @@ func (v *DiskVolume) Grow(size int64) {
 	}
 }
 
-// IsHot reports whether the line that contains a sector is part of the hot set.
+// IsHot reports whether the line that contains a sector is hot or warm, or its block is packed.
 func (v *DiskVolume) IsHot(sector uint64) bool {
 	v.d.mu.Lock()
 	defer v.d.mu.Unlock()
 	s := v.findLocked(sector)
-	return s != 0 && v.d.index.entries[s].list != listProbation
+	line := sector / LineSectors
+	packed, _ := v.d.index.packed.find(v, line, overlapMask(line, sector, sector+1))
+	return packed != 0 || s != 0 && v.d.index.entries[s].list != listProbation
 }
 
 // Touch counts a read that was served elsewhere. blocks has a bit for each 4 KiB of the sector's line.

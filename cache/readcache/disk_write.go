@@ -3,6 +3,7 @@ package readcache
 import (
 	"context"
 	"errors"
+	"math/bits"
 	"path/filepath"
 	"sync/atomic"
 	"syscall"
@@ -20,6 +21,7 @@ const (
 	Written    Source = iota // it was written to the volume
 	Fetched                  // it was read, or may be read soon
 	Prefetched               // it is known to be hot
+	Warmed                   // it is hot on another node, and must not evict what is hot on this one
 
 	// Updates without data.
 	discarded
@@ -242,6 +244,11 @@ func (d *Disk) writeLoop() {
 
 // apply only runs the callbacks once the disk has failed.
 func (d *Disk) apply(updates []update) {
+	if d.Up() {
+		if err := d.repairTruncation(); err != nil {
+			d.fail(err)
+		}
+	}
 	var y fair.Yielder
 	for ; len(updates) > 0; y.Step() {
 		u, n := &updates[0], 1
@@ -262,7 +269,7 @@ func (d *Disk) apply(updates []update) {
 		updates = updates[n:]
 	}
 	if d.Up() {
-		if err := d.saveIndex(); err != nil {
+		if err := errors.Join(d.saveIndex(), d.savePacks()); err != nil {
 			d.fail(err)
 		}
 	}
@@ -287,12 +294,12 @@ func (d *Disk) writesOf(slot uint32) *atomic.Uint32 { return &d.writes[slot%uint
 func (d *Disk) store(run []update) error {
 	u := run[0]
 	u.to = run[len(run)-1].to
-	s, err := d.place(&u)
+	s, at, err := d.place(&u)
 	if s == 0 {
 		d.c.stats.mediaSkipped.Inc()
 		return err
 	}
-	dataAt, sealsAt := offsets(s, u.from)
+	dataAt, sealsAt := offsets(s, at)
 	d.writesOf(s).Add(1)
 	if err = d.writeData(run, dataAt); err == nil {
 		seals := d.scratch[:0] // after the write, which has brought the data into the processor's cache
@@ -303,12 +310,17 @@ func (d *Disk) store(run []update) error {
 		}
 		_, err = d.file.WriteAt(seals, sealsAt)
 	}
-	d.writesOf(s).Add(1)
+	d.endWrite(s, at, u.to-u.from)
+	return err
+}
+
+// endWrite records that n sectors of a slot were written, from its sector at on.
+func (d *Disk) endWrite(slot uint32, at, n uint64) {
+	d.writesOf(slot).Add(1)
 	d.unsynced.Store(true)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.dirtiedLocked(s, overlapMask(u.from/LineSectors, u.from, u.to))
-	return err
+	d.dirtiedLocked(slot, overlapMask(0, at, at+n))
 }
 
 func (d *Disk) writeData(run []update, at int64) (err error) {
@@ -325,38 +337,53 @@ func (d *Disk) writeData(run []update, at int64) (err error) {
 	return err
 }
 
-// place enters an update in the index and returns its slot, or 0 if there is no room.
-func (d *Disk) place(u *update) (uint32, error) {
+// place enters an update in the index and returns its slot, or 0 if there is no room, and its first
+// sector in that slot.
+func (d *Disk) place(u *update) (slot uint32, at uint64, err error) {
 	x, line := &d.index, u.from/LineSectors
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	blocks := overlapMask(line, u.from, u.to)
+	if packed, cells := x.packed.find(u.v, line, blocks); packed != 0 && bits.OnesCount16(blocks) == 1 {
+		slot, at = x.packed.locate(cells[bits.TrailingZeros16(blocks)], u.from)
+		return slot, at, nil
+	}
 	s := x.find(u.v.number, uint32(line))
 	if s == 0 {
-		if err := d.makeRoomLocked(); err != nil || x.lists[listFree].n == 0 {
-			return 0, err
+		if err := d.makeRoomLocked(u.source == Warmed && u.v.pinned == 0); err != nil || x.lists[listFree].n == 0 {
+			return 0, 0, err
 		}
 		to := uint8(listProbation)
 		if u.v.pinned > 0 {
 			to = listPinned
-		} else if u.source != Written && x.wasEvicted(u.v.number, uint32(line)) {
+		} else if u.source == Fetched && x.wasEvicted(u.v.number, uint32(line)) {
 			to = listProtected
 		}
 		s = x.lists[listFree].oldest
+		x.volumes[u.v.number] = u.v
 		x.assign(s, u.v.number, uint32(line), to)
 	}
 	e := &x.entries[s]
-	x.setBlocks(s, e.blocks|overlapMask(line, u.from, u.to))
+	x.setBlocks(s, e.blocks|blocks)
+	packed, cells := x.packed.find(u.v, line, blocks)
+	for block := range eachBit(packed) { // it is packed again when the line is evicted
+		x.clearCell(cells[block])
+		x.packed.remember(e.volume, e.line, block)
+	}
+	e.read |= packed
 	switch {
 	case u.source == Prefetched:
 		x.protect(s)
+	case u.source == Warmed && e.list != listProtected:
+		x.warm(s)
 	case e.list == listProbation:
 		x.move(s, listProbation) // its data is new again
 	}
-	return s, nil
+	return s, u.from % LineSectors, nil
 }
 
-// makeRoomLocked provides a free slot if it can. It releases the lock while the file grows.
-func (d *Disk) makeRoomLocked() error {
+// makeRoomLocked provides a free slot if it can. It releases the lock during I/O.
+func (d *Disk) makeRoomLocked(spareHot bool) error {
 	x := &d.index
 	if x.lists[listFree].n == 0 && x.slots < d.maxSlots && time.Since(d.fullAt) >= growInterval {
 		slots := min(x.slots+groupSlots, d.maxSlots)
@@ -375,8 +402,10 @@ func (d *Disk) makeRoomLocked() error {
 			return err
 		}
 	}
-	if x.lists[listFree].n == 0 {
-		x.evict()
+	for s := x.victim(spareHot); s != 0; s = x.victim(spareHot) {
+		if err := d.evictLocked(s); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -158,7 +158,14 @@ func (d *Disk) takeStep(from uint32) (to uint32, some bool) {
 
 func (d *Disk) sync() {
 	if d.Up() && d.unsynced.Swap(false) {
-		if err := errors.Join(d.file.SyncData(), d.indexFile.SyncData()); err != nil {
+		d.mu.Lock()
+		packs := d.packsFile
+		d.mu.Unlock()
+		err := errors.Join(d.file.SyncData(), d.indexFile.SyncData())
+		if err == nil && packs != nil {
+			err = packs.SyncData()
+		}
+		if err != nil {
 			d.fail(err)
 		}
 	}

@@ -1,6 +1,7 @@
 package readcache
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 	"unsafe"
@@ -17,7 +18,9 @@ type index struct {
 	ghosts  []uint32 // fingerprints of lines that were read and then evicted from probation
 	slots   uint32   // slots that the data file has now
 	lists   [listCount]list
-	volumes []*DiskVolume // by entry.volume
+	volumes []*DiskVolume // by entry.volume; may be nil for an empty volume
+	packed  packIndex
+	evicted uint64 // slots so far
 
 	changed   []uint32 // pages of the index file that need writing
 	isChanged []bool   // by page
@@ -40,6 +43,7 @@ const (
 	listProbation // new lines; scans and bulk writes get no further
 	listProtected // lines that were read repeatedly
 	listPinned
+	listWarm // see disk_warm.go
 	listCount
 )
 
@@ -94,6 +98,12 @@ func (x *index) find(volume, line uint32) uint32 {
 		s = x.entries[s].chain
 	}
 	return s
+}
+
+// blocksOf returns the blocks of a line that hold data, in its slot or in packs.
+func (x *index) blocksOf(v *DiskVolume, line uint64) uint16 {
+	packed, _ := x.packed.find(v, line, 1<<packCells-1)
+	return packed | x.entries[x.find(v.number, uint32(line))].blocks
 }
 
 func (x *index) push(s uint32, to uint8) {
@@ -182,6 +192,9 @@ func (x *index) touch(s uint32, blocks uint16) {
 			x.move(s, listProtected)
 		}
 	}
+	if e.list == listWarm {
+		x.move(s, listProtected)
+	}
 	e.read |= blocks
 }
 
@@ -205,30 +218,45 @@ func (x *index) probationTarget() uint32 { return (x.slots - x.lists[listPinned]
 // maxSecondChances bounds the time for which one eviction holds the lock.
 const maxSecondChances = 4096
 
-// evict frees one slot, unless all are pinned.
-func (x *index) evict() {
-	for chances := 0; ; {
-		s := x.lists[listProtected].oldest
+// victim returns the slot to evict. It returns 0 if a pack has become free instead, or if all slots are
+// pinned, or hot and to be spared.
+func (x *index) victim(spareHot bool) uint32 {
+	for chances := 0; x.lists[listFree].n == 0; {
+		s := cmp.Or(x.lists[listWarm].oldest, x.lists[listProtected].oldest)
 		if s == 0 || x.lists[listProbation].n > x.probationTarget() {
 			s = x.lists[listProbation].oldest
 		}
-		if s == 0 {
-			return
-		}
 		switch e := &x.entries[s]; {
-		case x.volumes[e.volume].pinned > 0:
+		case s == 0, spareHot && e.list == listProtected:
+			return 0
+		case e.volume != packVolume && x.volumes[e.volume].pinned > 0:
 			x.move(s, listPinned)
-		case e.reuse > 0 && chances < maxSecondChances:
+		case chances >= maxSecondChances:
+			return s
+		case e.volume == packVolume:
+			chances++
+			x.move(s, listProtected)
+			x.agePack(e.line)
+		case e.reuse > 0:
 			e.reuse--
 			chances++
 			x.move(s, listProtected)
 		default:
-			if e.list == listProbation && e.read != 0 {
-				at, fingerprint := x.hash(e.volume, e.line)
-				x.ghosts[at] = fingerprint
-			}
-			x.setBlocks(s, 0)
-			return
+			return s
 		}
 	}
+	return 0
+}
+
+// evict frees a victim.
+func (x *index) evict(s uint32) {
+	x.evicted++
+	if e := &x.entries[s]; e.list == listProbation && e.read != 0 {
+		// Lines that are read in turn would erase each other's ghost for ever, and so never claim the
+		// space of warm lines.
+		if at, fingerprint := x.hash(e.volume, e.line); x.lists[listWarm].n == 0 || x.ghosts[at] == 0 || mix(x.evicted)%2 == 0 {
+			x.ghosts[at] = fingerprint
+		}
+	}
+	x.clearSlot(s)
 }

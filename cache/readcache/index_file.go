@@ -16,7 +16,7 @@ import (
 //	entry:  0   XXH3 of the volume's UUID
 //	        8   line number
 //	        12  bit mask of the 4 KiB blocks that hold data; 0 for a free slot
-//	        14  1 if the line is protected
+//	        14  1 if the line is protected or warm
 //	        15  reserved
 const (
 	indexMagic    = "ISERGRC1"
@@ -31,6 +31,10 @@ const (
 
 var le = binary.LittleEndian
 
+func indexFileBytes(slots uint32) int64 {
+	return (int64(slots) + pageEntries - 1) / pageEntries * pageBytes
+}
+
 func indexSum(sector []byte, first uint32) uint64 {
 	return xxh3.Hash(sector[:sumOffset]) + uint64(first)
 }
@@ -39,7 +43,7 @@ func (x *index) encodeSector(sector []byte, first uint32) {
 	clear(sector)
 	for s := first; s < first+sectorEntries && s <= x.slots; s++ {
 		e, record := &x.entries[s], sector[(s-first)*recordBytes:]
-		if e.list == listFree {
+		if e.list == listFree || e.volume == packVolume {
 			continue
 		}
 		le.PutUint64(record, x.volumes[e.volume].tag)

@@ -19,6 +19,9 @@ func (t *Tier) admit(ctx context.Context, queue func() bool) (ok bool) {
 	if !t.node.disk.Up() {
 		return false
 	}
+	if t.env.FormatLevel.Load() >= keepLevel {
+		t.node.disk.EnablePacking()
+	}
 	defer func() {
 		if !ok {
 			t.Refill()

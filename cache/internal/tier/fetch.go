@@ -21,16 +21,19 @@ import (
 type priority int
 
 const (
-	demand priority = iota // a command waits for it
-	ahead                  // read-ahead
-	bulk                   // prefetch, pinning and warming
-	refill                 // uploaded data that the disk had no time for
+	demand  priority = iota // a command waits for it
+	ahead                   // read-ahead
+	bulk                    // prefetch and pinning
+	refill                  // uploaded data that the disk had no time for
+	warming                 // what is hot on the owner
 )
 
 func (p priority) source() readcache.Source {
 	switch p {
 	case bulk:
 		return readcache.Prefetched
+	case warming:
+		return readcache.Warmed
 	case refill:
 		return readcache.Written
 	}

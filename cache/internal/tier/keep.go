@@ -10,8 +10,8 @@ import (
 	"github.com/isergate/isergate/internal/fair"
 )
 
-// keepLevel is the format level from which uploaded data stays in the journal. An older release
-// would not find it there.
+// keepLevel is the format level from which uploaded data stays in the journal, and hot blocks are
+// packed. An older release would not find them there.
 const keepLevel = 5
 
 // copiesPerHit is how many bytes may be copied to hot lines for each byte that was read. A read of one

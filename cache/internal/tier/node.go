@@ -25,6 +25,7 @@ type Options struct {
 	DiskBytes, MemoryBytes int64
 	BucketRequests         int // that each bucket runs at a time
 	OnDiskFailure          func(error)
+	OnTruncation           func(error)
 	Registerer             prometheus.Registerer
 	Logger                 *slog.Logger
 
@@ -63,6 +64,7 @@ type Node struct {
 func Open(opt Options) (*Node, error) {
 	memory, err := readcache.Open(readcache.Options{
 		MemoryBytes: opt.MemoryBytes, Registerer: opt.Registerer, Logger: opt.Logger, OnMediaFailure: opt.OnDiskFailure,
+		OnTruncation: opt.OnTruncation,
 	})
 	if err != nil {
 		return nil, err

@@ -1,0 +1,103 @@
+package readcache
+
+import "cmp"
+
+// EnablePacking lets the disk keep the few hot blocks of a line when it evicts the rest. It lists them
+// in the file path.packs, which releases before 0.4.0 ignore.
+func (d *Disk) EnablePacking() { d.packing.Store(true) }
+
+// evictLocked frees a slot, unless it is needed as a pack. It releases the lock while it copies blocks.
+func (d *Disk) evictLocked(s uint32) error {
+	x := &d.index
+	e := x.entries[s]
+	x.evict(s)
+	if e.volume == packVolume || !d.packing.Load() {
+		return nil
+	}
+	moves := d.moves[:0]
+	for block := range eachBit(x.packed.hotBlocks(&e)) {
+		if c := x.takeCell(); c != 0 {
+			x.fillCell(c, x.volumes[e.volume], e.line, block)
+			moves = moves[:len(moves)+1]
+			m := &moves[len(moves)-1]
+			m.from = uint64(block) * blockSectors
+			m.slot, m.at = x.packed.locate(c, 0)
+		}
+	}
+	if len(moves) == 0 {
+		return nil
+	}
+	d.mu.Unlock()
+	defer d.mu.Lock()
+	return d.copyBlocks(s, moves)
+}
+
+// blockMove is a block on its way to a cell. Seals do not depend on the place, so they are copied, and
+// a damaged block stays a miss.
+type blockMove struct {
+	from, at uint64 // sectors of the old and the new slot
+	slot     uint32
+	data     [blockBytes]byte
+	seals    [blockSectors * sealBytes]byte
+}
+
+// copyBlocks reads all blocks first, because slot s may have become their pack.
+func (d *Disk) copyBlocks(s uint32, moves []blockMove) error {
+	for i := range moves {
+		m := &moves[i]
+		dataAt, sealsAt := offsets(s, m.from)
+		if err := d.readSealed(m.data[:], m.seals[:], dataAt, sealsAt); err != nil {
+			d.readFailed(dataAt, err)
+			clear(m.seals[:])
+		}
+	}
+	for i := range moves {
+		m := &moves[i]
+		dataAt, sealsAt := offsets(m.slot, m.at)
+		d.writesOf(m.slot).Add(1)
+		_, dataErr := d.file.WriteAt(m.data[:], dataAt)
+		_, sealsErr := d.file.WriteAt(m.seals[:], sealsAt)
+		d.endWrite(m.slot, m.at, blockSectors)
+		if err := cmp.Or(dataErr, sealsErr); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eachCell calls visit, with the lock held, for the packed blocks with a sector in [from, to).
+func (v *DiskVolume) eachCell(from, to uint64, visit func(c uint32)) {
+	p, first, end := &v.d.index.packed, from/LineSectors, (to+LineSectors-1)/LineSectors
+	if end-first > uint64(v.d.maxSlots) {
+		v.scanCells(func(c uint32) {
+			if e := p.cell(c); overlapMask(uint64(e.line), from, to)>>e.block&1 != 0 {
+				visit(c)
+			}
+		})
+		return
+	}
+	for line := first; line < end && v.packed.Load() > 0; line++ {
+		v.d.mu.Lock()
+		found, cells := p.find(v, line, overlapMask(line, from, to))
+		for block := range eachBit(found) {
+			visit(cells[block])
+		}
+		v.d.mu.Unlock()
+	}
+}
+
+// scanCells calls visit, with the lock held, for all packed blocks of the volume.
+func (v *DiskVolume) scanCells(visit func(c uint32)) {
+	p := &v.d.index.packed
+	for n, more := uint32(1), true; more && v.packed.Load() > 0; n++ {
+		v.d.mu.Lock()
+		if more = int(n) < len(p.packs); more {
+			for i := range eachBit(p.packs[n].used) {
+				if p.packs[n].cells[i].volume == v.number {
+					visit(n*packCells + i)
+				}
+			}
+		}
+		v.d.mu.Unlock()
+	}
+}

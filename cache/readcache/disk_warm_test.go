@@ -1,0 +1,28 @@
+package readcache
+
+import (
+	"testing"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/vfs"
+)
+
+func TestWarmLinesYieldOnlyToHotLines(t *testing.T) {
+	owned := openDisk(t, vfs.NewMem(), 100)
+	replica := owned.d.Volume(uuid.UUID{2})
+	writeLines(owned, 0, 60, Prefetched)
+	if room := owned.d.WarmRoom(); room != 30*lineBytes {
+		t.Errorf("room for %d bytes", room)
+	}
+	writeLines(replica, 0, 300, Warmed)
+	writeLines(owned, 1000, 300, Fetched)
+	wantLines(t, owned, 0, 60, 60)
+	if replica.Promote(); owned.d.Usage().Hot != 89*lineBytes {
+		t.Errorf("after a scan and Promote: %+v", owned.d.Usage())
+	}
+	replica.Demote()
+	writeLines(owned, 60, 30, Prefetched)
+	writeLines(replica, 0, 300, Warmed)
+	wantLines(t, owned, 0, 90, 90)
+}
