@@ -16,6 +16,7 @@ type DiskVolume struct {
 	// Guarded by d.mu.
 	blocks int64 // that hold data in its lines' slots
 	pinned int64 // lines reserved
+	hot    int64 // lines that are protected, pinned or warm
 }
 
 // ResidentBytes returns how much of the volume is on the disk, counted in 4 KiB blocks.

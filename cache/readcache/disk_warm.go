@@ -11,34 +11,61 @@ func (d *Disk) WarmRoom() int64 {
 	return max(limit-usage.Hot-usage.Warm, 0)
 }
 
-// KeepWarm makes the cached lines among n sectors from start on the newest warm lines.
+// HotBytes returns the space of the volume's hot and warm lines, and of its packed blocks.
+func (v *DiskVolume) HotBytes() int64 {
+	v.d.mu.Lock()
+	defer v.d.mu.Unlock()
+	if !v.d.Up() {
+		return 0
+	}
+	return v.hot*lineBytes + v.packed.Load()*blockBytes
+}
+
+// KeepWarm makes the cached lines among n sectors from start on the newest warm lines, unless they are hot.
 func (v *DiskVolume) KeepWarm(start, n uint64) {
-	v.eachLine(start, start+n, func(s uint32, _ *entry) { v.d.index.warm(s) })
+	v.eachLine(start, start+n, func(s uint32, e *entry) {
+		if e.list != listProtected {
+			v.d.index.warm(s)
+		}
+	})
 }
 
 // Demote makes the volume's hot lines warm.
 func (v *DiskVolume) Demote() {
 	x := &v.d.index
-	v.eachSlot(1, math.MaxUint32, func(s uint32, e *entry) {
-		if e.list == listProtected {
-			x.warm(s)
-		}
-	})
+	v.eachHot(listProtected, x.warm)
 	v.scanCells(func(c uint32) { x.packed.cell(c).reuse = 0 })
 }
 
 // Promote makes the volume's warm lines hot.
-func (v *DiskVolume) Promote() {
+func (v *DiskVolume) Promote() { v.eachHot(listWarm, v.d.index.protect) }
+
+// Sweep lets scans evict the warm lines that have not been made or kept warm since the last Sweep.
+func (v *DiskVolume) Sweep() {
+	x := &v.d.index
+	v.eachHot(listWarm, func(s uint32) {
+		if x.entries[s].reuse == 0 {
+			x.move(s, listProbation)
+		}
+		x.entries[s].reuse = 0
+	})
+}
+
+// eachHot calls visit, with the lock held, for the volume's slots in a list that countsAsHot.
+func (v *DiskVolume) eachHot(list uint8, visit func(s uint32)) {
+	if v.HotBytes() == 0 {
+		return
+	}
 	v.eachSlot(1, math.MaxUint32, func(s uint32, e *entry) {
-		if e.list == listWarm {
-			v.d.index.protect(s)
+		if e.list == list {
+			visit(s)
 		}
 	})
 }
 
 func (x *index) warm(s uint32) {
 	if e := &x.entries[s]; e.list != listPinned {
-		e.reuse = 0
+		e.reuse = 1
 		x.move(s, listWarm)
 	}
 }

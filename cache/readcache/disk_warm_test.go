@@ -26,3 +26,14 @@ func TestWarmLinesYieldOnlyToHotLines(t *testing.T) {
 	writeLines(replica, 0, 300, Warmed)
 	wantLines(t, owned, 0, 90, 90)
 }
+
+func TestSweepReleasesStaleWarmLines(t *testing.T) {
+	v := openDisk(t, vfs.NewMem(), 100)
+	writeLines(v, 0, 5, Prefetched)
+	writeLines(v, 5, 20, Warmed)
+	v.Sweep()
+	v.KeepWarm(0, 15*LineSectors)
+	if v.Sweep(); v.HotBytes() != 15*lineBytes || v.d.Usage().Warm != 10*lineBytes {
+		t.Errorf("%d bytes are hot: %+v", v.HotBytes(), v.d.Usage())
+	}
+}

@@ -33,7 +33,7 @@ type entry struct {
 	blocks       uint16 // 4 KiB blocks that hold data
 	read         uint16 // blocks that have been read
 	dirty        uint16 // blocks of the slot that await writeback
-	reuse        uint8  // repeated reads, up to maxFreq
+	reuse        uint8  // repeated reads, up to maxFreq; of a warm line, the calls of Sweep that it survives
 	list         uint8
 }
 
@@ -46,6 +46,8 @@ const (
 	listWarm // see disk_warm.go
 	listCount
 )
+
+var countsAsHot = [listCount]int64{listProtected: 1, listPinned: 1, listWarm: 1}
 
 type list struct{ oldest, newest, n uint32 }
 
@@ -135,6 +137,9 @@ func (x *index) move(s uint32, to uint8) {
 	l.n--
 	if e.list != to {
 		x.markChanged(s)
+		if e.volume != packVolume {
+			x.volumes[e.volume].hot += countsAsHot[to] - countsAsHot[e.list]
+		}
 	}
 	x.push(s, to)
 }
@@ -231,7 +236,7 @@ func (x *index) victim(spareHot bool) uint32 {
 			return 0
 		case e.volume != packVolume && x.volumes[e.volume].pinned > 0:
 			x.move(s, listPinned)
-		case chances >= maxSecondChances:
+		case e.list == listWarm, chances >= maxSecondChances:
 			return s
 		case e.volume == packVolume:
 			chances++
