@@ -14,6 +14,11 @@ import (
 type balance struct {
 	moves int           // volumes that get new replicas at a time
 	lost  time.Duration // Options.LostAfter
+	usage
+
+	planned  map[uuid.UUID]uuid.UUID // the next owner of each volume that waits for a replica or a warm cache
+	waiting  bool                    // a handover waits for a report
+	examined time.Time
 
 	copying map[uuid.UUID]time.Time // volumes with a replica that is being made, since when
 	changes uint64                  // tells whether a configuration has changed
@@ -35,9 +40,12 @@ func (b *balance) look(now time.Time, s *meta.State, seen func(uuid.UUID) fitnes
 	if !b.still {
 		b.calm = now
 	}
-	if b.idle != nil && samePlaces(s, b.idle) && slices.Equal(nodes, b.fitness) && b.isCalm(now) == b.wasCalm && len(b.copying) == 0 {
+	b.observe(now, s, b.lost/5)
+	due := b.waiting || len(b.demand) > 0 && now.Sub(b.examined) >= b.lost/10
+	if !due && b.idle != nil && samePlaces(s, b.idle) && slices.Equal(nodes, b.fitness) && b.isCalm(now) == b.wasCalm && len(b.copying) == 0 {
 		return nil
 	}
+	b.examined = now
 	c := b.examine(now, s, seen)
 	if b.idle, b.fitness, b.wasCalm = s, nodes, b.isCalm(now); c != nil {
 		b.idle = nil
@@ -48,6 +56,14 @@ func (b *balance) look(now time.Time, s *meta.State, seen func(uuid.UUID) fitnes
 func (b *balance) isCalm(now time.Time) bool { return now.Sub(b.calm) >= b.lost/10 }
 
 func (b *balance) examine(now time.Time, s *meta.State, seen func(uuid.UUID) fitness) *meta.Command {
+	changes, still := uint64(len(s.Configurations)), true
+	for i, c := range s.Configurations {
+		changes += c.Version
+		still = still && c.Wanted == uuid.Nil && (c.Recovered || s.Settled(s.Volumes[i], c))
+	}
+	if b.still = still; !still || changes != b.changes {
+		b.changes, b.calm = changes, now
+	}
 	if changed := b.replicas(now, s, seen); changed != nil {
 		next := s.Draft()
 		for _, v := range changed {
@@ -57,22 +73,14 @@ func (b *balance) examine(now time.Time, s *meta.State, seen func(uuid.UUID) fit
 			return &meta.Command{Update: u}
 		}
 	}
-	changes, still := uint64(len(s.Configurations)), true
-	for i, c := range s.Configurations {
-		changes += c.Version
-		still = still && c.Wanted == uuid.Nil && (c.Recovered || s.Settled(s.Volumes[i], c))
-	}
-	if b.still = still; !still || changes != b.changes {
-		b.changes, b.calm = changes, now
-	}
-	if moves := owners(s, seen, b.isCalm(now)); moves != nil {
+	if moves := b.owners(s, seen, b.isCalm(now)); moves != nil {
 		return &meta.Command{HandOver: &meta.HandOver{Moves: moves}}
 	}
 	return nil
 }
 
 // replicas returns volumes with the placement that they should have now: those first that are on the fewest nodes. At most so many are copied at a time; one that takes too long gives its
-// turn to another.
+// turn to another. Volumes that cannot commit do not wait.
 func (b *balance) replicas(now time.Time, s *meta.State, seen func(uuid.UUID) fitness) (changed []*meta.Volume) {
 	type need struct {
 		v     *meta.Volume
@@ -81,10 +89,11 @@ func (b *balance) replicas(now time.Time, s *meta.State, seen func(uuid.UUID) fi
 	}
 	var needs []need
 	all, copying, busy := survey(s, seen), make(map[uuid.UUID]time.Time), 0
+	all.planned, all.calm = b.planned, b.isCalm(now)
 	for i, v := range s.Volumes {
 		c := s.Configurations[i]
 		// Nobody but a person knows who has the newest data after a majority was lost, and without an owner nothing is copied.
-		if c.Recovered || v.Deleting != nil || s.Ownerless(c) {
+		if !movable(s, v, c) {
 			continue
 		}
 		if all.copying(v, c) {
@@ -111,8 +120,8 @@ func (b *balance) replicas(now time.Time, s *meta.State, seen func(uuid.UUID) fi
 	b.copying = copying
 	slices.SortStableFunc(needs, func(a, b need) int { return cmp.Compare(a.alive, b.alive) })
 	for _, n := range needs {
-		if busy >= b.moves {
-			break
+		if busy >= b.moves && (len(changed) >= maxHandOver || all.rescue(n.v, n.c) == nil) {
+			continue
 		}
 		next := all.next(s, n.v, n.c) // where there is little has changed
 		if next == nil {
@@ -131,55 +140,6 @@ func (b *balance) replicas(now time.Time, s *meta.State, seen func(uuid.UUID) fi
 // copying reports whether a volume has a replica that is being made, or brought up to date.
 func (p places) copying(v *meta.Volume, c *meta.Configuration) bool {
 	return slices.ContainsFunc(p, func(x *place) bool {
-		return x.healthy && slices.Contains(v.Placement, x.ID) && !inSync(c, x.ID)
+		return x.healthy && !x.slow && slices.Contains(v.Placement, x.ID) && !inSync(c, x.ID)
 	})
-}
-
-// maxHandOver is how many volumes one command asks for. The next one follows.
-const maxHandOver = 64
-
-// owners returns which volumes are to be handed over, and to whom: those whose owner is to give up its replica; and, in a calm cluster, as many as make the owners' shares even. Wishes that cannot be
-// fulfilled any more are replaced or taken back.
-func owners(s *meta.State, seen func(uuid.UUID) fitness, calm bool) (moves []meta.Move) {
-	owned := s.Owned()
-	for _, c := range s.Configurations {
-		if c.Wanted != uuid.Nil {
-			owned[c.Owner]--
-			owned[c.Wanted]++
-		}
-	}
-	for i, c := range s.Configurations {
-		v := s.Volumes[i]
-		if len(moves) == maxHandOver {
-			break
-		}
-		if c.Recovered || v.Deleting != nil || s.Ownerless(c) {
-			continue
-		}
-		leaving := s.Leaving(v, c.Owner)
-		better := func(id uuid.UUID) bool { return s.Leaving(v, id) < leaving }
-		if c.Wanted != uuid.Nil && s.MayOwn(c, c.Wanted) && (better(c.Wanted) || s.Leaving(v, c.Wanted) == 0) {
-			continue
-		}
-		if c.Wanted == uuid.Nil && leaving == 0 && !calm {
-			continue
-		}
-		next := s.Successor(c, owned)
-		good := next != uuid.Nil && seen(next).healthy
-		switch {
-		case good && (better(next) || calm && s.Leaving(v, next) == leaving && owned[c.Owner] > owned[next]+1):
-		case c.Wanted != uuid.Nil:
-			next = c.Owner
-		default:
-			continue
-		}
-		if c.Wanted != uuid.Nil {
-			owned[c.Wanted]--
-			owned[c.Owner]++
-		}
-		owned[c.Owner]--
-		owned[next]++
-		moves = append(moves, meta.Move{Volume: c.Volume, Version: c.Version, Owner: next})
-	}
-	return moves
 }

@@ -84,7 +84,7 @@ func (w *country) create() {
 	s := w.machine.State()
 	n := len(s.Volumes)
 	v := &meta.Volume{ID: uuid.UUID{0: 'v', 15: byte(n)}, Name: fmt.Sprint(n), Policy: cache.DefaultPolicy, FirstEpoch: 1, SizeBytes: w.Int64N(1 << 40), Copies: []int{0, 0, 0, 1, 3, 5}[w.IntN(6)]}
-	if begin(s, v, nodeID(w.IntN(len(s.Nodes)))) == nil {
+	if begin(s, v, nodeID(w.IntN(len(s.Nodes))), nil) == nil {
 		w.update(func(s *meta.State) { meta.Put(&s.Volumes, v) })
 	}
 }
@@ -173,8 +173,15 @@ func (w *country) judge(s *meta.State, command *meta.Command) {
 	if command.Update == nil {
 		return
 	}
-	if len(command.Update.Volumes) > w.balance.moves {
-		w.fail("%d volumes are moved at once", len(command.Update.Volumes))
+	served := 0
+	for _, e := range command.Update.Volumes {
+		was := s.Volume(e.Key).Placement
+		if online := slices.DeleteFunc(slices.Clone(was), func(id uuid.UUID) bool { return s.Lease(id).Expired }); 2*len(online) > len(was) {
+			served++
+		}
+	}
+	if served > w.balance.moves {
+		w.fail("%d served volumes are moved at once", served)
 	}
 	for _, e := range command.Update.Volumes {
 		was, c, gone := s.Volume(e.Key).Placement, s.Configuration(e.Key), 0

@@ -42,8 +42,9 @@ type application struct {
 	Portals []meta.Portal   `json:"portals"`
 	Knows   uint8           `json:"knows"`
 	Request []byte          `json:"request"` // for a certificate, PKCS 10: it proves that the node has the key; none if the operator issues certificates
-	// Releases up to 0.3.0 neither send nor read Bucket.
-	Bucket Bucket `json:"bucket,omitzero"`
+	// Releases up to 0.3.0 neither send nor read these.
+	Bucket  Bucket `json:"bucket,omitzero"`
+	Witness bool   `json:"witness,omitempty"`
 }
 
 // admission is the answer.
@@ -99,7 +100,7 @@ func Join(ctx context.Context, o Options, node uuid.UUID, token string) error {
 	if err := s.Close(); err != nil {
 		return err
 	}
-	a := application{Token: t.ID, Secret: t.Secret, Node: id.Node, Server: server, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, Knows: meta.SupportedLevel(), Bucket: o.Bucket}
+	a := application{Token: t.ID, Secret: t.Secret, Node: id.Node, Server: server, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, Knows: meta.SupportedLevel(), Bucket: o.Bucket, Witness: o.Witness}
 	if certificate == nil {
 		key, err := x509.ParsePKCS8PrivateKey(id.Key)
 		if err != nil {
@@ -279,6 +280,9 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 			n = *was
 		} else if wrongBucket != nil { // a former member may hold the last copy of a volume
 			return refuse("%v", wrongBucket)
+		}
+		if n.Witness = a.Witness; n.Witness && s.Level < meta.LevelFormat5 {
+			return refuse(`a witness needs format level %d: run "isergate upgrade finalize" first`, meta.LevelFormat5)
 		}
 		n.Server, n.Address, n.Zone, n.Portals, n.Knows = a.Server, a.Address, a.Zone, a.Portals, a.Knows
 		meta.Put(&s.Nodes, &n)

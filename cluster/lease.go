@@ -56,7 +56,7 @@ func (m *Member) keepLease() {
 		if err := m.renewLease(); err != nil && m.life.Err() == nil {
 			m.opt.Logger.Debug("the lease was not renewed", "err", err)
 			next = m.opt.Heartbeat / 4
-		} else if !described {
+		} else if s := m.State(); !described || s.IsWitness(m.node) != m.wantsWitness(s) {
 			described = m.describe() == nil
 		}
 		pause.Reset(next)
@@ -135,6 +135,10 @@ func (m *Member) renewLease() error {
 	return nil
 }
 
+func (m *Member) wantsWitness(s *meta.State) bool {
+	return m.opt.Witness && s.Level >= meta.LevelFormat5
+}
+
 // describe brings the node's record up to date with its options.
 func (m *Member) describe() error {
 	ctx, cancel := context.WithTimeout(m.life, m.opt.Lease)
@@ -146,6 +150,7 @@ func (m *Member) describe() error {
 		}
 		n := *was
 		n.Address, n.Zone, n.Portals, n.Knows = m.opt.Advertise, m.opt.Zone, m.opt.Portals, meta.SupportedLevel()
+		n.Witness = m.wantsWitness(s)
 		meta.Put(&s.Nodes, &n)
 		return nil
 	})

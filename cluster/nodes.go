@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
@@ -63,13 +64,34 @@ func (m *Member) Remove(ctx context.Context, node uuid.UUID) error {
 }
 
 func (m *Member) setState(ctx context.Context, node uuid.UUID, state meta.NodeState) error {
+	return m.editNode(ctx, node, func(n *meta.Node) { n.State = state })
+}
+
+// Maintain plans a node's absence until a time, or ends it if that is zero. The node hands over its
+// volumes and keeps its replicas.
+func (m *Member) Maintain(ctx context.Context, node uuid.UUID, until time.Time) error {
+	if err := m.requireLevel5("maintenance"); err != nil {
+		return err
+	}
+	return m.editNode(ctx, node, func(n *meta.Node) { n.MaintenanceUntil = until.UTC() })
+}
+
+// requireLevel5 keeps out of the log what would stop older nodes.
+func (m *Member) requireLevel5(feature string) error {
+	if m.State().Level < meta.LevelFormat5 {
+		return fmt.Errorf("%w: %s needs format level %d", meta.ErrRefused, feature, meta.LevelFormat5)
+	}
+	return nil
+}
+
+func (m *Member) editNode(ctx context.Context, node uuid.UUID, edit func(*meta.Node)) error {
 	return m.Update(ctx, func(s *meta.State) error {
 		was := s.Node(node)
 		if was == nil {
 			return fmt.Errorf("%w: there is no node %s", meta.ErrRefused, node)
 		}
 		n := *was
-		n.State = state
+		edit(&n)
 		meta.Put(&s.Nodes, &n)
 		return nil
 	})

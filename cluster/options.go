@@ -49,6 +49,8 @@ type Options struct {
 	Bucket Bucket
 	// CheckBucket returns an error if m must refuse a new node with that bucket. Nil admits all.
 	CheckBucket func(m *Member, b Bucket) error
+	// Witness makes the node a meta.Node.Witness once its cluster is at format level 5.
+	Witness bool
 }
 
 // Bucket is where a node is configured to store new volumes.

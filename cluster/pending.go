@@ -12,7 +12,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 )
 
-// This file says what a join, a drain or a removal still waits for.
+// This file says what a join, a drain, maintenance or a removal still waits for.
 
 // committedServers is the Raft configuration that a node has applied last.
 type committedServers struct {
@@ -54,7 +54,10 @@ func (v *view) online(node uuid.UUID) bool {
 }
 
 // quorumWithout reports whether the online voters that are not absent form a majority.
-func (v *view) quorumWithout(absent func(*meta.Node) bool) bool {
+func (v *view) quorumWithout(absent func(*meta.Node) bool) bool { return v.spareVoters(absent) >= 0 }
+
+// spareVoters returns how many more voters can fail. It is negative without a quorum.
+func (v *view) spareVoters(absent func(*meta.Node) bool) int {
 	voters, left := 0, 0
 	for _, x := range v.servers {
 		if x.Suffrage != raft.Voter {
@@ -66,7 +69,7 @@ func (v *view) quorumWithout(absent func(*meta.Node) bool) bool {
 			left++
 		}
 	}
-	return left > voters/2
+	return left - voters/2 - 1
 }
 
 // JoinPending says why the cluster cannot rely on this node yet. It returns "" once the node has
@@ -125,6 +128,28 @@ func (v *view) drainPending(node uuid.UUID) string {
 	successor := slices.ContainsFunc(v.Nodes, func(n *meta.Node) bool { return n.State == meta.Up || n.State == meta.Joining })
 	if successor && !v.quorumWithout(draining) {
 		return "the other nodes have no quorum without it"
+	}
+	return ""
+}
+
+// MaintenancePending says why a node in maintenance cannot be stopped yet. It returns "" once the
+// node owns nothing, and the cluster serves every volume without all nodes in maintenance.
+func (m *Member) MaintenancePending(node uuid.UUID) string {
+	if v := m.view(); v != nil {
+		return v.maintenancePending(node)
+	}
+	return pendingQuorum
+}
+
+func (v *view) maintenancePending(node uuid.UUID) string {
+	if !v.quorumWithout((*meta.Node).InMaintenance) {
+		return "the other nodes have no quorum without it"
+	}
+	if spare, volume := v.spareReplicas((*meta.Node).InMaintenance); spare < 0 {
+		return fmt.Sprintf("volume %s has too few in-sync replicas on other nodes", volume)
+	}
+	if owned := v.Owned()[node]; owned > 0 {
+		return fmt.Sprintf("volumes that it still serves: %d", owned)
 	}
 	return ""
 }

@@ -21,8 +21,17 @@ type place struct {
 // places are all nodes that are not gone, in the order of their identities.
 type places []*place
 
+// layout is what placement decides from.
+type layout struct {
+	places
+	main    *zone
+	planned map[uuid.UUID]uuid.UUID // see balance.planned
+	calm    bool
+}
+
 // survey looks at where everything shall be, by a state and what is known of its nodes.
-func survey(s *meta.State, seen func(uuid.UUID) fitness) (all places) {
+func survey(s *meta.State, seen func(uuid.UUID) fitness) *layout {
+	var all places
 	for _, n := range s.Nodes {
 		if n.State != meta.Gone {
 			all = append(all, &place{Node: n, fitness: seen(n.ID)})
@@ -31,7 +40,7 @@ func survey(s *meta.State, seen func(uuid.UUID) fitness) (all places) {
 	for _, v := range s.Volumes {
 		all.count(v, 1)
 	}
-	return all
+	return &layout{places: all, main: mainZone(s)}
 }
 
 // count adds a volume to its places; with -1 it takes it away.
@@ -57,49 +66,97 @@ func (p places) crowd(zone string, x *place) (n int) {
 	return n
 }
 
-// choose returns where a volume should be if there were nothing to copy: in as many zones as possible, rather where it is already, rather where there is little. Nodes that are lost serve if there is
-// nobody else, draining ones never.
-func (p places) choose(s *meta.State, v *meta.Volume, c *meta.Configuration) places {
-	type candidate struct {
-		*place
-		strange int // the less, the more it has to do with the volume
+// fit reports whether a node should be given more work.
+func (x *place) fit() bool { return x.takes() && !x.slow && !x.InMaintenance() }
+
+// serves reports whether a node should be given volumes to own. x may be nil.
+func (x *place) serves() bool { return x != nil && x.fit() && !x.Witness }
+
+func (p places) find(node uuid.UUID) *place {
+	if i := slices.IndexFunc(p, func(x *place) bool { return x.ID == node }); i >= 0 {
+		return p[i]
 	}
-	free := make([]candidate, 0, len(p))
-	for _, x := range p {
-		here := slices.Contains(v.Placement, x.ID)
-		if x.State == meta.Draining || !here && !x.takes() {
-			continue
+	return nil
+}
+
+func (p places) where(keep func(*place) bool) places {
+	return slices.DeleteFunc(slices.Clone(p), func(x *place) bool { return !keep(x) })
+}
+
+func (p places) holding(v *meta.Volume) places {
+	return p.where(func(x *place) bool { return slices.Contains(v.Placement, x.ID) })
+}
+
+// goal returns the node that an operator or the balancer wants to own a volume, if it can; else zero.
+func (p *layout) goal(v *meta.Volume) uuid.UUID {
+	for _, node := range [...]uuid.UUID{v.Preferred, p.planned[v.ID]} {
+		if node != uuid.Nil && p.find(node).serves() {
+			return node
 		}
-		strange := 2 * first(here)
-		if x.ID == c.Owner {
-			strange = -1
-		} else if !inSync(c, x.ID) {
-			strange++
-		}
-		free = append(free, candidate{x, strange})
 	}
+	return uuid.Nil
+}
+
+// choose returns where a volume should be if there were nothing to copy. Draining nodes are left out.
+func (p *layout) choose(s *meta.State, v *meta.Volume, c *meta.Configuration) places {
+	free := p.where(func(x *place) bool {
+		return x.State != meta.Draining && (x.takes() || slices.Contains(v.Placement, x.ID))
+	})
 	want := s.WantedCopies(v)
 	chosen := make(places, 0, want)
-	for len(chosen) < want && len(free) > 0 {
-		best, crowd := 0, chosen.crowd(free[0].Zone, nil)
-		for i := 1; i < len(free); i++ {
-			a, b := free[i], free[best]
-			n := chosen.crowd(a.Zone, nil)
-			order := cmp.Compare(first(!a.lost), first(!b.lost))
-			if order == 0 {
-				order = cmp.Compare(n, crowd)
-			}
-			if order == 0 {
-				order = cmp.Or(cmp.Compare(a.strange, b.strange), cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.bytes, b.bytes))
-			}
-			if order < 0 {
-				best, crowd = i, n
-			}
+	for len(chosen) < want {
+		x := p.best(free, chosen, want, v, c)
+		if x == nil {
+			break
 		}
-		chosen = append(chosen, free[best].place)
-		free = slices.Delete(free, best, best+1)
+		chosen = append(chosen, x)
 	}
 	return chosen
+}
+
+// best returns the free node that should join the chosen ones, or nil. The first is never a witness.
+func (p *layout) best(free, chosen places, want int, v *meta.Volume, c *meta.Configuration) (best *place) {
+	goal, witnesses := p.goal(v), 0
+	for _, x := range chosen {
+		witnesses += first(!x.Witness)
+	}
+	var least [11]int
+	for _, x := range free {
+		if slices.Contains(chosen, x) || x.Witness && len(chosen) == 0 {
+			continue
+		}
+		here, crowd := slices.Contains(v.Placement, x.ID), chosen.crowd(x.Zone, nil)
+		rank := [...]int{
+			// Survival.
+			first(!x.lost), first(!x.Witness || witnesses < want/2), crowd, first(p.main.favours(x.Zone, crowd)),
+			// Service.
+			first(!x.slow && (here || !x.InMaintenance())), first(!x.Witness), first(x.ID == goal),
+			// Little copying, then even shares.
+			first(x.ID == c.Owner), first(here), first(inSync(c, x.ID)), x.replicas,
+		}
+		if best == nil || cmp.Or(slices.Compare(rank[:], least[:]), cmp.Compare(x.bytes, best.bytes)) < 0 {
+			best, least = x, rank
+		}
+	}
+	return best
+}
+
+// rescue returns the next placement of a volume that cannot commit because most of its nodes are
+// offline, else nil. It replaces one of them without waiting for it to be lost.
+func (p *layout) rescue(v *meta.Volume, c *meta.Configuration) []uuid.UUID {
+	here := p.holding(v)
+	online := here.where(func(x *place) bool { return x.healthy })
+	if 2*len(online) > len(here) {
+		return nil
+	}
+	in := p.best(p.where((*place).takes), online, len(here), v, c)
+	if in == nil {
+		return nil
+	}
+	out := slices.MinFunc(here, func(a, b *place) int {
+		return cmp.Or(first(!a.healthy)-first(!b.healthy), first(!a.InMaintenance())-first(!b.InMaintenance()), first(!inSync(c, a.ID))-first(!inSync(c, b.ID)))
+	})
+	return append(slices.DeleteFunc(slices.Clone(v.Placement), func(id uuid.UUID) bool { return id == out.ID }), in.ID)
 }
 
 func inSync(c *meta.Configuration, node uuid.UUID) bool {
@@ -108,7 +165,7 @@ func inSync(c *meta.Configuration, node uuid.UUID) bool {
 
 // next returns the placement that should follow the one that a volume has, nil if that is as it should be, or if the change before it is not finished. Nodes are added as far as replicas are missing; beyond that
 // one takes the place of another at a time. Nodes that are not in sync may be replaced at any time, others only when all is settled, and one that is in sync and can serve always stays.
-func (p places) next(s *meta.State, v *meta.Volume, c *meta.Configuration) []uuid.UUID {
+func (p *layout) next(s *meta.State, v *meta.Volume, c *meta.Configuration) []uuid.UUID {
 	var in, out []uuid.UUID // to come, to go
 	chosen := p.choose(s, v, c)
 	for _, x := range chosen {
@@ -119,7 +176,10 @@ func (p places) next(s *meta.State, v *meta.Volume, c *meta.Configuration) []uui
 	if missing := s.WantedCopies(v) - len(v.Placement); missing > 0 && len(in) > 0 {
 		return slices.Concat(v.Placement, in[:min(missing, len(in))])
 	}
-	settled := s.Settled(v, c)
+	if next := p.rescue(v, c); next != nil {
+		return next
+	}
+	settled := p.settled(v, c)
 	for _, id := range v.Placement {
 		if (settled || !inSync(c, id)) && !slices.ContainsFunc(chosen, func(x *place) bool { return x.ID == id }) {
 			out = append(out, id)
@@ -128,7 +188,7 @@ func (p places) next(s *meta.State, v *meta.Volume, c *meta.Configuration) []uui
 	switch {
 	case len(chosen) == 0: // all are draining
 		return nil
-	case len(out) == 0 && len(in) == 0 && settled:
+	case len(out) == 0 && len(in) == 0 && s.Settled(v, c):
 		if in, out = p.relieve(v, c); in == nil {
 			return nil
 		}
@@ -138,7 +198,7 @@ func (p places) next(s *meta.State, v *meta.Volume, c *meta.Configuration) []uui
 		in, out = in[:1], out[:1]
 	}
 	next := slices.DeleteFunc(slices.Clone(v.Placement), func(id uuid.UUID) bool { return slices.Contains(out, id) })
-	if slices.ContainsFunc(next, func(id uuid.UUID) bool { return s.MayOwn(c, id) }) {
+	if slices.ContainsFunc(next, func(id uuid.UUID) bool { return s.MayOwn(c, id) && (id == c.Owner || !s.IsWitness(id)) }) {
 		return append(next, in...)
 	}
 	if len(in) > 0 { // beside what is there, until it is in sync
@@ -147,22 +207,33 @@ func (p places) next(s *meta.State, v *meta.Volume, c *meta.Configuration) []uui
 	return nil
 }
 
-// relieve returns a node that has much more than another one, which can take its place without more replicas in one zone. The owner stays.
-func (p places) relieve(v *meta.Volume, c *meta.Configuration) (in, out []uuid.UUID) {
-	var here places
-	for _, x := range p {
-		if slices.Contains(v.Placement, x.ID) {
-			here = append(here, x)
-		}
-	}
-	gain := 0
+// settled is meta.State.Settled, except that slow replicas may be out of sync. The owner takes them
+// back when it needs them.
+func (p places) settled(v *meta.Volume, c *meta.Configuration) bool {
+	return len(c.Replicas) == len(v.Placement) && !slices.ContainsFunc(v.Placement, func(id uuid.UUID) bool {
+		x := p.find(id)
+		return !inSync(c, id) && !(x.slow && x.healthy && slices.Contains(c.Replicas, id))
+	})
+}
+
+// relieve returns a node that has more replicas than another, which can take its place without
+// weakening the volume. Small differences wait for a calm cluster. The owner stays.
+func (p *layout) relieve(v *meta.Volume, c *meta.Configuration) (in, out []uuid.UUID) {
+	here, gain := p.holding(v), 0
 	for _, x := range here {
-		if x.ID == c.Owner {
+		if x.ID == c.Owner || x.ID == p.goal(v) || x.InMaintenance() {
 			continue
 		}
-		for _, y := range p {
+		margin := 3 + x.replicas/4
+		if p.calm {
+			margin = 1 + x.replicas/8
+		}
+		for _, y := range p.places {
 			more := x.replicas - y.replicas
-			if more > gain && more > 3+x.replicas/4 && y.takes() && !slices.Contains(here, y) && here.crowd(y.Zone, x) <= here.crowd(x.Zone, x) {
+			if more <= max(gain, margin) || !y.fit() || y.Witness != x.Witness || slices.Contains(here, y) {
+				continue
+			}
+			if y.Zone == x.Zone || p.main == nil && here.crowd(y.Zone, x) <= here.crowd(x.Zone, x) {
 				gain, in, out = more, []uuid.UUID{y.ID}, []uuid.UUID{x.ID}
 			}
 		}
@@ -172,13 +243,13 @@ func (p places) relieve(v *meta.Volume, c *meta.Configuration) (in, out []uuid.U
 
 // Place fills the placement of a new volume, the first node of which begins and owns it: this one if it can, otherwise the one that owns fewest. It is called in the function that Update is given, with
 // the draft that the volume is then put into. An error that is meta.ErrRefused says that no node can begin a volume now.
-func (m *Member) Place(s *meta.State, v *meta.Volume) error { return begin(s, v, m.node) }
+func (m *Member) Place(s *meta.State, v *meta.Volume) error { return begin(s, v, m.node, m.Slow()) }
 
-func begin(s *meta.State, v *meta.Volume, self uuid.UUID) error {
+func begin(s *meta.State, v *meta.Volume, self uuid.UUID, slow map[uuid.UUID]string) error {
 	all := survey(s, func(node uuid.UUID) fitness {
 		l := s.Lease(node)
 		held := l != nil && !l.Expired
-		return fitness{healthy: held, steady: held}
+		return fitness{healthy: held, steady: held, slow: slow[node] != ""}
 	})
 	owned := s.Owned()
 	for _, x := range s.Volumes {
@@ -187,15 +258,19 @@ func begin(s *meta.State, v *meta.Volume, self uuid.UUID) error {
 		}
 	}
 	var owner *place
-	for _, x := range all {
-		if x.takes() && (owner == nil || x.ID == self || owner.ID != self && owned[x.ID] < owned[owner.ID]) {
+	for _, x := range all.places {
+		// A restored volume has to begin on the node that loaded it. A witness then hands it over.
+		if !x.takes() || x.Witness && (x.ID != self || v.FirstEpoch <= 1) {
+			continue
+		}
+		if owner == nil || cmp.Or(first(x.ID == self)-first(owner.ID == self), first(x.fit())-first(owner.fit()), owned[x.ID]-owned[owner.ID]) < 0 {
 			owner = x
 		}
 	}
 	if owner == nil {
 		return fmt.Errorf("%w: no online node holds a lease: cannot create volume %s", meta.ErrRefused, v.Name)
 	}
-	v.Placement = []uuid.UUID{owner.ID}
+	v.Placement, owner.slow = []uuid.UUID{owner.ID}, false // it has to be among the chosen
 	for _, x := range all.choose(s, v, &meta.Configuration{Owner: owner.ID}) {
 		if x != owner {
 			v.Placement = append(v.Placement, x.ID)

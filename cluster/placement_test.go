@@ -13,8 +13,8 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 )
 
-// town is a state in a few letters. A node is "zone state": u up, d draining, j joining, l lost, x without a lease for a moment. A volume is "owner others", the nodes in sync by number, those that are to be
-// followed by "+", and those that are no more to be by "-".
+// town is a state in a few letters. A node is "zone state": u up, d draining, j joining, l lost, x without a lease for a moment, s slow, w witness, m in maintenance, p offline in maintenance. A volume is "owner others", the nodes in sync by number, those that are to be
+// followed by "+", and those that are no more to be by "-". Replicas that fell out of sync have "~".
 func town(t *testing.T, nodes string, volumes ...string) (*meta.State, func(uuid.UUID) fitness) {
 	t.Helper()
 	s, fit := new(meta.State), make(map[uuid.UUID]fitness)
@@ -24,10 +24,13 @@ func town(t *testing.T, nodes string, volumes ...string) (*meta.State, func(uuid
 		if state == "" {
 			state = meta.Up
 		}
-		expired := how == 'l' || how == 'x'
-		meta.Put(&s.Nodes, &meta.Node{ID: id, Name: fmt.Sprint(i), Address: "a", Zone: word[:len(word)-1], Group: uint16(i + 1), State: state})
+		expired := how == 'l' || how == 'x' || how == 'p'
+		meta.Put(&s.Nodes, &meta.Node{ID: id, Name: fmt.Sprint(i), Address: "a", Zone: word[:len(word)-1], Group: uint16(i + 1), State: state, Witness: how == 'w', Knows: meta.SupportedLevel()})
+		if how == 'm' || how == 'p' {
+			s.Node(id).MaintenanceUntil = time.Unix(1, 0)
+		}
 		meta.Put(&s.Leases, &meta.Lease{Node: id, Length: time.Second, Journal: id, Expired: expired})
-		fit[id] = fitness{healthy: !expired, steady: !expired, lost: how == 'l'}
+		fit[id] = fitness{healthy: !expired, steady: !expired, lost: how == 'l', slow: how == 's'}
 	}
 	for i, text := range volumes {
 		v := &meta.Volume{ID: uuid.UUID{0: 'v', 15: byte(i)}, Name: fmt.Sprint(i), FirstEpoch: 1}
@@ -41,7 +44,7 @@ func town(t *testing.T, nodes string, volumes ...string) (*meta.State, func(uuid
 			if !strings.HasSuffix(word, "-") {
 				v.Placement = append(v.Placement, id)
 			}
-			if !strings.HasSuffix(word, "+") {
+			if !strings.ContainsAny(word, "+~") {
 				c.InSync = append(c.InSync, meta.Member{Node: id, Incarnation: id, Journal: id})
 			}
 			if !strings.HasSuffix(word, "+") {
@@ -89,6 +92,21 @@ func TestPlacement(t *testing.T) {
 		{"a zone for one of two in the same", "au au bu cu", []string{"0 1 2"}, "0 2 3"},
 		{"not before all are in sync", "au au bu cu", []string{"0 1 2+"}, ""},
 		{"no zone to gain", "au au bu bu", []string{"0 1 2"}, ""},
+		{"the majority goes to the larger of two zones", "au au au bu bu", []string{"3 4 0"}, "3 0 1"},
+		{"and balance does not undo that", "au au au bu bu", many(12, "3 0 1"), "3 1 2"},
+		{"an unserved volume is rebuilt at once", "u x x u u", []string{"0 1 2+"}, "0 1 3"},
+		{"but only until it can commit", "u x x u u", []string{"0 1 3+"}, ""},
+		{"and not at the cost of a node in maintenance", "u x p u", []string{"0 1 2+"}, "0 2 3"},
+		{"maintenance rebuilds nothing", "u u p u", []string{"0 1 2+"}, ""},
+		{"a slow replica is replaced", "u u s u", []string{"0 1 2+"}, "0 1 3"},
+		{"a drain does not wait for it", "u d s", []string{"0 1 2~"}, "0 2"},
+		{"but never dropped", "u u s", []string{"0 1 2+"}, ""},
+		{"nor moved out of its zone", "au bu cs au", []string{"0 1 2+"}, ""},
+		{"a witness is the third replica", "u u w", []string{"0"}, "0 1 2"},
+		{"until there is a third server", "u u w u", []string{"0 1 2"}, "0 1 3"},
+		{"unless it adds a zone", "au bu cw au", []string{"0 1 2"}, ""},
+		{"witnesses are a minority", "au bw cw au", []string{"0"}, "0 1 3"},
+		{"and never alone", "d d w", []string{"0 1 2"}, ""},
 		{"a node is away", "u u x u", []string{"0 1 2+"}, ""},
 		{"a node is lost", "u u l u", []string{"0 1 2+"}, "0 1 3"},
 		{"a node is lost, and there is no other", "u u l", []string{"0 1 2+"}, ""},
@@ -135,11 +153,12 @@ func TestPlacesOfANewVolume(t *testing.T) {
 		{"who asks joins", "u u j", 2, []string{"0 1"}, 0, "1 0"},
 		{"one", "u u u", 2, nil, 1, "2"},
 		{"in other zones, and where there is little", "au bu bu cu", 0, []string{"0 1 3"}, 0, "0 2 3"},
+		{"a witness asks", "u u w", 2, nil, 0, "0 1 2"},
 		{"nobody", "d x l", 0, []string{"0"}, 0, "refused"},
 	} {
 		s, _ := town(t, c.nodes, c.volumes...)
 		v := &meta.Volume{Copies: c.copies}
-		err := begin(s, v, nodeID(c.self))
+		err := begin(s, v, nodeID(c.self), nil)
 		got := numbers(v.Placement)
 		if errors.Is(err, meta.ErrRefused) {
 			got = "refused"
@@ -153,7 +172,7 @@ func TestPlacesOfANewVolume(t *testing.T) {
 	first := ""
 	for i := range 3 {
 		v := &meta.Volume{ID: uuid.UUID{15: byte(i + 1)}, Copies: 1}
-		if err := begin(s, v, nodeID(0)); err != nil {
+		if err := begin(s, v, nodeID(0), nil); err != nil {
 			t.Fatal(err)
 		}
 		meta.Put(&s.Volumes, v)
@@ -182,6 +201,10 @@ func TestOwners(t *testing.T) {
 		{"the owner is to give its replica up", "u u u u", []string{"0- 1 2 3"}, false, -1, "0→1"},
 		{"and so are all others, but later", "d d", []string{"c1 0- 1"}, false, -1, "0→1"},
 		{"nobody has it yet", "u u u u", []string{"0- 1+ 2+ 3+"}, false, -1, ""},
+		{"a slow owner", "s s u", []string{"0 1 2"}, false, -1, "0→2"},
+		{"maintenance", "m w u", []string{"0 1 2"}, false, -1, "0→2"},
+		{"never to a witness", "d w u", []string{"0 1 2+", "0 1 2+"}, true, -1, ""},
+		{"a witness hands over to any server", "w d x", []string{"0 1 2"}, false, -1, "0→1"},
 		{"asked already", "d u u", []string{"0 1 2"}, false, 1, ""},
 		{"who was asked for drains too", "d d u", []string{"0 1 2"}, false, 1, "0→2"},
 		{"who was asked for is away", "d x u", []string{"0 1 2"}, false, 1, "0→2"},
@@ -193,7 +216,13 @@ func TestOwners(t *testing.T) {
 			s.Configurations[0].Wanted = nodeID(c.wanted)
 		}
 		var got []string
-		for _, m := range owners(s, seen, c.calm) {
+		b := balance{usage: usage{slow: map[uuid.UUID]string{}}}
+		for _, n := range s.Nodes {
+			if seen(n.ID).slow {
+				b.slow[n.ID] = "disk"
+			}
+		}
+		for _, m := range b.owners(s, seen, c.calm) {
 			got = append(got, fmt.Sprintf("%d→%d", m.Volume[15], m.Owner[15]-1))
 		}
 		if strings.Join(got, " ") != c.want {

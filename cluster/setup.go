@@ -64,6 +64,9 @@ func Init(o Options, node uuid.UUID) error {
 		return err
 	}
 	o.ensureDefaults()
+	if o.Witness {
+		return errors.New("cluster: a witness cannot create a cluster: create it on a server, and join it from here")
+	}
 	if identity.Exists(o.Dir) {
 		return fmt.Errorf("cluster: %s belongs to a member already: remove it to start over", o.Dir)
 	}

@@ -98,7 +98,7 @@ func (w steward) begin(now time.Time, s *meta.State) {
 
 // look returns what a leader is to do about the state that see took in last, which holds all that
 // was decided before its term; nil if nothing is to be done. It examines the volumes only if asked.
-func (w steward) look(now time.Time, s *meta.State, volumes bool) *meta.Command {
+func (w steward) look(now time.Time, s *meta.State, volumes bool, use *usage) *meta.Command {
 	for _, l := range s.Leases {
 		if !l.Expired && now.Sub(w[l.Node].renewed) > grace(l.Length) {
 			return &meta.Command{Expire: &meta.Expire{Node: l.Node, Revision: l.Revision}}
@@ -117,7 +117,7 @@ func (w steward) look(now time.Time, s *meta.State, volumes bool) *meta.Command 
 		if owned == nil {
 			owned = s.Owned()
 		}
-		if next := s.Successor(c, owned); next != uuid.Nil {
+		if next := use.heir(s, c, owned); next != uuid.Nil {
 			owned[next]++
 			t.Moves = append(t.Moves, meta.Move{Volume: c.Volume, Version: c.Version, Owner: next})
 		}
@@ -140,7 +140,7 @@ func (w steward) seen(now time.Time, s *meta.State, node uuid.UUID, steady, lost
 		return fitness{}
 	}
 	if l.Expired {
-		return fitness{lost: now.Sub(x.expired) >= lost}
+		return fitness{lost: now.Sub(x.expired) >= lost && !s.Node(node).InMaintenance()}
 	}
 	const behind = 256 // entries
 	return fitness{healthy: true, steady: now.Sub(x.healthy) >= steady && l.Applied+behind > l.Revision}
@@ -150,7 +150,7 @@ func (w steward) seen(now time.Time, s *meta.State, node uuid.UUID, steady, lost
 // volumes are spread over the nodes.
 func (e *engine) steward(ctx context.Context, w steward) {
 	m, begun := e.m, false
-	b := balance{moves: m.opt.Moves, lost: m.opt.LostAfter}
+	b := balance{moves: m.opt.Moves, lost: m.opt.LostAfter, usage: usage{slow: m.Slow()}}
 	var balanced time.Time
 	detector := slowDetector{slow: m.Slow()}
 	owned := new(meta.State) // the last state in which no volume needed a new owner
@@ -180,7 +180,8 @@ func (e *engine) steward(ctx context.Context, w steward) {
 			begun = true
 			w.begin(now, s)
 		}
-		if c := w.look(now, s, !samePlaces(s, owned)); c != nil {
+		b.reports = m.recentReports()
+		if c := w.look(now, s, !samePlaces(s, owned), &b.usage); c != nil {
 			err := m.run(ctx, c)
 			if c.Expire != nil {
 				m.opt.Logger.Warn("a node's lease has expired", "of_node", c.Expire.Node, "err", err)
@@ -193,7 +194,11 @@ func (e *engine) steward(ctx context.Context, w steward) {
 			continue
 		}
 		owned = s
-		seen := func(node uuid.UUID) fitness { return w.seen(now, s, node, steady, m.opt.LostAfter) }
+		seen := func(node uuid.UUID) fitness {
+			f := w.seen(now, s, node, steady, m.opt.LostAfter)
+			_, f.slow = b.slow[node]
+			return f
+		}
 		servers := e.raft.GetConfiguration().Configuration().Servers
 		if err := m.tidy(ctx, now, servers, seen); err != nil {
 			m.opt.Logger.Debug("housekeeping", "err", err)
@@ -208,8 +213,8 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		}
 		if now.Sub(balanced) >= m.opt.Heartbeat { // it looks at all volumes
 			balanced = now
-			slow := detector.judge(now, s, m.recentReports())
-			m.reporting.issued.Store(&dated[guidance]{guidance{Slow: slow}, now})
+			b.slow = detector.judge(now, s, b.reports)
+			m.reporting.issued.Store(&dated[guidance]{guidance{Slow: b.slow, Successors: b.successors(s)}, now})
 			if c := b.look(now, s, seen); c != nil {
 				err := m.run(ctx, c)
 				m.opt.Logger.Info("moving volumes", "replicas", c.Update != nil, "err", err)
@@ -235,7 +240,7 @@ func (e *engine) change(how change, x raft.Server) raft.Future {
 
 var errNothing = errors.New("nothing to do")
 
-// tidy changes records that have had their time: nodes that have caught up are up, removed ones have left Raft, tokens end, and so does an authority that has issued
+// tidy changes records that have had their time: nodes that have caught up are up, removed ones have left Raft, maintenance and tokens end, and so does an authority that has issued
 // nobody's certificate.
 func (m *Member) tidy(ctx context.Context, now time.Time, servers []raft.Server, seen func(uuid.UUID) fitness) error {
 	change := func(s *meta.State) error {
@@ -247,6 +252,8 @@ func (m *Member) tidy(ctx context.Context, now time.Time, servers []raft.Server,
 				n.State = meta.Up
 			case n.State == meta.Gone && n.Server != uuid.Nil && !slices.ContainsFunc(servers, func(x raft.Server) bool { return string(x.ID) == n.Server.String() }):
 				n.Server = uuid.Nil
+			case n.InMaintenance() && now.After(n.MaintenanceUntil):
+				n.MaintenanceUntil = time.Time{}
 			default:
 				continue
 			}

@@ -50,7 +50,7 @@ type clockworkNode struct {
 // lead has a leader take in a state, of which it has not seen before what is new.
 func (w steward) lead(now time.Time, s *meta.State) *meta.Command {
 	w.see(now, s, func(uint64) time.Time { return time.Time{} })
-	return w.look(now, s, true)
+	return w.look(now, s, true, new(usage))
 }
 
 // delay is how long a command is on its way: some arrive at once.
@@ -135,7 +135,7 @@ func TestLeasesExclude(t *testing.T) {
 			}
 			if n := &w.nodes[leader]; !busy {
 				n.see(now, w.machine.State())
-				if c := n.duties.look(n.clock(now), w.machine.State(), true); c != nil {
+				if c := n.duties.look(n.clock(now), w.machine.State(), true, new(usage)); c != nil {
 					busy, c.By = true, nodeID(leader)
 					w.mail = append(w.mail, letter{now + w.delay(), c, func(out meta.Outcome) {
 						busy = false

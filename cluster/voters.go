@@ -35,6 +35,7 @@ type fitness struct {
 	healthy bool // renews its lease
 	steady  bool // has done so for long, and has all of the log
 	lost    bool // has not had a lease for so long that it is not waited for any more
+	slow    bool // its disk or link is far slower than its peers'
 }
 
 // first sorts what is true before what is not.
@@ -87,12 +88,17 @@ func membership(servers []raft.Server, s *meta.State, self uuid.UUID, seen func(
 
 	var chosen []candidate
 	zones := make(map[string]int)
+	leader, main := s.Node(self), mainZone(s)
+	if leader == nil || leader.Knows < meta.LevelFormat5 { // joinPending predicts an older leader's choice
+		main = nil
+	}
 	for len(chosen) < votes {
 		best := slices.MinFunc(candidates, func(a, b candidate) int {
 			return cmp.Or(
 				cmp.Compare(first(a.healthy), first(b.healthy)),
 				cmp.Compare(first(a.node.State != meta.Draining), first(b.node.State != meta.Draining)),
 				cmp.Compare(zones[a.node.Zone], zones[b.node.Zone]),
+				cmp.Compare(first(main.favours(a.node.Zone, zones[a.node.Zone])), first(main.favours(b.node.Zone, zones[b.node.Zone]))),
 				cmp.Compare(first(a.node.ID == self), first(b.node.ID == self)),
 				cmp.Compare(first(a.Suffrage == raft.Voter), first(b.Suffrage == raft.Voter)),
 				cmp.Compare(a.ID, b.ID),
@@ -136,5 +142,49 @@ func membership(servers []raft.Server, s *meta.State, self uuid.UUID, seen func(
 			return leave(demote, c.Server)
 		}
 	}
+	if leader != nil && (leader.InMaintenance() || seen(self).slow) {
+		for _, c := range chosen {
+			if c.steady && !c.slow && !c.node.InMaintenance() && c.node.State == meta.Up {
+				return yield, c.Server
+			}
+		}
+	}
 	return none, raft.Server{}
 }
+
+// zone counts the nodes that fail together.
+type zone struct {
+	name           string
+	nodes, staying int
+	oldest         uint16 // the lowest portal group
+}
+
+// mainZone returns the zone that gets the majority of both voters and replicas in a cluster of two
+// zones, else nil. It ignores leases, so that a failure does not move every volume.
+func mainZone(s *meta.State) *zone {
+	var zones []*zone
+	for _, n := range s.Nodes {
+		if n.State == meta.Gone {
+			continue
+		}
+		i := slices.IndexFunc(zones, func(z *zone) bool { return z.name == n.Zone })
+		if i < 0 {
+			i, zones = len(zones), append(zones, &zone{name: n.Zone, oldest: n.Group})
+		}
+		z := zones[i]
+		z.nodes, z.oldest = z.nodes+1, min(z.oldest, n.Group)
+		if n.State != meta.Draining {
+			z.staying++
+		}
+	}
+	if zones = slices.DeleteFunc(zones, func(z *zone) bool { return z.staying == 0 }); len(zones) != 2 {
+		return nil
+	}
+	const enough = maxVoters/2 + 1
+	return slices.MaxFunc(zones, func(a, b *zone) int {
+		return cmp.Or(cmp.Compare(min(a.staying, enough), min(b.staying, enough)), cmp.Compare(a.nodes, b.nodes), cmp.Compare(b.oldest, a.oldest))
+	})
+}
+
+// favours reports whether z breaks a tie for a zone that already has so many votes or replicas.
+func (z *zone) favours(name string, has int) bool { return z != nil && has > 0 && z.name == name }

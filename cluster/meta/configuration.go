@@ -203,12 +203,29 @@ func (s *State) MayOwn(c *Configuration, node uuid.UUID) bool {
 }
 
 // Successor returns the node that should take a volume over from its owner, or zero: one that may own it, rather one that is to keep its replica, rather one that owns few.
+// It is a witness only if no other node is in sync, and one is online for the witness to bring up to date.
 func (s *State) Successor(c *Configuration, owned map[uuid.UUID]int) uuid.UUID {
+	if best := s.successor(c, owned, false); best != uuid.Nil {
+		return best
+	}
+	if slices.ContainsFunc(s.Leases, func(l *Lease) bool { return !l.Expired && !s.IsWitness(l.Node) && !s.MayOwn(c, l.Node) }) {
+		return s.successor(c, owned, true)
+	}
+	return uuid.Nil
+}
+
+// IsWitness reports whether a node is a witness.
+func (s *State) IsWitness(node uuid.UUID) bool {
+	n := s.Node(node)
+	return n != nil && n.Witness
+}
+
+func (s *State) successor(c *Configuration, owned map[uuid.UUID]int, witness bool) uuid.UUID {
 	var best uuid.UUID
 	v := s.Volume(c.Volume)
 	rank := func(id uuid.UUID) (leaving, volumes int) { return s.Leaving(v, id), owned[id] }
 	for _, m := range c.InSync {
-		if m.Node == c.Owner || !s.MayOwn(c, m.Node) {
+		if m.Node == c.Owner || !s.MayOwn(c, m.Node) || s.IsWitness(m.Node) != witness {
 			continue
 		}
 		if best != uuid.Nil {
@@ -230,15 +247,15 @@ func (s *State) DefaultSuccessor(c *Configuration) uuid.UUID {
 		sum := sha256.Sum256(slices.Concat(c.Volume[:], m.Node[:]))
 		ranks[m.Node] = int(sum[0])<<16 | int(sum[1])<<8 | int(sum[2])
 	}
-	return s.Successor(c, ranks)
+	return s.successor(c, ranks, false)
 }
 
-// Leaving returns how soon a node is to give up what it has of a volume: 0 not at all, 1 when it has drained, 2 now, since it is not in the placement.
+// Leaving returns how soon a node is to give up what it has of a volume: 0 not at all, 1 if it drains or is in maintenance, 2 now, since it is not in the placement.
 func (s *State) Leaving(v *Volume, node uuid.UUID) int {
 	switch {
 	case !slices.Contains(v.Placement, node):
 		return 2
-	case s.Node(node).State == Draining:
+	case s.Node(node).State == Draining, s.Node(node).InMaintenance():
 		return 1
 	}
 	return 0

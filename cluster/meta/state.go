@@ -111,7 +111,15 @@ type Node struct {
 	Group   uint16    `json:"group"`   // tag of its portal group, from 1; given by the state machine
 	State   NodeState `json:"state"`
 	Knows   uint8     `json:"knows"` // the feature level of its program: see Level
+
+	// Witness marks a node that votes and journals, but serves no host. It needs format level 5.
+	Witness bool `json:"witness,omitempty"`
+	// MaintenanceUntil ends a planned absence; the leader then clears it. It needs format level 5.
+	MaintenanceUntil time.Time `json:"maintenance_until,omitzero"`
 }
+
+// InMaintenance reports whether the node's absence is planned.
+func (n *Node) InMaintenance() bool { return !n.MaintenanceUntil.IsZero() }
 
 func (n *Node) key() uuid.UUID           { return n.ID }
 func (n *Node) compare(id uuid.UUID) int { return bytes.Compare(n.ID[:], id[:]) }
@@ -195,6 +203,8 @@ type Volume struct {
 	// is in this record so that retaining one conflicts with a concurrent deletion.
 	Trash    Trash `json:"trash,omitzero"`
 	Retained int   `json:"retained,omitempty"`
+	// Preferred is the owner that an operator has chosen, or zero. It needs format level 5.
+	Preferred uuid.UUID `json:"preferred,omitzero"`
 }
 
 func (v *Volume) key() uuid.UUID           { return v.ID }
