@@ -43,7 +43,11 @@ type source struct {
 	seed  uint64
 	mu    sync.Mutex
 	reads map[read]int
+	older map[read]int // the previous reads, which may include the current instant
 }
+
+// maxReads bounds the counts that a source keeps. Those of past instants are not needed again.
+const maxReads = 1024
 
 type read struct {
 	time   int64
@@ -54,7 +58,10 @@ func (s *source) Read(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := read{time.Now().UnixNano(), len(p)}
-	s.reads[r]++
+	if len(s.reads) == maxReads {
+		s.older, s.reads = s.reads, map[read]int{}
+	}
+	s.reads[r] = max(s.reads[r], s.older[r]) + 1
 	return rand.NewChaCha8(sha256.Sum256(fmt.Append(nil, s.seed, r.time, r.length, s.reads[r]))).Read(p)
 }
 
