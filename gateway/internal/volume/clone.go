@@ -86,6 +86,7 @@ func (v *Volume) runClone(ctx context.Context, from cache.Snapshot, entry catalo
 		return err
 	}
 	reached("clone: detached")
+	v.set.pins.parents.Store(entry.ID, v.ID)
 	return v.set.opt.Ownership.Import(entry, epoch)
 }
 

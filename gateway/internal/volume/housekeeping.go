@@ -82,7 +82,7 @@ func (v *Volume) tidy(ctx context.Context) (err error) {
 	exists := make(map[uuid.UUID]bool, len(all))
 	for _, s := range all {
 		if len(s.Clones) > 0 {
-			v.set.pins.due.raise() // the former owner may have missed a purge
+			v.set.pins.check(v.ID) // the former owner may have missed a purge
 		}
 		if exists[s.ID] = !s.Deleted; !s.Deleted && s.Schedule == temporarySchedule {
 			err = errors.Join(err, v.deleteTemporary(ctx, s.Name))

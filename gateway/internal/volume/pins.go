@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 const (
@@ -25,12 +26,22 @@ const (
 // pinChecks schedules releasePins.
 type pinChecks struct {
 	due     signal
+	volumes marks    // whose pins are to be looked at
+	parents sync.Map // for the UUID of each clone of this node's volumes, that of its parent
 	checked sync.Map // the UUIDs of the clones that the bucket was asked about
 }
 
-func (p *pinChecks) recheck(clone uuid.UUID) {
-	p.checked.Delete(clone)
+func (p *pinChecks) check(parent uuid.UUID) {
+	p.volumes.add(parent)
 	p.due.raise()
+}
+
+// unlisted has the pin of a volume looked at, if it is a clone of one of this node's volumes.
+func (p *pinChecks) unlisted(id uuid.UUID) {
+	if parent, ok := p.parents.LoadAndDelete(id); ok {
+		p.checked.Delete(id)
+		p.check(parent.(uuid.UUID))
+	}
 }
 
 // releasePins drops the pins of purged clones from this node's volumes, until ctx ends. The catalogue
@@ -44,6 +55,10 @@ func (s *Set) releasePins(ctx context.Context) {
 		case <-s.pins.due:
 		case <-again.C:
 			s.pins.checked.Clear()
+			s.pins.parents.Clear()
+			for _, v := range s.All() {
+				s.pins.volumes.add(v.ID)
+			}
 		}
 		if pause.Wait(ctx) != nil {
 			return
@@ -54,15 +69,14 @@ func (s *Set) releasePins(ctx context.Context) {
 		}
 		s.pins.due.clear()
 		failed := false
-		for _, v := range s.All() {
+		for _, v := range s.pins.volumes.take(s) {
 			if err := v.releaseUnlisted(ctx); err != nil && ctx.Err() == nil {
 				s.opt.Logger.Warn("cannot release the snapshots of purged clones; retrying", "volume", v.Name(), "err", err)
+				s.pins.check(v.ID)
 				failed = true
 			}
 		}
-		if failed {
-			s.pins.due.raise()
-		} else {
+		if !failed {
 			pause.Reset()
 		}
 	}
@@ -74,8 +88,9 @@ func (v *Volume) releaseUnlisted(ctx context.Context) error {
 		return nil
 	}
 	var unlisted []uuid.UUID
-	for _, p := range engine.Pins() {
-		if s.Get(p.Clone) == nil {
+	pins := engine.Pins()
+	for _, p := range pins {
+		if s.pins.parents.LoadOrStore(p.Clone, v.ID); s.Get(p.Clone) == nil {
 			if _, checked := s.pins.checked.LoadOrStore(p.Clone, nil); !checked {
 				unlisted = append(unlisted, p.Clone)
 			}
@@ -90,6 +105,10 @@ func (v *Volume) releaseUnlisted(ctx context.Context) error {
 			}
 			return err
 		}
+	}
+	for _, p := range volumelog.DroppedPins(pins, engine.Pins()) {
+		s.pins.parents.Delete(p.Clone)
+		s.pins.checked.Delete(p.Clone)
 	}
 	return nil
 }

@@ -143,7 +143,7 @@ func (s *Set) unlist(id uuid.UUID) {
 	v.unlisted.Store(true)
 	s.mu.Unlock()
 	v.wake()
-	s.pins.recheck(id)
+	s.pins.unlisted(id)
 }
 
 // Recheck has the volume's worker ask its Copy again whether it is wanted.
