@@ -2,16 +2,13 @@ package gateway
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"runtime"
 	"runtime/debug"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache"
@@ -20,6 +17,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // churnSite is a site that a platform uses.
@@ -131,30 +129,27 @@ func (s churnSite) memory() int64 {
 // footprint is what must level off, by name.
 type footprint map[string]int64
 
-// measure leaves out the fences and tombstones that each purge leaves for good. It checks
-// that no more remains, and deletes them, because this bucket is in the measured memory.
-func (s churnSite) measure(ctx context.Context) footprint {
-	g, bucket := s.nodes[0].gateway(), s.options.bucket.raw()
-	f, remains := footprint{"volumes": int64(len(g.volumes.Load().All()))}, map[uuid.UUID][]string{}
-	for page := make([]objectstore.Info, 1); len(page) > 0; {
-		var err error
-		page, err = bucket.List(ctx, "volumes/", page[len(page)-1].Key, 1000)
-		noError(s.t, err)
-		for _, o := range page {
-			if id := uuid.MustParse(strings.Split(o.Key, "/")[1]); g.volume(id) == nil {
-				remains[id] = append(remains[id], o.Key)
-				f["bytes left by the day's purges"] += o.Size
-			} else {
-				f["objects"]++
-				f["bucket bytes"] += o.Size
-			}
+// keys lists a bucket.
+func (s churnSite) keys(b *simBucket, prefix string) (all []objectstore.Info) {
+	for after := ""; ; after = all[len(all)-1].Key {
+		page, err := b.raw().List(s.t.Context(), prefix, after, 1000)
+		if noError(s.t, err); len(page) == 0 {
+			return all
 		}
+		all = append(all, page...)
 	}
-	for _, keys := range remains {
-		if len(keys) > 4 {
-			s.t.Fatalf("a purge has left %q", keys)
+}
+
+// measure subtracts the bucket's content from the memory, which holds it.
+func (s churnSite) measure() footprint {
+	g := s.nodes[0].gateway()
+	f := footprint{"volumes": int64(len(g.volumes.Load().All()))}
+	for _, o := range s.keys(s.options.bucket, "") {
+		f["objects"]++
+		f["bucket bytes"] += o.Size
+		if volumelog.ParseKey(o.Key).Tombstone {
+			f["tombstones"]++
 		}
-		noError(s.t, bucket.Delete(ctx, keys...))
 	}
 	image, err := s.engine("image")
 	noError(s.t, err)
@@ -165,14 +160,16 @@ func (s churnSite) measure(ctx context.Context) footprint {
 }
 
 // churn is a platform's daily routine. The idle hours are left out: a day is just long enough for its
-// requests, and the time until a purge and the grace period of collection are shortened to match.
+// requests, and the delays of purges, collection and the expiry of tombstones are shortened to match.
 type churn struct {
 	nodes, days, keepDays, disks, machines int
 	day                                    time.Duration
 }
 
 func (c churn) run(t *testing.T) (byDay []footprint) {
-	o := siteOptions{nodes: c.nodes, configure: func(c *config.Config) { c.GC.Grace = time.Second }}
+	o := siteOptions{nodes: c.nodes, configure: func(cfg *config.Config) {
+		cfg.GC.Grace, cfg.GC.KeepTombstones = time.Second, time.Duration(c.keepDays)*c.day
+	}}
 	runChurnSite(t, o, func(t *testing.T, s churnSite) {
 		ctx, client := t.Context(), s.client()
 		s.image()
@@ -189,10 +186,13 @@ func (c churn) run(t *testing.T) (byDay []footprint) {
 					s.purge(backup), client.DeleteSnapshot(ctx, disk, "s"))
 			})
 			<-night
-			f, kept := s.measure(ctx), int64(min(day+1, c.keepDays)*c.machines)
+			f, kept := s.measure(), int64(min(day+1, c.keepDays)*c.machines)
 			t.Logf("day %d: %v", day+1, f)
 			if f["pins"] != kept || f["volumes"] != kept+int64(c.disks)+1 {
 				t.Errorf("want %d deleted clones", kept)
+			}
+			if most := int64((c.keepDays + 2) * (c.disks + c.machines)); f["tombstones"] > most {
+				t.Errorf("want at most %d tombstones", most)
 			}
 			byDay = append(byDay, f)
 		}
@@ -219,7 +219,7 @@ func wantLevel(t *testing.T, byDay []footprint, names ...string) {
 
 func TestChurnLevelsOff(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
-		wantLevel(t, churn{nodes: nodes, days: 3, keepDays: 1, disks: 2, machines: 3, day: time.Minute}.run(t), "catalogue bytes")
+		wantLevel(t, churn{nodes: nodes, days: 4, keepDays: 1, disks: 2, machines: 3, day: time.Minute}.run(t), "catalogue bytes")
 	}
 }
 
@@ -227,7 +227,7 @@ func TestNinetyDaysOfChurn(t *testing.T) {
 	testtier.Soak.Only(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // saves a quarter of the time
 	byDay := churn{nodes: 1, days: 90, keepDays: 7, disks: 600, machines: 200, day: 2 * time.Minute}.run(t)
-	wantLevel(t, byDay, "memory", "catalogue bytes", "objects", "bucket bytes")
+	wantLevel(t, byDay, "memory", "catalogue bytes", "objects", "bucket bytes", "tombstones")
 }
 
 func TestDeletedVolumeGivesUpItsPinAndSeries(t *testing.T) {

@@ -67,7 +67,7 @@ func (s *simulation) build() {
 		b := either(i == 0, s.buckets[0], oneOf(s, s.buckets[:]...))
 		o := siteOptions{
 			bucket: b.shared, nodes: either(s.seed%clusterEvery == 0 && i == clustered, 3, 1), level: either(level == 4, 4, 0),
-			keys: s.keyFile(), configure: func(c *config.Config) { c.GC.Grace = grace },
+			keys: s.keyFile(), configure: func(c *config.Config) { c.GC.Grace, c.GC.KeepTombstones = grace, time.Minute },
 		}
 		s.sites = append(s.sites, &modelSite{worldSite: s.world.newSite(name, o), configured: b})
 		s.tracef("site %s: %d nodes, bucket %s", name, o.nodes, b.name)

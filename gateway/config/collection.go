@@ -15,6 +15,8 @@ type GC struct {
 	MinAge time.Duration `yaml:"min_age"`
 	// KeepsDeleted declares a versioned bucket without expiry, where that cannot be detected.
 	KeepsDeleted bool `yaml:"keeps_deleted"`
+	// KeepTombstones is the least time for which a purged volume's fences and tombstones stay.
+	KeepTombstones time.Duration `yaml:"keep_tombstones"`
 }
 
 // Scrub configures the background check of the buckets.
@@ -36,6 +38,7 @@ func (c *Config) completeCollection(fault faultFunc) {
 	}
 	duration(&c.GC.Grace, "gc.grace", 15*time.Minute, 0)
 	duration(&c.GC.MinAge, "gc.min_age", 0, 0)
+	duration(&c.GC.KeepTombstones, "gc.keep_tombstones", 7*day, time.Minute)
 	duration(&c.Scrub.Interval, "scrub.interval", day, time.Second)
 	duration(&c.Scrub.ReadPeriod, "scrub.read_period", 90*day, time.Second)
 }

@@ -85,7 +85,7 @@ cluster:
 encryption:
   key_file: /etc/isergate/master.key
   key_command:
-gc: {manual: true, grace: 1h, min_age: 30d, keeps_deleted: true}
+gc: {manual: true, grace: 1h, min_age: 30d, keeps_deleted: true, keep_tombstones: 30d}
 scrub: {disabled: true, interval: 2h, read_period: 1w, no_reads: true}
 cost: {currency: EUR, storage_per_gib: 0.01, put_per_thousand: 0.002, get_per_thousand: 1e-4, egress_per_gib: 0}
 `

@@ -20,6 +20,7 @@
 //	volumes/<uuid>/deleted/<epoch>/0                          the Deletion; counts if that owner is the last
 //	volumes/<uuid>/announced/<epoch>/<seq>                    in a copy: an update may have sent this checkpoint
 //	volumes/<uuid>/tombstone                                  the volume was purged
+//	purged/<node>/<time>-<uuid>                               its tombstones may expire; see PurgeNote
 //	site/<name>/<term>/<revision>                             a record for a standby site; see SiteKey
 //
 // uuid is in its usual lower-case form, epoch and seq are 16 lower-case hex digits, n is 8,

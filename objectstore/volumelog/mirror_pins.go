@@ -129,7 +129,7 @@ func (b *Pair) checkRelease(ctx context.Context, id uuid.UUID, p Pin) error {
 	}
 	var err error
 	if b.From != nil {
-		_, err = b.purgedOwner(ctx, p.Clone)
+		err = b.checkNotRestored(ctx, p.Clone)
 	}
 	if errors.Is(err, ErrDiverged) || b.Owned != nil && b.Owned(p.Clone) {
 		return fmt.Errorf("its clone %s %w: flatten or purge that clone; a mirror keeps the pin once the upgrade is finalized", p.Clone, ErrPinNeeded)

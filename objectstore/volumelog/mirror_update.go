@@ -377,6 +377,9 @@ func (u *updater) updateClone(ctx context.Context, pin Pin) error {
 	if u.pair != nil && u.pair.Owned(pin.Clone) {
 		return u.halt(fmt.Errorf("%w: its clone %s must be copied first", ErrOutOfTurn, pin.Clone))
 	}
+	if found, err := Exists(ctx, u.From, pin.Clone); err != nil || !found && u.pair == nil { // purged, and its tombstones have expired
+		return err
+	}
 	p, err := u.plan(ctx, pin.Clone) // the flatten may be newer than an earlier plan
 	if errors.Is(err, ErrBadCopy) {
 		return u.halt(fmt.Errorf("clone %s: %w", pin.Clone, err))

@@ -111,8 +111,8 @@ func BeginPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID, owner O
 }
 
 // PurgeOwned deletes the volume's objects and returns their number. Only fences and tombstones
-// remain, so that no former owner can write again. Of a purge and a concurrent restore, at most
-// one succeeds. It is idempotent, and any caller may finish a purge that has begun.
+// remain, so that no former owner can write again; see Expiry. Of a purge and a concurrent restore,
+// at most one succeeds. It is idempotent, and any caller may finish a purge that has begun.
 //
 // Snapshots that clones still need remain too, until the last of them is purged or flattened.
 //

@@ -43,6 +43,8 @@ var (
 	StoredHolds     = Feature{"holds in the log", level5}
 	PinningTokens   = Feature{"--allow-pinning", level5}
 	PublishedTokens = Feature{"published tokens", level5}
+	PurgeNotes      = Feature{"the expiry of tombstones", level5}
+	Selections      = Feature{"schedules by label or prefix, or with a history", level5}
 	Receipts        = Feature{"receipts", level5}
 )
 

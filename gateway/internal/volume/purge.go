@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -46,8 +47,19 @@ func (v *Volume) purge(d *deletion) error {
 	if err := v.drop(ctx); err != nil { // ends this node's uploads
 		return err
 	}
+	var note *volumelog.PurgeNote
+	if rules.Require(new(v.set.opt.Catalog.State()), rules.PurgeNotes) == nil {
+		if note, err = volumelog.PreparePurgeNote(ctx, bucket, v.ID); err != nil {
+			return err
+		}
+	}
 	if _, err := volumelog.PurgeOwned(ctx, bucket, v.ID, claim); err != nil {
 		return err
+	}
+	if note != nil { // only now, when a full store has room
+		if err := note.Put(ctx, bucket, claim.Nodes[0]); err != nil {
+			v.set.opt.Logger.Warn("cannot record the purge, so its tombstones will not expire", "volume", v.Name(), "err", err)
+		}
 	}
 	reached("purge: objects deleted")
 	return nil
