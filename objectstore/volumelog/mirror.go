@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/isergate/isergate/objectstore"
 )
@@ -38,7 +39,8 @@ type Mirror struct {
 	// Present counts the objects that did not have to be copied.
 	Present atomic.Int64
 
-	pair *Pair // nil unless a gateway keeps the copy current
+	pair   *Pair               // nil unless a gateway keeps the copy current
+	memory *semaphore.Weighted // of mirrorBytes; set by RunOn
 }
 
 // Mirrored is the outcome for one volume.
@@ -62,6 +64,7 @@ type mirrorPlan struct {
 	objects    []objectstore.Info // in key order
 	manifests  []objectstore.Info // copied last, so that none refers to a missing object
 	present    map[string]objectstore.Info
+	old        oldLog             // what the destination has besides
 	accepted   map[Position]bool  // damaged objects whose loss an operator has accepted
 	checkpoint Position           // the source's newest
 	ancestry   *SnapshotTable     // the ancestors, and whether a restore reads their objects
@@ -109,24 +112,28 @@ func (m *Mirror) Run(ctx context.Context) (done []Mirrored, err error) {
 
 // RunOn is Run for some volumes. The ancestors of a clone must be among them, or in To already.
 func (m *Mirror) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, err error) {
-	previous := map[uuid.UUID]Position{}
+	m.memory = semaphore.NewWeighted(mirrorBytes)
+	previous, seen := map[uuid.UUID]Position{}, map[uuid.UUID]bool{}
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id uuid.UUID) (twice bool) {
+		twice, seen[id] = seen[id], true
+		return twice
+	})
 	for round := 1; len(ids) > 0; round++ {
 		plans, err := m.planAll(ctx, ids, round == 1)
 		if err != nil {
 			return nil, err
 		}
 		planned := ids
-		for _, id := range planned {
-			if err := m.copyVolume(ctx, plans[id], plans); err != nil {
-				return nil, err
-			}
+		if err := m.copyAll(ctx, planned, plans); err != nil {
+			return nil, err
+		}
+		// Only now, because a clone needs its ancestors.
+		if err := inParallel(ctx, len(planned), func(ctx context.Context, i int) error { return m.finish(ctx, plans[planned[i]]) }); err != nil {
+			return nil, err
 		}
 		ids = nil
-		for _, id := range planned { // only now, because a clone needs its ancestors
+		for _, id := range planned {
 			p := plans[id]
-			if err := m.finish(ctx, p); err != nil {
-				return nil, err
-			}
 			end, repeated := previous[p.ID]
 			if p.Err != nil && round < mirrorRounds && (!repeated || end != p.end || p.vanished.Load()) {
 				ids, previous[p.ID] = append(ids, p.ID), p.end
@@ -141,34 +148,37 @@ func (m *Mirror) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, 
 // planAll plans each volume, and then marks the new ones as incomplete.
 func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[uuid.UUID]*mirrorPlan, error) {
 	plans, total := map[uuid.UUID]*mirrorPlan{}, m.Bytes.Load()
-	for _, id := range ids {
-		p, err := m.plan(ctx, id)
-		if err != nil {
-			return nil, fmt.Errorf("volume %s: %w", id, err)
+	all := make([]*mirrorPlan, len(ids))
+	if err := inParallel(ctx, len(ids), func(ctx context.Context, i int) (err error) {
+		if all[i], err = m.plan(ctx, ids[i]); err != nil {
+			return fmt.Errorf("volume %s: %w", ids[i], err)
 		}
-		plans[id] = p
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	for _, p := range all {
+		plans[p.ID] = p
 		for _, o := range slices.Concat(p.objects, p.manifests) {
 			total += o.Size
 		}
 		if count {
-			m.Present.Add(int64(len(p.present)))
+			m.Present.Add(int64(len(p.present) + p.old.count))
 		}
 	}
 	m.TotalBytes.Store(total)
-	for _, id := range ids {
-		if plans[id].first {
-			if err := m.markIncomplete(ctx, id); err != nil {
-				return nil, err
-			}
+	return plans, inParallel(ctx, len(ids), func(ctx context.Context, i int) error {
+		if !all[i].first {
+			return nil
 		}
-	}
-	return plans, nil
+		return m.markIncomplete(ctx, ids[i])
+	})
 }
 
 func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	p := &mirrorPlan{Mirrored: Mirrored{ID: id}}
-	var err error
-	if p.present, err = listByKey(ctx, m.To, id); err != nil {
+	err := m.listCopy(ctx, p)
+	if err != nil {
 		return nil, err
 	}
 	if p.tempFences, err = findTempFences(ctx, m.From, m.To, id, p.present); err != nil {
@@ -203,7 +213,7 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	}
 	p.first = !complete
 
-	source, err := listByKey(ctx, m.From, id)
+	source, err := m.listSource(ctx, p)
 	if err != nil {
 		return nil, err
 	}
@@ -251,7 +261,7 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 // planPurged copies what clones may still need of a purged volume. It does not pass the purge on to
 // a complete earlier copy, which may be a backup.
 func (m *Mirror) planPurged(ctx context.Context, p *mirrorPlan) error {
-	source, err := listByKey(ctx, m.From, p.ID)
+	source, err := m.listSource(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -360,10 +370,13 @@ func errDiffers(key string) error {
 
 // reserve waits for the memory to copy an object.
 func (m *Mirror) reserve(ctx context.Context, o objectstore.Info) (release func(), err error) {
-	if m.pair == nil {
+	if m.pair != nil {
+		return m.pair.Reserve(ctx, o.Size)
+	} else if m.memory == nil {
 		return func() {}, nil
 	}
-	return m.pair.Reserve(ctx, o.Size)
+	size := min(o.Size, mirrorBytes/mirrorParallel)
+	return func() { m.memory.Release(size) }, m.memory.Acquire(ctx, size)
 }
 
 // copyVolume carries out one of the plans of a pass. It may replace and carry out those of clones.

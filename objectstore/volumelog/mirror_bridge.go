@@ -124,7 +124,9 @@ func (u *updater) readCrossing(ctx context.Context, key string) (*crossing, erro
 	if err := addReferences(ctx, u.To, m, c.required); err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(c.required, func(p Position, _ bool) bool { return u.p.accepted[p] || m.Snapshots.Inherited(p.Epoch) })
+	maps.DeleteFunc(c.required, func(p Position, _ bool) bool {
+		return u.p.accepted[p] || u.p.old.has(p) || m.Snapshots.Inherited(p.Epoch)
+	})
 	for _, keys := range []map[string]objectstore.Info{u.missing, u.p.present} {
 		for key := range keys { // a thinned object has another key, and is copied before the manifest
 			if p, _, thin := parseThin(strings.TrimPrefix(key, logPrefix(m.Volume))); thin {

@@ -16,6 +16,10 @@ import (
 // Delete repeats deletions of the source in the copy. It spares a key that the source has again, and
 // one that the copy's own checkpoints still need. It returns the latter, to be tried again later.
 func (b *Pair) Delete(ctx context.Context, id uuid.UUID, keys []string) (needed []string, err error) {
+	return b.deleteInWindows(ctx, id, keys, compareWindow)
+}
+
+func (b *Pair) deleteInWindows(ctx context.Context, id uuid.UUID, keys []string, limit int) (needed []string, err error) {
 	from, to := steady(b.From), steady(b.To)
 	owner, err := b.sharedOwner(ctx, id)
 	if errors.Is(err, ErrPurged) {
@@ -23,19 +27,35 @@ func (b *Pair) Delete(ctx context.Context, id uuid.UUID, keys []string) (needed 
 	} else if owner == nil {
 		return nil, err
 	}
-	source, err := listByKey(ctx, from, id)
-	if err != nil {
-		return nil, err
-	}
-	c := NewCollectorFor(to, id, owner.Epoch, owner.Generation, nil)
-	s, err := c.Survey(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
-	deleted, records := map[string]bool{}, newestRecords{}
+	c, deleted := NewCollectorFor(to, id, owner.Epoch, owner.Generation, nil), map[string]bool{}
 	for _, key := range keys {
 		deleted[key] = true
 	}
+	var refused error // it may concern single objects
+	for next := (Position{}); ; {
+		source, w, err := listWindow(ctx, from, id, next, limit)
+		if err != nil {
+			return nil, err
+		}
+		kept, err := repeatDeletions(ctx, c, w, source, deleted)
+		if errors.Is(err, ErrDeleteRefused) {
+			refused = err
+		} else if err != nil {
+			return nil, err
+		}
+		if needed, next = append(needed, kept...), w.To; next.IsZero() {
+			return needed, refused
+		}
+	}
+}
+
+// repeatDeletions is Pair.Delete for one window, given the source's keys in it and the copy's collector.
+func repeatDeletions(ctx context.Context, c *Collector, w Window, source map[string]objectstore.Info, deleted map[string]bool) (needed []string, err error) {
+	s, err := c.SurveyWindow(ctx, nil, w)
+	if err != nil {
+		return nil, err
+	}
+	id, to, records := c.w.id, c.b, newestRecords{}
 	for _, o := range s.Objects {
 		records.add(id, o.Key)
 	}

@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,30 +68,28 @@ func (b *Pair) Verify(ctx context.Context, id uuid.UUID, selected func(Position)
 	if _, err := b.sharedOwner(ctx, id); err != nil {
 		return 0, err
 	}
-	var keys []string
-	if err := eachKey(ctx, steady(b.To), id, func(o objectstore.Info) {
-		if _, p := roleOf(id, o.Key); selected(p) {
-			keys = append(keys, o.Key)
-		}
-	}); err != nil {
-		return 0, err
-	}
 	var archived error
-	for _, key := range keys {
-		_, err := readIntact(ctx, b.To, id, key)
-		if errors.Is(err, objectstore.ErrArchived) {
-			archived = err
-		} else if errors.Is(err, objectstore.ErrCorrupt) {
-			if err = replace(ctx, b.From, b.To, id, key); err == nil {
-				repaired++
+	err = eachVolumePage(ctx, steady(b.To), id, func(page []objectstore.Info) error {
+		for _, o := range page {
+			if _, p := roleOf(id, o.Key); !selected(p) {
+				continue
+			}
+			_, err := readIntact(ctx, b.To, id, o.Key)
+			if errors.Is(err, objectstore.ErrArchived) {
+				archived = err
+			} else if errors.Is(err, objectstore.ErrCorrupt) {
+				if err = replace(ctx, b.From, b.To, id, o.Key); err == nil {
+					repaired++
+				}
+			}
+			// The source's own scrub reports an object that is needed and lost in both.
+			if err != nil && !unreadable(err) && !errors.Is(err, objectstore.ErrArchived) {
+				return err
 			}
 		}
-		// The source's own scrub reports an object that is needed and lost in both.
-		if err != nil && !unreadable(err) && !errors.Is(err, objectstore.ErrArchived) {
-			return repaired, err
-		}
-	}
-	return repaired, archived
+		return nil
+	})
+	return repaired, cmp.Or(err, archived)
 }
 
 // RepairSource puts a missing or corrupt object back from the copy, and reports whether it did. The

@@ -103,7 +103,7 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 		if w.pos.Before(p.end) || w.pos.Epoch != p.end.Epoch {
 			return s, false, badCopyf("its log ends at %v instead of %v", w.pos, p.end)
 		}
-		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Snapshots: w.snapshots, Copied: m.Objects.Load()}
+		s = Synced{Position: w.pos, LSN: w.lsn, Time: w.time, Snapshots: w.snapshots, Copied: m.Objects.Load(), Newest: p.old.newest}
 		for _, o := range p.present {
 			if role, _ := roleOf(id, o.Key); role != RoleOther && cmp.Or(o.Modified.Compare(s.Newest.Modified), cmp.Compare(o.Key, s.Newest.Key)) > 0 {
 				s.Newest = o
