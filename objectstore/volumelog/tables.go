@@ -3,6 +3,7 @@ package volumelog
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"unsafe"
 
@@ -15,7 +16,9 @@ import (
 // at random. A table is only a hint: frames are verified on their own, and a failure evicts the
 // table. A nil TableCache keeps nothing. Safe for concurrent use.
 type TableCache struct {
-	mu      sync.Mutex // guards all fields
+	store TableStore // may be nil
+
+	mu      sync.Mutex // guards what follows
 	free    int64      // bytes
 	tables  map[objectID]objectTable
 	loading map[objectID]chan struct{} // closed when the request ends
@@ -35,6 +38,7 @@ func NewTableCache(bytes int64) *TableCache {
 type objectTable struct {
 	lengths []uint32
 	thin    *thinObject
+	suspect bool // a read has failed, so the stored table may be wrong
 }
 
 func (t objectTable) cost() int64 {
@@ -53,8 +57,15 @@ func totalBytes(lengths []uint32) (total int64) {
 
 // Add keeps the frame table of h, if a reader could need it.
 func (c *TableCache) Add(h *Header) {
-	if len(h.FrameLengths) > 1 {
-		c.add(objectID{h.Volume, h.Position()}, objectTable{lengths: h.FrameLengths})
+	if id := (objectID{h.Volume, h.Position()}); c != nil && len(h.FrameLengths) > 1 && !slices.Equal(c.cached(id).lengths, h.FrameLengths) {
+		c.keep(id, h.FrameLengths)
+	}
+}
+
+func (c *TableCache) keep(id objectID, lengths []uint32) {
+	c.add(id, objectTable{lengths: lengths})
+	if c.store != nil {
+		c.store.Put(id.storeKey(), encodeStoredTable(lengths))
 	}
 }
 
@@ -75,13 +86,7 @@ func (c *TableCache) add(id objectID, table objectTable) {
 	c.tables[id] = table
 }
 
-func (c *TableCache) forget(id objectID) {
-	if c != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.forgetLocked(id)
-	}
-}
+func (c *TableCache) forget(id objectID) { c.add(id, objectTable{suspect: true}) }
 
 func (c *TableCache) forgetLocked(id objectID) {
 	if table, ok := c.tables[id]; ok {
@@ -123,14 +128,26 @@ func (c *TableCache) load(ctx context.Context, b objectstore.Bucket, volume uuid
 			return nil, ctx.Err()
 		}
 	}
-	lengths, err := readFrameLengths(ctx, b, volume, loc)
-	if err == nil {
-		c.add(id, objectTable{lengths: lengths})
-	}
+	lengths, err := c.fetch(ctx, b, id, loc)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.loading, id)
 	close(done)
+	return lengths, err
+}
+
+// fetch brings a table into memory, from the store or else from the bucket.
+func (c *TableCache) fetch(ctx context.Context, b objectstore.Bucket, id objectID, loc Location) ([]uint32, error) {
+	if c.store != nil && !c.cached(id).suspect {
+		if lengths := decodeStoredTable(c.store.Get(ctx, id.storeKey())); lengths != nil {
+			c.add(id, objectTable{lengths: lengths})
+			return lengths, nil
+		}
+	}
+	lengths, err := readFrameLengths(ctx, b, id.volume, loc)
+	if err == nil {
+		c.keep(id, lengths)
+	}
 	return lengths, err
 }
 
