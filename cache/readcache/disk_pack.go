@@ -1,6 +1,9 @@
 package readcache
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+)
 
 // EnablePacking lets the disk keep the few hot blocks of a line when it evicts the rest. It lists them
 // in the file path.packs, which releases before 0.4.0 ignore.
@@ -100,4 +103,25 @@ func (v *DiskVolume) scanCells(visit func(c uint32)) {
 		}
 		v.d.mu.Unlock()
 	}
+}
+
+// packCursor plus the number of a pack is a cursor of HotLines.
+const packCursor = 1 << 31
+
+func (v *DiskVolume) packedLines(cursor uint32) (lines []uint32, next uint32) {
+	p, first := &v.d.index.packed, int(cursor-packCursor)
+	v.d.mu.Lock()
+	for n := first; n < min(first+scanStep, len(p.packs)); n++ {
+		for i := range eachBit(p.packs[n].used) {
+			if c := &p.packs[n].cells[i]; c.volume == v.number {
+				lines = append(lines, c.line)
+			}
+		}
+	}
+	if first+scanStep < len(p.packs) {
+		next = cursor + scanStep
+	}
+	v.d.mu.Unlock()
+	slices.Sort(lines)
+	return slices.Compact(lines), next
 }

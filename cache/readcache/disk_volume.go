@@ -126,9 +126,13 @@ func (v *DiskVolume) Protect(start, n uint64) {
 }
 
 // HotLines returns the numbers of the volume's hot lines in one part of the disk (4 GiB), and the
-// cursor of the next part. The first cursor is 0, and so is the one after the last part.
+// cursor of the next part. The first cursor is 0, and so is the one after the last part. The last
+// parts have the lines of packed blocks.
 func (v *DiskVolume) HotLines(cursor uint32) (lines []uint32, next uint32) {
 	const part = 1 << 16
+	if cursor >= packCursor {
+		return v.packedLines(cursor)
+	}
 	cursor = min(cursor, v.d.maxSlots)
 	if v.eachSlot(cursor+1, cursor+1+part, func(_ uint32, e *entry) {
 		if e.list != listProbation {
@@ -136,6 +140,13 @@ func (v *DiskVolume) HotLines(cursor uint32) (lines []uint32, next uint32) {
 		}
 	}) {
 		next = cursor + part
+	} else if v.packed.Load() > 0 {
+		// All volumes reach the packs at the same cursor, so a caller can page through several together.
+		v.d.mu.Lock()
+		defer v.d.mu.Unlock()
+		if next = cursor + part; next >= v.d.index.slots {
+			next = packCursor
+		}
 	}
 	return lines, next
 }

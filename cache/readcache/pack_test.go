@@ -52,6 +52,9 @@ func TestScatteredHotBlocksAreKept(t *testing.T) {
 		v.d.c.Close()
 		v = openPacking(t, mem.CrashClone(rand.New(rand.NewPCG(1, 1)), vfs.CrashOptions{}), slots)
 		want("after a scan and a restart", sparsePasses(t, v, 0, n, 1))
+		whole, next := v.HotLines(0)
+		packed, _ := v.HotLines(next)
+		want("listed as hot", len(whole)+len(packed))
 		for set := 1; set < 6; set++ {
 			want("another hot set", sparsePasses(t, v, set*n, n, 5))
 		}
