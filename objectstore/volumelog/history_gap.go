@@ -23,13 +23,16 @@ func (e *ObjectError) Unwrap() error { return e.Err }
 
 // FindGap returns the first object from one position up to before end that a replay needs and cannot
 // read, or zero. It calls read for the selected objects, for those that are not listed, and for those
-// that may be the fence of an earlier epoch than end's.
+// that may be the fence of an earlier epoch than end's. It lists beyond the window as needed.
 func (inv *Inventory) FindGap(ctx context.Context, id uuid.UUID, from, end Position, selected func(Position) bool, read func(Position) (*Header, error)) (Position, error) {
-	l, err := inv.list(ctx, id)
-	if err != nil {
-		return Position{}, err
-	}
 	for p := from; p.Before(end); {
+		if !inv.Window.Has(p) {
+			inv = &Inventory{Bucket: inv.Bucket, Window: Window{p, end}, limit: inv.limit}
+		}
+		l, err := inv.list(ctx, id)
+		if err != nil {
+			return Position{}, err
+		}
 		_, data := slices.BinarySearchFunc(l.data, p, Position.Compare)
 		_, bare := slices.BinarySearchFunc(l.bare, p, Position.Compare)
 		if (data || bare && p.Epoch == end.Epoch) && !selected(p) {

@@ -29,13 +29,16 @@ type Node struct {
 	Dir string // of the files that list known damage
 
 	ScrubInterval, ScrubReadPeriod time.Duration // see cache.ScrubOptions
+	ScrubWindow                    int           // objects in one step; 0 means scrubWindow
 	Mirrors                        Mirrors       // may be nil
 
 	scrubReads sync.Map // scrubRead to *sharedRead
 }
 
-// Forget deletes the list of a volume's known damage.
-func (n *Node) Forget(id uuid.UUID) error { return n.save(id, &Damage{}) }
+// Forget deletes the list of a volume's known damage, and its scrub's cursor.
+func (n *Node) Forget(id uuid.UUID) error {
+	return errors.Join(n.save(id, &Damage{}), n.saveCursor(id, scrubCursor{}))
+}
 
 // Host is the rest of a volume. Its methods are called with no lock held.
 type Host interface {

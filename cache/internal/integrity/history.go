@@ -68,10 +68,13 @@ func (c *Checker) gapReason(lost volumelog.Position) string {
 
 // checkHistory checks and repairs the log after each anchor, and notes and returns the gaps. It reads
 // the objects that are not listed, and those of the share that are not known to be good. A nil share
-// includes all.
+// includes all. It skips the anchors outside the share's window.
 func (c *Checker) checkHistory(ctx context.Context, stored home.Meta, share *scrubShare, good map[volumelog.Position]bool) (damaged []DamagedSnapshot, err error) {
 	inventory, anchors := c.inventory(share), stored.Snapshots.Anchors()
 	for i, a := range anchors {
+		if !inventory.Window.Has(a.Position) {
+			continue
+		}
 		_, known := c.past.at(a.ID)
 		end := stored.Position
 		if i+1 < len(anchors) {

@@ -47,7 +47,7 @@ func (c *Checker) checkFlat(ctx context.Context, m *volumelog.Manifest, share *s
 // or nil if it finds damage. With a nil share it only repairs layers.
 func (c *Checker) checkSnapshotMaps(ctx context.Context, share *scrubShare) (*volumelog.Reach, error) {
 	snapshots := c.host.Snapshots().All()
-	reach, err := c.home.Usage().Reach(ctx, c.home.Bucket, c.env.ID, snapshots, c.home.Keys, volumelog.Window{})
+	reach, err := c.home.Usage().Reach(ctx, c.home.Bucket, c.env.ID, snapshots, c.home.Keys, c.inventory(share).Window)
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,9 @@ import (
 // scrubRest is the pause after reading an object, as a multiple of the time that the read took.
 const scrubRest = 4
 
+// scrubWindow is the most objects that one step of a pass covers: 256 GiB of full objects.
+const scrubWindow = 1 << 15
+
 // Scrubbed returns when this node last finished a scrub pass, or the zero time.
 func (c *Checker) Scrubbed() time.Time {
 	if at := c.scrubbed.Load(); at != nil {
@@ -28,16 +31,20 @@ func (c *Checker) Scrubbed() time.Time {
 // scrubJob runs the passes. Their times and numbers follow from the wall clock and the UUID, so
 // volumes are spread out, and restarts and failovers keep the schedule.
 type scrubJob struct {
-	c     *Checker
-	pass  uint64
-	at    time.Time
-	retry backoff.Backoff
+	c       *Checker
+	next    scrubCursor
+	resumed bool // the pass was begun in an earlier term
+	at      time.Time
+	retry   backoff.Backoff
 }
 
 func (c *Checker) newScrubJob(now time.Time) *scrubJob {
 	interval := c.node.ScrubInterval
 	j := &scrubJob{c: c, retry: backoff.New(interval/100, interval)}
-	j.pass, j.at = c.scrubClock(now)
+	j.next.Pass, j.at = c.scrubClock(now)
+	if next, ok := c.node.loadCursor(c.env.ID); ok {
+		j.next, j.resumed, j.at = next, true, now.Add(interval/100)
+	}
 	return j
 }
 
@@ -55,8 +62,10 @@ func (j *scrubJob) Next(time.Time) time.Time {
 	return j.at
 }
 
+// Run makes one step.
 func (j *scrubJob) Run(ctx context.Context) {
-	err := j.c.scrubPass(ctx, j.c.newShare(j.pass, false))
+	share := j.c.newShare(j.next, false)
+	err := j.c.scrubStep(ctx, share)
 	now := time.Now()
 	if err != nil {
 		if j.at = now.Add(j.retry.Next()); ctx.Err() == nil {
@@ -64,20 +73,46 @@ func (j *scrubJob) Run(ctx context.Context) {
 		}
 		return
 	}
-	j.c.scrubbed.Store(&now)
 	j.retry.Reset()
-	j.pass++
-	_, j.at = j.c.scrubClock(now)
+	j.next.From, j.at = share.Window.To, now
+	if share.Window != (volumelog.Window{}) && j.c.env.FormatLevel.Load() >= cursorLevel {
+		if err := j.c.node.saveCursor(j.c.env.ID, j.next); err != nil {
+			j.c.env.Log.Warn("cannot save the scrub's progress", "err", err)
+		}
+	}
+	if share.last() {
+		j.c.scrubbed.Store(&now)
+		pass, end := j.c.scrubClock(now)
+		if !j.resumed {
+			pass = j.next.Pass + 1 // a slow pass skips no share
+		}
+		j.next.Pass, j.at, j.resumed = pass, end, false
+	}
 }
 
-func (c *Checker) scrubPass(ctx context.Context, share *scrubShare) error {
+// eachWindow runs all steps of a pass that reads no share of the data.
+func (c *Checker) eachWindow(ctx context.Context, step func(context.Context, *scrubShare) error) error {
+	for next := (scrubCursor{}); ; {
+		share := c.newShare(next, true)
+		if err := step(ctx, share); err != nil || share.last() {
+			return err
+		}
+		next.From = share.Window.To
+	}
+}
+
+func (n *Node) window() int { return cmp.Or(n.ScrubWindow, scrubWindow) }
+
+// scrubStep chooses the end of the share's window, and checks the objects in it. The first step of a
+// pass also checks the records and the maps.
+func (c *Checker) scrubStep(ctx context.Context, share *scrubShare) error {
 	if err := c.AwaitAttached(ctx); err != nil {
 		return err
 	}
 	if err := c.CheckOwner(ctx); err != nil && !home.IsUnreadable(err) {
 		return err
 	}
-	live, err := c.liveObjects(ctx)
+	live, err := c.home.CensusFrom(ctx, share.Window.From, c.node.window())
 	if err != nil {
 		return err
 	}
@@ -87,13 +122,19 @@ func (c *Checker) scrubPass(ctx context.Context, share *scrubShare) error {
 		}
 	}
 	stored := c.home.At() // before the inventory lists the volume
-	if err := c.RepairRecords(ctx); err != nil {
+	if share.first() {
+		if err := c.RepairRecords(ctx); err != nil {
+			return err
+		}
+	}
+	share.Window = live.Window
+	if err := share.Narrow(ctx, c.env.ID, c.node.window()); err != nil {
 		return err
 	}
 	var suspects []volumelog.Position // collection may have deleted them meanwhile
 	good := map[volumelog.Position]bool{}
 	check := c.scrubOnce(ctx, share, good)
-	for p := range live {
+	for p := range live.Objects {
 		if ok, err := check(p); err != nil {
 			return err
 		} else if !ok {
@@ -103,9 +144,11 @@ func (c *Checker) scrubPass(ctx context.Context, share *scrubShare) error {
 	if err := c.recordAndRepair(ctx, suspects, share); err != nil {
 		return err
 	}
-	c.host.Sweep()
-	if c.node.Mirrors != nil {
-		c.node.Mirrors.Scrub(c.home.Bucket.URL(), c.env.ID, c.newShare(share.pass, share.empty).has)
+	if share.last() {
+		c.host.Sweep()
+		if c.node.Mirrors != nil {
+			c.node.Mirrors.Scrub(c.home.Bucket.URL(), c.env.ID, c.newShare(scrubCursor{Pass: share.pass}, share.empty).has)
+		}
 	}
 	return c.scrubPast(ctx, stored, share, good)
 }
@@ -120,9 +163,12 @@ func (c *Checker) scrubPast(ctx context.Context, stored home.Meta, share *scrubS
 	return err
 }
 
-// scrubOnce returns scrubObject for the objects that are not in good yet.
+// scrubOnce returns scrubObject for the objects of the window that are not in good yet.
 func (c *Checker) scrubOnce(ctx context.Context, share *scrubShare, good map[volumelog.Position]bool) func(volumelog.Position) (bool, error) {
 	return func(p volumelog.Position) (ok bool, err error) {
+		if !share.Window.Has(p) {
+			return true, nil
+		}
 		if !good[p] {
 			good[p], err = c.scrubObject(ctx, share, p)
 		}
@@ -132,10 +178,18 @@ func (c *Checker) scrubOnce(ctx context.Context, share *scrubShare, good map[vol
 
 // FindLostSnapshots records the snapshots and the parts of the history whose objects are not listed.
 func (c *Checker) FindLostSnapshots(ctx context.Context) error {
-	return c.scrubPast(ctx, c.home.At(), c.newShare(0, true), map[volumelog.Position]bool{})
+	return c.eachWindow(ctx, func(ctx context.Context, share *scrubShare) error {
+		stored := c.home.At()
+		if len(c.host.Snapshots().All()) > 0 {
+			if err := share.Narrow(ctx, c.env.ID, c.node.window()); err != nil {
+				return err
+			}
+		}
+		return c.scrubPast(ctx, stored, share, map[volumelog.Position]bool{})
+	})
 }
 
-// scrubShare is what one pass reads. Of the rest it checks that the inventory lists it.
+// scrubShare is what one step reads. Of the rest of its window it checks that the inventory lists it.
 type scrubShare struct {
 	node  *Node
 	pass  uint64
@@ -143,9 +197,13 @@ type scrubShare struct {
 	volumelog.Inventory
 }
 
-func (c *Checker) newShare(pass uint64, empty bool) *scrubShare {
-	return &scrubShare{node: c.node, pass: pass, empty: empty, Inventory: volumelog.Inventory{Bucket: c.home.Bucket}}
+func (c *Checker) newShare(at scrubCursor, empty bool) *scrubShare {
+	inventory := volumelog.Inventory{Bucket: c.home.Bucket, Window: volumelog.Window{From: at.From}}
+	return &scrubShare{node: c.node, pass: at.Pass, empty: empty, Inventory: inventory}
 }
+
+func (s *scrubShare) first() bool { return s.Window.From.IsZero() }
+func (s *scrubShare) last() bool  { return s.Window.To.IsZero() }
 
 // inventory returns that of a share, or a new one for a verification, which has no share.
 func (c *Checker) inventory(share *scrubShare) *volumelog.Inventory {
@@ -167,6 +225,9 @@ func (s *scrubShare) has(p volumelog.Position) bool {
 // reads reports whether the pass must read the manifest or the parts that are stored at p under the
 // given keys. A nil share reads everything.
 func (s *scrubShare) reads(ctx context.Context, p volumelog.Position, keys ...string) (bool, error) {
+	if s != nil && !s.first() {
+		return false, nil
+	}
 	if s == nil || s.has(p) {
 		return true, nil
 	}

@@ -48,7 +48,7 @@ func (c *Checker) surveyOnce(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.scrubPass(ctx, c.newShare(0, true))
+	return c.eachWindow(ctx, c.scrubStep)
 }
 
 // Settle is Recheck that also finishes a survey.

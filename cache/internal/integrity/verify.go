@@ -192,10 +192,12 @@ func (c *Checker) verifyLog(ctx context.Context, share *scrubShare) error {
 				continue
 			}
 		}
-		c.update(func(s *Damage) { s.Log = found })
+		if found != "" || c.inventory(share).Window == (volumelog.Window{}) { // one window cannot clear another's finding
+			c.update(func(s *Damage) { s.Log = found })
+		}
 		break
 	}
-	if share == nil || share.has(volumelog.Position{}) {
+	if share == nil || share.first() && share.has(volumelog.Position{}) {
 		return c.checkPins(ctx)
 	}
 	return nil
@@ -218,7 +220,7 @@ func (c *Checker) checkPins(ctx context.Context) error {
 
 func (c *Checker) findLogDamage(ctx context.Context, share *scrubShare) (found string, err error) {
 	var state volumelog.State
-	if lsn := c.home.At().LSN; share == nil || !c.env.Format4() || share.has(volumelog.Position{}) {
+	if lsn := c.home.At().LSN; share == nil || share.first() && (!c.env.Format4() || share.has(volumelog.Position{})) {
 		state, err = volumelog.Follow(ctx, c.home.Bucket, c.env.ID, volumelog.Position{}, 0, lsn, volumelog.Replay{Keys: c.home.Keys})
 	} else {
 		state, err = volumelog.CheckLog(ctx, c.home.Bucket, c.env.ID, lsn, c.home.Keys)
@@ -243,13 +245,13 @@ func (c *Checker) findLogDamage(ctx context.Context, share *scrubShare) (found s
 // checkReferenced checks that the objects of a checkpoint exist, other than those known to be damaged.
 // A restore refuses to go on without one, even if its data has been overwritten since.
 func (c *Checker) checkReferenced(ctx context.Context, m *volumelog.Manifest, share *scrubShare) error {
-	objects, err := volumelog.ReadUsage(ctx, c.home.Bucket, m)
+	inventory := c.inventory(share)
+	objects, err := inventory.Referenced(ctx, m)
 	if errors.Is(err, objectstore.ErrArchived) { // see repairLayers
 		return nil
 	} else if err != nil {
 		return err
 	}
-	inventory := c.inventory(share)
 	for p := range objects {
 		if listed, err := inventory.HasData(ctx, c.home.ObjectVolume(p.Epoch), p); err != nil {
 			return err
