@@ -56,7 +56,7 @@ func (l *Landing) Submit(fua bool, ready func(reached bool)) (_ Batch, submitted
 	return b, err == nil, err
 }
 
-// journaled tells whoever waits for the op that the journal has synced or failed it.
+// journaled passes the journal's result to the op's waiter. A quorum write then waits for the replicas.
 func (o *op) journaled(err error, now time.Time) {
 	b := &o.batch
 	if !o.told {

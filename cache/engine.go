@@ -255,6 +255,9 @@ func (e *Engine) MaxWriteBytes() int64 { return e.journal.MaxEntryBytes() }
 // when none is in progress.
 func (e *Engine) JournalStalled() time.Duration { return e.journal.Stalled() }
 
+// JournalIdle returns the time since the journal's last write or sync ended.
+func (e *Engine) JournalIdle() time.Duration { return e.journal.Idle() }
+
 // register takes a volume in, and with it what the journal holds of it; it refuses a second one
 // of the same UUID.
 func (e *Engine) register(v *Volume) error {

@@ -4,6 +4,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -181,6 +182,9 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
 	if !m.sharesProcess {
 		n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
+	}
+	if !m.sharesProcess && !n.cfg.Cache.NoSyncfs { // Stop does not wait for it: the disk may hang
+		go host.LimitDirtyPages(n.ctx, cmp.Or(n.cfg.Cache.JournalDir, n.cfg.DataDir), n.engine.JournalIdle, n.log)
 	}
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)

@@ -22,6 +22,7 @@ type Journal struct {
 	metrics     *metrics
 	base        time.Time     // of opStart
 	opStart     atomic.Int64  // nanoseconds since base at which the disk operation in progress began; 0: none
+	opEnd       atomic.Int64  // likewise, when the last one ended
 	stop        chan struct{} // closed by Close and by a failure: ends the making of segments
 	committer   chan struct{} // closed when the committer has returned
 	creating    sync.WaitGroup
@@ -223,13 +224,18 @@ func (j *Journal) Stalled() time.Duration {
 	return max(1, time.Since(j.base)-time.Duration(start))
 }
 
+// Idle returns the time since the last write or sync ended.
+func (j *Journal) Idle() time.Duration { return time.Since(j.base) - time.Duration(j.opEnd.Load()) }
+
 // timed does one disk operation under the eyes of Stalled.
 func (j *Journal) timed(op func() error) (time.Duration, error) {
 	start := max(1, time.Since(j.base))
 	j.opStart.Store(int64(start))
 	err := op()
 	j.opStart.Store(0)
-	return time.Since(j.base) - start, err
+	end := time.Since(j.base)
+	j.opEnd.Store(int64(end))
+	return end - start, err
 }
 
 // SegmentInfo describes a segment that holds records.

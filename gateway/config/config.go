@@ -166,6 +166,8 @@ type Cache struct {
 	// JournalDir and ReadCacheDir are existing directories on other disks; empty: the data directory.
 	JournalDir   string `yaml:"journal_dir"`
 	ReadCacheDir string `yaml:"read_cache_dir"`
+	// NoSyncfs leaves other programs' dirty pages on the journal's file system to the kernel.
+	NoSyncfs bool `yaml:"no_syncfs"`
 }
 
 // Flags are the values given on the command line; nil fields were not given.

@@ -70,6 +70,7 @@ cache:
   destage_parallel: 4
   unmet_after: 5s
   command_wait: 15s
+  no_syncfs: true
   journal_dir: /mnt/nvme/
   read_cache_dir: /mnt/ssd
 destage:
@@ -125,7 +126,7 @@ func TestLoadFull(t *testing.T) {
 		ISCSI:   ISCSI{true, 100, 10},
 		ISER:    ISER{64 * units.MiB, true, true},
 		Cache: Cache{8 * units.GiB, 32 * units.MiB, 64 * units.MiB, 128 * units.MiB, 100e9, 256 * units.MiB, units.GiB, 4 * units.MiB,
-			500 * time.Millisecond, 4, 5 * time.Second, 15 * time.Second, "/mnt/nvme", "/mnt/ssd"},
+			500 * time.Millisecond, 4, 5 * time.Second, 15 * time.Second, "/mnt/nvme", "/mnt/ssd", true},
 		Destage: Destage{100 << 20, "Europe/Berlin", []Window{{
 			days: [7]bool{time.Monday: true, time.Tuesday: true, time.Wednesday: true, time.Thursday: true, time.Friday: true},
 			from: 8 * 60, to: 18 * 60, rate: 50 << 20, text: "mon-fri 08:00-18:00",
