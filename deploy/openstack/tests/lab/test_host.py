@@ -8,6 +8,7 @@ import logging
 import os
 import random
 import signal
+import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -39,7 +40,14 @@ class Disk:
         self.brick = connector.InitiatorConnector.factory(protocol, None, None, multipath, device_scan_attempts=5, transport=transport)
 
     def connect(self) -> str:
-        return str(self.brick.connect_volume(self.connection)["path"])
+        """os-brick waits 10 s for udev and multipathd, and then returns one path. An emulated host can be slower."""
+        for _ in range(5):
+            device = self.brick.connect_volume(self.connection)
+            if "multipath_id" in device or not self.brick.use_multipath:
+                return str(device["path"])
+            print("no multipath map yet: connecting again", flush=True)
+            subprocess.run(["udevadm", "settle"], check=True)
+        raise TimeoutError("os-brick has made no multipath map")
 
     def disconnect(self) -> None:
         self.brick.disconnect_volume(self.connection, None)
