@@ -110,7 +110,7 @@ func TestLoadFull(t *testing.T) {
 		Encryption: Encryption{KeyFile: "/etc/isergate/master.key"},
 		Name:       "gw1",
 		Webhook:    Webhook{"https://alerts.example.com/hook", "/etc/isergate/hook"},
-		GC:         GC{true, time.Hour, 720 * time.Hour, true},
+		GC:         GC{true, time.Hour, 720 * time.Hour, true, 720 * time.Hour},
 		Scrub:      Scrub{true, 2 * time.Hour, 168 * time.Hour, true},
 		Cost:       Cost{"EUR", new(0.01), new(0.002), new(0.0001), new(0.0)},
 

@@ -172,7 +172,25 @@ func (e Expiry) expire(ctx context.Context, buckets []expiryBucket, key string, 
 // expiryBucket is a bucket during one run.
 type expiryBucket struct {
 	objectstore.Bucket
-	pins *sync.Map // by parent, a function that reads its pins once; a purged clone gets no new one
+	pins *sync.Map // *parentPins by parent
+}
+
+type parentPins struct {
+	read chan struct{} // closed when the rest is set
+	pins []Pin
+	err  error
+}
+
+// pinsOf reads each parent once. That is enough, because a purged clone gets no new pin.
+func (b expiryBucket) pinsOf(ctx context.Context, parent uuid.UUID) ([]Pin, error) {
+	entry, known := b.pins.LoadOrStore(parent, &parentPins{read: make(chan struct{})})
+	p := entry.(*parentPins)
+	if !known {
+		p.pins, p.err = readPins(ctx, b, parent)
+		close(p.read)
+	}
+	<-p.read
+	return p.pins, p.err
 }
 
 // unneeded returns the keys of a volume, if it has none, or if the given node has purged it in this
@@ -217,8 +235,7 @@ func (b expiryBucket) pinnedInParent(ctx context.Context, n *PurgeNote) (bool, e
 	if !needed || err != nil {
 		return false, err
 	}
-	read, _ := b.pins.LoadOrStore(n.Parent, sync.OnceValues(func() ([]Pin, error) { return readPins(ctx, b, n.Parent) }))
-	pins, err := read.(func() ([]Pin, error))()
+	pins, err := b.pinsOf(ctx, n.Parent)
 	if errors.Is(err, ErrNoVolume) { // its purge or its first copy is unfinished
 		return true, nil
 	}
