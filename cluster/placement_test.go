@@ -260,6 +260,17 @@ func TestLost(t *testing.T) {
 	}
 }
 
+func TestMaintenanceIsNotLoss(t *testing.T) {
+	s, _ := town(t, "p x u")
+	now, w := time.Now(), make(steward)
+	w.lead(now, s)
+	for n, want := range []bool{false, true} {
+		if got := w.seen(now.Add(time.Hour), s, nodeID(n), 0, time.Minute); got.lost != want {
+			t.Errorf("node %d: %+v", n, got)
+		}
+	}
+}
+
 // TestMostEndangeredFirst also looks at how many are copied at a time.
 func TestMostEndangeredFirst(t *testing.T) {
 	s, seen := town(t, "u u u l u", "0 1 2", "0 1 3+", "0 2+ 3+", "0 1 3+", "0 1 3+")

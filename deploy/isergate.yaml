@@ -81,5 +81,7 @@ api:
 cluster:
   #listen: 192.0.2.11:3262
   #zone: rack-1
+  # A witness votes and journals, but serves no hosts.
+  #witness: false
   # Sets the failover time. Use 1s only with dedicated CPUs and disks.
   #lease: 4s

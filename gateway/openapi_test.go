@@ -44,6 +44,8 @@ const workingRequests = `
 const wellFormedRequests = `
 	rollbackVolume {"at":"2001-01-01T00:00:00Z"}
 	repointBucket {"from":"OTHER/a","to":"OTHER/b"}
+	moveVolume {"node":"absent"}
+	startMaintenance {"duration_seconds":60}
 	joinCluster {"token":"absent"}`
 
 type openAPISchema struct {

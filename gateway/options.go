@@ -36,6 +36,9 @@ func (n *Node) engineOptions() cache.Options {
 		OnUploadWanted: n.wantUpload, Mirrors: copies,
 		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
 	}
+	if n.cfg.Cluster.Witness {
+		o.ReadCacheBytes = -1
+	}
 	if n.machine.engine != nil {
 		n.machine.engine(&o)
 	}
@@ -73,7 +76,7 @@ func (n *Node) memberOptions() cluster.Options {
 	c := n.cfg.Cluster
 	o := cluster.Options{
 		Dir: n.clusterDir(), Listen: c.Listen, Advertise: c.Advertise, Zone: c.Zone, Journal: n.engine.JournalIncarnation(), Stalled: n.engine.JournalStalled, Logger: n.log.WithGroup("cluster"),
-		Peers: n.peers, Lease: c.Lease, Heartbeat: c.Heartbeat(),
+		Peers: n.peers, Lease: c.Lease, Heartbeat: c.Heartbeat(), Witness: c.Witness,
 		Bucket: cluster.Bucket{URL: n.buckets.Main, Local: n.buckets.Local(n.buckets.Main)}, CheckBucket: n.checkJoiningBucket,
 	}
 	for _, p := range n.cfg.Portals {

@@ -127,7 +127,7 @@ func (t simTurn) unmap() {
 // login uses a new initiator name, because sessions of one initiator admit each other to a reused LUN.
 func (t simTurn) login(at api.Mapping, v *modelVolume) (x *modelSession, err error) {
 	x = &modelSession{name: t.newName("host"), site: t.site, target: at.Target, lun: at.LUN, volume: v}
-	if x.session, err = t.world.newHost(simPrefix+x.name).login(t.node(t.site), at.Target); err != nil {
+	if x.session, err = t.world.newHost(simPrefix+x.name).login(t.portalNode(t.site), at.Target); err != nil {
 		return nil, err
 	}
 	if x.disk, err = x.session.attach(int(at.LUN)); err != nil {
@@ -140,7 +140,7 @@ func (t simTurn) login(at api.Mapping, v *modelVolume) (x *modelSession, err err
 func (t simTurn) connect() (*modelSession, bool) {
 	for _, x := range slices.Backward(t.sessions) {
 		if x.site == t.site && x.volume == t.c.modelVolume && x.presented() == t.c.id && t.chance(0.7) {
-			err := x.session.reconnect(t.node(t.site))
+			err := x.session.reconnect(t.portalNode(t.site))
 			return x, err == nil || t.did(err)
 		}
 	}
@@ -185,7 +185,7 @@ func (t simTurn) writeSoon() (wait func()) {
 		return func() {}
 	}
 	x := oneOf(t.simulation, attached...)
-	if t.c = t.site.copyOf(x.volume.id); t.c == nil || t.c.unread || x.session.reconnect(t.node(t.site)) != nil {
+	if t.c = t.site.copyOf(x.volume.id); t.c == nil || t.c.unread || x.session.reconnect(t.portalNode(t.site)) != nil {
 		return func() {}
 	}
 	send, effect := t.newWrite(x)
@@ -226,7 +226,7 @@ func (t simTurn) write() {
 
 func (t simTurn) writeStale() {
 	x := oneOf(t.simulation, t.staleSessions()...)
-	err := x.session.reconnect(t.node(t.site))
+	err := x.session.reconnect(t.portalNode(t.site))
 	if err == nil {
 		defer x.session.close()
 		t.serial++

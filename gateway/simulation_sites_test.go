@@ -69,6 +69,10 @@ func (s *simulation) build() {
 			bucket: b.shared, nodes: either(s.seed%clusterEvery == 0 && i == clustered, 3, 1), level: either(level == 4, 4, 0),
 			keys: s.keyFile(), configure: func(c *config.Config) { c.GC.Grace, c.GC.KeepTombstones = grace, time.Minute },
 		}
+		if o.nodes == 3 && level == 5 && s.seed%(2*clusterEvery) == 0 {
+			o.configure = func(c *config.Config) { c.GC.Grace, c.Cluster.Witness = grace, c.Name == name+"3" }
+			s.tracef("node %s3 is a witness", name)
+		}
 		s.sites = append(s.sites, &modelSite{worldSite: s.world.newSite(name, o), configured: b})
 		s.tracef("site %s: %d nodes, bucket %s", name, o.nodes, b.name)
 	}
@@ -104,6 +108,12 @@ func (site *modelSite) impaired() bool {
 func (s *simulation) node(site *modelSite) *simNode {
 	working := site.working()
 	return oneOf(s, either(len(working) > 0, working, site.nodes)...)
+}
+
+// portalNode is node for hosts, which cannot log in to a witness.
+func (s *simulation) portalNode(site *modelSite) *simNode {
+	servers := those(site.working(), func(n *simNode) bool { return !n.cfg.Cluster.Witness })
+	return oneOf(s, either(len(servers) > 0, servers, site.nodes)...)
 }
 
 func (s *simulation) client(site *modelSite) *api.Client { return s.node(site).client }

@@ -78,6 +78,7 @@ func clusterActions() []simAction {
 		}
 		return api.ClusterNode{ID: "unknown"}
 	}
+	clusteredVolumes := func(t simTurn) bool { return t.isCluster() && t.hasVolumes() }
 	sometimes := when(simTurn.isCluster, 0.5, 0)
 	return []simAction{
 		{"initCluster", themeCluster, when(simTurn.hasVolumes, 0.01, 0), func(t simTurn) {
@@ -88,6 +89,18 @@ func clusterActions() []simAction {
 			node := member(t)
 			r := api.ChangeNode{State: either(node.State == "up", "draining", "up")}
 			t.did(t.api.ChangeNode(t.ctx, node.ID, r), node.Name, r)
+		}},
+		{"startMaintenance", themeCluster, sometimes, func(t simTurn) {
+			node, r := member(t), api.StartMaintenance{DurationSeconds: oneOf(t.simulation, 5.0, 3600)}
+			t.did(t.api.StartMaintenance(t.ctx, node.ID, r), node.Name, r)
+		}},
+		{"endMaintenance", themeCluster, sometimes, func(t simTurn) { t.did(t.api.EndMaintenance(t.ctx, member(t).ID)) }},
+		{"moveVolume", themeCluster, when(clusteredVolumes, 1, 0), func(t simTurn) {
+			c, node := oneOf(t.simulation, t.site.copies...), member(t)
+			t.did(t.api.MoveVolume(t.ctx, c.id, api.MoveVolume{Node: node.ID, TimeoutSeconds: 10}), c.name, node.Name)
+		}},
+		{"releaseVolume", themeCluster, when(clusteredVolumes, 0.5, 0), func(t simTurn) {
+			t.did(t.api.ReleaseVolume(t.ctx, oneOf(t.simulation, t.site.copies...).id))
 		}},
 		{"transferLeadership", themeCluster, sometimes, func(t simTurn) { t.did(t.api.TransferLeadership(t.ctx, member(t).ID)) }},
 		{"rotateAuthority", themeCluster, when(simTurn.isCluster, 0.2, 0), func(t simTurn) { t.did(t.api.RotateAuthority(t.ctx)) }},

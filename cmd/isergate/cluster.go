@@ -115,7 +115,7 @@ func (c *cli) cluster() *cobra.Command {
 	}
 	g := group("cluster", "Manage a cluster that replicates volumes across nodes", c.clusterStatus(), c.clusterEvents(), c.clusterSessions(),
 		begin, token, join, list,
-		drain,
+		c.clusterMaintain(), c.clusterResume(), drain,
 		change("undrain NODE", "Allow a drained node to hold volumes again", "up", "Node %s accepts volumes again."),
 		change("remove NODE", "Remove a node permanently", "gone", "Node %s is removed."),
 		transfer, c.clusterRotateAuthority(), c.clusterRecover(), c.clusterLeave())
@@ -222,11 +222,16 @@ func (c *cli) awaitDrained(ctx context.Context, node *api.Client, name string, w
 	return err
 }
 
-// drainPending says why a node is not drained yet, or returns "".
-func drainPending(s api.Cluster, name string) (string, error) {
-	at := slices.IndexFunc(s.Nodes, func(n api.ClusterNode) bool {
+// nodeIndex finds a node that is named as for the API, or returns -1.
+func nodeIndex(s api.Cluster, name string) int {
+	return slices.IndexFunc(s.Nodes, func(n api.ClusterNode) bool {
 		return n.Address == name || strings.EqualFold(n.Name, name) || strings.HasPrefix(n.ID, strings.ToLower(name))
 	})
+}
+
+// drainPending says why a node is not drained yet, or returns "".
+func drainPending(s api.Cluster, name string) (string, error) {
+	at := nodeIndex(s, name)
 	switch {
 	case s.Health == "removed" && at < 0:
 		return "", nil
@@ -320,7 +325,21 @@ func printCluster(w io.Writer, s api.Cluster) {
 		case n.Voter:
 			role = "voter"
 		}
+		if n.Witness {
+			role = strings.TrimSuffix("witness,"+role, ",-")
+		}
 		row(w, nodeName(n), shortID(n.ID), n.Address, dash(n.Zone), condition(n), role, serves(n), n.Copies, list(n.Portals))
+	}
+	if s.Survives != nil {
+		fmt.Fprintln(w, s.Survives.Text)
+	}
+	for _, n := range s.Nodes {
+		if n.MaintenanceUntil != nil {
+			fmt.Fprintf(w, "Node %s is in planned maintenance until %s.\n", n.Name, when(n.MaintenanceUntil))
+		}
+		if n.Alive && n.MaintenancePending != "" {
+			fmt.Fprintf(w, "Do not stop it yet: %s.\n", n.MaintenancePending)
+		}
 	}
 	if s.Error != "" {
 		fmt.Fprintf(w, "Cluster membership: %s: %s\n", s.Health, s.Error)

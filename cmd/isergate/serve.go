@@ -58,6 +58,7 @@ an adapter, and provider=iwarp uses none.`,
 	flags.BoolVar(&noSendInvalidate, "no-send-invalidate", false, "never answer iSER commands with Send with Invalidate; a workaround for faulty adapters")
 	flags.StringVar(&clusterListen, "cluster-listen", "", "listen address for cluster traffic, ADDR:PORT; see \"isergate cluster --help\"")
 	flags.StringSliceVar(&clusterPeers, "cluster-peers", nil, "where to find the other nodes after all have changed address: HOST:PORT, separated by commas")
+	witness := flags.Bool("cluster-witness", false, "vote and journal for a cluster, but serve no hosts")
 	flags.StringVar(&name, "name", "", "name of this node (default: the host name)")
 	flags.StringVar(&zone, "zone", "", "failure domain of this cluster node, such as a rack or room")
 	flags.StringVar(&dashboard, "dashboard", "", "listen address for the web dashboard, ADDR:PORT; needs TLS beyond loopback (default: off; a free port with --demo)")
@@ -67,7 +68,7 @@ an adapter, and provider=iwarp uses none.`,
 		f := config.Flags{
 			DataDir: ifGiven(flags, "data-dir", dataDir), Bucket: ifGiven(flags, "bucket", bucket), Portals: portals,
 			LogFormat: ifGiven(flags, "log-format", logFormat), LogLevel: ifGiven(flags, "log-level", logLevel),
-			ClusterListen: ifGiven(flags, "cluster-listen", clusterListen), Zone: ifGiven(flags, "zone", zone),
+			ClusterListen: ifGiven(flags, "cluster-listen", clusterListen), Zone: ifGiven(flags, "zone", zone), ClusterWitness: ifGiven(flags, "cluster-witness", *witness),
 			Dashboard: ifGiven(flags, "dashboard", dashboard), Name: ifGiven(flags, "name", name),
 			Demo: ifGiven(flags, "demo", demo), Open: ifGiven(flags, "open", open),
 			NoSendInvalidate: ifGiven(flags, "no-send-invalidate", noSendInvalidate),

@@ -25,6 +25,7 @@ var helpGroups = map[string][]struct{ title, commands string }{
 		{"Host access", "attach detach attachments"},
 		{"Copies and images", "clone flatten rollback import export"},
 		{"Cache and bucket", "wait prefetch gc"},
+		{"Cluster", "move release"},
 		{"Recovery", "restore verify repair accept-loss unreserve"},
 	},
 }

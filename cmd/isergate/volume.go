@@ -17,7 +17,7 @@ import (
 )
 
 func (c *cli) volume() *cobra.Command {
-	return group("volume", "Create, change, protect and restore volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeLabel(), c.volumeDelete(),
+	return group("volume", "Create, change, protect and restore volumes", c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeMove(), c.volumeRelease(), c.volumeLabel(), c.volumeDelete(),
 		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport(),
 		c.volumeClone(), c.volumeFlatten(), c.volumeRollback(), c.volumeHistory(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments(), c.volumeUndelete())
 }
@@ -214,9 +214,6 @@ func printVolume(w io.Writer, v api.Volume) {
 			}
 		}
 		row(w, "Served by", fmt.Sprintf("node %s; %d of %d replicas in sync", cmp.Or(v.OwnerName, shortID(v.Owner)), synced, len(v.Replicas)))
-		if synced > 1 {
-			who = fmt.Sprintf("all %d replicas", synced)
-		}
 	}
 	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", v.Epoch, v.Generation))
 	printWatermarks(w, v.Watermarks)

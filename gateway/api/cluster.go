@@ -43,6 +43,8 @@ type Cluster struct {
 	// JoinPending says why the cluster cannot rely on this node yet. It is empty once the node has its
 	// share of the votes and replicas.
 	JoinPending string `json:"join_pending,omitempty"`
+	// Survives is absent while the node's view of the cluster may be stale.
+	Survives *ClusterSurvival `json:"survives,omitempty"`
 }
 
 // ClusterNode is one node of a cluster.
@@ -62,9 +64,14 @@ type ClusterNode struct {
 	LeaseSeconds float64 `json:"lease_seconds,omitempty"`
 	// DrainPending says why a draining node cannot be switched off yet.
 	DrainPending string `json:"drain_pending,omitempty"`
+	// Witness marks a node that votes and journals, but serves no host.
+	Witness bool `json:"witness,omitempty"`
+	// MaintenanceUntil is set during maintenance. MaintenancePending says why the node cannot be stopped yet.
+	MaintenanceUntil   *time.Time `json:"maintenance_until,omitempty"`
+	MaintenancePending string     `json:"maintenance_pending,omitempty"`
 
 	Name      string     `json:"name"`      // by default the host name; accepted wherever an ID is
-	Condition string     `json:"condition"` // up, down, joining, draining, no quorum or unknown
+	Condition string     `json:"condition"` // up, down, joining, draining, maintenance, no quorum or unknown
 	DownSince *time.Time `json:"down_since,omitempty"`
 }
 

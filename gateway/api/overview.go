@@ -50,6 +50,8 @@ type Overview struct {
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Removed lists the UUIDs of volumes that are gone, in an "update" event of the stream.
 	Removed []string `json:"removed,omitempty"`
+	// Survives is as in Cluster.
+	Survives *ClusterSurvival `json:"survives,omitempty"`
 
 	Verdict       Severity       `json:"verdict"`        // as in Health
 	Problems      []Problem      `json:"problems"`       // as in Health

@@ -53,6 +53,8 @@ func table() []endpoint {
 		route("DELETE /v1/volumes/{name}/protection", "unprotectVolume", RoleOperator, "Remove a volume's protection", named(Protector.UnprotectVolume), current, propagate),
 		route("POST /v1/volumes/{name}/rename", "renameVolume", RoleOperator, "Rename a volume", namedBody(Renamer.RenameVolume), atOwner, refresh,
 			requires("name"), scopedBody("name", newName)),
+		route("PUT /v1/volumes/{name}/owner", "moveVolume", RoleOperator, "Move a volume to a node, and keep it there", doNamedBody(PlacementService.MoveVolume), current, propagate, requires("node")),
+		route("DELETE /v1/volumes/{name}/owner", "releaseVolume", RoleOperator, "Let the cluster choose a volume's owner", doNamed(PlacementService.ReleaseVolume), current, propagate),
 		route("POST /v1/volumes/{name}/wait", "waitVolume", RoleOperator, "Wait for a persistence level", namedBody(Service.WaitVolume), atOwner,
 			requires("level"), scopedBody("level timeout_seconds")),
 		route("POST /v1/volumes/{name}/upload", "uploadVolume", RoleAdmin, "Upload dirty data for a replica", doNamed(Uploader.UploadVolume), betweenNodes),
@@ -144,6 +146,8 @@ func table() []endpoint {
 		route("POST /v1/cluster/tokens", "createJoinToken", RoleAdmin, "Create a join token", body(Service.NewToken)),
 		route("POST /v1/cluster/authority/rotate", "rotateAuthority", RoleAdmin, "Replace the certificate authority", do(AuthorityService.RotateAuthority)),
 		route("PATCH /v1/cluster/nodes/{node}", "changeNode", RoleOperator, "Drain or undrain a node; as admin, remove it", bind(changeNode), requires("state")),
+		route("PUT /v1/cluster/nodes/{node}/maintenance", "startMaintenance", RoleOperator, "Start or extend a node's maintenance", doNamedBody(PlacementService.StartMaintenance), requires("duration_seconds")),
+		route("DELETE /v1/cluster/nodes/{node}/maintenance", "endMaintenance", RoleOperator, "End a node's maintenance", doNamed(PlacementService.EndMaintenance)),
 		route("POST /v1/cluster/nodes/{node}/lead", "transferLeadership", RoleOperator, "Make a node the leader", doNamed(Service.TransferLeadership)),
 
 		route("GET /v1/upgrade", "getUpgrade", RoleViewer, "Get the format level and what each node supports", plain(UpgradeService.Upgrade), current),

@@ -79,6 +79,8 @@ type Cluster struct {
 	Zone string `yaml:"zone"`
 	// Lease is how long the node may serve without a quorum, and so how long its failover takes.
 	Lease time.Duration `yaml:"lease"`
+	// Witness makes the node vote and journal only. It then has no portals and no read cache on disk.
+	Witness bool `yaml:"witness"`
 }
 
 // Bucket is the home of the volumes that this node creates.
@@ -183,6 +185,7 @@ type Flags struct {
 	Name                           *string
 	ClusterListen, Zone, Dashboard *string
 	NoSendInvalidate               *bool
+	ClusterWitness                 *bool
 }
 
 // Load reads the file, if path is not empty, lays the flags over it, fills the defaults in
@@ -269,6 +272,9 @@ func (c *Config) apply(flags Flags) (faults []error) {
 	}
 	if flags.NoSendInvalidate != nil {
 		c.ISER.NoSendInvalidate = *flags.NoSendInvalidate
+	}
+	if flags.ClusterWitness != nil {
+		c.Cluster.Witness = *flags.ClusterWitness
 	}
 	if flags.Demo != nil {
 		c.Demo = *flags.Demo
@@ -360,6 +366,11 @@ func (c *Config) Complete() (faults []Fault) {
 	if !slices.ContainsFunc(c.Portals, func(p Portal) bool { return p.Redirect == "" }) {
 		fault("portals", "all have redirect=%s: add a portal without it as the destination for redirects", RedirectOwner)
 	}
+	if c.Cluster.Witness {
+		if c.Portals = nil; c.Cluster.Listen == "" || c.Demo {
+			fault("cluster.witness", "a witness must be able to join a cluster: set cluster.listen, and do not use --demo")
+		}
+	}
 	seen := map[string]bool{}
 	for i := range c.Portals {
 		p := &c.Portals[i]
@@ -406,6 +417,9 @@ func (c *Config) Complete() (faults []Fault) {
 	whole := max(c.Memory, leastMemory) // of shares; less is one fault, and not one of each
 	complete(&c.ISER.Memory, "iser.memory", whole/8, 16*units.MiB, units.TiB, fault)
 	c.Cache.complete(c.Demo, whole, fault)
+	if c.Cluster.Witness {
+		c.Cache.ReadCache = 0
+	}
 	if least := c.partsMemory(); !given {
 		c.Memory = max(c.Memory, c.neededMemory()) // the parts say what it is
 	} else if c.Memory < least && c.Memory >= leastMemory {

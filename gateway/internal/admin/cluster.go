@@ -32,9 +32,17 @@ func (a *Service) inCluster() error {
 
 // Cluster implements api.Service.
 func (a *Service) Cluster(context.Context) (api.Cluster, error) {
+	out := a.members()
+	if out.Member && out.Error == "" {
+		out.Survives = describeSurvival(a.opt.Member.Raft.Survival(), a.opt.NodeName)
+	}
+	return out, nil
+}
+
+func (a *Service) members() api.Cluster {
 	out := api.Cluster{Nodes: []api.ClusterNode{}}
 	if a.opt.Member == nil {
-		return out, nil
+		return out
 	}
 	status, s := a.opt.Member.Raft.Status(), a.opt.Member.Raft.State()
 	out.Member = true
@@ -47,7 +55,7 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 	for _, x := range a.opt.Member.Raft.Roster() {
 		node := api.ClusterNode{
 			ID: x.ID.String(), Address: x.Address, Zone: x.Zone, State: string(x.State), Self: x.ID == a.opt.Member.Raft.ID(), Leader: x.Leader, Voter: x.Voter,
-			Alive: x.Lease != nil && !x.Lease.Expired, Owns: owned[x.ID], Portals: []string{},
+			Alive: x.Lease != nil && !x.Lease.Expired, Owns: owned[x.ID], Portals: []string{}, Witness: x.Witness,
 		}
 		for _, c := range s.Configurations {
 			if slices.Contains(c.Replicas, x.ID) {
@@ -60,13 +68,16 @@ func (a *Service) Cluster(context.Context) (api.Cluster, error) {
 		if x.State == meta.Draining {
 			node.DrainPending = a.opt.Member.Raft.DrainPending(x.ID)
 		}
+		if x.InMaintenance() {
+			node.MaintenanceUntil, node.MaintenancePending = new(x.MaintenanceUntil), a.opt.Member.Raft.MaintenancePending(x.ID)
+		}
 		for _, p := range x.Portals {
 			node.Portals = append(node.Portals, p.Address)
 		}
 		a.opt.Health.Describe(&node, out.Error == "")
 		out.Nodes = append(out.Nodes, node)
 	}
-	return out, nil
+	return out
 }
 
 func (a *Service) checkNotRestarting() error {
@@ -261,8 +272,8 @@ func (a *Service) RotateAuthority(ctx context.Context) error {
 }
 
 // nodes lists the members, and this node even if it is not one.
-func (a *Service) nodes(ctx context.Context) []api.ClusterNode {
-	c, _ := a.Cluster(ctx) // it never fails
+func (a *Service) nodes(context.Context) []api.ClusterNode {
+	c := a.members()
 	if slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Self }) {
 		return c.Nodes
 	}

@@ -97,6 +97,8 @@ func (m *Monitor) Describe(n *api.ClusterNode, quorum bool) {
 		n.Condition = api.NodeUnknown
 	case !n.Alive && n.State != api.NodeJoining:
 		n.Condition, n.DownSince = api.NodeDown, m.down(uuid.MustParse(n.ID))
+	case n.MaintenanceUntil != nil && n.State == api.NodeUp:
+		n.Condition = api.NodeMaintenance
 	}
 }
 

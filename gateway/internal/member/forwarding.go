@@ -61,7 +61,7 @@ func (s remote) Place() (forward.Place, error) {
 		}
 		return forward.Place{}, scsi.ErrHere
 	}
-	if l := state.Lease(c.Owner); l == nil || l.Expired || c.Epoch != s.epoch.Load() {
+	if l := state.Lease(c.Owner); l == nil || l.Expired || c.Epoch != s.epoch.Load() || state.IsWitness(c.Owner) {
 		return forward.Place{}, scsi.ErrTransition
 	}
 	return forward.Place{Node: c.Owner, Epoch: c.Epoch}, nil

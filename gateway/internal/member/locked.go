@@ -34,7 +34,7 @@ func (m *Member) yield(ctx context.Context, v *volume.Volume, key string) {
 	ctx, cancel := context.WithTimeout(ctx, lockedPoll)
 	defer cancel()
 	for _, r := range c.InSync {
-		if r.Node != c.Owner && s.MayOwn(c, r.Node) && m.canUnlock(ctx, r.Node, v.Name(), key) {
+		if r.Node != c.Owner && s.MayOwn(c, r.Node) && !s.IsWitness(r.Node) && m.canUnlock(ctx, r.Node, v.Name(), key) {
 			_ = m.Raft.HandOver(ctx, meta.Move{Volume: v.ID, Version: c.Version, Owner: r.Node}) // the next poll retries
 			return
 		}

@@ -90,6 +90,7 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 		}
 		return
 	}
+	m.Raft.Measure(m.reportLoad)
 	was, lease := new(meta.State), m.Raft.Lease()
 	for index := uint64(0); ; {
 		s, err := m.Raft.Watch(ctx, index)

@@ -35,7 +35,7 @@ func (m *Member) portGroups(id uuid.UUID) (groups []scsi.PortGroup) {
 		return online(s, node)
 	}
 	for _, node := range s.Nodes {
-		if node.State == meta.Gone {
+		if node.State == meta.Gone || node.Witness {
 			continue
 		}
 		g := scsi.PortGroup{ID: node.Group, Ports: []uint16{node.Group}, State: scsi.Unavailable, Others: []scsi.AccessState{scsi.ActiveOptimized, scsi.ActiveNonOptimized, scsi.Transitioning}}
@@ -43,7 +43,7 @@ func (m *Member) portGroups(id uuid.UUID) (groups []scsi.PortGroup) {
 		case c == nil || !lives(node.ID):
 		case c.Owner == node.ID:
 			g.State = scsi.ActiveOptimized
-		case lives(c.Owner):
+		case lives(c.Owner) && !s.IsWitness(c.Owner):
 			g.State = scsi.ActiveNonOptimized
 		default: // another one is about to take over
 			g.State = scsi.Transitioning
@@ -60,7 +60,7 @@ func (m *Member) BestGroup(t *catalog.Target) uint16 {
 	best := m.Raft.ID()
 	for _, lun := range t.LUNs {
 		c := s.Configuration(lun.Unit()) // a snapshot has none
-		if c == nil || !online(s, c.Owner) {
+		if c == nil || !online(s, c.Owner) || s.IsWitness(c.Owner) {
 			continue
 		}
 		if owned[c.Owner]++; owned[c.Owner] > owned[best] {

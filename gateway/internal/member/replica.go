@@ -199,6 +199,9 @@ func (r *replica) Describe(out *api.Volume) {
 		return
 	}
 	out.Owner = c.Owner.String()
+	if s.IsWitness(c.Owner) {
+		out.ContractMet, out.Reason = false, "a witness holds the newest writes: hosts wait until another node has caught up"
+	}
 	have, wanted := len(c.InSync), copiesWanted(s, d)
 	if c.Owner == self && d.Policy.Effective(d.WriteThrough).Flush >= cache.Quorum && have < wanted/2+1 {
 		out.ContractMet, out.Reason = false, fmt.Sprintf("%d of %d replicas are in sync: dirty data does not survive the loss of this node", have, wanted)

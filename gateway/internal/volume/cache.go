@@ -31,6 +31,9 @@ func (v *Volume) pinAround(pinned bool, store func() error) error {
 
 // applyPin makes the engine follow the catalogue. A volume that does not fit is served unpinned.
 func (v *Volume) applyPin() (err error) {
+	if v.set.opt.Witness {
+		return nil
+	}
 	if !v.pinning.TryLock() {
 		return nil // pinAround wakes the worker when it ends
 	}
@@ -64,7 +67,7 @@ func (v *Volume) describeCache(entry *catalog.Volume) api.VolumeCache {
 	if s.Prefetch != (cache.PrefetchStatus{}) {
 		out.Prefetch = new(api.Prefetch(s.Prefetch))
 	}
-	if entry.WantsPin() { // checked now, because the disk may have failed or filled since
+	if entry.WantsPin() && !v.set.opt.Witness { // checked now, because the disk may have failed or filled since
 		if err := engine.CheckCacheSpace(v.size.Load()); err != nil {
 			out.PinError = err.Error()
 		}

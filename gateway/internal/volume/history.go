@@ -87,6 +87,18 @@ func (v *Volume) totals() (c [counters]int64) {
 // History returns the recent load of the volume, while this node owns it.
 func (v *Volume) History() api.History { return v.history.describe() }
 
+// Rates returns the reads and writes per second in the last step, and their bytes.
+func (v *Volume) Rates() (commands, bytes int64) {
+	h := &v.history
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ring == nil {
+		return 0, 0
+	}
+	c := &h.ring[h.steps%historySteps]
+	return int64(c[readCount]+c[writeCount]) / stepSeconds, int64(c[readBytes]+c[writeBytes]) / stepSeconds
+}
+
 // history keeps how much each counter grew in each step.
 type history struct {
 	mu       sync.Mutex // guards what follows

@@ -26,6 +26,8 @@ var errStopping = api.Errorf(api.CodeUnavailable, "the gateway is stopping; unfi
 
 // Options of a Set.
 type Options struct {
+	Witness bool // the node has no read cache, and pins nothing
+
 	Catalog   catalog.Store
 	Ownership Ownership
 	Engine    *cache.Engine

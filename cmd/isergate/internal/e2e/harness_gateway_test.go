@@ -114,7 +114,9 @@ func (g *gatewayProcess) start() *gatewayProcess {
 	g.launch()
 	var s api.Status
 	g.json(&s, "status", "--wait", "60s")
-	g.portal = s.Portals[0].Listen
+	if len(s.Portals) > 0 { // a witness has none
+		g.portal = s.Portals[0].Listen
+	}
 	return g
 }
 

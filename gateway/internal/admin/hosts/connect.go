@@ -66,6 +66,9 @@ func (a *Service) portalsFor(ctx context.Context, transport string) (addresses [
 	for _, p := range a.opt.OwnPortals(transport) {
 		addresses = append(addresses, p.Address)
 	}
+	if a.opt.Config.Cluster.Witness {
+		return nil, rules.Conflict("this node is a witness and has no portal: run the command on another node")
+	}
 	if addresses == nil {
 		return nil, rules.Conflict("no portal of this node serves %s: check transport= in its portals", transport)
 	}

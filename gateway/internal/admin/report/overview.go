@@ -40,7 +40,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 	incomplete := a.opt.Fleet.Ready() != nil
 	cluster, _ := a.opt.Cluster(ctx) // neither call fails
 	volumes, _ := a.opt.VolumeVerbs.Volumes(ctx)
-	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Incomplete: incomplete, Operations: []api.Operation{}}
+	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Survives: cluster.Survives, Incomplete: incomplete, Operations: []api.Operation{}}
 	var events []fleet.Answer[[]api.Event]
 	var refusals []fleet.Answer[[]api.RefusedLogin]
 	reported := make(map[[2]string]*api.VolumeSummary, len(volumes))

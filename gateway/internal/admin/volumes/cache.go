@@ -35,6 +35,9 @@ func (a *Service) CancelPrefetch(_ context.Context, name string) (api.Volume, er
 
 // CheckPin implements api.CacheService.
 func (a *Service) CheckPin(_ context.Context, name string, r api.CheckPin) error {
+	if a.opt.Config.Cluster.Witness {
+		return nil
+	}
 	_, err := a.opt.WithEngine(name, func(engine *cache.Volume) error {
 		if err := engine.CheckCacheSpace(r.SizeBytes); err != nil {
 			return rules.Conflict("%w", err).Because(api.ReasonNoCacheSpace)

@@ -25,8 +25,12 @@ function NodeCard({ node: n, overview: o }: { node: NodeOverview; overview: Over
         of={{
           Status: (
             <div class="inline">
-              <Status tone={tones[n.condition] ?? "warning"} title={words(n.condition)} />
+              <Status
+                tone={(n.maintenance_until ? undefined : tones[n.condition]) ?? "warning"}
+                title={words(n.condition)}
+              />
               {n.leader && <Badge>Leader</Badge>}
+              {n.witness && <Badge>Witness</Badge>}
               {n.self && <Badge>This node</Badge>}
             </div>
           ),
@@ -35,6 +39,8 @@ function NodeCard({ node: n, overview: o }: { node: NodeOverview; overview: Over
             `${timestamp(n.down_since)} (${duration((Date.parse(o.time) - Date.parse(n.down_since)) / 1000)})`,
           Cause: n.error,
           Drain: n.drain_pending,
+          Maintenance: n.maintenance_until && `Planned until ${timestamp(n.maintenance_until)}`,
+          "Do not stop yet": n.alive ? n.maintenance_pending : null,
           ID: <code>{n.id}</code>,
           Address: n.address || null,
           Portals: n.portals?.join(", "),
@@ -55,9 +61,11 @@ function NodeCard({ node: n, overview: o }: { node: NodeOverview; overview: Over
           "Dirty data": n.capacity && (
             <Usage used={n.capacity.dirty_bytes} total={n.capacity.journal_bytes} />
           ),
-          "Read cache": n.capacity && (
-            <Usage used={n.capacity.read_cache_used_bytes} total={n.capacity.read_cache_bytes} />
-          ),
+          "Read cache": n.witness
+            ? null
+            : n.capacity && (
+                <Usage used={n.capacity.read_cache_used_bytes} total={n.capacity.read_cache_bytes} />
+              ),
           Bucket: n.status?.bucket.error,
           Version: n.status?.version,
           Started: n.status && timestamp(n.status.started),
@@ -70,6 +78,7 @@ function NodeCard({ node: n, overview: o }: { node: NodeOverview; overview: Over
 export const NodesPage = ({ overview: o }: { overview: Overview }) => (
   <>
     <Heading title="Nodes">{o.member ? <AddNode /> : <EnterCluster />}</Heading>
+    {o.survives && <p>{o.survives.text}</p>}
     <div class="columns nodes">
       {sorted(o.nodes, { name: (n) => n.name }, "name").map((n) => (
         <NodeCard key={n.id} node={n} overview={o} />
