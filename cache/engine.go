@@ -173,6 +173,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
+	e.home.Tables.SetStore(e.tier.OpenTables(e.FormatLevel))
 	e.arena.SetReclaim(e.journal.DropKept)
 	e.ahead.limit = max(aheadBytes, chargeOf(e.journal.MaxEntryBytes()))
 	e.large.limit = max(e.arena.Size()/8*7, e.journal.MaxEntryBytes())

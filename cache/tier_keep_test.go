@@ -46,7 +46,7 @@ func (r *keepRig) count(op vfs.Op, name string, _ int64, n int) error {
 		}
 		if strings.HasSuffix(name, "readcache") {
 			r.lineBytes.Add(int64(n))
-		} else {
+		} else if !strings.HasSuffix(name, ".tables") {
 			r.indexWrites.Add(1)
 		}
 	}
