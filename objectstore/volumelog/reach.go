@@ -40,6 +40,7 @@ type UsageCache struct {
 	snapshots map[snapshotID][]*cachedSource // lowest first
 	sources   map[uuid.UUID]*cachedSource    // by attempt
 	bytes     int
+	uploads   notedUploads
 }
 
 type snapshotID struct {

@@ -264,6 +264,7 @@ func roleOf(id uuid.UUID, key string) (Role, Position) {
 
 // ReadHeaders reads the headers of log objects of the last survey, unless it has done so before.
 func (c *Collector) ReadHeaders(ctx context.Context, objects []*StoredObject) error {
+	c.takeNotedUploads(objects)
 	unread := slices.DeleteFunc(slices.Clone(objects), func(o *StoredObject) bool { return c.headers[o.Position].listed == o.fingerprint() })
 	var mu sync.Mutex
 	reads, ctx := errgroup.WithContext(ctx)

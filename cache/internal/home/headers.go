@@ -51,6 +51,7 @@ func (c *Headers) get(name headerName) []byte {
 func (h *Home) Uploaded(o Object, body []byte) {
 	h.Counters.count(o)
 	h.Remember(o.Header)
+	h.Usage().NoteUpload(o.Header)
 	if h.env.Replicated {
 		h.opt.Headers.add(headerName{h.Writer(), o.Header.Seq}, slices.Clone(body[:int(o.Header.HeaderBlocks)*volumelog.HeaderBlock]))
 	}
