@@ -17,7 +17,8 @@ import (
 	"github.com/isergate/isergate/cache/journal"
 )
 
-// Replica is a volume as its Replicator sees it. None of its methods waits, but Receive and Fetch.
+// Replica is a volume as its Replicator sees it. Only Receive and Fetch wait, except that a note
+// waits for a new segment if the journal is full.
 type Replica struct{ v *Volume }
 
 // beginning is what the fence record of an epoch says. Like all records it is the same on every node.
@@ -267,11 +268,15 @@ func (o *op) Journal(epoch uint64, lsn LSN, mark uint64, mayLead bool) (lead jou
 		if o.note == nil || o.note.Standing == nil {
 			v.inFlight.add(o)
 		}
-		if mayLead && (!waited || o.last) {
-			lead, err = v.e.journal.SubmitToLead(&o.entry)
-		} else {
-			err = v.e.journal.Submit(&o.entry)
-		}
+		// A note has no reservation, and an error would fail the replica. Waiting for the journal's
+		// queue to drain would deadlock, because its callbacks need the locks that are held here.
+		err = v.e.extended(func() (err error) {
+			if mayLead && (!waited || o.last) {
+				lead, err = v.e.journal.SubmitToLead(&o.entry)
+				return err
+			}
+			return v.e.journal.Submit(&o.entry)
+		})
 		if err == nil {
 			if waited {
 				o.lead = lead

@@ -4,10 +4,12 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -49,6 +51,31 @@ func TestRoleEndsRightAfterAnEarlyAttach(t *testing.T) {
 		succeed(t, v.Wait(t.Context(), Object))
 		if at := v.home.At().Position; at.Epoch != 6 {
 			t.Errorf("the write was uploaded at %+v", at)
+		}
+	})
+}
+
+// When a cluster is founded, all volumes journal notes at once, faster than the disk takes them.
+func TestReplicaNotesOutgrowTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, a, release := newWorld(), &alone{}, make(chan struct{})
+		o, held := w.options(t), new(atomic.Bool)
+		o.FS = vfs.Faulty(o.FS, func(op vfs.Op, _ string, _ int64, _ int) error {
+			if op == vfs.OpSyncData && held.Swap(false) {
+				<-release
+			}
+			return nil
+		})
+		e, err := Open(t.Context(), o)
+		succeed(t, err)
+		defer closeEngine(t, e)
+		defer close(release)
+		a.open(t, e, w.config("v", 1))
+		synctest.Wait()
+		held.Store(true)
+		for mark := range uint64(o.JournalBytes / blockBytes) {
+			succeed(t, a.r.Stand(Standing{Incarnation: [16]byte{1}}, mark+1))
+			synctest.Wait()
 		}
 	})
 }

@@ -199,16 +199,17 @@ func (e *Engine) letGo(ctx context.Context, all []*Volume, gen uint64) (done boo
 	return true, nil
 }
 
-// extended calls submit, and once more in a larger journal if there was no room: what says where volumes stand comes before anything else can be released.
+// extended calls submit, and adds a segment each time it finds the journal full. Fences and notes
+// cannot wait for a release, because releasing a segment needs them.
 func (e *Engine) extended(submit func() error) error {
-	err := submit()
-	if !errors.Is(err, journal.ErrFull) {
-		return err
+	for {
+		if err := submit(); !errors.Is(err, journal.ErrFull) {
+			return err
+		}
+		if err := e.journal.Extend(); err != nil {
+			return err
+		}
 	}
-	if err := e.journal.Extend(); err != nil {
-		return err
-	}
-	return submit()
 }
 
 // errHeld: records cannot go yet, and nothing wakes the reclaimer when they can.
