@@ -28,7 +28,8 @@ const (
 
 var errSilent = errors.New("replicator: the peer timed out, or there is no space for its records")
 
-// conn is a connection to another node, for all volumes of a stream. Who dialled it speaks as an owner, and the other one answers. One goroutine reads, one writes.
+// conn carries all volumes of one stream between two nodes. The dialling node sends as the owner,
+// and the other replies as a replica. It has one reader and one writer goroutine.
 type conn struct {
 	r      *Replicator
 	link   *link.Conn
@@ -46,14 +47,14 @@ type conn struct {
 
 	mu      sync.Mutex // guards all below, and the lanes of this connection
 	wake    sync.Cond  // the writer waits here
-	awake   bool       // it does not, or was told: all that is to be said is its business
-	queue   []*lane    // with something to say, each once
-	leads   bool       // the reader leads the journal, and calls help then: the writer need not wake up for an answer
+	awake   bool       // the writer is running or signalled, and will drain the queue
+	queue   []*lane    // lanes with pending messages, each once
+	leads   bool       // the reader is committing the journal, and will send the replies itself
 	batched bool       // the queue has records of Volume.Queue, which are left to the writer
 	ping    bool
 	over    error // why it ended
 
-	// Of the reader.
+	// Used only by the reader.
 	from    io.Reader // link
 	in      [headerBytes]byte
 	left    int // bytes of payload that are still to be read
@@ -62,9 +63,9 @@ type conn struct {
 	inFrame bool // a part of a frame has been read
 	batch   batch
 
-	// Of the writer, who holds pen while it writes: its goroutine, or who helps.
+	// Guarded by pen, which the writer or a caller of help holds while it sends.
 	pen     sync.Mutex
-	hurry   bool    // who writes is not to be held up
+	hurry   bool    // help is sending, and must not block
 	spare   []*lane // memory of queue
 	unsent  backlog
 	w       *gather.Writer
@@ -239,7 +240,8 @@ func (c *conn) skip() error {
 	return err
 }
 
-// post puts a message behind those that wait, and wakes the writer, unless the caller calls help then, or is Volume.Queue.
+// post queues a message. If wake is false, the caller must call help afterwards. Records from
+// Volume.Queue wait for the end of their batch.
 func (l *lane) post(m *replication.Message, wake bool) {
 	c := l.conn
 	c.mu.Lock()
@@ -247,7 +249,7 @@ func (l *lane) post(m *replication.Message, wake bool) {
 	if c.over != nil {
 		return
 	}
-	if m.Kind == replication.Hello || m.Kind == replication.Welcome { // what was said before is of no use any more
+	if m.Kind == replication.Hello || m.Kind == replication.Welcome { // supersedes queued messages
 		clear(l.queue)
 		l.queue = l.queue[:0]
 	}
