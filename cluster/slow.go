@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -8,18 +10,127 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 )
 
-// Latency is how fast a node's disk and links have been recently.
-type Latency struct {
-	Sync  time.Duration               `json:"sync_ns,omitempty"`  // of the journal; 0 if unknown
-	Links map[uuid.UUID]time.Duration `json:"links_ns,omitempty"` // round trip to each peer
-}
+// A node is slow if its fast probes take much longer than its peers' slow ones. Comparing opposite
+// quartiles blames nobody for noise, or while all nodes turn slow or recover a few seconds apart.
+const (
+	slowFactor = 5
+	slowFloor  = 20 * time.Millisecond
+
+	// A node that does twice its peers' work, and at least this much, has a higher floor.
+	busyFloor    = 100 * time.Millisecond
+	busyDiskRate = 16 << 20
+	busyLoad     = 500
+
+	// A slow node must stay below half of the limit for a probation period, which doubles with
+	// each relapse.
+	firstProbation = 30 * time.Second
+	maxProbation   = 32 * time.Minute
+	relapseWithin  = time.Hour
+)
 
 // slowDetector belongs to one term of a leader.
 type slowDetector struct {
-	slow map[uuid.UUID]string // starts with the previous leader's verdict
+	slow    map[uuid.UUID]string // starts with the previous leader's verdict
+	history map[uuid.UUID]slowHistory
+}
+
+type slowHistory struct {
+	lastSlow  time.Time
+	probation time.Duration
 }
 
 // judge returns the slow nodes with the reasons. The map is not modified afterwards.
-func (d *slowDetector) judge(time.Time, *meta.State, map[uuid.UUID]Report) map[uuid.UUID]string {
-	return d.slow
+func (d *slowDetector) judge(now time.Time, s *meta.State, reports map[uuid.UUID]Report) map[uuid.UUID]string {
+	if d.history == nil {
+		d.history = map[uuid.UUID]slowHistory{}
+		for node := range d.slow {
+			d.history[node] = slowHistory{now, firstProbation}
+		}
+	}
+	members := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return n.State == meta.Gone })
+	loads := map[uuid.UUID]int64{}
+	for node, r := range reports {
+		for _, use := range r.Volumes {
+			loads[node] += use.Load
+		}
+	}
+	slow, room := map[uuid.UUID]string{}, len(members)/2-len(d.slow)
+	for _, n := range members {
+		c, h := compareWithPeers(n.ID, reports, loads), d.history[n.ID]
+		if reason, was := d.slow[n.ID]; was {
+			if c.excess > 0.5 {
+				h.lastSlow = now
+			}
+			if now.Sub(h.lastSlow) < h.probation {
+				slow[n.ID] = reason
+			}
+		} else if c.excess > 1 && room > 0 {
+			if h.probation = min(2*h.probation, maxProbation); now.Sub(h.lastSlow) > relapseWithin {
+				h.probation = firstProbation
+			}
+			h.lastSlow, slow[n.ID] = now, c.String()
+			room--
+		}
+		d.history[n.ID] = h
+	}
+	d.slow = slow
+	return slow
+}
+
+// comparison sets one latency of a node against that of its peers.
+type comparison struct {
+	what       string
+	own, peers time.Duration
+	excess     float64 // own, divided by the limit
+}
+
+func (c comparison) String() string {
+	return fmt.Sprintf("%s took %v, against %v on its peers", c.what, c.own.Round(time.Millisecond), c.peers.Round(10*time.Microsecond))
+}
+
+// compareWithPeers returns the comparison of a node's disk or of its link, whichever is worse.
+func compareWithPeers(node uuid.UUID, reports map[uuid.UUID]Report, loads map[uuid.UUID]int64) (worst comparison) {
+	var syncs, links []time.Duration
+	var peerRates, peerLoads []int64
+	for id, r := range reports {
+		if id != node {
+			syncs, links = append(syncs, r.Latency.Sync.High), append(links, r.Latency.bestLink(node).High)
+			peerRates, peerLoads = append(peerRates, r.Latency.DiskRate), append(peerLoads, loads[id])
+		}
+	}
+	own, floor := reports[node].Latency, slowFloor
+	if own.DiskRate > max(busyDiskRate, 2*upperMedian(peerRates)) || loads[node] > max(busyLoad, 2*upperMedian(peerLoads)) {
+		floor = busyFloor
+	}
+	compare := func(what string, took time.Duration, peers []time.Duration) {
+		usual := upperMedian(slices.DeleteFunc(peers, func(d time.Duration) bool { return d == 0 }))
+		limit := max(floor, slowFactor*usual, slowFactor*own.Scheduling.High)
+		if excess := float64(took) / float64(limit); usual > 0 && excess > worst.excess {
+			worst = comparison{what, took, usual, excess}
+		}
+	}
+	compare("a disk sync", own.Sync.Low, syncs)
+	if len(own.Links) > 1 { // a single link does not tell which end is slow
+		compare("a network round trip", own.bestLink(node).Low, links)
+	}
+	return worst
+}
+
+// bestLink returns the fastest link that does not lead to a given node, or zero.
+func (l Latency) bestLink(except uuid.UUID) (best Quartiles) {
+	for peer, q := range l.Links {
+		if peer != except && (best.Low == 0 || q.Low < best.Low) {
+			best = q
+		}
+	}
+	return best
+}
+
+// upperMedian sorts values. It returns 0 if there are none.
+func upperMedian[T ~int64](values []T) T {
+	if len(values) == 0 {
+		return 0
+	}
+	slices.Sort(values)
+	return values[len(values)/2]
 }

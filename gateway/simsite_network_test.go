@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -38,7 +39,7 @@ func init() {
 	}
 }
 
-// simNetwork is a network in memory without latency. Its addresses are 127.subnet.x.y. A failure
+// simNetwork is a network in memory. Its addresses are 127.subnet.x.y. A failure
 // resets connections; no packet is dropped silently.
 type simNetwork struct {
 	mu         sync.Mutex // guards the network, its interfaces and its listeners
@@ -70,6 +71,7 @@ type simInterface struct {
 	off, isolated bool
 	dialed        uint16
 	conns         []*simConn
+	delay         atomic.Int64 // nanoseconds until what it sends arrives
 }
 
 func (n *simNetwork) newInterface() *simInterface {
@@ -173,6 +175,7 @@ type simPipe struct {
 	data     bytes.Buffer
 	err      error // for the reader; only io.EOF lets it read the remaining data
 	deadline time.Time
+	delayed  [][]byte // sent, but not yet in data
 }
 
 func newSimPipe() *simPipe {
@@ -186,6 +189,13 @@ func (p *simPipe) change(f func()) {
 	defer p.mu.Unlock()
 	f()
 	p.changed.Broadcast()
+}
+
+func (p *simPipe) deliver() {
+	p.change(func() {
+		p.data.Write(p.delayed[0])
+		p.delayed = p.delayed[1:]
+	})
 }
 
 func (p *simPipe) end(err error) {
@@ -212,7 +222,7 @@ func (c *simConn) Read(b []byte) (int, error) {
 			return 0, &net.OpError{Op: "read", Net: "tcp", Err: p.err}
 		case !p.deadline.IsZero() && time.Until(p.deadline) <= 0:
 			return 0, os.ErrDeadlineExceeded
-		case p.data.Len() > 0 || p.err != nil || len(b) == 0:
+		case p.data.Len() > 0 || p.err != nil && len(p.delayed) == 0 || len(b) == 0:
 			return p.data.Read(b)
 		case p.deadline.IsZero():
 			p.changed.Wait()
@@ -228,6 +238,9 @@ func (c *simConn) Write(b []byte) (n int, err error) {
 	c.out.change(func() {
 		if c.out.err != nil {
 			err = &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
+		} else if delay := c.at.delay.Load(); delay > 0 || len(c.out.delayed) > 0 {
+			n, c.out.delayed = len(b), append(c.out.delayed, bytes.Clone(b))
+			time.AfterFunc(time.Duration(delay), c.out.deliver)
 		} else {
 			n, err = c.out.data.Write(b)
 		}

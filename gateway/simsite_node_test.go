@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,8 @@ type simNode struct {
 	// The engine's files are in memory. The catalogue, the Raft log and the rest are in cfg.DataDir.
 	disk *vfs.Mem
 	maps *homemap.Mem
+
+	syncDelay atomic.Int64 // nanoseconds that a sync takes on the journal's disk
 }
 
 // simProcess is one run of "isergate serve".
@@ -198,7 +201,7 @@ func (n *simNode) wipe() {
 func (p *simProcess) serve(ctx context.Context, serving func()) error {
 	n := p.node
 	m := machine{
-		engine:     func(o *cache.Options) { o.FS, o.HomeStore = n.disk, n.maps },
+		engine:     func(o *cache.Options) { o.FS, o.HomeStore = vfs.Faulty(n.disk, n.delaySync), n.maps },
 		openBucket: p.openBucket, listenAPI: p.listenAPI, sharesProcess: true,
 	}
 	o := Options{Config: n.cfg, Version: "test", Logger: slog.New(slog.NewTextHandler(p, nil)).With("at", n.name)}
@@ -217,6 +220,13 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 			return err
 		}
 	}
+}
+
+func (n *simNode) delaySync(op vfs.Op, name string, _ int64, _ int) error {
+	if op == vfs.OpSyncData && strings.Contains(name, "/journal") {
+		time.Sleep(time.Duration(n.syncDelay.Load()))
+	}
+	return nil
 }
 
 func (p *simProcess) end() {

@@ -144,6 +144,20 @@ func init() {
 
 		// And others.
 		{
+			name: "replication: a slow replica stays out although the majority needs it",
+			file: dir + "insync.go",
+			from: "!n.placed(m.Node) || m.Node != n.id && !n.keepsUp(m)",
+			to:   "!n.placed(m.Node)",
+			test: scenario("avoid"),
+		},
+		{
+			name: "cluster: a node is called slow although its peers are as slow",
+			file: "cluster/slow.go",
+			from: "slowFactor*usual, ",
+			to:   "",
+			test: test{pkg: "./cluster", run: "TestSlowNodeVerdicts$"},
+		},
+		{
 			name: "replication: a replica answers before its promise is synced",
 			file: dir + "replica.go",
 			from: "r.agreed && !r.attached && n.durable >= r.mark",

@@ -71,7 +71,7 @@ func (n *Node) better() []Member {
 	})
 	for i, m := range set {
 		slow := !n.keepsUp(m)
-		if m.Node == n.id || !slow && !(moved && !n.placed(m.Node)) {
+		if m.Node == n.id || !slow && !n.avoids(m.Node) && !(moved && !n.placed(m.Node)) {
 			continue
 		}
 		if next := slices.Delete(slices.Clone(set), i, i+1); n.enough(next) {
@@ -82,7 +82,7 @@ func (n *Node) better() []Member {
 	for i := range o.peers {
 		p := &o.peers[i]
 		m := Member{p.id, p.inc}
-		if !p.streaming || !n.placed(p.id) || slices.Contains(set, m) || !n.keepsUp(m) {
+		if !p.streaming || !n.placed(p.id) || slices.Contains(set, m) || !n.keepsUp(m) || n.avoids(p.id) {
 			continue
 		}
 		if fresh := !slices.Contains(n.cfg.Replicas, p.id); !stuck && !fresh && n.now < p.pace.steady+n.opt.ReturnAfter { // a new replica has never left
@@ -98,6 +98,25 @@ func (n *Node) better() []Member {
 		return set
 	}
 	return nil
+}
+
+// avoids reports whether a replica is slow and the in-sync set can do without it: the other members
+// are a majority, keep up, and are not about to be replaced.
+func (n *Node) avoids(id NodeID) bool {
+	if !slices.Contains(n.avoid, id) || !slices.Contains(n.cfg.Replicas, id) {
+		return false // a node becomes a replica only by entering the set
+	}
+	others := 0
+	for _, m := range n.cfg.InSync {
+		if m.Node == id {
+			continue
+		}
+		if !n.placed(m.Node) || m.Node != n.id && !n.keepsUp(m) {
+			return false
+		}
+		others++
+	}
+	return others >= majority(max(len(n.cfg.Replicas), len(n.placement)))
 }
 
 // replicas returns how many replicas there are when the cluster has agreed on a set: nodes that are neither in it nor to hold the volume are none any more, once all that are to hold it are replicas.

@@ -43,6 +43,7 @@ type Node struct {
 	now       time.Duration
 	up        []NodeID // nodes to which there is a connection
 	placement []NodeID // that shall hold the volume; nil: the replica set
+	avoid     []NodeID // see Avoid
 
 	mark      Mark      // of the newest write
 	durable   Mark      // of the newest write that is synced
@@ -119,7 +120,7 @@ func (n *Node) Idle() bool {
 	}
 	for i := range o.peers {
 		p := &o.peers[i]
-		if p.streaming && (p.acked < n.state.Log.End() || p.told != o.news || !slices.Contains(n.cfg.InSync, Member{p.id, p.inc})) {
+		if p.streaming && (p.acked < n.state.Log.End() || p.told != o.news || !slices.Contains(n.cfg.InSync, Member{p.id, p.inc}) && !n.avoids(p.id)) {
 			return false
 		}
 		if !p.streaming && slices.ContainsFunc(n.cfg.InSync, func(m Member) bool { return m.Node == p.id }) {
@@ -192,6 +193,10 @@ func (n *Node) Place(nodes []NodeID) {
 		n.attend()
 	}
 }
+
+// Avoid names slow nodes. An owner keeps them out of the in-sync set while the other members are a
+// majority and keep up. They still receive records, so they can return as soon as they are needed.
+func (n *Node) Avoid(nodes []NodeID) { n.avoid = nodes }
 
 // Leased tells an owner that it may acknowledge writes and answer reads in its epoch until the clock of Tick is at until. The cluster sees to it that no
 // other node may at the same time.

@@ -25,6 +25,7 @@ import (
 //	yield N M                           N hands over to M
 //	choose N                            the cluster makes N the owner of the next epoch
 //	place N...                          these nodes shall hold the volume
+//	avoid N...                          these nodes are slow
 //	connect A->B..., disconnect A->B... what the transport of A says about B
 //	restart N..., wipe N...             the process ends, and starts again with what the journal had synced; or with nothing
 //	stored N lsn=N, release N lsn=N     the bucket has all up to here; the journal gives it up
@@ -175,6 +176,14 @@ func (s *scenario) play(t *testing.T, d *datadriven.TestData) {
 			a.Place(s.reg.place)
 		}
 		s.flush()
+	case "avoid":
+		var slow []NodeID
+		for _, i := range nodes {
+			slow = append(slow, simID(i))
+		}
+		for _, a := range s.nodes {
+			a.Avoid(slow)
+		}
 	case "connect", "disconnect":
 		for _, w := range ways {
 			if d.Cmd == "connect" {

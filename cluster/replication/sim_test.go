@@ -50,6 +50,7 @@ type plan struct {
 	cutOff  int  // the step in which the owner is cut off; 0: none
 	lawless bool // owners are replaced without regard to leases, and reads may be stale
 	moves   bool // the volume begins on one node, and is then to be elsewhere
+	avoids  bool // nodes are called slow, and owners disagree about which
 	wipes   bool
 	bucket  bool // journals are released
 	skew    int  // clocks: 0 all the same, 1 some slow, some fast, 2 the leader's fast, the others slow, as far as is allowed
@@ -132,6 +133,7 @@ func simulate(seed uint64, told bool) *world {
 	if w.chance(1, 4) { // and little else goes wrong
 		w.plan.faults, w.plan.lawless, w.plan.cutOff = 1, false, 200+w.r.IntN(300)
 	}
+	w.plan.avoids = seed%8 == 7
 	w.start([]int{3, 3, 3, 5}[w.r.IntN(4)])
 	w.run(simSteps)
 	w.calm()
@@ -154,6 +156,9 @@ func (w *world) run(steps int) {
 		}
 		if w.plan.moves && w.chance(1, simSteps/2) {
 			w.move()
+		}
+		if s := w.nodes[w.step%len(w.nodes)]; w.plan.avoids && s.m != nil && w.chance(1, 30) {
+			s.m.Avoid([]NodeID{simID(w.r.IntN(simMost)), simID(w.r.IntN(simMost))})
 		}
 		if w.step == w.plan.cutOff {
 			w.nodes[w.reg.newest().Owner.sim()].cutOff()
@@ -695,6 +700,11 @@ func (s *simNode) wipe() {
 func (w *world) calm() {
 	w.logf("from here on nothing breaks")
 	w.heal()
+	for _, s := range w.nodes {
+		if s.m != nil {
+			s.m.Avoid(nil)
+		}
+	}
 	w.late = nil
 	w.truth.before = w.count[acked]
 }

@@ -24,7 +24,7 @@ func (v *Volume) handOver(x *round) bool {
 	heir := c.Wanted
 	if heir == uuid.Nil && v.retires {
 		if heir = v.heir; heir == uuid.Nil {
-			heir = x.successor(c)
+			heir = x.successor(c, v.r.designated(x.state, c))
 		}
 	}
 	if heir == uuid.Nil && v.renews == v.epoch {
@@ -53,12 +53,16 @@ func (v *Volume) Renew() {
 	v.Wake()
 }
 
-// successor spreads volumes that leave this node over the others.
-func (x *round) successor(c *meta.Configuration) uuid.UUID {
+// successor picks the next owner of a volume that leaves this node: the warm replica if it is
+// eligible, and otherwise the one that owns the fewest volumes.
+func (x *round) successor(c *meta.Configuration, warm uuid.UUID) uuid.UUID {
 	if x.owned == nil {
 		x.owned = x.state.Owned()
 	}
 	heir := x.state.Successor(c, x.owned)
+	if warm != c.Owner && x.state.MayOwn(c, warm) && x.state.Leaving(x.state.Volume(c.Volume), warm) == 0 {
+		heir = warm
+	}
 	x.owned[heir]++
 	return heir
 }

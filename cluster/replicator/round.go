@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/cluster/replication"
 )
 
 // view is a lease of this node, and a cluster state that was read after it. Volumes share it, so
@@ -60,6 +61,7 @@ type round struct {
 	view    // its state is nil until the node's first lease
 	number  uint64
 	peers   []*peer
+	slow    []replication.NodeID
 	volumes []*Volume
 
 	takingOver bool // see Volume.takingOver; true if it is for any volume
@@ -69,8 +71,8 @@ type round struct {
 }
 
 // run looks after the volumes and connections, in one goroutine: ten times in AskAgain, and
-// whenever something has changed. It visits all volumes only when a connection or the node's lease
-// has come or gone.
+// whenever something has changed. It visits all volumes only when a connection, a slow node or the
+// node's lease has come or gone.
 func (r *Replicator) run() {
 	beat := time.NewTicker(r.opt.Protocol.AskAgain / 10)
 	defer beat.Stop()
@@ -103,6 +105,9 @@ func (r *Replicator) run() {
 		}
 		if x.lease.Holds(time.Now()) != leased {
 			leased, all = !leased, true
+		}
+		if slow := r.slowNodes(); !slices.Equal(slow, x.slow) {
+			x.slow, all = slow, true
 		}
 		if all = all || before.state == nil; all || timers || !slices.Equal(before.state.Leases, x.state.Leases) {
 			x.add(r.awake.take()...)

@@ -321,6 +321,7 @@ func (v *Volume) visit(x *round) (moves bool) {
 		return false
 	}
 	v.connect(x.peers)
+	v.node.Avoid(x.slow)
 	v.miss(x)
 	if x.state != nil {
 		v.learn(x.state)
@@ -483,18 +484,19 @@ func nodes(ids []uuid.UUID) []replication.NodeID {
 // receive takes a message that came on a connection.
 func (v *Volume) receive(c *conn, m *replication.Message) { v.receiveRecords(c, m, false) }
 
-// receiveRecords takes a message, and journals or abandons each of its records. With mayLead the lead may be due: then the caller must call Replica.Lead.
+// receiveRecords handles a message, and journals or abandons each of its records. If mayLead is set
+// and the returned lead is due, the caller must call Replica.Lead.
 func (v *Volume) receiveRecords(c *conn, m *replication.Message, mayLead bool) (lead journal.Lead) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if now := time.Now(); v.tick(now) {
 		l := v.lane(c.peer, c.owner)
-		if !c.owner && !c.isBulk && (l == nil || l.conn.number < c.number) { // answers go where the newest question came from
+		if !c.owner && !c.isBulk && (l == nil || l.conn.number < c.number) { // reply on the newest connection
 			v.lanes = slices.DeleteFunc(v.lanes, func(x *lane) bool { return x == l })
 			l = &lane{volume: v, conn: c}
 			v.lanes = append(v.lanes, l)
 		}
-		if l != nil && (l.conn == c || c.isBulk) { // nothing comes late from a connection that has ended
+		if l != nil && (l.conn == c || c.isBulk) { // ignore a replaced connection
 			v.node.Receive(m)
 			lead = v.journaling(now, m.Records, mayLead)
 		}

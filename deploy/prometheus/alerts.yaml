@@ -77,6 +77,14 @@ groups:
           summary: Node {{ $labels.instance }} is unreachable or not serving
           runbook: /usr/share/doc/isergate/runbook.md#node_down
 
+      - alert: IsergateNodeSlow
+        expr: max by (job, code) (isergate_problems{code="node_slow"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node of {{ $labels.job }} has a slow disk or link
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateReplicasOutOfSync
         expr: max by (job, code) (isergate_problems{code=~"too_few_copies|node_down"}) > 0
         for: 5m

@@ -48,6 +48,7 @@ const (
 	ProblemMirrorDiverged      ProblemCode = "mirror_diverged"
 	ProblemMirrorBehind        ProblemCode = "mirror_behind"
 	ProblemNodeDown            ProblemCode = "node_down"
+	ProblemNodeSlow            ProblemCode = "node_slow"
 	ProblemTooFewCopies        ProblemCode = "too_few_copies"
 	ProblemJournalFilling      ProblemCode = "journal_filling"
 	ProblemUploadsBehind       ProblemCode = "uploads_behind"

@@ -82,6 +82,8 @@ type Status struct {
 	Buckets []BucketUse `json:"buckets"`
 	// PeersUnreachable lists the addresses that a node without a leader tried, each with the reason.
 	PeersUnreachable string `json:"peers_unreachable,omitempty"`
+	// Slow says why the cluster avoids this node, if its disk or link is slow.
+	Slow string `json:"slow,omitempty"`
 	// RDMA lists the portal addresses that are on RDMA adapters.
 	RDMA []RDMALink `json:"rdma,omitempty"`
 	// UpgradePending means that the features which need a new format wait for FinalizeUpgrade.

@@ -23,6 +23,7 @@ var Kinds = []Kind{
 	{api.ProblemContractUnmet, api.SeverityCritical, "Contract not met", ""},
 	{api.ProblemMirrorDiverged, api.SeverityCritical, "Mirror diverged", ""},
 	{api.ProblemNodeDown, api.SeverityWarning, "Node down", ""},
+	{api.ProblemNodeSlow, api.SeverityWarning, "Node slow", ""},
 	{api.ProblemTooFewCopies, api.SeverityWarning, "Too few copies", ""},
 	{api.ProblemBucketsDiffer, api.SeverityWarning, "Nodes use different buckets", ""},
 	{api.ProblemJournalFilling, api.SeverityWarning, "Journal filling", ""},

@@ -54,6 +54,7 @@ func Evaluate(in Input) []api.Problem {
 		n := &in.Overview.Nodes[i]
 		if quorum {
 			e.node(n)
+			e.slowNode(n)
 		}
 		if n.Status != nil {
 			e.status(n)
@@ -383,6 +384,9 @@ func (e *evaluation) copies(v *api.Volume, s *api.VolumeSummary) {
 			f.affects(v.Name)
 			have++
 		} else if r.InSync {
+			have++
+		} else if f := e.found[string(api.ProblemNodeSlow)+":"+r.Node]; f != nil {
+			f.affects(v.Name)
 			have++
 		}
 	}

@@ -32,7 +32,7 @@ func (m *Member) Ready() error {
 
 // Describe adds the node's membership to its status.
 func (m *Member) Describe(out *api.Status) {
-	out.Member = true
+	out.Member, out.Slow = true, m.Raft.Slow()[m.Raft.ID()]
 	status := m.Raft.Status()
 	if health, advice := Health(status); advice != "" {
 		out.Cluster, out.PeersUnreachable = health, status.Unreachable

@@ -61,6 +61,7 @@ type Member struct {
 	executor   *forward.Owner
 	volumes    *volume.Set  // set by Run
 	fleet      *fleet.Fleet // likewise
+	prober     *cluster.Prober
 	pauses     *pauseDetector
 	background sync.WaitGroup
 
@@ -91,6 +92,9 @@ func Open(o Options) (*Member, error) {
 	data := stream(replicator.Protocol)
 	m.calls, m.commands = stream("admin"), stream(forward.Protocol)
 	bulk, headers, warm := stream(replicator.BulkProtocol), stream(replicator.HeadersProtocol), stream(replicator.WarmProtocol)
+	if err == nil {
+		m.prober, err = raft.Probe(o.Engine.ProbeDisk)
+	}
 	if err != nil {
 		return nil, errors.Join(err, raft.Close())
 	}

@@ -23,16 +23,22 @@ var (
 	descHeard   = desc("cluster_last_contact_seconds", "Time since this node's last contact with a quorum; absent if there was none since it started.")
 	descNodes   = desc("cluster_nodes", "Cluster nodes by state, as seen by this node: up, joining, draining, or away.", "state")
 	descExpiry  = desc("cluster_certificate_expiry_timestamp_seconds", "When this node's cluster certificate expires, in Unix time.")
+	descSlow    = desc("cluster_node_slow", "1 while the cluster avoids this node because its disk or link is slow.")
+	descSync    = desc("cluster_disk_probe_seconds", "Time to write and sync 4 KiB on the journal's disk; lower quartile of 16 probes.")
+	descLink    = desc("cluster_link_probe_seconds", "Round trip of 4 KiB to a peer; lower quartile of 16 probes.", "peer")
 )
 
-type collector struct{ m *cluster.Member }
+type collector struct {
+	m      *cluster.Member
+	prober *cluster.Prober
+}
 
 // Collector returns the metrics of the node's membership.
-func (m *Member) Collector() prometheus.Collector { return collector{m.Raft} }
+func (m *Member) Collector() prometheus.Collector { return collector{m.Raft, m.prober} }
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descNodes, descExpiry} {
+	for _, d := range []*prometheus.Desc{descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descNodes, descExpiry, descSlow, descSync, descLink} {
 		out <- d
 	}
 }
@@ -54,6 +60,17 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge(descApplied, float64(s.Index))
 	if from := status.Lease.From; !from.IsZero() {
 		gauge(descHeard, max(0, time.Since(from).Seconds()))
+	}
+	slow, latency := 0.0, c.prober.Latency()
+	if m.Slow()[m.ID()] != "" {
+		slow = 1
+	}
+	gauge(descSlow, slow)
+	if latency.Sync.Low > 0 {
+		gauge(descSync, latency.Sync.Low.Seconds())
+	}
+	for peer, q := range latency.Links {
+		gauge(descLink, q.Low.Seconds(), peer.String())
 	}
 	const away = "away"
 	nodes := map[string]int{string(meta.Up): 0, string(meta.Joining): 0, string(meta.Draining): 0, away: 0}

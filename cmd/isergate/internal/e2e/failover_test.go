@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -115,6 +117,25 @@ func freeze(t testing.TB, dir string) (thaw func()) {
 			t.Error(err)
 		}
 	}
+}
+
+// slowDisk makes a gateway's ownDisk take writes only a few times a second.
+func slowDisk(g *gatewayProcess) (restore func()) {
+	var stop atomic.Bool
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ; !stop.Load(); time.Sleep(2 * time.Millisecond) {
+			thaw := freeze(g.t, g.data())
+			time.Sleep(400 * time.Millisecond)
+			thaw()
+		}
+	})
+	restore = func() {
+		stop.Store(true)
+		running.Wait()
+	}
+	g.t.Cleanup(restore)
+	return restore
 }
 
 // cutPower has a node's machine lose its power: no packet says so to anybody, and what its file system had not written is gone. on gives the power back.

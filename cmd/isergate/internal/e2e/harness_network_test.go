@@ -23,7 +23,7 @@ func newNetwork(t *testing.T) *network {
 	if os.Geteuid() != 0 {
 		t.Skip("only root makes network namespaces")
 	}
-	need(t, "ip", "nsenter")
+	need(t, "ip", "tc", "nsenter")
 	n := freePort(t) // a number that no other test process holds
 	w := &network{t: t, id: fmt.Sprintf("ig%d-%d", os.Getpid()%100000, n), subnet: fmt.Sprintf("10.%d.%d", 200+n/250, n%250)}
 	t.Cleanup(func() { // the nodes have ended
@@ -61,6 +61,13 @@ func (w *network) ip(args ...string) {
 func (w *network) plug(i int, in bool) {
 	w.t.Helper()
 	w.ip("link", "set", w.namespace(i), map[bool]string{false: "down", true: "up"}[in])
+}
+
+// throttle limits what a node receives to 8 Mbit/s, so that packets queue and are dropped under load.
+func (w *network) throttle(i int) (restore func()) {
+	w.t.Helper()
+	must(w.t, "tc", "qdisc", "add", "dev", w.namespace(i), "root", "tbf", "rate", "8mbit", "burst", "4k", "latency", "200ms")
+	return func() { must(w.t, "tc", "qdisc", "del", "dev", w.namespace(i), "root") }
 }
 
 // set cuts the way from one node to another, for these pairs and no others.

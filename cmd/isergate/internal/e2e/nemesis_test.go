@@ -48,6 +48,14 @@ func (n *nemesis) without() time.Duration {
 	return d
 }
 
+// whileSlow waits until the cluster has had the time to avoid a slow node, unless it is to be brief.
+func (n *nemesis) whileSlow(node int) string {
+	began := time.Now()
+	avoided := !n.brief && poll(30*time.Second, func() bool { return n.all[node].metric("isergate_cluster_node_slow") == "1" })
+	n.without()
+	return fmt.Sprintf("for %v, avoided: %t", time.Since(began).Round(time.Millisecond), avoided)
+}
+
 // faults say what they did to a node, in words that follow its number.
 var faults = []struct {
 	name string
@@ -101,6 +109,14 @@ var faults = []struct {
 		n.w.set(cut)
 		defer n.w.set(nil)
 		return fmt.Sprintf("%s for %v", []string{"to it", "from it", "both ways"}[way], n.without())
+	}},
+	{"slow disk", func(n *nemesis, node int) string {
+		defer slowDisk(n.all[node])()
+		return n.whileSlow(node)
+	}},
+	{"slow link", func(n *nemesis, node int) string {
+		defer n.w.throttle(node)()
+		return n.whileSlow(node)
 	}},
 	{"bucket away", func(n *nemesis, _ int) string {
 		if err := os.Rename(n.bucket, n.bucket+".away"); err != nil {
@@ -209,6 +225,9 @@ func TestNemesis(t *testing.T) {
 		if err := h.Rebase(judge(t, n.opener(), h, oracle.KeepAcked)); err != nil {
 			t.Fatal(err)
 		}
+		poll(35*time.Minute, func() bool { // each relapse doubles the probation of a slow node
+			return !strings.Contains(n.living().try("problem", "list").stdout, string(api.ProblemNodeSlow))
+		})
 		n.inSync("crash", len(n.all))
 		n.inSync("registers", len(n.all))
 		n.until("one node serves the volume", func() bool {

@@ -158,6 +158,16 @@ var problemCases = []struct {
 			nodes[0].start()
 		}
 	}},
+	{code: api.ProblemNodeSlow, cause: func(s scene) (*gatewayProcess, func()) {
+		c := startNodes(s.T, "file://"+s.TempDir(), 3, nil, s.prepare, ownDisk)
+		c.create()
+		restore := slowDisk(c.all[2])
+		return c.all[0], func() {
+			c.inSync("crash", 2)
+			c.until("the node's metrics show it", func() bool { return c.all[2].metric("isergate_cluster_node_slow") == "1" })
+			restore()
+		}
+	}},
 	{code: api.ProblemBucketsDiffer, cause: func(s scene) (*gatewayProcess, func()) {
 		nodes := s.cluster()
 		use := func(bucket string) {

@@ -443,6 +443,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#schedule_failing
       - {alertname: IsergateScheduleFailing, eval_time: 40m, exp_alerts: []}
 
+  - name: NodeSlow
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="node_slow",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateNodeSlow, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateNodeSlow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: node_slow}
+            exp_annotations:
+              summary: A node of isergate has a slow disk or link
+              runbook: /usr/share/doc/isergate/runbook.md#node_slow
+      - {alertname: IsergateNodeSlow, eval_time: 40m, exp_alerts: []}
+
   - name: BucketsDiffer
     interval: 1m
     input_series:

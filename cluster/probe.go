@@ -1,0 +1,210 @@
+package cluster
+
+import (
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/link"
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// On probeProtocol a node sends probeBytes, the size of a small write, and its peer answers with
+// one byte. The contents mean nothing.
+const (
+	probeProtocol = "probe-1"
+	probeBytes    = 4096
+	probeInterval = time.Second
+	probeWindow   = 16 // samples
+	echoTimeout   = 10 * time.Second
+)
+
+// Latency is how fast a node's disk and links have been recently. All nodes run the same probes, so
+// their figures are comparable whatever volumes they hold.
+type Latency struct {
+	Sync       Quartiles               `json:"sync,omitzero"`       // on the journal's disk
+	Links      map[uuid.UUID]Quartiles `json:"links,omitempty"`     // round trip to each peer
+	Scheduling Quartiles               `json:"scheduling,omitzero"` // how late timers fire, for lack of CPU
+	DiskRate   int64                   `json:"disk_rate,omitempty"` // bytes per second, read and written
+}
+
+// Quartiles are the lower and upper quartile of recent samples. Both are 0 until there are enough.
+type Quartiles struct {
+	Low  time.Duration `json:"low_ns"`
+	High time.Duration `json:"high_ns"`
+}
+
+// window holds the latest samples.
+type window []time.Duration
+
+func (w window) with(d time.Duration) window {
+	return append(w[max(0, len(w)+1-probeWindow):], max(d, 1))
+}
+
+func (w window) quartiles() Quartiles {
+	if len(w) < probeWindow {
+		return Quartiles{}
+	}
+	sorted := slices.Sorted(slices.Values(w))
+	return Quartiles{sorted[probeWindow/4-1], sorted[probeWindow-probeWindow/4]}
+}
+
+// Prober measures a member's disk and links. Its methods may be called concurrently.
+type Prober struct {
+	m      *Member
+	stream *link.Stream
+
+	mu                sync.Mutex // guards what follows
+	syncs, scheduling window
+	links             map[uuid.UUID]window
+	diskRate          int64
+}
+
+// Probe measures latency for the member's reports until it is closed. syncDisk writes and syncs one
+// block on the journal's disk. Close does not wait for that call, because the disk may hang.
+func (m *Member) Probe(syncDisk func() (time.Duration, error)) (*Prober, error) {
+	stream, err := m.Stream(probeProtocol)
+	if err != nil {
+		return nil, err
+	}
+	p := &Prober{m: m, stream: stream, links: map[uuid.UUID]window{}}
+	m.Measure(func(r *Report) { r.Latency = p.Latency() })
+	m.done.Go(p.serve)
+	m.done.Go(p.run)
+	go p.probeDisk(syncDisk)
+	return p, nil
+}
+
+// Latency returns the current figures.
+func (p *Prober) Latency() Latency {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	l := Latency{Sync: p.syncs.quartiles(), Scheduling: p.scheduling.quartiles(), DiskRate: p.diskRate, Links: map[uuid.UUID]Quartiles{}}
+	for peer, w := range p.links {
+		if q := w.quartiles(); q.Low > 0 {
+			l.Links[peer] = q
+		}
+	}
+	return l
+}
+
+func (p *Prober) locked(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+}
+
+// ticks yields, once per interval until the member is closed, how late the tick is.
+func (p *Prober) ticks(yield func(late time.Duration) bool) {
+	tick := time.NewTicker(probeInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-p.m.life.Done():
+			return
+		case due := <-tick.C:
+			if p.m.life.Err() != nil || !yield(time.Since(due)) {
+				return
+			}
+		}
+	}
+}
+
+// run measures how busy the process is, and starts the probes of new peers.
+func (p *Prober) run() {
+	probed, before := map[uuid.UUID]bool{p.m.node: true}, diskBytes()
+	for late := range p.ticks {
+		moved := diskBytes() - before
+		before += moved
+		p.locked(func() {
+			p.scheduling = p.scheduling.with(late)
+			p.diskRate += (moved - p.diskRate) / (probeWindow / 2)
+		})
+		for _, n := range p.m.State().Nodes {
+			if !probed[n.ID] {
+				probed[n.ID] = true
+				p.m.done.Go(func() { p.probeLink(n.ID) })
+			}
+		}
+	}
+}
+
+// diskBytes returns how much the process has read from and written to disks.
+func diskBytes() int64 {
+	var u syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // fails only for invalid arguments
+	return int64(u.Inblock+u.Oublock) * 512
+}
+
+func (p *Prober) probeDisk(syncDisk func() (time.Duration, error)) {
+	for range p.ticks {
+		took, err := syncDisk()
+		p.locked(func() {
+			if p.syncs = p.syncs.with(took); err != nil {
+				p.syncs = nil // the journal reports a disk that is full or has failed
+			}
+		})
+	}
+}
+
+func (p *Prober) probeLink(peer uuid.UUID) {
+	for range p.ticks {
+		s := p.m.State()
+		n, lease := s.Node(peer), s.Lease(peer)
+		if n == nil || n.State == meta.Gone {
+			return
+		}
+		if n.Knows >= meta.LevelFormat5 && lease != nil && !lease.Expired {
+			p.ping(peer)
+			p.locked(func() { delete(p.links, peer) })
+		}
+	}
+}
+
+// ping measures round trips until the connection fails.
+func (p *Prober) ping(peer uuid.UUID) {
+	c, err := p.stream.Dial(p.m.life, peer)
+	if err != nil {
+		return
+	}
+	defer c.Close()
+	buf := make([]byte, probeBytes)
+	for range p.ticks {
+		began := time.Now()
+		_ = c.SetDeadline(began.Add(echoTimeout)) // the write reports a closed connection
+		if _, err := c.Write(buf); err != nil {
+			return
+		}
+		if _, err := io.ReadFull(c, buf[:1]); err != nil {
+			return
+		}
+		p.locked(func() { p.links[peer] = p.links[peer].with(time.Since(began)) })
+	}
+}
+
+func (p *Prober) serve() {
+	for {
+		c, err := p.stream.Accept()
+		if err != nil {
+			return
+		}
+		p.m.done.Go(func() { answerProbes(c) })
+	}
+}
+
+func answerProbes(c net.Conn) {
+	defer c.Close()
+	for buf := make([]byte, probeBytes); c.SetDeadline(time.Now().Add(echoTimeout)) == nil; {
+		if _, err := io.ReadFull(c, buf); err != nil {
+			return
+		}
+		if _, err := c.Write(buf[:1]); err != nil {
+			return
+		}
+	}
+}

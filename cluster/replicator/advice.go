@@ -1,0 +1,38 @@
+package replicator
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/cluster/replication"
+)
+
+// adviser is a Cluster that passes on its leader's advice. Advice affects speed, never safety.
+type adviser interface {
+	Slow() map[uuid.UUID]string
+	Successor(volume uuid.UUID) uuid.UUID
+}
+
+var _ adviser = (*cluster.Member)(nil)
+
+// slowNodes returns the nodes to avoid, sorted.
+func (r *Replicator) slowNodes() []replication.NodeID {
+	a, ok := r.cluster.(adviser)
+	if !ok || len(a.Slow()) == 0 {
+		return nil
+	}
+	return nodes(slices.SortedFunc(maps.Keys(a.Slow()), func(a, b uuid.UUID) int { return bytes.Compare(a[:], b[:]) }))
+}
+
+// designated returns the replica that is kept warm to take a volume over, or zero.
+func (r *Replicator) designated(s *meta.State, c *meta.Configuration) uuid.UUID {
+	if a, ok := r.cluster.(adviser); ok {
+		return a.Successor(c.Volume)
+	}
+	return s.DefaultSuccessor(c)
+}

@@ -1,0 +1,121 @@
+package gateway
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+const simSlowness = int64(200 * time.Millisecond)
+
+// slowSite is three nodes with one volume. The first node starts as its owner and as the leader.
+type slowSite struct {
+	*worldSite
+	disk *simDisk
+}
+
+func runSlowSite(t *testing.T, test func(*testing.T, slowSite)) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := slowSite{worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 3})}
+		s.disk = worldDisk(s.nodes[0], api.CreateVolume{Ack: "quorum"})
+		time.Sleep(20 * time.Second)
+		noError(w.t, s.disk.session.reconnect(s.nodes[1]))
+		s.disk.mustFill('a')
+		defer func() {
+			for _, n := range s.nodes {
+				n.syncDelay.Store(0)
+				n.net.delay.Store(0)
+			}
+			time.Sleep(time.Second)
+		}()
+		test(w.t, s)
+	})
+}
+
+// writeFor writes once a second, and returns when the last slow write ended.
+func (s slowSite) writeFor(d time.Duration) (slowUntil time.Duration) {
+	for began := time.Now(); time.Since(began) < d; time.Sleep(time.Second) {
+		sent := time.Now()
+		if s.disk.mustFill('b'); time.Since(sent) > 10*time.Millisecond {
+			slowUntil = time.Since(began)
+		}
+	}
+	return slowUntil
+}
+
+// expect checks the number of in-sync replicas, and that the given nodes are the only problems.
+func (s slowSite) expect(t *testing.T, inSync int, slow ...*simNode) {
+	t.Helper()
+	var got, want []string
+	for _, n := range slow {
+		want = append(want, "node_slow:"+n.gateway().member.Raft.ID().String())
+	}
+	health, err := s.nodes[1].client.Health(t.Context())
+	noError(t, err)
+	for _, p := range health.Problems {
+		got = append(got, p.ID)
+	}
+	c := s.nodes[1].gateway().member.Raft.State().Configurations[0]
+	if !slices.Equal(got, want) || len(c.InSync) != inSync {
+		t.Fatalf("problems %q and %d in sync, want %q and %d\n%s", got, len(c.InSync), want, inSync, s.w.logs())
+	}
+}
+
+func TestSlowNodeIsAvoided(t *testing.T) {
+	for name, c := range map[string]struct {
+		node int
+		link bool
+	}{"replica's disk": {2, false}, "replica's link": {2, true}, "owner's disk": {0, false}, "owner's link": {0, true}} {
+		t.Run(name, func(t *testing.T) {
+			runSlowSite(t, func(t *testing.T, s slowSite) {
+				n := s.nodes[c.node]
+				delay, raft := &n.syncDelay, n.gateway().member.Raft
+				if c.link {
+					delay = &n.net.delay
+				}
+				delay.Store(simSlowness)
+				took := s.writeFor(40 * time.Second)
+				if t.Logf("writes were slow for %v", took); took == 0 || took > 30*time.Second {
+					t.Error("want slow writes, for at most 30 s")
+				}
+				version := raft.State().Configurations[0].Version
+				if s.writeFor(time.Minute) > 0 || raft.State().Configurations[0].Version != version {
+					t.Error("the volume does not stay away from the slow node")
+				}
+				if raft.Status().Leader == raft.ID() {
+					t.Error("the slow node is the leader")
+				}
+				s.expect(t, 2, n)
+				delay.Store(0)
+				time.Sleep(90 * time.Second)
+				s.expect(t, 3)
+			})
+		})
+	}
+}
+
+func TestSlowNodeReturnsWhenNeeded(t *testing.T) {
+	runSlowSite(t, func(t *testing.T, s slowSite) {
+		s.link(s.options.bucket).cut("") // only replication keeps the writes
+		s.nodes[2].syncDelay.Store(simSlowness)
+		s.writeFor(30 * time.Second)
+		s.nodes[0].crash()
+		time.Sleep(20 * time.Second)
+		s.disk.mustHoldAt(s.nodes[1], 'b')
+		if s.writeFor(10*time.Second) < 8*time.Second {
+			t.Error("writes do not wait for the second copy")
+		}
+	})
+}
+
+func TestSlowNodesAreNotBlamedIfAllAre(t *testing.T) {
+	runSlowSite(t, func(t *testing.T, s slowSite) {
+		for _, n := range s.nodes {
+			n.syncDelay.Store(simSlowness)
+		}
+		s.writeFor(45 * time.Second)
+		s.expect(t, 3)
+	})
+}
