@@ -170,8 +170,9 @@ func (v *Volume) resumeFollowed(ctx context.Context, o *volumelog.RestoreOptions
 func (f *Follower) Warm(ctx context.Context, lines []uint32) (more bool, err error) {
 	err = f.use(ctx, func(ctx context.Context) error {
 		f.v.tier.Settle(ctx) // overwritten lines must count as missing
+		f.v.tier.ExpireWarm()
 		more, err = f.v.tier.Warm(ctx, lines)
-		f.v.tier.Settle(ctx)
+		more = err == nil && (more || f.v.tier.ExpireWarm())
 		return err
 	})
 	return more, err

@@ -99,8 +99,20 @@ func (v *Volume) HotLines(cursor uint32) (lines []uint32, next uint32) {
 	return v.tier.HotLines(cursor)
 }
 
-// Warm makes the owner's hot lines hot in a replica's read cache, and fetches a limited number of
-// those that are missing. It reports whether another call with the same lines should fetch more.
+// HotBytes returns the size of the volume's working set in this node's read cache.
+func (v *Volume) HotBytes() int64 { return v.tier.HotBytes() }
+
+// SetCacheOwned says whether this node owns the volume. The cached data of a replica is evicted
+// before the hot data of owned volumes, unless it is pinned. A change scans the cache's index.
+func (v *Volume) SetCacheOwned(owned bool) { v.tier.SetOwned(owned) }
+
+// ExpireWarm ends a round of Warm calls. If the cache is short of room, it gives up the lines that
+// the round has not named.
+func (v *Volume) ExpireWarm() { v.tier.ExpireWarm() }
+
+// Warm keeps the owner's hot lines in a replica's read cache, and fetches a limited number of those
+// that are missing. It evicts no hot data. It reports whether another call with the same lines
+// should fetch more.
 func (v *Volume) Warm(ctx context.Context, lines []uint32) (more bool, err error) {
 	return v.tier.Warm(ctx, lines)
 }

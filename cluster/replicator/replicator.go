@@ -117,7 +117,8 @@ type Replicator struct {
 	numbers atomic.Uint64                // of connections
 	headers atomic.Pointer[headerClient] // nil without ShareHeaders
 
-	view atomic.Pointer[view] // nil until the node's first lease
+	warmth atomic.Pointer[map[uuid.UUID]warmth] // as of the last round of KeepWarm
+	view   atomic.Pointer[view]                 // nil until the node's first lease
 
 	proposals proposals
 	awake     awake

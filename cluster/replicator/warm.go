@@ -27,6 +27,7 @@ const (
 	warmRounds  = 10 // replication.Options.AskAgain (1 s) between two rounds
 	warmTimeout = 30 * time.Second
 	maxHotLines = 1 << 16
+	firstPages  = 16 // of a hot list in one round, until the successor is warm; then one
 	warmBatch   = 64 // requests in one write; they fit into any socket buffer
 )
 
@@ -56,18 +57,39 @@ func readHotList(r io.Reader) (hotList, error) {
 	return l, binary.Read(r, binary.LittleEndian, l.lines)
 }
 
-// KeepWarm makes the replicas among volumes cache what is hot on their owners, and answers the
-// replicas on other nodes, until the Replicator stops. It owns the stream, of WarmProtocol.
+// warmth is the progress of a successor through its owner's hot list.
+type warmth struct {
+	epoch   uint64
+	cursor  uint32
+	listed  bool // the owner has hot lines
+	lacking bool // this pass has left out lines that a later one can fetch
+	warm    bool // the last pass has not
+}
+
+// Warmed reports whether this node is a volume's successor, and caches the owner's hot data or as
+// much of it as fits. It is false for a volume without hot data.
+func (r *Replicator) Warmed(volume uuid.UUID) bool {
+	all, c := r.warmth.Load(), r.cluster.State().Configuration(volume)
+	if all == nil || c == nil {
+		return false
+	}
+	w := (*all)[volume]
+	return w.warm && w.listed && w.epoch == c.Epoch
+}
+
+// KeepWarm caches the hot data of the volumes whose designated successor this node is, and answers
+// other successors, until the Replicator stops. It owns the stream, of WarmProtocol.
 func (r *Replicator) KeepWarm(s *link.Stream, volumes func() []*cache.Volume) {
 	r.serve(s, func(c net.Conn) { serveHotLists(c, volumes()) })
 	r.done.Go(func() {
-		var cursors map[uuid.UUID]uint32
+		var progress map[uuid.UUID]warmth
 		for {
 			select {
 			case <-r.ctx.Done():
 				return
 			case <-time.After(warmRounds * r.opt.Protocol.AskAgain):
-				cursors = r.warm(s, volumes(), cursors)
+				progress = r.warm(s, volumes(), progress)
+				r.warmth.Store(new(progress))
 			}
 		}
 	})
@@ -94,35 +116,65 @@ func serveHotLists(c net.Conn, volumes []*cache.Volume) {
 	}
 }
 
-// warm runs one round and returns the cursors for the next.
-func (r *Replicator) warm(s *link.Stream, volumes []*cache.Volume, cursors map[uuid.UUID]uint32) map[uuid.UUID]uint32 {
-	state, byOwner, next := r.cluster.State(), map[uuid.UUID][]*cache.Volume{}, map[uuid.UUID]uint32{}
+// warm runs one round and returns the new progress.
+func (r *Replicator) warm(s *link.Stream, volumes []*cache.Volume, before map[uuid.UUID]warmth) map[uuid.UUID]warmth {
+	state, byOwner, progress := r.cluster.State(), map[uuid.UUID][]*cache.Volume{}, map[uuid.UUID]warmth{}
 	for _, v := range volumes {
-		if c := state.Configuration(v.ID()); c != nil && c.Owner != r.self {
-			byOwner[c.Owner] = append(byOwner[c.Owner], v)
+		c := state.Configuration(v.ID())
+		if c == nil {
+			continue
 		}
+		if v.SetCacheOwned(c.Owner == r.self); c.Owner == r.self {
+			continue
+		}
+		if r.designated(state, c) != r.self {
+			v.ExpireWarm()
+			continue
+		}
+		w := before[v.ID()]
+		if w.epoch != c.Epoch {
+			w = warmth{epoch: c.Epoch}
+		}
+		progress[v.ID()], byOwner[c.Owner] = w, append(byOwner[c.Owner], v)
 	}
 	for owner, volumes := range byOwner {
-		lists, err := r.askHotLists(s, owner, volumes, cursors)
-		for i, l := range lists {
-			v := volumes[i]
-			ctx, cancel := context.WithTimeout(r.ctx, warmTimeout)
-			more, warmErr := v.Warm(ctx, l.lines)
-			cancel()
-			if more {
-				l.next = cursors[v.ID()]
-			}
-			next[v.ID()], err = l.next, errors.Join(err, warmErr)
-		}
-		if err != nil {
-			r.log.Debug("replicas not warmed", "owner", owner, "err", err)
+		for page := 0; page < firstPages && len(volumes) > 0; page++ {
+			volumes = r.warmPage(s, owner, volumes, progress)
 		}
 	}
-	return next
+	return progress
+}
+
+// warmPage warms one page of each volume, and returns those that should go on to the next at once.
+func (r *Replicator) warmPage(s *link.Stream, owner uuid.UUID, volumes []*cache.Volume, progress map[uuid.UUID]warmth) (cold []*cache.Volume) {
+	lists, err := r.askHotLists(s, owner, volumes, progress)
+	for i, l := range lists {
+		v, w := volumes[i], progress[volumes[i].ID()]
+		ctx, cancel := context.WithTimeout(r.ctx, warmTimeout)
+		more, warmErr := v.Warm(ctx, l.lines)
+		cancel()
+		w.listed, w.lacking = w.listed || len(l.lines) > 0, w.lacking || warmErr != nil
+		switch {
+		case more:
+			w.warm = false
+		case l.next == 0:
+			v.ExpireWarm()
+			w.cursor, w.warm, w.lacking = 0, !w.lacking, false
+		default:
+			if w.cursor = l.next; !w.warm && warmErr == nil {
+				cold = append(cold, v)
+			}
+		}
+		progress[v.ID()], err = w, errors.Join(err, warmErr)
+	}
+	if err != nil {
+		r.log.Debug("replicas not warmed", "owner", owner, "err", err)
+	}
+	return cold
 }
 
 // askHotLists returns the owner's list for each volume, up to the first error.
-func (r *Replicator) askHotLists(s *link.Stream, owner uuid.UUID, volumes []*cache.Volume, cursors map[uuid.UUID]uint32) (lists []hotList, err error) {
+func (r *Replicator) askHotLists(s *link.Stream, owner uuid.UUID, volumes []*cache.Volume, progress map[uuid.UUID]warmth) (lists []hotList, err error) {
 	c, err := s.Dial(r.ctx, owner)
 	if err != nil {
 		return nil, err
@@ -135,7 +187,7 @@ func (r *Replicator) askHotLists(s *link.Stream, owner uuid.UUID, volumes []*cac
 	for batch := range slices.Chunk(volumes, warmBatch) {
 		requests := make([]hotRequest, len(batch))
 		for i, v := range batch {
-			requests[i] = hotRequest{v.ID(), cursors[v.ID()]}
+			requests[i] = hotRequest{v.ID(), progress[v.ID()].cursor}
 		}
 		if err := binary.Write(c, binary.LittleEndian, requests); err != nil {
 			return lists, err

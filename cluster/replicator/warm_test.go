@@ -2,9 +2,12 @@ package replicator
 
 import (
 	"bytes"
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
@@ -62,6 +65,7 @@ func TestFailoverIsWarm(t *testing.T) {
 
 	first.power = &power{disk: vfs.NewMem(), store: homemap.NewMem()}
 	first.restart(f)
+	f.council.successor.Store(&first.seat.id)
 	for _, m := range f.machines {
 		s, err := m.endpoint.Open(WarmProtocol)
 		if err != nil {
@@ -70,11 +74,15 @@ func TestFailoverIsWarm(t *testing.T) {
 		m.r.KeepWarm(s, m.engine.Volumes)
 	}
 	f.until("the replaced node has the hot set", func() bool {
-		return f.complete() && at(first).CacheStatus().ResidentBytes == at(owner()).CacheStatus().ResidentBytes
+		return f.complete() && first.r.Warmed(v.config.ID) && at(first).CacheStatus().ResidentBytes == at(owner()).CacheStatus().ResidentBytes
 	})
 	f.until("the volume is handed over", func() bool { return f.council.handOver(v.config.ID, first.seat.id) })
 	wantWarm("on a node with a new disk")
 }
+
+func (s *seat) Slow() map[uuid.UUID]string { return nil }
+
+func (s *seat) Successor(uuid.UUID) uuid.UUID { return *cmp.Or(s.c.successor.Load(), &uuid.Nil) }
 
 func FuzzHotList(f *testing.F) {
 	f.Add([]byte{1, 0, 0, 0, 1, 0, 0, 0, 7, 0, 0, 0})

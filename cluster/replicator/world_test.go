@@ -285,6 +285,8 @@ func (w *world) until(what string, is func() bool) {
 
 // council is the cluster: its state machine, and a leader who counts leases.
 type council struct {
+	successor atomic.Pointer[uuid.UUID] // of every volume
+
 	t                testing.TB
 	entries, batches atomic.Int64 // lease renewals are not counted
 

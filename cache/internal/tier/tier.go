@@ -47,6 +47,7 @@ type Tier struct {
 	fills      fills
 	keeper     keeper
 	promotions promotions
+	demoted    atomic.Bool // see SetOwned
 
 	hits, misses atomic.Int64 // bytes
 

@@ -12,12 +12,38 @@ import (
 // A replica caches what is written from its own journal. What is only read on the owner, it learns
 // from the owner's HotLines and fetches with Warm.
 
-// Lines that one call of Warm fetches at most. A replica whose cache is full of hot data replaces it
-// slowly: its cache may be too small for the hot sets of all owners.
-const (
-	warmLines     = 256 << 20 / lineBytes
-	warmLinesFull = 4 << 20 / lineBytes
-)
+// warmBytes is the most that one call of Warm fetches.
+const warmBytes = 256 << 20
+
+// HotBytes returns the space of the volume's hot and warm data, including what a clone shares.
+func (t *Tier) HotBytes() int64 {
+	if shared := t.sharedDisk(); shared != t.disk {
+		return t.disk.HotBytes() + shared.HotBytes()
+	}
+	return t.disk.HotBytes()
+}
+
+// SetOwned ranks the volume's cached data: that of a replica is evicted before any hot data of owned
+// volumes. Inherited data keeps its rank, because an owned clone may share it.
+func (t *Tier) SetOwned(owned bool) {
+	switch wasOwned := !t.demoted.Swap(!owned); {
+	case owned && !wasOwned:
+		t.disk.Promote()
+	case !owned && wasOwned:
+		t.disk.Demote()
+	}
+}
+
+// ExpireWarm gives up the warm lines that Warm has not named since the last call, if room for warming
+// is short. It reports whether there were any.
+func (t *Tier) ExpireWarm() bool {
+	before := t.disk.HotBytes()
+	if before == 0 || t.node.disk.WarmRoom() >= warmBytes {
+		return false
+	}
+	t.disk.Sweep()
+	return t.disk.HotBytes() < before
+}
 
 // HotLines returns a page of the lines that are hot on the owner, and the cursor for the next page.
 func (t *Tier) HotLines(cursor uint32) (lines []uint32, next uint32) {
@@ -33,26 +59,31 @@ func (t *Tier) HotLines(cursor uint32) (lines []uint32, next uint32) {
 	return slices.Compact(lines), next
 }
 
-// Warm makes lines hot on a replica, fetches some of the missing ones, and reports if more remain.
+// Warm keeps lines cached on a replica, and fetches some of the missing ones into space that no hot
+// or warm line uses. It reports whether another call could fetch more.
 func (t *Tier) Warm(ctx context.Context, lines []uint32) (more bool, err error) {
 	if !t.env.In(work.Standby) || !t.node.disk.Up() {
 		return false, nil
 	}
-	budget, full := warmLines, t.node.disk.Usage().Hot >= t.node.disk.PinLimit()
-	if full {
-		budget = warmLinesFull
+	if t.SetOwned(false); len(lines) == 0 {
+		return false, nil
 	}
+	for _, line := range lines {
+		start := uint64(line) * readcache.LineSectors
+		t.disk.KeepWarm(start, readcache.LineSectors)
+		if shared := t.sharedDisk(); shared != t.disk {
+			shared.KeepWarm(start, readcache.LineSectors)
+		}
+	}
+	budget, room := warmBytes/lineBytes, t.node.disk.WarmRoom()/lineBytes
 	var missing, local []extent.Extent
 	for _, line := range lines {
 		start := uint64(line) * readcache.LineSectors
-		if start*work.SectorBytes >= uint64(t.env.Size.Load()) {
+		if budget == 0 || start*work.SectorBytes >= uint64(t.env.Size.Load()) || t.disk.Contains(start, readcache.LineSectors) {
 			continue
 		}
-		t.disk.Protect(start, readcache.LineSectors)
-		if shared := t.sharedDisk(); shared != t.disk {
-			shared.Protect(start, readcache.LineSectors)
-		}
-		if budget == 0 || t.disk.Contains(start, readcache.LineSectors) {
+		needsSlot := !t.disk.HasLine(start)
+		if needsSlot && room == 0 {
 			continue
 		}
 		list, err := t.LookupClean(start, readcache.LineSectors)
@@ -63,10 +94,13 @@ func (t *Tier) Warm(ctx context.Context, lines []uint32) (more bool, err error) 
 		local = t.node.recent.Lookup(t.env.ID, start, readcache.LineSectors, local)
 		if parts := t.uncached(list); len(parts) > 0 || len(local) > before {
 			missing = append(missing, parts...)
-			budget--
+			if budget--; needsSlot {
+				room--
+			}
 		}
 	}
-	t.move(ctx, local, readcache.Prefetched)
-	err = t.load(ctx, missing, bulk).wait(ctx)
-	return err == nil && budget == 0 && !full, err
+	t.move(ctx, local, readcache.Warmed)
+	err = t.load(ctx, missing, warming).wait(ctx)
+	t.Settle(ctx) // the next call must see how much room is left
+	return err == nil && budget == 0, err
 }

@@ -101,6 +101,7 @@ func Open(o Options) (*Member, error) {
 	m.replicator = replicator.New(raft, data, replicator.Options{Bulk: bulk, Logger: m.log.WithGroup("replication")})
 	m.replicator.ShareHeaders(headers)
 	m.replicator.KeepWarm(warm, o.Engine.Volumes)
+	raft.Measure(m.measureCache)
 	m.forwarder = forward.New(forward.Options{Dial: m.dialForCommands, Patience: o.CommandWait / 2, Logs: m.logOf, Logger: m.log.WithGroup("forwarding")})
 	m.executor = forward.NewOwner(m.unitOf, m.log.WithGroup("forwarding"))
 	m.executor.Logs = m.logOf

@@ -3,6 +3,7 @@ package e2e
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/internal/testtier"
 )
@@ -35,7 +36,7 @@ func TestReadCacheSurvivesTheProcess(t *testing.T) {
 	g.start().readWithoutMisses("after a restart")
 }
 
-func TestReplicasFetchTheHotSet(t *testing.T) {
+func TestSuccessorFetchesTheHotSet(t *testing.T) {
 	t.Parallel()
 	testtier.Long.Only(t)
 	need(t, "qemu-io")
@@ -47,19 +48,20 @@ func TestReplicasFetchTheHotSet(t *testing.T) {
 	owner.blockIO("read 0 8M", "read 0 8M")
 	const cached = "isergate_readcache_media_bytes"
 	replicas := slices.DeleteFunc(slices.Clone(c.all), func(g *gatewayProcess) bool { return g == owner })
-	warm := func(g *gatewayProcess) {
-		c.until("a replica is warm", func() bool { return g.metric(cached) == owner.metric(cached) })
-	}
-	for _, g := range replicas {
-		warm(g) // from its journal
-		g.run("drain")
-		g.stop()
-		g.lose("readcache")
-		g.start()
-		c.inSync("crash", 3)
-		warm(g) // from the bucket
-		t.Logf("the replica fetched %s frames", g.metric("isergate_readcache_misses_total"))
-	}
+	successor := -1
+	warm := func(g *gatewayProcess) bool { return g.metric(cached) == owner.metric(cached) }
+	c.until("a replica is warm from its journal", func() bool {
+		successor = slices.IndexFunc(replicas, warm)
+		return successor >= 0
+	})
+	g := replicas[successor]
+	g.run("drain")
+	g.stop()
+	g.lose("readcache")
+	g.start()
+	c.inSync("crash", 3)
+	c.until("a replica is warm again", func() bool { return slices.ContainsFunc(replicas, warm) })
+	time.Sleep(3 * time.Second) // its next report tells the leader
 	owner.kill()
 	replicas[0].blockIO("read 15M 4k") // waits for the failover
 	c.owner("crash").readWithoutMisses("after a failover")
