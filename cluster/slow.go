@@ -36,6 +36,7 @@ type slowDetector struct {
 
 type slowHistory struct {
 	lastSlow  time.Time
+	lastBusy  time.Time
 	probation time.Duration
 }
 
@@ -44,7 +45,7 @@ func (d *slowDetector) judge(now time.Time, s *meta.State, reports map[uuid.UUID
 	if d.history == nil {
 		d.history = map[uuid.UUID]slowHistory{}
 		for node := range d.slow {
-			d.history[node] = slowHistory{now, firstProbation}
+			d.history[node] = slowHistory{lastSlow: now, probation: firstProbation}
 		}
 	}
 	members := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return n.State == meta.Gone })
@@ -56,7 +57,14 @@ func (d *slowDetector) judge(now time.Time, s *meta.State, reports map[uuid.UUID
 	}
 	slow, room := map[uuid.UUID]string{}, len(members)/2-len(d.slow)
 	for _, n := range members {
-		c, h := compareWithPeers(n.ID, reports, loads), d.history[n.ID]
+		h, floor := d.history[n.ID], slowFloor
+		if busierThanPeers(n.ID, reports, loads) {
+			h.lastBusy = now
+		}
+		if now.Sub(h.lastBusy) < probeWindow*probeInterval/2 { // most samples are from that time
+			floor = busyFloor
+		}
+		c := compareWithPeers(n.ID, reports, floor)
 		if reason, was := d.slow[n.ID]; was {
 			if c.excess > 0.5 {
 				h.lastSlow = now
@@ -77,6 +85,17 @@ func (d *slowDetector) judge(now time.Time, s *meta.State, reports map[uuid.UUID
 	return slow
 }
 
+func busierThanPeers(node uuid.UUID, reports map[uuid.UUID]Report, loads map[uuid.UUID]int64) bool {
+	var peerRates, peerLoads []int64
+	for id, r := range reports {
+		if id != node {
+			peerRates, peerLoads = append(peerRates, r.Latency.DiskRate), append(peerLoads, loads[id])
+		}
+	}
+	return reports[node].Latency.DiskRate > max(busyDiskRate, 2*upperMedian(peerRates)) ||
+		loads[node] > max(busyLoad, 2*upperMedian(peerLoads))
+}
+
 // comparison sets one latency of a node against that of its peers.
 type comparison struct {
 	what       string
@@ -89,19 +108,14 @@ func (c comparison) String() string {
 }
 
 // compareWithPeers returns the comparison of a node's disk or of its link, whichever is worse.
-func compareWithPeers(node uuid.UUID, reports map[uuid.UUID]Report, loads map[uuid.UUID]int64) (worst comparison) {
+func compareWithPeers(node uuid.UUID, reports map[uuid.UUID]Report, floor time.Duration) (worst comparison) {
 	var syncs, links []time.Duration
-	var peerRates, peerLoads []int64
 	for id, r := range reports {
 		if id != node {
 			syncs, links = append(syncs, r.Latency.Sync.High), append(links, r.Latency.bestLink(node).High)
-			peerRates, peerLoads = append(peerRates, r.Latency.DiskRate), append(peerLoads, loads[id])
 		}
 	}
-	own, floor := reports[node].Latency, slowFloor
-	if own.DiskRate > max(busyDiskRate, 2*upperMedian(peerRates)) || loads[node] > max(busyLoad, 2*upperMedian(peerLoads)) {
-		floor = busyFloor
-	}
+	own := reports[node].Latency
 	compare := func(what string, took time.Duration, peers []time.Duration) {
 		usual := upperMedian(slices.DeleteFunc(peers, func(d time.Duration) bool { return d == 0 }))
 		limit := max(floor, slowFactor*usual, slowFactor*own.Scheduling.High)
@@ -119,7 +133,7 @@ func compareWithPeers(node uuid.UUID, reports map[uuid.UUID]Report, loads map[uu
 // bestLink returns the fastest link that does not lead to a given node, or zero.
 func (l Latency) bestLink(except uuid.UUID) (best Quartiles) {
 	for peer, q := range l.Links {
-		if peer != except && (best.Low == 0 || q.Low < best.Low) {
+		if peer != except && (best.Low == 0 || q.Low+q.High < best.Low+best.High) {
 			best = q
 		}
 	}
