@@ -1,7 +1,7 @@
 /*
  * collect.pml: which keys may be deleted. It adds references to the log of bucket.pml: a map,
  * relocation, shared parts, snapshots, rollback, a pinned clone, history and a node with a stale map.
- * README.md lists the rules R1 to R14; each BUG_ switch breaks one.
+ * README.md lists the rules R1 to R17; each BUG_ switch breaks one.
  *
  * bucket.pml shows that all owners extend one log, so here object l holds the record with LSN l,
  * and checkpoint l covers objects 1 to l. The volume has one block, at most one snapshot at a time,
@@ -71,6 +71,10 @@ byte origin;                          /* the clone's snapshot */
 
 byte followed, followerLoc;
 bit loading;
+#ifdef SHARED
+byte merged[2];                       /* each owner's merged layer that no checkpoint has yet */
+byte followerBase;                    /* the checkpoint whose part the follower has yet to fetch */
+#endif
 
 hidden byte i, j, k, a, b, keepData, keepManifest, keepSnapshot, ok;
 hidden int keepPart;
@@ -201,6 +205,9 @@ inline Takeover() { d_step {
 inline send(l, p) {
 	part[l] = p; parts = parts | BIT(part[l]); sent = sent | BIT(l);
 	previous[WRITER(l)] = l; chain[WRITER(l)] = part[l];
+#if defined(SHARED) && !defined(BUG_MERGE_BESIDE_CHECKPOINTS)
+	merged[WRITER(l)] = 0;
+#endif
 	printf("checkpoint %d is sent, with part %d\n", l, part[l])
 }
 inline Checkpoint(l) { d_step { DUE(l) && MOVED(l) -> send(l, l) } }
@@ -215,6 +222,25 @@ inline Reuse(l) { d_step {
 } }
 inline Derive(l) { d_step { DUE(l) && MOVED(l) && SOURCE(l) -> k = snapshotPart[SOURCE(l)]; send(l, k) } }
 
+#ifdef SHARED
+/* Before its first attempt, the new owner takes over the part of the newest checkpoint. */
+inline Inherit() { d_step {
+	owner == 1 && !chain[1] && arrived ->
+	retained();
+#ifdef BUG_INHERIT_FROM_ANY_CHECKPOINT
+	for (i : 1 .. LSNS) { if :: HAS(arrived, i) && i < b -> b = i :: else fi }
+#endif
+	chain[1] = part[b]; printf("owner 1 inherits part %d\n", chain[1])
+} }
+inline Merge(l) { d_step {
+	DUE(l) && MOVED(l) && chain[WRITER(l)] && !merged[WRITER(l)] ->
+	merged[WRITER(l)] = l; parts = parts | BIT(l); printf("layers are merged into part %d\n", l)
+} }
+inline UseMerged(l) { d_step {
+	DUE(l) && MOVED(l) && merged[WRITER(l)] && merged[WRITER(l)] <= l -> k = merged[WRITER(l)]; send(l, k)
+} }
+#endif
+
 #define UNBUILT (op[last] == SNAP && !HAS(built, last))
 inline build(p) {
 	snapshotPart[last] = p; parts = parts | BIT(snapshotPart[last]); built = built | BIT(last);
@@ -226,6 +252,9 @@ inline BuildWithParts() {
 	:: d_step { UNBUILT -> build(PART_OF(last)) }
 	:: d_step { UNBUILT && chain[owner] -> build(chain[owner]) }
 	:: d_step { UNBUILT && pin[last] -> build(snapshotPart[pin[last]]) }
+#ifdef SHARED
+	:: d_step { UNBUILT && merged[owner] -> build(merged[owner]) }
+#endif
 #ifdef BUG_SNAPSHOT_BESIDE_CHECKPOINT
 	:: d_step { UNBUILT && arrived -> retained(); build(part[b]) }
 #endif
@@ -331,6 +360,9 @@ inline Collect(c) { d_step {
 	:: ok ->
 		doomedData = doomedData | (UPTO(c) & ~keepData);
 		doomedManifest = doomedManifest | (arrived & UPTO(c) & ~keepManifest);
+#if defined(SHARED) && !defined(BUG_LAYERS_OF_FORMER_OWNER_DELETED)
+		keepPart = (WRITER(c) == owner -> keepPart : parts);
+#endif
 #ifdef BUG_SWEEP_BEYOND_CHECKPOINT
 		k = LSNS;
 #else
@@ -359,7 +391,25 @@ inline Reset(c) { d_step {
 	HAS(arrived, c) && c > followed && (loading || HAS(doomedData, followed + 1)) ->
 	loading = 1; followed = c; followerLoc = 0; printf("the follower starts to load checkpoint %d\n", c)
 } }
+#ifdef SHARED
+inline Loaded() { d_step { loading -> loading = 0; followerLoc = loc[followed]; followerBase = followed } }
+
+/* A part that is gone is replaced by that of a newer checkpoint, once the follower has reached it. */
+inline Fetch() { d_step {
+	!loading && followerBase ->
+	retained();
+	if
+	:: !HAS(doomedPart, part[followerBase]) -> followerBase = 0
+#ifdef BUG_MISSING_PART_IS_EMPTY
+	:: else -> followerBase = 0; followerLoc = 0
+#else
+	:: else -> assert(b > followerBase); followerBase = (b <= followed -> b : followerBase)
+#endif
+	fi
+} }
+#else
 inline Loaded() { d_step { loading -> loading = 0; followerLoc = loc[followed] } }
+#endif
 
 /* The node takes over and serves a read before it has caught up. */
 inline check_read() {
@@ -438,6 +488,12 @@ init {
 	EACH(Checkpoint)
 	EACH(Reuse)
 	EACH(Derive)
+#endif
+#ifdef SHARED
+	:: Inherit()
+	:: Fetch()
+	EACH(Merge)
+	EACH(UseMerged)
 #endif
 #ifdef SNAPSHOTS
 	:: Snap()
