@@ -36,12 +36,18 @@ type Chain struct {
 	last *Manifest    // of the latest attempt whose layers are stored; nil if there is none
 	used encodedUsage // by last
 
+	attempted bool // last has been set
+
 	mu         sync.Mutex // guards the rest
 	from, next uint64     // the objects from the one to before the other were noted
 	changed    uint64     // the last of them that had extents
 	discards   []discard
 	forget     bool // see Forget
 	distrusts  int  // calls of Distrust since the last whole map began
+
+	held   *Stack // of last, if WriteShared wrote it
+	merge  merge
+	closed bool
 }
 
 // discard is a range that the object seq, or earlier ones, may have unmapped.
@@ -126,6 +132,8 @@ func (c *Chain) Write(ctx context.Context, at Checkpoint, entries iter.Seq2[Entr
 	m.Layered = true
 	c.mu.Lock()
 	distrusts := c.distrusts
+	c.holdLocked(nil)
+	c.dropMergeLocked()
 	if c.forget {
 		c.last, c.used, c.forget = nil, nil, false
 	}
@@ -150,6 +158,7 @@ func (c *Chain) Write(ctx context.Context, at Checkpoint, entries iter.Seq2[Entr
 	c.last, c.used = m, used // the manifest may arrive even if its put fails
 	c.mu.Lock()
 	c.distrusts -= distrusts
+	c.attempted = true
 	c.discards = slices.DeleteFunc(c.discards, func(d discard) bool { return d.seq < m.Seq })
 	c.mu.Unlock()
 	m, err = c.w.publish(ctx, m)
@@ -160,7 +169,7 @@ func (c *Chain) Write(ctx context.Context, at Checkpoint, entries iter.Seq2[Entr
 func (c *Chain) derive(ctx context.Context, m *Manifest, t *SnapshotTable) (d derivation, err error) {
 	// A flattened clone must not keep its parent's layers alive.
 	usable := func(base *Manifest) bool {
-		return base != nil && base.Layered && base.SizeBytes <= m.SizeBytes &&
+		return base != nil && base.Layered && !base.Summed && base.SizeBytes <= m.SizeBytes &&
 			(t.Value().Inherits || !slices.ContainsFunc(base.Layers, func(l Layer) bool { return l.Volume != m.Volume }))
 	}
 	if usable(c.last) {
@@ -223,6 +232,7 @@ func keptLayers(base *Manifest, snapshot bool) int {
 func (c *Chain) store(ctx context.Context, m *Manifest, d derivation, entries entrySeq) (used encodedUsage, uploaded int64, err error) {
 	if d.same {
 		m.Layers, m.Entries, m.LiveBytes, m.digest = d.base.Layers, d.base.Entries, d.base.LiveBytes, d.base.digest
+		m.Summed = d.base.Summed
 		return d.used, 0, nil
 	}
 	m.Layers, m.Entries, m.LiveBytes, m.digest, m.Attempt = nil, 0, 0, 0, uuid.New()
@@ -256,7 +266,7 @@ func (c *Chain) store(ctx context.Context, m *Manifest, d derivation, entries en
 	if err == nil && w.finish(usage) {
 		m.Layers = append(m.Layers, w.layer)
 	}
-	if err = cmp.Or(w.puts.Wait(), err); errors.Is(err, objectstore.ErrFull) {
+	if err = cmp.Or(w.puts.Wait(), err); errors.Is(err, objectstore.ErrFull) || errors.Is(err, ErrMapTooLarge) {
 		abandon(ctx, b, w.layer.Keys())
 	}
 	return used, int64(w.layer.Bytes) * layerCopies, err

@@ -132,7 +132,7 @@ func ReadCheckpoint(ctx context.Context, b objectstore.Bucket, m *Manifest, yiel
 	}
 	var end uint64
 	for n := range m.Parts {
-		body, err := readPart(ctx, b, partKey(m.Volume, m.Position, m.Attempt, n), magicPart)
+		body, err := readPart(ctx, b, partKey(m.Volume, m.Position, m.Attempt, n), magicPart, MaxPart)
 		if err != nil {
 			return err
 		}

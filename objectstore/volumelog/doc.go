@@ -159,7 +159,7 @@
 //
 // Both have version 3, and continue the fixed part of format 2. Only a range fence uses format 3.
 //
-//	416   8  required features: 1 compressed, 2 encrypted, 4 relocation, 8 range fence, 16 layers
+//	416   8  required features: 1 compressed, 2 encrypted, 4 relocation, 8 range fence, 16 layers, 32 sums
 //	424  32  if encrypted, HMAC-SHA-256 of the SHA-256 of all bytes but these and the CRC32C
 //	456   4  key id; 0 unless encrypted
 //	460   4  length of the records in bytes
@@ -240,6 +240,14 @@
 //
 // An entry hides those of lower layers, and a zero entry leaves a hole. A usage entry replaces that of
 // a lower layer, and may be 0.
+//
+// # Summed maps
+//
+// With the feature "sums", the manifest's digest is the sum of digestTerm over the map's entries, and
+// its upper layers are summed ones. The attempt of a summed layer is a UUID of version 8, and its head
+// may exceed 16 MiB. Each of its usage entries goes on with the number of extents, times 2, plus 1 if
+// the object is compressed, and the difference of their highest LSN. The start and end of a usage part
+// are the epoch and seq of its first entry. The lowest summed layer lists every object of its map.
 //
 // # Thinned object
 //

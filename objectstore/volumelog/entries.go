@@ -40,6 +40,10 @@ func (e Entry) part(from, to uint64) Entry {
 	return e
 }
 
+func (e *Entry) continuedBy(next *Entry) bool {
+	return e.LSN == next.LSN && e.end() == next.Offset && e.part(next.Offset, next.end()) == *next
+}
+
 func zeros(from, to uint64) Entry { return Entry{Kind: ExtentZero, Offset: from, Length: to - from} }
 
 // entryCursor reads a sequence on demand.
@@ -113,7 +117,7 @@ func joined(entries entrySeq, whole bool) entrySeq {
 				return err
 			case whole && e.Kind == ExtentZero:
 				continue
-			case run.LSN == e.LSN && run.end() == e.Offset && run.part(e.Offset, e.end()) == e:
+			case run.continuedBy(&e):
 				run.Length += e.Length
 				continue
 			case run.Length > 0:

@@ -29,6 +29,7 @@ const (
 	FeatureRelocation Features = 1 << 2 // the extents move existing data
 	FeatureRangeFence Features = 1 << 3 // a fence closes several epochs; a record says how many
 	FeatureLayers     Features = 1 << 4 // a manifest lists layers instead of parts
+	FeatureSums       Features = 1 << 5 // a manifest's digest is a sum, and it may have summed layers
 )
 
 // Offsets of the fields that format 3 adds to both headers and manifests.

@@ -292,6 +292,12 @@ func timeBetween(ctx context.Context, b objectstore.Bucket, id uuid.UUID, first,
 // volume's table there. The map shares the layers of its anchor. It also returns the bytes of the
 // layer that it uploaded. ErrNoHistory means that another attempt would fail too.
 func (w *Writer) WritePast(ctx context.Context, c Checkpoint, t *SnapshotTable, s Snapshot) (m *Manifest, uploaded int64, err error) {
+	return w.WritePastShared(ctx, c, t, s, nil)
+}
+
+// WritePastShared is WritePast at format level 5. If the anchor's map is summed, it reads only what the
+// later writes replace, through store. A nil store selects the formats of level 4.
+func (w *Writer) WritePastShared(ctx context.Context, c Checkpoint, t *SnapshotTable, s Snapshot, store *LayerStore) (m *Manifest, uploaded int64, err error) {
 	anchor, err := t.anchorOf(s.From)
 	if err != nil {
 		return nil, 0, err
@@ -300,7 +306,7 @@ func (w *Writer) WritePast(ctx context.Context, c Checkpoint, t *SnapshotTable, 
 		return nil, 0, err
 	}
 	m.Layered = true
-	switch uploaded, err = w.storePast(ctx, m, anchor, s.From.End); {
+	switch uploaded, err = w.storePast(ctx, m, anchor, s.From.End, store); {
 	case unreadable(err), err == errRolledBack, errors.Is(err, objectstore.ErrArchived), errors.Is(err, ErrInvalid):
 		return nil, 0, fmt.Errorf("the state at LSN %d is %w: %v", s.From.LSN, ErrNoHistory, err)
 	case err != nil:
@@ -310,7 +316,7 @@ func (w *Writer) WritePast(ctx context.Context, c Checkpoint, t *SnapshotTable, 
 	return m, uploaded, err
 }
 
-func (w *Writer) storePast(ctx context.Context, m *Manifest, anchor Snapshot, end Position) (uploaded int64, err error) {
+func (w *Writer) storePast(ctx context.Context, m *Manifest, anchor Snapshot, end Position, store *LayerStore) (uploaded int64, err error) {
 	b := steady(w.b)
 	var writes entryStack
 	var base *Manifest
@@ -318,7 +324,7 @@ func (w *Writer) storePast(ctx context.Context, m *Manifest, anchor Snapshot, en
 	reads, reading := errgroup.WithContext(ctx)
 	reads.Go(func() error { return replay(reading, b, w.id, w.keys, anchor, end, writes.add) })
 	reads.Go(func() (err error) {
-		if base, err = ReadSnapshot(reading, b, w.id, anchor, w.keys); err == nil && base.Layered {
+		if base, err = ReadSnapshot(reading, b, w.id, anchor, w.keys); err == nil && base.Layered && !base.Summed {
 			used, err = readObjectUse(reading, b, base)
 		}
 		return err
@@ -327,8 +333,15 @@ func (w *Writer) storePast(ctx context.Context, m *Manifest, anchor Snapshot, en
 		return 0, err
 	}
 	changes := writes.merge(0)
+	if base.Summed && store != nil {
+		from := store.Open(w.b, base)
+		defer from.Release()
+		past, uploaded, err := store.extend(ctx, w.b, m, from, unmergedLayers(base, w.id, 0, 0), entriesOf(changes))
+		past.Release()
+		return uploaded, err
+	}
 	var d derivation
-	if base.Layered {
+	if base.Layered && !base.Summed {
 		d = derivation{base: base, used: encodeObjectUse(used), noted: true}
 		for i := range changes {
 			if e := &changes[i]; e.Kind == ExtentZero {

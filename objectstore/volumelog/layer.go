@@ -23,6 +23,10 @@ const (
 	layerCopies    = 2    // of each object, because many maps depend on it
 	inlineEntries  = 1024 // a part with no more lies within the head
 	maxLayers      = 64
+	inlineBytes    = 256 << 10 // bounds the inline parts of a head
+
+	// maxSummedObjects holds an entry and a usage entry for each sector of a volume of 64 TiB.
+	maxSummedObjects = 1 << 25
 )
 
 // Layer refers to a part of a map that manifests share: the entries and the usage that differ from
@@ -44,6 +48,25 @@ func (l *Layer) key(object uint32, replica int) string {
 	return partKey(l.Volume, l.Position, l.Attempt, int(object)*layerCopies+replica)
 }
 
+// maxPlainObjects is the size of the largest layer below format level 5. Its head fits into MaxHeader
+// together with its inline parts. It is a variable for a test.
+var maxPlainObjects uint32 = (MaxHeader - inlineBytes) / layerPartBytes
+
+// MaxPlainEntries is about how many entries a map can have below format level 5.
+const MaxPlainEntries uint64 = MaxHeader / layerPartBytes * rangeEntries
+
+// ErrMapTooLarge means that a map has more than about MaxPlainEntries entries, and is not summed.
+var ErrMapTooLarge = errors.New("the volume has too many extents for format level 4: finalize the upgrade")
+
+func (l *Layer) maxObjects() uint32 {
+	if l.summed() {
+		return maxSummedObjects
+	}
+	return MaxHeader / layerPartBytes
+}
+
+func (l *Layer) headLimit() int { return max(MaxHeader, int(l.Objects)*layerPartBytes+inlineBytes) }
+
 // Keys returns the keys of both copies of the layer's objects.
 func (l *Layer) Keys() (keys []string) {
 	for object := range l.Objects {
@@ -55,11 +78,11 @@ func (l *Layer) Keys() (keys []string) {
 }
 
 func (m *Manifest) validateLayers() error {
-	if !m.Layered && (len(m.Layers) > 0 || m.digest != 0) || m.Layered && (m.Format != Format3 || len(m.refs()) > 0) || len(m.Layers) > maxLayers {
+	if !m.Layered && (len(m.Layers) > 0 || m.digest != 0 || m.Summed) || m.Layered && (m.Format != Format3 || len(m.refs()) > 0) || len(m.Layers) > maxLayers {
 		return invalidf("manifest with %d layers and %d parts", len(m.Layers), len(m.refs()))
 	}
 	for _, l := range m.Layers {
-		if l.Volume == uuid.Nil || m.Position.Before(l.Position) || l.Objects == 0 || l.Objects > MaxHeader/layerPartBytes || l.Entries > l.Bytes || l.Bytes > MaxSize {
+		if l.Volume == uuid.Nil || m.Position.Before(l.Position) || l.Objects == 0 || l.Objects > l.maxObjects() || l.summed() && !m.Summed || l.Entries > l.Bytes || l.Bytes > MaxSize {
 			return invalidf("layer %s has %d entries in %d objects and %d bytes", l.key(0, 0), l.Entries, l.Objects, l.Bytes)
 		}
 	}
@@ -82,13 +105,36 @@ func decodeLayerRef(b []byte) Layer {
 // layerPart is a part of a layer. Its Index is the number of its object, and 0 if it is inline.
 type layerPart struct {
 	PartRef
-	inline []byte
+	inline  []byte
+	isUsage bool
+	slotAt  int64 // in a node's file of the layer, unless it is inline
+}
+
+// ref returns the reference to the part's first copy.
+func (p *layerPart) ref() *PartRef {
+	ref := p.PartRef
+	ref.Index *= layerCopies
+	return &ref
 }
 
 // layerHead lists the parts of a layer.
 type layerHead struct {
 	layer         Layer
 	ranges, usage []layerPart
+	slotsBytes    int64 // of the parts that are not inline
+}
+
+// add appends a part, and gives it its place in a node's file.
+func (h *layerHead) add(p *layerPart) {
+	if p.Index > 0 {
+		p.slotAt = h.slotsBytes
+		h.slotsBytes += int64(p.slotBytes())
+	}
+	if p.isUsage {
+		h.usage = append(h.usage, *p)
+	} else {
+		h.ranges = append(h.ranges, *p)
+	}
 }
 
 func (h *layerHead) encode() []byte {
@@ -119,19 +165,19 @@ func decodeLayerHead(l Layer, b []byte) (*layerHead, error) {
 			Start: le.Uint64(b[12:]), End: le.Uint64(b[20:]), Sum: [sha256.Size]byte(b[28:]),
 		}}
 		b = b[layerPartBytes:]
-		if p.Index >= l.Objects || p.Bytes < envelopeBytes || p.Bytes > MaxPart || p.Index == 0 && int(p.Bytes) > len(b) {
+		if p.Index >= l.Objects || p.Bytes < envelopeBytes || p.Bytes > MaxPart || p.Entries > p.Bytes || p.Index == 0 && int(p.Bytes) > len(b) {
 			return nil, bad
 		}
 		if p.Index == 0 {
-			p.inline, b = b[:p.Bytes], b[p.Bytes:]
+			p.inline, b = slices.Clone(b[:p.Bytes]), b[p.Bytes:]
 		}
-		if i >= ranges {
-			h.usage = append(h.usage, p)
-		} else if p.Start >= end && p.End > p.Start {
-			h.ranges, end, entries = append(h.ranges, p), p.End, entries+uint64(p.Entries)
-		} else {
-			return nil, bad
+		if p.isUsage = i >= ranges; !p.isUsage {
+			if p.Start < end || p.End <= p.Start {
+				return nil, bad
+			}
+			end, entries = p.End, entries+uint64(p.Entries)
 		}
+		h.add(&p)
 	}
 	if len(b) > 0 || entries != l.Entries {
 		return nil, bad
@@ -142,11 +188,19 @@ func decodeLayerHead(l Layer, b []byte) (*layerHead, error) {
 // read returns an object of the layer from the first copy that is intact.
 func (l *Layer) read(ctx context.Context, b objectstore.Bucket, object uint32, magic string, sum [sha256.Size]byte) (body []byte, err error) {
 	for replica := range layerCopies {
-		if body, err = readSummed(ctx, b, l.key(object, replica), magic, sum); !unreadable(err) {
+		if body, err = l.readCopy(ctx, b, object, replica, magic, sum); !unreadable(err) {
 			break
 		}
 	}
 	return body, err
+}
+
+func (l *Layer) readCopy(ctx context.Context, b objectstore.Bucket, object uint32, replica int, magic string, sum [sha256.Size]byte) ([]byte, error) {
+	limit := MaxPart
+	if object == 0 {
+		limit = l.headLimit()
+	}
+	return readSummed(ctx, b, l.key(object, replica), magic, limit, sum)
 }
 
 func (l Layer) readHead(ctx context.Context, b objectstore.Bucket) (*layerHead, error) {
@@ -178,9 +232,7 @@ func (h *layerHead) eachPart(ctx context.Context, b objectstore.Bucket, parts []
 		}
 		return h.layer.read(ctx, b, parts[i].Index, magic, parts[i].Sum)
 	}, func(i int, body []byte) error {
-		p := parts[i].PartRef
-		p.Index *= layerCopies // for the key in an error
-		return visit(&p, body[envelopeBytes:])
+		return visit(parts[i].ref(), body[envelopeBytes:])
 	})
 }
 
@@ -214,7 +266,7 @@ func readLayered(ctx context.Context, b objectstore.Bucket, m *Manifest, yield f
 	if err != nil {
 		return err
 	}
-	var digest mapDigest
+	sums := newSummary()
 	var last Entry
 	var n uint64
 	if len(heads) > 0 {
@@ -222,7 +274,11 @@ func readLayered(ctx context.Context, b objectstore.Bucket, m *Manifest, yield f
 			if err != nil {
 				return err
 			}
-			digest.add(&e)
+			if m.Summed {
+				sums.count(&e, 1)
+			} else {
+				sums.digest.add(&e)
+			}
 			if n++; n >= m.Entries {
 				last = e
 			} else if err := yield(e); err != nil {
@@ -230,8 +286,13 @@ func readLayered(ctx context.Context, b objectstore.Bucket, m *Manifest, yield f
 			}
 		}
 	}
-	if n != m.Entries || digest != m.digest {
+	if n != m.Entries || sums.digest != m.digest {
 		return corruptf("the layers of %s do not add up to its map", m.Key())
+	}
+	if m.Summed {
+		if err := sums.verify(ctx, b, m, heads); err != nil {
+			return err
+		}
 	}
 	if n == 0 {
 		return nil
@@ -262,7 +323,7 @@ func (l *Layer) eachObject(ctx context.Context, b objectstore.Bucket, check func
 func (l *Layer) verify(ctx context.Context, b objectstore.Bucket) error {
 	return l.eachObject(ctx, b, func(ctx context.Context, object uint32, magic string, sum [sha256.Size]byte) (err error) {
 		for replica := 0; replica < layerCopies && err == nil; replica++ {
-			_, err = readSummed(ctx, b, l.key(object, replica), magic, sum)
+			_, err = l.readCopy(ctx, b, object, replica, magic, sum)
 		}
 		return err
 	})
@@ -276,7 +337,7 @@ func (l *Layer) Repair(ctx context.Context, b objectstore.Bucket) (int, error) {
 	err := l.eachObject(ctx, b, func(ctx context.Context, object uint32, magic string, sum [sha256.Size]byte) error {
 		for replica := range layerCopies {
 			key := l.key(object, replica)
-			_, damage := readSummed(ctx, b, key, magic, sum)
+			_, damage := l.readCopy(ctx, b, object, replica, magic, sum)
 			if damage == nil {
 				continue
 			} else if !unreadable(damage) {
@@ -305,6 +366,8 @@ type layerWriter struct {
 	b    objectstore.Bucket
 	puts *errgroup.Group
 	ctx  context.Context // ends when a put fails
+
+	stored func(p *layerPart, body []byte) // gets each part that is not inline; may be nil
 }
 
 func newLayerWriter(ctx context.Context, b objectstore.Bucket, m *Manifest) *layerWriter {
@@ -327,23 +390,29 @@ func (w *layerWriter) put(object uint32, body []byte) {
 	}
 }
 
-func (w *layerWriter) part(body []byte, entries int) layerPart {
-	p := layerPart{PartRef: PartRef{Bytes: uint32(len(body)), Entries: uint32(entries), Sum: sha256.Sum256(body)}}
-	if entries <= inlineEntries {
+// addPart completes p, which has only its range and kind, and stores it.
+func (w *layerWriter) addPart(p layerPart, body []byte, entries int) {
+	p.Volume, p.Position, p.Attempt = w.layer.Volume, w.layer.Position, w.layer.Attempt
+	p.Bytes, p.Entries, p.Sum = uint32(len(body)), uint32(entries), sha256.Sum256(body)
+	switch {
+	case entries <= inlineEntries:
 		p.inline = body
-	} else {
+	case !w.layer.summed() && w.layer.Objects >= maxPlainObjects:
+		w.puts.Go(func() error { return ErrMapTooLarge })
+		return
+	default:
 		p.Index = w.layer.Objects
 		w.layer.Objects++
 		w.put(p.Index, body)
 	}
-	return p
+	if w.add(&p); p.Index > 0 && w.stored != nil {
+		w.stored(&p, body)
+	}
 }
 
 func (w *layerWriter) addEntries(entries entrySeq) error {
 	return inChunks(w.ctx, entries, func(chunk []Entry) {
-		p := w.part(encodeRange(chunk), len(chunk))
-		p.Start, p.End = chunk[0].Offset, chunk[len(chunk)-1].end()
-		w.ranges = append(w.ranges, p)
+		w.addPart(layerPart{PartRef: PartRef{Start: chunk[0].Offset, End: chunk[len(chunk)-1].end()}}, encodeRange(chunk), len(chunk))
 		w.layer.Entries += uint64(len(chunk))
 	})
 }
@@ -351,7 +420,7 @@ func (w *layerWriter) addEntries(entries entrySeq) error {
 // finish stores the usage and the head, and reports whether the layer has any content.
 func (w *layerWriter) finish(usage []objectUse) bool {
 	for chunk := range slices.Chunk(usage, usageEntries) {
-		w.usage = append(w.usage, w.part(encodeUsage(chunk), len(chunk)))
+		w.addPart(layerPart{isUsage: true}, encodeUsage(chunk), len(chunk))
 	}
 	if len(w.ranges)+len(w.usage) == 0 {
 		return false

@@ -58,6 +58,8 @@ type Manifest struct {
 	// A layered manifest has Layers, lowest first, instead of Ranges and Usage. It needs format level 4.
 	Layered bool
 	Layers  []Layer
+	// A summed map is a layered one whose digest and usage can be updated from a change. It needs format level 5.
+	Summed bool
 
 	digest    mapDigest // of a layered map
 	signature signature

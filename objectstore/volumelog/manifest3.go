@@ -117,6 +117,9 @@ func (m *Manifest) appendExtended(b []byte) []byte {
 	if m.Layered {
 		features = FeatureLayers
 	}
+	if m.Summed {
+		features |= FeatureSums
+	}
 	if m.KeyID != 0 {
 		features |= FeatureEncrypted
 		copy(b[macAt:], m.signature.mac[:])
@@ -146,10 +149,10 @@ func (m *Manifest) appendExtended(b []byte) []byte {
 
 func (m *Manifest) decodeExtended(b []byte) (err error) {
 	var features Features
-	if features, m.KeyID, err = decodeFeatures(b, FeatureEncrypted|FeatureLayers); err != nil {
+	if features, m.KeyID, err = decodeFeatures(b, FeatureEncrypted|FeatureLayers|FeatureSums); err != nil {
 		return err
 	}
-	m.Layered, m.digest = features&FeatureLayers != 0, mapDigest(le.Uint64(b[digestAt:]))
+	m.Layered, m.Summed, m.digest = features&FeatureLayers != 0, features&FeatureSums != 0, mapDigest(le.Uint64(b[digestAt:]))
 	if m.KeyID != 0 {
 		m.signature = signatureOf(b)
 	}

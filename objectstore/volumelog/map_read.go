@@ -26,7 +26,7 @@ func ListSnapshotManifests(ctx context.Context, b objectstore.Bucket, id uuid.UU
 // readParts calls visit with each part, in order and without its envelope.
 func readParts(ctx context.Context, b objectstore.Bucket, parts []PartRef, magic string, visit func(*PartRef, []byte) error) error {
 	return readAhead(ctx, len(parts), func(ctx context.Context, i int) ([]byte, error) {
-		return readSummed(ctx, b, parts[i].Key(), magic, parts[i].Sum)
+		return readSummed(ctx, b, parts[i].Key(), magic, MaxPart, parts[i].Sum)
 	}, func(i int, body []byte) error { return visit(&parts[i], body[envelopeBytes:]) })
 }
 
@@ -62,8 +62,8 @@ func readAhead[T any](ctx context.Context, n int, fetch func(context.Context, in
 }
 
 // readSummed is readPart for a part whose hash is known.
-func readSummed(ctx context.Context, b objectstore.Bucket, key, magic string, sum [sha256.Size]byte) ([]byte, error) {
-	body, err := readPart(ctx, b, key, magic)
+func readSummed(ctx context.Context, b objectstore.Bucket, key, magic string, limit int, sum [sha256.Size]byte) ([]byte, error) {
+	body, err := readPart(ctx, b, key, magic, limit)
 	if err == nil && sha256.Sum256(body) != sum {
 		return nil, corruptf("%s is not the part that the manifest refers to", key)
 	}
@@ -71,11 +71,7 @@ func readSummed(ctx context.Context, b objectstore.Bucket, key, magic string, su
 }
 
 // readPart reads a part of any format and checks its envelope.
-func readPart(ctx context.Context, b objectstore.Bucket, key, magic string) (body []byte, err error) {
-	limit := MaxPart
-	if magic == magicLayer {
-		limit = MaxHeader
-	}
+func readPart(ctx context.Context, b objectstore.Bucket, key, magic string, limit int) (body []byte, err error) {
 	err = certain(func() (err error) {
 		if body, err = b.Get(ctx, key, int64(limit)); errors.Is(err, objectstore.ErrTooLarge) {
 			return corruptf("%s is larger than %d bytes", key, limit)

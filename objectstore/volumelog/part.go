@@ -61,39 +61,56 @@ func encodeRange(entries []Entry) []byte {
 	return sealEnvelope(b, magicRange, Format3)
 }
 
+// entryDecoder reads the entries of a map part, each of which depends on the one before.
+type entryDecoder struct {
+	cursor
+	end, length, lsn uint64
+	next             Location
+}
+
+func (d *entryDecoder) read(e *Entry) {
+	flags := d.byte()
+	d.lsn += d.difference()
+	if flags&entryHasGap != 0 {
+		d.end += d.uvarint(MaxSize/sector) * sector
+	}
+	if flags&entryHasLength != 0 {
+		d.length = d.uvarint(MaxSize/sector) * sector
+	}
+	e.Kind, e.LSN, e.Offset, e.Length, e.BlockLength, e.Location = ExtentKind(flags&entryKindMask), d.lsn, d.end, d.length, 0, Location{}
+	if d.end += d.length; e.Kind != ExtentZero {
+		e.Location = d.location(flags, d.next)
+		if e.Kind == ExtentSame {
+			e.BlockLength = uint32(d.uvarint(MaxSameBlock/sector)) * sector
+		}
+		d.next = e.Location.Add(payloadBytes(e.Kind, e.Length, e.BlockLength))
+	}
+}
+
+// readChecked is read for a part p of m that comes from the bucket.
+func (d *entryDecoder) readChecked(m *Manifest, p *PartRef, e *Entry) error {
+	if d.read(e); d.bad || d.end > p.End {
+		return corruptf("%s: the entry before byte %d is invalid", p.Key(), d.at)
+	}
+	if err := m.validateEntry(e, p.Start); err != nil {
+		return corruptf("%s: %v", p.Key(), err)
+	}
+	return nil
+}
+
 // decodeRange yields the entries of the part p of m, given the bytes after its envelope.
 func decodeRange(m *Manifest, p *PartRef, b []byte, yield func(Entry) error) error {
-	c := cursor{b: b}
-	var end, length, lsn uint64
-	var next Location
-	for i := range p.Entries {
-		flags := c.byte()
-		lsn += c.difference()
-		if flags&entryHasGap != 0 {
-			end += c.uvarint(MaxSize/sector) * sector
-		}
-		if flags&entryHasLength != 0 {
-			length = c.uvarint(MaxSize/sector) * sector
-		}
-		e := Entry{Kind: ExtentKind(flags & entryKindMask), LSN: lsn, Offset: end, Length: length}
-		if e.Kind != ExtentZero {
-			e.Location = c.location(flags, next)
-			if e.Kind == ExtentSame {
-				e.BlockLength = uint32(c.uvarint(MaxSameBlock/sector)) * sector
-			}
-			next = e.Location.Add(payloadBytes(e.Kind, e.Length, e.BlockLength))
-		}
-		if end += length; c.bad || end > p.End {
-			return corruptf("%s: entry %d is invalid", p.Key(), i)
-		}
-		if err := m.validateEntry(&e, p.Start); err != nil {
-			return corruptf("%s: %v", p.Key(), err)
+	d := entryDecoder{cursor: cursor{b: b}}
+	var e Entry
+	for range p.Entries {
+		if err := d.readChecked(m, p, &e); err != nil {
+			return err
 		}
 		if err := yield(e); err != nil {
 			return err
 		}
 	}
-	return c.finish(p)
+	return d.finish(p)
 }
 
 // encodeUsage encodes the live bytes of objects, which are in log order.

@@ -130,6 +130,9 @@ func (c *Collector) SurveyWindow(ctx context.Context, snapshots []Snapshot, w Wi
 	if err == nil {
 		err = c.findSuperseded(ctx, s)
 	}
+	if err == nil {
+		err = c.spareSummedLayers(ctx, s)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -74,7 +74,16 @@ func (u *usageChecker) add(p *PartRef, b []byte) error {
 
 func (h *layerHead) readUsage(ctx context.Context, b objectstore.Bucket) (encodedUsage, error) {
 	u := usageChecker{before: h.layer.Position, layered: true}
-	err := h.eachPart(ctx, b, h.usage, magicUsage, u.add)
+	err := h.eachPart(ctx, b, h.usage, magicUsage, func(p *PartRef, body []byte) error {
+		if h.layer.summed() {
+			var list []objectUse
+			if err := h.layer.decodeUsage(p, body, func(o Position, u ObjectUsage) { list = append(list, objectUse{o, uint64(u.Bytes)}) }); err != nil {
+				return err
+			}
+			body = encodeUsage(list)[envelopeBytes:]
+		}
+		return u.add(p, body)
+	})
 	return u.encodedUsage, err
 }
 

@@ -25,6 +25,10 @@ type Replay struct {
 	Reset func(m *Manifest) error
 	// Entry receives the entries of the checkpoint in ascending order of offset.
 	Entry func(Entry) error
+	// Shares selects the layered maps that the callee reads on demand. For those, Share takes the place
+	// of Reset and Entry: m is as for Reset, and source has the layers.
+	Shares func(source *Manifest) bool
+	Share  func(m, source *Manifest) error
 	// Apply receives the header of each data object, in log order. The callee may keep it.
 	Apply func(*Header) error
 	// Keys authenticates what is replayed, and passes to the Writer. Attach and Restore need it for
@@ -253,12 +257,17 @@ func (w *walker) loadFrom(ctx context.Context, p Position) error {
 
 // replaceMap moves to the state m, whose entries are those of the manifest source.
 func (w *walker) replaceMap(ctx context.Context, m, source *Manifest) error {
-	if w.replay.Reset != nil {
+	shared := source.Layered && w.replay.Shares != nil && w.replay.Shares(source)
+	if shared {
+		if err := w.shareMap(ctx, m, source); err != nil {
+			return err
+		}
+	} else if w.replay.Reset != nil {
 		if err := w.replay.Reset(m); err != nil {
 			return stop(err)
 		}
 	}
-	if !w.skipEntries {
+	if !w.skipEntries && !shared {
 		clear(w.referenced)
 		err := readInParallel(ctx, w.b, source, func(e Entry) error {
 			if w.referenced != nil && e.Kind != ExtentZero {
@@ -328,7 +337,10 @@ func (w *walker) walk(ctx context.Context, end uint64, fence func(context.Contex
 		}
 		h, err := w.feed.next(ctx, w)
 		if err == nil {
-			if err := w.take(ctx, h); err != nil {
+			if err = w.take(ctx, h); errors.Is(unstop(err), ErrMapCollected) {
+				err = w.gap(ctx, "object %v: %v", w.pos, err)
+			}
+			if err != nil {
 				return err
 			}
 			continue

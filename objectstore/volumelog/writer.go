@@ -65,6 +65,9 @@ func (w *Writer) Epoch() uint64 { return w.epoch }
 // Generation returns the generation of the epoch.
 func (w *Writer) Generation() uint64 { return w.generation }
 
+// Identity returns the identity that the writer's objects and manifests carry.
+func (w *Writer) Identity() Identity { return w.writer }
+
 // Attributes returns what headers and checkpoints say of the volume from now on.
 func (w *Writer) Attributes() Attributes {
 	w.mu.Lock()
