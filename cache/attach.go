@@ -90,10 +90,13 @@ func (t *takeOver) agrees(lsn, epoch uint64, at time.Time) error {
 }
 
 func (t *takeOver) replay() volumelog.Replay {
-	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Apply: t.apply, Keys: t.v.home.Keys}
+	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Shares: t.v.home.Shares, Share: t.replace, Apply: t.apply, Keys: t.v.home.Keys}
 }
 
-func (t *takeOver) reset(m *volumelog.Manifest) (err error) {
+func (t *takeOver) reset(m *volumelog.Manifest) error { return t.replace(m, nil) }
+
+// replace begins the map anew at m. It rests on the layers of source, or else the entries follow.
+func (t *takeOver) replace(m, source *volumelog.Manifest) (err error) {
 	v := t.v
 	if m != nil {
 		if err := t.agrees(m.LSN, m.Position.Epoch, m.Time); err != nil {
@@ -106,6 +109,9 @@ func (t *takeOver) reset(m *volumelog.Manifest) (err error) {
 	if m != nil {
 		v.tier.SetAncestors(m.Snapshots)
 		v.ownedBy(m.Writer.Node, m.Position.Epoch, m.Generation)
+	}
+	if t.load = nil; source != nil {
+		return v.home.Share(v.ctx, m, source, func() { v.tier.Reset(m) })
 	}
 	t.load, err = v.home.BeginLoad(v.ctx, m, func() { v.tier.Reset(m) })
 	return err
@@ -220,7 +226,7 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 			return err
 		}
 	}
-	if err := e.store.Drop(id); err != nil {
+	if err := e.home.Store.Drop(id); err != nil {
 		return err
 	}
 	if err := e.integrity.Forget(id); err != nil {

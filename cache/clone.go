@@ -53,7 +53,7 @@ func (v *Volume) Clone(ctx context.Context, snapshot string, cfg VolumeConfig) (
 	defer v.gc.Cloning(c.id)()
 	if err := c.deriveFrom(ctx, v, s.Snapshot); err != nil {
 		if c.home.Map != nil {
-			err = errors.Join(err, c.home.Map.Drop())
+			err = errors.Join(err, c.home.DropMap())
 		}
 		c.discard()
 		return nil, err

@@ -148,6 +148,9 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		Pages:  homemap.NewPageCache(homemap.CacheOptions{Bytes: opt.MapMemoryBytes, Registerer: opt.Registerer}),
 		Tables: volumelog.NewTableCache(opt.MapMemoryBytes / 8),
 	}
+	if err := e.openLayers(); err != nil {
+		return nil, err
+	}
 	if opt.Mirrors != nil {
 		e.home.OnLocked = opt.Mirrors.RepairRecords
 	}
@@ -403,6 +406,9 @@ func (e *Engine) Close(ctx context.Context) error {
 func (e *Engine) release() error {
 	e.cancel()
 	var errs []error
+	if e.home.Layers != nil {
+		e.home.Layers.Close()
+	}
 	if e.tier != nil {
 		errs = append(errs, e.tier.Close())
 	}

@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -91,7 +92,7 @@ func (v *Volume) passed(lsn LSN) {
 func (v *Volume) homeDamaged(cause error) error {
 	err := fmt.Errorf("%w: %w: restart the gateway to rebuild the home map from the bucket", ErrDamaged, cause)
 	if v.stop(StateFailed, err) {
-		if err := v.e.store.Drop(v.id); err != nil {
+		if err := v.e.home.Store.Drop(v.id); err != nil {
 			v.log.Error("cannot delete the damaged home map", "err", err)
 		}
 	}
@@ -116,8 +117,12 @@ const mapEntryBytes = 32
 
 // checkMapSpace returns homemap.ErrNoSpace unless the disk has room for a map of so many extents.
 func (e *Engine) checkMapSpace(extents uint64) error {
+	return e.checkStoreSpace(int64(min(extents, 1<<40)) * mapEntryBytes)
+}
+
+func (e *Engine) checkStoreSpace(bytes int64) error {
 	if s, ok := e.store.(interface{ CheckSpace(bytes int64) error }); ok {
-		return s.CheckSpace(int64(min(extents, 1<<40)) * mapEntryBytes)
+		return s.CheckSpace(bytes)
 	}
 	return nil
 }
@@ -132,4 +137,13 @@ func (e *Engine) finishCheckpoints(ctx context.Context) {
 			v.log.Warn("no bucket checkpoint at the end of the drain", "err", err)
 		}
 	}
+}
+
+// layersKeepFree is what copies of layers leave to the pages, whose saves release the journal.
+const layersKeepFree = 64 << 20
+
+func (e *Engine) openLayers() error {
+	checkSpace := func(bytes int64) error { return e.checkStoreSpace(bytes + layersKeepFree) }
+	e.home.PrivateExtents = e.opt.PrivateMapExtents
+	return e.home.OpenLayers(e.opt.FS, filepath.Join(e.opt.Dir, "layers"), e.opt.MapMemoryBytes/4, checkSpace, e.log)
 }

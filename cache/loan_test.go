@@ -31,7 +31,7 @@ func TestFoundDataStays(t *testing.T) {
 		find := func() *Borrowed {
 			b := e.loans.Get().(*Borrowed)
 			b.e = e
-			if err := v.plan(b, 0, 64); err != nil {
+			if err := v.plan(nil, b, 0, 64); err != nil {
 				t.Fatal(err)
 			}
 			p := work.Timeout{Parent: t.Context(), Limit: time.Minute}

@@ -57,6 +57,9 @@ type Options struct {
 
 	// HomeStore replaces the embedded key-value store of the home maps; tests use it.
 	HomeStore homemap.Store
+	// PrivateMapExtents is the size above which a map rests on the bucket's layers, at format level 5.
+	// The default is 16,384, one part of a layer; tests lower it.
+	PrivateMapExtents int
 	// Clock replaces time.Now as the wall clock that dates writes; tests use it.
 	Clock func() time.Time
 
@@ -117,6 +120,7 @@ func (o *Options) EnsureDefaults() {
 	if o.CommandWait == 0 {
 		o.CommandWait = 20 * time.Second
 	}
+	o.PrivateMapExtents = cmp.Or(o.PrivateMapExtents, 1<<14)
 	o.Collection.ensureDefaults()
 	o.FormatLevel = cmp.Or(o.FormatLevel, volumelog.Format2)
 	if o.FS == nil {

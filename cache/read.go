@@ -146,7 +146,7 @@ func (v *Volume) read(p *work.Timeout, b *Borrowed, off, n int64) error {
 	err := v.withCompleteMap(p, func() error {
 		b.unpin()
 		b.dirty, b.plan = b.dirty[:0], b.plan[:0]
-		return v.plan(b, start, sectors)
+		return v.plan(p, b, start, sectors)
 	})
 	if err != nil {
 		return err
@@ -236,7 +236,7 @@ func (v *Volume) commits(p *work.Timeout, dirty []extent.Extent) error {
 
 // plan says where the range is: extents in memory and of the journal, whose Epoch is 0 and which are held or
 // pinned, and of the bucket, in order. What is in no extent is zeros.
-func (v *Volume) plan(b *Borrowed, start, sectors uint64) (err error) {
+func (v *Volume) plan(p *work.Timeout, b *Borrowed, start, sectors uint64) (err error) {
 	if err := v.lookupDirty(b, start, sectors); err != nil {
 		return err
 	}
@@ -244,7 +244,7 @@ func (v *Volume) plan(b *Borrowed, start, sectors uint64) (err error) {
 	for i := range b.dirty {
 		x := &b.dirty[i]
 		if x.Start > pos {
-			if b.plan, err = v.home.Lookup(pos, x.Start-pos, b.plan); err != nil {
+			if b.plan, err = v.home.LookupWithin(p, pos, x.Start-pos, b.plan); err != nil {
 				break
 			}
 		}
@@ -252,7 +252,7 @@ func (v *Volume) plan(b *Borrowed, start, sectors uint64) (err error) {
 		pos = x.End()
 	}
 	if end := start + sectors; err == nil && pos < end {
-		b.plan, err = v.home.Lookup(pos, end-pos, b.plan)
+		b.plan, err = v.home.LookupWithin(p, pos, end-pos, b.plan)
 	}
 	if errors.Is(err, homemap.ErrDamaged) {
 		err = v.homeDamaged(err)
@@ -366,7 +366,7 @@ func (v *Volume) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, 
 	defer p.Stop()
 	err = v.withCompleteMap(&p, func() error {
 		first, run = true, 0
-		_, err := v.mappedIn(pos, end-pos, note)
+		_, err := v.mappedIn(&p, pos, end-pos, note)
 		return err
 	})
 	return mapped, int64(run) * sectorBytes, err
@@ -375,7 +375,7 @@ func (v *Volume) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, 
 // mappedMax is how far one call of Mapped looks, in bytes.
 const mappedMax = 4 << 30
 
-func (v *Volume) mappedIn(start, sectors uint64, note func(bool, uint64) bool) (more bool, err error) {
+func (v *Volume) mappedIn(p *work.Timeout, start, sectors uint64, note func(bool, uint64) bool) (more bool, err error) {
 	v.mu.RLock()
 	dirty := v.dirty.Lookup(start, sectors, nil)
 	v.mu.RUnlock()
@@ -383,7 +383,7 @@ func (v *Volume) mappedIn(start, sectors uint64, note func(bool, uint64) bool) (
 		if from == to {
 			return true, nil
 		}
-		xs, err := v.home.Lookup(from, to-from, nil)
+		xs, err := v.home.LookupWithin(p, from, to-from, nil)
 		if errors.Is(err, homemap.ErrDamaged) {
 			err = v.homeDamaged(err)
 		}

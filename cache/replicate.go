@@ -91,7 +91,6 @@ func (e *Engine) Replicate(ctx context.Context, cfg VolumeConfig, start func(*Re
 			return nil, err
 		}
 	}
-	v.down.Store(&work.Outage{State: work.Standby, Err: ErrStandby})
 	v.grow(max(r.size, v.home.At().Size))
 	v.epoch, v.generation, v.lastOwner = max(r.epoch, v.home.At().Epoch), max(1, was.Generation, r.generation), v.home.At().Owner
 	v.lost.Store(r.lostKnown && r.lost || !r.lostKnown && was.Lost)
@@ -101,6 +100,7 @@ func (e *Engine) Replicate(ctx context.Context, cfg VolumeConfig, start func(*Re
 		v.lastOwner = e.opt.Node
 	}
 	v.segs.list = r.segs
+	v.down.Store(&work.Outage{State: work.Standby, Err: ErrStandby}) // from here on the map may be saved
 	if err := e.register(v); err != nil {
 		return nil, err
 	}
@@ -226,7 +226,7 @@ func (e *Engine) Detach(ctx context.Context, id uuid.UUID) (epoch uint64, err er
 	}
 	err = v.home.Save(ctx)
 	if err == nil {
-		err = v.home.Map.Close()
+		err = v.home.CloseMap()
 	}
 	if err != nil {
 		return 0, err

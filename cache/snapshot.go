@@ -314,7 +314,9 @@ func (v *Volume) Rollback(ctx context.Context, name string) error {
 	ctx = InEpoch(ctx, v.officeEpoch.Load()) // in a later term, other owners may have taken writes
 	// Reads wait from the record on, so first make sure that uploads work and the map is intact.
 	m, err := v.snapshotManifest(ctx, name)
-	if err == nil {
+	if err == nil && v.home.Shares(m) {
+		err = v.e.checkMapSpace(0)
+	} else if err == nil {
 		err = v.e.checkMapSpace(m.Entries)
 	}
 	if err == nil {

@@ -94,6 +94,11 @@ func (r *SnapshotReader) load(ctx context.Context, m *volumelog.Manifest) error 
 	if err := v.openHome(); err != nil {
 		return err
 	}
+	if v.tier.Isolated() && v.home.Shares(m) { // the node's copies of its layers prove nothing
+		if err := volumelog.ReadCheckpoint(ctx, v.home.Bucket, m, func(volumelog.Entry) error { return nil }); err != nil {
+			return err
+		}
+	}
 	v.ownedBy(m.Writer.Node, m.Position.Epoch, m.Generation)
 	if err := v.home.LoadSnapshot(ctx, m, func() { v.tier.Reset(m) }); err != nil {
 		return err
@@ -130,7 +135,7 @@ func (r *SnapshotReader) Close() {
 			v.tier.Drop()
 		}
 		if v.home.Map != nil && e.ctx.Err() == nil {
-			if err := v.home.Map.Drop(); err != nil {
+			if err := v.home.DropMap(); err != nil {
 				v.log.Warn("cannot delete the map of a closed snapshot", "err", err)
 			}
 		}

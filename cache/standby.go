@@ -41,7 +41,7 @@ func (e *Engine) Follow(cfg VolumeConfig) (*Follower, error) {
 		return nil, err
 	}
 	v.followed, v.snaps.readOnly = true, true
-	v.down.Store(&work.Outage{State: work.Standby, Err: ErrStandby})
+	opening := v.down.Load()
 	f := &Follower{v: v}
 	f.using.Lock()
 	if err = e.addFollower(f); err == nil {
@@ -53,6 +53,7 @@ func (e *Engine) Follow(cfg VolumeConfig) (*Follower, error) {
 	} else if err == nil {
 		err = v.clearHome()
 	}
+	v.down.CompareAndSwap(opening, &work.Outage{State: work.Standby, Err: ErrStandby}) // from here on the map may be saved
 	f.using.Unlock()
 	if err != nil {
 		f.Close()
@@ -198,9 +199,9 @@ func (f *Follower) close(drop bool) (err error) {
 		defer f.using.Unlock()
 		if m := v.home.Map; m != nil && drop {
 			v.tier.Drop()
-			err = m.Drop()
+			err = v.home.DropMap()
 		} else if m != nil {
-			err = m.Close()
+			err = v.home.CloseMap()
 		}
 		e.mu.Lock()
 		defer e.mu.Unlock()
@@ -234,5 +235,5 @@ func (e *Engine) dropFollowed(id uuid.UUID) error {
 		return err
 	}
 	e.tier.Forget(e.ctx, id)
-	return e.store.Drop(id)
+	return e.home.Store.Drop(id)
 }

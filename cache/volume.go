@@ -159,7 +159,7 @@ func (v *Volume) discard() {
 	v.cancel()
 	v.end()
 	if v.home.Map != nil {
-		_ = v.home.Map.Close() // it only frees memory
+		_ = v.home.CloseMap() // it only frees memory
 	}
 	v.e.unregister(v)
 }

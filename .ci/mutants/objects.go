@@ -82,9 +82,9 @@ func init() {
 		},
 		{
 			name: "O6: relocation inserts data whatever the map holds",
-			file: "cache/homemap/relocate.go",
-			from: "source := move.Extent\n",
-			to:   "source := move.Extent\nmoved, current = append(moved, source), nil\n",
+			file: "cache/internal/home/overlay.go",
+			from: "for _, x := range current {",
+			to:   "moved, current = append(moved, move), nil\nfor _, x := range current {",
 			test: collection,
 		},
 		{

@@ -297,7 +297,7 @@ func (s *Snapshot) Walk(yield func(extent.Extent) error) error {
 	var p extent.Page
 	var y fair.Yielder
 	want, more := s.present.next(0)
-	err := s.view.Scan(s.m.volume, Pages, want, false, func(num uint64, rec []byte) (bool, error) {
+	err := s.scan(want, func(num uint64, rec []byte) (bool, error) {
 		if more && num < want {
 			return true, nil // a page that is not present any more
 		}

@@ -3,8 +3,10 @@ package destage
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
+	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/reserve"
@@ -44,6 +46,9 @@ func (d *Destager) uploadEdit(ctx context.Context, f *flight) bool {
 				if refused = err; !sent { // otherwise it is listed as a damaged snapshot
 					f.table = at.Snapshots
 				}
+			case !sent && (errors.Is(err, home.ErrMapLost) || errors.Is(err, volumelog.ErrMapTooLarge)):
+				d.env.Event("error", "snapshot_damaged", fmt.Sprintf("snapshot %s cannot be stored, and is dropped: %v", edit.New.Name, err))
+				refused, f.table = err, at.Snapshots
 			case err != nil:
 				return err
 			}

@@ -162,6 +162,7 @@ func (d *Destager) put(ctx context.Context, f *flight, turn bool) error {
 
 // landed notes that an object is in the bucket, and applies all stored objects up to the first gap.
 func (d *Destager) landed(ctx context.Context, f *flight) {
+	d.home.Prefetch(ctx, f.object)
 	d.landing.Lock()
 	f.done = true
 	head := f.seq + 1

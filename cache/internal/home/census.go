@@ -11,15 +11,10 @@ import (
 )
 
 // LiveData is what the map has in one object.
-type LiveData struct {
-	Bytes      int64 // of payload, before compression
-	Extents    int
-	Newest     uint64 // LSN
-	Compressed bool
-}
+type LiveData = volumelog.ObjectUsage
 
-// Census is the home map's use of objects at one position of the log. It is counted afresh each
-// time: running counters would drift when the map is redone after a crash.
+// Census is the home map's use of objects at one position of the log. It is counted from the pages, and
+// from the stored usage of their base: running counters would drift when the map is redone after a crash.
 type Census struct {
 	At      Meta
 	Objects map[volumelog.Position]LiveData
@@ -48,19 +43,31 @@ func (h *Home) Census(ctx context.Context) (Census, error) {
 // CensusFrom counts the live data of the objects from a position on. If there are more than limit, it
 // ends its window after at least half as many.
 func (h *Home) CensusFrom(ctx context.Context, from volumelog.Position, limit int) (c Census, err error) {
-	c.Objects, c.Window.From = map[volumelog.Position]LiveData{}, from
-	c.At, err = h.Walk(ctx, func(x extent.Extent) {
+	var view *View
+	if view, c.At, err = h.View(ctx); err != nil {
+		return c, err
+	}
+	defer view.Close()
+	if view.base.Manifest().Summed {
+		// If the usage is lost, the entries may still be readable.
+		if c.Objects, c.Window, c.Extents, err = view.base.Usage(ctx, view.changes(view.overlay.Since), from, limit); !IsUnreadable(err) {
+			return c, err
+		}
+	}
+	c.Objects, c.Window = map[volumelog.Position]LiveData{}, volumelog.Window{From: from}
+	err = view.Walk(func(x extent.Extent) error {
 		c.Extents++
 		p := ObjectOf(&x)
 		if !c.Window.Has(p) {
-			return
+			return ctx.Err()
 		}
 		o := c.Objects[p]
-		c.Objects[p] = LiveData{o.Bytes + int64(PayloadOf(&x)), o.Extents + 1, max(o.Newest, x.LSN), FrameOf(&x).Compressed()}
+		c.Objects[p] = LiveData{Bytes: o.Bytes + int64(PayloadOf(&x)), Extents: o.Extents + 1, Newest: max(o.Newest, x.LSN), Compressed: FrameOf(&x).Compressed()}
 		if len(c.Objects) > limit {
 			c.Window.To = slices.SortedFunc(maps.Keys(c.Objects), volumelog.Position.Compare)[limit-limit/4]
 			maps.DeleteFunc(c.Objects, func(p volumelog.Position, _ LiveData) bool { return !c.Window.Has(p) })
 		}
+		return ctx.Err()
 	})
 	return c, err
 }

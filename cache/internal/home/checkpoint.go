@@ -3,14 +3,14 @@ package home
 import (
 	"context"
 	"errors"
-	"iter"
+	"fmt"
+	"time"
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/cache/extent"
-	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -21,6 +21,12 @@ const (
 	requestBytes = 256 << 10
 	// layeredRequestBytes replaces it for a layered checkpoint, which only has to walk the map.
 	layeredRequestBytes = 4 << 20
+	// overlayExtents is how many changes make a checkpoint due if the base has largeBase times as many.
+	// They are then scattered, so each costs a page of its own, and the next snapshot a read.
+	overlayExtents = 1 << 17
+	largeBase      = 16
+	// deepLayers is at how many layers a checkpoint is due, because snapshots merge only small ones.
+	deepLayers = 32
 )
 
 // Tail describes the log after the newest checkpoint.
@@ -29,9 +35,14 @@ type Tail struct {
 	cost            int64 // in bytes
 	CheckpointBytes int64 // of that checkpoint's map; 0 if another term wrote it
 	layered         bool
+
+	extents int
+	summed  bool // this term has stored a shared map, whose cost follows the tail
+	layers  int  // of a snapshot since the checkpoint
 }
 
-func (t *Tail) add(bytes int64) {
+func (t *Tail) add(bytes int64, extents int) {
+	t.extents += extents
 	t.objects++
 	t.cost += max(bytes, requestBytes)
 }
@@ -39,7 +50,7 @@ func (t *Tail) add(bytes int64) {
 // PaysForCheckpoint reports whether another checkpoint is cheap beside the tail.
 func (t Tail) PaysForCheckpoint() bool {
 	least := CheckpointShare * t.CheckpointBytes
-	return t.cost >= least || t.layered && int64(t.objects)*layeredRequestBytes >= least
+	return t.summed && t.cost >= CheckpointShare*requestBytes || t.cost >= least || t.layered && int64(t.objects)*layeredRequestBytes >= least
 }
 
 // Tail describes the log after the newest checkpoint.
@@ -76,7 +87,14 @@ func (h *Home) FinishCheckpoint(ctx context.Context) error {
 }
 
 func (h *Home) checkpointDue() bool {
-	t := h.Tail()
+	t, o := h.Tail(), h.At().Overlay
+	if base := o.manifest; o.shared() && t.objects > 0 && h.Writer() != nil {
+		migrates := !t.summed && (base == nil || !base.Summed)
+		scattered := t.extents >= overlayExtents && base != nil && base.Entries >= largeBase*overlayExtents
+		if migrates || scattered || t.layers >= deepLayers || !t.summed && len(o.Applied) > maxApplied/2 {
+			return true
+		}
+	}
 	return h.Writer() != nil && t.objects >= h.opt.CheckpointObjects && t.PaysForCheckpoint()
 }
 
@@ -122,7 +140,18 @@ func (h *Home) writeCheckpoint(ctx context.Context, objects uint64) error {
 	if err := h.env.Serving(); err != nil {
 		return err
 	}
-	return h.checkpointing.Do(ctx, func() error { return h.putCheckpoint(ctx, objects) })
+	return h.merging.Do(ctx, func() error {
+		h.mergeLayers(ctx)
+		return h.checkpointing.Do(ctx, func() error {
+			// The object that announces a snapshot follows at once, unless uploads fail.
+			for chain, began := h.chain.Load(), time.Now(); chain != nil && chain.WouldDropMerge(h.At().Position) && time.Since(began) < work.RetryMax; {
+				if err := backoff.Sleep(ctx, work.RetryFirst); err != nil {
+					return err
+				}
+			}
+			return h.putCheckpoint(ctx, objects)
+		})
+	})
 }
 
 func (h *Home) putCheckpoint(ctx context.Context, objects uint64) error {
@@ -130,7 +159,7 @@ func (h *Home) putCheckpoint(ctx context.Context, objects uint64) error {
 	if w == nil {
 		return nil
 	}
-	snap, at, err := h.View(ctx)
+	snap, at, err := h.viewToStore(ctx)
 	if err != nil {
 		return err
 	}
@@ -147,7 +176,10 @@ func (h *Home) putCheckpoint(ctx context.Context, objects uint64) error {
 	}
 	h.Counters.Checkpoints.Add(uploaded)
 	h.mu.Lock()
-	h.tail = Tail{h.tail.objects - covered.objects, h.tail.cost - covered.cost, m.Bytes(), m.Layered}
+	h.tail = Tail{
+		objects: h.tail.objects - covered.objects, cost: h.tail.cost - covered.cost, extents: h.tail.extents - covered.extents,
+		CheckpointBytes: m.Bytes(), layered: m.Layered, summed: m.Summed,
+	}
 	h.mu.Unlock()
 	if m.Format < volumelog.Format3 { // otherwise collection deletes them, after the grace period
 		_, err = w.CollectCheckpoints(ctx)
@@ -157,15 +189,20 @@ func (h *Home) putCheckpoint(ctx context.Context, objects uint64) error {
 
 // putMap stores a view of the map in the best format that the level allows, and returns the bytes of
 // its new parts. The caller holds checkpointing.
-func (h *Home) putMap(ctx context.Context, w *volumelog.Writer, view *homemap.Snapshot, at Meta, o volumelog.MapOptions) (m *volumelog.Manifest, uploaded int64, err error) {
+func (h *Home) putMap(ctx context.Context, w *volumelog.Writer, view *View, at Meta, o volumelog.MapOptions) (m *volumelog.Manifest, uploaded int64, err error) {
 	c, chain := volumelog.Checkpoint{Position: at.Position, LSN: at.LSN, Time: at.Time}, h.chain.Load()
 	switch {
+	case chain != nil && at.Overlay.shared():
+		m, uploaded, err = h.putShared(ctx, chain, c, view, at.Snapshots, o)
 	case chain != nil && h.env.Format4():
 		m, uploaded, err = chain.Write(ctx, c, EntriesOf(view), at.Snapshots, o)
 	case o.Snapshots == nil && o.Snapshot == uuid.Nil:
 		m, err = w.WriteCheckpoint(ctx, c, EntriesOf(view))
 	default:
 		m, err = w.WriteMap(ctx, c, EntriesOf(view), o)
+	}
+	if err == nil && !m.Summed && m.Entries > volumelog.MaxPlainEntries/2 && !h.warnedOfSize.Swap(true) {
+		h.env.Event("warning", "map_too_large", fmt.Sprintf("the volume has %d extents, and at twice as many its snapshots and checkpoints fail: finalize the upgrade", m.Entries))
 	}
 	if err == nil && !m.Layered {
 		uploaded = m.Bytes()
@@ -174,22 +211,44 @@ func (h *Home) putMap(ctx context.Context, w *volumelog.Writer, view *homemap.Sn
 	return m, uploaded, err
 }
 
-// EntriesOf yields a map in the form of a checkpoint.
-func EntriesOf(snap *homemap.Snapshot) iter.Seq2[volumelog.Entry, error] {
-	return func(yield func(volumelog.Entry, error) bool) {
-		err := snap.Walk(func(x extent.Extent) error {
-			if !yield(EntryOf(x), nil) {
-				return errStopWalk
-			}
-			return nil
-		})
-		if err != nil && err != errStopWalk {
-			yield(volumelog.Entry{}, err)
+// putShared stores the changes of a shared map, and offers the result as its next base.
+func (h *Home) putShared(ctx context.Context, chain *volumelog.Chain, c volumelog.Checkpoint, view *View, t *volumelog.SnapshotTable, o volumelog.MapOptions) (*volumelog.Manifest, int64, error) {
+	shared := volumelog.SharedMap{Store: h.opt.Layers.store, Base: view.base, Changes: view.changes, Follows: view.overlay.follows}
+	stored, uploaded, err := chain.WriteShared(ctx, c, shared, t, o)
+	if err != nil {
+		if !view.base.Local() {
+			err = h.explain(ctx, view.base, err)
 		}
+		return nil, uploaded, err
 	}
+	h.mu.Lock()
+	h.tail.summed, h.tail.layers = true, len(stored.Manifest().Layers)
+	h.mu.Unlock()
+	h.offer(stored)
+	return stored.Manifest(), uploaded, nil
 }
 
-var errStopWalk = errors.New("walk stopped")
+// mergeLayers does the large merge that the next checkpoint may need, while snapshots go on.
+func (h *Home) mergeLayers(ctx context.Context) {
+	chain, at := h.chain.Load(), h.At()
+	if chain == nil || !at.Overlay.shared() {
+		return
+	}
+	uploaded, err := chain.Merge(ctx, volumelog.Checkpoint{Position: at.Position, LSN: at.LSN, Time: at.Time}, h.opt.Layers.store)
+	if err != nil && ctx.Err() == nil {
+		h.env.Log.Warn("cannot merge the layers of the volume's map; the next checkpoint will retry", "err", err)
+	}
+	h.Counters.Uploaded.Add(uploaded)
+	h.Counters.Checkpoints.Add(uploaded)
+}
+
+// viewToStore is View for a checkpoint or a snapshot.
+func (h *Home) viewToStore(ctx context.Context) (*View, Meta, error) {
+	if err := h.shareIfLarge(); err != nil {
+		return nil, Meta{}, err
+	}
+	return h.View(ctx)
+}
 
 // StoreSnapshot stores the map of s: a past one, or else the home map, which is at the position of s.
 // A retry asks the bucket whether that is done, because it may have been exchanged for a copy since.
@@ -200,12 +259,16 @@ func (h *Home) StoreSnapshot(ctx context.Context, s volumelog.Snapshot, retry bo
 		}
 	}
 	if at := h.At(); s.IsPast() {
-		_, uploaded, err := h.Writer().WritePast(ctx, volumelog.Checkpoint{Position: at.Position, LSN: at.LSN, Time: at.Time}, at.Snapshots, s)
+		var layers *volumelog.LayerStore
+		if h.env.Format5() {
+			layers = h.opt.Layers.store
+		}
+		_, uploaded, err := h.Writer().WritePastShared(ctx, volumelog.Checkpoint{Position: at.Position, LSN: at.LSN, Time: at.Time}, at.Snapshots, s, layers)
 		h.Counters.Uploaded.Add(uploaded)
 		return err
 	}
 	return h.checkpointing.Do(ctx, func() error {
-		view, at, err := h.View(ctx)
+		view, at, err := h.viewToStore(ctx)
 		if err != nil {
 			return err
 		}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/isergate/isergate/cache/extent"
-	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -31,19 +30,9 @@ func NewObject(h *volumelog.Header) (o Object, err error) {
 	return o, nil
 }
 
-func (o Object) applyTo(m *homemap.Map) error {
-	if o.Header.Sources == nil {
-		return m.Insert(o.Extents...)
-	}
-	moves := make([]homemap.Move, len(o.Extents))
-	for i, x := range o.Extents {
-		source, err := homeExtent(o.Header.Sources[i], o.Header.Extents[i])
-		if err != nil {
-			return err
-		}
-		moves[i] = homemap.Move{Extent: x, From: source.Loc}
-	}
-	return m.Relocate(moves...)
+// extentOf is homeExtent for an entry of a stored map.
+func extentOf(e volumelog.Entry) (extent.Extent, error) {
+	return homeExtent(e.Location, volumelog.Extent{Kind: e.Kind, LSN: e.LSN, Offset: e.Offset, Length: e.Length, BlockLength: e.BlockLength})
 }
 
 // homeExtent describes an extent of an object as one of the home map. What comes from a

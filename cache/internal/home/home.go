@@ -7,13 +7,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore"
@@ -28,6 +28,8 @@ type Options struct {
 	MasterKeys        *volumelog.KeyRing
 	CheckpointObjects int
 	Headers           Headers
+	Layers            *Layers // see OpenLayers
+	PrivateExtents    int     // a larger map is shared, at format level 5
 	// OnLocked, if set, is called whenever a volume has failed to load its key. It must not block.
 	OnLocked func(bucket string, volume uuid.UUID)
 }
@@ -36,10 +38,11 @@ type Options struct {
 type Link struct {
 	Gate        *work.Gate
 	checkpoints work.Turnstile
+	fills       work.Turnstile
 }
 
 // NewLink returns the link for one bucket.
-func NewLink() *Link { return &Link{work.NewGate(), make(work.Turnstile, 1)} }
+func NewLink() *Link { return &Link{work.NewGate(), make(work.Turnstile, 1), make(work.Turnstile, 2)} }
 
 // Host is the journal side of a volume. Its methods are called with the lock held that orders
 // changes of the map. They may call At, but nothing that changes or saves the map.
@@ -54,7 +57,7 @@ type Host interface {
 
 // Home is the bucket side of one volume. Its methods may be called concurrently.
 //
-// Lock order: checkpointing, apply, the host's locks, mu. Only checkpointing is held across
+// Lock order: merging, checkpointing, apply, the host's locks, mu. Only the first two are held across
 // requests to the bucket.
 type Home struct {
 	*Link
@@ -62,7 +65,7 @@ type Home struct {
 	Keys     *volumelog.Keys
 	Uploads  work.Pausable // runs all background work on the bucket
 	Counters Counters
-	Map      *homemap.Map // nil before Open. Others only close or drop it
+	Map      *homemap.Map // the pages; nil before Open
 
 	// ObjectBytes is the size of the objects that the map refers to. It counts every appended
 	// object until collection measures it.
@@ -80,6 +83,12 @@ type Home struct {
 	reload     atomic.Pointer[reload] // the latest one; nil if there was none
 	keyError   atomic.Pointer[error]  // why the keys last failed to load
 
+	base         atomic.Pointer[volumelog.Stack] // under the pages; changed under apply
+	reportedLost atomic.Pointer[volumelog.Stack]
+	released     atomic.Bool // see releaseLayers
+	warnedOfSize atomic.Bool
+
+	merging       work.Turnstile // held for a checkpoint and the merge before it
 	checkpoint    work.Trigger   // one may be due
 	checkpointing work.Turnstile // held while a checkpoint or a snapshot is written to the bucket
 
@@ -88,14 +97,19 @@ type Home struct {
 	packed  packedTable // guarded by apply
 	saved   Meta        // guarded by apply: what the local store holds
 
-	mu   sync.Mutex
-	at   Meta // what the map in memory holds; changed under both apply and mu
-	tail Tail // guarded by mu
+	// What a private map needs to become shared. Guarded by apply.
+	discarded volumelog.Position // no object from here on had a discard
+	applied   Applied
+
+	mu     sync.Mutex
+	at     Meta // what the map in memory holds; changed under both apply and mu
+	tail   Tail // guarded by mu
+	upkeep upkeep
 }
 
 // New returns a home without a map. The caller calls Describe and Open next.
 func New(env *work.Env, host Host, opt *Options, link *Link, bucket objectstore.Bucket, keys *volumelog.Keys) *Home {
-	h := &Home{Link: link, Keys: keys, env: env, host: host, opt: opt, checkpointing: make(work.Turnstile, 1)}
+	h := &Home{Link: link, Keys: keys, env: env, host: host, opt: opt, merging: make(work.Turnstile, 1), checkpointing: make(work.Turnstile, 1)}
 	h.Bucket = meteredBucket{bucket, &h.Counters}
 	h.usage.Store(new(volumelog.UsageCache))
 	return h
@@ -116,17 +130,6 @@ func (h *Home) Attributes(size int64) volumelog.Attributes {
 // Writer returns the log's writer, or nil unless this node has opened its epoch.
 func (h *Home) Writer() *volumelog.Writer { return h.writer.Load() }
 
-// Lookup appends the map's extents in a range to out. Results for initiators need TryLookup.
-func (h *Home) Lookup(start, sectors uint64, out []extent.Extent) ([]extent.Extent, error) {
-	return h.Map.Lookup(start, sectors, out)
-}
-
-// HasMoved reports whether a lookup would no longer return x.
-func (h *Home) HasMoved(x *extent.Extent) bool {
-	now, err := h.Lookup(x.Start, x.Sectors, nil)
-	return err != nil || len(now) != 1 || now[0] != *x
-}
-
 // Open opens the map as it was last saved. A damaged map is dropped and opens empty.
 func (h *Home) Open() (err error) {
 	if h.Map, h.saved, err = openMap(h.opt, h.env.ID, h.env.Log); err != nil {
@@ -134,6 +137,12 @@ func (h *Home) Open() (err error) {
 	}
 	h.setLocked(h.saved)
 	h.ObjectBytes.Store(h.saved.ObjectBytes)
+	h.discarded = h.saved.Position
+	if m := h.saved.Overlay.manifest; m != nil {
+		h.base.Store(h.opt.Layers.store.Open(h.Bucket, m))
+		h.opt.Layers.setSaved(h.env.ID, h.base.Load())
+		h.tend()
+	}
 	return nil
 }
 
@@ -145,7 +154,19 @@ func (h *Home) Saved() Meta {
 }
 
 // Close waits for a running checkpoint, and frees the map's memory.
-func (h *Home) Close(ctx context.Context) error { return h.checkpointing.Do(ctx, h.Map.Close) }
+func (h *Home) Close(ctx context.Context) error { return h.checkpointing.Do(ctx, h.CloseMap) }
+
+// CloseMap frees the map's memory. What was not saved is gone.
+func (h *Home) CloseMap() error {
+	defer h.releaseLayers()
+	return h.Map.Close()
+}
+
+// DropMap closes the map and deletes it from the node.
+func (h *Home) DropMap() error {
+	h.releaseLayers()
+	return h.Map.Drop()
+}
 
 // At returns what the map holds.
 func (h *Home) At() Meta {
@@ -191,33 +212,56 @@ func (h *Home) Clear(size int64) error {
 }
 
 func (h *Home) clearLocked(at Meta) error {
-	h.saved, h.partial = Meta{}, nil
+	h.saved, h.partial, h.discarded, h.applied = Meta{}, nil, volumelog.Position{}, Applied{}
+	h.base.Swap(nil).Release()
 	h.setLocked(at)
 	h.ObjectBytes.Store(0)
 	return h.Map.Reset()
 }
 
-// Append applies the next object of the log. It may be repeated after an error.
+// Append applies the next object of the log. It may be repeated after an error. Calls must not overlap.
 func (h *Home) Append(o Object) error {
+	changes, err := h.changesOf(h.env.Ctx, o)
+	if err != nil {
+		return err
+	}
 	h.apply.Lock()
 	defer h.apply.Unlock()
 	if chain := h.chain.Load(); chain != nil {
 		chain.Note(o.Header)
 	}
-	if h.partial = o.applyTo(h.Map); h.partial != nil {
+	end := volumelog.Position{Epoch: o.Header.Epoch, Seq: o.Header.Seq + 1}
+	if slices.ContainsFunc(changes, isZero) {
+		if h.discarded = end; h.at.Overlay.shared() {
+			changes = o.withHoles()
+		}
+	}
+	if h.partial = h.Map.Insert(changes...); h.partial != nil {
 		return h.partial
 	}
 	h.ObjectBytes.Add(o.Header.ObjectBytes())
 	h.mu.Lock()
-	h.tail.add(o.Header.ObjectBytes()) // before the watermark moves, so that a drain sees it
+	look := h.lookSoonLocked(len(changes))
+	h.tail.add(o.Header.ObjectBytes(), len(changes)) // before the watermark moves, so that a drain sees it
 	h.mu.Unlock()
 	at := h.at
-	at.Position = volumelog.Position{Epoch: o.Header.Epoch, Seq: o.Header.Seq + 1}
+	at.Position = end
+	h.noteLocked(&at, Applied{o.Header.Writer.Nonce, end})
 	at.LSN, at.Time, at.Size = o.Header.LastLSN, o.Header.Time, max(at.Size, int64(o.Header.SizeBytes))
 	at.Snapshots = cmp.Or(o.Header.Snapshots, at.Snapshots)
 	h.setLocked(at)
 	h.host.Passed(at.LSN)
+	if look {
+		h.tend()
+	}
 	return nil
+}
+
+// noteLocked records in at whose objects the map holds.
+func (h *Home) noteLocked(at *Meta, a Applied) {
+	if h.applied = a; at.Overlay.shared() {
+		at.Overlay.note(a)
+	}
 }
 
 // Advance moves to a position at which the log has the map's present content.
@@ -236,6 +280,11 @@ func (h *Home) Attached(w *volumelog.Writer, state volumelog.State, tail int) {
 	h.tail = Tail{objects: tail}
 	h.mu.Unlock()
 	h.Advance(state.Position, state.LSN, state.Time)
+	h.apply.Lock()
+	at := h.at
+	h.noteLocked(&at, Applied{w.Identity().Nonce, state.Position})
+	h.setLocked(at)
+	h.apply.Unlock()
 	h.chain.Store(volumelog.NewChain(w))
 	h.writer.Store(w)
 }
@@ -243,7 +292,9 @@ func (h *Home) Attached(w *volumelog.Writer, state volumelog.State, tail int) {
 // Detach gives up the writer at the end of an ownership term.
 func (h *Home) Detach() {
 	h.writer.Store(nil)
-	h.chain.Store(nil)
+	if chain := h.chain.Swap(nil); chain != nil {
+		chain.Close()
+	}
 	h.usage.Store(new(volumelog.UsageCache))
 }
 
@@ -268,6 +319,9 @@ func (h *Home) SaveUnless(ctx context.Context, sufficient func(saved Meta) bool)
 }
 
 func (h *Home) saveLocked(ctx context.Context) error {
+	if h.released.Load() {
+		return homemap.ErrClosed
+	}
 	meta := h.at
 	meta.ObjectBytes = h.ObjectBytes.Load()
 	h.host.Stamp(&meta)
@@ -283,6 +337,9 @@ func (h *Home) saveLocked(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("checkpoint of the home map of volume %s: %w", h.env.ID, err)
 	}
+	if meta.Overlay.manifest != h.saved.Overlay.manifest {
+		h.opt.Layers.setSaved(h.env.ID, h.base.Load())
+	}
 	h.saved = meta
 	if !h.reload.Load().running() {
 		h.Map.UseReserve(false)
@@ -292,7 +349,7 @@ func (h *Home) saveLocked(ctx context.Context) error {
 
 // View saves the map, if the disk has room, and returns a frozen view of it, which the caller
 // closes. It returns ErrOpening while the map is incomplete.
-func (h *Home) View(ctx context.Context) (*homemap.Snapshot, Meta, error) {
+func (h *Home) View(ctx context.Context) (*View, Meta, error) {
 	h.apply.Lock()
 	defer h.apply.Unlock()
 	if h.at.Loading || h.reload.Load().running() {
@@ -307,6 +364,9 @@ func (h *Home) View(ctx context.Context) (*homemap.Snapshot, Meta, error) {
 	} else if err != nil {
 		return nil, h.at, err
 	}
-	snap, err := view()
-	return snap, h.at, err
+	pages, err := view()
+	if err != nil {
+		return nil, h.at, err
+	}
+	return &View{h, ctx, pages, h.retainBase(), h.at.Overlay}, h.at, nil
 }

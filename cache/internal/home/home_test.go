@@ -30,8 +30,8 @@ func must(t *testing.T, err error) {
 }
 
 func open(t *testing.T, store homemap.Store) *Home {
-	env := &work.Env{ID: uuid.UUID{1}, Ctx: t.Context(), Log: slog.New(slog.DiscardHandler)}
-	h := New(env, new(fakeHost), &Options{Store: store, Pages: homemap.NewPageCache(homemap.CacheOptions{Bytes: 1 << 20})}, NewLink(), nil, nil)
+	env := &work.Env{Node: new(work.Node), ID: uuid.UUID{1}, Ctx: t.Context(), Log: slog.New(slog.DiscardHandler)}
+	h := New(env, new(fakeHost), &Options{Store: store, Layers: new(Layers), Pages: homemap.NewPageCache(homemap.CacheOptions{Bytes: 1 << 20})}, NewLink(), nil, nil)
 	must(t, h.Open())
 	return h
 }

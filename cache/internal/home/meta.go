@@ -36,7 +36,12 @@ type Meta struct {
 	Settings    string             `json:"settings,omitempty"`  // summary of the settings record in the bucket
 
 	Snapshots *volumelog.SnapshotTable `json:"snapshots,omitempty"` // as of LSN
+	Overlay   Overlay                  `json:"overlay,omitzero"`
 }
+
+// overlayMark precedes the state of a shared map. A release that would take its pages for the whole map
+// cannot read that, and rebuilds the map.
+const overlayMark = "overlay"
 
 // packedTable is a snapshot table as compressed JSON.
 type packedTable struct {
@@ -77,6 +82,14 @@ func CanSave(t *volumelog.SnapshotTable) bool {
 
 // encode returns m as JSON. A table of a size that needs format level 4 or 5 follows that, packed.
 func (m Meta) encode(cache *packedTable) ([]byte, error) {
+	b, err := m.encodeFields(cache)
+	if m.Overlay.shared() {
+		b = append([]byte(overlayMark), b...)
+	}
+	return b, err
+}
+
+func (m Meta) encodeFields(cache *packedTable) ([]byte, error) {
 	if !needsPacking(m.Snapshots) {
 		*cache = packedTable{}
 		return json.Marshal(m)
@@ -91,6 +104,14 @@ func (m Meta) encode(cache *packedTable) ([]byte, error) {
 }
 
 func (m *Meta) decode(b []byte) error {
+	err := m.decodeFields(bytes.TrimPrefix(b, []byte(overlayMark)))
+	if err == nil && m.Overlay.Base != nil {
+		m.Overlay.manifest, err = volumelog.DecodeManifest(m.Overlay.Base)
+	}
+	return err
+}
+
+func (m *Meta) decodeFields(b []byte) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	if err := d.Decode(m); err != nil || d.InputOffset() == int64(len(b)) {
 		return err

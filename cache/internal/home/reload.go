@@ -53,6 +53,7 @@ func (h *Home) BeginLoad(ctx context.Context, m *volumelog.Manifest, invalidate 
 	l := &Load{h: h, loader: h.Map.Loader(), base: Meta{Size: h.at.Size}}
 	if m != nil {
 		l.missing = m.Entries
+		h.discarded, h.applied = m.Position, Applied{m.Writer.Nonce, m.Position}
 		l.base = Meta{Position: m.Position, LSN: m.LSN, Time: m.Time, Size: int64(m.SizeBytes), Snapshots: m.Snapshots}
 	}
 	return l, h.saveLocked(ctx)
@@ -60,7 +61,7 @@ func (h *Home) BeginLoad(ctx context.Context, m *volumelog.Manifest, invalidate 
 
 // Add takes the next entry of the checkpoint.
 func (l *Load) Add(en volumelog.Entry) error {
-	x, err := homeExtent(en.Location, volumelog.Extent{Kind: en.Kind, LSN: en.LSN, Offset: en.Offset, Length: en.Length, BlockLength: en.BlockLength})
+	x, err := extentOf(en)
 	if err != nil {
 		return err
 	}
@@ -87,8 +88,27 @@ func (l *Load) Finish() {
 	}
 }
 
+// Share is a whole load that makes the layers of source the base of the map. It makes no request.
+func (h *Home) Share(ctx context.Context, m, source *volumelog.Manifest, invalidate func()) error {
+	base := h.opt.Layers.store.Open(h.Bucket, source) // first, to keep what it has in common with the old one
+	defer base.Release()
+	l, err := h.BeginLoad(ctx, m, invalidate)
+	if err != nil {
+		return err
+	}
+	defer h.tend()
+	h.apply.Lock()
+	defer h.apply.Unlock()
+	h.ObjectBytes.Store(int64(source.LiveBytes))
+	l.base.Overlay = Overlay{Since: m.Position, Applied: []Applied{h.applied}}
+	return h.setBaseLocked(l.base, base)
+}
+
 // LoadSnapshot fills the map with that of a snapshot, for a reader that follows no log.
 func (h *Home) LoadSnapshot(ctx context.Context, m *volumelog.Manifest, invalidate func()) error {
+	if h.Shares(m) {
+		return h.Share(ctx, m, m, invalidate)
+	}
 	l, err := h.BeginLoad(ctx, m, invalidate)
 	if err == nil {
 		err = volumelog.ReadCheckpoint(ctx, h.Bucket, m, l.Add)

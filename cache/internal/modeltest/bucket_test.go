@@ -240,6 +240,11 @@ func (s *store) checkManifest(key string, m *volumelog.Manifest) {
 	if m.Layered {
 		s.needsLevel4(key, "layered map")
 	}
+	if m.Summed {
+		if s.w.count("summed map"); s.w.level.Load() < 5 {
+			s.w.errorf("O8: %s is summed before the upgrade", key)
+		}
+	}
 	if len(m.Layers) > 0 && m.Layers[0].Position != m.Position {
 		s.w.count("shared layer")
 	}

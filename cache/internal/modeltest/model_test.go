@@ -33,7 +33,7 @@ func TestCollection(t *testing.T) {
 		required: []string{
 			"write", "trim", "crash", "restore", "upgrade from level 2", "upgrade from level 3", "stalled owner", "failover to a lagging replica",
 			"data on a collected key", "late DELETE",
-			"relocation", "collected object", "collected format 2 object",
+			"summed map", "relocation", "collected object", "collected format 2 object",
 			"read of collected data", "compressed object", "encrypted object", "audit", "read from the older checkpoint",
 		},
 	}.run(t)

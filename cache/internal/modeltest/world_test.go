@@ -97,6 +97,9 @@ func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]in
 		CheckpointObjects: pick(w, 1, 3, 8), Clock: w.clock, MasterKeys: volumelog.NewKeyRing(w.masterKey),
 		Collection: cache.CollectionOptions{Grace: cache.NoGrace, MinBytes: 1, Idle: pick(w, 300*time.Millisecond, 5*time.Second)},
 	}
+	if seed%11 > 3 { // most maps are shared, at once or as they grow
+		w.options.PrivateMapExtents = []int{1, 1, 12}[seed%11%3]
+	}
 	w.tracef("clustered %v, encrypted %v, level %d, block size %d, read cache %d", w.clustered, w.encrypt, w.level.Load(), w.blockSize, w.options.ReadCacheBytes)
 	w.start(seed, 10*timeout)
 	return w

@@ -78,6 +78,7 @@ func TestYear(t *testing.T) {
 		c = wholeYear
 	}
 	simulate(t, func(w *world) {
+		w.options.PrivateMapExtents = 256 // scaled down with the volumes
 		w.clustered = true
 		w.options.MaxObjectBytes, w.options.MapMemoryBytes = 256<<10, 2<<20 // in proportion to the volumes
 	}, func(s *site) {

@@ -85,10 +85,12 @@ func New(t testing.TB, c Config) *Volume {
 	if disk == nil {
 		disk = vfs.NewMem()
 	}
-	v.Home = home.New(&v.Env, h, &home.Options{
+	options := &home.Options{
 		Store: homemap.NewMem(), Pages: homemap.NewPageCache(homemap.CacheOptions{Bytes: 8 << 20}),
-		Tables: volumelog.NewTableCache(1 << 20), CheckpointObjects: cmp.Or(c.CheckpointObjects, 1000),
-	}, home.NewLink(), c.Bucket, volumelog.NewKeys(v.Env.ID, nil, false))
+		Tables: volumelog.NewTableCache(1 << 20), CheckpointObjects: cmp.Or(c.CheckpointObjects, 1000), PrivateExtents: 1 << 14,
+	}
+	v.Must(options.OpenLayers(disk, "/layers", 1<<20, func(int64) error { return nil }, v.Env.Log))
+	v.Home = home.New(&v.Env, h, options, home.NewLink(), c.Bucket, volumelog.NewKeys(v.Env.ID, nil, false))
 	v.Home.Describe("v", work.SectorBytes)
 	v.Must(v.Home.Open())
 	v.Must(v.Home.Clear(c.Bytes))
@@ -111,6 +113,7 @@ func New(t testing.TB, c Config) *Volume {
 		cancel()
 		running.Wait()
 		v.Term.End()
+		options.Layers.Close()
 		v.Must(cache.Close())
 	})
 	return v

@@ -94,6 +94,9 @@ func (e *Env) In(s State) bool {
 	return o != nil && o.State == s
 }
 
+// Format5 reports whether the engine may write the formats of level 5.
+func (n *Node) Format5() bool { return n.FormatLevel.Load() >= 5 }
+
 // Format4 reports whether the engine may write the formats of level 4.
 func (n *Node) Format4() bool { return n.FormatLevel.Load() >= 4 }
 

@@ -1,0 +1,65 @@
+package main
+
+// These changes break maps that rest on the bucket's layers.
+func init() {
+	const log, home = "objectstore/volumelog/", "cache/internal/home/"
+	inLog := func(run string) test { return test{pkg: "./objectstore/volumelog", run: run} }
+	mutants = append(mutants, []mutant{
+		{
+			name: "shared maps: a lost part reads as zeros",
+			file: home + "lookup.go",
+			from: "if fill(start + sectors); err != nil {",
+			to:   "if fill(start + sectors); err != nil && !IsDamage(err) {",
+			test: engine("TestLostMapPartIsAnError"),
+		},
+		{
+			name: "shared maps: a part that is not fetched yet reads as zeros",
+			file: home + "lookup.go",
+			from: "if fill(start + sectors); err != nil {",
+			to:   "if fill(start + sectors); err != nil && fetch {",
+			test: engine("TestSharedMapInAnOutage"),
+		},
+		{
+			name: "shared maps: local blocks are not checked",
+			file: log + "stack_read.go",
+			from: " && p.blockIntact(block, from)",
+			to:   "",
+			test: engine("TestDamagedLocalLayersAreFetchedAgain"),
+		},
+		{
+			name: "shared maps: a discard uncovers the base",
+			file: home + "home.go",
+			from: "changes = o.withHoles()",
+			to:   "_ = o.withHoles()",
+			test: engine("TestSharedMapInAnOutage"),
+		},
+		{
+			name: "shared maps: collected layers count as lost",
+			file: home + "lookup.go",
+			from: "case ahead:",
+			to:   "case ahead && false:",
+			test: engine("TestLaggingMapOutlivesItsLayers"),
+		},
+		{
+			name: "shared maps: a restore does not look for missing parts",
+			file: log + "walk_shared.go",
+			from: "err = l.checkListed(checking, w.b)",
+			to:   "err = nil",
+			test: engine("TestRestoreSkipsACheckpointWithoutItsParts"),
+		},
+		{
+			name: "shared maps: the usage misses a split entry",
+			file: log + "stack.go",
+			from: "e.end(), e.end()+sector;",
+			to:   "e.end(), e.end();",
+			test: inLog("TestSummedMapsAddUp"),
+		},
+		{
+			name: "shared maps: a former owner deletes layers that its successor shares",
+			file: log + "walk_shared.go",
+			from: "successor == 0 || err != nil",
+			to:   "successor >= 0",
+			test: inLog("TestSummedLayersOutlastTheirOwner"),
+		},
+	}...)
+}

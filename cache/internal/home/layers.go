@@ -1,0 +1,140 @@
+package home
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// Layers is a node's copies of the layers under its maps. It keeps those of every saved map, whether
+// its volume is open or not. Safe for concurrent use.
+type Layers struct {
+	store   *volumelog.LayerStore
+	workers sync.WaitGroup
+
+	mu     sync.Mutex
+	saved  map[uuid.UUID]*volumelog.Stack
+	homes  map[*Home]bool // that may hold layers
+	closed bool
+}
+
+// OpenLayers sets o.Layers, and wraps o.Store so that a dropped map gives up its layers. It removes the
+// files in dir that no saved map needs.
+func (o *Options) OpenLayers(fsys vfs.FS, dir string, memoryBytes int64, checkSpace func(bytes int64) error, log *slog.Logger) error {
+	files := layerFiles{fsys, dir, checkSpace}
+	l := &Layers{store: volumelog.NewLayerStore(files, memoryBytes), saved: map[uuid.UUID]*volumelog.Stack{}, homes: map[*Home]bool{}}
+	o.Layers, o.Store = l, storeWithLayers{o.Store, l}
+	found, err := fsys.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && len(found) == 0 {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("map layers: %w", err)
+	}
+	ids, err := o.Store.Volumes()
+	if err != nil {
+		return err
+	}
+	for _, id := range ids {
+		saved, err := ReadSaved(o, id, log)
+		if err != nil {
+			return err
+		}
+		if m := saved.Overlay.manifest; m != nil {
+			l.saved[id] = l.store.Open(nil, m)
+		}
+	}
+	for _, f := range found {
+		if !l.store.Needs(f.Name) {
+			if err := files.Remove(f.Name); err != nil {
+				log.Warn("cannot delete an unused map layer", "err", err)
+			}
+		}
+	}
+	return nil
+}
+
+// setSaved notes the base of a volume's saved map, which may be nil.
+func (l *Layers) setSaved(id uuid.UUID, base *volumelog.Stack) {
+	l.mu.Lock()
+	old := l.saved[id]
+	if delete(l.saved, id); base != nil && base.Retain() {
+		l.saved[id] = base
+	}
+	l.mu.Unlock()
+	old.Release()
+}
+
+// start runs the worker of a home, and reports false if the node is closing.
+func (l *Layers) start(h *Home, worker func()) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.closed {
+		l.homes[h] = true
+		l.workers.Go(worker)
+	}
+	return !l.closed
+}
+
+func (l *Layers) forget(h *Home) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.homes, h)
+}
+
+// Close waits for the background work of the volumes, which must have been cancelled, and closes the files.
+func (l *Layers) Close() {
+	l.store.Close()
+	l.mu.Lock()
+	saved, homes := l.saved, l.homes
+	l.saved, l.homes, l.closed = map[uuid.UUID]*volumelog.Stack{}, nil, true
+	l.mu.Unlock()
+	l.workers.Wait()
+	for h := range homes {
+		h.releaseLayers()
+	}
+	for _, base := range saved {
+		base.Release()
+	}
+}
+
+type storeWithLayers struct {
+	homemap.Store
+	layers *Layers
+}
+
+// Drop implements homemap.Store.
+func (s storeWithLayers) Drop(id uuid.UUID) error {
+	err := s.Store.Drop(id)
+	if err == nil {
+		s.layers.setSaved(id, nil)
+	}
+	return err
+}
+
+// layerFiles implements volumelog.LayerFiles. It makes its directory with the first file.
+type layerFiles struct {
+	fs         vfs.FS
+	dir        string
+	checkSpace func(int64) error
+}
+
+func (f layerFiles) Open(name string) (volumelog.LayerFile, error) {
+	if err := f.fs.MkdirAll(f.dir, 0o700); err != nil {
+		return nil, err
+	}
+	return f.fs.OpenFile(filepath.Join(f.dir, name), os.O_RDWR|os.O_CREATE, 0o600)
+}
+
+func (f layerFiles) Remove(name string) error     { return f.fs.Remove(filepath.Join(f.dir, name)) }
+func (f layerFiles) Sync() error                  { return f.fs.SyncDir(f.dir) }
+func (f layerFiles) CheckSpace(bytes int64) error { return f.checkSpace(bytes) }
