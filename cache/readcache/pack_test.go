@@ -2,6 +2,7 @@ package readcache
 
 import (
 	"math/rand/v2"
+	"sync"
 	"testing"
 
 	"github.com/zeebo/xxh3"
@@ -132,6 +133,36 @@ func TestPackedBlocksAreUpdated(t *testing.T) {
 	}
 	if v.Pin(lineBytes); v.Contains(24, 8) {
 		t.Error("a pinned volume relies on a pack")
+	}
+}
+
+func TestPacksUnderConcurrentUseAndPowerCuts(t *testing.T) {
+	mem := vfs.NewMem()
+	for round := range uint64(4) {
+		v := openPacking(t, mem, 12)
+		var users sync.WaitGroup
+		for user := range uint64(4) {
+			users.Go(func() {
+				r := rand.New(rand.NewPCG(round, user))
+				for range 500 {
+					switch block := r.Uint64N(60)*packCells + r.Uint64N(2); r.IntN(12) {
+					case 0:
+						v.Write(ctx, piece(block*blockSectors+r.Uint64N(4), 1+r.Uint64N(8), 2), Written)
+					case 1:
+						v.Outdate(block*blockSectors, blockSectors)
+					default:
+						readThrough(t, v, block, 1) // checks the data
+					}
+				}
+			})
+		}
+		users.Wait()
+		v.d.Wait(ctx)
+		mem = mem.CrashClone(rand.New(rand.NewPCG(round, 0)), vfs.CrashOptions{})
+		packed := v.packed.Load()
+		if v.Drop(); packed == 0 || v.HotBytes() != 0 || v.d.Usage().Used != 0 {
+			t.Errorf("%d blocks were packed; after Drop: %+v", packed, v.d.Usage())
+		}
 	}
 }
 
