@@ -113,6 +113,8 @@ func (u *LogicalUnit) Moved() {
 	for _, s := range u.nexuses {
 		s.prevents = false
 		s.raise(uaPowerOn)
-		s.raise(uaAccessState)
+		if !s.fresh { // otherwise it cannot have read the former states
+			s.raise(uaAccessState)
+		}
 	}
 }

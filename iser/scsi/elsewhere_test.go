@@ -97,7 +97,12 @@ func TestMoving(t *testing.T) {
 	m.Before = nil
 	r.good(cdb("16 00 0000 00 00"), nil, 0) // RESERVE
 	r.wantOn(r.b, rw(0x28, 0, 3, 1), nil, 512, "conflict")
+	fresh := r.a
+	fresh.InitiatorName += "-fresh"
+	r.u.NexusEstablished(fresh)
 	r.u.Moved()
+	r.wantOn(fresh, tur, nil, 0, "06/29/00")
+	r.wantOn(fresh, tur, nil, 0, "good")
 	for _, n := range []scsi.Nexus{r.a, r.b} {
 		r.wantOn(n, tur, nil, 0, "06/29/00")
 		r.wantOn(n, tur, nil, 0, "06/2A/06")

@@ -37,6 +37,7 @@ type nexusState struct {
 	told       bool        // of POWER ON, RESET or the like, since its last command that was forwarded
 	away       bool        // commands were forwarded: see Elsewhere.NexusLost
 	used       bool        // the initiator has done more than discover the unit
+	fresh      bool        // its first POWER ON is still pending
 
 	attach attachState
 	copies map[byte]*copyStatus // by list identifier
@@ -60,13 +61,14 @@ func (s *nexusState) pop() (attention, bool) {
 	}
 	a := s.attentions[0]
 	s.attentions = slices.Delete(s.attentions, 0, 1)
-	s.told = s.told || a.asc == 0x29
+	s.told, s.fresh = s.told || a.asc == 0x29, false
 	return a, true
 }
 
 func (s *nexusState) clear(a attention) {
 	if i := slices.Index(s.attentions, a); i >= 0 {
 		s.attentions = slices.Delete(s.attentions, i, i+1)
+		s.fresh = s.fresh && a != uaPowerOn
 	}
 }
 
@@ -91,7 +93,7 @@ func (u *LogicalUnit) establish(n Nexus, tracker AttachTracker) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.nexuses[n] == nil {
-		s := &nexusState{restricted: u.persistent.Restricts(n.port()), attach: attachState{tracker: tracker}}
+		s := &nexusState{fresh: true, restricted: u.persistent.Restricts(n.port()), attach: attachState{tracker: tracker}}
 		s.raise(uaPowerOn)
 		u.nexuses[n] = s
 	}
