@@ -30,6 +30,7 @@ const workingRequests = `
 	cloneVolume {"name":"live"}
 	createSchedule {"name":"count","volumes":["c"],"every_seconds":604800,"keep":1}
 	createSchedule {"name":"tiers","volumes":["c"],"keep_yearly":1}
+	createSchedule {"name":"selection","select":{},"keep_yearly":1}
 	createTarget {"name":"TARGET"}
 	mapLUN {"volume":"c"}
 	addACL {"initiator":"HOST","chap_user":"u","chap_secret":"Zmlyc3Qtc2VjcmV0LTEy","mutual_user":"m","mutual_secret":"dGhpcmQtc2VjcmV0LTEy"}

@@ -53,7 +53,10 @@ func snapshotActions() []simAction {
 		{"rollbackVolume", themeSnapshots, when(simTurn.hasPast, 0.6, 0), simTurn.rollBackVolume},
 		{"createSchedule", themeSettings, constantly(0.5), func(t simTurn) {
 			spec := api.ScheduleSpec{Name: "often", Volumes: []string{t.c.id}, EverySeconds: 60, Keep: 1}
-			t.did(errorOf(t.api.CreateSchedule(t.ctx, api.CreateSchedule{ScheduleSpec: spec, Replace: true})))
+			if spec.Select = oneOf(t.simulation, nil, &api.VolumeSelection{Prefix: "vol"}, &api.VolumeSelection{ExcludeLabels: []string{"team"}}); spec.Select != nil {
+				spec.Volumes, spec.HistorySeconds = nil, oneOf(t.simulation, 0.0, 120)
+			}
+			t.did(errorOf(t.api.CreateSchedule(t.ctx, api.CreateSchedule{ScheduleSpec: spec, Replace: true})), spec.Select)
 		}},
 		{"deleteSchedule", themeSettings, when(func(t simTurn) bool { return len(t.site.state.Schedules) > 0 }, 1, 0), func(t simTurn) {
 			t.did(t.api.DeleteSchedule(t.ctx, "often"))

@@ -24,6 +24,7 @@ var flagWords = map[string][]string{
 	"on-unmet":   {"block", "error", "degrade"},
 	"for":        api.ConnectKinds(),
 	"block-size": {"512", "4096"},
+	"without":    safeguards,
 	"role":       {"viewer", "operator", "admin"},
 	"output":     {"table", "json"},
 	"log-level":  {"debug", "info", "warn", "error"},

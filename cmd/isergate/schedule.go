@@ -25,7 +25,7 @@ func (c *cli) schedule() *cobra.Command {
 				if s.Error != "" {
 					state = "failing: " + s.Error
 				}
-				row(w, s.Name, shortList(s.Volumes), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), nextRun(s), state)
+				row(w, s.Name, covered(s.ScheduleSpec, shortList), interval(s.ScheduleSpec), dash(strings.TrimSpace(s.At+" "+s.TimeZone)), kept(s.ScheduleSpec), nextRun(s), state)
 			}
 		}),
 	}
@@ -34,6 +34,14 @@ func (c *cli) schedule() *cobra.Command {
 		RunE: c.acts((*api.Client).DeleteSchedule, "Schedule %s deleted; its snapshots are kept."),
 	}
 	return group("schedule", "Take snapshots periodically", c.scheduleCreate(), show, remove)
+}
+
+// covered describes a schedule's selection, or else lists its volumes.
+func covered(s api.ScheduleSpec, format func([]string) string) string {
+	if s.Select == nil {
+		return format(s.Volumes)
+	}
+	return fmt.Sprintf("%s (%d now)", s.Select, len(s.Volumes))
 }
 
 func interval(s api.ScheduleSpec) string {
@@ -66,6 +74,13 @@ func tiers(s *api.ScheduleSpec) []*int {
 }
 
 func kept(s api.ScheduleSpec) string {
+	if s.HistorySeconds == 0 {
+		return keptSnapshots(s)
+	}
+	return keptSnapshots(s) + " and a history of " + units.FormatDuration(time.Duration(s.HistorySeconds)*time.Second)
+}
+
+func keptSnapshots(s api.ScheduleSpec) string {
 	var parts []string
 	for i, n := range tiers(&s) {
 		if *n > 0 {
@@ -83,18 +98,31 @@ func kept(s api.ScheduleSpec) string {
 
 func (c *cli) scheduleCreate() *cobra.Command {
 	var r api.CreateSchedule
-	var every, offset time.Duration
+	var every, offset, history time.Duration
+	var selection api.VolumeSelection
+	var all bool
 	cmd := &cobra.Command{
-		Use: "create VOLUME[,VOLUME...] NAME", Short: "Create a snapshot schedule", Args: cobra.ExactArgs(2),
+		Use: "create [VOLUME[,VOLUME...]] NAME", Short: "Create a snapshot schedule", Args: cobra.RangeArgs(1, 2),
 		Long: `Take a snapshot now and at the start of each interval. --keep-daily 7 keeps the first snapshot of each of
 the last 7 days that have one, and the other tiers work alike. --keep keeps the latest snapshots. A snapshot
 stays while any of them keeps it. Several volumes are taken as a group. A schedule deletes only its own
 snapshots, and none that is mapped. Schedule names are global: two volumes cannot have separate schedules
-of one name.`,
+of one name.
+
+Instead of naming volumes, select present and future ones with --label, --prefix or --all. They form no group.`,
 		Example: `  isergate snapshot schedule create db auto --keep-hourly 24 --keep-daily 7 --keep-monthly 12 --at 02:30 --time-zone Europe/Berlin
-  isergate snapshot schedule create db,db-log often --every 15min --keep 8`,
+  isergate snapshot schedule create db,db-log often --every 15min --keep 8
+  isergate snapshot schedule create gold --label tier=gold --keep-daily 7 --history 1d`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			r.Volumes, r.Name, r.EverySeconds, r.OffsetSeconds = splitVolumes(args[0]), args[1], every.Seconds(), offset.Seconds()
+			switch selects := all || selection.Prefix != "" || len(selection.Labels) > 0; {
+			case selects && len(args) == 1:
+				r.Select = &selection
+			case !selects && len(args) == 2 && len(selection.ExcludeLabels) == 0:
+				r.Volumes = splitVolumes(args[0])
+			default:
+				return api.Errorf(api.CodeInvalid, "give either volumes and a name, or a name with --label, --prefix or --all")
+			}
+			r.Name, r.EverySeconds, r.OffsetSeconds, r.HistorySeconds = args[len(args)-1], every.Seconds(), offset.Seconds(), history.Seconds()
 			s, err := node.CreateSchedule(ctx, r)
 			if err != nil {
 				return err
@@ -114,6 +142,14 @@ of one name.`,
 	}
 	flags.BoolVar(&r.Replace, "replace", false, "replace the schedule of this name, with its volumes and all settings; snapshots that it no longer keeps are deleted at once")
 	flags.BoolVar(&r.DryRun, "dry-run", false, "change nothing, and list the snapshots that would be deleted")
+	flags.StringArrayVarP(&selection.Labels, "label", "l", nil, "select volumes with this label, `KEY[=VALUE]`; repeat it to require several")
+	flags.StringArrayVar(&selection.ExcludeLabels, "exclude-label", nil, "leave out volumes with this label, `KEY[=VALUE]`; can be repeated")
+	flags.StringVar(&selection.Prefix, "prefix", "", "select volumes whose name begins with `TEXT`")
+	flags.BoolVar(&all, "all", false, "select all volumes")
+	flags.Var(newDuration(&history, 0), "history", "least history that the selected volumes keep")
+	cmd.MarkFlagsMutuallyExclusive("all", "prefix")
+	cmd.MarkFlagsMutuallyExclusive("all", "label")
+	flags.Lookup("history").DefValue = ""
 	flags.Lookup("every").DefValue = ""
 	cmd.MarkFlagsOneRequired(counts...)
 	cmd.MarkFlagsOneRequired(append([]string{"every", "at"}, counts[1:]...)...)
@@ -131,14 +167,14 @@ func printSchedule(w io.Writer, s api.Schedule, dryRun bool) {
 	timing := timingOf(s.ScheduleSpec)
 	if dryRun {
 		fmt.Fprintf(w, "Schedule %s would take a snapshot of %s %s, keep %s, and delete %s now.\n",
-			s.Name, list(s.Volumes), timing, kept(s.ScheduleSpec), units.Count(len(s.WouldDelete), "snapshot"))
+			s.Name, covered(s.ScheduleSpec, list), timing, kept(s.ScheduleSpec), units.Count(len(s.WouldDelete), "snapshot"))
 		printReplaced(w, s, "would replace", "would no longer cover")
 		for _, name := range s.WouldDelete {
 			fmt.Fprintln(w, name)
 		}
 		return
 	}
-	fmt.Fprintf(w, "Schedule %s takes a snapshot of %s %s, and keeps %s.\n", s.Name, list(s.Volumes), timing, kept(s.ScheduleSpec))
+	fmt.Fprintf(w, "Schedule %s takes a snapshot of %s %s, and keeps %s.\n", s.Name, covered(s.ScheduleSpec, list), timing, kept(s.ScheduleSpec))
 	printReplaced(w, s, "replaces", "no longer covers")
 	switch expired := units.Count(s.Expired, "snapshot"); {
 	case s.Replaced == nil && s.Expired > 0:
@@ -157,7 +193,7 @@ func printReplaced(w io.Writer, s api.Schedule, replaces, drops string) {
 	if old == nil {
 		return
 	}
-	fmt.Fprintf(w, "It %s the schedule that took a snapshot of %s %s, and kept %s.\n", replaces, list(old.Volumes), timingOf(*old), kept(*old))
+	fmt.Fprintf(w, "It %s the schedule that took a snapshot of %s %s, and kept %s.\n", replaces, covered(*old, list), timingOf(*old), kept(*old))
 	if dropped := slices.DeleteFunc(slices.Clone(old.Volumes), func(v string) bool { return slices.Contains(s.Volumes, v) }); len(dropped) > 0 {
 		fmt.Fprintf(w, "It %s %s, whose existing snapshots are kept.\n", drops, list(dropped))
 	}

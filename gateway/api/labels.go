@@ -5,7 +5,7 @@ import (
 	"net/http"
 )
 
-// Labels are a caller's own keys and values on a volume. The gateway does not interpret them.
+// Labels are a caller's own keys and values on a volume. Schedules can select volumes by them.
 type Labels map[string]string
 
 // ChangeLabels removes some labels, then sets others. The rest stay.

@@ -103,6 +103,9 @@ type VolumeSummary struct {
 	RecoveryPoint RecoveryPoint  `json:"recovery_point,omitzero"`
 	Mirrors       []VolumeMirror `json:"mirrors,omitempty"`
 
+	// Lacks is Volume.Lacks, and in an Overview also SafeguardSchedule. It is empty for a deleted volume.
+	Lacks []string `json:"lacks,omitempty"`
+
 	Load Load `json:"load,omitzero"`
 	// StoredBytes is VolumeStorage.StoredBytes, or ObjectBytes until that has been measured.
 	StoredBytes int64 `json:"stored_bytes"`

@@ -91,7 +91,7 @@ func table() []endpoint {
 		route("POST /v1/volumes/{name}/rollback", "rollbackVolume", RoleOperator, "Return an unmapped volume to a snapshot or a past time", namedBody(SnapshotService.RollbackVolume), atOwner, refresh, scopedBody("snapshot")),
 		route("POST /v1/volumes/{name}/flatten", "flattenVolume", RoleOperator, "Make a clone independent of its origin", named(SnapshotService.FlattenVolume), atOwner, scoped),
 		route("GET /v1/schedules", "listSchedules", RoleViewer, "List snapshot schedules", plain(ScheduleService.Schedules), current),
-		route("POST /v1/schedules", "createSchedule", RoleOperator, "Create or replace a snapshot schedule", body(ScheduleService.CreateSchedule), repeatable, requires("name volumes")),
+		route("POST /v1/schedules", "createSchedule", RoleOperator, "Create or replace a snapshot schedule", body(ScheduleService.CreateSchedule), repeatable, requires("name")),
 		route("DELETE /v1/schedules/{schedule}", "deleteSchedule", RoleOperator, "Delete a snapshot schedule", doNamed(ScheduleService.DeleteSchedule), repeatable),
 
 		route("GET /v1/attachments?volume&host", "listAttachments", RoleViewer, "List attachments", named2(AttachService.Attachments), current, strictQuery, scoped),

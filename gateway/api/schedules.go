@@ -32,6 +32,12 @@ type ScheduleSpec struct {
 	KeepYearly  int    `json:"keep_yearly,omitempty"`
 	At          string `json:"at,omitempty"`        // local time at which days begin, as HH:MM; default 00:00
 	TimeZone    string `json:"time_zone,omitempty"` // IANA name; default UTC
+
+	// Select replaces Volumes, which must then be empty in a request, and lists the present matches in
+	// a reply. Each volume's snapshots are taken separately. It needs format level 5.
+	Select *VolumeSelection `json:"select,omitempty"`
+	// HistorySeconds is the least history that the selected volumes keep.
+	HistorySeconds float64 `json:"history_seconds,omitempty"`
 }
 
 // Schedule describes a schedule.

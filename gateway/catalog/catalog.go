@@ -405,7 +405,7 @@ func (s *State) check(d *delta) error {
 		}
 	}
 	for _, i := range d.schedules.put {
-		if x := s.Schedules[i]; x.Check() != nil || len(x.Volumes) == 0 {
+		if x := s.Schedules[i]; x.Check() != nil || (len(x.Volumes) == 0) == (x.Select == nil) {
 			fault("schedule %q is invalid or has no volume", x.Name)
 		}
 	}

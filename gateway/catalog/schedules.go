@@ -33,7 +33,7 @@ const (
 // Schedule takes snapshots of a group of volumes, and deletes those that have expired.
 type Schedule struct {
 	Name    string        `json:"name"`
-	Volumes []uuid.UUID   `json:"volumes"`  // not empty; replaced, never modified
+	Volumes []uuid.UUID   `json:"volumes"`  // empty only with Select; replaced, never modified
 	Every   time.Duration `json:"every_ns"` // with a Zone, 0 is the period of the shortest tier
 	Offset  time.Duration `json:"offset_ns"`
 	Keep    int           `json:"keep"`
@@ -41,6 +41,10 @@ type Schedule struct {
 	// These need format level 4. With a Zone, Offset is a local time of day.
 	Zone  string `json:"zone,omitempty"`
 	Tiers Tiers  `json:"tiers,omitzero"`
+
+	// These need format level 5. Selected volumes form no group, and keep a history of at least History.
+	Select  *Selection    `json:"select,omitempty"`
+	History time.Duration `json:"history_ns,omitempty"`
 }
 
 // Tiers says how many periods of each length keep their first snapshot.
@@ -49,6 +53,9 @@ type Tiers = retention.Tiers
 // Check says what is wrong with a schedule's name and numbers. It does not look the zone up: a
 // catalogue must open on a host that lacks it.
 func (s Schedule) Check() error {
+	if err := s.checkSelection(); err != nil {
+		return err
+	}
 	switch {
 	case !volumeName.MatchString(s.Name) || len(s.Name) > maxScheduleName:
 		return fmt.Errorf("invalid schedule name %.80q: use 1 to %d letters, digits, dots, underscores and dashes, the first a letter or digit", s.Name, maxScheduleName)
@@ -83,7 +90,8 @@ func (s Schedule) checkCalendar() error {
 
 // Equal reports whether two schedules are the same.
 func (s Schedule) Equal(o Schedule) bool {
-	return s.Name == o.Name && s.Zone == o.Zone && s.inUTC() == o.inUTC() && slices.Equal(s.Volumes, o.Volumes)
+	return s.Name == o.Name && s.Zone == o.Zone && s.inUTC() == o.inUTC() && slices.Equal(s.Volumes, o.Volumes) &&
+		s.Select.equal(o.Select) && s.History == o.History
 }
 
 // Most returns how many snapshots the schedule keeps of each volume.
@@ -164,7 +172,7 @@ func (s *State) Unschedule(volume uuid.UUID) {
 			s.Schedules[i].Volumes = slices.DeleteFunc(slices.Clone(x.Volumes), func(id uuid.UUID) bool { return id == volume })
 		}
 	}
-	s.Schedules = slices.DeleteFunc(s.Schedules, func(x Schedule) bool { return len(x.Volumes) == 0 })
+	s.Schedules = slices.DeleteFunc(s.Schedules, func(x Schedule) bool { return len(x.Volumes) == 0 && x.Select == nil })
 }
 
 // A cluster keeps each schedule in a setting.
@@ -173,6 +181,6 @@ var scheduleList = settingList[Schedule, string]{
 	equal: func(a, b *Schedule) bool { return a.Equal(*b) },
 	resolve: func(s *meta.State, x *Schedule) bool {
 		x.Volumes = slices.DeleteFunc(x.Volumes, func(id uuid.UUID) bool { return s.Volume(id) == nil })
-		return len(x.Volumes) > 0
+		return len(x.Volumes) > 0 || x.Select != nil
 	},
 }

@@ -71,14 +71,15 @@ func (v *Volume) UntilPurge() time.Duration {
 	return v.Trash.Remaining
 }
 
-// ActiveSchedules returns a copy of the schedules without the volumes that are in the trash.
+// ActiveSchedules returns a copy of the schedules with the volumes that they select now, and without
+// those in the trash.
 func (s *State) ActiveSchedules() (active []Schedule) {
 	trashed := func(id uuid.UUID) bool {
 		v := s.VolumeByID(id)
 		return v != nil && v.Trashed()
 	}
 	for _, x := range s.Schedules {
-		if x.Volumes = slices.DeleteFunc(slices.Clone(x.Volumes), trashed); len(x.Volumes) > 0 {
+		if x.Volumes = slices.DeleteFunc(s.Covered(&x), trashed); len(x.Volumes) > 0 {
 			active = append(active, x)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -25,28 +24,38 @@ const (
 	parallelRuns = 16
 	// batchPause separates the batches of a backlog of deletions.
 	batchPause = 100 * time.Millisecond
+	// selectionDelay lets a new clone get its labels, which may exclude it, before its first snapshot.
+	selectionDelay = 5 * time.Second
 )
 
 // Scheduler runs snapshot schedules. What is due follows from the snapshots that exist, so any node
 // can take a schedule over.
 type Scheduler struct {
 	// Assigned returns the schedules of this node, and a channel that closes when they may differ.
+	// One with a selection appears once for each volume.
 	Assigned func() ([]catalog.Schedule, <-chan struct{})
 	// Confirm fails unless the schedule is as the cluster has last committed it.
 	Confirm func(catalog.Schedule) error
 	// Group returns volumes with their owners.
 	Group func([]uuid.UUID) Group
-	Event func(severity, kind string, volume uuid.UUID, text string)
-	Now   func() time.Time // the wall clock
+	// ExtendHistory gives a volume of this node at least that much history.
+	ExtendHistory func(context.Context, uuid.UUID, time.Duration) error
+	Event         func(severity, kind string, volume uuid.UUID, text string)
+	Now           func() time.Time // the wall clock
 
-	mu   sync.Mutex // guards jobs
-	jobs map[string]*job
+	mu   sync.Mutex // guards jobs and their failures
+	jobs map[jobKey]*job
+}
+
+type jobKey struct {
+	schedule string
+	volume   uuid.UUID // the first
 }
 
 type job struct {
 	catalog.Schedule
 	cancel  context.CancelFunc
-	failure atomic.Pointer[error] // the last one, once it has lasted for reportAfter
+	failure error // the last one, once it has lasted for reportAfter
 }
 
 // Run keeps a job for each assigned schedule, until ctx ends.
@@ -73,16 +82,17 @@ func (s *Scheduler) assign(schedules []catalog.Schedule, start func(*job)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.jobs
-	s.jobs = make(map[string]*job, len(schedules))
+	s.jobs = make(map[jobKey]*job, len(schedules))
 	for _, x := range schedules {
-		j := old[x.Name]
+		key := jobKey{x.Name, x.Volumes[0]}
+		j := old[key]
 		if j != nil && j.Equal(x) {
-			delete(old, x.Name)
+			delete(old, key)
 		} else {
 			j = &job{Schedule: x}
 			start(j)
 		}
-		s.jobs[x.Name] = j
+		s.jobs[key] = j
 	}
 	for _, j := range old {
 		j.cancel()
@@ -93,9 +103,9 @@ func (s *Scheduler) assign(schedules []catalog.Schedule, start func(*job)) {
 func (s *Scheduler) Failing() map[string]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := make(map[string]bool, len(s.jobs))
-	for name, j := range s.jobs {
-		out[name] = j.failure.Load() != nil
+	out := map[string]bool{}
+	for _, j := range s.jobs {
+		out[j.Name] = out[j.Name] || j.failure != nil
 	}
 	return out
 }
@@ -104,40 +114,73 @@ func (s *Scheduler) Failing() map[string]bool {
 func (s *Scheduler) Errors() (out map[string]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for name, j := range s.jobs {
-		if err := j.failure.Load(); err != nil {
+	for _, j := range s.jobs {
+		if j.failure != nil {
 			if out == nil {
 				out = map[string]string{}
 			}
-			out[name] = (*err).Error()
+			out[j.Name] = max(out[j.Name], j.failure.Error()) // the same one each time
 		}
 	}
 	return out
+}
+
+// setFailure reports whether the job's schedule has thereby begun or ceased to fail on this node.
+func (s *Scheduler) setFailure(j *job, err error) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	was := j.failure
+	if j.failure = err; (was == nil) == (err == nil) {
+		return false
+	}
+	for _, other := range s.jobs {
+		if other != j && other.Name == j.Name && other.failure != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // follow takes a snapshot at the start of every period, and prunes a little later, with retries. A
 // schedule that is new to this node prunes at once.
 func (s *Scheduler) follow(ctx context.Context, j *job, slots chan struct{}) {
 	var failedAt time.Time
+	spread := j.Name
+	if j.Select != nil {
+		spread += j.Volumes[0].String()
+		_ = backoff.Sleep(ctx, selectionDelay) // the loop checks ctx
+	}
 	for pause, behind := backoff.New(time.Second, min(cmp.Or(j.Every, maxSleep), maxSleep)), true; ctx.Err() == nil; {
-		slots <- struct{}{}
+		select {
+		case slots <- struct{}{}:
+		case <-ctx.Done():
+			return
+		}
 		began, now := time.Now(), s.Now()
 		start, next := j.Period(now)
 		prune := true
-		if at := start.Add(pruneDelay(j.Name, next.Sub(start))); !behind && now.Before(at) {
+		if at := start.Add(pruneDelay(spread, next.Sub(start))); !behind && now.Before(at) {
 			prune, next = false, at
 		}
 		more, err := s.runOnce(ctx, j.Schedule, now, prune)
+		if j.History != 0 {
+			step, cancel := context.WithTimeout(ctx, stepTimeout)
+			err = cmp.Or(err, s.ExtendHistory(step, j.Volumes[0], j.History))
+			cancel()
+		}
+		if err != nil && j.Select != nil {
+			err = fmt.Errorf("volume %s: %w", j.Volumes[0], err)
+		}
 		<-slots
 		if err != nil {
-			if failedAt = cmp.Or(failedAt, began); time.Since(failedAt) >= reportAfter && ctx.Err() == nil && j.failure.Swap(&err) == nil {
+			if failedAt = cmp.Or(failedAt, began); time.Since(failedAt) >= reportAfter && ctx.Err() == nil && s.setFailure(j, err) {
 				s.Event("error", "schedule_failing", j.Volumes[0], fmt.Sprintf("snapshot schedule %s is failing: %v", j.Name, err))
 			}
 			behind = true
 			_ = pause.Wait(ctx) // the loop checks ctx
 			continue
 		}
-		if j.failure.Swap(nil) != nil {
+		if s.setFailure(j, nil) {
 			s.Event("info", "schedule_works", j.Volumes[0], fmt.Sprintf("snapshot schedule %s works again", j.Name))
 		}
 		pause.Reset()

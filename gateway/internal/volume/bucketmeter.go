@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"slices"
 	"sync"
 	"time"
 
@@ -105,7 +104,7 @@ func guessStored(engine *cache.Volume) int64 {
 func (v *Volume) countSnapshots(engine *cache.Volume, state *catalog.State) (n api.SnapshotCounts) {
 	scheduled := map[string]bool{}
 	for _, x := range state.Schedules {
-		if slices.Contains(x.Volumes, v.ID) {
+		if state.Covers(&x, v.Entry()) {
 			scheduled[x.Name] = true
 		}
 	}

@@ -60,9 +60,25 @@ func (v *Volume) withPast(ctx context.Context, state volumelog.PastState, use fu
 
 // SetHistory sets for how long the volume keeps its past states; 0 turns history off.
 func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
+	return v.changeHistory(ctx, keep, true)
+}
+
+// ExtendHistory is SetHistory that leaves a longer history as it is.
+func (v *Volume) ExtendHistory(ctx context.Context, keep time.Duration) error {
+	return v.changeHistory(ctx, keep, false)
+}
+
+func (v *Volume) changeHistory(ctx context.Context, keep time.Duration, shorten bool) error {
+	v.settingHistory.Lock()
+	defer v.settingHistory.Unlock()
 	engine, err := v.Served()
 	if err != nil {
 		return err
+	}
+	if !shorten { // only a served volume knows its window
+		if err := engine.Serving(); err != nil || keep <= engine.History().Keep {
+			return err
+		}
 	}
 	old := engine.History().Keep
 	if err := engine.SetHistory(ctx, keep); err != nil || keep == old {

@@ -47,7 +47,8 @@ type Volume struct {
 	settings fair.Mutex // held while the engine and the catalogue may disagree on a setting
 	pinning  fair.Mutex // the same for Pinned
 
-	storingHolds fair.Mutex // held from reading the holds in the catalogue until they are journaled
+	settingHistory fair.Mutex // held from reading the history window until it is changed
+	storingHolds   fair.Mutex // held from reading the holds in the catalogue until they are journaled
 
 	deletingSnapshot fair.Mutex               // held from the check for mappings until the snapshot is gone
 	rollingBack      atomic.Bool              // set before a rollback's mark is committed

@@ -19,7 +19,7 @@ import (
 	"github.com/isergate/isergate/gateway/units"
 )
 
-// judge completes an overview with its problems.
+// judge completes an overview with its problems, and marks the volumes without a schedule.
 func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volume) {
 	state := a.opt.Catalog.State()
 	schedules := make(map[string][]string, len(state.Schedules))
@@ -27,11 +27,17 @@ func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volu
 	for _, v := range o.Volumes {
 		names[v.UUID] = v.Name
 	}
+	scheduled := map[string]bool{}
 	for _, x := range state.Schedules {
-		for _, id := range x.Volumes {
+		for _, id := range state.Covered(&x) {
 			if name := names[id.String()]; name != "" {
-				schedules[x.Name] = append(schedules[x.Name], name)
+				schedules[x.Name], scheduled[name] = append(schedules[x.Name], name), true
 			}
+		}
+	}
+	for i := range o.Volumes {
+		if v := &o.Volumes[i]; !v.Trashed && !scheduled[v.Name] {
+			v.Lacks = append(v.Lacks, api.SafeguardSchedule)
 		}
 	}
 	a.opt.Health.Judge(health.Input{Overview: o, Cluster: cluster, Volumes: volumes, Schedules: schedules, Limits: rules.SiteLimits(&state), Demo: a.opt.Config.Demo})

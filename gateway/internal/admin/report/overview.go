@@ -133,6 +133,9 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		DamagedSnapshots: v.Snapshots.Damaged, HistoryGaps: v.History.Gaps, Mirrors: v.Mirrors, RecoveryPoint: v.RecoveryPoint,
 		Protected: v.Protected, Trashed: v.Trash != nil, Load: v.Load, StoredBytes: v.Storage.StoredBytes, NearLimit: v.Snapshots.NearLimit,
 	}
+	if !s.Trashed {
+		s.Lacks = v.Lacks()
+	}
 	if v.OldestDirty != nil {
 		wait := time.Since(*v.OldestDirty)
 		if at := v.Watermarks.Object.Time; at != nil {

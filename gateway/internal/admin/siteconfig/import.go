@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/admin/snapshots"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
@@ -45,7 +46,10 @@ func (a *Service) Import(ctx context.Context, r api.ImportConfig, known secrets,
 	if err == nil {
 		wanted := r.Export
 		if current {
-			wanted.Schedules = nil
+			wanted.Schedules = slices.DeleteFunc(slices.Clone(wanted.Schedules), func(x api.ScheduleSpec) bool {
+				has := draft.Schedule(x.Name) // a selection of this site may keep less
+				return has == nil || has.Select == nil || reflect.DeepEqual(snapshots.ScheduleSpec(*has), x)
+			})
 		}
 		plan.snapshots, err = a.findSnapshots(ctx, plan, wanted)
 	}

@@ -1,10 +1,10 @@
 package siteconfig
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -41,7 +41,7 @@ func (a *Service) findSnapshots(ctx context.Context, m *merge, x api.Export) (st
 		}
 	}
 	for _, schedule := range x.Schedules {
-		for _, id := range schedule.Volumes {
+		for _, id := range slices.Concat(schedule.Volumes, m.selected(new(a.opt.Catalog.State()), schedule)) {
 			entry, err := rules.Find(new(a.opt.Catalog.State()), id)
 			if err != nil {
 				continue // the merge reports the missing volume
@@ -89,6 +89,43 @@ func (m *merge) exportedName(id string) string {
 	return id
 }
 
+// selected returns the UUIDs of the volumes that an exported schedule, or the site's own of that name,
+// selects once the labels are imported.
+func (m *merge) selected(s *catalog.State, spec api.ScheduleSpec) (ids []string) {
+	x := &catalog.Schedule{Select: (*catalog.Selection)(spec.Select)}
+	if x = cmp.Or(s.Schedule(spec.Name), x); x.Select == nil {
+		return nil
+	}
+	draft := s.Clone()
+	_ = newMerge(m.request, m.secrets).labels(&draft) // the merge reports the error
+	return uuid.UUIDs(draft.Covered(x)).Strings()
+}
+
+// awaitsVolume reports whether a selection is left out, because it would expire the snapshots of a
+// volume that is restored later by a retention that may be outdated.
+func (m *merge) awaitsVolume(s *catalog.State, x catalog.Schedule) bool {
+	for _, v := range m.request.Export.Volumes {
+		if _, err := rules.Find(s, v.UUID); err != nil && v.Trash == nil && x.Select.Matches(v.Name, v.Labels) {
+			m.warn("skipped: schedule %s selects the missing volume %s: restore it and repeat the import, or run: isergate %s", x.Name, v.Name, snapshots.ScheduleCommand(s, x))
+			return true
+		}
+	}
+	return false
+}
+
+// covering returns x with the counts that keep all of its existing snapshots.
+func (m *merge) covering(s *catalog.State, x catalog.Schedule) catalog.Schedule {
+	rule, _ := x.Rule() // the scheduler reports an unknown zone
+	for _, taken := range m.snapshots.scheduled[x.Name] {
+		rule = rule.Covering(taken, time.Now())
+	}
+	raised := x
+	if raised.Keep, raised.Tiers = min(rule.Latest, s.ScheduledLimit()), rule.Tiers; !raised.Equal(x) {
+		m.warn("schedule %s keeps %d snapshots instead of %d, because more exist than the export would keep", x.Name, raised.Most(), x.Most())
+	}
+	return raised
+}
+
 // schedule adds a missing schedule. The export may predate a longer retention, so the schedule
 // keeps all the snapshots that it finds.
 func (m *merge) schedule(s *catalog.State, spec api.ScheduleSpec) error {
@@ -100,7 +137,7 @@ func (m *merge) schedule(s *catalog.State, spec api.ScheduleSpec) error {
 			present = append(present, v.ID)
 		}
 	}
-	if spec.Volumes = present.Strings(); len(present) == 0 {
+	if spec.Volumes = present.Strings(); len(present) == 0 && spec.Select == nil {
 		return nil
 	}
 	x, err := snapshots.ParseSchedule(s, spec)
@@ -108,20 +145,20 @@ func (m *merge) schedule(s *catalog.State, spec api.ScheduleSpec) error {
 		return err
 	}
 	if has := s.Schedule(x.Name); has != nil {
-		if !has.Equal(x) {
-			m.warn("schedule %s keeps its settings, which differ from the export", x.Name)
+		if has.Equal(x) {
+			return nil
 		}
+		m.warn("schedule %s keeps its settings, which differ from the export", x.Name)
+		if has.Select == nil {
+			return nil
+		}
+		return snapshots.PutSchedule(s, m.covering(s, *has)) // it adopts the snapshots of the exported one
+	}
+	if x.Select != nil && !m.partial && m.awaitsVolume(s, x) {
 		return nil
 	}
-	rule, _ := x.Rule() // snapshots.ParseSchedule has checked it
-	for _, taken := range m.snapshots.scheduled[x.Name] {
-		rule = rule.Covering(taken, time.Now())
-	}
-	exported := x
-	if x.Keep, x.Tiers = min(rule.Latest, s.ScheduledLimit()), rule.Tiers; !x.Equal(exported) {
-		m.warn("schedule %s keeps %d snapshots instead of %d, because more exist than the export would keep", x.Name, x.Most(), exported.Most())
-	}
-	m.change("snapshot schedule create %s %s %s", strings.Join(snapshots.DescribeSchedule(s, x).Volumes, ","), x.Name, snapshots.ScheduleFlags(x))
+	x = m.covering(s, x)
+	m.change("%s", snapshots.ScheduleCommand(s, x))
 	return snapshots.PutSchedule(s, x)
 }
 

@@ -18,25 +18,59 @@ import (
 	"github.com/isergate/isergate/gateway/units"
 )
 
-// assignedSchedules returns the schedules whose first volume this node owns.
-func (a *Service) assignedSchedules() ([]catalog.Schedule, <-chan struct{}) {
+// assignedSchedules returns the groups whose first volume this node owns. Selections pause during a
+// change of role, when volumes arrive before their own schedules.
+func (a *Service) assignedSchedules() (assigned []catalog.Schedule, _ <-chan struct{}) {
 	changed, state := a.opt.Volumes.Changed(), a.opt.Catalog.State()
-	return slices.DeleteFunc(state.ActiveSchedules(), func(x catalog.Schedule) bool {
-		v := a.opt.Volumes.Get(x.Volumes[0])
-		return v == nil || !v.Copy.Assigned()
-	}), changed
+	for _, x := range state.ActiveSchedules() {
+		if x.Select != nil && state.Standby.Role.Changing() {
+			continue
+		}
+		for _, x.Volumes = range groupsOf(x) {
+			if v := a.opt.Volumes.Get(x.Volumes[0]); v != nil && v.Copy.Assigned() {
+				assigned = append(assigned, x)
+			}
+		}
+	}
+	return assigned, changed
 }
 
-// confirmSchedule fails unless x is the committed form of its schedule.
+// groupsOf splits the volumes of an active schedule into those that are taken together.
+func groupsOf(x catalog.Schedule) [][]uuid.UUID {
+	if x.Select == nil {
+		return [][]uuid.UUID{x.Volumes}
+	}
+	return slices.Collect(slices.Chunk(x.Volumes, 1))
+}
+
+// confirmSchedule fails unless x is a group of the committed form of its schedule.
 func (a *Service) confirmSchedule(x catalog.Schedule) error {
 	if err := a.opt.Volumes.Refresh(); err != nil {
 		return err
 	}
 	state := a.opt.Catalog.State()
-	if !slices.ContainsFunc(state.ActiveSchedules(), x.Equal) {
-		return rules.Conflict("schedule %s has changed", x.Name)
+	if has := state.Schedule(x.Name); has != nil {
+		committed := *has
+		if has.Select != nil {
+			committed.Volumes = x.Volumes
+		}
+		committed.Volumes = slices.DeleteFunc(slices.Clone(committed.Volumes), func(id uuid.UUID) bool {
+			v := state.VolumeByID(id)
+			return !state.Covers(has, v) || v.Trashed()
+		})
+		if committed.Equal(x) {
+			return nil
+		}
 	}
-	return nil
+	return rules.Conflict("schedule %s has changed", x.Name)
+}
+
+func (a *Service) extendHistory(ctx context.Context, id uuid.UUID, keep time.Duration) error {
+	v, err := a.opt.Lookup(id.String())
+	if err != nil {
+		return err
+	}
+	return v.ExtendHistory(ctx, keep)
 }
 
 const timeOfDay = "15:04"
@@ -46,6 +80,7 @@ func ScheduleSpec(x catalog.Schedule) api.ScheduleSpec {
 	spec := api.ScheduleSpec{
 		Name: x.Name, Volumes: uuid.UUIDs(x.Volumes).Strings(), EverySeconds: x.Every.Seconds(), Keep: x.Keep, TimeZone: x.Zone,
 		KeepHourly: x.Tiers.Hourly, KeepDaily: x.Tiers.Daily, KeepWeekly: x.Tiers.Weekly, KeepMonthly: x.Tiers.Monthly, KeepYearly: x.Tiers.Yearly,
+		Select: (*api.VolumeSelection)(x.Select), HistorySeconds: x.History.Seconds(),
 	}
 	if x.Zone == "" {
 		spec.OffsetSeconds = x.Offset.Seconds()
@@ -55,8 +90,29 @@ func ScheduleSpec(x catalog.Schedule) api.ScheduleSpec {
 	return spec
 }
 
-// ScheduleFlags returns the flags of "snapshot schedule create" that give x.
-func ScheduleFlags(x catalog.Schedule) string {
+// ScheduleCommand returns the command that creates x.
+func ScheduleCommand(s *catalog.State, x catalog.Schedule) string {
+	if x.Select == nil {
+		return fmt.Sprintf("snapshot schedule create %s %s %s", strings.Join(DescribeSchedule(s, x).Volumes, ","), x.Name, timingFlags(x))
+	}
+	text := "snapshot schedule create " + x.Name
+	if x.Select.Prefix != "" {
+		text += " --prefix " + x.Select.Prefix
+	} else if len(x.Select.Labels) == 0 {
+		text += " --all"
+	}
+	for i, terms := range [][]string{x.Select.Labels, x.Select.ExcludeLabels} {
+		for _, term := range terms {
+			text += fmt.Sprintf(" --%s '%s'", []string{"label", "exclude-label"}[i], strings.ReplaceAll(term, "'", `'\''`))
+		}
+	}
+	if x.History != 0 {
+		text += " --history " + units.FormatDuration(x.History)
+	}
+	return text + " " + timingFlags(x)
+}
+
+func timingFlags(x catalog.Schedule) string {
 	if x.Zone == "" {
 		return fmt.Sprintf("--every %s --offset %s --keep %d", units.FormatDuration(x.Every), units.FormatDuration(x.Offset), x.Keep)
 	}
@@ -74,12 +130,16 @@ func ScheduleFlags(x catalog.Schedule) string {
 
 // DescribeSchedule is the API's view of a schedule.
 func DescribeSchedule(s *catalog.State, x catalog.Schedule) api.Schedule {
+	x.Volumes = s.Covered(&x)
 	out := api.Schedule{ScheduleSpec: ScheduleSpec(x)}
 	_, out.Next = x.Period(time.Now())
 	for i, id := range x.Volumes {
 		if v := s.VolumeByID(id); v != nil {
 			out.Volumes[i] = v.Name
 		}
+	}
+	if x.Select != nil {
+		slices.Sort(out.Volumes)
 	}
 	return out
 }
@@ -118,8 +178,12 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 		case r.Replace:
 			out.Replaced = new(DescribeSchedule(s, *has).ScheduleSpec)
 		case !api.IsIdempotent(ctx) || !has.Equal(x):
+			covered := fmt.Sprint(ScheduleSpec(*has).Select)
+			if has.Select == nil {
+				covered = units.Names("volume", DescribeSchedule(s, *has).Volumes)
+			}
 			return rules.Conflict("schedule %s already exists for %s, and schedule names are global: choose another name, or change it with --replace",
-				x.Name, units.Names("volume", DescribeSchedule(s, *has).Volumes)).Because(api.ReasonAlreadyExists)
+				x.Name, covered).Because(api.ReasonAlreadyExists)
 		}
 		return PutSchedule(s, x)
 	}
@@ -145,18 +209,23 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 }
 
 func (a *Service) wouldExpire(ctx context.Context, x catalog.Schedule) (names []string, _ error) {
-	expired, err := a.group(x.Volumes).WouldExpire(ctx, x, time.Now())
-	for _, s := range expired {
+	const parallel = 16
+	x.Volumes = new(a.opt.Catalog.State()).Covered(&x)
+	groups := groupsOf(x)
+	expired, errs := make([][]api.Snapshot, len(groups)), make([]error, len(groups))
+	fleet.ForAll(groups, parallel, func(i int, ids []uuid.UUID) { expired[i], errs[i] = a.group(ids).WouldExpire(ctx, x, time.Now()) })
+	for _, s := range slices.Concat(expired...) {
 		names = append(names, s.Volume+"@"+s.Name)
 	}
-	return names, err
+	return names, cmp.Or(errs...)
 }
 
 // ParseSchedule validates a schedule, and resolves its volumes.
 func ParseSchedule(s *catalog.State, r api.ScheduleSpec) (x catalog.Schedule, err error) {
 	x = catalog.Schedule{
 		Name: r.Name, Every: settings.Duration(r.EverySeconds), Offset: settings.Duration(r.OffsetSeconds), Keep: r.Keep,
-		Tiers: catalog.Tiers{Hourly: r.KeepHourly, Daily: r.KeepDaily, Weekly: r.KeepWeekly, Monthly: r.KeepMonthly, Yearly: r.KeepYearly},
+		Tiers:  catalog.Tiers{Hourly: r.KeepHourly, Daily: r.KeepDaily, Weekly: r.KeepWeekly, Monthly: r.KeepMonthly, Yearly: r.KeepYearly},
+		Select: (*catalog.Selection)(r.Select), History: settings.Duration(r.HistorySeconds),
 	}
 	if x.Tiers != (catalog.Tiers{}) || r.At != "" || r.TimeZone != "" {
 		at, err := time.Parse(timeOfDay, cmp.Or(r.At, "00:00"))
@@ -173,8 +242,13 @@ func ParseSchedule(s *catalog.State, r api.ScheduleSpec) (x catalog.Schedule, er
 	if err = cmp.Or(x.Check(), err); err != nil {
 		return x, rules.Invalid("%w", err)
 	}
-	if len(r.Volumes) > api.MaxGroup {
-		return x, rules.Invalid("a schedule is one consistency group, and cannot have %d volumes: create several schedules of at most %d", len(r.Volumes), api.MaxGroup)
+	switch {
+	case x.Select != nil && len(r.Volumes) > 0:
+		return x, rules.Invalid("a schedule cannot both name and select volumes: create two schedules")
+	case x.Select != nil:
+		return x, nil
+	case len(r.Volumes) > api.MaxGroup:
+		return x, rules.Invalid("named volumes are one consistency group, which cannot have %d: use --label or --prefix, or create several schedules of at most %d", len(r.Volumes), api.MaxGroup)
 	}
 	x.Volumes, err = findGroup(s, r.Volumes)
 	return x, err
@@ -186,6 +260,9 @@ func PutSchedule(s *catalog.State, x catalog.Schedule) error {
 	if err == nil && (x.Zone != "" || x.Keep > catalog.MaxScheduled) {
 		err = rules.Require(s, rules.Tiers)
 	}
+	if err == nil && x.Select != nil {
+		err = rules.Require(s, rules.Selections)
+	}
 	if err != nil {
 		return err
 	}
@@ -193,14 +270,14 @@ func PutSchedule(s *catalog.State, x catalog.Schedule) error {
 	if s.Schedules = append(s.Schedules, x); len(s.Schedules) > catalog.MaxSchedules {
 		return rules.Conflict("the limit of %d schedules is reached: delete one", catalog.MaxSchedules).Because(api.ReasonLimitReached)
 	}
-	for _, id := range x.Volumes {
-		kept := 0
-		for _, other := range s.Schedules {
-			if slices.Contains(other.Volumes, id) {
-				kept += other.Most()
-			}
+	most := map[uuid.UUID]int{}
+	for _, other := range s.Schedules {
+		for _, id := range s.Covered(&other) {
+			most[id] += other.Most()
 		}
-		if kept > s.ScheduledLimit() {
+	}
+	for _, id := range s.Covered(&x) {
+		if kept := most[id]; kept > s.ScheduledLimit() {
 			return rules.Conflict("the schedules of volume %s would keep %d snapshots: use at most %d in all", s.VolumeByID(id).Name, kept, s.ScheduledLimit()).Because(api.ReasonLimitReached)
 		}
 	}

@@ -36,7 +36,7 @@ type Service struct {
 // Init must precede all other calls.
 func (a *Service) Init(o Options) {
 	a.opt = o
-	a.Scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Group: a.group, Now: time.Now, Event: o.Events.Emit}
+	a.Scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Group: a.group, ExtendHistory: a.extendHistory, Now: time.Now, Event: o.Events.Emit}
 	o.Volumes.Go(func(ctx context.Context) { o.Volumes.FlattenDeep(ctx, a.FlattenVolume) })
 }
 

@@ -117,6 +117,9 @@ func unmap(s *catalog.State, volumes []standby.Volume, published []api.ExportedT
 		gone[v.ID] = true
 		s.Unschedule(v.ID)
 	}
+	s.Schedules = slices.DeleteFunc(s.Schedules, func(x catalog.Schedule) bool { // selections that this site no longer uses
+		return len(gone) > 0 && !slices.ContainsFunc(s.Covered(&x), func(id uuid.UUID) bool { return !gone[id] })
+	})
 	for _, t := range published {
 		theirs[t.Name] = len(volumes) > 0
 	}

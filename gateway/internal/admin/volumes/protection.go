@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 // ProtectVolume implements api.Protector.
@@ -56,5 +57,9 @@ func (a *Service) checkHistoryProtection(v *volume.Volume, keep time.Duration) e
 		return err
 	}
 	state := a.opt.Catalog.State()
+	if least, schedule := state.ScheduledHistory(v.ID); keep < least {
+		return rules.Conflict("cannot shorten the history of volume %s: schedule %s keeps %s: change the schedule, or take the volume out of its selection",
+			v.Name(), schedule, units.FormatDuration(least))
+	}
 	return rules.Allow(state.VolumeByID(v.ID), rules.ShortenHistory)
 }

@@ -98,10 +98,12 @@ func (a *Service) CreateVolume(ctx context.Context, r api.CreateVolume) (api.Vol
 // A repeated request completes this step, but never changes a history that is running.
 func (a *Service) FinishNew(ctx context.Context, id uuid.UUID, p settings.Patch) (api.Volume, error) {
 	v, err := a.opt.AwaitServed(ctx, id)
+	least, _ := new(a.opt.Catalog.State()).ScheduledHistory(id)
+	scheduled := math.Abs(v.History.Seconds-least.Seconds()) < 1 // a schedule may have been first
 	switch {
-	case err != nil, p.HistorySeconds == nil, math.Abs(v.History.Seconds-*p.HistorySeconds) < 1:
+	case err != nil, p.HistorySeconds == nil, math.Abs(v.History.Seconds-*p.HistorySeconds) < 1, scheduled && v.History.Seconds > *p.HistorySeconds:
 		return v, err
-	case v.History.Seconds != 0:
+	case v.History.Seconds != 0 && !scheduled:
 		return api.Volume{}, errExistsWith(v.Name, "history")
 	}
 	if err := a.opt.ChangeAtOwner(ctx, id, api.ChangeVolume{HistorySeconds: p.HistorySeconds}); err != nil {

@@ -38,6 +38,7 @@ export function facetsOf(o: Overview): Record<string, Facet> {
     target: { values: (v) => (v.mappings.length ? targetsOf(v) : ["Not mapped"]) },
     policy: { values: (v) => [policyOf(v)] },
     label: { values: labelsOf },
+    coverage: { values: (v) => v.lacks ?? [], text: (kind) => `No ${kind}` },
   };
 }
 

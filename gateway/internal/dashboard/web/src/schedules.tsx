@@ -1,4 +1,4 @@
-// A volume's snapshot schedules.
+// Snapshot schedules.
 import { call, url } from "./api";
 import { Action, Field, mayChange, Select, type Values } from "./form";
 import { count, number, sentence, timestamp } from "./format";
@@ -30,6 +30,7 @@ const describeKept = (s: Schedule) =>
   [
     s.keep && `${number(s.keep)} latest`,
     ...tiers.map((tier) => s[`keep_${tier}`] && `${s[`keep_${tier}`]} ${tier}`),
+    s.history_seconds && `${interval(s.history_seconds)} of history`,
   ]
     .filter(Boolean)
     .join(", ");
@@ -38,13 +39,73 @@ const Keep = ({ label, name, initial }: { label: string; name: string; initial?:
   <Field label={label} name={name} type="number" min={0} placeholder="0" defaultValue={initial || ""} />
 );
 
-function EditSchedule({ volume, old }: { volume: string; old?: Schedule }) {
+const describeVolumes = ({ select, volumes }: Schedule) =>
+  select
+    ? [
+        "each volume",
+        select.prefix && `named ${select.prefix}*`,
+        select.labels && `with ${select.labels.join(" and ")}`,
+        select.exclude_labels && `without ${select.exclude_labels.join(" or ")}`,
+        `(${number(volumes.length)} now)`,
+      ]
+        .filter(Boolean)
+        .join(" ")
+    : volumes.join(", ");
+
+const SelectionFields = ({ old }: { old?: Schedule }) => (
+  <>
+    <Field
+      label="Prefix"
+      name="prefix"
+      defaultValue={old?.select?.prefix}
+      hint="Without a prefix or labels, the schedule covers all volumes, present and future."
+    />
+    <div class="pair">
+      <Field
+        label="With all labels"
+        name="labels"
+        placeholder="tier=gold, team"
+        defaultValue={old?.select?.labels?.join(", ")}
+      />
+      <Field label="Without labels" name="exclude" defaultValue={old?.select?.exclude_labels?.join(", ")} />
+    </div>
+    <Field
+      label="Least history in hours"
+      name="history"
+      type="number"
+      min={0}
+      step="any"
+      defaultValue={old?.history_seconds ? old.history_seconds / 3600 : ""}
+    />
+  </>
+);
+
+/** Unchanged text keeps the old labels, whose values may contain commas. */
+const termsOf = (text: string, old?: string[]) =>
+  text === old?.join(", ")
+    ? old
+    : text
+        .split(",")
+        .map((term) => term.trim())
+        .filter(Boolean);
+
+const selectionOf = (value: Values, old?: Schedule) => ({
+  select: {
+    prefix: value("prefix").trim(),
+    labels: termsOf(value("labels"), old?.select?.labels),
+    exclude_labels: termsOf(value("exclude"), old?.select?.exclude_labels),
+  },
+  history_seconds: Math.round(Number(value("history")) * 3600),
+});
+
+function EditSchedule({ volume, old }: { volume?: string; old?: Schedule }) {
+  const group = volume && !old?.select ? (old?.volumes ?? [volume]) : undefined;
   const every = old?.every_seconds ?? 0;
   const choices = [900, 3600, 21600, 86400, 604800, every].map((s) => [s, interval(s)] as const);
   async function submit(value: Values) {
     const request = {
       name: old?.name ?? value("name").trim(),
-      volumes: groupOf(value),
+      ...(group ? { volumes: groupOf(value) } : selectionOf(value, old)),
       every_seconds: Number(value("every")),
       offset_seconds: Math.round(Number(value("offset")) * 60),
       keep: Number(value("keep")),
@@ -67,8 +128,8 @@ function EditSchedule({ volume, old }: { volume: string; old?: Schedule }) {
   }
   return (
     <Action label={old ? "Change" : "Add schedule"} title={old && `Change ${old.name}`} submit={submit}>
-      {!old && <Field label="Name" name="name" required placeholder={`${volume}-auto`} />}
-      <GroupField initial={old?.volumes ?? [volume]} />
+      {!old && <Field label="Name" name="name" required placeholder={volume ? `${volume}-auto` : "auto"} />}
+      {group ? <GroupField initial={group} /> : <SelectionFields old={old} />}
       <fieldset>
         <legend>Snapshots to keep</legend>
         <Keep label="Latest" name="keep" initial={old?.keep} />
@@ -111,19 +172,25 @@ function EditSchedule({ volume, old }: { volume: string; old?: Schedule }) {
   );
 }
 
-export function Schedules({ volume }: { volume: string }) {
+/** Lists the schedules of a volume, or without one those that select their volumes. */
+export function Schedules({ volume }: { volume?: string }) {
   const schedules = usePoll<Schedule[]>("v1/schedules");
   return (
-    <Card title="Snapshot schedules" actions={<EditSchedule volume={volume} />}>
+    <Card
+      title={volume ? "Snapshot schedules" : "Schedules by label or prefix"}
+      actions={<EditSchedule volume={volume} />}
+    >
       <Loaded from={schedules}>
         {(all) => (
           <Table
-            rows={all.filter((s) => s.volumes.includes(volume))}
+            rows={all.filter((s) => (volume ? s.volumes.includes(volume) : s.select))}
             id={(s) => s.name}
-            empty="No snapshots are taken automatically."
+            empty={
+              volume ? "No snapshots are taken automatically." : "New volumes get no snapshots automatically."
+            }
             columns={{
               Name: (s) => s.name,
-              Volumes: (s) => s.volumes.join(", "),
+              Volumes: describeVolumes,
               Every: describeTimes,
               Keeps: describeKept,
               Next: (s) => (s.error ? <Notice>Failing: {s.error}</Notice> : <time>{timestamp(s.next)}</time>),
@@ -138,7 +205,7 @@ export function Schedules({ volume }: { volume: string }) {
                       kind="danger"
                       submit={() => call("DELETE", url`v1/schedules/${s.name}`)}
                     >
-                      <p>Stop taking these snapshots of {s.volumes.join(", ")}. Existing ones are kept.</p>
+                      <p>Stop taking these snapshots of {describeVolumes(s)}. Existing ones are kept.</p>
                     </Action>
                   </div>
                 )),

@@ -148,6 +148,23 @@ async function useSnapshots() {
   if (screenshots) await inspect("clone");
   await act("Flatten");
   await gone(".footnote", "clone of");
+  await visit("volumes");
+  await page.getByLabel("Coverage").selectOption("schedule");
+  await see("td", "trial");
+  await press("Add schedule");
+  await fill({
+    Name: "trials",
+    Prefix: "tri",
+    "Without labels": "temporary",
+    Daily: "7",
+    "Least history in hours": "2",
+  });
+  await inspect("selection");
+  await submit();
+  await actOn("7 daily", "Change", { Daily: "9" });
+  await see("tr", /named tri\* without temporary \(1 now\).*9 daily, 2 hours of history/);
+  await gone("td a", "trial");
+  await actOn("9 daily", "Delete", {});
   await visit("volumes/scratch");
   await ask("isergate volume delete trial --purge");
   await actOn("before-upgrade", "Roll back", { "Type scratch to confirm": "scratch" });

@@ -22,6 +22,7 @@ import { isAdmin, mayChange } from "../form";
 import { bytes, compact, count, duration, number, sentence } from "../format";
 import { ImportImage } from "../images";
 import { VolumeStatus } from "../problems";
+import { Schedules } from "../schedules";
 import type { Overview, VolumeSummary } from "../types";
 import { Card, Heading, Icon, Table, VolumeLink, type Sorting } from "../ui";
 
@@ -228,6 +229,7 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
           empty="No volume matches the filters."
         />
       </Card>
+      <Schedules />
     </>
   );
 }
