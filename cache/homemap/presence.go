@@ -1,6 +1,7 @@
 package homemap
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -22,35 +23,45 @@ const (
 // presence says which pages of a volume have content of their own, in the cache or in
 // the store: one bit each, in chunks that exist where a bit was ever set.
 type presence struct {
-	chunks []*[chunkWords]uint64 // up to the highest that has existed
-	dirty  [chunkCount]bool      // differs from the store
+	chunks [][]uint64       // up to the highest that has existed; each omits trailing words that were never set
+	dirty  [chunkCount]bool // differs from the store
 }
 
-func (p *presence) chunk(i uint64) *[chunkWords]uint64 {
+func (p *presence) chunk(i uint64) []uint64 {
 	if i < uint64(len(p.chunks)) {
 		return p.chunks[i]
 	}
 	return nil
 }
 
-func (p *presence) setChunk(i uint64, c *[chunkWords]uint64) {
+func (p *presence) setChunk(i uint64, c []uint64) {
 	for uint64(len(p.chunks)) <= i {
 		p.chunks = append(p.chunks, nil)
 	}
 	p.chunks[i] = c
 }
 
+// word returns the word with a page's bit, or nil if no bit is set from there to the end of its chunk.
+func (p *presence) word(page uint64) *uint64 {
+	if c, k := p.chunk(page/chunkPages), page%chunkPages/64; k < uint64(len(c)) {
+		return &c[k]
+	}
+	return nil
+}
+
 func (p *presence) has(page uint64) bool {
-	c := p.chunk(page / chunkPages)
-	return c != nil && c[page%chunkPages/64]&(1<<(page%64)) != 0
+	w := p.word(page)
+	return w != nil && *w&(1<<(page%64)) != 0
 }
 
 func (p *presence) set(page uint64) {
 	i := page / chunkPages
-	if p.chunk(i) == nil {
-		p.setChunk(i, new([chunkWords]uint64))
+	if p.word(page) == nil {
+		c := make([]uint64, 1<<bits.Len64(page%chunkPages/64))
+		copy(c, p.chunk(i))
+		p.setChunk(i, c)
 	}
-	w, bit := &p.chunks[i][page%chunkPages/64], uint64(1)<<(page%64)
+	w, bit := p.word(page), uint64(1)<<(page%64)
 	if *w&bit == 0 {
 		*w |= bit
 		p.dirty[i] = true
@@ -62,15 +73,14 @@ func (p *presence) clear(from, to uint64) (cleared int) {
 	for from < to {
 		i := from / chunkPages
 		end := min(to, (i+1)*chunkPages)
-		c := p.chunk(i)
-		if c == nil {
-			from = end
-			continue
-		}
 		for from < end {
+			w := p.word(from)
+			if w == nil {
+				from = end
+				break
+			}
 			next := min(end, (from/64+1)*64)
 			mask := (^uint64(0) >> (64 - (next - from))) << (from % 64)
-			w := &c[from%chunkPages/64]
 			if n := bits.OnesCount64(*w & mask); n > 0 {
 				cleared += n
 				*w &^= mask
@@ -84,10 +94,8 @@ func (p *presence) clear(from, to uint64) (cleared int) {
 
 func (p *presence) count() (n int) {
 	for _, c := range p.chunks {
-		if c != nil {
-			for _, w := range c {
-				n += bits.OnesCount64(w)
-			}
+		for _, w := range c {
+			n += bits.OnesCount64(w)
 		}
 	}
 	return n
@@ -96,12 +104,12 @@ func (p *presence) count() (n int) {
 // next returns the first present page from page on.
 func (p *presence) next(page uint64) (uint64, bool) {
 	for page < extent.MaxPages {
-		c := p.chunk(page / chunkPages)
-		if c == nil {
+		word := p.word(page)
+		if word == nil {
 			page = (page/chunkPages + 1) * chunkPages
 			continue
 		}
-		if w := c[page%chunkPages/64] >> (page % 64); w != 0 {
+		if w := *word >> (page % 64); w != 0 {
 			return page + uint64(bits.TrailingZeros64(w)), true
 		}
 		page = (page/64 + 1) * 64
@@ -113,18 +121,14 @@ func (p *presence) clone() *presence {
 	q := new(presence)
 	for i, c := range p.chunks {
 		if c != nil {
-			d := *c
-			q.setChunk(uint64(i), &d)
+			q.setChunk(uint64(i), slices.Clone(c))
 		}
 	}
 	return q
 }
 
 func (c *presence) empty(i int) bool {
-	if c.chunk(uint64(i)) == nil {
-		return true
-	}
-	return *c.chunks[i] == [chunkWords]uint64{}
+	return !slices.ContainsFunc(c.chunk(uint64(i)), func(w uint64) bool { return w != 0 })
 }
 
 // An encoded chunk, little-endian: magic "IGXB", version 1 (2), 0 (2), volume (16),
@@ -145,6 +149,7 @@ func (p *presence) appendChunk(dst []byte, volume [16]byte, i int) []byte {
 	for _, w := range p.chunks[i] {
 		dst = le.AppendUint64(dst, w)
 	}
+	dst = append(dst, make([]byte, at+chunkRecord-len(dst))...)
 	le.PutUint32(dst[at+32:], chunkCRC(dst[at:]))
 	return dst
 }
@@ -166,7 +171,7 @@ func (p *presence) decodeChunk(rec []byte, volume [16]byte, i uint64) error {
 	case [16]byte(rec[8:24]) != volume || le.Uint64(rec[24:]) != i:
 		return fmt.Errorf("%w: presence record %d is another one", ErrDamaged, i)
 	}
-	c := new([chunkWords]uint64)
+	c := make([]uint64, (len(bytes.TrimRight(rec[40:], "\x00"))+7)/8)
 	for k := range c {
 		c[k] = le.Uint64(rec[40+8*k:])
 	}
