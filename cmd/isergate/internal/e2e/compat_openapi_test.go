@@ -22,7 +22,7 @@ import (
 var relaxed = map[string]struct{ released, now string }{
 	"CloneVolume":       {"[snapshot name]", "[name]"},
 	"RollbackVolume":    {"[snapshot]", "[]"},
-	"CreateSchedule":    {"[name volumes every_seconds keep]", "[name volumes]"},
+	"CreateSchedule":    {"[name volumes every_seconds keep]", "[name]"},
 	"Limits":            {"[max_iops max_bytes_per_second burst_seconds]", "[]"},
 	"MirrorCredentials": {"[access_key_id secret_access_key]", "[]"},
 }
