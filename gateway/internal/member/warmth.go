@@ -12,6 +12,9 @@ func (m *Member) measureCache(r *cluster.Report) {
 		if d := state.VolumeByID(v.ID()); d != nil && d.WantsPin() {
 			s := v.CacheStatus() // a node that has no room for the pin is never warm
 			use.Warm = s.Pinned && !s.Prefetch.Running && s.Prefetch.Error == ""
+			if use.Warm {
+				use.HotBytes = max(use.HotBytes, d.SizeBytes) // the pin reserves all of it
+			}
 		}
 		if use != (cluster.VolumeUse{}) {
 			r.Volumes[v.ID()] = use
