@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -105,6 +106,11 @@ func (c *nodes) until(what string, is func() bool) {
 	c.t.Fatalf("this does not happen: %s", what)
 }
 
+// servers returns the nodes that are no witnesses.
+func (c *nodes) servers() []*gatewayProcess {
+	return slices.DeleteFunc(slices.Clone(c.all), func(g *gatewayProcess) bool { return slices.Contains(g.args, "--cluster-witness") })
+}
+
 // living returns a node that runs.
 func (c *nodes) living() *gatewayProcess {
 	for _, g := range c.all {
@@ -167,7 +173,7 @@ func (c *nodes) opener() oracle.Factory {
 	}
 	return func(ctx context.Context) (oracle.Unit, uint32, func(), error) {
 		var portals []string
-		for _, g := range c.all {
+		for _, g := range c.servers() {
 			portals = append(portals, g.portal)
 		}
 		m, err := initiator.DialMultipath(ctx, initiator.Options{Portal: portals[0], InitiatorName: "iqn.2026-11.io.isergate:oracle", TargetName: crashTarget}, 0, portals[1:]...)

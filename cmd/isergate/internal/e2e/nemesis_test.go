@@ -187,10 +187,21 @@ func (n *nemesis) watch(ctx context.Context) {
 // are never two nodes that serve the volume, and in the end all are in sync. ISERGATE_CRASH_ROUNDS, or ISERGATE_LONG=1, says for how many faults.
 func TestNemesis(t *testing.T) {
 	t.Parallel()
-	rounds, rng := crashRounds(t, testtier.Soak.Pick(testtier.Long.Pick(2, 2*len(faults)), 60))
+	runNemesis(t, testtier.Long.Pick(2, 2*len(faults)))
+}
+
+func TestWitnessUnderNemesis(t *testing.T) {
+	testtier.Long.Only(t)
+	t.Parallel()
+	runNemesis(t, len(faults), "--cluster-witness")
+}
+
+func runNemesis(t *testing.T, rounds int, lastNodeFlags ...string) {
+	rounds, rng := crashRounds(t, testtier.Soak.Pick(rounds, 60))
 	home := t.TempDir() + "/bucket"
 	w := newNetwork(t)
-	n := &nemesis{nodes: startNodes(t, "file://"+home, machines, w, ownDisk), w: w, rng: rng, bucket: home, brief: rounds <= 2}
+	n := &nemesis{nodes: startNodes(t, "file://"+home, machines-1, w, ownDisk), w: w, rng: rng, bucket: home, brief: rounds <= 2}
+	n.join(n.add("file://"+home, w, ownDisk, func(g *gatewayProcess) { g.args = append(g.args, lastNodeFlags...) }))
 	n.create()
 	ctx, cancel := context.WithCancel(t.Context())
 	var watching sync.WaitGroup
@@ -216,7 +227,8 @@ func TestNemesis(t *testing.T) {
 			role = "owner"
 		}
 		if n.via = nil; rng.IntN(2) == 0 { // initiators are connected to another node only, which forwards their commands if it does not serve the volume
-			n.via = n.all[(node+1+rng.IntN(len(n.all)-1))%len(n.all)]
+			others := slices.DeleteFunc(n.servers(), func(g *gatewayProcess) bool { return g == n.all[node] })
+			n.via = others[rng.IntN(len(others))]
 			role += ", seen by node " + fmt.Sprint(slices.Index(n.all, n.via)+1)
 		}
 		var l load

@@ -202,7 +202,7 @@ func (r *registers) settle(ctx context.Context) {
 			r.t.Fatal(err)
 		}
 		defer m.Close()
-		for _, g := range r.all {
+		for _, g := range r.servers() {
 			if byAnyNode(client) {
 				single, err := r.by(ctx, client, g)
 				if err != nil {
@@ -274,7 +274,7 @@ func (r *registers) by(ctx context.Context, i int, g *gatewayProcess) (once, err
 // dial opens the volume as one of the initiators: each is the same initiator port every time.
 func (r *registers) dial(ctx context.Context, i int) (*initiator.Multipath, error) {
 	var portals []string
-	for _, g := range r.all {
+	for _, g := range r.servers() {
 		portals = append(portals, g.portal)
 	}
 	o := initiator.Options{Portal: portals[0], InitiatorName: fmt.Sprintf("iqn.2026-11.io.isergate:register-%d", i), TargetName: crashTarget}
@@ -298,7 +298,8 @@ func (r *registers) client(ctx context.Context, i int, value uint64, rng *rand.R
 			single.s.Kill()
 		}
 		var err error
-		single, err = r.by(ctx, i, r.all[rng.IntN(len(r.all))])
+		servers := r.servers()
+		single, err = r.by(ctx, i, servers[rng.IntN(len(servers))])
 		return single, err
 	}
 	defer func() {
