@@ -201,7 +201,10 @@ func (n *simNode) wipe() {
 func (p *simProcess) serve(ctx context.Context, serving func()) error {
 	n := p.node
 	m := machine{
-		engine:     func(o *cache.Options) { o.FS, o.HomeStore = vfs.Faulty(n.disk, n.delaySync), n.maps },
+		engine: func(o *cache.Options) {
+			o.PrivateMapExtents = n.site.w.privateExtents
+			o.FS, o.HomeStore = vfs.Faulty(n.disk, n.delaySync), n.maps
+		},
 		openBucket: p.openBucket, listenAPI: p.listenAPI, sharesProcess: true,
 	}
 	o := Options{Config: n.cfg, Version: "test", Logger: slog.New(slog.NewTextHandler(p, nil)).With("at", n.name)}

@@ -26,13 +26,14 @@ import (
 // simWorld holds sites, buckets and hosts in one synctest bubble. The gateways are real and run all
 // their background work. Their network, buckets, journal disks and map stores are in memory.
 type simWorld struct {
-	t       *testing.T
-	seed    uint64
-	began   time.Time
-	net     *simNetwork
-	sites   []*worldSite
-	buckets sync.Map // *simBucket by URL
-	aliases int      // buckets that linkTo has made
+	t              *testing.T
+	seed           uint64
+	privateExtents int // cache.Options.PrivateMapExtents of its nodes
+	began          time.Time
+	net            *simNetwork
+	sites          []*worldSite
+	buckets        sync.Map // *simBucket by URL
+	aliases        int      // buckets that linkTo has made
 
 	// onAPI sees each request that a node has answered on its API socket.
 	onAPI func(n *simNode, method, path string, status int)

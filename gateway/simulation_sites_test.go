@@ -32,6 +32,7 @@ type modelSite struct {
 
 func simulate(t *testing.T, seed uint64, counts map[string]int) {
 	runWorld(t, seed, func(w *simWorld) {
+		w.privateExtents = int(seed % 3) // with the default, maps this small are never shared
 		s := &simulation{
 			t: w.t, world: w, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(),
 			counts: counts, weights: map[simTheme]float64{},
