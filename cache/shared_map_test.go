@@ -202,11 +202,13 @@ func TestMapCostsFollowChange(t *testing.T) {
 			for _, name := range []string{"first", "second"} { // so that only the checkpoint has the layers
 				succeed(t, v.DeleteSnapshot(t.Context(), name))
 			}
+			v.collect()
 			costs("a restart and a checkpoint", 2, 40, 40, func() {
 				n.crash(v, func() {})
 				v.scatter(1)
 				succeed(t, v.home.WriteCheckpoint(t.Context()))
 			})
+			costs("the collection after a restart", 96, 96, 40, v.collect)
 			v.sample(10)
 			v.wantCensus()
 		})

@@ -132,6 +132,7 @@ func OpenBadger(dir string, o BadgerOptions) (*Badger, error) {
 		unlockDir(lock)
 		return nil, err
 	}
+	s.compactIfMarked()
 	return s, nil
 }
 

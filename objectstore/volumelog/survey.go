@@ -125,6 +125,7 @@ func (c *Collector) SurveyWindow(ctx context.Context, snapshots []Snapshot, w Wi
 	}
 	c.headers = headers
 	if w.From.IsZero() {
+		c.trustOldLayers(s)
 		err = c.checkLayers(ctx, s)
 	}
 	if err == nil {

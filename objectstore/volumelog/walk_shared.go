@@ -68,23 +68,3 @@ func (l *Layer) checkListed(ctx context.Context, b objectstore.Bucket) error {
 	}
 	return err
 }
-
-// spareSummedLayers keeps dead summed layers that another epoch may share (R15). They may go if the
-// collector wrote both retained checkpoints, and has no successor after it has listed them.
-func (c *Collector) spareSummedLayers(ctx context.Context, s *Survey) error {
-	var parts []*StoredObject
-	for i := range s.Objects {
-		if o := &s.Objects[i]; o.Dead && o.Role == RolePart && attemptOf(o.Key).Version() == summedVersion {
-			parts = append(parts, o)
-		}
-	}
-	if len(parts) > 0 && s.Retained[0].Epoch == c.w.epoch {
-		if successor, err := laterEpoch(ctx, c.b, c.w.id, c.w.epoch); successor == 0 || err != nil {
-			return err
-		}
-	}
-	for _, o := range parts {
-		o.Dead = false
-	}
-	return nil
-}

@@ -210,10 +210,13 @@ func (h *Home) prune(ctx context.Context) (err error) {
 		err = step(save)
 	}
 	var y fair.Yielder
-	pages := h.Map.PresentPages()
+	pages, seen := h.Map.PresentPages(), 0
 	for page, more := uint64(0), true; more && err == nil; y.Step() {
 		err = step(func() (err error) {
-			page, err = h.Map.Prune(page, func(x extent.Extent) bool { return ObjectOf(&x).Before(o.Since) })
+			page, err = h.Map.Prune(page, func(x extent.Extent) bool {
+				seen++
+				return ObjectOf(&x).Before(o.Since)
+			})
 			if more = page > 0; !more && err == nil {
 				at := h.at
 				at.Overlay.Unpruned = false
@@ -226,8 +229,14 @@ func (h *Home) prune(ctx context.Context) (err error) {
 	for ; err == nil && pages >= prunedPerSave && h.Map.HasStalePages(); pages -= prunedPerSave {
 		err = step(save)
 	}
+	if err == nil && seen >= migratedExtents {
+		err = h.opt.Layers.compactPages()
+	}
 	return err
 }
+
+// migratedExtents is more than the pages usually hold over a base.
+const migratedExtents = 16 * overlayExtents
 
 // prunedPerSave is how many pruned pages are worth a save of their own.
 const prunedPerSave = 256

@@ -20,6 +20,7 @@ import (
 // its volume is open or not. Safe for concurrent use.
 type Layers struct {
 	store   *volumelog.LayerStore
+	pages   homemap.Store
 	workers sync.WaitGroup
 
 	mu     sync.Mutex
@@ -32,7 +33,7 @@ type Layers struct {
 // files in dir that no saved map needs.
 func (o *Options) OpenLayers(fsys vfs.FS, dir string, memoryBytes int64, checkSpace func(bytes int64) error, log *slog.Logger) error {
 	files := layerFiles{fsys, dir, checkSpace}
-	l := &Layers{store: volumelog.NewLayerStore(files, memoryBytes), saved: map[uuid.UUID]*volumelog.Stack{}, homes: map[*Home]bool{}}
+	l := &Layers{pages: o.Store, store: volumelog.NewLayerStore(files, memoryBytes), saved: map[uuid.UUID]*volumelog.Stack{}, homes: map[*Home]bool{}}
 	o.Layers, o.Store = l, storeWithLayers{o.Store, l}
 	found, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(found) == 0 {
@@ -83,6 +84,14 @@ func (l *Layers) start(h *Home, worker func()) bool {
 		l.workers.Go(worker)
 	}
 	return !l.closed
+}
+
+// compactPages has the store give back the space of a map that has moved into layers.
+func (l *Layers) compactPages() error {
+	if s, ok := l.pages.(*homemap.Badger); ok {
+		return s.CompactAtNextOpen()
+	}
+	return nil
 }
 
 func (l *Layers) forget(h *Home) {
