@@ -193,7 +193,9 @@ func (w *country) judge(s *meta.State, command *meta.Command) {
 		if len(e.Record.Placement) > len(was) && gone > 0 || len(e.Record.Placement) == len(was) && gone != 1 {
 			w.fail("%v becomes %v in one step", numbers(was), numbers(e.Record.Placement))
 		}
-		if gone > 0 && !slices.ContainsFunc(e.Record.Placement, func(id uuid.UUID) bool { return s.MayOwn(c, id) }) {
+		// If only the departing owner can serve, replacing an offline node loses nothing.
+		serves := func(id uuid.UUID) bool { return s.MayOwn(c, id) }
+		if slices.ContainsFunc(was, serves) && !slices.ContainsFunc(e.Record.Placement, serves) {
 			w.fail("%v becomes %v, and nobody who is to stay could serve: %+v", numbers(was), numbers(e.Record.Placement), c)
 		}
 	}

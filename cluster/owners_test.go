@@ -1,12 +1,16 @@
 package cluster
 
 import (
+	"encoding/json"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/hashicorp/raft"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
 )
 
@@ -66,4 +70,55 @@ func TestFailoverPrefersAWarmCache(t *testing.T) {
 	if got := w.look(now, s, true, &u).TakeOver.Moves[0].Owner; got != nodeID(2) {
 		t.Errorf("node %s takes over", numbers([]uuid.UUID{got}))
 	}
+}
+
+func TestFewVolumesSpreadToNewNodes(t *testing.T) {
+	w := &country{clockwork: clockwork{T: t, Rand: rand.New(rand.NewPCG(1, 1)), machine: meta.NewMachine()},
+		now: time.Unix(0, 0), duties: make(steward), balance: balance{moves: 4, lost: 5 * time.Minute}}
+	s, _ := town(t, "u u u u u u u u u", slices.Repeat([]string{"0 1 2"}, 9)...)
+	w.update(func(next *meta.State) { next.Nodes = s.Nodes })
+	w.step()
+	w.update(func(next *meta.State) {
+		for _, v := range s.Volumes {
+			v.Policy = cache.DefaultPolicy
+			meta.Put(&next.Volumes, v)
+		}
+	})
+	for range 200 {
+		w.step()
+	}
+	if s = w.machine.State(); len(s.Owned()) != len(s.Nodes) {
+		t.Errorf("not every node owns a volume: %v", s.Loads())
+	}
+}
+
+func TestUnfitLeaderYields(t *testing.T) {
+	for nodes, want := range map[string]change{"u u u": none, "s m u": yield, "m s u": yield, "m m m": none} {
+		s, seen := town(t, nodes)
+		var servers []raft.Server
+		for _, n := range s.Nodes {
+			n.Server = n.ID
+			servers = append(servers, raft.Server{ID: raft.ServerID(n.ID.String()), Address: raft.ServerAddress(n.ID.String())})
+		}
+		if how, x := membership(servers, s, nodeID(0), seen); how != want || how == yield && x != servers[2] {
+			t.Errorf("%s: %v %v", nodes, how, x)
+		}
+	}
+}
+
+// FuzzReport checks that no report makes a witness or an out-of-sync node the owner.
+func FuzzReport(f *testing.F) {
+	f.Add([]byte(`{"cache_bytes":-1,"volumes":{"76000000-0000-0000-0000-000000000000":{"load":9000,"hot_bytes":9000000,"warm":true}}}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var r Report
+		if json.Unmarshal(text, &r) != nil {
+			return
+		}
+		s, seen := town(t, "u u w", "0 1+ 2", "0 1+ 2")
+		b := balance{moves: 4, usage: usage{reports: map[uuid.UUID]Report{nodeID(0): r, nodeID(2): r}, observed: time.Unix(0, 0)}}
+		b.observe(time.Unix(60, 0), s, time.Minute)
+		if moves, warmed := b.owners(s, seen, true), b.successors(s); len(moves)+len(warmed) > 0 {
+			t.Errorf("moves %v, successors %v", moves, warmed)
+		}
+	})
 }

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
@@ -242,5 +244,19 @@ func TestPlacementNeedsLevel5(t *testing.T) {
 		if witness.client.InitCluster(ctx) == nil {
 			t.Error("a witness has created a cluster")
 		}
+	})
+}
+
+func TestOwnerReportsItsLoad(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := newPlacedSite(w, "aaa")
+		var load atomic.Int64
+		id := s.state().Volumes[0].ID
+		s.nodes[0].gateway().member.Raft.Measure(func(r *cluster.Report) { load.Store(r.Volumes[id].Load) })
+		s.await("the writes are reported", func() bool {
+			s.disk.mustFill('b')
+			return load.Load() >= 3
+		})
+		s.await("the volume is idle", func() bool { return load.Load() == 0 })
 	})
 }
