@@ -171,6 +171,7 @@ func TestMoveAndMaintenance(t *testing.T) {
 		}
 		wantConflict(t, s.move(target), "node a4 is in maintenance")
 		noError(t, target.stop())
+		s.await("the absence is planned", func() bool { return s.problems() == "notice node_down;" })
 		s.disk.mustFill('b')
 
 		noError(t, c.StartMaintenance(ctx, "a2", api.StartMaintenance{DurationSeconds: 3600}))
@@ -183,6 +184,9 @@ func TestMoveAndMaintenance(t *testing.T) {
 		s.await("the volume returns", func() bool { return s.owns(target) })
 		s.disk.mustHoldAt(target, 'b')
 		noError(t, c.ReleaseVolume(ctx, "v"))
+		if v, err := c.Volume(ctx, "v"); err != nil || v.PreferredOwner != "" {
+			t.Errorf("after a release, %q is preferred (%v)", v.PreferredOwner, err)
+		}
 	})
 }
 

@@ -214,6 +214,12 @@ func printVolume(w io.Writer, v api.Volume) {
 			}
 		}
 		row(w, "Served by", fmt.Sprintf("node %s; %d of %d replicas in sync", cmp.Or(v.OwnerName, shortID(v.Owner)), synced, len(v.Replicas)))
+		if v.PreferredOwner != "" {
+			row(w, "Preferred node", shortID(v.PreferredOwner))
+		}
+		if synced > 1 {
+			who = fmt.Sprintf("all %d replicas", synced)
+		}
 	}
 	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", v.Epoch, v.Generation))
 	printWatermarks(w, v.Watermarks)

@@ -86,7 +86,7 @@ groups:
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateReplicasOutOfSync
-        expr: max by (job, code) (isergate_problems{code=~"too_few_copies|node_down"}) > 0
+        expr: max by (job, code) (isergate_problems{code=~"too_few_copies|node_down",severity!="notice"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

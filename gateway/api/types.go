@@ -230,6 +230,8 @@ type Volume struct {
 	Owner              string     `json:"owner,omitempty"`    // node that serves the volume, in a cluster
 	Replicas           []Replica  `json:"replicas,omitempty"` // nodes that hold it, in a cluster
 	Mappings           []Mapping  `json:"mappings"`
+	// PreferredOwner is the node that "volume move" has chosen.
+	PreferredOwner string `json:"preferred_owner,omitempty"`
 	// Reservations are nil while no initiator is registered.
 	Reservations *Reservations  `json:"reservations,omitempty"`
 	Cache        VolumeCache    `json:"cache,omitzero"`

@@ -249,6 +249,10 @@ func (e *evaluation) node(n *api.NodeOverview) {
 	e.down[n.ID] = f.on(n.ID).began(n.DownSince)
 	f.Detail, f.Command = detail, "isergate cluster status"
 	f.Next = "Start it, or repair the network to it, and stop no other node. If it is lost for good, replace it."
+	if until := n.MaintenanceUntil; until != nil && e.Overview.Time.Before(*until) {
+		what, f.Severity = "is down for maintenance until "+until.UTC().Format("2006-01-02 15:04 MST"), api.SeverityNotice
+		f.Next, f.Command = "Stop no other node. When this one is back, end its maintenance.", "isergate cluster resume "+e.name(n.ID)
+	}
 	f.summarize = func(volumes string) string {
 		text := fmt.Sprintf("Node %s at %s %s", e.name(n.ID), n.Address, what)
 		switch {

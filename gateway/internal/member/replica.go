@@ -199,6 +199,9 @@ func (r *replica) Describe(out *api.Volume) {
 		return
 	}
 	out.Owner = c.Owner.String()
+	if n := s.Node(d.Preferred); n != nil && n.State != meta.Gone {
+		out.PreferredOwner = n.ID.String()
+	}
 	if s.IsWitness(c.Owner) {
 		out.ContractMet, out.Reason = false, "a witness holds the newest writes: hosts wait until another node has caught up"
 	}

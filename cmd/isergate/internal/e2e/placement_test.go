@@ -20,5 +20,6 @@ func TestMaintenanceWithAWitness(t *testing.T) {
 	first.run("cluster", "maintain", s.Node, "--for", "2h", "--wait", "3m")
 	second.kill()
 	wantWords(t, first.run("cluster", "list"), "witness", "planned maintenance until")
+	c.until("a planned absence is healthy", func() bool { return first.try("status", "--check").code == exitOK })
 	first.run("volume", "release", "crash")
 }
