@@ -94,15 +94,19 @@ func (s *agedSite) measure(clones int) (v *agedVolume) {
 	empty, err := e.Create(t.Context(), cfg)
 	require(t, err)
 	v.SetCompression(true) // so that the bucket adds little to the disk's writes
-	fresh, _, _ := s.spent(1, func(int) { v := v.as(empty); v.scatter(writes); v.settle() })
+	fresh, freshCPU, _ := s.spent(1, func(int) { v := v.as(empty); v.scatter(writes); v.settle() })
 	require(t, e.Forget(t.Context(), cfg.ID, nil, false))
 	wall, cpu, written := s.spent(1, func(int) { v.scatter(writes); v.settle() })
 	s.report(fresh/wall, "of-new-write-rate")
+	s.report(freshCPU/writes*1e6, "cpu-µs/new-write")
 	s.report(cpu/writes*1e6, "cpu-µs/write")
 	s.report(written/writes/1024, "disk-KiB/write")
 
+	v.snapshot("idle")
+	v.scatter(20_000)
+	v.settle()
 	wall, _, _ = s.spent(1, func(int) { v.snapshot("busy") })
-	s.report(wall, "s/snapshot-after-writes")
+	s.report(wall, "s/snapshot-of-20000-writes")
 	v.settle()
 	wall, cpu, _ = s.spent(20, func(i int) {
 		v.writeBlock(v.anyBlock())

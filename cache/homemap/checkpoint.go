@@ -215,7 +215,7 @@ func (m *Map) clean() error {
 			break
 		}
 		done := r.to
-		err := m.store.Scan(m.volume, Pages, r.from, true, func(num uint64, _ []byte) (bool, error) {
+		err := m.scanStale(r, func(num uint64, _ []byte) (bool, error) {
 			if num >= r.to {
 				return false, nil
 			}

@@ -39,7 +39,7 @@ func (m *Map) Prune(from uint64, drop func(extent.Extent) bool) (next uint64, er
 				p.Insert(e)
 			}
 			m.markDirtyLocked(p)
-			if m.changed = true; p.Len() == 0 && len(m.stale) > pruneStep {
+			if m.changed = true; p.Len() == 0 && len(m.stale) > maxStale/2 {
 				m.addStaleLocked(pageRange{from, next}) // one range for many pages
 			}
 			m.compactLocked(p)
@@ -111,4 +111,22 @@ func (s *Snapshot) scan(first uint64, fn func(uint64, []byte) (bool, error)) (er
 		}
 	}
 	return err
+}
+
+// scanStale is Reader.Scan of the pages' keys from the start of r. It reads a short range key by key,
+// for the same reason.
+func (m *Map) scanStale(r pageRange, fn func(uint64, []byte) (bool, error)) error {
+	if r.to-r.from > pruneStep {
+		return m.store.Scan(m.volume, Pages, r.from, true, fn)
+	}
+	for num, more := r.from, true; more && num < r.to; num++ {
+		_, found, err := m.store.Get(m.volume, Pages, num, nil)
+		if found {
+			more, err = fn(num, nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
