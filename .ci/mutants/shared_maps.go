@@ -3,7 +3,6 @@ package main
 // These changes break maps that rest on the bucket's layers.
 func init() {
 	const log, home = "objectstore/volumelog/", "cache/internal/home/"
-	inLog := func(run string) test { return test{pkg: "./objectstore/volumelog", run: run} }
 	mutants = append(mutants, []mutant{
 		{
 			name: "shared maps: a lost part reads as zeros",
@@ -52,14 +51,14 @@ func init() {
 			file: log + "stack.go",
 			from: "e.end(), e.end()+sector;",
 			to:   "e.end(), e.end();",
-			test: inLog("TestSummedMapsAddUp"),
+			test: volumelog("TestSummedMapsAddUp"),
 		},
 		{
 			name: "shared maps: a former owner deletes layers that its successor shares",
-			file: log + "walk_shared.go",
+			file: log + "survey_shared.go",
 			from: "successor == 0 || err != nil",
 			to:   "successor >= 0",
-			test: inLog("TestSummedLayersOutlastTheirOwner"),
+			test: volumelog("TestSummedLayersOutlastTheirOwner"),
 		},
 	}...)
 }
