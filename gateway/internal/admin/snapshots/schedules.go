@@ -56,7 +56,7 @@ func (a *Service) confirmSchedule(x catalog.Schedule) error {
 		}
 		committed.Volumes = slices.DeleteFunc(slices.Clone(committed.Volumes), func(id uuid.UUID) bool {
 			v := state.VolumeByID(id)
-			return !state.Covers(has, v) || v.Trashed()
+			return !state.Covers(has, v) || !rules.Allows(v, rules.Modify)
 		})
 		if committed.Equal(x) {
 			return nil
