@@ -134,6 +134,7 @@ var rules = []rule{
 	verbImports("volumes"),
 	verbImports("hosts"),
 	verbImports("stores"),
+	verbImports("recovery"),
 	verbImports("report"),
 	verbImports("snapshots", "volumes"),
 	verbImports("images", "volumes", "snapshots"),
@@ -199,7 +200,7 @@ func partImports(part string, allowed ...string) rule {
 // verbImports returns the rule that a part of admin imports only base and the given other parts.
 func verbImports(part string, allowed ...string) rule {
 	r := rule{From: []string{"gateway/internal/admin/" + part}, Why: "the parts of admin are layered"}
-	for _, other := range []string{"volumes", "hosts", "snapshots", "images", "siteconfig", "stores", "switchover", "report"} {
+	for _, other := range []string{"volumes", "hosts", "snapshots", "images", "siteconfig", "stores", "switchover", "recovery", "report"} {
 		if !slices.Contains(allowed, other) {
 			r.Never = append(r.Never, "gateway/internal/admin/"+other)
 		}

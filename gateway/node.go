@@ -179,6 +179,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.attached.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Snapshots.Scheduler.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Switchover.Run(n.ctx) })
+	n.background.Go(func() { n.parts.Recovery.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
 	if !m.sharesProcess {
 		n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })

@@ -168,6 +168,9 @@ func (s *simulation) finishSite(t simTurn) {
 		t.perform("waitMirror", func(t simTurn) { t.waitMirror(true) })
 	}
 	t.perform("health", func(t simTurn) { t.checkHealth(true) })
+	for _, t.c = range t.site.copies {
+		t.perform("checkRecovery", simTurn.checkRecovery)
+	}
 }
 
 // rebuild loses all sites, and restores at an empty gateway what the buckets owe.

@@ -125,6 +125,7 @@ func volumeActions() []simAction {
 			t.did(errorOf(t.api.ChangeVolume(t.ctx, t.c.id, r)), r)
 		}},
 		{"verifyVolume", themeData, when(simTurn.isDamaged, 1, 0.2), simTurn.verify},
+		{"checkRecovery", themeData, constantly(1), simTurn.checkRecovery},
 		{"repairVolume", themeData, when(simTurn.isDamaged, 1, 0.05), func(t simTurn) { t.did(errorOf(t.api.RepairVolume(t.ctx, t.c.id))) }},
 		{"acceptLoss", themeData, when(simTurn.isDamaged, 0.5, 0.05), func(t simTurn) {
 			t.did(errorOf(t.api.AcceptLoss(t.ctx, t.c.id)))

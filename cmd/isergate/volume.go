@@ -224,6 +224,7 @@ func printVolume(w io.Writer, v api.Volume) {
 	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", v.Epoch, v.Generation))
 	printWatermarks(w, v.Watermarks)
 	printVolumeMirrors(w, v.Mirrors)
+	printVolumeRecovery(w, v.Recovery)
 	row(w, "Dirty", fmt.Sprintf("%s of %s, oldest %s", size(v.DirtyBytes), size(v.DirtyBudgetBytes), when(v.OldestDirty)))
 	if v.WritersSlowed {
 		row(w, "Writers", "throttled since "+when(v.WritersSlowedSince)+": the dirty budget is nearly exhausted")

@@ -203,6 +203,14 @@ groups:
           summary: A mirror has another history of a volume in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateRecoveryFailed
+        expr: max by (job, code) (isergate_problems{code="recovery_failed"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A volume has failed its recovery check in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateMirrorBehind
         expr: max by (job, code) (isergate_problems{code="mirror_behind"}) > 0
         for: 10m

@@ -46,6 +46,7 @@ const (
 	ProblemBucketFull          ProblemCode = "bucket_full"
 	ProblemContractUnmet       ProblemCode = "contract_unmet"
 	ProblemMirrorDiverged      ProblemCode = "mirror_diverged"
+	ProblemRecoveryFailed      ProblemCode = "recovery_failed"
 	ProblemMirrorBehind        ProblemCode = "mirror_behind"
 	ProblemNodeDown            ProblemCode = "node_down"
 	ProblemNodeSlow            ProblemCode = "node_slow"

@@ -64,6 +64,8 @@ func table() []endpoint {
 		route("POST /v1/volumes/{name}/check-pin", "checkPin", RoleOperator, "Check for room to pin a volume", doNamedBody(CacheService.CheckPin), betweenNodes),
 		route("POST /v1/volumes/{name}/gc", "collectVolume", RoleOperator, "Collect a volume's garbage now", namedBody(Collector.CollectVolume), atOwner),
 		route("POST /v1/volumes/{name}/verify", "verifyVolume", RoleOperator, "Check a volume's objects", named(Verifier.VerifyVolume), atOwner),
+		route("POST /v1/volumes/{name}/check-recovery", "checkRecovery", RoleOperator, "Prove a volume restorable", named(RecoveryService.CheckRecovery), atOwner),
+		route("GET /v1/recovery", "listRecoveryChecks", RoleViewer, "List the last recovery checks", plain(RecoveryService.Recovery), current),
 		route("POST /v1/volumes/{name}/repair", "repairVolume", RoleOperator, "Repair known damage from the read cache", named(Collector.RepairVolume), atOwner),
 		route("POST /v1/volumes/{name}/accept-loss", "acceptLoss", RoleOperator, "Stop reporting known damage", named(Verifier.AcceptLoss), atOwner),
 

@@ -256,6 +256,8 @@ type Volume struct {
 	Survives       Survival    `json:"survives,omitzero"`
 	LostWrites     *LostWrites `json:"lost_writes,omitempty"` // nil once acknowledged
 
+	Recovery []RecoveryCheck `json:"recovery,omitempty"` // of the bucket, and then of each mirror
+
 	RecoveryPoint RecoveryPoint  `json:"recovery_point,omitzero"`
 	Mirrors       []VolumeMirror `json:"mirrors,omitempty"`
 

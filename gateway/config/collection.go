@@ -27,6 +27,8 @@ type Scrub struct {
 	// ReadPeriod is the time in which all data is read once, unless NoReads is set.
 	ReadPeriod time.Duration `yaml:"read_period"`
 	NoReads    bool          `yaml:"no_reads"`
+	// RecoveryInterval is the time between a volume's automatic recovery checks. NoReads stops them.
+	RecoveryInterval time.Duration `yaml:"recovery_interval"`
 }
 
 func (c *Config) completeCollection(fault faultFunc) {
@@ -41,4 +43,5 @@ func (c *Config) completeCollection(fault faultFunc) {
 	duration(&c.GC.KeepTombstones, "gc.keep_tombstones", 7*day, time.Minute)
 	duration(&c.Scrub.Interval, "scrub.interval", day, time.Second)
 	duration(&c.Scrub.ReadPeriod, "scrub.read_period", 90*day, time.Second)
+	duration(&c.Scrub.RecoveryInterval, "scrub.recovery_interval", 7*day, time.Second)
 }

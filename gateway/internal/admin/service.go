@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/admin/hosts"
 	"github.com/isergate/isergate/gateway/internal/admin/images"
+	"github.com/isergate/isergate/gateway/internal/admin/recovery"
 	"github.com/isergate/isergate/gateway/internal/admin/report"
 	"github.com/isergate/isergate/gateway/internal/admin/siteconfig"
 	"github.com/isergate/isergate/gateway/internal/admin/snapshots"
@@ -68,6 +69,7 @@ type Service struct {
 	configVerbs
 	storeVerbs
 	standbyVerbs
+	recoveryVerbs
 	reportVerbs
 
 	opt      Options
@@ -85,6 +87,7 @@ type Parts struct {
 	SiteConfig siteconfig.Service
 	Stores     stores.Service
 	Switchover switchover.Service
+	Recovery   recovery.Service
 	Report     report.Service
 }
 
@@ -94,11 +97,13 @@ func New(o Options) (*Service, *Parts) {
 	a := &Service{
 		opt: o, volumeVerbs: &p.Volumes, hostVerbs: &p.Hosts, snapshotVerbs: &p.Snapshots, imageVerbs: &p.Images,
 		configVerbs: &p.SiteConfig, storeVerbs: &p.Stores, standbyVerbs: &p.Switchover, reportVerbs: &p.Report,
+		recoveryVerbs: &p.Recovery,
 	}
 	o.Fleet.Local, o.Fleet.Nodes = a, a.nodes
 	p.Volumes.Init(volumes.Options{Node: o.Node, Engine: o.Engine, Ownership: o.Ownership, Destage: o.Destage, Stores: &p.Stores})
 	p.Snapshots.Init(snapshots.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Prices: o.Prices})
 	p.Images.Init(images.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Snapshots: &p.Snapshots})
+	p.Recovery.Init(recovery.Options{Node: o.Node, Mirrors: o.Mirrors, Ledger: o.Ledger})
 	p.Hosts.Init(hosts.Options{
 		Node: o.Node, Frontend: o.Frontend, Paths: a.paths, OwnPortals: a.ownPortals, ClusterSessions: p.Report.ClusterSessions, Snapshots: &p.Snapshots,
 	})

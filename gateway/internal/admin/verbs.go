@@ -70,8 +70,9 @@ type (
 		api.MirrorService
 		api.ProbeService
 	}
-	standbyVerbs api.StandbyService
-	reportVerbs  interface {
+	standbyVerbs  api.StandbyService
+	recoveryVerbs api.RecoveryService
+	reportVerbs   interface {
 		api.CostService
 		api.HealthService
 		api.OverviewService

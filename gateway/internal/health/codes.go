@@ -22,6 +22,7 @@ var Kinds = []Kind{
 	{api.ProblemBucketFull, api.SeverityCritical, "Bucket full", ""},
 	{api.ProblemContractUnmet, api.SeverityCritical, "Contract not met", ""},
 	{api.ProblemMirrorDiverged, api.SeverityCritical, "Mirror diverged", ""},
+	{api.ProblemRecoveryFailed, api.SeverityCritical, "Not restorable", ""},
 	{api.ProblemNodeDown, api.SeverityWarning, "Node down", ""},
 	{api.ProblemNodeSlow, api.SeverityWarning, "Node slow", ""},
 	{api.ProblemTooFewCopies, api.SeverityWarning, "Too few copies", ""},

@@ -71,6 +71,7 @@ func Evaluate(in Input) []api.Problem {
 			continue
 		}
 		e.records(v)
+		e.recovery(v)
 		if !quorum {
 			e.found[string(api.ProblemNoQuorum)].affects(v.Name)
 			continue

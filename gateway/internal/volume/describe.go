@@ -79,6 +79,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	v.describeSnapshots(state, &out)
 	v.Copy.Describe(&out)
 	out.LostWrites = v.set.opt.Ledger.LostWrites(v.ID)
+	out.Recovery = v.set.opt.Ledger.Recovery(state, entry)
 	if mirrors := v.set.opt.Mirrors; mirrors != nil && v.Copy.Assigned() {
 		out.Mirrors = mirrors(v.ID, entry.Bucket)
 	}

@@ -411,6 +411,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#mirror_diverged
       - {alertname: IsergateMirrorDiverged, eval_time: 40m, exp_alerts: []}
 
+  - name: RecoveryFailed
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="recovery_failed",severity="critical"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateRecoveryFailed, eval_time: 10m, exp_alerts: []}
+      - alertname: IsergateRecoveryFailed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: isergate, code: recovery_failed}
+            exp_annotations:
+              summary: A volume has failed its recovery check in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#recovery_failed
+      - {alertname: IsergateRecoveryFailed, eval_time: 40m, exp_alerts: []}
+
   - name: MirrorBehind
     interval: 1m
     input_series:

@@ -1,0 +1,27 @@
+package gateway
+
+import "github.com/isergate/isergate/gateway/api"
+
+// checkRecovery checks that a failure has a cause in the model, and that a proof is true.
+func (t simTurn) checkRecovery() {
+	c := t.c
+	result, err := t.api.CheckRecovery(t.ctx, c.id)
+	if !t.did(err) {
+		return
+	}
+	for _, check := range result.Checks {
+		b := either(check.Mirror == "", c.bucket, t.otherBucket(c.bucket))
+		t.tracef("  from %s: %s %s", b.name, check.Result, check.Detail)
+		t.counts["recovery checks: "+check.Result]++
+		foreign := check.Mirror != "" && (c.contested[b.index] || c.in(b).owner != nil)
+		switch {
+		case check.Result == api.RecoveryFailed && !c.mayFail() && !c.in(b).damaged && !c.mayBePurged(b) && !foreign:
+			t.failf("the recovery check of healthy %s has failed in bucket %s: %s", c, b.name, check.Detail)
+		case check.Result == api.RecoveryProved && !c.lossAccepted && !c.mayBePurged(b):
+			if r := t.checkStored(c.modelVolume, b); r.err != nil {
+				t.failf("%s was proved restorable, but bucket %s restores %s", c, b.name, r)
+			}
+			t.counts["check: a proved volume restores"]++
+		}
+	}
+}
