@@ -18,7 +18,7 @@ func TestDashboardRecovery(t *testing.T) {
 	need(t, "qemu-io")
 	needBrowser(t)
 	sites := map[string]*gatewayProcess{"active": newGateway(t, "--open"), "standby": newGateway(t), "damaged": newGateway(t, "--open")}
-	sites["successor"] = newGateway(t)
+	sites["successor"], sites["new"] = newGateway(t), newGateway(t)
 	for _, g := range sites {
 		g.configure("dashboard: {listen: '127.0.0.1:0'}").start()
 	}
@@ -44,7 +44,13 @@ func TestDashboardRecovery(t *testing.T) {
 	g.run("mirror", "wait", "good")
 	loseSomeHistory(t, sites["damaged"])
 	handOverIncompletely(t, sites["successor"])
-	startScript(t, "recovery.test.ts").serve(func(_, site string) string { return strings.TrimSpace(sites[site].run("dashboard")) })
+	sites["new"].run("volume", "create", "db", "--size", "1MiB")
+	startScript(t, "recovery.test.ts").serve(func(verb, name string) string {
+		if verb == "directory" {
+			return "file://" + dir + "/" + name
+		}
+		return strings.TrimSpace(sites[name].run("dashboard"))
+	})
 }
 
 // loseSomeHistory makes volume db, whose history has a gap that a restart has not made it forget.

@@ -12,6 +12,7 @@ import { LoginPage } from "./pages/login";
 import { AuditPage, EventsPage } from "./pages/logs";
 import { NodesPage } from "./pages/nodes";
 import { OverviewPage, UnknownStatePage } from "./pages/overview";
+import { RecoveryPage } from "./pages/recovery";
 import { RestorePage } from "./pages/restore";
 import { TargetsPage } from "./pages/targets";
 import { VolumePage } from "./pages/volume";
@@ -26,6 +27,7 @@ const sections = [
   ["volumes", "Volumes"],
   ["nodes", "Nodes"],
   ["targets", "Targets"],
+  ["recovery", "Recovery"],
   ["cost", "Cost"],
   ["events", "Events"],
   ["audit", "Audit log"],
@@ -79,6 +81,8 @@ function Page({ route, overview }: { route: Route; overview: Overview }) {
       return name ? <ConnectPage key={name} target={name} /> : <TargetsPage overview={overview} />;
     case "cost":
       return <CostPage />;
+    case "recovery":
+      return <RecoveryPage overview={overview} />;
     case "restore":
       return <RestorePage overview={overview} />;
     case "administration":

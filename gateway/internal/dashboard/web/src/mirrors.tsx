@@ -14,11 +14,11 @@ const tones: Record<string, Tone> = {
 };
 const rank = (m: VolumeMirror) => Object.keys(tones).indexOf(m.state);
 
-const State = ({ state }: { state: string }) => (
+export const State = ({ state }: { state: string }) => (
   <Status tone={tones[state] ?? "neutral"} title={words(state)} />
 );
 
-function lag(m: VolumeMirror) {
+export function lag(m: Pick<VolumeMirror, "state" | "lag_seconds">) {
   if (m.state === "diverged") return "No longer updated";
   if (m.state === "unmirrored") return "No second copy";
   if (m.state === "unknown") return "Unknown";

@@ -1,9 +1,10 @@
 // The site's role as a standby or as the active site, and what a promotion would lose.
+import type { ComponentChildren } from "preact";
 import { lossIsKnown, unknownLosses } from "./fleet";
 import { bytes, count, duration, number, readableURLs, sentence, timestamp, words } from "./format";
 import { usePoll } from "./live";
 import type { Overview, Standby } from "./types";
-import { Card, Facts, Loaded, Notice, Status, Table, type Tone } from "./ui";
+import { Card, Empty, Facts, Loaded, Notice, Status, Table, type Tone } from "./ui";
 
 const pollMs = 10_000; // each poll lists the followed site's records
 
@@ -57,6 +58,8 @@ function Followed({ standby: s }: { standby: Standby }) {
 
 function Site({ standby: s }: { standby: Standby }) {
   const [following, age] = [s.role === "following", s.report_age_seconds];
+  if (s.role === "none" && !s.warnings.length)
+    return <Empty>This site neither publishes for a standby nor follows another site.</Empty>;
   const [role, command] = roles[s.role] ?? ["None"];
   const current = s.volumes.filter((v) => v.state === "current").length;
   return (
@@ -100,10 +103,10 @@ function Site({ standby: s }: { standby: Standby }) {
   );
 }
 
-export function StandbySite() {
+export function StandbySite({ actions }: { actions?: ComponentChildren }) {
   const standby = usePoll<Standby>("v1/standby", pollMs);
   return (
-    <Card title="Standby site">
+    <Card title="Standby site" actions={actions}>
       <Loaded from={standby}>{(s) => <Site standby={s} />}</Loaded>
     </Card>
   );

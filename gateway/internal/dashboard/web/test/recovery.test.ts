@@ -1,5 +1,5 @@
 // Mirrors, a standby site and the history, for TestDashboardRecovery.
-import { ask, inspect, page, run, see, visit } from "./browser";
+import { act, actOn, ask, close, fill, gone, press, start, inspect, page, run, see, visit } from "./browser";
 
 async function open(site: string) {
   await page.goto("about:blank");
@@ -57,4 +57,65 @@ async function handover() {
   await inspect("recovery-handover");
 }
 
-await run([mirrors, standby, gap, handover]);
+/** Runs an action whose dialog stays open with a result. */
+async function actAndRead(button: string, result: RegExp, fields: Record<string, string> = {}) {
+  await press(button);
+  await fill(fields);
+  await start();
+  await see("dialog", result);
+  await close();
+}
+
+async function openRecovery(site: string) {
+  await open(site);
+  await visit("recovery");
+}
+
+async function checks() {
+  await openRecovery("active");
+  await row("Recovery checks", /crash.*Bucket.*Unchecked.*Never/);
+  await actAndRead("Check all", /crash.*Mirror restored: failed/);
+  await row("Recovery checks", /crash.*Bucket.*Proved.*compared/);
+  await row("Recovery checks", /crash.*Mirror restored.*Failed/);
+  await row("Recovery checks", /idle.*Mirror lost.*Inconclusive/);
+  await inspect("recovery-page");
+  await actOn("Failing", "Remove", { "Type lost to confirm": "lost" });
+  await actOn("Diverged", "Remove", { "Type restored to confirm": "restored" });
+  await see(".footnote", "2 of 2 volumes proved");
+  await gone("tr", "Diverged");
+  await act("Change", { "Days to keep deleted objects": "3" });
+  await row("Mirrors", /good.*3(\.0)? d/);
+  await actAndRead("Verify", /The mirror is current. Read \d+ objects/);
+}
+
+/** An enabled button shows that the page knows the site's role. */
+const enabled = (button: string) => see("button:enabled", button);
+
+async function switchover() {
+  await openRecovery("standby");
+  await actAndRead("Rehearse", /Nothing was changed/);
+  await act("End role", { "Type end to confirm": "end" });
+  await enabled("Follow");
+  await act("Follow", { "Bucket URL": await ask("directory good") });
+  await openRecovery("active");
+  await actAndRead("Hand over", /are handed over/, {
+    "Mirror that the standby follows": "good",
+    "Type hand over to confirm": "hand over",
+  });
+  await openRecovery("standby");
+  await see(".facts", "Has handed over");
+  await enabled("Promote");
+  await actAndRead("Promote", /Took over 2 volumes. No write was lost/, {
+    "Type promote to confirm": "promote",
+  });
+}
+
+async function newSite() {
+  await openRecovery("new");
+  await act("Add mirror", { Name: "far", "Bucket URL": await ask("directory far") });
+  await act("Switch", { "Type far to confirm": "far" });
+  await act("Publish");
+  await see(".facts", "Active; publishes");
+}
+
+await run([mirrors, standby, gap, handover, checks, switchover, newSite]);

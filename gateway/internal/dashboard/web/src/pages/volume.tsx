@@ -28,6 +28,7 @@ import {
   Table,
   Usage,
 } from "../ui";
+import { VolumeRecovery } from "./recovery";
 import { Storage } from "./storage";
 import { ConnectLink, Initiators } from "./targets";
 
@@ -152,6 +153,7 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
       )}
       <Pipeline volume={v} member={member} />
       <VolumeMirrors volume={v} />
+      <VolumeRecovery volume={v} />
       <Loaded from={history}>{(h) => <Charts history={h} />}</Loaded>
       <div class="columns">
         <Card title="Where latency goes">
