@@ -50,6 +50,9 @@ func (v *Volume) CacheStatus() CacheStatus {
 // CacheUsage describes the read cache's disk space.
 func (e *Engine) CacheUsage() readcache.DiskUsage { return e.tier.Usage() }
 
+// CacheModelMisses returns what other sizes of the read cache would have missed since Open.
+func (e *Engine) CacheModelMisses() readcache.ModelMisses { return e.tier.ModelMisses() }
+
 // ErrNoCacheDisk means that the read cache has no disk, or that its disk has failed.
 var ErrNoCacheDisk = tier.ErrNoDisk
 

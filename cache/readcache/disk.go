@@ -87,6 +87,7 @@ type Disk struct {
 
 	mu        sync.Mutex // guards what follows and the volumes; never held across I/O
 	index     index
+	models    models
 	byTag     map[uint64]volumeRef
 	numbers   []uint32  // free places in index.volumes
 	pruneAt   int       // a length of byTag

@@ -62,6 +62,9 @@ func (v *DiskVolume) read(pieces []Piece, use bool) {
 // reuses it meanwhile, the seals do not match.
 func (v *DiskVolume) readAdjacent(pieces []Piece, data []byte, use bool) {
 	d, from, to := v.d, pieces[0].Sector, pieces[len(pieces)-1].end()
+	if use {
+		v.sample(from, to, Fetched)
+	}
 	var room [packCells]span
 	spans := v.locate(from, to, use, room[:0])
 	if len(spans) == 0 {

@@ -353,33 +353,44 @@ func (d *Disk) place(u *update) (slot uint32, at uint64, err error) {
 		if err := d.makeRoomLocked(u.source == Warmed && u.v.pinned == 0); err != nil || x.lists[listFree].n == 0 {
 			return 0, 0, err
 		}
-		to := uint8(listProbation)
-		if u.v.pinned > 0 {
-			to = listPinned
-		} else if u.source == Fetched && x.wasEvicted(u.v.number, uint32(line)) {
-			to = listProtected
-		}
-		s = x.lists[listFree].oldest
-		x.volumes[u.v.number] = u.v
-		x.assign(s, u.v.number, uint32(line), to)
+		s = x.admit(u.v, uint32(line), u.source)
 	}
+	x.addBlocks(s, blocks, u.source)
+	return s, u.from % LineSectors, nil
+}
+
+// admit gives a free slot to a line.
+func (x *index) admit(v *DiskVolume, line uint32, source Source) (s uint32) {
+	to := uint8(listProbation)
+	if v.pinned > 0 {
+		to = listPinned
+	} else if source == Fetched && x.wasEvicted(v.number, line) {
+		to = listProtected
+	}
+	s = x.lists[listFree].oldest
+	x.volumes[v.number] = v
+	x.assign(s, v.number, line, to)
+	return s
+}
+
+// addBlocks records that a line's slot has received blocks.
+func (x *index) addBlocks(s uint32, blocks uint16, source Source) {
 	e := &x.entries[s]
 	x.setBlocks(s, e.blocks|blocks)
-	packed, cells := x.packed.find(u.v, line, blocks)
+	packed, cells := x.packed.find(x.volumes[e.volume], uint64(e.line), blocks)
 	for block := range eachBit(packed) { // it is packed again when the line is evicted
 		x.clearCell(cells[block])
 		x.packed.remember(e.volume, e.line, block)
 	}
 	e.read |= packed
 	switch {
-	case u.source == Prefetched:
+	case source == Prefetched:
 		x.protect(s)
-	case u.source == Warmed && e.list != listProtected:
+	case source == Warmed && e.list != listProtected:
 		x.warm(s)
 	case e.list == listProbation:
 		x.move(s, listProbation) // its data is new again
 	}
-	return s, u.from % LineSectors, nil
 }
 
 // makeRoomLocked provides a free slot if it can. It releases the lock during I/O.

@@ -31,6 +31,11 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 	if !t.node.disk.Up() {
 		return nil
 	}
+	for i := range list {
+		if x := &list[i]; x.Kind == extent.Data {
+			t.disk.ModelWrite(x.Start, x.Sectors)
+		}
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	defer index.Save()

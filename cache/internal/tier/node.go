@@ -113,6 +113,9 @@ func (n *Node) spawn(f func()) bool {
 // Usage describes the disk space.
 func (n *Node) Usage() readcache.DiskUsage { return n.disk.Usage() }
 
+// ModelMisses returns what other sizes of the disk would have missed.
+func (n *Node) ModelMisses() readcache.ModelMisses { return n.disk.ModelMisses() }
+
 // diskTakesReadAhead reports whether fetched data is as safe on the disk as in memory until it is read.
 func (n *Node) diskTakesReadAhead() bool {
 	usage := n.disk.Usage()
