@@ -25,6 +25,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/tier"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -138,6 +139,10 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	if err := opt.FS.MkdirAll(opt.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("cache directory: %w", err)
 	}
+	readCache := filepath.Join(opt.ReadCacheDir, "readcache")
+	if err := readcache.TrimDisk(opt.FS, readCache, opt.ReadCacheBytes); err != nil {
+		e.log.Warn("cannot trim the read cache", "err", err)
+	}
 	if e.store = opt.HomeStore; e.store == nil {
 		if e.store, err = e.openStore(); err != nil {
 			return nil, err
@@ -163,7 +168,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		return nil, err
 	}
 	e.tier, err = tier.Open(tier.Options{
-		FS: opt.FS, Path: filepath.Join(opt.ReadCacheDir, "readcache"), DiskBytes: opt.ReadCacheBytes, MemoryBytes: opt.ReadCacheMemoryBytes,
+		FS: opt.FS, Path: readCache, DiskBytes: opt.ReadCacheBytes, MemoryBytes: opt.ReadCacheMemoryBytes,
 		BucketRequests: opt.BucketRequests, Registerer: opt.Registerer, Logger: opt.Logger,
 		Journal: e.journal.Blocks(), Incarnation: e.journal.Incarnation(), Volume: e.tierOf,
 		OnTruncation: func(err error) {

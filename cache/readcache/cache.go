@@ -88,7 +88,7 @@ func (o *Options) EnsureDefaults() {
 		o.MemoryBytes = 64 << 20
 	}
 	if o.ReserveBytes == 0 {
-		o.ReserveBytes = 1 << 30
+		o.ReserveBytes = defaultReserve
 	}
 	if o.MaxFetches == 0 {
 		o.MaxFetches = 512

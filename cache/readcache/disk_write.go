@@ -217,8 +217,15 @@ func raise(c chan<- struct{}) {
 // writeLoop is the only writer of both files.
 func (d *Disk) writeLoop() {
 	var b batch
+	space := time.NewTicker(shrinkInterval)
+	defer space.Stop()
 	for last := false; !last; {
 		select {
+		case <-space.C:
+			if err := d.shrink(); err != nil {
+				d.fail(err)
+			}
+			continue
 		case <-d.wake:
 		case <-d.stop:
 			last = true

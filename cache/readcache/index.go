@@ -120,8 +120,8 @@ func (x *index) push(s uint32, to uint8) {
 	l.n++
 }
 
-// move makes s the newest slot of a list.
-func (x *index) move(s uint32, to uint8) {
+// unlink removes s from its list.
+func (x *index) unlink(s uint32) {
 	e := &x.entries[s]
 	l := &x.lists[e.list]
 	if e.older != 0 {
@@ -135,7 +135,12 @@ func (x *index) move(s uint32, to uint8) {
 		l.newest = e.older
 	}
 	l.n--
-	if e.list != to {
+}
+
+// move makes s the newest slot of a list.
+func (x *index) move(s uint32, to uint8) {
+	x.unlink(s)
+	if e := &x.entries[s]; e.list != to {
 		x.markChanged(s)
 		if e.volume != packVolume {
 			x.volumes[e.volume].hot += countsAsHot[to] - countsAsHot[e.list]
