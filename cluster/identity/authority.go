@@ -108,11 +108,11 @@ func Fingerprint(der []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// anchor returns an authority's certificate without its start date. The authority is trusted
-// because it is pinned, and one created while the clock was ahead must not lock every node out.
+// anchor returns an authority's certificate without its dates. The authority is trusted
+// because it is pinned, and one created while the clock was wrong must not lock every node out.
 func anchor(c *x509.Certificate) *x509.Certificate {
 	undated := *c
-	undated.NotBefore = time.Time{}
+	undated.NotBefore, undated.NotAfter = time.Time{}, time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 	return &undated
 }
 

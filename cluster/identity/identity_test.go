@@ -241,3 +241,23 @@ func TestOperatorsFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestAuthorityOfAWrongClockIsTrusted(t *testing.T) {
+	for _, created := range []time.Time{time.Unix(0, 0), time.Now().AddDate(30, 0, 0)} {
+		certificate, key, err := NewAuthority(created)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, err := LoadAuthority(certificate, key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		leaf, err := x509.ParseCertificate(issue(t, a, "a", time.Now()).Chain[0])
+		if err == nil {
+			err = Under([]*x509.Certificate{leaf, a.certificate}, Fingerprint(certificate))
+		}
+		if err != nil {
+			t.Errorf("created in %d: %v", created.Year(), err)
+		}
+	}
+}
