@@ -120,3 +120,12 @@ func TestAdvice(t *testing.T) {
 		}
 	}
 }
+
+func TestEstimateNamesAnotherStorageClass(t *testing.T) {
+	c := configure(t, "")
+	c.Bucket.StorageClass = "GLACIER_IR"
+	got := Estimate(c, false, []catalog.Volume{{Name: "v"}}, nil, nil, nil)
+	if !strings.Contains(got.Notes[0], "GLACIER_IR") || got.Volumes[0].Notes[0] != got.Notes[0] {
+		t.Errorf("%+v", got)
+	}
+}
