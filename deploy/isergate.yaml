@@ -62,6 +62,7 @@ metrics:
 webhook:
   #url: https://alerts.example.com/isergate
   #token_file: /etc/isergate/webhook.token
+  #format: slack
 
 # The web interface. "isergate dashboard" prints a login link. Beyond loopback it needs TLS.
 dashboard:

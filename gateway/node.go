@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
@@ -183,6 +184,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
 	if !m.sharesProcess {
 		n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
+		go host.WatchSpace(n.ctx, n.cfg.DataDir, vfs.OS().Free, n.events) // the disk may hang
 	}
 	if !m.sharesProcess && !n.cfg.Cache.NoSyncfs { // Stop does not wait for it: the disk may hang
 		go host.LimitDirtyPages(n.ctx, cmp.Or(n.cfg.Cache.JournalDir, n.cfg.DataDir), n.engine.JournalIdle, n.log)

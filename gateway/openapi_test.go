@@ -45,6 +45,7 @@ const workingRequests = `
 const wellFormedRequests = `
 	rollbackVolume {"at":"2001-01-01T00:00:00Z"}
 	repointBucket {"from":"OTHER/a","to":"OTHER/b"}
+	silenceProblem {"duration_seconds":60}
 	moveVolume {"node":"absent"}
 	startMaintenance {"duration_seconds":60}
 	joinCluster {"token":"absent"}`

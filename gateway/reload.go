@@ -47,6 +47,7 @@ func (n *Node) Reload(ctx context.Context, load func() (config.Config, error)) (
 	n.warnOf(&wanted)
 	n.reloaded.Store(&now)
 	n.servers.secure(secured)
+	n.monitor.SetCertificates(secured.validities())
 
 	ctx, cancel := context.WithTimeout(ctx, credentialsWait)
 	defer cancel()

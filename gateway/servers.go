@@ -56,8 +56,18 @@ func (s *servers) principal(secret string) (api.Principal, bool) {
 // remoteHandler serves the API to callers with a bearer token.
 func (s *servers) remoteHandler() http.Handler {
 	o := s.options
-	o.Auth = api.AuthenticatorFunc(func(r *http.Request) (api.Principal, bool) { return s.principal(api.BearerToken(r)) })
+	o.Auth = s
 	return api.Handler(o)
+}
+
+// Authenticate implements api.Authenticator.
+func (s *servers) Authenticate(r *http.Request) (api.Principal, bool) {
+	return s.principal(api.BearerToken(r))
+}
+
+// ExplainRefusal tells the holder of an expired token so.
+func (s *servers) ExplainRefusal(r *http.Request) error {
+	return admin.Expired(s.service, api.BearerToken(r))
 }
 
 func (s *servers) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -97,6 +107,7 @@ func startServers(n *Node, topology fleet.Topology, secured tcpAPI) (_ *servers,
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &servers{cancel: cancel, socket: n.cfg.API.Socket, service: n.service}
 	s.secure(secured)
+	n.monitor.SetCertificates(secured.validities())
 	defer func() {
 		if err != nil {
 			_ = s.close()

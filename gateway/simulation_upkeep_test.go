@@ -38,6 +38,11 @@ func upkeepActions() []simAction {
 		}},
 		{"dismissProblem", themeSettings, rarely, func(t simTurn) { t.did(t.api.DismissProblem(t.ctx, t.problem(api.ActionDismiss).ID)) }},
 		{"restoreProblem", themeSettings, rarely, func(t simTurn) { t.did(t.api.RestoreProblem(t.ctx, t.problem(api.ActionDismiss).ID)) }},
+		{"silenceProblem", themeSettings, rarely, func(t simTurn) {
+			t.did(errorOf(t.api.SilenceProblem(t.ctx, api.SilenceAll, api.SilenceProblem{DurationSeconds: oneOf(t.simulation, 10.0, 3600)})))
+			t.checkHealth(false)
+		}},
+		{"endSilence", themeSettings, rarely, func(t simTurn) { t.did(t.api.EndSilence(t.ctx, api.SilenceAll)) }},
 		{"finalizeUpgrade", themeSettings, constantly(0.2), func(t simTurn) { t.did(errorOf(t.api.FinalizeUpgrade(t.ctx))) }},
 		{"rotateKeys", themeSettings, when(func(t simTurn) bool { return len(t.masterKeys) > 0 && t.hasVolumes() }, 1, 0.02), func(t simTurn) {
 			if n := len(t.masterKeys); n > 0 {

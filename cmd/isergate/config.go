@@ -32,7 +32,7 @@ reported, and the exit status is then 2. To check the disks and the bucket, use 
 			if err != nil {
 				return api.Errorf(api.CodeInvalid, "%w", err)
 			}
-			for _, text := range settings.Warnings() {
+			for _, text := range append(settings.Warnings(), gateway.CertificateWarnings(settings)...) {
 				c.warn("%s", text)
 			}
 			if text := settings.MemoryWarning(); text != "" {

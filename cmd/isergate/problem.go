@@ -26,7 +26,10 @@ func (c *cli) problem() *cobra.Command {
 				return err
 			}
 			h.Problems = slices.DeleteFunc(h.Problems, func(p api.Problem) bool { return p.Dismissed && !all })
-			return c.print(h, func(w io.Writer) { printProblems(w, h.Problems, details) })
+			return c.print(h, func(w io.Writer) {
+				printProblems(w, h.Problems, details)
+				printSilences(w, h.Silences...)
+			})
 		}),
 	}
 	show.Flags().BoolVar(&all, "all", false, "include dismissed notices")
@@ -57,7 +60,8 @@ func (c *cli) problem() *cobra.Command {
 	act := func(use, short, done string, do func(*api.Client, context.Context, string) error) *cobra.Command {
 		return &cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(1), RunE: c.acts(do, done)}
 	}
-	return group("problem", "List problems, acknowledge lost writes and dismiss notices", show, acknowledge,
+	return group("problem", "List problems, acknowledge lost writes and dismiss notices", show, acknowledge, c.silence(),
+		act("unsilence ID|CODE|all", "End a silence early", "The silence of %s has ended.", (*api.Client).EndSilence),
 		act("dismiss ID", "Hide a notice about a set-up that you have chosen", "Notice %s is dismissed.", (*api.Client).DismissProblem),
 		act("restore ID", "Show a dismissed notice again", "Notice %s is shown again.", (*api.Client).RestoreProblem))
 }

@@ -235,6 +235,38 @@ groups:
           summary: The nodes of {{ $labels.job }} use different buckets
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateBucketUnsafe
+        expr: max by (job, code) (isergate_problems{code="bucket_unsafe"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A bucket deletes or archives live data in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
+      - alert: IsergateNodeImpaired
+        expr: max by (job, code) (isergate_problems{code="node_impaired"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node is impaired in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
+      - alert: IsergateCredentialExpiring
+        expr: max by (job, code) (isergate_problems{code="credential_expiring",severity!="notice"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate or token is expiring in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
+      - alert: IsergateCollectionFailing
+        expr: max by (job, code) (isergate_problems{code="collection_failing"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Garbage collection is failing in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateWebhookFailing
         expr: max by (job, code) (isergate_problems{code="webhook_failing"}) > 0
         for: 10m

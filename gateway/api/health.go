@@ -63,6 +63,11 @@ const (
 	ProblemPurgeSuspended      ProblemCode = "purge_suspended"
 	ProblemLimitNear           ProblemCode = "limit_near"
 	ProblemWebhookFailing      ProblemCode = "webhook_failing"
+	ProblemBucketUnsafe        ProblemCode = "bucket_unsafe"
+	ProblemCollectionFailing   ProblemCode = "collection_failing"
+	ProblemNodeImpaired        ProblemCode = "node_impaired"
+	ProblemCredentialExpiring  ProblemCode = "credential_expiring"
+	ProblemSinglePath          ProblemCode = "single_path"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"
 	ProblemUpgradePending      ProblemCode = "upgrade_pending"
@@ -79,6 +84,7 @@ const (
 type Health struct {
 	Verdict  Severity  `json:"verdict"`  // the worst severity, notices aside: ok, warning or critical
 	Problems []Problem `json:"problems"` // most severe first, with dismissed notices last
+	Silences []Silence `json:"silences,omitempty"`
 }
 
 // Problem is one cause, however many objects it affects.
@@ -102,6 +108,8 @@ type Problem struct {
 
 	Action    string `json:"action,omitempty"` // ActionAcknowledge or ActionDismiss
 	Dismissed bool   `json:"dismissed,omitempty"`
+	// SilencedUntil is the end of the last Silence that covers the problem.
+	SilencedUntil time.Time `json:"silenced_until,omitzero"`
 }
 
 // Advice returns the next step and its command as one text.

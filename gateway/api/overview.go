@@ -57,6 +57,7 @@ type Overview struct {
 	Problems      []Problem      `json:"problems"`       // as in Health
 	Buckets       []BucketUse    `json:"buckets"`        // the views of all nodes combined, without volume names
 	RefusedLogins []RefusedLogin `json:"refused_logins"` // oldest first
+	Silences      []Silence      `json:"silences,omitempty"`
 }
 
 // NodeOverview is one node of an Overview.
@@ -92,6 +93,7 @@ type VolumeSummary struct {
 	RPOSeconds       float64    `json:"rpo_seconds"`
 	FullInSeconds    *float64   `json:"full_in_seconds,omitempty"`
 	WritersSlowed    bool       `json:"writers_slowed,omitempty"`
+	SlowedSince      *time.Time `json:"slowed_since,omitempty"`
 	LastObjectError  string     `json:"last_object_error,omitempty"`
 	BucketDamage     string     `json:"bucket_damage,omitempty"`
 	DamagedSnapshots int        `json:"damaged_snapshots,omitempty"`
@@ -130,6 +132,7 @@ type Report struct {
 	Operations []Operation     `json:"operations"`
 
 	RefusedLogins []RefusedLogin `json:"refused_logins,omitempty"`
+	Conditions    *Conditions    `json:"conditions,omitempty"` // nil from an older release
 }
 
 // Capacity gives the limits of the catalogue and the cache space of one node. Volumes are thin, and

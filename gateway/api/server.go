@@ -95,7 +95,12 @@ func (o *Options) authorize(r *http.Request, role Role) (Principal, error) {
 		p.Name, ok = "@token-file", subtle.ConstantTimeCompare(got[:], want[:]) == 1
 	}
 	if !ok {
-		return Principal{}, Errorf(CodeDenied, "the token is missing or wrong, has expired, or this node has no quorum to check it: set ISERGATE_TOKEN or --token-file")
+		if a, ok := o.Auth.(interface{ ExplainRefusal(*http.Request) error }); ok {
+			if err := a.ExplainRefusal(r); err != nil {
+				return Principal{}, err
+			}
+		}
+		return Principal{}, Errorf(CodeDenied, "the token is missing or wrong, or this node has no quorum to check it: set ISERGATE_TOKEN or --token-file")
 	}
 	return p, p.require(role)
 }

@@ -16,6 +16,7 @@ name: gw1
 webhook:
   url: https://alerts.example.com/hook
   token_file: /etc/isergate/hook
+  format: slack
 data_dir: /var/lib/isergate
 bucket:
   url: s3://bucket/prefix?region=eu-central-1
@@ -82,6 +83,7 @@ cluster:
   listen: 0.0.0.0:3262
   advertise: gw1.example.com:3262
   zone: rack1
+  witness: false
   lease: 2s
 encryption:
   key_file: /etc/isergate/master.key
@@ -109,7 +111,7 @@ func TestLoadFull(t *testing.T) {
 		Dashboard:  Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key"},
 		Encryption: Encryption{KeyFile: "/etc/isergate/master.key"},
 		Name:       "gw1",
-		Webhook:    Webhook{"https://alerts.example.com/hook", "/etc/isergate/hook"},
+		Webhook:    Webhook{"https://alerts.example.com/hook", "/etc/isergate/hook", "slack"},
 		GC:         GC{true, time.Hour, 720 * time.Hour, true, 720 * time.Hour},
 		Scrub:      Scrub{true, 2 * time.Hour, 168 * time.Hour, true},
 		Cost:       Cost{"EUR", new(0.01), new(0.002), new(0.0001), new(0.0)},
@@ -131,7 +133,7 @@ func TestLoadFull(t *testing.T) {
 			days: [7]bool{time.Monday: true, time.Tuesday: true, time.Wednesday: true, time.Thursday: true, time.Friday: true},
 			from: 8 * 60, to: 18 * 60, rate: 50 << 20, text: "mon-fri 08:00-18:00",
 		}}, nil},
-		Cluster: Cluster{"0.0.0.0:3262", "gw1.example.com:3262", "rack1", 2 * time.Second},
+		Cluster: Cluster{"0.0.0.0:3262", "gw1.example.com:3262", "rack1", 2 * time.Second, false},
 	}
 	if c.Destage.zone.String() != "Europe/Berlin" {
 		t.Errorf("%v", c.Destage.zone)

@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/isergate/isergate/gateway/textfile"
@@ -14,7 +15,11 @@ type Webhook struct {
 	URL string `yaml:"url"`
 	// TokenFile holds a bearer token. It is read for each message.
 	TokenFile string `yaml:"token_file"`
+	// Format names the kind of receiver. Empty means json, the gateway's own format.
+	Format string `yaml:"format"`
 }
+
+var webhookFormats = []string{"json", "slack", "teams", "discord", "googlechat", "ntfy", "alertmanager"}
 
 // Token reads the bearer token. It returns "" if none is configured.
 func (w Webhook) Token() (string, error) {
@@ -33,6 +38,9 @@ func (w Webhook) Token() (string, error) {
 }
 
 func (w Webhook) check(fault faultFunc) {
+	if w.Format != "" && !slices.Contains(webhookFormats, w.Format) {
+		fault("webhook.format", "is unknown: use one of %s", strings.Join(webhookFormats, ", "))
+	}
 	switch u, err := url.Parse(w.URL); {
 	case w.URL == "" && w.TokenFile != "":
 		fault("webhook.token_file", "has no effect without webhook.url")

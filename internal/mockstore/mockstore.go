@@ -63,6 +63,13 @@ func Start(t testing.TB, o Options) *Store {
 	return s
 }
 
+// Configure replaces Options.Settings.
+func (s *Store) Configure(settings map[string]string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.opt.Settings = settings
+}
+
 // Objects returns the headers with which each object was put, by key.
 func (s *Store) Objects() map[string]http.Header {
 	s.mu.Lock()

@@ -39,6 +39,18 @@ func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
 	return api.Principal{}, false
 }
 
+// Expired returns an error if a secret is that of an expired token.
+func Expired(a *Service, secret string) error {
+	hash, now := []byte(hashToken(secret)), time.Now()
+	for _, t := range a.opt.Catalog.State().Tokens {
+		if subtle.ConstantTimeCompare(hash, []byte(strings.TrimPrefix(t.Hash, restrictedHash))) == 1 && !t.Expires.IsZero() && !now.Before(t.Expires) {
+			return api.Errorf(api.CodeDenied, `token %s has expired: it was valid until %s, and this node's clock shows %s: replace it with "isergate token create"`,
+				t.Name, t.Expires.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+		}
+	}
+	return nil
+}
+
 // AccessTokens implements api.AccessService.
 func (a *Service) AccessTokens(context.Context) ([]api.AccessToken, error) {
 	if err := a.opt.Fleet.Ready(); err != nil {

@@ -33,6 +33,8 @@ type trouble struct {
 // bucketHealth is the trouble with each kind of request. They are kept apart because a store may refuse only some: puts to
 // which a policy denies the right, or for which no space is left, while gets are answered.
 type bucketHealth struct {
+	archived archived
+
 	mu       sync.Mutex // guards what follows
 	answered time.Time  // when a request last succeeded
 	by       map[objectstore.Op]trouble
@@ -119,6 +121,7 @@ func (w watched) PutIfAbsent(ctx context.Context, key string, body []byte) error
 func (w watched) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
 	b, err := w.Bucket.Get(ctx, key, limit)
 	countRead(ctx, len(b))
+	w.health.archived.note(key, err)
 	return b, w.note(ctx, objectstore.OpGet, err)
 }
 
@@ -126,6 +129,7 @@ func (w watched) Get(ctx context.Context, key string, limit int64) ([]byte, erro
 func (w watched) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
 	n, err := w.Bucket.GetRange(ctx, key, off, into)
 	countRead(ctx, n)
+	w.health.archived.note(key, err)
 	return n, w.note(ctx, objectstore.OpGet, err)
 }
 
@@ -171,6 +175,9 @@ type outage struct {
 
 // Watch announces outages until ctx ends. It probes idle buckets while coordinator returns true.
 func (b *Set) Watch(ctx context.Context, coordinator func() bool) {
+	var safety sync.WaitGroup
+	defer safety.Wait()
+	safety.Go(func() { b.watchSafety(ctx, coordinator) })
 	tick := time.NewTicker(outagePoll)
 	defer tick.Stop()
 	for {

@@ -23,7 +23,8 @@ const (
 
 // retention caches what a bucket keeps after a deletion.
 type retention struct {
-	text atomic.Pointer[string] // for status reports, which must not wait for the store
+	text   atomic.Pointer[string] // for status reports, which must not wait for the store
+	unsafe atomic.Pointer[string] // the same; nil unless a rule deletes or archives live objects
 
 	mu      sync.Mutex // guards what follows, and is held while the store is asked
 	known   objectstore.Retention
@@ -63,6 +64,7 @@ func (r *retention) detect(ctx context.Context, raw objectstore.Bucket) objectst
 		defer cancel()
 		if found, err := objectstore.DetectRetention(ctx, raw); err == nil {
 			r.known, r.expires = found, time.Now().Add(retentionValid)
+			r.judge(found)
 		} else {
 			r.known.MinAge, r.expires = found.MinAge, time.Now().Add(retentionRetry)
 		}

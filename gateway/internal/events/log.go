@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
 )
 
 // Log remembers the latest events and counts all of them.
@@ -23,12 +24,13 @@ type Log struct {
 
 	mu        sync.Mutex // guards the rest
 	kept      history
+	faults    map[faultKey]api.Fault
 	unwritten chan cache.Event // to the files; nil: nothing is kept there
 }
 
 // New returns an empty log, which is kept in memory until Open.
 func New(log *slog.Logger) *Log {
-	l := &Log{log: log, Counter: prometheus.NewCounterVec(prometheus.CounterOpts{
+	l := &Log{log: log, faults: map[faultKey]api.Fault{}, Counter: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "isergate_events_total", Help: "Events, by severity and type.",
 	}, []string{"severity", "type"})}
 	for severity, types := range eventTypes {
@@ -56,7 +58,9 @@ var eventTypes = map[string][]string{
 }
 
 // Add takes an event in. It does not block.
-func (l *Log) Add(e cache.Event) {
+func (l *Log) Add(e cache.Event) { l.add(e, "") }
+
+func (l *Log) add(e cache.Event, subject string) {
 	l.Counter.WithLabelValues(e.Severity, e.Type).Inc()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,6 +69,7 @@ func (l *Log) Add(e cache.Event) {
 	default: // the disk does not answer
 	}
 	l.kept.add(e)
+	l.trackLocked(e, subject)
 }
 
 // All returns what is remembered, newest last.
@@ -76,7 +81,12 @@ func (l *Log) All() []cache.Event {
 
 // Emit logs and records an event of the gateway itself.
 func (l *Log) Emit(severity, kind string, volume uuid.UUID, text string) {
+	l.EmitAbout("", severity, kind, volume, text)
+}
+
+// EmitAbout is Emit for a fault that several subjects, such as portals, can have independently.
+func (l *Log) EmitAbout(subject, severity, kind string, volume uuid.UUID, text string) {
 	level := map[string]slog.Level{"info": slog.LevelInfo, "warning": slog.LevelWarn, "error": slog.LevelError}[severity]
 	l.log.Log(context.Background(), level, "gateway event", "type", kind, "text", text)
-	l.Add(cache.Event{Time: time.Now(), Severity: severity, Type: kind, Volume: volume, Text: text})
+	l.add(cache.Event{Time: time.Now(), Severity: severity, Type: kind, Volume: volume, Text: text}, subject)
 }

@@ -38,8 +38,9 @@ func (f *Frontend) BindingChanged(b portal.Binding) {
 	switch {
 	case f.events == nil || f.Stopping() || errors.Is(b.Err, portal.ErrSharedPort) || errors.Is(b.Err, verbs.ErrNotBuilt):
 	case b.Err != nil:
-		f.events.Emit("warning", "rdma_unavailable", uuid.Nil, fmt.Sprintf("portal %s: %v", b.Address, b.Err))
+		f.events.EmitAbout(b.Address.String(), "warning", "rdma_unavailable", uuid.Nil, fmt.Sprintf("portal %s: %v", b.Address, b.Err))
 	default:
+		f.events.End(b.Address.String(), "rdma_unavailable", uuid.Nil)
 		f.events.Emit("info", "rdma_available", uuid.Nil, fmt.Sprintf("portal %s is served on %s", b.Address, b.Link.Device))
 	}
 }

@@ -52,6 +52,7 @@ type announcer struct {
 	changing map[string]time.Time // since when a problem has differed from its record
 	pause    backoff.Backoff
 	retryAt  time.Time // zero unless the last delivery failed
+	repeated time.Time // when Alertmanager last got all open problems
 }
 
 func (m *Monitor) announcer(store Store, prefix string) *announcer {
@@ -98,6 +99,7 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		// A detail quotes other programs, so it may hold anything.
 		r.Volumes, r.Closed = len(p.Volumes), nil
 		p.Detail, p.Volumes = "", p.Volumes[:min(len(p.Volumes), maxNamed)]
+		p.SilencedUntil = time.Time{}
 		r.Problem = p
 	}
 	for id, r := range records {
@@ -133,6 +135,8 @@ func (a *announcer) deliver(ctx context.Context, now time.Time, records map[stri
 	oldestFirst := func(x, y *openRecord) int {
 		return cmp.Or(x.Problem.Since.Compare(y.Problem.Since), cmp.Compare(x.Problem.ID, y.Problem.ID))
 	}
+	silences := a.m.opt.Ledger.Silences(now)
+	repeat := a.m.opt.Webhook().Format == "alertmanager" && now.Sub(a.repeated) >= repeatEvery
 	for _, r := range slices.SortedFunc(maps.Values(records), oldestFirst) {
 		if a.m.opt.Webhook().URL == "" {
 			r.Failure = ""
@@ -142,7 +146,10 @@ func (a *announcer) deliver(ctx context.Context, now time.Time, records map[stri
 			}
 			continue
 		}
-		if current := revision(&r.Problem); current != "" && current != r.Sent {
+		// A silence holds back news. What the receiver already knows is still repeated and closed.
+		current := revision(&r.Problem)
+		news := current != r.Sent && silencedUntil(silences, &r.Problem).IsZero()
+		if current != "" && (news || repeat && current == r.Sent && r.Closed == nil) {
 			event, at := "updated", now
 			if r.Sent == "" {
 				event, at = "opened", r.Problem.Since
@@ -161,6 +168,9 @@ func (a *announcer) deliver(ctx context.Context, now time.Time, records map[stri
 		if r.Failure = ""; r.Closed != nil {
 			delete(records, r.Problem.ID)
 		}
+	}
+	if repeat {
+		a.repeated = now
 	}
 }
 

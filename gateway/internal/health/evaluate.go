@@ -36,10 +36,12 @@ type Input struct {
 	Overview *api.Overview
 	Cluster  api.Cluster
 	// Volumes is the node's own view, which has the catalogue's fields of every volume.
-	Volumes   []api.Volume
-	Schedules map[string][]string // the volume names of each schedule
-	Limits    []rules.Limit
-	Demo      bool
+	Volumes    []api.Volume
+	Schedules  map[string][]string // the volume names of each schedule
+	Limits     []rules.Limit
+	Conditions map[string]*api.Conditions // by node ID; nil if the node has reported none
+	Tokens     []api.Validity             // those that expire
+	Demo       bool
 	// WebhookError says why a message is undelivered. Judge sets it.
 	WebhookError string
 }
@@ -81,6 +83,16 @@ func Evaluate(in Input) []api.Problem {
 	}
 	e.leftOut(summaries)
 	e.limits()
+	for _, n := range in.Overview.Nodes {
+		if c := in.Conditions[n.ID]; c != nil {
+			e.faults(n.ID, c.Faults, summaries)
+			e.certificates(n.ID, c.Certificates)
+		}
+	}
+	if quorum {
+		e.tokens()
+		e.paths()
+	}
 	if in.WebhookError != "" {
 		f, _ := e.problem(api.ProblemWebhookFailing, "")
 		f.Summary, f.Detail = "The webhook is not receiving messages, so problems go unannounced.", in.WebhookError
@@ -513,6 +525,12 @@ func (f *finding) suspectBucket(s *api.VolumeSummary) {
 	}
 }
 
+// throttled reports whether writers have been slowed for longer than a burst. WritersSlowed alone
+// lingers after the backlog has gone.
+func (e *evaluation) throttled(s *api.VolumeSummary) bool {
+	return s.WritersSlowed && s.DirtyBytes >= s.DirtyBudgetBytes/2 && (s.SlowedSince == nil || e.Overview.Time.Sub(*s.SlowedSince) > overdueAfter)
+}
+
 // backlog finds the first reason why the uploads of a served volume fall behind.
 func (e *evaluation) backlog(s *api.VolumeSummary) {
 	const relieve = "Reduce the write load, raise the dirty budget, or lift the destage limit."
@@ -529,7 +547,7 @@ func (e *evaluation) backlog(s *api.VolumeSummary) {
 		e.add(api.ProblemRecoveryPointMissed, "", s.Name, "the bucket is "+units.FormatDuration(time.Duration(s.RPOSeconds)*time.Second)+" behind", advice{
 			"The bucket is further behind %s than the recovery point allows.", "Lift the destage limit, add upload bandwidth, or reduce the write load.", "volume show NAME",
 		}).on(s.Owner).began(s.RecoveryPoint.MissedSince).suspectBucket(s)
-	case s.WritersSlowed:
+	case e.throttled(s):
 		e.add(api.ProblemUploadsBehind, "throttled", s.Name, "", advice{
 			"Writes to %s are throttled, because the dirty budget is nearly full.", relieve, "volume show NAME",
 		}).on(s.Owner).suspectBucket(s)

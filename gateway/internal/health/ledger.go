@@ -29,6 +29,7 @@ const (
 	lostPrefix      = "lost/"      // volume UUID: api.LostWrites
 	dismissedPrefix = "dismissed/" // problem ID: the UUIDs of the volumes that it named
 	nodePrefix      = "node/"      // node ID: nodeRecord
+	silencePrefix   = "silence/"   // problem ID, code or "all": api.Silence
 	openPrefix      = "open/"      // problem ID: openRecord
 	ownPrefix       = "own/"       // the same for no_quorum, which no quorum can record
 )

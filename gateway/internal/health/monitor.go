@@ -54,6 +54,8 @@ type Monitor struct {
 	mu        sync.Mutex // guards what follows
 	seen      map[string]sighting
 	downSince map[uuid.UUID]time.Time
+
+	certificates []api.Validity
 }
 
 // sighting is the time for which this process has found a problem in every evaluation.
@@ -75,6 +77,8 @@ func (m *Monitor) Judge(in Input) {
 	reassess(in)
 	in.WebhookError = m.webhookError()
 	o, problems := in.Overview, Evaluate(in)
+	problems = append(problems, m.unconfirmed(o, problems)...)
+	o.Silences = m.opt.Ledger.Silences(o.Time)
 	ids := make(map[string]string, len(o.Volumes))
 	for _, v := range o.Volumes {
 		ids[v.Name] = v.UUID
@@ -84,6 +88,7 @@ func (m *Monitor) Judge(in Input) {
 	seen := make(map[string]sighting, len(problems))
 	for i := range problems {
 		p := &problems[i]
+		p.SilencedUntil = silencedUntil(o.Silences, p)
 		s, known := m.seen[p.ID]
 		if !known || o.Time.Sub(s.last) > forgetAfter {
 			s.first = o.Time
@@ -213,7 +218,10 @@ func (m *Monitor) prune(ctx context.Context, stale map[string]string, o *api.Ove
 			loss := decode[api.LostWrites](value)
 			return exists[key] || loss != nil && o.Time.Sub(loss.Last) < forgetAfter
 		case dismissedPrefix:
-			return exists[key] || m.opened(id) != nil
+			// single_path closes whenever a node restarts.
+			return exists[key] || m.opened(id) != nil || id == string(api.ProblemSinglePath)
+		case silencePrefix:
+			return inForce(decode[api.Silence](value), o.Time)
 		case nodePrefix:
 			return exists[key]
 		}

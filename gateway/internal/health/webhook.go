@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,6 +26,8 @@ type message struct {
 	Text        string       `json:"text"`
 	Problem     *api.Problem `json:"problem,omitempty"`
 	VolumeCount int          `json:"volume_count,omitempty"`
+
+	site string // tells the alerts of several sites apart: the first of the node names
 }
 
 // webhookClient follows no redirect, which would take the message and the token elsewhere.
@@ -30,9 +35,6 @@ var webhookClient = &http.Client{
 	Timeout:       webhookTimeout,
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }
-
-// markup escapes what chat services would read as a link or a mention.
-var markup = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "@", "@\u200b", "[", "[\u200b")
 
 // TestWebhook sends a test message from this node.
 func (m *Monitor) TestWebhook(ctx context.Context) error {
@@ -54,16 +56,17 @@ func (m *Monitor) send(ctx context.Context, body message) error {
 	} else if p != nil {
 		text = fmt.Sprintf("%s: %s. %s %s", strings.ToUpper(string(p.Severity)), p.Title, p.Summary, p.Next)
 	}
-	body.Text = markup.Replace(fmt.Sprintf("isergate on %s: %s", body.Node, text))
+	body.Text = fmt.Sprintf("isergate on %s: %s", body.Node, text)
+	body.site = slices.Min(slices.AppendSeq([]string{body.Node}, maps.Values(*m.names.Load())))
 
 	hook := m.opt.Webhook()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, hook.URL, strings.NewReader(encode(body)))
+	content, header := render(hook.Format, body)
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, hook.URL, strings.NewReader(content))
 	if err != nil {
 		return errors.New("webhook.url is invalid")
 	}
 	request.Close = true // messages are rare
-	request.Header.Set("Content-Type", "application/json")
-	request.Header.Set("User-Agent", "isergate")
+	request.Header = header
 	if token, err := hook.Token(); err != nil {
 		return err
 	} else if token != "" {
@@ -75,9 +78,26 @@ func (m *Monitor) send(ctx context.Context, body message) error {
 	}
 	defer reply.Body.Close()
 	if reply.StatusCode/100 != 2 {
-		return fmt.Errorf("the webhook at %s answered %d %s", request.URL.Host, reply.StatusCode, http.StatusText(reply.StatusCode))
+		err = fmt.Errorf("the webhook at %s answered %d %s", request.URL.Host, reply.StatusCode, http.StatusText(reply.StatusCode))
+		if body.Event == "test" { // other errors are stored, and shown to viewers
+			err = fmt.Errorf("%w: %q: check webhook.url and webhook.format", err, explanation(request, reply.Body))
+		}
 	}
-	return nil
+	return err
+}
+
+// explanation returns the start of a reply, without the secrets of the request that it may repeat.
+func explanation(request *http.Request, reply io.Reader) string {
+	start, _ := io.ReadAll(io.LimitReader(reply, 8<<10)) // a part is enough
+	text, u := strings.TrimSpace(string(start)), request.URL
+	query, _ := url.QueryUnescape(u.RawQuery)
+	secrets := strings.Join([]string{u.RequestURI(), u.Path, query, u.User.String(), request.Header.Get("Authorization")}, " ")
+	for secret := range strings.FieldsFuncSeq(secrets, func(r rune) bool { return strings.ContainsRune(" /?&=:", r) }) {
+		if len(secret) >= 6 {
+			text = strings.ReplaceAll(text, secret, "REDACTED")
+		}
+	}
+	return clip(text, 300)
 }
 
 // webhookError returns why a message is undelivered, or "". It reads the ledger, so that every node

@@ -41,6 +41,7 @@ var (
 	Tiers            = Feature{fmt.Sprintf("tiers, time zones and more than %d snapshots", catalog.MaxScheduled), level4}
 
 	StoredHolds     = Feature{"holds in the log", level5}
+	Silences        = Feature{"silences", level5}
 	Maintenance     = Feature{"maintenance mode", level5}
 	VolumeMoves     = Feature{"volume moves", level5}
 	PinningTokens   = Feature{"--allow-pinning", level5}

@@ -17,8 +17,10 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/mockstore"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
+	"github.com/isergate/isergate/objectstore/s3test/faultproxy"
 )
 
 // receiver is a webhook that keeps what it is told.
@@ -396,6 +398,63 @@ var problemCases = []struct {
 			active.run("token", "revoke", "driver")
 			active.run("mirror", "remove", "far")
 		}
+	}},
+	{code: api.ProblemBucketUnsafe, cause: func(s scene) (*gatewayProcess, func()) {
+		store := mockstore.Start(s.T, mockstore.Options{Settings: map[string]string{
+			"lifecycle": "<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>30</Days></Expiration></Rule></LifecycleConfiguration>",
+		}})
+		g := newGatewayOn(s.T, store.URL, smallCache, "--open")
+		g.env = append(g.env, "AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID="+mockstore.AccessKey, "AWS_SECRET_ACCESS_KEY="+mockstore.SecretKey)
+		return s.gateway(g), func() { store.Configure(nil) }
+	}},
+	{code: api.ProblemCollectionFailing, cause: func(s scene) (*gatewayProcess, func()) {
+		server := s3test.New(s.T, s3test.Versitygw)
+		if err := server.CreateBucket(s.Context(), "isergate"); err != nil {
+			s.Fatal(err)
+		}
+		g, proxy := newFaultyGateway(s.T, server, smallCache, "denied", 1)
+		s.gateway(g)
+		proxy.Set(faultproxy.Rule{Faults: []faultproxy.Fault{faultproxy.Denied}, Ops: []faultproxy.Op{faultproxy.Delete}})
+		for range 2 {
+			g.writeNoise(4)
+			g.run("volume", "wait", "crash", "--level", "object")
+		}
+		collect := []string{"volume", "gc", "crash", "--grace", "0", "--wait"}
+		g.try(collect...)
+		return g, func() {
+			proxy.Set()
+			g.run(collect...)
+		}
+	}},
+	{code: api.ProblemNodeImpaired, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		valid := fileText(s.T, g.dir+"/isergate.yaml")
+		g.configure("typo: 1").reload()
+		return g, func() {
+			g.putFile("isergate.yaml", valid)
+			g.reload()
+		}
+	}},
+	{code: api.ProblemCredentialExpiring, cause: func(s scene) (*gatewayProcess, func()) {
+		g := newGateway(s.T, "--open")
+		g.configure(fmt.Sprintf("api: {listen: '127.0.0.1:0', tls_cert: %[1]s/api.pem, tls_key: %[1]s/api.pem, token_file: %s}", g.dir, g.putFile("token", "a-token-0123456789")))
+		g.newAPICertificateUntil(time.Now().Add(-time.Hour))
+		return s.gateway(g), func() {
+			g.newAPICertificate()
+			g.reload()
+		}
+	}},
+	{code: api.ProblemSinglePath, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		nodes := s.cluster()
+		logIn := func(g *gatewayProcess) {
+			_, logOut, err := g.dial(s.Context(), 0)
+			if err != nil {
+				s.Fatal(err)
+			}
+			s.Cleanup(logOut)
+		}
+		logIn(nodes[0])
+		return nodes[0], func() { logIn(nodes[1]) }
 	}},
 	{code: api.ProblemWebhookFailing, cause: func(s scene) (*gatewayProcess, func()) {
 		s.hook.refusing.Store(true)

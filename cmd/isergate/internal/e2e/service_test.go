@@ -63,8 +63,12 @@ func (g *gatewayProcess) reload() string {
 
 // newAPICertificate writes api.pem, and returns a client that trusts only that certificate.
 func (g *gatewayProcess) newAPICertificate() *http.Client {
+	return g.newAPICertificateUntil(time.Now().AddDate(1, 0, 0))
+}
+
+func (g *gatewayProcess) newAPICertificateUntil(expiry time.Time) *http.Client {
 	public, private, keyErr := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{{127, 0, 0, 1}}}
+	template := &x509.Certificate{NotAfter: expiry, IPAddresses: []net.IP{{127, 0, 0, 1}}}
 	cert, certErr := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	key, err := x509.MarshalPKCS8PrivateKey(private)
 	if err := errors.Join(keyErr, certErr, err); err != nil {
@@ -135,6 +139,30 @@ func TestReload(t *testing.T) {
 	g.run("status", "--wait", "60s")
 	expect(newClient, newToken, oldToken, 5<<20)
 	mentions(t, g.reload(), "restart needed for: open")
+}
+
+func TestExpiryAndSilence(t *testing.T) {
+	t.Parallel()
+	g, address := newGateway(t), freeAddress(t)
+	g.configure(fmt.Sprintf("api: {listen: '%s', tls_cert: %[2]s/api.pem, tls_key: %[2]s/api.pem, token_file: %s}", address, g.dir, g.putFile("token", "a-token-0123456789")))
+	g.newAPICertificateUntil(time.Now().AddDate(0, 0, 10))
+	wantWords(t, g.try("config", "check", g.dir+"/isergate.yaml").stderr, "api.tls_cert: the certificate expires")
+	g.start().run("problem", "silence", "credential_expiring", "--for", "2d", "--reason", "ordered")
+	brief := g.putFile("brief", g.run("token", "create", "brief", "--role", "viewer", "--expires", "1s"))
+	g.kill()
+	wantWords(t, g.start().run("problem", "list"), "WARNING credential_expiring:api.tls_cert", "silenced for credential_expiring", "ordered")
+	g.fails(exitFailed, "credential_expiring", "status", "--check")
+	if !poll(time.Minute, func() bool {
+		return strings.Contains(g.try("status", "--api", "https://"+address, "--api-ca", g.dir+"/api.pem", "--token-file", brief).stderr, "token brief has expired")
+	}) {
+		t.Error("the holder of an expired token is not told so")
+	}
+	g.run("problem", "unsilence", "credential_expiring")
+	g.newAPICertificate()
+	g.reload()
+	if text := g.run("problem", "list"); strings.Contains(text, "credential_expiring") {
+		t.Error(text)
+	}
 }
 
 func TestReloadOfS3Credentials(t *testing.T) {

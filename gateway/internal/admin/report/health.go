@@ -20,7 +20,7 @@ import (
 )
 
 // judge completes an overview with its problems, and marks the volumes without a schedule.
-func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volume) {
+func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volume, conditions map[string]*api.Conditions) {
 	state := a.opt.Catalog.State()
 	schedules := make(map[string][]string, len(state.Schedules))
 	names := make(map[string]string, len(volumes))
@@ -40,13 +40,16 @@ func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volu
 			v.Lacks = append(v.Lacks, api.SafeguardSchedule)
 		}
 	}
-	a.opt.Health.Judge(health.Input{Overview: o, Cluster: cluster, Volumes: volumes, Schedules: schedules, Limits: rules.SiteLimits(&state), Demo: a.opt.Config.Demo})
+	a.opt.Health.Judge(health.Input{
+		Overview: o, Cluster: cluster, Volumes: volumes, Schedules: schedules, Limits: rules.SiteLimits(&state), Demo: a.opt.Config.Demo,
+		Conditions: conditions, Tokens: expiringTokens(&state),
+	})
 }
 
 // Health implements api.HealthService. Unlike Overview it is never old.
 func (a *Service) Health(ctx context.Context) (api.Health, error) {
 	o := a.BuildOverview(ctx)
-	return api.Health{Verdict: o.Verdict, Problems: o.Problems}, ctx.Err()
+	return api.Health{Verdict: o.Verdict, Problems: o.Problems, Silences: o.Silences}, ctx.Err()
 }
 
 // actOn finds an open problem that allows an action, and the UUIDs of its volumes by name.
@@ -193,6 +196,7 @@ func (a collector) collectHealth(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
+	a.collectExpiry(out)
 	o, _ := a.Overview(context.Background()) // it never fails
 	for _, kind := range health.Kinds {
 		open, volumes := map[api.Severity]int{kind.Severity: 0}, map[string]bool{}

@@ -43,6 +43,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Survives: cluster.Survives, Incomplete: incomplete, Operations: []api.Operation{}}
 	var events []fleet.Answer[[]api.Event]
 	var refusals []fleet.Answer[[]api.RefusedLogin]
+	conditions := map[string]*api.Conditions{}
 	reported := make(map[[2]string]*api.VolumeSummary, len(volumes))
 	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, a.report(volumes), peerReport) {
 		if x.Node.State == "draining" {
@@ -53,6 +54,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 			continue
 		}
 		r := x.Value
+		conditions[x.Node.ID] = r.Conditions
 		events = append(events, fleet.Answer[[]api.Event]{Node: x.Node, Value: r.Status.Events})
 		refusals = append(refusals, fleet.Answer[[]api.RefusedLogin]{Node: x.Node, Value: r.RefusedLogins})
 		r.Status.Events = []api.Event{}
@@ -75,7 +77,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 	all := health.CompactEvents(fleet.Gather(events, eventFields).Items)
 	out.Events = all[max(0, len(all)-api.StatusEvents):]
 	out.RefusedLogins, out.Buckets = fleet.Gather(refusals, refusalFields).Items, combineBuckets(out.Nodes)
-	a.judge(&out, cluster, volumes)
+	a.judge(&out, cluster, volumes, conditions)
 	return out
 }
 
@@ -101,6 +103,7 @@ func (a *Service) Report(ctx context.Context) (api.Report, error) {
 
 func (a *Service) report(volumes []api.Volume) api.Report {
 	r := api.Report{Status: a.status(volumes), Capacity: new(a.capacity(volumes)), RefusedLogins: a.opt.Frontend.RefusedLogins()}
+	r.Conditions = a.conditions(volumes)
 	for i := range r.Status.Buckets {
 		r.Status.Buckets[i].Volumes = []string{}
 	}
@@ -127,7 +130,7 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Policy: v.Policy, Mappings: v.Mappings, Owner: v.Owner,
 		State: v.State, Reason: v.Reason, ContractMet: v.ContractMet, Replicas: len(v.Replicas),
 		DirtyBytes: v.DirtyBytes, DirtyBudgetBytes: v.DirtyBudgetBytes, ObjectBytes: v.ObjectBytes,
-		RPOSeconds: v.Forecast.RPOSeconds, FullInSeconds: v.Forecast.FullInSeconds, WritersSlowed: v.WritersSlowed,
+		RPOSeconds: v.Forecast.RPOSeconds, FullInSeconds: v.Forecast.FullInSeconds, WritersSlowed: v.WritersSlowed, SlowedSince: v.WritersSlowedSince,
 		LastObjectError: v.LastObjectError, BucketDamage: v.BucketDamage, DestageFailing: v.DestageFailing, BucketDownSince: v.BucketDownSince,
 		BucketFullSince: v.BucketFullSince, PinError: v.Cache.PinError, DestageStalled: v.DestageStalled,
 		DamagedSnapshots: v.Snapshots.Damaged, HistoryGaps: v.History.Gaps, Mirrors: v.Mirrors, RecoveryPoint: v.RecoveryPoint,

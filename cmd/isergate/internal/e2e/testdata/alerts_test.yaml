@@ -293,6 +293,70 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#purge_suspended
       - {alertname: IsergatePurgeSuspended, eval_time: 40m, exp_alerts: []}
 
+  - name: BucketUnsafe
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="bucket_unsafe",severity="critical"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateBucketUnsafe, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateBucketUnsafe
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: isergate, code: bucket_unsafe}
+            exp_annotations:
+              summary: A bucket deletes or archives live data in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#bucket_unsafe
+      - {alertname: IsergateBucketUnsafe, eval_time: 40m, exp_alerts: []}
+
+  - name: NodeImpaired
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="node_impaired",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateNodeImpaired, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateNodeImpaired
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: node_impaired}
+            exp_annotations:
+              summary: A node is impaired in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#node_impaired
+      - {alertname: IsergateNodeImpaired, eval_time: 40m, exp_alerts: []}
+
+  - name: CredentialExpiring
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="credential_expiring",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateCredentialExpiring, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateCredentialExpiring
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: credential_expiring}
+            exp_annotations:
+              summary: A certificate or token is expiring in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#credential_expiring
+      - {alertname: IsergateCredentialExpiring, eval_time: 40m, exp_alerts: []}
+
+  - name: CollectionFailing
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="collection_failing",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateCollectionFailing, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateCollectionFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: collection_failing}
+            exp_annotations:
+              summary: Garbage collection is failing in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#collection_failing
+      - {alertname: IsergateCollectionFailing, eval_time: 40m, exp_alerts: []}
+
   - name: LimitNear
     interval: 1m
     input_series:

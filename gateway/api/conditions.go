@@ -1,0 +1,27 @@
+package api
+
+import "time"
+
+// Conditions is what a node tells its peers only so that they can list problems.
+type Conditions struct {
+	Faults       []Fault    `json:"faults,omitempty"`
+	Certificates []Validity `json:"certificates,omitempty"`
+	// Hosts gives the start of each initiator's oldest session, discovery aside.
+	Hosts map[string]time.Time `json:"hosts,omitempty"`
+}
+
+// Fault is the event of a fault that has not ended.
+type Fault struct {
+	Type   string    `json:"type"`
+	Volume string    `json:"volume,omitempty"` // UUID
+	Bucket string    `json:"bucket,omitempty"` // URL
+	Since  time.Time `json:"since,omitzero"`
+	Text   string    `json:"text"`
+}
+
+// Validity is the period in which a certificate or a token is accepted.
+type Validity struct {
+	Name  string    `json:"name"` // of a certificate, its configuration key
+	From  time.Time `json:"from"`
+	Until time.Time `json:"until"`
+}

@@ -1,0 +1,105 @@
+package buckets
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+// maxArchived bounds the archived objects that are remembered for a bucket.
+const maxArchived = 1000
+
+// archived is the set of objects whose last read failed because the store has archived them.
+type archived struct {
+	mu   sync.Mutex
+	keys map[string]bool
+}
+
+// note takes the outcome of a read.
+func (a *archived) note(key string, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case err == nil, errors.Is(err, objectstore.ErrNotFound):
+		delete(a.keys, key)
+	case errors.Is(err, objectstore.ErrArchived) && len(a.keys) < maxArchived:
+		if a.keys == nil {
+			a.keys = map[string]bool{}
+		}
+		a.keys[key] = true
+	}
+}
+
+func (a *archived) sorted() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Sorted(maps.Keys(a.keys))
+}
+
+// recheck reads the objects again, up to the first that still fails.
+func (a *archived) recheck(ctx context.Context, bucket objectstore.Bucket) {
+	ctx, cancel := context.WithTimeout(ctx, retentionRetry)
+	defer cancel()
+	for _, key := range a.sorted() {
+		_, err := bucket.GetRange(ctx, key, 0, make([]byte, 1))
+		if a.note(key, err); err != nil && !errors.Is(err, objectstore.ErrNotFound) {
+			return
+		}
+	}
+}
+
+// watchSafety keeps Faults current on an idle site too, until ctx ends. Only the coordinator looks
+// for new rules.
+func (b *Set) watchSafety(ctx context.Context, coordinator func() bool) {
+	for backoff.Sleep(ctx, retentionRetry) == nil {
+		for url, a := range b.all() {
+			if !a.usable() || !b.used(url) {
+				continue
+			}
+			if a.retention.unsafe.Load() != nil || coordinator() {
+				a.retention.detect(ctx, a.raw)
+			}
+			a.health.archived.recheck(ctx, a.seen)
+		}
+	}
+}
+
+// Faults lists the unsafe rules of the buckets in use, and an archived object of each volume that
+// has one. It sends no request.
+func (b *Set) Faults() (faults []api.Fault) {
+	for url, a := range b.all() {
+		if !a.usable() || !b.used(url) {
+			continue
+		}
+		if rule := a.retention.unsafe.Load(); rule != nil {
+			faults = append(faults, api.Fault{Type: "bucket_retention", Bucket: url, Text: *rule})
+		}
+		listed := map[string]bool{}
+		for _, key := range a.health.archived.sorted() {
+			if volume, _, _ := strings.Cut(strings.TrimPrefix(key, "volumes/"), "/"); !listed[volume] {
+				listed[volume] = true
+				faults = append(faults, api.Fault{Type: "objects_archived", Bucket: url, Volume: volume, Text: "object " + key + " is archived"})
+			}
+		}
+	}
+	return faults
+}
+
+// judge records whether settings that were read in full are unsafe. If so, they are read again soon.
+func (r *retention) judge(found objectstore.Retention) {
+	switch {
+	case found.Unsafe():
+		r.unsafe.Store(new(found.String()))
+		r.expires = time.Now().Add(retentionRetry / 2)
+	case !slices.Contains(found.Unreadable, "lifecycle"): // a lost permission does not end a rule
+		r.unsafe.Store(nil)
+	}
+}

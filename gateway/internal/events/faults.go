@@ -1,0 +1,62 @@
+package events
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// endedBy lists the events that begin a lasting fault, and the event that ends each. Without one,
+// the fault lasts until End or a restart. A new process raises the event again if the cause remains.
+var endedBy = map[string]string{
+	"collection_failing":        "collection_works",
+	"config_reload_failed":      "config_reloaded",
+	"credentials_reload_failed": "config_reloaded",
+	"disk_low":                  "disk_not_low",
+	"files_used_up":             "files_available",
+	"master_key_unavailable":    "master_key_available",
+	"rdma_unavailable":          "",
+	"read_cache_media_failed":   "",
+	"upgrade_not_applied":       "",
+}
+
+type faultKey struct {
+	kind, subject string
+	volume        uuid.UUID
+}
+
+func (l *Log) trackLocked(e cache.Event, subject string) {
+	for kind, end := range endedBy {
+		switch key := (faultKey{kind, subject, e.Volume}); e.Type {
+		case kind:
+			f := api.Fault{Type: kind, Since: cmp.Or(l.faults[key].Since, e.Time.UTC()), Text: e.Text}
+			if e.Volume != uuid.Nil {
+				f.Volume = e.Volume.String()
+			}
+			l.faults[key] = f
+		case end, "volume_deleted":
+			delete(l.faults, key)
+		}
+	}
+}
+
+// End ends a fault, if it has begun. subject is that of EmitAbout, or empty.
+func (l *Log) End(subject, kind string, volume uuid.UUID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.faults, faultKey{kind, subject, volume})
+}
+
+// Faults returns the faults that have not ended, oldest first.
+func (l *Log) Faults() []api.Fault {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.SortedFunc(maps.Values(l.faults), func(a, b api.Fault) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Text, b.Text), cmp.Compare(a.Volume, b.Volume))
+	})
+}

@@ -1,0 +1,128 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// impairments has the text of node_impaired for each type of fault. %s stands for the nodes.
+var impairments = map[string]advice{
+	"config_reload_failed": {
+		"The last reload failed on %s, and a restart may fail too.", "Correct the configuration or the files that it names, and reload.", "config check --help",
+	},
+	"credentials_reload_failed": {
+		"The last reload could not read the S3 credentials on %s, so the previous ones are in use.", "Correct the credentials, and reload.", "doctor",
+	},
+	"files_used_up": {
+		"No more files can be opened on %s, so logins are refused and uploads wait.", "Connect fewer initiators, or raise LimitNOFILE and restart.", "session list",
+	},
+	"master_key_unavailable": {
+		"The key command is failing on %s, so encrypted volumes cannot be served there.", "Repair the key service. The command is retried.", "key status",
+	},
+	"rdma_unavailable": {
+		"A portal cannot use its RDMA adapter on %s.", "Check the adapter, its address and the RDMA libraries.", "doctor",
+	},
+	"read_cache_media_failed": {
+		"The read cache's disk has failed on %s, so most reads need the bucket.", "Repair or replace the disk, and restart the node.", "doctor",
+	},
+	"upgrade_not_applied": {
+		"The new format level could not be applied on %s.", "Check the data directory, and restart the node.", "upgrade status",
+	},
+}
+
+// faults opens a problem for each lasting fault of a node. It must follow the volumes' problems,
+// some of which it shares.
+func (e *evaluation) faults(node string, faults []api.Fault, volumes map[string]*api.VolumeSummary) {
+	for _, x := range faults {
+		if f := e.fault(x, volumes[x.Volume]); f != nil {
+			f.on(node).Detail = cmp.Or(f.Detail, x.Text)
+			if !x.Since.IsZero() {
+				f.began(&x.Since)
+			}
+		}
+	}
+}
+
+// fault returns nil for the symptom of another problem, and for a type of a newer release.
+func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
+	ofNodes := func(code api.ProblemCode, subject string, a advice) *finding {
+		f, _ := e.problem(code, subject)
+		f.summarize = func(string) string { return fmt.Sprintf(a.summary, e.names(f.Nodes)) }
+		f.Next, f.Command, f.takesVolume = a.next, "isergate "+a.command, false
+		return f
+	}
+	switch x.Type {
+	case "disk_low":
+		return ofNodes(api.ProblemJournalFilling, "", advice{
+			"The disk of the data directory is nearly full on %s, so writes will block.", "Free disk space there. Do not delete the gateway's own files.", "problem list --details",
+		})
+	case "bucket_retention":
+		return e.unsafe(x, "rule", "Bucket %s has a rule that deletes or archives live data.", "Remove the lifecycle or tiering rule at once. Then verify the volumes.")
+	case "objects_archived":
+		return e.unsafe(x, "archived", "Objects in bucket %s are archived, so reads of them fail.", "Restore the objects, and copy them to a class that can be read directly.")
+	case "collection_failing":
+		if s == nil {
+			return nil
+		}
+		return e.add(api.ProblemCollectionFailing, "", s.Name, x.Text, advice{
+			"Garbage collection of %s is failing, so the bucket only grows.", "Remove the cause, such as a policy that denies deletions. Collection is retried.", "volume gc --wait NAME",
+		})
+	case "snapshot_not_opened":
+		if slices.ContainsFunc(e.Overview.Buckets, func(b api.BucketUse) bool { return b.Since != nil }) {
+			return nil
+		}
+		f := ofNodes(api.ProblemVolumeNotServed, "snapshot", advice{
+			"A mapped snapshot cannot be opened on %s.", "Restore access to its bucket and key, or unmap its LUN.", "problem list --details",
+		})
+		f.Severity = api.SeverityWarning
+		return f
+	case "master_key_unavailable":
+		if e.found[string(api.ProblemKeyMissing)] != nil {
+			return nil
+		}
+	}
+	if a, ok := impairments[x.Type]; ok {
+		return ofNodes(api.ProblemNodeImpaired, x.Type, a)
+	}
+	return nil
+}
+
+func (e *evaluation) unsafe(x api.Fault, cause, summary, next string) *finding {
+	f, _ := e.problem(api.ProblemBucketUnsafe, cause+"-"+bucketSubject(x.Bucket))
+	f.Bucket, f.Summary, f.Next, f.Command = x.Bucket, fmt.Sprintf(summary, api.ReadableURLs(x.Bucket)), next, "isergate doctor"
+	for i := range e.Volumes {
+		if v := &e.Volumes[i]; v.Bucket == x.Bucket && (x.Volume == "" || x.Volume == v.UUID) {
+			f.affects(v.Name)
+		}
+	}
+	return f
+}
+
+// rediscoverWithin is how long a restarted node is given to find a fault of the bucket again.
+const rediscoverWithin = 10 * time.Minute
+
+// unconfirmed returns the recorded problems that are missing from found only because the node that
+// reported them is down, or has just restarted. Neither ends their cause.
+func (m *Monitor) unconfirmed(o *api.Overview, found []api.Problem) (kept []api.Problem) {
+	for _, code := range []api.ProblemCode{api.ProblemBucketUnsafe, api.ProblemCollectionFailing, api.ProblemCredentialExpiring, api.ProblemNodeImpaired} {
+		ofBucket := code == api.ProblemBucketUnsafe || code == api.ProblemCollectionFailing
+		for _, value := range m.opt.Ledger.shared.Records(openPrefix + string(code)) {
+			r := decode[openRecord](value)
+			if r == nil || r.Closed != nil || slices.ContainsFunc(found, func(p api.Problem) bool { return p.ID == r.Problem.ID }) {
+				continue
+			}
+			silent := func(n api.NodeOverview) bool {
+				restarted := n.Status != nil && n.Status.Started.After(r.Problem.Since) && o.Time.Sub(n.Status.Started).Abs() < rediscoverWithin
+				return slices.Contains(r.Problem.Nodes, n.ID) && (n.Status == nil || ofBucket && restarted)
+			}
+			if slices.ContainsFunc(o.Nodes, silent) {
+				kept = append(kept, r.Problem)
+			}
+		}
+	}
+	return kept
+}

@@ -1,0 +1,23 @@
+package volume
+
+import (
+	"fmt"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// SnapshotFaults lists the mapped snapshots that this node has failed to open so far.
+func (s *Set) SnapshotFaults() (faults []api.Fault) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, u := range s.snapshots {
+		select {
+		case <-u.attempted:
+			if u.err != nil && u.reader.Load() == nil {
+				faults = append(faults, api.Fault{Type: "snapshot_not_opened", Text: fmt.Sprintf("snapshot %s: %v", u.lun.Snapshot.Name, u.err)})
+			}
+		default:
+		}
+	}
+	return faults
+}
