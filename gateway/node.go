@@ -175,6 +175,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
 	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
 	n.background.Go(n.probeBuckets)
+	n.background.Go(func() { n.parts.Report.RunCharts(n.ctx, n.engine.CacheModelMisses) })
 	n.background.Go(func() { n.expireTombstones(n.ctx) })
 	n.background.Go(func() { n.monitor.Run(n.ctx, n.parts.Report.BuildOverview) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })

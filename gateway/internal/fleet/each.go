@@ -96,6 +96,17 @@ func (f *Fleet) Propagate(ctx context.Context) {
 // Online reports whether a node is this one, or holds its lease.
 func (f *Fleet) Online(node uuid.UUID) bool { return node == f.Self || f.Peers()[node] }
 
+// OnlinePeers lists the other nodes that hold their lease, in a fixed order.
+func (f *Fleet) OnlinePeers() (nodes []uuid.UUID) {
+	for node, online := range f.Peers() {
+		if online {
+			nodes = append(nodes, node)
+		}
+	}
+	slices.SortFunc(nodes, func(a, b uuid.UUID) int { return slices.Compare(a[:], b[:]) })
+	return nodes
+}
+
 // AtOthers runs a repeatable call on each node that is online, except a volume's owner. It retries
 // an unreachable node until that answers or goes offline.
 func (f *Fleet) AtOthers(ctx context.Context, id uuid.UUID, call Call) error {

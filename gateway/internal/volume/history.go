@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/charts"
 )
 
 // The history has an hour of steps. Waits are summed over its last five minutes, and the load is
@@ -18,22 +19,8 @@ const (
 	loadSteps    = 15 / stepSeconds
 )
 
-// The counters that are sampled. Times are in nanoseconds.
-const (
-	readCount = iota
-	readBytes
-	readTime
-	writeCount
-	writeBytes
-	writeTime
-	hitBytes
-	missBytes
-	journalWait
-	replicationWait
-	bucketWait
-	backpressureWait
-	counters
-)
+// counters is the number of fields of charts.Values that are sampled.
+const counters = charts.LimitWait + 1
 
 // traffic counts the successful operations of one kind.
 type traffic struct{ count, bytes, nanoseconds atomic.Int64 }
@@ -62,10 +49,13 @@ func (s *Set) sampleHistory(ctx context.Context) {
 		}
 		now := time.Now()
 		if step := int(now.Sub(began).Seconds()/stepSeconds + 0.5); step > last {
+			var site charts.Values
 			for _, v := range s.All() {
-				v.history.add(now, step-last, v.totals(), v.Copy.Assigned() && !v.Entry().Trashed())
+				owned := v.Copy.Assigned() && !v.Entry().Trashed()
+				site[charts.DirtyBytes] += v.chart(now, v.history.add(now, step-last, v.totals(), owned), owned)
 				v.observeBucket(now)
 			}
+			s.charts.Add(charts.Site, site)
 			last = step
 		}
 	}
@@ -73,13 +63,14 @@ func (s *Set) sampleHistory(ctx context.Context) {
 
 func (v *Volume) totals() (c [counters]int64) {
 	r, w := &v.traffic[opRead], &v.traffic[opWrite]
-	c[readCount], c[readBytes], c[readTime] = r.count.Load(), r.bytes.Load(), r.nanoseconds.Load()
-	c[writeCount], c[writeBytes], c[writeTime] = w.count.Load(), w.bytes.Load(), w.nanoseconds.Load()
+	c[charts.ReadCount], c[charts.ReadBytes], c[charts.ReadTime] = r.count.Load(), r.bytes.Load(), r.nanoseconds.Load()
+	c[charts.WriteCount], c[charts.WriteBytes], c[charts.WriteTime] = w.count.Load(), w.bytes.Load(), w.nanoseconds.Load()
+	c[charts.LimitWait] = int64(v.Unit.Throttled())
 	if engine := v.Engine(); engine != nil {
 		status, waits := engine.CacheStatus(), engine.Waits()
-		c[hitBytes], c[missBytes] = status.HitBytes, status.MissBytes
-		c[journalWait], c[replicationWait] = int64(waits.Journal), int64(waits.Replication)
-		c[bucketWait], c[backpressureWait] = int64(waits.Bucket), int64(waits.Backpressure)
+		c[charts.HitBytes], c[charts.MissBytes] = status.HitBytes, status.MissBytes
+		c[charts.JournalWait], c[charts.ReplicationWait] = int64(waits.Journal), int64(waits.Replication)
+		c[charts.BucketWait], c[charts.BackpressureWait] = int64(waits.Bucket), int64(waits.Backpressure)
 	}
 	return c
 }
@@ -96,7 +87,7 @@ func (v *Volume) Rates() (commands, bytes int64) {
 		return 0, 0
 	}
 	c := &h.ring[h.steps%historySteps]
-	return int64(c[readCount]+c[writeCount]) / stepSeconds, int64(c[readBytes]+c[writeBytes]) / stepSeconds
+	return int64(c[charts.ReadCount]+c[charts.WriteCount]) / stepSeconds, int64(c[charts.ReadBytes]+c[charts.WriteBytes]) / stepSeconds
 }
 
 // history keeps how much each counter grew in each step.
@@ -106,21 +97,23 @@ type history struct {
 	at       time.Time // of last
 	steps    int       // so far
 	lastBusy int
-	ring     *[historySteps][counters]float32 // 34 KiB; nil while all of it would be zero
+	ring     *[historySteps][counters]float32 // 37 KiB; nil while all of it would be zero
 }
 
-// add spreads the growth since the last call over steps, which exceeds 1 after a pause.
-func (h *history) add(now time.Time, steps int, totals [counters]int64, owned bool) {
+// add spreads the growth since the last call over steps, which exceeds 1 after a pause. It returns
+// that growth.
+func (h *history) add(now time.Time, steps int, totals [counters]int64, owned bool) (sum charts.Values) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var growth [counters]float32
 	for i := range totals {
-		growth[i] = float32(max(0, totals[i]-h.last[i])) / float32(steps) // a reopened volume counts from 0
+		sum[i] = float32(max(0, totals[i]-h.last[i])) // a reopened volume counts from 0
+		growth[i] = sum[i] / float32(steps)
 	}
 	h.last, h.at = totals, now
 	if !owned {
 		h.steps, h.ring = 0, nil
-		return
+		return sum
 	}
 	h.steps += steps
 	if growth != [counters]float32{} {
@@ -129,11 +122,12 @@ func (h *history) add(now time.Time, steps int, totals [counters]int64, owned bo
 		}
 	} else if h.ring == nil || h.steps-h.lastBusy >= historySteps {
 		h.ring = nil
-		return
+		return sum
 	}
 	for age := range min(steps, historySteps) {
 		h.ring[(h.steps-age)%historySteps] = growth
 	}
+	return sum
 }
 
 // load is zero for an idle volume.
@@ -150,44 +144,34 @@ func (h *history) load() api.Load {
 			c[i] += growth
 		}
 	}
-	commands, seconds := c[readCount]+c[writeCount], float32(steps*stepSeconds)
+	commands, seconds := c[charts.ReadCount]+c[charts.WriteCount], float32(steps*stepSeconds)
 	if commands == 0 {
 		return api.Load{}
 	}
 	return api.Load{
-		ReadIOPS: c[readCount] / seconds, ReadBytesPerSecond: c[readBytes] / seconds,
-		WriteIOPS: c[writeCount] / seconds, WriteBytesPerSecond: c[writeBytes] / seconds,
-		LatencySeconds: (c[readTime] + c[writeTime]) / commands / 1e9,
+		ReadIOPS: c[charts.ReadCount] / seconds, ReadBytesPerSecond: c[charts.ReadBytes] / seconds,
+		WriteIOPS: c[charts.WriteCount] / seconds, WriteBytesPerSecond: c[charts.WriteBytes] / seconds,
+		LatencySeconds: (c[charts.ReadTime] + c[charts.WriteTime]) / commands / 1e9,
 	}
 }
 
 func (h *history) describe() api.History {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	ratio := func(x, y float32) *float32 {
-		if y == 0 {
-			return nil
-		}
-		return new(x / y)
-	}
 	out := api.History{StepSeconds: stepSeconds, Samples: []api.Sample{}}
 	for age := min(h.steps, historySteps) - 1; age >= 0; age-- {
-		var c [counters]float32
+		var c charts.Values
 		if h.ring != nil {
-			c = h.ring[(h.steps-age)%historySteps]
+			copy(c[:], h.ring[(h.steps-age)%historySteps][:])
 		}
-		out.Samples = append(out.Samples, api.Sample{
-			Time: h.at.Unix() - int64(age*stepSeconds), HitRatio: ratio(c[hitBytes], c[hitBytes]+c[missBytes]),
-			ReadIOPS: c[readCount] / stepSeconds, ReadBytesPerSecond: c[readBytes] / stepSeconds,
-			WriteIOPS: c[writeCount] / stepSeconds, WriteBytesPerSecond: c[writeBytes] / stepSeconds,
-			ReadLatencySeconds: ratio(c[readTime]/1e9, c[readCount]), WriteLatencySeconds: ratio(c[writeTime]/1e9, c[writeCount]),
-		})
+		end := h.at.Unix() - int64(age*stepSeconds)
+		out.Samples = append(out.Samples, c.Sample(end-stepSeconds, end))
 		if w := &out.Waits; age < waitSteps {
 			w.WindowSeconds += stepSeconds
-			w.JournalSeconds += c[journalWait] / 1e9
-			w.ReplicationSeconds += c[replicationWait] / 1e9
-			w.S3Seconds += c[bucketWait] / 1e9
-			w.BackpressureSeconds += c[backpressureWait] / 1e9
+			w.JournalSeconds += c[charts.JournalWait] / 1e9
+			w.ReplicationSeconds += c[charts.ReplicationWait] / 1e9
+			w.S3Seconds += c[charts.BucketWait] / 1e9
+			w.BackpressureSeconds += c[charts.BackpressureWait] / 1e9
 		}
 	}
 	return out

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/charts"
 )
 
 func TestHistory(t *testing.T) {
@@ -19,13 +20,13 @@ func TestHistory(t *testing.T) {
 	if got := pass(1, true); len(got.Samples) != 1 || h.ring != nil {
 		t.Fatalf("an idle volume: %+v", got)
 	}
-	totals = [counters]int64{readCount: 20, readBytes: 1000, readTime: 10e9, hitBytes: 3, missBytes: 1, bucketWait: 8e9}
+	totals = [counters]int64{charts.ReadCount: 20, charts.ReadBytes: 1000, charts.ReadTime: 10e9, charts.HitBytes: 3, charts.MissBytes: 1, charts.BucketWait: 8e9}
 	got := pass(2, true)
 	if s := got.Samples[2]; s.Time != 15 || s.ReadIOPS != 2 || s.ReadBytesPerSecond != 100 || *s.ReadLatencySeconds != 0.5 ||
 		*s.HitRatio != 0.75 || s.WriteLatencySeconds != nil || got.Waits != (api.Waits{WindowSeconds: 15, S3Seconds: 8}) {
 		t.Fatalf("%+v", got)
 	}
-	totals[bucketWait] = 0 // reopened
+	totals[charts.BucketWait] = 0 // reopened
 	got = pass(historySteps-1, true)
 	if s := got.Samples; len(s) != historySteps || s[0].Time != 15 || s[0].ReadIOPS != 2 || s[len(s)-1].ReadIOPS != 0 || got.Waits != (api.Waits{WindowSeconds: 300}) {
 		t.Fatalf("an hour later: %+v, %+v", s[0], got.Waits)
@@ -40,7 +41,7 @@ func TestHistory(t *testing.T) {
 
 func TestLoad(t *testing.T) {
 	var h history
-	totals := [counters]int64{readCount: 30, readBytes: 3000, readTime: 1e9, writeCount: 90, writeBytes: 600, writeTime: 2e9}
+	totals := [counters]int64{charts.ReadCount: 30, charts.ReadBytes: 3000, charts.ReadTime: 1e9, charts.WriteCount: 90, charts.WriteBytes: 600, charts.WriteTime: 2e9}
 	for i, want := range []api.Load{
 		{ReadIOPS: 6, WriteIOPS: 18, ReadBytesPerSecond: 600, WriteBytesPerSecond: 120, LatencySeconds: 0.025},
 		{ReadIOPS: 3, WriteIOPS: 9, ReadBytesPerSecond: 300, WriteBytesPerSecond: 60, LatencySeconds: 0.025},

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/charts"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/repoint"
@@ -54,8 +55,9 @@ type Options struct {
 //
 // Lock order: reconciling, Volume.settings, then mu or Volume.mu.
 type Set struct {
-	opt   Options
-	stats *statsVecs
+	opt    Options
+	stats  *statsVecs
+	charts charts.Recorder
 
 	ctx     context.Context // of the workers
 	cancel  context.CancelFunc

@@ -125,6 +125,7 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 			gauge(descMissed, boolean(s.RecoveryPoint.MissedSince != nil), s.Name)
 			out <- prometheus.MustNewConstMetric(descPointMisses, prometheus.CounterValue, float64(s.RecoveryPoint.Misses), s.Name)
 			collectHistory(out, &s)
+			collectWaits(out, s.Name, v.Engine())
 			gauge(descSnapshots, float64(s.Snapshots.Count), s.Name)
 			if at := s.Snapshots.LatestTime; at != nil {
 				gauge(descSnapshotAt, float64(at.Unix()), s.Name)

@@ -74,6 +74,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 		s.Labels = v.Labels
 		out.Volumes[i] = *s
 	}
+	a.chartSpace(&out)
 	all := health.CompactEvents(fleet.Gather(events, eventFields).Items)
 	out.Events = all[max(0, len(all)-api.StatusEvents):]
 	out.RefusedLogins, out.Buckets = fleet.Gather(refusals, refusalFields).Items, combineBuckets(out.Nodes)

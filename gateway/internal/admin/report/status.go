@@ -3,6 +3,7 @@ package report
 
 import (
 	"context"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
+	"github.com/isergate/isergate/gateway/internal/charts"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/health"
@@ -49,10 +51,13 @@ type Options struct {
 type Service struct {
 	opt      Options
 	overview overviewCache
+	charts   *charts.Store
 }
 
 // Init must precede all other calls.
-func (a *Service) Init(o Options) { a.opt = o }
+func (a *Service) Init(o Options) {
+	a.opt, a.charts = o, charts.NewStore(filepath.Join(o.Config.DataDir, "charts"), o.Fleet.Self)
+}
 
 // Status implements api.Service.
 func (a *Service) Status(ctx context.Context) (api.Status, error) {

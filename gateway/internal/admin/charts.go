@@ -1,0 +1,5 @@
+package admin
+
+import "github.com/isergate/isergate/gateway/api"
+
+type chartVerbs api.ChartService

@@ -1,0 +1,147 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/charts"
+	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+const (
+	chartLevel       = 5               // the format level that has chart files
+	chartCopyDelay   = 2 * time.Second // lets the other nodes write the same minute
+	chartCopyTimeout = 5 * time.Second // for each node and minute
+	chartStopTimeout = 2 * time.Second // the disk may hang
+	maxChartEvents   = 300
+)
+
+func (a *Service) recordsCharts() bool { return a.opt.Catalog.State().Level >= chartLevel }
+
+// RunCharts stores this node's charts and copies those of the others, until ctx ends.
+func (a *Service) RunCharts(ctx context.Context, modelMisses func() readcache.ModelMisses) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		a.keepCharts(ctx, modelMisses)
+	}()
+	<-ctx.Done()
+	select {
+	case <-done:
+	case <-time.After(chartStopTimeout):
+	}
+}
+
+func (a *Service) keepCharts(ctx context.Context, modelMisses func() readcache.ModelMisses) {
+	if err := a.charts.Load(); err != nil {
+		a.opt.Logger.Warn("cannot read all charts", "err", err)
+	}
+	var counted readcache.ModelMisses
+	for recorder, failing := a.opt.Volumes.Charts(), false; ctx.Err() == nil; {
+		minute := time.Now().Truncate(charts.Step)
+		_ = backoff.Sleep(ctx, time.Until(minute.Add(charts.Step))) // a stop stores the partial minute
+		var site charts.Values
+		for i, total := range modelMisses() {
+			site[charts.ModelMisses+i], counted[i] = float32(total-counted[i]), total
+		}
+		if recorder.Add(charts.Site, site); !a.recordsCharts() {
+			recorder.Discard()
+			continue
+		}
+		err := a.charts.Flush(recorder, minute)
+		if err != nil && !failing {
+			a.opt.Logger.Warn("cannot store the charts", "err", err)
+		}
+		failing = err != nil
+		a.copyCharts(ctx)
+	}
+}
+
+func (a *Service) copyCharts(ctx context.Context) {
+	others := a.opt.Fleet.OnlinePeers()
+	if len(others) == 0 || backoff.Sleep(ctx, chartCopyDelay) != nil {
+		return
+	}
+	for _, node := range others {
+		ctx, cancel := context.WithTimeout(ctx, chartCopyTimeout)
+		if err := a.charts.CopyFrom(ctx, a.opt.Fleet.AtNode(node).(charts.Peer)); err != nil {
+			a.opt.Logger.Debug("cannot copy charts; retrying in a minute", "node", node, "err", err)
+		}
+		cancel()
+	}
+}
+
+// chartSpace records the site's stored size, if every owner has reported.
+func (a *Service) chartSpace(o *api.Overview) {
+	var stored int64
+	for i := range o.Volumes {
+		if o.Volumes[i].Stale {
+			return
+		}
+		stored += o.Volumes[i].StoredBytes
+	}
+	if !o.Incomplete {
+		a.opt.Volumes.Charts().SetStored(charts.Site, stored)
+	}
+}
+
+// Charts implements api.ChartService.
+func (a *Service) Charts(ctx context.Context, q api.ChartQuery) (api.Charts, error) {
+	if q.Seconds < 0 || q.Seconds > charts.MaxSeconds {
+		return api.Charts{}, api.Errorf(api.CodeInvalid, "invalid period of %d seconds: charts cover at most %d (30 days)", q.Seconds, charts.MaxSeconds)
+	}
+	id := charts.Site
+	if q.Volume != "" {
+		entry, err := rules.Find(new(a.opt.Catalog.State()), q.Volume)
+		if err != nil {
+			return api.Charts{}, err
+		}
+		id, q.Volume = entry.ID, entry.Name
+	}
+	to := cmp.Or(q.End, time.Now().Unix())
+	from := to - cmp.Or(q.Seconds, 24*3600)
+	out := a.charts.Query(id, from, to)
+	own, err := a.Events(ctx, "")
+	ask := func(c fleet.Node, ctx context.Context) ([]api.Event, error) { return c.Events(ctx, "") }
+	events := fleet.Gather(fleet.EachNode(ctx, a.opt.Fleet, own, ask), eventFields)
+	list := health.CompactEvents(slices.DeleteFunc(events.Items, func(e api.Event) bool {
+		return e.Time.Unix() < from || e.Time.Unix() > to || q.Volume != "" && e.Volume != "" && e.Volume != q.Volume
+	}))
+	if len(list) > maxChartEvents {
+		list = slices.DeleteFunc(list, func(e api.Event) bool { return e.Severity == "info" })
+	}
+	out.Recording, out.Events = a.recordsCharts(), append([]api.Event{}, list[max(0, len(list)-maxChartEvents):]...)
+	return out, err
+}
+
+// ChartFiles implements api.ChartService.
+func (a *Service) ChartFiles(ctx context.Context) (map[string]int64, error) {
+	return a.charts.ChartFiles(ctx)
+}
+
+// ChartFile implements api.ChartService.
+func (a *Service) ChartFile(ctx context.Context, name string, offset int64) ([]byte, error) {
+	return a.charts.ChartFile(ctx, name, offset)
+}
+
+var descWait = desc("volume_wait_seconds_total", "Time that commands waited, by cause: journal, replication, s3 or backpressure.", "volume", "cause")
+
+func collectWaits(out chan<- prometheus.Metric, name string, engine *cache.Volume) {
+	if engine == nil {
+		return
+	}
+	w := engine.Waits()
+	for cause, wait := range map[string]time.Duration{"journal": w.Journal, "replication": w.Replication, "s3": w.Bucket, "backpressure": w.Backpressure} {
+		out <- prometheus.MustNewConstMetric(descWait, prometheus.CounterValue, wait.Seconds(), name, cause)
+	}
+}

@@ -1,0 +1,104 @@
+package charts
+
+import (
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// A step is slow if its peak latency is slowFactor times the median peak, within these bounds.
+const (
+	slowFactor = 5
+	neverSlow  = float32(50 * time.Millisecond)
+	alwaysSlow = float32(time.Second)
+)
+
+func slowPeriods(steps []row, points []api.ChartPoint) []api.SlowPeriod {
+	periods := []api.SlowPeriod{}
+	var peaks []float32
+	for i := range steps {
+		if peak := steps[i].Values[peakLatency]; peak > 0 {
+			peaks = append(peaks, peak)
+		}
+	}
+	if len(peaks) == 0 {
+		return periods
+	}
+	slices.Sort(peaks)
+	limit := min(max(slowFactor*peaks[(len(peaks)-1)/2], neverSlow), alwaysSlow)
+	var usual Values // the sum of the other steps
+	for i := range steps {
+		if steps[i].Values[peakLatency] < limit {
+			usual.merge(&steps[i].Values)
+		}
+	}
+	for i := 0; i < len(steps); i++ {
+		first, sum := i, row{}
+		for ; i < len(steps) && steps[i].Values[peakLatency] >= limit; i++ {
+			sum.add(&steps[i])
+		}
+		if i > first {
+			p := api.SlowPeriod{Start: steps[first].at, End: points[i-1].Time, PeakLatencySeconds: sum.Values[peakLatency] / 1e9, Node: sum.node.String()}
+			p.Cause, p.Share = sum.cause(&usual)
+			periods = append(periods, p)
+		}
+	}
+	return periods
+}
+
+var causes = [...]string{"journal", "replication", "s3", "backpressure", "other"}
+
+// timePerCommand is in the order of causes.
+func (v *Values) timePerCommand() (times [len(causes)]float32) {
+	rest, commands := v[ReadTime]+v[WriteTime], max(1, v[ReadCount]+v[WriteCount])
+	for i, wait := range v[JournalWait:LimitWait] {
+		times[i], rest = wait/commands, rest-wait
+	}
+	times[len(times)-1] = max(0, rest) / commands
+	return times
+}
+
+// cause names the wait that grew most. The largest wait would not do: in a long step, the usual
+// waits outweigh a short stall.
+func (v *Values) cause(usual *Values) (name string, share float32) {
+	extra, total := v.timePerCommand(), float32(0)
+	for i, before := range usual.timePerCommand() {
+		extra[i] = max(0, extra[i]-before)
+		total += extra[i]
+	}
+	if total == 0 {
+		return "other", 1
+	}
+	most := slices.Max(extra[:])
+	return causes[slices.Index(extra[:], most)], most / total
+}
+
+// growth fits a line, because garbage collection makes the stored size a sawtooth.
+func growth(points []api.ChartPoint) *float64 {
+	first := slices.IndexFunc(points, func(p api.ChartPoint) bool { return p.StoredBytes != nil })
+	if first < 0 || points[len(points)-1].Time-points[first].Time < 3600 {
+		return nil
+	}
+	var n, sumX, sumY, sumXX, sumXY float64
+	for _, p := range points[first:] {
+		x, y := float64(p.Time-points[first].Time)/day, float64(*p.StoredBytes-*points[first].StoredBytes)
+		n, sumX, sumY, sumXX, sumXY = n+1, sumX+x, sumY+y, sumXX+x*x, sumXY+x*y
+	}
+	return new((n*sumXY - sumX*sumY) / (n*sumXX - sumX*sumX))
+}
+
+func (v *Values) cacheEstimates() (list []api.CacheEstimate) {
+	if v[HitBytes]+v[MissBytes] == 0 {
+		return nil
+	}
+	var misses readcache.ModelMisses
+	for i := range misses {
+		misses[i] = int64(v[ModelMisses+i])
+	}
+	for i, hits := range misses.HitRatios(int64(v[HitBytes]), int64(v[MissBytes])) {
+		list = append(list, api.CacheEstimate{Factor: float64(int(1)<<i) / 2, HitRatio: hits})
+	}
+	return list
+}

@@ -1,0 +1,128 @@
+package charts
+
+import (
+	"cmp"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// maxPoints bounds a reply, apart from a partial step at its start.
+const maxPoints = 360
+
+// row is a record, or the sum of those in one step of a reply.
+type row struct {
+	Values
+	at   int64
+	node uuid.UUID // with the peak latency
+}
+
+// rows returns a volume's records in [from, to), oldest first. Minutes stand in for the half hours
+// that are not summed yet.
+func (s *Store) rows(files index, key uint64, step, from, to int64) (rows []row) {
+	summed := files.summed()
+	for _, id := range files.inOrder() {
+		if id.step > step || id.day < from/day || id.day > to/day {
+			continue
+		}
+		file, err := os.Open(s.path(id))
+		if err != nil {
+			continue // it has just expired
+		}
+		for _, f := range files[id] {
+			if f.at < from || f.at >= to || id.step < step && summed[nodeStep{id.node, f.at / coarse}] {
+				continue
+			}
+			if v, ok := f.find(file, key); ok {
+				rows = append(rows, row{v, f.at, id.node})
+			}
+		}
+		_ = file.Close() // only read
+	}
+	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(a.at, b.at) })
+	return rows
+}
+
+func (r *row) add(later *row) {
+	if later.Values[peakLatency] > r.Values[peakLatency] {
+		r.node = later.node
+	}
+	r.merge(&later.Values)
+}
+
+// Query describes a volume, or the Site, between two Unix times. It leaves out the events.
+func (s *Store) Query(volume uuid.UUID, from, to int64) api.Charts {
+	now, source := time.Now().Unix(), int64(coarse)
+	if (fileID{step: fine, day: from / day}).current(now) {
+		source = fine
+	}
+	step := source * max(1, (to-from+source*maxPoints-1)/(source*maxPoints))
+	from, to = from-from%step, min((to+step-1)/step*step, now-now%fine)
+	out := api.Charts{StepSeconds: step, Points: []api.ChartPoint{}, SlowPeriods: []api.SlowPeriod{}}
+	files, err := s.snapshot()
+	if err != nil {
+		out.Error = err.Error()
+	}
+	var total Values
+	for _, r := range s.rows(files, keyOf(volume), coarse, from-day-coarse, from) { // an idle volume has a record a day
+		total[storedBytes] = cmp.Or(r.Values[storedBytes], total[storedBytes])
+	}
+	var steps []row
+	for rows := s.rows(files, keyOf(volume), source, from, to); from < to; from += step {
+		sum, dirty := row{at: from}, map[uuid.UUID]float32{}
+		for ; len(rows) > 0 && rows[0].at < from+step; rows = rows[1:] {
+			sum.add(&rows[0])
+			dirty[rows[0].node] = max(dirty[rows[0].node], rows[0].Values[DirtyBytes])
+		}
+		if volume == Site {
+			sum.Values[DirtyBytes] = 0
+			for _, bytes := range dirty {
+				sum.Values[DirtyBytes] += bytes
+			}
+		}
+		if total.merge(&sum.Values); total != (Values{}) {
+			sum.Values[storedBytes] = total[storedBytes]
+			steps, out.Points = append(steps, sum), append(out.Points, sum.point(from, min(from+step, to)))
+		}
+	}
+	out.SlowPeriods, out.GrowthBytesPerDay = slowPeriods(steps, out.Points), growth(out.Points)
+	out.CacheEstimates = total.cacheEstimates()
+	return out
+}
+
+func ratio(x, y float32) *float32 {
+	if y == 0 {
+		return nil
+	}
+	return new(x / y)
+}
+
+// Sample averages the reads and writes of a step between two Unix times.
+func (v *Values) Sample(from, to int64) api.Sample {
+	seconds := float32(to - from)
+	return api.Sample{
+		Time: to, HitRatio: ratio(v[HitBytes], v[HitBytes]+v[MissBytes]),
+		ReadIOPS: v[ReadCount] / seconds, ReadBytesPerSecond: v[ReadBytes] / seconds,
+		WriteIOPS: v[WriteCount] / seconds, WriteBytesPerSecond: v[WriteBytes] / seconds,
+		ReadLatencySeconds: ratio(v[ReadTime]/1e9, v[ReadCount]), WriteLatencySeconds: ratio(v[WriteTime]/1e9, v[WriteCount]),
+	}
+}
+
+func (v *Values) point(from, to int64) api.ChartPoint {
+	length := float32(to-from) * 1e9
+	p := api.ChartPoint{
+		Sample: v.Sample(from, to), DirtyBytes: v[DirtyBytes], JournalWait: v[JournalWait] / length, ReplicationWait: v[ReplicationWait] / length,
+		S3Wait: v[BucketWait] / length, BackpressureWait: v[BackpressureWait] / length, LimitWait: v[LimitWait] / length,
+	}
+	if v[ReadCount]+v[WriteCount] > 0 {
+		p.PeakLatencySeconds = new(v[peakLatency] / 1e9)
+	}
+	if v[storedBytes] > 0 {
+		p.StoredBytes = new(v[storedBytes] - 1)
+	}
+	return p
+}
