@@ -14,9 +14,11 @@ import { NodesPage } from "./pages/nodes";
 import { OverviewPage, UnknownStatePage } from "./pages/overview";
 import { RecoveryPage } from "./pages/recovery";
 import { RestorePage } from "./pages/restore";
+import { RunbookPage } from "./pages/runbook";
 import { TargetsPage } from "./pages/targets";
 import { VolumePage } from "./pages/volume";
 import { VolumesPage } from "./pages/volumes";
+import { PerformancePage } from "./performance";
 import { faults, toneOf } from "./problems";
 import type { Overview } from "./types";
 import { Badge, Empty, Icon, Loaded, Nodes, Notice, Stale } from "./ui";
@@ -25,6 +27,7 @@ import "./style.css";
 const sections = [
   ["overview", "Overview"],
   ["volumes", "Volumes"],
+  ["performance", "Performance"],
   ["nodes", "Nodes"],
   ["targets", "Targets"],
   ["recovery", "Recovery"],
@@ -32,6 +35,7 @@ const sections = [
   ["events", "Events"],
   ["audit", "Audit log"],
   ["administration", "Administration"],
+  ["runbook", "Runbook"],
 ] as const;
 const adminSections = ["audit", "administration"];
 const titles = new Map([...sections, ["restore", "Restore"]]);
@@ -39,14 +43,15 @@ const titles = new Map([...sections, ["restore", "Restore"]]);
 interface Route {
   section: string;
   name?: string;
+  tab?: string;
   query?: string;
 }
 
 function currentRoute(): Route {
   try {
     const [path = "", query] = location.hash.split("?");
-    const [, section, name] = path.split("/").map(decodeURIComponent);
-    return { section: section || "overview", name, query };
+    const [, section, name, tab] = path.split("/").map(decodeURIComponent);
+    return { section: section || "overview", name, tab, query };
   } catch {
     return { section: "invalid" };
   }
@@ -64,6 +69,7 @@ function useWindowState<T>(event: string, read: () => T): T {
 
 function Page({ route, overview }: { route: Route; overview: Overview }) {
   const { section, name } = route;
+  if (section === "runbook") return <RunbookPage id={name} />;
   if (overview.incomplete && section !== "events" && section !== "audit")
     return <UnknownStatePage overview={overview} />;
   switch (section) {
@@ -71,10 +77,12 @@ function Page({ route, overview }: { route: Route; overview: Overview }) {
       return <OverviewPage overview={overview} />;
     case "volumes":
       return name ? (
-        <VolumePage key={name} name={name} overview={overview} />
+        <VolumePage key={name} name={name} tab={route.tab} overview={overview} />
       ) : (
         <VolumesPage key={route} query={route.query ?? ""} overview={overview} />
       );
+    case "performance":
+      return <PerformancePage />;
     case "nodes":
       return <NodesPage overview={overview} />;
     case "targets":
@@ -109,6 +117,7 @@ function Frame({ login, route }: { login: Login; route: Route }) {
   const found = data ? faults(data) : [];
   useEffect(() => {
     document.title = `${route.name ?? titles.get(route.section) ?? "Not found"} · isergate`;
+    if (document.activeElement?.closest(".tabs")) return;
     main.current?.focus();
     scrollTo(0, 0);
   }, [route]);

@@ -1,12 +1,13 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
-import { clock } from "./format";
-import type { Metric, Sample } from "./types";
+import { clock, count, timestamp, words } from "./format";
+import type { ChartPoint, Event, Metric, Sample, SlowPeriod } from "./types";
 import { Card } from "./ui";
 
 // These colours suit both themes.
-const colors = ["#4f7df5", "#c266d9"];
+const colors = ["#4f7df5", "#c266d9", "#e08a1e", "#1fa98c", "#788397"];
+const eventColors: Record<string, string> = { error: "#e5484d", warning: "#e08a1e" };
 const axis = {
   stroke: "#788397",
   font: "11px Inter, system-ui",
@@ -15,9 +16,42 @@ const axis = {
 };
 const height = 160;
 
-interface Props {
+/** What the charts of one period share. Times are in Unix seconds. */
+export interface Axis {
+  step?: number;
+  events?: Event[];
+  slow?: SlowPeriod[];
+  zoom?: (from: number, to: number) => void;
+}
+
+const secondsOf = (e: Event) => Date.parse(e.time) / 1000;
+const stamp = (seconds: number) => timestamp(new Date(seconds * 1000).toISOString());
+
+function tickLabel(seconds: number, spacing: number) {
+  const time = clock(seconds * 1000);
+  if (time === "00:00:00") return stamp(seconds).replace(/,.*/, "");
+  return spacing < 60 ? time : time.slice(0, 5);
+}
+
+function drawMarks(plot: uPlot, { events = [], slow = [] }: Axis) {
+  const { ctx, bbox } = plot;
+  const x = (time: number) =>
+    Math.min(Math.max(plot.valToPos(time, "x", true), bbox.left), bbox.left + bbox.width);
+  const size = 4 * devicePixelRatio;
+  ctx.save();
+  ctx.fillStyle = "#e5484d1c";
+  for (const p of slow) ctx.fillRect(x(p.start), bbox.top, x(p.end) - x(p.start), bbox.height);
+  for (const severity of ["info", "warning", "error"]) {
+    ctx.fillStyle = eventColors[severity] ?? axis.stroke;
+    for (const e of events.filter((e) => e.severity === severity))
+      ctx.fill(new Path2D(`M${x(secondsOf(e))} ${bbox.top}l${size} ${-2 * size}h${-2 * size}z`));
+  }
+  ctx.restore();
+}
+
+interface Props extends Axis {
   title: string;
-  samples: Sample[];
+  samples: (Sample & Partial<ChartPoint>)[];
   series: Record<string, Metric>;
   format: (value: number) => string;
   max?: number;
@@ -25,7 +59,11 @@ interface Props {
 }
 
 /** A time series. Its legend shows the sample under the pointer, or the latest. */
-export function Chart({ title, samples, series, format, max, binary }: Props) {
+export function Chart({ title, samples, series, format, max, binary, ...shared }: Props) {
+  const { step = 0, events = [] } = shared;
+  const latest = useRef(shared);
+  latest.current = shared;
+  const [pointed, setPointed] = useState<Event[]>([]);
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>();
   const [cursor, setCursor] = useState<number | null>();
@@ -39,12 +77,18 @@ export function Chart({ title, samples, series, format, max, binary }: Props) {
         width: element.clientWidth,
         height,
         legend: { show: false },
-        cursor: { y: false, drag: { x: false }, sync: { key: "volume" } },
+        cursor: {
+          y: false,
+          drag: { x: !!shared.zoom, setScale: false },
+          sync: { key: "volume", filters: { pub: (type) => type === "mousemove" } },
+        },
         scales: {
           x: {
             range: (plot, first, widened) => {
               const last = plot.data[0][plot.data[0].length - 1] ?? widened; // uPlot widens a single sample
-              return [Math.min(first, last - 60), last];
+              const { step = 0, events = [] } = latest.current;
+              const start = (plot.data[0][0] ?? first) - step / 2;
+              return [Math.min(start, last - 60), Math.max(last + step / 2, ...events.map(secondsOf))];
             },
           },
           y: { range: (_, _low, high) => [0, max ?? (high * 1.15 || 1)] },
@@ -55,7 +99,7 @@ export function Chart({ title, samples, series, format, max, binary }: Props) {
             size: 28,
             space: 90,
             grid: { show: false },
-            values: (_, ticks) => ticks.map((t) => clock(t * 1000)),
+            values: (_, ticks, _axis, _space, spacing) => ticks.map((t) => tickLabel(t, spacing)),
           },
           {
             ...axis,
@@ -66,7 +110,22 @@ export function Chart({ title, samples, series, format, max, binary }: Props) {
           },
         ],
         series: [{}, ...metrics.map((_, i) => ({ stroke: colors[i], fill: `${colors[i]}1c`, width: 2 }))],
-        hooks: { setCursor: [(u) => setCursor(u.cursor.idx)] },
+        hooks: {
+          drawAxes: [(u) => drawMarks(u, latest.current)],
+          setCursor: [
+            (u) => {
+              const near = (e: Event) => Math.abs(u.valToPos(secondsOf(e), "x") - (u.cursor.left ?? -10)) < 6;
+              setCursor(u.cursor.idx);
+              setPointed(latest.current.events?.filter(near) ?? []);
+            },
+          ],
+          setSelect: [
+            (u) => {
+              const { left, width } = u.select;
+              if (width > 5) latest.current.zoom?.(u.posToVal(left, "x"), u.posToVal(left + width, "x"));
+            },
+          ],
+        },
       },
       [[], ...metrics.map(() => [])],
       element,
@@ -81,7 +140,10 @@ export function Chart({ title, samples, series, format, max, binary }: Props) {
   }, []);
   useEffect(
     () =>
-      plot.current?.setData([samples.map((s) => s.time), ...metrics.map((m) => samples.map((s) => s[m]))]),
+      plot.current?.setData([
+        samples.map((s) => s.time - step / 2),
+        ...metrics.map((m) => samples.map((s) => s[m])),
+      ]),
     [samples],
   );
 
@@ -95,9 +157,16 @@ export function Chart({ title, samples, series, format, max, binary }: Props) {
     );
   });
   const peak = Math.max(0, ...samples.flatMap((s) => metrics.map((m) => s[m] ?? 0)));
+  const time = cursor == null ? undefined : samples[cursor]?.time;
+  const marked = events.length ? `, ${count(events.length, "event")}` : "";
+  const crowded = legend.length > 2;
   return (
-    <Card title={title} actions={legend}>
-      <div class="chart" ref={box} role="img" aria-label={`${title}, peak ${format(peak)}`} />
+    <Card title={title} actions={!crowded && legend}>
+      <small class="pointed">
+        {time && [stamp(time - step), ...new Set(pointed.map((e) => words(e.type)))].join(" · ")}
+      </small>
+      <div class="chart" ref={box} role="img" aria-label={`${title}, peak ${format(peak)}${marked}`} />
+      {crowded && <div class="legends">{legend}</div>}
     </Card>
   );
 }

@@ -3,6 +3,8 @@ import { useContext } from "preact/hooks";
 import { call, url } from "./api";
 import { Action } from "./form";
 import { count, number, sentence, timestamp } from "./format";
+import { RunbookEntry } from "./pages/runbook";
+import { Silence } from "./silences";
 import type { Overview, Problem, VolumeSummary } from "./types";
 import { Badge, Card, Icon, Stale, Status, VolumeLink, type Tone } from "./ui";
 
@@ -92,6 +94,7 @@ function Entry(props: Props & { problem: Problem }) {
         <div class="inline">
           <h3>{p.title}</h3>
           <time>since {timestamp(p.since)}</time>
+          {p.silenced_until && <Badge>Silenced until {timestamp(p.silenced_until)}</Badge>}
         </div>
         <p>{sentence(p.summary)}</p>
         <p class="inline">
@@ -126,10 +129,12 @@ function Entry(props: Props & { problem: Problem }) {
                 Administration
               </a>
             )}
+            {!props.volume && !p.silenced_until && p.severity !== "notice" && <Silence problem={p} />}
             <ProblemAction {...props} />
           </div>
         </div>
       </div>
+      <RunbookEntry code={p.code} />
     </article>
   );
 }

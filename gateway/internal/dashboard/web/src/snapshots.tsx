@@ -9,6 +9,12 @@ import { usePoll } from "./live";
 import type { Snapshot, SnapshotDiff, Volume } from "./types";
 import { Badge, Card, contains, Loaded, Search, Status, Table, VolumeLink } from "./ui";
 
+/** The gateway files its own snapshots under names that no schedule can have. */
+const purposes = new Map([
+  ["volume:clone", "Origin of a clone"],
+  ["volume:history", "Kept for the history"],
+]);
+
 export const GroupField = ({ initial }: { initial: string[] }) => (
   <Field
     label="Volumes"
@@ -154,7 +160,7 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
                 <>
                   {s.name}
                   <small>
-                    {s.schedule ? "Scheduled" : "Manual"}
+                    {s.schedule ? (purposes.get(s.schedule) ?? "Scheduled") : "Manual"}
                     {s.group && ", in a group"}
                     {s.mappings.length > 0 && ", mapped"}
                   </small>

@@ -6,4 +6,4 @@ export type * from "../generated/schema";
 export type VolumeBase = api.Volume | api.VolumeSummary;
 export type BucketCost = api.VolumeCost | api.MirrorCost;
 export type Gathered<T> = Omit<api.GatheredEvent, "items"> & { items: T[] };
-export type Metric = Exclude<keyof api.Sample, "time">;
+export type Metric = Exclude<keyof api.ChartPoint, "time">;

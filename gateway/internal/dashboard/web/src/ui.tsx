@@ -18,6 +18,8 @@ export const NodeName = ({ id }: { id?: string }) => <>{nodeName({ nodes: useCon
 
 const icons = {
   overview: "M3 12h4l3-8 4 16 3-8h4",
+  performance: "M4 4v16h16M8 15l4-5 3 3 5-7",
+  runbook: "M12 6c-2-2-6-2-9-1v14c3-1 7-1 9 1 2-2 6-2 9-1V5c-3-1-7-1-9 1v14",
   volumes: "M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0",
   nodes: "M3 4h18v6H3zM3 14h18v6H3zM7 7h.1M7 17h.1",
   recovery: "M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4",

@@ -64,6 +64,13 @@ export async function visit(route: string) {
   await gone(".loading");
 }
 
+/** Opens a tab of the volume page. */
+export async function tab(name: string) {
+  await find(".tabs a", name).press("Enter");
+  await see(".tabs [aria-current=page]", name);
+  await gone(".loading");
+}
+
 export async function fill(fields: Record<string, string>) {
   for (const [label, value] of Object.entries(fields))
     await page.getByLabel(label, { exact: true }).fill(value);

@@ -20,6 +20,7 @@ import {
   see,
   start,
   submit,
+  tab,
   visit,
 } from "./browser";
 
@@ -47,11 +48,14 @@ async function provision() {
   await page.goto(await ask("isergate dashboard"));
   await see(".empty", "No volumes yet");
   assert.doesNotMatch(page.url(), /login/);
+  await see(".steps li", "Step 1Create a volume");
+  if (screenshots) await inspect("first-steps");
   await press("Create volume");
   await fill({ Name: "db01", Size: "200.1" });
   await inspect("create");
   await submit();
   await act("Map", { Target: target });
+  await tab("Access");
   await see("td", target);
   await ask(`load ${target}`);
   expectErrors(/status of 4/);
@@ -63,6 +67,7 @@ async function provision() {
   await gone("dialog");
   expectErrors();
   await act("Resize", { "New size": "500" });
+  await tab("Summary");
   await see("dd", "500 GiB");
   await act("Collect garbage", {});
   await see("dd", /[1-9]\d* PUT/);
@@ -122,6 +127,7 @@ async function useImage() {
   await fill({ Target: target });
   await page.getByLabel("Access").selectOption("read");
   await submit();
+  await tab("Access");
   await see("td", "Read-only");
   await visit("overview");
   await ask(`isergate lun unmap ${target} 1`);
@@ -131,6 +137,7 @@ async function useImage() {
 async function useSnapshots() {
   await visit("volumes/db01");
   const bucket = await find("dd", /^s3:/).innerText();
+  await tab("Protection");
   await act("Take snapshot", { Name: "before-upgrade", Volumes: "db01, scratch" });
   await see("tr", /before-upgrade.*in a group/);
   await press("Show");
@@ -144,6 +151,8 @@ async function useSnapshots() {
   await see("tr", /1 hour.*48 hourly/);
   await actOn("before-upgrade", "Map", { Target: target });
   await actOn("before-upgrade", "Clone", { Name: "trial" });
+  await see("h1", "trial");
+  await tab("Protection");
   await see(".footnote", "clone of snapshot before-upgrade of db01");
   if (screenshots) await inspect("clone");
   await act("Flatten");
@@ -167,6 +176,7 @@ async function useSnapshots() {
   await actOn("9 daily", "Delete", {});
   await visit("volumes/scratch");
   await ask("isergate volume delete trial --purge");
+  await tab("Protection");
   await actOn("before-upgrade", "Roll back", { "Type scratch to confirm": "scratch" });
   await visit("targets");
   await see("td", "db01@before-upgrade");
@@ -174,6 +184,7 @@ async function useSnapshots() {
   await act("Recovery drill", { "Bucket URL": bucket, Snapshot: drilled });
   await actOn(drilled, "Unmap", { [`Type ${drilled} to confirm`]: drilled });
   await visit("volumes/scratch");
+  await tab("Protection");
   await actOn("before-upgrade", "Delete", { "Type before-upgrade to confirm": "before-upgrade" });
   await see(".empty", "No snapshots. Take one");
   await visit("events");
@@ -184,11 +195,17 @@ async function observe() {
   await ask("label db01");
   await visit("volumes/db01");
   await see("dd", markup);
+  await tab("Access");
   await see("td", markup); // the initiator's alias
+  await tab("Performance");
+  await press("Live");
   await page.getByRole("img", { name: /^IOPS, peak [1-9]/ }).waitFor();
   await see(".chart canvas");
   await inspect("volume", "phone");
   await tour("healthy");
+  await see(".steps li", "DoneConnect a host");
+  await press("Hide");
+  await gone(".steps");
 }
 
 async function surviveFaults() {
@@ -203,7 +220,16 @@ async function surviveFaults() {
   await see("[data-code=node_down]", "Next step");
   await see("[data-code=writes_lost]", "db01");
   await see(".verdict", "at risk");
+  await find("[data-code=writes_lost] summary", "Runbook").press("Enter");
+  await see(".runbook code", "IsergateWritesLost");
+  await find("[data-code=writes_lost] button", "Silence").press("Enter");
+  await fill({ Reason: "planned work" });
+  await submit();
+  await see("[data-code=writes_lost]", "Silenced until");
+  await see(".verdict", "at risk");
   await inspect("node-down");
+  await actOn("planned work", "End silence");
+  await gone(".badge", "Silenced until");
   await act("Acknowledge");
   await gone("[data-code=writes_lost]");
   await ask("isergate volume set db01 --ack quorum --flush quorum");

@@ -22,6 +22,7 @@ import {
   see,
   start,
   submit,
+  tab,
   visit,
 } from "./browser";
 
@@ -84,6 +85,7 @@ async function changeVolume() {
   await gone("[data-code=bucket_damaged]");
 
   await ask(`reserve ${target}`);
+  await tab("Access");
   await see("tr", /new-host.*Holder/);
   if (screenshots) await inspect("jobs-volume");
   await act("Clear reservations", { "Type web1 to confirm": "web1" });
@@ -94,6 +96,7 @@ async function restoreToATime() {
   const disk = `${target}-past`;
   await ask(`isergate volume create past --size 8M --target ${disk}`);
   await visit("volumes/past");
+  await tab("Protection");
   await see(".card", "History is off");
   await act("Set history", { "Hours to keep": "2" });
   await see(".facts", "reaches back to");
@@ -110,6 +113,7 @@ async function restoreToATime() {
   await start();
   await see("dialog p", "holds the state as of");
   await close();
+  await see("tr", /at:.*Origin of a clone/);
   await see(".track .writes");
   await page.getByRole("img", { name: "Snapshot step1" }).waitFor();
   await inspect("history");
@@ -122,6 +126,7 @@ async function restoreToATime() {
 async function keepSnapshots() {
   await ask("isergate snapshot schedule create web1 often --every 1s --keep 4");
   while ((await api<Snapshot[]>("volumes/web1/snapshots")).length < 4) await page.waitForTimeout(300);
+  await tab("Protection");
   await find("tr", "4 latest").getByRole("button", { name: "Change" }).press("Enter");
   await fill({
     Latest: "",

@@ -1,5 +1,20 @@
 // Mirrors, a standby site and the history, for TestDashboardRecovery.
-import { act, actOn, ask, close, fill, gone, press, start, inspect, page, run, see, visit } from "./browser";
+import {
+  act,
+  actOn,
+  ask,
+  close,
+  fill,
+  gone,
+  press,
+  start,
+  inspect,
+  page,
+  run,
+  see,
+  tab,
+  visit,
+} from "./browser";
 
 async function open(site: string) {
   await page.goto("about:blank");
@@ -17,6 +32,7 @@ async function mirrors() {
   await see(".facts", "Active; publishes");
   await inspect("recovery-overview");
   await visit("volumes/crash");
+  await tab("Protection");
   await row("Mirrors", /good.*Current.*None/);
   await row("Mirrors", /lost.*Failing/);
   await row("Mirrors", /restored.*Diverged.*No longer updated/);
@@ -43,6 +59,7 @@ async function standby() {
 async function gap() {
   await open("damaged");
   await visit("volumes/db");
+  await tab("Protection");
   await see(".card .notice", /history has a gap from .* to now: .* is missing/);
   await page.locator(".track .gap").waitFor();
   await inspect("recovery-gap");

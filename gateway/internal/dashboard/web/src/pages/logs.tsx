@@ -18,9 +18,10 @@ import {
 
 const tones: Record<string, Tone> = { error: "critical", warning: "warning" };
 
-export const EventTable = ({ events }: { events: Event[] }) => (
+export const EventTable = ({ events, size }: { events: Event[]; size?: number }) => (
   <Table
     rows={events.toReversed()}
+    size={size}
     empty="No events to show."
     columns={{
       Time: (e) => <time>{timestamp(e.time)}</time>,

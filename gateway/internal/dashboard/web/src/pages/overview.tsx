@@ -1,9 +1,11 @@
 import { RefusedLogins } from "../access";
 import { CreateVolume } from "../actions";
+import { FirstSteps } from "../firststeps";
 import { iops, nodeName, sorted, sum, throughput, volumeKeys } from "../fleet";
 import { bytes, clock, compact, count, duration, number, words } from "../format";
 import { SiteMirrors } from "../mirrors";
 import { Problems, toneOf, Verdict } from "../problems";
+import { Silence, Silences } from "../silences";
 import { standbyRole, StandbySite } from "../standby";
 import type { Load, Operation, Overview } from "../types";
 import { Card, Heading, Meter, Notice, Table, Tile } from "../ui";
@@ -125,6 +127,7 @@ export function OverviewPage({ overview: o }: { overview: Overview }) {
   return (
     <>
       <Heading title="Overview">
+        <Silence />
         <CreateVolume overview={o} />
       </Heading>
       <Verdict
@@ -132,6 +135,8 @@ export function OverviewPage({ overview: o }: { overview: Overview }) {
         otherwise={`${role === "following" ? "Standby site; serves " : ""}${count(o.volumes.length, "volume")} on ${count(o.nodes.length, "node")}`}
       />
       <Problems overview={o} />
+      <Silences overview={o} />
+      {(!role || role === "publishing") && <FirstSteps overview={o} />}
       {role && role !== "publishing" && <StandbySite />}
       <Tiles overview={o} />
       <SiteMirrors overview={o} />

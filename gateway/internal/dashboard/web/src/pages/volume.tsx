@@ -1,33 +1,19 @@
 import { useContext } from "preact/hooks";
 import { Unmap, VolumeActions } from "../actions";
 import { url } from "../api";
-import { Chart } from "../chart";
 import { labelsOf } from "../fleet";
-import { bytes, compact, count, duration, number, percent, readableURLs, timestamp } from "../format";
+import { bytes, count, duration, number, readableURLs, sentence, timestamp } from "../format";
 import { VolumeHistory } from "../history";
 import { ChangeLabels, ClearReservations, Pin } from "../jobs";
 import { Limits } from "../limits";
 import { usePoll } from "../live";
 import { VolumeMirrors } from "../mirrors";
+import { Performance } from "../performance";
 import { Problems, VolumeStatus } from "../problems";
 import { Schedules } from "../schedules";
 import { Snapshots } from "../snapshots";
-import type { History, Overview, Volume } from "../types";
-import {
-  Badge,
-  Card,
-  Empty,
-  Facts,
-  Heading,
-  Loaded,
-  Meter,
-  NodeName,
-  Notice,
-  Stale,
-  Status,
-  Table,
-  Usage,
-} from "../ui";
+import type { Overview, Volume } from "../types";
+import { Badge, Card, Facts, Heading, Loaded, NodeName, Notice, Stale, Status, Table, Usage } from "../ui";
 import { VolumeRecovery } from "./recovery";
 import { Storage } from "./storage";
 import { ConnectLink, Initiators } from "./targets";
@@ -79,86 +65,11 @@ function Pipeline({ volume: v, member }: { volume: Volume; member: boolean }) {
   );
 }
 
-function Charts({ history: { samples } }: { history: History }) {
-  if (!samples.length)
-    return (
-      <Card title="Performance">
-        <Empty>No samples yet. Charts appear a few seconds after the first I/O.</Empty>
-      </Card>
-    );
-  return (
-    <div class="columns">
-      <Chart
-        title="IOPS"
-        samples={samples}
-        series={{ Read: "read_iops", Write: "write_iops" }}
-        format={compact}
-      />
-      <Chart
-        title="Throughput"
-        samples={samples}
-        series={{ Read: "read_bytes_per_second", Write: "write_bytes_per_second" }}
-        format={(n) => `${bytes(n)}/s`}
-        binary
-      />
-      <Chart
-        title="Mean latency"
-        samples={samples}
-        series={{ Read: "read_latency_seconds", Write: "write_latency_seconds" }}
-        format={duration}
-      />
-      <Chart
-        title="Cache hit ratio"
-        samples={samples}
-        series={{ Read: "hit_ratio" }}
-        format={percent}
-        max={1}
-      />
-    </div>
-  );
-}
-
-function Waits({ history: { waits: w } }: { history: History }) {
-  const total = w.journal_seconds + w.replication_seconds + w.s3_seconds + w.backpressure_seconds;
-  if (!total) return <Empty>No command has waited recently.</Empty>;
-  const share = (seconds: number) => (
-    <Meter ratio={seconds / total}>
-      {percent(seconds / total)} ({duration(seconds)})
-    </Meter>
-  );
+function Summary({ volume: v, member }: { volume: Volume; member: boolean }) {
   return (
     <>
-      <Facts
-        of={{
-          Journal: share(w.journal_seconds),
-          Replication: share(w.replication_seconds),
-          S3: share(w.s3_seconds),
-          "Back-pressure": share(w.backpressure_seconds),
-        }}
-      />
-      <p class="footnote">Total time that commands waited in the last {duration(w.window_seconds)}.</p>
-    </>
-  );
-}
-
-function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
-  const history = usePoll<History>(url`v1/volumes/${v.name}/history`);
-  return (
-    <>
-      {v.trash && (
-        <Notice tone="info">
-          Volume {v.trash.name} was deleted. It will be purged on {timestamp(v.trash.purge_at)} or later.
-          {v.trash.held_by && ` Held by: ${v.trash.held_by}.`}
-        </Notice>
-      )}
       <Pipeline volume={v} member={member} />
-      <VolumeMirrors volume={v} />
-      <VolumeRecovery volume={v} />
-      <Loaded from={history}>{(h) => <Charts history={h} />}</Loaded>
       <div class="columns">
-        <Card title="Where latency goes">
-          <Loaded from={history}>{(h) => <Waits history={h} />}</Loaded>
-        </Card>
         <Card title="Space" actions={<Pin volume={v} />}>
           <Facts
             of={{
@@ -212,6 +123,14 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
         </Card>
         <Limits volume={v} />
       </div>
+    </>
+  );
+}
+
+function Access({ volume: v }: { volume: Volume }) {
+  return (
+    <>
+      {" "}
       <Card title="Mappings">
         <Table
           rows={v.mappings}
@@ -247,6 +166,15 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
           />
         </Card>
       )}
+      <Initiators targets={v.mappings.map((m) => m.target)} />
+    </>
+  );
+}
+
+function Protection({ volume: v }: { volume: Volume }) {
+  return (
+    <>
+      {" "}
       {v.state !== "importing" && v.state !== "deleting" && (
         <>
           <VolumeHistory volume={v} />
@@ -254,13 +182,26 @@ function Details({ volume: v, member }: { volume: Volume; member: boolean }) {
         </>
       )}
       <Schedules volume={v.name} />
-      <Initiators targets={v.mappings.map((m) => m.target)} />
+      <VolumeMirrors volume={v} />
+      <VolumeRecovery volume={v} />
     </>
   );
 }
 
-export function VolumePage({ name, overview: o }: { name: string; overview: Overview }) {
+const tabs = ["summary", "performance", "protection", "access"];
+
+export function VolumePage({
+  name,
+  tab: wanted,
+  overview: o,
+}: {
+  name: string;
+  tab?: string;
+  overview: Overview;
+}) {
+  const tab = tabs.find((t) => t === wanted) ?? "summary";
   const volume = usePoll<Volume>(url`v1/volumes/${name}`, 2_000);
+  const trash = volume.data?.trash;
   const summary = o.volumes.find((v) => v.name === name);
   // "standby" is another node's view, given when the owner does not answer.
   const error =
@@ -280,7 +221,32 @@ export function VolumePage({ name, overview: o }: { name: string; overview: Over
         {volume.data && <VolumeActions volume={volume.data} overview={o} />}
       </Heading>
       <Problems overview={o} volume={name} />
-      <Loaded from={{ ...volume, error }}>{(v) => <Details volume={v} member={o.member} />}</Loaded>
+      {trash && (
+        <Notice tone="info">
+          Volume {trash.name} was deleted. It will be purged on {timestamp(trash.purge_at)} or later.
+          {trash.held_by && ` Held by: ${trash.held_by}.`}
+        </Notice>
+      )}
+      <div class="tabs" role="navigation" aria-label="Volume">
+        {tabs.map((t) => (
+          <a key={t} href={url`#/volumes/${name}/${t}`} aria-current={t === tab && "page"}>
+            {sentence(t)}
+          </a>
+        ))}
+      </div>
+      {tab === "performance" ? (
+        <Performance volume={name} />
+      ) : (
+        <Loaded from={{ ...volume, error }}>
+          {(v) => (
+            <>
+              {tab === "summary" && <Summary volume={v} member={o.member} />}
+              {tab === "protection" && <Protection volume={v} />}
+              {tab === "access" && <Access volume={v} />}
+            </>
+          )}
+        </Loaded>
+      )}
     </>
   );
 }
