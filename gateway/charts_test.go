@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -11,13 +12,29 @@ func TestChartsOutliveTheOwnerAndARestart(t *testing.T) {
 	runWorld(t, 1, func(w *simWorld) {
 		t, ctx, b := w.t, w.t.Context(), w.newBucket("first")
 		site := w.newSite("a", siteOptions{bucket: b, nodes: 3})
-		d := worldDisk(site.nodes[0], api.CreateVolume{Ack: "object"})
+		d := worldDisk(site.nodes[0], api.CreateVolume{Flush: "object"})
 		v, err := site.client().Volume(ctx, "v")
 		noError(t, err)
 		site.link(b).cut("")
 		time.AfterFunc(4*time.Second, func() { site.link(b).heal() })
-		d.mustFill('a')
+		noError(t, d.write(0, []byte(strings.Repeat("data", 1024)), false))
+		noError(t, d.flush())
 		time.Sleep(90 * time.Second)
+		var waited float64
+		for _, n := range site.nodes {
+			families, err := n.gateway().registry.Gather()
+			noError(t, err)
+			for _, f := range families {
+				for _, m := range f.Metric {
+					if f.GetName() == "isergate_volume_wait_seconds_total" && m.Label[0].GetValue() == "s3" {
+						waited += m.Counter.GetValue()
+					}
+				}
+			}
+		}
+		if waited < 3 {
+			t.Errorf("the metric has %v s of waiting for S3", waited)
+		}
 		check := func(when string) {
 			time.Sleep(20 * time.Second)
 			for _, n := range site.nodes {

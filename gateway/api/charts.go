@@ -42,7 +42,7 @@ type Charts struct {
 // ChartPoint is one step. Its waits are seconds per second: the mean number of waiting commands.
 type ChartPoint struct {
 	Sample
-	PeakLatencySeconds *float32 `json:"peak_latency_seconds"` // the worst 5-second mean of a volume
+	PeakLatencySeconds *float32 `json:"peak_latency_seconds"` // the worst 5-second mean of a volume, or a command over 2 s
 	JournalWait        float32  `json:"journal_wait"`
 	ReplicationWait    float32  `json:"replication_wait"`
 	S3Wait             float32  `json:"s3_wait"`

@@ -19,7 +19,7 @@ func slowPeriods(steps []row, points []api.ChartPoint) []api.SlowPeriod {
 	periods := []api.SlowPeriod{}
 	var peaks []float32
 	for i := range steps {
-		if peak := steps[i].Values[peakLatency]; peak > 0 {
+		if peak := steps[i].Values[PeakLatency]; peak > 0 {
 			peaks = append(peaks, peak)
 		}
 	}
@@ -30,17 +30,17 @@ func slowPeriods(steps []row, points []api.ChartPoint) []api.SlowPeriod {
 	limit := min(max(slowFactor*peaks[(len(peaks)-1)/2], neverSlow), alwaysSlow)
 	var usual Values // the sum of the other steps
 	for i := range steps {
-		if steps[i].Values[peakLatency] < limit {
+		if steps[i].Values[PeakLatency] < limit {
 			usual.merge(&steps[i].Values)
 		}
 	}
 	for i := 0; i < len(steps); i++ {
 		first, sum := i, row{}
-		for ; i < len(steps) && steps[i].Values[peakLatency] >= limit; i++ {
+		for ; i < len(steps) && steps[i].Values[PeakLatency] >= limit; i++ {
 			sum.add(&steps[i])
 		}
 		if i > first {
-			p := api.SlowPeriod{Start: steps[first].at, End: points[i-1].Time, PeakLatencySeconds: sum.Values[peakLatency] / 1e9, Node: sum.node.String()}
+			p := api.SlowPeriod{Start: steps[first].at, End: points[i-1].Time, PeakLatencySeconds: sum.Values[PeakLatency] / 1e9, Node: sum.node.String()}
 			p.Cause, p.Share = sum.cause(&usual)
 			periods = append(periods, p)
 		}

@@ -42,7 +42,7 @@ const (
 	_
 	_
 	_
-	peakLatency // the fields before it are sums
+	PeakLatency // the fields before it are sums
 	DirtyBytes  // the peak
 	storedBytes // the latest, plus 1; 0 means no news
 	fields
@@ -52,10 +52,10 @@ const (
 type Values [fields]float32
 
 func (v *Values) merge(later *Values) {
-	for i := range peakLatency {
+	for i := range PeakLatency {
 		v[i] += later[i]
 	}
-	v[peakLatency], v[DirtyBytes] = max(v[peakLatency], later[peakLatency]), max(v[DirtyBytes], later[DirtyBytes])
+	v[PeakLatency], v[DirtyBytes] = max(v[PeakLatency], later[PeakLatency]), max(v[DirtyBytes], later[DirtyBytes])
 	if later[storedBytes] > 0 {
 		v[storedBytes] = later[storedBytes]
 	}

@@ -48,7 +48,7 @@ func (s *Store) rows(files index, key uint64, step, from, to int64) (rows []row)
 }
 
 func (r *row) add(later *row) {
-	if later.Values[peakLatency] > r.Values[peakLatency] {
+	if later.Values[PeakLatency] > r.Values[PeakLatency] {
 		r.node = later.node
 	}
 	r.merge(&later.Values)
@@ -118,8 +118,8 @@ func (v *Values) point(from, to int64) api.ChartPoint {
 		Sample: v.Sample(from, to), DirtyBytes: v[DirtyBytes], JournalWait: v[JournalWait] / length, ReplicationWait: v[ReplicationWait] / length,
 		S3Wait: v[BucketWait] / length, BackpressureWait: v[BackpressureWait] / length, LimitWait: v[LimitWait] / length,
 	}
-	if v[ReadCount]+v[WriteCount] > 0 {
-		p.PeakLatencySeconds = new(v[peakLatency] / 1e9)
+	if v[PeakLatency] > 0 {
+		p.PeakLatencySeconds = new(v[PeakLatency] / 1e9)
 	}
 	if v[storedBytes] > 0 {
 		p.StoredBytes = new(v[storedBytes] - 1)

@@ -28,7 +28,7 @@ func (r *Recorder) Add(volume uuid.UUID, v Values) {
 	if v == (Values{}) {
 		return
 	}
-	v[peakLatency] = max(v[ReadTime]/max(1, v[ReadCount]), v[WriteTime]/max(1, v[WriteCount]))
+	v[PeakLatency] = max(v[PeakLatency], v[ReadTime]/max(1, v[ReadCount]), v[WriteTime]/max(1, v[WriteCount]))
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.addLocked(volume, &v); volume != Site {

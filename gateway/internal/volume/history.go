@@ -29,6 +29,9 @@ type traffic struct{ count, bytes, nanoseconds atomic.Int64 }
 func (v *Volume) done(o op, bytes int64, began time.Time, err error) {
 	took := time.Since(began)
 	v.stats.Load().done(o, bytes, took, err)
+	if took >= minStall && o != opForward {
+		v.noteStall(took)
+	}
 	if err == nil && o <= opWrite {
 		t := &v.traffic[o]
 		t.count.Add(1)

@@ -31,7 +31,8 @@ type Volume struct {
 	stats       atomic.Pointer[volumeStats]
 	traffic     [opWrite + 1]traffic
 	history     history
-	chartDue    time.Time // only sampleHistory uses it
+	stall       atomic.Int64 // see noteStall
+	chartDue    time.Time    // only sampleHistory uses it
 	bucketMeter bucketMeter
 
 	kick     signal      // wakes the worker

@@ -33,6 +33,12 @@ function tickLabel(seconds: number, spacing: number) {
   return spacing < 60 ? time : time.slice(0, 5);
 }
 
+/** A sample between two gaps has no line, so it needs a dot. */
+function lonePoints(plot: uPlot, series: number) {
+  const values = Array.from(plot.data[series] ?? []);
+  return values.flatMap((y, i) => (y != null && values[i - 1] == null && values[i + 1] == null ? [i] : []));
+}
+
 function drawMarks(plot: uPlot, { events = [], slow = [] }: Axis) {
   const { ctx, bbox } = plot;
   const x = (time: number) =>
@@ -40,7 +46,8 @@ function drawMarks(plot: uPlot, { events = [], slow = [] }: Axis) {
   const size = 4 * devicePixelRatio;
   ctx.save();
   ctx.fillStyle = "#e5484d1c";
-  for (const p of slow) ctx.fillRect(x(p.start), bbox.top, x(p.end) - x(p.start), bbox.height);
+  for (const p of slow)
+    ctx.fillRect(x(p.start) - size / 2, bbox.top, x(p.end) - x(p.start) + size, bbox.height);
   for (const severity of ["info", "warning", "error"]) {
     ctx.fillStyle = eventColors[severity] ?? axis.stroke;
     for (const e of events.filter((e) => e.severity === severity))
@@ -106,10 +113,18 @@ export function Chart({ title, samples, series, format, max, binary, ...shared }
             size: 68,
             space: 26,
             values: (_, ticks) => ticks.map(format),
-            ...(binary && { incrs: Array.from({ length: 40 }, (_, i) => 2 ** i) }),
+            ...(binary && { incrs: Array.from({ length: 56 }, (_, i) => 2 ** i) }),
           },
         ],
-        series: [{}, ...metrics.map((_, i) => ({ stroke: colors[i], fill: `${colors[i]}1c`, width: 2 }))],
+        series: [
+          {},
+          ...metrics.map((_, i) => ({
+            stroke: colors[i],
+            fill: `${colors[i]}1c`,
+            width: 1.5,
+            points: { filter: lonePoints },
+          })),
+        ],
         hooks: {
           drawAxes: [(u) => drawMarks(u, latest.current)],
           setCursor: [

@@ -176,7 +176,7 @@ function Recorded({ charts: c, site, zoom }: { charts: Charts; site: boolean; zo
       <div class="columns">
         <Chart
           title="Peak latency"
-          series={{ "Worst 5 seconds": "peak_latency_seconds" }}
+          series={{ "In this step": "peak_latency_seconds" }}
           format={duration}
           {...shared}
         />
