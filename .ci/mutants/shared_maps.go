@@ -60,5 +60,12 @@ func init() {
 			to:   "successor >= 0",
 			test: volumelog("TestSummedLayersOutlastTheirOwner"),
 		},
+		{
+			name: "shared maps: a mirror misses the late layers of a former owner",
+			file: "internal/mirror/layers.go",
+			from: "m == nil || !m.Summed",
+			to:   "m == nil || m.Summed",
+			test: test{pkg: "./internal/mirror", run: "TestLateLayersOfAFormerOwnerAreCopied"},
+		},
 	}...)
 }

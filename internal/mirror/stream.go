@@ -72,6 +72,7 @@ type stream struct {
 	ahead     map[uint64]reached          // by sequence number, beyond end
 	pins      []volumelog.Pin             // in the mirror
 	snapshots map[volumelog.Position]bool // whose manifests the mirror has
+	layers    []uuid.UUID                 // of earlier epochs; the mirror has them, or a sync is due
 
 	stale     bool // the queue is not all that the mirror lacks
 	recheck   bool // a sync is wanted even after a divergence
@@ -363,6 +364,9 @@ func (s *stream) repeat(ctx context.Context, u *upload) (err error) {
 		}
 	}
 	if err := s.awaitTurn(ctx, u, h); err != nil {
+		return err
+	}
+	if err := s.checkLayers(ctx, body); err != nil {
 		return err
 	}
 	if err := s.m.pair.Put(ctx, u.key, body); errors.Is(err, volumelog.ErrBadCopy) {
