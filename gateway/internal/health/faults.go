@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -86,7 +87,11 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		}
 	}
 	if a, ok := impairments[x.Type]; ok {
-		return ofNodes(api.ProblemNodeImpaired, x.Type, a)
+		f := ofNodes(api.ProblemNodeImpaired, x.Type, a)
+		if strings.HasSuffix(x.Type, "_reload_failed") { // the previous settings still work
+			f.Severity = api.SeverityNotice
+		}
+		return f
 	}
 	return nil
 }

@@ -426,7 +426,7 @@ var problemCases = []struct {
 			g.run(collect...)
 		}
 	}},
-	{code: api.ProblemNodeImpaired, cause: func(s scene) (*gatewayProcess, func()) {
+	{code: api.ProblemNodeImpaired, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		g := s.plain()
 		valid := fileText(s.T, g.dir+"/isergate.yaml")
 		g.configure("typo: 1").reload()

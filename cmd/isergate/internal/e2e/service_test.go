@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -145,15 +146,23 @@ func TestExpiryAndSilence(t *testing.T) {
 	t.Parallel()
 	g, address := newGateway(t), freeAddress(t)
 	g.configure(fmt.Sprintf("api: {listen: '%s', tls_cert: %[2]s/api.pem, tls_key: %[2]s/api.pem, token_file: %s}", address, g.dir, g.putFile("token", "a-token-0123456789")))
-	g.newAPICertificateUntil(time.Now().AddDate(0, 0, 10))
+	client := g.newAPICertificateUntil(time.Now().AddDate(0, 0, 10))
 	wantWords(t, g.try("config", "check", g.dir+"/isergate.yaml").stderr, "api.tls_cert: the certificate expires")
 	g.start().run("problem", "silence", "credential_expiring", "--for", "2d", "--reason", "ordered")
-	brief := g.putFile("brief", g.run("token", "create", "brief", "--role", "viewer", "--expires", "1s"))
+	brief := strings.TrimSpace(g.run("token", "create", "brief", "--role", "viewer", "--expires", "1s"))
 	g.kill()
 	wantWords(t, g.start().run("problem", "list"), "WARNING credential_expiring:api.tls_cert", "silenced for credential_expiring", "ordered")
 	g.fails(exitFailed, "credential_expiring", "status", "--check")
 	if !poll(time.Minute, func() bool {
-		return strings.Contains(g.try("status", "--api", "https://"+address, "--api-ca", g.dir+"/api.pem", "--token-file", brief).stderr, "token brief has expired")
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+address+"/v1/status", nil)
+		r.Header.Set("Authorization", "Bearer "+brief)
+		response, err := client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		text, _ := io.ReadAll(response.Body)
+		return strings.Contains(string(text), "token brief has expired")
 	}) {
 		t.Error("the holder of an expired token is not told so")
 	}
