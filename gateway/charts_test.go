@@ -44,7 +44,7 @@ func TestChartsOutliveTheOwnerAndARestart(t *testing.T) {
 					}
 					c, err := n.client.Charts(ctx, api.ChartQuery{Volume: volume})
 					noError(t, err)
-					if p := c.SlowPeriods; len(p) != 1 || p[0].Cause != "s3" || p[0].Node != v.Owner {
+					if p := c.SlowPeriods; len(p) != 1 || p[0].Cause != "s3" || p[0].Node != v.Owner || volume == "" && p[0].Volume != "v" {
 						t.Fatalf("%s, volume %q: slow periods %+v, want one for S3 on %s", when, volume, p, v.Owner)
 					}
 					if stored := c.Points[len(c.Points)-1].StoredBytes; stored == nil || *stored == 0 || len(c.Events) == 0 {

@@ -57,9 +57,10 @@ type SlowPeriod struct {
 	Start              int64   `json:"start"` // in Unix seconds
 	End                int64   `json:"end"`
 	PeakLatencySeconds float32 `json:"peak_latency_seconds"`
-	Node               string  `json:"node"`  // that served the peak
-	Cause              string  `json:"cause"` // journal, replication, s3, backpressure or other
-	Share              float32 `json:"share"` // of the extra latency that the cause explains
+	Node               string  `json:"node"`             // that served the peak
+	Volume             string  `json:"volume,omitempty"` // that had the peak, in the site's charts
+	Cause              string  `json:"cause"`            // journal, replication, s3, backpressure or other
+	Share              float32 `json:"share"`            // of the extra latency that the cause explains
 }
 
 // CacheEstimate is the hit ratio if each node's read cache had Factor times its size.

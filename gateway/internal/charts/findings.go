@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/gateway/api"
 )
@@ -15,7 +17,7 @@ const (
 	alwaysSlow = float32(time.Second)
 )
 
-func slowPeriods(steps []row, points []api.ChartPoint) []api.SlowPeriod {
+func (s *Store) slowPeriods(steps []row, points []api.ChartPoint, names map[uuid.UUID]string) []api.SlowPeriod {
 	periods := []api.SlowPeriod{}
 	var peaks []float32
 	for i := range steps {
@@ -40,12 +42,31 @@ func slowPeriods(steps []row, points []api.ChartPoint) []api.SlowPeriod {
 			sum.add(&steps[i])
 		}
 		if i > first {
-			p := api.SlowPeriod{Start: steps[first].at, End: points[i-1].Time, PeakLatencySeconds: sum.Values[PeakLatency] / 1e9, Node: sum.node.String()}
+			p := api.SlowPeriod{Start: steps[first].at, End: points[i-1].Time, PeakLatencySeconds: sum.Values[PeakLatency] / 1e9, Node: sum.file.node.String()}
+			p.Volume = s.slowest(&sum, names)
 			p.Cause, p.Share = sum.cause(&usual)
 			periods = append(periods, p)
 		}
 	}
 	return periods
+}
+
+// slowest names the volume that had the peak latency of a row of the site.
+func (s *Store) slowest(r *row, names map[uuid.UUID]string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	data, _ := s.read(r.file, r.frame.recordAt(0), r.frame.end()) // it may have just expired
+	for b := range slices.Chunk(data, recordBytes) {
+		if key, v, ok := decodeRecord(b); ok && v[PeakLatency] == r.Values[PeakLatency] {
+			for id, name := range names {
+				if keyOf(id) == key {
+					return name
+				}
+			}
+		}
+	}
+	return ""
 }
 
 var causes = [...]string{"journal", "replication", "s3", "backpressure", "other"}

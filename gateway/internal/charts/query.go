@@ -17,8 +17,10 @@ const maxPoints = 360
 // row is a record, or the sum of those in one step of a reply.
 type row struct {
 	Values
-	at   int64
-	node uuid.UUID // with the peak latency
+	at int64
+	// The source of the peak latency.
+	file  fileID
+	frame frame
 }
 
 // rows returns a volume's records in [from, to), oldest first. Minutes stand in for the half hours
@@ -38,7 +40,7 @@ func (s *Store) rows(files index, key uint64, step, from, to int64) (rows []row)
 				continue
 			}
 			if v, ok := f.find(file, key); ok {
-				rows = append(rows, row{v, f.at, id.node})
+				rows = append(rows, row{v, f.at, id, f})
 			}
 		}
 		_ = file.Close() // only read
@@ -49,13 +51,31 @@ func (s *Store) rows(files index, key uint64, step, from, to int64) (rows []row)
 
 func (r *row) add(later *row) {
 	if later.Values[PeakLatency] > r.Values[PeakLatency] {
-		r.node = later.node
+		r.file, r.frame = later.file, later.frame
 	}
 	r.merge(&later.Values)
 }
 
+// start returns the time of the first minute, or of the first half hour once minutes have expired.
+func (x index) start() int64 {
+	now := time.Now().Unix()
+	first := map[int64]int64{fine: now, coarse: now}
+	for id, frames := range x {
+		for _, f := range frames {
+			first[id.step] = min(first[id.step], f.at)
+		}
+	}
+	if first[coarse]+coarse <= first[fine] {
+		return first[coarse]
+	}
+	return first[fine]
+}
+
 // Query describes a volume, or the Site, between two Unix times. It leaves out the events.
-func (s *Store) Query(volume uuid.UUID, from, to int64) api.Charts {
+// Slow periods name their slowest volume, if it is among names.
+func (s *Store) Query(volume uuid.UUID, from, to int64, names map[uuid.UUID]string) api.Charts {
+	files, err := s.snapshot()
+	from = max(from, files.start()) // a new site gets finer steps
 	now, source := time.Now().Unix(), int64(coarse)
 	if (fileID{step: fine, day: from / day}).current(now) {
 		source = fine
@@ -63,7 +83,6 @@ func (s *Store) Query(volume uuid.UUID, from, to int64) api.Charts {
 	step := source * max(1, (to-from+source*maxPoints-1)/(source*maxPoints))
 	from, to = from-from%step, min((to+step-1)/step*step, now-now%fine)
 	out := api.Charts{StepSeconds: step, Points: []api.ChartPoint{}, SlowPeriods: []api.SlowPeriod{}}
-	files, err := s.snapshot()
 	if err != nil {
 		out.Error = err.Error()
 	}
@@ -76,7 +95,7 @@ func (s *Store) Query(volume uuid.UUID, from, to int64) api.Charts {
 		sum, dirty := row{at: from}, map[uuid.UUID]float32{}
 		for ; len(rows) > 0 && rows[0].at < from+step; rows = rows[1:] {
 			sum.add(&rows[0])
-			dirty[rows[0].node] = max(dirty[rows[0].node], rows[0].Values[DirtyBytes])
+			dirty[rows[0].file.node] = max(dirty[rows[0].file.node], rows[0].Values[DirtyBytes])
 		}
 		if volume == Site {
 			sum.Values[DirtyBytes] = 0
@@ -89,7 +108,7 @@ func (s *Store) Query(volume uuid.UUID, from, to int64) api.Charts {
 			steps, out.Points = append(steps, sum), append(out.Points, sum.point(from, min(from+step, to)))
 		}
 	}
-	out.SlowPeriods, out.GrowthBytesPerDay = slowPeriods(steps, out.Points), growth(out.Points)
+	out.SlowPeriods, out.GrowthBytesPerDay = s.slowPeriods(steps, out.Points, names), growth(out.Points)
 	out.CacheEstimates = total.cacheEstimates()
 	return out
 }

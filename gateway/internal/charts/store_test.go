@@ -48,7 +48,7 @@ func (n *node) minutes(count int, v Values) {
 func (n *node) wantMinutes(want float64) {
 	n.t.Helper()
 	var got float64
-	c := n.Query(volume, time.Now().Unix()-MaxSeconds, time.Now().Unix())
+	c := n.Query(volume, time.Now().Unix()-MaxSeconds, time.Now().Unix(), nil)
 	for _, p := range c.Points {
 		got += float64(p.WriteIOPS/normal[WriteCount]) * float64((p.Time-1)%c.StepSeconds+1)
 	}
@@ -82,7 +82,7 @@ func TestThirtyDaysAreKeptAndBounded(t *testing.T) {
 		}
 		n = start(t, n.dir, 1)
 		n.wantMinutes(30 * 24 * 60)
-		c := n.Query(volume, time.Now().Unix()-MaxSeconds, time.Now().Unix())
+		c := n.Query(volume, time.Now().Unix()-MaxSeconds, time.Now().Unix(), nil)
 		if p := c.SlowPeriods; len(p) != 1 || p[0].Start != stall || p[0].Cause != "s3" || math.Round(float64(p[0].PeakLatencySeconds)) != 3 {
 			t.Errorf("slow periods %+v, want 3 s for S3 at %d", p, stall)
 		}
@@ -113,7 +113,7 @@ func TestIdleVolumeCostsOneRecordADay(t *testing.T) {
 		if got := n.diskBytes(); got != 2*2*(headerBytes+recordBytes) {
 			t.Errorf("two days in two series take %d bytes", got)
 		}
-		if p := n.Query(volume, time.Now().Unix()-3600, time.Now().Unix()).Points; len(p) != 60 || *p[0].StoredBytes != 4096 {
+		if p := n.Query(volume, time.Now().Unix()-3600, time.Now().Unix(), nil).Points; len(p) != 60 || *p[0].StoredBytes != 4096 {
 			t.Errorf("the last hour lacks the size: %+v", p)
 		}
 	})

@@ -50,10 +50,9 @@ func TestDashboardCharts(t *testing.T) {
 	if err := store.Resume(); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(time.Until(time.Now().Add(70 * time.Second).Truncate(time.Minute)))
 	c.until("another node has the slow minute", func() bool {
 		var charts api.Charts
-		return get("/v1/charts?volume=db", &charts) && len(charts.SlowPeriods) > 0
+		return get("/v1/charts?volume=db", &charts) && slices.ContainsFunc(charts.SlowPeriods, func(p api.SlowPeriod) bool { return p.PeakLatencySeconds > 5 })
 	})
 	owner.kill()
 	c.inSync("db", 2)

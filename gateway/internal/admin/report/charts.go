@@ -3,9 +3,11 @@ package report
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/cache"
@@ -100,9 +102,13 @@ func (a *Service) Charts(ctx context.Context, q api.ChartQuery) (api.Charts, err
 	if q.Seconds < 0 || q.Seconds > charts.MaxSeconds {
 		return api.Charts{}, api.Errorf(api.CodeInvalid, "invalid period of %d seconds: charts cover at most %d (30 days)", q.Seconds, charts.MaxSeconds)
 	}
-	id := charts.Site
-	if q.Volume != "" {
-		entry, err := rules.Find(new(a.opt.Catalog.State()), q.Volume)
+	id, state, names := charts.Site, a.opt.Catalog.State(), map[uuid.UUID]string{}
+	if q.Volume == "" {
+		for _, v := range a.opt.Volumes.All() {
+			names[v.ID] = v.Name()
+		}
+	} else {
+		entry, err := rules.Find(&state, q.Volume)
 		if err != nil {
 			return api.Charts{}, err
 		}
@@ -110,18 +116,38 @@ func (a *Service) Charts(ctx context.Context, q api.ChartQuery) (api.Charts, err
 	}
 	to := cmp.Or(q.End, time.Now().Unix())
 	from := to - cmp.Or(q.Seconds, 24*3600)
-	out := a.charts.Query(id, from, to)
+	out := a.charts.Query(id, from, to, names)
 	own, err := a.Events(ctx, "")
 	ask := func(c fleet.Node, ctx context.Context) ([]api.Event, error) { return c.Events(ctx, "") }
 	events := fleet.Gather(fleet.EachNode(ctx, a.opt.Fleet, own, ask), eventFields)
 	list := health.CompactEvents(slices.DeleteFunc(events.Items, func(e api.Event) bool {
 		return e.Time.Unix() < from || e.Time.Unix() > to || q.Volume != "" && e.Volume != "" && e.Volume != q.Volume
 	}))
+	list = foldEvents(list, out.StepSeconds)
 	if len(list) > maxChartEvents {
 		list = slices.DeleteFunc(list, func(e api.Event) bool { return e.Severity == "info" })
 	}
-	out.Recording, out.Events = a.recordsCharts(), append([]api.Event{}, list[max(0, len(list)-maxChartEvents):]...)
+	out.Recording, out.Events = a.recordsCharts(), list[max(0, len(list)-maxChartEvents):]
 	return out, err
+}
+
+// foldEvents keeps the first event of each kind in a step, so that one failover of many volumes does
+// not displace the rest of the period.
+func foldEvents(events []api.Event, step int64) []api.Event {
+	kindOf := func(e api.Event) string { return fmt.Sprint(e.Type, e.Severity, e.Time.Unix()/step) }
+	folded, counts := []api.Event{}, map[string]int{}
+	for _, e := range events {
+		kind := kindOf(e)
+		if counts[kind]++; counts[kind] == 1 {
+			folded = append(folded, e)
+		}
+	}
+	for i, e := range folded {
+		if more := counts[kindOf(e)] - 1; more > 0 {
+			folded[i].Text += fmt.Sprintf(" (and %d more of this type)", more)
+		}
+	}
+	return folded
 }
 
 // ChartFiles implements api.ChartService.

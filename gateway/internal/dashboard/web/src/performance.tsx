@@ -159,6 +159,8 @@ function Recorded({ charts: c, site, zoom }: { charts: Charts; site: boolean; zo
                   <b>{causes[p.cause] ?? p.cause}</b> ({percent(p.share)})
                 </>
               ),
+              "Slowest volume":
+                site && ((p) => p.volume && <a href={url`#/volumes/${p.volume}/performance`}>{p.volume}</a>),
               "Served by": (p) => <NodeName id={p.node} />,
               Actions: (p) => (
                 <div class="actions">
@@ -208,9 +210,7 @@ function Recorded({ charts: c, site, zoom }: { charts: Charts; site: boolean; zo
             <Empty>
               Volumes share the read cache.
               <br />
-              <a class="button" href="#/performance">
-                See the site's estimate
-              </a>
+              <a href="#/performance">See the site's estimate</a>
             </Empty>
           </Card>
         )}

@@ -27,14 +27,14 @@ async function afterRestart() {
   await see(".periods b");
   await see("tr", /S3 \(/);
   await press("30 days");
-  await see("small", "Each step is 2 h");
+  await see("[aria-pressed=true]", "30 days");
   await see("tr", /S3 \(/);
 }
 
 async function wholeSite() {
   await visit("performance");
   await press("1 hour");
-  await see("small", "Each step is 60 s");
+  await see("td[data-label='Slowest volume']", "db");
   await see(".facts", /Half\d+%.*Four times\d+%/);
   await inspect("charts-site");
   const box = (await page.locator(".u-over").first().boundingBox()) ?? assert.fail("no chart");
