@@ -29,11 +29,15 @@ func TestWarmingSparesOwnedHotData(t *testing.T) {
 			for off := int64(0); off < size; off += step {
 				noError(t, d.write(off, bytes.Repeat([]byte("hot data"), step/8), false))
 			}
-			for range 4 { // earlier volumes have been warmed here, and must give way
-				time.Sleep(10 * time.Second)
+			time.Sleep(20 * time.Second) // earlier volumes are warmed here, and must give way
+			for pass := 0; n.gateway().engine.CacheUsage().Hot < size*95/100; pass++ {
+				if pass == 30 {
+					t.Fatalf("the data of %s does not become hot: %+v", n.name, n.gateway().engine.CacheUsage())
+				}
 				for off := int64(0); off < size; off += step {
 					noError(t, errorOf(d.read(off, step)))
 				}
+				time.Sleep(5 * time.Second)
 			}
 		}
 		time.Sleep(time.Minute)
