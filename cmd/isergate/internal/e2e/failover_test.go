@@ -126,7 +126,7 @@ func slowDisk(g *gatewayProcess) (restore func()) {
 	running.Go(func() {
 		for ; !stop.Load(); time.Sleep(2 * time.Millisecond) {
 			thaw := freeze(g.t, g.data())
-			time.Sleep(400 * time.Millisecond)
+			time.Sleep(380 * time.Millisecond) // out of step with the probes, which come each second
 			thaw()
 		}
 	})
