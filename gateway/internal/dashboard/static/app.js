@@ -191,7 +191,7 @@ volume is not served, has a full journal, or has too many snapshots.
 
 ## node_impaired
 
-**Warning** (\`IsergateNodeImpaired\`). A reload, the key command, an RDMA adapter, the read cache's disk or a format upgrade has failed, or file descriptors
+**Warning** (\`IsergateNodeImpaired\`), or a notice after a failed reload. The key command, an RDMA adapter, the read cache's disk or a format upgrade has failed, or file descriptors
 have run out. \`isergate problem list --details\` gives the remedy.
 
 ## credential_expiring
