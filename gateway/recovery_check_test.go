@@ -46,6 +46,9 @@ func TestRecoveryCheckFindsLosses(t *testing.T) {
 	for name, harm := range map[string]func(l *siteLink, old simBackup){
 		"rolled back": func(l *siteLink, old simBackup) { l.bucket.rollBack(old) },
 		"emptied":     func(l *siteLink, _ simBackup) { l.bucket.rollBack(nil) },
+		"deleted": func(l *siteLink, _ simBackup) {
+			l.intercept(func(objectstore.Op, string) error { return objectstore.ErrNoBucket })
+		},
 		"archived": func(l *siteLink, _ simBackup) {
 			l.intercept(func(op objectstore.Op, key string) error {
 				return either(op != objectstore.OpList && op != objectstore.OpHead && strings.Contains(key, "/log/"), objectstore.ErrArchived, nil)

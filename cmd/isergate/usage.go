@@ -17,7 +17,7 @@ var helpGroups = map[string][]struct{ title, commands string }{
 		{"Storage", "volume snapshot bucket key drain cost"},
 		{"Host access", "target lun acl session"},
 		{"Monitoring", "status problem doctor events operations audit dashboard webhook support-bundle"},
-		{"Administration", "serve config cluster mirror standby token upgrade"},
+		{"Administration", "serve config cluster mirror recovery standby token upgrade"},
 		{"Tools", "dev-cluster bench decode version completion help"},
 	},
 	"isergate volume": {

@@ -89,7 +89,7 @@ encryption:
   key_file: /etc/isergate/master.key
   key_command:
 gc: {manual: true, grace: 1h, min_age: 30d, keeps_deleted: true, keep_tombstones: 30d}
-scrub: {disabled: true, interval: 2h, read_period: 1w, no_reads: true}
+scrub: {disabled: true, interval: 2h, recovery_interval: 48h, read_period: 1w, no_reads: true}
 cost: {currency: EUR, storage_per_gib: 0.01, put_per_thousand: 0.002, get_per_thousand: 1e-4, egress_per_gib: 0}
 `
 
@@ -113,7 +113,7 @@ func TestLoadFull(t *testing.T) {
 		Name:       "gw1",
 		Webhook:    Webhook{"https://alerts.example.com/hook", "/etc/isergate/hook", "slack"},
 		GC:         GC{true, time.Hour, 720 * time.Hour, true, 720 * time.Hour},
-		Scrub:      Scrub{true, 2 * time.Hour, 168 * time.Hour, true},
+		Scrub:      Scrub{true, 2 * time.Hour, 168 * time.Hour, true, 48 * time.Hour},
 		Cost:       Cost{"EUR", new(0.01), new(0.002), new(0.0001), new(0.0)},
 
 		DataDir: "/var/lib/isergate",

@@ -275,21 +275,7 @@ var problemCases = []struct {
 		g.writeNoise(24)
 		return g, lift
 	}},
-	{code: api.ProblemRecoveryFailed, cause: func(s scene) (*gatewayProcess, func()) {
-		g := s.plain()
-		g.writeNoise(1)
-		g.run("volume", "wait", "crash", "--level", "object")
-		wantWords(s.T, g.run("recovery", "check"), "crash", "proved")
-		putBack := g.hideFirstData("crash")
-		g.fails(exitFailed, "not proved for volume crash", "recovery", "check")
-		wantWords(s.T, g.run("recovery", "status"), "failed", "is missing")
-		wantWords(s.T, g.run("volume", "show", "crash"), "Restore proved", "failed")
-		return g, func() {
-			putBack()
-			g.run("volume", "verify", "crash") // in case the scrub has seen the damage too
-			g.run("recovery", "check", "crash")
-		}
-	}},
+	{code: api.ProblemRecoveryFailed, cause: corruptMirror},
 	{code: api.ProblemMirrorDiverged, cause: func(s scene) (*gatewayProcess, func()) {
 		g, url := s.plain(), "file://"+s.TempDir()
 		g.run("mirror", "add", "second", url)

@@ -18,11 +18,13 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -135,10 +137,13 @@ func (a *Service) checkSource(ctx context.Context, v *cache.Volume, last api.Rec
 			c.Detail = "except for an accepted loss, for which a restore needs --allow-loss"
 		}
 		return c
-	case errors.Is(err, cache.ErrNotRestorable):
+	case errors.Is(err, cache.ErrNotRestorable), errors.Is(err, objectstore.ErrNoBucket):
 		c.Result = api.RecoveryFailed
 	default:
 		c.Result = api.RecoveryInconclusive
+	}
+	if errors.As(err, new(storeError)) {
+		err = errors.New(buckets.Explain(b.URL(), err))
 	}
 	c.Detail = fmt.Sprintf("%.*s", maxDetail, prefixes.Replace(explain(err)))
 	return c

@@ -29,8 +29,17 @@ func request[T any](ctx context.Context, r *reader, send func(context.Context) (
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return send(ctx)
+	out, err := send(ctx)
+	if err != nil && !errors.Is(err, objectstore.ErrNotFound) && !errors.Is(err, objectstore.ErrArchived) {
+		err = storeError{err}
+	}
+	return out, err
 }
+
+// storeError marks a failure of the store, whose own words may quote the access key.
+type storeError struct{ error }
+
+func (e storeError) Unwrap() error { return e.error }
 
 func (r *reader) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
 	return request(ctx, r, func(ctx context.Context) ([]byte, error) { return r.Bucket.Get(ctx, key, limit) })

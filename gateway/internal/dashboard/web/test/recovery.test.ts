@@ -94,7 +94,7 @@ async function checks() {
   await actAndRead("Check all", /crash.*Mirror restored: failed/);
   await row("Recovery checks", /crash.*Bucket.*Proved.*compared/);
   await row("Recovery checks", /crash.*Mirror restored.*Failed/);
-  await row("Recovery checks", /idle.*Mirror lost.*Inconclusive/);
+  await row("Recovery checks", /idle.*Mirror lost.*Failed.*missing or empty/);
   await inspect("recovery-page");
   await actOn("Failing", "Remove", { "Type lost to confirm": "lost" });
   await actOn("Diverged", "Remove", { "Type restored to confirm": "restored" });
