@@ -10,6 +10,7 @@ import (
 	"encoding/xml"
 	"hash"
 	"io"
+	"net/url"
 	"path"
 	"regexp"
 	"slices"
@@ -27,6 +28,7 @@ type member struct {
 	index        int // among all entries
 	offset, size int64
 	sparse       bool // not stored in one piece
+	disk         bool // the OVF lists it as a disk
 }
 
 // fromArchive opens a disk in an OVA or another tar archive, where it lies.
@@ -97,7 +99,7 @@ func (o *opener) chooseDisk(members []member) (member, error) {
 		if extentName.MatchString(m.name) && slices.ContainsFunc(members, func(d member) bool { return d.name == extentName.ReplaceAllString(m.name, ".vmdk") }) {
 			continue // part of its descriptor's disk
 		}
-		if ext := extension(withoutCompression(m.name)); ext == ".raw" || ext == ".img" || slices.Contains(imageExtensions, ext) {
+		if ext := extension(withoutCompression(m.name)); m.disk || ext == ".raw" || ext == ".img" || slices.Contains(imageExtensions, ext) {
 			disks, names = append(disks, m), append(names, m.name)
 		}
 	}
@@ -122,13 +124,19 @@ func readDescriptor(in *input, members []member, ext string) ([]byte, error) {
 }
 
 // checkOVF notices an OVA that ends between two members, which the tar format does not show.
+// It marks the members that are disks.
 func checkOVF(in *input, members []member) error {
 	text, err := readDescriptor(in, members, ".ovf")
 	if err != nil {
 		return err
 	}
+	type disk struct {
+		File string `xml:"fileRef,attr"`
+	}
 	var envelope struct {
+		Disks []disk `xml:"DiskSection>Disk"`
 		Files []struct {
+			ID        string `xml:"id,attr"`
 			Name      string `xml:"href,attr"`
 			ChunkSize string `xml:"chunkSize,attr"`
 		} `xml:"References>File"`
@@ -138,11 +146,19 @@ func checkOVF(in *input, members []member) error {
 		if f.ChunkSize != "" {
 			return invalidf(`it holds %.200q in pieces: unpack it with "tar -xf", and join them with "cat"`, f.Name)
 		}
-		if !slices.ContainsFunc(members, func(m member) bool { return path.Base(m.name) == path.Base(f.Name) }) {
+		i := slices.IndexFunc(members, func(m member) bool { return m.named(f.Name) })
+		if i < 0 {
 			return invalidf(`it is truncated or incomplete: it lacks %.200q, which its OVF names: copy it again, or unpack it with "tar -xf"`, f.Name)
 		}
+		members[i].disk = f.ID != "" && slices.Contains(envelope.Disks, disk{f.ID})
 	}
 	return nil
+}
+
+// named reports whether a reference, which may be percent-encoded, is to this member.
+func (m member) named(reference string) bool {
+	decoded, err := url.PathUnescape(reference)
+	return path.Base(m.name) == path.Base(reference) || err == nil && path.Base(m.name) == path.Base(decoded)
 }
 
 var (
@@ -157,7 +173,7 @@ func checkManifest(ctx context.Context, in *input, members []member, disk member
 		return err
 	}
 	for _, line := range manifestLine.FindAllStringSubmatch(string(text), -1) {
-		if path.Base(line[2]) != path.Base(disk.name) {
+		if !disk.named(line[2]) {
 			continue
 		}
 		digest, content := digests[line[1]](), disk.content(in)

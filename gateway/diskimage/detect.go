@@ -72,6 +72,7 @@ var signatures = []signature{
 	{0, "Rar!\x1a\x07", "a RAR archive", "", unpack},
 	{0, "MSCF\x00\x00\x00\x00", "a CAB archive", "", unpack},
 	{0, "07070", "a cpio archive", "", unpack},
+	{0, "shdw\x00\x00\x00", "an Apple sparse image (ASIF)", "", restore},
 	{0, "MSWIM\x00", "a WIM archive", "", "apply it to a disk first"},
 	{0, "VMA\x00", "a Proxmox backup", "", `take its disks out with "vma extract"`},
 	{0, "QED\x00", "a QED image", "", convert},
@@ -138,7 +139,7 @@ var (
 	compressedExtensions = []string{".gz", ".xz", ".zst", ".zstd", ".bz2"}
 	unfinishedExtensions = []string{".part", ".partial", ".crdownload", ".download", ".filepart", ".aria2"}
 	otherExtensions      = strings.Fields(`.ova .ovf .tar .tgz .txz .tzst .tbz2 .box .xva .vma .zip .7z .rar .cab .wim .esd
-		.lz4 .lzo .lz .lzma .br .z .qed .hds .dmg .e01 .vbk .vib .tib .tibx .gpg .age .torrent .html .vmx .vmem .vmsn .nvram`)
+		.lz4 .lzo .lz .lzma .br .z .qed .hds .dmg .asif .e01 .vbk .vib .tib .tibx .gpg .age .torrent .html .vmx .vmem .vmsn .nvram`)
 )
 
 func extension(name string) string { return strings.ToLower(filepath.Ext(name)) }
@@ -152,6 +153,8 @@ func checkRawName(name string) error {
 		return invalidf("its name ends in %q, so its transfer has not finished: repeat it; %s", ext, forceRaw)
 	case strings.HasSuffix(strings.ToLower(name), "-flat.vmdk"):
 		return invalidf(`it is an extent of a VMDK: import the descriptor, whose name lacks "-flat", with --follow-backing; %s`, forceRaw)
+	case len(ext) == len(".000000001") && strings.HasPrefix(ext, ".0000"):
+		return invalidf(`it is one piece of an OVA's disk: join the pieces with "cat"; %s`, forceRaw)
 	case isVHDName(name):
 		return invalidf("its name ends in %s, but it has no VHD footer, so it is probably truncated: copy it again; %s", ext, forceRaw)
 	case slices.Contains(imageExtensions, ext), slices.Contains(compressedExtensions, ext):
