@@ -109,10 +109,12 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 	if age, err := units.ParseDuration(text); err == nil {
 		return now.Add(-age.Abs()), nil
 	}
-	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
-		if at, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			return at, nil
-		}
+	if _, err := time.Parse(time.DateOnly, text); err == nil {
+		text += " 00:00"
 	}
-	return time.Time{}, fmt.Errorf(`invalid --since %q: use an age such as 30min or 2d, or a date such as "2026-11-30 18:00"`, text)
+	at, err := units.ParseTime(text, now)
+	if err == nil {
+		return at, nil
+	}
+	return time.Time{}, fmt.Errorf("invalid --since: %w", err)
 }
