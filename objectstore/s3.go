@@ -3,6 +3,7 @@ package objectstore
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -62,8 +63,10 @@ const (
 
 func openS3(ctx context.Context, loc Location, o Options) (Bucket, error) {
 	load := []func(*config.LoadOptions) error{
-		// A buildable client takes the authority that AWS_CA_BUNDLE names.
-		config.WithHTTPClient(awshttp.NewBuildableClient()),
+		// The SDK adds AWS_CA_BUNDLE to the client's authorities. Other buckets still need the system's.
+		config.WithHTTPClient(awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
+			t.TLSClientConfig.RootCAs, _ = x509.SystemCertPool() // nil is the default
+		})),
 	}
 	if loc.Region != "" {
 		load = append(load, config.WithRegion(loc.Region))
