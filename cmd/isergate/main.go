@@ -202,7 +202,7 @@ disks and are uploaded in order to an S3 bucket. A volume can be restored from t
 	root.AddCommand(
 		c.serve(), c.status(), c.volume(), c.target(), c.lun(), c.acl(), c.session(), c.events(), c.bucket(), c.drain(), c.cluster(), c.devCluster(), c.dashboard(), c.bench(), c.decode(), c.version(),
 	)
-	root.AddCommand(c.config(), c.doctor(), c.token(), c.audit(), c.operations(), c.upgrade(), c.key(), c.snapshot(), c.cost())
+	root.AddCommand(c.initNode(), c.config(), c.doctor(), c.token(), c.audit(), c.operations(), c.upgrade(), c.key(), c.snapshot(), c.cost())
 	root.AddCommand(c.problem(), c.webhook(), c.supportBundle(), c.mirror(), c.recovery(), c.standby())
 	c.completions(root)
 	root.InitDefaultCompletionCmd()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -63,6 +64,8 @@ func mirrorFlags(cmd *cobra.Command, defaultDelay string) func() (api.ChangeMirr
 	}
 }
 
+var beforeComment = regexp.MustCompile(`^("[^"]*"|'[^']*'|[^"'\s]+)\s+[#;].*`)
+
 // parseCredentials reads an environment file, or an AWS credentials file with one profile. Its
 // errors quote nothing of the text.
 func parseCredentials(text string) (c api.MirrorCredentials, err error) {
@@ -76,7 +79,7 @@ func parseCredentials(text string) (c api.MirrorCredentials, err error) {
 		case field != nil && *field != "":
 			return c, fmt.Errorf("%s appears twice: keep one profile in the file", name)
 		case field != nil:
-			*field = strings.Trim(strings.TrimSpace(value), `"'`)
+			*field = strings.Trim(beforeComment.ReplaceAllString(strings.TrimSpace(value), "$1"), `"'`)
 		}
 	}
 	if c.AccessKeyID == "" || c.SecretAccessKey == "" {

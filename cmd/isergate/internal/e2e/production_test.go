@@ -53,7 +53,7 @@ func newGuideSite(t *testing.T, advertise bool) *guideSite {
 	t.Cleanup(webhook.Close)
 	s.values = map[string]string{
 		"BUCKET": store.URL("isergate", "site1"), "S3_KEY": store.AccessKey, "S3_SECRET": store.SecretKey,
-		"WEBHOOK": webhook.URL, "INITIATOR": linuxInitiator,
+		"WEBHOOK": webhook.URL, "INITIATOR": linuxInitiator, "ADDRESS": "127.0.0.1",
 	}
 	deploy, _ := filepath.Abs(repoRoot + "/deploy")
 	metrics := map[string]string{"gw1": freeAddress(t), "gw2": freeAddress(t), "gw3": freeAddress(t)}
@@ -67,11 +67,15 @@ func newGuideSite(t *testing.T, advertise bool) *guideSite {
 		if name == "gw2" {
 			s.portal = portal
 		}
+		movePorts := ""
+		for port, to := range map[int]string{3260: announced, 3262: freeAddress(t), 8443: freeAddress(t), 8444: freeAddress(t), 9326: metrics[name]} {
+			movePorts += fmt.Sprintf("sed -i 's| 127.0.0.1:%d$| %s|' etc/isergate/isergate.yaml\n", port, to)
+		}
 		s.edits[name] = strings.NewReplacer(
-			"/etc/", root+"/etc/", "/var/lib/isergate", root+"/data", "/usr/share/doc/isergate/examples", deploy, " -g isergate", "",
-			"isergate doctor", "isergate doctor --config etc/isergate/isergate.yaml", ": 4GiB", ": 256MiB",
-			"$ADDRESS:3260", announced, "$ADDRESS:3262", freeAddress(t), "$ADDRESS:9326", metrics[name], "127.0.0.1:3260", portal,
-			"10.0.0.1:9326", metrics["gw1"], "10.0.0.2:9326", metrics["gw2"], "10.0.0.3:9326", metrics["gw3"], "127.0.0.1:8444", freeAddress(t),
+			"-cC /etc/", "-cC etc/", "/etc/", root+"/etc/", "/usr/share/doc/isergate/examples", deploy,
+			"isergate init", "isergate init --dir etc/isergate --data-dir data"+smallInit,
+			"systemctl enable", movePorts+"systemctl enable", "127.0.0.1:3260", portal,
+			"10.0.0.1:9326", metrics["gw1"], "10.0.0.2:9326", metrics["gw2"], "10.0.0.3:9326", metrics["gw3"],
 		)
 	}
 	t.Cleanup(func() {
@@ -84,6 +88,8 @@ func newGuideSite(t *testing.T, advertise bool) *guideSite {
 	})
 	return s
 }
+
+const smallInit = " --journal 256MiB --read-cache 256MiB"
 
 // fill gives a block's variables the values of the site and machine.
 func (s *guideSite) fill(machine, block string) string {
@@ -115,9 +121,6 @@ func (s *guideSite) follow(onHost func(block string)) {
 	for _, block := range fenced(page, "sh") {
 		where, _, _ := strings.Cut(strings.TrimPrefix(block, "# On "), "\n")
 		machines := strings.Split(where, " and ")
-		if where == "each node" {
-			machines = guideNodes
-		}
 		for _, machine := range machines {
 			switch {
 			case machine == "db1":
@@ -194,7 +197,7 @@ func guideUnderSystemd(t *testing.T, deb string) {
 	for _, name := range []string{"BUCKET", "WEBHOOK"} {
 		s.values[name] = strings.Replace(s.values[name], "127.0.0.1", lab.Host, 1)
 	}
-	block := strings.ReplaceAll(s.fill("gw1", manualBlocks(t, "start/production.md")[0]), ": 4GiB", ": 256MiB")
+	block := strings.ReplaceAll(s.fill("gw1", manualBlocks(t, "start/production.md")[0]), "isergate init", "isergate init"+smallInit)
 	t.Log(g.Run(systemdLibrary + `
 apt() { install_deb; }
 systemctl() { inside systemctl "$@"; }

@@ -1,0 +1,247 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/gateway"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/doctor"
+	"github.com/isergate/isergate/gateway/textfile"
+)
+
+// setup is one run of "isergate init".
+type setup struct {
+	dir, from, address, credentialsFile string
+
+	values  map[string]*string // by configuration key
+	keys    api.MirrorCredentials
+	created []string
+}
+
+func (c *cli) initNode() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "init", Short: "Check the disks and the bucket, and configure this node", Args: cobra.NoArgs,
+		Long: `Write a node's configuration, S3 keys, master key, API token and self-signed API certificate.
+Without --bucket or --from, it asks. If a check fails, it leaves no files. It overwrites nothing:
+existing keys are used, and the package's unused sample is renamed.`,
+	}
+	s, flags := &setup{values: map[string]*string{}}, cmd.Flags()
+	flags.StringVar(&s.dir, "dir", filepath.Dir(packagedConfig), "directory to write to")
+	flags.StringVar(&s.from, "from", "", "for a further node: a copy of the first node's --dir")
+	flags.StringVar(&s.address, "address", "127.0.0.1", "this node's address for hosts and peers")
+	flags.StringVar(&s.credentialsFile, "credentials-file", "", "file with S3 keys (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)")
+	for _, f := range []struct{ key, flag, value, usage string }{
+		{"bucket.url", "bucket", "", "bucket URL"},
+		{"bucket.sse", "sse", "", "server-side encryption: AES256 or aws:kms"},
+		{"name", "name", "", "node name (default: host name)"},
+		{"cluster.zone", "zone", "", "failure domain"},
+		{"data_dir", "data-dir", packagedHome, "data directory"},
+		{"cache.journal", "journal", "4GiB", "journal size"},
+		{"cache.journal_dir", "journal-dir", "", "separate journal directory"},
+		{"cache.read_cache", "read-cache", "4GiB", "read cache size"},
+		{"cache.read_cache_dir", "read-cache-dir", "", "separate read cache directory"},
+		{"webhook.url", "webhook", "", "URL that receives problems"},
+	} {
+		s.values[f.key] = flags.String(f.flag, f.value, f.usage)
+	}
+	cmd.RunE = c.does(func(ctx context.Context, _ []string) (err error) {
+		if s.dir, err = filepath.Abs(s.dir); err != nil {
+			return err
+		}
+		file := s.path("isergate.yaml")
+		if exists(file) && !unusedSample(file) {
+			return fmt.Errorf("%s exists, and init overwrites nothing: edit it, or use another --dir", file)
+		}
+		if *s.values["bucket.url"] == "" && s.from == "" {
+			if err := s.interview(ctx, cmd.InOrStdin(), c.stderr, flags); err != nil {
+				return err
+			}
+		}
+		if err := c.configure(ctx, s, file); err != nil {
+			for _, path := range s.created {
+				_ = os.Remove(path)
+			}
+			return err
+		}
+		start := "systemctl enable --now isergate"
+		if file != packagedConfig {
+			start = "isergate serve --config " + file
+			if exists(s.path("credentials")) {
+				start = "AWS_SHARED_CREDENTIALS_FILE=" + s.path("credentials") + " " + start
+			}
+		}
+		return c.print(map[string]string{"config": file}, func(w io.Writer) {
+			fmt.Fprintf(w, "Wrote %s. Remote clients need api.crt and api.token from that directory.\n", file)
+			fmt.Fprintf(w, "Keep a copy of master.key outside the site: encrypted volumes are lost without it.\nStart the node: %s\n", start)
+		})
+	})
+	return cmd
+}
+
+// interview asks for the flags that were not given.
+func (s *setup) interview(ctx context.Context, in io.Reader, out io.Writer, flags *pflag.FlagSet) (err error) {
+	lines := bufio.NewScanner(in)
+	ask := func(question, usual string) string {
+		if err != nil {
+			return ""
+		}
+		fmt.Fprintf(out, "%s [%s]: ", question, cmp.Or(usual, "none"))
+		read := make(chan bool, 1)
+		go func() { read <- lines.Scan() }()
+		select {
+		case <-ctx.Done():
+			err = ctx.Err()
+		case ok := <-read:
+			if ok {
+				return cmp.Or(cleanToken(lines.Bytes()), usual)
+			}
+			err = api.Errorf(api.CodeInvalid, "the input ended: answer every question, or use --bucket or --from")
+		}
+		fmt.Fprintln(out)
+		return ""
+	}
+	for _, name := range []string{"from", "bucket", "address", "zone", "data-dir", "journal", "journal-dir", "read-cache", "read-cache-dir"} {
+		if f := flags.Lookup(name); !f.Changed && (name != "bucket" || s.from == "") {
+			_ = f.Value.Set(ask(f.Usage, f.DefValue)) // a string flag takes any text
+		}
+	}
+	if !strings.HasPrefix(*s.values["bucket.url"], "s3:") || s.credentialsFile != "" || exists(s.path("credentials")) || credentialsInEnvironment() {
+		return err
+	}
+	if s.keys.AccessKeyID = ask("S3 access key, unless the machine has a role", ""); s.keys.AccessKeyID != "" {
+		defer hideTyping(in)()
+		s.keys.SecretAccessKey = ask("S3 secret key", "")
+	}
+	return err
+}
+
+// hideTyping turns off the echo of a terminal.
+func hideTyping(in io.Reader) (restore func()) {
+	if f, ok := in.(*os.File); ok {
+		if old, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
+			quiet := *old
+			quiet.Lflag = quiet.Lflag&^unix.ECHO | unix.ECHONL
+			_ = unix.IoctlSetTermios(int(f.Fd()), unix.TCSETS, &quiet)
+			return func() { _ = unix.IoctlSetTermios(int(f.Fd()), unix.TCSETS, old) }
+		}
+	}
+	return func() {}
+}
+
+// document returns the text of the configuration.
+func (s *setup) document() ([]byte, error) {
+	type section = map[string]any
+	at := func(port string) string { return net.JoinHostPort(s.address, port) }
+	shared := struct{ Bucket, Webhook section }{}
+	if s.from != "" {
+		text, err := textfile.Read(filepath.Join(s.from, "isergate.yaml"))
+		if err == nil {
+			err = yaml.Unmarshal(text, &shared)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("--from: %w", err)
+		}
+	}
+	if *s.values["bucket.url"] == "" && shared.Bucket["url"] == nil {
+		return nil, errors.New("no bucket: give a URL such as s3://my-bucket/site1?region=eu-central-1")
+	}
+	all := section{
+		"portals": []string{at("3260")}, "bucket": shared.Bucket, "webhook": shared.Webhook,
+		"api":        section{"listen": at("8443"), "tls_cert": s.path("api.crt"), "tls_key": s.path("api.key"), "token_file": s.path("api.token")},
+		"cluster":    section{"listen": at("3262")},
+		"metrics":    section{"listen": at("9326"), "no_volume_histograms": true},
+		"dashboard":  section{"listen": "127.0.0.1:8444"},
+		"encryption": section{"key_file": s.path("master.key")},
+	}
+	for key, given := range s.values {
+		value, into := *given, all
+		if value == "" {
+			continue
+		}
+		if strings.HasSuffix(key, "_dir") && !strings.HasPrefix(value, "~") {
+			var err error
+			if value, err = filepath.Abs(value); err != nil {
+				return nil, err
+			}
+		}
+		if name, rest, nested := strings.Cut(key, "."); nested {
+			if into, _ = all[name].(section); into == nil {
+				into = section{}
+			}
+			all[name], key = into, rest
+		}
+		into[key] = value
+	}
+	return yaml.Marshal(all)
+}
+
+// configure writes the configuration last, once every check has passed.
+func (c *cli) configure(ctx context.Context, s *setup, file string) error {
+	text, err := s.document()
+	if err != nil {
+		return api.Errorf(api.CodeInvalid, "%w", err)
+	}
+	listener, err := net.Listen("tcp", net.JoinHostPort(s.address, "0"))
+	if err == nil {
+		defer listener.Close()
+	}
+	if err != nil || listener.Addr().(*net.TCPAddr).IP.IsUnspecified() {
+		return api.Errorf(api.CodeInvalid, `--address: cannot listen on %q: give one that "ip address" shows, without a port`, s.address)
+	}
+	settings, _, faults := config.Parse(text)
+	if faults = append(faults, settings.Complete()...); len(faults) > 0 {
+		return api.Errorf(api.CodeInvalid, "%s: %s", faults[0].Key, faults[0].Text)
+	}
+	if err := s.writeSecrets(); err != nil {
+		return err
+	}
+	if err := gateway.CheckConfig(settings); err != nil {
+		return err
+	}
+	if file == packagedConfig || exists(s.path("credentials")) { // check with the keys that the node will have
+		for _, name := range credentialVariables {
+			_ = os.Unsetenv(name)
+		}
+		_ = os.Setenv("AWS_SHARED_CREDENTIALS_FILE", s.path("credentials"))
+	}
+	if file == packagedConfig {
+		c.useServiceEnvironment()
+		for _, dir := range []string{settings.DataDir, settings.Cache.JournalDir, settings.Cache.ReadCacheDir} {
+			if dir != "" && !strings.HasPrefix(dir+"/", packagedHome+"/") {
+				c.warn(`give %s to user isergate, and add it to ReadWritePaths= with "systemctl edit isergate"`, dir)
+			}
+		}
+	}
+	for _, f := range doctor.Run(ctx, &settings) {
+		switch f.Result {
+		case doctor.Failed:
+			err = errors.Join(err, fmt.Errorf("%s: %s; %s", f.Check, f.Detail, f.Remedy))
+		case doctor.Warning:
+			c.warn("%s: %s; %s", f.Check, f.Detail, f.Remedy)
+		}
+	}
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return fmt.Errorf("nothing was configured: %w", err)
+	}
+	if unusedSample(file) && !exists(file+".sample") {
+		if err := os.Rename(file, file+".sample"); err != nil {
+			return err
+		}
+	}
+	return s.create("isergate.yaml", text, groupReadable)
+}

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestInit(t *testing.T) {
+	sample, err := os.ReadFile("../../deploy/isergate.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range credentialVariables {
+		t.Setenv(name, "")
+	}
+	dir := t.TempDir()
+	t.Chdir(dir)
+	read := func(path string) string { text, _ := os.ReadFile(path); return string(text) }
+	initialize := func(node, typed string, args ...string) error {
+		root := (&cli{stdout: io.Discard, stderr: io.Discard}).command()
+		root.SetIn(strings.NewReader(typed))
+		root.SetArgs(append([]string{"init", "--dir", node, "--data-dir", node + "-data", "--journal", "256MiB", "--read-cache", "64MiB"}, args...))
+		return root.ExecuteContext(t.Context())
+	}
+	bucket := "file://" + t.TempDir()
+	for _, args := range [][]string{nil, {"--from", "absent"}, {"--bucket", bucket, "--address", "0.0.0.0"}, {"--bucket", bucket, "--journal", "much"}, {"--bucket", "file:///dev/null/b"}} {
+		err := initialize("a", "", args...)
+		if left, _ := filepath.Glob("a/*"); err == nil || left != nil {
+			t.Fatalf("%q: %v, and left %q", args, err, left)
+		}
+	}
+	if !exists(packagedHome) {
+		if err := os.WriteFile("a/isergate.yaml", sample, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile("keys", []byte("AWS_ACCESS_KEY_ID=id # note\r\nAWS_SECRET_ACCESS_KEY='a #b' ; note\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := initialize("a", "\n"+bucket+"\r\n\nrack-1\n\n\n", "--credentials-file", "keys"); err != nil {
+		t.Fatal(err)
+	}
+	if got := read("a/credentials"); !strings.HasSuffix(got, "= id\naws_secret_access_key = a #b\n") {
+		t.Errorf("credentials: %q", got)
+	}
+	if err := initialize("a", "", "--bucket", bucket); err == nil || !strings.Contains(read("a/isergate.yaml"), "rack-1") {
+		t.Errorf("a second run: %v", err)
+	}
+	if err := initialize("b", "", "--from", "a"); err != nil || !strings.Contains(read("b/isergate.yaml"), bucket) {
+		t.Fatalf("a further node: %v", err)
+	}
+	for name, shared := range map[string]bool{"master.key": true, "api.token": true, "credentials": true, "api.key": false} {
+		if a, b := read("a/"+name), read("b/"+name); b == "" || (a == b) != shared {
+			t.Errorf("%s: want shared = %v", name, shared)
+		}
+	}
+}
