@@ -217,7 +217,11 @@ func Load(path string, flags Flags) (Config, error) {
 		inFile = append(inFile, fault)
 	}
 	slices.SortStableFunc(inFile, func(a, b Fault) int { return cmp.Compare(a.Line, b.Line) })
-	for _, fault := range inFile {
+	for i, fault := range inFile {
+		if i == 100 {
+			faults = append(faults, fmt.Errorf("and %d more errors: check that %s is a configuration file", len(inFile)-i, path))
+			break
+		}
 		faults = append(faults, fault.in(path))
 	}
 	if len(faults) > 0 {

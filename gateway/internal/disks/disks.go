@@ -84,6 +84,7 @@ func checkJournal(fsys vfs.FS, c *config.Config) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("cache.journal_dir: %s does not hold this node's journal, last seen in %s: mount its disk. "+
+			"If you changed the key, move everything in the old directory to the new one. "+
 			"If the disk is lost for good, remove the file %s and create the empty directory %s; this discards writes that only the journal held",
 			dir, recorded, local, external)
 	case err == nil && owner != node:
