@@ -99,6 +99,9 @@ waits for the copy. In a cluster, run it once, on any node.`,
 	}
 	settings := mirrorFlags(cmd, units.FormatDuration(api.DefaultMirrorDelay))
 	cmd.Flags().StringVar(&r.Source, "from", "", "`URL` of the bucket to copy, if it is not that of new volumes")
+	cmd.Flags().StringVar(&r.SSE, "sse", "", "server-side encryption: AES256, aws:kms or aws:kms:dsse")
+	cmd.Flags().StringVar(&r.KMSKeyID, "sse-kms-key-id", "", "KMS key for --sse")
+	cmd.Flags().StringVar(&r.StorageClass, "storage-class", "", "S3 storage class")
 	cmd.Flags().BoolVar(&r.Force, "force", false, "add the bucket although another running site mirrors to it")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
 		r.Name, r.URL = args[0], args[1]

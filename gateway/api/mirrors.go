@@ -100,6 +100,10 @@ type AddMirror struct {
 	Source string `json:"source,omitempty"` // default: the bucket of new volumes
 	Force  bool   `json:"force,omitempty"`  // even if another running site mirrors to that bucket
 	ChangeMirror
+	// The options of uploads to the mirror, like the configuration keys of these names.
+	SSE          string `json:"sse,omitempty"`
+	KMSKeyID     string `json:"sse_kms_key_id,omitempty"`
+	StorageClass string `json:"storage_class,omitempty"`
 }
 
 // ChangeMirror has the settings of a mirror. A nil field keeps its value, or gets the default.

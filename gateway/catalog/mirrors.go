@@ -27,6 +27,10 @@ type Mirror struct {
 	RecordKey Secret `json:"record_key"`
 	// Switched means that the mirror has replaced Source, also for new volumes.
 	Switched bool `json:"switched,omitempty"`
+	// The options of uploads need format level 5.
+	SSE          string `json:"sse,omitempty"`
+	KMSKeyID     string `json:"sse_kms_key_id,omitempty"`
+	StorageClass string `json:"storage_class,omitempty"`
 }
 
 // KeepsMirrorRecords reports whether mirrors may hold pins, heartbeats and notes of restores.

@@ -38,6 +38,9 @@ func ProbeBucket(ctx context.Context, c config.Bucket, mirrors []catalog.Mirror)
 		s = store{url: home}
 	}
 	s.keys = buckets.Credentials(site.MirrorAt(home))
+	if s.upload == (objectstore.UploadOptions{}) {
+		s.upload = buckets.Upload(site.MirrorAt(home))
+	}
 	f, skew := checkBucket(ctx, s)
 	if f.Result == Failed {
 		return []Finding{f}, skew

@@ -14,13 +14,21 @@ func (b *Set) Home() string {
 }
 
 // options returns what a bucket is opened with. The configured upload options name keys and storage
-// classes of one store, so a mirror has none.
+// classes of one store, so a mirror has its own.
 func (b *Set) options(m *catalog.Mirror) objectstore.Options {
-	o := objectstore.Options{Logger: b.log, Connections: b.config.Requests, Credentials: Credentials(m)}
-	if m == nil || m.URL == b.Main {
+	o := objectstore.Options{Logger: b.log, Connections: b.config.Requests, Credentials: Credentials(m), Upload: Upload(m)}
+	if m == nil || m.URL == b.Main && b.config.Upload() != (objectstore.UploadOptions{}) {
 		o.Upload = b.config.Upload()
 	}
 	return o
+}
+
+// Upload returns the upload options of a mirror. m may be nil.
+func Upload(m *catalog.Mirror) objectstore.UploadOptions {
+	if m == nil {
+		return objectstore.UploadOptions{}
+	}
+	return objectstore.UploadOptions{SSE: m.SSE, KMSKeyID: m.KMSKeyID, StorageClass: m.StorageClass}
 }
 
 // Credentials returns the stored keys of a mirror, or nil if the node's own apply. m may be nil.

@@ -48,6 +48,7 @@ var (
 	PublishedTokens = Feature{"published tokens", level5}
 	PurgeNotes      = Feature{"the expiry of tombstones", level5}
 	Selections      = Feature{"schedules by label or prefix, or with a history", level5}
+	MirrorUploads   = Feature{"a mirror's encryption and storage class", level5}
 	Receipts        = Feature{"receipts", level5}
 )
 

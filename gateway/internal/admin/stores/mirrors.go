@@ -135,11 +135,14 @@ func (a *Service) AddMirror(ctx context.Context, r api.AddMirror) (api.Mirror, e
 	if err := catalog.CheckVolumeName(r.Name); err != nil {
 		return api.Mirror{}, rules.Invalid("%s", strings.Replace(err.Error(), "volume", "mirror", 1))
 	}
+	entry.SSE, entry.KMSKeyID, entry.StorageClass = r.SSE, r.KMSKeyID, r.StorageClass
 	to, toErr := objectstore.ParseURL(r.URL)
 	from, fromErr := objectstore.ParseURL(cmp.Or(r.Source, a.opt.Buckets.Home()))
-	switch err := cmp.Or(toErr, fromErr); {
+	switch err := cmp.Or(toErr, fromErr, buckets.Upload(&entry).Validate()); {
 	case err != nil:
 		return api.Mirror{}, rules.Invalid("%w", err)
+	case to.Scheme != "s3" && r.SSE+r.StorageClass != "":
+		return api.Mirror{}, rules.Invalid("only S3 has server-side encryption and storage classes: leave them out")
 	case to.Scheme == "mem":
 		return api.Mirror{}, rules.Invalid("a mirror in mem: would be lost when the gateway stops: use S3 or a directory")
 	case overlap(from, to):
@@ -198,6 +201,8 @@ func (a *Service) AdmitMirror(s *catalog.State, entry *catalog.Mirror) error {
 		return rules.Conflict("this gateway keeps volumes in %s, so it cannot be a mirror", entry.URL)
 	case !inUse(entry.Source):
 		return rules.Conflict(`no volume uses %s: "isergate status" lists the buckets in use`, entry.Source)
+	case entry.SSE+entry.StorageClass != "":
+		return rules.Require(s, rules.MirrorUploads)
 	}
 	return rules.Require(s, rules.Mirrors)
 }
@@ -332,11 +337,11 @@ func (a *Service) checkReconfigured(ctx context.Context, name string) error {
 			return rules.Conflict("node %s is down or has another bucket.url: first set that to %s on every node, give each its credentials, and restart", cmp.Or(n.Name, n.ID), entry.URL)
 		}
 	}
-	if len(entry.AccessKey) == 0 {
+	if len(entry.AccessKey) == 0 && entry.SSE == "" {
 		return nil
 	}
 	if err := a.probeMirror(ctx, &catalog.Mirror{Name: name, URL: entry.URL}, false); err != nil {
-		return rules.Conflict("mirror %s is kept, because the configured bucket does not work without its credentials: %v", name, err)
+		return rules.Conflict("mirror %s is kept, because the configured bucket does not work without its credentials or --sse: %v", name, err)
 	}
 	return nil
 }
