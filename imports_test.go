@@ -92,6 +92,7 @@ var rules = []rule{
 	partImports("work"),
 	partImports("home", "work"),
 	partImports("tier", "work", "home"),
+	partImports("gather", "work", "home"),
 	partImports("destage", "work", "home"),
 	partImports("integrity", "work", "home", "destage"),
 	{

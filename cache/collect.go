@@ -54,11 +54,26 @@ type CollectOptions struct {
 	DryRun   bool                  // only estimate what would go once the grace period has passed
 	Grace    time.Duration         // for the objects that are dead after this cycle; default: the engine's
 	Progress func(CollectProgress) // must not block; may be nil
+
+	Defragment DefragmentScope
 }
+
+// DefragmentScope says which fragmented data Volume.Collect rewrites in order of address.
+type DefragmentScope int
+
+const (
+	// DefragmentUnshared leaves data alone if the bucket would keep both copies: for a manual or cloned
+	// snapshot, for history, or because of its retention. It does nothing for a day after the store was full.
+	DefragmentUnshared = DefragmentScope(gc.Unshared)
+	// DefragmentAll leaves only the data that a clone shares with its ancestors.
+	DefragmentAll = DefragmentScope(gc.All)
+	// DefragmentNothing only collects garbage.
+	DefragmentNothing = DefragmentScope(gc.Nothing)
+)
 
 // CollectProgress is the state of a running cycle.
 type CollectProgress struct {
-	Phase       string // surveying, compacting, checkpointing or deleting
+	Phase       string // defragmenting, surveying, compacting, checkpointing or deleting
 	Done, Total int64  // bytes; 0 if unknown
 }
 
@@ -68,6 +83,7 @@ type CollectReport struct {
 	CompactedObjects, RelocatedBytes int64
 	Checkpoints                      int64
 	Usage                            BucketUsage // afterwards
+	DefragmentedBytes                int64
 }
 
 // BucketUsage describes a volume's use of its bucket, as its owner last measured it.
@@ -89,23 +105,23 @@ type BucketUsage struct {
 	// Counters since the volume was opened on this node. UploadedBytes includes the next two.
 	UploadedBytes, RelocatedBytes, CheckpointBytes, DeletedBytes int64
 	Requests                                                     RequestCounts
-	DownloadedBytes                                              int64
+	DownloadedBytes, DefragmentedBytes                           int64
 }
 
 // RequestCounts counts calls to a bucket, failed ones included.
 type RequestCounts struct{ Get, Put, Head, List, Delete int64 }
 
-// Collect runs a full cycle on the owner: it uploads dirty data, compacts, writes two checkpoints,
+// Collect runs a full cycle on the owner: it uploads dirty data, defragments, compacts, writes two checkpoints,
 // and deletes the dead objects whose grace period has passed. The others are deleted when it does.
 // If the store is full, it frees what it can without uploading the dirty data first.
 // It returns ErrCollectionWaiting or ErrBucketDamaged if only a dry run is possible.
 func (v *Volume) Collect(ctx context.Context, o CollectOptions) (CollectReport, error) {
-	request := gc.Request{DryRun: o.DryRun, Grace: o.Grace}
+	request := gc.Request{DryRun: o.DryRun, Grace: o.Grace, Defragment: gc.Scope(o.Defragment)}
 	if o.Progress != nil {
 		request.Progress = func(phase string, done, total int64) { o.Progress(CollectProgress{phase, done, total}) }
 	}
 	r, err := v.gc.Collect(ctx, request)
-	return CollectReport{r.DeletedObjects, r.DeletedBytes, r.CompactedObjects, r.RelocatedBytes, r.Checkpoints, v.BucketUsage()}, err
+	return CollectReport{r.DeletedObjects, r.DeletedBytes, r.CompactedObjects, r.RelocatedBytes, r.Checkpoints, v.BucketUsage(), r.DefragmentedBytes}, err
 }
 
 // Sweep asks for an automatic cycle and returns at once. A settled volume runs none by itself, so
@@ -128,6 +144,7 @@ func (v *Volume) BucketUsage() BucketUsage {
 		PinnedBytes: u.PinnedBytes, PinnedGarbageBytes: u.PinnedGarbageBytes, HistoryBytes: u.HistoryBytes, RetainedBytes: u.RetainedBytes, Waiting: u.Waiting,
 		UploadedBytes: c.Uploaded.Load(), RelocatedBytes: c.Relocated.Load(), CheckpointBytes: c.Checkpoints.Load(), DeletedBytes: c.Deleted.Load(),
 		Requests: RequestCounts{c.Get.Load(), c.Put.Load(), c.Head.Load(), c.List.Load(), c.Delete.Load()}, DownloadedBytes: c.Downloaded.Load(),
+		DefragmentedBytes: v.gc.Defragmented(),
 	}
 }
 

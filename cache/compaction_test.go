@@ -28,6 +28,7 @@ const requestRate = 90e6
 type lateBucket struct {
 	objectstore.Bucket
 	rate           time.Duration // bytes per second
+	slowGets       time.Duration // added to each ranged GET of payload
 	requests, peak atomic.Int64  // in flight
 }
 
@@ -54,6 +55,9 @@ func (b *lateBucket) Get(ctx context.Context, key string, limit int64) ([]byte, 
 func (b *lateBucket) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
 	n, err := b.Bucket.GetRange(ctx, key, off, into)
 	b.wait(n)
+	if off > 0 {
+		time.Sleep(b.slowGets)
+	}
 	return n, err
 }
 
@@ -99,9 +103,10 @@ func newScaledRig(t *testing.T, tune func(*Options)) *scaledRig {
 // scaledVolume knows the content of each 4 KiB block.
 type scaledVolume struct {
 	*Volume
-	t      *testing.T
-	stamps []uint64
-	last   uint64
+	t       *testing.T
+	stamps  []uint64
+	last    uint64
+	slowest time.Duration // of the writes of load
 }
 
 // volume creates a volume, and fills it.
@@ -145,7 +150,9 @@ func (v *scaledVolume) load(iops int) (stop func() int) {
 	go func() {
 		n := 0
 		for rng := rand.New(rand.NewPCG(1, 1)); !done.Load(); n++ {
+			began := time.Now()
 			v.write(rng.IntN(len(v.stamps)), 1)
+			v.slowest = max(v.slowest, time.Since(began))
 			time.Sleep(time.Second / time.Duration(iops))
 		}
 		writes <- n
@@ -206,8 +213,8 @@ func TestCompactionKeepsUp(t *testing.T) {
 		uplink          int64   // bytes per second; 0: no limit
 		space           float64 // times the live data
 	}{
-		"at the top speed of iSCSI": {25000, 24900, 0, 3},
-		"faster than the uplink":    {1e6, 40 << 20 / 4096, 50 << 20, 3.5},
+		"at the top speed of iSCSI": {25000, 24000, 0, 3},
+		"faster than the uplink":    {1e6, 32 << 20 / 4096, 50 << 20, 3.5},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -227,6 +234,48 @@ func TestCompactionKeepsUp(t *testing.T) {
 				if worst > c.space || iops < c.leastIOPS {
 					t.Errorf("want at most %.1f times live, and at least %d IOPS", c.space, c.leastIOPS)
 				}
+				v.check()
+			})
+		})
+	}
+}
+
+// A minute of random 4 KiB writes to 512 MiB, faster than collection.
+func TestGarbageIsBoundedAtAnyWriteRate(t *testing.T) {
+	testtier.SlowUnderRace(t)
+	for name, c := range map[string]struct {
+		iops, leastIOPS int
+		slowGets, grace time.Duration
+	}{
+		"fast writes":       {80000, 9000, 0, 5 * time.Second},
+		"slow compaction":   {20000, 4000, 100 * time.Millisecond, 5 * time.Second},
+		"the default grace": {20000, 19900, 100 * time.Millisecond, 0}, // which keeps all of it anyway
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const size = 512 << 20 / scale
+				r := newScaledRig(t, func(o *Options) {
+					if o.Collection.Grace = c.grace; c.slowGets > 0 {
+						o.ReadCacheBytes = -1
+					}
+				})
+				r.bucket.slowGets = c.slowGets
+				v := r.volume(size, DefaultPolicy)
+				stop, worst := v.load(c.iops/scale), 0.0
+				for range 240 {
+					time.Sleep(time.Second / 4)
+					worst = max(worst, float64(storedBytes(t, r.bucket.Bucket))/size)
+				}
+				release := v.HoldCollection()
+				iops := stop() * scale / 60
+				t.Logf("%d IOPS: at most %.2f times live; the slowest write took %v", iops, worst, v.slowest)
+				if c.grace > 0 && worst > 3 || iops < c.leastIOPS || v.slowest > 250*time.Millisecond {
+					t.Errorf("want at most 3 times live and 250 ms, and at least %d IOPS", c.leastIOPS)
+				}
+				if v.gc.DelayWrite(size)+v.gc.DelayWrite(size) > 0 {
+					t.Error("writes wait for a collection that is held")
+				}
+				release()
 				v.check()
 			})
 		})

@@ -42,9 +42,17 @@ func (v *Volume) spacing(charge int64) time.Duration {
 	return min(time.Duration(share*float64(2*turnaround)), maxSpacing*time.Duration(roundUp(charge, spacingBytes)/spacingBytes))
 }
 
+// throttled reports whether the op is a write of data, which collection may slow.
+func (o *op) throttled() bool { return o.space > 0 }
+
 // pace waits until the op is due, for at most half of the time to the deadline. It fails only if ctx ends.
 func (o *op) pace(ctx context.Context, deadline time.Time) error {
 	v, p := o.v, &o.v.pacing
+	if o.throttled() {
+		if d := min(v.gc.DelayWrite(o.space), time.Until(deadline)/4); d > 0 && backoff.Sleep(ctx, d) != nil {
+			return ctx.Err()
+		}
+	}
 	if v.spacing(o.charge) == 0 {
 		return nil
 	}

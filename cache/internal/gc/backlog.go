@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// backlogFraction is the part of the live bytes that a busy cycle relocates behind a backlog.
+// backlogFraction is the part of the live bytes that a busy cycle relocates if it lags.
 const backlogFraction = 16
 
-// affordable returns the most rewarding victims that a busy cycle has time for. Behind a backlog,
-// compaction is slower than the writes, and all of it would hold up checkpoints and deletions.
+// affordable returns the most rewarding victims that a busy cycle has time for. If compaction is
+// slower than the writes, all of it would hold up checkpoints and deletions.
 func (y *cycle) affordable(in *inventory, victims []candidate) []candidate {
 	c := y.c
-	if y.kind != cycleBusy || !c.destage.Backlogged() {
+	if y.kind != cycleBusy || !c.destage.Backlogged() && !y.outrun && !c.throttle.slowing() {
 		return victims
 	}
 	room := max(y.live/backlogFraction, int64(c.slots.relocations.width)*c.env.MaxObjectBytes)

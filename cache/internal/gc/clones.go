@@ -21,7 +21,7 @@ func (c *Collector) Cloning(clone uuid.UUID) (done func()) {
 
 // CopyInherited relocates the data that a clone with table t shares with its ancestors.
 func (c *Collector) CopyInherited(ctx context.Context, t *volumelog.SnapshotTable, progress func(done, total int64)) error {
-	if err := c.relocateWhere(ctx, func(p volumelog.Position) bool { return t.Inherited(p.Epoch) }, progress); err != nil {
+	if err := c.copyByAddress(ctx, func(p volumelog.Position) bool { return t.Inherited(p.Epoch) }, progress); err != nil {
 		return err
 	}
 	inherits := false // the parent deletes its objects on the strength of this check

@@ -42,14 +42,16 @@ type Retention struct {
 
 // Request configures Collect. See cache.CollectOptions.
 type Request struct {
-	DryRun   bool
-	Grace    time.Duration
-	Progress func(phase string, done, total int64) // may be nil
+	DryRun     bool
+	Defragment Scope
+	Grace      time.Duration
+	Progress   func(phase string, done, total int64) // may be nil
 }
 
 // Report is the result of a cycle.
 type Report struct {
 	DeletedObjects, DeletedBytes, CompactedObjects, RelocatedBytes, Checkpoints int64
+	DefragmentedBytes                                                           int64
 }
 
 // Usage is a volume's use of its bucket. See cache.BucketUsage.
@@ -147,14 +149,19 @@ type Collector struct {
 	slots     Slots
 	opt       Options
 
-	task    work.Task // runs one cycle or request at a time
-	copying work.Task // runs one flatten or repair at a time
-	current *job      // belongs to the task
-	rescuer rescuer
+	task     work.Task // runs one cycle or request at a time
+	copying  work.Task // runs one flatten or repair at a time
+	current  *job      // belongs to the task
+	rescuer  rescuer
+	throttle throttle
 
 	vacating   work.Task    // of vacancyJob
 	relocating atomic.Int32 // running relocators
 	compacting atomic.Bool  // the last cycle was a busy one, and had victims
+
+	defragmenting work.Task                 // runs one defragmentation at a time
+	defragmented  atomic.Int64              // bytes
+	lastFull      atomic.Pointer[time.Time] // of the last rescue
 
 	sweeps   atomic.Int64 // calls of Sweep
 	measured atomic.Pointer[measurement]
@@ -179,6 +186,7 @@ func (c *Collector) Schedule(term *work.Term) {
 	c.destage.Shortage.OnFull(c.task.Wake) // the job of a settled volume has no timer
 	term.Add(&c.task, c.current)
 	term.Add(&c.copying, work.NoJob{})
+	term.Add(&c.defragmenting, &defragmentJob{c: c, churn: c.home.Counters.Churn.Load()})
 	term.Add(&c.vacating, &vacancyJob{c: c, notBefore: now})
 }
 
@@ -186,10 +194,12 @@ func (c *Collector) Schedule(term *work.Term) {
 func (c *Collector) Reset() {
 	c.measured.Store(nil)
 	c.failure.Store(nil)
+	c.throttle.release()
 }
 
 // Wake reports that objects have entered the home map.
 func (c *Collector) Wake() {
+	c.adjustWrites()
 	c.task.Wake()
 	c.vacating.Wake()
 }
@@ -204,9 +214,14 @@ func (c *Collector) Usage() (u Usage) {
 		u.Waiting = err.Error()
 	} else if err := c.failure.Load(); err != nil {
 		u.Waiting = (*err).Error()
+	} else if c.throttle.slowing() {
+		u.Waiting = "writes outrun collection, and are slowed to bound the garbage"
 	}
 	return u
 }
+
+// Defragmented returns the bytes that were defragmented since the volume was opened.
+func (c *Collector) Defragmented() int64 { return c.defragmented.Load() }
 
 // collectable returns why the volume's objects must be left as they are, or nil.
 func (c *Collector) collectable() error {
@@ -243,7 +258,7 @@ func (c *Collector) inTask(ctx context.Context, task *work.Task, f func(context.
 	})
 }
 
-// Collect runs a full cycle, or a rescue if the store is full.
+// Collect defragments and runs a full cycle, or runs a rescue if the store is full.
 func (c *Collector) Collect(ctx context.Context, o Request) (Report, error) {
 	if err := c.collectable(); err != nil && !o.DryRun {
 		return Report{}, err
@@ -258,10 +273,13 @@ func (c *Collector) Collect(ctx context.Context, o Request) (Report, error) {
 			err = c.collectWhileFull(ctx, y)
 			again = err == nil && y.unfinished
 		} else {
-			y.kind = cycleFull
-			err = c.betweenCycles(ctx, func(ctx context.Context) error { return c.current.runCycle(ctx, y) })
+			if err = c.defragmentAll(ctx, y); err == nil {
+				y.kind = cycleFull
+				err = c.betweenCycles(ctx, func(ctx context.Context) error { return c.current.runCycle(ctx, y) })
+			}
 			again = errors.Is(err, objectstore.ErrFull)
 		}
+		y.Defragment = Nothing // it would fill the store again
 	}
 	if err == nil && !o.DryRun {
 		err = c.collectable()
@@ -281,6 +299,7 @@ func (c *Collector) Hold() (release func()) {
 	defer c.holding.Unlock()
 	c.holds++
 	c.cycles.Pause()
+	c.throttle.release()
 	return sync.OnceFunc(func() {
 		c.holding.Lock()
 		defer c.holding.Unlock()

@@ -109,6 +109,9 @@ func (y *cycle) checkpoint(ctx context.Context, in *inventory) error {
 			return err
 		}
 		y.report.Checkpoints += 2
+	case y.kind == cycleBusy && in.waiting.bytes >= least && c.throttle.slowing():
+		y.report.Checkpoints++
+		return c.home.QueueCheckpoint(ctx, func() bool { return true })
 	case y.kind == cycleBusy && in.waiting.bytes >= least && c.home.Tail().PaysForCheckpoint():
 		y.report.Checkpoints++
 		return c.home.QueueCheckpoint(ctx, func() bool { return c.home.Tail().PaysForCheckpoint() })

@@ -27,13 +27,13 @@ const (
 type span struct{ start, sectors uint64 }
 
 // locate calls visit for each victim, with disjoint spans that cover its live data. It walks the map
-// if the result is small, which takes no requests. Otherwise it reads the victims' headers.
+// if that is private and the result is small, which takes no requests. Otherwise it reads the victims' headers.
 func (c *Collector) locate(ctx context.Context, victims []candidate, visit func(*candidate, []span) error) error {
 	index, extents := c.slots.relocations.index, int64(0)
 	for _, o := range victims {
 		extents += int64(o.Extents)
 	}
-	if extents <= walkExtents && index.TryAcquire(extents) {
+	if !c.home.Shared() && extents <= walkExtents && index.TryAcquire(extents) {
 		defer index.Release(extents)
 		return c.locateInMap(ctx, victims, visit)
 	}

@@ -2,6 +2,7 @@ package gc
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
@@ -21,6 +22,9 @@ const (
 
 	pacePoll = 20 * time.Millisecond
 )
+
+// noGarbage stands for the garbage of a relocator that has no writes to catch up with.
+const noGarbage = math.MaxInt64
 
 // pace decides when a relocator starts its next object. It holds nothing back unless relocation
 // would slow commands: the node is loaded, or the volume takes writes that wait for uploads. Then
@@ -70,7 +74,7 @@ func (p *pace) allows(now time.Time, garbage int64) bool {
 	switch {
 	case failing: // a logged relocation stays in memory until the outage ends
 		return p.inFlight == 0
-	case now.After(p.loadedUntil), garbage < catchUp*(churn-p.firstChurn):
+	case now.After(p.loadedUntil), garbage < catchUp*(churn-p.firstChurn), garbage != noGarbage && c.throttle.slowing():
 		return true
 	}
 	return p.inFlight == 0 && !now.Before(p.restUntil)

@@ -26,6 +26,8 @@ type pool struct {
 	width      int                 // slots that one relocator may hold
 	index      *semaphore.Weighted // extents that walks of the maps have gathered
 	headers    work.Turnstile      // GETs of headers
+	buffers    work.Turnstile      // of mergers
+	background sync.Mutex          // held by an automatic defragmentation
 	relocators atomic.Int64
 
 	mu      sync.Mutex // guards the rest, and the claims
@@ -45,7 +47,7 @@ type claim struct {
 // newPool returns a pool of n slots, and a reserved one.
 func newPool(n int) *pool {
 	return &pool{
-		width: n / 2, index: semaphore.NewWeighted(4 * walkExtents), headers: make(work.Turnstile, n/2),
+		width: n / 2, index: semaphore.NewWeighted(4 * walkExtents), headers: make(work.Turnstile, n/2), buffers: make(work.Turnstile, 2),
 		free: [slotKinds]int{slotReserved: 1, slotFair: n / 2, slotUrgent: n - n/2},
 	}
 }

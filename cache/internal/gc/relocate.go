@@ -77,17 +77,24 @@ func liveBytesOf(objects []candidate) (n int64) {
 
 // rewrite relocates the victims' live data. Data of consecutive victims shares new objects.
 func (r *relocator) rewrite(ctx context.Context, victims []candidate) error {
+	r.total = max(r.total, liveBytesOf(victims))
+	return r.run(ctx, func(ctx context.Context, b *batcher) error {
+		return r.c.locate(ctx, victims, func(o *candidate, spans []span) error { return b.add(ctx, o, spans) })
+	})
+}
+
+// run relocates the extents that feed gives to a batcher.
+func (r *relocator) run(ctx context.Context, feed func(context.Context, *batcher) error) error {
 	c, pool := r.c, r.c.slots.relocations
 	pool.relocators.Add(1)
 	defer pool.relocators.Add(-1)
 	c.relocating.Add(1)
 	defer c.relocating.Add(-1)
-	r.total = max(r.total, liveBytesOf(victims))
 	moves, ctx := errgroup.WithContext(ctx)
 	moves.Go(func() error {
 		b := batcher{r: r, moves: moves, pace: newPace(c, r.rest)}
 		defer b.release()
-		if err := c.locate(ctx, victims, func(o *candidate, spans []span) error { return b.add(ctx, o, spans) }); err != nil {
+		if err := feed(ctx, &b); err != nil {
 			return err
 		}
 		return b.flush(ctx)
@@ -125,19 +132,26 @@ func (b *batcher) add(ctx context.Context, o *candidate, spans []span) error {
 			if home.ObjectOf(&x) != o.position {
 				continue
 			}
-			if b.bytes+int64(home.PayloadOf(&x)) > c.env.MaxObjectBytes || len(b.extents) == destage.MaxObjectRecords {
-				if err := b.flush(ctx); err != nil {
-					return err
-				}
-			}
-			if err := b.reserve(ctx); err != nil {
+			if err := b.addExtent(ctx, x); err != nil {
 				return err
 			}
-			b.extents, b.bytes = append(b.extents, x), b.bytes+int64(home.PayloadOf(&x))
 		}
 	}
 	b.garbage += o.garbage()
 	return ctx.Err()
+}
+
+func (b *batcher) addExtent(ctx context.Context, x extent.Extent) error {
+	if b.bytes+int64(home.PayloadOf(&x)) > b.r.c.env.MaxObjectBytes || len(b.extents) == destage.MaxObjectRecords {
+		if err := b.flush(ctx); err != nil {
+			return err
+		}
+	}
+	if err := b.reserve(ctx); err != nil {
+		return err
+	}
+	b.extents, b.bytes = append(b.extents, x), b.bytes+int64(home.PayloadOf(&x))
+	return nil
 }
 
 // reserve waits until the next object has a slot.
@@ -165,18 +179,28 @@ func (b *batcher) flush(ctx context.Context) error {
 	if !b.open {
 		return nil
 	}
+	extents, bytes := b.extents, b.bytes
+	b.extents, b.bytes = nil, 0
+	return b.start(ctx, bytes, func(paid bool) error { return b.r.move(ctx, extents, paid) })
+}
+
+// start runs the move of an object of the given size in a slot.
+func (b *batcher) start(ctx context.Context, bytes int64, move func(paid bool) error) error {
+	if err := b.reserve(ctx); err != nil {
+		return err
+	}
 	paid := !b.r.c.destage.Backlogged()
 	if paid { // before it takes its place in the log, where writes would wait behind it
-		if err := b.r.c.env.Pacer.Charge(ctx, b.bytes); err != nil {
+		if err := b.r.c.env.Pacer.Charge(ctx, bytes); err != nil {
 			return err
 		}
 	}
-	r, slot, extents, done := b.r, b.slot, b.extents, b.pace.start()
-	b.open, b.extents, b.bytes = false, nil, 0
+	r, slot, done := b.r, b.slot, b.pace.start()
+	b.open = false
 	b.moves.Go(func() error {
 		defer r.c.slots.relocations.give(&r.claim, slot)
 		defer done()
-		return r.move(ctx, extents, paid)
+		return move(paid)
 	})
 	return nil
 }
@@ -187,6 +211,10 @@ func (r *relocator) move(ctx context.Context, batch []extent.Extent, paid bool) 
 	if err != nil || len(object.Extents) == 0 {
 		return err
 	}
+	return r.store(ctx, object, paid)
+}
+
+func (r *relocator) store(ctx context.Context, object *destage.Relocation, paid bool) error {
 	object.Paid = paid
 	if err := r.c.logRelocation(ctx, object); err != nil {
 		return err
@@ -218,6 +246,13 @@ func (r *relocator) skip(x *extent.Extent, cause error) {
 	r.unreadable = fmt.Errorf("object %v: %w", home.ObjectOf(x), cause)
 }
 
+// skipped reports whether some data was unreadable.
+func (r *relocator) skipped() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.unreadable != nil
+}
+
 // read gets the data of extents, and leaves out the unreadable parts.
 func (r *relocator) read(ctx context.Context, list []extent.Extent) (*destage.Relocation, error) {
 	size := 0
@@ -232,6 +267,9 @@ func (r *relocator) read(ctx context.Context, list []extent.Extent) (*destage.Re
 	object := &destage.Relocation{Data: data[:0]}
 	suspects := map[volumelog.Position]bool{}
 	for i, x := range parts {
+		if !pieces[i].Found && r.c.home.HasMoved(&x) { // a cycle may have deleted its object
+			continue
+		}
 		if !pieces[i].Found && r.c.isArchived(home.ObjectOf(&x)) {
 			r.skip(&x, objectstore.ErrArchived)
 			continue
@@ -280,15 +318,6 @@ func (r *relocator) rewriteWhere(ctx context.Context, match func(volumelog.Posit
 		}
 		return r.c.host.AwaitUploads(ctx, true) // dirty sectors were skipped
 	})
-}
-
-// relocateWhere returns once the home map refers to none of the matching objects.
-func (c *Collector) relocateWhere(ctx context.Context, match func(volumelog.Position) bool, progress func(done, total int64)) error {
-	r := c.copier(progress)
-	if err := r.rewriteWhere(ctx, match, walkObjects); err != nil {
-		return err
-	}
-	return r.unreadable
 }
 
 // Repair rewrites the live data of the objects that are known to be damaged, and returns its size.

@@ -99,7 +99,7 @@ func TestCopyDoesNotWaitForTheVolumesCompaction(t *testing.T) {
 		}()
 		time.Sleep(time.Minute)
 		end := r.Home.At().Position
-		r.Must(r.c.relocateWhere(ctx, func(p volumelog.Position) bool { return p.Before(end) }, nil))
+		r.Must(r.c.copyByAddress(ctx, func(p volumelog.Position) bool { return p.Before(end) }, nil))
 		r.Must(r.c.LeaveParent(ctx))
 		if stop(); <-collected != context.Canceled {
 			t.Error("the cycle was not waiting")

@@ -43,6 +43,10 @@ func (y *cycle) planRescue(ctx context.Context, in *inventory) (*rescuePlan, err
 	victims := slices.DeleteFunc(slices.Clone(in.candidates), func(o candidate) bool {
 		return o.pinned || !o.sparse()
 	})
+	if size, useful := spaceOf(victims); int64(size-useful) < least && records == 0 {
+		// The last resort. An unfinished defragmentation leaves a little garbage in every object.
+		victims = slices.DeleteFunc(slices.Clone(in.candidates), func(o candidate) bool { return o.pinned || o.garbage() == 0 })
+	}
 	slices.SortFunc(victims, func(a, b candidate) int { return cmp.Compare(a.useful, b.useful) })
 	size, useful := spaceOf(victims)
 	sparse := len(victims) > 0 && int64(size-useful) >= least

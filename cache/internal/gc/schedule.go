@@ -39,6 +39,11 @@ type job struct {
 	unsettled            bool  // an idle cycle must follow, however little changes
 	blocked              bool  // the last cycle could only measure
 
+	// Of busy cycles.
+	cycleTime time.Duration // of the last one
+	outrun    bool          // the next was due before that one ended
+	peakChurn float64       // bytes per second
+
 	changed, settled       time.Time // the last upload of writes, and when the volume was last settled
 	nextDelete, nextMature time.Time // when a grace period or the minimum age ends; zero: never
 	nextThin               time.Time // when a snapshot gets old enough for thinning; zero: never
@@ -121,7 +126,7 @@ func (j *job) next(now time.Time) (kind cycleKind, at time.Time) {
 		consider(cycleDelete, j.settled.Add(opt.Idle)) // the first figures of a term
 	}
 	if allowed {
-		if churn >= max(listed/busyFraction, busyMinimum*opt.MinBytes) {
+		if churn >= max(listed/busyFraction, busyMinimum*opt.MinBytes) || churn > 0 && c.throttle.slowing() {
 			if c.failure.Load() == nil { // garbage would pile up in the pause between cycles
 				soonest = now
 			}
@@ -140,9 +145,10 @@ func (j *job) runCycle(ctx context.Context, y *cycle) error {
 	c := j.c
 	y.job = j
 	churn, sweeps, blocked := c.home.Counters.Churn.Load(), c.sweeps.Load(), c.collectable() != nil
-	table := c.home.At().Snapshots
+	table, began := c.home.At().Snapshots, time.Now()
 	var err error
 	if y.kind == cycleRescue {
+		c.lastFull.Store(new(time.Now()))
 		err = y.rescue(ctx)
 	} else {
 		err = c.destage.Shortage.Interrupt(ctx, func(ctx context.Context) error { return c.cycles.Do(ctx, y.run) })
@@ -154,16 +160,21 @@ func (j *job) runCycle(ctx context.Context, y *cycle) error {
 	now := time.Now()
 	if err != nil {
 		j.unsettled, j.notBefore = true, now.Add(j.retry.Next())
+		c.throttle.release()
 		j.fail(ctx, err)
 		return err
 	}
 	j.retry.Reset()
+	c.defragmenting.Wake()
 	j.notBefore, j.blocked = now.Add(c.opt.Idle/10), blocked || c.collectable() != nil
 	switch y.kind {
 	case cycleRescue:
 		j.unsettled = true
 	case cycleBusy:
 		j.churnSurveyed, j.unsettled = churn, true
+		meanwhile := c.home.Counters.Churn.Load() - churn
+		j.cycleTime, j.outrun = now.Sub(began), meanwhile >= max(j.live/busyFraction, busyMinimum*c.opt.MinBytes)
+		j.peakChurn = max(j.peakChurn, float64(meanwhile)/max(j.cycleTime, time.Second).Seconds())
 	case cycleIdle, cycleFull:
 		j.churnSurveyed, j.unsettled, j.sweeps, j.settled = churn, false, sweeps, now
 		j.expiry = expiry{collected: table}

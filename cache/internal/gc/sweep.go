@@ -30,6 +30,8 @@ func (y *cycle) sweepWith(ctx context.Context, visit func(*inventory) error) (*i
 	c, total, measured := y.c, new(inventory), &measurement{freed: map[uuid.UUID]int64{}}
 	y.nextDelete, y.nextMature = time.Time{}, time.Time{}
 	var occupied int64
+	var found load
+	uploaded := c.home.Counters.Uploaded.Load()
 	var refused error // a refusal may concern single objects
 	for from, more := (volumelog.Position{}), true; more; {
 		in, err := y.sweepWindow(ctx, from)
@@ -39,10 +41,12 @@ func (y *cycle) sweepWith(ctx context.Context, visit func(*inventory) error) (*i
 			return nil, err
 		}
 		from, more, occupied = in.Window.To, !in.Window.To.IsZero(), occupied+in.occupied
+		found.add(in)
 		if measured.add(in); !more {
 			y.live, measured.uploaded = measured.LiveBytes, in.uploaded
 			c.home.ObjectBytes.Store(occupied)
 			c.measured.Store(measured)
+			y.limitWrites(found, measured.PinnedBytes, uploaded)
 		}
 		if refused == nil {
 			if err := visit(in); err != nil {

@@ -1,0 +1,107 @@
+package gc
+
+import (
+	"context"
+	"time"
+
+	"github.com/isergate/isergate/cache/internal/gather"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	// Each creditShare bytes that are written earn one byte of credit. A relocated byte costs one, a GET
+	// costs fetchCost, and an extent that is examined costs visitCost.
+	creditShare = 2
+	fetchCost   = volumelog.FramePayload
+	visitCost   = 256
+	// A round waits for a credit of 1/roundFraction of the live bytes, so that its GETs are long.
+	roundFraction = 16
+	// quietTime is how old data must be. Much of the younger data is soon overwritten.
+	quietTime = 10 * time.Minute
+)
+
+// defragmentJob spends a volume's credit in rounds, each of which continues where the last one ended.
+// It belongs to Collector.defragmenting.
+type defragmentJob struct {
+	c      *Collector
+	churn  int64 // the counter, as far as it has been credited
+	credit int64 // may be negative
+	cursor uint64
+	placed bool // the cursor is set
+
+	// Of the next round.
+	due    time.Time // zero: none
+	upTo   uint64    // LSN
+	marked int64     // churn at that LSN
+}
+
+// Next implements work.Job.
+func (j *defragmentJob) Next(now time.Time) time.Time {
+	c, m := j.c, j.c.measured.Load()
+	if c.opt.Manual || m == nil || c.env.Stopped() != nil {
+		return time.Time{}
+	}
+	churn, least := c.home.Counters.Churn.Load(), max(m.LiveBytes/roundFraction, c.env.MaxObjectBytes)
+	j.credit, j.churn = min(j.credit+(churn-j.churn)/creditShare, least+(1+presortPasses)*m.LiveBytes), churn
+	if j.due.IsZero() && j.credit >= least {
+		j.due, j.upTo, j.marked = now.Add(quietTime), c.home.At().LSN, churn
+	}
+	return j.due
+}
+
+// Run implements work.Job.
+func (j *defragmentJob) Run(ctx context.Context) {
+	c := j.c
+	if j.due.IsZero() || time.Now().Before(j.due) {
+		return
+	}
+	j.due = time.Time{} // Next plans another round if credit is left
+	if c.home.Writer() == nil || c.env.Serving() != nil || c.collectable() != nil || c.destage.Failing() || c.destage.Backlogged() {
+		return
+	}
+	if !c.copiesAreCheap(ctx) {
+		j.credit = 0
+		return
+	}
+	if !c.slots.relocations.background.TryLock() {
+		j.due = time.Now().Add(c.opt.Idle)
+		return
+	}
+	defer c.slots.relocations.background.Unlock()
+	if err := c.destage.Shortage.Interrupt(ctx, j.round); err != nil && ctx.Err() == nil {
+		j.credit /= 2
+		c.env.Log.Info("defragmentation was interrupted", "err", err) // the causes have their own events
+	}
+}
+
+// round defragments until the credit is used up, or it has gone around the volume.
+func (j *defragmentJob) round(ctx context.Context) error {
+	c := j.c
+	s := c.defragmenter(unpinned, j.upTo)
+	if !j.placed { // anywhere, or short terms would never reach the end of the volume
+		j.cursor, j.placed = j.upTo*0x9e3779b97f4a7c15>>16%c.sectors()/s.Region*s.Region, true
+	}
+	left := func() int64 { return j.credit - s.moved - s.fetches*fetchCost - s.Visited*visitCost }
+	defer func() {
+		if j.credit = left(); s.moved > 0 {
+			c.Sweep()
+		}
+	}()
+	for seen := uint64(0); seen < c.sectors(); {
+		if left() <= j.credit/8 { // a small window would take short GETs
+			return nil
+		}
+		w, err := c.defragmentWindow(ctx, s, j.cursor, func(w *gather.Window) bool {
+			if s.Scattered(w) {
+				return 2*w.Bytes+w.Objects()*fetchCost >= left()
+			}
+			return w.Bytes+min(w.Fetches, w.Objects())*fetchCost >= left()
+		}, nil)
+		if err != nil {
+			return err
+		}
+		seen, j.cursor = seen+w.End-w.Start, w.End%c.sectors()
+	}
+	j.credit -= max(left()-(j.churn-j.marked)/creditShare, 0) // only younger writes may still need it
+	return nil
+}
