@@ -15,12 +15,15 @@ func (c *cli) volumeGC() *cobra.Command {
 	var r api.CollectVolume
 	cmd := &cobra.Command{
 		Use: "gc NAME", Short: "Collect a volume's garbage in the bucket now", Args: cobra.ExactArgs(1),
-		Long: `Run a full cycle of garbage collection: upload dirty data, compact sparse and small objects, write
+		Long: `Run a full cycle of garbage collection: upload dirty data, defragment, compact objects, write
 checkpoints, and delete dead objects after the grace period. The volume stays online. Collection also
 runs automatically. To free space at once, use --grace 0 --wait. That also works when the store is
-full: it then frees space before the dirty data is uploaded.`,
+full: it then frees space before the dirty data is uploaded.
+
+Defragmenting takes extra space until it ends. If the store is nearly full, add --defragment off.`,
 	}
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "estimate the result and change nothing")
+	cmd.Flags().StringVar(&r.Defragment, "defragment", "", "`SCOPE`: unshared (the default), off, or all, even if snapshots keep the originals")
 	grace := secondsFlag(cmd.Flags(), "grace", "how long dead objects are kept (default: gc.grace in the configuration)")
 	cmd.Flags().BoolVar(&r.Wait, "wait", false, "wait for the cycle, though not for the grace period; after this long, stop it with exit code 1")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -41,9 +44,12 @@ func printCollected(w io.Writer, r api.Collected) {
 		fmt.Fprintln(w, `Collection has started: see "isergate operations".`)
 		return
 	}
-	deleted, compacted := "Deleted", "Compacted"
+	deleted, compacted, defragmented := "Deleted", "Compacted", "Defragmented"
 	if r.DryRun {
-		deleted, compacted = "Would delete", "Would compact"
+		deleted, compacted, defragmented = "Would delete", "Would compact", "Would defragment"
+	}
+	if r.DefragmentedBytes > 0 {
+		row(w, defragmented, size(r.DefragmentedBytes))
 	}
 	row(w, compacted, fmt.Sprintf("%s, rewriting %s", units.Count(r.CompactedObjects, "object"), size(r.RelocatedBytes)))
 	row(w, deleted, fmt.Sprintf("%s, %s", units.Count(r.DeletedObjects, "object"), size(r.DeletedBytes)))
@@ -83,5 +89,8 @@ func printStorage(w io.Writer, s api.VolumeStorage) {
 	printUsage(w, s)
 	r := s.Requests
 	row(w, "Requests", fmt.Sprintf("%d GET, %d PUT, %d HEAD, %d LIST, %d DELETE since it was opened", r.Get, r.Put, r.Head, r.List, r.Delete))
+	if s.DefragmentedBytes > 0 {
+		row(w, "Defragmented", size(s.DefragmentedBytes)+" since it was opened")
+	}
 	row(w, "Last scrub", when(&s.Scrubbed))
 }

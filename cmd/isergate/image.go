@@ -133,21 +133,50 @@ func imageError(path string, err error) error {
 // imageProgress prints how far a disk has been read, and at its end what remains to be done. The
 // size of a streamed disk is not known before that.
 func (c *cli) imageProgress(what, remains string, s diskimage.Source, streamed bool) (_ diskimage.Source, stop func()) {
-	var done atomic.Int64
-	var finished atomic.Bool
 	total := s.Size()
 	if streamed {
 		total = 0
 	}
-	report := func(off int64) {
+	report, stop := c.imageMeter(what, remains, total)
+	return diskimage.WithProgress(s, func(off int64) { report(off, s.Size()) }), stop
+}
+
+func (c *cli) imageMeter(what, remains string, total int64) (report func(off, size int64), stop func()) {
+	var done atomic.Int64
+	var finished atomic.Bool
+	report = func(off, size int64) {
 		done.Store(off)
-		finished.Store(off == s.Size())
+		finished.Store(off == size)
 	}
-	return diskimage.WithProgress(s, report), c.meter(func() reading {
+	return report, c.meter(func() reading {
 		if finished.Load() {
 			return reading{text: what + ": " + remains}
 		}
 		return readingOf(what+": ", api.Operation{Done: done.Load(), Total: total, Unit: "bytes"})
+	})
+}
+
+// exportImage lets the gateway choose the order for a file, which suits a fragmented volume.
+func (c *cli) exportImage(ctx context.Context, node *api.Client, name, path string) error {
+	what, remains := "export "+name, "syncing the file"
+	if began := false; path != "-" {
+		err := node.ExportPieces(ctx, name, func(p diskimage.Pieces) error {
+			began = true
+			report, stop := c.imageMeter(what, remains, p.Size)
+			defer stop()
+			return p.WithProgress(func(done int64) { report(done, p.Size) }).WriteFile(ctx, path)
+		})
+		if began || api.CodeOf(err) != api.CodeInvalid { // an older gateway lacks the format
+			return err
+		}
+	}
+	return node.ExportImage(ctx, name, func(s diskimage.Source) error {
+		s, stop := c.imageProgress(what, remains, s, false)
+		defer stop()
+		if path == "-" {
+			return diskimage.WriteRaw(ctx, c.stdout, s)
+		}
+		return diskimage.WriteFile(ctx, path, s)
 	})
 }
 
@@ -171,14 +200,7 @@ standard output. For a consistent image of a volume in use, export a snapshot.`,
 			c.warn(`the image is raw although its name ends in %s: use "qemu-img convert" for other formats, or pipe "-" into a compressor`, filepath.Ext(path))
 		}
 		before, _ := node.Volume(ctx, name) // the export reports a failure
-		if err := node.ExportImage(ctx, name, func(s diskimage.Source) error {
-			s, stop := c.imageProgress("export "+name, "syncing the file", s, false)
-			defer stop()
-			if path == "-" {
-				return diskimage.WriteRaw(ctx, c.stdout, s)
-			}
-			return diskimage.WriteFile(ctx, path, s)
-		}); err != nil {
+		if err := c.exportImage(ctx, node, name, path); err != nil {
 			return fmt.Errorf("export failed: %w", err)
 		}
 		if after, err := node.Volume(ctx, name); err == nil && after.Epoch != before.Epoch {

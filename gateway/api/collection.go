@@ -28,6 +28,9 @@ type CollectVolume struct {
 	DryRun       bool     `json:"dry_run,omitempty"`       // only estimate; implies Wait
 	GraceSeconds *float64 `json:"grace_seconds,omitempty"` // nil: as configured
 	Wait         bool     `json:"wait,omitempty"`          // for the cycle, not for the grace period
+	// Defragment is "unshared" (the default), "all" or "off". "all" includes data of which the bucket then
+	// keeps both copies, as for a manual snapshot.
+	Defragment string `json:"defragment,omitempty"`
 }
 
 // Collected is the result of a cycle. A dry run counts what would go after the grace period.
@@ -40,6 +43,8 @@ type Collected struct {
 	CompactedObjects int64         `json:"compacted_objects"`
 	RelocatedBytes   int64         `json:"relocated_bytes"`
 	Storage          VolumeStorage `json:"storage"`
+
+	DefragmentedBytes int64 `json:"defragmented_bytes,omitempty"` // rewritten in order of address
 }
 
 // VolumeStorage is a volume's use of its bucket. Noncurrent versions are not counted.
@@ -64,6 +69,8 @@ type VolumeStorage struct {
 	DownloadedBytes int64         `json:"downloaded_bytes"`
 	Requests        RequestCounts `json:"requests"`
 	Scrubbed        time.Time     `json:"scrubbed,omitzero"` // when the last scrub pass ended
+
+	DefragmentedBytes int64 `json:"defragmented_bytes,omitempty"` // since the node opened the volume
 }
 
 // RequestCounts counts one node's requests to a bucket.

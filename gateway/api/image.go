@@ -112,6 +112,9 @@ func (c *Client) ExportImage(ctx context.Context, name string, read func(diskima
 
 func exportImage(s ImageService, c request, w http.ResponseWriter) error {
 	format := cmp.Or(c.args[1], diskimage.Raw)
+	if p, ok := s.(PieceService); ok && format == diskimage.Unordered {
+		return exportPieces(p, c, w)
+	}
 	if format != diskimage.Raw && format != diskimage.Sparse {
 		return Errorf(CodeInvalid, "unknown format %q: use raw or sparse", format)
 	}
@@ -148,8 +151,12 @@ func (c *Client) ReadChunk(ctx context.Context, name string, off int64) (diskima
 }
 
 func readChunk(s ChunkService, c request, w http.ResponseWriter) error {
-	off, err := strconv.ParseInt(c.args[1], 10, 64)
-	if err != nil {
+	offset, pieces := strings.CutPrefix(c.args[1], piecesFrom)
+	off, err := strconv.ParseInt(offset, 10, 64)
+	if p, ok := s.(PieceService); ok && pieces && err == nil {
+		return readPieces(p, c, w, off)
+	}
+	if err != nil || pieces {
 		return Errorf(CodeInvalid, "invalid offset %q", c.args[1])
 	}
 	chunk, err := s.ReadChunk(c.ctx, c.args[0], off)

@@ -77,16 +77,20 @@ func (f *File) Close() error { return f.opener.close() }
 // WriteFile writes a sparse raw image. It replaces path only once the image is complete and synced,
 // and fails with ErrInUse if a guest has that file open.
 func WriteFile(ctx context.Context, path string, s Source) error {
+	return replaceImage(path, s.Size(), func(f sparseFile) error { return writeNonZero(ctx, f, s) })
+}
+
+func replaceImage(path string, size int64, fill func(sparseFile) error) error {
 	if err := checkReplaceable(path); err != nil {
 		return err
 	}
 	var created bool
 	err := vfs.Replace(vfs.OS(), path, ".partial-"+rand.Text()[:12], 0o600, func(f vfs.File) error {
 		created = true
-		if err := f.Truncate(s.Size()); err != nil { // fail early if the file system has a lower limit
+		if err := f.Truncate(size); err != nil { // fail early if the file system has a lower limit
 			return err
 		}
-		if err := writeNonZero(ctx, f, s); err != nil {
+		if err := fill(f); err != nil {
 			return err
 		}
 		return checkReplaceable(path) // a guest may have started meanwhile
@@ -104,16 +108,18 @@ type sparseFile interface {
 
 // writeNonZero copies a disk to an empty file, and leaves holes for its zeros.
 func writeNonZero(ctx context.Context, f sparseFile, s Source) error {
-	err := Each(ctx, s, func(c Chunk) error {
-		for part := range c.NonZero(Alignment) {
-			if _, err := f.WriteAt(part.Data, part.Offset); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	err := Each(ctx, s, func(c Chunk) error { return c.writeTo(f) })
 	if err != nil {
 		return err
 	}
 	return f.Truncate(s.Size())
+}
+
+func (c Chunk) writeTo(f sparseFile) error {
+	for part := range c.NonZero(Alignment) {
+		if _, err := f.WriteAt(part.Data, part.Offset); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -58,6 +58,7 @@ type (
 	}
 	imageVerbs interface {
 		api.ChunkService
+		api.PieceService
 		api.ImageService
 	}
 	configVerbs interface {

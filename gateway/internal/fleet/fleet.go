@@ -24,6 +24,7 @@ type Node interface {
 	api.KeyService
 	api.MirrorService
 	api.OverviewService
+	api.PieceService
 	api.Refresher
 	api.SnapshotLabeler
 	api.SnapshotService

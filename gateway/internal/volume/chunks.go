@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/diskimage"
@@ -16,6 +17,30 @@ type Blocks interface {
 	Geometry() scsi.Geometry
 	Mapped(ctx context.Context, lba, max uint64) (mapped bool, blocks uint64, err error)
 	Read(ctx context.Context, e scsi.Extent) (scsi.Borrowed, error)
+}
+
+// SnapshotBlocks is a snapshot that an export reads.
+type SnapshotBlocks interface {
+	Blocks
+	ReadPieces(ctx context.Context, off int64, emit func(diskimage.Chunk) error) (end int64, err error)
+}
+
+// ReadPieces implements SnapshotBlocks.
+func (u *snapshotUnit) ReadPieces(ctx context.Context, off int64, emit func(diskimage.Chunk) error) (int64, error) {
+	r, err := u.open(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return ReadPieces(ctx, r.Volume(), off, emit)
+}
+
+// ReadPieces is api.PieceService.ReadPieces.
+func ReadPieces(ctx context.Context, from *cache.Volume, off int64, emit func(diskimage.Chunk) error) (int64, error) {
+	end, _, err := from.ReadScattered(ctx, off, func(off int64, data []byte) error { return emit(diskimage.Chunk{Offset: off, Data: data}) })
+	if errors.Is(err, cache.ErrRange) {
+		return 0, api.Errorf(api.CodeInvalid, "invalid offset %d", off)
+	}
+	return end, chunkError(err)
 }
 
 // ReadChunk is diskimage.Source.Next.

@@ -140,7 +140,7 @@ func (s *Set) AwaitSnapshot(ctx context.Context, lun catalog.LUN) error {
 }
 
 // OpenSnapshot opens the snapshot that lun describes, which need not be mapped.
-func (s *Set) OpenSnapshot(ctx context.Context, lun catalog.LUN) (_ Blocks, release func(), err error) {
+func (s *Set) OpenSnapshot(ctx context.Context, lun catalog.LUN) (_ SnapshotBlocks, release func(), err error) {
 	u := &snapshotUnit{lun: lun}
 	release, err = s.openSnapshot(ctx, u)
 	return u, release, err

@@ -17,5 +17,6 @@ func (v *Volume) Storage() api.VolumeStorage {
 		Retention: v.set.opt.Buckets.DescribeRetention(v.Entry().Bucket), Scrubbed: engine.Scrubbed().UTC(),
 		UploadedBytes: u.UploadedBytes, RelocatedBytes: u.RelocatedBytes, CheckpointBytes: u.CheckpointBytes,
 		DeletedBytes: u.DeletedBytes, DownloadedBytes: u.DownloadedBytes, Requests: api.RequestCounts(u.Requests),
+		DefragmentedBytes: u.DefragmentedBytes,
 	}
 }

@@ -224,6 +224,15 @@ func (a *Service) trackImage(kind string, v *catalog.Volume, source diskimage.So
 
 // ExportImage implements api.ImageService.
 func (a *Service) ExportImage(ctx context.Context, name string, read func(diskimage.Source) error) error {
+	return a.export(ctx, name, func(what *catalog.Volume, from image) error {
+		source, finish := a.trackImage("export", what, from)
+		err := read(source)
+		finish(err)
+		return err
+	})
+}
+
+func (a *Service) export(ctx context.Context, name string, read func(*catalog.Volume, image) error) error {
 	if err := a.opt.Volumes.Refresh(); err != nil { // the volume may just have grown
 		return err
 	}
@@ -235,10 +244,7 @@ func (a *Service) ExportImage(ctx context.Context, name string, read func(diskim
 		return err
 	}
 	g := v.Medium().Geometry()
-	source, finish := a.trackImage("export", v.Entry(), exported{a.opt.Fleet, v.ID, int64(g.Blocks) * int64(g.BlockSize)})
-	err = read(source)
-	finish(err)
-	return err
+	return read(v.Entry(), exported{a.opt.Fleet, v.ID, int64(g.Blocks) * int64(g.BlockSize)})
 }
 
 func (a *Service) exportable(name string) (*volume.Volume, error) {
@@ -265,7 +271,7 @@ func (e exported) Next(ctx context.Context, off int64) (diskimage.Chunk, error) 
 }
 
 // exportSnapshot reads the snapshot on this node, so a failover does not affect it.
-func (a *Service) exportSnapshot(ctx context.Context, name, snapshot string, read func(diskimage.Source) error) error {
+func (a *Service) exportSnapshot(ctx context.Context, name, snapshot string, read func(*catalog.Volume, image) error) error {
 	lun, err := a.opt.Snapshots.ResolveLUN(ctx, "", name, snapshot)
 	if err != nil {
 		return err
@@ -277,14 +283,11 @@ func (a *Service) exportSnapshot(ctx context.Context, name, snapshot string, rea
 	defer release()
 	state := a.opt.Catalog.State()
 	what := &catalog.Volume{ID: lun.Volume, Name: rules.DescribeLUN(&state, lun).Disk()}
-	source, finish := a.trackImage("export", what, snapshotImage{blocks, lun.Snapshot.SizeBytes})
-	err = read(source)
-	finish(err)
-	return err
+	return read(what, snapshotImage{blocks, lun.Snapshot.SizeBytes})
 }
 
 type snapshotImage struct {
-	blocks volume.Blocks
+	blocks volume.SnapshotBlocks
 	size   int64
 }
 

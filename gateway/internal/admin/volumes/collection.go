@@ -17,11 +17,17 @@ import (
 
 const maxGrace = 365 * 24 * time.Hour
 
+var defragmentScopes = map[string]cache.DefragmentScope{"unshared": cache.DefragmentUnshared, "all": cache.DefragmentAll, "off": cache.DefragmentNothing}
+
 // CollectVolume implements api.Collector.
 func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectVolume) (api.Collected, error) {
 	out := api.Collected{DryRun: r.DryRun, GraceSeconds: *cmp.Or(r.GraceSeconds, new(a.opt.Config.GC.Grace.Seconds()))}
 	if r.GraceSeconds != nil && (out.GraceSeconds < 0 || out.GraceSeconds > maxGrace.Seconds()) {
 		return out, rules.Invalid("the grace period must be 0 to 365 days")
+	}
+	scope, known := defragmentScopes[cmp.Or(r.Defragment, "unshared")]
+	if !known {
+		return out, rules.Invalid("invalid value %.40q for defragment: use unshared, all or off", r.Defragment)
 	}
 	v, err := a.opt.VolumeByName(name)
 	if err == nil && !r.DryRun {
@@ -40,7 +46,7 @@ func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectV
 	progress, finish := a.opt.Fleet.Operations.StartPhased("collection", v.Entry())
 	run := func(ctx context.Context) (cache.CollectReport, error) {
 		report, err := engine.Collect(ctx, cache.CollectOptions{
-			DryRun: r.DryRun, Grace: cmp.Or(time.Duration(out.GraceSeconds*float64(time.Second)), cache.NoGrace),
+			DryRun: r.DryRun, Defragment: scope, Grace: cmp.Or(time.Duration(out.GraceSeconds*float64(time.Second)), cache.NoGrace),
 			Progress: func(p cache.CollectProgress) { progress(p.Phase, p.Done, p.Total) },
 		})
 		if err != nil {
@@ -63,7 +69,7 @@ func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectV
 		return out, nil
 	}
 	report, err := run(ctx)
-	out.DeletedObjects, out.DeletedBytes = report.DeletedObjects, report.DeletedBytes
+	out.DeletedObjects, out.DeletedBytes, out.DefragmentedBytes = report.DeletedObjects, report.DeletedBytes, report.DefragmentedBytes
 	out.CompactedObjects, out.RelocatedBytes, out.Storage = report.CompactedObjects, report.RelocatedBytes, v.Storage()
 	return out, err
 }
