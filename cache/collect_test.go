@@ -138,12 +138,12 @@ func TestCollectMatchesItsDryRun(t *testing.T) {
 		r.churn(1)
 		r.restart(r.w) // relocated data changes its epoch
 		before := r.stored()
-		dry := r.collect(CollectOptions{DryRun: true})
+		dry := r.collect(CollectOptions{Defragment: DefragmentNothing, DryRun: true})
 		if r.stored() != before || dry.Usage.StoredBytes != before {
 			t.Fatalf("a dry run of %d bytes: %+v", before, dry)
 		}
 		var phases []string
-		got := r.collect(CollectOptions{Progress: func(p CollectProgress) { phases = append(phases, p.Phase) }})
+		got := r.collect(CollectOptions{Defragment: DefragmentNothing, Progress: func(p CollectProgress) { phases = append(phases, p.Phase) }})
 		const own = volumelog.HeaderBlock // the empty object before the older checkpoint
 		if got.DeletedBytes != dry.DeletedBytes+own || got.RelocatedBytes != dry.RelocatedBytes || got.RelocatedBytes == 0 {
 			t.Errorf("dry run %+v, cycle %+v", dry, got)
@@ -430,7 +430,7 @@ func TestBucketSettlesWithoutCommands(t *testing.T) {
 			}
 		}
 		settle := func() {
-			time.Sleep(20 * time.Minute)
+			time.Sleep(time.Hour) // for defragmentation, and a grace period
 			u := r.v.BucketUsage()
 			t.Logf("stored %.3f times the volume: %+v", float64(r.stored())/float64(size), u)
 			time.Sleep(3 * time.Hour)

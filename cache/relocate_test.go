@@ -91,7 +91,7 @@ func TestCompactionObeysTheDestageRate(t *testing.T) {
 	withRig(t, tune, func(t *testing.T, r *tierRig) {
 		r.churn(1)
 		began := time.Now()
-		got := float64(r.collect(CollectOptions{}).RelocatedBytes) / time.Since(began).Seconds()
+		got := float64(r.collect(CollectOptions{Defragment: DefragmentNothing}).RelocatedBytes) / time.Since(began).Seconds()
 		if got > 1.05*rate || got < 0.8*rate {
 			t.Errorf("%.0f bytes per second", got)
 		}

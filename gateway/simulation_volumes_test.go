@@ -114,7 +114,7 @@ func volumeActions() []simAction {
 		}},
 		{"waitVolume", themeData, when(simTurn.isLive, 2, 0.2), simTurn.waitVolume},
 		{"collectVolume", themeData, constantly(1), func(t simTurn) {
-			scope := oneOf(t.simulation, []string{"", "all", "off"})
+			scope := oneOf(t.simulation, "", "all", "off")
 			t.did(errorOf(t.api.CollectVolume(t.ctx, t.c.id, api.CollectVolume{GraceSeconds: new(0.0), Wait: true, Defragment: scope})))
 		}},
 		{"changeVolume", themeData, constantly(0.7), func(t simTurn) {

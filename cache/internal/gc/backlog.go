@@ -18,6 +18,9 @@ func (y *cycle) affordable(in *inventory, victims []candidate) []candidate {
 		return victims
 	}
 	room := max(y.live/backlogFraction, int64(c.slots.relocations.width)*c.env.MaxObjectBytes)
+	if c.awaitsDeletion(room, in.dead.bytes) {
+		return nil
+	}
 	slices.SortFunc(victims, func(a, b candidate) int { return cmp.Compare(b.benefit(in.At.LSN), a.benefit(in.At.LSN)) })
 	n := 0
 	for ; n < len(victims) && room > 0; n++ {

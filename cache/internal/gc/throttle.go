@@ -26,16 +26,17 @@ const (
 type throttle struct {
 	rate atomic.Int64 // bytes per second; 0: writes are not slowed
 
-	mu       sync.Mutex // guards the rest
-	limit    int64      // stored bytes; 0 before the first survey
-	pinned   int64      // bytes, at the last survey
-	armed    bool       // that survey found much garbage, and collection works
-	ceiling  int64      // the value of Counters.Uploaded at which the limit is reached
-	ramp     int64      // the room below which writes are slowed
-	backlog  int64      // the most room that dirty data and its compaction take in advance
-	horizon  time.Duration
-	nextSlot time.Time // of a write
-	delayed  time.Time // when one last had to wait
+	mu         sync.Mutex // guards the rest
+	limit      int64      // stored bytes; 0 before the first survey
+	pinned     int64      // bytes, at the last survey
+	armed      bool       // that survey found much garbage, and collection works
+	countsDead bool       // the grace period is short
+	ceiling    int64      // the value of Counters.Uploaded at which the limit is reached
+	ramp       int64      // the room below which writes are slowed
+	backlog    int64      // the most room that dirty data and its compaction take in advance
+	horizon    time.Duration
+	nextSlot   time.Time // of a write
+	delayed    time.Time // when one last had to wait
 }
 
 // load is what a survey has found, in stored bytes.
@@ -57,7 +58,8 @@ func (y *cycle) limitWrites(l load, pinned, uploaded int64) {
 	}
 	allowed := max(garbageFactor*l.live, garbageObjects*c.env.MaxObjectBytes)
 	backlog := allowed / 4
-	if grace := max(c.opt.Grace, y.longestGrace()); grace <= shortGrace {
+	grace := max(c.opt.Grace, y.longestGrace())
+	if grace <= shortGrace {
 		l.garbage, backlog = l.garbage+l.dead, allowed
 	} else { // little beside the dead objects, and it keeps a small volume at full speed
 		allowed += int64(y.peakChurn * grace.Seconds() / 8)
@@ -71,7 +73,7 @@ func (y *cycle) limitWrites(l load, pinned, uploaded int64) {
 	}
 	t.limit, t.pinned = max(l.live+allowed, min(earlier, l.live+l.garbage+max(allowed, l.garbage)/2)), pinned
 	t.armed, t.ceiling, t.ramp = l.garbage > allowed/16, uploaded+t.limit-l.live-l.garbage-allowed/32, allowed/2
-	t.horizon, t.backlog = max(y.cycleTime, time.Second), backlog
+	t.horizon, t.backlog, t.countsDead = max(y.cycleTime, time.Second), backlog, grace <= shortGrace
 	t.mu.Unlock()
 	c.adjustWrites()
 }
@@ -95,6 +97,15 @@ func (c *Collector) adjustWrites() {
 		rate = max(int64(float64(room)/t.horizon.Seconds()), c.env.MaxObjectBytes/2)
 	}
 	t.rate.Store(rate)
+}
+
+// awaitsDeletion reports whether copies of the given size would exceed the limit, while a short grace
+// period is about to free more.
+func (c *Collector) awaitsDeletion(copies, dead int64) bool {
+	t := &c.throttle
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.armed && t.countsDead && dead > t.ramp/4 && t.ceiling-c.home.Counters.Uploaded.Load() < copies
 }
 
 // release lets writes run freely while collection is held up.

@@ -108,6 +108,9 @@ func (y *year) populate() {
 		}
 	}).disk, 1)
 	add("append", max(size, int64(y.days)*24*4<<10), func(d *disk) { y.writeBlocks(d, len(d.changes), 1) }).grows = true
+	for _, f := range y.families { // no day accounts for these writes, so none may pay for their garbage
+		y.must("collect", f.served().collect(y.ctx))
+	}
 	y.pass(time.Hour)
 	for _, f := range y.families {
 		f.group.forget(f.served().member.replica.Stored()) // the replica loads from the bucket
