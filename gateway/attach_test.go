@@ -60,15 +60,8 @@ func onPlatforms(t *testing.T, cluster bool, test func(p *platform)) {
 		t.Parallel()
 		nodes, _ := startCluster(t, 3)
 		p := newPlatform(t, nodes...)
-		p.awaitVoters()
+		awaitVoters(t, nodes[0])
 		test(p)
-	})
-}
-
-func (p *platform) awaitVoters() {
-	until(p.T, "every node votes", func() bool {
-		c, _ := p.nodes[0].Cluster(p.Context())
-		return !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter || n.State != "up" })
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -64,6 +65,15 @@ func startCluster(t testing.TB, members int, tune ...func(*config.Config)) (node
 		nodes, configs = append(nodes, n), append(configs, c)
 	}
 	return nodes, configs
+}
+
+// awaitVoters waits until the cluster can lose a node. Replicas may be in sync before that.
+func awaitVoters(t testing.TB, n *Node) {
+	t.Helper()
+	until(t, "every node votes", func() bool {
+		c, err := n.Cluster(t.Context())
+		return err == nil && !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter || n.State != "up" })
+	})
 }
 
 func ownerOf(n *Node, id uuid.UUID) uuid.UUID {

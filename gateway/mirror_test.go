@@ -240,6 +240,7 @@ func TestMirrorOfACluster(t *testing.T) {
 		got, _ := owner.Volume(ctx, "v")
 		return len(got.Replicas) == 3 && !slices.ContainsFunc(got.Replicas, func(r api.Replica) bool { return !r.InSync })
 	})
+	awaitVoters(t, owner)
 	stopNode(t, owner)
 	owner, v = served(t, "v", others...)
 	quotas.Delete(url)

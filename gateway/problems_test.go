@@ -145,11 +145,12 @@ func TestHealthIsSharedByTheCluster(t *testing.T) {
 	})
 	nodes[0].ledger.RecordLoss(id, time.Now(), "why")
 	until(t, "the loss is committed", func() bool { return problemOf(t, nodes[1], api.ProblemWritesLost) != nil })
+	awaitVoters(t, nodes[0])
 	stopNode(t, nodes[0])
 	until(t, "the node is down", func() bool {
 		events, _ := nodes[1].ClusterEvents(ctx, "")
 		events.Items = slices.DeleteFunc(events.Items, func(e api.Event) bool { return e.Type != "node_down" || !strings.Contains(e.Text, gone.Name) })
-		return len(events.Items) > 0
+		return len(events.Items) > 0 && problemOf(t, nodes[1], api.ProblemNodeDown) != nil // the event may be an older one
 	})
 	if p := problemOf(t, nodes[1], api.ProblemNodeDown); p == nil || !strings.Contains(p.Summary, gone.Name) || problemOf(t, nodes[1], api.ProblemWritesLost) == nil {
 		t.Errorf("node_down is %+v, or the loss went with the node", p)

@@ -32,6 +32,7 @@ func TestRecoveryPointAndCostAcrossFailover(t *testing.T) {
 		return err == nil && len(c.Unreachable) == 0 && c.Storage > 0
 	})
 
+	awaitVoters(t, owner)
 	stopNode(t, owner)
 	until(t, "another node serves the volume", func() bool {
 		v, _ := peer.Volume(ctx, "v")

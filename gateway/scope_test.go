@@ -277,7 +277,7 @@ func TestFailoverClientOutlivesANode(t *testing.T) {
 	t.Parallel()
 	nodes, _ := startCluster(t, 3)
 	p := newPlatform(t, nodes...)
-	p.awaitVoters()
+	awaitVoters(t, nodes[0])
 	c, err := api.NewFailoverClient([]string{"unix:" + nodes[0].cfg.API.Socket, "unix:" + nodes[1].cfg.API.Socket}, api.ClientOptions{})
 	p.ok(err)
 	defer c.Close()

@@ -55,7 +55,9 @@ func (s slowSite) expect(t *testing.T, inSync int, slow ...*simNode) {
 	health, err := s.nodes[1].client.Health(t.Context())
 	noError(t, err)
 	for _, p := range health.Problems {
-		got = append(got, p.ID)
+		if p.Code != api.ProblemSinglePath { // the test's host has one session
+			got = append(got, p.ID)
+		}
 	}
 	c := s.nodes[1].gateway().member.Raft.State().Configurations[0]
 	if !slices.Equal(got, want) || len(c.InSync) != inSync {

@@ -69,10 +69,7 @@ func TestReadsSeeCompletedChanges(t *testing.T) {
 		t.Error("no read was confirmed by a quorum")
 	}
 
-	until(t, "all nodes vote", func() bool {
-		c, err := nodes[0].Cluster(ctx)
-		return err == nil && !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter })
-	})
+	awaitVoters(t, nodes[0])
 	for _, n := range nodes[1:] {
 		if err := n.member.Raft.Close(); err != nil {
 			t.Fatal(err)
