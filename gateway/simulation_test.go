@@ -22,7 +22,7 @@ const (
 )
 
 // TestSimulation runs random commands, faults and mistakes against three sites and two buckets, and
-// compares the sites and the buckets with a model. See docs/develop/testing.md.
+// compares the sites and the buckets with a model. See TESTING.md.
 func TestSimulation(t *testing.T) {
 	first, last := testtier.Seeds(t, 4, 12, 3000)
 	counts := map[string]int{}

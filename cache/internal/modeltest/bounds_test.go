@@ -15,16 +15,14 @@ import (
 	"testing"
 )
 
-// documentedBounds returns the formulas in the manual, by the name of the cost that they bound.
+// documentedBounds returns the formulas in BOUNDS.md, by the name of the cost that they bound.
 func documentedBounds(t *testing.T) map[string]string {
-	page, err := os.ReadFile("../../../docs/develop/architecture.md")
+	page, err := os.ReadFile("../../BOUNDS.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(page), "\n## Bounds\n")
-	section, _, _ = strings.Cut(section, "\n## ")
 	formulas := map[string]string{}
-	for _, row := range regexp.MustCompile("(?m)^\\| ([^|,]+)[^|]* \\| `([^`]+)` \\|").FindAllStringSubmatch(section, -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| ([^|,]+)[^|]* \\| `([^`]+)` \\|").FindAllStringSubmatch(string(page), -1) {
 		formulas[row[1]] = row[2]
 	}
 	return formulas
