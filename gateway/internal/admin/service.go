@@ -71,7 +71,6 @@ type Service struct {
 	standbyVerbs
 	recoveryVerbs
 	reportVerbs
-	chartVerbs
 
 	opt      Options
 	entering sync.Mutex // one "cluster init" or "cluster join" at a time
@@ -97,7 +96,7 @@ func New(o Options) (*Service, *Parts) {
 	p := new(Parts)
 	a := &Service{
 		opt: o, volumeVerbs: &p.Volumes, hostVerbs: &p.Hosts, snapshotVerbs: &p.Snapshots, imageVerbs: &p.Images,
-		configVerbs: &p.SiteConfig, storeVerbs: &p.Stores, standbyVerbs: &p.Switchover, reportVerbs: &p.Report, chartVerbs: &p.Report,
+		configVerbs: &p.SiteConfig, storeVerbs: &p.Stores, standbyVerbs: &p.Switchover, reportVerbs: &p.Report,
 		recoveryVerbs: &p.Recovery,
 	}
 	o.Fleet.Local, o.Fleet.Nodes = a, a.nodes

@@ -74,6 +74,7 @@ type (
 	standbyVerbs  api.StandbyService
 	recoveryVerbs api.RecoveryService
 	reportVerbs   interface {
+		api.ChartService
 		api.CostService
 		api.HealthService
 		api.OverviewService

@@ -19,6 +19,7 @@ type Node interface {
 	api.AttachService
 	api.BucketService
 	api.CacheService
+	api.ChartService
 	api.ChunkService
 	api.CostService
 	api.KeyService

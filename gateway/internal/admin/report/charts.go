@@ -76,7 +76,7 @@ func (a *Service) copyCharts(ctx context.Context) {
 	}
 	for _, node := range others {
 		ctx, cancel := context.WithTimeout(ctx, chartCopyTimeout)
-		if err := a.charts.CopyFrom(ctx, a.opt.Fleet.AtNode(node).(charts.Peer)); err != nil {
+		if err := a.charts.CopyFrom(ctx, a.opt.Fleet.AtNode(node)); err != nil {
 			a.opt.Logger.Debug("cannot copy charts; retrying in a minute", "node", node, "err", err)
 		}
 		cancel()

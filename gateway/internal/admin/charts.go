@@ -1,5 +1,0 @@
-package admin
-
-import "github.com/isergate/isergate/gateway/api"
-
-type chartVerbs api.ChartService
