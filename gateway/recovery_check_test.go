@@ -238,3 +238,17 @@ func TestAutomaticRecoveryCheckOutlastsItsNode(t *testing.T) {
 		})
 	}
 }
+
+func TestRecoveryRecordsNeedLevel5(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 1, level: 4})
+		t, ctx, c := w.t, w.t.Context(), s.client()
+		noError(t, errorOf(c.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})))
+		if got, err := c.CheckRecovery(ctx, "v"); err != nil || got.Checks[0].Result == api.RecoveryUnchecked {
+			t.Errorf("reported %+v, %v", got, err)
+		}
+		if all, err := c.Recovery(ctx); err != nil || all[0].Checks[0].Result != api.RecoveryUnchecked {
+			t.Errorf("stored %+v, %v", all, err)
+		}
+	})
+}

@@ -49,6 +49,7 @@ var (
 	PurgeNotes      = Feature{"the expiry of tombstones", level5}
 	Selections      = Feature{"schedules by label or prefix, or with a history", level5}
 	MirrorUploads   = Feature{"a mirror's encryption and storage class", level5}
+	RecoveryRecords = Feature{"stored recovery checks", level5}
 	Receipts        = Feature{"receipts", level5}
 )
 

@@ -22,6 +22,7 @@ const (
 	ShortenHistory
 	Trash
 	Delete
+	CheckRecovery
 )
 
 // A state returns the refusal for a volume that is in it, and nil for any other.
@@ -39,6 +40,7 @@ var refusedIn = [...][]state{
 	ShortenHistory: {protected("shorten the history of")},
 	Trash:          {protected("delete"), deleting, importing("delete it without --purge-after"), rollingBack},
 	Delete:         {protected("delete")},
+	CheckRecovery:  {deleting, trashed, importing(waitOrDelete)},
 }
 
 // Allow refuses an action that the volume's state forbids. A nil entry is a volume that was deleted

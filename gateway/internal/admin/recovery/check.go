@@ -16,7 +16,6 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/health"
@@ -47,18 +46,11 @@ type Service struct{ opt Options }
 // Init must precede every other call.
 func (a *Service) Init(o Options) { a.opt = o }
 
-func inUse(entry *catalog.Volume) error {
-	if entry.Trashed() || entry.Importing() {
-		return rules.Conflict("cannot check volume %s while it is in the trash or being imported", entry.Name)
-	}
-	return rules.Allow(entry, rules.Manage)
-}
-
 // Recovery implements api.RecoveryService.
 func (a *Service) Recovery(context.Context) ([]api.VolumeRecovery, error) {
 	state, all := a.opt.Catalog.State(), []api.VolumeRecovery{}
 	for i := range state.Volumes {
-		if v := &state.Volumes[i]; inUse(v) == nil {
+		if v := &state.Volumes[i]; rules.Allows(v, rules.CheckRecovery) {
 			all = append(all, api.VolumeRecovery{UUID: v.ID.String(), Name: v.Name, Checks: a.opt.Ledger.Recovery(&state, v)})
 		}
 	}
@@ -78,7 +70,7 @@ func (a *Service) CheckRecovery(ctx context.Context, name string) (api.VolumeRec
 
 // checkable returns why this node cannot check a volume. It can check a locked one.
 func checkable(v *volume.Volume) error {
-	if err := inUse(v.Entry()); err != nil {
+	if err := rules.Allow(v.Entry(), rules.CheckRecovery); err != nil {
 		return err
 	}
 	switch s := v.Status(); s.State {
@@ -90,7 +82,7 @@ func checkable(v *volume.Volume) error {
 }
 
 // check tries each source with up to limit requests, and records the results. It returns them even
-// if they cannot be recorded.
+// if they cannot be recorded, as below format level 5.
 func (a *Service) check(ctx context.Context, v *volume.Volume, limit int64) ([]api.RecoveryCheck, error) {
 	engine, err := v.Served()
 	if err = cmp.Or(err, checkable(v)); err != nil {
@@ -101,7 +93,7 @@ func (a *Service) check(ctx context.Context, v *volume.Volume, limit int64) ([]a
 	for i, last := range checks {
 		checks[i] = a.checkSource(ctx, engine, last, limit)
 	}
-	if err := cmp.Or(ctx.Err(), checkable(v)); err != nil {
+	if err := cmp.Or(ctx.Err(), checkable(v)); err != nil || rules.Require(&state, rules.RecoveryRecords) != nil {
 		return checks, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, base.DecideWithin)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -28,6 +29,9 @@ func (a *Service) Run(ctx context.Context) {
 	for backoff.Sleep(ctx, min(lookEvery, scrub.RecoveryInterval)) == nil {
 		for _, v := range a.opt.Volumes.All() {
 			state, entry := a.opt.Catalog.State(), v.Entry()
+			if rules.Require(&state, rules.RecoveryRecords) != nil {
+				break // without a record, a check would always be due
+			}
 			isDue := func(c api.RecoveryCheck) bool { return due(c, entry.Created, time.Now(), scrub.RecoveryInterval) }
 			if !v.Copy.Assigned() || !slices.ContainsFunc(a.opt.Ledger.Recovery(&state, entry), isDue) {
 				continue
