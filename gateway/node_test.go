@@ -605,3 +605,23 @@ func TestAVolumeThatDoesNotOpen(t *testing.T) {
 		t.Fatalf("%+v, %v", status, err)
 	}
 }
+
+func TestLoginsAreRetryableUntilTheCatalogueIsCurrent(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := newPlacedSite(w, "aaa")
+		login := func(target string) error {
+			return errorOf(s.nodes[0].gateway().front.Authorize(w.t.Context(), "iqn.2026-01.example:host", target))
+		}
+		const unknown = "iqn.2026-01.example:unknown"
+		s.crash()
+		noError(w.t, s.nodes[0].start())
+		for _, target := range []string{unknown, ""} {
+			if err := login(target); !errors.Is(err, iscsi.ErrUnavailable) {
+				w.t.Errorf("target %q before the first quorum: %v", target, err)
+			}
+		}
+		noError(w.t, s.start())
+		s.await("the refusal is final", func() bool { return errors.Is(login(unknown), iscsi.ErrNotFound) })
+		noError(w.t, login(""))
+	})
+}

@@ -38,6 +38,8 @@ type Paths interface {
 	BestGroup(*catalog.Target) uint16
 	// Expelled reports whether initiators must use other nodes.
 	Expelled() bool
+	// Ready returns an error until the targets of a current catalogue are published.
+	Ready() error
 }
 
 // SinglePath implements Paths for a standalone node.
@@ -51,6 +53,9 @@ func (SinglePath) BestGroup(*catalog.Target) uint16 { return 0 }
 
 // Expelled implements Paths.
 func (SinglePath) Expelled() bool { return false }
+
+// Ready implements Paths.
+func (SinglePath) Ready() error { return nil }
 
 // Options of a Frontend.
 type Options struct {

@@ -22,7 +22,9 @@ var _ iscsi.CredentialSource = (*Frontend)(nil)
 
 // Authorize implements iscsi.Backend.
 func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.Access, error) {
-	if !f.Accepting() {
+	// Initiators take a refusal or a list of targets as final, so an old catalogue must give neither.
+	stale := f.paths.Ready() != nil
+	if !f.Accepting() || stale && name == "" {
 		return iscsi.Access{}, iscsi.ErrUnavailable
 	}
 	f.mu.RLock()
@@ -33,6 +35,8 @@ func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.A
 	access, err := f.accessLocked(initiator, name)
 	if err == nil {
 		access.Group = f.paths.BestGroup(&f.targets[name].entry)
+	} else if stale {
+		err = iscsi.ErrUnavailable
 	}
 	return access, err
 }
