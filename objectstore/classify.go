@@ -261,6 +261,8 @@ func Advice(err error) string {
 		return "The store does not speak TLS at this address: correct the port or the scheme of endpoint= in the bucket URL."
 	case errors.As(err, &dns) && dns.IsNotFound:
 		return "The store's host name does not resolve: check the endpoint in the bucket URL, DNS, and add path_style=true if the bucket name is put in front of the host."
+	case errors.Is(err, errNoCredentials):
+		return "Put the keys under [default] in the credentials file, or check the AWS credential chain (environment, profile, role)."
 	case errors.Is(err, ErrNoBucket) && errors.Is(err, fs.ErrNotExist):
 		return "The bucket's directory is missing or empty: mount or restore it; the gateway keeps trying."
 	case errors.Is(err, ErrNoBucket):

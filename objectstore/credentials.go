@@ -1,11 +1,14 @@
 package objectstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +19,24 @@ import (
 
 	"github.com/isergate/isergate/objectstore/internal/credcache"
 )
+
+const maxSharedFile = 16 << 20
+
+var errNoCredentials = errors.New("no credentials")
+
+func credentialsFile() string {
+	return cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), config.DefaultSharedCredentialsFilename())
+}
+
+// loadAWSConfig refuses oversized shared files, which the SDK would read into memory.
+func loadAWSConfig(ctx context.Context, load []func(*config.LoadOptions) error) (aws.Config, error) {
+	for _, path := range []string{credentialsFile(), cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename())} {
+		if info, err := os.Stat(path); err == nil && info.Size() > maxSharedFile {
+			return aws.Config{}, fmt.Errorf("%s is larger than %d MiB: check that it is the right file", path, maxSharedFile>>20)
+		}
+	}
+	return config.LoadDefaultConfig(ctx, load...)
+}
 
 // ReloadCredentials resolves the AWS credential chain again for a bucket returned by Open. On an
 // error the previous credentials stay in use. It does nothing for other kinds of bucket.
@@ -35,14 +56,22 @@ func newCredentials(lifetime context.Context, load []func(*config.LoadOptions) e
 		WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = true })
 	load = append(slices.Clone(load), config.WithHTTPClient(client), config.WithLogger(sdkLogger{o.Logger}))
 	resolve := func(ctx context.Context) (aws.Credentials, error) {
-		cfg, err := config.LoadDefaultConfig(ctx, load...)
+		cfg, err := loadAWSConfig(ctx, load)
 		if err != nil {
 			return aws.Credentials{}, err
 		}
 		if cfg.Credentials == nil {
 			return aws.Credentials{}, errors.New("no provider is configured")
 		}
-		return cfg.Credentials.Retrieve(ctx)
+		got, err := cfg.Credentials.Retrieve(ctx)
+		// The instance role ends the chain, so its error says nothing about a file that was passed over.
+		if err != nil && strings.Contains(err.Error(), "no EC2 IMDS role found") {
+			if info, statErr := os.Stat(credentialsFile()); statErr == nil && info.Size() > 0 {
+				err = fmt.Errorf("%s has no readable keys under [%s], and no instance role was found",
+					credentialsFile(), cmp.Or(os.Getenv("AWS_PROFILE"), os.Getenv("AWS_DEFAULT_PROFILE"), "default"))
+			}
+		}
+		return got, err
 	}
 	return credcache.New(o.Logger, func() (aws.Credentials, error) {
 		ctx, cancel := context.WithTimeout(lifetime, o.ResponseHeaderTimeout)
@@ -54,7 +83,7 @@ func newCredentials(lifetime context.Context, load []func(*config.LoadOptions) e
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			err = fmt.Errorf("the credential provider did not answer within %v", o.ResponseHeaderTimeout)
 		}
-		return got, fmt.Errorf("%w: no credentials: %w", ErrDenied, err)
+		return got, fmt.Errorf("%w: %w: %w", ErrDenied, errNoCredentials, err)
 	})
 }
 

@@ -105,3 +105,25 @@ func TestCredentialsReloadOnRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestCredentialsFileFaults(t *testing.T) {
+	cleanAWS(t)
+	path := os.Getenv("AWS_SHARED_CREDENTIALS_FILE")
+	if err := os.WriteFile(path, []byte("aws_access_key_id = A\naws_secret_access_key = S\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b := fakeWith(t, objectstore.Options{}, func(http.ResponseWriter, *http.Request) {})
+	err := b.PutIfAbsent(t.Context(), "k", nil)
+	if text := fmt.Sprint(err); !strings.Contains(text, "under [default]") || strings.Contains(text, "IMDS") {
+		t.Errorf("without a profile: %v", err)
+	}
+	if text := (objectstore.Location{Scheme: "s3"}).Explain(err); !strings.Contains(text, "needs credentials") {
+		t.Errorf("explained as %q", text)
+	}
+	if err := os.Truncate(path, 17<<20); err != nil {
+		t.Fatal(err)
+	}
+	if _, err = objectstore.Open(t.Context(), b.URL(), objectstore.Options{}); !strings.Contains(fmt.Sprint(err), "larger than") {
+		t.Errorf("with an oversized file: %v", err)
+	}
+}

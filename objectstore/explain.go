@@ -39,6 +39,8 @@ func (l Location) Explain(err error) string {
 func (l Location) symptom(err error) string {
 	var timeout net.Error
 	switch {
+	case errors.Is(err, errNoCredentials):
+		return "needs credentials, and none were found"
 	case errors.Is(err, ErrNoBucket) && l.Scheme == "file":
 		return "is missing or empty"
 	case errors.Is(err, ErrNoBucket) && l.Endpoint == "":

@@ -75,7 +75,7 @@ func openS3(ctx context.Context, loc Location, o Options) (Bucket, error) {
 		load = append(load, config.WithCredentialsProvider(
 			credentials.NewStaticCredentialsProvider(c.AccessKeyID, c.SecretAccessKey, c.SessionToken)))
 	}
-	cfg, err := config.LoadDefaultConfig(ctx, load...)
+	cfg, err := loadAWSConfig(ctx, load)
 	if err != nil {
 		return nil, fmt.Errorf("%w: AWS configuration: %w", ErrInvalid, err)
 	}
