@@ -136,6 +136,9 @@ func TestAddMirrorExplainsWhatTheStoreRefuses(t *testing.T) {
 			Credentials: &api.MirrorCredentials{AccessKeyID: "AKIAWRONG", SecretAccessKey: "wrong"},
 		}})
 		wantCode(t, err, api.CodeUnavailable, text)
+		if endpoint == store.URL && len(err.Error()) > 300 {
+			t.Errorf("too long: %v", err)
+		}
 	}
 }
 
@@ -159,4 +162,15 @@ func TestMirrorPrefixMustNotOverlapItsSource(t *testing.T) {
 			t.Errorf("from %s to %s: %v, want %q", c[0], c[1], err, c[2])
 		}
 	}
+}
+
+func TestMirrorUploadOptionsNeedLevel5(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 1, level: 4})
+		second := w.newBucket("second")
+		for _, r := range []api.AddMirror{{SSE: "AES256"}, {StorageClass: "STANDARD_IA"}} {
+			r.Name, r.URL = "far", second.url
+			wantConflict(w.t, errorOf(s.client().AddMirror(w.t.Context(), r)), "finalize")
+		}
+	})
 }

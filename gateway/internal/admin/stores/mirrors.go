@@ -249,6 +249,9 @@ func (a *Service) probeMirror(ctx context.Context, entry *catalog.Mirror, isNew 
 		return rules.Invalid("%s is another address of %s: use a different bucket", entry.URL, entry.Source)
 	case errors.Is(err, objectstore.ErrNoConditionalPut):
 		return rules.Conflict("%s cannot be a mirror: the store does not honour conditional writes, so it could not protect a restore from it", entry.URL)
+	case objectstore.Classify(err) == objectstore.ClassDenied:
+		advice := strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)
+		return api.Errorf(api.CodeUnavailable, "%s. %s", mirrors.Redact(entry, buckets.Explain(entry.URL, err)), keyAdvice(entry).Replace(advice))
 	case err != nil:
 		return api.Errorf(api.CodeUnavailable, "%s cannot be used: %s", entry.URL, mirrors.Redact(entry, keyAdvice(entry).Replace(buckets.Advised(err).Error())))
 	}
