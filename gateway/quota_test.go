@@ -108,6 +108,7 @@ func TestClaimsOfACrashedNode(t *testing.T) {
 		s.QuotaClaims = []catalog.QuotaClaim{
 			{ID: uuid.New(), For: uuid.New(), Volume: "k-retried", Bytes: 1 << 20, Expires: time.Now().Add(time.Hour)},
 			{ID: uuid.New(), For: uuid.New(), Volume: "k-expired", Bytes: 1 << 20, Expires: time.Now()},
+			{ID: uuid.New(), For: uuid.New(), Volume: "k-wrong-clock", Bytes: 1 << 20, Expires: time.Now().AddDate(1, 0, 0)},
 		}
 		return nil
 	})))

@@ -20,12 +20,20 @@ type QuotaClaim struct {
 	Expires time.Time `json:"expires"` // in case the node crashes
 }
 
+// claimHorizon exceeds a claim's lifetime plus any ordinary difference between the nodes' clocks.
+const claimHorizon = 90 * time.Minute
+
+// Counts reports whether the claim is in force. A date far ahead comes from a clock that was wrong.
+func (c QuotaClaim) Counts(now time.Time) bool {
+	return now.Before(c.Expires) && c.Expires.Sub(now) <= claimHorizon
+}
+
 // Provisioned returns the size of each volume whose name has the prefix, raised to its claims. A
 // deleted volume counts only while it has a claim. The keys are UUIDs because names move.
 func (s *State) Provisioned(prefix string, now time.Time) map[uuid.UUID]int64 {
 	sizes := map[uuid.UUID]int64{}
 	for _, c := range s.QuotaClaims {
-		if strings.HasPrefix(c.Volume, prefix) && now.Before(c.Expires) {
+		if strings.HasPrefix(c.Volume, prefix) && c.Counts(now) {
 			sizes[c.For] = max(sizes[c.For], c.Bytes)
 		}
 	}

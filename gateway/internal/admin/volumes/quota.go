@@ -62,7 +62,7 @@ func addClaim(s *catalog.State, scope api.Scope, claim catalog.QuotaClaim, now t
 	if s.Volume(claim.Volume) != nil && s.VolumeByID(claim.For) == nil { // a retry needs no room to learn this
 		return rules.Conflict("volume %q already exists: choose another name", claim.Volume).Because(api.ReasonAlreadyExists)
 	}
-	s.QuotaClaims = slices.DeleteFunc(s.QuotaClaims, func(c catalog.QuotaClaim) bool { return !now.Before(c.Expires) })
+	s.QuotaClaims = slices.DeleteFunc(s.QuotaClaims, func(c catalog.QuotaClaim) bool { return !c.Counts(now) })
 	pending, retried := 0, false
 	for _, c := range s.QuotaClaims {
 		if scope.Includes(c.Volume) {
