@@ -226,6 +226,7 @@ func (v *Volume) tellSlowed(now time.Time) {
 		v.event("info", "writers_not_slowed", fmt.Sprintf("write throttling ended after %s; %d of %d MiB of the dirty budget are used", now.Sub(before).Round(time.Second), used>>20, limit>>20))
 		return
 	}
-	v.event("warning", "writers_slowed", fmt.Sprintf("%d of %d MiB of the dirty budget are used: above %.0f %% writes are slowed towards the upload rate, and at the limit they block: increase the upload rate or the budget",
-		used>>20, limit>>20, rampStart*100))
+	// The present use would mislead: an upload may have freed the budget since.
+	v.event("warning", "writers_slowed", fmt.Sprintf("writes have nearly filled the dirty budget of %d MiB: above %.0f %% writes are slowed towards the upload rate, and at the limit they block: increase the upload rate or the budget",
+		limit>>20, rampStart*100))
 }

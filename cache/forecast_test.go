@@ -198,7 +198,7 @@ func longOutage(t *testing.T, enough bool) {
 		}
 	}
 	if slowed, text := events.count("writers_slowed"); !enough {
-		if ended, _ := events.count("writers_not_slowed"); slowed != 1 || ended != 1 || !v.Status().WritersSlowedSince.IsZero() {
+		if ended, _ := events.count("writers_not_slowed"); slowed != 1 || ended != 1 || strings.Contains(text, "are used") || !v.Status().WritersSlowedSince.IsZero() {
 			t.Errorf("writers were slowed %d times, and that ended %d times: %s", slowed, ended, text)
 		}
 	}

@@ -171,7 +171,7 @@ func (r *recovery) readHeader(s *segment) error {
 	case errors.Is(herr, ErrVersion):
 		return fmt.Errorf("%s: %w", s.path, herr)
 	case herr == nil && h.segmentBytes != uint64(j.opts.SegmentBytes):
-		return fmt.Errorf("%w: %s has segments of %d bytes, but %d are configured; empty the journal before changing it",
+		return fmt.Errorf("%w: %s has segments of %d bytes, but %d are configured; configure the size that it has",
 			ErrGeometry, j.opts.Dir, h.segmentBytes, j.opts.SegmentBytes)
 	case size != j.opts.SegmentBytes:
 		return &CorruptError{Path: s.path, Segment: h.generation,
