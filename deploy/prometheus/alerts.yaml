@@ -228,7 +228,7 @@ groups:
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateBucketsDiffer
-        expr: max by (job, code) (isergate_problems{code="buckets_differ"}) > 0
+        expr: max by (job, code) (isergate_problems{code="buckets_differ",severity!="notice"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

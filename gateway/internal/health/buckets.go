@@ -41,3 +41,16 @@ func (e *evaluation) compareBuckets() {
 	f.Detail, f.Command = strings.Join(details, "; "), "isergate problem list --details"
 	f.Next = "Give all nodes the same bucket.url, and restart them one at a time. Then move any volumes that are in the wrong bucket."
 }
+
+// otherBucket finds a volume in a bucket that no node has configured. That may be intended.
+func (e *evaluation) otherBucket(v *api.Volume) {
+	other := func(b api.BucketUse) bool { return b.URL == v.Bucket && !b.Configured && !b.Local }
+	mayOwn := func(n api.NodeOverview) bool { return n.Status == nil && strings.HasPrefix(v.Bucket, "file:") }
+	if v.Trash != nil || !slices.ContainsFunc(e.Overview.Buckets, other) || slices.ContainsFunc(e.Overview.Nodes, mayOwn) {
+		return
+	}
+	f := e.add(api.ProblemBucketsDiffer, "volumes", v.Name, api.ReadableURLs(v.Bucket), advice{
+		"A recovery from the configured bucket would miss %s.", "Correct bucket.url, or move the volumes to it.", "status",
+	})
+	f.Title, f.Severity, f.Action = "Volumes in another bucket", api.SeverityNotice, api.ActionDismiss
+}

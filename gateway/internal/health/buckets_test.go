@@ -34,3 +34,14 @@ func TestBucketsDiffer(t *testing.T) {
 		}
 	}
 }
+
+func TestVolumeInAnotherBucket(t *testing.T) {
+	for _, configured := range []bool{false, true} {
+		in := healthy()
+		in.Volumes[0].Bucket, in.Overview.Buckets = "s3://old", []api.BucketUse{{URL: "s3://old", Configured: configured}}
+		problems := Evaluate(in)
+		if listed := slices.ContainsFunc(problems, func(p api.Problem) bool { return p.ID == "buckets_differ:volumes" }); listed == configured {
+			t.Errorf("configured %t: %+v", configured, problems)
+		}
+	}
+}

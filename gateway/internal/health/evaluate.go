@@ -78,6 +78,7 @@ func Evaluate(in Input) []api.Problem {
 			e.found[string(api.ProblemNoQuorum)].affects(v.Name)
 			continue
 		}
+		e.otherBucket(v)
 		e.copies(v, s)
 		e.volume(v, s)
 	}

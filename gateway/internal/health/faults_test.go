@@ -38,6 +38,7 @@ var stateEvents = map[api.ProblemCode]string{
 	api.ProblemBucketFull:          "bucket_full",
 	api.ProblemBucketUnreachable:   "bucket_unreachable",
 	api.ProblemBucketUnsafe:        "bucket_retention",
+	api.ProblemBucketsDiffer:       "bucket_mismatch",
 	api.ProblemContractUnmet:       "contract_degraded contract_unmet journal_spill_full",
 	api.ProblemJournalFilling:      "journal_not_reclaimed journal_spilled unknown_volume_in_journal",
 	api.ProblemKeyMissing:          "volume_locked",
@@ -63,7 +64,7 @@ const (
 		standby_handed_over standby_promoted standby_reloading volume_deleted volume_not_deleted volume_restored
 		volume_rolled_back volume_set_aside volume_taken_over`
 	// adviceEvents comment on a configuration that works.
-	adviceEvents = "bucket_mismatch config_warning memory_limit_low memory_setting_low"
+	adviceEvents = "config_warning memory_limit_low memory_setting_low"
 )
 
 func TestEveryWarningEventIsClassified(t *testing.T) {
