@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -437,5 +438,20 @@ func TestMirrorsFitTheMemory(t *testing.T) {
 		if faults := config.Complete(); faults != nil || config.MirrorMemory() != c.want {
 			t.Errorf("%+v: mirrors get %s; faults %v", c, config.MirrorMemory(), faults)
 		}
+	}
+}
+
+func TestErrorListIsBounded(t *testing.T) {
+	var text []byte
+	for i := range 150 {
+		text = fmt.Appendf(text, "unknown%d: 1\n", i)
+	}
+	path := filepath.Join(t.TempDir(), "c")
+	if err := os.WriteFile(path, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err := Load(path, Flags{})
+	if lines := strings.Split(fmt.Sprint(err), "\n"); len(lines) != 101 || !strings.Contains(lines[100], "50 more errors") {
+		t.Errorf("%d lines, ending with %q", len(lines), lines[len(lines)-1])
 	}
 }

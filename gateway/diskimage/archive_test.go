@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -32,6 +33,9 @@ func TestOVFNamesTheDisk(t *testing.T) {
 }
 
 func TestPiecesAndAppleImagesAreNotRaw(t *testing.T) {
+	if format, err := Detect(append([]byte("shdw\x00\x00\x00\x01"), make([]byte, 4096)...)); err == nil || !strings.Contains(err.Error(), "ASIF") {
+		t.Errorf("an ASIF header: %q, %v", format, err)
+	}
 	for name, want := range map[string]bool{"d.vmdk.000000001": true, "d.asif": true, "d.20261227": false} {
 		if NameContradictsRaw(name) != want {
 			t.Errorf("%s: want refused = %v", name, want)

@@ -48,3 +48,17 @@ func FuzzParseTime(f *testing.F) {
 		}
 	})
 }
+
+func TestUnknownTZIsRefused(t *testing.T) {
+	defer func(zone *time.Location) { time.Local = zone }(time.Local)
+	time.Local = time.FixedZone("UTC", 0) // Go's fallback
+	for tz, refused := range map[string]bool{"CET-1CEST": true, "UTC+2": true, "UTC0": false, ":Etc/UTC": false, "": false} {
+		t.Setenv("TZ", tz)
+		if _, err := ParseTime("2026-12-26 13:05", time.Now()); (err != nil) != refused {
+			t.Errorf("TZ=%s: %v", tz, err)
+		}
+		if _, err := ParseTime("2026-12-26 13:05+01:00", time.Now()); err != nil {
+			t.Errorf("TZ=%s, with an offset: %v", tz, err)
+		}
+	}
+}
