@@ -86,3 +86,18 @@ func (n *Node) checkBucketURLs(ctx context.Context) {
 	}
 	n.buckets.WarnOfMismatch()
 }
+
+const servesAlone = "this node has volumes and is in no cluster"
+
+// checkWitness keeps a standalone node serving its volumes, which no other node could take over.
+func (n *Node) checkWitness() error {
+	if !n.cfg.Cluster.Witness || len(n.catalog.State().Volumes) == 0 {
+		return nil
+	}
+	if isMember, err := cluster.IsMember(n.clusterDir()); err != nil || isMember {
+		return err
+	}
+	n.noWitness = true
+	n.cfg.IgnoreWitness(servesAlone)
+	return frontend.CheckPortals(n.cfg.DataDir, n.cfg.Portals)
+}

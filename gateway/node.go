@@ -107,6 +107,7 @@ type Node struct {
 
 	again      chan struct{}
 	served     bool // the start succeeded
+	noWitness  bool // cluster.witness is set, but ignored
 	stopping   atomic.Bool
 	background sync.WaitGroup
 	ctx        context.Context // of background work
@@ -213,7 +214,6 @@ func (n *Node) openDataDir() (err error) {
 	n.events.Open(n.cfg.DataDir)
 	n.openLedger()
 	host.CheckMemory(n.events, n.cfg.Memory)
-	n.warnOf(&n.cfg)
 	if text := n.cfg.MemoryWarning(); text != "" {
 		n.events.Emit("warning", "memory_setting_low", uuid.Nil, text)
 	}
@@ -222,6 +222,10 @@ func (n *Node) openDataDir() (err error) {
 		return err
 	}
 	n.catalog = catalog.Shared(file)
+	if err := n.checkWitness(); err != nil {
+		return err
+	}
+	n.warnOf(&n.cfg)
 	if n.disks, err = disks.Open(&n.cfg, n.catalog.State().Node); err != nil {
 		return err
 	}

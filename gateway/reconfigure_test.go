@@ -1,7 +1,11 @@
 package gateway
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"reflect"
 	"strings"
@@ -15,10 +19,16 @@ import (
 // Each step changes some keys and restarts a node with data. A new key needs a place in a step.
 func TestKeysChangeOnANodeWithData(t *testing.T) {
 	t.Parallel()
-	dir, seen := t.TempDir(), map[string]bool{}
+	dir, own, seen := t.TempDir(), ownNet(t), map[string]bool{}
 	noError(t, os.WriteFile(dir+"/key", []byte(strings.Repeat("1", 64)), 0o600))
 	noError(t, os.Mkdir(dir+"/j", 0o700))
 	noError(t, os.Mkdir(dir+"/r", 0o700))
+	receiver := httptest.NewTLSServer(http.NotFoundHandler())
+	defer receiver.Close()
+	private, err := x509.MarshalPKCS8PrivateKey(receiver.TLS.Certificates[0].PrivateKey)
+	noError(t, err)
+	noError(t, os.WriteFile(dir+"/tls.key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), 0o600))
+	noError(t, os.WriteFile(dir+"/tls.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw}), 0o600))
 	settings, letters := map[string]any{}, ""
 	for i, step := range []struct{ keys, move, warning string }{
 		{keys: `data_dir: DIR/d, portals: ["127.0.0.1:0"], bucket.url: "file://DIR/a", cache.journal: 160MiB, cache.segment: 32MiB, cache.read_cache: 96MiB`},
@@ -31,12 +41,18 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 			cost.currency: EUR, cost.storage_per_gib: 0.1, cost.put_per_thousand: 0.1, cost.get_per_thousand: 0.1, cost.egress_per_gib: 0.1,
 			destage.rate: 100MiB/s, destage.time_zone: UTC, destage.windows: ["mon-fri 08:00-18:00 50MiB/s"]`, warning: "keeps 32MiB"},
 		{keys: `data_dir: DIR/e, cache.segment: 32MiB, cache.journal: 128MiB, bucket.url: "file://DIR/b", bucket.single_writer: true, bucket.requests: 8,
-			encryption.key_file: "", encryption.key_command: cat DIR/key, portals: ["127.0.0.1:0,transport=tcp"],
-			metrics.listen: "127.0.0.1:0", metrics.no_volume_histograms: true, dashboard.listen: "127.0.0.1:0", debug.pprof: "127.0.0.1:0"`, move: "/d /e"},
-		{keys: `cache.journal: 160MiB, cache.journal_dir: DIR/j, cache.read_cache_dir: DIR/r, demo: true`, move: "/e/journal /j/journal"},
+			encryption.key_file: "", encryption.key_command: cat DIR/key, portals: ["NET.1:7401,transport=tcp"],
+			metrics.listen: "127.0.0.1:0", metrics.no_volume_histograms: true, dashboard.listen: "127.0.0.1:0", debug.pprof: "127.0.0.1:0",
+			cluster.listen: "NET.1:7400", cluster.advertise: "NET.1:7400", cluster.zone: z, cluster.lease: 10s, cluster.witness: true`,
+			move: "/d /e", warning: servesAlone},
+		{keys: `cache.journal: 160MiB, cache.journal_dir: DIR/j, cache.read_cache_dir: DIR/r, demo: true,
+			bucket.sse: "aws:kms", bucket.sse_kms_key_id: k, bucket.storage_class: STANDARD_IA,
+			api.listen: "127.0.0.1:0", api.tls_cert: DIR/tls.crt, api.tls_key: DIR/tls.key, api.token_file: DIR/key,
+			dashboard.tls_cert: DIR/tls.crt, dashboard.tls_key: DIR/tls.key, webhook.token_file: DIR/key, webhook.format: slack, webhook.url: "` + receiver.URL + `"`,
+			move: "/e/journal /j/journal", warning: "cluster.witness has no effect"},
 	} {
 		var changes map[string]any
-		noError(t, yaml.Unmarshal([]byte("{"+strings.NewReplacer("DIR", dir, "\t", " ").Replace(step.keys)+"}"), &changes))
+		noError(t, yaml.Unmarshal([]byte("{"+strings.NewReplacer("DIR", dir, "NET", own, "\t", " ").Replace(step.keys)+"}"), &changes))
 		for key, value := range changes {
 			seen[key] = i > 0
 			into := settings
@@ -57,8 +73,14 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 		c, err := config.Load(dir+"/c", config.Flags{})
 		noError(t, err)
 		n, err := tryNode(t, c, io.Discard)
-		if err != nil || !strings.Contains(strings.Join(c.Warnings(), "\n"), step.warning) {
-			t.Fatalf("step %d: %v, warnings %q", i, err, c.Warnings())
+		if err != nil {
+			t.Fatalf("step %d: %v", i, err)
+		}
+		if len(n.front.Addresses()) == 0 || !strings.Contains(strings.Join(n.cfg.Warnings(), "\n"), step.warning) {
+			t.Fatalf("step %d: portals %v, warnings %q", i, n.front.Addresses(), n.cfg.Warnings())
+		}
+		if c.Cluster.Witness && n.InitCluster(t.Context()) == nil {
+			t.Fatal("the node has created a cluster, in which it would not serve")
 		}
 		if i == 0 {
 			createVolume(t, n, lettered)
@@ -70,11 +92,6 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 		stopNode(t, n)
 	}
 
-	// These are left out, because they need S3, a certificate, a receiver or a cluster.
-	for _, key := range strings.Fields(`bucket.sse bucket.sse_kms_key_id bucket.storage_class api.listen api.tls_cert api.tls_key api.token_file
-		dashboard.tls_cert dashboard.tls_key webhook.url webhook.token_file webhook.format cluster.listen cluster.zone cluster.lease cluster.advertise cluster.witness`) {
-		seen[key] = true
-	}
 	var walk func(prefix string, section reflect.Type)
 	walk = func(prefix string, section reflect.Type) {
 		for _, f := range reflect.VisibleFields(section) {

@@ -36,6 +36,9 @@ func (n *Node) Reload(ctx context.Context, load func() (config.Config, error)) (
 	if err != nil {
 		return failed(err)
 	}
+	if n.noWitness {
+		wanted.IgnoreWitness(servesAlone)
+	}
 	now := old.Reloaded(wanted)
 	secured, err := readCredentials(&now)
 	if err == nil {

@@ -64,6 +64,7 @@ type Config struct {
 	Webhook    Webhook    `yaml:"webhook"`
 
 	warnings []string `yaml:"-"`
+	unused   serving  // by a witness
 }
 
 // Warnings lists what is valid in a loaded configuration but probably not intended.
@@ -371,11 +372,6 @@ func (c *Config) Complete() (faults []Fault) {
 	if !slices.ContainsFunc(c.Portals, func(p Portal) bool { return p.Redirect == "" }) {
 		fault("portals", "all have redirect=%s: add a portal without it as the destination for redirects", RedirectOwner)
 	}
-	if c.Cluster.Witness {
-		if c.Portals = nil; c.Cluster.Listen == "" || c.Demo {
-			fault("cluster.witness", "a witness must be able to join a cluster: set cluster.listen, and do not use --demo")
-		}
-	}
 	seen := map[string]bool{}
 	for i := range c.Portals {
 		p := &c.Portals[i]
@@ -422,9 +418,7 @@ func (c *Config) Complete() (faults []Fault) {
 	whole := max(c.Memory, leastMemory) // of shares; less is one fault, and not one of each
 	complete(&c.ISER.Memory, "iser.memory", whole/8, 16*units.MiB, units.TiB, fault)
 	c.Cache.complete(c.Demo, whole, fault)
-	if c.Cluster.Witness {
-		c.Cache.ReadCache = 0
-	}
+	c.completeWitness()
 	if least := c.partsMemory(); !given {
 		c.Memory = max(c.Memory, c.neededMemory()) // the parts say what it is
 	} else if c.Memory < least && c.Memory >= leastMemory {
