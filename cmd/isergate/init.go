@@ -30,6 +30,7 @@ type setup struct {
 
 	values  map[string]*string // by configuration key
 	keys    api.MirrorCredentials
+	witness bool
 	created []string
 }
 
@@ -45,6 +46,7 @@ existing keys are used, and the package's unused sample is renamed.`,
 	flags.StringVar(&s.from, "from", "", "for a further node: a copy of the first node's --dir")
 	flags.StringVar(&s.address, "address", "127.0.0.1", "this node's address for hosts and peers")
 	flags.StringVar(&s.credentialsFile, "credentials-file", "", "file with S3 keys (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)")
+	flags.BoolVar(&s.witness, "witness", false, "vote and journal only, beside two servers")
 	for _, f := range []struct{ key, flag, value, usage string }{
 		{"bucket.url", "bucket", "", "bucket URL"},
 		{"bucket.sse", "sse", "", "server-side encryption: AES256 or aws:kms"},
@@ -147,7 +149,7 @@ func hideTyping(in io.Reader) (restore func()) {
 func (s *setup) document() ([]byte, error) {
 	type section = map[string]any
 	at := func(port string) string { return net.JoinHostPort(s.address, port) }
-	shared := struct{ Bucket, Webhook section }{}
+	shared := struct{ Bucket, Webhook, Cluster section }{}
 	if s.from != "" {
 		text, err := textfile.Read(filepath.Join(s.from, "isergate.yaml"))
 		if err == nil {
@@ -160,6 +162,9 @@ func (s *setup) document() ([]byte, error) {
 	if *s.values["bucket.url"] == "" && shared.Bucket["url"] == nil {
 		return nil, errors.New("no bucket: give a URL such as s3://my-bucket/site1?region=eu-central-1")
 	}
+	if shared.Cluster["listen"] == at("3262") {
+		return nil, fmt.Errorf("--address: the node in %s has %s too: give this node's own address", s.from, s.address)
+	}
 	all := section{
 		"portals": []string{at("3260")}, "bucket": shared.Bucket, "webhook": shared.Webhook,
 		"api":        section{"listen": at("8443"), "tls_cert": s.path("api.crt"), "tls_key": s.path("api.key"), "token_file": s.path("api.token")},
@@ -167,6 +172,9 @@ func (s *setup) document() ([]byte, error) {
 		"metrics":    section{"listen": at("9326"), "no_volume_histograms": true},
 		"dashboard":  section{"listen": "127.0.0.1:8444"},
 		"encryption": section{"key_file": s.path("master.key")},
+	}
+	if s.witness {
+		all["cluster"].(section)["witness"] = true
 	}
 	for key, given := range s.values {
 		value, into := *given, all

@@ -49,7 +49,13 @@ func TestInit(t *testing.T) {
 	if err := initialize("a", "", "--bucket", bucket); err == nil || !strings.Contains(read("a/isergate.yaml"), "rack-1") {
 		t.Errorf("a second run: %v", err)
 	}
-	if err := initialize("b", "", "--from", "a"); err != nil || !strings.Contains(read("b/isergate.yaml"), bucket) {
+	if err := initialize("b", "", "--from", "a"); err == nil || !strings.Contains(err.Error(), "own address") {
+		t.Errorf("the first node's address: %v", err)
+	}
+	if err := initialize("w", "", "--from", "a", "--address", "127.0.0.3", "--witness"); err != nil || !strings.Contains(read("w/isergate.yaml"), "witness: true") {
+		t.Errorf("a witness: %v", err)
+	}
+	if err := initialize("b", "", "--from", "a", "--address", "127.0.0.2"); err != nil || !strings.Contains(read("b/isergate.yaml"), bucket) {
 		t.Fatalf("a further node: %v", err)
 	}
 	for name, shared := range map[string]bool{"master.key": true, "api.token": true, "credentials": true, "api.key": false} {

@@ -37,7 +37,7 @@ func table() []endpoint {
 		route("GET /v1/overview/stream", "streamOverview", RoleViewer, "Follow the overview as server-sent events", raw("text/event-stream", streamOverview)),
 		route("GET /v1/report", "getReport", RoleViewer, "Get this node's part of the overview", plain(OverviewService.Report), betweenNodes),
 		route("GET /v1/refresh", "refresh", RoleViewer, "Wait until this node has applied all committed changes", do(Refresher.Refresh), betweenNodes),
-		route("GET /v1/charts?volume&seconds&end", "getCharts", RoleViewer, "Get up to 30 days of load, latency and space", bind(getCharts), strictQuery),
+		route("GET /v1/charts?volume&seconds&end", "getCharts", RoleViewer, "Get load, latency and space for the seconds (default a day, at most 30 days) before the Unix time end (default now)", bind(getCharts), strictQuery),
 		route("GET /v1/charts/files", "listChartFiles", RoleViewer, "List this node's chart files", plain(ChartService.ChartFiles), betweenNodes),
 		route("GET /v1/charts/files/{file}?offset", "getChartFile", RoleViewer, "Get a part of a chart file", bind(getChartFile), betweenNodes),
 		route("GET /v1/cost", "getCost", RoleViewer, "Estimate the monthly cost of the buckets", plain(CostService.Cost)),
