@@ -342,7 +342,8 @@ func (v *Volume) readJournal(b *Borrowed, x *extent.Extent) error {
 }
 
 // Mapped reports whether the bytes from off on are backed by data, and for how many bytes, at most max,
-// that holds. What was never written, and what was deallocated or zeroed, is not.
+// that holds. What was never written, and what was deallocated or zeroed, is not. It may report only
+// the start of a long run. Its cost follows the length that it reports.
 func (v *Volume) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, n int64, err error) {
 	if err := v.serving(); err != nil {
 		return false, 0, err
@@ -352,10 +353,10 @@ func (v *Volume) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, 
 	}
 	maxBytes = min(maxBytes, mappedMax)
 	pos, end := uint64(off)/sectorBytes, uint64(off+maxBytes)/sectorBytes
-	first, run := true, uint64(0)
+	pieces, run := 0, uint64(0)
 	note := func(m bool, sectors uint64) bool {
-		if first {
-			mapped, first = m, false
+		if pieces++; pieces == 1 {
+			mapped = m
 		}
 		if m == mapped {
 			run += sectors
@@ -364,16 +365,24 @@ func (v *Volume) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, 
 	}
 	p := work.Timeout{Parent: ctx, Limit: v.e.opt.CommandWait}
 	defer p.Stop()
-	err = v.withCompleteMap(&p, func() error {
-		first, run = true, 0
-		_, err := v.mappedIn(&p, pos, end-pos, note)
+	err = v.withCompleteMap(&p, func() (err error) {
+		pieces, run = 0, 0
+		for more := true; more && pos+run < end && pieces < mappedPieces; {
+			step := min(max(run, mappedFirstStep), mappedLongestStep, end-pos-run)
+			more, err = v.mappedIn(&p, pos+run, step, note)
+		}
 		return err
 	})
 	return mapped, int64(run) * sectorBytes, err
 }
 
-// mappedMax is how far one call of Mapped looks, in bytes.
-const mappedMax = 4 << 30
+// Limits of one call of Mapped, which looks ahead in steps that double.
+const (
+	mappedMax         = 4 << 30 // bytes
+	mappedPieces      = 4096    // extents
+	mappedFirstStep   = 128 << 10 / sectorBytes
+	mappedLongestStep = 256 << 20 / sectorBytes
+)
 
 func (v *Volume) mappedIn(p *work.Timeout, start, sectors uint64, note func(bool, uint64) bool) (more bool, err error) {
 	v.mu.RLock()

@@ -428,3 +428,25 @@ func TestCrashDuringMigration(t *testing.T) {
 		})
 	}
 }
+
+func TestMappedCostsWhatItReports(t *testing.T) {
+	testtier.SlowUnderRace(t)
+	synctest.Test(t, func(t *testing.T) {
+		const parts = 10
+		n := newMapNode(t, agedParts(t, parts, true), formatLevel5)
+		v := n.restore()
+		v.discard(3*blockBytes, 1<<20)
+		time.Sleep(time.Minute)
+		off, before := int64(0), n.layerReads.Load()
+		for i, want := range []int64{3 * blockBytes, 1 << 20, mappedPieces * blockBytes} {
+			mapped, got, err := v.Mapped(t.Context(), off, parts*partSpan-off)
+			if err != nil || mapped != (i != 1) || got != want {
+				t.Fatalf("at %d: mapped is %t for %d bytes, want %d: %v", off, mapped, got, want, err)
+			}
+			off += got
+		}
+		if read := n.layerReads.Load() - before; read > 128<<10 {
+			t.Errorf("read %d bytes of the map", read)
+		}
+	})
+}

@@ -31,6 +31,8 @@ func readCapacity16(ctx context.Context, c *call) Result {
 const (
 	maxStatusDescs = 256
 	maxStatusAsks  = 4096
+	// maxStatusJoins bounds the answers that only extend a mapped run. Each may cost a long map lookup.
+	maxStatusJoins = 16
 )
 
 // getLBAStatus is GET LBA STATUS (SBC-3, 5.6). It describes at least the first block
@@ -45,14 +47,14 @@ func getLBAStatus(ctx context.Context, c *call) Result {
 	descs := min(max((alloc-8)/16, 1), maxStatusDescs)
 	out := make([]byte, 8, 8+16*descs)
 	var start, count uint64
-	status := byte(0)
+	status, joins := byte(0), 0
 	appendDesc := func() {
 		out = binary.BigEndian.AppendUint64(out, start)
 		out = binary.BigEndian.AppendUint32(out, uint32(count))
 		out = append(out, status, 0, 0, 0)
 	}
 	for range maxStatusAsks {
-		if lba == c.geometry.Blocks {
+		if lba == c.geometry.Blocks || joins == maxStatusJoins {
 			break
 		}
 		most := min(c.geometry.Blocks-lba, 0xFFFFFFFF)
@@ -66,7 +68,9 @@ func getLBAStatus(ctx context.Context, c *call) Result {
 		}
 		n = max(min(n, most), 1)
 		if count > 0 && s == status && count+n <= 0xFFFFFFFF {
-			count += n
+			if count += n; mapped {
+				joins++
+			}
 		} else {
 			if count > 0 {
 				appendDesc()
