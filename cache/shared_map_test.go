@@ -146,7 +146,7 @@ func (s pageMeter) Apply(id uuid.UUID, b *homemap.Batch) error {
 
 func (v *agedVolume) collect() {
 	v.t.Helper()
-	_, err := v.Collect(v.t.Context(), CollectOptions{})
+	_, err := v.Collect(v.t.Context(), CollectOptions{Defragment: DefragmentNothing})
 	require(v.t, err)
 }
 
