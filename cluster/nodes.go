@@ -64,7 +64,7 @@ func (m *Member) Remove(ctx context.Context, node uuid.UUID) error {
 }
 
 func (m *Member) setState(ctx context.Context, node uuid.UUID, state meta.NodeState) error {
-	return m.editNode(ctx, node, func(n *meta.Node) { n.State = state })
+	return m.Update(ctx, nodeChange(node, func(n *meta.Node) { n.State = state }))
 }
 
 // Maintain plans a node's absence until a time, or ends it if that is zero. The node hands over its
@@ -73,7 +73,41 @@ func (m *Member) Maintain(ctx context.Context, node uuid.UUID, until time.Time) 
 	if err := m.requireLevel5("maintenance"); err != nil {
 		return err
 	}
-	return m.editNode(ctx, node, func(n *meta.Node) { n.MaintenanceUntil = until.UTC() })
+	change := nodeChange(node, func(n *meta.Node) { n.MaintenanceUntil = until.UTC() })
+	return m.updateWith(ctx, change, func(s, next *meta.State) (*meta.Update, error) {
+		u, err := s.Diff(next)
+		if err != nil || until.IsZero() || s.Node(node).InMaintenance() {
+			return u, err
+		}
+		// Rewriting the other nodes unchanged makes concurrent requests conflict, so that one is checked again.
+		for _, n := range s.Nodes {
+			if n.ID != node && n.State != meta.Gone {
+				u.Nodes = append(u.Nodes, meta.Edit[uuid.UUID, *meta.Node]{Key: n.ID, Expect: n.Revision, Record: new(*n)})
+			}
+		}
+		return u, checkMaintenance(m.nodes(next, nil))
+	})
+}
+
+// checkMaintenance requires a majority of the voters, and a server, outside maintenance.
+func checkMaintenance(nodes []NodeStatus) error {
+	margin, served := 0, false
+	for _, n := range nodes {
+		served = served || n.State == meta.Up && !n.Witness && !n.InMaintenance()
+		if n.Voter && n.InMaintenance() {
+			margin--
+		} else if n.Voter {
+			margin++
+		}
+	}
+	const text = "%w: no %s would be left outside maintenance: resume or add another node first"
+	switch {
+	case !served:
+		return fmt.Errorf(text, meta.ErrRefused, "server")
+	case margin <= 0:
+		return fmt.Errorf(text, meta.ErrRefused, "quorum")
+	}
+	return nil
 }
 
 // requireLevel5 keeps out of the log what would stop older nodes.
@@ -84,8 +118,8 @@ func (m *Member) requireLevel5(feature string) error {
 	return nil
 }
 
-func (m *Member) editNode(ctx context.Context, node uuid.UUID, edit func(*meta.Node)) error {
-	return m.Update(ctx, func(s *meta.State) error {
+func nodeChange(node uuid.UUID, edit func(*meta.Node)) func(*meta.State) error {
+	return func(s *meta.State) error {
 		was := s.Node(node)
 		if was == nil {
 			return fmt.Errorf("%w: there is no node %s", meta.ErrRefused, node)
@@ -94,5 +128,5 @@ func (m *Member) editNode(ctx context.Context, node uuid.UUID, edit func(*meta.N
 		edit(&n)
 		meta.Put(&s.Nodes, &n)
 		return nil
-	})
+	}
 }

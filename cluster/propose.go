@@ -176,13 +176,17 @@ func (m *Member) readIndex(ctx context.Context, _ []byte) answer {
 // Update changes records of the state, all or none. Change gets a draft of the newest state, and alters its tables with meta.Put and meta.Delete; it may be called
 // more than once, and its error is returned as it is. An error that is meta.ErrRefused names the rule that forbids the change.
 func (m *Member) Update(ctx context.Context, change func(*meta.State) error) error {
+	return m.updateWith(ctx, change, (*meta.State).Diff)
+}
+
+func (m *Member) updateWith(ctx context.Context, change func(*meta.State) error, diff func(s, next *meta.State) (*meta.Update, error)) error {
 	s, err := m.Current(ctx)
 	for err == nil {
 		next := s.Draft()
 		if err := change(next); err != nil {
 			return err
 		}
-		u, err := s.Diff(next)
+		u, err := diff(s, next)
 		if u == nil || err != nil {
 			return err
 		}

@@ -2,10 +2,14 @@ package gateway
 
 import (
 	"context"
+	"slices"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/member"
@@ -72,7 +76,10 @@ func (n *Node) openMember(ctx context.Context) (m mode, err error) {
 		start: func(context.Context) error {
 			n.volumes.Load().Reconcile() // publishes the targets; volumes follow once there is quorum
 			n.member.GuardForwarded(n.front.AdmitForwarded)
-			n.member.Run(n.ctx, n.volumes.Load(), n.fleet, n.front.Server, n.checkBucketURLs)
+			n.member.Run(n.ctx, n.volumes.Load(), n.fleet, n.front.Server, func(ctx context.Context) {
+				n.warnOfWitness()
+				n.checkBucketURLs(ctx)
+			})
 			return nil
 		},
 	}, nil
@@ -87,17 +94,41 @@ func (n *Node) checkBucketURLs(ctx context.Context) {
 	n.buckets.WarnOfMismatch()
 }
 
-const servesAlone = "this node has volumes and is in no cluster"
+const (
+	servesAlone = "this node has volumes and is in no cluster"
+	belowLevel5 = "the cluster was below format level 5 when this node started"
+)
 
-// checkWitness keeps a standalone node serving its volumes, which no other node could take over.
+// checkWitness keeps a node serving if its data directory shows that it cannot be a witness.
 func (n *Node) checkWitness() error {
-	if !n.cfg.Cluster.Witness || len(n.catalog.State().Volumes) == 0 {
+	if !n.cfg.Cluster.Witness {
 		return nil
 	}
-	if isMember, err := cluster.IsMember(n.clusterDir()); err != nil || isMember {
+	own := n.catalog.State()
+	switch isMember, err := cluster.IsMember(n.clusterDir()); {
+	case err != nil:
 		return err
+	case !isMember && len(own.Volumes) > 0:
+		n.noWitness = servesAlone
+	case isMember && own.Level > 0 && own.Level < meta.LevelFormat5: // a node that has just joined has no level
+		n.noWitness = belowLevel5
+	default:
+		return nil
 	}
-	n.noWitness = true
-	n.cfg.IgnoreWitness(servesAlone)
+	n.cfg.IgnoreWitness(n.noWitness)
 	return frontend.CheckPortals(n.cfg.DataDir, n.cfg.Portals)
+}
+
+// warnOfWitness covers what only the cluster's current state shows, when the portals are already dropped.
+func (n *Node) warnOfWitness() {
+	if !n.cfg.Cluster.Witness {
+		return
+	}
+	s, self, reason := n.member.Raft.State(), n.own.State().Node, "the cluster has no other server"
+	if s.Level < meta.LevelFormat5 {
+		reason = belowLevel5
+	} else if slices.ContainsFunc(s.Nodes, func(x *meta.Node) bool { return x.ID != self && x.State != meta.Gone && !x.Witness }) {
+		return
+	}
+	n.events.Emit("warning", "config_warning", uuid.Nil, "cluster.witness has closed this node's portals, although "+reason+": remove the key and restart the node")
 }

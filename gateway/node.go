@@ -106,8 +106,8 @@ type Node struct {
 	uploadsWanted chan uuid.UUID // volumes whose replicas here wait for their owners
 
 	again      chan struct{}
-	served     bool // the start succeeded
-	noWitness  bool // cluster.witness is set, but ignored
+	served     bool   // the start succeeded
+	noWitness  string // why cluster.witness is ignored, if it is
 	stopping   atomic.Bool
 	background sync.WaitGroup
 	ctx        context.Context // of background work

@@ -36,8 +36,8 @@ func (n *Node) Reload(ctx context.Context, load func() (config.Config, error)) (
 	if err != nil {
 		return failed(err)
 	}
-	if n.noWitness {
-		wanted.IgnoreWitness(servesAlone)
+	if n.noWitness != "" {
+		wanted.IgnoreWitness(n.noWitness)
 	}
 	now := old.Reloaded(wanted)
 	secured, err := readCredentials(&now)
