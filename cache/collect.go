@@ -128,6 +128,9 @@ func (v *Volume) Collect(ctx context.Context, o CollectOptions) (CollectReport, 
 // only this finds an object that a late PUT has recreated.
 func (v *Volume) Sweep() { v.gc.Sweep() }
 
+// Relocations counts the LSNs that this node has used to move data since it opened the volume.
+func (v *Volume) Relocations() uint64 { return v.relocations.Load() }
+
 // HoldCollection interrupts collection on this node until release is called. Holds may overlap.
 func (v *Volume) HoldCollection() (release func()) { return v.gc.Hold() }
 
@@ -173,6 +176,9 @@ func (h gcHost) Backlog() (bytes int64, committed uint64) {
 
 func (h gcHost) LogRelocation(ctx context.Context, r *destage.Relocation) (uint64, error) {
 	err := h.v.logNote(ctx, note{Relocate: true, relocation: r})
+	if err == nil {
+		h.v.relocations.Add(1)
+	}
 	return uint64(h.v.acked.get().LSN), err
 }
 

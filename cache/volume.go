@@ -92,6 +92,8 @@ type Volume struct {
 	snaps snapshots
 	segs  segments
 	waits waitCounters
+
+	relocations atomic.Uint64 // see Relocations
 }
 
 // over returns why the volume is not served any more; nil if it is, or will be.

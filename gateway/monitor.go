@@ -46,6 +46,9 @@ func (n *Node) assess(v *api.Volume) {
 		spare, v.OwnerName = n.member.SpareVoters(), n.monitor.Name(v.Owner)
 		v.Contract += health.FailoverCaveat(v)
 	}
+	if v.PreferredOwner != "" {
+		v.PreferredOwnerName = n.monitor.Name(v.PreferredOwner)
+	}
 	if v.LostWrites != nil {
 		v.LostWrites.Reason = n.monitor.NameNodes(v.LostWrites.Reason)
 	}

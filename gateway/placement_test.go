@@ -183,6 +183,9 @@ func TestMoveAndMaintenance(t *testing.T) {
 		noError(t, target.start())
 		s.await("the volume returns", func() bool { return s.owns(target) })
 		s.disk.mustHoldAt(target, 'b')
+		if v, err := c.Volume(ctx, "v"); err != nil || v.PreferredOwnerName != target.name {
+			t.Errorf("%q is preferred (%v)", v.PreferredOwnerName, err)
+		}
 		noError(t, c.ReleaseVolume(ctx, "v"))
 		if v, err := c.Volume(ctx, "v"); err != nil || v.PreferredOwner != "" {
 			t.Errorf("after a release, %q is preferred (%v)", v.PreferredOwner, err)
@@ -263,4 +266,48 @@ func TestOwnerReportsItsLoad(t *testing.T) {
 		})
 		s.await("the volume is idle", func() bool { return load.Load() == 0 })
 	})
+}
+
+func TestMaintenanceLeavesAQuorumAndAServer(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		t, s := w.t, newPlacedSite(w, "abw")
+		s.awaitSurvival("Survives the loss of any 1 node or zone a or zone b or zone w.")
+		maintain := func(n *simNode) error {
+			return n.client.StartMaintenance(t.Context(), n.cfg.Cluster.Listen, api.StartMaintenance{DurationSeconds: 3600})
+		}
+		results := make(chan error)
+		for _, n := range s.nodes[:2] {
+			go func() { results <- maintain(n) }()
+		}
+		a, b := <-results, <-results
+		if a != nil {
+			a, b = b, a
+		}
+		noError(t, a)
+		wantConflict(t, b, "no server")
+		wantConflict(t, maintain(s.nodes[2]), "no quorum")
+	})
+}
+
+func TestMemberThatCannotBeAWitness(t *testing.T) {
+	for level, warning := range map[int]string{4: "no effect, because " + belowLevel5, 5: "has no other server"} {
+		runWorld(t, 1, func(w *simWorld) {
+			s := placedSite{worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 2, level: level})}
+			disk := worldDisk(s.nodes[0], api.CreateVolume{})
+			disk.mustFill('a')
+			for _, n := range slices.Backward(s.nodes) {
+				noError(w.t, n.stop())
+				n.cfg.Cluster.Witness = true
+				if faults := n.cfg.Complete(); faults != nil {
+					w.t.Fatal(faults)
+				}
+				noError(w.t, n.start())
+				s.await("the node has its role", func() bool { return n.gateway().member.Ready() == nil && s.listed(n).Witness == (level == 5) })
+			}
+			s.await(warning, func() bool { return strings.Contains(w.logs(), warning) })
+			if level == 4 {
+				disk.mustHoldAt(s.nodes[0], 'a')
+			}
+		})
+	}
 }

@@ -31,8 +31,8 @@ func (c *cli) volumeCoverage() *cobra.Command {
 	var labels, without []string
 	cmd := &cobra.Command{
 		Use: "coverage", Short: "Show which volumes have no snapshot, history, mirror or schedule", Args: cobra.NoArgs,
-		Long: `Show which volumes have no snapshot, history, mirror or schedule. Damaged snapshots and unfinished first copies
-do not count. A volume that no node serves may have more than is shown.`,
+		Long: `Show which volumes have no snapshot, history, mirror or schedule. Damaged snapshots, unfinished first copies
+and copies that failed "recovery check" do not count. An unserved volume may have more.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			for _, kind := range without {
 				if !slices.Contains(safeguards, kind) {

@@ -1,8 +1,11 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
 )
 
 func TestSelectionsAndCoverage(t *testing.T) {
@@ -34,4 +37,23 @@ func TestSelectionsAndCoverage(t *testing.T) {
 		t.Error(out)
 	}
 	s.exits(exitUsage, "volume coverage --without backup", "use snapshot")
+
+	for _, which := range []string{"--volume vm-bare", "--all"} {
+		s.ok("volume wait --level object vm-bare")
+		s.ok("volume delete vm-bare")
+		s.ok("volume restore --from file://"+s.bucket+" "+which, "no schedule selects vm-bare by label")
+	}
+}
+
+func TestMirrorThatFailedItsCheckIsNoCoverage(t *testing.T) {
+	for check, want := range map[api.RecoveryCheck]bool{
+		{Mirror: "m", Result: api.RecoveryFailed}:       true,
+		{Mirror: "m", Result: api.RecoveryInconclusive}: false,
+		{Result: api.RecoveryFailed}:                    false,
+	} {
+		v := api.Volume{Mirrors: []api.VolumeMirror{{Name: "m", State: api.MirrorCurrent}}, Recovery: []api.RecoveryCheck{check}}
+		if slices.Contains(v.Lacks(), api.SafeguardMirror) != want {
+			t.Errorf("after %+v, it lacks %v", check, v.Lacks())
+		}
+	}
 }

@@ -48,12 +48,15 @@ func printCollected(w io.Writer, r api.Collected) {
 	if r.DryRun {
 		deleted, compacted, defragmented = "Would delete", "Would compact", "Would defragment"
 	}
-	if r.DefragmentedBytes > 0 {
+	if r.DefragmentedBytes > 0 || r.DryRun {
 		row(w, defragmented, size(r.DefragmentedBytes))
 	}
 	row(w, compacted, fmt.Sprintf("%s, rewriting %s", units.Count(r.CompactedObjects, "object"), size(r.RelocatedBytes)))
 	row(w, deleted, fmt.Sprintf("%s, %s", units.Count(r.DeletedObjects, "object"), size(r.DeletedBytes)))
 	printUsage(w, r.Storage)
+	if r.DryRun {
+		fmt.Fprintln(w, "Defragmenting also rewrites data. The estimate omits the garbage that this leaves, and data that is not uploaded yet.")
+	}
 	if r.GraceSeconds > 0 && r.Storage.ReclaimableBytes > r.Storage.RetainedBytes {
 		fmt.Fprintf(w, "Dead objects are kept for a grace period of %s; --grace 0 deletes them at once.\n", duration(&r.GraceSeconds))
 	}

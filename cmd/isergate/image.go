@@ -205,7 +205,7 @@ standard output. For a consistent image of a volume in use, export a snapshot.`,
 		}
 		if after, err := node.Volume(ctx, name); err == nil && after.Epoch != before.Epoch {
 			c.warn("volume %s changed owner during the export; if hosts wrote to it meanwhile, the image may be inconsistent", name)
-		} else if err == nil && after.Watermarks.Acked.LSN != before.Watermarks.Acked.LSN {
+		} else if err == nil && changeCount(after) != changeCount(before) {
 			c.warn("volume %s changed during the export, so the image may be inconsistent: export a snapshot instead", name)
 		}
 		if path == "-" {
@@ -215,3 +215,6 @@ standard output. For a consistent image of a volume in use, export a snapshot.`,
 	})
 	return cmd
 }
+
+// changeCount grows with each change to a volume within an epoch, but not when collection moves data.
+func changeCount(v api.Volume) uint64 { return v.Watermarks.Acked.LSN - v.Relocations }

@@ -22,7 +22,7 @@ The volume stays there, and returns after a failover, until "isergate volume rel
 			if stop(); err != nil {
 				return err
 			}
-			return c.done("Node %s owns volume %s.", args[1], args[0])
+			return c.done(`Node %s owns volume %s, and stays preferred until "isergate volume release %[2]s".`, args[1], args[0])
 		}),
 	}
 	cmd.Flags().Var(newDuration(&timeout, 10*time.Minute), "timeout", "stop waiting after this long; the move continues")

@@ -77,7 +77,25 @@ func (c *cli) restore(ctx context.Context, node *api.Client, r api.RestoreVolume
 	stop()
 	c.warnOfLoss(restored)
 	c.warnOfPolicies([]api.Restored{restored})
+	if err == nil {
+		c.warnOfSchedules(ctx, node, []api.Restored{restored})
+	}
 	return restored, err
+}
+
+// warnOfSchedules names the volumes that may have left a schedule along with their labels.
+func (c *cli) warnOfSchedules(ctx context.Context, node *api.Client, all []api.Restored) {
+	schedules, _ := node.Schedules(ctx) // the restore has succeeded regardless
+	schedules = slices.DeleteFunc(schedules, func(s api.Schedule) bool { return s.Select == nil || len(s.Select.Labels) == 0 })
+	var names []string
+	for _, r := range all {
+		if !slices.ContainsFunc(schedules, func(s api.Schedule) bool { return slices.Contains(s.Volumes, r.Volume.Name) }) {
+			names = append(names, r.Volume.Name)
+		}
+	}
+	if len(schedules) > 0 && len(names) > 0 {
+		c.warn(`a restore drops labels, so no schedule selects %s by label: set the labels again, and check "isergate volume coverage"`, shortList(names))
+	}
 }
 
 func (c *cli) warnOfLoss(restored api.Restored) {

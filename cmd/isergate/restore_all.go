@@ -66,6 +66,7 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 	}
 	stop()
 	c.warnOfPolicies(done)
+	c.warnOfSchedules(ctx, node, done)
 	if err := context.Cause(ctx); api.ReasonOf(err) == api.ReasonMirrorInUse {
 		return err
 	} else if err != nil {

@@ -215,7 +215,7 @@ func printVolume(w io.Writer, v api.Volume) {
 		}
 		row(w, "Served by", fmt.Sprintf("node %s; %d of %d replicas in sync", cmp.Or(v.OwnerName, shortID(v.Owner)), synced, len(v.Replicas)))
 		if v.PreferredOwner != "" {
-			row(w, "Preferred node", shortID(v.PreferredOwner))
+			row(w, "Preferred node", cmp.Or(v.PreferredOwnerName, shortID(v.PreferredOwner)))
 		}
 		if synced > 1 {
 			who = fmt.Sprintf("all %d replicas", synced)

@@ -46,7 +46,8 @@ func (v Volume) Lacks() (lacks []string) {
 		lacks = append(lacks, SafeguardHistory)
 	}
 	if !slices.ContainsFunc(v.Mirrors, func(m VolumeMirror) bool {
-		return m.State == MirrorCurrent || m.State != MirrorDiverged && m.Watermark.LSN > 0
+		failed := slices.ContainsFunc(v.Recovery, func(c RecoveryCheck) bool { return c.Mirror == m.Name && c.Result == RecoveryFailed })
+		return !failed && (m.State == MirrorCurrent || m.State != MirrorDiverged && m.Watermark.LSN > 0)
 	}) {
 		lacks = append(lacks, SafeguardMirror)
 	}

@@ -231,7 +231,10 @@ type Volume struct {
 	Replicas           []Replica  `json:"replicas,omitempty"` // nodes that hold it, in a cluster
 	Mappings           []Mapping  `json:"mappings"`
 	// PreferredOwner is the node that "volume move" has chosen.
-	PreferredOwner string `json:"preferred_owner,omitempty"`
+	PreferredOwner     string `json:"preferred_owner,omitempty"`
+	PreferredOwnerName string `json:"preferred_owner_name,omitempty"`
+	// Relocations counts the LSNs that only moved data in the bucket, since the node opened the volume.
+	Relocations uint64 `json:"relocations,omitempty"`
 	// Reservations are nil while no initiator is registered.
 	Reservations *Reservations  `json:"reservations,omitempty"`
 	Cache        VolumeCache    `json:"cache,omitzero"`

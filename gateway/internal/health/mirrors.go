@@ -40,7 +40,7 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 		case s.BucketDownSince == nil && (m.State == api.MirrorFailing || m.LagSeconds > usualMirrorLag.Seconds()):
 			e.add(api.ProblemMirrorBehind, m.Name, s.Name, m.Error, advice{
 				"Mirror " + m.Name + " is failing or behind, so it may lack recent data of %s.",
-				"Check the mirror's store, network and credentials. It catches up by itself, and a first copy takes time.", "mirror list",
+				"Check the mirror's store, network and credentials; a first copy takes time. An empty directory is not refilled: mount it, or remove and add the mirror.", "mirror list",
 			}).on(s.Owner)
 		}
 	}

@@ -50,7 +50,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.RecoveryPoint = api.RecoveryPoint{Seconds: cmp.Or(entry.Policy.RecoveryPoint, s.RecoveryPoint).Seconds(), Misses: s.RecoveryPointMisses}
 	out.RecoveryPoint.MissedSince = utc(s.RecoveryPointMissedSince)
 	if engine := v.Engine(); engine != nil {
-		out.DestageStalled = engine.DestageStalled()
+		out.Relocations, out.DestageStalled = engine.Relocations(), engine.DestageStalled()
 	}
 	out.WritersSlowed, out.WritersSlowedSince = !s.WritersSlowedSince.IsZero(), utc(s.WritersSlowedSince)
 	if s.State == cache.StateFenced {

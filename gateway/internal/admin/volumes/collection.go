@@ -55,6 +55,8 @@ func (a *Service) CollectVolume(ctx context.Context, name string, r api.CollectV
 				hint = ": add some space or raise the quota, or collect or purge another volume, and run this again"
 			}
 			err = api.Errorf(api.CodeUnavailable, "cannot collect volume %s: %w%s", v.Name(), base.ExplainStandby(v, err), hint)
+		} else if !r.DryRun { // the last phase does not describe the whole cycle
+			progress("", report.DefragmentedBytes+report.RelocatedBytes+report.DeletedBytes, 0)
 		}
 		finish(err)
 		return report, err
