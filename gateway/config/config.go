@@ -64,7 +64,7 @@ type Config struct {
 	Webhook    Webhook    `yaml:"webhook"`
 
 	warnings []string `yaml:"-"`
-	unused   serving  // by a witness
+	unused   serving  `yaml:"-"` // by a witness
 }
 
 // Warnings lists what is valid in a loaded configuration but probably not intended.
