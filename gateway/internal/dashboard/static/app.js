@@ -119,8 +119,8 @@ postpone maintenance. If the replica does not catch up, read \`isergate events\`
 
 ## buckets_differ
 
-**Warning** (\`IsergateBucketsDiffer\`). A new volume goes to the bucket of the node that creates it, so a restore, mirror or standby would miss volumes.
-Give all nodes the same \`bucket.url\`, and restart them one at a time. If \`isergate status\` lists volumes in the wrong bucket,
+**Warning** (\`IsergateBucketsDiffer\`). New volumes go to their node's bucket, so a restore, mirror or standby would miss volumes.
+Give all nodes the same \`bucket.url\`, and restart them one at a time. A notice lists volumes left in another bucket:
 [move them](recover/mirror.md#moving-to-another-bucket).
 
 ## journal_filling
@@ -167,11 +167,12 @@ Put back the key or objects that \`isergate recovery status\` names; \`isergate 
 ## mirror_behind
 
 **Warning** (\`IsergateMirrorBehind\`). A [mirror](recover/mirror.md#watermark-and-lag) fails or lags by five minutes, so recent data may have one copy only.
-\`isergate mirror list\` gives the cause. It catches up by itself, except in these cases:
+\`isergate mirror list\` says why. It catches up by itself, unless:
 
-- A volume lives in the mirror's bucket. Add a mirror of that bucket with \`--from\`.
-- The mirror expires or archives objects. Remove that lifecycle rule, bring the objects back, and run \`isergate mirror wait NAME --verify\`.
-- A promotion could not bring the former site's mirror. Add one, or run \`isergate standby publish\` to go on without it.
+- Its directory is empty. Mount it, or remove and add the mirror.
+- A volume lives in its bucket. Mirror that bucket with \`--from\`.
+- It expires or archives objects. Remove that lifecycle rule, retrieve them, and run \`isergate mirror wait NAME --verify\`.
+- A promotion could not bring the former site's mirror. Add one, or run \`isergate standby publish\` to continue without.
 
 ## purge_suspended
 
