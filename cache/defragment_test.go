@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -172,6 +173,7 @@ func TestDefragmentationIsInterrupted(t *testing.T) {
 }
 
 func TestDefragmentationFillsTheStore(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, room := range []int64{300 << 10, 1 << 20} {
 		withQuota(t, smallObjects, func(t *testing.T, r *quotaRig) {
 			r.shuffle()

@@ -141,7 +141,7 @@ func TestCompactionSkipsArchivedObjects(t *testing.T) {
 			}
 			return nil
 		})
-		if got := r.collect(CollectOptions{}); !archived.Load() || got.RelocatedBytes == 0 || got.DeletedBytes == 0 {
+		if got := r.collect(CollectOptions{Defragment: DefragmentNothing}); !archived.Load() || got.RelocatedBytes == 0 || got.DeletedBytes == 0 {
 			t.Errorf("the other objects were not collected: %+v", got)
 		}
 		wantNoDamage(t, r.v)

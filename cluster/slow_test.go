@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // probed is what a node's probes take in one second, in milliseconds, and how busy it is.
@@ -114,6 +115,7 @@ func TestSlowNodeDoesNotFlap(t *testing.T) {
 
 // On an overloaded machine, half of all probes are delayed, and three times as long on one node.
 func TestSlowNodeIsNotFoundInNoise(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	rng := rand.New(rand.NewPCG(1, 0))
 	changes := verdictChanges(3, 10000, func(node, _ int) probed {
 		noise := func() int { return rng.IntN(2) * rng.IntN([]int{600, 200, 200}[node]) }

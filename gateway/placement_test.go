@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // placedSite is a cluster with the volume v, which its first node owns.
@@ -209,6 +210,7 @@ func TestUnservedVolumeIsRebuiltAtOnce(t *testing.T) {
 
 // TestStopAndStartTheWholeCluster follows docs/operate/clustering.md.
 func TestStopAndStartTheWholeCluster(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, zones := range []string{"abw", "aaabb"} {
 		runWorld(t, 1, func(w *simWorld) {
 			t, s := w.t, newPlacedSite(w, zones)

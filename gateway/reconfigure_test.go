@@ -14,11 +14,12 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // Each step changes some keys and restarts a node with data. A new key needs a place in a step.
 func TestKeysChangeOnANodeWithData(t *testing.T) {
-	t.Parallel()
+	testtier.SlowUnderRace(t)
 	dir, own, seen := t.TempDir(), ownNet(t), map[string]bool{}
 	noError(t, os.WriteFile(dir+"/key", []byte(strings.Repeat("1", 64)), 0o600))
 	noError(t, os.Mkdir(dir+"/j", 0o700))

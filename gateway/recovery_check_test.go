@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -202,6 +203,7 @@ func TestRecoveryCheckOfABusyVolume(t *testing.T) {
 }
 
 func TestAutomaticRecoveryCheckOutlastsItsNode(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, nodes := range []int{1, 3} {
 		runWorld(t, 1, func(w *simWorld) {
 			t, ctx := w.t, w.t.Context()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 const simSlowness = int64(200 * time.Millisecond)
@@ -66,6 +67,7 @@ func (s slowSite) expect(t *testing.T, inSync int, slow ...*simNode) {
 }
 
 func TestSlowNodeIsAvoided(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for name, c := range map[string]struct {
 		node int
 		link bool
@@ -113,6 +115,7 @@ func TestSlowNodeReturnsWhenNeeded(t *testing.T) {
 }
 
 func TestSlowNodesAreNotBlamedIfAllAre(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	runSlowSite(t, func(t *testing.T, s slowSite) {
 		for _, n := range s.nodes {
 			n.syncDelay.Store(simSlowness)

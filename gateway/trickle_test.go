@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
 func TestTrickleCostsFewRequestsPerObject(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	runWorld(t, 1, func(w *simWorld) {
 		t, b := w.t, w.newBucket("first")
 		site := w.newSite("a", siteOptions{bucket: b, nodes: 3})

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // Each of three nodes owns a hot set of 75 % of its cache.
 func TestWarmingSparesOwnedHotData(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	const size, step = 6 << 20, 256 << 10
 	runWorld(t, 1, func(w *simWorld) {
 		t := w.t

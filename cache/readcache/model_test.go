@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // modelOnly returns a volume on a disk without files.
@@ -17,6 +18,7 @@ func modelOnly(slots uint32) *DiskVolume {
 
 // TestHitEstimate in package cache compares with real runs, on disks too small for sparse sampling.
 func TestSampledModelsMatchWholeIndexes(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	const slots, reads = 32 * modelSlots, 600_000
 	v, zipf := modelOnly(slots), rand.NewZipf(rand.New(rand.NewPCG(1, 1)), 1.01, 500, 8*slots)
 	var whole [4]model

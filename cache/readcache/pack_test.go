@@ -8,6 +8,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func openPacking(t testing.TB, fs vfs.FS, slots uint32) *DiskVolume {
@@ -84,6 +85,7 @@ func TestNothingIsPackedUntilEnabled(t *testing.T) {
 }
 
 func TestPackingCostsDenseWorkloadsNoHits(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	const slots, reads = 40, 4000
 	for name, next := range map[string]func(r *rand.Rand, i uint64) uint64{
 		"uniform": func(r *rand.Rand, _ uint64) uint64 { return r.Uint64N(2 * slots * packCells) },

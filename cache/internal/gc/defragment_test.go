@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/parttest"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // scatter writes n different blocks in random order.
@@ -25,6 +26,7 @@ func (r *rig) fragmented(t *testing.T) int64 {
 }
 
 func TestDefragmentationTakesFewRequests(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	defer func(n int) { sortExtents = n }(sortExtents)
 	for _, sortExtents = range []int{sortExtents, 1500} {
 		t.Run(fmt.Sprint(sortExtents, " extents in memory"), func(t *testing.T) {
