@@ -13,7 +13,7 @@ func (t simTurn) checkRecovery() {
 		b := either(check.Mirror == "", c.bucket, t.otherBucket(c.bucket))
 		t.tracef("  from %s: %s %s", b.name, check.Result, check.Detail)
 		t.counts["recovery checks: "+check.Result]++
-		foreign := check.Mirror != "" && (c.contested[b.index] || c.in(b).owner != nil)
+		foreign := check.Mirror != "" && c.takenOverIn(b)
 		switch {
 		case check.Result == api.RecoveryFailed && !c.mayFail() && !c.in(b).damaged && !c.mayBePurged(b) && !foreign:
 			t.failf("the recovery check of healthy %s has failed in bucket %s: %s", c, b.name, check.Detail)
@@ -24,4 +24,14 @@ func (t simTurn) checkRecovery() {
 			t.counts["check: a proved volume restores"]++
 		}
 	}
+}
+
+// takenOverIn reports whether a site may have taken the volume or an ancestor over in a mirror.
+func (v *modelVolume) takenOverIn(b *modelBucket) bool {
+	for _, c := range v.copies {
+		if c.contested[b.index] {
+			return true
+		}
+	}
+	return v.in(b).owner != nil || v.parent != nil && v.parent.takenOverIn(b)
 }
