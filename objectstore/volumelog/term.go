@@ -25,6 +25,12 @@ type Term struct {
 // Term returns the writer's term.
 func (w *Writer) Term() Term { return Term{Epoch: w.epoch, Generation: w.generation, Open: true} }
 
+// CheckLaterEpochs reads the open object of the writer's successor, if the log has a later epoch.
+func (w *Writer) CheckLaterEpochs(ctx context.Context) error {
+	_, err := nextOpen(ctx, steady(w.b), w.id, w.epoch)
+	return err
+}
+
 // check returns ErrFenced if the volume has a newer owner or was purged.
 func (t Term) check(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error {
 	if t == (Term{}) {

@@ -30,6 +30,7 @@ type Damage struct {
 
 	key     string // why the bucket has no usable wrapped key
 	pin     string // why an ancestor may delete data that this clone inherits
+	stray   string // why a restore would stop at a later epoch
 	gap     bool   // a restore may not reach the end of the log
 	count   int    // of Objects whose loss is not accepted
 	summary string // empty if there is nothing to report
@@ -65,7 +66,7 @@ func (s *Damage) summarize() {
 	} else if s.count > 1 {
 		objects = fmt.Sprintf("object %s and %d more are missing or corrupt", slices.Min(keys), s.count-1)
 	}
-	s.summary = cmp.Or(s.Attach, s.key, objects, s.Log, s.pin)
+	s.summary = cmp.Or(s.Attach, s.key, objects, s.Log, s.pin, s.stray)
 	if s.summary == "" && s.Surveys > 0 {
 		s.summary = "an object was lost, and the others are being checked"
 	}

@@ -35,6 +35,25 @@ func (c *Checker) CheckOwner(ctx context.Context) error {
 	return c.FenceIfSuperseded(ctx)
 }
 
+// checkSuccession is CheckOwner that also records a later epoch without its open object. A rollback
+// of the bucket leaves one if it erases a takeover, and a restore takes it as proof of a gap. The
+// caller's other checks find damage in this owner's own epoch.
+func (c *Checker) checkSuccession(ctx context.Context) error {
+	err, found := c.CheckOwner(ctx), ""
+	if w := c.home.Writer(); w != nil && home.IsUnreadable(err) {
+		if err = w.CheckLaterEpochs(ctx); home.IsDamage(err) {
+			found = fmt.Sprintf("the bucket has part of a later owner's log, which stops a restore (%v): export the volume, and import it as a new one", err)
+		}
+	}
+	if err != nil && !home.IsUnreadable(err) {
+		return err
+	}
+	if found != c.Damage().stray {
+		c.update(func(s *Damage) { s.stray = found })
+	}
+	return nil
+}
+
 // FenceIfSuperseded fences the volume and returns ErrFenced if another site has restored or purged it.
 func (c *Checker) FenceIfSuperseded(ctx context.Context) error {
 	lineage := c.host.Ownership().Generation / volumelog.LineageStride

@@ -109,7 +109,7 @@ func (c *Checker) scrubStep(ctx context.Context, share *scrubShare) error {
 	if err := c.AwaitAttached(ctx); err != nil {
 		return err
 	}
-	if err := c.CheckOwner(ctx); err != nil && !home.IsUnreadable(err) {
+	if err := c.checkSuccession(ctx); err != nil {
 		return err
 	}
 	live, err := c.home.CensusFrom(ctx, share.Window.From, c.node.window())

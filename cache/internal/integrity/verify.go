@@ -36,7 +36,7 @@ type DamagedObject struct {
 // Verify reads every object that the volume, its snapshots and its history need, and updates the known damage.
 func (c *Checker) Verify(ctx context.Context) (result Verification, err error) {
 	err = c.InTask(ctx, &c.recheck, func(ctx context.Context) error {
-		if err := c.CheckOwner(ctx); err != nil && !home.IsUnreadable(err) { // damage is handled below
+		if err := c.checkSuccession(ctx); err != nil {
 			return err
 		}
 		live, err := c.liveObjects(ctx)
