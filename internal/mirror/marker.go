@@ -102,6 +102,7 @@ func (m *Mirror) checkMarker(caller context.Context) error {
 	if emptied {
 		body, _ = json.Marshal(marker{m.source, m.Name, time.Now().UTC()}) // strings and a current time always encode
 		if err = to.PutIfAbsent(ctx, MarkerKey, body); errors.Is(err, objectstore.ErrExists) {
+			emptied = false // the read may be older than the first marker, and a new one has another nonce
 			body, err = to.Get(ctx, MarkerKey, maxMarker)
 		}
 	}
