@@ -7,6 +7,7 @@
 # make docs    regenerates docs/reference/cli.md from the help text
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
 # make test-long, test-lab, test-models, test-releases, test-soak  the tiers that make test leaves out
+# make qualify  every tier on one commit, resumable, with one table; PARTS="test fuzz" repeats parts
 # make test-race  all fast tests under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make fuzz    each fuzz target for FUZZTIME=2m
@@ -21,7 +22,7 @@ export CGO_ENABLED := 0
 export GOFLAGS := -trimpath -tags=netgo,osusergo $(GOFLAGS)
 
 .PHONY: build build-verbs check dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
-.PHONY: test-long test-lab test-models test-releases test-soak test-race
+.PHONY: test-long test-lab test-models test-releases test-soak test-race qualify
 
 build:
 	go build -o bin/isergate ./cmd/isergate
@@ -86,6 +87,9 @@ test-soak: install
 
 test-race: install
 	ISERGATE_REQUIRE_ALL=1 .ci/test race-all
+
+qualify: install
+	go run ./.ci/qualify $(PARTS)
 
 lab-test: test-lab
 soak: test-soak

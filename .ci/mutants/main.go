@@ -3,6 +3,7 @@
 //
 //	go run ./.ci/mutants                 every change; a table at the end, and exit code 1 if one was not noticed
 //	go run ./.ci/mutants -run REGEXP     those whose name matches
+//	go run ./.ci/mutants -shard 1/2      the first half of the list
 //	go run ./.ci/mutants -check          only that each change still applies; takes a second
 package main
 
@@ -84,7 +85,7 @@ var (
 
 // runTest runs t, with the Go files of overlay in the place of those of the tree; overlay may be empty. It ends with ctx.
 func runTest(ctx context.Context, t test, overlay string) (o outcome, err error) {
-	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=10m", "-run", t.run, t.pkg}
+	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=10m", "-exec=env -u GOGC", "-run", t.run, t.pkg}
 	if len(t.args) > 0 {
 		args = append(append(args, "-args"), t.args...)
 	}
@@ -92,7 +93,8 @@ func runTest(ctx context.Context, t test, overlay string) (o outcome, err error)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) } // the test too, and not go alone
 	cmd.Env = append(os.Environ(), t.env...)
-	if overlay != "" { // in the environment, for tests that build the program
+	cmd.Env = append(cmd.Env, "GOGC=400") // for the compiler and linker, which take most of the time
+	if overlay != "" {                    // in the environment, for tests that build the program
 		cmd.Env = append(cmd.Env, strings.TrimSpace("GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay))
 	}
 	cmd.Stderr = os.Stderr
@@ -210,7 +212,12 @@ func tableCell(s string) string {
 func run(ctx context.Context) error {
 	check := flag.Bool("check", false, "only look whether each change still applies")
 	only := flag.String("run", "", "regular expression: only the changes whose name matches")
+	shard := flag.String("shard", "1/1", "I/N: only part I of the list, divided into N parts")
 	flag.Parse()
+	var part, parts int
+	if _, err := fmt.Sscanf(*shard, "%d/%d", &part, &parts); err != nil || part < 1 || part > parts {
+		return fmt.Errorf("invalid -shard %q: use a value such as 1/2", *shard)
+	}
 	wanted, err := regexp.Compile(*only)
 	if err != nil {
 		return err
@@ -225,7 +232,7 @@ func run(ctx context.Context) error {
 	}
 	var list []mutant
 	stale := 0
-	for _, m := range mutants {
+	for _, m := range mutants[len(mutants)*(part-1)/parts : len(mutants)*part/parts] {
 		if !wanted.MatchString(m.name) {
 			continue
 		}

@@ -32,6 +32,9 @@ var All = []Tier{Long, Lab, Models, Releases, Soak}
 // SeedsVariable is the environment variable that overrides the counts given to Seeds.
 const SeedsVariable = "ISERGATE_SEEDS"
 
+// ShareVariable is the environment variable that limits Soak to a percentage of its seeds and rounds.
+const ShareVariable = "ISERGATE_SOAK_PERCENT"
+
 // Variable returns the environment variable that selects the tier when it is 1.
 func (tier Tier) Variable() string { return "ISERGATE_" + strings.ToUpper(string(tier)) }
 
@@ -47,11 +50,20 @@ func (tier Tier) Only(t testing.TB) {
 }
 
 // Pick returns selected if the tier is selected, and usual otherwise.
+// ShareVariable reduces the count of Soak, but not below usual.
 func (tier Tier) Pick(usual, selected int) int {
-	if tier.On() {
+	if !tier.On() {
+		return usual
+	}
+	share := os.Getenv(ShareVariable)
+	if tier != Soak || share == "" {
 		return selected
 	}
-	return usual
+	percent, err := strconv.Atoi(share)
+	if err != nil || percent < 1 || percent > 100 {
+		panic(fmt.Sprintf("invalid %s=%q: use 1 to 100", ShareVariable, share))
+	}
+	return max(usual, selected*percent/100)
 }
 
 // Any reports whether a tier or a set of seeds is selected. Calling it puts a test in no tier.

@@ -48,3 +48,12 @@ func FuzzParseSeeds(f *testing.F) {
 		}
 	})
 }
+
+func TestShareReducesOnlySoak(t *testing.T) {
+	t.Setenv(Soak.Variable(), "1")
+	t.Setenv(Long.Variable(), "1")
+	t.Setenv(ShareVariable, "10")
+	if got := [3]int{Soak.Pick(4, 3000), Soak.Pick(4, 12), Long.Pick(4, 3000)}; got != [3]int{300, 4, 3000} {
+		t.Error(got)
+	}
+}

@@ -197,7 +197,7 @@ func TestFailovers(t *testing.T) {
 	testtier.Soak.Only(t)
 	for _, f := range failovers {
 		t.Run(f.name, func(t *testing.T) {
-			rounds, rng := crashRounds(t, 10)
+			rounds, rng := crashRounds(t, testtier.Soak.Pick(2, 10))
 			w := newNetwork(t)
 			c := startNodes(t, "file://"+t.TempDir(), machines, w, f.prepare...)
 			c.depth = 32

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/isergate/isergate/internal/testtier"
+)
+
+// lane says what may run beside a part. The parts of one lane run in turn.
+type lane int
+
+const (
+	realTime   lane = iota // has servers with timeouts, and often waits
+	background             // only needs CPU, and runs at a lower priority beside the real-time lane
+	alone                  // runs before the other lanes
+)
+
+// part is the unit that is recorded and repeated: a shell command, some tests of a tier, or both.
+type part struct {
+	name  string
+	lane  lane
+	shell string
+	tier  testtier.Tier
+	match string              // regular expression for "./package TestName"
+	tests map[string][]string // by package; set by plan
+}
+
+// A test belongs to the first part of its tier that matches, and the last part takes the rest.
+// Split a part that nears 30 minutes on two cores.
+var parts = []part{
+	{name: "test", lane: alone, shell: "make test"},
+	{name: "upgrades", tier: testtier.Releases},
+	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
+	{name: "long", tier: testtier.Long},
+	{name: "packages", shell: "make dist", tier: testtier.Lab, match: ` Test(Dist|LinuxProductionGuide)`},
+	{name: "lab-kubernetes", shell: ".ci/kubernetes", tier: testtier.Lab, match: ` TestLinux(Chart|CSI|Kubernetes)`},
+	{name: "lab-drivers", tier: testtier.Lab, match: `Proxmox|Cinder|OSBrick`},
+	{name: "lab-kernel", tier: testtier.Lab, match: `^./iser/| TestLinux(|Verbs|Policies)$`},
+	{name: "lab", tier: testtier.Lab},
+	{name: "soak-cluster", tier: testtier.Soak, match: `/e2e .*(Nemesis|Failovers|OwnerKilled|Forwarded)`},
+	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},
+	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
+	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
+	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
+	{name: "soak-engine", lane: background, tier: testtier.Soak},
+	{name: "models", lane: background, tier: testtier.Models},
+	{name: "mutants-1", lane: background, shell: "go run ./.ci/mutants -shard 1/2"},
+	{name: "mutants-2", lane: background, shell: "go run ./.ci/mutants -shard 2/2"},
+	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz"},
+}
+
+// sizes fit the tiers into four hours. The tiers' own make targets run them at full size.
+var sizes = map[testtier.Tier][]string{
+	testtier.Soak: {testtier.ShareVariable + "=10", testtier.Long.Variable() + "=1"},
+	testtier.Lab:  {"ISERGATE_CYCLES=5", "ISERGATE_CRASH_ROUNDS=2"},
+}
+
+// coveredBy says where a test that is in two tiers runs. Soak selects the long form too, and the lab
+// has the last release.
+var coveredBy = map[testtier.Tier]testtier.Tier{testtier.Long: testtier.Soak, testtier.Releases: testtier.Lab}
+
+func listTier(tier testtier.Tier) ([]string, error) {
+	out, err := output("go", "run", "./.ci/tiers", string(tier))
+	return strings.Split(out, "\n"), err
+}
+
+// plan gives each test of each tier to one part.
+func plan(parts []part, list func(testtier.Tier) ([]string, error)) ([]part, error) {
+	tiers := map[testtier.Tier][]string{}
+	for _, tier := range testtier.All {
+		var err error
+		if tiers[tier], err = list(tier); err != nil {
+			return nil, err
+		}
+	}
+	for tier, other := range coveredBy {
+		tiers[tier] = slices.DeleteFunc(tiers[tier], func(test string) bool { return slices.Contains(tiers[other], test) })
+	}
+	parts = slices.Clone(parts)
+	for i, p := range parts {
+		if p.tier == "" {
+			continue
+		}
+		match, tests := regexp.MustCompile(p.match), map[string][]string{}
+		for _, test := range tiers[p.tier] {
+			if pkg, name, _ := strings.Cut(test, " "); match.MatchString(test) {
+				tests[pkg] = append(tests[pkg], name)
+			}
+		}
+		if len(tests) == 0 {
+			return nil, fmt.Errorf("no test belongs to part %s", p.name)
+		}
+		parts[i].tests, tiers[p.tier] = tests, slices.DeleteFunc(tiers[p.tier], match.MatchString)
+	}
+	if left := slices.Concat(slices.Collect(maps.Values(tiers))...); len(left) > 0 {
+		return nil, fmt.Errorf("no part runs %s", strings.Join(left, ", "))
+	}
+	return parts, nil
+}

@@ -1,0 +1,113 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// run executes the part and records its result.
+func (p part) run(ctx context.Context, results store, commit string) (result, error) {
+	log, err := results.openLog(commit, p.name)
+	if err != nil {
+		return result{}, err
+	}
+	defer log.Close()
+	// Recorded first, so that a kill leaves no earlier verdict beside the new log.
+	r := result{Verdict: unfinished, Failures: results.read(commit, p.name).Failures}
+	if err := results.write(commit, p.name, r); err != nil {
+		return r, err
+	}
+	began := time.Now()
+	var failure error
+	for _, command := range p.commands() {
+		fmt.Fprintln(log, "$", command)
+		cmd := exec.CommandContext(ctx, "nice", "-n", p.niceness(), "bash", "-c", command)
+		cmd.Env, cmd.Stdout, cmd.Stderr = environment(), log, log
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+		if err := cmd.Run(); err != nil {
+			failure = err
+		}
+		if cmd.ProcessState != nil {
+			r.CPU += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+		}
+	}
+	if ctx.Err() != nil {
+		return r, nil
+	}
+	// Untracked files are allowed now, because a failed fuzz target saves its input in the tree.
+	if err := checkTree(commit, "no"); err != nil {
+		return r, err
+	}
+	text, err := os.ReadFile(log.Name())
+	if err != nil {
+		return r, err
+	}
+	r.Time = time.Since(began)
+	if r.Verdict, r.Detail = p.judge(string(text), failure); r.Verdict == failed {
+		r.Failures++
+	}
+	return r, results.write(commit, p.name, r)
+}
+
+func (p part) niceness() string {
+	if p.lane == background {
+		return "10"
+	}
+	return "0"
+}
+
+func (p part) commands() []string {
+	var commands []string
+	if p.shell != "" {
+		commands = append(commands, p.shell)
+	}
+	for _, pkg := range slices.Sorted(maps.Keys(p.tests)) {
+		commands = append(commands, fmt.Sprintf("%s go test -count=1 -vet=off -v -timeout 1h -run '^(%s)$' %s",
+			strings.Join(append([]string{p.tier.Variable() + "=1"}, sizes[p.tier]...), " "), strings.Join(p.tests[pkg], "|"), pkg))
+	}
+	return commands
+}
+
+// environment drops the variables that could shorten a test or give it another binary.
+func environment() []string {
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "ISERGATE_") || strings.HasPrefix(v, "TESTFLAGS=") || strings.HasPrefix(v, "MAKEFLAGS=")
+	})
+	return append(env, "ISERGATE_REQUIRE_ALL=1", "CGO_ENABLED=0", "GOFLAGS=-trimpath -tags=netgo,osusergo")
+}
+
+var (
+	failureLine = regexp.MustCompile(`--- FAIL: (\S+)`)
+	skipLine    = regexp.MustCompile(`(?m)(?:--- SKIP|^NOT RUN): (.*)`)
+)
+
+// judge passes a part only if its commands succeeded, skipped nothing and ran each of its tests.
+func (p part) judge(log string, failure error) (verdict, string) {
+	if failure != nil {
+		if m := failureLine.FindStringSubmatch(log); m != nil {
+			return failed, m[1]
+		}
+		return failed, failure.Error()
+	}
+	if m := skipLine.FindStringSubmatch(log); m != nil {
+		return skipped, m[1]
+	}
+	seen := map[string]int{} // packages can have tests of the same name
+	for _, tests := range p.tests {
+		for _, test := range tests {
+			if seen[test]++; strings.Count(log, "--- PASS: "+test+" ") < seen[test] {
+				return skipped, test + " did not run"
+			}
+		}
+	}
+	return passed, ""
+}
