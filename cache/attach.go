@@ -90,7 +90,7 @@ func (t *takeOver) agrees(lsn, epoch uint64, at time.Time) error {
 }
 
 func (t *takeOver) replay() volumelog.Replay {
-	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Shares: t.v.home.Shares, Share: t.replace, Apply: t.apply, Keys: t.v.home.Keys}
+	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Loaded: t.loaded, Shares: t.v.home.Shares, Share: t.replace, Apply: t.apply, Keys: t.v.home.Keys}
 }
 
 func (t *takeOver) reset(m *volumelog.Manifest) error { return t.replace(m, nil) }
@@ -118,6 +118,9 @@ func (t *takeOver) replace(m, source *volumelog.Manifest) (err error) {
 }
 
 func (t *takeOver) entry(en volumelog.Entry) error { return t.load.Add(en) }
+
+// loaded keeps the map usable if a later request, such as the upload of a fence, fails.
+func (t *takeOver) loaded() { t.load.Finish() }
 
 func (t *takeOver) apply(h *volumelog.Header) error {
 	v := t.v

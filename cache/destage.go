@@ -23,8 +23,9 @@ var ErrPaused = errors.New("cache: uploads are already paused")
 // PauseUploads interrupts the volume's background work on its bucket, and holds it until resume is
 // called. When it returns, Uploaded stays constant. Reads go on, and writes add to the backlog.
 // The interrupted work is repeated afterwards, so the bucket may be exchanged for a copy meanwhile.
+// A reload of the map gets Options.CommandWait to finish; after that, it and the reads wait for resume.
 func (v *Volume) PauseUploads() (resume func(), err error) {
-	if !v.home.Uploads.Pause() {
+	if !v.home.PauseUploads() {
 		return nil, ErrPaused
 	}
 	return sync.OnceFunc(func() {
@@ -39,10 +40,9 @@ func (v *Volume) Uploaded() volumelog.Uploaded {
 	if w := v.home.Writer(); w != nil {
 		return w.Uploaded()
 	}
-	serving, at := v.serving() == nil, v.home.At()
+	serving, u := v.serving() == nil, v.home.InBucket()
 	v.mu.RLock()
 	defer v.mu.RUnlock()
-	u := volumelog.Uploaded{Position: at.Position, LSN: at.LSN, Time: at.Time}
 	if serving {
 		u.Epoch, u.Generation, u.Holds = v.epoch, v.generation, uint64(v.began)
 	}

@@ -51,33 +51,97 @@ func (b heldParts) Get(ctx context.Context, key string, limit int64) ([]byte, er
 	return b.Bucket.Get(ctx, key, limit)
 }
 
+func (b heldParts) around(inner objectstore.Bucket) objectstore.Bucket {
+	b.Bucket = inner
+	return b
+}
+
+// openReloading serves a volume whose map cannot catch up through the log, so attach loads a
+// checkpoint. Its first blocks hold 1 and 4. stale is a copy of the bucket that is older than the map.
+func openReloading(t *testing.T, wrap func(objectstore.Bucket) objectstore.Bucket) (v *Volume, stale objectstore.Bucket) {
+	w := newWorld()
+	cfg := w.config("a", 1)
+	e := w.open(t)
+	v = create(t, e, cfg)
+	putObject(t, v, 0, 9)
+	stale = objectstore.NewMem()
+	objects, err := w.bucket.List(t.Context(), "", "", 1000)
+	succeed(t, err)
+	for _, o := range objects {
+		body, err := w.bucket.Get(t.Context(), o.Key, o.Size)
+		succeed(t, err)
+		succeed(t, stale.PutIfAbsent(t.Context(), o.Key, body))
+	}
+	put(t, v, 0, 4096, 1)
+	succeed(t, e.Drain(t.Context()))
+	old, next := w.store.CrashClone(), v.home.At().Position
+	for i := range byte(3) {
+		putObject(t, v, 1, 2+i)
+	}
+	succeed(t, v.home.WriteCheckpoint(t.Context()))
+	closeEngine(t, e)
+
+	w.store = old
+	succeed(t, w.bucket.Delete(t.Context(), volumelog.LogKey(cfg.ID, next)))
+	cfg.Bucket = wrap(w.bucket)
+	e = w.open(t)
+	t.Cleanup(func() { succeed(t, e.Close(context.Background())) })
+	v, err = e.Volume(t.Context(), cfg)
+	succeed(t, err)
+	synctest.Wait()
+	return v, stale
+}
+
+func TestPauseWaitsForMapReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		held := heldParts{release: make(chan struct{})}
+		v, _ := openReloading(t, held.around)
+		time.AfterFunc(time.Second, func() { close(held.release) })
+		resume, err := v.PauseUploads()
+		succeed(t, err)
+		defer resume()
+		wantBytes(t, v, 0, 4096, 1)
+	})
+}
+
+// A volume can leave a bucket that fails during a reload, but not for a copy that lacks its writes.
+func TestCopyCheckDuringMapReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		held := heldParts{release: make(chan struct{})}
+		v, stale := openReloading(t, held.around)
+		resume, err := v.PauseUploads()
+		succeed(t, err)
+		defer resume()
+		close(held.release)
+		for name, b := range map[string]objectstore.Bucket{"stale": stale, "empty": objectstore.NewMem()} {
+			if err := volumelog.CheckCopy(t.Context(), b, v.id, v.Uploaded(), volumelog.DepthTail); !errors.Is(err, volumelog.ErrBadCopy) {
+				t.Errorf("%s copy: got %v, want ErrBadCopy", name, err)
+			}
+		}
+		succeed(t, volumelog.CheckCopy(t.Context(), v.home.Bucket, v.id, v.Uploaded(), volumelog.DepthTail))
+		resume()
+		wantBytes(t, v, 0, 4096, 1)
+	})
+}
+
+type failingPuts struct{ objectstore.Bucket }
+
+func (failingPuts) PutIfAbsent(context.Context, string, []byte) error { return objectstore.ErrFull }
+
+func TestMapReloadNeedsNoUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v, _ := openReloading(t, func(b objectstore.Bucket) objectstore.Bucket { return failingPuts{b} })
+		wantBytes(t, v, 0, 4096, 1)
+		wantBytes(t, v, 4096, 4096, 4)
+	})
+}
+
 func TestReadsWaitForMapReload(t *testing.T) {
 	for name, partErr := range map[string]error{"slow": nil, "failing": objectstore.ErrTransient} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld()
-				cfg := w.config("a", 1)
-				e := w.open(t)
-				v := create(t, e, cfg)
-				put(t, v, 0, 4096, 1)
-				succeed(t, e.Drain(t.Context()))
-				old := w.store.CrashClone()
-				for i := range byte(3) {
-					putObject(t, v, 1, 2+i)
-				}
-				succeed(t, v.home.WriteCheckpoint(t.Context()))
-				closeEngine(t, e)
-
-				// The old map cannot catch up through the log, so attach loads the checkpoint.
-				w.store = old
-				succeed(t, w.bucket.Delete(t.Context(), volumelog.LogKey(cfg.ID, volumelog.Position{Epoch: 1, Seq: 2})))
-				held := heldParts{w.bucket, make(chan struct{}), partErr}
-				cfg.Bucket = held
-				e = w.open(t)
-				defer closeEngine(t, e)
-				v, err := e.Volume(t.Context(), cfg)
-				succeed(t, err)
-				synctest.Wait()
+				held := heldParts{release: make(chan struct{}), err: partErr}
+				v, _ := openReloading(t, held.around)
 				b, err := v.Read(t.Context(), 0, 4096)
 				if err == nil {
 					b.Release()

@@ -29,7 +29,7 @@ func badCopyf(format string, args ...any) error {
 // Uploaded is what the owner of a volume knows to be in its bucket. The zero value claims nothing
 // but that the volume exists.
 type Uploaded struct {
-	Position Position  // every object before it is stored
+	Position Position  // every object before it is stored; zero if the owner only knows LSN
 	LSN      uint64    // the last one before Position
 	Time     time.Time // of LSN
 
@@ -127,6 +127,9 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 		if h.Kind == KindFence || h.LastLSN != u.LSN || h.Kind == KindData && !h.Time.Equal(u.Time) {
 			return badCopyf("it holds a different history: %s is not the object that was uploaded", LogKey(id, last))
 		}
+	}
+	if w.lsn < u.LSN {
+		return badCopyf("the log ends at LSN %d, and LSN %d has been uploaded", w.lsn, u.LSN)
 	}
 	for _, p := range u.Ahead {
 		needed[p] = true

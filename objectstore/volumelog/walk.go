@@ -25,6 +25,8 @@ type Replay struct {
 	Reset func(m *Manifest) error
 	// Entry receives the entries of the checkpoint in ascending order of offset.
 	Entry func(Entry) error
+	// Loaded follows the last Entry, once the whole checkpoint is verified.
+	Loaded func()
 	// Shares selects the layered maps that the callee reads on demand. For those, Share takes the place
 	// of Reset and Entry: m is as for Reset, and source has the layers.
 	Shares func(source *Manifest) bool
@@ -280,6 +282,9 @@ func (w *walker) replaceMap(ctx context.Context, m, source *Manifest) error {
 		})
 		if err != nil {
 			return err
+		}
+		if w.replay.Loaded != nil {
+			w.replay.Loaded()
 		}
 	}
 	w.pos, w.lsn, w.written, w.time = m.Position, m.LSN, m.Epoch, m.Time

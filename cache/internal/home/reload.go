@@ -119,6 +119,37 @@ func (h *Home) LoadSnapshot(ctx context.Context, m *volumelog.Manifest, invalida
 	return err
 }
 
+// InBucket returns what the map shows to be in the bucket. During a reload, that is only the LSN that
+// the map had before: the object at its former position may have been collected.
+func (h *Home) InBucket() volumelog.Uploaded {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if r := h.reload.Load(); r.running() {
+		return volumelog.Uploaded{LSN: r.floor}
+	}
+	return volumelog.Uploaded{Position: h.at.Position, LSN: h.at.LSN, Time: h.at.Time}
+}
+
+// PauseUploads is Uploads.Pause, but lets the reload of a served volume finish first, because reads
+// wait for it. It waits no longer than a command: the caller may be replacing a failed bucket.
+func (h *Home) PauseUploads() bool {
+	ctx, cancel := context.WithTimeout(h.env.Ctx, h.env.CommandWait)
+	defer cancel()
+	for {
+		r := h.reload.Load()
+		if r.running() && h.env.Serving() == nil {
+			select {
+			case <-r.done:
+			case <-ctx.Done():
+			}
+		}
+		if paused := h.Uploads.Pause(); !paused || h.reload.Load() == r || ctx.Err() != nil {
+			return paused
+		}
+		h.Uploads.Resume() // another reload began meanwhile
+	}
+}
+
 // TryLookup waits until no reload is running, and calls lookup. It reports false if one began during
 // the call, whose result the caller must then discard.
 func (h *Home) TryLookup(t *work.Timeout, lookup func() error) (done bool, err error) {

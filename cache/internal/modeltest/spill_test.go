@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -35,9 +36,13 @@ func (w *world) crowdOut(v *volume) {
 	if node != v.owner {
 		w.replica(v).catchUp() // it may have to load from the bucket
 	}
+	began := time.Now()
 	resume, err := v.copies[node].PauseUploads()
 	w.must("pause", err)
 	defer resume()
+	if time.Since(began) >= 20*time.Second { // CommandWait
+		return // an outage has held up a reload, so reads wait for resume
+	}
 	w.write(v)
 	w.trim(v)
 	if node != v.owner {
