@@ -101,6 +101,13 @@ fuzz:
 bench: build
 	go run ./cmd/isergate-bench $(BENCHFLAGS)
 
+# Likewise, in under 20 minutes. Rewrites the figures in docs/reference/performance.md and the README.
+# Parts that are saved in FIGURES are not measured again.
+FIGURES ?= bin/figures/$(shell git rev-parse --short HEAD)
+.PHONY: figures
+figures: build
+	go run ./cmd/isergate-bench -figures $(FIGURES) -dir /var/tmp $(BENCHFLAGS)
+
 # About two minutes, for whoever changed something: says what broke, not how fast it is.
 bench-quick: build
 	go run ./cmd/isergate-bench -quick $(BENCHFLAGS)

@@ -205,7 +205,7 @@ type writerFunc func(p []byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestUsage(t *testing.T) {
-	for _, args := range [][]string{{"-rounds", "0"}, {"-time", "1ms"}, {"-size", "1MiB"}, {"-journal", "1MiB"}, {"-destage", "8MiB"}, {"-size", "many"}, {"surplus"}, {"-nonsense"}} {
+	for _, args := range [][]string{{"-rounds", "0"}, {"-time", "1ms"}, {"-size", "1MiB"}, {"-journal", "1MiB"}, {"-destage", "8MiB"}, {"-size", "many"}, {"-figures", "saved", "-quick"}, {"surplus"}, {"-nonsense"}} {
 		var problems bytes.Buffer
 		if err := command(t.Context(), args, &problems, &problems); !errors.Is(err, errUsage) || problems.Len() == 0 {
 			t.Errorf("%q: %v, %s", args, err, &problems)
@@ -267,7 +267,11 @@ func TestReplaceFigures(t *testing.T) {
 	if err != nil || !strings.HasPrefix(got, before) || !strings.HasSuffix(got, after) || strings.Contains(got, "old") || !strings.Contains(got, "| 4 KiB random read | 1 | 100 IOPS | 100 | 1.00 |") {
 		t.Errorf("%v, %s", err, got)
 	}
-	for _, bad := range []string{"", "<!-- bench begin -->\n<!-- bench end -->", "<!-- bench transports end --><!-- bench transports begin -->"} {
+	const otherParts = "<!-- bench begin -->\nkept\n<!-- bench end -->"
+	if got, err := r.replaceIn(otherParts); err != nil || got != otherParts {
+		t.Errorf("a page without the part: %v, %s", err, got)
+	}
+	for _, bad := range []string{"", before, "<!-- bench transports end --><!-- bench transports begin -->"} {
 		if _, err := r.replaceIn(bad); err == nil {
 			t.Errorf("%q was accepted", bad)
 		}

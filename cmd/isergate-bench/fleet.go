@@ -20,8 +20,10 @@ import (
 )
 
 const (
-	lunsPerTarget = 250
-	fleetWriters  = 4
+	lunsPerTarget  = 250
+	fleetWriters   = 4
+	singleFailover = "Failover of one volume after kill -9, with a lease of "
+	fleetFailover  = "One write to each volume, counted from kill -9 of their owner"
 	// A booting guest reads the first bootShare-th of its disk, in pieces of bootBlock.
 	bootShare, bootBlock, bootDepth = 16, 64 << 10, 4
 )
@@ -195,11 +197,11 @@ func (h *harness) clusterFleet(ctx context.Context) (err error) {
 	if err := survivor.noteTakeovers(ctx); err != nil {
 		return err
 	}
-	return h.timed(ctx, "One write to each volume, counted from kill -9 of their owner", nodes[1:], func() error {
+	return h.timed(ctx, fleetFailover, nodes[1:], func() error {
 		victim.process.kill()
 		var group errgroup.Group
 		group.Go(writeAll)
-		failover := h.timed(ctx, fmt.Sprint("Failover of one volume after kill -9, with a lease of ", cmp.Or(h.o.Lease, config.DefaultLease)), nil, func() error { return survivor.writeOnce(ctx, moved) })
+		failover := h.timed(ctx, fmt.Sprint(singleFailover, cmp.Or(h.o.Lease, config.DefaultLease)), nil, func() error { return survivor.writeOnce(ctx, moved) })
 		return errors.Join(failover, group.Wait())
 	})
 }

@@ -39,7 +39,7 @@ type Options struct {
 	Progress io.Writer     `json:"-"`
 }
 
-// Parts are what a run consists of. No part means all of them.
+// Parts are what a run consists of. No part means all but Aged.
 type Parts struct {
 	Tier       bool `json:"tier"`       // isergate, tgt and s3backer with a distant S3 server
 	Busy       bool `json:"busy"`       // write latency beside a bulk writer, and under sustained load
@@ -52,6 +52,7 @@ type Parts struct {
 	Replicas   bool `json:"replicas"`   // a write on three nodes and on one
 	Mirror     bool `json:"mirror"`     // the lag of a mirror, and its cost in write IOPS
 	Fleet      bool `json:"fleet"`      // creation, failover, restore and boot of many volumes
+	Aged       bool `json:"aged"`       // fragmented volumes, in the engine alone
 }
 
 // Classes of a measurement: what a write that is answered survives.
@@ -196,6 +197,11 @@ func run(ctx context.Context, o Options) (_ *Report, err error) {
 	}
 	if o.Parts.Fleet {
 		if err := h.fleet(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if o.Parts.Aged {
+		if err := h.aged(ctx); err != nil {
 			return nil, err
 		}
 	}

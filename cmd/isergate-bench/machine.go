@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -55,6 +56,11 @@ func machine(dir string) Machine {
 		}
 	}
 	return m
+}
+
+// provenance says when, what and where a run measured.
+func (m Machine) provenance() string {
+	return fmt.Sprintf("%s, %s, %d cores (%s), Linux %s", m.Time.Format(time.DateOnly), m.Isergate, m.Cores, m.CPU, m.Kernel)
 }
 
 // loadAverage returns the load averages.

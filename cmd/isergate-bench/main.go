@@ -1,17 +1,3 @@
-// Command isergate-bench produces the tables of docs/reference/performance.md, which describes the method. It
-// is a developer's program; "make bench" runs it. Each part measures isergate and a baseline in the
-// same round:
-//   - tier: tgt and s3backer, with an S3 server 30 ms away;
-//   - busy: tgt, with a small and a bulk writer at once;
-//   - writes: a minimal target and tgt, with the cost of a write on one node and on three;
-//   - cold: bare GETs, against one sequential reader with an empty cache;
-//   - restart: serving again after kill -9 with a long backlog;
-//   - targets: tgt, with a bucket in a directory;
-//   - store: bare PUTs and ranged GETs, against uploads and cold reads;
-//   - transports: iSER over the software RNIC, iSCSI/TCP and a bare TCP connection;
-//   - replicas: three nodes, one node and two bare replicas;
-//   - fleet: creation, failover, restore and boot of many volumes;
-//   - mirror: a gateway without a mirror, against one whose mirror works or hangs.
 package main
 
 import (
@@ -70,7 +56,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	tierSize, dirty := units.GiB, 8*units.GiB
 	var quick bool
 	var parts string
-	var jsonFile, markdownFile string
+	var jsonFile, markdownFile, figuresDir string
 	flags := flag.NewFlagSet("isergate-bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&o.Isergate, "isergate", "bin/isergate", "the `binary` to measure")
@@ -88,10 +74,11 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: isergate's)")
 	flags.BoolVar(&quick, "quick", false, "a run of about two minutes, to see whether anything broke")
 	flags.StringVar(&o.Cases, "cases", "", "measure only what matches this regular `expression`, such as \"random read depth=32\"")
-	flags.StringVar(&parts, "parts", "tier,busy,writes,cold,restart,targets,store,transports,replicas,mirror,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), writes (their cost, against a minimal target), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate and tgt), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes), mirror (its lag and cost)")
+	flags.StringVar(&parts, "parts", "tier,busy,writes,cold,restart,targets,store,transports,replicas,mirror,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), writes (their cost, against a minimal target), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate and tgt), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes), mirror (its lag and cost), aged (fragmented volumes, in the engine of the source tree)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
-	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/reference/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced")
+	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/reference/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced, and parts without them are left out")
+	flags.StringVar(&figuresDir, "figures", "", "measure and rewrite the figures of docs/reference/performance.md and README.md; each part's report is saved in this `directory`, and one that is there is used again")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return err
@@ -120,6 +107,9 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	if err := errors.Join(o.validate(), o.Parts.parse(parts), extra(flags.Args())); err != nil {
 		fmt.Fprintln(stderr, err)
 		return errUsage
+	}
+	if figuresDir != "" {
+		return figuresCommand(ctx, figuresDir, flags, stdout, stderr)
 	}
 	report, err := run(ctx, o)
 	if err != nil {
@@ -177,8 +167,10 @@ func (p *Parts) parse(text string) error {
 			p.Mirror = true
 		case "fleet":
 			p.Fleet = true
+		case "aged":
+			p.Aged = true
 		default:
-			return fmt.Errorf("-parts %s: %q is none of tier, busy, writes, cold, restart, targets, store, transports, replicas, fleet and mirror", text, name)
+			return fmt.Errorf("-parts %s: %q is none of tier, busy, writes, cold, restart, targets, store, transports, replicas, fleet, mirror and aged", text, name)
 		}
 	}
 	return nil

@@ -25,11 +25,7 @@ func TestRunMirror(t *testing.T) {
 	if written := s.Operations * uint64(steadyLoad.block); s.Mirror.UploadedBytes < min(written, uint64(o.Size))/2 {
 		t.Errorf("%d bytes were written, and the mirror got %+v", written, s.Mirror)
 	}
-	page, err := os.ReadFile("../../docs/reference/performance.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if text, err := r.replaceIn(string(page)); err != nil || !strings.Contains(text, r.markdown()) || !strings.Contains(r.markdown(), hungMirror) {
-		t.Errorf("the report does not reach the page: %v\n%s", err, r.markdown())
+	if !strings.Contains(r.markdown(), hungMirror) {
+		t.Errorf("the report lacks the hung mirror:\n%s", r.markdown())
 	}
 }

@@ -119,6 +119,7 @@ type Report struct {
 	Replicas     []*Replicated `json:"replicas"`
 	Restart      []float64     `json:"restart_seconds,omitempty"`
 	Fleet        []*Timing     `json:"fleet"`
+	Aged         []AgedVolume  `json:"aged,omitempty"`
 }
 
 func (r *Report) find(id ID) *Series {
@@ -301,15 +302,25 @@ func (r *Report) markdown() string {
 	return b.String()
 }
 
-// replaceIn returns text with what is between the marks of each section replaced by it.
-func (r *Report) replaceIn(text string) (string, error) {
+// replaceIn returns text with what is between the marks of each section replaced by it. A page
+// need not show every part, but text without any mark is refused as the wrong file.
+func (r *Report) replaceIn(text string) (_ string, err error) {
 	for _, s := range r.sections() {
-		before, rest, found := strings.Cut(text, s.begin)
-		_, after, closed := strings.Cut(rest, s.end)
-		if !found || !closed {
-			return "", fmt.Errorf("no %s and %s", s.begin, s.end)
+		if strings.Contains(text, "<!-- bench ") && !strings.Contains(text, s.begin) && !strings.Contains(text, s.end) {
+			continue
 		}
-		text = before + strings.TrimSuffix(s.markdown(), "\n") + after
+		if text, err = s.replaceIn(text); err != nil {
+			return "", err
+		}
 	}
 	return text, nil
+}
+
+func (s section) replaceIn(text string) (string, error) {
+	before, rest, found := strings.Cut(text, s.begin)
+	_, after, closed := strings.Cut(rest, s.end)
+	if !found || !closed {
+		return "", fmt.Errorf("no %s and %s", s.begin, s.end)
+	}
+	return before + strings.TrimSuffix(s.markdown(), "\n") + after, nil
 }

@@ -18,15 +18,22 @@ type section struct {
 	about      []string
 }
 
+func marked(mark string, tables []table, about ...string) section {
+	return section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, about}
+}
+
 // sections returns the tables that have figures. The last section carries the run's notes.
-func (r *Report) sections() (out []section) {
-	m, o := r.Machine, r.Options
+func (r *Report) sections() []section { return r.sectionsOf(r.Machine.provenance()) }
+
+// sectionsOf is sections with the given provenance, which may be empty, below each table.
+func (r *Report) sectionsOf(provenance string) (out []section) {
+	o := r.Options
 	add := func(mark string, each time.Duration, tables ...table) {
 		if tables = slices.DeleteFunc(tables, func(t table) bool { return len(t) == 1 }); len(tables) == 0 {
 			return
 		}
-		about := fmt.Sprintf("%s, %s, %d cores (%s), Linux %s", m.Time.Format(time.DateOnly), m.Isergate, m.Cores, m.CPU, m.Kernel)
-		if mark != "bench fleet" { // it runs once
+		about := provenance
+		if mark != "bench fleet" && mark != "bench aged" { // they run once
 			about += fmt.Sprintf("; %d rounds", o.Rounds)
 		}
 		if each > 0 {
@@ -34,7 +41,11 @@ func (r *Report) sections() (out []section) {
 		} else if o.Lease > 0 && mark == "bench fleet" {
 			about += fmt.Sprintf(", a lease of %v", o.Lease)
 		}
-		out = append(out, section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, []string{about + "."}})
+		s := marked(mark, tables)
+		if about = strings.TrimLeft(about, ";, "); about != "" {
+			s.about = []string{about + "."}
+		}
+		out = append(out, s)
 	}
 	add("bench tier", o.TierTime, r.tierTable(), r.secondTable())
 	add("bench busy", o.TierTime, r.busyTable())
@@ -45,6 +56,7 @@ func (r *Report) sections() (out []section) {
 	add("bench transports", o.Time, r.transportTable())
 	add("bench replicas", o.Time, r.replicaTable())
 	add("bench mirror", o.TierTime, r.mirrorTable())
+	add("bench aged", 0, r.agedTable())
 	add("bench fleet", 0, r.fleetTable())
 	if len(out) == 0 {
 		out = []section{{begin: "<!-- bench begin -->", end: "<!-- bench end -->"}}

@@ -28,7 +28,7 @@ func TestRunTier(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, err := r.replaceIn(string(page)); err != nil || !strings.Contains(text, o.restartTask()) || !strings.Contains(r.markdown(), skewedLoad.name) || !strings.Contains(r.markdown(), coldLoad.name) {
+	if text, err := r.replaceIn(string(page)); err != nil || text == string(page) || !strings.Contains(r.markdown(), o.restartTask()) || !strings.Contains(r.markdown(), skewedLoad.name) || !strings.Contains(r.markdown(), coldLoad.name) {
 		t.Errorf("the report does not reach the page: %v\n%s", err, r.markdown())
 	}
 }
