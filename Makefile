@@ -12,6 +12,7 @@
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make fuzz    each fuzz target for FUZZTIME=2m
 # make bench   figures beside a peer and the raw limits, in about 50 minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/reference/performance.md"
+# make figures measures and rewrites the figures in the manual and the README
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:

@@ -26,6 +26,7 @@ type part struct {
 	shell string
 	tier  testtier.Tier
 	match string              // regular expression for "./package TestName"
+	env   []string            // for the tests
 	tests map[string][]string // by package; set by plan
 }
 
@@ -36,7 +37,7 @@ var parts = []part{
 	{name: "upgrades", tier: testtier.Releases},
 	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
 	{name: "long", tier: testtier.Long},
-	{name: "packages", shell: "make dist", tier: testtier.Lab, match: ` Test(Dist|LinuxProductionGuide)`},
+	{name: "packages", shell: "make dist", tier: testtier.Lab, match: ` Test(Dist|LinuxProductionGuide)`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
 	{name: "lab-kubernetes", shell: ".ci/kubernetes", tier: testtier.Lab, match: ` TestLinux(Chart|CSI|Kubernetes)`},
 	{name: "lab-drivers", tier: testtier.Lab, match: `Proxmox|Cinder|OSBrick`},
 	{name: "lab-kernel", tier: testtier.Lab, match: `^./iser/| TestLinux(|Verbs|Policies)$`},
@@ -45,13 +46,16 @@ var parts = []part{
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},
 	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
 	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
-	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
-	{name: "soak-engine", lane: background, tier: testtier.Soak},
+	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`, env: lessGC},
+	{name: "soak-engine", lane: background, tier: testtier.Soak, env: lessGC},
 	{name: "models", lane: background, tier: testtier.Models},
 	{name: "mutants-1", lane: background, shell: "go run ./.ci/mutants -shard 1/2"},
 	{name: "mutants-2", lane: background, shell: "go run ./.ci/mutants -shard 2/2"},
 	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz"},
 }
+
+// lessGC trades memory for time in simulations, whose heaps are small.
+var lessGC = []string{"GOGC=400"}
 
 // sizes fit the tiers into four hours. The tiers' own make targets run them at full size.
 var sizes = map[testtier.Tier][]string{

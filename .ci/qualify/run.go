@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // run executes the part and records its result.
@@ -70,9 +72,14 @@ func (p part) commands() []string {
 	if p.shell != "" {
 		commands = append(commands, p.shell)
 	}
+	env := strings.Join(slices.Concat([]string{p.tier.Variable() + "=1"}, sizes[p.tier], p.env), " ")
+	parallel := 4 // most tests wait
+	if p.tier == testtier.Lab || p.lane == background {
+		parallel = 2 // a guest or a search fills a core
+	}
 	for _, pkg := range slices.Sorted(maps.Keys(p.tests)) {
-		commands = append(commands, fmt.Sprintf("%s go test -count=1 -vet=off -v -timeout 1h -run '^(%s)$' %s",
-			strings.Join(append([]string{p.tier.Variable() + "=1"}, sizes[p.tier]...), " "), strings.Join(p.tests[pkg], "|"), pkg))
+		commands = append(commands, fmt.Sprintf("%s go test -count=1 -vet=off -v -timeout 1h -parallel %d -run '^(%s)$' %s",
+			env, parallel, strings.Join(p.tests[pkg], "|"), pkg))
 	}
 	return commands
 }
