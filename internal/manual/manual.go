@@ -24,7 +24,7 @@ var Layouts = map[string]Layout{
 
 // buildOnly are of no use without the source.
 var buildOnly = []string{
-	"deploy/dist", "deploy/Containerfile", "deploy/package",
+	"deploy/dist", "deploy/image", "deploy/release", "deploy/Containerfile", "deploy/package",
 	"deploy/kubernetes", "deploy/openstack", "deploy/proxmox/lib", "deploy/proxmox/t", "deploy/proxmox/perlcriticrc", // packaged separately
 }
 

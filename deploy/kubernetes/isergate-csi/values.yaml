@@ -17,7 +17,7 @@ openshift: false
 probes: true
 
 image:
-  # Required: where you pushed the image.
+  # Required: where the image was pushed. "make dist" fills it in if REGISTRY is set.
   repository: ""
   # Default: the chart's version, with _ for +.
   tag: ""

@@ -18,7 +18,7 @@ import (
 func TestDist(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	need(t, "git", "make", "lintian", "rpm", "qemu-io")
+	need(t, "git", "make", "lintian", "rpm", "qemu-io", "skopeo")
 	dist := os.Getenv("ISERGATE_DIST")
 	if dist == "" {
 		dist = t.TempDir()
@@ -62,6 +62,22 @@ func TestDist(t *testing.T) {
 		must(t, "tar", "-C", image, "-xf", image+"/layer.tar")
 		for _, file := range []string{"/isergate-csi", "/LICENSE", "/THIRD-PARTY-LICENSES"} {
 			must(t, "cmp", dir+file, image+file)
+		}
+	})
+	t.Run("image", func(t *testing.T) {
+		image, dir := onlyFile(t, dist, "isergate-[0-9]*-image-amd64.tar"), t.TempDir()
+		mentions(t, must(t, "skopeo", "inspect", "--config", "docker-archive:"+image),
+			`"User": "65532:65532"`, `"/usr/bin/isergate"`, `"serve"`, `"PATH=/usr/bin"`, `"/var/lib/isergate": {}`, `"3260/tcp"`)
+		must(t, "tar", "-C", dir, "-xf", image)
+		mentions(t, must(t, "tar", "-tvf", dir+"/layer.tar", "./var/lib/isergate"), "65532/65532")
+		must(t, "tar", "-C", dir, "--no-same-owner", "-xf", dir+"/layer.tar")
+		mentions(t, fileText(t, dir+"/etc/ssl/certs/ca-certificates.crt"), "BEGIN CERTIFICATE")
+		mentions(t, fileText(t, dir+"/etc/isergate/isergate.yaml"), "- 0.0.0.0:3260")
+		mentions(t, must(t, "go", "version", "-m", dir+"/usr/bin/isergate"), "CGO_ENABLED=0", "GOARCH=amd64")
+	})
+	t.Run("names", func(t *testing.T) {
+		for pattern := range packagesInManual(t) {
+			onlyFile(t, dist, pattern)
 		}
 	})
 	t.Run("manual", func(t *testing.T) {

@@ -143,7 +143,7 @@ func TestLinuxKubernetes(t *testing.T) {
 	programs, site := t.TempDir(), newDriverSite(t)
 	buildCSI(t, programs)
 	k := startKubernetes(t, site)
-	guest := k.bootNode(k.write("driver.tar", must(t, chart+"/../image", programs, "0.0.0", "amd64")))
+	guest := k.bootNode(k.write("driver.tar", must(t, repoRoot+"/deploy/image", chart+"/../Containerfile", programs, "isergate-csi", "0.0.0", "amd64")))
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := guest.Guest.Run(context.Background(), "tail -n 30 /var/log/kubelet.log /var/log/pods/*/*/*.log; multipath -ll")
