@@ -54,6 +54,7 @@ type snapshots struct {
 	latest   atomic.Pointer[editedTable] // the last result of snapshotTable
 	rollback atomic.Uint64               // LSN of the last rollback in edits, or 0
 	editing  chan struct{}               // a lock, held from the check of an edit until it is in edits
+	meter    home.TableMeter             // guarded by editing
 	readOnly bool                        // the volume belongs to a SnapshotReader
 
 	anchoring work.Task
@@ -188,12 +189,12 @@ func (v *Volume) checkEdit(ctx context.Context, e volumelog.TableEdit) error {
 		return err
 	case e.Op == volumelog.EditPin && t.PinCount() > v.e.maxClones():
 		return fmt.Errorf("%w: the volume has %d clones, including deleted ones: purge or flatten one, or finalize the upgrade", volumelog.ErrSnapshotLimit, t.PinCount()-1)
-	case e.Op == volumelog.EditPin && t.PinCount() > volumelog.MaxClones && !home.CanSave(t):
+	case e.Op == volumelog.EditPin && t.PinCount() > volumelog.MaxClones && !v.snaps.meter.CanSave(t):
 		return fmt.Errorf("%w: the volume's %d snapshots and %d clones take too much room: delete a snapshot, or purge a clone", volumelog.ErrSnapshotLimit, len(t.All()), t.PinCount()-1)
 	case e.Op != volumelog.EditCreate && len(e.Retain) == 0:
 	case len(t.All()) > volumelog.MaxSnapshots && !e.New.IsAnchor() && v.e.FormatLevel() < formatLevel4:
 		return fmt.Errorf("%w: the volume has %d snapshots: delete one, or finalize the upgrade", volumelog.ErrSnapshotLimit, volumelog.MaxSnapshots)
-	case !home.CanSave(t):
+	case !v.snaps.meter.CanSave(t):
 		return fmt.Errorf("%w: the names of the volume's %d snapshots take too much room: delete one", volumelog.ErrSnapshotLimit, len(t.All())-1)
 	}
 	// Notes may use the journal's reserve, which a schedule would exhaust in a long outage.

@@ -71,13 +71,45 @@ func needsPacking(t *volumelog.SnapshotTable) bool {
 	return len(t.All()) > volumelog.MaxSnapshots || t.PinCount() > volumelog.MaxClones
 }
 
+// TableMeter checks the size of successive snapshot tables. Packing a large table is slow, so it does
+// that only if the changes since the last time could exceed the limit. Calls must not overlap.
+type TableMeter struct {
+	bytes    int                            // of the table that was last packed
+	measured map[uuid.UUID]measuredSnapshot // its snapshots
+	packs    int                            // for tests
+}
+
+// measuredSnapshot holds the fields of a snapshot that can change, except for its pins.
+type measuredSnapshot struct {
+	position        volumelog.Position
+	deleted, retain bool
+}
+
+// upperBound counts every pin, and every snapshot that was added, changed or removed, as new.
+func (m *TableMeter) upperBound(t *volumelog.SnapshotTable) int {
+	changes := len(t.All()) + len(m.measured)
+	for _, s := range t.All() {
+		if old, ok := m.measured[s.ID]; ok && old == (measuredSnapshot{s.Position, s.Deleted, s.Retain}) {
+			changes -= 2
+		}
+	}
+	return min(len(t.All())*packedSnapshot, m.bytes+changes*packedSnapshot) + t.PinCount()*packedPin
+}
+
 // CanSave reports whether a Meta has room for a table with these snapshots, names and pins.
-func CanSave(t *volumelog.SnapshotTable) bool {
-	if !needsPacking(t) || len(t.All())*packedSnapshot+t.PinCount()*packedPin <= maxPackedTable {
+func (m *TableMeter) CanSave(t *volumelog.SnapshotTable) bool {
+	if !needsPacking(t) || m.upperBound(t) <= maxPackedTable {
 		return true
 	}
 	b, err := new(packedTable).pack(t)
-	return err == nil && len(b) <= maxPackedTable
+	if err != nil {
+		return false
+	}
+	*m = TableMeter{len(b), make(map[uuid.UUID]measuredSnapshot, len(t.All())), m.packs + 1}
+	for _, s := range t.All() {
+		m.measured[s.ID] = measuredSnapshot{s.Position, s.Deleted, s.Retain}
+	}
+	return len(b) <= maxPackedTable
 }
 
 // encode returns m as JSON. A table of a size that needs format level 4 or 5 follows that, packed.

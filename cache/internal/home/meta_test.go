@@ -27,7 +27,7 @@ func manySnapshots(name func(i int) string) *volumelog.SnapshotTable {
 
 func TestMetaHoldsTheMostSnapshots(t *testing.T) {
 	table := manySnapshots(func(i int) string { return "hourly-" + time.Unix(int64(i)*3600, 0).UTC().Format("20060102-150405") })
-	if !CanSave(table) {
+	if !new(TableMeter).CanSave(table) {
 		t.Error("a schedule's snapshots do not fit")
 	}
 	for range volumelog.MaxClones {
@@ -38,8 +38,27 @@ func TestMetaHoldsTheMostSnapshots(t *testing.T) {
 	if err = errors.Join(err, got.decode(b)); err != nil || len(b) > homemap.MaxLargeBlob || !reflect.DeepEqual(got, want) {
 		t.Errorf("%d bytes did not read back: %v", len(b), err)
 	}
-	if CanSave(manySnapshots(func(int) string { return (rand.Text() + rand.Text() + rand.Text())[:64] })) {
+	if new(TableMeter).CanSave(manySnapshots(func(int) string { return (rand.Text() + rand.Text() + rand.Text())[:64] })) {
 		t.Error("long random names fit")
+	}
+}
+
+func TestTableMeterPacksRarelyAndKeepsTheLimit(t *testing.T) {
+	all := manySnapshots(func(int) string { return (rand.Text() + rand.Text() + rand.Text())[:64] }).Snapshots
+	first := func(n int) *volumelog.SnapshotTable { return &volumelog.SnapshotTable{Snapshots: all[:n]} }
+	var m TableMeter
+	n := 2000
+	for n < len(all) && m.CanSave(first(n)) {
+		n++
+	}
+	if m.packs > 100 {
+		t.Errorf("packed %d times for %d new snapshots", m.packs, n-2000)
+	}
+	if !new(TableMeter).CanSave(first(n-1)) || new(TableMeter).CanSave(first(n)) {
+		t.Errorf("snapshot %d was refused, but is not the first that exceeds the limit", n)
+	}
+	if m.CanSave(first(n)) || !m.CanSave(first(n-1)) {
+		t.Error("a refusal changed the limit")
 	}
 }
 
@@ -50,7 +69,7 @@ func TestMetaHoldsTheMostClones(t *testing.T) {
 	}
 	want, got := Meta{Snapshots: &volumelog.SnapshotTable{Snapshots: []volumelog.Snapshot{s}}}, Meta{}
 	b, err := want.encode(new(packedTable))
-	if err = errors.Join(err, got.decode(b)); err != nil || len(b) > len(s.Clones)*packedPin || !CanSave(want.Snapshots) || !reflect.DeepEqual(got, want) {
+	if err = errors.Join(err, got.decode(b)); err != nil || len(b) > len(s.Clones)*packedPin || !new(TableMeter).CanSave(want.Snapshots) || !reflect.DeepEqual(got, want) {
 		t.Errorf("%d bytes did not read back: %v", len(b), err)
 	}
 }
