@@ -262,8 +262,9 @@ func (x *index) victim(spareHot bool) uint32 {
 func (x *index) evict(s uint32) {
 	x.evicted++
 	if e := &x.entries[s]; e.list == listProbation && e.read != 0 {
-		// Lines that are read in turn would erase each other's ghost for ever, and so never claim the
-		// space of warm lines.
+		// Two lines can share a ghost slot. If they are read alternately and always overwrite it, neither
+		// is recognized on its next read, and neither can displace a warm line. So while there are warm
+		// lines, overwrite an occupied slot only half of the time.
 		if at, fingerprint := x.hash(e.volume, e.line); x.lists[listWarm].n == 0 || x.ghosts[at] == 0 || mix(x.evicted)%2 == 0 {
 			x.ghosts[at] = fingerprint
 		}

@@ -244,10 +244,14 @@
 // # Summed maps
 //
 // With the feature "sums", the manifest's digest is the sum of digestTerm over the map's entries, and
-// its upper layers are summed ones. The attempt of a summed layer is a UUID of version 8, and its head
-// may exceed 16 MiB. Each of its usage entries goes on with the number of extents, times 2, plus 1 if
-// the object is compressed, and the difference of their highest LSN. The start and end of a usage part
-// are the epoch and seq of its first entry. The lowest summed layer lists every object of its map.
+// its upper layers are summed layers. A version 8 UUID in the attempt field marks a layer as summed.
+// The 16 MiB limit on a layer's head does not apply to it. Its usage entries have two more fields:
+//
+//   - the object's number of live extents, shifted left by one; bit 0 is set if it is compressed
+//   - the highest LSN of those extents, as a difference from the previous entry
+//
+// The start and end fields of a usage part hold the epoch and seq of its first entry. The lowest
+// summed layer lists every object of its map.
 //
 // # Thinned object
 //
