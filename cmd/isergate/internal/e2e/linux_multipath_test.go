@@ -26,11 +26,13 @@ func installDeployFile(t *testing.T, name, dir string) string {
 // startMultipathHost boots a guest and starts three nodes that advertise their portals to it.
 func startMultipathHost(t *testing.T, packages ...string) (*linux, *nodes) {
 	guest := bootMultipathHost(t, packages...)
-	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) {
-		at := slices.Index(g.args, "--portal") + 1
-		g.args[at] += ",advertise=" + labtest.Portal(t, g.args[at])
-	})
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, advertiseToGuest)
 	return &linux{guest, t, c.all[0]}, c
+}
+
+func advertiseToGuest(g *gatewayProcess) {
+	at := slices.Index(g.args, "--portal") + 1
+	g.args[at] += ",advertise=" + labtest.Portal(g.t, g.args[at])
 }
 
 // bootMultipathHost runs the daemons that systemd would start, each with Debian's default configuration.

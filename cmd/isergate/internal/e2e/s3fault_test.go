@@ -25,8 +25,8 @@ import (
 // requests, while a writer with an oracle works and the program is killed. ISERGATE_CRASH_ROUNDS is the number of rounds of each
 // gateway, ISERGATE_SEED repeats the choices of one.
 
-// newFaultyGateway prepares a gateway whose bucket is behind a proxy of its own.
-func newFaultyGateway(t *testing.T, server *s3test.Server, settings, prefix string, seed uint64) (*gatewayProcess, *faultproxy.Proxy) {
+// proxiedBucket returns the URL of a prefix behind a new proxy.
+func proxiedBucket(t *testing.T, server *s3test.Server, prefix string, seed uint64) (string, *faultproxy.Proxy) {
 	t.Helper()
 	p, err := faultproxy.Start(server.Endpoint, seed)
 	if err != nil {
@@ -35,7 +35,14 @@ func newFaultyGateway(t *testing.T, server *s3test.Server, settings, prefix stri
 	t.Cleanup(p.Close)
 	through := *server
 	through.Endpoint = p.Endpoint()
-	g := newGatewayOn(t, through.URL("isergate", prefix), settings, "--open")
+	return through.URL("isergate", prefix), p
+}
+
+// newFaultyGateway prepares a gateway whose bucket is behind a proxy of its own.
+func newFaultyGateway(t *testing.T, server *s3test.Server, settings, prefix string, seed uint64) (*gatewayProcess, *faultproxy.Proxy) {
+	t.Helper()
+	bucket, p := proxiedBucket(t, server, prefix, seed)
+	g := newGatewayOn(t, bucket, settings, "--open")
 	g.env = server.Env()
 	t.Cleanup(func() {
 		if t.Failed() {
