@@ -181,7 +181,14 @@ func TestCollectedVolumeMoves(t *testing.T) {
 			g.start().run("volume", "create", "crash", "--size", "16MiB", "--target", crashTarget, "--encrypt")
 			g.run("drain")
 			stop := g.keepCollecting("crash")
-			(&nodes{t: t, all: []*gatewayProcess{g}, depth: 2}).through(h, rng, func() { g.run("bucket", "copy", g.bucket(), to) })
+			(&nodes{t: t, all: []*gatewayProcess{g}, depth: 2}).through(h, rng, func() {
+				// Without a grace period, collection can outrun a slow store. The copy must then say so.
+				if r := g.try("bucket", "copy", g.bucket(), to); r.code != 0 {
+					wantWords(t, r.stderr, "deletes objects faster than they are copied")
+					stop()
+					g.run("bucket", "copy", g.bucket(), to)
+				}
+			})
 			stop()
 			g.collect("crash", "--grace", "0") // the end of the copy is gone from the source
 			g.run("bucket", "repoint", "--from", g.bucket(), "--to", to)
