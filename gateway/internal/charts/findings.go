@@ -36,19 +36,30 @@ func (s *Store) slowPeriods(steps []row, points []api.ChartPoint, names map[uuid
 			usual.merge(&steps[i].Values)
 		}
 	}
+	slow := func(i int) bool { return i < len(steps) && steps[i].Values[PeakLatency] >= limit }
 	for i := 0; i < len(steps); i++ {
-		first, sum := i, row{}
-		for ; i < len(steps) && steps[i].Values[PeakLatency] >= limit; i++ {
-			sum.add(&steps[i])
+		if !slow(i) {
+			continue
 		}
-		if i > first {
-			p := api.SlowPeriod{Start: steps[first].at, End: points[i-1].Time, PeakLatencySeconds: sum.Values[PeakLatency] / 1e9, Node: sum.file.node.String()}
-			p.Volume = s.slowest(&sum, names)
-			p.Cause, p.Share = sum.cause(&usual)
-			periods = append(periods, p)
+		sum := steps[i]
+		for ; slow(i+1) && !causesDiffer(&sum.Values, &steps[i+1].Values, &usual); i++ {
+			sum.add(&steps[i+1])
 		}
+		p := api.SlowPeriod{Start: sum.at, End: points[i].Time, PeakLatencySeconds: sum.Values[PeakLatency] / 1e9, Node: sum.file.node.String()}
+		p.Volume = s.slowest(&sum, names)
+		p.Cause, p.Share = sum.cause(&usual)
+		periods = append(periods, p)
 	}
 	return periods
+}
+
+// causesDiffer separates adjacent incidents, so that the peak of one is not blamed on the cause of
+// the other. Two waits of about the same size do not split a period.
+func causesDiffer(a, b, usual *Values) bool {
+	const clearShare = 0.6
+	causeA, shareA := a.cause(usual)
+	causeB, shareB := b.cause(usual)
+	return causeA != causeB && min(shareA, shareB) >= clearShare
 }
 
 // slowest names the volume that had the peak latency of a row of the site.
