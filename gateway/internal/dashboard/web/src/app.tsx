@@ -77,7 +77,7 @@ function Page({ route, overview }: { route: Route; overview: Overview }) {
       return <OverviewPage overview={overview} />;
     case "volumes":
       return name ? (
-        <VolumePage key={name} name={name} tab={route.tab} overview={overview} />
+        <VolumePage key={name} name={name} tab={route.tab} query={route.query} overview={overview} />
       ) : (
         <VolumesPage key={route} query={route.query ?? ""} overview={overview} />
       );

@@ -172,7 +172,7 @@ export function BulkActions({
         <LimitFields />
       </BulkAction>
       <BulkAction
-        label="Set protection"
+        label="Deletion protection"
         selection={selection}
         job={(value) => (v) => setProtection(v, !value("protection"))}
       >

@@ -11,7 +11,6 @@ const fewVolumes = 3;
 export function FirstSteps({ overview: o }: { overview: Overview }) {
   const [hidden, setHidden] = useState(localStorage.getItem("first-steps") === "hidden");
   const volumes = o.volumes.filter((v) => !v.trashed);
-  const tab = (name: string) => volumes[0] && url`#/volumes/${volumes[0].name}/${name}`;
   const target = volumes.flatMap((v) => v.mappings)[0]?.target;
   const has = (safeguard: string) => volumes.some((v) => !v.lacks?.includes(safeguard));
   const steps = [
@@ -24,7 +23,7 @@ export function FirstSteps({ overview: o }: { overview: Overview }) {
     {
       title: "Map it to a target",
       text: "Hosts see the volume as a LUN of that target.",
-      link: tab("access"),
+      link: volumes[0] && url`#/volumes/${volumes[0].name}/access`,
       done: !!target,
     },
     {
@@ -36,7 +35,7 @@ export function FirstSteps({ overview: o }: { overview: Overview }) {
     {
       title: "Schedule snapshots",
       text: "A schedule by prefix or label also covers future volumes.",
-      link: tab("protection"),
+      link: "#/recovery",
       done: has("schedule"),
     },
     {
@@ -63,6 +62,11 @@ export function FirstSteps({ overview: o }: { overview: Overview }) {
           </li>
         ))}
       </ol>
+      {!o.member && !o.volumes.length && (
+        <p class="footnote">
+          To <a href="#/nodes">join a cluster</a>, do so first: a node with volumes cannot join.
+        </p>
+      )}
     </Card>
   );
 }

@@ -27,6 +27,10 @@ export interface Facet {
   text?: (value: string) => string;
 }
 
+/** The safeguards that a volume lacks, and "none" if it has nothing but its current state. */
+const gapsOf = ({ lacks = [] }: VolumeSummary) =>
+  ["snapshot", "history", "mirror"].every((kind) => lacks.includes(kind)) ? [...lacks, "none"] : lacks;
+
 export function facetsOf(o: Overview): Record<string, Facet> {
   const affected = o.problems.map((p) => ({ id: p.id, volumes: new Set(p.volumes) }));
   return {
@@ -38,7 +42,10 @@ export function facetsOf(o: Overview): Record<string, Facet> {
     target: { values: (v) => (v.mappings.length ? targetsOf(v) : ["Not mapped"]) },
     policy: { values: (v) => [policyOf(v)] },
     label: { values: labelsOf },
-    coverage: { values: (v) => v.lacks ?? [], text: (kind) => `No ${kind}` },
+    coverage: {
+      values: gapsOf,
+      text: (kind) => (kind === "none" ? "No snapshot, history or mirror" : `No ${kind}`),
+    },
   };
 }
 

@@ -223,7 +223,7 @@ export const VolumeHistory = ({ volume: v }: { volume: Volume }) =>
     <Card title="History" actions={<SetHistory volume={v} />}>
       <Empty>
         {v.history
-          ? "The first state is not in the bucket yet."
+          ? `History is on for ${duration(v.history.seconds)}. It begins once its first state is in the bucket.`
           : "History is off. Turn it on to clone or roll back the volume as of any time."}
       </Empty>
     </Card>

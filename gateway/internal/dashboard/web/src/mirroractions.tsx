@@ -24,17 +24,36 @@ const Settings = ({ hint }: { hint: string }) => (
   </>
 );
 
+const encryptions = {
+  "": "Bucket's default",
+  AES256: "SSE-S3 (AES256)",
+  "aws:kms": "SSE-KMS (aws:kms)",
+  "aws:kms:dsse": "DSSE-KMS (aws:kms:dsse)",
+};
+
 const Add = () => (
   <Action
     admin
     label="Add mirror"
     submit={(value) =>
-      call("POST", "v1/mirrors", { name: value("name"), url: value("url"), ...settingsOf(value) })
+      call("POST", "v1/mirrors", {
+        name: value("name"),
+        url: value("url"),
+        sse: value("sse") || undefined,
+        sse_kms_key_id: value("kms").trim() || undefined,
+        storage_class: value("class").trim() || undefined,
+        ...settingsOf(value),
+      })
     }
   >
     <Field label="Name" name="name" required />
     <Field label="Bucket URL" name="url" placeholder="s3://bucket/prefix" required />
     <Settings hint="Leave empty for the default." />
+    <div class="pair">
+      <Select label="Server-side encryption" name="sse" options={encryptions} />
+      <Field label="Storage class" name="class" placeholder="Default" />
+    </div>
+    <Field label="KMS key" name="kms" hint="ID, alias or ARN, for SSE-KMS and DSSE-KMS. Optional." />
   </Action>
 );
 

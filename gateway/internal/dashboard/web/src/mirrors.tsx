@@ -1,7 +1,7 @@
 // The state of mirrors: for one volume, and for the site.
 import { duration, number, words } from "./format";
 import type { Overview, Volume, VolumeMirror } from "./types";
-import { Card, Status, Table, type Tone } from "./ui";
+import { Card, Empty, Status, Table, type Tone } from "./ui";
 
 /** The states, from the best to the worst. */
 const tones: Record<string, Tone> = {
@@ -48,7 +48,11 @@ export const VolumeMirrors = ({ volume: { mirrors } }: { volume: Volume }) =>
           ),
       )}
     </Card>
-  ) : null;
+  ) : (
+    <Card title="Mirrors" actions={<a href="#/recovery">Manage mirrors</a>}>
+      <Empty>No mirror protects this volume against the loss of its bucket.</Empty>
+    </Card>
+  );
 
 /** Each mirror, with the state and the lag of the volume that is worst off. */
 export function SiteMirrors({ overview }: { overview: Overview }) {

@@ -160,7 +160,15 @@ function Recorded({ charts: c, site, zoom }: { charts: Charts; site: boolean; zo
                 </>
               ),
               "Slowest volume":
-                site && ((p) => p.volume && <a href={url`#/volumes/${p.volume}/performance`}>{p.volume}</a>),
+                site &&
+                ((p) =>
+                  p.volume && (
+                    <a
+                      href={url`#/volumes/${p.volume}/performance?from=${p.start - margin}&to=${p.end + margin}`}
+                    >
+                      {p.volume}
+                    </a>
+                  )),
               "Served by": (p) => <NodeName id={p.node} />,
               Actions: (p) => (
                 <div class="actions">
@@ -238,10 +246,20 @@ function Period({
   return <Loaded from={charts}>{(c) => <Recorded charts={c} site={!volume} zoom={zoom} />}</Loaded>;
 }
 
-export function Performance({ volume = "" }: { volume?: string }) {
-  const [{ seconds, end }, show] = useState({ seconds: day, end: 0 });
-  const zoom: Zoom = (from, to) =>
-    show({ seconds: Math.min(Math.ceil(to - from), 30 * day), end: Math.ceil(to) });
+const between = (from: number, to: number) => ({
+  seconds: Math.min(Math.ceil(to - from), 30 * day),
+  end: Math.ceil(to),
+});
+
+/** The period that a link names, or else the last day. */
+function linkedPeriod(query = "") {
+  const [, from = 0, to = 0] = query.match(/^from=(\d{10})&to=(\d{10})$/)?.map(Number) ?? [];
+  return from < to ? between(from, to) : { seconds: day, end: 0 };
+}
+
+export function Performance({ volume = "", query }: { volume?: string; query?: string }) {
+  const [{ seconds, end }, show] = useState(linkedPeriod(query));
+  const zoom: Zoom = (from, to) => show(between(from, to));
   return (
     <>
       <div class="periods" role="group" aria-label="Period">

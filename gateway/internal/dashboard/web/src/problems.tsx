@@ -105,12 +105,6 @@ function Entry(props: Props & { problem: Problem }) {
             <a href={url`#/volumes?problem=${p.id}`}>and {number(volumes.length - namedVolumes)} more</a>
           )}
         </p>
-        {p.detail && (
-          <details>
-            <summary>Details</summary>
-            <small>{p.detail}</small>
-          </details>
-        )}
       </div>
       <div>
         <p>
@@ -134,7 +128,15 @@ function Entry(props: Props & { problem: Problem }) {
           </div>
         </div>
       </div>
-      <RunbookEntry code={p.code} />
+      <div class="inline more">
+        {p.detail && (
+          <details>
+            <summary>Details</summary>
+            <small>{p.detail}</small>
+          </details>
+        )}
+        <RunbookEntry code={p.code} />
+      </div>
     </article>
   );
 }

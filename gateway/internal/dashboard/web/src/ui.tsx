@@ -100,7 +100,7 @@ export const Card = ({
   </section>
 );
 
-export function Tile(props: { label: string; value: string; note: string; tone?: Tone }) {
+export function Tile(props: { label: string; value: string; note: Children; tone?: Tone }) {
   const { value, note, tone } = useContext(Stale)
     ? { value: "Unknown", note: `Last seen: ${props.value}`, tone: "neutral" }
     : props;

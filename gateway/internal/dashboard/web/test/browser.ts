@@ -10,6 +10,7 @@ declare const axe: typeof axeCore;
 
 export const markup = process.argv[2] ?? assert.fail("run this through its Go test");
 export const screenshots = process.env.ISERGATE_SCREENSHOTS;
+const looks = (process.env.ISERGATE_LOOKS ?? "phone,dark,light").split(",");
 
 export const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
 
@@ -103,7 +104,7 @@ export async function act(button: string, fields: Record<string, string> = {}) {
 /** Checks accessibility, overflow and markup injection. */
 export async function inspect(name: string, usualLook = "light") {
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axeCore.source);
-  for (const look of screenshots ? ["phone", "dark", "light"] : [usualLook]) {
+  for (const look of screenshots ? looks : [usualLook]) {
     await page.emulateMedia({ colorScheme: look === "dark" ? "dark" : "light" });
     await page.setViewportSize(look === "phone" ? { width: 390, height: 800 } : desktop);
     const found = await page.evaluate(async () => {
@@ -112,10 +113,15 @@ export async function inspect(name: string, usualLook = "light") {
         .filter((v) => v.impact === "serious" || v.impact === "critical")
         .map((v) => `${v.id}: ${v.nodes[0]?.html} ${v.nodes[0]?.failureSummary}`);
       if (document.documentElement.scrollWidth > innerWidth) list.push("horizontal overflow");
+      if (
+        [...document.querySelectorAll(".problem > div")].some((e) => e.clientWidth > 0 && e.clientWidth < 100)
+      )
+        list.push("a problem's text is squeezed");
       if (document.getElementById("injected")) list.push("text became markup");
       return list;
     });
     findings.push(...found.map((f) => `${name}, ${look}: ${f}`));
+    if (screenshots) await page.evaluate(() => scrollTo(0, 0));
     if (screenshots)
       await page.screenshot({
         path: `${screenshots}/${name}-${look}.png`,

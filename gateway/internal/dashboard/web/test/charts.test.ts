@@ -16,7 +16,7 @@ async function afterFailover() {
   await findSlowPeriod("failover");
   await visit("overview");
   await find("[data-code=node_down] summary", "Runbook").press("Enter");
-  await inspect("charts-overview");
+  await inspect("charts-overview", "phone");
 }
 
 async function afterRestart() {
@@ -43,6 +43,11 @@ async function wholeSite() {
   await page.mouse.move(box.x + 300, box.y + 50, { steps: 3 });
   await page.mouse.up();
   await see(".periods b");
+  await press("1 hour");
+  await find("td[data-label='Slowest volume'] a", "db").press("Enter");
+  await see("h1", "db");
+  await see(".periods b"); // the link keeps the period
+  await see("tr", /S3 \(/);
   await visit("runbook");
   assert.doesNotMatch(await page.innerText("main"), /`|\*\*|\]\(|\|--/, "Markdown that is not rendered");
   await inspect("runbook");

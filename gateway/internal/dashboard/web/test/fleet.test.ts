@@ -25,7 +25,7 @@ const fleet = {
     policy: { ack: i < 10 ? "local" : "quorum", flush: "quorum" },
     labels: { team: `t${i % 4}`, serial: `s${i}` },
     mappings: i < 900 ? [{ target: `iqn.2026-11.com.example:host${i % 100}` }] : [],
-    lacks: i % 10 ? undefined : ["history", "mirror"],
+    lacks: i % 10 ? undefined : ["history", "mirror", i % 100 ? "schedule" : "snapshot"],
     load: i % 100 ? undefined : { read_iops: i, write_iops: 1 },
     health: { severity: i === 8 ? "critical" : i === 7 ? "notice" : "ok" },
   })),
@@ -42,7 +42,8 @@ test("filters match whole values and combine", () => {
   assert.equal(found("label=team=t1&owner=n0"), 0);
   assert.equal(found("problem=weak_policy"), 2);
   assert.equal(found("coverage=mirror"), 100);
-  assert.equal(found("coverage=snapshot"), 0);
+  assert.equal(found("coverage=snapshot"), 10);
+  assert.equal(found("coverage=none"), 10);
   assert.equal(found("problem=closed"), 0);
   assert.equal(found("q=ALPHA vm99"), 6);
 });

@@ -197,7 +197,7 @@ async function actOnMany() {
   await forAll("Set limits", { "Maximum IOPS": "500" });
   await forAll("Snapshot", { Name: "all" });
   await forAll("Verify");
-  await forAll("Set protection", {}, { Protection: "off" });
+  await forAll("Deletion protection", {}, { Protection: "off" });
   const v = await api<Volume>("volumes/web1");
   assert.deepEqual(v.policy, {
     ack: "local",

@@ -15,6 +15,8 @@ import {
   run,
   see,
   start,
+  submit,
+  tab,
   visit,
 } from "./browser";
 
@@ -76,6 +78,31 @@ async function labelAll() {
   await tour("healthy", "targets");
 }
 
+async function protectSome() {
+  await visit("overview");
+  await find(".tile", "On a schedule")
+    .getByRole("link", { name: `${all} without` })
+    .press("Enter");
+  await act("Add schedule", {
+    Name: "databases",
+    Prefix: "postgres",
+    Daily: "7",
+    "Least history in hours": "24",
+  });
+  await see(".totals", `${total * 0.8} of ${all} volumes`);
+  await choose("Coverage", "none");
+  await see(".totals", `${total * 0.8} of ${all} volumes`);
+  await see("td[data-label=Lacks]", "snapshot, history, mirror, schedule");
+  await inspect(`${total}-unprotected`);
+  await visit("volumes/postgres-000");
+  for (const name of ["Performance", "Access", "Protection"]) {
+    await tab(name);
+    await inspect(`${total}-tab-${name.toLowerCase()}`);
+  }
+  await see("tr", "each volume named postgres*");
+  await tour("healthy", "recovery");
+}
+
 async function surviveFaults() {
   await visit("overview");
   await ask("kill-node");
@@ -85,9 +112,16 @@ async function surviveFaults() {
   await visit("overview");
   await ask("stop-s3");
   await see("[data-code=bucket_unreachable]");
+  await see(".tile", "BucketUnreachable");
   assert((await page.locator(".problem").count()) < 8, "one cause is one problem");
   await tour("outage", "overview", "volumes/vm-001", "volumes");
   await visit("overview");
+  await find("[data-code=node_down] button", "Silence").press("Enter");
+  await fill({ Reason: "Replacing the power supply" });
+  await submit();
+  await see("[data-code=node_down]", "Silenced until");
+  await find("[data-code=bucket_unreachable] summary", "Runbook").press("Enter");
+  await inspect(`${total}-silenced`);
   await find("[data-code=bucket_unreachable] a", /and \d+ more/).click();
   await see(".chosen", "Bucket unreachable");
 }
@@ -110,7 +144,8 @@ async function replaceDeadNode() {
 
   const home = page.url();
   await page.goto(await ask("new-node"));
-  await see(".verdict");
+  await see("h2", "First steps");
+  await inspect("empty-site");
   await visit("nodes");
   expectErrors(/net::ERR_|status of 401/); // the new node restarts
   await act("Join cluster", { "Join token": command });
@@ -118,4 +153,9 @@ async function replaceDeadNode() {
   await see(".tile", "Nodes up3 of 3");
 }
 
-await run([findTheBusiest, stayBounded, labelAll, ...(total < 1000 ? [surviveFaults, replaceDeadNode] : [])]);
+await run([
+  findTheBusiest,
+  stayBounded,
+  labelAll,
+  ...(total < 1000 ? [protectSome, surviveFaults, replaceDeadNode] : []),
+]);

@@ -3,7 +3,9 @@ import {
   act,
   actOn,
   ask,
+  choose,
   close,
+  expectErrors,
   fill,
   gone,
   press,
@@ -98,7 +100,7 @@ async function checks() {
   await inspect("recovery-page");
   await actOn("Failing", "Remove", { "Type lost to confirm": "lost" });
   await actOn("Diverged", "Remove", { "Type restored to confirm": "restored" });
-  await see(".footnote", "2 of 2 volumes proved");
+  await see(".text", "2 of 2 volumes proved");
   await gone("tr", "Diverged");
   await act("Change", { "Days to keep deleted objects": "3" });
   await row("Mirrors", /good.*3(\.0)? d/);
@@ -129,7 +131,20 @@ async function switchover() {
 
 async function newSite() {
   await openRecovery("new");
-  await act("Add mirror", { Name: "far", "Bucket URL": await ask("directory far") });
+  await press("Add mirror");
+  await fill({ Name: "far", "Bucket URL": await ask("directory far"), "KMS key": "alias/far" });
+  expectErrors(/status of 400/);
+  await start();
+  await see("dialog [role=alert]", "requires sse aws:kms");
+  await choose("Server-side encryption", "aws:kms");
+  await start();
+  await see("dialog [role=alert]", "Only S3 has server-side encryption");
+  await inspect("add-mirror");
+  await choose("Server-side encryption", "");
+  await fill({ "KMS key": "" });
+  await start();
+  await gone("dialog");
+  expectErrors();
   await act("Switch", { "Type far to confirm": "far" });
   await act("Publish");
   await see(".facts", "Active; publishes");

@@ -1,5 +1,6 @@
 import { RefusedLogins } from "../access";
 import { CreateVolume } from "../actions";
+import { Coverage } from "../coverage";
 import { FirstSteps } from "../firststeps";
 import { iops, nodeName, sorted, sum, throughput, volumeKeys } from "../fleet";
 import { bytes, clock, compact, count, duration, number, words } from "../format";
@@ -139,6 +140,7 @@ export function OverviewPage({ overview: o }: { overview: Overview }) {
       {(!role || role === "publishing") && <FirstSteps overview={o} />}
       {role && role !== "publishing" && <StandbySite />}
       <Tiles overview={o} />
+      <Coverage overview={o} />
       <SiteMirrors overview={o} />
       {role === "publishing" && <StandbySite />}
       <RefusedLogins list={o.refused_logins} />

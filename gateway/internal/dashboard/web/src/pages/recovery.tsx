@@ -2,10 +2,12 @@
 import { useState } from "preact/hooks";
 import { call, url } from "../api";
 import { runBatch } from "../batch";
+import { Coverage } from "../coverage";
 import { Action, type Progress } from "../form";
 import { count, number, sentence, timestamp, words } from "../format";
 import { usePoll } from "../live";
 import { Mirrors } from "../mirroractions";
+import { Schedules } from "../schedules";
 import { StandbySite, standbyRole } from "../standby";
 import { StandbyActions } from "../standbyactions";
 import type { Overview, RecoveryCheck, Volume, VolumeRecovery as Checked } from "../types";
@@ -97,6 +99,16 @@ function Checks({ volumes }: { volumes: Checked[] }) {
         </>
       }
     >
+      {volumes.length > 0 && (
+        <p class="text">
+          <b>
+            {number(proved)} of {count(volumes.length, "volume")} proved restorable
+          </b>{" "}
+          from the bucket and every mirror.
+          {rows.some((c) => c.result === "unchecked") &&
+            " By default, a volume is first checked a day after its creation."}
+        </p>
+      )}
       <Table
         rows={rows}
         id={(c) => `${c.volume.uuid}/${source(c)}`}
@@ -109,10 +121,6 @@ function Checks({ volumes }: { volumes: Checked[] }) {
           "": (c) => <Check label="Check" volumes={[c.volume]} />,
         }}
       />
-      <p class="footnote">
-        {number(proved)} of {count(volumes.length, "volume")} proved restorable from the bucket and every
-        mirror.
-      </p>
     </Card>
   );
 }
@@ -123,7 +131,9 @@ export function RecoveryPage({ overview }: { overview: Overview }) {
   return (
     <>
       <Heading title="Recovery" />
+      <Coverage overview={overview} />
       <Loaded from={checks}>{(volumes) => <Checks volumes={volumes} />}</Loaded>
+      <Schedules />
       <Mirrors />
       <StandbySite actions={<StandbyActions role={role} />} />
     </>

@@ -193,10 +193,12 @@ const tabs = ["summary", "performance", "protection", "access"];
 export function VolumePage({
   name,
   tab: wanted,
+  query,
   overview: o,
 }: {
   name: string;
   tab?: string;
+  query?: string;
   overview: Overview;
 }) {
   const tab = tabs.find((t) => t === wanted) ?? "summary";
@@ -214,7 +216,7 @@ export function VolumePage({
         status={
           <>
             {summary && <VolumeStatus volume={summary} />}
-            {volume.data?.protected && <Badge>Protected</Badge>}
+            {volume.data?.protected && <Badge>Protected from deletion</Badge>}
           </>
         }
       >
@@ -235,7 +237,7 @@ export function VolumePage({
         ))}
       </div>
       {tab === "performance" ? (
-        <Performance volume={name} />
+        <Performance key={query} volume={name} query={query} />
       ) : (
         <Loaded from={{ ...volume, error }}>
           {(v) => (

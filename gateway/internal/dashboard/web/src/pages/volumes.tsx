@@ -47,10 +47,20 @@ interface TableProps {
   empty: string;
   sorting?: Sorting;
   view?: string;
+  /** Replaces the load with the safeguards that each volume lacks. */
+  showCoverage?: boolean;
   box?: (v: VolumeSummary) => Children;
 }
 
-export const VolumeTable = ({ overview: o, volumes, empty, sorting, view, box }: TableProps) => (
+export const VolumeTable = ({
+  overview: o,
+  volumes,
+  empty,
+  sorting,
+  view,
+  showCoverage,
+  box,
+}: TableProps) => (
   <div class="dense">
     <Table
       rows={volumes}
@@ -89,9 +99,10 @@ export const VolumeTable = ({ overview: o, volumes, empty, sorting, view, box }:
             <small>{policyOf(v)}</small>
           </>
         ),
-        IOPS: reported((v) => v.load && compact(iops(v.load))),
-        Throughput: reported((v) => v.load && `${bytes(throughput(v.load))}/s`),
-        Latency: reported((v) => v.load && duration(v.load.latency_seconds)),
+        Lacks: !!showCoverage && ((v) => v.lacks?.join(", ")),
+        IOPS: !showCoverage && reported((v) => v.load && compact(iops(v.load))),
+        Throughput: !showCoverage && reported((v) => v.load && `${bytes(throughput(v.load))}/s`),
+        Latency: !showCoverage && reported((v) => v.load && duration(v.load.latency_seconds)),
         Size: (v) => bytes(v.size_bytes),
         Stored: reported((v) => bytes(v.stored_bytes)),
         Lag: reported(
@@ -160,6 +171,7 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
   const firstOrder = (column: string) =>
     ["Name", "Owner", "Target"].includes(column) ? column : `-${column}`;
   const sorting = { order, columns: Object.keys(keys), firstOrder, set: choose("sort") };
+  const showCoverage = view.has("coverage");
   const known = volumes.filter((v) => !v.stale);
   return (
     <>
@@ -213,6 +225,7 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
         {bytes(sum(known, (v) => throughput(v.load)))}/s
         {known.length < volumes.length && ` · ${number(volumes.length - known.length)} not reporting`}
       </p>
+      {showCoverage && <Schedules />}
       <Card>
         {mayChange() && (
           <header class="toolbar">
@@ -226,10 +239,10 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
           volumes={volumes}
           sorting={sorting}
           box={selection.box}
+          showCoverage={showCoverage}
           empty="No volume matches the filters."
         />
       </Card>
-      <Schedules />
     </>
   );
 }
