@@ -55,6 +55,7 @@ var (
 	descPinned      = desc("volume_cache_pinned", "For a pinned volume: 1 while this node has room for it, else 0.", "volume")
 	descThrottled   = desc("volume_throttled_seconds_total", "Time for which IOPS or bandwidth limits kept commands waiting.", "volume")
 	descSnapshots   = desc("volume_snapshots", "Snapshots of a volume, reported by its owner.", "volume")
+	descProvedAt    = desc("volume_last_restorable_timestamp_seconds", "When a recovery check last proved a volume restorable; absent if none has. The mirror is empty for its own bucket.", "volume", "mirror")
 	descSnapshotAt  = desc("volume_last_snapshot_timestamp_seconds", "When the newest snapshot was taken; absent if there is none.", "volume")
 	descSchedule    = desc("snapshot_schedule_failing", "1 while a schedule that this node runs cannot take or delete snapshots.", "schedule")
 	descPoint       = desc("volume_recovery_point_seconds", "How old a volume's dirty data may get.", "volume")
@@ -126,6 +127,11 @@ func (a collector) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(descPointMisses, prometheus.CounterValue, float64(s.RecoveryPoint.Misses), s.Name)
 			collectHistory(out, &s)
 			collectWaits(out, s.Name, v.Engine())
+			for _, c := range s.Recovery {
+				if !c.Proved.IsZero() {
+					gauge(descProvedAt, float64(c.Proved.Unix()), s.Name, c.Mirror)
+				}
+			}
 			gauge(descSnapshots, float64(s.Snapshots.Count), s.Name)
 			if at := s.Snapshots.LatestTime; at != nil {
 				gauge(descSnapshotAt, float64(at.Unix()), s.Name)
