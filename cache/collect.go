@@ -151,6 +151,10 @@ func (v *Volume) BucketUsage() BucketUsage {
 	}
 }
 
+// CollectionWorks reports whether a cycle of this ownership term has shown that garbage can be
+// deleted, and none has failed since. It does no I/O.
+func (v *Volume) CollectionWorks() bool { return v.gc.Works() }
+
 // forBucket returns the options of a collector in bucket b.
 func (o *CollectionOptions) forBucket(b objectstore.Bucket) gc.Options {
 	opt := gc.Options{Manual: o.Manual, Grace: o.Grace, Idle: o.Idle, MinBytes: o.MinBytes, Reserve: o.Reserve}

@@ -177,6 +177,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
 	n.background.Go(n.probeBuckets)
 	n.background.Go(func() { n.parts.Report.RunCharts(n.ctx, n.engine.CacheModelMisses) })
+	n.background.Go(func() { n.parts.Report.KeepFaults(n.ctx) })
 	n.background.Go(func() { n.expireTombstones(n.ctx) })
 	n.background.Go(func() { n.monitor.Run(n.ctx, n.parts.Report.BuildOverview) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })
@@ -186,6 +187,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
 	if !m.sharesProcess {
 		n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
+		n.background.Go(func() { host.WatchMemory(n.ctx, n.events, n.cfg.Memory) })
 		go host.WatchSpace(n.ctx, n.cfg.DataDir, vfs.OS().Free, n.events) // the disk may hang
 	}
 	if !m.sharesProcess && !n.cfg.Cache.NoSyncfs { // Stop does not wait for it: the disk may hang

@@ -8,6 +8,9 @@ type Conditions struct {
 	Certificates []Validity `json:"certificates,omitempty"`
 	// Hosts gives the start of each initiator's oldest session, discovery aside.
 	Hosts map[string]time.Time `json:"hosts,omitempty"`
+	// Undecided has the IDs of problems that the node cannot rule out yet, as after a start.
+	// collection_failing is followed by a colon and the UUID of a volume.
+	Undecided []string `json:"undecided,omitempty"`
 }
 
 // Fault is the event of a fault that has not ended.
@@ -15,6 +18,8 @@ type Fault struct {
 	Type   string    `json:"type"`
 	Volume string    `json:"volume,omitempty"` // UUID
 	Bucket string    `json:"bucket,omitempty"` // URL
+	Mirror string    `json:"mirror,omitempty"` // name
+	Object string    `json:"object,omitempty"` // key
 	Since  time.Time `json:"since,omitzero"`
 	Text   string    `json:"text"`
 }

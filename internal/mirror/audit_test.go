@@ -108,6 +108,26 @@ func TestLifecycleRulesAreReadHourly(t *testing.T) {
 	})
 }
 
+func TestLostPermissionDoesNotEndALifecycleRule(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		var reads atomic.Int64
+		r.set.Remove(r.mirror)
+		m := r.set.Add(Config{From: r.from, To: r.to, DeleteAfter: time.Hour, Rules: func(context.Context) (objectstore.Retention, error) {
+			if reads.Add(1) == 2 {
+				return objectstore.Retention{ExpiresCurrent: true}, nil
+			}
+			return objectstore.Retention{Unreadable: []string{"lifecycle"}}, nil
+		}})
+		for hour := range 3 {
+			time.Sleep(rulesEvery - 5*time.Minute)
+			unchecked, _ := m.Unchecked()
+			if rule, _ := m.Warnings(); unchecked != (hour == 0) || unchecked != (rule == "") {
+				t.Errorf("hour %d: %q, unchecked: %t", hour, rule, unchecked)
+			}
+		}
+	})
+}
+
 func TestRollbackTakesThePurgedParentOfAClone(t *testing.T) {
 	run(t, nil, func(r *rig) {
 		r.level5.Store(true)

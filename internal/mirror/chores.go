@@ -26,7 +26,7 @@ func (m *Mirror) keepHouse() {
 		leads := m.leads()
 		m.mu.Lock()
 		if m.rescan = leads && (m.rescan || !led); !leads {
-			m.withheld = nil
+			m.withheld, m.swept = nil, false
 		}
 		m.mu.Unlock()
 		if led = leads; time.Now().Before(notBefore) {

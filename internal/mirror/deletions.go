@@ -202,7 +202,7 @@ func (w *sweeper) sweep(ctx context.Context) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.postponed, w.withheld = postponed, withheld
+	w.postponed, w.withheld, w.swept = postponed, withheld, true
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -83,7 +84,8 @@ func (m *Mirror) CheckRules(ctx context.Context) error {
 	r, err := m.Rules(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err == nil || r.Unsafe() {
+	if err == nil && !slices.Contains(r.Unreadable, "lifecycle") || r.Unsafe() {
+		m.rulesRead = true
 		m.rule = objectstore.Retention{ExpiresCurrent: r.ExpiresCurrent, Archives: r.Archives}.String()
 	}
 	return err

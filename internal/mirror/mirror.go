@@ -128,6 +128,8 @@ type Mirror struct {
 	active     bool     // the duty is not Inactive
 	rule       string   // the lifecycle rule that endangers the mirror's objects
 	withheld   []string // a line for each purge that was not passed on
+	rulesRead  bool     // rule is the store's answer
+	swept      bool     // withheld is the result of a sweep
 }
 
 func newMirror(s *Set, c Config) *Mirror {
@@ -239,6 +241,34 @@ func (m *Mirror) Warnings() (rule string, withheld []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.rule, m.withheld
+}
+
+// Unchecked reports which results of Warnings this node has yet to find out.
+func (m *Mirror) Unchecked() (rule, withheld bool) {
+	leads := m.leads()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !m.rulesRead, leads && !m.swept
+}
+
+// Archived returns the volumes of which this node has found archived objects in the mirror.
+func (m *Mirror) Archived() (ids []uuid.UUID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, s := range m.streams {
+		if s.archived != nil && !s.ended {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// Readable reports whether this node has read all of a volume in the mirror, and found nothing archived.
+func (m *Mirror) Readable(id uuid.UUID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.streams[id]
+	return s != nil && s.readable && !s.ended
 }
 
 // Status describes a volume that this node owns. It makes no request.
@@ -396,7 +426,7 @@ func (m *Mirror) verify(ctx context.Context, id uuid.UUID, selected func(volumel
 	defer m.mu.Unlock()
 	if s := m.streams[id]; s != nil {
 		if s.replaced += int64(repaired); err == nil || errors.Is(err, objectstore.ErrArchived) {
-			s.archived = err
+			s.archived, s.readable = err, err == nil && (s.readable || s.archived != nil || ctx != m.ctx)
 		}
 		s.resyncLocked()
 	}

@@ -86,6 +86,7 @@ type stream struct {
 	interrupt context.CancelFunc // of the current step
 	err       error
 	archived  error // of the last verification, if the store has archived an object
+	readable  bool  // a verification of all objects has found none archived, nor has a later one
 	failures  int
 
 	filled, replaced int64 // objects that syncs have added to the mirror, and corrupt ones replaced there

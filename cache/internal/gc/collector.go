@@ -166,6 +166,7 @@ type Collector struct {
 	sweeps   atomic.Int64 // calls of Sweep
 	measured atomic.Pointer[measurement]
 	failure  atomic.Pointer[error] // of the last cycle
+	works    atomic.Bool           // see Works
 	archived sync.Map              // volumelog.Position to the time.Time at which a relocation found it archived
 	cloning  sync.Map              // UUIDs of the clones that are being created
 
@@ -194,6 +195,7 @@ func (c *Collector) Schedule(term *work.Term) {
 func (c *Collector) Reset() {
 	c.measured.Store(nil)
 	c.failure.Store(nil)
+	c.works.Store(false)
 	c.throttle.release()
 }
 
@@ -219,6 +221,9 @@ func (c *Collector) Usage() (u Usage) {
 	}
 	return u
 }
+
+// Works is cache.Volume.CollectionWorks.
+func (c *Collector) Works() bool { return c.works.Load() }
 
 // Defragmented returns the bytes that were defragmented since the volume was opened.
 func (c *Collector) Defragmented() int64 { return c.defragmented.Load() }

@@ -179,6 +179,10 @@ func (j *job) runCycle(ctx context.Context, y *cycle) error {
 		j.churnSurveyed, j.unsettled, j.sweeps, j.settled = churn, false, sweeps, now
 		j.expiry = expiry{collected: table}
 	}
+	// A cycle that only begins grace periods, as the first of a term does, proves nothing.
+	if !j.blocked && (j.failure != nil || y.report.DeletedObjects > 0 || j.nextDelete.IsZero()) {
+		c.works.Store(true)
+	}
 	c.failure.Store(nil)
 	if j.failure != nil {
 		j.failure = nil
@@ -196,6 +200,7 @@ func (j *job) fail(ctx context.Context, err error) {
 	case errors.Is(err, volumelog.ErrDeleteRefused):
 		err = fmt.Errorf("%w; allow deletions, or set the bucket's minimum age to its lock period", err)
 	}
+	c.works.Store(false)
 	c.failure.Store(&err)
 	expected := work.Unreachable(err) || errors.Is(err, objectstore.ErrFull) || errors.Is(err, work.ErrStandby) || errors.Is(err, work.ErrBusy) || errors.Is(err, integrity.ErrDamaged)
 	if j.failure == nil && !expected && c.env.Serving() == nil {

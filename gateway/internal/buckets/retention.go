@@ -25,6 +25,7 @@ const (
 type retention struct {
 	text   atomic.Pointer[string] // for status reports, which must not wait for the store
 	unsafe atomic.Pointer[string] // the same; nil unless a rule deletes or archives live objects
+	read   atomic.Bool            // the rules were once read and found safe
 
 	mu      sync.Mutex // guards what follows, and is held while the store is asked
 	known   objectstore.Retention

@@ -57,14 +57,14 @@ func (a *archived) recheck(ctx context.Context, bucket objectstore.Bucket) {
 }
 
 // watchSafety keeps Faults current on an idle site too, until ctx ends. Only the coordinator looks
-// for new rules.
+// for new rules, once a node has read them.
 func (b *Set) watchSafety(ctx context.Context, coordinator func() bool) {
 	for backoff.Sleep(ctx, retentionRetry) == nil {
 		for url, a := range b.all() {
 			if !a.usable() || !b.used(url) {
 				continue
 			}
-			if a.retention.unsafe.Load() != nil || coordinator() {
+			if a.retention.unsafe.Load() != nil || !a.retention.read.Load() || coordinator() {
 				a.retention.detect(ctx, a.raw)
 			}
 			a.health.archived.recheck(ctx, a.seen)
@@ -83,14 +83,39 @@ func (b *Set) Faults() (faults []api.Fault) {
 			faults = append(faults, api.Fault{Type: "bucket_retention", Bucket: url, Text: *rule})
 		}
 		listed := map[string]bool{}
-		for _, key := range a.health.archived.sorted() {
+		for _, key := range slices.Backward(a.health.archived.sorted()) { // a bulk restore reaches the last one last
 			if volume, _, _ := strings.Cut(strings.TrimPrefix(key, "volumes/"), "/"); !listed[volume] {
 				listed[volume] = true
-				faults = append(faults, api.Fault{Type: "objects_archived", Bucket: url, Volume: volume, Text: "object " + key + " is archived"})
+				faults = append(faults, api.Fault{Type: "objects_archived", Bucket: url, Volume: volume, Object: key, Text: "object " + key + " is archived"})
 			}
 		}
 	}
 	return faults
+}
+
+// MayBeArchived returns false if an object is readable or gone, or if its bucket is no longer used.
+func (b *Set) MayBeArchived(ctx context.Context, url, key string) bool {
+	if !b.used(url) {
+		return false
+	}
+	a := b.attachment(url) // ProbeIdle attaches it on the coordinator
+	if !a.usable() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, retentionTimeout)
+	defer cancel()
+	_, err := a.seen.GetRange(ctx, key, 0, make([]byte, 1))
+	return err != nil && !errors.Is(err, objectstore.ErrNotFound)
+}
+
+// RulesUnknown returns the buckets in use whose lifecycle rules this process has never found safe.
+func (b *Set) RulesUnknown() (urls []string) {
+	for url, a := range b.all() {
+		if !a.retention.read.Load() && b.used(url) {
+			urls = append(urls, url)
+		}
+	}
+	return urls
 }
 
 // judge records whether settings that were read in full are unsafe. If so, they are read again soon.
@@ -101,5 +126,6 @@ func (r *retention) judge(found objectstore.Retention) {
 		r.expires = time.Now().Add(retentionRetry / 2)
 	case !slices.Contains(found.Unreadable, "lifecycle"): // a lost permission does not end a rule
 		r.unsafe.Store(nil)
+		r.read.Store(true)
 	}
 }

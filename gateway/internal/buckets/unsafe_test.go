@@ -46,7 +46,7 @@ func TestArchivedObjectCountsUntilItIsReadOrGone(t *testing.T) {
 func TestUnsafeRuleCountsUntilItIsSeenToBeGone(t *testing.T) {
 	var r retention
 	for i, found := range []objectstore.Retention{{ExpiresCurrent: true}, {Unreadable: []string{"lifecycle"}}, {Versioned: true}} {
-		if r.judge(found); (r.unsafe.Load() != nil) != (i < 2) {
+		if r.judge(found); (r.unsafe.Load() != nil) != (i < 2) || r.read.Load() != (i == 2) {
 			t.Errorf("wrong after %q", found)
 		}
 	}

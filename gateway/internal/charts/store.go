@@ -180,6 +180,10 @@ func (s *Store) write(step, at int64, r records) error {
 // Flush stores what a Recorder has collected, as the step that contains at.
 func (s *Store) Flush(r *Recorder, at time.Time) (err error) {
 	now, taken := at.Unix(), r.take()
+	if len(taken) == 0 && s.err != nil { // an idle node must also learn when the failure ends
+		taken = records{}
+		taken.merge(keyOf(Site), new(Values))
+	}
 	if len(taken) > 0 {
 		if err = s.write(fine, now, taken); err != nil {
 			r.Discard()

@@ -14,12 +14,15 @@ import (
 // endedBy lists the events that begin a lasting fault, and the event that ends each. Without one,
 // the fault lasts until End or a restart. A new process raises the event again if the cause remains.
 var endedBy = map[string]string{
+	"charts_failing":            "charts_work",
 	"collection_failing":        "collection_works",
 	"config_reload_failed":      "config_reloaded",
 	"credentials_reload_failed": "config_reloaded",
 	"disk_low":                  "disk_not_low",
 	"files_used_up":             "files_available",
 	"master_key_unavailable":    "master_key_available",
+	"memory_limit_low":          "",
+	"memory_setting_low":        "",
 	"rdma_unavailable":          "",
 	"read_cache_media_failed":   "",
 	"upgrade_not_applied":       "",

@@ -49,10 +49,11 @@ type announcer struct {
 	store  Store
 	prefix string
 
-	changing map[string]time.Time // since when a problem has differed from its record
-	pause    backoff.Backoff
-	retryAt  time.Time // zero unless the last delivery failed
-	repeated time.Time // when Alertmanager last got all open problems
+	changing  map[string]time.Time // since when a problem has differed from its record
+	pause     backoff.Backoff
+	retryAt   time.Time // zero unless the last delivery failed
+	repeated  time.Time // when Alertmanager last got all open problems
+	refreshed time.Time // when the records last took over the names of nodes and volumes
 }
 
 func (m *Monitor) announcer(store Store, prefix string) *announcer {
@@ -84,12 +85,21 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		delete(changing, p.ID)
 		return true
 	}
+	refresh := now.Sub(a.refreshed) >= hold
+	if refresh {
+		a.refreshed = now
+	}
 	for _, p := range problems {
 		if p.Code == api.ProblemWebhookFailing { // it would arrive only when it is over
 			continue
 		}
-		r := records[p.ID]
-		if r != nil && r.Closed == nil && revision(&r.Problem) == revision(&p) || !held(&p) {
+		r, named := records[p.ID], p.Volumes[:min(len(p.Volumes), maxNamed)]
+		if r != nil && r.Closed == nil && revision(&r.Problem) == revision(&p) {
+			// undecided needs to know where a problem has spread. That sends no message.
+			if !refresh || includes(r.Problem.Nodes, p.Nodes) && includes(r.Problem.Volumes, named) {
+				continue
+			}
+		} else if !held(&p) {
 			continue
 		}
 		if r == nil {
@@ -98,7 +108,7 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		}
 		// A detail quotes other programs, so it may hold anything.
 		r.Volumes, r.Closed = len(p.Volumes), nil
-		p.Detail, p.Volumes = "", p.Volumes[:min(len(p.Volumes), maxNamed)]
+		p.Detail, p.Volumes = "", named
 		p.SilencedUntil = time.Time{}
 		r.Problem = p
 	}
@@ -108,6 +118,10 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		}
 	}
 	a.changing = changing
+}
+
+func includes(all, some []string) bool {
+	return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
 }
 
 // deliver sends the changes that the webhook does not know, oldest problem first, up to a failure.

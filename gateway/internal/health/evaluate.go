@@ -44,6 +44,8 @@ type Input struct {
 	Demo       bool
 	// WebhookError says why a message is undelivered. Judge sets it.
 	WebhookError string
+	// Stored has the faults in the ledger. Judge sets it.
+	Stored []api.Fault
 }
 
 // Evaluate returns the problems, sorted. A symptom is listed under its cause: a bucket outage or a
@@ -91,6 +93,7 @@ func Evaluate(in Input) []api.Problem {
 		}
 	}
 	if quorum {
+		e.faults("", in.Stored, summaries)
 		e.tokens()
 		e.paths()
 	}

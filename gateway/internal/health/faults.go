@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 )
 
 // impairments has the text of node_impaired for each type of fault. %s stands for the nodes.
 var impairments = map[string]advice{
+	"charts_failing": {
+		"The charts cannot be stored on %s, so they will have a gap.", "Check the space and permissions of the directory charts in the data directory.", "problem list --details",
+	},
 	"config_reload_failed": {
 		"The last reload failed on %s, and a restart may fail too.", "Correct the configuration or the files that it names, and reload.", "config check --help",
 	},
@@ -23,6 +25,12 @@ var impairments = map[string]advice{
 	},
 	"master_key_unavailable": {
 		"The key command is failing on %s, so encrypted volumes cannot be served there.", "Repair the key service. The command is retried.", "key status",
+	},
+	"memory_limit_low": {
+		"Less memory is available than is configured on %s, so the kernel may kill the gateway.", "Raise the limit, or lower the setting memory and restart.", "problem list --details",
+	},
+	"memory_setting_low": {
+		"The gateway may use more memory than is configured on %s.", "Raise the setting memory or lower cache.read_cache, and restart.", "problem list --details",
 	},
 	"rdma_unavailable": {
 		"A portal cannot use its RDMA adapter on %s.", "Check the adapter, its address and the RDMA libraries.", "doctor",
@@ -72,6 +80,13 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		return e.add(api.ProblemCollectionFailing, "", s.Name, x.Text, advice{
 			"Garbage collection of %s is failing, so the bucket only grows.", "Remove the cause, such as a policy that denies deletions. Collection is retried.", "volume gc --wait NAME",
 		})
+	case "mirror_archived":
+		if s == nil {
+			return nil
+		}
+		return e.add(api.ProblemMirrorBehind, x.Mirror, s.Name, x.Text, advice{
+			"Mirror " + x.Mirror + " has archived objects of %s, so a restore from it may fail.", "Restore the objects, and verify the mirror.", "mirror wait " + x.Mirror + " --verify",
+		})
 	case "snapshot_not_opened":
 		if slices.ContainsFunc(e.Overview.Buckets, func(b api.BucketUse) bool { return b.Since != nil }) {
 			return nil
@@ -90,6 +105,8 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		f := ofNodes(api.ProblemNodeImpaired, x.Type, a)
 		if strings.HasSuffix(x.Type, "_reload_failed") { // the previous settings still work
 			f.Severity = api.SeverityNotice
+		} else if strings.HasPrefix(x.Type, "memory_") { // a light load may never need it
+			f.Severity, f.Action = api.SeverityNotice, api.ActionDismiss
 		}
 		return f
 	}
@@ -105,29 +122,4 @@ func (e *evaluation) unsafe(x api.Fault, cause, summary, next string) *finding {
 		}
 	}
 	return f
-}
-
-// rediscoverWithin is how long a restarted node is given to find a fault of the bucket again.
-const rediscoverWithin = 10 * time.Minute
-
-// unconfirmed returns the recorded problems that are missing from found only because the node that
-// reported them is down, or has just restarted. Neither ends their cause.
-func (m *Monitor) unconfirmed(o *api.Overview, found []api.Problem) (kept []api.Problem) {
-	for _, code := range []api.ProblemCode{api.ProblemBucketUnsafe, api.ProblemCollectionFailing, api.ProblemCredentialExpiring, api.ProblemNodeImpaired} {
-		ofBucket := code == api.ProblemBucketUnsafe || code == api.ProblemCollectionFailing
-		for _, value := range m.opt.Ledger.shared.Records(openPrefix + string(code)) {
-			r := decode[openRecord](value)
-			if r == nil || r.Closed != nil || slices.ContainsFunc(found, func(p api.Problem) bool { return p.ID == r.Problem.ID }) {
-				continue
-			}
-			silent := func(n api.NodeOverview) bool {
-				restarted := n.Status != nil && n.Status.Started.After(r.Problem.Since) && o.Time.Sub(n.Status.Started).Abs() < rediscoverWithin
-				return slices.Contains(r.Problem.Nodes, n.ID) && (n.Status == nil || ofBucket && restarted)
-			}
-			if slices.ContainsFunc(o.Nodes, silent) {
-				kept = append(kept, r.Problem)
-			}
-		}
-	}
-	return kept
 }

@@ -21,12 +21,15 @@ var trackedEvents = map[string]struct {
 	code api.ProblemCode
 	end  string
 }{
+	"charts_failing":            {api.ProblemNodeImpaired, "charts_work"},
 	"collection_failing":        {api.ProblemCollectionFailing, "collection_works"},
 	"config_reload_failed":      {api.ProblemNodeImpaired, "config_reloaded"},
 	"credentials_reload_failed": {api.ProblemNodeImpaired, "config_reloaded"},
 	"disk_low":                  {api.ProblemJournalFilling, "disk_not_low"},
 	"files_used_up":             {api.ProblemNodeImpaired, "files_available"},
 	"master_key_unavailable":    {api.ProblemNodeImpaired, "master_key_available"},
+	"memory_limit_low":          {api.ProblemNodeImpaired, ""},
+	"memory_setting_low":        {api.ProblemNodeImpaired, ""},
 	"rdma_unavailable":          {api.ProblemNodeImpaired, ""},
 	"read_cache_media_failed":   {api.ProblemNodeImpaired, ""},
 	"upgrade_not_applied":       {api.ProblemNodeImpaired, ""},
@@ -64,7 +67,7 @@ const (
 		standby_handed_over standby_promoted standby_reloading volume_deleted volume_not_deleted volume_restored
 		volume_rolled_back volume_set_aside volume_taken_over`
 	// adviceEvents comment on a configuration that works.
-	adviceEvents = "config_warning memory_limit_low memory_setting_low"
+	adviceEvents = "config_warning"
 )
 
 func TestEveryWarningEventIsClassified(t *testing.T) {
@@ -148,22 +151,4 @@ func TestBurstIsNoProblem(t *testing.T) {
 			t.Errorf("%+v: %+v", c, p)
 		}
 	}
-}
-
-func TestRestartDoesNotResolveAFaultOfTheBucket(t *testing.T) {
-	a, in := newAnnounced(t, ""), healthy()
-	o := in.Overview
-	expect := func(messages int, verdict api.Severity) {
-		t.Helper()
-		if a.m.Judge(in); o.Verdict != verdict {
-			t.Fatalf("%+v", o.Problems)
-		}
-		a.minute(messages, o.Problems...)
-		o.Time = o.Time.Add(rediscoverWithin)
-	}
-	in.Conditions = map[string]*api.Conditions{"b": {Faults: []api.Fault{{Type: "bucket_retention", Bucket: "s3://b"}}}}
-	expect(1, api.SeverityCritical)
-	in.Conditions, o.Nodes[1].Status.Started = nil, o.Time
-	expect(0, api.SeverityCritical)
-	expect(1, api.SeverityOK)
 }

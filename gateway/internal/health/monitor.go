@@ -31,9 +31,10 @@ const (
 
 // Options of a Monitor.
 type Options struct {
-	Ledger *Ledger
-	Node   uuid.UUID
-	Name   string
+	Ledger  *Ledger
+	Node    uuid.UUID
+	Name    string
+	Version string
 	// Members returns whether each member holds a lease, and whether this node is part of a quorum.
 	// It is nil on a standalone node.
 	Members func() (alive map[uuid.UUID]bool, quorum bool)
@@ -75,9 +76,9 @@ func New(o Options) *Monitor {
 // be in the order of in.Volumes.
 func (m *Monitor) Judge(in Input) {
 	reassess(in)
-	in.WebhookError = m.webhookError()
+	in.WebhookError, in.Stored = m.webhookError(), m.opt.Ledger.Faults()
 	o, problems := in.Overview, Evaluate(in)
-	problems = append(problems, m.unconfirmed(o, problems)...)
+	problems = append(problems, m.undecided(&in, problems)...)
 	o.Silences = m.opt.Ledger.Silences(o.Time)
 	ids := make(map[string]string, len(o.Volumes))
 	for _, v := range o.Volumes {
@@ -119,6 +120,9 @@ func (m *Monitor) Judge(in Input) {
 	o.Problems, o.Verdict = problems, Verdict(problems)
 	mark(o)
 }
+
+// IsOpen reports whether a problem is recorded as open.
+func (m *Monitor) IsOpen(id string) bool { return m.opened(id) != nil }
 
 // opened returns the record of a problem that is open, or nil.
 func (m *Monitor) opened(id string) *openRecord {
@@ -218,7 +222,7 @@ func (m *Monitor) prune(ctx context.Context, stale map[string]string, o *api.Ove
 			loss := decode[api.LostWrites](value)
 			return exists[key] || loss != nil && o.Time.Sub(loss.Last) < forgetAfter
 		case dismissedPrefix:
-			// single_path closes whenever a node restarts.
+			// single_path closes whenever its hosts log in again.
 			return exists[key] || m.opened(id) != nil || id == string(api.ProblemSinglePath)
 		case silencePrefix:
 			return inForce(decode[api.Silence](value), o.Time)

@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,6 +17,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
 
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/units"
@@ -161,9 +163,18 @@ func CheckMemory(log *events.Log, configured units.Size) {
 	warnOfMemory(log, configured, limit, by)
 }
 
-// warnOfMemory says, once at a start, that the process may have less memory than its configuration gives it.
+// WatchMemory repeats CheckMemory until ctx ends, because a limit can change at run time.
+func WatchMemory(ctx context.Context, log *events.Log, configured units.Size) {
+	for backoff.Sleep(ctx, time.Minute) == nil {
+		CheckMemory(log, configured)
+	}
+}
+
+// warnOfMemory begins or ends the fault of a limit below the configured memory.
 func warnOfMemory(log *events.Log, configured units.Size, limit int64, by string) {
-	if units.Size(limit) < configured {
+	if units.Size(limit) >= configured {
+		log.End("", "memory_limit_low", uuid.Nil)
+	} else if !slices.ContainsFunc(log.Faults(), func(f api.Fault) bool { return f.Type == "memory_limit_low" }) {
 		log.Emit("warning", "memory_limit_low", uuid.Nil, fmt.Sprintf("%s gives the process %d MiB of memory, but the configuration needs %d MiB (memory): under load the kernel may kill it: raise the limit, or lower memory to fit (minimum 512MiB)",
 			by, limit>>20, configured/units.MiB))
 	}

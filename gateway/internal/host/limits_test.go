@@ -115,6 +115,12 @@ func TestMemoryLimitIsToldWhenLow(t *testing.T) {
 		t.Errorf("as much as is configured: %q", got)
 	}
 	warnOfMemory(log, units.GiB, 600<<20, "/sys/fs/cgroup/memory.max")
+	if warnOfMemory(log, units.GiB, 700<<20, "the same"); len(log.Faults()) != 1 {
+		t.Errorf("while the limit is low: %+v", log.Faults())
+	}
+	if warnOfMemory(log, units.GiB, 1<<30, "the same"); len(log.Faults()) != 0 {
+		t.Errorf("after it was raised: %+v", log.Faults())
+	}
 	events := log.All()
 	if len(events) != 1 || events[0].Severity != "warning" || events[0].Type != "memory_limit_low" ||
 		!strings.HasPrefix(events[0].Text, "/sys/fs/cgroup/memory.max gives the process 600 MiB of memory, but the configuration needs 1024 MiB") {

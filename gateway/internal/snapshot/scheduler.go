@@ -56,6 +56,7 @@ type job struct {
 	catalog.Schedule
 	cancel  context.CancelFunc
 	failure error // the last one, once it has lasted for reportAfter
+	decided bool  // it has succeeded or reported a failure
 }
 
 // Run keeps a job for each assigned schedule, until ctx ends.
@@ -125,12 +126,24 @@ func (s *Scheduler) Errors() (out map[string]string) {
 	return out
 }
 
+// Undecided returns the problem ID of each schedule that is new to this node and has no result yet.
+func (s *Scheduler) Undecided() (ids []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, j := range s.jobs {
+		if !j.decided {
+			ids = append(ids, string(api.ProblemScheduleFailing)+":"+j.Name)
+		}
+	}
+	return ids
+}
+
 // setFailure reports whether the job's schedule has thereby begun or ceased to fail on this node.
 func (s *Scheduler) setFailure(j *job, err error) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	was := j.failure
-	if j.failure = err; (was == nil) == (err == nil) {
+	if j.failure, j.decided = err, true; (was == nil) == (err == nil) {
 		return false
 	}
 	for _, other := range s.jobs {

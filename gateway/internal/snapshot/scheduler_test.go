@@ -59,6 +59,15 @@ func TestScheduler(t *testing.T) {
 		if s.Failing()["h"] || len(events) != 1 || <-events != "schedule_works" {
 			t.Fatal("the recovery was not reported once")
 		}
+
+		stop()
+		b.edit(func() { b.fails = api.StepTake })
+		time.Sleep(time.Hour)
+		next, stopNext := start()
+		defer stopNext()
+		if ids := next.Undecided(); len(s.Undecided()) > 0 || len(ids) != 1 || ids[0] != "schedule_failing:h" {
+			t.Errorf("undecided: %q after a success, and %q before one", s.Undecided(), ids)
+		}
 	})
 }
 

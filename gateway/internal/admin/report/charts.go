@@ -25,6 +25,7 @@ const (
 	chartCopyDelay   = 2 * time.Second // lets the other nodes write the same minute
 	chartCopyTimeout = 5 * time.Second // for each node and minute
 	chartStopTimeout = 2 * time.Second // the disk may hang
+	chartFailures    = 2               // in a row are a lasting fault
 	maxChartEvents   = 300
 )
 
@@ -49,7 +50,7 @@ func (a *Service) keepCharts(ctx context.Context, modelMisses func() readcache.M
 		a.opt.Logger.Warn("cannot read all charts", "err", err)
 	}
 	var counted readcache.ModelMisses
-	for recorder, failing := a.opt.Volumes.Charts(), false; ctx.Err() == nil; {
+	for recorder, failures := a.opt.Volumes.Charts(), 0; ctx.Err() == nil; {
 		minute := time.Now().Truncate(charts.Step)
 		_ = backoff.Sleep(ctx, time.Until(minute.Add(charts.Step))) // a stop stores the partial minute
 		var site charts.Values
@@ -60,11 +61,16 @@ func (a *Service) keepCharts(ctx context.Context, modelMisses func() readcache.M
 			recorder.Discard()
 			continue
 		}
-		err := a.charts.Flush(recorder, minute)
-		if err != nil && !failing {
+		if err := a.charts.Flush(recorder, minute); err == nil {
+			if a.chartsStored.Store(true); failures >= chartFailures {
+				a.opt.Events.Emit("info", "charts_work", uuid.Nil, "the charts are stored again")
+			}
+			failures = 0
+		} else if failures++; failures < chartFailures {
 			a.opt.Logger.Warn("cannot store the charts", "err", err)
+		} else if failures == chartFailures {
+			a.opt.Events.Emit("warning", "charts_failing", uuid.Nil, "cannot store the charts; retrying every minute: "+err.Error())
 		}
-		failing = err != nil
 		a.copyCharts(ctx)
 	}
 }

@@ -10,22 +10,9 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 )
 
-// conditions takes this node's view of the volumes.
-func (a *Service) conditions(volumes []api.Volume) *api.Conditions {
-	c := &api.Conditions{Certificates: a.opt.Health.Certificates(), Hosts: map[string]time.Time{}}
-	// A collector that ends with its volume's ownership raises no event.
-	self, stopped := a.opt.Catalog.State().Node.String(), map[string]bool{}
-	for i := range volumes {
-		if v := &volumes[i]; (v.Owner == "" || v.Owner == self) && v.Storage.Waiting != "" {
-			stopped[v.UUID] = true
-		}
-	}
-	// Nor does an address that is removed from a failed adapter.
-	unbound := slices.ContainsFunc(a.opt.Frontend.RDMALinks(), func(l api.RDMALink) bool { return l.Error != "" })
-	c.Faults = slices.DeleteFunc(a.opt.Events.Faults(), func(f api.Fault) bool {
-		return f.Type == "collection_failing" && !stopped[f.Volume] || f.Type == "rdma_unavailable" && !unbound
-	})
-	c.Faults = slices.Concat(c.Faults, a.opt.Buckets.Faults(), a.opt.Volumes.SnapshotFaults())
+func (a *Service) conditions() *api.Conditions {
+	c := &api.Conditions{Certificates: a.opt.Health.Certificates(), Hosts: map[string]time.Time{}, Undecided: a.undecided()}
+	c.Faults = slices.Concat(a.eventFaults(), a.opt.Buckets.Faults(), a.opt.Volumes.SnapshotFaults())
 	for _, s := range a.opt.Frontend.Sessions() {
 		if since, known := c.Hosts[s.Initiator]; !s.Discovery && (!known || s.Started.Before(since)) {
 			c.Hosts[s.Initiator] = s.Started

@@ -104,7 +104,7 @@ func (a *Service) Report(ctx context.Context) (api.Report, error) {
 
 func (a *Service) report(volumes []api.Volume) api.Report {
 	r := api.Report{Status: a.status(volumes), Capacity: new(a.capacity(volumes)), RefusedLogins: a.opt.Frontend.RefusedLogins()}
-	r.Conditions = a.conditions(volumes)
+	r.Conditions = a.conditions()
 	for i := range r.Status.Buckets {
 		r.Status.Buckets[i].Volumes = []string{}
 	}

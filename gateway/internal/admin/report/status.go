@@ -5,6 +5,7 @@ import (
 	"context"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -43,6 +44,7 @@ type Options struct {
 	}
 	Standby interface {
 		Health() api.StandbyHealth
+		Undecided() []string
 		FollowerStatus() api.Standby
 	}
 }
@@ -52,6 +54,8 @@ type Service struct {
 	opt      Options
 	overview overviewCache
 	charts   *charts.Store
+
+	chartsStored atomic.Bool // since the start
 }
 
 // Init must precede all other calls.

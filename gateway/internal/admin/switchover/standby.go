@@ -83,6 +83,11 @@ func (a *Service) Run(ctx context.Context) {
 	both.Wait()
 }
 
+// Undecided returns the IDs of the problems that Health cannot rule out yet.
+func (a *Service) Undecided() []string {
+	return append(a.follower.Undecided(), a.publisher.Undecided()...)
+}
+
 // FollowerStatus describes the volumes that this node follows.
 func (a *Service) FollowerStatus() api.Standby { return a.follower.Status() }
 

@@ -1,0 +1,113 @@
+package report
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+const (
+	faultLevel  = 5 // the format level that stores faults
+	faultsEvery = 5 * time.Second
+	rereadEvery = time.Minute // an object that was archived
+)
+
+// KeepFaults stores the faults that only a rare request reveals, so that they outlast a restart or
+// failover, and drops each on evidence of its end. It returns when ctx ends.
+func (a *Service) KeepFaults(ctx context.Context) {
+	var before map[string]bool
+	nextRead := map[string]time.Time{} // by bucket
+	for backoff.Sleep(ctx, faultsEvery) == nil {
+		state := a.opt.Catalog.State()
+		if state.Level < faultLevel || a.opt.Fleet.Ready() != nil {
+			continue
+		}
+		current := slices.DeleteFunc(slices.Concat(a.eventFaults(), a.opt.Buckets.Faults()), func(f api.Fault) bool {
+			return f.Type != "collection_failing" && f.Type != "objects_archived"
+		})
+		current = append(current, a.opt.Mirrors.Faults()...)
+		seen := map[string]bool{}
+		for _, f := range current {
+			seen[health.FaultKey(f)] = true
+		}
+		ended := slices.DeleteFunc(a.opt.Ledger.Faults(), func(f api.Fault) (remains bool) {
+			switch key := health.FaultKey(f); {
+			case seen[key]:
+				return true
+			case f.Type != "objects_archived":
+				return !a.endedAtOwner(&state, f)
+			case !before[key] && (time.Now().Before(nextRead[f.Bucket]) || !a.opt.Health.Coordinator()):
+				return true
+			}
+			if remains = a.opt.Buckets.MayBeArchived(ctx, f.Bucket, f.Object); remains {
+				nextRead[f.Bucket] = time.Now().Add(rereadEvery)
+			}
+			return remains
+		})
+		_ = a.opt.Ledger.UpdateFaults(ctx, current, ended) // the next round retries
+		before = seen
+	}
+}
+
+func (a *Service) endedAtOwner(state *catalog.State, f api.Fault) bool {
+	id, _ := uuid.Parse(f.Volume) // no volume has an invalid one
+	switch entry := state.VolumeByID(id); f.Type {
+	case "collection_failing":
+		return entry == nil || collects(a.opt.Volumes.Get(id))
+	case "mirror_archived":
+		return entry == nil || a.opt.Mirrors.Ended(f, entry)
+	}
+	return false // of a newer release
+}
+
+func collects(v *volume.Volume) bool {
+	if v == nil {
+		return false
+	}
+	engine := v.Engine()
+	return engine != nil && engine.CollectionWorks()
+}
+
+// eventFaults leaves out the faults that have ended without an event: those of a collector that has
+// ended with its volume's ownership, and of an address that was removed from a failed adapter.
+func (a *Service) eventFaults() []api.Fault {
+	return slices.DeleteFunc(a.opt.Events.Faults(), func(f api.Fault) bool {
+		switch f.Type {
+		case "collection_failing":
+			id, _ := uuid.Parse(f.Volume)
+			v := a.opt.Volumes.Get(id)
+			return v == nil || !v.Copy.Assigned() || collects(v) || v.Storage().Waiting == ""
+		case "rdma_unavailable":
+			return !slices.ContainsFunc(a.opt.Frontend.RDMALinks(), func(l api.RDMALink) bool { return l.Error != "" })
+		}
+		return false
+	})
+}
+
+// undecided returns api.Conditions.Undecided.
+func (a *Service) undecided() []string {
+	ids := slices.Concat(a.opt.Scheduler.Undecided(), a.opt.Mirrors.Undecided(), a.opt.Standby.Undecided())
+	for _, url := range a.opt.Buckets.RulesUnknown() {
+		ids = append(ids, health.RuleProblem(url))
+	}
+	if !a.chartsStored.Load() {
+		ids = append(ids, string(api.ProblemNodeImpaired)+":charts_failing")
+	}
+	if id := string(api.ProblemCollectionFailing); a.opt.Catalog.State().Level < faultLevel && a.opt.Health.IsOpen(id) {
+		for _, v := range a.opt.Volumes.All() {
+			if v.Copy.Assigned() && !collects(v) {
+				ids = append(ids, id+":"+v.ID.String())
+			}
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
