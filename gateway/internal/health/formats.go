@@ -32,6 +32,7 @@ func render(format string, m message) (body string, header http.Header) {
 	case "slack":
 		return encode(object{"text": markup.Replace(m.Text)}), header
 	case "googlechat":
+		header.Set("Content-Type", "application/json; charset=UTF-8")
 		return encode(object{"text": chat}), header
 	case "discord":
 		return encode(object{"content": chat, "allowed_mentions": object{"parse": []string{}}}), header

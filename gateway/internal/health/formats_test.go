@@ -95,3 +95,25 @@ func TestRefusalIsQuotedWithoutSecrets(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestDroppedMessageIsAFailure(t *testing.T) {
+	for format, drop := range map[string]http.HandlerFunc{
+		"discord": func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.RawQuery == "thread_id=7&wait=true" && strings.HasPrefix(r.UserAgent(), "DiscordBot (") {
+				w.WriteHeader(http.StatusBadRequest)
+			}
+		},
+		"teams": func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "endpoint returned HTTP error 429") },
+	} {
+		m := newAnnounced(t, format).m
+		if err := m.TestWebhook(t.Context()); err != nil {
+			t.Errorf("%s: %v", format, err)
+		}
+		hook := httptest.NewServer(drop)
+		t.Cleanup(hook.Close)
+		m.opt.Webhook = func() config.Webhook { return config.Webhook{URL: hook.URL + "?thread_id=7", Format: format} }
+		if m.TestWebhook(t.Context()) == nil {
+			t.Errorf("%s: the message counts as delivered", format)
+		}
+	}
+}

@@ -67,6 +67,13 @@ func (m *Monitor) send(ctx context.Context, body message) error {
 	}
 	request.Close = true // messages are rare
 	request.Header = header
+	if hook.Format == "discord" {
+		// Discord may block other agents, and without wait it confirms a message that it then drops.
+		header.Set("User-Agent", "DiscordBot (https://github.com/isergate/isergate, "+m.opt.Version+")")
+		query := request.URL.Query()
+		query.Set("wait", "true")
+		request.URL.RawQuery = query.Encode()
+	}
 	if token, err := hook.Token(); err != nil {
 		return err
 	} else if token != "" {
@@ -81,6 +88,10 @@ func (m *Monitor) send(ctx context.Context, body message) error {
 		err = fmt.Errorf("the webhook at %s answered %d %s", request.URL.Host, reply.StatusCode, http.StatusText(reply.StatusCode))
 		if body.Event == "test" { // other errors are stored, and shown to viewers
 			err = fmt.Errorf("%w: %q: check webhook.url and webhook.format", err, explanation(request, reply.Body))
+		}
+	} else if hook.Format == "teams" { // a connector reports throttling only in the body
+		if start, _ := io.ReadAll(io.LimitReader(reply.Body, 8<<10)); strings.Contains(string(start), "returned HTTP error") {
+			err = fmt.Errorf("the webhook at %s could not pass the message on to Teams, which may be limiting its rate", request.URL.Host)
 		}
 	}
 	return err
