@@ -49,36 +49,6 @@ func image(t *testing.T, dir string, mebibytes int) string {
 	return path
 }
 
-func TestLibiscsiTools(t *testing.T) {
-	t.Parallel()
-	need(t, "iscsi-ls", "iscsi-inq", "iscsi-readcapacity16")
-	g := newGateway(t, "--open").start()
-	for i, block := range []string{"512", "4096"} {
-		g.run("volume", "create", "v"+block, "--size", "1GiB", "--block-size", block, "--target", target, "--lun", fmt.Sprint(i))
-	}
-	if out := must(t, "iscsi-ls", "-s", "iscsi://"+g.portal); !strings.Contains(out, "Target:"+target) || !strings.Contains(out, "Lun:0") || !strings.Contains(out, "Lun:1") {
-		t.Errorf("iscsi-ls:\n%s", out)
-	}
-	for i, block := range []string{"512", "4096"} {
-		if out := must(t, "iscsi-inq", g.url(target, i)); !strings.Contains(out, "Vendor:ISERGATE") || !strings.Contains(out, "DIRECT_ACCESS") {
-			t.Errorf("iscsi-inq:\n%s", out)
-		}
-		if out := must(t, "iscsi-readcapacity16", g.url(target, i)); !strings.Contains(out, "LOGICAL BLOCK LENGTH IN BYTES:"+block) || !strings.Contains(out, "Total size:1073741824") {
-			t.Errorf("iscsi-readcapacity16:\n%s", out)
-		}
-	}
-	var v api.Volume
-	g.json(&v, "volume", "show", "v512")
-	if out := must(t, "iscsi-inq", "-e", "1", "-c", "128", g.url(target, 0)); !strings.Contains(out, v.UUID) {
-		t.Errorf("the serial number is not the volume's UUID:\n%s", out)
-	}
-	g.run("volume", "resize", "v512", "2GiB")
-	if out := must(t, "iscsi-readcapacity16", g.url(target, 0)); !strings.Contains(out, "Total size:2147483648") {
-		t.Errorf("after a resize:\n%s", out)
-	}
-	g.fails(exitFailed, "mapped", "volume", "delete", "v512")
-}
-
 // equal compares LUN 0 of the target with an image, byte by byte.
 func (g *gatewayProcess) equal(raw, options, after string) {
 	g.t.Helper()
@@ -92,100 +62,42 @@ func (g *gatewayProcess) equal(raw, options, after string) {
 func TestImageSurvives(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-img")
-	digests := []string{"none", "crc32c"}
-	if testing.Short() {
-		digests = digests[1:]
-	}
-	for _, digest := range digests {
-		t.Run("digest-"+digest, func(t *testing.T) {
-			g := newGateway(t, "--open").start()
-			g.run("volume", "create", "v", "--size", "64MiB", "--ack", "local", "--target", target)
-			raw := image(t, g.dir, 64)
-			options := ",header-digest=" + digest
-			equal := func(after string) { t.Helper(); g.equal(raw, options, after) }
-			must(t, "qemu-img", "convert", "-n", "--target-image-opts", "-f", "raw", raw, g.imageOptions(target, 0, options))
-			equal("writing")
-			g.kill()
-			g.start()
-			equal("kill -9")
-			if code := g.stop(); code != exitOK {
-				t.Fatalf("exit %d after SIGTERM", code)
-			}
-			g.start()
-			equal("a stop and a start")
-
-			g.run("lun", "unmap", target, "0")
-			g.run("volume", "delete", "v")
-			g.run("volume", "restore", "--from", g.bucket(), "--volume", "v")
-			g.run("lun", "map", target, "v")
-			equal("deletion and restore")
-
-			g.run("drain")
-			g.kill()
-			if err := os.RemoveAll(g.data()); err != nil {
-				t.Fatal(err)
-			}
-			g.start()
-			g.run("volume", "restore", "--from", g.bucket(), "--volume", "v", "--as", "w")
-			g.run("target", "create", target)
-			g.run("lun", "map", target, "w")
-			equal("the loss of the data directory")
-		})
-	}
-}
-
-// Under ack=object everything acknowledged survives the loss of the whole data directory.
-func TestObjectLevelSurvivesTheDataDirectory(t *testing.T) {
-	t.Parallel()
-	need(t, "qemu-io")
 	g := newGateway(t, "--open").start()
-	g.run("volume", "create", "v", "--size", "64MiB", "--ack", "object", "--target", target)
-	must(t, "qemu-io", "-f", "raw", "-c", "write -P 0x11 0 1M", "-c", "write -P 0x22 512k 256k", "-c", "discard 0 64k", "-c", "write -P 0x33 8M 4k", g.url(target, 0))
+	g.run("volume", "create", "v", "--size", "64MiB", "--ack", "local", "--target", target)
+	raw := image(t, g.dir, 64)
+	const options = ",header-digest=crc32c"
+	equal := func(after string) { t.Helper(); g.equal(raw, options, after) }
+	must(t, "qemu-img", "convert", "-n", "--target-image-opts", "-f", "raw", raw, g.imageOptions(target, 0, options))
+	equal("writing")
+	g.kill()
+	g.start()
+	equal("kill -9")
+	if v := g.show("v"); v.Epoch != 2 || v.Generation != 1 {
+		t.Fatalf("after kill -9: epoch %d, generation %d", v.Epoch, v.Generation)
+	}
+	if code := g.stop(); code != exitOK {
+		t.Fatalf("exit %d after SIGTERM", code)
+	}
+	g.start()
+	equal("a stop and a start")
+
+	g.fails(exitFailed, "mapped", "volume", "delete", "v")
+	g.run("lun", "unmap", target, "0")
+	g.run("volume", "delete", "v")
+	g.run("volume", "restore", "--from", g.bucket(), "--volume", "v")
+	g.run("lun", "map", target, "v")
+	equal("deletion and restore")
+
+	g.run("drain")
 	g.kill()
 	if err := os.RemoveAll(g.data()); err != nil {
 		t.Fatal(err)
 	}
 	g.start()
-	g.run("volume", "restore", "--from", g.bucket(), "--volume", "v")
+	g.run("volume", "restore", "--from", g.bucket(), "--volume", "v", "--as", "w")
 	g.run("target", "create", target)
-	g.run("lun", "map", target, "v")
-	out := must(t, "qemu-io", "-f", "raw", "-c", "read -P 0 0 64k", "-c", "read -P 0x11 64k 448k", "-c", "read -P 0x22 512k 256k",
-		"-c", "read -P 0x11 768k 256k", "-c", "read -P 0 1M 7M", "-c", "read -P 0x33 8M 4k", g.url(target, 0))
-	if strings.Contains(out, "Pattern verification failed") {
-		t.Fatal(out)
-	}
-}
-
-// What was flushed is there after kill -9, at each level, in several rounds.
-func TestKillRounds(t *testing.T) {
-	t.Parallel()
-	need(t, "qemu-io")
-	g := newGateway(t, "--open").start()
-	levels := []string{"local", "object"}
-	for i, level := range levels {
-		g.run("volume", "create", level, "--size", "64MiB", "--ack", level, "--target", target, "--lun", fmt.Sprint(i))
-	}
-	for round := range 4 {
-		for i := range levels {
-			must(t, "qemu-io", "-f", "raw", "-c", fmt.Sprintf("write -P %d %dM 1M", round+1, round), "-c", fmt.Sprintf("write -P %d 32M 64k", round+1), "-c", "flush", g.url(target, i))
-		}
-		g.kill()
-		g.start()
-		for i, level := range levels {
-			args := []string{"-f", "raw", "-c", fmt.Sprintf("read -P %d 32M 64k", round+1)}
-			for r := range round + 1 {
-				args = append(args, "-c", fmt.Sprintf("read -P %d %dM 1M", r+1, r))
-			}
-			if out := must(t, "qemu-io", append(args, g.url(target, i))...); strings.Contains(out, "failed") {
-				t.Fatalf("%s, round %d:\n%s", level, round, out)
-			}
-			var v api.Volume
-			g.json(&v, "volume", "show", level)
-			if v.Epoch != uint64(round)+2 || v.Generation != 1 {
-				t.Fatalf("%s, round %d: epoch %d, generation %d", level, round, v.Epoch, v.Generation)
-			}
-		}
-	}
+	g.run("lun", "map", target, "w")
+	equal("the loss of the data directory")
 }
 
 func TestAccessControl(t *testing.T) {

@@ -23,11 +23,11 @@ func TestEveryClient(t *testing.T) {
 	g := newGateway(t, "--open").start()
 	for i, block := range []string{"512", "4096"} {
 		g.run("volume", "create", "v"+block, "--size", "64MiB", "--block-size", block, "--target", target, "--lun", fmt.Sprint(i))
-		t.Run(block, func(t *testing.T) { everyClient(t, g, i) })
+		t.Run(block, func(t *testing.T) { everyClient(t, g, i, block) })
 	}
 }
 
-func everyClient(t *testing.T, g *gatewayProcess, lun int) {
+func everyClient(t *testing.T, g *gatewayProcess, lun int, block string) {
 	dir := t.TempDir()
 	url := g.url(target, lun)
 	raw := image(t, dir, 32)
@@ -45,13 +45,13 @@ func everyClient(t *testing.T, g *gatewayProcess, lun int) {
 	}
 
 	run([]string{"Target:" + target, fmt.Sprintf("Lun:%d ", lun)}, "iscsi-ls", "-s", "iscsi://"+g.portal)
-	run([]string{"Peripheral Device Type:DIRECT_ACCESS"}, "iscsi-inq", url)
+	run([]string{"Peripheral Device Type:DIRECT_ACCESS", "Vendor:ISERGATE"}, "iscsi-inq", url)
 	for page, words := range map[string][]string{
-		"0": {"0x83"}, "128": nil, "131": {"NAA"}, "176": {"maximum unmap lba count:4294967295"}, "177": {"Medium Rotation Rate:1RPM"}, "178": {"lbpu:1", "lbprz:1"},
+		"0": {"0x83"}, "128": {g.show("v" + block).UUID}, "131": {"NAA"}, "176": {"maximum unmap lba count:4294967295"}, "177": {"Medium Rotation Rate:1RPM"}, "178": {"lbpu:1", "lbprz:1"},
 	} {
 		run(words, "iscsi-inq", "-e", "1", "-c", page, url)
 	}
-	run([]string{"Total size:67108864"}, "iscsi-readcapacity16", url)
+	run([]string{"Total size:67108864", "LOGICAL BLOCK LENGTH IN BYTES:" + block}, "iscsi-readcapacity16", url)
 	run([]string{"SWP:0"}, "iscsi-swp", url)
 	run(nil, "iscsi-swp", "-s", "on", url)
 	if r := execute(t, nil, "qemu-io", "-f", "raw", "-c", "write 0 4k", url); r.code == 0 || !strings.Contains(r.stderr, "write protected") {
@@ -115,6 +115,9 @@ func everyClient(t *testing.T, g *gatewayProcess, lun int) {
 	}()
 	run([]string{"err= 0"}, "nbdkit", "-U", "-", "nbd", "socket="+socket, "retry=60", "--run",
 		`fio --name=v --ioengine=nbd --uri="$uri" --rw=randwrite --bs=4k --iodepth=16 --size=16m --verify=crc32c --do_verify=1 --verify_fatal=1 --verify_state_save=0`)
+
+	g.run("volume", "resize", "v"+block, "2GiB")
+	run([]string{"Total size:2147483648"}, "iscsi-readcapacity16", url)
 }
 
 // aio are commands of qemu-io with 64 writes in flight, and the check of each.

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/objectstore/s3test"
@@ -149,57 +148,6 @@ func refused(t *testing.T, g *gatewayProcess) bool {
 func lastLine(text string) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	return lines[len(lines)-1]
-}
-
-// A volume with ack=object and on-unmet=degrade says that its contract is not met during an outage, and
-// that it is met again afterwards, with no hand moved.
-func TestDegradeIsAnnounced(t *testing.T) {
-	t.Parallel()
-	need(t, "qemu-io", "iscsi-inq")
-	server := s3test.New(t, s3test.Versitygw)
-	if err := server.CreateBucket(t.Context(), "isergate"); err != nil {
-		t.Fatal(err)
-	}
-	g := newGatewayOn(t, server.URL("isergate", "p"), roomyCache, "--open")
-	g.env = server.Env()
-	g.start()
-	for i, rule := range []string{"degrade", "error"} {
-		g.run("volume", "create", rule, "--size", "32MiB", "--ack", "object", "--target", target, "--lun", fmt.Sprint(i))
-		must(t, "qemu-io", "-f", "raw", "-c", "write -P 1 0 64k", g.url(target, i))
-		g.run("volume", "set", rule, "--on-unmet", rule) // from now on: a slow machine may need more than unmet_after for the first write
-	}
-	server.Kill()
-	must(t, "qemu-io", "-f", "raw", "-c", "write -P 2 0 64k", g.url(target, 0))
-	if r := execute(t, nil, "qemu-io", "-f", "raw", "-c", "write -P 2 0 64k", g.url(target, 1)); !strings.Contains(r.stdout+r.stderr, "write failed") {
-		t.Errorf("a write was acknowledged at a level that it did not reach: %s%s", r.stdout, r.stderr)
-	}
-	var s api.Status
-	g.json(&s, "status")
-	var events []api.Event
-	g.json(&events, "events")
-	seen := map[string]bool{}
-	for _, e := range events {
-		seen[e.Volume+" "+e.Type] = true
-	}
-	if len(s.ContractUnmet) != 2 || !seen["degrade contract_degraded"] || !seen["error contract_unmet"] {
-		t.Errorf("%+v\n%+v", s, events)
-	}
-	var v api.Volume
-	g.json(&v, "volume", "show", "degrade")
-	if v.ContractMet || v.State != "degraded" || v.Reason == "" || v.LastObjectError == "" {
-		t.Errorf("%+v", v)
-	}
-	if err := server.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	g.run("drain")
-	for _, name := range []string{"degrade", "error"} {
-		g.run("volume", "wait", name, "--level", "object")
-	}
-	must(t, "qemu-io", "-f", "raw", "-c", "write -P 3 0 64k", g.url(target, 0))
-	if !poll(time.Minute, func() bool { s = g.status(); return len(s.ContractUnmet) == 0 }) {
-		t.Fatalf("the contract is not met again: %+v", s)
-	}
 }
 
 // The API on TCP wants TLS and the token.

@@ -267,4 +267,5 @@ func TestUnmet(t *testing.T) {
 			t.Errorf("%s: events after the outage:\n%s", r.name, events)
 		}
 	}
+	await(t, "the status lists no unmet contract", func() bool { return len(g.status().ContractUnmet) == 0 })
 }
