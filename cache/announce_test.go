@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 )
@@ -74,6 +75,7 @@ func TestSlowedByALargeWrite(t *testing.T) {
 
 // That a budget will be full is announced again when it comes near once more, after it was far away for long.
 func TestBudgetFillsIsToldAgain(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		o := w.options(t)

@@ -319,6 +319,7 @@ func TestCompactionRunsInParallel(t *testing.T) {
 
 // Writes at level object wait behind each relocation of their volume.
 func TestCompactionYieldsToWritesAtLevelObject(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newScaledRig(t, func(o *Options) { o.Collection.Manual = true })
 		v := r.volume(16<<20, Policy{Ack: Object, Flush: Object, OnUnmet: DefaultPolicy.OnUnmet})

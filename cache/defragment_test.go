@@ -52,6 +52,7 @@ func (r *tierRig) wantFragmented(bytes int) {
 }
 
 func TestCollectDefragmentsWhatIsStoredOnce(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for name, c := range map[string]struct {
 		prepare   func(*tierRig)
 		retention Retention

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func TestColdSequentialRead(t *testing.T) {
@@ -35,6 +36,7 @@ func TestColdSequentialRead(t *testing.T) {
 func withFetchMemory(o *Options) { o.ReadCacheMemoryBytes = 64 << 20 }
 
 func TestColdFragmentedRead(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inEachEncoding(t, func(t *testing.T, encoding func(*Options)) {
 		r := newTierRig(t, 4<<20, func(o *Options) {
 			withFetchMemory(o)

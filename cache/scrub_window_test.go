@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -71,6 +72,7 @@ func TestInterruptedScrubRepeatsAtMostOneWindow(t *testing.T) {
 }
 
 func TestScrubFindsDamageInEveryWindow(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	const objects = 2*testScrubWindow + 1
 	for _, holder := range []string{"volume", "snapshot"} {
 		for lost := range objects {

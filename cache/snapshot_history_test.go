@@ -283,6 +283,7 @@ func TestDamagedHistoryDoesNotStopUploads(t *testing.T) {
 }
 
 func TestHistoryCostsAreBounded(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	withHistory(t, MaxHistory, func(t *testing.T, r *historyRig) {
 		const writes = 3 * anchorObjects
 		defer r.v.HoldCollection()()

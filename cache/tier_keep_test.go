@@ -14,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // keepRig is a tierRig at format level 5, with a journal of 8 MiB, that counts disk operations.
@@ -79,6 +80,7 @@ func (r *keepRig) wantCopied(when string, n int64) {
 }
 
 func TestWrittenDataIsStoredOnce(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newKeepRig(t, 2<<20)
 		for _, block := range r.rng.Perm(512) {
@@ -102,6 +104,7 @@ func TestWrittenDataIsStoredOnce(t *testing.T) {
 }
 
 func TestDataInTheJournalStaysLocal(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for name, event := range map[string]func(*keepRig){
 		"restart": func(r *keepRig) { r.restart(r.w) },
 		"kill": func(r *keepRig) {

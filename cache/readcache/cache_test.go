@@ -143,6 +143,7 @@ func settle(c *Cache) {
 func key(i int) Key { return Key{Volume: vol, Epoch: 3, Seq: uint64(i / 128), Chunk: uint32(i % 128)} }
 
 func TestGet(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	o, _ := withMedia(Options{MemoryBytes: 4 << 20}, 64<<20)
 	c := open(t, o)
 	var b backend

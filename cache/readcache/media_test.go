@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // TestDamagedMedia: a chunk that the media returns otherwise than it was written, be it a bit or the chunk that was there before, is
@@ -108,6 +109,7 @@ func TestMediaReadError(t *testing.T) {
 
 // TestMediaReserve: the cache does not fill the file system.
 func TestMediaReserve(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	o, mem := withMedia(Options{MemoryBytes: 4 << 20}, 64<<20)
 	mem.SetCapacity(32 << 20)
 	o.ReserveBytes = 8 << 20

@@ -40,6 +40,7 @@ func sparsePasses(t testing.TB, v *DiskVolume, first, n, passes int) (hits int) 
 }
 
 func TestScatteredHotBlocksAreKept(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, slots := range []uint32{40, 200} {
 		mem, n := vfs.NewMem(), int(slots)*packCells/4
 		v := openPacking(t, mem, slots)
