@@ -13,8 +13,14 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 )
 
-// town is a state in a few letters. A node is "zone state": u up, d draining, j joining, l lost, x without a lease for a moment, s slow, w witness, m in maintenance, p offline in maintenance. A volume is "owner others", the nodes in sync by number, those that are to be
-// followed by "+", and those that are no more to be by "-". Replicas that fell out of sync have "~".
+// town builds a cluster state from a short notation.
+//
+// Each word of nodes is a zone followed by a letter: u up, d draining, j joining, l lost,
+// x briefly without a lease, s slow, w witness, m in maintenance, p offline in maintenance.
+//
+// Each volume lists node numbers, the owner first. A plain number is an in-sync replica. The suffix
+// "+" marks a replica to add, "-" one to remove, and "~" one that is out of sync. A word such as
+// "c2" sets the number of copies.
 func town(t *testing.T, nodes string, volumes ...string) (*meta.State, func(uuid.UUID) fitness) {
 	t.Helper()
 	s, fit := new(meta.State), make(map[uuid.UUID]fitness)

@@ -240,8 +240,9 @@ func (e *engine) change(how change, x raft.Server) raft.Future {
 
 var errNothing = errors.New("nothing to do")
 
-// tidy changes records that have had their time: nodes that have caught up are up, removed ones have left Raft, maintenance and tokens end, and so does an authority that has issued
-// nobody's certificate.
+// tidy updates stale records. It marks joining nodes as up once they have caught up, and clears
+// the server ID of removed nodes that have left Raft. It also ends expired maintenance, and deletes
+// expired tokens and an old certificate authority that no node uses.
 func (m *Member) tidy(ctx context.Context, now time.Time, servers []raft.Server, seen func(uuid.UUID) fitness) error {
 	change := func(s *meta.State) error {
 		todo := errNothing

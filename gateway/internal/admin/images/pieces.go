@@ -16,7 +16,8 @@ type image interface {
 	pieces(ctx context.Context, off int64, emit func(diskimage.Chunk) error) (end int64, err error)
 }
 
-// pieceAttempts is after how many failures in a row an export goes on in order of address.
+// pieceAttempts limits consecutive failures to read in pieces. At the limit, an export reads the
+// rest of the image sequentially.
 const pieceAttempts = 3
 
 // ExportPieces implements api.PieceService.
