@@ -136,14 +136,14 @@ func (m *Member) renewLease() error {
 }
 
 func (m *Member) wantsWitness(s *meta.State) bool {
-	return m.opt.Witness && s.Level >= meta.LevelFormat5
+	return m.opt.Witness && s.Level >= meta.LevelFormat5 && !s.IsLastServer(m.node)
 }
 
 // describe brings the node's record up to date with its options.
 func (m *Member) describe() error {
 	ctx, cancel := context.WithTimeout(m.life, m.opt.Lease)
 	defer cancel()
-	err := m.Update(ctx, func(s *meta.State) error {
+	err := m.updateWith(ctx, func(s *meta.State) error {
 		was := s.Node(m.node)
 		if was == nil {
 			return ErrNoMember
@@ -153,6 +153,12 @@ func (m *Member) describe() error {
 		n.Witness = m.wantsWitness(s)
 		meta.Put(&s.Nodes, &n)
 		return nil
+	}, func(s, next *meta.State) (*meta.Update, error) {
+		u, err := s.Diff(next)
+		if err == nil && next.IsWitness(m.node) && !s.IsWitness(m.node) {
+			guardOtherNodes(u, s, m.node) // the last two servers must not both become witnesses
+		}
+		return u, err
 	})
 	if err != nil && !errors.Is(err, context.Canceled) {
 		m.opt.Logger.Warn("cannot record this node's details in the cluster", "err", err)

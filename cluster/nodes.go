@@ -79,14 +79,19 @@ func (m *Member) Maintain(ctx context.Context, node uuid.UUID, until time.Time) 
 		if err != nil || until.IsZero() || s.Node(node).InMaintenance() {
 			return u, err
 		}
-		// Rewriting the other nodes unchanged makes concurrent requests conflict, so that one is checked again.
-		for _, n := range s.Nodes {
-			if n.ID != node && n.State != meta.Gone {
-				u.Nodes = append(u.Nodes, meta.Edit[uuid.UUID, *meta.Node]{Key: n.ID, Expect: n.Revision, Record: new(*n)})
-			}
-		}
+		guardOtherNodes(u, s, node)
 		return u, checkMaintenance(m.nodes(next, nil))
 	})
+}
+
+// guardOtherNodes rewrites the other nodes unchanged. The update then conflicts with a concurrent
+// change of any of them, and is checked again.
+func guardOtherNodes(u *meta.Update, s *meta.State, node uuid.UUID) {
+	for _, n := range s.Nodes {
+		if n.ID != node && n.State != meta.Gone {
+			u.Nodes = append(u.Nodes, meta.Edit[uuid.UUID, *meta.Node]{Key: n.ID, Expect: n.Revision, Record: new(*n)})
+		}
+	}
 }
 
 // checkMaintenance requires a majority of the voters, and a server, outside maintenance.

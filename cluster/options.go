@@ -49,7 +49,8 @@ type Options struct {
 	Bucket Bucket
 	// CheckBucket returns an error if m must refuse a new node with that bucket. Nil admits all.
 	CheckBucket func(m *Member, b Bucket) error
-	// Witness makes the node a meta.Node.Witness once its cluster is at format level 5.
+	// Witness makes the node a meta.Node.Witness once its cluster is at format level 5 and has
+	// another server.
 	Witness bool
 }
 

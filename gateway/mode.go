@@ -77,7 +77,9 @@ func (n *Node) openMember(ctx context.Context) (m mode, err error) {
 			n.volumes.Load().Reconcile() // publishes the targets; volumes follow once there is quorum
 			n.member.GuardForwarded(n.front.AdmitForwarded)
 			n.member.Run(n.ctx, n.volumes.Load(), n.fleet, n.front.Server, func(ctx context.Context) {
-				n.warnOfWitness()
+				if n.cfg.Cluster.Witness {
+					n.background.Go(n.confirmWitness)
+				}
 				n.checkBucketURLs(ctx)
 			})
 			return nil
@@ -97,6 +99,7 @@ func (n *Node) checkBucketURLs(ctx context.Context) {
 const (
 	servesAlone = "this node has volumes and is in no cluster"
 	belowLevel5 = "the cluster was below format level 5 when this node started"
+	lastServer  = "the cluster had no other server when this node started"
 )
 
 // checkWitness keeps a node serving if its data directory shows that it cannot be a witness.
@@ -112,6 +115,8 @@ func (n *Node) checkWitness() error {
 		n.noWitness = servesAlone
 	case isMember && own.Level > 0 && own.Level < meta.LevelFormat5: // a node that has just joined has no level
 		n.noWitness = belowLevel5
+	case isMember && n.loggedAsLastServer():
+		n.noWitness = lastServer
 	default:
 		return nil
 	}
@@ -119,12 +124,26 @@ func (n *Node) checkWitness() error {
 	return frontend.CheckPortals(n.cfg.DataDir, n.cfg.Portals)
 }
 
-// warnOfWitness covers what only the cluster's current state shows, when the portals are already dropped.
-func (n *Node) warnOfWitness() {
-	if !n.cfg.Cluster.Witness {
-		return
-	}
+func (n *Node) loggedAsLastServer() bool {
+	left, err := cluster.Inspect(n.clusterDir()) // opening the member reports a damaged log
+	return err == nil && left.State.IsLastServer(left.Node)
+}
+
+// confirmWitness waits until the cluster records this node as a witness. If the other servers have
+// become witnesses first, the node restarts, and checkWitness then finds that in its log.
+func (n *Node) confirmWitness() {
 	s, self, reason := n.member.Raft.State(), n.own.State().Node, "the cluster has no other server"
+	for s.Level >= meta.LevelFormat5 && !s.IsWitness(self) {
+		if s.IsLastServer(self) {
+			n.log.Warn("restarting to serve hosts despite cluster.witness, because " + reason)
+			close(n.again)
+			return
+		}
+		var err error
+		if s, err = n.member.Raft.Watch(n.ctx, s.Index); err != nil {
+			return
+		}
+	}
 	if s.Level < meta.LevelFormat5 {
 		reason = belowLevel5
 	} else if slices.ContainsFunc(s.Nodes, func(x *meta.Node) bool { return x.ID != self && x.State != meta.Gone && !x.Witness }) {

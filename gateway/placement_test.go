@@ -292,7 +292,7 @@ func TestMaintenanceLeavesAQuorumAndAServer(t *testing.T) {
 }
 
 func TestMemberThatCannotBeAWitness(t *testing.T) {
-	for level, warning := range map[int]string{4: "no effect, because " + belowLevel5, 5: "has no other server"} {
+	for level, warning := range map[int]string{4: "no effect, because " + belowLevel5, 5: "no effect, because " + lastServer} {
 		runWorld(t, 1, func(w *simWorld) {
 			s := placedSite{worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 2, level: level})}
 			disk := worldDisk(s.nodes[0], api.CreateVolume{})
@@ -304,12 +304,37 @@ func TestMemberThatCannotBeAWitness(t *testing.T) {
 					w.t.Fatal(faults)
 				}
 				noError(w.t, n.start())
-				s.await("the node has its role", func() bool { return n.gateway().member.Ready() == nil && s.listed(n).Witness == (level == 5) })
+				s.await("the node has its role", func() bool {
+					return n.gateway().member.Ready() == nil && s.listed(n).Witness == (level == 5 && n != s.nodes[0])
+				})
 			}
 			s.await(warning, func() bool { return strings.Contains(w.logs(), warning) })
-			if level == 4 {
-				disk.mustHoldAt(s.nodes[0], 'a')
-			}
+			disk.mustHoldAt(s.nodes[0], 'a')
 		})
 	}
+}
+
+func TestOneServerRemainsIfAllBecomeWitnessesAtOnce(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := newPlacedSite(w, "abw")
+		s.disk.mustFill('a')
+		servers := s.nodes[:2]
+		for _, n := range servers {
+			n.crash()
+		}
+		for _, n := range servers {
+			_ = n.stop()
+			n.cfg.Cluster.Witness = true
+			if faults := n.cfg.Complete(); faults != nil {
+				w.t.Fatal(faults)
+			}
+			noError(w.t, n.start())
+		}
+		var serving []*simNode
+		s.await("one node serves", func() bool {
+			serving = those(servers, func(n *simNode) bool { return n.gateway().noWitness == lastServer && n.gateway().member.Ready() == nil })
+			return len(serving) == 1
+		})
+		s.disk.mustHoldAt(serving[0], 'a')
+	})
 }

@@ -220,6 +220,13 @@ func (s *State) IsWitness(node uuid.UUID) bool {
 	return n != nil && n.Witness
 }
 
+// IsLastServer reports whether a node serves hosts, and no other node in the state Up does.
+func (s *State) IsLastServer(node uuid.UUID) bool {
+	n := s.Node(node)
+	return n != nil && n.State != Gone && !n.Witness &&
+		!slices.ContainsFunc(s.Nodes, func(x *Node) bool { return x.ID != node && x.State == Up && !x.Witness })
+}
+
 func (s *State) successor(c *Configuration, owned map[uuid.UUID]int, witness bool) uuid.UUID {
 	var best uuid.UUID
 	v := s.Volume(c.Volume)
@@ -250,7 +257,8 @@ func (s *State) DefaultSuccessor(c *Configuration) uuid.UUID {
 	return s.successor(c, ranks, false)
 }
 
-// Leaving returns how soon a node is to give up what it has of a volume: 0 not at all, 1 if it drains or is in maintenance, 2 now, since it is not in the placement.
+// Leaving ranks how urgently a node must give up a volume: 2 if it is not in the volume's
+// placement, 1 if it is draining or in maintenance, and otherwise 0.
 func (s *State) Leaving(v *Volume, node uuid.UUID) int {
 	switch {
 	case !slices.Contains(v.Placement, node):
