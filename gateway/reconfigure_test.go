@@ -35,7 +35,7 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 		{keys: `data_dir: DIR/d, portals: ["127.0.0.1:0"], bucket.url: "file://DIR/a", cache.journal: 160MiB, cache.segment: 32MiB, cache.read_cache: 96MiB`},
 		{keys: `cache.segment: 40MiB, cache.read_cache: 64MiB, cache.arena: 32MiB, cache.map_memory: 16MiB, cache.read_cache_memory: 16MiB,
 			cache.dirty_budget: 16MiB, cache.object: 1MiB, cache.object_age: 1s, cache.destage_parallel: 1, cache.unmet_after: 30s, cache.command_wait: 60s,
-			cache.no_syncfs: true, memory: 768MiB, name: other, open: true, api.socket: DIR/s, log.level: warn, log.format: json,
+			cache.journal_dir: DIR/j, cache.no_syncfs: true, memory: 768MiB, name: other, open: true, api.socket: DIR/s, log.level: warn, log.format: json,
 			iscsi.require_discovery_chap: true, iscsi.max_sessions: 64, iscsi.max_logins: 64, iser.memory: 64MiB, iser.no_crc: true, iser.no_send_invalidate: true,
 			gc.manual: true, gc.grace: 1h, gc.min_age: 1h, gc.keeps_deleted: true, gc.keep_tombstones: 14d, encryption.key_file: DIR/key,
 			scrub.disabled: true, scrub.interval: 2d, scrub.read_period: 30d, scrub.recovery_interval: 14d, scrub.no_reads: true,
@@ -51,6 +51,7 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 			api.listen: "127.0.0.1:0", api.tls_cert: DIR/tls.crt, api.tls_key: DIR/tls.key, api.token_file: DIR/key,
 			dashboard.tls_cert: DIR/tls.crt, dashboard.tls_key: DIR/tls.key, webhook.token_file: DIR/key, webhook.format: slack, webhook.url: "` + receiver.URL + `"`,
 			move: "/e/journal /j/journal", warning: "cluster.witness has no effect"},
+		{keys: `cache.journal_dir: ""`, warning: "the journal is still in " + dir + "/j"},
 	} {
 		var changes map[string]any
 		noError(t, yaml.Unmarshal([]byte("{"+strings.NewReplacer("DIR", dir, "NET", own, "\t", " ").Replace(step.keys)+"}"), &changes))

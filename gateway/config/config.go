@@ -228,6 +228,7 @@ func Load(path string, flags Flags) (Config, error) {
 	if len(faults) > 0 {
 		return Config{}, errors.Join(faults...)
 	}
+	c.keepJournalDir()
 	c.keepSegment()
 	return c, nil
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -39,6 +40,11 @@ func checkDisks(ctx context.Context, c *config.Config) []Finding {
 	defer cancel()
 	select {
 	case found := <-done:
+		for _, text := range c.Warnings() {
+			if strings.HasPrefix(text, "cache.journal_dir:") {
+				found = append(found, Finding{"disks", Warning, text, "the gateway starts anyway; correct this at its next stop"})
+			}
+		}
 		return found
 	case <-ctx.Done():
 		return []Finding{{"disks", Failed, fmt.Sprintf("no answer within %v", Timeout), "look for I/O errors in the kernel log"}}

@@ -15,18 +15,12 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"strings"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/config"
-)
-
-const (
-	journalName = "journal"
-	ownerName   = "owner"
-	maxRecord   = 8 << 10
+	"github.com/isergate/isergate/gateway/internal/disks/journaldir"
 )
 
 // Check returns an error if a configured directory is missing, or if the node's journal is not
@@ -55,7 +49,7 @@ func checkJournal(fsys vfs.FS, c *config.Config) error {
 	if err := checkDir(fsys, "cache.journal_dir", dir); err != nil {
 		return err
 	}
-	local, external := filepath.Join(c.DataDir, journalName), filepath.Join(dir, journalName)
+	local, external := filepath.Join(c.DataDir, journaldir.Journal), filepath.Join(dir, journaldir.Journal)
 	info, err := fsys.Stat(local)
 	switch {
 	case dir == "" && (err != nil || info.Dir):
@@ -68,21 +62,25 @@ func checkJournal(fsys vfs.FS, c *config.Config) error {
 		return nil
 	case err != nil:
 		return fmt.Errorf("data directory: %w", err)
+	case info.Dir && exists(fsys, external):
+		return fmt.Errorf("cache.journal_dir: both %s and %s exist: finish the move, or rename the one that is incomplete or older", local, external)
 	case info.Dir:
 		return fmt.Errorf("cache.journal_dir: the journal is still in the data directory: stop the gateway and move %s to %s", local, external)
 	}
 
-	node, recorded, err := readRecord(fsys, local)
+	node, recorded, err := journaldir.ReadMarker(fsys, local)
 	if err != nil {
 		return err
 	}
 	if dir == "" {
 		return fmt.Errorf("this node's journal is in %s: set cache.journal_dir to it, or replace the file %s with the directory %s",
-			recorded, local, filepath.Join(recorded, journalName))
+			recorded, local, filepath.Join(recorded, journaldir.Journal))
 	}
-	owner, _, err := readRecord(fsys, filepath.Join(dir, ownerName))
+	owner, _, err := journaldir.ReadMarker(fsys, filepath.Join(dir, journaldir.Owner))
+	// A directory that the node used earlier may still have its owner file.
+	vacated := owner == node && dir != recorded && !exists(fsys, external)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, fs.ErrNotExist), vacated:
 		return fmt.Errorf("cache.journal_dir: %s does not hold this node's journal, last seen in %s: mount its disk. "+
 			"If you changed the key, move everything in the old directory to the new one. "+
 			"If the disk is lost for good, remove the file %s and create the empty directory %s; this discards writes that only the journal held",
@@ -112,8 +110,8 @@ func Claim(fsys vfs.FS, c *config.Config, node uuid.UUID) error {
 	if dir == "" {
 		return nil
 	}
-	ownerFile, local := filepath.Join(dir, ownerName), filepath.Join(c.DataDir, journalName)
-	owner, _, err := readRecord(fsys, ownerFile)
+	ownerFile, local := filepath.Join(dir, journaldir.Owner), filepath.Join(c.DataDir, journaldir.Journal)
+	owner, _, err := journaldir.ReadMarker(fsys, ownerFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = vfs.WriteFile(fsys, ownerFile, fmt.Appendln(nil, node), 0o600)
@@ -125,7 +123,7 @@ func Claim(fsys vfs.FS, c *config.Config, node uuid.UUID) error {
 	if err != nil {
 		return fmt.Errorf("cache.journal_dir: %w", err)
 	}
-	if _, recorded, _ := readRecord(fsys, local); recorded == dir {
+	if _, recorded, _ := journaldir.ReadMarker(fsys, local); recorded == dir {
 		return fsys.SyncDir(c.DataDir)
 	}
 	return vfs.WriteFile(fsys, local, fmt.Appendf(nil, "%s\n%s\n", node, dir), 0o600)
@@ -134,12 +132,6 @@ func Claim(fsys vfs.FS, c *config.Config, node uuid.UUID) error {
 func foreign(dir, owner string) error {
 	return fmt.Errorf("cache.journal_dir: %s belongs to another node, %q: check that the right disks are mounted there and at data_dir, "+
 		"or give this node a directory of its own", dir, owner)
-}
-
-func readRecord(fsys vfs.FS, name string) (node, dir string, err error) {
-	text, err := vfs.ReadFile(fsys, name, maxRecord)
-	node, dir, _ = strings.Cut(strings.TrimSuffix(string(text), "\n"), "\n")
-	return node, dir, err
 }
 
 func exists(fsys vfs.FS, name string) bool {

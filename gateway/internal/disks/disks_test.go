@@ -1,9 +1,12 @@
 package disks
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -51,6 +54,49 @@ func TestOperatorChanges(t *testing.T) {
 			}
 			if after := sh("ls -iR"); err != nil && after != before {
 				t.Errorf("a refusal changed\n%s\ninto\n%s", before, after)
+			}
+		})
+	}
+}
+
+func TestChangedKeyKeepsTheJournal(t *testing.T) {
+	for _, c := range []struct{ name, from, change, to, used, says string }{
+		{"key added", "data", "", "b", "data", "data/journal to "},
+		{"key changed", "a", "", "b", "a", "move everything"},
+		{"key removed", "a", "", "data", "a", "replace the file"},
+		{"new directory missing", "a", "rmdir b", "b", "a", "no effect"},
+		{"directory used earlier", "a", "cp a/owner b", "b", "a", "no effect"},
+		{"moved", "a", "mv a/* b", "b", "b", ""},
+		{"copied", "a", "cp -r a/* b", "b", "b", ""},
+		{"move out interrupted", "data", "mkdir b/journal", "b", "", "finish the move"},
+		{"move interrupted", "a", "mkdir b/journal", "b", "", "does not hold"},
+		{"only the owner file moved", "a", "mv a/owner b", "b", "", "does not hold"},
+		{"old disk not mounted", "a", "rm -r a/*", "b", "", "does not hold"},
+		{"old journal emptied", "a", "rm a/journal/*", "data", "", "journal is in"},
+		{"old disk swapped", "a", "echo other >a/owner", "b", "", "does not hold"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			node := uuid.New()
+			start := func(script, dir string) (config.Config, error) {
+				err := errors.Join(exec.Command("sh", "-ec", script).Run(),
+					os.WriteFile("c", []byte("{data_dir: data, api: {socket: /s}, cache: {journal_dir: "+dir+"}}"), 0o600))
+				cfg, loadErr := config.Load("c", config.Flags{})
+				if err != nil || loadErr != nil {
+					t.Fatal(err, loadErr)
+				}
+				return cfg, Claim(vfs.OS(), &cfg, node)
+			}
+			if _, err := start("mkdir data a b", c.from); err != nil {
+				t.Fatal(err)
+			}
+			cfg, err := start("mkdir data/maps "+c.from+"/journal; echo x >"+c.from+"/journal/000000\n"+c.change, c.to)
+			used, says := filepath.Base(cmp.Or(cfg.Cache.JournalDir, cfg.DataDir)), strings.Join(cfg.Warnings(), "\n")
+			if err != nil {
+				used, says = "", err.Error()
+			}
+			if used != c.used || !strings.Contains(says, c.says) || c.says == "" && says != "" {
+				t.Errorf("uses %q and says %q, want %q and %q", used, says, c.used, c.says)
 			}
 		})
 	}

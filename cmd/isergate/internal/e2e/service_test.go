@@ -279,7 +279,9 @@ func TestJournalOnSeparateDisk(t *testing.T) {
 
 	disk, reads := t.TempDir(), t.TempDir()
 	g.putFile("isergate.yaml", neverDestaged+fmt.Sprintf("  journal_dir: %s\n  read_cache_dir: %s\n", disk, reads))
-	refused("still in the data directory")
+	wantWords(t, g.start().run("events"), "the journal is still in")
+	must(t, "qemu-io", "-f", "raw", "-c", "read -P 1 0 4k", g.url(target, 0))
+	g.kill()
 	must(t, "mv", filepath.Join(g.data(), "journal"), disk)
 	must(t, "qemu-io", "-f", "raw", "-c", "write -P 2 4k 4k", g.start().url(target, 0))
 	must(t, "test", "-f", filepath.Join(reads, "readcache"), "-a", "!", "-e", filepath.Join(g.data(), "readcache"))
