@@ -29,6 +29,7 @@ type setup struct {
 	dir, from, address, credentialsFile string
 
 	values  map[string]*string // by configuration key
+	ports   map[string]*uint16 // by listener
 	keys    api.MirrorCredentials
 	witness bool
 	created []string
@@ -41,7 +42,7 @@ func (c *cli) initNode() *cobra.Command {
 Without --bucket or --from, it asks. If a check fails, it leaves no files. It overwrites nothing:
 existing keys are used, and the package's unused sample is renamed.`,
 	}
-	s, flags := &setup{values: map[string]*string{}}, cmd.Flags()
+	s, flags := &setup{values: map[string]*string{}, ports: map[string]*uint16{}}, cmd.Flags()
 	flags.StringVar(&s.dir, "dir", filepath.Dir(packagedConfig), "directory to write to")
 	flags.StringVar(&s.from, "from", "", "for a further node: a copy of the first node's --dir")
 	flags.StringVar(&s.address, "address", "127.0.0.1", "this node's address for hosts and peers")
@@ -60,6 +61,9 @@ existing keys are used, and the package's unused sample is renamed.`,
 		{"webhook.url", "webhook", "", "URL that receives problems"},
 	} {
 		s.values[f.key] = flags.String(f.flag, f.value, f.usage)
+	}
+	for name, port := range map[string]uint16{"portal": 3260, "cluster": 3262, "api": 8443, "dashboard": 8444, "metrics": 9326} {
+		s.ports[name] = flags.Uint16(name+"-port", port, "`PORT` to listen on")
 	}
 	cmd.RunE = c.does(func(ctx context.Context, _ []string) (err error) {
 		if s.dir, err = filepath.Abs(s.dir); err != nil {
@@ -148,7 +152,12 @@ func hideTyping(in io.Reader) (restore func()) {
 // document returns the text of the configuration.
 func (s *setup) document() ([]byte, error) {
 	type section = map[string]any
-	at := func(port string) string { return net.JoinHostPort(s.address, port) }
+	for name, port := range s.ports {
+		if *port == 0 {
+			return nil, fmt.Errorf("--%s-port: invalid port 0: use 1 to 65535", name)
+		}
+	}
+	at := func(listener string) string { return net.JoinHostPort(s.address, fmt.Sprint(*s.ports[listener])) }
 	shared := struct{ Bucket, Webhook, Cluster section }{}
 	if s.from != "" {
 		text, err := textfile.Read(filepath.Join(s.from, "isergate.yaml"))
@@ -162,15 +171,15 @@ func (s *setup) document() ([]byte, error) {
 	if *s.values["bucket.url"] == "" && shared.Bucket["url"] == nil {
 		return nil, errors.New("no bucket: give a URL such as s3://my-bucket/site1?region=eu-central-1")
 	}
-	if shared.Cluster["listen"] == at("3262") {
-		return nil, fmt.Errorf("--address: the node in %s has %s too: give this node's own address", s.from, s.address)
+	if shared.Cluster["listen"] == at("cluster") {
+		return nil, fmt.Errorf("--address: the node in %s has %s too: give this node's own address, or other ports", s.from, s.address)
 	}
 	all := section{
-		"portals": []string{at("3260")}, "bucket": shared.Bucket, "webhook": shared.Webhook,
-		"api":        section{"listen": at("8443"), "tls_cert": s.path("api.crt"), "tls_key": s.path("api.key"), "token_file": s.path("api.token")},
-		"cluster":    section{"listen": at("3262")},
-		"metrics":    section{"listen": at("9326"), "no_volume_histograms": true},
-		"dashboard":  section{"listen": "127.0.0.1:8444"},
+		"portals": []string{at("portal")}, "bucket": shared.Bucket, "webhook": shared.Webhook,
+		"api":        section{"listen": at("api"), "tls_cert": s.path("api.crt"), "tls_key": s.path("api.key"), "token_file": s.path("api.token")},
+		"cluster":    section{"listen": at("cluster")},
+		"metrics":    section{"listen": at("metrics"), "no_volume_histograms": true},
+		"dashboard":  section{"listen": fmt.Sprint("127.0.0.1:", *s.ports["dashboard"])},
 		"encryption": section{"key_file": s.path("master.key")},
 	}
 	if s.witness {

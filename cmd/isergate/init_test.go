@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/isergate/isergate/gateway/config"
 )
 
 func TestInit(t *testing.T) {
@@ -26,7 +28,8 @@ func TestInit(t *testing.T) {
 		return root.ExecuteContext(t.Context())
 	}
 	bucket := "file://" + t.TempDir()
-	for _, args := range [][]string{nil, {"--from", "absent"}, {"--bucket", bucket, "--address", "0.0.0.0"}, {"--bucket", bucket, "--journal", "much"}, {"--bucket", "file:///dev/null/b"}} {
+	for _, args := range [][]string{nil, {"--from", "absent"}, {"--bucket", bucket, "--address", "0.0.0.0"}, {"--bucket", bucket, "--journal", "much"}, {"--bucket", "file:///dev/null/b"},
+		{"--bucket", bucket, "--api-port", "0"}, {"--bucket", bucket, "--api-port", "65536"}, {"--bucket", bucket, "--api-port", "3260"}} {
 		err := initialize("a", "", args...)
 		if left, _ := filepath.Glob("a/*"); err == nil || left != nil {
 			t.Fatalf("%q: %v, and left %q", args, err, left)
@@ -57,6 +60,13 @@ func TestInit(t *testing.T) {
 	}
 	if err := initialize("b", "", "--from", "a", "--address", "127.0.0.2"); err != nil || !strings.Contains(read("b/isergate.yaml"), bucket) {
 		t.Fatalf("a further node: %v", err)
+	}
+	if err := initialize("c", "", strings.Fields("--from a --portal-port 1 --cluster-port 2 --api-port 3 --dashboard-port 4 --metrics-port 5")...); err != nil {
+		t.Fatalf("other ports: %v", err)
+	}
+	c, _, _ := config.Parse([]byte(read("c/isergate.yaml")))
+	if got := c.Portals[0].Listen + c.Cluster.Listen + c.API.Listen + c.Dashboard.Listen + c.Metrics.Listen; strings.ReplaceAll(got, "127.0.0.1", "") != ":1:2:3:4:5" {
+		t.Errorf("listeners: %s", got)
 	}
 	for name, shared := range map[string]bool{"master.key": true, "api.token": true, "credentials": true, "api.key": false} {
 		if a, b := read("a/"+name), read("b/"+name); b == "" || (a == b) != shared {
