@@ -130,6 +130,9 @@ func printTimeline(w io.Writer, t api.Timeline, snapshots []api.Snapshot) {
 	} else {
 		row(w, "Cost", cost+"measured "+when(&t.Measured))
 	}
+	if t.CostNote != "" {
+		row(w, "", t.CostNote)
+	}
 	fmt.Fprintln(w)
 	printWrites(w, t, snapshots)
 }

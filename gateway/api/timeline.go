@@ -42,6 +42,7 @@ type Timeline struct {
 	Measured    time.Time `json:"measured,omitzero"`
 	MonthlyCost float64   `json:"monthly_cost"` // of storing KeptBytes
 	Currency    string    `json:"currency"`
+	CostNote    string    `json:"cost_note,omitempty"` // why MonthlyCost may be wrong
 
 	// Writes has the uploaded writes in consecutive intervals, oldest first.
 	Writes          []WriteInterval `json:"writes"`

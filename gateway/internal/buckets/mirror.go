@@ -44,6 +44,9 @@ func (b *Set) optionsFor(url string) objectstore.Options {
 	return b.options(state.MirrorAt(url))
 }
 
+// StorageClass returns the class of uploads to a bucket, or "" for the bucket's default.
+func (b *Set) StorageClass(url string) string { return b.optionsFor(url).Upload.StorageClass }
+
 // OpenMirror opens a mirror with connections of its own, and makes no request. It creates a missing
 // directory only with create. The caller closes the bucket.
 func (b *Set) OpenMirror(ctx context.Context, m *catalog.Mirror, create bool) (objectstore.Bucket, error) {

@@ -75,7 +75,7 @@ func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, schedu
 	for _, v := range volumes {
 		u := used[v.ID.String()]
 		x := price(p, u)
-		x.Name, x.UUID, x.Notes = v.Name, v.ID.String(), notes(c, []catalog.Volume{v}, used)
+		x.Name, x.UUID, x.Notes = v.Name, v.ID.String(), notes([]catalog.Volume{v}, used)
 		x.Advice = adviser{c, clustered, p, v, scheduled[v.ID], u}.advice(x.Total)
 		out.CostAmounts = out.Plus(x.CostAmounts)
 		for _, m := range mirrors {
@@ -96,12 +96,12 @@ func Estimate(c *config.Config, clustered bool, volumes []catalog.Volume, schedu
 	if len(observed) > 0 {
 		out.ObservedSeconds = slices.Min(observed)
 	}
-	out.Notes = notes(c, volumes, used)
+	out.Notes = notes(volumes, used)
 	return out
 }
 
 // notes states the limits of the estimate for these volumes.
-func notes(c *config.Config, volumes []catalog.Volume, used map[string]usage) []string {
+func notes(volumes []catalog.Volume, used map[string]usage) []string {
 	var unowned, unobserved, brief, unmeasured, unbilled []string
 	for _, v := range volumes {
 		if strings.HasPrefix(v.Bucket, "file:") || strings.HasPrefix(v.Bucket, "mem:") {
@@ -130,10 +130,6 @@ func notes(c *config.Config, volumes []catalog.Volume, used map[string]usage) []
 	name := "NAME"
 	if len(unmeasured) == 1 {
 		name = unmeasured[0]
-	}
-	if class := c.Bucket.StorageClass; class != "" && class != "STANDARD" {
-		out = append(out, "The default prices are those of S3 Standard, not of the storage class "+class+": set its prices in the cost section. "+
-			"Retrieval fees and minimum billed sizes, such as 128 KB per object, are not included.")
 	}
 	note(unmeasured, `The storage of %s is unmeasured, and may be several times too high or too low. To measure it, run "isergate volume gc %s --dry-run".`, name)
 	note(unobserved, "Requests and egress are missing for %s, observed too briefly. Ask again in a minute.")

@@ -122,10 +122,17 @@ func TestAdvice(t *testing.T) {
 }
 
 func TestEstimateNamesAnotherStorageClass(t *testing.T) {
-	c := configure(t, "")
-	c.Bucket.StorageClass = "GLACIER_IR"
-	got := Estimate(c, false, []catalog.Volume{{Name: "v"}}, nil, nil, nil)
-	if !strings.Contains(got.Notes[0], "GLACIER_IR") || got.Volumes[0].Notes[0] != got.Notes[0] {
-		t.Errorf("%+v", got)
+	for _, c := range []struct {
+		source, mirror string
+		notes          int
+	}{{"", "STANDARD", 0}, {"GLACIER_IR", "GLACIER_IR", 1}, {"", "GLACIER_IR", 1}, {"GLACIER_IR", "", 2}} {
+		state := catalog.State{Volumes: []catalog.Volume{{ID: uuid.New()}, {ID: uuid.New()}}, Mirrors: []catalog.Mirror{{StorageClass: c.mirror}}}
+		got := Estimate(configure(t, ""), false, state.Volumes, nil, state.Mirrors, nil)
+		NoteClasses(&got, &state, func(string) string { return c.source })
+		for _, notes := range [][]string{got.Notes, got.Volumes[0].Notes} {
+			if strings.Count(fmt.Sprint(notes), "storage class") != c.notes {
+				t.Errorf("%+v: %q", c, notes)
+			}
+		}
 	}
 }

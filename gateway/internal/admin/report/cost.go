@@ -21,6 +21,7 @@ func (a *Service) Cost(ctx context.Context) (api.Cost, error) {
 	c, state := *a.opt.Config, a.opt.Catalog.State()
 	c.Cost = a.opt.Prices()
 	out := cost.Estimate(&c, a.opt.Ownership.Replicated(), state.Volumes, state.ActiveSchedules(), state.Mirrors, traffic)
+	cost.NoteClasses(&out, &state, a.opt.Buckets.StorageClass)
 	out.Unreachable = unreachable
 	return out, nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
+	"github.com/isergate/isergate/gateway/internal/cost"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -53,6 +54,7 @@ func (a *Service) VolumeTimeline(ctx context.Context, name string) (api.Timeline
 	return base.WithVolume(a.opt.Node, name, func(v *volume.Volume, engine *cache.Volume) (api.Timeline, error) {
 		s, prices := a.opt.Describe(v), a.opt.Prices()
 		out := api.Timeline{Volume: s.Name, Window: s.History, GranularitySeconds: s.RecoveryPoint.Seconds, Currency: prices.Currency, Writes: []api.WriteInterval{}}
+		out.CostNote = cost.ClassNote(a.opt.Buckets.StorageClass(s.Bucket))
 		if err := engine.Serving(); err != nil || s.History.Start.IsZero() {
 			return out, err
 		}
