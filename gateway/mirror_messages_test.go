@@ -168,9 +168,10 @@ func TestMirrorUploadOptionsNeedLevel5(t *testing.T) {
 	runWorld(t, 1, func(w *simWorld) {
 		s := w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 1, level: 4})
 		second := w.newBucket("second")
-		for _, r := range []api.AddMirror{{SSE: "AES256"}, {StorageClass: "STANDARD_IA"}} {
-			r.Name, r.URL = "far", second.url
-			wantConflict(w.t, errorOf(s.client().AddMirror(w.t.Context(), r)), "finalize")
+		noError(w.t, errorOf(s.client().AddMirror(w.t.Context(), api.AddMirror{Name: "plain", URL: w.newBucket("third").url})))
+		for _, r := range []api.ChangeMirror{{SSE: new("AES256")}, {StorageClass: new("STANDARD_IA")}} {
+			wantConflict(w.t, errorOf(s.client().AddMirror(w.t.Context(), api.AddMirror{Name: "far", URL: second.url, ChangeMirror: r})), "finalize")
+			wantConflict(w.t, errorOf(s.client().ChangeMirror(w.t.Context(), "plain", r)), "finalize")
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,10 +23,10 @@ func (c *cli) mirror() *cobra.Command {
 		Use: "list", Short: "List mirrors and their lag", Args: cobra.NoArgs,
 		Long: `List mirrors, each with the state and lag of the volume that is worst off. "isergate volume show" has a volume's own.`,
 		RunE: shows(c, (*api.Client).Mirrors, func(w io.Writer, all []api.Mirror) {
-			row(w, "NAME", "URL", "STATE", "CURRENT", "LAG", "DELETE AFTER", "ERROR")
+			row(w, "NAME", "URL", "STATE", "CURRENT", "LAG", "DELETE AFTER", "SSE", "CLASS", "ERROR")
 			for _, m := range all {
 				row(w, m.Name, api.ReadableURLs(m.URL), m.State, fmt.Sprintf("%d of %d", m.VolumesCurrent, m.Volumes),
-					mirrorLag(m.State, m.LagSeconds), formatSeconds(m.DeleteAfterSeconds), dash(shorten(m.Error, 200)))
+					mirrorLag(m.State, m.LagSeconds), formatSeconds(m.DeleteAfterSeconds), dash(m.SSE), dash(m.StorageClass), dash(shorten(m.Error, 200)))
 			}
 		}),
 	}
@@ -46,8 +47,13 @@ func mirrorFlags(cmd *cobra.Command, defaultDelay string) func() (api.ChangeMirr
 	file := cmd.Flags().String("credentials-file", "", "`FILE` with the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...; without one, each node uses its own credentials")
 	delay := secondsFlag(cmd.Flags(), "delete-after", "how long the mirror keeps what the gateway has deleted or purged")
 	cmd.Flags().Lookup("delete-after").DefValue = defaultDelay
+	sse := cmd.Flags().String("sse", "", "server-side encryption: AES256, aws:kms or aws:kms:dsse")
+	key := cmd.Flags().String("sse-kms-key-id", "", "KMS key for --sse")
+	class := cmd.Flags().String("storage-class", "", "S3 storage class")
 	return func() (r api.ChangeMirror, err error) {
 		r.DeleteAfterSeconds = delay()
+		r.SSE, r.KMSKeyID = ifGiven(cmd.Flags(), "sse", *sse), ifGiven(cmd.Flags(), "sse-kms-key-id", *key)
+		r.StorageClass = ifGiven(cmd.Flags(), "storage-class", *class)
 		if cmd.Flags().Changed("credentials-file") {
 			r.Credentials = new(api.MirrorCredentials)
 		}
@@ -99,9 +105,6 @@ waits for the copy. In a cluster, run it once, on any node.`,
 	}
 	settings := mirrorFlags(cmd, units.FormatDuration(api.DefaultMirrorDelay))
 	cmd.Flags().StringVar(&r.Source, "from", "", "`URL` of the bucket to copy, if it is not that of new volumes")
-	cmd.Flags().StringVar(&r.SSE, "sse", "", "server-side encryption: AES256, aws:kms or aws:kms:dsse")
-	cmd.Flags().StringVar(&r.KMSKeyID, "sse-kms-key-id", "", "KMS key for --sse")
-	cmd.Flags().StringVar(&r.StorageClass, "storage-class", "", "S3 storage class")
 	cmd.Flags().BoolVar(&r.Force, "force", false, "add the bucket although another running site mirrors to it")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
 		r.Name, r.URL = args[0], args[1]
@@ -123,14 +126,14 @@ waits for the copy. In a cluster, run it once, on any node.`,
 }
 
 func (c *cli) mirrorSet() *cobra.Command {
-	cmd := &cobra.Command{Use: "set MIRROR", Short: "Change a mirror's credentials or delay", Args: cobra.ExactArgs(1)}
+	cmd := &cobra.Command{Use: "set MIRROR", Short: "Change a mirror's credentials, delay or upload options", Args: cobra.ExactArgs(1)}
 	settings := mirrorFlags(cmd, "")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		r, err := settings()
 		if err != nil {
 			return err
 		} else if r == (api.ChangeMirror{}) {
-			return api.Errorf(api.CodeInvalid, "nothing to change: use --credentials-file or --delete-after")
+			return api.Errorf(api.CodeInvalid, "nothing to change: use --credentials-file, --delete-after, --sse, --sse-kms-key-id or --storage-class")
 		}
 		m, err := node.ChangeMirror(ctx, args[0], r)
 		if err != nil {
@@ -138,6 +141,9 @@ func (c *cli) mirrorSet() *cobra.Command {
 		}
 		if m.State == api.MirrorSwitched && r.Credentials != nil {
 			c.warn("volumes live in this bucket, so each node uses the new credentials only after a restart")
+		}
+		if m.State == api.MirrorSwitched && cmp.Or(r.SSE, r.KMSKeyID, r.StorageClass) != nil {
+			c.warn("volumes live in this bucket, so each node uses the new upload options only after a restart, and only if its configuration has none for this bucket")
 		}
 		return c.print(m, func(w io.Writer) { fmt.Fprintf(w, "Mirror %s changed.\n", m.Name) })
 	})

@@ -3,12 +3,18 @@ package main
 import (
 	"errors"
 	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 func TestParseCredentials(t *testing.T) {
@@ -60,6 +66,47 @@ func TestMirrorCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.ok("mirror wait far --verify", "replaced 1 corrupt and copied 1 missing.")
+}
+
+func TestMirrorUploadOptions(t *testing.T) {
+	store := s3test.New(t, s3test.Versitygw)
+	for _, setting := range store.Env() {
+		name, value, _ := strings.Cut(setting, "=")
+		t.Setenv(name, value)
+	}
+	if err := store.CreateBucket(t.Context(), "second"); err != nil {
+		t.Fatal(err)
+	}
+	target, _ := url.Parse(store.Endpoint)
+	var uploaded atomic.Value
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		const sse = "X-Amz-Server-Side-Encryption"
+		if r.Method == http.MethodPut && r.Header.Get(sse) == "" {
+			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
+			return
+		} else if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/log/") {
+			uploaded.Store(r.Header.Get(sse) + "," + r.Header.Get(sse+"-Aws-Kms-Key-Id") + "," + r.Header.Get("X-Amz-Storage-Class"))
+		}
+		httputil.NewSingleHostReverseProxy(target).ServeHTTP(w, r)
+	}))
+	t.Cleanup(proxy.Close)
+	s := startShell(t)
+	s.ok("mirror add far s3://second?region=us-east-1&endpoint=" + proxy.URL + " --sse aws:kms --sse-kms-key-id alias/k")
+	s.ok("mirror set far --storage-class STANDARD_IA --output json", "alias/k")
+	s.ok("mirror list", "aws:kms", "STANDARD_IA")
+	s.ok("mirror set far --sse AES256")
+	s.exits(exitUsage, "mirror set far --storage-class GLACIER", "unreadable")
+	s.exits(exitFailed, "mirror set far --sse=", "403")
+	s.ok("volume create v --size 1M")
+	s.ok("snapshot create v s --wait")
+	s.ok("mirror wait far")
+	if got := uploaded.Load(); got != "AES256,,STANDARD_IA" {
+		t.Errorf("uploaded with %v", got)
+	}
+	s.ok("cost v", "Mirror far uses the storage class STANDARD_IA")
+	s.ok("mirror switch far")
+	s.ok("cost", "not of the storage class STANDARD_IA")
+	s.ok("volume history v --output json", "STANDARD_IA")
 }
 
 func TestUnmeasuredLagIsUnknown(t *testing.T) {

@@ -52,6 +52,9 @@ type Mirror struct {
 	VolumesCurrent     int       `json:"volumes_current"`
 	LagSeconds         float64   `json:"lag_seconds"`
 	Error              string    `json:"error,omitempty"`
+	SSE                string    `json:"sse,omitempty"`
+	KMSKeyID           string    `json:"sse_kms_key_id,omitempty"`
+	StorageClass       string    `json:"storage_class,omitempty"`
 	// Verified is only in the answer to a WaitMirror with Verify.
 	Verified *MirrorVerified `json:"verified,omitempty"`
 }
@@ -100,10 +103,6 @@ type AddMirror struct {
 	Source string `json:"source,omitempty"` // default: the bucket of new volumes
 	Force  bool   `json:"force,omitempty"`  // even if another running site mirrors to that bucket
 	ChangeMirror
-	// The options of uploads to the mirror, like the configuration keys of these names.
-	SSE          string `json:"sse,omitempty"`
-	KMSKeyID     string `json:"sse_kms_key_id,omitempty"`
-	StorageClass string `json:"storage_class,omitempty"`
 }
 
 // ChangeMirror has the settings of a mirror. A nil field keeps its value, or gets the default.
@@ -112,6 +111,11 @@ type ChangeMirror struct {
 	DeleteAfterSeconds *float64 `json:"delete_after_seconds,omitempty"`
 	// Credentials with empty keys select those of each node, which is the default.
 	Credentials *MirrorCredentials `json:"credentials,omitempty"`
+	// The options of later uploads, like the configuration keys of these names. An empty string
+	// selects the bucket's default.
+	SSE          *string `json:"sse,omitempty"`
+	KMSKeyID     *string `json:"sse_kms_key_id,omitempty"`
+	StorageClass *string `json:"storage_class,omitempty"`
 }
 
 // WaitMirror asks to wait for a mirror.

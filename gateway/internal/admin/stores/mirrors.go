@@ -74,6 +74,7 @@ func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, vol
 	out := api.Mirror{
 		Name: entry.Name, URL: entry.URL, Source: entry.Source, DeleteAfterSeconds: entry.DeleteAfter.Seconds(),
 		OwnCredentials: len(entry.AccessKey) > 0, Created: entry.Created, State: api.MirrorCurrent,
+		SSE: entry.SSE, KMSKeyID: entry.KMSKeyID, StorageClass: entry.StorageClass,
 	}
 	if entry.Switched {
 		out.State = api.MirrorSwitched
@@ -135,14 +136,11 @@ func (a *Service) AddMirror(ctx context.Context, r api.AddMirror) (api.Mirror, e
 	if err := catalog.CheckVolumeName(r.Name); err != nil {
 		return api.Mirror{}, rules.Invalid("%s", strings.Replace(err.Error(), "volume", "mirror", 1))
 	}
-	entry.SSE, entry.KMSKeyID, entry.StorageClass = r.SSE, r.KMSKeyID, r.StorageClass
 	to, toErr := objectstore.ParseURL(r.URL)
 	from, fromErr := objectstore.ParseURL(cmp.Or(r.Source, a.opt.Buckets.Home()))
-	switch err := cmp.Or(toErr, fromErr, buckets.Upload(&entry).Validate()); {
+	switch err := cmp.Or(toErr, fromErr); {
 	case err != nil:
 		return api.Mirror{}, rules.Invalid("%w", err)
-	case to.Scheme != "s3" && r.SSE+r.StorageClass != "":
-		return api.Mirror{}, rules.Invalid("only S3 has server-side encryption and storage classes: leave them out")
 	case to.Scheme == "mem":
 		return api.Mirror{}, rules.Invalid("a mirror in mem: would be lost when the gateway stops: use S3 or a directory")
 	case overlap(from, to):
@@ -201,7 +199,12 @@ func (a *Service) AdmitMirror(s *catalog.State, entry *catalog.Mirror) error {
 		return rules.Conflict("this gateway keeps volumes in %s, so it cannot be a mirror", entry.URL)
 	case !inUse(entry.Source):
 		return rules.Conflict(`no volume uses %s: "isergate status" lists the buckets in use`, entry.Source)
-	case entry.SSE+entry.StorageClass != "":
+	}
+	return requireMirrorLevel(s, entry)
+}
+
+func requireMirrorLevel(s *catalog.State, entry *catalog.Mirror) error {
+	if entry.SSE+entry.StorageClass != "" {
 		return rules.Require(s, rules.MirrorUploads)
 	}
 	return rules.Require(s, rules.Mirrors)
@@ -222,6 +225,18 @@ func changeMirror(entry *catalog.Mirror, r api.ChangeMirror) error {
 			return rules.Invalid("a directory takes no credentials")
 		}
 		entry.AccessKey, entry.SecretKey = catalog.Secret(c.AccessKeyID), catalog.Secret(c.SecretAccessKey)
+	}
+	if r.SSE != nil && !strings.HasPrefix(*r.SSE, "aws:kms") {
+		entry.KMSKeyID = ""
+	}
+	entry.SSE = *cmp.Or(r.SSE, &entry.SSE)
+	entry.KMSKeyID = *cmp.Or(r.KMSKeyID, &entry.KMSKeyID)
+	entry.StorageClass = *cmp.Or(r.StorageClass, &entry.StorageClass)
+	if err := buckets.Upload(entry).Validate(); err != nil {
+		return rules.Invalid("%w", err)
+	}
+	if entry.SSE+entry.StorageClass != "" && !strings.HasPrefix(entry.URL, "s3:") {
+		return rules.Invalid("only S3 has server-side encryption and storage classes: leave them out")
 	}
 	return nil
 }
@@ -275,11 +290,11 @@ func (a *Service) ChangeMirror(ctx context.Context, name string, r api.ChangeMir
 		if err != nil {
 			return err
 		}
-		return changeMirror(entry, r)
+		return cmp.Or(changeMirror(entry, r), requireMirrorLevel(s, entry))
 	}
 	draft := a.opt.Catalog.State().Clone()
 	err := change(&draft)
-	if err == nil && r.Credentials != nil {
+	if err == nil && (r.Credentials != nil || cmp.Or(r.SSE, r.KMSKeyID, r.StorageClass) != nil) {
 		err = a.probeMirror(ctx, draft.Mirror(name), false)
 	}
 	if err == nil {
