@@ -206,6 +206,7 @@ function Window({ volume: v, window: w }: { volume: Volume; window: HistoryWindo
                 Window: `${duration(w.seconds)}, reaches back to ${timestamp(iso(Date.parse(w.start ?? w.end) + 999))}`,
                 Granularity: `${duration(t.granularity_seconds)} or finer (the recovery point)`,
                 Cost: `${t.measured ? "" : "About "}${bytes(t.kept_bytes)}, ${t.monthly_cost.toFixed(2)} ${t.currency} a month`,
+                Note: t.cost_note,
               }}
             />
           </>
