@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/exercise/scratchname"
 )
 
 // reported gives the leader one report from each node.
@@ -56,6 +57,18 @@ func TestBalanceFollowsDemandAndWaitsForWarmth(t *testing.T) {
 		c := b.look(now.Add(time.Second), s, seen)
 		if (c != nil) != x.moves || x.moves && !slices.Equal(c.HandOver.Moves, []meta.Move{{Volume: s.Volumes[0].ID, Version: 1, Owner: nodeID(2)}}) {
 			t.Errorf("%s: with warm successors, the plan is %v", name, b.planned)
+		}
+	}
+}
+
+func TestScratchVolumeDisplacesNoOther(t *testing.T) {
+	for name, displaces := range map[string]bool{scratchname.Name{}.String(): false, "isergate-exercise-mine": true} {
+		s, seen := town(t, "u u u", "0 1 2", "0 1 2")
+		s.Volumes[0].Name, s.Volumes[0].Preferred = name, nodeID(0)
+		b := balance{moves: 4, lost: 10 * time.Minute}
+		moves, replicas := b.owners(s, seen, true), survey(s, seen).find(nodeID(0)).replicas
+		if (moves != nil) != displaces || (replicas == 2) != displaces {
+			t.Errorf("beside %s: moves %v, and %d replicas count", name, moves, replicas)
 		}
 	}
 }

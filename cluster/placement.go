@@ -45,6 +45,9 @@ func survey(s *meta.State, seen func(uuid.UUID) fitness) *layout {
 
 // count adds a volume to its places; with -1 it takes it away.
 func (p places) count(v *meta.Volume, times int) {
+	if isScratch(v) {
+		return
+	}
 	for _, x := range p {
 		if slices.Contains(v.Placement, x.ID) {
 			x.replicas += times

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/exercise/scratchname"
 )
 
 const (
@@ -75,9 +76,17 @@ func (u *usage) heir(s *meta.State, c *meta.Configuration, owned map[uuid.UUID]i
 	return s.Successor(c, ranks)
 }
 
+// isScratch reports whether a volume belongs to "doctor --exercise". It visits each node for a minute
+// or two, which is no reason to move other volumes.
+func isScratch(v *meta.Volume) bool {
+	_, ok := scratchname.Parse(v.Name)
+	return ok
+}
+
 // shares is how ownership is spread over the nodes, counting the moves that are decided.
 type shares struct {
 	*usage
+	scratch             map[uuid.UUID]bool // volumes that do not count
 	owned               map[uuid.UUID]int
 	sums                map[uuid.UUID]demand // by node
 	meanOwned, meanLoad float64
@@ -85,9 +94,13 @@ type shares struct {
 }
 
 func (u *usage) shares(s *meta.State, servers places) *shares {
-	h := &shares{usage: u, owned: map[uuid.UUID]int{}, sums: map[uuid.UUID]demand{}}
+	h := &shares{usage: u, scratch: map[uuid.UUID]bool{}, owned: map[uuid.UUID]int{}, sums: map[uuid.UUID]demand{}}
 	var load, cache, reporting float64
-	for _, c := range s.Configurations {
+	for i, c := range s.Configurations {
+		if isScratch(s.Volumes[i]) {
+			h.scratch[c.Volume] = true
+			continue
+		}
 		h.add(c.Volume, cmp.Or(c.Wanted, c.Owner), 1)
 		load += u.demand[c.Volume].load
 	}
@@ -97,11 +110,14 @@ func (u *usage) shares(s *meta.State, servers places) *shares {
 		}
 	}
 	n := float64(max(1, len(servers)))
-	h.meanOwned, h.meanLoad, h.meanCache = max(1, float64(len(s.Volumes))/n), max(lightLoad, load/n), cache/max(1, reporting)
+	h.meanOwned, h.meanLoad, h.meanCache = max(1, float64(len(s.Volumes)-len(h.scratch))/n), max(lightLoad, load/n), cache/max(1, reporting)
 	return h
 }
 
 func (h *shares) add(volume, node uuid.UUID, times int) {
+	if h.scratch[volume] {
+		return
+	}
 	d, sum := h.demand[volume], h.sums[node]
 	h.owned[node] += times
 	h.sums[node] = demand{sum.load + float64(times)*d.load, sum.hot + float64(times)*d.hot}
@@ -116,6 +132,9 @@ func (h *shares) move(volume, from, to uuid.UUID) {
 // load and cache. Moves therefore end under a steady load. Measured shares must also differ by
 // margin, a fraction of a full share, so that noise moves nothing.
 func (h *shares) gain(volume, from, to uuid.UUID, margin float64) float64 {
+	if h.scratch[volume] {
+		return 0
+	}
 	const countWeight = 1.0 / 16 // idle volumes matter less than load
 	d, a, b := h.demand[volume], h.sums[from], h.sums[to]
 	term := func(size, before, after float64) float64 { return size * (before - after - margin*max(1, before)) }
