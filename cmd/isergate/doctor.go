@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
@@ -16,6 +17,8 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/doctor"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/exercise"
 )
 
 func (c *cli) doctor() *cobra.Command {
@@ -28,11 +31,22 @@ later time.
 The exit status is 1 if a check has the result "failed", and otherwise 0. A problem of
 severity critical or warning is "failed", and a notice has the result "warning".
 
-A gateway that is not running is "skipped", so monitor its health with "isergate status --check".`,
+A gateway that is not running is "skipped", so monitor its health with "isergate status --check".` + exerciseHelp,
 	}
 	file := cmd.Flags().String("config", "", "configuration file of the gateway (default: that of the installed service)")
 	dataDir := cmd.Flags().String("data-dir", "", "data directory of the gateway, if it was given as a flag")
+	exercising := cmd.Flags().Bool("exercise", false, "also test the bucket, disks, nodes and portals on a scratch volume")
+	var duration time.Duration
+	maxWritten := 2 * units.GiB
+	cmd.Flags().Var(newDuration(&duration, 5*time.Minute), "duration", "with --exercise: time for the I/O over all portals")
+	cmd.Flags().Var(&maxWritten, "max-written", "with --exercise: limit on the bytes written to the volume")
 	cmd.RunE = c.does(func(ctx context.Context, _ []string) error {
+		if *exercising {
+			return c.exercise(ctx, *file, *dataDir, exercise.Options{Duration: duration, MaxBytes: int64(maxWritten)})
+		}
+		if cmd.Flags().Changed("duration") || cmd.Flags().Changed("max-written") {
+			return api.Errorf(api.CodeInvalid, "--duration and --max-written need --exercise")
+		}
 		settings, err := c.doctorConfig(ctx, *file, *dataDir)
 		if err != nil {
 			return api.Errorf(api.CodeInvalid, "%w", err)
@@ -42,13 +56,7 @@ A gateway that is not running is "skipped", so monitor its health with "isergate
 			return ctx.Err()
 		}
 		err = c.print(found, func(w io.Writer) {
-			row(w, "CHECK", "RESULT", "DETAIL")
-			for _, f := range found {
-				row(w, f.Check, f.Result, strings.ReplaceAll(f.Detail, "\n", "; "))
-				if f.Remedy != "" {
-					row(w, "", "", "remedy: "+f.Remedy)
-				}
-			}
+			printFindings(w, found)
 			if slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.Result == doctor.Warning }) {
 				fmt.Fprintln(w, `The result "warning" is advice, and does not change the exit status.`)
 			}
@@ -62,6 +70,16 @@ A gateway that is not running is "skipped", so monitor its health with "isergate
 		return err
 	})
 	return cmd
+}
+
+func printFindings(w io.Writer, found []doctor.Finding) {
+	row(w, "CHECK", "RESULT", "DETAIL")
+	for _, f := range found {
+		row(w, f.Check, f.Result, strings.ReplaceAll(f.Detail, "\n", "; "))
+		if f.Remedy != "" {
+			row(w, "", "", "remedy: "+f.Remedy)
+		}
+	}
 }
 
 // doctorConfig returns the configuration to examine. That of a running gateway counts, because it

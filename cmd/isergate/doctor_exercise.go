@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/doctor"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/exercise"
+)
+
+const exerciseHelp = `
+
+--exercise also tests the running site on a scratch volume: fencing, verified I/O over each
+transport of each node, planned moves, mirrors, and a restore from the bucket. It prints rates and
+the limiting part. A step that cannot run is "not tested"; a stopped gateway is a failure. With --api
+and an admin token it runs from another machine.
+
+It purges the volume, also after an interruption. If it is killed, the next run on that machine does,
+or any run an hour after its planned end.`
+
+func (c *cli) exercise(ctx context.Context, file, dataDir string, o exercise.Options) error {
+	if o.Duration < time.Second || o.Duration > 24*time.Hour {
+		return api.Errorf(api.CodeInvalid, "--duration %v: use 1s to 24h", o.Duration)
+	}
+	if limit := units.Size(o.MaxBytes); limit < 16*units.MiB || limit > 64*units.GiB {
+		return api.Errorf(api.CodeInvalid, "--max-written %v: use 16MiB to 64GiB", limit)
+	}
+	connect := c.connect
+	o.Machine = []doctor.Finding{{Check: "machine", Result: exercise.NotTested, Detail: `run "isergate doctor" on each node to check its limits, clock and problems`}}
+	if strings.HasPrefix(c.api, "unix:") || file != "" || dataDir != "" {
+		settings, err := c.doctorConfig(ctx, file, dataDir)
+		if err != nil {
+			return api.Errorf(api.CodeInvalid, "%w", err)
+		}
+		if o.Machine = doctor.Run(ctx, &settings); ctx.Err() != nil {
+			return ctx.Err()
+		}
+		connect = func() (*api.Client, error) { return api.NewClient("unix:"+settings.API.Socket, api.ClientOptions{}) }
+	}
+	node, err := connect()
+	if err != nil {
+		return err
+	}
+	defer node.Close()
+	for _, name := range []string{"AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ACCESS_KEY_ID"} {
+		// A store's error may quote these. Removing a short one would garble ordinary words.
+		if value := os.Getenv(name); len(value) >= 12 {
+			o.Secrets = append(o.Secrets, value)
+		}
+	}
+	o.OnStep = func(name string) { c.note("step: %s", name) }
+	report := exercise.Run(ctx, node, o)
+	if err := c.print(report, func(w io.Writer) { printExercise(w, report) }); err != nil || report.Result == exercise.Passed {
+		return err
+	}
+	if report.Result == exercise.Interrupted {
+		return ctx.Err()
+	}
+	for _, f := range report.Checks {
+		if f.Result == doctor.Failed {
+			return fmt.Errorf("the check %q failed: %s", f.Check, strings.ReplaceAll(f.Detail, "\n", "; "))
+		}
+	}
+	return errors.New("no portal could be tested from this machine: see the report")
+}
+
+func printExercise(w io.Writer, r exercise.Report) {
+	printFindings(w, r.Checks)
+	if len(r.Rates) > 0 {
+		fmt.Fprintln(w)
+		row(w, "NODE", "PORTAL", "TRANSPORT", "WRITE MB/s", "TO BUCKET MB/s", "READ MB/s", "4K READ IOPS", "4K SYNC WRITE")
+	}
+	for _, x := range r.Rates {
+		if x.Forwarded {
+			x.Transport += " (forwarded)"
+		}
+		row(w, x.Node, x.Portal, x.Transport, fmt.Sprintf("%.1f", x.WriteMBps), fmt.Sprintf("%.1f", x.UploadMBps), fmt.Sprintf("%.1f", x.ReadMBps),
+			fmt.Sprintf("%.0f", x.ReadIOPS), brief(time.Duration(x.SyncSeconds*float64(time.Second))))
+	}
+	fmt.Fprintln(w)
+	if r.Limit != nil {
+		row(w, "LIMITING PART", r.Limit.Part+": "+r.Limit.Detail)
+	}
+	row(w, "WRITTEN", fmt.Sprintf("%s of at most %s, in %.0f s", size(r.WrittenBytes), size(r.MaxBytes), r.Seconds))
+	for _, what := range r.Remains {
+		row(w, "REMAINS", what)
+	}
+	row(w, "RESULT", fmt.Sprintf("%s: %d ok, %s, %d failed, %d not tested", r.Result,
+		r.Count(doctor.OK), units.Count(r.Count(doctor.Warning), "warning"), r.Count(doctor.Failed), r.Count(exercise.NotTested)))
+}
