@@ -40,6 +40,7 @@ var openings = []action{
 	{"roll back to a snapshot", 2, (*site).rollBackToSnapshot, nothing},
 	{"rotate the master key", 3, (*site).rotateKey, encryption},
 	{"purge in the bucket", 1, (*site).purgeInBucket, nothing},
+	{"doctor --exercise", 1, (*site).exercise, nothing},
 }
 
 var actions = append([]action{

@@ -25,7 +25,7 @@ import (
 
 const (
 	actionsPerSequence = 10
-	clusterEvery       = 40 // seeds 1, 41, 81 and so on have a site of three nodes
+	clusterEvery       = 41 // seeds 1, 42, 83 and so on have a site of three nodes; a prime, so that it meets every opening
 	concurrency        = 12 // sequences mostly wait
 	timeout            = time.Minute
 	seedsForAllActions = 300
