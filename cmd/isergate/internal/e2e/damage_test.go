@@ -180,15 +180,12 @@ func TestReturningJournalInCluster(t *testing.T) {
 	rename("journal", "substitute")
 	rename("original", "journal")
 	g.start()
+	c.owner("crash").blockIO("write 1M 4k")
+	c.inSync("crash", 3)
+	var status api.Status
+	g.json(&status, "status")
 	c.until("the node owns the volume again", func() bool {
-		c.owner("crash").blockIO("write 1M 4k")
-		c.inSync("crash", 3)
-		owner := c.owner("crash")
-		if owner != g {
-			owner.stop()
-			owner.start()
-		}
-		return owner == g
+		return g.try("volume", "move", "crash", status.Node).code == exitOK && c.owner("crash") == g
 	})
 	g.blockIO("read -P 3 0 4k", "read -P 2 4k 4k", "flush")
 }
