@@ -103,7 +103,7 @@ func (r *run) purge(ctx context.Context, s scratch, id string) (string, error) {
 		}
 	}
 	if err == nil {
-		err = r.detach(ctx, s, id)
+		err = ignoreNotFound(r.detach(ctx, s, id)) // the gateway may have resumed an earlier purge
 	}
 	if err != nil {
 		return "", err

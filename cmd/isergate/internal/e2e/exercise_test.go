@@ -147,20 +147,51 @@ func TestExerciseOnRadosgw(t *testing.T) {
 	exerciseOnS3(t, s3test.Radosgw, 1)
 }
 
-func TestExerciseOnStoreThatIgnoresConditions(t *testing.T) {
-	t.Parallel()
+// newGatewayOnMock prepares a gateway whose requests to the store allow may change or deny.
+func newGatewayOnMock(t *testing.T, allow func(*http.Request) bool) *gatewayProcess {
 	bucket, endpoint, _ := strings.Cut(mockstore.Start(t, mockstore.Options{}).URL, "endpoint=")
 	store := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: strings.TrimPrefix(endpoint, "http://")})
-	var ignores atomic.Bool
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if ignores.Load() {
-			r.Header.Del("If-None-Match")
+		if allow(r) {
+			store.ServeHTTP(w, r)
+		} else {
+			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
 		}
-		store.ServeHTTP(w, r)
 	}))
 	t.Cleanup(front.Close)
 	g := newGatewayOn(t, bucket+"endpoint="+front.URL, smallCache)
 	g.env = (&s3test.Server{AccessKey: mockstore.AccessKey, SecretKey: mockstore.SecretKey}).Env()
+	return g
+}
+
+func TestExerciseOnStoreThatDeniesThePurge(t *testing.T) {
+	testtier.Long.Only(t) // the cleanup retries for a minute
+	t.Parallel()
+	var denies atomic.Bool
+	g := newGatewayOnMock(t, func(r *http.Request) bool {
+		return !denies.Load() || r.Method != http.MethodDelete && r.Method != http.MethodPost
+	}).start()
+	e := g.exerciseVia(func(r *http.Request) bool {
+		denies.CompareAndSwap(false, r.URL.Path == "/v1/restore")
+		return true
+	})
+	if e.has(1, "cleanup", doctor.Failed, "AccessDenied"); !strings.Contains(fmt.Sprint(e.Remains), e.Volume) {
+		t.Errorf("remains: %q", e.Remains)
+	}
+	denies.Store(false)
+	g.exerciseVia(nil).has(1, "earlier run", doctor.OK, e.Volume)
+	g.holdsOnly(0)
+}
+
+func TestExerciseOnStoreThatIgnoresConditions(t *testing.T) {
+	t.Parallel()
+	var ignores atomic.Bool
+	g := newGatewayOnMock(t, func(r *http.Request) bool {
+		if ignores.Load() {
+			r.Header.Del("If-None-Match")
+		}
+		return true
+	})
 	const cause = "no conditional writes"
 
 	// It always did, so the gateway is not running.
