@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/doctor"
@@ -55,12 +56,18 @@ A gateway that is not running is "skipped", so monitor its health with "isergate
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+		stopped := slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.Check == "gateway" && f.Result == doctor.Skipped })
+		if stopped { // a running gateway reports its certificates itself
+			for _, text := range gateway.CertificateWarnings(settings) {
+				found = append(found, doctor.Finding{Check: "certificate", Result: doctor.Warning, Detail: text, Remedy: "see credential_expiring in the runbook"})
+			}
+		}
 		err = c.print(found, func(w io.Writer) {
 			printFindings(w, found)
 			if slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.Result == doctor.Warning }) {
 				fmt.Fprintln(w, `The result "warning" is advice, and does not change the exit status.`)
 			}
-			if slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.Check == "gateway" && f.Result == doctor.Skipped }) {
+			if stopped {
 				fmt.Fprintln(w, "The gateway is not running, so its health was not checked.")
 			}
 		})

@@ -78,3 +78,15 @@ func TestPeers(t *testing.T) {
 	l.Close()
 	expect(t, Failed, l.Addr().String(), checkPeers(t.Context(), cluster)...)
 }
+
+func TestZones(t *testing.T) {
+	check := func(survived, critical []string) []Finding {
+		return checkZones(&api.ClusterSurvival{NodeFailures: 1, Zones: survived, CriticalZones: critical, Text: "summary"})
+	}
+	expect(t, OK, "summary", check([]string{"a", "b", "c"}, nil)...)
+	expect(t, Warning, "summary", check([]string{"a"}, []string{"b"})...)
+	expect(t, Warning, "one zone", check(nil, []string{"a"})...)
+	if found := checkZones(&api.ClusterSurvival{CriticalZones: []string{""}}); found != nil {
+		t.Errorf("a single node: %q", found)
+	}
+}

@@ -36,3 +36,17 @@ func checkPeers(ctx context.Context, cluster api.Cluster) []Finding {
 	dials.Wait()
 	return found
 }
+
+// checkZones warns if a cluster survives the loss of a node, but not that of every zone.
+func checkZones(s *api.ClusterSurvival) []Finding {
+	const remedy = "spread the nodes over three racks or rooms, and name each in cluster.zone"
+	switch {
+	case s == nil || s.NodeFailures == 0:
+		return nil
+	case len(s.CriticalZones) == 0:
+		return []Finding{{"zones", OK, s.Text, ""}}
+	case len(s.Zones)+len(s.CriticalZones) == 1:
+		return []Finding{{"zones", Warning, "all nodes are in one zone", remedy}}
+	}
+	return []Finding{{"zones", Warning, s.Text, remedy}}
+}

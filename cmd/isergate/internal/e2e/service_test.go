@@ -148,6 +148,7 @@ func TestExpiryAndSilence(t *testing.T) {
 	g.configure(fmt.Sprintf("api: {listen: '%s', tls_cert: %[2]s/api.pem, tls_key: %[2]s/api.pem, token_file: %s}", address, g.dir, g.putFile("token", "a-token-0123456789")))
 	client := g.newAPICertificateUntil(time.Now().AddDate(0, 0, 10))
 	wantWords(t, g.try("config", "check", g.dir+"/isergate.yaml").stderr, "api.tls_cert: the certificate expires")
+	wantWords(t, g.try("doctor", "--config", g.dir+"/isergate.yaml", "--data-dir", g.data()).stdout, "api.tls_cert: the certificate expires")
 	g.start().run("problem", "silence", "credential_expiring", "--for", "2d", "--reason", "ordered")
 	brief := strings.TrimSpace(g.run("token", "create", "brief", "--role", "viewer", "--expires", "1s"))
 	g.kill()
