@@ -70,9 +70,10 @@ func (m *Monitor) send(ctx context.Context, body message) error {
 	if hook.Format == "discord" {
 		// Discord may block other agents, and without wait it confirms a message that it then drops.
 		header.Set("User-Agent", "DiscordBot (https://github.com/isergate/isergate, "+m.opt.Version+")")
-		query := request.URL.Query()
-		query.Set("wait", "true")
-		request.URL.RawQuery = query.Encode()
+		if query := request.URL.Query(); strings.Contains(request.URL.Path, "/webhooks/") { // Discord's own route
+			query.Set("wait", "true")
+			request.URL.RawQuery = query.Encode()
+		}
 	}
 	if token, err := hook.Token(); err != nil {
 		return err
