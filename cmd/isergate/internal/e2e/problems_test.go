@@ -108,6 +108,7 @@ func (g *gatewayProcess) writeNoise(mib int) {
 var problemCases = []struct {
 	code          api.ProblemCode
 	quick, notice bool
+	also          []string // codes that the same cause opens, and that are listed first
 	cause         func(scene) (g *gatewayProcess, cure func())
 }{
 	{code: api.ProblemWritesLost, quick: true, cause: func(s scene) (*gatewayProcess, func()) {
@@ -307,7 +308,7 @@ var problemCases = []struct {
 		g.writeNoise(1)
 		return g, func() { move(dir+".away", dir) }
 	}},
-	{code: api.ProblemScheduleFailing, cause: func(s scene) (*gatewayProcess, func()) {
+	{code: api.ProblemScheduleFailing, also: []string{"limit_near"}, cause: func(s scene) (*gatewayProcess, func()) {
 		// Format level 3 has the lower limit of snapshots.
 		g := s.gateway(unpackFixture(s.T, baseline.Second.Path("standalone.tar.xz")).withKeyFile())
 		g.run("problem", "dismiss", "upgrade_pending")
@@ -316,7 +317,7 @@ var problemCases = []struct {
 		}
 		g.run("snapshot", "schedule", "create", "crash", "auto", "--every", "1min", "--keep", "1")
 		return g, func() {
-			for i := range 3 {
+			for i := range 60 { // to below 90% of the limit
 				g.run("snapshot", "delete", fmt.Sprint("crash@s", i))
 			}
 		}
@@ -357,7 +358,6 @@ var problemCases = []struct {
 		s.prepare(g)
 		g.start().run("standby", "follow", active.bucket())
 		g.run("standby", "promote", "--force")
-		g.run("problem", "acknowledge", "writes_lost")
 		return g, func() { g.run("problem", "acknowledge", "purge_suspended") }
 	}},
 	{code: api.ProblemLimitNear, cause: func(s scene) (*gatewayProcess, func()) {
@@ -475,7 +475,7 @@ func TestProblems(t *testing.T) {
 			t.Parallel()
 			hook := newReceiver(t)
 			g, cure := c.cause(scene{t, hook})
-			announced := c.code
+			announced, open := c.code, append(slices.Clone(c.also), string(c.code))
 			if c.code == api.ProblemWebhookFailing { // it is not posted itself
 				announced = api.ProblemWritesLost
 			}
@@ -505,7 +505,7 @@ func TestProblems(t *testing.T) {
 					if events := hook.eventsOf(announced); !hook.refusing.Load() && (len(events) == 0 || events[len(events)-1] == "closed") {
 						return nil
 					}
-					return []string{string(c.code)}
+					return open
 				})
 				agree("problem list", func() []string { h = api.Health{}; g.json(&h, "problem", "list"); return codes() })
 				t.Log(g.run("problem", "list", "--details"))
@@ -530,7 +530,7 @@ func TestProblems(t *testing.T) {
 				page.logIn(g)
 				agree("the browser", page.problemCodes)
 			}
-			expect(string(c.code))
+			expect(open...)
 			cure()
 			expect()
 			if events := hook.eventsOf(announced); len(events) == 0 || events[0] != "opened" {
