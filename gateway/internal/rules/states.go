@@ -23,6 +23,7 @@ const (
 	Trash
 	Delete
 	CheckRecovery
+	Record // write a change of size or policy to its log
 )
 
 // A state returns the refusal for a volume that is in it, and nil for any other.
@@ -41,6 +42,7 @@ var refusedIn = [...][]state{
 	Trash:          {protected("delete"), deleting, importing("delete it without --purge-after"), rollingBack},
 	Delete:         {protected("delete")},
 	CheckRecovery:  {deleting, trashed, importing(waitOrDelete)},
+	Record:         {deleting, rollingBack},
 }
 
 // Allow refuses an action that the volume's state forbids. A nil entry is a volume that was deleted

@@ -151,10 +151,8 @@ func (a *Service) ChangeVolume(ctx context.Context, name string, r api.ChangeVol
 	case errors.Is(err, cache.ErrStandby):
 		err = fmt.Errorf("cannot change volume %s: %w", v.Name(), base.ExplainStandby(v, err))
 	case api.CodeOf(err) != api.CodeInternal:
-	case errors.Is(err, cache.ErrClosed) && v.Entry().Rollback != uuid.Nil: // it drains the volume first
-		err = rules.ErrRollingBack(v.Name())
 	case errors.Is(err, cache.ErrClosed), errors.Is(err, cache.ErrOpening), errors.Is(err, cache.ErrBusy):
-		err = api.Errorf(api.CodeUnavailable, "%w: retry when the volume is available", err)
+		err = cmp.Or[error](rules.Allow(v.Entry(), rules.Record), api.Errorf(api.CodeUnavailable, "%w: retry when the volume is available", err))
 	}
 	if err != nil {
 		return api.Volume{}, err
