@@ -111,7 +111,9 @@ func TestDroppedMessageIsAFailure(t *testing.T) {
 		}
 		hook := httptest.NewServer(drop)
 		t.Cleanup(hook.Close)
-		m.opt.Webhook = func() config.Webhook { return config.Webhook{URL: hook.URL + "/api/webhooks/1/t?thread_id=7", Format: format} }
+		m.opt.Webhook = func() config.Webhook {
+			return config.Webhook{URL: hook.URL + "/api/webhooks/1/t?thread_id=7", Format: format}
+		}
 		if m.TestWebhook(t.Context()) == nil {
 			t.Errorf("%s: the message counts as delivered", format)
 		}
