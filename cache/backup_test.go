@@ -196,7 +196,8 @@ func (r *backupRig) restoreBackup(current bool) {
 
 func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
 	testtier.SlowUnderRace(t)
-	from, to := testtier.Seeds(t, 1, 4, 200)
+	// Seed 7 interrupts the copy of a clone between its flatten and its next checkpoint.
+	from, to := testtier.Seeds(t, 1, 7, 200)
 	for seed := from; seed <= to; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withFamily(t, func(t *testing.T, site *familyRig) {

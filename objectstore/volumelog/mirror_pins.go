@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path"
 	"slices"
 	"strings"
@@ -196,11 +197,32 @@ func (c *Collector) spareKeptPins(ctx context.Context, s *Survey, w Window) erro
 	return nil
 }
 
+// readRestoreTable returns a clone's ancestors, and whether a restore needs them. A flatten counts
+// only once a checkpoint has it, because a restore begins at the checkpoint.
+func readRestoreTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*SnapshotTable, error) {
+	t, err := ReadSnapshotTable(ctx, b, id, nil)
+	if err != nil {
+		return t, err
+	}
+	return restoreTable(ctx, b, id, t)
+}
+
+// restoreTable is readRestoreTable for a caller that has the table at the end of the log.
+func restoreTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, t *SnapshotTable) (*SnapshotTable, error) {
+	if parent, needed := t.Origin(); needed || parent.Volume == uuid.Nil {
+		return t, nil
+	}
+	w := &walker{b: steady(b), id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: true}
+	err := w.load(ctx)
+	_, needed := w.snapshots.Origin()
+	return &SnapshotTable{Ancestors: t.Ancestors, Inherits: needed || w.loaded == nil}, err
+}
+
 // Unpinned returns the ancestors of a clone in the copy if one of them lacks its pin there. That
 // happens below format level 5. Nothing of them may be deleted while the clone remains.
 func (b *Pair) Unpinned(ctx context.Context, clone uuid.UUID) (ancestors []uuid.UUID, err error) {
 	to := steady(b.To)
-	t, err := ReadSnapshotTable(ctx, to, clone, nil)
+	t, err := readRestoreTable(ctx, to, clone)
 	if errors.Is(err, ErrPurged) || errors.Is(err, ErrNoVolume) {
 		return nil, nil
 	} else if err != nil && !unreadable(err) {

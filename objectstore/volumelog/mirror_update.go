@@ -353,7 +353,7 @@ func (u *updater) updateReleasedClones(ctx context.Context) error {
 
 func (u *updater) updateClone(ctx context.Context, pin Pin) error {
 	inherits := func() (bool, error) {
-		t, err := ReadSnapshotTable(ctx, u.To, pin.Clone, nil)
+		t, err := readRestoreTable(ctx, u.To, pin.Clone)
 		if unreadable(err) || errors.Is(err, ErrNoVolume) {
 			return false, nil
 		}

@@ -106,7 +106,11 @@ func (t *trial) readData(ctx context.Context) error {
 	if _, err := ReadDisk(ctx, t.b, t.id); err != nil {
 		return err
 	}
-	if err := CheckPins(ctx, t.b, t.id, t.snapshots); err != nil {
+	ancestry, err := restoreTable(ctx, t.b, t.id, t.snapshots)
+	if err != nil {
+		return err
+	}
+	if err := CheckPins(ctx, t.b, t.id, ancestry); err != nil {
 		return err
 	}
 	known, err := ReadDamage(ctx, t.b, t.id)
