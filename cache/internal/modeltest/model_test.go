@@ -58,7 +58,7 @@ func (c campaign) run(t *testing.T) {
 		fmt.Fprintf(&summary, "\n%9d %s", counts[what], what)
 	}
 	t.Logf("campaign: seeds %d to %d%s", first, last, &summary)
-	if last-first >= 500 && c.length > 10 { // few seeds have these
+	if last-first >= 500 && c.length >= 60 { // few seeds have these, and hardly any short ones
 		c.required = append(c.required, "fence on a collected key", "relocation of an overwritten block")
 	}
 	for _, what := range c.required {
