@@ -116,3 +116,31 @@ func TestRetentionWaitsForFormatLevel4(t *testing.T) {
 		}
 	}
 }
+
+func TestScheduleStateAgreesWithItsProblem(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, _ := checkedSite(t)
+		want := func(after time.Duration, failing bool) {
+			t.Helper()
+			time.Sleep(after)
+			all, err := site.Schedules(t.Context())
+			noError(t, err)
+			if p := problemOf(t, site.Node, api.ProblemScheduleFailing); (p != nil) != failing || (all[0].Error != "") != failing {
+				t.Fatalf("want failing = %v, got error %q and problem %+v", failing, all[0].Error, p)
+			}
+		}
+		start := time.Now().UTC().Add(20 * time.Second)
+		for i := range time.Duration(110) { // take the names that the schedule will try
+			name := "auto-" + start.Add(i*time.Second).Format("20060102T150405Z")
+			noError(t, errorOf(site.CreateSnapshot(t.Context(), "v", api.CreateSnapshot{Name: name})))
+		}
+		time.Sleep(time.Until(start))
+		spec := api.ScheduleSpec{Name: "auto", Select: &api.VolumeSelection{}, EverySeconds: 3600, Keep: 2}
+		noError(t, errorOf(site.CreateSchedule(t.Context(), api.CreateSchedule{ScheduleSpec: spec})))
+		want(109*time.Second, true)
+		site.node.site.setKeys(strings.Repeat("2", 64)) // locks the volume
+		site.restart()
+		want(time.Second, true) // before the first attempt
+		want(10*time.Second, false)
+	})
+}

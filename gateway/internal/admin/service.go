@@ -101,7 +101,7 @@ func New(o Options) (*Service, *Parts) {
 	}
 	o.Fleet.Local, o.Fleet.Nodes = a, a.nodes
 	p.Volumes.Init(volumes.Options{Node: o.Node, Engine: o.Engine, Ownership: o.Ownership, Destage: o.Destage, Stores: &p.Stores})
-	p.Snapshots.Init(snapshots.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Prices: o.Prices})
+	p.Snapshots.Init(snapshots.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Prices: o.Prices, BuildOverview: p.Report.BuildOverview})
 	p.Images.Init(images.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Snapshots: &p.Snapshots})
 	p.Recovery.Init(recovery.Options{Node: o.Node, Mirrors: o.Mirrors, Ledger: o.Ledger})
 	p.Hosts.Init(hosts.Options{

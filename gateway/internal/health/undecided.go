@@ -62,8 +62,10 @@ func ownerCannotTell(in *Input, s *api.VolumeSummary, p *api.Problem) bool {
 	absent := s.Stale || state == cache.StateOpening || state == cache.StateStandby || state == cache.StateLocked
 	outage := s.BucketDownSince != nil
 	switch p.Code {
-	case api.ProblemBucketFull, api.ProblemLimitNear, api.ProblemPinFailed, api.ProblemRecoveryPointMissed, api.ProblemScheduleFailing:
+	case api.ProblemBucketFull, api.ProblemLimitNear, api.ProblemPinFailed, api.ProblemRecoveryPointMissed:
 		return absent
+	case api.ProblemScheduleFailing: // a schedule runs on a locked volume too
+		return absent && (s.Stale || state != cache.StateLocked)
 	case api.ProblemBucketDamaged: // a new owner reads the known damage from the bucket
 		return absent || outage
 	case api.ProblemCollectionFailing:

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -159,7 +160,20 @@ func (a *Service) Schedules(ctx context.Context) ([]api.Schedule, error) {
 			out[i].Error = cmp.Or(out[i].Error, node.Value.ScheduleErrors[out[i].Name])
 		}
 	}
+	a.addOpenProblems(ctx, out)
 	return out, nil
+}
+
+// addOpenProblems marks the schedules whose problem is still open although no node has an error,
+// as between a restart or failover and the next attempt.
+func (a *Service) addOpenProblems(ctx context.Context, schedules []api.Schedule) {
+	problems := sync.OnceValue(func() []api.Problem { return a.opt.BuildOverview(ctx).Problems })
+	for i, s := range schedules {
+		id := string(api.ProblemScheduleFailing) + ":" + s.Name
+		if s.Error == "" && a.opt.Health.IsOpen(id) && slices.ContainsFunc(problems(), func(p api.Problem) bool { return p.ID == id }) {
+			schedules[i].Error = "no attempt has succeeded since the last failure"
+		}
+	}
 }
 
 // expiryTimeout bounds how long an unavailable owner delays the creation of a schedule.

@@ -23,8 +23,9 @@ import (
 // Options of a Service.
 type Options struct {
 	*base.Node
-	VolumeVerbs *volumes.Service
-	Prices      func() config.Cost
+	VolumeVerbs   *volumes.Service
+	Prices        func() config.Cost
+	BuildOverview func(context.Context) api.Overview
 }
 
 // Service holds the verbs.
