@@ -239,7 +239,8 @@ func (e *evaluation) quorum() bool {
 	if len(silent) > 0 {
 		f.Summary = fmt.Sprintf("Node %s has no quorum and serves no volumes: it cannot reach %s.", e.name(self), e.names(silent))
 	}
-	f.Next = `Start the other nodes, or repair the network to them. If a majority is lost for good, see "isergate cluster recover --help".`
+	f.Next = `Start the other nodes, or repair the network to them. If they are running, look for a stalled disk or an overloaded machine. ` +
+		`If a majority is lost for good, see "isergate cluster recover --help".`
 	f.Detail = e.Cluster.PeersUnreachable
 	if e.Cluster.Error != "" && e.Cluster.Health != "cut off" {
 		f.Summary = fmt.Sprintf("Node %s is not part of a quorum: its membership is %s.", e.name(self), e.Cluster.Health)
@@ -422,7 +423,7 @@ func (e *evaluation) copies(v *api.Volume, s *api.VolumeSummary) {
 		return
 	}
 	f := e.add(api.ProblemTooFewCopies, "", v.Name, fmt.Sprintf("%d of %d copies are in sync", have, want), advice{
-		"Too few copies of %s are in sync to survive a node failure.",
+		"The copies of %s that are in sync are not enough to survive a node failure.",
 		"Stop no node until the replicas have caught up. If they do not, read the events of their nodes.", "volume show NAME",
 	})
 	if len(takers) < want {

@@ -169,6 +169,12 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 			if got = append(got, fmt.Sprint(p.Severity, " ", p.ID)); len(p.Volumes) != 205 || len(p.Summary) > 200 || p.Since.IsZero() {
 				t.Errorf("%s: %d volumes since %v: %s", name, len(p.Volumes), p.Since, p.Summary)
 			}
+			if strings.HasPrefix(p.Summary, p.Title) {
+				t.Errorf("%s: the summary repeats the title: %s", name, p.Summary)
+			}
+			if p.Code == api.ProblemNoQuorum && !strings.Contains(p.Next, "stalled disk") {
+				t.Errorf("%s: advice %q", name, p.Next)
+			}
 		}
 		if survives := in.Overview.Volumes[0].Survives.Text; strings.Join(got, ", ") != c.want || survives != c.survives {
 			t.Errorf("%s: %q and survives %q, want %q and %q", name, got, survives, c.want, c.survives)

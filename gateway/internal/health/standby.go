@@ -11,7 +11,7 @@ func (e *evaluation) standby(node string, s api.StandbyHealth) {
 		f, _ := e.problem(api.ProblemSiteTakenOver, "")
 		f.Bucket = s.TakenOverIn
 		f.summarize = func(volumes string) string {
-			text := "Another site was promoted in " + api.ReadableURLs(s.TakenOverIn)
+			text := "A standby site was promoted in " + api.ReadableURLs(s.TakenOverIn)
 			if len(f.Volumes) > 0 {
 				return text + ", so this site no longer serves " + volumes + "."
 			}
