@@ -106,6 +106,23 @@ func TestRecoveryCheckFindsLosses(t *testing.T) {
 	}
 }
 
+func TestRecoveryCheckNamesWritesAwaitingUpload(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		site, _ := checkedSite(t)
+		time.Sleep(time.Second)
+		site.link.beforePut(func(string) error { return objectstore.ErrTransient })
+		for _, pending := range []bool{false, true} {
+			for _, c := range site.wantRecovery(api.RecoveryProved, api.RecoveryProved) {
+				if strings.Contains(c.Detail, "awaiting upload") != pending {
+					t.Errorf("pending writes: %v, but %+v", pending, c)
+				}
+			}
+			site.write("v", 'b')
+		}
+		site.link.heal()
+	})
+}
+
 func TestRecoveryCheckNeedsTheMasterKey(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		site, _ := checkedSite(t)

@@ -22,6 +22,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -106,8 +107,10 @@ func (a *Service) check(ctx context.Context, v *volume.Volume, limit int64) ([]a
 
 func (a *Service) checkSource(ctx context.Context, v *cache.Volume, last api.RecoveryCheck, limit int64) api.RecoveryCheck {
 	c := api.RecoveryCheck{Mirror: last.Mirror, Result: api.RecoveryEmpty, Checked: time.Now().UTC(), Proved: last.Proved}
+	pending := v.Status().DirtyBytes
 	uploaded := v.Uploaded().Receipt(v.ID())
 	if uploaded.Position.IsZero() {
+		c.Detail = exceptions(pending, false)
 		return c
 	}
 	var trial cache.RestoreTrial
@@ -125,9 +128,7 @@ func (a *Service) checkSource(ctx context.Context, v *cache.Volume, last api.Rec
 	c.Sampled, c.Compared, c.Requests = trial.Sampled, trial.Compared, min(b.requests.Load(), limit)
 	switch {
 	case err == nil:
-		if c.Result, c.Proved = api.RecoveryProved, c.Checked; trial.AcceptedLoss {
-			c.Detail = "except for an accepted loss, for which a restore needs --allow-loss"
-		}
+		c.Result, c.Proved, c.Detail = api.RecoveryProved, c.Checked, exceptions(pending, trial.AcceptedLoss)
 		return c
 	case errors.Is(err, cache.ErrNotRestorable), errors.Is(err, objectstore.ErrNoBucket):
 		c.Result = api.RecoveryFailed
@@ -139,6 +140,18 @@ func (a *Service) checkSource(ctx context.Context, v *cache.Volume, last api.Rec
 	}
 	c.Detail = fmt.Sprintf("%.*s", maxDetail, prefixes.Replace(explain(err)))
 	return c
+}
+
+// exceptions names what a check that has not failed does not cover.
+func exceptions(pendingBytes int64, acceptedLoss bool) string {
+	var parts []string
+	if acceptedLoss {
+		parts = append(parts, "except for an accepted loss, for which a restore needs --allow-loss")
+	}
+	if pendingBytes > 0 {
+		parts = append(parts, fmt.Sprintf("excludes %s of writes that were awaiting upload", units.Size(pendingBytes).Human()))
+	}
+	return strings.Join(parts, "; ")
 }
 
 // prefixes removes the parts of an error that the result already states.
