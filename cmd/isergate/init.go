@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -149,6 +151,14 @@ func hideTyping(in io.Reader) (restore func()) {
 	return func() {}
 }
 
+func (s *setup) listenAddress(listener string) string {
+	host := s.address
+	if listener == "dashboard" {
+		host = "127.0.0.1"
+	}
+	return net.JoinHostPort(host, fmt.Sprint(*s.ports[listener]))
+}
+
 // document returns the text of the configuration.
 func (s *setup) document() ([]byte, error) {
 	type section = map[string]any
@@ -157,7 +167,7 @@ func (s *setup) document() ([]byte, error) {
 			return nil, fmt.Errorf("--%s-port: invalid port 0: use 1 to 65535", name)
 		}
 	}
-	at := func(listener string) string { return net.JoinHostPort(s.address, fmt.Sprint(*s.ports[listener])) }
+	at := s.listenAddress
 	shared := struct{ Bucket, Webhook, Cluster section }{}
 	if s.from != "" {
 		text, err := textfile.Read(filepath.Join(s.from, "isergate.yaml"))
@@ -179,7 +189,7 @@ func (s *setup) document() ([]byte, error) {
 		"api":        section{"listen": at("api"), "tls_cert": s.path("api.crt"), "tls_key": s.path("api.key"), "token_file": s.path("api.token")},
 		"cluster":    section{"listen": at("cluster")},
 		"metrics":    section{"listen": at("metrics"), "no_volume_histograms": true},
-		"dashboard":  section{"listen": fmt.Sprint("127.0.0.1:", *s.ports["dashboard"])},
+		"dashboard":  section{"listen": at("dashboard")},
 		"encryption": section{"key_file": s.path("master.key")},
 	}
 	if s.witness {
@@ -223,6 +233,13 @@ func (c *cli) configure(ctx context.Context, s *setup, file string) error {
 	settings, _, faults := config.Parse(text)
 	if faults = append(faults, settings.Complete()...); len(faults) > 0 {
 		return api.Errorf(api.CodeInvalid, "%s: %s", faults[0].Key, faults[0].Text)
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
+		if l, err := net.Listen("tcp", s.listenAddress(name)); err == nil {
+			l.Close()
+		} else if errors.Is(err, unix.EADDRINUSE) { // perhaps by a target that this node will replace
+			c.warn("--%s-port: %s is in use: free it before you start the node, or change the port in %s", name, s.listenAddress(name), file)
+		}
 	}
 	if err := s.writeSecrets(); err != nil {
 		return err

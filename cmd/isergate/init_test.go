@@ -2,6 +2,7 @@ package main
 
 import (
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,8 +22,9 @@ func TestInit(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	read := func(path string) string { text, _ := os.ReadFile(path); return string(text) }
+	var warnings strings.Builder
 	initialize := func(node, typed string, args ...string) error {
-		root := (&cli{stdout: io.Discard, stderr: io.Discard}).command()
+		root := (&cli{stdout: io.Discard, stderr: &warnings}).command()
 		root.SetIn(strings.NewReader(typed))
 		root.SetArgs(append([]string{"init", "--dir", node, "--data-dir", node + "-data", "--journal", "256MiB", "--read-cache", "64MiB"}, args...))
 		return root.ExecuteContext(t.Context())
@@ -67,6 +69,15 @@ func TestInit(t *testing.T) {
 	c, _, _ := config.Parse([]byte(read("c/isergate.yaml")))
 	if got := c.Portals[0].Listen + c.Cluster.Listen + c.API.Listen + c.Dashboard.Listen + c.Metrics.Listen; strings.ReplaceAll(got, "127.0.0.1", "") != ":1:2:3:4:5" {
 		t.Errorf("listeners: %s", got)
+	}
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	_, port, _ := net.SplitHostPort(taken.Addr().String())
+	if err := initialize("d", "", "--bucket", bucket, "--api-port", port); err != nil || !strings.Contains(warnings.String(), "--api-port: 127.0.0.1:"+port+" is in use") {
+		t.Errorf("an occupied port: %v\n%s", err, &warnings)
 	}
 	for name, shared := range map[string]bool{"master.key": true, "api.token": true, "credentials": true, "api.key": false} {
 		if a, b := read("a/"+name), read("b/"+name); b == "" || (a == b) != shared {

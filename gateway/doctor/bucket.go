@@ -42,9 +42,9 @@ func checkBucket(ctx context.Context, c store) (f Finding, skew time.Duration) {
 	case err != nil:
 		detail, remedy := location.Explain(err), strings.Replace(objectstore.Advice(err), "; the gateway keeps trying", "", 1)
 		if class := objectstore.Classify(err); class == objectstore.ClassDenied && c.keys != nil {
-			remedy += `; replace the stored keys with "isergate mirror set NAME --credentials-file FILE"`
+			remedy += ` Replace the stored keys with "isergate mirror set NAME --credentials-file FILE".`
 		} else if class == objectstore.ClassDenied {
-			remedy += "; doctor uses its own environment, so run it with the gateway's credentials"
+			remedy += " This check used the credentials given to this command: make sure that they are the gateway's credentials."
 		} else if class != objectstore.ClassTransient {
 			detail += ": " + err.Error() // it names the step of the probe that the store fails
 		}

@@ -52,6 +52,7 @@ func TestDeniedBucket(t *testing.T) {
 	f, _ := checkBucket(t.Context(), store{url: "s3://bucket?endpoint=" + server.URL})
 	expect(t, Failed, "403", f)
 	expect(t, Failed, "the gateway's credentials", f)
+	expect(t, Failed, ". This check used", f) // init prints it too
 }
 
 func TestThresholds(t *testing.T) {
