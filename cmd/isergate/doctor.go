@@ -48,11 +48,11 @@ A gateway that is not running is "skipped", so monitor its health with "isergate
 		if cmd.Flags().Changed("duration") || cmd.Flags().Changed("max-written") {
 			return api.Errorf(api.CodeInvalid, "--duration and --max-written need --exercise")
 		}
-		settings, err := c.doctorConfig(ctx, *file, *dataDir)
+		settings, edits, err := c.doctorConfig(ctx, *file, *dataDir, false)
 		if err != nil {
 			return api.Errorf(api.CodeInvalid, "%w", err)
 		}
-		found := doctor.Run(ctx, &settings)
+		found := append(doctor.Run(ctx, &settings), edits...)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -90,11 +90,12 @@ func printFindings(w io.Writer, found []doctor.Finding) {
 }
 
 // doctorConfig returns the configuration to examine. That of a running gateway counts, because it
-// includes the flags of "serve" and no later edits of the file.
-func (c *cli) doctorConfig(ctx context.Context, file, dataDir string) (config.Config, error) {
+// includes the flags of "serve" and no later edits of the file. It also returns findings about such
+// edits. With strict, it refuses to examine another gateway in place of a stopped one.
+func (c *cli) doctorConfig(ctx context.Context, file, dataDir string, strict bool) (_ config.Config, edits []doctor.Finding, _ error) {
 	socket, local := strings.CutPrefix(c.api, "unix:")
 	if !local {
-		return config.Config{}, fmt.Errorf("cannot examine %s remotely: run doctor on that machine, or use \"isergate status --check\"", c.api)
+		return config.Config{}, nil, fmt.Errorf("cannot examine %s remotely: run doctor on that machine, or use \"isergate status --check\"", c.api)
 	}
 	named := file != "" || dataDir != ""
 	if text, err := os.ReadFile(packagedConfig); !named && err == nil && (c.packaged() || c.apiGiven() && socket == packagedSocket(text)) {
@@ -114,23 +115,33 @@ func (c *cli) doctorConfig(ctx context.Context, file, dataDir string) (config.Co
 	}
 	settings, err := config.Load(file, flags)
 	if err != nil {
-		return settings, err
+		return settings, nil, err
 	}
 	running, found := c.runningConfig(ctx, settings)
 	if c.apiGiven() && !sameFile(socket, settings.API.Socket) {
+		mismatch := fmt.Errorf("the configuration is that of the gateway at unix:%s, but --api or ISERGATE_API names %s: give only one of them", settings.API.Socket, c.api)
 		if found && named {
-			return settings, fmt.Errorf("the configuration is that of the gateway at unix:%s, but --api or ISERGATE_API names %s: give only one of them", settings.API.Socket, c.api)
+			return settings, nil, mismatch
 		}
 		settings.API.Socket = socket
-		running, found = c.runningConfig(ctx, settings)
+		if running, found = c.runningConfig(ctx, settings); found && named {
+			if strict {
+				return settings, nil, mismatch
+			}
+			c.warn("%v; examining the gateway at %s", mismatch, c.api)
+		}
 	}
 	if !found {
-		return settings, nil
+		return settings, nil, nil
+	}
+	// For an older release, running is derived from settings, and Run reports its warnings.
+	if file != "" && sameFile(running.DataDir, settings.DataDir) && running.Warnings() == nil {
+		edits = doctor.UnmovedJournal(&settings)
 	}
 	if running.Encryption.KeyCommand == config.Redacted && settings.Encryption.KeyCommand != "" {
 		running.Encryption = settings.Encryption
 	}
-	return running, nil
+	return running, edits, nil
 }
 
 func sameFile(a, b string) bool {

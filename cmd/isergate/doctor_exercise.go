@@ -35,11 +35,11 @@ func (c *cli) exercise(ctx context.Context, file, dataDir string, o exercise.Opt
 	connect := c.connect
 	o.Machine = []doctor.Finding{{Check: "machine", Result: exercise.NotTested, Detail: `run "isergate doctor" on each node to check its limits, clock and problems`}}
 	if strings.HasPrefix(c.api, "unix:") || file != "" || dataDir != "" {
-		settings, err := c.doctorConfig(ctx, file, dataDir)
+		settings, edits, err := c.doctorConfig(ctx, file, dataDir, true)
 		if err != nil {
 			return api.Errorf(api.CodeInvalid, "%w", err)
 		}
-		if o.Machine = doctor.Run(ctx, &settings); ctx.Err() != nil {
+		if o.Machine = append(doctor.Run(ctx, &settings), edits...); ctx.Err() != nil {
 			return ctx.Err()
 		}
 		connect = func() (*api.Client, error) { return api.NewClient("unix:"+settings.API.Socket, api.ClientOptions{}) }

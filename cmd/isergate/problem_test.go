@@ -1,6 +1,8 @@
 package main
 
 import (
+	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -26,6 +28,20 @@ func TestDoctorExaminesOneGateway(t *testing.T) {
 	}
 	s.exits(exitUsage, "doctor --config "+file, "give only one of them")
 	other.ok("doctor --config "+file, other.bucket)
+
+	stopped := t.TempDir()
+	s.exits(exitUsage, "doctor --exercise --duration 1s --data-dir "+stopped, "give only one of them")
+	s.ok("doctor --data-dir "+stopped, "examining the gateway at "+s.api)
+
+	var status api.Status
+	if err := json.Unmarshal([]byte(s.ok("status --output json")), &status); err != nil {
+		t.Fatal(err)
+	}
+	edited := fmt.Sprintf("{data_dir: %q, api: {socket: %q}, cache: {journal_dir: %q}}", status.DataDir, strings.TrimPrefix(s.api, "unix:"), t.TempDir())
+	if err := os.WriteFile(file, []byte(edited), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.ok("doctor --config "+file, "cache.journal_dir: the change has no effect")
 }
 
 func TestHealthCommands(t *testing.T) {

@@ -40,15 +40,20 @@ func checkDisks(ctx context.Context, c *config.Config) []Finding {
 	defer cancel()
 	select {
 	case found := <-done:
-		for _, text := range c.Warnings() {
-			if strings.HasPrefix(text, "cache.journal_dir:") {
-				found = append(found, Finding{"disks", Warning, text, "the gateway starts anyway; correct this at its next stop"})
-			}
-		}
-		return found
+		return append(found, UnmovedJournal(c)...)
 	case <-ctx.Done():
 		return []Finding{{"disks", Failed, fmt.Sprintf("no answer within %v", Timeout), "look for I/O errors in the kernel log"}}
 	}
+}
+
+// UnmovedJournal warns if a loaded configuration changes cache.journal_dir without effect. Run includes it.
+func UnmovedJournal(c *config.Config) (found []Finding) {
+	for _, text := range c.Warnings() {
+		if strings.HasPrefix(text, "cache.journal_dir:") {
+			found = append(found, Finding{"disks", Warning, text, "the gateway starts anyway; correct this at its next stop"})
+		}
+	}
+	return found
 }
 
 // existingParent returns dir, or the directory in which it would be created.

@@ -162,7 +162,7 @@ func ignoreNotFound(err error) error {
 
 // noteRetention says what outlasts the purge of a volume.
 func (r *run) noteRetention(ctx context.Context, v api.Volume) {
-	r.remains("tombstones of a few KiB under volumes/%s/ in the bucket, until gc.keep_tombstones has passed", v.UUID)
+	r.remains("tombstones of a few KiB under volumes/%s/ in the bucket; those of a restored volume do not expire", v.UUID)
 	for _, f := range r.report.Checks {
 		if f.Check == "retention" && !strings.HasPrefix(f.Detail, "no versioning") {
 			r.remains(`any deleted objects that the store keeps: see the check "retention"`)

@@ -125,7 +125,18 @@ func (r *run) checkAccess(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("the gateway is %s: %s", status.State, seeStatus)
 	}
 	r.site, err = r.node.Overview(ctx)
-	return units.Count(len(r.site.Nodes), "node"), err
+	return describeAccess(r.site.Nodes), err
+}
+
+// describeAccess only counts the nodes. One that is down fails its own step.
+func describeAccess(nodes []api.NodeOverview) string {
+	reachable := 0
+	for _, n := range nodes {
+		if n.Reachable {
+			reachable++
+		}
+	}
+	return fmt.Sprintf("role admin; %d of %s reachable", reachable, units.Count(len(nodes), "node"))
 }
 
 // probeBucket has the gateway probe its bucket, and reports whether a volume can be stored there.

@@ -86,3 +86,9 @@ func TestReportWithoutStepsFailsAndHidesSecrets(t *testing.T) {
 		t.Errorf("%+v", r.report)
 	}
 }
+
+func TestAccessCountsReachableNodes(t *testing.T) {
+	if got := describeAccess([]api.NodeOverview{{Reachable: true}, {}, {Reachable: true}}); got != "role admin; 2 of 3 nodes reachable" {
+		t.Error(got)
+	}
+}

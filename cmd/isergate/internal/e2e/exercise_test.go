@@ -116,6 +116,10 @@ func exerciseOnS3(t *testing.T, kind s3test.Kind, nodes int) {
 	g.awaitDoctor()
 	e := g.exercise(exercise.Passed).has(2*nodes, "I/O", doctor.OK, "verified").has(nodes-1, "move", doctor.OK, "")
 	e.has(1, "bucket fencing", doctor.OK, "").has(1, "host fencing", doctor.OK, "").has(1, "restore", doctor.OK, "match")
+	e.has(1, "access", doctor.OK, fmt.Sprintf("%d of %[1]d node", nodes))
+	if !strings.Contains(fmt.Sprint(e.Remains), "do not expire") {
+		t.Errorf("remains: %q", e.Remains)
+	}
 	if nodes == 1 {
 		e.has(1, "move", exercise.NotTested, "no second node")
 	}
