@@ -45,7 +45,8 @@ open until you run \`isergate problem acknowledge writes_lost [VOLUME...]\` or d
 ## no_quorum
 
 **Critical** (\`IsergateNoQuorum\`). The node has stopped serving. \`isergate status\` there says why each peer is unreachable. Start the missing nodes
-or repair the network. Only if a majority is lost for good, follow [Lost quorum](recover/disaster-recovery.md#lost-quorum). For a removed node or a
+or repair the network. If all are running, look for stalled disks or overload.
+Only if a majority is lost for good, follow [Lost quorum](recover/disaster-recovery.md#lost-quorum). For a removed node or a
 failed disk, \`isergate cluster list\` gives the remedy.
 
 ## site_taken_over
