@@ -237,6 +237,38 @@ func TestSharedMapInAnOutage(t *testing.T) {
 	})
 }
 
+func TestFullDiscardFreesTheStoredMap(t *testing.T) {
+	testtier.SlowUnderRace(t)
+	for _, level := range []int{formatLevel4, formatLevel5} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newMapNode(t, agedParts(t, 2, level == formatLevel5), level)
+			v := n.restore()
+			collect := func() {
+				succeed(t, v.Wait(t.Context(), Object))
+				_, err := v.Collect(t.Context(), CollectOptions{})
+				succeed(t, err)
+			}
+			v.writeBlock(0)
+			v.snapshot("s") // stores layers
+			succeed(t, v.DeleteSnapshot(t.Context(), "s"))
+			v.discard(0, 2*partSpan)
+			collect()
+			all, err := volumelog.ListCheckpoints(t.Context(), n, n.id)
+			succeed(t, err)
+			for _, at := range all[len(all)-2:] {
+				m, err := volumelog.ReadCheckpointManifest(t.Context(), n, n.id, at, nil)
+				if succeed(t, err); len(m.Layers) > 0 {
+					t.Errorf("level %d: checkpoint %v has %d layers", level, at, len(m.Layers))
+				}
+			}
+			n.crash(v, func() {})
+			v.writeBlock(partSpan)
+			collect()
+			succeed(t, errors.Join(v.readBlock(0), v.readBlock(partSpan)))
+		})
+	}
+}
+
 func TestSharedMapOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMapNode(t, agedParts(t, 2, true), formatLevel5)

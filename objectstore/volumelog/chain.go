@@ -263,7 +263,9 @@ func (c *Chain) store(ctx context.Context, m *Manifest, d derivation, entries en
 	if err == nil && len(m.Layers) > 0 {
 		usage, err = usageChanges(ctx, b, d.used.decode(), live, merged, m.Layers[len(m.Layers)-1].Position)
 	}
-	if err == nil && w.finish(usage) {
+	if err == nil && m.Entries == 0 { // as in LayerStore.extend
+		m.Layers = nil
+	} else if err == nil && w.finish(usage) {
 		m.Layers = append(m.Layers, w.layer)
 	}
 	if err = cmp.Or(w.puts.Wait(), err); errors.Is(err, objectstore.ErrFull) || errors.Is(err, ErrMapTooLarge) {

@@ -66,7 +66,9 @@ func (s *LayerStore) extend(ctx context.Context, b objectstore.Bucket, m *Manife
 		}
 	}
 	sums, err := base.writeLayer(ctx, w, keep, m.checked(changes))
-	if err == nil && w.finish(nil) {
+	if err == nil && sums.entries == 0 && sums.bytes == 0 && sums.digest == 0 {
+		m.Layers = nil // an emptied volume may never write the checkpoint that would merge them
+	} else if err == nil && w.finish(nil) {
 		m.Layers = append(m.Layers, w.layer)
 		head := w.layerHead
 		local.head.Store(&head)
