@@ -47,18 +47,15 @@ var parts = []part{
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},
 	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
 	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
-	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`, env: lessGC},
+	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
 	{name: "soak-collection", lane: background, tier: testtier.Soak, match: `/modeltest `},
-	{name: "soak-engine", lane: background, tier: testtier.Soak, env: lessGC},
+	{name: "soak-engine", lane: background, tier: testtier.Soak},
 	{name: "models-bucket", lane: background, tier: testtier.Models, match: ` TestModelOf`},
 	{name: "models", lane: background, tier: testtier.Models},
 	{name: "mutants-1", lane: background, shell: "go run ./.ci/mutants -shard 1/2"},
 	{name: "mutants-2", lane: background, shell: "go run ./.ci/mutants -shard 2/2"},
 	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz"},
 }
-
-// lessGC trades memory for time in simulations, whose heaps are small.
-var lessGC = []string{"GOGC=400"}
 
 // sizes fit the tiers into four hours. The tiers' own make targets run them at full size.
 var sizes = map[testtier.Tier][]string{
