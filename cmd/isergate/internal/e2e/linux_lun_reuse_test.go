@@ -50,7 +50,7 @@ func (l *linux) reusedLUN(transport string) {
 	} else {
 		g.createXY()
 	}
-	disk := strings.TrimSpace(l.run(transport, reuseFunctions+"disk=$(enter node.session.iscsi.DefaultTime2Wait=0); put $disk x; echo $disk"))
+	disk := strings.TrimSpace(l.run(transport, reuseFunctions+"disk=$(enter); put $disk x; echo $disk"))
 	run := func(script string) { l.t.Helper(); l.run(transport, reuseFunctions+"disk="+disk+"\n"+script) }
 	restart := func() {
 		if testtier.Lab.On() {

@@ -18,7 +18,7 @@ func linuxWithoutFlushes(t *testing.T, guest *labtest.Guest) {
 	g.run("volume", "create", "v", "--size", "4MiB", "--target", linuxTarget, "--lun", "1")
 	// Attach LUN 1 alone, as OpenStack and Kubernetes do. The first INQUIRY has the LUN in its CDB.
 	scan := l.run("tcp", `
-node tcp $portal $target node.session.scan=manual node.session.iscsi.DefaultTime2Wait=0
+node tcp $portal $target node.session.scan=manual
 iscsiadm -m node -p $portal -T $target --login
 session=/sys/class/iscsi_session/$(sessions tcp $target)/device
 echo "0 0 1" | tee $session/../scsi_host/host*/scan
