@@ -82,6 +82,17 @@ func (r *tierRig) wantSettled() {
 // restored audits the bucket, restores the volume on a new node, and checks its content there.
 func (r *tierRig) restored() *tierRig {
 	r.t.Helper()
+	next, report := r.takenOver()
+	if report.Loss != "" {
+		r.t.Fatalf("restore: %s", report.Loss)
+	}
+	return next
+}
+
+// takenOver is restored for an owner with unfinished uploads. They complete in any order, so the
+// report may name a gap in the log. The content must still be whole.
+func (r *tierRig) takenOver() (*tierRig, RestoreReport) {
+	r.t.Helper()
 	cfg := r.v.Status().Config
 	info, err := volumelog.Inspect(r.t.Context(), cfg.Bucket, cfg.ID, true)
 	if err != nil || info.Err != nil || len(info.Damaged) > 0 {
@@ -92,11 +103,11 @@ func (r *tierRig) restored() *tierRig {
 	next.open()
 	r.t.Cleanup(func() { succeed(r.t, next.e.Close(context.Background())) })
 	var report RestoreReport
-	if next.v, report, err = next.e.Restore(r.t.Context(), cfg); err != nil || report.Loss != "" {
-		r.t.Fatalf("restore: %v, %s", err, report.Loss)
+	if next.v, report, err = next.e.Restore(r.t.Context(), cfg); err != nil {
+		r.t.Fatalf("restore: %v", err)
 	}
 	next.read(0, int64(len(r.image)))
-	return next
+	return next, report
 }
 
 // refuse fails an operation of the world, and counts the attempts.

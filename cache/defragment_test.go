@@ -147,7 +147,7 @@ func (r *tierRig) duringDefragmentation(puts int64, f func()) error {
 func TestDefragmentationIsInterrupted(t *testing.T) {
 	for name, event := range map[string]func(*tierRig) *tierRig{
 		"crash":     func(r *tierRig) *tierRig { r.restart(r.w.crash(r.rng)); return r },
-		"new owner": (*tierRig).restored,
+		"new owner": func(r *tierRig) *tierRig { next, _ := r.takenOver(); return next },
 		"writes":    func(r *tierRig) *tierRig { r.churn(1); return r },
 		"rollback": func(r *tierRig) *tierRig {
 			content := r.snapshot("s")
