@@ -306,6 +306,11 @@ func TestOtherSurvivorHasTheVolume(t *testing.T) {
 	var owner api.Status
 	holder.get(&owner, "/v1/status")
 	generation := holder.show("crash").Generation
+	// An upload by a successor would make the holder's copy older than the bucket.
+	bucket := strings.TrimPrefix(holder.bucket(), "file://")
+	if err := os.Rename(bucket, bucket+".away"); err != nil {
+		t.Fatal(err)
+	}
 	holder.kill()
 	c.until("the node without a copy knows more", func() bool {
 		var s api.Cluster
@@ -319,6 +324,9 @@ func TestOtherSurvivorHasTheVolume(t *testing.T) {
 		if g != holder && g != fourth {
 			g.lose("")
 		}
+	}
+	if err := os.Rename(bucket+".away", bucket); err != nil {
+		t.Fatal(err)
 	}
 	file := filepath.Join(holder.dir, "remains")
 	holder.must("recover", "--save", file)
