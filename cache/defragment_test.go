@@ -145,6 +145,10 @@ func (r *tierRig) duringDefragmentation(puts int64, f func()) error {
 }
 
 func TestDefragmentationIsInterrupted(t *testing.T) {
+	moments := []int64{17, 1, 31}
+	if testing.Short() {
+		moments = moments[:1]
+	}
 	for name, event := range map[string]func(*tierRig) *tierRig{
 		"crash":     func(r *tierRig) *tierRig { r.restart(r.w.crash(r.rng)); return r },
 		"new owner": func(r *tierRig) *tierRig { next, _ := r.takenOver(); return next },
@@ -158,7 +162,7 @@ func TestDefragmentationIsInterrupted(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for _, puts := range []int64{1, 17, 31} {
+			for _, puts := range moments {
 				withFragments(t, func(t *testing.T, r *tierRig) {
 					var next *tierRig
 					if err := r.duringDefragmentation(puts, func() { next = event(r) }); err != nil && name == "writes" {

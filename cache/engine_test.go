@@ -37,8 +37,8 @@ func tryPut(ctx context.Context, v *Volume, off, n int64, fill byte, fua bool) e
 		return err
 	}
 	for _, b := range l.Buffers() {
-		for i := range b {
-			b[i] = fill
+		for done := copy(b, []byte{fill}); done < len(b); done *= 2 { // a byte at a time is slow under the race detector
+			copy(b[done:], b[:done])
 		}
 	}
 	if fill%2 == 1 {

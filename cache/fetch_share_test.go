@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // Another volume keeps the bucket busy for many round trips. A miss waits for two of them at most:
 // one for memory, and one for a request.
 func TestNeighboursDoNotStarveAMiss(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	const objects, size = 400, 32 << 20
 	storm := func(bytes int64) func(context.Context, *Volume, *sync.WaitGroup) {
 		return func(ctx context.Context, v *Volume, reads *sync.WaitGroup) {

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
@@ -35,6 +36,7 @@ func (l *thinLink) PutIfAbsent(ctx context.Context, key string, body []byte) err
 
 // Sizes and rates are an eighth of those of 8 MiB objects, a budget of 256 MiB and 20 Mbit/s.
 func TestWritersAreSlowedEvenly(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	const block, limit, thin = 32 << 10, 32 << 20, 312_500
 	for name, c := range map[string]struct {
 		volumes     int
