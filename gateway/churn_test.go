@@ -226,7 +226,7 @@ func TestChurnLevelsOff(t *testing.T) {
 func TestNinetyDaysOfChurn(t *testing.T) {
 	testtier.Soak.Only(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // saves a quarter of the time
-	byDay := churn{nodes: 1, days: 90, keepDays: 7, disks: 600, machines: 200, day: 2 * time.Minute}.run(t)
+	byDay := churn{nodes: 1, days: testtier.Soak.Pick(30, 90), keepDays: 7, disks: 600, machines: 200, day: 2 * time.Minute}.run(t)
 	wantLevel(t, byDay, "memory", "catalogue bytes", "objects", "bucket bytes", "tombstones")
 }
 

@@ -35,6 +35,7 @@ type part struct {
 var parts = []part{
 	{name: "test", lane: alone, shell: "make test"},
 	{name: "upgrades", tier: testtier.Releases},
+	{name: "long-browser", tier: testtier.Long, match: `/e2e Test(Dashboard|Problems)`},
 	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
 	{name: "long", tier: testtier.Long},
 	{name: "packages", shell: "make dist", tier: testtier.Lab, match: ` Test(Dist|LinuxProductionGuide)`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
