@@ -7,8 +7,10 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -226,4 +228,47 @@ func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A restore begins at a checkpoint, so a flattened clone needs its pin until a checkpoint has the
+// flatten. The recovery check and a mirror's deletions must agree with the restore.
+func TestCopyLacksTheCheckpointOfAFlatten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFamilySite(t, newWorld(), onDemand) // or collection leaves a gap in the copy's log
+		r.v = create(t, r.e, r.config(1))
+		r.write(r.v, "aaaa")
+		ctx, clone, backup := t.Context(), r.clone(r.v, 2), newFamilySite(t, newWorld())
+		to := backup.w.bucket
+		copyObjects := func(checkpoints bool) {
+			synctest.Wait()
+			all, err := r.w.bucket.List(ctx, "", "", 1000)
+			succeed(t, err)
+			for _, o := range all {
+				if checkpoints || strings.Contains(o.Key, "/log/") {
+					body, err := r.w.bucket.Get(ctx, o.Key, o.Size)
+					succeed(t, errors.Join(err, to.Delete(ctx, o.Key), to.PutIfAbsent(ctx, o.Key, body)))
+				}
+			}
+		}
+		want := func(verdict error, ancestors ...uuid.UUID) {
+			t.Helper()
+			keys := volumelog.NewKeys(clone.id, r.e.opt.MasterKeys, true)
+			receipt := volumelog.Receipt{Volume: clone.id, Position: clone.home.At().Position}
+			if _, err := receipt.Try(ctx, to, keys, rand.New(rand.NewPCG(1, 1))); !errors.Is(err, verdict) {
+				t.Errorf("recovery check: %v, want %v", err, verdict)
+			}
+			if got, err := (&volumelog.Pair{From: r.w.bucket, To: to}).Unpinned(ctx, clone.id); err != nil || !slices.Equal(got, ancestors) {
+				t.Errorf("the mirror keeps %v, want %v: %v", got, ancestors, err)
+			}
+			if _, _, err := backup.e.Restore(ctx, backup.config(2)); (err == nil) != (verdict == nil) {
+				t.Errorf("restore: %v, but the check should say %v", err, verdict)
+			}
+		}
+		copyObjects(true)
+		succeed(t, errors.Join(clone.Flatten(ctx, nil), r.v.ReleaseClones(ctx), r.v.Wait(ctx, Object)))
+		copyObjects(false)
+		want(volumelog.ErrBadCopy, r.v.id)
+		copyObjects(true)
+		want(nil)
+	})
 }

@@ -35,10 +35,13 @@ type familyRig struct {
 
 const letterBytes = 16 << 10
 
-func newFamilySite(t *testing.T, w *world) *familyRig {
+func newFamilySite(t *testing.T, w *world, tune ...func(*Options)) *familyRig {
 	o := w.options(t)
 	o.FormatLevel, o.MasterKeys = formatLevel4, volumelog.NewKeyRing(volumelog.MasterKey{1})
 	o.Collection, o.JournalBytes = CollectionOptions{Grace: NoGrace, MinBytes: 1}, 4<<20
+	for _, f := range tune {
+		f(&o)
+	}
 	e, err := Open(t.Context(), o)
 	succeed(t, err)
 	t.Cleanup(func() { _ = e.Close(context.Background()) }) // fails after a crash
