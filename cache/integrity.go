@@ -124,6 +124,10 @@ func (h integrityHost) Bridged()                            { h.v.contractReache
 func (h integrityHost) Snapshots() *volumelog.SnapshotTable { return h.v.storedTable() }
 func (h integrityHost) Sweep()                              { h.v.gc.Sweep() }
 
+func (h integrityHost) Writers(yield func(uint64, func(volumelog.Identity) bool) bool) {
+	h.v.tier.Writers(yield)
+}
+
 func (h integrityHost) Repair(ctx context.Context) (int64, error) { return h.v.gc.Repair(ctx) }
 
 func (h integrityHost) Current() error {

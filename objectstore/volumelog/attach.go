@@ -47,6 +47,8 @@ type State struct {
 	Fences     int // epochs that are closed, as far as read
 	// Checkpoint is the one that the state was built from, nil if none was loaded.
 	Checkpoint *Manifest
+	// Base is the last map that was loaded: the checkpoint, or the snapshot of a clone or a rollback.
+	Base *Manifest
 	// Damaged lists checkpoints that could not be used; the log replaced them.
 	Damaged []Damage
 	Cut     Cut // objects that were left out because they follow a hole
@@ -222,7 +224,7 @@ func (w *walker) state(epoch, generation uint64) State {
 	return State{
 		Epoch: epoch, Generation: generation, Position: Position{epoch, 1}, LSN: w.lsn, Time: w.time,
 		Attributes: w.attributes, Objects: w.objects, Fences: w.fences, Checkpoint: w.loaded, Damaged: w.damaged, Cut: w.cut,
-		Snapshots: w.snapshots, Updating: w.updating,
+		Snapshots: w.snapshots, Updating: w.updating, Base: w.source,
 	}
 }
 

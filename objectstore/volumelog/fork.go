@@ -3,6 +3,7 @@ package volumelog
 import (
 	"context"
 	"errors"
+	"iter"
 	"math"
 
 	"github.com/google/uuid"
@@ -61,6 +62,40 @@ func ReadFork(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch, ge
 			f.Restored, f.LSN = true, min(f.LSN, h.LastLSN)
 		}
 	}
+}
+
+// opensForOwner reports whether h names the writer of its epoch. BridgeGap may not know that writer.
+func (h *Header) opensForOwner() bool { return h.Kind == KindOpen && h.Writer.Node != toolNode }
+
+// CheckEpochs returns ErrDiverged if another history has taken the place of the writer's, which needs
+// a rollback of the bucket. earlier yields known epochs of its history, newest first, each with a test
+// of its writer. In an intact log it makes one request.
+func (w *Writer) CheckEpochs(ctx context.Context, earlier iter.Seq2[uint64, func(Identity) bool]) error {
+	b := steady(w.b)
+	check := func(epoch uint64, wrote func(Identity) bool) (decided bool, _ error) {
+		switch h, err := readHeader(ctx, b, w.id, Position{Epoch: epoch}, -1); {
+		case unreadable(err), err == nil && !h.opensForOwner():
+			return false, nil
+		case err == nil && !wrote(h.Writer):
+			return true, errTakenOver(h)
+		default:
+			return true, err
+		}
+	}
+	if decided, err := check(w.epoch, func(by Identity) bool { return by == w.writer }); decided {
+		return err
+	}
+	if h, err := nextOpen(ctx, b, w.id, w.epoch); err != nil && !unreadable(err) {
+		return err
+	} else if h != nil && h.Generation/LineageStride < w.generation/LineageStride {
+		return errTakenOver(h)
+	}
+	for epoch, wrote := range earlier {
+		if decided, err := check(epoch, wrote); decided {
+			return err
+		}
+	}
+	return nil
 }
 
 // lostOpen stands in for a missing open object, or returns nil if the epoch has no data. A copy loses

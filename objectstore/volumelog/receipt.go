@@ -1,7 +1,9 @@
 package volumelog
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -47,6 +49,32 @@ func (r Receipt) Check(ctx context.Context, b objectstore.Bucket, depth Depth) (
 	}
 	return end, copyVerdict(err)
 }
+
+// CheckRest continues a Follow or CheckLog that has ended at from, and returns ErrGap unless the log
+// leads on to the receipt's position. Those calls stop at an LSN, which a new epoch does not advance.
+func (r Receipt) CheckRest(ctx context.Context, b objectstore.Bucket, from State) error {
+	if !from.Position.Before(r.Position) {
+		return nil
+	}
+	w := &walker{b: steady(b), id: r.Volume, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: true}
+	w.replay.Apply = func(h *Header) error {
+		if h.Position().Before(r.Position) {
+			return nil
+		}
+		return errPastReceipt
+	}
+	err := w.start(ctx, from.Position, from.LSN)
+	if err == nil {
+		err = w.walk(ctx, r.Position.Epoch+1, nil)
+	}
+	if !w.pos.Before(r.Position) {
+		return nil
+	}
+	return cmp.Or(err, w.gapError("it ends at %v, and this node has uploaded up to %v", w.pos, r.Position))
+}
+
+// errPastReceipt ends a walk, because a busy volume's log has no end.
+var errPastReceipt = errors.New("the walk has passed its receipt")
 
 // reachedBy returns an error unless the log in b that stops at end includes the receipt.
 func (r Receipt) reachedBy(ctx context.Context, b objectstore.Bucket, end Receipt) error {

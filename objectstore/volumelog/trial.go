@@ -30,8 +30,6 @@ type Sample struct {
 	Data []byte // the first sector of the entry's payload; nil for zeros
 }
 
-var errTrialEnd = errors.New("the trial has passed its receipt")
-
 // Try reads the volume as a restore on an empty node would, checks that the log includes the
 // receipt, and reads some random sectors. It writes nothing, and reads a few parts of a layered map.
 // keys must not be loaded yet. Of a receipt without a writer, only the LSN is required.
@@ -59,7 +57,7 @@ type trial struct {
 	result  Trial
 }
 
-// replayTo ends at the first upload after the receipt, because a busy volume's log has no end.
+// replayTo ends at the first upload after the receipt.
 func (t *trial) replayTo(ctx context.Context, r Receipt) error {
 	if err := t.checkTombstone(ctx); err != nil {
 		return err
@@ -80,7 +78,7 @@ func (t *trial) replayTo(ctx context.Context, r Receipt) error {
 	t.replay.Share = func(_, source *Manifest) error { return t.sampler.drawFromLayers(ctx, t.b, source) }
 	t.replay.Apply = func(h *Header) error {
 		if (anonymous || h.Writer == r.Writer) && !h.Position().Before(r.Position) {
-			return errTrialEnd
+			return errPastReceipt
 		}
 		t.sampler.apply(h)
 		return nil
@@ -91,7 +89,7 @@ func (t *trial) replayTo(ctx context.Context, r Receipt) error {
 	if err == nil {
 		err = t.walk(ctx, math.MaxUint64, nil)
 	}
-	if err = unstop(err); err != nil && err != errTrialEnd {
+	if err = unstop(err); err != nil && err != errPastReceipt {
 		return err
 	}
 	t.onFence(t.pos)
@@ -103,6 +101,9 @@ func (t *trial) replayTo(ctx context.Context, r Receipt) error {
 
 // readData checks what a restore needs besides the log, and reads the samples.
 func (t *trial) readData(ctx context.Context) error {
+	if incomplete, err := isIncomplete(ctx, t.b, t.id); err != nil || incomplete {
+		return cmp.Or(err, badCopyf("its first copy is marked as unfinished"))
+	}
 	if _, err := ReadDisk(ctx, t.b, t.id); err != nil {
 		return err
 	}

@@ -86,6 +86,7 @@ type walker struct {
 	objects, fences int
 	updating        bool // a temporary fence was passed
 	loaded          *Manifest
+	source          *Manifest // of the last map that was loaded
 	damaged         []Damage
 	cut             Cut
 	referenced      map[Position]bool // objects that the loaded checkpoint needs; nil: not tracked
@@ -167,7 +168,7 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 
 // load begins anew from the newest checkpoint that is whole, or from the start of the log.
 func (w *walker) load(ctx context.Context) error {
-	w.private, w.lagging, w.writer, w.loaded = false, false, Identity{}, nil
+	w.private, w.lagging, w.writer, w.loaded, w.source = false, false, Identity{}, nil, nil
 	w.feed.forget()
 again:
 	for {
@@ -287,7 +288,7 @@ func (w *walker) replaceMap(ctx context.Context, m, source *Manifest) error {
 			w.replay.Loaded()
 		}
 	}
-	w.pos, w.lsn, w.written, w.time = m.Position, m.LSN, m.Epoch, m.Time
+	w.pos, w.lsn, w.written, w.time, w.source = m.Position, m.LSN, m.Epoch, m.Time, source
 	w.generation, w.attributes, w.writer, w.snapshots = m.Generation, m.Attributes, m.Writer, m.Snapshots
 	return nil
 }

@@ -44,6 +44,8 @@ func (n *Node) Forget(id uuid.UUID) error {
 type Host interface {
 	// Ownership returns the volume's epoch and generation.
 	Ownership() volumelog.Term
+	// Writers is tier.Tier.Writers.
+	Writers(yield func(epoch uint64, wrote func(volumelog.Identity) bool) bool)
 	// Current returns an error if the cluster may have chosen another owner.
 	Current() error
 	// Fence takes the volume out of service for good, because it has a newer owner.

@@ -51,7 +51,21 @@ func (c *Checker) checkSuccession(ctx context.Context) error {
 	if found != c.Damage().stray {
 		c.update(func(s *Damage) { s.stray = found })
 	}
-	return nil
+	return c.fenceIfReplaced(ctx)
+}
+
+// fenceIfReplaced fences the volume if another history has taken its epochs after a rollback of the
+// bucket. Reads could return that history's data, and uploads would corrupt it.
+func (c *Checker) fenceIfReplaced(ctx context.Context) error {
+	w := c.home.Writer()
+	if w == nil {
+		return nil
+	}
+	err := w.CheckEpochs(ctx, c.host.Writers)
+	if errors.Is(err, volumelog.ErrDiverged) && c.home.Writer() == w {
+		return c.Fenced(err)
+	}
+	return err
 }
 
 // FenceIfSuperseded fences the volume and returns ErrFenced if another site has restored or purged it.

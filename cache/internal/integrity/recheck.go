@@ -95,12 +95,12 @@ func (c *Checker) reconcileDamage(ctx context.Context, repaired func(damagedData
 	}
 	var remaining []DamagedObject
 	var cleared []string
-	checkpoint, unaccepted := known.Log != "", false
+	var overwritten, unaccepted bool
 	for _, key := range slices.Sorted(maps.Keys(known.Objects)) {
 		o := known.Objects[key]
 		data, needed := live[o.Position]
 		if !needed {
-			cleared, checkpoint = append(cleared, key), true // a restore may still need its header
+			cleared, overwritten = append(cleared, key), true
 			continue
 		}
 		if ok, err := repaired(o); err != nil {
@@ -112,6 +112,12 @@ func (c *Checker) reconcileDamage(ctx context.Context, repaired func(damagedData
 		data.Key, data.Accepted = key, o.Accepted
 		remaining, unaccepted = append(remaining, data), unaccepted || !o.Accepted
 	}
+	if overwritten { // the damage must not be forgotten while a snapshot needs the object
+		if err := c.FindLostSnapshots(ctx); err != nil {
+			return nil, err
+		}
+	}
+	checkpoint := known.Log != "" || overwritten // a restore may still need the header
 	// A checkpoint would let a restore pass over lost data, which is for the operator to decide.
 	if checkpoint && !unaccepted {
 		if err := c.checkpointPastDamage(ctx); err != nil {

@@ -220,18 +220,25 @@ func (c *Checker) checkPins(ctx context.Context) error {
 
 func (c *Checker) findLogDamage(ctx context.Context, share *scrubShare) (found string, err error) {
 	var state volumelog.State
+	var uploaded volumelog.Receipt
+	if w := c.home.Writer(); w != nil {
+		uploaded = w.Uploaded().Receipt(c.env.ID)
+	}
 	if lsn := c.home.At().LSN; share == nil || share.first() && (!c.env.Format4() || share.has(volumelog.Position{})) {
 		state, err = volumelog.Follow(ctx, c.home.Bucket, c.env.ID, volumelog.Position{}, 0, lsn, volumelog.Replay{Keys: c.home.Keys})
 	} else {
 		state, err = volumelog.CheckLog(ctx, c.home.Bucket, c.env.ID, lsn, c.home.Keys)
+	}
+	if err == nil {
+		err = uploaded.CheckRest(ctx, c.home.Bucket, state)
 	}
 	if m := state.Checkpoint; err == nil && m != nil && m.Layered {
 		err = c.repairLayers(ctx, m.Layers, share)
 	} else if err == nil && m != nil && share != nil {
 		err = c.checkFlat(ctx, m, share)
 	}
-	if err == nil && state.Checkpoint != nil {
-		err = c.checkReferenced(ctx, state.Checkpoint, share)
+	if err == nil && state.Base != nil {
+		err = c.checkReferenced(ctx, state.Base, share)
 	}
 	switch {
 	case home.IsDamage(err), errors.Is(err, volumelog.ErrNotReached):
@@ -242,7 +249,7 @@ func (c *Checker) findLogDamage(ctx context.Context, share *scrubShare) (found s
 	return "", err
 }
 
-// checkReferenced checks that the objects of a checkpoint exist, other than those known to be damaged.
+// checkReferenced checks that the objects of a stored map exist, other than those known to be damaged.
 // A restore refuses to go on without one, even if its data has been overwritten since.
 func (c *Checker) checkReferenced(ctx context.Context, m *volumelog.Manifest, share *scrubShare) error {
 	inventory := c.inventory(share)
@@ -263,7 +270,7 @@ func (c *Checker) checkReferenced(ctx context.Context, m *volumelog.Manifest, sh
 			continue
 		}
 		if ok, err := c.home.Intact(ctx, p); !ok {
-			return cmp.Or(err, fmt.Errorf("the newest checkpoint needs %s: %w", key, objectstore.ErrNotFound))
+			return cmp.Or(err, fmt.Errorf("the newest stored map needs %s: %w", key, objectstore.ErrNotFound))
 		}
 	}
 	return nil

@@ -96,6 +96,8 @@ func (h host) Bridged()                                  {}
 func (h host) Repair(context.Context) (int64, error)     { return 0, nil }
 func (h host) Sweep()                                    {}
 
+func (h host) Writers(func(uint64, func(volumelog.Identity) bool) bool) {}
+
 // source reads payloads from memory. Each record has a segment of its own, numbered by its LSN.
 type source struct{ v *Volume }
 
