@@ -24,6 +24,9 @@ import (
 // maxUnconfirmed is the number of puts that starts an audit early.
 const maxUnconfirmed = 1 << 16
 
+// marksEvery is the number of audits for each checkMarks.
+const marksEvery = 10
+
 // ledger lists the objects that the next audit must find in the mirror.
 type ledger struct {
 	puts    map[string]time.Time
@@ -87,12 +90,15 @@ func (b noted) Delete(ctx context.Context, keys ...string) error {
 // audit looks for changes that others have made to the mirror. Its requests follow the uploads.
 func (m *Mirror) audit() {
 	var turn uuid.UUID
-	for m.audits.wait(m.ctx, probeEvery) && m.awaitBucket(m.ctx) == nil {
+	for round := 1; m.audits.wait(m.ctx, probeEvery) && m.awaitBucket(m.ctx) == nil; round++ {
 		ctx, cancel := context.WithTimeout(m.ctx, 5*probeEvery)
 		suspects, err := listRestored(ctx, m.To)
 		turn = m.nextStream(turn)
 		for _, id := range append(suspects, turn) {
 			err = errors.Join(err, m.checkIdle(ctx, id))
+		}
+		if round%marksEvery == 0 {
+			err = errors.Join(err, m.checkMarks(ctx))
 		}
 		if err = errors.Join(err, m.confirmPuts(ctx)); err != nil && m.ctx.Err() == nil {
 			m.log.Warn("cannot check the mirror's contents; will retry", "err", err)
@@ -128,6 +134,20 @@ func (m *Mirror) checkIdle(ctx context.Context, id uuid.UUID) error {
 	m.mu.Lock()
 	if foreign && s.uploads == uploads {
 		s.resyncLocked()
+	}
+	return err
+}
+
+// checkMarks compares the volumes again whose finished first copy is marked as incomplete. A rollback
+// can bring the mark back without taking any object of a volume.
+func (m *Mirror) checkMarks(ctx context.Context) error {
+	marked, err := volumelog.IncompleteCopies(ctx, m.To)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range marked {
+		if s := m.streams[id]; s != nil && !s.end.IsZero() && !s.diverged() {
+			s.resyncLocked()
+		}
 	}
 	return err
 }

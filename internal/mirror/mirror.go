@@ -340,6 +340,9 @@ func (m *Mirror) confirm(ctx context.Context, ids []uuid.UUID) (failed []uuid.UU
 	if err := m.confirmPuts(ctx); err != nil {
 		return ids, err
 	}
+	if err := m.checkMarks(ctx); err != nil {
+		return ids, err
+	}
 	var checks errgroup.Group
 	checks.SetLimit(parallelSyncs)
 	for _, id := range ids {

@@ -116,6 +116,9 @@ func (b *Pair) RepairSource(ctx context.Context, id uuid.UUID, key string) (bool
 		if shared, err := b.sharesWriter(ctx, id, key); !shared {
 			return false, err
 		}
+		if foreign, err := b.isIntruder(ctx, version, body); foreign || err != nil {
+			return false, err
+		}
 		var h *Header
 		if version == key && !k.Log.IsZero() {
 			if h, err = DecodeHeader(body); err != nil {
@@ -164,6 +167,26 @@ func (b *Pair) sharesWriter(ctx context.Context, id uuid.UUID, key string) (same
 	}
 	owner, err := b.sharedOwner(ctx, id)
 	return owner != nil, err
+}
+
+// isIntruder reports whether a data object or checkpoint of the copy is by another writer than its
+// epoch. A site whose takeover was erased by a rollback goes on uploading under its own epoch number.
+func (b *Pair) isIntruder(ctx context.Context, key string, body []byte) (bool, error) {
+	var writer Identity
+	id := ParseKey(key).Volume
+	_, at := roleOf(id, key)
+	if h, err := DecodeHeader(body); err == nil && h.Kind == KindData && key == LogKey(id, at) {
+		writer = h.Writer
+	} else if m, err := DecodeManifest(body); err == nil && key == checkpointKey(id, at) {
+		writer = m.Writer
+	} else {
+		return false, nil
+	}
+	open, err := readHeader(ctx, steady(b.To), id, Position{Epoch: at.Epoch}, -1)
+	if unreadable(err) || errors.Is(err, ErrPurged) {
+		return false, nil
+	}
+	return err == nil && open.opensForOwner() && open.Writer != writer, err
 }
 
 // continuesLog reports whether the source's log leads through h, an object of the copy. It does not

@@ -204,7 +204,11 @@ func (b *Pair) explain(ctx context.Context, id uuid.UUID, key string, cause erro
 			return err == nil, errors.Join(cause, err)
 		}
 	}
-	if err == nil && !bytes.Equal(original, copied) || errors.Is(err, objectstore.ErrNotFound) && h != nil && h.Kind == KindFence {
+	intruder, failed := b.isIntruder(ctx, key, copied)
+	if failed != nil {
+		return false, errors.Join(cause, failed)
+	}
+	if intruder || err == nil && !bytes.Equal(original, copied) || errors.Is(err, objectstore.ErrNotFound) && h != nil && h.Kind == KindFence {
 		return false, fmt.Errorf("%w: %s was written there by another gateway", ErrDiverged, key)
 	}
 	return false, cause

@@ -1,0 +1,111 @@
+package mirror
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+// eraseTakeover restores v in the mirror, calls use with that copy, and rolls the mirror back.
+// v then moves on to the copy's epoch plus ahead, and refills the mirror.
+func (r *rig) eraseTakeover(v *cache.Volume, ahead int, use func(*cache.Volume)) *cache.Volume {
+	r.must(r.mirror.Wait(r.ctx, v.ID()))
+	r.set.Remove(r.mirror)
+	earlier := r.copyOf(r.second)
+	other := r.restore(r.second, v.ID(), cache.RestoreOptions{})
+	time.Sleep(time.Minute)
+	use(other)
+	r.rollBack(r.second, earlier)
+	for int(v.Uploaded().Epoch) < int(other.Uploaded().Epoch)+ahead {
+		r.nextEpoch(v)
+	}
+	r.start()
+	r.must(r.mirror.Wait(r.ctx, v.ID()))
+	return other
+}
+
+func (r *rig) nextEpoch(v *cache.Volume) {
+	r.must(v.EndEpoch(r.ctx))
+	time.Sleep(time.Minute)
+}
+
+func TestVerifyRenewsAnErasedTakeover(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		other := r.eraseTakeover(v, -1, func(*cache.Volume) {})
+		restored := slices.Clone(r.content[v.ID()])
+		r.write(v, 2)
+		r.must(r.mirror.Wait(r.ctx, v.ID()))
+		_, err := other.Verify(r.ctx)
+		r.must(err)
+		r.content[v.ID()] = restored
+		r.rehearse(v.ID(), cache.RestoreOptions{})
+	})
+}
+
+func TestVerifyFencesAnOwnerWhoseEpochsWereReplaced(t *testing.T) {
+	for _, ahead := range []int{-1, 0, 1} {
+		t.Run(fmt.Sprint(ahead), func(t *testing.T) {
+			run(t, nil, func(r *rig) {
+				v := r.create("v")
+				own := slices.Clone(r.content[v.ID()])
+				other := r.eraseTakeover(v, ahead, func(other *cache.Volume) {
+					r.write(other, 1)
+					r.nextEpoch(other)
+				})
+				if _, err := other.Verify(r.ctx); !errors.Is(err, cache.ErrFenced) {
+					t.Errorf("Verify: %v", err)
+				}
+				r.content[v.ID()] = own
+				r.rehearse(v.ID(), cache.RestoreOptions{})
+			})
+		})
+	}
+}
+
+func TestSourceIsNotRepairedWithAnotherSitesObjects(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		own := slices.Clone(r.content[v.ID()])
+		other := r.eraseTakeover(v, 0, func(other *cache.Volume) { r.write(other, 4) })
+		r.write(other, 30) // with a checkpoint
+		time.Sleep(2 * probeEvery)
+		if s := r.mirror.Status(v.ID()); s.State != Diverged {
+			t.Errorf("status %+v", s)
+		}
+		for _, key := range append(r.list(r.second, dirOf(v, "checkpoint/")), r.list(r.second, dirOf(v, "log/"))...) {
+			_, err := r.set.Repair(r.ctx, r.from.URL(), v.ID(), key)
+			r.must(err)
+		}
+		r.content[v.ID()] = own
+		r.restore(r.copyOf(r.first), v.ID(), cache.RestoreOptions{})
+	})
+}
+
+func TestRollbackToJustBeforeTheEndOfTheFirstCopy(t *testing.T) {
+	for _, wait := range []bool{false, true} {
+		run(t, nil, func(r *rig) {
+			v := r.create("v")
+			r.must(r.mirror.Wait(r.ctx, v.ID()))
+			r.must(r.second.Delete(r.ctx, "complete/"+v.ID().String()))
+			r.must(r.second.PutIfAbsent(r.ctx, "incomplete/"+v.ID().String()+".mirror", []byte("x")))
+			held, _ := r.mirror.Receipt(v.ID())
+			if _, err := v.TryRestore(r.ctx, checked{r.second, r}, held); !errors.Is(err, cache.ErrNotRestorable) {
+				r.t.Errorf("TryRestore: %v", err)
+			}
+			if wait {
+				r.must(r.mirror.Wait(r.ctx, v.ID()))
+			} else {
+				time.Sleep((marksEvery + 1) * probeEvery)
+			}
+			if found, err := volumelog.HasCopy(r.ctx, r.second, v.ID()); !found {
+				r.t.Errorf("wait %v: the copy is still incomplete (%v)", wait, err)
+			}
+		})
+	}
+}
