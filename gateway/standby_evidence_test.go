@@ -104,6 +104,25 @@ func wantText(t *testing.T, all []string, part string) {
 	}
 }
 
+func TestPromotionKnowsThatTheSiteHasLeftItsBucket(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		t, ctx := w.t, w.t.Context()
+		o, other := siteOptions{bucket: w.newBucket("first")}, w.newBucket("second")
+		p, c := &sitePair{simWorld: w, a: w.newSite("a", o), b: w.newSite("b", o)}, w.newSite("c", siteOptions{bucket: other})
+		p.create(c, "v", "")
+		noError(t, c.client().DeleteVolume(ctx, "v", api.DeleteVolume{}))
+		noError(t, errorOf(p.a.client().PublishSite(ctx, api.PublishSite{})))
+		noError(t, errorOf(p.b.client().FollowSite(ctx, api.FollowSite{URL: o.bucket.url})))
+		time.Sleep(5 * time.Second)
+		noError(t, errorOf(p.a.client().RestoreVolume(ctx, api.RestoreVolume{From: other.url, Volume: "v"})))
+		time.Sleep(5 * time.Second)
+		p.a.crash()
+		const want = "1 volume in other buckets"
+		wantText(t, []string{fmt.Sprint(errorOf(p.b.client().PromoteSite(ctx, api.PromoteSite{})))}, want)
+		wantText(t, p.promote(p.b, api.PromoteSite{Force: true}).Warnings, want)
+	})
+}
+
 func TestHandoverKeepsTheLastCopy(t *testing.T) {
 	for _, want := range []string{"nothing was handed over", "unfinished"} {
 		runPair(t, sharedKey, func(t *testing.T, p *sitePair) {

@@ -98,8 +98,16 @@ func NewPublisher(source Source, keys *volumelog.KeyRing) *Publisher {
 func (p *Publisher) Run(ctx context.Context) {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
+	var last []*outlet
 	for backoff.Sleep(ctx, interval) == nil {
-		for _, o := range p.current() {
+		current := p.current()
+		for _, o := range last {
+			if !slices.ContainsFunc(current, func(x *outlet) bool { return x.URL == o.URL }) {
+				rounds.Go(func() { _ = p.leave(ctx, o) }) // if it fails, a standby still sees the reports stop
+			}
+		}
+		last = current
+		for _, o := range current {
 			p.mu.Lock()
 			if !o.busy {
 				o.busy = true
@@ -113,6 +121,34 @@ func (p *Publisher) Run(ctx context.Context) {
 			p.mu.Unlock()
 		}
 	}
+}
+
+// leave stores a last configuration in a bucket whose volumes are all gone, while the site has volumes
+// elsewhere. The previous one would tell a standby that it lacks nothing. A move leaves its own mark.
+func (p *Publisher) leave(ctx context.Context, o *outlet) error {
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	release, err := take(ctx, o.turn)
+	if err != nil {
+		return err
+	}
+	defer release()
+	emptied := func(c *Config, state *catalog.State) bool {
+		return state.Standby == o.site && len(state.Volumes) > 0 && c != nil && c.MovedTo == "" && !c.Removed &&
+			!slices.ContainsFunc(c.Volumes, func(v Volume) bool { return state.VolumeByID(v.ID) != nil })
+	}
+	if state := p.source.State(); !emptied(o.config, &state) {
+		return nil
+	}
+	b, err := p.source.Open(ctx, o.Destination)
+	if err != nil {
+		return err
+	}
+	return mark(ctx, b, p.keys, o.site, func(c *Config) {
+		if stale, state := p.source.Refresh(), p.source.State(); stale == nil && emptied(c, &state) { // SB5
+			*c = *p.Config(&state, o.Destination)
+		}
+	})
 }
 
 // current returns the outlets that the catalogue asks for, and forgets the others.
