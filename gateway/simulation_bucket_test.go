@@ -46,6 +46,23 @@ func (b *modelBucket) rollBack(prefix string) (changed []string) {
 	return changed
 }
 
+// describe lists the objects, with the writers of log objects and manifests.
+func (b *modelBucket) describe(ctx context.Context) string {
+	var lines []string
+	for key, body := range b.shared.backup() {
+		info, _ := b.shared.raw().Head(ctx, key)
+		line := key + info.Modified.Format(" 04:05.000")
+		if h, err := volumelog.DecodeHeader(body); err == nil {
+			line += fmt.Sprintf(" %v, LSN %d, generation %d, by %v", h.Kind, h.LastLSN, h.Generation, h.Writer)
+		} else if m, err := volumelog.DecodeManifest(body); err == nil {
+			line += fmt.Sprintf(" LSN %d, generation %d, by %v", m.LSN, m.Generation, m.Writer)
+		}
+		lines = append(lines, line)
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "\n")
+}
+
 // trialBucket keeps what a restore writes, so that it fences nobody.
 type trialBucket struct {
 	*objectstore.Mem

@@ -51,11 +51,19 @@ func (s *simulation) checkClaim(claim string, c *modelCopy, b *modelBucket) {
 		s.failf("%s was untrue: %s holds %v, but bucket %s restores %s", claim, c, c.content, b.name, r)
 	}
 	for _, x := range c.kept {
-		if _, ok := r.snapshots[x.name]; !ok && !x.deleted {
+		if _, ok := r.snapshots[x.name]; !ok && !x.deleted && (claim != mirrorWait || !s.lostInSource(c, x)) {
 			s.failf("%s was untrue: bucket %s lacks snapshot %s of %s", claim, b.name, x.name, c)
 		}
 	}
 	s.counts["check: "+claim]++
+}
+
+const mirrorWait = "a wait for a mirror"
+
+// lostInSource reports whether a rollback has taken a snapshot from the copy's own bucket.
+func (s *simulation) lostInSource(c *modelCopy, x *modelSnapshot) bool {
+	_, ok := s.tryRestore(c.modelVolume, c.bucket).snapshots[x.name]
+	return c.damaged && !ok
 }
 
 // checkUploaded checks a wait for level object. That level means that the bucket has accepted the

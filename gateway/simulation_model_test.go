@@ -130,7 +130,8 @@ type modelCopy struct {
 	purging bool // a command may purge it
 	gone    bool
 
-	contested [2]bool // another site may have taken it over in that bucket
+	contested   [2]bool // another site may have taken it over in that bucket
+	publishedIn [2]bool // its site has published it there, as its bucket or mirror
 }
 
 // modelMoment is a time at which all of a copy's writes were in the bucket.

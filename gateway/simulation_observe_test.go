@@ -88,8 +88,8 @@ func (s *simulation) observe(site *modelSite) {
 			c.in(c.bucket).damaged = c.damaged
 			s.tracef("  %s is in %s", c, c.bucket.name)
 		}
-		if (simTurn{site: site}).publishes() && slices.Index(c.copies, c) > slices.Index(c.copies, c.published) {
-			c.published = c
+		if (simTurn{site: site}).publishes() {
+			s.notePublished(c)
 		}
 		if c.protected && !listed.Protected {
 			s.failf("%s has lost its protection", c)
@@ -99,6 +99,18 @@ func (s *simulation) observe(site *modelSite) {
 	for _, a := range site.arrivals {
 		if a.announced && !a.mayPurge() {
 			s.failf("site %s does not list %s, although the command has succeeded", site.name, a.name)
+		}
+	}
+}
+
+func (s *simulation) notePublished(c *modelCopy) {
+	if slices.Index(c.copies, c) > slices.Index(c.copies, c.published) {
+		c.published = c
+	}
+	c.publishedIn[c.bucket.index] = true
+	for _, m := range c.site.state.Mirrors {
+		if !m.Switched && m.Source == c.bucket.url {
+			c.publishedIn[s.bucketAt(m.URL).index] = true
 		}
 	}
 }

@@ -51,6 +51,9 @@ func (s *simulation) report() {
 	}
 	if alone {
 		s.t.Logf("the gateways logged:\n%s", s.world.logs())
+		for _, b := range s.buckets {
+			s.t.Logf("bucket %s holds:\n%s", b.name, b.describe(s.t.Context()))
+		}
 	}
 }
 

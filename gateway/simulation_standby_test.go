@@ -75,7 +75,7 @@ func (t simTurn) follow() {
 	t.did(err, r)
 	for _, c := range t.site.copies { // it gives up only what another site has taken over, or a fork that stays in its bucket
 		forked := c.bucket != b && slices.ContainsFunc(c.copies, func(x *modelCopy) bool { return x.bucket == b })
-		if !c.fenced && !c.contested[b.index] && (!forked || !r.SetAside) {
+		if !c.fenced && !c.contested[b.index] && !forked {
 			continue
 		}
 		if err == nil && !r.SetAside && !c.leaving && !c.damaged && !c.in(b).damaged {
@@ -208,6 +208,9 @@ func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api
 	}
 	for _, a := range arrivals {
 		was := a.published
+		if own := a.in(b).owner; own != nil && own.publishedIn[b.index] && !was.publishedIn[b.index] { // both sites of a fork publish
+			was = own
+		}
 		if result.HandedOver && len(b.handovers) == 1 { // a later site may publish in the other bucket
 			was = cmp.Or((&modelSite{copies: b.handovers[0].copies}).copyOf(a.id), was)
 		}
@@ -220,7 +223,8 @@ func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api
 		}
 		deletedThere := a.in(b).owner != nil && a.in(b).owner.leaving
 		blind := slices.Contains(t.site.outages, b) && strings.Contains(said, "cannot search the bucket")
-		if !a.announced && !deletedThere && !blind && was == a.copies[len(a.copies)-1] {
+		elsewhere := was.bucket != b && strings.Contains(said, "in other buckets, which a promotion leaves out")
+		if !a.announced && !deletedThere && !blind && !elsewhere && was == a.copies[len(a.copies)-1] {
 			t.failf("the promotion has left out %s, which bucket %s has, and does not name it", a.name, b.name)
 		}
 		if a.announced && !b.rolledBack && !slices.ContainsFunc(a.since(a.in(b).floor...), was.content.has) {
