@@ -1,7 +1,7 @@
 package main
 
 // simulated finds a bug by random sequences of the whole-system simulation. It ends at the first.
-var simulated = test{pkg: "./gateway", run: "TestSimulation$", env: []string{"ISERGATE_SEEDS=600", "GOMAXPROCS=1"}}
+var simulated = test{pkg: "./gateway", run: "TestSimulation$", env: []string{"ISERGATE_SEEDS=300", "GOMAXPROCS=1"}}
 
 // These changes let a mirror delete on evidence from another bucket.
 func init() {
@@ -19,13 +19,13 @@ func init() {
 			test: simulated,
 		},
 		{
-			name: "sites: a delayed purge knows the writer only by node and generation",
+			name: "mirror: a delayed purge knows the writer only by node and generation",
 			file: dir + "mirror_delete.go",
 			from: "owner, err := b.claim(ctx, id, t.Node, source.Writers)",
 			to: `owner, err := b.claim(ctx, id, t.Node, source.Writers)
 				if err != nil { owner, err = Owner{Nodes: source.Last.Nodes, Generation: source.Last.Generation, IgnoreHolds: true}, nil }`,
 			also: []edit{{sweeper, "livesThere := ", "livesThere := false && "}},
-			test: simulated,
+			test: test{pkg: "./internal/mirror", run: "TestPurgeSpares"},
 		},
 	}...)
 }

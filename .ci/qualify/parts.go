@@ -48,6 +48,8 @@ var parts = []part{
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},
 	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
 	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
+	{name: "soak-sites-1", lane: background, tier: testtier.Soak, match: `^./gateway TestSimulation$`, env: []string{"GOMAXPROCS=1", "ISERGATE_SEEDS=1-1500"}},
+	{name: "soak-sites-2", lane: background, shell: "ISERGATE_SEEDS=1501-3000 go test -count=1 -cpu 1 -timeout 1h -run 'TestSimulation$' ./gateway"},
 	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
 	{name: "soak-collection", lane: background, tier: testtier.Soak, match: `/modeltest `},
 	{name: "soak-engine", lane: background, tier: testtier.Soak},
