@@ -331,8 +331,9 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 			}
 		}
 	}
+	// Even equal last objects prove nothing if the source has a later epoch: there, they may follow a fence.
 	for key := range source {
-		if at := ParseKey(key).Log; doubted != 0 && at.Epoch > doubted && at.Seq == 0 && copied[key].Key == "" {
+		if at := ParseKey(key).Log; len(copied) > 0 && at.Epoch > doubted && copied[LogKey(id, Position{Epoch: at.Epoch})].Key == "" {
 			return m.checkFork(ctx, id)
 		}
 	}
