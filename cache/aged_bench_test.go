@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io/fs"
@@ -150,6 +151,35 @@ func BenchmarkAgedVolume(b *testing.B) {
 		b.Run(fmt.Sprint(gib, "GiB"), func(b *testing.B) {
 			for range b.N {
 				newAgedSite(b, gib<<30, blockBytes, b.ReportMetric).measure(10)
+			}
+		})
+	}
+}
+
+// BenchmarkDefragmented defragments an aged volume, and counts the GETs of a cold sequential read on
+// another node. Run it like BenchmarkAgedVolume, with -timeout 0.
+func BenchmarkDefragmented(b *testing.B) {
+	const readBytes = 1 << 30
+	for _, gib := range []uint64{5, 50} {
+		b.Run(fmt.Sprint(gib, "GiB"), func(b *testing.B) {
+			for range b.N {
+				s := newAgedSite(b, gib<<30, blockBytes, b.ReportMetric)
+				v := restoreAged(b, s.engine(), s.agedBucket, s.distant)
+				v.SetCompression(true)
+				_, err := v.Collect(b.Context(), CollectOptions{Defragment: DefragmentAll})
+				require(b, err)
+				require(b, v.e.Close(b.Context()))
+				v = restoreAged(b, s.engine(), s.agedBucket, s.distant)
+				before, want := s.gets.Load(), make([]byte, 1<<20)
+				for off := int64(readBytes); off < 2*readBytes; off += int64(len(want)) {
+					got, err := v.Read(b.Context(), off, int64(len(want)))
+					require(b, err)
+					if !bytes.Equal(bytes.Join(got.Buffers(), nil), stampSectors(want, off, 0)) {
+						b.Fatalf("wrong data at byte %d", off)
+					}
+					got.Release()
+				}
+				s.report(float64(s.gets.Load()-before)/(readBytes>>20), "GETs/MiB")
 			}
 		})
 	}

@@ -42,6 +42,7 @@ type agedBucket struct {
 	deleted                     sync.Map // of generated objects, by key
 
 	partsRead, partsPut atomic.Int64 // bytes
+	gets                atomic.Int64
 
 	mu     sync.Mutex
 	latest volumelog.Builder
@@ -143,14 +144,17 @@ func (a *agedBucket) Get(ctx context.Context, key string, limit int64) (body []b
 	if a.generates(key) {
 		body = make([]byte, a.objectBytes)
 		_, err = a.GetRange(ctx, key, 0, body)
-	} else if body, err = a.Bucket.Get(ctx, key, limit); isPart(key) {
+		return body, err
+	}
+	a.gets.Add(1)
+	if body, err = a.Bucket.Get(ctx, key, limit); isPart(key) {
 		a.partsRead.Add(int64(len(body)))
 	}
 	return body, err
 }
 
 func (a *agedBucket) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
-	if !a.generates(key) {
+	if a.gets.Add(1); !a.generates(key) {
 		return a.Bucket.GetRange(ctx, key, off, into)
 	}
 	a.mu.Lock()
