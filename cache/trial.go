@@ -76,7 +76,7 @@ func (v *Volume) tryRestoreOnce(ctx context.Context, b objectstore.Bucket, held 
 	keys := volumelog.NewKeys(v.id, v.e.opt.MasterKeys, v.home.Keys.Encrypted())
 	trial, err := held.Try(ctx, b, keys, rand.New(rand.NewPCG(seed, 0)))
 	if err == nil && b.URL() == v.BucketURL() {
-		err = v.integrity.Damage().Err() // samples would rarely hit what the scrub has found
+		err = v.integrity.StillDamaged(ctx) // samples would rarely hit what the scrub has found
 	}
 	if errors.Is(err, volumelog.ErrBadCopy) || errors.Is(err, volumelog.ErrDiverged) || errors.Is(err, ErrBucketDamaged) {
 		return RestoreTrial{}, fmt.Errorf("%w: %w", ErrNotRestorable, err)

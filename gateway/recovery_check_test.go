@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"maps"
 	"math/rand/v2"
@@ -59,6 +60,10 @@ func TestRecoveryCheckFindsLosses(t *testing.T) {
 			now := l.bucket.backup()
 			maps.DeleteFunc(now, func(key string, _ []byte) bool { return strings.Contains(key, "/key") })
 			l.bucket.rollBack(now)
+		},
+		"without the end of an import": func(l *siteLink, old simBackup) {
+			id := volumelog.ParseKey(slices.Max(slices.Collect(maps.Keys(old)))).Volume
+			_ = volumelog.PutDisk(context.Background(), l.bucket.raw(), id, volumelog.Disk{Incomplete: true}) // or the check passes
 		},
 		"with corrupt data": func(l *siteLink, old simBackup) {
 			now := l.bucket.backup()

@@ -30,6 +30,9 @@ type Sample struct {
 	Data []byte // the first sector of the entry's payload; nil for zeros
 }
 
+// ErrImportUnfinished is a finding of Try that a mirror's lag can explain: no receipt covers that record.
+var ErrImportUnfinished = errors.New(`the record of the import's end is missing: run "isergate volume verify"`)
+
 // Try reads the volume as a restore on an empty node would, checks that the log includes the
 // receipt, and reads some random sectors. It writes nothing, and reads a few parts of a layered map.
 // keys must not be loaded yet. Of a receipt without a writer, only the LSN is required.
@@ -104,8 +107,8 @@ func (t *trial) readData(ctx context.Context) error {
 	if incomplete, err := isIncomplete(ctx, t.b, t.id); err != nil || incomplete {
 		return cmp.Or(err, badCopyf("its first copy is marked as unfinished"))
 	}
-	if _, err := ReadDisk(ctx, t.b, t.id); err != nil {
-		return err
+	if disk, err := ReadDisk(ctx, t.b, t.id); err != nil || disk.Incomplete {
+		return cmp.Or(err, badCopyf("%w", ErrImportUnfinished))
 	}
 	ancestry, err := restoreTable(ctx, t.b, t.id, t.snapshots)
 	if err != nil {

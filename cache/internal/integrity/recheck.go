@@ -50,6 +50,27 @@ func (c *Checker) Recheck(ctx context.Context) error {
 	return c.InTask(ctx, &c.recheck, c.recheckDamage)
 }
 
+// StillDamaged is Damage().Err() without the objects that are intact again, which the next recheck will
+// clear. It writes nothing, and stops reading at the first damaged object.
+func (c *Checker) StillDamaged(ctx context.Context) error {
+	s, reads := *c.Damage(), 0
+	s.Objects = maps.Clone(s.Objects)
+	for _, key := range slices.Sorted(maps.Keys(s.Objects)) {
+		if s.Objects[key].Accepted {
+			continue
+		}
+		if reads++; reads > recheckObjects {
+			break
+		}
+		if ok, _ := c.home.Intact(ctx, s.Objects[key].Position); !ok { // after an error, the finding stands
+			break
+		}
+		delete(s.Objects, key)
+	}
+	s.summarize()
+	return s.Err()
+}
+
 func (c *Checker) recheckDamage(ctx context.Context) error {
 	if s := c.Damage(); s.summary == "" || s.Attach != "" {
 		return nil // attach retries by itself

@@ -172,7 +172,9 @@ func tryMirror(ctx context.Context, v *cache.Volume, m *mirror.Mirror, b *reader
 	case status.State == mirror.Diverged:
 		return cache.RestoreTrial{}, fmt.Errorf("%w: %w", cache.ErrNotRestorable, status.Err)
 	case known:
-		return v.TryRestore(ctx, b, held)
+		if trial, err := v.TryRestore(ctx, b, held); provedBefore || !errors.Is(err, volumelog.ErrImportUnfinished) {
+			return trial, err
+		}
 	case provedBefore: // no update makes a complete copy unrestorable
 		if _, err := v.TryRestore(ctx, b, volumelog.Receipt{Volume: v.ID(), Position: v.Uploaded().Position}); err != nil {
 			return cache.RestoreTrial{}, err
