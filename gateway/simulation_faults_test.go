@@ -9,7 +9,9 @@ import (
 func faultActions() []simAction {
 	inUse := func(t simTurn) bool { return t.hasVolumes() || t.follows() }
 	hasStandby := func(t simTurn) bool { return t.publishes() && t.othersAre(simTurn.follows) }
-	whole := func(t simTurn) bool { return t.isCluster() && len(t.site.working()) == len(t.site.nodes) }
+	whole := func(t simTurn) bool { // two drained nodes leave the third with the only vote
+		return t.isCluster() && len(t.site.working()) == len(t.site.nodes) && len(t.site.drained) < 2
+	}
 	return []simAction{
 		{"crash and start", themeCrashes, when(inUse, 0.4, 0), func(t simTurn) {
 			t.did(nil)

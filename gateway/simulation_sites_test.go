@@ -27,6 +27,7 @@ type modelSite struct {
 	afterwards []func()      // checks that need the site's state after the current action
 	outages    []*modelBucket
 	isolated   *simNode
+	drained    []string // IDs of the nodes that may be draining
 	down       bool
 }
 

@@ -93,7 +93,11 @@ func clusterActions() []simAction {
 		{"changeNode", themeCluster, sometimes, func(t simTurn) {
 			node := member(t)
 			r := api.ChangeNode{State: either(node.State == "up", "draining", "up")}
-			t.did(t.api.ChangeNode(t.ctx, node.ID, r), node.Name, r)
+			if done := t.did(t.api.ChangeNode(t.ctx, node.ID, r), node.Name, r); r.State == "draining" {
+				t.site.drained = append(except(t.site.drained, node.ID), node.ID)
+			} else if done {
+				t.site.drained = except(t.site.drained, node.ID)
+			}
 		}},
 		{"startMaintenance", themeCluster, sometimes, func(t simTurn) {
 			node, r := member(t), api.StartMaintenance{DurationSeconds: oneOf(t.simulation, 5.0, 3600)}
