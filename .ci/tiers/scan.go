@@ -149,10 +149,11 @@ func tierOf(name string) testtier.Tier {
 	return testtier.Tier(strings.ToLower(name))
 }
 
-var releaseVariable = regexp.MustCompile(`^ISERGATE_\w*RELEASED?_BINARY$`)
+var releases = testtier.EveryRelease()
 
 func selectsTests(variable string) bool {
-	return variable == testtier.SeedsVariable || releaseVariable.MatchString(variable) ||
+	return variable == testtier.SeedsVariable ||
+		slices.ContainsFunc(releases, func(r testtier.Release) bool { return r.Variable == variable }) ||
 		slices.ContainsFunc(testtier.All, func(tier testtier.Tier) bool { return tier.Variable() == variable })
 }
 

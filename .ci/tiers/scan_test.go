@@ -27,7 +27,7 @@ func TestScanFollowsHelpers(t *testing.T) {
 		func TestMethod(t *testing.T)   { t.Run("", func(*testing.T) { boot().run() }) }
 		func TestQuick(t *testing.T)    { node{}.run() }
 		func TestVariable(t *testing.T) { t.Log([]other.Case{{Size: size}}) }
-		func TestTwo(t *testing.T)      { testtier.Seeds(t, 1, 2, 3); testtier.FirstRelease.Binary(t) }`)
+		func TestTwo(t *testing.T)      { testtier.Seeds(t, 1, 2, 3); testtier.LastRelease().Binary(t) }`)
 	const want = "map[lab:[./p TestMethod] long:[./p TestVariable] releases:[./p TestTwo] soak:[./p TestTwo]] []"
 	if got := fmt.Sprint(x.tests, x.faults); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)

@@ -10,20 +10,31 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // Release is the commit of a released version.
 type Release string
 
-// The released versions.
-const (
-	First  Release = "50aa463"
-	Second Release = "b410fa3"
-	Third  Release = "e038ac4"
-)
+// The releases whose stored data several tests use.
+var First, Second, Third = Of("0.1.0"), Of("0.2.0"), Of("0.3.0")
+
+// Of returns the release with a version that internal/testtier/releases.txt lists.
+func Of(version string) Release { return Release(testtier.MustRelease(version).Commit) }
 
 // Releases lists the released versions, oldest first.
-func Releases() []Release { return []Release{First, Second, Third} }
+func Releases() []Release { return FromLevel(0) }
+
+// FromLevel lists the releases that support a format level, oldest first.
+func FromLevel(level int) (releases []Release) {
+	for _, r := range testtier.EveryRelease() {
+		if r.Level >= level {
+			releases = append(releases, Release(r.Commit))
+		}
+	}
+	return releases
+}
 
 // Path returns the path of one of the release's records in a test package.
 func (r Release) Path(name string) string { return filepath.Join("testdata", string(r), name) }

@@ -9,15 +9,13 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-
-	"github.com/isergate/isergate/internal/testtier"
 )
 
 // A cluster of the third release has a volume with more extents than a private map may have, with
 // snapshots and history. It is upgraded under load, and its nodes are killed as they migrate that map.
 func TestRollingUpgradeOfAnAgedVolume(t *testing.T) {
 	const sectors, agedTarget = 1 << 16, target + "-aged"
-	released := testtier.ThirdRelease.Binary(t)
+	released := thirdReleaseBinary(t)
 	t.Parallel()
 	key, _ := newMasterKey(t)
 	c := newRollingUpgrade(t, func(g *gatewayProcess) { g.useKeys(key).program = released })

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -64,6 +65,7 @@ func TestCompatAPI(t *testing.T) {
 		POST /v1/drain`)
 	call(secondReleaseCalls)
 	call(thirdReleaseCalls)
+	call(fourthReleaseCalls)
 	baseline.Check(t, "openapi.txt", openAPIShapes(g))
 
 	var output []string
@@ -111,6 +113,11 @@ func TestCompatAPI(t *testing.T) {
 		PATCH /v1/cluster/nodes/NODE {"state":"up"}
 		POST /v1/cluster/nodes/NODE/lead
 		PATCH /v1/cluster/nodes/missing {"state":"up"}
+		PUT /v1/volumes/v/owner {"node":"NODE"}
+		PUT /v1/volumes/v/owner {"node":"missing"}
+		DELETE /v1/volumes/v/owner
+		PUT /v1/cluster/nodes/NODE/maintenance {"duration_seconds":3600}
+		DELETE /v1/cluster/nodes/NODE/maintenance
 		GET /v1/refresh
 		POST /v1/cluster/authority/rotate`)
 	metrics = append(metrics, metricShapes(g)...)
@@ -130,7 +137,7 @@ func TestCompatAPI(t *testing.T) {
 		POST /v1/mirrors {"name":"next","url":"MIRROR"}
 		POST /v1/mirrors/next/wait {}
 		POST /v1/mirrors/next/switch {}`)
-	if baseline.Third.Recording() {
+	if slices.ContainsFunc(baseline.Releases(), baseline.Release.Recording) {
 		wantEveryRoute(t, routes)
 	}
 	baseline.Check(t, "routes.txt", routes)
@@ -281,6 +288,23 @@ const thirdReleaseCalls = `
 	GET /v1/standby
 	GET /v1/standby/node
 	POST /v1/standby/step {"step":"unknown"}`
+
+// fourthReleaseCalls covers the routes that 0.4.0 added, except for those that need a cluster.
+const fourthReleaseCalls = `
+	PUT /v1/silences/all {"duration_seconds":3600,"reason":"test"}
+	PUT /v1/silences/all {"duration_seconds":-1}
+	GET /v1/silences
+	DELETE /v1/silences/all
+	POST /v1/node/bucket-probe
+	GET /v1/charts
+	GET /v1/charts?volume=v&seconds=3600&end=1000000000
+	GET /v1/charts?volume=missing
+	GET /v1/charts?seconds=-1
+	GET /v1/charts/files
+	GET /v1/charts/files/missing?offset=0
+	POST /v1/volumes/h/check-recovery
+	POST /v1/volumes/missing/check-recovery
+	GET /v1/recovery`
 
 // wantEveryRoute keeps a release from being recorded with calls that miss one of its routes.
 func wantEveryRoute(t *testing.T, calls []string) {

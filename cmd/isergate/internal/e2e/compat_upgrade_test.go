@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
@@ -18,7 +19,12 @@ type rollingUpgrade struct {
 	rng   *rand.Rand
 	h     *oracle.History
 	acked uint64
+	// sameLevel is set if the release has this version's format level, so there is nothing to finalize.
+	sameLevel bool
 }
+
+// needsFinalizing reports whether this version has a higher format level than a release.
+func needsFinalizing(r testtier.Release) bool { return r.Level < int(meta.SupportedLevel()) }
 
 func newRollingUpgrade(t *testing.T, prepare func(*gatewayProcess)) *rollingUpgrade {
 	_, rng := crashRounds(t, 1)
@@ -64,7 +70,11 @@ func (c *rollingUpgrade) upgradeNodes(use func(g *gatewayProcess, volume string)
 		if i == len(c.all)-1 {
 			break
 		}
-		next.fails(exitFailed, "upgrade or remove", "upgrade", "finalize")
+		if c.sameLevel {
+			wantWords(c.t, next.run("upgrade", "status"), "is finalized")
+		} else {
+			next.fails(exitFailed, "upgrade or remove", "upgrade", "finalize")
+		}
 		for k, g := range c.all {
 			if k != 2*i && !testtier.Releases.On() {
 				continue // only the node whose version is in the minority takes a turn
@@ -179,14 +189,27 @@ func TestRollingUpgradeFromSecondRelease(t *testing.T) {
 	wantImages(g, "after a restore")
 }
 
-// The same from the third release, with history, a mirror, a standby and held volumes. The standby
-// runs the release until the cluster is upgraded, and is promoted at the end.
-func TestRollingUpgradeFromThirdRelease(t *testing.T) {
-	released := testtier.ThirdRelease.BinaryInEveryRun(t)
+func TestRollingUpgradeFromLastRelease(t *testing.T) {
+	r := testtier.LastRelease()
+	upgradeSites(t, r, r.BinaryInEveryRun(t))
+}
+
+func TestRollingUpgradeFromEarlierReleases(t *testing.T) {
+	t.Parallel()
+	releases := testtier.EveryRelease()
+	for _, r := range releases[2 : len(releases)-1] { // the first two and the last have their own tests
+		t.Run(r.Version, func(t *testing.T) { upgradeSites(t, r, r.Binary(t)) })
+	}
+}
+
+// upgradeSites upgrades a cluster with history, a mirror, a standby and held volumes under load. The
+// standby runs the release until the cluster is upgraded, and is promoted at the end.
+func upgradeSites(t *testing.T, r testtier.Release, released string) {
 	t.Parallel()
 	key, _ := newMasterKey(t)
 	mirror := "file://" + t.TempDir()
 	c := newRollingUpgrade(t, func(g *gatewayProcess) { g.useKeys(key).program = released })
+	c.sameLevel = !needsFinalizing(r)
 	c.create()
 	first := c.all[0]
 	f := family{}.build(first, strings.ReplaceAll(sitesPast, fixtureMirror, mirror)+sitesUploaded+sitesDeleted)
@@ -227,12 +250,19 @@ func TestRollingUpgradeFromThirdRelease(t *testing.T) {
 	first.run("standby", "handover")
 	for _, g := range c.all {
 		g.kill()
-		g.wantRefusedBy(released)
+		if !c.sameLevel {
+			g.wantRefusedBy(released)
+		}
 	}
 	standby.run("standby", "promote")
 	standby.verify(c.h, 0, oracle.KeepAcked)
 	standby.wantUndeleted()
 	standby.wantImages("after the switch-over", f)
+	if c.sameLevel { // a released level gains no formats, so the release still reads everything
+		standby.restartAs(released)
+		standby.describe() // waits for all volumes
+		standby.wantImages("after a downgrade", f)
+	}
 }
 
 // wasteful returns a script that leaves a sliver of live data in each object of an encrypted volume.

@@ -221,7 +221,7 @@ func (p *postgres) verify(name string, g *gatewayProcess, target string, least, 
 // mirror must each recover to an intact database with the right transactions.
 func TestLinuxPostgreSQL(t *testing.T) {
 	testtier.Lab.Only(t)
-	released := testtier.ThirdRelease.BinaryInEveryRun(t)
+	released := testtier.LastRelease().BinaryInEveryRun(t)
 	t.Parallel()
 	const recoveryPoint = 2 * time.Second
 	p := &postgres{Guest: bootMultipathHost(t, "postgresql"), t: t}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -53,9 +54,9 @@ func TestFinalizeReleasedData(t *testing.T) {
 	}
 }
 
-func releasedBinary(t *testing.T) string      { return testtier.FirstRelease.Binary(t) }
-func secondReleaseBinary(t *testing.T) string { return testtier.SecondRelease.Binary(t) }
-func thirdReleaseBinary(t *testing.T) string  { return testtier.ThirdRelease.Binary(t) }
+func releasedBinary(t *testing.T) string      { return testtier.MustRelease("0.1.0").Binary(t) }
+func secondReleaseBinary(t *testing.T) string { return testtier.MustRelease("0.2.0").Binary(t) }
+func thirdReleaseBinary(t *testing.T) string  { return testtier.MustRelease("0.3.0").Binary(t) }
 
 func (g *gatewayProcess) restartAs(program string) {
 	g.t.Helper()
@@ -181,12 +182,13 @@ func TestDowngradeToThirdRelease(t *testing.T) {
 	}
 }
 
-func TestUpgradeLeavesSecondReleaseBehind(t *testing.T) {
-	leaveBehind(t, secondReleaseBinary(t), "Format level 3")
-}
-
-func TestUpgradeLeavesThirdReleaseBehind(t *testing.T) {
-	leaveBehind(t, thirdReleaseBinary(t), "Format level 4")
+func TestUpgradeLeavesReleasesBehind(t *testing.T) {
+	t.Parallel()
+	for _, r := range testtier.EveryRelease()[1:] { // TestUpgradeByNewNodes covers the first
+		if needsFinalizing(r) {
+			t.Run(r.Version, func(t *testing.T) { leaveBehind(t, r.Binary(t), fmt.Sprint("Format level ", r.Level)) })
+		}
+	}
 }
 
 // A node that misses the finalization and returns with a released program stops before it
