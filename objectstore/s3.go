@@ -39,7 +39,7 @@ type s3Bucket struct {
 	cutOff atomic.Bool
 
 	client    *s3.Client
-	transport *http.Transport
+	transport *pool
 	loc       Location
 	root      string // prefix with a slash behind it, or ""
 	putOpts   []func(*s3.Options)

@@ -25,12 +25,12 @@ const sendBytes = gather.Bytes
 type putBody struct{}
 
 // dialUploadConns makes t use uploadConns.
-func dialUploadConns(t *http.Transport, dialer *net.Dialer) {
+func dialUploadConns(t *http.Transport, dialer *addressDialer) {
 	t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-		c, err := dialer.DialContext(ctx, network, address)
+		c, err := dialer.dial(ctx, network, address)
 		if tcp, ok := c.(*net.TCPConn); ok {
 			if socket, err := tcp.SyscallConn(); err == nil {
-				return &uploadConn{Conn: c, socket: socket}, nil
+				return &uploadConn{Conn: c, tcp: tcp, socket: socket}, nil
 			}
 		}
 		return c, err
@@ -43,11 +43,14 @@ func dialUploadConns(t *http.Transport, dialer *net.Dialer) {
 		records := &gather.Conn{Conn: c}
 		secure, err := handshake(ctx, t, records, address)
 		if err != nil {
+			if ctx.Err() == nil {
+				dialer.avoid(c.RemoteAddr().String())
+			}
 			c.Close()
 			return nil, err
 		}
 		if plain, ok := c.(*uploadConn); ok {
-			return &uploadConn{Conn: secure, socket: plain.socket, records: records}, nil
+			return &uploadConn{Conn: secure, tcp: plain.tcp, socket: plain.socket, records: records}, nil
 		}
 		return secure, nil
 	}
@@ -78,6 +81,7 @@ func handshake(ctx context.Context, t *http.Transport, c net.Conn, address strin
 // uploadConn is a TCP or TLS connection that sends a watchedUpload's memory in large writes.
 type uploadConn struct {
 	net.Conn
+	tcp     *net.TCPConn
 	socket  syscall.RawConn
 	records *gather.Conn // between TLS and the socket; nil without TLS
 }

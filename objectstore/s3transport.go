@@ -20,9 +20,9 @@ import (
 )
 
 // newTransport tunes the SDK's transport, which carries the trusted authorities.
-func newTransport(client *awshttp.BuildableClient, o Options) *http.Transport {
-	t := client.GetTransport()
-	dialUploadConns(t, client.GetDialer())
+func newTransport(client *awshttp.BuildableClient, o Options) *pool {
+	t, dialer := client.GetTransport(), newAddressDialer(client.GetDialer())
+	dialUploadConns(t, dialer)
 	t.MaxIdleConns = o.Connections
 	t.MaxIdleConnsPerHost = o.Connections
 	t.ResponseHeaderTimeout = o.ResponseHeaderTimeout
@@ -34,12 +34,12 @@ func newTransport(client *awshttp.BuildableClient, o Options) *http.Transport {
 	if t.TLSClientConfig != nil { // cloning a transport adds h2 to the protocols that it offers
 		t.TLSClientConfig.NextProtos = []string{"http/1.1"}
 	}
-	return t
+	return &pool{Transport: t, dialer: dialer}
 }
 
 // newHTTPClient returns the client of one bucket. It does not follow redirects: they mean
 // another region, and the signature would not hold there.
-func newHTTPClient(t *http.Transport, o Options) *http.Client {
+func newHTTPClient(t http.RoundTripper, o Options) *http.Client {
 	return &http.Client{
 		Transport:     &watchdog{next: t, stall: o.StallTimeout, header: o.ResponseHeaderTimeout},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
