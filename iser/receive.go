@@ -125,6 +125,8 @@ func (c *Conn) message(id, n int) (deliver bool, err error) {
 	switch {
 	case size > c.limit:
 		return false, fmt.Errorf("%w: %d bytes", iscsi.ErrSegment, size) // ISER-72
+	case size > 0 && n == at && h.Opcode() == pdu.OpSCSICommand:
+		return false, formatError("a command announces %d bytes of immediate data and carries none, as libiscsi before 1.20 does: upgrade the initiator, or use iSCSI over TCP", size)
 	case at+size > n || at+size+pdu.Padding(size) < n:
 		return false, formatError("message of %d bytes with a PDU of %d", n, at+size-headerLen)
 	}
