@@ -40,7 +40,14 @@ func diagnose(err error) diagnosis {
 		strings.HasSuffix(code, "StorageFull"), code == "InsufficientStorage", code == "InsufficientCapacity",
 		says("no space left on device"), says("quota exceeded"), says("exceeds quota"), // gateways to file systems, Swift
 		status == http.StatusForbidden && (says("quota is reached") || says("cap exceeded")): // Garage, Backblaze B2
-		return diagnosis{sentinel: ErrFull}
+		// Stores use the same words for limits on traffic, against which deleting data is useless.
+		switch traffic := says("bandwidth") || says("transaction"); {
+		case !traffic && !isRead(response.Response.Request):
+			return diagnosis{sentinel: ErrFull}
+		case status >= 500:
+			return diagnosis{}
+		}
+		return diagnosis{ErrDenied, "The store has reached a cap or quota on downloads or requests: raise it at the provider, or wait until it resets; the gateway keeps trying."}
 	case code == "InvalidStorageClass":
 		return diagnosis{advice: "The store does not offer this storage class: correct bucket.storage_class."}
 	case says("valid date or x-amz-date header"):
@@ -55,4 +62,8 @@ func diagnose(err error) diagnosis {
 		return diagnosis{advice: "The response is a web page, not an S3 error: check the proxy in front of the store, and that endpoint= names the S3 API; the gateway keeps trying."}
 	}
 	return diagnosis{}
+}
+
+func isRead(r *http.Request) bool {
+	return r != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead)
 }

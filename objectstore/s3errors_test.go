@@ -26,6 +26,7 @@ func TestVendorErrors(t *testing.T) {
 		{400, "XMinioAdminBucketQuotaExceeded", "", "full", "quota"},
 		{403, "AccessDenied", "Forbidden: Bucket size quota is reached", "full", "quota"},
 		{403, "AccessDenied", "Cannot upload files, storage cap exceeded.", "full", "quota"},
+		{403, "AccessDenied", "download bandwidth or transaction (Class B) cap exceeded", "denied", "downloads"},
 		{400, "InvalidStorageClass", "", "invalid", "storage_class"},
 		{403, "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header", "denied", "dialect=gcs"},
 		{403, "AccessDenied", "", "denied", "credential"},
@@ -45,8 +46,25 @@ func TestVendorErrors(t *testing.T) {
 		_, getErr := b.GetRange(t.Context(), "the/key", 0, make([]byte, 1))
 		for _, err := range []error{getErr, b.PutIfAbsent(t.Context(), "the/key", nil)} {
 			class, advice := objectstore.Classify(err), objectstore.Advice(err)
-			if class.String() != c.class || !strings.Contains(advice, c.advice) || !strings.Contains(err.Error(), "the/key") {
-				t.Errorf("%v: class %v, advice %q; want %s, %q", err, class, advice, c.class, c.advice)
+			want := c.class
+			if want == "full" && err == getErr { // a read needs no space
+				want = "denied"
+			}
+			if class.String() != want || !strings.Contains(advice, c.advice) || !strings.Contains(err.Error(), "the/key") {
+				t.Errorf("%v: class %v, advice %q; want %s, %q", err, class, advice, want, c.advice)
+			}
+		}
+	}
+}
+
+func TestRefusedReadIsNotAFullStore(t *testing.T) {
+	for status, want := range map[int]objectstore.Class{403: objectstore.ClassDenied, 503: objectstore.ClassTransient} {
+		b := fake(t, func(w http.ResponseWriter, _ *http.Request) { xmlError(w, status, "QuotaExceeded") })
+		_, headErr := b.Head(t.Context(), "k") // precedes each put of a single writer
+		_, listErr := b.List(t.Context(), "", "", 1)
+		for _, err := range []error{headErr, listErr} {
+			if class := objectstore.Classify(err); class != want {
+				t.Errorf("%v: class %v, want %v", err, class, want)
 			}
 		}
 	}

@@ -65,6 +65,15 @@ func (h *bucketHealth) now() *trouble {
 	return longest
 }
 
+// forget drops the last error of a kind of request, if that error was expected.
+func (h *bucketHealth) forget(op objectstore.Op, expected error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if errors.Is(h.by[op].err, expected) {
+		delete(h.by, op)
+	}
+}
+
 // refused reports whether err is the store's own answer to a kind of request; other errors say that it is not reached.
 func refused(err error) bool {
 	return objectstore.Answered(err) || objectstore.Classify(err) != objectstore.ClassTransient && !errors.Is(err, objectstore.ErrNoBucket)

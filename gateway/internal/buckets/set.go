@@ -154,6 +154,7 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 			return Advised(err)
 		}
 		a.singleWriter = true
+		a.health.forget(objectstore.OpPut, objectstore.ErrUnsupported) // the probe's conditional put
 		b.log.Warn("bucket is used without conditional writes, as configured; two gateways would destroy each other's data", "bucket", url)
 	}
 	a.conditional = conditional

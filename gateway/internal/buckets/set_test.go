@@ -152,3 +152,33 @@ func TestCloseDuringAFailingOpen(t *testing.T) {
 		}
 	})
 }
+
+// unconditional is a store that answers a conditional put with 501.
+type unconditional struct{ objectstore.Bucket }
+
+func (unconditional) PutIfAbsent(context.Context, string, []byte) error {
+	return objectstore.ErrUnsupported
+}
+
+func TestRefusedConditionIsNoOutageForASingleWriter(t *testing.T) {
+	catalogue, err := catalog.OpenFile(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	log := slog.New(slog.DiscardHandler)
+	b, err := New(config.Bucket{URL: "s3://bucket", SingleWriter: true, Requests: 4}, t.TempDir(),
+		func() catalog.Store { return catalogue }, mustMetrics(t), events.New(log), log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	b.openURL = func(context.Context, string, objectstore.Options) (objectstore.Bucket, error) {
+		return unconditional{objectstore.NewMem()}, nil
+	}
+	if _, err := b.Open(t.Context(), b.Main); err != nil {
+		t.Fatal(err)
+	}
+	if since, reason := b.Outage(b.Main); since != nil {
+		t.Error(reason)
+	}
+}

@@ -27,7 +27,7 @@ func (b *Set) InUse(state catalog.State) []api.BucketUse {
 	for i := range all {
 		all[i].Local, all[i].LastContact = b.Local(all[i].URL), b.lastContact(all[i].URL)
 		if t := b.trouble(all[i].URL); t != nil && t.full() {
-			all[i].FullSince = new(t.since.UTC())
+			all[i].FullSince, all[i].Detail = new(t.since.UTC()), detail(t.err)
 		} else if t != nil {
 			all[i].Error, all[i].Since = Explain(all[i].URL, t.err), new(t.since.UTC())
 			all[i].Detail, all[i].Advice = detail(t.err), advice(t.err)

@@ -45,3 +45,11 @@ func TestVolumeInAnotherBucket(t *testing.T) {
 		}
 	}
 }
+
+func TestFullBucketQuotesTheStore(t *testing.T) {
+	in := healthy()
+	in.Overview.Nodes[0].Status.Buckets = []api.BucketUse{{URL: "s3://b", FullSince: &in.Overview.Time, Detail: "storage cap exceeded"}}
+	if p := Evaluate(in); len(p) != 1 || p[0].Code != api.ProblemBucketFull || p[0].Detail != "storage cap exceeded" {
+		t.Errorf("%+v", p)
+	}
+}

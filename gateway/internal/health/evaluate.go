@@ -290,7 +290,8 @@ func (e *evaluation) status(n *api.NodeOverview) {
 		if b.Since != nil {
 			e.unreachable(b).on(n.ID).began(b.Since)
 		} else if b.FullSince != nil {
-			e.full(b.URL).on(n.ID).began(b.FullSince)
+			f := e.full(b.URL).on(n.ID).began(b.FullSince)
+			f.Detail = cmp.Or(f.Detail, b.Detail)
 		}
 		if b.Local && !e.Demo {
 			f, _ := e.problem(api.ProblemLocalBucket, "")
