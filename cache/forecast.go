@@ -186,7 +186,10 @@ func (v *Volume) forecast(now time.Time) Forecast {
 		f.DrainedIn = 0
 	}
 	if f.WriteRate != Unknown && f.DestageRate != Unknown {
-		f.FullIn = timeFor(limit-used, f.WriteRate-f.DestageRate)
+		// While uploads keep up, the rates differ only by the data that waits for the next object.
+		if missed, _ := v.destage.Missed(now); failing || !missed.IsZero() || used > limit/announceFrom {
+			f.FullIn = timeFor(limit-used, f.WriteRate-f.DestageRate)
+		}
 		if used > 0 {
 			f.DrainedIn = timeFor(used, f.DestageRate-f.WriteRate)
 		}
