@@ -49,7 +49,7 @@ type announcer struct {
 	store  Store
 	prefix string
 
-	changing  map[string]time.Time // since when a problem has differed from its record
+	changing  map[string]time.Time // since when a problem has differed from its record, by holdKeys
 	pause     backoff.Backoff
 	retryAt   time.Time // zero unless the last delivery failed
 	repeated  time.Time // when Alertmanager last got all open problems
@@ -78,12 +78,15 @@ func (a *announcer) step(ctx context.Context, now time.Time, problems []api.Prob
 func (a *announcer) track(now time.Time, records map[string]*openRecord, problems []api.Problem) {
 	changing := map[string]time.Time{}
 	held := func(p *api.Problem) bool {
-		changing[p.ID] = cmp.Or(a.changing[p.ID], now)
-		if p.Code != api.ProblemWritesLost && now.Sub(changing[p.ID]) < hold {
-			return false
+		keys := holdKeys(p, records[p.ID])
+		lasted := func(key string) bool { return now.Sub(cmp.Or(a.changing[key], now)) >= hold }
+		if p.Code == api.ProblemWritesLost || slices.ContainsFunc(keys, lasted) {
+			return true
 		}
-		delete(changing, p.ID)
-		return true
+		for _, key := range keys {
+			changing[key] = cmp.Or(a.changing[key], now)
+		}
+		return false
 	}
 	refresh := now.Sub(a.refreshed) >= hold
 	if refresh {
@@ -118,6 +121,19 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		}
 	}
 	a.changing = changing
+}
+
+// holdKeys returns the keys under which a change of a problem is timed. Every volume that moves
+// passes through two problems briefly, so those open only if they last for one volume.
+func holdKeys(p *api.Problem, r *openRecord) (keys []string) {
+	transitional := p.Code == api.ProblemVolumeNotServed || p.Code == api.ProblemContractUnmet
+	if open := r != nil && r.Closed == nil; open || !transitional || len(p.Volumes) == 0 {
+		return []string{p.ID}
+	}
+	for _, name := range p.Volumes {
+		keys = append(keys, p.ID+"/"+name)
+	}
+	return keys
 }
 
 func includes(all, some []string) bool {

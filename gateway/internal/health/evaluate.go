@@ -27,7 +27,7 @@ const (
 	overdueAfter = 30 * time.Second
 	// stuckAfter is how long no upload must have completed for the bucket to be the first suspect.
 	stuckAfter = 10 * time.Second
-	// joinGrace is how long the replicas of a new volume may take to join while it has no dirty data.
+	// joinGrace is how long a new volume without dirty data may take to open and gain its replicas.
 	joinGrace = time.Minute
 )
 
@@ -46,6 +46,8 @@ type Input struct {
 	WebhookError string
 	// Stored has the faults in the ledger. Judge sets it.
 	Stored []api.Fault
+
+	established map[string]bool // by UUID; see Monitor.noteEstablished
 }
 
 // Evaluate returns the problems, sorted. A symptom is listed under its cause: a bucket outage or a
@@ -453,9 +455,13 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 		f.affects(v.Name).Severity = api.SeverityCritical
 		return
 	}
+	creating := e.beingCreated(v, s)
+	if s.Stale && creating {
+		return
+	}
 	if s.Stale {
 		e.add(api.ProblemVolumeNotServed, "unreported", v.Name, "", advice{
-			"The owner of %s is up, but does not report it.", "This ends within seconds of a creation or a move. If it lasts, read the owner's log.", "volume show NAME",
+			"The owner of %s is up, but does not report it.", "This ends within seconds of a move. If it lasts, read the owner's log.", "volume show NAME",
 		}).on(s.Owner).Severity = api.SeverityWarning
 		return
 	}
@@ -496,6 +502,7 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 	case state == cache.StateFenced && takenOver != nil && takenOver.Bucket == v.Bucket:
 		takenOver.affects(v.Name)
 	case outage != nil && (served || state == cache.StateOpening):
+	case creating:
 	case !served:
 		a, known := notServed[state]
 		if !known {

@@ -57,6 +57,7 @@ type Monitor struct {
 	downSince map[uuid.UUID]time.Time
 
 	certificates []api.Validity
+	established  map[string]bool // replaced, never modified
 }
 
 // sighting is the time for which this process has found a problem in every evaluation.
@@ -76,6 +77,7 @@ func New(o Options) *Monitor {
 // be in the order of in.Volumes.
 func (m *Monitor) Judge(in Input) {
 	reassess(in)
+	in.established = m.noteEstablished(&in)
 	in.WebhookError, in.Stored = m.webhookError(), m.opt.Ledger.Faults()
 	o, problems := in.Overview, Evaluate(in)
 	problems = append(problems, m.undecided(&in, problems)...)
