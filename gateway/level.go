@@ -36,6 +36,6 @@ func (n *Node) followLevel(committed *catalog.State) {
 	if err != nil {
 		n.events.Emit("error", "upgrade_not_applied", uuid.Nil, fmt.Sprintf("cannot apply the format level: %v: check the data directory and restart this node", err))
 	} else {
-		n.events.End("", "upgrade_not_applied", uuid.Nil)
+		n.events.End("upgrade_not_applied", uuid.Nil)
 	}
 }

@@ -33,7 +33,7 @@ func Load() error { return load() }
 
 var load = sync.OnceValue(func() error {
 	if text := C.vs_load(); text != nil {
-		return fmt.Errorf("cannot load rdma-core (%s): install librdmacm1 and ibverbs-providers (rpm: librdmacm), and restart", C.GoString(text))
+		return fmt.Errorf("%w (%s): install librdmacm1 and ibverbs-providers (rpm: librdmacm), and restart", ErrNoLibraries, C.GoString(text))
 	}
 	var limit unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) == nil {

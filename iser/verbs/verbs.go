@@ -18,6 +18,8 @@ import (
 var (
 	// ErrNotBuilt is returned by builds without the tag "verbs".
 	ErrNotBuilt = errors.New(`this build does not support RDMA adapters: install the amd64 deb or rpm, or build with "make build-verbs"`)
+	// ErrNoLibraries is returned if rdma-core is not installed.
+	ErrNoLibraries = errors.New("cannot load rdma-core")
 	// ErrNoDevice is returned for an address that no RDMA adapter serves.
 	ErrNoDevice = errors.New("no RDMA adapter serves this address")
 )

@@ -23,19 +23,18 @@ var endedBy = map[string]string{
 	"master_key_unavailable":    "master_key_available",
 	"memory_limit_low":          "",
 	"memory_setting_low":        "",
-	"rdma_unavailable":          "",
 	"read_cache_media_failed":   "",
 	"upgrade_not_applied":       "",
 }
 
 type faultKey struct {
-	kind, subject string
-	volume        uuid.UUID
+	kind   string
+	volume uuid.UUID
 }
 
-func (l *Log) trackLocked(e cache.Event, subject string) {
+func (l *Log) trackLocked(e cache.Event) {
 	for kind, end := range endedBy {
-		switch key := (faultKey{kind, subject, e.Volume}); e.Type {
+		switch key := (faultKey{kind, e.Volume}); e.Type {
 		case kind:
 			f := api.Fault{Type: kind, Since: cmp.Or(l.faults[key].Since, e.Time.UTC()), Text: e.Text}
 			if e.Volume != uuid.Nil {
@@ -48,11 +47,11 @@ func (l *Log) trackLocked(e cache.Event, subject string) {
 	}
 }
 
-// End ends a fault, if it has begun. subject is that of EmitAbout, or empty.
-func (l *Log) End(subject, kind string, volume uuid.UUID) {
+// End ends a fault, if it has begun.
+func (l *Log) End(kind string, volume uuid.UUID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.faults, faultKey{kind, subject, volume})
+	delete(l.faults, faultKey{kind, volume})
 }
 
 // Faults returns the faults that have not ended, oldest first.

@@ -58,9 +58,7 @@ var eventTypes = map[string][]string{
 }
 
 // Add takes an event in. It does not block.
-func (l *Log) Add(e cache.Event) { l.add(e, "") }
-
-func (l *Log) add(e cache.Event, subject string) {
+func (l *Log) Add(e cache.Event) {
 	l.Counter.WithLabelValues(e.Severity, e.Type).Inc()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,7 +67,7 @@ func (l *Log) add(e cache.Event, subject string) {
 	default: // the disk does not answer
 	}
 	l.kept.add(e)
-	l.trackLocked(e, subject)
+	l.trackLocked(e)
 }
 
 // All returns what is remembered, newest last.
@@ -81,12 +79,7 @@ func (l *Log) All() []cache.Event {
 
 // Emit logs and records an event of the gateway itself.
 func (l *Log) Emit(severity, kind string, volume uuid.UUID, text string) {
-	l.EmitAbout("", severity, kind, volume, text)
-}
-
-// EmitAbout is Emit for a fault that several subjects, such as portals, can have independently.
-func (l *Log) EmitAbout(subject, severity, kind string, volume uuid.UUID, text string) {
 	level := map[string]slog.Level{"info": slog.LevelInfo, "warning": slog.LevelWarn, "error": slog.LevelError}[severity]
 	l.log.Log(context.Background(), level, "gateway event", "type", kind, "text", text)
-	l.add(cache.Event{Time: time.Now(), Severity: severity, Type: kind, Volume: volume, Text: text}, subject)
+	l.Add(cache.Event{Time: time.Now(), Severity: severity, Type: kind, Volume: volume, Text: text})
 }

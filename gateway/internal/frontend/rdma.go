@@ -1,7 +1,6 @@
 package frontend
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"runtime"
@@ -36,11 +35,10 @@ func (f *Frontend) RDMALinks() (links []api.RDMALink) {
 // BindingChanged records the loss or return of an adapter.
 func (f *Frontend) BindingChanged(b portal.Binding) {
 	switch {
-	case f.events == nil || f.Stopping() || errors.Is(b.Err, portal.ErrSharedPort) || errors.Is(b.Err, verbs.ErrNotBuilt):
+	case f.events == nil || f.Stopping() || notSetUp(b.Err):
 	case b.Err != nil:
-		f.events.EmitAbout(b.Address.String(), "warning", "rdma_unavailable", uuid.Nil, fmt.Sprintf("portal %s: %v", b.Address, b.Err))
+		f.events.Emit("warning", "rdma_unavailable", uuid.Nil, fmt.Sprintf("portal %s: %v", b.Address, b.Err))
 	default:
-		f.events.End(b.Address.String(), "rdma_unavailable", uuid.Nil)
 		f.events.Emit("info", "rdma_available", uuid.Nil, fmt.Sprintf("portal %s is served on %s", b.Address, b.Link.Device))
 	}
 }

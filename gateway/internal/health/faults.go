@@ -33,7 +33,7 @@ var impairments = map[string]advice{
 		"The gateway may use more memory than is configured on %s.", "Raise the setting memory or lower cache.read_cache, and restart.", "problem list --details",
 	},
 	"rdma_unavailable": {
-		"A portal cannot use its RDMA adapter on %s.", "Check the adapter, its address and the RDMA libraries.", "doctor",
+		"A portal cannot use its RDMA adapter on %s.", "Check the adapter, its cable, its switch port and its address.", "doctor",
 	},
 	"read_cache_media_failed": {
 		"The read cache's disk has failed on %s, so most reads need the bucket.", "Repair or replace the disk, and restart the node.", "doctor",

@@ -30,7 +30,6 @@ var trackedEvents = map[string]struct {
 	"master_key_unavailable":    {api.ProblemNodeImpaired, "master_key_available"},
 	"memory_limit_low":          {api.ProblemNodeImpaired, ""},
 	"memory_setting_low":        {api.ProblemNodeImpaired, ""},
-	"rdma_unavailable":          {api.ProblemNodeImpaired, ""},
 	"read_cache_media_failed":   {api.ProblemNodeImpaired, ""},
 	"upgrade_not_applied":       {api.ProblemNodeImpaired, ""},
 }
@@ -48,6 +47,7 @@ var stateEvents = map[api.ProblemCode]string{
 	api.ProblemMirrorBehind:        "mirror_lost_objects",
 	api.ProblemMirrorDiverged:      "mirror_diverged",
 	api.ProblemNodeDown:            "node_down",
+	api.ProblemNodeImpaired:        "rdma_unavailable",
 	api.ProblemPinFailed:           "volume_not_pinned",
 	api.ProblemRecoveryPointMissed: "recovery_point_missed",
 	api.ProblemScheduleFailing:     "schedule_failing",
@@ -120,7 +120,7 @@ func TestFaultIsAProblemUntilItEnds(t *testing.T) {
 			return Evaluate(in)
 		}
 		log.Emit("error", kind, volume, "the cause")
-		log.End("another subject", kind, volume)
+		log.End(kind, uuid.New())
 		for range api.KeptEvents + 1 {
 			log.Emit("info", "drained", volume, "")
 		}
@@ -128,7 +128,7 @@ func TestFaultIsAProblemUntilItEnds(t *testing.T) {
 			t.Errorf("after %s: %+v", kind, p)
 		}
 		if want.end == "" {
-			log.End("", kind, volume)
+			log.End(kind, volume)
 		} else {
 			log.Emit("info", want.end, volume, "")
 		}
@@ -149,6 +149,16 @@ func TestBurstIsNoProblem(t *testing.T) {
 		s.WritersSlowed, s.SlowedSince, s.DirtyBytes, s.DirtyBudgetBytes = true, new(in.Overview.Time.Add(-c.slowed)), c.dirty, 100
 		if p := Evaluate(in); len(p) != c.problems {
 			t.Errorf("%+v: %+v", c, p)
+		}
+	}
+}
+
+func TestFrontendFaultIsAWarning(t *testing.T) {
+	for _, kind := range []string{"rdma_unavailable"} {
+		in := healthy()
+		in.Conditions = map[string]*api.Conditions{"b": {Faults: []api.Fault{{Type: kind, Text: "the cause"}}}}
+		if p := Evaluate(in); len(p) != 1 || p[0].Severity != api.SeverityWarning || p[0].Detail != "the cause" || !strings.Contains(p[0].Summary, "gw-b") {
+			t.Errorf("%s: %+v", kind, p)
 		}
 	}
 }

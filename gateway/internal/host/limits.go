@@ -173,7 +173,7 @@ func WatchMemory(ctx context.Context, log *events.Log, configured units.Size) {
 // warnOfMemory begins or ends the fault of a limit below the configured memory.
 func warnOfMemory(log *events.Log, configured units.Size, limit int64, by string) {
 	if units.Size(limit) >= configured {
-		log.End("", "memory_limit_low", uuid.Nil)
+		log.End("memory_limit_low", uuid.Nil)
 	} else if !slices.ContainsFunc(log.Faults(), func(f api.Fault) bool { return f.Type == "memory_limit_low" }) {
 		log.Emit("warning", "memory_limit_low", uuid.Nil, fmt.Sprintf("%s gives the process %d MiB of memory, but the configuration needs %d MiB (memory): under load the kernel may kill it: raise the limit, or lower memory to fit (minimum 512MiB)",
 			by, limit>>20, configured/units.MiB))

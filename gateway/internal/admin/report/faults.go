@@ -77,18 +77,15 @@ func collects(v *volume.Volume) bool {
 }
 
 // eventFaults leaves out the faults that have ended without an event: those of a collector that has
-// ended with its volume's ownership, and of an address that was removed from a failed adapter.
+// ended with its volume's ownership.
 func (a *Service) eventFaults() []api.Fault {
 	return slices.DeleteFunc(a.opt.Events.Faults(), func(f api.Fault) bool {
-		switch f.Type {
-		case "collection_failing":
-			id, _ := uuid.Parse(f.Volume)
-			v := a.opt.Volumes.Get(id)
-			return v == nil || !v.Copy.Assigned() || collects(v) || v.Storage().Waiting == ""
-		case "rdma_unavailable":
-			return !slices.ContainsFunc(a.opt.Frontend.RDMALinks(), func(l api.RDMALink) bool { return l.Error != "" })
+		if f.Type != "collection_failing" {
+			return false
 		}
-		return false
+		id, _ := uuid.Parse(f.Volume)
+		v := a.opt.Volumes.Get(id)
+		return v == nil || !v.Copy.Assigned() || collects(v) || v.Storage().Waiting == ""
 	})
 }
 

@@ -1,0 +1,52 @@
+package frontend
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/iser/portal"
+	"github.com/isergate/isergate/iser/verbs"
+)
+
+// Faults returns what keeps hosts from using this node now.
+func (f *Frontend) Faults() (faults []api.Fault) {
+	if f.Stopping() {
+		return nil
+	}
+	f.mu.RLock()
+	listeners := f.listeners
+	f.mu.RUnlock()
+	for i, l := range listeners {
+		faults = append(faults, rdmaFaults(f.portals.list[i], l.Bindings())...)
+	}
+	return faults
+}
+
+// rdmaFaults reports the adapters of a portal that should serve hosts and cannot.
+func rdmaFaults(p api.Portal, bindings []portal.Binding) (faults []api.Fault) {
+	report := func(address string, cause error) {
+		faults = append(faults, api.Fault{Type: "rdma_unavailable", Text: fmt.Sprintf("portal %s: %v", address, cause)})
+	}
+	required := p.Provider == config.ProviderVerbs
+	if required && len(bindings) == 0 {
+		report(p.Listen, verbs.ErrNoDevice)
+	}
+	for _, b := range bindings {
+		switch {
+		case notSetUp(b.Err) && !required:
+		case b.Err != nil:
+			report(b.Address.String(), b.Err)
+		case !b.Link.Active:
+			report(b.Address.String(), fmt.Errorf("the link of %s/%d is down", b.Link.Device, b.Link.Port))
+		}
+	}
+	return faults
+}
+
+// notSetUp reports whether an adapter is unused because nobody has prepared the node for it. Many
+// network cards support RDMA on machines that need only TCP.
+func notSetUp(err error) bool {
+	return errors.Is(err, portal.ErrSharedPort) || errors.Is(err, verbs.ErrNotBuilt) || errors.Is(err, verbs.ErrNoLibraries)
+}
