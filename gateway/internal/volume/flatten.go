@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -12,14 +13,17 @@ import (
 )
 
 const (
-	// flattenDepth is the number of ancestors from which a clone is flattened in the background.
+	// flattenDepth is the number of ancestors from which a clone that continues its chain is
+	// flattened in the background. From forceDepth on every clone is, because any may become a parent.
 	flattenDepth = volumelog.MaxCloneDepth / 4
+	forceDepth   = volumelog.MaxCloneDepth * 3 / 4
 	// A snapshot from before the end of the flatten continues the chain. So from throttleDepth on, a
 	// request for a clone waits up to throttleWait for that.
 	throttleDepth = volumelog.MaxCloneDepth / 2
 	throttleWait  = 10 * time.Second
 
 	flattenCheck    = time.Second // how often a running flatten is checked for being wanted
+	siblingWait     = time.Minute
 	maxFlattenRetry = 10 * time.Minute
 )
 
@@ -33,6 +37,39 @@ func (v *Volume) depth() int {
 func (v *Volume) wantsFlatten() bool {
 	entry := v.Entry()
 	return !entry.Trashed() && entry.Deleting == nil && !v.unlisted.Load() && v.Copy.Assigned()
+}
+
+// dueForFlatten spares the many clones of one template, which would each store a copy of it.
+func (v *Volume) dueForFlatten() bool {
+	engine, depth := v.Engine(), v.depth()
+	if engine == nil || depth < flattenDepth || !v.wantsFlatten() {
+		return false
+	}
+	origin, _ := engine.Origin()
+	return depth >= forceDepth || engine.SnapshotSummary().Clones > 0 || !v.hasSibling(origin.Volume)
+}
+
+// hasSibling reports whether this node holds another clone of the parent. A flattened one counts:
+// otherwise each new clone would be the only one.
+func (v *Volume) hasSibling(parent uuid.UUID) bool {
+	return slices.ContainsFunc(v.set.All(), func(other *Volume) bool {
+		engine := other.Engine()
+		if other == v || engine == nil || other.Entry().Trashed() {
+			return false
+		}
+		origin, _ := engine.Origin()
+		return origin.Volume == parent
+	})
+}
+
+// awaitSiblings gives the node's other volumes time to open, so that a clone does not look like the
+// only one after a start.
+func (s *Set) awaitSiblings(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, siblingWait)
+	defer cancel()
+	for _, v := range s.All() {
+		_ = s.await(ctx, v.attempted) // at worst, one clone is copied without need
+	}
 }
 
 func (v *Volume) flattenIfDeep() {
@@ -52,9 +89,12 @@ func (v *Volume) mayFlatten() bool {
 // FlattenDeep flattens this node's deep clones, one at a time, until ctx ends. flatten is given a UUID.
 func (s *Set) FlattenDeep(ctx context.Context, flatten func(context.Context, string) (api.Volume, error)) {
 	for pause := backoff.New(flattenCheck, maxFlattenRetry); ; {
-		unfinished := false
-		for _, v := range s.deep.take(s) {
-			if v.depth() >= flattenDepth && v.wantsFlatten() && !(v.mayFlatten() && v.tryFlatten(ctx, flatten)) {
+		unfinished, deep := false, s.deep.take(s)
+		if len(deep) > 0 {
+			s.awaitSiblings(ctx)
+		}
+		for _, v := range deep {
+			if v.dueForFlatten() && !(v.mayFlatten() && v.tryFlatten(ctx, flatten)) {
 				s.deep.add(v.ID)
 				unfinished = true
 			}
@@ -99,6 +139,6 @@ func (s *Set) AwaitFlatten(ctx context.Context, id uuid.UUID) {
 		v.flattenIfDeep()
 		ctx, cancel := context.WithTimeout(ctx, throttleWait)
 		defer cancel()
-		_ = s.await(ctx, func() bool { return v.depth() == 0 || !v.wantsFlatten() }) // the clone is usable anyway
+		_ = s.await(ctx, func() bool { return !v.dueForFlatten() }) // the clone is usable anyway
 	}
 }
