@@ -4,7 +4,9 @@ package network
 
 import (
 	"context"
+	"errors"
 	"net"
+	"syscall"
 )
 
 // Host is the network stack of one machine.
@@ -27,6 +29,31 @@ func At(address string) Host {
 
 // Listen listens on a TCP address.
 func Listen(address string) (net.Listener, error) { return At(address).Listen("tcp", address) }
+
+// Missing reports whether the host of a TCP address is an IP address that this machine lacks now.
+func Missing(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil || Simulated(address) != nil {
+		return false
+	}
+	// A bind also detects an IPv6 address that is still tentative, which a list of addresses does not.
+	c, err := net.ListenPacket("udp", net.JoinHostPort(host, "0"))
+	if err == nil {
+		c.Close()
+	}
+	return errors.Is(err, syscall.EADDRNOTAVAIL)
+}
+
+// ListenAhead listens on an address that is Missing. Connections arrive once an interface has it.
+func ListenAhead(address string) (net.Listener, error) {
+	config := net.ListenConfig{Control: func(_, _ string, socket syscall.RawConn) (err error) {
+		// The option applies to IPv6 sockets too.
+		closed := socket.Control(func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, syscall.IP_FREEBIND, 1) })
+		return errors.Join(closed, err)
+	}}
+	config.SetMultipathTCP(false) // older kernels refuse the option on MPTCP sockets
+	return config.Listen(context.Background(), "tcp", address)
+}
 
 type system struct{ net.Dialer }
 

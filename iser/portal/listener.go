@@ -69,6 +69,8 @@ type Options struct {
 	Provider  Provider
 	// IPv4Only keeps the adapters of a wildcard portal off IPv6. Go reports 0.0.0.0 as [::].
 	IPv4Only bool
+	// AddressPending means that no interface has the address yet, so ProviderVerbs needs no adapter at first.
+	AddressPending bool
 	// Observer, if set, is told when a binding gets an error, and when that clears.
 	Observer interface{ BindingChanged(Binding) }
 	// ISER serves iSER. It is needed unless Transport is TransportTCP.

@@ -117,7 +117,7 @@ func (l *Listener) startVerbs() error {
 			}
 		})
 	}
-	if l.opt.Provider != ProviderVerbs {
+	if l.opt.Provider != ProviderVerbs || l.opt.AddressPending {
 		return nil
 	}
 	bindings := l.Bindings()

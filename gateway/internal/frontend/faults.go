@@ -6,6 +6,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/network"
 	"github.com/isergate/isergate/iser/portal"
 	"github.com/isergate/isergate/iser/verbs"
 )
@@ -19,7 +20,11 @@ func (f *Frontend) Faults() (faults []api.Fault) {
 	listeners := f.listeners
 	f.mu.RUnlock()
 	for i, l := range listeners {
-		faults = append(faults, rdmaFaults(f.portals.list[i], l.Bindings())...)
+		if p := f.portals.list[i]; network.Missing(p.Listen) {
+			faults = append(faults, api.Fault{Type: "portal_address_missing", Text: "no interface has the address of portal " + p.Listen})
+		} else {
+			faults = append(faults, rdmaFaults(p, l.Bindings())...)
+		}
 	}
 	return faults
 }

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -31,7 +32,8 @@ type portals struct {
 	memory *arena.Arena
 }
 
-// Listen serves the portals. Either all of them are served, or none and an error.
+// Listen serves the portals. After an error it serves none. A portal whose address is missing is
+// served once the address appears, provided that another portal has its address now.
 func (f *Frontend) Listen(ctx context.Context, list []config.Portal) (err error) {
 	var listeners []*portal.Listener
 	defer func() {
@@ -41,8 +43,13 @@ func (f *Frontend) Listen(ctx context.Context, list []config.Portal) (err error)
 			}
 		}
 	}()
+	reachable := slices.ContainsFunc(list, func(p config.Portal) bool { return !network.Missing(p.Listen) })
 	for _, p := range list {
-		l, err := f.serve(&p)
+		pending := reachable && network.Missing(p.Listen)
+		if pending {
+			f.log.Warn("no interface has the portal's address; it is served once one does", "portal", p.Listen)
+		}
+		l, err := f.serve(&p, pending)
 		if err != nil {
 			return err
 		}
@@ -72,18 +79,18 @@ var providers = map[string]portal.Provider{
 }
 
 // serve opens a portal. It changes p's transport if an iWARP adapter takes the port from TCP.
-func (f *Frontend) serve(p *config.Portal) (*portal.Listener, error) {
+func (f *Frontend) serve(p *config.Portal, pending bool) (*portal.Listener, error) {
 	transport, err := portal.ParseTransport(p.Transport)
 	if err != nil {
 		return nil, fmt.Errorf("portal %s: %w", p.Listen, err)
 	}
-	nl, err := listenPortal(*p)
+	nl, err := listenPortal(*p, pending)
 	if err != nil {
 		return nil, err
 	}
 	host, _, _ := net.SplitHostPort(p.Listen)
 	o := portal.Options{
-		IPv4Only: net.ParseIP(host).To4() != nil, Observer: f,
+		IPv4Only: net.ParseIP(host).To4() != nil, AddressPending: pending, Observer: f,
 		Transport: transport, Provider: providers[cmp.Or(p.Provider, config.ProviderAuto)], ISER: f.portals.iser,
 		Metrics: f.portals.metrics, Logger: f.log, MaxPending: f.maxLogins, MaxPendingPerAddress: f.maxLogins / 2,
 	}
@@ -105,14 +112,18 @@ func (f *Frontend) serve(p *config.Portal) (*portal.Listener, error) {
 	return l, nil
 }
 
-// listenPortal listens at the address of a portal.
-func listenPortal(p config.Portal) (net.Listener, error) {
+// listenPortal listens at the address of a portal, which need not exist yet if pending is set.
+func listenPortal(p config.Portal, pending bool) (net.Listener, error) {
 	if p.Provider == config.ProviderVerbs {
 		if err := verbs.Load(); err != nil {
 			return nil, fmt.Errorf("portal %s: provider=verbs: %w", p.Listen, err)
 		}
 	}
-	l, err := network.Listen(p.Listen)
+	listen := network.Listen
+	if pending {
+		listen = network.ListenAhead
+	}
+	l, err := listen(p.Listen)
 	if err == nil {
 		return l, nil
 	}
@@ -134,7 +145,7 @@ func CheckPortals(dir string, list []config.Portal) error {
 	}
 	var errs []error
 	for _, p := range list {
-		l, err := listenPortal(p)
+		l, err := listenPortal(p, false)
 		if err == nil {
 			err = l.Close()
 		}

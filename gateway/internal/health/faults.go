@@ -32,6 +32,9 @@ var impairments = map[string]advice{
 	"memory_setting_low": {
 		"The gateway may use more memory than is configured on %s.", "Raise the setting memory or lower cache.read_cache, and restart.", "problem list --details",
 	},
+	"portal_address_missing": {
+		"A portal's address is missing on %s, so hosts cannot use that path.", "Bring up the interface, or correct the portal and restart.", "problem list --details",
+	},
 	"rdma_unavailable": {
 		"A portal cannot use its RDMA adapter on %s.", "Check the adapter, its cable, its switch port and its address.", "doctor",
 	},
