@@ -37,6 +37,7 @@ var modelChecks = []modelCheck{
 	{holds, "2 epochs, 2 writes", "replication", "EPOCHS=2 WRITES=2", false},
 	{holds, "3 epochs, fence records only, coarse steps", "replication", "EPOCHS=3 WRITES=0 COARSE", false},
 	{holds, "2 epochs, 2 writes, no lease, no reads", "replication", "EPOCHS=2 WRITES=2 NO_READS LEASE_BROKEN", false},
+	{holds, "earlier disk: 2 epochs, 1 write, coarse steps", "replication", "EPOCHS=2 WRITES=1 COARSE REVERT", false},
 	{holds, "3 owners, 3 records", "bucket", "CLUSTER=3 LSNS=3", true},
 	{holds, "3 owners, 4 records", "bucket", "CLUSTER=3 LSNS=4", false},
 	{holds, "3 owners and a restore elsewhere, 3 records", "bucket", "CLUSTER=3 LSNS=3 RESTORE", false},
@@ -57,6 +58,11 @@ var modelChecks = []modelCheck{
 	{caught, "restarted owner resumes its epoch", "replication", "EPOCHS=2 WRITES=2 NO_READS BUG_RESUME_EPOCH", false},
 	{caught, "serves before its fence record is committed", "replication", "EPOCHS=3 WRITES=1 BUG_SERVE_BEFORE_FENCE_COMMITTED", false},
 	{caught, "lineage answer from an earlier connection", "replication", "EPOCHS=2 WRITES=2 BUG_STALE_LINEAGE", false},
+	{caught, "earlier disk: trusted", "replication", "EPOCHS=2 WRITES=1 COARSE REVERT BUG_DISK_TRUSTED", false},
+	{caught, "earlier disk: its promise trusted", "replication", "EPOCHS=2 WRITES=1 COARSE REVERT BUG_PROMISE_FROM_IMAGE", false},
+	{caught, "earlier disk: an out-of-sync node vouches", "replication", "EPOCHS=2 WRITES=1 COARSE REVERT BUG_ANY_NODE_VOUCHES", false},
+	{caught, "earlier disk: a query leaves older epochs open", "replication", "EPOCHS=2 WRITES=1 COARSE REVERT BUG_QUERY_DOES_NOT_FENCE", false},
+	{caught, "earlier disk: verified below the fence record", "replication", "EPOCHS=2 WRITES=1 COARSE REVERT BUG_VERIFIED_BELOW_FENCE", false},
 	{caught, "no fence at the bucket", "bucket", "CLUSTER=2 LSNS=2 BUG_NO_FENCE", true},
 	{caught, "fence object collected", "bucket", "CLUSTER=2 BUG_FENCE_COLLECTED", false},
 	{caught, "object watermark out of order", "bucket", "CLUSTER=2 LSNS=2 BUG_MARK_OUT_OF_ORDER", false},
@@ -76,6 +82,7 @@ var modelChecks = []modelCheck{
 	{reached, "deposed owner holds another record at a committed LSN", "replication", "EPOCHS=2 WRITES=1 GOAL=(ACTIVE(1)&&SERVES(2)&&STREAM(1,1)==REC(1,1)&&acked[1]==REC(2,0))", false},
 	{reached, "shrunk, grown, a tail cut, then served", "replication", "EPOCHS=2 WRITES=1 GOALS GOAL=(seen==7&&SERVES(2)&&IN(cisr,0)&&OWN(2)!=0)", false},
 	{reached, "harmless late acknowledgement by a deposed owner", "replication", "EPOCHS=2 WRITES=1 GOAL_LATE_ACK", false},
+	{reached, "earlier disk: the write survives and all are verified", "replication", "EPOCHS=2 WRITES=1 COARSE REVERT GOAL=(wiped&&doubted==NODES&&SERVES(2)&&acked[1]==REC(1,1))", false},
 	{reached, "third owner brings all to the bucket", "bucket", "GOAL=(mark[2]>1&&olen==LSNS)", false},
 	{reached, "a put beyond a fence arrives and stays garbage", "bucket", "CLUSTER=2 GOAL=(KIND(OBJ(1,1))==FENCE&&KIND(OBJ(1,2))==DATA&&olen==LSNS)", false},
 	{reached, "collected object comes back by a late put", "bucket", "CLUSTER=2 GOALS GOAL=(seen==1&&mark[1]>1&&olen==LSNS)", false},
@@ -243,7 +250,7 @@ func (c modelCheck) run(t *testing.T, dir string) {
 		build[0] = "-O2"
 		search = append(search, "-E")
 	}
-	if c.want != holds && (c.short || c.model == "collect") {
+	if c.want != holds && (c.short || c.model == "collect" || strings.Contains(c.defs, "REVERT")) {
 		build[0] = "-O0" // compiling takes longer than the search
 	}
 	do("gcc", build...)
