@@ -117,12 +117,14 @@ func (m *Member) start(s store) (*engine, error) {
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: layer{e.stream, m.node, make(chan struct{})}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: 10 * m.opt.Heartbeat, Logger: raftLogger(m.opt.Logger),
 	})
-	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, snaps, announcer{transport, e}); err != nil {
+	votes := abstainer{announcer{transport, e}, make(chan raft.RPC)}
+	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, snaps, votes); err != nil {
 		transport.Close()
 		return nil, fmt.Errorf("cluster: %s: %w; to rejoin, see \"isergate cluster leave\"", serverDir(m.opt.Dir, server), errors.Join(err, e.halted))
 	}
 	e.running.Store(true)
 	e.ctx, e.cancel = context.WithCancel(m.life)
+	m.done.Go(func() { votes.filter(e.ctx) })
 	m.done.Go(e.watch)
 	m.done.Go(e.lead)
 	return e, nil

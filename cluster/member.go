@@ -52,6 +52,7 @@ type Member struct {
 	copied     context.Context // ends with ErrCopy when the process turns out to be a copy
 	markCopied context.CancelCauseFunc
 	moveLog    rate.Sometimes
+	logCheck   logCheck
 
 	logged      []*meta.Authority      // the authorities in the local log when the member was opened
 	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
@@ -114,6 +115,7 @@ func Open(o Options) (*Member, error) {
 	m.copied, m.markCopied = context.WithCancelCause(context.Background())
 	m.published.Store(&published{new(meta.State), make(chan struct{})})
 	m.lease.Store(new(Lease))
+	m.logCheck.asked = make(chan struct{})
 	socket, err := network.Listen(o.Listen)
 	if err != nil {
 		m.cancel()
@@ -140,6 +142,7 @@ func Open(o Options) (*Member, error) {
 		return nil, err
 	}
 	m.done.Go(func() { m.supervise(e, store) })
+	m.done.Go(m.checkLog)
 	m.done.Go(m.keepLease)
 	m.done.Go(m.keepReporting)
 	m.done.Go(m.keepCredentials)

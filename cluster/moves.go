@@ -74,10 +74,7 @@ func (m *Member) hearPeer(w http.ResponseWriter, r *http.Request) {
 	text, _ := io.ReadAll(http.MaxBytesReader(w, r.Body, 1024))
 	a := announcement{node: peer(r), address: string(text), process: r.URL.Query().Get("process")}
 	a.logIndex, _ = strconv.ParseUint(r.URL.Query().Get("log"), 10, 64) // older versions send none
-	var out peersReply
-	if l := m.newestState().Lease(a.node); l != nil {
-		out.Applied = l.Applied
-	}
+	out := peersReply{Applied: m.appliedBy(a.node)}
 	if err := m.acceptAddress(r.Context(), a, out.Applied); err != nil {
 		out.Objection = err.Error()
 		m.moveLog.Do(func() {
@@ -96,6 +93,14 @@ func (m *Member) newestState() *meta.State {
 		return m.atStart.State
 	}
 	return s
+}
+
+// appliedBy returns the last entry that a node is known to have applied.
+func (m *Member) appliedBy(node uuid.UUID) uint64 {
+	if l := m.newestState().Lease(node); l != nil {
+		return l.Applied
+	}
+	return 0
 }
 
 // outdatedLog reports whether a log ends before an entry that its node has applied. A node that
@@ -130,30 +135,37 @@ func (m *Member) acceptAddress(ctx context.Context, a announcement, applied uint
 	return m.useIdentity()
 }
 
-// tellProcess answers processAt. A copy does not pass for the member.
-func (m *Member) tellProcess(w http.ResponseWriter, _ *http.Request) {
-	reply(w, processReply{Process: m.process, Copy: m.copied.Err() != nil})
+// tellProcess answers askProcess. A copy does not pass for the member.
+func (m *Member) tellProcess(w http.ResponseWriter, r *http.Request) {
+	reply(w, processReply{Process: m.process, Copy: m.copied.Err() != nil, Applied: m.appliedBy(peer(r)), LogIndex: m.logIndex()})
 }
 
 type processReply struct {
 	Process string `json:"process"`
 	Copy    bool   `json:"copy"`
+	// Older versions send neither of these.
+	Applied  uint64 `json:"applied"`   // meta.Lease.Applied of the asking node
+	LogIndex uint64 `json:"log_index"` // of the last entry in the answering node's Raft log
 }
 
 // processAt reports whether a node runs at an address, and which process it is. That is "" for an
 // older version.
 func (m *Member) processAt(ctx context.Context, node uuid.UUID, address string, timeout time.Duration) (process string, running bool) {
+	p, running := m.askProcess(ctx, node, address, timeout)
+	return p.Process, running
+}
+
+func (m *Member) askProcess(ctx context.Context, node uuid.UUID, address string, timeout time.Duration) (p processReply, running bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := m.postAt(ctx, address, "/process", "", func(found uuid.UUID) bool { return found == node })
 	if err != nil {
-		return "", false
+		return p, false
 	}
-	var p processReply
 	if r.status == http.StatusOK && json.Unmarshal(r.body, &p) != nil {
-		return "", false
+		return processReply{}, false
 	}
-	return p.Process, !p.Copy
+	return p, !p.Copy
 }
 
 // refuseCopy keeps this process out of the cluster until it ends.

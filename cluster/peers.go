@@ -63,6 +63,9 @@ func (m *Member) askAround(timeout time.Duration) (accepted bool, objection stri
 			continue
 		}
 		answered = true
+		if m.soleVoter() && r.Objection == "" && outdatedLog(m.logIndex(), r.Applied) { // it needs no vote, so it cannot abstain
+			r.Objection = "the node at " + addresses[i] + ` has newer cluster state; if that node has no quorum, see "isergate cluster recover --help"`
+		}
 		if r.Objection != "" && outdatedLog(m.logIndex(), r.Applied) {
 			m.refuseCopy(r.Objection)
 			return false, r.Objection, nil

@@ -36,6 +36,7 @@ func faultActions() []simAction {
 			t.did(nil, i)
 			t.site.nodes[i].crash()
 		}},
+		{"start a node from an earlier disk", themeCluster, when(func(t simTurn) bool { return whole(t) && t.hasVolumes() }, 1, 0), simTurn.revertNode},
 		{"isolate a node", themeCluster, when(whole, 0.4, 0), func(t simTurn) {
 			i := t.rng.IntN(len(t.site.nodes))
 			t.did(nil, i)
@@ -65,6 +66,25 @@ func faultActions() []simAction {
 func (t simTurn) startSite() {
 	t.did(nil)
 	t.start(t.site)
+}
+
+// revertNode puts a node back to before a write, during a power cut.
+func (t simTurn) revertNode() {
+	t.c = oneOf(t.simulation, t.site.copies...)
+	n, parts := t.node(t.site), oneOf(t.simulation, wholeMachine, wholeMachine, journalDisk, dataDisk)
+	if retrySimulated(t.site.redundant) != nil {
+		return
+	}
+	image := n.takeImage()
+	t.as("write").write()
+	time.Sleep(oneOf(t.simulation, time.Second, 5*time.Second)) // writes acknowledged below quorum reach it
+	if t.did(t.site.redundant(), n.name, parts) {
+		t.site.crash()
+		n.revert(image, parts)
+		t.start(t.site)
+		t.counts["starts from an earlier disk"]++
+		_ = retrySimulated(t.site.redundant) // the next fault must not be a second one
+	}
 }
 
 // crashSoon cuts a node's power during the next command, or shortly after it.

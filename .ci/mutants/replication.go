@@ -116,8 +116,8 @@ func init() {
 		{
 			name: "replication: an owner that restarts resumes its epoch",
 			file: dir + "node.go",
-			from: "if c.Epoch > n.state.Promised {",
-			to:   "if c.Epoch > n.state.Promised || c.Epoch == n.state.Promised && n.owner == nil {",
+			from: "if c.Epoch > n.promised() {",
+			to:   "if c.Epoch > n.promised() || c.Epoch == n.state.Promised && n.owner == nil {",
 			test: replicated("100"),
 		},
 		{
@@ -141,8 +141,43 @@ func init() {
 			to:   "return Lineage{l.base, append(slices.Clone(l.spans), Span{^Epoch(0), l.End() + 1})}",
 			test: replicated("100"),
 		},
+		{
+			name: "replication: a node that starts from an earlier disk trusts it",
+			file: dir + "verify.go",
+			from: "Restarted() { n.verify.pending = true }",
+			to:   "Restarted() {}",
+			test: replicated("200"),
+		},
+		{
+			name: "replication: a restarted replica is verified before it has caught up",
+			file: dir + "replica.go",
+			from: " && log.End() >= max(m.Commit, n.Fence())",
+			to:   "",
+			test: replicated("2000"),
+		},
 
 		// And others.
+		{
+			name: "replication: a restarted owner compares logs by their length",
+			file: dir + "verify.go",
+			from: "m.LastEpoch > epoch || m.LastEpoch == epoch && m.LSN > lsn",
+			to:   "epoch >= 0 && m.LSN > lsn",
+			test: replicated("8000"),
+		},
+		{
+			name: "replicator: a replica that was read from disk is not verified",
+			file: "cluster/replicator/replicator.go",
+			from: "v.node.Restarted()",
+			to:   "",
+			test: test{pkg: "./gateway", run: "TestStartFromEarlierDisk$"},
+		},
+		{
+			name: "cluster: a node votes with an outdated Raft log",
+			file: "cluster/abstain.go",
+			from: "!outdatedLog(own, c.applied)",
+			to:   "!outdatedLog(own, 0)",
+			test: test{pkg: "./gateway", run: "TestRevertedNodeDoesNotVote$"},
+		},
 		{
 			name: "replication: a slow replica stays out although the majority needs it",
 			file: dir + "insync.go",
@@ -181,7 +216,7 @@ func init() {
 		{
 			name: "replication: lower epochs than the one promised are listened to",
 			file: dir + "node.go",
-			from: "case m.Epoch < n.state.Promised:",
+			from: "case m.Epoch < n.promised():",
 			to:   "case false:",
 			test: replicated("100"),
 		},

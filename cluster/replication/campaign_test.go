@@ -49,6 +49,8 @@ const (
 	shrunkAndGrown
 	returned
 	returnedAndOwns
+	reverts
+	deferred
 	counters
 )
 
@@ -57,6 +59,7 @@ var counterNames = [counters]string{
 	"leases", "journals released", "loads from the bucket", "crashes", "crashes halfway", "unsynced writes lost", "disks lost", "one-way partitions", "nodes cut off", "new leaders",
 	"messages lost", "repeated", "reordered", "held back", "late", "proposals lost", "refused",
 	"runs with writes acknowledged in three epochs", "shrunk and grown", "nodes admitted without what they had lost", "that then acknowledged writes as owners",
+	"starts from an earlier disk", "newer peers proposed by such nodes",
 }
 
 type tally [counters]int

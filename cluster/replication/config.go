@@ -16,6 +16,7 @@ type Config struct {
 	Owner    NodeID   // of the epoch; in sync
 	InSync   []Member // hold every record that is committed: at least a majority of Replicas
 	Replicas []NodeID // the replica set
+	Whole    bool     // the owner was handed all acknowledged writes, also those below quorum
 }
 
 // Change is a proposal for the configuration that follows Version: another in-sync set, from the owner; or the next epoch, with Owner as its owner and the
@@ -24,6 +25,7 @@ type Change struct {
 	Version uint64
 	InSync  []Member // nil: the next epoch
 	Owner   NodeID
+	Whole   bool // for Config.Whole of the next epoch
 }
 
 // majority is how many of n replicas are more than half of them.

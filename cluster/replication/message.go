@@ -12,6 +12,11 @@ const (
 	Append  MessageKind = 3 // owner: the records behind LSN
 	Ack     MessageKind = 4 // replica: synced up to LSN
 	Refuse  MessageKind = 5 // replica: I have promised Epoch, which is higher than yours
+
+	// The driver uses 6.
+
+	Query    MessageKind = 7 // restarted owner: where does your log end?
+	Position MessageKind = 8 // replica: at LSN, with a record of LastEpoch
 )
 
 // String names the kind.
@@ -27,6 +32,10 @@ func (k MessageKind) String() string {
 		return "ack"
 	case Refuse:
 		return "refuse"
+	case Query:
+		return "query"
+	case Position:
+		return "position"
 	}
 	return fmt.Sprintf("message(%d)", uint8(k))
 }
@@ -36,7 +45,7 @@ type Message struct {
 	Kind     MessageKind
 	From, To NodeID
 	Epoch    Epoch  // of the owner; Refuse: the epoch promised
-	Conn     uint64 // all but Refuse: the connection, as the owner counts them
+	Conn     uint64 // Hello, Welcome, Append, Ack: the connection, as the owner counts them
 	LSN      LSN    // Welcome, Ack: see there. Append: the LSN before the first record
 
 	Lineage     Lineage     // Hello
@@ -49,4 +58,8 @@ type Message struct {
 	Sum     uint32 // of the record at LSN; 0 if not known
 	Commit  LSN    // committed up to here
 	Object  LSN    // in the bucket up to here
+
+	// LastEpoch is set in a Position, with LSN, Incarnation and Commit. For a peer that does not
+	// understand a Query, the driver answers with a Position that has none of them.
+	LastEpoch Epoch
 }

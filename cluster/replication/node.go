@@ -51,6 +51,9 @@ type Node struct {
 	synced    LSN       // the journal has synced the log up to here
 	committed LSN       // known to be committed: it is never cut
 
+	verify verification
+	floor  Epoch // a promise that is not in the journal: a restarted node takes it from the configuration
+
 	replica  replica
 	load     load
 	owner    *owner        // in epoch state.Promised; nil if another node is
@@ -72,7 +75,7 @@ type written struct {
 }
 
 // New returns the state machine of a node that starts. s is what its journal holds, all of it durable, or a State that has nothing but a new
-// incarnation. The cluster may hear of the incarnation when the first write is synced.
+// incarnation. The cluster may hear of the incarnation when the first write is synced. See also Restarted.
 func New(id NodeID, s State, opt Options) *Node {
 	opt.ensureDefaults()
 	n := &Node{id: id, opt: opt, state: s, synced: s.Log.End(), committed: s.Log.base}
@@ -136,7 +139,10 @@ func (n *Node) Configured(c Config) {
 		return
 	}
 	n.cfg = c
-	if c.Epoch > n.state.Promised {
+	if n.verify.pending {
+		n.configureUnverified()
+	}
+	if c.Epoch > n.promised() {
 		n.depose()
 		n.heir = NodeID{}
 		if c.Owner == n.id && c.mayOwn(n.id, n.state.Incarnation) && n.out.Halted == nil {
@@ -160,6 +166,10 @@ func (n *Node) claim() {
 	if n.cfg.Owner != n.id || n.owner != nil || n.starting != 0 {
 		return
 	}
+	if n.surveying() {
+		n.survey()
+		return
+	}
 	next := n.id
 	if n.now < n.until && slices.ContainsFunc(n.cfg.InSync, func(m Member) bool { return m.Node == n.heir }) {
 		next = n.heir
@@ -172,7 +182,7 @@ func (n *Node) claim() {
 		n.claims++
 	}
 	n.claimed = n.now
-	n.out.Change = &Change{Version: n.cfg.Version, Owner: next}
+	n.out.Change = &Change{Version: n.cfg.Version, Owner: next, Whole: next == n.id && n.whole()}
 }
 
 // Yield ends the epoch of an owner, in favour of another node of the in-sync set: from here on this one acknowledges nothing and answers no read. If the other has not become the
@@ -214,6 +224,7 @@ func (n *Node) Connected(to NodeID) {
 	if p := n.peer(to); p != nil {
 		n.greet(p)
 	}
+	n.query(to)
 }
 
 // Disconnected tells that messages do not reach another node.
@@ -239,13 +250,15 @@ func (n *Node) Absent(id NodeID) {
 func (n *Node) Receive(m *Message) {
 	switch {
 	case n.out.Halted != nil:
+	case n.verify.pending && n.cfg.Version == 0:
+		n.postpone(m)
 	case m.Kind == Refuse:
 		if n.owner != nil && m.Epoch > n.owner.epoch {
 			n.depose()
 		}
-	case m.Epoch < n.state.Promised:
+	case m.Epoch < n.promised():
 		if m.Kind == Hello || m.Kind == Append {
-			n.send(Message{Kind: Refuse, To: m.From, Epoch: n.state.Promised})
+			n.send(Message{Kind: Refuse, To: m.From, Epoch: n.promised()})
 		}
 	case m.Kind == Hello:
 		n.hello(m)
@@ -253,6 +266,10 @@ func (n *Node) Receive(m *Message) {
 		n.take(m)
 	case m.Kind == Welcome || m.Kind == Ack:
 		n.answered(m)
+	case m.Kind == Query:
+		n.queried(m)
+	case m.Kind == Position:
+		n.compare(m)
 	}
 }
 

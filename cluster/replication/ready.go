@@ -72,4 +72,9 @@ type Ready struct {
 	ReadUntil time.Duration // of an owner: what is committed may be read while the clock of Tick is below this
 	Object    LSN           // of a replica: the owner says that the bucket has all up to here
 	Halted    error         // final: what this node holds contradicts what others hold, and a person has to look. If it is chosen as the owner, it proposes another; else it does nothing any more
+
+	// Events of a restarted owner, for the operator. The next Ready does not repeat them.
+	Newer      NodeID // has a newer log, and is proposed as the owner
+	Outdated   bool   // this node's log lacks committed records
+	Unverified bool   // the node goes on, although too few in-sync peers have confirmed its log
 }

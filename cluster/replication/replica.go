@@ -64,6 +64,9 @@ func (n *Node) connect() {
 	case at < owner.Base && log.End() > 0: // from here on nobody counts on what the node has
 		n.state.Incarnation = n.state.Incarnation.next()
 		n.state.Log = Log{}
+		if n.cfg.Version != 0 {
+			n.verify.pending = true // an earlier disk can arrive at an incarnation that was admitted before
+		}
 		n.unsynced, n.synced, n.committed = n.unsynced[:0], 0, 0
 		n.stand()
 		n.load = load{phase: emptying, mark: n.mark}
@@ -142,6 +145,9 @@ func (n *Node) take(m *Message) {
 			n.halt("LSN %d is another record at node %v", rec.LSN, m.From)
 			return
 		}
+	}
+	if n.verify.pending && log.End() >= max(m.Commit, n.Fence()) {
+		n.verify = verification{}
 	}
 	n.committed = max(n.committed, min(m.Commit, log.End()))
 	n.out.Object = max(n.out.Object, min(m.Object, n.committed))

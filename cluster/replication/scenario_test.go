@@ -28,6 +28,7 @@ import (
 //	avoid N...                          these nodes are slow
 //	connect A->B..., disconnect A->B... what the transport of A says about B
 //	restart N..., wipe N...             the process ends, and starts again with what the journal had synced; or with nothing
+//	image N..., revert N...             the disk is copied; the process starts again from the copy, and verifies it
 //	stored N lsn=N, release N lsn=N     the bucket has all up to here; the journal gives it up
 //	loaded N lsn=N epoch=N
 //	forge A->B                          the record that is on its way from A to B has another checksum
@@ -61,6 +62,7 @@ type actor struct {
 	disk    State
 	pending []Write
 	stands  string
+	image   *State
 }
 
 func (s *scenario) say(format string, args ...any) { fmt.Fprintf(&s.out, format+"\n", args...) }
@@ -202,6 +204,13 @@ func (s *scenario) play(t *testing.T, d *datadriven.TestData) {
 			a.pending, a.stands = nil, ""
 			s.boot(i)
 		})
+	case "image":
+		each(func(i int, a *actor) { a.image = new(cloneState(a.disk)) })
+	case "revert":
+		each(func(i int, a *actor) {
+			a.disk, a.pending, a.stands = cloneState(*a.image), nil, ""
+			s.boot(i)
+		})
 	case "stored":
 		each(func(i int, a *actor) { a.Stored(LSN(arg("lsn", 0))) })
 	case "release":
@@ -239,11 +248,17 @@ func (s *scenario) settle() {
 	}
 }
 
+func cloneState(st State) State {
+	st.Log.recs, st.Log.spans = slices.Clone(st.Log.recs), slices.Clone(st.Log.spans)
+	return st
+}
+
 func (s *scenario) boot(i int) {
 	a := s.nodes[i]
-	st := a.disk
-	st.Log.recs, st.Log.spans = slices.Clone(st.Log.recs), slices.Clone(st.Log.spans)
-	a.Node = New(simID(i), st, s.opt)
+	a.Node = New(simID(i), cloneState(a.disk), s.opt)
+	if a.image != nil {
+		a.Restarted()
+	}
 	a.Tick(s.now)
 	for other := range s.nodes {
 		if other != i {
@@ -280,6 +295,15 @@ func (s *scenario) flush() {
 		}
 		if r.Load != 0 {
 			s.say("%d: asks to be loaded up to LSN %d", i, r.Load)
+		}
+		if r.Outdated {
+			s.say("%d: lacks committed records", i)
+		}
+		if r.Unverified {
+			s.say("%d: goes on unverified", i)
+		}
+		if r.Newer != (NodeID{}) && r.Change.Whole {
+			s.say("%d: no loss is to be reported", i)
 		}
 		stands := "follows"
 		switch {

@@ -30,7 +30,7 @@ func (s shown) String() string {
 		add("%d.%d", v.Epoch, v.LSN)
 	case *Message:
 		add("%v %d->%d, epoch %d", v.Kind, v.From.sim(), v.To.sim(), v.Epoch)
-		if v.Kind != Refuse {
+		if v.Conn != 0 {
 			add(", conn %d", v.Conn)
 		}
 		switch v.Kind {
@@ -38,6 +38,8 @@ func (s shown) String() string {
 			add(", %v", show(&v.Lineage))
 		case Welcome:
 			add(", synced %d, incarnation %v", v.LSN, show(v.Incarnation))
+		case Position:
+			add(", last %d.%d, commit %d, incarnation %v", v.LastEpoch, v.LSN, v.Commit, show(v.Incarnation))
 		case Ack:
 			add(", synced %d", v.LSN)
 		case Append:

@@ -8,7 +8,7 @@ import (
 )
 
 // The simulation runs the nodes of one volume against a network that loses, repeats, reorders and holds back messages, also beyond the death of
-// who sent them, and in one direction only if it likes; journals that lose what was not synced; disks that are lost; clocks that run apart; a leader
+// who sent them, and in one direction only if it likes; journals that lose what was not synced; disks that are lost or put back to an earlier state; clocks that run apart; a leader
 // that changes; and a bucket from which replicas are loaded once journals are released. truth_test.go has what must hold at each step.
 //
 // Everything follows from the seed. Nothing waits: a step takes less than a microsecond.
@@ -36,9 +36,10 @@ type world struct {
 	trace *trace // of a run that is replayed against the model
 	count tally
 
-	told  bool // keep the story
-	story []string
-	wrong string // the first violation
+	told    bool // keep the story
+	story   []string
+	wrong   string // the first violation
+	excused bool   // it is one of the documented limits
 }
 
 // plan is what kind of run it is. Rates are per 1000 steps, or per 1000 messages.
@@ -52,6 +53,7 @@ type plan struct {
 	moves   bool // the volume begins on one node, and is then to be elsewhere
 	avoids  bool // nodes are called slow, and owners disagree about which
 	wipes   bool
+	reverts bool // nodes verify their disks, and some start from an earlier one
 	bucket  bool // journals are released
 	skew    int  // clocks: 0 all the same, 1 some slow, some fast, 2 the leader's fast, the others slow, as far as is allowed
 }
@@ -69,6 +71,8 @@ type simNode struct {
 	pending  []Write // handed to the journal, not synced
 	lost     bool    // its disk was lost, and it has not been admitted since
 	returned bool    // it has been admitted since, at some time
+	image    []Write // an earlier journal
+	reverted bool    // it has started from that, and has not been verified since
 
 	m         *Node // nil while it is down
 	boots     int
@@ -76,6 +80,7 @@ type simNode struct {
 	said      Ready         // where it stands, as of its last Ready
 	told      LSN           // writers of this epoch were told up to here
 	heard     int           // configurations
+	oldest    int           // the first configuration that this process may hear
 	deaf      bool          // it hears nothing of the cluster
 	load      LSN           // asked for
 	connected [simMost]int  // what was lost when it last connected, and one; 0: it has no connection
@@ -134,6 +139,7 @@ func simulate(seed uint64, told bool) *world {
 		w.plan.faults, w.plan.lawless, w.plan.cutOff = 1, false, 200+w.r.IntN(300)
 	}
 	w.plan.avoids = seed%8 == 7
+	w.plan.reverts = seed%4 == 2
 	w.start([]int{3, 3, 3, 5}[w.r.IntN(4)])
 	w.run(simSteps)
 	w.calm()
@@ -142,6 +148,9 @@ func simulate(seed uint64, told bool) *world {
 			w.fail("the volume does not recover: %s", missing)
 		}
 		w.next()
+	}
+	if w.excused {
+		w.wrong = ""
 	}
 	w.count[steps] = w.step
 	return w
@@ -159,6 +168,9 @@ func (w *world) run(steps int) {
 		}
 		if s := w.nodes[w.step%len(w.nodes)]; w.plan.avoids && s.m != nil && w.chance(1, 30) {
 			s.m.Avoid([]NodeID{simID(w.r.IntN(simMost)), simID(w.r.IntN(simMost))})
+		}
+		if w.plan.reverts && w.chance(1, 60) {
+			w.revert()
 		}
 		if w.step == w.plan.cutOff {
 			w.nodes[w.reg.newest().Owner.sim()].cutOff()
@@ -279,6 +291,10 @@ func (s *simNode) boot() {
 	}
 	s.w.truth.replayed(s, &st)
 	s.m = New(s.id, st, simOptions)
+	if s.w.plan.reverts && len(s.journal) > 0 {
+		s.m.Restarted()
+		s.oldest = len(s.w.reg.configs) - 1
+	}
 	s.m.Place(s.w.reg.place)
 	s.boots++
 	s.said, s.told, s.heard, s.load = Ready{}, 0, 0, 0
@@ -342,6 +358,7 @@ func (s *simNode) do() bool {
 		w.fail("node %d: %v", s.i, r.Halted)
 		return true
 	}
+	w.truth.surveyed(s, r)
 	epoch := s.said.Epoch
 	s.said = Ready{Epoch: r.Epoch, Serving: r.Serving, Committed: r.Committed, ReadUntil: r.ReadUntil, Object: r.Object}
 	if len(r.Writes)+len(r.Messages) == 0 && r.Change == nil && r.Load == 0 && r.Epoch == epoch && r.Committed <= s.told {
@@ -537,7 +554,7 @@ func (s *simNode) hear() {
 }
 
 func (s *simNode) learn(at int) {
-	c := &s.w.reg.configs[at]
+	c := &s.w.reg.configs[max(at, s.oldest)]
 	s.w.logf("node %d hears of version %d", s.i, c.Version)
 	s.w.trace.heard(s, c)
 	s.m.Configured(*c)
@@ -674,16 +691,53 @@ func (w *world) heal() {
 	}
 }
 
-// wipe takes a node its disk, unless as many are lost already as the others can bear, and those that will be left when the volume has moved.
-func (s *simNode) wipe() {
+// expendable reports whether the volume survives the loss of this disk too, also once it has moved.
+func (s *simNode) expendable() bool {
 	w, lost := s.w, 0
 	replicas := w.reg.newest().Replicas
 	for _, id := range replicas {
-		if other := w.nodes[id.sim()]; other.lost || other == s {
+		if other := w.nodes[id.sim()]; other.lost || other.reverted || other == s {
 			lost++
 		}
 	}
-	if !w.plan.wipes || lost > (min(len(replicas), len(w.reg.place))-1)/2 || w.trace != nil && w.count[wipes] > 0 {
+	return lost <= (min(len(replicas), len(w.reg.place))-1)/2
+}
+
+// revert takes an image of a disk, or puts a disk back to its image, often during a power cut.
+func (w *world) revert() {
+	s := w.nodes[w.r.IntN(len(w.nodes))]
+	if w.chance(1, 2) {
+		s = w.nodes[w.reg.newest().Owner.sim()]
+	}
+	if len(s.image) == 0 || w.chance(1, 3) {
+		s.image = slices.Clone(s.journal)
+		return
+	}
+	if w.plan.moves || !s.expendable() { // a move can shrink the replica set to the reverted nodes
+		return
+	}
+	powerCut := w.chance(1, 3)
+	for _, other := range w.nodes {
+		if other.m != nil && (other == s || powerCut) {
+			other.crash()
+		}
+		l := &w.links[other.i][s.i] // a process gets no message that its predecessor has answered
+		l.queue = nil
+		l.lost++
+	}
+	w.late = slices.DeleteFunc(w.late, func(p packet) bool { return p.To == s.id })
+	w.logf("node %d is put back to an earlier disk", s.i)
+	w.count[reverts]++
+	s.reverted, s.disk, s.journal = true, State{}, slices.Clone(s.image)
+	for i := range s.journal {
+		s.disk.Apply(&s.journal[i])
+	}
+}
+
+// wipe replaces a node's disk with an empty one.
+func (s *simNode) wipe() {
+	w := s.w
+	if !w.plan.wipes || !s.expendable() || w.trace != nil && w.count[wipes] > 0 {
 		return
 	}
 	w.count[wipes]++

@@ -121,7 +121,7 @@ func (t *truth) acknowledged(s *simNode, upTo LSN) {
 	w.logf("node %d acknowledges up to LSN %d", s.i, upTo)
 	copies := 0
 	for _, id := range s.m.cfg.Replicas {
-		if other := w.nodes[id.sim()]; other.lost || t.has(other, upTo) {
+		if other := w.nodes[id.sim()]; other.lost || other.reverted || t.has(other, upTo) {
 			copies++
 		}
 	}
@@ -152,7 +152,7 @@ func (t *truth) eligible() {
 	w, some := t.w, false
 	for _, m := range w.reg.newest().InSync {
 		s := w.nodes[m.Node.sim()]
-		if m.Incarnation != s.disk.Incarnation {
+		if m.Incarnation != s.disk.Incarnation || s.reverted { // written checks it if it begins an epoch
 			continue
 		}
 		some = true
@@ -162,6 +162,29 @@ func (t *truth) eligible() {
 	}
 	if !some {
 		w.fail("nobody may take over")
+	}
+}
+
+// surveyed follows a node that has started from an earlier disk. If it goes on unverified after a
+// second fault has cost the in-sync set a member, nothing is promised, and the run ends.
+func (t *truth) surveyed(s *simNode, r *Ready) {
+	if !s.reverted {
+		return
+	}
+	w, c := t.w, &s.m.cfg
+	degraded := len(c.InSync) < len(c.Replicas) || slices.ContainsFunc(c.InSync, func(m Member) bool {
+		other := w.nodes[m.Node.sim()]
+		return other != s && (other.lost || other.reverted)
+	})
+	switch {
+	case r.Newer != NodeID{}:
+		w.count[deferred]++
+	case r.Unverified:
+		w.excused = degraded && w.wrong == ""
+		w.fail("node %d goes on unverified", s.i)
+	case !s.m.verify.pending && len(s.pending)+len(r.Writes) == 0 && c.Version == w.reg.newest().Version && c.mayOwn(s.id, s.disk.Incarnation):
+		s.reverted = false
+		t.eligible()
 	}
 }
 

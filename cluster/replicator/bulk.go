@@ -63,6 +63,13 @@ func (l *lane) send(m *replication.Message, wake bool) {
 		if l.bulk != nil {
 			l.bulk.discard()
 		}
+	case m.Kind == replication.Query:
+		if l.conn.features.Load()&featureQuery != 0 {
+			l.post(m, wake)
+		} else {
+			l.query = m.Epoch
+		}
+		return
 	case m.Kind != replication.Append:
 	case l.held.Kind != 0:
 		follows(&l.held, m) // a stream has no gaps

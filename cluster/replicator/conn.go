@@ -41,6 +41,7 @@ type conn struct {
 	cancel context.CancelFunc
 
 	bulk          atomic.Pointer[conn]   // the owner's second connection, once it has been dialled
+	features      atomic.Uint32          // of the peer; 0 until its first ping
 	heard         atomic.Bool            // something was read since the last beat
 	reads, writes atomic.Pointer[Volume] // whose replica the reader and the writer may be waiting for
 	beats, quiet  int                    // of Replicator.run
@@ -81,7 +82,8 @@ type lane struct {
 	volume *Volume
 	conn   *conn
 	queue  []replication.Message
-	queued bool // in conn.queue
+	queued bool              // in conn.queue
+	query  replication.Epoch // of a Query that is left to sendQueries; guarded by the volume's mutex
 	route
 }
 
@@ -103,6 +105,9 @@ func (c *conn) run(up func()) {
 	c.r.mu.Lock()
 	c.r.conns[c] = struct{}{}
 	c.r.mu.Unlock()
+	c.mu.Lock()
+	c.ping = !c.owner && !c.isBulk // the owner waits for this node's features
+	c.mu.Unlock()
 	var writer sync.WaitGroup
 	writer.Go(func() { c.end(c.write()) })
 	up()
@@ -177,9 +182,10 @@ func (c *conn) read() error {
 			return err
 		}
 		if m.Kind == ping {
+			c.pinged(volume)
 			continue
 		}
-		if question := m.Kind == replication.Hello || m.Kind == replication.Append; question == c.owner || c.isBulk && m.Kind != replication.Append {
+		if fromOwner(m.Kind) == c.owner || c.isBulk && m.Kind != replication.Append {
 			return fmt.Errorf("%w: %v from the wrong side", errGarbage, m.Kind)
 		}
 		m.From, m.To = replication.NodeID(c.peer), replication.NodeID(c.r.self)
@@ -278,7 +284,10 @@ func follows(last, m *replication.Message) bool {
 	case replication.Ack:
 		last.LSN = m.LSN
 		return true
-	case replication.Refuse:
+	case replication.Position:
+		*last = *m
+		return true
+	case replication.Refuse, replication.Query:
 		return true
 	case replication.Append:
 		if last.Last == m.LSN {
@@ -376,7 +385,7 @@ func (c *conn) turns() error {
 	c.queue, c.spare, c.ping, c.batched = c.spare, nil, false, false
 	c.mu.Unlock()
 	if quiet {
-		putHeader(c.out[:], uuid.Nil, &replication.Message{Kind: ping}, 0)
+		putHeader(c.out[:], uuid.UUID{featureQuery}, &replication.Message{Kind: ping}, 0)
 		if _, err := c.w.Write(c.out[:headerBytes]); err != nil {
 			return err
 		}

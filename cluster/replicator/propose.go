@@ -92,7 +92,7 @@ func (v *Volume) nextChange(b *meta.Batch) (members int, ok bool) {
 		v.proposing = false
 		return 0, false
 	case c.InSync == nil:
-		b.Moves = append(b.Moves, meta.Move{Volume: v.id, Version: c.Version, Owner: uuid.UUID(c.Owner), Whole: v.whole && v.epoch == 0})
+		b.Moves = append(b.Moves, meta.Move{Volume: v.id, Version: c.Version, Owner: uuid.UUID(c.Owner), Whole: c.Whole || v.whole && v.epoch == 0})
 		return 1, true
 	}
 	next := meta.Reconfigure{Volume: v.id, Version: c.Version, Compared: v.epoch != 0}

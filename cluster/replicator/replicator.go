@@ -200,6 +200,9 @@ func (r *Replicator) Stop() error {
 // Open takes a volume in charge, of which the node holds that much. It calls nothing of the replica but JournalIncarnation; soon afterwards, perhaps before it returns, another goroutine does.
 func (r *Replicator) Open(id uuid.UUID, replica Replica, held cache.Held) *Volume {
 	v := newVolume(r, id, replica, held)
+	if v.node != nil {
+		v.node.Restarted()
+	}
 	r.mu.Lock()
 	if v.closed = r.closed; !v.closed {
 		r.volumes[id], r.opened = v, append(r.opened, v)

@@ -326,6 +326,7 @@ func (v *Volume) visit(x *round) (moves bool) {
 	if x.state != nil {
 		v.learn(x.state)
 	}
+	v.sendQueries()
 	if v.epoch != 0 {
 		v.node.Stored(replication.LSN(v.replica.Stored()))
 	}
@@ -461,7 +462,7 @@ func (v *Volume) learn(s *meta.State) {
 	}
 	if c.Version > v.version {
 		v.version = c.Version
-		next := replication.Config{Version: c.Version, Epoch: replication.Epoch(c.Epoch), Owner: replication.NodeID(c.Owner), Replicas: nodes(c.Replicas)}
+		next := replication.Config{Version: c.Version, Epoch: replication.Epoch(c.Epoch), Owner: replication.NodeID(c.Owner), Replicas: nodes(c.Replicas), Whole: c.Whole}
 		for _, m := range c.InSync {
 			next.InSync = append(next.InSync, replication.Member{Node: replication.NodeID(m.Node), Incarnation: replication.Incarnation(m.Incarnation)})
 		}
@@ -490,6 +491,9 @@ func (v *Volume) receiveRecords(c *conn, m *replication.Message, mayLead bool) (
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if now := time.Now(); v.tick(now) {
+		if m.Kind == replication.Query && !v.lease.Holds(now) {
+			return lead // the answer could name this node as the next owner, which needs a lease
+		}
 		l := v.lane(c.peer, c.owner)
 		if !c.owner && !c.isBulk && (l == nil || l.conn.number < c.number) { // reply on the newest connection
 			v.lanes = slices.DeleteFunc(v.lanes, func(x *lane) bool { return x == l })
@@ -583,7 +587,7 @@ func (v *Volume) journaling(now time.Time, received []replication.Record, mayLea
 	}
 	for i := range r.Messages {
 		m := &r.Messages[i]
-		if l := v.lane(uuid.UUID(m.To), m.Kind == replication.Hello || m.Kind == replication.Append); l != nil {
+		if l := v.lane(uuid.UUID(m.To), fromOwner(m.Kind)); l != nil {
 			l.send(m, !lead.Due())
 		}
 	}
@@ -593,6 +597,7 @@ func (v *Volume) journaling(now time.Time, received []replication.Record, mayLea
 	if r.Change != nil {
 		v.propose(r.Change)
 	}
+	v.logSurvey(r)
 	v.stand(r)
 	switch heir := v.heir; {
 	case heir == uuid.Nil:

@@ -18,6 +18,7 @@ import (
 //
 //	header  0 kind u8 | 1 zero | 4 count u32, of spans or records | 8 volume | 24 epoch u64 | 32 connection u64 | 40 LSN u64
 //	        48 Hello: base u64, zero u64. Welcome: incarnation. Append: committed u64, in the bucket u64 | 64 digest of the record at LSN u32 | 68 zero u32
+//	        Position: 32 epoch of the last record u64 | 40 its LSN u64 | 48 incarnation | 64 committed u64. Ping: 8 features u8
 //	span    0 epoch u64 | 8 first LSN u64
 //	record  0 epoch u64 | 8 kind u8 | 9 flags u8 | 10 zero | 12 payload bytes u32 | 16 offset u64 | 24 length u64 | 32 digest u32 | 36 zero u32
 const Protocol = "replicate-1"
@@ -47,7 +48,7 @@ func putHeader(b []byte, volume uuid.UUID, m *replication.Message, count int) {
 	b[0] = byte(m.Kind)
 	copy(b[8:], volume[:])
 	le.PutUint64(b[24:], uint64(m.Epoch))
-	if m.Kind == replication.Refuse {
+	if m.Kind == replication.Refuse || m.Kind == replication.Query {
 		return
 	}
 	le.PutUint64(b[32:], m.Conn)
@@ -64,6 +65,11 @@ func putHeader(b []byte, volume uuid.UUID, m *replication.Message, count int) {
 		le.PutUint64(b[48:], uint64(m.Commit))
 		le.PutUint64(b[56:], uint64(m.Object))
 		le.PutUint32(b[64:], m.Sum)
+	case replication.Position:
+		le.PutUint64(b[32:], uint64(m.LastEpoch))
+		le.PutUint64(b[40:], uint64(m.LSN))
+		copy(b[48:], m.Incarnation[:])
+		le.PutUint64(b[64:], uint64(m.Commit))
 	case replication.Ack:
 		le.PutUint64(b[40:], uint64(m.LSN))
 	}
@@ -88,6 +94,12 @@ func header(b []byte, m *replication.Message) (volume uuid.UUID, count int, err 
 		m.Commit, m.Object, m.Sum = replication.LSN(le.Uint64(b[48:])), replication.LSN(le.Uint64(b[56:])), le.Uint32(b[64:])
 		ok = ok && count <= 1
 	case replication.Ack, replication.Refuse:
+	case replication.Query:
+		ok = m.Epoch > 0
+	case replication.Position:
+		m.Conn, m.LastEpoch, m.Commit = 0, replication.Epoch(m.Conn), replication.LSN(le.Uint64(b[64:]))
+		copy(m.Incarnation[:], b[48:])
+		ok = m.Epoch > 0
 	case ping, again:
 		ok = m.Epoch == 0 && m.Conn == 0
 	default:

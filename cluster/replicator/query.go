@@ -1,0 +1,56 @@
+package replicator
+
+import (
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/replication"
+)
+
+// Older releases close a connection that carries a Query, but ignore the volume field of a ping.
+// So its first byte lists what the sender understands.
+const (
+	featureQuery = 1 << 0
+	// featuresKnown is set in conn.features once a ping has arrived.
+	featuresKnown = 1 << 8
+)
+
+// fromOwner reports whether a kind of message is sent by the node that has dialled.
+func fromOwner(k replication.MessageKind) bool {
+	return k == replication.Hello || k == replication.Append || k == replication.Query
+}
+
+// pinged records the peer's features.
+func (c *conn) pinged(features uuid.UUID) {
+	if c.features.Swap(featuresKnown|uint32(features[0])) == 0 && c.owner && !c.isBulk {
+		c.r.wake() // queries may be waiting
+	}
+}
+
+// sendQueries sends the queries that waited for a peer's features, and answers for older peers.
+func (v *Volume) sendQueries() {
+	for _, l := range v.lanes {
+		features := l.conn.features.Load()
+		if l.query == 0 || features == 0 {
+			continue
+		}
+		if features&featureQuery != 0 {
+			l.post(&replication.Message{Kind: replication.Query, Epoch: l.query}, true)
+		} else {
+			v.node.Receive(&replication.Message{Kind: replication.Position, From: replication.NodeID(l.conn.peer), Epoch: l.query})
+		}
+		l.query = 0
+	}
+}
+
+// logSurvey reports what a restarted owner has learned from its peers.
+func (v *Volume) logSurvey(r *replication.Ready) {
+	if r.Outdated {
+		v.r.log.Error("this node's replica lacks committed writes, as after a restore of its disk: the volume needs another in-sync node", "volume", v.id)
+	}
+	if r.Newer != (replication.NodeID{}) {
+		v.r.log.Warn("a peer has newer writes than this node's disk: handing the volume over", "volume", v.id, "peer", r.Newer)
+	}
+	if r.Unverified {
+		v.r.log.Warn("too few in-sync peers can confirm that this node's replica is current: serving it unverified", "volume", v.id)
+	}
+}
