@@ -29,6 +29,22 @@ func (r *Replicator) slowNodes() []replication.NodeID {
 	return nodes(slices.SortedFunc(maps.Keys(a.Slow()), func(a, b uuid.UUID) int { return bytes.Compare(a[:], b[:]) }))
 }
 
+// avoided returns the slow nodes that a volume can do without. It needs them all while another of
+// its replicas is in maintenance, because that node is about to stop.
+func (x *round) avoided(volume uuid.UUID) []replication.NodeID {
+	if len(x.slow) == 0 || x.state == nil {
+		return nil
+	}
+	stops := func(id uuid.UUID) bool {
+		n := x.state.Node(id)
+		return n != nil && n.InMaintenance() && !slices.Contains(x.slow, replication.NodeID(id))
+	}
+	if c := x.state.Configuration(volume); c != nil && slices.ContainsFunc(c.Replicas, stops) {
+		return nil
+	}
+	return x.slow
+}
+
 // designated returns the replica that is kept warm to take a volume over, or zero.
 func (r *Replicator) designated(s *meta.State, c *meta.Configuration) uuid.UUID {
 	if a, ok := r.cluster.(adviser); ok {

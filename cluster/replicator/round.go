@@ -109,6 +109,9 @@ func (r *Replicator) run() {
 		if slow := r.slowNodes(); !slices.Equal(slow, x.slow) {
 			x.slow, all = slow, true
 		}
+		if len(x.slow) > 0 && before.state != nil && !meta.Same(before.state.Nodes, x.state.Nodes) {
+			all = true // maintenance may have begun or ended
+		}
 		if all = all || before.state == nil; all || timers || !slices.Equal(before.state.Leases, x.state.Leases) {
 			x.add(r.awake.take()...)
 		}

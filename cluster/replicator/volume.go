@@ -321,7 +321,7 @@ func (v *Volume) visit(x *round) (moves bool) {
 		return false
 	}
 	v.connect(x.peers)
-	v.node.Avoid(x.slow)
+	v.node.Avoid(x.avoided(v.id))
 	v.miss(x)
 	if x.state != nil {
 		v.learn(x.state)
