@@ -74,6 +74,13 @@ type LoginObserver interface {
 	LoginEnded(initiator, target, address string, status pdu.LoginStatus)
 }
 
+// ReinstatementObserver is implemented by a Backend that wants to know when a login replaces a session.
+type ReinstatementObserver interface {
+	// SessionReinstated is given the initiator's IP addresses in the old and the new session. It is
+	// called after authentication, not for discovery sessions, and must not block.
+	SessionReinstated(nexus scsi.Nexus, from, to string)
+}
+
 // LogicalUnits is the inventory of one initiator at one target; *scsi.Inventory is one. Methods may be called
 // concurrently. A lun is the 8-byte LUN of SAM-5, as a big-endian integer.
 type LogicalUnits interface {

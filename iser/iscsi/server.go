@@ -271,6 +271,7 @@ func (s *Server) attach(ctx context.Context, c *conn, m *loginMachine) (pdu.Logi
 	if ses.params.RDMAExtensions {
 		ses.traits.Transport = transportISER
 	}
+	ses.host, _, _ = net.SplitHostPort(addrString(c.dm.RemoteAddr())) // empty if the transport has none
 	c.s = ses
 	if ses.key.discovery && ses.key.target == "" {
 		ses.key.portal = c.portal.address
@@ -293,6 +294,9 @@ func (s *Server) attach(ctx context.Context, c *conn, m *loginMachine) (pdu.Logi
 	// running is 1 on behalf of this function: the session cannot be gone before it returns.
 	defer ses.leave()
 	if old != nil {
+		if o, ok := s.opt.Backend.(ReinstatementObserver); ok && !ses.key.discovery {
+			o.SessionReinstated(ses.nexus, old.host, ses.host)
+		}
 		old.end(scsi.SessionReinstated, false)
 		select {
 		case <-old.done:

@@ -29,6 +29,7 @@ type session struct {
 	units    LogicalUnits
 	nexus    scsi.Nexus
 	chapUser string
+	host     string // the initiator's IP address on the leading connection
 	depth    int
 	staging  int64 // reserved of the server's staging budget
 	started  time.Time

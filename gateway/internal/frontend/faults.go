@@ -26,7 +26,7 @@ func (f *Frontend) Faults() (faults []api.Fault) {
 			faults = append(faults, rdmaFaults(p, l.Bindings())...)
 		}
 	}
-	return faults
+	return append(faults, f.duplicates.faults()...)
 }
 
 // rdmaFaults reports the adapters of a portal that should serve hosts and cannot.

@@ -87,6 +87,8 @@ type Frontend struct {
 	stopping  atomic.Bool
 	refusals  refusals
 
+	duplicates duplicates
+
 	mu        sync.RWMutex // guards what follows
 	targets   map[string]*target
 	revoking  map[*revocation]bool

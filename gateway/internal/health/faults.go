@@ -99,6 +99,13 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		})
 		f.Severity = api.SeverityWarning
 		return f
+	case "initiator_duplicated":
+		f := ofNodes(api.ProblemNodeImpaired, x.Type, advice{
+			"Two hosts keep ending each other's sessions on %s, and may be writing to the same disks.",
+			"Stop one of the hosts, and give it an initiator name of its own.", "problem list --details",
+		})
+		f.Title = "Hosts share an initiator name"
+		return f
 	case "master_key_unavailable":
 		if e.found[string(api.ProblemKeyMissing)] != nil {
 			return nil

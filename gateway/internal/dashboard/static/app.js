@@ -193,8 +193,11 @@ volume is not served, has a full journal, or has too many snapshots.
 
 ## node_impaired
 
-**Warning** (\`IsergateNodeImpaired\`), or a notice for a failed reload or too little memory. The key command, an RDMA adapter, the read cache's disk, storing the charts or a format upgrade has failed, or file descriptors
-have run out. \`isergate problem list --details\` gives the remedy.
+**Warning** (\`IsergateNodeImpaired\`), or a notice for a failed reload or too little memory. The key command, an RDMA adapter or its link, the read cache's disk, storing the charts or a format upgrade has failed, or file descriptors
+have run out. \`isergate problem list --details\` gives the remedy. The problem also reports faults on the way to hosts:
+
+- \`portal_address_missing\`: no interface has the address of a [portal](hosts/initiators.md#portals). Bring the interface up, or correct the portal and restart.
+- \`initiator_duplicated\`: two hosts share an [initiator name](hosts/initiators.md#names), and the detail gives their addresses. Stop one and rename it. Then check the file systems that both had mounted. The problem closes two minutes after the last replaced session.
 
 ## credential_expiring
 
