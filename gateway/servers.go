@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -215,9 +216,13 @@ func listenSocket(path string) (net.Listener, error) {
 			return nil, fmt.Errorf("API socket: %w", err)
 		}
 	}
-	old := unix.Umask(0o177)
-	listener, err := net.Listen("unix", path)
-	unix.Umask(old)
+	// Linux gives the file the mode that the socket has before the bind. The umask is no alternative:
+	// it would also apply to the directories that other goroutines create meanwhile.
+	private := net.ListenConfig{Control: func(_, _ string, socket syscall.RawConn) (err error) {
+		closed := socket.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) })
+		return errors.Join(closed, err)
+	}}
+	listener, err := private.Listen(context.Background(), "unix", path)
 	if err != nil {
 		return nil, fmt.Errorf("API socket: %w", err)
 	}

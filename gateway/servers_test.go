@@ -1,8 +1,11 @@
 package gateway
 
 import (
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 )
 
@@ -14,5 +17,36 @@ func TestTokenAsEditorsSaveIt(t *testing.T) {
 	}
 	if got, err := readToken(path); got != token || err != nil {
 		t.Errorf("%q, %v", got, err)
+	}
+}
+
+// Volumes already write to the bucket while the API's socket opens.
+func TestPrivateSocketLeavesOtherModesAlone(t *testing.T) {
+	dir := t.TempDir()
+	wantMode := func(name string, want os.FileMode) {
+		if info, err := os.Stat(dir + name); err != nil {
+			t.Error(err)
+		} else if got := info.Mode().Perm(); got != want {
+			t.Errorf("%s has mode %v, want %v", name, got, want)
+		}
+	}
+	var others sync.WaitGroup
+	defer others.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	others.Go(func() {
+		for ctx.Err() == nil && !t.Failed() {
+			err := os.Mkdir(dir+"/d", 0o700)
+			wantMode("/d", 0o700)
+			if err := errors.Join(err, os.Remove(dir+"/d")); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	for i := 0; i < 1000 && !t.Failed(); i++ {
+		l, err := listenSocket(dir + "/s")
+		noError(t, err)
+		wantMode("/s", 0o600)
+		noError(t, l.Close())
 	}
 }
