@@ -92,7 +92,7 @@ func runTest(ctx context.Context, t test, overlay string) (o outcome, err error)
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) } // the test too, and not go alone
-	cmd.Env = append(os.Environ(), t.env...)
+	cmd.Env = append(append(os.Environ(), "ISERGATE_SYSTEM=1"), t.env...)
 	cmd.Env = append(cmd.Env, "GOGC=400") // for the compiler and linker, which take most of the time
 	if overlay != "" {                    // in the environment, for tests that build the program
 		cmd.Env = append(cmd.Env, strings.TrimSpace("GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay))

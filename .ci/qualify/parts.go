@@ -34,6 +34,7 @@ type part struct {
 // Split a part that nears 30 minutes on two cores.
 var parts = []part{
 	{name: "test", lane: alone, shell: "make test"},
+	{name: "test-system", lane: alone, shell: "make test-system"},
 	{name: "upgrades", tier: testtier.Releases},
 	{name: "long-browser", tier: testtier.Long, match: `/e2e Test(Dashboard|Problems)`},
 	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
@@ -78,7 +79,7 @@ func listTier(tier testtier.Tier) ([]string, error) {
 // plan gives each test of each tier to one part.
 func plan(parts []part, list func(testtier.Tier) ([]string, error)) ([]part, error) {
 	tiers := map[testtier.Tier][]string{}
-	for _, tier := range testtier.All {
+	for _, tier := range testtier.Extended {
 		var err error
 		if tiers[tier], err = list(tier); err != nil {
 			return nil, err

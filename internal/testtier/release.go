@@ -80,7 +80,7 @@ func (r Release) Binary(t testing.TB) string {
 	return r.BinaryInEveryRun(t)
 }
 
-// BinaryInEveryRun is Binary for a test that "make test" runs too. If the checkout lacks the commit,
+// BinaryInEveryRun is Binary for a test that "make test-system" runs too. If the checkout lacks the commit,
 // or a program that the build needs is missing, the test fails in the Releases tier and is skipped
 // otherwise.
 func (r Release) BinaryInEveryRun(t testing.TB) string {

@@ -19,6 +19,7 @@ type Tier string
 
 // The value of each tier is its name in lower case.
 const (
+	System   Tier = "system"   // needs software that "make test" does not install, or counts costs at scale
 	Long     Tier = "long"     // large sizes, long waits, and every variant of a test
 	Lab      Tier = "lab"      // needs a guest, a hypervisor or a platform's software
 	Models   Tier = "models"   // exhaustive model checks
@@ -26,8 +27,11 @@ const (
 	Soak     Tier = "soak"     // random campaigns with many seeds or rounds
 )
 
+// Extended lists the tiers that continuous integration leaves out.
+var Extended = []Tier{Long, Lab, Models, Releases, Soak}
+
 // All lists the tiers.
-var All = []Tier{Long, Lab, Models, Releases, Soak}
+var All = append([]Tier{System}, Extended...)
 
 // SeedsVariable is the environment variable that overrides the counts given to Seeds.
 const SeedsVariable = "ISERGATE_SEEDS"
@@ -38,8 +42,13 @@ const ShareVariable = "ISERGATE_SOAK_PERCENT"
 // Variable returns the environment variable that selects the tier when it is 1.
 func (tier Tier) Variable() string { return "ISERGATE_" + strings.ToUpper(string(tier)) }
 
-// On reports whether the tier is selected.
-func (tier Tier) On() bool { return os.Getenv(tier.Variable()) == "1" }
+// On reports whether the tier is selected. Each extended tier selects System too.
+func (tier Tier) On() bool {
+	if tier == System && slices.ContainsFunc(Extended, Tier.On) {
+		return true
+	}
+	return os.Getenv(tier.Variable()) == "1"
+}
 
 // Only skips the test unless the tier is selected.
 func (tier Tier) Only(t testing.TB) {
@@ -66,11 +75,11 @@ func (tier Tier) Pick(usual, selected int) int {
 	return max(usual, selected*percent/100)
 }
 
-// Any reports whether a tier or a set of seeds is selected. Calling it puts a test in no tier.
-func Any() bool { return slices.ContainsFunc(All, Tier.On) || os.Getenv(SeedsVariable) != "" }
+// Any reports whether an extended tier or a set of seeds is selected. Calling it puts a test in no tier.
+func Any() bool { return slices.ContainsFunc(Extended, Tier.On) || os.Getenv(SeedsVariable) != "" }
 
-// SlowUnderRace leaves a test out of the race detector's quick run in "make test", which still runs it
-// without the detector. It is for tests of size, many seeds or simulated sites, which the detector
+// SlowUnderRace leaves a test out of the race detector's quick run in "make test-system".
+// It is for tests of size, many seeds or simulated sites, which the detector
 // slows many times. "make test-race" includes them.
 func SlowUnderRace(t testing.TB) {
 	t.Helper()
