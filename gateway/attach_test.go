@@ -18,6 +18,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/network"
 	"github.com/isergate/isergate/internal/testtier"
 	client "github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/scsi"
@@ -57,11 +58,10 @@ func onPlatforms(t *testing.T, cluster bool, test func(p *platform)) {
 		return
 	}
 	t.Run("cluster", func(t *testing.T) {
-		t.Parallel()
-		nodes, _ := startCluster(t, 3)
-		p := newPlatform(t, nodes...)
-		awaitVoters(t, nodes[0])
-		test(p)
+		inSimulatedTime(t, func(t *testing.T) {
+			nodes, _ := startCluster(t, 3)
+			test(newPlatform(t, nodes...))
+		})
 	})
 }
 
@@ -98,6 +98,7 @@ func (p *platform) attach(volume, host string) api.Attachment {
 func loginOptions(a api.Attachment, portal string) client.Options {
 	return client.Options{
 		Portal: portal, InitiatorName: a.Host, TargetName: a.Target, CHAP: &client.CHAP{User: a.CHAP.User, Secret: a.CHAP.Secret}, PingInterval: -1,
+		DialContext: network.At(portal).DialContext,
 	}
 }
 
@@ -262,8 +263,8 @@ func TestDetachEndsCommandsInFlight(t *testing.T) {
 			conn := &stallingConn{stalled: make(chan struct{}), release: make(chan struct{})}
 			o := loginOptions(a, a.Portals[i].Address)
 			o.NoImmediateData, o.InitialR2T = true, true
-			o.DialContext = func(ctx context.Context, network, address string) (_ net.Conn, err error) {
-				conn.Conn, err = new(net.Dialer).DialContext(ctx, network, address)
+			o.DialContext = func(ctx context.Context, protocol, address string) (_ net.Conn, err error) {
+				conn.Conn, err = network.At(address).DialContext(ctx, protocol, address)
 				return conn, err
 			}
 			lun, written := p.open(o, a.LUN), make(chan error, 1)
@@ -282,26 +283,27 @@ func TestDetachEndsCommandsInFlight(t *testing.T) {
 }
 
 func TestOwnerRefusesWhatAStaleNodeForwards(t *testing.T) {
-	t.Parallel()
-	nodes, _ := startCluster(t, 2)
-	p := newPlatform(t, nodes...)
-	id := uuid.MustParse(p.create("v").UUID)
-	stale := nodes[slices.IndexFunc(nodes, func(n *Node) bool { return n.catalog.State().Node != ownerOf(n, id) })]
-	a := p.attach("v", hostA)
-	before := stale.catalog.State()
-	p.ok(errorOf(p.first.DetachVolume(t.Context(), "v", hostA)))
-	s, err := client.Dial(t.Context(), loginOptions(a, stale.front.Addresses()[0]))
-	p.ok(err)
-	defer s.Kill()
-	write := []byte{0x2A, 0, 0, 0, 0, 0, 0, 0, 1, 0}
-	until(t, "the stale node forwards a write", func() bool {
-		stale.front.Publish(before, []string{a.Target}, func(id uuid.UUID) *scsi.LogicalUnit { return stale.volume(id).Unit })
-		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-		defer cancel()
-		reply, err := s.Execute(ctx, a.LUN, write, filled(2)[:512], nil)
-		return err != nil || reply.Status != client.CheckCondition
+	inSimulatedTime(t, func(t *testing.T) {
+		nodes, _ := startCluster(t, 2)
+		p := newPlatform(t, nodes...)
+		id := uuid.MustParse(p.create("v").UUID)
+		stale := nodes[slices.IndexFunc(nodes, func(n *Node) bool { return n.catalog.State().Node != ownerOf(n, id) })]
+		a := p.attach("v", hostA)
+		before := stale.catalog.State()
+		p.ok(errorOf(p.first.DetachVolume(t.Context(), "v", hostA)))
+		s, err := client.Dial(t.Context(), loginOptions(a, stale.front.Addresses()[0]))
+		p.ok(err)
+		defer s.Kill()
+		write := []byte{0x2A, 0, 0, 0, 0, 0, 0, 0, 1, 0}
+		until(t, "the stale node forwards a write", func() bool {
+			stale.front.Publish(before, []string{a.Target}, func(id uuid.UUID) *scsi.LogicalUnit { return stale.volume(id).Unit })
+			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+			defer cancel()
+			reply, err := s.Execute(ctx, a.LUN, write, filled(2)[:512], nil)
+			return err != nil || reply.Status != client.CheckCondition
+		})
+		p.holds("v", 0)
 	})
-	p.holds("v", 0)
 }
 
 // Each call is cancelled at a random moment, and then repeated on another node.

@@ -218,6 +218,7 @@ func wantLevel(t *testing.T, byDay []footprint, names ...string) {
 }
 
 func TestChurnLevelsOff(t *testing.T) {
+	testtier.System.Only(t)
 	for _, nodes := range []int{1, 3} {
 		wantLevel(t, churn{nodes: nodes, days: 4, keepDays: 1, disks: 2, machines: 3, day: time.Minute}.run(t), "catalogue bytes")
 	}

@@ -52,63 +52,65 @@ func rot(t *testing.T, dir string, pattern []byte) (places int) {
 
 // Bits rot in the journal of a volume's owner, in what the bucket does not have yet: another node serves the volume, and this one takes a new copy from there. Nobody has to help.
 func TestDamagedCopyIsReplaced(t *testing.T) {
-	t.Parallel()
-	nodes, configs := startCluster(t, 3, sitetest.FullJournal)
-	created := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 64 << 20, BlockSize: 4096, Ack: "quorum"})
-	id := created.ID
-	owner := func() int {
-		for i, n := range nodes {
-			if v := n.volume(id); ownerOf(n, id) == n.member.Raft.ID() && v != nil && v.Status().State == cache.StateAvailable {
-				return i
+	inSimulatedTime(t, func(t *testing.T) {
+		nodes, configs := startCluster(t, 3, sitetest.FullJournal)
+		created := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 64 << 20, BlockSize: 4096, Ack: "quorum"})
+		id := created.ID
+		owner := func() int {
+			for i, n := range nodes {
+				if v := n.volume(id); ownerOf(n, id) == n.member.Raft.ID() && v != nil && v.Status().State == cache.StateAvailable {
+					return i
+				}
 			}
+			return -1
 		}
-		return -1
-	}
-	complete := func() bool {
-		c := nodes[0].member.Raft.State().Configuration(id)
-		return len(c.InSync) == len(nodes) && owner() >= 0
-	}
-	until(t, "all nodes have the volume", complete)
+		complete := func() bool {
+			c := nodes[0].member.Raft.State().Configuration(id)
+			return len(c.InSync) == len(nodes) && owner() >= 0
+		}
+		until(t, "all nodes have the volume", complete)
 
-	bucket := strings.TrimPrefix(configs[0].Bucket.URL, "file://")
-	if err := os.Rename(bucket, bucket+".away"); err != nil {
-		t.Fatal(err)
-	}
-	first := owner()
-	m := nodes[first].volume(id).Medium()
-	want := bytes.Repeat([]byte("what the others have "), 4096/20)[:4096]
-	writeBlocks(t, m, 0, want)
-	for lba := uint64(1); lba < 24<<8; lba += 64 { // the first one is in no memory any more
-		writeBlocks(t, m, lba, make([]byte, 64*4096))
-	}
-	if rot(t, filepath.Join(configs[first].DataDir, "journal"), want) == 0 {
-		t.Fatal("the journal does not have what was written")
-	}
-	if err := os.Rename(bucket+".away", bucket); err != nil {
-		t.Fatal(err)
-	}
+		bucket := strings.TrimPrefix(configs[0].Bucket.URL, "file://")
+		if err := os.Rename(bucket, bucket+".away"); err != nil {
+			t.Fatal(err)
+		}
+		first := owner()
+		m := nodes[first].volume(id).Medium()
+		want := bytes.Repeat([]byte("what the others have "), 4096/20)[:4096]
+		writeBlocks(t, m, 0, want)
+		for lba := uint64(1); lba < 24<<8; lba += 64 { // the first one is in no memory any more
+			writeBlocks(t, m, lba, make([]byte, 64*4096))
+		}
+		if rot(t, filepath.Join(configs[first].DataDir, "journal"), want) == 0 {
+			t.Fatal("the journal does not have what was written")
+		}
+		if err := os.Rename(bucket+".away", bucket); err != nil {
+			t.Fatal(err)
+		}
 
-	until(t, "another node serves the volume", func() bool { o := owner(); return o >= 0 && o != first })
-	if got := readBlocks(t, nodes[owner()].volume(id).Medium(), 0, 1); !bytes.Equal(got, want) {
-		t.Error("what was acknowledged is gone")
-	}
-	until(t, "all nodes have the volume again", complete)
+		until(t, "another node serves the volume", func() bool { o := owner(); return o >= 0 && o != first })
+		if got := readBlocks(t, nodes[owner()].volume(id).Medium(), 0, 1); !bytes.Equal(got, want) {
+			t.Error("what was acknowledged is gone")
+		}
+		until(t, "all nodes have the volume again", complete)
+	})
 }
 
 // A replica is damaged while nobody writes: it does not count as in sync any more, and is replaced.
 func TestDamagedCopyOfAnIdleVolume(t *testing.T) {
-	testtier.SlowUnderRace(t)
-	t.Parallel()
-	nodes, _ := startCluster(t, 3)
-	id := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 8 << 20, Ack: "quorum"}).ID
-	until(t, "all nodes have the volume", func() bool { return len(nodes[0].member.Raft.State().Configuration(id).InSync) == 3 })
-	replica := nodes[slices.IndexFunc(nodes, func(n *Node) bool { return ownerOf(n, id) != n.member.Raft.ID() })]
-	v := replica.volume(id)
-	until(t, "it is open", func() bool { return v.Engine() != nil })
-	member.EngineReplica(v).Halt(homemap.ErrDamaged) // as when a page is not what was written
-	until(t, "the damaged copy is given up", func() bool { engine := v.Engine(); return engine == nil || !engine.Spoiled() })
-	until(t, "all nodes have the volume again", func() bool {
-		engine := v.Engine()
-		return engine != nil && !engine.Spoiled() && len(nodes[0].member.Raft.State().Configuration(id).InSync) == 3
+	inSimulatedTime(t, func(t *testing.T) {
+		testtier.SlowUnderRace(t)
+		nodes, _ := startCluster(t, 3)
+		id := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 8 << 20, Ack: "quorum"}).ID
+		until(t, "all nodes have the volume", func() bool { return len(nodes[0].member.Raft.State().Configuration(id).InSync) == 3 })
+		replica := nodes[slices.IndexFunc(nodes, func(n *Node) bool { return ownerOf(n, id) != n.member.Raft.ID() })]
+		v := replica.volume(id)
+		until(t, "it is open", func() bool { return v.Engine() != nil })
+		member.EngineReplica(v).Halt(homemap.ErrDamaged) // as when a page is not what was written
+		until(t, "the damaged copy is given up", func() bool { engine := v.Engine(); return engine == nil || !engine.Spoiled() })
+		until(t, "all nodes have the volume again", func() bool {
+			engine := v.Engine()
+			return engine != nil && !engine.Spoiled() && len(nodes[0].member.Raft.State().Configuration(id).InSync) == 3
+		})
 	})
 }

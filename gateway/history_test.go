@@ -10,52 +10,53 @@ import (
 )
 
 func TestHistoryAttributesWaits(t *testing.T) {
-	t.Parallel()
-	nodes, _ := startCluster(t, 2)
-	local := createVolume(t, nodes[0], api.CreateVolume{Name: "local", SizeBytes: 1 << 20, Ack: "local"})
-	object := createVolume(t, nodes[0], api.CreateVolume{Name: "object", SizeBytes: 1 << 20, Ack: "object"})
-	quorum := createVolume(t, nodes[0], api.CreateVolume{Name: "quorum", SizeBytes: 1 << 20, DirtyBudgetBytes: cache.MinDirtyBudget})
-	for _, n := range nodes {
-		if v := n.volume(local.ID); v != nil && v.Copy.Assigned() {
-			writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
-			readBlocks(t, v.Medium(), 0, 8)
-		}
-		if v := n.volume(object.ID); v != nil && v.Copy.Assigned() {
-			writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
-		}
-		if v := n.volume(quorum.ID); v != nil && v.Copy.Assigned() {
-			until(t, "a write waits for the replica", func() bool {
-				writeBlocks(t, v.Medium(), 0, make([]byte, 1<<20))
-				return v.Engine().Waits().Replication > 0
-			})
-			impatient, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			defer cancel()
-			for { // fill the dirty budget
-				l, err := v.Engine().Reserve(impatient, 0, 1<<20)
-				if err != nil {
-					break
+	inSimulatedTime(t, func(t *testing.T) {
+		nodes, _ := startCluster(t, 2)
+		local := createVolume(t, nodes[0], api.CreateVolume{Name: "local", SizeBytes: 1 << 20, Ack: "local"})
+		object := createVolume(t, nodes[0], api.CreateVolume{Name: "object", SizeBytes: 1 << 20, Ack: "object"})
+		quorum := createVolume(t, nodes[0], api.CreateVolume{Name: "quorum", SizeBytes: 1 << 20, DirtyBudgetBytes: cache.MinDirtyBudget})
+		for _, n := range nodes {
+			if v := n.volume(local.ID); v != nil && v.Copy.Assigned() {
+				writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
+				readBlocks(t, v.Medium(), 0, 8)
+			}
+			if v := n.volume(object.ID); v != nil && v.Copy.Assigned() {
+				writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
+			}
+			if v := n.volume(quorum.ID); v != nil && v.Copy.Assigned() {
+				until(t, "a write waits for the replica", func() bool {
+					writeBlocks(t, v.Medium(), 0, make([]byte, 1<<20))
+					return v.Engine().Waits().Replication > 0
+				})
+				impatient, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+				defer cancel()
+				for { // fill the dirty budget
+					l, err := v.Engine().Reserve(impatient, 0, 1<<20)
+					if err != nil {
+						break
+					}
+					defer l.Abort()
 				}
-				defer l.Abort()
 			}
 		}
-	}
-	for _, n := range nodes {
-		c := socketClient(t, n)
-		for name, shows := range map[string]func(w api.Waits, commands float32) bool{
-			"local": func(w api.Waits, commands float32) bool {
-				return w.JournalSeconds > 0 && w.S3Seconds == 0 && commands == 2
-			},
-			"object": func(w api.Waits, commands float32) bool { return w.S3Seconds > 0 && commands == 1 },
-			"quorum": func(w api.Waits, _ float32) bool { return w.ReplicationSeconds > 0 && w.BackpressureSeconds > 0 },
-		} {
-			until(t, "the history shows the commands of volume "+name, func() bool {
-				h, err := c.VolumeHistory(t.Context(), name)
-				var commands float32
-				for _, s := range h.Samples {
-					commands += (s.ReadIOPS + s.WriteIOPS) * float32(h.StepSeconds)
-				}
-				return err == nil && shows(h.Waits, commands)
-			})
+		for _, n := range nodes {
+			c := socketClient(t, n)
+			for name, shows := range map[string]func(w api.Waits, commands float32) bool{
+				"local": func(w api.Waits, commands float32) bool {
+					return w.JournalSeconds > 0 && w.S3Seconds == 0 && commands == 2
+				},
+				"object": func(w api.Waits, commands float32) bool { return w.S3Seconds > 0 && commands == 1 },
+				"quorum": func(w api.Waits, _ float32) bool { return w.ReplicationSeconds > 0 && w.BackpressureSeconds > 0 },
+			} {
+				until(t, "the history shows the commands of volume "+name, func() bool {
+					h, err := c.VolumeHistory(t.Context(), name)
+					var commands float32
+					for _, s := range h.Samples {
+						commands += (s.ReadIOPS + s.WriteIOPS) * float32(h.StepSeconds)
+					}
+					return err == nil && shows(h.Waits, commands)
+				})
+			}
 		}
-	}
+	})
 }

@@ -10,54 +10,53 @@ import (
 )
 
 func TestJoinWithAnotherBucket(t *testing.T) {
-	t.Parallel()
-	ctx, own := t.Context(), ownNet(t)
-	mirror, moved := "file://"+t.TempDir(), "file://"+t.TempDir()
-	first, second := testConfig(t), testConfig(t)
-	first.Bucket.URL, second.Bucket.URL = "file://"+first.DataDir+"/bucket", "file://"+t.TempDir()
-	first.Cluster.Listen, first.Portals[0].Listen = own+".1:7400", own+".1:7401"
-	second.Cluster.Listen, second.Portals[0].Listen = own+".2:7400", own+".2:7401"
-	n := startNode(t, first)
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
-	noError(t, n.InitCluster(ctx))
-	stopNode(t, n)
-	n = startNode(t, first)
-	until(t, "the cluster serves", func() bool { return n.member.Ready() == nil })
-	token, err := n.NewToken(ctx, api.NewToken{})
-	noError(t, err)
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		mirror, moved := "file://"+t.TempDir(), "file://"+t.TempDir()
+		first, second := testConfig(t), testConfig(t)
+		first.Bucket.URL, second.Bucket.URL = "file://"+first.DataDir+"/bucket", "file://"+t.TempDir()
+		n := startNode(t, first)
+		createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
+		noError(t, n.InitCluster(ctx))
+		stopNode(t, n)
+		n = startNode(t, first)
+		until(t, "the cluster serves", func() bool { return n.member.Ready() == nil })
+		token, err := n.NewToken(ctx, api.NewToken{})
+		noError(t, err)
 
-	other := startNode(t, second)
-	err = other.JoinCluster(ctx, api.JoinCluster{Token: token.Token})
-	if api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), first.Bucket.URL) || len(n.member.Raft.Roster()) != 1 {
-		t.Fatalf("the join with another bucket: %v", err)
-	}
-	stopNode(t, other)
-
-	want := func(what string, admitted bool, b cluster.Bucket) {
-		t.Helper()
-		if err := n.checkJoiningBucket(n.member.Raft, b); (err == nil) != admitted {
-			t.Errorf("%s: %v", what, err)
+		other := startNode(t, second)
+		err = other.JoinCluster(ctx, api.JoinCluster{Token: token.Token})
+		if api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), first.Bucket.URL) || len(n.member.Raft.Roster()) != 1 {
+			t.Fatalf("the join with another bucket: %v", err)
 		}
-	}
-	byDefault := cluster.Bucket{URL: "file:///data/bucket", Local: true}
-	want("default buckets on both nodes", true, byDefault)
-	_, err = n.AddMirror(ctx, api.AddMirror{Name: "m", URL: mirror})
-	noError(t, err)
-	_, err = n.WaitMirror(ctx, "m", api.WaitMirror{})
-	noError(t, err)
-	want("a mirror", false, cluster.Bucket{URL: mirror})
-	_, err = n.SwitchToMirror(ctx, "m", api.SwitchToMirror{})
-	noError(t, err)
-	want("a mirror after the switch", true, cluster.Bucket{URL: mirror})
-	want("the bucket that it has replaced", true, cluster.Bucket{URL: first.Bucket.URL})
-	want("a forgotten bucket.url", false, byDefault)
+		stopNode(t, other)
 
-	_, err = (&BucketCopy{From: mirror, To: moved}).Run(ctx)
-	noError(t, err)
-	_, err = n.RepointBucket(ctx, api.RepointBucket{From: mirror, To: moved})
-	noError(t, err)
-	second.Bucket.URL = moved
-	noError(t, startNode(t, second).JoinCluster(ctx, api.JoinCluster{Token: token.Token})) // the token is still good
+		want := func(what string, admitted bool, b cluster.Bucket) {
+			t.Helper()
+			if err := n.checkJoiningBucket(n.member.Raft, b); (err == nil) != admitted {
+				t.Errorf("%s: %v", what, err)
+			}
+		}
+		byDefault := cluster.Bucket{URL: "file:///data/bucket", Local: true}
+		want("default buckets on both nodes", true, byDefault)
+		_, err = n.AddMirror(ctx, api.AddMirror{Name: "m", URL: mirror})
+		noError(t, err)
+		_, err = n.WaitMirror(ctx, "m", api.WaitMirror{})
+		noError(t, err)
+		want("a mirror", false, cluster.Bucket{URL: mirror})
+		_, err = n.SwitchToMirror(ctx, "m", api.SwitchToMirror{})
+		noError(t, err)
+		want("a mirror after the switch", true, cluster.Bucket{URL: mirror})
+		want("the bucket that it has replaced", true, cluster.Bucket{URL: first.Bucket.URL})
+		want("a forgotten bucket.url", false, byDefault)
+
+		_, err = (&BucketCopy{From: mirror, To: moved}).Run(ctx)
+		noError(t, err)
+		_, err = n.RepointBucket(ctx, api.RepointBucket{From: mirror, To: moved})
+		noError(t, err)
+		second.Bucket.URL = moved
+		noError(t, startNode(t, second).JoinCluster(ctx, api.JoinCluster{Token: token.Token})) // the token is still good
+	})
 }
 
 func TestMayBeSameBucket(t *testing.T) {

@@ -46,41 +46,42 @@ func TestCloneOfALiveVolume(t *testing.T) {
 
 // Everything that a driver has stored for an encrypted volume survives the move to a cluster.
 func TestDriverStateSurvivesClusterInit(t *testing.T) {
-	t.Parallel()
-	ctx, c, own := t.Context(), testConfig(t), ownNet(t)
-	c.Cluster.Listen, c.Portals[0].Listen, c.Encryption.KeyFile = own+".1:7400", own+".1:7401", t.TempDir()+"/key"
-	if err := os.WriteFile(c.Encryption.KeyFile, []byte(strings.Repeat("1", 64)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p := newPlatform(t, startNode(t, c))
-	scope := api.Scope{Prefix: "k-", QuotaBytes: 1 << 30}
-	token := p.scopedToken(scope)
-	v, err := p.first.CreateVolume(ctx, api.CreateVolume{Name: "k-v", SizeBytes: 1 << 20, Encrypt: true})
-	p.ok(err)
-	p.fill("k-v", 1)
-	p.ok(errorOf(p.first.CreateSnapshot(ctx, "k-v", api.CreateSnapshot{Name: "s", Retain: true})))
-	p.ok(errorOf(p.first.CloneVolume(ctx, "k-v", api.CloneVolume{Name: "k-copy"})))
-	p.ok(p.first.DeleteVolume(ctx, "k-v", purgeAfter(week)))
-	before, err := p.remote(token, p.nodes...).AttachVolume(ctx, "k-copy", hostA, api.AttachVolume{Exclusive: true})
-	p.ok(err)
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), testConfig(t)
+		c.Encryption.KeyFile = t.TempDir() + "/key"
+		if err := os.WriteFile(c.Encryption.KeyFile, []byte(strings.Repeat("1", 64)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p := newPlatform(t, startNode(t, c))
+		scope := api.Scope{Prefix: "k-", QuotaBytes: 1 << 30}
+		token := p.scopedToken(scope)
+		v, err := p.first.CreateVolume(ctx, api.CreateVolume{Name: "k-v", SizeBytes: 1 << 20, Encrypt: true})
+		p.ok(err)
+		p.fill("k-v", 1)
+		p.ok(errorOf(p.first.CreateSnapshot(ctx, "k-v", api.CreateSnapshot{Name: "s", Retain: true})))
+		p.ok(errorOf(p.first.CloneVolume(ctx, "k-v", api.CloneVolume{Name: "k-copy"})))
+		p.ok(p.first.DeleteVolume(ctx, "k-v", purgeAfter(week)))
+		before, err := p.remote(token, p.nodes...).AttachVolume(ctx, "k-copy", hostA, api.AttachVolume{Exclusive: true})
+		p.ok(err)
 
-	p.ok(p.first.InitCluster(ctx))
-	stopNode(t, p.nodes[0])
-	p = newPlatform(t, startNode(t, c))
-	until(t, "the deleted volume is served", func() bool { return errorOf(p.first.Snapshot(ctx, v.UUID, "s")) == nil })
-	driver := p.remote(token, p.nodes...)
-	if who, err := driver.WhoAmI(ctx); err != nil || who.Scope != scope {
-		t.Errorf("%+v, %v", who, err)
-	}
-	if after, err := driver.AttachVolume(ctx, "k-copy", hostA, api.AttachVolume{Exclusive: true}); err != nil || !reflect.DeepEqual(after, before) {
-		t.Errorf("%+v, %v; want %+v", after, err, before)
-	}
-	p.fails(api.ReasonSnapshotRetained, driver.DeleteVolume(ctx, v.UUID, api.DeleteVolume{Purge: true}))
-	p.ok(driver.DeleteSnapshot(ctx, v.UUID, "s"))
-	p.editTrash(v, expire)
-	until(t, "the parent is purged", func() bool { return p.entry(v) == nil })
-	p.ok(errorOf(driver.DetachAll(ctx, "k-copy")))
-	p.holds("k-copy", 1)
+		p.ok(p.first.InitCluster(ctx))
+		stopNode(t, p.nodes[0])
+		p = newPlatform(t, startNode(t, c))
+		until(t, "the deleted volume is served", func() bool { return errorOf(p.first.Snapshot(ctx, v.UUID, "s")) == nil })
+		driver := p.remote(token, p.nodes...)
+		if who, err := driver.WhoAmI(ctx); err != nil || who.Scope != scope {
+			t.Errorf("%+v, %v", who, err)
+		}
+		if after, err := driver.AttachVolume(ctx, "k-copy", hostA, api.AttachVolume{Exclusive: true}); err != nil || !reflect.DeepEqual(after, before) {
+			t.Errorf("%+v, %v; want %+v", after, err, before)
+		}
+		p.fails(api.ReasonSnapshotRetained, driver.DeleteVolume(ctx, v.UUID, api.DeleteVolume{Purge: true}))
+		p.ok(driver.DeleteSnapshot(ctx, v.UUID, "s"))
+		p.editTrash(v, expire)
+		until(t, "the parent is purged", func() bool { return p.entry(v) == nil })
+		p.ok(errorOf(driver.DetachAll(ctx, "k-copy")))
+		p.holds("k-copy", 1)
+	})
 }
 
 // BenchmarkCloneAndAttach provisions 100 disks from one snapshot on three nodes, eight at a time, as

@@ -15,13 +15,17 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/network"
+	"github.com/isergate/isergate/internal/network/simnet"
+	"github.com/isergate/isergate/internal/sitetest"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // ownNet returns 127.x.y, where no other test has nodes, in this process or another: each holds the last address of its own.
 func ownNet(t testing.TB) string {
 	for {
-		own := fmt.Sprintf("127.%d.%d", 1+rand.IntN(250), rand.IntN(250))
+		own := fmt.Sprintf("127.%d.%d", 1+rand.IntN(simnet.FirstSubnet-1), rand.IntN(250))
 		l, err := net.Listen("tcp", own+".254:7400")
 		if err == nil {
 			t.Cleanup(func() { l.Close() })
@@ -33,16 +37,19 @@ func ownNet(t testing.TB) string {
 	}
 }
 
-// startCluster starts the members of a cluster, which have one bucket.
+// startCluster starts the members of a cluster, which have one bucket. A test must call it within inSimulatedTime.
 func startCluster(t testing.TB, members int, tune ...func(*config.Config)) (nodes []*Node, configs []config.Config) {
 	t.Helper()
-	own := ownNet(t)
 	for i := range members {
 		c := testConfig(t)
 		for _, change := range tune {
 			change(&c)
 		}
-		c.Cluster.Listen, c.Portals[0].Listen = fmt.Sprintf("%s.%d:7400", own, 1+i), fmt.Sprintf("%s.%d:7401", own, 1+i)
+		if _, benchmark := t.(*testing.B); benchmark {
+			c.Cluster.Listen, c.Portals[0].Listen = sitetest.FreeAddress(t), sitetest.FreeAddress(t)
+		} else if network.Simulated(c.Cluster.Listen) == nil {
+			t.Fatal("a cluster in real time loses its leases on a busy machine: use inSimulatedTime")
+		}
 		if i > 0 {
 			c.Bucket = configs[0].Bucket
 		}
@@ -64,6 +71,9 @@ func startCluster(t testing.TB, members int, tune ...func(*config.Config)) (node
 		until(t, "a new member hears of the cluster", func() bool { return n.member.Ready() == nil })
 		nodes, configs = append(nodes, n), append(configs, c)
 	}
+	if members%2 == 1 { // of an even number, one does not vote
+		awaitVoters(t, nodes[0])
+	}
 	return nodes, configs
 }
 
@@ -83,7 +93,8 @@ func ownerOf(n *Node, id uuid.UUID) uuid.UUID {
 
 func until(t testing.TB, what string, is func() bool) {
 	t.Helper()
-	for end := time.Now().Add(5 * time.Minute); !is(); time.Sleep(time.Millisecond) {
+	pause := backoff.New(time.Millisecond, 20*time.Millisecond)
+	for end := time.Now().Add(5 * time.Minute); !is(); time.Sleep(pause.Next()) {
 		if time.Now().After(end) {
 			t.Fatal("waited in vain: " + what)
 		}
@@ -110,39 +121,39 @@ func TestEnterUnreachable(t *testing.T) {
 
 // A node tells initiators to use its own path only while it may serve the volume.
 func TestPathWithoutLease(t *testing.T) {
-	t.Parallel()
-	c := testConfig(t)
-	c.Cluster.Listen = ownNet(t) + ".1:7400"
-	n := startNode(t, c)
-	if err := n.InitCluster(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	stopNode(t, n)
-	n = startNode(t, c)
-	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
-	state := func() scsi.AccessState {
-		var paths scsi.Options
-		v.Copy.Paths(&paths)
-		groups := paths.PortGroups(scsi.Nexus{})
-		if len(groups) != 1 {
-			t.Fatalf("%d groups: %+v", len(groups), groups)
+	inSimulatedTime(t, func(t *testing.T) {
+		c := testConfig(t)
+		n := startNode(t, c)
+		if err := n.InitCluster(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-		return groups[0].State
-	}
-	if s := state(); s != scsi.ActiveOptimized {
-		t.Errorf("the owner's path is in state %v", s)
-	}
-	// As if it were cut off: its lease runs out, and it does not hear that the others have noticed.
-	if err := n.member.Raft.Close(); err != nil {
-		t.Fatal(err)
-	}
-	for n.member.Raft.Lease().Holds(time.Now()) {
-		time.Sleep(10 * time.Millisecond)
-	}
-	if is, err := n.Status(t.Context()); err != nil || is.Cluster != "cut off" {
-		t.Errorf("status of a node that is cut off: %q, %v", is.Cluster, err)
-	}
-	if s := state(); s == scsi.ActiveOptimized {
-		t.Error("initiators are sent to a node that serves nothing")
-	}
+		stopNode(t, n)
+		n = startNode(t, c)
+		v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
+		state := func() scsi.AccessState {
+			var paths scsi.Options
+			v.Copy.Paths(&paths)
+			groups := paths.PortGroups(scsi.Nexus{})
+			if len(groups) != 1 {
+				t.Fatalf("%d groups: %+v", len(groups), groups)
+			}
+			return groups[0].State
+		}
+		if s := state(); s != scsi.ActiveOptimized {
+			t.Errorf("the owner's path is in state %v", s)
+		}
+		// As if it were cut off: its lease runs out, and it does not hear that the others have noticed.
+		if err := n.member.Raft.Close(); err != nil {
+			t.Fatal(err)
+		}
+		for n.member.Raft.Lease().Holds(time.Now()) {
+			time.Sleep(10 * time.Millisecond)
+		}
+		if is, err := n.Status(t.Context()); err != nil || is.Cluster != "cut off" {
+			t.Errorf("status of a node that is cut off: %q, %v", is.Cluster, err)
+		}
+		if s := state(); s == scsi.ActiveOptimized {
+			t.Error("initiators are sent to a node that serves nothing")
+		}
+	})
 }

@@ -49,45 +49,46 @@ func TestMirrorStaysWhileVolumesNeedItsCredentials(t *testing.T) {
 }
 
 func TestRefusedSwitchNamesEveryVolumeThatLacksData(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	nodes, _ := startCluster(t, 3)
-	write := func(name string, letter byte) {
-		owner, v := served(t, name, nodes...)
-		writeLetter(t, v, letter)
-		uploaded(t, owner, name)
-	}
-	create := func(n *Node, name string) {
-		r := lettered
-		r.Name = name
-		noError(t, errorOf(n.CreateVolume(ctx, r)))
-		write(name, 'a')
-	}
-	for i, name := range []string{"one", "intact", "two"} {
-		create(nodes[i], name)
-	}
-	n := nodes[0]
-	url := addMirror(t, n)
-	waitMirror(t, n)
-	quotas.Store(url, int64(0))
-	write("one", 'b')
-	write("two", 'b')
-	write("two", 'c')
-	loseBucket(t, n.buckets.Main)
-	noError(t, errorOf(n.ChangeMirror(ctx, "second", api.ChangeMirror{DeleteAfterSeconds: new(61.0)})))
-	for _, n := range nodes { // the change empties the queues
-		until(t, "the node has the change", func() bool { return n.catalog.State().Mirrors[0].DeleteAfter.Seconds() == 61 })
-		noError(t, errorOf(n.Mirrors(ctx)))
-	}
-	quotas.Delete(url)
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		nodes, _ := startCluster(t, 3)
+		write := func(name string, letter byte) {
+			owner, v := served(t, name, nodes...)
+			writeLetter(t, v, letter)
+			uploaded(t, owner, name)
+		}
+		create := func(n *Node, name string) {
+			r := lettered
+			r.Name = name
+			noError(t, errorOf(n.CreateVolume(ctx, r)))
+			write(name, 'a')
+		}
+		for i, name := range []string{"one", "intact", "two"} {
+			create(nodes[i], name)
+		}
+		n := nodes[0]
+		url := addMirror(t, n)
+		waitMirror(t, n)
+		quotas.Store(url, int64(0))
+		write("one", 'b')
+		write("two", 'b')
+		write("two", 'c')
+		loseBucket(t, n.buckets.Main)
+		noError(t, errorOf(n.ChangeMirror(ctx, "second", api.ChangeMirror{DeleteAfterSeconds: new(61.0)})))
+		for _, n := range nodes { // the change empties the queues
+			until(t, "the node has the change", func() bool { return n.catalog.State().Mirrors[0].DeleteAfter.Seconds() == 61 })
+			noError(t, errorOf(n.Mirrors(ctx)))
+		}
+		quotas.Delete(url)
 
-	_, err := n.SwitchToMirror(ctx, "second", api.SwitchToMirror{})
-	for _, text := range []string{"2 volumes", "\n  one: the mirror ends at LSN 2 of 3, and lacks writes made between 20", "\n  two: the mirror ends at LSN 2 of 4", "--allow-loss"} {
-		wantCode(t, err, api.CodeConflict, text)
-	}
-	if strings.Contains(err.Error(), "intact") || slices.ContainsFunc(n.catalog.State().Volumes, func(v catalog.Volume) bool { return v.Bucket == url }) {
-		t.Errorf("an intact volume was named or switched: %v", err)
-	}
+		_, err := n.SwitchToMirror(ctx, "second", api.SwitchToMirror{})
+		for _, text := range []string{"2 volumes", "\n  one: the mirror ends at LSN 2 of 3, and lacks writes made between 20", "\n  two: the mirror ends at LSN 2 of 4", "--allow-loss"} {
+			wantCode(t, err, api.CodeConflict, text)
+		}
+		if strings.Contains(err.Error(), "intact") || slices.ContainsFunc(n.catalog.State().Volumes, func(v catalog.Volume) bool { return v.Bucket == url }) {
+			t.Errorf("an intact volume was named or switched: %v", err)
+		}
+	})
 }
 
 func TestRestoreTellsVolumesOfOneNameApart(t *testing.T) {

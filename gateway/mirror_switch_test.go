@@ -105,6 +105,7 @@ func (s *mirroredSite) id(name string) string {
 
 // Time is simulated, so the limits count rounds of requests.
 func TestFleetSwitchesInParallel(t *testing.T) {
+	testtier.System.Only(t)
 	volumes := 32
 	if testtier.Long.On() {
 		volumes = 200

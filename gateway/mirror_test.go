@@ -222,49 +222,49 @@ func TestSwitchToAMirrorThatIsBehind(t *testing.T) {
 }
 
 func TestMirrorOfACluster(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	nodes, _ := startCluster(t, 3)
-	createVolume(t, nodes[0], lettered)
-	owner, v := served(t, "v", nodes...)
-	others := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return n == owner })
-	noError(t, errorOf(owner.ChangeVolume(ctx, "v", api.ChangeVolume{HistorySeconds: new(86400.0)})))
-	url := addMirror(t, others[0])
-	writeLetter(t, v, 'a')
-	waitMirror(t, others[0])
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		nodes, _ := startCluster(t, 3)
+		createVolume(t, nodes[0], lettered)
+		owner, v := served(t, "v", nodes...)
+		others := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return n == owner })
+		noError(t, errorOf(owner.ChangeVolume(ctx, "v", api.ChangeVolume{HistorySeconds: new(86400.0)})))
+		url := addMirror(t, others[0])
+		writeLetter(t, v, 'a')
+		waitMirror(t, others[0])
 
-	quotas.Store(url, int64(0))
-	writeLetter(t, v, 'b')
-	uploaded(t, owner, "v")
-	until(t, "the replicas are in sync", func() bool {
-		got, _ := owner.Volume(ctx, "v")
-		return len(got.Replicas) == 3 && !slices.ContainsFunc(got.Replicas, func(r api.Replica) bool { return !r.InSync })
+		quotas.Store(url, int64(0))
+		writeLetter(t, v, 'b')
+		uploaded(t, owner, "v")
+		until(t, "the replicas are in sync", func() bool {
+			got, _ := owner.Volume(ctx, "v")
+			return len(got.Replicas) == 3 && !slices.ContainsFunc(got.Replicas, func(r api.Replica) bool { return !r.InSync })
+		})
+		stopNode(t, owner)
+		owner, v = served(t, "v", others...)
+		quotas.Delete(url)
+		waitMirror(t, others[1])
+
+		quotas.Store(url, int64(0)) // c stays only in the read cache
+		noError(t, errorOf(owner.ChangeMirror(ctx, "second", api.ChangeMirror{DeleteAfterSeconds: new(60.0)})))
+		writeLetter(t, v, 'c')
+		uploaded(t, owner, "v")
+		wantLetters(t, v, "abc")
+		loseBucket(t, owner.buckets.Main)
+		noError(t, errorOf(owner.ChangeMirror(ctx, "second", api.ChangeMirror{DeleteAfterSeconds: new(61.0)}))) // empties its queue
+		quotas.Delete(url)
+		writeLetter(t, v, 'd')
+		done, err := others[0].SwitchToMirror(ctx, "second", api.SwitchToMirror{AllowLoss: true})
+		if err != nil || done.MissingBytes != 64<<10 || !strings.Contains(strings.Join(done.Warnings, "\n"), "all of it was rewritten") {
+			t.Fatalf("switch: %+v, %v", done, err)
+		}
+		owner, v = served(t, "v", others...)
+		uploaded(t, owner, "v")
+		if _, err := v.Engine().FindPast(ctx, time.Now()); err != nil {
+			t.Errorf("the history does not continue after the switch: %v", err)
+		}
+		wantLetters(t, restoreElsewhere(t, url, "v"), "abcd")
 	})
-	awaitVoters(t, owner)
-	stopNode(t, owner)
-	owner, v = served(t, "v", others...)
-	quotas.Delete(url)
-	waitMirror(t, others[1])
-
-	quotas.Store(url, int64(0)) // c stays only in the read cache
-	noError(t, errorOf(owner.ChangeMirror(ctx, "second", api.ChangeMirror{DeleteAfterSeconds: new(60.0)})))
-	writeLetter(t, v, 'c')
-	uploaded(t, owner, "v")
-	wantLetters(t, v, "abc")
-	loseBucket(t, owner.buckets.Main)
-	noError(t, errorOf(owner.ChangeMirror(ctx, "second", api.ChangeMirror{DeleteAfterSeconds: new(61.0)}))) // empties its queue
-	quotas.Delete(url)
-	writeLetter(t, v, 'd')
-	done, err := others[0].SwitchToMirror(ctx, "second", api.SwitchToMirror{AllowLoss: true})
-	if err != nil || done.MissingBytes != 64<<10 || !strings.Contains(strings.Join(done.Warnings, "\n"), "all of it was rewritten") {
-		t.Fatalf("switch: %+v, %v", done, err)
-	}
-	owner, v = served(t, "v", others...)
-	uploaded(t, owner, "v")
-	if _, err := v.Engine().FindPast(ctx, time.Now()); err != nil {
-		t.Errorf("the history does not continue after the switch: %v", err)
-	}
-	wantLetters(t, restoreElsewhere(t, url, "v"), "abcd")
 }
 
 func TestDivergedMirrorIsAProblem(t *testing.T) {
@@ -378,22 +378,23 @@ func TestMirrorStaysUntilTheNodeHasItsCredentials(t *testing.T) {
 }
 
 func TestSwitchedMirrorStaysUntilEveryNodeIsReconfigured(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	nodes, _ := startCluster(t, 3)
-	url := addMirror(t, nodes[0])
-	noError(t, errorOf(nodes[0].SwitchToMirror(ctx, "second", api.SwitchToMirror{})))
-	for i, n := range nodes {
-		cfg := n.cfg
-		cfg.Bucket.URL = url
-		stopNode(t, n)
-		nodes[i] = startNode(t, cfg)
-		until(t, "the node is ready", func() bool { return nodes[i].member.Ready() == nil })
-		if i == 0 {
-			wantCode(t, nodes[0].RemoveMirror(ctx, "second"), api.CodeConflict, "has another bucket.url")
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		nodes, _ := startCluster(t, 3)
+		url := addMirror(t, nodes[0])
+		noError(t, errorOf(nodes[0].SwitchToMirror(ctx, "second", api.SwitchToMirror{})))
+		for i, n := range nodes {
+			cfg := n.cfg
+			cfg.Bucket.URL = url
+			stopNode(t, n)
+			nodes[i] = startNode(t, cfg)
+			until(t, "the node is ready", func() bool { return nodes[i].member.Ready() == nil })
+			if i == 0 {
+				wantCode(t, nodes[0].RemoveMirror(ctx, "second"), api.CodeConflict, "has another bucket.url")
+			}
 		}
-	}
-	until(t, "the mirror is removed", func() bool { return nodes[0].RemoveMirror(ctx, "second") == nil })
+		until(t, "the mirror is removed", func() bool { return nodes[0].RemoveMirror(ctx, "second") == nil })
+	})
 }
 
 func TestMirrorFollowsARepoint(t *testing.T) {

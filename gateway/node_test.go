@@ -37,10 +37,9 @@ const (
 	initiator = "iqn.2026-11.com.example:i"
 )
 
-var testConfig = sitetest.Config
-
 func tryNode(t testing.TB, c config.Config, log io.Writer) (*Node, error) {
-	return sitetest.Start(t, Start, Options{Config: c, Version: "test", Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
+	start := func(ctx context.Context, o Options) (*Node, error) { return startOn(ctx, machineFor(c), o) }
+	return sitetest.Start(t, start, Options{Config: c, Version: "test", Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
 }
 
 func startNode(t testing.TB, c config.Config) *Node {
@@ -61,12 +60,7 @@ func stopNode(t testing.TB, n *Node) {
 
 func createVolume(t *testing.T, n *Node, r api.CreateVolume) *volume.Volume {
 	t.Helper()
-	var err error
-	until(t, "the cluster has a leader", func() bool { // on a starved machine, elections can outlast a request
-		_, err = n.CreateVolume(t.Context(), r)
-		return err == nil || !strings.Contains(err.Error(), "no leader is reachable")
-	})
-	noError(t, err)
+	noError(t, errorOf(n.CreateVolume(t.Context(), r)))
 	state := n.catalog.State()
 	return n.volume(state.Volume(r.Name).ID)
 }

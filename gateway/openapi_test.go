@@ -93,57 +93,56 @@ func callService(n *Node, method, url string, body map[string]any) *httptest.Res
 }
 
 func TestOpenAPIRequiresOnlyWhatTheServerDoes(t *testing.T) {
-	t.Parallel()
-	nodes, configs := startCluster(t, 1)
-	n := nodes[0]
-	var doc struct {
-		Paths map[string]map[string]struct {
-			RequestBody struct {
-				Content map[string]struct{ Schema openAPISchema }
-			}
-		}
-		Components struct{ Schemas openAPISchemas }
-	}
-	if err := json.Unmarshal(callService(n, "GET", "/v1/openapi.json", nil).Body.Bytes(), &doc); err != nil {
-		t.Fatal(err)
-	}
-	omissions := func(r api.Route, body map[string]any) map[string]map[string]any {
-		return doc.Components.Schemas.omissions(doc.Paths[r.Path][strings.ToLower(r.Method)].RequestBody.Content["application/json"].Schema.Ref, body)
-	}
-	expand := strings.NewReplacer("TARGET", iqn, "HOST", initiator, "BUCKET", configs[0].Bucket.URL, "OTHER", "file://"+t.TempDir(),
-		"{name}", "v", "{target}", iqn, "{initiator}", initiator, "{node}", n.catalog.State().Node.String())
-	routes, tried := api.Routes(), map[string]bool{}
-	try := func(n *Node, requests string, succeed bool) {
-		for line := range strings.Lines(strings.TrimSpace(expand.Replace(requests))) {
-			id, text, _ := strings.Cut(strings.TrimSpace(line), " ")
-			r := routes[slices.IndexFunc(routes, func(r api.Route) bool { return r.ID == id })]
-			var body map[string]any
-			if err := json.Unmarshal([]byte(text), &body); err != nil {
-				t.Fatal(err)
-			}
-			for field, without := range omissions(r, body) {
-				if without == nil {
-					t.Errorf("%s %s lacks %s, which the document requires", id, text, field)
-				} else if w := callService(n, r.Method, expand.Replace(r.Path), without); w.Code != http.StatusBadRequest && (!succeed || w.Code != http.StatusNotFound) {
-					t.Errorf("%s without the required %s: %d %s", id, field, w.Code, w.Body)
+	inSimulatedTime(t, func(t *testing.T) {
+		nodes, configs := startCluster(t, 1)
+		n := nodes[0]
+		var doc struct {
+			Paths map[string]map[string]struct {
+				RequestBody struct {
+					Content map[string]struct{ Schema openAPISchema }
 				}
 			}
-			if tried[id] = true; !succeed {
-				continue
-			}
-			if w := callService(n, r.Method, expand.Replace(r.Path), body); w.Code != http.StatusOK {
-				t.Errorf("%s %s: %d %s", id, text, w.Code, w.Body)
+			Components struct{ Schemas openAPISchemas }
+		}
+		if err := json.Unmarshal(callService(n, "GET", "/v1/openapi.json", nil).Body.Bytes(), &doc); err != nil {
+			t.Fatal(err)
+		}
+		omissions := func(r api.Route, body map[string]any) map[string]map[string]any {
+			return doc.Components.Schemas.omissions(doc.Paths[r.Path][strings.ToLower(r.Method)].RequestBody.Content["application/json"].Schema.Ref, body)
+		}
+		expand := strings.NewReplacer("TARGET", iqn, "HOST", initiator, "BUCKET", configs[0].Bucket.URL, "OTHER", "file://"+t.TempDir(),
+			"{name}", "v", "{target}", iqn, "{initiator}", initiator, "{node}", n.catalog.State().Node.String())
+		routes, tried := api.Routes(), map[string]bool{}
+		try := func(n *Node, requests string, succeed bool) {
+			for line := range strings.Lines(strings.TrimSpace(expand.Replace(requests))) {
+				id, text, _ := strings.Cut(strings.TrimSpace(line), " ")
+				r := routes[slices.IndexFunc(routes, func(r api.Route) bool { return r.ID == id })]
+				var body map[string]any
+				if err := json.Unmarshal([]byte(text), &body); err != nil {
+					t.Fatal(err)
+				}
+				for field, without := range omissions(r, body) {
+					if without == nil {
+						t.Errorf("%s %s lacks %s, which the document requires", id, text, field)
+					} else if w := callService(n, r.Method, expand.Replace(r.Path), without); w.Code != http.StatusBadRequest && (!succeed || w.Code != http.StatusNotFound) {
+						t.Errorf("%s without the required %s: %d %s", id, field, w.Code, w.Body)
+					}
+				}
+				if tried[id] = true; !succeed {
+					continue
+				}
+				if w := callService(n, r.Method, expand.Replace(r.Path), body); w.Code != http.StatusOK {
+					t.Errorf("%s %s: %d %s", id, text, w.Code, w.Body)
+				}
 			}
 		}
-	}
-	try(n, workingRequests, true)
-	c := testConfig(t)
-	c.Cluster.Listen = ownNet(t) + ".2:7400"
-	alone := startNode(t, c) // a member refuses every join
-	try(alone, wellFormedRequests, false)
-	for _, r := range routes {
-		if !tried[r.ID] && len(omissions(r, nil)) > 0 {
-			t.Errorf("%s has required fields: add it to workingRequests", r.ID)
+		try(n, workingRequests, true)
+		alone := startNode(t, testConfig(t)) // a member refuses every join
+		try(alone, wellFormedRequests, false)
+		for _, r := range routes {
+			if !tried[r.ID] && len(omissions(r, nil)) > 0 {
+				t.Errorf("%s has required fields: add it to workingRequests", r.ID)
+			}
 		}
-	}
+	})
 }

@@ -50,117 +50,117 @@ func loseJournal(t *testing.T, n *Node) *Node {
 }
 
 func TestLostWritesLastUntilAcknowledged(t *testing.T) {
-	t.Parallel()
-	const id = "writes_lost"
-	ctx, cfg := t.Context(), testConfig(t)
-	own := ownNet(t)
-	cfg.Cluster.Listen, cfg.Portals[0].Listen = own+".1:7400", own+".1:7401"
-	n := startNode(t, cfg)
-	for _, name := range []string{"a", "b", "c"} {
-		createVolume(t, n, api.CreateVolume{Name: name, SizeBytes: 1 << 20})
-	}
-	lost := func(when string, want ...string) {
-		t.Helper()
-		var got []string
-		if p := problemOf(t, n, id); p != nil {
-			got = p.Volumes
+	inSimulatedTime(t, func(t *testing.T) {
+		const id = "writes_lost"
+		ctx, cfg := t.Context(), testConfig(t)
+		n := startNode(t, cfg)
+		for _, name := range []string{"a", "b", "c"} {
+			createVolume(t, n, api.CreateVolume{Name: name, SizeBytes: 1 << 20})
 		}
-		if !slices.Equal(got, want) {
-			t.Fatalf("%s: %q, want %q", when, got, want)
+		lost := func(when string, want ...string) {
+			t.Helper()
+			var got []string
+			if p := problemOf(t, n, id); p != nil {
+				got = p.Volumes
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("%s: %q, want %q", when, got, want)
+			}
 		}
-	}
-	seen := time.Now()
-	n = loseJournal(t, n)
-	for i := range 2 * api.KeptEvents {
-		n.events.Emit("info", "drained", uuid.Nil, fmt.Sprint(i))
-	}
-	stopNode(t, n)
-	n = startNode(t, cfg)
-	lost("after a restart", "a", "b", "c")
-	if events, _ := n.Events(ctx, "a"); !slices.ContainsFunc(events, func(e api.Event) bool { return e.Type == id }) {
-		t.Errorf("routine events pushed the loss out: %+v", events)
-	}
+		seen := time.Now()
+		time.Sleep(time.Second)
+		n = loseJournal(t, n)
+		for i := range 2 * api.KeptEvents {
+			n.events.Emit("info", "drained", uuid.Nil, fmt.Sprint(i))
+		}
+		stopNode(t, n)
+		n = startNode(t, cfg)
+		lost("after a restart", "a", "b", "c")
+		if events, _ := n.Events(ctx, "a"); !slices.ContainsFunc(events, func(e api.Event) bool { return e.Type == id }) {
+			t.Errorf("routine events pushed the loss out: %+v", events)
+		}
 
-	wantCode(t, n.DismissProblem(ctx, id), api.CodeConflict, "cannot dismiss")
-	wantCode(t, n.AcknowledgeProblem(ctx, "other", api.AcknowledgeProblem{}), api.CodeNotFound, "no problem")
-	wantCode(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Volumes: []string{"a", "typo"}}), api.CodeNotFound, "typo")
-	noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Before: &seen}))
-	lost("after mistakes", "a", "b", "c")
-	noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Volumes: []string{"a"}}))
-	lost("after one", "b", "c")
-	noError(t, n.DeleteVolume(ctx, "c", api.DeleteVolume{Purge: true}))
+		wantCode(t, n.DismissProblem(ctx, id), api.CodeConflict, "cannot dismiss")
+		wantCode(t, n.AcknowledgeProblem(ctx, "other", api.AcknowledgeProblem{}), api.CodeNotFound, "no problem")
+		wantCode(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Volumes: []string{"a", "typo"}}), api.CodeNotFound, "typo")
+		noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Before: &seen}))
+		lost("after mistakes", "a", "b", "c")
+		noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Volumes: []string{"a"}}))
+		lost("after one", "b", "c")
+		noError(t, n.DeleteVolume(ctx, "c", api.DeleteVolume{Purge: true}))
 
-	noError(t, n.InitCluster(ctx))
-	stopNode(t, n)
-	n = startNode(t, cfg)
-	until(t, "the loss is committed", func() bool { return n.member.Ready() == nil && len(n.member.Records("lost/")) > 0 })
-	lost("in a cluster", "b")
-	noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{}))
-	stopNode(t, n)
-	n = startNode(t, cfg)
-	until(t, "quorum", func() bool { return n.member.Ready() == nil })
-	lost("at the end")
+		noError(t, n.InitCluster(ctx))
+		stopNode(t, n)
+		n = startNode(t, cfg)
+		until(t, "the loss is committed", func() bool { return n.member.Ready() == nil && len(n.member.Records("lost/")) > 0 })
+		lost("in a cluster", "b")
+		noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{}))
+		stopNode(t, n)
+		n = startNode(t, cfg)
+		until(t, "quorum", func() bool { return n.member.Ready() == nil })
+		lost("at the end")
+	})
 }
 
 // Notices, names, losses and the idle probe belong to the cluster, not to the node that was asked.
 func TestHealthIsSharedByTheCluster(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	nodes, _ := startCluster(t, 3)
-	id := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 1 << 20}).ID
-	survives := func(n *Node, want string) {
-		t.Helper()
-		until(t, "survives "+want, func() bool {
-			o, _ := n.Overview(ctx)
-			v, _ := n.Volume(ctx, "v")
-			return len(o.Volumes) == 1 && o.Volumes[0].Survives.Text == want && v.Survives.Text == want
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		nodes, _ := startCluster(t, 3)
+		id := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 1 << 20}).ID
+		survives := func(n *Node, want string) {
+			t.Helper()
+			until(t, "survives "+want, func() bool {
+				o, _ := n.Overview(ctx)
+				v, _ := n.Volume(ctx, "v")
+				return len(o.Volumes) == 1 && o.Volumes[0].Survives.Text == want && v.Survives.Text == want
+			})
+		}
+		survives(nodes[1], "1 node failure")
+		until(t, "one coordinator", func() bool {
+			return len(slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return !n.monitor.Coordinator() })) == 1
 		})
-	}
-	survives(nodes[1], "1 node failure")
-	until(t, "one coordinator", func() bool {
-		return len(slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return !n.monitor.Coordinator() })) == 1
-	})
 
-	dismissed := func(want bool) {
-		t.Helper()
-		until(t, fmt.Sprint("dismissed: ", want), func() bool {
-			p := problemOf(t, nodes[2], api.ProblemWeakPolicy)
-			return p != nil && p.Dismissed == want
+		dismissed := func(want bool) {
+			t.Helper()
+			until(t, fmt.Sprint("dismissed: ", want), func() bool {
+				p := problemOf(t, nodes[2], api.ProblemWeakPolicy)
+				return p != nil && p.Dismissed == want
+			})
+		}
+		createVolume(t, nodes[0], api.CreateVolume{Name: "w", SizeBytes: 1 << 20, Ack: "local"})
+		noError(t, nodes[0].DismissProblem(ctx, "weak_policy"))
+		dismissed(true)
+		createVolume(t, nodes[0], api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Ack: "local"})
+		dismissed(false)
+		noError(t, nodes[0].DismissProblem(ctx, "weak_policy"))
+		noError(t, nodes[0].RestoreProblem(ctx, "weak_policy"))
+		dismissed(false)
+
+		var gone api.ClusterNode
+		until(t, "the nodes of one host have distinct names", func() bool {
+			c, _ := nodes[1].Cluster(ctx)
+			gone = c.Nodes[slices.IndexFunc(c.Nodes, func(n api.ClusterNode) bool { return n.ID == nodes[0].member.Raft.ID().String() })]
+			return gone.Name == nodes[0].cfg.NodeName()+"-"+gone.ID[:8]
 		})
-	}
-	createVolume(t, nodes[0], api.CreateVolume{Name: "w", SizeBytes: 1 << 20, Ack: "local"})
-	noError(t, nodes[0].DismissProblem(ctx, "weak_policy"))
-	dismissed(true)
-	createVolume(t, nodes[0], api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Ack: "local"})
-	dismissed(false)
-	noError(t, nodes[0].DismissProblem(ctx, "weak_policy"))
-	noError(t, nodes[0].RestoreProblem(ctx, "weak_policy"))
-	dismissed(false)
-
-	var gone api.ClusterNode
-	until(t, "the nodes of one host have distinct names", func() bool {
-		c, _ := nodes[1].Cluster(ctx)
-		gone = c.Nodes[slices.IndexFunc(c.Nodes, func(n api.ClusterNode) bool { return n.ID == nodes[0].member.Raft.ID().String() })]
-		return gone.Name == nodes[0].cfg.NodeName()+"-"+gone.ID[:8]
+		nodes[0].ledger.RecordLoss(id, time.Now(), "why")
+		until(t, "the loss is committed", func() bool { return problemOf(t, nodes[1], api.ProblemWritesLost) != nil })
+		stopNode(t, nodes[0])
+		until(t, "the node is down", func() bool {
+			events, _ := nodes[1].ClusterEvents(ctx, "")
+			events.Items = slices.DeleteFunc(events.Items, func(e api.Event) bool { return e.Type != "node_down" || !strings.Contains(e.Text, gone.Name) })
+			return len(events.Items) > 0 && problemOf(t, nodes[1], api.ProblemNodeDown) != nil // the event may be an older one
+		})
+		if p := problemOf(t, nodes[1], api.ProblemNodeDown); p == nil || !strings.Contains(p.Summary, gone.Name) || problemOf(t, nodes[1], api.ProblemWritesLost) == nil {
+			t.Errorf("node_down is %+v, or the loss went with the node", p)
+		}
+		if v, _ := nodes[1].Volume(ctx, "v"); v.Survives.Text != "none" || slices.ContainsFunc(v.Replicas, func(r api.Replica) bool { return r.Node == gone.ID && r.InSync }) {
+			t.Errorf("survives %+v with %+v", v.Survives, v.Replicas)
+		}
+		_, err := nodes[1].RotateKeys(ctx)
+		wantCode(t, err, api.CodeUnavailable, gone.Name+" at "+gone.Address+" is down")
+		noError(t, nodes[1].ChangeNode(ctx, strings.ToUpper(gone.Name), api.ChangeNode{State: "draining"}))
 	})
-	nodes[0].ledger.RecordLoss(id, time.Now(), "why")
-	until(t, "the loss is committed", func() bool { return problemOf(t, nodes[1], api.ProblemWritesLost) != nil })
-	awaitVoters(t, nodes[0])
-	stopNode(t, nodes[0])
-	until(t, "the node is down", func() bool {
-		events, _ := nodes[1].ClusterEvents(ctx, "")
-		events.Items = slices.DeleteFunc(events.Items, func(e api.Event) bool { return e.Type != "node_down" || !strings.Contains(e.Text, gone.Name) })
-		return len(events.Items) > 0 && problemOf(t, nodes[1], api.ProblemNodeDown) != nil // the event may be an older one
-	})
-	if p := problemOf(t, nodes[1], api.ProblemNodeDown); p == nil || !strings.Contains(p.Summary, gone.Name) || problemOf(t, nodes[1], api.ProblemWritesLost) == nil {
-		t.Errorf("node_down is %+v, or the loss went with the node", p)
-	}
-	if v, _ := nodes[1].Volume(ctx, "v"); v.Survives.Text != "none" || slices.ContainsFunc(v.Replicas, func(r api.Replica) bool { return r.Node == gone.ID && r.InSync }) {
-		t.Errorf("survives %+v with %+v", v.Survives, v.Replicas)
-	}
-	_, err := nodes[1].RotateKeys(ctx)
-	wantCode(t, err, api.CodeUnavailable, gone.Name+" at "+gone.Address+" is down")
-	noError(t, nodes[1].ChangeNode(ctx, strings.ToUpper(gone.Name), api.ChangeNode{State: "draining"}))
 }
 
 func TestIdleBucketIsProbedOnceAMinute(t *testing.T) {

@@ -84,36 +84,37 @@ func TestProtectionNeedsLevel4(t *testing.T) {
 }
 
 func TestProtectionInCluster(t *testing.T) {
-	t.Parallel()
-	nodes, _ := startCluster(t, 3)
-	ctx := t.Context()
-	var clients []*api.Client
-	for _, n := range nodes {
-		clients = append(clients, socketClient(t, n))
-	}
-	if _, err := clients[0].CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 8 << 20}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := clients[0].CreateSnapshot(ctx, "v", api.CreateSnapshot{Name: "s"}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := clients[1].ProtectVolume(ctx, "v"); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range clients {
-		wantProtected(t, c)
-	}
+	inSimulatedTime(t, func(t *testing.T) {
+		nodes, _ := startCluster(t, 3)
+		ctx := t.Context()
+		var clients []*api.Client
+		for _, n := range nodes {
+			clients = append(clients, socketClient(t, n))
+		}
+		if _, err := clients[0].CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 8 << 20}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := clients[0].CreateSnapshot(ctx, "v", api.CreateSnapshot{Name: "s"}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := clients[1].ProtectVolume(ctx, "v"); err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range clients {
+			wantProtected(t, c)
+		}
 
-	// Of a purge and a protection that race on two nodes, exactly one succeeds.
-	if _, err := clients[2].UnprotectVolume(ctx, "v"); err != nil {
-		t.Fatal(err)
-	}
-	var race sync.WaitGroup
-	var purge, protect error
-	race.Go(func() { purge = clients[0].DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}) })
-	race.Go(func() { _, protect = clients[1].ProtectVolume(ctx, "v") })
-	race.Wait()
-	if (purge == nil) == (protect == nil) {
-		t.Errorf("purge: %v; protect: %v", purge, protect)
-	}
+		// Of a purge and a protection that race on two nodes, exactly one succeeds.
+		if _, err := clients[2].UnprotectVolume(ctx, "v"); err != nil {
+			t.Fatal(err)
+		}
+		var race sync.WaitGroup
+		var purge, protect error
+		race.Go(func() { purge = clients[0].DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}) })
+		race.Go(func() { _, protect = clients[1].ProtectVolume(ctx, "v") })
+		race.Wait()
+		if (purge == nil) == (protect == nil) {
+			t.Errorf("purge: %v; protect: %v", purge, protect)
+		}
+	})
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"encoding/pem"
-	"net/http/httptest"
 	"reflect"
 	"regexp"
 	"slices"
@@ -31,9 +30,9 @@ func (p *platform) remote(token string, nodes ...*Node) *api.Client {
 	var addresses []string
 	o := api.ClientOptions{Token: token}
 	for _, n := range nodes {
-		s := httptest.NewTLSServer(n.servers.remoteHandler())
+		s := newTLSServer(p.T, n.servers.remoteHandler())
 		p.Cleanup(s.Close)
-		addresses, o.CAPEM = append(addresses, s.URL), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
+		addresses, o.CAPEM = append(addresses, s.URL), o.CAPEM+string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
 	}
 	c, err := api.NewFailoverClient(addresses, o)
 	p.ok(err)
@@ -274,29 +273,29 @@ func TestRestrictedTokens(t *testing.T) {
 }
 
 func TestFailoverClientOutlivesANode(t *testing.T) {
-	t.Parallel()
-	nodes, _ := startCluster(t, 3)
-	p := newPlatform(t, nodes...)
-	awaitVoters(t, nodes[0])
-	c, err := api.NewFailoverClient([]string{"unix:" + nodes[0].cfg.API.Socket, "unix:" + nodes[1].cfg.API.Socket}, api.ClientOptions{})
-	p.ok(err)
-	defer c.Close()
-	ctx := api.Idempotent(t.Context())
-	v, err := c.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
-	p.ok(err)
-	until(t, "all replicas are in sync", func() bool {
-		v, _ = c.Volume(ctx, "v")
-		return len(v.Replicas) == 3 && !slices.ContainsFunc(v.Replicas, func(r api.Replica) bool { return !r.InSync })
+	inSimulatedTime(t, func(t *testing.T) {
+		nodes, _ := startCluster(t, 3)
+		p := newPlatform(t, nodes...)
+		c, err := api.NewFailoverClient([]string{"unix:" + nodes[0].cfg.API.Socket, "unix:" + nodes[1].cfg.API.Socket}, api.ClientOptions{})
+		p.ok(err)
+		defer c.Close()
+		ctx := api.Idempotent(t.Context())
+		v, err := c.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
+		p.ok(err)
+		until(t, "all replicas are in sync", func() bool {
+			v, _ = c.Volume(ctx, "v")
+			return len(v.Replicas) == 3 && !slices.ContainsFunc(v.Replicas, func(r api.Replica) bool { return !r.InSync })
+		})
+		stopNode(t, nodes[0])
+		var a api.Attachment
+		until(t, "the attach succeeds", func() bool {
+			if a, err = c.AttachVolume(ctx, "v", hostA, api.AttachVolume{Exclusive: true}); err != nil && api.CodeOf(err) != api.CodeUnavailable {
+				t.Fatal(err)
+			}
+			return err == nil
+		})
+		p.ok(p.open(loginOptions(a, nodes[1].front.Addresses()[0]), a.LUN).Write(ctx, 0, filled(1), false))
 	})
-	stopNode(t, nodes[0])
-	var a api.Attachment
-	until(t, "the attach succeeds", func() bool {
-		if a, err = c.AttachVolume(ctx, "v", hostA, api.AttachVolume{Exclusive: true}); err != nil && api.CodeOf(err) != api.CodeUnavailable {
-			t.Fatal(err)
-		}
-		return err == nil
-	})
-	p.ok(p.open(loginOptions(a, nodes[1].front.Addresses()[0]), a.LUN).Write(ctx, 0, filled(1), false))
 }
 
 func TestScopedTokenSetsHistoryAndPins(t *testing.T) {

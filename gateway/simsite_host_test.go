@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/isergate/isergate/internal/network/simnet"
 	iscsiclient "github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 )
@@ -19,11 +20,11 @@ type simHost struct {
 	w    *simWorld
 	name string
 	chap *iscsiclient.CHAP
-	net  *simInterface
+	net  *simnet.Interface
 }
 
 func (w *simWorld) newHost(name string) *simHost {
-	return &simHost{w: w, name: name, net: w.net.newInterface()}
+	return &simHost{w: w, name: name, net: w.net.NewInterface()}
 }
 
 // simSession is a host's session with a target. It never reconnects by itself.
@@ -47,7 +48,7 @@ func (s *simSession) reconnect(n *simNode) error {
 	s.close()
 	h := s.host
 	next, err := iscsiclient.Dial(h.w.t.Context(), iscsiclient.Options{
-		Portal: n.net.address(simPortalPort), DialContext: h.net.DialContext, InitiatorName: h.name, TargetName: s.target,
+		Portal: n.net.Address(simnet.PortalPort), DialContext: h.net.DialContext, InitiatorName: h.name, TargetName: s.target,
 		ISID: pdu.ISID{0x80, 5: 1}, CHAP: h.chap, QueueDepth: 8, PingInterval: -1,
 	})
 	if err == nil {

@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/network/simnet"
 )
 
 var errSimDown = errors.New("the simulated node is down")
@@ -32,7 +33,7 @@ type simNode struct {
 	site    *worldSite
 	name    string
 	cfg     config.Config // for the next start or reload
-	net     *simInterface
+	net     *simnet.Interface
 	client  *api.Client
 	process atomic.Pointer[simProcess] // the latest one
 
@@ -59,11 +60,11 @@ type simProcess struct {
 // addNode adds a machine with empty disks, and does not start it.
 func (s *worldSite) addNode() *simNode {
 	w := s.w
-	n := &simNode{site: s, name: fmt.Sprint(s.name, len(s.nodes)+1), net: w.net.newInterface()}
+	n := &simNode{site: s, name: fmt.Sprint(s.name, len(s.nodes)+1), net: w.net.NewInterface()}
 	n.cfg = config.Config{
 		Name: n.name, DataDir: filepath.Join(s.dir, n.name), Bucket: config.Bucket{URL: s.options.bucket.url}, Open: true,
-		Portals: []config.Portal{{Listen: n.net.address(simPortalPort), Transport: config.TransportTCP}},
-		Cluster: config.Cluster{Listen: n.net.address(simClusterPort)}, API: config.API{Socket: "/simulated"},
+		Portals: []config.Portal{{Listen: n.net.Address(simnet.PortalPort), Transport: config.TransportTCP}},
+		Cluster: config.Cluster{Listen: n.net.Address(simnet.ClusterPort)}, API: config.API{Socket: "/simulated"},
 		Cache: config.Cache{Journal: 128 * units.MiB, Segment: 32 * units.MiB, Arena: 32 * units.MiB, MapMemory: 16 * units.MiB,
 			ReadCache: 64 * units.MiB, ReadCacheMemory: 16 * units.MiB},
 	}
@@ -76,9 +77,9 @@ func (s *worldSite) addNode() *simNode {
 	if faults := n.cfg.Complete(); faults != nil {
 		w.t.Fatal(faults)
 	}
-	operator := w.net.newInterface()
+	operator := w.net.NewInterface()
 	n.client = api.NewClientOver(n.name, func(ctx context.Context) (net.Conn, error) {
-		return operator.DialContext(ctx, "tcp", n.net.address(simAPIPort))
+		return operator.DialContext(ctx, "tcp", n.net.Address(simnet.APIPort))
 	})
 	n.wipe()
 	w.t.Cleanup(func() {
@@ -102,7 +103,7 @@ func (n *simNode) running() bool { return n.gateway() != nil }
 // isolate cuts the node off from its peers, or reconnects it. Hosts and buckets are not affected.
 func (n *simNode) isolate(on bool) {
 	n.site.w.tracef("%s isolated: %t", n.name, on)
-	n.net.isolate(on)
+	n.net.Isolate(on)
 }
 
 func (n *simNode) reload() error {
@@ -122,7 +123,7 @@ func (n *simNode) start() error {
 	n.site.w.tracef("%s starts", n.name)
 	ctx, quit := context.WithCancel(context.Background())
 	p := &simProcess{node: n, quit: quit, ended: make(chan struct{})}
-	n.net.power(true)
+	n.net.Power(true)
 	n.process.Store(p)
 	serving := make(chan struct{})
 	go func() {
@@ -179,7 +180,7 @@ func (n *simNode) crash() {
 			w.t.Errorf("crash of %s: %v", n.name, err)
 		}
 	}
-	n.net.power(false)
+	n.net.Power(false)
 	p.quit()
 }
 
@@ -239,7 +240,7 @@ func (p *simProcess) end() {
 		p.restore()
 	}
 	p.gateway.Store(nil)
-	p.node.net.power(false)
+	p.node.net.Power(false)
 	close(p.ended)
 }
 
@@ -253,7 +254,7 @@ func (p *simProcess) Write(line []byte) (int, error) {
 
 func (p *simProcess) listenAPI(h http.Handler) (net.Listener, http.Handler, error) {
 	n, w := p.node, p.node.site.w
-	l, err := n.net.Listen("tcp", n.net.address(simAPIPort))
+	l, err := n.net.Listen("tcp", n.net.Address(simnet.APIPort))
 	return l, http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
 		reply := &simReply{ResponseWriter: to, status: http.StatusOK}
 		h.ServeHTTP(reply, r)

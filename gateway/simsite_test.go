@@ -19,6 +19,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/network/simnet"
 	"github.com/isergate/isergate/internal/replay"
 	"github.com/isergate/isergate/internal/testtier"
 )
@@ -30,7 +31,7 @@ type simWorld struct {
 	seed           uint64
 	privateExtents int // cache.Options.PrivateMapExtents of its nodes
 	began          time.Time
-	net            *simNetwork
+	net            *simnet.Network
 	sites          []*worldSite
 	buckets        sync.Map // *simBucket by URL
 	aliases        int      // buckets that linkTo has made
@@ -107,7 +108,7 @@ func watchForStall(name string, clock *atomic.Int64) (stop func()) {
 // newWorld makes a world in the caller's bubble. Hosts and replay need runWorld instead.
 func newWorld(t *testing.T, seed uint64) *simWorld {
 	testtier.SlowUnderRace(t)
-	return &simWorld{t: t, seed: seed, began: time.Now(), net: newSimNetwork(t)}
+	return &simWorld{t: t, seed: seed, began: time.Now(), net: simnet.New(t)}
 }
 
 func (w *simWorld) draw(parts ...any) uint64 { return replay.Draw(w.seed, parts...) }

@@ -27,7 +27,7 @@ func runSlowSite(t *testing.T, test func(*testing.T, slowSite)) {
 		defer func() {
 			for _, n := range s.nodes {
 				n.syncDelay.Store(0)
-				n.net.delay.Store(0)
+				n.net.Delay.Store(0)
 			}
 			time.Sleep(time.Second)
 		}()
@@ -77,7 +77,7 @@ func TestSlowNodeIsAvoided(t *testing.T) {
 				n := s.nodes[c.node]
 				delay, raft := &n.syncDelay, n.gateway().member.Raft
 				if c.link {
-					delay = &n.net.delay
+					delay = &n.net.Delay
 				}
 				delay.Store(simSlowness)
 				took := s.writeFor(40 * time.Second)

@@ -25,9 +25,13 @@ func TestLockedReplicaStopsNoNeighbour(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a cluster")
 	}
-	t.Run("cannot spill", func(t *testing.T) { lockReplica(t, false, "replica_replaced") })
+	t.Run("cannot spill", func(t *testing.T) {
+		inSimulatedTime(t, func(t *testing.T) { lockReplica(t, false, "replica_replaced") })
+	})
 	if testtier.Long.On() {
-		t.Run("spills", func(t *testing.T) { lockReplica(t, true, "journal_spill_ended") })
+		t.Run("spills", func(t *testing.T) {
+			inSimulatedTime(t, func(t *testing.T) { lockReplica(t, true, "journal_spill_ended") })
+		})
 	}
 }
 

@@ -288,47 +288,48 @@ func TestNoVolumeIsLeftOutOfAMirrorThatIsAHome(t *testing.T) {
 }
 
 func TestRestartOfAClusterIsNoDivergence(t *testing.T) {
-	t.Parallel()
-	ctx, mirror := t.Context(), "file://"+t.TempDir()
-	nodes, _ := startCluster(t, 3)
-	cluster, single := newPlatform(t, nodes...), startNode(t, testConfig(t))
-	names := []string{"a", "b", "c", "d"}
-	for _, name := range names {
-		cluster.create(name)
-		cluster.fill(name, 1)
-	}
-	cluster.ok(errorOf(cluster.first.AddMirror(ctx, api.AddMirror{Name: "far", URL: mirror})))
-	cluster.ok(errorOf(cluster.first.WaitMirror(ctx, "far", api.WaitMirror{})))
-	cluster.ok(errorOf(cluster.first.PublishSite(ctx, api.PublishSite{})))
-	noError(t, errorOf(single.FollowSite(ctx, api.FollowSite{URL: mirror})))
-	if p, err := single.PromoteSite(ctx, api.PromoteSite{Force: true}); err != nil || p.Failed > 0 || len(p.Volumes) != len(names) {
-		t.Fatalf("%+v, %v", p, err)
-	}
-	cluster.fill("c", 2) // the restart's objects follow these changes in the log
-	cluster.ok(errorOf(cluster.first.CreateSnapshot(ctx, "d", api.CreateSnapshot{Name: "s"})))
-	for _, name := range names {
-		_, v := served(t, name, nodes...)
-		noError(t, v.Engine().Wait(ctx, cache.Object))
-	}
-	var all sync.WaitGroup
-	for _, n := range nodes {
-		all.Go(func() { _ = n.Stop(ctx) }) // the last one has no quorum
-	}
-	all.Wait()
-	for i, n := range nodes {
-		all.Go(func() { nodes[i] = startNode(t, n.cfg) })
-	}
-	all.Wait()
-	for _, name := range names {
-		_, v := served(t, name, nodes...)
-		noError(t, v.Engine().Wait(ctx, cache.Object))
-	}
-	for _, n := range nodes {
-		until(t, "the node is ready", func() bool { return n.member.Ready() == nil })
-	}
-	cluster = newPlatform(t, nodes...)
-	cluster.fill("b", 2)
-	wantCode(t, errorOf(cluster.first.FollowSite(ctx, api.FollowSite{URL: mirror})), api.CodeConflict, "of volumes b, c and d have diverged")
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx, mirror := t.Context(), "file://"+t.TempDir()
+		nodes, _ := startCluster(t, 3)
+		cluster, single := newPlatform(t, nodes...), startNode(t, testConfig(t))
+		names := []string{"a", "b", "c", "d"}
+		for _, name := range names {
+			cluster.create(name)
+			cluster.fill(name, 1)
+		}
+		cluster.ok(errorOf(cluster.first.AddMirror(ctx, api.AddMirror{Name: "far", URL: mirror})))
+		cluster.ok(errorOf(cluster.first.WaitMirror(ctx, "far", api.WaitMirror{})))
+		cluster.ok(errorOf(cluster.first.PublishSite(ctx, api.PublishSite{})))
+		noError(t, errorOf(single.FollowSite(ctx, api.FollowSite{URL: mirror})))
+		if p, err := single.PromoteSite(ctx, api.PromoteSite{Force: true}); err != nil || p.Failed > 0 || len(p.Volumes) != len(names) {
+			t.Fatalf("%+v, %v", p, err)
+		}
+		cluster.fill("c", 2) // the restart's objects follow these changes in the log
+		cluster.ok(errorOf(cluster.first.CreateSnapshot(ctx, "d", api.CreateSnapshot{Name: "s"})))
+		for _, name := range names {
+			_, v := served(t, name, nodes...)
+			noError(t, v.Engine().Wait(ctx, cache.Object))
+		}
+		var all sync.WaitGroup
+		for _, n := range nodes {
+			all.Go(func() { _ = n.Stop(ctx) }) // the last one has no quorum
+		}
+		all.Wait()
+		for i, n := range nodes {
+			all.Go(func() { nodes[i] = startNode(t, n.cfg) })
+		}
+		all.Wait()
+		for _, name := range names {
+			_, v := served(t, name, nodes...)
+			noError(t, v.Engine().Wait(ctx, cache.Object))
+		}
+		for _, n := range nodes {
+			until(t, "the node is ready", func() bool { return n.member.Ready() == nil })
+		}
+		cluster = newPlatform(t, nodes...)
+		cluster.fill("b", 2)
+		wantCode(t, errorOf(cluster.first.FollowSite(ctx, api.FollowSite{URL: mirror})), api.CodeConflict, "of volumes b, c and d have diverged")
+	})
 }
 
 // The steps of the manual after a promotion in a mirror leave every volume mirrored.

@@ -13,70 +13,72 @@ import (
 )
 
 func TestQuorumSurvivesASingleNodeStandby(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	nodes, _ := startCluster(t, 3)
-	cluster, single := newPlatform(t, nodes...), newPlatform(t, startNode(t, testConfig(t)))
-	switchOver := func(from, to *platform, want map[string]string) {
-		t.Helper()
-		from.ok(errorOf(from.first.HandOverSite(ctx, api.HandOverSite{})))
-		to.ok(errorOf(to.first.PromoteSite(ctx, api.PromoteSite{})))
-		for name, levels := range want {
-			if v := to.describe(name); v.Policy.Ack+" "+v.Policy.Flush != levels || (v.WantedPolicy != nil) != (to == single && name != "weak") {
-				t.Errorf("volume %s has %+v and wants %+v; want %s", name, v.Policy, v.WantedPolicy, levels)
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		nodes, _ := startCluster(t, 3)
+		cluster, single := newPlatform(t, nodes...), newPlatform(t, startNode(t, testConfig(t)))
+		switchOver := func(from, to *platform, want map[string]string) {
+			t.Helper()
+			from.ok(errorOf(from.first.HandOverSite(ctx, api.HandOverSite{})))
+			to.ok(errorOf(to.first.PromoteSite(ctx, api.PromoteSite{})))
+			for name, levels := range want {
+				if v := to.describe(name); v.Policy.Ack+" "+v.Policy.Flush != levels || (v.WantedPolicy != nil) != (to == single && name != "weak") {
+					t.Errorf("volume %s has %+v and wants %+v; want %s", name, v.Policy, v.WantedPolicy, levels)
+				}
 			}
 		}
-	}
-	for name, ack := range map[string]string{"kept": "quorum", "raised": "quorum", "changed": "quorum", "weak": "local"} {
-		cluster.ok(errorOf(cluster.first.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: 1 << 20, Ack: ack, Flush: ack})))
-	}
-	cluster.ok(errorOf(cluster.first.PublishSite(ctx, api.PublishSite{})))
-	single.ok(errorOf(single.first.FollowSite(ctx, api.FollowSite{URL: nodes[0].cfg.Bucket.URL})))
-	switchOver(cluster, single, map[string]string{"kept": "local local", "weak": "local local"})
+		for name, ack := range map[string]string{"kept": "quorum", "raised": "quorum", "changed": "quorum", "weak": "local"} {
+			cluster.ok(errorOf(cluster.first.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: 1 << 20, Ack: ack, Flush: ack})))
+		}
+		cluster.ok(errorOf(cluster.first.PublishSite(ctx, api.PublishSite{})))
+		single.ok(errorOf(single.first.FollowSite(ctx, api.FollowSite{URL: nodes[0].cfg.Bucket.URL})))
+		switchOver(cluster, single, map[string]string{"kept": "local local", "weak": "local local"})
 
-	single.ok(errorOf(single.first.ChangeVolume(ctx, "raised", api.ChangeVolume{Flush: new("object")})))
-	single.ok(errorOf(single.first.ChangeVolume(ctx, "changed", api.ChangeVolume{Ack: new("memory"), Flush: new("object")})))
-	stopNode(t, single.nodes[0])
-	single = newPlatform(t, startNode(t, single.nodes[0].cfg))
-	if p := problemOf(t, single.nodes[0], api.ProblemWeakPolicy); p == nil || !slices.Equal(p.Volumes, []string{"kept", "raised"}) {
-		t.Errorf("after a restart of the single node: %+v", p)
-	}
-	served(t, "kept", single.nodes...)
-	switchOver(single, cluster, map[string]string{"kept": "quorum quorum", "raised": "quorum object", "changed": "memory object", "weak": "local local"})
+		single.ok(errorOf(single.first.ChangeVolume(ctx, "raised", api.ChangeVolume{Flush: new("object")})))
+		single.ok(errorOf(single.first.ChangeVolume(ctx, "changed", api.ChangeVolume{Ack: new("memory"), Flush: new("object")})))
+		stopNode(t, single.nodes[0])
+		single = newPlatform(t, startNode(t, single.nodes[0].cfg))
+		if p := problemOf(t, single.nodes[0], api.ProblemWeakPolicy); p == nil || !slices.Equal(p.Volumes, []string{"kept", "raised"}) {
+			t.Errorf("after a restart of the single node: %+v", p)
+		}
+		served(t, "kept", single.nodes...)
+		switchOver(single, cluster, map[string]string{"kept": "quorum quorum", "raised": "quorum object", "changed": "memory object", "weak": "local local"})
+	})
 }
 
 // The promotion stops before it imports the configuration, and a node fails.
 func TestUnfinishedPromotionOfACluster(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	nodes, _ := startCluster(t, 3)
-	cluster, single := newPlatform(t, nodes...), newPlatform(t, startNode(t, testConfig(t)))
-	cluster.ok(errorOf(cluster.first.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: iqn})))
-	cluster.ok(errorOf(cluster.first.PublishSite(ctx, api.PublishSite{})))
-	single.ok(errorOf(single.first.FollowSite(ctx, api.FollowSite{URL: nodes[0].cfg.Bucket.URL})))
-	cluster.ok(errorOf(cluster.first.HandOverSite(ctx, api.HandOverSite{})))
-	if p, err := single.first.PromoteSite(ctx, api.PromoteSite{}); err != nil || len(p.Warnings) != 1 {
-		t.Fatalf("want one warning of the policy: %+v, %v", p, err)
-	}
-	single.ok(errorOf(single.first.HandOverSite(ctx, api.HandOverSite{})))
+	inSimulatedTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		nodes, _ := startCluster(t, 3)
+		cluster, single := newPlatform(t, nodes...), newPlatform(t, startNode(t, testConfig(t)))
+		cluster.ok(errorOf(cluster.first.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: iqn})))
+		cluster.ok(errorOf(cluster.first.PublishSite(ctx, api.PublishSite{})))
+		single.ok(errorOf(single.first.FollowSite(ctx, api.FollowSite{URL: nodes[0].cfg.Bucket.URL})))
+		cluster.ok(errorOf(cluster.first.HandOverSite(ctx, api.HandOverSite{})))
+		if p, err := single.first.PromoteSite(ctx, api.PromoteSite{}); err != nil || len(p.Warnings) != 1 {
+			t.Fatalf("want one warning of the policy: %+v, %v", p, err)
+		}
+		single.ok(errorOf(single.first.HandOverSite(ctx, api.HandOverSite{})))
 
-	// A LUN of the cluster's own is in the way of the import.
-	cluster.ok(errorOf(cluster.first.CreateVolume(ctx, api.CreateVolume{Name: "own", SizeBytes: 1 << 20, Target: iqn})))
-	wantCode(t, errorOf(cluster.first.PromoteSite(ctx, api.PromoteSite{})), api.CodeConflict, "1 of 1 volume taken over")
-	if p := cluster.describe("v").Policy; p.Ack != "quorum" || p.Flush != "quorum" {
-		t.Fatalf("before the import, the policy is %+v", p)
-	}
-	owner, _ := served(t, "v", nodes...)
-	stopNode(t, owner)
-	rest := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return n == owner })
-	n, _ := served(t, "v", rest...)
-	until(t, "the unfinished promotion is a problem", func() bool {
-		h, _ := n.Health(ctx)
-		return slices.ContainsFunc(h.Problems, func(p api.Problem) bool { return p.Command == "isergate standby promote" })
+		// A LUN of the cluster's own is in the way of the import.
+		cluster.ok(errorOf(cluster.first.CreateVolume(ctx, api.CreateVolume{Name: "own", SizeBytes: 1 << 20, Target: iqn})))
+		wantCode(t, errorOf(cluster.first.PromoteSite(ctx, api.PromoteSite{})), api.CodeConflict, "1 of 1 volume taken over")
+		if p := cluster.describe("v").Policy; p.Ack != "quorum" || p.Flush != "quorum" {
+			t.Fatalf("before the import, the policy is %+v", p)
+		}
+		owner, _ := served(t, "v", nodes...)
+		stopNode(t, owner)
+		rest := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return n == owner })
+		n, _ := served(t, "v", rest...)
+		until(t, "the unfinished promotion is a problem", func() bool {
+			h, _ := n.Health(ctx)
+			return slices.ContainsFunc(h.Problems, func(p api.Problem) bool { return p.Command == "isergate standby promote" })
+		})
+		if p := problemOf(t, n, api.ProblemWritesLost); p != nil {
+			t.Errorf("%+v", p)
+		}
 	})
-	if p := problemOf(t, n, api.ProblemWritesLost); p != nil {
-		t.Errorf("%+v", p)
-	}
 }
 
 func TestUnfinishedCommandsAreProblems(t *testing.T) {

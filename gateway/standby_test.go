@@ -153,6 +153,7 @@ func TestPromotionIsWarmAndQuick(t *testing.T) {
 }
 
 func TestIdleStandbyCostsTheSameForAnyVolumes(t *testing.T) {
+	testtier.System.Only(t)
 	simulated(t, func(t *testing.T) {
 		idle := func(sites ...*simSite) (requests []int64) {
 			time.Sleep(3 * time.Minute)

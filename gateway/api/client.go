@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/textfile"
+	"github.com/isergate/isergate/internal/network"
 )
 
 // maxResponse bounds an answer, in bytes.
@@ -61,7 +62,7 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 		c.base = "http://node"
 		c.http = &http.Client{Transport: &http.Transport{
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return new(net.Dialer).DialContext(ctx, "unix", path)
+				return network.At(path).DialContext(ctx, "unix", path)
 			},
 		}}
 		return c, nil
@@ -87,9 +88,13 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 		}
 	}
 	dialer := &net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: connectTimeout, Interval: connectTimeout, Count: 3}}
+	dial := dialer.DialContext
+	if host := network.Simulated(u.Host); host != nil {
+		dial = host.DialContext
+	}
 	c.base = "https://" + u.Host
 	c.http = &http.Client{Transport: &http.Transport{
-		TLSClientConfig: config, Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, TLSHandshakeTimeout: 2 * connectTimeout,
+		TLSClientConfig: config, Proxy: http.ProxyFromEnvironment, DialContext: dial, TLSHandshakeTimeout: 2 * connectTimeout,
 	}}
 	return c, nil
 }

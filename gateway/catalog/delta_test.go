@@ -8,7 +8,6 @@ import (
 	"math"
 	mathrand "math/rand"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -16,6 +15,7 @@ import (
 	"strings"
 	"testing"
 	"testing/quick"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -23,6 +23,8 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/network/simnet"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/scsi/reservation"
 )
 
@@ -50,14 +52,11 @@ var stores = map[string]func(testing.TB) (store Store, reread func() State){
 		}
 	},
 	"cluster": func(t testing.TB) (Store, func() State) {
-		subnet := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250))
-		free, err := net.Listen("tcp", subnet+"253:0")
-		check(t, err)
+		address := simnet.New(t).NewInterface().Address(simnet.ClusterPort)
 		o := cluster.Options{
-			Dir: t.TempDir(), Listen: free.Addr().String(), Journal: uuid.New(), Level: meta.SupportedLevel(),
+			Dir: t.TempDir(), Listen: address, Journal: uuid.New(), Level: meta.SupportedLevel(),
 			Heartbeat: 400 * time.Millisecond, Lease: time.Minute, StallAfter: time.Minute, Logger: slog.New(slog.DiscardHandler),
 		}
-		check(t, free.Close())
 		check(t, cluster.Init(o, uuid.Nil))
 		m, err := cluster.Open(o)
 		check(t, err)
@@ -136,9 +135,14 @@ var typicalChanges = map[string]func(s *State, x int){
 // Decoding, validating, sealing or encoding a record allocates, so allocations count that work.
 // The allowance is for the logarithm of a search, and for Go's maps, which allocate in pieces.
 func TestWorkPerChangeDoesNotGrow(t *testing.T) {
+	testtier.System.Only(t)
 	if testing.Short() {
 		t.Skip("fills two large catalogues")
 	}
+	synctest.Test(t, countWorkPerChange) // where the leader's periodic work cannot fall into a measurement
+}
+
+func countWorkPerChange(t *testing.T) {
 	const allowance = 200
 	for kind, open := range stores {
 		store, _ := open(t)
@@ -146,7 +150,7 @@ func TestWorkPerChangeDoesNotGrow(t *testing.T) {
 		for _, volumes := range []int{100, MaxVolumes - 1} {
 			fill(t, store, volumes)
 			for name, change := range typicalChanges {
-				least := math.Inf(1) // the leader's periodic work allocates too, so the best attempt counts
+				least := math.Inf(1) // a buffer or map may grow once, so the best attempt counts
 				for try := 0; try < 20 && (try == 0 || volumes > 100 && least > small[name]+allowance); try++ {
 					least = min(least, testing.AllocsPerRun(2, func() {
 						x++

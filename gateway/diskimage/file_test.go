@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // prelude makes "base", a sparse raw disk, and defines what the scripts of the tests use.
@@ -33,11 +35,7 @@ ova() {
 // that a symbolic link to choose the image's name, and "want" if QEMU cannot read the image.
 func makeImage(t testing.TB, script string) string {
 	t.Helper()
-	for _, tool := range []string{"qemu-img", "qemu-io", "qemu-nbd", "xz", "zstd", "bzip2", "lz4", "mkfs.ext4"} {
-		if _, err := exec.LookPath(tool); err != nil && os.Getenv("ISERGATE_REQUIRE_ALL") != "1" {
-			t.Skip(tool, "is not installed")
-		}
-	}
+	testtier.Need(t, "qemu-img", "qemu-io", "qemu-nbd", "xz", "zstd", "bzip2", "lz4", "mkfs.ext4")
 	cmd := exec.Command("sh", "-ec", prelude+script)
 	cmd.Dir = t.TempDir()
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -1,0 +1,112 @@
+package gateway
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/network"
+	"github.com/isergate/isergate/internal/network/simnet"
+	"github.com/isergate/isergate/internal/sitetest"
+)
+
+// simulatedLatency is how long a message or a journal sync takes.
+const simulatedLatency = 100 * time.Microsecond
+
+var (
+	testNetworks sync.Map // *simnet.Network by the *testing.T within inSimulatedTime
+	testMaps     sync.Map // *homemap.Mem by the data directory of a simulated node
+)
+
+// inSimulatedTime runs a parallel test in simulated time, where a busy machine cannot end a lease, depose a
+// leader or make a replica slow. Unlike in runWorld, journals and buckets are real files.
+func inSimulatedTime(t *testing.T, test func(t *testing.T)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		testNetworks.Store(t, simnet.New(t))
+		t.Cleanup(func() {
+			testNetworks.Delete(t)
+			time.Sleep(time.Minute) // Raft's goroutines may outlive their node until a timeout
+		})
+		test(t)
+	})
+}
+
+// newSimulatedHost returns nil outside inSimulatedTime.
+func newSimulatedHost(t testing.TB) *simnet.Interface {
+	if lan, ok := testNetworks.Load(t); ok {
+		return lan.(*simnet.Network).NewInterface()
+	}
+	return nil
+}
+
+// testConfig configures a small node. Within inSimulatedTime, all its sockets are on the simulated network.
+func testConfig(t testing.TB) config.Config {
+	t.Helper()
+	c := sitetest.Config(t)
+	if host := newSimulatedHost(t); host != nil {
+		c.Portals[0].Listen = host.Address(simnet.PortalPort)
+		c.Cluster.Listen = host.Address(simnet.ClusterPort)
+		c.API.Socket = host.Address(simnet.APIPort)
+		host.Delay.Store(int64(simulatedLatency))
+		testMaps.Store(c.DataDir, homemap.NewMem())
+		t.Cleanup(func() { testMaps.Delete(c.DataDir) })
+	}
+	return c
+}
+
+// machineFor returns the machine for a configuration from testConfig.
+func machineFor(c config.Config) machine {
+	maps, simulated := testMaps.Load(c.DataDir)
+	if !simulated {
+		return machine{}
+	}
+	return machine{
+		engine: func(o *cache.Options) {
+			o.FS = vfs.Faulty(vfs.OS(), func(op vfs.Op, name string, _ int64, _ int) error {
+				if op == vfs.OpSyncData && strings.Contains(name, "/journal") {
+					time.Sleep(simulatedLatency)
+				}
+				return nil
+			})
+			o.HomeStore = maps.(*homemap.Mem) // Badger's pooled objects must not pass between bubbles
+		},
+		listenAPI: func(h http.Handler) (net.Listener, http.Handler, error) {
+			l, err := network.Listen(c.API.Socket)
+			return l, h, err
+		},
+		sharesProcess: true,
+	}
+}
+
+// newTLSServer is httptest.NewTLSServer, on the simulated network within inSimulatedTime.
+func newTLSServer(t *testing.T, h http.Handler) *httptest.Server {
+	host := newSimulatedHost(t)
+	if host == nil {
+		return httptest.NewTLSServer(h)
+	}
+	l, err := network.Listen(host.Address(simnet.APIPort))
+	noError(t, err)
+	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
+	template := &x509.Certificate{IPAddresses: []net.IP{l.Addr().(*net.TCPAddr).IP}, NotAfter: time.Now().AddDate(1, 0, 0)}
+	public, private, err := ed25519.GenerateKey(nil)
+	noError(t, err)
+	certificate, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	noError(t, err)
+	s.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: private}}}
+	s.StartTLS()
+	return s
+}

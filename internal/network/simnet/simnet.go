@@ -1,0 +1,280 @@
+// Package simnet is a network in memory, for tests in simulated time. Code that opens its sockets
+// through package network uses it for the addresses that it hands out.
+package simnet
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/internal/network"
+)
+
+// The ports of a simulated node.
+const (
+	PortalPort = 23260 + iota
+	ClusterPort
+	APIPort
+)
+
+// FirstSubnet is the lowest second byte of a simulated address. Real sockets must stay below it.
+const FirstSubnet = 64
+
+var (
+	subnets    sync.Map // the subnets in use, so that parallel worlds have different addresses
+	interfaces sync.Map // *Interface by netip.Addr
+)
+
+func init() {
+	network.Simulated = func(address string) network.Host {
+		a, _ := netip.ParseAddrPort(address)
+		if i, ok := interfaces.Load(a.Addr()); ok {
+			return i.(*Interface)
+		}
+		return nil
+	}
+}
+
+// Network is a network in memory. Its addresses are 127.subnet.x.y. A failure
+// resets connections; no packet is dropped silently.
+type Network struct {
+	mu         sync.Mutex // guards the network, its interfaces and its listeners
+	subnet     byte
+	interfaces []*Interface
+	listeners  map[string]*listener
+}
+
+// New returns a network that lasts until the test ends.
+func New(t testing.TB) *Network {
+	n := &Network{subnet: FirstSubnet, listeners: map[string]*listener{}}
+	for ; ; n.subnet++ {
+		if _, taken := subnets.LoadOrStore(n.subnet, true); !taken {
+			break
+		}
+	}
+	t.Cleanup(func() {
+		for _, i := range n.interfaces {
+			interfaces.Delete(i.ip)
+		}
+		subnets.Delete(n.subnet)
+	})
+	return n
+}
+
+// Interface connects one machine. It implements network.Host.
+type Interface struct {
+	net           *Network
+	ip            netip.Addr
+	off, isolated bool
+	dialed        uint16
+	conns         []*conn
+	Delay         atomic.Int64 // nanoseconds until what it sends arrives
+}
+
+// NewInterface connects another machine, at the next address.
+func (n *Network) NewInterface() *Interface {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	number := len(n.interfaces) + 1
+	i := &Interface{net: n, ip: netip.AddrFrom4([4]byte{127, n.subnet, byte(number >> 8), byte(number)})}
+	n.interfaces = append(n.interfaces, i)
+	interfaces.Store(i.ip, i)
+	return i
+}
+
+// Address returns the address of one of its ports.
+func (i *Interface) Address(port uint16) string { return netip.AddrPortFrom(i.ip, port).String() }
+
+// Power switches the machine on or off.
+func (i *Interface) Power(on bool) { i.change(func() { i.off = !on }) }
+
+// Isolate blocks or unblocks connections to and from ClusterPort.
+func (i *Interface) Isolate(on bool) { i.change(func() { i.isolated = on }) }
+
+func (i *Interface) blocks(port uint16) bool { return i.off || i.isolated && port == ClusterPort }
+
+// change calls f, and ends the connections that are blocked afterwards.
+func (i *Interface) change(f func()) {
+	i.net.mu.Lock()
+	defer i.net.mu.Unlock()
+	f()
+	blocked := slices.DeleteFunc(slices.Clone(i.conns), func(c *conn) bool {
+		return !i.blocks(c.local.Port()) && !i.blocks(c.remote.Port())
+	})
+	for _, c := range blocked { // first, so that no reaction to the failure gets out
+		c.out.end(io.EOF)
+	}
+	for _, c := range blocked {
+		c.in.end(syscall.ECONNRESET)
+	}
+}
+
+// Listen implements network.Host.
+func (i *Interface) Listen(_, address string) (net.Listener, error) {
+	i.net.mu.Lock()
+	defer i.net.mu.Unlock()
+	if i.net.listeners[address] != nil {
+		return nil, syscall.EADDRINUSE
+	}
+	l := &listener{at: i, address: netip.MustParseAddrPort(address), backlog: make(chan *conn, 256)}
+	i.net.listeners[address] = l
+	return l, nil
+}
+
+// DialContext implements network.Host.
+func (i *Interface) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	i.net.mu.Lock()
+	defer i.net.mu.Unlock()
+	l := i.net.listeners[address]
+	if l == nil || i.blocks(l.address.Port()) || l.at.blocks(l.address.Port()) || len(l.backlog) == cap(l.backlog) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	}
+	i.dialed++
+	near := &conn{at: i, local: netip.AddrPortFrom(i.ip, 1<<15|i.dialed), remote: l.address, in: newPipe(), out: newPipe()}
+	far := &conn{at: l.at, local: near.remote, remote: near.local, in: near.out, out: near.in}
+	i.conns = append(i.conns, near)
+	l.at.conns = append(l.at.conns, far)
+	l.backlog <- far
+	return near, nil
+}
+
+type listener struct {
+	at      *Interface
+	address netip.AddrPort
+	backlog chan *conn
+	closing sync.Once
+}
+
+func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.address) }
+
+func (l *listener) Accept() (net.Conn, error) {
+	if c, ok := <-l.backlog; ok {
+		return c, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (l *listener) Close() error {
+	l.closing.Do(func() {
+		l.at.net.mu.Lock()
+		delete(l.at.net.listeners, l.address.String())
+		l.at.net.mu.Unlock()
+		close(l.backlog)
+		for c := range l.backlog {
+			_ = c.Close()
+		}
+	})
+	return nil
+}
+
+// pipe is one direction of a connection. Unlike net.Pipe it never blocks a writer, which may
+// hold a mutex.
+type pipe struct {
+	mu       sync.Mutex
+	changed  sync.Cond
+	data     bytes.Buffer
+	err      error // for the reader; only io.EOF lets it read the remaining data
+	deadline time.Time
+	delayed  [][]byte // sent, but not yet in data
+}
+
+func newPipe() *pipe {
+	p := new(pipe)
+	p.changed.L = &p.mu
+	return p
+}
+
+func (p *pipe) change(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+	p.changed.Broadcast()
+}
+
+func (p *pipe) deliver() {
+	p.change(func() {
+		p.data.Write(p.delayed[0])
+		p.delayed = p.delayed[1:]
+	})
+}
+
+func (p *pipe) end(err error) {
+	p.change(func() {
+		if p.err == nil || err != io.EOF {
+			p.err = err
+		}
+	})
+}
+
+type conn struct {
+	at            *Interface
+	local, remote netip.AddrPort
+	in, out       *pipe
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	p := c.in
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for {
+		switch {
+		case p.err != nil && p.err != io.EOF:
+			return 0, &net.OpError{Op: "read", Net: "tcp", Err: p.err}
+		case !p.deadline.IsZero() && time.Until(p.deadline) <= 0:
+			return 0, os.ErrDeadlineExceeded
+		case p.data.Len() > 0 || p.err != nil && len(p.delayed) == 0 || len(b) == 0:
+			return p.data.Read(b)
+		case p.deadline.IsZero():
+			p.changed.Wait()
+		default:
+			timer := time.AfterFunc(time.Until(p.deadline), func() { p.change(func() {}) })
+			p.changed.Wait()
+			timer.Stop()
+		}
+	}
+}
+
+func (c *conn) Write(b []byte) (n int, err error) {
+	c.out.change(func() {
+		if c.out.err != nil {
+			err = &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
+		} else if delay := c.at.Delay.Load(); delay > 0 || len(c.out.delayed) > 0 {
+			n, c.out.delayed = len(b), append(c.out.delayed, bytes.Clone(b))
+			time.AfterFunc(time.Duration(delay), c.out.deliver)
+		} else {
+			n, err = c.out.data.Write(b)
+		}
+	})
+	return n, err
+}
+
+func (c *conn) Close() error {
+	c.at.net.mu.Lock()
+	defer c.at.net.mu.Unlock()
+	c.at.conns = slices.DeleteFunc(c.at.conns, func(x *conn) bool { return x == c })
+	c.in.end(net.ErrClosed)
+	c.out.end(io.EOF)
+	return nil
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error {
+	c.in.change(func() { c.in.deadline = t })
+	return nil
+}
+
+func (c *conn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
+func (c *conn) SetWriteDeadline(time.Time) error { return nil }
+func (c *conn) LocalAddr() net.Addr              { return net.TCPAddrFromAddrPort(c.local) }
+func (c *conn) RemoteAddr() net.Addr             { return net.TCPAddrFromAddrPort(c.remote) }
