@@ -31,69 +31,75 @@ func (n *node) reissueAt(a *meta.Authority, at time.Time) {
 func TestInvalidCertificatesAreReissuedWithoutQuorum(t *testing.T) {
 	for name, offset := range map[string]time.Duration{"expired": -year, "not yet valid": year} {
 		t.Run(name, func(t *testing.T) {
-			f := newFarm(t)
-			for range 3 {
-				f.add().opt.snapshots = 1 << 20 // without a snapshot, a restarted node has no state
-			}
-			f.must(Init(f.nodes[0].opt, [16]byte{}))
-			f.nodes[0].start()
-			f.nodes[1].join(f.nodes[0])
-			f.nodes[2].join(f.nodes[0])
-			f.settled(f.nodes...)
-			a := f.nodes[0].member.State().Authorities[0]
-			for _, n := range f.nodes {
-				n.stop()
-				n.reissueAt(a, time.Now().Add(offset))
-			}
-			for _, n := range f.nodes {
-				n.start()
-			}
-			f.settled(f.nodes...)
-			for _, n := range f.nodes {
-				if left := time.Until(n.member.Status().CertificateExpiry); left < identity.NodeValidity/2 || left > identity.NodeValidity {
-					t.Errorf("the certificate of node %d expires in %v", n.n, left)
+			inSimulatedTime(t, func(t *testing.T) {
+				f := newFarm(t)
+				for range 3 {
+					f.add().opt.snapshots = 1 << 20 // without a snapshot, a restarted node has no state
 				}
-			}
+				f.must(Init(f.nodes[0].opt, [16]byte{}))
+				f.nodes[0].start()
+				f.nodes[1].join(f.nodes[0])
+				f.nodes[2].join(f.nodes[0])
+				f.settled(f.nodes...)
+				a := f.nodes[0].member.State().Authorities[0]
+				for _, n := range f.nodes {
+					n.stop()
+					n.reissueAt(a, time.Now().Add(offset))
+				}
+				for _, n := range f.nodes {
+					n.start()
+				}
+				f.settled(f.nodes...)
+				for _, n := range f.nodes {
+					if left := time.Until(n.member.Status().CertificateExpiry); left < identity.NodeValidity/2 || left > identity.NodeValidity {
+						t.Errorf("the certificate of node %d expires in %v", n.n, left)
+					}
+				}
+			})
 		})
 	}
 }
 
 // An authority created while the clock was far ahead is usable, and can be rotated away.
 func TestAuthorityFromTheFuture(t *testing.T) {
-	f := founded(t, 2)
-	first := f.nodes[0]
-	certificate, key, err := identity.NewAuthority(time.Now().Add(year))
-	f.must(err)
-	future := &meta.Authority{Fingerprint: identity.Fingerprint(certificate), Certificate: certificate, Created: time.Now().Add(year).UTC()}
-	future.Key, err = first.member.Seal(authorityPlace(future.Fingerprint), key)
-	f.must(err)
-	f.must(first.member.Update(f.ctx, func(s *meta.State) error {
-		meta.Put(&s.Authorities, future)
-		return nil
-	}))
-	rotated := func() bool { return len(first.member.State().Authorities) == 1 }
-	f.until("the first rotation", rotated)
-	f.nodes[1].restart()
-	f.add().join(first)
-	f.settled(f.nodes...)
+	inSimulatedTime(t, func(t *testing.T) {
+		f := founded(t, 2)
+		first := f.nodes[0]
+		certificate, key, err := identity.NewAuthority(time.Now().Add(year))
+		f.must(err)
+		future := &meta.Authority{Fingerprint: identity.Fingerprint(certificate), Certificate: certificate, Created: time.Now().Add(year).UTC()}
+		future.Key, err = first.member.Seal(authorityPlace(future.Fingerprint), key)
+		f.must(err)
+		f.must(first.member.Update(f.ctx, func(s *meta.State) error {
+			meta.Put(&s.Authorities, future)
+			return nil
+		}))
+		rotated := func() bool { return len(first.member.State().Authorities) == 1 }
+		f.until("the first rotation", rotated)
+		f.nodes[1].restart()
+		f.add().join(first)
+		f.settled(f.nodes...)
 
-	f.must(first.member.RotateAuthority(f.ctx))
-	f.until("the second rotation", rotated)
-	if first.member.State().Authorities[0].Fingerprint == future.Fingerprint {
-		t.Error("the rotation dropped the new authority")
-	}
+		f.must(first.member.RotateAuthority(f.ctx))
+		f.until("the second rotation", rotated)
+		if first.member.State().Authorities[0].Fingerprint == future.Fingerprint {
+			t.Error("the rotation dropped the new authority")
+		}
+	})
 }
 
 func TestUnreachablePeersAreNamed(t *testing.T) {
-	f := founded(t, 3)
-	f.nodes[1].stop()
-	f.nodes[2].stop()
-	both := func(text string) bool {
-		return strings.Contains(text, f.address(1)+" (connection refused)") && strings.Contains(text, f.address(2)+" (connection refused)")
-	}
-	f.until("both addresses in the status", func() bool { return both(f.nodes[0].member.Status().Unreachable) })
-	f.until("both addresses in the log", func() bool { return both(f.log.String()) })
-	f.nodes[1].start()
-	f.nodes[2].start()
-	f.until("a clean status", func() bool { return f.nodes[0].member.Status().Unreachable == "" })
+	inSimulatedTime(t, func(t *testing.T) {
+		f := founded(t, 3)
+		f.nodes[1].stop()
+		f.nodes[2].stop()
+		both := func(text string) bool {
+			return strings.Contains(text, f.address(1)+" (connection refused)") && strings.Contains(text, f.address(2)+" (connection refused)")
+		}
+		f.until("both addresses in the status", func() bool { return both(f.nodes[0].member.Status().Unreachable) })
+		f.until("both addresses in the log", func() bool { return both(f.log.String()) })
+		f.nodes[1].start()
+		f.nodes[2].start()
+		f.until("a clean status", func() bool { return f.nodes[0].member.Status().Unreachable == "" })
+	})
 }

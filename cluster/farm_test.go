@@ -5,18 +5,16 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -24,30 +22,26 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/internal/network/simnet"
 )
 
-// heartbeat is short, so that the tests are.
-var heartbeat = 150 * time.Millisecond
+const heartbeat = 150 * time.Millisecond
 
-// patience is how long a test may take on a machine that is busy with other things.
+// patience is how long a test may take, in simulated time.
 const patience = 5 * time.Minute
 
-// parallel is how many tests run at once: more than there are processors, since they wait most of the time.
-var parallel = 6
-
-// TestMain sets it.
-func TestMain(m *testing.M) {
-	flag.Parse()
-	_ = flag.Set("test.parallel", fmt.Sprint(parallel))
-	os.Exit(m.Run())
+// inSimulatedTime runs a test in simulated time, where a slow machine cannot end a lease or a leader's term.
+func inSimulatedTime(t *testing.T, test func(t *testing.T)) {
+	t.Parallel()
+	synctest.Test(t, test)
 }
 
-// farm is some nodes in this process, which talk by TLS over loopback, each from an address of its own.
+// farm is a set of nodes that talk TLS on a simulated network. It needs inSimulatedTime.
 type farm struct {
 	*testing.T
 	ctx   context.Context
 	dir   string
-	net   string // 127.x.y
+	hosts [256]*simnet.Interface
 	nodes []*node
 	log   *safeBuffer
 
@@ -86,40 +80,24 @@ func (l *safeBuffer) String() string {
 }
 
 func newFarm(t *testing.T) *farm {
-	t.Parallel()
-	ctx, cancel := context.WithCancel(context.Background())
-	go func() { // counts steps, not time: a machine that stood still makes nobody late
-		defer cancel()
-		for left := patience; left > 0 && ctx.Err() == nil; left -= heartbeat {
-			time.Sleep(heartbeat)
-		}
-	}()
-	f := &farm{T: t, ctx: ctx, dir: scratch(t), net: ownNet(t), cut: make(map[[2]int]bool), log: new(safeBuffer)}
+	synctest.Wait() // panics outside simulated time
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	f := &farm{T: t, ctx: ctx, dir: t.TempDir(), cut: make(map[[2]int]bool), log: new(safeBuffer)}
+	lan := simnet.New(t)
+	for i := range f.hosts {
+		f.hosts[i] = lan.NewInterface()
+	}
 	t.Cleanup(func() {
 		for _, n := range f.nodes {
 			n.stop()
 		}
 		cancel()
+		time.Sleep(time.Minute) // Raft's goroutines may outlive their member until a timeout
 		if t.Failed() {
 			t.Log(f.log)
 		}
 	})
 	return f
-}
-
-// ownNet returns 127.x.y, where no other test has nodes, in this process or another: each holds the last address of its own.
-func ownNet(t *testing.T) string {
-	for {
-		own := fmt.Sprintf("127.%d.%d", 1+rand.IntN(250), rand.IntN(250))
-		l, err := net.Listen("tcp", own+".254:7400")
-		if err == nil {
-			t.Cleanup(func() { l.Close() })
-			return own
-		}
-		if !errors.Is(err, syscall.EADDRINUSE) {
-			t.Fatal(err)
-		}
-	}
 }
 
 // add makes a machine that is no member of anything yet.
@@ -141,26 +119,7 @@ func (f *farm) add() *node {
 	return n
 }
 
-func (f *farm) address(n int) string { return fmt.Sprintf("%s.%d:7400", f.net, n+1) }
-
-// scratch is a directory that is deleted behind a member which was given up with its disk: Raft may still be at work in it for a moment.
-func scratch(t *testing.T) string {
-	dir, err := os.MkdirTemp("", "isergate-cluster-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		began := time.Now()
-		for os.RemoveAll(dir) != nil {
-			if time.Since(began) > patience {
-				t.Errorf("%s is still being written to", dir)
-				return
-			}
-			time.Sleep(heartbeat)
-		}
-	})
-	return dir
-}
+func (f *farm) address(n int) string { return f.hosts[n].Address(simnet.ClusterPort) }
 
 // founded returns a farm with a cluster of so many nodes that are up and, as far as they should, vote.
 func founded(t *testing.T, nodes int) *farm {
@@ -194,7 +153,7 @@ func (f *farm) until(what string, ok func() bool) {
 	}
 }
 
-// agreed has a change made that the cluster refuses while a node has no lease, or another one is about to take over: on a slow machine that is so now and then.
+// agreed has a change made that the cluster refuses while a node has no lease, or another one is about to take over.
 func (f *farm) agreed(what string, change func() error) {
 	f.Helper()
 	f.until(what, func() bool {
@@ -265,7 +224,7 @@ func (n *node) join(at *node) {
 	n.start()
 }
 
-// apply has a node ask to join, and returns what was decided. On a slow machine leaders change, and who wants to join has to ask again then.
+// apply has a node ask to join, and returns what was decided. It retries while there is no leader.
 func (f *farm) apply(o Options, node uuid.UUID, token string) (err error) {
 	f.Helper()
 	f.until("a leader that decides who joins", func() bool {
@@ -360,7 +319,7 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	c, err := (&net.Dialer{}).DialContext(ctx, network, address)
+	c, err := n.f.hosts[n.n].DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
@@ -378,6 +337,7 @@ type testDisk struct {
 }
 
 func (d *testDisk) write() error {
+	time.Sleep(3 * time.Millisecond) // otherwise a busy writer would stop simulated time
 	d.mu.Lock()
 	hold, err := d.hold, d.err
 	d.mu.Unlock()

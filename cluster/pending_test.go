@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
@@ -105,26 +104,27 @@ func TestOfflineVoterIsDemotedFirst(t *testing.T) {
 func TestAnyTwoRestartAfterTheThirdJoin(t *testing.T) {
 	for absent := range 3 {
 		t.Run(fmt.Sprint("without ", absent), func(t *testing.T) {
-			f := newFarm(t)
-			for i := range 3 {
-				n := f.add()
-				n.opt.Lease = 8 * time.Second // on a busy machine too, no node counts as offline
-				if i == 0 {
-					f.must(Init(n.opt, uuid.Nil))
-					n.start()
-				} else {
-					n.join(f.nodes[0])
+			inSimulatedTime(t, func(t *testing.T) {
+				f := newFarm(t)
+				for i := range 3 {
+					n := f.add()
+					if i == 0 {
+						f.must(Init(n.opt, uuid.Nil))
+						n.start()
+					} else {
+						n.join(f.nodes[0])
+					}
+					f.until("the join is complete", func() bool { return n.member.JoinPending() == "" })
 				}
-				f.until("the join is complete", func() bool { return n.member.JoinPending() == "" })
-			}
-			for _, n := range f.nodes {
-				n.stop()
-			}
-			two := without(f.nodes, f.nodes[absent])
-			for _, n := range two {
-				n.start()
-			}
-			f.must(two[0].set("a", "1"))
+				for _, n := range f.nodes {
+					n.stop()
+				}
+				two := without(f.nodes, f.nodes[absent])
+				for _, n := range two {
+					n.start()
+				}
+				f.must(two[0].set("a", "1"))
+			})
 		})
 	}
 }
@@ -132,49 +132,53 @@ func TestAnyTwoRestartAfterTheThirdJoin(t *testing.T) {
 func TestDrainedNodesCanBeSwitchedOff(t *testing.T) {
 	for _, nodes := range []int{2, 3} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
-			f := founded(t, nodes)
-			drained, last := f.nodes[:nodes-1], f.nodes[nodes-1]
-			for _, n := range drained {
-				f.must(n.member.Drain(f.ctx, n.member.ID(), true))
-				f.until("the drain is complete", func() bool { return n.member.DrainPending(n.member.ID()) == "" })
-			}
-			for _, n := range drained {
-				n.stop()
-			}
-			f.must(last.set("a", "1"))
+			inSimulatedTime(t, func(t *testing.T) {
+				f := founded(t, nodes)
+				drained, last := f.nodes[:nodes-1], f.nodes[nodes-1]
+				for _, n := range drained {
+					f.must(n.member.Drain(f.ctx, n.member.ID(), true))
+					f.until("the drain is complete", func() bool { return n.member.DrainPending(n.member.ID()) == "" })
+				}
+				for _, n := range drained {
+					n.stop()
+				}
+				f.must(last.set("a", "1"))
+			})
 		})
 	}
 }
 
 func TestReleaseVote(t *testing.T) {
-	f := founded(t, 3)
-	a, b, c := f.nodes[0], f.nodes[1], f.nodes[2]
-	c.stop()
-	f.until("the lease expires", func() bool { return a.member.State().Lease(c.member.ID()).Expired })
-	f.until("a refusal", func() bool {
-		ctx, cancel := context.WithTimeout(f.ctx, 8*heartbeat)
-		defer cancel()
-		err := a.member.ReleaseVote(ctx, b.member.ID())
-		if err == nil {
-			t.Fatal("a voter can go although the only other one is offline")
+	inSimulatedTime(t, func(t *testing.T) {
+		f := founded(t, 3)
+		a, b, c := f.nodes[0], f.nodes[1], f.nodes[2]
+		c.stop()
+		f.until("the lease expires", func() bool { return a.member.State().Lease(c.member.ID()).Expired })
+		f.until("a refusal", func() bool {
+			ctx, cancel := context.WithTimeout(f.ctx, 8*heartbeat)
+			defer cancel()
+			err := a.member.ReleaseVote(ctx, b.member.ID())
+			if err == nil {
+				t.Fatal("a voter can go although the only other one is offline")
+			}
+			if !errors.Is(err, meta.ErrRefused) { // the machine is busy
+				f.must(a.member.Drain(f.ctx, b.member.ID(), false))
+			}
+			return errors.Is(err, meta.ErrRefused)
+		})
+		if state := a.member.State().Node(b.member.ID()).State; state != meta.Up {
+			t.Errorf("the node is %s after the refusal", state)
 		}
-		if !errors.Is(err, meta.ErrRefused) { // the machine is busy
-			f.must(a.member.Drain(f.ctx, b.member.ID(), false))
-		}
-		return errors.Is(err, meta.ErrRefused)
-	})
-	if state := a.member.State().Node(b.member.ID()).State; state != meta.Up {
-		t.Errorf("the node is %s after the refusal", state)
-	}
-	f.must(a.member.ReleaseVote(f.ctx, c.member.ID()))
-	f.must(a.member.Remove(f.ctx, c.member.ID()))
-	f.settled(a, b)
+		f.must(a.member.ReleaseVote(f.ctx, c.member.ID()))
+		f.must(a.member.Remove(f.ctx, c.member.ID()))
+		f.settled(a, b)
 
-	// The only voter of two is removed, and switched off at once.
-	voter := f.leader(a, b)
-	other := without([]*node{a, b}, voter)[0]
-	f.must(other.member.ReleaseVote(f.ctx, voter.member.ID()))
-	f.must(other.member.Remove(f.ctx, voter.member.ID()))
-	voter.stop()
-	f.must(other.set("a", "1"))
+		// The only voter of two is removed, and switched off at once.
+		voter := f.leader(a, b)
+		other := without([]*node{a, b}, voter)[0]
+		f.must(other.member.ReleaseVote(f.ctx, voter.member.ID()))
+		f.must(other.member.Remove(f.ctx, voter.member.ID()))
+		voter.stop()
+		f.must(other.set("a", "1"))
+	})
 }

@@ -185,14 +185,7 @@ func needSpin(t *testing.T) {
 	if testing.Short() {
 		t.Skip("spin is not run with -short")
 	}
-	for _, program := range []string{"spin", "gcc"} {
-		if _, err := exec.LookPath(program); err != nil {
-			if os.Getenv("ISERGATE_REQUIRE_ALL") == "1" {
-				t.Fatalf("%v, and ISERGATE_REQUIRE_ALL=1 asks for it", err)
-			}
-			t.Skipf("%v (Debian: %s)", err, program)
-		}
-	}
+	testtier.System.Need(t, "spin", "gcc")
 }
 
 // replay gives the model steps to take.

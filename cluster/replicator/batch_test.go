@@ -174,7 +174,7 @@ func TestQueuedRecordsLeaveInOneSend(t *testing.T) {
 func TestStreamsAreIndependent(t *testing.T) {
 	protocol := testProtocol
 	protocol.SlowAfter = patience
-	w := newWorld(t, 3, 12, protocol)
+	w := newWorld(t, longLeases, 3, 12, protocol)
 	w.until("all is in sync", func() bool { return w.complete() && w.same() })
 	var owned [2]*store
 	for i := 1; i < len(w.volumes); i += len(w.nodes) {

@@ -56,7 +56,7 @@ func TestSmallWriteOvertakesBulk(t *testing.T) {
 		"catch-up":     {128 << 10, true, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, 2, 2*(neighbours+1), replication.Options{SlowAfter: patience, AskAgain: 100 * time.Millisecond})
+			w := newWorld(t, longLeases, 2, 2*(neighbours+1), replication.Options{SlowAfter: patience, AskAgain: 100 * time.Millisecond})
 			owner, replica := w.nodes[0], w.nodes[1] // of the even volumes
 			w.until("all is in sync", func() bool { return w.complete() && w.same() })
 			connected := func() bool {
@@ -120,7 +120,7 @@ func TestSmallWriteOvertakesBulk(t *testing.T) {
 }
 
 func TestOlderNodeGetsBulkOnOneConnection(t *testing.T) {
-	w := newWorld(t, 2, 2, replication.Options{SlowAfter: patience, AskAgain: 100 * time.Millisecond})
+	w := newWorld(t, longLeases, 2, 2, replication.Options{SlowAfter: patience, AskAgain: 100 * time.Millisecond})
 	w.until("all is in sync", w.complete)
 	older := w.nodes[1]
 	older.stop()

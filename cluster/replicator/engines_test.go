@@ -93,8 +93,8 @@ type file struct {
 
 const fileBlocks = 256
 
-func newFleet(t *testing.T, nodes, volumes int) *fleet {
-	f := &fleet{world: newWorld(t, nodes, 0, testProtocol), bucket: objectstore.NewMem()}
+func newFleet(t *testing.T, mode timing, nodes, volumes int) *fleet {
+	f := &fleet{world: newWorld(t, mode, nodes, 0, testProtocol), bucket: objectstore.NewMem()}
 	for _, n := range f.nodes {
 		m := &machine{node: n, power: &power{disk: vfs.NewMem(), store: homemap.NewMem()}}
 		f.machines = append(f.machines, m)
@@ -335,7 +335,7 @@ func TestEngines(t *testing.T) {
 	if testtier.Long.On() {
 		steps = 300
 	}
-	f := newFleet(t, 3, 2)
+	f := newFleet(t, shortLeases, 3, 2)
 	f.until("all nodes are in sync", f.complete)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
@@ -431,55 +431,57 @@ func TestEngines(t *testing.T) {
 
 // TestLineageFromBucket has a node take over that has got the volume from the bucket, and never saw the records by which its owners began: it goes on in the newest generation.
 func TestLineageFromBucket(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 0))
-	f := newFleet(t, 3, 1)
-	v := f.files[0]
-	local := cache.Policy{Ack: cache.Local, Flush: cache.Quorum}
-	for _, m := range f.machines {
-		x, _ := m.served.Load(v.config.ID)
-		if err := x.(*cache.Volume).SetPolicy(local, 0, false); err != nil {
-			t.Fatal(err)
+	inSimulatedTime(t, func(t *testing.T) {
+		rng := rand.New(rand.NewPCG(1, 0))
+		f := newFleet(t, simulated, 3, 1)
+		v := f.files[0]
+		local := cache.Policy{Ack: cache.Local, Flush: cache.Quorum}
+		for _, m := range f.machines {
+			x, _ := m.served.Load(v.config.ID)
+			if err := x.(*cache.Volume).SetPolicy(local, 0, false); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	v.config.Policy = local
-	owner := func() *machine {
-		c := f.council.state().Configuration(v.config.ID)
-		return f.machines[slices.IndexFunc(f.machines, func(m *machine) bool { return m.seat.id == c.Owner })]
-	}
-	// served writes, waits until the bucket has it, and returns the generation.
-	served := func() (generation uint64) {
-		t.Helper()
-		if err := v.write(rng); err != nil {
-			t.Fatal(err)
+		v.config.Policy = local
+		owner := func() *machine {
+			c := f.council.state().Configuration(v.config.ID)
+			return f.machines[slices.IndexFunc(f.machines, func(m *machine) bool { return m.seat.id == c.Owner })]
 		}
-		err := v.anywhere(func(x *cache.Volume) error {
-			generation = x.Status().Generation
-			return x.Wait(context.Background(), cache.Object)
-		})
-		if err != nil {
-			t.Fatal(err)
+		// served writes, waits until the bucket has it, and returns the generation.
+		served := func() (generation uint64) {
+			t.Helper()
+			if err := v.write(rng); err != nil {
+				t.Fatal(err)
+			}
+			err := v.anywhere(func(x *cache.Volume) error {
+				generation = x.Status().Generation
+				return x.Wait(context.Background(), cache.Object)
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return generation
 		}
-		return generation
-	}
-	f.until("all nodes are in sync", f.complete)
-	served()
-	first := owner()
-	first.halt(rng)
-	if g := served(); g != 2 {
-		t.Fatalf("generation %d after another node has taken over", g)
-	}
-	first.power = &power{disk: vfs.NewMem(), store: homemap.NewMem()}
-	first.restart(f)
-	f.until("all nodes are in sync", f.complete)
-	f.until("the volume is handed over", func() bool { return f.council.handOver(v.config.ID, first.seat.id) })
-	if g := served(); g != 2 || owner() != first { // it was given all that was acknowledged
-		t.Errorf("generation %d at node %d", g, owner().i)
-	}
+		f.until("all nodes are in sync", f.complete)
+		served()
+		first := owner()
+		first.halt(rng)
+		if g := served(); g != 2 {
+			t.Fatalf("generation %d after another node has taken over", g)
+		}
+		first.power = &power{disk: vfs.NewMem(), store: homemap.NewMem()}
+		first.restart(f)
+		f.until("all nodes are in sync", f.complete)
+		f.until("the volume is handed over", func() bool { return f.council.handOver(v.config.ID, first.seat.id) })
+		if g := served(); g != 2 || owner() != first { // it was given all that was acknowledged
+			t.Errorf("generation %d at node %d", g, owner().i)
+		}
+	})
 }
 
 // TestCloseWhileTheDiskStalls: a volume can be closed, and a node can stop to take part, although the disk does not answer whoever commits their records.
 func TestCloseWhileTheDiskStalls(t *testing.T) {
-	f := newFleet(t, 3, 1)
+	f := newFleet(t, longLeases, 3, 1)
 	f.until("all nodes are in sync", f.complete)
 	v, rng := f.files[0], rand.New(rand.NewPCG(1, 0))
 	for range 50 { // until each comes alone
@@ -501,7 +503,7 @@ func TestCloseWhileTheDiskStalls(t *testing.T) {
 	}()
 	select {
 	case <-closed:
-	case <-time.After(5 * time.Second):
+	case <-time.After(patience):
 		t.Error("Close waits for the disk")
 	}
 	m.power.gate.Unlock()

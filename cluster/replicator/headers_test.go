@@ -10,47 +10,48 @@ import (
 )
 
 func TestReplicasFollowWithoutTheBucket(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 0))
-	f := newFleet(t, 3, 1)
-	v := f.files[0]
-	at := func(m *machine) *cache.Volume {
-		x, _ := m.served.Load(v.config.ID)
-		return x.(*cache.Volume)
-	}
-	f.until("all nodes are in sync", f.complete)
-	i := slices.IndexFunc(f.machines, func(m *machine) bool { return at(m).Serving() == nil })
-	owner, replica := f.machines[i], f.machines[(i+1)%3]
-	// upload returns the replica's requests for n objects.
-	upload := func(n int) int64 {
-		requests := func() int64 { r := at(replica).BucketUsage().Requests; return r.Get + r.Head + r.List }
-		before := requests()
-		for range n {
-			if err := v.write(rng); err != nil {
+	inSimulatedTime(t, func(t *testing.T) {
+		rng := rand.New(rand.NewPCG(1, 0))
+		f := newFleet(t, simulated, 3, 1)
+		v := f.files[0]
+		at := func(m *machine) *cache.Volume {
+			x, _ := m.served.Load(v.config.ID)
+			return x.(*cache.Volume)
+		}
+		f.until("all nodes are in sync", f.complete)
+		i := slices.IndexFunc(f.machines, func(m *machine) bool { return at(m).Serving() == nil })
+		owner, replica := f.machines[i], f.machines[(i+1)%3]
+		// upload returns the replica's requests for n objects.
+		upload := func(n int) int64 {
+			requests := func() int64 { r := at(replica).BucketUsage().Requests; return r.Get + r.Head + r.List }
+			before := requests()
+			for range n {
+				if err := v.write(rng); err != nil {
+					t.Fatal(err)
+				}
+				f.until("no node has dirty data", func() bool {
+					return !slices.ContainsFunc(f.machines, func(m *machine) bool { return at(m).Status().DirtyBytes > 0 })
+				})
+			}
+			return requests() - before
+		}
+		if upload(2); at(replica).BucketUsage().Requests.List == 0 {
+			t.Error("the replica has not checked that it can read the bucket")
+		}
+		if n := upload(20); n > 20 {
+			t.Errorf("%d requests for 20 objects", n)
+		}
+		owner.r.headers.Load().stream.Close() // as in an older release
+		if n := upload(3); n < 3 {
+			t.Errorf("%d requests for 3 objects without the owner's headers", n)
+		}
+		owner.halt(rng)
+		for block := range v.blocks {
+			if err := v.check(block); err != nil {
 				t.Fatal(err)
 			}
-			f.until("no node has dirty data", func() bool {
-				return !slices.ContainsFunc(f.machines, func(m *machine) bool { return at(m).Status().DirtyBytes > 0 })
-			})
 		}
-		return requests() - before
-	}
-	if upload(2); at(replica).BucketUsage().Requests.List == 0 {
-		t.Error("the replica has not checked that it can read the bucket")
-	}
-	// On a busy machine a request to the owner may time out.
-	if n := upload(20); n > 20 {
-		t.Errorf("%d requests for 20 objects", n)
-	}
-	owner.r.headers.Load().stream.Close() // as in an older release
-	if n := upload(3); n < 3 {
-		t.Errorf("%d requests for 3 objects without the owner's headers", n)
-	}
-	owner.halt(rng)
-	for block := range v.blocks {
-		if err := v.check(block); err != nil {
-			t.Fatal(err)
-		}
-	}
+	})
 }
 
 func FuzzHeaders(f *testing.F) {

@@ -69,7 +69,7 @@ func TestHelp(t *testing.T) {
 		lsn++
 	}
 	idle := func() {
-		for end := time.Now().Add(10 * time.Second); c.unsent.bytes() != 0; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(patience); c.unsent.bytes() != 0; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatal("the other end does not acknowledge")
 			}
@@ -77,7 +77,7 @@ func TestHelp(t *testing.T) {
 	}
 	receive := func(n int) {
 		t.Helper()
-		_ = far.SetReadDeadline(time.Now().Add(10 * time.Second))
+		_ = far.SetReadDeadline(time.Now().Add(patience))
 		if _, err := io.ReadFull(far, make([]byte, n)); err != nil {
 			t.Fatal(err)
 		}
@@ -155,7 +155,7 @@ func TestHelpIsShort(t *testing.T) {
 				if len(c.queue) == 0 {
 					t.Error("nothing is left to the writer")
 				}
-			case <-time.After(5 * time.Second):
+			case <-time.After(patience):
 				t.Error("who helps waits for the other node")
 				go func() { _, _ = io.Copy(io.Discard, far) }()
 				<-helped

@@ -14,32 +14,35 @@ import (
 // The entries are the lease's expiry, the takeover, and up to two batches of each survivor: one for
 // its own volumes, and one for those that it takes over.
 func TestTakeoverNeedsFewEntries(t *testing.T) {
-	for _, volumes := range []int{100, 4096} {
-		if volumes > 100 && testing.Short() {
-			break
+	inSimulatedTime(t, func(t *testing.T) {
+		for _, volumes := range []int{100, 4096} {
+			if volumes > 100 && testing.Short() {
+				break
+			}
+			w := newWorld(t, simulated, 3, volumes, replication.Options{SlowAfter: patience, AskAgain: 5 * time.Second})
+			w.until("all volumes have three replicas", w.complete)
+			w.checkIdleCost()
+			if n := w.killAndCount(0); n > 6 {
+				t.Errorf("the takeover of %d volumes took %d log entries", volumes, n)
+			} else {
+				t.Logf("%d volumes: %d entries", volumes, n)
+			}
+			for _, n := range w.nodes {
+				n.stop()
+			}
 		}
-		// No timeout may expire, however slow the machine is.
-		w := newWorld(t, 3, volumes, replication.Options{SlowAfter: patience, AskAgain: 5 * time.Second})
-		w.until("all volumes have three replicas", w.complete)
-		w.checkIdleCost()
-		if n := w.killAndCount(0); n > 6 {
-			t.Errorf("the takeover of %d volumes took %d log entries", volumes, n)
-		} else {
-			t.Logf("%d volumes: %d entries", volumes, n)
-		}
-		for _, n := range w.nodes {
-			n.stop()
-		}
-	}
+	})
 }
 
 // The state machine refuses a batch below level 4, so these changes must have been sent one by one.
 func TestNoBatchBelowLevel4(t *testing.T) {
-	w := newWorldAt(t, meta.LevelFormat3, 3, 12, testProtocol)
-	w.until("all volumes have three replicas", w.complete)
-	if n := w.killAndCount(0); n < 12 || w.council.batches.Load() > 0 {
-		t.Errorf("%d entries, of which %d are batches", n, w.council.batches.Load())
-	}
+	inSimulatedTime(t, func(t *testing.T) {
+		w := newWorldAt(t, simulated, meta.LevelFormat3, 3, 12, testProtocol)
+		w.until("all volumes have three replicas", w.complete)
+		if n := w.killAndCount(0); n < 12 || w.council.batches.Load() > 0 {
+			t.Errorf("%d entries, of which %d are batches", n, w.council.batches.Load())
+		}
+	})
 }
 
 // killAndCount stops a node, and counts the log entries until the others serve everything without it.

@@ -106,7 +106,7 @@ func TestFaults(t *testing.T) {
 	if testtier.Long.On() {
 		steps = 400
 	}
-	w := newWorld(t, 3, 3, testProtocol)
+	w := newWorld(t, shortLeases, 3, 3, testProtocol)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
 	for _, v := range w.volumes {

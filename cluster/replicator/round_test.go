@@ -15,7 +15,6 @@ func (w *world) asleep() bool {
 }
 
 // checkIdleCost counts the visits of served volumes while leases are renewed and one volume changes.
-// A lease that lapses on a busy machine visits all volumes, so the best attempt counts.
 func (w *world) checkIdleCost() {
 	visits := func() (sum int64) {
 		for _, n := range w.nodes {

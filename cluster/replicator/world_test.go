@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -26,12 +27,29 @@ import (
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/replication"
+	"github.com/isergate/isergate/internal/network"
+	"github.com/isergate/isergate/internal/network/simnet"
 )
 
 // patience is how long a test may take on a machine that is busy with other things.
 const patience = 2 * time.Minute
 
-// world is some nodes in this process. They talk by TLS over loopback, and agree by the cluster's real state machine; journals, home maps and the bucket are in memory.
+// inSimulatedTime runs a parallel test in simulated time.
+func inSimulatedTime(t *testing.T, test func(t *testing.T)) {
+	t.Parallel()
+	synctest.Test(t, test)
+}
+
+// timing says what a test does about leases, which a busy machine must not be able to end unexpectedly.
+type timing int
+
+const (
+	simulated   timing = iota // on a simulated network, within inSimulatedTime
+	longLeases                // on real sockets, with no failover
+	shortLeases               // on real sockets, for fault tests in which a lease may lapse at any time
+)
+
+// world is some nodes in this process. They talk TLS, and agree by the cluster's real state machine; journals, home maps and the bucket are in memory.
 type world struct {
 	testing.TB
 	protocol  replication.Options
@@ -56,6 +74,7 @@ type node struct {
 	disks   []*disk
 	older   bool // it does not speak BulkProtocol
 	streams int
+	listen  string
 
 	visits    atomic.Int64 // of volumes that it serves
 	receiving atomic.Pointer[func(context.Context, *store, *journal.Record)]
@@ -79,11 +98,11 @@ func (n *node) run(stores []*store) {
 	n.stores = stores
 }
 
-func newWorld(t testing.TB, nodes, volumes int, protocol replication.Options) *world {
-	return newWorldAt(t, meta.SupportedLevel(), nodes, volumes, protocol)
+func newWorld(t testing.TB, mode timing, nodes, volumes int, protocol replication.Options) *world {
+	return newWorldAt(t, mode, meta.SupportedLevel(), nodes, volumes, protocol)
 }
 
-func newWorldAt(t testing.TB, level uint8, nodes, volumes int, protocol replication.Options) *world {
+func newWorldAt(t testing.TB, mode timing, level uint8, nodes, volumes int, protocol replication.Options) *world {
 	certificate, key, err := identity.NewAuthority(time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -98,11 +117,21 @@ func newWorldAt(t testing.TB, level uint8, nodes, volumes int, protocol replicat
 		out = os.Stderr
 	}
 	w.log = slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	w.council.lease = testLease
+	if mode == longLeases {
+		w.council.lease = meta.MaxLease
+	}
 	w.council.start(t)
+	lan := simnet.New(t)
 	for i := range nodes {
 		id := uuid.New()
 		w.peers = append(w.peers, identity.Peer{ID: id, Name: fmt.Sprintf("node-%d", i), Address: fmt.Sprint(i)})
-		n := &node{w: w, i: i, seat: w.council.join(id), streams: 1}
+		n := &node{w: w, i: i, seat: w.council.join(id), streams: 1, listen: "127.0.0.1:0"}
+		if mode == simulated {
+			host := lan.NewInterface()
+			host.Delay.Store(int64(100 * time.Microsecond))
+			n.listen = host.Address(simnet.ClusterPort)
+		}
 		if nodes > 2 {
 			n.streams += i % 3 // nodes need not agree
 		}
@@ -154,7 +183,7 @@ func (n *node) start() {
 	if err != nil {
 		w.Fatal(err)
 	}
-	socket, err := net.Listen("tcp", "127.0.0.1:0")
+	socket, err := network.Listen(n.listen)
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -218,7 +247,7 @@ func (w *world) dial(ctx context.Context, from, to int) (net.Conn, error) {
 	if address == nil || cut == from || cut == to {
 		return nil, errors.New("cut off")
 	}
-	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", *address)
+	c, err := network.At(w.nodes[from].listen).DialContext(ctx, "tcp", *address)
 	if err != nil {
 		return nil, err
 	}
@@ -288,6 +317,7 @@ type council struct {
 	successor atomic.Pointer[uuid.UUID] // of every volume
 
 	t                testing.TB
+	lease            time.Duration
 	entries, batches atomic.Int64 // lease renewals are not counted
 
 	mu      sync.Mutex // guards all below
@@ -392,7 +422,7 @@ func (c *council) join(id uuid.UUID) *seat {
 
 // renew renews a node's lease.
 func (s *seat) renew() {
-	l := cluster.Lease{From: time.Now(), Length: testLease}
+	l := cluster.Lease{From: time.Now(), Length: s.c.lease}
 	s.c.mu.Lock()
 	s.c.renewed[s.id] = l.From
 	s.c.mu.Unlock()
@@ -417,14 +447,14 @@ func (c *council) lead() {
 	seats := c.seats
 	c.mu.Unlock()
 	for _, s := range seats {
-		if !s.cut.Load() && !s.lease.Load().Holds(time.Now().Add(testLease*3/4)) {
+		if !s.cut.Load() && !s.lease.Load().Holds(time.Now().Add(c.lease-testLease/4)) {
 			s.renew()
 		}
 	}
 	state := c.state()
 	for _, l := range state.Leases {
 		c.mu.Lock()
-		late := began.Sub(c.renewed[l.Node]) > 2*testLease
+		late := began.Sub(c.renewed[l.Node]) > 2*c.lease
 		c.mu.Unlock()
 		if late && !l.Expired {
 			_ = c.do(uuid.Nil, meta.Command{Expire: &meta.Expire{Node: l.Node, Revision: l.Revision}})
