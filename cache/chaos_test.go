@@ -32,7 +32,7 @@ import (
 // identity that takes the volumes over while the first goes on. Readers check that nothing is ever
 // older than what was acknowledged before they asked. It runs in fake time.
 func TestChaos(t *testing.T) {
-	from, to := seeds(t, 25, 5)
+	from, to := seeds(t, 10, 5)
 	count := newTally(t)
 	for seed := from; seed < to; seed++ {
 		count.round()

@@ -205,6 +205,7 @@ func compact(volumes ...*scaledVolume) float64 {
 // Two minutes of random 4 KiB writes to 1 GiB, with a grace period of 5 s.
 // BenchmarkSustainedOverwrites does the same at full size.
 func TestCompactionKeepsUp(t *testing.T) {
+	testtier.System.Only(t)
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -242,6 +243,7 @@ func TestCompactionKeepsUp(t *testing.T) {
 
 // A minute of random 4 KiB writes to 512 MiB, faster than collection.
 func TestGarbageIsBoundedAtAnyWriteRate(t *testing.T) {
+	testtier.System.Only(t)
 	testtier.SlowUnderRace(t)
 	for name, c := range map[string]struct {
 		iops, leastIOPS int

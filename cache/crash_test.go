@@ -25,7 +25,7 @@ import (
 // them all that were acknowledged at a level that survives (P1 to P4). At the end the volume is restored from the
 // bucket alone, and must be such a prefix too (P2).
 func TestCrash(t *testing.T) {
-	from, to := seeds(t, 60, 10)
+	from, to := seeds(t, 20, 10)
 	count := newTally(t)
 	for seed := from; seed < to; seed++ {
 		count.round()

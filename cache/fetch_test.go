@@ -9,6 +9,7 @@ import (
 )
 
 func TestColdSequentialRead(t *testing.T) {
+	testtier.System.Only(t)
 	if testing.Short() {
 		t.Skip("moves 256 MiB")
 	}

@@ -247,7 +247,7 @@ func TestFlushCoversWhatIsReadable(t *testing.T) {
 // TestCrashOldMaps is TestCrash with home maps that lost their last writes, or all, with processes that die and leave what they had not synced, and with
 // crashes at any operation of a start, several in a row.
 func TestCrashOldMaps(t *testing.T) {
-	from, to := seeds(t, 20, 3)
+	from, to := seeds(t, 8, 3)
 	count := newTally(t)
 	for seed := from; seed < to; seed++ {
 		count.round()

@@ -17,7 +17,7 @@ import (
 
 var (
 	seedFlag  = flag.Uint64("journal.seed", 0, "run the power-cut test with this seed only")
-	seedsFlag = flag.Int("journal.seeds", 1000, "number of seeds of the power-cut test")
+	seedsFlag = flag.Int("journal.seeds", testtier.Long.Pick(400, 1000), "number of seeds of the power-cut test")
 )
 
 var errCut = errors.New("power is off")

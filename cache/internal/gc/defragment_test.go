@@ -65,6 +65,7 @@ func TestDefragmentationLeavesLongRunsInPlace(t *testing.T) {
 }
 
 func TestAutomaticDefragmentationFollowsTheWrites(t *testing.T) {
+	testtier.System.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size = 8 << 20
 		r := newRig(t, parttest.Config{Bytes: size, ObjectBytes: 128 << 10, CacheBytes: 4 * size}, Options{})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // smallBlocks makes maps with many extents cheap to build.
@@ -39,6 +40,7 @@ func (s *site) rotate(d *disk, i, keep int) {
 }
 
 func TestSnapshotsCostWhatChanged(t *testing.T) {
+	testtier.System.Only(t)
 	simulate(t, smallBlocks, func(s *site) {
 		const snapshots, limit = 50, 10 << 20
 		d := s.fragmented("v", 1<<30)
@@ -63,6 +65,7 @@ func TestSnapshotsCostWhatChanged(t *testing.T) {
 }
 
 func TestIdleScheduleCostsLittle(t *testing.T) {
+	testtier.System.Only(t)
 	simulate(t, smallBlocks, func(s *site) {
 		const keep, hours, limit = 480, 24, 20
 		d := s.fragmented("v", 64<<20)
@@ -97,6 +100,7 @@ func TestIdleScheduleCostsLittle(t *testing.T) {
 
 // Two volumes get the same number of writes, at random places, and the same schedule.
 func TestCostFollowsChangeNotSize(t *testing.T) {
+	testtier.System.Only(t)
 	const size, days = 32 << 20, 2
 	simulate(t, func(w *world) { smallBlocks(w); w.options.Scrub.ReadPeriod = 0 }, func(s *site) {
 		const keep, writes, limit = 24, 4, 1.5
@@ -128,6 +132,7 @@ func TestCostFollowsChangeNotSize(t *testing.T) {
 
 // The bucket holds the data and the window's writes, within the bound that docs/volumes/snapshots.md gives.
 func TestHistoryCostFollowsWrites(t *testing.T) {
+	testtier.System.Only(t)
 	const size, keep, bursts = 6 << 20, 12 * time.Hour, 24 // in a window
 	for _, written := range []int64{size / 4, 2 * size} {
 		simulate(t, func(w *world) { w.options.MaxObjectBytes = 256 << 10 }, func(s *site) {

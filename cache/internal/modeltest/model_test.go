@@ -16,7 +16,12 @@ import (
 	"github.com/isergate/isergate/internal/testtier"
 )
 
-const defaultSeeds = 60
+// By default a campaign runs leastSeeds, and then up to defaultSeeds until it has exercised all that
+// it requires.
+const (
+	leastSeeds   = 15
+	defaultSeeds = 60
+)
 
 type campaign struct {
 	steps            []step
@@ -52,6 +57,10 @@ func (c campaign) run(t *testing.T) {
 			replay.Seed(t, seed)
 			synctest.Test(t, func(t *testing.T) { c.play(newWorld(t, seed, c.oldestLevel, counts)) })
 		})
+		exercised := !slices.ContainsFunc(c.required, func(what string) bool { return counts[what] == 0 })
+		if exercised && seed >= leastSeeds && !testtier.Any() {
+			last = seed
+		}
 	}
 	var summary strings.Builder
 	for _, what := range slices.Sorted(maps.Keys(counts)) {
