@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/buckettest"
 	"github.com/isergate/isergate/objectstore/s3test"
@@ -58,6 +59,9 @@ func TestServers(t *testing.T) {
 	}
 	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
+			if kind == s3test.Radosgw {
+				testtier.System.Need(t, "radosgw")
+			}
 			if kind == s3test.Radosgw && testing.Short() {
 				t.Skip("radosgw takes a minute; not with -short")
 			}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/internal/target"
 	"github.com/isergate/isergate/iser/initiator/internal/tgtd"
 	"github.com/isergate/isergate/iser/iscsi"
@@ -52,6 +53,7 @@ func rawLogin(t *testing.T, portal, targetName string, id byte, security, operat
 
 func TestDifferentialLogins(t *testing.T) {
 	t.Parallel()
+	testtier.System.Need(t, "tgtd")
 	peer, own := tgtd.Start(t), target.Start(t, iscsi.Options{}, nil, 2048, 512)
 	const (
 		host      = "InitiatorName=" + testInitiator
@@ -208,6 +210,7 @@ var refusals = []refusal{
 
 func TestDifferentialCDBs(t *testing.T) {
 	t.Parallel()
+	testtier.System.Need(t, "tgtd")
 	peer := tgtd.Start(t)
 	own := target.Start(t, iscsi.Options{}, nil, uint64(peer.Size/512), 512)
 	open := func(portal, name string, number uint16) *LUN {

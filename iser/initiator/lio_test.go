@@ -73,6 +73,7 @@ func TestLIO(t *testing.T) {
 			continue
 		}
 		t.Run(boot.name, func(t *testing.T) {
+			testtier.System.Need(t, "qemu-system-x86_64")
 			l := labtest.ServeLIO(t, boot.lio)
 			for i, w := range boot.ways {
 				if w.long && !long {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator/internal/tgtd"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 )
@@ -50,6 +51,7 @@ func mustDial(t testing.TB, o Options) *Session {
 }
 
 func TestTgtdDiscovery(t *testing.T) {
+	testtier.System.Need(t, "tgtd")
 	srv := tgtd.Start(t)
 	targets, err := Discover(testContext(t), srv.Portal, Options{InitiatorName: testInitiator})
 	if err != nil {
@@ -68,6 +70,7 @@ func TestTgtdDiscovery(t *testing.T) {
 }
 
 func TestTgtdCHAP(t *testing.T) {
+	testtier.System.Need(t, "tgtd")
 	srv := tgtd.Start(t)
 	o := Options{Portal: srv.Portal, InitiatorName: testInitiator, TargetName: tgtd.CHAPTarget,
 		CHAP: &CHAP{User: tgtd.User, Secret: tgtd.Secret, Algorithms: []CHAPAlgorithm{CHAPMD5}}}
@@ -92,6 +95,7 @@ func TestTgtdCHAP(t *testing.T) {
 
 // Data written in every negotiated shape of a write is read back.
 func TestTgtdData(t *testing.T) {
+	testtier.System.Need(t, "tgtd")
 	srv := tgtd.Start(t)
 	r := seeded(t)
 	base := Options{Portal: srv.Portal, InitiatorName: testInitiator, TargetName: tgtd.Target}
@@ -155,6 +159,7 @@ func TestTgtdData(t *testing.T) {
 }
 
 func TestTgtdCommands(t *testing.T) {
+	testtier.System.Need(t, "tgtd")
 	srv := tgtd.Start(t)
 	ctx := testContext(t)
 	s := mustDial(t, Options{Portal: srv.Portal, InitiatorName: testInitiator, TargetName: tgtd.Target})
@@ -214,6 +219,7 @@ func TestTgtdCommands(t *testing.T) {
 
 // Many goroutines share the session; each owns a part of the unit.
 func TestTgtdConcurrent(t *testing.T) {
+	testtier.System.Need(t, "tgtd")
 	srv := tgtd.Start(t)
 	ctx := testContext(t)
 	s := mustDial(t, Options{Portal: srv.Portal, InitiatorName: testInitiator, TargetName: tgtd.Target, QueueDepth: 32,
@@ -254,6 +260,7 @@ func TestTgtdConcurrent(t *testing.T) {
 
 // A context that ends aborts its command and leaves the session usable.
 func TestTgtdCancel(t *testing.T) {
+	testtier.System.Need(t, "tgtd")
 	srv := tgtd.Start(t)
 	ctx := testContext(t)
 	s := mustDial(t, Options{Portal: srv.Portal, InitiatorName: testInitiator, TargetName: tgtd.Target})

@@ -155,13 +155,7 @@ type dissection struct {
 // dissect runs tshark, of Debian's package of that name.
 func dissect(t *testing.T, capture []byte) *dissection {
 	t.Helper()
-	path, err := exec.LookPath("tshark")
-	if err != nil {
-		if os.Getenv("ISERGATE_REQUIRE_ALL") == "1" {
-			t.Fatalf("%v, and ISERGATE_REQUIRE_ALL=1 asks for it", err)
-		}
-		t.Skipf("%v (Debian: tshark)", err)
-	}
+	testtier.System.Need(t, "tshark")
 	dir := t.TempDir()
 	file := filepath.Join(dir, "capture.pcap")
 	if err := os.WriteFile(file, capture, 0o600); err != nil {
@@ -172,7 +166,7 @@ func dissect(t *testing.T, capture []byte) *dissection {
 		"-Y", "iwarp_mpa || _ws.malformed || _ws.expert.severity > \"Note\""}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, path, args...)
+	cmd := exec.CommandContext(ctx, "tshark", args...)
 	cmd.Env = append(os.Environ(), "HOME="+dir, "XDG_CONFIG_HOME="+dir) // a person's settings do not matter
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr

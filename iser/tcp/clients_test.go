@@ -11,22 +11,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/iscsi"
 )
 
 // client runs another project's initiator. The tools are in Debian's libiscsi-bin and qemu-utils.
 func runClient(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	path, err := exec.LookPath(name)
-	if err != nil {
-		if os.Getenv("ISERGATE_REQUIRE_ALL") == "1" {
-			t.Fatalf("%v, and ISERGATE_REQUIRE_ALL=1 asks for it", err)
-		}
-		t.Skipf("%v (Debian: libiscsi-bin, qemu-utils, qemu-block-extra)", err)
-	}
+	testtier.Need(t, name)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, path, args...).CombinedOutput()
+	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}

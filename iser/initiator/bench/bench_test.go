@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/internal/target"
 	"github.com/isergate/isergate/iser/initiator/internal/tgtd"
@@ -167,6 +168,7 @@ func TestBadOptions(t *testing.T) {
 }
 
 func TestTgtd(t *testing.T) {
+	testtier.System.Need(t, "tgtd")
 	srv := tgtd.Start(t)
 	open := OpenLUN(initiator.Options{Portal: srv.Portal, InitiatorName: "iqn.2026-01.com.example:bench", TargetName: tgtd.Target}, tgtd.LUN)
 	for _, o := range []Options{

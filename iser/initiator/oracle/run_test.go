@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/internal/target"
 	"github.com/isergate/isergate/iser/initiator/internal/tgtd"
@@ -18,6 +19,7 @@ import (
 // nothing that is in the page cache, so every acknowledged write must be there. There is no write-same: tgtd
 // carries it out by sectors of 512 bytes, and the kill may tear a block of 4 KiB, as SCSI allows.
 func TestTgtdKill(t *testing.T) {
+	testtier.System.Need(t, "tgtd")
 	srv := tgtd.Start(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

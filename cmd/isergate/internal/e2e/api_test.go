@@ -17,6 +17,7 @@ import (
 
 func TestGeneratedClient(t *testing.T) {
 	t.Parallel()
+	generator := pinnedTool(t, "oapi-codegen")
 	g, dir := newGateway(t).start(), t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join(repoRoot, ".ci/apiclient"))); err != nil {
 		t.Fatal(err)
@@ -25,7 +26,6 @@ func TestGeneratedClient(t *testing.T) {
 	if err := os.WriteFile(dir+"/openapi.json", []byte(document), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	generator := strings.TrimSpace(must(t, filepath.Join(repoRoot, ".ci/tool"), "oapi-codegen"))
 	must(t, generator, "-generate", "types,client", "-package", "main", "-o", dir+"/client.go", dir+"/openapi.json")
 	got := must(t, "go", "run", "-C", dir, "-trimpath", ".", strings.TrimPrefix(g.api(), "unix:"))
 	if want := "create v available\nmap v 0\noverview false\nvolume_mapped isergate lun unmap iqn.2026-11.com.example:generated 0\ndelete 200\ndelete 200\n"; got != want {

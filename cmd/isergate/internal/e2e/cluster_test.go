@@ -72,7 +72,7 @@ func TestVolumeCommandsReportNoQuorum(t *testing.T) {
 
 func TestMappingIsServedByAllNodesAtOnce(t *testing.T) {
 	t.Parallel()
-	c := startNodes(t, "file://"+t.TempDir(), 3, nil)
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, longLease)
 	c.all[0].run("volume", "create", "v", "--size", "1MiB", "--target", target)
 	var clients []*api.Client
 	for _, g := range c.all {

@@ -190,15 +190,22 @@ func TestRollingUpgradeFromSecondRelease(t *testing.T) {
 }
 
 func TestRollingUpgradeFromLastRelease(t *testing.T) {
+	testtier.System.Need(t, "git")
 	r := testtier.LastRelease()
 	upgradeSites(t, r, r.BinaryInEveryRun(t))
 }
 
 func TestRollingUpgradeFromEarlierReleases(t *testing.T) {
 	t.Parallel()
+	testtier.System.Need(t, "git")
 	releases := testtier.EveryRelease()
-	for _, r := range releases[2 : len(releases)-1] { // the first two and the last have their own tests
-		t.Run(r.Version, func(t *testing.T) { upgradeSites(t, r, r.Binary(t)) })
+	for i := 2; i < len(releases)-1; i++ { // the first two and the last have their own tests
+		r := releases[i]
+		program := r.Binary
+		if needsFinalizing(r) && !needsFinalizing(releases[i+1]) { // so that every run raises a format level under load
+			program = r.BinaryInEveryRun
+		}
+		t.Run(r.Version, func(t *testing.T) { upgradeSites(t, r, program(t)) })
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // libiscsi's conformance suite, iscsi-test-cu, as Debian 12 has it (1.19.0), against the running program: test by
@@ -123,6 +124,9 @@ func TestConformance(t *testing.T) {
 		}
 	}
 	kinds := lunKinds(g.dir)
+	if !testtier.System.On() { // run the whole suite on the first kind only
+		kinds = slices.DeleteFunc(kinds, func(k lunKind) bool { return k.suites == "" && k.name != kinds[0].name })
+	}
 	if testing.Short() { // the race detector makes the program several times slower: what runs concurrently, on one LUN
 		kinds = kinds[:1]
 		all = slices.DeleteFunc(slices.Clone(all), func(name string) bool {
@@ -161,7 +165,7 @@ func TestConformance(t *testing.T) {
 		}
 	})
 	t.Logf("%d tests on %d kinds of LUN in %s", len(all), len(kinds), time.Since(began).Round(time.Second))
-	if testing.Short() || t.Failed() {
+	if len(kinds) < len(lunKinds(g.dir)) || t.Failed() {
 		return
 	}
 

@@ -18,9 +18,9 @@ const csiSource = repoRoot + "/cmd/isergate-csi"
 // csiPrograms returns a directory with the driver, csi-sanity, and the tests that call them.
 func csiPrograms(t *testing.T) string {
 	dir := t.TempDir()
+	must(t, "cp", pinnedTool(t, "csi-sanity"), dir+"/csi-sanity")
 	buildCSI(t, dir)
 	must(t, "env", "CGO_ENABLED=0", "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", dir, csiSource+"/internal/calls")
-	must(t, "cp", strings.TrimSpace(must(t, repoRoot+"/.ci/tool", "csi-sanity")), dir+"/csi-sanity")
 	return dir
 }
 

@@ -89,7 +89,7 @@ func TestBucketDamageIsReportedUntilAccepted(t *testing.T) {
 func TestBucketDamageSurvivesFailover(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io")
-	c := newCluster(t, 3)
+	c := newCluster(t, 3, longLease)
 	c.vote(c.all...)
 	owner := c.owner("crash")
 	other := c.all[(slices.Index(c.all, owner)+1)%3]

@@ -231,7 +231,7 @@ func (c *diskCampaign) rot(files string, bits int) string {
 
 // boot starts a machine whose gateway has its data on the disk.
 func (c *diskCampaign) boot() {
-	c.m = &machine{Guest: labtest.Boot(c.t, lab.Options{Forward: []int{3260}, Disk: c.d.uri()})}
+	c.m = &machine{Guest: bootGuest(c.t, lab.Options{Forward: []int{3260}, Disk: c.d.uri()})}
 	c.m.portal = c.m.Forwarded(3260)
 	// The program itself must not be on the disk that fails.
 	c.m.Run(`mkdir -p /disk && mount -t ext4 -o errors=continue /dev/vdb /disk && cp /disk/isergate /run/

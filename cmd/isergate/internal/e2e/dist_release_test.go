@@ -19,7 +19,7 @@ import (
 
 // taggedCheckout returns a repository at the tag v1.2.3 that has the release script.
 func taggedCheckout(t *testing.T) string {
-	need(t, "git")
+	testtier.System.Need(t, "git")
 	dir := t.TempDir()
 	must(t, "install", "-Dt", dir+"/deploy", repoRoot+"/deploy/release", repoRoot+"/deploy/image", repoRoot+"/deploy/Containerfile")
 	inCheckout(t, dir, `
@@ -120,7 +120,7 @@ func startRegistry(t *testing.T) string {
 func TestDistPublishes(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	need(t, "gh", "jq", "skopeo", "docker-registry")
+	testtier.System.Need(t, "gh", "jq", "skopeo", "docker-registry")
 	dir, registry, github := taggedCheckout(t), startRegistry(t), &fakeGitHub{}
 	listener, err := net.Listen("unix", dir+"/sock")
 	if err != nil {

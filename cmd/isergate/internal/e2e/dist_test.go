@@ -18,7 +18,7 @@ import (
 func TestDist(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	need(t, "git", "make", "lintian", "rpm", "qemu-io", "skopeo")
+	testtier.System.Need(t, "git", "make", "lintian", "rpm", "qemu-io", "skopeo")
 	dist := os.Getenv("ISERGATE_DIST")
 	if dist == "" {
 		dist = t.TempDir()
@@ -163,7 +163,7 @@ trap '[ $? = 0 ] || { echo "failed: $BASH_COMMAND"; inside journalctl -n 60; }' 
 func bootSystemd(t *testing.T, deb string) *labtest.Guest {
 	disk := filepath.Join(t.TempDir(), "disk")
 	must(t, "mke2fs", "-q", "-t", "ext4", disk, "3G")
-	g := labtest.Boot(t, lab.Options{
+	g := bootGuest(t, lab.Options{
 		MemoryMiB: 2048, Disk: disk,
 		Packages: []string{"systemd", "dbus", "dpkg", "dash", "init-system-helpers", "perl-base", "libc-bin", "ibverbs-providers"},
 	})

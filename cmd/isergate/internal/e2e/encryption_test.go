@@ -131,7 +131,7 @@ func TestKeysInACluster(t *testing.T) {
 	_, rng := crashRounds(t, 1)
 	first, _ := newMasterKey(t)
 	second, secondID := newMasterKey(t)
-	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.useKeys(first) })
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, longLease, func(g *gatewayProcess) { g.useKeys(first) })
 	c.depth = 2
 	c.vote(c.all...)
 	g, h := c.all[0], newHistory(t, rng)
@@ -175,7 +175,7 @@ func TestRotatedKeyIsNotMissedAfterFailover(t *testing.T) {
 	first, _ := newMasterKey(t)
 	second, secondID := newMasterKey(t)
 	bucket := filepath.Join(t.TempDir(), "bucket")
-	c := startNodes(t, "file://"+bucket, 3, nil, func(g *gatewayProcess) { g.useKeys(first) })
+	c := startNodes(t, "file://"+bucket, 3, nil, longLease, func(g *gatewayProcess) { g.useKeys(first) })
 	c.vote(c.all...)
 	c.all[0].run("volume", "import", c.all[0].putFile("image", "data"), "v", "--encrypt", "--format", "raw")
 	c.inSync("v", 3)

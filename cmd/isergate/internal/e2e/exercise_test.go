@@ -107,7 +107,7 @@ func exerciseOnS3(t *testing.T, kind s3test.Kind, nodes int) {
 	}
 	var g *gatewayProcess
 	if bucket := server.URL("isergate", "site"); nodes > 1 {
-		g = startNodes(t, bucket, nodes, nil, func(g *gatewayProcess) { g.env = server.Env() }).all[1]
+		g = startNodes(t, bucket, nodes, nil, longLease, func(g *gatewayProcess) { g.env = server.Env() }).all[1]
 	} else {
 		g = newGatewayOn(t, bucket, smallCache)
 		g.env = server.Env()

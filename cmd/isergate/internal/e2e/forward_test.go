@@ -18,7 +18,6 @@ import (
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 	"github.com/isergate/isergate/iser/lab"
-	"github.com/isergate/isergate/iser/lab/labtest"
 )
 
 // lun opens LUN 0 of the test's target over this node alone.
@@ -99,7 +98,7 @@ func TestForwardedWrites(t *testing.T) {
 	}
 	t.Parallel()
 	rounds, rng := crashRounds(t, testtier.Soak.Pick(1, 10))
-	c := newCluster(t, 3)
+	c := newCluster(t, 3, longLease)
 	owner, ctx := c.owner("crash"), t.Context()
 	paths := []*initiator.LUN{owner.lun("iqn.2026-11.com.example:a")}
 	for _, g := range c.all {
@@ -240,7 +239,7 @@ func TestSuspendedForwarder(t *testing.T) {
 func TestLinuxForwarded(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	guest := labtest.Boot(t, lab.Options{})
+	guest := bootGuest(t, lab.Options{})
 	c := newCluster(t, 3)
 	owner := c.owner("crash")
 	via := c.all[(slices.Index(c.all, owner)+1)%3]

@@ -24,7 +24,8 @@ type smallDisk struct {
 }
 
 func newSmallDisk(t *testing.T, dir string, mib int) *smallDisk {
-	need(t, "unshare", "nsenter")
+	needMounts(t)
+	need(t, "nsenter")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -36,14 +37,15 @@ func newSmallDisk(t *testing.T, dir string, mib int) *smallDisk {
 	}
 	t.Cleanup(func() { _, _ = stdin.Close(), holder.Wait() })
 	if _, err := bufio.NewReader(stdout).ReadString('\n'); err != nil {
-		t.Skip("cannot mount a tmpfs in a user namespace")
+		t.Fatal("cannot mount a tmpfs:", err)
 	}
 	pid := strconv.Itoa(holder.Process.Pid)
 	return &smallDisk{t, dir, filepath.Join("/proc", pid, "root", dir), []string{"nsenter", "-t", pid, "-U", "-m", "--preserve-credentials"}}
 }
 
 func (d *smallDisk) resize(mib int) {
-	must(d.t, d.enter[0], append(d.enter[1:], "mount", "-o", fmt.Sprintf("remount,size=%dM", mib), d.dir)...)
+	// The current options name the owner by an ID that is not valid in the namespace.
+	must(d.t, d.enter[0], append(d.enter[1:], "mount", "--options-mode=ignore", "-o", fmt.Sprintf("remount,size=%dM", mib), d.dir)...)
 }
 
 // Every way of freeing space works in a store of 60 MiB that refuses uploads.

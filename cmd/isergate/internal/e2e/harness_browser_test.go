@@ -27,7 +27,7 @@ const (
 
 func needBrowser(t testing.TB) {
 	t.Helper()
-	need(t, "node", "chromium", esbuild)
+	testtier.System.Need(t, "node", "chromium", esbuild)
 }
 
 // script is a running program of the dashboard's test directory, which drives Chromium. It

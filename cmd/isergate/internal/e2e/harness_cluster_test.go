@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
 )
@@ -30,10 +31,18 @@ type nodes struct {
 }
 
 // newCluster starts n gateways, makes a cluster of them by the commands of docs/operate/clustering.md, and a volume that all of them hold.
-func newCluster(t *testing.T, n int) *nodes {
-	c := startNodes(t, "file://"+t.TempDir(), n, nil)
+func newCluster(t *testing.T, n int, prepare ...func(*gatewayProcess)) *nodes {
+	c := startNodes(t, "file://"+t.TempDir(), n, nil, prepare...)
 	c.create()
 	return c
+}
+
+// longLease prepares a node of a test that waits for no lease to expire. A busy machine then causes
+// no failover that the test does not expect.
+func longLease(g *gatewayProcess) {
+	if os.Getenv("ISERGATE_LEASE") == "" {
+		g.configure(fmt.Sprintf("cluster: {lease: %v}", config.MaxLease))
+	}
 }
 
 // create makes a volume that all nodes hold.

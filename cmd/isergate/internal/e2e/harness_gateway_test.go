@@ -156,7 +156,8 @@ func (g *gatewayProcess) stop() int {
 // try runs a command against the gateway.
 func (g *gatewayProcess) try(args ...string) result {
 	g.t.Helper()
-	return execute(g.t, g.env, g.program, append(args, "--api", g.api())...)
+	env := append([]string{"GOGC=400"}, g.env...) // saves a sixth of a short command's time
+	return execute(g.t, env, g.program, append(args, "--api", g.api())...)
 }
 
 // run is try for a command that has to succeed.

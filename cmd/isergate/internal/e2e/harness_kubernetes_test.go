@@ -161,7 +161,7 @@ func (k *kubernetes) image(name, program string, entrypoint ...string) string {
 
 // bootNode starts the node n1, with the image localhost/busybox:1 and the given ones.
 func (k *kubernetes) bootNode(images ...string) *labtest.Guest {
-	guest := labtest.Boot(k.t, lab.Options{MemoryMiB: 2048, Packages: []string{"containerd", "runc"}})
+	guest := bootGuest(k.t, lab.Options{MemoryMiB: 2048, Packages: []string{"containerd", "runc"}})
 	guest.Run(`
 initiator
 modprobe -a dm-multipath dm-service-time scsi_dh_alua loop

@@ -5,6 +5,8 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // network connects the machines of a cluster of three: each node has a network namespace of its own, which initiators reach by a bridge. What is sent to one that is cut off is lost, as on a wire.
@@ -20,10 +22,10 @@ const machines = 3
 
 func newNetwork(t *testing.T) *network {
 	t.Helper()
+	testtier.System.Need(t, "ip", "tc", "nsenter")
 	if os.Geteuid() != 0 {
 		t.Skip("only root makes network namespaces")
 	}
-	need(t, "ip", "tc", "nsenter")
 	n := freePort(t) // a number that no other test process holds
 	w := &network{t: t, id: fmt.Sprintf("ig%d-%d", os.Getpid()%100000, n), subnet: fmt.Sprintf("10.%d.%d", 200+n/250, n%250)}
 	t.Cleanup(func() { // the nodes have ended

@@ -11,9 +11,13 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
+	"github.com/isergate/isergate/iser/lab"
+	"github.com/isergate/isergate/iser/lab/labtest"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -108,18 +112,30 @@ func poll(limit time.Duration, ok func() bool) bool {
 	return true
 }
 
-// need skips the test without a program, or fails it when everything is required.
-func need(t testing.TB, programs ...string) {
+var need = testtier.Need
+
+// needMounts skips the test if this user cannot have a mount namespace.
+func needMounts(t testing.TB) {
 	t.Helper()
-	for _, p := range programs {
-		if _, err := exec.LookPath(p); err == nil {
-			continue
-		}
-		if os.Getenv("ISERGATE_REQUIRE_ALL") == "1" {
-			t.Fatalf("%s is not installed, and ISERGATE_REQUIRE_ALL=1 asks for it", p)
-		}
-		t.Skipf("%s is not installed: run .ci/install", p)
+	need(t, "unshare", "mount")
+	if r := execute(t, nil, "unshare", "-rm", "mount", "-t", "tmpfs", "none", os.TempDir()); r.code != 0 {
+		t.Skip("cannot mount a tmpfs in a user namespace:", r.stderr)
 	}
+}
+
+// pinnedTool returns the path of a program that .ci/tool downloads and builds.
+func pinnedTool(t testing.TB, name string) string {
+	t.Helper()
+	if !testtier.System.On() {
+		t.Skipf("needs %s: run make test-system", name)
+	}
+	return strings.TrimSpace(must(t, repoRoot+"/.ci/tool", name))
+}
+
+func bootGuest(t testing.TB, o lab.Options) *labtest.Guest {
+	t.Helper()
+	testtier.System.Need(t, "qemu-system-x86_64")
+	return labtest.Boot(t, o)
 }
 
 // result is how a command ended.

@@ -27,7 +27,7 @@ type vmHost struct {
 
 func newVMHost(t *testing.T, portal string) *vmHost {
 	testtier.Lab.Only(t)
-	need(t, "libvirtd", "virtlogd", "virsh", "qemu-system-x86_64", "qemu-img", "as", "ld")
+	testtier.System.Need(t, "libvirtd", "virtlogd", "virsh", "qemu-system-x86_64", "qemu-img", "as", "ld")
 	dir, err := os.MkdirTemp("", "isergate-vm-") // short: a socket's path is limited
 	if err != nil {
 		t.Fatal(err)

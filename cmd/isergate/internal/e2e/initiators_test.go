@@ -14,12 +14,13 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // Every program of Debian that speaks iSCSI without the kernel, and what stands on one of them.
 func TestEveryClient(t *testing.T) {
 	t.Parallel()
-	need(t, "iscsi-ls", "iscsi-inq", "iscsi-readcapacity16", "iscsi-swp", "iscsi-perf", "qemu-img", "qemu-io", "qemu-nbd", "nbdinfo", "nbdcopy", "nbdkit", "fio", "cmp")
+	testtier.System.Need(t, "iscsi-ls", "iscsi-inq", "iscsi-readcapacity16", "iscsi-swp", "iscsi-perf", "qemu-img", "qemu-io", "qemu-nbd", "nbdinfo", "nbdcopy", "nbdkit", "fio", "cmp")
 	g := newGateway(t, "--open").start()
 	for i, block := range []string{"512", "4096"} {
 		g.run("volume", "create", "v"+block, "--size", "64MiB", "--block-size", block, "--target", target, "--lun", fmt.Sprint(i))
@@ -156,7 +157,7 @@ func bootSector(t *testing.T) []byte {
 // A machine boots from a LUN: by QEMU's initiator below a virtual disk, and by iPXE's own initiator over a virtual network.
 func TestBoot(t *testing.T) {
 	t.Parallel()
-	need(t, "qemu-io", "qemu-system-x86_64")
+	testtier.System.Need(t, "qemu-io", "qemu-system-x86_64")
 	g := newGateway(t, "--open").start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
 	sector := filepath.Join(g.dir, "sector")

@@ -98,7 +98,7 @@ func startCinder(t *testing.T, site *driverSite, token string) (dir, listen stri
 func TestLinuxCinder(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	need(t, "debugfs", "/usr/bin/python3", "mypy")
+	testtier.System.Need(t, "debugfs", "/usr/bin/python3", "mypy")
 	site := newDriverSite(t)
 	token := site.startForGuest().all[0].scopedToken("cinder-", "20GiB")
 	dir, listen := startCinder(t, site, token)

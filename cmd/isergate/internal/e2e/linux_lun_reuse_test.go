@@ -171,7 +171,7 @@ brick() {
 func TestLinuxReusedLUNWithOSBrick(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	guest := labtest.Boot(t, lab.Options{Packages: []string{"python3-os-brick", "tzdata"}})
+	guest := bootGuest(t, lab.Options{Packages: []string{"python3-os-brick", "tzdata"}})
 	listen := freeAddress(t)
 	g := newGateway(t, "--open")
 	g.args[slices.Index(g.args, "--portal")+1] = listen + ",advertise=" + labtest.Portal(t, listen)

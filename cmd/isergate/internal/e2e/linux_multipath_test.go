@@ -37,7 +37,7 @@ func advertiseToGuest(g *gatewayProcess) {
 
 // bootMultipathHost runs the daemons that systemd would start, each with Debian's default configuration.
 func bootMultipathHost(t *testing.T, packages ...string) *labtest.Guest {
-	guest := labtest.Boot(t, lab.Options{Packages: packages})
+	guest := bootGuest(t, lab.Options{Packages: packages})
 	guest.Run(`
 initiator
 modprobe -a dm-multipath dm-service-time scsi_dh_alua

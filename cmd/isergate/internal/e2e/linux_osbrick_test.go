@@ -58,7 +58,7 @@ func TestLinuxOSBrick(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io", "qemu-img")
 	const name, secret = "iqn.2004-10.com.example:Compute_01", "the-host-secret"
-	guest := labtest.Boot(t, lab.Options{Packages: []string{"python3-os-brick", "tzdata"}})
+	guest := bootGuest(t, lab.Options{Packages: []string{"python3-os-brick", "tzdata"}})
 	listen := freeAddress(t)
 	portal := labtest.Portal(t, listen)
 	g := newGatewayOn(t, "", smallCache+"iscsi:\n  require_discovery_chap: true\n", "--open")

@@ -132,7 +132,7 @@ func each(volumes []*policyVolume, words string) string {
 
 func TestLinuxPolicies(t *testing.T) {
 	t.Parallel()
-	guest := labtest.Boot(t, lab.Options{})
+	guest := bootGuest(t, lab.Options{})
 	portal := freeAddress(t)
 	g := newGateway(t, "--open")
 	g.args[slices.Index(g.args, "--portal")+1] = portal + ",advertise=" + labtest.Portal(t, portal)

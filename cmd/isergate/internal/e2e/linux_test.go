@@ -34,7 +34,7 @@ type linux struct {
 // newLinux boots a guest and starts a gateway with two LUNs of 512 MiB for it.
 func newLinux(t *testing.T) *linux {
 	t.Helper()
-	guest := labtest.Boot(t, lab.Options{}) // first: it may skip the test
+	guest := bootGuest(t, lab.Options{}) // first: it may skip the test
 	portal := freeAddress(t)
 	g := newGatewayOn(t, "", roomyCache, "--open")
 	g.args[slices.Index(g.args, "--portal")+1] = portal + ",advertise=" + labtest.Portal(t, portal)

@@ -19,7 +19,7 @@ var verbsSteps string
 
 // verbsGuest boots a guest that has rdma-core and a build of the gateway with verbs.
 func verbsGuest(t testing.TB) *labtest.Guest {
-	g := labtest.Boot(t, lab.Options{MemoryMiB: 3072, Packages: []string{"ibverbs-providers"}})
+	g := bootGuest(t, lab.Options{MemoryMiB: 3072, Packages: []string{"ibverbs-providers"}})
 	installVerbs(t, g, "isergate", "cmd/isergate", "build")
 	return g
 }

@@ -43,7 +43,7 @@ func refusedWith(err error, status pdu.LoginStatus) bool {
 
 func TestLoginNames(t *testing.T) {
 	t.Parallel()
-	need(t, "iscsi-inq", "qemu-system-x86_64")
+	need(t, "iscsi-inq")
 	const mixed = "iqn.2026-11.com.Example:SQL_data"
 	g := newGateway(t).start()
 	g.run("volume", "create", "v", "--size", "1MiB", "--target", mixed)
@@ -67,7 +67,10 @@ func TestLoginNames(t *testing.T) {
 		}
 	}
 	g.run("acl", "add", mixed, "iqn.2008-11.org.linux-kvm:Web1")
-	must(t, "sh", "-c", `echo quit | qemu-system-x86_64 -name Web1 -M none -display none -monitor stdio -drive "if=none,format=raw,file=$0"`, g.url(mixed, 0))
+	t.Run("QEMU", func(t *testing.T) {
+		testtier.System.Need(t, "qemu-system-x86_64")
+		must(t, "sh", "-c", `echo quit | qemu-system-x86_64 -name Web1 -M none -display none -monitor stdio -drive "if=none,format=raw,file=$0"`, g.url(mixed, 0))
+	})
 }
 
 // A host presents the same secret at discovery, at targets with CHAP and at targets without.

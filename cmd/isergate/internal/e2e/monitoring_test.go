@@ -93,7 +93,7 @@ func TestAlertRules(t *testing.T) {
 			t.Errorf("%s has no case in %s", r.Alert, cases)
 		}
 	}
-	need(t, "promtool")
+	testtier.System.Need(t, "promtool")
 	must(t, "promtool", "test", "rules", cases)
 }
 
@@ -165,7 +165,7 @@ func (p prometheusServer) await(step func(), queries ...string) {
 // activate their alerts and repairs clear them. TestAlertRules covers the delay until they fire.
 func TestPrometheusScrapesCluster(t *testing.T) {
 	t.Parallel()
-	need(t, "prometheus", "qemu-io")
+	testtier.System.Need(t, "prometheus", "qemu-io")
 	targets := []string{freeAddress(t), freeAddress(t), freeAddress(t)}
 	p := startPrometheus(t, targets)
 	bucket := t.TempDir()

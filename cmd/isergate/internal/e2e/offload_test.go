@@ -60,7 +60,7 @@ func TestCopyOffloadAndReadOnlyAcrossNodes(t *testing.T) {
 	need(t, "iscsi-test-cu", "qemu-io", "qemu-img")
 	const second, readers, secret = target + "-2", target + "-ro", "forward-secret-1"
 	const protected, unreachable, conflict = "sense 7", "sense A", "status 18"
-	c := startNodes(t, "file://"+t.TempDir(), 3, nil)
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, longLease)
 	g := c.all[2]
 	c.all[0].run("volume", "create", "a", "--size", "16MiB", "--target", target)
 	c.all[1].run("volume", "create", "b", "--size", "16MiB", "--target", second, "--ack", "object")

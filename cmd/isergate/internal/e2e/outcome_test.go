@@ -33,7 +33,7 @@ func (c *nodes) handOver(owner *gatewayProcess) {
 // second comes from an initiator that was last told WCE=0, before the failover.
 func TestInterruptedWrite(t *testing.T) {
 	t.Parallel()
-	c, ctx := newCluster(t, 3), t.Context()
+	c, ctx := newCluster(t, 3, longLease), t.Context()
 	owner := c.owner("crash")
 	via := c.all[(slices.Index(c.all, owner)+1)%3]
 	stale, informed := via.lun("iqn.2026-11.com.example:stale"), via.lun("iqn.2026-11.com.example:informed")

@@ -34,11 +34,12 @@ func TestOwnerChanges(t *testing.T) {
 		t.Errorf("a write at 24 MiB of a volume of 32 MiB: %v", err)
 	}
 
+	needMounts(t)
 	c.inSync("crash", 3)
 	dir := strings.TrimPrefix(g.bucket(), "file://")
 	g.kill()
 	// What is mounted there now is a bucket of another version: this node opens no copy.
-	g.within = []string{"unshare", "-m", "sh", "-c", "mount -t tmpfs none " + dir + " && echo another >" + dir + "/FORMAT && exec \"$@\"", "sh"}
+	g.within = []string{"unshare", "-rm", "sh", "-c", "mount -t tmpfs none " + dir + " && echo another >" + dir + "/FORMAT && exec \"$@\"", "sh"}
 	g.start()
 	g.json(&s, "status")
 	c.until("another node serves the volume", func() bool {

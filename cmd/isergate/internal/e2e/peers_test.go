@@ -214,7 +214,7 @@ func (o *oursCut) open(ctx context.Context) (oracle.Unit, uint32, func(), error)
 type tgtCut struct{ cut }
 
 func (p *tgtCut) start(t *testing.T) {
-	p.guest = labtest.Boot(t, lab.Options{Forward: []int{3260}, Disk: p.uri()})
+	p.guest = bootGuest(t, lab.Options{Forward: []int{3260}, Disk: p.uri()})
 	p.guest.Run("mkdir -p /disk /var/run/tgtd && mount -t ext4 /dev/vdb /disk")
 	const run = "/disk/lib/ld-linux-x86-64.so.2 --library-path /disk/lib /disk/"
 	p.guest.Start("exec " + run + "tgtd -f --iscsi portal=0.0.0.0:3260")
@@ -356,7 +356,7 @@ func (y *score) rounds(t *testing.T, c contestant, rng *rand.Rand, rounds int) {
 // acknowledged and of the flushed writes is gone. Only isergate is judged. ISERGATE_LAB=1; s3backer comes by apt install s3backer, and root mounts it.
 func TestPeers(t *testing.T) {
 	testtier.Lab.Only(t)
-	need(t, "tgtd", "tgtadm", "s3backer", "mke2fs")
+	testtier.System.Need(t, "tgtd", "tgtadm", "s3backer", "mke2fs")
 	if os.Geteuid() != 0 {
 		t.Skip("tgtd and a mount of s3backer need root")
 	}

@@ -120,7 +120,7 @@ func TestPinThatNoLongerFits(t *testing.T) {
 func TestPinnedReplicas(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-io")
-	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) { g.setReadCache("128MiB") })
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, longLease, func(g *gatewayProcess) { g.setReadCache("128MiB") })
 	c.create()
 	owner := c.owner("crash")
 	replica := c.all[(slices.Index(c.all, owner)+1)%3]
@@ -151,6 +151,7 @@ func TestPinnedReplicas(t *testing.T) {
 }
 
 func TestGETsOfASequentialRead(t *testing.T) {
+	testtier.System.Only(t)
 	t.Parallel()
 	need(t, "qemu-io")
 	// Collection sends GETs of its own.
@@ -187,7 +188,7 @@ func TestLinuxPinnedThroughOutage(t *testing.T) {
 	t.Parallel()
 	testtier.Lab.Only(t)
 	const outage = 5 * time.Minute
-	guest := labtest.Boot(t, lab.Options{})
+	guest := bootGuest(t, lab.Options{})
 	server := s3test.New(t, s3test.Versitygw)
 	g, portal := newGatewayOnServer(t, server, "--open"), freeAddress(t)
 	g.args[slices.Index(g.args, "--portal")+1] = portal + ",advertise=" + labtest.Portal(t, portal)

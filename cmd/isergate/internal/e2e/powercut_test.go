@@ -81,7 +81,7 @@ func newMachineDisk(t *testing.T) *disk {
 // powerOn boots a machine and waits until the program serves.
 func powerOn(t *testing.T, d *disk) *machine {
 	t.Helper()
-	m := &machine{Guest: labtest.Boot(t, lab.Options{Forward: []int{3260}, Disk: d.uri()})}
+	m := &machine{Guest: bootGuest(t, lab.Options{Forward: []int{3260}, Disk: d.uri()})}
 	m.portal = m.Forwarded(3260)
 	m.Run("mkdir -p /disk && mount -t ext4 /dev/vdb /disk")
 	m.gateway = m.Start("exec /disk/isergate serve --config /disk/config.yaml --data-dir /disk/data --bucket file:///disk/bucket --portal 0.0.0.0:3260 --open")

@@ -38,7 +38,7 @@ var (
 
 // newGuideSite prepares the machines. With advertise, the nodes announce their portals to a guest.
 func newGuideSite(t *testing.T, advertise bool) *guideSite {
-	need(t, "bash", "flock", "curl", "promtool", "qemu-img", "mke2fs", "debugfs")
+	testtier.System.Need(t, "bash", "flock", "curl", "promtool", "qemu-img", "mke2fs", "debugfs")
 	dir, err := os.MkdirTemp("", "isergate-guide-") // short: a socket's path is limited
 	if err != nil {
 		t.Fatal(err)

@@ -18,7 +18,7 @@ const proxmoxSource = repoRoot + "/deploy/proxmox"
 
 func TestProxmoxPlugin(t *testing.T) {
 	t.Parallel()
-	need(t, "perl", "perlcritic") // .ci/install adds the plugin's modules together with the linter
+	testtier.System.Need(t, "perl", "perlcritic") // .ci/install adds the plugin's modules together with the linter
 	site := newDriverSite(t)
 	token := site.start().pinningToken("pve-", "1GiB")
 	must(t, "env", "-C", proxmoxSource, "perl", "-T", "-Ilib", "-It/lib", "t/plugin.t", site.urls(), site.ca(), token)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // The host must register the identifier that each LUN reports, which for a snapshot is not its volume's.
@@ -50,7 +52,7 @@ virsh domblkinfo vm vdb`)
 // The Grafana panel "Volumes not served" counts the states in which a volume takes no commands.
 func TestGrafanaCountsUnservedVolumes(t *testing.T) {
 	t.Parallel()
-	need(t, "promtool")
+	testtier.System.Need(t, "promtool")
 	queries := grafanaQueries(t)
 	panel := queries[slices.IndexFunc(queries, func(q string) bool { return strings.Contains(q, "isergate_volume_state") })]
 	unserved := map[string]int{

@@ -19,7 +19,7 @@ import (
 func TestRecoveryTutorial(t *testing.T) {
 	testtier.Long.Only(t)
 	t.Parallel()
-	need(t, "bash", "qemu-img", "qemu-io", "qemu-system-x86_64")
+	testtier.System.Need(t, "bash", "qemu-img", "qemu-io", "qemu-system-x86_64")
 	dir, err := os.MkdirTemp("", "recovery-")
 	if err != nil {
 		t.Fatal(err)

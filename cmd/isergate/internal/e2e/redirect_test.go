@@ -19,7 +19,7 @@ import (
 func TestRedirectingPortals(t *testing.T) {
 	t.Parallel()
 	redirecting := map[*gatewayProcess]string{}
-	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) {
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, longLease, func(g *gatewayProcess) {
 		redirecting[g] = freeAddress(t)
 		g.args = append(g.args, "--portal", redirecting[g]+",redirect=owner")
 	})
@@ -65,7 +65,7 @@ func TestRedirectingPortals(t *testing.T) {
 func TestLinuxRedirected(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	guest := labtest.Boot(t, lab.Options{})
+	guest := bootGuest(t, lab.Options{})
 	redirecting := map[*gatewayProcess]string{}
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) {
 		// The guest's siw drops the connection when a CRC spans two segments: see iser/lab/DESIGN.md.

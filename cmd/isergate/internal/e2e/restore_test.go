@@ -22,7 +22,7 @@ func inBothModes(t *testing.T, test func(t *testing.T, g, other *gatewayProcess,
 			t.Parallel()
 			other := newGateway(t, "--open").start()
 			if clustered {
-				test(t, startNodes(t, other.bucket(), 3, nil).all[0], other, true)
+				test(t, startNodes(t, other.bucket(), 3, nil, longLease).all[0], other, true)
 			} else {
 				test(t, newGatewayOn(t, other.bucket(), smallCache, "--open").start(), other, false)
 			}

@@ -13,7 +13,7 @@ func TestCHAPRotation(t *testing.T) {
 	t.Run("standalone", func(t *testing.T) {
 		rotateCHAP(t, &nodes{t: t, all: []*gatewayProcess{newGateway(t).start()}})
 	})
-	t.Run("cluster", func(t *testing.T) { rotateCHAP(t, startNodes(t, "file://"+t.TempDir(), 3, nil)) })
+	t.Run("cluster", func(t *testing.T) { rotateCHAP(t, startNodes(t, "file://"+t.TempDir(), 3, nil, longLease)) })
 }
 
 func rotateCHAP(t *testing.T, c *nodes) {

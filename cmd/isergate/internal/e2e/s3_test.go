@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -27,6 +28,9 @@ func TestRealS3(t *testing.T) {
 	for _, kind := range s3test.Kinds {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
+			if kind == s3test.Radosgw {
+				testtier.System.Need(t, "radosgw")
+			}
 			if kind == s3test.Radosgw && testing.Short() {
 				t.Skip("radosgw takes half a minute to start; not with -short")
 			}

@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // Names of what Start sets up.
@@ -45,14 +47,7 @@ var serial atomic.Int32
 // installed, and fails it instead if ISERGATE_REQUIRE_ALL=1.
 func Start(t testing.TB) *Server {
 	t.Helper()
-	for _, tool := range []string{"tgtd", "tgtadm"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			if os.Getenv("ISERGATE_REQUIRE_ALL") == "1" {
-				t.Fatalf("%v, and ISERGATE_REQUIRE_ALL=1", err)
-			}
-			t.Skipf("%v (Debian package tgt)", err)
-		}
-	}
+	testtier.Need(t, "tgtd", "tgtadm")
 	if os.Geteuid() != 0 {
 		if os.Getenv("ISERGATE_REQUIRE_ALL") == "1" {
 			t.Fatal("tgtd needs root, and ISERGATE_REQUIRE_ALL=1")
