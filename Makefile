@@ -2,11 +2,12 @@
 # make build-verbs  the same with support for RDMA adapters; needs gcc and the headers of rdma-core
 # make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", and the platform drivers, in dist/
 # make check   lint and the fast tests; needs no root, packages or guest
-# make test    installs what the tests need (Debian, Ubuntu), then runs the quick form of every kind of test
+# make test    installs what it needs (Debian, Ubuntu), then runs lint, package tests, simulations and the real binary
+# make test-system  installs and tests the rest: the guest, Ceph, the browser, drivers, packages, upgrades and the race detector
 # make lint    formatting, go.mod, vet, staticcheck, the released Go API, and whether .ci/mutants still fits the code
 # make docs    regenerates docs/reference/cli.md from the help text
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
-# make test-long, test-lab, test-models, test-releases, test-soak  the tiers that make test leaves out
+# make test-long, test-lab, test-models, test-releases, test-soak  the tiers that those two leave out
 # make qualify  every tier on one commit, resumable, with one table; PARTS="test fuzz" repeats parts
 # make test-race  all fast tests under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
@@ -23,7 +24,7 @@ export CGO_ENABLED := 0
 export GOFLAGS := -trimpath -tags=netgo,osusergo $(GOFLAGS)
 
 .PHONY: build build-verbs check dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
-.PHONY: test-long test-lab test-models test-releases test-soak test-race qualify
+.PHONY: install-quick test-system test-long test-lab test-models test-releases test-soak test-race qualify
 
 build:
 	go build -o bin/isergate ./cmd/isergate
@@ -36,11 +37,14 @@ dist:
 	deploy/dist
 
 check:
-	.ci/test short lint api
+	.ci/test short lint api lint-system
 
 # A missing initiator or S3 server is a failure here. The longest steps start first.
-test: install build
-	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest race unit race-e2e disk -- race-build lint api web drivers
+test: install-quick build
+	ISERGATE_REQUIRE_ALL=1 .ci/test unit e2e lint api disk
+
+test-system: install
+	ISERGATE_REQUIRE_ALL=1 .ci/test system race guest race-e2e bench web drivers lint-system
 
 docs:
 	go test -count=1 -vet=off ./cmd/isergate ./gateway/api ./gateway/internal/settings -run TestReferenceIsCurrent -update-reference
@@ -54,14 +58,17 @@ $(web)/node_modules: $(web)/package-lock.json
 dashboard: $(web)/node_modules
 	npm --prefix $(web) run build
 
+install-quick:
+	.ci/install quick
+
 install:
 	.ci/install
 
 lint:
-	.ci/test lint api
+	.ci/test lint api lint-system
 
 unit:
-	ISERGATE_REQUIRE_ALL=1 .ci/test e2e guest unit
+	ISERGATE_REQUIRE_ALL=1 .ci/test e2e unit system guest
 
 race:
 	.ci/test race race-e2e
