@@ -172,36 +172,38 @@ func TestQueuedRecordsLeaveInOneSend(t *testing.T) {
 // The second node of a world dials two streams to each peer. While a peer does not read one of them,
 // the volumes of the other still commit.
 func TestStreamsAreIndependent(t *testing.T) {
-	protocol := testProtocol
-	protocol.SlowAfter = patience
-	w := newWorld(t, longLeases, 3, 12, protocol)
-	w.until("all is in sync", func() bool { return w.complete() && w.same() })
-	var owned [2]*store
-	for i := 1; i < len(w.volumes); i += len(w.nodes) {
-		s := w.nodes[1].running()[i]
-		owned[s.volume.stream] = s
-	}
-	blocked, free := owned[0], owned[1]
-	if blocked == nil || free == nil {
-		t.Fatal("all volumes share a stream")
-	}
-	reached, reach := context.WithCancel(t.Context())
-	defer reach()
-	released, release := context.WithCancel(t.Context())
-	defer release()
-	for _, n := range w.nodes {
-		n.receiving.Store(new(func(_ context.Context, s *store, _ *journal.Record) {
-			if s.truth == blocked.truth {
-				reach()
-				<-released.Done()
-			}
-		}))
-	}
-	blocked.append(4096)
-	w.until("a reader is blocked", func() bool { return reached.Err() != nil })
-	before := free.truth.count()
-	free.append(4096)
-	w.until("the other stream commits", func() bool { return free.truth.count() > before })
-	release()
-	w.until("both writes are replicated", w.same)
+	inSimulatedTime(t, func(t *testing.T) {
+		protocol := testProtocol
+		protocol.SlowAfter = patience
+		w := newWorld(t, simulated, 3, 12, protocol)
+		w.until("all is in sync", func() bool { return w.complete() && w.same() })
+		var owned [2]*store
+		for i := 1; i < len(w.volumes); i += len(w.nodes) {
+			s := w.nodes[1].running()[i]
+			owned[s.volume.stream] = s
+		}
+		blocked, free := owned[0], owned[1]
+		if blocked == nil || free == nil {
+			t.Fatal("all volumes share a stream")
+		}
+		reached, reach := context.WithCancel(t.Context())
+		defer reach()
+		released, release := context.WithCancel(t.Context())
+		defer release()
+		for _, n := range w.nodes {
+			n.receiving.Store(new(func(_ context.Context, s *store, _ *journal.Record) {
+				if s.truth == blocked.truth {
+					reach()
+					<-released.Done()
+				}
+			}))
+		}
+		blocked.append(4096)
+		w.until("a reader is blocked", func() bool { return reached.Err() != nil })
+		before := free.truth.count()
+		free.append(4096)
+		w.until("the other stream commits", func() bool { return free.truth.count() > before })
+		release()
+		w.until("both writes are replicated", w.same)
+	})
 }

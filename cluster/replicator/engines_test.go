@@ -324,7 +324,9 @@ func (f *fleet) explain() {
 
 // TestEngines has real engines hold volumes together, whose nodes lose power, restart in order, lose their disks and are cut off. What was acknowledged is there, whoever serves the
 // volume; what a read has returned stays.
-func TestEngines(t *testing.T) {
+func TestEngines(t *testing.T) { withFaults(t, testEngines) }
+
+func testEngines(t *testing.T, mode timing) {
 	seed := uint64(1)
 	if s := os.Getenv("ISERGATE_SEED"); s != "" {
 		seed, _ = strconv.ParseUint(s, 10, 64)
@@ -335,7 +337,7 @@ func TestEngines(t *testing.T) {
 	if testtier.Long.On() {
 		steps = 300
 	}
-	f := newFleet(t, shortLeases, 3, 2)
+	f := newFleet(t, mode, 3, 2)
 	f.until("all nodes are in sync", f.complete)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup

@@ -33,8 +33,10 @@ func (v *truth) alone() {
 
 // TestHandOver has volumes go from node to node while clients write, as the cluster wants, and then has one node after the other retire and restart. No lease runs out meanwhile: nobody but the owner can give a volume
 // away. The stores check at each takeover that nothing is lost.
-func TestHandOver(t *testing.T) {
-	w := newWorld(t, longLeases, 3, 3, replication.Options{Window: testProtocol.Window, SlowAfter: time.Second, ReturnAfter: testProtocol.ReturnAfter})
+func TestHandOver(t *testing.T) { withFaults(t, testHandOver) }
+
+func testHandOver(t *testing.T, mode timing) {
+	w := newWorld(t, mode, 3, 3, replication.Options{Window: testProtocol.Window, SlowAfter: time.Second, ReturnAfter: testProtocol.ReturnAfter})
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
 	for _, v := range w.volumes {

@@ -28,10 +28,14 @@ var stamps atomic.Uint64
 // write is a client that writes to a volume, wherever that is served, and looks at what it would read.
 func (v *truth) write(stop <-chan struct{}) {
 	for {
+		pause := time.Millisecond
+		if rand.IntN(20) == 0 { // ends a burst, which bounds the work per simulated second
+			pause = 100 * time.Millisecond
+		}
 		select {
 		case <-stop:
 			return
-		case <-time.After(rand.N(time.Millisecond)):
+		case <-time.After(rand.N(pause)):
 		}
 		for _, n := range v.w.nodes {
 			all := n.running()
@@ -95,7 +99,9 @@ func (w *world) complete() bool {
 
 // TestFaults has clients write while nodes crash, lose their disks, are cut off, journals fail and connections break. The stores check at each takeover, and at each acknowledgement, that nothing is lost; in the end all nodes
 // have the same.
-func TestFaults(t *testing.T) {
+func TestFaults(t *testing.T) { withFaults(t, testFaults) }
+
+func testFaults(t *testing.T, mode timing) {
 	seed := uint64(1)
 	if s := os.Getenv("ISERGATE_SEED"); s != "" {
 		seed, _ = strconv.ParseUint(s, 10, 64)
@@ -106,7 +112,7 @@ func TestFaults(t *testing.T) {
 	if testtier.Long.On() {
 		steps = 400
 	}
-	w := newWorld(t, shortLeases, 3, 3, testProtocol)
+	w := newWorld(t, mode, 3, 3, testProtocol)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
 	for _, v := range w.volumes {

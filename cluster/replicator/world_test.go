@@ -29,6 +29,7 @@ import (
 	"github.com/isergate/isergate/cluster/replication"
 	"github.com/isergate/isergate/internal/network"
 	"github.com/isergate/isergate/internal/network/simnet"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // patience is how long a test may take on a machine that is busy with other things.
@@ -48,6 +49,16 @@ const (
 	longLeases                // on real sockets, with no failover
 	shortLeases               // on real sockets, for fault tests in which a lease may lapse at any time
 )
+
+// withFaults runs a fault test in simulated time. The long tier uses real sockets instead, on which
+// callers also send their own records.
+func withFaults(t *testing.T, test func(*testing.T, timing)) {
+	if testtier.Long.On() {
+		test(t, shortLeases)
+		return
+	}
+	inSimulatedTime(t, func(t *testing.T) { test(t, simulated) })
+}
 
 // world is some nodes in this process. They talk TLS, and agree by the cluster's real state machine; journals, home maps and the bucket are in memory.
 type world struct {
@@ -129,7 +140,7 @@ func newWorldAt(t testing.TB, mode timing, level uint8, nodes, volumes int, prot
 		n := &node{w: w, i: i, seat: w.council.join(id), streams: 1, listen: "127.0.0.1:0"}
 		if mode == simulated {
 			host := lan.NewInterface()
-			host.Delay.Store(int64(100 * time.Microsecond))
+			host.Delay.Store(int64(time.Millisecond))
 			n.listen = host.Address(simnet.ClusterPort)
 		}
 		if nodes > 2 {
