@@ -3,11 +3,11 @@
 # make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", and the platform drivers, in dist/
 # make check   lint and the fast tests; needs no root, packages or guest
 # make test    installs what it needs (Debian, Ubuntu), then runs lint, package tests, simulations and the real binary
-# make test-system  installs and tests the rest: the guest, Ceph, the browser, drivers, packages, upgrades and the race detector
+# make test-system  as root, installs and tests the rest: the guest, Ceph, the browser, drivers, packages, upgrades and the race detector
 # make lint    formatting, go.mod, vet, staticcheck, the released Go API, and whether .ci/mutants still fits the code
 # make docs    regenerates docs/reference/cli.md from the help text
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
-# make test-long, test-lab, test-models, test-releases, test-soak  the tiers that those two leave out
+# make test-long, test-lab, test-models, test-releases, test-soak  the tiers that test and test-system leave out
 # make qualify  every tier on one commit, resumable, with one table; PARTS="test fuzz" repeats parts
 # make test-race  all fast tests under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it

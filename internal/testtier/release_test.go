@@ -79,7 +79,7 @@ func TestReleasesMatchTheRecords(t *testing.T) {
 			for _, r := range EveryRelease() {
 				paths := find(record, r.Commit)
 				if len(paths) == 0 && r.Level >= fromLevel {
-					t.Errorf("release %s lacks %s: see .ci/testdata/README.md", r.Version, record)
+					t.Errorf("release %s lacks %s: see .ci/testdata/README.md", r.Version, strings.ReplaceAll(record, "COMMIT", r.Commit))
 				}
 				listed = append(listed, paths...)
 			}
