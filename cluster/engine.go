@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"path/filepath"
+	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -169,14 +170,24 @@ func (e *engine) stopUntil(life context.Context) bool {
 
 // await waits for something that Raft was asked to do, and which it may forget when it ends.
 func await(ctx context.Context, ask func() raft.Future) error {
-	done := make(chan error, 1)
-	go func() { done <- ask().Error() }()
+	done, abandoned := make(chan error, 1), make(chan struct{})
+	defer close(abandoned)
+	go func() { done <- interruptible(ask(), abandoned).Error() }()
 	select {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// interruptible makes f.Error return when stop is closed. Raft never answers the requests that are
+// queued when it shuts down. Its futures have an exported field for this, but their types are unexported.
+func interruptible(f raft.Future, stop chan struct{}) raft.Future {
+	if field := reflect.Indirect(reflect.ValueOf(f)).FieldByName("ShutdownCh"); field.CanSet() {
+		field.Set(reflect.ValueOf(stop))
+	}
+	return f
 }
 
 // layer is a stream as Raft sees it. Raft's addresses are identities of nodes.
