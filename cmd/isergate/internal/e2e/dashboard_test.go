@@ -73,6 +73,7 @@ func TestDashboardInBrowser(t *testing.T) {
 			if owner = c.owner(arg); owner == watched {
 				watched = c.all[1]
 			}
+			watched.run("volume", "move", arg, owner.status().Node) // or the balancer may move it before the kill
 		case "load":
 			o := watched.options(overTCP, "iqn.2026-11.com.example:host1", arg)
 			o.InitiatorAlias = markup
