@@ -24,3 +24,6 @@ func (e *Engine) ProbeDisk() (time.Duration, error) {
 	took := time.Since(began)
 	return took, errors.Join(err, f.Close())
 }
+
+// JournalErr returns the error that has made the journal fail, or nil.
+func (e *Engine) JournalErr() error { return e.journal.Err() }

@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"context"
+	"time"
 
+	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 )
 
@@ -17,7 +19,11 @@ type announcer struct {
 // AppendEntries implements raft.Transport.
 func (t announcer) AppendEntries(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
 	number := t.e.confirmed.sent.Add(1)
+	sent := time.Now()
 	err := t.NetworkTransport.AppendEntries(id, target, request, response)
+	if peer, _ := uuid.Parse(string(target)); err != nil && time.Since(sent) >= t.e.m.opt.raftTimeout() {
+		t.e.stream.Drop(peer, sent) // the retry must not take another dead connection from the pool
+	}
 	if err == nil && response.Term == request.Term {
 		t.e.confirmed.record(id, confirmation{number, request.Term})
 	}

@@ -29,6 +29,7 @@ func (m *Member) listen() (err error) {
 	if m.calls, err = m.endpoint.Open(m.protocol("call")); err != nil {
 		return err
 	}
+	m.calls.UseSmallSegments()
 	joins, err := m.endpoint.OpenToAll(joinProtocol)
 	if err != nil {
 		return err
@@ -73,6 +74,7 @@ func (m *Member) listen() (err error) {
 	calls.HandleFunc("POST /peers", m.hearPeer)
 	calls.HandleFunc("POST /process", m.tellProcess)
 	calls.HandleFunc("POST /report", m.hearReport)
+	calls.HandleFunc("POST /check", m.answerCheck)
 	m.serve(m.calls, calls)
 	join := http.NewServeMux()
 	join.HandleFunc("POST /join", m.admit)
@@ -115,6 +117,9 @@ func (m *Member) post(ctx context.Context, node uuid.UUID, path string, body []b
 	}
 	response, err := m.client.Do(r)
 	if err != nil {
+		if errors.Is(err, context.DeadlineExceeded) {
+			m.client.CloseIdleConnections() // they may be as dead as this one
+		}
 		return err
 	}
 	defer response.Body.Close()

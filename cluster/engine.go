@@ -95,6 +95,9 @@ func (o *Options) config(server uuid.UUID) *raft.Config {
 	return c
 }
 
+// raftTimeout bounds one of Raft's requests.
+func (o *Options) raftTimeout() time.Duration { return 10 * o.Heartbeat }
+
 func snapshots(o *Options, server uuid.UUID) (*raft.FileSnapshotStore, error) {
 	s, err := raft.NewFileSnapshotStoreWithLogger(serverDir(o.Dir, server), 2, raftLogger(o.Logger))
 	if err != nil {
@@ -115,8 +118,9 @@ func (m *Member) start(s store) (*engine, error) {
 	if e.stream, err = m.endpoint.Open(m.protocol("raft")); err != nil {
 		return nil, err
 	}
+	e.stream.UseSmallSegments()
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: layer{e.stream, m.node, make(chan struct{})}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: 10 * m.opt.Heartbeat, Logger: raftLogger(m.opt.Logger),
+		Stream: layer{e.stream, m.node, make(chan struct{})}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: m.opt.raftTimeout(), Logger: raftLogger(m.opt.Logger),
 	})
 	votes := abstainer{announcer{transport, e}, make(chan raft.RPC)}
 	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, snaps, votes); err != nil {

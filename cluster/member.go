@@ -72,6 +72,7 @@ type Member struct {
 	joins     chan struct{} // taken by each application that is under way
 	joinLog   rate.Sometimes
 	reporting reporting
+	faults    atomic.Pointer[faultFinder] // nil without WatchNeeds
 
 	changing sync.Mutex // held while a new identity is derived and saved
 	using    sync.Mutex // held by useIdentity

@@ -18,11 +18,10 @@ const (
 
 // reluctance is 0 for a node that should own a volume, and grows with the need to hand it over.
 func (p *layout) reluctance(s *meta.State, v *meta.Volume, node uuid.UUID) int {
-	x := p.find(node)
-	if x.Witness {
-		return 8
+	if p.find(node).Witness {
+		return max(reluctanceWitness, p.handicap(v.ID, node))
 	}
-	return 2*s.Leaving(v, node) + first(!x.slow)
+	return reluctanceLeaving*s.Leaving(v, node) + p.handicap(v.ID, node)
 }
 
 func movable(s *meta.State, v *meta.Volume, c *meta.Configuration) bool {
@@ -33,6 +32,7 @@ func movable(s *meta.State, v *meta.Volume, c *meta.Configuration) bool {
 // moves begin in a calm cluster, and wait until the next owner's cache is warm.
 func (b *balance) owners(s *meta.State, seen func(uuid.UUID) fitness, calm bool) (moves []meta.Move) {
 	p := survey(s, seen)
+	p.rulings = b.rulings
 	h := b.shares(s, p.where((*place).serves))
 	b.plan(s, p, h, calm)
 	p.planned, b.waiting = b.planned, len(b.planned) > 0

@@ -24,6 +24,7 @@ type places []*place
 // layout is what placement decides from.
 type layout struct {
 	places
+	rulings
 	main    *zone
 	planned map[uuid.UUID]uuid.UUID // see balance.planned
 	calm    bool
@@ -73,7 +74,7 @@ func (p places) crowd(zone string, x *place) (n int) {
 func (x *place) fit() bool { return x.takes() && !x.slow && !x.InMaintenance() }
 
 // serves reports whether a node should be given volumes to own. x may be nil.
-func (x *place) serves() bool { return x != nil && x.fit() && !x.Witness }
+func (x *place) serves() bool { return x != nil && x.fit() && !x.Witness && !x.faulty }
 
 func (p places) find(node uuid.UUID) *place {
 	if i := slices.IndexFunc(p, func(x *place) bool { return x.ID == node }); i >= 0 {
@@ -246,13 +247,13 @@ func (p *layout) relieve(v *meta.Volume, c *meta.Configuration) (in, out []uuid.
 
 // Place fills the placement of a new volume, the first node of which begins and owns it: this one if it can, otherwise the one that owns fewest. It is called in the function that Update is given, with
 // the draft that the volume is then put into. An error that is meta.ErrRefused says that no node can begin a volume now.
-func (m *Member) Place(s *meta.State, v *meta.Volume) error { return begin(s, v, m.node, m.Slow()) }
+func (m *Member) Place(s *meta.State, v *meta.Volume) error { return begin(s, v, m.node, m.Verdicts()) }
 
-func begin(s *meta.State, v *meta.Volume, self uuid.UUID, slow map[uuid.UUID]string) error {
+func begin(s *meta.State, v *meta.Volume, self uuid.UUID, verdicts map[uuid.UUID]Verdict) error {
 	all := survey(s, func(node uuid.UUID) fitness {
 		l := s.Lease(node)
 		held := l != nil && !l.Expired
-		return fitness{healthy: held, steady: held, slow: slow[node] != ""}
+		return fitness{healthy: held, steady: held, slow: verdicts[node].Cause != ""}
 	})
 	owned := s.Owned()
 	for _, x := range s.Volumes {

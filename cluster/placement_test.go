@@ -222,7 +222,7 @@ func TestOwners(t *testing.T) {
 			s.Configurations[0].Wanted = nodeID(c.wanted)
 		}
 		var got []string
-		b := balance{usage: usage{slow: map[uuid.UUID]string{}}}
+		b := balance{usage: usage{rulings: rulings{slow: map[uuid.UUID]string{}}}}
 		for _, n := range s.Nodes {
 			if seen(n.ID).slow {
 				b.slow[n.ID] = "disk"

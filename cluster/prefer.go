@@ -50,6 +50,7 @@ func (m *Member) AwaitOwner(ctx context.Context, volume, node uuid.UUID) (err er
 
 func (m *Member) checkMove(s *meta.State, volume, node uuid.UUID) error {
 	v, n, l := s.Volume(volume), s.Node(node), s.Lease(node)
+	verdict := m.Verdicts()[node]
 	var why string
 	switch {
 	case v == nil || v.Deleting != nil:
@@ -64,6 +65,8 @@ func (m *Member) checkMove(s *meta.State, volume, node uuid.UUID) error {
 		why = string(n.State)
 	case n.InMaintenance():
 		why = "in maintenance"
+	case verdict.Cause == CauseLinks, verdict.Cause == CauseBucket:
+		why = "unable to serve: " + verdict.Reason
 	case m.Slow()[node] != "":
 		why = "slow"
 	default:

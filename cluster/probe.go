@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"io"
 	"net"
 	"slices"
@@ -14,11 +15,12 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 )
 
-// On probeProtocol a node sends probeBytes, the size of a small write, and its peer answers with
-// one byte. The contents mean nothing.
+// On probeProtocol a peer answers each probeBytes with one byte. The contents mean nothing. A probe
+// is probeBurst of those at once, which fills a jumbo frame.
 const (
 	probeProtocol = "probe-1"
 	probeBytes    = 4096
+	probeBurst    = 3
 	probeInterval = time.Second
 	probeWindow   = 16 // samples
 	echoTimeout   = 10 * time.Second
@@ -31,6 +33,8 @@ type Latency struct {
 	Links      map[uuid.UUID]Quartiles `json:"links,omitempty"`     // round trip to each peer
 	Scheduling Quartiles               `json:"scheduling,omitzero"` // how late timers fire, for lack of CPU
 	DiskRate   int64                   `json:"disk_rate,omitempty"` // bytes per second, read and written
+	// Unanswered says for how long each peer has answered no probe, if that is over a second.
+	Unanswered map[uuid.UUID]time.Duration `json:"unanswered_ns,omitempty"`
 }
 
 // Quartiles are the lower and upper quartile of recent samples. Both are 0 until there are enough.
@@ -62,6 +66,7 @@ type Prober struct {
 	mu                sync.Mutex // guards what follows
 	syncs, scheduling window
 	links             map[uuid.UUID]window
+	asked             map[uuid.UUID]time.Time // when the first unanswered probe was sent
 	diskRate          int64
 }
 
@@ -72,7 +77,7 @@ func (m *Member) Probe(syncDisk func() (time.Duration, error)) (*Prober, error) 
 	if err != nil {
 		return nil, err
 	}
-	p := &Prober{m: m, stream: stream, links: map[uuid.UUID]window{}}
+	p := &Prober{m: m, stream: stream, links: map[uuid.UUID]window{}, asked: map[uuid.UUID]time.Time{}}
 	m.Measure(func(r *Report) { r.Latency = p.Latency() })
 	m.done.Go(p.serve)
 	m.done.Go(p.run)
@@ -88,6 +93,12 @@ func (p *Prober) Latency() Latency {
 	for peer, w := range p.links {
 		if q := w.quartiles(); q.Low > 0 {
 			l.Links[peer] = q
+		}
+	}
+	l.Unanswered = map[uuid.UUID]time.Duration{}
+	for peer, at := range p.asked {
+		if took := time.Since(at); took >= probeInterval {
+			l.Unanswered[peer] = took
 		}
 	}
 	return l
@@ -153,38 +164,40 @@ func (p *Prober) probeDisk(syncDisk func() (time.Duration, error)) {
 }
 
 func (p *Prober) probeLink(peer uuid.UUID) {
+	l := linkProbe{m: p.m, stream: p.stream, peer: peer, buf: make([]byte, probeBurst*probeBytes)}
+	defer func() { abort(l.conn) }()
 	for range p.ticks {
 		s := p.m.State()
 		n, lease := s.Node(peer), s.Lease(peer)
 		if n == nil || n.State == meta.Gone {
+			p.forget(peer)
 			return
 		}
-		if n.Knows >= meta.LevelFormat5 && lease != nil && !lease.Expired {
-			p.ping(peer)
-			p.locked(func() { delete(p.links, peer) })
+		online := lease != nil && !lease.Expired
+		// An open connection is probed to its end, because its silence tells about the others.
+		idle := l.conn == nil && !online
+		if n.Knows < meta.LevelFormat5 || idle {
+			p.forget(peer)
+			continue
 		}
+		p.locked(func() { p.asked[peer] = cmp.Or(p.asked[peer], time.Now()) })
+		took, err := l.roundTrip()
+		p.locked(func() {
+			if err != nil {
+				delete(p.links, peer)
+				return
+			}
+			p.links[peer] = p.links[peer].with(took)
+			delete(p.asked, peer)
+		})
 	}
 }
 
-// ping measures round trips until the connection fails.
-func (p *Prober) ping(peer uuid.UUID) {
-	c, err := p.stream.Dial(p.m.life, peer)
-	if err != nil {
-		return
-	}
-	defer c.Close()
-	buf := make([]byte, probeBytes)
-	for range p.ticks {
-		began := time.Now()
-		_ = c.SetDeadline(began.Add(echoTimeout)) // the write reports a closed connection
-		if _, err := c.Write(buf); err != nil {
-			return
-		}
-		if _, err := io.ReadFull(c, buf[:1]); err != nil {
-			return
-		}
-		p.locked(func() { p.links[peer] = p.links[peer].with(time.Since(began)) })
-	}
+func (p *Prober) forget(peer uuid.UUID) {
+	p.locked(func() {
+		delete(p.links, peer)
+		delete(p.asked, peer)
+	})
 }
 
 func (p *Prober) serve() {

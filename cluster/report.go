@@ -21,6 +21,7 @@ type Report struct {
 	CacheBytes int64                   `json:"cache_bytes,omitempty"` // capacity of the read cache
 	Volumes    map[uuid.UUID]VolumeUse `json:"volumes,omitempty"`     // idle, cold volumes are left out
 	Latency    Latency                 `json:"latency,omitzero"`
+	Faults     []Fault                 `json:"faults,omitempty"`
 }
 
 // VolumeUse is what a volume takes of one node.
@@ -35,7 +36,8 @@ type VolumeUse struct {
 
 // guidance is the leader's reply to a report.
 type guidance struct {
-	Slow map[uuid.UUID]string `json:"slow,omitempty"`
+	Slow     map[uuid.UUID]string  `json:"slow,omitempty"`
+	Verdicts map[uuid.UUID]Verdict `json:"verdicts,omitempty"` // older releases send only Slow
 	// Successors covers the volumes on the reporting node that have a working set.
 	Successors map[uuid.UUID]uuid.UUID `json:"successors,omitempty"`
 }
@@ -65,8 +67,11 @@ func (m *Member) Measure(fill func(*Report)) {
 	m.reporting.sources = append(m.reporting.sources, fill)
 }
 
-// Slow returns the nodes that the leader considers slow, with the reasons. The map is read-only.
+// Slow returns the nodes whose disk or links would delay writes, with the reasons. The map is read-only.
 func (m *Member) Slow() map[uuid.UUID]string { return m.guidance().Slow }
+
+// Verdicts returns the nodes that serve worse than their peers. The map is read-only.
+func (m *Member) Verdicts() map[uuid.UUID]Verdict { return m.guidance().Verdicts }
 
 // Successor returns the one replica that should cache a volume's working set, or zero.
 func (m *Member) Successor(volume uuid.UUID) uuid.UUID {
@@ -75,10 +80,15 @@ func (m *Member) Successor(volume uuid.UUID) uuid.UUID {
 	if c == nil {
 		return uuid.Nil
 	}
-	if node := m.guidance().Successors[volume]; node != c.Owner && s.MayOwn(c, node) {
+	g := m.guidance()
+	if node := g.Successors[volume]; node != c.Owner && s.MayOwn(c, node) {
 		return node
 	}
-	return s.DefaultSuccessor(c)
+	node := s.DefaultSuccessor(c)
+	if cause := g.Verdicts[node].Cause; cause != "" {
+		return s.Successor(c, map[uuid.UUID]int{node: cause.reluctance()})
+	}
+	return node
 }
 
 func (m *Member) guidance() guidance {
@@ -125,6 +135,12 @@ func (m *Member) sendReport() (g *guidance) {
 	defer cancel()
 	if body, err := json.Marshal(r); err != nil || m.post(ctx, leader, "/report", body, &g) != nil {
 		return nil
+	}
+	if g != nil && g.Verdicts == nil {
+		g.Verdicts = map[uuid.UUID]Verdict{}
+		for node, reason := range g.Slow {
+			g.Verdicts[node] = Verdict{Cause: CauseSpeed, Reason: reason}
+		}
 	}
 	return g
 }

@@ -150,9 +150,9 @@ func (w steward) seen(now time.Time, s *meta.State, node uuid.UUID, steady, lost
 // volumes are spread over the nodes.
 func (e *engine) steward(ctx context.Context, w steward) {
 	m, begun := e.m, false
-	b := balance{moves: m.opt.Moves, lost: m.opt.LostAfter, usage: usage{slow: m.Slow()}}
+	b := balance{moves: m.opt.Moves, lost: m.opt.LostAfter, usage: usage{rulings: rulings{verdicts: m.Verdicts(), slow: m.Slow()}}}
 	var balanced time.Time
-	detector := slowDetector{slow: m.Slow()}
+	judge := newJudge(time.Now(), b.verdicts, m.opt.Heartbeat)
 	owned := new(meta.State) // the last state in which no volume needed a new owner
 	next := time.NewTimer(0)
 	defer next.Stop()
@@ -197,6 +197,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		seen := func(node uuid.UUID) fitness {
 			f := w.seen(now, s, node, steady, m.opt.LostAfter)
 			_, f.slow = b.slow[node]
+			_, f.faulty = b.verdicts[node]
 			return f
 		}
 		servers := e.raft.GetConfiguration().Configuration().Servers
@@ -213,8 +214,10 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		}
 		if now.Sub(balanced) >= m.opt.Heartbeat { // it looks at all volumes
 			balanced = now
-			b.slow = detector.judge(now, s, b.reports)
-			m.reporting.issued.Store(&dated[guidance]{guidance{Slow: b.slow, Successors: b.successors(s)}, now})
+			was := b.verdicts
+			b.rulings = judge.rule(now, s, b.reports, seen)
+			m.logVerdicts(was, b.verdicts)
+			m.reporting.issued.Store(&dated[guidance]{guidance{Slow: b.slow, Verdicts: b.verdicts, Successors: b.successors(s)}, now})
 			if c := b.look(now, s, seen); c != nil {
 				err := m.run(ctx, c)
 				m.opt.Logger.Info("moving volumes", "replicas", c.Update != nil, "err", err)

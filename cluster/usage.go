@@ -20,8 +20,8 @@ const (
 
 // usage is what a leader knows from the nodes' reports.
 type usage struct {
+	rulings
 	reports  map[uuid.UUID]Report
-	slow     map[uuid.UUID]string
 	demand   map[uuid.UUID]demand // moving averages by volume, kept across its owners
 	observed time.Time
 }
@@ -54,9 +54,9 @@ func (u *usage) warm(s *meta.State, c *meta.Configuration, node uuid.UUID) bool 
 	return u.of(c, c.Owner).HotBytes < leastHot || u.of(c, node).Warm || s.Node(node).Knows < meta.LevelFormat5
 }
 
-// heir is meta.State.Successor that avoids slow nodes first, and cold caches second.
+// heir is meta.State.Successor that avoids faulty nodes first, and cold caches second.
 func (u *usage) heir(s *meta.State, c *meta.Configuration, owned map[uuid.UUID]int) uuid.UUID {
-	const coldRank, slowRank = 1 << 24, 1 << 25 // above any number of volumes
+	const coldRank, faultRank = 1 << 24, 1 << 25 // above any number of volumes
 	var warmest int64
 	for _, m := range c.InSync {
 		if m.Node != c.Owner && s.MayOwn(c, m.Node) {
@@ -65,12 +65,9 @@ func (u *usage) heir(s *meta.State, c *meta.Configuration, owned map[uuid.UUID]i
 	}
 	ranks := make(map[uuid.UUID]int, len(c.InSync))
 	for _, m := range c.InSync {
-		ranks[m.Node] = owned[m.Node]
+		ranks[m.Node] = owned[m.Node] + faultRank*u.handicap(c.Volume, m.Node)
 		if warmest >= leastHot && u.of(c, m.Node).HotBytes < warmest/2 {
 			ranks[m.Node] += coldRank
-		}
-		if u.slow[m.Node] != "" {
-			ranks[m.Node] += slowRank
 		}
 	}
 	return s.Successor(c, ranks)

@@ -64,7 +64,7 @@ func (n *Node) openMember(ctx context.Context) (m mode, err error) {
 		return m, err
 	}
 	if n.member, err = member.Open(member.Options{
-		Cluster: n.memberOptions(), Standalone: n.catalog, Engine: n.engine,
+		Cluster: n.memberOptions(), Standalone: n.catalog, Engine: n.engine, Buckets: n.buckets, Keys: &n.keys,
 		CommandWait: n.cfg.Cache.CommandWait, Events: n.events, Logger: n.log,
 	}); err != nil {
 		return m, err
@@ -76,7 +76,7 @@ func (n *Node) openMember(ctx context.Context) (m mode, err error) {
 		start: func(context.Context) error {
 			n.volumes.Load().Reconcile() // publishes the targets; volumes follow once there is quorum
 			n.member.GuardForwarded(n.front.AdmitForwarded)
-			n.member.Run(n.ctx, n.volumes.Load(), n.fleet, n.front.Server, func(ctx context.Context) {
+			n.member.Run(n.ctx, n.volumes.Load(), n.front.Server, func(ctx context.Context) {
 				if n.cfg.Cluster.Witness {
 					n.background.Go(n.confirmWitness)
 				}

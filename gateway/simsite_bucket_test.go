@@ -170,6 +170,11 @@ func (s simStore) request(ctx context.Context, op objectstore.Op, apply func(obj
 	if s.process.dead.Load() {
 		return errSimOutage
 	}
+	if fault := s.process.node.bucketFault.Load(); fault != nil {
+		if err := (*fault)(ctx, op); err != nil {
+			return err
+		}
+	}
 	s.requests.Add(1)
 	var faults linkFaults
 	s.locked(func() { faults = s.faults })

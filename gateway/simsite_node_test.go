@@ -24,6 +24,8 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/network/simnet"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 var errSimDown = errors.New("the simulated node is down")
@@ -42,6 +44,8 @@ type simNode struct {
 	maps *homemap.Mem
 
 	syncDelay atomic.Int64 // nanoseconds that a sync takes on the journal's disk
+	// bucketFault, if set, is called before each request of this node, which fails with its error.
+	bucketFault atomic.Pointer[func(context.Context, objectstore.Op) error]
 }
 
 // simProcess is one run of "isergate serve".
@@ -104,6 +108,20 @@ func (n *simNode) running() bool { return n.gateway() != nil }
 func (n *simNode) isolate(on bool) {
 	n.site.w.tracef("%s isolated: %t", n.name, on)
 	n.net.Isolate(on)
+}
+
+// loseBuckets fails the node's requests to all buckets, each after the given time.
+func (n *simNode) loseBuckets(after time.Duration) {
+	n.bucketFault.Store(new(func(ctx context.Context, _ objectstore.Op) error {
+		_ = backoff.Sleep(ctx, after) // the request fails in either case
+		return errSimOutage
+	}))
+}
+
+// mend ends the faults of the node's network.
+func (n *simNode) mend() {
+	n.bucketFault.Store(nil)
+	n.net.LoseLargePackets(false)
 }
 
 func (n *simNode) reload() error {

@@ -10,7 +10,7 @@ func faultActions() []simAction {
 	inUse := func(t simTurn) bool { return t.hasVolumes() || t.follows() }
 	hasStandby := func(t simTurn) bool { return t.publishes() && t.othersAre(simTurn.follows) }
 	whole := func(t simTurn) bool { // two drained nodes leave the third with the only vote
-		return t.isCluster() && len(t.site.working()) == len(t.site.nodes) && len(t.site.drained) < 2
+		return t.isCluster() && len(t.site.working()) == len(t.site.nodes) && len(t.site.drained) < 2 && t.site.faulty == nil
 	}
 	return []simAction{
 		{"crash and start", themeCrashes, when(inUse, 0.4, 0), func(t simTurn) {
@@ -42,6 +42,25 @@ func faultActions() []simAction {
 			t.did(nil, i)
 			t.site.isolated = t.site.nodes[i]
 			t.site.isolated.isolate(true)
+		}},
+		{"cut a node off from the buckets", themeCluster, when(whole, 0.4, 0), func(t simTurn) {
+			t.site.faulty = t.node(t.site)
+			timeout := oneOf(t.simulation, 0, 5*time.Second)
+			t.did(nil, t.site.faulty.name, timeout.String())
+			t.site.faulty.loseBuckets(timeout)
+			t.endure("nodes without the buckets")
+		}},
+		{"lose a node's large packets", themeCluster, when(whole, 0.4, 0), func(t simTurn) {
+			t.site.faulty = t.node(t.site)
+			t.did(nil, t.site.faulty.name)
+			t.site.faulty.net.LoseLargePackets(true)
+			t.endure("links that pass only small messages")
+		}},
+		{"silence a node's connections", themeCluster, when(whole, 0.4, 0), func(t simTurn) {
+			t.site.faulty = t.node(t.site)
+			t.did(nil, t.site.faulty.name)
+			t.site.faulty.net.Silence()
+			t.endure("silent connections")
 		}},
 		{"outage", themeOutages, when(inUse, 0.5, 0), simTurn.beginOutage},
 		{"end the faults", themeData, when(func(t simTurn) bool { return t.site.impaired() }, 4, 0), func(t simTurn) {
@@ -87,6 +106,12 @@ func (t simTurn) revertNode() {
 	}
 }
 
+// endure counts a node's fault. Half of the time it goes on at once, so that commands meet the handover.
+func (t simTurn) endure(fault string) {
+	t.counts[fault]++
+	time.Sleep(oneOf(t.simulation, 0, 8*time.Second))
+}
+
 // crashSoon cuts a node's power during the next command, or shortly after it.
 func (s *simulation) crashSoon(site *modelSite) (restart func()) {
 	n, crashed := s.node(site), make(chan struct{})
@@ -119,7 +144,10 @@ func (site *modelSite) endOutages() {
 	for _, b := range site.outages {
 		site.link(b.shared).heal()
 	}
-	site.outages = nil
+	if site.faulty != nil {
+		site.faulty.mend()
+	}
+	site.outages, site.faulty = nil, nil
 }
 
 func (t simTurn) backUp() {

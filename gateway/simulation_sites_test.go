@@ -15,7 +15,7 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-const clusterEvery = 20 // seeds
+const clusterEvery = 5 // seeds
 
 // modelSite is a site, and what the model knows of it.
 type modelSite struct {
@@ -27,6 +27,7 @@ type modelSite struct {
 	afterwards []func()      // checks that need the site's state after the current action
 	outages    []*modelBucket
 	isolated   *simNode
+	faulty     *simNode // it lacks the buckets, or loses large packets
 	drained    []string // IDs of the nodes that may be draining
 	down       bool
 }
@@ -107,7 +108,7 @@ func (site *modelSite) working() []*simNode {
 
 // impaired reports whether a present fault may keep the site from serving.
 func (site *modelSite) impaired() bool {
-	return len(site.outages) > 0 || len(site.working()) < len(site.nodes)
+	return len(site.outages) > 0 || site.faulty != nil || len(site.working()) < len(site.nodes)
 }
 
 func (s *simulation) node(site *modelSite) *simNode {

@@ -222,7 +222,8 @@ func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api
 			continue
 		}
 		deletedThere := a.in(b).owner != nil && a.in(b).owner.leaving
-		blind := slices.Contains(t.site.outages, b) && strings.Contains(said, "cannot search the bucket")
+		cutOff := slices.Contains(t.site.outages, b) || t.site.faulty != nil
+		blind := cutOff && strings.Contains(said, "cannot search the bucket")
 		elsewhere := was.bucket != b && strings.Contains(said, "in other buckets, which a promotion leaves out")
 		if !a.announced && !deletedThere && !blind && !elsewhere && was == a.copies[len(a.copies)-1] {
 			t.failf("the promotion has left out %s, which bucket %s has, and does not name it", a.name, b.name)

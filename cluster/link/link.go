@@ -43,6 +43,8 @@ type Conn struct {
 	*tls.Conn
 	Peer uuid.UUID // the node at the other end; zero on an open stream
 	end  func()
+
+	opened time.Time
 }
 
 // NetConn returns the socket. That of the embedded connection is a layer above it, with which a
@@ -95,7 +97,17 @@ func (e *Endpoint) Use(c *identity.Credentials) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, s := range e.protocols {
-		s.drop(func(peer uuid.UUID) bool { _, ok := c.Peer(peer); return !ok && !s.open })
+		s.drop(func(x *Conn) bool { _, ok := c.Peer(x.Peer); return !ok && !s.open })
+	}
+}
+
+// Drop ends the connections of all protocols with a peer that were opened before a time. Use it
+// when they are known to be dead, so that no protocol has to wait for its own timeout.
+func (e *Endpoint) Drop(peer uuid.UUID, before time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, s := range e.protocols {
+		s.Drop(peer, before)
 	}
 }
 
@@ -247,6 +259,7 @@ type Stream struct {
 	open     bool
 	ready    chan *Conn
 	ended    chan struct{}
+	small    atomic.Bool // see UseSmallSegments
 
 	mu    sync.Mutex // guards all below
 	conns map[*Conn]struct{}
@@ -299,16 +312,21 @@ func (s *Stream) Close() error {
 		close(s.ended)
 	}
 	s.mu.Unlock()
-	s.drop(func(uuid.UUID) bool { return true })
+	s.drop(func(*Conn) bool { return true })
 	return nil
 }
 
+// Drop is Endpoint.Drop for one protocol.
+func (s *Stream) Drop(peer uuid.UUID, before time.Time) {
+	s.drop(func(c *Conn) bool { return c.Peer == peer && c.opened.Before(before) })
+}
+
 // drop ends the connections with some peers, without a word, for which the other end might let us wait.
-func (s *Stream) drop(who func(peer uuid.UUID) bool) {
+func (s *Stream) drop(who func(*Conn) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns {
-		if who(c.Peer) {
+		if who(c) {
 			c.NetConn().Close()
 		}
 	}
@@ -316,7 +334,7 @@ func (s *Stream) drop(who func(peer uuid.UUID) bool) {
 
 // track returns c as a connection that ends with the protocol.
 func (s *Stream) track(c *tls.Conn, peer uuid.UUID) *Conn {
-	conn := &Conn{Conn: c, Peer: peer}
+	conn := &Conn{Conn: c, Peer: peer, opened: time.Now()}
 	conn.end = func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -332,6 +350,17 @@ func (s *Stream) track(c *tls.Conn, peer uuid.UUID) *Conn {
 	return conn
 }
 
+// UseSmallSegments makes the connections that the stream dials work over a link that silently drops
+// large packets. They cost more packets per byte, so it suits control traffic.
+func (s *Stream) UseSmallSegments() { s.small.Store(true) }
+
+func (s *Stream) dial(ctx context.Context, transport, address string) (net.Conn, error) {
+	if s.small.Load() {
+		ctx = network.WithSmallSegments(ctx)
+	}
+	return s.e.dial(ctx, transport, address)
+}
+
 // Dial connects to a node, which shows that it is the one.
 func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
 	c := s.e.cred.Load()
@@ -339,8 +368,9 @@ func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w %s", ErrNoNode, node)
 	}
-	t, err := connect(ctx, s.e.dial, p.Address, &tls.Config{
+	t, err := connect(ctx, s.dial, p.Address, &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.Certificate}, RootCAs: c.Roots, ServerName: p.Name, NextProtos: []string{s.protocol},
+		DynamicRecordSizingDisabled: true, // a probe must fill the largest packet from the start
 	})
 	if err != nil {
 		return nil, fmt.Errorf("link: node %s at %s: %w", node, p.Address, err)
@@ -354,7 +384,7 @@ func (s *Stream) DialAddress(ctx context.Context, address string) (*Conn, error)
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
-		return s.e.dial(ctx, network, address)
+		return s.dial(ctx, network, address)
 	}
 	c := s.e.cred.Load()
 	var node uuid.UUID

@@ -38,6 +38,8 @@ func condition(n api.ClusterNode) string {
 		return n.Condition + " since " + when(n.DownSince)
 	case n.Condition == "" && !n.Alive: // an older release does not say
 		return api.NodeDown
+	case n.Unfit != nil:
+		return fmt.Sprintf("%s (unfit: %s)", n.Condition, n.Unfit.Cause)
 	}
 	return cmp.Or(n.Condition, n.State)
 }

@@ -73,6 +73,27 @@ type ClusterNode struct {
 	Name      string     `json:"name"`      // by default the host name; accepted wherever an ID is
 	Condition string     `json:"condition"` // up, down, joining, draining, maintenance, no quorum or unknown
 	DownSince *time.Time `json:"down_since,omitempty"`
+
+	// Unfit is set while the node serves worse than its peers, which therefore get its volumes.
+	Unfit *Unfit `json:"unfit,omitempty"`
+	// UnansweredSeconds is how long the node has answered no probe of the node that was asked.
+	UnansweredSeconds float64 `json:"unanswered_seconds,omitempty"`
+}
+
+// The values of Unfit.Cause.
+const (
+	UnfitLinks  = "links"
+	UnfitBucket = "bucket"
+	UnfitKey    = "key"
+	UnfitSpeed  = "speed"
+	UnfitDisk   = "disk"
+)
+
+// Unfit is the leader's verdict on a node.
+type Unfit struct {
+	Cause  string `json:"cause"` // links, bucket, key, speed or disk
+	Reason string `json:"reason"`
+	Name   string `json:"name,omitempty"` // the bucket's URL, or the key's ID
 }
 
 // JoinCluster is a request.

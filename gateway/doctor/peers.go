@@ -30,6 +30,11 @@ func checkPeers(ctx context.Context, cluster api.Cluster) []Finding {
 				return
 			}
 			defer c.Close()
+			if silent := time.Duration(n.UnansweredSeconds) * time.Second; silent >= dialTimeout {
+				found[i] = Finding{"peer", Failed, fmt.Sprintf("node %s at %s accepts connections, but has answered no large probe for %v", name, n.Address, silent),
+					"give both nodes' interfaces, and every switch port between them, the same MTU"}
+				return
+			}
 			found[i] = Finding{"peer", OK, fmt.Sprintf("node %s at %s: connected in %v", name, n.Address, time.Since(start).Round(time.Microsecond)), ""}
 		})
 	}

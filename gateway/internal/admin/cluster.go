@@ -74,6 +74,7 @@ func (a *Service) members() api.Cluster {
 		for _, p := range x.Portals {
 			node.Portals = append(node.Portals, p.Address)
 		}
+		a.opt.Member.DescribeNode(x.ID, &node)
 		a.opt.Health.Describe(&node, out.Error == "")
 		out.Nodes = append(out.Nodes, node)
 	}

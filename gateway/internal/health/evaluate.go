@@ -61,6 +61,7 @@ func Evaluate(in Input) []api.Problem {
 		if quorum {
 			e.node(n)
 			e.slowNode(n)
+			e.unfitNode(n)
 		}
 		if n.Status != nil {
 			e.status(n)
@@ -289,7 +290,9 @@ func (e *evaluation) node(n *api.NodeOverview) {
 func (e *evaluation) status(n *api.NodeOverview) {
 	s := n.Status
 	for _, b := range s.Buckets {
-		if b.Since != nil {
+		if f := e.withoutBucket(n.ID, b.URL); f != nil && b.Since != nil {
+			f.Detail = b.Detail
+		} else if b.Since != nil {
 			e.unreachable(b).on(n.ID).began(b.Since)
 		} else if b.FullSince != nil {
 			f := e.full(b.URL).on(n.ID).began(b.FullSince)
@@ -410,7 +413,7 @@ func (e *evaluation) copies(v *api.Volume, s *api.VolumeSummary) {
 			have++
 		} else if r.InSync {
 			have++
-		} else if f := e.found[string(api.ProblemNodeSlow)+":"+r.Node]; f != nil {
+		} else if f := e.avoided(r.Node); f != nil {
 			f.affects(v.Name)
 			have++
 		}
@@ -466,7 +469,10 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 		return
 	}
 	var outage *finding
-	if s.BucketDownSince != nil {
+	if f := e.withoutBucket(s.Owner, v.Bucket); f != nil && s.BucketDownSince != nil {
+		f.affects(v.Name).Severity = api.SeverityCritical // no peer has taken the volume
+		return
+	} else if s.BucketDownSince != nil {
 		outage = e.unreachable(api.BucketUse{URL: v.Bucket, Error: s.LastObjectError}).began(s.BucketDownSince).affects(v.Name)
 	} else if s.BucketFullSince != nil {
 		outage = e.full(v.Bucket).began(s.BucketFullSince).affects(v.Name)

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
@@ -32,7 +34,10 @@ func (m *Member) Ready() error {
 
 // Describe adds the node's membership to its status.
 func (m *Member) Describe(out *api.Status) {
-	out.Member, out.Slow = true, m.Raft.Slow()[m.Raft.ID()]
+	out.Member = true
+	if m.Raft.Verdicts()[m.Raft.ID()].Cause != cluster.CauseLinks {
+		out.Slow = m.Raft.Slow()[m.Raft.ID()]
+	}
 	status := m.Raft.Status()
 	if health, advice := Health(status); advice != "" {
 		out.Cluster, out.PeersUnreachable = health, status.Unreachable
@@ -45,6 +50,14 @@ func (m *Member) Describe(out *api.Status) {
 	case out.Cluster != "":
 		out.State = api.NotServing
 	}
+}
+
+// DescribeNode adds the leader's verdict on a node, and the state of this node's probes of it.
+func (m *Member) DescribeNode(id uuid.UUID, out *api.ClusterNode) {
+	if v, ok := m.Raft.Verdicts()[id]; ok && out.Alive {
+		out.Unfit = &api.Unfit{Cause: string(v.Cause), Reason: v.Reason, Name: v.Name}
+	}
+	out.UnansweredSeconds = m.prober.Latency().Unanswered[id].Seconds()
 }
 
 // Health says how a node's part in its cluster is, and what to do if it has none.

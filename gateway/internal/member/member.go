@@ -21,11 +21,12 @@ import (
 	"github.com/isergate/isergate/cluster/replicator"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/forward"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/events"
-	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 const (
@@ -41,6 +42,8 @@ type Options struct {
 	// Standalone is the node's own catalogue. Its contents are moved to the cluster.
 	Standalone  catalog.Store
 	Engine      *cache.Engine
+	Buckets     *buckets.Set
+	Keys        *volumelog.KeyRing
 	CommandWait time.Duration
 	Events      *events.Log
 	Logger      *slog.Logger
@@ -59,8 +62,7 @@ type Member struct {
 	commands   *link.Stream // forwarded SCSI commands
 	forwarder  *forward.Forwarder
 	executor   *forward.Owner
-	volumes    *volume.Set  // set by Run
-	fleet      *fleet.Fleet // likewise
+	volumes    *volume.Set // set by Run
 	prober     *cluster.Prober
 	pauses     *pauseDetector
 	background sync.WaitGroup
@@ -98,6 +100,7 @@ func Open(o Options) (*Member, error) {
 	if err != nil {
 		return nil, errors.Join(err, raft.Close())
 	}
+	m.calls.UseSmallSegments() // so that health can be gathered from a node that loses large packets
 	m.replicator = replicator.New(raft, data, replicator.Options{Bulk: bulk, Logger: m.log.WithGroup("replication")})
 	m.replicator.ShareHeaders(headers)
 	m.replicator.KeepWarm(warm, o.Engine.Volumes)
@@ -111,12 +114,12 @@ func Open(o Options) (*Member, error) {
 
 // Run starts applying committed cluster state to the volumes and the iSCSI server, until ctx ends.
 // prepare is called once, when the state is current and before any volume is opened.
-func (m *Member) Run(ctx context.Context, volumes *volume.Set, f *fleet.Fleet, server *iscsi.Server, prepare func(context.Context)) {
-	m.volumes, m.fleet = volumes, f
+func (m *Member) Run(ctx context.Context, volumes *volume.Set, server *iscsi.Server, prepare func(context.Context)) {
+	m.volumes = volumes
 	m.background.Go(m.executeForwarded)
 	m.background.Go(func() { m.follow(ctx, server, prepare) })
 	m.background.Go(func() { m.watchSessions(ctx, server) })
-	m.background.Go(func() { m.yieldLocked(ctx) })
+	m.Raft.WatchNeeds(needs{m})
 }
 
 // GuardForwarded sets forward.Owner.Admit. Call it before Run.

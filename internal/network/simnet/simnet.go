@@ -44,8 +44,8 @@ func init() {
 	}
 }
 
-// Network is a network in memory. Its addresses are 127.subnet.x.y. A failure
-// resets connections; no packet is dropped silently.
+// Network is a network in memory. Its addresses are 127.subnet.x.y. Power and Isolate reset
+// connections. Silence and LoseLargePackets drop data without a sign.
 type Network struct {
 	mu         sync.Mutex // guards the network, its interfaces and its listeners
 	subnet     byte
@@ -77,6 +77,7 @@ type Interface struct {
 	off, isolated bool
 	dialed        uint16
 	conns         []*conn
+	losesLarge    atomic.Bool
 	Delay         atomic.Int64 // nanoseconds until what it sends arrives
 }
 
@@ -99,6 +100,33 @@ func (i *Interface) Power(on bool) { i.change(func() { i.off = !on }) }
 
 // Isolate blocks or unblocks connections to and from ClusterPort.
 func (i *Interface) Isolate(on bool) { i.change(func() { i.isolated = on }) }
+
+// Silence makes the open connections to and from ClusterPort deliver nothing more, not even their
+// end, as when a router forgets them. New connections work.
+func (i *Interface) Silence() {
+	i.eachPeerPipe(func(p *pipe) { p.silent = true })
+}
+
+// LoseLargePackets stalls each connection to or from ClusterPort at its next write above an Ethernet
+// frame, unless it was dialed with small segments. Stalled data arrives when the loss ends.
+func (i *Interface) LoseLargePackets(on bool) {
+	if i.losesLarge.Store(on); !on {
+		i.eachPeerPipe(func(p *pipe) { p.stalled = false })
+	}
+}
+
+const ethernetFrame = 1500
+
+func (i *Interface) eachPeerPipe(change func(*pipe)) {
+	i.net.mu.Lock()
+	defer i.net.mu.Unlock()
+	for _, c := range i.conns {
+		if c.betweenPeers() {
+			c.in.change(func() { change(c.in) })
+			c.out.change(func() { change(c.out) })
+		}
+	}
+}
 
 func (i *Interface) blocks(port uint16) bool { return i.off || i.isolated && port == ClusterPort }
 
@@ -144,6 +172,9 @@ func (i *Interface) DialContext(ctx context.Context, _, address string) (net.Con
 	i.dialed++
 	near := &conn{at: i, local: netip.AddrPortFrom(i.ip, 1<<15|i.dialed), remote: l.address, in: newPipe(), out: newPipe()}
 	far := &conn{at: l.at, local: near.remote, remote: near.local, in: near.out, out: near.in}
+	near.far, far.far = l.at, i
+	near.small = network.HasSmallSegments(ctx)
+	far.small = near.small
 	i.conns = append(i.conns, near)
 	l.at.conns = append(l.at.conns, far)
 	l.backlog <- far
@@ -188,6 +219,8 @@ type pipe struct {
 	err      error // for the reader; only io.EOF lets it read the remaining data
 	deadline time.Time
 	delayed  [][]byte // sent, but not yet in data
+
+	silent, stalled bool // the reader gets neither data nor io.EOF
 }
 
 func newPipe() *pipe {
@@ -219,9 +252,19 @@ func (p *pipe) end(err error) {
 }
 
 type conn struct {
-	at            *Interface
+	at, far       *Interface
 	local, remote netip.AddrPort
 	in, out       *pipe
+	small         bool // it has small segments
+}
+
+func (c *conn) betweenPeers() bool {
+	return c.local.Port() == ClusterPort || c.remote.Port() == ClusterPort
+}
+
+func (c *conn) loses(b []byte) bool {
+	lossy := c.at.losesLarge.Load() || c.far.losesLarge.Load()
+	return lossy && len(b) > ethernetFrame && !c.small && c.betweenPeers()
 }
 
 func (c *conn) Read(b []byte) (int, error) {
@@ -229,12 +272,14 @@ func (c *conn) Read(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for {
+		ended := p.err != nil && len(p.delayed) == 0
+		readable := p.data.Len() > 0 || ended || len(b) == 0
 		switch {
 		case p.err != nil && p.err != io.EOF:
 			return 0, &net.OpError{Op: "read", Net: "tcp", Err: p.err}
 		case !p.deadline.IsZero() && time.Until(p.deadline) <= 0:
 			return 0, os.ErrDeadlineExceeded
-		case p.data.Len() > 0 || p.err != nil && len(p.delayed) == 0 || len(b) == 0:
+		case readable && !p.silent && !p.stalled:
 			return p.data.Read(b)
 		case p.deadline.IsZero():
 			p.changed.Wait()
@@ -248,6 +293,7 @@ func (c *conn) Read(b []byte) (int, error) {
 
 func (c *conn) Write(b []byte) (n int, err error) {
 	c.out.change(func() {
+		c.out.stalled = c.out.stalled || c.loses(b)
 		if c.out.err != nil {
 			err = &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
 		} else if delay := c.at.Delay.Load(); delay > 0 || len(c.out.delayed) > 0 {

@@ -1,0 +1,213 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// Cause is the kind of fault that keeps a node from serving as well as its peers.
+type Cause string
+
+// The causes of a Verdict.
+const (
+	CauseLinks  Cause = "links"  // its links to its peers pass no large packets
+	CauseBucket Cause = "bucket" // it cannot use a bucket
+	CauseKey    Cause = "key"    // it lacks a master key
+	CauseSpeed  Cause = "speed"  // its disk or link is far slower than its peers'
+	CauseDisk   Cause = "disk"   // its journal or read cache has failed
+)
+
+// The parts of layout.reluctance. A volume moves only to a node with a lower sum.
+const (
+	reluctanceDegraded = 1 // hosts are served, but slowly
+	reluctanceLeaving  = 2 // for each step of meta.State.Leaving
+	reluctanceUnable   = 8 // uncached reads and uploads wait
+	reluctanceWitness  = 16
+	reluctanceCutOff   = 32 // nothing commits, so even a witness does better: it brings a server in sync
+)
+
+func (c Cause) reluctance() int {
+	switch c {
+	case CauseLinks:
+		return reluctanceCutOff
+	case CauseBucket, CauseKey:
+		return reluctanceUnable
+	case "":
+		return 0
+	}
+	return reluctanceDegraded
+}
+
+// delaysWrites reports whether the fault also makes the node a bad replica and a bad leader.
+func (c Cause) delaysWrites() bool { return c == CauseLinks || c == CauseSpeed }
+
+// Verdict is the leader's finding that a node serves worse than its peers. No node has one for a
+// fault that all nodes share. The zero value means that the node can serve.
+type Verdict struct {
+	Cause  Cause  `json:"cause"`
+	Reason string `json:"reason"`
+	Name   string `json:"name,omitempty"` // of the Need, if it lacks one
+}
+
+// replicaKey names one node's replica of one volume.
+type replicaKey struct{ volume, node uuid.UUID }
+
+// rulings are the verdicts, and their weight for each replica.
+type rulings struct {
+	verdicts map[uuid.UUID]Verdict // the worst one of each node
+	slow     map[uuid.UUID]string  // the reasons of the nodes that delay writes
+	// lacking has the reluctance of the replicas that lack a Need.
+	lacking map[replicaKey]int
+}
+
+// handicap returns what a node's faults add to its reluctance to own a volume.
+func (r *rulings) handicap(volume, node uuid.UUID) (n int) {
+	if r.verdicts[node].Cause == CauseLinks {
+		return reluctanceCutOff
+	}
+	if r.slow[node] != "" {
+		n = reluctanceDegraded
+	}
+	return max(n, r.lacking[replicaKey{volume, node}])
+}
+
+// judge turns the nodes' reports into verdicts. It belongs to one term of a leader.
+type judge struct {
+	speed slowDetector
+	links linkDetector
+	last  map[uuid.UUID]Verdict
+}
+
+// newJudge continues from the verdicts of the previous leader.
+func newJudge(now time.Time, inherited map[uuid.UUID]Verdict, heartbeat time.Duration) *judge {
+	j := &judge{last: inherited}
+	j.speed.slow = map[uuid.UUID]string{}
+	j.links = linkDetector{limit: 3 * max(heartbeat, probeInterval), failed: map[[2]uuid.UUID]time.Time{}, cutOff: map[uuid.UUID]dated[string]{}}
+	for node, v := range inherited {
+		switch v.Cause {
+		case CauseSpeed:
+			j.speed.slow[node] = v.Reason
+		case CauseLinks:
+			j.links.cutOff[node] = dated[string]{v.Reason, now}
+		}
+	}
+	return j
+}
+
+// rule returns the current rulings. Their maps are not modified afterwards.
+func (j *judge) rule(now time.Time, s *meta.State, reports map[uuid.UUID]Report, seen func(uuid.UUID) fitness) rulings {
+	r := rulings{verdicts: map[uuid.UUID]Verdict{}, slow: map[uuid.UUID]string{}, lacking: map[replicaKey]int{}}
+	add := func(node uuid.UUID, v Verdict) {
+		if v.Cause.reluctance() > r.verdicts[node].Cause.reluctance() {
+			r.verdicts[node] = v
+		}
+		if v.Cause.delaysWrites() {
+			r.slow[node] = v.Reason
+		}
+	}
+	for node, reason := range j.speed.judge(now, s, reports) {
+		add(node, Verdict{Cause: CauseSpeed, Reason: reason})
+	}
+	for node, reason := range j.links.judge(now, reports, seen) {
+		add(node, Verdict{Cause: CauseLinks, Reason: reason.value})
+	}
+	for node, v := range j.last { // a new leader has no reports at first
+		if _, reported := reports[node]; !reported && !v.Cause.delaysWrites() && seen(node).healthy {
+			add(node, v)
+		}
+	}
+	for node, report := range reports {
+		for _, f := range report.Faults {
+			if seen(node).healthy && slices.ContainsFunc(f.Better, func(peer uuid.UUID) bool { return seen(peer).healthy }) {
+				add(node, f.Verdict)
+				r.weigh(s, node, f)
+			}
+		}
+	}
+	j.last = r.verdicts
+	return r
+}
+
+// weigh records which replicas lack a need. If the owner does, so does every peer that has not
+// passed the check: a volume moves only on evidence.
+func (r *rulings) weigh(s *meta.State, node uuid.UUID, f Fault) {
+	for _, volume := range f.Volumes {
+		lacking := []uuid.UUID{node}
+		if c := s.Configuration(volume); c != nil && c.Owner == node {
+			lacking = c.Replicas
+		}
+		for _, id := range lacking {
+			if key := (replicaKey{volume, id}); !slices.Contains(f.Better, id) {
+				r.lacking[key] = max(r.lacking[key], f.Cause.reluctance())
+			}
+		}
+	}
+}
+
+// linkMemory is how long a link counts as failed after it has recovered. The links of a fault that
+// all nodes share do not fail and recover at the same moment.
+const linkMemory = 15 * time.Second
+
+// linkDetector finds the nodes that renew their leases, but cannot exchange data with their peers.
+type linkDetector struct {
+	limit  time.Duration               // how long probes must have failed
+	failed map[[2]uuid.UUID]time.Time  // when each link was last seen failing, under both orders of its ends
+	cutOff map[uuid.UUID]dated[string] // the reason, and when the node last had a failed link
+}
+
+// judge blames a failed link on the end that has more failed links. One link alone does not tell
+// which end is at fault, so a verdict takes two.
+func (d *linkDetector) judge(now time.Time, reports map[uuid.UUID]Report, seen func(uuid.UUID) fitness) map[uuid.UUID]dated[string] {
+	broken := map[[2]uuid.UUID]bool{}
+	for node, r := range reports {
+		for peer, took := range r.Latency.Unanswered {
+			if !seen(node).healthy || !seen(peer).healthy {
+				continue
+			}
+			// A node that has crashed or paused answers no probes either, but renews late.
+			lasts := took >= d.limit && seen(node).steady && seen(peer).steady
+			for _, ends := range [][2]uuid.UUID{{node, peer}, {peer, node}} {
+				d.failed[ends], broken[ends] = now, broken[ends] || lasts
+			}
+		}
+	}
+	maps.DeleteFunc(d.failed, func(_ [2]uuid.UUID, at time.Time) bool { return now.Sub(at) > linkMemory })
+	failures, blamed := map[uuid.UUID]int{}, map[uuid.UUID]int{}
+	for ends := range d.failed {
+		failures[ends[0]]++
+	}
+	for ends, lasts := range broken {
+		if lasts && failures[ends[0]] > failures[ends[1]] {
+			blamed[ends[0]]++
+		}
+		if was, ok := d.cutOff[ends[0]]; ok {
+			d.cutOff[ends[0]] = dated[string]{was.value, now}
+		}
+	}
+	for node, links := range blamed {
+		if links >= 2 {
+			d.cutOff[node] = dated[string]{fmt.Sprintf("its links to %d peers pass no large packets", links), now}
+		}
+	}
+	maps.DeleteFunc(d.cutOff, func(_ uuid.UUID, v dated[string]) bool { return now.Sub(v.at) >= firstProbation })
+	return d.cutOff
+}
+
+func (m *Member) logVerdicts(was, is map[uuid.UUID]Verdict) {
+	for node, v := range is {
+		if was[node].Cause != v.Cause {
+			m.opt.Logger.Warn("a node serves worse than its peers", "of_node", node, "cause", v.Cause, "reason", v.Reason)
+		}
+	}
+	for node, v := range was {
+		if is[node].Cause == "" {
+			m.opt.Logger.Info("a node is no longer avoided", "of_node", node, "cause", v.Cause)
+		}
+	}
+}

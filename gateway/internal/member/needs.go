@@ -1,0 +1,90 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster"
+)
+
+// needs implements cluster.Needs for the node's buckets, master keys and disks.
+type needs struct{ *Member }
+
+// Suspects implements cluster.Needs.
+func (n needs) Suspects() (all []cluster.Need) {
+	for url, uploads := range n.opt.Buckets.Failing() {
+		all = append(all, cluster.Need{Cause: cluster.CauseBucket, Name: url, Write: uploads})
+	}
+	for key := range n.lockedByKey() {
+		all = append(all, cluster.Need{Cause: cluster.CauseKey, Name: key})
+	}
+	if n.checkDisks() != nil {
+		all = append(all, cluster.Need{Cause: cluster.CauseDisk})
+	}
+	return all
+}
+
+// Check implements cluster.Needs.
+func (n needs) Check(ctx context.Context, need cluster.Need) error {
+	switch need.Cause {
+	case cluster.CauseBucket:
+		return n.opt.Buckets.Check(ctx, need.Name, need.Write)
+	case cluster.CauseKey:
+		return n.checkKey(need.Name)
+	case cluster.CauseDisk:
+		return n.checkDisks()
+	}
+	return fmt.Errorf("unknown cause %q", need.Cause)
+}
+
+// Affected implements cluster.Needs.
+func (n needs) Affected(need cluster.Need) (volumes []uuid.UUID) {
+	if need.Cause == cluster.CauseKey {
+		return n.lockedByKey()[need.Name]
+	}
+	for _, v := range n.catalog.State().Volumes {
+		if need.Cause == cluster.CauseDisk || v.Bucket == need.Name {
+			volumes = append(volumes, v.ID)
+		}
+	}
+	return volumes
+}
+
+// lockedByKey lists the locked volumes by the ID of their master key. That is empty for a volume
+// without a wrapped data key, which any master key unlocks.
+func (n needs) lockedByKey() map[string][]uuid.UUID {
+	locked := map[string][]uuid.UUID{}
+	for _, v := range n.volumes.Locked() {
+		if engine := v.Engine(); engine != nil {
+			key := engine.Encoding().MasterKey
+			locked[key] = append(locked[key], v.ID)
+		}
+	}
+	return locked
+}
+
+func (n needs) checkKey(id string) error {
+	switch keys := n.opt.Keys.IDs(); {
+	case len(keys) == 0:
+		return errors.New("it has no master key")
+	case id != "" && !slices.Contains(keys, id):
+		return fmt.Errorf("it lacks master key %s", id)
+	}
+	return nil
+}
+
+func (n needs) checkDisks() error {
+	if err := n.opt.Engine.JournalErr(); err != nil {
+		return fmt.Errorf("its journal has failed: %w", err)
+	}
+	for _, f := range n.opt.Events.Faults() {
+		if f.Type == "read_cache_media_failed" {
+			return errors.New("the disk of its read cache has failed")
+		}
+	}
+	return nil
+}

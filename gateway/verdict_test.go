@@ -1,0 +1,268 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// resumeWithin is the simulated time in which hosts must be served again after an owner's fault.
+const resumeWithin = 15 * time.Second
+
+// verdictSite is three nodes with one encrypted volume. The first node owns it and leads, and the
+// host is connected to the second.
+type verdictSite struct {
+	*worldSite
+	t    *testing.T
+	disk *simDisk
+}
+
+func runVerdictSite(t *testing.T, witness bool, flush string, test func(*testing.T, verdictSite)) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := verdictSite{t: w.t, worldSite: w.newSite("a", siteOptions{
+			bucket: w.newBucket("first"), nodes: 3, keys: []string{strings.Repeat("1", 64)},
+			configure: func(c *config.Config) { c.Cluster.Witness = witness && c.Name == "a3" },
+		})}
+		s.disk = worldDisk(s.nodes[0], api.CreateVolume{Ack: "quorum", Flush: flush, Encrypt: true})
+		time.Sleep(15 * time.Second)
+		noError(w.t, s.disk.session.reconnect(s.nodes[1]))
+		s.disk.mustFill('a')
+		test(w.t, s)
+	})
+}
+
+func (n *simNode) id() uuid.UUID { return n.gateway().member.Raft.ID() }
+
+func (s verdictSite) configuration() *meta.Configuration {
+	return s.nodes[1].gateway().member.Raft.State().Configurations[0]
+}
+
+// mustResume writes until that succeeds, and checks that every server but the faulty one has the data.
+func (s verdictSite) mustResume(limit time.Duration, faulty *simNode) {
+	s.t.Helper()
+	began := time.Now()
+	noError(s.t, retrySimulated(func() error { return s.disk.write(0, slices.Repeat([]byte{'b'}, 8192), true) }))
+	if s.t.Logf("writes resumed after %v", time.Since(began).Round(100*time.Millisecond)); time.Since(began) > limit {
+		s.t.Errorf("want at most %v\n%s", limit, s.w.logs())
+	}
+	for _, n := range s.nodes {
+		if n != faulty && !n.cfg.Cluster.Witness {
+			s.disk.mustHoldAt(n, 'b')
+		}
+	}
+}
+
+// mustReport checks that each node reports one problem for each text, whose summary contains it.
+func (s verdictSite) mustReport(texts ...string) {
+	s.t.Helper()
+	for _, n := range s.nodes {
+		health, err := n.client.Health(s.t.Context())
+		noError(s.t, err)
+		got := those(health.Problems, func(p api.Problem) bool { return p.Code != api.ProblemSinglePath })
+		if !slices.EqualFunc(got, texts, func(p api.Problem, text string) bool { return strings.Contains(p.Summary, text) }) {
+			s.t.Fatalf("%s reports %+v, want %q\n%s", n.name, got, texts, s.w.logs())
+		}
+	}
+}
+
+// mustStay runs a fault, and checks that it moves no volume and blames no node.
+func (s verdictSite) mustStay(fault func()) {
+	s.t.Helper()
+	was := s.configuration()
+	fault()
+	if is := s.configuration(); is.Epoch != was.Epoch || strings.Contains(s.w.logs(), "serves worse than its peers") {
+		s.t.Fatalf("the volume was %+v, and is %+v\n%s", was, is, s.w.logs())
+	}
+}
+
+func denyUploads(_ context.Context, op objectstore.Op) error {
+	if op == objectstore.OpPut {
+		return objectstore.ErrDenied
+	}
+	return nil
+}
+
+func TestOwnerWithoutBucketHandsOver(t *testing.T) {
+	for name, lose := range map[string]func(*simNode){
+		"refused":        func(n *simNode) { n.loseBuckets(0) },
+		"timeouts":       func(n *simNode) { n.loseBuckets(5 * time.Second) },
+		"uploads denied": func(n *simNode) { n.bucketFault.Store(new(denyUploads)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runVerdictSite(t, name == "refused", "object", func(t *testing.T, s verdictSite) {
+				n := s.nodes[0]
+				lose(n)
+				s.mustResume(resumeWithin, nil)
+				s.mustKeepOwner(90 * time.Second)
+				s.mustReport("Node a1 cannot serve: S3 at")
+				if c := s.configuration(); len(c.InSync) != 3 {
+					t.Errorf("the node is no longer a replica: %+v", c)
+				}
+				err := n.gateway().member.Raft.Prefer(t.Context(), s.configuration().Volume, n.id())
+				if err == nil || !strings.Contains(err.Error(), "unable to serve") {
+					t.Errorf("a move to the node: %v", err)
+				}
+				n.mend()
+				time.Sleep(45 * time.Second)
+				s.mustReport()
+			})
+		})
+	}
+}
+
+func (s verdictSite) mustKeepOwner(d time.Duration) {
+	s.t.Helper()
+	was := s.configuration()
+	if time.Sleep(d); s.configuration().Epoch != was.Epoch {
+		s.t.Fatalf("the volume keeps moving\n%s", s.w.logs())
+	}
+}
+
+func TestOwnerWithoutBucketStaysIfOnlyTheWitnessHasIt(t *testing.T) {
+	runVerdictSite(t, true, "quorum", func(t *testing.T, s verdictSite) {
+		s.nodes[0].loseBuckets(0)
+		s.nodes[1].loseBuckets(0)
+		s.disk.mustFill('b')
+		s.mustKeepOwner(40 * time.Second)
+		s.disk.mustHoldAt(s.nodes[1], 'b')
+		health, err := s.client().Health(t.Context())
+		noError(t, err)
+		if health.Verdict != api.SeverityCritical || !strings.Contains(health.Problems[0].Summary, "No other node has taken over volume v") {
+			t.Errorf("health: %+v", health)
+		}
+	})
+}
+
+func TestSharedBucketFaultsMoveNothing(t *testing.T) {
+	runVerdictSite(t, false, "quorum", func(t *testing.T, s verdictSite) {
+		link := s.link(s.options.bucket)
+		during := func(d time.Duration, begin func()) {
+			s.mustStay(func() {
+				begin()
+				s.disk.mustFill('b')
+				ctx, cancel := context.WithTimeout(t.Context(), d)
+				defer cancel()
+				_ = s.client().Drain(ctx) // it uploads at once, and may time out
+				<-ctx.Done()
+				link.heal()
+				time.Sleep(20 * time.Second)
+			})
+		}
+		for _, seconds := range []time.Duration{1, 3, 4, 5, 7, 30} {
+			during(seconds*time.Second+300*time.Millisecond, func() { link.cut("") })
+		}
+		during(20*time.Second, func() { link.cut("volumes/") })
+		during(40*time.Second, func() { link.flaky(0.6) })
+		during(20*time.Second, func() {
+			link.intercept(func(op objectstore.Op, _ string) error { return denyUploads(t.Context(), op) })
+		})
+		time.Sleep(30 * time.Second)
+		s.mustReport()
+	})
+}
+
+func TestNodeThatLosesLargePacketsIsAvoided(t *testing.T) {
+	for name, c := range map[string]struct {
+		node, leader int
+		witness      bool
+	}{
+		"owner and leader": {0, 0, false}, "owner": {0, 1, false}, "replica and leader": {2, 2, false},
+		"owner, with a witness": {0, 0, true}, "witness": {2, 0, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runVerdictSite(t, c.witness, "quorum", func(t *testing.T, s verdictSite) {
+				n := s.nodes[c.node]
+				raft := n.gateway().member.Raft
+				noError(t, raft.Transfer(t.Context(), s.nodes[c.leader].id()))
+				time.Sleep(3 * time.Second)
+				n.net.LoseLargePackets(true)
+				s.mustResume(resumeWithin, n)
+				s.mustKeepOwner(70 * time.Second)
+				s.mustReport(fmt.Sprintf("Node %s cannot serve: its links to 2 peers pass no large packets", n.name))
+				cluster, err := s.nodes[1].client.Cluster(t.Context())
+				noError(t, err)
+				for _, x := range cluster.Nodes {
+					if faulty := x.Name == n.name; faulty != (x.UnansweredSeconds > 60) || faulty && x.Leader {
+						t.Errorf("node list: %+v", x)
+					}
+				}
+				n.mend()
+				time.Sleep(55 * time.Second)
+				s.mustReport()
+			})
+		})
+	}
+}
+
+func TestSharedPacketLossMovesNothing(t *testing.T) {
+	runVerdictSite(t, false, "quorum", func(t *testing.T, s verdictSite) {
+		s.mustStay(func() {
+			for _, lose := range []bool{true, false} {
+				for _, n := range s.nodes {
+					n.net.LoseLargePackets(lose)
+				}
+				time.Sleep(30 * time.Second)
+			}
+		})
+		s.mustResume(time.Second, nil)
+	})
+}
+
+func TestSilentPeerConnectionsAreReplaced(t *testing.T) {
+	for name, silenced := range map[string][]int{"all": {0, 1, 2}, "owner": {0}, "forwarder": {1}} {
+		t.Run(name, func(t *testing.T) {
+			runVerdictSite(t, false, "quorum", func(t *testing.T, s verdictSite) {
+				for _, i := range silenced {
+					s.nodes[i].net.Silence()
+				}
+				s.mustResume(10*time.Second, nil)
+				time.Sleep(30 * time.Second)
+				s.mustReport()
+			})
+		})
+	}
+}
+
+func TestOwnerWithoutKeyOrDiskHandsOver(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault   func(*testing.T, *simNode)
+		problem string
+	}{
+		"key": {func(t *testing.T, n *simNode) {
+			noError(t, n.client.Drain(t.Context()))
+			n.cfg.Encryption.KeyFile = filepath.Join(t.TempDir(), "other")
+			noError(t, os.WriteFile(n.cfg.Encryption.KeyFile, []byte(strings.Repeat("2", 64)), 0o600))
+			n.site.crash() // all nodes, so that it stays the owner
+			noError(t, n.site.start())
+		}, "The master key of volume v is missing on node a1"},
+		"read cache": {func(_ *testing.T, n *simNode) {
+			n.gateway().events.Emit("warning", "read_cache_media_failed", uuid.Nil, "I/O error")
+		}, "The read cache's disk has failed on node a1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runVerdictSite(t, false, "object", func(t *testing.T, s verdictSite) {
+				c.fault(t, s.nodes[0])
+				time.Sleep(resumeWithin)
+				if s.configuration().Owner == s.nodes[0].id() || strings.Contains(s.w.logs(), "lease has expired") {
+					t.Fatalf("the owner has not handed the volume over\n%s", s.w.logs())
+				}
+				noError(t, s.disk.session.reconnect(s.nodes[1]))
+				s.mustResume(time.Second, nil)
+				s.mustKeepOwner(90 * time.Second)
+				s.mustReport(c.problem)
+			})
+		})
+	}
+}
