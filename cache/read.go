@@ -118,7 +118,7 @@ func (v *Volume) Read(ctx context.Context, off, n int64) (*Borrowed, error) {
 	}
 	b := v.e.loans.Get().(*Borrowed)
 	b.e = v.e
-	p := work.Timeout{Parent: ctx, Limit: v.e.opt.CommandWait}
+	p := v.readTimeout(ctx)
 	err := v.read(&p, b, off, n)
 	for err == integrity.ErrRelocated {
 		b.freeMemory()
@@ -129,6 +129,7 @@ func (v *Volume) Read(ctx context.Context, off, n int64) (*Borrowed, error) {
 	if err == nil && v.replicated {
 		err = v.rep.Current()
 	}
+	err = orStandby(&p, err)
 	p.Stop()
 	b.unpin()
 	if err == nil {
@@ -139,6 +140,31 @@ func (v *Volume) Read(ctx context.Context, off, n int64) (*Borrowed, error) {
 		return nil, fmt.Errorf("timed out after %s: %w", v.e.opt.CommandWait, ErrBusy)
 	}
 	return nil, err
+}
+
+// readTimeout bounds the waits of a read. They also end with the node's ownership, so that a read
+// which waits for the bucket follows the volume to its next owner.
+func (v *Volume) readTimeout(ctx context.Context) work.Timeout {
+	p := work.Timeout{Parent: ctx, Limit: v.e.opt.CommandWait}
+	if v.replicated {
+		p.Term = ownership{v}
+	}
+	return p
+}
+
+type ownership struct{ v *Volume }
+
+// Bound implements work.Timeout.Term.
+func (o ownership) Bound(ctx context.Context) (context.Context, context.CancelFunc) {
+	return o.v.whileServed(ctx)
+}
+
+// orStandby replaces the error of a wait that the end of the ownership has interrupted.
+func orStandby(p *work.Timeout, err error) error {
+	if err != nil && errors.Is(p.Cause(), ErrStandby) {
+		return ErrStandby
+	}
+	return err
 }
 
 func (v *Volume) read(p *work.Timeout, b *Borrowed, off, n int64) error {
@@ -169,7 +195,7 @@ func (v *Volume) read(p *work.Timeout, b *Borrowed, off, n int64) error {
 	}
 	b.freeMemory()
 	turn := fair.WithFlow(p.Context(), fair.Flow{Volume: v.id})
-	if err := v.outlet.roomTurn.Do(turn, func() error { return v.outlet.room.acquire(p.Parent, &b.wait, p.Deadline(), share) }); err != nil {
+	if err := v.outlet.roomTurn.Do(turn, func() error { return v.outlet.room.acquire(p.Context(), &b.wait, p.Deadline(), share) }); err != nil {
 		return err
 	}
 	b.room, b.share = &v.outlet.room, share
@@ -363,7 +389,7 @@ func (v *Volume) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, 
 		}
 		return m == mapped
 	}
-	p := work.Timeout{Parent: ctx, Limit: v.e.opt.CommandWait}
+	p := v.readTimeout(ctx)
 	defer p.Stop()
 	err = v.withCompleteMap(&p, func() (err error) {
 		pieces, run = 0, 0
@@ -373,7 +399,7 @@ func (v *Volume) Mapped(ctx context.Context, off, maxBytes int64) (mapped bool, 
 		}
 		return err
 	})
-	return mapped, int64(run) * sectorBytes, err
+	return mapped, int64(run) * sectorBytes, orStandby(&p, err)
 }
 
 // Limits of one call of Mapped, which looks ahead in steps that double.

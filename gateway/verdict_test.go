@@ -122,6 +122,31 @@ func TestOwnerWithoutBucketHandsOver(t *testing.T) {
 	}
 }
 
+// A read that waits for the bucket must not keep waiting at the former owner.
+func TestUncachedReadFollowsTheHandover(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		t, ctx, b := w.t, w.t.Context(), w.newBucket("first")
+		lost := w.newSite("lost", siteOptions{bucket: b})
+		worldDisk(lost.nodes[0], api.CreateVolume{Flush: "object"}).mustFill('a')
+		lost.crash()
+		site := w.newSite("a", siteOptions{bucket: b, nodes: 3})
+		noError(t, errorOf(site.client().RestoreVolume(ctx, api.RestoreVolume{Volume: "v", From: b.url})))
+		noError(t, errorOf(site.client().CreateTarget(ctx, api.CreateTarget{Name: iqn})))
+		noError(t, errorOf(site.client().MapLUN(ctx, iqn, api.MapLUN{Volume: "v"})))
+		time.Sleep(15 * time.Second)
+		session, err := w.newHost(initiator).login(site.nodes[1], iqn)
+		noError(t, err)
+		disk, err := session.attach(0)
+		noError(t, err)
+		site.nodes[0].loseBuckets(0)
+		began := time.Now()
+		disk.mustHoldAt(site.nodes[1], 'a')
+		if took := time.Since(began); took < time.Second || took > resumeWithin {
+			t.Errorf("the read took %v, want a wait of at most %v", took, resumeWithin)
+		}
+	})
+}
+
 func (s verdictSite) mustKeepOwner(d time.Duration) {
 	s.t.Helper()
 	was := s.configuration()

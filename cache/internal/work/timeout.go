@@ -11,10 +11,15 @@ import (
 type Timeout struct {
 	Parent context.Context
 	Limit  time.Duration
+	// Term, if set, can end the waits early. It is consulted only at the first wait.
+	Term interface {
+		Bound(context.Context) (context.Context, context.CancelFunc)
+	}
 
 	deadline time.Time // zero before the first wait
 	bounded  context.Context
 	cancel   context.CancelFunc
+	release  context.CancelFunc // of Term
 }
 
 // Deadline starts the clock and returns its end.
@@ -25,12 +30,24 @@ func (t *Timeout) Deadline() time.Time {
 	return t.deadline
 }
 
-// Context returns a context that ends with Parent, or at the deadline.
+// Context returns a context that ends with Parent or Term, or at the deadline.
 func (t *Timeout) Context() context.Context {
 	if t.bounded == nil {
-		t.bounded, t.cancel = context.WithDeadline(t.Parent, t.Deadline())
+		parent := t.Parent
+		if t.Term != nil {
+			parent, t.release = t.Term.Bound(parent)
+		}
+		t.bounded, t.cancel = context.WithDeadline(parent, t.Deadline())
 	}
 	return t.bounded
+}
+
+// Cause returns why the waits were ended, or nil. Call it before Stop.
+func (t *Timeout) Cause() error {
+	if t.bounded == nil {
+		return nil
+	}
+	return context.Cause(t.bounded)
 }
 
 // Expired reports whether err is the timeout's own, and not that of Parent.
@@ -42,6 +59,9 @@ func (t *Timeout) Expired(err error) bool {
 func (t *Timeout) Stop() {
 	if t.cancel != nil {
 		t.cancel()
+	}
+	if t.release != nil {
+		t.release()
 	}
 }
 
