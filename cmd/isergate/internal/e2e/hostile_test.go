@@ -53,12 +53,19 @@ func residentBytes(t *testing.T, pid int) int64 {
 	return 0
 }
 
+// withoutGarbage makes residentBytes measure what the gateway holds. By default the collector lets the
+// heap double, and its base is whatever was in flight at the last cycle, which a busy machine inflates.
+func (g *gatewayProcess) withoutGarbage() *gatewayProcess {
+	g.env = append(g.env, "GOGC=25")
+	return g
+}
+
 // Garbage, logins and MPA requests that stop half way and connections that say nothing: whoever is logged in is served on, others can log in,
 // memory stays bounded, and the login timer ends every connection that never logged in.
 func TestHostileConnections(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 1))
-	g := newGateway(t, "--open").start()
+	g := newGateway(t, "--open").withoutGarbage().start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
 	options := initiator.Options{Portal: g.portal, InitiatorName: host, TargetName: target}
 

@@ -273,7 +273,7 @@ func TestManyMPARequests(t *testing.T) {
 	if testing.Short() {
 		count = 2000
 	}
-	g := newGateway(t, "--open").start()
+	g := newGateway(t, "--open").withoutGarbage().start()
 	g.run("volume", "create", "v", "--size", "64MiB", "--target", target)
 	s, err := initiator.Dial(t.Context(), g.options(overISER, host, target))
 	if err != nil {
