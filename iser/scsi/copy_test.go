@@ -112,6 +112,23 @@ func TestRefusedCopyWritesNothing(t *testing.T) {
 	}
 }
 
+// A pending unit attention must not turn BUSY into retries, each of which waits for the owner.
+func TestCopyToUnitWithoutOwnerIsBusy(t *testing.T) {
+	p, owner := newTwoLUNs(t), &distant{}
+	p.dst = newRig(t, scsitest.NewMedium(1024, 4096), func(o *scsi.Options) { o.Identity.UUID[0], o.Elsewhere = 8, owner })
+	if p.Unmap(1) != nil || p.Map(1, p.dst.u) != nil {
+		t.Fatal("not mapped")
+	}
+	owner.away, owner.err = true, scsi.ErrBusy
+	p.dst.u.Moved()
+	p.copy(p.list(segment{To: 1, Blocks: 8}), "busy")
+	if len(owner.told) != 1 {
+		t.Errorf("the write was forwarded %d times, want once", len(owner.told))
+	}
+	p.dst.want(tur, nil, 0, "06/29/00")
+	p.dst.want(tur, nil, 0, "06/2A/06")
+}
+
 func TestOrderedTaskWaitsForCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoLUNs(t)

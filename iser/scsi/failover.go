@@ -50,8 +50,9 @@ func (c *call) hold(ctx context.Context, res Result) Result {
 }
 
 // attentionForBusy replaces BUSY with a pending unit attention, which saves the initiator a retry.
+// A copy would repeat the command itself, and meet the same attention each time.
 func (c *call) attentionForBusy(ctx context.Context, res Result) Result {
-	if res.Status != Busy || c.cmd.Route == Forwarded || ctx.Err() != nil {
+	if res.Status != Busy || c.cmd.Route == Forwarded || c.cmd.nested || ctx.Err() != nil {
 		return res
 	}
 	u := c.unit
