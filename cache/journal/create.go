@@ -143,7 +143,12 @@ func (j *Journal) makeSegments() {
 			j.space.segments = len(j.slots)
 			j.freeLocked(s)
 			j.space.serve()
+			more := len(j.slots) < j.target
+			j.making = more // with the new slot: Extend takes an end without a further one for a full device
 			j.mu.Unlock()
+			if !more {
+				return
+			}
 			j.grown.Broadcast()
 			continue
 		}
