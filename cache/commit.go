@@ -104,7 +104,9 @@ func (v *Volume) noted(n *note, epoch uint64) {
 	if n.Size > 0 {
 		v.grow(n.Size)
 	}
-	if b := n.Begin; b != nil {
+	if b := n.Begin; b.isEnd() {
+		v.endedEpoch = epoch
+	} else if b != nil {
 		v.epoch, v.generation, v.lastOwner = max(v.epoch, epoch), b.Generation, b.Node
 		v.lost.Store(b.Lost)
 	}

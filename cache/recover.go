@@ -35,6 +35,7 @@ type replayed struct {
 	// Of a volume that several nodes hold.
 	standing *Standing
 	owner    uuid.UUID // of the newest fence record
+	ended    uint64    // epoch of the newest end record
 }
 
 // flagLost in a fence: acknowledged writes were lost, and no flush has said so yet.
@@ -112,7 +113,9 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 	if rec.Kind == journal.KindNote {
 		r.recs.Push(queued(&rec, loc, n, 0, at))
 		r.size = max(r.size, n.Size)
-		if b := n.Begin; b != nil {
+		if b := n.Begin; b.isEnd() {
+			r.ended = rec.Epoch
+		} else if b != nil {
 			r.generation, r.owner, r.lost, r.lostKnown = b.Generation, b.Node, b.Lost, true
 		}
 		if n.Reported {

@@ -22,11 +22,14 @@ import (
 type Replica struct{ v *Volume }
 
 // beginning is what the fence record of an epoch says. Like all records it is the same on every node.
+// One without a node is an end record: see Replica.End.
 type beginning struct {
 	Node       uuid.UUID `json:"node"`           // the owner
 	Generation uint64    `json:"generation"`     // of the volume from here on
 	Lost       bool      `json:"lost,omitempty"` // acknowledged writes were lost, and no flush has said so yet
 }
+
+func (b *beginning) isEnd() bool { return b != nil && b.Node == uuid.Nil }
 
 // role is what a node does with a replica: it owns the volume in an epoch, or, with epoch 0, follows.
 type role struct {
@@ -135,7 +138,9 @@ func (r *Replica) Fence(epoch uint64, lsn LSN, mark uint64, whole bool) error {
 	v.mu.RLock()
 	node, was := v.e.opt.Node, v.lastOwner
 	v.mu.RUnlock()
-	if p := v.policy.Load(); !whole && was != uuid.Nil && was != node && (p.Ack < Quorum || p.OnUnmet == Degrade) {
+	whole = whole || was == uuid.Nil || was == node || r.Ended() != 0
+	p := v.policy.Load()
+	if early := p.Ack < Quorum || p.OnUnmet == Degrade; early && !whole {
 		return r.FenceAfterLoss(epoch, lsn, mark, fmt.Sprintf("node %s took the volume over from %s: writes after LSN %d that were acknowledged below quorum may be lost, %s", node, was, lsn-1, p.flushedInFailover()))
 	}
 	return r.begin(epoch, lsn, mark, false)
@@ -156,6 +161,31 @@ func (r *Replica) begin(epoch uint64, lsn LSN, mark uint64, lost bool) error {
 		b.Generation++
 	}
 	return v.journalNote(note{Begin: &b}, epoch, lsn, mark)
+}
+
+// End returns an end record, after which Fence reports no loss on any node that holds it. The owner
+// may append it only when its whole log is committed, and must append nothing more in that epoch.
+func (r *Replica) End() (Entry, error) {
+	v := r.v
+	v.mu.RLock()
+	b := beginning{Generation: v.generation, Lost: v.lost.Load()} // older releases read it as a fence record
+	v.mu.RUnlock()
+	o, err := v.noteOp(note{Begin: &b})
+	if err != nil {
+		return nil, err
+	}
+	o.told = true
+	return o, nil
+}
+
+// Ended returns the epoch whose end record closes this node's synced log, or 0.
+func (r *Replica) Ended() uint64 {
+	r.v.mu.RLock()
+	defer r.v.mu.RUnlock()
+	if r.v.endedEpoch != r.v.epoch {
+		return 0
+	}
+	return r.v.endedEpoch
 }
 
 func (v *Volume) journalNote(n note, epoch uint64, lsn LSN, mark uint64) error {

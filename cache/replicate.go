@@ -99,7 +99,7 @@ func (e *Engine) Replicate(ctx context.Context, cfg VolumeConfig, start func(*Re
 	} else if r.seen && r.standing == nil { // this node held it alone, whoever wrote its objects
 		v.lastOwner = e.opt.Node
 	}
-	v.segs.list = r.segs
+	v.segs.list, v.endedEpoch = r.segs, r.ended
 	v.down.Store(&work.Outage{State: work.Standby, Err: ErrStandby}) // from here on the map may be saved
 	if err := e.register(v); err != nil {
 		return nil, err

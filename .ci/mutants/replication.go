@@ -269,5 +269,19 @@ func init() {
 			to:   "",
 			test: test{pkg: "./cluster/replicator", run: "TestFirstNode$"},
 		},
+		{
+			name: "replicator: the last owner of a stopping cluster is not asked for an end record",
+			file: "cluster/replicator/stop.go",
+			from: "r.leaving.Store(true)",
+			to:   "",
+			test: test{pkg: "./gateway", run: "TestOrderlyStopReportsNoLoss$"},
+		},
+		{
+			name: "cache: an end record counts after a later epoch has begun",
+			file: "cache/replica.go",
+			from: "if r.v.endedEpoch != r.v.epoch {",
+			to:   "if false {",
+			test: test{pkg: "./gateway", run: "TestLossAroundOrderlyStopIsReported$"},
+		},
 	}...)
 }

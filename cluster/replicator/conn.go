@@ -151,11 +151,15 @@ func (c *conn) beat() {
 		c.end(errSilent)
 	}
 	if c.beats%pingBeats == 0 {
-		c.mu.Lock()
-		c.ping = true
-		c.rouse()
-		c.mu.Unlock()
+		c.sendPing()
 	}
+}
+
+func (c *conn) sendPing() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ping = true
+	c.rouse()
 }
 
 // Read implements io.Reader.
@@ -385,7 +389,7 @@ func (c *conn) turns() error {
 	c.queue, c.spare, c.ping, c.batched = c.spare, nil, false, false
 	c.mu.Unlock()
 	if quiet {
-		putHeader(c.out[:], uuid.UUID{featureQuery}, &replication.Message{Kind: ping}, 0)
+		putHeader(c.out[:], uuid.UUID{c.r.features()}, &replication.Message{Kind: ping}, 0)
 		if _, err := c.w.Write(c.out[:headerBytes]); err != nil {
 			return err
 		}

@@ -2,8 +2,8 @@ package replicator
 
 import (
 	"context"
-	"maps"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -21,6 +21,9 @@ func (v *Volume) handOver(x *round) bool {
 	if epoch := replication.Epoch(c.Epoch); epoch != v.epoch {
 		return epoch == v.given // nobody has it yet
 	}
+	if v.ended == v.epoch {
+		return true // no write may follow the end record
+	}
 	heir := c.Wanted
 	if heir == uuid.Nil && v.retires {
 		if heir = v.heir; heir == uuid.Nil {
@@ -30,12 +33,16 @@ func (v *Volume) handOver(x *round) bool {
 	if heir == uuid.Nil && v.renews == v.epoch {
 		heir = v.r.self
 	}
-	if heir == uuid.Nil || !x.state.MayOwn(c, heir) {
-		v.heir = uuid.Nil
-		return false
+	urgent := v.mustEnd()
+	if !x.state.MayOwn(c, heir) {
+		if !urgent {
+			v.heir = uuid.Nil
+			return false
+		}
+		heir = v.r.self
 	}
 	if v.heir == uuid.Nil {
-		if x.room <= 0 || v.now < v.stays {
+		if queued := x.room <= 0 && !urgent; queued || v.now < v.stays {
 			return false
 		}
 		x.room--
@@ -43,6 +50,29 @@ func (v *Volume) handOver(x *round) bool {
 	}
 	v.heir = heir
 	return true
+}
+
+// yield takes the next step of a handover, if one is due.
+func (v *Volume) yield(now time.Time) {
+	committed, late := v.node.Committed() >= v.last, v.now >= v.hurry
+	whole := committed || v.ended == v.epoch
+	if v.peerAwaitsEnd() {
+		v.resumes = v.now + v.r.opt.Protocol.AskAgain
+	}
+	// The leaving peer still votes, so a new epoch could begin and supersede the end record.
+	paused := v.ended == v.epoch && v.now < v.resumes && !v.r.stopping.Load()
+	switch {
+	case !committed && !late, paused:
+	case committed && v.appendEnd():
+		v.work(now)
+	case whole || !v.answersEarly():
+		heir := v.heir
+		v.heir, v.given, v.whole = uuid.Nil, v.epoch, whole
+		v.node.Yield(replication.NodeID(heir))
+		v.work(now)
+	default: // acknowledged writes would be lost
+		v.heir, v.stays = uuid.Nil, v.now+v.r.opt.Protocol.AskAgain
+	}
 }
 
 // Renew has the owner hand the volume over to itself, which starts a new epoch. It returns at once.
@@ -70,9 +100,7 @@ func (x *round) successor(c *meta.Configuration, warm uuid.UUID) uuid.UUID {
 // Retire hands over the volumes that this node owns, for an orderly end: initiators wait a moment, and not until a lease has run out. It returns when the cluster has other owners for them, or ctx ends. Volumes that no other node may own stay,
 // and so do those that this node is given later. It is still a replica: cluster.Member.Resign tells the others when that is over.
 func (r *Replicator) Retire(ctx context.Context) {
-	r.mu.RLock()
-	left := slices.Collect(maps.Values(r.volumes))
-	r.mu.RUnlock()
+	left := r.all()
 	for _, v := range left {
 		v.mu.Lock()
 		v.retires = true

@@ -10,6 +10,8 @@ import (
 // So its first byte lists what the sender understands.
 const (
 	featureQuery = 1 << 0
+	// featureLeaving asks the owners for end records: see Replicator.AwaitEnds.
+	featureLeaving = 1 << 1
 	// featuresKnown is set in conn.features once a ping has arrived.
 	featuresKnown = 1 << 8
 )
@@ -19,10 +21,19 @@ func fromOwner(k replication.MessageKind) bool {
 	return k == replication.Hello || k == replication.Append || k == replication.Query
 }
 
+// features returns what this node's pings carry.
+func (r *Replicator) features() byte {
+	if r.leaving.Load() {
+		return featureQuery | featureLeaving
+	}
+	return featureQuery
+}
+
 // pinged records the peer's features.
 func (c *conn) pinged(features uuid.UUID) {
-	if c.features.Swap(featuresKnown|uint32(features[0])) == 0 && c.owner && !c.isBulk {
-		c.r.wake() // queries may be waiting
+	now := featuresKnown | uint32(features[0])
+	if c.features.Swap(now) != now && c.owner && !c.isBulk {
+		c.r.wake() // queries or end records may be due
 	}
 }
 

@@ -120,6 +120,9 @@ type Replicator struct {
 	warmth atomic.Pointer[map[uuid.UUID]warmth] // as of the last round of KeepWarm
 	view   atomic.Pointer[view]                 // nil until the node's first lease
 
+	stopping atomic.Bool // StopServing was called
+	leaving  atomic.Bool // AwaitEnds was called
+
 	proposals proposals
 	awake     awake
 

@@ -57,6 +57,9 @@ type Volume struct {
 	renews  replication.Epoch // is to end in favour of this node: Renew
 	whole   bool              // everything was committed when it did
 	retires bool              // the volume is to be handed over to anybody: Replicator.Retire
+	ended   replication.Epoch // the newest epoch to which this node has appended an end record
+	resumes time.Duration     // an epoch that was ended for a leaving peer is not given up before
+	awaited replication.Epoch // whose end record Replicator.AwaitEnds waits for, or 0
 
 	change    *replication.Change // to be proposed next
 	proposing bool
@@ -354,7 +357,9 @@ func (v *Volume) idle() bool {
 	if c == nil || v.askAt != 0 || !v.node.Idle() {
 		return false
 	}
-	return c.Owner != v.r.self || !v.lapsed && c.Wanted == uuid.Nil && !c.Recovered && !v.retires && v.renews != v.epoch
+	stays := c.Wanted == uuid.Nil && v.heir == uuid.Nil && !v.retires && v.renews != v.epoch && !v.mustEnd()
+	steady := stays && !v.lapsed && !c.Recovered
+	return c.Owner != v.r.self || steady
 }
 
 // acknowledge takes the mark of a recovered cluster from a volume that is served again: the record that began the epoch says what may be missing, and is committed.
@@ -452,6 +457,9 @@ func (v *Volume) lane(to uuid.UUID, owner bool) *lane {
 // learn tells the node what the cluster has agreed on, and then of its lease.
 func (v *Volume) learn(s *meta.State) {
 	c, d := s.Configuration(v.id), s.Volume(v.id)
+	if v.declines(c) {
+		return
+	}
 	v.config, v.record = c, d
 	if c == nil || d == nil {
 		return // it was deleted
@@ -490,7 +498,7 @@ func (v *Volume) receive(c *conn, m *replication.Message) { v.receiveRecords(c, 
 func (v *Volume) receiveRecords(c *conn, m *replication.Message, mayLead bool) (lead journal.Lead) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if now := time.Now(); v.tick(now) {
+	if now := time.Now(); !v.holdsAwaitedEnd() && v.tick(now) {
 		if m.Kind == replication.Query && !v.lease.Holds(now) {
 			return lead // the answer could name this node as the next owner, which needs a lease
 		}
@@ -599,14 +607,8 @@ func (v *Volume) journaling(now time.Time, received []replication.Record, mayLea
 	}
 	v.logSurvey(r)
 	v.stand(r)
-	switch heir := v.heir; {
-	case heir == uuid.Nil:
-	case v.committed >= v.last || v.now >= v.hurry && !v.answersEarly():
-		v.heir, v.given, v.whole = uuid.Nil, v.epoch, v.committed >= v.last
-		v.node.Yield(replication.NodeID(heir))
-		v.work(now)
-	case v.now >= v.hurry: // what was answered already would be lost
-		v.heir, v.stays = uuid.Nil, v.now+v.r.opt.Protocol.AskAgain
+	if v.heir != uuid.Nil {
+		v.yield(now)
 	}
 	return lead
 }

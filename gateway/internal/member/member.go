@@ -34,6 +34,8 @@ const (
 	retireTimeout = 5 * time.Second
 	// resignTimeout bounds giving up the lease, which cannot succeed without quorum.
 	resignTimeout = 2 * time.Second
+	// endTimeout bounds each wait for end records.
+	endTimeout = 2 * time.Second
 )
 
 // Options of a Member.
@@ -140,14 +142,35 @@ func (m *Member) Retire(ctx context.Context) {
 // Close disconnects the node and puts its volumes on standby. The context of Run must have ended.
 func (m *Member) Close() error {
 	m.forwarder.Close()
-	_ = m.replicator.Stop() // its Close may wait for the journal's disk, so the lease is given up first
-	ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
-	defer cancel()
-	m.Raft.Resign(ctx)
+	within := func(d time.Duration, step func(context.Context)) {
+		ctx, cancel := context.WithTimeout(context.Background(), d)
+		defer cancel()
+		step(ctx)
+	}
+	within(endTimeout, m.replicator.StopServing)
+	within(resignTimeout, m.Raft.Resign)
+	if !m.othersHaveQuorum() { // after Resign, so that of two nodes that stop at once, one sees both
+		within(endTimeout, m.replicator.AwaitEnds)
+	}
 	err := errors.Join(m.replicator.Close(), m.Raft.Close())
 	close(m.pauses.stop)
 	m.background.Wait()
 	return err
+}
+
+// othersHaveQuorum reports whether a majority of the voters hold leases without this node.
+func (m *Member) othersHaveQuorum() bool {
+	voters, others := 0, 0
+	for _, n := range m.Raft.Roster() {
+		if !n.Voter {
+			continue
+		}
+		voters++
+		if n.ID != m.Raft.ID() && n.Lease != nil && !n.Lease.Expired {
+			others++
+		}
+	}
+	return voters == 0 || others > voters/2 // a node whose Raft has stopped takes no vote away
 }
 
 // Calls accepts the admin calls of other nodes.
