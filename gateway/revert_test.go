@@ -147,6 +147,27 @@ func TestStartFromEarlierDisk(t *testing.T) {
 	}
 }
 
+// The witness is restored while the servers run, and later holds the only surviving copy of a write.
+func TestWitnessStartsFromEarlierDisk(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := newPlacedSite(w, "abw")
+		first, second, witness := s.nodes[0], s.nodes[1], s.nodes[2]
+		s.link(s.options.bucket).cut("")
+		image := witness.takeImage()
+		second.crash()
+		s.await("the second server is out of sync", func() bool { return !s.holds(second) })
+		s.disk.mustFill('b')
+		noError(w.t, witness.stop())
+		witness.revert(image, journalDisk)
+		noError(w.t, witness.start())
+		time.Sleep(5 * time.Second)
+		first.crash()
+		noError(w.t, second.start())
+		s.await("the second server takes over", func() bool { return second.gateway().member.Ready() == nil && s.owns(second) })
+		s.disk.mustHoldAt(second, 'b')
+	})
+}
+
 // The reverted node and a node that was down both have an old in-sync set. They must not elect a leader.
 func TestRevertedNodeDoesNotVote(t *testing.T) {
 	runWorld(t, 1, func(w *simWorld) {
