@@ -131,6 +131,124 @@ func TestCloneUsesParentsCache(t *testing.T) {
 	})
 }
 
+// cloneRig returns a rig for a new clone of snapshot "s", which holds the rig's present content.
+func (r *tierRig) cloneRig(id byte) *tierRig {
+	c := *r
+	c.image = r.snapshot("s")
+	var err error
+	c.v, err = r.v.Clone(r.t.Context(), "s", r.config(id, int64(len(r.image))))
+	succeed(r.t, err)
+	return &c
+}
+
+// repair finds the damaged objects, and rewrites their data.
+func (r *tierRig) repair() {
+	r.t.Helper()
+	_, err := r.v.Verify(r.t.Context())
+	succeed(r.t, err)
+	n, err := r.v.Repair(r.t.Context())
+	if err != nil || n == 0 {
+		r.t.Fatalf("repaired %d bytes: %v", n, err)
+	}
+}
+
+// The bucket has lost part of an object that a clone inherits. Only the parent has it cached.
+func TestEveryReaderFindsAParentsCachedData(t *testing.T) {
+	uses := map[string]func(*tierRig){
+		"read": func(c *tierRig) { c.wantLocal("read") },
+		"prefetch": func(c *tierRig) {
+			succeed(c.t, c.v.StartPrefetch())
+			if s := c.prefetched(); s.Error != "" {
+				c.t.Errorf("%+v", s)
+			}
+		},
+		"repair":  (*tierRig).repair,
+		"flatten": func(c *tierRig) { succeed(c.t, c.v.Flatten(c.t.Context(), nil)) },
+	}
+	for name, use := range uses {
+		for _, level := range []int{formatLevel4, formatLevel5} { // the parent's data is on the disk, or in the journal
+			for _, relocated := range []bool{false, true} {
+				t.Run(fmt.Sprintf("%s/level=%d/relocated=%v", name, level, relocated), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						r := newTierRig(t, 1<<20, func(o *Options) { onDemand(o); o.FormatLevel = level })
+						r.write(0, 128<<10)
+						copy(r.image[128<<10:], bytes.Repeat(r.image[:512], 8))
+						succeed(t, r.v.WriteSame(t.Context(), Range{128 << 10, 4096}, r.image[:512], false))
+						clone := r.cloneRig(3)
+						if r.corrupt(r.logKey(1)); relocated {
+							r.repair()
+						}
+						use(clone)
+						synctest.Wait()
+						r.chill()
+						clone.read(0, 1<<20)
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestCloneUsesAPinnedParentsInheritedData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTierRig(t, 1<<20, onDemand)
+		r.write(0, 128<<10)
+		parent := r.cloneRig(3)
+		succeed(t, parent.v.SetPinned(true))
+		r.chill()
+		parent.cloneRig(4).wantLocal("a clone of a pinned clone")
+	})
+}
+
+func TestCloneNeverGetsAParentsLaterData(t *testing.T) {
+	for _, level := range []int{formatLevel4, formatLevel5} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newTierRig(t, 1<<20, func(o *Options) { onDemand(o); o.FormatLevel = level })
+			r.write(0, 256<<10)
+			reader, flattened := r.cloneRig(3), *r
+			flattened.image = reader.image
+			var err error
+			flattened.v, err = r.v.Clone(t.Context(), "s", r.config(4, 1<<20))
+			succeed(t, err)
+			r.write(512, 100<<10)
+			r.collect(CollectOptions{})
+			r.write(200<<10, 4096) // stays dirty
+			succeed(t, flattened.v.Flatten(t.Context(), nil))
+			flattened.read(0, 1<<20)
+			reader.read(0, 1<<20)
+		})
+	}
+}
+
+// A restore cuts the parent's log before the snapshot. The parent then writes other data to the same
+// address, under the LSN that the clone has inherited.
+func TestCloneNeverGetsDataOfAParentsOtherHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTierRig(t, 1<<20, onDemand)
+		writeBlocks := func(offsets ...int64) {
+			for _, off := range offsets {
+				r.write(off, 4096)
+				succeed(t, r.v.Wait(t.Context(), Object))
+			}
+		}
+		writeBlocks(4096, 0, 4096)
+		clone := r.cloneRig(3)
+		succeed(t, r.e.Forget(t.Context(), r.v.id, nil, false))
+		succeed(t, r.w.bucket.Delete(t.Context(), r.logKey(1)))
+		var err error
+		r.v, _, err = r.e.RestoreWith(t.Context(), r.config(1, 1<<20), RestoreOptions{AllowLoss: true})
+		succeed(t, err)
+		writeBlocks(4096, 0)
+		own, _ := r.v.tier.LookupClean(0, 8)
+		inherited, _ := clone.v.tier.LookupClean(0, 8)
+		if len(own) != 1 || len(inherited) != 1 || own[0].LSN != inherited[0].LSN {
+			t.Fatalf("the LSN was not used again: %v and %v", own, inherited)
+		}
+		r.wantLocal("the parent")
+		clone.read(0, 1<<20)
+	})
+}
+
 func TestCloneResumesReadAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size, step = 4 << 20, 64 << 10

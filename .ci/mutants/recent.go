@@ -24,5 +24,12 @@ func init() {
 			to:   "first.Epoch <= h.Epoch && last.Epoch <= h.Epoch",
 			test: engine("TestReplicaKeepsOnlyTheOwnersRecords"),
 		},
+		{
+			name: "recent: a clone reads another history of its parent",
+			file: "cache/internal/home/objects.go",
+			from: "all[i].LSN == lsn && all[i].ID == id",
+			to:   "all[i].ID == id",
+			test: engine("TestCloneNeverGetsDataOfAParentsOtherHistory"),
+		},
 	}...)
 }

@@ -36,6 +36,18 @@ func (h *Home) Inherited(epoch uint64) bool {
 	return a != nil && a.Inherited(epoch)
 }
 
+// HasSnapshot reports whether the map has applied the record that took a snapshot, and still lists it.
+// A snapshot that a restore has recovered from a clone's pin has no LSN, and does not count.
+func (h *Home) HasSnapshot(id uuid.UUID, lsn uint64) bool {
+	all := h.At().Snapshots.All()
+	for i := range all {
+		if all[i].LSN == lsn && all[i].ID == id {
+			return true
+		}
+	}
+	return false
+}
+
 // ObjectVolume returns the volume that holds the objects of an epoch. Object keys, checksums
 // and encryption keys all follow from it.
 func (h *Home) ObjectVolume(epoch uint64) uuid.UUID {

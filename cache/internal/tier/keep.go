@@ -1,7 +1,6 @@
 package tier
 
 import (
-	"slices"
 	"sync"
 
 	"github.com/isergate/isergate/cache/extent"
@@ -85,27 +84,4 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 func (t *Tier) inJournal(x extent.Extent) bool {
 	_, ok := t.node.recent.Find(t.env.ID, &x)
 	return ok
-}
-
-// readJournal fills the missing pieces of a command from the journal, and has their lines moved.
-func (t *Tier) readJournal(r *Request) {
-	if slices.ContainsFunc(r.pieces, func(p readcache.Piece) bool { return !p.Found }) {
-		t.node.recent.Read(t.env.ID, r.parts, r.pieces, false, func(start, sectors uint64) {
-			t.node.Memory.CountMediaHit()
-			t.promote(start, sectors)
-		})
-	}
-}
-
-// peekLocal fills pieces from the disk or the journal, without an effect on either.
-func (t *Tier) peekLocal(parts []extent.Extent, pieces []readcache.Piece) {
-	t.awaitFill(parts...)
-	fills := t.fills.ended.Load()
-	t.readDisk(pieces, (*readcache.DiskVolume).Verify)
-	t.node.recent.Read(t.env.ID, parts, pieces, false, nil)
-	for i := range pieces {
-		if !pieces[i].Found && t.fills.ended.Load() != fills {
-			t.readDisk(pieces[i:i+1], (*readcache.DiskVolume).Verify)
-		}
-	}
 }

@@ -31,21 +31,18 @@ func (t *Tier) Peek(ctx context.Context, list []extent.Extent, data []byte, arch
 			parts = slices.AppendSeq(parts, partsOf(x))
 		}
 	}
-	pieces := make([]readcache.Piece, len(parts))
-	for i, x := range parts {
-		pieces[i] = readcache.Piece{Sector: x.Start, Version: t.versionOf(&x), Data: data[:home.PayloadOf(&x)]}
-		data = data[home.PayloadOf(&x):]
+	payloads, pieces := slices.Clone(parts), make([]readcache.Piece, len(parts))
+	for i := range payloads {
+		x, size := &payloads[i], home.PayloadOf(&parts[i])
+		if x.Kind == extent.Same {
+			*x = x.Part(x.Start-x.Phase(), uint64(x.Loc.Block))
+		}
+		pieces[i], data = readcache.Piece{Sector: x.Start, Version: t.versionOf(x), Data: data[:size]}, data[size:]
 	}
-	t.peekLocal(parts, pieces)
+	t.readLocal(ctx, payloads, pieces, peeking)
 	var wants []want
 	for i := range pieces {
-		if pieces[i].Found {
-			continue
-		}
-		if frame := t.node.Memory.Hit(t.frameKey(home.FrameOf(&parts[i]))); frame != nil {
-			pieces[i].Found = copy(pieces[i].Data, payloadIn(frame.Bytes(), &parts[i])) > 0
-			frame.Release()
-		} else {
+		if !pieces[i].Found {
 			wants = append(wants, want{part: parts[i], into: &pieces[i]})
 		}
 	}

@@ -67,20 +67,11 @@ func (t *Tier) Start(r *Request, off, n int64) (complete bool) {
 	return missed == 0
 }
 
-// ReadCached fills the parts that are on the disk, in the journal or in memory, and counts their
-// bytes and those of the others.
+// ReadCached fills the parts that this node has, and counts their bytes and those of the others.
 func (t *Tier) ReadCached(r *Request) (hit, missed int64) {
-	fills := t.fills.ended.Load()
-	t.readDisk(r.pieces, (*readcache.DiskVolume).Read)
-	t.readJournal(r)
+	t.readLocal(noWait, r.parts, r.pieces, purpose{admits: true, pri: demand})
 	for i := range r.pieces {
-		p := &r.pieces[i]
-		if !p.Found {
-			if t.awaitFill(r.parts[i]); t.fills.ended.Load() != fills {
-				t.readDisk(r.pieces[i:i+1], (*readcache.DiskVolume).Verify)
-			}
-		}
-		if p.Found = p.Found || t.fromMemory(noWait, &r.parts[i], p.Data, demand) || t.fromAncestors(noWait, &r.parts[i], p.Data, demand); p.Found {
+		if p := &r.pieces[i]; p.Found {
 			hit += int64(len(p.Data))
 		} else {
 			missed += int64(len(p.Data))
@@ -97,15 +88,6 @@ func (t *Tier) frameKey(loc volumelog.Location) readcache.Key {
 		owner = t.image().id
 	}
 	return readcache.Key{Volume: cmp.Or(t.private, owner), Epoch: loc.Epoch, Seq: loc.Seq, Chunk: loc.Sector / home.FrameSectors, Home: t.fetcher.number}
-}
-
-// fromMemory takes a part from a frame that was fetched earlier, and reports whether it could.
-func (t *Tier) fromMemory(ctx context.Context, x *extent.Extent, into []byte, pri priority) bool {
-	if t.node.disk.Up() && t.fetcher.has(t, home.FrameOf(x)) {
-		return false // join the fetch instead of admitting the data twice
-	}
-	ref := t.node.Memory.Hit(t.frameKey(home.FrameOf(x)))
-	return ref != nil && t.useFrame(ctx, ref, x, into, pri)
 }
 
 // useFrame copies a part from its frame, admits it, and releases the frame.

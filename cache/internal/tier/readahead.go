@@ -87,10 +87,13 @@ func (t *Tier) uncached(list []extent.Extent) (parts []extent.Extent) {
 
 // load starts to bring parts into the cache.
 func (t *Tier) load(ctx context.Context, parts []extent.Extent, pri priority) *request {
+	buf := wires[0].Get().(*[]byte)
+	defer wires[0].Put(buf)
 	var wants []want
-	for i := range parts {
-		if !t.fromMemory(ctx, &parts[i], nil, pri) && !t.fromAncestors(ctx, &parts[i], nil, pri) {
-			wants = append(wants, want{part: parts[i]})
+	for i, x := range parts {
+		piece := []readcache.Piece{{Sector: x.Start, Version: t.versionOf(&x), Data: (*buf)[:x.Sectors*work.SectorBytes]}}
+		if t.readLocal(ctx, parts[i:i+1], piece, purpose{admits: true, pri: pri}); !piece[0].Found {
+			wants = append(wants, want{part: x})
 		}
 	}
 	return t.fetcher.submit(t, wants, pri, pri == ahead)

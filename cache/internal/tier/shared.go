@@ -1,14 +1,10 @@
 package tier
 
 import (
-	"context"
-	"slices"
-
 	"github.com/google/uuid"
 	"github.com/zeebo/xxh3"
 
 	"github.com/isergate/isergate/cache/extent"
-	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -20,6 +16,7 @@ import (
 // sharedImage is a snapshot's part of the cache's disk.
 type sharedImage struct {
 	id      uuid.UUID
+	volume  uuid.UUID // of the snapshot
 	disk    *readcache.DiskVolume
 	version uint64 // of all its sectors
 	lsn     uint64 // of the snapshot; a descendant's own writes have higher ones
@@ -34,7 +31,7 @@ func (t *Tier) SetAncestors(table *volumelog.SnapshotTable) {
 		if t.Isolated() {
 			place, version = t.env.ID, t.private
 		}
-		images = append(images, sharedImage{x.Snapshot, t.node.disk.Volume(place), xxh3.Hash(version[:]) | 1, x.LSN})
+		images = append(images, sharedImage{x.Snapshot, x.Volume, t.node.disk.Volume(place), xxh3.Hash(version[:]) | 1, x.LSN})
 	}
 	if len(images) > 0 {
 		t.images.Store(&images)
@@ -104,39 +101,4 @@ func (t *Tier) frameID(frame volumelog.Location) frameID {
 		return frameID{image: t.image().disk, loc: frame}
 	}
 	return frameID{t: t, loc: frame}
-}
-
-// fromAncestors takes a part from what the disk holds for an ancestor, and reports whether it could.
-// It admits the part, because the ancestor may overwrite its copy. into may be nil.
-func (t *Tier) fromAncestors(ctx context.Context, x *extent.Extent, into []byte, pri priority) bool {
-	if !t.image().holds(x) || !t.node.disk.Up() || t.Isolated() {
-		return false
-	}
-	if into == nil {
-		buf := wires[0].Get().(*[]byte)
-		defer wires[0].Put(buf)
-		into = (*buf)[:x.Sectors*work.SectorBytes]
-	}
-	read := func(disk *readcache.DiskVolume, version uint64) bool {
-		piece := []readcache.Piece{{Sector: x.Start, Version: version, Data: into}}
-		disk.Verify(piece)
-		return piece[0].Found
-	}
-	if !slices.ContainsFunc(*t.images.Load(), func(s sharedImage) bool { return s.holds(x) && read(s.disk, s.version) }) {
-		writer := t.host.Relative(t.home.ObjectVolume(uint64(x.Loc.Epoch)))
-		if writer == nil || writer.home.HasMoved(x) {
-			return false
-		}
-		piece := []readcache.Piece{{Sector: x.Start, Version: writer.versionOf(x), Data: into}}
-		if writer.peekLocal([]extent.Extent{*x}, piece); !piece[0].Found {
-			return false
-		}
-	}
-	t.admit(ctx, func() bool {
-		if now, _ := t.LookupClean(x.Start, x.Sectors); len(now) != 1 || now[0] != *x {
-			return false
-		}
-		return t.diskFor(x).Write(ctx, readcache.Piece{Sector: x.Start, Version: t.versionOf(x), Data: into}, pri.source())
-	})
-	return true
 }
