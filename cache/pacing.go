@@ -45,10 +45,48 @@ func (v *Volume) spacing(charge int64) time.Duration {
 // throttled reports whether the op is a write of data, which collection may slow.
 func (o *op) throttled() bool { return o.space > 0 }
 
-// pace waits until the op is due, for at most half of the time to the deadline. It fails only if ctx ends.
+// delayed reports whether the op has to wait for collection or for the read cache.
+func (o *op) delayed() bool {
+	if !o.throttled() {
+		return false
+	}
+	return o.v.awaitedMove() != nil || !o.v.gc.AdmitsWrite(o.space)
+}
+
+// awaitedMove returns the move of cached data that the volume's writes must not overtake, or nil.
+// Data that the journal overwrites is normally fetched again, which needs a working bucket.
+func (v *Volume) awaitedMove() <-chan struct{} {
+	if done := v.e.tier.OverdueMove(); done != nil && v.destage.Lagging() {
+		return done
+	}
+	return nil
+}
+
+// awaitMoves waits for the read cache, for at most limit. It fails only if ctx ends.
+func (v *Volume) awaitMoves(ctx context.Context, limit time.Duration) error {
+	var timeout <-chan time.Time
+	for done := v.awaitedMove(); done != nil; done = v.awaitedMove() {
+		if timeout == nil {
+			timeout = time.After(limit)
+		}
+		select {
+		case <-done:
+		case <-timeout:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// pace waits until the op is due, for at most three quarters of the time to the deadline. It fails only if ctx ends.
 func (o *op) pace(ctx context.Context, deadline time.Time) error {
 	v, p := o.v, &o.v.pacing
 	if o.throttled() {
+		if err := v.awaitMoves(ctx, time.Until(deadline)/4); err != nil {
+			return err
+		}
 		if d := min(v.gc.DelayWrite(o.space), time.Until(deadline)/4); d > 0 && backoff.Sleep(ctx, d) != nil {
 			return ctx.Err()
 		}

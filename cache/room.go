@@ -29,7 +29,7 @@ func (v *Volume) class() journal.Class {
 // takeNow takes what the op needs if there is no need to wait for any of it.
 func (o *op) takeNow() bool {
 	v := o.v
-	if o.throttled() && !v.gc.AdmitsWrite(o.space) || !v.budget.tryAcquire(o.charge) {
+	if o.delayed() || !v.budget.tryAcquire(o.charge) {
 		return false
 	}
 	if o.space == 0 || v.landing.tryAcquire(o.space) {

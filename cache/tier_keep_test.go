@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/testtier"
+	"github.com/isergate/isergate/objectstore"
 )
 
 // keepRig is a tierRig at format level 5, with a journal of 8 MiB, that counts disk operations.
@@ -22,6 +23,7 @@ type keepRig struct {
 	*tierRig
 	lineBytes, indexWrites, journalReads atomic.Int64
 	hung                                 atomic.Bool // writes of the read cache's files wait
+	slow                                 atomic.Bool // they take 100 ms
 }
 
 func newKeepRig(t *testing.T, size int64, tune ...func(*Options)) *keepRig {
@@ -44,6 +46,9 @@ func (r *keepRig) count(op vfs.Op, name string, _ int64, n int) error {
 	case (op == vfs.OpWrite || op == vfs.OpWritev) && strings.Contains(name, "readcache"):
 		for r.hung.Load() {
 			time.Sleep(time.Second)
+		}
+		if r.slow.Load() {
+			time.Sleep(100 * time.Millisecond)
 		}
 		if strings.HasSuffix(name, "readcache") {
 			r.lineBytes.Add(int64(n))
@@ -217,6 +222,76 @@ func TestWritersDoNotWaitForMoves(t *testing.T) {
 			t.Error("the data that the journal has overwritten was not fetched")
 		}
 		r.wantLocal("after the disk has recovered")
+	})
+}
+
+// crowd fills the journal with the rig's data, and then with uploads of a neighbour, which it returns.
+// None of the rig's data is due yet.
+func (r *keepRig) crowd() *keepRig {
+	r.upload(0, 3<<19)
+	neighbour := &keepRig{tierRig: new(*r.tierRig)}
+	neighbour.v, neighbour.image = create(r.t, r.e, r.config(2, 1<<20)), make([]byte, 1<<20)
+	for range 7 {
+		neighbour.upload(0, 512<<10)
+	}
+	r.wantCopied("before the burst", 0)
+	return neighbour
+}
+
+// burst writes 3 MiB, which reuses the oldest segments, and returns the time of the slowest write.
+func (r *keepRig) burst() (slowest time.Duration) {
+	for range 24 {
+		began := time.Now()
+		r.write(0, 128<<10)
+		slowest = max(slowest, time.Since(began))
+		synctest.Wait()
+	}
+	return slowest
+}
+
+func TestBurstInAnOutageKeepsCachedData(t *testing.T) {
+	for _, outage := range []string{"refused", "hung"} {
+		t.Run(outage, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newKeepRig(t, 2<<20)
+				neighbour := r.crowd()
+				ended := make(chan struct{})
+				defer close(ended)
+				r.w.setFault(func(op string) error {
+					if op == "put" && outage == "hung" {
+						<-ended
+					}
+					if op == "put" || op == "getrange" {
+						return objectstore.ErrTransient
+					}
+					return nil
+				})
+				neighbour.write(0, 4096)
+				time.Sleep(5 * time.Second)
+				r.slow.Store(true)
+				neighbour.burst()
+				time.Sleep(time.Minute)
+				if r.e.journal.Blocks().Holds(1) {
+					t.Fatal("the burst has reused no segment")
+				}
+				r.slow.Store(false)
+				r.wantLocal("after the burst")
+			})
+		})
+	}
+}
+
+func TestStalledCacheDelaysABurstInAnOutageOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 2<<20)
+		neighbour := r.crowd()
+		r.refuse("put")
+		r.hung.Store(true)
+		defer r.hung.Store(false)
+		began := time.Now()
+		if slowest := neighbour.burst(); slowest > r.e.opt.CommandWait/4 || time.Since(began) > 6*time.Second {
+			t.Errorf("the writes took %s, and the slowest %s", time.Since(began), slowest)
+		}
 	})
 }
 

@@ -49,6 +49,15 @@ func (b Blocks) Expiring() uint64 {
 	return max(j.live[len(j.live)-1].generation+max(2, slots/8), slots) - slots
 }
 
+// NextReused returns the generation whose slot the next segment takes, or 0 while a slot is unused.
+func (b Blocks) NextReused() uint64 {
+	j := b.j
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	slots := uint64(len(j.slots))
+	return max(j.live[len(j.live)-1].generation+1, slots) - slots
+}
+
 // Sums appends the checksums of n blocks of synced payload. It appends nothing once the segment is free.
 func (b Blocks) Sums(out []uint32, generation uint64, block, n uint32) []uint32 {
 	b.j.mu.Lock()

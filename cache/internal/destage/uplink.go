@@ -7,6 +7,9 @@ const (
 	// the link's rate.
 	minMeasured = 1 << 20
 
+	// lagAfter tells a hung or slow upload from a normal one, long before it would time out.
+	lagAfter = time.Second
+
 	// If a full object takes slowPut, a volume whose writers are paced uploads objects of
 	// 1/shrinkFactor of the size. Collection would merge much smaller ones, over the same link.
 	slowPut      = 4 * time.Second
@@ -51,6 +54,16 @@ func (d *Destager) Turnaround() time.Duration {
 	}
 	u.paced = time.Now()
 	return max(u.last, u.oldestAge())
+}
+
+// Lagging reports whether uploads fail, or the oldest has been in flight for lagAfter.
+func (d *Destager) Lagging() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.failing {
+		return true
+	}
+	return len(d.uplink.departures) > 0 && d.uplink.oldestAge() >= lagAfter
 }
 
 func (u *uplink) oldestAge() time.Duration {

@@ -32,7 +32,29 @@ func (n *Node) JournalAdvanced() {
 	}
 }
 
-// expireLoop moves the live data out of the segments that are due. The journal does not wait for it.
+// expiry is the move of one segment's live data.
+type expiry struct {
+	generation uint64
+	done       chan struct{}
+}
+
+// setExpiring ends the current expiry. next may be nil.
+func (n *Node) setExpiring(next *expiry) {
+	if last := n.expiring.Swap(next); last != nil {
+		close(last.done)
+	}
+}
+
+// OverdueMove returns nil unless the journal's next segment would overwrite cached data that has not
+// moved yet. The channel is closed when the move of one segment has ended, or has met a stalled disk.
+func (n *Node) OverdueMove() <-chan struct{} {
+	if e := n.expiring.Load(); e != nil && e.generation <= n.opt.Journal.NextReused() {
+		return e.done
+	}
+	return nil
+}
+
+// expireLoop moves the live data out of the segments that are due. Only callers of OverdueMove wait for it.
 func (n *Node) expireLoop() {
 	for {
 		select {
@@ -41,6 +63,7 @@ func (n *Node) expireLoop() {
 		case <-n.advanced:
 		}
 		for _, generation := range n.recent.Due() {
+			n.setExpiring(&expiry{generation, make(chan struct{})})
 			for _, id := range n.recent.Volumes(generation) {
 				if t := n.opt.Volume(id); t != nil {
 					n.recent.Expire(id, generation, func(list []extent.Extent) bool {
@@ -53,6 +76,7 @@ func (n *Node) expireLoop() {
 			}
 			n.recent.Save()
 		}
+		n.setExpiring(nil)
 	}
 }
 

@@ -18,6 +18,12 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 )
 
+// Journal is implemented by journal.Blocks.
+type Journal interface {
+	recent.Journal
+	NextReused() uint64
+}
+
 // Options configures a Node. Sizes are bytes.
 type Options struct {
 	FS                     vfs.FS
@@ -30,7 +36,7 @@ type Options struct {
 	Logger                 *slog.Logger
 
 	// Keep needs these.
-	Journal     recent.Journal
+	Journal     Journal
 	Incarnation uuid.UUID             // of the journal
 	Volume      func(uuid.UUID) *Tier // returns nil unless the volume is open
 }
@@ -49,6 +55,7 @@ type Node struct {
 	advanced chan struct{} // buffered; see JournalAdvanced
 	moving   chan struct{} // a slot for each step of a move
 	stop     chan struct{}
+	expiring atomic.Pointer[expiry] // nil while expireLoop is idle
 
 	diskRefused  atomic.Bool // the last fetch did not reach the disk
 	buffers      buffers
