@@ -10,6 +10,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // openHome opens the home map as it was last saved.
@@ -147,3 +148,6 @@ func (e *Engine) openLayers() error {
 	e.home.PrivateExtents = e.opt.PrivateMapExtents
 	return e.home.OpenLayers(e.opt.FS, filepath.Join(e.opt.Dir, "layers"), e.opt.MapMemoryBytes/4, checkSpace, e.log)
 }
+
+// LayerStats counts the work on the layers of large maps since Open.
+func (e *Engine) LayerStats() volumelog.LayerStats { return e.home.Layers.Stats() }

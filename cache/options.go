@@ -58,7 +58,8 @@ type Options struct {
 	// HomeStore replaces the embedded key-value store of the home maps; tests use it.
 	HomeStore homemap.Store
 	// PrivateMapExtents is the size above which a map rests on the bucket's layers, at format level 5.
-	// The default is 16,384, one part of a layer; tests lower it.
+	// The default is 16,384, one part of a layer; tests lower it. Below 256, the parts of
+	// layers and the merges that run in the background become tiny too.
 	PrivateMapExtents int
 	// Clock replaces time.Now as the wall clock that dates writes; tests use it.
 	Clock func() time.Time

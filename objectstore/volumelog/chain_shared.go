@@ -110,7 +110,7 @@ func (c *Chain) storeChanges(ctx context.Context, m *Manifest, s SharedMap, t *S
 	}
 	base := s.Store.Open(c.w.b, &start)
 	defer base.Release()
-	return s.Store.extend(ctx, c.w.b, m, base, min(shared(), unmergedLayers(&start, m.Volume, floor, quickMergeBytes)), s.Changes(since))
+	return s.Store.extend(ctx, c.w.b, m, base, min(shared(), unmergedLayers(&start, m.Volume, floor, s.Store.scale.quickMergeBytes())), s.Changes(since))
 }
 
 // predecessor returns the latest stored map, or nil, and those of its layers that the next may share.
@@ -161,7 +161,7 @@ func (c *Chain) Merge(ctx context.Context, at Checkpoint, store *LayerStore) (in
 	c.mu.Lock()
 	base, from := c.held, c.held.Manifest()
 	keep := unmergedLayers(from, c.w.id, 0, math.MaxUint64)
-	if !from.Summed || c.merge.from != nil || c.forget || c.distrusts > 0 || !from.Before(at.Position) || keep == unmergedLayers(from, c.w.id, 0, quickMergeBytes) {
+	if !from.Summed || c.merge.from != nil || c.forget || c.distrusts > 0 || !from.Before(at.Position) || keep == unmergedLayers(from, c.w.id, 0, store.scale.quickMergeBytes()) {
 		c.mu.Unlock()
 		return 0, nil
 	}
@@ -184,6 +184,8 @@ func (c *Chain) Merge(ctx context.Context, at Checkpoint, store *LayerStore) (in
 	}
 	if c.merge.to = merged; err != nil || c.merge.from == nil {
 		c.dropMergeLocked()
+	} else {
+		store.counters.merges.Add(1)
 	}
 	return uploaded, err
 }

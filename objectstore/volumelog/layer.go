@@ -108,6 +108,7 @@ type layerPart struct {
 	inline  []byte
 	isUsage bool
 	slotAt  int64 // in a node's file of the layer, unless it is inline
+	scale   layerScale
 }
 
 // ref returns the reference to the part's first copy.
@@ -122,11 +123,12 @@ type layerHead struct {
 	layer         Layer
 	ranges, usage []layerPart
 	slotsBytes    int64 // of the parts that are not inline
+	scale         layerScale
 }
 
 // add appends a part, and gives it its place in a node's file.
 func (h *layerHead) add(p *layerPart) {
-	if p.Index > 0 {
+	if p.scale = h.scale; p.Index > 0 {
 		p.slotAt = h.slotsBytes
 		h.slotsBytes += int64(p.slotBytes())
 	}
@@ -395,7 +397,7 @@ func (w *layerWriter) addPart(p layerPart, body []byte, entries int) {
 	p.Volume, p.Position, p.Attempt = w.layer.Volume, w.layer.Position, w.layer.Attempt
 	p.Bytes, p.Entries, p.Sum = uint32(len(body)), uint32(entries), sha256.Sum256(body)
 	switch {
-	case entries <= inlineEntries:
+	case entries <= w.scale.inlineEntries():
 		p.inline = body
 	case !w.layer.summed() && w.layer.Objects >= maxPlainObjects:
 		w.puts.Go(func() error { return ErrMapTooLarge })
@@ -411,7 +413,7 @@ func (w *layerWriter) addPart(p layerPart, body []byte, entries int) {
 }
 
 func (w *layerWriter) addEntries(entries entrySeq) error {
-	return inChunks(w.ctx, entries, func(chunk []Entry) {
+	return inChunks(w.ctx, entries, w.scale.rangeEntries(), func(chunk []Entry) {
 		w.addPart(layerPart{PartRef: PartRef{Start: chunk[0].Offset, End: chunk[len(chunk)-1].end()}}, encodeRange(chunk), len(chunk))
 		w.layer.Entries += uint64(len(chunk))
 	})

@@ -23,7 +23,7 @@ const (
 
 func ceilDiv(n, by int) int { return (n + by - 1) / by }
 
-func (p *layerPart) groups() int     { return ceilDiv(int(p.Entries), groupEntries) }
+func (p *layerPart) groups() int     { return ceilDiv(int(p.Entries), p.scale.groupEntries()) }
 func (p *layerPart) tableBytes() int { return p.groups()*tableRowBytes + blockSumBytes }
 
 func (p *layerPart) slotBytes() int {
@@ -31,7 +31,7 @@ func (p *layerPart) slotBytes() int {
 	if p.isUsage {
 		return n + blockSumBytes
 	}
-	return n + p.tableBytes() + p.groups()*blockSumBytes + ceilDiv(int(p.Entries), runEntries)*runStateBytes
+	return n + p.tableBytes() + p.groups()*blockSumBytes + ceilDiv(int(p.Entries), p.scale.runEntries())*runStateBytes
 }
 
 func (p *layerPart) blockSum(content []byte, at int) uint64 {
@@ -76,10 +76,10 @@ func (p *layerPart) newSlot(m *Manifest, body []byte) ([]byte, error) {
 	table, slot := slot, slot[:p.tableBytes()]
 	d, ref := entryDecoder{cursor: cursor{b: body}}, p.ref()
 	var e Entry
-	for left := int(p.Entries); left > 0; left -= groupEntries {
+	for left := int(p.Entries); left > 0; left -= p.scale.groupEntries() {
 		at, first := len(slot), d.at
-		for i := range min(left, groupEntries) {
-			if i%runEntries == 0 {
+		for i := range min(left, p.scale.groupEntries()) {
+			if i%p.scale.runEntries() == 0 {
 				slot = d.appendState(slot, first)
 			}
 			if err := d.readChecked(m, ref, &e); err != nil {

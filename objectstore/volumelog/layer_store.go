@@ -44,8 +44,10 @@ type LayerFile interface {
 // checked, and what is absent or corrupt is fetched from the bucket. A file is removed when the last
 // Stack with its layer is released. Safe for concurrent use.
 type LayerStore struct {
-	files LayerFiles
-	cache blockCache
+	files    LayerFiles
+	cache    blockCache
+	scale    layerScale
+	counters layerCounters
 
 	mu     sync.Mutex
 	layers map[uuid.UUID]*localLayer // by attempt
@@ -208,6 +210,7 @@ func (l *localLayer) localHead(ref *Layer) *layerHead {
 	if string(trailer[8:]) == completeMark {
 		l.complete.Store(true)
 	}
+	h = l.store.scaled(h)
 	l.head.Store(h)
 	return h
 }
@@ -221,6 +224,7 @@ func (l *localLayer) fetchHead(ctx context.Context, b objectstore.Bucket, ref *L
 			return nil
 		}
 		if h, err = ref.readHead(ctx, b); err == nil {
+			h = l.store.scaled(h)
 			_, _ = l.storeHead(h) // fill tries again
 			l.head.Store(h)
 		}
@@ -263,6 +267,7 @@ func (l *localLayer) fetchSlot(ctx context.Context, b objectstore.Bucket, m *Man
 			return err
 		}
 		slot = fetched
+		l.store.counters.fetchedParts.Add(1)
 		return l.writeAt(slot, p.slotAt)
 	})
 	return slot, err

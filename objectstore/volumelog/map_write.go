@@ -86,10 +86,10 @@ func (m *Manifest) tally(entries entrySeq, live map[Position]uint64) entrySeq {
 }
 
 // inChunks calls store with the entries of each map part.
-func inChunks(ctx context.Context, entries entrySeq, store func([]Entry)) error {
+func inChunks(ctx context.Context, entries entrySeq, size int, store func([]Entry)) error {
 	var pending []Entry
 	for e, err := range entries {
-		if err == nil && len(pending) == rangeEntries {
+		if err == nil && len(pending) == size {
 			if err = ctx.Err(); err == nil {
 				store(pending)
 			}
@@ -116,7 +116,7 @@ type mapWriter struct {
 
 func (w *mapWriter) write(ctx context.Context, entries entrySeq) error {
 	live := map[Position]uint64{}
-	if err := inChunks(ctx, w.m.tally(entries, live), func(chunk []Entry) { w.addRange(ctx, chunk) }); err != nil {
+	if err := inChunks(ctx, w.m.tally(entries, live), rangeEntries, func(chunk []Entry) { w.addRange(ctx, chunk) }); err != nil {
 		return err
 	}
 	for chunk := range slices.Chunk(sortedUse(live), usageEntries) {

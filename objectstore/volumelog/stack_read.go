@@ -107,7 +107,8 @@ func (r *stackReader) seek(c *layerCursor, pos, limit uint64) (err error) {
 		if c.group, err = r.block(c, from, to, &c.groupBuffer); err != nil {
 			return err
 		}
-		c.groupEnd, c.runs = le.Uint64(c.table[g*tableRowBytes:]), ceilDiv(min(groupEntries, int(c.part.Entries)-g*groupEntries), runEntries)
+		full := c.part.scale.groupEntries()
+		c.groupEnd, c.runs = le.Uint64(c.table[g*tableRowBytes:]), ceilDiv(min(full, int(c.part.Entries)-g*full), c.part.scale.runEntries())
 	}
 	if pos >= c.runEnd {
 		run := c.runs - 1
@@ -154,7 +155,7 @@ func (r *stackReader) block(c *layerCursor, from, to int, buffer *[]byte) (block
 			*buffer = block
 		}
 		if c.local.readAt(block, p.slotAt+int64(from)) && p.blockIntact(block, from) {
-			if r.caches {
+			if c.local.store.counters.fileReads.Add(1); r.caches {
 				cache.add(p.blockName(from), block)
 			}
 			return block, nil

@@ -56,7 +56,9 @@ func (s *LayerStore) extend(ctx context.Context, b objectstore.Bucket, m *Manife
 	w, local := newLayerWriter(ctx, steady(b), m), s.acquire(m.Attempt)
 	defer local.release()
 	var unwritten error // the map is then fetched like any other
+	w.scale = s.scale
 	w.stored = func(p *layerPart, body []byte) {
+		s.counters.storedParts.Add(1)
 		var slot []byte
 		if unwritten == nil {
 			slot, unwritten = p.newSlot(m, body)

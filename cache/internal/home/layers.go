@@ -34,6 +34,7 @@ type Layers struct {
 func (o *Options) OpenLayers(fsys vfs.FS, dir string, memoryBytes int64, checkSpace func(bytes int64) error, log *slog.Logger) error {
 	files := layerFiles{fsys, dir, checkSpace}
 	l := &Layers{pages: o.Store, store: volumelog.NewLayerStore(files, memoryBytes), saved: map[uuid.UUID]*volumelog.Stack{}, homes: map[*Home]bool{}}
+	l.store.ScaleTo(o.PrivateExtents)
 	o.Layers, o.Store = l, storeWithLayers{o.Store, l}
 	found, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(found) == 0 {
@@ -63,6 +64,9 @@ func (o *Options) OpenLayers(fsys vfs.FS, dir string, memoryBytes int64, checkSp
 	}
 	return nil
 }
+
+// Stats counts the node's work on layers.
+func (l *Layers) Stats() volumelog.LayerStats { return l.store.Stats() }
 
 // setSaved notes the base of a volume's saved map, which may be nil.
 func (l *Layers) setSaved(id uuid.UUID, base *volumelog.Stack) {

@@ -20,6 +20,8 @@
 // temporary fence, which is counted. TestSwitchToTheMirror loses the first bucket for good.
 //
 // Most seeds start at the newest format level. The others upgrade from level 2 or 3 as they run.
+// Seven seeds in eleven share their maps, with parts of a few entries. Their volumes of 48 blocks
+// therefore reach separate map parts, layer files and background merges.
 //
 // ISERGATE_SEEDS=N or FIRST-LAST selects the seeds, and ISERGATE_SEED=N runs one and prints its
 // trace. A seed fixes the configuration, identities, faults and retry jitter; .ci/replay also fixes

@@ -40,6 +40,7 @@ func TestCollection(t *testing.T) {
 			"data on a collected key", "late DELETE",
 			"summed map", "relocation", "collected object", "collected format 2 object",
 			"read of collected data", "compressed object", "encrypted object", "audit", "read from the older checkpoint",
+			"separate map part", "fetched map part", "read of a layer file", "background merge",
 		},
 	}.run(t)
 }

@@ -98,6 +98,11 @@ func (w *world) halt(n *node, crash bool) (*vfs.Mem, *homemap.Mem) {
 	if err := n.Close(context.Background()); err != nil && !crash {
 		w.errorf("shutdown: %v", err)
 	}
+	layers := n.LayerStats()
+	w.add("separate map part", layers.StoredParts)
+	w.add("fetched map part", layers.FetchedParts)
+	w.add("read of a layer file", layers.FileReads)
+	w.add("background merge", layers.Merges)
 	return disk, maps
 }
 

@@ -41,6 +41,7 @@ func TestSnapshots(t *testing.T) {
 			"crash", "restore", "stalled owner", "empty bucket",
 			"upgrade from level 3", "upgrade of one node", "rollback to an older level", "clone of an older level",
 			"shared layer", "layer of an ancestor", "thinned object", "read of a thinned object",
+			"separate map part", "fetched map part", "read of a layer file", "background merge",
 		},
 	}.run(t)
 }

@@ -123,10 +123,12 @@ func (w *world) start(seed uint64, limit time.Duration) {
 	}
 }
 
-func (w *world) count(what string) {
+func (w *world) count(what string) { w.add(what, 1) }
+
+func (w *world) add(what string, n int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.counts[what]++
+	w.counts[what] += int(n)
 }
 
 func (w *world) tracef(format string, args ...any) {
