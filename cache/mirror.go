@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -37,9 +38,24 @@ func (v *Volume) LacksKeyIn(ctx context.Context, copied objectstore.Bucket) (boo
 
 // BridgeGapIn prepares a copy that lacks uploaded objects to replace the volume's bucket. The copy
 // gets the volume's map, and a damage record for the missing objects. BridgeGapIn returns the size
-// of the live data in those. Uploads must be paused until EndEpoch has returned.
+// of the live data in those. Uploads must be paused until EndEpoch has returned. What the node has
+// not loaded of the map comes from the copy; see LacksMapIn.
 func (v *Volume) BridgeGapIn(ctx context.Context, copied objectstore.Bucket) (missingBytes int64, err error) {
 	if err := v.serving(); err != nil {
+		return 0, err
+	}
+	gap := volumelog.Gap{Uploaded: v.Uploaded(), Keys: v.home.Keys}
+	u := &gap.Uploaded
+	if m := v.home.Loading(); m != nil { // the next epoch loads it from the copy
+		source, err := v.sourceIn(ctx, copied, m)
+		if err != nil {
+			return 0, fmt.Errorf("cannot read the volume's map from the copy: %w", err)
+		}
+		u.Position, u.LSN, u.Time = m.Position, m.LSN, m.Time
+		gap.Attributes, gap.Snapshots, gap.Entries = v.home.Attributes(int64(m.SizeBytes)), m.Snapshots, home.StoredEntries(ctx, copied, source)
+		return volumelog.BridgeGap(ctx, copied, v.id, gap)
+	}
+	if err := v.home.CompleteFrom(ctx, copied); err != nil && !home.IsDamage(err) { // the old bucket may have the rest
 		return 0, err
 	}
 	view, at, err := v.home.View(ctx)
@@ -47,13 +63,46 @@ func (v *Volume) BridgeGapIn(ctx context.Context, copied objectstore.Bucket) (mi
 		return 0, err
 	}
 	defer view.Close()
-	u := v.Uploaded()
 	if u.Position, u.LSN, u.Time = at.Position, at.LSN, at.Time; at.Position.IsZero() {
 		return 0, ErrOpening
 	}
-	return volumelog.BridgeGap(ctx, copied, v.id, volumelog.Gap{
-		Uploaded: u, Attributes: v.home.Attributes(at.Size), Snapshots: at.Snapshots, Entries: home.EntriesOf(view), Keys: v.home.Keys,
-	})
+	gap.Attributes, gap.Snapshots, gap.Entries = v.home.Attributes(at.Size), at.Snapshots, home.EntriesOf(view)
+	return volumelog.BridgeGap(ctx, copied, v.id, gap)
+}
+
+// LacksMapIn reports whether the volume needs a map that neither this node nor a copy of its bucket
+// has in full, because a load or a rollback is unfinished. If the bucket is lost, the volume cannot
+// continue in that copy: nothing tells which of its blocks are current.
+func (v *Volume) LacksMapIn(ctx context.Context, copied objectstore.Bucket) (bool, error) {
+	var source *volumelog.Manifest
+	var err error
+	if m := v.home.Loading(); m != nil {
+		source, err = v.sourceIn(ctx, copied, m)
+	} else if err = v.home.CompleteFrom(ctx, copied); err == nil && v.snaps.rollback.Load() != 0 {
+		source, err = v.baseIn(ctx, copied, v.snapshotTable())
+	}
+	if err == nil && source != nil {
+		err = volumelog.ReadCheckpoint(ctx, copied, source, func(volumelog.Entry) error { return nil })
+	}
+	if home.IsDamage(err) || errors.Is(err, ErrOpening) {
+		return true, nil
+	}
+	return false, err
+}
+
+// sourceIn returns the manifest that lists the entries of the state m. The state after a rollback is
+// not a stored checkpoint, and has those of its snapshot.
+func (v *Volume) sourceIn(ctx context.Context, b objectstore.Bucket, m *volumelog.Manifest) (*volumelog.Manifest, error) {
+	if m.Attempt != uuid.Nil {
+		return m, nil
+	}
+	return v.baseIn(ctx, b, m.Snapshots)
+}
+
+// baseIn reads the manifest of the snapshot to which a table was last rolled back.
+func (v *Volume) baseIn(ctx context.Context, b objectstore.Bucket, t *volumelog.SnapshotTable) (*volumelog.Manifest, error) {
+	base := t.Value().Base
+	return volumelog.ReadSnapshot(ctx, b, t.Resolve(v.id, base.Position.Epoch), volumelog.Snapshot{ID: base.Snapshot, Position: base.Position}, v.home.Keys)
 }
 
 // EndEpoch gives up the epoch that this node has opened in the bucket, if any. The volume stays

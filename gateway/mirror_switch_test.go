@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -247,6 +248,91 @@ func TestSwitchNamesAVolumeWhoseKeyIsLost(t *testing.T) {
 		s.switchAll(api.SwitchToMirror{})
 		s.wantInMirror("")
 	})
+}
+
+// loseBucketInRollback rolls v0 back to snapshot "s". Once the rollback is uploaded, the bucket fails for
+// good at the nth request for a key that contains part.
+func (s *mirroredSite) loseBucketInRollback(part string, nth int32) {
+	var logged, lost atomic.Bool
+	var matches atomic.Int32
+	s.link.intercept(func(op objectstore.Op, key string) error {
+		if op == objectstore.OpPut && strings.Contains(key, "/log/") {
+			logged.Store(true)
+		}
+		if op == objectstore.OpGet && logged.Load() && strings.Contains(key, part) && matches.Add(1) == nth {
+			lost.Store(true)
+		}
+		if lost.Load() {
+			return objectstore.ErrTransient
+		}
+		return nil
+	})
+	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
+	defer cancel()
+	err := s.named("v0").Engine().Rollback(ctx, "s")
+	if time.Sleep(time.Minute); !lost.Load() {
+		s.t.Fatalf("the rollback read no %s: %v", part, err)
+	}
+}
+
+// The mirror lacks the rollback and the writes before it. The owner has the old map, or part of the new one.
+func TestSwitchDuringAMapReload(t *testing.T) {
+	for name, c := range map[string]struct {
+		lostAt         string
+		nth            int32
+		privateExtents int
+	}{
+		"before the load": {lostAt: "/snapshot", nth: 1},
+		"private map":     {lostAt: "checkpoint-part", nth: 1},
+		"shared map":      {lostAt: "checkpoint-part", nth: 2, privateExtents: 1}, // the first only checks the layer
+	} {
+		for _, mirrored := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s/snapshot mirrored=%v", name, mirrored), func(t *testing.T) {
+				simulated(t, func(t *testing.T) {
+					worldOf(t).privateExtents = c.privateExtents
+					ctx, s := t.Context(), newMirroredSite(t, 1)
+					createVolume(t, s.Node, api.CreateVolume{Name: "other", SizeBytes: 1 << 20, BlockSize: 4096})
+					s.write("other", 'a')
+					uploaded(t, s.Node, "other")
+					if waitMirror(t, s.Node); !mirrored {
+						s.toMirror.delayVolumes()
+					}
+					writeLetter(t, s.named("v0"), 'b')
+					noError(t, errorOf(s.CreateSnapshot(ctx, "v0", api.CreateSnapshot{Name: "s"})))
+					if uploaded(t, s.Node, "v0"); mirrored {
+						waitMirror(t, s.Node)
+						s.toMirror.delayVolumes()
+					}
+					noError(t, s.named("v0").Engine().Deallocate(ctx, []cache.Range{{Len: 1 << 20}}, false))
+					s.collect("v0") // the node no longer has the snapshot's layers
+					s.write("v0", 'c')
+					uploaded(t, s.Node, "v0")
+					s.toMirror.cut("volumes/")
+					s.restart() // the mirror's queue is lost
+					time.Sleep(time.Second)
+					s.loseBucketInRollback(c.lostAt, c.nth)
+					s.toMirror.heal()
+					if !mirrored {
+						limited, cancel := context.WithTimeout(ctx, 5*time.Minute)
+						defer cancel()
+						_, err := s.SwitchToMirror(limited, "second", api.SwitchToMirror{AllowLoss: true})
+						wantCode(t, err, api.CodeConflict, "nothing was switched")
+						wantCode(t, err, api.CodeConflict, "v0: neither this node nor the mirror has its whole map")
+						noError(t, s.DeleteVolume(ctx, "v0", api.DeleteVolume{Lost: true}))
+						s.names = []string{"other"}
+						s.switchAll(api.SwitchToMirror{AllowLoss: true})
+						return
+					}
+					s.names = append(s.names, "other")
+					s.switchAll(api.SwitchToMirror{AllowLoss: true})
+					s.holds("v0", 'a')
+					s.names = s.names[:1]
+					writeLetter(t, s.named("v0"), 'd')
+					s.wantInMirror("bd")
+				})
+			})
+		}
+	}
 }
 
 // In an emptied bucket, every clone looks like one whose creation was interrupted.

@@ -92,10 +92,11 @@ type Home struct {
 	checkpoint    work.Trigger   // one may be due
 	checkpointing work.Turnstile // held while a checkpoint or a snapshot is written to the bucket
 
-	apply   sync.Mutex  // orders changes of the map
-	partial error       // guarded by apply: why the map holds only part of the next object
-	packed  packedTable // guarded by apply
-	saved   Meta        // guarded by apply: what the local store holds
+	apply   sync.Mutex          // orders changes of the map
+	partial error               // guarded by apply: why the map holds only part of the next object
+	packed  packedTable         // guarded by apply
+	saved   Meta                // guarded by apply: what the local store holds
+	loading *volumelog.Manifest // guarded by apply: the state of the latest load; may be nil
 
 	// What a private map needs to become shared. Guarded by apply.
 	discarded volumelog.Position // no object from here on had a discard

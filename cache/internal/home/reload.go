@@ -6,6 +6,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -47,6 +48,7 @@ func (h *Home) BeginLoad(ctx context.Context, m *volumelog.Manifest, invalidate 
 		h.Map.UseReserve(h.at.LSN > 0) // as for a rollback: the volume is of no use until it is loaded
 	}
 	invalidate()
+	h.loading = m
 	if err := h.clearLocked(Meta{Loading: true, Size: h.at.Size}); err != nil {
 		return nil, err
 	}
@@ -117,6 +119,33 @@ func (h *Home) LoadSnapshot(ctx context.Context, m *volumelog.Manifest, invalida
 		l.Finish()
 	}
 	return err
+}
+
+// Loading returns the state that an unfinished load is to reach. It returns nil if no load is running,
+// or if that state is older than the map was.
+func (h *Home) Loading() *volumelog.Manifest {
+	h.apply.Lock()
+	defer h.apply.Unlock()
+	if m := h.loading; h.at.Loading && m != nil && m.LSN >= h.reload.Load().floor {
+		return m
+	}
+	return nil
+}
+
+// CompleteFrom fetches the parts of the base that the node lacks from a copy of the bucket. It returns
+// ErrOpening during a reload.
+func (h *Home) CompleteFrom(ctx context.Context, copied objectstore.Bucket) error {
+	if h.At().Loading || h.reload.Load().running() {
+		return work.ErrOpening
+	}
+	base := h.retainBase()
+	defer base.Release()
+	if base.Local() {
+		return nil
+	}
+	same := h.opt.Layers.store.Open(copied, base.Manifest()) // it shares the files of base
+	defer same.Release()
+	return same.Fill(ctx)
 }
 
 // InBucket returns what the map shows to be in the bucket. During a reload, that is only the LSN that

@@ -7,6 +7,7 @@ import (
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -53,6 +54,21 @@ func (v *View) Walk(visit func(extent.Extent) error) error {
 // EntriesOf yields a map in the form of a checkpoint.
 func EntriesOf(v *View) iter.Seq2[volumelog.Entry, error] {
 	return entriesSince(volumelog.Position{}, v.Walk)
+}
+
+// StoredEntries yields the map of a manifest from a bucket.
+func StoredEntries(ctx context.Context, b objectstore.Bucket, m *volumelog.Manifest) iter.Seq2[volumelog.Entry, error] {
+	return func(yield func(volumelog.Entry, error) bool) {
+		err := volumelog.ReadCheckpoint(ctx, b, m, func(e volumelog.Entry) error {
+			if !yield(e, nil) {
+				return errStopWalk
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, errStopWalk) {
+			yield(volumelog.Entry{}, err)
+		}
+	}
 }
 
 // changes implements volumelog.SharedMap.Changes.

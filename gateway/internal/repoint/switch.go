@@ -79,11 +79,26 @@ func (m *move) acceptGap(ctx context.Context, u volumelog.Uploaded, cause error)
 		return api.Errorf(api.CodeConflict, "the mirror lacks its data key, so --allow-loss cannot switch it: "+
 			"if the old bucket is lost for good, try to export the volume, and then delete it with --lost").Because(reasonGap)
 	}
+	if err := m.checkMap(ctx); err != nil {
+		return err
+	}
 	if !m.request.AllowLoss {
 		return api.Errorf(api.CodeConflict, "%s", m.describeGap(ctx, u, cause)).Because(reasonGap)
 	}
 	m.gap = true
 	return nil
+}
+
+// checkMap refuses a volume whose map was lost with the old bucket, during a load or a rollback.
+func (m *move) checkMap(ctx context.Context) error {
+	if m.from != nil {
+		return nil
+	}
+	if lacks, err := m.engine.LacksMapIn(ctx, m.to); err != nil || !lacks {
+		return err
+	}
+	return api.Errorf(api.CodeConflict, "neither this node nor the mirror has its whole map, so --allow-loss cannot switch it: "+
+		"if the old bucket is lost for good, delete the volume with --lost, and restore it from the mirror").Because(reasonGap)
 }
 
 // describeGap says how far the mirror is behind, or else why it has failed its check.
