@@ -104,7 +104,12 @@ func wantText(t *testing.T, all []string, part string) {
 	}
 }
 
-func TestPromotionKnowsThatTheSiteHasLeftItsBucket(t *testing.T) {
+func TestPromotionKnowsThatTheSiteHasLeftItsBucket(t *testing.T) { leaveBucket(t, 0) }
+
+func TestLastConfigurationIsRetried(t *testing.T) { leaveBucket(t, 3*time.Minute) }
+
+// leaveBucket has a site stop publishing in its first bucket, which refuses its records for a while.
+func leaveBucket(t *testing.T, outage time.Duration) {
 	runWorld(t, 1, func(w *simWorld) {
 		t, ctx := w.t, w.t.Context()
 		o, other := siteOptions{bucket: w.newBucket("first")}, w.newBucket("second")
@@ -114,8 +119,13 @@ func TestPromotionKnowsThatTheSiteHasLeftItsBucket(t *testing.T) {
 		noError(t, errorOf(p.a.client().PublishSite(ctx, api.PublishSite{})))
 		noError(t, errorOf(p.b.client().FollowSite(ctx, api.FollowSite{URL: o.bucket.url})))
 		time.Sleep(5 * time.Second)
+		if outage > 0 {
+			p.a.link(o.bucket).cut("site/")
+		}
 		noError(t, errorOf(p.a.client().RestoreVolume(ctx, api.RestoreVolume{From: other.url, Volume: "v"})))
-		time.Sleep(5 * time.Second)
+		time.Sleep(outage)
+		p.a.link(o.bucket).heal()
+		time.Sleep(5*time.Second + outage/2)
 		p.a.crash()
 		const want = "1 volume in other buckets"
 		wantText(t, []string{fmt.Sprint(errorOf(p.b.client().PromoteSite(ctx, api.PromoteSite{})))}, want)

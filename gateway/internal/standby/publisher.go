@@ -103,7 +103,7 @@ func (p *Publisher) Run(ctx context.Context) {
 		current := p.current()
 		for _, o := range last {
 			if !slices.ContainsFunc(current, func(x *outlet) bool { return x.URL == o.URL }) {
-				rounds.Go(func() { _ = p.leave(ctx, o) }) // if it fails, a standby still sees the reports stop
+				rounds.Go(func() { p.leave(ctx, o) })
 			}
 		}
 		last = current
@@ -125,7 +125,16 @@ func (p *Publisher) Run(ctx context.Context) {
 
 // leave stores a last configuration in a bucket whose volumes are all gone, while the site has volumes
 // elsewhere. The previous one would tell a standby that it lacks nothing. A move leaves its own mark.
-func (p *Publisher) leave(ctx context.Context, o *outlet) error {
+// It retries until the record is stored or no longer needed. Meanwhile a standby sees the reports stop.
+func (p *Publisher) leave(ctx context.Context, o *outlet) {
+	for pause := backoff.New(interval, heartbeat); ; {
+		if err := p.tryLeave(ctx, o); err == nil || errors.Is(err, ErrTakenOver) || pause.Wait(ctx) != nil {
+			return
+		}
+	}
+}
+
+func (p *Publisher) tryLeave(ctx context.Context, o *outlet) error {
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	release, err := take(ctx, o.turn)
@@ -134,7 +143,8 @@ func (p *Publisher) leave(ctx context.Context, o *outlet) error {
 	}
 	defer release()
 	emptied := func(c *Config, state *catalog.State) bool {
-		return state.Standby == o.site && len(state.Volumes) > 0 && c != nil && c.MovedTo == "" && !c.Removed &&
+		inUse := slices.ContainsFunc(p.source.Destinations(), func(d Destination) bool { return d.URL == o.URL })
+		return !inUse && state.Standby == o.site && len(state.Volumes) > 0 && c != nil && c.MovedTo == "" && !c.Removed &&
 			!slices.ContainsFunc(c.Volumes, func(v Volume) bool { return state.VolumeByID(v.ID) != nil })
 	}
 	if state := p.source.State(); !emptied(o.config, &state) {
@@ -144,11 +154,14 @@ func (p *Publisher) leave(ctx context.Context, o *outlet) error {
 	if err != nil {
 		return err
 	}
-	return mark(ctx, b, p.keys, o.site, func(c *Config) {
-		if stale, state := p.source.Refresh(), p.source.State(); stale == nil && emptied(c, &state) { // SB5
+	var stale error
+	err = mark(ctx, b, p.keys, o.site, func(c *Config) {
+		stale = p.source.Refresh() // SB5
+		if state := p.source.State(); stale == nil && emptied(c, &state) {
 			*c = *p.Config(&state, o.Destination)
 		}
 	})
+	return cmp.Or(err, stale)
 }
 
 // current returns the outlets that the catalogue asks for, and forgets the others.
