@@ -57,3 +57,21 @@ func TestTargetPortGroups(t *testing.T) {
 		t.Errorf("a port of no group is in group % x", got)
 	}
 }
+
+func TestInquiryReportsSeveralPorts(t *testing.T) {
+	for _, c := range []struct {
+		groups []scsi.PortGroup
+		multiP byte
+	}{
+		{[]scsi.PortGroup{{ID: 1, Ports: []uint16{1}}}, 0},
+		{[]scsi.PortGroup{{ID: 1, Ports: []uint16{1, 2}}}, 0x10},
+		{[]scsi.PortGroup{{ID: 1, Ports: []uint16{1}}, {ID: 2, Ports: []uint16{2}, State: scsi.Unavailable}}, 0x10},
+	} {
+		r := newRig(t, scsitest.NewMedium(64, 512), func(o *scsi.Options) {
+			o.PortGroups = func(scsi.Nexus) []scsi.PortGroup { return c.groups }
+		})
+		if got := r.good(inq(-1, 96), nil, 96)[6]; got != c.multiP {
+			t.Errorf("%+v: byte 6 is %#x", c.groups, got)
+		}
+	}
+}

@@ -27,7 +27,7 @@ func inquiry(ctx context.Context, c *call) Result {
 		if c.cdb[2] != 0 {
 			return c.fail(invalidCDB(2, -1))
 		}
-		return c.reply(ctx, c.unit.standardInquiry(), alloc)
+		return c.reply(ctx, c.unit.standardInquiry(c.nexus), alloc)
 	}
 	page, ok := c.unit.vitalProductData(c.cdb[2], c.nexus)
 	if !ok {
@@ -46,7 +46,7 @@ func putText(field []byte, s string) {
 	}
 }
 
-func (u *LogicalUnit) standardInquiry() []byte {
+func (u *LogicalUnit) standardInquiry(n Nexus) []byte {
 	b := make([]byte, standardInquiryLen)
 	if u.opt.Removable {
 		b[1] = 0x80 // RMB
@@ -56,6 +56,13 @@ func (u *LogicalUnit) standardInquiry() []byte {
 	b[4] = standardInquiryLen - 5 // additional length
 	b[5] = 0x18                   // TPGS: implicit; 3PC
 	b[7] = 0x02                   // CMDQUE
+	ports := 0
+	for _, g := range u.opt.PortGroups(n) {
+		ports += len(g.Ports)
+	}
+	if ports > 1 {
+		b[6] = 0x10 // MULTIP
+	}
 	putText(b[8:16], u.opt.Vendor)
 	putText(b[16:32], u.opt.Product)
 	putText(b[32:36], u.opt.Revision)
