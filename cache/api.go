@@ -30,6 +30,9 @@ type VolumeConfig struct {
 	// Encrypt is chosen when the volume is created, and needs Options.MasterKeys. Such a volume uses
 	// format 3 at any level.
 	Encrypt bool
+	// RecordedPolicy, unless zero, is stored in the bucket in place of Policy, for later restores. A node
+	// that has lowered quorum records the original policy this way.
+	RecordedPolicy Policy
 
 	replicated bool // opened by Engine.Replicate
 }

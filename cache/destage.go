@@ -59,6 +59,17 @@ func (v *Volume) SetName(name string) {
 	v.destage.ChangeSettings(func(s *destage.Settings) { s.Name = cmp.Or(name, v.home.Attributes(0).Name) })
 }
 
+// SetRecordedPolicy changes VolumeConfig.RecordedPolicy; Wait(Object) covers it.
+func (v *Volume) SetRecordedPolicy(p Policy) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.cfg.RecordedPolicy = p
+	v.destage.ChangeSettings(func(s *destage.Settings) { *s = settingsOf(s.Name, v.cfg.recorded(), s.Compress) })
+}
+
+// recorded returns the policy to store in the bucket.
+func (c *VolumeConfig) recorded() Policy { return cmp.Or(c.RecordedPolicy, c.Policy) }
+
 // settingsOf returns what the bucket records of a volume.
 func settingsOf(name string, p Policy, compress bool) destage.Settings {
 	return destage.Settings{Name: name, Ack: p.Ack.String(), Flush: p.Flush.String(), OnUnmet: p.OnUnmet.String(), RecoveryPoint: p.RecoveryPoint, Compress: compress}

@@ -314,7 +314,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	v.home.Describe(cfg.Name, cfg.BlockSize)
 	v.tier = tier.New(&v.env, tierHost{v}, v.home, e.tier, v.outlet.fetcher)
 	v.segs.entered = e.tier.JournalAdvanced
-	v.destage = destage.New(&v.env, destageHost{v}, v.home, e.destage, v.outlet.builders, settingsOf(cfg.Name, cfg.Policy, cfg.Compress))
+	v.destage = destage.New(&v.env, destageHost{v}, v.home, e.destage, v.outlet.builders, settingsOf(cfg.Name, cfg.recorded(), cfg.Compress))
 	v.integrity = integrity.New(&v.env, integrityHost{v}, v.home, v.destage, &e.integrity)
 	v.integrity.SetNeedsObject(eff.Flush == Object)
 	parts := gc.Parts{Home: v.home, Tier: v.tier, Destage: v.destage, Integrity: v.integrity}

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,6 +73,8 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 		}
 		if cfg.Policy = policy; o.Clustered {
 			cfg.Policy = DefaultPolicy // until Replicate; nothing is written meanwhile
+		} else if was.Ack == Quorum || was.Flush == Quorum {
+			cfg.RecordedPolicy = was
 		}
 	}
 	shell := cfg
@@ -136,7 +139,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 		return nil, none, err
 	}
 	// The previous owner is already fenced, so go on after a failure where the destage loop can retry.
-	err = v.destage.RestoreSettings(ctx, settingsOf(cfg.Name, cfg.Policy, compress), settingsOf(cfg.Name, policy, compress))
+	err = v.destage.RestoreSettings(ctx, settingsOf(cfg.Name, cfg.recorded(), compress), settingsOf(cfg.Name, cmp.Or(cfg.RecordedPolicy, policy), compress))
 	if err != nil && policy != cfg.Policy {
 		return nil, none, err
 	}

@@ -254,7 +254,7 @@ func (v *Volume) setPolicy(p Policy, dirtyBudget int64, writeThrough bool) (was 
 	if err := cfg.Validate(); err != nil {
 		return 0, err
 	}
-	v.destage.ChangeSettings(func(s *destage.Settings) { *s = settingsOf(s.Name, p, s.Compress) })
+	v.destage.ChangeSettings(func(s *destage.Settings) { *s = settingsOf(s.Name, cfg.recorded(), s.Compress) })
 	v.integrity.SetNeedsObject(p.Flush == Object)
 	v.cfg = cfg
 	eff := p.Effective(writeThrough)

@@ -106,6 +106,37 @@ func TestRestoreRemembersQuorum(t *testing.T) {
 	})
 }
 
+func TestLaterRestoresRememberQuorum(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		t, ctx, bucket := w.t, w.t.Context(), w.newBucket("bucket")
+		site := w.newSite("a", siteOptions{bucket: bucket, nodes: 2})
+		noError(t, errorOf(site.client().CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})))
+		restore := func(name string, nodes int) api.Volume {
+			time.Sleep(5 * time.Second)
+			site.crash()
+			site = w.newSite(name, siteOptions{bucket: bucket, nodes: nodes})
+			r, err := site.client().RestoreVolume(ctx, api.RestoreVolume{From: bucket.url, Volume: "v", Force: true})
+			noError(t, err)
+			return r.Volume
+		}
+		restore("b", 1)
+		noError(t, errorOf(site.client().ChangeVolume(ctx, "v", api.ChangeVolume{OnUnmet: new("error")})))
+		noError(t, site.stop())
+		noError(t, site.start())
+		if v := restore("c", 1); v.Policy.Ack != "local" || v.Policy.OnUnmet != "error" || v.WantedPolicy == nil {
+			t.Errorf("second single node: %+v, lowered from %+v", v.Policy, v.WantedPolicy)
+		}
+		if v := restore("d", 2); v.Policy.Ack != "quorum" || v.Policy.Flush != "quorum" {
+			t.Errorf("back in a cluster: %+v", v.Policy)
+		}
+		restore("e", 1)
+		noError(t, errorOf(site.client().ChangeVolume(ctx, "v", api.ChangeVolume{Ack: new("memory"), Flush: new("object")})))
+		if v := restore("f", 1); v.Policy.Ack != "memory" || v.WantedPolicy != nil {
+			t.Errorf("after the operator chose the levels: %+v, lowered from %+v", v.Policy, v.WantedPolicy)
+		}
+	})
+}
+
 func TestNewVolumesHaveTheirSettings(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		s, ctx, r := newSimSite(t, objectstore.NewMem()), api.Idempotent(t.Context()), everySetting("v")

@@ -42,7 +42,7 @@ var table = []setting{
 		merge:  mergePolicy,
 	},
 	{
-		name: "quorum that was lowered earlier", kept: Clone | Import | Promotion,
+		name: "quorum that was lowered earlier", kept: Clone | Restore | Import | Promotion,
 		field: func(v *catalog.Volume) any { return &v.Lowered },
 	},
 	{

@@ -76,7 +76,7 @@ func (v *Volume) applySettings() {
 		return
 	}
 	v.WriteCache.Reconcile(entry)
-	if err := engine.SetPolicy(entry.Policy, entry.DirtyBudget, entry.WriteThrough); err != nil {
+	if err := setPolicy(engine, entry); err != nil {
 		v.set.opt.Logger.Error("cannot apply the volume's policy on this node", "volume", entry.Name, "err", err)
 	}
 	v.contractChanged()
@@ -84,7 +84,22 @@ func (v *Volume) applySettings() {
 
 func matches(engine *cache.Volume, entry *catalog.Volume) bool {
 	now := engine.Status().Config
-	return now.Policy == entry.Policy && now.DirtyBudget == entry.DirtyBudget && now.WriteThrough == entry.WriteThrough
+	return now.Policy == entry.Policy && now.DirtyBudget == entry.DirtyBudget && now.WriteThrough == entry.WriteThrough &&
+		now.RecordedPolicy == recordedPolicy(entry)
+}
+
+func setPolicy(engine *cache.Volume, entry *catalog.Volume) error {
+	engine.SetRecordedPolicy(recordedPolicy(entry))
+	return engine.SetPolicy(entry.Policy, entry.DirtyBudget, entry.WriteThrough)
+}
+
+// recordedPolicy keeps a lowered quorum in the bucket, where the next restore finds it. An entry that
+// is being restored has no policy yet.
+func recordedPolicy(entry *catalog.Volume) cache.Policy {
+	if wanted := entry.WantedPolicy(); wanted != entry.Policy && entry.Policy != (cache.Policy{}) {
+		return wanted
+	}
+	return cache.Policy{}
 }
 
 // Change stores the settings of a patch in one commit, and applies them. Size and history are left out.
@@ -141,7 +156,7 @@ func (v *Volume) putPolicy(engine *cache.Volume, old, changed *catalog.Volume, c
 		v.WriteCache.Reconcile(state.VolumeByID(v.ID))
 		return err
 	}
-	apply := func() error { return engine.SetPolicy(changed.Policy, changed.DirtyBudget, changed.WriteThrough) }
+	apply := func() error { return setPolicy(engine, changed) }
 	if changed.Policy.Effective(changed.WriteThrough).Ack < old.Policy.Effective(old.WriteThrough).Ack {
 		if err := store(); err != nil {
 			return err

@@ -160,6 +160,6 @@ func (s *Set) config(ctx context.Context, entry *catalog.Volume) (cache.VolumeCo
 	return cache.VolumeConfig{
 		ID: entry.ID, Name: entry.Name, SizeBytes: entry.SizeBytes, BlockSize: entry.BlockSize,
 		Policy: entry.Policy, DirtyBudget: entry.DirtyBudget, WriteThrough: entry.WriteThrough, Bucket: bucket,
-		Compress: entry.Compress, Encrypt: entry.Encrypted,
+		Compress: entry.Compress, Encrypt: entry.Encrypted, RecordedPolicy: recordedPolicy(entry),
 	}, err
 }
