@@ -186,7 +186,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.parts.Recovery.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
 	if !m.sharesProcess {
-		n.background.Go(func() { host.WatchFiles(n.ctx, n.events) })
+		n.background.Go(func() { host.WatchFiles(n.ctx, &n.cfg, n.events) })
 		n.background.Go(func() { host.WatchMemory(n.ctx, n.events, n.cfg.Memory) })
 		go host.WatchSpace(n.ctx, n.cfg.DataDir, vfs.OS().Free, n.events) // the disk may hang
 	}
@@ -250,6 +250,7 @@ func (n *Node) wire(m mode) (err error) {
 	if n.front, err = frontend.New(frontend.Options{
 		Config: &n.cfg, Open: n.open, Paths: m.paths, Attachments: n.attached, PausedSince: m.pausedSince,
 		Regions: n.engine.Regions(), Events: n.events, Registerer: n.registry, Logger: n.log,
+		DescriptorLimit: func() uint64 { return host.PortalFiles(&n.cfg, host.FileLimit()) },
 	}); err != nil {
 		return err
 	}

@@ -82,6 +82,9 @@ type Options struct {
 	// closed at once. Defaults 256 and 64.
 	MaxPending           int
 	MaxPendingPerAddress int
+	// Descriptors, if set, gives the lowest file descriptor that a TCP connection may not have. The kernel
+	// assigns the lowest free one, so the higher descriptors stay available to the rest of the process.
+	Descriptors interface{ DescriptorLimit() uint64 }
 
 	Metrics *Metrics     // nil: none
 	Logger  *slog.Logger // nil: slog.Default
@@ -234,6 +237,17 @@ func (s *spare) use() bool {
 	return true
 }
 
+// hasFilesFor reports whether a connection leaves the spare descriptor and the process's reserve free.
+func (l *Listener) hasFilesFor(nc net.Conn, s *spare) bool {
+	ok := s.keep()
+	if socket, isSocket := nc.(syscall.Conn); ok && isSocket && l.opt.Descriptors != nil {
+		if raw, err := socket.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { ok = uint64(fd) < l.opt.Descriptors.DescriptorLimit() }) // it fails only once nc is closed
+		}
+	}
+	return ok
+}
+
 // run accepts connections.
 func (l *Listener) run() {
 	var spare spare
@@ -244,7 +258,7 @@ func (l *Listener) run() {
 		if (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && spare.use() {
 			nc, err = l.l.Accept()
 		}
-		if err == nil && !spare.keep() {
+		if err == nil && !l.hasFilesFor(nc, &spare) {
 			l.opt.Metrics.first.WithLabelValues(firstRefused).Inc()
 			l.log(nc, slog.LevelError, "connection refused: too many open files; raise the limit of file descriptors (systemd: LimitNOFILE=) or connect fewer initiators")
 			nc.Close()

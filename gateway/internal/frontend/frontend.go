@@ -65,6 +65,8 @@ type Options struct {
 	Paths Paths
 	// Attachments shuts out initiators that expect another disk at a LUN.
 	Attachments *attach.Tracker
+	// DescriptorLimit, if set, returns the lowest file descriptor that the portals may not use.
+	DescriptorLimit func() uint64
 	// PausedSince is iscsi.Options.Lapsed; nil if initiators have no other path.
 	PausedSince func(time.Time) bool
 	Regions     [][]byte // memory of the engine, to register for RDMA; the last one is read-only
@@ -110,6 +112,7 @@ func New(o Options) (*Frontend, error) {
 	}); err != nil {
 		return f, err
 	}
+	f.portals.descriptorLimit = o.DescriptorLimit
 	f.portals.metrics = portal.NewMetrics(o.Registerer)
 	if !slices.ContainsFunc(o.Config.Portals, func(p config.Portal) bool { return p.Transport != config.TransportTCP }) {
 		return f, nil

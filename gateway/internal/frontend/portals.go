@@ -27,10 +27,17 @@ type portals struct {
 	list    []api.Portal // in the order of the configuration
 	metrics *portal.Metrics
 
+	descriptorLimit limitFunc // may be nil
+
 	// What iSER stands on; nil if no portal serves it.
 	iser   *portal.ISER
 	memory *arena.Arena
 }
+
+type limitFunc func() uint64
+
+// DescriptorLimit implements portal.Options.Descriptors.
+func (f limitFunc) DescriptorLimit() uint64 { return f() }
 
 // Listen serves the portals. After an error it serves none. A portal whose address is missing is
 // served once the address appears, provided that another portal has its address now.
@@ -93,6 +100,9 @@ func (f *Frontend) serve(p *config.Portal, pending bool) (*portal.Listener, erro
 		IPv4Only: net.ParseIP(host).To4() != nil, AddressPending: pending, Observer: f,
 		Transport: transport, Provider: providers[cmp.Or(p.Provider, config.ProviderAuto)], ISER: f.portals.iser,
 		Metrics: f.portals.metrics, Logger: f.log, MaxPending: f.maxLogins, MaxPendingPerAddress: f.maxLogins / 2,
+	}
+	if f.portals.descriptorLimit != nil {
+		o.Descriptors = f.portals.descriptorLimit
 	}
 	var l *portal.Listener
 	if address := nl.Addr().(*net.TCPAddr); o.Provider == portal.ProviderVerbs && onIWARPAdapter(net.ParseIP(host)) {

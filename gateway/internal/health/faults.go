@@ -21,7 +21,7 @@ var impairments = map[string]advice{
 		"The last reload could not read the S3 credentials on %s, so the previous ones are in use.", "Correct the credentials, and reload.", "doctor",
 	},
 	"files_used_up": {
-		"No more files can be opened on %s, so logins are refused and uploads wait.", "Connect fewer initiators, or raise LimitNOFILE and restart.", "session list",
+		"File descriptors have run out on %s, so logins are refused and uploads may wait.", "Connect fewer initiators, or raise LimitNOFILE and restart.", "session list",
 	},
 	"master_key_unavailable": {
 		"The key command is failing on %s, so encrypted volumes cannot be served there.", "Repair the key service. The command is retried.", "key status",

@@ -55,6 +55,17 @@ func FileLimit() uint64 {
 	return limit.Cur
 }
 
+// The portals leave descriptors for the bucket's requests, and at least minReserve more for the API,
+// peers and volumes. A limit above NeededFiles adds a quarter of its surplus, up to maxReserve.
+const minReserve, maxReserve = 64, 4096
+
+// PortalFiles returns how many descriptors may be open before the portals refuse connections.
+func PortalFiles(c *config.Config, limit uint64) uint64 {
+	surplus := limit - min(limit, NeededFiles(c))
+	reserve := uint64(c.Bucket.Requests) + min(minReserve+surplus/4, maxReserve)
+	return limit - min(limit, reserve)
+}
+
 // Files are tried to be opened every filesPoll. That some can be opened again is announced when it was so for filesAfter: initiators that come and
 // go at the limit do not fill the events.
 const (
@@ -68,23 +79,28 @@ type fileWatch struct {
 	last  time.Time // when that was found last
 }
 
-// WatchFiles announces that no file can be opened, and that some can again, until ctx ends.
-func WatchFiles(ctx context.Context, log *events.Log) {
+// WatchFiles announces when the portals have no descriptors left, and when they have again, until ctx ends.
+func WatchFiles(ctx context.Context, c *config.Config, log *events.Log) {
 	var w fileWatch
 	for backoff.Sleep(ctx, filesPoll) == nil {
-		announceFiles(log, &w, probeFiles(), time.Now())
+		announceFiles(log, &w, probeFiles(PortalFiles(c, FileLimit())), time.Now())
 	}
 }
 
-// probeFiles opens several files at once. One would not do: a portal at the limit frees its spare
-// descriptor while it waits for the next connection to refuse.
-func probeFiles() error {
+var errOnlyReserve = fmt.Errorf("%w, except for a reserve", syscall.EMFILE)
+
+// probeFiles opens several files at once, whose descriptors must be below limit. One would not do: a
+// portal at the limit frees its spare descriptor while it waits for the next connection to refuse.
+func probeFiles(limit uint64) error {
 	for range 8 {
 		f, err := os.Open(os.DevNull)
 		if err != nil {
 			return err
 		}
 		defer f.Close()
+		if uint64(f.Fd()) >= limit {
+			return errOnlyReserve
+		}
 	}
 	return nil
 }
@@ -95,8 +111,8 @@ func announceFiles(log *events.Log, w *fileWatch, err error, now time.Time) {
 	case errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE):
 		if w.since.IsZero() {
 			w.since = now
-			log.Emit("error", "files_used_up", uuid.Nil, fmt.Sprintf("no more files can be opened (%v; the process may open %d): new logins are refused and uploads wait; existing sessions are served until "+
-				"the journal is full: connect fewer initiators, or raise the limit of open files (systemd: LimitNOFILE=) and restart", err, FileLimit()))
+			log.Emit("error", "files_used_up", uuid.Nil, fmt.Sprintf("file descriptors have run out (%v; the process may open %d): new logins are refused; once the reserve is used up too, "+
+				"uploads wait and existing sessions are served until the journal is full: connect fewer initiators, or raise the limit of open files (systemd: LimitNOFILE=) and restart", err, FileLimit()))
 		}
 		w.last = now
 	case !w.since.IsZero() && now.Sub(w.last) >= filesAfter:

@@ -160,3 +160,13 @@ func TestFilesUsedUpIsTold(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+func TestPortalFiles(t *testing.T) {
+	c := &config.Config{DataDir: "/d"}
+	c.Complete()
+	for limit, want := range map[uint64]uint64{0: 0, 90: 0, NeededFiles(c): 320, 1024: 776, 524288: 520160} {
+		if got := PortalFiles(c, limit); got != want {
+			t.Errorf("with a limit of %d: %d, want %d", limit, got, want)
+		}
+	}
+}

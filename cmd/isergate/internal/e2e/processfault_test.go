@@ -121,6 +121,19 @@ func TestOutOfDescriptors(t *testing.T) {
 		return err
 	})
 	g.progress(acked, 200)
+	for range 32 { // the API's connections take the reserve too
+		c, err := net.Dial("unix", strings.TrimPrefix(g.api(), "unix:"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		connections = append(connections, c)
+	}
+	g.until("no descriptor is left", func() error {
+		if text := fileText(t, g.dir+"/log"); !strings.Contains(text, "accept4: too many open files") {
+			return fmt.Errorf("log: %s", digest(text))
+		}
+		return nil
+	})
 	for _, c := range connections {
 		c.Close()
 	}
@@ -150,6 +163,32 @@ func TestOutOfDescriptors(t *testing.T) {
 	g.run("volume", "wait", "crash", "--level", "object", "--timeout", "60s")
 	g.stateOf("crash")
 	g.verify(h, 0, oracle.KeepAcked)
+}
+
+func TestConnectionsLeaveAReserveOfDescriptors(t *testing.T) {
+	t.Parallel()
+	g := newGateway(t, "--open").start()
+	const free = 200
+	g.limitFiles(free)
+	for range 2 * free {
+		c, err := net.Dial("tcp", g.portal)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+	}
+	g.until("the shortage is logged", func() error {
+		text := fileText(t, g.dir+"/log")
+		if !strings.Contains(text, "connection refused: too many open files") || !strings.Contains(text, "type=files_used_up") {
+			return fmt.Errorf("log: %s", digest(text))
+		}
+		return nil
+	})
+	if n := g.openSockets(); n > free-32 {
+		t.Fatalf("sockets have taken %d of %d free descriptors", n, free)
+	}
+	g.run("volume", "create", "v", "--size", "1MiB")
+	g.run("volume", "wait", "v", "--level", "object")
 }
 
 // A gateway that is stopped and goes on, as a debugger or a frozen virtual machine does it, has lost nothing, and its sessions go on.
