@@ -4,9 +4,12 @@ import (
 	"context"
 	"encoding/binary"
 	"io"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/iser/scsi/reservation"
 	"github.com/isergate/isergate/iser/scsi/scsitest"
@@ -53,4 +56,43 @@ func TestKeptReservations(t *testing.T) {
 	if s := n.catalog.State(); len(s.Reservations) > 0 {
 		t.Errorf("the volume is gone, and reserved: %+v", s.Reservations)
 	}
+}
+
+func TestReservationBehindARedirectIsAProblem(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		t, ctx := w.t, w.t.Context()
+		site := w.newSite("a", siteOptions{bucket: w.newBucket("bucket"), nodes: 2, configure: func(c *config.Config) {
+			address, _, _ := strings.Cut(c.Portals[0].Listen, ":")
+			c.Portals = append(c.Portals, config.Portal{Listen: address + ":3999", Transport: config.TransportTCP, Redirect: config.RedirectOwner})
+		}})
+		noError(t, errorOf(site.client().CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})))
+		noError(t, errorOf(site.client().CreateTarget(ctx, api.CreateTarget{Name: iqn})))
+		noError(t, errorOf(site.client().MapLUN(ctx, iqn, api.MapLUN{Volume: "v"})))
+		expect := func(when string, want bool) {
+			t.Helper()
+			time.Sleep(20 * time.Second)
+			if got := hasProblem(t, site.nodes[0].gateway(), "node_impaired:reservation_on_one_path"); got != want {
+				t.Fatalf("%s: the problem is open: %t", when, got)
+			}
+		}
+		time.Sleep(time.Second)
+		session, err := w.newHost(initiator).login(site.nodes[0], iqn)
+		noError(t, err)
+		disk, err := session.attach(0)
+		noError(t, err)
+		register := func() {
+			list := append(binary.BigEndian.AppendUint64(make([]byte, 8), 7), make([]byte, 8)...)
+			noError(t, disk.command([]byte{0x5F, byte(reservation.RegisterAndIgnore), 0, 0, 0, 0, 0, 0, 24, 0}, list, nil))
+		}
+		expect("without a key", false)
+		register()
+		expect("with a key at one node", true)
+		if n := strings.Count(w.logs(), "a redirect will lock it out"); n != 1 {
+			t.Errorf("logged %d times", n)
+		}
+		noError(t, session.reconnect(site.nodes[1]))
+		expect("at the other node", true)
+		register()
+		expect("with a key at both nodes", false)
+	})
 }

@@ -3,6 +3,7 @@ package frontend
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
@@ -26,7 +27,7 @@ func (f *Frontend) Faults() (faults []api.Fault) {
 			faults = append(faults, rdmaFaults(p, l.Bindings())...)
 		}
 	}
-	return append(faults, f.duplicates.faults()...)
+	return slices.Concat(faults, f.duplicates.faults(), f.registrationFaults())
 }
 
 // rdmaFaults reports the adapters of a portal that should serve hosts and cannot.

@@ -89,7 +89,8 @@ type Frontend struct {
 	stopping  atomic.Bool
 	refusals  refusals
 
-	duplicates duplicates
+	duplicates    duplicates
+	registrations soleRegistrations
 
 	mu        sync.RWMutex // guards what follows
 	targets   map[string]*target

@@ -106,6 +106,13 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		})
 		f.Title = "Hosts share an initiator name"
 		return f
+	case "reservation_on_one_path":
+		f := ofNodes(api.ProblemNodeImpaired, x.Type, advice{
+			"A host on %s has registered a reservation key on only one path, so a redirect to another node locks it out.",
+			"Log the host in to every node, use multipath, and register every path.", "problem list --details",
+		})
+		f.Title = "Reservation without multipath"
+		return f
 	case "master_key_unavailable":
 		if e.found[string(api.ProblemKeyMissing)] != nil {
 			return nil

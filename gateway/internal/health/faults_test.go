@@ -154,7 +154,7 @@ func TestBurstIsNoProblem(t *testing.T) {
 }
 
 func TestFrontendFaultIsAWarning(t *testing.T) {
-	for _, kind := range []string{"rdma_unavailable", "portal_address_missing", "initiator_duplicated"} {
+	for _, kind := range []string{"rdma_unavailable", "portal_address_missing", "initiator_duplicated", "reservation_on_one_path"} {
 		in := healthy()
 		in.Conditions = map[string]*api.Conditions{"b": {Faults: []api.Fault{{Type: kind, Text: "the cause"}}}}
 		if p := Evaluate(in); len(p) != 1 || p[0].Severity != api.SeverityWarning || p[0].Detail != "the cause" || !strings.Contains(p[0].Summary, "gw-b") {
