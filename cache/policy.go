@@ -135,20 +135,39 @@ func (p Policy) Validate(clustered bool) error {
 }
 
 // Sentence is the contract in plain words.
-func (p Policy) Sentence() string {
-	return p.sentence("is in the object store, and survives the loss of the whole gateway")
-}
+func (p Policy) Sentence() string { return p.SentenceOn(Media{}) }
 
 // SentenceFor is Sentence for a volume in the given bucket. It promises less if the bucket would
 // be lost with the gateway whose data directory is dataDir.
 func (p Policy) SentenceFor(bucketURL, dataDir string) string {
-	switch l, err := objectstore.ParseURL(bucketURL); {
-	case err == nil && l.Scheme == "mem":
-		return p.sentence("is in the bucket") + " The bucket is in memory: whatever the policy, the volume's data is lost when the gateway stops."
-	case err == nil && l.Scheme == "file" && inside(l.Dir, dataDir):
-		return p.sentence("is in a bucket inside the data directory, and survives a crash or power loss but not the loss of that directory")
+	return p.SentenceOn(Media{BucketURL: bucketURL, DataDir: dataDir})
+}
+
+// Media says where a node keeps a volume's data.
+type Media struct {
+	BucketURL, DataDir string
+	// DataInMemory and JournalInMemory mean that a reboot empties that directory.
+	DataInMemory, JournalInMemory bool
+}
+
+// SentenceOn is Sentence, without the promises that the media cannot keep.
+func (p Policy) SentenceOn(m Media) string {
+	const inMemory = "survives a crash of the gateway but not a reboot, because a directory of this node is in memory (tmpfs)"
+	local := "is synced to this node's journal, and survives a crash or power loss of the node"
+	if m.DataInMemory || m.JournalInMemory {
+		local = "is in this node's journal, and " + inMemory
 	}
-	return p.Sentence()
+	l, err := objectstore.ParseURL(m.BucketURL)
+	embedded := err == nil && l.Scheme == "file" && inside(l.Dir, m.DataDir)
+	switch {
+	case err == nil && l.Scheme == "mem":
+		return p.sentence(local, "is in the bucket") + " The bucket is in memory: whatever the policy, the volume's data is lost when the gateway stops."
+	case embedded && m.DataInMemory:
+		return p.sentence(local, "is in a bucket inside the data directory, and "+inMemory)
+	case embedded:
+		return p.sentence(local, "is in a bucket inside the data directory, and survives a crash or power loss but not the loss of that directory")
+	}
+	return p.sentence(local, "is in the object store, and survives the loss of the whole gateway")
 }
 
 // flushedInFailover says whether a flush protects writes against a failover.
@@ -169,10 +188,10 @@ func inside(path, dir string) bool {
 	return under(dir, err) || under(filepath.EvalSymlinks(dir))
 }
 
-func (p Policy) sentence(object string) string {
+func (p Policy) sentence(local, object string) string {
 	where := map[Level]string{
 		Memory: "is in this node's memory, and survives nothing but a network interruption",
-		Local:  "is synced to this node's journal, and survives a crash or power loss of the node",
+		Local:  local,
 		Quorum: "is synced to the journal of every in-sync node, and survives the loss of any minority of nodes",
 		Object: object,
 	}

@@ -21,6 +21,22 @@ func TestSentenceForLocalBuckets(t *testing.T) {
 	}
 }
 
+func TestSentenceOnTmpfs(t *testing.T) {
+	for _, c := range []struct {
+		level    Level
+		media    Media
+		survives bool
+	}{
+		{Local, Media{}, true}, {Local, Media{JournalInMemory: true}, false}, {Local, Media{DataInMemory: true}, false},
+		{Object, Media{JournalInMemory: true}, true}, {Object, Media{DataInMemory: true}, false},
+	} {
+		c.media.BucketURL, c.media.DataDir = "file:///data/bucket", "/data"
+		if s := (Policy{Ack: c.level, Flush: c.level}).SentenceOn(c.media); strings.Contains(s, "power loss") != c.survives {
+			t.Errorf("%+v: %s", c, s)
+		}
+	}
+}
+
 func TestFlushedInFailover(t *testing.T) {
 	for p, want := range map[Policy]string{
 		{Ack: Local, Flush: Local}:                     "even if",

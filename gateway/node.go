@@ -81,6 +81,7 @@ type Node struct {
 
 	lock     *host.DirLock
 	disks    disks.Locks
+	dirs     disks.Report
 	catalog  catalog.Store
 	own      catalog.Store  // the file in the data directory; the same as catalog on a standalone node
 	member   *member.Member // nil on a standalone node
@@ -207,6 +208,9 @@ func (n *Node) openDataDir() (err error) {
 	if err := host.CheckFiles(&n.cfg, host.FileLimit()); err != nil {
 		return err
 	}
+	if n.dirs, err = disks.Check(&n.cfg); err != nil { // before anything is written below a mount point
+		return err
+	}
 	if err := frontend.CheckPortals(n.cfg.DataDir, n.cfg.Portals); err != nil {
 		return err
 	}
@@ -228,6 +232,7 @@ func (n *Node) openDataDir() (err error) {
 		return err
 	}
 	n.warnOf(&n.cfg)
+	n.warnOfDirectories()
 	if n.disks, err = disks.Open(&n.cfg, n.catalog.State().Node); err != nil {
 		return err
 	}
@@ -258,6 +263,7 @@ func (n *Node) wire(m mode) (err error) {
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes, Mirrors: n.mirrors.Describe,
 		FollowLevel: n.followLevel, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
+		DataInMemory: n.dirs.DataInMemory, JournalInMemory: n.dirs.JournalInMemory,
 		DataDir: n.cfg.DataDir, Witness: n.cfg.Cluster.Witness, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,7 +91,11 @@ type RecoveredVolume struct {
 // openStopped returns a node of a cluster of which nothing runs, to look at what it holds. Call releaseStopped.
 func openStopped(o Options) (*Node, error) {
 	n := &Node{cfg: o.Config, log: o.Logger, events: events.New(o.Logger), registry: prometheus.NewRegistry()}
-	if err := ownDir(n.cfg.DataDir); err != nil {
+	_, err := disks.Check(&n.cfg)
+	if err == nil || errors.Is(err, os.ErrPermission) {
+		err = cmp.Or(ownDir(n.cfg.DataDir), err)
+	}
+	if err != nil {
 		return nil, err
 	}
 	member, err := cluster.IsMember(n.clusterDir())

@@ -41,6 +41,7 @@ func (c *cli) initNode() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "init", Short: "Check the disks and the bucket, and configure this node", Args: cobra.NoArgs,
 		Long: `Write a node's configuration, S3 keys, master key, API token and self-signed API certificate.
+It also records the mount points of the directories: the node does not start while one is unmounted.
 Without --bucket or --from, it asks. If a check fails, it leaves no files. It overwrites nothing:
 existing keys are used, and the package's unused sample is renamed.`,
 	}
@@ -271,6 +272,9 @@ func (c *cli) configure(ctx context.Context, s *setup, file string) error {
 	}
 	if err = cmp.Or(ctx.Err(), err); err != nil {
 		return fmt.Errorf("nothing was configured: %w", err)
+	}
+	if err := s.ensure("isergate.yaml"+config.MountsSuffix, gateway.MountsFileText(&settings), 0o644); err != nil {
+		return err
 	}
 	if unusedSample(file) && !exists(file+".sample") {
 		if err := os.Rename(file, file+".sample"); err != nil {

@@ -79,6 +79,9 @@ func TestInit(t *testing.T) {
 	if err := initialize("d", "", "--bucket", bucket, "--api-port", port); err != nil || !strings.Contains(warnings.String(), "--api-port: 127.0.0.1:"+port+" is in use") {
 		t.Errorf("an occupied port: %v\n%s", err, &warnings)
 	}
+	if got := read("a/isergate.yaml.mounts"); !strings.HasPrefix(got, "# isergate starts only") {
+		t.Errorf("mounts file: %q", got)
+	}
 	for name, shared := range map[string]bool{"master.key": true, "api.token": true, "credentials": true, "api.key": false} {
 		if a, b := read("a/"+name), read("b/"+name); b == "" || (a == b) != shared {
 			t.Errorf("%s: want shared = %v", name, shared)

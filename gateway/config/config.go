@@ -65,6 +65,7 @@ type Config struct {
 
 	warnings []string `yaml:"-"`
 	unused   serving  `yaml:"-"` // by a witness
+	mounts   string   `yaml:"-"` // see MountsFile
 }
 
 // Warnings lists what is valid in a loaded configuration but probably not intended.
@@ -204,6 +205,7 @@ func Load(path string, flags Flags) (Config, error) {
 			return Config{}, fmt.Errorf("configuration file: %w", err)
 		}
 		c, lines, inFile = Parse(text)
+		c.mounts = findMountsFile(path)
 		if len(lines) == 0 {
 			c.warnings = append(c.warnings, fmt.Sprintf("configuration file %s is empty: the defaults apply", path))
 		}

@@ -3,7 +3,6 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -30,20 +29,31 @@ const (
 )
 
 func checkDisks(ctx context.Context, c *config.Config) []Finding {
-	if err := disks.Check(vfs.OS(), c); err != nil {
-		return []Finding{{"disks", Failed, err.Error(), "correct this before starting the gateway"}}
-	}
-	journal := cmp.Or(c.Cache.JournalDir, c.DataDir)
 	done := make(chan []Finding, 1)
-	go func() { done <- append(checkSpace(c), checkSync(existingParent(journal))) }() // a hung disk cannot be interrupted
+	go func() { done <- examineDisks(c) }() // a hung disk cannot be interrupted
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	select {
 	case found := <-done:
-		return append(found, UnmovedJournal(c)...)
+		return found
 	case <-ctx.Done():
 		return []Finding{{"disks", Failed, fmt.Sprintf("no answer within %v", Timeout), "look for I/O errors in the kernel log"}}
 	}
+}
+
+func examineDisks(c *config.Config) []Finding {
+	report, err := disks.Check(c)
+	if err != nil {
+		return []Finding{{"disks", Failed, err.Error(), "correct this before starting the gateway"}}
+	}
+	found := checkSpace(c)
+	if !report.JournalInMemory {
+		found = append(found, checkSync(disks.ExistingParent(cmp.Or(c.Cache.JournalDir, c.DataDir))))
+	}
+	for _, w := range report.Warnings {
+		found = append(found, Finding{"disks", Warning, w.Text, w.Remedy})
+	}
+	return append(found, UnmovedJournal(c)...)
 }
 
 // UnmovedJournal warns if a loaded configuration changes cache.journal_dir without effect. Run includes it.
@@ -56,28 +66,20 @@ func UnmovedJournal(c *config.Config) (found []Finding) {
 	return found
 }
 
-// existingParent returns dir, or the directory in which it would be created.
-func existingParent(dir string) string {
-	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && dir != filepath.Dir(dir) {
-		return existingParent(filepath.Dir(dir))
-	}
-	return dir
-}
-
 // checkSpace compares each file system's free space with what the cache has yet to allocate there.
 func checkSpace(c *config.Config) (found []Finding) {
 	journal, reads := cmp.Or(c.Cache.JournalDir, c.DataDir), cmp.Or(c.Cache.ReadCacheDir, c.DataDir)
 	growth := map[uint64]units.Size{}
-	growth[device(journal)] += max(0, c.Cache.Journal-used(filepath.Join(journal, "journal")))
-	growth[device(reads)] += max(0, c.Cache.ReadCache-used(filepath.Join(reads, "readcache")))
+	growth[disks.Device(journal)] += max(0, c.Cache.Journal-used(filepath.Join(journal, "journal")))
+	growth[disks.Device(reads)] += max(0, c.Cache.ReadCache-used(filepath.Join(reads, "readcache")))
 	seen := map[uint64]bool{}
 	for _, dir := range []string{c.DataDir, journal, reads} {
-		dev := device(dir)
+		dev := disks.Device(dir)
 		if seen[dev] {
 			continue
 		}
 		seen[dev] = true
-		bytes, err := vfs.OS().Free(existingParent(dir))
+		bytes, err := vfs.OS().Free(disks.ExistingParent(dir))
 		free, need := units.Size(bytes), growth[dev]+reserve
 		f := Finding{"disk space", OK, fmt.Sprintf("%s: %s free, %s needed", dir, free.Human(), need.Human()), ""}
 		switch {
@@ -90,16 +92,7 @@ func checkSpace(c *config.Config) (found []Finding) {
 		}
 		found = append(found, f)
 	}
-	if c.Cache.JournalDir != "" && device(journal) == device(c.DataDir) {
-		found = append(found, Finding{"disks", Warning, "cache.journal_dir is on the same file system as data_dir", "check that its disk is mounted"})
-	}
 	return found
-}
-
-func device(dir string) uint64 {
-	var stat unix.Stat_t
-	_ = unix.Stat(existingParent(dir), &stat) // the caller's next use of dir reports the error
-	return stat.Dev
 }
 
 // used returns the size of a file, or of the readable files in a directory.
@@ -114,10 +107,6 @@ func used(path string) (size units.Size) {
 }
 
 func checkSync(dir string) Finding {
-	var stat unix.Statfs_t
-	if unix.Statfs(dir, &stat) == nil && stat.Type == unix.TMPFS_MAGIC {
-		return Finding{"disk sync", Warning, dir + " is in memory: a reboot loses the journal", "put data_dir and cache.journal_dir on disks"}
-	}
 	times, err := timeSyncs(dir)
 	if err != nil {
 		return Finding{"disk sync", Failed, err.Error(), "run as root or as the gateway's user, and check that the disk is writable"}

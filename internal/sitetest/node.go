@@ -6,6 +6,7 @@ package sitetest
 
 import (
 	"context"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -14,6 +15,12 @@ import (
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/testtier"
 )
+
+// TmpfsAsDiskEnv keeps a gateway from reporting that its directories are in memory. It is set for every
+// test that imports this package and for the programs that it starts, so that no result depends on TMPDIR.
+const TmpfsAsDiskEnv = "ISERGATE_TEST_TMPFS_AS_DISK"
+
+func init() { _ = os.Setenv(TmpfsAsDiskEnv, "1") } // it fails only for an invalid name
 
 // Node is the part of gateway.Node that this package uses.
 type Node interface {

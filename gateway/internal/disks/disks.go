@@ -1,7 +1,11 @@
-// Package disks guards a journal and a read cache that are kept outside the data directory.
+// Package disks checks and locks the directories of a node. Check is the one check that the start,
+// init, doctor and the offline commands share.
 //
-// An unmounted disk looks like an empty directory, and a node that started a new journal there
-// would serve old data in place of acknowledged writes. Two files prevent that:
+// An unmounted disk looks like an empty directory. So does a new disk, on which a node must start.
+// The mount table tells them apart: see mounts.go.
+//
+// A node that started a new journal beside its old data directory would serve old data in place of
+// acknowledged writes, whether a disk is mounted there or not. Two files prevent that:
 //
 //	JOURNAL_DIR/owner   the node's UUID and a newline
 //	DATA_DIR/journal    the same line, then JOURNAL_DIR and a newline
@@ -23,9 +27,9 @@ import (
 	"github.com/isergate/isergate/gateway/internal/disks/journaldir"
 )
 
-// Check returns an error if a configured directory is missing, or if the node's journal is not
-// where the configuration says. It changes nothing.
-func Check(fsys vfs.FS, c *config.Config) error {
+// checkLayout returns an error if a configured directory is missing, or if the node's journal is not
+// where the configuration says.
+func checkLayout(fsys vfs.FS, c *config.Config) error {
 	return errors.Join(checkJournal(fsys, c), checkDir(fsys, "cache.read_cache_dir", c.Cache.ReadCacheDir))
 }
 
@@ -91,10 +95,10 @@ func checkJournal(fsys vfs.FS, c *config.Config) error {
 	return err
 }
 
-// Claim runs Check and binds the journal directory to a node, durably. It must succeed before the
+// Claim checks the layout and binds the journal directory to a node, durably. It must succeed before the
 // journal is opened, and may be repeated after a crash at any point.
 func Claim(fsys vfs.FS, c *config.Config, node uuid.UUID) error {
-	if err := Check(fsys, c); err != nil {
+	if err := checkLayout(fsys, c); err != nil {
 		return err
 	}
 	if c.Cache.ReadCacheDir != "" {

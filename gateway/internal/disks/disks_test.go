@@ -120,7 +120,7 @@ func TestClaimSurvivesPowerLoss(t *testing.T) {
 			t.Fatalf("crash %d: %v", i, err)
 		}
 		image = image.CrashClone(rng, vfs.CrashOptions{Survive: vfs.SurviveNone})
-		if err := image.Remove("/disk/owner"); err != nil || Check(image, cfg) == nil {
+		if err := image.Remove("/disk/owner"); err != nil || checkLayout(image, cfg) == nil {
 			t.Fatalf("crash %d: an empty mount point is accepted (%v)", i, err)
 		}
 	}

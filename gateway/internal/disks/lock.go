@@ -17,12 +17,9 @@ import (
 // Locks keep other processes out of the journal and read cache directories.
 type Locks []*os.File
 
-// Open locks the configured directories and claims them for a node. The caller holds the lock of
-// the data directory.
+// Open locks the configured directories and claims them for a node. The caller has run Check,
+// and holds the lock of the data directory.
 func Open(c *config.Config, node uuid.UUID) (Locks, error) {
-	if err := Check(vfs.OS(), c); err != nil {
-		return nil, err
-	}
 	var locks Locks
 	for _, dir := range slices.Compact([]string{c.Cache.JournalDir, c.Cache.ReadCacheDir}) {
 		if err := locks.add(dir); err != nil {

@@ -20,6 +20,14 @@ var impairments = map[string]advice{
 	"credentials_reload_failed": {
 		"The last reload could not read the S3 credentials on %s, so the previous ones are in use.", "Correct the credentials, and reload.", "doctor",
 	},
+	"directory_in_memory": {
+		"The journal or the data directory is on tmpfs on %s, so a reboot loses writes that are not uploaded.",
+		"Move it to a disk, or dismiss this notice if the loss is acceptable.", "problem list --details",
+	},
+	"disk_not_mounted": {
+		"A disk is not mounted on %s, so the gateway uses the directory below its mount point.",
+		"Find out which holds the current data. Then stop the gateway and mount the disk, or remove it from /etc/fstab.", "problem list --details",
+	},
 	"files_used_up": {
 		"File descriptors have run out on %s, so logins are refused and uploads may wait.", "Connect fewer initiators, or raise LimitNOFILE and restart.", "session list",
 	},
@@ -123,6 +131,8 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		if strings.HasSuffix(x.Type, "_reload_failed") { // the previous settings still work
 			f.Severity = api.SeverityNotice
 		} else if strings.HasPrefix(x.Type, "memory_") { // a light load may never need it
+			f.Severity, f.Action = api.SeverityNotice, api.ActionDismiss
+		} else if x.Type == "directory_in_memory" { // like a local bucket, it suits a trial
 			f.Severity, f.Action = api.SeverityNotice, api.ActionDismiss
 		}
 		return f

@@ -19,6 +19,10 @@ import (
 // StateDeleting is the state of a volume of which the node is letting go.
 const StateDeleting = "deleting"
 
+func (s *Set) media(entry *catalog.Volume) cache.Media {
+	return cache.Media{BucketURL: entry.Bucket, DataDir: s.opt.DataDir, DataInMemory: s.opt.DataInMemory, JournalInMemory: s.opt.JournalInMemory}
+}
+
 // Describe is the API's view of a volume.
 func (v *Volume) Describe(state *catalog.State) api.Volume {
 	entry, s := state.VolumeByID(v.ID), v.Status()
@@ -28,7 +32,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out := api.Volume{
 		Name: entry.Name, UUID: entry.ID.String(), SizeBytes: v.size.Load(), BlockSize: entry.BlockSize,
 		Policy:       settings.APIPolicy(entry.Policy),
-		WriteThrough: entry.WriteThrough, Contract: entry.Policy.Effective(entry.WriteThrough).SentenceFor(entry.Bucket, v.set.opt.DataDir),
+		WriteThrough: entry.WriteThrough, Contract: entry.Policy.Effective(entry.WriteThrough).SentenceOn(v.set.media(entry)),
 		ContractMet: s.ContractMet, State: string(s.State), Reason: s.Reason, Epoch: s.Epoch, Generation: s.Generation,
 		Watermarks: api.Watermarks{
 			Acked: APIWatermark(s.Watermarks.Acked), Local: APIWatermark(s.Watermarks.Local),

@@ -37,6 +37,8 @@ type Options struct {
 	Mirrors   func(volume uuid.UUID, bucket string) []api.VolumeMirror // may be nil
 	Keys      *volumelog.KeyRing
 	DataDir   string
+	// DataInMemory and JournalInMemory weaken the contract: see cache.Media.
+	DataInMemory, JournalInMemory bool
 	// FollowLevel, if set, is given each committed catalogue before the volumes are.
 	FollowLevel func(*catalog.State)
 	// Publish presents a catalogue to initiators. Only the named targets have changed.

@@ -143,7 +143,7 @@ func (v *Volume) changePolicy(change func(*catalog.Volume) error) error {
 	}
 	if changed.Policy != old.Policy {
 		v.contractChanged()
-		v.set.opt.Events.Emit("info", "policy_changed", v.ID, fmt.Sprintf("volume %s: %s", old.Name, changed.Policy.SentenceFor(old.Bucket, v.set.opt.DataDir)))
+		v.set.opt.Events.Emit("info", "policy_changed", v.ID, fmt.Sprintf("volume %s: %s", old.Name, changed.Policy.SentenceOn(v.set.media(old))))
 	}
 	return nil
 }
