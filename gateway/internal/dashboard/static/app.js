@@ -193,9 +193,14 @@ volume is not served, has a full journal, or has too many snapshots.
 
 ## node_impaired
 
-**Warning** (\`IsergateNodeImpaired\`), or a notice for a failed reload or too little memory. The key command, an RDMA adapter or its link, the read cache's disk, storing the charts or a format upgrade has failed, or file descriptors
-have run out. \`isergate problem list --details\` gives the remedy. The problem also reports faults on the way to hosts:
+**Warning** (\`IsergateNodeImpaired\`), or a notice for a failed reload, too little memory or a directory on tmpfs. The key command, an RDMA adapter or its link, the read cache's disk, storing the charts or a format upgrade has failed, or file descriptors
+have run out. \`isergate problem list --details\` gives the remedy. The problem also reports these faults:
 
+- \`bucket-NODE\`: the node cannot use a bucket that its peers can, so [they take its volumes](operate/clustering.md#nodes-that-cannot-serve). Check its route, firewall, resolver and credentials with \`isergate doctor\` on that node. It is critical while a volume has no other node to go to.
+- \`links-NODE\`: the node's links drop large packets, so its peers take its volumes and do not wait for it. Give its interface and every switch port on the way the same MTU as the peers, and stop no other node. It closes 30 s after the repair.
+- \`disk_not_mounted\`: the gateway uses the directory below a [mount point](reference/configuration.md#unmounted-disks) of \`/etc/fstab\`. Find out which holds the current data. Then stop the gateway and mount the disk, or remove its line.
+- \`directory_in_memory\`: the journal or data directory is on [tmpfs](reference/configuration.md#directories-in-memory). Move it to a disk, or dismiss the notice.
+- \`reservation_on_one_path\`: a host has a reservation key at only one node, so a [redirect](hosts/initiators.md#without-multipath) locks it out. Use multipath, and register every path.
 - \`portal_address_missing\`: no interface has the address of a [portal](hosts/initiators.md#portals). Bring the interface up, or correct the portal and restart.
 - \`initiator_duplicated\`: two hosts share an [initiator name](hosts/initiators.md#names), and the detail gives their addresses. Stop one and rename it. Then check the file systems that both had mounted. The problem closes two minutes after the last replaced session.
 
@@ -233,7 +238,7 @@ and [move the volumes](recover/mirror.md#moving-to-another-bucket).
 **Notice.** A volume of a cluster acknowledges writes below \`quorum\`, so a failover can lose them. Run
 \`isergate volume set NAME --ack quorum --flush quorum\`, or dismiss the notice.
 
-- \`weak_policy:lowered\` lists volumes whose \`quorum\` became \`local\` at a single node, and their clones. A promotion or import at
+- \`weak_policy:lowered\` lists volumes whose \`quorum\` became \`local\` at a single node, and their clones. A restore, promotion or import at
   a cluster restores each level that you have not changed. After \`cluster init\`, raise it yourself.
 - \`weak_policy:unmirrored\` lists volumes in buckets that no mirror copies. Add one with \`--from\`.
 - \`weak_policy:switched:NAME\` says that \`mirror switch\` has left one copy. Add another mirror.
