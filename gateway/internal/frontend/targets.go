@@ -22,9 +22,8 @@ var _ iscsi.CredentialSource = (*Frontend)(nil)
 
 // Authorize implements iscsi.Backend.
 func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.Access, error) {
-	// Initiators take a refusal or a list of targets as final, so an old catalogue must give neither.
-	stale := f.paths.Ready() != nil
-	if !f.Accepting() || stale && name == "" {
+	// Initiators take a refusal, a list of targets or a missing LUN as final, so an old catalogue must give none.
+	if !f.Accepting() || f.paths.Ready() != nil {
 		return iscsi.Access{}, iscsi.ErrUnavailable
 	}
 	f.mu.RLock()
@@ -35,8 +34,6 @@ func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.A
 	access, err := f.accessLocked(initiator, name)
 	if err == nil {
 		access.Group = f.paths.BestGroup(&f.targets[name].entry)
-	} else if stale {
-		err = iscsi.ErrUnavailable
 	}
 	return access, err
 }
