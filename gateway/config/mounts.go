@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 )
@@ -13,13 +14,17 @@ const MountsSuffix = ".mounts"
 // MountsFile returns the path of the mounts file that Load has found, or "".
 func (c *Config) MountsFile() string { return c.mounts }
 
+// findMountsFile looks beside the configuration file, and then beside the file that it links to.
 func findMountsFile(configFile string) string {
-	path, err := filepath.Abs(configFile + MountsSuffix)
-	if err == nil {
-		_, err = os.Lstat(path)
+	target, _ := filepath.EvalSymlinks(configFile) // the file has just been read
+	for _, name := range []string{configFile, cmp.Or(target, configFile)} {
+		path, err := filepath.Abs(name + MountsSuffix)
+		if err == nil {
+			_, err = os.Lstat(path)
+		}
+		if err == nil {
+			return path
+		}
 	}
-	if err != nil {
-		return ""
-	}
-	return path
+	return ""
 }

@@ -50,6 +50,12 @@ func (m machine) checkMounts(c *config.Config) (warnings []Warning, err error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, point := range required { // a mistyped line must not turn the check off
+		holds := slices.ContainsFunc(directories(c), func(d directory) bool { return within(resolve(d.path), point) })
+		if !holds && m.missingMount(point, []string{point}) != "" {
+			return nil, fmt.Errorf("%s: %q is not mounted, and holds none of this node's directories: correct or remove that line", c.MountsFile(), point)
+		}
+	}
 	fstab, _ := textfile.Read(m.fstab) // a container has none
 	expected := slices.Concat(required, parseFstab(string(fstab)))
 	for _, d := range directories(c) {

@@ -33,7 +33,10 @@ func TestMounts(t *testing.T) {
 		{name: "only in fstab and in use", fstab: fstab, used: true, warning: "not mounted"},
 		{name: "bound onto itself in fstab", fstab: "@/mnt/data/ @/mnt/data none bind,noexec", mounted: []string{sandbox}},
 		{name: "commented out", recorded: "#@/mnt", fstab: "#UUID=2 @/mnt xfs defaults"},
-		{name: "another directory", settings: "data_dir: @/mnt2", recorded: "@/mnt", fstab: fstab},
+		{name: "another directory", settings: "data_dir: @/mnt2", fstab: fstab},
+		{name: "a disk that is no longer used", settings: "data_dir: @/mnt2", recorded: "@/mnt", mounted: []string{disk}},
+		{name: "typo", recorded: "@/mtn", refusal: "correct or remove that line"},
+		{name: "trailing comment", recorded: "@/mnt # data", refusal: "correct or remove that line"},
 		{name: "through a link", settings: "data_dir: @/link/data", recorded: "@/mnt", refusal: "not mounted"},
 		{name: "link in the file", recorded: "@/link", refusal: "not mounted"},
 		{name: "space in fstab", settings: "data_dir: @/a b/data", fstab: `x @/a\040b xfs`, refusal: "not mounted"},
@@ -97,6 +100,15 @@ func TestMountsFileText(t *testing.T) {
 		if got := string(machineWith("", mounts).mountsFileText(c)); got != mountsHeader+want {
 			t.Errorf("with %q: %q", mounts, got)
 		}
+	}
+}
+
+func TestMountsFileOfALinkedConfiguration(t *testing.T) {
+	dir := resolve(t.TempDir())
+	err := errors.Join(os.WriteFile(dir+"/c", []byte("data_dir: /d"), 0o600), os.WriteFile(dir+"/c.mounts", nil, 0o600), os.Symlink("c", dir+"/link"))
+	cfg, loadErr := config.Load(dir+"/link", config.Flags{})
+	if err != nil || loadErr != nil || cfg.MountsFile() != dir+"/c.mounts" {
+		t.Errorf("found %q: %v, %v", cfg.MountsFile(), err, loadErr)
 	}
 }
 
