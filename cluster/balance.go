@@ -42,7 +42,7 @@ func (b *balance) look(now time.Time, s *meta.State, seen func(uuid.UUID) fitnes
 	}
 	b.observe(now, s, b.lost/5)
 	rebalance := len(b.demand) > 0 && now.Sub(b.examined) >= b.lost/10
-	due := b.waiting || rebalance || len(b.lacking) > 0
+	due := b.waiting || rebalance || len(b.verdicts) > 0
 	if !due && b.idle != nil && samePlaces(s, b.idle) && slices.Equal(nodes, b.fitness) && b.isCalm(now) == b.wasCalm && len(b.copying) == 0 {
 		return nil
 	}

@@ -29,7 +29,7 @@ func (m *Member) listen() (err error) {
 	if m.calls, err = m.endpoint.Open(m.protocol("call")); err != nil {
 		return err
 	}
-	m.calls.UseSmallSegments()
+	m.calls.UseSegments(link.SmallSegments)
 	joins, err := m.endpoint.OpenToAll(joinProtocol)
 	if err != nil {
 		return err

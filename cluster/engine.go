@@ -118,7 +118,7 @@ func (m *Member) start(s store) (*engine, error) {
 	if e.stream, err = m.endpoint.Open(m.protocol("raft")); err != nil {
 		return nil, err
 	}
-	e.stream.UseSmallSegments()
+	e.stream.UseSegments(link.SmallSegments)
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: layer{e.stream, m.node, make(chan struct{})}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: m.opt.raftTimeout(), Logger: raftLogger(m.opt.Logger),
 	})

@@ -46,11 +46,11 @@ type Needs interface {
 	Affected(n Need) []uuid.UUID
 }
 
-// Fault is a need that a node lacks, although some of its peers have it.
+// Fault is a need that a node lacks.
 type Fault struct {
 	Verdict
-	Volumes []uuid.UUID `json:"volumes"`
-	Better  []uuid.UUID `json:"better"` // the peers that pass the same check
+	Volumes []uuid.UUID `json:"volumes"` // left out unless a peer is better
+	Better  []uuid.UUID `json:"better"`  // the peers that pass the same check
 }
 
 // faultFinder compares a node's needs with those of its peers. It sends nothing while the node has
@@ -60,7 +60,7 @@ type faultFinder struct {
 	needs Needs
 
 	mu       sync.Mutex     // guards what follows
-	followed map[Need]Fault // zero until a peer does better
+	followed map[Need]Fault // zero while the node passes
 	failed   map[Need]time.Time
 }
 
@@ -84,9 +84,13 @@ func (f *faultFinder) report(r *Report) {
 		}
 	}
 	for _, fault := range f.followed {
-		if len(fault.Better) > 0 && len(fault.Volumes) > 0 {
-			r.Faults = append(r.Faults, fault)
+		if len(fault.Volumes) == 0 {
+			continue
 		}
+		if len(fault.Better) == 0 {
+			fault.Volumes = nil
+		}
+		r.Faults = append(r.Faults, fault)
 	}
 }
 

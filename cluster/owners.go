@@ -19,7 +19,7 @@ const (
 // reluctance is 0 for a node that should own a volume, and grows with the need to hand it over.
 func (p *layout) reluctance(s *meta.State, v *meta.Volume, node uuid.UUID) int {
 	if p.find(node).Witness {
-		return max(reluctanceWitness, p.handicap(v.ID, node))
+		return reluctanceWitness
 	}
 	return reluctanceLeaving*s.Leaving(v, node) + p.handicap(v.ID, node)
 }
@@ -29,7 +29,7 @@ func movable(s *meta.State, v *meta.Volume, c *meta.Configuration) bool {
 }
 
 // owners returns the handovers that are due. An owner that has to go hands over at once. Other
-// moves begin in a calm cluster, and wait until the next owner's cache is warm.
+// moves begin in a calm cluster, and wait until the next owner's cache is warm and the buckets work.
 func (b *balance) owners(s *meta.State, seen func(uuid.UUID) fitness, calm bool) (moves []meta.Move) {
 	p := survey(s, seen)
 	p.rulings = b.rulings
@@ -51,7 +51,7 @@ func (b *balance) owners(s *meta.State, seen func(uuid.UUID) fitness, calm bool)
 		case suits(c.Wanted):
 			continue
 		case next != c.Owner && suits(next) && (urge > 0 || calm || next != v.Preferred):
-			if urge == 0 && c.Wanted == uuid.Nil && !b.warm(s, c, next) {
+			if optional := urge == 0 && c.Wanted == uuid.Nil; optional && (b.outage || !b.warm(s, c, next)) {
 				b.waiting = true
 				continue
 			}

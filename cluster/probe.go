@@ -33,8 +33,8 @@ type Latency struct {
 	Links      map[uuid.UUID]Quartiles `json:"links,omitempty"`     // round trip to each peer
 	Scheduling Quartiles               `json:"scheduling,omitzero"` // how late timers fire, for lack of CPU
 	DiskRate   int64                   `json:"disk_rate,omitempty"` // bytes per second, read and written
-	// Unanswered says for how long each peer has answered no probe, if that is over a second.
-	Unanswered map[uuid.UUID]time.Duration `json:"unanswered_ns,omitempty"`
+	// Narrow says for how long the link to each peer has passed only small packets.
+	Narrow map[uuid.UUID]time.Duration `json:"narrow_ns,omitempty"`
 }
 
 // Quartiles are the lower and upper quartile of recent samples. Both are 0 until there are enough.
@@ -66,7 +66,7 @@ type Prober struct {
 	mu                sync.Mutex // guards what follows
 	syncs, scheduling window
 	links             map[uuid.UUID]window
-	asked             map[uuid.UUID]time.Time // when the first unanswered probe was sent
+	narrow            map[uuid.UUID]time.Time // since when
 	diskRate          int64
 }
 
@@ -77,7 +77,8 @@ func (m *Member) Probe(syncDisk func() (time.Duration, error)) (*Prober, error) 
 	if err != nil {
 		return nil, err
 	}
-	p := &Prober{m: m, stream: stream, links: map[uuid.UUID]window{}, asked: map[uuid.UUID]time.Time{}}
+	stream.UseSegments(link.FullSegments)
+	p := &Prober{m: m, stream: stream, links: map[uuid.UUID]window{}, narrow: map[uuid.UUID]time.Time{}}
 	m.Measure(func(r *Report) { r.Latency = p.Latency() })
 	m.done.Go(p.serve)
 	m.done.Go(p.run)
@@ -95,11 +96,9 @@ func (p *Prober) Latency() Latency {
 			l.Links[peer] = q
 		}
 	}
-	l.Unanswered = map[uuid.UUID]time.Duration{}
-	for peer, at := range p.asked {
-		if took := time.Since(at); took >= probeInterval {
-			l.Unanswered[peer] = took
-		}
+	l.Narrow = map[uuid.UUID]time.Duration{}
+	for peer, since := range p.narrow {
+		l.Narrow[peer] = time.Since(since)
 	}
 	return l
 }
@@ -180,23 +179,27 @@ func (p *Prober) probeLink(peer uuid.UUID) {
 			p.forget(peer)
 			continue
 		}
-		p.locked(func() { p.asked[peer] = cmp.Or(p.asked[peer], time.Now()) })
-		took, err := l.roundTrip()
-		p.locked(func() {
-			if err != nil {
+		switch took, err := l.roundTrip(); {
+		case err == nil:
+			p.locked(func() {
+				p.links[peer] = p.links[peer].with(took)
+				delete(p.narrow, peer)
+			})
+		case p.m.endpoint.Narrowed(peer):
+			p.locked(func() {
 				delete(p.links, peer)
-				return
-			}
-			p.links[peer] = p.links[peer].with(took)
-			delete(p.asked, peer)
-		})
+				p.narrow[peer] = cmp.Or(p.narrow[peer], time.Now())
+			})
+		default:
+			p.forget(peer)
+		}
 	}
 }
 
 func (p *Prober) forget(peer uuid.UUID) {
 	p.locked(func() {
 		delete(p.links, peer)
-		delete(p.asked, peer)
+		delete(p.narrow, peer)
 	})
 }
 

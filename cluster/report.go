@@ -67,7 +67,7 @@ func (m *Member) Measure(fill func(*Report)) {
 	m.reporting.sources = append(m.reporting.sources, fill)
 }
 
-// Slow returns the nodes whose disk or links would delay writes, with the reasons. The map is read-only.
+// Slow returns the nodes that the leader considers slow, with the reasons. The map is read-only.
 func (m *Member) Slow() map[uuid.UUID]string { return m.guidance().Slow }
 
 // Verdicts returns the nodes that serve worse than their peers. The map is read-only.

@@ -152,7 +152,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 	m, begun := e.m, false
 	b := balance{moves: m.opt.Moves, lost: m.opt.LostAfter, usage: usage{rulings: rulings{verdicts: m.Verdicts(), slow: m.Slow()}}}
 	var balanced time.Time
-	judge := newJudge(time.Now(), b.verdicts, m.opt.Heartbeat)
+	judge := newJudge(time.Now(), b.verdicts)
 	owned := new(meta.State) // the last state in which no volume needed a new owner
 	next := time.NewTimer(0)
 	defer next.Stop()

@@ -27,25 +27,19 @@ const (
 const (
 	reluctanceDegraded = 1 // hosts are served, but slowly
 	reluctanceLeaving  = 2 // for each step of meta.State.Leaving
-	reluctanceUnable   = 8 // uncached reads and uploads wait
+	reluctanceUnable   = 8 // some of the hosts' commands wait
 	reluctanceWitness  = 16
-	reluctanceCutOff   = 32 // nothing commits, so even a witness does better: it brings a server in sync
 )
 
 func (c Cause) reluctance() int {
 	switch c {
-	case CauseLinks:
-		return reluctanceCutOff
-	case CauseBucket, CauseKey:
+	case CauseLinks, CauseBucket, CauseKey:
 		return reluctanceUnable
 	case "":
 		return 0
 	}
 	return reluctanceDegraded
 }
-
-// delaysWrites reports whether the fault also makes the node a bad replica and a bad leader.
-func (c Cause) delaysWrites() bool { return c == CauseLinks || c == CauseSpeed }
 
 // Verdict is the leader's finding that a node serves worse than its peers. No node has one for a
 // fault that all nodes share. The zero value means that the node can serve.
@@ -61,15 +55,18 @@ type replicaKey struct{ volume, node uuid.UUID }
 // rulings are the verdicts, and their weight for each replica.
 type rulings struct {
 	verdicts map[uuid.UUID]Verdict // the worst one of each node
-	slow     map[uuid.UUID]string  // the reasons of the nodes that delay writes
+	slow     map[uuid.UUID]string  // the reasons of the nodes that are also bad replicas and leaders
 	// lacking has the reluctance of the replicas that lack a Need.
 	lacking map[replicaKey]int
+	// outage means that a bucket fails for a node and for all its peers. A move could then make cached
+	// data unreadable.
+	outage bool
 }
 
 // handicap returns what a node's faults add to its reluctance to own a volume.
 func (r *rulings) handicap(volume, node uuid.UUID) (n int) {
 	if r.verdicts[node].Cause == CauseLinks {
-		return reluctanceCutOff
+		return reluctanceUnable
 	}
 	if r.slow[node] != "" {
 		n = reluctanceDegraded
@@ -85,16 +82,16 @@ type judge struct {
 }
 
 // newJudge continues from the verdicts of the previous leader.
-func newJudge(now time.Time, inherited map[uuid.UUID]Verdict, heartbeat time.Duration) *judge {
+func newJudge(now time.Time, inherited map[uuid.UUID]Verdict) *judge {
 	j := &judge{last: inherited}
 	j.speed.slow = map[uuid.UUID]string{}
-	j.links = linkDetector{limit: 3 * max(heartbeat, probeInterval), failed: map[[2]uuid.UUID]time.Time{}, cutOff: map[uuid.UUID]dated[string]{}}
+	j.links = linkDetector{narrow: map[[2]uuid.UUID]time.Time{}, blamed: map[uuid.UUID]dated[string]{}}
 	for node, v := range inherited {
 		switch v.Cause {
 		case CauseSpeed:
 			j.speed.slow[node] = v.Reason
 		case CauseLinks:
-			j.links.cutOff[node] = dated[string]{v.Reason, now}
+			j.links.blamed[node] = dated[string]{v.Reason, now}
 		}
 	}
 	return j
@@ -102,31 +99,33 @@ func newJudge(now time.Time, inherited map[uuid.UUID]Verdict, heartbeat time.Dur
 
 // rule returns the current rulings. Their maps are not modified afterwards.
 func (j *judge) rule(now time.Time, s *meta.State, reports map[uuid.UUID]Report, seen func(uuid.UUID) fitness) rulings {
-	r := rulings{verdicts: map[uuid.UUID]Verdict{}, slow: map[uuid.UUID]string{}, lacking: map[replicaKey]int{}}
+	r := rulings{verdicts: map[uuid.UUID]Verdict{}, slow: j.speed.judge(now, s, reports), lacking: map[replicaKey]int{}}
 	add := func(node uuid.UUID, v Verdict) {
 		if v.Cause.reluctance() > r.verdicts[node].Cause.reluctance() {
 			r.verdicts[node] = v
 		}
-		if v.Cause.delaysWrites() {
-			r.slow[node] = v.Reason
-		}
 	}
-	for node, reason := range j.speed.judge(now, s, reports) {
+	for node, reason := range r.slow {
 		add(node, Verdict{Cause: CauseSpeed, Reason: reason})
 	}
 	for node, reason := range j.links.judge(now, reports, seen) {
 		add(node, Verdict{Cause: CauseLinks, Reason: reason.value})
 	}
 	for node, v := range j.last { // a new leader has no reports at first
-		if _, reported := reports[node]; !reported && !v.Cause.delaysWrites() && seen(node).healthy {
+		_, reported := reports[node]
+		if isNeed := v.Cause != CauseLinks && v.Cause != CauseSpeed; isNeed && !reported && seen(node).healthy {
 			add(node, v)
 		}
 	}
 	for node, report := range reports {
 		for _, f := range report.Faults {
-			if seen(node).healthy && slices.ContainsFunc(f.Better, func(peer uuid.UUID) bool { return seen(peer).healthy }) {
+			switch {
+			case !seen(node).healthy:
+			case slices.ContainsFunc(f.Better, func(peer uuid.UUID) bool { return seen(peer).healthy }):
 				add(node, f.Verdict)
 				r.weigh(s, node, f)
+			case f.Cause == CauseBucket:
+				r.outage = true
 			}
 		}
 	}
@@ -150,53 +149,53 @@ func (r *rulings) weigh(s *meta.State, node uuid.UUID, f Fault) {
 	}
 }
 
-// linkMemory is how long a link counts as failed after it has recovered. The links of a fault that
-// all nodes share do not fail and recover at the same moment.
-const linkMemory = 15 * time.Second
+const (
+	// linkSkew is how much later one node may find a fault of the links than another.
+	linkSkew = 3 * probeInterval
+	// linkMemory is how long a link counts as narrow after it has recovered. The links of a fault
+	// that all nodes share do not recover at the same moment either.
+	linkMemory = 15 * time.Second
+)
 
-// linkDetector finds the nodes that renew their leases, but cannot exchange data with their peers.
+// linkDetector finds the nodes whose own port or interface drops large packets.
 type linkDetector struct {
-	limit  time.Duration               // how long probes must have failed
-	failed map[[2]uuid.UUID]time.Time  // when each link was last seen failing, under both orders of its ends
-	cutOff map[uuid.UUID]dated[string] // the reason, and when the node last had a failed link
+	narrow map[[2]uuid.UUID]time.Time  // when each link was last reported, under both orders of its ends
+	blamed map[uuid.UUID]dated[string] // the reason, and when the node last had a narrow link
 }
 
-// judge blames a failed link on the end that has more failed links. One link alone does not tell
-// which end is at fault, so a verdict takes two.
+// judge blames a narrow link on the end that has more of them. One link alone does not tell which
+// end is at fault, so a verdict takes two.
 func (d *linkDetector) judge(now time.Time, reports map[uuid.UUID]Report, seen func(uuid.UUID) fitness) map[uuid.UUID]dated[string] {
-	broken := map[[2]uuid.UUID]bool{}
+	lasting := map[[2]uuid.UUID]bool{}
 	for node, r := range reports {
-		for peer, took := range r.Latency.Unanswered {
-			if !seen(node).healthy || !seen(peer).healthy {
-				continue
-			}
-			// A node that has crashed or paused answers no probes either, but renews late.
-			lasts := took >= d.limit && seen(node).steady && seen(peer).steady
-			for _, ends := range [][2]uuid.UUID{{node, peer}, {peer, node}} {
-				d.failed[ends], broken[ends] = now, broken[ends] || lasts
+		for peer, age := range r.Latency.Narrow {
+			if seen(node).healthy && seen(peer).healthy {
+				for _, ends := range [][2]uuid.UUID{{node, peer}, {peer, node}} {
+					d.narrow[ends], lasting[ends] = now, lasting[ends] || age >= linkSkew
+				}
 			}
 		}
 	}
-	maps.DeleteFunc(d.failed, func(_ [2]uuid.UUID, at time.Time) bool { return now.Sub(at) > linkMemory })
-	failures, blamed := map[uuid.UUID]int{}, map[uuid.UUID]int{}
-	for ends := range d.failed {
-		failures[ends[0]]++
+	maps.DeleteFunc(d.narrow, func(_ [2]uuid.UUID, at time.Time) bool { return now.Sub(at) > linkMemory })
+	narrow, blames := map[uuid.UUID]int{}, map[uuid.UUID]int{}
+	for ends := range d.narrow {
+		narrow[ends[0]]++
 	}
-	for ends, lasts := range broken {
-		if lasts && failures[ends[0]] > failures[ends[1]] {
-			blamed[ends[0]]++
+	for ends, lasts := range lasting {
+		if lasts && narrow[ends[0]] > narrow[ends[1]] {
+			blames[ends[0]]++
 		}
-		if was, ok := d.cutOff[ends[0]]; ok {
-			d.cutOff[ends[0]] = dated[string]{was.value, now}
+		if was, ok := d.blamed[ends[0]]; ok {
+			d.blamed[ends[0]] = dated[string]{was.value, now}
 		}
 	}
-	for node, links := range blamed {
+	for node, links := range blames {
 		if links >= 2 {
-			d.cutOff[node] = dated[string]{fmt.Sprintf("its links to %d peers pass no large packets", links), now}
+			d.blamed[node] = dated[string]{fmt.Sprintf("its links to %d peers pass no large packets", links), now}
 		}
 	}
-	maps.DeleteFunc(d.cutOff, func(_ uuid.UUID, v dated[string]) bool { return now.Sub(v.at) >= firstProbation })
-	return d.cutOff
+	maps.DeleteFunc(d.blamed, func(_ uuid.UUID, v dated[string]) bool { return now.Sub(v.at) >= firstProbation })
+	return d.blamed
 }
 
 func (m *Member) logVerdicts(was, is map[uuid.UUID]Verdict) {

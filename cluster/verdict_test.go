@@ -28,13 +28,13 @@ func TestLinkVerdicts(t *testing.T) {
 		s, seen := town(t, c.nodes)
 		reports := map[uuid.UUID]Report{}
 		for _, n := range s.Nodes {
-			reports[n.ID] = Report{Latency: Latency{Unanswered: map[uuid.UUID]time.Duration{}}}
+			reports[n.ID] = Report{Latency: Latency{Narrow: map[uuid.UUID]time.Duration{}}}
 		}
 		for _, l := range strings.Fields(c.links) {
-			reports[nodeID(int(l[0]-'0'))].Latency.Unanswered[nodeID(int(l[1]-'0'))] = 5 * time.Second
+			reports[nodeID(int(l[0]-'0'))].Latency.Narrow[nodeID(int(l[1]-'0'))] = 5 * time.Second
 		}
 		now, got := time.Now(), ""
-		r := newJudge(now, nil, time.Second).rule(now, s, reports, seen)
+		r := newJudge(now, nil).rule(now, s, reports, seen)
 		for i, n := range s.Nodes {
 			if r.verdicts[n.ID].Cause == CauseLinks {
 				got += fmt.Sprint(i)
@@ -49,13 +49,13 @@ func TestLinkVerdicts(t *testing.T) {
 // The links of a shared fault fail and recover a few seconds apart.
 func TestLinkVerdictsTolerateSkew(t *testing.T) {
 	s, seen := town(t, "u u u")
-	j := newJudge(time.Unix(0, 0), nil, time.Second)
+	j := newJudge(time.Unix(0, 0), nil)
 	for second := range 60 {
 		reports := map[uuid.UUID]Report{}
 		for _, l := range []struct{ from, to, begins, ends int }{{0, 1, 0, 40}, {2, 0, 0, 40}, {1, 2, 2, 30}} {
 			if second > l.begins && second < l.ends {
 				took := time.Duration(second-l.begins) * time.Second
-				reports[nodeID(l.from)] = Report{Latency: Latency{Unanswered: map[uuid.UUID]time.Duration{nodeID(l.to): took}}}
+				reports[nodeID(l.from)] = Report{Latency: Latency{Narrow: map[uuid.UUID]time.Duration{nodeID(l.to): took}}}
 			}
 		}
 		if r := j.rule(time.Unix(int64(second), 0), s, reports, seen); len(r.verdicts) > 0 {
@@ -85,7 +85,7 @@ func TestFaultsMoveVolumesOnlyToBetterNodes(t *testing.T) {
 			f.Better = append(f.Better, nodeID(i))
 		}
 		var b balance
-		b.rulings = newJudge(time.Now(), nil, time.Second).rule(time.Now(), s, map[uuid.UUID]Report{nodeID(0): {Faults: []Fault{f}}}, seen)
+		b.rulings = newJudge(time.Now(), nil).rule(time.Now(), s, map[uuid.UUID]Report{nodeID(0): {Faults: []Fault{f}}}, seen)
 		var got, want []uuid.UUID
 		for _, m := range b.owners(s, seen, false) {
 			got = append(got, m.Volume, m.Owner)
@@ -102,7 +102,7 @@ func TestFaultsMoveVolumesOnlyToBetterNodes(t *testing.T) {
 func TestVerdictsOutlastAnElection(t *testing.T) {
 	s, seen := town(t, "u u u")
 	now := time.Now()
-	j := newJudge(now, map[uuid.UUID]Verdict{nodeID(0): {Cause: CauseBucket}, nodeID(1): {Cause: CauseLinks}}, time.Second)
+	j := newJudge(now, map[uuid.UUID]Verdict{nodeID(0): {Cause: CauseBucket}, nodeID(1): {Cause: CauseLinks}})
 	if r := j.rule(now, s, nil, seen); len(r.verdicts) != 2 {
 		t.Errorf("before any report: %v", r.verdicts)
 	}

@@ -35,7 +35,7 @@ type fitness struct {
 	healthy bool // renews its lease
 	steady  bool // has done so for long, and has all of the log
 	lost    bool // has not had a lease for so long that it is not waited for any more
-	slow    bool // its disk or link is far slower than its peers', or its links pass no data
+	slow    bool // its disk or link is far slower than its peers'
 	faulty  bool // it has a Verdict
 }
 

@@ -49,8 +49,8 @@ func (s verdictSite) configuration() *meta.Configuration {
 	return s.nodes[1].gateway().member.Raft.State().Configurations[0]
 }
 
-// mustResume writes until that succeeds, and checks that every server but the faulty one has the data.
-func (s verdictSite) mustResume(limit time.Duration, faulty *simNode) {
+// mustResume writes until that succeeds, and checks that every server has the data.
+func (s verdictSite) mustResume(limit time.Duration) {
 	s.t.Helper()
 	began := time.Now()
 	noError(s.t, retrySimulated(func() error { return s.disk.write(0, slices.Repeat([]byte{'b'}, 8192), true) }))
@@ -58,19 +58,19 @@ func (s verdictSite) mustResume(limit time.Duration, faulty *simNode) {
 		s.t.Errorf("want at most %v\n%s", limit, s.w.logs())
 	}
 	for _, n := range s.nodes {
-		if n != faulty && !n.cfg.Cluster.Witness {
+		if !n.cfg.Cluster.Witness {
 			s.disk.mustHoldAt(n, 'b')
 		}
 	}
 }
 
-// mustReport checks that each node reports one problem for each text, whose summary contains it.
+// mustReport checks that each node reports one warning or worse for each text, whose summary contains it.
 func (s verdictSite) mustReport(texts ...string) {
 	s.t.Helper()
 	for _, n := range s.nodes {
 		health, err := n.client.Health(s.t.Context())
 		noError(s.t, err)
-		got := those(health.Problems, func(p api.Problem) bool { return p.Code != api.ProblemSinglePath })
+		got := those(health.Problems, func(p api.Problem) bool { return p.Severity != api.SeverityNotice })
 		if !slices.EqualFunc(got, texts, func(p api.Problem, text string) bool { return strings.Contains(p.Summary, text) }) {
 			s.t.Fatalf("%s reports %+v, want %q\n%s", n.name, got, texts, s.w.logs())
 		}
@@ -104,7 +104,7 @@ func TestOwnerWithoutBucketHandsOver(t *testing.T) {
 			runVerdictSite(t, name == "refused", "object", func(t *testing.T, s verdictSite) {
 				n := s.nodes[0]
 				lose(n)
-				s.mustResume(resumeWithin, nil)
+				s.mustResume(resumeWithin)
 				s.mustKeepOwner(90 * time.Second)
 				s.mustReport("Node a1 cannot serve: S3 at")
 				if c := s.configuration(); len(c.InSync) != 3 {
@@ -198,33 +198,30 @@ func TestSharedBucketFaultsMoveNothing(t *testing.T) {
 	})
 }
 
-func TestNodeThatLosesLargePacketsIsAvoided(t *testing.T) {
+func TestNodeThatLosesLargePacketsHandsOver(t *testing.T) {
 	for name, c := range map[string]struct {
-		node, leader int
-		witness      bool
+		node    int
+		witness bool
+		ack     string
 	}{
-		"owner and leader": {0, 0, false}, "owner": {0, 1, false}, "replica and leader": {2, 2, false},
-		"owner, with a witness": {0, 0, true}, "witness": {2, 0, true},
+		"owner and leader": {0, false, "quorum"}, "owner, below quorum": {0, true, "local"},
+		"forwarder": {1, false, "quorum"}, "witness": {2, true, "quorum"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runVerdictSite(t, c.witness, "quorum", func(t *testing.T, s verdictSite) {
 				n := s.nodes[c.node]
-				raft := n.gateway().member.Raft
-				noError(t, raft.Transfer(t.Context(), s.nodes[c.leader].id()))
-				time.Sleep(3 * time.Second)
+				noError(t, errorOf(n.client.ChangeVolume(t.Context(), "v", api.ChangeVolume{Ack: &c.ack, Flush: &c.ack})))
 				n.net.LoseLargePackets(true)
-				s.mustResume(resumeWithin, n)
+				s.mustResume(resumeWithin)
+				time.Sleep(resumeWithin)
+				if c := s.configuration(); c.Owner == n.id() {
+					t.Fatalf("the node keeps the volume: %+v\n%s", c, s.w.logs())
+				}
 				s.mustKeepOwner(70 * time.Second)
 				s.mustReport(fmt.Sprintf("Node %s cannot serve: its links to 2 peers pass no large packets", n.name))
-				cluster, err := s.nodes[1].client.Cluster(t.Context())
-				noError(t, err)
-				for _, x := range cluster.Nodes {
-					if faulty := x.Name == n.name; faulty != (x.UnansweredSeconds > 60) || faulty && x.Leader {
-						t.Errorf("node list: %+v", x)
-					}
-				}
+				s.disk.mustHoldAt(s.nodes[0], 'b')
 				n.mend()
-				time.Sleep(55 * time.Second)
+				time.Sleep(45 * time.Second)
 				s.mustReport()
 			})
 		})
@@ -234,14 +231,38 @@ func TestNodeThatLosesLargePacketsIsAvoided(t *testing.T) {
 func TestSharedPacketLossMovesNothing(t *testing.T) {
 	runVerdictSite(t, false, "quorum", func(t *testing.T, s verdictSite) {
 		s.mustStay(func() {
-			for _, lose := range []bool{true, false} {
-				for _, n := range s.nodes {
-					n.net.LoseLargePackets(lose)
-				}
-				time.Sleep(30 * time.Second)
+			for _, n := range s.nodes {
+				n.net.LoseLargePackets(true)
 			}
+			s.mustResume(resumeWithin)
+			time.Sleep(30 * time.Second)
+			s.mustReport("Links between nodes a1, a2 and a3 drop large packets")
+			for _, n := range s.nodes {
+				n.mend()
+			}
+			time.Sleep(30 * time.Second)
 		})
-		s.mustResume(time.Second, nil)
+		s.mustResume(time.Second)
+		s.mustReport()
+	})
+}
+
+// A move would replace cached data by data that is only in the bucket.
+func TestNothingIsBalancedInAnOutage(t *testing.T) {
+	runVerdictSite(t, false, "quorum", func(t *testing.T, s verdictSite) {
+		for _, name := range []string{"x", "y"} {
+			noError(t, errorOf(s.client().CreateVolume(t.Context(), api.CreateVolume{Name: name, SizeBytes: 1 << 20})))
+		}
+		owned := func() int { return s.nodes[0].gateway().member.Raft.State().Owned()[s.nodes[0].id()] }
+		s.link(s.options.bucket).cut("")
+		s.disk.mustFill('b')
+		if time.Sleep(100 * time.Second); owned() != 3 {
+			t.Fatalf("the first node has kept %d volumes\n%s", owned(), s.w.logs())
+		}
+		s.link(s.options.bucket).heal()
+		if time.Sleep(20 * time.Second); owned() != 1 {
+			t.Fatalf("after the outage, the first node has %d volumes", owned())
+		}
 	})
 }
 
@@ -252,7 +273,7 @@ func TestSilentPeerConnectionsAreReplaced(t *testing.T) {
 				for _, i := range silenced {
 					s.nodes[i].net.Silence()
 				}
-				s.mustResume(10*time.Second, nil)
+				s.mustResume(10 * time.Second)
 				time.Sleep(30 * time.Second)
 				s.mustReport()
 			})
@@ -284,7 +305,7 @@ func TestOwnerWithoutKeyOrDiskHandsOver(t *testing.T) {
 					t.Fatalf("the owner has not handed the volume over\n%s", s.w.logs())
 				}
 				noError(t, s.disk.session.reconnect(s.nodes[1]))
-				s.mustResume(time.Second, nil)
+				s.mustResume(time.Second)
 				s.mustKeepOwner(90 * time.Second)
 				s.mustReport(c.problem)
 			})

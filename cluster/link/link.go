@@ -44,7 +44,8 @@ type Conn struct {
 	Peer uuid.UUID // the node at the other end; zero on an open stream
 	end  func()
 
-	opened time.Time
+	opened   time.Time
+	narrowed bool // it has small segments because of Endpoint.Narrow
 }
 
 // NetConn returns the socket. That of the embedded connection is a layer above it, with which a
@@ -78,6 +79,7 @@ type Endpoint struct {
 	protocols map[string]*Stream
 	pending   []net.Conn // oldest first
 	closed    bool
+	paths     map[uuid.UUID]*path
 }
 
 // Listen makes an endpoint of l, which it owns from then on. A nil dial is that of the system.
@@ -85,7 +87,7 @@ func Listen(l net.Listener, c *identity.Credentials, log *slog.Logger, dial func
 	if dial == nil {
 		dial = network.At(l.Addr().String()).DialContext
 	}
-	e := &Endpoint{l: l, log: log, dial: dial, protocols: make(map[string]*Stream), refusals: rate.Sometimes{First: 10, Interval: 10 * time.Second}}
+	e := &Endpoint{l: l, log: log, dial: dial, protocols: make(map[string]*Stream), paths: map[uuid.UUID]*path{}, refusals: rate.Sometimes{First: 10, Interval: 10 * time.Second}}
 	e.cred.Store(c)
 	e.done.Go(e.run)
 	return e
@@ -98,16 +100,6 @@ func (e *Endpoint) Use(c *identity.Credentials) {
 	defer e.mu.Unlock()
 	for _, s := range e.protocols {
 		s.drop(func(x *Conn) bool { _, ok := c.Peer(x.Peer); return !ok && !s.open })
-	}
-}
-
-// Drop ends the connections of all protocols with a peer that were opened before a time. Use it
-// when they are known to be dead, so that no protocol has to wait for its own timeout.
-func (e *Endpoint) Drop(peer uuid.UUID, before time.Time) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, s := range e.protocols {
-		s.Drop(peer, before)
 	}
 }
 
@@ -211,7 +203,7 @@ func (e *Endpoint) greet(c net.Conn) {
 	if !s.open {
 		peer, _ = e.cred.Load().Whose(state.PeerCertificates[0])
 	}
-	conn := s.track(t, peer)
+	conn := s.track(t, peer, false)
 	if _, ok := e.cred.Load().Peer(peer); !ok && !s.open { // the node was just removed: Use may have come too early for this connection
 		conn.Close()
 		return
@@ -259,7 +251,7 @@ type Stream struct {
 	open     bool
 	ready    chan *Conn
 	ended    chan struct{}
-	small    atomic.Bool // see UseSmallSegments
+	segments atomic.Int32 // a Segments
 
 	mu    sync.Mutex // guards all below
 	conns map[*Conn]struct{}
@@ -316,11 +308,6 @@ func (s *Stream) Close() error {
 	return nil
 }
 
-// Drop is Endpoint.Drop for one protocol.
-func (s *Stream) Drop(peer uuid.UUID, before time.Time) {
-	s.drop(func(c *Conn) bool { return c.Peer == peer && c.opened.Before(before) })
-}
-
 // drop ends the connections with some peers, without a word, for which the other end might let us wait.
 func (s *Stream) drop(who func(*Conn) bool) {
 	s.mu.Lock()
@@ -333,8 +320,8 @@ func (s *Stream) drop(who func(*Conn) bool) {
 }
 
 // track returns c as a connection that ends with the protocol.
-func (s *Stream) track(c *tls.Conn, peer uuid.UUID) *Conn {
-	conn := &Conn{Conn: c, Peer: peer, opened: time.Now()}
+func (s *Stream) track(c *tls.Conn, peer uuid.UUID, narrowed bool) *Conn {
+	conn := &Conn{Conn: c, Peer: peer, opened: time.Now(), narrowed: narrowed}
 	conn.end = func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -350,17 +337,6 @@ func (s *Stream) track(c *tls.Conn, peer uuid.UUID) *Conn {
 	return conn
 }
 
-// UseSmallSegments makes the connections that the stream dials work over a link that silently drops
-// large packets. They cost more packets per byte, so it suits control traffic.
-func (s *Stream) UseSmallSegments() { s.small.Store(true) }
-
-func (s *Stream) dial(ctx context.Context, transport, address string) (net.Conn, error) {
-	if s.small.Load() {
-		ctx = network.WithSmallSegments(ctx)
-	}
-	return s.e.dial(ctx, transport, address)
-}
-
 // Dial connects to a node, which shows that it is the one.
 func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
 	c := s.e.cred.Load()
@@ -368,6 +344,8 @@ func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w %s", ErrNoNode, node)
 	}
+	ctx, narrowed, done := s.adapt(ctx, node)
+	defer done()
 	t, err := connect(ctx, s.dial, p.Address, &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.Certificate}, RootCAs: c.Roots, ServerName: p.Name, NextProtos: []string{s.protocol},
 		DynamicRecordSizingDisabled: true, // a probe must fill the largest packet from the start
@@ -375,7 +353,7 @@ func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("link: node %s at %s: %w", node, p.Address, err)
 	}
-	return s.track(t, node), nil
+	return s.track(t, node, narrowed), nil
 }
 
 // DialAddress connects to whichever node of the cluster listens at an address. It gives up early if
@@ -409,7 +387,7 @@ func (s *Stream) DialAddress(ctx context.Context, address string) (*Conn, error)
 	if err != nil {
 		return nil, fmt.Errorf("link: %s: %w", address, err)
 	}
-	return s.track(t, node), nil
+	return s.track(t, node, false), nil
 }
 
 func connect(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error), address string, config *tls.Config) (*tls.Conn, error) {

@@ -76,8 +76,6 @@ type ClusterNode struct {
 
 	// Unfit is set while the node serves worse than its peers, which therefore get its volumes.
 	Unfit *Unfit `json:"unfit,omitempty"`
-	// UnansweredSeconds is how long the node has answered no probe of the node that was asked.
-	UnansweredSeconds float64 `json:"unanswered_seconds,omitempty"`
 }
 
 // The values of Unfit.Cause.

@@ -64,7 +64,7 @@ func checkGateway(ctx context.Context, socket string) []Finding {
 	}
 	found = append(found, notices...)
 	if cluster, err := node.Cluster(ctx); err == nil { // findings has reported an error
-		found = slices.Concat(found, checkZones(cluster.Survives), checkPeers(ctx, cluster))
+		found = slices.Concat(found, checkZones(cluster.Survives), checkPeers(ctx, cluster, status.NarrowLinks...))
 	}
 	return found
 }

@@ -76,8 +76,7 @@ func TestPeers(t *testing.T) {
 	}
 	cluster := api.Cluster{Nodes: []api.ClusterNode{{Address: l.Addr().String()}}}
 	expect(t, OK, "connected", checkPeers(t.Context(), cluster)...)
-	cluster.Nodes[0].UnansweredSeconds = 5
-	expect(t, Failed, "no large probe for 5s", checkPeers(t.Context(), cluster)...)
+	expect(t, Failed, "drops large packets", checkPeers(t.Context(), cluster, cluster.Nodes[0].ID)...)
 	l.Close()
 	expect(t, Failed, l.Addr().String(), checkPeers(t.Context(), cluster)...)
 }

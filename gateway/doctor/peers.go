@@ -15,8 +15,8 @@ import (
 const dialTimeout = 3 * time.Second
 
 // checkPeers connects to each other node. A node that the leader counts as alive may still be
-// unreachable from this one.
-func checkPeers(ctx context.Context, cluster api.Cluster) []Finding {
+// unreachable from this one. narrow is api.Status.NarrowLinks.
+func checkPeers(ctx context.Context, cluster api.Cluster, narrow ...string) []Finding {
 	peers := slices.DeleteFunc(cluster.Nodes, func(n api.ClusterNode) bool { return n.Self || n.Condition == api.NodeDown }) // the latter is a problem already
 	found := make([]Finding, len(peers))
 	var dials sync.WaitGroup
@@ -30,8 +30,8 @@ func checkPeers(ctx context.Context, cluster api.Cluster) []Finding {
 				return
 			}
 			defer c.Close()
-			if silent := time.Duration(n.UnansweredSeconds) * time.Second; silent >= dialTimeout {
-				found[i] = Finding{"peer", Failed, fmt.Sprintf("node %s at %s accepts connections, but has answered no large probe for %v", name, n.Address, silent),
+			if slices.Contains(narrow, n.ID) {
+				found[i] = Finding{"peer", Failed, fmt.Sprintf("node %s at %s accepts connections, but the link drops large packets", name, n.Address),
 					"give both nodes' interfaces, and every switch port between them, the same MTU"}
 				return
 			}

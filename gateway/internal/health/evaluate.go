@@ -62,6 +62,7 @@ func Evaluate(in Input) []api.Problem {
 			e.node(n)
 			e.slowNode(n)
 			e.unfitNode(n)
+			e.narrowLinks(n)
 		}
 		if n.Status != nil {
 			e.status(n)
@@ -413,7 +414,7 @@ func (e *evaluation) copies(v *api.Volume, s *api.VolumeSummary) {
 			have++
 		} else if r.InSync {
 			have++
-		} else if f := e.avoided(r.Node); f != nil {
+		} else if f := e.found[string(api.ProblemNodeSlow)+":"+r.Node]; f != nil {
 			f.affects(v.Name)
 			have++
 		}

@@ -1,8 +1,8 @@
 package health
 
 import (
-	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/isergate/isergate/gateway/api"
 )
@@ -24,14 +24,12 @@ func (e *evaluation) slowNode(n *api.NodeOverview) {
 	}
 }
 
+const mtuAdvice = "Give the nodes' interfaces, and every switch port between them, the same MTU."
+
 // unfitAdvice has the next step for each cause that no other problem reports.
 var unfitAdvice = map[string]string{
-	api.UnfitLinks:  "Give its interface and every switch port on the way the same MTU as its peers, and stop no other node.",
-	api.UnfitBucket: "Check this node's route, firewall, resolver and credentials. The store works for its peers.",
-}
-
-func unfitProblem(node, cause string) string {
-	return fmt.Sprintf("%s:%s-%s", api.ProblemNodeImpaired, cause, node)
+	api.UnfitLinks:  mtuAdvice + " Hosts may be unable to use this node's portals.",
+	api.UnfitBucket: "Check that node's route, firewall, resolver and credentials. The store works for its peers.",
 }
 
 // unfitNode reports a node that is up, but whose bucket or links the leader has found faulty.
@@ -44,28 +42,41 @@ func (e *evaluation) unfitNode(n *api.NodeOverview) {
 		return
 	}
 	f, _ := e.problem(api.ProblemNodeImpaired, n.Unfit.Cause+"-"+n.ID)
-	f.on(n.ID).Title, f.Bucket = "Node cannot serve", n.Unfit.Name
-	f.Next, f.Command = next+` Run "isergate doctor" on it. It returns to service by itself.`, "isergate doctor"
+	f.on(n.ID).Bucket = n.Unfit.Name
+	f.Next, f.Command = next+" It returns to service by itself.", "isergate doctor"
 	f.summarize = func(volumes string) string {
 		text := fmt.Sprintf("Node %s cannot serve: %s.", e.name(n.ID), n.Unfit.Reason)
-		switch {
-		case f.Severity == api.SeverityCritical:
+		if len(f.Volumes) > 0 {
 			return text + " No other node has taken over " + volumes + ", so uploads and uncached reads wait."
-		case len(f.Volumes) > 0:
-			return text + " Writes do not wait for it, which leaves fewer copies of " + volumes + "."
 		}
 		return text + " Its peers take over its volumes."
 	}
 }
 
-// avoided returns the problem of a node that writes do not wait for, or nil.
-func (e *evaluation) avoided(node string) *finding {
-	return cmp.Or(e.found[string(api.ProblemNodeSlow)+":"+node], e.found[unfitProblem(node, api.UnfitLinks)])
+// narrowLinks reports the links that drop large packets, unless one of their ends has the blame.
+func (e *evaluation) narrowLinks(n *api.NodeOverview) {
+	if n.Status == nil {
+		return
+	}
+	for _, peer := range n.Status.NarrowLinks {
+		if slices.ContainsFunc(e.Overview.Nodes, func(x api.NodeOverview) bool {
+			isEnd := x.ID == n.ID || x.ID == peer
+			return isEnd && x.Unfit != nil && x.Unfit.Cause == api.UnfitLinks
+		}) {
+			continue
+		}
+		f, _ := e.problem(api.ProblemNodeImpaired, api.UnfitLinks)
+		f.on(n.ID).on(peer)
+		f.Next, f.Command = mtuAdvice, "isergate doctor"
+		f.summarize = func(string) string {
+			return fmt.Sprintf("Links between %s drop large packets, so they use small ones, which is slower.", e.names(f.Nodes))
+		}
+	}
 }
 
 // withoutBucket returns the problem of a node that cannot use a bucket which its peers can, or nil.
 func (e *evaluation) withoutBucket(node, url string) *finding {
-	if f := e.found[unfitProblem(node, api.UnfitBucket)]; f != nil && f.Bucket == url {
+	if f := e.found[fmt.Sprintf("%s:%s-%s", api.ProblemNodeImpaired, api.UnfitBucket, node)]; f != nil && f.Bucket == url {
 		return f
 	}
 	return nil

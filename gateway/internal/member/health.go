@@ -2,6 +2,7 @@ package member
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -34,10 +35,11 @@ func (m *Member) Ready() error {
 
 // Describe adds the node's membership to its status.
 func (m *Member) Describe(out *api.Status) {
-	out.Member = true
-	if m.Raft.Verdicts()[m.Raft.ID()].Cause != cluster.CauseLinks {
-		out.Slow = m.Raft.Slow()[m.Raft.ID()]
+	out.Member, out.Slow = true, m.Raft.Slow()[m.Raft.ID()]
+	for peer := range m.prober.Latency().Narrow {
+		out.NarrowLinks = append(out.NarrowLinks, peer.String())
 	}
+	slices.Sort(out.NarrowLinks)
 	status := m.Raft.Status()
 	if health, advice := Health(status); advice != "" {
 		out.Cluster, out.PeersUnreachable = health, status.Unreachable
@@ -52,12 +54,11 @@ func (m *Member) Describe(out *api.Status) {
 	}
 }
 
-// DescribeNode adds the leader's verdict on a node, and the state of this node's probes of it.
+// DescribeNode adds the leader's verdict on a node.
 func (m *Member) DescribeNode(id uuid.UUID, out *api.ClusterNode) {
 	if v, ok := m.Raft.Verdicts()[id]; ok && out.Alive {
 		out.Unfit = &api.Unfit{Cause: string(v.Cause), Reason: v.Reason, Name: v.Name}
 	}
-	out.UnansweredSeconds = m.prober.Latency().Unanswered[id].Seconds()
 }
 
 // Health says how a node's part in its cluster is, and what to do if it has none.

@@ -102,7 +102,7 @@ func Open(o Options) (*Member, error) {
 	if err != nil {
 		return nil, errors.Join(err, raft.Close())
 	}
-	m.calls.UseSmallSegments() // so that health can be gathered from a node that loses large packets
+	m.calls.UseSegments(link.SmallSegments) // so that health can be gathered from a node that loses large packets
 	m.replicator = replicator.New(raft, data, replicator.Options{Bulk: bulk, Logger: m.log.WithGroup("replication")})
 	m.replicator.ShareHeaders(headers)
 	m.replicator.KeepWarm(warm, o.Engine.Volumes)

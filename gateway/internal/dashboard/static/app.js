@@ -197,7 +197,7 @@ volume is not served, has a full journal, or has too many snapshots.
 have run out. \`isergate problem list --details\` gives the remedy. The problem also reports these faults:
 
 - \`bucket-NODE\`: the node cannot use a bucket that its peers can, so [they take its volumes](operate/clustering.md#nodes-that-cannot-serve). Check its route, firewall, resolver and credentials with \`isergate doctor\` on that node. It is critical while a volume has no other node to go to.
-- \`links-NODE\`: the node's links drop large packets, so its peers take its volumes and do not wait for it. Give its interface and every switch port on the way the same MTU as the peers, and stop no other node. It closes 30 s after the repair.
+- \`links\`, \`links-NODE\`: links between nodes drop large packets, so the nodes use small ones. If one node is at fault, its peers take its volumes, and hosts may be unable to use its portals. Give the nodes' interfaces, and every switch port between them, the same MTU. It closes up to 40 s after the repair.
 - \`disk_not_mounted\`: the gateway uses the directory below a [mount point](reference/configuration.md#unmounted-disks) of \`/etc/fstab\`. Find out which holds the current data. Then stop the gateway and mount the disk, or remove its line.
 - \`directory_in_memory\`: the journal or data directory is on [tmpfs](reference/configuration.md#directories-in-memory). Move it to a disk, or dismiss the notice.
 - \`reservation_on_one_path\`: a host has a reservation key at only one node, so a [redirect](hosts/initiators.md#without-multipath) locks it out. Use multipath, and register every path.
