@@ -37,6 +37,8 @@ func (m *marks) take(s *Set) (volumes []*Volume) {
 
 // Locked returns the volumes whose data key this node cannot unwrap.
 func (s *Set) Locked() (locked []*Volume) {
+	s.listingLocked.Lock()
+	defer s.listingLocked.Unlock()
 	for _, v := range s.locked.take(s) {
 		if engine := v.Engine(); engine != nil && engine.Encoding().Locked {
 			s.locked.add(v.ID)

@@ -67,7 +67,8 @@ type Set struct {
 
 	importing sync.Map // the UUIDs of the imports that this process runs
 
-	chores, locked marks // for housekeeping, and for Locked
+	chores, locked marks      // for housekeeping, and for Locked
+	listingLocked  sync.Mutex // held while Locked has taken the marks
 
 	deep      marks // for FlattenDeep
 	deepFound signal
