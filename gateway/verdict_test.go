@@ -188,6 +188,11 @@ func TestSharedBucketFaultsMoveNothing(t *testing.T) {
 		for _, seconds := range []time.Duration{1, 3, 4, 5, 7, 30} {
 			during(seconds*time.Second+300*time.Millisecond, func() { link.cut("") })
 		}
+		during(20*time.Second, func() { // the store returns for the owner last
+			link.cut("")
+			s.nodes[0].loseBuckets(0)
+			time.AfterFunc(27*time.Second, s.nodes[0].mend)
+		})
 		during(20*time.Second, func() { link.cut("volumes/") })
 		during(40*time.Second, func() { link.flaky(0.6) })
 		during(20*time.Second, func() {
