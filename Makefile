@@ -12,7 +12,7 @@
 # make test-race  all fast tests under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make fuzz    each fuzz target for FUZZTIME=2m
-# make bench   figures beside a peer and the raw limits, in about 50 minutes: BENCHFLAGS="-rounds 5 -json FILE -markdown docs/reference/performance.md"
+# make bench   I/O beside tgt and the last release, in about 17 minutes; BENCHFLAGS=-help lists the options
 # make figures measures and rewrites the figures in the manual and the README
 # make reference-site  simulates the reference site, and rewrites its bill there, in about an hour
 SHELL := /bin/bash
@@ -106,16 +106,18 @@ soak: test-soak
 fuzz:
 	.ci/fuzz
 
+BENCH = go run ./cmd/isergate-bench -dir /var/tmp -against "$$(.ci/release $$(awk 'END { print $$2 }' internal/testtier/releases.txt))"
+
 # As root, for tgtd. Nothing else should run on the machine.
 bench: build
-	go run ./cmd/isergate-bench $(BENCHFLAGS)
+	$(BENCH) $(BENCHFLAGS)
 
-# Likewise, in under 20 minutes. Rewrites the figures in docs/reference/performance.md and the README.
-# Parts that are saved in FIGURES are not measured again.
+# Likewise. Rewrites the figures in docs/reference/performance.md and the README.
+# Results that are saved in FIGURES are not measured again.
 FIGURES ?= bin/figures/$(shell git rev-parse --short HEAD)
 .PHONY: figures
 figures: build
-	go run ./cmd/isergate-bench -figures $(FIGURES) -dir /var/tmp $(BENCHFLAGS)
+	$(BENCH) -figures $(FIGURES) $(BENCHFLAGS)
 
 .PHONY: reference-site
 reference-site:
@@ -123,4 +125,4 @@ reference-site:
 
 # About two minutes, for whoever changed something: says what broke, not how fast it is.
 bench-quick: build
-	go run ./cmd/isergate-bench -quick $(BENCHFLAGS)
+	$(BENCH) -quick $(BENCHFLAGS)

@@ -171,7 +171,7 @@ var rules = []rule{
 	{
 		From:  []string{"cmd/isergate-bench/..."},
 		Never: []string{"cache", "cluster/...", "gateway", "iser", "iser/iscsi", "iser/scsi/...", "iser/tcp/...", "iser/rdma/...", "iser/portal/..."},
-		Why:   "the benchmark measures processes, by what any client can use; its floor target shares only the wire formats",
+		Why:   "the benchmark measures processes, by what any client can use",
 	},
 	{
 		From:   []string{module + "/..."},

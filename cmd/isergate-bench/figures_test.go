@@ -1,7 +1,7 @@
 package main
 
 import (
-	"encoding/json"
+	"context"
 	"errors"
 	"io"
 	"os"
@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-func TestFiguresContinueAfterAFailure(t *testing.T) {
+func TestFiguresContinueAfterAnInterruption(t *testing.T) {
 	read := func(file string) string {
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -27,46 +27,50 @@ func TestFiguresContinueAfterAFailure(t *testing.T) {
 		}
 	}
 	t.Chdir(root)
-	ids := map[string][]ID{
-		"tier":    {skewedLoad.tierID(ours)},
-		"busy":    {smallNeighbour.tierID(ours), bulkNeighbour.tierID(ours), sustainedLoad.tierID(ours)},
-		"writes":  {writeCases[0].writesID(ours)},
-		"cold":    {coldLoad.tierID(ours)},
-		"targets": {{"4 KiB random write", 1, classDurable, ours}, {"4 KiB random write", 1, classDurable, peerTgt}},
+	o := small(t)
+	o.Parts, o.Targets, o.Cases = Parts{Steady: true, Aged: true, Fleet: true}, ours, "read-memory|read-disk"
+	aged, err := parseAged(agedOutput)
+	if err := errors.Join(err, os.Mkdir("saved", 0o700)); err != nil {
+		t.Fatal(err)
 	}
-	broken, measured := "busy", []string{}
-	measure := func(p figurePart, file string) (err error) {
-		r := Report{Machine: Machine{CPU: "test CPU"}}
-		switch measured = append(measured, p.name); p.name {
-		case broken:
-			return errors.New("broken")
-		case "aged":
-			r.Aged, err = parseAged(agedOutput)
-		case "fleet":
-			r.Fleet = []*Timing{{fleetFailover, 777}}
+	for name, r := range map[string]*Report{"aged": {Options: o, Aged: aged}, "fleet": {Options: o, Fleet: []*Timing{{fleetFailover, 777}}}} {
+		if err := (&harness{o: Options{Saved: "saved/" + name + ".json"}, report: r}).save(); err != nil {
+			t.Fatal(err)
 		}
-		for _, id := range ids[p.name] {
-			r.add(id, Sample{PerSecond: 777_777, MBPerSecond: 777_777})
+	}
+	interrupted, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var measured []string
+	o.Progress = writerFunc(func(p []byte) (int, error) {
+		if _, rest, found := strings.Cut(string(p), "read from "); found {
+			measured = append(measured, strings.Fields(rest)[0])
+			cancel()
 		}
-		r.complete()
-		saved, failed := json.Marshal(r)
-		return errors.Join(err, failed, os.WriteFile(file, saved, 0o600))
+		return len(p), nil
+	})
+	if err := figures(interrupted, "saved", o, io.Discard); !errors.Is(err, context.Canceled) || strings.Contains(read(performancePage), "1 × 50ms") {
+		t.Fatalf("want a cancellation, and no partial table: %v", err)
 	}
-
-	err := figures(t.Context(), "saved", measure, t.Output())
-	if page := read(performancePage); err == nil || !strings.Contains(page, "From an earlier run: busy.") || !strings.Contains(page, "777.0 s") {
-		t.Fatalf("%v\n%s", err, page)
+	noneLeft(t, o.Dir)
+	if err := figures(t.Context(), "saved", o, io.Discard); err != nil || !strings.Contains(read(performancePage), "1 × 50ms") {
+		t.Fatalf("the continued run did not reach the page: %v", err)
 	}
-	broken, measured = "", nil
-	if err := figures(t.Context(), "saved", measure, io.Discard); err != nil || !slices.Equal(measured, []string{"busy"}) {
-		t.Fatalf("measured %v again: %v", measured, err)
+	o.Parts, o.Again, o.Cases = Parts{Steady: true}, true, "read-memory"
+	if err := figures(t.Context(), "saved", o, io.Discard); err != nil || !slices.Equal(measured, []string{"memory", "disk", "memory"}) {
+		t.Fatalf("measured %v: %v", measured, err)
 	}
-	if page := read(performancePage); strings.Count(page, " cores (") != 1 || !strings.Contains(page, "test CPU") || strings.Contains(page, "earlier run") {
-		t.Errorf("want one line of provenance:\n%s", page)
-	}
-	for _, want := range []string{"| 32 | 777,777 IOPS |", "777,777 MB/s", "777.0 s", "aged 50 GiB", "7.77×"} {
+	for _, want := range []string{"read from memory | 32 |", "read from disk | 32 |", "777.0 s", "aged 50 GiB", "7.77×"} {
 		if !strings.Contains(read(readmePage), want) {
 			t.Errorf("the README lacks %q", want)
 		}
+	}
+	for _, mark := range []string{"bench variants", "bench serial"} {
+		if err := replaceInFile(performancePage, marked(mark, nil)); err != nil {
+			t.Error(err)
+		}
+	}
+	o.Journal *= 2
+	if err := figures(t.Context(), "saved", o, io.Discard); err == nil || !strings.Contains(err.Error(), "other sizes") {
+		t.Errorf("results of two sizes were mixed: %v", err)
 	}
 }

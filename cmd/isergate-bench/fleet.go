@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -16,7 +15,6 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/iser/initiator"
-	"github.com/isergate/isergate/iser/initiator/bench"
 )
 
 const (
@@ -24,8 +22,6 @@ const (
 	fleetWriters   = 4
 	singleFailover = "Failover of one volume after kill -9, with a lease of "
 	fleetFailover  = "One write to each volume, counted from kill -9 of their owner"
-	// A booting guest reads the first bootShare-th of its disk, in pieces of bootBlock.
-	bootShare, bootBlock, bootDepth = 16, 64 << 10, 4
 )
 
 // Timing is how long one task of the fleet part took.
@@ -61,7 +57,7 @@ func (h *harness) timed(ctx context.Context, task string, profiled []*gateway, d
 // profileWhile writes a CPU profile for every two seconds until running ends. pprof merges them:
 // "go tool pprof NAME.*.cpu".
 func (g *gateway) profileWhile(ctx, running context.Context, name string) (err error) {
-	for n := 0; err == nil && g.pprof != "" && running.Err() == nil; n++ {
+	for n := 0; err == nil && g.h.o.Profile != "" && running.Err() == nil; n++ {
 		err = fetch(ctx, "http://"+g.pprof+"/debug/pprof/profile?seconds=2", filepath.Join(g.h.o.Profile, fmt.Sprintf("%s.%d.cpu", name, n)))
 	}
 	return err
@@ -73,27 +69,6 @@ func (r *Report) fleetTable() table {
 		t = append(t, []string{x.Task, fmt.Sprintf("%.1f s", x.Seconds)})
 	}
 	return t
-}
-
-// fleet measures the control plane with many volumes, once: each task repeats its operation.
-// -cases selects among "cluster", "restore", "standby", "switch" and "boot".
-func (h *harness) fleet(ctx context.Context) (err error) {
-	if h.cases.MatchString("cluster") {
-		err = h.clusterFleet(ctx)
-	}
-	if err == nil && h.cases.MatchString("restore") {
-		err = h.withTier(ctx, 0, (*tier).start, (*tier).restoreAll)
-	}
-	if err == nil && h.cases.MatchString("standby") {
-		err = h.withTier(ctx, 0, (*tier).start, (*tier).promote)
-	}
-	if err == nil && h.cases.MatchString("switch") {
-		err = h.withTier(ctx, 0, (*tier).start, (*tier).switchToMirror)
-	}
-	if err == nil && h.cases.MatchString("boot") {
-		err = h.withTier(ctx, 0, (*tier).start, (*tier).bootStorm)
-	}
-	return err
 }
 
 // cli runs a command against the gateway.
@@ -153,21 +128,11 @@ func forEach(ctx context.Context, n, parallel int, do func(context.Context, int)
 	return group.Wait()
 }
 
-// clusterFleet creates the volumes at one of three nodes, which thus owns them. It writes to each
+// fleet creates the volumes at one of three nodes, which thus owns them. It writes to each
 // through another node, before and after the owner crashes.
-func (h *harness) clusterFleet(ctx context.Context) (err error) {
-	own, count := *h, h.o.Volumes
-	own.dir = filepath.Join(h.dir, "f")
-	if err := os.Mkdir(own.dir, 0o700); err != nil {
-		return err
-	}
-	nodes, err := own.newCluster(ctx, min(h.o.Journal, replicaJournal))
-	defer func() {
-		for _, g := range nodes {
-			g.process.kill()
-		}
-		h.held, err = own.held, errors.Join(err, os.RemoveAll(own.dir))
-	}()
+func (h *harness) fleet(ctx context.Context) (err error) {
+	count := h.o.Volumes
+	nodes, err := h.newCluster(ctx, "file://"+filepath.Join(h.dir, "bucket"), max(h.o.Journal, 256<<20), "", nil)
 	for _, g := range nodes {
 		err = errors.Join(err, g.prepared(ctx))
 	}
@@ -235,78 +200,4 @@ func (g *gateway) awaitFleet(ctx context.Context, replicas int) (owned int, err 
 		return owned >= 0, err
 	})
 	return owned, err
-}
-
-// restoreAll restores a fifth of the fleet, with one write each, at a new gateway.
-func (t *tier) restoreAll(ctx context.Context) error {
-	lost, count := t.gateway, max(1, t.o.Volumes/5)
-	err := forEach(ctx, count-1, fleetWriters, func(ctx context.Context, n int) error { // the tier has made one
-		if err := lost.createInFleet(ctx, n); err != nil {
-			return err
-		}
-		return lost.writeOnce(ctx, n)
-	})
-	if err := errors.Join(err, lost.client.Drain(ctx)); err != nil {
-		return err
-	}
-	lost.process.kill()
-	g, err := t.newGateway(ctx, "restored", lost.bucket, t.o.Journal, "", t.server.Env())
-	if err != nil {
-		return err
-	}
-	t.cleanup = append(t.cleanup, g.process.kill)
-	if err := g.prepared(ctx); err != nil {
-		return err
-	}
-	return t.timed(ctx, fmt.Sprintf("S3 30 ms away: restore --all of %d volumes", count), []*gateway{g}, func() error {
-		return g.cli(ctx, "volume", "restore", "--all", "--from", g.bucket)
-	})
-}
-
-// bootStorm has a tenth of the fleet, all clones of one image, read the same blocks at once. The
-// read cache starts empty. tgt serves the image from a local file to as many sessions.
-func (t *tier) bootStorm(ctx context.Context) error {
-	g, count := t.gateway, max(1, t.o.Volumes/10)
-	if err := t.fill(ctx, t.volume, t.o.Size); err != nil {
-		return err
-	}
-	if _, err := g.client.CreateSnapshot(ctx, storeVolume, api.CreateSnapshot{Name: "image"}); err != nil {
-		return err
-	}
-	clones := make([]*target, count)
-	if err := forEach(ctx, count, fleetWriters, func(ctx context.Context, n int) error {
-		name, at, lun := fleetLUN(n)
-		clones[n] = &target{name: name, open: bench.OpenLUN(initiator.Options{Portal: g.portal, InitiatorName: initiatorName, TargetName: at}, uint16(lun))}
-		_, err := g.client.CloneVolume(ctx, storeVolume, api.CloneVolume{Snapshot: "image", Name: name, Target: at, LUN: &lun})
-		return err
-	}); err != nil {
-		return err
-	}
-	if err := g.restart(ctx); err != nil {
-		return err
-	}
-	size := uint64(t.o.Size / bootShare)
-	boot := func(where string, disks []*target, profiled ...*gateway) error {
-		return t.timed(ctx, fmt.Sprintf("%s: %d guests read the same %d MiB", where, count, size>>20), profiled, func() error {
-			return forEach(ctx, count, count, func(ctx context.Context, n int) error {
-				_, err := t.bench(ctx, disks[n], bench.Options{Pattern: bench.Read, BlockSize: bootBlock, Depth: bootDepth, Count: size / bootBlock, Size: size})
-				return err
-			})
-		})
-	}
-	if err := boot("S3 30 ms away, clones with a cold cache", clones, g); err != nil || t.o.NoTgt {
-		return err
-	}
-	peer, err := t.newTgt(ctx, t.o.Size)
-	if errors.Is(err, errNoTgt) {
-		t.skip(peerTgt, err)
-		return nil
-	} else if err != nil {
-		return err
-	}
-	defer peer.close()
-	if err := t.fill(ctx, peer.unit(1), t.o.Size); err != nil {
-		return err
-	}
-	return boot("tgt, one local file in the page cache", slices.Repeat([]*target{peer.unit(1)}, count))
 }

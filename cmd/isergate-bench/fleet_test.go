@@ -7,28 +7,25 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/internal/testtier"
-	"github.com/isergate/isergate/objectstore/s3test"
 )
 
 func TestRunFleet(t *testing.T) {
 	testtier.Long.Only(t)
-	s3test.New(t, s3test.Versitygw).Stop() // skips or fails the test if there is none
 	o := small(t)
-	o.Parts.Fleet, o.TierSize, o.Volumes, o.Lease = true, o.Size, 20, 2*time.Second
-	t.Setenv("TMPDIR", os.TempDir()) // the run changes it
+	o.Parts.Fleet, o.Volumes, o.Lease = true, 20, 2*time.Second
 	r, err := run(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	noneLeft(t, o.Dir)
-	if len(r.Fleet) != 13 { // four of creation, three of writes, the restore, three of the standby, the switch and the boot storm
+	if len(r.Fleet) != 7 { // four of creation, three of writes
 		t.Errorf("%d timings:\n%s", len(r.Fleet), r.markdown())
 	}
 	page, err := os.ReadFile("../../docs/reference/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, err := r.replaceIn(string(page)); err != nil || !strings.Contains(text, "restore --all of 4 volumes") {
+	if text, err := r.sections()[0].replaceIn(string(page)); err != nil || !strings.Contains(text, "each of 20 volumes") {
 		t.Errorf("the report does not reach the page: %v\n%s", err, r.markdown())
 	}
 }

@@ -16,8 +16,6 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/iser/initiator"
-	"github.com/isergate/isergate/iser/initiator/bench"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -38,36 +36,29 @@ type gateway struct {
 	bucket  string
 	env     []string
 	journal int64  // bytes
-	pprof   string // address, empty if nothing is profiled
+	pprof   string // address
 
 	process *process
 	client  *api.Client
 	portal  string
 }
 
-// newGateway makes a configuration and starts isergate with it. What is not in the configuration has the default; more is YAML that is added to it.
+// newGateway makes a configuration and starts isergate with it. What is not in the configuration has the default; more is YAML that continues its cache section.
 func (h *harness) newGateway(ctx context.Context, name, bucket string, journal int64, more string, env []string) (*gateway, error) {
 	g := &gateway{h: h, name: name, dir: filepath.Join(h.dir, name), bucket: bucket, env: env, journal: journal}
 	if err := os.Mkdir(g.dir, 0o700); err != nil {
 		return nil, err
-	}
-	if g.bucket == "" {
-		g.bucket = "file://" + filepath.Join(g.dir, "bucket")
 	}
 	port, err := h.holdPort() // the portals of a cluster's node need one of their own
 	if err != nil {
 		return nil, err
 	}
 	g.portal = fmt.Sprintf("127.0.0.1:%d", port)
-	settings := fmt.Sprintf("cache:\n  journal: %d\n%s", journal, more)
-	if h.o.Profile != "" {
-		port, err := h.holdPort()
-		if err != nil {
-			return nil, err
-		}
-		g.pprof = fmt.Sprintf("127.0.0.1:%d", port)
-		settings += fmt.Sprintf("debug:\n  pprof: %s\n", g.pprof)
+	if port, err = h.holdPort(); err != nil {
+		return nil, err
 	}
+	g.pprof = fmt.Sprintf("127.0.0.1:%d", port)
+	settings := fmt.Sprintf("debug:\n  pprof: %s\ncache:\n  journal: %d\n%s", g.pprof, journal, more)
 	if err := os.WriteFile(filepath.Join(g.dir, "isergate.yaml"), []byte(settings), 0o600); err != nil {
 		return nil, err
 	}
@@ -94,21 +85,6 @@ func (g *gateway) start(ctx context.Context) error {
 		s, err := g.client.Status(ctx)
 		return err == nil && s.State == api.Serving, nil
 	})
-}
-
-// restart stops the process in good order and starts it again with an empty read cache.
-func (g *gateway) restart(ctx context.Context) error {
-	if err := g.client.Drain(ctx); err != nil { // or the journal would refill the cache
-		return err
-	}
-	g.client.Close()
-	if err := g.process.stop(stopPatience); err != nil {
-		return err
-	}
-	if err := os.Remove(filepath.Join(g.dir, "data", "readcache")); err != nil {
-		return err
-	}
-	return g.start(ctx)
 }
 
 // prepared waits until the journal has its size, which it gets in the background.
@@ -144,43 +120,14 @@ func allocated(dir string) (int64, error) {
 	return sum, nil
 }
 
-// create makes a volume and returns it as a target of measurements. A budget of 0 is the default, a quarter of the journal.
-func (g *gateway) create(ctx context.Context, name string, size int64, ack string, budget int64) (*target, error) {
-	flush := ack
-	if ack == "memory" {
-		flush = "local"
-	}
-	v, err := g.client.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: size, Ack: ack, Flush: flush, Target: targetName, DirtyBudgetBytes: budget})
-	if err != nil {
-		return nil, err
-	}
-	return &target{
-		url:  fmt.Sprintf("iscsi://%s/%s/%d", g.portal, targetName, v.Mappings[0].LUN),
-		name: ours, cpu: func() (time.Duration, error) { return cpu(g.process.cmd.Process.Pid) },
-		open: func(ctx context.Context) (*bench.Opened, error) {
-			return bench.OpenLUN(initiator.Options{Portal: g.portal, InitiatorName: initiatorName, TargetName: targetName}, v.Mappings[0].LUN)(ctx)
-		},
-		settle:  func(ctx context.Context) error { return g.drained(ctx, name) },
-		profile: g.profile,
-	}, nil
-}
-
 // drained returns when everything written to the volume is in the bucket.
 func (g *gateway) drained(ctx context.Context, volume string) error {
 	_, err := g.client.WaitVolume(ctx, volume, api.WaitVolume{Level: "object", TimeoutSeconds: waitPatience.Seconds()})
 	return err
 }
 
-// putBytes returns the bytes of all objects that the gateway has put so far.
-func (g *gateway) putBytes(ctx context.Context) (int64, error) {
-	n, err := g.metric(ctx, `isergate_object_bytes_total{op="put"}`)
-	return int64(n), err
-}
-
-var errNoMetric = errors.New("the gateway has no metric")
-
-// metric returns the value of one metric, which is a whole number.
-func (g *gateway) metric(ctx context.Context, name string) (uint64, error) {
+// metric sums the series that start with prefix.
+func (g *gateway) metric(ctx context.Context, prefix string) (sum float64, err error) {
 	socket := filepath.Join(g.dir, "data", "api.sock")
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
@@ -190,29 +137,13 @@ func (g *gateway) metric(ctx context.Context, name string) (uint64, error) {
 		return 0, err
 	}
 	for line := range strings.Lines(string(text)) {
-		if value, found := strings.CutPrefix(line, name+" "); found {
-			n, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
-			return uint64(n), err
+		if strings.HasPrefix(line, prefix) {
+			fields := strings.Fields(line)
+			n, failed := strconv.ParseFloat(fields[len(fields)-1], 64)
+			sum, err = sum+n, errors.Join(err, failed)
 		}
 	}
-	return 0, fmt.Errorf("%w %s", errNoMetric, name)
-}
-
-// profile records for about the duration where CPU time goes, and at both ends what has been allocated so far, into files
-// with that name: "go tool pprof -sample_index=alloc_objects -base NAME.before NAME.after".
-func (g *gateway) profile(ctx context.Context, name string, d time.Duration) error {
-	if g.pprof == "" {
-		return nil
-	}
-	seconds := int(max(d, time.Second).Round(time.Second) / time.Second)
-	for _, p := range []struct{ query, suffix string }{
-		{"heap?gc=1", "before"}, {fmt.Sprintf("profile?seconds=%d", seconds), "cpu"}, {"heap?gc=1", "after"},
-	} {
-		if err := fetch(ctx, fmt.Sprintf("http://%s/debug/pprof/%s", g.pprof, p.query), filepath.Join(g.h.o.Profile, name+"."+p.suffix)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return sum, err
 }
 
 // fetch gets a URL into a file.
@@ -263,7 +194,7 @@ func poll(ctx context.Context, patience time.Duration, f func() (bool, error)) e
 func (h *harness) holdPort() (int, error) {
 	port, held, err := s3test.HoldPort()
 	if err == nil {
-		h.held = append(h.held, held)
+		h.cleanup = append(h.cleanup, func() { held.Close() })
 	}
 	return port, err
 }

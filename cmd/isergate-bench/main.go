@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -8,6 +9,9 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -32,18 +36,15 @@ func main() {
 
 // helperMain does not return in a process that the harness started for something beside itself.
 func helperMain() {
-	if len(os.Args) != 2 {
+	if len(os.Args) != 3 || os.Args[1] != standInArg {
 		return
 	}
-	role, known := map[string]func(io.Reader, io.Writer) error{workerArg: worker, streamArg: streamTarget, floorArg: serveFloor, standInArg: serveStandIn}[os.Args[1]]
-	if !known {
-		return
+	expected, err := strconv.Atoi(os.Args[2])
+	if err == nil {
+		err = serveStandIn(expected)
 	}
-	if err := role(os.Stdin, os.Stdout); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	os.Exit(0)
+	fmt.Fprintln(os.Stderr, "S3 stand-in:", err)
+	os.Exit(1)
 }
 
 // errUsage: the command line is wrong, which was said.
@@ -52,33 +53,35 @@ var errUsage = errors.New("wrong command line")
 // command is the program behind its flags.
 func command(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o := Options{Progress: stderr}
-	size, journal, destage := 256*units.MiB, 4*units.GiB, 512*units.MiB
-	tierSize, dirty := units.GiB, 8*units.GiB
+	size, journal := units.Size(0), units.GiB
 	var quick bool
 	var parts string
 	var jsonFile, markdownFile, figuresDir string
 	flags := flag.NewFlagSet("isergate-bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&o.Isergate, "isergate", "bin/isergate", "the `binary` to measure")
-	flags.StringVar(&o.Against, "against", "", "a second isergate `binary` to compare with, in the cached loads of the tier part")
-	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data of all targets, several GiB (default $TMPDIR)")
-	flags.IntVar(&o.Rounds, "rounds", 3, "rounds; figures are medians of them")
-	flags.DurationVar(&o.Time, "time", 1500*time.Millisecond, "length of one measurement")
-	flags.TextVar(&size, "size", size, "`bytes` of a LUN")
+	flags.StringVar(&o.Against, "against", "", "the `binary` of the last release")
+	flags.StringVar(&o.Fio, "fio", "fio", "a fio `binary` with the libiscsi engine")
+	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data, about eight times the journal (default $TMPDIR)")
+	flags.IntVar(&o.Rounds, "rounds", 2, "rounds; figures are medians of them")
+	flags.DurationVar(&o.Time, "time", 10*time.Second, "length of one workload on one target in one round")
 	flags.TextVar(&journal, "journal", journal, "`bytes` of isergate's journal")
-	flags.TextVar(&destage, "destage", destage, "`bytes` that are destaged and read cold in each round")
-	flags.TextVar(&tierSize, "tier-size", tierSize, "`bytes` of a LUN in the tier and writes parts")
-	flags.DurationVar(&o.TierTime, "tier-time", 10*time.Second, "length of one measurement in the tier and writes parts")
-	flags.TextVar(&dirty, "dirty", dirty, "`bytes` of 4 KiB writes in the journal of the restart part")
-	flags.IntVar(&o.Volumes, "volumes", 1000, "`number` of volumes in the fleet part; a fifth are restored, and a tenth boot")
+	flags.TextVar(&size, "size", size, "`bytes` of data; 0 means three times the journal")
+	flags.IntVar(&o.Volumes, "volumes", 1000, "`number` of volumes in the fleet part")
 	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: isergate's)")
-	flags.BoolVar(&quick, "quick", false, "a run of about two minutes, to see whether anything broke")
-	flags.StringVar(&o.Cases, "cases", "", "measure only what matches this regular `expression`, such as \"random read depth=32\"")
-	flags.StringVar(&parts, "parts", "tier,busy,writes,cold,restart,targets,store,transports,replicas,mirror,fleet", "`parts` of the run: tier (an S3 server 30 ms away), busy (a small writer beside a bulk writer), writes (their cost, against a minimal target), cold (a sequential reader with an empty cache), restart (after kill -9), targets (isergate and tgt), store (destaging and cold reads), transports (iSER and iSCSI/TCP), replicas (three nodes and one), fleet (many volumes), mirror (its lag and cost), aged (fragmented volumes, in the engine of the source tree)")
-	flags.StringVar(&o.Profile, "profile", "", "write CPU and allocation profiles of isergate to this `directory`, one for each load")
+	flags.BoolVar(&quick, "quick", false, "change the defaults to -rounds 1 -time 2s -journal 256MiB -volumes 20")
+	flags.StringVar(&o.Cases, "cases", "", "a regular `expression` that selects among the workloads "+strings.Join(workloadKeys(), ", "))
+	flags.StringVar(&o.Targets, "targets", "", "run each selected workload on this `list` of "+strings.Join(targetNames(), ", "))
+	flags.StringVar(&parts, "parts", "steady", "`list` of steady (I/O on a working node), aged (fragmented volumes) and fleet (failover of many volumes)")
+	flags.StringVar(&o.Profile, "profile", "", "write CPU profiles of the gateways to this `directory`, as WORKLOAD.TARGET.NODE.cpu")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
-	flags.StringVar(&markdownFile, "markdown", "", "write the report for docs/reference/performance.md to this `file`, - for standard output; in a file that exists, the text between each part's begin and end comments is replaced, and parts without them are left out")
-	flags.StringVar(&figuresDir, "figures", "", "measure and rewrite the figures of docs/reference/performance.md and README.md; each part's report is saved in this `directory`, and one that is there is used again")
+	flags.StringVar(&markdownFile, "markdown", "", "write the tables to this `file`, - for standard output; in an existing file, replace the text between their marks")
+	flags.StringVar(&figuresDir, "figures", "", "rewrite the figures of "+performancePage+" and "+readmePage+"; save each result in this `directory`, and measure only what it lacks")
+	flags.BoolVar(&o.Again, "again", false, "with -figures, discard the saved results of the selected parts, cases and targets")
+	flags.DurationVar(&o.Time, "tier-time", o.Time, "the same as -time")
+	flags.TextVar(&size, "tier-size", size, "the same as -size")
+	flags.String("destage", "", "has no effect")
+	flags.String("dirty", "", "has no effect")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return err
@@ -86,30 +89,20 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 		return errUsage
 	}
 	if quick {
-		given := map[string]bool{}
-		flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-		for _, f := range []struct {
-			name  string
-			apply func()
-		}{
-			{"rounds", func() { o.Rounds = 1 }}, {"time", func() { o.Time = 300 * time.Millisecond }}, {"size", func() { size = 64 * units.MiB }},
-			{"tier-size", func() { tierSize = 64 * units.MiB }}, {"tier-time", func() { o.TierTime = 300 * time.Millisecond }},
-			{"volumes", func() { o.Volumes = 20 }}, {"dirty", func() { dirty = 64 * units.MiB }},
-			{"journal", func() { journal = 512 * units.MiB }}, {"destage", func() { destage = 192 * units.MiB }},
-		} {
-			if !given[f.name] {
-				f.apply()
-			}
-		}
+		o.Rounds, o.Time, journal, o.Volumes = 1, 2*time.Second, 256*units.MiB, 20
+		_ = flags.Parse(args) // given flags win, and have been checked
 	}
-	o.TierSize, o.Dirty = int64(tierSize), int64(dirty)
-	o.Size, o.Journal, o.Destage = int64(size), int64(journal), int64(destage)
+	o.Size, o.Journal = int64(cmp.Or(size, 3*journal)), int64(journal)
 	if err := errors.Join(o.validate(), o.Parts.parse(parts), extra(flags.Args())); err != nil {
 		fmt.Fprintln(stderr, err)
 		return errUsage
 	}
 	if figuresDir != "" {
-		return figuresCommand(ctx, figuresDir, flags, stdout, stderr)
+		if quick || jsonFile != "" || markdownFile != "" {
+			fmt.Fprintln(stderr, "-figures publishes full runs in its own files: leave out -quick, -json and -markdown")
+			return errUsage
+		}
+		return figures(ctx, figuresDir, o, stdout)
 	}
 	report, err := run(ctx, o)
 	if err != nil {
@@ -130,13 +123,10 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 		}
 	}
 	if markdownFile != "" {
-		figures := report.markdown()
-		if text, err := os.ReadFile(markdownFile); err == nil && markdownFile != "-" {
-			if figures, err = report.replaceIn(string(text)); err != nil {
-				return fmt.Errorf("%s: %w", markdownFile, err)
-			}
+		if _, err := os.Stat(markdownFile); err == nil && markdownFile != "-" {
+			return replaceInFile(markdownFile, report.sections()...)
 		}
-		return write(markdownFile, figures, stdout)
+		return write(markdownFile, report.markdown(), stdout)
 	}
 	return nil
 }
@@ -145,32 +135,14 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 func (p *Parts) parse(text string) error {
 	for name := range strings.SplitSeq(text, ",") {
 		switch name {
-		case "tier":
-			p.Tier = true
-		case "busy":
-			p.Busy = true
-		case "writes":
-			p.Writes = true
-		case "cold":
-			p.Cold = true
-		case "restart":
-			p.Restart = true
-		case "targets":
-			p.Targets = true
-		case "store":
-			p.Store = true
-		case "transports":
-			p.Transports = true
-		case "replicas":
-			p.Replicas = true
-		case "mirror":
-			p.Mirror = true
+		case "steady":
+			p.Steady = true
 		case "fleet":
 			p.Fleet = true
 		case "aged":
 			p.Aged = true
 		default:
-			return fmt.Errorf("-parts %s: %q is none of tier, busy, writes, cold, restart, targets, store, transports, replicas, fleet, mirror and aged", text, name)
+			return fmt.Errorf("-parts %s: %q is none of steady, fleet and aged", text, name)
 		}
 	}
 	return nil
@@ -201,26 +173,38 @@ func (o *Options) validate() error {
 	if o.Time < 50*time.Millisecond || o.Time > time.Hour {
 		errs = append(errs, fmt.Errorf("-time %v is outside 50ms to 1h", o.Time))
 	}
-	if o.Size < 16<<20 || o.Size%fillBlock != 0 {
-		errs = append(errs, fmt.Errorf("-size must be a multiple of %d KiB, at least 16 MiB", fillBlock>>10))
-	}
-	if o.TierSize < 16<<20 || o.TierSize%(1<<20) != 0 {
-		errs = append(errs, errors.New("-tier-size must be a multiple of 1 MiB, at least 16 MiB"))
-	}
-	if o.Dirty < 16<<20 || o.Dirty%(1<<20) != 0 {
-		errs = append(errs, errors.New("-dirty must be a multiple of 1 MiB, at least 16 MiB"))
-	}
-	if o.TierTime < 50*time.Millisecond || o.TierTime > time.Hour {
-		errs = append(errs, fmt.Errorf("-tier-time %v is outside 50ms to 1h", o.TierTime))
+	if o.Size < 16<<20 || o.Size%(8<<20) != 0 {
+		errs = append(errs, errors.New("-size must be a multiple of 8 MiB, at least 16 MiB"))
 	}
 	if o.Volumes < 4 || o.Volumes > 4096 {
 		errs = append(errs, fmt.Errorf("-volumes %d is outside 4 to 4096", o.Volumes))
 	}
-	if o.Journal < 256<<20 {
-		errs = append(errs, errors.New("-journal is less than 256 MiB"))
+	if o.Journal < minJournal || o.Journal%minJournal != 0 {
+		errs = append(errs, errors.New("-journal must be a multiple of 128 MiB"))
 	}
-	if o.Destage < 3*destageParallel*objectBytes || o.Destage%fillBlock != 0 {
-		errs = append(errs, fmt.Errorf("-destage must be a multiple of %d KiB, at least %d MiB", fillBlock>>10, 3*destageParallel*objectBytes>>20))
+	if cases, err := regexp.Compile(o.Cases); err != nil || !slices.ContainsFunc(workloadKeys(), cases.MatchString) {
+		errs = append(errs, fmt.Errorf("-cases %q matches none of %s", o.Cases, strings.Join(workloadKeys(), ", ")))
+	}
+	for name := range strings.SplitSeq(cmp.Or(o.Targets, ours), ",") {
+		if !slices.Contains(targetNames(), name) {
+			errs = append(errs, fmt.Errorf("-targets: %q is none of %s", name, strings.Join(targetNames(), ", ")))
+		}
 	}
 	return errors.Join(errs...)
+}
+
+func workloadKeys() (keys []string) {
+	for _, w := range workloads {
+		if w.key != "" {
+			keys = append(keys, w.key)
+		}
+	}
+	return keys
+}
+
+func targetNames() (names []string) {
+	for _, t := range allTargets() {
+		names = append(names, t.name)
+	}
+	return names
 }

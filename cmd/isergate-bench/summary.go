@@ -7,35 +7,19 @@ import (
 
 // This file formats the README's figures.
 
-// times formats the ratio of a series to a peer.
-func (r *Report) times(s *Series, peer string) string {
-	if ratio := ratios(s, r.beside(s, peer), perSecond); ratio > 0 {
-		return number(ratio) + "×"
+func (r *Report) steadySummary() section {
+	t := table{{"Workload", "Queue depth", ours, "p99", "Rate vs. tgt", "vs. last release"}}
+	for w, s := range r.measured(ours) {
+		t = append(t, []string{w.name, fmt.Sprint(w.depth), w.rate(s), micro(s.Median.P99),
+			number(s.ratio(r.series(w, peerTgt))), number(s.ratio(r.series(w, release)))})
 	}
-	return "-"
-}
-
-func (r *Report) tierSummary() section {
-	t := table{{"Workload", "Queue depth", ours, "p99", "vs. " + peerTgt, "vs. " + peerS3backer}}
-	for _, l := range append(cachedLoads, skewedLoad) {
-		if s := r.find(l.tierID(ours)); s != nil && l != libiscsiLoad {
-			t = append(t, s.row(micro(s.Median.P99), r.times(s, peerTgt), r.times(s, peerS3backer)))
+	out := marked("summary steady", []table{t})
+	for w, s := range r.measured(fullCache) {
+		if w.mode == skewed {
+			out.about = append(out.about, fmt.Sprintf("With ten times as much data as read cache, skewed 4 KiB reads get %s.", w.rate(s)))
 		}
 	}
-	return marked("summary tier", []table{t})
-}
-
-func (r *Report) busySummary() section {
-	small, bulk, sustained := r.find(smallNeighbour.tierID(ours)), r.find(bulkNeighbour.tierID(ours)), r.find(sustainedLoad.tierID(ours))
-	if small == nil || bulk == nil || sustained == nil {
-		return marked("summary busy", nil)
-	}
-	tgt := r.beside(small, peerTgt)
-	return marked("summary busy", nil,
-		fmt.Sprintf("Sustained for %.0f s, random writes run at %s IOPS.", sustainedTimes*r.Options.TierTime.Seconds(), sustained.rate()),
-		fmt.Sprintf("Beside a bulk writer on another volume, a 4 KiB writer at depth 1 gets %s IOPS with a p99 of %s; tgt gives %s and %s.",
-			small.rate(), micro(small.Median.P99), tgt.rate(), micro(tgt.Median.P99)),
-		fmt.Sprintf("The bulk writer gets %s MB/s, %s tgt's rate.", bulk.rate(), r.times(bulk, peerTgt)))
+	return out
 }
 
 func (r *Report) fleetSummary() section {

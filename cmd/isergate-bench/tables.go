@@ -1,10 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"iter"
+	"maps"
 	"slices"
 	"strings"
-	"time"
+
+	"github.com/isergate/isergate/gateway/units"
 )
 
 // table is a heading row followed by the rows of figures. It has at most eight columns; the JSON
@@ -22,166 +26,122 @@ func marked(mark string, tables []table, about ...string) section {
 	return section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, about}
 }
 
-// sections returns the tables that have figures. The last section carries the run's notes.
-func (r *Report) sections() []section { return r.sectionsOf(r.Machine.provenance()) }
-
-// sectionsOf is sections with the given provenance, which may be empty, below each table.
-func (r *Report) sectionsOf(provenance string) (out []section) {
-	o := r.Options
-	add := func(mark string, each time.Duration, tables ...table) {
-		if tables = slices.DeleteFunc(tables, func(t table) bool { return len(t) == 1 }); len(tables) == 0 {
-			return
+// sections returns the tables that have figures. The first carries the run's notes.
+func (r *Report) sections() (out []section) {
+	add := func(mark string, t table, about ...string) {
+		if len(t) > 1 {
+			out = append(out, marked("bench "+mark, []table{t}, about...))
 		}
-		about := provenance
-		if mark != "bench fleet" && mark != "bench aged" { // they run once
-			about += fmt.Sprintf("; %d rounds", o.Rounds)
-		}
-		if each > 0 {
-			about += fmt.Sprintf(", %v per workload", each)
-		} else if o.Lease > 0 && mark == "bench fleet" {
-			about += fmt.Sprintf(", a lease of %v", o.Lease)
-		}
-		s := marked(mark, tables)
-		if about = strings.TrimLeft(about, ";, "); about != "" {
-			s.about = []string{about + "."}
-		}
-		out = append(out, s)
 	}
-	add("bench tier", o.TierTime, r.tierTable(), r.secondTable())
-	add("bench busy", o.TierTime, r.busyTable())
-	add("bench writes", o.TierTime, r.writesTable())
-	add("bench cold", 0, r.coldTable())
-	add("bench restart", 0, r.restartTable())
-	add("bench", o.Time, r.tgtTable(), r.baselineTable())
-	add("bench transports", o.Time, r.transportTable())
-	add("bench replicas", o.Time, r.replicaTable())
-	add("bench mirror", o.TierTime, r.mirrorTable())
-	add("bench aged", 0, r.agedTable())
-	add("bench fleet", 0, r.fleetTable())
-	if len(out) == 0 {
-		out = []section{{begin: "<!-- bench begin -->", end: "<!-- bench end -->"}}
+	o, measured := r.Options, "Measured "+r.Machine.provenance()+"."
+	add("steady", r.steadyTable(), measured,
+		fmt.Sprintf("Journal: %v. Data: %v. Each workload ran for %d × %v on each target.", units.Size(o.Journal), units.Size(o.Size), o.Rounds, o.Time))
+	add("variants", r.variantTable())
+	add("costs", r.costTable())
+	add("serial", r.serialTable())
+	add("aged", r.agedTable(), measured)
+	add("fleet", r.fleetTable(), measured)
+	if len(out) > 0 {
+		out[0].about = append(out[0].about, r.Notes...)
 	}
-	last := &out[len(out)-1]
-	if o.Profile != "" {
-		last.about = append(last.about, "The first round was profiled.")
-	}
-	last.about = append(last.about, r.Notes...)
 	return out
 }
 
-func (r *Report) tierTable() table {
-	t := table{{"Workload", "Depth", ours, "p99", peerTgt, "Ratio", peerS3backer, "Ratio"}}
-	for _, l := range append(cachedLoads, skewedLoad) {
-		if s := r.find(l.tierID(ours)); s != nil {
-			tgt, s3backer := r.beside(s, peerTgt), r.beside(s, peerS3backer)
-			t = append(t, s.row(micro(s.Median.P99), tgt.rate(), s.spread(tgt), s3backer.rate(), number(ratios(s, s3backer, perSecond))))
+// measured yields the workloads for which a target has all rounds.
+func (r *Report) measured(target string) iter.Seq2[workload, *Series] {
+	return func(yield func(workload, *Series) bool) {
+		for _, w := range workloads {
+			if s := r.series(w, target); len(s.Samples) >= r.Options.Rounds && !yield(w, s) {
+				return
+			}
+		}
+	}
+}
+
+func (r *Report) steadyTable() table {
+	t := table{{"Workload", "Depth", ours, "p99", "p99 of tgt", "vs. tgt", "By fio", "vs. last release"}}
+	for w, s := range r.measured(ours) {
+		tgt := r.series(w, peerTgt)
+		t = append(t, []string{w.name, fmt.Sprint(w.depth), w.rate(s), micro(s.Median.P99), micro(tgt.Median.P99), s.spread(tgt),
+			number(r.series(w, oursByFio).ratio(r.series(w, tgtByFio))), s.spread(r.series(w, release))})
+	}
+	return t
+}
+
+func (r *Report) variantTable() table {
+	t := table{{"Variant", "Workload", "Rate", "Ratio", "CPU, µs", "Disk writes", "Disk reads", "Downloads"}}
+	for _, v := range allTargets() {
+		for w, s := range r.measured(v.name) {
+			if m := s.Median; v.label != "" {
+				t = append(t, []string{v.label, w.name, w.rate(s), s.spread(r.series(w, v.baseline)), number(m.CPUPerOp),
+					perByte(m.DiskWritten), perByte(m.DiskRead), perByte(m.Downloaded)})
+			}
 		}
 	}
 	return t
 }
 
-func (r *Report) secondTable() table {
-	t := table{{"Workload", "Depth", ours, peerSecond, "Ratio"}}
-	for _, l := range cachedLoads {
-		if s, second := r.find(l.tierID(ours)), r.find(l.tierID(peerSecond)); s != nil && second != nil {
-			t = append(t, s.row(second.rate(), s.spread(second)))
+// costTable has the last release's figures in parentheses.
+func (r *Report) costTable() table {
+	t := table{{"Workload", "CPU, µs", "CPU of tgt", "Disk writes", "Disk reads", "Downloads"}}
+	for w, s := range r.measured(ours) {
+		m, old := s.Median, r.series(w, release).Median
+		both := func(format func(float64) string, now, before float64) string {
+			if old.Operations == 0 {
+				return format(now)
+			}
+			return format(now) + " (" + format(before) + ")"
+		}
+		if w.mode != besideBulk {
+			t = append(t, []string{w.name, both(number, m.CPUPerOp, old.CPUPerOp), number(r.series(w, peerTgt).Median.CPUPerOp),
+				both(perByte, m.DiskWritten, old.DiskWritten), both(perByte, m.DiskRead, old.DiskRead), both(perByte, m.Downloaded, old.Downloaded)})
 		}
 	}
 	return t
 }
 
-func (r *Report) coldTable() table {
-	t := table{{"Workload", "Depth", ours, "p99", fmt.Sprint(coldDepth, " parallel GETs"), "Ratio"}}
-	if s := r.find(coldLoad.tierID(ours)); s != nil {
-		gets := r.beside(s, rawGet)
-		t = append(t, s.row(micro(s.Median.P99), gets.rate(), s.spread(gets)))
-	}
-	return t
-}
-
-func (r *Report) tgtTable() table {
-	t := table{{"Workload", "Depth", ours, peerTgt, "Ratio", "CPU ratio"}}
-	for _, c := range r.Comparisons {
-		if c.Peer == peerTgt {
-			s := r.find(ID{c.Load, c.Depth, c.Class, ours})
-			tgt := r.beside(s, peerTgt)
-			t = append(t, s.row(tgt.rate(), s.spread(tgt), number(c.CPU)))
+// serialTable lists the serial goroutines that use at least a tenth as much CPU as the busiest.
+func (r *Report) serialTable() table {
+	t := table{{"Workload", "CPU per operation, µs", "Ceiling, IOPS"}}
+	for _, v := range []struct{ target, suffix string }{{ours, ""}, {overISER, ", iSER"}, {forwarded, ", forwarded"}} {
+		for w, s := range r.measured(v.target) {
+			used := func(function string) float64 { return median(s.Serial[function]) }
+			busiest := slices.SortedFunc(maps.Keys(s.Serial), func(a, b string) int { return cmp.Or(cmp.Compare(used(b), used(a)), cmp.Compare(a, b)) })
+			var list []string
+			for _, function := range busiest {
+				if used(function) >= used(busiest[0])/10 {
+					list = append(list, fmt.Sprintf("`%s` %s", function, number(used(function))))
+				}
+			}
+			if list != nil && w.key != "" && w.depth > 1 {
+				t = append(t, []string{w.name + v.suffix, strings.Join(list, ", "), number(1e6 / used(busiest[0]))})
+			}
 		}
 	}
 	return t
 }
 
-func (r *Report) baselineTable() table {
-	t := table{{"Workload", "Depth", ours, "Baseline", "Ratio"}}
-	for _, c := range r.Comparisons {
-		if c.Peer != peerTgt {
-			s := r.find(ID{c.Load, c.Depth, c.Class, ours})
-			baseline := r.beside(s, c.Peer)
-			t = append(t, s.row(c.Peer+": "+baseline.rate(), s.spread(baseline)))
-		}
+// rate formats the median speed of a series of this workload.
+func (w workload) rate(s *Series) string {
+	if w.block < 64<<10 {
+		return number(s.Median.PerSecond) + " IOPS"
 	}
-	return t
+	return number(s.Median.MBPerSecond) + " MB/s"
 }
 
-func (r *Report) transportTable() table {
-	t := table{{"Workload", "Depth", overISER, overTCP, "Ratio", "CPU ratio", "Bare TCP"}}
-	for _, c := range r.Transports {
-		s := r.find(ID{c.Load, c.Depth, c.Class, overISER})
-		stream := Series{ID: s.ID, Median: c.Stream}
-		t = append(t, s.row(r.beside(s, overTCP).rate(), number(c.Rate), number(c.CPU), stream.rate()))
-	}
-	return t
-}
-
-func (r *Report) replicaTable() table {
-	t := table{{"Workload", "Depth", "Three nodes", "Added latency", "Bare replicas"}}
-	for _, c := range r.Replicas {
-		s := r.find(ID{c.Load, c.Depth, classReplicated, threeNodes})
-		t = append(t, s.row(micro(c.Added), micro(c.Bare)))
-	}
-	return t
-}
-
-// beside returns the series of s's load on another target, which is empty if it was not measured.
-func (r *Report) beside(s *Series, target string) *Series {
-	if other := r.find(ID{s.Load, s.Depth, s.Class, target}); other != nil {
-		return other
-	}
-	return &Series{}
-}
-
-func perSecond(s *Sample) float64 { return s.PerSecond }
-
-// speed returns the field that tables show for this series, and its unit.
-func (s *Series) speed() (field func(*Sample) float64, unit string) {
-	if strings.HasPrefix(s.Load, "4 KiB") {
-		return perSecond, "IOPS"
-	}
-	return func(s *Sample) float64 { return s.MBPerSecond }, "MB/s"
-}
-
-// rate formats the median speed, without its unit.
-func (s *Series) rate() string {
-	field, _ := s.speed()
-	return number(field(&s.Median))
-}
-
-// row returns the series' workload, depth and speed, followed by more.
-func (s *Series) row(more ...string) []string {
-	name := map[string]string{classCold: "Cold ", classDestage: "Upload of "}[s.Class] + s.Load
-	_, unit := s.speed()
-	return append([]string{name, fmt.Sprint(s.Depth), s.rate() + " " + unit}, more...)
-}
+// ratio returns the median ratio of the rates, or 0 if there is none.
+func (s *Series) ratio(other *Series) float64 { return median(roundRatios(s, other)) }
 
 // spread formats the median and range of the ratios of s to other.
 func (s *Series) spread(other *Series) string {
-	field, _ := s.speed()
-	v := roundRatios(s, other, field)
+	v := roundRatios(s, other)
 	if len(v) < 2 {
 		return number(median(v))
 	}
 	return fmt.Sprintf("%s (%s–%s)", number(median(v)), number(slices.Min(v)), number(slices.Max(v)))
 }
+
+func perByte(v float64) string { return fmt.Sprintf("%.2f", v) }
 
 // number formats v with about three digits.
 func number(v float64) string {

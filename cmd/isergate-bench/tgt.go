@@ -2,20 +2,18 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"time"
-
-	"github.com/isergate/isergate/iser/initiator"
-	"github.com/isergate/isergate/iser/initiator/bench"
 )
 
-// errNoTgt: the peer cannot be measured on this machine.
-var errNoTgt = errors.New("tgt is not measured")
+func canRunTgt() bool {
+	_, err := exec.LookPath("tgtd")
+	return err == nil && os.Geteuid() == 0
+}
 
 // writeThrough is what tgt-admin makes of "write-cache off": a caching page without WCE. tgtd then calls fdatasync
 // after each write. Its default is WCE, and writes stay in the page cache.
@@ -41,16 +39,8 @@ type tgt struct {
 	process *process
 }
 
-// newTgt starts tgtd with files of size bytes; its process and its control socket are gone after close.
+// newTgt starts tgtd with files of size bytes.
 func (h *harness) newTgt(ctx context.Context, size int64) (*tgt, error) {
-	for _, program := range []string{"tgtd", "tgtadm"} {
-		if _, err := exec.LookPath(program); err != nil {
-			return nil, fmt.Errorf("%w: %w (Debian package tgt)", errNoTgt, err)
-		}
-	}
-	if os.Geteuid() != 0 {
-		return nil, fmt.Errorf("%w: tgtd runs as root only", errNoTgt)
-	}
 	port, err := h.holdPort()
 	if err != nil {
 		return nil, err
@@ -59,11 +49,9 @@ func (h *harness) newTgt(ctx context.Context, size int64) (*tgt, error) {
 	if t.process, err = h.launcher.start("tgtd", h.dir, exec.Command("tgtd", "-f", "-C", t.control, "--iscsi", "portal="+t.portal)); err != nil {
 		return nil, err
 	}
-	if err := t.configure(ctx, size); err != nil {
-		t.close()
-		return nil, err
-	}
-	return t, nil
+	h.cleanup = append(h.cleanup, t.close)
+	h.report.Machine.Tgt = output("tgtd", "--version")
+	return t, t.configure(ctx, size)
 }
 
 func (t *tgt) configure(ctx context.Context, size int64) error {
@@ -79,7 +67,7 @@ func (t *tgt) configure(ctx context.Context, size int64) error {
 	for _, v := range sessionValues {
 		steps = append(steps, []string{"--op", "update", "--mode", "target", "--tid", "1", "--name", v.name, "--value", v.value})
 	}
-	for lun := 1; lun <= 2; lun++ {
+	for lun := dataLUN; lun <= commitLUN; lun++ {
 		image := filepath.Join(t.h.dir, fmt.Sprintf("tgt-lun%d", lun))
 		if err := os.WriteFile(image, nil, 0o600); err != nil {
 			return err
@@ -87,11 +75,10 @@ func (t *tgt) configure(ctx context.Context, size int64) error {
 		if err := os.Truncate(image, size); err != nil {
 			return err
 		}
-		steps = append(steps, []string{"--op", "new", "--mode", "logicalunit", "--tid", "1", "--lun", strconv.Itoa(lun), "-b", image})
+		steps = append(steps, []string{"--op", "new", "--mode", "logicalunit", "--tid", "1", "--lun", strconv.Itoa(lun), "-b", image},
+			[]string{"--op", "update", "--mode", "logicalunit", "--tid", "1", "--lun", strconv.Itoa(lun), "--params", writeThrough})
 	}
-	steps = append(steps,
-		[]string{"--op", "update", "--mode", "logicalunit", "--tid", "1", "--lun", "2", "--params", writeThrough},
-		[]string{"--op", "bind", "--mode", "target", "--tid", "1", "-I", "ALL"})
+	steps = append(steps, []string{"--op", "bind", "--mode", "target", "--tid", "1", "-I", "ALL"})
 	for _, step := range steps {
 		if err := t.admin(ctx, step...); err != nil {
 			return err
@@ -115,26 +102,4 @@ func (t *tgt) close() {
 	t.process.kill()
 	_ = os.Remove("/var/run/tgtd/socket." + t.control)
 	_ = os.Remove("/var/run/tgtd/socket." + t.control + ".lock")
-}
-
-// unit returns a LUN as a target of measurements.
-func (t *tgt) unit(lun uint16) *target {
-	open := bench.OpenLUN(initiator.Options{Portal: t.portal, InitiatorName: initiatorName, TargetName: targetName}, lun)
-	return &target{
-		url:  fmt.Sprintf("iscsi://%s/%s/%d", t.portal, targetName, lun),
-		name: peerTgt, cpu: func() (time.Duration, error) { return cpu(t.process.cmd.Process.Pid) }, open: open,
-		settle: flusher(open),
-	}
-}
-
-// flusher returns a function that sends SYNCHRONIZE CACHE in a session of its own.
-func flusher(open func(context.Context) (*bench.Opened, error)) func(context.Context) error {
-	return func(ctx context.Context) error {
-		u, err := open(ctx)
-		if err != nil {
-			return err
-		}
-		defer u.Close()
-		return u.Unit.Flush(ctx)
-	}
 }

@@ -1,0 +1,22 @@
+package main
+
+import (
+	"testing"
+	"time"
+)
+
+func FuzzParseFio(f *testing.F) {
+	out := []byte(`a warning {"jobs": [{"error": 0, "read": {"total_ios": 7, "runtime": 999}, "write": {"total_ios": 3, "runtime": 1000}}]}`)
+	if r, err := parseFio(out); err != nil || r.Operations != 10 || r.Elapsed != time.Second {
+		f.Errorf("%v, %v", r, err)
+	}
+	if _, err := parseFio([]byte(`{"jobs": [{"error": 5}]}`)); err == nil {
+		f.Error("a failed job was accepted")
+	}
+	f.Add(out)
+	f.Fuzz(func(t *testing.T, out []byte) {
+		if r, err := parseFio(out); err == nil && r.Elapsed <= 0 {
+			t.Errorf("the job took %v", r.Elapsed)
+		}
+	})
+}
