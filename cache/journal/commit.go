@@ -346,6 +346,8 @@ func (j *Journal) beginSegment() error {
 	old, s := j.live[len(j.live)-1], j.free[0]
 	j.free = append(j.free[:0], j.free[1:]...)
 	j.space.free--
+	j.leaving, j.meanBatch = s, int64(old.next)*BlockSize/int64(len(old.batches)+1)
+	pool := j.pool
 	tail := j.live[0].generation
 	sealed := old.sealed
 	seal := batchHeader{
@@ -374,6 +376,10 @@ func (j *Journal) beginSegment() error {
 		}
 		j.nextNumber++
 		j.prevCRC = crc
+	}
+	s, err := j.offer(pool, s)
+	if err != nil {
+		return fmt.Errorf("exchange segment: %w", err)
 	}
 	return j.activate(s, old.generation+1, tail)
 }

@@ -130,6 +130,9 @@ func (l *life) run(seed uint64) (image *vfs.Mem, synced uint64, err error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	if seed%3 == 0 {
+		j.SetPool(&greedyPool{fs: fs, bytes: opts.SegmentBytes})
+	}
 	if err := l.checkReplay(j, got); err != nil {
 		j.Close()
 		return nil, 0, err

@@ -37,17 +37,20 @@ func (j *Journal) createSlot(slot int) (*segment, error) {
 }
 
 // openSlot opens segment file number slot.
-func (j *Journal) openSlot(slot int) (*segment, error) {
+func (j *Journal) openSlot(slot int) (*segment, error) { return j.openFile(slot, j.slotPath(slot)) }
+
+// openFile opens a file that has, or will get, the name of a slot.
+func (j *Journal) openFile(slot int, path string) (*segment, error) {
 	s := &segment{slot: slot, path: j.slotPath(slot), blocks: uint32(j.opts.SegmentBytes / BlockSize)}
 	var err error
-	if s.file, err = j.opts.FS.OpenFile(s.path, os.O_RDWR, 0); err != nil {
+	if s.file, err = j.opts.FS.OpenFile(path, os.O_RDWR, 0); err != nil {
 		return nil, err
 	}
 	s.out = s.file
 	if j.cached {
 		return s, nil
 	}
-	direct, err := j.opts.FS.OpenFile(s.path, os.O_RDWR|vfs.Direct, 0)
+	direct, err := j.opts.FS.OpenFile(path, os.O_RDWR|vfs.Direct, 0)
 	if err == nil {
 		s.out = direct
 	} else if !noDirect(err) {

@@ -51,6 +51,10 @@ type Journal struct {
 	stopped  bool // stop is closed
 	closed   bool
 
+	pool      Pool     // may be nil
+	leaving   *segment // taken from free, and not yet overwritten or handed to the pool
+	meanBatch int64    // bytes, in the segment that was sealed last
+
 	// Of who commits, set up by Open.
 	pace       pace
 	nextNumber uint64 // of the next batch

@@ -2,9 +2,7 @@ package journal
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 
 	"github.com/isergate/isergate/cache/vfs"
@@ -112,21 +110,10 @@ func (j *Journal) read(ctx context.Context, s *segment, at int64, b []byte) erro
 }
 
 func (j *Journal) readBlocks(ctx context.Context, s *segment, block uint32, b []byte) error {
-	if err := readAnnounced(ctx, s.file, b, int64(block)*BlockSize); err != nil {
+	if err := vfs.ReadAnnounced(ctx, s.file, b, int64(block)*BlockSize); err != nil {
 		return fmt.Errorf("journal: read %s, block %d: %w", s.path, block, err)
 	}
 	return j.check(s, block, b)
-}
-
-// readAnnounced fills p, and calls vfs.WillWait first unless the page cache has the data.
-func readAnnounced(ctx context.Context, f vfs.File, p []byte, at int64) error {
-	err := vfs.TryReadAt(f, p, at)
-	if errors.Is(err, vfs.ErrWouldBlock) {
-		vfs.WillWait(ctx)
-		runtime.Gosched() // a blocked read keeps its processor, so let other commands start theirs
-		_, err = f.ReadAt(p, at)
-	}
-	return err
 }
 
 const wrongChecksum = "payload checksum is wrong"

@@ -103,7 +103,7 @@ func (r *recovery) run() error {
 // openSlots opens the segment files and reads their headers. It returns the names of leftovers.
 func (r *recovery) openSlots() (leftovers []string, err error) {
 	j := r.j
-	infos, err := j.opts.FS.ReadDir(j.opts.Dir)
+	infos, err := j.finishSwaps()
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
@@ -117,7 +117,7 @@ func (r *recovery) openSlots() (leftovers []string, err error) {
 			leftovers = append(leftovers, filepath.Join(j.opts.Dir, info.Name))
 			continue
 		}
-		if r.noteSpillName(info.Name) {
+		if r.noteSpillName(info.Name) || strings.HasPrefix(info.Name, PoolPrefix) {
 			continue
 		}
 		if info.Dir || !isSlotName(info.Name) {

@@ -33,6 +33,9 @@ func (b Blocks) slot(generation uint64) *segment {
 	if i, ok := j.findFreeLocked(generation); ok {
 		return j.free[i]
 	}
+	if j.leaving != nil && j.leaving.former == generation {
+		return j.leaving
+	}
 	return j.byGen[generation]
 }
 
@@ -56,6 +59,15 @@ func (b Blocks) NextReused() uint64 {
 	defer j.mu.Unlock()
 	slots := uint64(len(j.slots))
 	return max(j.live[len(j.live)-1].generation+1, slots) - slots
+}
+
+// Head returns the active generation, and the mean size of a batch in the segment before it. That is 0
+// until a segment has been sealed since Open.
+func (b Blocks) Head() (generation uint64, batchBytes int64) {
+	j := b.j
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.live[len(j.live)-1].generation, j.meanBatch
 }
 
 // Sums appends the checksums of n blocks of synced payload. It appends nothing once the segment is free.
@@ -96,7 +108,7 @@ func (b Blocks) ReadFor(ctx context.Context, generation uint64, block uint32, p 
 	case b.j.kept.read(Location{generation, block}, 0, [][]byte{p}):
 		return nil
 	default:
-		err = readAnnounced(ctx, s.file, p, at)
+		err = vfs.ReadAnnounced(ctx, s.file, p, at)
 	}
 	if !b.Holds(generation) {
 		return ErrReleased

@@ -3,6 +3,7 @@ package vfs
 import (
 	"context"
 	"errors"
+	"runtime"
 
 	"golang.org/x/sys/unix"
 )
@@ -31,6 +32,17 @@ func TryReadAt(f File, p []byte, off int64) error {
 // WillWait tells the owner of ctx that the caller is about to wait for a device, by asking for Done as
 // every other wait does. A connection that runs a command inline then receives on another goroutine.
 func WillWait(ctx context.Context) { _ = ctx.Done() }
+
+// ReadAnnounced fills p, and calls WillWait first unless the page cache has the data.
+func ReadAnnounced(ctx context.Context, f File, p []byte, off int64) error {
+	err := TryReadAt(f, p, off)
+	if errors.Is(err, ErrWouldBlock) {
+		WillWait(ctx)
+		runtime.Gosched() // a blocked read keeps its processor, so let other commands start theirs
+		_, err = f.ReadAt(p, off)
+	}
+	return err
+}
 
 func (f *osFile) readNoWait(p []byte, off int64) (int, error) {
 	f.mu.RLock()

@@ -14,3 +14,14 @@ func (f *osFile) Prefetch(off, n int64) bool {
 	defer f.mu.RUnlock()
 	return !f.closed && unix.Fadvise(f.fd, off, n, unix.FADV_WILLNEED) == nil
 }
+
+// DropCached removes the clean pages of a file from the page cache, if it has one.
+func DropCached(f File) {
+	if o, ok := f.(*osFile); ok {
+		o.mu.RLock()
+		defer o.mu.RUnlock()
+		if !o.closed {
+			_ = unix.Fadvise(o.fd, 0, 0, unix.FADV_DONTNEED) // only an optimization
+		}
+	}
+}
