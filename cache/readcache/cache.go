@@ -76,6 +76,8 @@ type Options struct {
 	// OnTruncation is called, from a goroutine of the cache, when the Disk finds that its file has been
 	// truncated. The Disk stays in use. It may be nil.
 	OnTruncation func(error)
+	// OnGrowth is called when the Disk's file has grown. It must not block or use the cache, and may be nil.
+	OnGrowth func()
 	// Registerer gets the metrics; nil means none.
 	Registerer prometheus.Registerer
 	// Logger; nil means slog.Default.

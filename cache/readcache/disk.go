@@ -21,7 +21,7 @@ import (
 // volume, and the unit in which a Disk allocates and evicts.
 const LineSectors = 128
 
-// The data file is a sequence of groups. A group has the seals of 64 slots (see seal), followed by
+// In version 1, the data file is a sequence of groups. A group has the seals of 64 slots (see seal), followed by
 // the data of those slots.
 const (
 	sectorBytes  = 512
@@ -63,6 +63,7 @@ type Disk struct {
 	c               *Cache
 	fs              vfs.FS
 	path            string
+	size            int64
 	maxSlots        uint32
 	file, indexFile vfs.File
 	packsFile       vfs.File // nil until there are packs; the writer sets it under mu
@@ -70,6 +71,9 @@ type Disk struct {
 	up       atomic.Bool // changed under mu; the index must not be searched once it is false
 	unsynced atomic.Bool
 	packing  atomic.Bool
+
+	interleaved, mayInterleave atomic.Bool
+
 	// writes counts, by slot modulo its length, the writes that began and those that ended. Readers
 	// use it to tell a concurrent write from corruption.
 	writes   [256]atomic.Uint32
@@ -87,6 +91,7 @@ type Disk struct {
 	mu        sync.Mutex // guards what follows and the volumes; never held across I/O
 	index     index
 	models    models
+	share     Share
 	byTag     map[uint64]volumeRef
 	numbers   []uint32  // free places in index.volumes
 	pruneAt   int       // a length of byTag
@@ -108,7 +113,7 @@ type Disk struct {
 // cache. If size is 0 or the files are unusable, the Disk stores nothing. Call it at most once.
 func (c *Cache) OpenDisk(fs vfs.FS, path string, size int64) *Disk {
 	d := &Disk{
-		c: c, fs: fs, path: path, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]volumeRef{},
+		c: c, fs: fs, path: path, size: size, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]volumeRef{},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), progress: make(chan struct{}),
 		warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}

@@ -1,7 +1,6 @@
 package readcache
 
 import (
-	"cmp"
 	"context"
 	"slices"
 )
@@ -49,20 +48,14 @@ type blockMove struct {
 func (d *Disk) copyBlocks(s uint32, moves []blockMove) error {
 	for i := range moves {
 		m := &moves[i]
-		dataAt, sealsAt := offsets(s, m.from)
-		if err := d.readSealed(context.Background(), m.data[:], m.seals[:], dataAt, sealsAt); err != nil {
-			d.readFailed(dataAt, err)
+		if err := d.readSealed(context.Background(), s, m.from, m.data[:], m.seals[:]); err != nil {
+			d.readFailed(d.dataOffset(s, m.from), err)
 			clear(m.seals[:])
 		}
 	}
 	for i := range moves {
 		m := &moves[i]
-		dataAt, sealsAt := offsets(m.slot, m.at)
-		d.writesOf(m.slot).Add(1)
-		_, dataErr := d.file.WriteAt(m.data[:], dataAt)
-		_, sealsErr := d.file.WriteAt(m.seals[:], sealsAt)
-		d.endWrite(m.slot, m.at, blockSectors, false)
-		if err := cmp.Or(dataErr, sealsErr); err != nil {
+		if err := d.writeSealed(m.slot, m.at, false, m.seals[:], m.data[:]); err != nil {
 			return err
 		}
 	}

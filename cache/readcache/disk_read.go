@@ -1,16 +1,12 @@
 package readcache
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"runtime"
 	"slices"
 	"sync"
 
 	"github.com/zeebo/xxh3"
-
-	"github.com/isergate/isergate/cache/vfs"
 )
 
 // Piece is a whole number of sectors, at least one, that lie in one line and have one version.
@@ -84,10 +80,13 @@ func (v *DiskVolume) readAdjacent(ctx context.Context, pieces []Piece, data []by
 	for i := range spans {
 		s := &spans[i]
 		s.writes = d.writesOf(s.slot).Load()
-		dataAt, sealsAt := offsets(s.slot, uint64(s.at))
 		lo, hi := int(s.from), int(s.to)
-		if err := d.readSealed(ctx, data[lo*sectorBytes:hi*sectorBytes], seals[lo*sealBytes:hi*sealBytes], dataAt, sealsAt); err != nil {
-			d.readFailed(dataAt, err)
+		if err := d.readSealed(ctx, s.slot, uint64(s.at), data[lo*sectorBytes:hi*sectorBytes], seals[lo*sealBytes:hi*sealBytes]); err != nil {
+			if d.vacated(s.slot) { // the line may have moved
+				v.readAdjacent(ctx, pieces, data, false)
+				return
+			}
+			d.readFailed(d.dataOffset(s.slot, uint64(s.at)), err)
 			v.forget(from, to)
 			return
 		}
@@ -103,9 +102,8 @@ func (v *DiskVolume) readAdjacent(ctx context.Context, pieces []Piece, data []by
 		p.Found = diff == 0
 		hit = hit || p.Found
 		if !p.Found && diff>>contentBits == 0 && !slices.ContainsFunc(spans, d.wasWritten) {
-			dataAt, _ := offsets(spans[0].slot, uint64(spans[0].at))
 			d.c.stats.corrupt.Inc()
-			d.warn(dataAt, errChecksum)
+			d.warn(d.dataOffset(spans[0].slot, uint64(spans[0].at)), errChecksum)
 			v.forget(p.Sector, p.end())
 		}
 	}
@@ -158,24 +156,6 @@ func (d *Disk) readFailed(offset int64, err error) {
 	d.c.stats.mediaErrors.Inc()
 	d.warn(offset, err)
 	raise(d.wake) // the writer looks for a truncation
-}
-
-// readSealed reads data and its seals. If both come from the disk, they are read concurrently.
-func (d *Disk) readSealed(ctx context.Context, data, seals []byte, dataAt, sealsAt int64) error {
-	sealsErr, dataErr := vfs.TryReadAt(d.file, seals, sealsAt), vfs.TryReadAt(d.file, data, dataAt)
-	if errors.Is(sealsErr, vfs.ErrWouldBlock) || errors.Is(dataErr, vfs.ErrWouldBlock) {
-		vfs.WillWait(ctx)
-		// A blocked read keeps its processor until the runtime notices, which limits the disk's
-		// queue depth to about GOMAXPROCS. Let other commands start their reads first.
-		runtime.Gosched()
-	}
-	if errors.Is(sealsErr, vfs.ErrWouldBlock) {
-		_, sealsErr = d.file.ReadAt(seals, sealsAt)
-	}
-	if errors.Is(dataErr, vfs.ErrWouldBlock) {
-		_, dataErr = d.file.ReadAt(data, dataAt)
-	}
-	return cmp.Or(sealsErr, dataErr)
 }
 
 var errChecksum = errors.New("checksum mismatch")

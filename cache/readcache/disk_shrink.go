@@ -56,7 +56,10 @@ func TrimDisk(files vfs.FS, path string, size int64) error {
 // writes matter more. A concurrent read of such a slot is a miss. Only the writer calls it.
 func (d *Disk) shrink() error {
 	x := &d.index
-	if !d.Up() || x.slots == 0 {
+	d.mu.Lock()
+	borrowed := d.share.Borrowed > 0 // that store shrinks first
+	d.mu.Unlock()
+	if !d.Up() || x.slots == 0 || borrowed {
 		return nil
 	}
 	keep := affordable(d.fs, d.path, x.slots, d.c.o.ReserveBytes)
@@ -67,16 +70,29 @@ func (d *Disk) shrink() error {
 		return err
 	}
 	d.c.o.Logger.Warn("read cache shrinks: its file system is nearly full", "path", d.path, "bytes", fileBytes(keep))
-	for s := x.slots; s > keep; s-- {
+	for x.slots > keep {
 		d.mu.Lock()
-		x.clearSlot(s)
-		x.unlink(s)
-		d.dirty.remove(s, x.entries[s].dirty)
-		d.fresh.remove(s, x.entries[s].dirty)
-		x.entries[s], x.slots = entry{}, s-1
+		d.removeLastLocked()
 		d.mu.Unlock()
 	}
 	d.fullAt = time.Now()
-	// The data goes first, because saving the index may need space.
+	return d.truncateFiles()
+}
+
+// removeLastLocked takes the last slot out of the index, whatever it holds.
+func (d *Disk) removeLastLocked() {
+	x := &d.index
+	s := x.slots
+	x.clearSlot(s)
+	x.unlink(s)
+	d.dirty.remove(s, x.entries[s].dirty)
+	d.fresh.remove(s, x.entries[s].dirty)
+	x.entries[s], x.slots = entry{}, s-1
+}
+
+// truncateFiles cuts the files to the slots of the index. The data goes first, because saving the index
+// may need space.
+func (d *Disk) truncateFiles() error {
+	keep := d.index.slots
 	return errors.Join(d.file.Truncate(fileBytes(keep)), d.saveIndex(), d.savePacks(), d.indexFile.Truncate(indexFileBytes(keep)))
 }

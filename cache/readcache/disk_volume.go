@@ -160,7 +160,7 @@ func (d *Disk) PinLimit() int64 {
 	slots := int64(d.maxSlots)
 	if free, err := d.fs.Free(filepath.Dir(d.path)); err == nil {
 		d.mu.Lock()
-		slots = min(slots, int64(d.index.slots)+slotsIn(free-d.c.o.ReserveBytes))
+		slots = min(slots, int64(d.index.slots)+slotsIn(min(free-d.c.o.ReserveBytes, d.size)+d.share.Borrowed))
 		d.mu.Unlock()
 	}
 	return slots * 9 / 10 * lineBytes

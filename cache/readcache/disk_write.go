@@ -256,6 +256,7 @@ func (d *Disk) apply(updates []update) {
 			d.fail(err)
 		}
 	}
+	d.prefetchSmall(updates)
 	var y fair.Yielder
 	for ; len(updates) > 0; y.Step() {
 		u, n := &updates[0], 1
@@ -306,19 +307,17 @@ func (d *Disk) store(run []update) error {
 		d.c.stats.mediaSkipped.Inc()
 		return err
 	}
-	dataAt, sealsAt := offsets(s, at)
-	d.writesOf(s).Add(1)
-	if err = d.writeData(run, dataAt); err == nil {
-		seals := d.scratch[:0] // after the write, which has brought the data into the processor's cache
-		for i := range run {
-			for part, sector := &run[i], run[i].from; sector < part.to; sector++ {
-				seals = le.AppendUint64(seals, u.v.seal(part.version, sector, part.data[(sector-part.from)*sectorBytes:]))
-			}
+	seals := d.scratch[:0]
+	d.vector = d.vector[:0]
+	for i := range run {
+		part := &run[i]
+		d.vector = append(d.vector, part.data)
+		for sector := part.from; sector < part.to; sector++ {
+			seals = le.AppendUint64(seals, u.v.seal(part.version, sector, part.data[(sector-part.from)*sectorBytes:]))
 		}
-		_, err = d.file.WriteAt(seals, sealsAt)
 	}
-	d.endWrite(s, at, u.to-u.from, overwrite)
-	return err
+	defer clear(d.vector)
+	return d.writeSealed(s, at, overwrite, seals, d.vector...)
 }
 
 // endWrite records that n sectors of a slot were written, from its sector at on.
@@ -330,26 +329,15 @@ func (d *Disk) endWrite(slot uint32, at, n uint64, overwrite bool) {
 	d.dirtiedLocked(slot, overlapMask(0, at, at+n), overwrite)
 }
 
-func (d *Disk) writeData(run []update, at int64) (err error) {
-	if len(run) == 1 {
-		_, err = d.file.WriteAt(run[0].data, at)
-		return err
-	}
-	d.vector = d.vector[:0]
-	for i := range run {
-		d.vector = append(d.vector, run[i].data)
-	}
-	_, err = d.file.WritevAt(d.vector, at)
-	clear(d.vector)
-	return err
-}
-
 // place enters an update in the index and returns its slot, or 0 if there is no room, and its first
 // sector in that slot. overwrite reports whether the slot already holds one of its blocks.
 func (d *Disk) place(u *update) (slot uint32, at uint64, overwrite bool, err error) {
 	x, line := &d.index, u.from/LineSectors
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if x.lists[listFree].n == x.slots && d.mayInterleave.Load() {
+		d.interleaved.Store(true)
+	}
 	blocks := overlapMask(line, u.from, u.to)
 	if packed, cells := x.packed.find(u.v, line, blocks); packed != 0 && bits.OnesCount16(blocks) == 1 {
 		slot, at = x.packed.locate(cells[bits.TrailingZeros16(blocks)], u.from)
@@ -404,14 +392,16 @@ func (x *index) addBlocks(s uint32, blocks uint16, source Source) {
 // makeRoomLocked provides a free slot if it can. It releases the lock during I/O.
 func (d *Disk) makeRoomLocked(spareHot bool) error {
 	x := &d.index
-	if x.lists[listFree].n == 0 && x.slots < d.maxSlots && time.Since(d.fullAt) >= growInterval {
-		slots := min(x.slots+groupSlots, d.maxSlots)
+	if limit := d.limitLocked(); x.lists[listFree].n == 0 && x.slots < limit && time.Since(d.fullAt) >= growInterval {
+		slots := min(x.slots+groupSlots, limit)
 		d.mu.Unlock()
 		err := d.extend(slots)
 		d.mu.Lock()
 		switch {
 		case err == nil:
-			x.grow(slots)
+			if x.grow(slots); d.c.o.OnGrowth != nil {
+				d.c.o.OnGrowth()
+			}
 		case errors.Is(err, syscall.ENOSPC):
 			if d.fullAt.IsZero() {
 				d.c.o.Logger.Warn("read cache cannot grow: its file system is nearly full", "path", d.path, "bytes", fileBytes(x.slots))
@@ -421,6 +411,12 @@ func (d *Disk) makeRoomLocked(spareHot bool) error {
 			return err
 		}
 	}
+	return d.evictOneLocked(spareHot)
+}
+
+// evictOneLocked evicts until a slot is free, if it can. It releases the lock during I/O.
+func (d *Disk) evictOneLocked(spareHot bool) error {
+	x := &d.index
 	for s := x.victim(spareHot); s != 0; s = x.victim(spareHot) {
 		if err := d.evictLocked(s); err != nil {
 			return err

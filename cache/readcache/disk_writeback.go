@@ -158,7 +158,7 @@ func (d *Disk) step(set *dirtySet, from uint32) (next uint32, ok bool) {
 		return to, true
 	}
 	began := time.Now()
-	if err := vfs.WriteBack(d.file, fileBytes(after), fileBytes(to)-fileBytes(after)); err != nil {
+	if err := vfs.WriteBack(d.file, d.endOf(after), d.endOf(to)-d.endOf(after)); err != nil {
 		d.fail(err)
 		return 0, false
 	}

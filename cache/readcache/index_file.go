@@ -11,7 +11,7 @@ import (
 // hint: a wrong entry leads to data that fails verification. All numbers are little-endian.
 //
 //	sector: 0   31 entries
-//	        496 magic and version, "ISERGRC1"
+//	        496 magic and version, "ISERGRC1", or "ISERGRC2" if the data file is interleaved
 //	        504 XXH3 of bytes 0 to 503, plus the number of the first slot
 //	entry:  0   XXH3 of the volume's UUID
 //	        8   line number
@@ -19,11 +19,12 @@ import (
 //	        14  1 if the line is protected or warm
 //	        15  reserved
 const (
-	indexMagic    = "ISERGRC1"
-	recordBytes   = 16
-	sectorEntries = 31
-	magicOffset   = sectorEntries * recordBytes
-	sumOffset     = magicOffset + len(indexMagic)
+	indexMagic       = "ISERGRC1"
+	interleavedMagic = "ISERGRC2"
+	recordBytes      = 16
+	sectorEntries    = 31
+	magicOffset      = sectorEntries * recordBytes
+	sumOffset        = magicOffset + len(indexMagic)
 
 	pageBytes   = 4096 // the unit of writing
 	pageEntries = pageBytes / sectorBytes * sectorEntries
@@ -39,7 +40,8 @@ func indexSum(sector []byte, first uint32) uint64 {
 	return xxh3.Hash(sector[:sumOffset]) + uint64(first)
 }
 
-func (x *index) encodeSector(sector []byte, first uint32) {
+func (d *Disk) encodeSector(sector []byte, first uint32) {
+	x := &d.index
 	clear(sector)
 	for s := first; s < first+sectorEntries && s <= x.slots; s++ {
 		e, record := &x.entries[s], sector[(s-first)*recordBytes:]
@@ -53,13 +55,22 @@ func (x *index) encodeSector(sector []byte, first uint32) {
 			record[14] = 1
 		}
 	}
-	copy(sector[magicOffset:], indexMagic)
+	if copy(sector[magicOffset:], indexMagic); d.interleaved.Load() {
+		copy(sector[magicOffset:], interleavedMagic)
+	}
 	le.PutUint64(sector[sumOffset:], indexSum(sector, first))
 }
 
 // decodeSector loads entries into free slots. It ignores a damaged sector or an unknown version.
 func (d *Disk) decodeSector(sector []byte, first uint32) {
-	if string(sector[magicOffset:sumOffset]) != indexMagic || le.Uint64(sector[sumOffset:]) != indexSum(sector, first) {
+	if le.Uint64(sector[sumOffset:]) != indexSum(sector, first) {
+		return
+	}
+	switch string(sector[magicOffset:sumOffset]) {
+	case indexMagic:
+	case interleavedMagic:
+		d.interleaved.Store(true)
+	default:
 		return
 	}
 	x := &d.index
@@ -122,7 +133,7 @@ func (d *Disk) saveIndex() error {
 		d.mu.Lock()
 		x.isChanged[page] = false
 		for i := range uint32(pageBytes / sectorBytes) {
-			x.encodeSector(d.scratch[i*sectorBytes:][:sectorBytes], page*pageEntries+i*sectorEntries+1)
+			d.encodeSector(d.scratch[i*sectorBytes:][:sectorBytes], page*pageEntries+i*sectorEntries+1)
 		}
 		d.mu.Unlock()
 		if _, err := d.indexFile.WriteAt(d.scratch[:], int64(page)*pageBytes); err != nil {
