@@ -25,7 +25,6 @@ import (
 	"github.com/isergate/isergate/cache/internal/tier"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/journal"
-	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/hostshare"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -144,8 +143,8 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	if err := opt.FS.MkdirAll(opt.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("cache directory: %w", err)
 	}
-	readCache := filepath.Join(opt.ReadCacheDir, "readcache")
-	if err := readcache.TrimDisk(opt.FS, readCache, opt.ReadCacheBytes); err != nil {
+	tierOptions := e.tierOptions()
+	if err := tier.Trim(tierOptions); err != nil {
 		e.log.Warn("cannot trim the read cache", "err", err)
 	}
 	if e.store = opt.HomeStore; e.store == nil {
@@ -165,27 +164,18 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		e.home.OnLocked = opt.Mirrors.RepairRecords
 	}
 	e.journal, err = journal.Open(journal.Options{
-		FS: opt.FS, Dir: filepath.Join(opt.JournalDir, "journal"), SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
+		FS: opt.FS, Dir: tierOptions.JournalDir, SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
 		Sink: e, Registerer: opt.Registerer, Logger: opt.Logger, KeepFree: journalKeepsFree, KeepBytes: e.arena.Size() / 2,
 		SpillKeepFree: spillKeepsFree, Now: opt.Clock,
 	}, e.replay)
 	if err != nil {
 		return nil, err
 	}
-	e.tier, err = tier.Open(tier.Options{
-		FS: opt.FS, Path: readCache, DiskBytes: opt.ReadCacheBytes, MemoryBytes: opt.ReadCacheMemoryBytes,
-		BucketRequests: opt.BucketRequests, Registerer: opt.Registerer, Logger: opt.Logger,
-		Journal: e.journal.Blocks(), Incarnation: e.journal.Incarnation(), Volume: e.tierOf,
-		OnTruncation: func(err error) {
-			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_truncated", Text: err.Error() + ": its data is fetched from the bucket again; check the disk, and keep other programs out of this directory"})
-		},
-		OnDiskFailure: func(err error) {
-			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache now uses memory only: " + err.Error()})
-		},
-	})
-	if err != nil {
+	tierOptions.Journal, tierOptions.Incarnation = e.journal.Blocks(), e.journal.Incarnation()
+	if e.tier, err = tier.Open(tierOptions); err != nil {
 		return nil, err
 	}
+	e.journal.SetPool(e.tier)
 	e.home.Tables.SetStore(e.tier.OpenTables(e.FormatLevel))
 	e.arena.SetReclaim(e.journal.DropKept)
 	e.ahead.limit = max(aheadBytes, chargeOf(e.journal.MaxEntryBytes()))

@@ -53,11 +53,17 @@ func (o *op) delayed() bool {
 	return o.v.awaitedMove() != nil || !o.v.gc.AdmitsWrite(o.space)
 }
 
-// awaitedMove returns the move of cached data that the volume's writes must not overtake, or nil.
-// Data that the journal overwrites is normally fetched again, which needs a working bucket.
+// awaitedMove returns the step of the read cache's cleaner that the volume's writes must not overtake, or
+// nil. A heavy writer waits for the journal's own disk. Otherwise, data that the journal overwrites is
+// fetched again, which needs a working bucket.
 func (v *Volume) awaitedMove() <-chan struct{} {
-	if done := v.e.tier.OverdueMove(); done != nil && v.destage.Lagging() {
-		return done
+	step, forSpare := v.e.tier.Overdue()
+	if step == nil {
+		return nil
+	}
+	used, _, _ := v.budget.usage()
+	if heavy := forSpare && used > v.e.opt.SegmentBytes/8; heavy || v.destage.Lagging() {
+		return step
 	}
 	return nil
 }

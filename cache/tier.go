@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -47,7 +48,7 @@ func (v *Volume) CacheStatus() CacheStatus {
 	return CacheStatus{s.HitBytes, s.MissBytes, s.ResidentBytes, s.Pinned, PrefetchStatus(s.Prefetch)}
 }
 
-// CacheUsage describes the read cache's disk space. Hot includes hot data that is still in the journal.
+// CacheUsage describes the read cache's disk space. Hot includes hot data that is still in a segment.
 func (e *Engine) CacheUsage() readcache.DiskUsage { return e.tier.Usage() }
 
 // CacheModelMisses returns what other sizes of the read cache would have missed since Open.
@@ -118,6 +119,22 @@ func (v *Volume) ExpireWarm() { v.tier.ExpireWarm() }
 // should fetch more.
 func (v *Volume) Warm(ctx context.Context, lines []uint32) (more bool, err error) {
 	return v.tier.Warm(ctx, lines)
+}
+
+// tierOptions leaves out the journal, which opens after the cache has been trimmed.
+func (e *Engine) tierOptions() tier.Options {
+	opt := &e.opt
+	return tier.Options{
+		FS: opt.FS, Path: filepath.Join(opt.ReadCacheDir, "readcache"), DiskBytes: opt.ReadCacheBytes, MemoryBytes: opt.ReadCacheMemoryBytes,
+		BucketRequests: opt.BucketRequests, Registerer: opt.Registerer, Logger: opt.Logger,
+		JournalDir: filepath.Join(opt.JournalDir, "journal"), SegmentBytes: opt.SegmentBytes, FormatLevel: e.FormatLevel, Volume: e.tierOf,
+		OnTruncation: func(err error) {
+			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_truncated", Text: err.Error() + ": its data is fetched from the bucket again; check the disk, and keep other programs out of this directory"})
+		},
+		OnDiskFailure: func(err error) {
+			opt.Events(Event{Time: time.Now(), Severity: "warning", Type: "read_cache_media_failed", Text: "the read cache now uses memory only: " + err.Error()})
+		},
+	}
 }
 
 // tierHost implements tier.Host.

@@ -43,7 +43,7 @@ func (w *world) openWithReadCache(t *testing.T, rng *rand.Rand, count *tally) *E
 	o := w.options(t)
 	o.ReadCacheBytes = 1 << (20 + rng.IntN(4))
 	if w.collects {
-		o.FormatLevel = formatLevel5
+		o.FormatLevel = formatLevel6
 	}
 	e, err := Open(t.Context(), o)
 	succeed(t, err)

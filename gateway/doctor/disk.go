@@ -70,8 +70,12 @@ func UnmovedJournal(c *config.Config) (found []Finding) {
 func checkSpace(c *config.Config) (found []Finding) {
 	journal, reads := cmp.Or(c.Cache.JournalDir, c.DataDir), cmp.Or(c.Cache.ReadCacheDir, c.DataDir)
 	growth := map[uint64]units.Size{}
-	growth[disks.Device(journal)] += max(0, c.Cache.Journal-used(filepath.Join(journal, "journal")))
-	growth[disks.Device(reads)] += max(0, c.Cache.ReadCache-used(filepath.Join(reads, "readcache")))
+	forJournal, forReads := c.Cache.Journal-used(filepath.Join(journal, "journal")), c.Cache.ReadCache-used(filepath.Join(reads, "readcache"))
+	if journal == reads {
+		forReads += min(0, forJournal) // the cache keeps segments in the journal's directory
+	}
+	growth[disks.Device(journal)] += max(0, forJournal)
+	growth[disks.Device(reads)] += max(0, forReads)
 	seen := map[uint64]bool{}
 	for _, dir := range []string{c.DataDir, journal, reads} {
 		dev := disks.Device(dir)

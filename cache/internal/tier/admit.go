@@ -22,6 +22,9 @@ func (t *Tier) admit(ctx context.Context, queue func() bool) (ok bool) {
 	if t.env.FormatLevel.Load() >= keepLevel {
 		t.node.disk.EnablePacking()
 	}
+	if t.env.FormatLevel.Load() >= poolLevel {
+		t.node.disk.EnableInterleaving()
+	}
 	defer func() {
 		if !ok {
 			t.Refill()
@@ -61,21 +64,21 @@ func (t *Tier) queuePart(ctx context.Context, x *extent.Extent, frame []byte, le
 }
 
 // admitFetched admits the data in a range of the volume that comes from the given frames, unless
-// the journal has it.
+// the pool has it.
 func (t *Tier) admitFetched(ctx context.Context, start, sectors uint64, run *frameRun, source readcache.Source) bool {
 	t.node.disk.AwaitRoom(ctx) // not under the lock of admission, which uploads need
-	defer t.node.recent.Save()
+	defer t.node.pool.Save()
 	return t.admit(ctx, func() bool {
 		list, err := t.LookupClean(start, sectors)
 		for x := range partsOf(list...) {
 			frame := run.frameFor(&x)
-			if frame == nil || t.inJournal(x) {
+			if frame == nil || t.inPool(x) {
 				continue
 			}
 			if !t.queuePart(ctx, &x, frame, run.lent, source) {
 				return false
 			}
-			t.node.recent.Remove(t.env.ID, x) // the journal may have fragments of it, which reads cannot use
+			t.node.pool.Remove(t.env.ID, x) // the pool may have fragments of it, which reads cannot use
 		}
 		return err == nil
 	})
@@ -151,7 +154,7 @@ func (t *Tier) HasDisk() bool { return t.node.disk.Up() }
 
 // Discard frees the outdated data under the extents of an object that cannot be admitted.
 func (t *Tier) Discard(ctx context.Context, list []extent.Extent) {
-	t.node.recent.Remove(t.env.ID, list...)
+	t.node.pool.Remove(t.env.ID, list...)
 	for _, x := range list {
 		t.disk.Discard(ctx, x.Start, x.Sectors)
 	}

@@ -68,7 +68,7 @@ func (t *Tier) AwaitFills(ctx context.Context) {
 	if t.fills.pending.Load() > 0 {
 		t.node.disk.Wait(ctx)
 	}
-	t.node.recent.Settle(ctx)
+	t.node.pool.Settle(ctx)
 }
 
 // Objects of at least minLentBytes stay in their builder's buffer until the disk has them, which
@@ -177,7 +177,7 @@ func (t *Tier) refetchWhenQuiet(ctx context.Context, lines []uint32) {
 
 // refetchStep loads the lines that have a slot, and as many others as fit without an eviction.
 func (t *Tier) refetchStep(ctx context.Context, lines []uint32) error {
-	usage := t.node.disk.Usage()
+	usage := t.node.Usage()
 	free := (usage.Capacity - usage.Used) / lineBytes
 	var list []extent.Extent
 	for _, line := range lines {
@@ -193,5 +193,5 @@ func (t *Tier) refetchStep(ctx context.Context, lines []uint32) error {
 		}
 		list = append(list, more...)
 	}
-	return t.load(ctx, t.unverified(slices.DeleteFunc(list, t.inJournal)), refill).wait(ctx)
+	return t.load(ctx, t.unverified(slices.DeleteFunc(list, t.inPool)), refill).wait(ctx)
 }

@@ -26,7 +26,7 @@ type keeper struct {
 // Keep caches the extents of an uploaded object where they are, in the journal. The dirty map must
 // have the same writes under their LSNs. It does no I/O, and returns the extents that need Admit.
 func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
-	index, k := t.node.recent, &t.keeper
+	index, k := t.node.pool, &t.keeper
 	if !t.node.disk.Up() {
 		return nil
 	}
@@ -42,8 +42,8 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 		index.Remove(t.env.ID, list...)
 		return list
 	}
-	if len(index.Due()) > 0 {
-		t.node.JournalAdvanced()
+	if index.NeedsCleaning() {
+		t.node.cleaner.signal()
 	}
 	earned := t.hits.Load() * copiesPerHit
 	k.spent = max(k.spent, earned-t.env.Size.Load())
@@ -79,9 +79,9 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 	return rest
 }
 
-// inJournal reports whether the index lists a part. Data moves from the journal to the disk, so a
+// inPool reports whether the index lists a part. Data moves from the pool to the disk, so a
 // caller that asks both asks this first.
-func (t *Tier) inJournal(x extent.Extent) bool {
-	_, ok := t.node.recent.Find(t.env.ID, &x)
+func (t *Tier) inPool(x extent.Extent) bool {
+	_, ok := t.node.pool.Find(t.env.ID, &x)
 	return ok
 }

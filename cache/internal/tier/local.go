@@ -33,19 +33,19 @@ func (p purpose) admission(ctx context.Context) context.Context {
 // where uploaded data may be: reads, read-ahead, prefetch, repairs and collection all call it before
 // they use the bucket. ctx is told before a wait for the disk (vfs.WillWait).
 func (t *Tier) readLocal(ctx context.Context, parts []extent.Extent, pieces []readcache.Piece, p purpose) {
-	t.fromDiskOrJournal(ctx, parts, pieces, p)
+	t.fromDiskOrPool(ctx, parts, pieces, p)
 	for i := range pieces {
 		x, piece := &parts[i], &pieces[i]
 		piece.Found = piece.Found || t.fromMemory(ctx, x, piece.Data, p) || t.fromAncestors(ctx, x, piece.Data, p)
 	}
 }
 
-// fromDiskOrJournal also finds the data that is moving from one to the other, or is queued for the disk.
-func (t *Tier) fromDiskOrJournal(ctx context.Context, parts []extent.Extent, pieces []readcache.Piece, p purpose) {
+// fromDiskOrPool also finds the data that is moving from one to the other, or is queued for the disk.
+func (t *Tier) fromDiskOrPool(ctx context.Context, parts []extent.Extent, pieces []readcache.Piece, p purpose) {
 	read, hit := (*readcache.DiskVolume).VerifyFor, func(at extent.Extent) {
 		if p.isCommand() {
 			t.node.Memory.CountMediaHit()
-			t.node.recent.CountHit(t.env.ID, at)
+			t.node.pool.CountHit(t.env.ID, at)
 		}
 	}
 	if p.isCommand() {
@@ -56,7 +56,7 @@ func (t *Tier) fromDiskOrJournal(ctx context.Context, parts []extent.Extent, pie
 	if !slices.ContainsFunc(pieces, func(p readcache.Piece) bool { return !p.Found }) {
 		return
 	}
-	t.node.recent.Read(ctx, t.env.ID, parts, pieces, false, hit)
+	t.node.pool.Read(ctx, t.env.ID, parts, pieces, false, hit)
 	for i := range pieces {
 		if pieces[i].Found {
 			continue
@@ -123,6 +123,6 @@ func (t *Tier) readForDescendant(ctx context.Context, s *sharedImage, x *extent.
 	}
 	version := t.versionOf(x)
 	piece := []readcache.Piece{{Sector: x.Start, Version: version, Data: into}}
-	t.fromDiskOrJournal(ctx, []extent.Extent{*x}, piece, peeking)
+	t.fromDiskOrPool(ctx, []extent.Extent{*x}, piece, peeking)
 	return piece[0].Found && t.home.HasSnapshot(s.id, s.lsn) && t.versionOf(x) == version
 }

@@ -8,12 +8,12 @@ import (
 	"sync"
 
 	"github.com/isergate/isergate/cache/extent"
-	"github.com/isergate/isergate/cache/internal/recent"
+	"github.com/isergate/isergate/cache/internal/pool"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
 )
 
-// Data moves from the journal to the disk when its segment is due, or it is prefetched or warmed.
+// Data moves from the pool to the disk when the cleaner expires its segment, or it is prefetched or warmed.
 // A read moves nothing: the index remembers it until then.
 
 const (
@@ -24,67 +24,44 @@ const (
 
 var moveBuffers = sync.Pool{New: func() any { return new([moveBytes]byte) }}
 
-// JournalAdvanced reports that the journal may have begun a segment. It does not block.
-func (n *Node) JournalAdvanced() {
-	select {
-	case n.advanced <- struct{}{}:
-	default:
-	}
-}
-
-// expiry is the move of one segment's live data.
-type expiry struct {
-	generation uint64
-	done       chan struct{}
-}
-
-// setExpiring ends the current expiry. next may be nil.
-func (n *Node) setExpiring(next *expiry) {
-	if last := n.expiring.Swap(next); last != nil {
-		close(last.done)
-	}
-}
-
-// OverdueMove returns nil unless the journal's next segment would overwrite cached data that has not
-// moved yet. The channel is closed when the move of one segment has ended, or has met a stalled disk.
-func (n *Node) OverdueMove() <-chan struct{} {
-	if e := n.expiring.Load(); e != nil && e.generation <= n.opt.Journal.NextReused() {
-		return e.done
-	}
-	return nil
-}
-
-// expireLoop moves the live data out of the segments that are due. Only callers of OverdueMove wait for it.
-func (n *Node) expireLoop() {
-	for {
-		select {
-		case <-n.stop:
-			return
-		case <-n.advanced:
+// byLine splits extents between lines.
+func byLine(list []extent.Extent) (parts []extent.Extent) {
+	for _, x := range list {
+		for at := x.Start; at < x.End(); {
+			n := min(x.End()-at, readcache.LineSectors-at%readcache.LineSectors)
+			parts, at = append(parts, x.Part(at, n)), at+n
 		}
-		for _, generation := range n.recent.Due() {
-			n.setExpiring(&expiry{generation, make(chan struct{})})
-			for _, id := range n.recent.Volumes(generation) {
-				if t := n.opt.Volume(id); t != nil {
-					n.recent.Expire(id, generation, func(list []extent.Extent) bool {
-						t.move(t.env.Ctx, list, readcache.Written)
-						return t.env.Ctx.Err() == nil // otherwise the next start goes on
-					})
-				} else if !n.opt.Journal.Holds(generation) { // until then the volume may be opened
-					n.recent.Expire(id, generation, func([]extent.Extent) bool { return true })
-				}
-			}
-			n.recent.Save()
-		}
-		n.setExpiring(nil)
 	}
+	return parts
 }
 
-// move copies extents of the journal's index to the disk, unless they have been overwritten. It then
+// isHot reports whether a part survives the eviction of its segment.
+func (t *Tier) isHot(x extent.Extent) bool {
+	return t.node.pool.IsHot(t.env.ID, x.Start) || t.disk.IsHot(x.Start) || t.disk.Pinned() > 0
+}
+
+// moveHotLines moves some of the pool's hot lines to the disk, and reports whether there were any.
+func (t *Tier) moveHotLines() bool {
+	index, id := t.node.pool, t.env.ID
+	lines := index.HotLines(id)
+	slices.Sort(lines)
+	lines = lines[:min(len(lines), crowdedLines)]
+	var list []extent.Extent
+	for _, line := range lines {
+		list = index.Lookup(id, uint64(line)*readcache.LineSectors, readcache.LineSectors, list)
+	}
+	t.move(t.env.Ctx, list, readcache.Written)
+	for _, line := range lines { // also those that did not move
+		index.TakeHits(id, extent.Extent{Start: uint64(line) * readcache.LineSectors, Sectors: readcache.LineSectors})
+	}
+	return len(lines) > 0
+}
+
+// move copies extents of the pool's index to the disk, unless they have been overwritten. It then
 // removes them from the index.
 func (t *Tier) move(ctx context.Context, list []extent.Extent, source readcache.Source) {
 	parts := t.liveParts(list)
-	slices.SortFunc(parts, recent.ByLocation)
+	slices.SortFunc(parts, pool.ByLocation)
 	var steps sync.WaitGroup
 	defer steps.Wait()
 	for len(parts) > 0 && ctx.Err() == nil && t.node.disk.Up() {
@@ -110,17 +87,16 @@ func (t *Tier) liveParts(list []extent.Extent) (parts []extent.Extent) {
 		clean, _ := t.LookupClean(x.Start, x.Sectors)   // a reader will see the error
 		now = append(now, clean...)
 		for _, live := range now {
-			for at := live.Start; at < live.End() && live.LSN == x.LSN; {
-				n := min(live.End()-at, readcache.LineSectors-at%readcache.LineSectors)
-				parts, at = append(parts, x.Part(at, n)), at+n
+			if live.LSN == x.LSN {
+				parts = append(parts, x.Part(live.Start, live.Sectors))
 			}
 		}
 	}
-	return parts
+	return byLine(parts)
 }
 
 func (t *Tier) moveStep(ctx context.Context, parts []extent.Extent, source readcache.Source) {
-	index, disk, buf := t.node.recent, t.node.disk, moveBuffers.Get().(*[moveBytes]byte)
+	index, disk, buf := t.node.pool, t.node.disk, moveBuffers.Get().(*[moveBytes]byte)
 	slices.SortFunc(parts, func(a, b extent.Extent) int { return cmp.Compare(a.Start, b.Start) })
 	pieces, free := make([]readcache.Piece, len(parts)), buf[:]
 	for i := range parts {
@@ -168,9 +144,9 @@ func (t *Tier) moveStep(ctx context.Context, parts []extent.Extent, source readc
 	}
 }
 
-// lendMoved queues a part for the disk, with the rank that reads from the journal have earned it.
+// lendMoved queues a part for the disk, with the rank that reads from the pool have earned it.
 func (t *Tier) lendMoved(ctx context.Context, part extent.Extent, piece readcache.Piece, source readcache.Source) bool {
-	read, hot := t.node.recent.TakeHits(t.env.ID, part)
+	read, hot := t.node.pool.TakeHits(t.env.ID, part)
 	if hot && source == readcache.Written {
 		if source = readcache.Prefetched; t.demoted.Load() {
 			source = readcache.Warmed

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,14 +14,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/isergate/isergate/cache/extent"
-	"github.com/isergate/isergate/cache/internal/recent"
+	"github.com/isergate/isergate/cache/internal/pool"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/cache/vfs"
 )
 
 // Journal is implemented by journal.Blocks.
 type Journal interface {
-	recent.Journal
+	pool.Journal
 	NextReused() uint64
 }
 
@@ -36,9 +37,28 @@ type Options struct {
 	Logger                 *slog.Logger
 
 	// Keep needs these.
-	Journal     Journal
-	Incarnation uuid.UUID             // of the journal
-	Volume      func(uuid.UUID) *Tier // returns nil unless the volume is open
+	Journal      Journal
+	JournalDir   string    // of its segments
+	Incarnation  uuid.UUID // of the journal
+	SegmentBytes int64
+	FormatLevel  func() int
+	Volume       func(uuid.UUID) *Tier // returns nil unless the volume is open
+}
+
+// sharesDirectory reports whether the journal's disk is known to be the cache's.
+func (o *Options) sharesDirectory() bool { return filepath.Dir(o.Path) == filepath.Dir(o.JournalDir) }
+
+// Trim cuts the files of a closed cache to DiskBytes, and further if their file system is nearly full.
+// It needs only the options that name them. Call it before opening anything that needs free space.
+func Trim(opt Options) error {
+	var room int64
+	if info, err := opt.FS.Stat(opt.Path); err == nil && opt.sharesDirectory() {
+		room = opt.DiskBytes - info.Size
+	}
+	if room > 0 { // the cleaner may have been a little behind
+		room += maxSpares * opt.SegmentBytes
+	}
+	return errors.Join(pool.Trim(opt.FS, opt.JournalDir, room, poolKeepsFree/5*4), readcache.TrimDisk(opt.FS, opt.Path, opt.DiskBytes))
 }
 
 // Node is the read cache that all volumes of an engine share. Safe for concurrent use.
@@ -51,11 +71,11 @@ type Node struct {
 	streams  streamCount
 	fetchers atomic.Uint32 // how many were made
 
-	recent   *recent.Index
-	advanced chan struct{} // buffered; see JournalAdvanced
-	moving   chan struct{} // a slot for each step of a move
-	stop     chan struct{}
-	expiring atomic.Pointer[expiry] // nil while expireLoop is idle
+	pool    *pool.Index
+	cleaner cleaner
+	moving  chan struct{}   // a slot for each step of a move
+	ctx     context.Context // ends at Close
+	stop    context.CancelFunc
 
 	diskRefused  atomic.Bool // the last fetch did not reach the disk
 	buffers      buffers
@@ -69,41 +89,46 @@ type Node struct {
 
 // Open opens the cache. It works from memory alone if its disk fails.
 func Open(opt Options) (*Node, error) {
+	n := &Node{opt: opt, moving: make(chan struct{}, moveSteps)}
+	n.cleaner.wake = make(chan struct{}, 1)
 	memory, err := readcache.Open(readcache.Options{
 		MemoryBytes: opt.MemoryBytes, Registerer: opt.Registerer, Logger: opt.Logger, OnMediaFailure: opt.OnDiskFailure,
-		OnTruncation: opt.OnTruncation,
+		OnTruncation: opt.OnTruncation, OnGrowth: n.cleaner.signal,
 	})
 	if err != nil {
 		return nil, err
 	}
 	if _, err := opt.FS.Stat(opt.Path); errors.Is(err, fs.ErrNotExist) || opt.DiskBytes <= 0 {
-		recent.Delete(opt.FS, opt.Path) // deleting the file empties the whole cache
+		pool.Delete(opt.FS, opt.Path) // deleting the file empties the whole cache
 	}
-	n := &Node{
-		Memory: memory, opt: opt, disk: memory.OpenDisk(opt.FS, opt.Path, opt.DiskBytes),
-		advanced: make(chan struct{}, 1), moving: make(chan struct{}, moveSteps), stop: make(chan struct{}),
-		recent: recent.Open(recent.Options{
-			FS: opt.FS, Path: opt.Path, Journal: opt.Journal, Incarnation: opt.Incarnation, Logger: opt.Logger,
-			MaxLines: int(opt.MemoryBytes / memoryPerRecentLine),
-		}),
-	}
+	n.Memory, n.disk = memory, memory.OpenDisk(opt.FS, opt.Path, opt.DiskBytes)
+	n.pool = pool.Open(pool.Options{
+		FS: opt.FS, Path: opt.Path, MemoryBytes: opt.MemoryBytes / 2, Logger: opt.Logger,
+		Journal: opt.Journal, Dir: opt.JournalDir, Incarnation: opt.Incarnation, SegmentBytes: opt.SegmentBytes,
+	})
+	n.claim(poolSpace{files: n.pool.Files()}, 0)
+	n.ctx, n.stop = context.WithCancel(context.Background())
 	// The disk's index may have been saved before these ranges were overwritten.
-	n.recent.Each(func(id uuid.UUID, x extent.Extent) { n.disk.Volume(id).Outdate(x.Start, x.Sectors) })
-	n.spawn(n.expireLoop)
+	n.pool.Each(func(id uuid.UUID, x extent.Extent) { n.disk.Volume(id).Outdate(x.Start, x.Sectors) })
+	if opt.Journal != nil {
+		n.spawn(n.cleanLoop)
+	}
 	return n, nil
 }
 
-// memoryPerRecentLine limits the journal's index to about half of Options.MemoryBytes.
-const memoryPerRecentLine = 128
+// Exchange implements journal.Pool.
+func (n *Node) Exchange(generation uint64, swap func(spare, kept string) bool) {
+	n.pool.Exchange(generation, swap)
+}
 
 // Close waits for background work. The contexts of all volumes must have ended.
 func (n *Node) Close() error {
 	n.mu.Lock()
 	n.closed = true
 	n.mu.Unlock()
-	close(n.stop)
+	n.stop()
 	n.running.Wait()
-	n.recent.Close()
+	n.pool.Close()
 	return n.Memory.Close()
 }
 
@@ -117,15 +142,16 @@ func (n *Node) spawn(f func()) bool {
 	return !n.closed
 }
 
-// Usage describes the disk space. Hot includes what the journal's hot lines will take when they move.
+// Usage describes the disk space. It includes the pool's files, and what its hot lines will take when they move.
 func (n *Node) Usage() readcache.DiskUsage {
 	usage := n.disk.Usage()
-	usage.Hot = min(usage.Hot+n.recent.AllHotBytes(), usage.Capacity)
+	usage.Used = min(usage.Used+n.pool.FileBytes(), usage.Capacity)
+	usage.Hot = min(usage.Hot+n.pool.AllHotBytes(), usage.Capacity)
 	return usage
 }
 
-// warmRoom returns the space for warming, without what the journal's hot lines would take from it again.
-func (n *Node) warmRoom() int64 { return max(n.disk.WarmRoom()-n.recent.AllHotBytes(), 0) }
+// warmRoom returns the space for warming, without what the pool's hot lines would take from it again.
+func (n *Node) warmRoom() int64 { return max(n.disk.WarmRoom()-n.pool.AllHotBytes(), 0) }
 
 // ModelMisses returns what other sizes of the disk would have missed.
 func (n *Node) ModelMisses() readcache.ModelMisses { return n.disk.ModelMisses() }
@@ -139,7 +165,7 @@ func (n *Node) diskTakesReadAhead() bool {
 // Forget frees the space of a volume that is closed for good.
 func (n *Node) Forget(ctx context.Context, id uuid.UUID) {
 	n.Memory.DropVolume(id)
-	n.recent.Drop(id)
+	n.pool.Drop(id)
 	n.disk.Wait(ctx)
 	n.pinning.Lock()
 	defer n.pinning.Unlock()

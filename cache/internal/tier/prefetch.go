@@ -230,7 +230,7 @@ func (t *Tier) prefetchPass(ctx context.Context) error {
 func (t *Tier) prefetchExtents(ctx context.Context, list []extent.Extent) (fetched int64, err error) {
 	if len(list) > 0 {
 		start := list[0].Start
-		t.move(ctx, t.node.recent.Lookup(t.env.ID, start, list[len(list)-1].End()-start, nil), readcache.Prefetched)
+		t.move(ctx, t.node.pool.Lookup(t.env.ID, start, list[len(list)-1].End()-start, nil), readcache.Prefetched)
 	}
 	for _, x := range list {
 		t.diskFor(&x).Protect(x.Start, x.Sectors)

@@ -79,7 +79,7 @@ func (t *Tier) lookupAhead(start, sectors uint64) ([]extent.Extent, error) {
 func (t *Tier) uncached(list []extent.Extent) (parts []extent.Extent) {
 	t.awaitFill(t.env.Ctx, list...)
 	for x := range partsOf(list...) {
-		if !t.inJournal(x) && !t.diskFor(&x).Contains(x.Start, x.Sectors) {
+		if !t.inPool(x) && !t.diskFor(&x).Contains(x.Start, x.Sectors) {
 			parts = append(parts, x)
 		}
 	}

@@ -61,7 +61,7 @@ func (s *Tables) run() {
 		select {
 		case f := <-s.queue:
 			f()
-		case <-s.node.stop:
+		case <-s.node.ctx.Done():
 			stopped = true
 		}
 	}

@@ -91,13 +91,13 @@ func (t *Tier) Reset(m *volumelog.Manifest) {
 // cached data stays: the snapshot's map names the same versions for the same writes.
 func (t *Tier) RolledBack(m *volumelog.Manifest) {
 	t.lineage.learn(m.Position.Epoch, m.Writer, m.LSN)
-	t.node.recent.Save()
+	t.node.pool.Save()
 	t.Refill()
 }
 
 // Outdate frees the volume's own cached data in a range, whatever its version.
 func (t *Tier) Outdate(ctx context.Context, start, sectors uint64) {
-	t.node.recent.Remove(t.env.ID, extent.Extent{Start: start, Sectors: sectors, LSN: math.MaxUint64})
+	t.node.pool.Remove(t.env.ID, extent.Extent{Start: start, Sectors: sectors, LSN: math.MaxUint64})
 	end := (start + sectors + blockSectors - 1) &^ (blockSectors - 1) // the index lists whole blocks
 	start &^= blockSectors - 1
 	t.disk.Discard(ctx, start, end-start)
@@ -105,7 +105,7 @@ func (t *Tier) Outdate(ctx context.Context, start, sectors uint64) {
 
 // Drop frees the data that the volume shares with no other.
 func (t *Tier) Drop() {
-	t.node.recent.Drop(t.env.ID)
+	t.node.pool.Drop(t.env.ID)
 	t.AwaitFills(t.env.Ctx)
 	t.disk.Drop()
 	t.node.Memory.DropVolume(cmp.Or(t.private, t.env.ID))
@@ -123,7 +123,7 @@ type Status struct {
 
 // Status does no I/O.
 func (t *Tier) Status() Status {
-	resident := t.disk.ResidentBytes() + t.node.recent.Bytes(t.env.ID)
+	resident := t.disk.ResidentBytes() + t.node.pool.Bytes(t.env.ID)
 	if shared := t.sharedDisk(); shared != t.disk {
 		resident += shared.ResidentBytes()
 	}

@@ -17,7 +17,7 @@ const warmBytes = 256 << 20
 
 // HotBytes returns the space of the volume's hot and warm data, including what a clone shares.
 func (t *Tier) HotBytes() int64 {
-	n := t.disk.HotBytes() + t.node.recent.HotBytes(t.env.ID)
+	n := t.disk.HotBytes() + t.node.pool.HotBytes(t.env.ID)
 	if shared := t.sharedDisk(); shared != t.disk {
 		n += shared.HotBytes()
 	}
@@ -46,10 +46,10 @@ func (t *Tier) ExpireWarm() bool {
 	return t.disk.HotBytes() < before
 }
 
-// The hot lines in the journal follow those on the disk, whose cursors are all below journalCursor.
+// The hot lines in the pool follow those on the disk, whose cursors are all below poolCursor.
 const (
-	journalCursor = 3 << 30
-	hotPageLines  = 1 << 16
+	poolCursor   = 3 << 30
+	hotPageLines = 1 << 16
 )
 
 // HotLines returns a page of the lines that are hot on the owner, and the cursor for the next page.
@@ -57,7 +57,7 @@ func (t *Tier) HotLines(cursor uint32) (lines []uint32, next uint32) {
 	if t.env.Serving() != nil {
 		return nil, 0
 	}
-	if cursor < journalCursor {
+	if cursor < poolCursor {
 		lines, next = t.disk.HotLines(cursor)
 		if shared := t.sharedDisk(); shared != t.disk {
 			inherited, more := shared.HotLines(cursor)
@@ -65,21 +65,21 @@ func (t *Tier) HotLines(cursor uint32) (lines []uint32, next uint32) {
 		}
 	}
 	if next == 0 {
-		lines, next = fillHotPage(lines, t.node.recent.HotLines(t.env.ID), cursor)
+		lines, next = fillHotPage(lines, t.node.pool.HotLines(t.env.ID), cursor)
 	}
 	slices.Sort(lines)
 	return slices.Compact(lines), next
 }
 
-// fillHotPage appends as many of the journal's hot lines as fit, and returns the cursor of the rest.
-func fillHotPage(page, inJournal []uint32, cursor uint32) (lines []uint32, next uint32) {
-	slices.Sort(inJournal)
-	from := min(int(max(cursor, journalCursor)-journalCursor), len(inJournal))
-	to := min(from+max(hotPageLines-len(page), 0), len(inJournal))
-	if to < len(inJournal) {
-		next = journalCursor + uint32(to)
+// fillHotPage appends as many of the pool's hot lines as fit, and returns the cursor of the rest.
+func fillHotPage(page, inPool []uint32, cursor uint32) (lines []uint32, next uint32) {
+	slices.Sort(inPool)
+	from := min(int(max(cursor, poolCursor)-poolCursor), len(inPool))
+	to := min(from+max(hotPageLines-len(page), 0), len(inPool))
+	if to < len(inPool) {
+		next = poolCursor + uint32(to)
 	}
-	return append(page, inJournal[from:to]...), next
+	return append(page, inPool[from:to]...), next
 }
 
 // Warm keeps lines cached on a replica, and fetches some of the missing ones into space that no hot
@@ -114,7 +114,7 @@ func (t *Tier) Warm(ctx context.Context, lines []uint32) (more bool, err error) 
 			return false, err
 		}
 		before := len(local)
-		local = t.node.recent.Lookup(t.env.ID, start, readcache.LineSectors, local)
+		local = t.node.pool.Lookup(t.env.ID, start, readcache.LineSectors, local)
 		if parts := t.uncached(list); len(parts) > 0 || len(local) > before {
 			missing = append(missing, parts...)
 			if budget--; needsSlot {

@@ -1,4 +1,4 @@
-package recent
+package pool
 
 import (
 	"slices"
@@ -32,19 +32,45 @@ func TestHits(t *testing.T) {
 	wantHot("after a move")
 
 	ix.CountHit(testVolume, write(17))
-	expire := func(generation uint64) { ix.Expire(testVolume, generation, func([]extent.Extent) bool { return true }) }
+	expire := func(generation uint64) { ix.Expire(generation, dropAll) }
 	expire(1)
 	expire(2)
-	wantHot("while a segment that was read remains", 1)
-	ix.Add(testVolume, write(30), 7) // keeps the volume in the index
+	wantHot("while the line has data", 1)
+	other := write(30)
+	other.Start += 5 * lineSectors
+	ix.Add(testVolume, other, 7) // keeps the volume in the index
 	expire(3)
 	ix.CountHit(testVolume, write(20)) // a read that began earlier
 	if left := ix.volumes[testVolume].hits.lines; len(left) != 0 {
 		t.Errorf("hits outlive their segments: %v", left)
 	}
 	wantHot("after all expiries")
-	ix.CountHit(testVolume, write(30))
-	ix.CountHit(testVolume, write(30))
+	ix.CountHit(testVolume, other)
+	ix.CountHit(testVolume, other)
 	ix.Drop(testVolume)
 	wantHot("after a drop")
+}
+
+func TestHitsAreBounded(t *testing.T) {
+	ix := newIndex(options(nil, &fakeJournal{}))
+	ix.opt.MemoryBytes = 4 * 100 * memoryPerHit
+	all := extent.Extent{Kind: extent.Data, Sectors: 200 * lineSectors, LSN: 1, Loc: extent.Location{Ref: 1}}
+	ix.Add(testVolume, all, 7)
+	scan := func(lines uint64) {
+		for line := range lines {
+			ix.CountHit(testVolume, all.Part(line*lineSectors, blockSectors))
+		}
+	}
+	scan(10)
+	if scan(200); ix.readLines.Load() != 100 {
+		t.Errorf("%d lines are remembered", ix.readLines.Load())
+	}
+	if _, crowded := ix.TrimHits(); crowded || ix.readLines.Load() != 10 || !ix.IsHot(testVolume, 0) {
+		t.Errorf("%d lines are left, want the 10 hot ones", ix.readLines.Load())
+	}
+	scan(60)
+	scan(60)
+	if id, crowded := ix.TrimHits(); !crowded || id != testVolume {
+		t.Error("60 hot lines need not move")
+	}
 }

@@ -1,4 +1,4 @@
-package recent
+package pool
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -23,7 +24,10 @@ const (
 	formatName  = "isergate recent 1"
 	headerBytes = 20
 
-	opVolume, opAdd, opRemove = 1, 2, 3
+	opVolume, opAdd, opRemove, opAddShifted, opAddPaged = 1, 2, 3, 4, 5
+
+	// loggedExtentBytes is about the size of a change, without its seals.
+	loggedExtentBytes = 24
 
 	// maxPending bounds the changes that wait for a stalled disk. Further ones are not saved.
 	maxPending   = 8 << 20
@@ -40,6 +44,8 @@ var (
 type changeLog struct {
 	current, previous logFile
 	seed              uint64
+	changeAt          int64 // a size of current, up to which drainPrevious does nothing
+	relogged          bool  // by its last call
 
 	wake       chan struct{}      // buffered
 	settle     chan chan struct{} // each is closed after the next write
@@ -51,7 +57,6 @@ type logFile struct {
 	file     vfs.File // nil until it exists
 	size     int64
 	round    uint64 // the current file has the higher one
-	newest   uint64 // it refers to no later generation
 	unsynced bool
 }
 
@@ -65,6 +70,7 @@ func Delete(fsys vfs.FS, path string) {
 // Open loads the index, as far as it is intact. It creates no file before the first Add.
 func Open(opt Options) *Index {
 	ix := newIndex(opt)
+	ix.findFiles()
 	l := &ix.log
 	*l = changeLog{
 		current: logFile{path: opt.Path + suffixes[0]}, previous: logFile{path: opt.Path + suffixes[1]},
@@ -79,10 +85,10 @@ func Open(opt Options) *Index {
 		if f.file == nil {
 			continue
 		}
+		ix.round = f.round
 		for frame := l.readFrame(f); frame != nil && le.Uint64(frame[8:]) == f.round && ix.replay(frame[headerBytes:]); frame = l.readFrame(f) {
 			f.size += int64(len(frame))
 		}
-		f.newest = ix.newest
 		ix.warnUnsaved(f.file.Truncate(f.size))
 	}
 	go ix.writeLoop()
@@ -116,8 +122,19 @@ func (l *changeLog) readFrame(f *logFile) []byte {
 	return frame
 }
 
-// logLocked records that x was added or, without seals, removed.
-func (ix *Index) logLocked(id uuid.UUID, x extent.Extent, seals []uint32) {
+// logAddLocked records that x was added. It has no seals if they are on the disk.
+func (ix *Index) logAddLocked(id uuid.UUID, x extent.Extent, seals []uint32) {
+	switch {
+	case seals == nil:
+		ix.logLocked(id, opAddPaged, x, nil)
+	case x.Loc.Epoch != 0:
+		ix.logLocked(id, opAddShifted, x, seals)
+	default:
+		ix.logLocked(id, opAdd, x, seals)
+	}
+}
+
+func (ix *Index) logLocked(id uuid.UUID, op uint64, x extent.Extent, seals []uint32) {
 	b := ix.pending
 	if len(b) > maxPending {
 		return
@@ -128,9 +145,12 @@ func (ix *Index) logLocked(id uuid.UUID, x extent.Extent, seals []uint32) {
 	if len(b) == 0 || id != ix.changed {
 		b = append(append(b, opVolume), id[:]...)
 	}
-	fields := []uint64{opAdd, x.Start, x.Sectors, x.LSN, x.Loc.Ref, uint64(x.Loc.Sector)}
-	if seals == nil {
-		fields[0], fields = opRemove, fields[:4]
+	fields := []uint64{op, x.Start, x.Sectors, x.LSN, x.Loc.Ref, uint64(x.Loc.Sector), uint64(x.Loc.Epoch)}
+	switch op {
+	case opRemove:
+		fields = fields[:4]
+	case opAdd:
+		fields = fields[:6]
 	}
 	for _, n := range fields {
 		b = binary.AppendUvarint(b, n)
@@ -151,7 +171,7 @@ func (ix *Index) replay(b []byte) bool {
 		return v
 	}
 	for len(b) > 0 {
-		op := next(opRemove)
+		op := next(opAddPaged)
 		if op == opVolume && len(b) >= len(id) {
 			b = b[copy(id[:], b):]
 			continue
@@ -166,15 +186,23 @@ func (ix *Index) replay(b []byte) bool {
 			continue
 		}
 		x.Loc.Ref, x.Loc.Sector = next(math.MaxUint64), uint32(next(maxBlocks*blockSectors))
+		if op != opAdd {
+			x.Loc.Epoch = uint32(next(math.MaxUint32))
+		}
 		first, end := blocksOf(&x)
+		if op == opAddPaged {
+			end = first
+		}
 		if !valid || x.Sectors > maxBlocks*blockSectors || len(b) < 4*int(end-first) {
 			return false
 		}
 		for ix.seals = ix.seals[:0]; first < end; first++ {
 			ix.seals, b = append(ix.seals, le.Uint32(b)), b[4:]
 		}
-		if ix.opt.Journal.Holds(x.Loc.Ref) {
+		if sealed := op != opAddPaged || ix.files[x.Loc.Ref].paged; sealed && ix.holdsLocked(x.Loc.Ref) {
 			ix.addLocked(id, x, ix.seals)
+		} else {
+			ix.removeLocked(id, x.Start, x.Sectors, math.MaxUint64)
 		}
 	}
 	return true
@@ -215,6 +243,8 @@ func (ix *Index) Settle(ctx context.Context) {
 func (ix *Index) Close() {
 	close(ix.log.stop)
 	<-ix.log.done
+	ix.output.close()
+	ix.handles.closeAll()
 }
 
 func (ix *Index) writeLoop() {
@@ -245,11 +275,8 @@ func (ix *Index) writeLoop() {
 func (ix *Index) write() error {
 	l := &ix.log
 	ix.mu.Lock()
-	changes, newest, obsolete := ix.pending, ix.newest, true
+	changes := ix.pending
 	ix.pending = nil
-	for generation := range ix.segments {
-		obsolete = obsolete && generation > l.previous.newest
-	}
 	ix.mu.Unlock()
 	if len(changes) == 0 {
 		return nil
@@ -262,7 +289,10 @@ func (ix *Index) write() error {
 		}
 	}()
 	f := &l.current
-	if obsolete && f.size > 0 {
+	if ix.drainPrevious() {
+		if err := f.sync(); err != nil { // it may have the only other copy of old segments
+			return err
+		}
 		l.previous, l.current = l.current, l.previous
 		f.size = 0
 	}
@@ -270,6 +300,9 @@ func (ix *Index) write() error {
 		if err := f.begin(ix.opt.FS, l.previous.round+1); err != nil {
 			return err
 		}
+		ix.mu.Lock()
+		ix.round = f.round
+		ix.mu.Unlock()
 	}
 	frame := append(make([]byte, headerBytes, headerBytes+len(changes)), changes...)
 	le.PutUint64(frame[8:], f.round)
@@ -278,8 +311,61 @@ func (ix *Index) write() error {
 	if _, err := f.file.WriteAt(frame, f.size); err != nil {
 		return err
 	}
-	f.size, f.newest, f.unsynced = f.size+int64(len(frame)), newest, true
+	f.size, f.unsynced = f.size+int64(len(frame)), true
 	return nil
+}
+
+// drainPrevious reports whether the log should change files, because the current one is large and no
+// segment depends on the previous one. While a file of the pool does, each call logs one of them again.
+func (ix *Index) drainPrevious() bool {
+	l := &ix.log
+	if l.current.size <= l.changeAt {
+		return false
+	}
+	var needed int64
+	var stale uint64
+	drained := !l.relogged // then that is among the changes which the caller has yet to write
+	ix.mu.RLock()
+	for id, s := range ix.segments {
+		needed += s.extents*loggedExtentBytes + min(int64(s.sectors/blockSectors), int64(len(s.seals)))*sealBytes
+		if s.round >= ix.round || s.sectors == 0 {
+			continue
+		}
+		drained = false
+		if _, inFile := ix.files[id]; inFile {
+			stale = max(stale, id)
+		}
+	}
+	ix.mu.RUnlock()
+	if l.changeAt, l.relogged = 2*needed, false; l.current.size <= l.changeAt {
+		return false
+	}
+	if l.relogged = stale != 0; l.relogged {
+		ix.relog(stale)
+	}
+	return drained
+}
+
+// relog adds all extents of a segment to the pending changes.
+func (ix *Index) relog(segment uint64) {
+	var left []extent.Extent
+	for _, id := range ix.Volumes(segment) {
+		for step := range slices.Chunk(ix.Extents(id, segment), lockedExtents) {
+			ix.mu.Lock()
+			for _, x := range step {
+				left = ix.survivorsLocked(id, x, left)
+				for _, y := range left {
+					ix.logAddLocked(id, y, ix.segments[segment].sealsOf(&y))
+				}
+			}
+			ix.mu.Unlock()
+		}
+	}
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	if s := ix.segments[segment]; s != nil && len(ix.pending) <= maxPending {
+		s.round = ix.round
+	}
 }
 
 // begin empties or creates the file.
@@ -311,9 +397,12 @@ func (f *logFile) close() error {
 }
 
 func (ix *Index) warnUnsaved(err error) {
+	ix.warn("cannot save the index of the segments; a restart may fetch written data from the bucket", err)
+}
+
+// warn logs at a limited rate, unless err is nil.
+func (ix *Index) warn(text string, err error, attrs ...any) {
 	if err != nil {
-		ix.warnings.Do(func() {
-			ix.opt.Logger.Warn("read cache: cannot save the index of the journal; a restart may fetch recent writes from the bucket", "err", err)
-		})
+		ix.warnings.Do(func() { ix.opt.Logger.Warn("read cache: "+text, append(attrs, "err", err)...) })
 	}
 }

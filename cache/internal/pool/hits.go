@@ -1,4 +1,4 @@
-package recent
+package pool
 
 import (
 	"sync"
@@ -8,7 +8,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 )
 
-// volumeHits remembers which blocks of a volume hosts have read from the journal, so that the data keeps
+// volumeHits remembers which blocks of a volume hosts have read from the pool, so that the data keeps
 // its rank when it moves to the cache's disk. It is not saved.
 type volumeHits struct {
 	mu    sync.Mutex // guards what follows; taken after Index.mu
@@ -17,10 +17,8 @@ type volumeHits struct {
 }
 
 type lineHits struct {
-	// generation is the low half of the newest segment that served a read. The entry expires with it.
-	generation uint32
-	blocks     uint16
-	hot        bool // a block was read twice
+	blocks uint16
+	hot    bool // a block was read twice
 }
 
 // setHitsLocked needs h.mu.
@@ -33,6 +31,7 @@ func (ix *Index) setHitsLocked(h *volumeHits, line uint32, to lineHits) {
 		h.hot += change
 		ix.hotLines.Add(int64(change))
 	}
+	before := len(h.lines)
 	switch {
 	case to.blocks == 0 && !to.hot:
 		delete(h.lines, line)
@@ -41,6 +40,7 @@ func (ix *Index) setHitsLocked(h *volumeHits, line uint32, to lineHits) {
 	default:
 		h.lines[line] = to
 	}
+	ix.readLines.Add(int64(len(h.lines) - before))
 }
 
 // lineOf returns the line of a part, and a bit for each block that begins in the part. Small
@@ -66,11 +66,14 @@ func (ix *Index) withHits(id uuid.UUID, f func(*volumeHits)) {
 func (ix *Index) CountHit(id uuid.UUID, part extent.Extent) {
 	line, blocks := lineOf(&part)
 	ix.withHits(id, func(h *volumeHits) {
-		if s := ix.segments[part.Loc.Ref]; s == nil || len(s.lines[id]) == 0 {
-			return // it expired during the read
+		was, known := h.lines[line]
+		if !known && ix.readLines.Load() >= ix.maxReadLines() {
+			return
 		}
-		was := h.lines[line]
-		ix.setHitsLocked(h, line, lineHits{max(was.generation, uint32(part.Loc.Ref)), was.blocks | blocks, was.hot || was.blocks&blocks != 0})
+		now := lineHits{was.blocks | blocks, was.hot || was.blocks&blocks != 0}
+		if now != was && ix.segments[part.Loc.Ref] != nil { // it may have been retired during the read
+			ix.setHitsLocked(h, line, now)
+		}
 	})
 }
 
@@ -81,7 +84,7 @@ func (ix *Index) TakeHits(id uuid.UUID, part extent.Extent) (read uint16, hot bo
 	var was lineHits
 	ix.withHits(id, func(h *volumeHits) {
 		was = h.lines[line]
-		ix.setHitsLocked(h, line, lineHits{generation: was.generation, blocks: was.blocks &^ blocks})
+		ix.setHitsLocked(h, line, lineHits{blocks: was.blocks &^ blocks})
 	})
 	return was.blocks & blocks, was.hot
 }
@@ -111,13 +114,56 @@ func (ix *Index) HotBytes(id uuid.UUID) (n int64) {
 // AllHotBytes returns the sum of HotBytes over all volumes.
 func (ix *Index) AllHotBytes() int64 { return ix.hotLines.Load() * lineSectors * extent.SectorSize }
 
-// expireHits forgets those of the lines that were not read from a later segment.
-func (ix *Index) expireHits(h *volumeHits, lines []uint32, generation uint64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, line := range lines {
-		if x, ok := h.lines[line]; ok && x.generation <= uint32(generation) {
-			ix.setHitsLocked(h, line, lineHits{})
+// IsHot reports whether a block of the line that contains a sector was read twice.
+func (ix *Index) IsHot(id uuid.UUID, sector uint64) (hot bool) {
+	ix.withHits(id, func(h *volumeHits) { hot = h.lines[uint32(sector/lineSectors)].hot })
+	return hot
+}
+
+// maxReadLines limits the hits to a quarter of the index's memory.
+func (ix *Index) maxReadLines() int64 { return ix.opt.MemoryBytes / 4 / memoryPerHit }
+
+// TrimHits makes room for new hits if they are near their limit. It forgets the lines that are not hot.
+// If hot lines take over half of the room, it returns the volume with the most, which should move some.
+func (ix *Index) TrimHits() (crowded uuid.UUID, ok bool) {
+	ix.mu.RLock()
+	defer ix.mu.RUnlock()
+	forget, ok := ix.readLines.Load() > ix.maxReadLines()/8*7, ix.hotLines.Load() > ix.maxReadLines()/2
+	if !forget && !ok {
+		return uuid.Nil, false
+	}
+	most := 0
+	for id, v := range ix.volumes {
+		h := &v.hits
+		h.mu.Lock()
+		if forget && len(h.lines) > h.hot {
+			hot := make(map[uint32]lineHits, h.hot) // a map never shrinks
+			for line, x := range h.lines {
+				if x.hot {
+					hot[line] = x
+				}
+			}
+			ix.readLines.Add(int64(len(hot) - len(h.lines)))
+			h.lines = hot
 		}
+		if h.hot > most {
+			crowded, most = id, h.hot
+		}
+		h.mu.Unlock()
+	}
+	return crowded, ok
+}
+
+// expireHits forgets those of the lines that have no data in the pool.
+func (ix *Index) expireHits(id uuid.UUID, runs []lineRun) {
+	var buf [lineSectors]extent.Extent
+	for _, run := range runs {
+		ix.withHits(id, func(h *volumeHits) {
+			for line := run.first; line < run.end && len(h.lines) > 0; line++ {
+				if _, read := h.lines[line]; read && len(ix.volumes[id].extents.Lookup(uint64(line)*lineSectors, lineSectors, buf[:0])) == 0 {
+					ix.setHitsLocked(h, line, lineHits{})
+				}
+			}
+		})
 	}
 }

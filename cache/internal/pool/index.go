@@ -1,12 +1,11 @@
-// Package recent finds uploaded data that is still in the journal, so that the read cache need not
+// Package pool keeps uploaded data in the segments of the journal, so that the read cache need not
 // store it again. See DESIGN.md.
-package recent
+package pool
 
 import (
 	"context"
 	"encoding/binary"
 	"log/slog"
-	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -34,6 +33,7 @@ const (
 type Journal interface {
 	Holds(generation uint64) bool
 	Expiring() uint64
+	Head() (generation uint64, batchBytes int64)
 	Sums(out []uint32, generation uint64, block, n uint32) []uint32
 	Sum(block []byte) uint32
 	Prefetch(generation uint64, block, n uint32)
@@ -44,30 +44,47 @@ type Journal interface {
 type Options struct {
 	FS          vfs.FS
 	Path        string // of the read cache's file; the index adds suffixes
-	Journal     Journal
-	Incarnation uuid.UUID // of the journal
-	MaxLines    int       // bounds the memory: an added extent counts once for each of its lines
+	MemoryBytes int64
 	Logger      *slog.Logger
+
+	Journal      Journal
+	Dir          string    // of the journal's segments
+	Incarnation  uuid.UUID // of the journal
+	SegmentBytes int64
 }
 
-// Index maps addresses of volumes to their uploaded data in the journal. Its extents have the form
-// of the dirty map's. Safe for concurrent use.
+// Index maps addresses of volumes to their uploaded data in the pool. Its extents have the form of the
+// dirty map's, except that Loc.Ref is a Segment.ID, and Loc.Epoch the number of sectors by which
+// compaction has shifted the data. Safe for concurrent use, but only one goroutine may call the methods
+// that change files or retire segments.
 type Index struct {
 	opt      Options
 	log      changeLog
+	handles  handles
+	output   output
+	lastID   uint64 // of the files that the pool has made
 	warnings rate.Sometimes
-	hotLines atomic.Int64 // of all volumes
+
+	readLines, hotLines atomic.Int64 // entries in the hits of all volumes, and the hot ones among them
+	spareCount          atomic.Int32 // len(spares)
 
 	mu       sync.RWMutex // guards what follows; never held across I/O
 	volumes  map[uuid.UUID]*volume
-	segments map[uint64]*segment // by generation
-	floor    uint64              // segments up to this one are due, and take no more extents
-	pending  []byte              // changes that the log lacks
-	changed  uuid.UUID           // the volume of the last one
-	unsaved  time.Time           // since when changes have waited for the log; zero if none does
-	newest   uint64              // the highest generation that was added
-	found    []extent.Extent     // scratch
-	seals    []uint32            // scratch
+	segments map[uint64]*segment // by ID
+	files    map[uint64]file     // by ID, without the spares
+	spares   []uint64
+	swapping int    // spares that the journal is taking
+	adopting bool   // see SetAdopting
+	floor    uint64 // the journal's segments up to this one are due, and take no more extents
+	memory   int64  // bytes, without the hits
+
+	pending []byte    // changes that the log lacks
+	changed uuid.UUID // the volume of the last one
+	unsaved time.Time // since when changes have waited for the log; zero if none does
+	round   uint64    // of the log's current file
+
+	found []extent.Extent // scratch
+	seals []uint32        // scratch
 }
 
 type volume struct {
@@ -76,17 +93,12 @@ type volume struct {
 	hits    volumeHits
 }
 
-type segment struct {
-	seals []uint32               // by block: its checksum XOR its identity
-	lines map[uuid.UUID][]uint32 // that may have extents here
-	count int                    // of all lines
-}
-
-// identity binds a block's checksum to its volume, address and version. It is the same for all parts of x.
+// identity binds a block's checksum to its volume, address and version. It is the same for all parts
+// of x, wherever compaction moves them.
 func identity(id uuid.UUID, x *extent.Extent, version uint64) uint32 {
 	var b [32]byte
 	copy(b[:], id[:])
-	binary.LittleEndian.PutUint64(b[16:], x.Start-uint64(x.Loc.Sector))
+	binary.LittleEndian.PutUint64(b[16:], x.Start-uint64(x.Loc.Sector-x.Loc.Epoch))
 	binary.LittleEndian.PutUint64(b[24:], version)
 	return uint32(xxh3.Hash(b[:]))
 }
@@ -97,11 +109,11 @@ func blocksOf(x *extent.Extent) (first, end uint32) {
 }
 
 // Add replaces a range with x, which is data that the bucket has under the given version. It refuses
-// if the segment is due or free.
+// if the segment is due or free, or the index is well beyond its memory.
 func (ix *Index) Add(id uuid.UUID, x extent.Extent, version uint64) bool {
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
-	if x.Kind != extent.Data || version == 0 || x.Loc.Ref <= ix.floor {
+	if x.Kind != extent.Data || version == 0 || x.Loc.Ref <= ix.floor || ix.memoryLocked() > ix.opt.MemoryBytes/4*5 {
 		return false
 	}
 	first, end := blocksOf(&x)
@@ -113,7 +125,7 @@ func (ix *Index) Add(id uuid.UUID, x extent.Extent, version uint64) bool {
 		ix.seals[i] ^= mask
 	}
 	ix.addLocked(id, x, ix.seals)
-	ix.logLocked(id, x, ix.seals)
+	ix.logAddLocked(id, x, ix.seals)
 	return true
 }
 
@@ -125,20 +137,17 @@ func (ix *Index) addLocked(id uuid.UUID, x extent.Extent, seals []uint32) {
 		ix.volumes[id] = v
 	}
 	if s == nil {
-		s = &segment{lines: map[uuid.UUID][]uint32{}}
+		s = &segment{lines: map[uuid.UUID][]lineRun{}, round: ix.round}
 		ix.segments[x.Loc.Ref] = s
 	}
+	before := s.memory() + v.memory()
 	v.extents.Insert(x)
 	v.sectors += x.Sectors
-	first, end := blocksOf(&x)
-	s.seals = append(s.seals, make([]uint32, max(0, int(end)-len(s.seals)))...)
-	copy(s.seals[first:], seals)
-	lines := s.lines[id]
-	for line := x.Start / lineSectors; line*lineSectors < x.End(); line++ {
-		lines = append(lines, uint32(line))
-		s.count++
+	s.add(id, &x)
+	if !ix.files[x.Loc.Ref].paged {
+		s.setSeals(&x, seals, int(ix.opt.SegmentBytes/blockBytes))
 	}
-	s.lines[id], ix.newest = lines, max(ix.newest, x.Loc.Ref)
+	ix.memory += s.memory() + v.memory() - before
 }
 
 // Remove forgets the range of each extent, except where the index has a higher LSN.
@@ -147,7 +156,7 @@ func (ix *Index) Remove(id uuid.UUID, list ...extent.Extent) {
 	defer ix.mu.Unlock()
 	for _, x := range list {
 		if ix.removeLocked(id, x.Start, x.Sectors, x.LSN) {
-			ix.logLocked(id, x, nil)
+			ix.logLocked(id, opRemove, x, nil)
 		}
 	}
 }
@@ -163,19 +172,42 @@ func (ix *Index) removeLocked(id uuid.UUID, start, sectors, lsn uint64) bool {
 	if v == nil {
 		return false
 	}
-	before, found := v.sectors, v.extents.Lookup(start, sectors, ix.found[:0])
-	for i := range found {
-		if found[i].LSN <= lsn {
-			v.sectors -= found[i].Sectors
+	// A sector on each side shows whether an extent is removed, shortened or split.
+	before, end, from := v.sectors, start+sectors, max(start, 1)-1
+	for _, x := range v.extents.Lookup(from, min(end+1, extent.MaxSectors)-from, ix.found[:0]) {
+		lo, hi := max(x.Start, start), min(x.End(), end)
+		if x.LSN > lsn || lo >= hi {
+			continue
 		}
+		s := ix.segments[x.Loc.Ref]
+		ix.memory -= s.memory()
+		s.cut(x, lo, hi)
+		ix.memory += s.memory()
+		v.sectors -= hi - lo
 	}
-	if v.sectors == 0 {
+	if v.sectors == before {
+		return false
+	}
+	if ix.memory -= v.memory(); v.sectors == 0 {
 		delete(ix.volumes, id)
+		ix.readLines.Add(-int64(len(v.hits.lines)))
 		ix.hotLines.Add(-int64(v.hits.hot))
-	} else if v.sectors < before {
-		v.extents.RemoveUpTo(start, sectors, lsn)
+		return true
 	}
-	return v.sectors < before
+	v.extents.RemoveUpTo(start, sectors, lsn)
+	ix.memory += v.memory()
+	return true
+}
+
+// survivorsLocked returns the parts of x that the index still has at x's location.
+func (ix *Index) survivorsLocked(id uuid.UUID, x extent.Extent, buf []extent.Extent) []extent.Extent {
+	v := ix.volumes[id]
+	if v == nil {
+		return buf[:0]
+	}
+	return slices.DeleteFunc(v.extents.Lookup(x.Start, x.Sectors, buf[:0]), func(y extent.Extent) bool {
+		return y != x.Part(y.Start, y.Sectors)
+	})
 }
 
 // Lookup appends the extents in a range to out.
@@ -188,7 +220,7 @@ func (ix *Index) Lookup(id uuid.UUID, start, sectors uint64, out []extent.Extent
 	return out
 }
 
-// Find returns where the journal has all of x, an extent of either map.
+// Find returns where the pool has all of x, an extent of either map.
 func (ix *Index) Find(id uuid.UUID, x *extent.Extent) (extent.Extent, bool) {
 	var buf [2]extent.Extent
 	list := ix.Lookup(id, x.Start, x.Sectors, buf[:0])
@@ -219,72 +251,9 @@ func (ix *Index) Each(visit func(uuid.UUID, extent.Extent)) {
 	}
 }
 
-// Due returns the segments that the journal will soon reuse or that exceed MaxLines, oldest first.
-// From then on Add refuses them.
-func (ix *Index) Due() []uint64 {
-	ix.mu.Lock()
-	defer ix.mu.Unlock()
-	ix.floor = ix.opt.Journal.Expiring() // it falls while the journal grows
-	all, lines := slices.Sorted(maps.Keys(ix.segments)), 0
-	for i, generation := range slices.Backward(all) {
-		if lines += ix.segments[generation].count; generation <= ix.floor || lines > ix.opt.MaxLines {
-			ix.floor = max(ix.floor, generation)
-			return all[:i+1]
-		}
-	}
-	return nil
-}
-
-// Volumes returns the volumes that may have extents in a segment.
-func (ix *Index) Volumes(generation uint64) []uuid.UUID {
-	ix.mu.RLock()
-	defer ix.mu.RUnlock()
-	if s := ix.segments[generation]; s != nil {
-		return slices.Collect(maps.Keys(s.lines))
-	}
-	return nil
-}
-
-// Expire calls save with a volume's extents in a segment, and forgets them if it returns true. The
-// volume is one that Volumes returned. Calls must not overlap.
-func (ix *Index) Expire(id uuid.UUID, generation uint64, save func([]extent.Extent) bool) {
-	ix.mu.RLock()
-	s := ix.segments[generation]
-	lines := slices.Clone(s.lines[id])
-	ix.mu.RUnlock()
-	slices.Sort(lines)
-	distinct := slices.Compact(lines)
-	var list, found []extent.Extent
-	for _, line := range distinct {
-		found = ix.Lookup(id, uint64(line)*lineSectors, lineSectors, found[:0])
-		for i := range found {
-			if found[i].Loc.Ref == generation {
-				list = append(list, found[i])
-			}
-		}
-	}
-	if !save(list) {
-		return
-	}
-	for step := range slices.Chunk(list, 256) {
-		ix.Remove(id, step...)
-	}
-	ix.mu.Lock()
-	defer ix.mu.Unlock()
-	if v := ix.volumes[id]; v != nil {
-		ix.expireHits(&v.hits, distinct, generation)
-	}
-	if s.lines[id] = s.lines[id][len(lines):]; len(s.lines[id]) == 0 {
-		delete(s.lines, id)
-	}
-	if s.count -= len(lines); s.count == 0 {
-		delete(ix.segments, generation)
-	}
-}
-
 func newIndex(opt Options) *Index {
 	return &Index{
 		opt: opt, volumes: map[uuid.UUID]*volume{}, segments: map[uint64]*segment{}, found: make([]extent.Extent, 256),
-		warnings: rate.Sometimes{First: 10, Interval: time.Minute},
+		files: map[uint64]file{}, warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
 }

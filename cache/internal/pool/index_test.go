@@ -1,7 +1,8 @@
-package recent
+package pool
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"log/slog"
 	"math"
@@ -20,6 +21,7 @@ import (
 // fakeJournal fills each block with its generation plus its number.
 type fakeJournal struct {
 	expiring  uint64
+	head      uint64 // 0: later than all
 	reads     int
 	staleRead bool // the page cache has other content
 }
@@ -28,7 +30,12 @@ func blockOf(generation uint64, block uint32) []byte {
 	return bytes.Repeat([]byte{byte(generation) + byte(block)}, blockBytes)
 }
 
-func (j *fakeJournal) Holds(generation uint64) bool  { return generation >= j.expiring }
+func (j *fakeJournal) Holds(generation uint64) bool {
+	head, _ := j.Head()
+	return generation >= j.expiring && generation <= head
+}
+
+func (j *fakeJournal) Head() (uint64, int64)         { return cmp.Or(j.head, 1<<20), bulkBatchBytes }
 func (j *fakeJournal) Expiring() uint64              { return j.expiring }
 func (*fakeJournal) Sum(block []byte) uint32         { return uint32(xxh3.Hash(block)) }
 func (*fakeJournal) Prefetch(uint64, uint32, uint32) {}
@@ -53,13 +60,15 @@ func (j *fakeJournal) ReadFor(_ context.Context, generation uint64, block uint32
 var testVolume = uuid.UUID{1}
 
 func options(disk vfs.FS, j *fakeJournal) Options {
-	return Options{FS: disk, Path: "/readcache", Journal: j, MaxLines: 100, Logger: slog.New(slog.DiscardHandler)}
+	return Options{FS: disk, Path: "/readcache", Journal: j, Dir: "/", SegmentBytes: 1 << 20, MemoryBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler)}
 }
 
 // write returns the n-th write of 4 KiB. A segment takes ten, and addresses recur after 25.
 func write(n uint64) extent.Extent {
 	return extent.Extent{Kind: extent.Data, Start: n % 25 * 8, Sectors: 8, LSN: n + 1, Loc: extent.Location{Ref: n/10 + 1, Sector: uint32(n % 10 * 8)}}
 }
+
+func dropAll(uuid.UUID, []extent.Extent) bool { return true }
 
 func contents(ix *Index) []extent.Extent { return ix.Lookup(testVolume, 0, extent.MaxSectors, nil) }
 
@@ -100,11 +109,12 @@ func TestRead(t *testing.T) {
 
 func TestMemoryIsBounded(t *testing.T) {
 	ix := newIndex(options(nil, &fakeJournal{}))
-	for n := range uint64(120) {
+	ix.opt.MemoryBytes = 12 << 10
+	for n := range uint64(200) {
 		ix.Add(testVolume, write(n), 7)
 	}
-	if due := ix.Due(); !slices.Equal(due, []uint64{1, 2}) || ix.Add(testVolume, write(19), 7) {
-		t.Errorf("segments %v are due, or one took an extent", due)
+	if !ix.NeedsCleaning() || ix.Add(testVolume, write(200), 7) || ix.memory > 17<<10 {
+		t.Errorf("an index of %d bytes needs no cleaning, or took an extent", ix.memory)
 	}
 }
 
@@ -114,8 +124,11 @@ func TestLogAcrossRestarts(t *testing.T) {
 	ix := Open(options(disk, j))
 	for n := range uint64(600) {
 		j.expiring = max(n/10, 2) - 2
-		for _, generation := range ix.Due() {
-			ix.Expire(testVolume, generation, func([]extent.Extent) bool { return true })
+		ix.NeedsCleaning()
+		for _, s := range ix.Segments() {
+			if s.Due {
+				ix.Expire(s.ID, dropAll)
+			}
 		}
 		ix.Add(testVolume, write(n), 7)
 		if n%7 == 0 {

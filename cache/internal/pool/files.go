@@ -1,0 +1,241 @@
+package pool
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/cache/vfs"
+)
+
+// DESIGN.md gives the names and IDs of the files.
+const (
+	madeByPool  = 1 << 62
+	serialBits  = 16
+	sealsSuffix = ".seals"
+
+	// headerBlocks at the start of a spare are zeros, so that the journal takes it for an unused slot.
+	headerBlocks = 2
+	// bulkBatchBytes is the size of the journal's batches from which a slower sync costs less than
+	// filling a new file with zeros.
+	bulkBatchBytes = 256 << 10
+)
+
+type file struct {
+	paged bool // its seals are on the disk
+}
+
+// generationOf returns the newest generation whose blocks a file can contain.
+func generationOf(id uint64) uint64 {
+	if id&madeByPool != 0 {
+		return id &^ madeByPool >> serialBits
+	}
+	return id
+}
+
+func byAge(a, b uint64) int {
+	return cmp.Or(cmp.Compare(generationOf(a), generationOf(b)), cmp.Compare(a, b))
+}
+
+func (ix *Index) path(id uint64) string {
+	return filepath.Join(ix.opt.Dir, fmt.Sprintf("%s%x-%016x", journal.PoolPrefix, ix.opt.Incarnation[:4], id))
+}
+
+// idOf returns the ID in the name of a file or of its seals, or 0.
+func idOf(name string) uint64 {
+	id, err := strconv.ParseUint(strings.TrimSuffix(name[strings.LastIndexByte(name, '-')+1:], sealsSuffix), 16, 63)
+	if err != nil {
+		return 0
+	}
+	return id
+}
+
+// listFiles returns the pool's names in dir, oldest first. A file precedes its seals.
+func listFiles(fsys vfs.FS, dir string) []vfs.Info {
+	infos, _ := fsys.ReadDir(dir) // the journal reports what is wrong with its directory
+	infos = slices.DeleteFunc(infos, func(i vfs.Info) bool { return !strings.HasPrefix(i.Name, journal.PoolPrefix) })
+	slices.SortStableFunc(infos, func(a, b vfs.Info) int { return byAge(idOf(a.Name), idOf(b.Name)) })
+	return infos
+}
+
+// Trim deletes the oldest files of a closed pool, until the others take at most limit bytes and the
+// file system has keepFree bytes free.
+func Trim(fsys vfs.FS, dir string, limit, keepFree int64) (err error) {
+	infos, excess := listFiles(fsys, dir), -limit
+	for _, info := range infos {
+		excess += info.Size
+	}
+	if free, err := fsys.Free(dir); err == nil {
+		excess = max(excess, keepFree-free)
+	}
+	for ; excess > 0 && len(infos) > 0; infos = infos[1:] {
+		err = errors.Join(err, fsys.Remove(filepath.Join(dir, infos[0].Name)))
+		excess -= infos[0].Size
+	}
+	return err
+}
+
+// findFiles takes over the usable files in the directory, and deletes the others. A file from beyond a
+// journal that was rolled back has batches that could pass for new ones, so it must not become a spare.
+func (ix *Index) findFiles() {
+	for _, info := range listFiles(ix.opt.FS, ix.opt.Dir) {
+		head, _ := ix.opt.Journal.Head()
+		id, path := idOf(info.Name), filepath.Join(ix.opt.Dir, info.Name)
+		_, known := ix.files[id]
+		handedOver := id != 0 && generationOf(id) <= head && !ix.opt.Journal.Holds(id)
+		switch {
+		case path == ix.path(id) && handedOver && info.Size == ix.opt.SegmentBytes:
+			ix.files[id], ix.lastID = file{}, max(ix.lastID, id)
+		case path == ix.path(id)+sealsSuffix && known:
+			ix.files[id] = file{paged: true}
+		default:
+			ix.remove(path)
+		}
+	}
+}
+
+func (ix *Index) remove(path string) {
+	if err := ix.opt.FS.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		ix.warn("cannot delete a segment", err)
+	}
+}
+
+func (ix *Index) hasFile(id uint64) bool {
+	ix.mu.RLock()
+	defer ix.mu.RUnlock()
+	_, ok := ix.files[id]
+	return ok
+}
+
+// Files returns the number of files, including the spares.
+func (ix *Index) Files() int {
+	ix.mu.RLock()
+	defer ix.mu.RUnlock()
+	return len(ix.files) + len(ix.spares) + ix.swapping
+}
+
+// Spares returns the number of spares. It takes no lock, because writers ask.
+func (ix *Index) Spares() int { return int(ix.spareCount.Load()) }
+
+// FileBytes returns the live data in the files.
+func (ix *Index) FileBytes() (n int64) {
+	ix.mu.RLock()
+	defer ix.mu.RUnlock()
+	for id := range ix.files {
+		if s := ix.segments[id]; s != nil {
+			n += int64(s.sectors) * vfs.SectorSize
+		}
+	}
+	return n
+}
+
+// Exchange implements journal.Pool. It keeps a segment that has live data, if there is a spare.
+func (ix *Index) Exchange(generation uint64, swap func(spare, kept string) bool) {
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	if s := ix.segments[generation]; s == nil || s.sectors == 0 || len(ix.spares) == 0 {
+		return
+	}
+	spare := ix.takeSpareLocked()
+	ix.swapping++
+	ix.mu.Unlock()
+	kept := swap(ix.path(spare), ix.path(generation))
+	ix.mu.Lock()
+	if ix.swapping--; kept {
+		ix.files[generation] = file{}
+	}
+}
+
+// takeSpareLocked returns 0 if there is none.
+func (ix *Index) takeSpareLocked() (id uint64) {
+	if len(ix.spares) > 0 {
+		id, ix.spares = ix.spares[0], ix.spares[1:]
+		ix.spareCount.Add(-1)
+	}
+	return id
+}
+
+func (ix *Index) newID() uint64 {
+	head, _ := ix.opt.Journal.Head()
+	ix.lastID = max(ix.lastID+1, madeByPool|head<<serialBits)
+	return ix.lastID
+}
+
+// Grow makes a new spare. It fails soon after stop is closed.
+func (ix *Index) Grow(stop <-chan struct{}) error {
+	zeros := ix.opt.SegmentBytes
+	if _, batch := ix.opt.Journal.Head(); batch >= bulkBatchBytes {
+		zeros = headerBlocks * blockBytes
+	}
+	return ix.addSpare(ix.newID(), zeros, stop)
+}
+
+// Recycle turns a file without live data into a spare, or else deletes it.
+func (ix *Index) Recycle(id uint64) error {
+	ix.release(id)
+	return ix.addSpare(id, headerBlocks*blockBytes, nil)
+}
+
+func (ix *Index) addSpare(id uint64, zeros int64, stop <-chan struct{}) error {
+	if err := ix.prepare(id, zeros, stop); err != nil {
+		return err
+	}
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	ix.spares = append(ix.spares, id)
+	ix.spareCount.Add(1)
+	return nil
+}
+
+// prepare gives a file the size of a segment and writes zeros at its start, durably, or else deletes it.
+func (ix *Index) prepare(id uint64, zeros int64, stop <-chan struct{}) error {
+	f, err := ix.opt.FS.OpenFile(ix.path(id), os.O_RDWR|os.O_CREATE, 0o600)
+	if err == nil {
+		if err = vfs.Extend(f, ix.opt.SegmentBytes); err == nil {
+			err = vfs.ZeroFill(f, 0, zeros, stop)
+		}
+		vfs.DropCached(f) // otherwise each direct write would have to
+		err = cmp.Or(err, f.Close())
+	}
+	if err != nil {
+		ix.remove(ix.path(id))
+	}
+	return err
+}
+
+// DeleteFile deletes a file without live data.
+func (ix *Index) DeleteFile(id uint64) {
+	ix.release(id)
+	ix.remove(ix.path(id))
+}
+
+// DeleteSpare deletes a spare, if there is one.
+func (ix *Index) DeleteSpare() {
+	ix.mu.Lock()
+	id := ix.takeSpareLocked()
+	ix.mu.Unlock()
+	if id != 0 {
+		ix.remove(ix.path(id))
+	}
+}
+
+// release ends the use of a file as a segment.
+func (ix *Index) release(id uint64) {
+	if ix.retire(id); id == ix.output.id {
+		ix.output.close()
+	}
+	ix.mu.Lock()
+	paged := ix.files[id].paged
+	delete(ix.files, id)
+	ix.mu.Unlock()
+	if ix.handles.closeFile(id); paged {
+		ix.remove(ix.path(id) + sealsSuffix)
+	}
+}

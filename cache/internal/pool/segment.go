@@ -1,0 +1,190 @@
+package pool
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/extent"
+)
+
+// lockedExtents is how many extents a long operation changes per hold of the lock.
+const lockedExtents = 256
+
+// segment is what the index knows of one segment's content.
+type segment struct {
+	seals   []uint32                // by block: its checksum XOR its identity; nil if they are on the disk
+	lines   map[uuid.UUID][]lineRun // that may have extents here
+	runs    int64                   // in lines
+	extents int64
+	sectors uint64 // that are live
+	blocks  int64  // that the extents touch; a shared one counts for each
+	round   uint64 // it depends on no earlier file of the log
+}
+
+type lineRun struct{ first, end uint32 }
+
+// add counts a new extent.
+func (s *segment) add(id uuid.UUID, x *extent.Extent) {
+	s.extents++
+	s.sectors += x.Sectors
+	s.blocks += blockCount(*x)
+	before := s.lines[id]
+	after := appendRun(before, lineRun{uint32(x.Start / lineSectors), uint32((x.End()-1)/lineSectors + 1)})
+	s.lines[id], s.runs = after, s.runs+int64(len(after)-len(before))
+}
+
+// cut counts the removal of the sectors [from, to) of x.
+func (s *segment) cut(x extent.Extent, from, to uint64) {
+	s.extents, s.sectors, s.blocks = s.extents-1, s.sectors-(to-from), s.blocks-blockCount(x)
+	for _, rest := range [...]extent.Extent{x.Part(x.Start, from-x.Start), x.Part(to, x.End()-to)} {
+		if rest.Sectors > 0 {
+			s.extents, s.blocks = s.extents+1, s.blocks+blockCount(rest)
+		}
+	}
+}
+
+func blockCount(x extent.Extent) int64 {
+	first, end := blocksOf(&x)
+	return int64(end - first)
+}
+
+// appendRun merges r with the last run if it continues that.
+func appendRun(runs []lineRun, r lineRun) []lineRun {
+	if n := len(runs); n > 0 && runs[n-1].first <= r.first && r.first <= runs[n-1].end {
+		runs[n-1].end = max(runs[n-1].end, r.end)
+		return runs
+	}
+	return append(runs, r)
+}
+
+// Segment describes a segment of the journal that the index knows, or a file that is no spare.
+type Segment struct {
+	ID      uint64
+	InFile  bool
+	Lost    bool    // the journal has overwritten it
+	Due     bool    // it is lost, or will be soon
+	Bytes   int64   // that are live
+	Garbage float64 // the share of a file that compaction would free
+	Memory  int64   // bytes of the index
+}
+
+// Segments lists all segments, oldest first.
+func (ix *Index) Segments() []Segment {
+	ix.mu.RLock()
+	list := make([]Segment, 0, len(ix.segments))
+	for id, s := range ix.segments {
+		x := Segment{ID: id, Lost: !ix.holdsLocked(id), Bytes: int64(s.sectors) * extent.SectorSize, Memory: s.memory()}
+		switch _, x.InFile = ix.files[id]; {
+		case !x.InFile:
+			x.Due = x.Lost || id <= ix.floor
+		case s.sectors == 0:
+			x.Garbage = 1
+		case id != ix.output.id:
+			x.Garbage = 1 - float64(s.blocks)/float64(ix.opt.SegmentBytes/blockBytes-int64(ix.stepBlocks()))
+		}
+		list = append(list, x)
+	}
+	for id := range ix.files {
+		if ix.segments[id] == nil {
+			list = append(list, Segment{ID: id, InFile: true, Garbage: 1})
+		}
+	}
+	ix.mu.RUnlock()
+	slices.SortFunc(list, func(a, b Segment) int { return byAge(a.ID, b.ID) })
+	return list
+}
+
+func (ix *Index) holdsLocked(id uint64) bool {
+	_, inFile := ix.files[id]
+	return inFile || ix.opt.Journal.Holds(id)
+}
+
+// SetAdopting says whether there will be spares for the journal. If not, its segments fall due.
+func (ix *Index) SetAdopting(adopting bool) {
+	ix.mu.Lock()
+	ix.adopting = adopting
+	ix.mu.Unlock()
+	ix.NeedsCleaning()
+}
+
+// NeedsCleaning reports whether further segments have fallen due, or the index exceeds its memory.
+// From then on Add refuses the segments that are due.
+func (ix *Index) NeedsCleaning() bool {
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	before := ix.floor
+	if ix.floor = 0; !ix.adopting {
+		ix.floor = ix.opt.Journal.Expiring() // it falls while the journal grows
+	}
+	return ix.floor > before || ix.memoryLocked() > ix.opt.MemoryBytes
+}
+
+// Volumes returns the volumes that may have extents in a segment.
+func (ix *Index) Volumes(segment uint64) []uuid.UUID {
+	ix.mu.RLock()
+	defer ix.mu.RUnlock()
+	if s := ix.segments[segment]; s != nil && s.sectors > 0 {
+		return slices.SortedFunc(maps.Keys(s.lines), func(a, b uuid.UUID) int { return bytes.Compare(a[:], b[:]) })
+	}
+	return nil
+}
+
+// Extents returns a volume's extents in a segment, by address.
+func (ix *Index) Extents(id uuid.UUID, segment uint64) (list []extent.Extent) {
+	var runs []lineRun
+	ix.mu.RLock()
+	if s := ix.segments[segment]; s != nil {
+		runs = slices.Clone(s.lines[id])
+	}
+	ix.mu.RUnlock()
+	slices.SortFunc(runs, func(a, b lineRun) int { return cmp.Compare(a.first, b.first) })
+	merged := runs[:0]
+	for _, r := range runs {
+		merged = appendRun(merged, r)
+	}
+	var found []extent.Extent
+	for _, r := range merged {
+		found = ix.Lookup(id, uint64(r.first)*lineSectors, uint64(r.end-r.first)*lineSectors, found[:0])
+		for i := range found {
+			if found[i].Loc.Ref == segment {
+				list = append(list, found[i])
+			}
+		}
+	}
+	return list
+}
+
+// Expire calls save with each volume's extents in a segment, and forgets them if it returns true. It
+// reports whether that has emptied the segment, which it then retires.
+func (ix *Index) Expire(segment uint64, save func(uuid.UUID, []extent.Extent) bool) bool {
+	for _, id := range ix.Volumes(segment) {
+		if list := ix.Extents(id, segment); len(list) > 0 && save(id, list) {
+			for step := range slices.Chunk(list, lockedExtents) {
+				ix.Remove(id, step...)
+			}
+		}
+	}
+	ix.Save()
+	return ix.retire(segment)
+}
+
+// retire forgets a segment, unless it has live data. Its file stays.
+func (ix *Index) retire(segment uint64) bool {
+	ix.mu.Lock()
+	s := ix.segments[segment]
+	if s == nil || s.sectors > 0 {
+		ix.mu.Unlock()
+		return s == nil
+	}
+	delete(ix.segments, segment)
+	ix.memory -= s.memory()
+	ix.mu.Unlock()
+	for id, runs := range s.lines {
+		ix.expireHits(id, runs)
+	}
+	return true
+}

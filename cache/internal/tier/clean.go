@@ -1,0 +1,311 @@
+package tier
+
+import (
+	"cmp"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/internal/pool"
+	"github.com/isergate/isergate/cache/readcache"
+)
+
+// poolLevel is the format level from which the pool has files, and the disk interleaves its seals.
+const poolLevel = 6
+
+const (
+	// The pool has no files unless it has room for minFiles.
+	minFiles             = 4
+	minSpares, maxSpares = 2, 8
+
+	// poolKeepsFree is more than the disk leaves of the file system, so that lines can still grow.
+	poolKeepsFree = 1280 << 20
+	spaceInterval = 2 * time.Second
+	failurePause  = 10 * time.Second
+
+	// The share of a file that compaction must free: while the pool could grow instead, in a full cache,
+	// and as the last step before data is evicted.
+	garbageWithRoom, garbageWhenFull, garbageToFit = 0.75, 0.5, 0.1
+
+	// crowdedLines hot lines move at a time when the pool can remember no more.
+	crowdedLines = 1024
+)
+
+// cleaner keeps spares ready for the journal, and the pool within its space and memory. See DESIGN.md.
+type cleaner struct {
+	wake     chan struct{} // buffered
+	step     atomic.Pointer[cleaning]
+	adopting atomic.Bool
+
+	// Of cleanLoop.
+	evictions uint64    // of the disk, when last seen
+	fullUntil uint64    // the journal's generation up to which the cache counts as full
+	failedAt  time.Time // of the last I/O error
+	merged    uint64    // the segment at which the last search for shared lines ended
+}
+
+// cleaning is a step of the cleaner that writers may wait for.
+type cleaning struct {
+	due  uint64 // the generation of the journal whose data it moves, or 0
+	done chan struct{}
+}
+
+// JournalAdvanced reports that the journal may have begun a segment. It does not block.
+func (n *Node) JournalAdvanced() { n.cleaner.signal() }
+
+func (c *cleaner) signal() {
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+// begin ends the current step. next may be nil.
+func (c *cleaner) begin(next *cleaning) {
+	if last := c.step.Swap(next); last != nil {
+		close(last.done)
+	}
+}
+
+// Overdue returns nil unless the journal's next segment could overwrite cached data. The channel is
+// closed when the cleaner has ended a step, or has met a stalled disk. forSpare says that the journal
+// lacks a spare, which depends on its own disk.
+func (n *Node) Overdue() (step <-chan struct{}, forSpare bool) {
+	switch s := n.cleaner.step.Load(); {
+	case s == nil:
+	case n.cleaner.adopting.Load():
+		if n.pool.Spares() == 0 && n.opt.Journal.NextReused() > 0 {
+			return s.done, true
+		}
+	case s.due != 0 && s.due <= n.opt.Journal.NextReused():
+		return s.done, false
+	}
+	return nil, false
+}
+
+func (n *Node) cleanLoop() {
+	c := &n.cleaner
+	for {
+		var recheck <-chan time.Time // other programs may fill the file system
+		if n.pool.Files() > 0 {
+			recheck = time.After(spaceInterval)
+		}
+		select {
+		case <-n.ctx.Done():
+			return
+		case <-c.wake:
+		case <-recheck:
+		}
+		for more := true; more && n.ctx.Err() == nil; {
+			c.begin(&cleaning{done: make(chan struct{})})
+			more = n.cleanStep()
+		}
+		c.begin(nil)
+	}
+}
+
+// poolSpace counts files.
+type poolSpace struct {
+	files, spares int
+	wantedSpares  int
+	bySize        int // what cache.read_cache leaves beside the lines
+	byDevice      int // what the file system has room for
+	full          bool
+}
+
+func (s poolSpace) allowed() int { return min(s.bySize, s.byDevice) }
+
+func (n *Node) measureSpace() poolSpace {
+	c, size := &n.cleaner, n.opt.SegmentBytes
+	s := poolSpace{files: n.pool.Files(), spares: n.pool.Spares()}
+	if !n.opt.sharesDirectory() || n.opt.FormatLevel() < poolLevel || !n.disk.Up() {
+		return s
+	}
+	lines, evictions := n.disk.Footprint()
+	if evictions != c.evictions {
+		c.evictions = evictions
+		n.markFull()
+	}
+	s.bySize, s.byDevice = int((n.opt.DiskBytes-lines)/size), s.files
+	if free, err := n.opt.FS.Free(n.opt.JournalDir); err == nil {
+		s.byDevice = int((min(free-poolKeepsFree, n.opt.DiskBytes) + int64(s.files)*size) / size)
+	}
+	head, _ := n.opt.Journal.Head()
+	s.full = head < c.fullUntil
+	if wraps := n.opt.Journal.Expiring() > 0; wraps && time.Since(c.failedAt) >= failurePause {
+		s.wantedSpares = min(max(s.allowed()/16, minSpares), maxSpares)
+	}
+	return s
+}
+
+// markFull records an eviction. The cache counts as full until its size has been written without another.
+func (n *Node) markFull() {
+	head, _ := n.opt.Journal.Head()
+	n.cleaner.fullUntil = head + uint64(n.opt.DiskBytes/n.opt.SegmentBytes)
+}
+
+// cleanStep does the most urgent piece of work, and reports whether there was any.
+func (n *Node) cleanStep() bool {
+	c, space := &n.cleaner, n.measureSpace()
+	if space.allowed() < minFiles && space.wantedSpares > 0 && n.takeFromLines(space, minFiles) {
+		return true
+	}
+	adopting := space.allowed() >= minFiles && time.Since(c.failedAt) >= failurePause
+	c.adopting.Store(adopting)
+	n.pool.SetAdopting(adopting)
+
+	segments := n.pool.Segments()
+	var files []pool.Segment
+	needed := space.wantedSpares
+	for _, s := range segments {
+		if s.InFile {
+			files = append(files, s)
+			needed += int(min(s.Bytes, 1))
+		}
+	}
+	if space.allowed() < minFiles {
+		needed = 0
+	}
+	n.claim(space, needed)
+	return n.expireDue(segments) || n.fitSpace(space, files) || n.fitMemory(segments)
+}
+
+// claim tells the disk what the pool has. In a full cache it also asks for room for so many files.
+func (n *Node) claim(space poolSpace, files int) {
+	share := readcache.Share{Borrowed: int64(space.files) * n.opt.SegmentBytes}
+	if space.full && files > 0 {
+		share.Claimed = int64(max(files, minFiles)) * n.opt.SegmentBytes
+	}
+	n.disk.SetShare(share)
+}
+
+// takeFromLines shrinks the disk until the pool has room for so many files, if the disk can spare that.
+func (n *Node) takeFromLines(space poolSpace, files int) bool {
+	if space.byDevice <= space.bySize { // lines would grow back at once
+		return false
+	}
+	n.claim(space, files)
+	return n.disk.Yield(n.ctx, n.opt.DiskBytes-int64(files)*n.opt.SegmentBytes)
+}
+
+// expireDue moves the data of one segment that the journal is about to overwrite. It has the data of a
+// lost segment fetched again.
+func (n *Node) expireDue(segments []pool.Segment) bool {
+	return slices.ContainsFunc(segments, func(s pool.Segment) bool {
+		if !s.Due {
+			return false
+		}
+		n.cleaner.begin(&cleaning{s.ID, make(chan struct{})})
+		return n.moveSegment(s.ID, s.Lost, nil) // until it is lost, a volume may yet be opened
+	})
+}
+
+// fitSpace takes one step towards enough spares and not too many files, by the cheapest means.
+func (n *Node) fitSpace(space poolSpace, files []pool.Segment) bool {
+	allowed := space.allowed()
+	if allowed < minFiles {
+		allowed, space.wantedSpares = 0, 0
+	}
+	excess, room := space.files > allowed, space.files < allowed
+	if !excess && space.spares >= space.wantedSpares {
+		return false
+	}
+	var emptiest pool.Segment
+	if len(files) > 0 {
+		emptiest = slices.MaxFunc(files, func(a, b pool.Segment) int { return cmp.Compare(a.Garbage, b.Garbage) })
+	}
+	compacts := func(garbage float64) bool { return emptiest.Garbage >= garbage && n.cleaner.adopting.Load() }
+	var err error
+	switch empty := emptiest.InFile && emptiest.Bytes == 0; {
+	case empty && excess:
+		n.pool.DeleteFile(emptiest.ID)
+	case empty:
+		err = n.pool.Recycle(emptiest.ID)
+	case excess && space.spares > space.wantedSpares/2:
+		n.pool.DeleteSpare()
+	case compacts(garbageWithRoom), compacts(garbageWhenFull) && !room:
+		err = n.pool.Compact(emptiest.ID)
+	case room:
+		err = n.pool.Grow(n.ctx.Done())
+	case len(files) == 0: // the journal is taking the last spare
+		return false
+	case allowed == 0:
+		return n.moveSegment(files[0].ID, true, nil)
+	case n.takeFromLines(space, allowed+1):
+	case compacts(garbageToFit) && !space.full:
+		err = n.pool.Compact(emptiest.ID)
+	case !space.full && n.mergeWithLines(files):
+	default:
+		n.markFull()
+		return n.moveSegment(files[0].ID, true, (*Tier).isHot)
+	}
+	if err != nil && n.ctx.Err() == nil {
+		n.opt.Logger.Warn("read cache: cannot write a segment; data is copied out of the journal instead", "err", err)
+		n.cleaner.failedAt = time.Now()
+	}
+	return true
+}
+
+// mergeWithLines moves one file to the disk if that frees space, because many of its lines have a slot already.
+func (n *Node) mergeWithLines(files []pool.Segment) bool {
+	next := max(0, slices.IndexFunc(files, func(s pool.Segment) bool { return s.ID == n.cleaner.merged }))
+	for i := range files {
+		s, needed := files[(next+i)%len(files)], int64(0)
+		for _, id := range n.pool.Volumes(s.ID) {
+			disk, unseen := n.disk.Volume(id), uint64(0)
+			for _, x := range byLine(n.pool.Extents(id, s.ID)) {
+				if x.Start >= unseen && !disk.HasLine(x.Start) {
+					needed += lineBytes
+				}
+				unseen = x.Start - x.Start%readcache.LineSectors + readcache.LineSectors
+			}
+		}
+		freed := max(s.Bytes, n.opt.SegmentBytes/4*3) // headers and an unused end are no reason to copy
+		if float64(needed) <= (1-garbageToFit)*float64(freed) && n.moveSegment(s.ID, false, nil) {
+			n.cleaner.merged = files[(next+i+1)%len(files)].ID
+			return true
+		}
+	}
+	return false
+}
+
+// fitMemory takes one step to shrink the pool's index, if it is too large.
+func (n *Node) fitMemory(segments []pool.Segment) bool {
+	if id, crowded := n.pool.TrimHits(); crowded {
+		if t := n.opt.Volume(id); t != nil && t.moveHotLines() {
+			return true
+		}
+	}
+	if !n.pool.OverMemory() {
+		return false
+	}
+	var sum int64
+	for _, s := range segments {
+		if sum += s.Memory; s.Bytes == 0 && s.Memory > 0 && n.moveSegment(s.ID, false, nil) {
+			return true
+		}
+	}
+	return n.pool.PageSeals() || slices.ContainsFunc(segments, func(s pool.Segment) bool {
+		fragmented := s.Memory > 0 && s.Memory >= sum/int64(len(segments))
+		return fragmented && n.moveSegment(s.ID, false, nil)
+	})
+}
+
+// moveSegment copies a segment's data to the disk, and reports whether the segment is empty now. It drops
+// the parts that keep, unless it is nil, refuses. With force it also drops the data of volumes that are not open.
+func (n *Node) moveSegment(segment uint64, force bool, keep func(*Tier, extent.Extent) bool) bool {
+	return n.pool.Expire(segment, func(id uuid.UUID, list []extent.Extent) bool {
+		t := n.opt.Volume(id)
+		if t == nil {
+			return force
+		}
+		if keep != nil {
+			list = slices.DeleteFunc(byLine(list), func(x extent.Extent) bool { return !keep(t, x) })
+		}
+		t.move(t.env.Ctx, list, readcache.Written)
+		return t.env.Ctx.Err() == nil // otherwise the next start goes on
+	})
+}
