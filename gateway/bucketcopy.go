@@ -42,6 +42,8 @@ type CopiedVolume struct {
 	LSN     uint64 `json:"lsn"`      // what a restore from the copy reaches
 	LeftOut int    `json:"left_out"` // objects beyond the end of the source's log
 	Error   string `json:"error,omitempty"`
+	// Obstacle says why a restore would refuse the volume, although it was copied in full.
+	Obstacle string `json:"obstacle,omitempty"`
 }
 
 // Progress returns the bytes done and planned. It may be called during Run.
@@ -93,6 +95,8 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 		copied := CopiedVolume{Name: v.Name, UUID: v.ID.String(), LSN: v.LSN, LeftOut: v.LeftOut}
 		if v.Err != nil {
 			copied.Error = v.Err.Error()
+		} else if v.Obstacle != nil {
+			copied.Obstacle = buckets.Refusal(v.ID, v.Obstacle).Error()
 		}
 		out.Volumes = append(out.Volumes, copied)
 	}
@@ -101,16 +105,17 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 
 // selectVolumes returns the named volumes of the source, or all. Each must be there in full.
 func selectVolumes(ctx context.Context, from objectstore.Bucket, named []string) (ids []uuid.UUID, err error) {
-	complete := func(id uuid.UUID) error {
-		if err := buckets.CheckCopied(ctx, from, id); err != nil {
-			return fmt.Errorf("source %s: %w", from.URL(), err)
-		}
-		return nil
+	marked, err := volumelog.IncompleteCopies(ctx, from)
+	if err != nil {
+		return nil, api.Errorf(api.CodeUnavailable, "source %s: %w", from.URL(), buckets.Advised(err))
+	}
+	refuse := func(id uuid.UUID) error {
+		return fmt.Errorf("source %s: %w", from.URL(), buckets.Refusal(id, volumelog.ErrCopyUnfinished))
 	}
 	for _, text := range named {
 		id, err := parseVolumeUUID(text)
-		if err == nil {
-			err = complete(id)
+		if err == nil && slices.Contains(marked, id) {
+			err = refuse(id)
 		}
 		if err != nil {
 			return nil, err
@@ -127,8 +132,8 @@ func selectVolumes(ctx context.Context, from objectstore.Bucket, named []string)
 	if len(ids) > 0 {
 		return ids, nil
 	}
-	if err := complete(uuid.Nil); err != nil {
-		return nil, err
+	if len(marked) > 0 {
+		return nil, refuse(marked[0])
 	}
 	if ids, err = volumelog.ListIDs(ctx, from); err != nil {
 		return nil, buckets.Advised(err)

@@ -80,9 +80,9 @@ func checkConditionalPut(ctx context.Context, b objectstore.Bucket, id uuid.UUID
 // clearCopyMark removes the mark of an unfinished copy, which may be all that the bucket has of the
 // volume. It returns outcome if there is no mark.
 func clearCopyMark(ctx context.Context, b objectstore.Bucket, id uuid.UUID, outcome error) error {
-	err := buckets.CheckCopied(ctx, b, id)
-	if errors.Is(err, buckets.ErrIncompleteCopy) {
-		return volumelog.UnmarkIncomplete(ctx, b, id)
+	marked, err := volumelog.ClearCopyMark(ctx, b, id)
+	if marked {
+		return err
 	}
 	return errors.Join(err, outcome)
 }

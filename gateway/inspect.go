@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -91,6 +90,9 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 	}
 	defer raw.Close()
 	list, err := volumelog.ListWith(ctx, counted{raw, read}, verify, volumelog.NewKeyRing(keys...))
+	if err == nil {
+		list, err = volumelog.WithUncopied(ctx, raw, list)
+	}
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 	}
@@ -135,12 +137,18 @@ func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *R
 		if b.Holds = holdsOf(v.Snapshots); v.Err != nil {
 			b.Error = v.Err.Error()
 		}
+		for _, o := range v.Obstacles {
+			b.Obstacles = append(b.Obstacles, buckets.Refusal(v.ID, o).Error())
+			if errors.Is(o, volumelog.ErrCopyUnfinished) {
+				b.Error = buckets.ErrIncompleteCopy.Error()
+			}
+		}
 		out = append(out, b)
 	}
 	if out, err = markDeleted(ctx, raw, out); err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
 	}
-	return markIncomplete(ctx, raw, out)
+	return out, nil
 }
 
 func holdsOf(t *volumelog.SnapshotTable) (names []string) {
@@ -193,17 +201,4 @@ func markDeleted(ctx context.Context, b objectstore.Bucket, volumes []api.Bucket
 		}
 	}
 	return volumes, nil
-}
-
-// markIncomplete reports the volumes that "bucket copy" has not finished, or not reached.
-func markIncomplete(ctx context.Context, b objectstore.Bucket, volumes []api.BucketVolume) ([]api.BucketVolume, error) {
-	incomplete, err := volumelog.IncompleteCopies(ctx, b)
-	for _, id := range incomplete {
-		i := slices.IndexFunc(volumes, func(v api.BucketVolume) bool { return v.UUID == id.String() })
-		if i < 0 {
-			i, volumes = len(volumes), append(volumes, api.BucketVolume{UUID: id.String(), Damaged: []string{}})
-		}
-		volumes[i].Error = buckets.ErrIncompleteCopy.Error()
-	}
-	return volumes, err
 }

@@ -137,11 +137,8 @@ func (r trialRestore) String() string {
 func (s *simulation) tryRestore(v *modelVolume, from *modelBucket) (r trialRestore) {
 	synctest.Wait()
 	ctx, id, b := s.t.Context(), uuid.MustParse(v.id), trialBucket{objectstore.NewMem(), from.shared.raw()}
-	if r.err = buckets.CheckCopied(ctx, b, id); r.err != nil {
+	if _, r.err = buckets.CheckRecords(ctx, b, id, volumelog.ErrDiskUnreadable); r.err != nil {
 		return r
-	}
-	if disk, _ := volumelog.ReadDisk(ctx, b, id); disk.Incomplete {
-		return trialRestore{err: errors.New("its import has not finished")}
 	}
 	var blocks trialMap
 	keys := volumelog.NewKeys(id, volumelog.NewKeyRing(s.masterKeys...), false)

@@ -15,8 +15,8 @@ func init() {
 		{
 			name: "sites: a switch-over does not check its bucket",
 			file: admin + "switchover/steps.go",
-			from: "r.Check(ctx, b, volumelog.DepthListing); err == nil {",
-			to:   "r.Check(ctx, b, volumelog.DepthListing); true {",
+			from: "err = report.LogErr(); err == nil {",
+			to:   "report = (volumelog.Report{}); true {",
 			also: []edit{
 				{admin + "switchover/takeover.go", "x.loss, x.err = t.site.Verify(", "_, _ = t.site.Verify("},
 				{admin + "switchover/takeover.go", "x.loss = t.reports.Mismatch(id, o.LSN, 0)", ""},

@@ -40,13 +40,15 @@ interrupted. To move running volumes to the copy, follow with "isergate bucket r
 			err = c.print(result, func(w io.Writer) {
 				row(w, "NAME", "UUID", "LSN", "VERIFIED")
 				for _, v := range result.Volumes {
-					row(w, dash(v.Name), v.UUID, v.LSN, yes(v.Error == ""))
+					row(w, dash(v.Name), v.UUID, v.LSN, yes(v.Error == "" && v.Obstacle == ""))
 				}
 				fmt.Fprintf(w, "Copied %s and verified %s; already present: %d.\n", units.Count(result.ObjectsCopied, "object"), size(result.Bytes), result.ObjectsPresent)
 			})
 			for _, v := range result.Volumes {
 				if v.Error != "" {
 					err = errors.Join(err, fmt.Errorf("volume %s is incomplete: %s: check the source with \"isergate bucket inspect --verify\", and repeat the copy", v.UUID, v.Error))
+				} else if v.Obstacle != "" {
+					c.warn("volume %s (%s) was copied, but cannot be restored: %s", v.Name, v.UUID, v.Obstacle)
 				} else if v.LeftOut > 0 {
 					c.warn("volume %s: left out %s beyond the end of the log, which is normal during uploads", v.UUID, units.Count(int64(v.LeftOut), "object"))
 				}

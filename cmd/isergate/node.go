@@ -159,7 +159,14 @@ func (c *cli) bucket() *cobra.Command {
 			} else if verify {
 				c.reportDamage(ctx, args[0], volumes)
 			}
+			var refused []string
 			for _, v := range volumes {
+				if len(v.Obstacles) > 0 && v.Error == "" && len(v.Damaged) == 0 {
+					c.warn("volume %s (%s) cannot be restored: %s", dash(v.Name), v.UUID, strings.Join(v.Obstacles, "; "))
+					if v.SizeBytes > 0 { // otherwise its creation was interrupted
+						refused = append(refused, v.Name)
+					}
+				}
 				if v.Purging {
 					c.warn("the purge of volume %s is unfinished; if no gateway is running it, finish it with \"isergate bucket purge\"", v.UUID)
 				}
@@ -174,6 +181,9 @@ func (c *cli) bucket() *cobra.Command {
 				if v.Error != "" || len(v.Damaged) > 0 {
 					return fmt.Errorf("volume %s (%s) is damaged: %s", v.Name, v.UUID, strings.TrimSuffix(strings.Join(append(v.Damaged, v.Error), "; "), "; "))
 				}
+			}
+			if verify && len(refused) > 0 {
+				return fmt.Errorf("%s cannot be restored: %s", units.Count(len(refused), "volume"), list(refused))
 			}
 			return c.checkAuthenticated(volumes, keys != config.Encryption{}, verify)
 		}),
@@ -198,6 +208,8 @@ func printBucket(w io.Writer, volumes []api.BucketVolume, keysGiven bool) {
 			state = "damaged"
 		} else if v.Purging {
 			state = "purging"
+		} else if len(v.Obstacles) > 0 {
+			state = "not restorable"
 		} else if v.BeyondCut > 0 {
 			state = "incomplete"
 		} else if keysGiven && v.Encrypted && !v.Authenticated {

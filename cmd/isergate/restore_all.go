@@ -16,7 +16,8 @@ import (
 const maxParallelRestores = 64
 
 // restoreAll restores the volumes named in first, and then the others. It continues past a volume
-// that fails, so that one damaged volume delays no other.
+// that fails, so that one damaged volume delays no other. An unfinished import is only a warning,
+// unless first names it: a site can be lost during one.
 func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVolume, first []string, parallel int) error {
 	requests, err := c.scanBucket(ctx, node, r.From)
 	if err != nil {
@@ -41,7 +42,7 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 	})
 	done, failed := []api.Restored{}, []string{}
 	for phase, part := range [][]api.RestoreVolume{requests[:urgent], requests[urgent:]} {
-		results := make([]*api.Restored, len(part))
+		results, skipped := make([]*api.Restored, len(part)), make([]bool, len(part))
 		api.RestoreEach(ctx, node, part, parallel, func(i int, restored api.Restored, err error) {
 			ended.Add(1)
 			c.warnOfLoss(restored)
@@ -52,15 +53,18 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 				}
 			case api.ReasonOf(err) == api.ReasonMirrorInUse: // it holds for all volumes
 				refuse(err)
+			case api.ReasonOf(err) == api.ReasonImportUnfinished && phase > 0:
+				skipped[i] = true
+				c.warn("skipped %s: %v", part[i].Volume, err)
 			case ctx.Err() == nil:
 				c.complain(err)
 			}
 		})
 		for i, restored := range results {
-			if restored == nil {
-				failed = append(failed, part[i].Volume)
-			} else {
+			if restored != nil {
 				done = append(done, *restored)
+			} else if !skipped[i] {
+				failed = append(failed, part[i].Volume)
 			}
 		}
 	}

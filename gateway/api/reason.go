@@ -35,6 +35,7 @@ const (
 	ReasonTargetInUse       Reason = "target_in_use"
 	ReasonNodeInUse         Reason = "node_in_use"
 	ReasonMirrorInUse       Reason = "mirror_in_use"
+	ReasonImportUnfinished  Reason = "import_unfinished"
 	ReasonInProgress        Reason = "in_progress"
 	ReasonLimitReached      Reason = "limit_reached"
 	ReasonNotInHistory      Reason = "not_in_history"

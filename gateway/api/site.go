@@ -17,7 +17,8 @@ type SiteService interface {
 	// policy, and can be repeated.
 	ImportConfig(ctx context.Context, r ImportConfig) (Imported, error)
 	// Restorable returns a restore request for each volume of a bucket that the site lacks, or
-	// has lost to a newer owner. The latter fails until the volume is deleted here.
+	// has lost to a newer owner. The latter fails until the volume is deleted here. The request for
+	// an unfinished import fails with ReasonImportUnfinished.
 	Restorable(ctx context.Context, bucket string) ([]RestoreVolume, error)
 }
 

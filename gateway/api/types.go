@@ -558,6 +558,8 @@ type BucketVolume struct {
 	Deleted bool `json:"deleted"` // its last owner deleted it without a purge; it can be restored
 	Purging bool `json:"purging"` // a purge has begun and has objects left to delete; it cannot be restored
 
+	Obstacles []string `json:"obstacles,omitempty"` // why a restore would fail
+
 	// Holds is what its log records against a purge: "protected", "retained_snapshots" and "purge_after".
 	Holds []string `json:"holds,omitempty"`
 }

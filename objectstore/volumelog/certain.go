@@ -30,11 +30,15 @@ func certain(read func() error) (err error) { return certainOf(read, objectstore
 func certainOf(read func() error, kinds ...error) (err error) {
 	for range readAttempts {
 		err = read()
-		if !slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) }) {
+		if !isAny(err, kinds) {
 			return err
 		}
 	}
 	return err
+}
+
+func isAny(err error, kinds []error) bool {
+	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 // confirm returns an error that Is ErrCorrupt if a key that a listing named is not there. Listings have no checksum: one inverted bit in

@@ -6,11 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -56,39 +52,15 @@ func (w *Writer) Uploaded() Uploaded {
 // Blank reports whether the volume is known to have no write in its bucket.
 func (u Uploaded) Blank() bool { return u.Epoch != 0 && u.LSN == 0 }
 
-// Depth says how much of a copy CheckCopy reads.
-type Depth int
-
-// Each depth includes those before it.
-const (
-	DepthTail     Depth = iota // the headers of the log behind the newest checkpoint
-	DepthHeaders               // the checkpoint, and header and size of each object that it refers to
-	DepthPayloads              // every byte of all those objects
-)
-
-// DepthListing is DepthHeaders, except that a data object only has to be listed, and that
-// only the usage tables of snapshots' maps are read.
-const DepthListing Depth = -1
-
-// CheckCopy verifies that b holds the history of a volume that its owner has uploaded, all of it,
-// and nothing from a newer owner. It changes nothing. The error Is ErrBadCopy, or is the store's.
+// CheckCopy is Examine with Need.Owner, and returns the store's error or Report.LogErr.
 func CheckCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
-	return copyVerdict(checkCopy(ctx, steady(b), id, u, depth))
+	report, err := Examine(ctx, b, id, Need{Owner: &u, Depth: depth})
+	return cmp.Or(err, report.LogErr())
 }
 
-// copyVerdict marks the errors that come from a bucket's content, and not from its store.
-func copyVerdict(err error) error {
-	if unreadable(err) || errors.Is(err, ErrPurged) || errors.Is(err, ErrKeyMissing) {
-		return badCopyf("%w", err)
-	}
-	return err
-}
-
-func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Uploaded, depth Depth) error {
-	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: depth == DepthTail}
-	if err := w.checkTombstone(ctx); err != nil {
-		return err
-	}
+// continues returns an error unless the owner can continue the log that w has read to its end.
+func (u Uploaded) continues(ctx context.Context, w *walker) error {
+	b, id := w.b, w.id
 	newest, err := Newest(ctx, b, id)
 	switch {
 	case err != nil:
@@ -104,10 +76,7 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 		return badCopyf("node %s has taken the volume over in epoch %d", newest.Writer.Node, newest.Epoch)
 	}
 
-	needed, err := w.walkCopy(ctx, depth)
 	switch {
-	case err != nil:
-		return err
 	case w.pos.Before(u.Position):
 		return badCopyf("%s is missing: the log ends at LSN %d, and LSN %d has been uploaded", LogKey(id, w.pos), w.lsn, u.LSN)
 	case u.Epoch != 0 && w.pos.Epoch > u.Epoch:
@@ -131,132 +100,7 @@ func checkCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, u Upload
 	if w.lsn < u.LSN {
 		return badCopyf("the log ends at LSN %d, and LSN %d has been uploaded", w.lsn, u.LSN)
 	}
-	for _, p := range u.Ahead {
-		needed[p] = true
-	}
-	return w.checkNeeded(ctx, needed, depth)
-}
-
-// walkCopy reads the log to its end, and returns the data objects to check at the given depth.
-func (w *walker) walkCopy(ctx context.Context, depth Depth) (_ map[Position]bool, err error) {
-	needed := map[Position]bool{}
-	w.replay = Replay{
-		Reset: func(*Manifest) error {
-			clear(needed)
-			return nil
-		},
-		Entry: func(e Entry) error {
-			if e.Kind != ExtentZero {
-				needed[e.Location.Position()] = true
-			}
-			return nil
-		},
-		Apply: func(h *Header) error {
-			if depth == DepthPayloads {
-				needed[h.Position()] = true
-			}
-			return nil
-		},
-	}
-	if err = w.start(ctx, Position{}, 0); err == nil {
-		err = w.walk(ctx, math.MaxUint64, nil)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("at %s: %w", LogKey(w.id, w.pos), err)
-	}
-	return needed, nil
-}
-
-// checkNeeded verifies what a log that has been walked refers to: key, parent, snapshots and data.
-func (w *walker) checkNeeded(ctx context.Context, needed map[Position]bool, depth Depth) error {
-	b, id := w.b, w.id
-	if w.encrypted {
-		if r, _, err := newestKeyRecord(ctx, b, id); r == nil {
-			return cmp.Or(err, lostKeyRecord(id, "is missing"))
-		}
-	}
-	if depth != DepthTail {
-		if err := checkPinned(ctx, b, id, w.snapshots); err != nil {
-			return err
-		}
-	}
-	known, err := ReadDamage(ctx, b, id)
-	if err != nil {
-		return err
-	}
-	// A recorded gap in the history goes along with the copy, and expires there.
-	table := w.snapshots.Value()
-	table.Snapshots = slices.DeleteFunc(slices.Clone(table.Snapshots), func(s Snapshot) bool { return s.IsAnchor() && known.Past.Snapshots[s.ID] != "" })
-	w.snapshots = &table
-	if err := w.addSnapshotObjects(ctx, needed, depth); err != nil {
-		return err
-	}
-	maps.DeleteFunc(needed, func(p Position, _ bool) bool { return known.Objects[p] }) // accepted losses
-	if depth == DepthListing {
-		inventory := Inventory{Bucket: b}
-		for p := range needed {
-			if listed, err := inventory.HasData(ctx, w.snapshots.Resolve(id, p.Epoch), p); err != nil {
-				return err
-			} else if listed {
-				delete(needed, p)
-			}
-		}
-	}
-	return checkObjects(ctx, b, id, w.snapshots, slices.Collect(maps.Keys(needed)), depth)
-}
-
-// addSnapshotObjects adds the objects that the snapshots need, and fails if a snapshot is damaged.
-func (w *walker) addSnapshotObjects(ctx context.Context, needed map[Position]bool, depth Depth) error {
-	if depth == DepthListing {
-		reach, err := new(UsageCache).Reach(ctx, w.b, w.id, w.snapshots.All(), nil, Window{})
-		if err != nil {
-			return err
-		}
-		if reach.Complete() { // otherwise checkSnapshots names the damage
-			for p := range reach.Objects() {
-				needed[p] = true
-			}
-			return nil
-		}
-	}
-	damaged, err := w.checkSnapshots(ctx, needed)
-	if len(damaged) > 0 {
-		return damaged[0].Err
-	}
-	return err
-}
-
-// checkObjects returns the error of one of the objects that are missing or damaged.
-func checkObjects(ctx context.Context, b objectstore.Bucket, self uuid.UUID, table *SnapshotTable, all []Position, depth Depth) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	var workers sync.WaitGroup
-	for share := range slices.Chunk(all, len(all)/fetchWindow+1) {
-		workers.Go(func() {
-			for _, p := range share {
-				id := table.Resolve(self, p.Epoch)
-				info, err := b.Head(ctx, LogKey(id, p))
-				if err == nil && depth == DepthPayloads {
-					_, err = Reader{}.verifyObject(ctx, b, id, p)
-				} else if err == nil {
-					_, err = readHeader(ctx, b, id, p, info.Size)
-				}
-				err = orThinned(ctx, b, id, p, err, func(t *thinObject, o objectstore.Info) (err error) {
-					if depth < DepthPayloads {
-						return t.readHeader(ctx, b, nil, o.Size)
-					}
-					_, err = t.read(ctx, b, nil)
-					return err
-				})
-				if err != nil {
-					fail(about("check", LogKey(id, p), err))
-					return
-				}
-			}
-		})
-	}
-	workers.Wait()
-	return context.Cause(ctx)
+	return nil
 }
 
 // CatchUp extends the copy of a volume in to with the log objects that from has received since the

@@ -105,12 +105,11 @@ func (w *walker) cutHere(ctx context.Context) error {
 	return err
 }
 
-// missingData returns the objects that the loaded checkpoint refers to and the bucket lacks.
+// missingData returns those of a map's objects that the bucket lacks.
 // Replaying the log does not find them, because they precede the checkpoint.
-func (w *walker) missingData(ctx context.Context) ([]Damage, error) {
-	inventory := Inventory{Bucket: w.b}
+func (w *walker) missingData(ctx context.Context, inventory *Inventory, objects map[Position]bool) ([]Damage, error) {
 	var missing []Damage
-	for p := range w.referenced {
+	for p := range objects {
 		id := w.snapshots.Resolve(w.id, p.Epoch)
 		if listed, err := inventory.HasData(ctx, id, p); err != nil {
 			return nil, err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -39,6 +38,8 @@ type VolumeInfo struct {
 	CorruptGarbage int
 	// Err says why the log could not be read to its end; the numbers are those of what precedes.
 	Err error
+	// Obstacles are those of a Report. List and a verification look for them; Scan and Find do not.
+	Obstacles []error
 
 	Format        int            // the highest object format read
 	Snapshots     *SnapshotTable // nil if the volume never had one and is no clone
@@ -71,7 +72,7 @@ func ListWith(ctx context.Context, b objectstore.Bucket, verify bool, ring *KeyR
 	var all []VolumeInfo
 	verified := map[objectID]bool{}
 	for _, id := range ids {
-		info, err := Reader{Keys: NewKeys(id, ring, false)}.inspect(ctx, b, id, verify, verified)
+		info, err := Reader{Keys: NewKeys(id, ring, false)}.inspect(ctx, b, id, inspection{verify: verify, examine: true, verified: verified})
 		if errors.Is(err, ErrNoVolume) {
 			continue // purged
 		}
@@ -148,36 +149,38 @@ func Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify boo
 
 // Inspect is like the function Inspect, and authenticates an encrypted volume if it has the key.
 func (r Reader) Inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool) (VolumeInfo, error) {
-	return r.inspect(ctx, b, id, verify, map[objectID]bool{})
+	return r.inspect(ctx, b, id, inspection{verify: verify, examine: verify, verified: map[objectID]bool{}})
 }
 
-func (r Reader) inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool, verified map[objectID]bool) (v VolumeInfo, err error) {
+type inspection struct {
+	verify   bool              // read every object
+	examine  bool              // look for obstacles to a restore
+	verified map[objectID]bool // see walker
+}
+
+func (r Reader) inspect(ctx context.Context, b objectstore.Bucket, id uuid.UUID, how inspection) (v VolumeInfo, err error) {
 	err = certainOf(func() error {
-		v, err = r.inspectOnce(ctx, b, id, verify, verified)
+		v, err = r.inspectOnce(ctx, b, id, how)
 		return err
 	}, errOvertaken)
 	return v, err
 }
 
-func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, verify bool, verified map[objectID]bool) (VolumeInfo, error) {
+func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, how inspection) (VolumeInfo, error) {
 	v := VolumeInfo{ID: id}
-	b = steady(b)
-	w := &walker{b: b, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: !verify}
-	if verify {
-		w.checker = newMemoryChecker(b)
+	x := newExamination(b, id, Need{Depth: DepthTail})
+	w, b := &x.walker, x.b
+	if how.verify {
+		w.skipEntries, w.checker, w.verified = false, newMemoryChecker(b), how.verified
 	}
 	fences := make(map[uint64]uint64)
 	w.onFence = func(p Position) { fences[p.Epoch] = p.Seq }
-	w.referenced, w.verified = map[Position]bool{}, verified
 	err := w.checkTombstone(ctx)
 	if err == nil {
 		w.replay.Keys, err = v.inspectKeys(ctx, b, r.Keys)
 	}
 	if err == nil {
-		err = w.start(ctx, Position{}, 0)
-	}
-	if err == nil {
-		err = w.walk(ctx, math.MaxUint64, nil)
+		err = x.readLog(ctx)
 	}
 	if err != nil {
 		if !errors.Is(err, objectstore.ErrCorrupt) && !errors.Is(err, ErrVersion) && !errors.Is(err, ErrUnsupported) {
@@ -189,7 +192,7 @@ func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.U
 		}
 	}
 	v.Attributes, v.Generation, v.LSN, v.Written, v.Time = w.attributes, w.generation, w.lsn, w.written, w.time
-	missing, err := w.audit(ctx)
+	missing, err := w.audit(ctx, &x.inventory)
 	if err == nil {
 		err = w.checkMissing(ctx, missing)
 	}
@@ -228,10 +231,14 @@ func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.U
 	if s := v.Settings; s != nil && s.Name != "" && s.Epoch >= v.Written {
 		v.Name = s.Name
 	}
-	if err := v.count(ctx, w, fences, verify); err != nil {
+	if err := v.count(ctx, w, fences, how.verify); err != nil || !how.examine {
 		return v, err
 	}
-	return v, nil
+	err = x.findObstacles(ctx, x.passLostFences(ctx, v.Err))
+	if v.Obstacles = x.Obstacles; errors.Is(err, ErrVersion) || errors.Is(err, ErrUnsupported) {
+		v.Obstacles, err = append(v.Obstacles, err), nil
+	}
+	return v, err
 }
 
 // count lists all objects of the volume and, with verify, reads those of the log.

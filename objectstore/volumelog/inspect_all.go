@@ -76,3 +76,14 @@ func scanVolumes(ctx context.Context, b objectstore.Bucket, skip func(uuid.UUID)
 	}
 	return all, nil
 }
+
+// WithUncopied adds to a list of b's volumes those that a first copy has marked, but not reached.
+func WithUncopied(ctx context.Context, b objectstore.Bucket, all []VolumeInfo) ([]VolumeInfo, error) {
+	marked, err := IncompleteCopies(ctx, b)
+	for _, id := range marked {
+		if !slices.ContainsFunc(all, func(v VolumeInfo) bool { return v.ID == id }) {
+			all = append(all, VolumeInfo{ID: id, Obstacles: []error{badCopyf("%w", ErrCopyUnfinished)}})
+		}
+	}
+	return all, err
+}

@@ -115,7 +115,7 @@ func (c *MapChecker) CheckRollback(ctx context.Context, m *Manifest, t *Snapshot
 	if err != nil {
 		return err
 	}
-	missing, err := w.missingData(ctx)
+	missing, err := w.missingData(ctx, &Inventory{Bucket: w.b}, w.referenced)
 	if len(missing) > 0 {
 		return missing[0].Err
 	}

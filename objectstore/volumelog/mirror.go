@@ -50,6 +50,8 @@ type Mirrored struct {
 	LSN     uint64 // what a restore from the copy reaches
 	LeftOut int    // objects beyond the end of the source's log, such as uploads in flight
 	Err     error  // the source is damaged, or the copy did not verify
+	// Obstacle says why a restore would refuse a complete copy, as during an import.
+	Obstacle error
 }
 
 // mirrorPlan is what one pass copies of a volume.
@@ -530,15 +532,16 @@ func (m *Mirror) finish(ctx context.Context, p *mirrorPlan) error {
 	if p.remains {
 		return UnmarkIncomplete(ctx, m.To, p.ID)
 	}
-	err := CheckCopy(ctx, m.To, p.ID, Uploaded{}, DepthHeaders)
-	if err == nil {
-		_, err = Follow(ctx, m.To, p.ID, Position{}, 0, p.LSN, Replay{})
-	}
-	if errors.Is(err, ErrBadCopy) || errors.Is(err, ErrNotReached) {
-		p.Err = err
-		return nil
-	} else if err != nil {
+	report, err := Examine(ctx, m.To, p.ID, Need{LSN: p.LSN, Depth: DepthHeaders})
+	if err != nil {
 		return err
 	}
+	if p.Err = report.LogErr(); errors.Is(p.Err, ErrUnpinned) {
+		p.Err = fmt.Errorf("%w: if the ancestor has been purged since, copy to an empty bucket or flatten the clone", p.Err)
+	}
+	if p.Err != nil {
+		return nil
+	}
+	p.Obstacle = report.Err(ErrCopyUnfinished)
 	return UnmarkIncomplete(ctx, m.To, p.ID)
 }

@@ -118,3 +118,11 @@ func UnmarkIncomplete(ctx context.Context, b objectstore.Bucket, id uuid.UUID) e
 	key := incompletePrefix + id.String()
 	return deleteKeys(ctx, b, []string{key, key + pairMarkSuffix})
 }
+
+// ClearCopyMark is UnmarkIncomplete that deletes only if the volume is marked, and reports whether it was.
+func ClearCopyMark(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (marked bool, err error) {
+	if marked, err = isIncomplete(ctx, b, id); marked {
+		err = UnmarkIncomplete(ctx, b, id)
+	}
+	return marked, err
+}

@@ -204,16 +204,11 @@ func readRestoreTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (
 	if err != nil {
 		return t, err
 	}
-	return restoreTable(ctx, b, id, t)
-}
-
-// restoreTable is readRestoreTable for a caller that has the table at the end of the log.
-func restoreTable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, t *SnapshotTable) (*SnapshotTable, error) {
 	if parent, needed := t.Origin(); needed || parent.Volume == uuid.Nil {
 		return t, nil
 	}
 	w := &walker{b: steady(b), id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: true}
-	err := w.load(ctx)
+	err = w.load(ctx)
 	_, needed := w.snapshots.Origin()
 	return &SnapshotTable{Ancestors: t.Ancestors, Inherits: needed || w.loaded == nil}, err
 }
@@ -244,5 +239,5 @@ func CheckPins(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *Sn
 	if ancestor == uuid.Nil {
 		return err
 	}
-	return badCopyf("the clone's ancestor %v has no record of it in this bucket, and may delete its data", ancestor)
+	return badCopyf("the clone's ancestor %v was copied before the clone was made or after it was purged, so %w", ancestor, ErrUnpinned)
 }

@@ -231,16 +231,6 @@ func unpinnedAncestor(ctx context.Context, b objectstore.Bucket, clone uuid.UUID
 	return uuid.Nil, nil
 }
 
-// checkPinned returns ErrBadCopy if b has a clone, but an older state of an ancestor.
-func checkPinned(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable) error {
-	ancestor, err := unpinnedAncestor(ctx, b, clone, t, true)
-	if ancestor == uuid.Nil {
-		return err
-	}
-	return badCopyf("its ancestor %v was copied before the clone was made, and would not keep the clone's data: "+
-		"if the ancestor has been purged since, copy to an empty bucket or flatten the clone", ancestor)
-}
-
 // readPins returns the pins of a live or purged volume; with an error, those that it could read.
 func readPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID) ([]Pin, error) {
 	if t, err := readTombstone(ctx, b, id); err != nil {

@@ -30,24 +30,10 @@ func (u Uploaded) Receipt(id uuid.UUID) Receipt {
 	return Receipt{id, u.Writer, u.Generation, u.Position, u.LSN, u.Time.UTC()}
 }
 
-// Check verifies that b holds the writer's log at least as far as the receipt, and that nobody has
-// restored the volume there since. It writes nothing. The error Is ErrDiverged or ErrBadCopy, or
-// is the store's. If the log is readable, end is the receipt of its last writer.
+// Check is Examine with Need.Through, and returns Report.End with the store's error or Report.LogErr.
 func (r Receipt) Check(ctx context.Context, b objectstore.Bucket, depth Depth) (end Receipt, err error) {
-	w := &walker{b: steady(b), id: r.Volume, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: depth == DepthTail}
-	if err := w.checkTombstone(ctx); err != nil {
-		return end, copyVerdict(err)
-	}
-	w.trackEnd(&end)
-	needed, err := w.walkCopy(ctx, depth)
-	if err != nil {
-		return Receipt{}, copyVerdict(err)
-	}
-	w.onFence(w.pos)
-	if err = r.reachedBy(ctx, w.b, end); err == nil {
-		err = w.checkNeeded(ctx, needed, depth)
-	}
-	return end, copyVerdict(err)
+	report, err := Examine(ctx, b, r.Volume, Need{Through: &r, Depth: depth})
+	return report.End, cmp.Or(err, report.LogErr())
 }
 
 // CheckRest continues a Follow or CheckLog that has ended at from, and returns ErrGap unless the log

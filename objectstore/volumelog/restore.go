@@ -40,7 +40,7 @@ func Restore(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Ide
 // Damage is reported before the current owner is fenced, with an error that Is
 // objectstore.ErrCorrupt. ErrNoVolume means that the bucket does not hold the volume. ErrFenced
 // means that other owners took the chosen epoch and wrote a checkpoint in each of several attempts.
-// Other errors are those of Attach.
+// Other errors are those of Attach. Call ExamineRecords first.
 func RestoreWith(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Identity, replay Replay, o RestoreOptions) (*Writer, State, error) {
 	if id == uuid.Nil || writer.Nonce == uuid.Nil {
 		return nil, State{}, invalidf("no volume or no writer identity")
@@ -128,24 +128,16 @@ func (r *restorer) prepare(ctx context.Context) error {
 	if err := r.start(ctx, r.options.From, r.options.FromLSN); err != nil {
 		return err
 	}
-	if r.missing, err = r.missingData(ctx); err == nil {
-		err = r.checkMissing(ctx, r.missing)
-	}
-	if err == nil && len(r.missing) > 0 && !r.options.AllowLoss {
-		return fmt.Errorf("%w (%d missing in total)", r.missing[0].Err, len(r.missing))
-	}
-	if err != nil || r.options.AllowLoss {
+	r.missing, err = r.requireData(ctx, &Inventory{Bucket: r.b}, r.referenced)
+	if r.options.AllowLoss && len(r.missing) > 0 {
+		return nil
+	} else if err != nil || r.options.AllowLoss {
 		return err
 	}
-	ancestor, err := unpinnedAncestor(ctx, r.b, r.id, r.snapshots, false)
-	if ancestor != uuid.Nil && !r.options.From.IsZero() { // the caller's state may be from before a flatten
-		r.options.From, r.options.FromLSN, r.options.FromSnapshots = Position{}, 0, nil
+	err = r.requirePins(ctx, r.snapshots)
+	if unpinned := errors.Is(err, ErrUnpinned) || err == errOvertaken; unpinned && !r.options.From.IsZero() {
+		r.options.From, r.options.FromLSN, r.options.FromSnapshots = Position{}, 0, nil // they may precede a flatten
 		return r.prepare(ctx)
-	} else if ancestor != uuid.Nil {
-		if err := r.checkOvertaken(ctx); err != nil { // its owner may have flattened it meanwhile
-			return err
-		}
-		return badCopyf("the clone's ancestor %v was copied before the clone was made or after it was purged, and may delete the clone's data", ancestor)
 	}
 	return err
 }

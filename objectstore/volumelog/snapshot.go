@@ -119,7 +119,7 @@ func (w *walker) checkSnapshots(ctx context.Context, objects map[Position]bool) 
 
 // audit returns the missing objects that the map and the snapshots need, and the corrupt ones among
 // those of ancestors, which a listing of the volume does not show.
-func (w *walker) audit(ctx context.Context) ([]Damage, error) {
+func (w *walker) audit(ctx context.Context, inventory *Inventory) ([]Damage, error) {
 	if w.skipEntries {
 		return nil, nil
 	}
@@ -147,6 +147,6 @@ func (w *walker) audit(ctx context.Context) ([]Damage, error) {
 			w.verified[objectID{id, p}] = true
 		}
 	}
-	missing, err := w.missingData(ctx)
+	missing, err := w.missingData(ctx, inventory, w.referenced)
 	return append(damaged, missing...), err
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
+	"maps"
 	"math/rand/v2"
 	"slices"
 
@@ -30,51 +30,46 @@ type Sample struct {
 	Data []byte // the first sector of the entry's payload; nil for zeros
 }
 
-// ErrImportUnfinished is a finding of Try that a mirror's lag can explain: no receipt covers that record.
-var ErrImportUnfinished = errors.New(`the record of the import's end is missing: run "isergate volume verify"`)
-
-// Try reads the volume as a restore on an empty node would, checks that the log includes the
-// receipt, and reads some random sectors. It writes nothing, and reads a few parts of a layered map.
+// Try is Examine at a cost that does not grow with the volume: it reads the log up to the receipt,
+// a few parts of a layered map, and some random sectors.
 // keys must not be loaded yet. Of a receipt without a writer, only the LSN is required.
 //
 // The error Is ErrBadCopy or ErrDiverged if a restore would fail or lose data. Concurrent collection
 // can cause the former, so the caller must confirm it. Other errors are the store's.
 func (r Receipt) Try(ctx context.Context, b objectstore.Bucket, keys *Keys, random *rand.Rand) (Trial, error) {
-	t := &trial{
-		walker:  walker{b: steady(b), id: r.Volume, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, replay: Replay{Keys: keys}},
-		sampler: sampler{random: random},
-	}
-	err := t.replayTo(ctx, r)
-	if err == nil {
-		err = t.readData(ctx)
-	}
+	var t *trial
+	err := certainOf(func() error {
+		t = newTrial(ctx, b, r, keys, random)
+		return t.run(ctx, t.readSamples)
+	}, errOvertaken)
 	if errors.Is(err, objectstore.ErrArchived) {
 		return Trial{}, badCopyf("%w", err)
 	}
-	return t.result, copyVerdict(err)
+	if err = cmp.Or(err, t.Err()); errors.Is(err, ErrImportUnfinished) {
+		err = fmt.Errorf(`%w: run "isergate volume verify"`, err)
+	}
+	return Trial{t.lsn, t.samples, t.AcceptedLoss}, err
 }
 
 type trial struct {
-	walker
+	*examination
 	sampler sampler
-	result  Trial
+	samples []Sample
 }
 
-// replayTo ends at the first upload after the receipt.
-func (t *trial) replayTo(ctx context.Context, r Receipt) error {
-	if err := t.checkTombstone(ctx); err != nil {
-		return err
+// newTrial returns an examination that ends at the first upload after the receipt.
+func newTrial(ctx context.Context, b objectstore.Bucket, r Receipt, keys *Keys, random *rand.Rand) *trial {
+	need, anonymous := Need{Through: &r, Depth: DepthListing, Keys: keys}, r.Writer == Identity{}
+	if anonymous {
+		need.Through, need.LSN = nil, r.LSN
 	}
-	if err := t.replay.Keys.Load(ctx, t.b); err != nil {
-		return err
-	}
+	t := &trial{examination: newExamination(b, r.Volume, need), sampler: sampler{random: random}}
 	track := func(m *Manifest) {
 		if t.referenced = nil; m != nil && m.LiveBytes <= trialListedBytes {
 			t.referenced = map[Position]bool{}
 		}
 		t.sampler.reset()
 	}
-	anonymous := r.Writer == Identity{}
 	t.replay.Reset = func(m *Manifest) error { track(m); return nil }
 	t.replay.Entry = func(e Entry) error { t.sampler.offer(e); return nil }
 	t.replay.Shares = func(source *Manifest) bool { track(source); return true }
@@ -86,65 +81,28 @@ func (t *trial) replayTo(ctx context.Context, r Receipt) error {
 		t.sampler.apply(h)
 		return nil
 	}
-	var end Receipt
-	t.trackEnd(&end)
-	err := t.load(ctx)
-	if err == nil {
-		err = t.walk(ctx, math.MaxUint64, nil)
-	}
-	if err = unstop(err); err != nil && err != errPastReceipt {
-		return err
-	}
-	t.onFence(t.pos)
-	if t.result.LSN = t.lsn; anonymous {
-		r.Writer, r.Generation, r.Position = end.Writer, end.Generation, Position{}
-	}
-	return r.reachedBy(ctx, t.b, end)
+	return t
 }
 
-// readData checks what a restore needs besides the log, and reads the samples.
-func (t *trial) readData(ctx context.Context) error {
-	if incomplete, err := isIncomplete(ctx, t.b, t.id); err != nil || incomplete {
-		return cmp.Or(err, badCopyf("its first copy is marked as unfinished"))
-	}
-	if disk, err := ReadDisk(ctx, t.b, t.id); err != nil || disk.Incomplete {
-		return cmp.Or(err, badCopyf("%w", ErrImportUnfinished))
-	}
-	ancestry, err := restoreTable(ctx, t.b, t.id, t.snapshots)
-	if err != nil {
-		return err
-	}
-	if err := CheckPins(ctx, t.b, t.id, ancestry); err != nil {
-		return err
-	}
-	known, err := ReadDamage(ctx, t.b, t.id)
-	if err != nil {
-		return err
-	}
-	for p, accepted := range known.Objects {
-		if accepted {
-			t.result.AcceptedLoss = true
-			delete(t.referenced, p)
+func (t *trial) readSamples(ctx context.Context) (err error) {
+	if !maps.Equal(t.dropAccepted(t.referenced), t.baseData) { // after a rollback
+		if _, err := t.requireData(ctx, &t.inventory, t.referenced); err != nil {
+			return err
 		}
-	}
-	if missing, err := t.missingData(ctx); err != nil {
-		return err
-	} else if len(missing) > 0 {
-		return fmt.Errorf("%w (%d missing in total)", missing[0].Err, len(missing))
 	}
 	reader, buf := Reader{Keys: t.replay.Keys, Tables: NewTableCache(1 << 20)}, make([]byte, MaxFrameBytes)
 	slices.SortFunc(t.sampler.sectors, func(a, b Entry) int { return cmp.Compare(a.Offset, b.Offset) })
 	for _, e := range slices.Compact(t.sampler.sectors) {
 		s := Sample{Entry: e}
 		if e.Kind != ExtentZero {
-			if known.Objects[e.Location.Position()] {
+			if t.known.Objects[e.Location.Position()] {
 				continue
 			}
 			if s.Data, err = t.readSector(ctx, reader, e.Location, buf); err != nil {
 				return err
 			}
 		}
-		t.result.Samples = append(t.result.Samples, s)
+		t.samples = append(t.samples, s)
 	}
 	return nil
 }

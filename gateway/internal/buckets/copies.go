@@ -3,6 +3,7 @@ package buckets
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/google/uuid"
@@ -24,19 +25,36 @@ func CheckLayout(ctx context.Context, b objectstore.Bucket) error {
 	return nil
 }
 
-// CheckCopied refuses a volume whose first copy to b was not finished. uuid.Nil means any volume.
-func CheckCopied(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error {
-	incomplete, err := volumelog.IncompleteCopies(ctx, b)
-	if err != nil {
-		return api.Errorf(api.CodeUnavailable, "%w", Advised(err))
+// ErrIncompleteCopy explains volumelog.ErrCopyUnfinished to an operator.
+var ErrIncompleteCopy = errors.New("the copy is incomplete: run \"isergate bucket copy\" again; if its source is lost, restore this volume alone with --allow-loss")
+
+// Refusal returns the error for an obstacle to the restore of a volume, with its remedy.
+// It returns other errors, and nil, unchanged.
+func Refusal(id uuid.UUID, err error) error {
+	switch {
+	case errors.Is(err, volumelog.ErrCopyUnfinished):
+		return api.Errorf(api.CodeConflict, "volume %s: %w", id, ErrIncompleteCopy)
+	case errors.Is(err, volumelog.ErrImportUnfinished):
+		return api.Errorf(api.CodeConflict, `%w: if the import finished, run "isergate volume verify %s" on its gateway, `+
+			"or restore it with --allow-loss; otherwise import the image again", volumelog.ErrImportUnfinished, id).Because(api.ReasonImportUnfinished)
+	case errors.Is(err, volumelog.ErrDiskUnreadable):
+		return fmt.Errorf("%w: put an intact copy of the object back, or restore with --new-identity", err)
+	case errors.Is(err, volumelog.ErrUnpinned):
+		return api.Errorf(api.CodeConflict, "%w; a mirror or a copy keeps purged clones in this state, so you may not need it: "+
+			"to get it back, restore it with --allow-loss, and run \"isergate volume flatten\" at once", err)
 	}
-	for _, found := range incomplete {
-		if id == found || id == uuid.Nil {
-			return api.Errorf(api.CodeConflict, "volume %s: %w", found, ErrIncompleteCopy)
-		}
-	}
-	return nil
+	return err
 }
 
-// ErrIncompleteCopy is the error of CheckCopied.
-var ErrIncompleteCopy = errors.New("the copy is incomplete: run \"isergate bucket copy\" again; if its source is lost, restore this volume alone with --allow-loss")
+// CheckRecords returns the Refusal for the first obstacle that volumelog.ExamineRecords finds, other
+// than those waived.
+func CheckRecords(ctx context.Context, b objectstore.Bucket, id uuid.UUID, waived ...error) (volumelog.Disk, error) {
+	report, err := volumelog.ExamineRecords(ctx, b, id)
+	if err != nil {
+		return report.Disk, api.Errorf(api.CodeUnavailable, "%w", Advised(err))
+	}
+	return report.Disk, Refusal(id, report.Err(waived...))
+}
+
+// DiskObstacles are for a caller of CheckRecords to waive if it reads only the log or a snapshot.
+var DiskObstacles = []error{volumelog.ErrImportUnfinished, volumelog.ErrDiskUnreadable}

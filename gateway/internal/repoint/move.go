@@ -53,7 +53,8 @@ func (m *move) run(ctx context.Context, step string) error {
 		_, err := volumelog.Exists(ctx, m.to, m.id)
 		return err
 	} else if step == stepProbe {
-		if err := cmp.Or(buckets.CheckLayout(ctx, m.to), buckets.CheckCopied(ctx, m.to, m.id)); err != nil {
+		_, err := buckets.CheckRecords(ctx, m.to, m.id, buckets.DiskObstacles...)
+		if err := cmp.Or(buckets.CheckLayout(ctx, m.to), err); err != nil {
 			return err
 		}
 		found, err := volumelog.Exists(ctx, m.to, m.id)
@@ -120,9 +121,7 @@ func (m *move) run(ctx context.Context, step string) error {
 		err = m.engine.UpdateKeyIn(ctx, m.to)
 	}
 	if err == nil && !m.request.Mirror { // the copy is verified, and the mark would refuse a restore
-		if err = buckets.CheckCopied(ctx, m.to, m.id); errors.Is(err, buckets.ErrIncompleteCopy) {
-			err = volumelog.UnmarkIncomplete(ctx, m.to, m.id)
-		}
+		_, err = volumelog.ClearCopyMark(ctx, m.to, m.id)
 	}
 	if err == nil {
 		err = m.commit()
@@ -216,9 +215,9 @@ func (m *move) verify(ctx context.Context, u volumelog.Uploaded, until volumelog
 			return err
 		}
 	}
-	err = volumelog.CheckCopy(ctx, m.to, m.id, u, depth)
-	if err == nil && m.request.Mirror && errors.Is(buckets.CheckCopied(ctx, m.to, m.id), buckets.ErrIncompleteCopy) {
-		err = fmt.Errorf("%w: its first copy is not finished", volumelog.ErrBadCopy)
+	report, err := volumelog.Examine(ctx, m.to, m.id, volumelog.Need{Owner: &u, Depth: depth})
+	if err = cmp.Or(err, report.LogErr()); err == nil && m.request.Mirror {
+		err = report.Err(buckets.DiskObstacles...)
 	}
 	if errors.Is(err, volumelog.ErrBadCopy) && m.request.Mirror {
 		return m.acceptGap(ctx, u, err)

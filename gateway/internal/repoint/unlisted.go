@@ -154,8 +154,8 @@ func (u *unlisted) carryOne(ctx context.Context, id uuid.UUID) error {
 
 // resume completes the first copy of a purged volume, if that was interrupted.
 func (u *unlisted) resume(ctx context.Context, id uuid.UUID) error {
-	err := buckets.CheckCopied(ctx, u.to, id)
-	if errors.Is(err, buckets.ErrIncompleteCopy) {
+	report, err := volumelog.ExamineRecords(ctx, u.to, id)
+	if report.Has(volumelog.ErrCopyUnfinished) {
 		_, err = u.mirror(ctx, id)
 	}
 	return err

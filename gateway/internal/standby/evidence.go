@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -115,14 +117,9 @@ func (r Reports) Pending(id uuid.UUID, lsn uint64) string {
 	return ""
 }
 
-// Mismatched reports whether an error of Receipt.Check is a verdict on the bucket's content.
-func Mismatched(err error) bool {
-	return slices.ContainsFunc([]error{volumelog.ErrDiverged, volumelog.ErrPurged, volumelog.ErrBadCopy, objectstore.ErrCorrupt},
-		func(verdict error) bool { return errors.Is(err, verdict) })
-}
-
 // Verify reads a volume's log, and says how it differs from the volume's receipt, or else from its last
 // report. A restore by one of the nodes in own, with no write since, is an interrupted promotion.
+// The error is the store's, or the refusal of an unfinished copy or import.
 func (s *Site) Verify(ctx context.Context, b objectstore.Bucket, v Volume, reports Reports, own []uuid.UUID) (mismatch string, _ error) {
 	if !v.HasReceipt() {
 		if s.HandedOver && s.Whole {
@@ -130,32 +127,37 @@ func (s *Site) Verify(ctx context.Context, b objectstore.Bucket, v Volume, repor
 		}
 		return reports.verify(ctx, b, v.ID, own)
 	}
-	end, err := v.Receipt.Check(ctx, b, volumelog.DepthListing)
-	if errors.Is(err, volumelog.ErrDiverged) && slices.Contains(own, end.Writer.Node) {
+	found, err := examine(ctx, b, v.ID, &v.Receipt)
+	if err == nil && errors.Is(found.Mismatch, volumelog.ErrDiverged) && slices.Contains(own, found.End.Writer.Node) {
 		if at, mismatch, forkErr := v.RestoredAt(ctx, b); forkErr != nil || mismatch != "" {
 			return mismatch, forkErr
-		} else if at >= end.LSN {
-			_, err = end.Check(ctx, b, volumelog.DepthListing)
+		} else if at >= found.End.LSN {
+			found, err = examine(ctx, b, v.ID, &found.End)
 		}
 	}
-	if Mismatched(err) {
-		return err.Error(), nil
+	if err == nil && found.Err() != nil {
+		return found.Err().Error(), nil
 	}
 	return "", err
 }
 
 func (r Reports) verify(ctx context.Context, b objectstore.Bucket, id uuid.UUID, own []uuid.UUID) (string, error) {
-	info, err := volumelog.Inspect(ctx, b, id, false)
-	if errors.Is(err, volumelog.ErrNoVolume) {
-		return r.Mismatch(id, 0, 0), nil
-	} else if err != nil {
+	found, err := examine(ctx, b, id, nil)
+	switch {
+	case err != nil:
 		return "", err
+	case len(found.Obstacles) > 0 && !found.Has(volumelog.ErrNoVolume): // a promotion leaves an absent volume out
+		return found.Err().Error(), nil
+	case slices.Contains(own, found.End.Writer.Node):
+		found.End.Generation = 0
 	}
-	last, err := volumelog.NewestWriter(ctx, b, id)
-	if last != nil && slices.Contains(own, last.Writer.Node) {
-		info.Generation = 0
-	}
-	return r.Mismatch(id, info.LSN, info.Generation), err
+	return r.Mismatch(id, found.End.LSN, found.End.Generation), nil
+}
+
+// examine returns an error for the obstacles that even a forced promotion cannot pass.
+func examine(ctx context.Context, b objectstore.Bucket, id uuid.UUID, through *volumelog.Receipt) (volumelog.Report, error) {
+	found, err := volumelog.Examine(ctx, b, id, volumelog.Need{Through: through, Depth: volumelog.DepthListing})
+	return found, cmp.Or(err, buckets.Refusal(id, found.RecordErr()))
 }
 
 // HasReceipt reports whether a handover has recorded where the volume's log ends.

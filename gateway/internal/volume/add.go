@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -12,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/units"
@@ -114,19 +116,21 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	if err != nil {
 		return report, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
-	if err := s.readDisk(ctx, config.Bucket, &entry); err != nil {
+	disk, err := s.readDisk(ctx, config.Bucket, &entry, allowLoss)
+	if err != nil {
 		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
 	}
 	engine := s.opt.Engine
 	restored, report, err := engine.RestoreWith(ctx, config, cache.RestoreOptions{AllowLoss: allowLoss, Clustered: s.opt.Ownership.Replicated()})
 	if errors.Is(err, objectstore.ErrCorrupt) && !allowLoss {
 		err = fmt.Errorf("%w: put an intact copy of the object back and retry, or restore what is readable with --allow-loss", err)
-	} else if errors.Is(err, volumelog.ErrBadCopy) {
-		err = api.Errorf(api.CodeConflict, "%w; a mirror or a copy keeps purged clones in this state, so you may not need it: "+
-			"to get it back, restore it with --allow-loss, and run \"isergate volume flatten\" at once", err)
 	}
 	if err != nil {
-		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
+		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, buckets.Refusal(entry.ID, err))
+	}
+	if disk.Incomplete {
+		report.Loss = strings.TrimPrefix(report.Loss+"; the bucket has no record of the import's end, so the image may be incomplete", "; ")
+		report.Gap = report.Loss
 	}
 	reached("restore: loaded")
 	entry.SizeBytes, entry.BlockSize = report.SizeBytes, report.BlockSize
@@ -134,7 +138,8 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	entry.Compress, entry.Encrypted = report.Compress && engine.FormatLevel() >= volumelog.Format3, report.Encrypted
 	snapshots := in.apply(new(s.opt.Catalog.State()), &entry, restored)
 	epoch, err := engine.Detach(ctx, entry.ID)
-	if err == nil && engine.FormatLevel() >= volumelog.Format3 { // even if unchanged: it overrides a former owner's late record
+	recordsDisk := disk.Incomplete || engine.FormatLevel() >= volumelog.Format3
+	if err == nil && recordsDisk { // even if unchanged: it overrides a former owner's late record
 		term := volumelog.Term{Epoch: report.Epoch, Generation: report.Generation, Open: true}
 		err = term.PutDisk(ctx, config.Bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
 	}
@@ -154,21 +159,20 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	return report, nil
 }
 
-// readDisk refuses an unfinished import, and gives an entry without an identity the stored one.
-func (s *Set) readDisk(ctx context.Context, bucket objectstore.Bucket, entry *catalog.Volume) error {
-	disk, err := volumelog.ReadDisk(ctx, bucket, entry.ID)
-	switch corrupt := errors.Is(err, objectstore.ErrCorrupt); {
-	case corrupt && entry.Identity == uuid.Nil:
-		return fmt.Errorf("%w: put an intact copy of the object back, or use --new-identity", err)
-	case err != nil && !corrupt:
-		return err
-	case disk.Incomplete:
-		return api.Errorf(api.CodeConflict, "its import did not finish: import the image again")
+// readDisk refuses an unfinished copy or import, and gives an entry without an identity the stored one.
+func (s *Set) readDisk(ctx context.Context, bucket objectstore.Bucket, entry *catalog.Volume, allowLoss bool) (volumelog.Disk, error) {
+	var waived []error
+	if allowLoss {
+		waived = append(waived, volumelog.ErrCopyUnfinished, volumelog.ErrImportUnfinished)
 	}
-	if entry.Identity = cmp.Or(entry.Identity, disk.Identity); entry.Identity != uuid.Nil {
-		return rules.Require(new(s.opt.Catalog.State()), rules.NewIdentity)
+	if entry.Identity != uuid.Nil {
+		waived = append(waived, volumelog.ErrDiskUnreadable)
 	}
-	return nil
+	disk, err := buckets.CheckRecords(ctx, bucket, entry.ID, waived...)
+	if entry.Identity = cmp.Or(entry.Identity, disk.Identity); err == nil && entry.Identity != uuid.Nil {
+		err = rules.Require(new(s.opt.Catalog.State()), rules.NewIdentity)
+	}
+	return disk, err
 }
 
 // admit refuses a restore that could not be committed, before anything is fenced. It waits until

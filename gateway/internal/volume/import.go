@@ -10,7 +10,6 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -109,15 +108,6 @@ func (v *Volume) abandonImport() error {
 		s.opt.Events.Emit("warning", "import_abandoned", v.ID, fmt.Sprintf("the import of volume %s did not finish; the volume is being deleted", entry.Name))
 	} else if errors.Is(err, finished) {
 		return nil
-	}
-	return err
-}
-
-// CheckImported fails if b has lost the record of the end of a finished import. A restore would refuse it.
-func CheckImported(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error {
-	disk, err := volumelog.ReadDisk(ctx, b, id)
-	if disk.Incomplete {
-		return api.Errorf(api.CodeConflict, `the bucket has lost the record of the import's end: run "isergate volume verify %s"`, id)
 	}
 	return err
 }

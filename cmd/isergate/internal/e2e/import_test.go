@@ -144,6 +144,15 @@ func TestInterruptedImport(t *testing.T) {
 		if r := other.try("volume", "restore", "--from", g.bucket(), "--volume", "v"); !strings.Contains(r.stderr, "import did not finish") {
 			t.Errorf("restore of half an image: %+v", r)
 		}
+		all := []string{"volume", "restore", "--all", "--from", g.bucket()}
+		if r := other.try(all...); r.code != 0 || !strings.Contains(r.stderr, "volume v was not restored") {
+			t.Errorf("restore of all volumes: %+v", r)
+		}
+		for _, args := range [][]string{append(all, "--first", "v"), {"bucket", "inspect", "--verify", g.bucket()}} {
+			if r := other.try(args...); r.code != exitFailed || !strings.Contains(r.stderr, "import did not finish") {
+				t.Errorf("%q: %+v", args, r)
+			}
+		}
 		g.start().awaitGone("v")
 
 		rest, done := g.importHalf()

@@ -48,7 +48,8 @@ func (a *Service) resolveDrill(ctx context.Context, from, name, snapshot string)
 	defer bucket.Close()
 	stored, err := a.opt.VolumeVerbs.FindInBucket(ctx, bucket, name)
 	if err == nil {
-		err = cmp.Or(a.opt.VolumeVerbs.CheckReadable(ctx, stored), buckets.CheckCopied(ctx, bucket, stored.ID))
+		_, err = buckets.CheckRecords(ctx, bucket, stored.ID, buckets.DiskObstacles...)
+		err = cmp.Or(a.opt.VolumeVerbs.CheckReadable(ctx, stored), err)
 	}
 	if err != nil {
 		return none, err

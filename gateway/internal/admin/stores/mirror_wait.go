@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -165,7 +166,8 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 	}
 	if err == nil {
 		err = eachEngine(ctx, complete, func(ctx context.Context, engine *cache.Volume) error {
-			return volume.CheckImported(ctx, m.To, engine.ID())
+			_, err := buckets.CheckRecords(ctx, m.To, engine.ID())
+			return err
 		})
 	}
 	switch {

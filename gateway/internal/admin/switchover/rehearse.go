@@ -8,9 +8,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/rules"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // rehearsePromotion makes the checks of standby_not_ready on every node, and reads each volume's log.
@@ -51,15 +49,8 @@ func (a *Service) rehearsePromotion(ctx context.Context) (api.Promoted, error) {
 	if t.reports, err = site.ReadReports(ctx, b, a.opt.Keys); err != nil {
 		return out, errBucket(err)
 	}
-	uncopied, err := volumelog.IncompleteCopies(ctx, b)
-	if err != nil {
-		return out, errBucket(err)
-	}
 	for i, found := range t.verify(ctx) {
 		v := site.Volumes[i]
-		if slices.Contains(uncopied, v.ID) {
-			found.err = buckets.ErrIncompleteCopy
-		}
 		if found.err != nil {
 			found.loss = found.err.Error()
 		}

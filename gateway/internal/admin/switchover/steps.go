@@ -107,10 +107,7 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 			return out, rules.Conflict("%w", err)
 		}
 		if err = engine.Wait(ctx, cache.Object); err == nil {
-			var b objectstore.Bucket
-			if _, b, err = a.confirmStored(ctx, v, engine, r.URL); err == nil && rules.Allows(v.Entry(), rules.Read) {
-				err = volume.CheckImported(ctx, b, v.ID)
-			}
+			_, _, err = a.confirmStored(ctx, v, engine, r.URL)
 		}
 		return out, err
 	case stepHandOver:
@@ -140,7 +137,7 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 }
 
 // confirmStored returns a receipt for all that a volume has uploaded, once it has read in the bucket at
-// url that the log and the data objects are there.
+// url that a restore would get it.
 func (a *Service) confirmStored(ctx context.Context, v *volume.Volume, engine *cache.Volume, url string) (r volumelog.Receipt, _ objectstore.Bucket, _ error) {
 	b, err := a.handoverBucket(ctx, catalog.Standby{URL: url, Home: v.Entry().Bucket})
 	if err != nil {
@@ -154,10 +151,15 @@ func (a *Service) confirmStored(ctx context.Context, v *volume.Volume, engine *c
 			if err := a.waitMirrored(ctx, v, url); err != nil {
 				return r, nil, err
 			}
-			if _, err = r.Check(ctx, b, volumelog.DepthListing); err == nil {
-				return r, b, nil
-			} else if !standby.Mismatched(err) {
+			var report volumelog.Report
+			if report, err = volumelog.Examine(ctx, b, v.ID, volumelog.Need{Through: &r, Depth: volumelog.DepthListing}); err != nil {
 				return r, nil, errBucket(err)
+			}
+			if err = report.LogErr(); err == nil {
+				if rules.Allows(v.Entry(), rules.Read) { // otherwise it may be importing
+					err = buckets.Refusal(v.ID, report.Err())
+				}
+				return r, b, err
 			}
 			if mismatches++; mismatches == 3 { // a collection during the check can cause one
 				break
@@ -180,7 +182,7 @@ func (a *Service) compare(ctx context.Context, engine *cache.Volume, url string)
 		return out, err
 	}
 	defer b.Close()
-	if err := buckets.CheckCopied(ctx, b, engine.ID()); errors.Is(err, buckets.ErrIncompleteCopy) { // it may lack the fork
+	if _, err := buckets.CheckRecords(ctx, b, engine.ID(), buckets.DiskObstacles...); errors.Is(err, buckets.ErrIncompleteCopy) { // it may lack the fork
 		return out, rules.Conflict("its first copy to %s is not finished", api.ReadableURLs(url))
 	} else if err != nil {
 		return out, err

@@ -66,12 +66,8 @@ func (t *takeover) verify(ctx context.Context) []verdict {
 
 // run restores the volumes that the site lacks, and waits until all are served. After a handover it
 // verifies them first. After a disaster it compares them afterwards, which takes no request.
-func (t *takeover) run(ctx context.Context, out *api.Promoted) error {
-	uncopied, err := volumelog.IncompleteCopies(ctx, t.bucket)
-	if err == nil {
-		t.reports, err = t.site.ReadReports(ctx, t.bucket, t.opt.Keys)
-	}
-	if err != nil {
+func (t *takeover) run(ctx context.Context, out *api.Promoted) (err error) {
+	if t.reports, err = t.site.ReadReports(ctx, t.bucket, t.opt.Keys); err != nil {
 		return errBucket(err)
 	}
 	state, found := t.opt.Catalog.State(), make([]verdict, len(t.site.Volumes))
@@ -83,8 +79,6 @@ func (t *takeover) run(ctx context.Context, out *api.Promoted) error {
 	for i, v := range t.site.Inheritances(t.planned()) {
 		x, unlisted := &found[i], state.VolumeByID(v.ID) == nil
 		switch {
-		case unlisted && slices.Contains(uncopied, v.ID):
-			x.err = buckets.ErrIncompleteCopy
 		case unlisted && x.loss != "" && !t.force:
 			x.err = fmt.Errorf("the bucket does not hold what was handed over: %s; complete the bucket, or accept the loss with --force", x.loss)
 		case x.loss != "":

@@ -14,7 +14,6 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
-	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
@@ -30,8 +29,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	}
 	found, err := a.FindInBucket(ctx, bucket, r.Volume)
 	named, _ := uuid.Parse(r.Volume)
-	if id := cmp.Or(found.ID, named); id != uuid.Nil && !r.AllowLoss {
-		err = cmp.Or(buckets.CheckCopied(ctx, bucket, id), err)
+	if found.Name == "" && named != uuid.Nil && !r.AllowLoss { // a copy or an import may have stopped before the log
+		_, refusal := buckets.CheckRecords(ctx, bucket, named, volumelog.ErrDiskUnreadable)
+		err = cmp.Or(refusal, err)
 	}
 	if err == nil {
 		err = a.CheckReadable(ctx, found)
@@ -153,7 +153,10 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 		return nil, err
 	}
 	report, finish := a.opt.Fleet.Operations.StartCounting("bucket_scan", "volumes")
-	found, err := scanBucket(ctx, bucket, report)
+	found, err := volumelog.Scan(ctx, bucket, report)
+	if err == nil {
+		found, err = volumelog.WithUncopied(ctx, bucket, found) // so that their restore fails
+	}
 	finish(err)
 	if err != nil {
 		return nil, api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
@@ -161,16 +164,13 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 	if len(found) == 0 {
 		return nil, rules.NotFound("no volumes in %s: check the URL and its prefix", url)
 	}
-	slices.SortFunc(found, func(x, y scanned) int { return lastUsed(y.VolumeInfo).Compare(lastUsed(x.VolumeInfo)) })
+	slices.SortFunc(found, func(x, y volumelog.VolumeInfo) int { return lastUsed(y).Compare(lastUsed(x)) })
 	state, taken, out := a.opt.Catalog.State(), map[string]bool{}, []api.RestoreVolume{}
 	for _, v := range found {
 		if state.VolumeByID(v.ID) != nil {
-			if local, stale := a.staleCopy(ctx, v.VolumeInfo); stale {
+			if local, stale := a.staleCopy(ctx, v); stale {
 				out = append(out, api.RestoreVolume{From: url, Volume: local.UUID, As: local.Name})
 			}
-			continue
-		}
-		if v.abandoned {
 			continue
 		}
 		name := cmp.Or(v.Name, "unnamed")
@@ -181,38 +181,6 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 		out = append(out, api.RestoreVolume{From: url, Volume: v.ID.String(), As: name})
 	}
 	return out, nil
-}
-
-// scanned is a volume of a bucket.
-type scanned struct {
-	volumelog.VolumeInfo
-	abandoned bool // its import did not finish
-}
-
-// scanBucket also lists the volumes of which an unfinished copy has no object yet, so that
-// restoring all volumes fails for them.
-func scanBucket(ctx context.Context, bucket objectstore.Bucket, progress func(done, total int)) ([]scanned, error) {
-	uncopied, err := volumelog.IncompleteCopies(ctx, bucket)
-	if err != nil {
-		return nil, err
-	}
-	infos, err := volumelog.Scan(ctx, bucket, progress)
-	if err != nil {
-		return nil, err
-	}
-	found := make([]scanned, len(infos))
-	fleet.ForAll(infos, api.RestoreParallel, func(i int, v volumelog.VolumeInfo) {
-		found[i].VolumeInfo = v
-		// An unfinished copy of a complete import looks abandoned too, and its restore must fail.
-		disk, _ := volumelog.ReadDisk(ctx, bucket, v.ID) // the restore reports an error
-		found[i].abandoned = disk.Incomplete && !slices.Contains(uncopied, v.ID)
-	})
-	for _, id := range uncopied {
-		if !slices.ContainsFunc(infos, func(v volumelog.VolumeInfo) bool { return v.ID == id }) {
-			found = append(found, scanned{VolumeInfo: volumelog.VolumeInfo{ID: id}})
-		}
-	}
-	return found, nil
 }
 
 func lastUsed(v volumelog.VolumeInfo) time.Time {
