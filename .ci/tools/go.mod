@@ -1,4 +1,4 @@
-// The linter and apidiff, pinned in a separate module so that their dependencies stay out of
+// The linter and the API gate, in a separate module so that their dependencies stay out of
 // the gateway's.
 module github.com/isergate/isergate/ci/tools
 
@@ -6,6 +6,7 @@ go 1.26.0
 
 require (
 	golang.org/x/exp v0.0.0-20261009195045-ca0d7ba23607
+	golang.org/x/tools v0.51.0
 	honnef.co/go/tools v0.8.2
 )
 
@@ -14,5 +15,4 @@ require (
 	golang.org/x/exp/typeparams v0.0.0-20231108232855-2478ac86f678 // indirect
 	golang.org/x/mod v0.41.0 // indirect
 	golang.org/x/sync v0.23.0 // indirect
-	golang.org/x/tools v0.51.0 // indirect
 )

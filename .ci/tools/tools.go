@@ -1,9 +1,6 @@
 //go:build tools
 
-// Package tools pins the linter and the Go API checker.
+// Package tools pins the linter.
 package tools
 
-import (
-	_ "golang.org/x/exp/cmd/apidiff"
-	_ "honnef.co/go/tools/cmd/staticcheck"
-)
+import _ "honnef.co/go/tools/cmd/staticcheck"
