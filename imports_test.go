@@ -31,7 +31,41 @@ type rule struct {
 // shared are the packages that every layer may import.
 var shared = []string{"objectstore/backoff"}
 
+// The top-level internal directory holds the packages that several trees use, if only in their tests.
+// They form three layers. A package that is not listed belongs to the lowest, and imports no tree.
+var (
+	aboveObjectstore = []string{"internal/meter", "internal/mirror"}
+	gatewayClients   = []string{"internal/exercise", "internal/sitetest"}
+)
+
 var rules = []rule{
+	{
+		From:   []string{"internal/..."},
+		Except: slices.Concat(aboveObjectstore, gatewayClients),
+		Never:  slices.Concat(aboveObjectstore, []string{"cache/...", "cluster/...", "gateway/...", "iser/...", "objectstore/..."}),
+		Why:    "the lowest layer of internal is below every tree",
+	},
+	{
+		From:  aboveObjectstore,
+		Never: []string{"cache/...", "cluster/...", "gateway/...", "iser/..."},
+		Why:   "the middle layer of internal knows only buckets",
+	},
+	{
+		From:  []string{"iser/...", "objectstore/..."},
+		Never: aboveObjectstore,
+		Why:   "imports point downwards",
+	},
+	{
+		From:  gatewayClients,
+		Never: slices.Concat(aboveObjectstore, []string{"cache/...", "cluster/...", "gateway", "objectstore/..."}),
+		Why:   "the highest layer of internal uses a gateway as any client does",
+	},
+	{
+		From:   []string{module + "/..."},
+		Except: []string{"cmd/..."},
+		Never:  gatewayClients,
+		Why:    "only commands and tests drive a gateway",
+	},
 	{
 		From:  shared,
 		Never: []string{module + "/..."},
@@ -226,7 +260,7 @@ func TestOnlyFleetCreatesPeerClients(t *testing.T) {
 const binary = module + "/cmd/isergate"
 
 // testSupport is what none of the packages that make up the binary may import.
-var testSupport = []string{"testing", "cache/internal/parttest", "objectstore/buckettest/...", "objectstore/faulty/...", "objectstore/s3test/...", "iser/lab/...", "iser/internal/rdmatest"}
+var testSupport = []string{"testing", "cache/internal/parttest", "cache/internal/refsite", "internal/sitetest", "objectstore/buckettest/...", "objectstore/faulty/...", "objectstore/s3test/...", "iser/lab/...", "iser/internal/rdmatest"}
 
 // linked returns the packages of the module that end up in the binary.
 func linked(pkgs []pkg) []pkg {
@@ -268,7 +302,7 @@ func TestGatewayLinksNoGRPC(t *testing.T) {
 func matches(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {
 		base, tree := strings.CutSuffix(p, "/...")
-		if top, _, _ := strings.Cut(base, "/"); slices.Contains([]string{"cache", "cluster", "cmd", "gateway", "iser", "objectstore"}, top) {
+		if top, _, _ := strings.Cut(base, "/"); slices.Contains([]string{"cache", "cluster", "cmd", "gateway", "internal", "iser", "objectstore"}, top) {
 			base = module + "/" + base
 		}
 		return path == base || tree && strings.HasPrefix(path, base+"/")
@@ -335,6 +369,12 @@ func TestImportRulesCatch(t *testing.T) {
 		from, imports string
 		want          bool
 	}{
+		{"internal/fair", "objectstore", true},
+		{"internal/mirror", "objectstore", false},
+		{"internal/mirror", "cache", true},
+		{"objectstore", "internal/meter", true},
+		{"internal/exercise", "gateway", true},
+		{"gateway", "internal/exercise", true},
 		{"iser/scsi", "iser/tcp", true},
 		{"iser/scsi", "net", true},
 		{"iser/scsi", "net/netip", false},
