@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -32,8 +33,8 @@ func (v *Volume) Compare(ctx context.Context, b objectstore.Bucket) (Comparison,
 	if err := v.serving(); err != nil && !v.env.In(work.Fenced) {
 		return Comparison{}, err
 	}
-	epoch, wrote := v.tier.LastWriter()
-	fork, err := volumelog.ReadFork(ctx, b, v.id, epoch, v.ownership().Generation)
+	own := home.LastTerm(v.tier.Lineage(), v.ownership().Generation).At(0)
+	theirs, err := volumelog.ReadLineage(ctx, b, v.id, own.Epoch)
 	if err != nil {
 		return Comparison{}, err
 	}
@@ -45,7 +46,9 @@ func (v *Volume) Compare(ctx context.Context, b objectstore.Bucket) (Comparison,
 			last = p
 		}
 	}
-	if wrote(fork.Writer) && (at.LSN <= fork.LSN || last.LSN > fork.LSN) {
+	fork := forkAt(theirs, own)
+	sharesTerm := own.Epoch == 0 || theirs.Has(own)
+	if decided := at.LSN <= fork.LSN || last.LSN > fork.LSN; sharesTerm && decided {
 		return Comparison{fork.Restored, last.LSN > fork.LSN}, nil
 	}
 	// A restart or a failover adds an epoch and an LSN without changing anything.
@@ -54,8 +57,14 @@ func (v *Volume) Compare(ctx context.Context, b objectstore.Bucket) (Comparison,
 		return Comparison{true, changed || last.LSN > shared.LSN || last.Epoch > common}, nil
 	}
 	// The tier knows no writer of a log without data, so the logs themselves have the last word.
-	foreign := common < epoch && !wrote(fork.Writer) && fork.Writer != volumelog.Identity{}
+	foreign := common < own.Epoch && theirs.Locate(lineage.Point{Epoch: own.Epoch, Writer: own.Writer}) == lineage.Forked
 	return Comparison{Restored: fork.Restored || foreign, Diverged: true}, ctx.Err()
+}
+
+// forkAt says whether a restore follows p's term in l, and up to which LSN it is known to be kept.
+func forkAt(l lineage.Lineage, p lineage.Point) volumelog.Fork {
+	kept, _ := l.Kept(p)
+	return volumelog.Fork{Restored: l.From(p.Epoch + 1).RestoredSince(p.Generation), LSN: kept}
 }
 
 // isChange reports whether a record changes the data, the size or a snapshot other than an anchor.
@@ -127,11 +136,12 @@ func (v *Volume) sinceFork(ctx context.Context, b objectstore.Bucket, at home.Me
 			continue
 		}
 		if epoch == 0 {
-			fork, err := volumelog.ReadFork(ctx, b, v.id, p.Epoch, v.ownership().Generation)
+			own := lineage.Point{Epoch: p.Epoch, Generation: v.ownership().Generation, Writer: lineage.WriterOf(h.Writer.Nonce)}
+			theirs, err := volumelog.ReadLineage(ctx, b, v.id, p.Epoch)
 			if err != nil {
 				break
-			} else if fork.Writer == h.Writer {
-				epoch, shared = p.Epoch, fork
+			} else if theirs.Has(own) {
+				epoch, shared = p.Epoch, forkAt(theirs, own)
 			}
 		}
 		if changed = changed || int64(h.SizeBytes) != at.Size; epoch != 0 && lsn <= shared.LSN {

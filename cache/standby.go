@@ -138,15 +138,15 @@ func (v *Volume) checkFollowed(ctx context.Context) error {
 	if at.Position.IsZero() {
 		return nil
 	}
-	epoch, wrote := v.tier.LastWriter()
-	fork, err := volumelog.ReadFork(ctx, v.home.Bucket, v.id, at.Position.Epoch, v.ownership().Generation)
-	switch {
-	case err != nil:
+	own := home.LastTerm(v.tier.Lineage(), v.ownership().Generation)
+	l, err := volumelog.ReadLineage(ctx, v.home.Bucket, v.id, at.Position.Epoch)
+	if err != nil {
 		return err
-	case epoch != at.Position.Epoch || !wrote(fork.Writer):
-		return fmt.Errorf("%w: epoch %d has another writer, or none", volumelog.ErrDiverged, at.Position.Epoch)
-	case fork.LSN < at.LSN:
-		return fmt.Errorf("%w: a restore has discarded the writes after LSN %d", volumelog.ErrDiverged, fork.LSN)
+	} else if own.Epoch != at.Position.Epoch {
+		return fmt.Errorf("%w: the map does not name the writer of epoch %d", volumelog.ErrDiverged, at.Position.Epoch)
+	}
+	if err := l.Require(own.At(at.LSN)); err != nil {
+		return fmt.Errorf("%w: %w", volumelog.ErrDiverged, err)
 	}
 	return nil
 }

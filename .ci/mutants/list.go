@@ -520,8 +520,8 @@ var mutants = []mutant{
 	{
 		name: "a follower continues in a history with another writer",
 		file: "cache/standby.go",
-		from: "case epoch != at.Position.Epoch || !wrote(fork.Writer):",
-		to:   "case epoch != at.Position.Epoch && !wrote(fork.Writer):",
+		from: "l.Require(own.At(at.LSN)); err != nil {",
+		to:   "l.Require(own.At(at.LSN)); err != nil && l.Has(own.At(0)) {",
 		test: engine("TestFollowerNeverMixesHistories"),
 	},
 	{

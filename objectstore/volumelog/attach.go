@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -132,14 +133,15 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 
 // LineageStride is the distance of the generations that Restore takes. An owner that cannot reach the bucket may have raised its generation
 // by one at each loss, unseen; it meets a higher one all the same when it comes back.
-const LineageStride = 1 << 16
+const LineageStride = lineage.Stride
 
 // nextLineage returns the generation of a restore from what is of an older one.
 func nextLineage(generation uint64) (uint64, error) {
-	if generation >= math.MaxUint64-2*LineageStride {
+	next, ok := lineage.AfterRestore(generation)
+	if !ok {
 		return 0, corruptf("generation %d in the bucket", generation)
 	}
-	return (generation/LineageStride + 1) * LineageStride, nil
+	return next, nil
 }
 
 // fencer returns a function that puts a fence at the walker's position. Generation 0 means that of a restore.
@@ -207,6 +209,7 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 		return nil, State{}, err
 	}
 	writer := newWriter(b, w.id, h, w.replay.Keys)
+	writer.terms = w.terms.Continue(termOf(h))
 	if key != nil && epoch > 1 && !w.cloning { // there may be a former owner
 		if err := w.replay.Keys.claim(ctx, w.b, writer.Term()); err != nil {
 			return nil, State{}, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -34,13 +35,15 @@ type Uploaded struct {
 	Writer            Identity   // that opened Epoch; zero if it is not open yet
 	Holds             uint64     // the last LSN before Epoch; it matters until Epoch is open
 	Ahead             []Position // objects behind Position that were stored out of order
+
+	terms lineage.Lineage // of Writer
 }
 
 // Uploaded returns what the writer has stored.
 func (w *Writer) Uploaded() Uploaded {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	u := Uploaded{Position: Position{w.epoch, w.next}, LSN: w.lsn, Time: w.time, Epoch: w.epoch, Generation: w.generation, Writer: w.writer}
+	u := Uploaded{Position: Position{w.epoch, w.next}, LSN: w.lsn, Time: w.time, Epoch: w.epoch, Generation: w.generation, Writer: w.writer, terms: w.terms}
 	for seq, s := range w.sent {
 		if s.stored {
 			u.Ahead = append(u.Ahead, Position{w.epoch, seq})
@@ -72,7 +75,7 @@ func (u Uploaded) continues(ctx context.Context, w *walker) error {
 	case u.Epoch == 0:
 	case newest.Writer == tempFencer && newest.Epoch >= u.Epoch:
 		return badCopyf("its last update was interrupted")
-	case newest.Epoch > u.Epoch, newest.Generation > u.Generation, newest.Epoch == u.Epoch && u.Writer != Identity{} && newest.Writer != u.Writer:
+	case u.replacedBy(newest):
 		return badCopyf("node %s has taken the volume over in epoch %d", newest.Writer.Node, newest.Epoch)
 	}
 
@@ -163,7 +166,7 @@ func (m *Mirror) planCatchUp(ctx context.Context, id uuid.UUID, until Position) 
 		if later, err := laterEpoch(ctx, m.From, id, end.Epoch); err != nil {
 			return nil, err
 		} else if later != 0 {
-			if err := m.checkFork(ctx, id); err != nil {
+			if err := m.checkPrefix(ctx, id); err != nil {
 				return nil, err
 			}
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/reserve"
 )
@@ -99,7 +100,8 @@ func deletionBy(ctx context.Context, b objectstore.Bucket, id uuid.UUID, h *Head
 	} else if err != nil {
 		return nil, err
 	}
-	if d.Volume != id || d.Epoch != h.Epoch || d.Generation != h.Generation || d.Nonce != h.Writer.Nonce {
+	deletedBy := lineage.Point{Epoch: d.Epoch, Generation: d.Generation, Writer: lineage.WriterOf(d.Nonce)}
+	if d.Volume != id || deletedBy != termOf(h).At(0) {
 		return nil, nil
 	}
 	return d, nil

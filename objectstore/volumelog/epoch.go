@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -34,11 +35,11 @@ func NewestWriter(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*Hea
 		return nil, err
 	}
 	highest, err := w.highestEpoch(ctx)
-	if err == nil {
-		h, err = w.lostOpen(ctx, highest)
+	if err != nil {
+		return nil, err
 	}
-	if h == nil && err == nil {
-		return nil, missing
+	if h, err = w.anyHeader(ctx, highest); h == nil || h.Kind == KindFence {
+		return nil, cmp.Or(err, missing)
 	}
-	return h, err
+	return &Header{Kind: KindOpen, Epoch: highest, Generation: h.Generation, Writer: h.Writer, LastLSN: termOf(h).Kept}, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -28,44 +29,20 @@ type Fork struct {
 // ReadFork reads the open objects from an epoch on. Restores count from the given generation. It
 // writes nothing.
 func ReadFork(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch, generation uint64) (Fork, error) {
-	b, f := steady(b), Fork{LSN: math.MaxUint64}
-	w := &walker{b: b, id: id}
-	if epoch > 0 {
-		h, err := readHeader(ctx, b, id, Position{Epoch: epoch}, -1)
-		if errors.Is(err, objectstore.ErrNotFound) {
-			if err = w.checkTombstone(ctx); err == nil {
-				h, err = w.lostOpen(ctx, epoch)
-			}
-		} else if err == nil && h.hidesOpen() {
-			h, err = w.lostOpen(ctx, epoch)
-		}
-		if h != nil && h.Kind == KindOpen {
-			f.Writer = h.Writer
-		}
-		if err != nil {
-			return Fork{}, err
-		}
+	l, err := ReadLineage(ctx, b, id, epoch)
+	if err != nil {
+		return Fork{}, err
 	}
-	for {
-		var err error
-		if epoch, err = laterEpoch(ctx, b, id, epoch); err != nil || epoch == 0 {
-			return f, err
-		}
-		h, err := readHeader(ctx, b, id, Position{Epoch: epoch}, -1)
-		if errors.Is(err, objectstore.ErrNotFound) {
-			h, err = w.lostOpen(ctx, epoch)
-		}
-		if err != nil {
-			return f, err
-		}
-		if h != nil && h.Kind == KindOpen && h.Generation/LineageStride > generation/LineageStride {
-			f.Restored, f.LSN = true, min(f.LSN, h.LastLSN)
-		}
+	f := Fork{Restored: l.From(epoch + 1).RestoredSince(generation), LSN: math.MaxUint64}
+	if f.Restored || l.Last().Illegible {
+		f.LSN, _ = l.Kept(lineage.Point{Epoch: epoch, Generation: generation})
 	}
+	e, err := (&walker{b: steady(b), id: id}).readEpoch(ctx, epoch)
+	if e.owner != nil {
+		f.Writer = e.owner.Writer
+	}
+	return f, err
 }
-
-// opensForOwner reports whether h names the writer of its epoch. BridgeGap may not know that writer.
-func (h *Header) opensForOwner() bool { return h.Kind == KindOpen && h.Writer.Node != toolNode }
 
 // CheckEpochs returns ErrDiverged if another history has taken the place of the writer's, which needs
 // a rollback of the bucket. earlier yields known epochs of its history, newest first, each with a test
@@ -74,20 +51,21 @@ func (w *Writer) CheckEpochs(ctx context.Context, earlier iter.Seq2[uint64, func
 	b := steady(w.b)
 	check := func(epoch uint64, wrote func(Identity) bool) (decided bool, _ error) {
 		switch h, err := readHeader(ctx, b, w.id, Position{Epoch: epoch}, -1); {
-		case unreadable(err), err == nil && !h.opensForOwner():
+		case err != nil:
+			return !unreadable(err), err
+		case h.Kind != KindOpen, termOf(h).Substitute:
 			return false, nil
-		case err == nil && !wrote(h.Writer):
+		case !wrote(h.Writer):
 			return true, errTakenOver(h)
-		default:
-			return true, err
 		}
+		return true, nil
 	}
 	if decided, err := check(w.epoch, func(by Identity) bool { return by == w.writer }); decided {
 		return err
 	}
 	if h, err := nextOpen(ctx, b, w.id, w.epoch); err != nil && !unreadable(err) {
 		return err
-	} else if h != nil && h.Generation/LineageStride < w.generation/LineageStride {
+	} else if h != nil && lineage.RestoredSince(h.Generation, w.generation) {
 		return errTakenOver(h)
 	}
 	for epoch, wrote := range earlier {
@@ -96,22 +74,4 @@ func (w *Writer) CheckEpochs(ctx context.Context, earlier iter.Seq2[uint64, func
 		}
 	}
 	return nil
-}
-
-// lostOpen stands in for a missing open object, or returns nil if the epoch has no data. A copy loses
-// one to a late DELETE of the temporary fence that had its key, and lacks it while that fence is in
-// place. Its LSN counts as 0 if the next object is gone too.
-func (w *walker) lostOpen(ctx context.Context, epoch uint64) (*Header, error) {
-	if err := w.refresh(ctx); err != nil { // a checkpoint may be all that is left of the epoch
-		return nil, err
-	}
-	h, err := w.anyHeader(ctx, epoch)
-	if h == nil || h.Kind == KindFence {
-		return nil, err
-	}
-	open := &Header{Kind: KindOpen, Epoch: epoch, Generation: h.Generation, Writer: h.Writer}
-	if h.Seq == 1 {
-		open.LastLSN = h.FirstLSN - 1
-	}
-	return open, nil
 }

@@ -236,7 +236,10 @@ func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
 	} else if err != nil && !unreadable(err) {
 		return nil, err
 	}
-	if err := m.checkHistory(ctx, id, source, p.present); err != nil {
+	if err := m.checkHistory(ctx, id, source, p.present); errors.Is(err, ErrPurged) && !errors.Is(err, ErrBadCopy) {
+		_ = p.vanish() // the source's purge has just begun
+		return p, nil
+	} else if err != nil {
 		return nil, err
 	}
 	p.checkpoint, p.records = w.newest, newestRecords{}
@@ -310,7 +313,6 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 	collectable := func(p Position) bool { return len(checkpoints) > 0 && p.Before(checkpoints[len(checkpoints)-1]) }
 	past := func(p Position) bool { return len(checkpoints) > 0 && p.Epoch < checkpoints[0].Epoch }
 	keys := slices.Sorted(maps.Keys(copied))
-	var doubted uint64 // the last epoch with an object that passes as collected
 	equal := m.pair.recall(id)
 	defer m.pair.remember(id, equal)
 	for i, key := range keys {
@@ -322,7 +324,6 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 			if inLog && !dead || isCheckpoint && !collectable(at) || key == tombstoneKey(id) {
 				return &differsError{key, badCopyf("the destination is newer or has a different history: the source lacks %s", key)}
 			}
-			doubted = max(doubted, p.Epoch, at.Epoch)
 			continue
 		}
 		same := original.Size == copied[key].Size
@@ -334,7 +335,8 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 		}
 		if !same && dead { // it was collected just now or is corrupt, or a late fence has taken its key
 			h, err := readHeader(ctx, m.From, id, p, original.Size)
-			same, doubted = unreadable(err) || err == nil && h.Kind == KindFence, max(doubted, p.Epoch)
+			fenced := err == nil && h.Kind == KindFence
+			same = fenced || unreadable(err)
 		}
 		if !same {
 			if err := m.checkAttempts(ctx, id, key); err != nil {
@@ -344,8 +346,8 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 	}
 	// Even equal last objects prove nothing if the source has a later epoch: there, they may follow a fence.
 	for key := range source {
-		if at := ParseKey(key).Log; len(copied) > 0 && at.Epoch > doubted && copied[LogKey(id, Position{Epoch: at.Epoch})].Key == "" {
-			return m.checkFork(ctx, id)
+		if at := ParseKey(key).Log; len(copied) > 0 && !at.IsZero() && copied[LogKey(id, Position{Epoch: at.Epoch})].Key == "" {
+			return m.checkPrefix(ctx, id)
 		}
 	}
 	return nil

@@ -55,37 +55,18 @@ func (r Receipt) checkPurged(ctx context.Context, b objectstore.Bucket, writers 
 	return fence != nil, err
 }
 
-// checkFork returns ErrDiverged and ErrBadCopy if the source was continued without the copy's last
-// writes. In a listing, these look like objects that the source has collected.
-func (m *Mirror) checkFork(ctx context.Context, id uuid.UUID) error {
+// checkPrefix returns ErrBadCopy unless the source is known to continue the copy's last writes. In a
+// listing, discarded writes look like objects that the source has collected.
+func (m *Mirror) checkPrefix(ctx context.Context, id uuid.UUID) error {
 	r, err := readReceipt(ctx, m.To, id)
-	if err == nil && r != (Receipt{}) {
-		if err = r.checkFenced(ctx, m.From); err == nil || unreadable(err) {
-			err = r.checkContinued(ctx, m.From)
+	if err != nil || r == (Receipt{}) {
+		if unreadable(err) || errors.Is(err, ErrPurged) {
+			return badCopyf("its history cannot be read: %w", err)
 		}
+		return err
 	}
-	switch {
-	case errors.Is(err, ErrDiverged):
+	if err = r.checkAncestor(ctx, m.From); errors.Is(err, ErrDiverged) {
 		return badCopyf("it has writes that the source lacks: %w", err)
-	case unreadable(err), errors.Is(err, ErrPurged): // the caller's other checks report these
-		return nil
-	}
-	return err
-}
-
-// checkFenced returns ErrDiverged if the volume was restored in b, and b has lost the objects that
-// tell whether that restore included the receipt.
-func (r Receipt) checkFenced(ctx context.Context, b objectstore.Bucket) error {
-	if found, err := exists(ctx, b, LogKey(r.Volume, Position{Epoch: r.Position.Epoch + 1})); found || err != nil {
-		return err
-	}
-	h, err := (&walker{b: b, id: r.Volume}).newestOwner(ctx)
-	if h == nil || h.Generation/LineageStride <= r.Generation/LineageStride {
-		return err
-	}
-	fence, err := lastFence(ctx, b, r.Volume, r.Position.Epoch)
-	if err == nil && (fence == nil || fence.Position().Before(r.Position)) {
-		return fmt.Errorf("%w: node %v has restored it, and no record shows that it kept LSN %d", ErrDiverged, h.Writer.Node, r.LSN)
 	}
 	return err
 }

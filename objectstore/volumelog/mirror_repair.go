@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -160,22 +161,14 @@ func (b *Pair) RepairSource(ctx context.Context, id uuid.UUID, key string) (bool
 		} else if err != nil {
 			return false, err
 		}
-		if shared, err := b.sharesWriter(ctx, id, key); !shared {
-			return false, err
-		}
-		if foreign, err := b.isIntruder(ctx, version, body); foreign || err != nil {
-			return false, err
-		}
 		var h *Header
 		if version == key && !k.Log.IsZero() {
 			if h, err = DecodeHeader(body); err != nil {
 				return false, err
 			}
-			if ok, err := b.continuesLog(ctx, id, h); err != nil {
-				return false, err
-			} else if !ok {
-				continue
-			}
+		}
+		if ok, err := b.belongsToSource(ctx, id, version, body, h); !ok || err != nil {
+			return false, err
 		}
 		// Even a corrupt fence stops a former owner, whose put could arrive while the key is free.
 		if h == nil || h.Kind != KindFence {
@@ -194,64 +187,98 @@ func (b *Pair) RepairSource(ctx context.Context, id uuid.UUID, key string) (bool
 	return false, nil
 }
 
-// sharesWriter reports whether the copy's object under key stems from an owner that the source had.
-// It returns ErrPurged if the source has purged the volume id.
-func (b *Pair) sharesWriter(ctx context.Context, id uuid.UUID, key string) (same bool, err error) {
-	from, holder := steady(b.From), ParseKey(key).Volume
-	if err := (&walker{b: from, id: id}).checkTombstone(ctx); err != nil {
+// belongsToSource reports whether an object of the copy is known to be part of the history that the
+// source has of volume id. h is its header, if it is a log object. Even a diverged copy has such
+// objects. It returns ErrPurged if the source has purged the volume.
+func (b *Pair) belongsToSource(ctx context.Context, id uuid.UUID, key string, body []byte, h *Header) (bool, error) {
+	from, holder := &walker{b: steady(b.From), id: id}, ParseKey(key).Volume
+	if err := from.checkTombstone(ctx); err != nil {
 		return false, err
 	}
-	// An epoch has one writer, so even a diverged copy serves if the same object opened the epoch.
-	_, p := roleOf(holder, key)
-	if holder != id { // the origin names the snapshot
-		p.Epoch, err = laterEpoch(ctx, from, id, 0)
+	p, named := pointOf(key, body)
+	switch {
+	case h != nil && h.Kind == KindFence:
+		if holder != id || h.Writer == tempFencer {
+			return false, nil
+		}
+		return b.sharesFence(ctx, h)
+	case holder == id && named:
+		return b.sharesPoint(ctx, id, p)
+	case holder == id:
+		return b.sharesEpoch(ctx, id, p.Epoch)
+	case named:
+		if verdict, err := locateTerm(ctx, b.To, holder, p); verdict != lineage.Ancestor {
+			return false, err
+		}
 	}
-	if err == nil && p.Epoch > 0 {
-		same, err = sameObject(ctx, from, steady(b.To), LogKey(id, Position{Epoch: p.Epoch}))
+	origin, err := laterEpoch(ctx, from.b, id, 0) // it names the ancestor's snapshot
+	if err != nil {
+		return false, err
 	}
-	if same || err != nil {
-		return same, err
+	return b.sharesEpoch(ctx, id, origin)
+}
+
+// pointOf returns the state that an open object, data object or checkpoint leads to. Its writer may
+// differ from its epoch's: a site goes on uploading after a rollback has erased its takeover. Of any
+// other object, only the epoch is known.
+func pointOf(key string, body []byte) (p lineage.Point, named bool) {
+	k := ParseKey(key)
+	_, at := roleOf(k.Volume, key)
+	if h, err := DecodeHeader(body); err == nil && h.Kind == KindOpen {
+		return termOf(h).At(0), true
+	} else if err == nil && h.Kind == KindData && !k.Log.IsZero() {
+		return termOf(h).At(h.LastLSN), true
+	}
+	if m, err := DecodeManifest(body); err == nil && key == checkpointKey(k.Volume, at) {
+		return termOf(ownerOf(m)).At(m.LSN), true
+	}
+	return lineage.Point{Epoch: at.Epoch}, false
+}
+
+// sharesPoint reports whether the source's log leads through p. Where the source has lost the
+// evidence, the copy's counts if a later owner is common to both.
+func (b *Pair) sharesPoint(ctx context.Context, id uuid.UUID, p lineage.Point) (bool, error) {
+	l, _, err := (&walker{b: steady(b.From), id: id}).readLineage(ctx, p.Epoch, p.Epoch+1)
+	if err != nil {
+		return false, err
+	}
+	if verdict := l.Locate(p); verdict != lineage.Ancestor {
+		owner, err := b.sharedOwner(ctx, id)
+		if owner == nil || owner.Epoch <= p.Epoch || verdict != lineage.Unknown {
+			return false, err
+		}
+		if l, _, err = (&walker{b: steady(b.To), id: id}).readLineage(ctx, p.Epoch, p.Epoch+1); err != nil {
+			return false, err
+		}
+	}
+	next := l.From(p.Epoch + 1)
+	behindFence := len(next) > 0 && next[0].KeptKnown && next[0].Kept < p.LSN
+	return l.Locate(p) == lineage.Ancestor && !behindFence, nil
+}
+
+// sharesEpoch reports whether the source had the copy's owner of an epoch, or else its last owner.
+func (b *Pair) sharesEpoch(ctx context.Context, id uuid.UUID, epoch uint64) (bool, error) {
+	if epoch > 0 {
+		if e, err := (&walker{b: steady(b.To), id: id}).readEpoch(ctx, epoch); err != nil {
+			return false, err
+		} else if e.owner != nil {
+			return b.sharesPoint(ctx, id, termOf(e.owner).At(0))
+		}
 	}
 	owner, err := b.sharedOwner(ctx, id)
 	return owner != nil, err
 }
 
-// isIntruder reports whether a data object or checkpoint of the copy is by another writer than its
-// epoch. A site whose takeover was erased by a rollback goes on uploading under its own epoch number.
-func (b *Pair) isIntruder(ctx context.Context, key string, body []byte) (bool, error) {
-	var writer Identity
-	id := ParseKey(key).Volume
-	_, at := roleOf(id, key)
-	if h, err := DecodeHeader(body); err == nil && h.Kind == KindData && key == LogKey(id, at) {
-		writer = h.Writer
-	} else if m, err := DecodeManifest(body); err == nil && key == checkpointKey(id, at) {
-		writer = m.Writer
-	} else {
+// sharesFence reports whether a fence of the copy leads to the source's next term.
+func (b *Pair) sharesFence(ctx context.Context, fence *Header) (bool, error) {
+	next, err := nextOpen(ctx, steady(b.From), fence.Volume, fence.Epoch)
+	if unreadable(err) {
 		return false, nil
-	}
-	open, err := readHeader(ctx, steady(b.To), id, Position{Epoch: at.Epoch}, -1)
-	if unreadable(err) || errors.Is(err, ErrPurged) {
-		return false, nil
-	}
-	return err == nil && open.opensForOwner() && open.Writer != writer, err
-}
-
-// continuesLog reports whether the source's log leads through h, an object of the copy. It does not
-// lead through writes that a restore has given up, nor through a fence that was put only in the copy.
-func (b *Pair) continuesLog(ctx context.Context, id uuid.UUID, h *Header) (bool, error) {
-	if h.Volume != id || h.Kind == KindOpen {
-		return h.Kind != KindFence, nil
-	}
-	next, err := nextOpen(ctx, steady(b.From), id, h.Epoch)
-	switch {
-	case err != nil && !unreadable(err):
+	} else if next == nil || next.LastLSN != fence.LastLSN {
 		return false, err
-	case h.Kind == KindData:
-		return next == nil || h.LastLSN <= next.LastLSN, nil
-	case next == nil, h.Writer == tempFencer, h.LastLSN != next.LastLSN:
-		return false, nil
 	}
-	return sameObject(ctx, steady(b.From), steady(b.To), LogKey(id, next.Position()))
+	verdict, err := locateTerm(ctx, b.To, fence.Volume, termOf(next).At(0))
+	return verdict == lineage.Ancestor, err
 }
 
 // RepairRecords is RepairSource for a volume's newest wrapped key and disk record, unless the source

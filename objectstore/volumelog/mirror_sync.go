@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -124,47 +125,46 @@ func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Sync
 	return s, false, err
 }
 
-// sharedOwner returns a header of the copy's last owner, or nil if it had none. It returns
-// ErrDiverged unless the source had that owner too, and ErrPurged if the source was purged.
+// sharedOwner returns a header of the copy's last owner, or nil if it had none. It fails unless the
+// source is known to have had that owner too: with ErrDiverged if it has not, and with ErrPurged if
+// the source was purged.
 func (b *Pair) sharedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
 	from, to := &walker{b: steady(b.From), id: id}, &walker{b: steady(b.To), id: id}
 	h, err := to.newestOwner(ctx)
-	if h == nil && !errors.Is(err, ErrPurged) {
+	if errors.Is(err, ErrPurged) {
+		return nil, cmp.Or(from.checkTombstone(ctx), errPurgedThere)
+	} else if h == nil {
 		return nil, err
 	}
-	var there *Header
-	if h != nil {
-		there, err = readHeader(ctx, from.b, id, Position{Epoch: h.Epoch}, -1)
-		if err == nil && there.Kind == KindOpen && there.Writer == h.Writer {
-			return h, nil
-		} else if err != nil && !unreadable(err) {
-			return nil, err
-		}
-	}
-	if err := from.checkTombstone(ctx); err != nil {
+	l, err := from.readLiveLineage(ctx, h.Epoch, h.Epoch)
+	if err != nil {
 		return nil, err
 	}
-	if h == nil {
-		return nil, fmt.Errorf("%w: the volume was purged there", ErrDiverged)
-	}
-	if there == nil { // the source is older than the copy, or has lost the object
-		ours, err := from.newestOwner(ctx)
-		if err != nil {
+	verdict := l.Locate(termOf(h).At(0))
+	if verdict == lineage.Ahead {
+		if ours, err := from.newestOwner(ctx); err != nil {
 			return nil, err
-		}
-		if ours != nil && ours.Writer == h.Writer {
-			return h, nil
-		} else if ours == nil || ours.Epoch > h.Epoch && ours.Generation >= h.Generation {
-			if there, err = from.anyHeader(ctx, h.Epoch); err != nil && !unreadable(err) {
-				return nil, err
-			} else if there != nil && there.Kind == KindData && there.Writer == h.Writer {
-				return h, nil
-			}
-			return nil, fmt.Errorf("the source is damaged: %s is missing or corrupt", LogKey(id, Position{Epoch: h.Epoch}))
+		} else if ours == nil { // the source was emptied
+			verdict = lineage.Unknown
 		}
 	}
-	return nil, errTakenOver(h)
+	if verdict == lineage.Unknown {
+		return nil, fmt.Errorf("the source is damaged: %s is missing or corrupt", LogKey(id, Position{Epoch: h.Epoch}))
+	} else if err := requireTerm(l, h); err != nil {
+		return nil, err
+	}
+	return h, nil
 }
+
+// requireTerm returns ErrDiverged unless l has the term of h, a header of a copy's last owner.
+func requireTerm(l lineage.Lineage, h *Header) error {
+	if !l.Has(termOf(h).At(0)) {
+		return errTakenOver(h)
+	}
+	return nil
+}
+
+var errPurgedThere = fmt.Errorf("%w: the volume was purged there", ErrDiverged)
 
 // CheckHistory returns ErrDiverged if the copy has had an owner of its own. Unlike Sync it does not
 // need the source: u is what the owner has uploaded.
@@ -172,13 +172,13 @@ func (b *Pair) CheckHistory(ctx context.Context, id uuid.UUID, u Uploaded) error
 	h, err := (&walker{b: steady(b.To), id: id}).newestOwner(ctx)
 	switch {
 	case errors.Is(err, ErrPurged):
-		return fmt.Errorf("%w: the volume was purged there", ErrDiverged)
+		return errPurgedThere
 	case h == nil:
 		return err
-	case h.Epoch > u.Epoch, h.Generation > u.Generation, h.Epoch == u.Epoch && h.Writer != u.Writer:
-		return errTakenOver(h)
+	case h.Epoch < u.Epoch && !u.replacedBy(h): // an owner need not know all its predecessors
+		return nil
 	}
-	return nil
+	return requireTerm(u.lineage(), h)
 }
 
 // explain handles a key that differs between the buckets. It replaces a corrupt object of the copy, and
@@ -208,11 +208,16 @@ func (b *Pair) explain(ctx context.Context, id uuid.UUID, key string, cause erro
 			return err == nil, errors.Join(cause, err)
 		}
 	}
-	intruder, failed := b.isIntruder(ctx, key, copied)
-	if failed != nil {
-		return false, errors.Join(cause, failed)
+	author := lineage.Unknown
+	if p, named := pointOf(key, copied); named {
+		var failed error
+		if author, failed = locateTerm(ctx, b.To, id, p); failed != nil && !errors.Is(failed, ErrPurged) {
+			return false, errors.Join(cause, failed)
+		}
 	}
-	if intruder || err == nil && !bytes.Equal(original, copied) || errors.Is(err, objectstore.ErrNotFound) && h != nil && h.Kind == KindFence {
+	differs := err == nil && !bytes.Equal(original, copied)
+	fencedThere := errors.Is(err, objectstore.ErrNotFound) && h != nil && h.Kind == KindFence
+	if author == lineage.Forked || differs || fencedThere {
 		return false, fmt.Errorf("%w: %s was written there by another gateway", ErrDiverged, key)
 	}
 	return false, cause

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"path"
 	"slices"
 	"strings"
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -126,26 +126,24 @@ func (u *updater) rewind(ctx context.Context) error {
 	if err := u.w.readTable(ctx); err != nil {
 		return err
 	}
-	return u.checkEpochs(ctx)
+	return u.checkTerm(ctx)
 }
 
-// checkEpochs fails if the copy's log has reached an epoch that a restore has opened since the plan.
-// The source's objects of that epoch would corrupt the restored volume.
-func (u *updater) checkEpochs(ctx context.Context) error {
-	passed, first := u.logBefore(u.w.pos), path.Base(Position{}.path())
-	for key := range u.missing {
-		if !passed(key) || !strings.HasSuffix(key, first) {
-			continue
-		}
-		h, err := readHeader(ctx, u.To, u.p.ID, ParseKey(key).Log, -1)
-		if unreadable(err) || err == nil && h.Kind != KindOpen {
-			continue
-		} else if err != nil {
-			return err
-		}
-		if same, err := sameObject(ctx, u.From, u.To, key); !same {
-			return cmp.Or(err, errDiffers(key))
-		}
+// checkTerm fails if the copy's log has reached a term that a restore has opened since the plan.
+// The source's objects would corrupt the restored volume.
+func (u *updater) checkTerm(ctx context.Context) error {
+	last := u.w.terms.Last()
+	key := LogKey(u.p.ID, Position{Epoch: last.Epoch})
+	_, present := u.p.present[key]
+	_, pending := u.missing[key]
+	copied := !pending && slices.ContainsFunc(u.p.objects, func(o objectstore.Info) bool { return o.Key == key })
+	if last.Epoch == 0 || present || copied {
+		return nil
+	}
+	if verdict, err := locateTerm(ctx, u.From, u.p.ID, last.At(0)); errors.Is(err, ErrPurged) {
+		return u.p.vanish()
+	} else if verdict != lineage.Ancestor {
+		return cmp.Or(err, errDiffers(key))
 	}
 	return nil
 }
@@ -163,7 +161,7 @@ func (u *updater) walk(ctx context.Context, supply func(context.Context) (bool, 
 		} else if err != nil {
 			return err
 		}
-		if err := u.checkEpochs(ctx); err != nil {
+		if err := u.checkTerm(ctx); err != nil {
 			return err
 		}
 	}

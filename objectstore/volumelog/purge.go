@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/reserve"
 )
@@ -190,15 +192,16 @@ func (p *purger) checkOwner(ctx context.Context) error {
 	if o.Generation != 0 {
 		owns = h.Generation <= o.Generation && (owns || h.Epoch < o.Epoch)
 	}
-	if o.Writer != (Identity{}) && h.Epoch == o.Epoch && h.Writer != o.Writer {
+	own := lineage.Lineage{{Epoch: o.Epoch, Generation: cmp.Or(o.Generation, h.Generation), Writer: o.Writer.id()}}
+	if o.Writer != (Identity{}) && own.Locate(termOf(h).At(0)) == lineage.Forked {
 		owns = false
 	}
-	if owns && o.Since != 0 && h.Generation >= LineageStride {
+	if owns && o.Since != 0 && lineage.EverRestored(h.Generation) {
 		first, err := p.lastOwner(ctx, min(o.Since, h.Epoch))
 		if err != nil {
 			return err
 		}
-		owns = first != nil && first.Generation/LineageStride == h.Generation/LineageStride
+		owns = first != nil && lineage.SameRestore(first.Generation, h.Generation)
 	}
 	if !owns {
 		return fmt.Errorf("%w (node %v, epoch %d, generation %d)", ErrNotOwner, h.Writer.Node, h.Epoch, h.Generation)

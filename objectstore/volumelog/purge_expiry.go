@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -51,7 +52,7 @@ func PreparePurgeNote(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (
 			return n, nil
 		case unreadable(err):
 			return nil, nil
-		case h == nil || h.Generation >= LineageStride:
+		case h == nil || lineage.EverRestored(h.Generation):
 			return nil, err
 		case h.isOrigin():
 			parent, _ := h.Snapshots.Origin()
@@ -255,7 +256,7 @@ func (b *Pair) checkNotRestored(ctx context.Context, id uuid.UUID) error {
 		return diverged
 	}
 	h, err := (&walker{b: steady(b.To), id: id}).newestOwner(ctx)
-	if h != nil && h.Generation >= LineageStride {
+	if h != nil && lineage.EverRestored(h.Generation) {
 		return diverged
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -67,19 +68,13 @@ func (r Receipt) reachedBy(ctx context.Context, b objectstore.Bucket, end Receip
 	switch {
 	case end == Receipt{}:
 		return badCopyf("no objects under %s", logPrefix(r.Volume))
-	case end.Generation/LineageStride > r.Generation/LineageStride:
+	case lineage.RestoredSince(r.Generation, end.Generation):
 		return fmt.Errorf("%w: node %v has restored it there", ErrDiverged, end.Writer.Node)
 	}
-	if end.Writer != r.Writer && end.Position.Epoch >= r.Position.Epoch {
-		fork, err := ReadFork(ctx, b, r.Volume, r.Position.Epoch, r.Generation)
-		if err != nil {
-			return err
-		} else if fork.Writer != r.Writer {
-			return fmt.Errorf("%w: node %v has continued it without the writer of epoch %d", ErrDiverged, end.Writer.Node, r.Position.Epoch)
-		}
-	}
-	if end.Generation > r.Generation {
-		if err := r.checkContinued(ctx, b); err != nil {
+	// The last term alone decides, unless it is later than the receipt's.
+	last := lineage.Lineage{{Epoch: end.Position.Epoch, Generation: end.Generation, Writer: end.Writer.id()}}
+	if !r.Position.IsZero() && end.Position.Epoch >= r.Position.Epoch && !last.Has(r.Point()) {
+		if err := r.checkAncestor(ctx, b); err != nil {
 			return err
 		}
 	}
@@ -87,20 +82,6 @@ func (r Receipt) reachedBy(ctx context.Context, b objectstore.Bucket, end Receip
 		return badCopyf("%s is missing: the log ends at LSN %d, and LSN %d has been uploaded", LogKey(r.Volume, end.Position), end.LSN, r.LSN)
 	}
 	return nil
-}
-
-// checkContinued returns ErrDiverged if a later owner in b has continued the log from before the
-// receipt. A takeover that lost writes raises the generation, and uses their LSNs again.
-func (r Receipt) checkContinued(ctx context.Context, b objectstore.Bucket) error {
-	for epoch := r.Position.Epoch; ; {
-		open, err := nextOpen(ctx, b, r.Volume, epoch)
-		if err != nil || open == nil || open.LastLSN >= r.LSN {
-			return err
-		} else if open.Generation > r.Generation {
-			return fmt.Errorf("%w: node %v has continued it from LSN %d, and LSN %d had been uploaded", ErrDiverged, open.Writer.Node, open.LastLSN, r.LSN)
-		}
-		epoch = open.Epoch
-	}
 }
 
 // trackEnd makes each fence set end to the receipt of the writer that it stops. After the walk, the

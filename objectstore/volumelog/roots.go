@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -62,7 +63,7 @@ func (c *Collector) readRetained(ctx context.Context, r *roots, w Window) error 
 			return err
 		}
 		// A restore may have gone back behind the checkpoints that precede it.
-		if r.damaged = c.knownDamaged(m); r.damaged || m.Generation/LineageStride != c.w.generation/LineageStride {
+		if r.damaged = c.knownDamaged(m); r.damaged || !lineage.SameRestore(m.Generation, c.w.generation) {
 			return nil
 		}
 		for _, s := range m.Snapshots.All() {

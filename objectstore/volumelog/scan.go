@@ -129,7 +129,7 @@ func (w *walker) anyHeader(ctx context.Context, epoch uint64) (*Header, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Header{Epoch: epoch, Generation: m.Generation, Writer: m.Writer, Attributes: m.Attributes}, nil
+	return ownerOf(m), nil
 }
 
 // fenceFrom puts a fence at the first free position from p on, unless it meets a fence first.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -46,7 +47,10 @@ func (t Term) check(ctx context.Context, b objectstore.Bucket, id uuid.UUID) err
 		return nil
 	}
 	h, err := Newest(ctx, b, id)
-	if h != nil && (h.Generation/LineageStride > t.Generation/LineageStride || t.Epoch != 0 && h.Epoch > t.Epoch) {
+	if h == nil {
+		return err
+	}
+	if failedOver := t.Epoch != 0 && h.Epoch > t.Epoch; failedOver || lineage.RestoredSince(t.Generation, h.Generation) {
 		return fmt.Errorf("%w: node %s has taken the volume over in epoch %d", ErrFenced, h.Writer.Node, h.Epoch)
 	}
 	return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -71,7 +72,8 @@ type walker struct {
 	time       time.Time
 	generation uint64
 	attributes Attributes
-	writer     Identity // of the epoch of pos; zero if not known
+	writer     Identity        // of the epoch of pos; zero if not known
+	terms      lineage.Lineage // the last ones up to pos
 	snapshots  *SnapshotTable
 	format     int  // the highest Format read
 	encrypted  bool // an encrypted object was read
@@ -113,7 +115,7 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 	if err := w.refresh(ctx); err != nil {
 		return err
 	}
-	w.pos, w.lsn, w.base, w.private = from, lsn, w.newest, true
+	w.pos, w.lsn, w.base, w.private, w.terms = from, lsn, w.newest, true, nil
 	var m *Manifest
 	if !w.newest.IsZero() {
 		var err error
@@ -144,6 +146,7 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 	}
 	if m != nil && from == m.Position { // walk compares the LSN
 		w.time, w.generation, w.attributes, w.writer = m.Time, m.Generation, m.Attributes, m.Writer
+		w.enter(ownerOf(m))
 		return nil
 	}
 	// What this node knows to be stored must be there.
@@ -168,12 +171,13 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 		return err
 	}
 	w.time, w.generation, w.attributes, w.writer = h.Time, h.Generation, h.Attributes, h.Writer
+	w.enter(h)
 	return nil
 }
 
 // load begins anew from the newest checkpoint that is whole, or from the start of the log.
 func (w *walker) load(ctx context.Context) error {
-	w.private, w.lagging, w.writer, w.loaded, w.source = false, false, Identity{}, nil, nil
+	w.private, w.lagging, w.writer, w.loaded, w.source, w.terms = false, false, Identity{}, nil, nil, nil
 	w.feed.forget()
 again:
 	for {
@@ -260,6 +264,7 @@ func (w *walker) loadFrom(ctx context.Context, p Position) error {
 		return err
 	}
 	w.loaded = m
+	w.enter(ownerOf(m))
 	return nil
 }
 
@@ -472,6 +477,7 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 	if w.cut.At == w.pos {
 		w.cut = Cut{} // the upload arrived after all
 	}
+	w.enter(h)
 	if h.replacesMap() {
 		return w.takeBase(ctx, h)
 	}
@@ -534,25 +540,29 @@ func (w *walker) gapError(format string, args ...any) error {
 // laterEpoch returns the first epoch above e that has any object, 0 if there is none.
 func laterEpoch(ctx context.Context, b objectstore.Bucket, id uuid.UUID, e uint64) (later uint64, err error) {
 	err = certain(func() error {
-		later, err = laterEpochOnce(ctx, b, id, e)
-		return err
+		var key string
+		if later, key, err = listLaterEpoch(ctx, b, id, e); later == 0 {
+			return err
+		}
+		return confirm(ctx, b, key)
 	})
 	return later, err
 }
 
-func laterEpochOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, e uint64) (uint64, error) {
+// listLaterEpoch is laterEpoch from one listing. The caller must confirm that the key exists.
+func listLaterEpoch(ctx context.Context, b objectstore.Bucket, id uuid.UUID, e uint64) (later uint64, key string, _ error) {
 	prefix := logPrefix(id)
 	after := fmt.Sprintf("%s%016x0", prefix, e) // '0' follows '/'
 	for {
 		infos, err := b.List(ctx, prefix, after, 1)
 		if err != nil {
-			return 0, about("list", prefix, err)
+			return 0, "", about("list", prefix, err)
 		}
 		if len(infos) == 0 {
-			return 0, nil
+			return 0, "", nil
 		}
 		if p, ok := parsePosition(strings.TrimPrefix(infos[0].Key, prefix)); ok {
-			return p.Epoch, confirm(ctx, b, infos[0].Key)
+			return p.Epoch, infos[0].Key, nil
 		}
 		after = infos[0].Key
 	}

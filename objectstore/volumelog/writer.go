@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -22,6 +23,7 @@ type Writer struct {
 	epoch      uint64
 	generation uint64
 	writer     Identity
+	terms      lineage.Lineage // ends with its own
 	keys       *Keys
 	revision   atomic.Uint64 // of the last settings record sent
 

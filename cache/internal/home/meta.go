@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -192,4 +193,14 @@ func openMap(opt *Options, id uuid.UUID, log *slog.Logger) (m *homemap.Map, save
 		}
 	}
 	return m, saved, nil
+}
+
+// LastTerm returns the newest term in a map's list of writers, for an owner of the given generation.
+// Its epoch is 0 if the list is empty, as for a log without data.
+func LastTerm(writers []EpochWriter, generation uint64) lineage.Term {
+	t := lineage.Term{Generation: generation}
+	if n := len(writers); n > 0 {
+		t.Epoch, t.Writer = writers[n-1].Epoch, lineage.Writer(writers[n-1].Nonce)
+	}
+	return t
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -70,9 +71,9 @@ func (c *Checker) fenceIfReplaced(ctx context.Context) error {
 
 // FenceIfSuperseded fences the volume and returns ErrFenced if another site has restored or purged it.
 func (c *Checker) FenceIfSuperseded(ctx context.Context) error {
-	lineage := c.host.Ownership().Generation / volumelog.LineageStride
+	generation := c.host.Ownership().Generation
 	newest, err := volumelog.Newest(ctx, c.home.Bucket, c.env.ID)
-	if err == nil && newest != nil && newest.Generation/volumelog.LineageStride > lineage {
+	if err == nil && newest != nil && lineage.RestoredSince(generation, newest.Generation) {
 		err = fmt.Errorf("%w: node %s has restored it; restore the volume to take it back", volumelog.ErrSuperseded, newest.Writer.Node)
 	}
 	if errors.Is(err, volumelog.ErrSuperseded) || errors.Is(err, volumelog.ErrPurged) {

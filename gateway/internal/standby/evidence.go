@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -98,7 +99,7 @@ func (r Reports) Mismatch(id uuid.UUID, lsn, generation uint64) string {
 	case !reported:
 	case p.Trouble == troubleDiverged:
 		return p.Trouble
-	case generation/volumelog.LineageStride > p.Generation/volumelog.LineageStride:
+	case lineage.RestoredSince(p.Generation, generation):
 		return "it was restored in this bucket before, as by a test or an interrupted promotion, and may hold other data than the former site's"
 	case lsn < p.Stored:
 		return fmt.Sprintf("the bucket ends at LSN %d, but the former site had stored LSN %d", lsn, p.Stored)
@@ -165,9 +166,11 @@ func (v Volume) HasReceipt() bool { return v.Receipt.Volume == v.ID }
 
 // RestoredAt returns the LSN at which the volume was restored, and says how that falls short of its receipt.
 func (v Volume) RestoredAt(ctx context.Context, b objectstore.Bucket) (lsn uint64, mismatch string, _ error) {
-	fork, err := volumelog.ReadFork(ctx, b, v.ID, v.Receipt.Position.Epoch, v.Receipt.Generation)
-	if err == nil && (fork.Writer != v.Receipt.Writer || fork.LSN < v.Receipt.LSN) {
+	p := v.Receipt.Point()
+	l, err := volumelog.ReadLineage(ctx, b, v.ID, p.Epoch)
+	if err == nil && l.Locate(p) != lineage.Ancestor {
 		mismatch = fmt.Sprintf("it was restored without all of the former site's writes, which end at LSN %d", v.Receipt.LSN)
 	}
-	return fork.LSN, mismatch, err
+	lsn, _ = l.Kept(p)
+	return lsn, mismatch, err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -107,7 +108,7 @@ func (t *takeover) run(ctx context.Context, out *api.Promoted) (err error) {
 		if t.planned() { // the bucket may have changed since it was verified
 			x.loss = t.reports.Mismatch(id, o.LSN, 0)
 		} else {
-			x.loss = cmp.Or(t.reports.Mismatch(id, o.LSN, o.Generation-volumelog.LineageStride), t.reports.Pending(id, o.LSN))
+			x.loss = cmp.Or(t.reports.Mismatch(id, o.LSN, lineage.BeforeRestore(o.Generation)), t.reports.Pending(id, o.LSN))
 		}
 		if x.loss != "" {
 			t.opt.Ledger.RecordLoss(id, time.Now(), x.loss)

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -51,7 +52,8 @@ func (a *Service) staleCopy(ctx context.Context, stored volumelog.VolumeInfo) (l
 	}
 	state := cache.State(local.State)
 	served := state == cache.StateAvailable || state == cache.StateDegraded // so its generation is current
-	return local, state == cache.StateFenced || served && stored.Generation/volumelog.LineageStride > local.Generation/volumelog.LineageStride
+	superseded := served && lineage.RestoredSince(local.Generation, stored.Generation)
+	return local, state == cache.StateFenced || superseded
 }
 
 // refuseStale explains why a stale volume cannot be restored from a bucket yet. If that is the
