@@ -27,14 +27,11 @@ func (v *Volume) attach(ctx context.Context) error {
 		Epoch: v.epoch, Generation: v.generation, Writer: v.identity,
 		Attributes: v.home.Attributes(at.Size),
 		From:       at.Position, FromLSN: at.LSN, Holds: uint64(v.began),
-		RangeFences: v.e.FormatLevel() >= formatLevel4,
+		RangeFences: v.e.FormatLevel() >= formatLevel4, Lineage: v.e.FormatLevel() >= formatLevel6,
+		TailLimit: v.e.opt.CheckpointObjects,
 	}
 	v.mu.RUnlock()
 	bucket := v.home.Bucket
-	tail, err := volumelog.TailLength(ctx, bucket, v.id, v.e.opt.CheckpointObjects)
-	if err != nil {
-		return err
-	}
 	t := v.takeOver()
 	t.holds = want.Holds
 	w, state, err := volumelog.Attach(ctx, bucket, v.id, want, t.replay())
@@ -51,7 +48,7 @@ func (v *Volume) attach(ctx context.Context) error {
 		return err
 	}
 	v.integrity.Continued(at.Position)
-	t.finish(w, state, tail)
+	t.finish(w, state, state.Tail)
 	return nil
 }
 

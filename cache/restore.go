@@ -103,7 +103,7 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 	if err := v.openHome(); err != nil {
 		return nil, none, err
 	}
-	options := volumelog.RestoreOptions{CheckData: true, AllowLoss: o.AllowLoss}
+	options := volumelog.RestoreOptions{CheckData: true, AllowLoss: o.AllowLoss, Lineage: e.FormatLevel() >= formatLevel6}
 	if err := v.resumeFollowed(ctx, &options); err != nil {
 		return nil, none, err
 	}

@@ -34,6 +34,10 @@ type Want struct {
 	// RangeFences lets one object close many unused epochs. A version that does not know
 	// FeatureRangeFence cannot read the log past it.
 	RangeFences bool
+	// Lineage stores the log's last terms in the open object and in checkpoints, in format 3.
+	Lineage bool
+	// TailLimit, if positive, asks for State.Tail and bounds it.
+	TailLimit int
 }
 
 // State is what the bucket holds at the moment the epoch was opened; for Follow, as far as the log was read.
@@ -46,6 +50,7 @@ type State struct {
 	Attributes Attributes
 	Objects    int // data objects whose headers were read
 	Fences     int // epochs that are closed, as far as read
+	Tail       int // TailLength before the call; see Want.TailLimit
 	// Checkpoint is the one that the state was built from, nil if none was loaded.
 	Checkpoint *Manifest
 	// Base is the last map that was loaded: the checkpoint, or the snapshot of a clone or a rollback.
@@ -105,6 +110,7 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 		return nil, err
 	}
 	w := &walker{b: steady(b), id: id, replay: replay, maxEpoch: want.Epoch, maxGeneration: want.Generation, holds: want.Holds, rangeFences: want.RangeFences}
+	w.recordsLineage = want.Lineage
 	if err := w.checkTombstone(ctx); err != nil {
 		return nil, err
 	}
@@ -115,6 +121,10 @@ func closeOlder(ctx context.Context, b objectstore.Bucket, id uuid.UUID, want Wa
 	}
 	if err := w.start(ctx, want.From, want.FromLSN); err != nil {
 		return nil, unstop(err)
+	}
+	var err error
+	if w.tail, err = countFrom(ctx, w.b, id, w.newest, want.TailLimit); err != nil {
+		return nil, err
 	}
 	if err := w.walk(ctx, want.Epoch, w.fencer(want.Writer, want.Generation, want.Attributes)); err != nil {
 		return nil, unstop(err)
@@ -187,6 +197,10 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 	if w.cloning {
 		h.Snapshots = w.snapshots
 	}
+	terms, err := w.lineageOf(ctx, h)
+	if err != nil {
+		return nil, State{}, err
+	}
 	key, err := w.replay.Keys.forWriting(ctx, b, w.id)
 	if err != nil {
 		return nil, State{}, err
@@ -209,7 +223,7 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 		return nil, State{}, err
 	}
 	writer := newWriter(b, w.id, h, w.replay.Keys)
-	writer.terms = w.terms.Continue(termOf(h))
+	writer.terms = terms
 	if key != nil && epoch > 1 && !w.cloning { // there may be a former owner
 		if err := w.replay.Keys.claim(ctx, w.b, writer.Term()); err != nil {
 			return nil, State{}, err
@@ -227,7 +241,7 @@ func (w *walker) state(epoch, generation uint64) State {
 	return State{
 		Epoch: epoch, Generation: generation, Position: Position{epoch, 1}, LSN: w.lsn, Time: w.time,
 		Attributes: w.attributes, Objects: w.objects, Fences: w.fences, Checkpoint: w.loaded, Damaged: w.damaged, Cut: w.cut,
-		Snapshots: w.snapshots, Updating: w.updating, Base: w.source,
+		Snapshots: w.snapshots, Updating: w.updating, Base: w.source, Tail: w.tail,
 	}
 }
 

@@ -36,14 +36,15 @@ type Uploaded struct {
 	Holds             uint64     // the last LSN before Epoch; it matters until Epoch is open
 	Ahead             []Position // objects behind Position that were stored out of order
 
-	terms lineage.Lineage // of Writer
+	terms   lineage.Lineage // of Writer
+	records []Record        // of its open object
 }
 
 // Uploaded returns what the writer has stored.
 func (w *Writer) Uploaded() Uploaded {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	u := Uploaded{Position: Position{w.epoch, w.next}, LSN: w.lsn, Time: w.time, Epoch: w.epoch, Generation: w.generation, Writer: w.writer, terms: w.terms}
+	u := Uploaded{Position: Position{w.epoch, w.next}, LSN: w.lsn, Time: w.time, Epoch: w.epoch, Generation: w.generation, Writer: w.writer, terms: w.terms, records: w.records}
 	for seq, s := range w.sent {
 		if s.stored {
 			u.Ahead = append(u.Ahead, Position{w.epoch, seq})

@@ -192,6 +192,7 @@
 // A record is a type (4), a length (4) and data. Type 1 is a SnapshotTable in JSON, and comes first.
 // A reader may ignore a type with bit 31 set, and stops at any other that it does not know.
 // Type 0x80000001 is the first record of a range fence: the first epoch that it leaves open (8).
+// Type 0x80000002, in an open object or a checkpoint, lists the last terms; see internal/lineage.
 //
 // In the header length of a location, bit 15 marks a compressed object and bit 14 an encrypted one.
 //

@@ -26,7 +26,7 @@ func termOf(h *Header) lineage.Term {
 
 // ownerOf returns a header that names the owner who wrote a checkpoint.
 func ownerOf(m *Manifest) *Header {
-	return &Header{Epoch: m.Epoch, Generation: m.Generation, Writer: m.Writer, Attributes: m.Attributes}
+	return &Header{Epoch: m.Epoch, Generation: m.Generation, Writer: m.Writer, Attributes: m.Attributes, Records: m.Records}
 }
 
 // Point returns the state that the receipt stands for.
@@ -55,7 +55,11 @@ func (u Uploaded) replacedBy(h *Header) bool {
 // enter notes the term of an object that continues the walker's log.
 func (w *walker) enter(h *Header) {
 	if h.Epoch > w.terms.Last().Epoch {
-		w.terms = w.terms.Continue(termOf(h))
+		record := recordedBy(h)
+		if len(w.terms) == 0 || record != nil {
+			w.termsUnread = record == nil && h.Kind != KindOpen
+		}
+		w.terms = w.terms.Continue(termOf(h)).Adopt(record)
 	}
 }
 
@@ -112,7 +116,7 @@ func (w *walker) readLineage(ctx context.Context, from, through uint64) (l linea
 			return nil, false, err
 		}
 		opened = opened || e.owner.Kind == KindOpen
-		if l = l.Append(t); e.epoch >= through {
+		if l = l.Append(t).Adopt(recordedBy(e.owner)); e.epoch >= through {
 			break
 		}
 	}
@@ -138,6 +142,13 @@ func (w *walker) readEpoch(ctx context.Context, epoch uint64) (e epochRemains, e
 		}
 		if h, err = w.anyHeader(ctx, epoch); unreadable(err) {
 			return e, nil
+		}
+		if h != nil && h.Kind == KindData && w.newest.Epoch == epoch {
+			if m, err := readManifest(ctx, w.b, w.id, w.newest); err == nil {
+				h.Records = m.Records // recordedBy ignores those of another writer
+			} else if !unreadable(err) {
+				return e, err
+			}
 		}
 	}
 	if h != nil && h.Kind != KindFence {

@@ -58,6 +58,9 @@ func (w *Writer) newMap(c Checkpoint, o MapOptions) (*Manifest, error) {
 	w.mu.Unlock()
 	m := w.newManifest(c)
 	m.Format, m.Snapshot, m.Records, m.Snapshots = Format3, o.Snapshot, o.Records, o.Snapshots
+	if o.Snapshot == uuid.Nil {
+		m.Records = slices.Concat(o.Records, w.records)
+	}
 	m.SizeBytes = cmp.Or(o.SizeBytes, m.SizeBytes)
 	return m, nil
 }

@@ -41,7 +41,7 @@ func BridgeGap(ctx context.Context, b objectstore.Bucket, id uuid.UUID, g Gap) (
 	}
 	open := &Header{
 		Kind: KindOpen, Volume: id, Epoch: at.Epoch, Generation: u.Generation, Writer: cmp.Or(u.Writer, NewIdentity(toolNode)),
-		FirstLSN: u.LSN + 1, LastLSN: u.LSN, Time: u.Time, Attributes: g.Attributes, Format: Format3,
+		FirstLSN: u.LSN + 1, LastLSN: u.LSN, Time: u.Time, Attributes: g.Attributes, Format: Format3, Records: u.records,
 	}
 	if h, err := (&walker{b: b, id: id}).newestOwner(ctx); err != nil {
 		return 0, err

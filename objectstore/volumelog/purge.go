@@ -36,6 +36,15 @@ type Owner struct {
 	OnlyTrashed bool
 	// IgnoreHolds purges the volume whatever its log says. The pins of clones still count.
 	IgnoreHolds bool
+
+	terms lineage.Lineage // of Writer
+}
+
+// Claim adds the writer and the terms that it descends from to a claim for the same epoch.
+func (u Uploaded) Claim(o *Owner) {
+	if u.Epoch == o.Epoch {
+		o.Writer, o.terms = u.Writer, u.terms
+	}
 }
 
 // tombstone records who purged a volume.
@@ -90,7 +99,7 @@ func (w *walker) checkPurged(ctx context.Context, highest uint64) error {
 	if err := w.checkTombstone(ctx); err != nil || highest == 0 {
 		return err
 	}
-	if _, err := readHeader(ctx, w.b, w.id, Position{Epoch: highest}, -1); !unreadable(err) {
+	if _, err := w.readFirst(ctx, highest); !unreadable(err) {
 		return err
 	}
 	return nil
@@ -192,7 +201,7 @@ func (p *purger) checkOwner(ctx context.Context) error {
 	if o.Generation != 0 {
 		owns = h.Generation <= o.Generation && (owns || h.Epoch < o.Epoch)
 	}
-	own := lineage.Lineage{{Epoch: o.Epoch, Generation: cmp.Or(o.Generation, h.Generation), Writer: o.Writer.id()}}
+	own := Uploaded{Epoch: o.Epoch, Generation: cmp.Or(o.Generation, h.Generation), Writer: o.Writer, terms: o.terms}.lineage()
 	if o.Writer != (Identity{}) && own.Locate(termOf(h).At(0)) == lineage.Forked {
 		owns = false
 	}

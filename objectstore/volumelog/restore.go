@@ -20,6 +20,8 @@ type RestoreOptions struct {
 	// State.Position, with State.Snapshots, before it serves the volume: readers cannot reach the
 	// new epoch otherwise. It also accepts a clone without its pin, which is otherwise ErrBadCopy.
 	AllowLoss bool
+	// Lineage is Want.Lineage.
+	Lineage bool
 
 	// From, if set, is how far the caller has followed the log, as in Want. The restore continues
 	// from there, and CheckData then covers only a checkpoint that it has to load. The caller must
@@ -58,6 +60,7 @@ const restoreAttempts = 3
 
 func restoreOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Identity, replay Replay, o RestoreOptions) (*Writer, State, error) {
 	r := &restorer{walker: walker{b: steady(b), id: id, replay: replay, maxGeneration: math.MaxUint64 - 1}, options: o, by: writer}
+	r.recordsLineage = o.Lineage
 	if err := certainOf(func() error { return r.prepare(ctx) }, errOvertaken); err != nil {
 		return nil, State{}, unstop(err)
 	}

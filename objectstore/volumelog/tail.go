@@ -16,9 +16,18 @@ func TailLength(ctx context.Context, b objectstore.Bucket, id uuid.UUID, limit i
 	if err != nil {
 		return 0, err
 	}
-	after, n := "", 0
+	var newest Position
 	if len(checkpoints) > 0 {
-		after = justBefore(id, checkpoints[len(checkpoints)-1])
+		newest = checkpoints[len(checkpoints)-1]
+	}
+	return countFrom(ctx, b, id, newest, limit)
+}
+
+// countFrom counts the log objects from a position on, up to limit.
+func countFrom(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from Position, limit int) (int, error) {
+	after, n := "", 0
+	if !from.IsZero() {
+		after = justBefore(id, from)
 	}
 	for n < limit {
 		page := min(limit-n, listMax)

@@ -66,6 +66,10 @@ type walker struct {
 	holds         uint64 // Want.Holds; 0 for a caller without a journal
 	rangeFences   bool   // Want.RangeFences
 
+	recordsLineage bool // Want.Lineage
+	termsUnread    bool // the walk began after the open object of terms[0], and has met no record
+	tail           int  // State.Tail
+
 	pos        Position // next object to read
 	lsn        uint64   // reached
 	written    uint64   // the newest epoch in which anything up to lsn was put
@@ -93,6 +97,7 @@ type walker struct {
 	updating        bool // a temporary fence was passed
 	loaded          *Manifest
 	source          *Manifest // of the last map that was loaded
+	lastOpen        *Header   // see readFirst
 	damaged         []Damage
 	cut             Cut
 	referenced      map[Position]bool // objects that the loaded checkpoint needs; nil: not tracked
@@ -171,6 +176,9 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 		return err
 	}
 	w.time, w.generation, w.attributes, w.writer = h.Time, h.Generation, h.Attributes, h.Writer
+	if m != nil && recordedBy(ownerOf(m)).Has(termOf(h).At(0)) {
+		w.enter(ownerOf(m))
+	}
 	w.enter(h)
 	return nil
 }
@@ -471,6 +479,8 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 		return corruptf("object %v is of writer %v, its epoch of %v", w.pos, h.Writer, w.writer)
 	case !join:
 		return w.gap(ctx, "object %v begins at LSN %d, the log before it ends at %d", w.pos, h.FirstLSN, w.lsn)
+	case w.disowns(h):
+		return w.gap(ctx, "object %v continues another history than epoch %d", w.pos, w.written)
 	case w.until != 0 && h.LastLSN > w.until:
 		return fmt.Errorf("%w: object %v ends at LSN %d, above %d", ErrNotReached, w.pos, h.LastLSN, w.until)
 	}

@@ -24,6 +24,7 @@ type Writer struct {
 	generation uint64
 	writer     Identity
 	terms      lineage.Lineage // ends with its own
+	records    []Record        // of its open object, which its checkpoints repeat
 	keys       *Keys
 	revision   atomic.Uint64 // of the last settings record sent
 
@@ -57,7 +58,7 @@ func newWriter(b objectstore.Bucket, id uuid.UUID, open *Header, keys *Keys) *Wr
 	return &Writer{
 		b: b, id: id, epoch: open.Epoch, generation: open.Generation, writer: open.Writer, attributes: open.Attributes,
 		next: 1, lsn: open.LastLSN, time: open.Time, sent: make(map[uint64]*sentObject),
-		keys: keys, encoding: Encoding{Format: max(open.Format, Format2)}, frozen: map[uint64]frozenObject{},
+		records: open.Records, keys: keys, encoding: Encoding{Format: max(open.Format, Format2)}, frozen: map[uint64]frozenObject{},
 	}
 }
 

@@ -73,9 +73,7 @@ func (v *Volume) claim() volumelog.Owner {
 		o.Epoch, o.Generation = s.Epoch, s.Generation
 		if engine := v.Engine(); engine != nil {
 			o.LiftedBefore = uint64(s.Watermarks.Acked.LSN) + 1 // a volume with holds is not marked for a purge
-			if u := engine.Uploaded(); u.Epoch == o.Epoch {
-				o.Writer = u.Writer
-			}
+			engine.Uploaded().Claim(&o)
 		}
 	}
 	return o
