@@ -49,6 +49,8 @@ type Term struct {
 	KeptKnown bool
 	// Unused is the number of epochs directly before Epoch that are known to hold no term.
 	Unused uint64
+	// Skipped is the number of those that a restore has left to other histories; see Skip.
+	Skipped uint32
 }
 
 // At returns the term's state at an LSN.

@@ -13,7 +13,7 @@ import (
 //	16  8  writer: XXH3 of its nonce
 //	24  8  the last LSN that it took over
 //	32  8  unused epochs directly before it
-//	40  4  reserved
+//	40  4  how many of those a restore has skipped
 //	44  4  flags: 1 the LSN is known, 2 the writer is a substitute; readers ignore others
 const (
 	termBytes = 48
@@ -37,7 +37,7 @@ func (l Lineage) Encode() (b []byte) {
 		for _, n := range [...]uint64{t.Epoch, t.Generation, uint64(t.Writer), t.Kept, t.Unused} {
 			b = le.AppendUint64(b, n)
 		}
-		b = le.AppendUint32(le.AppendUint32(b, 0), flags)
+		b = le.AppendUint32(le.AppendUint32(b, t.Skipped), flags)
 	}
 	return b
 }
@@ -51,9 +51,11 @@ func Decode(record []byte) (l Lineage, _ error) {
 		flags, previous := le.Uint32(b[44:]), l.Last()
 		t := Term{
 			Epoch: le.Uint64(b), Generation: le.Uint64(b[8:]), Writer: Writer(le.Uint64(b[16:])), Kept: le.Uint64(b[24:]),
-			Unused: le.Uint64(b[32:]), KeptKnown: flags&flagKeptKnown != 0, Substitute: flags&flagSubstitute != 0,
+			Unused: le.Uint64(b[32:]), Skipped: le.Uint32(b[40:]),
+			KeptKnown: flags&flagKeptKnown != 0, Substitute: flags&flagSubstitute != 0,
 		}
-		if t.Epoch <= previous.Epoch || t.Generation < previous.Generation || t.Unused >= t.Epoch-previous.Epoch {
+		ascends := t.Epoch > previous.Epoch && t.Generation >= previous.Generation
+		if !ascends || t.Unused >= t.Epoch-previous.Epoch || uint64(t.Skipped) > t.Unused {
 			return nil, fmt.Errorf("invalid lineage: epoch %d cannot follow epoch %d", t.Epoch, previous.Epoch)
 		}
 		l = append(l, t)
@@ -73,7 +75,8 @@ func (l Lineage) Adopt(record Lineage) Lineage {
 		return record
 	case Ancestor:
 		known := l.From(first.Epoch)[0]
-		if first.Unused = max(first.Unused, known.Unused); !first.KeptKnown {
+		first.Unused, first.Skipped = max(first.Unused, known.Unused), max(first.Skipped, known.Skipped)
+		if !first.KeptKnown {
 			first.Kept, first.KeptKnown = known.Kept, known.KeptKnown
 		}
 	}

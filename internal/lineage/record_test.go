@@ -35,7 +35,7 @@ func TestLocateInEveryMixOfHistories(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	l := Lineage{{Epoch: 1, Generation: 1, Writer: 7, Substitute: true}, {Epoch: 9, Generation: Stride, Writer: 8, Kept: 5, KeptKnown: true, Unused: 7}}
+	l := Lineage{{Epoch: 1, Generation: 1, Writer: 7, Substitute: true}, {Epoch: 9, Generation: Stride, Writer: 8, Kept: 5, KeptKnown: true, Unused: 7, Skipped: 6}}
 	if got, err := Decode(l.Encode()); !slices.Equal(got, l) {
 		f.Fatalf("%+v, %v", got, err)
 	}

@@ -167,22 +167,34 @@ func (w *walker) fencer(by Identity, generation uint64, attributes Attributes) f
 		if w.attributes != (Attributes{}) {
 			attributes = w.attributes
 		}
-		h := &Header{
-			Kind: KindFence, Volume: w.id, Epoch: w.pos.Epoch, Seq: w.pos.Seq, Generation: generation, Writer: by,
-			FirstLSN: w.lsn + 1, LastLSN: w.lsn, Time: w.time, Attributes: attributes,
-		}
+		h := w.newFence(w.pos, by, generation, attributes)
 		if err := w.widenFence(ctx, h); err != nil {
 			return nil, err
 		}
-		body, err := encodeMark(h)
-		if err != nil {
+		if err := w.putFence(ctx, h); err != nil {
 			return nil, err
-		}
-		if err := putOnce(ctx, w.b, LogKey(w.id, w.pos), body); err != nil {
-			return nil, fmt.Errorf("volumelog: put fence %v: %w", w.pos, err)
 		}
 		return h, nil
 	}
+}
+
+// newFence returns a fence for a log that ends at the walker's LSN.
+func (w *walker) newFence(at Position, by Identity, generation uint64, attributes Attributes) *Header {
+	return &Header{
+		Kind: KindFence, Volume: w.id, Epoch: at.Epoch, Seq: at.Seq, Generation: generation, Writer: by,
+		FirstLSN: w.lsn + 1, LastLSN: w.lsn, Time: w.time, Attributes: attributes,
+	}
+}
+
+func (w *walker) putFence(ctx context.Context, h *Header) error {
+	body, err := encodeMark(h)
+	if err != nil {
+		return err
+	}
+	if err := putOnce(ctx, w.b, LogKey(w.id, h.Position()), body); err != nil {
+		return fmt.Errorf("volumelog: put fence %v: %w", h.Position(), err)
+	}
+	return nil
 }
 
 // open puts the object that opens the epoch, alone. The writer puts to b.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"iter"
 	"math"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -63,10 +64,10 @@ func (w *Writer) CheckEpochs(ctx context.Context, earlier iter.Seq2[uint64, func
 	if decided, err := check(w.epoch, func(by Identity) bool { return by == w.writer }); decided {
 		return err
 	}
-	if h, err := nextOpen(ctx, b, w.id, w.epoch); err != nil && !unreadable(err) {
-		return err
-	} else if h != nil && lineage.RestoredSince(h.Generation, w.generation) {
+	if h, err := w.findRival(ctx); h != nil {
 		return errTakenOver(h)
+	} else if err != nil && !unreadable(err) {
+		return err
 	}
 	for epoch, wrote := range earlier {
 		if decided, err := check(epoch, wrote); decided {
@@ -75,3 +76,29 @@ func (w *Writer) CheckEpochs(ctx context.Context, earlier iter.Seq2[uint64, func
 	}
 	return nil
 }
+
+// findRival returns a header of a neighbouring term that belongs to another history, or nil.
+func (w *Writer) findRival(ctx context.Context) (*Header, error) {
+	log := &walker{b: steady(w.b), id: w.id}
+	switch h, err := nextOpen(ctx, log.b, w.id, w.epoch); {
+	case err != nil && !unreadable(err):
+		return nil, err
+	case h == nil:
+	case lineage.RestoredSince(h.Generation, w.generation), w.SkippedBy(h):
+		return h, nil
+	}
+	for _, t := range slices.Backward(w.terms) {
+		if t.Skipped > 0 {
+			h, err := log.lastOwner(ctx, t.Epoch-1)
+			if h == nil || !w.terms.Skips(h.Epoch) {
+				return nil, err
+			}
+			return h, nil
+		}
+	}
+	return nil, nil
+}
+
+// SkippedBy reports whether the open object h descends from a restore that has skipped the writer's
+// epoch. After a rollback, that restore may have the writer's own generation. w may be nil.
+func (w *Writer) SkippedBy(h *Header) bool { return w != nil && recordedBy(h).Skips(w.epoch) }

@@ -28,7 +28,9 @@ func recordedBy(h *Header) lineage.Lineage {
 // lineageOf returns the lineage of the term that h is about to open, and records it in h if the
 // caller allows that.
 func (w *walker) lineageOf(ctx context.Context, h *Header) (lineage.Lineage, error) {
-	terms := w.terms.Continue(termOf(h))
+	own := termOf(h)
+	own.Unused, own.Skipped = uint64(w.skipped), w.skipped
+	terms := w.terms.Continue(own)
 	if !w.recordsLineage {
 		return terms, nil
 	}

@@ -192,12 +192,24 @@ func (u *updater) closeLog(ctx context.Context, c *crossing, at Position) (bool,
 		return false, u.halt(fmt.Errorf("the source is damaged: %s is corrupt", LogKey(id, at)))
 	}
 	// The fence is the same in every run, so a late PUT of an earlier run is recognized.
-	_, err = (&walker{b: u.To, id: id, pos: at}).fencer(tempFencer, 1, Attributes{})(ctx)
+	_, err = (&walker{b: u.To, id: id, pos: at, maxEpoch: u.nextPlannedEpoch(c, at.Epoch)}).fencer(tempFencer, 1, Attributes{})(ctx)
 	if errors.Is(err, errTaken) {
 		return false, errDiffers(LogKey(id, at))
 	}
 	u.p.tempFences = append(u.p.tempFences, at)
 	return err == nil, err
+}
+
+// nextPlannedEpoch returns the first later epoch that the update copies anything to. One temporary
+// fence closes the skipped epochs before it.
+func (u *updater) nextPlannedEpoch(c *crossing, after uint64) uint64 {
+	next := c.manifest.Epoch
+	for key := range u.missing {
+		if epoch := ParseKey(key).Log.Epoch; epoch > after {
+			next = min(next, epoch)
+		}
+	}
+	return next
 }
 
 // continues reports whether the copy is restorable when its log ends with the source's object h.

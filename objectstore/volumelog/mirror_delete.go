@@ -108,7 +108,7 @@ func (b *Pair) deleteRemains(ctx context.Context, id uuid.UUID, keys []string) (
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return left[key].Size <= HeaderBlock }), err
 }
 
-// recentEpochs is how far back LastOwners reads the log.
+// recentEpochs is the number of opened epochs that LastOwners reads.
 const recentEpochs = 64
 
 // Owners identifies the owners of a volume, so that a copy can be recognized after a purge.
@@ -132,20 +132,25 @@ func LastOwners(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (Owners
 		return o, err
 	}
 	o.Last = Owner{Nodes: []uuid.UUID{h.Writer.Node}, Epoch: h.Epoch, Generation: h.Generation}
-	opens := make([]fetched, min(h.Epoch, recentEpochs))
-	var reads sync.WaitGroup
-	for i := range opens {
-		reads.Go(func() { opens[i].h, opens[i].err = readHeader(ctx, w.b, id, Position{Epoch: h.Epoch - uint64(i)}, -1) })
-	}
-	reads.Wait()
-	for _, open := range opens {
-		if open.err == nil && open.h.Kind == KindOpen {
-			o.Writers = append(o.Writers, open.h.Writer)
-		} else if open.err != nil && !unreadable(open.err) && !errors.Is(open.err, ErrPurged) {
-			return o, open.err
+	for last := h.Epoch; last > 0 && len(o.Writers) < recentEpochs && err == nil; {
+		opens := make([]fetched, min(last, uint64(recentEpochs-len(o.Writers))))
+		var reads sync.WaitGroup
+		for i := range opens {
+			reads.Go(func() { opens[i].h, opens[i].err = readHeader(ctx, w.b, id, Position{Epoch: last - uint64(i)}, -1) })
+		}
+		reads.Wait()
+		for _, open := range opens {
+			if open.err == nil && open.h.Kind == KindOpen {
+				o.Writers = append(o.Writers, open.h.Writer)
+			} else if open.err != nil && !unreadable(open.err) && !errors.Is(open.err, ErrPurged) {
+				return o, open.err
+			}
+		}
+		if last -= uint64(len(opens)); opens[len(opens)-1].h == nil { // a restore may have skipped many more
+			last, err = w.earlierEpoch(ctx, last+1)
 		}
 	}
-	return o, nil
+	return o, err
 }
 
 // Purge repeats the source's purge of a volume in the copy, and does nothing if there was none.

@@ -41,12 +41,17 @@ func lastFence(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch ui
 // source must have that fence. The header is nil if the fences prove nothing.
 func (b *Pair) purgedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
 	to := steady(b.To)
-	h, err := (&walker{b: to, id: id}).newestOwner(ctx)
+	w := &walker{b: to, id: id}
+	h, err := w.newestOwner(ctx)
 	if h == nil || h.Epoch == 1 || h.isOrigin() { // a volume has one creator
 		return h, err
 	}
-	fence, err := lastFence(ctx, to, id, h.Epoch-1)
-	if fence == nil || fence.Writer == tempFencer {
+	previous, err := w.earlierEpoch(ctx, h.Epoch)
+	if err != nil {
+		return nil, err
+	}
+	fence, err := lastFence(ctx, to, id, previous)
+	if fence == nil || fence.nextEpoch() != h.Epoch || fence.Writer == tempFencer {
 		return nil, err
 	}
 	if same, err := sameObject(ctx, steady(b.From), to, LogKey(id, fence.Position())); err != nil {

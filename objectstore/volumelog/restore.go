@@ -20,7 +20,8 @@ type RestoreOptions struct {
 	// State.Position, with State.Snapshots, before it serves the volume: readers cannot reach the
 	// new epoch otherwise. It also accepts a clone without its pin, which is otherwise ErrBadCopy.
 	AllowLoss bool
-	// Lineage is Want.Lineage.
+	// Lineage is Want.Lineage. The restore then also skips at least 65,536 epochs with a range fence,
+	// so that the former owner never writes under the restored volume's keys.
 	Lineage bool
 
 	// From, if set, is how far the caller has followed the log, as in Want. The restore continues
@@ -75,7 +76,11 @@ func restoreOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer
 		if err != nil {
 			return nil, State{}, err
 		}
-		w, state, err := r.open(ctx, b, r.maxEpoch, generation, writer, r.attributes)
+		var w *Writer
+		var state State
+		if err = r.skipEpochs(ctx, generation); err == nil {
+			w, state, err = r.open(ctx, b, r.maxEpoch, generation, writer, r.attributes)
+		}
 		taken := errors.Is(err, ErrEpochTaken) || errors.Is(err, ErrFenced) || errors.Is(err, ErrSuperseded)
 		if !taken || errors.Is(err, ErrPurged) {
 			state.Truncated, state.Missing = r.truncated, r.missing
@@ -117,7 +122,7 @@ func (r *restorer) prepare(ctx context.Context) error {
 	case highest >= math.MaxUint64-2:
 		return corruptf("epoch %d in the bucket for volume %v", highest, r.id)
 	}
-	r.newest, r.maxEpoch = Position{}, highest+1
+	r.maxEpoch = highest + 1
 	if r.replay.Keys == nil {
 		r.replay.Keys = NewKeys(r.id, nil, false) // fails at the first encrypted object
 	} else if err := r.replay.Keys.Load(ctx, r.b); err != nil {
@@ -128,7 +133,13 @@ func (r *restorer) prepare(ctx context.Context) error {
 		r.referenced = map[Position]bool{}
 	}
 	r.snapshots = r.options.FromSnapshots
-	if err := r.start(ctx, r.options.From, r.options.FromLSN); err != nil {
+	if r.options.From.IsZero() {
+		r.newest = Position{}
+		err = r.load(ctx)
+	} else {
+		err = r.resume(ctx, r.options.From, r.options.FromLSN)
+	}
+	if err != nil {
 		return err
 	}
 	r.missing, err = r.requireData(ctx, &Inventory{Bucket: r.b}, r.referenced)

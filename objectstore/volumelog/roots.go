@@ -16,10 +16,11 @@ import (
 // roots is what keeps a volume's objects alive. The caller's state only adds to what the bucket
 // says, so it is valid for an owner that has been fenced without knowing.
 type roots struct {
-	retained    []*Manifest // the older and the newer checkpoint; nil if nothing may be deleted
-	checkpoints *Reach      // with the snapshots that they list
-	snapshots   *Reach      // the caller's current ones
-	damaged     bool        // a retained checkpoint is known not to read back
+	retained    []*Manifest     // the older and the newer checkpoint; nil if nothing may be deleted
+	checkpoints *Reach          // with the snapshots that they list
+	snapshots   *Reach          // the caller's current ones
+	terms       lineage.Lineage // of the newer checkpoint
+	damaged     bool            // a retained checkpoint is known not to read back
 }
 
 // dead reports whether no root reaches o. Every later root derives from these, so that is final.
@@ -72,6 +73,9 @@ func (c *Collector) readRetained(ctx context.Context, r *roots, w Window) error 
 			}
 		}
 		retained = append(retained, m)
+	}
+	if r.terms = recordedBy(ownerOf(retained[1])); r.terms.Skips(retained[0].Epoch) {
+		return nil
 	}
 	checkpoints, err := c.Cache.reach(ctx, c.b, c.w.id, released, retained, c.w.keys, w)
 	if err == nil && retained[1].Format >= Format3 { // releases that cannot cope with collection stop at it

@@ -98,13 +98,20 @@ func nextOpen(ctx context.Context, b objectstore.Bucket, id uuid.UUID, epoch uin
 // lastOwner returns a header written by the newest owner up to the given epoch, or nil if there
 // was none. It fails if that owner left only corrupt objects.
 func (w *walker) lastOwner(ctx context.Context, epoch uint64) (*Header, error) {
-	for ; epoch > 0; epoch-- {
+	for epoch > 0 {
 		h, err := readHeader(ctx, w.b, w.id, Position{Epoch: epoch}, -1)
 		if unreadable(err) {
 			h, err = w.anyHeader(ctx, epoch)
 		}
-		if err != nil || h != nil && h.Kind != KindFence {
+		switch {
+		case err != nil, h != nil && h.Kind != KindFence:
 			return h, err
+		case h != nil:
+			epoch--
+		default:
+			if epoch, err = w.earlierEpoch(ctx, epoch); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return nil, nil

@@ -2,11 +2,13 @@ package volumelog
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -93,6 +95,10 @@ func TestRangeFenceRaces(t *testing.T) {
 		"another recovery": attaches(func() Want { return afterRecovery(100) }),
 		"restore": func(b *memBucket, id uuid.UUID, _ Owner) (*Writer, error) {
 			writer, _, err := Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{})
+			return writer, err
+		},
+		"restore that skips": func(b *memBucket, id uuid.UUID, _ Owner) (*Writer, error) {
+			writer, _, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{Lineage: true})
 			return writer, err
 		},
 		"purge": func(b *memBucket, id uuid.UUID, o Owner) (*Writer, error) { return nil, BeginPurge(ctx, b, id, o) },
@@ -210,6 +216,102 @@ func TestCopyFollowsRangeFence(t *testing.T) {
 					t.Errorf("%s, checkpointed: %v: %v; equal: %v", name, checkpointed, err, sameBuckets(from, to))
 				}
 			})
+		}
+	}
+}
+
+func restoreAndSkip(t *testing.T, b *memBucket, id uuid.UUID, tag string, allowLoss bool) *owner {
+	t.Helper()
+	img := newImage(t, b, id)
+	w, _, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), img.replay(), RestoreOptions{Lineage: true, AllowLoss: allowLoss})
+	wantErr(t, err, nil)
+	return &owner{w, img, tag}
+}
+
+func TestErasedRestoreSharesNoKeyWithTheFormerSite(t *testing.T) {
+	b, id, _, former := twoOwners(t)
+	earlier := cloneBucket(b)
+	r := restoreAndSkip(t, b, id, "r", false)
+	r.puts(1)
+	b.objs = earlier.objs
+	noEarlier := func(func(uint64, func(Identity) bool) bool) {}
+	wantErr(t, r.CheckEpochs(ctx, noEarlier), nil)
+	former = failOver(t, b, former, true)
+	former.puts(1)
+
+	_, err := ReadFrames(ctx, b, id, r.img.entries[6].Location, 0, 1, make([]byte, FrameBytes))
+	wantErr(t, err, objectstore.ErrNotFound)
+	wantErr(t, r.CheckEpochs(ctx, noEarlier), ErrDiverged)
+	wantErr(t, (&Pair{To: b}).CheckHistory(ctx, id, r.Uploaded()), ErrDiverged)
+	claim := Owner{Nodes: []uuid.UUID{r.Identity().Node}, Epoch: r.Epoch(), Generation: r.Generation()}
+	r.Uploaded().Claim(&claim)
+	wantErr(t, BeginPurge(ctx, b, id, claim), ErrNotOwner)
+
+	for range 2 {
+		r.puts(1)
+		r.checkpoint()
+	}
+	s, err := NewCollector(r.Writer).Survey(ctx, nil)
+	wantErr(t, err, nil)
+	foreign := func(o StoredObject) bool { return o.Dead && o.Position.Epoch == former.Epoch() }
+	if s.Retained == nil || slices.ContainsFunc(s.Objects, foreign) {
+		t.Errorf("survey %+v", s)
+	}
+}
+
+func TestRestoresInARowSkipEpochs(t *testing.T) {
+	const restores = maxEpochJump/lineage.MinSkip + 2
+	b, id, first, r := twoOwners(t)
+	for range restores {
+		r = restoreAndSkip(t, b, id, "r", false)
+	}
+	wantTags(t, r, "aaaac")
+	if o, err := LastOwners(ctx, b, id); len(o.Writers) != restores+2 || !slices.Contains(o.Writers, first.Identity()) {
+		t.Errorf("%d owners, %v", len(o.Writers), err)
+	}
+}
+
+func TestSkippingRestoreSurvivesAFailureAtAnyRequest(t *testing.T) {
+	for _, allowLoss := range []bool{false, true} {
+		for n, failed := 1, true; failed; n++ {
+			b, id := newMemBucket(), uuid.New()
+			former, _ := attach(t, b, id, want(1, 1, 0), "a")
+			tags := "aaa"
+			if former.puts(3); allowLoss {
+				b.set(LogKey(id, Position{1, 2}), make([]byte, HeaderBlock))
+				tags = "a"
+			}
+			b.failNth(n, objectstore.ErrFull)
+			_, _, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{Lineage: true, AllowLoss: allowLoss})
+			failed = err != nil
+			b.failNth(0, nil)
+			r := restoreAndSkip(t, b, id, "r", allowLoss)
+			r.checkpoint()
+			r.puts(1)
+			wantErr(t, former.put(4, 4, 4), ErrFenced)
+			wantTags(t, restoreAndSkip(t, b, id, "s", false), tags+"r")
+			if r.Epoch() <= lineage.MinSkip || b.total > 300 {
+				t.Fatalf("request %d: epoch %d after %d requests", n, r.Epoch(), b.total)
+			}
+		}
+	}
+}
+
+func TestLostRangeFenceIsReplacedByOne(t *testing.T) {
+	b, id, _, _ := twoOwners(t)
+	copied := cloneBucket(b)
+	r := restoreAndSkip(t, b, id, "r", false)
+	r.puts(1)
+	wantErr(t, b.Delete(ctx, LogKey(id, Position{Epoch: 3})), nil)
+	restored := cloneBucket(b)
+	r.checkpoint()
+	done, err := (&Mirror{From: b, To: copied}).Run(ctx)
+	wantErr(t, err, nil)
+	wantErr(t, done[0].Err, nil)
+	for _, b := range []*memBucket{restored, copied} {
+		o, _ := restore(t, b, id, "s")
+		if wantTags(t, o, "aaaacr"); b.total > 300 {
+			t.Errorf("%d requests", b.total)
 		}
 	}
 }

@@ -117,7 +117,9 @@ func (c *Collector) SurveyWindow(ctx context.Context, snapshots []Snapshot, w Wi
 	maps.DeleteFunc(headers, func(p Position, _ headerFacts) bool { return w.Has(p) })
 	err = eachKeyIn(ctx, c.b, c.w.id, w, func(info objectstore.Info) {
 		o := StoredObject{Info: info, Thinned: isThin(c.w.id, info.Key)}
-		o.Role, o.Position = roleOf(c.w.id, info.Key)
+		if o.Role, o.Position = roleOf(c.w.id, info.Key); r.terms.Skips(o.Position.Epoch) {
+			o = StoredObject{Info: info} // of another history, whose roots are unknown
+		}
 		o.Pinned, o.History, o.Dead = r.snapshots.has(&o), r.snapshots.inHistory(&o), r.dead(&o)
 		if u := r.snapshots.data[o.Position]; o.Role == RoleData && u.most > 0 && !o.mayBelongTo(r.snapshots.upTo) {
 			o.SnapshotBytes, o.SharedBytes, o.Holder = int64(u.most), int64(u.second), snapshots[u.holder].ID

@@ -66,9 +66,10 @@ type walker struct {
 	holds         uint64 // Want.Holds; 0 for a caller without a journal
 	rangeFences   bool   // Want.RangeFences
 
-	recordsLineage bool // Want.Lineage
-	termsUnread    bool // the walk began after the open object of terms[0], and has met no record
-	tail           int  // State.Tail
+	recordsLineage bool   // Want.Lineage
+	skipped        uint32 // the epochs before maxEpoch that this restore has left out
+	termsUnread    bool   // the walk began after the open object of terms[0], and has met no record
+	tail           int    // State.Tail
 
 	pos        Position // next object to read
 	lsn        uint64   // reached
@@ -120,6 +121,11 @@ func (w *walker) start(ctx context.Context, from Position, lsn uint64) error {
 	if err := w.refresh(ctx); err != nil {
 		return err
 	}
+	return w.resume(ctx, from, lsn)
+}
+
+// resume is start at a position, for a walker that has listed the checkpoints.
+func (w *walker) resume(ctx context.Context, from Position, lsn uint64) error {
 	w.pos, w.lsn, w.base, w.private, w.terms = from, lsn, w.newest, true, nil
 	var m *Manifest
 	if !w.newest.IsZero() {
@@ -359,9 +365,6 @@ func (w *walker) refresh(ctx context.Context) error {
 // epoch fence is called to put a fence there; it returns errTaken if something came first. With a nil
 // fence, walk returns at the end of the log.
 func (w *walker) walk(ctx context.Context, end uint64, fence func(context.Context) (*Header, error)) error {
-	if end-w.pos.Epoch > maxEpochJump && w.pos.Epoch < end && fence != nil {
-		return invalidf("epoch %d is too far above epoch %d of the log", end, w.pos.Epoch)
-	}
 	for w.pos.Epoch < end && (w.until == 0 || w.lsn < w.until) {
 		if w.private && w.pos == w.newest && w.atOK && w.lsn != w.at {
 			if err := w.gap(ctx, "checkpoint %v has LSN %d", w.newest, w.at); err != nil {
@@ -399,6 +402,9 @@ func (w *walker) walk(ctx context.Context, end uint64, fence func(context.Contex
 			}
 		}
 		if fence != nil {
+			if end-w.pos.Epoch > maxEpochJump {
+				return invalidf("epoch %d is too far above epoch %d of the log", end, w.pos.Epoch)
+			}
 			h, err := fence(ctx)
 			switch {
 			case err == nil:

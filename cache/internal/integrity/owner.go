@@ -73,7 +73,10 @@ func (c *Checker) fenceIfReplaced(ctx context.Context) error {
 func (c *Checker) FenceIfSuperseded(ctx context.Context) error {
 	generation := c.host.Ownership().Generation
 	newest, err := volumelog.Newest(ctx, c.home.Bucket, c.env.ID)
-	if err == nil && newest != nil && lineage.RestoredSince(generation, newest.Generation) {
+	restored := func() bool {
+		return lineage.RestoredSince(generation, newest.Generation) || c.home.Writer().SkippedBy(newest)
+	}
+	if err == nil && newest != nil && restored() {
 		err = fmt.Errorf("%w: node %s has restored it; restore the volume to take it back", volumelog.ErrSuperseded, newest.Writer.Node)
 	}
 	if errors.Is(err, volumelog.ErrSuperseded) || errors.Is(err, volumelog.ErrPurged) {
