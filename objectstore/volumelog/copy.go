@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -116,87 +115,16 @@ func (u Uploaded) continues(ctx context.Context, w *walker) error {
 // any case; collection must not run during the call. The copy stays restorable, as with Mirror.
 func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, until Position) (copied int, err error) {
 	m := &Mirror{From: steady(from), To: steady(to)}
-	p, err := m.planCatchUp(ctx, id, until)
-	if p == nil {
+	p, err := m.plan(ctx, id, &tailScope{until: until})
+	if _, differs := errors.AsType[*differsError](err); differs {
+		return 0, nil
+	} else if err != nil {
 		return 0, err
 	}
 	if err = m.copyVolume(ctx, p, map[uuid.UUID]*mirrorPlan{id: p}); err == nil && p.Err != nil {
 		err = badCopyf("%w", p.Err)
 	}
 	return int(m.Objects.Load()), err
-}
-
-// planCatchUp returns nil if the copy has a different history. Unlike plan, it does not read the
-// source's log, so the source may lack objects that the copy has.
-func (m *Mirror) planCatchUp(ctx context.Context, id uuid.UUID, until Position) (p *mirrorPlan, err error) {
-	p = &mirrorPlan{Mirrored: Mirrored{ID: id}, records: newestRecords{}, inFlight: until.IsZero()}
-	if p.present, err = listByKey(ctx, m.To, id); err != nil {
-		return nil, err
-	}
-	if p.tempFences, err = findTempFences(ctx, m.From, m.To, id, p.present); err != nil {
-		return nil, err
-	}
-	var end, opened Position // the copy's last object, and the last that begins an epoch
-	for key := range p.present {
-		at, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(id)))
-		if inLog && end.Before(at) {
-			end = at
-		}
-		if inLog && at.Seq == 0 && opened.Before(at) {
-			opened = at
-		}
-	}
-	newest, err := NewestCheckpoint(ctx, m.From, id)
-	if err != nil && !unreadable(err) { // otherwise CheckCopy finds out whether the log suffices
-		return nil, err
-	}
-	resumed := len(p.tempFences) > 0
-	if newest != nil && (resumed || newest.Format >= Format3 && end.Before(newest.Position)) {
-		p.checkpoint = newest.Position // the log before it may have been collected
-	}
-	if !end.IsZero() {
-		same, err := sameObject(ctx, m.From, m.To, LogKey(id, end))
-		if !same && err == nil && !p.checkpoint.IsZero() {
-			if _, err = readHeader(ctx, m.From, id, end, -1); unreadable(err) { // collected, or corrupt garbage
-				same, err = sameObject(ctx, m.From, m.To, LogKey(id, opened))
-			}
-		}
-		if !same {
-			return nil, err
-		}
-		if later, err := laterEpoch(ctx, m.From, id, end.Epoch); err != nil {
-			return nil, err
-		} else if later != 0 {
-			if err := m.checkPrefix(ctx, id); err != nil {
-				return nil, err
-			}
-		}
-	}
-	if !until.IsZero() && until.Before(p.checkpoint) {
-		until = p.checkpoint
-	}
-	end.Seq -= min(end.Seq, mirrorParallel) // an interrupted update may have left holes from here on
-	err = eachKey(ctx, m.From, id, func(o objectstore.Info) {
-		p.records.add(id, o.Key)
-		role, at := roleOf(id, o.Key)
-		bridges := !p.checkpoint.IsZero() && !p.checkpoint.Before(at)
-		snapshot := at.Before(until) && (role == RolePart || strings.HasPrefix(o.Key, snapshotPrefix(id)))
-		_, present := p.present[o.Key]
-		switch at, inLog := parsePosition(strings.TrimPrefix(o.Key, logPrefix(id))); {
-		case present:
-		case inLog && (resumed || at.Seq == 0 || end.Before(at)) && (until.IsZero() || at.Before(until)):
-			p.objects = append(p.objects, o)
-		case !inLog && (until.IsZero() || bridges || snapshot):
-			p.manifests = append(p.manifests, o)
-		}
-	})
-	if err == nil {
-		p.accepted, err = ListUnreadable(ctx, m.From, id)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return p, nil
 }
 
 // sameObject compares a log object in two buckets by its first block, which holds the writer's

@@ -65,8 +65,18 @@ func (w *walker) enter(h *Header) {
 
 // ReadLineage returns the terms of a volume's log from an epoch on, as far as the bucket has
 // evidence of them. It writes nothing, and returns ErrPurged for a purged volume.
+//
+// If no log object follows that epoch, it takes two requests and does not look for checkpoints.
 func ReadLineage(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from uint64) (lineage.Lineage, error) {
-	return (&walker{b: steady(b), id: id}).readLiveLineage(ctx, from, math.MaxUint64)
+	w := &walker{b: steady(b), id: id}
+	l, err := w.readLiveLineage(ctx, from, math.MaxUint64)
+	if err != nil || l.Last().Epoch <= from {
+		return l, err
+	}
+	if err := w.refresh(ctx); err != nil || w.newest.Epoch <= l.Last().Epoch {
+		return l, err
+	}
+	return w.readLiveLineage(ctx, from, math.MaxUint64)
 }
 
 // readLiveLineage is readLineage that does not take the remains of a purged volume for its log.
@@ -157,11 +167,15 @@ func (w *walker) readEpoch(ctx context.Context, epoch uint64) (e epochRemains, e
 	return e, err
 }
 
-// readLaterEpoch is readEpoch for the next epoch that has an object. Without one, the result is zero.
+// readLaterEpoch is readEpoch for the next epoch that has a log object, or else the newest checkpoint
+// that the walker knows. Without one, the result is zero.
 func (w *walker) readLaterEpoch(ctx context.Context, after uint64) (e epochRemains, err error) {
 	err = certain(func() error {
 		epoch, key, err := listLaterEpoch(ctx, w.b, w.id, after)
 		if e = (epochRemains{}); epoch == 0 {
+			if err == nil && w.newest.Epoch > after {
+				e, err = w.readEpoch(ctx, w.newest.Epoch)
+			}
 			return err
 		}
 		if e, err = w.readEpoch(ctx, epoch); err == nil && e.first == nil {
@@ -185,9 +199,10 @@ func (w *walker) recoverKept(ctx context.Context, previous lineage.Term, t *line
 	return err
 }
 
-// checkAncestor returns ErrDiverged unless the log in b is known to continue the receipt.
-func (r Receipt) checkAncestor(ctx context.Context, b objectstore.Bucket) error {
-	l, err := ReadLineage(ctx, b, r.Volume, r.Position.Epoch)
+// checkAncestor returns ErrDiverged unless the log is known to continue the receipt. The walker must
+// know the newest checkpoint.
+func (w *walker) checkAncestor(ctx context.Context, r Receipt) error {
+	l, err := w.readLiveLineage(ctx, r.Position.Epoch, math.MaxUint64)
 	if err == nil {
 		if err = l.Require(r.Point()); err != nil {
 			return fmt.Errorf("%w: %w", ErrDiverged, err)

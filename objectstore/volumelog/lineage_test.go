@@ -24,6 +24,7 @@ func TestMissingEvidenceIsNoConsent(t *testing.T) {
 	b, _ := restore(t, second, id, "b")
 	b.puts(3)
 	c, _ := attach(t, second, id, want(3, b.Generation(), 4), "c")
+	c.SetEncoding(Encoding{Format: Format3})
 	c.checkpoint()
 
 	keys := second.keys("/log/")
@@ -33,9 +34,6 @@ func TestMissingEvidenceIsNoConsent(t *testing.T) {
 			if lost>>i&1 != 0 {
 				wantErr(t, source.Delete(ctx, key), nil)
 			}
-		}
-		if len(source.keys(epochDir(2)))+len(source.keys("log/"+epochDir(3))) == 0 {
-			continue
 		}
 		_, err := (&Mirror{From: source, To: copied}).Run(ctx)
 		_, _ = CatchUp(ctx, source, copied, id, Position{})

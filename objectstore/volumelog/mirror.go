@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"path"
 	"slices"
 	"strings"
@@ -153,7 +152,7 @@ func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[
 	plans, total := map[uuid.UUID]*mirrorPlan{}, m.Bytes.Load()
 	all := make([]*mirrorPlan, len(ids))
 	if err := inParallel(ctx, len(ids), func(ctx context.Context, i int) (err error) {
-		if all[i], err = m.plan(ctx, ids[i]); err != nil {
+		if all[i], err = m.plan(ctx, ids[i], new(wholeScope)); err != nil {
 			return fmt.Errorf("volume %s: %w", ids[i], err)
 		}
 		return nil
@@ -176,96 +175,6 @@ func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[
 		}
 		return m.markIncomplete(ctx, ids[i])
 	})
-}
-
-func (m *Mirror) plan(ctx context.Context, id uuid.UUID) (*mirrorPlan, error) {
-	p := &mirrorPlan{Mirrored: Mirrored{ID: id}}
-	err := m.listCopy(ctx, p)
-	if err != nil {
-		return nil, err
-	}
-	if p.tempFences, err = findTempFences(ctx, m.From, m.To, id, p.present); err != nil {
-		return nil, err
-	}
-	disks, err := listPositions(ctx, m.From, diskPrefix(id), "", "")
-	if err != nil {
-		return nil, err
-	}
-	w := &walker{b: m.From, id: id, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, skipEntries: true}
-	if err = w.checkTombstone(ctx); err == nil {
-		err = w.start(ctx, Position{}, 0)
-	}
-	// A restore begins at the checkpoint, or else at a clone's origin, whatever a later flatten says.
-	_, inherits := w.snapshots.Origin()
-	inherits = inherits || w.loaded == nil
-	if err == nil {
-		err = w.walk(ctx, math.MaxUint64, nil)
-	}
-	if errors.Is(err, ErrPurged) {
-		m.pair.remember(id, new(equalObjects))
-		return p, m.planPurged(ctx, p)
-	} else if unreadable(err) {
-		p.Err = fmt.Errorf("the source is damaged: %w", err)
-	} else if err != nil {
-		return nil, err
-	}
-	p.Name, p.LSN, p.LeftOut, p.end = w.attributes.Name, w.lsn, w.cut.Objects, w.pos
-	if p.Err == nil {
-		p.table = w.snapshots
-	}
-	p.remains = p.Err == nil && w.attributes.SizeBytes == 0 && w.cut.Objects == 0
-	complete, err := HasCopy(ctx, m.To, id)
-	if err != nil {
-		return nil, err
-	}
-	p.first = !complete
-
-	source, err := m.listSource(ctx, p)
-	if err != nil {
-		return nil, err
-	}
-	// After two more checkpoints, or a purge, the listing may lack what the walk has seen.
-	if newer, err := listCheckpoints(ctx, m.From, id, w.newest); err != nil {
-		return nil, err
-	} else if len(newer) >= 2 {
-		_ = p.vanish()
-		return p, nil
-	}
-	if err := w.checkTombstone(ctx); errors.Is(err, ErrPurged) {
-		return m.plan(ctx, id)
-	} else if err != nil && !unreadable(err) {
-		return nil, err
-	}
-	if err := m.checkHistory(ctx, id, source, p.present); errors.Is(err, ErrPurged) && !errors.Is(err, ErrBadCopy) {
-		_ = p.vanish() // the source's purge has just begun
-		return p, nil
-	} else if err != nil {
-		return nil, err
-	}
-	p.checkpoint, p.records = w.newest, newestRecords{}
-	p.ancestry = &SnapshotTable{Ancestors: w.snapshots.Value().Ancestors, Inherits: inherits}
-	for _, key := range slices.Sorted(maps.Keys(source)) {
-		p.records.add(id, key)
-		revision, isDisk := parsePosition(strings.TrimPrefix(key, diskPrefix(id)))
-		if isDisk && !slices.Contains(disks, revision) {
-			return m.plan(ctx, id) // an import may have finished beyond the end of the walk
-		}
-		copied, present := p.present[key]
-		checkpoint := strings.HasPrefix(key, checkpointPrefix(id))
-		later := checkpoint && key > checkpointKey(id, w.newest) || strings.HasPrefix(key, logPrefix(id)) && key >= LogKey(id, w.pos)
-		if later && !checkpoint {
-			p.beyond = append(p.beyond, source[key])
-		}
-		switch {
-		case present && (!m.Recheck || copied.Size != source[key].Size), later && p.Err == nil, key == tombstoneKey(id):
-		case checkpoint, strings.HasPrefix(key, volumePrefix(id)+"snapshot/"), isDisk && revision.Seq > 1: // the end of an import
-			p.manifests = append(p.manifests, source[key])
-		default:
-			p.objects = append(p.objects, source[key])
-		}
-	}
-	p.accepted, err = ListUnreadable(ctx, m.From, id)
-	return p, err
 }
 
 // planPurged copies what clones may still need of a purged volume. It does not pass the purge on to
@@ -303,9 +212,9 @@ func listByKey(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (map[str
 	return all, eachKey(ctx, b, id, func(o objectstore.Info) { all[o.Key] = o })
 }
 
-// checkHistory makes sure that the destination is an earlier copy of the source. It may have objects
-// that the source has collected since. An epoch has one writer, so its first and last object tell.
-func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied map[string]objectstore.Info) error {
+// compareListings makes sure that the given objects of the destination are the source's, or that the
+// source has collected them since. An epoch has one writer, so its first and last object tell.
+func (m *Mirror) compareListings(ctx context.Context, id uuid.UUID, source, copied map[string]objectstore.Info) error {
 	checkpoints, err := listPositions(ctx, m.From, checkpointPrefix(id), "", "")
 	if err != nil {
 		return err
@@ -342,12 +251,6 @@ func (m *Mirror) checkHistory(ctx context.Context, id uuid.UUID, source, copied 
 			if err := m.checkAttempts(ctx, id, key); err != nil {
 				return err
 			}
-		}
-	}
-	// Even equal last objects prove nothing if the source has a later epoch: there, they may follow a fence.
-	for key := range source {
-		if at := ParseKey(key).Log; len(copied) > 0 && !at.IsZero() && copied[LogKey(id, Position{Epoch: at.Epoch})].Key == "" {
-			return m.checkPrefix(ctx, id)
 		}
 	}
 	return nil

@@ -78,7 +78,7 @@ func (m *Mirror) listOld(ctx context.Context, p *mirrorPlan, upTo string) (err e
 }
 
 // listSource returns the source's objects and completes p.present. Both lack the data objects that
-// match in p.old, except for the last of each epoch, which checkHistory reads.
+// match in p.old, except for the last of each epoch, which compareListings reads.
 func (m *Mirror) listSource(ctx context.Context, p *mirrorPlan) (map[string]objectstore.Info, error) {
 	source := map[string]objectstore.Info{}
 	var lastKey string

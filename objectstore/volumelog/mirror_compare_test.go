@@ -28,7 +28,7 @@ func TestComparisonKeepsOnlyTheDifferences(t *testing.T) {
 		o.checkpoint() // it needs objects that the plan does not list
 
 		m, had := &Mirror{From: from, To: to}, len(to.objs)
-		p, err := m.plan(ctx, id)
+		p, err := m.plan(ctx, id, new(wholeScope))
 		noError(t, err)
 		if len(p.present) > 20 || to.count("list") > n/listMax+6 {
 			t.Errorf("%d objects: %d keys kept, %d listings", n, len(p.present), to.count("list"))

@@ -57,16 +57,19 @@ func (r Receipt) checkPurged(ctx context.Context, b objectstore.Bucket, writers 
 
 // checkPrefix returns ErrBadCopy unless the source is known to continue the copy's last writes. In a
 // listing, discarded writes look like objects that the source has collected.
-func (m *Mirror) checkPrefix(ctx context.Context, id uuid.UUID) error {
-	r, err := readReceipt(ctx, m.To, id)
+func (m *Mirror) checkPrefix(ctx context.Context, p *mirrorPlan) error {
+	r, err := readReceipt(ctx, m.To, p.ID)
 	if err != nil || r == (Receipt{}) {
 		if unreadable(err) || errors.Is(err, ErrPurged) {
 			return badCopyf("its history cannot be read: %w", err)
 		}
 		return err
 	}
-	if err = r.checkAncestor(ctx, m.From); errors.Is(err, ErrDiverged) {
+	source := &walker{b: m.From, id: p.ID, newest: p.checkpoint}
+	if err = source.checkAncestor(ctx, r); errors.Is(err, ErrDiverged) {
 		return badCopyf("it has writes that the source lacks: %w", err)
+	} else if errors.Is(err, ErrPurged) { // since it was listed
+		return p.vanish()
 	}
 	return err
 }

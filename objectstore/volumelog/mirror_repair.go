@@ -238,7 +238,11 @@ func pointOf(key string, body []byte) (p lineage.Point, named bool) {
 // sharesPoint reports whether the source's log leads through p. Where the source has lost the
 // evidence, the copy's counts if a later owner is common to both.
 func (b *Pair) sharesPoint(ctx context.Context, id uuid.UUID, p lineage.Point) (bool, error) {
-	l, _, err := (&walker{b: steady(b.From), id: id}).readLineage(ctx, p.Epoch, p.Epoch+1)
+	from := &walker{b: steady(b.From), id: id}
+	if err := from.refresh(ctx); err != nil {
+		return false, err
+	}
+	l, _, err := from.readLineage(ctx, p.Epoch, p.Epoch+1)
 	if err != nil {
 		return false, err
 	}

@@ -381,7 +381,7 @@ func (u *updater) updateClone(ctx context.Context, pin Pin) error {
 	if found, err := Exists(ctx, u.From, pin.Clone); err != nil || !found && u.pair == nil { // purged, and its tombstones have expired
 		return err
 	}
-	p, err := u.plan(ctx, pin.Clone) // the flatten may be newer than an earlier plan
+	p, err := u.plan(ctx, pin.Clone, new(wholeScope)) // the flatten may be newer than an earlier plan
 	if errors.Is(err, ErrBadCopy) {
 		return u.halt(fmt.Errorf("clone %s: %w", pin.Clone, err))
 	}

@@ -74,7 +74,11 @@ func (r Receipt) reachedBy(ctx context.Context, b objectstore.Bucket, end Receip
 	// The last term alone decides, unless it is later than the receipt's.
 	last := lineage.Lineage{{Epoch: end.Position.Epoch, Generation: end.Generation, Writer: end.Writer.id()}}
 	if !r.Position.IsZero() && end.Position.Epoch >= r.Position.Epoch && !last.Has(r.Point()) {
-		if err := r.checkAncestor(ctx, b); err != nil {
+		w := &walker{b: b, id: r.Volume}
+		if err := w.refresh(ctx); err != nil {
+			return err
+		}
+		if err := w.checkAncestor(ctx, r); err != nil {
 			return err
 		}
 	}
