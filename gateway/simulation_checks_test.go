@@ -12,15 +12,19 @@ import (
 // checkStored checks that a bucket has lost nothing of a volume since the last check.
 func (s *simulation) checkStored(v *modelVolume, b *modelBucket) trialRestore {
 	r, stored := s.tryRestore(v, b), v.in(b)
+	survived := stored.damaged && len(stored.survivors) > 0
+	stored.survivors = those(stored.survivors, (*modelCopy).isListed)
+	rivalled := survived && len(v.copies) > 1
+	mayFail := func() bool { return stored.floor == nil || survived || v.mayBePurged(b) || s.hasAcceptedLoss(v, b) }
 	switch {
 	case r.err == nil && !v.states.has(r.content):
 		s.failf("bucket %s restores %s as %s, which it never held", b.name, v.name, r)
-	case stored.damaged:
+	case stored.damaged && !stored.rolledBack:
 		return r
-	case r.err != nil && (stored.floor == nil || v.mayBePurged(b) || s.hasAcceptedLoss(v, b)):
+	case r.err != nil && mayFail():
 		stored.floor, stored.snapshots = nil, nil
 		return r
-	case r.err == nil && v.unfenced: // the newer owner wins in the end, also in the mirror
+	case r.err == nil && v.unfenced, r.err == nil && rivalled: // the newer owner wins in the end, also in the mirror
 		stored.snapshots = nil
 	case r.err != nil || stored.floor != nil && !v.since(stored.floor...).has(r.content):
 		s.failf("bucket %s held %s as %v, and now restores %s", b.name, v.name, stored.floor, r)
@@ -37,7 +41,7 @@ func (s *simulation) checkStored(v *modelVolume, b *modelBucket) trialRestore {
 			s.failf("bucket %s has lost %s@%s", b.name, v.name, x.name)
 		}
 	}
-	s.counts["check: a bucket keeps what it had"]++
+	s.counts["check: a bucket keeps what it had"+either(stored.damaged, " after a rollback", "")]++
 	return r
 }
 

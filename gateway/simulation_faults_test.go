@@ -22,11 +22,7 @@ func faultActions() []simAction {
 			t.did(t.site.stop())
 			t.start(t.site)
 		}},
-		{"crash and stay down", themeStandby, when(hasStandby, 0.4, 0), func(t simTurn) {
-			t.did(nil)
-			t.site.crash()
-			t.site.down = true
-		}},
+		{"crash and stay down", themeStandby, when(hasStandby, 0.4, 0), simTurn.stayDown},
 		{"lose the site", themeRestore, when(func(t simTurn) bool { return t.hasVolumes() && !t.isCluster() }, 0.15, 0), func(t simTurn) {
 			t.did(nil)
 			t.destroy(t.site)
@@ -80,6 +76,12 @@ func faultActions() []simAction {
 			t.rollBack(t.c.bucket, "volumes/")
 		}},
 	}
+}
+
+func (t simTurn) stayDown() {
+	t.did(nil)
+	t.site.crash()
+	t.site.down = true
 }
 
 func (t simTurn) startSite() {
@@ -169,9 +171,10 @@ func (t simTurn) rollBack(b *modelBucket, prefix string) {
 	for _, v := range t.volumes { // parents come first
 		if strings.Contains(changed, v.id) || v.parent != nil && slices.Contains(names, v.parent.name) {
 			v.unfenced = v.unfenced || len(those(v.copies, func(c *modelCopy) bool { return !c.gone && c.bucket == b })) > 1
-			v.damage(b)
+			v.rollBack(b)
 			names = append(names, v.name)
 		}
 	}
 	t.did(nil, b.name, prefix+"*", "which affects", names)
+	t.checkBuckets()
 }

@@ -78,12 +78,17 @@ type modelSnapshot struct {
 }
 
 // modelStored is what a bucket owes of a volume. Once a restore has been seen to reach a state or a
-// snapshot, every later one must, until the bucket is rolled back or the volume may be purged.
+// snapshot, every later one must, until the volume may be purged. After a rollback, the bucket owes
+// what it then restores.
 type modelStored struct {
-	floor     modelImages // nil: nothing is owed
-	snapshots []*modelSnapshot
-	owner     *modelCopy // the last to take the volume over in this bucket
-	damaged   bool       // by a rollback or an accepted loss
+	floor      modelImages // nil: nothing is owed
+	snapshots  []*modelSnapshot
+	owner      *modelCopy // the last to take the volume over in this bucket
+	damaged    bool       // by a rollback or an accepted loss
+	rolledBack bool       // only by a rollback
+	// survivors were listed at the time of the rollback. They or their mirrors may upload beyond the
+	// lost objects, which stops a restore until the log is repaired.
+	survivors []*modelCopy
 }
 
 // mayBePurged reports whether an operator has ordered the purge of what a bucket holds. A purge
@@ -181,6 +186,18 @@ func (v *modelVolume) damage(b *modelBucket) {
 		c.damaged = c.damaged || c.bucket == b
 	}
 }
+
+// rollBack is damage by a rollback, after which the bucket's checks begin again.
+func (v *modelVolume) rollBack(b *modelBucket) {
+	lossAccepted := v.in(b).damaged && !v.in(b).rolledBack
+	v.damage(b)
+	v.in(b).rolledBack = !lossAccepted
+	for x := v; x != nil; x = x.parent {
+		v.in(b).survivors = append(v.in(b).survivors, those(x.copies, (*modelCopy).isListed)...)
+	}
+}
+
+func (c *modelCopy) isListed() bool { return !c.gone }
 
 // unlist ends the copy.
 func (c *modelCopy) unlist() {

@@ -16,9 +16,10 @@ import (
 )
 
 const (
-	simulationSteps = 60
-	commandTimeout  = 35 * time.Second
-	longestDelay    = 40 * time.Second // of a purge, or of a mirror's deletions
+	simulationSteps   = 60
+	stepsAfterErasure = 10
+	commandTimeout    = 35 * time.Second
+	longestDelay      = 40 * time.Second // of a purge, or of a mirror's deletions
 )
 
 // TestSimulation runs random commands, faults and mistakes against three sites and two buckets, and
@@ -117,6 +118,11 @@ func (s *simulation) run() {
 	onSites, onCopies := siteActions(), copyActions()
 	for range simulationSteps {
 		s.step(s.choose(onSites, onCopies))
+	}
+	if s.weights[themeRollbacks] > 0 && s.eraseRestores() {
+		for range stepsAfterErasure {
+			s.step(s.choose(onSites, onCopies))
+		}
 	}
 	s.finish()
 	s.counts["seeds"]++

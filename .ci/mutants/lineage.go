@@ -1,0 +1,21 @@
+package main
+
+// These changes confuse two histories of a volume.
+func init() {
+	mutants = append(mutants, []mutant{
+		{
+			name: "sites: a restore takes the next epoch",
+			file: "internal/lineage/skip.go",
+			from: "if next >= 1<<31 {",
+			to:   "if next > 0 {",
+			test: simulated,
+		},
+		{
+			name: "lineage: a missing term has kept every write",
+			file: "internal/lineage/lineage.go",
+			from: "return !adjacent || !t.KeptKnown",
+			to:   "return !t.KeptKnown",
+			test: test{pkg: "./internal/lineage", run: "TestLocateInEveryHistory"},
+		},
+	}...)
+}
