@@ -24,7 +24,7 @@ type BucketCopy struct {
 	// Verify also compares the content of objects that an earlier run has copied.
 	Verify bool
 
-	mirror volumelog.Mirror
+	copier volumelog.Copier
 }
 
 // CopyResult is the outcome of a BucketCopy.
@@ -48,7 +48,7 @@ type CopiedVolume struct {
 
 // Progress returns the bytes done and planned. It may be called during Run.
 func (c *BucketCopy) Progress() (done, total int64) {
-	return c.mirror.Bytes.Load(), c.mirror.TotalBytes.Load()
+	return c.copier.Bytes.Load(), c.copier.TotalBytes.Load()
 }
 
 // Run copies and verifies. A failure that concerns only one volume is in the result.
@@ -64,7 +64,7 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 		return out, err
 	}
 	defer from.Close()
-	m := &c.mirror
+	m := &c.copier
 	m.From, m.Recheck = objectstore.WithRetry(from, objectstore.RetryOptions{}), c.Verify
 	ids, err := selectVolumes(ctx, m.From, volumes)
 	if err != nil {

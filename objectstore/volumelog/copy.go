@@ -112,16 +112,16 @@ func (u Uploaded) continues(ctx context.Context, w *walker) error {
 //
 // It fills no holes but those of an interrupted update, and leaves a copy alone that has a different
 // history. CheckCopy reports both. If from may have been collected since, checkpoints are copied in
-// any case; collection must not run during the call. The copy stays restorable, as with Mirror.
+// any case; collection must not run during the call. The copy stays restorable, as with Copier.
 func CatchUp(ctx context.Context, from, to objectstore.Bucket, id uuid.UUID, until Position) (copied int, err error) {
-	m := &Mirror{From: steady(from), To: steady(to)}
+	m := &Copier{From: steady(from), To: steady(to)}
 	p, err := m.plan(ctx, id, &tailScope{until: until})
 	if _, differs := errors.AsType[*differsError](err); differs {
 		return 0, nil
 	} else if err != nil {
 		return 0, err
 	}
-	if err = m.copyVolume(ctx, p, map[uuid.UUID]*mirrorPlan{id: p}); err == nil && p.Err != nil {
+	if err = m.copyVolume(ctx, p, map[uuid.UUID]*copyPlan{id: p}); err == nil && p.Err != nil {
 		err = badCopyf("%w", p.Err)
 	}
 	return int(m.Objects.Load()), err

@@ -29,7 +29,7 @@ func (t Term) PutDisk(ctx context.Context, b objectstore.Bucket, id uuid.UUID, d
 	}
 	floor := Position{Epoch: 1}
 	if t.Open && t.Epoch > 1 {
-		floor = Position{t.Epoch, 1} // a Mirror takes revision 1 for the start of an import
+		floor = Position{t.Epoch, 1} // a Copier takes revision 1 for the start of an import
 	}
 	_, err = t.putRevision(ctx, steady(b), id, diskPrefix(id), floor, body)
 	return err

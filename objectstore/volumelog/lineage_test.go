@@ -35,7 +35,7 @@ func TestMissingEvidenceIsNoConsent(t *testing.T) {
 				wantErr(t, source.Delete(ctx, key), nil)
 			}
 		}
-		_, err := (&Mirror{From: source, To: copied}).Run(ctx)
+		_, err := (&Copier{From: source, To: copied}).Run(ctx)
 		_, _ = CatchUp(ctx, source, copied, id, Position{})
 		if !errors.Is(err, ErrBadCopy) || !maps.EqualFunc(first.objs, copied.objs, bytes.Equal) {
 			t.Fatalf("with %v left, the copy was not refused: %v", source.keys("/log/"), err)

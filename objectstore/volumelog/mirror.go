@@ -25,10 +25,10 @@ const (
 	mirrorRounds   = 20 // passes over a volume whose owner keeps deleting listed objects
 )
 
-// Mirror copies the volumes of one bucket to another. It needs no keys, never changes From, and
+// Copier copies the volumes of one bucket to another, once. It needs no keys, never changes From, and
 // never replaces or deletes an object of a volume in To, other than its own temporary fences. A
 // volume that To held in full stays restorable there throughout.
-type Mirror struct {
+type Copier struct {
 	From, To objectstore.Bucket
 	// Recheck compares the content of objects that To already has, not only their size.
 	Recheck bool
@@ -42,6 +42,9 @@ type Mirror struct {
 	memory *semaphore.Weighted // of mirrorBytes; set by RunOn
 }
 
+// Mirror is another name for Copier. A running mirror is a Pair.
+type Mirror = Copier
+
 // Mirrored is the outcome for one volume.
 type Mirrored struct {
 	ID      uuid.UUID
@@ -53,8 +56,8 @@ type Mirrored struct {
 	Obstacle error
 }
 
-// mirrorPlan is what one pass copies of a volume.
-type mirrorPlan struct {
+// copyPlan is what one pass copies of a volume.
+type copyPlan struct {
 	Mirrored
 	table      *SnapshotTable     // at the end of the planned log; nil if unknown
 	term       Term               // of the owner that makes the copy, if it is one
@@ -80,7 +83,7 @@ type mirrorPlan struct {
 }
 
 // vanish records that the source has changed under the plan, and returns errHalt.
-func (p *mirrorPlan) vanish() error {
+func (p *copyPlan) vanish() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.vanished.Store(true)
@@ -89,7 +92,7 @@ func (p *mirrorPlan) vanish() error {
 }
 
 // skip records a corrupt object. The final check finds out whether an old one is still needed.
-func (p *mirrorPlan) skip(key string, err error) {
+func (p *copyPlan) skip(key string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.skipped == nil {
@@ -104,7 +107,7 @@ func (p *mirrorPlan) skip(key string, err error) {
 // Run copies every volume up to at least the write that was last in From when it began. It can be
 // repeated, to resume or to update a copy. If To holds a different history of any volume, it returns
 // ErrBadCopy before it writes anything. A damaged volume does not keep the others from being copied.
-func (m *Mirror) Run(ctx context.Context) (done []Mirrored, err error) {
+func (m *Copier) Run(ctx context.Context) (done []Mirrored, err error) {
 	ids, err := listVolumes(ctx, m.From)
 	if err != nil {
 		return nil, err
@@ -113,7 +116,7 @@ func (m *Mirror) Run(ctx context.Context) (done []Mirrored, err error) {
 }
 
 // RunOn is Run for some volumes. The ancestors of a clone must be among them, or in To already.
-func (m *Mirror) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, err error) {
+func (m *Copier) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, err error) {
 	m.memory = semaphore.NewWeighted(mirrorBytes)
 	previous, seen := map[uuid.UUID]Position{}, map[uuid.UUID]bool{}
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id uuid.UUID) (twice bool) {
@@ -148,9 +151,9 @@ func (m *Mirror) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, 
 }
 
 // planAll plans each volume, and then marks the new ones as incomplete.
-func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[uuid.UUID]*mirrorPlan, error) {
-	plans, total := map[uuid.UUID]*mirrorPlan{}, m.Bytes.Load()
-	all := make([]*mirrorPlan, len(ids))
+func (m *Copier) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[uuid.UUID]*copyPlan, error) {
+	plans, total := map[uuid.UUID]*copyPlan{}, m.Bytes.Load()
+	all := make([]*copyPlan, len(ids))
 	if err := inParallel(ctx, len(ids), func(ctx context.Context, i int) (err error) {
 		if all[i], err = m.plan(ctx, ids[i], new(wholeScope)); err != nil {
 			return fmt.Errorf("volume %s: %w", ids[i], err)
@@ -179,7 +182,7 @@ func (m *Mirror) planAll(ctx context.Context, ids []uuid.UUID, count bool) (map[
 
 // planPurged copies what clones may still need of a purged volume. It does not pass the purge on to
 // a complete earlier copy, which may be a backup.
-func (m *Mirror) planPurged(ctx context.Context, p *mirrorPlan) error {
+func (m *Copier) planPurged(ctx context.Context, p *copyPlan) error {
 	source, err := m.listSource(ctx, p)
 	if err != nil {
 		return err
@@ -214,7 +217,7 @@ func listByKey(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (map[str
 
 // compareListings makes sure that the given objects of the destination are the source's, or that the
 // source has collected them since. An epoch has one writer, so its first and last object tell.
-func (m *Mirror) compareListings(ctx context.Context, id uuid.UUID, source, copied map[string]objectstore.Info) error {
+func (m *Copier) compareListings(ctx context.Context, id uuid.UUID, source, copied map[string]objectstore.Info) error {
 	checkpoints, err := listPositions(ctx, m.From, checkpointPrefix(id), "", "")
 	if err != nil {
 		return err
@@ -258,7 +261,7 @@ func (m *Mirror) compareListings(ctx context.Context, id uuid.UUID, source, copi
 
 // checkAttempts returns errDiffers for a key that differs between the buckets, unless both hold a
 // manifest of the same state. A late put can store a second attempt after the first was collected.
-func (m *Mirror) checkAttempts(ctx context.Context, id uuid.UUID, key string) error {
+func (m *Copier) checkAttempts(ctx context.Context, id uuid.UUID, key string) error {
 	if !strings.HasPrefix(key, checkpointPrefix(id)) && !strings.HasPrefix(key, snapshotPrefix(id)) {
 		return errDiffers(key)
 	}
@@ -286,7 +289,7 @@ func errDiffers(key string) error {
 }
 
 // reserve waits for the memory to copy an object.
-func (m *Mirror) reserve(ctx context.Context, o objectstore.Info) (release func(), err error) {
+func (m *Copier) reserve(ctx context.Context, o objectstore.Info) (release func(), err error) {
 	if m.pair != nil {
 		return m.pair.Reserve(ctx, o.Size)
 	} else if m.memory == nil {
@@ -297,7 +300,7 @@ func (m *Mirror) reserve(ctx context.Context, o objectstore.Info) (release func(
 }
 
 // copyVolume carries out one of the plans of a pass. It may replace and carry out those of clones.
-func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan, plans map[uuid.UUID]*mirrorPlan) (err error) {
+func (m *Copier) copyVolume(ctx context.Context, p *copyPlan, plans map[uuid.UUID]*copyPlan) (err error) {
 	switch {
 	case p.copied, p.vanished.Load():
 	case p.first && !m.mayBeComplete(p):
@@ -315,12 +318,12 @@ func (m *Mirror) copyVolume(ctx context.Context, p *mirrorPlan, plans map[uuid.U
 
 // mayBeComplete reports whether a former owner may yet declare the first copy finished, so that it must
 // stay restorable.
-func (m *Mirror) mayBeComplete(p *mirrorPlan) bool {
+func (m *Copier) mayBeComplete(p *copyPlan) bool {
 	return m.pair != nil && !p.remains && len(p.present) > 0
 }
 
 // copyUnordered copies a volume that cannot be restored from the destination in the meantime.
-func (m *Mirror) copyUnordered(ctx context.Context, p *mirrorPlan) error {
+func (m *Copier) copyUnordered(ctx context.Context, p *copyPlan) error {
 	if err := m.removeTempFences(ctx, p); err != nil {
 		return err
 	}
@@ -331,7 +334,7 @@ func (m *Mirror) copyUnordered(ctx context.Context, p *mirrorPlan) error {
 }
 
 // copyObjects copies objects in parallel. It returns errHalt if one has vanished.
-func (m *Mirror) copyObjects(ctx context.Context, p *mirrorPlan, objects []objectstore.Info) error {
+func (m *Copier) copyObjects(ctx context.Context, p *copyPlan, objects []objectstore.Info) error {
 	copies, ctx := errgroup.WithContext(ctx)
 	copies.SetLimit(mirrorParallel)
 	for _, o := range objects {
@@ -356,7 +359,7 @@ func (m *Mirror) copyObjects(ctx context.Context, p *mirrorPlan, objects []objec
 }
 
 // fetch returns an object of the source. If that is gone or corrupt, it tells the plan and returns nil.
-func (m *Mirror) fetch(ctx context.Context, p *mirrorPlan, o objectstore.Info) ([]byte, error) {
+func (m *Copier) fetch(ctx context.Context, p *copyPlan, o objectstore.Info) ([]byte, error) {
 	switch body, err := m.read(ctx, p, o); {
 	case errors.Is(err, objectstore.ErrNotFound), errors.Is(err, objectstore.ErrTooLarge):
 		_ = p.vanish()
@@ -373,7 +376,7 @@ func (m *Mirror) fetch(ctx context.Context, p *mirrorPlan, o objectstore.Info) (
 }
 
 // read returns a verified object. Of an accepted loss it returns what is left, which may be nil.
-func (m *Mirror) read(ctx context.Context, p *mirrorPlan, o objectstore.Info) (body []byte, err error) {
+func (m *Copier) read(ctx context.Context, p *copyPlan, o objectstore.Info) (body []byte, err error) {
 	at, inLog := parsePosition(strings.TrimPrefix(o.Key, logPrefix(p.ID)))
 	err = certain(func() (err error) {
 		if body, err = m.From.Get(ctx, o.Key, o.Size); err != nil {
@@ -400,7 +403,7 @@ func (m *Mirror) read(ctx context.Context, p *mirrorPlan, o objectstore.Info) (b
 
 // write puts an object unless it is present, and reads it back. A Pair trusts a put that succeeds, as
 // an upload does.
-func (m *Mirror) write(ctx context.Context, key string, body []byte, present bool) error {
+func (m *Copier) write(ctx context.Context, key string, body []byte, present bool) error {
 	if !present {
 		if err := m.pair.pace(ctx, body); err != nil {
 			return err
@@ -430,7 +433,7 @@ func (m *Mirror) write(ctx context.Context, key string, body []byte, present boo
 }
 
 // finish checks that the copy can be restored, and removes its mark.
-func (m *Mirror) finish(ctx context.Context, p *mirrorPlan) error {
+func (m *Copier) finish(ctx context.Context, p *copyPlan) error {
 	if p.Err != nil {
 		return nil
 	}

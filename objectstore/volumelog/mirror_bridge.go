@@ -148,7 +148,7 @@ func (u *updater) firstAbsent(c *crossing, absent func(key string) bool) (first 
 }
 
 // announced returns the positions of the manifests that updates have announced in the copy.
-func (p *mirrorPlan) announced() (positions []Position) {
+func (p *copyPlan) announced() (positions []Position) {
 	prefix := announcedPrefix(p.ID)
 	for key := range p.present {
 		if at, ok := parsePosition(strings.TrimPrefix(key, prefix)); ok {
@@ -262,7 +262,7 @@ func findTempFences(ctx context.Context, from, to objectstore.Bucket, id uuid.UU
 }
 
 // removeTempFences frees their keys for the source's objects, and deletes the announcements.
-func (m *Mirror) removeTempFences(ctx context.Context, p *mirrorPlan) error {
+func (m *Copier) removeTempFences(ctx context.Context, p *copyPlan) error {
 	var keys []string
 	for _, at := range p.tempFences {
 		keys = append(keys, LogKey(p.ID, at))

@@ -35,7 +35,7 @@ func (l *oldLog) add(p Position, o objectstore.Info) {
 }
 
 // listCopy fills p.present, except for the keys of p.old.
-func (m *Mirror) listCopy(ctx context.Context, p *mirrorPlan) error {
+func (m *Copier) listCopy(ctx context.Context, p *copyPlan) error {
 	var older, newer Position
 	p.present = map[string]objectstore.Info{}
 	take := func(page []objectstore.Info) error {
@@ -59,7 +59,7 @@ func (m *Mirror) listCopy(ctx context.Context, p *mirrorPlan) error {
 }
 
 // listOld adds the keys of p.old up to the given one to p.present.
-func (m *Mirror) listOld(ctx context.Context, p *mirrorPlan, upTo string) (err error) {
+func (m *Copier) listOld(ctx context.Context, p *copyPlan, upTo string) (err error) {
 	l := &p.old
 	for upTo = min(upTo, l.through); ; {
 		for ; len(l.page) > 0 && l.page[0].Key <= upTo; l.page = l.page[1:] {
@@ -79,7 +79,7 @@ func (m *Mirror) listOld(ctx context.Context, p *mirrorPlan, upTo string) (err e
 
 // listSource returns the source's objects and completes p.present. Both lack the data objects that
 // match in p.old, except for the last of each epoch, which compareListings reads.
-func (m *Mirror) listSource(ctx context.Context, p *mirrorPlan) (map[string]objectstore.Info, error) {
+func (m *Copier) listSource(ctx context.Context, p *copyPlan) (map[string]objectstore.Info, error) {
 	source := map[string]objectstore.Info{}
 	var lastKey string
 	var last Position

@@ -176,7 +176,7 @@ func (b *Pair) Purge(ctx context.Context, id uuid.UUID, source Owners) error {
 	} else if err != nil {
 		return err
 	}
-	m := &Mirror{From: from, To: to, pair: b}
+	m := &Copier{From: from, To: to, pair: b}
 	plan, err := b.planRemains(ctx, t)
 	if err == nil {
 		err = m.copyObjects(ctx, plan, plan.objects)

@@ -14,7 +14,7 @@ import (
 // A volume is marked until its first copy has been verified. Without the mark, an interrupted copy
 // could look like an older state of the volume.
 //
-//	incomplete/<uuid>          by a Mirror
+//	incomplete/<uuid>          by a Copier
 //	incomplete/<uuid>.mirror   by a Pair
 //	complete/<uuid>            a Pair has finished the copy; voids its mark, whose put may arrive late
 const (
@@ -40,7 +40,7 @@ func putMark(ctx context.Context, b objectstore.Bucket, key, text string) error 
 	return nil
 }
 
-func (m *Mirror) markIncomplete(ctx context.Context, id uuid.UUID) error {
+func (m *Copier) markIncomplete(ctx context.Context, id uuid.UUID) error {
 	key := incompletePrefix + id.String()
 	if m.pair != nil {
 		key += pairMarkSuffix
@@ -71,7 +71,7 @@ func markComplete(ctx context.Context, b objectstore.Bucket, id uuid.UUID) error
 	return UnmarkIncomplete(ctx, b, id)
 }
 
-// IncompleteCopies returns the volumes that a Mirror has begun to copy to b and not finished.
+// IncompleteCopies returns the volumes that a Copier has begun to copy to b and not finished.
 func IncompleteCopies(ctx context.Context, b objectstore.Bucket) ([]uuid.UUID, error) {
 	return listIncomplete(ctx, b, incompletePrefix)
 }
@@ -104,7 +104,7 @@ func listIncomplete(ctx context.Context, b objectstore.Bucket, prefix string) (i
 	return slices.Compact(ids), err
 }
 
-// HasCopy reports whether b has a log of the volume, other than from an unfinished Mirror.
+// HasCopy reports whether b has a log of the volume, other than from an unfinished Copier.
 func HasCopy(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (bool, error) {
 	if log, err := steady(b).List(ctx, logPrefix(id), "", 1); err != nil || len(log) == 0 {
 		return false, err

@@ -30,7 +30,7 @@ func inParallel(ctx context.Context, n int, f func(ctx context.Context, i int) e
 
 // copyAll carries out the plans of a pass. Updates of copies that have clones go last and one at a time,
 // because they may replace and carry out the plans of their clones.
-func (m *Mirror) copyAll(ctx context.Context, ids []uuid.UUID, plans map[uuid.UUID]*mirrorPlan) error {
+func (m *Copier) copyAll(ctx context.Context, ids []uuid.UUID, plans map[uuid.UUID]*copyPlan) error {
 	err := inParallel(ctx, len(ids), func(ctx context.Context, i int) error {
 		p := plans[ids[i]]
 		if !p.first && len(ids) > 1 && len(p.objects)+len(p.manifests)+len(p.tempFences)+len(p.announced()) > 0 {
@@ -40,7 +40,7 @@ func (m *Mirror) copyAll(ctx context.Context, ids []uuid.UUID, plans map[uuid.UU
 				return err
 			}
 		}
-		return m.copyVolume(ctx, p, map[uuid.UUID]*mirrorPlan{p.ID: p})
+		return m.copyVolume(ctx, p, map[uuid.UUID]*copyPlan{p.ID: p})
 	})
 	for i := 0; i < len(ids) && err == nil; i++ {
 		err = m.copyVolume(ctx, plans[ids[i]], plans)

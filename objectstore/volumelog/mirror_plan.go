@@ -17,13 +17,13 @@ import (
 // A scope says how much of a volume a plan covers.
 type scope interface {
 	// readSource finds the end of what is to be copied. It runs before the source is listed.
-	readSource(ctx context.Context, m *Mirror, p *mirrorPlan) error
+	readSource(ctx context.Context, m *Copier, p *copyPlan) error
 	// checkListing returns errReplan or errHalt if the source has changed too much since.
-	checkListing(ctx context.Context, p *mirrorPlan, source map[string]objectstore.Info) error
+	checkListing(ctx context.Context, p *copyPlan, source map[string]objectstore.Info) error
 	// compared returns the objects of the copy that the source must have, or have collected.
-	compared(p *mirrorPlan, source map[string]objectstore.Info) map[string]objectstore.Info
+	compared(p *copyPlan, source map[string]objectstore.Info) map[string]objectstore.Info
 	// covers reports whether an object of the source is to be copied.
-	covers(p *mirrorPlan, key string) bool
+	covers(p *copyPlan, key string) bool
 }
 
 // errReplan means that a plan is out of date before it is complete.
@@ -31,8 +31,8 @@ var errReplan = errors.New("volumelog: the source has changed during the plan")
 
 // plan compares the buckets, and selects what the copy lacks. It returns ErrBadCopy unless the copy
 // is known to be an earlier state of the source.
-func (m *Mirror) plan(ctx context.Context, id uuid.UUID, s scope) (p *mirrorPlan, err error) {
-	p = &mirrorPlan{Mirrored: Mirrored{ID: id}, records: newestRecords{}}
+func (m *Copier) plan(ctx context.Context, id uuid.UUID, s scope) (p *copyPlan, err error) {
+	p = &copyPlan{Mirrored: Mirrored{ID: id}, records: newestRecords{}}
 	if err := m.listCopy(ctx, p); err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func refersToObjects(id uuid.UUID, key string) bool {
 	return strings.HasPrefix(key, checkpointPrefix(id)) || strings.HasPrefix(key, snapshotPrefix(id))
 }
 
-func (p *mirrorPlan) isBeyondEnd(key string) bool {
+func (p *copyPlan) isBeyondEnd(key string) bool {
 	return !p.end.IsZero() && strings.HasPrefix(key, logPrefix(p.ID)) && key >= LogKey(p.ID, p.end)
 }
 
@@ -106,7 +106,7 @@ func lastInLog(id uuid.UUID, listing map[string]objectstore.Info) (last Position
 
 // mayHaveForked is false if both logs end in the same epoch, whose first objects were compared. Even
 // equal last objects prove nothing if the source has a later epoch: there, they may follow a fence.
-func (p *mirrorPlan) mayHaveForked(source map[string]objectstore.Info) bool {
+func (p *copyPlan) mayHaveForked(source map[string]objectstore.Info) bool {
 	last := lastInLog(p.ID, p.present).Epoch
 	open := LogKey(p.ID, Position{Epoch: last})
 	sameEpoch := lastInLog(p.ID, source).Epoch == last && p.checkpoint.Epoch <= last
@@ -120,7 +120,7 @@ type wholeScope struct {
 	disks  []Position // the revisions of the disk record before the walk
 }
 
-func (s *wholeScope) readSource(ctx context.Context, m *Mirror, p *mirrorPlan) (err error) {
+func (s *wholeScope) readSource(ctx context.Context, m *Copier, p *copyPlan) (err error) {
 	if s.disks, err = listPositions(ctx, m.From, diskPrefix(p.ID), "", ""); err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (s *wholeScope) readSource(ctx context.Context, m *Mirror, p *mirrorPlan) (
 	return err
 }
 
-func (s *wholeScope) checkListing(ctx context.Context, p *mirrorPlan, source map[string]objectstore.Info) error {
+func (s *wholeScope) checkListing(ctx context.Context, p *copyPlan, source map[string]objectstore.Info) error {
 	// After two more checkpoints, or a purge, the listing may lack what the walk has seen.
 	if newer, err := listCheckpoints(ctx, s.source.b, p.ID, p.checkpoint); err != nil {
 		return err
@@ -170,12 +170,12 @@ func (s *wholeScope) checkListing(ctx context.Context, p *mirrorPlan, source map
 	return nil
 }
 
-func (*wholeScope) compared(p *mirrorPlan, _ map[string]objectstore.Info) map[string]objectstore.Info {
+func (*wholeScope) compared(p *copyPlan, _ map[string]objectstore.Info) map[string]objectstore.Info {
 	return p.present
 }
 
 // covers takes all that is left of a damaged source.
-func (*wholeScope) covers(p *mirrorPlan, key string) bool {
+func (*wholeScope) covers(p *copyPlan, key string) bool {
 	laterCheckpoint := strings.HasPrefix(key, checkpointPrefix(p.ID)) && key > checkpointKey(p.ID, p.checkpoint)
 	later := laterCheckpoint || p.isBeyondEnd(key)
 	return p.Err != nil || !later
@@ -188,7 +188,7 @@ type tailScope struct {
 	last  Position // of the copy's log
 }
 
-func (s *tailScope) readSource(ctx context.Context, m *Mirror, p *mirrorPlan) error {
+func (s *tailScope) readSource(ctx context.Context, m *Copier, p *copyPlan) error {
 	newest, err := NewestCheckpoint(ctx, m.From, p.ID)
 	if err != nil && !unreadable(err) { // otherwise CheckCopy finds out whether the log suffices
 		return err
@@ -206,11 +206,11 @@ func (s *tailScope) readSource(ctx context.Context, m *Mirror, p *mirrorPlan) er
 }
 
 // checkListing has nothing to check, because the caller of CatchUp holds collection.
-func (*tailScope) checkListing(context.Context, *mirrorPlan, map[string]objectstore.Info) error {
+func (*tailScope) checkListing(context.Context, *copyPlan, map[string]objectstore.Info) error {
 	return nil
 }
 
-func (s *tailScope) compared(p *mirrorPlan, source map[string]objectstore.Info) map[string]objectstore.Info {
+func (s *tailScope) compared(p *copyPlan, source map[string]objectstore.Info) map[string]objectstore.Info {
 	ends := map[string]objectstore.Info{}
 	for _, key := range []string{LogKey(p.ID, s.last), source[LogKey(p.ID, Position{Epoch: s.last.Epoch})].Key} {
 		if o, found := p.present[key]; found {
@@ -220,7 +220,7 @@ func (s *tailScope) compared(p *mirrorPlan, source map[string]objectstore.Info) 
 	return ends
 }
 
-func (s *tailScope) covers(p *mirrorPlan, key string) bool {
+func (s *tailScope) covers(p *copyPlan, key string) bool {
 	if at := ParseKey(key).Log; !at.IsZero() {
 		// An interrupted update may have left holes among the copy's last objects.
 		settled := Position{s.last.Epoch, s.last.Seq - min(s.last.Seq, mirrorParallel)}

@@ -57,7 +57,7 @@ func (r Receipt) checkPurged(ctx context.Context, b objectstore.Bucket, writers 
 
 // checkPrefix returns ErrBadCopy unless the source is known to continue the copy's last writes. In a
 // listing, discarded writes look like objects that the source has collected.
-func (m *Mirror) checkPrefix(ctx context.Context, p *mirrorPlan) error {
+func (m *Copier) checkPrefix(ctx context.Context, p *copyPlan) error {
 	r, err := readReceipt(ctx, m.To, p.ID)
 	if err != nil || r == (Receipt{}) {
 		if unreadable(err) || errors.Is(err, ErrPurged) {

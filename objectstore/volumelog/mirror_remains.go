@@ -69,8 +69,8 @@ func errTakenOver(h *Header) error {
 }
 
 // planRemains plans to copy the snapshots that a purged source keeps for clones.
-func (b *Pair) planRemains(ctx context.Context, t *tombstone) (p *mirrorPlan, err error) {
-	p = &mirrorPlan{Mirrored: Mirrored{ID: t.Volume}, remains: true}
+func (b *Pair) planRemains(ctx context.Context, t *tombstone) (p *copyPlan, err error) {
+	p = &copyPlan{Mirrored: Mirrored{ID: t.Volume}, remains: true}
 	if len(t.Pins) == 0 {
 		return p, nil
 	}
@@ -88,7 +88,7 @@ func (b *Pair) planRemains(ctx context.Context, t *tombstone) (p *mirrorPlan, er
 // clones can be copied. It deletes nothing, and needs no record of the purge. The older copy stays
 // restorable, because fences close its log before the snapshots' objects arrive.
 func (b *Pair) graftRemains(ctx context.Context, id uuid.UUID) error {
-	m := &Mirror{From: steady(b.From), To: steady(b.To), pair: b}
+	m := &Copier{From: steady(b.From), To: steady(b.To), pair: b}
 	t, err := readTombstone(ctx, m.From, id)
 	if t == nil || len(t.Pins) == 0 {
 		return err
@@ -110,7 +110,7 @@ func (b *Pair) graftRemains(ctx context.Context, id uuid.UUID) error {
 	if err != nil {
 		return err
 	}
-	u := &updater{Mirror: m, p: p, missing: map[string]objectstore.Info{}}
+	u := &updater{Copier: m, p: p, missing: map[string]objectstore.Info{}}
 	c := &crossing{&Manifest{Snapshots: new(SnapshotTable)}, map[Position]bool{}}
 	var pins []Pin
 	for _, pin := range t.Pins {

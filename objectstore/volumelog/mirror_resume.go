@@ -85,7 +85,7 @@ func BridgeGap(ctx context.Context, b objectstore.Bucket, id uuid.UUID, g Gap) (
 	}
 	fences, err := findTempFences(ctx, objectstore.NewMem(), b, id, present)
 	if err == nil {
-		err = (&Mirror{To: b}).removeTempFences(ctx, &mirrorPlan{Mirrored: Mirrored{ID: id}, present: present, tempFences: fences})
+		err = (&Copier{To: b}).removeTempFences(ctx, &copyPlan{Mirrored: Mirrored{ID: id}, present: present, tempFences: fences})
 	}
 	if err != nil {
 		return 0, err

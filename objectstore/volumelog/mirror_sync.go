@@ -68,7 +68,7 @@ func (b *Pair) Sync(ctx context.Context, id uuid.UUID, epoch uint64) (Synced, er
 
 // syncOnce makes one pass. With again, the source has collected what the pass had planned to copy.
 func (b *Pair) syncOnce(ctx context.Context, id uuid.UUID, epoch uint64) (s Synced, again bool, err error) {
-	m := &Mirror{From: steady(b.From), To: steady(b.To), pair: b}
+	m := &Copier{From: steady(b.From), To: steady(b.To), pair: b}
 	term := Term{Epoch: epoch, Open: epoch != 0}
 	if err := term.check(ctx, m.From, id); err != nil {
 		return s, false, err

@@ -24,15 +24,15 @@ var errHalt = errors.New("volumelog: the update cannot continue")
 // An updater brings an earlier copy of a volume up to date. The copy can be restored after each
 // request, whichever of the parallel requests have arrived. DESIGN.md explains the order.
 type updater struct {
-	*Mirror
-	p       *mirrorPlan
-	plans   map[uuid.UUID]*mirrorPlan   // of this pass
+	*Copier
+	p       *copyPlan
+	plans   map[uuid.UUID]*copyPlan     // of this pass
 	missing map[string]objectstore.Info // what the plan has yet to copy
 	w       *walker                     // reads the copy as a restore would
 }
 
-func (m *Mirror) update(ctx context.Context, p *mirrorPlan, plans map[uuid.UUID]*mirrorPlan) error {
-	u := &updater{Mirror: m, p: p, plans: plans, missing: map[string]objectstore.Info{}}
+func (m *Copier) update(ctx context.Context, p *copyPlan, plans map[uuid.UUID]*copyPlan) error {
+	u := &updater{Copier: m, p: p, plans: plans, missing: map[string]objectstore.Info{}}
 	var recheck []objectstore.Info
 	for _, o := range slices.Concat(p.objects, p.manifests) {
 		if _, present := p.present[o.Key]; present {

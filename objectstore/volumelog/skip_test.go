@@ -305,7 +305,7 @@ func TestLostRangeFenceIsReplacedByOne(t *testing.T) {
 	wantErr(t, b.Delete(ctx, LogKey(id, Position{Epoch: 3})), nil)
 	restored := cloneBucket(b)
 	r.checkpoint()
-	done, err := (&Mirror{From: b, To: copied}).Run(ctx)
+	done, err := (&Copier{From: b, To: copied}).Run(ctx)
 	wantErr(t, err, nil)
 	wantErr(t, done[0].Err, nil)
 	for _, b := range []*memBucket{restored, copied} {

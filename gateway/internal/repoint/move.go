@@ -248,10 +248,10 @@ func (m *move) copyMissing(ctx context.Context, id uuid.UUID) (bool, error) {
 		return false, err
 	}
 	defer release()
-	mirror := volumelog.Mirror{From: m.from, To: m.to}
-	done, err := mirror.RunOn(ctx, id)
+	copier := volumelog.Copier{From: m.from, To: m.to}
+	done, err := copier.RunOn(ctx, id)
 	m.mu.Lock()
-	m.result.ObjectsCopied += int(mirror.Objects.Load())
+	m.result.ObjectsCopied += int(copier.Objects.Load())
 	m.mu.Unlock()
 	for _, v := range done {
 		err = cmp.Or(err, v.Err)

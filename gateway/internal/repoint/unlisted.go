@@ -145,7 +145,7 @@ func (u *unlisted) carryOne(ctx context.Context, id uuid.UUID) error {
 			return nil
 		}
 	}
-	done, err := u.mirror(ctx, id)
+	done, err := u.copyVolume(ctx, id)
 	for _, v := range done {
 		u.copied[id] = carried{label(v.Name, id), cmp.Or(deleted, &volumelog.Deletion{}).Epoch}
 	}
@@ -156,7 +156,7 @@ func (u *unlisted) carryOne(ctx context.Context, id uuid.UUID) error {
 func (u *unlisted) resume(ctx context.Context, id uuid.UUID) error {
 	report, err := volumelog.ExamineRecords(ctx, u.to, id)
 	if report.Has(volumelog.ErrCopyUnfinished) {
-		_, err = u.mirror(ctx, id)
+		_, err = u.copyVolume(ctx, id)
 	}
 	return err
 }
@@ -170,15 +170,15 @@ func (u *unlisted) carryPurged(ctx context.Context, id uuid.UUID, pinned bool) e
 		u.warnings[id] = fmt.Sprintf("volume %s was purged after it was copied, and %s still holds an old state of it; to delete that too, run: isergate bucket purge %s %s --force",
 			u.describe(ctx, id), u.request.To, buckets.Quote(u.request.To), id)
 	case pinned:
-		_, err = u.mirror(ctx, id)
+		_, err = u.copyVolume(ctx, id)
 	default:
 		err = u.resume(ctx, id)
 	}
 	return err
 }
 
-func (u *unlisted) mirror(ctx context.Context, id uuid.UUID) ([]volumelog.Mirrored, error) {
-	m := volumelog.Mirror{From: u.from, To: u.to}
+func (u *unlisted) copyVolume(ctx context.Context, id uuid.UUID) ([]volumelog.Mirrored, error) {
+	m := volumelog.Copier{From: u.from, To: u.to}
 	done, err := m.RunOn(ctx, id)
 	u.objects += int(m.Objects.Load())
 	for _, v := range done {
