@@ -381,8 +381,8 @@ var mutants = []mutant{
 	{
 		name: "the fence of an older epoch is not put",
 		file: "objectstore/volumelog/attach.go",
-		from: "if err := putOnce(ctx, w.b, LogKey(w.id, w.pos), body); err != nil {\n\t\t\treturn nil, fmt.Errorf(\"volumelog: put fence",
-		to:   "if _ = body; err != nil {\n\t\t\treturn nil, fmt.Errorf(\"volumelog: put fence",
+		from: "if err := putOnce(ctx, w.b, LogKey(w.id, h.Position()), body); err != nil {\n\t\treturn fmt.Errorf(\"volumelog: put fence",
+		to:   "if _ = body; err != nil {\n\t\treturn fmt.Errorf(\"volumelog: put fence",
 		test: simulation,
 	},
 	{
