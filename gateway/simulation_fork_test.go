@@ -42,7 +42,7 @@ func (s *simulation) eraseRestoresOf(c *modelCopy, writer, reader *modelSite) {
 	upload := func(site *modelSite) {
 		onCopy(site, "write", simTurn.write)
 		onCopy(site, "waitVolume", simTurn.waitVolume)
-		time.Sleep(5 * time.Second) // for a mirror
+		time.Sleep(2 * time.Second) // for a mirror
 	}
 	upload(c.site)
 	b := c.bucket
@@ -57,6 +57,10 @@ func (s *simulation) eraseRestoresOf(c *modelCopy, writer, reader *modelSite) {
 	upload(writer)
 	at(reader, "restoreVolume", restore)
 	at(reader, "roll back", func(t simTurn) { t.rollBack(b, "volumes/") })
+	at(c.site, "start", simTurn.startSite)
+	upload(c.site)
+	// A gateway writes in the second epoch after its restore, and each start opens one.
+	at(c.site, "crash and stay down", simTurn.stayDown)
 	at(c.site, "start", simTurn.startSite)
 	upload(c.site)
 	onCopy(reader, "read", func(t simTurn) {
