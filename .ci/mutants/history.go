@@ -8,7 +8,7 @@ func init() {
 		{
 			name: "O9: the log of the history is collected",
 			file: dir + "reach.go",
-			from: "r.history = historyStart(snapshots)",
+			from: "r.history = format.HistoryStart(snapshots)",
 			to:   "r.history = Position{}",
 			test: disasters,
 		},

@@ -329,7 +329,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "checksums of frames in the bucket are ignored",
-		file: "objectstore/volumelog/frame.go",
+		file: "objectstore/internal/format/frame.go",
 		from: "got != want {",
 		to:   "got != want && false {",
 		test: volumelog("TestFramesDamage"),
@@ -394,7 +394,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "412 is taken for success without reading back",
-		file: "objectstore/volumelog/put.go",
+		file: "objectstore/internal/request/put.go",
 		from: "if err == nil {\n\t\t\treturn nil",
 		to:   "if err == nil || errors.Is(err, objectstore.ErrExists) {\n\t\t\treturn nil",
 		test: simulation,

@@ -96,14 +96,14 @@ func init() {
 		},
 		{
 			name: "O7: the salt does not enter an object's key",
-			file: dir + "crypto.go",
-			from: "derive(k.secret, salt, \"object \"",
-			to:   "derive(k.secret, nil, \"object \"",
+			file: "objectstore/internal/format/crypto.go",
+			from: "Derive(k.Secret, salt, \"object \"",
+			to:   "Derive(k.Secret, nil, \"object \"",
 			test: modelled("TestKeystreamNeverRepeats"),
 		},
 		{
 			name: "O7: the frames of an object share a nonce",
-			file: dir + "crypto.go",
+			file: "objectstore/internal/format/crypto.go",
 			from: "le.PutUint32(nonce, uint32(index))",
 			to:   "",
 			test: modelled("TestKeystreamNeverRepeats"),

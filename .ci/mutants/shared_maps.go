@@ -20,7 +20,7 @@ func init() {
 		},
 		{
 			name: "shared maps: local blocks are not checked",
-			file: log + "stack_read.go",
+			file: "objectstore/internal/layers/stack_read.go",
 			from: " && p.blockIntact(block, from)",
 			to:   "",
 			test: engine("TestDamagedLocalLayersAreFetchedAgain"),
@@ -42,15 +42,15 @@ func init() {
 		{
 			name: "shared maps: a restore does not look for missing parts",
 			file: log + "walk_shared.go",
-			from: "err = l.checkListed(checking, w.b)",
-			to:   "err = nil",
+			from: "err = format.CheckListed(checking, &l, w.b)",
+			to:   "_ = format.CheckListed",
 			test: engine("TestRestoreSkipsACheckpointWithoutItsParts"),
 		},
 		{
 			name: "shared maps: the usage misses a split entry",
-			file: log + "stack.go",
-			from: "e.end(), e.end()+sector;",
-			to:   "e.end(), e.end();",
+			file: "objectstore/internal/layers/stack.go",
+			from: "e.End(), e.End()+format.Sector;",
+			to:   "e.End(), e.End();",
 			test: volumelog("TestSummedMapsAddUp"),
 		},
 		{

@@ -46,7 +46,7 @@ func init() {
 		},
 		{
 			name: "snapshots: a flatten releases what older snapshots need",
-			file: "objectstore/volumelog/snapshot_table.go",
+			file: "objectstore/internal/format/snapshot_table.go",
 			from: "{ return s.Inherits }",
 			to:   "{ return false }",
 			test: engine("TestSnapshotOfFlattenedCloneKeepsParent"),

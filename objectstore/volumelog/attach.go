@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Want is what a new owner brings to Attach.
@@ -217,7 +218,7 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 	if err != nil {
 		return nil, State{}, err
 	}
-	h.setKey(key)
+	format.SetKey(h, key)
 	body, err := encodeMark(h)
 	if err != nil {
 		return nil, State{}, err
@@ -251,7 +252,7 @@ func (w *walker) open(ctx context.Context, b objectstore.Bucket, epoch, generati
 // state is what was found, for the owner of an epoch.
 func (w *walker) state(epoch, generation uint64) State {
 	return State{
-		Epoch: epoch, Generation: generation, Position: Position{epoch, 1}, LSN: w.lsn, Time: w.time,
+		Epoch: epoch, Generation: generation, Position: Position{Epoch: epoch, Seq: 1}, LSN: w.lsn, Time: w.time,
 		Attributes: w.attributes, Objects: w.objects, Fences: w.fences, Checkpoint: w.loaded, Damaged: w.damaged, Cut: w.cut,
 		Snapshots: w.snapshots, Updating: w.updating, Base: w.source, Tail: w.tail,
 	}

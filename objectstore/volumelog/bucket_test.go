@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // memBucket is a linearizable bucket in memory. hook, if set, runs before each
@@ -187,7 +188,7 @@ func (b *memBucket) set(key string, body []byte) {
 
 // unsteady has every failure of a request end the work that it belongs to, until t ends.
 func unsteady(t *testing.T) {
-	before := steadyFor
-	steadyFor = 1
-	t.Cleanup(func() { steadyFor = before })
+	before := request.SteadyFor
+	request.SteadyFor = 1
+	t.Cleanup(func() { request.SteadyFor = before })
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Builder lays out one data object in a single buffer: the payload is copied
@@ -26,7 +27,7 @@ type Builder struct {
 	order   []int32
 	sum     uint32 // CRC32C of the object
 
-	id        frameSum // of the object; named says whether it is known
+	id        format.FrameSum // of the object; named says whether it is known
 	named     bool
 	filled    []int32 // payload bytes of each frame that are known to be in place
 	sealed    int     // frames from the first on that have their checksum
@@ -45,12 +46,12 @@ func (b *Builder) Reset(extents, payload int) error {
 	if extents < 0 || extents > MaxExtents || payload < 0 || payload > MaxPayload {
 		return invalidf("object of %d extents, %d bytes", extents, payload)
 	}
-	b.header, b.room, b.used = headerSlack+headerBytes(extents), payload, 0
+	b.header, b.room, b.used = headerSlack+format.HeaderBytes(extents), payload, 0
 	b.sources = nil
 	b.named, b.sealed, b.sealedSum = false, 0, 0
 	b.filled = slices.Grow(b.filled[:0], payload/FramePayload)[:payload/FramePayload] // the whole ones
 	clear(b.filled)
-	if n := b.header + int(wireBytes(int64(payload))); n > cap(b.buf) {
+	if n := b.header + int(format.WireBytes(int64(payload))); n > cap(b.buf) {
 		b.buf = make([]byte, n)
 	} else {
 		b.buf = b.buf[:n]
@@ -62,7 +63,7 @@ func (b *Builder) Reset(extents, payload int) error {
 // Name says where the object will be, before its first extent. It is what lets Filled do what Finish would do later: Finish must be given a header of the
 // same volume and position.
 func (b *Builder) Name(volume uuid.UUID, p Position) {
-	b.id, b.named = newFrameSum(volume, p), true
+	b.id, b.named = format.NewFrameSum(volume, p), true
 }
 
 // Filled notes that n bytes of payload from byte at on are in place and will not change: the frames that they complete get their checksums, in
@@ -88,8 +89,8 @@ func (b *Builder) seal(n int) {
 	at := b.header + b.sealed*FrameBytes
 	frame := b.buf[at : at+n]
 	n -= FrameTrailer
-	le.PutUint64(frame[n:], b.id.of(b.sealed, frame[:n]))
-	b.sealedSum = crc32.Update(b.sealedSum, castagnoli, frame)
+	le.PutUint64(frame[n:], b.id.Of(b.sealed, frame[:n]))
+	b.sealedSum = crc32.Update(b.sealedSum, format.Castagnoli, frame)
 	b.sealed++
 }
 
@@ -127,7 +128,7 @@ func (b *Builder) AppendData(lsn, offset uint64, data []byte) error {
 // Relocate appends a copy of the data, or of the repeated block, of an entry of the map. An object
 // holds either relocated extents or writes.
 func (b *Builder) Relocate(e Entry, data []byte) error {
-	if uint64(len(data)) != payloadBytes(e.Kind, e.Length, e.BlockLength) {
+	if uint64(len(data)) != format.PayloadBytes(e.Kind, e.Length, e.BlockLength) {
 		return invalidf("%d bytes for a %v extent of %d", len(data), e.Kind, e.Length)
 	}
 	err := b.appendCopy(Extent{Kind: e.Kind, LSN: e.LSN, Offset: e.Offset, Length: e.Length, BlockLength: e.BlockLength}, data)
@@ -161,7 +162,7 @@ func (b *Builder) append(e Extent, bytes int) ([][]byte, error) {
 	if bytes < 0 || bytes%sector != 0 || bytes > b.room-b.used {
 		return nil, invalidf("%d bytes more in an object of %d with room for %d", bytes, b.used, b.room)
 	}
-	if headerFixed+(len(b.extents)+1)*extentBytes > b.header-headerSlack {
+	if format.HeaderFixed+(len(b.extents)+1)*format.ExtentBytes > b.header-headerSlack {
 		return nil, invalidf("more than %d extents", len(b.extents))
 	}
 	if bytes > 0 {
@@ -186,23 +187,24 @@ func (b *Builder) append(e Extent, bytes int) ([][]byte, error) {
 // Writer.Header, and FirstLSN, LastLSN and Time. Extents that overlap are refused.
 // With compression, h.Extents may differ from those appended, because zeros are left out.
 func (b *Builder) Finish(h *Header) ([]byte, error) {
-	if h.KeyID != 0 && h.key == nil {
+	sealing := format.SealingOf(h)
+	if h.KeyID != 0 && sealing.Key == nil {
 		return nil, invalidf("the header of an encrypted object must come from Writer.Header")
 	}
 	h.Features &= FeatureEncrypted
 	if b.sources != nil {
 		h.Features |= FeatureRelocation
-	} else if h.compress {
+	} else if sealing.Compress {
 		b.dropZeros()
 	}
 	if h.Features != 0 || len(h.Records) > 0 || h.Snapshots != nil {
 		h.Format = Format3
 	}
 	h.Extents, h.Sources, h.PayloadBytes, h.FrameLengths = b.extents, b.sources, uint64(b.used), nil
-	if h.compress && !h.zerosOnly {
+	if sealing.Compress && !sealing.ZerosOnly {
 		b.compressFrames(h)
 	}
-	if err := h.validate(); err != nil {
+	if err := format.ValidateHeader(h); err != nil {
 		return nil, err
 	}
 	if err := b.checkOverlap(); err != nil {
@@ -211,18 +213,18 @@ func (b *Builder) Finish(h *Header) ([]byte, error) {
 	if err := b.sealAll(h); err != nil {
 		return nil, err
 	}
-	h.HeaderBlocks = uint16(max(b.header-headerSlack, h.encodedBytes()) / HeaderBlock)
+	h.HeaderBlocks = uint16(max(b.header-headerSlack, format.EncodedHeaderBytes(h)) / HeaderBlock)
 	return b.layOut(h), nil
 }
 
 // sealAll gives the remaining frames their checksums.
 func (b *Builder) sealAll(h *Header) error {
-	if id := newFrameSum(h.Volume, h.Position()); !b.named {
+	if id := format.NewFrameSum(h.Volume, h.Position()); !b.named {
 		b.id = id
-	} else if !b.id.same(&id) {
+	} else if !b.id.Same(&id) {
 		return invalidf("object %v of %v was begun as another", h.Position(), h.Volume)
 	}
-	b.buf = b.buf[:b.header+int(wireBytes(int64(b.used)))]
+	b.buf = b.buf[:b.header+int(format.WireBytes(int64(b.used)))]
 	for rest := len(b.buf) - b.header - b.sealed*FrameBytes; rest > 0; rest -= FrameBytes {
 		b.seal(min(rest, FrameBytes))
 	}
@@ -232,19 +234,19 @@ func (b *Builder) sealAll(h *Header) error {
 // layOut returns the stored form of the sealed object, and sets the checksums in h.
 func (b *Builder) layOut(h *Header) (object []byte) {
 	header, wire, wireSum := int(h.HeaderBlocks)*HeaderBlock, b.buf[b.header:], b.sealedSum
-	h.FramesCRC = framesCRC(wire)
+	h.FramesCRC = format.FramesCRC(wire)
 	switch {
-	case h.start().encoded():
+	case format.IsEncoded(format.PayloadStart(h)):
 		object = b.encodeFrames(h)
-		h.contentSum, wireSum = b.contentSum(h.key, h.Salt), h.FramesCRC
+		format.SealingOf(h).ContentSum, wireSum = b.contentSum(format.SealingOf(h).Key, h.Salt), h.FramesCRC
 	case header <= b.header:
 		object = b.buf[b.header-header:]
 	default:
 		b.encoded = append(slices.Grow(b.encoded[:0], header+len(wire))[:header], wire...)
 		object = b.encoded
 	}
-	encodeHeader(object[:header], h)
-	b.sum = objectstore.CombineChecksums(crc32.Checksum(object[:header], castagnoli), wireSum, int64(len(object)-header))
+	format.EncodeHeader(object[:header], h)
+	b.sum = objectstore.CombineChecksums(crc32.Checksum(object[:header], format.Castagnoli), wireSum, int64(len(object)-header))
 	return object
 }
 
@@ -272,11 +274,11 @@ func (b *Builder) checkOverlap() error {
 
 // encodeMark encodes an object that is only a header: open, fence.
 func encodeMark(h *Header) ([]byte, error) {
-	h.HeaderBlocks = uint16(h.encodedBytes() / HeaderBlock)
-	if err := h.validate(); err != nil {
+	h.HeaderBlocks = uint16(format.EncodedHeaderBytes(h) / HeaderBlock)
+	if err := format.ValidateHeader(h); err != nil {
 		return nil, err
 	}
-	b := make([]byte, h.encodedBytes())
-	encodeHeader(b, h)
+	b := make([]byte, format.EncodedHeaderBytes(h))
+	format.EncodeHeader(b, h)
 	return b, nil
 }

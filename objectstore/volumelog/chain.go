@@ -12,14 +12,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 const (
-	// mergeRatio is by how much the layers above one may outweigh it before they are merged into it.
-	// For the lowest layer the ratio is 1.
-	mergeRatio = 2
-	// layerWeight is what a layer counts for, in entries, beside its own.
-	layerWeight = 16
 	// snapshotMerge bounds the entries that a snapshot merges, because later uploads wait for it.
 	snapshotMerge = 1 << 16
 	// maxDiscards bounds the ranges that a Chain remembers. Beyond that it joins neighbours.
@@ -33,15 +30,15 @@ const (
 // called at any time.
 type Chain struct {
 	w    *Writer
-	last *Manifest    // of the latest attempt whose layers are stored; nil if there is none
-	used encodedUsage // by last
+	last *Manifest           // of the latest attempt whose layers are stored; nil if there is none
+	used layers.EncodedUsage // by last
 
 	attempted bool // last has been set
 
 	mu         sync.Mutex // guards the rest
 	from, next uint64     // the objects from the one to before the other were noted
 	changed    uint64     // the last of them that had extents
-	discards   []discard
+	discards   []layers.Discard
 	forget     bool // see Forget
 	distrusts  int  // calls of Distrust since the last whole map began
 
@@ -49,9 +46,6 @@ type Chain struct {
 	merge  merge
 	closed bool
 }
-
-// discard is a range that the object seq, or earlier ones, may have unmapped.
-type discard struct{ start, end, seq uint64 }
 
 // NewChain returns the chain of a writer that has put no object yet.
 func NewChain(w *Writer) *Chain { return &Chain{w: w, from: 1, next: 1} }
@@ -72,7 +66,7 @@ func (c *Chain) Note(h *Header) {
 	}
 	for i := range h.Extents {
 		if x := &h.Extents[i]; x.Kind == ExtentZero {
-			c.discards = append(c.discards, discard{x.Offset, x.Offset + x.Length, h.Seq})
+			c.discards = append(c.discards, layers.Discard{Start: x.Offset, End: x.Offset + x.Length, Seq: h.Seq})
 		}
 	}
 	if len(c.discards) > maxDiscards {
@@ -85,12 +79,12 @@ func (c *Chain) Note(h *Header) {
 }
 
 // joinDiscards sorts ranges, and joins those that are at most gap bytes apart.
-func joinDiscards(list []discard, gap uint64) []discard {
-	slices.SortFunc(list, func(a, b discard) int { return cmp.Compare(a.start, b.start) })
+func joinDiscards(list []layers.Discard, gap uint64) []layers.Discard {
+	slices.SortFunc(list, func(a, b layers.Discard) int { return cmp.Compare(a.Start, b.Start) })
 	joined := list[:0]
 	for _, d := range list {
-		if n := len(joined) - 1; n >= 0 && d.start <= joined[n].end+gap {
-			joined[n].end, joined[n].seq = max(joined[n].end, d.end), max(joined[n].seq, d.seq)
+		if n := len(joined) - 1; n >= 0 && d.Start <= joined[n].End+gap {
+			joined[n].End, joined[n].Seq = max(joined[n].End, d.End), max(joined[n].Seq, d.Seq)
 		} else {
 			joined = append(joined, d)
 		}
@@ -116,10 +110,10 @@ func (c *Chain) Forget() {
 // derivation says how a new map follows from an earlier one.
 type derivation struct {
 	base     *Manifest // nil for a whole map
-	used     encodedUsage
-	noted    bool      // discards has all that was unmapped since base
-	discards []discard // ascending
-	same     bool      // nothing has changed since base
+	used     layers.EncodedUsage
+	noted    bool             // discards has all that was unmapped since base
+	discards []layers.Discard // ascending
+	same     bool             // nothing has changed since base
 }
 
 // Write is Writer.WriteMap for a layered map. table is the volume's at that position, for a snapshot
@@ -144,7 +138,7 @@ func (c *Chain) Write(ctx context.Context, at Checkpoint, entries iter.Seq2[Entr
 	} else if distrusts == 0 {
 		d, err = c.derive(ctx, m, table)
 	}
-	var used encodedUsage
+	var used layers.EncodedUsage
 	var uploaded int64
 	if err == nil {
 		used, uploaded, err = c.store(ctx, m, d, entries)
@@ -159,7 +153,7 @@ func (c *Chain) Write(ctx context.Context, at Checkpoint, entries iter.Seq2[Entr
 	c.mu.Lock()
 	c.distrusts -= distrusts
 	c.attempted = true
-	c.discards = slices.DeleteFunc(c.discards, func(d discard) bool { return d.seq < m.Seq })
+	c.discards = slices.DeleteFunc(c.discards, func(d layers.Discard) bool { return d.Seq < m.Seq })
 	c.mu.Unlock()
 	m, err = c.w.publish(ctx, m)
 	return m, uploaded, err
@@ -179,7 +173,7 @@ func (c *Chain) derive(ctx context.Context, m *Manifest, t *SnapshotTable) (d de
 		d.same, d.discards = d.noted && c.changed < c.last.Seq, joinDiscards(slices.Clone(c.discards), 0)
 		c.mu.Unlock()
 	}
-	s, found := t.nearest()
+	s, found := nearestSnapshot(t)
 	if d.noted || !found {
 		return d, nil
 	}
@@ -188,13 +182,13 @@ func (c *Chain) derive(ctx context.Context, m *Manifest, t *SnapshotTable) (d de
 	if err != nil || !usable(base) {
 		return d, err
 	}
-	used, err := readObjectUse(ctx, b, base)
-	return derivation{base: base, used: encodeObjectUse(used)}, err
+	used, err := layers.ReadObjectUse(ctx, b, base)
+	return derivation{base: base, used: layers.EncodeObjectUse(used)}, err
 }
 
-// nearest returns the snapshot that the volume's map is probably most like, among those that the
+// nearestSnapshot returns the snapshot that the volume's map is probably most like, among those that the
 // table keeps alive.
-func (t *SnapshotTable) nearest() (nearest Snapshot, found bool) {
+func nearestSnapshot(t *SnapshotTable) (nearest Snapshot, found bool) {
 	base := t.Value().Base
 	if parent, _ := t.Origin(); t.Value().Inherits && parent.Snapshot == base.Snapshot {
 		nearest, found = Snapshot{ID: parent.Snapshot, Position: parent.Position}, true
@@ -212,88 +206,88 @@ func (t *SnapshotTable) nearest() (nearest Snapshot, found bool) {
 func keptLayers(base *Manifest, snapshot bool) int {
 	keep, above := len(base.Layers), uint64(0)
 	for i, l := range slices.Backward(base.Layers) {
-		weight := l.Entries + layerWeight
+		weight := l.Entries + layers.LayerWeight
 		if snapshot && above+weight > snapshotMerge {
 			break
 		}
 		// The whole map is also due when discards have left much less of it than its layers hold.
-		if above >= mergeRatio*weight || i == 0 && (above >= weight || above+weight > 4*(base.Entries+layerWeight)) {
+		if above >= layers.MergeRatio*weight || i == 0 && (above >= weight || above+weight > 4*(base.Entries+layers.LayerWeight)) {
 			keep = i
 		}
 		above += weight
 	}
-	if keep == maxLayers {
+	if keep == format.MaxLayers {
 		return 0
 	}
 	return keep
 }
 
 // store uploads the layer that m adds, and completes m. It returns m's usage.
-func (c *Chain) store(ctx context.Context, m *Manifest, d derivation, entries entrySeq) (used encodedUsage, uploaded int64, err error) {
+func (c *Chain) store(ctx context.Context, m *Manifest, d derivation, entries layers.EntrySeq) (used layers.EncodedUsage, uploaded int64, err error) {
 	if d.same {
-		m.Layers, m.Entries, m.LiveBytes, m.digest = d.base.Layers, d.base.Entries, d.base.LiveBytes, d.base.digest
+		m.Layers, m.Entries, m.LiveBytes, format.SumsOf(m).Digest = d.base.Layers, d.base.Entries, d.base.LiveBytes, format.SumsOf(d.base).Digest
 		m.Summed = d.base.Summed
 		return d.used, 0, nil
 	}
-	m.Layers, m.Entries, m.LiveBytes, m.digest, m.Attempt = nil, 0, 0, 0, uuid.New()
+	m.Layers, m.Entries, m.LiveBytes, format.SumsOf(m).Digest, m.Attempt = nil, 0, 0, 0, uuid.New()
 	b, live := steady(c.w.b), map[Position]uint64{}
-	changes := m.tally(joined(entries, true), live)
-	var merged []*layerHead
+	changes := tally(m, layers.Joined(entries, true), live)
+	var merged []*layers.LayerHead
 	if d.base != nil {
 		m.Layers = slices.Clip(d.base.Layers[:keptLayers(d.base, m.Snapshot != uuid.Nil)])
 	}
 	if len(m.Layers) > 0 {
-		if merged, err = readHeads(ctx, b, d.base.Layers[len(m.Layers):]); err != nil {
+		if merged, err = layers.ReadHeads(ctx, b, d.base.Layers[len(m.Layers):]); err != nil {
 			return nil, 0, err
 		}
 		if d.noted {
-			changes = changesSince(d.base.Position, d.discards, changes)
+			changes = layers.ChangesSince(d.base.Position, d.discards, changes)
 		} else {
-			changes = changesFrom(entriesFrom(func(visit func(Entry) error) error { return readLayered(ctx, b, d.base, visit) }), changes)
+			changes = layers.ChangesFrom(layers.EntriesFrom(func(visit func(Entry) error) error { return layers.ReadLayered(ctx, b, d.base, visit) }), changes)
 		}
-		changes = joined(layerEntries(ctx, b, m, merged, changes), false)
+		changes = layers.Joined(layers.LayerEntries(ctx, b, m, merged, changes), false)
 	}
 
-	w := newLayerWriter(ctx, b, m)
-	var usage []objectUse
-	if err = w.addEntries(changes); err == nil {
-		usage = sortedUse(live)
-		used = encodeObjectUse(usage)
+	w := layers.NewLayerWriter(ctx, b, m)
+	var usage []format.ObjectUse
+	if err = w.AddEntries(changes); err == nil {
+		usage = layers.SortedUse(live)
+		used = layers.EncodeObjectUse(usage)
 	}
 	if err == nil && len(m.Layers) > 0 {
-		usage, err = usageChanges(ctx, b, d.used.decode(), live, merged, m.Layers[len(m.Layers)-1].Position)
+		usage, err = usageChanges(ctx, b, d.used.Decode(), live, merged, m.Layers[len(m.Layers)-1].Position)
 	}
 	if err == nil && m.Entries == 0 { // as in LayerStore.extend
 		m.Layers = nil
-	} else if err == nil && w.finish(usage) {
-		m.Layers = append(m.Layers, w.layer)
+	} else if err == nil && w.Finish(usage) {
+		m.Layers = append(m.Layers, w.Layer)
 	}
-	if err = cmp.Or(w.puts.Wait(), err); errors.Is(err, objectstore.ErrFull) || errors.Is(err, ErrMapTooLarge) {
-		abandon(ctx, b, w.layer.Keys())
+	if err = cmp.Or(w.Puts.Wait(), err); errors.Is(err, objectstore.ErrFull) || errors.Is(err, ErrMapTooLarge) {
+		layers.Abandon(ctx, b, w.Layer.Keys())
 	}
-	return used, int64(w.layer.Bytes) * layerCopies, err
+	return used, int64(w.Layer.Bytes) * format.LayerCopies, err
 }
 
 // usageChanges returns the usage of a new layer: the live bytes of the objects for which they differ
 // from old, or which the merged layers list. The layers that remain below end at kept.
-func usageChanges(ctx context.Context, b objectstore.Bucket, old []objectUse, live map[Position]uint64, merged []*layerHead, kept Position) ([]objectUse, error) {
+func usageChanges(ctx context.Context, b objectstore.Bucket, old []format.ObjectUse, live map[Position]uint64, merged []*layers.LayerHead, kept Position) ([]format.ObjectUse, error) {
 	changed := maps.Clone(live)
 	for _, o := range old {
-		if live[o.Position] == o.bytes {
+		if live[o.Position] == o.Bytes {
 			delete(changed, o.Position)
 		} else {
 			changed[o.Position] = live[o.Position]
 		}
 	}
 	for _, h := range merged {
-		usage, err := h.readUsage(ctx, b)
+		usage, err := h.ReadUsage(ctx, b)
 		if err != nil {
 			return nil, err
 		}
-		for _, o := range usage.decode() {
+		for _, o := range usage.Decode() {
 			changed[o.Position] = live[o.Position]
 		}
 	}
 	maps.DeleteFunc(changed, func(p Position, bytes uint64) bool { return bytes == 0 && !p.Before(kept) })
-	return sortedUse(changed), nil
+	return layers.SortedUse(changed), nil
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 // SharedMap is a caller's map at one position: an overlay of changes over a base of layers.
@@ -48,13 +50,13 @@ func (c *Chain) WriteShared(ctx context.Context, at Checkpoint, s SharedMap, tab
 	var stack *Stack
 	switch last := c.last; {
 	case last != nil && last.Position == m.Position && !forget:
-		m.Layered, m.Summed, m.Layers, m.Entries, m.LiveBytes, m.digest = true, last.Summed, last.Layers, last.Entries, last.LiveBytes, last.digest
+		m.Layered, m.Summed, m.Layers, m.Entries, m.LiveBytes, format.SumsOf(m).Digest = true, last.Summed, last.Layers, last.Entries, last.LiveBytes, format.SumsOf(last).Digest
 		stack, distrusts = s.Store.Open(c.w.b, m), 0
 	case distrusts == 0:
 		stack, uploaded, err = c.storeChanges(ctx, m, s, table, pending, forget)
 	}
 	if distrusts > 0 || unreadable(err) || errors.Is(err, objectstore.ErrArchived) {
-		stack, uploaded, err = s.Store.extend(ctx, c.w.b, m, s.Base, 0, s.Changes(Position{}))
+		stack, uploaded, err = layers.Extend(ctx, s.Store, c.w.b, m, s.Base, 0, s.Changes(Position{}))
 	}
 	c.mu.Lock()
 	if err != nil {
@@ -65,7 +67,7 @@ func (c *Chain) WriteShared(ctx context.Context, at Checkpoint, s SharedMap, tab
 	if m.Summed { // otherwise it repeats an attempt of Write
 		c.used = nil
 	}
-	c.last, c.attempted, c.distrusts = stack.m, true, c.distrusts-distrusts // the manifest may arrive even if its put fails
+	c.last, c.attempted, c.distrusts = stack.Manifest(), true, c.distrusts-distrusts // the manifest may arrive even if its put fails
 	c.holdLocked(stack)
 	c.mu.Unlock()
 	if _, err := c.w.publish(ctx, m); err != nil {
@@ -88,7 +90,7 @@ func (c *Chain) storeChanges(ctx context.Context, m *Manifest, s SharedMap, t *S
 	floor := 0
 	if n := len(pending.from); n > 0 && !forget && n <= len(start.Layers) && slices.Equal(start.Layers[:n], pending.from) {
 		if floor = n; pending.to != nil {
-			start.Layers, safe, floor = slices.Concat(pending.to.m.Layers, start.Layers[n:]), slices.Concat(safe, pending.to.m.Layers), 0
+			start.Layers, safe, floor = slices.Concat(pending.to.Manifest().Layers, start.Layers[n:]), slices.Concat(safe, pending.to.Manifest().Layers), 0
 		}
 	}
 	shared := func() int {
@@ -98,7 +100,7 @@ func (c *Chain) storeChanges(ctx context.Context, m *Manifest, s SharedMap, t *S
 		}
 		return len(start.Layers)
 	}
-	for _, snapshot := range t.holdersOf(s.Base.Manifest()) {
+	for _, snapshot := range holdersOf(t, s.Base.Manifest()) {
 		if shared() == len(start.Layers) {
 			break
 		}
@@ -110,7 +112,7 @@ func (c *Chain) storeChanges(ctx context.Context, m *Manifest, s SharedMap, t *S
 	}
 	base := s.Store.Open(c.w.b, &start)
 	defer base.Release()
-	return s.Store.extend(ctx, c.w.b, m, base, min(shared(), unmergedLayers(&start, m.Volume, floor, s.Store.scale.quickMergeBytes())), s.Changes(since))
+	return layers.Extend(ctx, s.Store, c.w.b, m, base, min(shared(), layers.UnmergedLayers(&start, m.Volume, floor, layers.QuickMergeLimit(s.Store))), s.Changes(since))
 }
 
 // predecessor returns the latest stored map, or nil, and those of its layers that the next may share.
@@ -126,7 +128,7 @@ func (c *Chain) predecessor(ctx context.Context, forget bool) (latest *Manifest,
 		return nil, nil, err
 	}
 	for _, l := range latest.Layers {
-		if c.last != nil && slices.Contains(c.last.Layers, l) || !c.attempted && l.summed() { // R4, R15
+		if c.last != nil && slices.Contains(c.last.Layers, l) || !c.attempted && format.IsSummed(&l) { // R4, R15
 			safe = append(safe, l)
 		}
 	}
@@ -139,13 +141,13 @@ func ReadCheckpointManifest(ctx context.Context, b objectstore.Bucket, id uuid.U
 }
 
 // holdersOf returns the snapshots that the table keeps alive, and that probably have layers of m.
-func (t *SnapshotTable) holdersOf(m *Manifest) (list []Snapshot) {
+func holdersOf(t *SnapshotTable, m *Manifest) (list []Snapshot) {
 	for _, s := range t.All() {
 		if s.ID == m.Snapshot && !s.Deleted {
 			list = append(list, s)
 		}
 	}
-	if s, found := t.nearest(); found {
+	if s, found := nearestSnapshot(t); found {
 		list = append(list, s)
 	}
 	if parent, _ := t.Origin(); t.Value().Inherits {
@@ -160,8 +162,8 @@ func (t *SnapshotTable) holdersOf(m *Manifest) (list []Snapshot) {
 func (c *Chain) Merge(ctx context.Context, at Checkpoint, store *LayerStore) (int64, error) {
 	c.mu.Lock()
 	base, from := c.held, c.held.Manifest()
-	keep := unmergedLayers(from, c.w.id, 0, math.MaxUint64)
-	if !from.Summed || c.merge.from != nil || c.forget || c.distrusts > 0 || !from.Before(at.Position) || keep == unmergedLayers(from, c.w.id, 0, store.scale.quickMergeBytes()) {
+	keep := layers.UnmergedLayers(from, c.w.id, 0, math.MaxUint64)
+	if !from.Summed || c.merge.from != nil || c.forget || c.distrusts > 0 || !from.Before(at.Position) || keep == layers.UnmergedLayers(from, c.w.id, 0, layers.QuickMergeLimit(store)) {
 		c.mu.Unlock()
 		return 0, nil
 	}
@@ -174,18 +176,18 @@ func (c *Chain) Merge(ctx context.Context, at Checkpoint, store *LayerStore) (in
 	var uploaded int64
 	m, err := c.w.newMap(at, MapOptions{SizeBytes: from.SizeBytes})
 	if err == nil {
-		merged, uploaded, err = store.extend(ctx, c.w.b, m, base, keep, entriesOf(nil))
+		merged, uploaded, err = layers.Extend(ctx, store, c.w.b, m, base, keep, layers.EntriesOf(nil))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err == nil && (m.digest != from.digest || m.Entries != from.Entries) {
+	if err == nil && (format.SumsOf(m).Digest != format.SumsOf(from).Digest || m.Entries != from.Entries) {
 		err = corruptf("the layers of %s do not add up to its map", from.Key())
 		c.distrusts++
 	}
 	if c.merge.to = merged; err != nil || c.merge.from == nil {
 		c.dropMergeLocked()
 	} else {
-		store.counters.merges.Add(1)
+		layers.CountMerge(store)
 	}
 	return uploaded, err
 }

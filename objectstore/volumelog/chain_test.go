@@ -15,6 +15,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 // chainRig is a writer whose map is an array of sectors. Its objects have no payload: only the map
@@ -100,9 +102,9 @@ func (r *chainRig) check(m *Manifest, want []Entry) map[Position]uint64 {
 	noError(r.t, err)
 	got, live := make([]Entry, len(want)), map[Position]uint64{}
 	noError(r.t, ReadCheckpoint(ctx, r.b, m, func(e Entry) error {
-		addUsage(live, &e)
-		for at := e.Offset; at < e.end(); at += sector {
-			got[at/sector] = e.part(at, at+sector)
+		layers.AddUsage(live, &e)
+		for at := e.Offset; at < e.End(); at += sector {
+			got[at/sector] = e.Part(at, at+sector)
 		}
 		return nil
 	}))
@@ -140,7 +142,7 @@ func TestChainKeepsEveryMap(t *testing.T) {
 			}
 		}
 
-		window := Window{Position{1, 9}, Position{1, 90}}
+		window := Window{From: Position{Epoch: 1, Seq: 9}, To: Position{Epoch: 1, Seq: 90}}
 		reach, err := new(UsageCache).Reach(ctx, r.b, r.o.id, r.table.All(), r.o.keys, window)
 		noError(t, err)
 		want := map[Position]use{}
@@ -222,14 +224,14 @@ func TestChainWithManyDiscards(t *testing.T) {
 
 	for _, limit := range []uint64{1, m.Entries / 2, m.Entries + 1} {
 		var n, end uint64
-		err := readInParallel(ctx, r.b, m, func(e Entry) error {
+		err := layers.ReadInParallel(ctx, r.b, m, func(e Entry) error {
 			if n++; n == limit || e.Offset < end {
 				return io.EOF
 			}
-			end = e.end()
+			end = e.End()
 			return nil
 		})
-		if n != min(limit, m.Entries) || (err == io.EOF) != (limit <= m.Entries) || m.Entries <= rangeEntries {
+		if n != min(limit, m.Entries) || (err == io.EOF) != (limit <= m.Entries) || m.Entries <= layers.RangeEntries {
 			t.Errorf("%d of %d entries with a limit of %d: %v", n, m.Entries, limit, err)
 		}
 	}
@@ -295,19 +297,19 @@ func FuzzDecodeLayerHead(f *testing.F) {
 	r.object(9, 2, true)
 	m, _ := r.mustWrite(false)
 	l := m.Layers[0]
-	f.Add(r.b.body(l.key(0, 0))[envelopeBytes:], l.Entries)
+	f.Add(r.b.body(format.LayerKey(&l, 0, 0))[format.EnvelopeBytes:], l.Entries)
 	f.Fuzz(func(t *testing.T, b []byte, entries uint64) {
 		l.Entries = entries
-		h, err := decodeLayerHead(l, b)
+		h, err := layers.DecodeLayerHead(l, b)
 		if checkError(t, err); err != nil {
 			return
 		}
-		if !bytes.Equal(h.encode()[envelopeBytes:], b) {
+		if !bytes.Equal(h.Encode()[format.EnvelopeBytes:], b) {
 			t.Fatal("the head changed in a round trip")
 		}
-		_, err = h.readUsage(ctx, r.b)
+		_, err = h.ReadUsage(ctx, r.b)
 		checkError(t, err)
-		for _, err := range layerEntries(ctx, r.b, m, []*layerHead{h}, nil) {
+		for _, err := range layers.LayerEntries(ctx, r.b, m, []*layers.LayerHead{h}, nil) {
 			checkError(t, err)
 		}
 	})

@@ -11,10 +11,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
-
-// listMax is the number of objects asked for in one list request.
-const listMax = 1000
 
 // Checkpoint is what a caller says of the checkpoint that it writes.
 type Checkpoint struct {
@@ -38,22 +37,22 @@ func (w *Writer) WriteCheckpoint(ctx context.Context, c Checkpoint, entries iter
 	}
 	b := steady(w.b)
 	m := w.newManifest(c)
-	var part partBuilder
-	part.reset()
+	var part format.PartBuilder
+	part.Reset()
 	flush := func() error {
-		if part.entries == 0 {
+		if part.Entries == 0 {
 			return nil
 		}
 		n := len(m.Parts)
 		if n == MaxParts {
 			return invalidf("checkpoint of more than %d parts", MaxParts)
 		}
-		m.Parts = append(m.Parts, part.finish(m, n))
-		m.Entries += uint64(part.entries)
-		if err := putOnce(ctx, b, partKey(w.id, m.Position, m.Attempt, n), part.buf); err != nil {
+		m.Parts = append(m.Parts, part.Finish(m, n))
+		m.Entries += uint64(part.Entries)
+		if err := putOnce(ctx, b, format.PartKey(w.id, m.Position, m.Attempt, n), part.Buf); err != nil {
 			return fmt.Errorf("volumelog: put part %d of checkpoint %v: %w", n, m.Position, err)
 		}
-		part.reset()
+		part.Reset()
 		return nil
 	}
 	var end uint64
@@ -61,12 +60,12 @@ func (w *Writer) WriteCheckpoint(ctx context.Context, c Checkpoint, entries iter
 		if err != nil {
 			return nil, err
 		}
-		if err := m.validateEntry(&e, end); err != nil {
+		if err := format.ValidateEntry(m, &e, end); err != nil {
 			return nil, err
 		}
 		end = e.Offset + e.Length
-		part.add(&e)
-		if part.entries == maxPartEntries {
+		part.Add(&e)
+		if part.Entries == format.MaxPartEntries {
 			if err := flush(); err != nil {
 				return nil, err
 			}
@@ -87,7 +86,7 @@ func (w *Writer) newManifest(c Checkpoint) *Manifest {
 
 // publish puts a manifest whose parts are stored, and returns the one that its key holds.
 func (w *Writer) publish(ctx context.Context, m *Manifest) (*Manifest, error) {
-	body, err := m.encodeSigned(w.keys.loaded()[w.id])
+	body, err := format.EncodeSigned(m, w.keys.loaded()[w.id])
 	if err != nil {
 		return nil, err
 	}
@@ -109,38 +108,15 @@ func (w *Writer) publish(ctx context.Context, m *Manifest) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !m.sameState(there) {
+	if !sameState(m, there) {
 		return nil, w.fail(fmt.Errorf("%w: checkpoint %v is of %v at LSN %d", ErrConflict, m.Position, there.Writer, there.LSN))
 	}
 	return there, nil
 }
 
 // sameState reports whether two manifests with one key are attempts to store the same map.
-func (m *Manifest) sameState(other *Manifest) bool {
+func sameState(m *Manifest, other *Manifest) bool {
 	return m.LSN == other.LSN && (m.Writer == other.Writer || m.Snapshot != uuid.Nil)
-}
-
-// ReadCheckpoint yields the entries of m in ascending order of offset, each verified.
-// Errors of yield are returned as they are. A part that is not there is
-// objectstore.ErrNotFound: the checkpoint was deleted, because there are newer ones.
-func ReadCheckpoint(ctx context.Context, b objectstore.Bucket, m *Manifest, yield func(Entry) error) error {
-	if m.Layered {
-		return readLayered(ctx, b, m, yield)
-	}
-	if m.Format >= Format3 {
-		return readParts(ctx, b, m.Ranges, magicRange, func(p *PartRef, body []byte) error { return decodeRange(m, p, body, yield) })
-	}
-	var end uint64
-	for n := range m.Parts {
-		body, err := readPart(ctx, b, partKey(m.Volume, m.Position, m.Attempt, n), magicPart, MaxPart)
-		if err != nil {
-			return err
-		}
-		if end, err = decodePart(m, n, body, end, yield); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // NewestCheckpoint returns the manifest of the newest checkpoint of the volume, or
@@ -168,7 +144,7 @@ func listCheckpoints(ctx context.Context, b objectstore.Bucket, id uuid.UUID, af
 		if all, err = listCheckpointsOnce(ctx, b, id, after); err != nil || len(all) == 0 {
 			return err
 		}
-		return confirm(ctx, b, checkpointKey(id, all[len(all)-1]))
+		return request.Confirm(ctx, b, checkpointKey(id, all[len(all)-1]))
 	})
 	return all, err
 }
@@ -181,7 +157,7 @@ func listCheckpointsOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID
 	}
 	var all []Position
 	for {
-		infos, err := b.List(ctx, prefix, from, listMax)
+		infos, err := b.List(ctx, prefix, from, request.ListMax)
 		if err != nil {
 			return nil, about("list", prefix, err)
 		}
@@ -191,7 +167,7 @@ func listCheckpointsOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID
 				all = append(all, p)
 			}
 		}
-		if len(infos) < listMax {
+		if len(infos) < request.ListMax {
 			return all, nil
 		}
 	}
@@ -232,4 +208,15 @@ func readManifestOnce(ctx context.Context, b objectstore.Bucket, key string) (*M
 		return nil, corruptf("%s is of volume %v, position %v", key, m.Volume, m.Position)
 	}
 	return m, nil
+}
+
+// ListCheckpoints returns the positions of the volume's checkpoints, oldest first.
+func ListCheckpoints(ctx context.Context, b objectstore.Bucket, id uuid.UUID) ([]Position, error) {
+	return listCheckpoints(ctx, steady(b), id, Position{})
+}
+
+// ListSnapshotManifests returns the positions of the snapshot manifests in the bucket, including
+// those of deleted snapshots that are not collected yet.
+func ListSnapshotManifests(ctx context.Context, b objectstore.Bucket, id uuid.UUID) ([]Position, error) {
+	return listPositions(ctx, steady(b), format.SnapshotPrefix(id), "", "")
 }

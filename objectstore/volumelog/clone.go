@@ -44,7 +44,7 @@ func Clone(ctx context.Context, b objectstore.Bucket, id uuid.UUID, c CloneSpec,
 // originOf returns the position of the origin of a snapshot's clone.
 func originOf(snapshot Position) Position { return Position{Epoch: snapshot.Epoch + 1} }
 
-func (h *Header) isOrigin() bool { return h.Kind == KindOpen && h.replacesMap() }
+func isOrigin(h *Header) bool { return h.Kind == KindOpen && replacesMap(h) }
 
 // loadOrigin moves from the start of the log past the origin, if the volume is a clone.
 func (w *walker) loadOrigin(ctx context.Context) error {
@@ -57,7 +57,7 @@ func (w *walker) loadOrigin(ctx context.Context) error {
 	}
 	h, err := readHeader(ctx, w.b, w.id, first, -1)
 	switch {
-	case unreadable(err) || err == nil && !h.isOrigin():
+	case unreadable(err) || err == nil && !isOrigin(h):
 		return nil // the walk reports the gap
 	case err != nil:
 		return err

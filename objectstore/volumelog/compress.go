@@ -5,6 +5,8 @@ import (
 	"runtime"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // minGain is the reciprocal of the share of a frame, or of an object, that compression must save.
@@ -13,14 +15,14 @@ const minGain = 32
 // The codecs hold channels, so they are set up at start, outside of any testing/synctest bubble.
 var (
 	compressor = func() *zstd.Encoder {
-		e := infallible(zstd.NewWriter(nil,
+		e := format.Infallible(zstd.NewWriter(nil,
 			zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithAllLitEntropyCompression(true),
 			zstd.WithWindowSize(FramePayload), zstd.WithEncoderCRC(false), zstd.WithLowerEncoderMem(true),
 			zstd.WithEncoderConcurrency(runtime.GOMAXPROCS(0))))
 		e.EncodeAll([]byte{0}, nil)
 		return e
 	}()
-	decompressor = infallible(zstd.NewReader(nil,
+	decompressor = format.Infallible(zstd.NewReader(nil,
 		zstd.WithDecoderConcurrency(0), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(2*FramePayload)))
 )
 

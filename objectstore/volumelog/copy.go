@@ -43,10 +43,10 @@ type Uploaded struct {
 func (w *Writer) Uploaded() Uploaded {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	u := Uploaded{Position: Position{w.epoch, w.next}, LSN: w.lsn, Time: w.time, Epoch: w.epoch, Generation: w.generation, Writer: w.writer, terms: w.terms, records: w.records}
+	u := Uploaded{Position: Position{Epoch: w.epoch, Seq: w.next}, LSN: w.lsn, Time: w.time, Epoch: w.epoch, Generation: w.generation, Writer: w.writer, terms: w.terms, records: w.records}
 	for seq, s := range w.sent {
 		if s.stored {
-			u.Ahead = append(u.Ahead, Position{w.epoch, seq})
+			u.Ahead = append(u.Ahead, Position{Epoch: w.epoch, Seq: seq})
 		}
 	}
 	return u
@@ -91,7 +91,7 @@ func (u Uploaded) continues(ctx context.Context, w *walker) error {
 	m := w.loaded
 	checkpointed := m != nil && m.Format >= Format3 && m.Position == u.Position && m.LSN == u.LSN && m.Time.Equal(u.Time)
 	if u.Position.Seq > 0 && !checkpointed {
-		last := Position{u.Position.Epoch, u.Position.Seq - 1}
+		last := Position{Epoch: u.Position.Epoch, Seq: u.Position.Seq - 1}
 		h, err := readHeader(ctx, b, id, last, -1)
 		if err != nil {
 			return err

@@ -28,7 +28,7 @@ func TestCheckCopy(t *testing.T) {
 	o.checkpoint()
 	o.puts(2)
 	wantErr(t, o.put(7, 7, 7), nil) // overtakes object 6
-	key := func(seq uint64) string { return LogKey(id, Position{1, seq}) }
+	key := func(seq uint64) string { return LogKey(id, Position{Epoch: 1, Seq: seq}) }
 
 	for name, c := range map[string]struct {
 		change func(*memBucket)
@@ -45,7 +45,7 @@ func TestCheckCopy(t *testing.T) {
 		"restored elsewhere":         {func(c *memBucket) { restore(t, c, id, "b") }, DepthTail, "taken the volume over"},
 		"accepted loss": {func(c *memBucket) {
 			delete(c.objs, key(2))
-			wantErr(t, MarkUnreadable(t.Context(), c, id, Position{1, 2}, true), nil)
+			wantErr(t, MarkUnreadable(t.Context(), c, id, Position{Epoch: 1, Seq: 2}, true), nil)
 		}, DepthHeaders, ""},
 		"another writer": {func(c *memBucket) {
 			clear(c.objs)
@@ -81,7 +81,7 @@ func TestCatchUp(t *testing.T) {
 			t.Errorf("interrupted at request %d: the copy differs (%v)", n, err)
 		}
 	}
-	if n, err := CatchUp(t.Context(), from, stale, id, Position{1, 4}); n != 1 || err != nil {
+	if n, err := CatchUp(t.Context(), from, stale, id, Position{Epoch: 1, Seq: 4}); n != 1 || err != nil {
 		t.Errorf("copied %d objects before 1/4, want 1 (%v)", n, err)
 	}
 	restore(t, stale, id, "b")

@@ -96,7 +96,7 @@ func readDamage(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (s stor
 			return err
 		}
 		var r damageRecord
-		if err := readRecord(ctx, b, damagePrefix(id)+s.newest.path(), magicDamage, &r); err != nil {
+		if err := readRecord(ctx, b, damagePrefix(id)+s.newest.Path(), magicDamage, &r); err != nil {
 			return err
 		}
 		s.record = KnownDamage{Objects: map[Position]bool{}, Log: r.Log, Survey: r.Survey, Past: r.PastDamage}
@@ -157,7 +157,7 @@ func (w *Writer) PutDamage(ctx context.Context, d KnownDamage) error {
 			return err
 		}
 		for _, p := range older {
-			obsolete = append(obsolete, damagePrefix(w.id)+p.path())
+			obsolete = append(obsolete, damagePrefix(w.id)+p.Path())
 		}
 	} else if err := w.Term().check(ctx, b, w.id); err != nil {
 		return err
@@ -172,7 +172,7 @@ func (w *Writer) PutDamage(ctx context.Context, d KnownDamage) error {
 	}
 	for p := range s.markers {
 		if _, damaged := d.Objects[p]; !damaged {
-			key := unreadablePrefix(w.id) + p.path()
+			key := unreadablePrefix(w.id) + p.Path()
 			obsolete = append(obsolete, key, key+acceptedSuffix)
 		}
 	}

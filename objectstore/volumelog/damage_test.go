@@ -10,7 +10,7 @@ import (
 
 func TestDamageRecordAndOlderMarkers(t *testing.T) {
 	b, o := encryptedVolume(t)
-	first, second := Position{1, 1}, Position{1, 2}
+	first, second := Position{Epoch: 1, Seq: 1}, Position{Epoch: 1, Seq: 2}
 	wantDamage := func(want map[Position]bool) {
 		t.Helper()
 		if d, err := ReadDamage(ctx, b, o.id); err != nil || !maps.Equal(d.Objects, want) {
@@ -40,13 +40,13 @@ func TestDamageRecordAndOlderMarkers(t *testing.T) {
 
 func FuzzDamageRecord(f *testing.F) {
 	id := uuid.UUID{1}
-	past := PastDamage{Snapshots: map[uuid.UUID]string{id: "lost"}, Gaps: map[uuid.UUID]LogGap{id: {Lost: Position{1, 3}}}}
-	body, err := encodeRecord(magicDamage, damageRecord{Damaged: []Position{{1, 1}}, Accepted: []Position{{1, 2}}, Log: "gap", PastDamage: past})
+	past := PastDamage{Snapshots: map[uuid.UUID]string{id: "lost"}, Gaps: map[uuid.UUID]LogGap{id: {Lost: Position{Epoch: 1, Seq: 3}}}}
+	body, err := encodeRecord(magicDamage, damageRecord{Damaged: []Position{{Epoch: 1, Seq: 1}}, Accepted: []Position{{Epoch: 1, Seq: 2}}, Log: "gap", PastDamage: past})
 	noError(f, err)
 	f.Add(body)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		b := newMemBucket()
-		b.set(damagePrefix(id)+Position{1, 1}.path(), resealed(body))
+		b.set(damagePrefix(id)+Position{Epoch: 1, Seq: 1}.Path(), resealed(body))
 		if _, err := ReadDamage(ctx, b, id); err != nil && !errors.Is(err, ErrVersion) {
 			t.Fatal(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Keys holds the data keys of one volume, and loads them from the bucket on first use. With a nil
@@ -78,7 +79,7 @@ func (k *Keys) adopt(r *keyRecord) error {
 		return err
 	}
 	k.unwrappedBy.Store(&r.MasterKey)
-	if !k.set.CompareAndSwap(nil, &set) && !slices.Equal(k.loaded()[k.id].secret, set[k.id].secret) {
+	if !k.set.CompareAndSwap(nil, &set) && !slices.Equal(k.loaded()[k.id].Secret, set[k.id].Secret) {
 		return lostKeyRecord(k.id, "is not the one in use")
 	}
 	return nil
@@ -120,9 +121,9 @@ func (k *Keys) Create(ctx context.Context, b objectstore.Bucket, parent *Keys) e
 		_, err := k.of(ctx, b, k.id)
 		return err
 	}
-	secret := make([]byte, keyBytes)
+	secret := make([]byte, format.KeyBytes)
 	rand.Read(secret)
-	set := keySet{k.id: newDataKey(secret)}
+	set := keySet{k.id: format.NewDataKey(secret)}
 	if err := parent.Load(ctx, b); err != nil {
 		return err
 	} else if parent.Encrypted() && !parent.Loaded() {
@@ -152,7 +153,7 @@ func (k *Keys) store(ctx context.Context, b objectstore.Bucket, revision uint64,
 }
 
 // of returns the data key of the volume or of one of its ancestors.
-func (k *Keys) of(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*dataKey, error) {
+func (k *Keys) of(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*format.DataKey, error) {
 	if err := k.Load(ctx, b); err != nil {
 		return nil, err
 	}
@@ -166,7 +167,7 @@ func (k *Keys) of(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*dat
 }
 
 // forWriting returns the key for new objects of the volume, or nil if it is not encrypted.
-func (k *Keys) forWriting(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*dataKey, error) {
+func (k *Keys) forWriting(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*format.DataKey, error) {
 	if !k.Encrypted() {
 		return nil, nil
 	}
@@ -174,7 +175,7 @@ func (k *Keys) forWriting(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 }
 
 // authenticate checks the header or manifest with the given name, which belongs to volume id.
-func (k *Keys) authenticate(ctx context.Context, b objectstore.Bucket, id uuid.UUID, name string, keyID uint32, s signature) error {
+func (k *Keys) authenticate(ctx context.Context, b objectstore.Bucket, id uuid.UUID, name string, keyID uint32, s format.Signature) error {
 	if k == nil || keyID == 0 && !k.Encrypted() {
 		return nil
 	}
@@ -187,7 +188,7 @@ func (k *Keys) authenticate(ctx context.Context, b objectstore.Bucket, id uuid.U
 		return corruptf("%s is not authenticated, but the volume is encrypted", name)
 	}
 	key, err := k.of(ctx, b, id)
-	if err == nil && !key.signed(s) {
+	if err == nil && !key.Signed(s) {
 		return corruptf("%s fails authentication", name)
 	}
 	return err
@@ -198,9 +199,9 @@ func (k *Keys) authenticateHeader(ctx context.Context, b objectstore.Bucket, h *
 	if h.Kind == KindFence {
 		return nil
 	}
-	return k.authenticate(ctx, b, h.Volume, LogKey(h.Volume, h.Position()), h.KeyID, h.signature)
+	return k.authenticate(ctx, b, h.Volume, LogKey(h.Volume, h.Position()), h.KeyID, format.SealingOf(h).Signature)
 }
 
 func (k *Keys) authenticateManifest(ctx context.Context, b objectstore.Bucket, m *Manifest) error {
-	return k.authenticate(ctx, b, m.Volume, m.Key(), m.KeyID, m.signature)
+	return k.authenticate(ctx, b, m.Volume, m.Key(), m.KeyID, format.SumsOf(m).Signature)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 func encryptedVolume(t *testing.T) (*memBucket, *owner) {
@@ -43,7 +44,7 @@ func TestKeyIsCheckedBeforeFencing(t *testing.T) {
 			t.Errorf("damage %v, %v", info.Damaged, err)
 		}
 		noError(t, o.keys.Rewrap(ctx, b)) // the owner still has the key
-		noError(t, Reader{Keys: testKeys(o.id, true)}.VerifyData(ctx, b, o.id, Position{1, 1}))
+		noError(t, Reader{Keys: testKeys(o.id, true)}.VerifyData(ctx, b, o.id, Position{Epoch: 1, Seq: 1}))
 	}
 }
 
@@ -70,8 +71,8 @@ func TestEncryptedVolumeIsManagedWithoutItsKey(t *testing.T) {
 func TestChangedMetadataFailsAuthentication(t *testing.T) {
 	rename := func(b []byte) { b[160] ^= 1 }
 	unsign := func(b []byte) {
-		b[featuresAt] &^= byte(FeatureEncrypted)
-		clear(b[macAt:recordBytesAt])
+		b[format.FeaturesAt] &^= byte(FeatureEncrypted)
+		clear(b[format.MACAt:format.RecordBytesAt])
 	}
 	for _, dir := range []string{"log/", "checkpoint/"} {
 		for i, change := range []func([]byte){rename, unsign} {
@@ -94,7 +95,7 @@ func TestRotationSurvivesAFailureAtAnyRequest(t *testing.T) {
 	for n := 1; n <= 8; n++ {
 		b, o := encryptedVolume(t)
 		read := func(masters ...MasterKey) error {
-			return Reader{Keys: NewKeys(o.id, NewKeyRing(masters...), true)}.VerifyData(ctx, b, o.id, Position{1, 1})
+			return Reader{Keys: NewKeys(o.id, NewKeyRing(masters...), true)}.VerifyData(ctx, b, o.id, Position{Epoch: 1, Seq: 1})
 		}
 		o.keys.ring.Set(MasterKey{2}, testMaster)
 		b.failNth(n, objectstore.ErrUnsupported)
@@ -119,13 +120,13 @@ func TestLateKeyRecordDoesNotCount(t *testing.T) {
 		o.keys.ring.Set(master, testMaster)
 		noError(t, o.keys.Rewrap(ctx, b))
 		stalled := NewKeys(o.id, o.keys.ring, true)
-		noError(t, stalled.store(ctx, b, 1, keySet{o.id: newDataKey(make([]byte, keyBytes))}))
-		noError(t, Reader{Keys: stalled}.VerifyData(ctx, b, o.id, Position{1, 1}))
+		noError(t, stalled.store(ctx, b, 1, keySet{o.id: format.NewDataKey(make([]byte, format.KeyBytes))}))
+		noError(t, Reader{Keys: stalled}.VerifyData(ctx, b, o.id, Position{Epoch: 1, Seq: 1}))
 	}
 }
 
 func FuzzKeyRecord(f *testing.F) {
-	id, key := uuid.UUID{1}, newDataKey(make([]byte, keyBytes))
+	id, key := uuid.UUID{1}, format.NewDataKey(make([]byte, format.KeyBytes))
 	body, err := encodeRecord(magicKeys, wrapKeys(id, 1, keySet{id: key}, testMaster))
 	noError(f, err)
 	f.Add(body)
@@ -135,7 +136,7 @@ func FuzzKeyRecord(f *testing.F) {
 		if err := keys.Load(ctx, b); err != nil && !errors.Is(err, ErrKeyMissing) && !errors.Is(err, ErrVersion) {
 			t.Fatal(err)
 		}
-		if keys.Loaded() && keys.loaded()[id].id != key.id {
+		if keys.Loaded() && keys.loaded()[id].ID != key.ID {
 			t.Fatal("another key was unwrapped")
 		}
 	})

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Frames are adjacent frames of one object as they are stored, not yet verified.
@@ -17,11 +19,11 @@ type Frames struct {
 	first  int
 	buf    []byte   // holds the stored frames from its start on
 	stored [][]byte // in buf
-	key    *dataKey
+	key    *format.DataKey
 	tables *TableCache
 	thin   *thinObject // if set, stored holds the payloads
 
-	salt [saltBytes]byte // of aead
+	salt [format.SaltBytes]byte // of aead
 	aead cipher.AEAD
 }
 
@@ -29,11 +31,11 @@ type Frames struct {
 // prefixes of compressed frames.
 func (f *Frames) split(size, n int, lengths []uint32) {
 	for rest := f.buf[:size]; len(rest) > 0 && len(f.stored) < n; {
-		k := f.loc.stride()
+		k := format.FrameStride(f.loc)
 		if lengths != nil {
 			k = int(lengths[len(f.stored)])
-		} else if f.loc.Compressed() && len(rest) >= encodedPrefix {
-			k = min(k, bodyBytes(rest)+frameOverhead(f.loc.Encrypted()))
+		} else if f.loc.Compressed() && len(rest) >= format.EncodedPrefix {
+			k = min(k, bodyBytes(rest)+format.FrameOverhead(f.loc.Encrypted()))
 		}
 		k = min(k, len(rest))
 		f.stored, rest = append(f.stored, rest[:k]), rest[k:]
@@ -50,7 +52,7 @@ func (f *Frames) Decode() (payloads [][]byte, damage error) {
 	payloads = make([][]byte, len(f.stored))
 	for i, frame := range slices.Backward(f.stored) { // a frame expands over those after it
 		var err error
-		if !f.loc.encoded() {
+		if !format.IsEncoded(f.loc) {
 			payloads[i], err = VerifyFrames(f.id, f.loc, f.first+i, frame)
 		} else if payloads[i], err = f.decode(i, frame); err != nil {
 			err = corruptf("frame %d of %s: %v", f.first+i, LogKey(f.id, f.loc.Position()), err)
@@ -69,12 +71,12 @@ func (f *Frames) decode(i int, frame []byte) ([]byte, error) {
 		return nil, err
 	}
 	codec := frame[3]
-	if codec > codecZstd || codec == codecZstd && !f.loc.Compressed() {
+	if codec > format.CodecZstd || codec == format.CodecZstd && !f.loc.Compressed() {
 		return nil, errors.New("unknown codec")
 	}
 	if f.loc.Compressed() {
 		slot := f.buf[i*MaxFrameBytes:][:0:MaxFrameBytes]
-		if codec == codecNone {
+		if codec == format.CodecNone {
 			body = append(slot, body...)
 		} else {
 			input := frameBuffers.Get().(*[FramePayload]byte)
@@ -92,21 +94,21 @@ func (f *Frames) decode(i int, frame []byte) ([]byte, error) {
 
 // open verifies an encoded frame and returns its body, decrypted in place.
 func (f *Frames) open(index int, frame []byte) ([]byte, error) {
-	if len(frame) < encodedPrefix || len(frame) != bodyBytes(frame)+frameOverhead(f.loc.Encrypted()) {
+	if len(frame) < format.EncodedPrefix || len(frame) != bodyBytes(frame)+format.FrameOverhead(f.loc.Encrypted()) {
 		return nil, errors.New("wrong length")
 	}
 	if !f.loc.Encrypted() {
-		sum, end := newFrameSum(f.id, f.loc.Position()), len(frame)-FrameTrailer
-		if sum.of(index, frame[:end]) != le.Uint64(frame[end:]) {
+		sum, end := format.NewFrameSum(f.id, f.loc.Position()), len(frame)-FrameTrailer
+		if sum.Of(index, frame[:end]) != le.Uint64(frame[end:]) {
 			return nil, errors.New("wrong checksum")
 		}
-		return frame[encodedPrefix:end], nil
+		return frame[format.EncodedPrefix:end], nil
 	}
-	prefix, body := frame[:encryptedPrefix], frame[encryptedPrefix:]
-	if salt := [saltBytes]byte(prefix[encryptedPrefix-saltBytes:]); f.aead == nil || salt != f.salt {
-		f.salt, f.aead = salt, f.key.objectCipher(f.id, f.loc.Position(), salt[:])
+	prefix, body := frame[:format.EncryptedPrefix], frame[format.EncryptedPrefix:]
+	if salt := [format.SaltBytes]byte(prefix[format.EncryptedPrefix-format.SaltBytes:]); f.aead == nil || salt != f.salt {
+		f.salt, f.aead = salt, f.key.ObjectCipher(f.id, f.loc.Position(), salt[:])
 	}
-	return f.aead.Open(body[:0], frameNonce(index), body, prefix)
+	return f.aead.Open(body[:0], format.FrameNonce(index), body, prefix)
 }
 
 // join decodes the frames and moves their payloads together into dst, which may be their buffer.
@@ -123,9 +125,9 @@ func (f *Frames) join(dst []byte) ([]byte, error) {
 }
 
 // decodePayload returns the payload of a whole object, which it overwrites.
-func decodePayload(h *Header, object []byte, key *dataKey) ([]byte, error) {
-	wire, n := object[int(h.HeaderBlocks)*HeaderBlock:], frameCount(int(h.PayloadBytes))
-	f := Frames{id: h.Volume, loc: h.start(), buf: wire, key: key}
+func decodePayload(h *Header, object []byte, key *format.DataKey) ([]byte, error) {
+	wire, n := object[int(h.HeaderBlocks)*HeaderBlock:], format.FrameCount(int(h.PayloadBytes))
+	f := Frames{id: h.Volume, loc: format.PayloadStart(h), buf: wire, key: key}
 	if f.loc.Compressed() {
 		f.buf = make([]byte, n*MaxFrameBytes)
 		copy(f.buf, wire)

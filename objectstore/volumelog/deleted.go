@@ -33,7 +33,7 @@ type Deletion struct {
 func deletionPrefix(id uuid.UUID) string { return volumePrefix(id) + "deleted/" }
 
 func deletionKey(id uuid.UUID, epoch uint64) string {
-	return deletionPrefix(id) + Position{Epoch: epoch}.path()
+	return deletionPrefix(id) + Position{Epoch: epoch}.Path()
 }
 
 // PrepareDeletion returns the record for a volume that owner is about to delete, or nil if the

@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
+	"github.com/isergate/isergate/objectstore/internal/format"
 	"github.com/isergate/isergate/objectstore/reserve"
 )
 
@@ -161,7 +162,7 @@ func TestInterruptedPurgeIsFoundAndFinished(t *testing.T) {
 		before := cloneBucket(b)
 		r, readErr := ReadRemains(ctx, b, o.id)
 		wantErr(t, readErr, nil)
-		data := len(b.keys("/checkpoint")) > 0 || b.body(LogKey(o.id, Position{1, 5})) != nil
+		data := len(b.keys("/checkpoint")) > 0 || b.body(LogKey(o.id, Position{Epoch: 1, Seq: 5})) != nil
 		switch {
 		case !sameBuckets(before, b):
 			t.Fatalf("request %d: ReadRemains has changed the bucket", n)
@@ -179,10 +180,10 @@ func TestInterruptedPurgeIsFoundAndFinished(t *testing.T) {
 
 func FuzzDeletion(f *testing.F) {
 	valid, _ := encodeRecord(magicDeletion, Deletion{Volume: toolNode, Epoch: 1, Generation: 1, Nonce: toolNode})
-	f.Add(valid[envelopeBytes:])
+	f.Add(valid[format.EnvelopeBytes:])
 	f.Fuzz(func(t *testing.T, text []byte) {
 		b := newMemBucket()
-		b.set(deletionKey(toolNode, 1), sealEnvelope(append(make([]byte, envelopeBytes), text...), magicDeletion, Format2))
+		b.set(deletionKey(toolNode, 1), format.SealEnvelope(append(make([]byte, format.EnvelopeBytes), text...), magicDeletion, Format2))
 		if d, _ := deletionBy(ctx, b, toolNode, &Header{Epoch: 1, Generation: 1, Writer: tempFencer}); d != nil && d.Nonce != toolNode {
 			t.Errorf("another writer's record counts: %+v", d)
 		}

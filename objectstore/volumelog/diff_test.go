@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 // mapDownloads counts the bytes of whole objects that are read.
@@ -27,7 +28,7 @@ func (b *mapDownloads) Get(ctx context.Context, key string, limit int64) ([]byte
 func (r *stackRig) snapshot() *Manifest {
 	_, err := r.writeShared(MapOptions{Snapshot: uuid.New()})
 	noError(r.t, err)
-	return r.base.m
+	return r.base.Manifest()
 }
 
 // randomMaps stores a history of flat, layered and summed maps, with merges and rollbacks.
@@ -40,7 +41,7 @@ func randomMaps(t *testing.T, seed uint64) (r *stackRig, all []*Manifest) {
 	keep := func(m *Manifest) { all, contents = append(all, m), append(contents, slices.Clone(r.sectors)) }
 	for range 2 {
 		r.object(100, 3, true)
-		m, err := r.o.WriteMap(ctx, r.at(), joined(entriesOf(slices.DeleteFunc(slices.Clone(r.sectors), func(e Entry) bool { return e.Length == 0 })), true), MapOptions{Snapshot: uuid.New()})
+		m, err := r.o.WriteMap(ctx, r.at(), layers.Joined(layers.EntriesOf(slices.DeleteFunc(slices.Clone(r.sectors), func(e Entry) bool { return e.Length == 0 })), true), MapOptions{Snapshot: uuid.New()})
 		noError(t, err)
 		keep(m)
 	}
@@ -54,7 +55,7 @@ func randomMaps(t *testing.T, seed uint64) (r *stackRig, all []*Manifest) {
 		if i := 2 + r.rng.IntN(len(all)-2); r.rng.IntN(5) == 0 {
 			copy(r.sectors, contents[i])
 			r.rebase(r.store.Open(r.b, all[i]))
-			r.chain.last = r.base.m // as if a snapshot kept its layers
+			r.chain.last = r.base.Manifest() // as if a snapshot kept its layers
 		}
 		r.object(r.rng.IntN(6), []int{2, 2, 9, 90}[r.rng.IntN(4)], true)
 		keep(r.snapshot())
@@ -68,7 +69,7 @@ func diffOfWholeMaps(r *stackRig, from, to *Manifest, offset uint64) (changes []
 		lsns := make([]uint64, len(r.sectors))
 		if m != nil {
 			noError(r.t, ReadCheckpoint(ctx, r.b, m, func(e Entry) error {
-				for at := e.Offset; at < e.end() && e.Kind != ExtentZero; at += sector {
+				for at := e.Offset; at < e.End() && e.Kind != ExtentZero; at += sector {
 					lsns[at/sector] = e.LSN
 				}
 				return nil
@@ -83,7 +84,7 @@ func diffOfWholeMaps(r *stackRig, from, to *Manifest, offset uint64) (changes []
 		case n >= 0 && changes[n].Offset+changes[n].Length == i*sector && changes[n].Zero == (is[i] == 0):
 			changes[n].Length += sector
 		default:
-			changes = append(changes, Change{i * sector, sector, is[i] == 0})
+			changes = append(changes, Change{Offset: i * sector, Length: sector, Zero: is[i] == 0})
 		}
 	}
 	return changes

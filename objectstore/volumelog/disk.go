@@ -29,7 +29,7 @@ func (t Term) PutDisk(ctx context.Context, b objectstore.Bucket, id uuid.UUID, d
 	}
 	floor := Position{Epoch: 1}
 	if t.Open && t.Epoch > 1 {
-		floor = Position{t.Epoch, 1} // a Copier takes revision 1 for the start of an import
+		floor = Position{Epoch: t.Epoch, Seq: 1} // a Copier takes revision 1 for the start of an import
 	}
 	_, err = t.putRevision(ctx, steady(b), id, diskPrefix(id), floor, body)
 	return err
@@ -45,7 +45,7 @@ func ReadDisk(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (d Disk, 
 	b = steady(b)
 	all, err := listPositions(ctx, b, diskPrefix(id), "", "")
 	if err == nil && len(all) > 0 {
-		err = readRecord(ctx, b, diskPrefix(id)+all[len(all)-1].path(), magicDisk, &d)
+		err = readRecord(ctx, b, diskPrefix(id)+all[len(all)-1].Path(), magicDisk, &d)
 	}
 	return d, err
 }

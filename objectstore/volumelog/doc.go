@@ -2,7 +2,7 @@
 // the protocol over it: open an epoch, fence the older ones, put objects, write
 // checkpoints, follow, restore, list, inspect, purge.
 //
-// It imports only the Bucket interface. It knows nothing of journals, maps and
+// It needs only the Bucket interface. It knows nothing of journals, maps and
 // initiators: a caller hands in extents and their bytes, in LSN order, and is
 // handed headers back. DESIGN.md has the protocol's rules and invariants.
 //
@@ -181,7 +181,7 @@
 //	472   4  number of usage parts
 //	476   4  number of layers
 //	480  16  snapshot UUID; zeros in a checkpoint
-//	496   8  with layers, a digest of the map's entries; see mapDigest
+//	496   8  with layers, a digest of the map's entries; see MapDigest
 //	504   8  reserved
 //	512  92  per map part, then per usage part: epoch (8), seq (8), attempt (16) and n (4) of its
 //	         key, length (4), entries (4), start (8) and end (8) in the volume, SHA-256 (32)

@@ -4,27 +4,9 @@ import (
 	"crypto/cipher"
 	"hash/crc32"
 	"slices"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
-
-// A frame of a compressed or encrypted object is "encoded". doc.go draws it.
-const (
-	// MaxFrameBytes is the longest stored frame of any object.
-	MaxFrameBytes = encryptedPrefix + FramePayload + tagBytes
-
-	encodedPrefix   = 4 // length of the body, and codec
-	encryptedPrefix = encodedPrefix + 4 + saltBytes
-
-	codecNone = 0
-	codecZstd = 1
-)
-
-// frameOverhead returns the bytes that an encoded frame adds to its body.
-func frameOverhead(encrypted bool) int {
-	if encrypted {
-		return encryptedPrefix + tagBytes
-	}
-	return encodedPrefix + FrameTrailer
-}
 
 func bodyBytes(frame []byte) int { return int(le.Uint32(frame) & (1<<24 - 1)) }
 
@@ -32,7 +14,7 @@ func bodyBytes(frame []byte) int { return int(le.Uint32(frame) & (1<<24 - 1)) }
 // bodies are left in b.encoded, one after the other.
 func (b *Builder) compressFrames(h *Header) {
 	b.encoded = b.encoded[:0]
-	lengths, saved := make([]uint32, frameCount(b.used)), 0
+	lengths, saved := make([]uint32, format.FrameCount(b.used)), 0
 	var probe compressionProbe
 	for i := range lengths {
 		b.turn.Step()
@@ -42,7 +24,7 @@ func (b *Builder) compressFrames(h *Header) {
 		if n == 0 {
 			n = len(frame)
 		}
-		lengths[i] = uint32(n + frameOverhead(h.key != nil))
+		lengths[i] = uint32(n + format.FrameOverhead(format.SealingOf(h).Key != nil))
 		saved += len(frame) - n
 	}
 	if saved > b.used/minGain {
@@ -53,7 +35,7 @@ func (b *Builder) compressFrames(h *Header) {
 
 // encodeFrames lays the object out in b.encoded, leaving room for its header, and sets FramesCRC.
 func (b *Builder) encodeFrames(h *Header) []byte {
-	size, overhead := int(h.ObjectBytes()), frameOverhead(h.key != nil)
+	size, overhead := int(h.ObjectBytes()), format.FrameOverhead(format.SealingOf(h).Key != nil)
 	if h.FrameLengths == nil {
 		b.encoded = b.encoded[:0]
 	}
@@ -64,45 +46,45 @@ func (b *Builder) encodeFrames(h *Header) []byte {
 	copy(bodies, b.encoded[:n])
 
 	var aead cipher.AEAD
-	if h.key != nil {
-		aead = h.key.objectCipher(h.Volume, h.Position(), h.Salt[:])
+	if format.SealingOf(h).Key != nil {
+		aead = format.SealingOf(h).Key.ObjectCipher(h.Volume, h.Position(), h.Salt[:])
 	}
 	out := b.encoded[:int(h.HeaderBlocks)*HeaderBlock]
 	h.FramesCRC = 0
-	for i := range frameCount(b.used) {
+	for i := range format.FrameCount(b.used) {
 		b.turn.Step()
-		body, codec, start := b.Frame(i), codecNone, len(out)
+		body, codec, start := b.Frame(i), format.CodecNone, len(out)
 		if h.FrameLengths != nil && int(h.FrameLengths[i])-overhead < len(body) {
 			n := int(h.FrameLengths[i]) - overhead
-			body, bodies, codec = bodies[:n], bodies[n:], codecZstd
+			body, bodies, codec = bodies[:n], bodies[n:], format.CodecZstd
 		}
 		out = le.AppendUint32(out, uint32(len(body)|codec<<24))
 		if aead == nil {
 			out = append(out, body...)
-			out = le.AppendUint64(out, b.id.of(i, out[start:]))
+			out = le.AppendUint64(out, b.id.Of(i, out[start:]))
 		} else {
 			out = append(le.AppendUint32(out, h.KeyID), h.Salt[:]...)
-			if codec == codecZstd {
+			if codec == format.CodecZstd {
 				body = append(out, body...)[len(out):] // Seal allows only an exact overlap
 			}
-			out = aead.Seal(out, frameNonce(i), body, out[start:])
+			out = aead.Seal(out, format.FrameNonce(i), body, out[start:])
 		}
-		h.FramesCRC = crc32.Update(h.FramesCRC, castagnoli, out[start:])
+		h.FramesCRC = crc32.Update(h.FramesCRC, format.Castagnoli, out[start:])
 	}
 	return out
 }
 
 // contentSum identifies the sealed plaintext, however it is stored. With a key it reveals nothing.
-func (b *Builder) contentSum(key *dataKey, salt [saltBytes]byte) uint64 {
+func (b *Builder) contentSum(key *format.DataKey, salt [format.SaltBytes]byte) uint64 {
 	sums := salt[:]
-	for i := range frameCount(b.used) {
+	for i := range format.FrameCount(b.used) {
 		frame := b.Frame(i)
 		sums = append(sums, frame[len(frame):len(frame)+FrameTrailer]...)
 	}
 	if key == nil {
-		return b.id.of(0, sums)
+		return b.id.Of(0, sums)
 	}
-	return le.Uint64(hmacSum(key.content, sums))
+	return le.Uint64(format.HMACSum(key.Content, sums))
 }
 
 // Matches reports whether the builder holds the payload of the object with the header h. It takes
@@ -111,10 +93,10 @@ func (b *Builder) Matches(h *Header, keys *Keys) bool {
 	if uint64(b.used) != h.PayloadBytes || b.sealAll(h) != nil {
 		return false
 	}
-	if !h.start().encoded() {
-		return framesCRC(b.buf[b.header:]) == h.FramesCRC
+	if !format.IsEncoded(format.PayloadStart(h)) {
+		return format.FramesCRC(b.buf[b.header:]) == h.FramesCRC
 	}
-	return b.contentSum(keys.loaded()[h.Volume], h.Salt) == h.contentSum
+	return b.contentSum(keys.loaded()[h.Volume], h.Salt) == format.SealingOf(h).ContentSum
 }
 
 // EncodedCapacity returns the size of the second buffer, which a Builder keeps once it has

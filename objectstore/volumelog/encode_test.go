@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 var testMaster = MasterKey{1}
@@ -88,7 +89,7 @@ func TestEncodedRoundTrip(t *testing.T) {
 		for range 30 {
 			extents := [][]byte{mixedBytes(r), mixedBytes(r), mixedBytes(r), mixedBytes(r)}
 			built, body := o.buildNext(builder, extents...)
-			if builder.CRC32C() != crc32.Checksum(body, castagnoli) {
+			if builder.CRC32C() != crc32.Checksum(body, format.Castagnoli) {
 				t.Fatal("wrong checksum of the object")
 			}
 			noError(t, o.Put(ctx, built.Seq, body))
@@ -104,7 +105,7 @@ func TestEncodedRoundTrip(t *testing.T) {
 			for _, e := range h.Extents {
 				data := make([]byte, e.Length)
 				if first, off := h.Location(e).Frame(); e.Kind == ExtentData {
-					n := frameCount(off + len(data))
+					n := format.FrameCount(off + len(data))
 					frames, err := reader.ReadFrames(ctx, b, o.id, h.Location(e), first, n, make([]byte, n*FrameBytes))
 					noError(t, err)
 					copy(data, frames[off:])
@@ -150,7 +151,7 @@ func TestCopiesOfABucketUseDifferentKeystreams(t *testing.T) {
 		for range 2 {
 			_, body := o.putData(textBytes(2 * FramePayload))
 			for frame := range slices.Chunk(body[HeaderBlock:], MaxFrameBytes) {
-				seen[string(frame[encryptedPrefix:][:32])] = true
+				seen[string(frame[format.EncryptedPrefix:][:32])] = true
 			}
 		}
 	}
@@ -172,7 +173,7 @@ func TestChangedFramesAreRefused(t *testing.T) {
 		buf := make([]byte, MaxFrameBytes)
 		for _, bad := range changed {
 			b.set(LogKey(o.id, h.Position()), bad)
-			_, err := Reader{Keys: o.keys}.ReadFrames(ctx, b, o.id, h.start(), 0, 1, buf)
+			_, err := Reader{Keys: o.keys}.ReadFrames(ctx, b, o.id, format.PayloadStart(h), 0, 1, buf)
 			wantErr(t, err, objectstore.ErrCorrupt)
 			_, err = VerifyObject(bytes.Clone(bad))
 			wantErr(t, err, objectstore.ErrCorrupt)
@@ -186,7 +187,7 @@ func TestStaleFrameTableIsReplaced(t *testing.T) {
 	h, _ := o.putData(textBytes(3 * FramePayload))
 	for _, h.FrameLengths = range [][]uint32{{9, 9}, {9, 9, 9}, {60000, 60000, 60000}} {
 		r.Tables.Add(h)
-		got, err := r.ReadFrames(ctx, b, o.id, h.start(), 2, 1, make([]byte, FrameBytes))
+		got, err := r.ReadFrames(ctx, b, o.id, format.PayloadStart(h), 2, 1, make([]byte, FrameBytes))
 		if err != nil || !bytes.Equal(got, textBytes(FramePayload)) {
 			t.Errorf("table %v: %d bytes, %v", h.FrameLengths, len(got), err)
 		}
@@ -197,12 +198,12 @@ func TestStaleFrameTableIsReplaced(t *testing.T) {
 func FuzzDecodeFrames(f *testing.F) {
 	f.Add(appendCompressed(nil, textBytes(FramePayload)))
 	f.Add(compressor.EncodeAll(textBytes(3*FramePayload), nil))
-	key := newDataKey(make([]byte, keyBytes))
+	key := format.NewDataKey(make([]byte, format.KeyBytes))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		sum := newFrameSum(uuid.Nil, Position{})
-		sealed := append(le.AppendUint32(nil, uint32(len(b)|codecZstd<<24)), b...)
-		for _, wire := range [][]byte{b, le.AppendUint64(sealed, sum.of(0, sealed))} {
-			for _, flags := range []uint16{locationCompressed, locationEncrypted, locationCompressed | locationEncrypted} {
+		sum := format.NewFrameSum(uuid.Nil, Position{})
+		sealed := append(le.AppendUint32(nil, uint32(len(b)|format.CodecZstd<<24)), b...)
+		for _, wire := range [][]byte{b, le.AppendUint64(sealed, sum.Of(0, sealed))} {
+			for _, flags := range []uint16{format.LocationCompressed, format.LocationEncrypted, format.LocationCompressed | format.LocationEncrypted} {
 				frames := Frames{loc: Location{HeaderBlocks: flags}, buf: make([]byte, 2*MaxFrameBytes), key: key}
 				frames.split(copy(frames.buf, wire), 2, nil)
 				payload, err := frames.join(frames.buf)

@@ -3,7 +3,6 @@ package volumelog
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/isergate/isergate/objectstore"
 )
@@ -30,11 +29,6 @@ var (
 	// ErrConflict: this writer has put two different objects under one sequence
 	// number, or LSNs that do not join. A fault of the caller; final.
 	ErrConflict = errors.New("volumelog: objects of this writer contradict each other")
-	// ErrVersion: the object is whole, of a version that this program does not know.
-	ErrVersion = errors.New("volumelog: written by another version of the program")
-	// ErrUnsupported: the object is whole and uses compression or encryption that
-	// this program does not have.
-	ErrUnsupported = errors.New("volumelog: compression or encryption not supported")
 	// ErrKeyMissing means that the volume is encrypted and its data key cannot be unwrapped, usually
 	// because the master key is missing or wrong. It does not mean that the log is damaged.
 	ErrKeyMissing = errors.New("volumelog: encryption key unavailable")
@@ -48,38 +42,9 @@ var (
 	ErrPurgeIncomplete = errors.New("volumelog: purge incomplete")
 	// ErrAmbiguous: several volumes in the bucket have the name.
 	ErrAmbiguous = errors.New("volumelog: the name is not unique in the bucket")
-	// ErrInvalid: an argument is out of range.
-	ErrInvalid = errors.New("volumelog: invalid argument")
 )
 
 type purgedError struct{}
 
 func (purgedError) Error() string        { return "volumelog: the volume was purged" }
 func (purgedError) Is(target error) bool { return target == ErrNoVolume || target == ErrFenced }
-
-// ErrShort says that a header is longer than the bytes that were given.
-type ErrShort struct {
-	Need int // bytes from the start of the object that must be given, at most MaxHeader
-}
-
-func (e ErrShort) Error() string { return fmt.Sprintf("volumelog: header needs %d bytes", e.Need) }
-
-// about says what was being done with a key when an error occurred, unless the error says so already: those of a Bucket name operation and key.
-func about(what, key string, err error) error {
-	text := err.Error()
-	switch {
-	case !strings.Contains(text, key):
-		return fmt.Errorf("volumelog: %s %s: %w", what, key, err)
-	case strings.HasPrefix(text, "volumelog: "):
-		return err
-	}
-	return fmt.Errorf("volumelog: %w", err)
-}
-
-func corruptf(format string, args ...any) error {
-	return fmt.Errorf("volumelog: "+format+": %w", append(args, objectstore.ErrCorrupt)...)
-}
-
-func invalidf(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrInvalid, fmt.Sprintf(format, args...))
-}

@@ -8,6 +8,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // An error names its key once, whoever named it.
@@ -23,7 +25,7 @@ func TestErrorsNameTheirKeyOnce(t *testing.T) {
 		"header":   read(readHeaderOnce(t.Context(), b, id, p, -1)),
 		"frames":   read(ReadFrames(t.Context(), b, id, Location{Epoch: 1, Seq: 2, HeaderBlocks: 1}, 0, 1, make([]byte, FrameBytes))),
 		"object":   read(Reader{}.verifyObject(t.Context(), b, id, p)),
-		"head":     confirm(t.Context(), b, key),
+		"head":     request.Confirm(t.Context(), b, key),
 		"bare":     about("read", key, errors.New("connection reset")),
 		"ours":     about("read", key, corruptf("%s is larger than it can be", key)),
 		"manifest": read(readManifestOnce(t.Context(), b, checkpointKey(id, p))),
@@ -34,7 +36,7 @@ func TestErrorsNameTheirKeyOnce(t *testing.T) {
 		case "manifest":
 			key = checkpointKey(id, p)
 		case "part":
-			key = partKey(id, p, uuid.Nil, 0)
+			key = format.PartKey(id, p, uuid.Nil, 0)
 		}
 		if err == nil || strings.Count(err.Error(), key) != 1 || strings.Count(err.Error(), "volumelog: ") != 1 {
 			t.Errorf("%s: %v", name, err)

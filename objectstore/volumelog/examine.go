@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // Obstacles that callers tell apart. In a Report, each also Is ErrBadCopy.
@@ -60,7 +61,7 @@ type Report struct {
 // Err returns the first finding, other than obstacles of the waived kinds.
 func (r Report) Err(waived ...error) error {
 	for _, o := range r.Obstacles {
-		if !isAny(o, waived) {
+		if !request.IsAny(o, waived) {
 			return cmp.Or(r.Mismatch, o)
 		}
 	}
@@ -72,7 +73,7 @@ var recordObstacles = []error{ErrCopyUnfinished, ErrImportUnfinished, ErrDiskUnr
 
 // RecordErr returns the first obstacle that ExamineRecords would find. It may explain other findings.
 func (r Report) RecordErr() error {
-	if i := slices.IndexFunc(r.Obstacles, func(o error) bool { return isAny(o, recordObstacles) }); i >= 0 {
+	if i := slices.IndexFunc(r.Obstacles, func(o error) bool { return request.IsAny(o, recordObstacles) }); i >= 0 {
 		return r.Obstacles[i]
 	}
 	return nil

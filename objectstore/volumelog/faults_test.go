@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // A PUT whose reply was lost is ours if it is there.
@@ -19,7 +20,7 @@ func TestPutOfUnknownOutcome(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	a, _ := attach(t, b, id, want(1, 1, 0), "a")
 	_, one := a.object(1, 1, 1)
-	key := LogKey(id, Position{1, 1})
+	key := LogKey(id, Position{Epoch: 1, Seq: 1})
 
 	b.hook = func(op, k string) error {
 		if op == "put" {
@@ -51,7 +52,7 @@ func TestPutOfUnknownOutcome(t *testing.T) {
 
 	// A 412 that cannot be read back decides nothing.
 	_, two := a.object(2, 2, 2)
-	_ = b.put(LogKey(id, Position{1, 2}), two)
+	_ = b.put(LogKey(id, Position{Epoch: 1, Seq: 2}), two)
 	down := errors.New("down")
 	b.hook = func(op, k string) error {
 		if op == "get" {
@@ -74,7 +75,7 @@ func TestPutOfUnknownOutcome(t *testing.T) {
 	_, three := a.object(3, 3, 3)
 	bad := slices.Clone(three)
 	bad[200] ^= 1
-	b.set(LogKey(id, Position{1, 3}), bad)
+	b.set(LogKey(id, Position{Epoch: 1, Seq: 3}), bad)
 	err = a.Put(ctx, 3, three)
 	wantErr(t, err, objectstore.ErrCorrupt)
 	if errors.Is(err, ErrFenced) || a.Err() != nil {
@@ -131,7 +132,7 @@ func TestPutRefusesWhatDoesNotFit(t *testing.T) {
 
 	a = fresh(5)
 	_, one = a.object(1, 1, 1)
-	b.set(LogKey(id, Position{5, 1}), one)
+	b.set(LogKey(id, Position{Epoch: 5, Seq: 1}), one)
 	a.tag = "x"
 	wantErr(t, a.put(1, 1, 1), ErrConflict)
 }
@@ -265,13 +266,13 @@ func TestAttachFromOwnPosition(t *testing.T) {
 	}
 	from := func(seq, lsn, holds uint64) Want {
 		w := want(2, 1, holds)
-		w.From, w.FromLSN = Position{1, seq}, lsn
+		w.From, w.FromLSN = Position{Epoch: 1, Seq: seq}, lsn
 		return w
 	}
 	t.Run("no checkpoint", func(t *testing.T) {
 		b, id, _ := setup()
 		c, state := attach(t, b, id, from(5, 4, 6), "c")
-		if state.LSN != 6 || c.img.resets != 0 || !slices.Equal(c.img.applied, []Position{{1, 5}, {1, 6}}) {
+		if state.LSN != 6 || c.img.resets != 0 || !slices.Equal(c.img.applied, []Position{{Epoch: 1, Seq: 5}, {Epoch: 1, Seq: 6}}) {
 			t.Fatalf("%+v, applied %v", state, c.img.applied)
 		}
 	})
@@ -321,7 +322,7 @@ func TestAttachFromOwnPosition(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.set(LogKey(id, Position{1, 5}), body)
+		b.set(LogKey(id, Position{Epoch: 1, Seq: 5}), body)
 		c, state := attach(t, b, id, from(5, 4, 6), "c")
 		if state.LSN != 6 || c.img.resets != 1 {
 			t.Fatalf("%+v", state)
@@ -330,7 +331,7 @@ func TestAttachFromOwnPosition(t *testing.T) {
 	})
 	t.Run("a bucket that lost objects", func(t *testing.T) {
 		b, id, _ := setup()
-		b.set(LogKey(id, Position{1, 6}), nil)
+		b.set(LogKey(id, Position{Epoch: 1, Seq: 6}), nil)
 		n := len(b.keys(""))
 		_, _, err := Attach(ctx, b, id, from(7, 6, 6), Replay{})
 		wantErr(t, err, ErrGap)
@@ -345,7 +346,7 @@ func TestAttachFromOwnPosition(t *testing.T) {
 			b, id, a := setup()
 			moved := false
 			b.hook = func(op, key string) error {
-				if op == "get" && key == LogKey(id, Position{1, 6}) && !moved {
+				if op == "get" && key == LogKey(id, Position{Epoch: 1, Seq: 6}) && !moved {
 					moved = true
 					a.puts(1)
 					b.collect(id, a.checkpoint().Position)
@@ -355,7 +356,7 @@ func TestAttachFromOwnPosition(t *testing.T) {
 						if err != nil {
 							t.Error(err)
 						}
-						b.set(LogKey(id, Position{1, 6}), body)
+						b.set(LogKey(id, Position{Epoch: 1, Seq: 6}), body)
 					}
 				}
 				return nil
@@ -374,7 +375,7 @@ func TestAttachFromOwnPosition(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.set(LogKey(id, Position{1, 6}), body)
+		b.set(LogKey(id, Position{Epoch: 1, Seq: 6}), body)
 		_, _, err = Attach(ctx, b, id, from(7, 6, 6), Replay{})
 		wantErr(t, err, ErrGap)
 	})
@@ -408,7 +409,7 @@ func TestDamagedCheckpoints(t *testing.T) {
 				bad = append(bad, old)
 			}
 			for _, m := range bad {
-				key, part := checkpointKey(id, m.Position), partKey(id, m.Position, m.Attempt, 0)
+				key, part := checkpointKey(id, m.Position), format.PartKey(id, m.Position, m.Attempt, 0)
 				switch what {
 				case "manifest":
 					body := b.body(key)
@@ -442,7 +443,7 @@ func TestCheckpointOfNewerVersion(t *testing.T) {
 	a, _ := attach(t, b, id, want(1, 1, 0), "a")
 	a.puts(1)
 	key := checkpointKey(id, a.checkpoint().Position)
-	b.set(key, reseal(b.body(key), func(m []byte) { le.PutUint32(m[8:], version+1) }))
+	b.set(key, reseal(b.body(key), func(m []byte) { le.PutUint32(m[8:], format.Version+1) }))
 	_, _, err := Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{})
 	wantErr(t, err, ErrVersion)
 }
@@ -482,13 +483,13 @@ func TestDamagedLogObject(t *testing.T) {
 		o.puts(2)
 		return o.object(3, 3, 3)
 	}()
-	key := LogKey(id, Position{1, 3})
+	key := LogKey(id, Position{Epoch: 1, Seq: 3})
 	good := b.body(key)
 	flipped := slices.Clone(good)
 	flipped[50] ^= 4
 	for name, body := range map[string][]byte{
 		"flipped": flipped, "cut in the header": good[:100], "cut in a frame": good[:len(good)-1], "empty": {},
-		"another object's": b.body(LogKey(id, Position{1, 2})), "another writer's": other, "open": b.body(LogKey(id, Position{1, 0})),
+		"another object's": b.body(LogKey(id, Position{Epoch: 1, Seq: 2})), "another writer's": other, "open": b.body(LogKey(id, Position{Epoch: 1, Seq: 0})),
 	} {
 		b.set(key, body)
 		n := len(b.keys(""))
@@ -539,7 +540,7 @@ func TestOpenArrivedUnseen(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	w := want(1, 1, 0)
 	down := errors.New("down")
-	key := LogKey(id, Position{1, 0})
+	key := LogKey(id, Position{Epoch: 1, Seq: 0})
 	b.hook = func(op, k string) error {
 		if op == "put" {
 			h := Header{Kind: KindOpen, Volume: id, Epoch: 1, Generation: 1, Writer: w.Writer, FirstLSN: 1, Attributes: w.Attributes}
@@ -571,12 +572,12 @@ func TestMisdirectedHeader(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	a, _ := attach(t, b, id, want(1, 1, 0), "a")
 	a.puts(2)
-	body := b.body(LogKey(id, Position{1, 1}))
+	body := b.body(LogKey(id, Position{Epoch: 1, Seq: 1}))
 	other := uuid.New()
 	for _, to := range []struct {
 		id uuid.UUID
 		p  Position
-	}{{other, Position{1, 1}}, {id, Position{1, 7}}, {id, Position{2, 1}}} {
+	}{{other, Position{Epoch: 1, Seq: 1}}, {id, Position{Epoch: 1, Seq: 7}}, {id, Position{Epoch: 2, Seq: 1}}} {
 		b.set(LogKey(to.id, to.p), body)
 		if _, err := ReadHeader(ctx, b, to.id, to.p); !errors.Is(err, objectstore.ErrCorrupt) {
 			t.Errorf("%v: %v", to.p, err)
@@ -607,7 +608,7 @@ func TestOneBadAnswer(t *testing.T) {
 				o := &owner{wr, img, "a"}
 				before := bad.seen
 				_, body := o.object(1, state.LSN+1, state.LSN+1)
-				if _ = b.put(LogKey(id, Position{epoch, 1}), body); n%2 == 0 {
+				if _ = b.put(LogKey(id, Position{Epoch: epoch, Seq: 1}), body); n%2 == 0 {
 					bad.nth = bad.seen // the answer that tells whose object it is
 				}
 				if err := wr.Put(ctx, 1, body); err != nil {
@@ -715,7 +716,7 @@ func TestListingNamesWhatIsNotThere(t *testing.T) {
 		if prefix != checkpointPrefix(id) || len(page) == 0 {
 			return page
 		}
-		return append(slices.Clone(page), objectstore.Info{Key: checkpointKey(id, Position{1 << 40, 1})})
+		return append(slices.Clone(page), objectstore.Info{Key: checkpointKey(id, Position{Epoch: 1 << 40, Seq: 1})})
 	}}
 	_, _, err := Attach(ctx, always, id, want(100, LineageStride*9, 3), Replay{})
 	wantErr(t, err, objectstore.ErrCorrupt)
@@ -810,7 +811,7 @@ func TestOneAnswerThatItIsMissing(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	a, _ := attach(t, b, id, want(1, 1, 0), "a")
 	a.puts(1)
-	h, err := ReadHeader(ctx, b, id, Position{1, 1})
+	h, err := ReadHeader(ctx, b, id, Position{Epoch: 1, Seq: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,7 @@ func FollowHeaders(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from
 		if err != nil {
 			return err
 		}
-		if w.lsn >= until || h.Volume != id || h.Position() != w.pos || h.Kind != KindData || h.FirstLSN != w.lsn+1 || h.replacesMap() {
+		if w.lsn >= until || h.Volume != id || h.Position() != w.pos || h.Kind != KindData || h.FirstLSN != w.lsn+1 || replacesMap(h) {
 			break
 		}
 		if err := w.take(ctx, h); err != nil {
@@ -91,4 +91,10 @@ func FollowHeaders(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from
 		}
 	}
 	return nil
+}
+
+// CheckLogAndMaps is CheckLog in the bucket of c that also checks the maps that it loads.
+func CheckLogAndMaps(ctx context.Context, c *MapChecker, id uuid.UUID, until uint64, keys *Keys) (State, error) {
+	w := &walker{b: c.Bucket(), id: id, replay: Replay{Keys: keys}, maxEpoch: math.MaxUint64, maxGeneration: math.MaxUint64, until: until, checker: c}
+	return w.follow(ctx)
 }

@@ -36,7 +36,7 @@ func (f *follower) follow(b objectstore.Bucket, until uint64) (State, error) {
 		if h.FirstLSN != f.img.lsn+1 {
 			return fmt.Errorf("object %v begins at LSN %d, after %d", h.Position(), h.FirstLSN, f.img.lsn)
 		}
-		f.from, f.lsn = Position{h.Epoch, h.Seq + 1}, h.LastLSN
+		f.from, f.lsn = Position{Epoch: h.Epoch, Seq: h.Seq + 1}, h.LastLSN
 		return apply(h)
 	}
 	state, err := Follow(ctx, b, f.id, f.from, f.lsn, until, r)
@@ -66,7 +66,7 @@ func TestFollowAllMeetsANewCheckpoint(t *testing.T) {
 	a.puts(1)
 	a.checkpoint()
 	a.puts(1)
-	state, err := FollowAll(ctx, b, id, Position{1, 2}, 1, Replay{Apply: func(h *Header) error {
+	state, err := FollowAll(ctx, b, id, Position{Epoch: 1, Seq: 2}, 1, Replay{Apply: func(h *Header) error {
 		if h.LastLSN == 2 {
 			a.puts(1)
 			a.checkpoint()
@@ -82,7 +82,7 @@ func TestRestoreSkipsTheEpochsOfCopiedSnapshots(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	a, _ := attach(t, b, id, want(1, 1, 0), "a")
 	a.puts(1)
-	if err := b.PutIfAbsent(ctx, SnapshotKey(id, Position{3, 1}), []byte("of the source's later owner")); err != nil {
+	if err := b.PutIfAbsent(ctx, SnapshotKey(id, Position{Epoch: 3, Seq: 1}), []byte("of the source's later owner")); err != nil {
 		t.Fatal(err)
 	}
 	if _, state, err := Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{}); err != nil || state.Epoch != 4 || state.LSN != 1 {
@@ -99,7 +99,7 @@ func TestFollowOwners(t *testing.T) {
 	a, _ := attach(t, b, id, want(1, 1, 0), "a")
 	a.puts(3)
 	puts := b.count("put")
-	if state := f.reaches(2, "aaa"); state.Position != (Position{1, 3}) || state.Epoch != 1 || state.Attributes != testAttributes {
+	if state := f.reaches(2, "aaa"); state.Position != (Position{Epoch: 1, Seq: 3}) || state.Epoch != 1 || state.Attributes != testAttributes {
 		t.Fatalf("%+v", state)
 	}
 	f.reaches(3, "aaa")
@@ -120,7 +120,7 @@ func TestFollowOwners(t *testing.T) {
 	attach(t, b, id, want(2, 1, 3), "x") // opens an epoch and puts nothing else
 	c, _ := attach(t, b, id, want(4, 1, 3), "c")
 	c.puts(3)
-	if state := f.reaches(6, "aaaccc"); state.Position != (Position{4, 4}) || f.img.resets != 1 || state.Fences != 3 {
+	if state := f.reaches(6, "aaaccc"); state.Position != (Position{Epoch: 4, Seq: 4}) || f.img.resets != 1 || state.Fences != 3 {
 		t.Fatalf("%+v, %d resets", state, f.img.resets)
 	}
 	newFollower(t, b, id).reaches(5, "aaaccc")
@@ -145,7 +145,7 @@ func TestFollowStopsAtUntil(t *testing.T) {
 	}
 	m := r.checkpoint()
 	late, fresh := newFollower(t, b, id), newFollower(t, b, id)
-	late.from, late.lsn = Position{1, 3}, 2
+	late.from, late.lsn = Position{Epoch: 1, Seq: 3}, 2
 	b.collect(id, m.Position)
 	for _, f := range []*follower{late, fresh} {
 		_, err := f.follow(b, 4)
@@ -165,14 +165,14 @@ func TestFollowOldListingsAndGaps(t *testing.T) {
 	c, _ := attach(t, b, id, want(2, 1, 5), "c")
 	c.puts(3)
 	old := &badLists{memBucket: b, change: func(prefix string, page []objectstore.Info) []objectstore.Info {
-		return slices.DeleteFunc(slices.Clone(page), func(i objectstore.Info) bool { return i.Key > LogKey(id, Position{1, 2}) })
+		return slices.DeleteFunc(slices.Clone(page), func(i objectstore.Info) bool { return i.Key > LogKey(id, Position{Epoch: 1, Seq: 2}) })
 	}}
 	f := newFollower(t, old, id)
 	f.reaches(8, "aaaaaccc")
-	b.set(LogKey(id, Position{1, 3}), nil)
+	b.set(LogKey(id, Position{Epoch: 1, Seq: 3}), nil)
 	_, err := newFollower(t, b, id).follow(b, 8)
 	wantErr(t, err, ErrGap)
-	f.from, f.lsn = Position{1, 4}, 3
+	f.from, f.lsn = Position{Epoch: 1, Seq: 4}, 3
 	_, err = f.follow(b, 8)
 	wantErr(t, err, ErrGap)
 }
@@ -182,7 +182,7 @@ func TestFollowArguments(t *testing.T) {
 		id   uuid.UUID
 		from Position
 		lsn  uint64
-	}{{uuid.Nil, Position{}, 0}, {uuid.New(), Position{}, 1}, {uuid.New(), Position{2, 0}, 1}, {uuid.New(), Position{0, 2}, 1}} {
+	}{{uuid.Nil, Position{}, 0}, {uuid.New(), Position{}, 1}, {uuid.New(), Position{Epoch: 2, Seq: 0}, 1}, {uuid.New(), Position{Epoch: 0, Seq: 2}, 1}} {
 		if _, err := Follow(ctx, newMemBucket(), x.id, x.from, x.lsn, 9, Replay{}); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: %v", x, err)
 		}

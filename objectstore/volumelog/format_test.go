@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 func newRand(t testing.TB, seed uint64) *rand.Rand {
@@ -50,7 +51,7 @@ func randomObject(t testing.TB, r *rand.Rand, extents int) (*Header, []testExten
 	t.Helper()
 	h := &Header{
 		Kind: KindData, Volume: randomUUID(r), Epoch: 1 + r.Uint64N(1000), Seq: 1 + r.Uint64N(1000), Generation: 1 + r.Uint64N(9),
-		Writer:   Identity{randomUUID(r), randomUUID(r)},
+		Writer:   Identity{Node: randomUUID(r), Nonce: randomUUID(r)},
 		FirstLSN: 1 + r.Uint64N(1<<40),
 		Time:     time.Unix(0, 1+r.Int64N(1<<62)).UTC(),
 		Attributes: Attributes{
@@ -108,7 +109,7 @@ func randomObject(t testing.TB, r *rand.Rand, extents int) (*Header, []testExten
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := b.CRC32C(), crc32.Checksum(body, castagnoli); got != want {
+	if got, want := b.CRC32C(), crc32.Checksum(body, format.Castagnoli); got != want {
 		t.Fatalf("CRC32C %08x, want %08x", got, want)
 	}
 	return h, want, bytes.Clone(body)
@@ -200,7 +201,7 @@ func reseal(body []byte, change func(header []byte)) []byte {
 	b := bytes.Clone(body)
 	header := b[:le.Uint32(b[12:])]
 	change(header)
-	seal(header)
+	format.Seal(header)
 	return b
 }
 
@@ -212,7 +213,7 @@ func TestHeaderVersionAndLimits(t *testing.T) {
 		change func(b []byte)
 		want   error
 	}{
-		{"version", func(b []byte) { le.PutUint32(b[8:], version+1) }, ErrVersion},
+		{"version", func(b []byte) { le.PutUint32(b[8:], format.Version+1) }, ErrVersion},
 		{"compression", func(b []byte) { le.PutUint16(b[22:], 1) }, ErrUnsupported},
 		{"key", func(b []byte) { le.PutUint32(b[148:], 1) }, ErrUnsupported},
 		{"kind", func(b []byte) { le.PutUint16(b[20:], 4) }, objectstore.ErrCorrupt},
@@ -253,7 +254,7 @@ func TestHeaderVersionAndLimits(t *testing.T) {
 		}
 	}
 	// A newer version that is damaged is damaged.
-	bad := reseal(body, func(b []byte) { le.PutUint32(b[8:], version+1) })
+	bad := reseal(body, func(b []byte) { le.PutUint32(b[8:], format.Version+1) })
 	bad[100] ^= 1
 	if _, err := DecodeHeader(bad); !errors.Is(err, objectstore.ErrCorrupt) {
 		t.Errorf("damaged newer version: %v", err)
@@ -317,11 +318,11 @@ func TestFramesOfSelfCheckedData(t *testing.T) {
 		for i := range b[:4092] {
 			b[i] = byte(r.Uint32())
 		}
-		le.PutUint32(b[4092:], crc32.Checksum(b[:4092], castagnoli))
+		le.PutUint32(b[4092:], crc32.Checksum(b[:4092], format.Castagnoli))
 		return b
 	}
 	old, now := block(), block()
-	if crc32.Checksum(old, castagnoli) != crc32.Checksum(now, castagnoli) {
+	if crc32.Checksum(old, format.Castagnoli) != crc32.Checksum(now, format.Castagnoli) {
 		t.Fatal("the blocks' CRCs differ")
 	}
 	b := new(Builder)
@@ -350,7 +351,7 @@ func TestReadFramesArguments(t *testing.T) {
 	b := newMemBucket()
 	ctx := context.Background()
 	loc := Location{Epoch: 1, Seq: 1, HeaderBlocks: 1}
-	for _, c := range []struct{ first, n, buf int }{{-1, 1, FrameBytes}, {0, 0, FrameBytes}, {0, 2, FrameBytes}, {maxFrames, 1, FrameBytes}, {1 << 62, 1 << 62, 0}} {
+	for _, c := range []struct{ first, n, buf int }{{-1, 1, FrameBytes}, {0, 0, FrameBytes}, {0, 2, FrameBytes}, {format.MaxFrames, 1, FrameBytes}, {1 << 62, 1 << 62, 0}} {
 		if _, err := ReadFrames(ctx, b, uuid.New(), loc, c.first, c.n, make([]byte, c.buf)); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: %v", c, err)
 		}
@@ -547,7 +548,7 @@ func TestFilled(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, want := b.CRC32C(), crc32.Checksum(body, castagnoli); got != want {
+			if got, want := b.CRC32C(), crc32.Checksum(body, format.Castagnoli); got != want {
 				t.Fatalf("CRC32C %08x, want %08x", got, want)
 			}
 			return bytes.Clone(body), b.CRC32C()
@@ -566,7 +567,7 @@ func TestFilled(t *testing.T) {
 	if err := b.Reset(1, 512); err != nil {
 		t.Fatal(err)
 	}
-	b.Name(h.Volume, Position{1, 1})
+	b.Name(h.Volume, Position{Epoch: 1, Seq: 1})
 	if err := b.AppendData(1, 0, make([]byte, 512)); err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // checkError fails unless err is of a class that a decoder may return.
@@ -27,7 +28,7 @@ func resealed(b []byte) []byte {
 	b = bytes.Clone(b)
 	if len(b) >= 20 {
 		if n := le.Uint32(b[12:]); n >= 20 && int64(n) <= int64(len(b)) {
-			seal(b[:n])
+			format.Seal(b[:n])
 		}
 	}
 	return b
@@ -56,14 +57,14 @@ func FuzzDecodeHeader(f *testing.F) {
 				}
 				continue
 			}
-			again := make([]byte, max(int(h.HeaderBlocks)*HeaderBlock, h.encodedBytes()))
-			encodeHeader(again, h)
+			again := make([]byte, max(int(h.HeaderBlocks)*HeaderBlock, format.EncodedHeaderBytes(h)))
+			format.EncodeHeader(again, h)
 			if !bytes.Equal(again, b[:len(again)]) && h.Snapshots == nil {
 				t.Fatal("a header does not encode to what it was decoded from")
 			}
 			for _, e := range h.Extents {
 				if e.Kind != ExtentZero {
-					if err := h.Location(e).validate(); err != nil && h.Seq != 0 {
+					if err := format.ValidateLocation(h.Location(e)); err != nil && h.Seq != 0 {
 						t.Fatal(err)
 					}
 				}
@@ -84,7 +85,7 @@ func FuzzVerifyFrames(f *testing.F) {
 		n := len(wire)
 		payload, err := VerifyFrames(h.Volume, loc, first, bytes.Clone(wire))
 		checkError(t, err)
-		if err == nil && wireBytes(int64(len(payload))) != int64(n) {
+		if err == nil && format.WireBytes(int64(len(payload))) != int64(n) {
 			t.Fatalf("%d bytes of payload from %d", len(payload), n)
 		}
 		_, err = VerifyObject(append(bytes.Clone(body[:int(h.HeaderBlocks)*HeaderBlock]), wire...))
@@ -95,20 +96,20 @@ func FuzzVerifyFrames(f *testing.F) {
 func fuzzManifest() (*Manifest, []byte, []byte) {
 	r := rand.New(rand.NewPCG(3, 1))
 	m := &Manifest{
-		Volume: randomUUID(r), Position: Position{3, 9}, Generation: 2, LSN: 77, Time: time.Unix(5, 6),
-		Attributes: Attributes{"name", MaxSize, 4096}, Attempt: randomUUID(r), Entries: 9,
+		Volume: randomUUID(r), Position: Position{Epoch: 3, Seq: 9}, Generation: 2, LSN: 77, Time: time.Unix(5, 6),
+		Attributes: Attributes{Name: "name", SizeBytes: MaxSize, BlockSize: 4096}, Attempt: randomUUID(r), Entries: 9,
 	}
-	var part partBuilder
-	part.reset()
+	var part format.PartBuilder
+	part.Reset()
 	for _, e := range randomEntries(r, 9, 77) {
-		part.add(&e)
+		part.Add(&e)
 	}
-	m.Parts = []Part{part.finish(m, 0)}
-	body, err := m.encode()
+	m.Parts = []Part{part.Finish(m, 0)}
+	body, err := format.EncodeManifest(m)
 	if err != nil {
 		panic(err)
 	}
-	return m, body, part.buf
+	return m, body, part.Buf
 }
 
 func FuzzManifest(f *testing.F) {
@@ -123,7 +124,7 @@ func FuzzManifest(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			if again, err := m.encode(); err != nil || !bytes.Equal(again, b) && m.Snapshots == nil { // JSON has many spellings
+			if again, err := format.EncodeManifest(m); err != nil || !bytes.Equal(again, b) && m.Snapshots == nil { // JSON has many spellings
 				t.Fatalf("a manifest does not encode to what it was decoded from: %v", err)
 			}
 		}
@@ -136,11 +137,11 @@ func FuzzCheckpointPart(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, end uint64) {
 		for _, b := range [][]byte{b, resealed(b)} {
 			m := *m
-			if len(b) >= partFixed { // a manifest that names just this part
-				m.Parts = []Part{{uint32(len(b)), le.Uint32(b[16:]), le.Uint32(b[20:])}}
+			if len(b) >= format.PartFixed { // a manifest that names just this part
+				m.Parts = []Part{{Bytes: uint32(len(b)), CRC: le.Uint32(b[16:]), Entries: le.Uint32(b[20:])}}
 			}
 			last := end
-			_, err := decodePart(&m, 0, b, end, func(e Entry) error {
+			_, err := format.DecodePart(&m, 0, b, end, func(e Entry) error {
 				if e.Offset < last || e.Length == 0 || e.Offset+e.Length > m.SizeBytes || e.LSN > m.LSN {
 					t.Fatalf("entry %+v behind %d", e, last)
 				}

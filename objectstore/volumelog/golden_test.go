@@ -32,18 +32,18 @@ func goldenData() []byte {
 func writeGoldenVolume(t *testing.T, bucket *memBucket, id uuid.UUID, encrypt bool) {
 	o, data, b := attach3(t, bucket, id, true, encrypt), goldenData(), new(Builder)
 	o.putData(data)
-	s := Snapshot{ID: uuid.UUID{9}, Name: "golden", LSN: 2, SizeBytes: int64(testAttributes.SizeBytes), Position: Position{1, 2}}
+	s := Snapshot{ID: uuid.UUID{9}, Name: "golden", LSN: 2, SizeBytes: int64(testAttributes.SizeBytes), Position: Position{Epoch: 1, Seq: 2}}
 	table := &SnapshotTable{Snapshots: []Snapshot{s}}
 	_, err := o.WriteMap(ctx, Checkpoint{Position: s.Position, LSN: 1}, o.img.sorted(), MapOptions{Snapshot: s.ID})
 	noError(t, err)
 	noError(t, b.Reset(0, 0))
 	_, body := o.finishNext(b, func(h *Header) { h.Snapshots = table })
 	noError(t, o.Put(ctx, 2, body))
-	_, err = o.WriteMap(ctx, Checkpoint{Position: Position{1, 3}, LSN: 2}, o.img.sorted(), MapOptions{Snapshots: table})
+	_, err = o.WriteMap(ctx, Checkpoint{Position: Position{Epoch: 1, Seq: 3}, LSN: 2}, o.img.sorted(), MapOptions{Snapshots: table})
 	noError(t, err)
 	noError(t, b.Reset(1, sector))
 	noError(t, b.Relocate(o.img.entries[uint64(len(data)/sector-1)], data[len(data)-sector:]))
-	_, body = o.finishNext(b, func(h *Header) { h.Records = []Record{{RecordOptional | 7, []byte("ignored")}} })
+	_, body = o.finishNext(b, func(h *Header) { h.Records = []Record{{Type: RecordOptional | 7, Data: []byte("ignored")}} })
 	noError(t, o.Put(ctx, 3, body))
 }
 

@@ -13,86 +13,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
-
-// A volume's history consists of anchors, which are hidden snapshots, and the whole log from the
-// oldest anchor on. A past state is an anchor plus the writes after it. See "History" in DESIGN.md.
-
-const (
-	// AnchorSchedule is the Schedule of an anchor. No real schedule can have this name.
-	AnchorSchedule = "volume:history"
-	// MaxAnchors is the number of anchors that an owner keeps. They do not count as snapshots.
-	MaxAnchors = 512
-
-	// replayWindow is the number of headers that a replay fetches in parallel.
-	replayWindow = 128
-	// clockSlack is by how much a step of the clock may pass for a pause between writes.
-	clockSlack = time.Minute
-	// storeClockSlack is the error in the difference of two upload times, which are whole seconds.
-	storeClockSlack = 2 * time.Second
-	// maxRepeat is the longest step back after which a clock is expected to show the same times again.
-	// A longer one is corrected instead.
-	maxRepeat = 31 * 24 * time.Hour
-)
-
-// ErrNoHistory means that the volume's history has no state for the requested time.
-var ErrNoHistory = errors.New("not in the volume's history")
-
-// HistoryPoint identifies a past state of a volume.
-type HistoryPoint struct {
-	Anchor uuid.UUID `json:"anchor"`
-	End    Position  `json:"end"` // the state holds the objects before this one
-	LSN    uint64    `json:"lsn"`
-}
-
-// IsAnchor reports whether s belongs to the volume's history, and is hidden from users.
-func (s *Snapshot) IsAnchor() bool { return s.Schedule == AnchorSchedule }
-
-// IsPast reports whether s holds an earlier state than that at its own record.
-func (s *Snapshot) IsPast() bool { return s.From.Anchor != uuid.Nil }
-
-// Anchors returns the anchors in log order.
-func (t *SnapshotTable) Anchors() []Snapshot { return t.where(true) }
-
-// Visible returns All without the anchors.
-func (t *SnapshotTable) Visible() []Snapshot { return t.where(false) }
-
-func (t *SnapshotTable) where(anchor bool) (list []Snapshot) {
-	for _, s := range t.All() {
-		if s.IsAnchor() == anchor {
-			list = append(list, s)
-		}
-	}
-	return list
-}
-
-// HistoryStart returns the position from which the history needs every log object, or zero.
-func (t *SnapshotTable) HistoryStart() Position { return historyStart(t.All()) }
-
-func historyStart(snapshots []Snapshot) (start Position) {
-	for i := range snapshots {
-		if s := &snapshots[i]; s.IsAnchor() && !s.Position.IsZero() && (start.IsZero() || s.Position.Before(start)) {
-			start = s.Position
-		}
-	}
-	return start
-}
-
-// AnchorInterval returns the time after which a volume that has changed gets another anchor.
-func (t *SnapshotTable) AnchorInterval() time.Duration {
-	keep := t.Value().History
-	return max(keep/24, min(keep/4, time.Minute))
-}
-
-// anchorOf returns the anchor of a point. Its log is retained as long as it is in the table.
-func (t *SnapshotTable) anchorOf(p HistoryPoint) (Snapshot, error) {
-	for _, s := range t.All() {
-		if s.ID == p.Anchor && s.IsAnchor() {
-			return s, nil
-		}
-	}
-	return Snapshot{}, fmt.Errorf("the state at LSN %d is %w any more", p.LSN, ErrNoHistory)
-}
 
 // errRolledBack ends a replay at a rollback, whose snapshot may be gone. An anchor follows it.
 var errRolledBack = errors.New("the volume was rolled back")
@@ -101,9 +24,9 @@ var errRolledBack = errors.New("the volume was rolled back")
 // visited last. It writes nothing, and is not affected by newer checkpoints.
 func replay(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys, anchor Snapshot, end Position, visit func(*Header) error) error {
 	pos, lsn := anchor.Position, anchor.LSN-1
-	for window := uint64(4); pos.Before(end); window = min(2*window, replayWindow) {
+	for window := uint64(4); pos.Before(end); window = min(2*window, format.ReplayWindow) {
 		if pos.Epoch == end.Epoch {
-			window = min(replayWindow, end.Seq-pos.Seq)
+			window = min(format.ReplayWindow, end.Seq-pos.Seq)
 		}
 		for _, got := range readHeaders(ctx, b, id, pos, window) {
 			h, err := got.h, got.err
@@ -114,7 +37,7 @@ func replay(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys,
 				return &ObjectError{pos, err}
 			}
 			if h.Kind == KindFence {
-				pos, window = Position{Epoch: h.nextEpoch()}, 2
+				pos, window = Position{Epoch: format.NextEpoch(h)}, 2
 				break
 			}
 			if err := keys.authenticateHeader(ctx, b, h); err != nil {
@@ -129,7 +52,7 @@ func replay(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys,
 			if err := visit(h); err != nil {
 				return err
 			}
-			if h.replacesMap() {
+			if replacesMap(h) {
 				return errRolledBack
 			}
 		}
@@ -144,7 +67,9 @@ func readHeaders(ctx context.Context, b objectstore.Bucket, id uuid.UUID, first 
 	all := make([]fetched, n)
 	var reads sync.WaitGroup
 	for i := range n {
-		reads.Go(func() { all[i].h, all[i].err = readHeader(ctx, b, id, Position{first.Epoch, first.Seq + i}, -1) })
+		reads.Go(func() {
+			all[i].h, all[i].err = readHeader(ctx, b, id, Position{Epoch: first.Epoch, Seq: first.Seq + i}, -1)
+		})
 	}
 	reads.Wait()
 	return all
@@ -180,14 +105,14 @@ func FindPast(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Key
 			failedOver := to.Epoch != a.Position.Epoch
 			unbounded := failedOver && until.Before(a.Time.Add(max(0, length-time.Second)))
 			if failedOver {
-				length = pause + clockSlack
+				length = pause + format.ClockSlack
 			}
 			// The clock may have stepped in between, so judge by its reading at either end.
 			if !unbounded && !within(at, a.Time, until) && !within(at, a.Time, a.Time.Add(length)) && !within(at, until.Add(-length), until) {
 				continue
 			}
 		}
-		if err := s.scan(ctx, steady(b), id, keys, a, to, until, pause+clockSlack); err == errFound {
+		if err := s.scan(ctx, steady(b), id, keys, a, to, until, pause+format.ClockSlack); err == errFound {
 			return s.best, nil
 		} else if err != nil {
 			return PastState{}, err
@@ -219,7 +144,7 @@ var errFound = errors.New("volumelog: found")
 // there. It returns errFound if the time lies between two states that are at most pause apart,
 // or the clock may have shown it just before a step back.
 func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Keys, anchor Snapshot, end Position, until time.Time, pause time.Duration) error {
-	last := PastState{HistoryPoint: HistoryPoint{anchor.ID, anchor.Position, anchor.LSN - 1}, Time: anchor.Time, SizeBytes: anchor.SizeBytes}
+	last := PastState{HistoryPoint: HistoryPoint{Anchor: anchor.ID, End: anchor.Position, LSN: anchor.LSN - 1}, Time: anchor.Time, SizeBytes: anchor.SizeBytes}
 	covers := func(next time.Time) bool { return !s.at.Before(last.Time) && (next.IsZero() || s.at.Before(next)) }
 	dated := anchor.Position // the first object with the time of last
 	consider := func(next time.Time, object Position) error {
@@ -228,10 +153,10 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 		if !covers(next) && !(steppedBack && covers(time.Time{})) {
 			return nil
 		}
-		if last.Latest = next.IsZero(); steppedBack && step <= maxRepeat {
+		if last.Latest = next.IsZero(); steppedBack && step <= format.MaxRepeat {
 			// The clock ran on until the step, which lies somewhere between the two uploads. A small
 			// step must not hide the states of the next minute.
-			slack := min(step+storeClockSlack, clockSlack)
+			slack := min(step+format.StoreClockSlack, format.ClockSlack)
 			if ran, err := timeBetween(ctx, b, id, dated, object); err != nil || s.at.Sub(last.Time) >= min(ran+slack, pause) {
 				return err
 			}
@@ -249,7 +174,7 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 		if !h.Time.Equal(last.Time) {
 			dated = h.Position()
 		}
-		last = PastState{HistoryPoint: HistoryPoint{anchor.ID, Position{h.Epoch, h.Seq + 1}, h.LastLSN}, Time: h.Time, SizeBytes: int64(h.SizeBytes)}
+		last = PastState{HistoryPoint: HistoryPoint{Anchor: anchor.ID, End: Position{Epoch: h.Epoch, Seq: h.Seq + 1}, LSN: h.LastLSN}, Time: h.Time, SizeBytes: int64(h.SizeBytes)}
 		return err
 	})
 	// Where the replay has stopped, the clock may have been ahead, and gone back in the unread part.
@@ -298,7 +223,7 @@ func (w *Writer) WritePast(ctx context.Context, c Checkpoint, t *SnapshotTable, 
 // WritePastShared is WritePast at format level 5. If the anchor's map is summed, it reads only what the
 // later writes replace, through store. A nil store selects the formats of level 4.
 func (w *Writer) WritePastShared(ctx context.Context, c Checkpoint, t *SnapshotTable, s Snapshot, store *LayerStore) (m *Manifest, uploaded int64, err error) {
-	anchor, err := t.anchorOf(s.From)
+	anchor, err := format.AnchorOf(t, s.From)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -320,12 +245,12 @@ func (w *Writer) storePast(ctx context.Context, m *Manifest, anchor Snapshot, en
 	b := steady(w.b)
 	var writes entryStack
 	var base *Manifest
-	var used []objectUse
+	var used []format.ObjectUse
 	reads, reading := errgroup.WithContext(ctx)
 	reads.Go(func() error { return replay(reading, b, w.id, w.keys, anchor, end, writes.add) })
 	reads.Go(func() (err error) {
 		if base, err = ReadSnapshot(reading, b, w.id, anchor, w.keys); err == nil && base.Layered && !base.Summed {
-			used, err = readObjectUse(reading, b, base)
+			used, err = layers.ReadObjectUse(reading, b, base)
 		}
 		return err
 	})
@@ -336,21 +261,21 @@ func (w *Writer) storePast(ctx context.Context, m *Manifest, anchor Snapshot, en
 	if base.Summed && store != nil {
 		from := store.Open(w.b, base)
 		defer from.Release()
-		past, uploaded, err := store.extend(ctx, w.b, m, from, unmergedLayers(base, w.id, 0, 0), entriesOf(changes))
+		past, uploaded, err := layers.Extend(ctx, store, w.b, m, from, layers.UnmergedLayers(base, w.id, 0, 0), layers.EntriesOf(changes))
 		past.Release()
 		return uploaded, err
 	}
 	var d derivation
 	if base.Layered && !base.Summed {
-		d = derivation{base: base, used: encodeObjectUse(used), noted: true}
+		d = derivation{base: base, used: layers.EncodeObjectUse(used), noted: true}
 		for i := range changes {
 			if e := &changes[i]; e.Kind == ExtentZero {
-				d.discards = append(d.discards, discard{start: e.Offset, end: e.end()})
+				d.discards = append(d.discards, layers.Discard{Start: e.Offset, End: e.End()})
 			}
 		}
 	}
-	old := entriesFrom(func(visit func(Entry) error) error { return ReadCheckpoint(ctx, b, base, visit) })
-	_, uploaded, err = NewChain(w).store(ctx, m, d, overlay(old, entriesOf(changes)))
+	old := layers.EntriesFrom(func(visit func(Entry) error) error { return ReadCheckpoint(ctx, b, base, visit) })
+	_, uploaded, err = NewChain(w).store(ctx, m, d, layers.Overlay(old, layers.EntriesOf(changes)))
 	return uploaded, err
 }
 
@@ -381,17 +306,10 @@ func (s *entryStack) merge(ratio int) (top []Entry) {
 			break
 		}
 		merged := make([]Entry, 0, len((*s)[n-1])+len(top))
-		for e := range overlay(entriesOf((*s)[n-1]), entriesOf(top)) { // slices have no errors
+		for e := range layers.Overlay(layers.EntriesOf((*s)[n-1]), layers.EntriesOf(top)) { // slices have no errors
 			merged = append(merged, e)
 		}
 		(*s)[n-1], (*s)[n], *s = merged, nil, (*s)[:n]
 	}
 	return top
-}
-
-func entriesOf(list []Entry) entrySeq {
-	return func(yield func(Entry, error) bool) {
-		for i := 0; i < len(list) && yield(list[i], nil); i++ {
-		}
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // ObjectError is the failure of a replay, or of FindPast, at an unreadable log object.
@@ -27,7 +28,7 @@ func (e *ObjectError) Unwrap() error { return e.Err }
 func (inv *Inventory) FindGap(ctx context.Context, id uuid.UUID, from, end Position, selected func(Position) bool, read func(Position) (*Header, error)) (Position, error) {
 	for p := from; p.Before(end); {
 		if !inv.Window.Has(p) {
-			inv = &Inventory{Bucket: inv.Bucket, Window: Window{p, end}, limit: inv.limit}
+			inv = &Inventory{Bucket: inv.Bucket, Window: Window{From: p, To: end}, limit: inv.limit}
 		}
 		l, err := inv.list(ctx, id)
 		if err != nil {
@@ -43,7 +44,7 @@ func (inv *Inventory) FindGap(ctx context.Context, id uuid.UUID, from, end Posit
 		case err == nil && h.Kind != KindFence, p.Seq == 0 && errors.Is(err, objectstore.ErrNotFound): // as in replay
 			p.Seq++
 		case err == nil && p.Epoch < end.Epoch:
-			p = Position{Epoch: h.nextEpoch()}
+			p = Position{Epoch: format.NextEpoch(h)}
 		case err == nil, unreadable(err), errors.Is(err, objectstore.ErrArchived):
 			return p, nil
 		default:

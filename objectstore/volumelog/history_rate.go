@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // rateSamples bounds the headers that ReadHistoryLog reads.
@@ -62,12 +64,12 @@ func listHistory(ctx context.Context, b objectstore.Bucket, id uuid.UUID, anchor
 	var windows []Window
 	for _, a := range anchors {
 		if n := len(windows) - 1; n >= 0 {
-			if from := windows[n].From; from.Epoch == a.Position.Epoch && a.Position.Seq-from.Seq < 4*listMax {
+			if from := windows[n].From; from.Epoch == a.Position.Epoch && a.Position.Seq-from.Seq < 4*request.ListMax {
 				continue
 			}
 			windows[n].To = a.Position
 		}
-		windows = append(windows, Window{a.Position, end})
+		windows = append(windows, Window{From: a.Position, To: end})
 	}
 	parts := make([][]listedObject, len(windows))
 	lists, ctx := errgroup.WithContext(ctx)
@@ -94,15 +96,15 @@ func sampleWrites(ctx context.Context, b objectstore.Bucket, id uuid.UUID, run [
 	for before := run[0].size; 2*before < total; before += run[0].size {
 		run = run[1:]
 	}
-	head := make([]byte, extendedFixed)
+	head := make([]byte, format.ExtendedFixed)
 	switch _, err := b.GetRange(ctx, LogKey(id, run[0].pos), 0, head); {
 	case unreadable(err), errors.Is(err, objectstore.ErrArchived):
 		return HistoryWrite{}, nil
 	case err != nil:
 		return HistoryWrite{}, about("read", LogKey(id, run[0].pos), err)
-	case string(head[:len(magicLog)]) != magicLog, Features(le.Uint64(head[featuresAt:]))&FeatureRelocation != 0:
+	case string(head[:len(format.MagicLog)]) != format.MagicLog, Features(le.Uint64(head[format.FeaturesAt:]))&FeatureRelocation != 0:
 		return HistoryWrite{}, nil
 	}
 	payload := min(le.Uint64(head[136:]), MaxPayload)
-	return HistoryWrite{decodeTime(le.Uint64(head[112:])), int64(float64(payload) * (float64(total) / float64(run[0].size)))}, nil
+	return HistoryWrite{format.DecodeTime(le.Uint64(head[112:])), int64(float64(payload) * (float64(total) / float64(run[0].size)))}, nil
 }

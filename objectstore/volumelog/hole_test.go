@@ -38,7 +38,7 @@ func TestHoleIsRefusedBeforeFencing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b, id := newMemBucket(), uuid.New()
 			a, _ := attach(t, b, id, want(1, 1, 0), "a")
-			all, key := shape(t, a).img.tags(), LogKey(id, Position{1, 2})
+			all, key := shape(t, a).img.tags(), LogKey(id, Position{Epoch: 1, Seq: 2})
 			body, puts := b.body(key), b.count("put")
 			b.set(key, nil)
 			info, err := Inspect(ctx, b, id, true)
@@ -65,7 +65,7 @@ func TestHoleWithAllowLoss(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b, id := newMemBucket(), uuid.New()
 			a, _ := attach(t, b, id, want(1, 1, 0), "a")
-			old, key := shape(t, a), LogKey(id, Position{1, 2})
+			old, key := shape(t, a), LogKey(id, Position{Epoch: 1, Seq: 2})
 			body := b.body(key)
 			b.set(key, nil)
 			var d *owner
@@ -99,7 +99,7 @@ func TestHoleWithinBoundIsReported(t *testing.T) {
 			a.record(t, Settings{UploadAhead: uint64(ahead)})
 		}
 		a.puts(2 + ahead)
-		cut := Cut{Position{1, 2}, ahead}
+		cut := Cut{Position{Epoch: 1, Seq: 2}, ahead}
 		b.set(LogKey(id, cut.At), nil)
 		if info, err := Inspect(ctx, b, id, true); err != nil || info.Err != nil || info.Cut != cut {
 			t.Fatalf("%+v, %v", info, err)
@@ -118,7 +118,7 @@ func TestHoleCoveredByJournal(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	a, _ := attach(t, b, id, want(1, 1, 0), "a")
 	a.puts(60)
-	b.set(LogKey(id, Position{1, 2}), nil)
+	b.set(LogKey(id, Position{Epoch: 1, Seq: 2}), nil)
 	if _, state := attach(t, b, id, want(2, 1, 60), "c"); state.LSN != 1 {
 		t.Fatalf("%+v", state)
 	}
@@ -126,7 +126,7 @@ func TestHoleCoveredByJournal(t *testing.T) {
 
 func TestHoleBeforeCheckpoint(t *testing.T) {
 	b, id, _, _ := twoOwners(t)
-	key := LogKey(id, Position{1, 2})
+	key := LogKey(id, Position{Epoch: 1, Seq: 2})
 	b.set(key, nil)
 	before := b.keys("")
 	if info, err := Inspect(ctx, b, id, true); err != nil || len(info.Damaged) != 1 || info.Damaged[0].Key != key {

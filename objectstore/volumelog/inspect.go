@@ -11,6 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 // VolumeInfo is what the bucket alone tells of a volume, without changing anything.
@@ -112,7 +114,7 @@ func Find(ctx context.Context, b objectstore.Bucket, nameOrUUID string) (VolumeI
 }
 
 func listVolumes(ctx context.Context, b objectstore.Bucket) ([]uuid.UUID, error) {
-	return listVolumesUnder(ctx, b, volumesPrefix)
+	return listVolumesUnder(ctx, b, format.VolumesPrefix)
 }
 
 func listVolumesUnder(ctx context.Context, b objectstore.Bucket, prefix string) ([]uuid.UUID, error) {
@@ -123,13 +125,13 @@ func listVolumesUnder(ctx context.Context, b objectstore.Bucket, prefix string) 
 	for {
 		infos, err := b.List(ctx, prefix, after, 1)
 		if err != nil {
-			return nil, about("list", volumesPrefix, err)
+			return nil, about("list", format.VolumesPrefix, err)
 		}
 		if len(infos) == 0 {
 			return ids, nil
 		}
 		after = infos[0].Key
-		rest := strings.TrimPrefix(after, volumesPrefix)
+		rest := strings.TrimPrefix(after, format.VolumesPrefix)
 		if len(rest) <= idLen || rest[idLen] != '/' {
 			continue
 		}
@@ -138,7 +140,7 @@ func listVolumesUnder(ctx context.Context, b objectstore.Bucket, prefix string) 
 			continue
 		}
 		ids = append(ids, id)
-		after = volumesPrefix + rest[:idLen] + "0" // behind all keys of this volume: '0' follows '/'
+		after = format.VolumesPrefix + rest[:idLen] + "0" // behind all keys of this volume: '0' follows '/'
 	}
 }
 
@@ -171,7 +173,7 @@ func (r Reader) inspectOnce(ctx context.Context, b objectstore.Bucket, id uuid.U
 	x := newExamination(b, id, Need{Depth: DepthTail})
 	w, b := &x.walker, x.b
 	if how.verify {
-		w.skipEntries, w.checker, w.verified = false, newMemoryChecker(b), how.verified
+		w.skipEntries, w.checker, w.verified = false, layers.NewMemoryChecker(b), how.verified
 	}
 	fences := make(map[uint64]uint64)
 	w.onFence = func(p Position) { fences[p.Epoch] = p.Seq }

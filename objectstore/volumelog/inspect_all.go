@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // scanParallel is how many volumes Scan inspects at a time.
@@ -32,7 +33,7 @@ func scanVolumes(ctx context.Context, b objectstore.Bucket, skip func(uuid.UUID)
 	group, listing := errgroup.WithContext(ctx)
 	for i := range parts { // each volume costs a request, which names the next
 		group.Go(func() (err error) {
-			parts[i], err = listVolumesUnder(listing, b, volumesPrefix+digits[i:i+1])
+			parts[i], err = listVolumesUnder(listing, b, format.VolumesPrefix+digits[i:i+1])
 			return err
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 func TestListFindPurge(t *testing.T) {
@@ -140,7 +141,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 	a.puts(3)
 	m := a.checkpoint()
 	a.puts(1)
-	for _, key := range []string{LogKey(id, Position{1, 2}), LogKey(id, Position{1, 4}), partKey(id, m.Position, m.Attempt, 0)} {
+	for _, key := range []string{LogKey(id, Position{Epoch: 1, Seq: 2}), LogKey(id, Position{Epoch: 1, Seq: 4}), format.PartKey(id, m.Position, m.Attempt, 0)} {
 		good := b.body(key)
 		bad := slices.Clone(good)
 		bad[len(bad)-20] ^= 1
@@ -213,7 +214,7 @@ func TestCheckpointRoundTrip(t *testing.T) {
 	w.Attributes.SizeBytes = MaxSize
 	a, _ := attach(t, b, id, w, "a")
 	a.puts(3)
-	for _, n := range []int{0, 1, maxPartEntries, maxPartEntries + 1, 2*maxPartEntries + 77} {
+	for _, n := range []int{0, 1, format.MaxPartEntries, format.MaxPartEntries + 1, 2*format.MaxPartEntries + 77} {
 		entries := randomEntries(r, n, 3)
 		a.puts(1)
 		p, lsn, at := a.Stored()
@@ -227,7 +228,7 @@ func TestCheckpointRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m.Entries != uint64(n) || len(m.Parts) != (n+maxPartEntries-1)/maxPartEntries {
+		if m.Entries != uint64(n) || len(m.Parts) != (n+format.MaxPartEntries-1)/format.MaxPartEntries {
 			t.Fatalf("%d entries in %d parts", m.Entries, len(m.Parts))
 		}
 		newest, err := NewestCheckpoint(ctx, b, id)
@@ -273,17 +274,17 @@ func randomEntries(r *rand.Rand, n int, lsn uint64) []Entry {
 func TestManifestAndPartDamage(t *testing.T) {
 	r := newRand(t, 7)
 	m := &Manifest{
-		Volume: randomUUID(r), Position: Position{3, 9}, Generation: 2, Writer: Identity{randomUUID(r), randomUUID(r)},
-		LSN: 77, Time: time.Unix(5, 6).UTC(), Attributes: Attributes{"näme", MaxSize, 4096}, Attempt: randomUUID(r),
+		Volume: randomUUID(r), Position: Position{Epoch: 3, Seq: 9}, Generation: 2, Writer: Identity{Node: randomUUID(r), Nonce: randomUUID(r)},
+		LSN: 77, Time: time.Unix(5, 6).UTC(), Attributes: Attributes{Name: "näme", SizeBytes: MaxSize, BlockSize: 4096}, Attempt: randomUUID(r),
 	}
-	var part partBuilder
-	part.reset()
+	var part format.PartBuilder
+	part.Reset()
 	for _, e := range randomEntries(r, 9, 77) {
-		part.add(&e)
+		part.Add(&e)
 	}
-	m.Parts = []Part{part.finish(m, 0)}
+	m.Parts = []Part{part.Finish(m, 0)}
 	m.Entries = 9
-	body, err := m.encode()
+	body, err := format.EncodeManifest(m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -292,7 +293,7 @@ func TestManifestAndPartDamage(t *testing.T) {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	none := func(Entry) error { return nil }
-	if _, err := decodePart(m, 0, part.buf, 0, none); err != nil {
+	if _, err := format.DecodePart(m, 0, part.Buf, 0, none); err != nil {
 		t.Fatal(err)
 	}
 	damage := func(name string, good []byte, decode func([]byte) error) {
@@ -309,19 +310,19 @@ func TestManifestAndPartDamage(t *testing.T) {
 		if err := decode(append(slices.Clone(good), 0)); !errors.Is(err, objectstore.ErrCorrupt) {
 			t.Fatalf("%s with a byte too many: %v", name, err)
 		}
-		newer := reseal(good, func(b []byte) { le.PutUint32(b[8:], version+1) })
+		newer := reseal(good, func(b []byte) { le.PutUint32(b[8:], format.Version+1) })
 		wantErr(t, decode(newer), ErrVersion)
 	}
 	damage("manifest", body, func(b []byte) error { _, err := DecodeManifest(b); return err })
-	damage("part", part.buf, func(b []byte) error { _, err := decodePart(m, 0, b, 0, none); return err })
+	damage("part", part.Buf, func(b []byte) error { _, err := format.DecodePart(m, 0, b, 0, none); return err })
 	for i, change := range []func(m *Manifest){
 		func(m *Manifest) { m.Volume[3]++ }, func(m *Manifest) { m.Epoch++ }, func(m *Manifest) { m.Seq++ }, func(m *Manifest) { m.Attempt[0]++ },
-		func(m *Manifest) { m.Parts = []Part{m.Parts[0], m.Parts[0]} }, func(m *Manifest) { m.Parts = []Part{{m.Parts[0].Bytes, 1, 9}} },
+		func(m *Manifest) { m.Parts = []Part{m.Parts[0], m.Parts[0]} }, func(m *Manifest) { m.Parts = []Part{{Bytes: m.Parts[0].Bytes, CRC: 1, Entries: 9}} },
 		func(m *Manifest) { m.SizeBytes = 4096 }, func(m *Manifest) { m.LSN = 0 },
 	} {
 		other := *m
 		change(&other)
-		if _, err := decodePart(&other, len(other.Parts)-1, part.buf, 0, none); !errors.Is(err, objectstore.ErrCorrupt) {
+		if _, err := format.DecodePart(&other, len(other.Parts)-1, part.Buf, 0, none); !errors.Is(err, objectstore.ErrCorrupt) {
 			t.Errorf("misdirected part, case %d: %v", i, err)
 		}
 	}
@@ -335,13 +336,13 @@ func TestNewest(t *testing.T) {
 	}
 	a, _ := attach(t, b, id, want(3, 1, 0), "a")
 	a.puts(2)
-	if h, err := Newest(ctx, b, id); err != nil || h.Kind != KindOpen || h.Position() != (Position{3, 0}) || h.Generation != 1 {
+	if h, err := Newest(ctx, b, id); err != nil || h.Kind != KindOpen || h.Position() != (Position{Epoch: 3, Seq: 0}) || h.Generation != 1 {
 		t.Fatal(h, err)
 	}
 	w := want(6, 1, 2)
 	down := errors.New("down")
 	b.hook = func(op, key string) error {
-		if op == "put" && key == LogKey(id, Position{6, 0}) {
+		if op == "put" && key == LogKey(id, Position{Epoch: 6, Seq: 0}) {
 			return down
 		}
 		return nil
@@ -349,7 +350,7 @@ func TestNewest(t *testing.T) {
 	_, _, err := Attach(ctx, b, id, w, Replay{})
 	wantErr(t, err, down)
 	b.hook = nil
-	if h, err := Newest(ctx, b, id); err != nil || h.Kind != KindFence || h.Position() != (Position{5, 0}) || h.Writer != w.Writer {
+	if h, err := Newest(ctx, b, id); err != nil || h.Kind != KindFence || h.Position() != (Position{Epoch: 5, Seq: 0}) || h.Writer != w.Writer {
 		t.Fatal(h, err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Inventory tells from listings which objects exist. It lists each volume once, on first use, so an
@@ -73,9 +74,9 @@ func (inv *Inventory) list(ctx context.Context, id uuid.UUID) (l *listing, err e
 		return err
 	}
 	if from := inv.Window.From; !from.IsZero() {
-		err = eachPage(ctx, b, logPrefix(id), justBefore(id, from), take)
+		err = eachPage(ctx, b, logPrefix(id), format.JustBefore(id, from), take)
 	} else if err = eachVolumePage(ctx, b, id, take); errors.Is(err, errWindowEnds) {
-		err = eachPage(ctx, b, snapshotPrefix(id), "", take)
+		err = eachPage(ctx, b, format.SnapshotPrefix(id), "", take)
 	}
 	if err != nil && !errors.Is(err, errWindowEnds) {
 		return nil, err
@@ -108,7 +109,7 @@ func (inv *Inventory) Referenced(ctx context.Context, m *Manifest) (iter.Seq[Pos
 
 // HasMapKey reports whether the key of a manifest or a part is listed.
 func (inv *Inventory) HasMapKey(ctx context.Context, key string) (bool, error) {
-	name, _, _ := strings.Cut(strings.TrimPrefix(key, volumesPrefix), "/")
+	name, _, _ := strings.Cut(strings.TrimPrefix(key, format.VolumesPrefix), "/")
 	id, err := uuid.Parse(name)
 	if err != nil {
 		return false, invalidf("%s is not the key of a volume", key)

@@ -12,10 +12,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // keySet holds the data keys of a volume and of its encrypted ancestors. It is immutable.
-type keySet map[uuid.UUID]*dataKey
+type keySet map[uuid.UUID]*format.DataKey
 
 // keyRecord is a keySet wrapped by a master key. The highest revision counts.
 type keyRecord struct {
@@ -26,7 +27,7 @@ type keyRecord struct {
 	Wrapped   []byte    `json:"wrapped"`
 }
 
-const keyEntryBytes = 16 + keyBytes
+const keyEntryBytes = 16 + format.KeyBytes
 
 func keyRecordPrefix(id uuid.UUID) string { return volumePrefix(id) + "keys/" }
 
@@ -35,17 +36,17 @@ func keyRecordKey(id uuid.UUID, revision uint64) string {
 }
 
 func (r *keyRecord) cipher(master MasterKey) cipher.AEAD {
-	return newGCM(derive(master[:], r.Salt, "wrap "+keyRecordKey(r.Volume, r.Revision)))
+	return format.NewGCM(format.Derive(master[:], r.Salt, "wrap "+keyRecordKey(r.Volume, r.Revision)))
 }
 
 func wrapKeys(id uuid.UUID, revision uint64, set keySet, master MasterKey) *keyRecord {
-	r := &keyRecord{Volume: id, Revision: revision, MasterKey: master.ID(), Salt: make([]byte, saltBytes)}
+	r := &keyRecord{Volume: id, Revision: revision, MasterKey: master.ID(), Salt: make([]byte, format.SaltBytes)}
 	rand.Read(r.Salt)
 	var plain []byte
 	for volume, key := range set {
-		plain = append(append(plain, volume[:]...), key.secret...)
+		plain = append(append(plain, volume[:]...), key.Secret...)
 	}
-	r.Wrapped = r.cipher(master).Seal(nil, frameNonce(0), plain, nil)
+	r.Wrapped = r.cipher(master).Seal(nil, format.FrameNonce(0), plain, nil)
 	return r
 }
 
@@ -56,9 +57,9 @@ func (r *keyRecord) unwrap(ring *KeyRing) (keySet, error) {
 			ErrKeyMissing, r.Volume, r.MasterKey, cmp.Or(strings.Join(ring.IDs(), ", "), "none"))
 	}
 	set := keySet{}
-	plain, err := r.cipher(master).Open(nil, frameNonce(0), r.Wrapped, nil)
+	plain, err := r.cipher(master).Open(nil, format.FrameNonce(0), r.Wrapped, nil)
 	for ; len(plain) >= keyEntryBytes; plain = plain[keyEntryBytes:] {
-		set[uuid.UUID(plain)] = newDataKey(plain[16:keyEntryBytes])
+		set[uuid.UUID(plain)] = format.NewDataKey(plain[16:keyEntryBytes])
 	}
 	if err != nil || set[r.Volume] == nil {
 		return nil, lostKeyRecord(r.Volume, "fails authentication")
@@ -74,7 +75,7 @@ func lostKeyRecord(id uuid.UUID, why string) error {
 func listKeyRevisions(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (all []uint64, err error) {
 	err = eachPage(ctx, b, keyRecordPrefix(id), "", func(page []objectstore.Info) error {
 		for _, o := range page {
-			if n, ok := parseHex(strings.TrimPrefix(o.Key, keyRecordPrefix(id))); ok && o.Key == keyRecordKey(id, n) {
+			if n, ok := format.ParseHex(strings.TrimPrefix(o.Key, keyRecordPrefix(id))); ok && o.Key == keyRecordKey(id, n) {
 				all = append(all, n)
 			}
 		}

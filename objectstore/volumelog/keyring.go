@@ -4,13 +4,17 @@ import (
 	"encoding/hex"
 	"slices"
 	"sync/atomic"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // MasterKey wraps the data keys of volumes. It must be random.
-type MasterKey [keyBytes]byte
+type MasterKey [format.KeyBytes]byte
 
 // ID returns the key's fingerprint, which is not secret.
-func (k MasterKey) ID() string { return hex.EncodeToString(derive(k[:], nil, "master key id")[:8]) }
+func (k MasterKey) ID() string {
+	return hex.EncodeToString(format.Derive(k[:], nil, "master key id")[:8])
+}
 
 // String returns the ID, which keeps the key out of logs.
 func (k MasterKey) String() string { return k.ID() }

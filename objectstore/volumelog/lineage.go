@@ -9,15 +9,17 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // This file reads a log's lineage from a bucket. Package lineage draws the conclusions.
 
-func (w Identity) id() lineage.Writer { return lineage.WriterOf(w.Nonce) }
+func id(w Identity) lineage.Writer { return lineage.WriterOf(w.Nonce) }
 
 // termOf returns what an open or data object shows of its writer's term.
 func termOf(h *Header) lineage.Term {
-	t := lineage.Term{Epoch: h.Epoch, Generation: h.Generation, Writer: h.Writer.id(), Node: h.Writer.Node, Substitute: h.Writer.Node == toolNode}
+	t := lineage.Term{Epoch: h.Epoch, Generation: h.Generation, Writer: id(h.Writer), Node: h.Writer.Node, Substitute: h.Writer.Node == toolNode}
 	if h.Seq <= 1 && h.FirstLSN > 0 && !t.Substitute {
 		t.Kept, t.KeptKnown = h.FirstLSN-1, true
 	}
@@ -31,12 +33,12 @@ func ownerOf(m *Manifest) *Header {
 
 // Point returns the state that the receipt stands for.
 func (r Receipt) Point() lineage.Point {
-	return lineage.Point{Epoch: r.Position.Epoch, Generation: r.Generation, Writer: r.Writer.id(), LSN: r.LSN}
+	return lineage.Point{Epoch: r.Position.Epoch, Generation: r.Generation, Writer: id(r.Writer), LSN: r.LSN}
 }
 
 // lineage returns the terms that the owner knows, ending with its own.
 func (u Uploaded) lineage() lineage.Lineage {
-	own := lineage.Term{Epoch: u.Epoch, Generation: u.Generation, Writer: u.Writer.id()}
+	own := lineage.Term{Epoch: u.Epoch, Generation: u.Generation, Writer: id(u.Writer)}
 	if u.terms.Last().At(0) == own.At(0) {
 		return u.terms
 	}
@@ -113,7 +115,7 @@ func (w *walker) readLineage(ctx context.Context, from, through uint64) (l linea
 			if e.first == nil && e.epoch > max(from, 1) {
 				l = l.Append(lineage.Term{Epoch: e.epoch, Generation: l.Last().Generation, Illegible: true})
 			} else if e.first != nil {
-				closed.to, closed.temporary = e.first.nextEpoch(), closed.temporary || e.first.hidesOpen()
+				closed.to, closed.temporary = format.NextEpoch(e.first), closed.temporary || hidesOpen(e.first)
 			}
 			continue
 		}
@@ -145,7 +147,7 @@ type epochRemains struct {
 func (w *walker) readEpoch(ctx context.Context, epoch uint64) (e epochRemains, err error) {
 	e.epoch = epoch
 	e.first, err = readHeader(ctx, w.b, w.id, Position{Epoch: epoch}, -1)
-	h, hidden := e.first, err == nil && e.first.hidesOpen()
+	h, hidden := e.first, err == nil && hidesOpen(e.first)
 	if hidden || unreadable(err) {
 		if err := w.refresh(ctx); err != nil { // a checkpoint may be all that is left of the epoch
 			return e, err
@@ -179,7 +181,7 @@ func (w *walker) readLaterEpoch(ctx context.Context, after uint64) (e epochRemai
 			return err
 		}
 		if e, err = w.readEpoch(ctx, epoch); err == nil && e.first == nil {
-			return confirm(ctx, w.b, key)
+			return request.Confirm(ctx, w.b, key)
 		}
 		return err
 	})
@@ -194,7 +196,7 @@ func (w *walker) recoverKept(ctx context.Context, previous lineage.Term, t *line
 	}
 	fence, err := lastFence(ctx, w.b, w.id, previous.Epoch)
 	if fence != nil {
-		*t = t.AfterFence(fence.Writer.id(), fence.LastLSN)
+		*t = t.AfterFence(id(fence.Writer), fence.LastLSN)
 	}
 	return err
 }

@@ -40,7 +40,7 @@ func TestMissingEvidenceIsNoConsent(t *testing.T) {
 		if !errors.Is(err, ErrBadCopy) || !maps.EqualFunc(first.objs, copied.objs, bytes.Equal) {
 			t.Fatalf("with %v left, the copy was not refused: %v", source.keys("/log/"), err)
 		}
-		if repaired, _ := (&Pair{From: source, To: copied}).RepairSource(ctx, id, LogKey(id, Position{1, 3})); repaired {
+		if repaired, _ := (&Pair{From: source, To: copied}).RepairSource(ctx, id, LogKey(id, Position{Epoch: 1, Seq: 3})); repaired {
 			t.Fatalf("with %v left, a discarded write was put back", source.keys("/log/"))
 		}
 	}
@@ -59,7 +59,7 @@ func TestReadFork(t *testing.T) {
 	check(Fork{a.Identity(), false, math.MaxUint64})
 	r, _ := restore(t, b, id, "r")
 	r.puts(2)
-	for _, lost := range []Position{{2, 0}, {2, 1}, {1, 3}} { // each names the LSN that the restore kept
+	for _, lost := range []Position{{Epoch: 2, Seq: 0}, {Epoch: 2, Seq: 1}, {Epoch: 1, Seq: 3}} { // each names the LSN that the restore kept
 		check(Fork{a.Identity(), true, 2})
 		wantErr(t, b.Delete(ctx, LogKey(id, lost)), nil)
 	}
@@ -98,7 +98,7 @@ func TestRecordedLineageOutlivesOpenObjects(t *testing.T) {
 	if n := len(b.body(LogKey(id, Position{Epoch: terms}))); n != HeaderBlock {
 		t.Errorf("an open object of %d bytes", n)
 	}
-	oldest, last := Position{Epoch: terms - lineage.MaxTerms + 1}, Position{terms, 1}
+	oldest, last := Position{Epoch: terms - lineage.MaxTerms + 1}, Position{Epoch: terms, Seq: 1}
 	for _, key := range b.keys("/log/") {
 		if at := ParseKey(key).Log; at != oldest && at != last {
 			wantErr(t, b.Delete(ctx, key), nil)

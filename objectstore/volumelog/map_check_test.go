@@ -7,12 +7,14 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 // checkWhole is what a MapChecker must agree with.
 func checkWhole(r *stackRig, m *Manifest) (map[Position]bool, error) {
 	objects := map[Position]bool{}
-	return objects, addReferences(ctx, r.b, m, objects)
+	return objects, layers.AddReferences(ctx, r.b, m, objects)
 }
 
 func TestCheckerFindsWhatWholeReadsFind(t *testing.T) {
@@ -24,7 +26,7 @@ func TestCheckerFindsWhatWholeReadsFind(t *testing.T) {
 			m := *all[2+r.rng.IntN(len(all)-2)]
 			switch r.rng.IntN(6) {
 			case 0:
-				m.digest++
+				format.SumsOf(&m).Digest++
 			case 1:
 				m.Entries++
 			case 2:
@@ -39,7 +41,7 @@ func TestCheckerFindsWhatWholeReadsFind(t *testing.T) {
 			all = append(all, &m)
 		}
 		for round := range 4 {
-			for _, c := range []*MapChecker{r.store.NewChecker(r.b), newMemoryChecker(r.b), NewLayerStore(noFiles{}, 0).NewChecker(r.b)} {
+			for _, c := range []*MapChecker{r.store.NewChecker(r.b), layers.NewMemoryChecker(r.b), NewLayerStore(layers.NoFiles{}, 0).NewChecker(r.b)} {
 				for i, m := range all {
 					got, err := c.Check(ctx, m)
 					want, wantErr := checkWhole(r, m)
@@ -52,7 +54,7 @@ func TestCheckerFindsWhatWholeReadsFind(t *testing.T) {
 				c.Close()
 			}
 			keys := all[7+r.rng.IntN(16)].PartKeys()
-			noError(t, r.b.Delete(ctx, keys[r.rng.IntN(len(keys)/layerCopies)*layerCopies:][:1+round%2]...))
+			noError(t, r.b.Delete(ctx, keys[r.rng.IntN(len(keys)/format.LayerCopies)*format.LayerCopies:][:1+round%2]...))
 		}
 	}
 	if damaged < 100 {
@@ -64,21 +66,21 @@ func TestCheckerReadsEachLayerOnce(t *testing.T) {
 	r := newStackRig(t, 1, 20000)
 	r.object(len(r.sectors), 1, true)
 	var all []*Manifest
-	layers := map[Layer]bool{}
+	seen := map[Layer]bool{}
 	var stored int64
 	for range 24 {
 		all = append(all, r.snapshot())
 		r.object(4, 1, true)
-		for _, l := range r.base.m.Layers {
-			if !layers[l] {
-				layers[l], stored = true, stored+int64(l.Bytes)
+		for _, l := range r.base.Manifest().Layers {
+			if !seen[l] {
+				seen[l], stored = true, stored+int64(l.Bytes)
 			}
 		}
 	}
-	for copies := range int64(layerCopies) {
+	for copies := range int64(format.LayerCopies) {
 		b, store := &mapDownloads{Bucket: r.b}, NewLayerStore(layerDir(t.TempDir()), 0)
 		c := store.NewChecker(b)
-		if copies++; copies == layerCopies {
+		if copies++; copies == format.LayerCopies {
 			c.OnRepair = func(int, error) {}
 		}
 		for _, m := range all {
@@ -88,7 +90,7 @@ func TestCheckerReadsEachLayerOnce(t *testing.T) {
 		if c.Close(); b.bytes.Load() != copies*stored {
 			t.Errorf("%d bytes downloaded for %d copies of %d", b.bytes.Load(), copies, stored)
 		}
-		if blocks := int64(all[0].Entries) / groupEntries; store.Stats().FileReads > 8*blocks {
+		if blocks := int64(all[0].Entries) / layers.GroupEntries; store.Stats().FileReads > 8*blocks {
 			t.Errorf("%d blocks decoded for 24 snapshots of a map of %d", store.Stats().FileReads, blocks)
 		}
 	}
@@ -106,9 +108,9 @@ func TestRollbackCheckFindsLostLayers(t *testing.T) {
 		noError(t, current.Fill(ctx))
 		r.object(20, 1, true)
 		target := r.snapshot()
-		noError(t, r.b.Delete(ctx, slices.Collect(slices.Chunk(target.Layers[lost.layer].Keys(), layerCopies))[lost.object]...))
+		noError(t, r.b.Delete(ctx, slices.Collect(slices.Chunk(target.Layers[lost.layer].Keys(), format.LayerCopies))[lost.object]...))
 		c := r.store.NewChecker(r.b)
-		wantErr(t, c.CheckRollback(ctx, target, nil, current), objectstore.ErrNotFound)
+		wantErr(t, CheckRollback(ctx, c, target, nil, current), objectstore.ErrNotFound)
 		c.Close()
 		current.Release()
 	}

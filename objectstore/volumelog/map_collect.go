@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // CollectCheckpoints deletes all but the newest two checkpoints of the volume, and the older parts
@@ -34,7 +36,7 @@ func (w *Writer) CollectCheckpoints(ctx context.Context) (deleted int, err error
 		}
 	}
 	remove := func(keys []string) error {
-		for batch := range slices.Chunk(keys, listMax) {
+		for batch := range slices.Chunk(keys, request.ListMax) {
 			if err := b.Delete(ctx, batch...); err != nil {
 				return fmt.Errorf("volumelog: delete old checkpoints: %w", err)
 			}
@@ -46,11 +48,11 @@ func (w *Writer) CollectCheckpoints(ctx context.Context) (deleted int, err error
 	if err := remove(obsolete); err != nil {
 		return deleted, err
 	}
-	err = eachPage(ctx, b, partPrefix(w.id), "", func(page []objectstore.Info) error {
+	err = eachPage(ctx, b, format.PartPrefix(w.id), "", func(page []objectstore.Info) error {
 		var keys []string
 		for _, o := range page {
-			name := strings.TrimPrefix(o.Key, partPrefix(w.id))
-			if p, ok := parsePosition(name[:min(len(name), 2*hexDigits+1)]); ok && p.Before(older) && !needed[o.Key] {
+			name := strings.TrimPrefix(o.Key, format.PartPrefix(w.id))
+			if p, ok := parsePosition(name[:min(len(name), 2*format.HexDigits+1)]); ok && p.Before(older) && !needed[o.Key] {
 				keys = append(keys, o.Key)
 			}
 		}

@@ -12,12 +12,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/objectstore"
-)
-
-const (
-	rangeEntries = 16384  // in a map part
-	usageEntries = 131072 // in a usage part
-	partWindow   = 16     // parts in transfer at once
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // MapOptions configures WriteMap.
@@ -36,12 +33,12 @@ func (w *Writer) WriteMap(ctx context.Context, c Checkpoint, entries iter.Seq2[E
 		return nil, err
 	}
 	puts, putCtx := errgroup.WithContext(ctx)
-	puts.SetLimit(partWindow)
+	puts.SetLimit(request.PartWindow)
 	mw := mapWriter{b: steady(w.b), m: m, puts: puts, next: PartRef{Volume: w.id, Position: c.Position, Attempt: m.Attempt}}
 	err = mw.write(putCtx, entries)
 	if err = cmp.Or(puts.Wait(), err); err != nil {
 		if errors.Is(err, objectstore.ErrFull) {
-			abandon(ctx, mw.b, m.PartKeys())
+			layers.Abandon(ctx, mw.b, m.PartKeys())
 		}
 		return nil, err
 	}
@@ -66,12 +63,12 @@ func (w *Writer) newMap(c Checkpoint, o MapOptions) (*Manifest, error) {
 }
 
 // tally checks the entries of m's whole map as they pass, and counts them in m and in live.
-func (m *Manifest) tally(entries entrySeq, live map[Position]uint64) entrySeq {
-	return entriesFrom(func(visit func(Entry) error) error {
+func tally(m *Manifest, entries layers.EntrySeq, live map[Position]uint64) layers.EntrySeq {
+	return layers.EntriesFrom(func(visit func(Entry) error) error {
 		var end uint64
 		for e, err := range entries {
 			if err == nil {
-				err = m.validateEntry(&e, end)
+				err = format.ValidateEntry(m, &e, end)
 			}
 			if err == nil {
 				err = visit(e)
@@ -79,34 +76,13 @@ func (m *Manifest) tally(entries entrySeq, live map[Position]uint64) entrySeq {
 			if err != nil {
 				return err
 			}
-			end, m.Entries, m.LiveBytes = e.end(), m.Entries+1, m.LiveBytes+addUsage(live, &e)
+			end, m.Entries, m.LiveBytes = e.End(), m.Entries+1, m.LiveBytes+layers.AddUsage(live, &e)
 			if m.Layered {
-				m.digest.add(&e)
+				format.SumsOf(m).Digest.Add(&e)
 			}
 		}
 		return nil
 	})
-}
-
-// inChunks calls store with the entries of each map part.
-func inChunks(ctx context.Context, entries entrySeq, size int, store func([]Entry)) error {
-	var pending []Entry
-	for e, err := range entries {
-		if err == nil && len(pending) == size {
-			if err = ctx.Err(); err == nil {
-				store(pending)
-			}
-			pending = pending[:0]
-		}
-		if err != nil {
-			return err
-		}
-		pending = append(pending, e)
-	}
-	if len(pending) > 0 {
-		store(pending)
-	}
-	return nil
 }
 
 // mapWriter cuts the entries of one manifest into parts and uploads them.
@@ -117,27 +93,19 @@ type mapWriter struct {
 	next PartRef // the name of the next part
 }
 
-func (w *mapWriter) write(ctx context.Context, entries entrySeq) error {
+func (w *mapWriter) write(ctx context.Context, entries layers.EntrySeq) error {
 	live := map[Position]uint64{}
-	if err := inChunks(ctx, w.m.tally(entries, live), rangeEntries, func(chunk []Entry) { w.addRange(ctx, chunk) }); err != nil {
+	if err := layers.InChunks(ctx, tally(w.m, entries, live), layers.RangeEntries, func(chunk []Entry) { w.addRange(ctx, chunk) }); err != nil {
 		return err
 	}
-	for chunk := range slices.Chunk(sortedUse(live), usageEntries) {
-		w.m.Usage = append(w.m.Usage, w.store(ctx, encodeUsage(chunk), len(chunk)))
+	for chunk := range slices.Chunk(layers.SortedUse(live), layers.UsageEntries) {
+		w.m.Usage = append(w.m.Usage, w.store(ctx, format.EncodeUsage(chunk), len(chunk)))
 	}
 	return nil
 }
 
-// abandon deletes the parts of a map that will get no manifest. Otherwise the retries in a full
-// store would take all room that is freed. Collection deletes what is left after an error.
-func abandon(ctx context.Context, b objectstore.Bucket, keys []string) {
-	for batch := range slices.Chunk(keys, listMax) {
-		_ = b.Delete(ctx, batch...)
-	}
-}
-
 func (w *mapWriter) addRange(ctx context.Context, entries []Entry) {
-	p, last := w.store(ctx, encodeRange(entries), len(entries)), entries[len(entries)-1]
+	p, last := w.store(ctx, format.EncodeRange(entries), len(entries)), entries[len(entries)-1]
 	p.Start, p.End = entries[0].Offset, last.Offset+last.Length
 	w.m.Ranges = append(w.m.Ranges, p)
 }
@@ -154,13 +122,4 @@ func (w *mapWriter) store(ctx context.Context, body []byte, entries int) PartRef
 		return nil
 	})
 	return p
-}
-
-// addUsage counts the payload that e refers to, and returns its size.
-func addUsage(live map[Position]uint64, e *Entry) uint64 {
-	n := payloadBytes(e.Kind, e.Length, e.BlockLength)
-	if n > 0 {
-		live[e.Location.Position()] += n
-	}
-	return n
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 func mixedEntries(t testing.TB, n int) (entries []Entry) {
@@ -27,7 +29,7 @@ func mixedEntries(t testing.TB, n int) (entries []Entry) {
 
 func TestCheckpointsHaveTheirOwnParts(t *testing.T) {
 	b := newMemBucket()
-	o, entries := attach3(t, b, uuid.New(), false, true), mixedEntries(t, rangeEntries+99)
+	o, entries := attach3(t, b, uuid.New(), false, true), mixedEntries(t, layers.RangeEntries+99)
 	var m, older *Manifest
 	for round := range 4 {
 		o.puts(3)
@@ -56,7 +58,7 @@ func TestCheckpointsHaveTheirOwnParts(t *testing.T) {
 	live := map[Position]uint64{}
 	read := func(e Entry) error {
 		got = append(got, e)
-		addUsage(live, &e)
+		layers.AddUsage(live, &e)
 		return nil
 	}
 	noError(t, ReadCheckpoint(ctx, b, m, read))
@@ -65,7 +67,7 @@ func TestCheckpointsHaveTheirOwnParts(t *testing.T) {
 	}
 
 	entries[0].LSN ^= 1
-	b.set(m.Ranges[0].Key(), encodeRange(entries[:m.Ranges[0].Entries]))
+	b.set(m.Ranges[0].Key(), format.EncodeRange(entries[:m.Ranges[0].Entries]))
 	wantErr(t, ReadCheckpoint(ctx, b, m, read), objectstore.ErrCorrupt)
 }
 
@@ -83,19 +85,19 @@ func TestFormerOwnerLeavesItsSuccessorsCheckpoints(t *testing.T) {
 }
 
 func FuzzDecodeParts(f *testing.F) {
-	f.Add(encodeRange(mixedEntries(f, 9))[envelopeBytes:], uint32(9))
-	f.Add(encodeUsage([]objectUse{{Position{1, 2}, sector}})[envelopeBytes:], uint32(1))
-	m := &Manifest{Position: Position{9, 9}, LSN: 1000, Attributes: testAttributes}
+	f.Add(format.EncodeRange(mixedEntries(f, 9))[format.EnvelopeBytes:], uint32(9))
+	f.Add(format.EncodeUsage([]format.ObjectUse{{Position: Position{Epoch: 1, Seq: 2}, Bytes: sector}})[format.EnvelopeBytes:], uint32(1))
+	m := &Manifest{Position: Position{Epoch: 9, Seq: 9}, LSN: 1000, Attributes: testAttributes}
 	f.Fuzz(func(t *testing.T, b []byte, n uint32) {
 		p := &PartRef{Entries: n, End: m.SizeBytes}
-		usage := usageChecker{before: m.Position}
-		if err := usage.add(p, b); err != nil {
+		usage := layers.UsageChecker{Before: m.Position}
+		if err := usage.Add(p, b); err != nil {
 			checkError(t, err)
-		} else if got := usage.decode(); len(got) != int(n) {
+		} else if got := usage.Decode(); len(got) != int(n) {
 			t.Fatalf("%d usage entries instead of %d", len(got), n)
 		}
 		decode := func(b []byte) (all []Entry, err error) {
-			err = decodeRange(m, p, b, func(e Entry) error {
+			err = format.DecodeRange(m, p, b, func(e Entry) error {
 				all = append(all, e)
 				return nil
 			})
@@ -105,7 +107,7 @@ func FuzzDecodeParts(f *testing.F) {
 		if checkError(t, err); err != nil || n == 0 {
 			return
 		}
-		if again, err := decode(encodeRange(entries)[envelopeBytes:]); err != nil || !slices.Equal(again, entries) {
+		if again, err := decode(format.EncodeRange(entries)[format.EnvelopeBytes:]); err != nil || !slices.Equal(again, entries) {
 			t.Fatalf("entries changed in a round trip: %v", err)
 		}
 		if _, err := decode(b[:len(b)-1]); err == nil {

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 const (
@@ -262,7 +263,7 @@ func (m *Copier) compareListings(ctx context.Context, id uuid.UUID, source, copi
 // checkAttempts returns errDiffers for a key that differs between the buckets, unless both hold a
 // manifest of the same state. A late put can store a second attempt after the first was collected.
 func (m *Copier) checkAttempts(ctx context.Context, id uuid.UUID, key string) error {
-	if !strings.HasPrefix(key, checkpointPrefix(id)) && !strings.HasPrefix(key, snapshotPrefix(id)) {
+	if !strings.HasPrefix(key, checkpointPrefix(id)) && !strings.HasPrefix(key, format.SnapshotPrefix(id)) {
 		return errDiffers(key)
 	}
 	var copied *Manifest
@@ -270,7 +271,7 @@ func (m *Copier) checkAttempts(ctx context.Context, id uuid.UUID, key string) er
 	if err == nil {
 		copied, err = readManifestAt(ctx, m.To, key, nil)
 	}
-	if unreadable(err) || err == nil && !original.sameState(copied) {
+	if unreadable(err) || err == nil && !sameState(original, copied) {
 		return errDiffers(key)
 	}
 	return err

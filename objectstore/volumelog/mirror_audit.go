@@ -6,6 +6,9 @@ import (
 	"strings"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // Lacks returns those of a volume's keys that the copy does not have. It lists from each key on, so
@@ -15,7 +18,7 @@ func (b *Pair) Lacks(ctx context.Context, id uuid.UUID, keys []string) (missing 
 	keys = slices.Sorted(slices.Values(keys))
 	for after := ""; len(keys) > 0; {
 		prefix := volumePrefix(id) + strings.SplitAfterN(strings.TrimPrefix(keys[0], volumePrefix(id)), "/", 2)[0]
-		limit := min(listMax, len(keys)+min(len(keys)-1, slack))
+		limit := min(request.ListMax, len(keys)+min(len(keys)-1, slack))
 		page, err := steady(b.To).List(ctx, prefix, max(after, shortlyBefore(keys[0])), limit)
 		if err != nil {
 			return nil, about("list", prefix, err)
@@ -45,6 +48,6 @@ func shortlyBefore(key string) string {
 
 // Continues reports, with one request, whether the copy's log has an object at end or later.
 func (b *Pair) Continues(ctx context.Context, id uuid.UUID, end Position) (bool, error) {
-	page, err := steady(b.To).List(ctx, logPrefix(id), justBefore(id, end), fetchWindow) // thinned versions come first
+	page, err := steady(b.To).List(ctx, logPrefix(id), format.JustBefore(id, end), fetchWindow) // thinned versions come first
 	return len(page) > 0 && page[len(page)-1].Key >= LogKey(id, end), err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 // A copy crosses a collected part of the log by a checkpoint. Neither may come first: objects beyond
@@ -28,7 +29,7 @@ var toolNode = uuid.MustParse("00000000-0000-4000-8000-000000000001")
 var tempFencer = Identity{Node: toolNode, Nonce: toolNode}
 
 // hidesOpen reports whether h is a temporary fence on the key of an open object.
-func (h *Header) hidesOpen() bool { return h.Seq == 0 && h.Writer == tempFencer }
+func hidesOpen(h *Header) bool { return h.Seq == 0 && h.Writer == tempFencer }
 
 // crossing is a checkpoint of the source that the copy lacks, and the objects that it needs.
 type crossing struct {
@@ -62,7 +63,7 @@ func (u *updater) bridge(ctx context.Context) error {
 	if lacks := u.firstAbsent(c, func(key string) bool { return fenced[key] || u.p.skipped[key] }); lacks != "" {
 		return u.halt(fmt.Errorf("the source is damaged: %s is corrupt", lacks))
 	}
-	if key := announcedPrefix(id) + at.path(); len(fenced) > 0 {
+	if key := announcedPrefix(id) + at.Path(); len(fenced) > 0 {
 		if err := putMark(ctx, u.To, key, "this checkpoint may arrive"); err != nil {
 			return err
 		}
@@ -121,7 +122,7 @@ func (u *updater) readCrossing(ctx context.Context, key string) (*crossing, erro
 		return nil, err
 	}
 	c := &crossing{m, map[Position]bool{}}
-	if err := addReferences(ctx, u.To, m, c.required); err != nil {
+	if err := layers.AddReferences(ctx, u.To, m, c.required); err != nil {
 		return nil, err
 	}
 	maps.DeleteFunc(c.required, func(p Position, _ bool) bool {
@@ -217,7 +218,7 @@ func (u *updater) continues(c *crossing, h *Header) bool {
 	if h.Kind == KindOpen && (len(u.p.tempFences) > 0 || !u.joins(h)) {
 		return false
 	}
-	if !h.replacesMap() && len(h.Snapshots.All()) == 0 {
+	if !replacesMap(h) && len(h.Snapshots.All()) == 0 {
 		return true
 	}
 	// A snapshot that has come and gone since the last update may have been collected.
@@ -225,7 +226,7 @@ func (u *updater) continues(c *crossing, h *Header) bool {
 	for _, s := range slices.Concat(c.manifest.Snapshots.All(), u.w.snapshots.All()) {
 		kept[s.Position] = true
 	}
-	if h.replacesMap() && !kept[h.Snapshots.Base.Position] {
+	if replacesMap(h) && !kept[h.Snapshots.Base.Position] {
 		return false
 	}
 	return !slices.ContainsFunc(h.Snapshots.All(), func(s Snapshot) bool { return !kept[s.Position] })
@@ -268,7 +269,7 @@ func (m *Copier) removeTempFences(ctx context.Context, p *copyPlan) error {
 		keys = append(keys, LogKey(p.ID, at))
 	}
 	for _, at := range p.announced() {
-		keys = append(keys, announcedPrefix(p.ID)+at.path())
+		keys = append(keys, announcedPrefix(p.ID)+at.Path())
 	}
 	p.tempFences = nil
 	return deleteKeys(ctx, m.To, keys)

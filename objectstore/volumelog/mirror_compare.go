@@ -9,6 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // oldLog is the part of a large copy's log that precedes its second newest checkpoint. No update walks
@@ -24,11 +26,11 @@ type oldLog struct {
 }
 
 func (l *oldLog) has(p Position) bool {
-	return l.matched[Position{p.Epoch, p.Seq / 64}]>>(p.Seq%64)&1 != 0
+	return l.matched[Position{Epoch: p.Epoch, Seq: p.Seq / 64}]>>(p.Seq%64)&1 != 0
 }
 
 func (l *oldLog) add(p Position, o objectstore.Info) {
-	l.matched[Position{p.Epoch, p.Seq / 64}] |= 1 << (p.Seq % 64)
+	l.matched[Position{Epoch: p.Epoch, Seq: p.Seq / 64}] |= 1 << (p.Seq % 64)
 	if l.count++; !o.Modified.Before(l.newest.Modified) {
 		l.newest = o
 	}
@@ -45,8 +47,8 @@ func (m *Copier) listCopy(ctx context.Context, p *copyPlan) error {
 				older, newer = newer, at
 			}
 		}
-		last, through := page[len(page)-1].Key, justBefore(p.ID, older)
-		if m.Recheck || len(page) < listMax || last < logPrefix(p.ID) || last >= through {
+		last, through := page[len(page)-1].Key, format.JustBefore(p.ID, older)
+		if m.Recheck || len(page) < request.ListMax || last < logPrefix(p.ID) || last >= through {
 			return nil
 		}
 		p.old = oldLog{after: last, through: through, matched: map[Position]uint64{}}
@@ -68,11 +70,11 @@ func (m *Copier) listOld(ctx context.Context, p *copyPlan, upTo string) (err err
 		if l.after >= upTo {
 			return nil
 		}
-		if l.page, err = m.To.List(ctx, logPrefix(p.ID), l.after, listMax); err != nil {
+		if l.page, err = m.To.List(ctx, logPrefix(p.ID), l.after, request.ListMax); err != nil {
 			return about("list", logPrefix(p.ID), err)
 		}
-		if l.after = l.through; len(l.page) == listMax {
-			l.after = l.page[listMax-1].Key
+		if l.after = l.through; len(l.page) == request.ListMax {
+			l.after = l.page[request.ListMax-1].Key
 		}
 	}
 }
@@ -174,7 +176,7 @@ func listWindow(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from Po
 	if from.IsZero() {
 		err = eachVolumePage(ctx, b, id, take)
 	} else {
-		err = eachPage(ctx, b, volumePrefix(id), justBefore(id, from), take)
+		err = eachPage(ctx, b, volumePrefix(id), format.JustBefore(id, from), take)
 	}
 	if errors.Is(err, errWindowEnds) {
 		err = nil

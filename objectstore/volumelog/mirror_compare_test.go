@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 func TestComparisonKeepsOnlyTheDifferences(t *testing.T) {
@@ -22,7 +24,7 @@ func TestComparisonKeepsOnlyTheDifferences(t *testing.T) {
 		o.checkpoint()
 		to := cloneBucket(from)
 		for _, seq := range []int{5, 1050, n - 1} {
-			delete(to.objs, LogKey(id, Position{1, uint64(seq)}))
+			delete(to.objs, LogKey(id, Position{Epoch: 1, Seq: uint64(seq)}))
 		}
 		o.puts(2)
 		o.checkpoint() // it needs objects that the plan does not list
@@ -30,13 +32,13 @@ func TestComparisonKeepsOnlyTheDifferences(t *testing.T) {
 		m, had := &Mirror{From: from, To: to}, len(to.objs)
 		p, err := m.plan(ctx, id, new(wholeScope))
 		noError(t, err)
-		if len(p.present) > 20 || to.count("list") > n/listMax+6 {
+		if len(p.present) > 20 || to.count("list") > n/request.ListMax+6 {
 			t.Errorf("%d objects: %d keys kept, %d listings", n, len(p.present), to.count("list"))
 		}
 		if err := runMirror(t, m); err != nil || !sameBuckets(from, to) || int(m.Present.Load()) != had {
 			t.Errorf("%d objects: %d of %d found in the copy: %v", n, m.Present.Load(), had, err)
 		}
-		key := LogKey(id, Position{1, 1060})
+		key := LogKey(id, Position{Epoch: 1, Seq: 1060})
 		to.objs[key] = to.objs[key][:HeaderBlock+1]
 		if err := runMirror(t, m); !errors.Is(err, ErrBadCopy) {
 			t.Errorf("%d objects, one truncated: %v", n, err)
@@ -103,7 +105,7 @@ func TestDeletionsDoNotDependOnTheWindow(t *testing.T) {
 	before := cloneBucket(whole)
 	var keys []string
 	for seq := range uint64(200) {
-		if keys = append(keys, LogKey(id, Position{1, seq + 1})); seq%3 != 0 { // the source has the others again
+		if keys = append(keys, LogKey(id, Position{Epoch: 1, Seq: seq + 1})); seq%3 != 0 { // the source has the others again
 			delete(from.objs, keys[seq])
 		}
 	}

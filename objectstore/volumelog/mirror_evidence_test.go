@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // evidenceRig has a copy with a thinned object and its original, which the source has deleted.
@@ -89,7 +90,7 @@ func (r *evidenceRig) refusedPass() {
 
 func TestDeleterReadsEvidenceOnceAndOnlyWhenDue(t *testing.T) {
 	r := newEvidenceRig(t)
-	reads, err := r.pass(LogKey(r.o.id, Position{1, 2}))
+	reads, err := r.pass(LogKey(r.o.id, Position{Epoch: 1, Seq: 2}))
 	if err != nil || slices.Contains(reads, r.thinned) || r.to.body(r.original) == nil {
 		t.Fatalf("the deletion of another object has read %v: %v", reads, err)
 	}
@@ -99,7 +100,7 @@ func TestDeleterReadsEvidenceOnceAndOnlyWhenDue(t *testing.T) {
 		t.Fatalf("the original remains: %v", err)
 	}
 	for _, key := range reads {
-		if key == r.thinned || strings.HasPrefix(key, partPrefix(r.o.id)) || strings.HasPrefix(key, snapshotPrefix(r.o.id)) {
+		if key == r.thinned || strings.HasPrefix(key, format.PartPrefix(r.o.id)) || strings.HasPrefix(key, format.SnapshotPrefix(r.o.id)) {
 			t.Errorf("%s was read again", key)
 		}
 	}
@@ -113,7 +114,7 @@ func TestDeleterReadsEvidenceOnceAndOnlyWhenDue(t *testing.T) {
 func TestDeleterDistrustsReplacedEvidence(t *testing.T) {
 	for name, victim := range map[string]func(*evidenceRig) []string{
 		"thinned object": func(r *evidenceRig) []string { return []string{r.thinned} },
-		"layers":         func(r *evidenceRig) []string { return r.to.keys(partPrefix(r.o.id)) },
+		"layers":         func(r *evidenceRig) []string { return r.to.keys(format.PartPrefix(r.o.id)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newEvidenceRig(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // A parent's log releases a pin on evidence in the source. The copy may still have the clone, so it
@@ -24,7 +25,7 @@ import (
 func keptPinPrefix(id uuid.UUID) string { return volumePrefix(id) + "pinned/" }
 
 func keptPinKey(id uuid.UUID, p Pin) string {
-	return keptPinPrefix(id) + p.Snapshot.path() + "/" + p.Clone.String()
+	return keptPinPrefix(id) + p.Snapshot.Path() + "/" + p.Clone.String()
 }
 
 // parseKeptPin assumes that the snapshot inherits, which can only keep more data.
@@ -63,9 +64,9 @@ func pinsClone(pins []Pin, clone uuid.UUID) bool {
 	return slices.ContainsFunc(pins, func(p Pin) bool { return p.Clone == clone })
 }
 
-// holdsIn is the opposite of released, except that it cancels no clone.
-func (p Pin) holdsIn(ctx context.Context, b objectstore.Bucket) (bool, error) {
-	released, err := p.released(ctx, dryRun{b})
+// pinHoldsIn is the opposite of released, except that it cancels no clone.
+func pinHoldsIn(ctx context.Context, p Pin, b objectstore.Bucket) (bool, error) {
+	released, err := pinReleased(ctx, p, dryRun{b})
 	if unreadable(err) || errors.Is(err, errDryRun) {
 		return true, nil
 	}
@@ -81,7 +82,7 @@ func keepPin(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Pin) err
 	if found, err := Exists(ctx, b, p.Clone); err != nil || !found {
 		return err
 	}
-	if holds, err := p.holdsIn(ctx, b); err != nil || !holds {
+	if holds, err := pinHoldsIn(ctx, p, b); err != nil || !holds {
 		return err
 	}
 	return putKeptPin(ctx, b, id, p)
@@ -96,7 +97,7 @@ func KeepPins(ctx context.Context, b objectstore.Bucket, id uuid.UUID, current *
 
 // eachRelease visits the pins that a copy of a volume has, and its current table lacks.
 func eachRelease(ctx context.Context, b objectstore.Bucket, id uuid.UUID, current *SnapshotTable, visit func(Pin) error) error {
-	if manifests, err := b.List(ctx, snapshotPrefix(id), "", 1); len(manifests) == 0 {
+	if manifests, err := b.List(ctx, format.SnapshotPrefix(id), "", 1); len(manifests) == 0 {
 		return err
 	}
 	pins, err := readPins(ctx, b, id)
@@ -125,7 +126,7 @@ func (b *Pair) checkRelease(ctx context.Context, id uuid.UUID, p Pin) error {
 	if kept, err := exists(ctx, to, keptPinKey(id, p)); kept || err != nil {
 		return err
 	}
-	if holds, err := p.holdsIn(ctx, to); !holds || err != nil {
+	if holds, err := pinHoldsIn(ctx, p, to); !holds || err != nil {
 		return err
 	}
 	var err error
@@ -168,7 +169,7 @@ func (c *Collector) spareKeptPins(ctx context.Context, s *Survey, w Window) erro
 	var snapshots []Snapshot
 	released := map[string]bool{}
 	for _, p := range pins {
-		if holds, err := p.holdsIn(ctx, c.b); err != nil {
+		if holds, err := pinHoldsIn(ctx, p, c.b); err != nil {
 			return err
 		} else if !holds {
 			released[keptPinKey(id, p)] = true

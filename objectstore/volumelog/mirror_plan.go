@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // A scope says how much of a volume a plan covers.
@@ -86,7 +87,7 @@ func refersToObjects(id uuid.UUID, key string) bool {
 	if revision, isDisk := parsePosition(strings.TrimPrefix(key, diskPrefix(id))); isDisk {
 		return revision.Seq > 1
 	}
-	return strings.HasPrefix(key, checkpointPrefix(id)) || strings.HasPrefix(key, snapshotPrefix(id))
+	return strings.HasPrefix(key, checkpointPrefix(id)) || strings.HasPrefix(key, format.SnapshotPrefix(id))
 }
 
 func (p *copyPlan) isBeyondEnd(key string) bool {
@@ -223,13 +224,13 @@ func (s *tailScope) compared(p *copyPlan, source map[string]objectstore.Info) ma
 func (s *tailScope) covers(p *copyPlan, key string) bool {
 	if at := ParseKey(key).Log; !at.IsZero() {
 		// An interrupted update may have left holes among the copy's last objects.
-		settled := Position{s.last.Epoch, s.last.Seq - min(s.last.Seq, mirrorParallel)}
+		settled := Position{Epoch: s.last.Epoch, Seq: s.last.Seq - min(s.last.Seq, mirrorParallel)}
 		afterCopy := len(p.tempFences) > 0 || at.Seq == 0 || settled.Before(at)
 		beforeEnd := s.until.IsZero() || at.Before(s.until)
 		return afterCopy && beforeEnd
 	}
 	role, at := roleOf(p.ID, key)
-	ofMap := role == RolePart || strings.HasPrefix(key, snapshotPrefix(p.ID))
+	ofMap := role == RolePart || strings.HasPrefix(key, format.SnapshotPrefix(p.ID))
 	forSnapshot := ofMap && at.Before(s.until)
 	forCheckpoint := !p.checkpoint.IsZero() && !p.checkpoint.Before(at)
 	return s.until.IsZero() || forSnapshot || forCheckpoint

@@ -26,7 +26,7 @@ func readReceipt(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (end R
 		return Receipt{}, err
 	}
 	if w.onFence(w.pos); end.Position.Epoch < h.Epoch {
-		end = Receipt{id, h.Writer, h.Generation, Position{h.Epoch, 1}, h.LastLSN, h.Time.UTC()}
+		end = Receipt{id, h.Writer, h.Generation, Position{Epoch: h.Epoch, Seq: 1}, h.LastLSN, h.Time.UTC()}
 	} else if err == nil {
 		return end, nil
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // A purge leaves the volume's fences, and the snapshots that clones need. The fences still tell
@@ -43,7 +44,7 @@ func (b *Pair) purgedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
 	to := steady(b.To)
 	w := &walker{b: to, id: id}
 	h, err := w.newestOwner(ctx)
-	if h == nil || h.Epoch == 1 || h.isOrigin() { // a volume has one creator
+	if h == nil || h.Epoch == 1 || isOrigin(h) { // a volume has one creator
 		return h, err
 	}
 	previous, err := w.earlierEpoch(ctx, h.Epoch)
@@ -51,7 +52,7 @@ func (b *Pair) purgedOwner(ctx context.Context, id uuid.UUID) (*Header, error) {
 		return nil, err
 	}
 	fence, err := lastFence(ctx, to, id, previous)
-	if fence == nil || fence.nextEpoch() != h.Epoch || fence.Writer == tempFencer {
+	if fence == nil || format.NextEpoch(fence) != h.Epoch || fence.Writer == tempFencer {
 		return nil, err
 	}
 	if same, err := sameObject(ctx, steady(b.From), to, LogKey(id, fence.Position())); err != nil {
@@ -114,7 +115,7 @@ func (b *Pair) graftRemains(ctx context.Context, id uuid.UUID) error {
 	c := &crossing{&Manifest{Snapshots: new(SnapshotTable)}, map[Position]bool{}}
 	var pins []Pin
 	for _, pin := range t.Pins {
-		if holds, err := pin.holdsIn(ctx, m.From); err != nil {
+		if holds, err := pinHoldsIn(ctx, pin, m.From); err != nil {
 			return err
 		} else if holds {
 			pins = append(pins, pin)

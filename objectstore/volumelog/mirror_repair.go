@@ -14,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // maxStoredBytes exceeds the size of any object of a volume.
@@ -40,9 +41,9 @@ func checkStored(id uuid.UUID, key string, body []byte) error {
 	if strings.HasPrefix(key, unreadablePrefix(id)) && !strings.HasPrefix(key, damagePrefix(id)) || strings.HasPrefix(key, keptPinPrefix(id)) {
 		return nil // a marker has no content
 	}
-	magic := string(body[:min(len(body), len(magicLog))])
-	if magic != magicLog {
-		_, err := unsealWhole(body, magic, maxStoredBytes)
+	magic := string(body[:min(len(body), len(format.MagicLog))])
+	if magic != format.MagicLog {
+		_, err := format.UnsealWhole(body, magic, maxStoredBytes)
 		return err
 	}
 	h, err := VerifyObject(slices.Clone(body))

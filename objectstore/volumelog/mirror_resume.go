@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Gap is an owner's state of a volume, for a copy that lacks part of its log.
@@ -90,7 +91,7 @@ func BridgeGap(ctx context.Context, b objectstore.Bucket, id uuid.UUID, g Gap) (
 	if err != nil {
 		return 0, err
 	}
-	open.setKey(key)
+	format.SetKey(open, key)
 	body, err := encodeMark(open)
 	if err == nil {
 		err = putOnce(ctx, b, LogKey(id, open.Position()), body)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Pair is a bucket and a copy of it that a gateway keeps current. Its methods need no encryption
@@ -299,14 +300,14 @@ type Key struct {
 
 // ParseKey parses any key of a bucket.
 func ParseKey(key string) (k Key) {
-	name, _, _ := strings.Cut(strings.TrimPrefix(key, volumesPrefix), "/")
+	name, _, _ := strings.Cut(strings.TrimPrefix(key, format.VolumesPrefix), "/")
 	id, err := uuid.Parse(name)
 	if err != nil || !strings.HasPrefix(key, volumePrefix(id)) {
 		return k
 	}
 	if p, inLog := parsePosition(strings.TrimPrefix(key, logPrefix(id))); inLog {
 		k.Log = p
-	} else if p, found := parsePosition(strings.TrimPrefix(key, snapshotPrefix(id))); found {
+	} else if p, found := parsePosition(strings.TrimPrefix(key, format.SnapshotPrefix(id))); found {
 		k.Snapshot = p
 	}
 	k.Volume, k.Tombstone, k.Deletion = id, key == tombstoneKey(id), strings.HasPrefix(key, deletionPrefix(id))

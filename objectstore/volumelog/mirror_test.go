@@ -52,7 +52,7 @@ func TestMirrorResumes(t *testing.T) {
 
 func TestMirrorRefusesAnotherHistory(t *testing.T) {
 	from, id := mirrorSource(t)
-	key := LogKey(id, Position{1, 2})
+	key := LogKey(id, Position{Epoch: 1, Seq: 2})
 	for name, change := range map[string]func(*memBucket){
 		"restored there": func(b *memBucket) { restore(t, b, id, "b") },
 		"truncated":      func(b *memBucket) { b.objs[key] = b.objs[key][:HeaderBlock] },
@@ -75,7 +75,7 @@ func TestMirrorOfADamagedSource(t *testing.T) {
 	intact, id := mirrorSource(t)
 	other, _ := mirrorSource(t)
 	maps.Copy(intact.objs, other.objs)
-	key := LogKey(id, Position{1, 2})
+	key := LogKey(id, Position{Epoch: 1, Seq: 2})
 	for name, damage := range map[string]func(*memBucket){
 		"missing": func(b *memBucket) { delete(b.objs, key) },
 		"corrupt": func(b *memBucket) { b.objs[key][HeaderBlock] ^= 1 },
@@ -101,7 +101,7 @@ func TestMirrorLeavesOutUploadsInFlight(t *testing.T) {
 	o.puts(2)
 	wantErr(t, o.put(4, 4, 4), nil)
 	done, err := (&Mirror{From: from, To: to}).Run(t.Context())
-	if err != nil || done[0].Err != nil || done[0].LeftOut != 1 || to.objs[LogKey(id, Position{1, 4})] != nil {
+	if err != nil || done[0].Err != nil || done[0].LeftOut != 1 || to.objs[LogKey(id, Position{Epoch: 1, Seq: 4})] != nil {
 		t.Errorf("%+v, %v", done, err)
 	}
 }

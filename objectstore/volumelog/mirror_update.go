@@ -15,6 +15,7 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // errHalt ends an update early and leaves the copy restorable. The plan's Err says why, or the
@@ -59,7 +60,7 @@ func (u *updater) run(ctx context.Context) error {
 		}
 	}
 	// No reader looks at these until the log or a checkpoint refers to them.
-	for _, prefix := range []string{partPrefix(id), snapshotPrefix(id), unreadablePrefix(id), diskPrefix(id) + Position{1, 1}.path()} {
+	for _, prefix := range []string{format.PartPrefix(id), format.SnapshotPrefix(id), unreadablePrefix(id), diskPrefix(id) + Position{Epoch: 1, Seq: 1}.Path()} {
 		if err := u.copyWhere(ctx, func(key string) bool { return strings.HasPrefix(key, prefix) }); err != nil {
 			return err
 		}

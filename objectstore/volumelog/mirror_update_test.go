@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // shuffled lets parallel requests land in a random order, and calls check after each change.
@@ -102,7 +103,7 @@ func outrun(t *testing.T, collected bool) (from, earlier *memBucket, id uuid.UUI
 	o, _ = attach(t, from, id, want(2, 1, 9), "b")
 	o.overlapped(3)
 	if collected {
-		for lsn, at := range map[uint64]Position{7: {1, 7}, 11: {2, 2}} {
+		for lsn, at := range map[uint64]Position{7: {Epoch: 1, Seq: 7}, 11: {Epoch: 2, Seq: 2}} {
 			delete(o.img.entries, lsn)
 			from.set(LogKey(id, at), nil)
 		}
@@ -200,7 +201,7 @@ func TestUpdateLeavesARestoredCopyAlone(t *testing.T) {
 	from, to, id := outrun(t, true)
 	restored := sync.OnceFunc(func() { restore(t, to, id, "x") })
 	err := runMirror(t, &Mirror{To: to, From: getHook{from, func(key string) {
-		if key == LogKey(id, Position{2, 3}) { // the log is closed by now
+		if key == LogKey(id, Position{Epoch: 2, Seq: 3}) { // the log is closed by now
 			restored()
 		}
 	}}})
@@ -243,7 +244,7 @@ func TestUpdateAcceptsAnotherAttemptAtACheckpoint(t *testing.T) {
 		wantErr(t, err, nil)
 		m.Attempt = uuid.New()
 		change(m)
-		body, err := m.encodeSigned(nil)
+		body, err := format.EncodeSigned(m, nil)
 		wantErr(t, err, nil)
 		from.set(key, body)
 		err = runMirror(t, &Mirror{From: from, To: to, Recheck: true})
@@ -258,7 +259,7 @@ func syncOvertaken(t *testing.T, from, to *memBucket, id uuid.UUID) error {
 	failover := sync.OnceFunc(func() { attach(t, from, id, want(5, 1, 18), "d") })
 	pair := &Pair{To: to, Reserve: func(context.Context, int64) (func(), error) { return func() {}, nil }}
 	pair.From = getHook{from, func(key string) {
-		if key == LogKey(id, Position{2, 3}) {
+		if key == LogKey(id, Position{Epoch: 2, Seq: 3}) {
 			failover()
 		}
 	}}
@@ -285,7 +286,7 @@ func TestFormerOwnerReportsNoFirstCopy(t *testing.T) {
 func TestRepairOfACopyBeginsWithSnapshots(t *testing.T) {
 	from, to, id := outrun(t, true)
 	to.set(LogKey(id, Position{Epoch: 4}), from.body(LogKey(id, Position{Epoch: 4})))
-	snapshot := SnapshotKey(id, Position{4, 1})
+	snapshot := SnapshotKey(id, Position{Epoch: 4, Seq: 1})
 	from.set(snapshot, []byte("manifest"))
 	synctest.Test(t, func(t *testing.T) {
 		checked := &shuffled{memBucket: to, rng: rand.New(rand.NewPCG(1, 0)), check: func(key string) {
@@ -323,7 +324,7 @@ func TestManifestArrivesDuringTheNextUpdate(t *testing.T) {
 		o.puts(3)
 		at, lsn, _ := o.Stored()
 		delete(o.img.entries, lsn-1)
-		from.set(LogKey(id, Position{at.Epoch, at.Seq - 2}), nil)
+		from.set(LogKey(id, Position{Epoch: at.Epoch, Seq: at.Seq - 2}), nil)
 		o.checkpoint()
 	}
 	collect()
@@ -371,7 +372,7 @@ func TestUpdateDeletesNoKeyThatHoldsData(t *testing.T) {
 		}
 		o.checkpoint()
 		if gap {
-			from.set(LogKey(id, Position{1, 7}), nil)
+			from.set(LogKey(id, Position{Epoch: 1, Seq: 7}), nil)
 		}
 		to.hook = func(op, key string) error {
 			if size := len(from.body(key)); op == "delete" && (size > HeaderBlock || size > 0 && !gap) {
@@ -389,7 +390,7 @@ func TestUpdateDeletesNoKeyThatHoldsData(t *testing.T) {
 // after its successor has listed the copy.
 func TestFormerOwnerFillsAKeyDuringASync(t *testing.T) {
 	from, to, id := outrun(t, true)
-	at := Position{1, 3}
+	at := Position{Epoch: 1, Seq: 3}
 	key, object := LogKey(id, at), from.body(LogKey(id, at))
 	o, _ := attach(t, from, id, want(5, 1, 18), "d")
 	delete(o.img.entries, 3)

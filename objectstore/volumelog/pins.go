@@ -24,7 +24,7 @@ func ReleasedPins(ctx context.Context, b objectstore.Bucket, pins []Pin) (releas
 	free := make([]bool, len(pins))
 	for i, p := range pins {
 		checks.Go(func() (err error) {
-			if free[i], err = p.released(ctx, steady(b)); unreadable(err) {
+			if free[i], err = pinReleased(ctx, p, steady(b)); unreadable(err) {
 				return nil
 			}
 			return err
@@ -41,7 +41,7 @@ func ReleasedPins(ctx context.Context, b objectstore.Bucket, pins []Pin) (releas
 	return released, nil
 }
 
-func (p Pin) released(ctx context.Context, b objectstore.Bucket) (bool, error) {
+func pinReleased(ctx context.Context, p Pin, b objectstore.Bucket) (bool, error) {
 	t, err := readTombstone(ctx, b, p.Clone)
 	if err != nil {
 		return false, err
@@ -52,7 +52,7 @@ func (p Pin) released(ctx context.Context, b objectstore.Bucket) (bool, error) {
 				return false, corruptf("%s names a snapshot from before the clone", tombstoneKey(p.Clone))
 			}
 			if q.Inherits {
-				if released, err := q.released(ctx, b); !released {
+				if released, err := pinReleased(ctx, q, b); !released {
 					return false, err
 				}
 			}
@@ -64,7 +64,7 @@ func (p Pin) released(ctx context.Context, b objectstore.Bucket) (bool, error) {
 		return false, err
 	}
 	if len(checkpoints) == 0 {
-		return p.cancel(ctx, b)
+		return cancelPin(ctx, p, b)
 	}
 	older, err := readManifestAt(ctx, b, checkpointKey(p.Clone, checkpoints[len(checkpoints)-2]), nil)
 	if err != nil {
@@ -77,7 +77,7 @@ func (p Pin) released(ctx context.Context, b objectstore.Bucket) (bool, error) {
 	for _, q := range kept {
 		if q.Snapshot.Epoch <= p.Snapshot.Epoch {
 			return false, corruptf("%s names a snapshot from before the clone", keptPinKey(p.Clone, q))
-		} else if holds, err := q.holdsIn(ctx, b); holds {
+		} else if holds, err := pinHoldsIn(ctx, q, b); holds {
 			return false, err
 		}
 	}
@@ -93,9 +93,9 @@ type cancelKey struct{}
 // of it. That is also how a clone looks in an emptied bucket, which only the caller can know.
 func CancelsClone(ctx context.Context) bool { return ctx.Value(cancelKey{}) != nil }
 
-// cancel purges a clone whose creation was interrupted, and reports whether this is one. The
+// cancelPin purges a clone whose creation was interrupted, and reports whether this is one. The
 // tombstone competes for the key of the origin, which may still be in flight.
-func (p Pin) cancel(ctx context.Context, b objectstore.Bucket) (bool, error) {
+func cancelPin(ctx context.Context, p Pin, b objectstore.Bucket) (bool, error) {
 	origin, t := originOf(p.Snapshot), tombstone{Volume: p.Clone, Time: time.Now().UTC()}
 	_, err := readHeader(ctx, b, p.Clone, origin, -1)
 	if errors.Is(err, objectstore.ErrNotFound) {
@@ -283,13 +283,13 @@ func (w *walker) recoverPins(ctx context.Context) error {
 		if err != nil && !unreadable(err) && !errors.Is(err, ErrPurged) {
 			return err
 		}
-		if origin == nil || !origin.isOrigin() {
+		if origin == nil || !isOrigin(origin) {
 			continue
 		}
 		line := append(origin.Snapshots.Ancestors, Ancestor{Volume: id}) // the direct clone may be purged
 		for i, a := range line[:len(line)-1] {
 			if a.Volume == w.id && slices.Contains(manifests, a.Position) {
-				w.snapshots = w.snapshots.withPin(a, line[i+1].Volume, i > 0)
+				w.snapshots = withPin(w.snapshots, a, line[i+1].Volume, i > 0)
 			}
 		}
 	}
@@ -297,7 +297,7 @@ func (w *walker) recoverPins(ctx context.Context) error {
 }
 
 // withPin returns t with the pin of a clone on the snapshot a. If t lacks that, it counts as deleted.
-func (t *SnapshotTable) withPin(a Ancestor, clone uuid.UUID, inherits bool) *SnapshotTable {
+func withPin(t *SnapshotTable, a Ancestor, clone uuid.UUID, inherits bool) *SnapshotTable {
 	next := t.Value()
 	next.Snapshots = slices.Clone(next.Snapshots)
 	i := slices.IndexFunc(next.Snapshots, func(s Snapshot) bool { return s.ID == a.Snapshot })

@@ -16,12 +16,12 @@ func TestFenceInTheOwnPlace(t *testing.T) {
 		t.Fatal(err)
 	}
 	from, lsn, _ := a.Stored()
-	if from != (Position{1, 4}) || lsn != 2 {
+	if from != (Position{Epoch: 1, Seq: 4}) || lsn != 2 {
 		t.Fatalf("stored is up to %v, LSN %d", from, lsn)
 	}
-	b.set(LogKey(id, Position{1, 3}), nil)
+	b.set(LogKey(id, Position{Epoch: 1, Seq: 3}), nil)
 	attach(t, b, id, want(2, 1, 2), "b") // puts its fence at the first number that is missing
-	if h, err := readHeader(ctx, b, id, Position{1, 3}, -1); err != nil || h.Kind != KindFence || h.LastLSN != lsn {
+	if h, err := readHeader(ctx, b, id, Position{Epoch: 1, Seq: 3}, -1); err != nil || h.Kind != KindFence || h.LastLSN != lsn {
 		t.Fatalf("%+v, %v", h, err)
 	}
 	w := want(3, 1, lsn)

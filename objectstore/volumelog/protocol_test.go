@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // The tests of this file take the counterexamples of the protocol's model, and the failures
@@ -252,10 +253,10 @@ func wantTags(t testing.TB, o *owner, tags string) {
 func TestNewOwnerContinues(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	a, state := attach(t, b, id, want(1, 1, 0), "a")
-	if state.LSN != 0 || state.Position != (Position{1, 1}) || state.Attributes != testAttributes {
+	if state.LSN != 0 || state.Position != (Position{Epoch: 1, Seq: 1}) || state.Attributes != testAttributes {
 		t.Fatalf("%+v", state)
 	}
-	if keys := b.keys(""); len(keys) != 1 || keys[0] != LogKey(id, Position{1, 0}) {
+	if keys := b.keys(""); len(keys) != 1 || keys[0] != LogKey(id, Position{Epoch: 1, Seq: 0}) {
 		t.Fatalf("opening put %v", keys)
 	}
 	a.puts(3)
@@ -281,7 +282,7 @@ func TestFenceStopsOldOwner(t *testing.T) {
 	wantErr(t, a.put(4, 4, 4), ErrFenced)
 	wantErr(t, a.Err(), ErrFenced)
 	wantErr(t, a.put(4, 4, 4), ErrFenced)
-	_, err := a.WriteCheckpoint(ctx, Checkpoint{Position{1, 4}, 3, time.Time{}}, a.img.sorted())
+	_, err := a.WriteCheckpoint(ctx, Checkpoint{Position{Epoch: 1, Seq: 4}, 3, time.Time{}}, a.img.sorted())
 	wantErr(t, err, ErrFenced)
 	if b.count("put") != puts+1 {
 		t.Fatal("a fenced writer goes on putting")
@@ -304,7 +305,7 @@ func TestPutBeyondFenceIsGarbage(t *testing.T) {
 		t.Fatalf("LSN %d", state.LSN)
 	}
 	c.puts(1)
-	if err := b.put(LogKey(id, Position{1, 6}), six); err != nil {
+	if err := b.put(LogKey(id, Position{Epoch: 1, Seq: 6}), six); err != nil {
 		t.Fatal(err)
 	}
 	wantErr(t, a.Put(ctx, 4, four), ErrFenced)
@@ -324,7 +325,7 @@ func TestWatermarkInOrder(t *testing.T) {
 	b, id := newMemBucket(), uuid.New()
 	a, _ := attach(t, b, id, want(1, 1, 0), "a")
 	b.hook = func(op, key string) error {
-		if key == LogKey(id, Position{1, 1}) {
+		if key == LogKey(id, Position{Epoch: 1, Seq: 1}) {
 			return objectstore.ErrUnknown
 		}
 		return nil
@@ -335,16 +336,16 @@ func TestWatermarkInOrder(t *testing.T) {
 		if err := a.put(seq, seq, seq); err != nil {
 			t.Fatal(err)
 		}
-		if p, lsn, _ := a.Stored(); p != (Position{1, 1}) || lsn != 0 {
+		if p, lsn, _ := a.Stored(); p != (Position{Epoch: 1, Seq: 1}) || lsn != 0 {
 			t.Fatalf("stored %v, LSN %d", p, lsn)
 		}
-		_, err := a.WriteCheckpoint(ctx, Checkpoint{Position{1, seq + 1}, seq, time.Time{}}, a.img.sorted())
+		_, err := a.WriteCheckpoint(ctx, Checkpoint{Position{Epoch: 1, Seq: seq + 1}, seq, time.Time{}}, a.img.sorted())
 		wantErr(t, err, ErrInvalid)
 	}
 	if err := a.put(1, 1, 1); err != nil {
 		t.Fatal(err)
 	}
-	if p, lsn, at := a.Stored(); p != (Position{1, 4}) || lsn != 3 || at != time.Unix(3, 0).UTC() {
+	if p, lsn, at := a.Stored(); p != (Position{Epoch: 1, Seq: 4}) || lsn != 3 || at != time.Unix(3, 0).UTC() {
 		t.Fatalf("stored %v, LSN %d, %v", p, lsn, at)
 	}
 }
@@ -356,8 +357,8 @@ func TestKeysCarryTheEpoch(t *testing.T) {
 	_, one := a.object(1, 1, 1)
 	_, two := a.object(2, 2, 2)
 	attach(t, b, id, want(2, 1, 2), "c")
-	wantErr(t, b.put(LogKey(id, Position{1, 1}), one), objectstore.ErrExists)
-	if err := b.put(LogKey(id, Position{1, 2}), two); err != nil {
+	wantErr(t, b.put(LogKey(id, Position{Epoch: 1, Seq: 1}), one), objectstore.ErrExists)
+	if err := b.put(LogKey(id, Position{Epoch: 1, Seq: 2}), two); err != nil {
 		t.Fatal(err)
 	}
 	d, _ := attach(t, b, id, want(3, 1, 2), "d")
@@ -468,7 +469,7 @@ func TestEpochIsOpenedOnce(t *testing.T) {
 		a.puts(2)
 		done := false
 		return b, id, func(op, key string) error {
-			if op == "put" && key == LogKey(id, Position{2, 0}) && !done {
+			if op == "put" && key == LogKey(id, Position{Epoch: 2, Seq: 0}) && !done {
 				done = true
 				first(b, id)
 			}
@@ -545,7 +546,7 @@ func TestOldGenerationStops(t *testing.T) {
 				r.puts(2)
 				r.checkpoint()
 			case "own position":
-				w.From, w.FromLSN = Position{1, 3}, 2
+				w.From, w.FromLSN = Position{Epoch: 1, Seq: 3}, 2
 			}
 			keys := b.keys("log/")
 			_, _, err := Attach(ctx, b, id, w, Replay{})
@@ -562,7 +563,7 @@ func TestOldGenerationStops(t *testing.T) {
 		a.puts(2)
 		died := errors.New("died")
 		b.hook = func(op, key string) error {
-			if op == "put" && key == LogKey(id, Position{2, 0}) {
+			if op == "put" && key == LogKey(id, Position{Epoch: 2, Seq: 0}) {
 				return died
 			}
 			return nil
@@ -584,7 +585,7 @@ func TestCollectCheckpoints(t *testing.T) {
 		a.puts(2)
 		kept = append(kept, a.checkpoint())
 	}
-	b.set(partKey(id, Position{1, 4}, uuid.New(), 0), []byte("left by an unfinished one"))
+	b.set(format.PartKey(id, Position{Epoch: 1, Seq: 4}, uuid.New(), 0), []byte("left by an unfinished one"))
 	log := b.keys("log/")
 	n, err := a.CollectCheckpoints(ctx)
 	if err != nil || n != 5 {
@@ -617,7 +618,7 @@ func TestGapInTheLog(t *testing.T) {
 	a.puts(5)
 	c, _ := attach(t, b, id, want(2, 1, 5), "c")
 	c.puts(1)
-	for _, p := range []Position{{1, 3}, {1, 0}, {1, 6}, {2, 0}} {
+	for _, p := range []Position{{Epoch: 1, Seq: 3}, {Epoch: 1, Seq: 0}, {Epoch: 1, Seq: 6}, {Epoch: 2, Seq: 0}} {
 		key := LogKey(id, p)
 		body := b.body(key)
 		b.set(key, nil)
@@ -626,7 +627,7 @@ func TestGapInTheLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantErr(t, info.Err, ErrGap)
-		if p != (Position{1, 6}) { // a missing fence is put again
+		if p != (Position{Epoch: 1, Seq: 6}) { // a missing fence is put again
 			n := len(b.keys(""))
 			_, _, err := Restore(ctx, b, id, NewIdentity(uuid.New()), Replay{})
 			wantErr(t, err, ErrGap)
@@ -634,7 +635,7 @@ func TestGapInTheLog(t *testing.T) {
 			if p.Seq == 0 && len(b.keys("")) != n {
 				t.Fatal("a fence was put where an open object had been")
 			}
-			for _, k := range b.keys(p.path()) { // the fence in the gap
+			for _, k := range b.keys(p.Path()) { // the fence in the gap
 				b.set(k, nil)
 			}
 		}
@@ -651,7 +652,7 @@ func TestCheckpointRefusesWhatIsAhead(t *testing.T) {
 	one := func(e Entry) func(yield func(Entry, error) bool) {
 		return func(yield func(Entry, error) bool) { yield(e, nil) }
 	}
-	at := Position{1, 3}
+	at := Position{Epoch: 1, Seq: 3}
 	ahead, beyond, overlap := good, good, good
 	ahead.LSN = 3
 	beyond.Location.Seq = 3
@@ -660,11 +661,11 @@ func TestCheckpointRefusesWhatIsAhead(t *testing.T) {
 		c Checkpoint
 		e func(yield func(Entry, error) bool)
 	}{
-		"position ahead":     {Checkpoint{Position{1, 4}, 2, time.Time{}}, a.img.sorted()},
+		"position ahead":     {Checkpoint{Position{Epoch: 1, Seq: 4}, 2, time.Time{}}, a.img.sorted()},
 		"LSN ahead":          {Checkpoint{at, 3, time.Time{}}, a.img.sorted()},
 		"LSN behind":         {Checkpoint{at, 1, time.Time{}}, a.img.sorted()},
-		"open object":        {Checkpoint{Position{1, 0}, 2, time.Time{}}, a.img.sorted()},
-		"other epoch":        {Checkpoint{Position{2, 1}, 2, time.Time{}}, a.img.sorted()},
+		"open object":        {Checkpoint{Position{Epoch: 1, Seq: 0}, 2, time.Time{}}, a.img.sorted()},
+		"other epoch":        {Checkpoint{Position{Epoch: 2, Seq: 1}, 2, time.Time{}}, a.img.sorted()},
 		"entry's LSN ahead":  {Checkpoint{at, 2, time.Time{}}, one(ahead)},
 		"entry's data ahead": {Checkpoint{at, 2, time.Time{}}, one(beyond)},
 		"entries overlap": {Checkpoint{at, 2, time.Time{}}, func(yield func(Entry, error) bool) {
@@ -720,10 +721,10 @@ func TestAttachArguments(t *testing.T) {
 		"last epoch":     func(w *Want) { w.Epoch = ^uint64(0) },
 		"generation 0":   func(w *Want) { w.Generation = 0 },
 		"no writer":      func(w *Want) { w.Writer = Identity{} },
-		"from own epoch": func(w *Want) { w.From = Position{2, 1} },
-		"from an open":   func(w *Want) { w.Epoch, w.From = 3, Position{2, 0} },
+		"from own epoch": func(w *Want) { w.From = Position{Epoch: 2, Seq: 1} },
+		"from an open":   func(w *Want) { w.Epoch, w.From = 3, Position{Epoch: 2, Seq: 0} },
 		"LSN, no place":  func(w *Want) { w.FromLSN, w.Holds = 1, 1 },
-		"LSN above":      func(w *Want) { w.From, w.FromLSN = Position{1, 1}, 1 },
+		"LSN above":      func(w *Want) { w.From, w.FromLSN = Position{Epoch: 1, Seq: 1}, 1 },
 		"attributes":     func(w *Want) { w.Attributes.BlockSize = 1 },
 		"epoch too far":  func(w *Want) { w.Epoch = 1 << 40 },
 	} {
@@ -747,7 +748,7 @@ func TestFenceComesSecond(t *testing.T) {
 			if b.count("put") > 20 {
 				return errors.New("goes round in circles")
 			}
-			if op == "put" && key == LogKey(id, Position{1, 4}) && !done {
+			if op == "put" && key == LogKey(id, Position{Epoch: 1, Seq: 4}) && !done {
 				done = true
 				if first == "write" {
 					return errors.Join(b.put(key, four), objectstore.ErrExists)

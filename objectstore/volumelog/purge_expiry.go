@@ -54,7 +54,7 @@ func PreparePurgeNote(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (
 			return nil, nil
 		case h == nil || lineage.EverRestored(h.Generation):
 			return nil, err
-		case h.isOrigin():
+		case isOrigin(h):
 			parent, _ := h.Snapshots.Origin()
 			n.Parent, n.Snapshot = parent.Volume, parent.Position
 		}
@@ -208,7 +208,7 @@ func (b expiryBucket) unneeded(ctx context.Context, id, purgedBy uuid.UUID) (key
 		return nil, false, nil
 	}
 	for _, p := range slices.Backward(t.Pins) {
-		if holds, err := p.holdsIn(ctx, b); holds || err != nil {
+		if holds, err := pinHoldsIn(ctx, p, b); holds || err != nil {
 			return nil, false, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // notedPurge purges a volume that two members have owned, and returns the expiry that is due for it.
@@ -41,7 +42,7 @@ func TestExpiryResumesAfterAnyRequest(t *testing.T) {
 			return nil
 		}
 		failed = e.Run(ctx) != nil
-		if b.hook = nil; len(b.keys(volumesPrefix)) > 0 {
+		if b.hook = nil; len(b.keys(format.VolumesPrefix)) > 0 {
 			wantPurged(t, b, id)
 		}
 		if err := e.Run(ctx); err != nil || len(b.keys("")) > 0 {
@@ -60,8 +61,8 @@ func TestExpiryKeepsTombstones(t *testing.T) {
 	} {
 		b, id, e := notedPurge(t)
 		change(b, id, &e)
-		before := b.keys(volumesPrefix)
-		if err := e.Run(ctx); err != nil || !slices.Equal(before, b.keys(volumesPrefix)) {
+		before := b.keys(format.VolumesPrefix)
+		if err := e.Run(ctx); err != nil || !slices.Equal(before, b.keys(format.VolumesPrefix)) {
 			t.Errorf("%s: %v, keys %v", name, err, b.keys(""))
 		}
 	}

@@ -52,7 +52,7 @@ func TestPurgeRefusesFormerOwners(t *testing.T) {
 		d, _ := restore(t, b, id, "d")
 		d.puts(1)
 		if openLost {
-			b.set(LogKey(id, Position{3, 0}), nil)
+			b.set(LogKey(id, Position{Epoch: 3, Seq: 0}), nil)
 		}
 		before, old, both := b.keys(""), c.claim().Nodes, []uuid.UUID{c.writer.Node, d.writer.Node}
 		for name, o := range map[string]Owner{
@@ -105,7 +105,7 @@ func TestPurgeResumesAfterAnyRequest(t *testing.T) {
 			_, _, err = Attach(ctx, b, id, want(epoch, 1, 5), Replay{})
 			wantErr(t, err, ErrPurged)
 		}
-		left := []string{LogKey(id, Position{1, 5}), LogKey(id, Position{2, 2}), LogKey(id, Position{3, 0}), tombstoneKey(id)}
+		left := []string{LogKey(id, Position{Epoch: 1, Seq: 5}), LogKey(id, Position{Epoch: 2, Seq: 2}), LogKey(id, Position{Epoch: 3, Seq: 0}), tombstoneKey(id)}
 		if !slices.Equal(b.keys(""), left) {
 			t.Fatalf("after request %d: %v remain", n, b.keys(""))
 		}

@@ -15,20 +15,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
-
-// Window is the objects of a log from one position to before another. A zero To means no end, so the
-// zero Window is the whole log.
-type Window struct{ From, To Position }
-
-// Has reports whether the window includes p.
-func (w Window) Has(p Position) bool { return !p.Before(w.From) && (w.To.IsZero() || p.Before(w.To)) }
-
-// HasKey reports whether a key of a volume sorts into the window. Checkpoints and parts sort before
-// the log, and snapshot manifests after it.
-func (w Window) HasKey(id uuid.UUID, key string) bool {
-	return (w.From.IsZero() || key >= LogKey(id, w.From)) && (w.To.IsZero() || key < LogKey(id, w.To))
-}
 
 // usageCacheBytes bounds the usage that a UsageCache keeps. Larger layers are read again each time.
 const usageCacheBytes = 2 << 20
@@ -49,9 +38,9 @@ type snapshotID struct {
 }
 
 type cachedSource struct {
-	usageSource
-	usage encodedUsage // guarded by UsageCache.mu
-	known bool         // usage is set
+	layers.UsageSource
+	usage layers.EncodedUsage // guarded by UsageCache.mu
+	known bool                // usage is set
 }
 
 // stack returns the sources of m, and remembers them as those of a snapshot if m is one's.
@@ -61,11 +50,11 @@ func (c *UsageCache) stack(m *Manifest) (stack []*cachedSource) {
 	if c.sources == nil {
 		c.snapshots, c.sources = map[snapshotID][]*cachedSource{}, map[uuid.UUID]*cachedSource{}
 	}
-	for _, s := range usageSources(m) {
-		if c.sources[s.layer.Attempt] == nil {
-			c.sources[s.layer.Attempt] = &cachedSource{usageSource: s}
+	for _, s := range layers.UsageSources(m) {
+		if c.sources[s.Layer.Attempt] == nil {
+			c.sources[s.Layer.Attempt] = &cachedSource{UsageSource: s}
 		}
-		stack = append(stack, c.sources[s.layer.Attempt])
+		stack = append(stack, c.sources[s.Layer.Attempt])
 	}
 	if m.Snapshot != uuid.Nil {
 		c.snapshots[snapshotID{m.Snapshot, m.Position}] = stack
@@ -85,24 +74,24 @@ func (c *UsageCache) snapshot(ctx context.Context, b objectstore.Bucket, id uuid
 		return nil, err
 	}
 	stack = c.stack(m)
-	if n := len(stack); n > 0 && stack[n-1].flat == nil { // the others are mostly those of older snapshots
+	if n := len(stack); n > 0 && stack[n-1].Flat == nil { // the others are mostly those of older snapshots
 		_, err = c.usage(ctx, b, stack[n-1])
 	}
 	return stack, err
 }
 
-func (c *UsageCache) usage(ctx context.Context, b objectstore.Bucket, s *cachedSource) (encodedUsage, error) {
+func (c *UsageCache) usage(ctx context.Context, b objectstore.Bucket, s *cachedSource) (layers.EncodedUsage, error) {
 	c.mu.Lock()
 	usage, known := s.usage, s.known
 	c.mu.Unlock()
 	if known {
 		return usage, nil
 	}
-	usage, err := s.read(ctx, b)
+	usage, err := s.Read(ctx, b)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err == nil && !s.known && c.bytes+usage.size() <= usageCacheBytes {
-		s.usage, s.known, c.bytes = usage, true, c.bytes+usage.size()
+	if err == nil && !s.known && c.bytes+usage.Size() <= usageCacheBytes {
+		s.usage, s.known, c.bytes = usage, true, c.bytes+usage.Size()
 	}
 	return usage, err
 }
@@ -117,7 +106,7 @@ func (c *UsageCache) keepOnly(reaches ...*Reach) {
 	c.bytes = 0
 	for attempt, s := range c.sources {
 		if slices.ContainsFunc(reaches, func(r *Reach) bool { return r.sources[attempt] != nil }) {
-			c.bytes += s.usage.size()
+			c.bytes += s.usage.Size()
 		} else {
 			delete(c.sources, attempt)
 		}
@@ -157,10 +146,10 @@ func (c *UsageCache) reach(ctx context.Context, b objectstore.Bucket, id uuid.UU
 	}
 	_ = reads.Wait()
 	r := &Reach{data: map[Position]use{}, sources: map[uuid.UUID]*cachedSource{}, snapshots: map[Position]bool{}, checkpoints: map[Position]bool{}}
-	r.history = historyStart(snapshots)
-	t := useTally{Reach: r, runs: map[Position]useRun{}, load: func(s *cachedSource) ([]objectUse, error) {
+	r.history = format.HistoryStart(snapshots)
+	t := useTally{Reach: r, runs: map[Position]useRun{}, load: func(s *cachedSource) ([]format.ObjectUse, error) {
 		usage, err := c.usage(ctx, b, s)
-		return usage.within(w), err
+		return usage.Within(w), err
 	}}
 	for i, s := range snapshots {
 		err := errs[i]
@@ -189,9 +178,9 @@ func (c *UsageCache) reach(ctx context.Context, b objectstore.Bucket, id uuid.UU
 // consecutive maps differ, not their size.
 type useTally struct {
 	*Reach
-	load  func(*cachedSource) ([]objectUse, error)
-	stack []*cachedSource // of the last map
-	usage [][]objectUse   // of each of them
+	load  func(*cachedSource) ([]format.ObjectUse, error)
+	stack []*cachedSource      // of the last map
+	usage [][]format.ObjectUse // of each of them
 	runs  map[Position]useRun
 }
 
@@ -204,7 +193,7 @@ type useRun struct {
 // add takes the map with the given index. The last call adds an empty map.
 func (t *useTally) add(index int, stack []*cachedSource) error {
 	shared := 0
-	for shared < min(len(stack), len(t.stack)) && stack[shared].layer == t.stack[shared].layer {
+	for shared < min(len(stack), len(t.stack)) && stack[shared].Layer == t.stack[shared].Layer {
 		shared++
 	}
 	usage := slices.Clone(t.usage[:shared])
@@ -213,7 +202,7 @@ func (t *useTally) add(index int, stack []*cachedSource) error {
 		if err != nil {
 			return err
 		}
-		usage, t.sources[s.layer.Attempt] = append(usage, list), s
+		usage, t.sources[s.Layer.Attempt] = append(usage, list), s
 	}
 	for _, list := range slices.Concat(t.usage[shared:], usage[shared:]) {
 		for _, o := range list {
@@ -224,10 +213,10 @@ func (t *useTally) add(index int, stack []*cachedSource) error {
 	return nil
 }
 
-func lookupUse(layers [][]objectUse, p Position) uint64 {
+func lookupUse(layers [][]format.ObjectUse, p Position) uint64 {
 	for _, list := range slices.Backward(layers) {
-		if i, found := slices.BinarySearchFunc(list, p, objectUse.Compare); found {
-			return list[i].bytes
+		if i, found := slices.BinarySearchFunc(list, p, format.ObjectUse.Compare); found {
+			return list[i].Bytes
 		}
 	}
 	return 0
@@ -263,10 +252,10 @@ func (r *Reach) Objects() iter.Seq[Position] { return maps.Keys(r.data) }
 // Layers returns the layers of the maps, and the manifests that have none.
 func (r *Reach) Layers() (layers []Layer, flat []*Manifest) {
 	for _, s := range r.sources {
-		if s.flat == nil {
-			layers = append(layers, s.layer)
+		if s.Flat == nil {
+			layers = append(layers, s.Layer)
 		} else {
-			flat = append(flat, s.flat)
+			flat = append(flat, s.Flat)
 		}
 	}
 	return layers, flat

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Reader reads the payload of objects in any encoding. The zero Reader cannot decrypt. The id that
@@ -20,7 +21,7 @@ type Reader struct {
 // Fetch reads n frames of the object of loc, from frame first on, into buf, which has at least
 // n*MaxFrameBytes. It takes one request, and one more to look up a frame table that is not cached.
 func (r Reader) Fetch(ctx context.Context, b objectstore.Bucket, id uuid.UUID, loc Location, first, n int, buf []byte) (f *Frames, err error) {
-	if first < 0 || n <= 0 || first > maxFrames-n || len(buf) < n*loc.stride() {
+	if first < 0 || n <= 0 || first > format.MaxFrames-n || len(buf) < n*format.FrameStride(loc) {
 		return nil, invalidf("frames %d to %d in a buffer of %d bytes", first, first+n, len(buf))
 	}
 	f = &Frames{id: id, loc: loc, first: first, buf: buf, tables: r.Tables}
@@ -29,7 +30,7 @@ func (r Reader) Fetch(ctx context.Context, b objectstore.Bucket, id uuid.UUID, l
 			return nil, err
 		}
 	}
-	off, size := int64(first)*int64(loc.stride()), int64(n*loc.stride())
+	off, size := int64(first)*int64(format.FrameStride(loc)), int64(n*format.FrameStride(loc))
 	object := objectID{id, loc.Position()}
 	var lengths []uint32
 	if loc.Compressed() {
@@ -44,10 +45,10 @@ func (r Reader) Fetch(ctx context.Context, b objectstore.Bucket, id uuid.UUID, l
 			r.Tables.forget(object)
 			return nil, corruptf("%s has no frame %d", LogKey(id, loc.Position()), first)
 		}
-		off, lengths = totalBytes(lengths[:first]), lengths[first:first+n]
-		size = totalBytes(lengths)
+		off, lengths = format.TotalBytes(lengths[:first]), lengths[first:first+n]
+		size = format.TotalBytes(lengths)
 	}
-	got, err := b.GetRange(ctx, LogKey(id, loc.Position()), loc.headerBytes()+off, buf[:size])
+	got, err := b.GetRange(ctx, LogKey(id, loc.Position()), format.PayloadOffset(loc)+off, buf[:size])
 	if err != nil {
 		return nil, err
 	}
@@ -66,8 +67,8 @@ func (r Reader) ReadFrames(ctx context.Context, b objectstore.Bucket, id uuid.UU
 		return nil, invalidf("buffer of %d bytes for %d frames", len(into), n)
 	}
 	buf := into
-	if n > len(buf)/loc.stride() {
-		buf = make([]byte, n*loc.stride())
+	if n > len(buf)/format.FrameStride(loc) {
+		buf = make([]byte, n*format.FrameStride(loc))
 	}
 	err = certainOf(func() error {
 		f, err := r.Fetch(ctx, b, id, loc, first, n, buf)
@@ -94,13 +95,13 @@ func (r Reader) ReadObject(ctx context.Context, b objectstore.Bucket, id uuid.UU
 // readObjectOnce returns no payload of an encrypted object if the reader has no keys.
 func (r Reader) readObjectOnce(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) (*Header, []byte, error) {
 	key := LogKey(id, p)
-	body, err := b.Get(ctx, key, MaxHeader+maxFrames*MaxFrameBytes)
+	body, err := b.Get(ctx, key, MaxHeader+format.MaxFrames*MaxFrameBytes)
 	if errors.Is(err, objectstore.ErrTooLarge) {
 		return nil, nil, corruptf("%s is larger than any object", key)
 	} else if err != nil {
 		return nil, nil, about("read", key, err)
 	}
-	h, err := verifyStored(body)
+	h, err := format.VerifyStored(body)
 	if short, ok := err.(ErrShort); ok {
 		err = corruptf("%s ends inside of its header of %d bytes", key, short.Need)
 	}
@@ -151,4 +152,27 @@ func (r Reader) VerifyData(ctx context.Context, b objectstore.Bucket, id uuid.UU
 		}
 		return err
 	})
+}
+
+// ReadFrames reads n frames of the object of loc from frame first on with one
+// request and verifies them. into has at least n*FrameBytes; the result is a part of it. It is
+// shorter than n*FramePayload only at the end of the object: the caller compares with what it
+// needs. Damage Is objectstore.ErrCorrupt; a missing object is objectstore.ErrNotFound. The store has been asked several times then: loc
+// names what must be there.
+func ReadFrames(ctx context.Context, b objectstore.Bucket, id uuid.UUID, loc Location, first, n int, into []byte) (payload []byte, err error) {
+	return Reader{}.ReadFrames(ctx, b, id, loc, first, n, into)
+}
+
+// VerifyObject checks a whole object: header, every frame, and that nothing is
+// missing or left over. body is undefined afterwards. Of an encrypted object it checks the CRC
+// of all stored bytes, which finds damage but not forgery.
+func VerifyObject(body []byte) (*Header, error) {
+	h, err := format.VerifyStored(body)
+	if err == nil && h.KeyID == 0 {
+		_, err = decodePayload(h, body, nil)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return h, nil
 }

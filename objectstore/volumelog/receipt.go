@@ -72,7 +72,7 @@ func (r Receipt) reachedBy(ctx context.Context, b objectstore.Bucket, end Receip
 		return fmt.Errorf("%w: node %v has restored it there", ErrDiverged, end.Writer.Node)
 	}
 	// The last term alone decides, unless it is later than the receipt's.
-	last := lineage.Lineage{{Epoch: end.Position.Epoch, Generation: end.Generation, Writer: end.Writer.id()}}
+	last := lineage.Lineage{{Epoch: end.Position.Epoch, Generation: end.Generation, Writer: id(end.Writer)}}
 	if !r.Position.IsZero() && end.Position.Epoch >= r.Position.Epoch && !last.Has(r.Point()) {
 		w := &walker{b: b, id: r.Volume}
 		if err := w.refresh(ctx); err != nil {

@@ -17,7 +17,7 @@ func TestReceipt(t *testing.T) {
 		"restart":      {then: func(b *memBucket, o *owner) { attach(t, b, o.id, want(2, 1, 5), "b") }},
 		"later loss":   {then: func(b *memBucket, o *owner) { attach(t, b, o.id, want(2, 2, 5), "b") }},
 		"restore":      {then: func(b *memBucket, o *owner) { restore(t, b, o.id, "b") }, want: ErrDiverged},
-		"lost data":    {then: func(b *memBucket, o *owner) { b.set(LogKey(o.id, Position{1, 4}), nil) }, want: ErrBadCopy},
+		"lost data":    {then: func(b *memBucket, o *owner) { b.set(LogKey(o.id, Position{Epoch: 1, Seq: 4}), nil) }, want: ErrBadCopy},
 		"purged":       {then: func(b *memBucket, o *owner) { _, _ = PurgeDeleted(ctx, b, o.id, true) }, want: ErrPurged},
 		"empty":        {then: func(b *memBucket, o *owner) { _, _ = Purge(ctx, b, o.id) }, want: ErrBadCopy},
 		"short":        {short: true, then: func(*memBucket, *owner) {}, want: ErrBadCopy},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // A record is a small JSON document inside the checksummed envelope that all objects share.
@@ -15,8 +16,7 @@ const (
 	magicTombstone = "ISERGDEL"
 	magicKeys      = "ISERGKEY"
 
-	envelopeBytes = 20
-	maxRecord     = HeaderBlock
+	maxRecord = HeaderBlock
 )
 
 func recordLimit(magic string) int {
@@ -40,26 +40,26 @@ func encodeRecord(magic string, v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := append(make([]byte, envelopeBytes), text...)
+	b := append(make([]byte, format.EnvelopeBytes), text...)
 	if len(b) > recordLimit(magic) {
 		return nil, invalidf("record of %d bytes exceeds %d", len(b), recordLimit(magic))
 	}
-	for len(b) < headerFixed {
+	for len(b) < format.HeaderFixed {
 		b = append(b, ' ')
 	}
 	// An older release would ignore the pins, and finish the purge.
 	if t, _ := v.(tombstone); magic == magicKeys || len(t.Pins) > 0 {
-		return sealEnvelope(b, magic, Format3), nil
+		return format.SealEnvelope(b, magic, Format3), nil
 	}
-	return sealEnvelope(b, magic, Format2), nil
+	return format.SealEnvelope(b, magic, Format2), nil
 }
 
 func decodeRecord(b []byte, magic string, v any) error {
-	b, err := unsealWhole(b, magic, recordLimit(magic))
+	b, err := format.UnsealWhole(b, magic, recordLimit(magic))
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(b[envelopeBytes:], v); err != nil {
+	if err := json.Unmarshal(b[format.EnvelopeBytes:], v); err != nil {
 		return corruptf("record: %v", err)
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 func FuzzRecord(f *testing.F) {
@@ -16,8 +17,8 @@ func FuzzRecord(f *testing.F) {
 	f.Add(good)
 	f.Add(good[:100])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if b = slices.Clone(b); len(b) >= envelopeBytes {
-			seal(b) // let mutations past the checksum
+		if b = slices.Clone(b); len(b) >= format.EnvelopeBytes {
+			format.Seal(b) // let mutations past the checksum
 		}
 		var s Settings
 		err := decodeRecord(b, magicSettings, &s)

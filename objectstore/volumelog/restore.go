@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // RestoreOptions configures RestoreWith.
@@ -110,7 +111,7 @@ func (r *restorer) prepare(ctx context.Context) error {
 	if err == nil && highest > 0 {
 		// An interrupted update leaves snapshot manifests ahead of the copy's log. Their keys must stay unused.
 		var ahead []Position
-		if ahead, err = listPositions(ctx, r.b, snapshotPrefix(r.id), "", snapshotPrefix(r.id)+epochDir(highest+1)); len(ahead) > 0 {
+		if ahead, err = listPositions(ctx, r.b, format.SnapshotPrefix(r.id), "", format.SnapshotPrefix(r.id)+epochDir(highest+1)); len(ahead) > 0 {
 			highest = ahead[len(ahead)-1].Epoch
 		}
 	}

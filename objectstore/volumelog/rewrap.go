@@ -51,7 +51,7 @@ func (k *Keys) update(ctx context.Context, b objectstore.Bucket, change func(key
 		s := keyRecords{newest: r, revisions: revisions}
 		if r != nil {
 			set, err := r.unwrap(k.ring)
-			s.usable = err == nil && slices.Equal(set[k.id].secret, k.loaded()[k.id].secret)
+			s.usable = err == nil && slices.Equal(set[k.id].Secret, k.loaded()[k.id].Secret)
 		}
 		if err := change(s); !errors.Is(err, errTaken) {
 			return err

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // A rotation at the former owner, to a key that the restoring site lacks, runs before each request
@@ -57,7 +58,7 @@ func TestRepairKeepsTheMasterKey(t *testing.T) {
 			noError(t, NewKeys(o.id, NewKeyRing(formerMaster, testMaster), true).Rewrap(ctx, b))
 		}, []MasterKey{{2}, testMaster}, true, testMaster},
 		"another data key": {func(b *memBucket, o *owner) {
-			noError(t, wrapKeys(o.id, 5, keySet{o.id: newDataKey(make([]byte, keyBytes))}, testMaster).put(ctx, b))
+			noError(t, wrapKeys(o.id, 5, keySet{o.id: format.NewDataKey(make([]byte, format.KeyBytes))}, testMaster).put(ctx, b))
 		}, []MasterKey{testMaster}, true, testMaster},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -68,7 +69,7 @@ func TestRepairKeepsTheMasterKey(t *testing.T) {
 			if replaced, err := o.keys.Repair(ctx, b, o.Term()); err != nil || replaced != c.replaced || replaced == slices.Equal(before, b.keys("keys/")) {
 				t.Fatalf("replaced %t: %v", replaced, err)
 			}
-			noError(t, Reader{Keys: NewKeys(o.id, NewKeyRing(c.needs), true)}.VerifyData(ctx, b, o.id, Position{1, 1}))
+			noError(t, Reader{Keys: NewKeys(o.id, NewKeyRing(c.needs), true)}.VerifyData(ctx, b, o.id, Position{Epoch: 1, Seq: 1}))
 		})
 	}
 }
@@ -92,7 +93,7 @@ func TestCopyKeepsTheKeyOfItsOwnLog(t *testing.T) {
 	copied, first := encryptedVolume(t)
 	again := attach3(t, newMemBucket(), first.id, true, true)
 	wantErr(t, again.keys.SyncCopy(ctx, copied, Term{}), ErrBadCopy)
-	noError(t, Reader{Keys: testKeys(first.id, true)}.VerifyData(ctx, copied, first.id, Position{1, 1}))
+	noError(t, Reader{Keys: testKeys(first.id, true)}.VerifyData(ctx, copied, first.id, Position{Epoch: 1, Seq: 1}))
 }
 
 func loseKey(b *memBucket, o *owner) { b.set(keyRecordKey(o.id, 1), nil) }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 // roots is what keeps a volume's objects alive. The caller's state only adds to what the bucket
@@ -85,8 +87,8 @@ func (c *Collector) readRetained(ctx context.Context, r *roots, w Window) error 
 }
 
 func (c *Collector) knownDamaged(m *Manifest) bool {
-	return slices.ContainsFunc(usageSources(m), func(s usageSource) bool {
-		intact, read := c.intact[s.layer.Attempt]
+	return slices.ContainsFunc(layers.UsageSources(m), func(s layers.UsageSource) bool {
+		intact, read := c.intact[s.Layer.Attempt]
 		return read && !intact
 	})
 }
@@ -95,19 +97,19 @@ func (c *Collector) knownDamaged(m *Manifest) bool {
 // copies of the map.
 func (c *Collector) readBack(ctx context.Context, retained []*Manifest) (err error) {
 	for _, m := range retained {
-		for _, s := range usageSources(m) {
+		for _, s := range layers.UsageSources(m) {
 			switch {
-			case c.intact[s.layer.Attempt]:
+			case c.intact[s.Layer.Attempt]:
 				continue
-			case s.flat == nil:
-				if err = s.layer.verify(ctx, c.b); errors.Is(err, objectstore.ErrArchived) { // a new map replaces it
+			case s.Flat == nil:
+				if err = format.VerifyLayer(ctx, &s.Layer, c.b); errors.Is(err, objectstore.ErrArchived) { // a new map replaces it
 					err = corruptf("%v", err)
 				}
 			default:
 				err = ReadCheckpoint(ctx, c.b, m, func(Entry) error { return nil })
 			}
 			if err == nil || unreadable(err) {
-				c.intact[s.layer.Attempt] = err == nil
+				c.intact[s.Layer.Attempt] = err == nil
 			}
 			if err != nil {
 				return err

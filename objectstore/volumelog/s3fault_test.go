@@ -102,7 +102,7 @@ func (f *s3Faults) own() {
 		if err != nil {
 			if !w.From.IsZero() && len(f.img.applied) > 0 { // what was applied stays; go on from there as a caller does
 				last := f.img.applied[len(f.img.applied)-1]
-				w.From, w.FromLSN = Position{last.Epoch, last.Seq + 1}, f.img.lsn
+				w.From, w.FromLSN = Position{Epoch: last.Epoch, Seq: last.Seq + 1}, f.img.lsn
 			}
 			return err
 		}

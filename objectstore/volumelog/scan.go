@@ -9,33 +9,10 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
-// The functions of this file go by keys instead of replaying the log, so they work on a damaged one.
-
-// unreadable reports whether err is about the object itself, not about reaching the store.
-func unreadable(err error) bool {
-	return errors.Is(err, objectstore.ErrNotFound) || errors.Is(err, objectstore.ErrCorrupt)
-}
-
 func epochDir(epoch uint64) string { return fmt.Sprintf("%016x/", epoch) }
-
-// eachPage calls visit with each non-empty page of the keys below prefix that follow after.
-func eachPage(ctx context.Context, b objectstore.Bucket, prefix, after string, visit func([]objectstore.Info) error) error {
-	for {
-		page, err := b.List(ctx, prefix, after, listMax)
-		if err != nil {
-			return about("list", prefix, err)
-		}
-		if len(page) == 0 {
-			return nil
-		}
-		if err := visit(page); err != nil || len(page) < listMax {
-			return err
-		}
-		after = page[len(page)-1].Key
-	}
-}
 
 // eachVolumePage is eachPage for all keys of a volume.
 //
@@ -58,7 +35,7 @@ func eachVolumePage(ctx context.Context, b objectstore.Bucket, id uuid.UUID, vis
 		return nil
 	})
 	if err == nil {
-		err = eachPage(ctx, b, partPrefix(id), "", visit)
+		err = eachPage(ctx, b, format.PartPrefix(id), "", visit)
 	}
 	if err == nil && len(manifests) > 0 {
 		err = visit(manifests)
@@ -125,7 +102,7 @@ func (w *walker) anyHeader(ctx context.Context, epoch uint64) (*Header, error) {
 	}
 	for _, p := range all {
 		var h *Header
-		if h, err = readHeader(ctx, w.b, w.id, p, -1); !unreadable(err) && (err != nil || !h.hidesOpen()) {
+		if h, err = readHeader(ctx, w.b, w.id, p, -1); !unreadable(err) && (err != nil || !hidesOpen(h)) {
 			return h, err
 		}
 	}
@@ -165,8 +142,8 @@ func (w *walker) fenceEnd(ctx context.Context, epoch uint64, by Identity) (hole 
 		return hole, err
 	}
 	for i := 1; i < len(all) && hole.IsZero(); i++ {
-		if next := all[i-1].Seq + 1; all[i].Seq != next && !(Position{epoch, next}).Before(w.newest) {
-			hole = Position{epoch, next}
+		if next := all[i-1].Seq + 1; all[i].Seq != next && !(Position{Epoch: epoch, Seq: next}).Before(w.newest) {
+			hole = Position{Epoch: epoch, Seq: next}
 		}
 	}
 	return hole, w.fenceFrom(ctx, all[len(all)-1], by)

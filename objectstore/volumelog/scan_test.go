@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // pathOrdered rejects the pages that a store which sorts by path component would misorder.
@@ -33,7 +34,7 @@ func TestStoreThatSortsByPath(t *testing.T) {
 	o.puts(3)
 	o.checkpoint()
 	o.puts(2)
-	_, err := pathOrdered{b}.List(t.Context(), volumePrefix(id), "", listMax)
+	_, err := pathOrdered{b}.List(t.Context(), volumePrefix(id), "", request.ListMax)
 	wantErr(t, err, objectstore.ErrUnsupported)
 
 	expected, err := Inspect(t.Context(), b, id, true)

@@ -57,7 +57,7 @@ func (w *Writer) PutSettings(ctx context.Context, s Settings) error {
 	if err != nil {
 		return err
 	}
-	key := settingsPrefix(w.id) + Position{r.Epoch, r.Revision}.path()
+	key := settingsPrefix(w.id) + Position{Epoch: r.Epoch, Seq: r.Revision}.Path()
 	if err := putOnce(ctx, w.b, key, body); errors.Is(err, errTaken) {
 		return w.PutSettings(ctx, s) // left by an epoch whose log was lost: take the next revision
 	} else if err != nil {
@@ -109,12 +109,12 @@ func newestSettings(ctx context.Context, b objectstore.Bucket, id uuid.UUID, dir
 		return nil, err
 	}
 	p := all[len(all)-1]
-	key := settingsPrefix(id) + p.path()
+	key := settingsPrefix(id) + p.Path()
 	var r SettingsRecord
 	if err := readRecord(ctx, b, key, magicSettings, &r); err != nil {
 		return nil, err
 	}
-	if r.Volume != id || p != (Position{r.Epoch, r.Revision}) {
+	if r.Volume != id || p != (Position{Epoch: r.Epoch, Seq: r.Revision}) {
 		return nil, corruptf("%s holds settings %d/%d of volume %v", key, r.Epoch, r.Revision, r.Volume)
 	}
 	return &r, nil

@@ -59,7 +59,7 @@ func TestSettingsOfLostEpochs(t *testing.T) {
 	for range 2 {
 		o, _ := restore(t, b, id, "b")
 		o.record(t, Settings{Ack: "local"})
-		key := settingsPrefix(id) + Position{o.Epoch(), 1}.path()
+		key := settingsPrefix(id) + Position{Epoch: o.Epoch(), Seq: 1}.Path()
 		copied.objs[key] = b.objs[key]
 	}
 	o, _ := restore(t, copied, id, "c")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // The simulation runs owners of one volume against one bucket. It alone decides which request is served
@@ -337,7 +338,9 @@ func (s *sim) newOwner(l *simLineage) *simOwner {
 	return o
 }
 
-func (o *simOwner) identity() Identity { return Identity{randomUUID(o.s.r), randomUUID(o.s.r)} }
+func (o *simOwner) identity() Identity {
+	return Identity{Node: randomUUID(o.s.r), Nonce: randomUUID(o.s.r)}
+}
 
 func (s *sim) crash(o *simOwner) {
 	s.logf("owner %d crashes", o.n)
@@ -372,7 +375,7 @@ func (s *sim) read() (tags []int, last *Header) {
 			return
 		}
 		for n := range m.Parts {
-			if _, err := decodePart(m, n, s.b.body(partKey(s.id, m.Position, m.Attempt, n)), 0, func(e Entry) error {
+			if _, err := format.DecodePart(m, n, s.b.body(format.PartKey(s.id, m.Position, m.Attempt, n)), 0, func(e Entry) error {
 				lsn, tag := simTag(e.Offset)
 				if lsn != uint64(len(tags))+1 {
 					s.fatalf("checkpoint %v has LSN %d after %d", m.Position, lsn, len(tags))
@@ -591,7 +594,7 @@ func (o *simOwner) runFollower() {
 		if o.pos.Epoch != 0 && o.pos.Epoch != h.Epoch {
 			s.goal("a follower passes a fence")
 		}
-		o.pos, o.lsn = Position{h.Epoch, h.Seq + 1}, h.LastLSN
+		o.pos, o.lsn = Position{Epoch: h.Epoch, Seq: h.Seq + 1}, h.LastLSN
 		return apply(h)
 	}
 	for o.step() {
@@ -627,7 +630,7 @@ func (o *simOwner) attach(b *simBucket) bool {
 		var err error
 		if o.restore {
 			if identity == (Identity{}) {
-				identity = Identity{randomUUID(o.r), randomUUID(o.r)}
+				identity = Identity{Node: randomUUID(o.r), Nonce: randomUUID(o.r)}
 			}
 			o.writer, state, err = Restore(context.Background(), b, s.id, identity, o.replay())
 			identity = Identity{}

@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // SitePrefix begins the keys of the records that a site publishes for its standby.
@@ -37,7 +38,7 @@ type SiteKey struct {
 }
 
 func (k SiteKey) String() string {
-	return SitePrefix + k.Name + "/" + Position{k.Term, k.Revision}.path()
+	return SitePrefix + k.Name + "/" + Position{Epoch: k.Term, Seq: k.Revision}.Path()
 }
 
 // ListSite returns the keys of all site records. Those of one name are in ascending order.
@@ -45,7 +46,7 @@ func ListSite(ctx context.Context, b objectstore.Bucket) (keys []SiteKey, err er
 	err = eachPage(ctx, b, SitePrefix, "", func(page []objectstore.Info) error {
 		for _, o := range page {
 			key := strings.TrimPrefix(o.Key, SitePrefix)
-			if end := len(key) - len(Position{}.path()) - 1; end > 0 && key[end] == '/' {
+			if end := len(key) - len(Position{}.Path()) - 1; end > 0 && key[end] == '/' {
 				if p, ok := parsePosition(key[end+1:]); ok {
 					keys = append(keys, SiteKey{key[:end], p.Epoch, p.Seq})
 				}
@@ -65,7 +66,7 @@ type siteRecord struct {
 }
 
 func (r *siteRecord) cipher(master MasterKey, k SiteKey) cipher.AEAD {
-	return newGCM(derive(master[:], r.Salt, "site record "+k.String()))
+	return format.NewGCM(format.Derive(master[:], r.Salt, "site record "+k.String()))
 }
 
 // Put stores v as JSON, encrypted if the ring has a master key.
@@ -83,7 +84,7 @@ func (k SiteKey) Put(ctx context.Context, b objectstore.Bucket, v any, ring *Key
 }
 
 // siteCompressors saves an allocation of about 1 MiB for each record.
-var siteCompressors = sync.Pool{New: func() any { return infallible(flate.NewWriter(nil, flate.BestSpeed)) }}
+var siteCompressors = sync.Pool{New: func() any { return format.Infallible(flate.NewWriter(nil, flate.BestSpeed)) }}
 
 func (k SiteKey) encode(v any, ring *KeyRing) ([]byte, error) {
 	var packed bytes.Buffer
@@ -95,9 +96,9 @@ func (k SiteKey) encode(v any, ring *KeyRing) ([]byte, error) {
 	}
 	r := siteRecord{Data: packed.Bytes()}
 	if masters := ring.all(); len(masters) > 0 {
-		r.MasterKey, r.Salt = masters[0].ID(), make([]byte, saltBytes)
+		r.MasterKey, r.Salt = masters[0].ID(), make([]byte, format.SaltBytes)
 		rand.Read(r.Salt)
-		r.Data = r.cipher(masters[0], k).Seal(nil, frameNonce(0), r.Data, nil)
+		r.Data = r.cipher(masters[0], k).Seal(nil, format.FrameNonce(0), r.Data, nil)
 	}
 	return encodeRecord(magicSite, r)
 }
@@ -123,7 +124,7 @@ func (r *siteRecord) open(k SiteKey, v any, ring *KeyRing) (err error) {
 			return fmt.Errorf("%w: %s needs master key %q (configured: %s); add that key to the configuration",
 				ErrKeyMissing, k, r.MasterKey, cmp.Or(strings.Join(ring.IDs(), ", "), "none"))
 		}
-		if data, err = r.cipher(master, k).Open(nil, frameNonce(0), data, nil); err != nil {
+		if data, err = r.cipher(master, k).Open(nil, format.FrameNonce(0), data, nil); err != nil {
 			return corruptf("%s fails authentication", k)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 func TestSiteRecords(t *testing.T) {
@@ -50,7 +51,7 @@ func FuzzSiteRecord(f *testing.F) {
 	k, ring := SiteKey{"config", 1, 1}, NewKeyRing(MasterKey{1})
 	for _, ring := range []*KeyRing{nil, ring} {
 		var r siteRecord
-		if err := decodeRecord(infallible(k.encode([]int{1, 2}, ring)), magicSite, &r); err != nil {
+		if err := decodeRecord(format.Infallible(k.encode([]int{1, 2}, ring)), magicSite, &r); err != nil {
 			f.Fatal(err)
 		}
 		f.Add(r.MasterKey, r.Salt, r.Data)

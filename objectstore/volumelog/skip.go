@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 
 	"github.com/isergate/isergate/internal/lineage"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // A range fence is a fence at position 0 of an epoch that also closes the following epochs, none of
@@ -14,32 +14,10 @@ import (
 // put-if-absent decides between them, as it does for a single epoch.
 
 const (
-	// recordNextEpoch holds the first epoch that a range fence leaves open, in 8 bytes. Readers
-	// that would ignore it stop at FeatureRangeFence.
-	recordNextEpoch = RecordOptional | 1
 
 	// minFenceRange is the smallest number of epochs that share a fence. Failovers stay below it.
 	minFenceRange = 16
 )
-
-// nextEpoch returns the epoch in which the log continues after the fence h.
-func (h *Header) nextEpoch() uint64 {
-	if h.Features&FeatureRangeFence != 0 {
-		return le.Uint64(h.Records[0].Data)
-	}
-	return h.Epoch + 1
-}
-
-func (h *Header) validateRangeFence() error {
-	switch {
-	case h.Features&FeatureRangeFence == 0:
-	case h.Kind != KindFence || h.Seq != 0 || len(h.Records) == 0 || h.Records[0].Type != recordNextEpoch || len(h.Records[0].Data) != 8:
-		return invalidf("%v object %v is not a range fence", h.Kind, h.Position())
-	case h.nextEpoch() <= h.Epoch || h.nextEpoch()-h.Epoch > maxEpochJump || h.nextEpoch() >= math.MaxUint64-1:
-		return invalidf("fence from epoch %d to %d", h.Epoch, h.nextEpoch())
-	}
-	return nil
-}
 
 // widenFence makes h, which is about to be put, close the empty epochs before the walker's own, if
 // there are many. That needs the caller's permission, unless a restore has skipped epochs: then the log
@@ -54,7 +32,7 @@ func (w *walker) widenFence(ctx context.Context, h *Header) error {
 	if err != nil {
 		return err
 	}
-	if next := min(cmp.Or(later, w.maxEpoch), w.maxEpoch, h.Epoch+maxEpochJump); next-h.Epoch >= minFenceRange {
+	if next := min(cmp.Or(later, w.maxEpoch), w.maxEpoch, h.Epoch+format.MaxEpochJump); next-h.Epoch >= minFenceRange {
 		closeRange(h, next)
 	}
 	return nil
@@ -63,13 +41,13 @@ func (w *walker) widenFence(ctx context.Context, h *Header) error {
 // closeRange makes h a range fence that leaves the epoch next open.
 func closeRange(h *Header, next uint64) {
 	h.Format, h.Features = Format3, FeatureRangeFence
-	h.Records = []Record{{recordNextEpoch, le.AppendUint64(nil, next)}}
+	h.Records = []Record{{Type: format.RecordNextEpoch, Data: le.AppendUint64(nil, next)}}
 }
 
 // skipEpochs closes the epochs that a restore leaves out, once all earlier ones are closed. It returns
 // ErrEpochTaken if another owner has the first of them.
 func (r *restorer) skipEpochs(ctx context.Context, generation uint64) error {
-	skip := lineage.Skip(r.maxEpoch, r.by.id())
+	skip := lineage.Skip(r.maxEpoch, id(r.by))
 	if r.skipped = 0; !r.options.Lineage || skip == 0 {
 		return nil
 	}
@@ -114,7 +92,7 @@ func (w *walker) lastUsedEpoch(ctx context.Context, highest uint64) (uint64, err
 	h, err := readHeader(ctx, w.b, w.id, Position{Epoch: highest}, -1)
 	switch {
 	case err == nil:
-		return h.nextEpoch() - 1, nil
+		return format.NextEpoch(h) - 1, nil
 	case unreadable(err) || errors.Is(err, ErrPurged):
 		return highest, nil // the caller's own reading reports that
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // afterRecovery is the owner of twoOwners' volume after a cluster recovery.
@@ -170,34 +171,10 @@ func TestRestoreWithLossPassesRangeFence(t *testing.T) {
 	if _, err := CloseOlder(ctx, b, id, w, Replay{}); err != nil {
 		t.Fatal(err)
 	}
-	b.set(LogKey(id, Position{2, 1}), []byte("damaged beyond any recognition"))
+	b.set(LogKey(id, Position{Epoch: 2, Seq: 1}), []byte("damaged beyond any recognition"))
 	_, state, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{AllowLoss: true})
 	if err != nil || state.Truncated == nil || state.Epoch != w.Epoch {
 		t.Errorf("%+v, %v", state, err)
-	}
-}
-
-func TestInvalidRangeFences(t *testing.T) {
-	next := func(epoch uint64) []Record { return []Record{{recordNextEpoch, le.AppendUint64(nil, epoch)}} }
-	for name, change := range map[string]func(*Header){
-		"":             func(*Header) {},
-		"no record":    func(h *Header) { h.Records = nil },
-		"short record": func(h *Header) { h.Records[0].Data = []byte{1} },
-		"backwards":    func(h *Header) { h.Records = next(3) },
-		"too far":      func(h *Header) { h.Records = next(1 << 40) },
-		"mid-epoch":    func(h *Header) { h.Seq = 1 },
-		"open object":  func(h *Header) { h.Kind = KindOpen },
-	} {
-		h := &Header{
-			Kind: KindFence, Volume: uuid.New(), Epoch: 3, Generation: 1, FirstLSN: 1, Attributes: testAttributes,
-			Format: Format3, Features: FeatureRangeFence, Records: next(259),
-		}
-		change(h)
-		body := make([]byte, HeaderBlock)
-		encodeHeader(body, h)
-		if _, err := DecodeHeader(body); (name == "") != (err == nil) || name != "" && !errors.Is(err, objectstore.ErrCorrupt) {
-			t.Errorf("%q: %v", name, err)
-		}
 	}
 }
 
@@ -260,7 +237,7 @@ func TestErasedRestoreSharesNoKeyWithTheFormerSite(t *testing.T) {
 }
 
 func TestRestoresInARowSkipEpochs(t *testing.T) {
-	const restores = maxEpochJump/lineage.MinSkip + 2
+	const restores = format.MaxEpochJump/lineage.MinSkip + 2
 	b, id, first, r := twoOwners(t)
 	for range restores {
 		r = restoreAndSkip(t, b, id, "r", false)
@@ -278,7 +255,7 @@ func TestSkippingRestoreSurvivesAFailureAtAnyRequest(t *testing.T) {
 			former, _ := attach(t, b, id, want(1, 1, 0), "a")
 			tags := "aaa"
 			if former.puts(3); allowLoss {
-				b.set(LogKey(id, Position{1, 2}), make([]byte, HeaderBlock))
+				b.set(LogKey(id, Position{Epoch: 1, Seq: 2}), make([]byte, HeaderBlock))
 				tags = "a"
 			}
 			b.failNth(n, objectstore.ErrFull)

@@ -11,6 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/layers"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // ReadSnapshot reads the manifest of an uploaded snapshot, and authenticates it unless keys is nil.
@@ -24,19 +26,22 @@ func ReadSnapshot(ctx context.Context, b objectstore.Bucket, id uuid.UUID, s Sna
 
 // CheckSnapshot reads the map of a snapshot from the table t, and checks that its objects exist.
 func CheckSnapshot(ctx context.Context, b objectstore.Bucket, m *Manifest, t *SnapshotTable) error {
-	return newMemoryChecker(b).CheckRollback(ctx, m, t, nil)
+	return CheckRollback(ctx, layers.NewMemoryChecker(b), m, t, nil)
 }
 
-// addReferences reads all parts of a manifest, and adds the objects that it refers to.
-func addReferences(ctx context.Context, b objectstore.Bucket, m *Manifest, objects map[Position]bool) error {
-	usage, err := ReadUsage(ctx, b, m)
+// CheckRollback is CheckSnapshot for a volume whose map rests on current, which may be nil. A rollback
+// adds no risk to the layers that it keeps.
+func CheckRollback(ctx context.Context, c *MapChecker, m *Manifest, t *SnapshotTable, current *Stack) error {
+	objects, err := c.CheckBeside(ctx, m, current)
 	if err != nil {
 		return err
 	}
-	for p := range usage {
-		objects[p] = true
+	w := &walker{b: c.Bucket(), id: m.Volume, snapshots: t}
+	missing, err := w.missingData(ctx, &Inventory{Bucket: w.b}, objects)
+	if len(missing) > 0 {
+		return missing[0].Err
 	}
-	return ReadCheckpoint(ctx, b, m, func(Entry) error { return nil })
+	return err
 }
 
 // ReadSnapshotTable returns the table at the end of the volume's log. It writes nothing, so it is
@@ -63,7 +68,7 @@ func (w *walker) readTable(ctx context.Context) error {
 }
 
 // replacesMap reports whether h is a rollback or the first object of a clone.
-func (h *Header) replacesMap() bool { return h.Snapshots != nil && h.Snapshots.Base.LSN == h.LastLSN }
+func replacesMap(h *Header) bool { return h.Snapshots != nil && h.Snapshots.Base.LSN == h.LastLSN }
 
 // takeBase accepts the object at pos, which replaces the map with that of a snapshot.
 func (w *walker) takeBase(ctx context.Context, h *Header) error {
@@ -83,7 +88,7 @@ func (w *walker) takeBase(ctx context.Context, h *Header) error {
 
 func (w *walker) loadBase(ctx context.Context, h *Header, source *Manifest) error {
 	return w.replaceMap(ctx, &Manifest{
-		Volume: w.id, Position: Position{h.Epoch, h.Seq + 1}, Generation: h.Generation, Writer: h.Writer, LSN: h.LastLSN,
+		Volume: w.id, Position: Position{Epoch: h.Epoch, Seq: h.Seq + 1}, Generation: h.Generation, Writer: h.Writer, LSN: h.LastLSN,
 		Time: h.Time, Attributes: h.Attributes, Format: Format3, Entries: source.Entries, Snapshots: h.Snapshots,
 	}, source)
 }
@@ -95,8 +100,8 @@ func (w *walker) checkSnapshots(ctx context.Context, objects map[Position]bool) 
 		manifest *Manifest
 		err      error
 	}
-	all, checker := w.snapshots.All(), cmp.Or(w.checker, newMemoryChecker(w.b))
-	err = readAhead(ctx, len(all), func(ctx context.Context, i int) (r result, _ error) {
+	all, checker := w.snapshots.All(), cmp.Or(w.checker, layers.NewMemoryChecker(w.b))
+	err = request.ReadAhead(ctx, len(all), func(ctx context.Context, i int) (r result, _ error) {
 		r.manifest, r.err = ReadSnapshot(ctx, w.b, w.id, all[i], w.replay.Keys)
 		return r, nil
 	}, func(i int, r result) error {

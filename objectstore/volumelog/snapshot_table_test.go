@@ -3,11 +3,12 @@ package volumelog
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 func TestSnapshotTableLimits(t *testing.T) {
@@ -15,7 +16,7 @@ func TestSnapshotTableLimits(t *testing.T) {
 	var table *SnapshotTable
 	create := func(i int) (s Snapshot, err error) {
 		name := fmt.Sprintf("%064d", i)
-		s = Snapshot{ID: uuid.New(), Name: name, Schedule: name, Group: uuid.New(), Time: time.Now(), SizeBytes: 64 << 40, Position: Position{1<<31 + uint64(i), big}}
+		s = Snapshot{ID: uuid.New(), Name: name, Schedule: name, Group: uuid.New(), Time: time.Now(), SizeBytes: 64 << 40, Position: Position{Epoch: 1<<31 + uint64(i), Seq: big}}
 		table, err = table.Apply(TableEdit{Op: EditCreate, New: s}, big)
 		return table.Snapshots[len(table.Snapshots)-1], err
 	}
@@ -46,7 +47,7 @@ func TestSnapshotTableLimits(t *testing.T) {
 	for i := range MaxClones {
 		noError(t, pin(table.Snapshots[i%MaxSnapshots]))
 	}
-	if n := recordsBytes(withTable(nil, table)); n > 280<<10 {
+	if n := format.RecordsBytes(format.WithTable(nil, table)); n > 280<<10 {
 		t.Fatalf("the largest table has %d bytes", n)
 	}
 	table.Snapshots[0].Clones = append(table.Snapshots[0].Clones, make([]uuid.UUID, MaxClonesLevel5-MaxClones-1)...)
@@ -59,36 +60,4 @@ func TestSnapshotTableLimits(t *testing.T) {
 		table.Snapshots[i].ID = uuid.New()
 	}
 	reach(1, func(i int) error { _, err := create(i); return err })
-}
-
-func TestRollbackVoidsFlatten(t *testing.T) {
-	s := Snapshot{ID: uuid.New(), Inherits: true}
-	table, err := (&SnapshotTable{Snapshots: []Snapshot{s}}).Apply(TableEdit{Op: EditRollback, Snapshot: s.ID}, 7)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if table, err = table.Apply(TableEdit{Op: EditFlatten}, 8); err == nil || !table.Inherits {
-		t.Fatalf("a flatten from before the rollback took effect: %+v", table)
-	}
-}
-
-// FuzzSnapshotTable checks that no edit makes a valid table invalid, or changes the original.
-func FuzzSnapshotTable(f *testing.F) {
-	s := Snapshot{ID: uuid.UUID{1}, Name: "s", LSN: 5, Position: Position{2, 1}, Clones: []uuid.UUID{{2}}, Inherits: true}
-	f.Add(withTable(nil, &SnapshotTable{Snapshots: []Snapshot{s}, Ancestors: []Ancestor{{Volume: uuid.UUID{3}, Position: Position{1, 1}}}})[0].Data)
-	f.Fuzz(func(t *testing.T, data []byte) {
-		_, table, err := decodeRecords(appendRecords(nil, []Record{{recordSnapshots, data}}))
-		if err != nil || table.validate(Position{9, 9}, 99) != nil {
-			return
-		}
-		before := withTable(nil, table)
-		for _, s := range table.All() {
-			for _, op := range []EditOp{EditDelete, EditRollback, EditPin, EditUnpin, EditFlatten} {
-				next, _ := table.Apply(TableEdit{Op: op, Snapshot: s.ID, Clones: s.Clones}, 100)
-				if err := next.validate(Position{9, 10}, 100); err != nil || !reflect.DeepEqual(before, withTable(nil, table)) {
-					t.Fatalf("%s: %v", op, err)
-				}
-			}
-		}
-	})
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 // layerDir implements LayerFiles without syncs.
@@ -60,17 +62,17 @@ func newStackRig(t *testing.T, seed uint64, sectors int) *stackRig {
 	return r
 }
 
-func (r *stackRig) changes(Position) entrySeq {
+func (r *stackRig) changes(Position) layers.EntrySeq {
 	var list []Entry
 	for i, e := range r.sectors {
 		if e != r.stored[i] {
 			if e.Length == 0 {
-				e = zeros(uint64(i)*sector, uint64(i+1)*sector)
+				e = layers.Zeros(uint64(i)*sector, uint64(i+1)*sector)
 			}
 			list = append(list, e)
 		}
 	}
-	return entriesOf(list)
+	return layers.EntriesOf(list)
 }
 
 func (r *stackRig) at() (c Checkpoint) {
@@ -139,14 +141,14 @@ func TestSummedMapsAddUp(t *testing.T) {
 				wantErr(t, err, objectstore.ErrTransient)
 				continue
 			}
-			if live := r.check(r.base.m, r.sectors); predicted != nil && !maps.Equal(live, predicted) {
+			if live := r.check(r.base.Manifest(), r.sectors); predicted != nil && !maps.Equal(live, predicted) {
 				t.Fatalf("seed %d: usage %v, predicted %v", seed, live, predicted)
 			}
 			for range 10 {
 				from, got := uint64(r.rng.IntN(len(r.sectors)-70)), make([]Entry, 1+r.rng.IntN(70))
 				noError(t, r.base.Lookup(ctx, from*sector, (from+uint64(len(got)))*sector, true, func(e Entry) error {
-					for at := e.Offset; at < e.end(); at += sector {
-						got[at/sector-from] = e.part(at, at+sector)
+					for at := e.Offset; at < e.End(); at += sector {
+						got[at/sector-from] = e.Part(at, at+sector)
 					}
 					return nil
 				}))
@@ -162,35 +164,16 @@ func TestWrongSumsAreCorruption(t *testing.T) {
 	r := newStackRig(t, 1, 300)
 	r.object(100, 3, true)
 	r.checkpoint()
-	wrongDigest, wrongUsage := *r.base.m, *r.base.m
-	wrongDigest.digest++
-	wrongUsage.Attempt = newSummedAttempt()
-	w := newLayerWriter(ctx, r.b, &wrongUsage)
-	w.addSummedUsage(map[Position]ObjectUsage{{1, 1}: {}})
-	w.finish(nil)
-	noError(t, w.puts.Wait())
-	wrongUsage.Layers = append(slices.Clone(wrongUsage.Layers), w.layer)
+	wrongDigest, wrongUsage := *r.base.Manifest(), *r.base.Manifest()
+	format.SumsOf(&wrongDigest).Digest++
+	wrongUsage.Attempt = format.NewSummedAttempt()
+	w := layers.NewLayerWriter(ctx, r.b, &wrongUsage)
+	w.AddSummedUsage(map[Position]ObjectUsage{{Epoch: 1, Seq: 1}: {}})
+	w.Finish(nil)
+	noError(t, w.Puts.Wait())
+	wrongUsage.Layers = append(slices.Clone(wrongUsage.Layers), w.Layer)
 	for _, m := range []*Manifest{&wrongDigest, &wrongUsage} {
 		wantErr(t, ReadCheckpoint(ctx, r.b, m, func(Entry) error { return nil }), objectstore.ErrCorrupt)
-	}
-}
-
-func TestMergesCostWhatChanged(t *testing.T) {
-	const maps, change = 10_000, 1 << 20
-	own := uuid.UUID{1}
-	m := &Manifest{Layers: []Layer{{Bytes: 1 << 40}, {Bytes: 1 << 40}}} // the parent's, which it had yet to merge
-	var written uint64
-	for range maps {
-		keep, next := unmergedLayers(m, own, 0, math.MaxUint64), Layer{Volume: own, Bytes: change}
-		for _, l := range m.Layers[keep:] {
-			next.Bytes += l.Bytes
-		}
-		if m.Layers, written = append(m.Layers[:keep], next), written+next.Bytes; len(m.Layers) > 20 {
-			t.Fatalf("%d layers", len(m.Layers))
-		}
-	}
-	if times := float64(written) / (maps * change); times > math.Log2(maps) {
-		t.Errorf("each change was written %.1f times", times)
 	}
 }
 
@@ -225,15 +208,15 @@ func TestSnapshotDoesNotWaitForAMerge(t *testing.T) {
 	b.during.Store(&snapshot)
 	mergeBytes, err := r.chain.Merge(ctx, r.at(), r.store)
 	noError(t, errors.Join(err, snapshotErr))
-	if mergeBytes < quickMergeBytes || snapshotBytes > 1<<10 || !r.chain.WouldDropMerge(r.at().Position) {
+	if mergeBytes < layers.QuickMergeBytes || snapshotBytes > 1<<10 || !r.chain.WouldDropMerge(r.at().Position) {
 		t.Fatalf("the merge uploaded %d bytes, and the snapshot %d", mergeBytes, snapshotBytes)
 	}
-	lowest := r.base.m.Layers[0]
+	lowest := r.base.Manifest().Layers[0]
 	r.object(5, 3, true)
-	if n := r.checkpoint(); n > 1<<10 || r.base.m.Layers[0] == lowest {
-		t.Errorf("the checkpoint uploaded %d bytes, and has the layers %v", n, r.base.m.Layers)
+	if n := r.checkpoint(); n > 1<<10 || r.base.Manifest().Layers[0] == lowest {
+		t.Errorf("the checkpoint uploaded %d bytes, and has the layers %v", n, r.base.Manifest().Layers)
 	}
-	r.check(r.base.m, r.sectors)
+	r.check(r.base.Manifest(), r.sectors)
 }
 
 func TestSummedLayersOutlastTheirOwner(t *testing.T) {
@@ -260,8 +243,8 @@ func TestSummedLayersOutlastTheirOwner(t *testing.T) {
 
 func TestLargestMaps(t *testing.T) {
 	t.Run("level 4 refuses", func(t *testing.T) {
-		defer func(n uint32) { maxPlainObjects = n }(maxPlainObjects)
-		maxPlainObjects = 1
+		defer func(n uint32) { format.MaxPlainObjects = n }(format.MaxPlainObjects)
+		format.MaxPlainObjects = 1
 		r := newStackRig(t, 1, 4000)
 		r.object(4000, 1, true)
 		_, _, err := r.write(true)
@@ -274,58 +257,17 @@ func TestLargestMaps(t *testing.T) {
 		r := newStackRig(t, 1, 1)
 		r.object(0, 0, true)
 		r.checkpoint()
-		m := *r.base.m
-		w := newLayerWriter(ctx, r.b, &m)
-		w.ranges = make([]layerPart, MaxHeader/layerPartBytes+1)
-		for i := range w.ranges {
-			w.ranges[i].PartRef = PartRef{Index: uint32(i + 1), Bytes: MaxPart, Start: uint64(i) << 20, End: uint64(i+1) << 20}
+		m := *r.base.Manifest()
+		w := layers.NewLayerWriter(ctx, r.b, &m)
+		w.Ranges = make([]layers.LayerPart, MaxHeader/format.LayerPartBytes+1)
+		for i := range w.Ranges {
+			w.Ranges[i].PartRef = PartRef{Index: uint32(i + 1), Bytes: MaxPart, Start: uint64(i) << 20, End: uint64(i+1) << 20}
 		}
-		w.layer.Objects = 64 << 40 / sector / rangeEntries * 3
-		w.finish(nil)
-		m.Layers = []Layer{w.layer}
-		noError(t, errors.Join(w.puts.Wait(), m.validate()))
-		_, err := w.layer.readHead(ctx, r.b)
+		w.Layer.Objects = 64 << 40 / sector / layers.RangeEntries * 3
+		w.Finish(nil)
+		m.Layers = []Layer{w.Layer}
+		noError(t, errors.Join(w.Puts.Wait(), format.ValidateManifest(&m)))
+		_, err := layers.ReadHead(ctx, w.Layer, r.b)
 		noError(t, err)
-	})
-}
-
-// Whatever a slot accepts, a lookup must return as the plain decoder does.
-func FuzzSlot(f *testing.F) {
-	var entries []Entry
-	for i := range uint64(300) {
-		entries = append(entries, Entry{Kind: ExtentData, LSN: i, Offset: 2 * i * sector, Length: sector, Location: Location{Epoch: 1, Seq: 1 + i%7, HeaderBlocks: 1}})
-	}
-	f.Add(encodeRange(entries)[envelopeBytes:], uint16(len(entries)), entries[len(entries)-1].end())
-	f.Fuzz(func(t *testing.T, b []byte, n uint16, end uint64) {
-		m := &Manifest{Position: Position{9, 9}, LSN: 1 << 40, Attributes: Attributes{SizeBytes: 1 << 40}, Layers: make([]Layer, 1)}
-		p := layerPart{PartRef: PartRef{Bytes: uint32(envelopeBytes + len(b)), Entries: uint32(n), End: end}, inline: append(make([]byte, envelopeBytes), b...)}
-		slot, err := p.newSlot(m, p.inline)
-		if err != nil {
-			return
-		}
-		s := NewLayerStore(nil, 1<<20).Open(nil, m)
-		s.layers[0].head.Store(&layerHead{ranges: []layerPart{p}})
-		var want, got []Entry
-		noError(t, decodeRange(m, &p.PartRef, b, func(e Entry) error { want = append(want, e); return nil }))
-		noError(t, s.Lookup(ctx, 0, MaxSize, false, func(e Entry) error { got = append(got, e); return nil }))
-		if len(slot) != p.slotBytes() || !slices.Equal(got, slices.DeleteFunc(want, func(e Entry) bool { return e.Kind == ExtentZero })) {
-			t.Errorf("a slot of %d bytes has %v instead of %v", len(slot), got, want)
-		}
-	})
-}
-
-func FuzzSummedUsage(f *testing.F) {
-	usage := map[Position]ObjectUsage{{1, 1}: {4096, 2, 7, true}, {2, 5}: {}}
-	f.Add(encodeSummedUsage([]Position{{1, 1}, {2, 5}}, usage)[envelopeBytes:], uint16(2))
-	f.Fuzz(func(t *testing.T, b []byte, n uint16) {
-		l, p := Layer{Position: Position{9, 9}, Attempt: newSummedAttempt()}, &PartRef{Entries: uint32(n), Start: 1, End: 1}
-		first, again := map[Position]ObjectUsage{}, map[Position]ObjectUsage{}
-		if l.decodeUsage(p, b, func(o Position, u ObjectUsage) { first[o] = u }) != nil {
-			return
-		}
-		b = encodeSummedUsage(slices.SortedFunc(maps.Keys(first), Position.Compare), first)[envelopeBytes:]
-		if err := l.decodeUsage(p, b, func(o Position, u ObjectUsage) { again[o] = u }); err != nil || !maps.Equal(first, again) {
-			t.Errorf("%v reads back as %v: %v", first, again, err)
-		}
 	})
 }

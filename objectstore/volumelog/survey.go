@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // ErrDeleteRefused means that the store refused to delete dead objects.
@@ -197,7 +199,7 @@ func eachKeyIn(ctx context.Context, b objectstore.Bucket, id uuid.UUID, w Window
 	if w.From.IsZero() {
 		err = eachVolumePage(ctx, b, id, visitPage)
 	} else {
-		err = eachPage(ctx, b, volumePrefix(id), justBefore(id, w.From), visitPage)
+		err = eachPage(ctx, b, volumePrefix(id), format.JustBefore(id, w.From), visitPage)
 	}
 	if err == errWindowEnds {
 		return nil
@@ -224,7 +226,7 @@ func (c *Collector) checkLayers(ctx context.Context, s *Survey) error {
 	c.listedLayers = fingerprints
 	for _, m := range s.Retained {
 		for _, l := range m.Layers {
-			if l.Volume == c.w.id && listed[l.Attempt] < int(l.Objects)*layerCopies {
+			if l.Volume == c.w.id && listed[l.Attempt] < int(l.Objects)*format.LayerCopies {
 				delete(c.intact, l.Attempt) // the listing may be out of date
 				if err := c.readBack(ctx, []*Manifest{m}); !unreadable(err) {
 					return err
@@ -299,12 +301,12 @@ func roleOf(id uuid.UUID, key string) (Role, Position) {
 		if p, ok := parsePosition(rest); ok {
 			return RoleManifest, p
 		}
-	} else if rest, ok := strings.CutPrefix(key, snapshotPrefix(id)); ok {
+	} else if rest, ok := strings.CutPrefix(key, format.SnapshotPrefix(id)); ok {
 		if p, ok := parsePosition(rest); ok {
 			return RoleManifest, p
 		}
-	} else if rest, ok := strings.CutPrefix(key, partPrefix(id)); ok {
-		if p, ok := parsePosition(rest[:min(len(rest), 2*hexDigits+1)]); ok {
+	} else if rest, ok := strings.CutPrefix(key, format.PartPrefix(id)); ok {
+		if p, ok := parsePosition(rest[:min(len(rest), 2*format.HexDigits+1)]); ok {
 			return RolePart, p
 		}
 	}
@@ -363,7 +365,7 @@ func (c *Collector) Delete(ctx context.Context, s *Survey, due func(*StoredObjec
 	}
 	var refused error
 	for _, objects := range byRole {
-		for batch := range slices.Chunk(objects, listMax) {
+		for batch := range slices.Chunk(objects, request.ListMax) {
 			if err := c.readBack(ctx, s.Retained); err != nil {
 				return err
 			}

@@ -3,6 +3,8 @@ package volumelog
 import (
 	"context"
 	"slices"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // spareSummedLayers keeps dead summed layers that another epoch may share (R15). They may go if the
@@ -10,7 +12,7 @@ import (
 func (c *Collector) spareSummedLayers(ctx context.Context, s *Survey) error {
 	var parts []*StoredObject
 	for i := range s.Objects {
-		if o := &s.Objects[i]; o.Dead && o.Role == RolePart && attemptOf(o.Key).Version() == summedVersion {
+		if o := &s.Objects[i]; o.Dead && o.Role == RolePart && attemptOf(o.Key).Version() == format.SummedVersion {
 			parts = append(parts, o)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // TableCache keeps the frame tables of compressed objects and the indexes of thinned ones, and evicts
@@ -45,14 +46,7 @@ func (t objectTable) cost() int64 {
 	if t.thin != nil {
 		return int64(1024 + len(t.thin.header.Extents)*int(unsafe.Sizeof(Extent{})))
 	}
-	return int64(96 + len(t.lengths)*frameLengthBytes)
-}
-
-func totalBytes(lengths []uint32) (total int64) {
-	for _, n := range lengths {
-		total += int64(n)
-	}
-	return total
+	return int64(96 + len(t.lengths)*format.FrameLengthBytes)
 }
 
 // Add keeps the frame table of h, if a reader could need it.
@@ -153,12 +147,12 @@ func (c *TableCache) fetch(ctx context.Context, b objectstore.Bucket, id objectI
 
 func readFrameLengths(ctx context.Context, b objectstore.Bucket, id uuid.UUID, loc Location) ([]uint32, error) {
 	key := LogKey(id, loc.Position())
-	buf := make([]byte, min(loc.headerBytes(), extendedFixed+maxFrames*frameLengthBytes))
+	buf := make([]byte, min(format.PayloadOffset(loc), format.ExtendedFixed+format.MaxFrames*format.FrameLengthBytes))
 	n, err := b.GetRange(ctx, key, 0, buf)
 	if err != nil {
 		return nil, err
 	}
-	lengths, err := decodeFrameLengths(buf[:n])
+	lengths, err := format.DecodeFrameLengths(buf[:n])
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", key, err)
 	}

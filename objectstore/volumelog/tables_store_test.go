@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // staleStore returns one table for every key, and loses all puts.
@@ -24,7 +26,7 @@ func FuzzStoredTableIsOnlyAHint(f *testing.F) {
 		o, r := attach3(t, b, uuid.New(), true, false), Reader{Tables: NewTableCache(1)}
 		h, _ := o.putData(textBytes(3 * FramePayload))
 		r.Tables.SetStore(staleStore(table))
-		got, err := r.ReadFrames(ctx, b, o.id, h.start(), 2, 1, make([]byte, FrameBytes))
+		got, err := r.ReadFrames(ctx, b, o.id, format.PayloadStart(h), 2, 1, make([]byte, FrameBytes))
 		if err != nil || !bytes.Equal(got, textBytes(FramePayload)) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}

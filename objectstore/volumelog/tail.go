@@ -6,6 +6,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // TailLength counts the log objects that follow the newest checkpoint, up to limit. A restore has
@@ -27,10 +29,10 @@ func TailLength(ctx context.Context, b objectstore.Bucket, id uuid.UUID, limit i
 func countFrom(ctx context.Context, b objectstore.Bucket, id uuid.UUID, from Position, limit int) (int, error) {
 	after, n := "", 0
 	if !from.IsZero() {
-		after = justBefore(id, from)
+		after = format.JustBefore(id, from)
 	}
 	for n < limit {
-		page := min(limit-n, listMax)
+		page := min(limit-n, request.ListMax)
 		infos, err := b.List(ctx, logPrefix(id), after, page)
 		if err != nil {
 			return 0, about("list", logPrefix(id), err)

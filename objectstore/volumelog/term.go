@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // Term identifies the owner that writes a record outside the log. The zero Term skips all checks.
@@ -71,7 +72,7 @@ func (t Term) putRevision(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 			floor = older[len(older)-1]
 		}
 		floor.Seq++
-		key := prefix + floor.path()
+		key := prefix + floor.Path()
 		if err := putOnce(ctx, b, key, body); err == nil {
 			return older, t.check(ctx, b, id)
 		} else if !errors.Is(err, errTaken) {
@@ -81,7 +82,7 @@ func (t Term) putRevision(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 }
 
 func deleteKeys(ctx context.Context, b objectstore.Bucket, keys []string) error {
-	for batch := range slices.Chunk(keys, listMax) {
+	for batch := range slices.Chunk(keys, request.ListMax) {
 		if err := b.Delete(ctx, batch...); err != nil {
 			return about("delete", batch[0], err)
 		}

@@ -44,7 +44,7 @@ func (s *stalled) List(ctx context.Context, prefix, after string, limit int) ([]
 
 var (
 	formerMaster = MasterKey{9}
-	damagedAt    = Position{1, 1}
+	damagedAt    = Position{Epoch: 1, Seq: 1}
 )
 
 // takeOver does what a new owner does in the bucket. It knows only the first master key.

@@ -11,6 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // An object that snapshots keep alive cannot be compacted, because their maps never change. It is
@@ -29,12 +31,12 @@ func thinKey(id uuid.UUID, p, root Position, tag uint64) string {
 
 // parseThin reads the part of a thinKey that follows the log's prefix.
 func parseThin(name string) (p Position, tag uint64, ok bool) {
-	const positionLength = 2*hexDigits + 1
-	if len(name) != positionLength+3*(1+hexDigits) || name[positionLength] != '.' {
+	const positionLength = 2*format.HexDigits + 1
+	if len(name) != positionLength+3*(1+format.HexDigits) || name[positionLength] != '.' {
 		return Position{}, 0, false
 	}
 	p, isPosition := parsePosition(name[:positionLength])
-	tag, isTag := parseHex(name[len(name)-hexDigits:])
+	tag, isTag := format.ParseHex(name[len(name)-format.HexDigits:])
 	return p, tag, isPosition && isTag && p.Seq > 0 && tag&thinTag != 0
 }
 
@@ -55,7 +57,7 @@ type thinObject struct {
 
 func newThinObject(id uuid.UUID, key string) *thinObject {
 	p, tag, _ := parseThin(strings.TrimPrefix(key, logPrefix(id)))
-	return &thinObject{id: id, key: key, original: p, position: Position{p.Epoch, tag}}
+	return &thinObject{id: id, key: key, original: p, position: Position{Epoch: p.Epoch, Seq: tag}}
 }
 
 // in returns b with the object at the log key of the position in its header.
@@ -89,7 +91,7 @@ func (t *thinObject) accept(h *Header) error {
 		if x.Kind == ExtentSame || x.Offset < end || x.Kind == ExtentData && x.Payload != payload {
 			return corruptf("%s has an invalid index", t.key)
 		}
-		end, payload = x.Offset+x.Length, payload+payloadBytes(x.Kind, x.Length, 0)
+		end, payload = x.Offset+x.Length, payload+format.PayloadBytes(x.Kind, x.Length, 0)
 	}
 	if h.Kind != KindData || h.LastLSN != t.original.Seq {
 		return corruptf("%s is not a version of object %v", t.key, t.original)
@@ -170,9 +172,9 @@ func (t *thinObject) fetch(ctx context.Context, b objectstore.Bucket, r Reader, 
 	var payload []byte
 	if start -= start % FramePayload; end > 0 {
 		r.Tables.Add(t.header)
-		frames := frameCount(int(end - start))
+		frames := format.FrameCount(int(end - start))
 		var err error
-		payload, err = r.ReadFrames(ctx, t.in(b), t.id, t.header.start(), int(start/FramePayload), frames, make([]byte, frames*MaxFrameBytes))
+		payload, err = r.ReadFrames(ctx, t.in(b), t.id, format.PayloadStart(t.header), int(start/FramePayload), frames, make([]byte, frames*MaxFrameBytes))
 		if err == nil && uint64(len(payload)) < end-start {
 			err = corruptf("it is truncated")
 		}
@@ -188,7 +190,7 @@ func (t *thinObject) fetch(ctx context.Context, b objectstore.Bucket, r Reader, 
 // read with each thinned version until one is readable, oldest first, because that has the most data.
 func orThinned(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position, result error, read func(*thinObject, objectstore.Info) error) error {
 	for tried := ""; unreadable(result); { // a version may be replaced between its listing and its read
-		versions, err := b.List(ctx, LogKey(id, p)+".", tried, listMax)
+		versions, err := b.List(ctx, LogKey(id, p)+".", tried, request.ListMax)
 		if err != nil {
 			return about("list", LogKey(id, p), err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // thinRig has an object of which a snapshot needs only the sectors in kept, and two checkpoints.
@@ -30,10 +31,10 @@ func newThinRig(t testing.TB, b *memBucket, o *owner) *thinRig {
 	_, _ = rand.NewChaCha8([32]byte{}).Read(r.data[2*FramePayload:]) // never fails
 	clear(r.data[4*sector : 6*sector])
 	h, _ := o.putData(r.data)
-	r.start = h.start()
+	r.start = format.PayloadStart(h)
 	whole := Entry{Kind: ExtentData, LSN: 1, Length: uint64(len(r.data)), Location: r.start}
 	for _, run := range [][2]uint64{{0, 1}, {4, 6}, {120, 260}, {300, 301}, {639, 640}} {
-		r.kept = append(r.kept, whole.part(run[0]*sector, run[1]*sector))
+		r.kept = append(r.kept, whole.Part(run[0]*sector, run[1]*sector))
 	}
 	chain := NewChain(o.Writer)
 	for i := range 3 {
@@ -91,7 +92,7 @@ func (r *thinRig) check(reader Reader) {
 			got := slices.Concat(frames...)
 			for i := 0; i < n*FramePayload; i += sector {
 				at := uint64(first*FramePayload + i)
-				kept := slices.ContainsFunc(r.kept, func(e Entry) bool { return e.Offset <= at && at < e.end() })
+				kept := slices.ContainsFunc(r.kept, func(e Entry) bool { return e.Offset <= at && at < e.End() })
 				if f.Has(r.start.Add(at), sector) != kept || kept && !bytes.Equal(got[i:i+sector], r.data[at:at+sector]) {
 					r.t.Fatalf("frames %d to %d: byte %d is wrong; kept: %v", first, first+n, at, kept)
 				}
@@ -188,7 +189,7 @@ func TestGoldenLevel4(t *testing.T) {
 
 func FuzzThinIndex(f *testing.F) {
 	b := loadGolden(f, goldenLevel4)
-	key := b.keys(LogKey(uuid.UUID{1}, Position{1, 1}))[0]
+	key := b.keys(LogKey(uuid.UUID{1}, Position{Epoch: 1, Seq: 1}))[0]
 	f.Add(b.body(key)[:HeaderBlock])
 	f.Fuzz(func(t *testing.T, header []byte) {
 		h, err := DecodeHeader(resealed(header))

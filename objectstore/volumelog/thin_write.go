@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Thinning is the plan to thin one object.
@@ -44,11 +46,11 @@ func (c *Collector) PlanThinning(ctx context.Context, s *Survey, objects []*Stor
 	}
 	var covered Position // by the maps since the last rollback
 	needed := func(from, to Position) bool {
-		return slices.ContainsFunc(plans, func(t *Thinning) bool { return Window{from, to}.Has(t.Object.Position) })
+		return slices.ContainsFunc(plans, func(t *Thinning) bool { return Window{From: from, To: to}.Has(t.Object.Position) })
 	}
 	keep := func(e Entry) error {
 		if t := byObject[e.Location.Position()]; t != nil {
-			for i := range int(payloadBytes(e.Kind, e.Length, e.BlockLength) / sector) {
+			for i := range int(format.PayloadBytes(e.Kind, e.Length, e.BlockLength) / sector) {
 				if at := int(e.Location.Sector) + i; t.kept.Bit(at) == 0 {
 					t.kept.SetBit(&t.kept, at, 1)
 					t.Bytes += sector
@@ -100,10 +102,11 @@ func (c *Collector) Thin(ctx context.Context, t *Thinning, pace func(context.Con
 	h := Header{
 		Kind: KindData, Volume: c.w.id, Epoch: p.Epoch, Seq: thinTag | le.Uint64(random[:])>>2, Generation: source.Generation, Writer: source.Writer,
 		FirstLSN: p.Seq, LastLSN: p.Seq, Time: source.Time, Attributes: Attributes{SizeBytes: MaxPayload, BlockSize: sector},
-		Format: Format3, compress: source.Features&FeatureCompressed != 0,
+		Format: Format3,
 	}
+	format.SealingOf(&h).Compress = source.Features&FeatureCompressed != 0
 	if source.KeyID != 0 {
-		h.setKey(c.w.keys.loaded()[c.w.id])
+		format.SetKey(&h, c.w.keys.loaded()[c.w.id])
 		rand.Read(h.Salt[:])
 	}
 	var b Builder

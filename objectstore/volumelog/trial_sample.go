@@ -7,6 +7,8 @@ import (
 	"sort"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 const (
@@ -25,7 +27,7 @@ func (s *sampler) reset() { s.sectors, s.offered = nil, 0 }
 
 func (s *sampler) sectorOf(e Entry) Entry {
 	at := e.Offset + s.random.Uint64N(max(e.Length/sector, 1))*sector
-	return e.part(at, at+sector)
+	return e.Part(at, at+sector)
 }
 
 // offer is a step of reservoir sampling.
@@ -45,17 +47,17 @@ func (s *sampler) apply(h *Header) {
 	for i, x := range h.Extents {
 		e := Entry{Kind: x.Kind, LSN: x.LSN, Offset: x.Offset, Length: x.Length, BlockLength: x.BlockLength, Location: h.Location(x)}
 		for j, old := range s.sectors {
-			if old.Offset < e.Offset || old.Offset >= e.end() {
+			if old.Offset < e.Offset || old.Offset >= e.End() {
 				continue
 			}
 			if len(h.Sources) > 0 { // a relocation moves only what is still at its source
 				source := e
 				source.Location = h.Sources[i]
-				if source.part(old.Offset, old.end()) != old {
+				if source.Part(old.Offset, old.End()) != old {
 					continue
 				}
 			}
-			s.sectors[j] = e.part(old.Offset, old.end())
+			s.sectors[j] = e.Part(old.Offset, old.End())
 		}
 		if len(h.Sources) == 0 {
 			s.offer(e)
@@ -65,7 +67,7 @@ func (s *sampler) apply(h *Header) {
 
 // drawFromLayers draws the sectors from a few parts of a map, and looks them up in the layers above.
 func (s *sampler) drawFromLayers(ctx context.Context, b objectstore.Bucket, m *Manifest) error {
-	heads, err := readHeads(ctx, b, m.Layers)
+	heads, err := layers.ReadHeads(ctx, b, m.Layers)
 	if err != nil {
 		return err
 	}
@@ -75,8 +77,8 @@ func (s *sampler) drawFromLayers(ctx context.Context, b objectstore.Bucket, m *M
 	}
 	read := func(level, part int, visit func(Entry)) error {
 		h := heads[level]
-		return h.eachPart(ctx, b, h.ranges[part:part+1], magicRange, func(p *PartRef, body []byte) error {
-			return decodeRange(m, p, body, func(e Entry) error { visit(e); return nil })
+		return h.EachPart(ctx, b, h.Ranges[part:part+1], format.MagicRange, func(p *PartRef, body []byte) error {
+			return format.DecodeRange(m, p, body, func(e Entry) error { visit(e); return nil })
 		})
 	}
 	for i := 0; i < trialParts && total > 0; i++ {
@@ -85,20 +87,20 @@ func (s *sampler) drawFromLayers(ctx context.Context, b objectstore.Bucket, m *M
 			n -= m.Layers[level].Entries
 		}
 		drawn := sampler{random: s.random}
-		if err := read(level, s.random.IntN(len(heads[level].ranges)), drawn.offer); err != nil {
+		if err := read(level, s.random.IntN(len(heads[level].Ranges)), drawn.offer); err != nil {
 			return err
 		}
 		s.random.Shuffle(len(drawn.sectors), func(i, j int) { drawn.sectors[i], drawn.sectors[j] = drawn.sectors[j], drawn.sectors[i] })
 		sectors := drawn.sectors[:min(len(drawn.sectors), trialSamples/trialParts)]
 		cover := func(e Entry) {
 			for j, old := range sectors {
-				if e.Offset <= old.Offset && old.Offset < e.end() {
-					sectors[j] = e.part(old.Offset, old.end())
+				if e.Offset <= old.Offset && old.Offset < e.End() {
+					sectors[j] = e.Part(old.Offset, old.End())
 				}
 			}
 		}
 		for level++; level < len(heads); level++ {
-			for _, part := range heads[level].partsWith(sectors) {
+			for _, part := range partsWith(heads[level], sectors) {
 				if err := read(level, part, cover); err != nil {
 					return err
 				}
@@ -111,10 +113,10 @@ func (s *sampler) drawFromLayers(ctx context.Context, b objectstore.Bucket, m *M
 }
 
 // partsWith returns the indexes of the ranges that include the start of any entry.
-func (h *layerHead) partsWith(entries []Entry) (parts []int) {
+func partsWith(h *layers.LayerHead, entries []Entry) (parts []int) {
 	for _, e := range entries {
-		i := sort.Search(len(h.ranges), func(i int) bool { return h.ranges[i].End > e.Offset })
-		if i < len(h.ranges) && h.ranges[i].Start <= e.Offset && !slices.Contains(parts, i) {
+		i := sort.Search(len(h.Ranges), func(i int) bool { return h.Ranges[i].End > e.Offset })
+		if i < len(h.Ranges) && h.Ranges[i].Start <= e.Offset && !slices.Contains(parts, i) {
 			parts = append(parts, i)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
 )
 
 func TestSamplesComeFromTheTopLayer(t *testing.T) {
@@ -16,7 +18,7 @@ func TestSamplesComeFromTheTopLayer(t *testing.T) {
 		r.object(8, 40, true)
 		r.checkpoint()
 		s := sampler{random: rand.New(rand.NewPCG(seed, 0))}
-		if noError(t, s.drawFromLayers(ctx, r.b, r.base.m)); len(s.sectors) == 0 {
+		if noError(t, s.drawFromLayers(ctx, r.b, r.base.Manifest())); len(s.sectors) == 0 {
 			t.Fatal("no samples")
 		}
 		for _, got := range s.sectors {
@@ -41,20 +43,20 @@ func TestSamplingReadsFewParts(t *testing.T) {
 	r := newStackRig(t, 1, 300)
 	r.object(100, 3, false)
 	r.checkpoint()
-	m := *r.base.m
-	m.Attempt, m.SizeBytes = newSummedAttempt(), 1<<40
-	w := newLayerWriter(ctx, r.b, &m)
-	noError(t, w.addEntries(func(yield func(Entry, error) bool) {
+	m := *r.base.Manifest()
+	m.Attempt, m.SizeBytes = format.NewSummedAttempt(), 1<<40
+	w := layers.NewLayerWriter(ctx, r.b, &m)
+	noError(t, w.AddEntries(func(yield func(Entry, error) bool) {
 		e := Entry{Kind: ExtentData, LSN: 1, Length: sector, Location: Location{Epoch: 1, Seq: 1, HeaderBlocks: 1}}
-		for i := 0; i < 10*rangeEntries && yield(e, nil); i++ {
+		for i := 0; i < 10*layers.RangeEntries && yield(e, nil); i++ {
 			e.Offset += 2 * sector
 		}
 	}))
-	w.finish(nil)
-	noError(t, w.puts.Wait())
-	m.Layers = []Layer{w.layer}
+	w.Finish(nil)
+	noError(t, w.Puts.Wait())
+	m.Layers = []Layer{w.Layer}
 	b, s := &getCounter{Bucket: r.b}, sampler{random: r.rng}
 	if noError(t, s.drawFromLayers(ctx, b, &m)); len(s.sectors) != trialSamples || b.gets.Load() > 1+trialParts {
-		t.Errorf("%d samples took %d of %d objects", len(s.sectors), b.gets.Load(), w.layer.Objects)
+		t.Errorf("%d samples took %d of %d objects", len(s.sectors), b.gets.Load(), w.Layer.Objects)
 	}
 }

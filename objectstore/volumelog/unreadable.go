@@ -22,7 +22,7 @@ func unreadablePrefix(id uuid.UUID) string { return volumePrefix(id) + "unreadab
 
 // MarkUnreadable puts a marker for the object at p. It may be repeated.
 func MarkUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position, accepted bool) error {
-	key := unreadablePrefix(id) + p.path()
+	key := unreadablePrefix(id) + p.Path()
 	if accepted {
 		key += acceptedSuffix
 	}
@@ -35,7 +35,7 @@ func MarkUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p P
 
 // UnmarkUnreadable deletes the markers of the object at p, if it has any.
 func UnmarkUnreadable(ctx context.Context, b objectstore.Bucket, id uuid.UUID, p Position) error {
-	key := unreadablePrefix(id) + p.path()
+	key := unreadablePrefix(id) + p.Path()
 	if err := steady(b).Delete(ctx, key, key+acceptedSuffix); err != nil {
 		return about("delete", key, err)
 	}

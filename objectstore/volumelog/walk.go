@@ -15,6 +15,9 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // Replay receives what the bucket holds, in order, from one goroutine. A nil function is not
@@ -44,9 +47,8 @@ type Replay struct {
 }
 
 const (
-	headerGuess  = 16 << 10 // bytes fetched at first for a header
-	fetchWindow  = 16       // headers fetched in parallel
-	maxEpochJump = 1 << 20  // epochs that one call closes at most
+	headerGuess = 16 << 10 // bytes fetched at first for a header
+	fetchWindow = 16       // headers fetched in parallel
 )
 
 // walker reads the log in order and knows the rules of its reading. It is the one reader: Attach and
@@ -161,7 +163,7 @@ func (w *walker) resume(ctx context.Context, from Position, lsn uint64) error {
 		return nil
 	}
 	// What this node knows to be stored must be there.
-	before := Position{from.Epoch, from.Seq - 1}
+	before := Position{Epoch: from.Epoch, Seq: from.Seq - 1}
 	h, err := readHeader(ctx, w.b, w.id, before, -1)
 	if errors.Is(err, objectstore.ErrNotFound) || err == nil && h.Kind == KindFence {
 		// Collected, if a checkpoint has come beyond it meanwhile; another owner that found it missing has put a fence there.
@@ -306,9 +308,9 @@ func (w *walker) replaceMap(ctx context.Context, m, source *Manifest) error {
 		}
 	} else if !w.skipEntries && !shared {
 		clear(w.referenced)
-		err := readInParallel(ctx, w.b, source, func(e Entry) error {
+		err := layers.ReadInParallel(ctx, w.b, source, func(e Entry) error {
 			if w.referenced != nil && e.Kind != ExtentZero {
-				w.referenced[Position{e.Location.Epoch, e.Location.Seq}] = true
+				w.referenced[Position{Epoch: e.Location.Epoch, Seq: e.Location.Seq}] = true
 			}
 			if w.replay.Entry == nil {
 				return nil
@@ -402,7 +404,7 @@ func (w *walker) walk(ctx context.Context, end uint64, fence func(context.Contex
 			}
 		}
 		if fence != nil {
-			if end-w.pos.Epoch > maxEpochJump {
+			if end-w.pos.Epoch > format.MaxEpochJump {
 				return invalidf("epoch %d is too far above epoch %d of the log", end, w.pos.Epoch)
 			}
 			h, err := fence(ctx)
@@ -475,7 +477,7 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 	if err := w.admitHeader(ctx, h); err != nil {
 		return err
 	}
-	join := h.FirstLSN == w.lsn+1 || w.lsn == 0 && h.isOrigin()
+	join := h.FirstLSN == w.lsn+1 || w.lsn == 0 && isOrigin(h)
 	switch {
 	case (h.Kind == KindOpen) != (w.pos.Seq == 0):
 		return corruptf("object %v is of kind %v", w.pos, h.Kind)
@@ -494,7 +496,7 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 		w.cut = Cut{} // the upload arrived after all
 	}
 	w.enter(h)
-	if h.replacesMap() {
+	if replacesMap(h) {
 		return w.takeBase(ctx, h)
 	}
 	w.snapshots = cmp.Or(h.Snapshots, w.snapshots)
@@ -529,7 +531,7 @@ func (w *walker) takeFence(ctx context.Context, h *Header) error {
 	}
 	w.fences++
 	w.updating = w.updating || h.Writer == tempFencer
-	w.pos = Position{Epoch: h.nextEpoch()}
+	w.pos = Position{Epoch: format.NextEpoch(h)}
 	w.writer = Identity{}
 	return nil
 }
@@ -560,7 +562,7 @@ func laterEpoch(ctx context.Context, b objectstore.Bucket, id uuid.UUID, e uint6
 		if later, key, err = listLaterEpoch(ctx, b, id, e); later == 0 {
 			return err
 		}
-		return confirm(ctx, b, key)
+		return request.Confirm(ctx, b, key)
 	})
 	return later, err
 }
@@ -659,9 +661,9 @@ func (f *feed) pop() {
 
 func (f *feed) list(ctx context.Context, w *walker) error {
 	prefix := logPrefix(w.id)
-	after := justBefore(w.id, w.pos)
+	after := format.JustBefore(w.id, w.pos)
 	for {
-		infos, err := w.b.List(ctx, prefix, after, listMax)
+		infos, err := w.b.List(ctx, prefix, after, request.ListMax)
 		if err != nil {
 			return about("list", prefix, err)
 		}
@@ -671,7 +673,7 @@ func (f *feed) list(ctx context.Context, w *walker) error {
 				f.listed = append(f.listed, listedObject{p, info.Size})
 			}
 		}
-		f.valid, f.ended = true, len(infos) < listMax
+		f.valid, f.ended = true, len(infos) < request.ListMax
 		if f.ended || len(f.listed) > 0 {
 			return nil
 		}

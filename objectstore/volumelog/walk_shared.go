@@ -3,11 +3,12 @@ package volumelog
 import (
 	"context"
 	"errors"
-	"path"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
+	"github.com/isergate/isergate/objectstore/internal/layers"
+	"github.com/isergate/isergate/objectstore/internal/request"
 )
 
 // ErrMapCollected is for Replay.Apply to return if it needs a layer that collection has deleted. The
@@ -18,7 +19,7 @@ var ErrMapCollected = errors.New("volumelog: a newer checkpoint has replaced the
 // parts of a checkpoint, so that an older one can be used. Only AllowLoss also reads them.
 func (w *walker) shareMap(ctx context.Context, m, source *Manifest) error {
 	checks, checking := errgroup.WithContext(ctx)
-	checks.SetLimit(partWindow)
+	checks.SetLimit(request.PartWindow)
 	if w.referenced != nil {
 		checks.Go(func() error {
 			usage, err := ReadUsage(checking, w.b, source)
@@ -34,9 +35,9 @@ func (w *walker) shareMap(ctx context.Context, m, source *Manifest) error {
 	}
 	for _, l := range source.Layers {
 		checks.Go(func() error {
-			_, err := l.readHead(checking, w.b)
+			_, err := layers.ReadHead(checking, l, w.b)
 			if err == nil && l.Objects > 1 && (m == source || w.referenced != nil) {
-				err = l.checkListed(checking, w.b)
+				err = format.CheckListed(checking, &l, w.b)
 			}
 			return err
 		})
@@ -45,26 +46,4 @@ func (w *walker) shareMap(ctx context.Context, m, source *Manifest) error {
 		return err
 	}
 	return stop(w.replay.Share(m, source))
-}
-
-// checkListed returns objectstore.ErrNotFound if an object of the layer has lost both copies.
-func (l *Layer) checkListed(ctx context.Context, b objectstore.Bucket) error {
-	listed := map[string]bool{}
-	err := eachPage(ctx, b, path.Dir(l.key(0, 0))+"/", "", func(page []objectstore.Info) error {
-		for _, o := range page {
-			listed[o.Key] = true
-		}
-		return nil
-	})
-	for object := uint32(1); object < l.Objects && err == nil; object++ {
-		if key := l.key(object, 0); !listed[key] && !listed[l.key(object, 1)] { // the listing may be out of date
-			if _, err = b.Head(ctx, key); unreadable(err) {
-				_, err = b.Head(ctx, l.key(object, 1))
-			}
-			if err != nil {
-				return about("head", key, err)
-			}
-		}
-	}
-	return err
 }

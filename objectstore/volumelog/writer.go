@@ -14,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 // Writer puts the objects of one epoch that it has opened. Safe for concurrent use.
@@ -44,7 +45,7 @@ type frozenObject struct {
 	Encoding
 	zerosOnly bool
 	stored    uint64
-	salt      [saltBytes]byte
+	salt      [format.SaltBytes]byte
 }
 
 type sentObject struct {
@@ -133,9 +134,9 @@ func (w *Writer) header(seq uint64, zerosOnly bool) Header {
 		Kind: KindData, Volume: w.id, Epoch: w.epoch, Seq: seq, Generation: w.generation, Writer: w.writer, Attributes: w.attributes,
 	}
 	if f.Format >= Format3 {
-		h.Format, h.Stored, h.Salt, h.compress = f.Format, f.stored, f.salt, f.Compress
-		h.zerosOnly = f.zerosOnly
-		h.setKey(key)
+		h.Format, h.Stored, h.Salt, format.SealingOf(&h).Compress = f.Format, f.stored, f.salt, f.Compress
+		format.SealingOf(&h).ZerosOnly = f.zerosOnly
+		format.SetKey(&h, key)
 	}
 	return h
 }
@@ -145,7 +146,7 @@ func (w *Writer) header(seq uint64, zerosOnly bool) Header {
 func (w *Writer) Stored() (Position, uint64, time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return Position{w.epoch, w.next}, w.lsn, w.time
+	return Position{Epoch: w.epoch, Seq: w.next}, w.lsn, w.time
 }
 
 // Err returns the error that has ended the writer, nil as long as it may put.
@@ -186,7 +187,7 @@ func (w *Writer) Put(ctx context.Context, seq uint64, object []byte) error {
 	if err != nil {
 		return err
 	}
-	key := LogKey(w.id, Position{w.epoch, seq})
+	key := LogKey(w.id, Position{Epoch: w.epoch, Seq: seq})
 	err = putOnce(ctx, w.b, key, object)
 	switch {
 	case errors.Is(err, errTaken):
@@ -202,15 +203,15 @@ func (w *Writer) Put(ctx context.Context, seq uint64, object []byte) error {
 
 // register checks that the object is the one that belongs at seq before it is sent.
 func (w *Writer) register(seq uint64, object []byte) (crc uint32, err error) {
-	head, err := unseal(object, magicLog, MaxHeader)
+	head, err := format.Unseal(object, format.MagicLog, MaxHeader)
 	if err != nil {
 		return 0, invalidf("object %d: %v", seq, err)
 	}
-	h, _, err := decodeFixed(head)
+	h, _, err := format.DecodeFixed(head)
 	if err != nil {
 		return 0, invalidf("object %d: %v", seq, err)
 	}
-	if h.Kind != KindData || h.Volume != w.id || h.Position() != (Position{w.epoch, seq}) || h.Writer != w.writer ||
+	if h.Kind != KindData || h.Volume != w.id || h.Position() != (Position{Epoch: w.epoch, Seq: seq}) || h.Writer != w.writer ||
 		h.Generation != w.generation || seq == 0 || (h.KeyID != 0) != w.keys.Encrypted() || int64(len(object)) != h.ObjectBytes() {
 		return 0, invalidf("object %d is not a data object of this writer", seq)
 	}
@@ -269,7 +270,7 @@ func (w *Writer) confirm(seq uint64, crc uint32) {
 // taken decides what it means that the key of seq seems to hold another object than the one that was put. It returns nil if it
 // is ours after all: what was read back first had changed on its way.
 func (w *Writer) taken(ctx context.Context, seq uint64, object []byte) error {
-	p := Position{w.epoch, seq}
+	p := Position{Epoch: w.epoch, Seq: seq}
 	h, err := readHeader(ctx, w.b, w.id, p, -1)
 	switch {
 	case errors.Is(err, objectstore.ErrCorrupt):
@@ -294,7 +295,7 @@ func (w *Writer) checkCheckpoint(c Checkpoint) error {
 	case w.final != nil:
 		return w.final
 	case c.Position.Epoch != w.epoch || c.Position.Seq == 0 || c.Position.Seq > w.next:
-		return invalidf("checkpoint at %v, stored is up to %v", c.Position, Position{w.epoch, w.next})
+		return invalidf("checkpoint at %v, stored is up to %v", c.Position, Position{Epoch: w.epoch, Seq: w.next})
 	case c.LSN > w.lsn || (c.Position.Seq == w.next && c.LSN != w.lsn):
 		return invalidf("checkpoint at %v with LSN %d, stored is up to %d", c.Position, c.LSN, w.lsn)
 	}

@@ -2,6 +2,8 @@ package volumelog
 
 import (
 	"bytes"
+
+	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
 const (
@@ -43,7 +45,7 @@ func (b *Builder) dropZeros() {
 	var used uint64
 	for i := range b.extents {
 		e := &b.extents[i]
-		n := payloadBytes(e.Kind, e.Length, e.BlockLength)
+		n := format.PayloadBytes(e.Kind, e.Length, e.BlockLength)
 		if n == 0 {
 			continue
 		}
@@ -60,7 +62,7 @@ func (b *Builder) dropZeros() {
 
 // appendSplit appends e to list, with its runs of zeros as extents of their own.
 func (b *Builder) appendSplit(list []Extent, e Extent) []Extent {
-	if b.allZero(e.Payload, payloadBytes(e.Kind, e.Length, e.BlockLength)) {
+	if b.allZero(e.Payload, format.PayloadBytes(e.Kind, e.Length, e.BlockLength)) {
 		return append(list, Extent{Kind: ExtentZero, LSN: e.LSN, Offset: e.Offset, Length: e.Length})
 	}
 	if e.Kind != ExtentData {

@@ -12,7 +12,7 @@ import (
 func (h *Home) CheckRollback(ctx context.Context, m *volumelog.Manifest, t *volumelog.SnapshotTable) (release func(), err error) {
 	base, checker := h.retainBase(), h.NewMapChecker()
 	defer base.Release()
-	return checker.Close, checker.CheckRollback(ctx, m, t, base)
+	return checker.Close, volumelog.CheckRollback(ctx, checker, m, t, base)
 }
 
 // RollsBackTo reports whether the state m directly follows the map's, and has the content of one of the

@@ -227,7 +227,7 @@ func (c *Checker) findLogDamage(ctx context.Context, checker *volumelog.MapCheck
 		uploaded = w.Uploaded().Receipt(c.env.ID)
 	}
 	if lsn := c.home.At().LSN; share == nil {
-		state, err = checker.CheckLog(ctx, c.env.ID, lsn, c.home.Keys)
+		state, err = volumelog.CheckLogAndMaps(ctx, checker, c.env.ID, lsn, c.home.Keys)
 	} else if share.first() && (!c.env.Format4() || share.has(volumelog.Position{})) {
 		state, err = volumelog.Follow(ctx, c.home.Bucket, c.env.ID, volumelog.Position{}, 0, lsn, volumelog.Replay{Keys: c.home.Keys})
 	} else {
