@@ -70,6 +70,13 @@ func (b Blocks) Head() (generation uint64, batchBytes int64) {
 	return j.live[len(j.live)-1].generation, j.meanBatch
 }
 
+// Direct reports whether the journal's file system supports vfs.Direct.
+func (b Blocks) Direct() bool {
+	b.j.mu.Lock()
+	defer b.j.mu.Unlock()
+	return b.j.slots[0].out != b.j.slots[0].file
+}
+
 // Sums appends the checksums of n blocks of synced payload. It appends nothing once the segment is free.
 func (b Blocks) Sums(out []uint32, generation uint64, block, n uint32) []uint32 {
 	b.j.mu.Lock()

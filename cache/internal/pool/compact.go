@@ -87,8 +87,9 @@ func (ix *Index) compactStep(list []survivor, window []byte) error {
 	_, end := blocksOf(&list[len(list)-1].Extent)
 	ctx, source, seals := context.Background(), list[0].Loc.Ref, make([]uint32, end-first)
 	err := ix.readSeals(ctx, source, first, seals)
-	if err == nil {
-		err = ix.readBlocks(ctx, source, first, window[:len(seals)*blockBytes], true)
+	for rest := list; len(rest) > 0 && err == nil; {
+		n, from, to := nextSpan(len(rest), func(i int) *extent.Extent { return &rest[i].Extent })
+		rest, err = rest[n:], ix.readBlocks(ctx, source, from, window[(from-first)*blockBytes:(to-first)*blockBytes], true)
 	}
 	if err != nil {
 		ix.warn("unreadable data in a segment is dropped", err, "segment", source, "block", first)

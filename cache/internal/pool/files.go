@@ -25,7 +25,9 @@ const (
 	headerBlocks = 2
 	// bulkBatchBytes is the size of the journal's batches from which a slower sync costs less than
 	// filling a new file with zeros.
-	bulkBatchBytes = 256 << 10
+	bulkBatchBytes = 64 << 10
+	// zeroStep is short, because a commit may wait for it.
+	zeroStep = 256 << 10
 )
 
 type file struct {
@@ -196,10 +198,10 @@ func (ix *Index) addSpare(id uint64, zeros int64, stop <-chan struct{}) error {
 
 // prepare gives a file the size of a segment and writes zeros at its start, durably, or else deletes it.
 func (ix *Index) prepare(id uint64, zeros int64, stop <-chan struct{}) error {
-	f, err := ix.opt.FS.OpenFile(ix.path(id), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := ix.openDirect(ix.path(id), os.O_RDWR|os.O_CREATE)
 	if err == nil {
 		if err = vfs.Extend(f, ix.opt.SegmentBytes); err == nil {
-			err = vfs.ZeroFill(f, 0, zeros, stop)
+			err = writeZeros(f, zeros, stop)
 		}
 		vfs.DropCached(f) // otherwise each direct write would have to
 		err = cmp.Or(err, f.Close())
@@ -208,6 +210,22 @@ func (ix *Index) prepare(id uint64, zeros int64, stop <-chan struct{}) error {
 		ix.remove(ix.path(id))
 	}
 	return err
+}
+
+// writeZeros is vfs.ZeroFill for a direct handle, which takes a tenth of the processor time.
+func writeZeros(f vfs.File, n int64, stop <-chan struct{}) error {
+	zeros := vfs.AlignedBytes(int(min(n, zeroStep)))
+	for at := int64(0); at < n; at += zeroStep {
+		select {
+		case <-stop:
+			return vfs.ErrStopped
+		default:
+		}
+		if _, err := f.WriteAt(zeros[:min(n-at, zeroStep)], at); err != nil {
+			return err
+		}
+	}
+	return f.Sync()
 }
 
 // DeleteFile deletes a file without live data.

@@ -12,8 +12,13 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 )
 
-// maxHandles bounds the descriptors for reading. A terabyte has 16,384 files of the default size.
-const maxHandles = 96
+// maxHandles bounds the descriptors for reading to a sixteenth of the process's. A terabyte has 16,384
+// files of the default size.
+var maxHandles = sync.OnceValue(func() int {
+	var limit syscall.Rlimit
+	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // cannot fail with valid arguments
+	return int(min(max(limit.Cur/16, 16), 2048))
+})
 
 type handleKey struct {
 	id            uint64
@@ -66,15 +71,12 @@ func (ix *Index) openForReading(key handleKey) (vfs.File, error) {
 	return ix.opt.FS.OpenFile(path, os.O_RDONLY, 0)
 }
 
-// openDirect falls back to the page cache on a file system without direct I/O.
+// openDirect bypasses the page cache if the journal can.
 func (ix *Index) openDirect(path string, flag int) (vfs.File, error) {
-	if f, err := ix.opt.FS.OpenFile(path, flag|vfs.Direct, 0); err == nil {
-		if _, err = f.ReadAt(vfs.AlignedBytes(blockBytes), 0); !errors.Is(err, syscall.EINVAL) {
-			return f, nil
-		}
-		_ = f.Close() // nothing was written
+	if ix.opt.Journal.Direct() {
+		flag |= vfs.Direct
 	}
-	return ix.opt.FS.OpenFile(path, flag, 0)
+	return ix.opt.FS.OpenFile(path, flag, 0o600)
 }
 
 // add returns the handle to use for key, and one that the caller must close, or nil.
@@ -87,10 +89,10 @@ func (h *handles) add(key handleKey, f vfs.File) (use, surplus vfs.File) {
 	if h.open == nil {
 		h.open = map[handleKey]vfs.File{}
 	}
-	if h.open[key], h.order = f, append(h.order, key); len(h.order) > maxHandles {
+	if h.open[key], h.order = f, append(h.order, key); len(h.order) > maxHandles() {
 		surplus = h.open[h.order[0]]
 		delete(h.open, h.order[0])
-		h.order = slices.Delete(h.order, 0, 1)
+		h.order = h.order[1:]
 	}
 	return f, surplus
 }

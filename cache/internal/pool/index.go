@@ -33,6 +33,7 @@ const (
 type Journal interface {
 	Holds(generation uint64) bool
 	Expiring() uint64
+	Direct() bool
 	Head() (generation uint64, batchBytes int64)
 	Sums(out []uint32, generation uint64, block, n uint32) []uint32
 	Sum(block []byte) uint32

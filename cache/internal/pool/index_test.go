@@ -37,6 +37,7 @@ func (j *fakeJournal) Holds(generation uint64) bool {
 
 func (j *fakeJournal) Head() (uint64, int64)         { return cmp.Or(j.head, 1<<20), bulkBatchBytes }
 func (j *fakeJournal) Expiring() uint64              { return j.expiring }
+func (*fakeJournal) Direct() bool                    { return true }
 func (*fakeJournal) Sum(block []byte) uint32         { return uint32(xxh3.Hash(block)) }
 func (*fakeJournal) Prefetch(uint64, uint32, uint32) {}
 

@@ -87,14 +87,14 @@ func (ix *Index) discard(id uuid.UUID, w want) bool {
 func (ix *Index) readWants(ctx context.Context, id uuid.UUID, r *reading, direct bool) {
 	slices.SortFunc(r.wants, func(a, b want) int { return ByLocation(a.at, b.at) })
 	for rest := r.wants; len(rest) > 0 && !direct; { // the device reads scattered pieces in parallel
-		n, first, end := nextSpan(rest)
+		n, first, end := nextSpan(len(rest), func(i int) *extent.Extent { return &rest[i].at })
 		if n < len(r.wants) {
 			ix.prefetch(rest[0].at.Loc.Ref, first, end-first)
 		}
 		rest = rest[n:]
 	}
 	for rest := r.wants; len(rest) > 0; {
-		n, first, end := nextSpan(rest)
+		n, first, end := nextSpan(len(rest), func(i int) *extent.Extent { return &rest[i].at })
 		span, size := rest[:n], int(end-first)*blockBytes
 		window := inPlace(span, size)
 		if window == nil {
@@ -131,11 +131,11 @@ func inPlace(span []want, size int) []byte {
 	return window
 }
 
-// nextSpan returns how many of the sorted wants one read covers, and its blocks.
-func nextSpan(wants []want) (n int, first, end uint32) {
-	first, end = blocksOf(&wants[0].at)
-	for n = 1; n < len(wants) && wants[n].at.Loc.Ref == wants[0].at.Loc.Ref; n++ {
-		from, to := blocksOf(&wants[n].at)
+// nextSpan returns how many of count sorted extents one read covers, and its blocks.
+func nextSpan(count int, at func(int) *extent.Extent) (n int, first, end uint32) {
+	first, end = blocksOf(at(0))
+	for n = 1; n < count && at(n).Loc.Ref == at(0).Loc.Ref; n++ {
+		from, to := blocksOf(at(n))
 		if from > end+gapBlocks || to-first > windowBlocks {
 			break
 		}

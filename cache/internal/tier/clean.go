@@ -28,7 +28,7 @@ const (
 
 	// The share of a file that compaction must free: while the pool could grow instead, in a full cache,
 	// and as the last step before data is evicted.
-	garbageWithRoom, garbageWhenFull, garbageToFit = 0.75, 0.5, 0.1
+	garbageWithRoom, garbageWhenFull, garbageToFit = 0.9, 0.5, 0.1
 
 	// crowdedLines hot lines move at a time when the pool can remember no more.
 	crowdedLines = 1024
