@@ -175,7 +175,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	if e.tier, err = tier.Open(tierOptions); err != nil {
 		return nil, err
 	}
-	e.journal.SetPool(e.tier)
+	e.journal.SetPool(e.tier.Pool())
 	e.home.Tables.SetStore(e.tier.OpenTables(e.FormatLevel))
 	e.arena.SetReclaim(e.journal.DropKept)
 	e.ahead.limit = max(aheadBytes, chargeOf(e.journal.MaxEntryBytes()))

@@ -241,7 +241,7 @@ func (j *Journal) commit(s *segment, h batchHeader) error {
 	if err != nil {
 		return err
 	}
-	took, err := j.timed(s.out.SyncData)
+	took, err := j.timed(s.writer().SyncData)
 	if err != nil {
 		return err
 	}
@@ -310,7 +310,7 @@ func fillSums(into []uint32, table []byte) {
 }
 
 func writeAll(s *segment, iov [][]byte, block uint32, bytes int64) error {
-	n, err := s.out.WritevAt(iov, int64(block)*BlockSize)
+	n, err := s.writer().WritevAt(iov, int64(block)*BlockSize)
 	if err == nil && int64(n) != bytes {
 		err = io.ErrShortWrite
 	}
@@ -418,6 +418,6 @@ func (j *Journal) writeSynced(s *segment, b []byte, block uint32) error {
 	if _, err := j.timed(func() error { return writeAll(s, [][]byte{b}, block, int64(len(b))) }); err != nil {
 		return err
 	}
-	_, err := j.timed(s.out.SyncData)
+	_, err := j.timed(s.writer().SyncData)
 	return err
 }

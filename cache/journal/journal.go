@@ -364,7 +364,8 @@ type segment struct {
 	blocks uint32
 	sums   []uint32 // per block: checksum of a payload block; header blocks have 0 and are not read through it
 
-	batches []batchRef // appended by who commits, and read once the segment is sealed
+	buffered bool       // it is written through file; set before it becomes active
+	batches  []batchRef // appended by who commits, and read once the segment is sealed
 
 	// Guarded by Journal.mu.
 	generation uint64 // 0: free
@@ -374,6 +375,14 @@ type segment struct {
 	sealed     bool // its last batch says that nothing follows
 	unneeded   bool // Release was called
 	released   bool // and it is so for all older ones
+}
+
+// writer returns the handle that writes and syncs the current segment.
+func (s *segment) writer() vfs.File {
+	if s.buffered {
+		return s.file
+	}
+	return s.out
 }
 
 func (s *segment) close() error {

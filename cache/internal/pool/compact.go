@@ -89,7 +89,7 @@ func (ix *Index) compactStep(list []survivor, window []byte) error {
 	err := ix.readSeals(ctx, source, first, seals)
 	for rest := list; len(rest) > 0 && err == nil; {
 		n, from, to := nextSpan(len(rest), func(i int) *extent.Extent { return &rest[i].Extent })
-		rest, err = rest[n:], ix.readBlocks(ctx, source, from, window[(from-first)*blockBytes:(to-first)*blockBytes], true)
+		rest, err = rest[n:], ix.readBlocks(ctx, source, from, window[(from-first)*blockBytes:(to-first)*blockBytes], !ix.buffering.on.Load())
 	}
 	if err != nil {
 		ix.warn("unreadable data in a segment is dropped", err, "segment", source, "block", first)
@@ -138,8 +138,10 @@ func (ix *Index) appendOutput(p []byte) (at uint32, err error) {
 		}
 	}
 	at, o.next = o.next, o.next+uint32(len(p)/blockBytes)
-	_, err = o.file.WriteAt(p, int64(at)*blockBytes)
-	return at, err
+	if _, err = o.file.WriteAt(p, int64(at)*blockBytes); err != nil {
+		return 0, err
+	}
+	return at, vfs.WriteBack(o.file, int64(at)*blockBytes, int64(len(p))) // a burst would delay commits
 }
 
 func (ix *Index) syncOutput() error {
@@ -170,7 +172,7 @@ func (ix *Index) beginOutput() (err error) {
 	if err != nil {
 		return err
 	}
-	f, err := ix.openDirect(ix.path(id), os.O_RDWR)
+	f, err := ix.open(ix.path(id), os.O_RDWR, !ix.buffering.on.Load())
 	if err != nil {
 		return err
 	}

@@ -198,12 +198,14 @@ func (ix *Index) addSpare(id uint64, zeros int64, stop <-chan struct{}) error {
 
 // prepare gives a file the size of a segment and writes zeros at its start, durably, or else deletes it.
 func (ix *Index) prepare(id uint64, zeros int64, stop <-chan struct{}) error {
-	f, err := ix.openDirect(ix.path(id), os.O_RDWR|os.O_CREATE)
+	f, err := ix.open(ix.path(id), os.O_RDWR|os.O_CREATE, true)
 	if err == nil {
 		if err = vfs.Extend(f, ix.opt.SegmentBytes); err == nil {
 			err = writeZeros(f, zeros, stop)
 		}
-		vfs.DropCached(f) // otherwise each direct write would have to
+		if !ix.buffering.on.Load() {
+			vfs.DropCached(f) // otherwise each direct write would have to
+		}
 		err = cmp.Or(err, f.Close())
 	}
 	if err != nil {

@@ -65,15 +65,12 @@ func (ix *Index) openForReading(key handleKey) (vfs.File, error) {
 	if key.seals {
 		path += sealsSuffix
 	}
-	if key.direct {
-		return ix.openDirect(path, os.O_RDONLY)
-	}
-	return ix.opt.FS.OpenFile(path, os.O_RDONLY, 0)
+	return ix.open(path, os.O_RDONLY, key.direct)
 }
 
-// openDirect bypasses the page cache if the journal can.
-func (ix *Index) openDirect(path string, flag int) (vfs.File, error) {
-	if ix.opt.Journal.Direct() {
+// open ignores direct on a file system that does not support it.
+func (ix *Index) open(path string, flag int, direct bool) (vfs.File, error) {
+	if direct && ix.opt.Journal.Direct() {
 		flag |= vfs.Direct
 	}
 	return ix.opt.FS.OpenFile(path, flag, 0o600)

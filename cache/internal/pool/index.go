@@ -59,12 +59,13 @@ type Options struct {
 // compaction has shifted the data. Safe for concurrent use, but only one goroutine may call the methods
 // that change files or retire segments.
 type Index struct {
-	opt      Options
-	log      changeLog
-	handles  handles
-	output   output
-	lastID   uint64 // of the files that the pool has made
-	warnings rate.Sometimes
+	opt       Options
+	log       changeLog
+	handles   handles
+	output    output
+	buffering buffering
+	lastID    uint64 // of the files that the pool has made
+	warnings  rate.Sometimes
 
 	readLines, hotLines atomic.Int64 // entries in the hits of all volumes, and the hot ones among them
 	spareCount          atomic.Int32 // len(spares)

@@ -41,8 +41,9 @@ func ByLocation(a, b extent.Extent) int {
 }
 
 // Read fills the pieces that are not Found yet and that the pool has intact, in their version.
-// parts has the extent of each piece. A direct read bypasses the page cache. hit, unless it is nil, is
-// called with the place of each piece that Read has filled. ctx is only told of waits (vfs.WillWait).
+// parts has the extent of each piece. A direct read bypasses the page cache. For a host's read, hit is
+// called with the place of each piece that Read has filled; otherwise it is nil.
+// ctx is only told of waits (vfs.WillWait).
 func (ix *Index) Read(ctx context.Context, id uuid.UUID, parts []extent.Extent, pieces []readcache.Piece, direct bool, hit func(extent.Extent)) {
 	r := readings.Get().(*reading)
 	defer readings.Put(r)
@@ -56,7 +57,9 @@ func (ix *Index) Read(ctx context.Context, id uuid.UUID, parts []extent.Extent, 
 				r.wants = append(r.wants, want{at: at, into: &pieces[i]})
 			}
 		}
-		ix.readWants(ctx, id, r, direct)
+		if ix.readWants(ctx, id, r, direct); hit != nil && len(r.wants) > 0 {
+			ix.buffering.countRead()
+		}
 		for _, w := range r.wants {
 			switch {
 			case !w.into.Found:
@@ -88,7 +91,7 @@ func (ix *Index) readWants(ctx context.Context, id uuid.UUID, r *reading, direct
 	slices.SortFunc(r.wants, func(a, b want) int { return ByLocation(a.at, b.at) })
 	for rest := r.wants; len(rest) > 0 && !direct; { // the device reads scattered pieces in parallel
 		n, first, end := nextSpan(len(rest), func(i int) *extent.Extent { return &rest[i].at })
-		if n < len(r.wants) {
+		if len(rest) < len(r.wants) {
 			ix.prefetch(rest[0].at.Loc.Ref, first, end-first)
 		}
 		rest = rest[n:]

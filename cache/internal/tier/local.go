@@ -42,14 +42,13 @@ func (t *Tier) readLocal(ctx context.Context, parts []extent.Extent, pieces []re
 
 // fromDiskOrPool also finds the data that is moving from one to the other, or is queued for the disk.
 func (t *Tier) fromDiskOrPool(ctx context.Context, parts []extent.Extent, pieces []readcache.Piece, p purpose) {
-	read, hit := (*readcache.DiskVolume).VerifyFor, func(at extent.Extent) {
-		if p.isCommand() {
+	read := (*readcache.DiskVolume).VerifyFor
+	var hit func(extent.Extent)
+	if p.isCommand() {
+		read, hit = (*readcache.DiskVolume).ReadFor, func(at extent.Extent) {
 			t.node.Memory.CountMediaHit()
 			t.node.pool.CountHit(t.env.ID, at)
 		}
-	}
-	if p.isCommand() {
-		read = (*readcache.DiskVolume).ReadFor
 	}
 	fills := t.fills.ended.Load()
 	t.readDisk(ctx, pieces, read)

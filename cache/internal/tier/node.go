@@ -116,10 +116,8 @@ func Open(opt Options) (*Node, error) {
 	return n, nil
 }
 
-// Exchange implements journal.Pool.
-func (n *Node) Exchange(generation uint64, swap func(spare, kept string) bool) {
-	n.pool.Exchange(generation, swap)
-}
+// Pool returns the index of the data in segments, which implements journal.Pool.
+func (n *Node) Pool() *pool.Index { return n.pool }
 
 // Close waits for background work. The contexts of all volumes must have ended.
 func (n *Node) Close() error {
