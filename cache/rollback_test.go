@@ -21,6 +21,7 @@ func withEachMap(t *testing.T, test func(*testing.T, *tierRig)) {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newTierRig(t, 1<<20, func(o *Options) { onDemand(o); o.FormatLevel, o.PrivateMapExtents = c.level, c.private })
+				synctest.Wait() // while the journal has few segments, uploads are copied to lines
 				r.fill(8)
 				test(t, r)
 			})
@@ -41,6 +42,7 @@ func (r *tierRig) missed() int64 {
 	r.e.tier.Memory.DropVolume(r.v.id)
 	before := r.v.CacheStatus().MissBytes
 	r.read(0, int64(len(r.image)))
+	synctest.Wait() // fetched data is admitted after the read has returned
 	return r.v.CacheStatus().MissBytes - before
 }
 
@@ -53,6 +55,7 @@ func TestRollbackKeepsTheCache(t *testing.T) {
 		for i, name := range []string{"old", "new", "old"} {
 			r.wantLocalAfterRead()
 			r.rollBack(name, [][]byte{old, newer}[i%2])
+			synctest.Wait() // for the disk's writer
 			if n := r.v.CacheStatus().ResidentBytes; n > 1<<20-128<<10 {
 				t.Errorf("%d bytes count as cached after the rollback to %s", n, name)
 			}

@@ -156,7 +156,8 @@ func TestReplicaKeepsItsCacheThroughARollback(t *testing.T) {
 		w.writeSpan(v, 1)
 		w.upload(v)
 		w.failover(v)
-		w.checkOwner(v) // both nodes have everything now
+		time.Sleep(time.Second) // a new owner that loads a checkpoint empties its cache
+		w.checkOwner(v)         // both nodes have everything now
 		w.failover(v)
 		cached, before := v.copies[replica].CacheStatus().ResidentBytes, v.served().LastLSN()
 		w.must("rollback", v.served().Rollback(w.ctx, name))
