@@ -126,7 +126,7 @@ func (f *Forwarder) Execute(ctx context.Context, v Volume, n scsi.Nexus, told fu
 	res, err := f.perform(ctx, v, &c, func(epoch uint64) []byte {
 		r.epoch, c.after = epoch, f.reached(r.volume, position{epoch: epoch})
 		c.head.flag = told() || c.head.flag
-		return append(r.append(make([]byte, 0, maxFields+len(early))), early...)
+		return append(r.append(make([]byte, 0, r.size()+len(early))), early...)
 	})
 	if errors.Is(err, scsi.ErrHere) && early != nil { // which the initiator has sent, and does not send again
 		err = scsi.ErrBusy
@@ -343,6 +343,7 @@ func (c *call) sending(b []byte) {
 type event struct {
 	header
 	payload []byte   // of a result
+	memory  *[]byte  // of payload, from results
 	data    [][]byte // of data, in the mover's buffer
 }
 
@@ -383,7 +384,9 @@ func (out *outgoing) read() error {
 	switch h.kind {
 	case want, offer:
 	case result:
-		e.payload = make([]byte, h.length)
+		e.memory = results.Get().(*[]byte)
+		*e.memory = slices.Grow((*e.memory)[:0], int(h.length))
+		e.payload = (*e.memory)[:h.length]
 		_, err = io.ReadFull(out.r, e.payload)
 	case data:
 		c.mu.Lock()
@@ -416,9 +419,9 @@ func (out *outgoing) do(ctx context.Context, c *call, payload []byte) (scsi.Resu
 	if !out.begin(c) {
 		return scsi.Result{}, errRefused
 	}
-	if out.send(c.head, payload) != nil {
-		out.cut()
-	}
+	out.inFlight.Add(1)
+	defer out.inFlight.Add(-1)
+	_ = out.send(c.head, payload) // a failure closes out.over
 	m := mover{out: out, call: c}
 	defer m.release()
 	over, aborted := out.over, ctx.Done()
@@ -456,9 +459,7 @@ type mover struct {
 
 func (m *mover) tell(h header, payload ...[]byte) {
 	h.task = m.call.head.task
-	if m.out.send(h, payload...) != nil {
-		m.out.cut()
-	}
+	_ = m.out.send(h, payload...) // a failure closes out.over
 }
 
 func (m *mover) abort() { m.tell(header{kind: abort}) }
@@ -543,6 +544,9 @@ func (m *mover) accept(ctx context.Context, e event) error {
 
 // finish ends the command with the owner's result.
 func (m *mover) finish(ctx context.Context, e event) (scsi.Result, error) {
+	if e.memory != nil {
+		defer results.Put(e.memory)
+	}
 	if e.flag {
 		return scsi.Result{}, errRefused
 	}

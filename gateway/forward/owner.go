@@ -184,6 +184,7 @@ func (in *incoming) begin(h header, u unit) (*task, error) {
 	}
 	t.ctx, t.cancel = context.WithCancel(cache.InEpoch(in.ctx, u.epoch))
 	in.tasks[h.task] = t
+	in.inFlight.Add(1)
 	return t, nil
 }
 
@@ -285,10 +286,10 @@ type task struct {
 	log     Log  // of the volume; may be nil
 	refused bool // nothing was done: the forwarder is to ask again
 
-	out   int64  // bytes that the initiator sends
-	want  int64  // bytes that it expects
-	early []byte // all of the data-out, if it came with the command
-	reply []byte // data-in that goes with the result
+	out   int64   // bytes that the initiator sends
+	want  int64   // bytes that it expects
+	early []byte  // all of the data-out, if it came with the command
+	reply *[]byte // data-in that goes with the result; nil, or from results
 
 	taken  chan struct{} // what was offered may be sent
 	landed chan struct{} // what was wanted is there
@@ -307,9 +308,15 @@ func (t *task) end(res scsi.Result) {
 	if t.log != nil {
 		h.offset = uint64(t.log.LastLSN())
 	}
-	if t.in.send(h, appendResult(nil, &res), t.reply) != nil {
+	var reply []byte
+	if t.reply != nil {
+		reply = *t.reply
+		defer results.Put(t.reply)
+	}
+	if t.in.send(h, appendResult(make([]byte, 0, 17), &res), reply) != nil {
 		t.in.end()
 	}
+	t.in.inFlight.Add(-1)
 }
 
 // OutLength implements scsi.Data.
@@ -379,8 +386,12 @@ func (t *task) land(h header) error {
 func (t *task) Send(ctx context.Context, from [][]byte, off int64) error {
 	from, _ = split(from, t.want-off)
 	if t.want <= inline {
+		if t.reply == nil {
+			t.reply = results.Get().(*[]byte)
+			*t.reply = (*t.reply)[:0]
+		}
 		for _, b := range from {
-			t.reply = append(t.reply, b...)
+			*t.reply = append(*t.reply, b...)
 		}
 		return nil
 	}

@@ -7,12 +7,16 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cluster/link"
+	"github.com/isergate/isergate/internal/gather"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -56,6 +60,8 @@ const (
 	// inline is how much data goes with a command or its result. More is moved by chunks, for which the forwarder has buffers.
 	inline = 16 << 10
 	chunk  = 128 << 10
+	// gatherBytes are sent without waiting for further frames.
+	gatherBytes = 64 << 10
 
 	maxTasks  = 4096 // under way on one connection
 	maxNames  = 512
@@ -126,15 +132,27 @@ type wire struct {
 	renewed time.Time // when the read deadline was set
 	in      [headerBytes]byte
 
-	senders atomic.Int32
-	mu      sync.Mutex // guards what follows
-	w       *bufio.Writer
-	out     [headerBytes]byte
+	inFlight atomic.Int32 // commands, which may be about to send
+
+	mu sync.Mutex // guards what follows
+	w  interface {
+		io.Writer
+		Buffered() int
+		Flush() error
+	}
+	out       [headerBytes]byte
+	extended  time.Time // when the write deadline was set
+	gathering bool      // a sender has yielded, and will flush
 }
 
 func newWire(c net.Conn) *wire {
-	w := &wire{c: c, w: bufio.NewWriterSize(c, 64<<10)}
-	w.r = bufio.NewReaderSize(w, 64<<10)
+	w := &wire{c: c}
+	if l, ok := c.(*link.Conn); ok {
+		w.w = gather.NewWriter(l, l.Conn.NetConn().(*gather.Conn))
+	} else {
+		w.w = bufio.NewWriterSize(c, gatherBytes)
+	}
+	w.r = bufio.NewReaderSize(w, 512) // small, so that data is copied straight from the buffer of TLS
 	return w
 }
 
@@ -162,17 +180,18 @@ func (w *wire) skip(n uint32) error {
 	return err
 }
 
-// send writes a frame. Who is last of several senders sees to it that all leave. It fails when the other end does not read for too long: who reads a connection sends too.
-func (w *wire) send(h header, payload ...[]byte) error {
-	for _, p := range payload {
-		h.length += uint32(len(p))
-	}
-	w.senders.Add(1)
+// send writes a frame. If other commands are in flight, it first lets them add theirs, so that one
+// system call sends all. A failure cuts the connection. So does a peer that does not read for too
+// long, because the reader of a connection sends too.
+func (w *wire) send(h header, payload ...[]byte) (err error) {
+	h.length += uint32(total(payload))
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	h.put(w.out[:])
-	err := w.c.SetWriteDeadline(time.Now().Add(silence))
+	if now := time.Now(); now.Sub(w.extended) > pingEvery/2 {
+		w.extended, err = now, w.c.SetWriteDeadline(now.Add(silence))
+	}
 	if err == nil {
+		h.put(w.out[:])
 		_, err = w.w.Write(w.out[:])
 	}
 	for _, p := range payload {
@@ -180,11 +199,34 @@ func (w *wire) send(h header, payload ...[]byte) error {
 			_, err = w.w.Write(p)
 		}
 	}
-	if w.senders.Add(-1) == 0 && err == nil {
-		err = w.w.Flush()
+	if err == nil {
+		err = w.flushLocked()
+	}
+	if err != nil {
+		w.cut()
 	}
 	return err
 }
+
+// flushLocked sends what is buffered, or leaves that to a sender that is gathering. It may release mu meanwhile.
+func (w *wire) flushLocked() error {
+	if w.w.Buffered() < gatherBytes {
+		if w.gathering {
+			return nil
+		}
+		if w.inFlight.Load() > 1 {
+			w.gathering = true
+			w.mu.Unlock()
+			runtime.Gosched()
+			w.mu.Lock()
+			w.gathering = false
+		}
+	}
+	return w.w.Flush()
+}
+
+// results has memory for the payloads of result frames.
+var results = sync.Pool{New: func() any { return new([]byte) }}
 
 // beat lets the other end hear something until over is closed.
 func (w *wire) beat(over <-chan struct{}) {
@@ -264,6 +306,10 @@ type request struct {
 	cdb       []byte
 }
 
+func (r *request) size() int {
+	return unitBytes + len(r.nexus.InitiatorName) + len(r.nexus.TargetName) + 20 + len(r.cdb)
+}
+
 func (r *request) append(b []byte) []byte {
 	le := binary.LittleEndian
 	b = le.AppendUint64(le.AppendUint64(r.unit.append(b), uint64(r.out)), uint64(r.in))
@@ -296,7 +342,7 @@ func decodeResult(h header, b []byte) (r scsi.Result, in []byte, err error) {
 	f := fields{b: b}
 	r = scsi.Result{Status: scsi.Status(h.count), DataOut: int64(f.u64()), DataIn: int64(f.u64())}
 	if n := int(f.u8()); n > 0 {
-		r.Sense = f.take(n)
+		r.Sense = slices.Clone(f.take(n)) // b is reused
 	}
 	if f.bad || h.count > 0xFF {
 		return r, nil, fmt.Errorf("%w: a result of %d bytes", errGarbage, len(b))
