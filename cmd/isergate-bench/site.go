@@ -89,7 +89,6 @@ type site struct {
 	portals   []string
 	seed      uint64
 	unread    bool // nothing has happened since the fill
-	warm      bool // the whole volume has been read
 }
 
 // start starts the servers and fills their volumes, which wraps the journal.
@@ -109,7 +108,7 @@ func (s *site) start(ctx context.Context, c setup, store *s3test.Server) error {
 		return err
 	}
 	s.unread = true
-	return s.pass(ctx, bench.Write, 0)
+	return s.pass(ctx, bench.Write, 0, s.o.Size)
 }
 
 func (s *site) startNodes(ctx context.Context, c setup, store *s3test.Server) (err error) {
@@ -145,7 +144,7 @@ func (s *site) startNodes(ctx context.Context, c setup, store *s3test.Server) (e
 			return err
 		}
 	}
-	for i, size := range []int64{s.o.Size, commitBytes} {
+	for i, size := range []int64{s.o.Size, commitVolumeBytes} {
 		lun := dataLUN + i
 		v, err := s.nodes[0].client.CreateVolume(ctx, api.CreateVolume{Name: volumeName(lun), SizeBytes: size, Ack: ack, Flush: ack, Target: targetName, LUN: &lun})
 		if err == nil && c.nodes > 1 {
@@ -160,9 +159,9 @@ func (s *site) startNodes(ctx context.Context, c setup, store *s3test.Server) (e
 
 func volumeName(lun int) string { return fmt.Sprint("v", lun) }
 
-// pass reads or writes the data volume once, from an offset to its end.
-func (s *site) pass(ctx context.Context, pattern bench.Pattern, offset int64) error {
-	j := job{workload: workload{pattern: pattern, block: 1 << 20, depth: 16}, portal: s.portals[0], lun: dataLUN, offset: offset, size: s.o.Size - offset}
+// pass reads or writes a range of the data volume once.
+func (s *site) pass(ctx context.Context, pattern bench.Pattern, offset, size int64) error {
+	j := job{workload: workload{pattern: pattern, block: 1 << 20, depth: 16}, portal: s.portals[0], lun: dataLUN, offset: offset, size: size}
 	if _, err := j.run(ctx); err != nil {
 		return err
 	}

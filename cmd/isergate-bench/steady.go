@@ -136,11 +136,13 @@ func (s *site) jobs(x cell) ([]job, error) {
 	}
 	bulk := j
 	bulk.workload = bulkNeighbour
-	if j.commits() {
+	switch quarter := s.o.Size / 4; j.mode {
+	case commit, besideBulk:
 		j.lun, j.size = commitLUN, commitBytes
-	} else if j.mode == firstRead {
-		j.size = s.o.Size / 4
-		j.offset = s.o.Size - j.size
+	case firstRead:
+		j.offset, j.size = 3*quarter, quarter
+	case fromMemory:
+		j.size = quarter
 	}
 	if j.mode == besideBulk {
 		return []job{j, bulk}, nil
@@ -152,9 +154,9 @@ func (s *site) jobs(x cell) ([]job, error) {
 func (s *site) prepare(ctx context.Context, j job) (err error) {
 	switch {
 	case j.mode == firstRead && !s.unread:
-		err = s.pass(ctx, bench.Write, j.offset)
-	case j.mode == fromMemory && !s.warm:
-		s.warm, err = true, s.pass(ctx, bench.Read, 0)
+		err = s.pass(ctx, bench.Write, j.offset, j.size)
+	case j.mode == fromMemory:
+		err = s.pass(ctx, bench.Read, j.offset, j.size)
 	case j.mode == fromDisk:
 		err = errors.Join(s.quiesce(ctx), s.evict())
 	case j.mode == skewed: // the cache learns the hot set

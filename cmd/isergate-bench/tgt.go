@@ -39,7 +39,7 @@ type tgt struct {
 	process *process
 }
 
-// newTgt starts tgtd with files of size bytes.
+// newTgt starts tgtd with a data LUN of size bytes.
 func (h *harness) newTgt(ctx context.Context, size int64) (*tgt, error) {
 	port, err := h.holdPort()
 	if err != nil {
@@ -67,7 +67,8 @@ func (t *tgt) configure(ctx context.Context, size int64) error {
 	for _, v := range sessionValues {
 		steps = append(steps, []string{"--op", "update", "--mode", "target", "--tid", "1", "--name", v.name, "--value", v.value})
 	}
-	for lun := dataLUN; lun <= commitLUN; lun++ {
+	for i, size := range []int64{size, commitVolumeBytes} {
+		lun := dataLUN + i
 		image := filepath.Join(t.h.dir, fmt.Sprintf("tgt-lun%d", lun))
 		if err := os.WriteFile(image, nil, 0o600); err != nil {
 			return err

@@ -27,10 +27,10 @@ type mode int
 const (
 	plain      mode = iota
 	firstRead       // reads newly written blocks, each at most once
-	fromMemory      // starts after one pass over the volume
+	fromMemory      // rereads a quarter of the volume
 	fromDisk        // keeps the target's files out of the page cache
 	skewed          // sends nine in ten reads to a twentieth of the volume
-	commit          // flushes after each write, on a small second volume
+	commit          // flushes after each write, on a second volume
 	besideBulk      // commits while bulkNeighbour runs
 )
 
@@ -58,8 +58,9 @@ var workloads = []workload{
 // bulkNeighbour has no key, because it runs only as part of a besideBulk workload.
 var bulkNeighbour = workload{name: "That bulk writer, 1 MiB", pattern: bench.Write, block: 1 << 20, depth: 16}
 
-// commitBytes is the size of the volume that takes commits.
-const commitBytes = 32 << 20
+// Commits go to the first commitBytes of a thin volume. fio's flush gives the volume's bytes as a
+// 32-bit count of blocks, which is valid only if it wraps to 0.
+const commitBytes, commitVolumeBytes = 32 << 20, 4 << 30
 
 func (w workload) commits() bool { return w.mode == commit || w.mode == besideBulk }
 
