@@ -123,6 +123,6 @@ figures: build
 reference-site:
 	ISERGATE_SOAK=1 go test -v -timeout 0 -run ReferenceSite ./cache/internal/modeltest -rewrite
 
-# About two minutes, for whoever changed something: says what broke, not how fast it is.
+# A few minutes, for whoever changed something: says what broke, not how fast it is.
 bench-quick: build
 	$(BENCH) -quick $(BENCHFLAGS)

@@ -102,7 +102,7 @@ func simulated(t *testing.T, test func(t *testing.T)) {
 	synctest.Test(t, test)
 }
 
-// Time is simulated, so the limit counts rounds of requests. isergate-bench adds the local work.
+// Time is simulated, so the limit counts rounds of requests.
 func TestPromotionIsWarmAndQuick(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		volumes := 40
