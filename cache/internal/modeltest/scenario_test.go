@@ -163,6 +163,7 @@ func TestReplicaKeepsItsCacheThroughARollback(t *testing.T) {
 		w.must("rollback", v.served().Rollback(w.ctx, name))
 		v.image = v.snapshots[name]
 		v.changed(before)
+		w.nodes[v.owner].link.stallAfter(0, "", 5*time.Second) // the replica reads the log before the next checkpoint
 		w.serve(v, replica)
 		time.Sleep(time.Minute)
 		if kept := v.served().CacheStatus().ResidentBytes; cached < 16<<10 || kept < cached-8<<10 {
