@@ -193,6 +193,26 @@ func TestPoolTakesSpaceFromColdLines(t *testing.T) {
 	})
 }
 
+// Discarding every second sector makes more extents than the smallest index has room for.
+func TestFragmentedDataMovesToLines(t *testing.T) {
+	testtier.SlowUnderRace(t)
+	const size = 50 << 20
+	withPool(t, size, func(o *Options) { o.ReadCacheBytes, o.MapMemoryBytes = 64<<20, 16<<20 }, func(t *testing.T, r *poolRig) {
+		r.upload(0, size)
+		var ranges []Range
+		for off := int64(0); off < size; off += 1024 {
+			ranges = append(ranges, Range{off, 512})
+			clear(r.image[off:][:512])
+		}
+		succeed(t, r.v.Deallocate(t.Context(), ranges, false))
+		r.upload(0, 1<<20)
+		if copied := r.lineBytes.Load(); r.e.tier.Pool().OverMemory() || copied == 0 || copied > size/4 {
+			t.Errorf("the index is too large, or %d bytes were copied", copied)
+		}
+		r.wantLocal("at the end")
+	})
+}
+
 func TestSeparateJournalDiskHasNoPoolFiles(t *testing.T) {
 	withPool(t, 6<<20, func(o *Options) { o.ReadCacheDir = "/other" }, func(t *testing.T, r *poolRig) {
 		r.upload(0, 6<<20)

@@ -18,6 +18,12 @@ func (d *Disk) SetShare(s Share) {
 	d.share = s
 }
 
+func (d *Disk) borrowed() int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.share.Borrowed
+}
+
 // Footprint returns the size of the data file, and the number of lines that were evicted so far.
 func (d *Disk) Footprint() (bytes int64, evictions uint64) {
 	d.mu.Lock()

@@ -56,10 +56,7 @@ func TrimDisk(files vfs.FS, path string, size int64) error {
 // writes matter more. A concurrent read of such a slot is a miss. Only the writer calls it.
 func (d *Disk) shrink() error {
 	x := &d.index
-	d.mu.Lock()
-	borrowed := d.share.Borrowed > 0 // that store shrinks first
-	d.mu.Unlock()
-	if !d.Up() || x.slots == 0 || borrowed {
+	if !d.Up() || x.slots == 0 || d.borrowed() > 0 { // the borrower shrinks first
 		return nil
 	}
 	keep := affordable(d.fs, d.path, x.slots, d.c.o.ReserveBytes)

@@ -35,7 +35,7 @@ func (s *stats) init(c *Cache, r prometheus.Registerer) {
 		gauge("pinned_bytes", "Memory of chunks that are referenced.", func() int64 { return int64(c.pinned) * ChunkSize }),
 		gauge("media_bytes", "Local media that holds chunks.", func() int64 {
 			if d := c.disk.Load(); d != nil {
-				return d.Usage().Used
+				return d.Usage().Used + d.borrowed()
 			}
 			if c.media == nil {
 				return 0

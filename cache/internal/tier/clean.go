@@ -135,7 +135,8 @@ func (n *Node) measureSpace() poolSpace {
 	}
 	head, _ := n.opt.Journal.Head()
 	s.full = head < c.fullUntil
-	if wraps := n.opt.Journal.Expiring() > 0; wraps && time.Since(c.failedAt) >= failurePause {
+	wraps := head > 2 && n.opt.Journal.Expiring() > 0 // a new journal has only two slots at first
+	if wraps && time.Since(c.failedAt) >= failurePause {
 		s.wantedSpares = min(max(s.allowed()/16, minSpares), maxSpares)
 	}
 	return s
@@ -170,7 +171,13 @@ func (n *Node) cleanStep() bool {
 		needed = 0
 	}
 	n.claim(space, needed)
-	return n.expireDue(segments) || n.fitSpace(space, files) || n.fitMemory(segments)
+	if n.expireDue(segments) {
+		return true
+	}
+	if urgent := space.spares == 0 || space.files > space.allowed(); urgent {
+		return n.fitSpace(space, files) || n.fitMemory(segments)
+	}
+	return n.fitMemory(segments) || n.fitSpace(space, files)
 }
 
 // claim tells the disk what the pool has. In a full cache it also asks for room for so many files.

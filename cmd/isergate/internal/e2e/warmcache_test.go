@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,6 +36,21 @@ func TestReadCacheSurvivesTheProcess(t *testing.T) {
 	g.start().readWithoutMisses("after kill -9")
 	g.stop()
 	g.start().readWithoutMisses("after a restart")
+}
+
+func TestCachedSegmentsSurviveTheProcess(t *testing.T) {
+	t.Parallel()
+	need(t, "qemu-io")
+	settings := strings.NewReplacer("journal: 256MiB", "journal: 128MiB", "read_cache: 64MiB", "read_cache: 256MiB").Replace(roomyCache)
+	g := newGatewayOn(t, "", settings, "--open").start()
+	g.run("volume", "create", "crash", "--size", "64MiB", "--target", crashTarget)
+	g.blockIO("write -P 5 0 8M", "write -P 6 8M 50M", "write -P 7 8M 50M", "write -P 8 8M 50M")
+	g.kill()
+	if files, _ := filepath.Glob(filepath.Join(g.data(), "journal", "cached-*0000000000000001")); len(files) != 1 {
+		t.Errorf("the cache has not taken the first segment: %v", files)
+	}
+	g.start().readWithoutMisses("after kill -9")
+	g.blockIO("read -P 8 8M 50M")
 }
 
 func TestSuccessorFetchesTheHotSet(t *testing.T) {
