@@ -166,7 +166,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	e.journal, err = journal.Open(journal.Options{
 		FS: opt.FS, Dir: tierOptions.JournalDir, SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
 		Sink: e, Registerer: opt.Registerer, Logger: opt.Logger, KeepFree: journalKeepsFree, KeepBytes: e.arena.Size() / 2,
-		SpillKeepFree: spillKeepsFree, Now: opt.Clock,
+		SpillKeepFree: spillKeepsFree, Now: opt.Clock, CountSlots: func() bool { return e.FormatLevel() >= formatLevel6 },
 	}, e.replay)
 	if err != nil {
 		return nil, err

@@ -361,6 +361,9 @@ func (j *Journal) beginSegment() error {
 		block:        old.next,
 		prevCRC:      j.prevCRC,
 	}
+	if j.opts.CountSlots != nil && j.opts.CountSlots() {
+		seal.slots = uint32(len(j.slots))
+	}
 	if !sealed {
 		old.next++
 		old.sealed = true

@@ -110,6 +110,7 @@ type batchHeader struct {
 	payloadBlocks uint32
 	prevCRC       uint32 // CRC of the header region of batch number-1
 	crc           uint32
+	slots         uint32 // in a seal: how many there were, or 0
 }
 
 // headerBlocks returns the size of the header region of a batch.
@@ -136,6 +137,7 @@ func (h *batchHeader) encodeFixed(region []byte) {
 	le.PutUint32(region[68:], h.records)
 	le.PutUint32(region[72:], h.payloadBlocks)
 	le.PutUint32(region[76:], h.prevCRC)
+	le.PutUint32(region[84:], h.slots)
 }
 
 // sealRegion computes the CRC of a complete header region and stores it.
@@ -230,6 +232,7 @@ func decodeBatch(region []byte) (h batchHeader, err error) {
 	h.records = le.Uint32(region[68:])
 	h.payloadBlocks = le.Uint32(region[72:])
 	h.prevCRC = le.Uint32(region[76:])
+	h.slots = le.Uint32(region[84:])
 	if v := le.Uint16(region[8:]); v != batchVersion {
 		return h, fmt.Errorf("%w: batch version %d, this program supports %d", ErrVersion, v, batchVersion)
 	}

@@ -173,7 +173,8 @@ func checkPayload(j *Journal, r replayed) error {
 }
 
 func testOptions(fs vfs.FS, sink Sink) Options {
-	return Options{FS: fs, Dir: testDir, SegmentBytes: 64 << 10, JournalBytes: 4 * 64 << 10, Sink: sink, Logger: slog.New(slog.DiscardHandler)}
+	return Options{FS: fs, Dir: testDir, SegmentBytes: 64 << 10, JournalBytes: 4 * 64 << 10, Sink: sink, Logger: slog.New(slog.DiscardHandler),
+		CountSlots: func() bool { return true }}
 }
 
 func mustOpen(t testing.TB, opts Options, replay func(Record, Location) error) *Journal {

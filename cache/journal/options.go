@@ -46,6 +46,10 @@ type Options struct {
 	// KeepBytes is how much payload of entries with Memory is kept for readers after it was written: the newest. Default 0.
 	KeepBytes int64
 
+	// CountSlots reports whether seals may record the number of segment files, by which Open detects
+	// that the newest is missing. It must not block. Default: never.
+	CountSlots func() bool
+
 	Sink   Sink // required
 	Logger *slog.Logger
 	// Registerer gets the metrics; nil: none. They are unregistered by Close.

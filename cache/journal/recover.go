@@ -230,6 +230,9 @@ func (r *recovery) recoverFrom(newest *segment, through uint64) error {
 	if err != nil {
 		return err
 	}
+	if end.sealed && int(end.h.slots) > len(j.slots) { // the next segment may have been in that file
+		return &CorruptError{Path: j.slotPath(len(j.slots)), Detail: "segment file is missing" + advice}
+	}
 	if err := r.replaySpill(); err != nil {
 		return err
 	}
@@ -464,7 +467,8 @@ func (r *recovery) rewriteHeader(s *segment) error {
 // complete makes the first segments, begins the first one of a new journal, and gathers the free ones.
 func (r *recovery) complete(fresh bool) error {
 	j := r.j
-	for len(j.slots) > j.target && j.slots[len(j.slots)-1].generation == 0 {
+	counted := !fresh && j.live[len(j.live)-1].sealed // the next Open would miss the files
+	for !counted && len(j.slots) > j.target && j.slots[len(j.slots)-1].generation == 0 {
 		s := j.slots[len(j.slots)-1]
 		s.close()
 		if err := j.opts.FS.Remove(s.path); err != nil {
