@@ -174,13 +174,20 @@ func (c *cli) bucket() *cobra.Command {
 					c.warn("volume %s has %s that nothing needs any more", v.UUID, units.Count(v.CorruptGarbage, "corrupt object"))
 				}
 				if v.BeyondCut > 0 {
-					c.warn("volume %s: the readable log ends at %s; a restore would leave out %s beyond it", v.UUID, v.CutAt, units.Count(int64(v.BeyondCut), "object"))
+					c.warn("volume %s: the readable log ends at %s; a restore cannot include %s beyond it", v.UUID, v.CutAt, units.Count(int64(v.BeyondCut), "object"))
 				}
 			}
+			var damaged []error
 			for _, v := range volumes {
 				if v.Error != "" || len(v.Damaged) > 0 {
-					return fmt.Errorf("volume %s (%s) is damaged: %s", v.Name, v.UUID, strings.TrimSuffix(strings.Join(append(v.Damaged, v.Error), "; "), "; "))
+					damaged = append(damaged, fmt.Errorf("volume %s (%s) is damaged: %s", v.Name, v.UUID, strings.TrimSuffix(strings.Join(append(v.Damaged, v.Error), "; "), "; ")))
 				}
+			}
+			if len(damaged) > 0 {
+				for _, err := range damaged[1:] {
+					c.warn("%v", err)
+				}
+				return damaged[0]
 			}
 			if verify && len(refused) > 0 {
 				return fmt.Errorf("%s cannot be restored: %s", units.Count(len(refused), "volume"), list(refused))
