@@ -59,7 +59,7 @@ const (
 	// smallCommand is how many bytes a command may move that is executed although it is not alone. If such commands
 	// wait, or fall maxOverrun behind a pace of slowBatched each, the next apartFor go to workers.
 	smallCommand = 4 << 10
-	slowBatched  = 25 * time.Microsecond
+	slowBatched  = 35 * time.Microsecond
 	maxOverrun   = 250 * time.Microsecond
 	apartFor     = 64
 	// batchCount responses are sent at a time at most: one write costs as much as two commands. Of 32 in progress, 16 are at hand when the two sides
@@ -160,6 +160,7 @@ func (u *turn) observe(took time.Duration, batched, solitary bool) {
 		u.overrun = min(max(u.overrun+took-slowBatched, 0), maxOverrun)
 		if u.overrun == maxOverrun {
 			u.apart = apartFor
+			u.overrun -= 2 * slowBatched // the next inline command finds the processor's caches cold
 		}
 	case took <= slowCommand:
 	case !solitary:

@@ -30,5 +30,6 @@ func TestBatchesStayInlineWhileFastOnAverage(t *testing.T) {
 		}
 		u.apart = 0
 	}
+	u.observe(8*hit, true, false) // with cold caches
 	fastBatches()
 }
