@@ -347,6 +347,7 @@ func (e *Engine) Drain(ctx context.Context) error {
 	}
 	err := e.reclaim(ctx) // a full journal has no room for the end of a segment
 	if err == nil {
+		e.tier.AwaitCleaner(ctx)
 		err = e.journal.Seal(ctx)
 	}
 	if err == nil {

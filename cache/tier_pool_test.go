@@ -123,6 +123,19 @@ func TestPoolKeepsDataThatFits(t *testing.T) {
 		},
 		"restart":   func(r *poolRig) { r.restart(r.w) },
 		"power cut": func(r *poolRig) { time.Sleep(time.Minute); r.restart(r.w.crash(r.rng)) },
+		"drains after a restart": func(r *poolRig) {
+			r.setFault(func(op vfs.Op, _ string) error { // the spares are late
+				if op == vfs.OpSync {
+					time.Sleep(2 * time.Second)
+				}
+				return nil
+			})
+			for range 3 {
+				r.restart(r.w)
+				r.write(0, 4096)
+				succeed(r.t, r.e.Drain(r.t.Context()))
+			}
+		},
 		"pin": func(r *poolRig) {
 			succeed(r.t, r.v.SetPinned(true))
 			r.neighbour(20<<20).upload(0, 20<<20)

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -26,6 +27,8 @@ const (
 	spaceInterval = 2 * time.Second
 	failurePause  = 10 * time.Second
 
+	maxCleanerWait = 10 * time.Second
+
 	// The share of a file that compaction must free: while the pool could grow instead, in a full cache,
 	// and as the last step before data is evicted.
 	garbageWithRoom, garbageWhenFull, garbageToFit = 0.9, 0.5, 0.1
@@ -37,6 +40,7 @@ const (
 // cleaner keeps spares ready for the journal, and the pool within its space and memory. See DESIGN.md.
 type cleaner struct {
 	wake     chan struct{} // buffered
+	idle     chan struct{} // a send succeeds when no work is left, and starts another pass
 	step     atomic.Pointer[cleaning]
 	adopting atomic.Bool
 
@@ -86,6 +90,23 @@ func (n *Node) Overdue() (step <-chan struct{}, forSpare bool) {
 	return nil, false
 }
 
+// AwaitCleaner waits until the journal can begin a segment without overwriting cached data. It gives up
+// when ctx ends, or after maxCleanerWait.
+func (n *Node) AwaitCleaner(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, maxCleanerWait)
+	defer cancel()
+	for range 2 { // the second send shows that a whole pass has run
+		if n.pool.Spares() > 0 || n.opt.Journal.NextReused() == 0 {
+			return
+		}
+		select {
+		case n.cleaner.idle <- struct{}{}:
+		case <-n.ctx.Done():
+		case <-ctx.Done():
+		}
+	}
+}
+
 func (n *Node) cleanLoop() {
 	c := &n.cleaner
 	for {
@@ -97,6 +118,7 @@ func (n *Node) cleanLoop() {
 		case <-n.ctx.Done():
 			return
 		case <-c.wake:
+		case <-c.idle:
 		case <-recheck:
 		}
 		for more := true; more && n.ctx.Err() == nil; {

@@ -90,7 +90,7 @@ type Node struct {
 // Open opens the cache. It works from memory alone if its disk fails.
 func Open(opt Options) (*Node, error) {
 	n := &Node{opt: opt, moving: make(chan struct{}, moveSteps)}
-	n.cleaner.wake = make(chan struct{}, 1)
+	n.cleaner.wake, n.cleaner.idle = make(chan struct{}, 1), make(chan struct{})
 	memory, err := readcache.Open(readcache.Options{
 		MemoryBytes: opt.MemoryBytes, Registerer: opt.Registerer, Logger: opt.Logger, OnMediaFailure: opt.OnDiskFailure,
 		OnTruncation: opt.OnTruncation, OnGrowth: n.cleaner.signal,
