@@ -73,6 +73,7 @@ type copyPlan struct {
 	old        oldLog             // what the destination has besides
 	accepted   map[Position]bool  // damaged objects whose loss an operator has accepted
 	checkpoint Position           // the source's newest
+	shared     uint64             // the last epoch in which both buckets have an equal open or data object
 	ancestry   *SnapshotTable     // the ancestors, and whether a restore reads their objects
 	beyond     []objectstore.Info // the source's log objects from end on
 	records    newestRecords
@@ -218,7 +219,8 @@ func listByKey(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (map[str
 
 // compareListings makes sure that the given objects of the destination are the source's, or that the
 // source has collected them since. An epoch has one writer, so its first and last object tell.
-func (m *Copier) compareListings(ctx context.Context, id uuid.UUID, source, copied map[string]objectstore.Info) error {
+func (m *Copier) compareListings(ctx context.Context, plan *copyPlan, source, copied map[string]objectstore.Info) error {
+	id := plan.ID
 	checkpoints, err := listPositions(ctx, m.From, checkpointPrefix(id), "", "")
 	if err != nil {
 		return err
@@ -244,6 +246,9 @@ func (m *Copier) compareListings(ctx context.Context, id uuid.UUID, source, copi
 			compare := func() (bool, error) { return sameObject(ctx, m.From, m.To, key) }
 			if same, err = equal.check(original, copied[key], past(p), compare); err != nil {
 				return err
+			}
+			if namesOwner := p.Seq == 0 || original.Size > HeaderBlock; same && namesOwner {
+				plan.shared = p.Epoch
 			}
 		}
 		if !same && dead { // it was collected just now or is corrupt, or a late fence has taken its key

@@ -51,7 +51,7 @@ func (m *Copier) plan(ctx context.Context, id uuid.UUID, s scope) (p *copyPlan, 
 		err = s.checkListing(ctx, p, source)
 	}
 	if err == nil {
-		err = m.compareListings(ctx, id, source, s.compared(p, source))
+		err = m.compareListings(ctx, p, source, s.compared(p, source))
 	}
 	if err == nil && p.mayHaveForked(source) {
 		err = m.checkPrefix(ctx, p)
@@ -105,13 +105,12 @@ func lastInLog(id uuid.UUID, listing map[string]objectstore.Info) (last Position
 	return last
 }
 
-// mayHaveForked is false if both logs end in the same epoch, whose first objects were compared. Even
+// mayHaveForked is false if both logs end in the same epoch, and in the same owner's term. Even
 // equal last objects prove nothing if the source has a later epoch: there, they may follow a fence.
 func (p *copyPlan) mayHaveForked(source map[string]objectstore.Info) bool {
 	last := lastInLog(p.ID, p.present).Epoch
-	open := LogKey(p.ID, Position{Epoch: last})
 	sameEpoch := lastInLog(p.ID, source).Epoch == last && p.checkpoint.Epoch <= last
-	sameTerm := sameEpoch && p.present[open].Key != "" && source[open].Key != ""
+	sameTerm := sameEpoch && last > 0 && p.shared == last
 	return len(p.present) > 0 && !sameTerm
 }
 
