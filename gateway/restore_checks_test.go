@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -29,6 +30,7 @@ type restoreFixture struct {
 }
 
 func newRestoreFixture(t *testing.T) (f restoreFixture) {
+	testtier.SlowUnderRace(t) // the skip of the site would only end the bubble
 	synctest.Test(t, func(t *testing.T) {
 		ctx, site := t.Context(), newSimSite(t, objectstore.NewMem())
 		write := func(name string, b byte) {
