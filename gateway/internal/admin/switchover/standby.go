@@ -182,7 +182,12 @@ func (a *Service) readSite(ctx context.Context, b objectstore.Bucket) (*standby.
 	return site, nil
 }
 
-func errBucket(err error) error { return api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err)) }
+func errBucket(err error) error {
+	if errors.Is(err, standby.ErrTakenOver) { // the store works
+		return api.Errorf(api.CodeUnavailable, `%w: see "isergate standby status"`, err)
+	}
+	return api.Errorf(api.CodeUnavailable, "%w", buckets.Advised(err))
+}
 
 // Standby implements api.StandbyService.
 func (a *Service) Standby(ctx context.Context) (api.Standby, error) {
