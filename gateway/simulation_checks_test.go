@@ -12,8 +12,8 @@ import (
 // checkStored checks that a bucket has lost nothing of a volume since the last check.
 func (s *simulation) checkStored(v *modelVolume, b *modelBucket) trialRestore {
 	r, stored := s.tryRestore(v, b), v.in(b)
-	survived := stored.damaged && len(stored.survivors) > 0
-	stored.survivors = those(stored.survivors, (*modelCopy).isListed)
+	survived := len(stored.survivors) > 0
+	v.updateSurvivors(b)
 	rivalled := survived && len(v.copies) > 1
 	mayFail := func() bool { return stored.floor == nil || survived || v.mayBePurged(b) || s.hasAcceptedLoss(v, b) }
 	switch {

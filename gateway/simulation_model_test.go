@@ -91,6 +91,15 @@ type modelStored struct {
 	survivors []*modelCopy
 }
 
+// possibleOwners returns the copies of which one was the last to take the volume over in a bucket.
+// A rollback may have erased any takeover.
+func (v *modelVolume) possibleOwners(b *modelBucket) []*modelCopy {
+	if owner := v.in(b).owner; owner != nil {
+		return []*modelCopy{owner}
+	}
+	return those(v.copies, func(c *modelCopy) bool { return v.in(b).rolledBack && c.bucket == b })
+}
+
 // mayBePurged reports whether an operator has ordered the purge of what a bucket holds. A purge
 // reaches a mirror too, but not a volume that has been taken over there.
 func (v *modelVolume) mayBePurged(b *modelBucket) bool {
@@ -195,6 +204,15 @@ func (v *modelVolume) rollBack(b *modelBucket) {
 	for x := v; x != nil; x = x.parent {
 		v.in(b).survivors = append(v.in(b).survivors, those(x.copies, (*modelCopy).isListed)...)
 	}
+}
+
+// updateSurvivors drops those that are gone, and adds the parent's: a later clone depends on its log too.
+func (v *modelVolume) updateSurvivors(b *modelBucket) {
+	all := v.in(b).survivors
+	if v.parent != nil {
+		all = append(those(v.parent.in(b).survivors, func(c *modelCopy) bool { return !slices.Contains(all, c) }), all...)
+	}
+	v.in(b).survivors = those(all, (*modelCopy).isListed)
 }
 
 func (c *modelCopy) isListed() bool { return !c.gone }

@@ -85,7 +85,9 @@ func (s *simulation) observe(site *modelSite) {
 		}
 		if c.listed = listed; c.bucket != s.bucketAt(listed.Bucket) {
 			c.takeOver(s.bucketAt(listed.Bucket))
-			c.in(c.bucket).damaged = c.damaged
+			if c.in(c.bucket).damaged = c.damaged; !c.damaged {
+				c.in(c.bucket).survivors = nil
+			}
 			s.tracef("  %s is in %s", c, c.bucket.name)
 		}
 		if (simTurn{site: site}).publishes() {

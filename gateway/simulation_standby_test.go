@@ -221,7 +221,7 @@ func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api
 		if strings.Contains(said, a.name) || strings.Contains(said, a.id) {
 			continue
 		}
-		deletedThere := a.in(b).owner != nil && a.in(b).owner.leaving
+		deletedThere := slices.ContainsFunc(a.possibleOwners(b), func(c *modelCopy) bool { return c.leaving })
 		cutOff := slices.Contains(t.site.outages, b) || t.site.faulty != nil
 		blind := cutOff && strings.Contains(said, "cannot search the bucket")
 		elsewhere := was.bucket != b && strings.Contains(said, "in other buckets, which a promotion leaves out")
