@@ -99,7 +99,7 @@ func (t *takeOver) rollback(m, snapshot *volumelog.Manifest) (done func()) {
 	if t.rollingBack = t.v.home.RollsBackTo(m); !t.rollingBack {
 		return func() {}
 	}
-	release := t.v.outdateForRollback(snapshot)
+	release := t.v.tier.OutdateForRollback(snapshot, t.v.e.opt.CommandWait/4)
 	return func() {
 		t.rollingBack = false
 		release()

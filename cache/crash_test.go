@@ -211,7 +211,7 @@ func (h *history) write(ctx context.Context, v *Volume, rng *rand.Rand) error {
 	case 0:
 		w.kind = journal.KindZero
 		w.off, w.n = place(blocks / 2)
-		if o, err = v.reserve(ctx, 0); err == nil {
+		if o, err = v.reserve(ctx, 0, nil); err == nil {
 			h.note(w)
 			lsn, err = o.submit(journal.Record{Kind: w.kind, Offset: uint64(w.off), Length: uint64(w.n)}, due, false)
 		}
@@ -220,7 +220,7 @@ func (h *history) write(ctx context.Context, v *Volume, rng *rand.Rand) error {
 		w.off, w.n = place(blocks / 4)
 		w.data = make([]byte, bs)
 		stamp(rng, w.data)
-		if o, err = v.reserve(ctx, bs); err == nil {
+		if o, err = v.reserve(ctx, bs, nil); err == nil {
 			copy(o.mem.bufs[0], w.data)
 			h.note(w)
 			lsn, err = o.submit(journal.Record{Kind: w.kind, Offset: uint64(w.off), Length: uint64(w.n), PayloadBytes: uint32(bs)}, due, false)
@@ -230,7 +230,7 @@ func (h *history) write(ctx context.Context, v *Volume, rng *rand.Rand) error {
 		w.off, w.n = place(32 << 10 / bs)
 		w.data = make([]byte, w.n)
 		stamp(rng, w.data)
-		if o, err = v.reserve(ctx, w.n); err == nil {
+		if o, err = v.reserve(ctx, w.n, nil); err == nil {
 			rest := w.data
 			for _, b := range o.mem.bufs {
 				rest = rest[copy(b, rest):]

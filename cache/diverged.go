@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"path/filepath"
 	"slices"
 	"time"
@@ -119,7 +118,7 @@ const ownLogWait = 30 * time.Second
 func (v *Volume) sinceFork(ctx context.Context, b objectstore.Bucket, at home.Meta) (epoch uint64, shared volumelog.Fork, changed bool) {
 	ctx, cancel := context.WithTimeout(ctx, ownLogWait)
 	defer cancel()
-	log, err := v.listLog(ctx, at.Position)
+	log, err := v.home.ListLog(ctx, at.Position)
 	if err != nil {
 		return 0, shared, true
 	}
@@ -155,24 +154,6 @@ func (v *Volume) sinceFork(ctx context.Context, b objectstore.Bucket, at home.Me
 		lsn, edited = h.FirstLSN-1, edited || editsTable(h)
 	}
 	return epoch, shared, true
-}
-
-// listLog returns the positions of the log objects before end, in ascending order.
-func (v *Volume) listLog(ctx context.Context, end volumelog.Position) (log []volumelog.Position, _ error) {
-	const most = 1000
-	prefix := path.Dir(path.Dir(volumelog.LogKey(v.id, end))) + "/"
-	for after := ""; ; {
-		page, err := v.home.Bucket.List(ctx, prefix, after, most)
-		for _, o := range page {
-			if p := volumelog.ParseKey(o.Key).Log; !p.IsZero() && p.Before(end) {
-				log = append(log, p)
-			}
-			after = o.Key
-		}
-		if err != nil || len(page) < most {
-			return log, err
-		}
-	}
 }
 
 // SetAside fences the volume, and copies its dirty writes to a directory under superseded/ in the

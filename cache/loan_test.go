@@ -30,13 +30,13 @@ func TestFoundDataStays(t *testing.T) {
 		v := create(t, e, cfg)
 		find := func() *Borrowed {
 			b := e.loans.Get().(*Borrowed)
-			b.e = e
+			b.e, b.v = e, v
 			if err := v.plan(nil, b, 0, 64); err != nil {
 				t.Fatal(err)
 			}
 			p := work.Timeout{Parent: t.Context(), Limit: time.Minute}
 			defer p.Stop()
-			if err := v.provide(&p, b); err != nil {
+			if err := b.provide(&p); err != nil {
 				t.Fatal(err)
 			}
 			return b
@@ -49,7 +49,7 @@ func TestFoundDataStays(t *testing.T) {
 			}
 			if inMem {
 				readMemory(b, x, b.held[0])
-			} else if err := v.readJournal(t.Context(), b, x); err != nil {
+			} else if err := b.readJournal(t.Context(), x); err != nil {
 				t.Fatal(err)
 			}
 			filled(t, b.Buffers(), 32<<10, fill)

@@ -47,7 +47,7 @@ func (v *Volume) BridgeGapIn(ctx context.Context, copied objectstore.Bucket) (mi
 	gap := volumelog.Gap{Uploaded: v.Uploaded(), Keys: v.home.Keys}
 	u := &gap.Uploaded
 	if m := v.home.Loading(); m != nil { // the next epoch loads it from the copy
-		source, err := v.sourceIn(ctx, copied, m)
+		source, err := v.home.SourceIn(ctx, copied, m)
 		if err != nil {
 			return 0, fmt.Errorf("cannot read the volume's map from the copy: %w", err)
 		}
@@ -77,9 +77,9 @@ func (v *Volume) LacksMapIn(ctx context.Context, copied objectstore.Bucket) (boo
 	var source *volumelog.Manifest
 	var err error
 	if m := v.home.Loading(); m != nil {
-		source, err = v.sourceIn(ctx, copied, m)
+		source, err = v.home.SourceIn(ctx, copied, m)
 	} else if err = v.home.CompleteFrom(ctx, copied); err == nil && v.snaps.rollback.Load() != 0 {
-		source, err = v.baseIn(ctx, copied, v.snapshotTable())
+		source, err = v.home.BaseIn(ctx, copied, v.snapshotTable())
 	}
 	if err == nil && source != nil {
 		err = volumelog.ReadCheckpoint(ctx, copied, source, func(volumelog.Entry) error { return nil })
@@ -88,21 +88,6 @@ func (v *Volume) LacksMapIn(ctx context.Context, copied objectstore.Bucket) (boo
 		return true, nil
 	}
 	return false, err
-}
-
-// sourceIn returns the manifest that lists the entries of the state m. The state after a rollback is
-// not a stored checkpoint, and has those of its snapshot.
-func (v *Volume) sourceIn(ctx context.Context, b objectstore.Bucket, m *volumelog.Manifest) (*volumelog.Manifest, error) {
-	if m.Attempt != uuid.Nil {
-		return m, nil
-	}
-	return v.baseIn(ctx, b, m.Snapshots)
-}
-
-// baseIn reads the manifest of the snapshot to which a table was last rolled back.
-func (v *Volume) baseIn(ctx context.Context, b objectstore.Bucket, t *volumelog.SnapshotTable) (*volumelog.Manifest, error) {
-	base := t.Value().Base
-	return volumelog.ReadSnapshot(ctx, b, t.Resolve(v.id, base.Position.Epoch), volumelog.Snapshot{ID: base.Snapshot, Position: base.Position}, v.home.Keys)
 }
 
 // EndEpoch gives up the epoch that this node has opened in the bucket, if any. The volume stays

@@ -28,8 +28,9 @@ type pacing struct {
 	last time.Time // when the previous write was due; guarded by turn
 }
 
-// spacing returns how long after the previous write one of this charge is due; 0 if it is not paced.
-func (v *Volume) spacing(charge int64) time.Duration {
+// spacing returns how long after the previous write the op is due; 0 if it is not paced.
+func (o *op) spacing() time.Duration {
+	v, charge := o.v, o.charge
 	used, limit, _ := v.budget.usage()
 	if float64(used+charge) <= rampStart*float64(limit) || v.serving() != nil {
 		return 0
@@ -50,54 +51,21 @@ func (o *op) delayed() bool {
 	if !o.throttled() {
 		return false
 	}
-	return o.v.awaitedMove() != nil || !o.v.gc.AdmitsWrite(o.space)
-}
-
-// awaitedMove returns the step of the read cache's cleaner that the volume's writes must not overtake, or
-// nil. A heavy writer waits for the journal's own disk. Otherwise, data that the journal overwrites is
-// fetched again, which needs a working bucket.
-func (v *Volume) awaitedMove() <-chan struct{} {
-	step, forSpare := v.e.tier.Overdue()
-	if step == nil {
-		return nil
-	}
-	used, _, _ := v.budget.usage()
-	if heavy := forSpare && used > v.e.opt.SegmentBytes/8; heavy || v.destage.Lagging() {
-		return step
-	}
-	return nil
-}
-
-// awaitMoves waits for the read cache, for at most limit. It fails only if ctx ends.
-func (v *Volume) awaitMoves(ctx context.Context, limit time.Duration) error {
-	var timeout <-chan time.Time
-	for done := v.awaitedMove(); done != nil; done = v.awaitedMove() {
-		if timeout == nil {
-			timeout = time.After(limit)
-		}
-		select {
-		case <-done:
-		case <-timeout:
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
+	return o.v.tier.DelaysWrites() || !o.v.gc.AdmitsWrite(o.space)
 }
 
 // pace waits until the op is due, for at most three quarters of the time to the deadline. It fails only if ctx ends.
 func (o *op) pace(ctx context.Context, deadline time.Time) error {
 	v, p := o.v, &o.v.pacing
 	if o.throttled() {
-		if err := v.awaitMoves(ctx, time.Until(deadline)/4); err != nil {
+		if err := v.tier.AwaitMoves(ctx, time.Until(deadline)/4); err != nil {
 			return err
 		}
 		if d := min(v.gc.DelayWrite(o.space), time.Until(deadline)/4); d > 0 && backoff.Sleep(ctx, d) != nil {
 			return ctx.Err()
 		}
 	}
-	if v.spacing(o.charge) == 0 {
+	if o.spacing() == 0 {
 		return nil
 	}
 	deadline = deadline.Add(-time.Until(deadline) / 2)
@@ -106,7 +74,7 @@ func (o *op) pace(ctx context.Context, deadline time.Time) error {
 	}
 	defer p.turn.release(1)
 	now := time.Now()
-	wait := max(min(p.last.Add(v.spacing(o.charge)).Sub(now), deadline.Sub(now)), -pacingSlack)
+	wait := max(min(p.last.Add(o.spacing()).Sub(now), deadline.Sub(now)), -pacingSlack)
 	if wait > 0 {
 		if err := backoff.Sleep(ctx, wait); err != nil {
 			return err

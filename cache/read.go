@@ -127,11 +127,11 @@ func (v *Volume) Read(ctx context.Context, off, n int64) (*Borrowed, error) {
 	}
 	b := v.e.loans.Get().(*Borrowed)
 	b.e, b.v, b.host = v.e, v, v.e.toHosts.Claim(hostshare.SessionOf(ctx, hostshare.ToHost), n)
-	err := v.readForHost(ctx, b, off, n, false)
+	err := b.fill(ctx, off, n, false)
 	if err == nil && !b.host.TryTake() {
 		// The host fell behind while the read waited. The data is cached now, so it can wait there.
 		b.freeMemory()
-		err = v.readForHost(ctx, b, off, n, true)
+		err = b.fill(ctx, off, n, true)
 	}
 	if err != nil {
 		b.Release()
@@ -140,10 +140,11 @@ func (v *Volume) Read(ctx context.Context, off, n int64) (*Borrowed, error) {
 	return b, nil
 }
 
-// readForHost waits for the host's share, and fills b. A first attempt gives the share up if it has to
+// fill waits for the host's share, and fills b. A first attempt gives the share up if it has to
 // wait for anything else, so cache misses neither count against the host nor delay its other reads. A
 // repeated one keeps it, and so is the last.
-func (v *Volume) readForHost(ctx context.Context, b *Borrowed, off, n int64, repeated bool) error {
+func (b *Borrowed) fill(ctx context.Context, off, n int64, repeated bool) error {
+	v := b.v
 	if err := b.host.Take(ctx); err != nil {
 		return err
 	}
@@ -258,7 +259,7 @@ func (v *Volume) read(p *work.Timeout, b *Borrowed, off, n int64, repeated bool)
 
 // layOut makes the buffers of a planned read and fills them, except for b.clean.
 func (v *Volume) layOut(p *work.Timeout, b *Borrowed, start, sectors uint64) error {
-	if err := v.provide(p, b); err != nil {
+	if err := b.provide(p); err != nil {
 		return err
 	}
 	pos, held := start, b.held
@@ -273,7 +274,7 @@ func (v *Volume) layOut(p *work.Timeout, b *Borrowed, start, sectors uint64) err
 			readMemory(b, x, held[0])
 			held = held[1:]
 		case x.Loc.Epoch == 0:
-			err = v.readJournal(p.Parent, b, x)
+			err = b.readJournal(p.Parent, x)
 		default:
 			run := adjacentClean(b.plan[i:])
 			i += len(run) - 1
@@ -347,10 +348,10 @@ func (b *Borrowed) copiedBytes() (n int64) {
 }
 
 // provide gets the plan's memory all at once, so that readers never wait for each other in a circle.
-func (v *Volume) provide(p *work.Timeout, b *Borrowed) (err error) {
+func (b *Borrowed) provide(p *work.Timeout) (err error) {
 	if n := b.copiedBytes(); n > 0 {
-		if b.mem = v.e.readArena.TryAlloc(n); b.mem == nil {
-			b.mem, err = v.e.readArena.Alloc(p.Context(), n)
+		if b.mem = b.e.readArena.TryAlloc(n); b.mem == nil {
+			b.mem, err = b.e.readArena.Alloc(p.Context(), n)
 		}
 	}
 	return err
@@ -400,7 +401,8 @@ func readMemory(b *Borrowed, x *extent.Extent, from *payload) {
 	from.copyTo(into, int64(x.Loc.Sector)*sectorBytes)
 }
 
-func (v *Volume) readJournal(ctx context.Context, b *Borrowed, x *extent.Extent) error {
+func (b *Borrowed) readJournal(ctx context.Context, x *extent.Extent) error {
+	v := b.v
 	loc, off := destage.JournalLocation(x)
 	if x.Kind == extent.Same {
 		var block [blockBytes]byte

@@ -72,7 +72,7 @@ func (e *Engine) giveShared(large, ahead int64) {
 func (v *Volume) reserveLanding(ctx context.Context, n int64) (*op, error) {
 	session := hostshare.SessionOf(ctx, hostshare.FromHost)
 	if session == nil {
-		return v.reserve(ctx, n)
+		return v.reserve(ctx, n, nil)
 	}
 	share := v.e.fromHosts.Claim(session, n)
 	for {
@@ -82,7 +82,7 @@ func (v *Volume) reserveLanding(ctx context.Context, n int64) (*op, error) {
 		if v.snaps.hold.Load() != nil || v.lockedOut() != nil {
 			share.Release()
 		}
-		o, err := v.reserveFor(ctx, n, &share)
+		o, err := v.reserve(ctx, n, &share)
 		if err != nil {
 			share.Release()
 			return nil, err

@@ -223,7 +223,7 @@ func TestFlushCoversWhatIsReadable(t *testing.T) {
 		defer closeEngine(t, e)
 		v := create(t, e, cfg)
 		bucket.Down(objectstore.ErrTransient)
-		o, err := v.reserve(t.Context(), 512)
+		o, err := v.reserve(t.Context(), 512, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

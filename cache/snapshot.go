@@ -352,26 +352,6 @@ func (v *Volume) Rollback(ctx context.Context, name string) error {
 	return err
 }
 
-// outdateForRollback frees the cached data that a rollback to a snapshot replaces. Versions already keep
-// reads from returning it, but read-ahead and warming would take it for current. Reads wait meanwhile, so
-// it gives up after a while. The caller calls release once the snapshot's map is loaded.
-func (v *Volume) outdateForRollback(snapshot *volumelog.Manifest) (release func()) {
-	if v.tier.Status().ResidentBytes == 0 {
-		return func() {}
-	}
-	ctx, cancel := context.WithTimeout(v.ctx, v.e.opt.CommandWait/4)
-	defer cancel()
-	release, err := v.home.DiffTo(ctx, snapshot, func(c volumelog.Change) error {
-		v.tier.Outdate(ctx, c.Offset/sectorBytes, c.Length/sectorBytes)
-		return nil
-	})
-	if err != nil && v.ctx.Err() == nil {
-		v.log.Info("cached data that the rollback replaces keeps its space until it is read or evicted", "err", err)
-	}
-	v.tier.Settle(ctx)
-	return release
-}
-
 // awaitRollback holds a lookup back while the journal has a rollback that the home map lacks.
 func (v *Volume) awaitRollback(p *work.Timeout) error {
 	lsn := LSN(v.snaps.rollback.Load())

@@ -146,6 +146,11 @@ func (h tierHost) Dirty(start, sectors uint64, out []extent.Extent) []extent.Ext
 	return h.v.dirty.Lookup(start, sectors, out)
 }
 
+func (h tierHost) Pending() (dirtyBytes int64, lagging bool) {
+	dirtyBytes, _, _ = h.v.budget.usage()
+	return dirtyBytes, h.v.destage.Lagging()
+}
+
 func (h tierHost) WithCompleteMap(t *work.Timeout, lookup func() error) error {
 	return h.v.withCompleteMap(t, lookup)
 }

@@ -84,14 +84,9 @@ func (v *Volume) check(off, n int64) error {
 }
 
 // reserve takes dirty budget and journal space for one record, and memory for its
-// payload. This is where back-pressure acts, and only here.
-func (v *Volume) reserve(ctx context.Context, payload int64) (*op, error) {
-	return v.reserveFor(ctx, payload, nil)
-}
-
-// reserveFor is reserve for a write that awaits a host's data, unless share is nil. It releases the
-// share before it waits for room.
-func (v *Volume) reserveFor(ctx context.Context, payload int64, share *hostshare.Claim) (*op, error) {
+// payload. This is where back-pressure acts, and only here. share is nil unless the write awaits a
+// host's data; it is released before a wait for room.
+func (v *Volume) reserve(ctx context.Context, payload int64, share *hostshare.Claim) (*op, error) {
 	office := v.offices.Load()
 	if err := v.admitWrite(ctx); err != nil {
 		return nil, err
@@ -319,7 +314,7 @@ func (v *Volume) Deallocate(ctx context.Context, ranges []Range, fua bool) error
 	var last *op
 	var lsn LSN
 	for i, r := range ranges {
-		o, err := v.reserve(ctx, 0)
+		o, err := v.reserve(ctx, 0, nil)
 		var l LSN
 		if err == nil {
 			l, err = o.submit(journal.Record{Kind: journal.KindZero, Offset: uint64(r.Off), Length: uint64(r.Len)}, due, i == len(ranges)-1)
@@ -361,7 +356,7 @@ func (v *Volume) WriteSame(ctx context.Context, r Range, block []byte, fua bool)
 		return fmt.Errorf("a pattern of %d bytes for blocks of %d: %w", len(block), bs, ErrRange)
 	}
 	due := v.Due(fua)
-	o, err := v.reserve(ctx, int64(len(block)))
+	o, err := v.reserve(ctx, int64(len(block)), nil)
 	if err != nil {
 		return notTaken(err)
 	}

@@ -47,7 +47,7 @@ func init() {
 		},
 		{
 			name: "pool: writers overtake the spares",
-			file: "cache/internal/tier/clean.go",
+			file: "cache/internal/tier/clean_wait.go",
 			from: "return s.done, true",
 			to:   "return nil, true",
 			test: engine("TestOnlyHeavyWritersWaitForASpare"),

@@ -18,8 +18,8 @@ func init() {
 		},
 		{
 			name: "snapshots: replaced data counts as cached after a rollback",
-			file: "cache/snapshot.go",
-			from: "v.tier.Outdate(ctx, c.Offset/sectorBytes, c.Length/sectorBytes)",
+			file: "cache/internal/tier/tier.go",
+			from: "t.outdate(ctx, c.Offset/work.SectorBytes, c.Length/work.SectorBytes)",
 			to:   "",
 			test: engine("TestRollbackKeepsTheCache"),
 		},

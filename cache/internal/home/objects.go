@@ -3,6 +3,7 @@ package home
 import (
 	"context"
 	"errors"
+	"path"
 
 	"github.com/google/uuid"
 
@@ -88,4 +89,22 @@ func (h *Home) Intact(ctx context.Context, p volumelog.Position) (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// ListLog returns the positions of the log objects before end, in ascending order.
+func (h *Home) ListLog(ctx context.Context, end volumelog.Position) (log []volumelog.Position, _ error) {
+	const most = 1000
+	prefix := path.Dir(path.Dir(volumelog.LogKey(h.env.ID, end))) + "/"
+	for after := ""; ; {
+		page, err := h.Bucket.List(ctx, prefix, after, most)
+		for _, o := range page {
+			if p := volumelog.ParseKey(o.Key).Log; !p.IsZero() && p.Before(end) {
+				log = append(log, p)
+			}
+			after = o.Key
+		}
+		if err != nil || len(page) < most {
+			return log, err
+		}
+	}
 }

@@ -3,7 +3,10 @@ package home
 import (
 	"context"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -47,4 +50,19 @@ func (h *Home) unsavedView(ctx context.Context) (*View, error) {
 		return nil, err
 	}
 	return &View{h, ctx, pages, h.retainBase(), h.at.Overlay}, nil
+}
+
+// SourceIn returns the manifest that lists the entries of the state m. The state after a rollback is
+// not a stored checkpoint, and has those of its snapshot.
+func (h *Home) SourceIn(ctx context.Context, b objectstore.Bucket, m *volumelog.Manifest) (*volumelog.Manifest, error) {
+	if m.Attempt != uuid.Nil {
+		return m, nil
+	}
+	return h.BaseIn(ctx, b, m.Snapshots)
+}
+
+// BaseIn reads the manifest of the snapshot to which a table was last rolled back.
+func (h *Home) BaseIn(ctx context.Context, b objectstore.Bucket, t *volumelog.SnapshotTable) (*volumelog.Manifest, error) {
+	base := t.Value().Base
+	return volumelog.ReadSnapshot(ctx, b, t.Resolve(h.env.ID, base.Position.Epoch), volumelog.Snapshot{ID: base.Snapshot, Position: base.Position}, h.Keys)
 }

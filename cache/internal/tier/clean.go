@@ -2,7 +2,6 @@ package tier
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -26,8 +25,6 @@ const (
 	poolKeepsFree = 1280 << 20
 	spaceInterval = 2 * time.Second
 	failurePause  = 10 * time.Second
-
-	maxCleanerWait = 10 * time.Second
 
 	// The share of a file that compaction must free: while the pool could grow instead, in a full cache,
 	// and as the last step before data is evicted.
@@ -71,39 +68,6 @@ func (c *cleaner) signal() {
 func (c *cleaner) begin(next *cleaning) {
 	if last := c.step.Swap(next); last != nil {
 		close(last.done)
-	}
-}
-
-// Overdue returns nil unless the journal's next segment could overwrite cached data. The channel is
-// closed when the cleaner has ended a step, or has met a stalled disk. forSpare says that the journal
-// lacks a spare, which depends on its own disk.
-func (n *Node) Overdue() (step <-chan struct{}, forSpare bool) {
-	switch s := n.cleaner.step.Load(); {
-	case s == nil:
-	case n.cleaner.adopting.Load():
-		if n.pool.Spares() == 0 && n.opt.Journal.NextReused() > 0 {
-			return s.done, true
-		}
-	case s.due != 0 && s.due <= n.opt.Journal.NextReused():
-		return s.done, false
-	}
-	return nil, false
-}
-
-// AwaitCleaner waits until the journal can begin a segment without overwriting cached data. It gives up
-// when ctx ends, or after maxCleanerWait.
-func (n *Node) AwaitCleaner(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, maxCleanerWait)
-	defer cancel()
-	for range 2 { // the second send shows that a whole pass has run
-		if n.pool.Spares() > 0 || n.opt.Journal.NextReused() == 0 {
-			return
-		}
-		select {
-		case n.cleaner.idle <- struct{}{}:
-		case <-n.ctx.Done():
-		case <-ctx.Done():
-		}
 	}
 }
 

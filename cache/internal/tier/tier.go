@@ -9,6 +9,7 @@ import (
 	"math"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -23,6 +24,8 @@ import (
 type Host interface {
 	// Dirty appends the extents of the dirty map in a range to out.
 	Dirty(start, sectors uint64, out []extent.Extent) []extent.Extent
+	// Pending returns the dirty data, and whether its uploads fail or are slow.
+	Pending() (dirtyBytes int64, lagging bool)
 	// WithCompleteMap calls lookup while the home map is neither reloading nor behind a rollback.
 	WithCompleteMap(t *work.Timeout, lookup func() error) error
 	// Relative returns the tier of another volume that is open on the same bucket, or nil.
@@ -95,8 +98,28 @@ func (t *Tier) RolledBack(m *volumelog.Manifest) {
 	t.Refill()
 }
 
-// Outdate frees the volume's own cached data in a range, whatever its version.
-func (t *Tier) Outdate(ctx context.Context, start, sectors uint64) {
+// OutdateForRollback frees the cached data that a rollback to a snapshot replaces. Versions already keep
+// reads from returning it, but read-ahead and warming would take it for current. Reads wait meanwhile, so
+// it gives up after limit. The caller calls release once the snapshot's map is loaded.
+func (t *Tier) OutdateForRollback(snapshot *volumelog.Manifest, limit time.Duration) (release func()) {
+	if t.Status().ResidentBytes == 0 {
+		return func() {}
+	}
+	ctx, cancel := context.WithTimeout(t.env.Ctx, limit)
+	defer cancel()
+	release, err := t.home.DiffTo(ctx, snapshot, func(c volumelog.Change) error {
+		t.outdate(ctx, c.Offset/work.SectorBytes, c.Length/work.SectorBytes)
+		return nil
+	})
+	if err != nil && t.env.Ctx.Err() == nil {
+		t.env.Log.Info("cached data that the rollback replaces keeps its space until it is read or evicted", "err", err)
+	}
+	t.Settle(ctx)
+	return release
+}
+
+// outdate frees the volume's own cached data in a range, whatever its version.
+func (t *Tier) outdate(ctx context.Context, start, sectors uint64) {
 	t.node.pool.Remove(t.env.ID, extent.Extent{Start: start, Sectors: sectors, LSN: math.MaxUint64})
 	end := (start + sectors + blockSectors - 1) &^ (blockSectors - 1) // the index lists whole blocks
 	start &^= blockSectors - 1
