@@ -24,6 +24,8 @@ type fakeJournal struct {
 	head      uint64 // 0: later than all
 	reads     int
 	staleRead bool // the page cache has other content
+
+	prefetched [][2]uint32 // first block and count
 }
 
 func blockOf(generation uint64, block uint32) []byte {
@@ -35,11 +37,14 @@ func (j *fakeJournal) Holds(generation uint64) bool {
 	return generation >= j.expiring && generation <= head
 }
 
-func (j *fakeJournal) Head() (uint64, int64)         { return cmp.Or(j.head, 1<<20), bulkBatchBytes }
-func (j *fakeJournal) Expiring() uint64              { return j.expiring }
-func (*fakeJournal) Direct() bool                    { return true }
-func (*fakeJournal) Sum(block []byte) uint32         { return uint32(xxh3.Hash(block)) }
-func (*fakeJournal) Prefetch(uint64, uint32, uint32) {}
+func (j *fakeJournal) Head() (uint64, int64) { return cmp.Or(j.head, 1<<20), bulkBatchBytes }
+func (j *fakeJournal) Expiring() uint64      { return j.expiring }
+func (*fakeJournal) Direct() bool            { return true }
+func (*fakeJournal) Sum(block []byte) uint32 { return uint32(xxh3.Hash(block)) }
+
+func (j *fakeJournal) Prefetch(_ uint64, block, n uint32) {
+	j.prefetched = append(j.prefetched, [2]uint32{block, n})
+}
 
 func (j *fakeJournal) Sums(out []uint32, generation uint64, block, n uint32) []uint32 {
 	for i := range n {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 
@@ -23,6 +24,8 @@ type segment struct {
 	sectors uint64 // that are live
 	blocks  int64  // that the extents touch; a shared one counts for each
 	round   uint64 // it depends on no earlier file of the log
+
+	reads atomic.Int64 // of hosts; see loadIfPaid
 }
 
 type lineRun struct{ first, end uint32 }
