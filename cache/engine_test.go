@@ -936,3 +936,25 @@ func TestDamagedFrame(t *testing.T) {
 	wantBytes(t, v, 0, 64<<10, 1)
 	wantBytes(t, v, 128<<10, 128<<10>>1, 3)
 }
+
+func TestDeletedJournalFileStopsWritesButNotUploads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		o := w.options(t)
+		o.FS, o.Dir, o.MaxObjectAge = vfs.OS(), t.TempDir(), time.Hour
+		e, err := Open(t.Context(), o)
+		succeed(t, err)
+		defer closeEngine(t, e)
+		v := create(t, e, w.config("a", 1))
+		time.Sleep(o.UnmetAfter)
+		put(t, v, 0, 4096, 1)
+		succeed(t, os.Remove(filepath.Join(o.Dir, "journal", "000000")))
+		time.Sleep(o.UnmetAfter)
+		if _, err := v.Reserve(t.Context(), 0, 4096); !errors.Is(err, ErrBusy) {
+			t.Errorf("a write after the deletion: %v", err)
+		}
+		if succeed(t, e.Drain(t.Context())); v.Status().DirtyBytes != 0 {
+			t.Errorf("%d bytes are dirty after a drain", v.Status().DirtyBytes)
+		}
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -20,6 +21,8 @@ import (
 
 // space is the engine's background work on journal space.
 type space struct {
+	fileDeleted atomic.Bool // see checkFiles
+
 	e    *Engine
 	kick chan struct{} // buffered
 	done chan struct{} // closed when the loops have ended
@@ -80,6 +83,19 @@ const (
 	reclaimMost  = 10 * time.Second
 )
 
+// checkFiles refuses new writes once a file of the journal is deleted. Failing the journal would also
+// stop the uploads, which are the only way to save its dirty data.
+func (s *space) checkFiles() {
+	if s.fileDeleted.Load() {
+		return
+	}
+	if path := s.e.journal.DeletedFile(); path != "" {
+		s.fileDeleted.Store(true)
+		s.e.destage.WakeBacklog()
+		s.e.opt.Events(Event{Time: time.Now(), Severity: "error", Type: "journal_file_deleted", Text: "journal file " + path + " was deleted, so new writes are refused"})
+	}
+}
+
 // growEvery is how often a journal that is smaller than it should be tries to grow.
 const growEvery = time.Minute
 
@@ -123,6 +139,7 @@ func (s *space) run(ctx context.Context) {
 		case <-grow.C:
 			s.e.journal.Grow() // if the device had no room for all segments, it may have now
 		case <-contracts.C:
+			s.checkFiles()
 			for _, v := range s.e.all() {
 				v.contractIdle()
 			}

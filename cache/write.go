@@ -104,6 +104,9 @@ func (v *Volume) reserve(ctx context.Context, payload int64, share *hostshare.Cl
 		v.contractUnmet(Local, v.local.get().LSN, false)
 		return nil, fmt.Errorf("the journal device has been unresponsive for %s: %w", stalled.Round(time.Second), ErrBusy)
 	}
+	if v.e.space.fileDeleted.Load() {
+		return nil, fmt.Errorf("a file of the journal was deleted: %w", ErrBusy)
+	}
 	o := v.newOp()
 	o.charge, o.space, o.class, o.office = chargeOf(payload), payload, v.class(), office
 	if payload > smallWriteBytes {

@@ -218,6 +218,26 @@ func (j *Journal) fail(cause error) {
 	j.wake.Signal()
 }
 
+// DeletedFile returns the path of a segment file that another program has deleted, or "". Reads and
+// writes of that file succeed until the process ends.
+func (j *Journal) DeletedFile() string {
+	j.mu.Lock()
+	slots := slices.Clone(j.slots)
+	j.mu.Unlock()
+	for _, s := range slots {
+		if !vfs.Unlinked(s.file) {
+			continue
+		}
+		j.mu.Lock()
+		handedOver := s == j.leaving || !slices.Contains(j.slots, s) // the pool may delete it
+		j.mu.Unlock()
+		if !handedOver {
+			return s.path
+		}
+	}
+	return ""
+}
+
 // Stalled returns how long the write or sync in progress has taken so far; 0 if none is in progress. Whoever
 // supervises the node decides from which duration on the device counts as failed.
 func (j *Journal) Stalled() time.Duration {

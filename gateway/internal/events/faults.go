@@ -22,6 +22,7 @@ var endedBy = map[string]string{
 	"disk_low":                  "disk_not_low",
 	"disk_not_mounted":          "",
 	"files_used_up":             "files_available",
+	"journal_file_deleted":      "",
 	"master_key_unavailable":    "master_key_available",
 	"memory_limit_low":          "",
 	"memory_setting_low":        "",

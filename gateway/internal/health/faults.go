@@ -121,6 +121,13 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		})
 		f.Title = "Reservation without multipath"
 		return f
+	case "journal_file_deleted":
+		f := ofNodes(api.ProblemNodeImpaired, x.Type, advice{
+			"A journal file was deleted on %s, so new writes are refused, and a restart would lose those that are not uploaded.",
+			"Drain the node first. Then stop it, move its journal directory aside, and start it.", "drain",
+		})
+		f.Severity = api.SeverityCritical
+		return f
 	case "master_key_unavailable":
 		if e.found[string(api.ProblemKeyMissing)] != nil {
 			return nil

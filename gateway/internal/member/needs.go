@@ -82,8 +82,11 @@ func (n needs) checkDisks() error {
 		return fmt.Errorf("its journal has failed: %w", err)
 	}
 	for _, f := range n.opt.Events.Faults() {
-		if f.Type == "read_cache_media_failed" {
+		switch f.Type {
+		case "read_cache_media_failed":
 			return errors.New("the disk of its read cache has failed")
+		case "journal_file_deleted":
+			return errors.New("a file of its journal was deleted")
 		}
 	}
 	return nil
