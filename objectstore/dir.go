@@ -509,11 +509,15 @@ func (d *Dir) Head(ctx context.Context, key string) (Info, error) {
 	return dirInfo(OpHead, key, info)
 }
 
-// dirInfo describes an object by its file.
+// dirInfo describes an object by its file. A file of an impossible size counts as one byte, whose read
+// fails, so that it does not hide the other keys of a listing.
 func dirInfo(op Op, key string, file fs.FileInfo) (Info, error) {
+	if !file.Mode().IsRegular() {
+		return Info{}, fail(op, key, ErrCorrupt, errors.New("not a regular file"))
+	}
 	length, ok := dirPayloadSize(file.Size())
-	if !ok || !file.Mode().IsRegular() {
-		return Info{}, fail(op, key, ErrCorrupt, fmt.Errorf("invalid object file size of %d bytes", file.Size()))
+	if !ok {
+		length = 1
 	}
 	return Info{Key: key, Size: length, Modified: file.ModTime()}, nil
 }

@@ -334,11 +334,14 @@ func TestDirDamage(t *testing.T) {
 		}
 	}
 	write(nil)
-	if _, err := b.Head(t.Context(), "k"); !errors.Is(err, ErrCorrupt) {
-		t.Fatalf("head: %v", err)
+	if info, err := b.Head(t.Context(), "k"); err != nil || info.Size != 1 {
+		t.Fatalf("head: %+v, %v", info, err)
 	}
-	if _, err := b.List(t.Context(), "", "", 10); !errors.Is(err, ErrCorrupt) {
-		t.Fatalf("list: %v", err)
+	if page, err := b.List(t.Context(), "", "", 10); err != nil || len(page) != 1 || page[0].Size != 1 {
+		t.Fatalf("list: %+v, %v", page, err)
+	}
+	if _, err := b.GetRange(t.Context(), "k", 0, into[:1]); !errors.Is(err, ErrCorrupt) {
+		t.Fatalf("range of an empty file: %v", err)
 	}
 	// A file under another's name.
 	write(whole)
