@@ -80,6 +80,7 @@ func (f restoreFixture) harms() map[string]func(simBackup) {
 			continue
 		}
 		all["lost "+short.Replace(key)] = func(b simBackup) { delete(b, key) }
+		all["empty "+short.Replace(key)] = func(b simBackup) { b[key] = []byte{} }
 		all["corrupt "+short.Replace(key)] = func(b simBackup) {
 			b[key] = slices.Clone(body)
 			b[key][min(40, len(body)-1)]++
@@ -156,6 +157,20 @@ func TestChecksAgreeWithTheRestore(t *testing.T) {
 		})
 	}
 	t.Logf("%d restores of %d were refused", refusals, 2*len(f.harms()))
+}
+
+func TestCloneWithoutItsParentNamesIt(t *testing.T) {
+	f := newRestoreFixture(t)
+	simulated(t, func(t *testing.T) {
+		maps.DeleteFunc(f.objects, func(key string, _ []byte) bool { return volumelog.ParseKey(key).Volume == f.parent })
+		site := siteWith(t, f.objects)
+		for _, allowLoss := range []bool{false, true} {
+			_, err := site.RestoreVolume(t.Context(), api.RestoreVolume{From: site.link.url, Volume: "c", AllowLoss: allowLoss})
+			if said := fmt.Sprint(err); !strings.Contains(said, f.parent.String()) || strings.Contains(said, "--allow-loss") {
+				t.Errorf("with allowLoss %t: %v", allowLoss, err)
+			}
+		}
+	})
 }
 
 func TestAllowLossAcceptsALostImportRecord(t *testing.T) {

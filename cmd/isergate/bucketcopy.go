@@ -46,7 +46,7 @@ interrupted. To move running volumes to the copy, follow with "isergate bucket r
 			})
 			for _, v := range result.Volumes {
 				if v.Error != "" {
-					err = errors.Join(err, fmt.Errorf("volume %s is incomplete: %s: check the source with \"isergate bucket inspect --verify\", and repeat the copy", v.UUID, v.Error))
+					err = errors.Join(err, fmt.Errorf("volume %s (%s) is incomplete: %s: check the source with \"isergate bucket inspect --verify\", and repeat the copy", dash(v.Name), v.UUID, v.Error))
 				} else if v.Obstacle != "" {
 					c.warn("volume %s (%s) was copied, but cannot be restored: %s", v.Name, v.UUID, v.Obstacle)
 				} else if v.LeftOut > 0 {

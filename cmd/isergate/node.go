@@ -187,7 +187,7 @@ func (c *cli) bucket() *cobra.Command {
 				for _, err := range damaged[1:] {
 					c.warn("%v", err)
 				}
-				return damaged[0]
+				return fmt.Errorf(`%w; for remedies, see "Why a restore is refused" in the manual`, damaged[0])
 			}
 			if verify && len(refused) > 0 {
 				return fmt.Errorf("%s cannot be restored: %s", units.Count(len(refused), "volume"), list(refused))

@@ -24,6 +24,8 @@ var (
 	ErrImportUnfinished = errors.New("its import did not finish, or the record of the import's end is missing")
 	// ErrDiskUnreadable means that the newest Disk record is corrupt.
 	ErrDiskUnreadable = errors.New("its disk identity is unreadable")
+	// ErrNoOrigin means that nothing of a clone is readable, because its parent's snapshot is missing.
+	ErrNoOrigin = errors.New("the bucket lacks the snapshot from which the volume was cloned")
 	// ErrUnpinned means that an ancestor of a clone is free to delete the clone's data.
 	ErrUnpinned = errors.New("it may delete the clone's data")
 )

@@ -73,15 +73,20 @@ func replacesMap(h *Header) bool { return h.Snapshots != nil && h.Snapshots.Base
 // takeBase accepts the object at pos, which replaces the map with that of a snapshot.
 func (w *walker) takeBase(ctx context.Context, h *Header) error {
 	base := h.Snapshots.Base
-	source, err := ReadSnapshot(ctx, w.b, h.Snapshots.Resolve(w.id, base.Position.Epoch), Snapshot{ID: base.Snapshot, Position: base.Position}, w.replay.Keys)
+	owner := h.Snapshots.Resolve(w.id, base.Position.Epoch)
+	source, err := ReadSnapshot(ctx, w.b, owner, Snapshot{ID: base.Snapshot, Position: base.Position}, w.replay.Keys)
 	if err == nil && w.probeBases {
 		err = ReadCheckpoint(ctx, w.b, source, func(Entry) error { return nil })
 	}
 	if err == nil {
 		err = w.loadBase(ctx, h, source)
 	}
-	if errors.Is(err, objectstore.ErrNotFound) { // collected, if a checkpoint has come since
-		return w.gap(ctx, "object %v needs a snapshot: %v", w.pos, err)
+	if !errors.Is(err, objectstore.ErrNotFound) {
+		return err
+	}
+	err = w.gap(ctx, "object %v needs a snapshot: %v", w.pos, err) // collected, if a checkpoint has come since
+	if beginsClone := h.Seq == 0 && owner != w.id; beginsClone && errors.Is(err, ErrGap) {
+		return fmt.Errorf("%w: %w: copy its parent, volume %v, to this bucket too, or again", ErrGap, ErrNoOrigin, owner)
 	}
 	return err
 }

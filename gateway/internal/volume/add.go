@@ -122,7 +122,7 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	}
 	engine := s.opt.Engine
 	restored, report, err := engine.RestoreWith(ctx, config, cache.RestoreOptions{AllowLoss: allowLoss, Clustered: s.opt.Ownership.Replicated()})
-	if errors.Is(err, objectstore.ErrCorrupt) && !allowLoss {
+	if errors.Is(err, objectstore.ErrCorrupt) && !allowLoss && !errors.Is(err, volumelog.ErrNoOrigin) {
 		err = fmt.Errorf("%w: put an intact copy of the object back and retry, or restore what is readable with --allow-loss", err)
 	}
 	if err != nil {

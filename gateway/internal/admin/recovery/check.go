@@ -136,7 +136,7 @@ func (a *Service) checkSource(ctx context.Context, v *cache.Volume, last api.Rec
 	default:
 		c.Result = api.RecoveryInconclusive
 	}
-	if errors.As(err, new(storeError)) {
+	if errors.As(err, new(storeError)) && !errors.Is(err, objectstore.ErrCorrupt) { // that names the key
 		err = errors.New(buckets.Explain(b.URL(), err))
 	}
 	c.Detail = fmt.Sprintf("%.*s", maxDetail, prefixes.Replace(explain(err)))
