@@ -17,5 +17,12 @@ func init() {
 			to:   "return !t.KeptKnown",
 			test: test{pkg: "./internal/lineage", run: "TestLocateInEveryHistory"},
 		},
+		{
+			name: "lineage: a clone is repaired from any history of its parent",
+			file: "objectstore/volumelog/mirror_repair.go",
+			from: "return b.sharesAncestor(ctx, id, holder)",
+			to:   "return true, nil",
+			test: test{pkg: "./internal/mirror", run: "TestRepairRefuses"},
+		},
 	}...)
 }

@@ -414,6 +414,21 @@ func TestRepairRefuses(t *testing.T) {
 			refused(r, v, r.onlyIn(r.second, r.first)...)
 		})
 	})
+	t.Run("another history of a clone's parent", func(t *testing.T) {
+		run(t, nil, func(r *rig) {
+			v := r.create("v")
+			r.must(r.mirror.Wait(r.ctx, v.ID()))
+			r.set.Remove(r.mirror)
+			clone := r.clone(v, "s")
+			r.write(r.restore(r.second, v.ID(), cache.RestoreOptions{}), 2)
+			foreign := r.onlyIn(r.second, r.first)
+			for _, key := range r.list(r.first, dirOf(clone, "")) {
+				r.must(r.second.PutIfAbsent(r.ctx, key, r.get(r.first, key)))
+			}
+			r.start()
+			refused(r, clone, foreign...)
+		})
+	})
 	t.Run("writes that a restore has given up", func(t *testing.T) {
 		run(t, func(o *cache.Options) { o.CheckpointObjects = 1000 }, func(r *rig) {
 			v := r.create("v")

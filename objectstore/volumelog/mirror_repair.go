@@ -212,11 +212,36 @@ func (b *Pair) belongsToSource(ctx context.Context, id uuid.UUID, key string, bo
 			return false, err
 		}
 	}
-	origin, err := laterEpoch(ctx, from.b, id, 0) // it names the ancestor's snapshot
+	return b.sharesAncestor(ctx, id, holder)
+}
+
+// sharesAncestor reports whether the copy's history of an ancestor leads to the snapshot that the
+// source's clone inherits from it. A copy can have the clone beside another site's history of its parent.
+func (b *Pair) sharesAncestor(ctx context.Context, clone, ancestor uuid.UUID) (bool, error) {
+	from, to := steady(b.From), steady(b.To)
+	origin, err := laterEpoch(ctx, from, clone, 0)
 	if err != nil {
 		return false, err
 	}
-	return b.sharesEpoch(ctx, id, origin)
+	if shared, err := b.sharesEpoch(ctx, clone, origin); !shared || err != nil {
+		return false, err
+	}
+	var table *SnapshotTable
+	if h, err := readHeader(ctx, to, clone, Position{Epoch: origin}, -1); err == nil && h.Snapshots != nil {
+		table = h.Snapshots
+	} else if table, err = ReadSnapshotTable(ctx, to, clone, nil); err != nil {
+		return false, err
+	}
+	for _, a := range table.Value().Ancestors {
+		if a.Volume == ancestor {
+			_, err := ReadSnapshot(ctx, to, ancestor, Snapshot{ID: a.Snapshot, Position: a.Position}, nil)
+			if unreadable(err) {
+				return false, nil
+			}
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // pointOf returns the state that an open object, data object or checkpoint leads to. Its writer may
