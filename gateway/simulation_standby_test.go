@@ -75,7 +75,8 @@ func (t simTurn) follow() {
 	t.did(err, r)
 	for _, c := range t.site.copies { // it gives up only what another site has taken over, or a fork that stays in its bucket
 		forked := c.bucket != b && slices.ContainsFunc(c.copies, func(x *modelCopy) bool { return x.bucket == b })
-		if !c.fenced && !c.contested[b.index] && !forked {
+		mayBeTakenOver := c.fenced || c.unfenced || c.contested[b.index]
+		if !mayBeTakenOver && !forked {
 			continue
 		}
 		if err == nil && !r.SetAside && !c.leaving && !c.damaged && !c.in(b).damaged {
