@@ -24,5 +24,12 @@ func init() {
 			to:   "return true, nil",
 			test: test{pkg: "./internal/mirror", run: "TestRepairRefuses"},
 		},
+		{
+			name: "lineage: a past state may be another site's",
+			file: "objectstore/volumelog/history.go",
+			from: "if s.witness.Epoch == 0 || ",
+			to:   "if s.witness.Epoch > 0 || ",
+			test: test{pkg: "./internal/mirror", run: "TestPastStateIsNotAnotherSites"},
+		},
 	}...)
 }

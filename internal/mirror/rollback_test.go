@@ -3,6 +3,7 @@ package mirror
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -108,4 +109,33 @@ func TestRollbackToJustBeforeTheEndOfTheFirstCopy(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The former site's objects continue the epoch in which the restore had put its fence.
+func TestPastStateIsNotAnotherSites(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		mark := func() time.Time {
+			time.Sleep(time.Second)
+			defer time.Sleep(time.Second)
+			return time.Now()
+		}
+		v := r.create("v")
+		r.must(v.SetHistory(r.ctx, time.Hour))
+		r.write(v, 1)
+		shared := mark()
+		r.write(v, 1)
+		other := r.eraseTakeover(v, math.MinInt32, func(other *cache.Volume) {
+			r.write(other, 1)
+			_, err := other.FindPast(r.ctx, shared)
+			r.must(err)
+			time.Sleep(time.Minute)
+		})
+		r.write(v, 1)
+		foreign := mark()
+		r.write(v, 1)
+		r.must(r.mirror.Wait(r.ctx, v.ID()))
+		if past, err := other.FindPast(r.ctx, foreign); !errors.Is(err, volumelog.ErrNoHistory) {
+			r.t.Errorf("found %+v, %v", past, err)
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/internal/format"
 	"github.com/isergate/isergate/objectstore/internal/layers"
@@ -113,7 +114,7 @@ func FindPast(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Key
 			}
 		}
 		if err := s.scan(ctx, steady(b), id, keys, a, to, until, pause+format.ClockSlack); err == errFound {
-			return s.best, nil
+			return s.confirm(ctx, b, id, end)
 		} else if err != nil {
 			return PastState{}, err
 		}
@@ -124,7 +125,7 @@ func FindPast(ctx context.Context, b objectstore.Bucket, id uuid.UUID, keys *Key
 	case s.best.Anchor == uuid.Nil, at.Before(first) && at.Sub(s.best.Time) > max(t.History, time.Hour):
 		return PastState{}, fmt.Errorf("%s is %w, which begins at %s", formatTime(at), ErrNoHistory, formatTime(first))
 	}
-	return s.best, nil
+	return s.confirm(ctx, b, id, end)
 }
 
 func within(t, from, to time.Time) bool { return !t.Before(from) && t.Before(to) }
@@ -136,6 +137,34 @@ type pastSearch struct {
 	at   time.Time
 	best PastState
 	gap  error // the time lies in a part of the log that cannot be replayed
+
+	witness lineage.Point // of the last object that was read when best was chosen
+}
+
+// confirm returns the best state if the log up to end descends from the objects that led to it. After
+// a rollback has erased a fence, the former site's objects continue the epoch without a gap.
+func (s *pastSearch) confirm(ctx context.Context, b objectstore.Bucket, id uuid.UUID, end Position) (PastState, error) {
+	if s.witness.Epoch == 0 || s.witness.Epoch == end.Epoch {
+		return s.best, nil
+	}
+	w := &walker{b: steady(b), id: id}
+	l, _, err := w.readLineage(ctx, end.Epoch, end.Epoch)
+	if err != nil {
+		return PastState{}, err
+	}
+	if !l.Last().Illegible && l.Last().Generation == s.witness.Generation { // no term has discarded a write
+		return s.best, nil
+	}
+	if l, _, err = w.readLineage(ctx, s.witness.Epoch, end.Epoch); err != nil {
+		return PastState{}, err
+	}
+	if l.Last().Epoch < end.Epoch {
+		l = l.Append(lineage.Term{Epoch: end.Epoch, Generation: l.Last().Generation, Illegible: true})
+	}
+	if err := l.Require(s.witness); err != nil {
+		return PastState{}, fmt.Errorf("%s is %w: the bucket's objects for that time may be another site's (%v)", formatTime(s.at), ErrNoHistory, err)
+	}
+	return s.best, nil
 }
 
 var errFound = errors.New("volumelog: found")
@@ -147,6 +176,7 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 	last := PastState{HistoryPoint: HistoryPoint{Anchor: anchor.ID, End: anchor.Position, LSN: anchor.LSN - 1}, Time: anchor.Time, SizeBytes: anchor.SizeBytes}
 	covers := func(next time.Time) bool { return !s.at.Before(last.Time) && (next.IsZero() || s.at.Before(next)) }
 	dated := anchor.Position // the first object with the time of last
+	var read lineage.Point   // of the last object
 	consider := func(next time.Time, object Position) error {
 		step := last.Time.Sub(next)
 		steppedBack := !next.IsZero() && step > 0
@@ -162,14 +192,15 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 			}
 		} else if last.Latest || steppedBack || next.Sub(last.Time) > pause {
 			if last.Time.After(s.best.Time) {
-				s.best = last
+				s.best, s.witness = last, read
 			}
 			return nil
 		}
-		s.best = last
+		s.best, s.witness = last, read
 		return errFound
 	}
 	err := replay(ctx, b, id, keys, anchor, end, func(h *Header) error {
+		read = termOf(h).At(h.LastLSN)
 		err := consider(h.Time, h.Position())
 		if !h.Time.Equal(last.Time) {
 			dated = h.Position()
