@@ -51,8 +51,9 @@ type modelVolume struct {
 	parent       *modelVolume
 	states       modelImages // all that it has had anywhere
 	next         map[modelImage]modelImages
-	lossAccepted bool // an operator has silenced its damage
-	unfenced     bool // a rollback may have removed the fence of a former owner that still lists it
+	imported     modelImages // its image, if it was imported
+	lossAccepted bool        // an operator has silenced its damage
+	unfenced     bool        // a rollback may have removed the fence of a former owner that still lists it
 	snapshots    []*modelSnapshot
 	copies       []*modelCopy // oldest first
 	published    *modelCopy   // the newest at a site that publishes
@@ -201,6 +202,9 @@ func (v *modelVolume) rollBack(b *modelBucket) {
 	lossAccepted := v.in(b).damaged && !v.in(b).rolledBack
 	v.damage(b)
 	v.in(b).rolledBack = !lossAccepted
+	if blank := (modelImage{}); v.imported != nil { // its site may upload it again, without the import's record
+		v.states, v.next[blank] = v.states.with(blank), v.next[blank].with(v.imported...)
+	}
 	for x := v; x != nil; x = x.parent {
 		v.in(b).survivors = append(v.in(b).survivors, those(x.copies, (*modelCopy).isListed)...)
 	}

@@ -37,6 +37,7 @@ func creationActions() []simAction {
 			err := errorOf(t.api.ImportImage(t.ctx, r, bytes.NewReader(stampedBlock(t.serial))))
 			t.did(err, r.Volume)
 			t.expectNew(r.Volume.Name, r.Volume.Protected, either(err == nil, modelImages{{t.serial}}, modelImages{{t.serial}, {}}), err)
+			t.site.arrivals[len(t.site.arrivals)-1].imported = modelImages{{t.serial}}
 		}},
 		{"restoreVolume", themeRestore, simTurn.restoreWeight, simTurn.restoreAny},
 		{"restoreVolume", themeClones, when(func(t simTurn) bool { return len(t.mirroredClones()) > 0 }, 0.5, 0), func(t simTurn) {
