@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -53,6 +54,11 @@ func (c *confirmations) quorum(servers []raft.Server, leader raft.ServerAddress,
 // VerifyLeader sends the heartbeats, but its result is not enough: it also counts nonvoters, and
 // replies to requests that were sent before the call.
 func (e *engine) confirmLeader(ctx context.Context, term uint64) error {
+	return e.confirmAfter(ctx, term, none, raft.Server{})
+}
+
+// confirmAfter is confirmLeader by a majority of the voters that a change of membership would leave.
+func (e *engine) confirmAfter(ctx context.Context, term uint64, how change, x raft.Server) error {
 	since := confirmation{e.confirmed.sent.Load(), term}
 	self := raft.ServerAddress(e.m.node.String())
 	for attempt := 0; ; attempt++ {
@@ -65,7 +71,12 @@ func (e *engine) confirmLeader(ctx context.Context, term uint64) error {
 		if e.raft.CurrentTerm() != term {
 			return errors.New("the leader has changed")
 		}
-		if e.confirmed.quorum(e.raft.GetConfiguration().Configuration().Servers, self, since) {
+		servers := slices.Clone(e.raft.GetConfiguration().Configuration().Servers)
+		servers = slices.DeleteFunc(servers, func(s raft.Server) bool { return s.ID == x.ID })
+		if how == promote {
+			servers = append(servers, raft.Server{Suffrage: raft.Voter, ID: x.ID, Address: x.Address})
+		}
+		if e.confirmed.quorum(servers, self, since) {
 			return nil
 		}
 	}

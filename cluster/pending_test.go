@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
@@ -146,6 +148,19 @@ func TestDrainedNodesCanBeSwitchedOff(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDrainLeavesNoMajorityToAFailedNode(t *testing.T) {
+	inSimulatedTime(t, func(t *testing.T) {
+		f := founded(t, 3)
+		leader := f.leader(f.nodes...)
+		others := slices.DeleteFunc(slices.Clone(f.nodes), func(n *node) bool { return n == leader })
+		f.must(leader.member.Drain(f.ctx, leader.member.ID(), true))
+		others[0].stop()
+		f.must(leader.member.Drain(f.ctx, others[1].member.ID(), true))
+		time.Sleep(40 * heartbeat)
+		f.must(others[1].set("a", "1"))
+	})
 }
 
 func TestReleaseVote(t *testing.T) {

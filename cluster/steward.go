@@ -208,7 +208,13 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		how, x := membership(servers, s, m.node, seen)
 		if how != none {
 			attempt, cancel := context.WithTimeout(ctx, 4*m.opt.Heartbeat) // leases do not wait for it
-			err := await(attempt, func() raft.Future { return e.change(how, x) })
+			var err error
+			if how != add && how != yield { // a node that has just failed still has its lease
+				err = e.confirmAfter(attempt, s.Term, how, x)
+			}
+			if err == nil {
+				err = await(attempt, func() raft.Future { return e.change(how, x) })
+			}
 			cancel()
 			m.opt.Logger.Info("Raft membership change", "step", how.String(), "server", x.ID, "of_node", x.Address, "err", err)
 		}
