@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -136,6 +137,28 @@ func TestPastStateIsNotAnotherSites(t *testing.T) {
 		r.must(r.mirror.Wait(r.ctx, v.ID()))
 		if past, err := other.FindPast(r.ctx, foreign); !errors.Is(err, volumelog.ErrNoHistory) {
 			r.t.Errorf("found %+v, %v", past, err)
+		}
+	})
+}
+
+func TestAnotherSitesPinDoesNotCompleteAClone(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		empty := r.copyOf(r.second)
+		v := r.create("v")
+		clone := r.clone(v, "s")
+		r.write(clone, 30) // after a checkpoint, its log is readable without the origin
+		r.wait(v, clone)
+		r.set.Remove(r.mirror)
+		other := r.restore(r.second, v.ID(), cache.RestoreOptions{})
+		time.Sleep(time.Minute)
+		r.rollBack(r.second, empty)
+		r.unwatch()
+		r.write(other, 30) // with a checkpoint, which lists the pin
+		r.start()
+		ctx, cancel := context.WithTimeout(r.ctx, 10*time.Minute)
+		defer cancel()
+		if r.mirror.Wait(ctx, clone.ID()) == nil {
+			r.t.Error("the mirror has the clone without its origin")
 		}
 	})
 }

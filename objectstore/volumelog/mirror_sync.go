@@ -239,7 +239,12 @@ func (b *Pair) awaitAncestors(ctx context.Context, clone uuid.UUID, t *SnapshotT
 			return err
 		}
 		for _, a := range t.Ancestors {
-			if behind == uuid.Nil && slices.Contains(incomplete, a.Volume) {
+			if behind != uuid.Nil {
+				break
+			}
+			if lacks, err := b.lacksSnapshot(ctx, a); err != nil {
+				return err
+			} else if lacks || slices.Contains(incomplete, a.Volume) {
 				behind = a.Volume
 			}
 		}
@@ -260,6 +265,16 @@ func (b *Pair) awaitAncestors(ctx context.Context, clone uuid.UUID, t *SnapshotT
 			}
 		}
 	}
+}
+
+// lacksSnapshot reports whether only the source has the snapshot that a clone inherits. A pin does not
+// prove otherwise: after a rollback of the copy, a site that had restored the ancestor there stores it again.
+func (b *Pair) lacksSnapshot(ctx context.Context, a Ancestor) (bool, error) {
+	key := SnapshotKey(a.Volume, a.Position)
+	if copied, err := exists(ctx, steady(b.To), key); copied || err != nil {
+		return false, err
+	}
+	return exists(ctx, steady(b.From), key)
 }
 
 // ErrOutOfTurn means that Pair.Sync must wait for the copy of a parent or a clone.

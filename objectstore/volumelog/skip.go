@@ -13,11 +13,8 @@ import (
 // which was opened. Every owner of one of them must read or write that key first, so the store's
 // put-if-absent decides between them, as it does for a single epoch.
 
-const (
-
-	// minFenceRange is the smallest number of epochs that share a fence. Failovers stay below it.
-	minFenceRange = 16
-)
+// minFenceRange is the smallest number of epochs that share a fence. Failovers stay below it.
+const minFenceRange = 16
 
 // widenFence makes h, which is about to be put, close the empty epochs before the walker's own, if
 // there are many. That needs the caller's permission, unless a restore has skipped epochs: then the log
