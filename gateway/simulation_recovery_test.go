@@ -3,7 +3,10 @@ package gateway
 import "github.com/isergate/isergate/gateway/api"
 
 // checkRecovery checks that a failure has a cause in the model, and that a proof is true.
-func (t simTurn) checkRecovery() {
+func (t simTurn) checkRecovery() { t.checkRecoveryAgain(2) }
+
+// checkRecoveryAgain repeats a proof that an upload of a rollback's survivor may have overtaken.
+func (t simTurn) checkRecoveryAgain(repeats int) {
 	c := t.c
 	result, err := t.api.CheckRecovery(t.ctx, c.id)
 	if !t.did(err) {
@@ -18,7 +21,10 @@ func (t simTurn) checkRecovery() {
 		case check.Result == api.RecoveryFailed && !c.mayFail() && !c.in(b).damaged && !c.mayBePurged(b) && !foreign:
 			t.failf("the recovery check of healthy %s has failed in bucket %s: %s", c, b.name, check.Detail)
 		case check.Result == api.RecoveryProved && !c.lossAccepted && !c.mayBePurged(b):
-			if r := t.checkStored(c.modelVolume, b); r.err != nil {
+			if r := t.checkStored(c.modelVolume, b); r.err != nil && repeats > 0 && len(c.in(b).survivors) > 0 {
+				t.checkRecoveryAgain(repeats - 1)
+				return
+			} else if r.err != nil {
 				t.failf("%s was proved restorable, but bucket %s restores %s", c, b.name, r)
 			}
 			t.counts["check: a proved volume restores"]++
