@@ -136,7 +136,8 @@ func (t simTurn) checkHealth(verified bool) {
 		t.checkClaim("green health", c, c.bucket)
 		other := t.otherBucket(c.bucket)
 		for _, m := range c.listed.Mirrors {
-			if m.State == api.MirrorCurrent && m.Watermark.LSN >= acked && (verified || !c.in(other).damaged && c.in(other).owner == nil) {
+			undisturbed := !c.restsOnDamage(other) && c.in(other).owner == nil
+			if current := m.State == api.MirrorCurrent && m.Watermark.LSN >= acked; current && (verified || undisturbed) {
 				t.checkClaim("green health of a mirror", c, other)
 			}
 		}

@@ -92,6 +92,11 @@ type modelStored struct {
 	survivors []*modelCopy
 }
 
+// restsOnDamage reports whether a bucket may lack data of the volume or of an ancestor.
+func (v *modelVolume) restsOnDamage(b *modelBucket) bool {
+	return v.in(b).damaged || v.parent != nil && v.parent.restsOnDamage(b)
+}
+
 // possibleOwners returns the copies of which one was the last to take the volume over in a bucket.
 // A rollback may have erased any takeover.
 func (v *modelVolume) possibleOwners(b *modelBucket) []*modelCopy {
