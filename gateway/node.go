@@ -48,6 +48,9 @@ import (
 // (iscsi.Server.Shutdown); and what was accepted is journaled.
 const stopTimeout = 20 * time.Second
 
+// minEngineClose is the engine's time to close if unreachable hosts and peers have used up stopTimeout.
+const minEngineClose = 5 * time.Second
+
 // ErrLocked means that another process uses the data directory.
 var ErrLocked = host.ErrLocked
 
@@ -297,12 +300,12 @@ func (n *Node) alive() bool { return n.engine.JournalStalled() < n.super.Watchdo
 func (n *Node) Metrics() http.Handler { return n.registry }
 
 // Stop takes no more commands, journals everything that was accepted, and gives the data directory
-// back. It destages nothing. It is bounded by ctx and by stopTimeout. It may be called after a failed start.
+// back. It destages nothing. It is bounded by ctx, and by stopTimeout and minEngineClose. It may be called after a failed start.
 func (n *Node) Stop(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		return nil
 	}
-	began := time.Now()
+	began, caller := time.Now(), ctx
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	select {
@@ -343,7 +346,9 @@ func (n *Node) Stop(ctx context.Context) error {
 		n.mirrors.Close()
 	}
 	if n.engine != nil {
-		errs = append(errs, n.engine.Close(ctx))
+		closing, cancel := context.WithTimeout(caller, max(stopTimeout-time.Since(began), minEngineClose))
+		errs = append(errs, n.engine.Close(closing))
+		cancel()
 	}
 	if n.buckets != nil {
 		errs = append(errs, n.buckets.Close())
