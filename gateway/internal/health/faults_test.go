@@ -29,6 +29,7 @@ var trackedEvents = map[string]struct {
 	"disk_low":                  {api.ProblemJournalFilling, "disk_not_low"},
 	"disk_not_mounted":          {api.ProblemNodeImpaired, ""},
 	"files_used_up":             {api.ProblemNodeImpaired, "files_available"},
+	"journal_file_deleted":      {api.ProblemNodeImpaired, ""},
 	"master_key_unavailable":    {api.ProblemNodeImpaired, "master_key_available"},
 	"memory_limit_low":          {api.ProblemNodeImpaired, ""},
 	"memory_setting_low":        {api.ProblemNodeImpaired, ""},
