@@ -13,9 +13,12 @@ import (
 )
 
 // scenario runs fixed steps on an encrypted, replicated volume, without random faults.
-func scenario(t *testing.T, steps func(*world, *volume)) {
+func scenario(t *testing.T, steps func(*world, *volume)) { scenarioOf(t, 1, newestLevel, steps) }
+
+// scenarioOf takes the arguments of newWorld.
+func scenarioOf(t *testing.T, seed uint64, level int32, steps func(*world, *volume)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, newestLevel, map[string]int{})
+		w := newWorld(t, seed, level, map[string]int{})
 		w.store.heal()
 		w.create()
 		steps(w, w.volumes[0])
@@ -42,7 +45,8 @@ func TestReplicaKeepsGenerationWithoutItsMap(t *testing.T) {
 // Two copies of a bucket are restored and get the same two frames at the same position. Equal
 // ciphertext would mean that a key and nonce were used twice.
 func TestKeystreamNeverRepeats(t *testing.T) {
-	scenario(t, func(w *world, v *volume) {
+	scenarioOf(t, 5, 5, func(w *world, v *volume) { // from level 6, two restores rarely take the same epoch
+		var epoch uint64
 		const size = 2 * volumelog.FramePayload
 		n, windows := w.nodes[1], map[[64]byte]bool{}
 		copies := []*objectstore.Mem{objectstore.NewMem(), objectstore.NewMem()}
@@ -54,6 +58,10 @@ func TestKeystreamNeverRepeats(t *testing.T) {
 		for _, bucket := range copies {
 			restored, report, err := n.Restore(w.ctx, cache.VolumeConfig{ID: v.config.ID, Policy: cache.DefaultPolicy, Bucket: bucket})
 			w.must("restore", err)
+			if epoch != 0 && epoch != report.Epoch {
+				w.fatalf("the restores took the epochs %d and %d", epoch, report.Epoch)
+			}
+			epoch = report.Epoch
 			defer restored.HoldCollection()()
 			restored.SetCompression(false)
 			l, err := restored.Reserve(w.ctx, 0, size)
