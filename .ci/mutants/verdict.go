@@ -30,6 +30,7 @@ func init() {
 			file: "cache/read.go",
 			from: "p.Term = ownership{v}",
 			to:   "",
+			also: []edit{{"cache/read.go", "return r.v.whileServed(ctx)", "return ctx, nil"}},
 			test: gateway("TestUncachedReadFollowsTheHandover"),
 		},
 	}...)
