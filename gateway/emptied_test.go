@@ -40,6 +40,9 @@ func TestEmptiedBucketIsNoticed(t *testing.T) {
 				site.write("busy", 'b')
 				site.write("rewritten", 'c')
 				time.Sleep(70 * time.Second)
+				if mirrored { // the loss may be found late in that time, and an extra pass follows its repair
+					time.Sleep(time.Minute)
+				}
 
 				p, other := problemOf(t, site.Node, api.ProblemBucketDamaged), newSimSite(t, bucket)
 				restore := func(name string, content byte) {
