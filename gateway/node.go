@@ -299,8 +299,9 @@ func (n *Node) alive() bool { return n.engine.JournalStalled() < n.super.Watchdo
 // Metrics serves the node's metrics.
 func (n *Node) Metrics() http.Handler { return n.registry }
 
-// Stop takes no more commands, journals everything that was accepted, and gives the data directory
-// back. It destages nothing. It is bounded by ctx, and by stopTimeout and minEngineClose. It may be called after a failed start.
+// Stop refuses new commands, journals the accepted ones, and releases the data directory. It uploads
+// nothing, and may be called after a failed start. Its waits end with ctx or after stopTimeout, but
+// the engine gets at least minEngineClose.
 func (n *Node) Stop(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		return nil
