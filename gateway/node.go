@@ -195,6 +195,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 		n.background.Go(func() { host.WatchFiles(n.ctx, &n.cfg, n.events) })
 		n.background.Go(func() { host.WatchMemory(n.ctx, n.events, n.cfg.Memory) })
 		go host.WatchSpace(n.ctx, n.cfg.DataDir, vfs.OS().Free, n.events) // the disk may hang
+		go n.parts.Report.Machine.Run(n.ctx, &n.cfg)                      // likewise
 	}
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)

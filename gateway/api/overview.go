@@ -67,6 +67,8 @@ type NodeOverview struct {
 	Error     string    `json:"error,omitempty"`    // why it is unreachable
 	Status    *Status   `json:"status,omitempty"`   // without events and the volume names of buckets
 	Capacity  *Capacity `json:"capacity,omitempty"` // nil also for a node that is not upgraded yet
+
+	Resources *Resources `json:"resources,omitempty"` // as in Report
 }
 
 // VolumeSummary is the part of a Volume that a list needs. It does not change while the volume is
@@ -133,6 +135,7 @@ type Report struct {
 
 	RefusedLogins []RefusedLogin `json:"refused_logins,omitempty"`
 	Conditions    *Conditions    `json:"conditions,omitempty"` // nil from an older release
+	Resources     *Resources     `json:"resources,omitempty"`  // nil from an older release, and while a disk hangs
 }
 
 // Capacity gives the limits of the catalogue and the cache space of one node. Volumes are thin, and

@@ -58,7 +58,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 		events = append(events, fleet.Answer[[]api.Event]{Node: x.Node, Value: r.Status.Events})
 		refusals = append(refusals, fleet.Answer[[]api.RefusedLogin]{Node: x.Node, Value: r.RefusedLogins})
 		r.Status.Events = []api.Event{}
-		out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.Node, Reachable: true, Status: &r.Status, Capacity: r.Capacity})
+		out.Nodes = append(out.Nodes, api.NodeOverview{ClusterNode: x.Node, Reachable: true, Status: &r.Status, Capacity: r.Capacity, Resources: r.Resources})
 		out.Operations = append(out.Operations, r.Operations...)
 		for i, v := range r.Volumes {
 			reported[[2]string{v.UUID, v.Owner}] = &r.Volumes[i]
@@ -104,7 +104,7 @@ func (a *Service) Report(ctx context.Context) (api.Report, error) {
 
 func (a *Service) report(volumes []api.Volume) api.Report {
 	r := api.Report{Status: a.status(volumes), Capacity: new(a.capacity(volumes)), RefusedLogins: a.opt.Frontend.RefusedLogins()}
-	r.Conditions = a.conditions()
+	r.Conditions, r.Resources = a.conditions(), a.Machine.Latest()
 	for i := range r.Status.Buckets {
 		r.Status.Buckets[i].Volumes = []string{}
 	}

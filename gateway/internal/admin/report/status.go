@@ -19,6 +19,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/snapshot"
@@ -51,6 +52,9 @@ type Options struct {
 
 // Service holds the verbs.
 type Service struct {
+	// Machine supplies the resources in reports, once the node runs it.
+	Machine host.Sampler
+
 	opt      Options
 	overview overviewCache
 	charts   *charts.Store
