@@ -39,6 +39,7 @@ const workingRequests = `
 	importConfig {"export":{"isergate_export":1}}
 	changeNode {"state":"up"}
 	addMirror {"name":"m","url":"OTHER/mirror","credentials":{}}
+	addHost {"initiator":"iqn.2026-11.com.example:named"}
 	renameVolume {"name":"renamed"}`
 
 // wellFormedRequests name what does not exist. Only their incomplete forms are sent, which must be invalid.
@@ -111,7 +112,7 @@ func TestOpenAPIRequiresOnlyWhatTheServerDoes(t *testing.T) {
 			return doc.Components.Schemas.omissions(doc.Paths[r.Path][strings.ToLower(r.Method)].RequestBody.Content["application/json"].Schema.Ref, body)
 		}
 		expand := strings.NewReplacer("TARGET", iqn, "HOST", initiator, "BUCKET", configs[0].Bucket.URL, "OTHER", "file://"+t.TempDir(),
-			"{name}", "v", "{target}", iqn, "{initiator}", initiator, "{node}", n.catalog.State().Node.String())
+			"{name}", "v", "{host}", "h", "{target}", iqn, "{initiator}", initiator, "{node}", n.catalog.State().Node.String())
 		routes, tried := api.Routes(), map[string]bool{}
 		try := func(n *Node, requests string, succeed bool) {
 			for line := range strings.Lines(strings.TrimSpace(expand.Replace(requests))) {

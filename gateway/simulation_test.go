@@ -105,7 +105,7 @@ func siteActions() []simAction {
 }
 
 func copyActions() []simAction {
-	return slices.Concat(volumeActions(), snapshotActions(), deletionActions(), hostActions())
+	return slices.Concat(volumeActions(), snapshotActions(), deletionActions(), hostActions(), hostNameActions())
 }
 
 func (s *simulation) run() {
@@ -158,7 +158,7 @@ func (s *simulation) step(a simAction, t simTurn) {
 		s.lastVolume = t.c.modelVolume
 	}
 	awaitWrite, restart := func() {}, func() {}
-	if isCommand(a) && a.name != "rollbackVolume" && s.chance(0.2) {
+	if isCommand(a) && a.name != "rollbackVolume" && a.name != "revertVolume" && s.chance(0.2) {
 		awaitWrite = t.writeSoon()
 	}
 	if isCommand(a) && s.chance(0.04*s.weights[themeCrashes]) {

@@ -19,7 +19,7 @@ type MappedSnapshot struct {
 // checkRollback keeps a volume from being mapped while it is rolled back. The two changes edit
 // different records, so their revisions do not conflict.
 func (s *State) checkRollback(t *Target, l *LUN) error {
-	if v := s.Volume(l.Volume); v != nil && v.Rollback != uuid.Nil && l.Snapshot.ID == uuid.Nil {
+	if v := s.Volume(l.Volume); v != nil && v.Rollback != uuid.Nil && !v.Reverting && l.Snapshot.ID == uuid.Nil {
 		return refused("volume %s cannot be mapped at %s and rolled back at the same time", v.Name, t.Name)
 	}
 	return nil

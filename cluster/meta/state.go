@@ -205,6 +205,8 @@ type Volume struct {
 	// is in this record so that retaining one conflicts with a concurrent deletion.
 	Trash    Trash `json:"trash,omitzero"`
 	Retained int   `json:"retained,omitempty"`
+	// Reverting qualifies Rollback: the volume keeps its LUNs, and refuses I/O. It needs format level 6.
+	Reverting bool `json:"reverting,omitempty"`
 	// Preferred is the owner that an operator has chosen, or zero. It needs format level 5.
 	Preferred uuid.UUID `json:"preferred,omitzero"`
 }

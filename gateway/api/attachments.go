@@ -7,7 +7,8 @@ import (
 )
 
 // AttachService is implemented by a Service that manages a target, an ACL entry and LUN numbers for
-// each host. A host is an initiator name. A volume may be given as VOLUME@SNAPSHOT.
+// each host. A host is an initiator name, or a name from HostService. A volume
+// may be given as VOLUME@SNAPSHOT.
 type AttachService interface {
 	// AttachVolume gives a host access to a volume. Repeating it returns the same attachment.
 	AttachVolume(ctx context.Context, volume, host string, r AttachVolume) (Attachment, error)
@@ -36,6 +37,7 @@ type Attachment struct {
 	VolumeUUID string `json:"volume_uuid"`
 	Snapshot   string `json:"snapshot,omitempty"`
 	Host       string `json:"host"`
+	HostName   string `json:"host_name,omitempty"` // see HostService
 	Target     string `json:"target"`
 	LUN        uint16 `json:"lun"` // at most 255
 	NAA        string `json:"naa"` // as in Volume

@@ -154,7 +154,11 @@ func (c *scopedCall) foreignTarget(target string) bool {
 }
 
 func (c *scopedCall) redactMappings(all []Mapping) []Mapping {
-	return slices.DeleteFunc(slices.Clone(all), func(m Mapping) bool { return c.foreignTarget(m.Target) })
+	own := slices.DeleteFunc(slices.Clone(all), func(m Mapping) bool { return c.foreignTarget(m.Target) })
+	for i := range own {
+		own[i].HostName = ""
+	}
+	return own
 }
 
 func (c *scopedCall) redactVolume(v Volume) Volume {
@@ -164,8 +168,9 @@ func (c *scopedCall) redactVolume(v Volume) Volume {
 	if v.Reservations != nil && slices.ContainsFunc(v.Reservations.Registrants, func(r Registrant) bool { return c.foreignTarget(r.Target) }) {
 		v.Reservations = nil
 	}
-	if own := c.redactMappings(v.Mappings); len(own) < len(v.Mappings) {
-		v.Mappings, v.Reason = own, "" // that of a fenced volume lists its mappings
+	all := len(v.Mappings)
+	if v.Mappings = c.redactMappings(v.Mappings); len(v.Mappings) < all {
+		v.Reason = "" // that of a fenced volume lists its mappings
 	}
 	return v
 }

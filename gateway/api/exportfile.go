@@ -13,7 +13,7 @@ import (
 )
 
 // exportLimits bound the lists of an Export, by field name, as a catalogue does.
-var exportLimits = map[string]int{"volumes": 16384, "targets": 4096, "luns": 256, "acls": 1024}
+var exportLimits = map[string]int{"volumes": 16384, "targets": 4096, "luns": 256, "acls": 1024, "hosts": 1024}
 
 // maxExportEntries bounds the entries of all lists together. No valid entry is shorter than 24 bytes.
 const maxExportEntries = MaxExportBytes / 24

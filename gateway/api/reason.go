@@ -21,6 +21,7 @@ const (
 	ReasonSnapshotNotFound Reason = "snapshot_not_found"
 	ReasonScheduleNotFound Reason = "schedule_not_found"
 	ReasonMirrorNotFound   Reason = "mirror_not_found"
+	ReasonHostNotFound     Reason = "host_not_found"
 	ReasonProblemNotFound  Reason = "problem_not_found"
 
 	ReasonAlreadyExists     Reason = "already_exists"
@@ -31,6 +32,8 @@ const (
 	ReasonSnapshotRetained  Reason = "snapshot_retained"
 	ReasonVolumeProtected   Reason = "volume_protected"
 	ReasonSnapshotMapped    Reason = "snapshot_mapped"
+	ReasonVolumeInUse       Reason = "volume_in_use"
+	ReasonNodeOffline       Reason = "node_offline"
 	ReasonLUNInUse          Reason = "lun_in_use"
 	ReasonTargetInUse       Reason = "target_in_use"
 	ReasonNodeInUse         Reason = "node_in_use"

@@ -23,7 +23,7 @@ func IsIdempotent(ctx context.Context) bool { return ctx.Value(idempotentKey{}) 
 func absent(err error) bool {
 	switch ReasonOf(err) {
 	case ReasonVolumeNotFound, ReasonTargetNotFound, ReasonLUNNotFound, ReasonACLNotFound, ReasonTokenNotFound,
-		ReasonSnapshotNotFound, ReasonScheduleNotFound:
+		ReasonSnapshotNotFound, ReasonScheduleNotFound, ReasonHostNotFound:
 		return true
 	}
 	return false

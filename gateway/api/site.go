@@ -36,6 +36,7 @@ type Export struct {
 
 	Schedules []ScheduleSpec     `json:"schedules,omitempty"`
 	Snapshots []ExportedSnapshot `json:"snapshots,omitempty"` // those with labels or retention
+	Hosts     []ExportedHost     `json:"hosts,omitempty"`
 }
 
 // ExportedTarget is a target with its LUN map and ACL.

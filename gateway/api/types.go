@@ -317,6 +317,9 @@ type Mapping struct {
 	Target   string `json:"target"`
 	LUN      uint16 `json:"lun"`
 	ReadOnly bool   `json:"read_only,omitempty"`
+	// Host is the initiator of an attachment, and HostName its name, if it has one.
+	Host     string `json:"host,omitempty"`
+	HostName string `json:"host_name,omitempty"`
 }
 
 // CreateVolume asks for a new volume.
@@ -449,7 +452,8 @@ type Target struct {
 	Open     bool   `json:"open"` // every initiator may log in
 	Sessions int    `json:"sessions"`
 	// Host is the initiator whose attachments the target holds. See AttachService.
-	Host string `json:"host,omitempty"`
+	Host     string `json:"host,omitempty"`
+	HostName string `json:"host_name,omitempty"` // see HostService
 }
 
 // LUN is a mapped volume.
@@ -513,11 +517,12 @@ type Session struct {
 	Discovery   bool      `json:"discovery"`
 	Transport   string    `json:"transport"`
 	Started     time.Time `json:"started"`
-	Running     int       `json:"running"`         // commands under way
-	Commands    uint64    `json:"commands"`        // so far
-	Connections []string  `json:"connections"`     // addresses of the initiator
-	Alias       string    `json:"alias,omitempty"` // as the initiator sent it
-	Node        string    `json:"node,omitempty"`  // in lists of all nodes
+	Running     int       `json:"running"`             // commands under way
+	Commands    uint64    `json:"commands"`            // so far
+	Connections []string  `json:"connections"`         // addresses of the initiator
+	Alias       string    `json:"alias,omitempty"`     // as the initiator sent it
+	Node        string    `json:"node,omitempty"`      // in lists of all nodes
+	HostName    string    `json:"host_name,omitempty"` // see HostService
 
 	Provider string `json:"provider,omitempty"` // of an iSER session: verbs or iwarp
 	Device   string `json:"device,omitempty"`   // with verbs: the RDMA adapter

@@ -125,6 +125,11 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 				next.Mirrors = append(next.Mirrors, m)
 			}
 		}
+		for _, h := range from.Hosts {
+			if next.Host(h.Name) == nil && next.HostName(h.Initiator) == "" {
+				next.SetHost(h)
+			}
+		}
 		next.importLUNHistories(&from)
 		next.importSnapshotInfos(&from)
 		next.Standby = cmp.Or(next.Standby, from.Standby)
@@ -193,6 +198,7 @@ func (a *Agreed) read(s, from *meta.State, was State) State {
 		return Bucket{URL: s.Buckets[i].URL, Conditional: s.Buckets[i].Conditional, Examined: s.Buckets[i].Examined}
 	})
 	out.Tokens = tokenList.read(s, from, was.Tokens, nil)
+	out.Hosts = hostList.read(s, from, was.Hosts, nil)
 	out.Schedules = scheduleList.read(s, from, was.Schedules, listed)
 	out.SnapshotInfos = snapshotInfoList.read(s, from, was.SnapshotInfos, listed)
 	if s.Setting(quotaClaimsSetting) != from.Setting(quotaClaimsSetting) {
@@ -222,7 +228,7 @@ func readVolume(s *meta.State, v *meta.Volume) Volume {
 		WriteThrough: v.WriteThrough, Bucket: v.Bucket, Created: v.Created, CacheNotice: readNotice(s, v),
 		Compress: v.Compress, Encrypted: v.Encrypted,
 		Limits: Limits(v.Limits), Identity: v.Identity, Importer: v.Importer, Rollback: v.Rollback, Protected: v.Protected,
-		Trash: v.Trash, Retained: v.Retained,
+		Trash: v.Trash, Retained: v.Retained, Reverting: v.Reverting,
 	}
 	readFields(s, &entry)
 	if v.Deleting != nil {
@@ -293,6 +299,7 @@ func (a *Agreed) write(s *meta.State, d *delta, epochs map[uuid.UUID]uint64) err
 		meta.Put(&s.Buckets, &meta.Bucket{URL: b.URL, Conditional: b.Conditional, Examined: b.Examined})
 	}
 	tokenList.write(s, was.Tokens, next.Tokens, nil)
+	hostList.write(s, was.Hosts, next.Hosts, nil)
 	scheduleList.write(s, was.Schedules, next.Schedules, added)
 	snapshotInfoList.write(s, was.SnapshotInfos, next.SnapshotInfos, added)
 	writeQuotaClaims(s, next.QuotaClaims)
@@ -316,7 +323,7 @@ func (a *Agreed) writeVolume(s *meta.State, v *Volume, epochs map[uuid.UUID]uint
 	n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
 	n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil
 	n.Compress, n.Encrypted, n.Protected = v.Compress, v.Encrypted, v.Protected
-	n.Trash, n.Retained = v.Trash, v.Retained
+	n.Trash, n.Retained, n.Reverting = v.Trash, v.Retained, v.Reverting
 	n.Limits, n.Identity, n.Importer, n.Rollback = meta.Limits(v.Limits), v.Identity, v.Importer, v.Rollback
 	if v.Deleting != nil {
 		n.Deleting = &meta.Deletion{Purge: v.Deleting.Purge}

@@ -67,6 +67,7 @@ type State struct {
 	SnapshotInfos []SnapshotInfo `json:"snapshot_infos,omitempty"`
 	QuotaClaims   []QuotaClaim   `json:"quota_claims,omitempty"`
 	Mirrors       []Mirror       `json:"mirrors,omitempty"`
+	Hosts         []Host         `json:"hosts,omitempty"`
 	Standby       Standby        `json:"standby,omitzero"`
 }
 
@@ -122,6 +123,8 @@ type Volume struct {
 	Retained int   `json:"retained,omitempty"`
 	// Lowered needs format level 4, and level 5 in a cluster.
 	Lowered Lowered `json:"lowered,omitzero"`
+	// Reverting qualifies Rollback: the volume keeps its LUNs, and refuses I/O. It needs format level 6.
+	Reverting bool `json:"reverting,omitempty"`
 }
 
 // Importing reports whether the volume holds only part of an image, and must not be used.
@@ -226,7 +229,7 @@ func (s State) Clone() State {
 	s.LUNHistories = slices.Clone(s.LUNHistories)
 	s.SnapshotInfos, s.QuotaClaims = slices.Clone(s.SnapshotInfos), slices.Clone(s.QuotaClaims)
 	s.Mirrors = slices.Clone(s.Mirrors) // their secrets are never written to
-	s.Targets = slices.Clone(s.Targets)
+	s.Targets, s.Hosts = slices.Clone(s.Targets), slices.Clone(s.Hosts)
 	var memory slabs
 	for i := range s.Targets {
 		s.Targets[i] = memory.clone(s.Targets[i])

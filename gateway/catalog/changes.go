@@ -19,6 +19,7 @@ type change struct {
 	Schedules     splice[Schedule]                `json:"schedules,omitzero"`
 	LUNHistories  splice[*LUNHistory]             `json:"lun_histories,omitzero"`
 	SnapshotInfos splice[SnapshotInfo]            `json:"snapshot_infos,omitzero"`
+	Hosts         splice[Host]                    `json:"hosts,omitzero"`
 	Labels        map[uuid.UUID]map[string]string `json:"labels,omitempty"` // null removes a volume's labels
 }
 
@@ -62,12 +63,14 @@ func encodeChange(d *delta) ([]byte, error) {
 		Reservations: spliceOf(d.reservations, s.Reservations), Schedules: spliceOf(d.schedules, s.Schedules),
 		Tokens: spliceOf(tokenList.match(was.Tokens, s.Tokens), s.Tokens), LUNHistories: spliceOf(histories, s.LUNHistories),
 		SnapshotInfos: spliceOf(snapshotInfoList.match(was.SnapshotInfos, s.SnapshotInfos), s.SnapshotInfos),
+		Hosts:         spliceOf(hostList.match(was.Hosts, s.Hosts), s.Hosts),
 		Labels:        map[uuid.UUID]map[string]string{},
 	}
 	for _, id := range d.labels() {
 		c.Labels[id] = s.Labels[id]
 	}
 	s.Volumes, s.Targets, s.Reservations, s.Tokens, s.Schedules, s.LUNHistories, s.SnapshotInfos, s.Labels = nil, nil, nil, nil, nil, nil, nil, nil
+	s.Hosts = nil
 	c.State = s
 	line, err := json.Marshal(&c)
 	if err != nil {
@@ -97,6 +100,7 @@ func (c *change) replay(s *State) bool {
 	next.Reservations, next.Tokens = c.Reservations.apply(s.Reservations, &ok), c.Tokens.apply(s.Tokens, &ok)
 	next.Schedules, next.LUNHistories = c.Schedules.apply(s.Schedules, &ok), c.LUNHistories.apply(s.LUNHistories, &ok)
 	next.SnapshotInfos, next.Labels = c.SnapshotInfos.apply(s.SnapshotInfos, &ok), s.Labels
+	next.Hosts = c.Hosts.apply(s.Hosts, &ok)
 	for id, labels := range c.Labels {
 		next.SetLabels(id, labels)
 	}

@@ -62,7 +62,7 @@ func publish(s State) *published {
 	s.Volumes, s.Targets, s.Buckets, s.Reservations = slices.Clip(s.Volumes), slices.Clip(s.Targets), slices.Clip(s.Buckets), slices.Clip(s.Reservations)
 	s.Tokens, s.Schedules, s.LUNHistories = slices.Clip(s.Tokens), slices.Clip(s.Schedules), slices.Clip(s.LUNHistories)
 	s.SnapshotInfos, s.QuotaClaims = slices.Clip(s.SnapshotInfos), slices.Clip(s.QuotaClaims)
-	s.Mirrors = slices.Clip(s.Mirrors)
+	s.Mirrors, s.Hosts = slices.Clip(s.Mirrors), slices.Clip(s.Hosts)
 	s.index = newIndex(&s, &s.index)
 	p := &published{State: s}
 	if invariants.Enabled && len(s.Volumes)+len(s.Targets)+len(s.Tokens) <= maxFrozen {

@@ -38,6 +38,7 @@ type (
 		api.AttachService
 		api.CHAPRotationService
 		api.ConnectService
+		api.HostService
 		api.InitiatorService
 		api.Unmapper
 		Targets(context.Context) ([]api.Target, error)
@@ -50,6 +51,7 @@ type (
 		RemoveACL(ctx context.Context, target, initiator string) error
 	}
 	snapshotVerbs interface {
+		api.Reverter
 		api.ScheduleService
 		api.SnapshotLabeler
 		api.SnapshotService

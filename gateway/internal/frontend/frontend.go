@@ -94,6 +94,7 @@ type Frontend struct {
 
 	mu        sync.RWMutex // guards what follows
 	targets   map[string]*target
+	hosts     []catalog.Host // shared with the catalogue
 	revoking  map[*revocation]bool
 	listeners []*portal.Listener
 }

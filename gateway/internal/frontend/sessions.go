@@ -14,12 +14,15 @@ import (
 
 // Sessions describes all sessions.
 func (f *Frontend) Sessions() []api.Session {
+	f.mu.RLock()
+	names := catalog.State{Hosts: f.hosts}
+	f.mu.RUnlock()
 	out := []api.Session{}
 	for _, s := range f.Server.Sessions() {
 		session := api.Session{
 			Target: s.Target, Initiator: s.Initiator, Alias: s.Alias, ISID: fmt.Sprintf("%x", s.ISID[:]), TSIH: s.TSIH, Discovery: s.Discovery,
 			Transport: s.Transport, Started: s.Started.UTC(), Running: s.Running, Commands: s.Commands, Connections: []string{},
-			Provider: providerOf(s), Device: s.Device, Link: s.Link,
+			Provider: providerOf(s), Device: s.Device, Link: s.Link, HostName: names.HostName(s.Initiator),
 		}
 		for _, c := range s.Connections {
 			session.Connections = append(session.Connections, c.Remote)

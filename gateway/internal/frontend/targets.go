@@ -111,6 +111,7 @@ func (f *Frontend) Publish(state catalog.State, targets []string, unitOf func(uu
 	f.attached.Reconcile(&state)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.hosts = state.Hosts
 	for _, name := range targets {
 		t, entry := f.targets[name], state.Target(name)
 		if entry == nil {

@@ -38,7 +38,7 @@ func SnapshotNAA(lun catalog.LUN) string {
 
 // DescribeTarget is the API's view of a target.
 func DescribeTarget(s *catalog.State, t *catalog.Target, open bool, sessions int) api.Target {
-	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, ACLs: []api.ACL{}, Open: open, Sessions: sessions, Host: t.Host}
+	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, ACLs: []api.ACL{}, Open: open, Sessions: sessions, Host: t.Host, HostName: s.HostName(t.Host)}
 	for _, lun := range t.LUNs {
 		out.LUNs = append(out.LUNs, DescribeLUN(s, lun))
 	}

@@ -53,6 +53,8 @@ var (
 	Receipts        = Feature{"receipts", level5}
 
 	MirrorRate = Feature{"a mirror's rate", (*catalog.State).RequireLevel6}
+	HostNames  = Feature{"host names", (*catalog.State).RequireLevel6}
+	Revert     = Feature{"reverting a volume", (*catalog.State).RequireLevel6}
 )
 
 // Format3Volume is the feature of opening a stored volume that has object format 3.

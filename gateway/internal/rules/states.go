@@ -19,6 +19,7 @@ const (
 	Protect
 	HandOver
 	RollBack
+	RevertContent
 	ShortenHistory
 	Trash
 	Delete
@@ -38,6 +39,7 @@ var refusedIn = [...][]state{
 	Protect:        {deleting, importing(waitOrDelete), rollingBack},
 	HandOver:       {deleting, importing(waitOrDelete), rollingBack},
 	RollBack:       {protected("roll back"), trashed},
+	RevertContent:  {deleting, trashed, importing(waitOrDelete)},
 	ShortenHistory: {protected("shorten the history of")},
 	Trash:          {protected("delete"), deleting, importing("delete it without --purge-after"), rollingBack},
 	Delete:         {protected("delete")},

@@ -63,7 +63,7 @@ func checkExclusive(s *catalog.State, entry *catalog.Volume, lun catalog.LUN) er
 			return Conflict("volume %s is mapped: isergate lun unmap %s %d", entry.Name, t.Name, other.Number).Because(api.ReasonVolumeMapped)
 		default:
 			return Conflict(`volume %s is attached to %s, and an exclusive attachment allows no other: run "isergate volume detach %[1]s %[2]s" first`,
-				entry.Name, t.Host).Because(api.ReasonVolumeAttached)
+				entry.Name, ShowHost(s, t.Host)).Because(api.ReasonVolumeAttached)
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -89,7 +90,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	}
 	v.set.opt.Assess(&out)
 	for _, m := range state.MappedAt(v.ID) {
-		out.Mappings = append(out.Mappings, api.Mapping{Target: m.Target, LUN: m.LUN, ReadOnly: state.Target(m.Target).LUN(m.LUN).ReadOnly})
+		out.Mappings = append(out.Mappings, rules.DescribeMapping(state, m.Target, m.LUN))
 	}
 	return out
 }

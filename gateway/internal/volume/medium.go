@@ -23,8 +23,11 @@ type medium struct {
 }
 
 // open returns the engine's volume. During a rollback it refuses the commands that a node with an
-// outdated LUN map may still forward.
+// outdated LUN map may still forward. During a revert, hosts are told to retry.
 func (m medium) open() (*cache.Volume, error) {
+	if m.v.Entry().Reverting {
+		return nil, scsi.ErrBusy
+	}
 	if v := m.v.engine.Load(); v != nil && m.v.rollback.Load() == nil {
 		return v, nil
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
-// rollback is an attempt that this node runs. Its mark in the catalogue keeps the volume unmapped.
+// rollback is an attempt that this node runs. Its mark in the catalogue keeps the volume unmapped,
+// or in a revert keeps I/O from it.
 type rollback struct {
 	mark   uuid.UUID
 	cancel context.CancelFunc
@@ -23,6 +24,21 @@ type rollback struct {
 // Rollback replaces the content of an unmapped volume with a snapshot's. An interrupted rollback
 // has happened entirely or not at all.
 func (v *Volume) Rollback(ctx context.Context, to cache.Snapshot) error {
+	return v.whileMarked(ctx, v.markRollback, func(ctx context.Context, engine *cache.Volume) error {
+		if err := endCommands(ctx, engine); err != nil {
+			return err
+		}
+		if err := engine.Rollback(ctx, to.ID.String()); err != nil {
+			return err
+		}
+		reached("rollback: done")
+		v.announceRollback(to, "")
+		return nil
+	})
+}
+
+// whileMarked commits a mark with setMark, runs work, and clears the mark.
+func (v *Volume) whileMarked(ctx context.Context, setMark func(*catalog.State, uuid.UUID) error, work func(context.Context, *cache.Volume) error) error {
 	engine, err := v.Served()
 	if err != nil {
 		return err
@@ -33,19 +49,25 @@ func (v *Volume) Rollback(ctx context.Context, to cache.Snapshot) error {
 	defer v.wake() // the worker clears a mark that is left
 	defer v.rollingBack.Store(false)
 	mark := uuid.New()
-	if _, err := v.set.Update(func(s *catalog.State) error { return v.markRollback(s, mark) }); err != nil {
+	if _, err := v.set.Update(func(s *catalog.State) error { return setMark(s, mark) }); err != nil {
 		return err
 	}
 	reached("rollback: marked")
-	if err = v.runRollback(ctx, engine, mark, to); err == nil {
-		reached("rollback: done")
-		state := "snapshot " + to.Name
-		if to.IsPast() {
-			state = "its state as of " + to.Time.UTC().Format(time.RFC3339Nano)
-		}
-		v.set.opt.Events.Emit("warning", "volume_rolled_back", v.ID, fmt.Sprintf("volume %s was rolled back to %s", v.Name(), state))
-	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	v.rollback.Store(&rollback{mark, cancel})
+	v.checkRollback()
+	err = work(ctx, engine)
+	v.rollback.Store(nil)
 	return errors.Join(err, v.clearRollback(mark))
+}
+
+func (v *Volume) announceRollback(to cache.Snapshot, note string) {
+	state := "snapshot " + to.Name
+	if to.IsPast() {
+		state = "its state as of " + to.Time.UTC().Format(time.RFC3339Nano)
+	}
+	v.set.opt.Events.Emit("warning", "volume_rolled_back", v.ID, fmt.Sprintf("volume %s was rolled back to %s%s", v.Name(), state, note))
 }
 
 func (v *Volume) markRollback(s *catalog.State, mark uuid.UUID) error {
@@ -53,22 +75,17 @@ func (v *Volume) markRollback(s *catalog.State, mark uuid.UUID) error {
 	if entry == nil || entry.Deleting != nil {
 		return v.errDeleted()
 	}
-	entry.Rollback = mark
+	entry.Rollback, entry.Reverting = mark, false
 	return cmp.Or(rules.Allow(entry, rules.RollBack), checkUnmapped(s, entry))
 }
 
-func (v *Volume) runRollback(ctx context.Context, engine *cache.Volume, mark uuid.UUID, to cache.Snapshot) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	v.rollback.Store(&rollback{mark, cancel})
-	defer v.rollback.Store(nil)
-	v.checkRollback()
-	resume, err := engine.Retire(ctx) // waits for the commands that began before the unmap
-	if err != nil {
-		return err
+// endCommands waits for the commands that began before the mark.
+func endCommands(ctx context.Context, engine *cache.Volume) error {
+	resume, err := engine.Retire(ctx)
+	if err == nil {
+		resume()
 	}
-	resume()
-	return engine.Rollback(ctx, to.ID.String())
+	return err
 }
 
 // checkRollback cancels an attempt whose mark another owner has cleared. The reconciler calls it
@@ -82,7 +99,7 @@ func (v *Volume) checkRollback() {
 func (v *Volume) clearRollback(mark uuid.UUID) error {
 	_, err := v.set.Update(v.edit(func(entry *catalog.Volume) {
 		if entry.Rollback == mark {
-			entry.Rollback = uuid.Nil
+			entry.Rollback, entry.Reverting = uuid.Nil, false
 		}
 	}))
 	return err

@@ -122,7 +122,9 @@ func APISnapshot(state *catalog.State, of *catalog.Volume, s cache.Snapshot) api
 func APISnapshots(state *catalog.State, of *catalog.Volume, all []cache.Snapshot) []api.Snapshot {
 	mapped := map[uuid.UUID][]api.Mapping{}
 	for target, lun := range state.SnapshotLUNs(of.ID) {
-		mapped[lun.Snapshot.ID] = append(mapped[lun.Snapshot.ID], api.Mapping{Target: target, LUN: lun.Number, ReadOnly: true})
+		m := rules.DescribeMapping(state, target, lun.Number)
+		m.ReadOnly = true
+		mapped[lun.Snapshot.ID] = append(mapped[lun.Snapshot.ID], m)
 	}
 	names := map[uuid.UUID]string{}
 	if slices.ContainsFunc(all, func(s cache.Snapshot) bool { return len(s.Clones) > 0 }) {

@@ -33,8 +33,8 @@ func (a *Service) update(change func(*catalog.State) error) error {
 
 // AttachVolume implements api.AttachService.
 func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.AttachVolume) (out api.Attachment, err error) {
-	if host, err = catalog.CheckInitiatorName(host); err != nil {
-		return out, rules.Invalid("%w", err)
+	if host, err = a.findInitiator(ctx, host); err != nil {
+		return out, err
 	}
 	want, err := a.lunToAttach(ctx, disk, r)
 	if err != nil {
@@ -50,10 +50,8 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 		if missing {
 			t.ACLs = append(t.ACLs, catalog.ACL{Initiator: host, CHAP: newHostCHAP()})
 		}
-		out = describeAttachment(s, t, *rules.ExistingLUN(s, t.Name, want.Unit(), nil))
-		if c := t.ACL(host).CHAP; c != nil {
-			out.CHAP = &api.Credentials{User: c.User, Secret: string(c.Secret), MutualUser: c.MutualUser, MutualSecret: string(c.MutualSecret)}
-		}
+		out = describeAttachment(s, api.ScopeOf(ctx), t, *rules.ExistingLUN(s, t.Name, want.Unit(), nil))
+		out.CHAP = credentials(t.ACL(host).CHAP)
 		if !added && !missing {
 			return errUnchanged
 		}
@@ -80,6 +78,23 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 	}
 	out.Portals = a.opt.Paths(ctx)
 	return out, nil
+}
+
+// findInitiator resolves a host for a change, which must not act on a name that has moved.
+func (a *Service) findInitiator(ctx context.Context, host string) (string, error) {
+	if catalog.CheckHostName(host) == nil {
+		if err := a.opt.Volumes.Refresh(); err != nil {
+			return "", err
+		}
+	}
+	return rules.FindInitiator(new(a.opt.Catalog.State()), api.ScopeOf(ctx), host)
+}
+
+func credentials(c *catalog.CHAP) *api.Credentials {
+	if c == nil {
+		return nil
+	}
+	return &api.Credentials{User: c.User, Secret: string(c.Secret), MutualUser: c.MutualUser, MutualSecret: string(c.MutualSecret)}
 }
 
 // newHostCHAP returns 96 random bits as 16 characters, the longest secret that Windows accepts.
@@ -166,11 +181,14 @@ func checkAttachedWithin(t *catalog.Target, scope api.Scope) error {
 	return rules.Conflict("the volume was attached outside this token's scope").Because(api.ReasonVolumeAttached)
 }
 
-func describeAttachment(s *catalog.State, t *catalog.Target, lun catalog.LUN) api.Attachment {
+func describeAttachment(s *catalog.State, scope api.Scope, t *catalog.Target, lun catalog.LUN) api.Attachment {
 	d := rules.DescribeLUN(s, lun)
 	out := api.Attachment{
 		Volume: d.Volume, VolumeUUID: d.UUID, Snapshot: d.Snapshot, Host: t.Host, Target: t.Name, LUN: lun.Number,
 		NAA: d.SnapshotNAA, SizeBytes: lun.Snapshot.SizeBytes, BlockSize: lun.Snapshot.BlockSize, Exclusive: lun.Exclusive, ReadOnly: lun.ReadOnly,
+	}
+	if scope.Prefix == "" {
+		out.HostName = s.HostName(t.Host)
 	}
 	if v := s.VolumeByID(lun.Volume); v != nil && !lun.IsSnapshot() {
 		out.NAA, out.SizeBytes, out.BlockSize = volume.NAA(v), v.SizeBytes, v.BlockSize
@@ -180,9 +198,9 @@ func describeAttachment(s *catalog.State, t *catalog.Target, lun catalog.LUN) ap
 
 // DetachVolume implements api.AttachService.
 func (a *Service) DetachVolume(ctx context.Context, disk, host string) (api.Detached, error) {
-	host, err := catalog.CheckInitiatorName(host)
+	host, err := a.findInitiator(ctx, host)
 	if err != nil {
-		return api.Detached{}, rules.Invalid("%w", err)
+		return api.Detached{}, err
 	}
 	return a.removeAttachments(ctx, disk, host)
 }
@@ -215,7 +233,7 @@ func (a *Service) removeAttachments(ctx context.Context, disk, host string) (out
 				if err := checkAttachedWithin(t, api.ScopeOf(ctx)); err != nil {
 					return err
 				}
-				out.Removed = append(out.Removed, describeAttachment(s, t, t.LUNs[j]))
+				out.Removed = append(out.Removed, describeAttachment(s, api.ScopeOf(ctx), t, t.LUNs[j]))
 				t.LUNs = slices.Delete(t.LUNs, j, j+1)
 			}
 		}
@@ -242,8 +260,8 @@ func (a *Service) Attachments(ctx context.Context, name, host string) (_ []api.A
 		}
 	}
 	if host != "" {
-		if host, err = catalog.CheckInitiatorName(host); err != nil {
-			return nil, rules.Invalid("%w", err)
+		if host, err = rules.FindInitiator(&state, api.ScopeOf(ctx), host); err != nil {
+			return nil, err
 		}
 	}
 	for i := range state.Targets {
@@ -253,7 +271,7 @@ func (a *Service) Attachments(ctx context.Context, name, host string) (_ []api.A
 		}
 		for _, lun := range t.LUNs {
 			if only == nil || lun.Volume == only.ID {
-				out = append(out, describeAttachment(&state, t, lun))
+				out = append(out, describeAttachment(&state, api.ScopeOf(ctx), t, lun))
 			}
 		}
 	}

@@ -85,6 +85,9 @@ func Export(state *catalog.State) (api.Export, secrets) {
 	for _, x := range state.Schedules {
 		out.Schedules = append(out.Schedules, snapshots.ScheduleSpec(x))
 	}
+	for _, h := range state.Hosts {
+		out.Hosts = append(out.Hosts, api.ExportedHost(h))
+	}
 	for _, t := range state.Targets {
 		d := rules.DescribeTarget(state, &t, false, 0)
 		out.Targets = append(out.Targets, api.ExportedTarget{Name: d.Name, LUNs: d.LUNs, ACLs: d.ACLs, Host: t.Host, Scope: t.Scope})

@@ -206,7 +206,7 @@ func (m *merge) labels(s *catalog.State) error {
 	return nil
 }
 
-// targets adds the missing protection, labels, schedules, targets, LUNs and ACL entries.
+// targets adds the missing protection, labels, schedules, hosts, targets, LUNs and ACL entries.
 func (m *merge) targets(s *catalog.State) error {
 	m.protection(s)
 	if err := cmp.Or(m.postpone(m.labels(s)), m.postpone(m.snapshotInfos(s))); err != nil {
@@ -214,6 +214,11 @@ func (m *merge) targets(s *catalog.State) error {
 	}
 	for _, x := range m.request.Export.Schedules {
 		if err := m.postpone(m.schedule(s, x)); err != nil {
+			return err
+		}
+	}
+	for _, x := range m.request.Export.Hosts {
+		if err := m.postpone(m.host(s, x)); err != nil {
 			return err
 		}
 	}
@@ -225,6 +230,24 @@ func (m *merge) targets(s *catalog.State) error {
 	if err := s.Check(); err != nil {
 		return rules.Invalid("%w", err)
 	}
+	return nil
+}
+
+// host adds a name. One that conflicts is left out, unless the export is current: this site's names
+// then date from before its handover.
+func (m *merge) host(s *catalog.State, x api.ExportedHost) error {
+	h, err := rules.CheckHost(x.Name, x.Initiator)
+	if has := s.Host(h.Name); err != nil || has != nil && *has == h {
+		return err
+	}
+	if m.partial {
+		s.Hosts = slices.DeleteFunc(s.Hosts, func(own catalog.Host) bool { return own.Name == h.Name })
+	}
+	if err := rules.AddHost(s, h, m.partial); err != nil {
+		m.warn("the host name %s is left out: %v", h.Name, err)
+		return nil
+	}
+	m.change("host add %s %s", h.Name, h.Initiator)
 	return nil
 }
 

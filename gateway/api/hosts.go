@@ -1,0 +1,80 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+)
+
+// HostService is implemented by a Service that keeps names for initiators. AttachService accepts
+// such a name wherever it takes a host, except from a scoped token. Names need format level 6.
+type HostService interface {
+	// Hosts lists the named hosts, and then the other initiators that have attachments.
+	Hosts(ctx context.Context) ([]Host, error)
+	// AddHost names an initiator. That gives it no access. Repeating it changes nothing.
+	AddHost(ctx context.Context, name string, r AddHost) (Host, error)
+	// RemoveHost forgets the name of a host that has no attachments.
+	RemoveHost(ctx context.Context, name string) error
+	// ConnectHost returns the commands that connect a host to its attached disks. They contain the
+	// host's CHAP secret.
+	ConnectHost(ctx context.Context, host string, r ConnectHost) (HostScript, error)
+}
+
+// Host is an initiator that has a name or attachments.
+type Host struct {
+	Name      string   `json:"name,omitempty"`
+	Initiator string   `json:"initiator"`
+	Volumes   []string `json:"volumes"`  // attached, each as VOLUME or VOLUME@SNAPSHOT
+	Sessions  int      `json:"sessions"` // on the nodes that answer
+}
+
+// AddHost gives the initiator of a host.
+type AddHost struct {
+	Initiator string `json:"initiator"`
+	// Rename replaces the name that the initiator has. Without it, a second name is refused,
+	// because that usually means that two cloned machines share an initiator name.
+	Rename bool `json:"rename,omitempty"`
+}
+
+// ConnectHost asks for a HostScript.
+type ConnectHost struct {
+	// Kind is one of ConnectKinds. The default, multipath, is a complete script for Linux.
+	Kind string `json:"kind,omitempty"`
+}
+
+// HostScript is what to run on a host.
+type HostScript struct {
+	Kind string `json:"kind"`
+	Text string `json:"text"` // contains the CHAP secret
+}
+
+// ExportedHost is the name of an initiator.
+type ExportedHost struct {
+	Name      string `json:"name"`
+	Initiator string `json:"initiator"`
+}
+
+// MultipathDevice returns the path of the disk with that NAA on a Linux host with multipath.
+func MultipathDevice(naa string) string { return "/dev/disk/by-id/dm-uuid-mpath-3" + naa }
+
+func hostPath(host string) string { return "/v1/hosts/" + url.PathEscape(host) }
+
+// Hosts implements HostService.
+func (c *Client) Hosts(ctx context.Context) ([]Host, error) {
+	return call[[]Host](ctx, c, http.MethodGet, "/v1/hosts", nil)
+}
+
+// AddHost implements HostService.
+func (c *Client) AddHost(ctx context.Context, name string, r AddHost) (Host, error) {
+	return call[Host](ctx, c, http.MethodPut, hostPath(name), r)
+}
+
+// RemoveHost implements HostService.
+func (c *Client) RemoveHost(ctx context.Context, name string) error {
+	return only(call[none](ctx, c, http.MethodDelete, hostPath(name), nil))
+}
+
+// ConnectHost implements HostService.
+func (c *Client) ConnectHost(ctx context.Context, host string, r ConnectHost) (HostScript, error) {
+	return call[HostScript](ctx, c, http.MethodPost, hostPath(host)+"/connect", r)
+}

@@ -1,0 +1,90 @@
+package hosts
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// Hosts implements api.HostService.
+func (a *Service) Hosts(ctx context.Context) ([]api.Host, error) {
+	state := a.opt.Catalog.State()
+	disks, sessions := attachedDisks(&state), a.sessionsByInitiator(ctx)
+	named, unnamed := []api.Host{}, []api.Host(nil)
+	for _, h := range state.Hosts {
+		named = append(named, api.Host{Name: h.Name, Initiator: h.Initiator, Volumes: append([]string{}, disks[h.Initiator]...), Sessions: sessions[h.Initiator]})
+	}
+	for initiator, volumes := range disks {
+		if state.HostName(initiator) == "" {
+			unnamed = append(unnamed, api.Host{Initiator: initiator, Volumes: volumes, Sessions: sessions[initiator]})
+		}
+	}
+	byName := func(x, y api.Host) int {
+		return cmp.Or(strings.Compare(x.Name, y.Name), strings.Compare(x.Initiator, y.Initiator))
+	}
+	slices.SortFunc(named, byName)
+	slices.SortFunc(unnamed, byName)
+	return append(named, unnamed...), nil
+}
+
+// attachedDisks returns the sorted names of the disks of each initiator that has any.
+func attachedDisks(s *catalog.State) map[string][]string {
+	disks := map[string][]string{}
+	for _, t := range s.Targets {
+		if t.Host == "" {
+			continue
+		}
+		for _, lun := range t.LUNs {
+			disks[t.Host] = append(disks[t.Host], rules.DescribeLUN(s, lun).Disk())
+		}
+		slices.Sort(disks[t.Host])
+	}
+	return disks
+}
+
+func (a *Service) sessionsByInitiator(ctx context.Context) map[string]int {
+	all, _ := a.opt.ClusterSessions(ctx) // an unreachable node is left out
+	counts := map[string]int{}
+	for _, s := range all.Items {
+		if !s.Discovery {
+			counts[s.Initiator]++
+		}
+	}
+	return counts
+}
+
+// AddHost implements api.HostService.
+func (a *Service) AddHost(ctx context.Context, name string, r api.AddHost) (api.Host, error) {
+	h, err := rules.CheckHost(name, r.Initiator)
+	if err != nil {
+		return api.Host{}, err
+	}
+	state, err := a.opt.Volumes.Update(func(s *catalog.State) error { return rules.AddHost(s, h, r.Rename) })
+	if err != nil {
+		return api.Host{}, err
+	}
+	volumes := append([]string{}, attachedDisks(&state)[h.Initiator]...)
+	return api.Host{Name: h.Name, Initiator: h.Initiator, Volumes: volumes, Sessions: a.sessionsByInitiator(ctx)[h.Initiator]}, nil
+}
+
+// RemoveHost implements api.HostService. It refuses a host with attachments, because its removal
+// would look like the end of its access.
+func (a *Service) RemoveHost(_ context.Context, name string) error {
+	return a.update(func(s *catalog.State) error {
+		h := s.Host(name)
+		if h == nil {
+			return rules.NotFound(`there is no host %.80q: see "isergate host list"`, name).Because(api.ReasonHostNotFound)
+		}
+		if disks := attachedDisks(s)[h.Initiator]; len(disks) > 0 {
+			return rules.Conflict(`host %s still has %s: run "isergate volume detach %s %[1]s" first`, name, units.Names("volume", disks), disks[0]).Because(api.ReasonVolumeAttached)
+		}
+		s.Hosts = slices.DeleteFunc(s.Hosts, func(h catalog.Host) bool { return h.Name == name })
+		return nil
+	})
+}
