@@ -198,7 +198,7 @@ func (p Policy) sentence(local, object string) string {
 	unmet := map[OnUnmet]string{
 		Block:   "If a level is unavailable, commands that need it wait.",
 		Error:   "If a level is unavailable, commands that need it fail after a timeout (cache.unmet_after, 10 s by default).",
-		Degrade: "If a level is unavailable, commands that need it complete at the available level after an initial timeout (cache.unmet_after, 10 s by default), and the volume reports its contract as not met.",
+		Degrade: "If a level is unavailable, commands that need it complete at the available level after an initial timeout (cache.unmet_after, 10 s by default), and the volume reports its durability as not met.",
 	}
 	s := "A write is acknowledged when it " + where[p.Ack] + "."
 	if p.Flush != p.Ack {

@@ -462,7 +462,7 @@ func (v *Volume) obstacle(level Level, objectErr string) string {
 		return fmt.Sprintf("the journal device has been unresponsive for %s", stalled.Round(100*time.Millisecond))
 	}
 	if level < Object && objectErr != "" {
-		objectErr = "the dirty budget or the journal is full, and destage is failing: " + objectErr
+		objectErr = "the dirty budget or the journal is full, and uploads are failing: " + objectErr
 	}
 	if s := v.integrity.Damage(); level == Object && s.Gap() {
 		return cmp.Or(objectErr, s.Summary())

@@ -15,15 +15,19 @@ func (c *cli) volumeAttach() *cobra.Command {
 	var r api.AttachVolume
 	cmd := &cobra.Command{
 		Use: "attach NAME HOST", Short: "Give a host access to a volume, and print how it logs in", Args: cobra.ExactArgs(2),
-		Long: `Give a host access to a volume, and print its target, LUN, portals and CHAP secret. HOST is an initiator
-name. Each host gets a target of its own, where it sees only its disks. Repeating the command prints
-the same attachment. NAME may be VOLUME@SNAPSHOT.`,
+		Long: `Give a host access to a volume, and print its target, LUN, portals and CHAP secret. HOST is a name from
+"isergate host add", or an initiator name. Each host gets a target of its own, where it sees only its disks.
+Repeating the command prints the same attachment. NAME may be VOLUME@SNAPSHOT.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			a, err := node.AttachVolume(ctx, args[0], args[1], r)
 			if err != nil {
 				return err
 			}
-			return c.print(a, func(w io.Writer) { printAttachment(w, a) })
+			return c.print(a, func(w io.Writer) {
+				if printAttachment(w, a); a.HostName != "" {
+					printHostSteps(w, a, false)
+				}
+			})
 		}),
 	}
 	cmd.Flags().BoolVar(&r.Exclusive, "exclusive", false, "fail if the volume has another LUN, and allow none until the detach")
@@ -91,7 +95,7 @@ were made with "isergate lun map" are not affected.`,
 		}
 		return c.print(done, func(w io.Writer) {
 			for _, a := range done.Removed {
-				fmt.Fprintf(w, "Volume %s detached from %s.\n", args[0], a.Host)
+				fmt.Fprintf(w, "Volume %s detached from %s.\n", args[0], hostOf(a.HostName, a.Host))
 			}
 			if len(done.Removed) == 0 {
 				fmt.Fprintln(w, `There was no such attachment: see "isergate volume attachments".`)
@@ -103,7 +107,7 @@ were made with "isergate lun map" are not affected.`,
 
 func (c *cli) volumeAttachments() *cobra.Command {
 	cmd := &cobra.Command{Use: "attachments [NAME]", Short: "List the hosts to which volumes are attached", Args: cobra.MaximumNArgs(1)}
-	host := cmd.Flags().String("host", "", "only those of this initiator")
+	host := cmd.Flags().String("host", "", "only those of this host")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		all, err := node.Attachments(ctx, strings.Join(args, ""), *host)
 		if err != nil {
@@ -112,7 +116,7 @@ func (c *cli) volumeAttachments() *cobra.Command {
 		return c.print(all, func(w io.Writer) {
 			row(w, "VOLUME", "HOST", "ACCESS", "TARGET", "LUN")
 			for _, a := range all {
-				row(w, api.LUN{Volume: a.Volume, Snapshot: a.Snapshot}.Disk(), a.Host, accessOf(a), a.Target, a.LUN)
+				row(w, api.LUN{Volume: a.Volume, Snapshot: a.Snapshot}.Disk(), hostOf(a.HostName, a.Host), accessOf(a), a.Target, a.LUN)
 			}
 		})
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,11 +22,13 @@ the parent's policy, compression and encryption. Deleting the snapshot or the pa
 Without a snapshot, the clone holds every write acknowledged before the command, and the volume may be
 in use. If that command is interrupted, repeat it: it keeps a clone that is already complete.
 
-With --at, the clone holds the volume's state at a past time.
+With --at, the clone holds the volume's state at a past time. If it is to replace the volume, add
+--keep-labels so that the same schedules select it, or use "isergate volume revert" instead.
 ` + atHelp,
 	}
 	at := addAtFlag(cmd)
-	flags := addSettingFlags(cmd)
+	flags, host := addSettingFlags(cmd), addHostFlag(cmd)
+	keepLabels := cmd.Flags().Bool("keep-labels", false, "copy the parent's labels; --label overrides them")
 	cmd.Flags().Var(&bytes, "size", "size of the clone (default: that of the snapshot)")
 	target, lun := cmd.Flags().String("target", "", "map the clone to this target, creating the target if needed"), lunFlag(cmd)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -47,13 +50,22 @@ With --at, the clone holds the volume's state at a past time.
 			return err
 		}
 		past, err := at.in(parent)
+		if err == nil {
+			err = host.check(ctx, node)
+		}
 		if err != nil {
 			return err
 		}
+		flags.setLevels(flags.durability.Levels(inCluster(parent)))
 		stop := c.follow(ctx, node, "clone", args[1])
 		r := flags.clone()
 		r.Snapshot, r.At, r.Name, r.SizeBytes = snapshot, past, args[1], wholeBlocks(int64(bytes.Size), parent.BlockSize)
 		r.Target, r.LUN = *target, lun()
+		if *keepLabels {
+			r.Labels = api.Labels{}
+			maps.Copy(r.Labels, parent.Labels)
+			maps.Copy(r.Labels, flags.labels.set)
+		}
 		v, err := node.CloneVolume(ctx, volume, r)
 		stop()
 		if err != nil {
@@ -62,7 +74,14 @@ With --at, the clone holds the volume's state at a past time.
 		if past != nil {
 			how += " as of " + exactly(v.AsOf)
 		}
-		return c.printNewVolume(ctx, node, v, how)
+		if past != nil && len(parent.Labels) > 0 && len(v.Labels) == 0 {
+			c.note("the clone has none of the labels of %s, so schedules that select by them leave it out: see --keep-labels", parent.Name)
+		}
+		attached, err := host.attach(ctx, node, &v)
+		if err != nil {
+			return err
+		}
+		return c.printNewVolume(ctx, node, v, how, attached)
 	})
 	return cmd
 }
@@ -95,22 +114,13 @@ func (c *cli) volumeRollback() *cobra.Command {
 		Use: "rollback VOLUME[@SNAPSHOT]", Short: "Return an unmapped volume to a snapshot or a past time, discarding later writes", Args: cobra.RangeArgs(1, 2),
 		Long: `Return an unmapped volume to a snapshot, or with --at to a past time. Later writes are discarded, unless
 another snapshot or the history holds them. The volume keeps its size, its NAA and all of its snapshots,
-including later ones.
+including later ones. For a mapped or protected volume, and for an undo, use "isergate volume revert".
 
 ` + atHelp,
 	}
 	at := addAtFlag(cmd)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		volume, snapshot, err := splitSnapshot(args...)
-		r := api.RollbackVolume{Snapshot: snapshot}
-		if at.given && (err == nil || volume == strings.Join(args, "@")) {
-			var v api.Volume
-			if v, err = node.Volume(ctx, volume); err == nil {
-				r.At, err = at.in(v)
-			}
-		} else if err != nil && !at.given {
-			err = fmt.Errorf("%w, or VOLUME --at TIME", err)
-		}
+		volume, r, err := earlierState(ctx, node, at, args)
 		if err != nil {
 			return err
 		}
@@ -120,11 +130,25 @@ including later ones.
 		if err != nil {
 			return err
 		}
-		state := "snapshot " + snapshot
+		state := "snapshot " + r.Snapshot
 		if at.given {
 			state = "its state as of " + exactly(v.AsOf)
 		}
 		return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is rolled back to %s.\n", v.Name, state) })
 	})
 	return cmd
+}
+
+// earlierState reads VOLUME@SNAPSHOT, or VOLUME with --at.
+func earlierState(ctx context.Context, node *api.Client, at *atFlag, args []string) (volume string, r api.RollbackVolume, err error) {
+	volume, r.Snapshot, err = splitSnapshot(args...)
+	if at.given && (err == nil || volume == strings.Join(args, "@")) {
+		var v api.Volume
+		if v, err = node.Volume(ctx, volume); err == nil {
+			r.At, err = at.in(v)
+		}
+	} else if err != nil && !at.given {
+		err = fmt.Errorf("%w, or VOLUME --at TIME", err)
+	}
+	return volume, r, err
 }

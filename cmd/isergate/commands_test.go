@@ -96,7 +96,7 @@ func TestCommonHabits(t *testing.T) {
 	t.Parallel()
 	s := startShell(t)
 	for _, name := range []string{"a", "b", "0"} {
-		if out := s.ok("volume create --size 1MiB --target "+shellTarget+" "+name, "ack=local"); strings.Count(out, "\n") != 1 {
+		if out := s.ok("volume create --size 1MiB --target "+shellTarget+" "+name, "standard durability"); strings.Count(out, "\n") != 1 {
 			t.Errorf("more than one line:\n%s", out)
 		}
 	}

@@ -21,6 +21,7 @@ var flagWords = map[string][]string{
 	"ack":        {"memory", "local", "object"},
 	"flush":      {"memory", "local", "object"},
 	"level":      {"local", "object"},
+	"durability": durabilityNames(),
 	"on-unmet":   {"block", "error", "degrade"},
 	"for":        api.ConnectKinds(),
 	"block-size": {"512", "4096"},
@@ -110,6 +111,11 @@ func (c *cli) names(ctx context.Context, argument string, args []string, typed s
 			if p.Action != "" {
 				names = append(names, p.ID)
 			}
+		}
+	case "HOST", "{HOST":
+		hosts, _ := node.Hosts(ctx)
+		for _, h := range hosts {
+			names = append(names, hostOf(h.Name, h.Initiator))
 		}
 	case "MIRROR":
 		mirrors, _ := node.Mirrors(ctx)

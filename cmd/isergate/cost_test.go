@@ -115,7 +115,7 @@ func TestCostMarksUnknownFigures(t *testing.T) {
 func TestMissedRecoveryPointIsShown(t *testing.T) {
 	v := api.Volume{ContractMet: true, Policy: api.Policy{RecoveryPointSeconds: 86400}, RecoveryPoint: api.RecoveryPoint{Seconds: 86400, MissedSince: new(time.Now())}}
 	var show strings.Builder
-	printVolume(&show, v)
+	printVolume(&show, v, true)
 	status := contractOf(api.Status{RecoveryPointMissed: []string{"b"}}, []api.Problem{{Code: api.ProblemRecoveryPointMissed, Volumes: []string{"a", "b"}}})
 	for want, got := range map[string]string{
 		"but the recovery point is MISSED": show.String(), "1d; MISSED": show.String(), "point MISSED": contractWord(v), "MISSED by volumes a and b": status,

@@ -51,7 +51,7 @@ gateway deletes the unfinished volume.`,
 		if request.BlockSize == 0 && v.BlockSize != int32(flags.block) {
 			c.note("block size set to %d, the sector size of the image's GPT", v.BlockSize)
 		}
-		return c.printNewVolume(ctx, node, v, "imported")
+		return c.printNewVolume(ctx, node, v, "imported", nil)
 	})
 	return cmd
 }

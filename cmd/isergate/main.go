@@ -96,6 +96,7 @@ type cli struct {
 	tokenFile string
 	caFile    string
 	output    string
+	details   bool          // see withDetails
 	waitLimit time.Duration // see waitFlag
 
 	mu        sync.Mutex // guards lineShown and writes to stderr
@@ -180,13 +181,8 @@ func (c *cli) connect() (*api.Client, error) {
 // command is the whole command line.
 func (c *cli) command() *cobra.Command {
 	root := &cobra.Command{
-		Use:   "isergate",
-		Short: "A storage gateway: iSCSI and iSER LUNs from a crash-safe write-back cache backed by an S3 bucket",
-		Long: `isergate serves volumes as iSCSI and iSER LUNs. Writes land in a crash-safe journal on local
-disks and are uploaded in order to an S3 bucket. A volume can be restored from the bucket alone.
-
-"isergate serve" runs the gateway; the other commands talk to a running one: the one that
---api names, else the one in ./isergate-data, else the installed service.`,
+		Use:           "isergate",
+		Short:         "A storage gateway: iSCSI and iSER LUNs from a crash-safe write-back cache backed by an S3 bucket",
 		Version:       programVersion(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -204,6 +200,10 @@ disks and are uploaded in order to an S3 bucket. A volume can be restored from t
 	)
 	root.AddCommand(c.initNode(), c.config(), c.doctor(), c.token(), c.audit(), c.operations(), c.upgrade(), c.key(), c.snapshot(), c.cost())
 	root.AddCommand(c.problem(), c.webhook(), c.supportBundle(), c.mirror(), c.recovery(), c.standby())
+	root.AddCommand(c.host())
+	root.Long = "isergate serves disks to hosts over iSCSI and iSER, and keeps their data in an S3 bucket.\n\n" + dailyHelp(root) + `
+"isergate serve" runs the gateway; the other commands talk to a running one: the one that
+--api names, else the one in ./isergate-data, else the installed service.`
 	c.completions(root)
 	root.InitDefaultCompletionCmd()
 	for _, cmd := range root.Commands() {

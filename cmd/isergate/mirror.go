@@ -255,7 +255,7 @@ func mirrorLag(state string, seconds float64) string {
 
 func printVolumeMirrors(w io.Writer, all []api.VolumeMirror) {
 	for _, m := range all {
-		text := fmt.Sprintf("%s, LSN %d, %s, lag %s", m.State, m.Watermark.LSN, when(m.Watermark.Time), mirrorLag(m.State, m.LagSeconds))
+		text := fmt.Sprintf("%s, as of %s, lag %s", m.State, when(m.Watermark.Time), mirrorLag(m.State, m.LagSeconds))
 		if m.Error != "" {
 			text += ": " + m.Error
 		}

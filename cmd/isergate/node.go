@@ -34,7 +34,7 @@ func forecast(f api.Forecast, who string) string {
 		text += "; no estimate yet"
 	}
 	if f.WriteBytesPerSecond != nil && f.DestageBytesPerSecond != nil {
-		text += fmt.Sprintf(" (written %s/s, destaged %s/s)", size(int64(*f.WriteBytesPerSecond)), size(int64(*f.DestageBytesPerSecond)))
+		text += fmt.Sprintf(" (written %s/s, uploaded %s/s)", size(int64(*f.WriteBytesPerSecond)), size(int64(*f.DestageBytesPerSecond)))
 	}
 	return text
 }
@@ -75,13 +75,13 @@ func (c *cli) session() *cobra.Command {
 	return group("session", "Inspect initiator sessions", c.refusedLogins(), &cobra.Command{
 		Use: "list", Short: "List sessions", Args: cobra.NoArgs,
 		RunE: shows(c, (*api.Client).Sessions, func(w io.Writer, sessions []api.Session) {
-			row(w, "TARGET", "INITIATOR", "ISID", "TSIH", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
+			row(w, "HOST", "TARGET", "ISID", "TSIH", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
 			for _, s := range sessions {
 				target := s.Target
 				if s.Discovery {
 					target = "(discovery)"
 				}
-				row(w, target, s.Initiator, s.ISID, s.TSIH, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
+				row(w, hostOf(s.HostName, s.Initiator), target, s.ISID, s.TSIH, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
 			}
 		}),
 	})
@@ -110,7 +110,7 @@ keeps serving its volumes. To move them to other nodes, use "isergate cluster dr
 				}
 				text := fmt.Sprintf("drain: %s are not in the bucket yet", size(s.DirtyBytes))
 				if s.Destage.BytesPerSecond > 0 {
-					text += "; destage is limited to " + destageLimit(s.Destage)
+					text += "; uploads are limited to " + destageLimit(s.Destage)
 				}
 				if s.Bucket.Error != "" {
 					text += "; bucket unreachable: see \"isergate status\""

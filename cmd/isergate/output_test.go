@@ -21,7 +21,7 @@ func TestStatusTellsAccess(t *testing.T) {
 		{api.Status{OpenTargets: []string{gateway.DemoTarget}}, "Access by ACL entry, but open to every initiator: " + gateway.DemoTarget + "\n"},
 	} {
 		var out strings.Builder
-		printStatus(&out, c.s, api.Health{})
+		printStatus(&out, c.s, api.Health{}, true)
 		if text := strings.ReplaceAll(out.String(), "\t", " "); !strings.Contains(text, c.text) {
 			t.Errorf("missing %q in\n%s", c.text, text)
 		}
@@ -33,7 +33,7 @@ func TestStatusIsShort(t *testing.T) {
 	long := strings.Repeat("why it failed in so many words: ", 50)
 	s := api.Status{ContractUnmet: strings.Fields(long), Events: []api.Event{{Type: "destage_failing", Text: long}}}
 	var out strings.Builder
-	printStatus(&out, s, api.Health{Problems: []api.Problem{{Summary: long}}})
+	printStatus(&out, s, api.Health{Problems: []api.Problem{{Summary: long}}}, true)
 	for line := range strings.Lines(out.String()) {
 		if n := utf8.RuneCountInString(line); n > 300 || n > 250 && !strings.HasSuffix(line, "…\n") {
 			t.Errorf("%d characters: %s", n, line)
@@ -83,11 +83,11 @@ func TestForecastInWords(t *testing.T) {
 	p := func(x float64) *float64 { return &x }
 	for want, f := range map[string]api.Forecast{
 		"all acknowledged writes are in the bucket": {},
-		"a loss of this node would lose the last 1h30m; full in 2h5m at this rate, then writes wait (written 1 MiB/s, destaged 0 B/s)": {
+		"a loss of this node would lose the last 1h30m; full in 2h5m at this rate, then writes wait (written 1 MiB/s, uploaded 0 B/s)": {
 			RPOSeconds: 5400, WriteBytesPerSecond: p(1 << 20), DestageBytesPerSecond: p(0), FullInSeconds: p(7510)},
-		"a loss of this node would lose the last 42s; drained in 3 days at this rate (written 0 B/s, destaged 2 KiB/s)": {
+		"a loss of this node would lose the last 42s; drained in 3 days at this rate (written 0 B/s, uploaded 2 KiB/s)": {
 			RPOSeconds: 42.4, WriteBytesPerSecond: p(0), DestageBytesPerSecond: p(2048), DrainedInSeconds: p(3 * 86400)},
-		"all acknowledged writes are in the bucket (written 10 B/s, destaged 10 B/s)": {WriteBytesPerSecond: p(10), DestageBytesPerSecond: p(10), DrainedInSeconds: p(0)},
+		"all acknowledged writes are in the bucket (written 10 B/s, uploaded 10 B/s)": {WriteBytesPerSecond: p(10), DestageBytesPerSecond: p(10), DrainedInSeconds: p(0)},
 	} {
 		if got := forecast(f, "this node"); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

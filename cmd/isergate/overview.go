@@ -127,9 +127,9 @@ func (c *cli) clusterSessions() *cobra.Command {
 	return &cobra.Command{
 		Use: "sessions", Short: "List the sessions of all nodes", Args: cobra.NoArgs,
 		RunE: shows(c, gathered(c, (*api.Client).ClusterSessions), func(w io.Writer, sessions []api.Session) {
-			row(w, "NODE", "TARGET", "INITIATOR", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
+			row(w, "NODE", "HOST", "TARGET", "TRANSPORT", "COMMANDS", "FROM", "RDMA")
 			for _, s := range sessions {
-				row(w, c.nameOf(s.Node), cmp.Or(s.Target, "(discovery)"), s.Initiator, s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
+				row(w, c.nameOf(s.Node), hostOf(s.HostName, s.Initiator), cmp.Or(s.Target, "(discovery)"), s.Transport, s.Commands, list(s.Connections), rdmaPath(s.Provider, s.Device, s.Link))
 			}
 		}),
 	}

@@ -72,7 +72,7 @@ func TestProblemsPrintNoControlCharacters(t *testing.T) {
 func TestStatusOfAMember(t *testing.T) {
 	for cluster, want := range map[string]string{"": "2 standby for other nodes", "cut off": "unknown without quorum"} {
 		var out strings.Builder
-		printStatus(&out, api.Status{Member: true, Cluster: cluster, VolumeStates: map[string]int{"standby": 2}}, api.Health{})
+		printStatus(&out, api.Status{Member: true, Cluster: cluster, VolumeStates: map[string]int{"standby": 2}}, api.Health{}, false)
 		if text := out.String(); !strings.Contains(text, want) || strings.Contains(text, "are in the bucket") != (cluster == "") {
 			t.Error(text)
 		}

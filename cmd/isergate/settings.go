@@ -21,6 +21,7 @@ type settingFlags struct {
 	compress                      compressionFlag
 	protect                       bool
 	labels                        labelsFlag
+	durability                    durabilityFlag
 }
 
 func addSettingFlags(cmd *cobra.Command) *settingFlags {
@@ -31,12 +32,13 @@ func addSettingFlags(cmd *cobra.Command) *settingFlags {
 		return map[string]string{"create": create, "import": create, "set": set}[cmd.Name()]
 	}
 	usual := func(value string) string { return note(" (default "+value+")", "") }
+	flags.Var(&f.durability, "durability", "fast, standard or offsite; it sets --ack and --flush"+usual("standard"))
 	flags.StringVar(&f.ack, "ack", "", "level at which a write is acknowledged: memory, local, quorum or object"+usual("local; in a cluster, quorum"))
 	flags.StringVar(&f.flush, "flush", "", "level that a flush or FUA write reaches, not below ack"+usual("local; in a cluster, quorum; ack if that is higher"))
 	flags.StringVar(&f.onUnmet, "on-unmet", "", "action when a level is unavailable: block, error or degrade"+usual("block"))
 	flags.Var(&f.budget, "dirty-budget", "limit on acknowledged data not yet uploaded; 0 uses the configured value, or else a quarter of the journal")
 	flags.Var(newDuration(&f.recoveryPoint, 0), "recovery-point", "how old data may get before it is in the bucket, 1s to 24h; 0 uses cache.object_age"+usual("5s"))
-	flags.Var(historyFlag{newDuration(&f.history, 0)}, "history", "keep past states for this long, 1m to 30d, for clone and rollback with --at"+note("", "; off or 0 discards them"))
+	flags.Var(historyFlag{newDuration(&f.history, 0)}, "history", "keep past states for this long, 1m to 30d, for revert and clone with --at"+note("", "; off or 0 discards them"))
 	flags.Int64Var(&f.iops, "max-iops", 0, "limit on reads and writes per second"+note("", "; 0 removes it"))
 	flags.Var(&f.bandwidth, "max-bandwidth", "limit on bytes read and written per second, such as 100MiB"+note("", "; 0 removes it"))
 	flags.Var(newDuration(&f.burst, 0), "burst", "how much unused allowance accumulates, as time at the limits; 1s at first")
@@ -48,7 +50,16 @@ func addSettingFlags(cmd *cobra.Command) *settingFlags {
 		flags.Lookup(name).DefValue = "" // an omitted flag changes nothing
 	}
 	cmd.Flags().AddFlagSet(flags)
+	cmd.MarkFlagsMutuallyExclusive("durability", "ack")
+	cmd.MarkFlagsMutuallyExclusive("durability", "flush")
 	return f
+}
+
+// setLevels turns a preset into --ack and --flush.
+func (f *settingFlags) setLevels(ack, flush string) {
+	if f.durability.Durability != "" {
+		_, _ = f.flags.Set("ack", ack), f.flags.Set("flush", flush) // they take any text
+	}
 }
 
 func (f *settingFlags) names() (all []string) {

@@ -20,9 +20,10 @@ func TestSettingFlagsReachEveryRequest(t *testing.T) {
 	}
 	args := strings.Fields(`--ack=memory --flush=object --on-unmet=error --dirty-budget=16MiB --recovery-point=2s --history=1h
 		--max-iops=100 --max-bandwidth=1MiB --burst=2s --compression=off --cache=pinned --protect --label=a=b,c=d`)
-	if err := cmd.ParseFlags(args); err != nil || len(args) != len(f.names()) || f.labels.set["a"] != "b,c=d" {
+	if err := cmd.ParseFlags(args); err != nil || len(args)+1 != len(f.names()) || f.labels.set["a"] != "b,c=d" {
 		t.Fatal(err, f.names(), f.labels)
 	}
+	// The missing flag is --durability, which stands for --ack and --flush.
 	others := strings.Fields("Name SizeBytes BlockSize Target LUN Encrypt Snapshot At")
 	for _, r := range []any{f.create(), f.clone(), f.change()} {
 		for field, value := range reflect.ValueOf(r).Fields() {

@@ -119,8 +119,10 @@ func (c *cli) snapshotWait() *cobra.Command {
 
 func (c *cli) snapshotList() *cobra.Command {
 	return &cobra.Command{
-		Use: "list [VOLUME]", Short: "List snapshots with the persistence level that each has reached", Args: cobra.MaximumNArgs(1),
-		Long: `List snapshots, oldest first. FREES is an estimate of the data that only this snapshot holds, as garbage
+		Use: "list [VOLUME]", Short: "List snapshots, and whether each is in the bucket", Args: cobra.MaximumNArgs(1),
+		Long: `List snapshots, oldest first. At LEVEL object, a snapshot is in the bucket.
+
+FREES is an estimate of the data that only this snapshot holds, as garbage
 collection last measured it; "isergate volume gc NAME --dry-run" measures it now. Deleting several can free
 more than their sum, because they share data.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
@@ -191,7 +193,7 @@ func shortList(names []string) string {
 }
 
 func printSnapshots(w io.Writer, all []api.Snapshot) {
-	row(w, "SNAPSHOT", "CREATED", "SIZE", "FREES", "LEVEL", "SCHEDULE", "GROUP", "CLONES", "MAPPED AT")
+	row(w, "SNAPSHOT", "CREATED", "SIZE", "FREES", "LEVEL", "SCHEDULE", "GROUP", "CLONES", "ATTACHED TO")
 	for _, s := range all {
 		name := s.Volume + "@" + s.Name
 		if s.Deleted {
@@ -205,7 +207,7 @@ func printSnapshots(w io.Writer, all []api.Snapshot) {
 		if s.FreesBytes != nil {
 			frees = size(*s.FreesBytes)
 		}
-		row(w, name, when(&s.Created), size(s.SizeBytes), frees, s.Level, dash(s.Schedule), dash(fmt.Sprintf("%.8s", s.Group)), shortList(s.Clones), mappings(api.Volume{Mappings: s.Mappings}))
+		row(w, name, when(&s.Created), size(s.SizeBytes), frees, s.Level, dash(s.Schedule), dash(fmt.Sprintf("%.8s", s.Group)), shortList(s.Clones), mappings(s.Mappings, false))
 	}
 }
 

@@ -31,25 +31,39 @@ func (c *cli) status() *cobra.Command {
 				ctx, cancel = context.WithTimeout(ctx, wait+doctor.Timeout)
 				defer cancel()
 			}
-			s, err := c.awaitServing(ctx, node, wait)
+			s, h, err := c.awaitStatus(ctx, node, wait, check)
 			if s.State == "" {
 				return err
 			}
-			h, healthErr := doctor.Health(ctx, node)
 			printErr := c.print(struct {
 				api.Status
 				Verdict  api.Severity  `json:"verdict,omitempty"`
 				Problems []api.Problem `json:"problems,omitzero"`
-			}{s, h.Verdict, h.Problems}, func(w io.Writer) { printStatus(w, s, h) })
-			if check {
-				err = cmp.Or(problemsError(h), err, healthErr)
-			}
+			}{s, h.Verdict, h.Problems}, func(w io.Writer) { printStatus(w, s, h, c.details) })
 			return cmp.Or(err, printErr)
 		}),
 	}
 	cmd.Flags().BoolVar(&check, "check", false, "exit 1 if the gateway or its cluster has a problem other than a notice")
-	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the gateway to start serving")
-	return cmd
+	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the gateway to serve, and with --check for its problems to close")
+	return c.withDetails(cmd)
+}
+
+// awaitStatus asks until the node serves, and with check until it is also healthy, up to wait.
+func (c *cli) awaitStatus(ctx context.Context, node *api.Client, wait time.Duration, check bool) (api.Status, api.Health, error) {
+	for deadline := time.Now().Add(wait); ; {
+		s, notServing := c.awaitServing(ctx, node, time.Until(deadline))
+		if s.State == "" {
+			return s, api.Health{}, notServing
+		}
+		h, err := doctor.Health(ctx, node)
+		if !check {
+			return s, h, notServing
+		}
+		err = cmp.Or(problemsError(h), notServing, err)
+		if left := time.Until(deadline); err == nil || left <= 0 || backoff.Sleep(ctx, min(left, time.Second)) != nil {
+			return s, h, err
+		}
+	}
 }
 
 // problemsError has one line for each problem other than a notice.
@@ -101,7 +115,7 @@ func (c *cli) awaitServing(ctx context.Context, node *api.Client, wait time.Dura
 }
 
 // printStatus prints the state of a node, each line short enough to be read: what is longer is whole in JSON, "volume show" and "events".
-func printStatus(w io.Writer, s api.Status, h api.Health) {
+func printStatus(w io.Writer, s api.Status, h api.Health, details bool) {
 	row := func(w io.Writer, head string, value any) {
 		row(w, head, shorten(api.ReadableURLs(fmt.Sprint(value)), 280))
 	}
@@ -174,11 +188,15 @@ func printStatus(w io.Writer, s api.Status, h api.Health) {
 	}
 	row(w, "Access", access)
 	row(w, "Volumes", fmt.Sprintf("%d (%s)", total, list(states)))
-	row(w, "Contract", contract)
+	row(w, "Durability", contract)
 	row(w, "Dirty", size(s.DirtyBytes))
 	row(w, "Forecast", backlog)
-	row(w, "Destage limit", destageLimit(s.Destage))
+	row(w, "Upload limit", destageLimit(s.Destage))
 	row(w, "Sessions", s.Sessions)
+	if !details {
+		row(w, "Events", `see "isergate events"`)
+		return
+	}
 	for i, e := range s.Events {
 		head := ""
 		if i == 0 {

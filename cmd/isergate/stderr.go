@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/errtext"
 )
 
 const eraseLine = "\r\x1b[K"
@@ -22,12 +23,15 @@ func (c *cli) complain(err error) {
 	if cause := (*api.Error)(nil); errors.As(err, &cause) {
 		e.Hint = cause.Hint
 	}
+	if e.Code != api.CodeInvalid { // a fault of the configuration may begin with the key cache or cluster
+		e.Text = errtext.Plain(e.Text)
+	}
 	c.report("error", e, prefixed(e.Text))
 }
 
 // warn prints what a person should know beside the result.
 func (c *cli) warn(format string, args ...any) {
-	text := fmt.Errorf(format, args...).Error()
+	text := errtext.Plain(fmt.Errorf(format, args...).Error())
 	c.report("warning", text, prefixed("warning: "+text))
 }
 

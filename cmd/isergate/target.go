@@ -58,6 +58,9 @@ func (c *cli) targetShow() *cobra.Command {
 			t := targets[0]
 			return c.print(t, func(w io.Writer) {
 				row(w, "Name", t.Name)
+				if t.Host != "" {
+					row(w, "Host", hostOf(t.HostName, t.Host))
+				}
 				for _, l := range t.LUNs {
 					row(w, fmt.Sprint("LUN ", l.Number), diskOf(l)+readOnlyMark(l.ReadOnly))
 				}
@@ -86,6 +89,8 @@ func printTargets(w io.Writer, targets []api.Target) {
 		}
 		if t.Open {
 			access = "open"
+		} else if t.HostName != "" && len(t.ACLs) == 1 {
+			access = "host " + t.HostName
 		}
 		if len(t.LUNs) == 0 {
 			row(w, t.Name, "-", "-", access, t.Sessions)

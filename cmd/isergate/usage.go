@@ -15,7 +15,7 @@ import (
 var helpGroups = map[string][]struct{ title, commands string }{
 	"isergate": {
 		{"Storage", "volume snapshot bucket key drain cost"},
-		{"Host access", "target lun acl session"},
+		{"Host access", "host target lun acl session"},
 		{"Monitoring", "status problem doctor events operations audit dashboard webhook support-bundle"},
 		{"Administration", "serve config cluster mirror recovery standby token upgrade"},
 		{"Tools", "dev-cluster bench decode version completion help"},
@@ -23,7 +23,7 @@ var helpGroups = map[string][]struct{ title, commands string }{
 	"isergate volume": {
 		{"Lifecycle", "create list show set resize rename label delete undelete"},
 		{"Host access", "attach detach attachments"},
-		{"Copies and images", "clone flatten rollback import export"},
+		{"Copies and images", "revert clone flatten rollback import export"},
 		{"Cache and bucket", "wait prefetch gc"},
 		{"Cluster", "move release"},
 		{"Recovery", "restore verify repair accept-loss unreserve"},

@@ -14,12 +14,13 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/errtext"
 )
 
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Create, change, protect and restore volumes", c.volumeCreate(), c.volumeList(), c.volumeCoverage(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeMove(), c.volumeRelease(), c.volumeLabel(), c.volumeDelete(),
 		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport(),
-		c.volumeClone(), c.volumeFlatten(), c.volumeRollback(), c.volumeHistory(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments(), c.volumeUndelete())
+		c.volumeClone(), c.volumeFlatten(), c.volumeRevert(), c.volumeRollback(), c.volumeHistory(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments(), c.volumeUndelete())
 }
 
 // createFlags are the flags of a command that creates a volume.
@@ -42,6 +43,7 @@ func addCreateFlags(cmd *cobra.Command, sizeUsage string) *createFlags {
 }
 
 func (f *createFlags) request(name string) api.CreateVolume {
+	f.setLevels(f.durability.forNew())
 	r := f.create()
 	r.Name, r.SizeBytes, r.BlockSize = name, wholeBlocks(int64(f.bytes.Size), int32(f.block)), int32(f.block)
 	r.Target, r.LUN, r.Encrypt = f.target, f.lun(), f.encrypt
@@ -49,23 +51,35 @@ func (f *createFlags) request(name string) api.CreateVolume {
 }
 
 func (c *cli) volumeCreate() *cobra.Command {
-	cmd := &cobra.Command{Use: "create NAME --size SIZE", Short: "Create a volume", Args: cobra.ExactArgs(1)}
+	cmd := c.withDetails(&cobra.Command{
+		Use: "create NAME --size SIZE", Short: "Create a volume, with --host as a disk of that host", Args: cobra.ExactArgs(1),
+		Long: "Create a volume. With --host, attach it to a host from \"isergate host add\", and print what to run there.\n\n" + durabilityHelp,
+	})
+	host := addHostFlag(cmd)
 	flags := addCreateFlags(cmd, "1MiB to 64TiB, thin; for example 10GiB")
 	if err := cmd.MarkFlagRequired("size"); err != nil {
 		panic(err) // the flag is defined above
 	}
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		if err := host.check(ctx, node); err != nil {
+			return err
+		}
 		v, err := node.CreateVolume(ctx, flags.request(args[0]))
 		if err != nil {
 			return err
 		}
+		attached, err := host.attach(ctx, node, &v)
+		if err != nil {
+			return err
+		}
 		c.noteRounding(int64(flags.bytes.Size), v)
-		return c.printNewVolume(ctx, node, v, "created")
+		return c.printNewVolume(ctx, node, v, "created", attached)
 	})
 	return cmd
 }
 
-func (c *cli) printNewVolume(ctx context.Context, node *api.Client, v api.Volume, how string) error {
+// printNewVolume says how a volume came about, and what its host needs, if it has one.
+func (c *cli) printNewVolume(ctx context.Context, node *api.Client, v api.Volume, how string, attached *api.Attachment) error {
 	c.warnOfFewCopies(ctx, node, v)
 	if v.BucketDownSince != nil {
 		c.warn("bucket unreachable for volume %s; writes stay in this node's journal until it is reachable: see \"isergate status\"", v.Name)
@@ -76,9 +90,18 @@ func (c *cli) printNewVolume(ctx context.Context, node *api.Client, v api.Volume
 	return c.print(v, func(w io.Writer) {
 		fmt.Fprintf(w, "Volume %s (%s) of %s %s", v.Name, v.UUID, size(v.SizeBytes), how)
 		for _, m := range v.Mappings {
-			fmt.Fprintf(w, ", LUN %d of %s", m.LUN, m.Target)
+			if m.Host != "" {
+				fmt.Fprintf(w, ", attached to %s", hostOf(m.HostName, m.Host))
+			} else {
+				fmt.Fprintf(w, ", LUN %d of %s", m.LUN, m.Target)
+			}
 		}
-		fmt.Fprintf(w, ", with %s.\n", policyOf(v))
+		fmt.Fprintf(w, ", with %s.\n", c.durabilityOf(v))
+		if attached != nil && attached.HostName != "" {
+			printHostSteps(w, *attached, how == "created")
+		} else if attached != nil {
+			printAttachment(w, *attached)
+		}
 	})
 }
 
@@ -99,32 +122,48 @@ func (c *cli) volumeList() *cobra.Command {
 			if trash {
 				return c.print(volumes, func(w io.Writer) { printDeletedVolumes(w, volumes) })
 			}
-			return c.print(volumes, func(w io.Writer) {
-				row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "SURVIVES", "DIRTY", "MAPPED AT")
-				for _, v := range volumes {
-					row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v)+lossMark(v), contractWord(v), dash(v.Survives.Text), size(v.DirtyBytes), mappings(v))
-				}
-			})
+			return c.print(volumes, func(w io.Writer) { printVolumes(w, volumes, c.details) })
 		}),
 	}
 	cmd.Flags().BoolVar(&trash, "deleted", false, "list the volumes that can be undeleted instead")
 	cmd.Flags().StringArrayVarP(&labels, "label", "l", nil, "list only volumes with this label, `KEY[=VALUE]`; repeat it to require several")
-	return cmd
+	return c.withDetails(cmd)
 }
 
-func mappings(v api.Volume) string {
+func printVolumes(w io.Writer, volumes []api.Volume, details bool) {
+	if details {
+		row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "SURVIVES", "OWNER", "DIRTY", "MAPPED AT")
+	} else {
+		row(w, "NAME", "SIZE", "STATE", "DURABILITY", "SURVIVES", "OWNER", "DIRTY", "ATTACHED TO")
+	}
+	for _, v := range volumes {
+		survives, owner := dash(v.Survives.Text), dash(cmp.Or(v.OwnerName, shortID(v.Owner)))
+		if details {
+			row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v)+lossMark(v), contractWord(v), survives, owner, size(v.DirtyBytes), mappings(v.Mappings, true))
+		} else {
+			row(w, v.Name, size(v.SizeBytes), plainState(v)+lossMark(v), presetOf(v), survives, owner, size(v.DirtyBytes), mappings(v.Mappings, false))
+		}
+	}
+}
+
+// mappings lists hosts, and the LUNs that belong to none. With details it lists all as LUNs.
+func mappings(all []api.Mapping, details bool) string {
 	var at []string
-	for _, m := range v.Mappings {
-		at = append(at, fmt.Sprintf("%s/%d%s", m.Target, m.LUN, readOnlyMark(m.ReadOnly)))
+	for _, m := range all {
+		place := fmt.Sprintf("%s/%d", m.Target, m.LUN)
+		if m.Host != "" && !details {
+			place = hostOf(m.HostName, m.Host)
+		}
+		at = append(at, place+readOnlyMark(m.ReadOnly))
 	}
 	return list(at)
 }
 
 func (c *cli) volumeShow() *cobra.Command {
-	return &cobra.Command{
-		Use: "show NAME", Short: "Show a volume's persistence contract and the progress of each level", Args: cobra.ExactArgs(1),
-		RunE: showsNamed(c, (*api.Client).Volume, printVolume),
-	}
+	return c.withDetails(&cobra.Command{
+		Use: "show NAME", Short: "Show a volume's state, hosts, and what its data survives", Args: cobra.ExactArgs(1),
+		RunE: showsNamed(c, (*api.Client).Volume, func(w io.Writer, v api.Volume) { printVolume(w, v, c.details) }),
+	})
 }
 
 // stateWord is the state, told apart from the policy of the same name: only with that are writes
@@ -170,16 +209,16 @@ func printRecoveryPoint(w io.Writer, r api.RecoveryPoint) {
 	}
 }
 
-func printVolume(w io.Writer, v api.Volume) {
+func printVolume(w io.Writer, v api.Volume, details bool) {
 	row(w, "Name", v.Name)
 	row(w, "UUID", v.UUID)
 	printTrash(w, v.Trash)
 	row(w, "NAA", dash(v.NAA))
 	printLabels(w, v.Labels)
 	row(w, "Size", fmt.Sprintf("%s, blocks of %d bytes", size(v.SizeBytes), v.BlockSize))
-	state := stateWord(v)
+	state := plainState(v)
 	if v.Reason != "" {
-		state += ": " + v.Reason
+		state += ": " + errtext.Plain(v.Reason)
 	}
 	if v.BucketDownSince != nil {
 		state += "; bucket unreachable since " + when(v.BucketDownSince) + ": uncached reads wait, and the dirty backlog grows"
@@ -188,41 +227,28 @@ func printVolume(w io.Writer, v api.Volume) {
 		state += "; bucket full since " + when(v.BucketFullSince) + ": " + api.FreeSpaceAdvice
 	}
 	row(w, "State", state)
-	policy := policyOf(v)
+	policy := presetOf(v) + ": " + policyOf(v)
 	if p := v.WantedPolicy; p != nil {
 		policy += fmt.Sprintf(", lowered from ack=%s flush=%s, which needs a cluster", p.Ack, p.Flush)
 	}
 	if v.WriteThrough {
 		policy += ", write cache switched off by an initiator"
 	}
-	row(w, "Policy", policy)
+	row(w, "Durability", policy)
+	row(w, "Guarantee", v.Contract)
 	row(w, "Protected", yes(v.Protected))
-	row(w, "Contract", v.Contract)
-	met := yes(v.ContractMet)
-	if v.ContractMet && v.RecoveryPoint.MissedSince != nil {
-		met += " for ack and flush, but the recovery point is MISSED"
-	}
-	row(w, "Contract met", met)
 	printRecoveryPoint(w, v.RecoveryPoint)
 	printSurvival(w, v)
 	who := "this node"
 	if v.Owner != "" {
-		synced := 0
-		for _, r := range v.Replicas {
-			if r.InSync {
-				synced++
-			}
-		}
-		row(w, "Served by", fmt.Sprintf("node %s; %d of %d replicas in sync", cmp.Or(v.OwnerName, shortID(v.Owner)), synced, len(v.Replicas)))
+		row(w, "Served by", "node "+cmp.Or(v.OwnerName, shortID(v.Owner)))
 		if v.PreferredOwner != "" {
 			row(w, "Preferred node", cmp.Or(v.PreferredOwnerName, shortID(v.PreferredOwner)))
 		}
-		if synced > 1 {
+		if synced := copiesInSync(v); synced > 1 {
 			who = fmt.Sprintf("all %d replicas", synced)
 		}
 	}
-	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", v.Epoch, v.Generation))
-	printWatermarks(w, v.Watermarks)
 	printVolumeMirrors(w, v.Mirrors)
 	printVolumeRecovery(w, v.Recovery)
 	row(w, "Dirty", fmt.Sprintf("%s of %s, oldest %s", size(v.DirtyBytes), size(v.DirtyBudgetBytes), when(v.OldestDirty)))
@@ -231,22 +257,40 @@ func printVolume(w io.Writer, v api.Volume) {
 	}
 	row(w, "Forecast", forecast(v.Forecast, who))
 	if v.DestageFailing != nil {
-		row(w, "Destage error", "since "+when(v.DestageFailing))
+		row(w, "Uploads", "failing since "+when(v.DestageFailing))
 	}
 	row(w, "Bucket", api.ReadableURLs(v.Bucket))
 	printStorage(w, v.Storage)
 	if v.LastObjectError != "" && !strings.Contains(v.Reason, v.LastObjectError) {
-		row(w, "Last bucket error", v.LastObjectError)
+		row(w, "Last bucket error", errtext.Plain(v.LastObjectError))
 	}
 	if !strings.Contains(v.Reason, v.BucketDamage) {
-		row(w, "Bucket damaged", v.BucketDamage)
+		row(w, "Bucket damaged", errtext.Plain(v.BucketDamage))
 	}
 	printEncoding(w, v.Encoding)
 	printCache(w, v)
 	printLimits(w, v)
 	printLineage(w, v)
-	row(w, "Mapped at", mappings(v))
+	row(w, "Attached to", mappings(v.Mappings, false))
 	printReservations(w, v.Reservations)
+	if details {
+		printVolumeDetails(w, v)
+	}
+}
+
+func printVolumeDetails(w io.Writer, v api.Volume) {
+	row(w, "Mapped at", mappings(v.Mappings, true))
+	row(w, "Engine state", stateWord(v))
+	met := yes(v.ContractMet)
+	if v.ContractMet && v.RecoveryPoint.MissedSince != nil {
+		met += " for ack and flush, but the recovery point is MISSED"
+	}
+	row(w, "Contract met", met)
+	row(w, "Epoch, generation", fmt.Sprintf("%d, %d", v.Epoch, v.Generation))
+	printWatermarks(w, v.Watermarks)
+	for _, m := range v.Mirrors {
+		row(w, "Watermark of "+m.Name, fmt.Sprintf("LSN %d, %s", m.Watermark.LSN, when(m.Watermark.Time)))
+	}
 }
 
 func printReservations(w io.Writer, r *api.Reservations) {
@@ -396,13 +440,22 @@ func (c *cli) volumeProgress(ctx context.Context, node *api.Client, what, name s
 
 func (c *cli) volumeSet() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Change a volume's persistence policy, history, protection, cache mode or limits online", Args: cobra.ExactArgs(1),
-		Long: `Change a volume's persistence policy online. Omitted settings are unchanged, except that a higher
---ack also raises the flush level. Initiators are notified by a unit attention.`,
+		Use: "set NAME", Short: "Change a volume's durability, history, protection, cache mode or limits online", Args: cobra.ExactArgs(1),
+		Long: `Change a volume's settings online. Omitted settings are unchanged, except that a higher
+--ack also raises the flush level. Initiators are notified by a unit attention.
+
+` + durabilityHelp,
 	}
 	f := addSettingFlags(cmd)
 	cmd.MarkFlagsOneRequired(f.names()...)
-	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+	c.withDetails(cmd).RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		if f.durability.Durability != "" {
+			v, err := node.Volume(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			f.setLevels(f.durability.Levels(inCluster(v)))
+		}
 		r := f.change()
 		var v api.Volume
 		var err error
@@ -430,7 +483,7 @@ func (c *cli) volumeSet() *cobra.Command {
 		}
 		return c.print(v, func(w io.Writer) {
 			if changes {
-				fmt.Fprintf(w, "Volume %s has %s, and a dirty budget of %s.\n%s\n", v.Name, policyOf(v), size(v.DirtyBudgetBytes), v.Contract)
+				fmt.Fprintf(w, "Volume %s has %s, and a dirty budget of %s.\n%s\n", v.Name, c.durabilityOf(v), size(v.DirtyBudgetBytes), v.Contract)
 			}
 			if protects {
 				fmt.Fprintf(w, "Protection of volume %s is %s.\n", v.Name, onOff(f.protect))

@@ -85,7 +85,7 @@ func TestTooFewFiles(t *testing.T) {
 func TestCommands(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t).start()
-	if out := g.run("volume", "create", "db01", "--size", "10GiB", "--target", target, "--lun", "3"); !strings.Contains(out, "LUN 3 of "+target) || !strings.Contains(out, "ack=local flush=local") {
+	if out := g.run("volume", "create", "db01", "--size", "10GiB", "--target", target, "--lun", "3", "--details"); !strings.Contains(out, "LUN 3 of "+target) || !strings.Contains(out, "ack=local flush=local") {
 		t.Errorf("volume create does not print the policy:\n%s", out)
 	}
 	g.run("volume", "create", "db02", "--size", "1TB", "--block-size", "4096", "--ack", "local", "--flush", "object", "--on-unmet", "error", "--dirty-budget", "32MiB")

@@ -157,7 +157,7 @@ var problemCases = []struct {
 		return nodes[1], func() {
 			wantWords(s.T, nodes[1].run("cluster", "list")+nodes[1].run("cluster", "events"), "down since", "node_down")
 			wantWords(s.T, nodes[1].run("cluster", "status"), "down since")
-			wantWords(s.T, nodes[1].run("volume", "show", "crash"), "2 of 3 replicas in sync", "none")
+			wantWords(s.T, nodes[1].run("volume", "show", "crash"), "Online, 2 of 3 copies", "none")
 			nodes[0].start()
 		}
 	}},

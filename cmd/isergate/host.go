@@ -1,0 +1,127 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func (c *cli) host() *cobra.Command {
+	show := &cobra.Command{
+		Use: "list", Short: "List hosts with their volumes", Args: cobra.NoArgs,
+		RunE: shows(c, (*api.Client).Hosts, func(w io.Writer, hosts []api.Host) {
+			row(w, "HOST", "INITIATOR", "SESSIONS", "VOLUMES")
+			for _, h := range hosts {
+				row(w, dash(h.Name), h.Initiator, h.Sessions, shortList(h.Volumes))
+			}
+		}),
+	}
+	remove := &cobra.Command{
+		Use: "remove HOST", Short: "Forget a host that has no attached volume", Args: cobra.ExactArgs(1),
+		Long: `Forget the name of a host that has no attached volume. Access that was granted with "isergate acl add" stays.`,
+		RunE: c.acts((*api.Client).RemoveHost, "Host %s removed."),
+	}
+	return group("host", "Name hosts, and connect them to their volumes", c.hostAdd(), show, c.hostConnect(), remove)
+}
+
+func (c *cli) hostAdd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "add HOST INITIATOR", Short: "Give a host a name", Args: cobra.ExactArgs(2),
+		Long: `Give a host a name, which commands then accept and show in place of its initiator name. On Linux,
+INITIATOR is in /etc/iscsi/initiatorname.iscsi. The host has no access until a volume is attached to it.`,
+	}
+	rename := cmd.Flags().Bool("rename", false, "replace the name that this initiator already has")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		h, err := node.AddHost(ctx, args[0], api.AddHost{Initiator: strings.TrimPrefix(args[1], "InitiatorName="), Rename: *rename})
+		if err != nil {
+			return err
+		}
+		return c.print(h, func(w io.Writer) {
+			fmt.Fprintf(w, "Host %s is %s.\n", h.Name, h.Initiator)
+			if len(h.Volumes) == 0 {
+				fmt.Fprintf(w, "To give it a disk: isergate volume create NAME --size SIZE --host %s\n", h.Name)
+			}
+		})
+	})
+	return cmd
+}
+
+func (c *cli) hostConnect() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "connect HOST", Short: "Print the script that connects a host to its volumes", Args: cobra.ExactArgs(1),
+		Long: `Print the script that connects a host to its attached volumes. It contains the host's CHAP secret.
+
+  isergate host connect db1 | ssh root@db1 sh
+
+The default is for Linux with open-iscsi and multipath-tools. It sets up multipath and a udev rule, logs
+in to every node now and at each boot, and prints each disk's device. It formats nothing, and refuses to
+run on another host. Run it again after attaching a volume or adding a node.`,
+	}
+	kind := cmd.Flags().String("for", "multipath", "`KIND` of host: "+strings.Join(api.ConnectKinds(), ", "))
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		script, err := node.ConnectHost(ctx, args[0], api.ConnectHost{Kind: *kind})
+		if err != nil {
+			return err
+		}
+		return c.print(script, func(w io.Writer) { fmt.Fprint(c.stdout, script.Text) }) // a table would expand tabs
+	})
+	return cmd
+}
+
+// hostFlag is the host to which a new volume is attached, or empty.
+type hostFlag struct{ host string }
+
+func addHostFlag(cmd *cobra.Command) *hostFlag {
+	f := new(hostFlag)
+	cmd.Flags().StringVar(&f.host, "host", "", "attach the volume to this `HOST`, and print what to run there")
+	return f
+}
+
+// check refuses an unknown host before the volume exists.
+func (f *hostFlag) check(ctx context.Context, node *api.Client) (err error) {
+	if f.host != "" {
+		_, err = node.Attachments(ctx, "", f.host)
+	}
+	return err
+}
+
+// attach attaches a new volume and updates it. It returns nil if the flag was not given.
+func (f *hostFlag) attach(ctx context.Context, node *api.Client, v *api.Volume) (*api.Attachment, error) {
+	if f.host == "" {
+		return nil, nil
+	}
+	a, err := node.AttachVolume(ctx, v.UUID, f.host, api.AttachVolume{})
+	if err != nil {
+		return nil, fmt.Errorf(`volume %s was created, but not attached: %w: run "isergate volume attach %[1]s %[3]s"`, v.Name, err, f.host)
+	}
+	if now, err := node.Volume(ctx, v.UUID); err == nil { // otherwise the reply only lacks the mapping
+		v.Mappings = now.Mappings
+	}
+	return &a, nil
+}
+
+// printHostSteps says what to run on a named host. Only a blank disk gets the commands that format it.
+// Names of hosts and volumes need no quoting in a shell.
+func printHostSteps(w io.Writer, a api.Attachment, blank bool) {
+	device := api.MultipathDevice(a.NAA)
+	fmt.Fprintf(w, "\nTo connect a Linux host that has open-iscsi and multipath-tools:\n  isergate host connect %s | ssh root@%[1]s sh\n", a.HostName)
+	if !blank {
+		fmt.Fprintf(w, "The disk then is %s.\n", device)
+		return
+	}
+	fmt.Fprintf(w, `Then, to format and mount the disk, run on %s:
+  DISK=%s
+  mkfs.ext4 $DISK
+  echo "$DISK /srv/%s ext4 _netdev,X-mount.mkdir 0 2" >>/etc/fstab
+  mount /srv/%[3]s
+`, a.HostName, device, a.Volume)
+}
+
+// hostOf returns the name of a host, or else its initiator name.
+func hostOf(name, initiator string) string { return cmp.Or(name, initiator) }

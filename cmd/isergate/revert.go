@@ -1,0 +1,55 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func (c *cli) volumeRevert() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "revert VOLUME[@SNAPSHOT]", Short: "Return a volume to a past time or a snapshot, with an undo", Args: cobra.RangeArgs(1, 2),
+		Long: `Return a volume to a past time with --at, or to a snapshot. It keeps its name, size, hosts, labels,
+protection and schedules. A snapshot of the replaced content is taken first, and the command prints
+how to return to it. If the command is interrupted, repeat it.
+
+It is refused while a host is logged in to a target of the volume: unmount the disk, and log out.
+
+` + atHelp,
+	}
+	at := addAtFlag(cmd)
+	ignoreOffline := cmd.Flags().Bool("ignore-offline", false, "proceed although a node is offline; first check that no host has the disk mounted")
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		volume, to, err := earlierState(ctx, node, at, args)
+		if err != nil {
+			return err
+		}
+		stop := c.volumeProgress(ctx, node, "revert", volume)
+		done, err := node.RevertVolume(ctx, volume, api.RevertVolume{At: to.At, Snapshot: to.Snapshot, IgnoreOffline: *ignoreOffline})
+		stop()
+		if err != nil {
+			return err
+		}
+		return c.print(done, func(w io.Writer) { printReverted(w, done, to.Snapshot) })
+	})
+	return cmd
+}
+
+func printReverted(w io.Writer, r api.Reverted, snapshot string) {
+	name, state := r.Volume.Name, "its state as of "+exactly(r.AsOf)
+	if snapshot != "" {
+		state = "the content of snapshot " + snapshot
+	}
+	if r.Unchanged {
+		fmt.Fprintf(w, "Volume %s already has %s.\n", name, state)
+	} else {
+		fmt.Fprintf(w, "Volume %s now has %s.\n", name, state)
+	}
+	if r.Undo != "" {
+		fmt.Fprintf(w, "To undo the revert:  isergate volume revert %s@%s\nTo free that space:  isergate snapshot delete %[1]s@%[2]s\n", name, r.Undo)
+	}
+}
